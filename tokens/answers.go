@@ -27,7 +27,7 @@ type answers struct {
 	refusals  atomic.Int32  // since the server last took it
 	refused   atomic.Bool   // one of these was reason to complain, and nothing has replaced the token
 	replaces  atomic.Bool   // this token replaced one that the server refused; it has not been refused itself
-	confirmed atomic.Uint64 // the generation as which the server took it, after it had refused the one before
+	confirmed atomic.Uint64 // the generation as which it ended the server's pace
 
 	trusted bool // the server took a token right before the first refusal
 	plain   bool // at least one refusal was about the token for certain: a 401

@@ -119,8 +119,13 @@ func (s *Source) Confirm(ctx context.Context, t Token) {
 	}
 	s.Accepted(t)
 	t.g.answers.replaces.Store(false)
-	t.g.answers.confirmed.Store(t.g.stamp.Gen) // said again by the next complaint, should this be lost
-	if err := s.manager.backend.Confirm(ctx, t.g.cred.key, t.g.stamp, t.g.cred.tag); err != nil {
+	s.endPace(ctx, t.g)
+}
+
+// endPace lets the server's next complaint about g pass.
+func (s *Source) endPace(ctx context.Context, g *grant) {
+	g.answers.confirmed.Store(g.stamp.Gen) // said again by that complaint, should this be lost
+	if err := s.manager.backend.Confirm(ctx, g.cred.key, g.stamp, g.cred.tag); err != nil {
 		s.manager.log.Debug("confirmation not shared", "server", s.name, "err", err)
 	}
 }

@@ -117,8 +117,12 @@ func (x *exchange) run() (*http.Response, error) {
 // uploads only, or some of them, whatever the token.
 func (x *exchange) accepted() {
 	g := x.Token.g
-	if x.newer != nil {
-		x.source.Accepted(x.Token) // it says nothing of the newer one
+	if n := x.newer; n != nil {
+		x.source.Accepted(x.Token)
+		// If g is from the other side of a divided fleet, its grant may have ended the newer one.
+		if (g.stamp.Gen == n.stamp.Gen || g.asked > n.asked) && n.answers.confirmed.Load() == 0 {
+			x.source.endPace(x.req.Context(), n)
+		}
 		return
 	}
 	late := x.once && g.answers.replaces.Load() && x.source.manager.now()-g.asked >= backend.MinPace

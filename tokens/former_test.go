@@ -58,6 +58,42 @@ func TestFormer_IsSentUntilTheServerTakesTheNewToken(t *testing.T) {
 	})
 }
 
+// The server takes tok-1 and refuses what has won against it. If tok-1 can be the later of
+// the two, the provider may have ended the winner, and its replacement must not wait.
+func TestFormer_OfTheOtherSideOfADividedFleetEndsThePace(t *testing.T) {
+	for name, c := range map[string]struct {
+		gen      uint64
+		age      time.Duration // tok-1 has the generation 1, and is a minute old
+		confirms int
+	}{
+		"the same generation":           {1, time.Second, 1},
+		"a higher one, asked before":    {2, 2 * time.Minute, 1},
+		"a higher one, asked afterward": {2, time.Second, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, fresh(time.Hour))
+				x := w.site("x")
+				x.warm("tok-1")
+				x.takes("tok-1")
+				time.Sleep(time.Minute)
+				var winner backend.Entry
+				for token := "other"; !winner.Newer(x.Held().g.stamp); token += "s" { // ids are hashes
+					winner = w.elsewhere(token, c.gen)
+				}
+				winner.Age = c.age
+				w.manager.learn(x.Key(), backend.Change{Entry: winner})
+				for range 3 {
+					x.sends(x.get(), x.held()+" tok-1")
+				}
+				if got := w.backend.confirms; len(got) != c.confirms || c.confirms > 0 && got[0].stamp != winner.Stamp {
+					t.Errorf("confirmed %+v, want %v %d times", got, winner.Stamp, c.confirms)
+				}
+			})
+		})
+	}
+}
+
 // The first upload is lost: only its refusal tells that the server is behind.
 func TestFormer_UploadsUseItForAWhileAfterARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

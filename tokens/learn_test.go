@@ -24,6 +24,18 @@ func pair(t *testing.T, p, q Provider) (v, w *world) {
 	return join(t, p, b, clock), join(t, q, b, clock)
 }
 
+// elsewhere returns a token that another process has acquired.
+func (w *world) elsewhere(token string, gen uint64) backend.Entry {
+	w.t.Helper()
+	peer := &idp{answer: func(int) (provider.Response, error) { return grants(token, time.Hour) }}
+	c := credential{manager: w.manager, provider: peer, past: newPast(), tally: tally.New(time.Now), sealer: w.source.cred.Load().sealer}
+	seal, err := c.fill(w.t.Context())
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return seal(gen)
+}
+
 // held returns what a source would send, without asking.
 func (s *Source) held() string {
 	if g := s.near.Load(); g != nil {
@@ -192,12 +204,7 @@ func TestLearn_UploadThatWaitsGoesOnWithWhatIsLearned(t *testing.T) {
 		sent := make(chan result, 1)
 		go func() { sent <- x.upload() }()
 		time.Sleep(time.Second)
-		peer := &idp{answer: func(int) (provider.Response, error) { return grants("elsewhere", time.Hour) }}
-		seal, err := (&credential{manager: w.manager, provider: peer, past: newPast(), tally: tally.New(time.Now), sealer: w.source.cred.Load().sealer}).fill(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		w.manager.learn(x.Key(), backend.Change{Entry: seal(2)})
+		w.manager.learn(x.Key(), backend.Change{Entry: w.elsewhere("elsewhere", 2)})
 		if r := <-sent; r.status != http.StatusOK || time.Since(start) != time.Second {
 			t.Errorf("status %d after %v, %v", r.status, time.Since(start), r.Cause)
 		}

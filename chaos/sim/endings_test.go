@@ -110,6 +110,10 @@ var endings = []tale{
 		expect: worksWithin((*world).y, 108*time.Second, 12*time.Second), tells: tellsBoth,
 	},
 	{
+		name: "a leader that was alone comes back with an ended token that wins: it is replaced at once", o: small(6), grants: 5,
+		story: endedTokenWins, expect: wellAgain(35 * time.Second), tells: tellsBoth,
+	},
+	{
 		name: "a refresh is under way when its predecessor is ended: what it brings is taken", o: small(6).living(time.Minute), grants: 2,
 		story: func(w *world) {
 			duringRefresh(w, func(old *grant) { w.ends(old) })
@@ -231,4 +235,32 @@ func lostConfirm(w *world) {
 	w.judge.denied[w.x()] = w.now() // its pause is due, as nobody knows that it could end
 	w.mu.Unlock()
 	time.Sleep(time.Minute)
+}
+
+// endedTokenWins lets the leader be alone and get a generation ahead, with a replacement that it
+// never sends. Then the others' token ends that one. They meet at 30 s, and only x is used.
+func endedTokenWins(w *world) {
+	time.Sleep(10 * time.Second)
+	all := w.order(0)
+	use := func(users []*instance, until time.Duration) {
+		for ; w.now() < until; time.Sleep(time.Second) {
+			for _, in := range users {
+				_ = in.get(0)
+			}
+		}
+	}
+	w.hush(true)
+	w.setIdP(func(p *idp) { p.single = true })
+	w.during("alone", false, 0, func() func() {
+		leader := all[0]
+		undo := w.trouble(cutting(func(i, j int) bool { return i == leader.node.i || j == leader.node.i }))
+		w.invalidate(leader, 0)
+		use(all[:1], 20*time.Second)
+		w.voids(0)
+		_ = leader.ask(0, 0, true) // an upload is not sent again
+		time.Sleep(2 * time.Second)
+		use(all[1:], 30*time.Second)
+		return undo
+	})
+	use(all, time.Minute)
 }
