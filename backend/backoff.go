@@ -92,17 +92,20 @@ func (b *Backoff) repeats(now time.Duration, r *Refusal) bool {
 }
 
 // Granted notes that another node has been granted what it asked for at asked. If
-// that is not before this node was last refused, its pauses start small again; the one
-// that runs goes on.
+// that is not before this node was last refused, the provider is not down, and pauses
+// start small again. One that it has asked for goes on, as does one of this node's own.
 func (b *Backoff) Granted(asked time.Duration) {
 	if asked >= b.refused {
 		b.last, b.silent, b.sure = 0, 0, 0
+		b.end(Silence)
 	}
 }
 
 // Reached ends a pause that followed a lost way, which is back.
-func (b *Backoff) Reached() {
-	if b.trouble.why.Reach == NoWay {
+func (b *Backoff) Reached() { b.end(NoWay) }
+
+func (b *Backoff) end(reach Reach) {
+	if b.trouble.why.Reach == reach {
 		b.trouble = pause{}
 	}
 }

@@ -105,3 +105,26 @@ func TestStore_OperatorHeedsTheWordWithinASilence(t *testing.T) {
 		})
 	}
 }
+
+func TestStore_TokenEndsThePauseOfAProviderThatWasDownBefore(t *testing.T) {
+	for name, c := range map[string]struct {
+		reach Reach
+		age   time.Duration // the refusal was 10 s ago
+		ends  bool
+	}{
+		"down":               {Silence, time.Second, true},
+		"down since":         {Silence, 11 * time.Second, false},
+		"the provider's own": {Word, time.Second, false},
+		"this node's way":    {NoWay, time.Second, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := NewStore(NewClock(nil))
+			s.Refused(testKey, 0, &Refusal{Code: "AUTH-003", Reach: c.reach, RetryAfter: time.Minute})
+			time.Sleep(10 * time.Second)
+			s.Merge(testKey, aged(entry(1, 1, time.Hour), c.age))
+			if left := s.Backoff(testKey); (left == nil) != c.ends {
+				t.Errorf("%s: the pause is %v", name, left)
+			}
+		})
+	}
+}

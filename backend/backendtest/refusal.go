@@ -223,16 +223,19 @@ func operatorGoesPastSilence(t *testing.T, h Harness) {
 	f := h.fleet(t, 3)
 	f.idp.script(refuse(down))
 	f.told(t)
-	f.idp.script(grant)
+	f.idp.script(late()) // so that its token has an age
 	f.told(t)
 	if err := f.byHand(t, len(f.members)-1); err != nil {
 		t.Fatalf("an operator is refused: %v", err)
 	}
-	eventually(t, func() error { // the others get the token
-		_, err := f.members[0].Fill(t.Context(), key, backend.Want{}, f.idp.fillOf(key))
-		return err
-	})
-	f.calls(t, 2)
+	for i, m := range f.members { // each gets the token, which ends its pause: it can have the next
+		var e backend.Entry
+		eventually(t, func() (err error) {
+			e, err = m.Fill(t.Context(), key, backend.Want{}, f.idp.fillOf(key))
+			return err
+		})
+		f.fill(t, i, e.Stamp)
+	}
 }
 
 func operatorHeedsTheWord(t *testing.T, h Harness) {
