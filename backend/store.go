@@ -184,10 +184,7 @@ func (s *Store) Paced(key string, want Want) *Paced {
 }
 
 // Get returns the live entry of key.
-func (s *Store) Get(key string) (Entry, bool) {
-	e, err := s.Decide(key, Want{})
-	return e, err == nil
-}
+func (s *Store) Get(key string) (Entry, bool) { return s.Newer(key, Want{}) }
 
 // Highest returns the highest generation seen of key, dead ones included.
 func (s *Store) Highest(key string) (gen uint64) {
@@ -299,7 +296,6 @@ func (s *Store) Keys() (out []string) {
 	defer s.mu.Unlock()
 	now := s.clock.Now()
 	for key, r := range s.records {
-		r.expire(now)
 		if _, ok := r.live(now); ok || r.backoff.trouble.left(now) != nil {
 			out = append(out, key)
 		}

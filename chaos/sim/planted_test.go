@@ -96,13 +96,13 @@ var plants = []planted{
 	{
 		name: "a local try on every 5xx", run: "Scripts/^22",
 		edits: []edit{{
-			gossipDir + "ask.go", "case errors.As(err, new(*backend.Paced)), errors.As(err, &refusal) && !refusal.Own():\n\t\treturn backend.Entry{}, err",
-			"case errors.As(err, &refusal) && !refusal.Own():\n\t\tseal, err := q.fill(ctx)\n\t\tif err != nil {\n\t\t\treturn backend.Entry{}, err\n\t\t}\n\t\treturn seal(q.store.Highest(q.key) + 1), nil",
+			gossipDir + "ask.go", "case errors.As(err, new(*backend.Paced)), errors.As(err, &refusal) && !refusal.Own(), errors.Is(err, errNextNode):\n\t\treturn backend.Entry{}, err",
+			"case errors.Is(err, errNextNode):\n\t\treturn backend.Entry{}, err\n\tcase errors.As(err, &refusal) && !refusal.Own():\n\t\tseal, err := q.fill(ctx)\n\t\tif err != nil {\n\t\t\treturn backend.Entry{}, err\n\t\t}\n\t\treturn seal(q.store.Highest(q.key) + 1), nil",
 		}},
 	},
 	{
 		name: "backoff not shared", run: "Scripts/^24",
-		edits: []edit{{gossipDir + "client.go", "if r.refusal != nil && !r.refusal.Own() {", "if false {"}},
+		edits: []edit{{gossipDir + "client.go", "g.store.AdoptRefusal(key, why)", ""}},
 	},
 }
 
