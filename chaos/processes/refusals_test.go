@@ -7,18 +7,13 @@ import (
 	"net/http"
 	"time"
 
-	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/chaos/storm"
 	"orthanc-oauth/internal/lab/idptest"
 )
 
 // refusals are the faults in which an archive refuses what the provider stands by,
-// or the provider ends what others use. Off while a refused token is revoked: see
-// history.Replaces.
+// or the provider ends what others use.
 func refusals() []kind {
-	if !history.Replaces {
-		return nil
-	}
 	const s = time.Second
 	down, slow, repeats := idptest.Answer{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"}, idptest.Answer{Delay: 5 * s}, idptest.Answer{Repeat: true}
 	return []kind{

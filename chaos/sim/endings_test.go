@@ -4,13 +4,10 @@ package sim
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"slices"
 	"time"
 )
-
-var redFlag = flag.Bool("sim.red", false, "run the stories, too, that are expected to be red")
 
 // stories are all about refused, ended and deleted tokens.
 func stories() []tale { return slices.Concat(refusals, endings, deletes) }

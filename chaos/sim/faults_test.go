@@ -139,30 +139,21 @@ var kinds = []kind{
 	{"ways-slow", 2, true, seconds(5, 30), slowWays},
 	{"repeats", 2, true, seconds(5, 20), repeats},
 
-	// A server refuses what the provider stands by: see history.Replaces.
-	{"refuses", sinceReplaced(6), true, seconds(1, 20), refuses(0, func(*idp) {})},
-	{"refuses-down", sinceReplaced(4), true, seconds(1, 12), refuses(0, func(p *idp) { p.mood = mood{status: 503} })},
-	{"refuses-deaf", sinceReplaced(2), true, seconds(1, 12), refuses(0, func(p *idp) { p.deaf = true })},
-	{"refuses-slow", sinceReplaced(4), true, seconds(2, 12), refuses(0, func(p *idp) { p.latency = 6 * time.Second })},
-	{"refuses-repeats", sinceReplaced(3), true, seconds(5, 20), refuses(0, func(p *idp) { p.caches = 1 })},
-	{"refuses-all", sinceReplaced(3), true, seconds(2, 40), refusesAll(1)},
-	{"both-refuse", sinceReplaced(2), true, seconds(2, 15), refusesAll(servers)},
-	{"behind", sinceReplaced(4), true, seconds(10, 60), behind},
-	{"forbids", sinceReplaced(3), true, seconds(2, 20), refuses(forbidden, func(*idp) {})},
-	{"signs-in", sinceReplaced(3), true, seconds(2, 20), refuses(signIn, func(*idp) {})},
-	{"void-403", sinceReplaced(3), true, seconds(15, 25), voidDressed(forbidden)},
-	{"void-login", sinceReplaced(3), true, seconds(15, 25), voidDressed(signIn)},
-	{"single", sinceReplaced(3), true, seconds(5, 25), single},
-	{"delete", sinceReplaced(5), true, atOnce, deleteOne},
-}
-
-// sinceReplaced is the weight of a fault that breaks the product for as long as it
-// revokes what is refused.
-func sinceReplaced(weight int) int {
-	if !history.Replaces {
-		return 0
-	}
-	return weight
+	// A server refuses what the provider stands by.
+	{"refuses", 6, true, seconds(1, 20), refuses(0, func(*idp) {})},
+	{"refuses-down", 4, true, seconds(1, 12), refuses(0, func(p *idp) { p.mood = mood{status: 503} })},
+	{"refuses-deaf", 2, true, seconds(1, 12), refuses(0, func(p *idp) { p.deaf = true })},
+	{"refuses-slow", 4, true, seconds(2, 12), refuses(0, func(p *idp) { p.latency = 6 * time.Second })},
+	{"refuses-repeats", 3, true, seconds(5, 20), refuses(0, func(p *idp) { p.caches = 1 })},
+	{"refuses-all", 3, true, seconds(2, 40), refusesAll(1)},
+	{"both-refuse", 2, true, seconds(2, 15), refusesAll(servers)},
+	{"behind", 4, true, seconds(10, 60), behind},
+	{"forbids", 3, true, seconds(2, 20), refuses(forbidden, func(*idp) {})},
+	{"signs-in", 3, true, seconds(2, 20), refuses(signIn, func(*idp) {})},
+	{"void-403", 3, true, seconds(15, 25), voidDressed(forbidden)},
+	{"void-login", 3, true, seconds(15, 25), voidDressed(signIn)},
+	{"single", 3, true, seconds(5, 25), single},
+	{"delete", 5, true, atOnce, deleteOne},
 }
 
 // someone picks a running node: every other time the first of a key's order.

@@ -11,8 +11,7 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
-// tale is a story about refused and deleted tokens, which the promises of
-// package history are demanded of as well, whether or not they are switched on.
+// tale is a story about refused and deleted tokens.
 type tale struct {
 	name   string
 	o      options
@@ -20,27 +19,6 @@ type tale struct {
 	story  func(w *world)
 	expect func(w *world)        // what else, once the story is over
 	tells  func(w *world) string // its figure
-}
-
-// expectedRed are the stories that today's product fails, and what it does. They
-// are skipped until history.Replaces, or run by -sim.red.
-var expectedRed = map[string]string{
-	"33a x refuses a good token while the provider is down: y takes no notice":                     "y fails for as long as the provider is down",
-	"33a x refuses a good token while nobody can connect to the provider: y takes no notice":       "y fails for as long as nobody can connect",
-	"33a x refuses a good token while the provider is slow: y takes no notice":                     "y waits for the provider: 8 s",
-	"33a x refuses a good token that the provider repeats: y takes no notice":                      "y fails for as long as it is repeated, and on to the next question: 90 s",
-	"34 x refuses every third sending for no reason: y takes no notice":                            "40 to 60 acquisitions in 10 min, and y fails whenever the budget of calls is used up",
-	"33b an ended token is told by a 403":                                                          "nothing is replaced before it is due: a 403 after acceptance is no complaint",
-	"33b an ended token is told by a redirect to the login":                                        "nothing is replaced before it is due: a redirect counts as acceptance",
-	"33b an ended token is told by the login page":                                                 "nothing is replaced before it is due: the page counts as acceptance",
-	"x refuses everything for 20 min, then the token ends: y works within one call":                "y is told to wait for x's pause: 331 s",
-	"a grant is ended as it is made: another is there within seconds":                              "the second complaint waits for the pause: 30 s",
-	"an ended token after a lost Confirm: y does not wait for the pause":                           "both wait for the pause: 20 s of the 30 are left",
-	"A, A, A: x refuses what the provider repeats for three minutes, y takes no notice":            "y fails for as long as it is repeated",
-	"the provider grants the same bytes again after a delete: they are served":                     "they are taken for what was deleted: nothing is served",
-	"one live token per client: a fleet loses at most one upload of each node to a renewal":        "0 to 6 requests fail, in some runs some that can be repeated; a near cache does not hear of the newer token",
-	"one live token per client: a fleet in halves":                                                 "a near cache goes on with the ended token while its node holds a newer one",
-	"one live token per client: three nodes that cannot reach one another take it from each other": "likewise, when they meet; apart, 64% of their requests fail",
 }
 
 // tally is what the users of one server got in a span of time.
@@ -257,21 +235,11 @@ func (r tale) verdict(w *world) {
 	if r.expect != nil {
 		r.expect(w)
 	}
-	switch {
-	case history.Replaces: // it is held to the promises like every run
-	case *redFlag:
-		w.keepsPromises()
-	default:
-		w.keepsPromises(replaced) // nothing tells a near cache of a newer token
-	}
 }
 
 func TestScripts_RefusedTokensAreReplaced(t *testing.T) {
 	for _, r := range stories() {
 		t.Run(r.name, func(t *testing.T) {
-			if why := expectedRed[r.name]; why != "" && !history.Replaces && !*redFlag {
-				t.Skipf("expected to be red while a refused token is revoked: %s", why)
-			}
 			t.Parallel()
 			w := r.run(t)
 			t.Logf("%d acquisitions, %d calls, %d uploads lost", len(w.idp.grants), w.idp.calls, w.lost())
