@@ -12,6 +12,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -245,11 +246,22 @@ func (o *outside) revoke(key string) bool {
 	return o.idps[key].RevokeAll() > 0
 }
 
-// deleted notes that a key's tokens are about to be deleted by hand.
-func (o *outside) deleted(key string) {
+// deleting notes a delete by hand, and returns what is called after its answer. The node first
+// asks the others what they hold, for up to a second. A token that was under way and came
+// in that time has been deleted too, if another one followed it before the answer.
+func (o *outside) deleting(key string) (answered func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.book.Delete(key, o.time.Now())
+	asked, before := o.time.Now(), len(o.book.Grants)
+	o.book.Delete(key, asked)
+	return func() {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		since := slices.DeleteFunc(slices.Clone(o.book.Grants[before:]), func(g *history.Grant) bool { return g.Key != key })
+		if len(since) > 1 && since[0].Arrived < asked && since[0].Served < asked+time.Second {
+			o.book.Delete(key, since[0].Served)
+		}
+	}
 }
 
 // behave changes how the provider answers for every key.

@@ -62,7 +62,7 @@ func (s *breaker) invalidate(ctx context.Context, p plan) error {
 	return s.held(ctx, p, func(n *node) error {
 		s.idpBook.Lock()
 		defer s.idpBook.Unlock()
-		s.w.out.deleted(p.key)
+		defer s.w.out.deleting(p.key)()
 		asking, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
 		_, err := n.ask(asking, http.MethodPost, n.admin+"/dicomweb-oauth/servers/"+p.key+"/invalidate")
