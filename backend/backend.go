@@ -189,7 +189,7 @@ type Complaint struct {
 	Accepted  bool // the server's last answer before was not a refusal
 	Doubtful  bool // the refusal was no plain 401: it may be about the request
 	Due       bool // the token is due for renewal, so that replacing it costs nothing
-	Confirmed bool // the server took this token after it had refused another: see Backend.Confirm
+	Confirmed bool // Backend.Confirm has been called for this token and server
 }
 
 // Server names the origin of a server to those who share its credential: 8 bytes
@@ -273,8 +273,8 @@ type Backend interface {
 	// what was held stays in service for whoever it serves.
 	Fill(ctx context.Context, key string, want Want, fill FillFunc) (Entry, error)
 
-	// Confirm reports that a server which had refused an older acquisition took
-	// this one: replacing it was right, and its next complaint need not wait.
+	// Confirm ends the pace of a server that was given this acquisition, as a rule because
+	// it took it after it had refused an older one: its next complaint need not wait.
 	Confirm(ctx context.Context, key string, stamp Stamp, server Server) error
 
 	// Watch adds a function that is told of every change of what is known about

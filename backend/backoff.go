@@ -93,7 +93,7 @@ func (b *Backoff) repeats(now time.Duration, r *Refusal) bool {
 
 // Granted notes that another node has been granted what it asked for at asked. If
 // that is not before this node was last refused, the provider is not down, and pauses
-// start small again. One that it has asked for goes on, as does one of this node's own.
+// start small again. A pause of reach Word goes on, as does one of this node's own.
 func (b *Backoff) Granted(asked time.Duration) {
 	if asked >= b.refused {
 		b.last, b.silent, b.sure = 0, 0, 0

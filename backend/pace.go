@@ -90,8 +90,7 @@ func (p *paces) replaced(c Complaint, asked, life time.Duration, gen uint64) {
 	}
 }
 
-// confirmed ends the pauses of a server that took stamp, if that is what it was
-// given or something since.
+// confirmed ends the pauses of a server, if stamp is what it was given or something since.
 func (p paces) confirmed(server Server, stamp Stamp) {
 	for _, doubtful := range []bool{false, true} {
 		if k := (PaceKey{server, doubtful}); stamp.Gen >= p[k].gen {

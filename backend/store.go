@@ -304,7 +304,7 @@ func (s *Store) Keys() (out []string) {
 	return out
 }
 
-// Confirm ends the pauses of a server that took stamp.
+// Confirm ends the pauses of a server: see Backend.Confirm.
 func (s *Store) Confirm(key string, stamp Stamp, server Server) {
 	s.with(key, func(r *record, _ time.Duration) { r.paces.confirmed(server, stamp) })
 }

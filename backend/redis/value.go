@@ -61,7 +61,7 @@ func decode(raw []byte) (backend.Entry, error) {
 	if n := len(raw) - end - 1; n == 0 || n > backend.MaxValue {
 		return backend.Entry{}, fmt.Errorf("%w: %d sealed bytes", errForeign, len(raw)-end-1)
 	}
-	// How long Redis has held it is not added: too young is safe.
+	// How long Redis has held it is not added: too young can only end a backoff early.
 	age := ageOf(string(raw[:end+1]))
 	return backend.Entry{Stamp: stamp, Value: raw[end+1:], Age: age, From: backend.FromRedis}, nil
 }
