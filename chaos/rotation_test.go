@@ -120,7 +120,7 @@ func TestRotation_TheClustersKeyChangesInThreeStepsUnderLoad(t *testing.T) {
 	// The new ring is in use, and the old key opens nothing.
 	stranger := w.gossip("stranger", w.port(t))
 	stranger["Peers"] = addresses(t, nodes)
-	w.isAlone(t, w.sidecar(t, "stranger", w.section("gossip", map[string]any{"Gossip": stranger})))
+	isAlone(t, w.sidecar(t, "stranger", w.section("gossip", map[string]any{"Gossip": stranger})))
 }
 
 func fingerprints(t *testing.T, n *fleet.Sidecar) []string {

@@ -52,7 +52,7 @@ func TestStrangers_AreRefusedCountedAndDisturbNobody(t *testing.T) {
 			gossip["ClusterName"] = "hospital"
 			change(gossip)
 			section := w.section("gossip", map[string]any{"Gossip": gossip})
-			w.isAlone(t, w.sidecar(t, i, section))
+			isAlone(t, w.sidecar(t, i, section))
 			for i, n := range nodes {
 				refuses(t, n, before[i])
 			}
@@ -71,11 +71,13 @@ func TestStrangers_AreRefusedCountedAndDisturbNobody(t *testing.T) {
 
 // isAlone asserts that a stranger serves with a token of its own, sees nobody,
 // and says so.
-func (w *world) isAlone(t *testing.T, stranger *fleet.Sidecar) {
+func isAlone(t *testing.T, stranger *fleet.Sidecar) {
 	t.Helper()
-	before := w.requests()
 	must(t, works(t.Context(), stranger, archive))
-	w.counted(t, before+1)
+	// Not the provider's count: the fleet may be renewing its token meanwhile.
+	if all, err := servers(t.Context(), stranger.Client); err != nil || all[archive].Source != "idp" || all[archive].Acquisitions != 1 {
+		t.Errorf("the stranger has %+v, %v; want a token that it has requested, once", all[archive], err)
+	}
 	becomes(t, stranger.Client, "degraded", "gossip: alone")
 	v, err := cluster(t.Context(), stranger.Client)
 	if err != nil || v.Joined || len(v.alive()) != 1 {
