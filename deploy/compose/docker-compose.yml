@@ -3,7 +3,7 @@
 #
 #   docker compose up --build
 x-orthanc: &orthanc
-  image: orthanc-oauth:1.0.0
+  image: orthanc-oauth:1.1.0
   build: {context: ../.., dockerfile: deploy/image/orthanc/Dockerfile}
   restart: unless-stopped
   # Orthanc waits up to 60 s for its transfers before it ends.

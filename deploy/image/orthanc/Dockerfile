@@ -2,7 +2,7 @@
 # its version, so that a new plugin does not bring a new Orthanc:
 #
 #   make build
-#   docker build -f deploy/image/orthanc/Dockerfile --build-arg ORTHANC=jodogne/orthanc-plugins:1.12.3 -t orthanc-oauth:1.0.0 .
+#   docker build -f deploy/image/orthanc/Dockerfile --build-arg ORTHANC=jodogne/orthanc-plugins:1.12.3 -t orthanc-oauth:1.1.0 .
 #
 # Both images load whatever is in /usr/share/orthanc/plugins. The start-up of the Orthanc
 # team's reads which variable is which key from the table beside its own.

@@ -2,7 +2,7 @@
 # writes nothing, so that it runs with a root file system that is read-only:
 #
 #   make build
-#   docker build -f deploy/image/sidecar/Dockerfile -t orthanc-oauth-sidecar:1.0.0 .
+#   docker build -f deploy/image/sidecar/Dockerfile -t orthanc-oauth-sidecar:1.1.0 .
 #
 # docs/install.md, Images, says how it is started: with --stop-timeout 90, or Docker gives
 # transfers 10 seconds to end.
