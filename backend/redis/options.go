@@ -125,6 +125,11 @@ func leadsNowhere(addr string) bool {
 // it authenticated where credentials can change; nothing is dialled yet.
 func (o Options) client(log *slog.Logger) (goredis.UniversalClient, *keeper) {
 	u := o.universal()
+	if o.TLS != nil {
+		// Options.dial speaks TLS, so the library never uses these settings. It only needs to
+		// see that there are some: otherwise it picks the plain port of a cluster node.
+		u.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+	}
 	var k *keeper
 	switch {
 	case o.Credentials == nil:
