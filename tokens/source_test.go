@@ -665,8 +665,8 @@ func TestClose_EndsWhatRunsAndStaysClosed(t *testing.T) {
 		}
 		w.wants("tok-1") // held tokens stay readable
 		time.Sleep(time.Hour)
-		if _, err := w.source.Token(t.Context()); err == nil {
-			t.Error("acquired after Close")
+		if _, err := w.source.Token(t.Context()); !errors.Is(err, backend.ErrClosed) {
+			t.Errorf("after Close and the token's expiry: got %v, want ErrClosed", err)
 		}
 		if _, err := w.manager.Set(SourceConfig{Name: "y", Credential: credentialOf("s"), Provider: p}); err == nil {
 			t.Error("set after Close")
