@@ -49,7 +49,7 @@ func readJSON(raw []byte, opts Options) (reading, error) {
 		r.expand(opts.Sidecar, opts.Getenv)
 	}
 	r.plain()
-	if err := r.firstValue(); err != nil {
+	if err := r.firstValue(opts); err != nil {
 		return reading{}, err
 	}
 	r.dec = json.NewDecoder(bytes.NewReader(r.now))
@@ -64,7 +64,7 @@ func readJSON(raw []byte, opts Options) (reading, error) {
 // firstValue cuts off what follows the first value, and reports a syntax error with
 // its line and column. It runs before the tree is read because only here
 // encoding/json tells the offset reliably.
-func (r *treeReader) firstValue() error {
+func (r *treeReader) firstValue(opts Options) error {
 	var whole json.RawMessage
 	err := json.Unmarshal(r.now, &whole)
 	syntax, ok := errors.AsType[*json.SyntaxError](err)
@@ -75,6 +75,9 @@ func (r *treeReader) firstValue() error {
 	at := max(0, int(syntax.Offset)-1)
 	problem := r.malformed(at, explain(syntax, r.now[min(at, len(r.now)):]))
 	if !strings.Contains(syntax.Error(), "after top-level value") {
+		if names := unescapedVariables(r.file, opts); len(names) > 0 {
+			problem = r.malformed(at, explainUnescaped(names))
+		}
 		return errors.New(problem)
 	}
 	r.notes = append(r.notes, problem+"; all from there on is not read")

@@ -1,0 +1,50 @@
+package config
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+)
+
+// unescapedVariables returns the variables that make a file malformed because Orthanc inserts
+// their values into strings without escaping them. It returns nothing if the file is also
+// malformed for a sidecar, which escapes the values.
+func unescapedVariables(file []byte, opts Options) (names []string) {
+	if !opts.Expand || opts.Sidecar {
+		return nil
+	}
+	escaped := text{file: file, now: file}
+	escaped.expand(true, opts.Getenv)
+	escaped.plain()
+	if !json.Valid(escaped.now) {
+		return nil
+	}
+	for _, token := range sidecars.FindAll(file, -1) {
+		if token[0] != '"' {
+			continue
+		}
+		for _, variable := range inString.FindAllSubmatch(token, -1) {
+			name := string(variable[1])
+			if value, _ := opts.Getenv(name); breaksString(value) && !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+// breaksString reports whether a value has a quote or a backslash that is not a valid escape
+// sequence of JSON.
+func breaksString(value string) bool {
+	return !json.Valid([]byte(`"` + control.ReplaceAllString(value, " ") + `"`))
+}
+
+// explainUnescaped names the variables and shows nothing of their values, which may be secrets.
+func explainUnescaped(names []string) string {
+	subject := `environment variable "` + names[0] + `" holds`
+	if len(names) > 1 {
+		subject = `environment variables "` + strings.Join(names, `", "`) + `" hold`
+	}
+	return subject + " a quote or a backslash, which Orthanc inserts without escaping; " +
+		"if this file is for a sidecar, run \"orthanc-oauth check --sidecar\"; otherwise escape these characters with a backslash in the variable"
+}
