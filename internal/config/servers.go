@@ -36,7 +36,7 @@ type Server struct {
 	SendRequestID  bool    `key:"SendRequestId"` // to URL, in X-Request-Id
 	DICOMweb       DICOMweb
 	Timeout        time.Duration // of a whole transfer, registered with DICOMweb
-	Silence        time.Duration // for which no byte need move: Timeout, if the operator has set it; else 0
+	Silence        time.Duration // how long a transfer may move no byte; 0 for the default
 	Provider       string        `key:"ProviderType"` // detected or configured: "generic", "keycloak", "azure", "aws"; all plain token endpoints
 	Resilience     Resilience
 	Budget         Budget
@@ -83,6 +83,19 @@ func checkName(c *checker, at place, name string, seen map[string]bool) {
 	seen[name] = name != ""
 }
 
+// defaultSilence is how long the data path lets a transfer move no byte by default.
+const defaultSilence = 5 * time.Minute
+
+// silence returns how long a sidecar's transfers may move no byte. A server's Timeout can
+// only lengthen this limit: sidecars of version 1.0.0 ignored Timeout, so their files may
+// hold a value that is too small for the archive.
+func (p Proxy) silence() time.Duration {
+	if p.Limited {
+		return p.Timeout
+	}
+	return defaultSilence
+}
+
 // readServer reads what a server's kind of provider needs. What is left belongs to another kind.
 func readServer(c *checker, cfg *Config, e element) Server {
 	if !readWorkload(c, e) {
@@ -95,7 +108,10 @@ func readServer(c *checker, cfg *Config, e element) Server {
 	if s.DICOMweb.ChunkedTransfers == nil && s.IsHealthImaging() { // it wants to know an upload's length
 		s.DICOMweb.ChunkedTransfers = new(bool)
 	}
-	if limited || cfg.Proxy.Limited {
+	switch {
+	case limited && c.opts.Sidecar:
+		s.Silence = max(s.Timeout, cfg.Proxy.silence())
+	case limited || cfg.Proxy.Limited:
 		s.Silence = s.Timeout
 	}
 	if s.IsAccount() {
