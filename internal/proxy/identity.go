@@ -18,7 +18,10 @@ func (c *Config) isOrthancs(r *http.Request) bool {
 // runs the archive could go by another one's. A key for a gateway in front of the archive is
 // none of them, and goes out.
 func (c *Config) identifies(header string) bool {
-	name := strings.ReplaceAll(strings.ToLower(header), "_", "-") // CGI and its heirs know no difference
+	if c.isGatewayHeader(header) {
+		return false
+	}
+	name := normalizeHeader(header)
 	begins := func(known string) bool { return strings.HasPrefix(name, known) }
 	return slices.Contains(identities[:], name) || slices.ContainsFunc(families[:], begins) || c.isTokenName(header)
 }
@@ -39,6 +42,24 @@ var (
 		"ssl-client", "x-ssl-client",
 	}
 )
+
+// gatewayHeaders resemble identities, but the callers of a sidecar send them for the archive
+// or for a gateway in front of it.
+var gatewayHeaders = [...]string{"api-key", "cf-access-client-id", "cf-access-client-secret", "remote-aet"}
+
+// isGatewayHeader reports whether a header is one of gatewayHeaders that may reach the
+// archive: only through a sidecar, and not if the configuration names it as a user's token.
+func (c *Config) isGatewayHeader(header string) bool {
+	name := strings.ToLower(header)
+	isToken := func(token string) bool { return normalizeHeader(token) == name }
+	return c.Realm != "" && slices.Contains(gatewayHeaders[:], name) && !slices.ContainsFunc(c.TokenNames, isToken)
+}
+
+// normalizeHeader returns a header's name in lower case and with "-" for "_", because CGI
+// and its successors do not distinguish the two.
+func normalizeHeader(header string) string {
+	return strings.ReplaceAll(strings.ToLower(header), "_", "-")
+}
 
 func (c *Config) isTokenName(name string) bool {
 	return slices.ContainsFunc(c.TokenNames, func(known string) bool { return strings.EqualFold(known, name) })

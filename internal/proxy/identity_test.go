@@ -15,7 +15,7 @@ var passing = []string{
 
 // ending are what Orthanc, its plugins and reverse proxies know a caller by.
 var ending = []string{
-	"Token", "Auth-Token", "Api-Key", "User-Token-Key", "X-Hospital-Ticket", // the last one by configuration
+	"Token", "Auth-Token", "User-Token-Key", "Api-Key", "X-Hospital-Ticket", // the last two by configuration
 	"Remote-User", "Remote-Groups", "Remote-Name", "X-Remote-User", "REMOTE_USER", "X_remote_user", "X-Forwarded-User", "X-Authenticated-User", "X-User",
 	"X-Webauth-User", "X-Auth-Request-Email", "X-Auth-Request-Access-Token", "X-Authentik-Username", "X-Authentik-Groups", "X-Userinfo", "X-Vouch-Idp-Claims-Name",
 	"X-Ms-Client-Principal-Name", "X-Ms-Token-Aad-Id-Token", "X-Amzn-Oidc-Data", "X-Goog-Iap-Jwt-Assertion", "Cf-Access-Jwt-Assertion", "X-Consumer-Custom-Id",
@@ -25,7 +25,7 @@ var ending = []string{
 func TestIdentity_OfACallerEndsHere(t *testing.T) {
 	var got *http.Request
 	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req }, func(c *Config, _ *TransportConfig) {
-		c.TokenNames, c.Realm = []string{"x-hospital-ticket", "token"}, "sidecar"
+		c.TokenNames, c.Realm = []string{"x-hospital-ticket", "token", "api-key"}, "sidecar"
 	})
 	r.configure(map[string]string{"X-Remote-User": "orthanc", "Api-Key": "of the archive"})
 	req := r.request(http.MethodGet, "/pacs/studies?a=%zz&token=canary&Token=canary&tok%65n=canary&&tokens=1&PatientName=x", nil)

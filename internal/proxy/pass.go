@@ -51,13 +51,12 @@ func dropNamed(h, from http.Header) {
 }
 
 // misleads reports whether some server or gateway takes a header's word for the
-// request's path, host or method, over those that were checked here. CGI and its
-// heirs know no difference between "-" and "_".
+// request's path, host or method, over those that were checked here.
 func misleads(header string) bool {
 	if header == "" || header[0]|0x20 != 'x' {
 		return false
 	}
-	switch name := strings.ReplaceAll(strings.ToLower(header), "_", "-"); name {
+	switch name := normalizeHeader(header); name {
 	case "x-original-url", "x-original-uri", "x-original-path", "x-original-host",
 		"x-rewrite-url", "x-override-url", "x-envoy-original-path",
 		"x-http-method-override", "x-http-method", "x-method-override":

@@ -122,6 +122,13 @@ var reasons = []struct {
 // refusal is a final answer of the remote's that refuses the request. Orthanc must
 // not see it as such: it would ask its own user for a password.
 func (x *exchange) refusal(resp *http.Response) *trouble.Trouble {
+	f := x.explainRefusal(resp)
+	x.up.nameDroppedHeaders(f, x.req)
+	return f
+}
+
+// explainRefusal derives the cause of a refusal from its status and its body.
+func (x *exchange) explainRefusal(resp *http.Response) *trouble.Trouble {
 	said := x.hear(resp)
 	f := &trouble.Trouble{
 		Code: trouble.CodeCredentials, Half: trouble.Archive, Words: said, Gist: gist(said),

@@ -1,0 +1,108 @@
+package proxy
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+)
+
+var gatewayKeys = []string{"api-key", "CF-Access-Client-Id", "CF-Access-Client-Secret", "Remote-AET"}
+
+func asSidecar(tokenNames ...string) option {
+	return func(c *Config, _ *TransportConfig) { c.Realm, c.TokenNames = "sidecar", tokenNames }
+}
+
+func requestWith(r *rig, headers ...string) *http.Request {
+	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	for _, name := range headers {
+		req.Header.Set(name, "canary")
+	}
+	return req
+}
+
+func TestGatewayHeaders_PassThroughASidecar(t *testing.T) {
+	var got http.Header
+	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header }, asSidecar())
+	similar := []string{"Cf-Access-Jwt-Assertion", "Remote-User", "Remote-Aet-User"}
+	r.do(requestWith(r, append(similar, gatewayKeys...)...))
+	for _, name := range gatewayKeys {
+		want(t, name, got.Get(name), "canary")
+	}
+	for _, name := range similar {
+		want(t, name, got.Get(name), "")
+	}
+}
+
+func TestGatewayHeaders_AreDroppedIfTheyAreUsersTokens(t *testing.T) {
+	for _, token := range append([]string{"API_KEY"}, gatewayKeys...) {
+		t.Run(token, func(t *testing.T) {
+			var got http.Header
+			r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header }, asSidecar(token))
+			r.do(requestWith(r, gatewayKeys...))
+			for _, name := range gatewayKeys {
+				isToken := strings.EqualFold(name, strings.ReplaceAll(token, "_", "-"))
+				want(t, name+" is dropped", got.Get(name) == "", isToken)
+			}
+		})
+	}
+}
+
+// Requests from Orthanc's REST port reach the handler without an http.Server.
+func TestGatewayHeaders_AreDroppedOnOrthancsRESTPort(t *testing.T) {
+	var got http.Header
+	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header })
+	answer := httptest.NewRecorder()
+	r.proxy.ServeHTTP(answer, requestWith(r, gatewayKeys...))
+	want(t, "status", answer.Code, http.StatusOK)
+	for _, name := range gatewayKeys {
+		want(t, name, got.Get(name), "")
+	}
+}
+
+func TestDroppedHeaders_AreNamedIfTheArchiveRejectsTheRequest(t *testing.T) {
+	for name, archive := range map[string]http.HandlerFunc{
+		"401": status(http.StatusUnauthorized),
+		"403": status(http.StatusForbidden),
+		"login page": func(w http.ResponseWriter, req *http.Request) {
+			http.Redirect(w, req, "https://login.invalid/", http.StatusFound)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, archive, 0, func(t *testing.T, r *rig) {
+				r.proxy.cfg.Realm, r.proxy.cfg.TokenNames = "sidecar", []string{"api-key"}
+				r.configure(map[string]string{"x-user": "configured"})
+				_, body := r.do(requestWith(r, "api-key", "X-Remote-User", "X-Forwarded-User", "X-User", "Remote-AET"))
+				const named = "not forwarded: Api-Key, X-Remote-User, X-Forwarded-User;"
+				eventually(t, func() error {
+					if !strings.Contains(body, named) || !strings.Contains(r.log.String(), named) {
+						return fmt.Errorf("%q is missing in the answer or the log:\n%s\n%s", named, body, r.log)
+					}
+					return nil
+				})
+				want(t, "a value is shown", strings.Contains(body+r.log.String(), "canary"), false)
+			})
+		})
+	}
+}
+
+func TestDroppedHeaders_NoneAreNamedIfAllWereForwarded(t *testing.T) {
+	r := newRig(t, status(http.StatusForbidden), asSidecar())
+	req := requestWith(r, gatewayKeys...)
+	req.Header.Set("Cookie", (*r.proxy.upstreams.Load())["pacs"].cookies.beginning+"route=1")
+	_, body := r.do(req)
+	want(t, body, strings.Contains(body, "not forwarded"), false)
+}
+
+func TestDroppedHeaders_TheListIsBounded(t *testing.T) {
+	r := newRig(t, status(http.StatusForbidden), asSidecar())
+	var names []string
+	for i := range 100 {
+		names = append(names, fmt.Sprintf("Remote-%d-%s", i, strings.Repeat("x", 100)))
+	}
+	_, body := r.do(requestWith(r, names...))
+	if !strings.Contains(body, "and 94 more") || len(body) > 2000 {
+		t.Errorf("the answer does not shorten the list: %s", body)
+	}
+}
