@@ -23,6 +23,25 @@ static OrthancPluginErrorCode onRest(OrthancPluginRestOutput *output, const char
   return (OrthancPluginErrorCode)oauthRest(output, (char *)url, (OrthancPluginHttpRequest *)request);
 }
 
+/* The context of the current initialization, for onChange. */
+static OrthancPluginContext *changeContext;
+
+/* Orthanc calls change callbacks in the order of their registration, and includes one that is
+   registered while it reports its start. This callback therefore follows those of all other
+   plugins: the DICOMweb plugin has loaded its servers, and Python's stop handler has returned. */
+static OrthancPluginErrorCode onChangeLast(OrthancPluginChangeType change, OrthancPluginResourceType type,
+                                           const char *id) {
+  (void)type;
+  (void)id;
+  if (change == OrthancPluginChangeType_OrthancStarted) {
+    oauthAllStarted();
+  } else if (change == OrthancPluginChangeType_OrthancStopped) {
+    oauthThreadIsOrthancs();
+    oauthStopped();
+  }
+  return OrthancPluginErrorCode_Success;
+}
+
 /* Runs under a global lock for every stored instance: anything but our changes must not
    cost a call into Go. */
 static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPluginResourceType type,
@@ -37,11 +56,11 @@ static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPl
     oauthJob((char *)id, (char *)state);
     return OrthancPluginErrorCode_Success;
   }
-  const int starts = change == OrthancPluginChangeType_OrthancStarted;
-  if (!starts && change != OrthancPluginChangeType_OrthancStopped) return OrthancPluginErrorCode_Success;
-  oauthThreadIsOrthancs();
-  if (starts) oauthStarted();
-  else oauthStopped();
+  if (change == OrthancPluginChangeType_OrthancStarted) {
+    oauthThreadIsOrthancs();
+    oauthStarted();
+    OrthancPluginRegisterOnChangeCallback(changeContext, onChangeLast);
+  }
   return OrthancPluginErrorCode_Success;
 }
 
@@ -62,6 +81,7 @@ static void openAt(OrthancPluginContext *context, const char *uri) {
 }
 
 void oauthRegister(OrthancPluginContext *context) {
+  changeContext = context;
   OrthancPluginRegisterRestCallbackNoLock(context, "/dicomweb-oauth/.*", onRest);
   OrthancPluginRegisterRestCallbackNoLock(context, "/plugins/oauth/.*", onRest);
   OrthancPluginRegisterOnChangeCallback(context, onChange);

@@ -69,12 +69,15 @@ func OrthancPluginFinalize() {
 //export oauthStarted
 func oauthStarted() { active("start", (*plugin).Started) }
 
+//export oauthAllStarted
+func oauthAllStarted() { active("start", (*plugin).AllStarted) }
+
 //export oauthStopped
 func oauthStopped() { active("stop", (*plugin).Stopped) }
 
 //export oauthJob
 func oauthJob(id, state *C.char) {
-	active("job", func(p *plugin) { p.unsent.Job(C.GoString(id), C.GoString(state)) })
+	active("job", func(p *plugin) { p.JobChanged(C.GoString(id), C.GoString(state)) })
 }
 
 //export oauthMetrics

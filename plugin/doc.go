@@ -4,7 +4,10 @@
 // Orthanc calls, in this order: Initialize (reads the configuration, listens,
 // registers routes), change 10 "OrthancStarted" (joins, and registers the
 // DICOMweb servers), change 11 "OrthancStopped" (takes them away again), and
-// Finalize. A reset of Orthanc goes through all four and begins anew in the same
+// Finalize. The start reaches the plugin twice: in its place in the load order, and
+// after all other plugins. The stop reaches it after all other plugins.
+//
+// A reset of Orthanc goes through all of these and begins anew in the same
 // process and the same Go runtime, so nothing here survives in a global but the
 // one pointer that the C interface cannot carry.
 //

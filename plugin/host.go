@@ -28,11 +28,18 @@ type environment interface {
 	Setenv(name, value string) error
 }
 
+// properties are the texts that plugins keep in Orthanc's database, by number.
+type properties interface {
+	GlobalProperty(id int) (string, error) // "" if it has never been set
+	SetGlobalProperty(id int, text string) error
+}
+
 // host is the Orthanc that has loaded this plugin.
 type host interface {
 	rest
 	logSink
 	environment
+	properties
 	Configuration() ([]byte, error)
 	Arguments() []string // Orthanc's command line after its own name
 	SetGauge(name string, value float64)

@@ -36,6 +36,9 @@ type fakeOrthanc struct {
 	gauges  map[string]float64
 	env     map[string]string
 
+	properties map[int]string
+	inDatabase bool // every change of the servers stores their list
+
 	version    string // of the DICOMweb plugin
 	removed    string // a server that a reload has taken away
 	noDatabase bool
@@ -49,6 +52,8 @@ func newFakeOrthanc() *fakeOrthanc {
 		gauges:  map[string]float64{},
 		env:     map[string]string{},
 		job:     map[string]string{},
+
+		properties: map[int]string{},
 	}
 }
 
@@ -148,6 +153,32 @@ func (o *fakeOrthanc) SetProperty(text string) error {
 	return nil
 }
 
+func (o *fakeOrthanc) GlobalProperty(id int) (string, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.noDatabase {
+		return "", errNoDatabase
+	}
+	return o.properties[id], nil
+}
+
+func (o *fakeOrthanc) SetGlobalProperty(id int, text string) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.noDatabase {
+		return errNoDatabase
+	}
+	o.properties[id] = text
+	return nil
+}
+
+// storeServers is called with mu held.
+func (o *fakeOrthanc) storeServers() {
+	if o.inDatabase {
+		o.properties[serversProperty] = string(encode(o.servers))
+	}
+}
+
 func (o *fakeOrthanc) Put(uri string, body []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -162,6 +193,7 @@ func (o *fakeOrthanc) Put(uri string, body []byte) error {
 	s.Password = ""
 	o.puts++
 	o.servers[name] = s
+	o.storeServers()
 	return nil
 }
 
@@ -173,6 +205,7 @@ func (o *fakeOrthanc) Delete(uri string) error {
 		return errUnknownResource
 	}
 	delete(o.servers, name)
+	o.storeServers()
 	return nil
 }
 

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"context"
 	"debug/elf"
 	"encoding/json"
 	"errors"
@@ -496,8 +495,7 @@ func testStop(t *testing.T, plugin string) {
 	p.stops(t)
 }
 
-// testMeddling: a job that is resubmitted sends nothing, and Orthanc does not tell of one that is
-// cancelled while it waits. Both studies are listed, each once.
+// testMeddling: a job that is resubmitted sends nothing, so its study stays listed, once.
 func testMeddling(t *testing.T, plugin string) {
 	var uploads atomic.Int64
 	r := newRemote(t)
@@ -543,11 +541,7 @@ func testMeddling(t *testing.T, plugin string) {
 	eventually(t, p.waits(t, 1))
 	meddle(failed + "/resubmit")
 	comesTo(failed, failure)
-	comesTo(p.sends(t, "pacs", "hangs"), running)
-	meddle(p.sends(t, "pacs", "cancelled") + "/cancel")
-	if err := fleet.Eventually(t.Context(), 3*firstWait, func(context.Context) error { return p.waits(t, 2)() }); err != nil {
-		t.Error(err)
-	}
+	eventually(t, p.waits(t, 1))
 	p.stops(t)
 }
 
@@ -563,7 +557,7 @@ func TestLibrary(t *testing.T) {
 	t.Run("stays idle without a section or switched off", func(t *testing.T) { testIdle(t, path) })
 	t.Run("leaves the work to a copy that is loaded already", func(t *testing.T) { testTwice(t, path) })
 	t.Run("sends again what did not arrive", func(t *testing.T) { testUnsent(t, path) })
-	t.Run("is not misled by jobs that are resubmitted or cancelled", func(t *testing.T) { testMeddling(t, path) })
+	t.Run("is not misled by jobs that are resubmitted", func(t *testing.T) { testMeddling(t, path) })
 	t.Run("ends properly while jobs run and wait", func(t *testing.T) { testStop(t, path) })
 	t.Run("refuses a bad configuration", func(t *testing.T) { testBadConfiguration(t, path) })
 }

@@ -25,9 +25,10 @@ import (
 // How long stopping may take. Orthanc is to be gone 3 s after SIGTERM and has
 // work of its own to do; leaving the cluster takes at most 2 s.
 const (
+	drainTimeout  = 800 * time.Millisecond  // for sends that are under way, before the rest begins
 	removeTimeout = 500 * time.Millisecond  // deleting our DICOMweb servers, and a question under way
 	jobsTimeout   = time.Second             // until the jobs that send have ended
-	closeTimeout  = 2200 * time.Millisecond // from OrthancStopped on: everything else
+	closeTimeout  = 2200 * time.Millisecond // from the end of the drain on: everything else
 	minWait       = 100 * time.Millisecond  // in Finalize, however late it comes
 )
 
@@ -65,6 +66,7 @@ type plugin struct {
 	registrar *registrar
 	jobs      *jobs
 	unsent    *unsent
+	early     *earlyJobs
 	resend    bool // without being asked for
 
 	credentials credentials // of the data path
@@ -147,10 +149,8 @@ func (p *plugin) open(orthanc config.Orthanc) (err error) {
 	p.server = httpserver.New(httpserver.Config{
 		Handler: p.node.Data(), Limits: httpserver.DataLimits(), Context: p.life.Context(), Log: p.log,
 	})
-	p.registrar = newRegistrar(p.host, p.log, orthanc.DicomWebRoot, p.wanted(orthanc.TakenOver))
-	for name := range orthanc.DicomWebServers {
-		p.registrar.said[name] = true // by the warnings of the configuration
-	}
+	p.registrar = newRegistrar(p.host, p.log, orthanc, p.wanted(orthanc.TakenOver))
+	p.early = newEarlyJobs(p.host, p.log, p.registrar, p.unsent)
 	p.unsent.uri, p.unsent.final = p.registrar.uri, p.node.Refuses
 	p.unsent.ours = func() (names []string) {
 		for _, s := range p.node.Servers() {
@@ -193,22 +193,44 @@ func oneOrZero(on *bool) string {
 	return "0"
 }
 
-// Started is OrthancStarted: Orthanc's REST interface works from here on. It
-// returns at once; Orthanc holds a global lock.
+// Started is OrthancStarted: Orthanc's REST interface works from here on. If the DICOMweb
+// plugin was loaded before this one, our servers exist when Started returns, so the start
+// handlers of later plugins can send.
 func (p *plugin) Started() {
-	p.life.Go("data path", func(context.Context) {
-		if err := p.server.Serve(p.listener); err != nil && !p.stopping.Load() {
-			p.log.Error("local DICOMweb proxy stopped, requests will fail until Orthanc restarts", "error", err)
-		}
-	})
+	joined := make(chan struct{})
 	p.life.Go("start", func(context.Context) {
+		defer close(joined)
 		if err := p.node.Start(); err != nil {
 			p.log.Error("cannot join the other instances, acquiring tokens alone", "error", err)
+		}
+	})
+	p.life.Go("data path", func(context.Context) {
+		<-joined // A script's first send waits in the listener's backlog until the backend is ready.
+		if err := p.server.Serve(p.listener); err != nil && !p.stopping.Load() {
+			p.log.Error("local DICOMweb proxy stopped, requests will fail until Orthanc restarts", "error", err)
 		}
 	})
 	p.unregistered = make(chan struct{})
 	p.life.Go("registration", p.register)
 	p.life.Go("unsent transfers", func(ctx context.Context) { p.unsent.Run(ctx, p.resend) })
+	p.registrar.Sync()
+}
+
+// AllStarted follows the OrthancStarted of every plugin and precedes Lua's Initialize. Our
+// servers exist when it returns, in any load order. Should an Orthanc never call it, the
+// registrar's timer registers them.
+func (p *plugin) AllStarted() {
+	p.registrar.loaded.Store(true)
+	p.registrar.Sync()
+	p.early.StartFinished()
+}
+
+// JobChanged takes Orthanc's report that a job was submitted or has ended. It returns at
+// once, because Orthanc holds a global lock.
+func (p *plugin) JobChanged(id, state string) {
+	if state != failure || !p.early.TakeFailure(id) {
+		p.unsent.Job(id, state)
+	}
 }
 
 // register keeps our DICOMweb servers registered until the stop and then takes
@@ -226,8 +248,9 @@ func (p *plugin) register(context.Context) {
 }
 
 // Stopped is OrthancStopped, the last moment at which Orthanc's REST interface
-// works. In-flight requests are cut here: Orthanc would wait for them, for as long
-// as a hung remote likes.
+// works. It follows the stop handlers of Lua and of every other plugin. Sends get a
+// moment to finish, and then in-flight requests are cut: Orthanc would wait for them,
+// for as long as a hung remote likes.
 func (p *plugin) Stopped() {
 	p.stop.Do(p.shutDown)
 }
@@ -251,6 +274,7 @@ func (p *plugin) Close() {
 
 // shutDown begins the end and returns when the data path is closed.
 func (p *plugin) shutDown() {
+	p.drain()
 	removal, cancel := context.WithTimeout(context.Background(), removeTimeout)
 	defer cancel()
 	p.deadline = time.Now().Add(closeTimeout)

@@ -170,11 +170,17 @@ func (o *orthanc) Call(method, uri string, body []byte) (answer []byte, err erro
 const property = 7946
 
 // Property implements host.
-func (o *orthanc) Property() (text string, err error) {
+func (o *orthanc) Property() (string, error) { return o.GlobalProperty(property) }
+
+// SetProperty implements host.
+func (o *orthanc) SetProperty(text string) error { return o.SetGlobalProperty(property, text) }
+
+// GlobalProperty implements properties.
+func (o *orthanc) GlobalProperty(id int) (text string, err error) {
 	none := C.CString("")
 	defer C.free(unsafe.Pointer(none))
 	err = o.use(func(context *C.OrthancPluginContext) error {
-		value := C.OrthancPluginGetGlobalProperty(context, property, none)
+		value := C.OrthancPluginGetGlobalProperty(context, C.int32_t(id), none)
 		if value == nil {
 			return errors.New("orthanc's database does not answer")
 		}
@@ -185,12 +191,12 @@ func (o *orthanc) Property() (text string, err error) {
 	return text, err
 }
 
-// SetProperty implements host.
-func (o *orthanc) SetProperty(text string) error {
+// SetGlobalProperty implements properties.
+func (o *orthanc) SetGlobalProperty(id int, text string) error {
 	value := C.CString(text)
 	defer C.free(unsafe.Pointer(value))
 	return o.use(func(context *C.OrthancPluginContext) error {
-		return errorOf(context, C.OrthancPluginSetGlobalProperty(context, property, value))
+		return errorOf(context, C.OrthancPluginSetGlobalProperty(context, C.int32_t(id), value))
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -120,7 +121,7 @@ func (p *process) keep(t *testing.T, folder string) {
 	if !t.Failed() {
 		return
 	}
-	kept := t.ArtifactDir()
+	kept := filepath.Join(t.ArtifactDir(), strconv.Itoa(p.Pid)) // A test may start several.
 	if err := os.CopyFS(kept, os.DirFS(folder)); err != nil {
 		t.Log(err)
 	}

@@ -9,13 +9,16 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
+
+	"orthanc-oauth/internal/config"
 )
 
-// How the registration is paced. The DICOMweb plugin forgets all servers when it
-// handles OrthancStarted, which may be before or after us: so one PUT is not
-// enough, and what has been read back right once may be gone 100 ms later.
+// How the registration is paced. The DICOMweb plugin replaces its list of servers when
+// it handles OrthancStarted, which may be before or after us. Orthanc's callbacks tell
+// when to register, but their order is undocumented, so a timer checks as well.
 const (
 	settlePause    = 100 * time.Millisecond // between looks while not settled
 	settleTime     = 2 * time.Second        // how long it must have looked right
@@ -54,45 +57,81 @@ func (s dicomWebServer) ours() bool {
 	return strings.HasPrefix(s.Username, userPrefix) && strings.HasPrefix(s.URL, "http://"+loopback+":")
 }
 
+// errNotLoaded means that a write to the DICOMweb plugin would come too early.
+var errNotLoaded = errors.New("the DICOMweb plugin has not loaded its own servers yet")
+
 // registrar keeps Orthanc's DICOMweb servers pointing at our loopback proxy.
 type registrar struct {
-	rest rest
-	log  *slog.Logger
-	uri  string // {DicomWeb.Root}servers
+	rest       rest
+	log        *slog.Logger
+	uri        string    // {DicomWeb.Root}servers
+	configured bool      // DicomWeb.Servers has entries
+	database   *serverDB // nil without DicomWeb.ServersInDatabase
+
+	// These fields belong to the goroutine that calls Run and then Remove.
 	want map[string]dicomWebServer
 	said map[string]bool // names of servers reported as replaced
-	made bool            // something has been put, and is to be removed in the end
-	next chan change     // of want, which is Run's own
 
-	absent atomic.Bool // nothing has worked for absentAfter
+	mu      sync.Mutex
+	next    map[string]dicomWebServer // replaces want, unless it is nil
+	waiters []chan struct{}           // are closed after the next pass
+	wake    chan struct{}
+
+	puts   atomic.Int64 // how many servers have been put
+	loaded atomic.Bool  // the DICOMweb plugin is known to have handled OrthancStarted
+	absent atomic.Bool  // nothing has worked for absentAfter
 }
 
-// change is of the servers to register. Seen is closed when Orthanc has been told.
-type change struct {
-	want map[string]dicomWebServer
-	seen chan struct{}
+func newRegistrar(h host, log *slog.Logger, orthanc config.Orthanc, want map[string]dicomWebServer) *registrar {
+	uri := "/" + strings.Trim(orthanc.DicomWebRoot, "/") + "/servers"
+	r := &registrar{
+		rest: h, log: log, uri: strings.Replace(uri, "//", "/", 1), configured: len(orthanc.DicomWebServers) > 0,
+		want: want, said: map[string]bool{}, wake: make(chan struct{}, 1),
+	}
+	if orthanc.ServersInDatabase {
+		r.database = &serverDB{properties: h}
+		return r // Orthanc ignores DicomWeb.Servers.
+	}
+	for name := range orthanc.DicomWebServers {
+		r.said[name] = true // by the warnings of the configuration
+	}
+	return r
 }
 
-func newRegistrar(r rest, log *slog.Logger, root string, want map[string]dicomWebServer) *registrar {
-	uri := "/" + strings.Trim(root, "/") + "/servers"
-	return &registrar{rest: r, log: log, uri: strings.Replace(uri, "//", "/", 1), want: want, said: map[string]bool{}, next: make(chan change, 1)}
-}
-
-// changeTimeout bounds how long a change of the servers waits for Orthanc.
-const changeTimeout = 2 * time.Second
+// stallTimeout is how long Sync waits without progress. A call into Orthanc cannot be cancelled,
+// and it may be waiting for the caller of Sync: while a script submits a job, Orthanc 1.10 blocks
+// all calls until the current change callback has returned.
+const stallTimeout = 2 * time.Second
 
 // Change replaces the servers to register, and waits a moment for Orthanc to know them.
-// One call at a time.
+// A change before Orthanc's start takes effect at the start.
 func (r *registrar) Change(want map[string]dicomWebServer) {
-	c := change{want: want, seen: make(chan struct{})}
+	r.mu.Lock()
+	r.next = want
+	r.mu.Unlock()
+	r.Sync()
+}
+
+// Sync makes Run check the servers now, and waits for that as long as Run makes progress.
+func (r *registrar) Sync() {
+	done := make(chan struct{})
+	r.mu.Lock()
+	r.waiters = append(r.waiters, done)
+	r.mu.Unlock()
 	select {
-	case <-r.next: // which Run has not come to
+	case r.wake <- struct{}{}:
 	default:
 	}
-	r.next <- c
-	select {
-	case <-c.seen:
-	case <-time.After(changeTimeout):
+	for {
+		before := r.puts.Load()
+		select {
+		case <-done:
+			return
+		case <-time.After(stallTimeout):
+		}
+		if r.puts.Load() == before {
+			return
+		}
 	}
 }
 
@@ -100,6 +139,7 @@ func (r *registrar) Change(want map[string]dicomWebServer) {
 func (r *registrar) Run(stop <-chan struct{}) {
 	p := pace{started: time.Now()}
 	for {
+		waiters := r.takeRequests()
 		changed, err := r.reconcile()
 		first := p.absent(err)
 		r.absent.Store(p.warned)
@@ -109,17 +149,33 @@ func (r *registrar) Run(stop <-chan struct{}) {
 		if p.settled(changed == 0 && err == nil) {
 			r.log.Info("DICOMweb servers registered", "servers", len(r.want))
 		}
+		for _, done := range waiters {
+			close(done)
+		}
 		select {
 		case <-stop:
 			return
-		case c := <-r.next:
-			r.want = c.want
-			_, _ = r.reconcile() // the next look says what is wrong
-			close(c.seen)
-			p.settled(false)
+		case <-r.wake:
 		case <-time.After(p.pause()):
 		}
 	}
+}
+
+// takeRequests applies the latest Change and returns the callers that wait for the next pass.
+func (r *registrar) takeRequests() (waiters []chan struct{}) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.next != nil {
+		r.want = r.next
+	}
+	waiters, r.next, r.waiters = r.waiters, nil, nil
+	return waiters
+}
+
+// Has reports whether Orthanc has one of our servers under this name at the moment.
+func (r *registrar) Has(name string) bool {
+	found, err := r.list()
+	return err == nil && found[name].ours()
 }
 
 // Trouble says why Orthanc sends nothing to the servers, "" if it can, and what to do.
@@ -183,16 +239,40 @@ func (r *registrar) reconcile() (changed int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	var errs []error
+	if err := r.checkLoaded(found); err != nil {
+		return 0, err
+	}
+	errs := []error{r.database.Prune(found)}
 	for _, name := range slices.Sorted(maps.Keys(r.want)) {
 		if r.want[name].matches(found[name]) {
 			continue
 		}
 		changed++
 		r.sayReplaced(name, found[name])
-		errs = append(errs, r.put(name))
+		errs = append(errs, r.put(name, found[name]))
 	}
 	return changed + r.removeOrphans(found), errors.Join(errs...)
+}
+
+// checkLoaded returns errNotLoaded while the DICOMweb plugin has yet to load the operator's
+// servers. With ServersInDatabase every write stores the whole list, so an early one would erase
+// them. If there is nothing to load, that moment cannot be seen, but then a write does no harm.
+func (r *registrar) checkLoaded(found map[string]dicomWebServer) error {
+	switch {
+	case r.loaded.Load():
+		return nil
+	case r.database == nil && r.configured && len(found) == 0:
+		return errNotLoaded
+	case r.database == nil:
+		return nil
+	}
+	stored, err := r.database.Servers()
+	for name := range stored {
+		if _, listed := found[name]; !listed {
+			return errNotLoaded
+		}
+	}
+	return err
 }
 
 func (r *registrar) list() (found map[string]dicomWebServer, err error) {
@@ -206,12 +286,31 @@ func (r *registrar) list() (found map[string]dicomWebServer, err error) {
 // for: a blank stands as it is.
 func (r *registrar) path(name string) string { return r.uri + "/" + name }
 
-func (r *registrar) put(name string) error {
+// put registers one server in the place of old, which is empty if the name is free.
+func (r *registrar) put(name string, old dicomWebServer) error {
+	if old.URL != "" && !old.ours() {
+		if err := r.database.BackUp(name); err != nil {
+			return fmt.Errorf("back up the DICOMweb server %q before replacing it: %w", name, err)
+		}
+	}
 	if err := call(r.rest, http.MethodPut, r.path(name), r.want[name], nil); err != nil {
 		return fmt.Errorf("register DICOMweb server %q: %w", name, err)
 	}
-	r.made = true
+	r.puts.Add(1)
 	return nil
+}
+
+// release takes one of our servers away. If it had replaced a server in Orthanc's database,
+// that server comes back.
+func (r *registrar) release(name string) error {
+	original, err := r.database.Original(name)
+	if err != nil {
+		return err
+	}
+	if original == nil {
+		return call(r.rest, http.MethodDelete, r.path(name), nil, nil)
+	}
+	return call(r.rest, http.MethodPut, r.path(name), original, nil)
 }
 
 // sayReplaced warns when a server of the operator's own, with the name of an
@@ -241,7 +340,7 @@ func (r *registrar) removeOrphans(found map[string]dicomWebServer) (removed int)
 		if _, wanted := r.want[name]; wanted || !s.ours() {
 			continue
 		}
-		if err := call(r.rest, http.MethodDelete, r.path(name), nil, nil); err != nil {
+		if err := r.release(name); err != nil {
 			r.log.Warn("a DICOMweb server left by an earlier run cannot be deleted", "server", name, "error", err)
 			continue
 		}
@@ -254,7 +353,7 @@ func (r *registrar) removeOrphans(found map[string]dicomWebServer) (removed int)
 // request that is still to come meets a dead port. It leaves alone what somebody
 // else has put under the same name meanwhile. Run must have returned.
 func (r *registrar) Remove() error {
-	if !r.made {
+	if r.puts.Load() == 0 {
 		return nil
 	}
 	found, err := r.list()
@@ -264,8 +363,11 @@ func (r *registrar) Remove() error {
 	var errs []error
 	for name, want := range r.want {
 		if found[name].Username == want.Username {
-			errs = append(errs, call(r.rest, http.MethodDelete, r.path(name), nil, nil))
+			errs = append(errs, r.release(name))
 		}
 	}
-	return errors.Join(errs...)
+	if found, err = r.list(); err == nil {
+		err = r.database.Prune(found)
+	}
+	return errors.Join(append(errs, err)...)
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"orthanc-oauth/internal/config"
 )
 
 var wanted = map[string]dicomWebServer{
@@ -19,7 +21,7 @@ func inBubble(t *testing.T, o *fakeOrthanc, story func(r *registrar)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		stop := make(chan struct{})
-		r := newRegistrar(o, newLogger(o, slog.LevelDebug), "/dicom-web/", wanted)
+		r := newRegistrar(o, newLogger(o, slog.LevelDebug), config.Orthanc{DicomWebRoot: "/dicom-web/", ServersInDatabase: o.inDatabase}, wanted)
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -193,12 +195,99 @@ func TestRemove_LeavesWhatSomebodyElsePutMeanwhile(t *testing.T) {
 	}
 }
 
+// withStoredServer returns an Orthanc whose database holds a server of the operator's, which
+// the DICOMweb plugin has not loaded yet.
+func withStoredServer(name string) (*fakeOrthanc, map[string]dicomWebServer) {
+	o, stored := newFakeOrthanc(), map[string]dicomWebServer{name: {URL: "https://theirs.example/"}}
+	o.inDatabase, o.properties[serversProperty] = true, string(encode(stored))
+	return o, stored
+}
+
+func TestRun_TheTimerAloneWritesOnlyAfterTheStoredServersAreLoaded(t *testing.T) {
+	o, stored := withStoredServer("theirs")
+	inBubble(t, o, func(r *registrar) {
+		r.Change(wanted)
+		time.Sleep(time.Hour)
+		if _, puts := o.counts(); puts != 0 {
+			t.Errorf("%d PUTs before the DICOMweb plugin had loaded its servers", puts)
+		}
+		o.reload(stored)
+		time.Sleep(2 * absentPause)
+		requireRegistered(t, o)
+	})
+	if !strings.Contains(o.properties[serversProperty], "theirs.example") {
+		t.Errorf("the database holds %s", o.properties[serversProperty])
+	}
+}
+
+func TestRun_WritesNothingWhileItCannotReadTheStoredServers(t *testing.T) {
+	o, _ := withStoredServer("theirs")
+	o.noDatabase = true
+	inBubble(t, o, func(*registrar) { time.Sleep(time.Minute) })
+	if _, puts := o.counts(); puts != 0 {
+		t.Errorf("%d PUTs", puts)
+	}
+}
+
+func TestRun_AStoredServerOfTheSameNameComesBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(*fakeOrthanc, *registrar)
+		wantURL   string
+	}{
+		"at the stop": {func(*fakeOrthanc, *registrar) {}, "https://theirs.example/"},
+		"when a reload removes ours": {func(_ *fakeOrthanc, r *registrar) {
+			r.Change(map[string]dicomWebServer{})
+		}, "https://theirs.example/"},
+		"unless the operator has deleted it": {func(o *fakeOrthanc, _ *registrar) {
+			_ = o.Delete("/dicom-web/servers/pacs")
+		}, ""},
+		"as the operator has last put it": {func(o *fakeOrthanc, _ *registrar) {
+			_ = o.Put("/dicom-web/servers/pacs", []byte(`{"Url": "https://newer.example/"}`))
+		}, "https://newer.example/"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o, stored := withStoredServer("pacs")
+			o.reload(stored)
+			var r *registrar
+			inBubble(t, o, func(running *registrar) {
+				r = running
+				time.Sleep(time.Second)
+				requireRegistered(t, o)
+				c.meanwhile(o, r)
+				time.Sleep(2 * reconcilePause)
+			})
+			if err := r.Remove(); err != nil {
+				t.Fatal(err)
+			}
+			if got := o.registered()["pacs"].URL; got != c.wantURL || o.properties[backupsProperty] != "{}" {
+				t.Errorf("pacs leads to %q, want %q; backups: %s", got, c.wantURL, o.properties[backupsProperty])
+			}
+		})
+	}
+}
+
+func TestSync_GivesUpWhenOrthancDoesNotAnswer(t *testing.T) {
+	o := newFakeOrthanc()
+	inBubble(t, o, func(r *registrar) {
+		r.Sync()
+		requireRegistered(t, o)
+		hang := make(chan struct{})
+		defer close(hang)
+		o.set(func(o *fakeOrthanc) { o.hang = hang })
+		begin := time.Now()
+		r.Sync()
+		if took := time.Since(begin); took != stallTimeout {
+			t.Errorf("Sync took %v", took)
+		}
+	})
+}
+
 func TestNewRegistrar_TakesEverySpellingOfTheRoot(t *testing.T) {
 	for root, want := range map[string]string{
 		"/dicom-web/": "/dicom-web/servers", "dicom-web": "/dicom-web/servers", "/": "/servers", "": "/servers",
 		"/a/b": "/a/b/servers",
 	} {
-		if got := newRegistrar(nil, nil, root, nil).uri; got != want {
+		if got := newRegistrar(nil, nil, config.Orthanc{DicomWebRoot: root}, nil).uri; got != want {
 			t.Errorf("root %q gives %q, want %q", root, got, want)
 		}
 	}

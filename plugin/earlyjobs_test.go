@@ -1,0 +1,103 @@
+package main
+
+import (
+	"fmt"
+	"log/slog"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/internal/config"
+	"orthanc-oauth/internal/life"
+)
+
+// resubmitCounter is an Orthanc that counts the requests to resubmit a job.
+type resubmitCounter struct {
+	*fakeOrthanc
+	resubmits atomic.Int32
+}
+
+func (o *resubmitCounter) Call(method, uri string, body []byte) ([]byte, error) {
+	if method == http.MethodPost && strings.HasSuffix(uri, "/resubmit") {
+		o.resubmits.Add(1)
+		return []byte("{}"), nil
+	}
+	return o.fakeOrthanc.Call(method, uri, body)
+}
+
+// pluginForJobs returns the parts of a plugin that deal with jobs, for use in virtual time.
+func pluginForJobs(t *testing.T, h host) *plugin {
+	log := slog.New(slog.DiscardHandler)
+	p := &plugin{host: h, log: log, life: life.New(log), unsent: newUnsent(h, log)}
+	p.unsent.ours = func() []string { return []string{"pacs"} }
+	p.registrar = newRegistrar(h, log, config.Orthanc{DicomWebRoot: "/dicom-web/"}, wanted)
+	p.early = newEarlyJobs(h, log, p.registrar, p.unsent)
+	t.Cleanup(p.early.tasks.End)
+	return p
+}
+
+func failedJob(kind string, code int, details string) string {
+	return fmt.Sprintf(`{"Type": %q, "State": "Failure", "ErrorCode": %d, "Content": {"FunctionErrorDetails": %q}}`, kind, code, details)
+}
+
+func TestEarlyJobs_ResubmitsOnlyWhatFailedForOurMissingServer(t *testing.T) {
+	early := failedJob(stowJob, 1, "Inexistent server: pacs")
+	register := func(o *fakeOrthanc) { o.servers["pacs"] = wanted["pacs"] }
+	for name, c := range map[string]struct {
+		job       string
+		after     time.Duration
+		meanwhile func(*fakeOrthanc)
+		want      int32
+	}{
+		"our server was missing":  {early, 0, register, 1},
+		"the server never comes":  {early, 0, func(*fakeOrthanc) {}, 0},
+		"long after the start":    {early, earlyWindow + time.Second, register, 0},
+		"another server":          {failedJob(stowJob, 1, "Inexistent server: pacs2"), 0, register, 0},
+		"another error":           {failedJob(stowJob, 1, "HTTP status code 502"), 0, register, 0},
+		"a retrieval":             {failedJob("DicomWebWadoRetrieveClient", 1, "Inexistent server: pacs"), 0, register, 0},
+		"cancelled":               {failedJob(stowJob, cancelled, "Inexistent server: pacs"), 0, register, 0},
+		"cancelled during a wait": {early, 0, func(o *fakeOrthanc) { register(o); o.job["j"] = failedJob(stowJob, cancelled, "") }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				o := &resubmitCounter{fakeOrthanc: newFakeOrthanc()}
+				o.job["j"] = c.job
+				p := pluginForJobs(t, o)
+				p.early.StartFinished()
+				time.Sleep(c.after)
+				p.JobChanged("j", failure)
+				time.Sleep(time.Second)
+				if o.resubmits.Load() != 0 {
+					t.Error("the job was resubmitted before its server existed")
+				}
+				o.set(c.meanwhile)
+				time.Sleep(2 * earlyWindow)
+				if got, passedOn := o.resubmits.Load(), len(p.unsent.events); got != c.want || passedOn != 1-int(c.want) {
+					t.Errorf("%d resubmits, want %d; %d failures were passed on", got, c.want, passedOn)
+				}
+			})
+		})
+	}
+}
+
+func TestEarlyJobs_ResubmitsEachJobOnceAndNotWithoutLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := &resubmitCounter{fakeOrthanc: newFakeOrthanc()}
+		o.servers["pacs"] = wanted["pacs"]
+		p := pluginForJobs(t, o)
+		const jobs = maxEarlyJobs + 10
+		for i := range jobs {
+			id := fmt.Sprint(i)
+			o.set(func(o *fakeOrthanc) { o.job[id] = failedJob(stowJob, 1, "Inexistent server: pacs") })
+			p.JobChanged(id, failure)
+			p.JobChanged(id, failure)
+		}
+		synctest.Wait()
+		if got, passedOn := o.resubmits.Load(), len(p.unsent.events); got != maxEarlyJobs || passedOn != 2*jobs-maxEarlyJobs {
+			t.Errorf("%d resubmits, and %d failures were passed on", got, passedOn)
+		}
+	})
+}

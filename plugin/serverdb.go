@@ -1,0 +1,102 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+)
+
+// These are numbers of global properties in Orthanc's database.
+const (
+	serversProperty = 5468 // The DICOMweb plugin stores its servers here. This plugin only reads it.
+	backupsProperty = 7947 // This plugin stores the servers that it has replaced here.
+)
+
+// serverDB protects the DICOMweb servers that an operator keeps in Orthanc's database
+// (DicomWeb.ServersInDatabase). The database has the only copy of such a server, and the REST
+// interface does not return its password. So before an OAuth server takes the same name, the stored
+// entry is copied to a second property, where it also survives a crash.
+//
+// A nil serverDB stands for an Orthanc that keeps its servers in memory, and has no backups.
+// A serverDB is not safe for concurrent use.
+type serverDB struct {
+	properties properties
+	backups    map[string]json.RawMessage // by name; nil until they have been read
+	unsaved    bool                       // backups differs from the database
+}
+
+// Servers returns the entries that the DICOMweb plugin has stored, by name. Each is a valid
+// body for a PUT.
+func (d *serverDB) Servers() (map[string]json.RawMessage, error) { return d.read(serversProperty) }
+
+// BackUp copies the stored entry of a server that is about to be replaced.
+func (d *serverDB) BackUp(name string) error {
+	if d == nil {
+		return nil
+	}
+	stored, err := d.Servers()
+	if err = cmp.Or(err, d.load()); err != nil || stored[name] == nil {
+		return err
+	}
+	d.backups[name], d.unsaved = stored[name], true
+	// A read-only Orthanc must still get our server, and its database loses nothing. After any
+	// other failure the backup is in memory, and Prune saves it.
+	_ = d.save()
+	return nil
+}
+
+// Original returns the entry that our server of this name has replaced, or nil.
+func (d *serverDB) Original(name string) (json.RawMessage, error) {
+	if d == nil {
+		return nil, nil
+	}
+	err := d.load()
+	return d.backups[name], err
+}
+
+// Prune drops the backups of names that none of our servers holds any more: the entry was
+// restored, or the operator has deleted or overwritten the server of that name.
+func (d *serverDB) Prune(current map[string]dicomWebServer) error {
+	if d == nil {
+		return nil
+	}
+	if err := d.load(); err != nil {
+		return err
+	}
+	before := len(d.backups)
+	maps.DeleteFunc(d.backups, func(name string, _ json.RawMessage) bool { return !current[name].ours() })
+	d.unsaved = d.unsaved || len(d.backups) != before
+	_ = d.save() // The next pass tries again. Our servers work meanwhile.
+	return nil
+}
+
+func (d *serverDB) load() (err error) {
+	if d.backups == nil {
+		d.backups, err = d.read(backupsProperty)
+	}
+	return err
+}
+
+func (d *serverDB) save() error {
+	if !d.unsaved {
+		return nil
+	}
+	err := d.properties.SetGlobalProperty(backupsProperty, string(encode(d.backups)))
+	d.unsaved = err != nil
+	return err
+}
+
+// read parses a property that holds servers by name. A damaged one counts as empty, as it does
+// for the DICOMweb plugin.
+func (d *serverDB) read(property int) (map[string]json.RawMessage, error) {
+	text, err := d.properties.GlobalProperty(property)
+	if err != nil {
+		return nil, fmt.Errorf("read the DICOMweb servers in Orthanc's database: %w", err)
+	}
+	var servers map[string]json.RawMessage
+	if json.Unmarshal([]byte(text), &servers) != nil || servers == nil {
+		servers = map[string]json.RawMessage{}
+	}
+	return servers, nil
+}

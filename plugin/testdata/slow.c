@@ -1,0 +1,26 @@
+/* A plugin that takes its time over Orthanc's start. Between this project's plugin and the
+   DICOMweb plugin, it turns every race between the two into a certain order. */
+#include <orthanc/OrthancCPlugin.h>
+#include <unistd.h>
+
+static OrthancPluginContext *orthanc;
+
+/* The start also waits while a file named "hold-start" is in the working directory. */
+static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPluginResourceType type,
+                                       const char *id) {
+  if (change != OrthancPluginChangeType_OrthancStarted) return OrthancPluginErrorCode_Success;
+  OrthancPluginLogWarning(orthanc, "the slow plugin holds the start");
+  usleep(350 * 1000);
+  while (access("hold-start", F_OK) == 0) usleep(10 * 1000);
+  return OrthancPluginErrorCode_Success;
+}
+
+ORTHANC_PLUGINS_API int32_t OrthancPluginInitialize(OrthancPluginContext *context) {
+  orthanc = context;
+  OrthancPluginRegisterOnChangeCallback(context, onChange);
+  return 0;
+}
+
+ORTHANC_PLUGINS_API void OrthancPluginFinalize(void) {}
+ORTHANC_PLUGINS_API const char *OrthancPluginGetName(void) { return "slow"; }
+ORTHANC_PLUGINS_API const char *OrthancPluginGetVersion(void) { return "1"; }
