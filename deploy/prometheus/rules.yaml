@@ -87,8 +87,14 @@ groups:
           summary: "instances of the fleet {{ $labels.job }} do not see each other: one knows {{ $value }} members only"
           description: "Each part asks for tokens of its own. Open TCP and UDP of the gossip port between all instances."
 
+      # Only instances of the same version are compared, because a new default changes the
+      # fingerprint of an unchanged file. The "or" keeps instances whose version is not scraped.
       - alert: OrthancOAuthConfigurationsDiffer
-        expr: count by (job) (count by (job, fingerprint) (orthanc_oauth_config_fingerprint_info)) > 1
+        expr: |
+          max by (job) (count by (job, version) (group by (job, version, fingerprint) (
+            orthanc_oauth_config_fingerprint_info * ignoring (fingerprint, version, goversion) group_left (version) orthanc_oauth_build_info
+              or ignoring (version) orthanc_oauth_config_fingerprint_info
+          ))) > 1
         for: 30m
         labels: {severity: warning}
         annotations:

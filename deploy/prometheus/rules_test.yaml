@@ -181,3 +181,33 @@ tests:
             exp_annotations:
               summary: "the instances of o have 2 different configurations"
               description: "Compare what orthanc-oauth check prints on each. Secrets, names and addresses of an instance do not count."
+
+  - name: different fingerprints of different versions are no alert
+    interval: 1m
+    input_series:
+      - {series: 'orthanc_oauth_config_fingerprint_info{job="o", instance="a", fingerprint="x"}', values: '1x60'}
+      - {series: 'orthanc_oauth_build_info{job="o", instance="a", version="1.0.0", goversion="go1"}', values: '1x60'}
+      - {series: 'orthanc_oauth_config_fingerprint_info{job="o", instance="b", fingerprint="y"}', values: '1x60'}
+      - {series: 'orthanc_oauth_build_info{job="o", instance="b", version="1.1.0", goversion="go1"}', values: '1x60'}
+      - {series: 'orthanc_oauth_config_fingerprint_info{job="o", instance="c", fingerprint="y"}', values: '1x60'}
+      - {series: 'orthanc_oauth_build_info{job="o", instance="c", version="1.1.0", goversion="go2"}', values: '1x60'}
+    alert_rule_test:
+      - {eval_time: 45m, alertname: OrthancOAuthConfigurationsDiffer}
+
+  - name: different fingerprints of one version are an alert, also in a mixed fleet
+    interval: 1m
+    input_series:
+      - {series: 'orthanc_oauth_config_fingerprint_info{job="o", instance="a", fingerprint="x"}', values: '1x60'}
+      - {series: 'orthanc_oauth_build_info{job="o", instance="a", version="1.0.0", goversion="go1"}', values: '1x60'}
+      - {series: 'orthanc_oauth_config_fingerprint_info{job="o", instance="b", fingerprint="y"}', values: '1x60'}
+      - {series: 'orthanc_oauth_build_info{job="o", instance="b", version="1.1.0", goversion="go1"}', values: '1x60'}
+      - {series: 'orthanc_oauth_config_fingerprint_info{job="o", instance="c", fingerprint="z"}', values: '1x60'}
+      - {series: 'orthanc_oauth_build_info{job="o", instance="c", version="1.1.0", goversion="go2"}', values: '1x60'}
+    alert_rule_test:
+      - eval_time: 45m
+        alertname: OrthancOAuthConfigurationsDiffer
+        exp_alerts:
+          - exp_labels: {severity: warning, job: o}
+            exp_annotations:
+              summary: "the instances of o have 2 different configurations"
+              description: "Compare what orthanc-oauth check prints on each. Secrets, names and addresses of an instance do not count."

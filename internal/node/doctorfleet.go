@@ -68,13 +68,27 @@ func (s *gossipStorage) checkShared(ctx context.Context, servers []*server) (fou
 			continue // a moment after the start
 		}
 		for _, m := range s.Without(ctx, srv.source.Key()) {
-			found = append(found, doctor.Finding{
-				Name: "configuration", State: doctor.Wrong, Seen: fmt.Sprintf("member %s shares no token for server %s: its settings there are others", m.Name, srv.conf.Name),
-				Do: "configure server " + srv.conf.Name + " on both with the same TokenEndpoint, ClientId, client secret, Scope and Audience",
-			})
+			found = append(found, notSharing(m, srv.conf.Name, s.Cluster.Self().Meta.Version))
 		}
 	}
 	return found
+}
+
+// notSharing describes a member that shares no token for a server. The settings are blamed only
+// if the member runs the same version, because another version may read equal files differently.
+func notSharing(m cluster.Member, server, ownVersion string) doctor.Finding {
+	f := doctor.Finding{
+		Name: "configuration", State: doctor.Wrong,
+		Seen: fmt.Sprintf("member %s shares no token for server %s: it has different settings", m.Name, server),
+		Do:   "configure server " + server + " on both with the same TokenEndpoint, ClientId, client secret, Scope and Audience",
+	}
+	if m.Meta.Version != ownVersion {
+		f.State = doctor.Note
+		f.Seen = fmt.Sprintf("member %s shares no token for server %s; it runs version %s and this instance runs %s, so their settings are not compared",
+			m.Name, server, cmp.Or(m.Meta.Version, "unknown"), ownVersion)
+		f.Do = "upgrade both to the same version; if they still share no token, " + f.Do
+	}
+	return f
 }
 
 // checkPeers calls every address of Peers.

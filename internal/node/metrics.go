@@ -25,7 +25,7 @@ var (
 	tokenFailing = gauge("orthanc_oauth_token_failing", "1 while the last attempt to get a token has failed, else 0.", "server")
 	lastSuccess  = gauge("orthanc_oauth_last_success_timestamp_seconds", "When the DICOMweb server last gave an answer that was neither a refusal nor a fault, as Unix time; 0 for never.", "server")
 	archiveOK    = gauge("orthanc_oauth_archive_ok", "0 while a DICOMweb server refuses requests, does not answer, or stores no images, else 1.", "server")
-	configInfo   = gauge("orthanc_oauth_config_fingerprint_info", "1; the fingerprint is the same on all instances that are configured the same. Secrets are not in it.", "fingerprint")
+	configInfo   = gauge("orthanc_oauth_config_fingerprint_info", "1; the fingerprint is the same on all instances of one version that are configured the same. Secrets are not in it.", "fingerprint")
 	healthy      = gauge("orthanc_oauth_healthy", "1 while the status of this instance is healthy, 0 while it names reasons why not.")
 	buildInfo    = gauge("orthanc_oauth_build_info", "1; what this instance runs.", "version", "goversion")
 )

@@ -1,0 +1,35 @@
+package config
+
+import "testing"
+
+// Operators compare fingerprints across an upgrade, so an unchanged file must keep the value that
+// commit db827ff gives it. A new setting with a default breaks this test: leave that default out
+// of Fingerprint, and do not change the expected values.
+func TestFingerprint_IsThatOfTheLastRelease(t *testing.T) {
+	const (
+		archive = `"Url": "https://dicom.example.com/"`
+		client  = `"ClientId": "orthanc", "ClientSecret": "canary-0123456789-canary"`
+		server  = archive + `, "TokenEndpoint": "https://idp.example.com/token", ` + client
+		servers = `"Servers": {"pacs": {` + server + `}}`
+	)
+	for _, c := range []struct {
+		name, want, section string
+	}{
+		{name: "defaults", want: "e25dfc62", section: servers},
+		{name: "server list", want: "17a89ac7", section: `"Servers": [{"Name": "b", ` + server + `}, {"Name": "a", "Scope": "dicom", ` + server + `}]`},
+		{name: "gossip", want: "a8ab6290", section: servers + `, "CacheBackend": "gossip", "Gossip": {"Peers": ["b"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}`},
+		{name: "redis", want: "056d4c1a", section: servers + `, "CacheBackend": "redis", "Redis": {"Host": "redis.example.com"}`},
+		{name: "limits", want: "ff229b49", section: `"Resend": true, "Proxy": {"TimeoutSeconds": 90}, "Servers": {"pacs": {"Timeout": 30, "HttpHeaders": {"X-Site": "a"}, ` + server + `}}`},
+		{name: "azure", want: "1c54b637", section: `"Servers": {"pacs": {"Url": "https://w-d.dicom.azurehealthcareapis.com/v2/", "TenantId": "hospital.onmicrosoft.com", ` + client + `}}`},
+		{name: "managed identity", want: "c2e0fcc5", section: `"Servers": {"pacs": {"Url": "https://w-d.dicom.azurehealthcareapis.com/v2/", "ProviderType": "azuremanagedidentity"}}`},
+		{name: "smart", want: "a3308fd7", section: `"Servers": {"pacs": {` + archive + `, "FhirBase": "https://fhir.example.com/", "Scope": "system/*.rs", ` + client + `}}`},
+		{name: "file shared with a sidecar", want: "4484cd81", section: `"Listen": "127.0.0.1:8043", "Servers": {"pacs": {"Timeout": 30, ` + server + `}}`},
+	} {
+		conf, err := Parse([]byte(`{"DicomWebOAuth": {`+c.section+`}}`), Options{})
+		if err != nil {
+			t.Errorf("%s: %v", c.name, err)
+		} else if got := conf.Fingerprint(); got != c.want {
+			t.Errorf("%s: fingerprint %s, want %s", c.name, got, c.want)
+		}
+	}
+}
