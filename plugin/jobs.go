@@ -67,6 +67,8 @@ func (j job) asked(r rest) (ids []string) {
 	return ids
 }
 
+func (j job) wasCancelled() bool { return j.State == failure && j.ErrorCode == cancelled }
+
 func (j job) began() time.Time {
 	if at, err := time.Parse(orthancTime, j.CreationTime); err == nil {
 		return at

@@ -274,12 +274,12 @@ func (p *plugin) Close() {
 
 // shutDown begins the end and returns when the data path is closed.
 func (p *plugin) shutDown() {
+	p.unsent.BeginStop(p.life) // This precedes the drain, during which jobs end without events.
 	p.drain()
 	removal, cancel := context.WithTimeout(context.Background(), removeTimeout)
 	defer cancel()
 	p.deadline = time.Now().Add(closeTimeout)
 	p.stopping.Store(true)
-	p.unsent.ending.Store(time.Now().UnixNano())
 	close(p.unregister)
 	if p.unregistered != nil {
 		select { // bounded, because a call into Orthanc takes no context

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"orthanc-oauth/internal/admin"
 )
 
 // The pauses of what is sent again without being asked for.
@@ -26,9 +28,20 @@ type try struct {
 
 // waiting returns what has failed, the oldest failure first: studies that fail each time let
 // the others pass. What was for a server that is gone waits until it is configured again.
-func (u *unsent) waiting() []parcel {
+// Resources that a later job is sending at the moment are left out.
+func (u *unsent) waiting() (list []parcel) {
 	ours := u.ours()
-	list := slices.DeleteFunc(u.all(), func(p parcel) bool { return p.Failed.IsZero() || !slices.Contains(ours, p.Server) })
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	open := openDeliveriesOf(u.list)
+	for _, p := range u.list {
+		if p.Failed.IsZero() || !slices.Contains(ours, p.Server) {
+			continue
+		}
+		if p.Resources = open.notCovered(p); len(p.Resources) > 0 {
+			list = append(list, p)
+		}
+	}
 	slices.SortStableFunc(list, func(a, b parcel) int { return a.Failed.Compare(b.Failed) })
 	return list
 }
@@ -42,21 +55,25 @@ func (u *unsent) Waiting() (jobs []string) {
 }
 
 // Resend sends again what has failed: to one server, and by one job, unless these are "". It
-// returns the first error.
+// returns the first error, or admin.ErrUnknownJob if the named job is not waiting.
 func (u *unsent) Resend(server, job string) (sent int, first error) {
 	u.sending.Lock()
 	defer u.sending.Unlock()
 	defer u.keep()
-	for _, p := range u.waiting() {
-		if (server == "" || server == p.Server) && (job == "" || job == p.Job) {
-			began, err := u.send(p.Job)
-			if first = cmp.Or(first, err); began {
-				sent++
-			}
+	selected := slices.DeleteFunc(u.waiting(), func(p parcel) bool {
+		return server != "" && server != p.Server || job != "" && job != p.Job
+	})
+	for _, p := range selected {
+		began, err := u.send(p.Job)
+		if first = cmp.Or(first, err); began {
+			sent++
 		}
 	}
 	if sent == 0 && first == nil {
 		first = u.needs(tellsOfFailed)
+	}
+	if job != "" && len(selected) == 0 && first == nil {
+		first = admin.ErrUnknownJob
 	}
 	return sent, first
 }
@@ -74,7 +91,7 @@ func (u *unsent) again(now time.Time) {
 		busy[server] = now.Before(next.at)
 	}
 	for _, p := range u.list {
-		busy[p.Server] = busy[p.Server] || p.resent && p.Failed.IsZero()
+		busy[p.Server] = busy[p.Server] || p.resent && p.isOpen()
 	}
 	u.mu.Unlock()
 	for _, p := range u.waiting() {
@@ -97,12 +114,16 @@ func (u *unsent) send(job string) (began bool, err error) {
 	if u.ending.Load() != 0 {
 		return false, errors.New("orthanc is stopping")
 	}
+	u.dropIfCancelled(job)
 	var p parcel
-	u.with(job, func(listed *parcel) { p, p.Resources = *listed, slices.Clone(listed.Resources) })
-	if p.Job == "" {
-		return false, nil // a later job has taken it over
+	u.with(job, func(listed *parcel) { p, p.Resources = *listed, openDeliveriesOf(u.list).notCovered(*listed) })
+	if len(p.Resources) == 0 {
+		return false, nil // The job was cancelled, or a later job has taken it over.
 	}
 	next := parcel{Server: p.Server, Began: time.Now()}
+	if next.Began.Before(p.Began) { // The clock was set back; the new job must still count as the later one.
+		next.Began = p.Began
+	}
 	if next.Resources, err = u.there(p); err == nil && len(next.Resources) > 0 {
 		next.Job, err = u.submit(next)
 	}
@@ -110,13 +131,18 @@ func (u *unsent) send(job string) (began bool, err error) {
 		u.with(job, func(p *parcel) { u.failed(p, p.Refused) })
 		return false, fmt.Errorf("orthanc does not send to %q: %w", p.Server, err)
 	}
+	if next.Job == "" {
+		return false, nil // Everything has been deleted.
+	}
+	// The new job replaces the failed one at once, so that cancelling it ends the transfer for good.
 	u.with(job, func(*parcel) { // else the new job's events came before its name, and the list knows
-		if u.remove(job); next.Job != "" && u.index(next.Job) < 0 {
-			u.add(next)
+		u.take(next, next.Resources)
+		if u.index(next.Job) < 0 {
+			u.list = append(u.list, next)
 		}
 	})
 	u.with(next.Job, func(p *parcel) { p.resent = true })
-	return next.Job != "", nil
+	return true, nil
 }
 
 // with calls f, under the lock, if a job is listed.
@@ -139,7 +165,7 @@ func (u *unsent) there(p parcel) (ids []string, err error) {
 		ids = append(ids, one.ID)
 	}
 	deleted := slices.DeleteFunc(p.Resources, func(id string) bool { return slices.Contains(ids, id) })
-	u.with(p.Job, func(*parcel) { u.take(p, deleted) })
+	u.with(p.Job, func(*parcel) { u.take(parcel{Server: p.Server, Began: p.Began}, deleted) })
 	return ids, nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -123,8 +124,8 @@ func TestResend_AJobThatIsResubmittedDoesNotCount(t *testing.T) {
 }
 
 // Orthanc tells nobody that a job was cancelled while it waited.
-func TestResend_LeavesToPeopleWhatTheyHaveCancelled(t *testing.T) {
-	cancelled := strings.Replace(stow("Failure", "pacs", "b"), "{", `{"ErrorCode": 37, `, 1)
+func TestResend_ForgetsWhatUsersHaveCancelled(t *testing.T) {
+	cancelled := cancelledStow("pacs", "b")
 	for name, cancel := range map[string]func(story){
 		"while it ran":          func(s story) { s.job("2", cancelled) },
 		"while it waited":       func(s story) { s.o.set(func(o *fakeOrthanc) { o.job["2"] = cancelled }) },
@@ -133,13 +134,106 @@ func TestResend_LeavesToPeopleWhatTheyHaveCancelled(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			tellStory(t, nil, func(s story) {
 				s.fails("1", "pacs", "a")
+				s.job("ahead in the queue", stow("Pending", "pacs", "c"))
 				s.job("2", stow("Pending", "pacs", "b"))
 				cancel(s)
-				s.arrive(time.Hour, "a")
-				s.wait("2")
+				s.checksJobs()
+				s.waitAfterACrash("1", "ahead in the queue")
+				s.arrive(2*lateEventTimeout, "a")
+				s.wait()
+				s.u.with("2", func(*parcel) { s.Error("the cancelled job is still in memory") })
 			})
 		})
 	}
+}
+
+func cancelledStow(server string, studies ...string) string {
+	return strings.Replace(stow("Failure", server, studies...), "{", `{"ErrorCode": 37, `, 1)
+}
+
+// checksJobs gives Orthanc a job list that matches its jobs, and lets the plugin check it.
+func (s story) checksJobs() {
+	s.o.set(func(o *fakeOrthanc) { o.jobs = string(encode(slices.Collect(maps.Keys(o.job)))) })
+	time.Sleep(cancelCheckInterval)
+	synctest.Wait()
+	s.o.set(func(o *fakeOrthanc) { o.jobs = "" })
+}
+
+// waitAfterACrash checks which jobs a new process would find in the stored list.
+func (s story) waitAfterACrash(jobs ...string) {
+	s.Helper()
+	restarted := newFakeOrthanc()
+	s.o.set(func(o *fakeOrthanc) { restarted.kept = o.kept })
+	if u, _ := orthancSends(restarted); !slices.Equal(u.Waiting(), jobs) {
+		s.Errorf("after a crash %q wait, want %q", u.Waiting(), jobs)
+	}
+}
+
+func TestResend_ACancelLeavesEarlierJobsAsTheyWere(t *testing.T) {
+	tellStory(t, nil, func(s story) {
+		s.fails("1", "pacs", "a", "b")
+		s.job("2", stow("Running", "pacs", "a", "b", "c"))
+		s.wait()
+		s.waitAfterACrash("2")
+		s.job("2", cancelledStow("pacs", "a", "b", "c"))
+		s.wait("1")
+		s.job("3", stow("Running", "pacs", "a"))
+		s.arrive(time.Hour, "b")
+		s.job("3", cancelledStow("pacs", "a"))
+		if want := []string{"/dicom-web/servers/pacs/stow b", "/dicom-web/servers/pacs/stow a"}; !slices.Equal(s.o.sent, want) {
+			s.Errorf("sent %q, want %q", s.o.sent, want)
+		}
+	})
+}
+
+func TestResend_SkipsAJobThatWasResubmittedAndCancelled(t *testing.T) {
+	tellStory(t, nil, func(s story) {
+		s.fails("1", "pacs", "a")
+		s.o.set(func(o *fakeOrthanc) { o.job["1"] = cancelledStow("pacs", "a") })
+		s.arrive(time.Hour)
+		s.wait()
+	})
+}
+
+func TestResend_BelievesALateFailureOfAVanishedJob(t *testing.T) {
+	tellStory(t, nil, func(s story) {
+		s.job("1", stow("Running", "pacs", "a"))
+		s.o.set(func(o *fakeOrthanc) { clear(o.job) })
+		s.checksJobs()
+		s.u.Job("1", failure)
+		synctest.Wait()
+		s.waitAfterACrash("1")
+		s.arrive(time.Hour, "a")
+	})
+}
+
+func TestResend_KeepsAMissingJobWhileEventsAreLate(t *testing.T) {
+	tellStory(t, nil, func(s story) {
+		s.job("1", stow("Pending", "pacs", "a"))
+		s.job("2", stow("Pending", "pacs", "b"))
+		justFailed := `{"CompletionTime": "` + time.Now().UTC().Format(orthancTime) + `", `
+		s.o.set(func(o *fakeOrthanc) {
+			o.job = map[string]string{"2": strings.Replace(stow("Failure", "pacs", "b"), "{", justFailed, 1)}
+		})
+		s.checksJobs()
+		s.wait()
+		s.waitAfterACrash("1", "2")
+	})
+}
+
+// Commit db827ff wrote this format. Its second job was refused or cancelled, and its third was open.
+func TestResend_OpensAListOfTheLastRelease(t *testing.T) {
+	stored := func(o *fakeOrthanc) {
+		o.kept = `[{"job":"1","server":"pacs","resources":["a","b"],"began":"1999-01-01T00:00:01Z","failed":"1999-01-01T00:01:00Z","refused":false},` +
+			`{"job":"2","server":"pacs","resources":["c"],"began":"1999-01-01T00:00:02Z","failed":"1999-01-01T00:02:00Z","refused":true},` +
+			`{"job":"3","server":"pacs","resources":["d"],"began":"1999-01-01T00:00:03Z","failed":"0001-01-01T00:00:00Z","refused":false}]`
+	}
+	tellStory(t, stored, func(s story) {
+		const to = "/dicom-web/servers/pacs/stow "
+		if _, err := s.u.Resend("", ""); err != nil || !slices.Equal(s.o.sent, []string{to + "a,b", to + "c", to + "d"}) {
+			s.Errorf("sent %q, %v", s.o.sent, err)
+		}
+	})
 }
 
 func TestResend_NothingHoldsUpTheOthers(t *testing.T) {

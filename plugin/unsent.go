@@ -15,17 +15,53 @@ import (
 )
 
 // parcel is what one job was to send to one of our servers, and has not arrived. A later job
-// for the same resources takes them over.
+// for the same resources takes them over when it succeeds or fails. It does not take them earlier,
+// because cancelling the later job must leave the earlier one as it was.
 type parcel struct {
 	Job       string    `json:"job"`
 	Server    string    `json:"server"`
 	Resources []string  `json:"resources"` // by Orthanc's ids
 	Began     time.Time `json:"began"`
 	Failed    time.Time `json:"failed"`  // zero while the job is under way
-	Refused   bool      `json:"refused"` // for what is in it, or cancelled: only people send it again
+	Refused   bool      `json:"refused"` // for what is in it: only people send it again
 
 	resent bool // the job is this plugin's
 	spent  bool // the job has failed. If it is resubmitted, it skips what it had read, and may succeed
+
+	cancelledByStop bool      // The plugin, not a user, cancelled the job because Orthanc is stopping.
+	vanished        time.Time // When Orthanc was found to have forgotten the job without an event.
+}
+
+func (p parcel) isOpen() bool { return p.Failed.IsZero() && !p.hasVanished() }
+
+func (p parcel) hasVanished() bool { return !p.vanished.IsZero() }
+
+// delivery names one resource on its way to one server.
+type delivery struct{ server, resource string }
+
+// openDeliveries holds, for each delivery that open jobs are attempting, when the latest of them began.
+type openDeliveries map[delivery]time.Time
+
+func openDeliveriesOf(list []parcel) openDeliveries {
+	open := openDeliveries{}
+	for _, p := range list {
+		if !p.isOpen() || p.resent { // A resent job has already taken over its resources.
+			continue
+		}
+		for _, id := range p.Resources {
+			if d := (delivery{p.Server, id}); p.Began.After(open[d]) {
+				open[d] = p.Began
+			}
+		}
+	}
+	return open
+}
+
+// notCovered returns the resources of a parcel that no later open job is sending.
+func (open openDeliveries) notCovered(p parcel) []string {
+	return slices.DeleteFunc(slices.Clone(p.Resources), func(id string) bool {
+		return open[delivery{p.Server, id}].After(p.Began)
+	})
 }
 
 const (
@@ -84,18 +120,27 @@ func (u *unsent) Run(ctx context.Context, alone bool) {
 	}
 	began, tick := time.Now(), time.NewTicker(firstWait)
 	defer tick.Stop()
+	nextCancelCheck := began
 	for ctx.Err() == nil {
 		if alone && time.Since(began) >= firstWait { // by then the servers are registered
 			u.again(time.Now())
 		}
 		u.keep()
+		var cancelCheck <-chan time.Time
+		if len(u.openJobs()) > 0 {
+			cancelCheck = time.After(time.Until(nextCancelCheck))
+		}
 		select {
 		case <-ctx.Done():
 		case told := <-u.events:
 			u.look(told)
 			u.catchUp(ctx)
+		case <-cancelCheck:
+			start := time.Now()
+			u.checkOpenJobs(ctx)
+			nextCancelCheck = time.Now().Add(max(cancelCheckInterval, cancelCheckPauseFactor*time.Since(start)))
 		case <-tick.C:
-			u.findCancelled(ctx)
+			u.forgetVanished()
 		}
 	}
 }
@@ -107,16 +152,6 @@ func (u *unsent) catchUp(ctx context.Context) {
 		case told := <-u.events:
 			u.look(told)
 		default:
-			return
-		}
-	}
-}
-
-// findCancelled asks for the jobs whose turn has come: Orthanc does not tell of one that is
-// cancelled while it waits.
-func (u *unsent) findCancelled(ctx context.Context) {
-	for _, p := range u.all() {
-		if p.Failed.IsZero() && (ctx.Err() != nil || u.look(event{id: p.Job}) == pending) {
 			return
 		}
 	}
@@ -144,6 +179,7 @@ func (u *unsent) endJobs(ctx context.Context) {
 		ids = slices.DeleteFunc(ids, func(id string) bool {
 			state := u.look(event{id: id})
 			if state == pending {
+				u.with(id, func(p *parcel) { p.cancelledByStop = true })
 				_ = call(u.host, http.MethodPost, "/jobs/"+id+"/cancel", struct{}{}, nil) // the next look shows whether it had begun
 			}
 			return state != pending && state != running
@@ -172,48 +208,49 @@ func (u *unsent) look(told event) (state string) {
 		if len(asked) == 0 {
 			return ""
 		}
-		u.add(parcel{Job: told.id, Server: j.Content.Server, Resources: asked, Began: j.began()})
+		u.list = append(u.list, parcel{Job: told.id, Server: j.Content.Server, Resources: asked, Began: j.began()})
 	}
 	switch p := &u.list[u.index(told.id)]; {
+	case j.wasCancelled() && !p.cancelledByStop:
+		u.remove(told.id)
 	case p.spent:
 	case state == success:
 		delete(u.tries, p.Server)
 		u.take(*p, slices.Concat(append(slices.Collect(maps.Values(j.Content.Resources)), p.Resources)...))
 		u.remove(told.id)
-	case state != failure && state != "":
+	case state != failure:
 	case u.ending.Load() != 0 && (j.CompletionTime == "" || j.wasRunning(ending)):
 		// Our own stop has cut it: the next start takes it for failed.
+		p.vanished = time.Time{}
+	case told.state == "" && j.wasRunning(time.Now().Add(-failureEventGrace)):
 	default:
-		p.spent = state == failure // else it is gone without a word: cancelled, or its event is late
-		u.failed(p, !p.spent || j.ErrorCode == cancelled || u.final(p.Server, time.Now().Add(-justNow)))
+		p.spent, p.vanished = true, time.Time{}
+		failed := *p
+		u.failed(p, u.final(p.Server, time.Now().Add(-justNow)))
+		u.take(failed, failed.Resources)
 	}
 	return j.State
 }
 
-// The next five are called with mu held.
+// The next four are called with mu held.
 
 func (u *unsent) index(job string) int {
 	return slices.IndexFunc(u.list, func(p parcel) bool { return p.Job == job })
-}
-
-func (u *unsent) add(p parcel) {
-	u.take(p, p.Resources)
-	u.list = append(u.list, p)
 }
 
 func (u *unsent) remove(job string) {
 	u.list = slices.DeleteFunc(u.list, func(p parcel) bool { return p.Job == job })
 }
 
-// take takes resources out of a parcel and of those before it; a study may have grown before a
-// later one. An empty one stays while its job is under way, or its failure would list it anew.
+// take takes resources out of the other parcels that began before one; a study may have grown before
+// a later one. An empty one stays while its job is under way, or its failure would list it anew.
 func (u *unsent) take(by parcel, ids []string) {
 	taken := make(map[string]bool, len(ids))
 	for _, id := range ids {
 		taken[id] = true
 	}
 	for i, p := range u.list {
-		if p.Server == by.Server && !p.Began.After(by.Began) {
+		if p.Job != by.Job && p.Server == by.Server && !p.Began.After(by.Began) {
 			u.list[i].Resources = slices.DeleteFunc(p.Resources, func(id string) bool { return taken[id] })
 		}
 	}
@@ -229,17 +266,6 @@ func (u *unsent) failed(p *parcel, refused bool) {
 	if len(p.Resources) == 0 {
 		u.remove(p.Job)
 	}
-}
-
-// all returns the list as it is now, without the resources.
-func (u *unsent) all() []parcel {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	list := slices.Clone(u.list)
-	for i := range list {
-		list[i].Resources = nil
-	}
-	return list
 }
 
 // keep writes the list down if it has changed. What fails is tried again the next time.
@@ -274,12 +300,15 @@ func (u *unsent) recall() error {
 	if err = json.Unmarshal([]byte(cmp.Or(text, "[]")), &before); err != nil {
 		err = fmt.Errorf("the list in Orthanc's database is damaged: %w", err)
 	}
-	before = slices.DeleteFunc(before, func(p parcel) bool { return p.Job == "" || len(p.Resources) == 0 })
+	before = slices.DeleteFunc(before, func(p parcel) bool { return p.Job == "" })
+	open := openDeliveriesOf(before)
 	for i, p := range before {
+		before[i].Resources = open.notCovered(p)
 		if now := time.Now(); p.Failed.IsZero() || p.Failed.After(now) {
 			before[i].Failed = now
 		}
 	}
+	before = slices.DeleteFunc(before, func(p parcel) bool { return len(p.Resources) == 0 })
 	u.kept = string(encode(before))
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -292,9 +321,6 @@ func (u *unsent) recall() error {
 func (u *unsent) text() (text string, lost error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if len(u.list) > maxParcels {
-		lost = fmt.Errorf("the list has more than %d jobs", maxParcels)
-	}
 	failures := 0
 	for i, p := range slices.Backward(u.list) {
 		if !p.Failed.IsZero() {
@@ -303,5 +329,9 @@ func (u *unsent) text() (text string, lost error) {
 			}
 		}
 	}
-	return string(encode(u.list[:min(len(u.list), maxParcels)])), lost
+	stored := slices.DeleteFunc(slices.Clone(u.list), parcel.hasVanished)
+	if failures > maxParcels || len(stored) > maxParcels {
+		lost = fmt.Errorf("the list has more than %d jobs", maxParcels)
+	}
+	return string(encode(stored[:min(len(stored), maxParcels)])), lost
 }

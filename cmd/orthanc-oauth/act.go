@@ -51,11 +51,7 @@ func newActCommand(act, long, short, code string) *cobra.Command {
 			"  orthanc-oauth " + act + " archive --token-file admin.token http://127.0.0.1:8044 --json",
 		Args: needsServer,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			route := "servers/" + url.PathEscape(args[0]) + "/"
-			if act == "invalidate" {
-				return tell(cmd, opts, args[1:], invalidate(route), printActed)
-			}
-			return tell(cmd, opts, args[1:], post(route+act), printActed)
+			return tell(cmd, opts, args[1:], actOnServer(args[0], act), printActed)
 		},
 	}, actTime, code)
 }
@@ -90,6 +86,8 @@ func newResendCommand() *cobra.Command {
 		Short: "Send again what an archive did not get",
 		Long: `Resend has Orthanc send again what it could not send to SERVER, or to any server of the
 plugin, and what has not arrived since. Use it after an outage: Orthanc itself does not retry.
+Jobs that a user has cancelled are not sent. With SERVER, nothing is sent if the name is
+unknown, or if the instance is too old to select a server.
 
 The plugin remembers what has failed, also over a restart of Orthanc. It needs version 1.18
 of Orthanc's DICOMweb plugin, and does not send the HttpHeaders of a request again. A sidecar
@@ -97,13 +95,30 @@ does not know what Orthanc sends.`,
 		Example: `  orthanc-oauth resend
   orthanc-oauth resend archive --user admin --password-file pw http://orthanc-1:8042`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			route := "resend"
 			if len(args) > 0 && !strings.Contains(args[0], "://") {
-				route, args = route+"?server="+url.QueryEscape(args[0]), args[1:]
+				return tell(cmd, opts, args[1:], actOnServer(args[0], "resend"), printActed)
 			}
-			return tell(cmd, opts, args, post(route), printActed)
+			return tell(cmd, opts, args, post("resend"), printActed)
 		},
 	}, actTime, "0 if every instance has begun, or has nothing to send, else 1.")
+}
+
+// actOnServer returns the request that has an instance act on one server.
+//
+// Orthanc decodes a path and then resolves its dot segments, so escaping does not keep a name in
+// its place: "servers/../resend" would resend everything. No server can have such a name, so it is
+// reported as unknown without a request.
+func actOnServer(name, act string) question[acted] {
+	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, `/\`) {
+		return func(_ *instanceClient, _ context.Context, instance string) acted {
+			return acted{URL: instance, Error: "no server of this name is configured; orthanc-oauth servers lists them"}
+		}
+	}
+	route := "servers/" + url.PathEscape(name) + "/"
+	if act == "invalidate" {
+		return invalidate(route)
+	}
+	return post(route + act)
 }
 
 func post(route string) question[acted] {

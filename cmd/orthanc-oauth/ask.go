@@ -235,8 +235,15 @@ func (c *instanceClient) read(ctx context.Context, method, url string) ([]byte, 
 	}
 	defer res.Body.Close()
 	switch res.StatusCode {
-	case http.StatusOK, http.StatusServiceUnavailable: // an unhealthy instance explains itself
+	case http.StatusOK:
 		return io.ReadAll(io.LimitReader(res.Body, maxAnswer))
+	case http.StatusServiceUnavailable: // An unhealthy instance sends its status, a busy one an error.
+		body, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
+		var answer struct{ Data reply.ErrorBody }
+		if json.Unmarshal(body, &answer) == nil && answer.Data.ErrorCode != "" {
+			return nil, errorWithAdvice(answer.Data)
+		}
+		return body, err
 	case http.StatusBadRequest: // as Go's servers say it
 		return nil, fmt.Errorf("the instance answered %s; does it require https?", res.Status)
 	}
@@ -309,5 +316,9 @@ func notFound(body io.Reader) error {
 	if answer.Data.Message == admin.NoRoute {
 		return errors.New("the instance does not know this: it is a sidecar, or older than this command")
 	}
-	return errors.New(strings.Join(append([]string{answer.Data.Message}, answer.Data.Troubleshooting...), "; "))
+	return errorWithAdvice(answer.Data)
+}
+
+func errorWithAdvice(e reply.ErrorBody) error {
+	return errors.New(strings.Join(append([]string{e.Message}, e.Troubleshooting...), "; "))
 }

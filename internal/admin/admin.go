@@ -7,6 +7,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +41,9 @@ import (
 // configured.
 var ErrUnknownServer = errors.New("unknown server")
 
+// ErrUnknownJob is what Config.Resend returns for a job that is not waiting to be resent.
+var ErrUnknownJob = errors.New("unknown job")
+
 // Config says what the admin routes show. A nil function's route is absent.
 type Config struct {
 	Version string
@@ -62,6 +66,9 @@ type Config struct {
 	Operators *Operators
 	// Limit, if not nil, returns how long a POST has to wait; see NewLimit.
 	Limit func(*http.Request) time.Duration
+	// MaxWaiters is how many of the host's HTTP threads may wait in all routes together. It is 0
+	// if the host has no fixed pool of threads.
+	MaxWaiters int
 
 	Metrics *reply.Metrics
 	Log     *slog.Logger
@@ -85,6 +92,7 @@ type admin struct {
 	over    rate.Sometimes   // says that RateLimitRequests is reached
 	unsaid  atomic.Int64     // times that it was, since a line said so
 	refused httpauth.Refusals
+	threads *threadBudget // It is nil if the host has no fixed pool of threads.
 }
 
 // route is what one path does.
@@ -93,11 +101,12 @@ type route struct {
 	method   string        // GET (then HEAD too) or POST
 	open     bool          // without credentials
 	seats    chan struct{} // taken by callers who wait; nil if it only tells what is known
+	remote   bool          // The route waits for a provider or an archive.
 	serve    http.HandlerFunc
 }
 
 // maxSeats is how many callers may wait for what one route does. A provider or an archive
-// that hangs lets them wait for up to 15 s, each with one of Orthanc's 50 threads.
+// that hangs lets them wait for up to 15 s. In the plugin, threadBudget limits them further.
 const maxSeats = 8
 
 // New returns the handler of the admin routes: /dicomweb-oauth/... and its
@@ -110,9 +119,29 @@ func New(cfg Config) http.Handler {
 		cfg.Metrics, _ = reply.NewMetrics(nil)
 	}
 	a := &admin{cfg: cfg, over: rate.Sometimes{Interval: time.Minute}}
+	if cfg.MaxWaiters > 0 {
+		a.threads = newThreadBudget(cfg.MaxWaiters)
+	}
 	a.routes = a.table()
 	return a
 }
+
+// Routes lists the routes of a handler that New has returned, in the form
+// "POST /dicomweb-oauth/servers/{name}/test". Tests use it to find routes that they do not cover.
+func Routes(handler http.Handler) (all []string) {
+	placeholders := strings.NewReplacer("servers/*", "servers/{name}", "jobs/*", "jobs/{id}")
+	for path, r := range handler.(*admin).routes {
+		all = append(all, r.method+" "+root+placeholders.Replace(path))
+		if hasAlias(path) {
+			all = append(all, r.method+" "+aliasRoot+path)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// hasAlias reports whether a route is also served below aliasRoot.
+func hasAlias(path string) bool { return path == "status" || path == "metrics" }
 
 // table returns the routes that the configuration has functions for.
 func (a *admin) table() map[string]route {
@@ -128,6 +157,10 @@ func (a *admin) table() map[string]route {
 	acts := func(method, endpoint string, serve http.HandlerFunc) route {
 		return route{endpoint: endpoint, method: method, seats: make(chan struct{}, maxSeats), serve: serve}
 	}
+	remote := func(r route) route {
+		r.remote = true
+		return r
+	}
 	add(true, "live", route{endpoint: "live", method: http.MethodGet, open: true, serve: a.live})
 	add(cfg.Status != nil, "status", tells("status", a.status))
 	add(cfg.Servers != nil, "servers", tells("servers", a.servers))
@@ -138,13 +171,15 @@ func (a *admin) table() map[string]route {
 		DisableCompression: true, // Orthanc's callback answers are buffered anyway
 		ErrorHandling:      promhttp.ContinueOnError,
 	}).ServeHTTP))
-	add(cfg.Doctor != nil, "doctor", acts(http.MethodGet, "doctor", a.doctor))
+	add(cfg.Doctor != nil, "doctor", remote(acts(http.MethodGet, "doctor", a.doctor)))
 	add(cfg.ClearCache != nil, "cache/clear", acts(http.MethodPost, "clear", a.clear))
 	add(cfg.Reload != nil, "reload", acts(http.MethodPost, "reload", a.reload))
 	add(cfg.Resend != nil, "resend", acts(http.MethodPost, "resend", a.resend))
-	add(cfg.Test != nil, "servers/*/test", acts(http.MethodPost, "test", a.act(a.testBoth)))
-	add(cfg.Test != nil, "servers/*/token", acts(http.MethodPost, "token", a.act(cfg.Test)))
-	add(cfg.Invalidate != nil, "servers/*/invalidate", acts(http.MethodPost, "invalidate", a.act(cfg.Invalidate)))
+	add(cfg.Resend != nil, "servers/*/resend", acts(http.MethodPost, "resend", a.resend))
+	add(cfg.Resend != nil, "jobs/*/resend", acts(http.MethodPost, "resend", a.resend))
+	add(cfg.Test != nil, "servers/*/test", remote(acts(http.MethodPost, "test", a.act(a.testBoth))))
+	add(cfg.Test != nil, "servers/*/token", remote(acts(http.MethodPost, "token", a.act(cfg.Test))))
+	add(cfg.Invalidate != nil, "servers/*/invalidate", remote(acts(http.MethodPost, "invalidate", a.act(cfg.Invalidate))))
 	add(cfg.Servers != nil, "ui", tells("ui", redirect("ui/index.html")))
 	add(cfg.Servers != nil, "ui/ui/index.html", tells("ui", redirect("../index.html")))
 	for _, file := range page.Files() {
@@ -193,7 +228,7 @@ func (a *admin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		a.cfg.Metrics.Count(r.Method, endpoint, rec.Status, time.Since(start))
 	}()
-	found, name, ok := a.find(r.URL)
+	found, selected, ok := a.find(r.URL)
 	if !ok {
 		a.fail(rec, "", a.noRoute())
 		return
@@ -208,20 +243,19 @@ func (a *admin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if found.seats != nil {
-		select {
-		case found.seats <- struct{}{}:
-			defer func() { <-found.seats }()
-		default:
+		if !a.startWaiting(found) {
 			a.fail(rec, "", crowded())
 			return
 		}
+		defer a.stopWaiting(found)
 	}
 	if r.Method == http.MethodPost {
 		id := requestid.Of(r.Header.Get(requestid.Header)) // in the log of all that follows from it
 		r = r.WithContext(requestid.With(r.Context(), &id))
-		defer func() { a.account(r, endpoint, name, rec.Status) }()
+		defer func() { a.account(r, endpoint, selected.server, rec.Status) }()
 	}
-	r.SetPathValue("server", name)
+	r.SetPathValue("server", selected.server)
+	r.SetPathValue("job", selected.job)
 	if r.Method == http.MethodHead {
 		found.serve(headOnly{rec}, r)
 		return
@@ -229,19 +263,50 @@ func (a *admin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	found.serve(rec, r)
 }
 
-// find returns the route of a path and the server named in it.
-func (a *admin) find(u *url.URL) (found route, name string, ok bool) {
+// startWaiting reports whether one more caller may wait for a route. If so, the caller must
+// call stopWaiting.
+func (a *admin) startWaiting(r route) bool {
+	select {
+	case r.seats <- struct{}{}:
+	default:
+		return false
+	}
+	if a.threads != nil && !a.threads.tryAcquire(!r.remote) {
+		<-r.seats
+		return false
+	}
+	return true
+}
+
+func (a *admin) stopWaiting(r route) {
+	if a.threads != nil {
+		a.threads.release()
+	}
+	<-r.seats
+}
+
+// selection is the server or the job that a path names. A POST route must take its arguments
+// from the path, because Orthanc drops the query string of every request except GET.
+type selection struct{ server, job string }
+
+// find returns the route of a path and what the path selects.
+func (a *admin) find(u *url.URL) (found route, selected selection, ok bool) {
 	path, below := strings.CutPrefix(u.EscapedPath(), root)
 	if !below {
 		path, below = strings.CutPrefix(path, aliasRoot)
-		below = below && (path == "status" || path == "metrics")
+		below = below && hasAlias(path)
 	}
-	if parts := strings.Split(path, "/"); len(parts) == 3 && parts[0] == "servers" {
-		name, _ = url.PathUnescape(parts[1]) // "" if it cannot be read
-		path, below = "servers/*/"+parts[2], below && name != ""
+	if parts := strings.Split(path, "/"); len(parts) == 3 && (parts[0] == "servers" || parts[0] == "jobs") {
+		name, _ := url.PathUnescape(parts[1]) // "" if it cannot be read
+		path, below = parts[0]+"/*/"+parts[2], below && name != ""
+		if parts[0] == "servers" {
+			selected.server = name
+		} else {
+			selected.job = name
+		}
 	}
 	found, ok = a.routes[path]
-	return found, name, ok && below
+	return found, selected, ok && below
 }
 
 // admit applies the rules every route shares.
@@ -366,10 +431,15 @@ func (a *admin) clear(w http.ResponseWriter, r *http.Request) {
 	a.ok(w, map[string]string{"status": "cleared"})
 }
 
+// resend serves the routes for one server, for one job and for everything. If a host passes a
+// query string on, it narrows the selection too: ignoring it would send more than was asked for.
 func (a *admin) resend(w http.ResponseWriter, r *http.Request) {
-	which := r.URL.Query()
-	sent, err := a.cfg.Resend(which.Get("server"), which.Get("job"))
-	if err != nil && !errors.Is(err, ErrUnknownServer) {
+	argument := func(name string) string { return cmp.Or(r.PathValue(name), r.URL.Query().Get(name)) }
+	sent, err := a.cfg.Resend(argument("server"), argument("job"))
+	if errors.Is(err, ErrUnknownJob) {
+		err = trouble.Own(http.StatusNotFound, trouble.CodeRequest, "no job with this id is waiting to be resent",
+			"check the id with orthanc-oauth failures; a job that was cancelled or already resent is no longer waiting")
+	} else if err != nil && !errors.Is(err, ErrUnknownServer) {
 		err = &trouble.Trouble{Code: trouble.CodeInternal, Message: err.Error(), Do: []string{"check that Orthanc's DICOMweb plugin runs, and repeat this"}}
 	}
 	a.answer(w, Resent{"resent", fmt.Sprintf("transfers that are sent again: %d", sent), sent}, err)

@@ -29,7 +29,7 @@ func TestAPI_EachRouteOfThePageExists(t *testing.T) {
 		c.Operators = operators(t)
 	})
 	for _, row := range rows {
-		if w := ask(t, h, row[1], strings.ReplaceAll(row[2], "{name}", "my%20pacs"), "", "Authorization", "Bearer "+adminToken); w.Code != http.StatusOK && w.Code != http.StatusTemporaryRedirect {
+		if w := ask(t, h, row[1], strings.NewReplacer("{name}", "my%20pacs", "{id}", "7f2d").Replace(row[2]), "", "Authorization", "Bearer "+adminToken); w.Code != http.StatusOK && w.Code != http.StatusTemporaryRedirect {
 			t.Errorf("%s %s: %d", row[1], row[2], w.Code)
 		}
 	}

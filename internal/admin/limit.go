@@ -12,7 +12,9 @@ import (
 )
 
 func crowded() *trouble.Trouble {
-	f := trouble.Own(http.StatusServiceUnavailable, trouble.CodeRequest, "others wait for this already", "ask again when they have their answer")
+	f := trouble.Own(http.StatusServiceUnavailable, trouble.CodeRequest,
+		"too many admin requests are already waiting for a result",
+		"try again in a few seconds; if a monitor polls this route, let it poll "+root+"status, which never waits")
 	f.RetryAfter = 5 * time.Second
 	return f
 }

@@ -28,6 +28,7 @@ func (n *Node) routes(conf *config.Config, metrics *reply.Metrics) http.Handler 
 	}
 	if n.cfg.Unsent != nil {
 		routes.Resend = n.resend
+		routes.MaxWaiters = 10 // A fifth of Orthanc's default number of HTTP threads.
 	}
 	if n.cfg.Reread != nil {
 		routes.Reload = n.reload

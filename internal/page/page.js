@@ -315,7 +315,7 @@ id('leave').addEventListener('click', () => ask('ui/leave', 'POST').catch(() => 
 id('resend').addEventListener('click', (event) => resend(event.target, id('resent'), 'resend'));
 id('failures').addEventListener('click', (event) => {
   const button = event.target.closest('button'), row = event.target.closest('tr');
-  if (button) resend(button, row.querySelector('[data-is="result"]'), 'resend?job=' + encodeURIComponent(row.job));
+  if (button) resend(button, row.querySelector('[data-is="result"]'), 'jobs/' + encodeURIComponent(row.job) + '/resend');
 });
 id('servers').addEventListener('click', (event) => {
   const button = event.target.closest('button');

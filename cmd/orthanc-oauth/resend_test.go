@@ -1,0 +1,81 @@
+package main
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"orthanc-oauth/internal/admin"
+	"orthanc-oauth/internal/reply"
+	"orthanc-oauth/internal/trouble"
+)
+
+// instanceWithoutSelection behaves like a plugin of version 1.0.0 inside Orthanc: it has only the
+// route that resends everything, and it sees a path decoded, cleaned and without the query.
+func instanceWithoutSelection(t *testing.T) (url string, paths func() []string) {
+	t.Helper()
+	var mu sync.Mutex
+	var seen []string
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		route := path.Clean(strings.ReplaceAll(r.URL.Path, `\`, "/"))
+		seen = append(seen, route)
+		if route == "/dicomweb-oauth/resend" {
+			reply.JSON(w, "1.0.0", http.StatusOK, admin.Resent{Status: "resent", Summary: "everything was sent"})
+			return
+		}
+		reply.Fail(w, "1.0.0", "", trouble.Own(http.StatusNotFound, trouble.CodeRequest, admin.NoRoute, "see the status"))
+	}))
+	t.Cleanup(s.Close)
+	return s.URL, func() []string {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(seen)
+	}
+}
+
+func TestResend_WithAServerNeverResendsEverything(t *testing.T) {
+	for _, name := range []string{"archive", "my pacs", "100%", "a?b#c", "Röntgen"} {
+		instance, paths := instanceWithoutSelection(t)
+		got := command(t, "", "resend", name, instance)
+		if got.code != exitFailed || !strings.Contains(got.out, "older than this command") ||
+			!slices.Equal(paths(), []string{"/dicomweb-oauth/servers/" + name + "/resend"}) {
+			t.Errorf("resend %q requested %q: %+v", name, paths(), got)
+		}
+	}
+}
+
+func TestResend_WithoutAServerResendsEverything(t *testing.T) {
+	instance, _ := instanceWithoutSelection(t)
+	if got := command(t, "", "resend", instance); got.code != exitOK || !strings.Contains(got.out, "everything was sent") {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestServerCommands_RejectNamesThatWouldChangeTheRoute(t *testing.T) {
+	instance, paths := instanceWithoutSelection(t)
+	for _, act := range []string{"resend", "test", "invalidate"} {
+		for _, name := range []string{"", "..", "a/../..", `a\..\..`, "a/../pacs"} {
+			got := command(t, "", act, name, instance)
+			if got.code != exitFailed || !strings.Contains(got.out, "no server of this name") || len(paths()) > 0 {
+				t.Fatalf("%s %q requested %q: %+v", act, name, paths(), got)
+			}
+		}
+	}
+}
+
+// An unhealthy instance answers 503 with a valid status. An error with that code is not a report.
+func TestDoctor_SaysThatTheInstanceIsBusy(t *testing.T) {
+	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		reply.Fail(w, "1.1.0", "", trouble.Own(http.StatusServiceUnavailable, trouble.CodeRequest, "too many callers", "try again"))
+	}))
+	defer busy.Close()
+	if got := command(t, "", "doctor", busy.URL); got.code != exitFailed || !strings.Contains(got.out, "too many callers; try again") {
+		t.Errorf("%+v", got)
+	}
+}
