@@ -96,11 +96,39 @@ func (s *Server) checkProof(c *checker, at place) {
 // Asserter returns what makes the client's assertions, nil where it sends none. It
 // reads the files again. Supported are the algorithms that the provider says it takes.
 func (s *Server) Asserter(clientSecret Secret, read func(name string, limit int64) ([]byte, error), supported ...string) (Asserter, error) {
-	p := s.Proof
-	cfg := assertion.Config{
-		ClientID: s.ClientID, KeyID: p.KeyID, Algorithm: p.Algorithm, Supported: supported, Audience: p.Audience,
-		SMART: s.Discovery == ByFHIR || s.Discovery == BySMART, ADFS: isADFS(s.TokenEndpoint),
+	return s.asserter(assertion.Config{Supported: supported, SMART: s.isSMART(), ADFS: isADFS(s.TokenEndpoint)}, clientSecret, read)
+}
+
+func (s *Server) isSMART() bool { return s.Discovery == ByFHIR || s.Discovery == BySMART }
+
+// Asserters returns the result of Asserter, and a fallback that signs as version 1.0.0 did,
+// without the rules for SMART and AD FS. The fallback is nil if those rules change nothing.
+func (s *Server) Asserters(clientSecret Secret, read func(name string, limit int64) ([]byte, error), supported ...string) (first, fallback Asserter, err error) {
+	first, err = s.Asserter(clientSecret, read, supported...)
+	if err != nil || s.AuthStyle != styleKey || !s.isSMART() && !isADFS(s.TokenEndpoint) {
+		return first, nil, err
 	}
+	if fallback, err = s.asserter(assertion.Config{Supported: supported}, clientSecret, read); err != nil {
+		return nil, nil, err
+	}
+	if assertionHeader(first) == assertionHeader(fallback) {
+		return first, nil, nil
+	}
+	return first, fallback, nil
+}
+
+// assertionHeader returns the encoded JOSE header of an Asserter's assertions, which names the
+// algorithm and the key. It is empty if signing fails; the token request reports that.
+func assertionHeader(by Asserter) string {
+	signed, _ := by.Assertion("", time.Now())
+	header, _, _ := strings.Cut(signed.Reveal(), ".")
+	return header
+}
+
+// asserter completes cfg, which describes the provider, with the client's settings and files.
+func (s *Server) asserter(cfg assertion.Config, clientSecret Secret, read func(name string, limit int64) ([]byte, error)) (Asserter, error) {
+	p := s.Proof
+	cfg.ClientID, cfg.KeyID, cfg.Algorithm, cfg.Audience = s.ClientID, p.KeyID, p.Algorithm, p.Audience
 	if p.Audience == theIssuer {
 		cfg.Issuer = s.TokenEndpoint
 	}

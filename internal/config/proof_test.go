@@ -124,3 +124,30 @@ func TestServers_WhatIsLeftOverIsNamed(t *testing.T) {
 		}
 	}
 }
+
+// Version 1.0.0 named a certificate by SHA-256 and signed with PS256 at AD FS, too.
+func TestAsserters_FallBackOnlyIfTheFormHasChanged(t *testing.T) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	certificate, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	plain := string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}))
+	certified := plain + string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}))
+	for _, c := range []struct {
+		path, key string
+		fallsBack bool
+	}{{"/adfs/oauth2/token", certified, true}, {"/adfs/oauth2/token", plain, false}, {"/token", certified, false}} {
+		s := Server{ClientID: "orthanc", TokenEndpoint: "https://idp.example.com" + c.path, AuthStyle: styleKey, Proof: Proof{KeyFile: writeFile(t, "key.pem", c.key)}}
+		if _, fallback, err := s.Asserters(Secret{}, new(regular.Reader).Read); err != nil || (fallback != nil) != c.fallsBack {
+			t.Errorf("%s, with certificate %v: fallback %v, %v", c.path, c.key == certified, fallback, err)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package provider
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"sync/atomic"
@@ -31,13 +32,46 @@ func presents(t *http.Transport) bool {
 	return c != nil && (len(c.Certificates) > 0 || c.GetClientCertificate != nil)
 }
 
+// fetchWithAssertion obtains a token for a client that signs. It repeats a refused request
+// once if the assertion was dated by a wrong clock, and once with the other form of the
+// assertion, so it sends at most three requests.
+func (c *ClientCredentials) fetchWithAssertion(ctx context.Context) (Response, error) {
+	useFallback := c.fallbackWorked.Load()
+	mayRedate, maySwitch := true, c.cfg.FallbackAssertion != nil
+	var told *Error
+	for requests := 1; ; requests++ {
+		by := c.cfg.Assertion
+		if useFallback {
+			by = c.cfg.FallbackAssertion
+		}
+		r, refused := c.request(ctx, c.cfg.AuthStyle, by)
+		if refused == nil {
+			c.fallbackWorked.Store(useFallback)
+			r.Requests = requests
+			return r, nil
+		}
+		told = saysMore(told, refused)
+		told.Requests = requests
+		switch {
+		case !otherStyleMayWork(refused) || !timeLeft(ctx):
+			return Response{}, told
+		case refused.misdated && mayRedate:
+			mayRedate = false
+		case refused.OAuthError == "invalid_client" && maySwitch:
+			maySwitch, useFallback = false, !useFallback
+		default:
+			return Response{}, told
+		}
+	}
+}
+
 // assert returns a new assertion, or "" where the style has none. A failure is this
 // node's own: others may have what it lacks.
-func (c *ClientCredentials) assert(style AuthStyle) (string, *Error) {
+func (c *ClientCredentials) assert(style AuthStyle, by Asserter) (string, *Error) {
 	if !style.asserts() && style != AuthAssertionFile {
 		return "", nil
 	}
-	text, err := c.cfg.Assertion.Assertion(c.cfg.TokenEndpoint, c.at.clock.now())
+	text, err := by.Assertion(c.cfg.TokenEndpoint, c.at.clock.now())
 	if err != nil {
 		return "", &Error{Code: CodeConfigInvalid, Reach: Unreachable, Hint: hintNoAssertion, Err: err}
 	}

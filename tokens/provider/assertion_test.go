@@ -209,3 +209,21 @@ func TestFetch_ACertificateIsEnough(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// rejected makes assertions that punctual never accepts.
+type rejected struct{}
+
+func (rejected) Assertion(string, time.Time) (Secret, error) { return NewSecret("a.b.c"), nil }
+
+func TestFetch_AWrongClockDoesNotUseUpTheFallback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var forms []url.Values
+		client := asserting(t, rejected{}, punctual(10*time.Minute, &forms))
+		client.cfg.FallbackAssertion = new(stamps)
+		for _, want := range []int{3, 1} {
+			if r, err := client.Fetch(t.Context()); err != nil || r.Requests != want {
+				t.Errorf("%d requests, want %d: %v", r.Requests, want, err)
+			}
+		}
+	})
+}

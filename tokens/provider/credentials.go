@@ -44,6 +44,11 @@ type Config struct {
 	AssumedLifetime time.Duration // DefaultAssumedLifetime when 0
 	Timeout         time.Duration // DefaultTimeout when 0
 
+	// FallbackAssertion, if set, makes another form of the client's assertion, such as one
+	// without a key ID. If the provider answers one form with invalid_client, the other is
+	// tried once, and the form that works is used first from then on.
+	FallbackAssertion Asserter
+
 	// Transport is how the endpoint is reached; http.DefaultTransport when nil. Of an
 	// *http.Transport the settings are used: TLS, proxy, dialer. Its connections are
 	// not, since each request has one of its own. Any other RoundTripper has to bound
@@ -77,6 +82,8 @@ type ClientCredentials struct {
 	at   *Endpoint
 	// worked is the style that an answer proved right; auto only.
 	worked atomic.Pointer[AuthStyle]
+	// fallbackWorked is set if the last token was granted for Config.FallbackAssertion.
+	fallbackWorked atomic.Bool
 }
 
 // NewClientCredentials validates cfg. It sends nothing.
@@ -126,16 +133,19 @@ func (c *ClientCredentials) Format(f fmt.State, verb rune) { c.cfg.Format(f, ver
 func (c *ClientCredentials) Fetch(ctx context.Context) (Response, error) {
 	ctx, cancel := within(ctx, c.cfg.Timeout)
 	defer cancel()
+	if c.cfg.AuthStyle.asserts() {
+		return c.fetchWithAssertion(ctx)
+	}
 	var told *Error
 	for n, style := range c.styles() {
-		r, refused := c.request(ctx, style)
+		r, refused := c.request(ctx, style, c.cfg.Assertion)
 		if refused == nil {
 			r.Requests = n + 1
 			return c.granted(style, r), nil
 		}
 		told = saysMore(told, refused)
 		told.Requests = n + 1
-		if !otherStyleMayWork(refused) || style.asserts() && !refused.misdated || !timeLeft(ctx) {
+		if !otherStyleMayWork(refused) || !timeLeft(ctx) {
 			break
 		}
 	}
@@ -149,7 +159,7 @@ func (c *ClientCredentials) Fetch(ctx context.Context) (Response, error) {
 // CONNECT, the TLS handshake, 30 s in all. A failure is an *Error that is Unreachable,
 // and so is an assertion that cannot be made.
 func (c *ClientCredentials) Probe(ctx context.Context) error {
-	if _, e := c.assert(c.cfg.AuthStyle); e != nil {
+	if _, e := c.assert(c.cfg.AuthStyle, c.cfg.Assertion); e != nil {
 		return e
 	}
 	return c.at.Probe(ctx)
@@ -169,8 +179,8 @@ func (c *ClientCredentials) granted(style AuthStyle, r Response) Response {
 }
 
 // request sends one request and reads its answer.
-func (c *ClientCredentials) request(ctx context.Context, style AuthStyle) (Response, *Error) {
-	assertion, e := c.assert(style)
+func (c *ClientCredentials) request(ctx context.Context, style AuthStyle, by Asserter) (Response, *Error) {
+	assertion, e := c.assert(style, by)
 	if e != nil {
 		return Response{}, e
 	}

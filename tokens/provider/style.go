@@ -60,9 +60,7 @@ func formEncoded(cfg Config) (id, secret string) {
 // all that make a difference. Five of ten providers do not decode Basic; most of
 // them take the form, which needs no second encoding, so that comes before.
 func (c *ClientCredentials) styles() []AuthStyle {
-	if s := c.cfg.AuthStyle; s.asserts() {
-		return []AuthStyle{s, s} // again where the first was dated by a wrong clock
-	} else if s != AuthAuto {
+	if s := c.cfg.AuthStyle; s != AuthAuto {
 		return []AuthStyle{s}
 	}
 	if s := c.worked.Load(); s != nil {
