@@ -78,6 +78,9 @@ func readDocument(c *checker, doc *document) *Config {
 			warnOrthanc(c, cfg, doc.root)
 		}
 	}
+	if len(c.errs) == 0 {
+		warnProxyVariables(c, cfg)
+	}
 	c.warnExposed()
 	cfg.Warnings, cfg.Degraded, cfg.Obeyed, cfg.Files = c.warnings, c.degraded, c.obeyed, c.opts.Files
 	return cfg

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -34,6 +35,7 @@ type Way struct {
 func (w Way) Reach(ctx context.Context) []Finding {
 	defer w.Transport.CloseIdleConnections()
 	t := &traced{}
+	ctx, attempt := netname.WithProxyAttempt(ctx)
 	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, t.hooks()), http.MethodHead, w.URL, nil)
 	if err != nil {
 		return []Finding{w.wrong("connection", "the address cannot be read", "correct "+w.Key)}
@@ -47,9 +49,15 @@ func (w Way) Reach(ctx context.Context) []Finding {
 	sent := time.Now()
 	resp, err := w.Transport.RoundTrip(req)
 	if err != nil {
-		return w.failed(u, t, err)
+		found := w.failed(u, t, err)
+		if ambiguous, ok := errors.AsType[*netname.AmbiguousProxyError](attempt.Explain(err)); ok {
+			failure := &found[len(found)-1]
+			failure.Do = ambiguous.Hint + "; " + failure.Do
+		}
+		return found
 	}
 	defer resp.Body.Close()
+	attempt.Answered(resp)
 	found := []Finding{{w.Whose + " connection", Right, u.Host + " answers" + t.where(u) + through, ""}}
 	if seen, do := netname.Trouble(t.slowDNS(), w.Key); seen != "" {
 		found = append(found, Finding{w.Whose + " name", Note, seen, do})
@@ -202,7 +210,8 @@ func (t *traced) hooks() *httptrace.ClientTrace {
 			if err == nil {
 				t.mu.Lock()
 				defer t.mu.Unlock()
-				t.connected = append(t.connected, addr)
+				// The choice of a route may connect to the same address as the request.
+				t.connected = slices.Compact(append(t.connected, addr))
 			}
 		},
 	}

@@ -1,7 +1,8 @@
 // Package netname compares the names by which hosts are called: the origins of
 // URLs and what stays on this machine. It finds the proxy that leads to a host, whose
-// name is no URL: it has a user and a password. A Book looks names up, and Trouble says why
-// one leads nowhere.
+// name is no URL: it has a user and a password. A ProxySelector falls back to another route if
+// the proxy variables are ambiguous. A Book looks names up, and Trouble says why one leads
+// nowhere.
 //
 // It imports only the standard library, so that every package may use it.
 package netname

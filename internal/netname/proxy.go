@@ -27,26 +27,31 @@ var proxyVariables = map[string][]string{
 // which is Orthanc's HttpProxy, or the environment's where that is empty, unless no_proxy
 // exempts the host. This machine's own addresses are always exempt.
 func ProxyFor(u *url.URL, configured string) (*url.URL, error) {
+	r := currentRoute(u, configured, os.Getenv)
+	return r.proxy, r.err
+}
+
+func currentRoute(u *url.URL, configured string, getenv func(string) string) route {
 	name, text := "HttpProxy", configured
 	if text == "" {
-		name, text = firstSet(proxyVariables[u.Scheme]...)
+		name, text = firstSet(getenv, proxyVariables[u.Scheme]...)
 	}
 	if text == "" || IsLoopback(u.Hostname()) {
-		return nil, nil //nolint:nilnil // as http.Transport wants it
+		return route{}
 	}
-	if _, list := firstSet("no_proxy", "NO_PROXY"); exempts(list, u) {
-		return nil, nil //nolint:nilnil // as above
+	if _, list := firstSet(getenv, "no_proxy", "NO_PROXY"); exempts(list, u) {
+		return route{variable: name, exempt: true}
 	}
 	proxy, err := ParseProxy(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s %w", name, err)
+		return route{variable: name, err: fmt.Errorf("%s %w", name, err)}
 	}
-	return proxy, nil
+	return route{proxy: proxy, variable: name}
 }
 
-func firstSet(names ...string) (name, value string) {
+func firstSet(getenv func(string) string, names ...string) (name, value string) {
 	for _, name = range names {
-		if value = os.Getenv(name); value != "" {
+		if value = getenv(name); value != "" {
 			break
 		}
 	}

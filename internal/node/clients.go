@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/config"
+	"orthanc-oauth/internal/netname"
 	"orthanc-oauth/internal/regular"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
@@ -23,6 +24,8 @@ type clients struct {
 	own     config.Secret // of this process, for tokens that are nobody else's
 	common  common        // stands in for a client secret where there is none
 	metrics *provider.Metrics
+
+	proxyHistory *netname.ProxyHistory // shared by the transports to all providers and archives
 
 	derive func(secret []byte, tokenEndpoint, clientID string) []byte // tokens.Root
 	roots  map[rootID]func() []byte
@@ -37,7 +40,7 @@ type registration [2]string
 
 func newClients(conf *config.Config) clients {
 	return clients{
-		files: conf.Files, own: config.NewSecret(rand.Text() + rand.Text()), common: commonOf(conf),
+		files: conf.Files, own: config.NewSecret(rand.Text() + rand.Text()), common: commonOf(conf), proxyHistory: new(netname.ProxyHistory),
 		derive: tokens.Root, roots: map[rootID]func() []byte{}, quiets: map[registration]*provider.Quiet{},
 	}
 }

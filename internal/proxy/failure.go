@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -37,6 +38,17 @@ func sendFailure(ctx context.Context, err error) *trouble.Trouble {
 	if f := cancelled(ctx); f != nil {
 		return f
 	}
+	f := networkFailure(err)
+	if ambiguous, ok := errors.AsType[*netname.AmbiguousProxyError](err); ok && !slices.Contains(f.Do, ambiguous.Hint) {
+		explained := *f // Other requests may share f.
+		explained.Do = append([]string{ambiguous.Hint}, f.Advice()...)
+		return &explained
+	}
+	return f
+}
+
+// networkFailure classifies an error of the transport.
+func networkFailure(err error) *trouble.Trouble {
 	if given, ok := errors.AsType[*trouble.Trouble](err); ok {
 		return given
 	}

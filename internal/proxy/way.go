@@ -72,7 +72,8 @@ func (w *way) secure(ctx context.Context, network, addr string) (net.Conn, error
 
 // tunnel connects to addr, through a proxy if one is to be used that does not forward.
 func (w *way) tunnel(ctx context.Context, scheme, network, addr string) (net.Conn, error) {
-	p, err := w.choose(&http.Request{URL: &url.URL{Scheme: scheme, Host: addr}})
+	// The context carries the route that was chosen for the request.
+	p, err := w.choose((&http.Request{URL: &url.URL{Scheme: scheme, Host: addr}}).WithContext(ctx))
 	switch {
 	case err != nil:
 		return nil, err

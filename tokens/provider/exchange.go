@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"orthanc-oauth/internal/netname"
 )
 
 var errImpostor = errors.New("something else answers in the service's place")
@@ -115,6 +117,9 @@ func (e *Endpoint) told(bad *Error, said *spoken, r Request) *Error {
 	}
 	bad.clue = clueTo(bad, said, e.line.endpoint)
 	bad.Hint, bad.Code = bad.clue.hint, cmp.Or(bad.clue.means, bad.Code)
+	if ambiguous, ok := errors.AsType[*netname.AmbiguousProxyError](bad.Err); ok && bad.Hint != "" {
+		bad.Hint += "; " + ambiguous.Hint
+	}
 	if bad.Err != nil {
 		bad.Err = &untold{text: by.Clean(causeOf(bad), maxLogged), cause: bad.Err}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"orthanc-oauth/internal/life"
 	"orthanc-oauth/internal/neterr"
+	"orthanc-oauth/internal/netname"
 )
 
 // Reach is how far a failed token request came. It decides for whom the failure
@@ -80,7 +81,9 @@ func newLine(endpoint *url.URL, rt http.RoundTripper) *line {
 	t = t.Clone()
 	// NewClientConn asks for the proxy of a URL without port.
 	if choose := t.Proxy; choose != nil {
-		t.Proxy = func(*http.Request) (*url.URL, error) { return choose(&http.Request{URL: endpoint}) }
+		t.Proxy = func(req *http.Request) (*url.URL, error) {
+			return choose((&http.Request{URL: endpoint}).WithContext(req.Context()))
+		}
 	}
 	t.OnProxyConnectResponse = proxyAnswer(t.OnProxyConnectResponse)
 	return &line{endpoint: endpoint, transport: t}
@@ -122,14 +125,16 @@ func (l *line) connect(ctx context.Context) (*http.ClientConn, *Error) {
 	})
 	limited, cancel := context.WithTimeout(ctx, wayTimeout)
 	defer cancel()
+	limited, attempt := netname.WithProxyAttempt(limited)
 	conn, err := l.transport.NewClientConn(limited, l.endpoint.Scheme, address(l.endpoint))
 	if err == nil {
+		attempt.Reached()
 		return conn, nil
 	}
 	if shaking.Load() && !neterr.IsTLS(err) {
 		err = fmt.Errorf("TLS handshake: %w", err) // "EOF" alone says nothing
 	}
-	return nil, failed(err, Unreachable)
+	return nil, failed(attempt.Explain(err), Unreachable)
 }
 
 // address is the endpoint's host and port as a dialer wants them.
@@ -206,7 +211,7 @@ func (l *line) proxyPassword() string {
 	if l.transport == nil || l.transport.Proxy == nil {
 		return ""
 	}
-	proxy, err := l.transport.Proxy(nil)
+	proxy, err := l.transport.Proxy(new(http.Request))
 	if err != nil || proxy == nil {
 		return ""
 	}
