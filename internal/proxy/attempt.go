@@ -1,9 +1,11 @@
 package proxy
 
 import (
+	"context"
 	"io"
 	"net"
 	"net/http"
+	"sync/atomic"
 
 	"orthanc-oauth/internal/requestid"
 	"orthanc-oauth/tokens"
@@ -20,8 +22,13 @@ type exchange struct {
 	secret []string      // sent so far, tokens and configured headers: to be cut out of what comes back
 	next   io.ReadCloser // body of the next attempt
 	conn   net.Conn      // of the attempt under way; nil before there is one
-	rush   *rush
-	delay  delay
+
+	// answeredEarly says that the archive answered the current attempt without asking for its body.
+	answeredEarly atomic.Bool
+
+	retry    busyRetry
+	overload *overloadWatch
+	abort    context.CancelCauseFunc // nil if overload is nil; its cause is a *trouble.Trouble
 }
 
 // Repeatable implements tokens.Attempts.

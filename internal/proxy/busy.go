@@ -1,225 +1,220 @@
 package proxy
 
 import (
-	"bytes"
-	"context"
-	"encoding/json"
-	"io"
+	"log/slog"
 	"math/rand/v2"
-	"net/http"
-	"strconv"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"orthanc-oauth/internal/life"
 )
 
 const (
-	// busyTime is for how long a transfer is sent again to a busy archive. Orthanc itself
-	// repeats none.
-	busyTime = time.Minute
-	// closedTime is after how long of refusals an archive counts as closed: transfers then
-	// fail at once, so that they do not queue up in Orthanc.
-	closedTime = 10 * time.Minute
-	// maxPause is the longest between two attempts, unless the archive asks for more.
-	maxPause = 8 * time.Second
+	// maxBusyWait is how long a transfer may wait for a busy archive, and how long an archive
+	// may refuse before transfers stop waiting for it. It is a little less than the documented
+	// minute, so that the last attempt and Orthanc's next job still fall within that minute.
+	maxBusyWait = 57 * time.Second
+	// outageMemory is how long an outage is remembered after its last refusal. Without it,
+	// each new job would block one of Orthanc's workers for another minute.
+	outageMemory = 5 * time.Minute
+
+	// The pause between two probes of a busy archive doubles within these bounds.
+	minProbePause = time.Second
+	maxProbePause = 4 * time.Second
+
+	// releasedPerSuccess is two, so that concurrency grows until the archive refuses again.
+	// With one, a backlog would drain one transfer at a time.
+	releasedPerSuccess = 2
+
+	// busyLogInterval limits the warnings about an archive that alternates between refusals
+	// and successes, as an archive with a rate limit does.
+	busyLogInterval = time.Minute
 )
 
-// rush is what is known of a server that is busy: it answers 429 or 503. One transfer tries
-// it again, and the others wait for what that one learns. Uploads have one of their own: an
-// archive that is full still answers queries.
-type rush struct {
-	since atomic.Int64 // Unix time in ns; 0: the server is well
+// busyState tracks the 429 and 503 responses of one archive, and queues the transfers that wait
+// to be sent again. Uploads and queries have one busyState each, because an archive that is
+// full still answers queries.
+//
+// The state follows from the times of the refusals since the last success:
+//
+//	healthy  There has been no refusal.
+//	busy     Refused transfers queue. A timer releases one at a time as a probe, and each
+//	         success releases two.
+//	outage   The refusals have continued for maxBusyWait. Every transfer gets one attempt,
+//	         until a success, or until outageMemory passes without a refusal.
+//
+// A new transfer does not queue before its first attempt, so one request that the archive keeps
+// refusing delays no other. The only exception is described at endangersUploads.
+type busyState struct {
+	log *slog.Logger
 
-	mu    sync.Mutex
-	tried chan struct{} // closed when the one that tries knows more; nil: nobody tries
+	mu            sync.Mutex
+	firstRefusal  time.Time // zero in the healthy state
+	lastRefusal   time.Time
+	loggedAt      time.Time
+	refusesNew    bool // a transfer was refused at its first attempt since the last success
+	refusesUnread bool // the last refusal came before any of the request body was sent
+	retrying      int  // transfers that have been refused and will be sent again
+
+	queue      []*waiter
+	probeTimer *time.Timer // nil while the queue is empty
+	probeAt    time.Time
+	probePause time.Duration
+	probes     int // released since the last refusal or success
 }
 
-// end lets the others go on, unless that turn is over.
-func (r *rush) end(turn chan struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if turn != nil && turn == r.tried {
-		close(turn)
-		r.tried = nil
-	}
+// waiter is a transfer in the queue of a busyState.
+type waiter struct {
+	released chan struct{}
+	heldBack bool // the transfer is an unsent upload that could not be repeated after a refusal
 }
 
-// delay is the part of one transfer in a rush.
-type delay struct {
-	until   time.Time // when it has waited long enough; zero: it has not waited yet
-	pause   time.Duration
-	refused bool          // and not taken since
-	turn    chan struct{} // of rush.tried, while it tries for the others, too
-	taken   *time.Timer   // ends the turn
-	stored  bool          // the archive had all of an upload before it refused, and may have kept it
+// busyRefusal describes one 429 or 503 response.
+type busyRefusal struct {
+	firstAttempt bool
+	bodyUnread   bool
 }
 
-// patience returns until when a transfer may wait, for others and for itself together.
-func (x *exchange) patience() time.Time {
-	if x.delay.until.IsZero() {
-		x.delay.until = time.Now().Add(busyTime)
-		if limit := x.xfer.until; !limit.IsZero() && limit.Before(x.delay.until) {
-			x.delay.until = limit
+// recordRefusal notes a refusal. It returns the time at which the archive will be in an outage
+// if the refusals continue, and whether the refusal should be logged.
+func (s *busyState) recordRefusal(r busyRefusal) (outageAt time.Time, shouldLog bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	if !s.continuesRefusalsLocked(now) {
+		s.firstRefusal = now
+		s.resetProbesLocked(now)
+		if shouldLog = now.Sub(s.loggedAt) >= busyLogInterval; shouldLog {
+			s.loggedAt = now
 		}
 	}
-	return x.delay.until
+	s.lastRefusal, s.probes = now, 0
+	s.refusesNew = s.refusesNew || r.firstAttempt
+	s.refusesUnread = r.bodyUnread
+	return s.firstRefusal.Add(maxBusyWait), shouldLog
 }
 
-// queue waits while another transfer finds out whether the server takes requests again.
-func (x *exchange) queue(ctx context.Context) {
-	if x.rush.since.Load() == 0 {
+// continuesRefusalsLocked reports whether a refusal at this time belongs to the earlier ones.
+// Two isolated refusals that are minutes apart are no outage.
+func (s *busyState) continuesRefusalsLocked(now time.Time) bool {
+	switch gap := now.Sub(s.lastRefusal); {
+	case s.firstRefusal.IsZero():
+		return false
+	case s.lastRefusal.Sub(s.firstRefusal) >= maxBusyWait:
+		return gap < outageMemory
+	default:
+		return gap < maxBusyWait
+	}
+}
+
+// recordSuccess notes that the archive has processed a request.
+func (s *busyState) recordSuccess() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.firstRefusal, s.refusesNew = time.Time{}, false
+	if len(s.queue) > 0 {
+		s.releaseLocked(releasedPerSuccess)
+		s.resetProbesLocked(time.Now())
+	}
+}
+
+// addRetrying counts transfers that begin or stop retrying.
+func (s *busyState) addRetrying(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.retrying += n
+}
+
+// endangersUploads reports whether sending an upload that cannot be repeated would probably lose
+// it, and returns the time at which the outage begins. That is the case if the archive reads
+// uploads before it refuses them. Such an upload is held back while another upload, which can be
+// repeated, finds out whether the archive has recovered.
+func (s *busyState) endangersUploads() (outageAt time.Time, endangers bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.firstRefusal.Add(maxBusyWait), s.endangersUploadsLocked()
+}
+
+func (s *busyState) endangersUploadsLocked() bool {
+	return s.refusesNew && !s.refusesUnread && s.retrying > 0 && time.Since(s.firstRefusal) < maxBusyWait
+}
+
+// enqueue adds a waiter. The caller must call dequeue when it stops waiting.
+func (s *busyState) enqueue(w *waiter) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if w.heldBack && !s.endangersUploadsLocked() {
+		close(w.released)
 		return
 	}
-	x.rush.mu.Lock()
-	tried := x.rush.tried
-	x.rush.mu.Unlock()
-	if tried == nil || tried == x.delay.turn {
-		return
-	}
-	x.xfer.dog.off()
-	defer x.xfer.dog.kick()
-	ctx, cancel := context.WithDeadline(ctx, x.patience())
-	defer cancel()
-	select {
-	case <-tried:
-	case <-ctx.Done():
+	s.queue = append(s.queue, w)
+	s.scheduleProbeLocked()
+}
+
+// dequeue removes a waiter, unless it has been released.
+func (s *busyState) dequeue(w *waiter) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i := slices.Index(s.queue, w); i >= 0 {
+		s.queue = slices.Delete(s.queue, i, i+1)
+		s.scheduleProbeLocked()
 	}
 }
 
-// again reports whether the request is to be sent once more because the server was busy. The
-// pause is over then.
-func (x *exchange) again(ctx context.Context, resp *http.Response) bool {
-	if resp.StatusCode != http.StatusTooManyRequests && resp.StatusCode != http.StatusServiceUnavailable {
-		x.endRush(resp.StatusCode < http.StatusInternalServerError)
-		return false
+// releaseLocked releases up to n waiters from the front of the queue.
+func (s *busyState) releaseLocked(n int) {
+	n = min(n, len(s.queue))
+	for _, w := range s.queue[:n] {
+		close(w.released)
 	}
-	now, d := time.Now(), &x.delay
-	if x.rush.since.CompareAndSwap(0, now.UnixNano()) {
-		x.up.proxy.cfg.Log.Warn("archive is busy; transfers to it wait for up to a minute", "server", x.up.Name, "status", resp.StatusCode)
-	}
-	x.up.manners.ask.Store(true) // the next uploads are refused before they begin
-	if d.refused = true; d.taken != nil {
-		d.taken.Stop()
-	}
-	d.pause = min(max(2*d.pause, time.Second), maxPause)
-	// A date in the year 9999 is bounded: half as much again would be more than a Duration holds.
-	pause := min(max(d.pause, retryAfter(resp, now)), 2*busyTime)
-	pause += rand.N(pause/2 + 1)
-	isClosed := now.UnixNano()-x.rush.since.Load() > int64(closedTime)
-	whole := x.body != nil && x.body.ended()
-	if isClosed || now.Add(pause).After(x.patience()) || !x.isHarmless() {
-		return false
-	}
-	// To rewind in vain would cut the upload off, and with it the answer that is passed on.
-	if x.body != nil && !x.body.whole() || !x.Rewind() {
-		return false
-	}
-	d.stored = d.stored || whole
-	discard(resp)
-	if !x.takesTurn() {
-		x.queue(ctx)
-		return true
-	}
-	x.xfer.dog.off()
-	defer x.xfer.dog.kick()
-	life.Sleep(ctx, pause)
-	// A busy archive says so at once. One that does not is at work, which may take an hour.
-	turn := d.turn
-	d.taken = time.AfterFunc(hearTime, func() {
-		defer life.Recover(x.up.proxy.cfg.Log, "end of a turn")
-		x.rush.end(turn)
-	})
-	return true
+	s.queue = slices.Delete(s.queue, 0, n)
 }
 
-// isHarmless reports whether a request may reach the archive twice: it changes nothing, or
-// stores the same instances.
-func (x *exchange) isHarmless() bool {
-	switch x.xfer.operation(x.req.Method) {
-	case "STOW", "QIDO", "WADO":
-		return true
+// probe releases a waiter to find out whether the archive has recovered. If earlier probes have
+// not been refused, the archive is working on them, which can take an hour. Their number then
+// doubles, so that the queue does not wait for their end.
+func (s *busyState) probe() {
+	defer life.Recover(s.log, "probe of a busy archive")
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	if now.Before(s.probeAt) {
+		return // The timer was reset while this call waited for the lock.
 	}
-	return false
+	if s.probes > 0 || !s.endangersUploadsLocked() {
+		n := min(max(s.probes, 1), len(s.queue))
+		s.releaseLocked(n)
+		s.probes += n
+	} else if i := slices.IndexFunc(s.queue, func(w *waiter) bool { return !w.heldBack }); i >= 0 {
+		close(s.queue[i].released)
+		s.queue = slices.Delete(s.queue, i, i+1)
+		s.probes++
+	}
+	s.probePause = min(2*s.probePause, maxProbePause)
+	s.probeAt = now.Add(withJitter(s.probePause))
+	s.scheduleProbeLocked()
 }
 
-// takesTurn reports whether this transfer tries the server for all.
-func (x *exchange) takesTurn() bool {
-	r := x.rush
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.tried == nil {
-		r.tried = make(chan struct{})
-		x.delay.turn = r.tried
-	}
-	return r.tried == x.delay.turn
+// resetProbesLocked begins again with the shortest pause.
+func (s *busyState) resetProbesLocked(now time.Time) {
+	s.probes, s.probePause = 0, minProbePause
+	s.probeAt = now.Add(withJitter(s.probePause))
+	s.scheduleProbeLocked()
 }
 
-// endRush lets the others go on. It counts a transfer that was refused, once.
-func (x *exchange) endRush(well bool) {
-	r, d := x.rush, &x.delay
-	if well && r.since.Load() != 0 {
-		r.since.Store(0)
+// scheduleProbeLocked makes the timer run exactly while there are waiters.
+func (s *busyState) scheduleProbeLocked() {
+	switch {
+	case len(s.queue) > 0 && s.probeTimer == nil:
+		s.probeTimer = time.AfterFunc(time.Until(s.probeAt), s.probe)
+	case len(s.queue) > 0:
+		s.probeTimer.Reset(time.Until(s.probeAt))
+	case s.probeTimer != nil:
+		s.probeTimer.Stop()
+		s.probeTimer = nil
 	}
-	if !d.refused {
-		return
-	}
-	r.end(d.turn)
-	result := "refused"
-	if well {
-		result = "accepted"
-	}
-	x.xfer.metrics.delayed.WithLabelValues(x.up.Name, result).Inc()
-	d.refused = false
 }
 
-// retryAfter returns the pause that a server asks for (RFC 9110, 10.2.3), or 0.
-func retryAfter(resp *http.Response, now time.Time) time.Duration {
-	value := resp.Header.Get("Retry-After")
-	if n, err := strconv.ParseUint(value, 10, 31); err == nil {
-		return time.Duration(n) * time.Second
-	}
-	at, err := http.ParseTime(value)
-	if err != nil {
-		return 0
-	}
-	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
-		now = date // by the server's own clock
-	}
-	return at.Sub(now)
-}
-
-// maxAnswer bounds an answer that is read as a whole: some 30,000 instances.
-const maxAnswer = 8 << 20
-
-// asStored changes the answer to an upload that the archive may have got twice: instances
-// that it has already are stored. Orthanc would call them lost. It returns what there is of
-// the new answer, which has been read.
-func asStored(resp *http.Response) []byte {
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer)) // the error comes again
-	said := new(verdict)
-	said.hear(body)
-	var answer map[string]map[string]json.RawMessage // the DICOM JSON model (PS3.18, F.2)
-	if len(body) < maxAnswer && said.hadAll() && json.Unmarshal(body, &answer) == nil {
-		var all, had []map[string]json.RawMessage
-		errAll, errHad := json.Unmarshal(answer[storedInstances]["Value"], &all), json.Unmarshal(answer[failedInstances]["Value"], &had)
-		for _, instance := range had {
-			delete(instance, failureReason)
-		}
-		delete(answer, failedInstances)
-		list, err := json.Marshal(append(all, had...))
-		if errHad == nil && err == nil && (errAll == nil || answer[storedInstances] == nil) {
-			answer[storedInstances] = map[string]json.RawMessage{"vr": []byte(`"SQ"`), "Value": list}
-			if body, err = json.Marshal(answer); err == nil {
-				resp.StatusCode, resp.ContentLength = http.StatusOK, int64(len(body))
-				resp.Header.Set("Content-Length", strconv.Itoa(len(body)))
-			}
-		}
-	}
-	resp.Body = struct {
-		io.Reader
-		io.Closer
-	}{io.MultiReader(bytes.NewReader(body), resp.Body), resp.Body}
-	return body
-}
+// withJitter adds up to a quarter, so that the instances of a fleet do not probe in step.
+func withJitter(pause time.Duration) time.Duration { return pause + rand.N(pause/4+1) }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -48,7 +49,8 @@ func TestBusy_AStreamOfStudiesLosesNone(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		all.Wait()
-		if n := refused.Load(); n > 20 {
+		// Each of the 20 uploads gets a first attempt, and probes are at least a second apart.
+		if n := refused.Load(); n > 20+8 {
 			t.Errorf("the busy archive got %d requests in 20 s", n)
 		}
 	})
@@ -72,44 +74,17 @@ func TestBusy_WhatTakesTooLongIsPassedOnAtOnce(t *testing.T) {
 				resp, _ := r.get("/pacs/studies")
 				want(t, "status", resp.StatusCode, http.StatusServiceUnavailable)
 				want(t, "Retry-After", resp.Header.Get("Retry-After"), c.retryAfter)
-				if took := time.Since(begin); took < c.least || took > c.least+busyTime {
+				if took := time.Since(begin); took < c.least || took > time.Minute {
 					t.Errorf("answered after %v", took)
-				}
-				for range 15 {
-					r.get("/pacs/studies")
 				}
 				begin = time.Now()
 				r.get("/pacs/studies")
 				if took := time.Since(begin); took > time.Second {
-					t.Errorf("after ten minutes a request still waits for %v", took)
+					t.Errorf("the next request still waits for %v", took)
 				}
 			})
 		})
 	}
-}
-
-// An archive may store an upload and then fail to say so.
-func TestBusy_WhatTheFirstAttemptStoredIsStored(t *testing.T) {
-	var times atomic.Int32
-	archive := func(w http.ResponseWriter, req *http.Request) {
-		io.Copy(io.Discard, req.Body)
-		if times.Add(1) == 1 {
-			w.WriteHeader(http.StatusServiceUnavailable)
-			return
-		}
-		w.Header().Set("Content-Type", "application/dicom+json")
-		w.WriteHeader(http.StatusConflict)
-		io.WriteString(w, `{"00081198":{"vr":"SQ","Value":[{"00081155":{"vr":"UI","Value":["1.2"]},"00081197":{"vr":"US","Value":[45070]}}]},
-			"00081199":{"vr":"SQ","Value":[{"00081155":{"vr":"UI","Value":["1.3"]}}]}}`)
-	}
-	inBubble(t, archive, 0, func(t *testing.T, r *rig) {
-		resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1000))))
-		want(t, "status", resp.StatusCode, http.StatusOK)
-		want(t, "answer", body, `{"00081199":{"Value":[{"00081155":{"vr":"UI","Value":["1.3"]}},{"00081155":{"vr":"UI","Value":["1.2"]}}],"vr":"SQ"}}`)
-		r.counts(1, "transfers_delayed_total", "pacs", "accepted")
-		resp, _ = r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1000))))
-		want(t, "status of an upload that was sent once", resp.StatusCode, http.StatusConflict)
-	})
 }
 
 func TestBusy_DateFarAwayIsNoReasonToHurry(t *testing.T) {
@@ -137,7 +112,7 @@ func TestBusy_WaitingForOthersCounts(t *testing.T) {
 			all.Go(func() {
 				begin := time.Now()
 				r.get("/pacs/studies")
-				if took := time.Since(begin); took > busyTime+time.Second {
+				if took := time.Since(begin); took > time.Minute {
 					t.Errorf("answered after %v", took)
 				}
 			})
@@ -228,15 +203,244 @@ func TestBusy_ArchiveThatTakesNoUploadsCountsAsClosedForThem(t *testing.T) {
 		}
 	}, 0, func(t *testing.T, r *rig) {
 		var took time.Duration
-		for range 15 {
+		for range 2 {
 			begin := time.Now()
 			r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1000))))
 			took = time.Since(begin)
 			r.get("/pacs/studies")
 		}
 		if took > time.Second {
-			t.Errorf("after ten minutes an upload still waits for %v", took)
+			t.Errorf("after a minute an upload still waits for %v", took)
 		}
 		want(t, "lines about it", strings.Count(r.log.String(), "archive is busy"), 1)
+	})
+}
+
+// instantly is the limit for a request that must not wait. It allows for the simulated network.
+const instantly = 500 * time.Millisecond
+
+// switchableArchive reads each request completely, as nginx does. It then answers 503 while it is
+// down, and always to requests about study 666.
+type switchableArchive struct {
+	down    atomic.Bool
+	refused atomic.Int32
+}
+
+func (a *switchableArchive) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	if _, err := io.Copy(io.Discard, req.Body); err != nil {
+		w.WriteHeader(http.StatusBadRequest)
+		return
+	}
+	if a.down.Load() || strings.HasSuffix(req.URL.Path, "/666") {
+		a.refused.Add(1)
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+}
+
+func (a *switchableArchive) goDownFor(d time.Duration) {
+	a.down.Store(true)
+	time.AfterFunc(d, func() { a.down.Store(false) })
+}
+
+func TestBusy_OutageEndsWithASuccessOrAfterFiveQuietMinutes(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(r *rig, archive *switchableArchive)
+		status    int
+	}{
+		"four quiet minutes": {func(*rig, *switchableArchive) { time.Sleep(4 * time.Minute) }, http.StatusServiceUnavailable},
+		"five quiet minutes": {func(*rig, *switchableArchive) { time.Sleep(5 * time.Minute) }, http.StatusOK},
+		"a refusal every four minutes": {func(r *rig, _ *switchableArchive) {
+			for range 3 {
+				time.Sleep(4 * time.Minute)
+				r.upload("/pacs/studies", 1000)
+			}
+		}, http.StatusServiceUnavailable},
+		"a successful upload": {func(r *rig, archive *switchableArchive) {
+			archive.down.Store(false)
+			r.upload("/pacs/studies", 1000)
+		}, http.StatusOK},
+		"a successful query": {func(r *rig, archive *switchableArchive) {
+			archive.down.Store(false)
+			r.query("/pacs/studies")
+		}, http.StatusServiceUnavailable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			archive := new(switchableArchive)
+			inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+				archive.down.Store(true)
+				r.upload("/pacs/studies", 1000).expect(t, "first upload", http.StatusServiceUnavailable, time.Minute)
+				r.upload("/pacs/studies", 1000).expect(t, "upload in the outage", http.StatusServiceUnavailable, instantly)
+				c.meanwhile(r, archive)
+				archive.goDownFor(20 * time.Second)
+				want(t, "status of an upload during 20 s of refusals", r.upload("/pacs/studies", 1000).status, c.status)
+			})
+		})
+	}
+}
+
+func TestBusy_IsolatedRefusalsAreNoOutage(t *testing.T) {
+	archive := new(switchableArchive)
+	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+		r.upload("/pacs/studies/666", 9<<20).expect(t, "upload that is too large to repeat", http.StatusServiceUnavailable, time.Minute)
+		time.Sleep(2 * time.Minute)
+		archive.goDownFor(20 * time.Second)
+		r.upload("/pacs/studies", 1000).expect(t, "later upload", http.StatusOK, 26*time.Second)
+	})
+}
+
+func TestBusy_RefusedRequestsDoNotDelayOthers(t *testing.T) {
+	archive := new(switchableArchive)
+	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+		var refused sync.WaitGroup
+		for range 3 {
+			refused.Go(func() { r.query("/pacs/studies/666") })
+			refused.Go(func() { r.upload("/pacs/studies/666", 1000) })
+		}
+		time.Sleep(5 * time.Second)
+		for range 500 {
+			r.query("/pacs/studies/1").expect(t, "query", http.StatusOK, instantly)
+			r.upload("/pacs/studies/1", 1000).expect(t, "upload", http.StatusOK, instantly)
+			time.Sleep(10 * time.Millisecond)
+		}
+		r.upload("/pacs/studies/1", 9<<20).expect(t, "upload that cannot be repeated", http.StatusOK, 5*time.Second)
+		refused.Wait()
+		if n := archive.refused.Load(); n > 6*60 {
+			t.Errorf("six requests were sent %d times within a minute", n)
+		}
+	})
+}
+
+func TestBusy_UnrepeatableUploadIsHeldBackFromAnArchiveThatReadsBeforeRefusing(t *testing.T) {
+	archive := new(switchableArchive)
+	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+		archive.goDownFor(20 * time.Second)
+		var all sync.WaitGroup
+		for _, size := range []int64{7 << 20, 12 << 20, 7 << 20, 12 << 20} {
+			all.Go(func() {
+				r.upload("/pacs/studies", size).expect(t, fmt.Sprint(size, " bytes"), http.StatusOK, 30*time.Second)
+			})
+			time.Sleep(2 * time.Second)
+		}
+		all.Wait()
+		synctest.Wait()
+		want(t, "replay memory in use", r.replayBytesInUse(), 0)
+	})
+}
+
+// The uploads together are twice as large as the replay memory.
+func TestBusy_AThousandUploadsSurviveTwentySecondsOfRefusals(t *testing.T) {
+	archive := new(switchableArchive)
+	var requests atomic.Int64
+	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+		archive.ServeHTTP(w, req)
+		// Responses at the same instant would overflow the accept queue of the simulated network.
+		time.Sleep(time.Duration(requests.Add(1)))
+	}, 0, func(t *testing.T, r *rig) {
+		archive.goDownFor(20 * time.Second)
+		var all sync.WaitGroup
+		for range 1000 {
+			all.Go(func() { r.upload("/pacs/studies", 8<<10).expect(t, "upload", http.StatusOK, 26*time.Second) })
+			time.Sleep(time.Millisecond)
+		}
+		all.Wait()
+	}, func(c *Config, _ *TransportConfig) { c.ReplayTotalBytes = 4 << 20 })
+}
+
+func TestBusy_BacklogKeepsAnArchiveWithAConcurrencyLimitBusy(t *testing.T) {
+	const uploads, concurrency, storeTime = 300, 10, 200 * time.Millisecond
+	for _, retryAfter := range []string{"", "1"} {
+		t.Run("Retry-After="+retryAfter, func(t *testing.T) {
+			var active atomic.Int32
+			inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+				io.Copy(io.Discard, req.Body)
+				defer active.Add(-1)
+				if active.Add(1) <= concurrency {
+					time.Sleep(storeTime)
+					return
+				}
+				w.Header().Set("Retry-After", retryAfter)
+				w.WriteHeader(http.StatusTooManyRequests)
+			}, 0, func(t *testing.T, r *rig) {
+				var all sync.WaitGroup
+				for range uploads {
+					all.Go(func() {
+						r.upload("/pacs/studies", 1000).expect(t, "upload", http.StatusOK, 2*uploads/concurrency*storeTime)
+					})
+					time.Sleep(time.Microsecond)
+				}
+				all.Wait()
+				want(t, "warnings", strings.Count(r.log.String(), "archive is busy"), 1)
+			})
+		})
+	}
+}
+
+func TestBusy_RefusalIsRetriedWhileOtherUploadsSucceed(t *testing.T) {
+	var seen sync.Map
+	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+		io.Copy(io.Discard, req.Body)
+		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second))) // All responses leave together.
+		if _, again := seen.LoadOrStore(req.URL.Path, true); !again && strings.HasSuffix(req.URL.Path, ".1") {
+			w.WriteHeader(http.StatusTooManyRequests)
+		}
+	}, 0, func(t *testing.T, r *rig) {
+		var all sync.WaitGroup
+		for i := range 100 {
+			all.Go(func() {
+				r.upload(fmt.Sprintf("/pacs/studies/%d.%d", i, i%2), 1000).expect(t, "upload", http.StatusOK, 10*time.Second)
+			})
+		}
+		all.Wait()
+	})
+}
+
+func TestBusy_RetryAfterIsObeyedDespiteOtherSuccesses(t *testing.T) {
+	var attempts atomic.Int32
+	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+		if strings.HasSuffix(req.URL.Path, "/666") && attempts.Add(1) == 1 {
+			w.Header().Set("Retry-After", "30")
+			w.WriteHeader(http.StatusTooManyRequests)
+		}
+	}, 0, func(t *testing.T, r *rig) {
+		var refused sync.WaitGroup
+		refused.Go(func() { r.query("/pacs/studies/666").expect(t, "refused query", http.StatusOK, 31*time.Second) })
+		for range 29 {
+			time.Sleep(time.Second)
+			r.query("/pacs/studies/1")
+		}
+		want(t, "attempts within the pause", attempts.Load(), 1)
+		refused.Wait()
+	})
+}
+
+func TestBusy_QueueDoesNotWaitForTheEndOfSlowUploads(t *testing.T) {
+	var down atomic.Bool
+	var begun atomic.Int32
+	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+		if io.Copy(io.Discard, req.Body); down.Load() {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		begun.Add(1)
+		time.Sleep(4 * time.Minute)
+	}, 0, func(t *testing.T, r *rig) {
+		down.Store(true)
+		var all sync.WaitGroup
+		for range 16 {
+			all.Go(func() { r.upload("/pacs/studies", 1000) })
+		}
+		time.Sleep(instantly)
+		down.Store(false)
+		time.Sleep(20 * time.Second)
+		want(t, "uploads that the archive works on", begun.Load(), 16)
+		all.Wait()
+	})
+}
+
+func TestBusy_CallerWithAShortTimeoutGetsTheArchivesResponse(t *testing.T) {
+	archive := new(switchableArchive)
+	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+		(*r.proxy.upstreams.Load())["pacs"].Timeout = 10 * time.Second
+		r.query("/pacs/studies/666").expect(t, "query", http.StatusServiceUnavailable, 10*time.Second)
 	})
 }

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"log/slog"
 	"net/http"
 	"net/http/httptrace"
 	"sync/atomic"
@@ -21,7 +22,11 @@ type manners struct {
 	ask  atomic.Bool  // it has refused an upload in a way that asking first would have spared
 	deaf atomic.Int64 // until then it is not asked: Unix time in ns
 
-	uploads, others rush
+	uploads, queries busyState
+}
+
+func newManners(log *slog.Logger) *manners {
+	return &manners{uploads: busyState{log: log}, queries: busyState{log: log}}
 }
 
 func (m *manners) deafen() { m.deaf.Store(time.Now().Add(deafFor).UnixNano()) }
@@ -40,10 +45,14 @@ func (x *exchange) askFirst(req *http.Request) {
 
 // listening returns a request whose server's first word is heard, if it is asked first.
 func (x *exchange) listening(req *http.Request) *http.Request {
+	x.answeredEarly.Store(false)
 	if !asked(req) {
 		return req
 	}
-	return req.WithContext(httptrace.WithClientTrace(req.Context(), &httptrace.ClientTrace{GotFirstResponseByte: x.heard}))
+	return req.WithContext(httptrace.WithClientTrace(req.Context(), &httptrace.ClientTrace{
+		GotFirstResponseByte: x.heard,
+		Got100Continue:       func() { x.answeredEarly.Store(false) },
+	}))
 }
 
 func asked(req *http.Request) bool { return req.Header.Get("Expect") != "" }
@@ -52,6 +61,7 @@ func asked(req *http.Request) bool { return req.Header.Get("Expect") != "" }
 // began.
 func (x *exchange) heard() {
 	if x.body.waiting() {
+		x.answeredEarly.Store(true)
 		x.up.manners.deaf.Store(0)
 		return
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -67,7 +66,7 @@ func (f *failures) add(one Failure) {
 		f.last[f.total%maxFailures] = one
 	}
 	f.total++
-	if one.Operation == "STOW" && one.Half != trouble.Caller {
+	if one.Operation == opStore && one.Half != trouble.Caller {
 		f.day.hours(one.Time).Failed[23]++
 	}
 }
@@ -184,11 +183,11 @@ func (t *transfer) remember(r *http.Request, status int, took time.Duration) (on
 	}
 	// The archive's own answer to a query says nothing about uploads. Nor does a permission
 	// that is missing, of a client that may store.
-	if upload := t.operation(r.Method) == "STOW"; upload || f.Code != "" && (f.Code != trouble.CodeScope || !t.up.health.stores()) {
+	if upload := t.operation == opStore; upload || f.Code != "" && (f.Code != trouble.CodeScope || !t.up.health.stores()) {
 		t.up.health.met(f, upload)
 	}
 	one = Failure{
-		Time: time.Now().UTC(), Server: t.server, Operation: t.operation(r.Method), Request: t.id.String(),
+		Time: time.Now().UTC(), Server: t.server, Operation: t.operation, Request: t.id.String(),
 		Cause: shorten(f.Reason()), Do: shorten(f.Help()), Half: f.Half, OfImages: f.OfImages,
 		ErrorCode: f.Code, HTTPStatus: status, RemoteStatus: t.remote, Millis: took.Milliseconds(),
 		Size: max(0, r.ContentLength), Sent: t.sent.Load(), Received: t.got.Load(),
@@ -208,7 +207,7 @@ func (t *transfer) remember(r *http.Request, status int, took time.Duration) (on
 // as it was.
 func (t *transfer) answerMeans(r *http.Request, status int) *trouble.Trouble {
 	f := t.meaning(status)
-	f.Cause += fmt.Sprintf(" (it answered %s with %d", t.operation(r.Method), status)
+	f.Cause += fmt.Sprintf(" (it answered %s with %d", t.operation, status)
 	if t.said != nil && t.said.reason != 0 {
 		f.Cause += fmt.Sprintf(", reason %04X", t.said.reason)
 	}
@@ -244,30 +243,4 @@ func shorten(text string) string {
 		return text
 	}
 	return strings.ToValidUTF8(text[:maxDetail], "") + "..." // a copy: the whole text is let go
-}
-
-// operation names what was asked for, by DICOM's names of the services (PS3.18, 10).
-func (t *transfer) operation(method string) string {
-	segments := []string{""}
-	if t.target != nil {
-		segments = strings.Split(strings.Trim(below(t.base, t.target), "/"), "/")
-	}
-	last := segments[len(segments)-1]
-	switch {
-	case segments[0] == "workitems":
-		return "UPS"
-	case method == http.MethodDelete:
-		return "DELETE"
-	case method == http.MethodPost && segments[0] == "studies":
-		return "STOW"
-	case method != http.MethodGet && method != http.MethodHead:
-		return "other"
-	case last == "studies" || last == "series" || last == "instances":
-		return "QIDO"
-	}
-	return "WADO"
-}
-
-func below(base, target *url.URL) string {
-	return strings.TrimPrefix(target.EscapedPath(), strings.TrimRight(base.EscapedPath(), "/"))
 }

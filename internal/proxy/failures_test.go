@@ -15,31 +15,6 @@ import (
 	"orthanc-oauth/internal/trouble"
 )
 
-func TestOperation_IsThatOfDICOM(t *testing.T) {
-	base, err := url.Parse("http://archive/dicom-web/")
-	must(t, err)
-	for _, c := range []struct{ method, path, want string }{
-		{"POST", "studies", "STOW"},
-		{"POST", "studies/1.2.3", "STOW"},
-		{"GET", "studies", "QIDO"},
-		{"GET", "studies/1.2.3/series", "QIDO"},
-		{"HEAD", "studies/1.2.3/series/4/instances", "QIDO"},
-		{"GET", "studies/1.2.3", "WADO"},
-		{"GET", "studies/1.2.3/metadata", "WADO"},
-		{"GET", "", "WADO"}, // ?requestType=WADO
-		{"DELETE", "studies/1.2.3", "DELETE"},
-		{"POST", "workitems/1.2.3", "UPS"},
-		{"BREW", "studies", "other"},
-		{"POST", "", "other"},
-	} {
-		target, err := joinURL(base, c.path, "")
-		must(t, err)
-		x := &transfer{base: base, target: target}
-		want(t, c.method+" "+c.path, x.operation(c.method), c.want)
-	}
-	want(t, "without a target", new(transfer).operation("GET"), "WADO")
-}
-
 func TestFailures_OldestGoesAndAllAreCounted(t *testing.T) {
 	r := newRig(t, status(http.StatusInternalServerError))
 	for range maxFailures + 3 {

@@ -37,7 +37,7 @@ func (p *Proxy) Probe(ctx context.Context, name string) ArchiveResult {
 	defer leave()
 	ctx, cancel := context.WithTimeoutCause(ctx, probeTime, errSlow)
 	defer cancel()
-	t := &transfer{server: up.Name, up: up, base: up.URL, metrics: p.cfg.Metrics, dog: newWatchdog(p.cfg.IdleTimeout, func() {}), until: time.Now()}
+	t := &transfer{server: up.Name, up: up, base: up.URL, operation: opQuery, metrics: p.cfg.Metrics, dog: newWatchdog(p.cfg.IdleTimeout, func() {}), until: time.Now()}
 	defer t.free()
 	r, f := up.ask(ctx, t)
 	t.failure = f

@@ -176,7 +176,7 @@ func TestReplay_BudgetUsedUpLeavesSmallerTeesAndIsGivenBack(t *testing.T) {
 	resp, _ = r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(3*bufferSize))))
 	want(t, "within the budget", resp.StatusCode, 200)
 	eventually(t, func() error {
-		if used := r.proxy.budget.used.Load(); used != 0 {
+		if used := r.replayBytesInUse(); used != 0 {
 			return fmt.Errorf("%d bytes of the budget are still taken", used)
 		}
 		return nil

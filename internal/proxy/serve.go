@@ -183,7 +183,9 @@ func (p *Proxy) route(r *http.Request, t *transfer) *trouble.Trouble {
 		return rejected(http.StatusNotFound, "no server of this name is configured", "check the name against Servers; one with \"Enabled\": false counts as absent")
 	}
 	t.server, t.up, t.base = up.Name, up, up.URL
-	if t.target, err = joinURL(up.URL, rest, p.cfg.withoutTokens(r)); err != nil {
+	t.target, err = joinURL(up.URL, rest, p.cfg.withoutTokens(r))
+	t.operation = classifyOperation(r, t.base, t.target)
+	if err != nil {
 		return rejected(http.StatusBadRequest, "the path is not properly escaped", "check the path of the request")
 	}
 	return nil

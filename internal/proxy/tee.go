@@ -5,54 +5,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
-	"sync/atomic"
 )
-
-// bufferSize is that of every pooled buffer: large enough that system calls do
-// not count (a 512 MiB study is 4,096 of them), small enough to hold one for
-// each of Orthanc's 50 HTTP threads.
-const bufferSize = 128 << 10
-
-// bufferPool lends buffers of bufferSize; answers are copied with them, too.
-type bufferPool struct{ pool sync.Pool }
-
-func newBufferPool() *bufferPool {
-	return &bufferPool{pool: sync.Pool{New: func() any { return new([bufferSize]byte) }}}
-}
-
-// Get returns a buffer.
-func (b *bufferPool) Get() []byte { return b.pool.Get().(*[bufferSize]byte)[:] }
-
-// Put takes it back.
-func (b *bufferPool) Put(buf []byte) { b.pool.Put((*[bufferSize]byte)(buf[:bufferSize])) }
-
-// earlyBytes covers what goes by before the answer of a remote that refuses a
-// request at its header is seen: 0.6-1.7 MB were measured.
-const earlyBytes = 3 << 20
-
-// budget bounds what all tees of a proxy hold together. The first earlyBytes of
-// each body may use all of it, so that as many uploads as possible survive an
-// early 401 at once; the rest of a body, which helps only where the remote reads
-// everything before it says no, may use a sixth. Four large uploads then hold
-// 12 MiB with the defaults, and not 32.
-type budget struct {
-	used  atomic.Int64
-	total int64
-}
-
-func (b *budget) take(n, heldSoFar int64) bool {
-	limit := b.total
-	if heldSoFar >= earlyBytes {
-		limit /= 6
-	}
-	if b.used.Add(n) > limit {
-		b.used.Add(-n)
-		return false
-	}
-	return true
-}
-
-func (b *budget) give(n int64) { b.used.Add(-n) }
 
 // errDetached ends an attempt that another one has replaced.
 var errDetached = errors.New("this attempt has been given up")
@@ -68,21 +21,22 @@ var errDetached = errors.New("this attempt has been given up")
 //  4. the bytes arrive at attempt 1. It keeps them, whatever the limit: they are
 //     lost to attempt 2 otherwise.
 type tee struct {
-	source io.Reader
-	limit  int64 // of what is held
-	budget *budget
-	pool   *bufferPool
-	moved  func(n int) // bytes came from the source
+	source  io.Reader
+	limit   int64 // of what is held
+	account *replayAccount
+	moved   func(n int) // bytes came from the source
 
 	turn sync.Mutex // held while reading from source; taken before mu
 
-	mu      sync.Mutex // guards what follows; never held over a read
-	attempt int
-	begun   bool // it has read something
-	blocks  [][]byte
-	held    int64
-	lost    bool  // more has gone by than is held
-	end     error // how the source ended, io.EOF included
+	mu              sync.Mutex // guards what follows; never held over a read
+	attempt         int
+	begun           bool  // it has read something
+	sent            int64 // bytes that it has read
+	blocks          []*replayBlock
+	readAheadBlocks int // of blocks
+	held            int64
+	lost            bool  // more has gone by than is held
+	end             error // how the source ended, io.EOF included
 }
 
 // rewind begins an attempt at the body's start, or reports false where that has
@@ -91,7 +45,7 @@ func (t *tee) rewind() (io.ReadCloser, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.attempt++ // in any case: nobody may go on reading for an attempt given up
-	t.begun = false
+	t.begun, t.sent = false, 0
 	if t.lost {
 		return nil, false
 	}
@@ -129,6 +83,14 @@ func (t *tee) ended() bool {
 	return errors.Is(t.end, io.EOF)
 }
 
+// fullySent reports whether the current attempt has read the whole body from the buffer or the
+// source, and the buffer still holds all of it.
+func (t *tee) fullySent() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return errors.Is(t.end, io.EOF) && !t.lost && t.sent == t.held
+}
+
 // failed returns the error with which the caller's body broke off, if it did.
 func (t *tee) failed() error {
 	t.mu.Lock()
@@ -141,11 +103,8 @@ func (t *tee) failed() error {
 
 func (t *tee) forget() {
 	t.lost = true
-	for _, b := range t.blocks {
-		t.pool.Put(b)
-		t.budget.give(bufferSize)
-	}
-	t.blocks, t.held = nil, 0
+	t.account.giveBack(t.blocks, t.readAheadBlocks)
+	t.blocks, t.readAheadBlocks, t.held = nil, 0, 0
 }
 
 // keep adds p to what is held. Orphans, the bytes of an attempt given up, are
@@ -159,26 +118,64 @@ func (t *tee) keep(p []byte, orphans bool) {
 		return
 	}
 	for len(p) > 0 {
-		at := int(t.held % bufferSize)
-		if at == 0 && !t.grow(orphans) {
+		use := forEarlyBytes
+		switch {
+		case orphans:
+			use = forBytesInFlight
+		case t.held >= earlyBytes:
+			use = forLateBytes
+		}
+		space := t.freeSpace(use)
+		if space == nil {
 			t.forget()
 			return
 		}
-		n := copy(t.blocks[len(t.blocks)-1][at:], p)
+		n := copy(space, p)
 		p = p[n:]
 		t.held += int64(n)
 	}
 }
 
-func (t *tee) grow(orphans bool) bool {
-	if !t.budget.take(bufferSize, t.held) {
-		if !orphans {
-			return false
+// freeSpace returns the unused end of the last block, and adds a block if that one is full. It
+// returns nil if the budget allows no further block.
+func (t *tee) freeSpace(use blockUse) []byte {
+	if t.held == int64(len(t.blocks))*replayBlockSize {
+		block := t.account.take(use)
+		if block == nil {
+			return nil
 		}
-		t.budget.used.Add(bufferSize)
+		t.blocks = append(t.blocks, block)
+		if use == forReadAhead {
+			t.readAheadBlocks++
+		}
 	}
-	t.blocks = append(t.blocks, t.pool.Get())
-	return true
+	return t.blocks[len(t.blocks)-1][t.held%replayBlockSize:]
+}
+
+// readAhead fills the buffer from the source as far as the limits allow, and reports whether the
+// source has ended. It must be called before the first attempt, while no transport is reading.
+func (t *tee) readAhead() (ended bool) {
+	for {
+		space, ended := t.readAheadSpace()
+		if len(space) == 0 {
+			return ended
+		}
+		n, err := t.source.Read(space)
+		t.moved(n)
+		t.mu.Lock()
+		t.held, t.end = t.held+int64(n), err
+		t.mu.Unlock()
+	}
+}
+
+func (t *tee) readAheadSpace() (space []byte, ended bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.end != nil || t.held >= t.limit {
+		return nil, t.end != nil
+	}
+	space = t.freeSpace(forReadAhead)
+	return space[:min(int64(len(space)), t.limit-t.held)], false
 }
 
 // replay copies held bytes from off; done says that there are none and the
@@ -192,19 +189,19 @@ func (t *tee) replay(attempt int, off int64, p []byte) (n int, done bool, err er
 	t.begun = true
 	switch {
 	case off < t.held && !t.lost:
-		return copy(p, t.block(off)), false, nil
+		n = copy(p, t.block(off))
+		t.sent += int64(n)
+		return n, false, nil
 	case t.end != nil:
 		return 0, false, t.end
 	}
 	return 0, true, nil
 }
 
+// block returns the held bytes from off to the end of their block.
 func (t *tee) block(off int64) []byte {
-	b := t.blocks[off/bufferSize]
-	if start := off / bufferSize * bufferSize; t.held-start < bufferSize {
-		b = b[:t.held-start]
-	}
-	return b[off%bufferSize:]
+	start := off / replayBlockSize * replayBlockSize
+	return t.blocks[off/replayBlockSize][off-start : min(t.held-start, replayBlockSize)]
 }
 
 // read takes the next bytes from the source for an attempt.
@@ -228,6 +225,7 @@ func (t *tee) read(attempt int, p []byte) (n int, err error) {
 	if orphans {
 		return 0, errDetached
 	}
+	t.sent += int64(n)
 	return n, err
 }
 

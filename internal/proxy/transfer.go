@@ -14,23 +14,24 @@ import (
 // transfer is what is noted about one request while it is under way. Its fields
 // belong to the request's own goroutine; the methods are safe on any.
 type transfer struct {
-	id       requestid.ID
-	server   string // empty until known to be one of ours
-	up       *upstream
-	failure  *trouble.Trouble // why the caller got no answer of the remote's
-	cut      *trouble.Trouble // why the body of the answer ended too early
-	endpoint string
-	base     *url.URL // of what may be reached there
-	target   *url.URL
-	remote   int      // the last status the remote answered, or 0
-	result   string   // how it ended, if not well
-	upload   *tee     // nil without a body
-	parts    *parts   // nil but for a STOW
-	said     *verdict // nil but for the answer to a STOW
-	remark   *remark  // nil but for that, and for an error of the remote's
-	dog      *watchdog
-	until    time.Time // when the caller gives up; zero: not known
-	metrics  *Metrics
+	id        requestid.ID
+	server    string // empty until known to be one of ours
+	up        *upstream
+	failure   *trouble.Trouble // why the caller got no answer of the remote's
+	cut       *trouble.Trouble // why the body of the answer ended too early
+	endpoint  string
+	operation string   // see classifyOperation
+	base      *url.URL // of what may be reached there
+	target    *url.URL
+	remote    int      // the last status the remote answered, or 0
+	result    string   // how it ended, if not well
+	upload    *tee     // nil without a body
+	parts     *parts   // nil but for a STOW
+	said      *verdict // nil but for the answer to a STOW
+	remark    *remark  // nil but for that, and for an error of the remote's
+	dog       *watchdog
+	until     time.Time // when the caller gives up; zero: not known
+	metrics   *Metrics
 
 	starved   atomic.Bool  // it waits for the caller's next bytes
 	sent, got atomic.Int64 // bytes of bodies: the caller's that went on, the remote's that came
@@ -58,10 +59,9 @@ func (t *transfer) received(n int) {
 func (p *Proxy) newTee(body io.Reader, t *transfer) *tee {
 	sent := t.metrics.bytes.WithLabelValues(t.server, "sent")
 	return &tee{
-		source: &hungry{body, t},
-		limit:  p.cfg.ReplayBytes,
-		budget: p.budget,
-		pool:   p.pool,
+		source:  &hungry{body, t},
+		limit:   p.cfg.ReplayBytes,
+		account: t.up.replay,
 		moved: func(n int) {
 			sent.Add(float64(n))
 			t.sent.Add(int64(n))

@@ -1,0 +1,103 @@
+package proxy
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+)
+
+// WaitLimits protects the host of the proxy from transfers that wait. Each of them holds one of
+// Orthanc's threads, or one of a sidecar's connections. The zero value sets no limit.
+type WaitLimits struct {
+	// MaxWaiters is how many transfers may wait for busy archives at once, for all archives
+	// together.
+	MaxWaiters int
+	// Overloaded, if not nil, reports whether the host is running out of threads. Transfers then
+	// stop waiting. Each waiting transfer calls it several times a second.
+	Overloaded func() bool
+}
+
+// waitLimiter enforces WaitLimits.
+type waitLimiter struct {
+	WaitLimits
+	log *slog.Logger
+
+	mu       sync.Mutex
+	uploads  int
+	queries  []*waitSlot // oldest first
+	loggedAt time.Time
+}
+
+// waitSlot is the permission of one transfer to wait. Its context ends when the slot is revoked.
+type waitSlot struct {
+	ctx    context.Context
+	revoke context.CancelFunc
+	upload bool
+}
+
+// acquire returns a slot, or nil if all are taken. An upload takes the slot of the oldest query
+// if necessary, because a failed upload costs more than a failed query.
+func (l *waitLimiter) acquire(ctx context.Context, upload bool) *waitSlot {
+	slot := &waitSlot{upload: upload}
+	slot.ctx, slot.revoke = context.WithCancel(ctx)
+	if !l.admit(slot) {
+		slot.revoke()
+		l.warn("too many transfers are waiting")
+		return nil
+	}
+	return slot
+}
+
+func (l *waitLimiter) admit(slot *waitSlot) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.MaxWaiters > 0 && l.uploads+len(l.queries) >= l.MaxWaiters {
+		if !slot.upload || len(l.queries) == 0 {
+			return false
+		}
+		l.queries[0].revoke()
+		l.queries = slices.Delete(l.queries, 0, 1)
+	}
+	if slot.upload {
+		l.uploads++
+	} else {
+		l.queries = append(l.queries, slot)
+	}
+	return true
+}
+
+// release frees a slot, also one that has been revoked.
+func (l *waitLimiter) release(slot *waitSlot) {
+	slot.revoke()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if slot.upload {
+		l.uploads--
+	} else if i := slices.Index(l.queries, slot); i >= 0 {
+		l.queries = slices.Delete(l.queries, i, i+1)
+	}
+}
+
+// hostOverloaded reports whether transfers must stop waiting.
+func (l *waitLimiter) hostOverloaded() bool {
+	if l.Overloaded == nil || !l.Overloaded() {
+		return false
+	}
+	l.warn("Orthanc is running out of HTTP threads")
+	return true
+}
+
+// warn logs, at most once in busyLogInterval, why transfers fail without waiting.
+func (l *waitLimiter) warn(reason string) {
+	l.mu.Lock()
+	due := time.Since(l.loggedAt) >= busyLogInterval
+	if due {
+		l.loggedAt = time.Now()
+	}
+	l.mu.Unlock()
+	if due {
+		l.log.Warn("transfers fail instead of waiting, so that other requests are still served", "reason", reason)
+	}
+}
