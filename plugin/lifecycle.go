@@ -104,7 +104,7 @@ func load(h host, newNode func(node.Config) (assembly, error)) (*plugin, error) 
 	}
 	p.credentials, p.jobs, p.unsent = newCredentials(), &jobs{rest: h}, newUnsent(h, log)
 	p.node, err = newNode(node.Config{
-		Config: conf, Log: log, Unsent: p.unsent,
+		Config: conf, Log: log, Unsent: p.unsent, WaitLimits: waitLimits(text),
 		Authorize: p.credentials.authorize, // Orthanc has authenticated the callers of admin routes
 		Trouble:   func() (what, do string) { return p.registrar.Trouble() },
 		Reread:    func(files *regular.Steady) (*config.Config, error) { return reread(from, files) },

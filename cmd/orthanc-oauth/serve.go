@@ -25,6 +25,7 @@ import (
 	"orthanc-oauth/internal/httpserver"
 	"orthanc-oauth/internal/life"
 	"orthanc-oauth/internal/node"
+	"orthanc-oauth/internal/proxy"
 	"orthanc-oauth/internal/shown"
 )
 
@@ -163,6 +164,8 @@ func newSidecar(conf *config.Config, log *slog.Logger, from *configFile) (_ *sid
 		Operators: operators,
 		Reread:    from.again,
 		Changed:   from.take,
+		// Transfers that wait for a busy archive leave an eighth of the connections to the others.
+		WaitLimits: proxy.WaitLimits{MaxWaiters: httpserver.DataLimits().Total * 7 / 8},
 	})
 	if err != nil {
 		return nil, err

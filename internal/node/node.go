@@ -43,6 +43,9 @@ type Config struct {
 	// proxy.Config.
 	Realm string
 
+	// WaitLimits bounds the transfers that wait for a busy archive or for a token.
+	WaitLimits proxy.WaitLimits
+
 	// Apart keeps the node from joining its fleet: it is there to look, see Examine.
 	Apart bool
 
@@ -154,6 +157,7 @@ func (n *Node) assemble(conf *config.Config) (err error) {
 		Private:          n.cfg.Operators == nil, // Orthanc's users see images, too
 		ReplayBytes:      conf.Proxy.ReplayBytes,
 		ReplayTotalBytes: conf.Proxy.ReplayTotalBytes,
+		WaitLimits:       n.cfg.WaitLimits,
 		Version:          Version,
 		Metrics:          metrics,
 		Log:              n.cfg.Log,
