@@ -4,6 +4,9 @@
 // through the plugin or a sidecar. A row fails if only the first of the two delivers, or if
 // the product names a wrong cause.
 //
+// The rows in host_test.go check the rest of Orthanc instead of one request: while a server is in
+// trouble, Orthanc must keep answering, send to other archives, and keep its settings.
+//
 // To add a row, add a value of type row to one of the lists. All of it runs in a network
 // of its own, so it needs root or user namespaces. One row runs by a part of its name:
 //

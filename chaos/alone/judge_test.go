@@ -41,7 +41,7 @@ func TestAlone(t *testing.T) {
 	}
 	s := newStand(t, tools, binary, plugin)
 	serveDNS(t)
-	rows := slices.DeleteFunc(slices.Concat(answered, timed, worded, machine), func(r row) bool { return r.slow && !*slow })
+	rows := slices.DeleteFunc(slices.Concat(answered, timed, worded, machine, hostRows), func(r row) bool { return r.slow && !*slow })
 	own, through := make(map[string]string), make(map[string]string)
 	for i, r := range rows {
 		if r.archive != nil {
