@@ -3,7 +3,10 @@
 // error codes and security events. They stand in offered.txt, a line each.
 //
 // The tests that know a kind collect it from the build and hand it to [Hold]. The Go API
-// is compared with the released commit itself, by this package's own tests.
+// is compared with each released commit itself, by this package's own tests.
+//
+// released.txt lists the released commits, and [Releases] finds their builds. The package
+// behaviour compares what these builds do with what the current one does.
 package promise
 
 import (
@@ -14,10 +17,6 @@ import (
 	"strings"
 	"testing"
 )
-
-// Commit is the released build: what it offers, and the formats in which it stores and
-// sends, are understood by every later one.
-const Commit = "1078049"
 
 const (
 	list = "internal/lab/promise/offered.txt"

@@ -26,29 +26,42 @@ import (
 var free = regexp.MustCompile(`: value changed from |^\./(backend/backendtest|chaos|cmd|internal|plugin)\b`)
 
 func TestPromise_GoAPI(t *testing.T) {
-	top := Top(t)
-	api := filepath.Join(top, "build", "before", "api")
+	t.Parallel()
+	top, releases := Top(t), Releases(t)
 	tools, _ := filepath.Glob(filepath.Join(top, ".cache", "bin", "apidiff-*"))
-	if _, err := os.Stat(api); err != nil || len(tools) == 0 {
-		needs.Missing(t, "the released API is not there: make before writes it")
+	if len(tools) == 0 {
+		needs.Missing(t, "apidiff is missing: make before builds it")
 	}
-	cmd := exec.CommandContext(t.Context(), slices.Max(tools), "-m", "-incompatible", api, "orthanc-oauth")
-	cmd.Dir = top
-	var complaints strings.Builder
-	cmd.Stderr = &complaints
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%v\n%s", err, complaints.String())
+	apidiff := func(args ...string) string {
+		cmd := exec.CommandContext(t.Context(), slices.Max(tools), args...)
+		cmd.Dir = top
+		// With -trimpath, apidiff reuses the packages that make build has compiled.
+		cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
+		var complaints strings.Builder
+		cmd.Stderr = &complaints
+		out, err := cmd.Output()
+		if err != nil {
+			t.Fatalf("apidiff %v: %v\n%s", args, err, complaints.String())
+		}
+		return string(out)
 	}
 	text, err := os.ReadFile(filepath.Join(top, list))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, excepted := parse(string(text), "api")
-	for line := range strings.Lines(string(out)) {
-		line = strings.TrimPrefix(strings.TrimSpace(line), "- ")
-		if !free.MatchString(line) && !slices.Contains(excepted, line) {
-			t.Errorf("programs that use it no longer compile: %s", line)
+	current := filepath.Join(t.TempDir(), "api")
+	apidiff("-m", "-w", current, "orthanc-oauth")
+	for _, release := range releases {
+		api := filepath.Join(filepath.Dir(release.Binary), "api")
+		if _, err := os.Stat(api); err != nil {
+			needs.Missing(t, "the Go API of %s is missing: make before writes it", release.Name)
+		}
+		for line := range strings.Lines(apidiff("-m", "-incompatible", api, current)) {
+			line = strings.TrimPrefix(strings.TrimSpace(line), "- ")
+			if !free.MatchString(line) && !slices.Contains(excepted, line) {
+				t.Errorf("programs written for %s no longer compile: %s", release.Name, line)
+			}
 		}
 	}
 }
@@ -172,7 +185,8 @@ func TestPromise_EventsAndVariables(t *testing.T) {
 	Hold(t, "variable", variables)
 }
 
-// What the released build offered stands in the first version of the list.
+// The list must keep every line that it had at a released commit. The first released commit
+// has no list; the list was added by the commit after it.
 func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
 	git := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), "git", args...)
@@ -183,8 +197,8 @@ func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
 		}
 		return string(out)
 	}
-	commits := strings.Fields(git("log", "--format=%H", "--diff-filter=A", "--", list))
-	if len(commits) == 0 {
+	added := strings.Fields(git("log", "--format=%h", "--diff-filter=A", "--", list))
+	if len(added) == 0 {
 		t.Fatal("no commit has added the list")
 	}
 	now, err := os.ReadFile(filepath.Join(Top(t), list))
@@ -192,9 +206,13 @@ func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
 		t.Fatal(err)
 	}
 	lines := strings.Split(string(now), "\n")
-	for line := range strings.Lines(git("show", commits[len(commits)-1]+":"+list)) {
-		if line = strings.TrimSuffix(line, "\n"); !strings.HasPrefix(line, "#") && !slices.Contains(lines, line) {
-			t.Errorf("removed from the list: %s", line)
+	for _, commit := range append(Commits()[1:], added[len(added)-1]) {
+		for line := range strings.Lines(git("show", commit+":"+list)) {
+			line = strings.TrimSuffix(line, "\n")
+			// An exception may go, because the name that it excuses can come back.
+			if !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, exception) && !slices.Contains(lines, line) {
+				t.Errorf("removed from the list since %s: %s", commit, line)
+			}
 		}
 	}
 }
