@@ -2,136 +2,246 @@ package chaos
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"golang.org/x/crypto/bcrypt"
 
 	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/lab/promise"
 )
 
-// released returns the binary and the version of the released build.
-func released(t *testing.T) (binary, version string) {
+// allBuilds returns the released builds, oldest first, and then the current one.
+func allBuilds(t *testing.T) []promise.Build {
 	t.Helper()
-	binary, err := filepath.Abs("../build/before/orthanc-oauth")
-	must(t, err)
-	text, err := os.ReadFile("../build/before/version")
-	if err != nil {
-		needs.Missing(t, "the released build is not there: make before builds it")
-	}
-	return binary, strings.TrimSpace(string(text))
+	return append(promise.Releases(t), promise.Build{Name: "current", Binary: os.Getenv(binaryVar), Plugin: os.Getenv(pluginVar)})
 }
 
-// made runs a command of a build and returns what it prints.
-func made(t *testing.T, binary, stdin string, args ...string) string {
+// outputOf runs a command of a build and returns what it prints.
+func outputOf(t *testing.T, build promise.Build, stdin string, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), binary, args...)
+	cmd := exec.CommandContext(t.Context(), build.Binary, args...)
 	cmd.Stdin = strings.NewReader(stdin)
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%v: %v", args, err)
+		t.Fatalf("%v of %s: %v", args, build.Name, err)
 	}
 	return string(out)
 }
 
-// TestReleased_SharesTokensWithThisBuild has both builds in one fleet, with a key ring and
-// a users file that one of them has made. Whoever of them acquires, the other opens its
-// token; what one deletes, the other no longer serves.
-func TestReleased_SharesTokensWithThisBuild(t *testing.T) {
-	t.Parallel()
-	before, _ := released(t)
-	builds := map[string]string{"released": before, "newer": os.Getenv(binaryVar)}
-	for maker, binary := range builds {
-		for _, backend := range []string{"gossip", "redis"} {
-			t.Run(backend+", files of the "+maker+" build", func(t *testing.T) {
-				t.Parallel()
-				w := newWorld(t, worldOptions{})
-				section := w.bothBuilds(t, backend, binary)
-				password := randomWord()
-				users := made(t, binary, password+"\n", "hash-password", "modality")
-				var nodes []*fleet.Sidecar
-				for name, path := range builds {
-					s, err := w.fleet.Sidecar(t.Context(), fleet.SidecarConfig{
-						Binary: path, Name: name, Section: section(name), Users: users, User: "modality", Password: password, Token: randomWord(),
-					})
-					must(t, err)
-					nodes = append(nodes, s)
+// mixedFleet is a fleet of sidecars that run different builds.
+type mixedFleet struct {
+	*world
+	backend  string
+	users    string // content of the users file
+	password string
+	keyRing  string // file; if empty, the gossip secret is in the configuration
+	nodes    []*fleet.Sidecar
+}
+
+func newMixedFleet(t *testing.T, backend string) *mixedFleet {
+	t.Helper()
+	// The hash has the lowest accepted cost, because every restarted node verifies it again.
+	const password, lowestAcceptedCost = "password-of-the-modality", 5
+	hash, err := bcrypt.GenerateFromPassword([]byte(password), lowestAcceptedCost)
+	must(t, err)
+	return &mixedFleet{world: newWorld(t, worldOptions{}), backend: backend, users: "modality:" + string(hash), password: password}
+}
+
+// useFilesOf lets a build write the fleet's users file and key ring.
+func (m *mixedFleet) useFilesOf(t *testing.T, build promise.Build) {
+	t.Helper()
+	m.users = outputOf(t, build, m.password+"\n", "hash-password", "modality")
+	m.keyRing = filepath.Join(m.fleet.Dir(), "gossip.key")
+	next := filepath.Join(m.fleet.Dir(), "next.key")
+	outputOf(t, build, "", "keygen", "--output", m.keyRing)
+	outputOf(t, build, "", "keygen", "--output", next)
+	outputOf(t, build, "", "keyring", "add", m.keyRing, next)
+}
+
+// start starts one node for each build.
+func (m *mixedFleet) start(t *testing.T, builds ...promise.Build) {
+	t.Helper()
+	ports := make([]int, len(builds))
+	for i := range ports {
+		ports[i] = m.port(t)
+	}
+	if m.backend == "redis" {
+		m.redisAt(t, needRedis(t), "redis", ports[0])
+	}
+	for i, build := range builds {
+		name := fmt.Sprintf("node-%d", i+1)
+		node, err := m.fleet.Sidecar(t.Context(), fleet.SidecarConfig{
+			Binary: build.Binary, Name: name, Section: m.sectionOf(name, ports[i], ports),
+			Users: m.users, User: "modality", Password: m.password, Token: randomWord(),
+		})
+		must(t, err)
+		m.nodes = append(m.nodes, node)
+	}
+	m.waitUntilJoined(t)
+}
+
+func (m *mixedFleet) sectionOf(name string, port int, ports []int) map[string]any {
+	if m.backend == "redis" {
+		// After a timeout a node requests its own token, so a busy machine must not cause one.
+		redis := map[string]any{"Host": "127.0.0.1", "Port": ports[0], "DialTimeoutMs": 10_000, "ReadTimeoutMs": 10_000}
+		return m.section("redis", map[string]any{"Redis": redis})
+	}
+	gossip := m.gossip(name, port, ports...)
+	if m.keyRing != "" {
+		delete(gossip, "SecretKey")
+		gossip["SecretKeyFile"] = m.keyRing
+	}
+	return m.section("gossip", map[string]any{"Gossip": gossip})
+}
+
+func (m *mixedFleet) waitUntilJoined(t *testing.T) {
+	t.Helper()
+	if m.backend == "gossip" {
+		var admins []fleet.Client
+		for _, node := range m.nodes {
+			admins = append(admins, node.Client)
+		}
+		together(t, admins...)
+	}
+}
+
+// restart stops a node and starts another build with the same files.
+func (m *mixedFleet) restart(t *testing.T, node *fleet.Sidecar, build promise.Build) {
+	t.Helper()
+	node.Stop()
+	var err error
+	node.Process, err = m.fleet.Start(fleet.Spec{Name: node.Name, Path: build.Binary, Args: []string{"serve", filepath.Join(m.fleet.Dir(), node.Name+".json")}})
+	must(t, err)
+	var live struct {
+		Version string `json:"plugin_version"`
+	}
+	eventually(t, func(ctx context.Context) error { return node.Get(ctx, "/dicomweb-oauth/live", &live) })
+	if slices.Contains(promise.Commits(), build.Name) && live.Version != build.Name {
+		t.Fatalf("%s should run %s, but reports version %q", node.Name, build.Name, live.Version)
+	}
+	// The first request does not wait for the node to join, and must succeed.
+	must(t, works(t.Context(), node, archive))
+	m.waitUntilJoined(t)
+}
+
+// checkSharing lets each node in turn request a token that all use, and delete it for all.
+func (m *mixedFleet) checkSharing(t *testing.T) {
+	t.Helper()
+	for turn, first := range m.nodes {
+		must(t, works(t.Context(), first, archive))
+		for _, node := range m.nodes {
+			must(t, works(t.Context(), node, archive))
+		}
+		m.counted(t, turn+1)
+		_, err := first.Do(t.Context(), http.MethodPost, "/dicomweb-oauth/cache/clear", "", nil)
+		must(t, err)
+		for _, node := range m.nodes {
+			eventually(t, func(ctx context.Context) error {
+				held, err := servers(ctx, node.Client)
+				if err == nil && held[archive].TokenValid {
+					err = fmt.Errorf("%s still has the token that %s deleted", node.Name, first.Name)
 				}
-				if backend == "gossip" {
-					together(t, nodes[0].Client, nodes[1].Client)
-				}
-				for turn, first := range nodes {
-					second := nodes[1-turn]
-					must(t, works(t.Context(), first, archive))
-					must(t, works(t.Context(), second, archive))
-					w.counted(t, turn+1)
-					_, err := first.Do(t.Context(), http.MethodPost, "/dicomweb-oauth/cache/clear", "", nil)
-					must(t, err)
-					eventually(t, func(ctx context.Context) error {
-						held, err := servers(ctx, second.Client)
-						if err == nil && held[archive].TokenValid {
-							err = fmt.Errorf("%s still has what %s deleted", second.Name, first.Name)
-						}
-						return err
-					})
-				}
+				return err
 			})
 		}
 	}
 }
 
-// bothBuilds returns the section of a node by its name. The key ring is made by a binary.
-func (w *world) bothBuilds(t *testing.T, backend, binary string) func(name string) map[string]any {
-	t.Helper()
-	if backend == "redis" {
-		port := w.port(t)
-		w.redisAt(t, needRedis(t), "redis", port)
-		return func(string) map[string]any { return w.redisSection(port) }
-	}
-	ring, next := filepath.Join(w.fleet.Dir(), "gossip.key"), filepath.Join(w.fleet.Dir(), "next.key")
-	made(t, binary, "", "keygen", "--output", ring)
-	made(t, binary, "", "keygen", "--output", next)
-	made(t, binary, "", "keyring", "add", ring, next)
-	ports := map[string]int{"released": w.port(t), "newer": w.port(t)}
-	return func(name string) map[string]any {
-		gossip := w.gossip(name, ports[name], ports["released"], ports["newer"])
-		delete(gossip, "SecretKey")
-		gossip["SecretKeyFile"] = ring
-		return w.section("gossip", map[string]any{"Gossip": gossip})
+func TestReleased_AllBuildsShareTokensByGossipWithTheFilesOfEach(t *testing.T) {
+	t.Parallel()
+	builds := allBuilds(t)
+	for _, writer := range builds {
+		t.Run(writer.Name, func(t *testing.T) {
+			t.Parallel()
+			m := newMixedFleet(t, "gossip")
+			m.useFilesOf(t, writer)
+			m.start(t, builds...)
+			m.checkSharing(t)
+		})
 	}
 }
 
-// TestReleased_DowngradeOneAfterTheOtherAndBackUp takes two of three nodes to the released
-// build, with the configuration that they have, and up again. The third one stays and sends
-// all the time, and one token is enough for all.
-func TestReleased_DowngradeOneAfterTheOtherAndBackUp(t *testing.T) {
+func TestReleased_AllBuildsShareTokensByRedis(t *testing.T) {
 	t.Parallel()
-	older, version := released(t)
-	w := newWorld(t, worldOptions{})
-	nodes := w.sidecars(t, 3, nil)
-	sends := keepSending(t, nodes[2])
-	for _, binary := range []string{older, os.Getenv(binaryVar)} {
-		for _, n := range nodes[:2] {
-			n.Stop()
-			var err error
-			n.Process, err = w.fleet.Start(fleet.Spec{Name: n.Name, Path: binary, Args: []string{"serve", filepath.Join(w.fleet.Dir(), n.Name+".json")}})
-			must(t, err)
-			eventually(t, func(ctx context.Context) error { return works(ctx, n, archive) })
-		}
-		together(t, nodes[0].Client, nodes[1].Client, nodes[2].Client)
-		v, err := cluster(t.Context(), nodes[2].Client)
-		must(t, err)
-		for _, m := range v.Members {
-			isOld, shouldBe := m.Version == version, binary == older && m.Name != nodes[2].Name
-			if m.State == "alive" && isOld != shouldBe {
-				t.Errorf("%s is of version %q", m.Name, m.Version)
+	builds, m := allBuilds(t), newMixedFleet(t, "redis")
+	m.start(t, builds...)
+	m.checkSharing(t)
+}
+
+func TestReleased_MixedFleetRequestsOneTokenPerLifetime(t *testing.T) {
+	t.Parallel()
+	const lifetime, tokens = 5 * time.Second, 3
+	builds := allBuilds(t)
+	for _, backend := range []string{"gossip", "redis"} {
+		t.Run(backend, func(t *testing.T) {
+			t.Parallel()
+			m := newMixedFleet(t, backend)
+			m.idp.Always(idptest.Answer{Lifetime: lifetime})
+			m.start(t, builds...)
+			sends := keepSending(t, m.nodes...)
+			eventually(t, func(context.Context) error {
+				if n := m.requests(); n < tokens {
+					return fmt.Errorf("only %d token requests so far", n)
+				}
+				return nil
+			})
+			sends.ended(t)
+			// A token is renewed in the last part of its life, so an earlier request is a duplicate.
+			requests := m.idp.Requests()
+			for i := 1; i < len(requests); i++ {
+				if gap := requests[i].At.Sub(requests[i-1].At); gap < lifetime/2 {
+					t.Errorf("token request %d came %v after the previous one, with a lifetime of %v", i+1, gap, lifetime)
+				}
 			}
+		})
+	}
+}
+
+// The test takes a fleet from each released build to the current one and back, node by node.
+// The nodes that are not being restarted send all the time, and one token serves all of them.
+func TestReleased_RollingUpgradeAndRollback(t *testing.T) {
+	t.Parallel()
+	builds := allBuilds(t)
+	current := builds[len(builds)-1]
+	for _, backend := range []string{"gossip", "redis"} {
+		for _, released := range builds[:len(builds)-1] {
+			t.Run(backend+" from "+released.Name, func(t *testing.T) {
+				t.Parallel()
+				m := newMixedFleet(t, backend)
+				m.start(t, released, released, released)
+				m.rollTo(t, current)
+				m.rollTo(t, released)
+				m.counted(t, 1)
+			})
 		}
 	}
-	sends.ended(t)
-	w.counted(t, 1)
+}
+
+func (m *mixedFleet) rollTo(t *testing.T, build promise.Build) {
+	t.Helper()
+	for i, node := range m.nodes {
+		others := slices.Delete(slices.Clone(m.nodes), i, i+1)
+		sends := keepSending(t, others...)
+		for _, other := range others {
+			must(t, works(t.Context(), other, archive))
+		}
+		m.restart(t, node, build)
+		eventually(t, func(context.Context) error {
+			if sends.count() == 0 {
+				return errors.New("no request has been answered yet")
+			}
+			return nil
+		})
+		sends.ended(t)
+	}
 }

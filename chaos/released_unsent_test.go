@@ -1,0 +1,133 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/lab/promise"
+	"orthanc-oauth/internal/needs"
+)
+
+// unsentProperty is the global property of Orthanc's database that holds the list of unsent jobs.
+const unsentProperty = "7946"
+
+// recordedUnsent is the list as db827ff stores it, with places for the ids of two studies.
+const recordedUnsent = `[` +
+	`{"job":"5d1c8a0e-6f3b-4c57-9a41-0b7e2f9d3c11","server":"archive","resources":[%q],"began":"2026-01-05T09:30:00.123456Z","failed":"2026-01-05T10:30:01.123456789+01:00","refused":false},` +
+	`{"job":"a7e94b62-1d08-4f3a-8c25-6e5b0d4f7a22","server":"archive","resources":[%q],"began":"2026-01-05T09:31:00.123456Z","failed":"2026-01-05T10:31:01.123456789+01:00","refused":true}]`
+
+// Two studies fail to arrive. The list must survive an upgrade, a rollback, and a time with
+// the oldest build, which does not know it. Each build that knows the list writes it anew,
+// because it resends the studies in vain. In the end both studies arrive.
+func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
+	t.Parallel()
+	tools, builds := needOrthanc(t), allBuilds(t)
+	oldest, withList, current := builds[0], builds[1:len(builds)-1], builds[len(builds)-1]
+	w := newWorld(t, worldOptions{})
+	w.gate.Script(idptest.GateScript{Forbid: true, Drain: true})
+	unsent := []fleet.Study{study(1, 2), study(2, 1)}
+	w.leaveUnsent(t, tools, withList[0], unsent)
+
+	for _, released := range withList {
+		for _, build := range []promise.Build{current, released} {
+			o := w.orthancWith(t, tools, build)
+			waitForUnsent(t, o, build, len(unsent))
+			refused := w.gate.Counts().Forbidden
+			resendAll(t, o)
+			eventually(t, func(context.Context) error {
+				if n := w.gate.Counts().Forbidden - refused; n < len(unsent) {
+					return fmt.Errorf("%s has resent %d studies, want %d", build.Name, n, len(unsent))
+				}
+				return nil
+			})
+			waitForUnsent(t, o, build, len(unsent))
+			o.Stop()
+		}
+	}
+	w.orthancWith(t, tools, oldest).Stop()
+
+	w.gate.Script(idptest.GateScript{})
+	o := w.orthancWith(t, tools, current)
+	waitForUnsent(t, o, current, len(unsent))
+	resendAll(t, o)
+	for _, s := range unsent {
+		eventually(t, func(ctx context.Context) error {
+			n, err := o.Query(ctx, archive, s)
+			if err == nil && n != 1 {
+				err = fmt.Errorf("study %s has not arrived", s.UID)
+			}
+			return err
+		})
+	}
+	waitForUnsent(t, o, current, 0)
+}
+
+// orthancWith starts an Orthanc with the plugin of a build. All of them use one database.
+func (w *world) orthancWith(t *testing.T, tools fleet.Tools, build promise.Build) *fleet.Orthanc {
+	t.Helper()
+	o, err := w.fleet.Orthanc(t.Context(), fleet.OrthancConfig{
+		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, build.Plugin},
+		Settings: map[string]any{"DicomWebOAuth": w.section("memory")}, User: orthancUser, Password: w.password,
+	})
+	must(t, err)
+	eventually(t, func(ctx context.Context) error { return o.Knows(ctx, archive) })
+	return o
+}
+
+// leaveUnsent leaves a stopped Orthanc whose database lists two studies as unsent. Before
+// version 1.18 the DICOMweb plugin does not say what a job sends, so no build can list a
+// failed job. The recorded list is then written into the database.
+func (w *world) leaveUnsent(t *testing.T, tools fleet.Tools, build promise.Build, studies []fleet.Study) {
+	t.Helper()
+	o := w.orthancWith(t, tools, build)
+	var ids []any
+	for _, s := range studies {
+		id, err := o.Load(t.Context(), s)
+		must(t, err)
+		ids = append(ids, id)
+		if o.Stow(t.Context(), archive, s) == nil {
+			t.Fatal("the archive accepted a study that it should refuse")
+		}
+	}
+	var dicomWeb struct{ Version string }
+	must(t, o.Get(t.Context(), "/plugins/dicom-web", &dicomWeb))
+	if minor, err := strconv.Atoi(strings.TrimPrefix(dicomWeb.Version, "1.")); err != nil || minor >= 18 {
+		waitForUnsent(t, o, build, len(studies))
+		o.Stop()
+		return
+	}
+	o.Stop()
+	needs.Command(t, "python3")
+	const store = `import sqlite3, sys
+with sqlite3.connect(sys.argv[1]) as db: db.execute("INSERT OR REPLACE INTO GlobalProperties VALUES (?, ?)", sys.argv[2:])`
+	database := filepath.Join(w.fleet.Dir(), "orthanc", "index")
+	if out, err := exec.CommandContext(t.Context(), "python3", "-c", store, database, unsentProperty, fmt.Sprintf(recordedUnsent, ids...)).CombinedOutput(); err != nil {
+		t.Fatalf("write the list into %s: %v\n%s", database, err, out)
+	}
+}
+
+func resendAll(t *testing.T, o *fleet.Orthanc) {
+	t.Helper()
+	_, err := o.Do(t.Context(), http.MethodPost, "/dicomweb-oauth/resend", "", nil)
+	must(t, err)
+}
+
+func waitForUnsent(t *testing.T, o *fleet.Orthanc, build promise.Build, want int) {
+	t.Helper()
+	eventually(t, func(ctx context.Context) error {
+		var status struct{ Data struct{ Unsent int } }
+		err := o.Get(ctx, "/dicomweb-oauth/status?quiet", &status)
+		if err == nil && status.Data.Unsent != want {
+			err = fmt.Errorf("%s lists %d unsent transfers, want %d", build.Name, status.Data.Unsent, want)
+		}
+		return err
+	})
+}
