@@ -35,8 +35,8 @@ func TestPromise_GoAPI(t *testing.T) {
 	apidiff := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), slices.Max(tools), args...)
 		cmd.Dir = top
-		// With -trimpath, apidiff reuses the packages that make build has compiled.
-		cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
+		// With these settings, apidiff reuses the packages that were compiled for the binary.
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
 		var complaints strings.Builder
 		cmd.Stderr = &complaints
 		out, err := cmd.Output()
