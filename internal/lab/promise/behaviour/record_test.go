@@ -1,0 +1,164 @@
+package behaviour
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"mime"
+	"mime/multipart"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// variable matches what differs from run to run, or from version to version. The groups
+// are kept.
+var variable = regexp.MustCompile(`(?i)(boundary=|header (?:Date|X-Request-Id|X-Amz-Date|Retry-After|Content-Length): |Signature=)[^;\n]*|(Credential=\w+/)\d+`)
+
+// fact adds a line to the transcript, with placeholders for all that differs between runs.
+func (w *world) fact(format string, args ...any) {
+	text := variable.ReplaceAllString(fmt.Sprintf(format, args...), "$1$2*")
+	// The longest value comes first, because one port can be the beginning of another.
+	for _, placeholder := range slices.SortedFunc(maps.Keys(w.placeholders), func(a, b string) int { return len(w.placeholders[b]) - len(w.placeholders[a]) }) {
+		text = strings.ReplaceAll(text, w.placeholders[placeholder], placeholder)
+	}
+	w.mu.Lock()
+	for i, token := range w.tokens {
+		text = strings.ReplaceAll(text, token, fmt.Sprintf("token-%d", i+1))
+	}
+	w.mu.Unlock()
+	w.transcript.addFact(text)
+}
+
+// stepFact adds a line about the running step.
+func (w *world) stepFact(format string, args ...any) {
+	w.fact("step %d: %s", w.step.Load(), fmt.Sprintf(format, args...))
+}
+
+// serveArchive records a request, and passes it to the archive unless its token is revoked.
+func (w *world) serveArchive(rw http.ResponseWriter, r *http.Request) {
+	body, err := readBody(r)
+	if err != nil {
+		w.stepFact("archive received a broken request")
+		return
+	}
+	w.stepFact("archive received %s %s", r.Method, r.URL.RequestURI())
+	w.stepFact("archive header Host: %s", r.Host)
+	if len(r.TransferEncoding) > 0 {
+		w.stepFact("archive header Transfer-Encoding: %s", r.TransferEncoding[0])
+	}
+	for _, line := range describe(r.Header, body) {
+		w.stepFact("archive %s", line)
+	}
+	w.mu.Lock()
+	w.archiveRequests++
+	revoked := slices.Contains(w.tokens[:w.revoked], strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+	w.mu.Unlock()
+	if revoked {
+		rw.Header().Set("WWW-Authenticate", `Bearer error="invalid_token"`)
+		rw.WriteHeader(http.StatusUnauthorized)
+		return
+	}
+	w.archive.ServeHTTP(rw, r)
+}
+
+// serveProvider records a request to the provider, and the token that the provider grants.
+func (w *world) serveProvider(rw http.ResponseWriter, r *http.Request) {
+	body, err := readBody(r)
+	if err != nil {
+		return
+	}
+	w.fact("provider received %s %s", r.Method, r.URL.RequestURI())
+	for _, line := range describe(r.Header, nil) {
+		w.fact("provider %s", line)
+	}
+	form, _ := url.ParseQuery(string(body))
+	for _, name := range slices.Sorted(maps.Keys(form)) {
+		if header, claims, isJWT := decodeJWT(form.Get(name)); isJWT {
+			w.recordAssertion(header, claims)
+		} else {
+			w.fact("provider form %s=%s", name, strings.Join(form[name], ","))
+		}
+	}
+	answer := httptest.NewRecorder()
+	w.provider.ServeHTTP(answer, r)
+	var granted struct {
+		Token string `json:"access_token"`
+	}
+	if json.Unmarshal(answer.Body.Bytes(), &granted) == nil && granted.Token != "" {
+		w.mu.Lock()
+		w.tokens = append(w.tokens, granted.Token)
+		w.mu.Unlock()
+	}
+	maps.Copy(rw.Header(), answer.Header())
+	rw.WriteHeader(answer.Code)
+	rw.Write(answer.Body.Bytes())
+}
+
+func (w *world) recordAssertion(header, claims map[string]any) {
+	for _, name := range slices.Sorted(maps.Keys(header)) {
+		w.fact("provider assertion header %s=%v", name, header[name])
+	}
+	for _, name := range slices.Sorted(maps.Keys(claims)) {
+		if slices.Contains([]string{"jti", "iat", "nbf", "exp"}, name) {
+			claims[name] = "*"
+		}
+		w.fact("provider assertion claim %s=%v", name, claims[name])
+	}
+}
+
+func decodeJWT(text string) (header, claims map[string]any, ok bool) {
+	decode := func(part string, into any) bool {
+		raw, err := base64.RawURLEncoding.DecodeString(part)
+		return err == nil && json.Unmarshal(raw, into) == nil
+	}
+	parts := strings.Split(text, ".")
+	ok = len(parts) == 3 && decode(parts[0], &header) && decode(parts[1], &claims)
+	return header, claims, ok
+}
+
+// readBody returns the body of a request, and leaves it readable for the next handler.
+func readBody(r *http.Request) ([]byte, error) {
+	body, err := io.ReadAll(r.Body)
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	return body, err
+}
+
+// describe returns a line for each header field, and for the body or each of its parts.
+func describe(header http.Header, body []byte) (lines []string) {
+	for _, name := range slices.Sorted(maps.Keys(header)) {
+		lines = append(lines, fmt.Sprintf("header %s: %s", name, strings.Join(header[name], ", ")))
+	}
+	if len(body) == 0 {
+		return lines
+	}
+	_, params, _ := mime.ParseMediaType(header.Get("Content-Type"))
+	if params["boundary"] == "" {
+		return append(lines, "body "+summarize(body))
+	}
+	parts := multipart.NewReader(bytes.NewReader(body), params["boundary"])
+	for number := 1; ; number++ {
+		part, err := parts.NextRawPart()
+		if err != nil {
+			return append(lines, fmt.Sprintf("body ends after %d parts: %v", number-1, err))
+		}
+		content, _ := io.ReadAll(part) // A part that breaks off has another digest.
+		lines = append(lines, fmt.Sprintf("part %d: %s, %s", number, part.Header.Get("Content-Type"), summarize(content)))
+	}
+}
+
+// summarize returns a short text on one line, and the size and digest of any other content.
+func summarize(content []byte) string {
+	if len(content) <= 2048 && utf8.Valid(content) && !bytes.Contains(content, []byte{0}) {
+		return strings.Join(strings.Fields(string(content)), " ")
+	}
+	return fmt.Sprintf("%d bytes, SHA-256 %.6x", len(content), sha256.Sum256(content))
+}
