@@ -116,14 +116,21 @@ func oauthRest(output *C.OrthancPluginRestOutput, path *C.char, r *C.OrthancPlug
 
 // readCall copies a request out of Orthanc's memory.
 func readCall(path *C.char, r *C.OrthancPluginHttpRequest) restCall {
-	c := restCall{method: method(r.method), path: C.GoString(path)}
-	c.query = pairs(r.getKeys, r.getValues, r.getCount)
-	c.header = pairs(r.headersKeys, r.headersValues, r.headersCount)
+	c := readHead(path, r)
 	if r.body != nil {
 		// One byte over the bound is enough for the bridge to refuse it.
 		c.body = C.GoBytes(r.body, C.int(min(uint32(r.bodySize), maxBody+1)))
 	}
 	return c
+}
+
+// readHead copies all of a request but its body.
+func readHead(path *C.char, r *C.OrthancPluginHttpRequest) restCall {
+	return restCall{
+		method: method(r.method), path: C.GoString(path),
+		query:  pairs(r.getKeys, r.getValues, r.getCount),
+		header: pairs(r.headersKeys, r.headersValues, r.headersCount),
+	}
 }
 
 func method(m C.OrthancPluginHttpMethod) string {

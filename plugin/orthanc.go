@@ -6,6 +6,7 @@ package main
 import "C"
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -34,6 +35,10 @@ type orthanc struct {
 	namesThreads bool // in its log
 	namesPlugins bool // in its log
 	streams      bool // an answer may leave in pieces
+
+	// decodesQueries is true if Orthanc is known to decode the query of an HTTP client. In older
+	// versions that depends on the web server library with which Orthanc was built.
+	decodesQueries bool
 }
 
 func newOrthanc(context *C.OrthancPluginContext) *orthanc {
@@ -42,6 +47,7 @@ func newOrthanc(context *C.OrthancPluginContext) *orthanc {
 	o.namesThreads = o.atLeast(1, 12, 2)
 	o.namesPlugins = o.atLeast(1, 12, 4)
 	o.streams = o.atLeast(1, 12, 6)
+	o.decodesQueries = o.atLeast(1, 13, 0)
 	return o
 }
 
@@ -159,7 +165,7 @@ func (o *orthanc) Call(method, uri string, body []byte) (answer []byte, err erro
 			return err
 		}
 		defer C.OrthancPluginFreeMemoryBuffer(context, &target)
-		answer = C.GoBytes(target.data, C.int(target.size))
+		answer = bytes.Clone(unsafe.Slice((*byte)(target.data), target.size)) // C.GoBytes ends at 2 GiB.
 		return nil
 	})
 	return answer, err

@@ -1,14 +1,19 @@
 package main
 
 import (
+	"bytes"
+	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
 	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/needs"
 )
 
 // relayNode is a node whose data path is the given function.
@@ -21,83 +26,87 @@ func (n relayNode) Data() http.Handler { return n.data }
 
 func relayTo(t *testing.T, data http.HandlerFunc) *plugin {
 	log := slog.New(slog.DiscardHandler)
-	p := &plugin{log: log, node: relayNode{newFakeNode(), data}, credentials: newCredentials(), life: life.New(log)}
+	p := &plugin{host: newFakeOrthanc(), log: log, node: relayNode{newFakeNode(), data}, credentials: newCredentials(), life: life.New(log)}
 	t.Cleanup(p.life.End)
 	return p
 }
 
 // outletLog is an outlet that remembers.
 type outletLog struct {
-	old    bool // knows no answer in pieces
-	pieces []string
-	whole  *restAnswer
+	header   http.Header
+	streamed bytes.Buffer
+	whole    *restAnswer
 }
 
-func (o *outletLog) begin(http.Header) bool { return !o.old }
-func (o *outletLog) send(a restAnswer)      { o.whole = &a }
+func (o *outletLog) canStream() bool   { return true }
+func (o *outletLog) send(a restAnswer) { o.whole = &a }
 
-func (o *outletLog) more(piece []byte) error {
-	o.pieces = append(o.pieces, string(piece))
+func (o *outletLog) begin(header http.Header) error {
+	o.header = header
 	return nil
 }
 
-func TestRelay_SendsPiecesOrAllAtOnce(t *testing.T) {
+func (o *outletLog) more(piece []byte) error {
+	o.streamed.Write(piece)
+	return nil
+}
+
+func relayed(method, path string, header ...pair) relayCall {
+	return newRelayCall(restCall{method: method, path: relayRoot + path, header: header}, true)
+}
+
+func TestRelay_SendsOurCredentialsInsteadOfTheCallers(t *testing.T) {
 	p := relayTo(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/pacs/studies/1" || r.URL.RawQuery != "a=b" {
-			t.Errorf("asked for %s", r.URL)
-		}
-		if user, _, _ := r.BasicAuth(); !strings.HasPrefix(user, userPrefix) {
-			t.Errorf("user %q", user)
-		}
-		_, _ = io.WriteString(w, "one")
-		_, _ = io.WriteString(w, "two")
+		user, _, _ := r.BasicAuth()
+		_, _ = io.WriteString(w, user)
 	})
-	c := restCall{method: http.MethodGet, path: relayRoot + "pacs/studies/1", query: []pair{{"a", "b"}}, header: []pair{{"authorization", "Basic canary"}}}
-	newer, older := &outletLog{}, &outletLog{old: true}
-	if !p.relay(c, newer) || strings.Join(newer.pieces, " ") != "one two" || newer.whole != nil {
-		t.Errorf("in pieces: %+v", newer)
-	}
-	if !p.relay(c, older) || len(older.pieces) > 0 || older.whole.status != http.StatusOK || string(older.whole.body) != "onetwo" {
-		t.Errorf("at once: %+v", older)
-	}
-}
-
-func TestRelay_KeepsTheStatus(t *testing.T) {
-	p := relayTo(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no such study", http.StatusNotFound) })
 	out := &outletLog{}
-	if !p.relay(restCall{method: http.MethodGet, path: relayRoot + "pacs/studies"}, out) || out.whole == nil || out.whole.status != http.StatusNotFound {
-		t.Errorf("%+v", out)
+	p.relay(relayed(http.MethodGet, "pacs/studies", pair{"authorization", "Basic canary"}), out)
+	if string(out.whole.body) != p.credentials.user {
+		t.Errorf("user %q", out.whole.body)
 	}
 }
 
-func TestRelay_TellsABrokenAnswerFromAWholeOne(t *testing.T) {
+func TestRelay_StreamsOnlyIfTheCallerWouldNoticeABreak(t *testing.T) {
+	body := strings.Repeat("x", streamAfter+1)
 	p := relayTo(t, func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, "half")
-		panic(http.ErrAbortHandler)
+		_, _ = io.WriteString(w, body)
+		_, _ = w.Write(nil)
 	})
-	c := restCall{method: http.MethodGet, path: relayRoot + "pacs/studies"}
-	if p.relay(c, &outletLog{}) {
-		t.Error("half an answer counts as a whole one")
-	}
-	older := &outletLog{old: true}
-	if !p.relay(c, older) || older.whole.status != http.StatusBadGateway {
-		t.Errorf("at once: %+v", older.whole)
+	host := []pair{{"host", "orthanc"}}
+	for name, c := range map[string]struct {
+		header      []pair
+		fromNetwork bool
+		want        string
+	}{
+		"an HTTP client gets chunks": {host, true, fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", len(body), body)},
+		"a script gets the bytes":    {nil, false, body},
+		"an unknown caller waits":    {host, false, ""},
+	} {
+		out := &outletLog{}
+		complete := p.relay(newRelayCall(restCall{method: http.MethodGet, path: relayRoot + "pacs/x", header: c.header}, c.fromNetwork), out)
+		if !complete || out.streamed.String() != c.want || c.want == "" && string(out.whole.body) != body {
+			t.Errorf("%s: complete: %t, streamed %d bytes: %.20q", name, complete, out.streamed.Len(), out.streamed.String())
+		}
 	}
 }
 
-func TestRelay_SaysWhatIsTooLarge(t *testing.T) {
-	p := relayTo(t, func(w http.ResponseWriter, _ *http.Request) {
-		piece := make([]byte, 1<<20)
-		for range maxAnswer>>20 + 1 {
-			if _, err := w.Write(piece); err != nil {
-				panic(http.ErrAbortHandler) // as the data path does
+func TestMultipartEnd_FindsTheClosingDelimiterInPiecesOfAnySize(t *testing.T) {
+	const kind = "multipart/related; type=application/dicom; Boundary=\"b:1\""
+	begin := "--b:1\r\n\r\n" + strings.Repeat("x", 3*multipartEdge)
+	for body, want := range map[string]bool{
+		begin + "\r\n--b:1--\r\n": false, begin + "\r\n--b:1--": false, "": false, "no parts": false,
+		begin: true, begin + "\r\n--b:1-": true, begin + "\r\n--b:1\r\n": true,
+	} {
+		for _, size := range []int{1, 7, multipartEdge, len(body) + 1} {
+			var m multipartEnd
+			for piece := range slices.Chunk([]byte(body), size) {
+				m.observe(piece)
+			}
+			if m.missing(kind) != want || m.missing("application/json") {
+				t.Errorf("%d bytes in pieces of %d: missing is not %t", len(body), size, want)
 			}
 		}
-	})
-	out := &outletLog{old: true}
-	p.relay(restCall{method: http.MethodGet, path: relayRoot + "pacs/studies/1"}, out)
-	if out.whole.status != http.StatusBadGateway || !strings.Contains(string(out.whole.body), "1.12.6") {
-		t.Errorf("%d %.200s", out.whole.status, out.whole.body)
 	}
 }
 
@@ -114,25 +123,27 @@ func TestUpload_ArrivesWhileItIsSent(t *testing.T) {
 		w.WriteHeader(http.StatusAccepted)
 		_, _ = w.Write(rest)
 	})
-	u := p.upload(restCall{method: http.MethodPost, path: relayRoot + "pacs/stow"})
+	u := p.upload(relayed(http.MethodPost, "pacs/stow"))
 	u.add([]byte("one"))
 	if got := <-first; got != "/pacs/studies one" {
 		t.Errorf("got %q before the end", got)
 	}
 	u.add([]byte("two"))
-	if a := u.end(); a.status != http.StatusAccepted || string(a.body) != "two" {
-		t.Errorf("%d %q", a.status, a.body)
+	out := &outletLog{}
+	if !u.end(out) || out.whole.status != http.StatusAccepted || string(out.whole.body) != "two" {
+		t.Errorf("%+v", out.whole)
 	}
 	u.cancel()
 }
 
 func TestUpload_TakesAnEarlyAnswer(t *testing.T) {
 	p := relayTo(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
-	u := p.upload(restCall{method: http.MethodPost, path: relayRoot + "pacs/studies"})
+	u := p.upload(relayed(http.MethodPost, "pacs/studies"))
 	u.add([]byte("nobody"))
 	u.add([]byte("reads this"))
-	if a := u.end(); a.status != http.StatusForbidden {
-		t.Errorf("%d", a.status)
+	out := &outletLog{}
+	if !u.end(out) || out.whole.status != http.StatusForbidden {
+		t.Errorf("%+v", out.whole)
 	}
 }
 
@@ -142,10 +153,24 @@ func TestUpload_TellsTheArchiveThatItBrokeOff(t *testing.T) {
 		_, err := io.ReadAll(r.Body)
 		got <- err
 	})
-	u := p.upload(restCall{method: http.MethodPost, path: relayRoot + "pacs/studies"})
+	u := p.upload(relayed(http.MethodPost, "pacs/studies"))
 	u.add([]byte("half"))
 	u.cancel()
 	if err := <-got; !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("the archive got a whole body: %v", err)
+	}
+}
+
+func TestUpload_DoesNotHoldUpTheStop(t *testing.T) {
+	p := relayTo(t, func(_ http.ResponseWriter, r *http.Request) { _, _ = io.ReadAll(r.Body) })
+	p.upload(relayed(http.MethodPost, "pacs/studies")).add([]byte("and no more"))
+	ctx, cancel := context.WithTimeout(t.Context(), needs.Slack)
+	defer cancel()
+	if err := p.life.Close(ctx); err != nil {
+		t.Error(err)
+	}
+	out := &outletLog{}
+	if !p.upload(relayed(http.MethodPost, "pacs/studies")).end(out) || out.whole.status != http.StatusServiceUnavailable {
+		t.Errorf("after the stop: %+v", out.whole)
 	}
 }
