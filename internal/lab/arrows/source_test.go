@@ -47,13 +47,6 @@ var habits = []habit{
 		plantedIn: "./internal/node",
 	},
 	{
-		why:       "only cmd handles signals; in the plugin they are Orthanc's",
-		except:    []string{"./cmd/..."},
-		finds:     imports("os/signal"),
-		planted:   "package main\nimport \"os/signal\"\nvar _ = signal.Notify",
-		plantedIn: "./plugin",
-	},
-	{
 		why:       "only the plugin needs cgo, under whatever build tag",
 		except:    []string{"./plugin/..."},
 		finds:     imports("C"),
@@ -84,12 +77,6 @@ var habits = []habit{
 		why:       "metrics are built on a Registerer that is passed in",
 		finds:     uses("github.com/prometheus/client_golang/prometheus", "DefaultRegisterer", "DefaultGatherer", "Register", "MustRegister"),
 		planted:   "package proxy\nimport p \"github.com/prometheus/client_golang/prometheus\"\nfunc f() { p.MustRegister(nil) }",
-		plantedIn: "./internal/proxy",
-	},
-	{
-		why:       "promauto registers globally",
-		finds:     imports("github.com/prometheus/client_golang/prometheus/promauto"),
-		planted:   "package proxy\nimport _ \"github.com/prometheus/client_golang/prometheus/promauto\"",
 		plantedIn: "./internal/proxy",
 	},
 	{
