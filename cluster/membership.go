@@ -126,7 +126,6 @@ func (w *witness) NotifyJoin(node *memberlist.Node) { w.NotifyUpdate(node) }
 
 // NotifyUpdate implements memberlist.EventDelegate.
 func (w *witness) NotifyUpdate(node *memberlist.Node) {
-	w.gossip.lull.end()
 	if w.over.Load() {
 		return
 	}
@@ -138,7 +137,6 @@ func (w *witness) NotifyUpdate(node *memberlist.Node) {
 
 // NotifyLeave implements memberlist.EventDelegate.
 func (w *witness) NotifyLeave(node *memberlist.Node) {
-	w.gossip.lull.end()
 	if w.over.Load() {
 		return
 	}
@@ -226,5 +224,4 @@ func (c *Cluster) Broadcast(name string, msg []byte) {
 	}
 	c.gossip.queue.QueueBroadcast(broadcast{name, slices.Clone(msg)})
 	c.gossip.queue.Prune(maxBroadcast)
-	c.gossip.lull.end()
 }

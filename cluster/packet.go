@@ -188,15 +188,6 @@ func vetPacket(b []byte) error {
 	return vetCompound(b[1:])
 }
 
-// tells reports whether a packet, which has been vetted or is our own, is more than a ping
-// or its answer.
-func tells(b []byte) bool {
-	if b[0] == msgCRC {
-		b = b[5:]
-	}
-	return b[0] != msgPing && b[0] != msgAck && b[0] != msgNack
-}
-
 func vetCompound(b []byte) error {
 	count := int(b[0])
 	lengths, rest := b[1:], b[1:]

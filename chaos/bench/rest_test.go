@@ -91,7 +91,7 @@ func atRest(t *testing.T) *section {
 	for i, hand := range all {
 		c := &contest{name: scenes[i].name}
 		if c.name == "50 members" {
-			c.goals = []goal{{entrant: sidecars, column: sent, most: 1000}, {entrant: sidecars, column: idle, most: 1}}
+			c.goals = []goal{{entrant: sidecars, column: sent, most: 1000}, {entrant: sidecars, column: idle, most: 2}}
 		}
 		found := hand.figures(t)
 		for _, name := range []string{sidecars, orthancs, alone} {
