@@ -6,12 +6,17 @@
 // runtime's own 100% Orthanc grew by 46 MiB, at 25% by 25. Small requests let go of
 // 30 KiB each while 3 MiB are in use: at 25% they cause hundreds of collections a
 // second, which take a quarter of the time.
+//
+// An operator who sets GOGC gets the runtime's rule with that percentage instead.
 package garbage
 
 import (
+	"math"
+	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"strconv"
 	"sync"
 )
 
@@ -23,9 +28,27 @@ const (
 	percent = 25
 )
 
-// Limit sets the rule, for the whole process and for good. It may be called more than
-// once.
-var Limit = sync.OnceFunc(adjust)
+// Limit sets the rule for the rest of the process's life, unless the environment has chosen
+// another one. It may be called more than once.
+var Limit = sync.OnceFunc(func() {
+	if !chosenByOperator() {
+		adjust()
+	}
+})
+
+// chosenByOperator reports whether GOGC holds a setting to obey. A collector that is turned off
+// without GOMEMLIMIT would let the heap grow until the kernel kills Orthanc, so that is not obeyed.
+func chosenByOperator() bool {
+	setting := os.Getenv("GOGC")
+	// The runtime reads 32 bits, ignores anything else, and treats a negative number as "off".
+	number, err := strconv.ParseInt(setting, 10, 32)
+	switch {
+	case setting == "off", err == nil && number < 0:
+		return debug.SetMemoryLimit(-1) != math.MaxInt64 // A negative argument only reads the limit.
+	default:
+		return err == nil && setting[0] != '+' // The runtime does not accept a plus sign.
+	}
+}
 
 // cycle is an object that nobody holds, so that its end tells of a collection.
 type cycle struct{ _ *cycle }

@@ -1,8 +1,12 @@
 package garbage
 
 import (
+	"fmt"
+	"os"
+	"os/exec"
 	"runtime"
 	"runtime/debug"
+	"strings"
 	"testing"
 	"time"
 )
@@ -15,9 +19,45 @@ func TestPercent_LeavesRoomToSmallHeapsAndLittleToLargeOnes(t *testing.T) {
 	}
 }
 
+// The runtime reads its variables when it starts, so each case runs in a new process.
+func TestLimit_RespectsGOGC(t *testing.T) {
+	const child = "ORTHANC_OAUTH_TEST_GOGC"
+	if os.Getenv(child) != "" {
+		Limit()
+		fmt.Printf("percent=%d;", debug.SetGCPercent(100))
+		return
+	}
+	for _, c := range []struct {
+		gogc, memoryLimit string
+		want              int
+	}{
+		{"", "", most},
+		{"", "1GiB", most},
+		{"100", "", 100},
+		{"800", "1GiB", 800},
+		{"0", "", 0},
+		{"off", "", most},
+		{"off", "off", most},
+		{"-1", "", most},
+		{"off", "1GiB", -1},
+		{"-1", "1GiB", -1},
+		{"50%", "", most},
+		{"+50", "", most},
+		{"99999999999", "", most},
+	} {
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), child+"=1", "GOGC="+c.gogc, "GOMEMLIMIT="+c.memoryLimit)
+		out, err := cmd.CombinedOutput()
+		if want := fmt.Sprintf("percent=%d;", c.want); err != nil || !strings.Contains(string(out), want) {
+			t.Errorf("GOGC=%s GOMEMLIMIT=%s: got %q, %v; want %s", c.gogc, c.memoryLimit, out, err, want)
+		}
+	}
+}
+
 var kept []byte
 
 func TestLimit_FollowsWhatIsInUse(t *testing.T) {
+	t.Setenv("GOGC", "")
 	Limit()
 	kept = make([]byte, 64<<20)
 	until(t, percent)
