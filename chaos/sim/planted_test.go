@@ -71,7 +71,7 @@ var plants = []planted{
 	},
 	{
 		// Uploads go with the token before, though no server has refused the new one.
-		name: "a step back that nothing asks for", run: "Scripts/^quiet",
+		name: "a step back that nothing asks for", run: "Scripts/^first_upload",
 		edits: []edit{{"tokens/answers.go", "\tif a.back > 0 {\n", "\tif a.former != nil {\n"}},
 	},
 	{
@@ -154,8 +154,7 @@ var violationLine = regexp.MustCompile(`VIOLATION (\w+): (.*)`)
 func (p planted) build(t *testing.T) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "sim")
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-tags", "chaos", "-overlay", p.overlay(t), "-o", binary, ".")
-	cmd.Env = append(os.Environ(), "GOFLAGS=")
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-tags", "chaos", "-overlay", p.overlay(t), "-o", binary, ".")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%.2000s", p.name, err, out)
 	}

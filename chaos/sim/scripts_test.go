@@ -64,6 +64,27 @@ var scripts = []script{
 		story: func(*world) { time.Sleep(2 * time.Minute) },
 	},
 	{
+		// A step back shows only if an upload is the first request with the new token at one server,
+		// after the other server has been sent that token. Random load rarely has this order.
+		name: "first upload after a renewal: it carries the new token", o: small(3).living(time.Minute), grants: 2,
+		story: func(w *world) {
+			const x, y = 0, 1
+			w.hush(true)
+			askAll := func(server int, upload bool) {
+				for _, in := range w.up() {
+					in.ask(0, server, upload)
+				}
+				time.Sleep(time.Second)
+			}
+			askAll(y, false)
+			for first := w.current(0); w.current(0) == first; {
+				askAll(x, false)
+			}
+			askAll(x, false)
+			askAll(y, true)
+		},
+	},
+	{
 		name: "1 bystander killed", o: small(8), grants: 1,
 		story: func(w *world) {
 			time.Sleep(5 * time.Second)
