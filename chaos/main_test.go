@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -42,19 +43,27 @@ const orthancHeader = "/usr/include/orthanc/OrthancCPlugin.h"
 // buildProduct builds what the environment does not name, and names it there.
 func buildProduct(dir string) error {
 	if os.Getenv(binaryVar) == "" {
-		if err := build(binaryVar, filepath.Join(dir, "orthanc-oauth"), "orthanc-oauth/cmd/orthanc-oauth"); err != nil {
+		if err := build(binaryVar, filepath.Join(dir, "orthanc-oauth"), "0", "orthanc-oauth/cmd/orthanc-oauth"); err != nil {
 			return err
 		}
 	}
 	_, noHeader := os.Stat(orthancHeader)
-	if os.Getenv(pluginVar) != "" || noHeader != nil {
+	if os.Getenv(pluginVar) != "" || noHeader != nil || !hasCCompiler() {
 		return nil
 	}
-	return build(pluginVar, filepath.Join(dir, "libOrthancDicomWebOAuth.so"), "-tags", "orthanc", "-buildmode=c-shared", "orthanc-oauth/plugin")
+	return build(pluginVar, filepath.Join(dir, "libOrthancDicomWebOAuth.so"), "1", "-tags", "orthanc", "-buildmode=c-shared", "orthanc-oauth/plugin")
 }
 
-func build(variable, path string, args ...string) error {
-	out, err := exec.CommandContext(context.Background(), "go", append([]string{"build", "-trimpath", "-o", path}, args...)...).CombinedOutput()
+func hasCCompiler() bool {
+	_, err := exec.LookPath(cmp.Or(os.Getenv("CC"), "gcc"))
+	return err == nil
+}
+
+// build runs go build with CGO_ENABLED set to cgo, and names the result in an environment variable.
+func build(variable, path, cgo string, args ...string) error {
+	cmd := exec.CommandContext(context.Background(), "go", append([]string{"build", "-trimpath", "-o", path}, args...)...)
+	cmd.Env = append(os.Environ(), "CGO_ENABLED="+cgo)
+	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("build %s: %w\n%s", path, err, out)
 	}
@@ -67,7 +76,7 @@ func needOrthanc(t *testing.T) fleet.Tools {
 	tools := fleet.Find()
 	missing := tools.Missing(false)
 	if os.Getenv(pluginVar) == "" {
-		missing = append(missing, "orthanc-dev")
+		missing = append(missing, "orthanc-dev", "gcc")
 	}
 	need(t, missing)
 	return tools

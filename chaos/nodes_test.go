@@ -15,19 +15,20 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/httpauth"
+	"golang.org/x/crypto/bcrypt"
+
 	"orthanc-oauth/internal/lab/fleet"
 )
 
-// user is who may use the data path of sidecars. One password for all: hashing
-// takes its time by design.
+// user is who may use the data path of sidecars. The hash has a low cost, because each of about a
+// hundred sidecars checks it, and at the usual cost that takes longer than the tests themselves.
 var user = sync.OnceValue(func() (u struct{ name, password, line string }) {
 	u.name, u.password = "modality", "canary-user-"+randomWord()
-	hash, err := httpauth.HashPassword(u.password)
+	hash, err := bcrypt.GenerateFromPassword([]byte(u.password), 5)
 	if err != nil {
 		panic(err)
 	}
-	u.line = u.name + ":" + hash + "\n"
+	u.line = u.name + ":" + string(hash) + "\n"
 	return u
 })
 

@@ -1,3 +1,8 @@
+// These tests make thousands of TLS handshakes and are not about the key exchange, so they leave
+// out its post-quantum half. The tests of cluster keep it.
+//
+//go:debug tlsmlkem=0
+
 package gossip
 
 import (

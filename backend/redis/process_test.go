@@ -24,6 +24,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/redis"
+	"orthanc-oauth/internal/lab/child"
 	"orthanc-oauth/internal/lab/redistest"
 )
 
@@ -199,7 +200,7 @@ func startProcess(t testing.TB, as membership) *process {
 	cmd := exec.CommandContext(context.Background(), os.Args[0]) // ended below
 	cmd.Env = append(os.Environ(), childEnv+"="+string(text))
 	cmd.Stderr = os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	child.DieWithParent(cmd)
 	in, errIn := cmd.StdinPipe()
 	out, errOut := cmd.StdoutPipe()
 	if errIn != nil || errOut != nil {

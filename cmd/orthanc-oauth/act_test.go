@@ -8,6 +8,7 @@ import (
 )
 
 func TestAct_TestsInvalidatesAndClears(t *testing.T) {
+	t.Parallel()
 	p := startProcess(t, nil)
 	as := func(args ...string) result {
 		return command(t, "", append(args, "--token-file", filepath.Join(p.dir, "admin.token"), "http://"+p.admin)...)
@@ -40,6 +41,7 @@ func TestAct_TestsInvalidatesAndClears(t *testing.T) {
 }
 
 func TestAct_SaysWhyThereIsNoToken(t *testing.T) {
+	t.Parallel()
 	p := newProcess(t, nil)
 	p.write("client.secret", "canary-wrong-word-of-length")
 	p.start()

@@ -46,6 +46,7 @@ func liar(t *testing.T) string {
 }
 
 func TestAsk_PrintsNothingThatATerminalObeys(t *testing.T) {
+	t.Parallel()
 	instance := liar(t)
 	for _, args := range [][]string{{"members"}, {"servers"}, {"keys"}, {"token", "pacs"}} {
 		for _, more := range [][]string{nil, {"--json"}} {
@@ -81,6 +82,7 @@ func obeysNothing(t *testing.T, text string) {
 
 // An operator looks at a running sidecar, before and after its first request.
 func TestAsk_OfASidecar(t *testing.T) {
+	t.Parallel()
 	p := startProcess(t, map[string]any{"CacheBackend": "gossip", "AllowInsecure": true, "Gossip": map[string]any{
 		"BindAddr": "127.0.0.1", "BindPort": 0, "SecretKey": strings.Repeat("A", 43) + "=", "Peers": []string{"127.0.0.1:1"},
 	}})
@@ -127,6 +129,7 @@ func TestAsk_OfASidecar(t *testing.T) {
 // TestWatch_AtATerminal shows one table, says when an instance goes silent, and gives the
 // terminal back with the last table on it.
 func TestWatch_AtATerminal(t *testing.T) {
+	t.Parallel()
 	p := startProcess(t, nil)
 	must(t, p.get(t.Context()))
 	ours, theirs := terminal(t)
@@ -159,6 +162,7 @@ func TestWatch_AtATerminal(t *testing.T) {
 }
 
 func TestFrame_FitsTheWindow(t *testing.T) {
+	t.Parallel()
 	got := frame("head\n"+strings.Repeat("x", 30)+"\n  one two three four\n1\n2\n3\n", 13, 5)
 	want := home + strings.Join([]string{"head", strings.Repeat("x", 12), "  one two", "  three four", "... and more"}, restOfLine+"\r\n") + restOfLine + restBelow
 	if got != want {
@@ -168,6 +172,7 @@ func TestFrame_FitsTheWindow(t *testing.T) {
 
 // A token is shown to somebody who looks, and not to what a command is piped into.
 func TestToken_IsRevealedAtATerminalOnly(t *testing.T) {
+	t.Parallel()
 	p := newProcess(t, nil)
 	reveal := func(more ...string) *exec.Cmd {
 		cmd := program(t, append([]string{"token", "pacs", "--reveal", "sidecar.json"}, more...)...)
@@ -195,6 +200,7 @@ func TestToken_IsRevealedAtATerminalOnly(t *testing.T) {
 }
 
 func TestInstanceAt_TakesWhatSomebodyWouldWrite(t *testing.T) {
+	t.Parallel()
 	for address, want := range map[string]string{
 		"orthanc-1:8042": "http://orthanc-1:8042", "10.0.0.1": "http://10.0.0.1", "https://host/orthanc/": "https://host/orthanc",
 		"": "", ":8042": "", "ftp://host": "", "http://admin:canary@host": "", "host name": "",
@@ -207,6 +213,7 @@ func TestInstanceAt_TakesWhatSomebodyWouldWrite(t *testing.T) {
 }
 
 func TestAsk_SaysWhyThereIsNoAnswer(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	file := func(name, content string) string {
 		must(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600))
@@ -247,6 +254,7 @@ func TestAsk_SaysWhyThereIsNoAnswer(t *testing.T) {
 }
 
 func TestServe_NamesTheKeyOfAnAddressInUse(t *testing.T) {
+	t.Parallel()
 	taken, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(t, err)
 	defer taken.Close()
@@ -262,6 +270,7 @@ func TestServe_NamesTheKeyOfAnAddressInUse(t *testing.T) {
 
 // In a hospital a proxy is often set for all programs, and answers in an instance's place.
 func TestAsk_NamesTheProxyThatWasAsked(t *testing.T) {
+	t.Parallel()
 	proxy := hostile(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		_, _ = io.WriteString(w, "<html>")
@@ -278,6 +287,7 @@ func TestAsk_NamesTheProxyThatWasAsked(t *testing.T) {
 
 // Orthanc refuses right credentials from elsewhere unless it is told otherwise.
 func TestAsk_NamesRemoteAccessWhereItMayBeTheReason(t *testing.T) {
+	t.Parallel()
 	for host, names := range map[string]bool{"127.0.0.1": false, "localhost": false, "orthanc-1": true, "10.0.0.1": true} {
 		c := &instanceClient{refused: "refused"}
 		if got := c.refusal(host).Error(); strings.Contains(got, "RemoteAccessAllowed") != names || !strings.HasPrefix(got, "refused") {

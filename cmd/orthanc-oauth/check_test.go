@@ -10,6 +10,7 @@ import (
 )
 
 func TestCheck_WarnsOfAPortThatIsTakenAndOfAnAddressThatIsNotHere(t *testing.T) {
+	t.Parallel()
 	taken, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -29,6 +30,7 @@ func TestCheck_WarnsOfAPortThatIsTakenAndOfAnAddressThatIsNotHere(t *testing.T) 
 }
 
 func TestCheck_WarnsOfPeersThatAreThisInstanceOnly(t *testing.T) {
+	t.Parallel()
 	for peers, warned := range map[string]bool{
 		"127.0.0.1": true, "127.0.0.1:7946": true, "[::1]:7946": true, "::1": true, "127.0.0.1,[::1]:7946": true,
 		"127.0.0.1:7947": false, "192.0.2.7": false, "127.0.0.1,192.0.2.7": false, "localhost": false, "": false,

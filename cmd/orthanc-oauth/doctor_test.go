@@ -72,6 +72,7 @@ func TestDoctor_TellsOfASidecarAndPacksItForAStranger(t *testing.T) {
 
 // What a server says could repeat anything, and so could a route of another version.
 func TestBundle_HidesWhatOnlyTheDoctorsPatientKnows(t *testing.T) {
+	t.Parallel()
 	for text, want := range map[string]string{
 		`proxyconnect http://canary:***@proxy:3128 failed`:       `proxyconnect http://[redacted]@proxy:3128 failed`,
 		`{"Redis":{"Username":"canary"},"username":["canary"]}`:  "{\n  \"Redis\": {\n    \"Username\": \"[redacted]\"\n  },\n  \"username\": [\n    \"[redacted]\"\n  ]\n}\n",
@@ -95,6 +96,7 @@ func planned(n *newcomer, more string) string {
 }
 
 func TestDoctor_ExaminesAConfigurationBeforeTheInstallation(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	conf, bundle := planned(n, ""), filepath.Join(t.TempDir(), "bundle.tar.gz")
 	got := command(t, "", "doctor", "--pre", conf, "--json", "--bundle", bundle)
@@ -130,7 +132,8 @@ func TestDoctor_NamesWhoDoesNotAnswer(t *testing.T) {
 }
 
 func TestDoctor_AFullDiskKeepsNoHalfOfABundle(t *testing.T) {
-	needs.Root(t, "to mount a small disk")
+	t.Parallel()
+	needs.Namespace(t, "mount")
 	n, disk := newNewcomer(t), t.TempDir()
 	doctor := program(t, "doctor", "--pre", planned(n, ""), "--bundle", filepath.Join(disk, "bundle.tar.gz"))
 	const script = `disk=$1; shift; mount -t tmpfs -o size=4k full "$disk" && head -c 4096 /dev/zero >"$disk/other" && { "$@" >/dev/null; echo "code $?"; ls -A "$disk"; }`
@@ -144,6 +147,7 @@ func TestDoctor_AFullDiskKeepsNoHalfOfABundle(t *testing.T) {
 }
 
 func TestGist_LeavesOutWhatAProviderWrites(t *testing.T) {
+	t.Parallel()
 	const name = "jane.doe@hospital.example"
 	for _, e := range []*provider.Error{
 		{Code: provider.CodeCredentials, Status: 400, OAuthError: "invalid_client", Words: provider.Words{Code: "invalid_client", Description: "AADSTS50034: " + name + " does not exist"}},
@@ -175,6 +179,7 @@ func TestGist_LeavesOutWhatAProviderWrites(t *testing.T) {
 }
 
 func TestBundle_LeavesTheArchivesWordsOut(t *testing.T) {
+	t.Parallel()
 	listed := encoded(admin.Failures{Failures: []proxy.Failure{{Cause: "the archive's storage is full", Said: "no room for Erika Mustermann"}}})
 	if got := string(forStranger(listed)); strings.Contains(got, "Mustermann") || !strings.Contains(got, "storage is full") {
 		t.Error(got)

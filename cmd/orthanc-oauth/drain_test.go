@@ -58,6 +58,7 @@ func (p *process) terminate(t *testing.T) {
 }
 
 func TestServe_FinishesItsTransfersBeforeItStops(t *testing.T) {
+	t.Parallel()
 	p := startProcess(t, nil)
 	p.client = &http.Client{Timeout: time.Minute, Transport: new(http.Transport)}
 	u := p.upload(t)
@@ -78,6 +79,7 @@ func TestServe_FinishesItsTransfersBeforeItStops(t *testing.T) {
 }
 
 func TestServe_CancelsTransfersBeforeItIsKilled(t *testing.T) {
+	t.Parallel()
 	for name, again := range map[string]bool{"its time is over": false, "a second signal": true} {
 		t.Run(name, func(t *testing.T) {
 			section := map[string]any{"StopTimeoutSeconds": 4}
@@ -111,6 +113,7 @@ func holding(t *testing.T, socket *os.File, address string) *process {
 }
 
 func TestServe_LosesNoUploadInARestartBehindASocketUnit(t *testing.T) {
+	t.Parallel()
 	unit, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(t, err)
 	socket, err := unit.(*net.TCPListener).File()
@@ -153,6 +156,7 @@ func TestServe_LosesNoUploadInARestartBehindASocketUnit(t *testing.T) {
 // A socket unit that has another port than the configuration would take connections that
 // nobody answers.
 func TestServe_RefusesASocketThatIsNotItsOwn(t *testing.T) {
+	t.Parallel()
 	unit, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(t, err)
 	defer unit.Close()

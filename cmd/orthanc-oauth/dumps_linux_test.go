@@ -21,6 +21,7 @@ const nobody = 65534
 // its own it cannot be looked into by that user's other processes either, and
 // still counts its own descriptors.
 func TestServe_LeavesNoCoreDump(t *testing.T) {
+	t.Parallel()
 	needs.Root(t, "to be another user")
 	p := newProcess(t, nil)
 	p.runAs(t, nobody)

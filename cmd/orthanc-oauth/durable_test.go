@@ -48,6 +48,7 @@ func traced(t *testing.T, folder string, args ...string) (steps []string) {
 // TestKeyring_IsOnTheDiskBeforeItTakesTheOldOnesPlace: a machine that loses power
 // in between has the old file or the new one, and not an empty one.
 func TestKeyring_IsOnTheDiskBeforeItTakesTheOldOnesPlace(t *testing.T) {
+	t.Parallel()
 	ring, fresh := keyFile(t), keyFile(t)
 	if got := traced(t, filepath.Dir(ring), "keyring", "add", ring, fresh); !slices.Equal(got, []string{"sync file", "rename", "sync folder"}) {
 		t.Errorf("steps %v", got)

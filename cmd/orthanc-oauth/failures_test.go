@@ -9,6 +9,7 @@ import (
 )
 
 func TestFailures_PrintsNothingThatATerminalObeys(t *testing.T) {
+	t.Parallel()
 	one := map[string]any{"server": escapes, "operation": escapes, "half": escapes, "cause": "down " + escapes, "do": escapes, "detail": escapes, "sent_bytes": 5_000_000}
 	instance := hostile(t, func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(map[string]any{"data": map[string]any{"failures": []any{one, one}, "total": map[string]int{escapes: 2}}})
@@ -35,6 +36,7 @@ func TestFailures_PrintsNothingThatATerminalObeys(t *testing.T) {
 
 // An operator asks a running sidecar.
 func TestFailures_OfASidecar(t *testing.T) {
+	t.Parallel()
 	p := startProcess(t, nil)
 	args := []string{"failures", "--token-file", p.dir + "/admin.token", "http://" + p.admin}
 	if got := command(t, "", args...); got.code != exitOK || !strings.Contains(got.out, "no failures since the start") {

@@ -13,6 +13,7 @@ import (
 // other. With the build tag chaos the flood is that of docs/security.md, without
 // a tenth of it.
 func TestServe_FloodCostsLittleAndTheDataPathIsServed(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name, path string
 		addr       func(*process) string
@@ -48,6 +49,7 @@ func needsRoot(t *testing.T) {
 // connections are kept after a good answer, as a client without credentials and
 // as an operator's.
 func TestServe_AdminCannotStarveTheDataPath(t *testing.T) {
+	t.Parallel()
 	for who, header := range map[string]string{"anybody": "", "operator": "Authorization: Bearer " + adminToken + "\r\n"} {
 		t.Run(who, func(t *testing.T) {
 			needsRoot(t)

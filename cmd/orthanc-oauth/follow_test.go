@@ -41,6 +41,7 @@ func (p *process) query(ctx context.Context, server string) error {
 }
 
 func TestServe_TakesAChangedFileIntoUse(t *testing.T) {
+	t.Parallel()
 	p := startProcess(t, nil)
 	p.save(p.sectionWith("second"))
 	must(t, p.cmd.Process.Signal(syscall.SIGHUP))
@@ -66,6 +67,7 @@ func TestServe_TakesAChangedFileIntoUse(t *testing.T) {
 }
 
 func TestReload_TellsWhatCameOfIt(t *testing.T) {
+	t.Parallel()
 	p := startProcess(t, nil)
 	reload := func() result {
 		return command(t, "", "reload", "--token-file", filepath.Join(p.dir, "admin.token"), "http://"+p.admin)

@@ -13,6 +13,7 @@ import (
 // sidecars: what the page has an operator type is typed here, on those instances that it
 // names, and what it promises is looked for.
 func TestIncidents_CommandsWork(t *testing.T) {
+	t.Parallel()
 	page := blocksOf(t, "incidents.md")
 	fleet := startSiblings(t, 3)
 	status := page["Incidents"][0]
@@ -94,6 +95,7 @@ func renewGossipSecret(t *testing.T, fleet siblings, blocks []string) {
 // TestRecovery_CommandsWork keeps what docs/operations/README.md says, and has a new
 // instance made of it.
 func TestRecovery_CommandsWork(t *testing.T) {
+	t.Parallel()
 	page := blocksOf(t, "README.md")
 	fleet := startSiblings(t, 1)
 	section := fleet[0].section()
@@ -115,6 +117,7 @@ func TestRecovery_CommandsWork(t *testing.T) {
 
 // TestGuide_CommandsWork is about docs/operations/distributed-caching.md.
 func TestGuide_CommandsWork(t *testing.T) {
+	t.Parallel()
 	page := blocksOf(t, "distributed-caching.md")
 	fleet := startSiblings(t, 2)
 	fresh := &process{dir: t.TempDir()}

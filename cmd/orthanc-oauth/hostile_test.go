@@ -55,6 +55,7 @@ func sameValue(t *testing.T, where, text string) {
 
 // TestHostileText_OfAnInstanceStaysText in every route and every command.
 func TestHostileText_OfAnInstanceStaysText(t *testing.T) {
+	t.Parallel()
 	instance := saying(t, admin.Healthy, harm).URL
 	for _, route := range adminRoutes {
 		_, _, res, body := askRoute(t, instance, route)
@@ -120,6 +121,7 @@ func TestHostileText_OfAnInstanceStaysText(t *testing.T) {
 
 // TestHostileText_OfAnswersIsInNoCommand that init prints, whoever it asks for.
 func TestHostileText_OfAnswersIsInNoCommand(t *testing.T) {
+	t.Parallel()
 	const spoilt = ";harm$IFS$(harm)\u202e"
 	dir := t.TempDir()
 	output := filepath.Join(dir, "o"+spoilt, "x.json")
@@ -166,6 +168,7 @@ func noCommand(t *testing.T, where, text string) {
 // TestHostileText_OfProvidersAndArchivesNamesNobody: a caller is told who is meant, and the
 // log, the lists and a stranger are not.
 func TestHostileText_OfProvidersAndArchivesNamesNobody(t *testing.T) {
+	t.Parallel()
 	const patient, person = "DOE-JANE", "jane.roe@hospital.example"
 	const byCaller = "ROE-RICHARD-1970-01-01" // whose own id is in the log, and goes no further
 	says := func(status int, who string) string {

@@ -103,6 +103,7 @@ func signingKey(t *testing.T) (*rsa.PrivateKey, string) {
 
 // TestInit_FromNothingToTheFirstAnswer for clients at a token endpoint, in one command.
 func TestInit_FromNothingToTheFirstAnswer(t *testing.T) {
+	t.Parallel()
 	key, text := signingKey(t)
 	tests := map[string]struct {
 		line string // KEY, TOKEN and the like are filled in
@@ -145,6 +146,7 @@ func TestInit_FromNothingToTheFirstAnswer(t *testing.T) {
 
 // TestInit_WorkloadFederation sends what another provider has written.
 func TestInit_WorkloadFederation(t *testing.T) {
+	t.Parallel()
 	key, text := signingKey(t)
 	for _, kind := range []string{"azure --tenant t", "generic"} {
 		n := newNewcomer(t, key.Public())
@@ -229,6 +231,7 @@ func TestInit_AWS(t *testing.T) {
 
 // TestInit_MakesAKeyToRegister, and the command line that it prints tries it then.
 func TestInit_MakesAKeyToRegister(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	args := []string{"smart", "--json", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive}
 	got := n.init("", args...)
@@ -261,6 +264,7 @@ func TestInit_MakesAKeyToRegister(t *testing.T) {
 }
 
 func TestInit_SaysWhoRefusedAndWhatToDo(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	args := []string{"generic", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive}
 	got := n.init("canary-wrong", args...)
@@ -282,6 +286,7 @@ func TestInit_SaysWhoRefusedAndWhatToDo(t *testing.T) {
 
 // TestInit_NamesTheFlagThatIsWrong, and leaves nothing behind.
 func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	good := []string{"--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive}
 	tests := map[string][]string{
@@ -356,6 +361,7 @@ func TestInit_KeepsAFileThatIsThere(t *testing.T) {
 
 // TestInit_FillsThePackagesFile that is there after an installation and sets nothing.
 func TestInit_FillsThePackagesFile(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	example, err := os.ReadFile("../../deploy/debian/dicomweb-oauth.json")
 	must(t, err)
@@ -366,6 +372,7 @@ func TestInit_FillsThePackagesFile(t *testing.T) {
 // TestInit_SharesWithOtherInstances: the first one makes the gossip secret and says what to
 // copy; one that has the secret joins by it. Neither needs the other to test the archive.
 func TestInit_SharesWithOtherInstances(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	self, err := os.Hostname()
 	must(t, err)
@@ -389,6 +396,7 @@ func TestInit_SharesWithOtherInstances(t *testing.T) {
 }
 
 func TestInit_DryRunWritesAndSendsNothing(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	for _, kind := range []string{"secret", "key"} {
 		got := n.init("", "generic", "--dry-run", "--with", kind, "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive)
@@ -404,6 +412,7 @@ func TestInit_DryRunWritesAndSendsNothing(t *testing.T) {
 // TestInit_WithoutAService to try it on: a provider that demands certificates, and STS,
 // whose address follows from the region. What is written for them is accepted.
 func TestInit_WithoutAService(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	_, text := signingKey(t)
 	file := n.file("client.pem", text)
@@ -420,6 +429,7 @@ func TestInit_WithoutAService(t *testing.T) {
 
 // TestInit_AsksForTheScopeOfAnotherCloud, whose tokens come from another address too.
 func TestInit_AsksForTheScopeOfAnotherCloud(t *testing.T) {
+	t.Parallel()
 	args := []string{"init", "azure", "--dry-run", "--tenant", "t", "--client-id", "c", "--url", "https://hospital-pacs.dicom.azurehealthcareapis.us/v2/"}
 	if got := command(t, "", args...); got.code != exitFailed || !strings.Contains(got.errOut, "--scope is missing") {
 		t.Errorf("code %d\n%s%s", got.code, got.out, got.errOut)
@@ -440,6 +450,7 @@ func TestInit_AsksForTheScopeOfAnotherCloud(t *testing.T) {
 
 // TestInit_KeepsAKeySetWithItsKey: during a change of keys it has two.
 func TestInit_KeepsAKeySetWithItsKey(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	args := []string{"smart", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive}
 	n.init("", args...)

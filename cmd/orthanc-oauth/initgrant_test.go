@@ -118,6 +118,7 @@ var archives = map[string]string{
 
 // TestInitGrant_CommandsReachTheArchiveAndNothingElse, of every way, as they are printed.
 func TestInitGrant_CommandsReachTheArchiveAndNothingElse(t *testing.T) {
+	t.Parallel()
 	a := newAdministrator(t)
 	for _, p := range setup.Providers() {
 		for _, w := range p.Ways {
@@ -141,6 +142,7 @@ func TestInitGrant_CommandsReachTheArchiveAndNothingElse(t *testing.T) {
 
 // TestInitGrant_UnknownServiceHasNoCommand: an archive behind another name could be any.
 func TestInitGrant_UnknownServiceHasNoCommand(t *testing.T) {
+	t.Parallel()
 	a := newAdministrator(t)
 	for url, isKnown := range map[string]bool{
 		"https://hospital-pacs.dicom.azurehealthcareapis.com/v2": true, "https://Hospital-PACS.dicom.azurehealthcareapis.com/v2/": true,
@@ -155,6 +157,7 @@ func TestInitGrant_UnknownServiceHasNoCommand(t *testing.T) {
 
 // TestInitGrant_TakesTheCertificate from the file that has it.
 func TestInitGrant_TakesTheCertificate(t *testing.T) {
+	t.Parallel()
 	a := newAdministrator(t)
 	key, certificate, _ := strings.Cut(a.key, "-----BEGIN CERTIFICATE-----")
 	files := []string{filepath.Join(a.dir, "entra.key"), filepath.Join(a.dir, "entra.crt")}
@@ -169,6 +172,7 @@ func TestInitGrant_TakesTheCertificate(t *testing.T) {
 
 // TestInitGrant_AnswersNeverRun: what is no plain word is a placeholder, which the tools refuse.
 func TestInitGrant_AnswersNeverRun(t *testing.T) {
+	t.Parallel()
 	a := newAdministrator(t)
 	seen := make(map[string]bool)
 	for _, p := range setup.Providers() {

@@ -10,6 +10,7 @@ import (
 // TestInit_AsksAtATerminal for what no flag has said, again where an answer cannot be,
 // and waits for what has to be granted.
 func TestInit_AsksAtATerminal(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	out, shown, err := converse(
 		t, program(t, "init", "generic", "--output", n.output()),
@@ -34,6 +35,7 @@ func TestInit_AsksAtATerminal(t *testing.T) {
 
 // TestInit_CtrlCLeavesNothing of what was being asked for.
 func TestInit_CtrlCLeavesNothing(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	args := []string{"init", "generic", "--output", n.output(), "--url", n.archive, "--token-endpoint", n.token, "--client-id", "orthanc"}
 	_, shown, err := converse(t, program(t, args...), turn{"Client secret (not shown): ", "half\x03"})
@@ -47,6 +49,7 @@ func TestInit_CtrlCLeavesNothing(t *testing.T) {
 
 // TestInit_CtrlCLeavesTheGrantForLater: the file is whole, and nothing was sent.
 func TestInit_CtrlCLeavesTheGrantForLater(t *testing.T) {
+	t.Parallel()
 	n := newNewcomer(t)
 	args := []string{"init", "generic", "--with", "key", "--output", n.output(), "--url", n.archive, "--token-endpoint", n.token, "--client-id", "orthanc"}
 	out, shown, err := converse(t, program(t, args...), turn{"Press Enter", "\x03"})

@@ -30,6 +30,7 @@ func keyFile(t *testing.T) string {
 }
 
 func TestKeyring_ReplacesAKeyInThreeSteps(t *testing.T) {
+	t.Parallel()
 	ring, fresh := keyFile(t), keyFile(t)
 	old := prints(t, command(t, "", "keyring", "show", ring, "--json"))
 	for range 2 { // a step done twice changes nothing
@@ -58,6 +59,7 @@ func TestKeyring_ReplacesAKeyInThreeSteps(t *testing.T) {
 // TestKeyring_ClosesARingThatEveryUserCouldRead, and says so: a service may have read it as
 // one of them.
 func TestKeyring_ClosesARingThatEveryUserCouldRead(t *testing.T) {
+	t.Parallel()
 	ring := keyFile(t)
 	must(t, os.Chmod(ring, 0o664))
 	if got := command(t, "", "keyring", "add", ring, keyFile(t)); got.code != exitOK || !strings.Contains(got.errOut, "chown orthanc: "+ring) {
@@ -69,6 +71,7 @@ func TestKeyring_ClosesARingThatEveryUserCouldRead(t *testing.T) {
 }
 
 func TestKeyring_SaysWhatIsWrong(t *testing.T) {
+	t.Parallel()
 	ring := keyFile(t)
 	bad := filepath.Join(t.TempDir(), "bad")
 	if err := os.WriteFile(bad, []byte("canary-no-key\n"), 0o600); err != nil {

@@ -76,6 +76,7 @@ func (p *process) replaceCertificate(t *testing.T, serial int64, names ...string
 }
 
 func TestServe_AnswersToTheNamesOfItsCertificateAndToHosts(t *testing.T) {
+	t.Parallel()
 	p := secure(t, map[string]any{"Hosts": []string{"Alias.example.org"}}, "sidecar.example.com", "*.radiology.example.com")
 	for host, want := range map[string]int{
 		"sidecar.example.com": 200, "SIDECAR.example.com.:8443": 200, "ct.radiology.example.com": 200, "alias.example.org": 200, "alias.example.org:1": 200,
@@ -91,6 +92,7 @@ func TestServe_AnswersToTheNamesOfItsCertificateAndToHosts(t *testing.T) {
 }
 
 func TestServe_TakesARenewedCertificateIntoUse(t *testing.T) {
+	t.Parallel()
 	p := secure(t, nil, "old.example.com")
 	must(t, os.WriteFile(filepath.Join(p.dir, "cert.pem"), []byte("half a file"), 0o600))
 	eventually(t, p.saidOnce("cannot be used; the old secret stays in use"))

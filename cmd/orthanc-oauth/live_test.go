@@ -9,6 +9,7 @@ import (
 // TestLive_SucceedsWhileTheProcessWorks although its provider does not know the client,
 // and needs no credentials of a sidecar.
 func TestLive_SucceedsWhileTheProcessWorks(t *testing.T) {
+	t.Parallel()
 	p := newProcess(t, nil)
 	p.write("client.secret", "a-secret-that-nobody-knows")
 	p.start()
@@ -25,6 +26,7 @@ func TestLive_SucceedsWhileTheProcessWorks(t *testing.T) {
 // TestLive_NewPasswordRestartsNobody: a Secret's new one reaches a probe within a minute, and
 // Orthanc at its next start. Every pod of a fleet would be ended at once.
 func TestLive_NewPasswordRestartsNobody(t *testing.T) {
+	t.Parallel()
 	guarded := hostile(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
 	expect(t, command(t, "", "live", guarded), result{exitOK, "", ""})
 }

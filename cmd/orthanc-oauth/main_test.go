@@ -42,6 +42,7 @@ const goodFile = `{"DicomWebOAuth": {"Servers": {"pacs": {
 	"ClientId": "orthanc", "ClientSecret": "canary-0123456789-canary"}}}}`
 
 func TestCheck_PrintsWhatIsInEffect(t *testing.T) {
+	t.Parallel()
 	got := command(t, goodFile, "check", "-")
 	const want = "-: ok, 1 server, 0 warnings\n"
 	if got.code != exitOK || got.errOut != want {
@@ -54,6 +55,7 @@ func TestCheck_PrintsWhatIsInEffect(t *testing.T) {
 }
 
 func TestCheck_SaysEverythingThatIsWrong(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "orthanc.json")
 	text := strings.Replace(goodFile, `"ClientId"`, `"ClientIdd"`, 1)
 	if err := os.WriteFile(path, []byte(strings.Replace(text, "DicomWebOAuth\": {", "DicomWebOAuth\": {\"Proxy\": 5, ", 1)), 0o600); err != nil {
@@ -65,6 +67,7 @@ error: DicomWebOAuth.Servers "pacs": unknown key "ClientIdd", did you mean "Clie
 }
 
 func TestCheck_JSONHasThePartsOfEachMessage(t *testing.T) {
+	t.Parallel()
 	got := command(t, `{"Servers": {"pacs": {"Url": true, "TokenEndpoint": "https://idp.example.com/token", "ClientId": "c", "ClientSecret": "0123456789012345678901234"}}}`, "check", "--json", "-")
 	expect(t, got, result{exitFailed, `{
   "file": "-",
@@ -90,6 +93,7 @@ func TestCheck_JSONHasThePartsOfEachMessage(t *testing.T) {
 }
 
 func TestCheck_NamesTheLimitsOfHealthImaging(t *testing.T) {
+	t.Parallel()
 	const conf = `{"DicomWebOAuth": {"Servers": {"aws": {
 		"Url": "https://dicom-medical-imaging.eu-west-1.amazonaws.com/datastore/0123456789abcdef0123456789abcdef/",
 		"TokenEndpoint": "https://idp.example/token", "ClientId": "id", "ClientSecret": "a-secret-of-more-than-20-characters"}}}}`
@@ -104,6 +108,7 @@ func TestCheck_NamesTheLimitsOfHealthImaging(t *testing.T) {
 }
 
 func TestCheck_SaysThatThePluginStaysIdle(t *testing.T) {
+	t.Parallel()
 	for text, reason := range map[string]string{
 		`{"Plugins": ["p.so"], "DicomWeb": {"Enable": true}}`: `no section "DicomWeb.OAuth" or "DicomWebOAuth"; orthanc-oauth init makes one`,
 		`{"DicomWebOAuth": {"Enable": false}}`:                `DicomWebOAuth.Enabled is false`,
@@ -126,6 +131,7 @@ func TestCheck_SaysThatThePluginStaysIdle(t *testing.T) {
 }
 
 func TestCheck_AnIdlePluginsErrorsAreWarnings(t *testing.T) {
+	t.Parallel()
 	got := command(t, `{"DicomWebOAuth": {"Enabled": false, "Proxy": 5}}`, "check", "-")
 	expect(t, result{got.code, "", got.errOut}, result{
 		exitOK, "",
@@ -136,6 +142,7 @@ func TestCheck_AnIdlePluginsErrorsAreWarnings(t *testing.T) {
 }
 
 func TestStatus_ShowsAnIdleInstance(t *testing.T) {
+	t.Parallel()
 	s := httptest.NewServer(admin.NewIdle("1.2.3", "DicomWeb.OAuth.Enabled is false"))
 	t.Cleanup(s.Close)
 	expect(t, command(t, "", "status", s.URL), result{exitOK, fmt.Sprintf(`INSTANCE%[1]s  STATUS  BACKEND  MEMBERS  SERVER  TOKEN  SOURCE  ARCHIVE  THIS MONTH
@@ -145,6 +152,7 @@ func TestStatus_ShowsAnIdleInstance(t *testing.T) {
 }
 
 func TestCheck_SidecarDemandsCredentials(t *testing.T) {
+	t.Parallel()
 	got := command(t, goodFile, "check", "--sidecar", "-")
 	if got.code != exitFailed || !strings.Contains(got.errOut, "UsersFile: is missing") || !strings.Contains(got.errOut, "AdminTokenFile: is missing") {
 		t.Errorf("code %d\n%s", got.code, got.errOut)
@@ -183,11 +191,13 @@ func TestCheck_NamesVariablesThatAreNotSet(t *testing.T) {
 }
 
 func TestCheck_FileThatIsNotThere(t *testing.T) {
+	t.Parallel()
 	expect(t, command(t, "", "check", "/nowhere/orthanc.json"),
 		result{exitFailed, "", "error: read configuration: \"/nowhere/orthanc.json\": no such file or directory\n"})
 }
 
 func TestKeygen_MakesKeysThatCheckAccepts(t *testing.T) {
+	t.Parallel()
 	first, second := command(t, "", "keygen"), command(t, "", "keygen")
 	if first.code != exitOK || first.out == second.out {
 		t.Fatalf("%+v, then %+v", first, second)
@@ -203,6 +213,7 @@ func TestKeygen_MakesKeysThatCheckAccepts(t *testing.T) {
 }
 
 func TestKeygen_NeverOverwritesAFile(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "key")
 	if got := command(t, "", "keygen", "--output", path); got.code != exitOK || got.out != "" || !strings.Contains(got.errOut, "chown orthanc: "+path) {
 		t.Errorf("%+v", got)
@@ -221,6 +232,7 @@ func TestKeygen_NeverOverwritesAFile(t *testing.T) {
 }
 
 func TestKeygen_JSON(t *testing.T) {
+	t.Parallel()
 	var got struct{ Key string }
 	if err := json.Unmarshal([]byte(command(t, "", "keygen", "--json").out), &got); err != nil || len(got.Key) != 44 {
 		t.Errorf("%+v, %v", got, err)
@@ -228,6 +240,7 @@ func TestKeygen_JSON(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
+	t.Parallel()
 	got := command(t, "", "version")
 	if got.code != exitOK || !strings.HasPrefix(got.out, "orthanc-oauth dev") {
 		t.Errorf("%+v", got)
@@ -242,6 +255,7 @@ func TestVersion(t *testing.T) {
 }
 
 func TestSchema_IsJSON(t *testing.T) {
+	t.Parallel()
 	var schema map[string]any
 	if err := json.Unmarshal([]byte(command(t, "", "schema").out), &schema); err != nil || schema["$schema"] != "https://json-schema.org/draft/2020-12/schema" {
 		t.Errorf("%v, %v", schema["$schema"], err)
@@ -249,6 +263,7 @@ func TestSchema_IsJSON(t *testing.T) {
 }
 
 func TestRun_UsageErrorsNameTheHelp(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		args []string
 		want string
@@ -269,6 +284,7 @@ func TestRun_UsageErrorsNameTheHelp(t *testing.T) {
 }
 
 func TestRun_WithoutArgumentsHelps(t *testing.T) {
+	t.Parallel()
 	got := command(t, "")
 	if got.code != exitOK || !strings.Contains(got.out, "Examples:") || !strings.Contains(got.out, "check") {
 		t.Errorf("%+v", got)
@@ -276,6 +292,7 @@ func TestRun_WithoutArgumentsHelps(t *testing.T) {
 }
 
 func TestCompletion_WorksForEveryShell(t *testing.T) {
+	t.Parallel()
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {
 		if got := command(t, "", "completion", shell); got.code != exitOK || !strings.Contains(got.out, "orthanc-oauth") {
 			t.Errorf("%s: code %d, %s", shell, got.code, got.errOut)
@@ -288,6 +305,7 @@ func TestCompletion_WorksForEveryShell(t *testing.T) {
 
 // TestHelp_ListsCommandsInTheOrderOfTheirUse holds the help to the order of commands().
 func TestHelp_ListsCommandsInTheOrderOfTheirUse(t *testing.T) {
+	t.Parallel()
 	help := command(t, "").out
 	for _, cmd := range commands() {
 		_, after, found := strings.Cut(help, "\n  "+cmd.Name()+" ")
@@ -301,6 +319,7 @@ func TestHelp_ListsCommandsInTheOrderOfTheirUse(t *testing.T) {
 
 // TestHelp_TeachesByExample holds every command to an example and a sentence.
 func TestHelp_TeachesByExample(t *testing.T) {
+	t.Parallel()
 	root, _ := newRootCommand()
 	for _, cmd := range append([]*cobra.Command{root}, root.Commands()...) {
 		if cmd.Short == "" || cmd.Example == "" && !cmd.Hidden {

@@ -19,6 +19,7 @@ import (
 var manual = flag.String("manual", "", "a folder to which the manual pages are written")
 
 func TestManual_HasAPageForEveryCommand(t *testing.T) {
+	t.Parallel()
 	dir := *manual
 	if dir == "" {
 		dir = t.TempDir()

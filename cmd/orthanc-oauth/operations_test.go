@@ -8,6 +8,7 @@ import (
 
 // TestOperations_ListEveryCommand holds the table of commands to what they say themselves.
 func TestOperations_ListEveryCommand(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile("../../docs/operations/README.md")
 	must(t, err)
 	_, table, _ := strings.Cut(string(page), "\n## Commands\n")

@@ -146,6 +146,7 @@ func (s siblings) logged(t *testing.T, line string, times int) {
 // TestDocs_CommandLinesAreUnderstood parses every line of a document that calls this
 // program: its command, its flags and how many arguments it has.
 func TestDocs_CommandLinesAreUnderstood(t *testing.T) {
+	t.Parallel()
 	seen := 0
 	try := func(page, line string) {
 		line, _, _ = strings.Cut(line, " #")

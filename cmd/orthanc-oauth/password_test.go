@@ -3,34 +3,13 @@ package main
 import (
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"orthanc-oauth/internal/httpauth"
-	"orthanc-oauth/internal/needs"
 )
-
-// terminal returns both ends of a pseudo-terminal.
-func terminal(t *testing.T) (ours, theirs *os.File) {
-	t.Helper()
-	ours, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		needs.Missing(t, "no terminals here: %v", err)
-	}
-	t.Cleanup(func() { ours.Close() })
-	must(t, unix.IoctlSetPointerInt(int(ours.Fd()), unix.TIOCSPTLCK, 0))
-	n, err := unix.IoctlGetInt(int(ours.Fd()), unix.TIOCGPTN)
-	must(t, err)
-	theirs, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", n), os.O_RDWR|unix.O_NOCTTY, 0)
-	must(t, err)
-	t.Cleanup(func() { theirs.Close() })
-	return ours, theirs
-}
 
 // turn is what a terminal shows, and what somebody types then.
 type turn struct{ asked, typed string }
@@ -72,6 +51,7 @@ func converse(t *testing.T, cmd *exec.Cmd, turns ...turn) (stdout, screen string
 }
 
 func TestHashPassword_DoesNotEchoAtATerminal(t *testing.T) {
+	t.Parallel()
 	out, screen, err := converse(t, program(t, "hash-password", "ann"), turn{"Password: ", "canary word\n"}, turn{"again: ", "canary word\n"})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, screen)
@@ -89,6 +69,7 @@ func TestHashPassword_DoesNotEchoAtATerminal(t *testing.T) {
 }
 
 func TestHashPassword_ReadsTheFirstLineOfAPipe(t *testing.T) {
+	t.Parallel()
 	got := command(t, "canary word\nanother line\n", "hash-password", "ann")
 	if got.code != exitOK || got.errOut != "" || !strings.HasPrefix(got.out, "ann:$2y$") {
 		t.Errorf("%+v", got)

@@ -25,6 +25,7 @@ func block(t *testing.T, text, language string) string {
 // they are there, up to the start of the service: with a umask like everybody's, the files
 // that they make are their owner's alone, and check says nothing.
 func TestReadme_SidecarCommandsWork(t *testing.T) {
+	t.Parallel()
 	raw, err := os.ReadFile("../../docs/install.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(raw), "\n## Sidecar\n")
@@ -56,6 +57,7 @@ func TestReadme_SidecarCommandsWork(t *testing.T) {
 
 // TestReadme_ShowsWhatInitWrites for the command beside it and the README's own addresses.
 func TestReadme_ShowsWhatInitWrites(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile("../../README.md")
 	must(t, err)
 	line := regexp.MustCompile(`orthanc-oauth (init .*)`).FindStringSubmatch(string(page))
@@ -72,6 +74,7 @@ func TestReadme_ShowsWhatInitWrites(t *testing.T) {
 // TestReadme_InitLinesWork runs every command line of init that a page has, without
 // writing or sending. Each kind of provider has one, as its help does.
 func TestReadme_InitLinesWork(t *testing.T) {
+	t.Parallel()
 	seen := make(map[string]bool)
 	_, key := signingKey(t)
 	account, err := json.Marshal(map[string]string{"type": "service_account", "client_email": "a@b.example", "private_key": key})

@@ -20,6 +20,7 @@ import (
 // the process runs, and looked at by it; a request goes on with the old secret,
 // and SIGTERM ends the process in its time.
 func TestServe_EndsWhateverHasBecomeOfASecretFile(t *testing.T) {
+	t.Parallel()
 	become := map[string]func(t *testing.T, path string){
 		"a pipe": func(t *testing.T, path string) { must(t, syscall.Mkfifo(path, 0o600)) },
 		"a socket": func(t *testing.T, path string) {
@@ -105,6 +106,7 @@ func (p *process) hangs() error {
 
 // TestServe_EndsWhileItStarts from a secret that does not answer.
 func TestServe_EndsWhileItStarts(t *testing.T) {
+	t.Parallel()
 	p := newProcess(t, nil)
 	path := filepath.Join(p.dir, "users")
 	must(t, os.Remove(path))
@@ -120,9 +122,7 @@ func TestServe_EndsWhileItStarts(t *testing.T) {
 
 // TestServe_RefusesToStartFromAHungMount in a bounded time, and says why.
 func TestServe_RefusesToStartFromAHungMount(t *testing.T) {
-	if flood.Share > 1 {
-		t.Skip("takes 20 s; with the build tag chaos")
-	}
+	t.Parallel()
 	p := newProcess(t, nil)
 	for _, name := range []string{"users", "admin.token", "client.secret"} {
 		path := filepath.Join(p.dir, name)

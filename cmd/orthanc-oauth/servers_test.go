@@ -7,6 +7,7 @@ import (
 )
 
 func TestServers_FailsForAMonitorOnlyIfImagesDoNotGoOut(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		trouble map[string]any
 		code    int

@@ -235,6 +235,7 @@ func eventually(t *testing.T, check func() error) {
 // TestServe_StalledBodyHoldsNothing: on both listeners, with and without
 // credentials, where the path is right and where it is not.
 func TestServe_StalledBodyHoldsNothing(t *testing.T) {
+	t.Parallel()
 	p := startProcess(t, nil)
 	must(t, p.get(t.Context()))
 	right := map[string]string{p.data: "Authorization: Basic bW9kYWxpdHk6Y2FuYXJ5LXVzZXItd29yZA==\r\n", p.admin: "Authorization: Bearer " + adminToken + "\r\n"}
@@ -287,6 +288,7 @@ func TestServe_StalledBodyHoldsNothing(t *testing.T) {
 
 // A log collector that has crashed takes no image transfer with it.
 func TestServe_OutlivesTheReaderOfItsLog(t *testing.T) {
+	t.Parallel()
 	p := newProcess(t, map[string]any{"SecurityLog": "stdout"})
 	reader, writer, err := os.Pipe()
 	must(t, err)
@@ -300,6 +302,7 @@ func TestServe_OutlivesTheReaderOfItsLog(t *testing.T) {
 
 // A log collector that hangs holds up no transfer, and has missed nothing when it goes on.
 func TestServe_WaitsForNoReaderOfItsLog(t *testing.T) {
+	t.Parallel()
 	p := newProcess(t, nil)
 	section := p.sectionWith("down")
 	down := maps.Clone(section["Servers"].(map[string]any)["pacs"].(map[string]any))
@@ -343,6 +346,7 @@ func TestServe_WaitsForNoReaderOfItsLog(t *testing.T) {
 
 // Who reads events in the ordinary log finds seconds there too, and not nanoseconds.
 func TestNewLogger_WritesJSONAsTheSecurityLogDoes(t *testing.T) {
+	t.Parallel()
 	var out bytes.Buffer
 	log, err := newLogger(&out, "json", slog.LevelInfo)
 	must(t, err)

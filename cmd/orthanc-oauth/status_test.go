@@ -25,6 +25,7 @@ func hostile(t *testing.T, answer http.HandlerFunc) string {
 }
 
 func TestStatus_PrintsNothingThatATerminalObeys(t *testing.T) {
+	t.Parallel()
 	data := map[string]any{
 		"status": "healthy" + escapes, "reasons": []string{escapes}, "backend": map[string]any{"name": escapes, "reason": escapes}, "members": 1,
 		"servers": []map[string]any{
@@ -65,6 +66,7 @@ func TestStatus_PrintsNothingThatATerminalObeys(t *testing.T) {
 }
 
 func TestStatus_ClaimsNoSharingOfOneThatIsAlone(t *testing.T) {
+	t.Parallel()
 	servers := []admin.ServerStatus{{Name: "pacs", Sharing: "shared with all"}}
 	at := func(url, state string) instance {
 		return instance{asked: asked{URL: url}, Status: &admin.Status{Backend: admin.BackendStatus{Name: "gossip", State: state}}, Servers: servers}

@@ -10,6 +10,7 @@ import (
 
 // TestServe_TellsSystemd that it serves, that it still works, and that it stops.
 func TestServe_TellsSystemd(t *testing.T) {
+	t.Parallel()
 	p := newProcess(t, nil)
 	name := filepath.Join(p.dir, "notify")
 	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: name, Net: "unixgram"})

@@ -12,6 +12,7 @@ import (
 
 // TestUI_ALinkLetsOneBrowserIn to a sidecar, whose token it could not send.
 func TestUI_ALinkLetsOneBrowserIn(t *testing.T) {
+	t.Parallel()
 	p := startProcess(t, nil)
 	var out, complaints bytes.Buffer
 	if code := run([]string{"ui", "--token-file", filepath.Join(p.dir, "admin.token"), "http://" + p.admin + "/"}, nil, &out, &complaints); code != exitOK {
@@ -67,6 +68,7 @@ func TestUI_ALinkLetsOneBrowserIn(t *testing.T) {
 }
 
 func TestUI_AnOrthancHasItsOwnLogin(t *testing.T) {
+	t.Parallel()
 	var out bytes.Buffer
 	if code := run([]string{"ui"}, nil, &out, io.Discard); code != exitOK || out.String() != defaultInstance+"/dicomweb-oauth/ui/\n" {
 		t.Errorf("%d %s", code, out.String())

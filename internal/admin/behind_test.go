@@ -52,19 +52,6 @@ ProxyPass /one/ %[2]s/
 ProxyPass /two/ %[3]s/
 `, port, one, two)
 	},
-	"traefik": func(t *testing.T, port int, one, two string) {
-		process(t, "traefik", []string{"--global.checknewversion=false", "--global.sendanonymoususage=false", "--entrypoints.a.address=127.0.0.1:" + strconv.Itoa(port), "--entrypoints.b.address=[::1]:" + strconv.Itoa(port), "--providers.file.filename"}, `
-http:
-  routers:
-    one: {rule: "PathPrefix(%[4]s/one%[4]s)", middlewares: [strip], service: one}
-    two: {rule: "PathPrefix(%[4]s/two%[4]s)", middlewares: [strip], service: two}
-  middlewares: {strip: {stripPrefix: {prefixes: [/one, /two]}}}
-  services:
-    one: {loadBalancer: {servers: [{url: "%[2]s"}]}}
-    two: {loadBalancer: {servers: [{url: "%[3]s"}]}}
-# %[1]d
-`, port, one, two, "`")
-	},
 	"like nginx": func(t *testing.T, port int, one, two string) {
 		standIn(t, port, one, two, func(out *httputil.ProxyRequest) { out.Out.Host = "" })
 	},
@@ -83,12 +70,10 @@ http:
 	},
 }
 
-// process runs a proxy, if it is installed, with a file of its configuration.
+// process runs a proxy with a file of its configuration.
 func process(t *testing.T, program string, args []string, text string, values ...any) {
 	t.Helper()
-	if _, err := exec.LookPath(program); err != nil {
-		t.Skipf("no %s; another case stands for it", program)
-	}
+	needs.Command(t, program)
 	dir := t.TempDir()
 	must(t, os.Chmod(dir, 0o755)) //nolint:gosec // for the user that a proxy becomes
 	file := filepath.Join(dir, "conf.yml")

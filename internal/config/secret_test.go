@@ -245,6 +245,12 @@ func TestSecretFiles_ThatOthersReachAreWarnedAbout(t *testing.T) {
 		return `{"DicomWeb": {"OAuth": {` + more + `"Servers": [{"Name": "pacs", ` + server + `}]}}}`
 	}
 	sidecar := `"UsersFile": "` + key + `", "AdminTokenFile": "` + key + `", "ListenTLS": {"CertFile": "` + cert + `", "KeyFile": "` + pemKey + `"}, `
+	modes := map[os.FileMode]string{
+		0o600: "", 0o400: "", 0o604: "every user of this machine can read it", 0o644: "every user of this machine can read it", 0o622: "can write it",
+	}
+	if os.Geteuid() == 0 {
+		modes[0o640] = "" // For any other user, the verdict depends on who else is in the group.
+	}
 	for name, c := range map[string]struct {
 		text    string
 		sidecar bool
@@ -256,9 +262,7 @@ func TestSecretFiles_ThatOthersReachAreWarnedAbout(t *testing.T) {
 		"sidecar": {section(sidecar), true, []string{"KeyFile", "ClientSecretFile"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for mode, want := range map[os.FileMode]string{
-				0o600: "", 0o400: "", 0o604: "every user of this machine can read it", 0o640: "", 0o644: "every user of this machine can read it", 0o622: "can write it",
-			} {
+			for mode, want := range modes {
 				must(t, os.Chmod(key, mode))
 				must(t, os.Chmod(pemKey, mode))
 				cfg := parse(t, c.text, Options{Sidecar: c.sidecar})

@@ -16,6 +16,7 @@ import (
 // The far end drops what arrives before TCP sees it, as if a router had forgotten
 // the connection.
 func TestWatch_ConnectionThatAcknowledgesNothingIsGivenUp(t *testing.T) {
+	needs.SocketFilter(t)
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -29,7 +29,7 @@ func Missing(t testing.TB, format string, args ...any) {
 func Command(t testing.TB, name string) {
 	t.Helper()
 	if _, err := exec.LookPath(name); err != nil {
-		Missing(t, "no %s: make deps installs it", name)
+		Missing(t, "needs %s", name)
 	}
 }
 

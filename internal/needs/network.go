@@ -7,6 +7,17 @@ import (
 	"testing"
 )
 
+// Namespace ends the test if it cannot create a namespace of a kind that unshare(1) knows, such as
+// "net" or "mount". Root in a container usually cannot.
+func Namespace(t testing.TB, kind string) {
+	t.Helper()
+	Root(t, "to create a "+kind+" namespace")
+	Command(t, "unshare")
+	if out, err := exec.CommandContext(t.Context(), "unshare", "--"+kind, "true").CombinedOutput(); err != nil {
+		Missing(t, "needs the privilege to create a %s namespace: %s", kind, strings.TrimSpace(string(out)))
+	}
+}
+
 // OwnNetwork runs the test once more in a process whose network is its own, with the
 // addresses 198.18.0.1 and 198.18.0.2, and reports whether this is that process.
 func OwnNetwork(t testing.TB) bool {
@@ -18,7 +29,8 @@ func OwnNetwork(t testing.TB) bool {
 		}
 		return true
 	}
-	Root(t, "for a network namespace")
+	Namespace(t, "net")
+	Command(t, "ip")
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v") //nolint:gosec // this test itself
 	cmd.Env = append(os.Environ(), mark+"=1")
 	out, err := cmd.CombinedOutput()

@@ -50,6 +50,7 @@ func documented(t *testing.T) (fields, optional map[string][]string) {
 
 // TestAudit_TheDocumentNamesEveryEvent that the code logs, and no other.
 func TestAudit_TheDocumentNamesEveryEvent(t *testing.T) {
+	t.Parallel()
 	logged := map[string]bool{}
 	event := regexp.MustCompile(`(?:"event"|audit\.Key|\bKey), "([a-z_]+)"`)
 	err := filepath.WalkDir("../..", func(path string, _ os.DirEntry, err error) error {
@@ -194,6 +195,7 @@ func newKey() string {
 var elsewhere = []string{"session_began", "log_restored"}
 
 func TestAudit_EveryEventHasItsFieldsAndNoSecret(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	log := driven(t, w)
 	fields, optional := documented(t)
@@ -238,6 +240,7 @@ func wantFields(t *testing.T, e map[string]any, want, optional []string) {
 }
 
 func TestAudit_TheDocumentsLinesAreLikeReal(t *testing.T) {
+	t.Parallel()
 	fields, optional := documented(t)
 	events := recorded{auditDoc}
 	for _, event := range []string{"member_joined", "token_invalidated", "token_acquired", "admin_request"} {
@@ -247,6 +250,7 @@ func TestAudit_TheDocumentsLinesAreLikeReal(t *testing.T) {
 
 // What an operator has done is found by the id of the request.
 func TestAudit_TellsWhoHadATokenDeleted(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	n, log := audited(t, w.section(secretFile(t, oldSecret), nil))
 	post(n, "servers/pacs/invalidate", "Bearer "+adminToken)
@@ -262,6 +266,7 @@ func TestAudit_TellsWhoHadATokenDeleted(t *testing.T) {
 }
 
 func TestAudit_GoesOnInTheSameFileAfterAReload(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	section := w.section(secretFile(t, oldSecret), nil)
 	n, log := audited(t, section)
@@ -283,6 +288,7 @@ func TestAudit_GoesOnInTheSameFileAfterAReload(t *testing.T) {
 
 // A full disk is said where operators look, and images go out.
 func TestAudit_AFullDiskStopsNothing(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	n, logs := started(t, w.section(secretFile(t, oldSecret), map[string]any{"SecurityLog": "/dev/full"}))
 	eventually(t, func() error {

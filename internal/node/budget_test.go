@@ -12,6 +12,7 @@ import (
 // Two nodes that share a Redis count together, one that is started later goes on with
 // what they counted, and all say when the budget is nearly used up.
 func TestBudget_IsTheFleetsAndSaidInStatus(t *testing.T) {
+	t.Parallel()
 	s := redistest.Start(t)
 	w := newWorld(t)
 	with := redisAt(s, nil)

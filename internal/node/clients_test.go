@@ -28,6 +28,7 @@ func (w *world) manyServers(file string) map[string]any {
 // rotated: 0.13 s of one core each, which for 200 kept an Orthanc from starting
 // for 18 s.
 func TestNew_ServersOfOneClientAreOneDerivation(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	began := time.Now()
 	tokens.Root([]byte(oldSecret), w.token, clientID)
@@ -64,6 +65,7 @@ func TestNew_ServersOfOneClientAreOneDerivation(t *testing.T) {
 // TestNew_DerivesNothing: what takes 0.13 s of a core for each client secret is done
 // behind the start, as Orthanc waits for that.
 func TestNew_DerivesNothing(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	servers := map[string]any{}
 	for i := range 8 {
@@ -94,6 +96,7 @@ func TestNew_DerivesNothing(t *testing.T) {
 // TestMemory_DerivesNothingSlow: tokens that are nobody else's have a key of this process,
 // which tells nobody anything of the client secret.
 func TestMemory_DerivesNothingSlow(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	file, again, other := secretFile(t, oldSecret), secretFile(t, oldSecret), secretFile(t, "canary-of-another-client")
 	of := func(client, file string) map[string]any {

@@ -14,6 +14,7 @@ import (
 
 // A tenant of Azure's is all that an application needs beside its credentials.
 func TestNode_Tenant(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	const tenant = "01234567-89ab-cdef-0123-456789abcdef"
 	authority := listen(t, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
@@ -34,6 +35,7 @@ func TestNode_Tenant(t *testing.T) {
 
 // Who comes from Orthanc's own Google Cloud plugin has no section of this one's.
 func TestNode_AccountOfTheGoogleCloudPlugin(t *testing.T) {
+	t.Parallel()
 	cloud := &clouds.Cloud{Refresh: "canary-refresh"}
 	store := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
@@ -64,6 +66,7 @@ func TestNode_AccountOfTheGoogleCloudPlugin(t *testing.T) {
 
 // Google refuses requests of people that name no project, and their file names one.
 func TestNode_QuotaProjectOfGoogle(t *testing.T) {
+	t.Parallel()
 	cloud := listen(t, &clouds.Cloud{Refresh: "canary-refresh"})
 	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Values("X-Goog-User-Project")) }))
 	user := secretFile(t, fmt.Sprintf(`{"type": "authorized_user", "client_id": "x", "client_secret": "y", "refresh_token": "canary-refresh", "quota_project_id": "hospital", "token_uri": %q}`, cloud+"/token"))
@@ -82,6 +85,7 @@ func TestNode_QuotaProjectOfGoogle(t *testing.T) {
 
 // Servers of one account share one token, and so have to ask for it in one way.
 func TestCheckAccounts_OneWayForEachAccount(t *testing.T) {
+	t.Parallel()
 	aws := func(source string) string {
 		return `{"Url": "https://dicom-medical-imaging.eu-west-1.amazonaws.com/datastore/0123456789abcdef0123456789abcdef/",
 			"ProviderType": "aws", "Region": "eu-west-1", "RoleArn": "arn:aws:iam::123456789012:role/orthanc", ` + source + `}`
@@ -101,6 +105,7 @@ func TestCheckAccounts_OneWayForEachAccount(t *testing.T) {
 
 // Two users are two principals, although gcloud gives one client id to all.
 func TestNode_UsersOfGoogleAreNotMixedUp(t *testing.T) {
+	t.Parallel()
 	google := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, `{"access_token": "for-%s", "expires_in": 3600}`, r.PostFormValue("refresh_token"))
 	}))
@@ -134,6 +139,7 @@ func TestNode_ProfilesOfAWSAreNotMixedUp(t *testing.T) {
 
 // Keys of a session are signed with, and the session's token is sent beside.
 func TestNode_SessionOfAWS(t *testing.T) {
+	t.Parallel()
 	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("X-Amz-Security-Token")) }))
 	n, _ := started(t, map[string]any{"Servers": map[string]any{"pacs": map[string]any{
 		"Url": archive, "ProviderType": "aws", "Region": "eu-central-1",
@@ -146,6 +152,7 @@ func TestNode_SessionOfAWS(t *testing.T) {
 
 // The document itself is as good as the server in front of it.
 func TestNode_SmartConfiguration(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	fhir := listen(t, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/r4/.well-known/smart-configuration" {

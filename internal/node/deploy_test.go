@@ -22,6 +22,7 @@ const (
 )
 
 func TestDeploy_AlertsFireWhenTheyShould(t *testing.T) {
+	t.Parallel()
 	needs.Command(t, "promtool")
 	for _, args := range [][]string{{"check", "rules", alertRules}, {"test", "rules", ruleTests}} {
 		if out, err := exec.CommandContext(t.Context(), "promtool", args...).CombinedOutput(); err != nil { //nolint:gosec // constants
@@ -31,6 +32,7 @@ func TestDeploy_AlertsFireWhenTheyShould(t *testing.T) {
 }
 
 func TestDeploy_EachAlertIsTestedAndExplained(t *testing.T) {
+	t.Parallel()
 	tests, guide := read(t, ruleTests), read(t, "../../docs/operations/metrics.md")
 	for _, found := range regexp.MustCompile(`(?s)alert: (\w+).*?\bfor: (\d+)m`).FindAllStringSubmatch(read(t, alertRules), -1) {
 		if !strings.Contains(guide, "| `"+found[1]+"` | "+found[2]+" min | ") {
@@ -45,6 +47,7 @@ func TestDeploy_EachAlertIsTestedAndExplained(t *testing.T) {
 // A query for a metric that does not exist shows an empty panel, and an alert on one
 // never fires.
 func TestDeploy_QueriesNameMetricsThatExist(t *testing.T) {
+	t.Parallel()
 	exist := map[string]bool{}
 	for _, backend := range []string{config.BackendMemory, config.BackendRedis, config.BackendGossip} {
 		for _, m := range registered(t, backend) {
@@ -89,6 +92,7 @@ func guideQueries(t *testing.T) (queries []string) {
 }
 
 func TestDeploy_PrometheusUnderstandsTheGuide(t *testing.T) {
+	t.Parallel()
 	needs.Command(t, "promtool")
 	var rules []map[string]string
 	for i, query := range guideQueries(t) {

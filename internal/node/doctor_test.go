@@ -152,7 +152,7 @@ var brokenSetUps = []struct {
 			t.Fatal(err)
 		}
 		return o.with(nil)
-	}, "secret file", "chmod 600"},
+	}, "secret file", chmodAdvice()},
 	{"`Peers` names this instance only", fault{}, func(t *testing.T, o *outside) map[string]any {
 		port := redistest.FreePort(t)
 		return o.shares(port, "", "127.0.0.1:"+port)
@@ -189,6 +189,15 @@ var brokenSetUps = []struct {
 		}
 		return o.section(o.secret, redisAt(s, nil))
 	}, "redis memory", "raise maxmemory"},
+}
+
+// chmodAdvice is the doctor's fix for a secret that everybody can read. Root gets other advice,
+// because its files may be meant for a service.
+func chmodAdvice() string {
+	if os.Geteuid() == 0 {
+		return "chmod 600"
+	}
+	return "o-r"
 }
 
 // besideOther starts a member whose server has another setting, and returns what the node
@@ -228,6 +237,7 @@ func wrong(r doctor.Report, name string) (doctor.Finding, error) {
 
 // TestDoctor_FindsWhatIsBroken makes each set-up, and looks for the fix that the doctor names.
 func TestDoctor_FindsWhatIsBroken(t *testing.T) {
+	t.Parallel()
 	for _, c := range brokenSetUps {
 		t.Run(c.what, func(t *testing.T) {
 			t.Parallel()
@@ -256,6 +266,7 @@ func found(t *testing.T, n *Node, name string) (f doctor.Finding) {
 }
 
 func TestDoctor_TellsOfTheLastUploadWhereQueriesAreAnswered(t *testing.T) {
+	t.Parallel()
 	n := broken{archive: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
 			w.WriteHeader(http.StatusInsufficientStorage)
@@ -272,6 +283,7 @@ func TestDoctor_TellsOfTheLastUploadWhereQueriesAreAnswered(t *testing.T) {
 }
 
 func TestDoctor_NothingIsWrongWithWhatWorks(t *testing.T) {
+	t.Parallel()
 	o := newOutside(t, fault{})
 	there := redistest.FreePort(t)
 	started(t, o.shares(there, ""))

@@ -128,6 +128,7 @@ func failuresOf(t *testing.T, n *Node, query string) (admin.Failures, string) {
 }
 
 func TestFailures_TheFirstSentenceNamesTheCause(t *testing.T) {
+	t.Parallel()
 	for name, b := range sends {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -153,6 +154,7 @@ func TestFailures_TheFirstSentenceNamesTheCause(t *testing.T) {
 }
 
 func TestFailures_WhatWorksIsNone(t *testing.T) {
+	t.Parallel()
 	n := broken{}.node(t)
 	if rec := get(n, "/pacs/studies"); rec.Code != http.StatusOK {
 		t.Fatalf("%d %s", rec.Code, rec.Body)
@@ -164,6 +166,7 @@ func TestFailures_WhatWorksIsNone(t *testing.T) {
 
 // What is refused is not sent again without people, so a doubt counts against it.
 func TestRefuses_OnlyIfAllUploadsThatJustFailedWereAboutTheirImages(t *testing.T) {
+	t.Parallel()
 	for requests, want := range map[string]bool{"POST 400": true, "POST 400,GET 507": true, "GET 400": false, "POST 507,POST 400": false} {
 		n := broken{archive: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			status, _ := strconv.Atoi(r.URL.RawQuery)

@@ -11,6 +11,7 @@ import (
 // TestNode_NeverSendsHalfASecret that somebody is writing: the provider would count it as
 // an attack on the account.
 func TestNode_NeverSendsHalfASecret(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	file := secretFile(t, oldSecret)
 	n, _ := started(t, w.section(file, nil))
@@ -33,6 +34,7 @@ func TestNode_NeverSendsHalfASecret(t *testing.T) {
 // TestReload_TakesTheSecretThatCameWithTheConfiguration: the old one with a new setting
 // would be refused.
 func TestReload_TakesTheSecretThatCameWithTheConfiguration(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	file := secretFile(t, oldSecret)
 	c := startChanging(t, w.section(file, nil))
@@ -45,6 +47,7 @@ func TestReload_TakesTheSecretThatCameWithTheConfiguration(t *testing.T) {
 }
 
 func TestReload_SaysOnceWhatIsWrongWithAFile(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	file := secretFile(t, oldSecret)
 	open := func(mode os.FileMode) {

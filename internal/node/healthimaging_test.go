@@ -161,6 +161,7 @@ func (d *dataStore) send(t *testing.T, size int64) int {
 // A data store with an authorizer takes the tokens of any provider, and no keys of AWS's are
 // needed.
 func TestNode_HealthImagingTakesABearerToken(t *testing.T) {
+	t.Parallel()
 	if !needs.OwnNetwork(t) {
 		return
 	}

@@ -9,6 +9,7 @@ import (
 // The plugin starts a node behind Orthanc's back, so Orthanc may stop while it
 // starts. The race detector watches.
 func TestClose_WhileStarting(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	for range 5 {
 		n, err := newNode(t, parse(t, w.section(secretFile(t, oldSecret), nil)), slog.New(slog.DiscardHandler))

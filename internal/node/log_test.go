@@ -13,6 +13,7 @@ import (
 )
 
 // A server that sends more than was asked for is quoted by net/http, on standard error.
+// The test is not parallel, because the newest node takes over Go's standard logger.
 func TestGoLog_QuotesNoServer(t *testing.T) {
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {

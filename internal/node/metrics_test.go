@@ -37,6 +37,7 @@ func shows(t *testing.T, n *Node, metric string, low, high float64) {
 }
 
 func TestMetrics_FollowTokensAndTransfers(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	n, _ := started(t, w.section(secretFile(t, oldSecret), nil))
 	const valid, expires, failing = `orthanc_oauth_token_valid{server="pacs"}`, `orthanc_oauth_token_expiry_seconds{server="pacs"}`, `orthanc_oauth_token_failing{server="pacs"}`
@@ -64,6 +65,7 @@ func TestMetrics_FollowTokensAndTransfers(t *testing.T) {
 }
 
 func TestGauges_SayWhatIsMissing(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	n, _ := started(t, w.section(secretFile(t, oldSecret), nil))
 	expect := func(want map[string]float64) {

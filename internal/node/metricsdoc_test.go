@@ -19,6 +19,7 @@ import (
 // TestMetrics_TheDocumentNamesThemAll holds the table of the document equal to
 // what nodes of the three backends register.
 func TestMetrics_TheDocumentNamesThemAll(t *testing.T) {
+	t.Parallel()
 	all := make(map[string]metric)
 	of := make(map[string][]string) // the backends that register it
 	for _, backend := range []string{config.BackendMemory, config.BackendRedis, config.BackendGossip} {

@@ -157,6 +157,7 @@ func (w *world) wantRequests(t *testing.T, want int) {
 }
 
 func TestNode_LendsOneTokenToManyRequests(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	n, logs := started(t, w.section(secretFile(t, oldSecret), nil))
 	for range 20 {
@@ -185,6 +186,7 @@ func TestNode_LendsOneTokenToManyRequests(t *testing.T) {
 }
 
 func TestNode_RotatedSecretIsTakenIntoUse(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	file := secretFile(t, oldSecret)
 	n, logs := started(t, w.section(file, nil))
@@ -209,6 +211,7 @@ func TestNode_RotatedSecretIsTakenIntoUse(t *testing.T) {
 }
 
 func TestNode_UnusableSecretFileKeepsTheOldSecretAndSaysSoOnce(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	file := secretFile(t, oldSecret)
 	n, logs := started(t, w.section(file, nil))
@@ -239,6 +242,7 @@ func TestNode_UnusableSecretFileKeepsTheOldSecretAndSaysSoOnce(t *testing.T) {
 
 // Orthanc must start, whoever else has the port.
 func TestNode_PortInUseIsDegradedAndServes(t *testing.T) {
+	t.Parallel()
 	taken, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -270,6 +274,7 @@ func TestNode_PortInUseIsDegradedAndServes(t *testing.T) {
 
 // Orthanc starts without the file that HttpsCACertificates names.
 func TestNode_MissingCAFileOfOrthancIsHealedWhenItComes(t *testing.T) {
+	t.Parallel()
 	ca, err := idptest.NewCA()
 	if err != nil {
 		t.Fatal(err)
@@ -348,6 +353,7 @@ func TestNode_MissingCAFileOfOrthancIsHealedWhenItComes(t *testing.T) {
 // Without its CA a node has no way to the provider. The renewed file is a way, also
 // for a backend that looks for a lost one before it tries it.
 func TestNode_RenewedCAOfTheTokenEndpointEndsALostWay(t *testing.T) {
+	t.Parallel()
 	ca, err := idptest.NewCA()
 	if err != nil {
 		t.Fatal(err)
@@ -386,6 +392,7 @@ func TestNode_RenewedCAOfTheTokenEndpointEndsALostWay(t *testing.T) {
 }
 
 func TestNode_TwoGossipNodesShareOneToken(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	file := secretFile(t, oldSecret)
 	a, _ := started(t, w.section(file, gossipOn("a")))
@@ -437,6 +444,7 @@ func gossipOn(name string, peers ...string) map[string]any {
 }
 
 func TestStatus_FollowsTheProvidersHealth(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	n, _ := started(t, w.section(secretFile(t, oldSecret), nil))
 	w.idp.Always(idptest.Answer{Kind: idptest.Refuse, Status: http.StatusUnauthorized})
@@ -455,6 +463,7 @@ func TestStatus_FollowsTheProvidersHealth(t *testing.T) {
 
 // The provider is well, one of two archives refuses: status says which, and why.
 func TestStatus_NamesTheArchiveThatRefuses(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	refuses := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("WWW-Authenticate", `Bearer error="insufficient_scope", error_description="insufficient_scope"`)
@@ -505,6 +514,7 @@ func TestStatus_NamesTheArchiveThatRefuses(t *testing.T) {
 }
 
 func TestStatus_SaysWhatTheProviderSaid(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	n, _ := started(t, w.section(secretFile(t, "another-secret-than-the-right-one"), nil))
 	query(n)
@@ -518,6 +528,7 @@ func TestStatus_SaysWhatTheProviderSaid(t *testing.T) {
 }
 
 func TestServers_HideTheQueryOfATokenEndpoint(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.token += "?api-key=canary"
 	n, _ := started(t, w.section(secretFile(t, oldSecret), nil))
@@ -531,6 +542,7 @@ func TestServers_HideTheQueryOfATokenEndpoint(t *testing.T) {
 // A private archive and a provider of another CA, or of none that is private: each
 // leg has a key of its own.
 func TestNode_VerifiesEachLegByItsOwnKey(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	private := httptest.NewTLSServer(w.idp)
 	t.Cleanup(private.Close)
@@ -568,6 +580,7 @@ func TestNode_VerifiesEachLegByItsOwnKey(t *testing.T) {
 // What keeps Orthanc from sending is no fault of the node's, and the first thing that an
 // operator has to know.
 func TestStatus_SaysWhatKeepsTheHostFromUsingIt(t *testing.T) {
+	t.Parallel()
 	n, _ := started(t, map[string]any{"Servers": map[string]any{}})
 	if s := n.status(t.Context()); s.Status != admin.Healthy {
 		t.Fatalf("before: %+v", s)

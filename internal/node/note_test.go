@@ -27,6 +27,7 @@ func member(t *testing.T, page string) *gossipStorage {
 }
 
 func TestNote_FollowsWhetherImagesGoOutAndRests(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := member(t, "https:8043")
 		var state atomic.Value
@@ -58,6 +59,7 @@ func TestNote_FollowsWhetherImagesGoOutAndRests(t *testing.T) {
 }
 
 func TestNote_OnlyKnownWordsAndItsOwnAddress(t *testing.T) {
+	t.Parallel()
 	const here = "://10.0.0.2:8042/dicomweb-oauth/ui/"
 	for note, want := range map[string][2]string{
 		"":                                 {},
@@ -83,6 +85,7 @@ func TestNote_OnlyKnownWordsAndItsOwnAddress(t *testing.T) {
 }
 
 func TestPageOf_ASidecarsIsAtAdminListen(t *testing.T) {
+	t.Parallel()
 	own := config.TLSFiles{CertFile: "c", KeyFile: "k"}
 	for addr, want := range map[string]string{"127.0.0.1:8044": "", "localhost:8044": "", "[::1]:8044": "", ":8044": "8044", "10.0.0.2:8044": "8044"} {
 		for scheme, files := range map[string]config.TLSFiles{"http": {}, "https": own} {

@@ -59,6 +59,7 @@ func (w *world) signed(file string, more map[string]any) map[string]any {
 // Two instances with a key each are one client, and share its token by what they have
 // in common: the encryption key here.
 func TestNode_ClientsWithKeysOfTheirOwnShareOneToken(t *testing.T) {
+	t.Parallel()
 	w, files := signingClient(t, 2)
 	a, _ := started(t, w.signed(files[0], gossipOn("a")))
 	b, _ := started(t, w.signed(files[1], gossipOn("b", a.store.members()[0].Addr.String())))
@@ -78,6 +79,7 @@ func TestNode_ClientsWithKeysOfTheirOwnShareOneToken(t *testing.T) {
 
 // Each provider takes the assertions of a configuration without KeyId and Algorithm.
 func TestNode_SignsAsTheProviderDemands(t *testing.T) {
+	t.Parallel()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
@@ -157,6 +159,7 @@ func TestNode_ManagedIdentity(t *testing.T) {
 
 // A provider's name leads to its token endpoint.
 func TestNode_FindsTheTokenEndpoint(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	issuer := ""
 	issuer = listen(t, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
@@ -177,6 +180,7 @@ func TestNode_FindsTheTokenEndpoint(t *testing.T) {
 
 // Requests to AWS are signed with the session, and carry no token.
 func TestNode_SignsForAWS(t *testing.T) {
+	t.Parallel()
 	var signed atomic.Value
 	archive := listen(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { signed.Store(r.Header.Get("Authorization")) }))
 	n, _ := started(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": map[string]any{
@@ -195,6 +199,7 @@ func TestNode_SignsForAWS(t *testing.T) {
 // A service account of Google's proves itself by its key, and names itself, so that
 // instances share its tokens.
 func TestNode_GoogleServiceAccount(t *testing.T) {
+	t.Parallel()
 	file := googleAccount(t)
 	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.Header.Get("Authorization"), "Bearer ") {

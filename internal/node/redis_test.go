@@ -40,6 +40,7 @@ func serve(t *testing.T, n *Node) {
 }
 
 func TestRedis_StatusNamesTheFaultAndWhatToDo(t *testing.T) {
+	t.Parallel()
 	s := redistest.Start(t, "requirepass canary-redis")
 	w := newWorld(t)
 	n, logs := started(t, w.section(secretFile(t, oldSecret), redisAt(s, nil)))
@@ -60,6 +61,7 @@ func TestRedis_StatusNamesTheFaultAndWhatToDo(t *testing.T) {
 
 // A deployment written from the Python plugin's documents, its spellings included.
 func TestRedis_URLOfTheOldDocuments(t *testing.T) {
+	t.Parallel()
 	s := redistest.Start(t, "requirepass canary-redis")
 	w := newWorld(t)
 	n, logs := started(t, w.section(secretFile(t, oldSecret), map[string]any{
@@ -77,6 +79,7 @@ func TestRedis_URLOfTheOldDocuments(t *testing.T) {
 // A sidecar renews what stands in PasswordFile; the server no longer takes the
 // password before. Nobody restarts.
 func TestRedis_PasswordFileIsReadAgain(t *testing.T) {
+	t.Parallel()
 	s := redistest.Start(t)
 	s.Do("ACL", "SETUSER", "oauth", "on", ">first", "~*", "&*", "+@all")
 	w := newWorld(t)
@@ -97,6 +100,7 @@ func TestRedis_PasswordFileIsReadAgain(t *testing.T) {
 
 // What a start prepares says at once that Redis is wrong, before any request.
 func TestRedis_StartSaysThatRedisIsAway(t *testing.T) {
+	t.Parallel()
 	s := redistest.Prepare(t)
 	w := newWorld(t)
 	n, _ := started(t, w.section(secretFile(t, oldSecret), redisAt(s, nil)))
@@ -112,6 +116,7 @@ func TestRedis_StartSaysThatRedisIsAway(t *testing.T) {
 
 // What the fleet shares through Redis, and who can look over its shoulder.
 func TestRedis_NothingInTheClear(t *testing.T) {
+	t.Parallel()
 	s := redistest.Start(t, "appendonly yes", "appendfsync always", "requirepass canary-redis")
 	stop := s.Monitor()
 	w := newWorld(t)
@@ -170,6 +175,7 @@ func roll(t *testing.T, fleet []*Node, section func(i int) map[string]any) {
 // Every way between two backends costs one acquisition of a key at most: that of
 // the first node on the new one.
 func TestMigration_RollingRestartCostsOneAcquisitionAKey(t *testing.T) {
+	t.Parallel()
 	s := redistest.Start(t)
 	w := newWorld(t)
 	file := secretFile(t, oldSecret)

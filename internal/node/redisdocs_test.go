@@ -86,6 +86,7 @@ var shapeBlock = regexp.MustCompile("(?s)<!-- shape: ([a-z-]+) -->\n```jsonc\n(.
 const plainShapes = "<!-- shape: plain -->\n```jsonc\n{\"PasswordFile\": \"x\"}\n```\n<!-- shape: socket -->\n```jsonc\n{}\n```\n"
 
 func TestRedisDocs_EachBlockWorks(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile("../../docs/operations/distributed-caching.md")
 	if err != nil {
 		t.Fatal(err)

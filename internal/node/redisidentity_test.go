@@ -98,6 +98,7 @@ func TestRedis_IdentityOfAzure(t *testing.T) {
 
 // A connection outlives the token that it was made with: it shows the next one in time.
 func TestRedis_ConnectionsOutliveTheirToken(t *testing.T) {
+	t.Parallel()
 	idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: clientID, Secrets: []string{oldSecret}}}, Lifetime: 4 * time.Second})
 	cloud := &issuer{redis: redistest.Start(t), cloud: idp}
 	conf := redisByIdentity(t, cloud.redis, map[string]any{
@@ -159,6 +160,7 @@ func connectionsOf(s *redistest.Server) map[string]bool {
 
 // ElastiCache takes a signature of the session as a password.
 func TestRedis_IdentityOfAWS(t *testing.T) {
+	t.Parallel()
 	s := redistest.Start(t)
 	conf := redisByIdentity(t, s, map[string]any{"ProviderType": "aws", "Region": "eu-central-1", "AccessKeyId": "AKIAX", "SecretAccessKey": "wJalrXUtnFEMI/K7MDENG"})
 	maps.Copy(conf["Redis"].(map[string]any), map[string]any{"Username": "orthanc", "CacheName": "oauth"})

@@ -110,6 +110,7 @@ func (c *changing) wantStatus(t *testing.T, path string, want int) {
 }
 
 func TestReload_AddsChangesAndRemovesServers(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	c := startChanging(t, w.section(secretFile(t, oldSecret), nil))
 	c.edit(func(_, servers map[string]any) { servers["moves"] = like(servers["pacs"], "Scope", "other") })
@@ -141,6 +142,7 @@ func TestReload_AddsChangesAndRemovesServers(t *testing.T) {
 }
 
 func TestReload_RefusesTheWholeOfWhatItCannotUse(t *testing.T) {
+	t.Parallel()
 	for what, c := range map[string]struct {
 		spoil  func(section, servers map[string]any)
 		want   string
@@ -197,6 +199,7 @@ func slowArchive(t *testing.T, began chan<- struct{}) string {
 }
 
 func TestReload_UploadsUnderWayEndAsTheyBegan(t *testing.T) {
+	t.Parallel()
 	for what, change := range map[string]func(servers map[string]any){
 		"removed": func(servers map[string]any) { delete(servers, "pacs") },
 		"changed": func(servers map[string]any) {
@@ -280,6 +283,7 @@ func TestReload_ThousandTimesLeavesNothingBehind(t *testing.T) {
 }
 
 func TestReload_WaitsForItsTurn(t *testing.T) {
+	t.Parallel()
 	c := startChanging(t, newWorld(t).section(secretFile(t, oldSecret), nil))
 	c.secrets.turn <- struct{}{} // a change that takes long
 	ctx, cancel := context.WithCancel(t.Context())

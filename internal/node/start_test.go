@@ -11,6 +11,7 @@ import (
 // TestStart_WhileTheProviderIsDownTakesThePeersToken at the first request: the node's keys
 // are derived behind its start, so it joins without one.
 func TestStart_WhileTheProviderIsDownTakesThePeersToken(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	file := secretFile(t, oldSecret)
 	a, _ := started(t, w.section(file, gossipOn("a")))

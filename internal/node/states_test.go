@@ -90,6 +90,7 @@ const loginPage = "<!DOCTYPE html><html><head><title>Sign in</title></head><body
 // TestStates_SixViewsAgree on whether images go out: status, servers, doctor, test, failures and
 // metrics. The page shows the first two.
 func TestStates_SixViewsAgree(t *testing.T) {
+	t.Parallel()
 	const json, html = "application/dicom+json", "text/html"
 	refused := func(reason int) string {
 		return fmt.Sprintf(`{"00081198": {"vr": "SQ", "Value": [{"00081155": {"vr": "UI", "Value": ["1.2.3"]}, "00081197": {"vr": "US", "Value": [%d]}}]}}`, reason)
@@ -213,6 +214,7 @@ func TestStates_SixViewsAgree(t *testing.T) {
 
 // An instance that cannot share asks for its own token. The doctor says what is wrong with that.
 func TestStates_ImagesGoOutWhateverTheFleetDoes(t *testing.T) {
+	t.Parallel()
 	beside := func(key string) func(*testing.T) map[string]any {
 		return func(t *testing.T) map[string]any {
 			port := redistest.FreePort(t)
@@ -256,6 +258,7 @@ func TestStates_ImagesGoOutWhateverTheFleetDoes(t *testing.T) {
 }
 
 func TestStates_AFailedSendIsNoSuccess(t *testing.T) {
+	t.Parallel()
 	for _, status := range []int{http.StatusAccepted, http.StatusNotFound, http.StatusConflict} {
 		s := newScene(t, nil)
 		s.says(status, "application/dicom+json", "", false)

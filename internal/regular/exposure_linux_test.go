@@ -123,7 +123,7 @@ func TestExposures_OfFoldersOnTheWay(t *testing.T) {
 }
 
 func TestExposures_OfAReadOnlyMountAreReadingAlone(t *testing.T) {
-	needs.Root(t, "to mount")
+	needs.Namespace(t, "mount") // The same privilege allows mounting.
 	dir := t.TempDir()
 	file := filepath.Join(dir, "f")
 	must(t, syscall.Mount("tmpfs", dir, "tmpfs", 0, "mode=777"))

@@ -19,12 +19,10 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/lab/child"
 	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/needs"
 )
-
-// RequireReal is the environment variable that, when set to 1, turns a missing
-// redis-server from a skip into a failure.
-const RequireReal = "ORTHANC_OAUTH_REQUIRE_REAL"
 
 // patience is how long a busy machine may take to start a server.
 const patience = time.Minute
@@ -59,10 +57,7 @@ func Prepare(t testing.TB, directives ...string) *Server {
 	t.Helper()
 	binary, err := exec.LookPath("redis-server")
 	if err != nil {
-		if os.Getenv(RequireReal) == "1" {
-			t.Fatalf("%s=1 and no redis-server: %v", RequireReal, err)
-		}
-		t.Skip("no redis-server installed (Debian package redis-server)")
+		needs.Missing(t, "needs redis-server")
 	}
 	dir, err := os.MkdirTemp("", "redis") //nolint:usetesting // a socket's path has 108 bytes, t.TempDir's is too long
 	if err != nil {
@@ -164,8 +159,7 @@ func (s *Server) launch() {
 	s.t.Helper()
 	cmd := exec.CommandContext(context.Background(), s.binary, s.args...) // ended by Kill
 	cmd.Stdout, cmd.Stderr = &s.out, &s.out
-	// It must not outlive a test process that was killed.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	child.DieWithParent(cmd)
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}

@@ -360,7 +360,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(fmt.Appendf(nil, `{"keys":[%s]}`, one))
 	f.Fuzz(func(t *testing.T, content []byte) {
 		if len(content) > 0 && content[0] == 0x30 {
-			t.Skip()
+			return
 		}
 		k, err := parse(content, password)
 		if err == nil && k.private == nil {

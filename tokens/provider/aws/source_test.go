@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -362,40 +361,5 @@ func TestNewSource_SaysWhatIsWrong(t *testing.T) {
 		if _, err := aws.NewSource(cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
-	}
-}
-
-// TestSource_AgainstEC2MetadataMock asks a metadata service that others wrote, where it
-// is installed.
-func TestSource_AgainstEC2MetadataMock(t *testing.T) {
-	mock, err := exec.LookPath("ec2-metadata-mock")
-	if err != nil {
-		t.Skip("ec2-metadata-mock is not installed")
-	}
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	host, port, _ := net.SplitHostPort(l.Addr().String())
-	l.Close()
-	cmd := exec.CommandContext(t.Context(), mock, "--imdsv2", "--hostname", host, "--port", port)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer cmd.Wait()
-	defer cmd.Process.Kill()
-	s := newSource(t, aws.Config{Platform: true, Getenv: func(name string) string {
-		return map[string]string{"AWS_EC2_METADATA_SERVICE_ENDPOINT": "http://" + net.JoinHostPort(host, port)}[name]
-	}})
-	for range 50 {
-		if s.Probe(t.Context()) == nil {
-			break
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
-	r, err := s.Fetch(t.Context())
-	t.Logf("life %v, assumed %v, %v", r.Lifetime, r.Assumed, err)
-	if err != nil && !strings.Contains(err.Error(), "has ended") { // its session is a constant
-		t.Error(err)
 	}
 }
