@@ -1,5 +1,4 @@
-# Everything that CI does has a target here; `make help` lists them.
-SHELL := /bin/bash
+# `make help` lists the targets. The commands of the long suites are in scripts/suite.
 .DEFAULT_GOAL := help
 
 GOLANGCI_LINT := v2.15.0
@@ -9,6 +8,7 @@ NFPM          := v2.45.0
 CYCLONEDX     := v1.10.0
 HELM          := v3.22.2
 KUBE_ROUTER   := v2.1.0
+EC2_MOCK      := v1.13.0
 APIDIFF       := v0.0.0-20261211212107-2c960c75c82f
 
 BIN     := $(CURDIR)/.cache/bin
@@ -20,51 +20,131 @@ VERSION := $(shell cat VERSION)
 COMMIT  := $(shell git describe --always --dirty --abbrev=40 --exclude '*' 2>/dev/null)
 LDFLAGS := -s -w -X orthanc-oauth/internal/node.Version=$(VERSION) -X main.revision=$(COMMIT)
 
-BACKEND ?= gossip
-FUZZTIME ?= 30s
+# The released commit from which containers and packages are upgraded.
+# internal/lab/promise/released.txt lists all of them.
+BEFORE := 1078049
 
-# ORTHANC=trixie or ORTHANC=sid: whatever a target starts as Orthanc is that
-# Debian's, out of a chroot, and not this machine's.
-ORTHANC ?=
+# Tests, tools and programs are compiled alike, so that they share one set of compiled packages.
+# The plugin and the race detector turn cgo on for themselves.
+export CGO_ENABLED := 0
+export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
+
+# With ORTHANC=trixie or ORTHANC=sid, targets start that Debian's Orthanc instead of the installed one.
 ifneq ($(ORTHANC),)
 export ORTHANC_OAUTH_ORTHANC := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/orthanc-oauth/Orthanc-$(ORTHANC)
 endif
 
 .PHONY: help
-help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z-]+( [a-z-]+)*:.*## /{printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+help:
+	@awk -F ':.*## ' '/^##@ /{printf "\n%s\n", substr($$0, 5)} /^[a-z-]+:.*## /{printf "  %-11s %s\n", $$1, $$2} \
+		/^## /{printf "  %-11s %s\n", "", substr($$0, 4)}' Makefile
 
-.PHONY: demo
-demo: demo-deps build orthanc ## Three real Orthancs, one token (BACKEND=gossip, redis or memory; ORTHANC=trixie or sid for a newer one)
-	$(LAB) demo --orthanc --plugin $(PLUGIN) --backend $(BACKEND)
+##@ Build and run
 
-.PHONY: demo-deps
+.PHONY: demo build release clean
+demo: demo-deps build orthanc ## Three real Orthancs share one token. BACKEND=gossip|redis|memory, ORTHANC=trixie|sid
+	$(LAB) demo --orthanc --plugin $(PLUGIN) --backend $(or $(BACKEND),gossip)
+
+build: $(PLUGIN) $(BINARY) $(LAB) $(BUILD)/THIRD-PARTY-LICENSES ## Build the plugin and the programs into build/
+
+RELEASE_TOOLS := $(BIN)/nfpm-$(NFPM) $(BIN)/cyclonedx-gomod-$(CYCLONEDX)
+release: $(RELEASE_TOOLS) ## Build packages, checksums and SBOMs into dist/. ARCH=amd64|arm64 (default: both)
+	@ARCH=$(ARCH) deploy/release $(RELEASE_TOOLS)
+
+clean: ## Remove build/ and dist/
+	rm -rf $(BUILD) dist
+
+##@ Test
+
+.PHONY: test test-real test-all lint promise
+# The product warns about folders that a group can write to, so the tests must not create any.
+test: ## Run the tests. Needs only Go; skips tests that need a missing program or root
+	@umask 022 && go run ./cmd/testreport -- -vet=off -timeout 20m ./...
+
+test-real: ## Run them with the race detector, Orthanc and Redis, and lint. A skip fails. Needs Debian 12, root
+	@scripts/test-real
+
+test-all: ## Run every suite in its short form and print one table. Do this before a release
+	@scripts/test-all
+
+LINTERS := $(BIN)/gofumpt-$(GOFUMPT) $(BIN)/golangci-lint-$(GOLANGCI_LINT)
+lint: $(LINTERS) ## Run gofumpt, go vet and golangci-lint
+	@scripts/lint $(LINTERS)
+
+promise: deps build before orthanc ## Check that what worked with a released build still works. UPDATE=1 lists what is new
+	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY=$(BINARY) ORTHANC_OAUTH_PLUGIN=$(PLUGIN) $(if $(UPDATE),PROMISE_UPDATE=1) \
+		go test -count=1 $(if $(UPDATE),-p 1) -run 'Promise|Released' ./internal/... ./cmd/orthanc-oauth ./chaos
+
+##@ Long suites (SHORT=1 runs the short form; docs/testing.md has times and requirements)
+
+# $(call suite,NAMES) is the target of the suite that SUITE names, or of the first one.
+suite = $(if $(filter $(or $(SUITE),$(firstword $(1))),$(1)),suite-$(or $(SUITE),$(firstword $(1))),unknown-suite)
+
+.PHONY: sim chaos figures packages kubernetes fuzz vuln
+sim: $(if $(SUITE),$(call suite,faults planted),suite-faults suite-planted) ## Simulate fleets in virtual time. SUITE=faults|planted (default: both)
+
+chaos: $(call suite,containers processes networks hostile alone outages foreign clouds page orthanc-versions redis-versions) ## Test real processes, by default Orthancs under docker-compose
+## SUITE=containers|processes|networks|hostile|alone|outages|foreign|clouds|page|
+##       orthanc-versions|redis-versions
+
+figures: $(if $(SUITE),$(call suite,bench scale),suite-bench suite-scale) ## Measure, and write docs/figures.md unless SHORT=1. SUITE=bench|scale (default: both)
+
+packages: $(call suite,debian first-hour reproducible) ## Test the Debian packages. SUITE=debian|first-hour|reproducible
+
+kubernetes: $(call suite,chart cluster fleet) ## Test the Helm chart. SUITE=chart|cluster|fleet; UPDATE=1 writes the Kustomize example
+
+fuzz: ## Fuzz every decoder of outside data. FUZZTIME=30s for each
+	@scripts/fuzz $(or $(FUZZTIME),$(if $(SHORT),2s,30s))
+
+vuln: $(BIN)/govulncheck-$(GOVULNCHECK) ## Look for known vulnerabilities (needs the Go vulnerability database)
+	$< ./...
+
+# What each suite needs. Variables from make's command line reach scripts/suite by the environment.
+
+suite-processes suite-networks suite-hostile suite-cluster: $(BINARY)
+suite-alone suite-bench suite-orthanc-versions: deps build
+suite-containers: deps build before
+suite-outages: deps $(PLUGIN)
+suite-redis-versions: deps
+suite-foreign: $(BINARY) $(BIN)/ec2-metadata-mock-$(EC2_MOCK)
+suite-debian: ARCH := $(shell dpkg --print-architecture 2>/dev/null)
+suite-debian: deps build before release
+suite-first-hour: deps build release
+suite-reproducible: release
+suite-chart: $(BINARY) $(BIN)/helm-$(HELM)
+suite-fleet: build $(BIN)/kube-router-$(KUBE_ROUTER)
+
+SUITES := $(addprefix suite-,faults planted containers processes networks hostile alone outages foreign clouds page \
+	orthanc-versions redis-versions bench scale debian first-hour reproducible chart cluster fleet)
+.PHONY: $(SUITES) unknown-suite
+$(SUITES): suite-%:
+	@SHORT=$(SHORT) BACKEND=$(BACKEND) BEFORE=$(BEFORE) HELM=$(BIN)/helm-$(HELM) NFPM=$(BIN)/nfpm-$(NFPM) \
+		KUBE_ROUTER=$(BIN)/kube-router-$(KUBE_ROUTER) EC2_MOCK=$(BIN)/ec2-metadata-mock-$(EC2_MOCK) scripts/suite $*
+
+unknown-suite:
+	@echo 'make $(MAKECMDGOALS) has no SUITE=$(SUITE); "make help" lists the suites' >&2; exit 2
+
+# Steps that the targets above share.
+
+.PHONY: deps demo-deps orthanc before linters chaos-base
+deps:
+	@scripts/install-deps
+
 demo-deps:
 	@scripts/install-deps orthanc orthanc-dev orthanc-dicomweb python3-pydicom gcc libc6-dev binutils $(if $(filter redis,$(BACKEND)),redis-server)
 
-# Go's own cryptography costs the race detector most of each handshake, key and password. What
-# of it has a state, as hashes do, lives in one function here, so no two goroutines change it.
-NUMBERS := crypto/internal/fips140/... crypto/internal/fips140deps/... golang.org/x/crypto/blowfish
-# Vet has been over all of it in lint.
-RACE := -race -vet=off $(NUMBERS:%=-gcflags=%=-race=false)
+orthanc:
+	@[ -z "$(ORTHANC)" ] || scripts/orthanc-chroot $(ORTHANC)
 
-.PHONY: test
-test: deps lint build before orthanc ## Everything: race detector, real Orthanc, real Redis, vet, lint
-	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_PLUGIN=$(PLUGIN) ORTHANC_OAUTH_BINARY=$(BINARY) \
-		go test $(RACE) -exec $(CURDIR)/scripts/one-processor -timeout 45m ./...
-	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_PLUGIN=$(PLUGIN) go test $(RACE) -exec $(CURDIR)/scripts/one-processor -tags orthanc -timeout 5m ./plugin
+# The released builds and their Go APIs, in build/before.
+before: $(BIN)/apidiff-$(APIDIFF)
+	@scripts/before $(BEFORE) $<
 
-.PHONY: test-go
-test-go: ## The pure-Go part only: no package, no root
-	go build ./... && go test ./...
+linters: $(LINTERS)
 
-.PHONY: page
-page: ## The web page in a real Chromium, half a minute; with PICTURES=1 it takes those of docs/operations
-	@scripts/install-deps chromium fonts-roboto-unhinted
-	ORTHANC_OAUTH_REQUIRE_REAL=1 go test -tags chaos -count=1 ./internal/page $(if $(PICTURES),-page.docs $(CURDIR)/docs/operations)
-
-.PHONY: build
-build: $(PLUGIN) $(BINARY) $(LAB) $(BUILD)/THIRD-PARTY-LICENSES ## Build the plugin and the binary into build/, with the licences of what is in them; and the lab
+# The image debian:bookworm-slim, made by debootstrap if no registry has it.
+chaos-base:
+	scripts/with-docker scripts/chaos-base
 
 $(BUILD)/THIRD-PARTY-LICENSES: go.mod scripts/licences
 	@mkdir -p $(BUILD)
@@ -80,205 +160,32 @@ $(PLUGIN):
 $(BINARY) $(LAB):
 	CGO_ENABLED=0 go build -trimpath -ldflags "$(LDFLAGS)" -o $@ ./cmd/$(notdir $@)
 
-RELEASE_TOOLS := $(BIN)/nfpm-$(NFPM) $(BIN)/cyclonedx-gomod-$(CYCLONEDX)
-.PHONY: release
-release: $(RELEASE_TOOLS) ## What is published, into dist/: programs and packages for amd64 and arm64 (ARCH=amd64 for one), checksums, SBOM
-	@ARCH=$(ARCH) deploy/release $(RELEASE_TOOLS)
+# Earlier names of the targets.
 
-.PHONY: reproducible
-reproducible: release ## Build the release again from the commit, elsewhere and without a cache: the same bytes?
-	@deploy/reproducible
-
-.PHONY: kubernetes
-kubernetes: $(BIN)/helm-$(HELM) $(BINARY) ## The chart and the example for Kustomize, against the types of the API (UPDATE=1 writes the example)
-	cd deploy/helm/test && go vet . && \
-		HELM=$(BIN)/helm-$(HELM) ORTHANC_OAUTH_BINARY=$(BINARY) go test -count=1 . $(if $(UPDATE),-update)
-
-.PHONY: kubernetes-cluster
-kubernetes-cluster: $(BINARY) ## The same against a real API server, with Helm and kubectl; a minute, the first time 0.8 GB (needs micromamba)
-	@deploy/helm/test/accepted
-
-.PHONY: kubernetes-fleet
-kubernetes-fleet: $(BIN)/kube-router-$(KUBE_ROUTER) build ## Its pods in a cluster of one node: one token, a lost pod, upgrades under load; 3 min (needs root, micromamba)
-	@KUBE_ROUTER=$< deploy/helm/test/fleet
-
-.PHONY: packages
-packages: ARCH := $(shell dpkg --print-architecture 2>/dev/null)
-packages: deps build before release ## The packages in bare Debians: install, first status and study, upgrade, remove, purge (needs root)
-	@scripts/install-deps lintian
-	lintian --fail-on error,warning dist/*.deb
-	@BEFORE=$(BEFORE) NFPM=$(BIN)/nfpm-$(NFPM) deploy/debian/try bookworm
-	@BEFORE=$(BEFORE) NFPM=$(BIN)/nfpm-$(NFPM) deploy/debian/try trixie
-	@deploy/debian/fleet trixie $(LAB)
-	@deploy/systemd/try bookworm
-
-.PHONY: first-hour
-first-hour: deps build release ## The README's commands on two bare Debians, to the first study: 12, then 13; 6 min (needs root)
-	@deploy/debian/fleet bookworm $(LAB)
-	@deploy/debian/fleet trixie $(LAB)
-
-.PHONY: deps
-deps: ## Install what is missing from Debian's packages
-	@scripts/install-deps
-
-.PHONY: orthanc
-orthanc: ## The Orthanc that ORTHANC names, unpacked from Debian's packages once
-	@[ -z "$(ORTHANC)" ] || scripts/orthanc-chroot $(ORTHANC)
-
-# Debian 12's, which is installed, and two that are unpacked once.
-ORTHANCS ?= installed trixie sid
-PLUGIN_TESTS := $(BUILD)/plugin.test
-CHAOS_TESTS  := $(BUILD)/chaos.test
-.PHONY: orthanc-versions orthanc-newest
-orthanc-versions: deps build ## The library's tests and the demo with every backend, in three versions of Orthanc
-	@scripts/install-deps orthanc-gdcm orthanc-postgresql orthanc-python
-	go test -c -tags orthanc -o $(PLUGIN_TESTS) ./plugin
-	go test -c -o $(CHAOS_TESTS) ./chaos
-	@ORTHANC_OAUTH_BINARY=$(BINARY) scripts/orthanc-versions $(PLUGIN) $(LAB) $(PLUGIN_TESTS) $(CHAOS_TESTS) $(ORTHANCS)
-orthanc-newest: ## The same with the newest Orthanc that Debian has, alone: what CI runs
-	@$(MAKE) --no-print-directory orthanc-versions ORTHANCS=newest
-
-.PHONY: clouds
-clouds: ## Every kind of credential with every backend, and which documents it was last compared with; 1 min
-	go test ./tokens/provider/... ./internal/setup
-	@set -o pipefail; go test ./internal/node -count=1 -v -run 'Sharing|HealthImaging|Signs' | sed -nE 's/^.*_test.go:[0-9]+: (\|.*)/\1/p; /^ *(--- FAIL|FAIL|ok)/p'
-
-.PHONY: redis-versions
-redis-versions: deps ## The tests of the redis backend with Redis 7.0, Redis 8.0 and Valkey 8.1
-	go test -c -o $(BUILD)/redis.test ./backend/redis
-	@scripts/redis-versions $(BUILD)/redis.test
-
-.PHONY: lint
-lint: $(BIN)/golangci-lint-$(GOLANGCI_LINT) $(BIN)/gofumpt-$(GOFUMPT) ## gofumpt, vet, golangci-lint
-	@out=$$($(BIN)/gofumpt-$(GOFUMPT) -l $$(git ls-files '*.go')); [ -z "$$out" ] || { echo "gofumpt would change:"; echo "$$out"; exit 1; }
-	go vet ./...
-	go vet -tags orthanc ./plugin
-	go vet -tags chaos ./chaos/...
-	$(BIN)/golangci-lint-$(GOLANGCI_LINT) run ./...
-
-.PHONY: vuln
-vuln: $(BIN)/govulncheck-$(GOVULNCHECK) ## Known vulnerabilities in what is called (needs the vulnerability database)
-	$(BIN)/govulncheck-$(GOVULNCHECK) ./...
-
-# The long suites carry the build tag chaos: minutes each, and judged by load.
-.PHONY: sim
-sim: ## Faults from seeds in virtual time, 10,000 of them; scripts; the judge judged
-	go test -tags chaos ./chaos/sim -count=1 -v -timeout 12m -run 'Scripts|Crash|Planted|Figures' -sim.step 1ms
-	go test -tags chaos ./chaos/sim -count=1 -v -timeout 12m -run Random -sim.faults 10000 -sim.time 10m -sim.first 1
-
-.PHONY: scale
-scale: ## What a fleet costs as it grows to 500 instances, in virtual time; writes docs/figures.md
-	go test -tags chaos ./chaos/scale -count=1 -v -timeout 60m -scale.nodes 10,50,100,200,500 -scale.keys 1,30,1000 -scale.redis 10,100,1000,3000 -scale.docs $(CURDIR)/docs
-
-.PHONY: sim-slice
-sim-slice: ## The scripts, 1,000 faults of the first seeds, and ten nodes of make scale: what CI runs
-	go test -tags chaos ./chaos/sim -count=1 -timeout 12m -run 'Scripts|Crash|Random' -sim.faults 1000 -sim.time 4m -sim.first 1
-	go test -tags chaos ./chaos/scale -count=1 -timeout 8m -run Scale -scale.nodes 10 -scale.keys 1
-
-.PHONY: chaos-processes
-chaos-processes: $(BINARY) ## 500 faults on real processes in network namespaces, within 40 min (needs root)
-	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY=$(BINARY) \
-		go test -tags chaos -v -count=1 -parallel 5 -timeout 50m ./chaos/processes -chaos.faults 500
-
-.PHONY: chaos-processes-slice
-chaos-processes-slice: $(BINARY) ## Three minutes of the same from one seed, and the table of networks: what CI runs
-	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY=$(BINARY) \
-		go test -tags chaos -v -count=1 -parallel 5 -timeout 10m ./chaos/processes -chaos.duration 2m -chaos.seed 1
-
-.PHONY: networks
-networks: $(BINARY) ## The table of networks alone: docker0, VPN, NAT, IPv6 and others, half a minute (needs root)
-	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY=$(BINARY) \
-		go test -tags chaos -v -count=1 -parallel 5 -run Networks ./chaos/processes
-
-.PHONY: chaos-hostile
-chaos-hostile: $(BINARY) ## Strangers, liars, thieves and eavesdroppers against real processes, measured, 15 min
-	ORTHANC_OAUTH_BINARY=$(BINARY) go test -tags chaos -v -count=1 -timeout 25m ./chaos/hostile
-	go test -tags chaos -v -count=1 -run 'TestServe_|TestLoopback_' ./cmd/orthanc-oauth ./plugin
-
-.PHONY: alone alone-slice
-alone: ALONE := -timeout 20m ./chaos/alone -alone.slow
-alone: ## Odd archives, proxies and machines: never worse than Orthanc's own client; 8 min (ROW='part of a name' for one)
-alone-slice: ALONE := -timeout 5m ./chaos/alone
-alone-slice: ## The same without the rows that take minutes: what CI runs
-alone alone-slice: deps build
-	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY=$(BINARY) ORTHANC_OAUTH_PLUGIN=$(PLUGIN) \
-		go test -tags chaos -v -count=1 -run 'Alone/$(ROW)' $(ALONE)
-	$(if $(findstring slow,$(ALONE)),ORTHANC_OAUTH_REQUIRE_REAL=1 go test -tags chaos -v -count=1 -run Gigabyte ./internal/node)
-
-# How long each outage lasts.
-OUTAGE ?= 1h
-.PHONY: outages
-outages: deps $(PLUGIN) ## An archive, a provider and a network away for an hour, the newest Orthanc: 200 studies arrive; 75 min (OUTAGE=1m: 7)
-	orthanc=$$(scripts/orthanc-chroot sid | tail -n1) && [ -x "$$orthanc" ] && \
-		ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_PLUGIN=$(PLUGIN) ORTHANC_OAUTH_ORTHANC=$$orthanc \
-		go test -tags chaos -v -count=1 -timeout 2h ./chaos/outages -outages.time $(OUTAGE)
-
-.PHONY: foreign
-foreign: $(BINARY) ## Identity providers and guards that others wrote: Debian's, npm's (Node 20), Go's; 2 min, the first time 5 more
-	scripts/foreign $(BUILD)/foreign
-	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY=$(BINARY) ORTHANC_OAUTH_FOREIGN=$(BUILD)/foreign \
-		go test -tags chaos -v -count=1 -parallel 8 -timeout 10m ./chaos/foreign
-
-.PHONY: chaos-base
-chaos-base: ## The image debian:bookworm-slim, by debootstrap where no registry gives it
-	scripts/with-docker scripts/chaos-base
-
-# What a rolling upgrade comes from, and a downgrade goes to: the released build, whose
-# API, commands, formats and stored data every later one understands.
-BEFORE := 1078049
-.PHONY: before promise
-before: $(BIN)/apidiff-$(APIDIFF) ## The released build and its Go API, into build/before
-	@scripts/before $(BEFORE) $<
-
-promise: build before ## What the released build offers still works (UPDATE=1 lists what is new)
-	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY=$(BINARY) $(if $(UPDATE),PROMISE_UPDATE=1) \
-		go test -count=1 $(if $(UPDATE),-p 1) -run 'Promise|Released' ./internal/... ./cmd/orthanc-oauth ./chaos
-
-# A run of one backend after the other: each takes about eight minutes.
-CHAOS_FAULTS ?= 64
-.PHONY: chaos
-chaos: deps build before ## Real Orthancs in containers, all three backends, CHAOS_FAULTS each; writes docs/figures.md (needs root)
-	scripts/with-docker $(MAKE) --no-print-directory --keep-going chaos-base chaos-gossip chaos-redis chaos-memory
-
-.PHONY: chaos-gossip chaos-redis chaos-memory
-chaos-gossip chaos-redis chaos-memory: chaos-%: ## One backend of make chaos, with an engine that listens
-	ORTHANC_OAUTH_REQUIRE_REAL=1 go test -tags chaos -v -count=1 -timeout 40m ./chaos/containers \
-		-chaos.backend $* -chaos.faults $(CHAOS_FAULTS) -chaos.quiet 60s -chaos.docs $(CURDIR)/docs
-
-.PHONY: chaos-slice
-chaos-slice: deps build before ## Four minutes of gossip in containers from one seed, with an engine that is started if need be
-	scripts/with-docker $(MAKE) --no-print-directory chaos-base chaos-slice-run
-
-.PHONY: chaos-slice-run
-chaos-slice-run:
-	ORTHANC_OAUTH_REQUIRE_REAL=1 go test -tags chaos -v -count=1 -timeout 15m ./chaos/containers -chaos.seed 1
-
-OAUTH2_PROXY := $(CURDIR)/.cache/oauth2-proxy-7.15.1
-
-.PHONY: bench bench-slice
-bench: BENCH := -timeout 40m ./chaos/bench -bench.docs $(CURDIR)/docs
-bench: ## Beside x/oauth2, groupcache, nginx, HAProxy, oauth2-proxy and Orthanc alone, 15 min; writes docs/figures.md
-bench-slice: BENCH := -timeout 5m ./chaos/bench -bench.slice
-bench-slice: ## A minute of the same for CI, which fails on counts and allocations and never on a time
-bench bench-slice: deps build
-	@scripts/install-deps nginx haproxy wrk
-	@scripts/install-oauth2-proxy $(OAUTH2_PROXY)
-	OAUTH2_PROXY=$(OAUTH2_PROXY)/bin/oauth2-proxy ORTHANC_OAUTH_BINARY=$(BINARY) ORTHANC_OAUTH_PLUGIN=$(PLUGIN) go test -tags chaos -v -count=1 $(BENCH)
-
-.PHONY: fuzz
-fuzz: ## Every decoder a stranger or a peer can reach, FUZZTIME each
-	@scripts/fuzz $(FUZZTIME)
-
-.PHONY: clean
-clean: ## Remove what was built
-	rm -rf $(BUILD) dist
+SLICES := sim-slice chaos-slice chaos-slice-run chaos-processes-slice alone-slice bench-slice orthanc-newest
+SAME_NAME := page networks alone outages foreign clouds orthanc-versions redis-versions bench scale first-hour reproducible
+.PHONY: $(SLICES) $(SAME_NAME) test-go chaos-processes chaos-hostile chaos-gossip chaos-redis chaos-memory kubernetes-cluster kubernetes-fleet
+$(SLICES): SHORT := 1
+$(SAME_NAME): %: suite-%
+test-go: test
+sim-slice: suite-faults suite-scale
+chaos-slice chaos-slice-run: suite-containers
+chaos-processes chaos-processes-slice: suite-processes
+alone-slice: suite-alone
+bench-slice: suite-bench
+orthanc-newest: suite-orthanc-versions
+chaos-hostile: suite-hostile
+chaos-gossip chaos-redis chaos-memory: chaos-%:
+	@$(MAKE) --no-print-directory suite-containers BACKEND=$*
+kubernetes-cluster: suite-cluster
+kubernetes-fleet: suite-fleet
 
 # Tools are built from source at a pinned version, apart from go.mod: their
 # dependencies are not the product's.
 define tool
 $(BIN)/$(1)-$(2):
 	@echo "building $(1) $(2)"
-	@mkdir -p $(BIN) && tmp=$$$$(mktemp -d) && GOBIN=$$$$tmp GOFLAGS= go install $(3)@$(2) && mv $$$$tmp/$(1) $$@ && rmdir $$$$tmp
+	@mkdir -p $(BIN) && tmp=$$$$(mktemp -d) && GOBIN=$$$$tmp GOFLAGS=-trimpath go install $(3)@$(2) && mv $$$$tmp/$(1) $$@ && rmdir $$$$tmp
 endef
 $(eval $(call tool,golangci-lint,$(GOLANGCI_LINT),github.com/golangci/golangci-lint/v2/cmd/golangci-lint))
 $(eval $(call tool,gofumpt,$(GOFUMPT),mvdan.cc/gofumpt))
@@ -288,3 +195,4 @@ $(eval $(call tool,helm,$(HELM),helm.sh/helm/v3/cmd/helm))
 $(eval $(call tool,kube-router,$(KUBE_ROUTER),github.com/cloudnativelabs/kube-router/v2/cmd/kube-router))
 $(eval $(call tool,apidiff,$(APIDIFF),golang.org/x/exp/cmd/apidiff))
 $(eval $(call tool,cyclonedx-gomod,$(CYCLONEDX),github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod))
+$(eval $(call tool,ec2-metadata-mock,$(EC2_MOCK),github.com/aws/amazon-ec2-metadata-mock/cmd/ec2-metadata-mock))

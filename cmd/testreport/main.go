@@ -1,0 +1,48 @@
+// Command testreport runs go test and ends with a count of the tests that passed, failed and were
+// skipped. Plain go test does not mention skipped tests, so a run without Orthanc or Redis would
+// look complete.
+//
+// Usage:
+//
+//	testreport [-no-skips] -- ARGUMENTS OF GO TEST
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strconv"
+)
+
+func main() {
+	noSkips := flag.Bool("no-skips", false, "fail if a test is skipped")
+	flag.Parse()
+	if err := run(flag.Args(), *noSkips); err != nil {
+		fmt.Fprintln(os.Stderr, "testreport:", err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string, noSkips bool) error {
+	// Most tests wait for timers and other processes, so more of them run than there are cores.
+	cores := runtime.GOMAXPROCS(0)
+	args = append([]string{"test", "-json", "-p", strconv.Itoa(2 * cores), "-parallel", strconv.Itoa(4 * cores)}, args...)
+	cmd := exec.CommandContext(context.Background(), "go", args...)
+	cmd.Stderr = os.Stderr
+	events, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	results := newReport(os.Stdout)
+	if err = errors.Join(results.read(events), cmd.Wait()); err != nil {
+		err = fmt.Errorf("go test: %w", err)
+	}
+	return errors.Join(err, results.summarize(noSkips))
+}

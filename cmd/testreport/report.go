@@ -1,0 +1,154 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// event is one line of go test -json, as "go doc test2json" describes it.
+type event struct {
+	Action, Package, Test, Output string
+}
+
+// testID names a test. With an empty name it stands for the package itself.
+type testID struct{ pkg, name string }
+
+// report prints what go test prints without -v, and counts the results. Subtests count as tests.
+type report struct {
+	out     io.Writer
+	running map[testID][]string // the output of each test that has no result yet
+	passed  int
+	failed  []testID
+	skipped map[string][]testID // by reason
+}
+
+func newReport(out io.Writer) *report {
+	return &report{out: out, running: map[testID][]string{}, skipped: map[string][]testID{}}
+}
+
+// read consumes the output of go test -json. Lines that are not JSON are printed as they are.
+func (r *report) read(events io.Reader) error {
+	lines := bufio.NewReader(events)
+	for {
+		line, err := lines.ReadBytes('\n')
+		var e event
+		if json.Unmarshal(line, &e) == nil {
+			r.record(e)
+		} else {
+			fmt.Fprint(r.out, string(line))
+		}
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+func (r *report) record(e event) {
+	id := testID{e.Package, e.Test}
+	switch e.Action {
+	case "build-output":
+		fmt.Fprint(r.out, e.Output)
+	case "run":
+		r.running[id] = nil
+	case "output":
+		if !strings.HasPrefix(e.Output, "=== ") {
+			r.running[id] = append(r.running[id], e.Output)
+		}
+	case "pass", "fail", "skip":
+		if id.name == "" {
+			r.finishPackage(id, e.Action)
+		} else {
+			r.finishTest(id, e.Action)
+		}
+	}
+}
+
+func (r *report) finishTest(id testID, result string) {
+	output := r.running[id]
+	delete(r.running, id)
+	switch result {
+	case "pass":
+		r.passed++
+	case "fail":
+		r.failed = append(r.failed, id)
+		fmt.Fprint(r.out, strings.Join(output, ""))
+	case "skip":
+		reason := skipReason(output)
+		r.skipped[reason] = append(r.skipped[reason], id)
+	}
+}
+
+func (r *report) finishPackage(pkg testID, result string) {
+	output := r.running[pkg]
+	delete(r.running, pkg)
+	switch {
+	case result == "fail":
+		// A timeout or a crash leaves tests without a result, and the stack trace is in their output.
+		for _, id := range slices.SortedFunc(maps.Keys(r.running), compareIDs) {
+			if id.pkg == pkg.pkg {
+				r.finishTest(id, "fail")
+			}
+		}
+		if !slices.ContainsFunc(r.failed, func(id testID) bool { return id.pkg == pkg.pkg }) {
+			r.failed = append(r.failed, pkg)
+		}
+		fmt.Fprint(r.out, strings.Join(output, ""))
+	case result == "pass" && len(output) > 0:
+		fmt.Fprint(r.out, output[len(output)-1])
+	}
+}
+
+func compareIDs(a, b testID) int {
+	return cmp.Or(cmp.Compare(a.pkg, b.pkg), cmp.Compare(a.name, b.name))
+}
+
+// logLine matches the first line of a message of t.Log or t.Skip.
+var logLine = regexp.MustCompile(`^\s+\S+\.go:\d+: (.*)`)
+
+// skipReason returns the last message of a test, which is the argument of t.Skip.
+func skipReason(output []string) string {
+	for _, line := range slices.Backward(output) {
+		if match := logLine.FindStringSubmatch(line); match != nil {
+			return match[1]
+		}
+	}
+	return "no reason given"
+}
+
+// summarize prints the last lines. With noSkips, it names each skipped test and returns an error.
+func (r *report) summarize(noSkips bool) error {
+	fmt.Fprintln(r.out)
+	skipped := 0
+	for _, reason := range slices.Sorted(maps.Keys(r.skipped)) {
+		tests := r.skipped[reason]
+		skipped += len(tests)
+		fmt.Fprintf(r.out, "%4d skipped: %s\n", len(tests), reason)
+		if noSkips {
+			for _, id := range tests {
+				fmt.Fprintln(r.out, "SKIP", id.pkg, id.name)
+			}
+		}
+	}
+	for _, id := range r.failed {
+		fmt.Fprintln(r.out, "FAIL", id.pkg, id.name)
+	}
+	fmt.Fprintf(r.out, "%d tests passed, %d failed, %d skipped.\n", r.passed, len(r.failed), skipped)
+	if skipped == 0 {
+		return nil
+	}
+	if noSkips {
+		return errors.New("a skipped test is a failure in this run")
+	}
+	fmt.Fprintln(r.out, `To run the skipped tests, use "make test-real" (Debian 12, as root).`)
+	return nil
+}

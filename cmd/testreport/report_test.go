@@ -1,0 +1,79 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+const sampleTests = `package sample
+
+import (
+	"os"
+	"testing"
+)
+
+func TestPasses(t *testing.T) { t.Log("chatter") }
+func TestSkips(t *testing.T) {
+	t.Run("a", func(t *testing.T) { t.Log("earlier"); t.Skip("needs redis-server") })
+	t.Run("b", func(t *testing.T) { t.Skip("needs redis-server") })
+}
+func TestFails(t *testing.T)   { t.Error("wrong result") }
+func TestCrashes(t *testing.T) { println("last words"); os.Exit(3) }
+`
+
+func TestReport_OfARealRun(t *testing.T) {
+	for _, c := range []struct {
+		name, source, run string
+		noSkips, wantErr  bool
+		want              []string
+	}{
+		{name: "skips are counted", source: sampleTests, run: "Passes|Skips", want: []string{
+			"ok  \tsample", "   2 skipped: needs redis-server\n2 tests passed, 0 failed, 2 skipped.\n", "make test-real",
+		}},
+		{name: "skips fail a strict run", source: sampleTests, run: "Skips", noSkips: true, wantErr: true, want: []string{"SKIP sample TestSkips/a\n"}},
+		{name: "a strict run without skips passes", source: sampleTests, run: "Passes", noSkips: true, want: []string{"1 tests passed, 0 failed, 0 skipped.\n"}},
+		{name: "failures and crashes show their output", source: sampleTests, run: "Passes|Fails|Crashes", want: []string{
+			"wrong result", "last words", "FAIL sample TestFails\nFAIL sample TestCrashes\n1 tests passed, 2 failed",
+		}},
+		{name: "compiler errors are shown", source: "package sample\nvar _ = missing", want: []string{"undefined: missing", "0 tests passed, 1 failed"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			var out strings.Builder
+			results := newReport(&out)
+			if err := results.read(bytes.NewReader(goTest(t, c.source, c.run))); err != nil {
+				t.Fatal(err)
+			}
+			if err := results.summarize(c.noSkips); (err != nil) != c.wantErr {
+				t.Errorf("summarize returned %v", err)
+			}
+			for _, want := range c.want {
+				if !strings.Contains(out.String(), want) {
+					t.Errorf("the report lacks %q:\n%s", want, &out)
+				}
+			}
+			if strings.Contains(out.String(), "chatter") {
+				t.Errorf("the report shows the log of a test that passed:\n%s", &out)
+			}
+		})
+	}
+}
+
+// goTest returns the events of go test for a module with one file of tests.
+func goTest(t *testing.T, source, run string) []byte {
+	t.Helper()
+	dir := t.TempDir()
+	for name, text := range map[string]string{"go.mod": "module sample\ngo 1.26\n", "sample_test.go": source} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-json", "-vet=off", "-run", run)
+	cmd.Dir, cmd.Stderr = dir, t.Output()
+	events, _ := cmd.Output() // Some of the samples are meant to fail.
+	return events
+}
