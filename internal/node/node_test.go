@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -14,7 +15,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -24,7 +24,6 @@ import (
 	"orthanc-oauth/internal/config"
 	"orthanc-oauth/internal/doctor"
 	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/tokens"
 )
 
 func TestMain(m *testing.M) {
@@ -109,22 +108,17 @@ func started(t *testing.T, section map[string]any) (*Node, *logs) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.clients.derive = deriveOnce
+	n.clients.derive = deriveQuickly
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
 	return n, logs
 }
 
-// derived are the roots of all nodes that these tests start. The race detector makes
-// three seconds of each derivation, and the nodes of a fleet derive the same ones.
-var derived sync.Map
-
-func deriveOnce(secret []byte, tokenEndpoint, clientID string) []byte {
-	root, _ := derived.LoadOrStore([3]string{string(secret), tokenEndpoint, clientID}, sync.OnceValue(func() []byte {
-		return tokens.Root(secret, tokenEndpoint, clientID)
-	}))
-	return root.(func() []byte)()
+// deriveQuickly stands in for tokens.Root, which is slow by design and has tests of its own.
+func deriveQuickly(secret []byte, tokenEndpoint, clientID string) []byte {
+	root := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", secret, tokenEndpoint, clientID))
+	return root[:]
 }
 
 func secretFile(t *testing.T, secret string) string {

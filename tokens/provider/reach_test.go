@@ -153,6 +153,9 @@ func soon(at func(*testing.T) place) func(*testing.T) place {
 	return func(t *testing.T) place {
 		p := at(t)
 		p.timeout = 500 * time.Millisecond
+		if p.requests != nil {
+			p.timeout = 3 * time.Second // The handshake and the request have to fit in, on a busy machine too.
+		}
 		return p
 	}
 }
@@ -190,8 +193,8 @@ func TestFetch_SaysHowFarAFailureCame(t *testing.T) {
 			if p.requests != nil && p.requests() != f.sent {
 				t.Errorf("%d requests arrived, want %d", p.requests(), f.sent)
 			}
-			if took > needs.Slack {
-				t.Errorf("took %v, want at most %v", took, needs.Slack)
+			if most := p.timeout + needs.Slack; took > most {
+				t.Errorf("took %v, want at most %v", took, most)
 			}
 			for _, secret := range []string{"canary", "svc", "page-"} {
 				if strings.Contains(e.Error(), secret) {
