@@ -174,7 +174,7 @@ func TestRefuses_OnlyIfAllUploadsThatJustFailedWereAboutTheirImages(t *testing.T
 		})}.node(t)
 		for request := range strings.SplitSeq(requests, ",") {
 			method, status, _ := strings.Cut(request, " ")
-			n.Data().ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), method, "/pacs/studies?"+status, nil))
+			n.Data().ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), method, "/pacs/studies?"+status, strings.NewReader("a study")))
 		}
 		if got := n.Refuses("pacs", time.Time{}); got != want || n.Refuses("pacs", time.Now()) {
 			t.Errorf("%s: %v, and since then %v", requests, got, n.Refuses("pacs", time.Now()))
