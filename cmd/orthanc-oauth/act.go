@@ -110,15 +110,22 @@ does not know what Orthanc sends.`,
 // reported as unknown without a request.
 func actOnServer(name, act string) question[acted] {
 	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, `/\`) {
-		return func(_ *instanceClient, _ context.Context, instance string) acted {
-			return acted{URL: instance, Error: "no server of this name is configured; orthanc-oauth servers lists them"}
-		}
+		return failWithoutRequest("no server of this name is configured; orthanc-oauth servers lists them")
+	}
+	if act == "resend" && strings.HasSuffix(name, ".") {
+		return failWithoutRequest("nothing was sent: Orthanc drops a dot at the end of a name, which could select another server; check the name with orthanc-oauth servers")
 	}
 	route := "servers/" + url.PathEscape(name) + "/"
 	if act == "invalidate" {
 		return invalidate(route)
 	}
 	return post(route + act)
+}
+
+func failWithoutRequest(message string) question[acted] {
+	return func(_ *instanceClient, _ context.Context, instance string) acted {
+		return acted{URL: instance, Error: message}
+	}
 }
 
 func post(route string) question[acted] {

@@ -69,6 +69,13 @@ func TestServerCommands_RejectNamesThatWouldChangeTheRoute(t *testing.T) {
 	}
 }
 
+func TestResend_RejectsANameThatOrthancWouldShorten(t *testing.T) {
+	instance, paths := instanceWithoutSelection(t)
+	if got := command(t, "", "resend", "archive.", instance); got.code != exitFailed || !strings.Contains(got.out, "drops a dot") || len(paths()) > 0 {
+		t.Errorf("requested %q: %+v", paths(), got)
+	}
+}
+
 // An unhealthy instance answers 503 with a valid status. An error with that code is not a report.
 func TestDoctor_SaysThatTheInstanceIsBusy(t *testing.T) {
 	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
