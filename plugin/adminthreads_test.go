@@ -15,7 +15,7 @@ import (
 // A monitor that polls while the provider is silent must not use up Orthanc's HTTP threads.
 func TestLibraryRoutes_FewCallersWaitAtOnce(t *testing.T) {
 	library := library(t)
-	for threads, waiting := range map[int]int{50: 8} {
+	for threads, waiting := range map[int]int{50: 8, 10: 1} {
 		t.Run(fmt.Sprint(threads, " threads"), func(t *testing.T) {
 			t.Parallel()
 			testWaitingCallers(t, library, threads, waiting)

@@ -28,7 +28,8 @@ func (n *Node) routes(conf *config.Config, metrics *reply.Metrics) http.Handler 
 	}
 	if n.cfg.Unsent != nil {
 		routes.Resend = n.resend
-		routes.MaxWaiters = 10 // A fifth of Orthanc's default number of HTTP threads.
+		// Only in the plugin do admin requests and transfers use the same pool of threads.
+		routes.MaxWaiters = n.cfg.WaitLimits.MaxWaiters
 	}
 	if n.cfg.Reread != nil {
 		routes.Reload = n.reload
