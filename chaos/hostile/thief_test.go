@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -25,12 +26,10 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// attackFor is how long each attack lasts, and tokenFor how long a token lives
-// meanwhile: the fleet acquires a few times.
-const (
-	attackFor = time.Minute
-	tokenFor  = 20 * time.Second
-)
+var attackFor = flag.Duration("hostile.attack", time.Minute, "how long each attack of a thief lasts; at least 20s, so that the fleet renews its token")
+
+// tokenFor is how long a token lives during an attack.
+const tokenFor = 20 * time.Second
 
 // keysOf derives the keys of a target's servers, which a thief need not know.
 func (tg *target) keysOf(t *testing.T) (keys []string) {
@@ -218,7 +217,7 @@ func TestThief_WithoutTheClientSecretTakesNothing(t *testing.T) {
 			must(t, err)
 			quiet := 0
 			if i == 0 { // once: what follows is compared to it
-				quiet, _, _ = tg.minute(t, nil)
+				quiet, _, _ = tg.sendDuring(t, nil)
 				quietCalls = quiet
 				t.Logf("| quiet | %d calls |", quiet)
 			}
@@ -236,7 +235,7 @@ func TestThief_WithoutTheClientSecretTakesNothing(t *testing.T) {
 				}
 				return nil
 			}))
-			calls, sends, failed := tg.minute(t, func(ctx context.Context) { a.once(ctx, at) })
+			calls, sends, failed := tg.sendDuring(t, func(ctx context.Context) { a.once(ctx, at) })
 			t.Logf("| %s | %d of %d gets failed, %d calls |", a.name, failed, sends, calls)
 			if failed > 0 {
 				t.Errorf("%d of %d gets failed", failed, sends)
@@ -252,15 +251,15 @@ func TestThief_WithoutTheClientSecretTakesNothing(t *testing.T) {
 	}
 }
 
-// quietCalls is how often the provider is asked in a minute that is left alone.
+// quietCalls is how often the provider is asked in the time of an attack if nobody attacks.
 var quietCalls int
 
-// minute has clients send through every node while an attack is repeated.
-func (tg *target) minute(t *testing.T, attack func(ctx context.Context)) (calls, sends, failed int) {
+// sendDuring has clients send through every node while an attack is repeated.
+func (tg *target) sendDuring(t *testing.T, attack func(ctx context.Context)) (calls, sends, failed int) {
 	t.Helper()
 	before := tg.idp.Counts().Total
 	load := tg.send(t, tg.nodes...)
-	ctx, cancel := context.WithTimeout(t.Context(), attackFor)
+	ctx, cancel := context.WithTimeout(t.Context(), *attackFor)
 	defer cancel()
 	for ctx.Err() == nil {
 		if attack != nil {

@@ -9,7 +9,7 @@ import (
 )
 
 // installed returns the tools of the real cast. A machine without Orthanc runs
-// the pure-Go part only; where the real thing is required (make test), its
+// the pure-Go part only; where the real thing is required (make test-real), its
 // absence fails.
 func installed(t *testing.T) fleet.Tools {
 	t.Helper()

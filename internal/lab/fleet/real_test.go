@@ -11,7 +11,7 @@ import (
 )
 
 // tools returns what is installed. A machine without Orthanc runs the pure-Go
-// part only; where the real thing is required (make test), its absence fails.
+// part only; where the real thing is required (make test-real), its absence fails.
 func tools(t *testing.T) Tools {
 	t.Helper()
 	tools := Find()
