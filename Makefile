@@ -126,7 +126,7 @@ unknown-suite:
 
 # Steps that the targets above share.
 
-.PHONY: deps demo-deps orthanc before linters chaos-base
+.PHONY: deps demo-deps orthanc before linters vet-macos chaos-base
 deps:
 	@scripts/install-deps
 
@@ -141,6 +141,10 @@ before: $(BIN)/apidiff-$(APIDIFF)
 	@scripts/before $(BEFORE) $<
 
 linters: $(LINTERS)
+
+# The code and its tests compile for macOS. Only make test-all checks this.
+vet-macos:
+	GOOS=darwin GOARCH=arm64 go vet ./...
 
 # The image debian:bookworm-slim, made by debootstrap if no registry has it.
 chaos-base:
