@@ -213,6 +213,9 @@ func (t *transfer) answerMeans(r *http.Request, status int) *trouble.Trouble {
 	}
 	f.Cause += ")"
 	f.Because(t.limit(r))
+	if status >= http.StatusBadRequest {
+		t.up.nameDroppedHeaders(f, r)
+	}
 	return f
 }
 

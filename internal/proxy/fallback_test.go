@@ -59,6 +59,8 @@ func withProxyVariables(t *testing.T, variables []string, test func(*testing.T, 
 		n.config = TransportConfig{
 			SkipVerify: true, ProxyHistory: new(netname.ProxyHistory), Log: slog.New(slog.NewTextHandler(n.log, nil)),
 			dial: func(ctx context.Context, _, addr string) (net.Conn, error) {
+				ctx, cancel := context.WithTimeout(ctx, netname.LookupTime) // The real dialer has this limit.
+				defer cancel()
 				return client.Dial(ctx, netip.MustParseAddrPort(addr))
 			},
 		}

@@ -106,3 +106,18 @@ func TestDroppedHeaders_TheListIsBounded(t *testing.T) {
 		t.Errorf("the answer does not shorten the list: %s", body)
 	}
 }
+
+func TestDroppedHeaders_AreNamedInTheLogIfTheArchivesOwnErrorIsPassedOn(t *testing.T) {
+	for code, named := range map[int]bool{http.StatusBadRequest: true, http.StatusInternalServerError: false} {
+		t.Run(http.StatusText(code), func(t *testing.T) {
+			r := newRig(t, status(code), asSidecar())
+			r.do(requestWith(r, "X-Remote-User"))
+			eventually(t, func() error {
+				if log := r.log.String(); !strings.Contains(log, "request failed") || strings.Contains(log, "not forwarded: X-Remote-User;") != named {
+					return fmt.Errorf("the log should name the header: %v\n%s", named, log)
+				}
+				return nil
+			})
+		})
+	}
+}
