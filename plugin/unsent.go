@@ -223,6 +223,7 @@ func (u *unsent) look(told event) (state string) {
 		// Our own stop has cut it: the next start takes it for failed.
 		p.vanished = time.Time{}
 	case told.state == "" && j.wasRunning(time.Now().Add(-failureEventGrace)):
+		// Polling has found a recent failure, which is recorded when its event arrives.
 	default:
 		p.spent, p.vanished = true, time.Time{}
 		failed := *p
