@@ -29,7 +29,11 @@ type smartProvider struct {
 func (p *smartProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	if r.Method == http.MethodGet {
-		fmt.Fprintf(w, `{"token_endpoint": "http://%s/token"}`, r.Host)
+		algorithms := `"RS256", "RS384"`
+		if strings.HasPrefix(r.URL.Path, "/strict/") {
+			algorithms = `"RS384"`
+		}
+		fmt.Fprintf(w, `{"token_endpoint": "http://%s/token", "token_endpoint_auth_signing_alg_values_supported": [%s]}`, r.Host, algorithms)
 		return
 	}
 	encoded, _, _ := strings.Cut(r.PostFormValue("client_assertion"), ".")
@@ -76,16 +80,18 @@ func TestAssertionFallback_OfASMARTClient(t *testing.T) {
 		"the form that works is remembered": {nil, "invalid_client", []fetch{
 			{older, []string{current, older}}, {older, []string{older}}, {current, []string{older, current}}, {current, []string{current}},
 		}},
-		"neither form works": {nil, "invalid_client", []fetch{{"", []string{current, older}}, {"", []string{current, older}}}},
-		"another refusal":    {nil, "unauthorized_client", []fetch{{older, []string{current}}}},
-		"with KeyId":         {map[string]any{"KeyId": "theirs"}, "invalid_client", []fetch{{older, []string{"RS256 with kid"}}}},
-		"with Algorithm":     {map[string]any{"Algorithm": "RS384"}, "invalid_client", []fetch{{"RS384", []string{current, "RS384"}}}},
+		"neither form works":      {nil, "invalid_client", []fetch{{"", []string{current, older}}, {"", []string{current, older}}}},
+		"another refusal":         {nil, "unauthorized_client", []fetch{{older, []string{current}}}},
+		"with KeyId":              {map[string]any{"KeyId": "theirs"}, "invalid_client", []fetch{{older, []string{"RS256 with kid"}}}},
+		"only RS384 is published": {map[string]any{"FhirBase": "/strict"}, "invalid_client", []fetch{{"RS384", []string{current, "RS384"}}}},
+		"with Algorithm":          {map[string]any{"Algorithm": "RS384"}, "invalid_client", []fetch{{"RS384", []string{current, "RS384"}}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			provider := &smartProvider{refusal: c.refusal}
 			at := listen(t, provider)
-			server := map[string]any{"Url": at, "FhirBase": at + "/r4", "ClientId": clientID, "PrivateKeyFile": file}
+			server := map[string]any{"Url": at, "FhirBase": "/r4", "ClientId": clientID, "PrivateKeyFile": file}
 			maps.Copy(server, c.keys)
+			server["FhirBase"] = fmt.Sprint(at, server["FhirBase"])
 			n, _ := started(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": server}})
 			for i, f := range c.fetches {
 				provider.accepts.Store(f.accepted)
