@@ -12,13 +12,13 @@ import (
 // drainPause is the time between two requests for the list of jobs during the drain.
 const drainPause = 50 * time.Millisecond
 
-// drain waits up to drainTimeout for the STOW jobs to our servers. A job that a script's stop
+// drain waits until the deadline for the STOW jobs to our servers. A job that a script's stop
 // handler has submitted may not have begun yet, and Orthanc alone would still run it.
-func (p *plugin) drain() {
+func (p *plugin) drain(deadline time.Time) {
 	if p.early == nil {
 		return // The plugin was never opened.
 	}
-	ctx, done := context.WithTimeout(context.Background(), drainTimeout)
+	ctx, done := context.WithDeadline(context.Background(), deadline)
 	defer done()
 	p.early.Close(ctx)
 	if p.restGone.Load() {

@@ -32,7 +32,7 @@ func TestDrain_WaitsBrieflyForSendsToOurServers(t *testing.T) {
 				change := time.AfterFunc(3*drainPause-time.Millisecond, func() { o.set(func(o *fakeOrthanc) { o.jobs = c.after }) })
 				defer change.Stop()
 				begin := time.Now()
-				p.drain()
+				p.drain(time.Now().Add(drainTimeout))
 				if took, reported := time.Since(begin), len(p.unsent.events); took != c.takes || reported != c.reported {
 					t.Errorf("took %v, want %v; reported %d jobs, want %d", took, c.takes, reported, c.reported)
 				}

@@ -274,8 +274,9 @@ func (p *plugin) Close() {
 
 // shutDown begins the end and returns when the data path is closed.
 func (p *plugin) shutDown() {
+	drainDeadline := time.Now().Add(drainTimeout)
 	p.unsent.BeginStop(p.life) // This precedes the drain, during which jobs end without events.
-	p.drain()
+	p.drain(drainDeadline)
 	removal, cancel := context.WithTimeout(context.Background(), removeTimeout)
 	defer cancel()
 	p.deadline = time.Now().Add(closeTimeout)
