@@ -158,7 +158,7 @@ type instanceClient struct {
 }
 
 func (o askOptions) client() (*instanceClient, error) {
-	transport := &http.Transport{Proxy: func(r *http.Request) (*url.URL, error) { return netname.ProxyFor(r.URL, "") }, DisableKeepAlives: true}
+	transport := newInstanceTransport()
 	c := &instanceClient{http: &http.Client{
 		Transport: transport, Timeout: o.timeout,
 		// No instance redirects; what does would be sent the credentials.
@@ -221,6 +221,9 @@ func (c *instanceClient) ask(ctx context.Context, method, url string, into any) 
 // through adds to an error that a proxy was asked, which may be whose fault it is.
 func through(at string, err error) error {
 	u, _ := url.Parse(at) // instanceAt has done so
+	if ambiguity := netname.FindProxyAmbiguity(u, "", os.Getenv); ambiguity != nil {
+		return fmt.Errorf("%w; %s", err, ambiguity)
+	}
 	if proxy, _ := netname.ProxyFor(u, ""); proxy != nil {
 		return fmt.Errorf("%w; asked through the proxy %s; NO_PROXY=%s goes without", err, proxy.Host, shown.Word(u.Hostname(), "host"))
 	}

@@ -1,0 +1,28 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"orthanc-oauth/internal/lab/ports"
+)
+
+// The instance's address is not loopback, so the proxy variables apply, and nothing listens there.
+func TestAsk_FallsBackToHTTPProxyInCapitals(t *testing.T) {
+	proxy := hostile(t, func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `{"data": {"status": "behind-the-proxy"}}`)
+	})
+	port, err := ports.Take()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := program(t, "status", "--json", fmt.Sprintf("http://0.0.0.0:%d", port))
+	cmd.Env = append(cmd.Env, "HTTP_PROXY="+proxy, "http_proxy=", "all_proxy=", "ALL_PROXY=", "no_proxy=", "NO_PROXY=")
+	out, _ := cmd.CombinedOutput()
+	if !strings.Contains(string(out), "behind-the-proxy") || !strings.Contains(string(out), "HTTP_PROXY is ambiguous") {
+		t.Errorf("want the answer from behind the proxy, and a warning:\n%s", out)
+	}
+}
