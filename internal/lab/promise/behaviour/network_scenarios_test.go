@@ -24,6 +24,14 @@ var proxyScenarios = []scenario{
 		want:   []string{succeeds, viaProxy, "header Proxy-Authorization: Basic"},
 	},
 	{
+		name:   "HTTP_PROXY in capitals is the only route to the archive",
+		server: remoteServer,
+		env:    []string{"HTTP_PROXY=http://{proxy}:3128"},
+		setUp:  archiveBehindProxy("3128"),
+		steps:  []step{query, upload(512)},
+		want:   []string{succeeds, viaProxy, "step 2: status 200"},
+	},
+	{
 		name:   "HTTP_PROXY in capitals is meant for other programs",
 		server: remoteServer,
 		env:    []string{"HTTP_PROXY=http://{closed}"},
@@ -32,12 +40,28 @@ var proxyScenarios = []scenario{
 		want:   []string{succeeds},
 	},
 	{
+		name:   "a proxy variable without a port means port 80",
+		server: remoteServer,
+		env:    []string{"http_proxy=http://{proxy}"},
+		setUp:  archiveBehindProxy("80"),
+		steps:  []step{upload(512), query},
+		want:   []string{succeeds, "step 2: status 200"},
+	},
+	{
 		name:   "a proxy variable without a port means port 1080",
 		server: remoteServer,
 		env:    []string{"http_proxy=http://{proxy}"},
 		setUp:  archiveBehindProxy("1080"),
 		steps:  []step{query},
 		want:   []string{succeeds, viaProxy},
+	},
+	{
+		name:   "ALL_PROXY is meant for other programs",
+		server: remoteServer,
+		env:    []string{"ALL_PROXY=socks5://{closed}"},
+		setUp:  archiveIsRemote,
+		steps:  []step{query},
+		want:   []string{succeeds},
 	},
 	{
 		name:   "ALL_PROXY is the only route to the archive",

@@ -26,6 +26,14 @@ var upgradeScenarios = []scenario{
 		want:   []string{succeeds, "assertion header alg=RS384", "assertion header kid="},
 	},
 	{
+		name:   "SMART: a server that knows the key by its own name gets RS256 and no kid",
+		server: smartServer,
+		files:  keyFiles,
+		setUp:  providerKnowsKey(0, "named by the server"),
+		steps:  []step{query},
+		want:   []string{succeeds, "assertion header alg=RS256"},
+	},
+	{
 		name:   "SMART: KeyId names the key",
 		server: smartServer + `, "KeyId": "key-1"`,
 		files:  keyFiles,
