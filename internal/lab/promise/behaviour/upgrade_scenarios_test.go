@@ -152,6 +152,30 @@ var upgradeScenarios = []scenario{
 		},
 	},
 	{
+		name:  "uploads that are rejected for their content change the status only after three in a row",
+		setUp: archiveRefusesUploads(http.StatusConflict),
+		steps: []step{upload(512), admin("GET status", "status", "sending.state"), upload(512), upload(512), admin("GET status", "status", "sending.state")},
+		want:  []string{`step 2: field status = "healthy"`, `step 5: field status = "degraded"`, `step 5: field sending.state = "no"`},
+		never: []string{`step 2: field sending.state = "no"`},
+	},
+	{
+		name:  "an archive that rejects every token makes the instance degraded",
+		setUp: archiveAnswers(http.StatusUnauthorized, ""),
+		steps: []step{query, admin("GET status", "status", "sending.state")},
+		want:  []string{"step 1: status 502", `field status = "degraded"`, `sending.state = "no"`},
+		timed: true,
+	},
+	{
+		name:  "a POST that is no upload is repeated for a busy archive",
+		setUp: archiveAnswersFirst(http.StatusServiceUnavailable, "Retry-After: 1"),
+		steps: []step{request("POST /pacs/studies/1.2/export", "{}", "Content-Type: application/json")},
+		want:  []string{"archive requests: 2."},
+		except: &exception{
+			release: "db827ff", now: []string{"step 1: status 503", "archive requests: 1."},
+			reason: "The archive may have acted on the first request, so an export could run twice.",
+		},
+	},
+	{
 		name:   "a sidecar and check --sidecar accept a quote in a variable",
 		server: `"EndpointParams": {"site": "${SITE}"}`,
 		env:    []string{`SITE=St. "Mary"`},
