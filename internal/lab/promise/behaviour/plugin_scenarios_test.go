@@ -58,6 +58,16 @@ var pluginScenarios = []scenario{
 		never: []string{"of-a-user"},
 	},
 	{
+		name:  "the address of the Python plugin asks the archive for a compressed answer",
+		host:  plugin,
+		steps: []step{request("GET /oauth-dicom-web/servers/pacs/studies", "", "Accept-Encoding: gzip")},
+		want:  []string{succeeds, "archive header Accept-Encoding: gzip"},
+		except: &exception{
+			release: "db827ff", now: []string{succeeds},
+			reason: "Orthanc compresses answers itself, so a compressed answer reached the caller compressed twice.",
+		},
+	},
+	{
 		name:   "a small Timeout ends the plugin's transfer",
 		host:   plugin,
 		server: `"Timeout": 1`,

@@ -36,6 +36,9 @@ const (
 	patience = time.Minute
 )
 
+// plainClient sends Accept-Encoding only if a scenario says so, and uses no proxy.
+var plainClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DisableCompression: true}}
+
 // A world is everything around one build during one scenario.
 type world struct {
 	// A scenario's setUp may replace these handlers, or change the servers before they start.
@@ -212,9 +215,8 @@ func (w *world) play(ctx context.Context, s scenario) error {
 }
 
 func (w *world) startSidecar(ctx context.Context) (err error) {
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DisableCompression: true}}
-	w.data = fleet.Client{Base: w.expand("http://{data}"), User: user, Password: password, HTTP: client}
-	w.admin = fleet.Client{Base: w.expand("http://{admin}"), Token: adminToken, HTTP: client}
+	w.data = fleet.Client{Base: w.expand("http://{data}"), User: user, Password: password, HTTP: plainClient}
+	w.admin = fleet.Client{Base: w.expand("http://{admin}"), Token: adminToken, HTTP: plainClient}
 	w.process, err = w.fleet.Start(fleet.Spec{Name: "sidecar", Path: w.build.Binary, Args: []string{"serve", w.expand("{dir}/config.json")}, Env: w.env})
 	if err != nil {
 		return err
@@ -256,6 +258,7 @@ func (w *world) startOrthanc(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	w.orthanc.HTTP = plainClient
 	w.data, w.admin = w.orthanc.Client, w.orthanc.Client
 	return fleet.Eventually(ctx, patience, func(ctx context.Context) error {
 		if w.settings["DicomWebOAuth"] == nil && w.settings["DicomWeb"] == nil {
