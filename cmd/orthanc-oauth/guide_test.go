@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -124,6 +125,14 @@ func TestGuide_CommandsWork(t *testing.T) {
 	fleet.does(t, fresh, "", page["Gossip"][0])
 	must(t, os.WriteFile(filepath.Join(fresh.dir, "orthanc.json"), []byte(goodFile), 0o600))
 	fleet.says(t, "orthanc-oauth status", "gossip   2  ")
+	// An instance joins before it has derived its keys. Until the other one has heard of them, the
+	// doctor there reports different settings.
+	eventually(t, func() error {
+		if out, _ := fleet.run(t, fresh.dir, "", "orthanc-oauth doctor"); strings.Count(out, "Nothing is wrong.") != len(fleet) {
+			return fmt.Errorf("the fleet has not settled:\n%s", out)
+		}
+		return nil
+	})
 	for _, heading := range []string{"Check it", "Troubleshooting"} {
 		fleet.does(t, fresh, "", page[heading][0])
 	}
