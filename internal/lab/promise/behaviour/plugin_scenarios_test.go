@@ -58,6 +58,13 @@ var pluginScenarios = []scenario{
 		never: []string{"of-a-user"},
 	},
 	{
+		name:  "the address of the Python plugin passes on the archive's headers",
+		host:  plugin,
+		setUp: archiveAnswers(http.StatusOK, "[]", `Warning: 299 pacs "more results"`, `ETag: "1"`, "X-Total-Count: 7"),
+		steps: []step{request("GET /oauth-dicom-web/servers/pacs/studies", "")},
+		want:  []string{succeeds, "answer header Warning: 299"},
+	},
+	{
 		name:  "the address of the Python plugin asks the archive for a compressed answer",
 		host:  plugin,
 		steps: []step{request("GET /oauth-dicom-web/servers/pacs/studies", "", "Accept-Encoding: gzip")},

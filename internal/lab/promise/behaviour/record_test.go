@@ -21,7 +21,7 @@ import (
 
 // variable matches what differs from run to run, or from version to version. The groups
 // are kept.
-var variable = regexp.MustCompile(`(?i)(boundary=|header (?:Date|X-Request-Id|X-Amz-Date|Retry-After|Content-Length): |Signature=)[^;\n]*|(Credential=\w+/)\d+`)
+var variable = regexp.MustCompile(`(?i)(boundary=|header (?:X-Request-Id|X-Amz-Date|Retry-After|Content-Length): |Signature=)[^;\n]*|(Credential=\w+/)\d+`)
 
 // fact adds a line to the transcript, with placeholders for all that differs between runs.
 func (w *world) fact(format string, args ...any) {

@@ -46,6 +46,10 @@ func request(line, body string, headers ...string) step {
 			w.transcript.addNote("answer: " + string(answer))
 			answer = nil // The wording of an error may change.
 		}
+		// Orthanc sends these or not, depending on its version and on the answer's size.
+		for _, name := range []string{"Date", "Connection", "Keep-Alive"} {
+			res.Header.Del(name)
+		}
 		for _, line := range describe(res.Header, answer) {
 			w.stepFact("answer %s", line)
 		}
