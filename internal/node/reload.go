@@ -97,6 +97,7 @@ func (n *Node) reread() (change config.Change, err error) {
 	if err := n.install(conf, servers); err != nil {
 		n.cfg.Log.Warn("the fleet could not be told of changed servers; their tokens are acquired by this instance alone", "error", err)
 	}
+	n.proxy.AddTokenNames(conf.Orthanc.TokenNames)
 	if err := n.setUpstreams(); err != nil {
 		return change, err // cannot be: config has refused what it refuses
 	}

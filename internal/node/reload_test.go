@@ -294,3 +294,30 @@ func TestReload_WaitsForItsTurn(t *testing.T) {
 	<-c.secrets.turn
 	c.reload(t)
 }
+
+func TestReload_WithholdsANewlyNamedUserToken(t *testing.T) {
+	t.Parallel()
+	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Header.Get("X-Ticket")) }))
+	section := newWorld(t).section(secretFile(t, oldSecret), nil)
+	servers := section["Servers"].(map[string]any)
+	servers["pacs"] = like(servers["pacs"], "Url", archive)
+	file := map[string]any{"DicomWebOAuth": section}
+	c := startChanging(t, file)
+	for _, step := range []struct {
+		tokenHeaders []string
+		forwarded    string
+	}{
+		{[]string{}, "secret"},
+		{[]string{"x-ticket"}, ""},
+		{[]string{}, ""}, // Removing a name needs a restart.
+	} {
+		file["Authorization"] = map[string]any{"TokenHttpHeaders": step.tokenHeaders}
+		c.reload(t)
+		req, rec := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/pacs/studies", nil), httptest.NewRecorder()
+		req.Header.Set("X-Ticket", "secret")
+		c.Data().ServeHTTP(rec, req)
+		if got := rec.Body.String(); got != step.forwarded {
+			t.Errorf("with %q, the archive received %q, want %q", step.tokenHeaders, got, step.forwarded)
+		}
+	}
+}

@@ -52,7 +52,7 @@ var gatewayHeaders = [...]string{"api-key", "cf-access-client-id", "cf-access-cl
 func (c *Config) isGatewayHeader(header string) bool {
 	name := strings.ToLower(header)
 	isToken := func(token string) bool { return normalizeHeader(token) == name }
-	return c.Realm != "" && slices.Contains(gatewayHeaders[:], name) && !slices.ContainsFunc(c.TokenNames, isToken)
+	return c.Realm != "" && slices.Contains(gatewayHeaders[:], name) && !slices.ContainsFunc(c.tokenNames(), isToken)
 }
 
 // normalizeHeader returns a header's name in lower case and with "-" for "_", because CGI
@@ -61,14 +61,28 @@ func normalizeHeader(header string) string {
 	return strings.ReplaceAll(strings.ToLower(header), "_", "-")
 }
 
+// AddTokenNames extends Config.TokenNames. Names are never removed, because Orthanc's authorization
+// plugin keeps using its old ones until Orthanc restarts. Calls must not overlap.
+func (p *Proxy) AddTokenNames(names []string) {
+	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(p.cfg.tokenNames(), names))))
+	p.cfg.extendedTokenNames.Store(&all)
+}
+
+func (c *Config) tokenNames() []string {
+	if all := c.extendedTokenNames.Load(); all != nil {
+		return *all
+	}
+	return c.TokenNames
+}
+
 func (c *Config) isTokenName(name string) bool {
-	return slices.ContainsFunc(c.TokenNames, func(known string) bool { return strings.EqualFold(known, name) })
+	return slices.ContainsFunc(c.tokenNames(), func(known string) bool { return strings.EqualFold(known, name) })
 }
 
 // withoutTokens takes the arguments out of a query that TokenNames has, and leaves the rest
 // as it is.
 func (c *Config) withoutTokens(r *http.Request) string {
-	if len(c.TokenNames) == 0 || c.isOrthancs(r) {
+	if len(c.tokenNames()) == 0 || c.isOrthancs(r) {
 		return r.URL.RawQuery
 	}
 	return strings.Join(slices.DeleteFunc(strings.Split(r.URL.RawQuery, "&"), func(argument string) bool {
