@@ -130,7 +130,10 @@ func cancelled(ctx context.Context) *trouble.Trouble {
 	switch {
 	case errors.Is(cause, errClosing):
 		return &trouble.Trouble{Code: trouble.CodeInternal, Message: cause.Error(), Status: http.StatusServiceUnavailable, Result: "closing"}
-	case errors.Is(cause, errSlow), errors.Is(cause, errMute):
+	case errors.Is(cause, errSlow):
+		return late
+	case errors.Is(cause, errMute):
+		late.Do = []string{"find out why the archive is slow; if it needs more time, raise Proxy.TimeoutSeconds, or the server's Timeout"}
 		return late
 	case errors.Is(cause, errLate):
 		late.Say("the archive had not answered completely when the server's Timeout was over",
