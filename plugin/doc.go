@@ -9,7 +9,7 @@
 //
 // A reset of Orthanc goes through all of these and begins anew in the same
 // process and the same Go runtime, so nothing here survives in a global but the
-// one pointer that the C interface cannot carry.
+// one pointer that the C interface cannot carry, and the history of HTTP proxies.
 //
 // Everything is plain Go against the small interface host, and builds and tests
 // without cgo and without Orthanc; only abi.go and abi.c know the C interface.

@@ -17,6 +17,7 @@ import (
 	"orthanc-oauth/internal/config"
 	"orthanc-oauth/internal/httpserver"
 	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/netname"
 	"orthanc-oauth/internal/node"
 	"orthanc-oauth/internal/proxy"
 	"orthanc-oauth/internal/regular"
@@ -48,7 +49,14 @@ type assembly interface {
 	Close(ctx context.Context) error
 }
 
-func newNode(cfg node.Config) (assembly, error) { return node.New(cfg) }
+// proxyHistory outlives a reset of Orthanc, which must not make the plugin bypass an HTTP proxy
+// that has worked before.
+var proxyHistory netname.ProxyHistory
+
+func newNode(cfg node.Config) (assembly, error) {
+	cfg.ProxyHistory = &proxyHistory
+	return node.New(cfg)
+}
 
 // plugin is one life of the plugin, from Initialize to Finalize.
 //

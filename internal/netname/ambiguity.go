@@ -10,7 +10,7 @@ import (
 )
 
 // ProxyAmbiguity describes proxy variables that select one route to a host by the rule of
-// libcurl, which ProxyFor follows, and another by the rule of Go, which version 1.0.0 followed.
+// libcurl, which ProxyFor follows, and another by the rule of Go, which the first release followed.
 type ProxyAmbiguity struct {
 	current route
 	older   route
@@ -48,7 +48,7 @@ func FindProxyAmbiguity(target *url.URL, configured string, getenv func(string) 
 // no credentials.
 func (a *ProxyAmbiguity) String() string {
 	variable, fix := a.advice()
-	return fmt.Sprintf("%s is ambiguous for %s: this version first tries %s, and version 1.0.0 used %s; %s",
+	return fmt.Sprintf("%s is ambiguous for %s: this version first tries %s, and the first release used %s; %s",
 		variable, a.target.Hostname(), a.current, a.older, fix)
 }
 

@@ -2,6 +2,7 @@ package netname
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"net/http"
@@ -15,20 +16,27 @@ import (
 // A route whose first hop does not answer within these limits counts as unable to connect.
 // Firewalls often drop packets silently, and the other route needs time too.
 const (
-	// maxProbeTime allows for one DNS server that is down, which costs 5 s, and stays below
-	// the 10 s for which a request waits for a token.
-	maxProbeTime = 8 * time.Second
+	// maxProbeTime allows for one DNS server that is down, which costs 5 s. It leaves the identity
+	// provider 4 s of the 10 s for which a request waits for a token.
+	maxProbeTime = 6 * time.Second
 	// minProbeTime keeps a request with a near deadline from bypassing a working proxy.
 	minProbeTime = 2 * time.Second
 )
 
-// ProxyHistory remembers which routes have worked. All selectors of an instance share one, so
-// that it outlives reloads. Its size is bounded by the hosts that were ever configured. The
+// ProxyHistory remembers which routes have worked. All selectors of a process share one, so
+// that it outlives reloads and resets. Its size is bounded by the hosts that were ever configured. The
 // zero value is ready for use.
 type ProxyHistory struct {
 	connected sync.Map // The addresses, of hosts and proxies, that have accepted a connection.
 	warned    sync.Map // The origins for which the older route has been tried.
 	fallbacks sync.Map // The origins for which the older route has worked.
+	searches  sync.Map // The *routeSearch of each origin, until a request has taken its result.
+}
+
+// routeSearch probes both routes to one origin, for all requests that wait for it.
+type routeSearch struct {
+	done     chan struct{}
+	useOlder bool // It is valid after done is closed.
 }
 
 func (h *ProxyHistory) hasConnected(r route, target *url.URL) bool {
@@ -38,7 +46,7 @@ func (h *ProxyHistory) hasConnected(r route, target *url.URL) bool {
 
 // ProxySelector chooses the proxy for the requests of an http.Transport, which needs both its
 // Proxy and its DialContext method. It follows ProxyFor. If the variables are ambiguous, and
-// that route has never accepted a connection, it falls back to the route of version 1.0.0.
+// that route has never accepted a connection, it falls back to the route of the first release.
 //
 // A proxy that has refused a request has accepted a connection, so it is never bypassed. The
 // choice is made with empty connections before the request starts, so no body is read twice.
@@ -47,6 +55,8 @@ type ProxySelector struct {
 	History    *ProxyHistory
 	Dial       func(ctx context.Context, network, addr string) (net.Conn, error)
 	Log        *slog.Logger
+	// Go runs a task in the background, as the method of life.Group does.
+	Go func(task string, run func(context.Context)) bool
 }
 
 // DialContext connects, and records that the address has accepted a connection.
@@ -86,15 +96,54 @@ func (s *ProxySelector) fallsBack(ctx context.Context, a *ProxyAmbiguity) bool {
 	switch {
 	case s.remembersFallback(a):
 		return true
-	case s.currentHasConnected(a), s.probe(ctx, a.current, a.target), !s.probe(ctx, a.older, a.target):
+	case s.currentHasConnected(a), !s.onlyOlderConnects(ctx, a):
 		return false
 	case s.currentHasConnected(a): // Another request has connected during the probes.
 		return false
 	}
 	if _, repeated := s.History.warned.LoadOrStore(Origin(a.target), true); !repeated {
-		s.Log.Warn("cannot connect as the proxy variables say, trying the route of version 1.0.0", "host", a.target.Host, "hint", a.String())
+		s.Log.Warn("cannot connect as the proxy variables say, trying the route of the first release", "host", a.target.Host, "hint", a.String())
 	}
 	return true
+}
+
+// onlyOlderConnects reports whether the current route does not connect and the older one does.
+// The probes continue if the request gives up, and the next request gets their result. Otherwise
+// callers with a short timeout would never find the route that works.
+func (s *ProxySelector) onlyOlderConnects(ctx context.Context, a *ProxyAmbiguity) bool {
+	origin, limit := Origin(a.target), probeLimit(ctx)
+	entry, running := s.History.searches.LoadOrStore(origin, &routeSearch{done: make(chan struct{})})
+	search := entry.(*routeSearch)
+	if !running {
+		finish := func() {
+			if !search.useOlder {
+				s.History.searches.CompareAndDelete(origin, search)
+			}
+			close(search.done)
+		}
+		started := s.Go("probe proxy routes", func(ctx context.Context) {
+			defer finish()
+			search.useOlder = !s.probe(ctx, limit, a.current, a.target) && s.probe(ctx, limit, a.older, a.target)
+		})
+		if !started {
+			finish()
+		}
+	}
+	select {
+	case <-search.done:
+		s.History.searches.CompareAndDelete(origin, search)
+		return search.useOlder
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// probeLimit leaves half of a request's remaining time to the request itself.
+func probeLimit(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(maxProbeTime, max(minProbeTime, time.Until(deadline)/2))
+	}
+	return maxProbeTime
 }
 
 // remembersFallback reports whether the older route has worked. That no longer counts once the
@@ -109,13 +158,9 @@ func (s *ProxySelector) currentHasConnected(a *ProxyAmbiguity) bool {
 }
 
 // probe reports whether the first hop of a route accepts a connection. It sends nothing.
-func (s *ProxySelector) probe(ctx context.Context, r route, target *url.URL) bool {
-	if r.err != nil || ctx.Err() != nil {
+func (s *ProxySelector) probe(ctx context.Context, limit time.Duration, r route, target *url.URL) bool {
+	if r.err != nil {
 		return false
-	}
-	limit := maxProbeTime
-	if deadline, ok := ctx.Deadline(); ok {
-		limit = min(limit, max(minProbeTime, time.Until(deadline)/2))
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -155,20 +200,36 @@ func (a *ProxyAttempt) Reached() {
 }
 
 // Answered calls Reached unless the answer may be a proxy's own. Without TLS, only a success
-// shows that a proxy has reached the host.
+// shows that a proxy has reached the host, and only if it cannot be the proxy's block page.
 func (a *ProxyAttempt) Answered(resp *http.Response) {
-	if a.fellBack && (a.route.proxy == nil || a.ambiguity.target.Scheme == "https" || resp.StatusCode/100 == 2) {
+	if !a.fellBack {
+		return
+	}
+	isPage := strings.Contains(strings.ToLower(resp.Header.Get("Content-Type")), "html")
+	if a.route.proxy == nil || a.ambiguity.target.Scheme == "https" || resp.StatusCode/100 == 2 && !isPage {
 		a.Reached()
 	}
 }
 
 // Explain returns the request's error, as an *AmbiguousProxyError if the variables are ambiguous.
 // They are not to blame if the request went directly to a host that has connected before.
+//
+// If the older route no longer connects, Explain forgets the fallback, so that the next request
+// tries the current route first again.
 func (a *ProxyAttempt) Explain(err error) error {
+	if a.fellBack && isDialError(err) {
+		a.history.fallbacks.Delete(Origin(a.ambiguity.target))
+	}
 	if a.ambiguity == nil || a.route.proxy == nil && a.history.hasConnected(a.route, a.ambiguity.target) {
 		return err
 	}
 	return &AmbiguousProxyError{Hint: a.ambiguity.String(), Err: err}
+}
+
+// isDialError reports whether a connection could not be opened, to a host or to its proxy.
+func isDialError(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && (op.Op == "dial" || isDialError(op.Err))
 }
 
 // AmbiguousProxyError is the error of a request for whose host the proxy variables are ambiguous.

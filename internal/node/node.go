@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"orthanc-oauth/internal/doctor"
 	"orthanc-oauth/internal/garbage"
 	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/netname"
 	"orthanc-oauth/internal/proxy"
 	"orthanc-oauth/internal/regular"
 	"orthanc-oauth/tokens"
@@ -45,6 +47,10 @@ type Config struct {
 
 	// WaitLimits bounds the transfers that wait for a busy archive or for a token.
 	WaitLimits proxy.WaitLimits
+
+	// ProxyHistory, if not nil, is shared with earlier nodes of this process. A proxy that has worked
+	// for one of them is then never bypassed.
+	ProxyHistory *netname.ProxyHistory
 
 	// Apart keeps the node from joining its fleet: it is there to look, see Examine.
 	Apart bool
@@ -115,6 +121,7 @@ func New(cfg Config) (*Node, error) {
 	n.doctor = doctor.New(cfg.Log, n.checks)
 	n.secrets = secrets{log: cfg.Log, files: n.files, looks: life.New(cfg.Log), turn: make(chan struct{}, 1)}
 	n.clients = newClients(conf)
+	n.clients.proxyHistory = cmp.Or(cfg.ProxyHistory, n.clients.proxyHistory)
 	n.secrets.system.look()
 	n.Watch("CA certificates of the system", n.renewAll, systemCAs)
 	n.parts = append(n.parts, security.Close, briefly(n.secrets.looks.Close), n.life.Close) // the others have something to log

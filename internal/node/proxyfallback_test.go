@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"orthanc-oauth/internal/doctor"
 	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/netname"
 )
 
 // ambiguouslyProxied returns the settings of a server whose provider and archive run on this
@@ -47,7 +49,7 @@ func TestProxyFallback_ReachesProviderAndArchive(t *testing.T) {
 		t.Fatalf("%d: %s\n%s", res.Code, res.Body, logs)
 	}
 	w.wantRequests(t, 1)
-	if got := strings.Count(logs.String(), "trying the route of version 1.0.0"); got != 2 {
+	if got := strings.Count(logs.String(), "trying the route of the first release"); got != 2 {
 		t.Errorf("%d warnings, want one for the provider and one for the archive:\n%s", got, logs)
 	}
 }
@@ -82,6 +84,30 @@ func TestProxyFallback_NoTokenIsRequestedAroundAProxyThatRefuses(t *testing.T) {
 		if found[0].State != doctor.Wrong || !strings.Contains(found[0].Do, "ALL_PROXY is ambiguous") {
 			t.Errorf("want a failure that names the variable: %+v", found)
 		}
+	}
+	w.wantRequests(t, 0)
+}
+
+// A reset of Orthanc replaces the node within the same process.
+func TestProxyFallback_ALaterNodeDoesNotBypassAProxyThatHasConnected(t *testing.T) {
+	proxy := httptest.NewServer(http.NotFoundHandler())
+	defer proxy.Close()
+	w, section := ambiguouslyProxied(t, proxy.URL)
+	history := new(netname.ProxyHistory)
+	for range 2 {
+		n, err := New(Config{
+			Config: parse(t, section), Log: slog.New(slog.DiscardHandler), ProxyHistory: history,
+			Authorize: func(*http.Request) error { return nil },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := n.Start(); err != nil {
+			t.Fatal(err)
+		}
+		query(n)
+		n.abandon()
+		proxy.Close()
 	}
 	w.wantRequests(t, 0)
 }

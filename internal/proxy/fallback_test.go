@@ -27,7 +27,7 @@ const (
 	proxyAt        = "10.0.0.3:3128"
 )
 
-const fallbackWarning = "trying the route of version 1.0.0"
+const fallbackWarning = "trying the route of the first release"
 
 // proxiedNetwork is a client whose environment has proxy variables, and the hosts around it.
 type proxiedNetwork struct {
@@ -99,10 +99,14 @@ func (n *proxiedNetwork) serve(addr string, status int) *httptest.Server {
 // upload sends a body that can be read only once. Each upload has a new transport, as after
 // a reload.
 func (n *proxiedNetwork) upload(address, body string) (status int, err error) {
+	return n.uploadWithin(n.t.Context(), address, body)
+}
+
+func (n *proxiedNetwork) uploadWithin(ctx context.Context, address, body string) (status int, err error) {
 	transport, err := NewTransport(n.config)
 	must(n.t, err)
 	defer transport.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(n.t.Context(), http.MethodPost, address+"/studies", io.MultiReader(strings.NewReader(body)))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address+"/studies", io.MultiReader(strings.NewReader(body)))
 	must(n.t, err)
 	resp, err := netname.FallbackTransport{Transport: transport}.RoundTrip(req)
 	if err != nil {
@@ -207,13 +211,56 @@ func TestProxyFallback_AFirewallThatDropsPacketsDelaysOnlyTheFirstUpload(t *test
 	withProxyVariables(t, []string{"HTTP_PROXY=" + proxyAt}, func(t *testing.T, n *proxiedNetwork) {
 		n.net.Cut("10.0.0.1", "10.0.0.2")
 		n.serve(proxyAt, http.StatusOK)
-		for _, limit := range []time.Duration{9 * time.Second, time.Second} {
+		for _, limit := range []time.Duration{7 * time.Second, time.Second} {
 			start := time.Now()
 			n.upload("http://"+archiveAt, "image")
 			want(t, fmt.Sprint("took less than ", limit), time.Since(start) < limit, true)
 		}
 		n.wantArrived(proxyAt+" image", proxyAt+" image")
 	})
+}
+
+func TestProxyFallback_ImpatientCallersFindTheOlderRouteToo(t *testing.T) {
+	for _, pause := range []time.Duration{0, time.Minute} {
+		withProxyVariables(t, []string{"HTTP_PROXY=" + proxyAt}, func(t *testing.T, n *proxiedNetwork) {
+			n.net.Cut("10.0.0.1", "10.0.0.2")
+			n.serve(proxyAt, http.StatusOK)
+			for _, body := range []string{"first", "second", "third"} {
+				ctx, hangUp := context.WithCancel(t.Context())
+				timeout := time.AfterFunc(4*time.Second, hangUp)
+				n.uploadWithin(ctx, "http://"+archiveAt, body)
+				timeout.Stop()
+				hangUp()
+				time.Sleep(pause)
+			}
+			n.wantArrived(proxyAt+" second", proxyAt+" third")
+			time.Sleep(netname.LookupTime) // The transport may still be dialing for the first request.
+		})
+	}
+}
+
+func TestProxyFallback_ABlockPageIsNotRemembered(t *testing.T) {
+	withProxyVariables(t, []string{"HTTP_PROXY=" + proxyAt}, func(_ *testing.T, n *proxiedNetwork) {
+		n.prepare(proxyAt, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "<html>blocked</html>") }).Start()
+		n.upload("http://"+archiveAt, "first")
+		n.serve(archiveAt, http.StatusOK)
+		n.upload("http://"+archiveAt, "second")
+		n.wantArrived(archiveAt + " second")
+	})
+}
+
+func TestProxyFallback_AnOlderRouteThatNoLongerConnectsIsForgotten(t *testing.T) {
+	for _, c := range ambiguousVariables {
+		withProxyVariables(t, []string{c.variable}, func(_ *testing.T, n *proxiedNetwork) {
+			older := n.serve(c.older, http.StatusOK)
+			n.upload("http://"+archiveAt, "first")
+			older.Close()
+			n.serve(c.current, http.StatusOK)
+			n.upload("http://"+archiveAt, "second")
+			n.upload("http://"+archiveAt, "third")
+			n.wantArrived(c.older+" first", c.current+" third")
+		})
+	}
 }
 
 func TestProxyFallback_CoversTLS(t *testing.T) {
