@@ -250,6 +250,18 @@ func TestLibraryResend_NeverSendsACancelledJob(t *testing.T) {
 		l.awaitUnsent(1)
 		l.resend(resendAll, "pacs:wanted")
 	})
+	run("cancelled, resubmitted and failed", tellsOfFailed, func(l resendLab) {
+		release := l.archive.hold()
+		job := l.send("pacs", l.study("wanted"))
+		l.awaitJobs(1, running)
+		l.cancel(job)
+		l.send("pacs", l.study("other"))
+		release()
+		l.awaitUnsent(1)
+		l.post("/jobs/" + job + "/resubmit")
+		l.awaitUnsent(2)
+		l.resend(resendAll, "pacs:other", "pacs:wanted")
+	})
 	run("cancelling a duplicate keeps the original", tellsOfFailed, func(l resendLab) {
 		release := l.archive.hold()
 		study := l.study("wanted")

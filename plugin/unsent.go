@@ -86,9 +86,10 @@ type unsent struct {
 	sending sync.Mutex   // held while something is sent again
 	ending  atomic.Int64 // since when Orthanc is, as Unix time in ns; 0: it is not
 
-	mu    sync.Mutex // not held while Orthanc is called: our status waits
-	list  []parcel
-	tries map[string]try // by server
+	mu        sync.Mutex // not held while Orthanc is called: our status waits
+	list      []parcel
+	cancelled []parcel       // oldest first; see setAsideCancelled
+	tries     map[string]try // by server
 
 	keeping sync.Mutex // held while the database is called
 	kept    string     // the list as it is there; "" until it has been read
@@ -194,6 +195,9 @@ func (u *unsent) look(told event) (state string) {
 	var j job
 	_ = call(u.host, http.MethodGet, "/jobs/"+told.id, nil, &j) // one that is gone has no state; other types have other things under the same names
 	state = cmp.Or(told.state, j.State)
+	if j.State != "" && !j.wasCancelled() {
+		u.restoreIfResubmitted(told.id)
+	}
 	ending := time.Unix(0, u.ending.Load())
 	isPast := told.state == "" && j.CompletionTime != "" && !j.wasRunning(ending)
 	isNew := j.Type == stowJob && !isPast && slices.Contains(u.ours(), j.Content.Server)
@@ -212,7 +216,8 @@ func (u *unsent) look(told event) (state string) {
 	}
 	switch p := &u.list[u.index(told.id)]; {
 	case j.wasCancelled() && !p.cancelledByStop:
-		u.remove(told.id)
+		p.spent = p.spent || told.state == failure // Only a job that had begun has an event.
+		u.setAsideCancelled(*p)
 	case p.spent:
 	case state == success:
 		delete(u.tries, p.Server)

@@ -112,6 +112,33 @@ func (u *unsent) dropIfCancelled(job string) {
 	}
 }
 
+// setAsideCancelled takes a cancelled job out of the list. It stays in memory, because a user can
+// resubmit it, and Orthanc then no longer says what it sends. The caller holds u.mu.
+func (u *unsent) setAsideCancelled(p parcel) {
+	u.remove(p.Job)
+	u.cancelled = append(slices.DeleteFunc(u.cancelled, func(old parcel) bool { return old.Job == p.Job }), p)
+	if len(u.cancelled) > maxParcels {
+		u.cancelled = slices.Delete(u.cancelled, 0, 1)
+	}
+}
+
+// restoreIfResubmitted lists a job again that was cancelled and no longer is.
+func (u *unsent) restoreIfResubmitted(job string) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	i := slices.IndexFunc(u.cancelled, func(p parcel) bool { return p.Job == job })
+	if i < 0 {
+		return
+	}
+	p := u.cancelled[i]
+	u.cancelled = slices.Delete(u.cancelled, i, i+1)
+	p.vanished = time.Time{}
+	u.list = append(u.list, p)
+	if p.spent { // The job skips what it had read, so even its success would prove nothing.
+		u.failed(&u.list[len(u.list)-1], p.Refused)
+	}
+}
+
 // forgetVanished drops the vanished jobs for which no event has arrived in time.
 func (u *unsent) forgetVanished() {
 	u.mu.Lock()
