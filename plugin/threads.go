@@ -15,16 +15,20 @@ const (
 
 	// threadSampleInterval is how long a count of the busy threads is reused.
 	threadSampleInterval = 50 * time.Millisecond
-	// threadShortageTime is how long a shortage must last before transfers stop waiting. A burst
-	// of short requests is over sooner, and must not cost a study.
-	threadShortageTime = 300 * time.Millisecond
-	// threadSampleGap is the longest time between two samples of the same shortage.
-	threadSampleGap = 2 * time.Second
+	// stalledAfter is how long a connection must be silent to count as a caller that is waiting.
+	// It exceeds the second after which Orthanc closes an idle keep-alive connection by default.
+	stalledAfter = 1200 * time.Millisecond
 )
 
+// connectionCount describes the connections to Orthanc's HTTP port.
+type connectionCount struct {
+	total   int
+	stalled int // of total; see stalledAfter
+}
+
 // waitLimits returns the limits that keep waiting transfers from taking all HTTP threads of an
-// Orthanc with this configuration. A fifth of the threads may wait for busy archives, and all
-// waiting ends when less than a fifth is free.
+// Orthanc with this configuration. A fifth of the threads may wait for busy archives, and another
+// fifth is to stay free.
 func waitLimits(orthancConfig []byte) proxy.WaitLimits {
 	settings := struct {
 		Threads int `json:"HttpThreadsCount"`
@@ -33,8 +37,9 @@ func waitLimits(orthancConfig []byte) proxy.WaitLimits {
 	_ = json.Unmarshal(orthancConfig, &settings) // Orthanc itself refuses to start with invalid values.
 	fifth := max(settings.Threads/5, 1)
 	monitor := &threadMonitor{
-		maxBusy:   settings.Threads - fifth,
-		countBusy: func() int { return countAcceptedConnections(settings.Port) },
+		threads: settings.Threads,
+		minFree: fifth,
+		count:   func() connectionCount { return countAcceptedConnections(settings.Port, stalledAfter) },
 	}
 	return proxy.WaitLimits{MaxWaiters: fifth, Overloaded: monitor.isOverloaded}
 }
@@ -46,27 +51,25 @@ func waitLimits(orthancConfig []byte) proxy.WaitLimits {
 // Orthanc's metrics do not help: orthanc_rest_api_active_requests leaves out the routes of
 // plugins, and orthanc_available_http_threads_count exists only since version 1.12.9.
 type threadMonitor struct {
-	maxBusy   int
-	countBusy func() int
+	threads int
+	minFree int
+	count   func() connectionCount
 
 	mu         sync.Mutex
 	sampledAt  time.Time
-	shortSince time.Time // zero if the last sample found enough free threads
+	overloaded bool
 }
 
-// isOverloaded reports whether more than maxBusy threads have been busy for threadShortageTime.
-// It takes the samples itself, so the monitor costs nothing while no transfer waits.
+// isOverloaded reports whether few threads are free, and callers that are waiting hold more threads
+// than that. If active clients use the threads instead, failing a transfer would free none.
+// The method takes the samples itself, so the monitor costs nothing while no transfer waits.
 func (m *threadMonitor) isOverloaded() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now := time.Now()
-	if gap := now.Sub(m.sampledAt); gap >= threadSampleInterval {
-		switch m.sampledAt = now; {
-		case m.countBusy() <= m.maxBusy:
-			m.shortSince = time.Time{}
-		case m.shortSince.IsZero(), gap > threadSampleGap:
-			m.shortSince = now
-		}
+	if now := time.Now(); now.Sub(m.sampledAt) >= threadSampleInterval {
+		connections := m.count()
+		free := max(m.threads-connections.total, 0)
+		m.sampledAt, m.overloaded = now, free < m.minFree && connections.stalled > free
 	}
-	return !m.shortSince.IsZero() && now.Sub(m.shortSince) >= threadShortageTime
+	return m.overloaded
 }

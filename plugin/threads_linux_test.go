@@ -1,8 +1,10 @@
 package main
 
 import (
+	"fmt"
 	"net"
 	"testing"
+	"time"
 )
 
 func TestCountAcceptedConnections_CountsThemUntilTheServerClosesThem(t *testing.T) {
@@ -13,9 +15,16 @@ func TestCountAcceptedConnections_CountsThemUntilTheServerClosesThem(t *testing.
 	defer listener.Close()
 	expect := func(when string, want int) {
 		t.Helper()
-		if got := countAcceptedConnections(listener.Addr().(*net.TCPAddr).Port); got != want {
-			t.Errorf("%s: counted %d connections, want %d", when, got, want)
+		port := listener.Addr().(*net.TCPAddr).Port
+		if got := countAcceptedConnections(port, time.Hour); got != (connectionCount{total: want}) {
+			t.Errorf("%s: counted %+v, want %d connections that are not stalled", when, got, want)
 		}
+		eventually(t, func() error {
+			if got := countAcceptedConnections(port, 20*time.Millisecond); got.stalled != want {
+				return fmt.Errorf("%s: counted %+v, want %d stalled connections", when, got, want)
+			}
+			return nil
+		})
 	}
 	expect("while only listening", 0)
 	client, err := new(net.Dialer).DialContext(t.Context(), "tcp", listener.Addr().String())

@@ -2,5 +2,7 @@
 
 package main
 
-// countAcceptedConnections returns 0: the plugin runs only on Linux.
-func countAcceptedConnections(int) int { return 0 }
+import "time"
+
+// countAcceptedConnections counts nothing: the plugin runs only on Linux.
+func countAcceptedConnections(int, time.Duration) connectionCount { return connectionCount{} }

@@ -19,30 +19,22 @@ func TestWaitLimits_AFifthOfTheThreadsMayWait(t *testing.T) {
 	}
 }
 
-func TestThreadMonitor_ReportsOnlyALastingShortage(t *testing.T) {
+func TestThreadMonitor_ReportsOnlyAShortageThatWaitingCallersCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var busy int
-		monitor := &threadMonitor{maxBusy: 40, countBusy: func() int { return busy }}
-		for i, step := range []struct {
-			after      time.Duration
-			busy       int
-			overloaded bool
-		}{
-			{0, 40, false},
-			{time.Second, 40, false},
-			{time.Second, 41, false}, // A burst begins.
-			{threadShortageTime / 2, 10, false},
-			{threadShortageTime / 2, 50, false}, // A shortage begins.
-			{threadShortageTime, 41, true},
-			{time.Second, 41, true},
-			{time.Hour, 41, false}, // Nothing is known about the time in between.
-			{threadShortageTime, 41, true},
-			{threadSampleInterval, 40, false},
+		var connections connectionCount
+		monitor := &threadMonitor{threads: 50, minFree: 10, count: func() connectionCount { return connections }}
+		for sample, want := range map[connectionCount]bool{
+			{total: 40, stalled: 40}: false,
+			{total: 41, stalled: 41}: true,
+			{total: 43, stalled: 1}:  false,
+			{total: 47, stalled: 5}:  true,
+			{total: 70, stalled: 0}:  false,
+			{total: 70, stalled: 1}:  true,
 		} {
-			time.Sleep(step.after)
-			busy = step.busy
-			if got := monitor.isOverloaded(); got != step.overloaded {
-				t.Errorf("step %d: overloaded is %v, want %v", i, got, step.overloaded)
+			connections = sample
+			time.Sleep(threadSampleInterval)
+			if got := monitor.isOverloaded(); got != want {
+				t.Errorf("%+v: overloaded is %v, want %v", sample, got, want)
 			}
 		}
 	})

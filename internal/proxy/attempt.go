@@ -18,7 +18,7 @@ type exchange struct {
 	body *tee          // nil for a request without a body
 	xfer *transfer
 
-	sent   int           // attempts
+	sent   int           // attempts since the last wait for a busy archive
 	secret []string      // sent so far, tokens and configured headers: to be cut out of what comes back
 	next   io.ReadCloser // body of the next attempt
 	conn   net.Conn      // of the attempt under way; nil before there is one

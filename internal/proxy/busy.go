@@ -41,8 +41,9 @@ const (
 //	healthy  There has been no refusal.
 //	busy     Refused transfers queue. A timer releases one at a time as a probe, and each
 //	         success releases two.
-//	outage   The refusals have continued for maxBusyWait. Every transfer gets one attempt,
-//	         until a success, or until outageMemory passes without a refusal.
+//	outage   The refusals have continued for maxBusyWait, or have overloaded the host. Every
+//	         transfer gets one attempt, until a success or until outageMemory passes without
+//	         a refusal.
 //
 // A new transfer does not queue before its first attempt, so one request that the archive keeps
 // refusing delays no other. The only exception is described at endangersUploads.
@@ -108,6 +109,15 @@ func (s *busyState) continuesRefusalsLocked(now time.Time) bool {
 	}
 }
 
+// beginOutage moves a busy archive to the outage state ahead of time.
+func (s *busyState) beginOutage() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.firstRefusal.IsZero() {
+		s.firstRefusal = earlier(s.firstRefusal, s.lastRefusal.Add(-maxBusyWait))
+	}
+}
+
 // recordSuccess notes that the archive has processed a request.
 func (s *busyState) recordSuccess() {
 	s.mu.Lock()
@@ -128,8 +138,8 @@ func (s *busyState) addRetrying(n int) {
 
 // endangersUploads reports whether sending an upload that cannot be repeated would probably lose
 // it, and returns the time at which the outage begins. That is the case if the archive reads
-// uploads before it refuses them. Such an upload is held back while another upload, which can be
-// repeated, finds out whether the archive has recovered.
+// uploads before it refuses them. Such an upload queues before its first attempt, and is used as
+// a probe only if no upload that can be repeated is waiting.
 func (s *busyState) endangersUploads() (outageAt time.Time, endangers bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,7 +147,7 @@ func (s *busyState) endangersUploads() (outageAt time.Time, endangers bool) {
 }
 
 func (s *busyState) endangersUploadsLocked() bool {
-	return s.refusesNew && !s.refusesUnread && s.retrying > 0 && time.Since(s.firstRefusal) < maxBusyWait
+	return s.refusesNew && !s.refusesUnread && time.Since(s.firstRefusal) < maxBusyWait
 }
 
 // enqueue adds a waiter. The caller must call dequeue when it stops waiting.
@@ -182,7 +192,7 @@ func (s *busyState) probe() {
 	if now.Before(s.probeAt) {
 		return // The timer was reset while this call waited for the lock.
 	}
-	if s.probes > 0 || !s.endangersUploadsLocked() {
+	if s.probes > 0 || s.retrying == 0 || !s.endangersUploadsLocked() {
 		n := min(max(s.probes, 1), len(s.queue))
 		s.releaseLocked(n)
 		s.probes += n

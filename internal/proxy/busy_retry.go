@@ -118,12 +118,24 @@ func earlier(a, b time.Time) time.Time {
 func (x *exchange) acquireWaitSlot(ctx context.Context) bool {
 	limiter := x.up.proxy.waits
 	if limiter.hostOverloaded() {
+		// If waiting resumed whenever a thread became free, Orthanc's backlog would never shrink.
+		x.retry.state.beginOutage()
 		return false
 	}
 	if x.retry.slot == nil {
-		x.retry.slot = limiter.acquire(ctx, x.xfer.operation == opStore)
+		x.retry.slot = limiter.acquire(ctx, x.waitPriority())
 	}
 	return x.retry.slot != nil && x.retry.slot.ctx.Err() == nil
+}
+
+func (x *exchange) waitPriority() waitPriority {
+	switch {
+	case x.xfer.operation != opStore:
+		return forQuery
+	case x.up.proxy.cfg.isOrthancs(x.req):
+		return forJobUpload
+	}
+	return forUpload
 }
 
 // wait sleeps for the time that the archive has requested, and then queues until it is released.

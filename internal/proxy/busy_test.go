@@ -444,3 +444,44 @@ func TestBusy_CallerWithAShortTimeoutGetsTheArchivesResponse(t *testing.T) {
 		r.query("/pacs/studies/666").expect(t, "query", http.StatusServiceUnavailable, 10*time.Second)
 	})
 }
+
+func TestBusy_OnlyProbesAreLostIfNoUploadCanBeRepeated(t *testing.T) {
+	archive := new(switchableArchive)
+	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+		archive.goDownFor(20 * time.Second)
+		lost := 0
+		for range 30 { // One of Orthanc's job workers sends the next study when the previous one has failed.
+			if r.upload("/pacs/studies", 2000).status != http.StatusOK {
+				lost++
+			}
+		}
+		if lost == 0 || lost > 7 {
+			t.Errorf("%d of 30 uploads were lost, want only the first one and the probes", lost)
+		}
+	}, func(c *Config, _ *TransportConfig) { c.ReplayBytes = 1000 })
+}
+
+func TestBusy_TransfersThatHaveWaitedUseTheCurrentToken(t *testing.T) {
+	archive := new(switchableArchive)
+	var replaced atomic.Bool
+	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+		if req.Method == http.MethodGet {
+			gate("token-2", 0, size)(w, req)
+			return
+		}
+		if token := req.Header.Get("Authorization"); replaced.Load() && token != "Bearer token-2" {
+			t.Errorf("an upload carried %q after its replacement", token)
+		}
+		archive.ServeHTTP(w, req)
+	}, 0, func(t *testing.T, r *rig) {
+		archive.goDownFor(20 * time.Second)
+		var all sync.WaitGroup
+		for _, size := range []int64{500, 2000} { // The second upload is held back.
+			all.Go(func() { r.upload("/pacs/studies", size).expect(t, "upload", http.StatusOK, time.Minute) })
+			time.Sleep(time.Second)
+		}
+		r.query("/pacs/studies").expect(t, "query that replaces the token", http.StatusOK, instantly)
+		replaced.Store(true)
+		all.Wait()
+	}, func(c *Config, _ *TransportConfig) { c.ReplayBytes = 1000 })
+}

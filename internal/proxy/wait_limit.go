@@ -12,7 +12,7 @@ import (
 // Orthanc's threads, or one of a sidecar's connections. The zero value sets no limit.
 type WaitLimits struct {
 	// MaxWaiters is how many transfers may wait for busy archives at once, for all archives
-	// together.
+	// together. Uploads of Orthanc's jobs count, but are never turned away; see forJobUpload.
 	MaxWaiters int
 	// Overloaded, if not nil, reports whether the host is running out of threads. Transfers then
 	// stop waiting. Each waiting transfer calls it several times a second.
@@ -30,17 +30,30 @@ type waitLimiter struct {
 	loggedAt time.Time
 }
 
+// waitPriority decides which transfers may wait if there are more than MaxWaiters.
+type waitPriority int
+
+const (
+	// forQuery gets only a free slot.
+	forQuery waitPriority = iota
+	// forUpload takes the slot of the oldest query if necessary, because a failed upload costs more.
+	forUpload
+	// forJobUpload does so too, and may exceed the limit. It holds a job worker instead of an HTTP
+	// thread, and ConcurrentJobs bounds those. If it failed at once, its worker would run through
+	// Orthanc's whole queue of jobs and fail them all.
+	forJobUpload
+)
+
 // waitSlot is the permission of one transfer to wait. Its context ends when the slot is revoked.
 type waitSlot struct {
-	ctx    context.Context
-	revoke context.CancelFunc
-	upload bool
+	ctx      context.Context
+	revoke   context.CancelFunc
+	priority waitPriority
 }
 
-// acquire returns a slot, or nil if all are taken. An upload takes the slot of the oldest query
-// if necessary, because a failed upload costs more than a failed query.
-func (l *waitLimiter) acquire(ctx context.Context, upload bool) *waitSlot {
-	slot := &waitSlot{upload: upload}
+// acquire returns a slot, or nil if there is none for this priority.
+func (l *waitLimiter) acquire(ctx context.Context, priority waitPriority) *waitSlot {
+	slot := &waitSlot{priority: priority}
 	slot.ctx, slot.revoke = context.WithCancel(ctx)
 	if !l.admit(slot) {
 		slot.revoke()
@@ -54,13 +67,15 @@ func (l *waitLimiter) admit(slot *waitSlot) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.MaxWaiters > 0 && l.uploads+len(l.queries) >= l.MaxWaiters {
-		if !slot.upload || len(l.queries) == 0 {
+		switch {
+		case slot.priority != forQuery && len(l.queries) > 0:
+			l.queries[0].revoke()
+			l.queries = slices.Delete(l.queries, 0, 1)
+		case slot.priority != forJobUpload:
 			return false
 		}
-		l.queries[0].revoke()
-		l.queries = slices.Delete(l.queries, 0, 1)
 	}
-	if slot.upload {
+	if slot.priority != forQuery {
 		l.uploads++
 	} else {
 		l.queries = append(l.queries, slot)
@@ -73,7 +88,7 @@ func (l *waitLimiter) release(slot *waitSlot) {
 	slot.revoke()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if slot.upload {
+	if slot.priority != forQuery {
 		l.uploads--
 	} else if i := slices.Index(l.queries, slot); i >= 0 {
 		l.queries = slices.Delete(l.queries, i, i+1)

@@ -42,6 +42,20 @@ func TestWaitLimit_CoversAllArchivesAndPrefersUploads(t *testing.T) {
 			r.query("/other/studies")
 		}
 		want(t, "warnings", strings.Count(r.log.String(), "too many transfers are waiting"), 1)
+	}, withWaitLimits(WaitLimits{MaxWaiters: 2}), asSidecar())
+}
+
+func TestWaitLimit_NeverTurnsAwayTheUploadOfAJob(t *testing.T) {
+	archive := new(switchableArchive)
+	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+		archive.goDownFor(20 * time.Second)
+		var all sync.WaitGroup
+		for range 5 {
+			all.Go(func() { r.upload("/pacs/studies", 1000).expect(t, "upload", http.StatusOK, 26*time.Second) })
+		}
+		time.Sleep(time.Second)
+		r.query("/pacs/studies").expect(t, "query", http.StatusServiceUnavailable, instantly)
+		all.Wait()
 	}, withWaitLimits(WaitLimits{MaxWaiters: 2}))
 }
 
@@ -54,7 +68,11 @@ func TestOverload_EndsTheWaitForABusyArchive(t *testing.T) {
 		r.upload("/pacs/studies", 1000).expect(t, "upload that was waiting", http.StatusServiceUnavailable, 5*time.Second+instantly)
 		r.upload("/pacs/studies", 1000).expect(t, "upload during the overload", http.StatusServiceUnavailable, instantly)
 		overloaded.Store(false)
-		r.upload("/pacs/studies", 1000).expect(t, "upload after the overload", http.StatusOK, 25*time.Second)
+		r.upload("/pacs/studies", 1000).expect(t, "upload while the backlog drains", http.StatusServiceUnavailable, instantly)
+		time.Sleep(20 * time.Second)
+		r.upload("/pacs/studies", 1000).expect(t, "upload after the recovery", http.StatusOK, instantly)
+		archive.goDownFor(20 * time.Second)
+		r.upload("/pacs/studies", 1000).expect(t, "upload during the next refusals", http.StatusOK, 26*time.Second)
 	}, withWaitLimits(WaitLimits{Overloaded: overloaded.Load}))
 }
 
