@@ -43,7 +43,7 @@ var faults = []fault{
 		o.Mode, o.MasterName = redis.ModeSentinel, "other"
 	}},
 	{name: "no cluster", reason: "nocluster", opts: func(o *redis.Options) { o.Mode = redis.ModeCluster }},
-	{name: "cluster without slots", reason: "clusterdown", start: []string{"cluster-enabled yes", "cluster-port 0"}},
+	{name: "cluster without slots", reason: "clusterdown", start: []string{"cluster-enabled yes"}},
 	{name: "renamed command", reason: "denied", start: []string{"rename-command GETRANGE HIDDEN", "rename-command EVALSHA HIDDEN2", "rename-command EVAL HIDDEN3"}},
 	{
 		name: "hung", reason: "timeout", opts: hasty,

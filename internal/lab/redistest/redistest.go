@@ -67,6 +67,10 @@ func Prepare(t testing.TB, directives ...string) *Server {
 	_, port, _ := net.SplitHostPort(s.Addr)
 	s.args = []string{"--port", port, "--bind", "127.0.0.1", "--unixsocket", s.Socket, "--dir", dir, "--save", "", "--daemonize", "no"}
 	s.args = append(s.args, arguments(directives)...)
+	if s.Directive("cluster-enabled") == "yes" && s.Directive("cluster-port") == "" {
+		// The default is the port plus 10000, which another test or an outgoing connection may have.
+		s.args = append(s.args, "--cluster-port", FreePort(t))
+	}
 	s.password = s.Directive("requirepass")
 	t.Cleanup(func() {
 		s.Kill()
