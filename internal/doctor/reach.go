@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -210,8 +209,7 @@ func (t *traced) hooks() *httptrace.ClientTrace {
 			if err == nil {
 				t.mu.Lock()
 				defer t.mu.Unlock()
-				// The choice of a route may connect to the same address as the request.
-				t.connected = slices.Compact(append(t.connected, addr))
+				t.connected = append(t.connected, addr)
 			}
 		},
 	}
