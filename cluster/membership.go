@@ -129,6 +129,8 @@ func (w *witness) NotifyUpdate(node *memberlist.Node) {
 	if w.over.Load() {
 		return
 	}
+	w.news.reconciling.Lock()
+	defer w.news.reconciling.Unlock()
 	if m, err := member(node); err == nil {
 		w.doubt(m.ID, m.same)
 	}
@@ -141,6 +143,8 @@ func (w *witness) NotifyLeave(node *memberlist.Node) {
 		return
 	}
 	w.past.add(nodeAddr(node))
+	w.news.reconciling.Lock()
+	defer w.news.reconciling.Unlock()
 	w.doubt(node.Name, func(Member) bool { return false })
 	w.news.change(func() { delete(w.news.told, node.Name) })
 }
@@ -175,9 +179,9 @@ const (
 // right.
 func (c *Cluster) ask(m Member, known *Member, after time.Duration) {
 	c.news.mu.Lock()
-	_, asked := c.news.own[m.ID]
+	own, asked := c.news.own[m.ID]
 	begin := !asked && len(c.news.own) < maxMembers
-	if begin {
+	if begin || asked && own == nil {
 		c.news.own[m.ID] = known
 	}
 	c.news.mu.Unlock()
