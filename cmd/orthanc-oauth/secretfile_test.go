@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -23,11 +22,8 @@ func TestServe_EndsWhateverHasBecomeOfASecretFile(t *testing.T) {
 	t.Parallel()
 	become := map[string]func(t *testing.T, path string){
 		"a pipe": func(t *testing.T, path string) { must(t, syscall.Mkfifo(path, 0o600)) },
-		"a socket": func(t *testing.T, path string) {
-			l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
-			must(t, err)
-			t.Cleanup(func() { l.Close() })
-		},
+		// Listening would limit the path to 108 bytes, which a long TMPDIR exceeds.
+		"a socket":      func(t *testing.T, path string) { must(t, syscall.Mknod(path, syscall.S_IFSOCK|0o600, 0)) },
 		"a folder":      func(t *testing.T, path string) { must(t, os.Mkdir(path, 0o700)) },
 		"a device":      func(t *testing.T, path string) { must(t, os.Symlink("/dev/zero", path)) },
 		"64 KiB and 1":  func(t *testing.T, path string) { must(t, os.WriteFile(path, make([]byte, 64<<10+1), 0o600)) },
