@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"orthanc-oauth/internal/needs"
 	"orthanc-oauth/internal/setup"
 )
 
@@ -26,6 +27,7 @@ func block(t *testing.T, text, language string) string {
 // that they make are their owner's alone, and check says nothing.
 func TestReadme_SidecarCommandsWork(t *testing.T) {
 	t.Parallel()
+	needs.Command(t, "openssl")
 	raw, err := os.ReadFile("../../docs/install.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(raw), "\n## Sidecar\n")
