@@ -60,54 +60,44 @@ linters:
     # The import rules of docs/architecture.md. depguard sees only direct imports, so a package that
     # another one may import has rules at least as strict: then they hold for indirect imports too.
     # Every rule that matches a file applies. Between allow and deny the longer prefix wins, and a
-    # final $ makes an entry exact. depguard cannot see import "C"; internal/lab/arrows checks that.
+    # final $ makes an entry exact. depguard cannot see import "C"; internal/testkit/archtest checks that.
     depguard:
       rules:
-        leaves-import-only-the-standard-library:
+        utilities:
           files:
-            - "${base-path}/internal/garbage/*.go"
-            - "${base-path}/internal/keypair/*.go"
-            - "${base-path}/internal/life/*.go"
-            - "${base-path}/internal/neterr/*.go"
-            - "${base-path}/internal/netname/*.go"
-            - "${base-path}/internal/requestid/*.go"
-            - "${base-path}/internal/secret/*.go"
-            - "${base-path}/internal/shown/*.go"
-            - "${base-path}/internal/tally/*.go"
+            - "${base-path}/internal/secret/**"
+            - "${base-path}/internal/util/**"
+            - "${base-path}/tokens/internal/usage/**"
             - "!$test"
           list-mode: strict
-          allow: [$gostd]
-        only-leaves-from-internal:
+          allow: [$gostd, golang.org/x/sys, orthanc-oauth/internal/secret, orthanc-oauth/internal/util]
+        networking:
+          files:
+            - "${base-path}/internal/netx/**"
+            - "!$test"
+          list-mode: lax
+          allow: [orthanc-oauth/internal/netx, orthanc-oauth/internal/secret, orthanc-oauth/internal/util]
+          deny:
+            - {pkg: orthanc-oauth/, desc: "imports run from app to netx to util"}
+            - {pkg: golang.org/x/oauth2, desc: "this package never sees a token"}
+        public-packages:
           files:
             - "${base-path}/backend/**"
             - "${base-path}/cluster/**"
             - "${base-path}/tokens/**"
-            - "${base-path}/internal/deadpath/**"
-            - "${base-path}/internal/httpauth/**"
-            - "${base-path}/internal/httpserver/**"
-            - "${base-path}/internal/regular/**"
             - "!$test"
           list-mode: lax
           allow:
-            - orthanc-oauth/internal/garbage$
-            - orthanc-oauth/internal/keypair$
-            - orthanc-oauth/internal/life$
-            - orthanc-oauth/internal/neterr$
-            - orthanc-oauth/internal/netname$
-            - orthanc-oauth/internal/requestid$
+            - orthanc-oauth/internal/netx/dnscache$
+            - orthanc-oauth/internal/netx/netutil$
             - orthanc-oauth/internal/secret$
-            - orthanc-oauth/internal/shown$
-            - orthanc-oauth/internal/tally$
+            - orthanc-oauth/internal/util
           deny:
-            - {pkg: orthanc-oauth/internal/, desc: "this package may import only the leaves of internal"}
+            - {pkg: orthanc-oauth/internal/, desc: "public packages never import the application, its HTTP server or test support"}
         below-backends:
           files:
             - "${base-path}/cluster/**"
             - "${base-path}/tokens/provider/**"
-            - "${base-path}/internal/deadpath/**"
-            - "${base-path}/internal/httpauth/**"
-            - "${base-path}/internal/httpserver/**"
-            - "${base-path}/internal/regular/**"
             - "!$test"
           list-mode: lax
           deny:
@@ -117,10 +107,10 @@ linters:
             - "$all"
             - "!${base-path}/backend/gossip/**"
             - "!${base-path}/cluster/**"
-            - "!${base-path}/internal/node/**"
+            - "!${base-path}/internal/app/node/**"
             - "!${base-path}/cmd/**"
             - "!${base-path}/plugin/**"
-            - "!${base-path}/internal/lab/**"
+            - "!${base-path}/internal/testkit/**"
             - "!${base-path}/chaos/**"
             - "!$test"
           list-mode: lax
@@ -131,10 +121,10 @@ linters:
           files:
             - "$all"
             - "!${base-path}/backend/redis/**"
-            - "!${base-path}/internal/node/**"
+            - "!${base-path}/internal/app/node/**"
             - "!${base-path}/cmd/**"
             - "!${base-path}/plugin/**"
-            - "!${base-path}/internal/lab/**"
+            - "!${base-path}/internal/testkit/**"
             - "!${base-path}/chaos/**"
             - "!$test"
           list-mode: lax
@@ -144,10 +134,6 @@ linters:
           files:
             - "${base-path}/backend/**"
             - "${base-path}/cluster/**"
-            - "${base-path}/internal/deadpath/**"
-            - "${base-path}/internal/httpauth/**"
-            - "${base-path}/internal/httpserver/**"
-            - "${base-path}/internal/regular/**"
             - "!$test"
           list-mode: lax
           deny:
@@ -168,70 +154,62 @@ linters:
             - "!$test"
           list-mode: lax
           deny:
-            - {pkg: orthanc-oauth/tokens, desc: "internal/config imports this package, so it imports only leaves"}
+            - {pkg: orthanc-oauth/tokens, desc: "internal/app/config imports this package, so it imports only utilities"}
         config:
           files:
-            - "${base-path}/internal/config/**"
-            - "${base-path}/internal/lab/idptest/**"
+            - "${base-path}/internal/app/config/**"
+            - "${base-path}/internal/testkit/idptest/**"
             - "!$test"
           list-mode: lax
           allow:
-            - orthanc-oauth/internal/config
-            - orthanc-oauth/internal/garbage$
-            - orthanc-oauth/internal/keypair$
-            - orthanc-oauth/internal/lab/idptest
-            - orthanc-oauth/internal/life$
-            - orthanc-oauth/internal/neterr$
-            - orthanc-oauth/internal/netname$
-            - orthanc-oauth/internal/regular$
-            - orthanc-oauth/internal/requestid$
+            - orthanc-oauth/internal/app/config
+            - orthanc-oauth/internal/netx/netutil$
             - orthanc-oauth/internal/secret$
-            - orthanc-oauth/internal/shown$
-            - orthanc-oauth/internal/tally$
+            - orthanc-oauth/internal/testkit/idptest
+            - orthanc-oauth/internal/util
             - orthanc-oauth/tokens/provider/assertion$
           deny:
-            - {pkg: orthanc-oauth/, desc: "the configuration and the test provider import only leaves and the packages that read keys"}
+            - {pkg: orthanc-oauth/, desc: "the configuration and the test provider import only utilities and the packages that read keys"}
         gossip-backend-users:
           files:
             - "$all"
-            - "!${base-path}/internal/node/**"
+            - "!${base-path}/internal/app/node/**"
             - "!${base-path}/backend/gossip/**"
             - "!$test"
           list-mode: lax
           deny:
-            - {pkg: orthanc-oauth/backend/gossip, desc: "only internal/node chooses a backend"}
+            - {pkg: orthanc-oauth/backend/gossip, desc: "only internal/app/node chooses a backend"}
         redis-backend-users:
           files:
             - "$all"
-            - "!${base-path}/internal/node/**"
+            - "!${base-path}/internal/app/node/**"
             - "!${base-path}/backend/redis/**"
             - "!$test"
           list-mode: lax
           deny:
-            - {pkg: orthanc-oauth/backend/redis, desc: "only internal/node chooses a backend"}
+            - {pkg: orthanc-oauth/backend/redis, desc: "only internal/app/node chooses a backend"}
         admin-users:
           files:
             - "${base-path}/internal/**"
-            - "!${base-path}/internal/admin/**"
-            - "!${base-path}/internal/node/**"
-            - "!${base-path}/internal/lab/**"
+            - "!${base-path}/internal/app/admin/**"
+            - "!${base-path}/internal/app/node/**"
+            - "!${base-path}/internal/testkit/**"
             - "!$test"
           list-mode: lax
           deny:
-            - {pkg: orthanc-oauth/internal/admin, desc: "the data path must not depend on the admin routes"}
+            - {pkg: orthanc-oauth/internal/app/admin, desc: "the data path must not depend on the admin routes"}
         node-users:
           files:
             - "$all"
             - "!${base-path}/plugin/**"
             - "!${base-path}/cmd/**"
             - "!${base-path}/chaos/**"
-            - "!${base-path}/internal/node/**"
-            - "!${base-path}/internal/lab/fleet/**"
-            - "!${base-path}/internal/lab/demo/**"
+            - "!${base-path}/internal/app/node/**"
+            - "!${base-path}/internal/testkit/proctest/**"
             - "!$test"
           list-mode: lax
           deny:
-            - {pkg: orthanc-oauth/internal/node, desc: "only programs and their test support run a node"}
+            - {pkg: orthanc-oauth/internal/app/node, desc: "only programs and their test support run a node"}
         programs:
           files:
             - "$all"
@@ -247,7 +225,7 @@ linters:
         product:
           files:
             - "$all"
-            - "!${base-path}/internal/lab/**"
+            - "!${base-path}/internal/testkit/**"
             - "!${base-path}/cmd/orthanc-oauth-lab/**"
             - "!${base-path}/chaos/**"
             - "!$test"
@@ -255,7 +233,7 @@ linters:
           deny:
             - {pkg: orthanc-oauth/chaos, desc: "test support stays out of the product"}
             - {pkg: orthanc-oauth/cmd/orthanc-oauth-lab, desc: "test support stays out of the product"}
-            - {pkg: orthanc-oauth/internal/lab, desc: "test support stays out of the product"}
+            - {pkg: orthanc-oauth/internal/testkit, desc: "test support stays out of the product"}
         conformance-suite:
           files:
             - "$all"
@@ -269,18 +247,18 @@ linters:
             - "$all"
             - "!${base-path}/chaos/**"
             - "!${base-path}/backend/backendtest/**"
-            - "!${base-path}/internal/needs/**"
-            - "!${base-path}/internal/lab/handbook/**"
-            - "!${base-path}/internal/lab/promise/**"
-            - "!${base-path}/internal/lab/redistest/**"
+            - "!${base-path}/internal/testkit/testenv/**"
+            - "!${base-path}/internal/testkit/doctest/**"
+            - "!${base-path}/internal/testkit/compattest/**"
+            - "!${base-path}/internal/testkit/redistest/**"
             - "!$test"
           list-mode: lax
           deny:
             - {pkg: orthanc-oauth/chaos, desc: "no program links the testing package"}
-            - {pkg: orthanc-oauth/internal/lab/handbook, desc: "no program links the testing package"}
-            - {pkg: orthanc-oauth/internal/lab/promise, desc: "no program links the testing package"}
-            - {pkg: orthanc-oauth/internal/lab/redistest, desc: "no program links the testing package"}
-            - {pkg: orthanc-oauth/internal/needs, desc: "no program links the testing package"}
+            - {pkg: orthanc-oauth/internal/testkit/doctest, desc: "no program links the testing package"}
+            - {pkg: orthanc-oauth/internal/testkit/compattest, desc: "no program links the testing package"}
+            - {pkg: orthanc-oauth/internal/testkit/redistest, desc: "no program links the testing package"}
+            - {pkg: orthanc-oauth/internal/testkit/testenv, desc: "no program links the testing package"}
             - {pkg: testing, desc: "no program links the testing package"}
         command-line:
           files:

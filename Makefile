@@ -18,10 +18,10 @@ BINARY  := $(BUILD)/orthanc-oauth
 LAB     := $(BUILD)/orthanc-oauth-lab
 VERSION := $(shell cat VERSION)
 COMMIT  := $(shell git describe --always --dirty --abbrev=40 --exclude '*' 2>/dev/null)
-LDFLAGS := -s -w -X orthanc-oauth/internal/node.Version=$(VERSION) -X main.revision=$(COMMIT)
+LDFLAGS := -s -w -X orthanc-oauth/internal/app/node.Version=$(VERSION) -X main.revision=$(COMMIT)
 
 # The released commit from which containers and packages are upgraded.
-# internal/lab/promise/released.txt lists all of them.
+# internal/testkit/compattest/released.txt lists all of them.
 BEFORE := 1078049
 
 # Tests, tools and programs are compiled alike, so that they share one set of compiled packages.

@@ -8,21 +8,21 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/requestid"
+	"orthanc-oauth/internal/util/requestid"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // Flights runs at most one flight per key. A flight lives on the Flights' own
 // context, so a caller who gives up takes nobody else down with it.
 type Flights struct {
 	group singleflight.Group
-	life  *life.Group
+	life  *taskgroup.Group
 	limit time.Duration
 }
 
 // NewFlights returns an empty set of flights; Close ends it.
 func NewFlights() *Flights {
-	return &Flights{life: life.New(nil), limit: flightLife} // logs nothing: a panic is the waiters' error
+	return &Flights{life: taskgroup.New(nil), limit: flightLife} // logs nothing: a panic is the waiters' error
 }
 
 // Short ends each flight after FlightBudget: those that ask others, and are to ask again with
@@ -58,7 +58,7 @@ func (f *Flights) fly(ctx context.Context, run func(context.Context) (Entry, err
 	// singleflight would re-panic in a goroutine of its own, beyond any recover.
 	defer func() {
 		if v := recover(); v != nil {
-			err = fmt.Errorf("panic in flight: %s", life.Panic(v))
+			err = fmt.Errorf("panic in flight: %s", taskgroup.Panic(v))
 		}
 	}()
 	ctx, cancel := context.WithTimeout(ctx, f.limit)

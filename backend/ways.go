@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // Reach says how far a refusal reaches: whether it binds the whole fleet, or only the
@@ -45,7 +45,7 @@ const probeEvery = 30 * time.Second
 // leads nor acquires for such a key until a probe in the background gets through. Its
 // methods are safe for concurrent use.
 type Ways struct {
-	life *life.Group
+	life *taskgroup.Group
 	back func(key string) // the way is back
 
 	mu   sync.Mutex
@@ -54,7 +54,7 @@ type Ways struct {
 
 // NewWays returns Ways with nothing lost. Back is called with a key whose provider can be
 // reached again.
-func NewWays(l *life.Group, back func(key string)) *Ways {
+func NewWays(l *taskgroup.Group, back func(key string)) *Ways {
 	return &Ways{life: l, back: back, lost: make(map[string]*Refusal)}
 }
 
@@ -86,7 +86,7 @@ func (w *Ways) Ended(key string, err error) {
 // slow is looked for at once: its connection is on the way.
 func (w *Ways) probe(ctx context.Context, key string, lost *Refusal, works func(context.Context) error) {
 	for pause := MinBackoff; ; pause = min(2*pause, probeEvery) {
-		if !lost.Opening && !life.Sleep(ctx, pause) || w.Lost(key) != lost {
+		if !lost.Opening && !taskgroup.Sleep(ctx, pause) || w.Lost(key) != lost {
 			return
 		}
 		why := works(ctx)

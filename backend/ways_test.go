@@ -8,13 +8,13 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // Whoever waits for the provider to come back reads here when that will be noticed.
 func TestWays_SayWhenALostWayIsTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		group := life.New(slog.New(slog.DiscardHandler))
+		group := taskgroup.New(slog.New(slog.DiscardHandler))
 		w := NewWays(group, func(string) {})
 		refused := errors.New("connection refused")
 		w.Ended("key", &Refusal{Code: "NET-002", Reach: NoWay, Err: refused, Probe: func(context.Context) error { return refused }})

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // told is a folder of configuration files beside Orthanc's own settings.
@@ -233,10 +233,10 @@ func TestAgree_CheckAndOrthanc(t *testing.T) {
 }
 
 // lay writes a folder with what keeps an Orthanc on loopback beside it.
-func (c told) lay(t *testing.T, f *fleet.Fleet, tools fleet.Tools) (dir string, port int) {
+func (c told) lay(t *testing.T, f *proctest.Fleet, tools proctest.Tools) (dir string, port int) {
 	t.Helper()
 	dir = t.TempDir()
-	port, err := ports.Take()
+	port, err := freeport.Take()
 	must(t, err)
 	settings := fmt.Sprintf(`{"HttpPort": %d, "DicomServerEnabled": false, "RemoteAccessAllowed": false, "AuthenticationEnabled": false,
 		"StorageDirectory": %q, "IndexDirectory": %[2]q, "Plugins": [%q, %q]}`, port, t.TempDir(), tools.DicomWeb, os.Getenv(pluginVar))
@@ -253,15 +253,15 @@ func (c told) lay(t *testing.T, f *fleet.Fleet, tools fleet.Tools) (dir string, 
 }
 
 // starts reports whether an Orthanc serves with a folder of files, or ends.
-func starts(t *testing.T, f *fleet.Fleet, tools fleet.Tools, name, dir string, port int, env []string) (bool, string) {
+func starts(t *testing.T, f *proctest.Fleet, tools proctest.Tools, name, dir string, port int, env []string) (bool, string) {
 	t.Helper()
-	p, err := f.Start(fleet.Spec{Name: name, Path: tools.Orthanc, Args: []string{dir}, Env: env})
+	p, err := f.Start(proctest.Spec{Name: name, Path: tools.Orthanc, Args: []string{dir}, Env: env})
 	must(t, err)
 	defer p.Kill()
 	ended := errors.New("it has ended")
-	err = fleet.Eventually(t.Context(), patience, func(ctx context.Context) error {
+	err = proctest.Eventually(t.Context(), patience, func(ctx context.Context) error {
 		if !p.Running() {
-			return fleet.Final(ended)
+			return proctest.Final(ended)
 		}
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/system", port), nil)
 		if err != nil {
@@ -300,7 +300,7 @@ func unchanged(ctx context.Context, port int) error {
 		return err
 	case bytes.Contains(said, []byte("the plugin is idle")):
 	case resp.StatusCode != http.StatusOK, !bytes.Contains(said, []byte("no server has changed")):
-		return fleet.Final(fmt.Errorf("reload: %s: %s", resp.Status, said))
+		return proctest.Final(fmt.Errorf("reload: %s: %s", resp.Status, said))
 	}
 	return nil
 }

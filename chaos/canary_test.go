@@ -16,8 +16,8 @@ import (
 	"testing"
 
 	"orthanc-oauth/chaos/canary"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // canaries and sinks are those of package canary, with assertions.
@@ -105,7 +105,7 @@ var orthancRoutes = []struct{ method, path string }{
 }
 
 // askAll adds the answers of routes to the sinks.
-func (s sinks) askAll(t *testing.T, when, node string, admin fleet.Client, more ...struct{ method, path string }) {
+func (s sinks) askAll(t *testing.T, when, node string, admin proctest.Client, more ...struct{ method, path string }) {
 	t.Helper()
 	for _, r := range append(slices.Clone(routes), more...) {
 		a, err := ask(t.Context(), admin, r.method, r.path)
@@ -116,7 +116,7 @@ func (s sinks) askAll(t *testing.T, when, node string, admin fleet.Client, more 
 }
 
 // addLogs adds what processes have written.
-func (s sinks) addLogs(processes []*fleet.Process) {
+func (s sinks) addLogs(processes []*proctest.Process) {
 	for _, p := range processes {
 		s["log of "+p.Name] = []byte(p.Log(8 << 20))
 	}
@@ -176,7 +176,7 @@ func TestCanaries_OrthancsThatGossip(t *testing.T) {
 	w.env = append(w.env, env)
 	bound := []int{w.port(t), w.port(t)}
 	wires := []int{w.port(t), w.port(t)}
-	nodes := make([]*fleet.Orthanc, len(bound))
+	nodes := make([]*proctest.Orthanc, len(bound))
 	relays := make([]*relay, len(bound))
 	for i, name := range []string{"a", "b"} {
 		relays[i] = newRelay(t, wires[i], bound[i])
@@ -258,7 +258,7 @@ func TestCanaries_SidecarsOnRedis(t *testing.T) {
 		"Redis":    map[string]any{"Host": redis.Host, "Port": redis.Port, "PasswordFile": w.write(t, "redis-password", password)},
 		"LogLevel": "debug", "EncryptionKeyFile": w.write(t, "encryption.key", w.key),
 	})
-	nodes := []*fleet.Sidecar{w.sidecar(t, "a", section, env), w.sidecar(t, "b", section, env)}
+	nodes := []*proctest.Sidecar{w.sidecar(t, "a", section, env), w.sidecar(t, "b", section, env)}
 	all := sinks{}
 	for _, n := range nodes {
 		must(t, n.Stow(t.Context(), archive, study(1, 2)))

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // What says whether there is anything to do, right and wrong. check and Orthanc
@@ -33,10 +33,10 @@ func TestIdle_CheckAndOrthancAgree(t *testing.T) {
 		{"two-cases", map[string]any{"DicomWeb": map[string]any{"OAuth": on, "Oauth": on}}, `found both "DicomWeb.OAuth" and "DicomWeb.Oauth"`, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			o, err := f.Orthanc(t.Context(), fleet.OrthancConfig{
+			o, err := f.Orthanc(t.Context(), proctest.OrthancConfig{
 				Tools: tools, Name: c.name, Plugins: []string{tools.DicomWeb, os.Getenv(pluginVar)}, Settings: c.settings,
 			})
-			if _, ended := errors.AsType[*fleet.EndedError](err); ended != c.refused || err != nil && !ended {
+			if _, ended := errors.AsType[*proctest.EndedError](err); ended != c.refused || err != nil && !ended {
 				t.Fatalf("refused %v, want %v: %v", ended, c.refused, err)
 			}
 			said, code := command(t, "check", filepath.Join(f.Dir(), c.name+".json"))

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // mistake is a wrong configuration, and the one line that says so.
@@ -256,7 +256,7 @@ func TestInput_OrthancDoesNotStartHalfConfigured(t *testing.T) {
 			section := w.section("memory")
 			m.change(t, w, section)
 			o, err := w.launch(t, tools, "bad-"+strings.ReplaceAll(m.name, " ", "-"), section, nil)
-			if _, ended := errors.AsType[*fleet.EndedError](err); !ended {
+			if _, ended := errors.AsType[*proctest.EndedError](err); !ended {
 				t.Fatalf("Orthanc has started: %v", err)
 			}
 			if o.ExitCode() <= 0 {

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // unloadable has Orthanc load the library as it is for another processor, and as it is
 // for a system newer than any.
-func unloadable(t *testing.T, w *world, tools fleet.Tools) string {
+func unloadable(t *testing.T, w *world, tools proctest.Tools) string {
 	library, err := os.ReadFile(os.Getenv(pluginVar))
 	must(t, err)
 	other := bytes.Clone(library)
@@ -46,7 +46,7 @@ func elfHash(name string) (h uint32) {
 }
 
 // loads returns the log of an Orthanc that cannot load a library.
-func (w *world) loads(t *testing.T, tools fleet.Tools, name string, library []byte) string {
+func (w *world) loads(t *testing.T, tools proctest.Tools, name string, library []byte) string {
 	t.Helper()
 	o, err := w.launch(t, tools, name, w.section("memory"), map[string]any{"Plugins": []string{copied(t, library)}})
 	if err == nil {
@@ -64,7 +64,7 @@ func copied(t *testing.T, library []byte) string {
 }
 
 // twoCopies has the library come by a package, beside one that was copied by hand.
-func twoCopies(t *testing.T, w *world, tools fleet.Tools) string {
+func twoCopies(t *testing.T, w *world, tools proctest.Tools) string {
 	packaged := os.Getenv(pluginVar)
 	library, err := os.ReadFile(packaged)
 	must(t, err)

@@ -12,7 +12,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // The variables that name what is tested.
@@ -71,9 +71,9 @@ func build(variable, path, cgo string, args ...string) error {
 }
 
 // needOrthanc returns what real Orthancs need, or skips.
-func needOrthanc(t *testing.T) fleet.Tools {
+func needOrthanc(t *testing.T) proctest.Tools {
 	t.Helper()
-	tools := fleet.Find()
+	tools := proctest.Find()
 	missing := tools.Missing(false)
 	if os.Getenv(pluginVar) == "" {
 		missing = append(missing, "orthanc-dev", "gcc")
@@ -83,9 +83,9 @@ func needOrthanc(t *testing.T) fleet.Tools {
 }
 
 // needRedis returns what a real Redis needs, or skips.
-func needRedis(t *testing.T) fleet.Tools {
+func needRedis(t *testing.T) proctest.Tools {
 	t.Helper()
-	tools := fleet.Find()
+	tools := proctest.Find()
 	if tools.Redis == "" {
 		need(t, []string{"redis-server"})
 	}

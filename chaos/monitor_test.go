@@ -10,12 +10,12 @@ import (
 	"sync"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // monitor sees every command that a Redis carries out.
 type monitor struct {
-	redis    *fleet.Redis
+	redis    *proctest.Redis
 	password string
 
 	mu  sync.Mutex
@@ -23,7 +23,7 @@ type monitor struct {
 }
 
 // newMonitor watches until the test ends. Redis itself hides passwords in AUTH.
-func newMonitor(t *testing.T, redis *fleet.Redis, password string) *monitor {
+func newMonitor(t *testing.T, redis *proctest.Redis, password string) *monitor {
 	t.Helper()
 	m := &monitor{redis: redis, password: password}
 	conn, in := m.dial(t)

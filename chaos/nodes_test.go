@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // user is who may use the data path of sidecars. The hash has a low cost, because each of about a
@@ -33,10 +33,10 @@ var user = sync.OnceValue(func() (u struct{ name, password, line string }) {
 })
 
 // sidecar starts orthanc-oauth serve and waits until it is live.
-func (w *world) sidecar(t *testing.T, name string, section map[string]any, env ...string) *fleet.Sidecar {
+func (w *world) sidecar(t *testing.T, name string, section map[string]any, env ...string) *proctest.Sidecar {
 	t.Helper()
 	u := user()
-	s, err := w.fleet.Sidecar(t.Context(), fleet.SidecarConfig{
+	s, err := w.fleet.Sidecar(t.Context(), proctest.SidecarConfig{
 		Binary: os.Getenv(binaryVar), Name: name, Section: section,
 		Users: u.line, User: u.name, Password: u.password, Token: "canary-admin-" + randomWord(), Env: env,
 	})
@@ -46,7 +46,7 @@ func (w *world) sidecar(t *testing.T, name string, section map[string]any, env .
 
 // sidecars starts a gossip fleet and waits until all see all. Names of nodes are
 // a, b, c, ...
-func (w *world) sidecars(t *testing.T, n int, changes func(name string, gossip map[string]any)) []*fleet.Sidecar {
+func (w *world) sidecars(t *testing.T, n int, changes func(name string, gossip map[string]any)) []*proctest.Sidecar {
 	t.Helper()
 	return w.configured(t, n, func(name string, section map[string]any) {
 		if changes != nil {
@@ -56,14 +56,14 @@ func (w *world) sidecars(t *testing.T, n int, changes func(name string, gossip m
 }
 
 // configured is sidecars with changes to each node's whole section.
-func (w *world) configured(t *testing.T, n int, changes func(name string, section map[string]any)) []*fleet.Sidecar {
+func (w *world) configured(t *testing.T, n int, changes func(name string, section map[string]any)) []*proctest.Sidecar {
 	t.Helper()
 	ports := make([]int, n)
 	for i := range ports {
 		ports[i] = w.port(t)
 	}
-	nodes := make([]*fleet.Sidecar, n)
-	admins := make([]fleet.Client, n)
+	nodes := make([]*proctest.Sidecar, n)
+	admins := make([]proctest.Client, n)
 	for i := range nodes {
 		name := string(rune('a' + i))
 		section := w.section("gossip", map[string]any{"Gossip": w.gossip(name, ports[i], ports...)})
@@ -100,19 +100,19 @@ func (v clusterView) alive() (names []string) {
 	return names
 }
 
-func cluster(ctx context.Context, admin fleet.Client) (clusterView, error) {
+func cluster(ctx context.Context, admin proctest.Client) (clusterView, error) {
 	var v struct{ Data clusterView }
 	err := admin.Get(ctx, "/dicomweb-oauth/cluster", &v)
 	return v.Data, err
 }
 
 // together waits until every node sees as many members as there are nodes.
-func together(t *testing.T, admins ...fleet.Client) {
+func together(t *testing.T, admins ...proctest.Client) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error { return allSee(ctx, len(admins), admins...) })
 }
 
-func allSee(ctx context.Context, n int, admins ...fleet.Client) error {
+func allSee(ctx context.Context, n int, admins ...proctest.Client) error {
 	for _, admin := range admins {
 		v, err := cluster(ctx, admin)
 		if err != nil {
@@ -133,7 +133,7 @@ type statusView struct {
 	Backend struct{ Name, State, Reason string }
 }
 
-func status(ctx context.Context, admin fleet.Client) (statusView, error) {
+func status(ctx context.Context, admin proctest.Client) (statusView, error) {
 	a, err := ask(ctx, admin, http.MethodGet, "/dicomweb-oauth/status")
 	if err != nil {
 		return statusView{}, err
@@ -145,7 +145,7 @@ func status(ctx context.Context, admin fleet.Client) (statusView, error) {
 }
 
 // becomes waits until a node's status is as wanted and a reason holds text.
-func becomes(t *testing.T, admin fleet.Client, want, text string) {
+func becomes(t *testing.T, admin proctest.Client, want, text string) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {
 		s, err := status(ctx, admin)
@@ -160,7 +160,7 @@ func becomes(t *testing.T, admin fleet.Client, want, text string) {
 }
 
 // alive asserts that the liveness route answers 200.
-func alive(t *testing.T, admin fleet.Client) {
+func alive(t *testing.T, admin proctest.Client) {
 	t.Helper()
 	if _, err := admin.Do(t.Context(), http.MethodGet, "/dicomweb-oauth/live", "", nil); err != nil {
 		t.Errorf("liveness: %v", err)
@@ -177,7 +177,7 @@ type serverView struct {
 	Acquisitions int64  `json:"token_acquisitions"`
 }
 
-func servers(ctx context.Context, admin fleet.Client) (map[string]serverView, error) {
+func servers(ctx context.Context, admin proctest.Client) (map[string]serverView, error) {
 	var v struct {
 		Data struct{ Servers []serverView }
 	}
@@ -215,7 +215,7 @@ func (a answer) String() string {
 }
 
 // ask makes a request and returns the answer, whatever its status.
-func ask(ctx context.Context, c fleet.Client, method, path string) (answer, error) {
+func ask(ctx context.Context, c proctest.Client, method, path string) (answer, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.Base+path, http.NoBody)
 	if err != nil {
 		return answer{}, err
@@ -236,12 +236,12 @@ func ask(ctx context.Context, c fleet.Client, method, path string) (answer, erro
 
 // query searches a server through a sidecar: the smallest request that needs a
 // token.
-func query(ctx context.Context, s *fleet.Sidecar, server string) (answer, error) {
+func query(ctx context.Context, s *proctest.Sidecar, server string) (answer, error) {
 	return ask(ctx, s.Data, http.MethodGet, "/"+server+"/studies?limit=1")
 }
 
 // works returns an error unless a request through a sidecar succeeds.
-func works(ctx context.Context, s *fleet.Sidecar, server string) error {
+func works(ctx context.Context, s *proctest.Sidecar, server string) error {
 	a, err := query(ctx, s, server)
 	if err == nil && a.status != http.StatusOK {
 		err = fmt.Errorf("%s: %v", s.Name, a)
@@ -250,7 +250,7 @@ func works(ctx context.Context, s *fleet.Sidecar, server string) error {
 }
 
 // metric adds up the samples of a counter whose labels hold all the texts given.
-func metric(ctx context.Context, admin fleet.Client, name string, labels ...string) (float64, error) {
+func metric(ctx context.Context, admin proctest.Client, name string, labels ...string) (float64, error) {
 	return admin.Metric(ctx, name, labels...)
 }
 
@@ -270,13 +270,13 @@ const sendPause = 20 * time.Millisecond
 
 // keepSending starts to send from every node, each request as soon as the one
 // before is answered and the pace allows.
-func keepSending(t *testing.T, nodes ...*fleet.Sidecar) *traffic {
+func keepSending(t *testing.T, nodes ...*proctest.Sidecar) *traffic {
 	t.Helper()
 	return keepSendingTo(t, archive, nodes...)
 }
 
 // keepSendingTo is keepSending to another server.
-func keepSendingTo(t *testing.T, server string, nodes ...*fleet.Sidecar) *traffic {
+func keepSendingTo(t *testing.T, server string, nodes ...*proctest.Sidecar) *traffic {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	var senders sync.WaitGroup
@@ -288,7 +288,7 @@ func keepSendingTo(t *testing.T, server string, nodes ...*fleet.Sidecar) *traffi
 	return tr
 }
 
-func (tr *traffic) run(ctx context.Context, n *fleet.Sidecar, server string) {
+func (tr *traffic) run(ctx context.Context, n *proctest.Sidecar, server string) {
 	pace := time.NewTicker(sendPause)
 	defer pace.Stop()
 	for ctx.Err() == nil {

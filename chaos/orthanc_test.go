@@ -10,12 +10,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // archiveOrthanc starts a real Orthanc as the remote and returns its address
 // with the credentials that only the gate knows.
-func archiveOrthanc(t *testing.T, f *fleet.Fleet, tools fleet.Tools) *url.URL {
+func archiveOrthanc(t *testing.T, f *proctest.Fleet, tools proctest.Tools) *url.URL {
 	t.Helper()
 	u, err := f.Archive(t.Context(), tools, "canary-remote-"+randomWord())
 	must(t, err)
@@ -23,7 +23,7 @@ func archiveOrthanc(t *testing.T, f *fleet.Fleet, tools fleet.Tools) *url.URL {
 }
 
 // orthanc starts an Orthanc with the plugin and waits until it is registered.
-func (w *world) orthanc(t *testing.T, tools fleet.Tools, name string, section, settings map[string]any) *fleet.Orthanc {
+func (w *world) orthanc(t *testing.T, tools proctest.Tools, name string, section, settings map[string]any) *proctest.Orthanc {
 	t.Helper()
 	o, err := w.launch(t, tools, name, section, settings)
 	must(t, err)
@@ -36,22 +36,22 @@ const orthancUser = "alice"
 
 // launch starts an Orthanc with the plugin. Settings are added to its
 // configuration.
-func (w *world) launch(t *testing.T, tools fleet.Tools, name string, section, settings map[string]any) (*fleet.Orthanc, error) {
+func (w *world) launch(t *testing.T, tools proctest.Tools, name string, section, settings map[string]any) (*proctest.Orthanc, error) {
 	t.Helper()
 	all := map[string]any{"DicomWeb": map[string]any{"Enable": true, "Root": "/dicom-web/", "OAuth": section}}
 	maps.Copy(all, settings)
-	return w.fleet.Orthanc(t.Context(), fleet.OrthancConfig{
+	return w.fleet.Orthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: name, Plugins: []string{tools.DicomWeb, os.Getenv(pluginVar)}, Settings: all,
 		User: orthancUser, Password: w.password, Env: w.env,
 	})
 }
 
 // studies returns real studies that Orthanc gives back whole.
-func studies(t *testing.T, tools fleet.Tools, n int) []fleet.Study {
+func studies(t *testing.T, tools proctest.Tools, n int) []proctest.Study {
 	t.Helper()
-	all, err := fleet.Studies(tools.Dicom)
+	all, err := proctest.Studies(tools.Dicom)
 	must(t, err)
-	var chosen []fleet.Study
+	var chosen []proctest.Study
 	for _, s := range all {
 		if count := len(s.Instances); count >= 2 && count <= 10 && len(chosen) < n {
 			chosen = append(chosen, s)
@@ -64,7 +64,7 @@ func studies(t *testing.T, tools fleet.Tools, n int) []fleet.Study {
 }
 
 // outAndBack sends, finds and retrieves a study.
-func outAndBack(ctx context.Context, o *fleet.Orthanc, study fleet.Study) error {
+func outAndBack(ctx context.Context, o *proctest.Orthanc, study proctest.Study) error {
 	if err := o.Stow(ctx, archive, study); err != nil {
 		return fmt.Errorf("%s sends: %w", o.Name, err)
 	}
@@ -80,7 +80,7 @@ func outAndBack(ctx context.Context, o *fleet.Orthanc, study fleet.Study) error 
 }
 
 // exchange has every node of a cold fleet do everything at once.
-func exchange(t *testing.T, nodes []*fleet.Orthanc, studies []fleet.Study) {
+func exchange(t *testing.T, nodes []*proctest.Orthanc, studies []proctest.Study) {
 	t.Helper()
 	g, ctx := errgroup.WithContext(t.Context())
 	for i, o := range nodes {
@@ -101,8 +101,8 @@ func TestOrthanc_ThreeInstancesAskOnceAndEachForItselfInMemory(t *testing.T) {
 			redis, err := f.Redis(t.Context(), tools, "redis")
 			must(t, err)
 			ports := []int{w.port(t), w.port(t), w.port(t)}
-			nodes := make([]*fleet.Orthanc, len(ports))
-			admins := make([]fleet.Client, len(ports))
+			nodes := make([]*proctest.Orthanc, len(ports))
+			admins := make([]proctest.Client, len(ports))
 			for i, port := range ports {
 				name := string(rune('a' + i))
 				nodes[i] = w.orthanc(t, tools, name, w.section(backend, map[string]any{

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // TestSidecar_LeadsToAnOrthancPeer as docs/install.md has it: the server's Url is the root
@@ -24,7 +24,7 @@ func TestSidecar_LeadsToAnOrthancPeer(t *testing.T) {
 	server := w.server()
 	server["Url"] = w.front.URL + "/"
 	s := w.sidecar(t, "sidecar", w.section("memory", map[string]any{"Servers": map[string]any{archive: server}}))
-	o, err := f.Orthanc(t.Context(), fleet.OrthancConfig{Tools: tools, Name: "sender", Settings: map[string]any{
+	o, err := f.Orthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: "sender", Settings: map[string]any{
 		"OrthancPeers": map[string]any{"other": map[string]string{"Url": s.Data.Base + string(said[1]), "Username": s.Data.User, "Password": s.Data.Password}},
 	}})
 	must(t, err)

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // The tests of this file are of the fault matrix (testing.md, 22-32): one real
@@ -124,7 +124,7 @@ func TestProvider_NonsenseIsATypedErrorAndAPause(t *testing.T) {
 }
 
 // check asks once, and then again while the pause lasts.
-func (f fault) check(t *testing.T, node *fleet.Sidecar, p *provider) {
+func (f fault) check(t *testing.T, node *proctest.Sidecar, p *provider) {
 	first := f.refused(t, node)
 	if wait := retryAfter(first); wait < f.quiet {
 		t.Errorf("Retry-After is %v, want at least %v", wait, f.quiet)
@@ -142,7 +142,7 @@ func (f fault) check(t *testing.T, node *fleet.Sidecar, p *provider) {
 }
 
 // refused sends one request and asserts what the caller sees of the fault.
-func (f fault) refused(t *testing.T, node *fleet.Sidecar) answer {
+func (f fault) refused(t *testing.T, node *proctest.Sidecar) answer {
 	t.Helper()
 	a, err := query(t.Context(), node, f.name)
 	must(t, err)
@@ -207,7 +207,7 @@ func TestProvider_EveryExpiresInIsALifeAndNotARequestPerCall(t *testing.T) {
 	t.Run("one-second", func(t *testing.T) { checkOneSecond(t, node, short) })
 }
 
-func (l lifetime) check(t *testing.T, node *fleet.Sidecar, p *provider) {
+func (l lifetime) check(t *testing.T, node *proctest.Sidecar, p *provider) {
 	begin := time.Now()
 	for range 5 {
 		must(t, works(t.Context(), node, l.name))
@@ -230,7 +230,7 @@ func hard(life time.Duration) time.Duration {
 
 // checkOneSecond sends for three lives: a token that lives a second is renewed
 // in every one of them, and still shared by the calls between.
-func checkOneSecond(t *testing.T, node *fleet.Sidecar, p *provider) {
+func checkOneSecond(t *testing.T, node *proctest.Sidecar, p *provider) {
 	begin, calls := time.Now(), 0
 	for ; time.Since(begin) < 3*time.Second; calls++ {
 		must(t, works(t.Context(), node, "one-second"))
@@ -285,13 +285,13 @@ func TestProvider_AnOutageIsNoticedOnlyWhenTheTokenHasEnded(t *testing.T) {
 }
 
 // failsFast returns an error unless a request fails at once, with its cause.
-func failsFast(ctx context.Context, node *fleet.Sidecar, status int, code string) error {
+func failsFast(ctx context.Context, node *proctest.Sidecar, status int, code string) error {
 	begin := time.Now()
 	a, err := query(ctx, node, archive)
 	if err != nil {
 		return err
 	}
-	if took := time.Since(begin); a.status != status || a.failure().Code != code || took > needs.Slack {
+	if took := time.Since(begin); a.status != status || a.failure().Code != code || took > testenv.Slack {
 		return fmt.Errorf("answer after %v is %v, want %d with %s at once", took, a, status, code)
 	}
 	return nil
@@ -320,7 +320,7 @@ func TestProvider_SlownessIsOneCallAndNobodyWithATokenWaits(t *testing.T) {
 	eventually(t, func(ctx context.Context) error {
 		begin := time.Now()
 		if err := works(ctx, node, archive); err != nil {
-			return fleet.Final(err)
+			return proctest.Final(err)
 		}
 		slowest = max(slowest, time.Since(begin))
 		if c := w.idp.Counts(); c.Granted < 2 {

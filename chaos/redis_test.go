@@ -8,14 +8,14 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // redisAt starts a redis-server on a port that was one's before.
-func (w *world) redisAt(t *testing.T, tools fleet.Tools, name string, port int) *fleet.Process {
+func (w *world) redisAt(t *testing.T, tools proctest.Tools, name string, port int) *proctest.Process {
 	t.Helper()
-	p, err := w.fleet.Start(fleet.Spec{Name: name, Path: tools.Redis, Args: []string{
+	p, err := w.fleet.Start(proctest.Spec{Name: name, Path: tools.Redis, Args: []string{
 		"--port", strconv.Itoa(port), "--bind", "127.0.0.1", "--dir", filepath.Dir(w.secret), "--save", "", "--appendonly", "no",
 	}})
 	must(t, err)
@@ -28,10 +28,10 @@ func (w *world) redisSection(port int) map[string]any {
 
 // soon is how long a request that needs no provider may take, whatever Redis
 // does (testing.md, Available).
-const soon = 2*time.Second + needs.Slack
+const soon = 2*time.Second + testenv.Slack
 
 // worksSoon returns an error unless a request succeeds, and in time.
-func worksSoon(t *testing.T, nodes ...*fleet.Sidecar) {
+func worksSoon(t *testing.T, nodes ...*proctest.Sidecar) {
 	t.Helper()
 	for _, n := range nodes {
 		begin := time.Now()
@@ -46,7 +46,7 @@ func worksSoon(t *testing.T, nodes ...*fleet.Sidecar) {
 
 // invalidate deletes a node's token and obtains another: what needs Redis while
 // tokens live for an hour.
-func invalidate(t *testing.T, n *fleet.Sidecar) {
+func invalidate(t *testing.T, n *proctest.Sidecar) {
 	t.Helper()
 	_, err := n.Do(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/"+archive+"/invalidate", "", nil)
 	must(t, err)
@@ -57,7 +57,7 @@ func TestRedis_AbsentAtStartCostsATokenANodeAndNoSend(t *testing.T) {
 	tools := needRedis(t)
 	w := newWorld(t, worldOptions{})
 	port := w.port(t)
-	nodes := []*fleet.Sidecar{w.sidecar(t, "a", w.redisSection(port)), w.sidecar(t, "b", w.redisSection(port))}
+	nodes := []*proctest.Sidecar{w.sidecar(t, "a", w.redisSection(port)), w.sidecar(t, "b", w.redisSection(port))}
 	worksSoon(t, nodes...)
 	w.counted(t, 2)
 	for _, n := range nodes {
@@ -82,7 +82,7 @@ func TestRedis_HungOrKilledMidRunCostsNoSend(t *testing.T) {
 	w := newWorld(t, worldOptions{})
 	port := w.port(t)
 	redis := w.redisAt(t, tools, "redis", port)
-	nodes := []*fleet.Sidecar{w.sidecar(t, "a", w.redisSection(port)), w.sidecar(t, "b", w.redisSection(port))}
+	nodes := []*proctest.Sidecar{w.sidecar(t, "a", w.redisSection(port)), w.sidecar(t, "b", w.redisSection(port))}
 	worksSoon(t, nodes...)
 	for _, n := range nodes {
 		becomes(t, n.Client, "healthy", "")

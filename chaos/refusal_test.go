@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/tokens"
 )
 
@@ -34,17 +34,17 @@ func (w *world) twoArchives(t *testing.T) (second *idptest.Gate, servers map[str
 }
 
 // backends starts three sidecars on each backend in turn.
-func eachBackend(t *testing.T, f func(t *testing.T, start func(w *world, section map[string]any) []*fleet.Sidecar)) {
+func eachBackend(t *testing.T, f func(t *testing.T, start func(w *world, section map[string]any) []*proctest.Sidecar)) {
 	t.Run("gossip", func(t *testing.T) {
 		t.Parallel()
-		f(t, func(w *world, section map[string]any) []*fleet.Sidecar {
+		f(t, func(w *world, section map[string]any) []*proctest.Sidecar {
 			return w.configured(t, 3, func(_ string, s map[string]any) { maps.Copy(s, section) })
 		})
 	})
 	t.Run("redis", func(t *testing.T) {
 		t.Parallel()
 		tools := needRedis(t)
-		f(t, func(w *world, section map[string]any) []*fleet.Sidecar {
+		f(t, func(w *world, section map[string]any) []*proctest.Sidecar {
 			port := w.port(t)
 			w.redisAt(t, tools, "redis", port)
 			return w.three(t, w.redisSection(port), section)
@@ -52,13 +52,13 @@ func eachBackend(t *testing.T, f func(t *testing.T, start func(w *world, section
 	})
 	t.Run("memory", func(t *testing.T) {
 		t.Parallel()
-		f(t, func(w *world, section map[string]any) []*fleet.Sidecar {
+		f(t, func(w *world, section map[string]any) []*proctest.Sidecar {
 			return w.three(t, w.section("memory"), section)
 		})
 	})
 }
 
-func (w *world) three(t *testing.T, section, changes map[string]any) (nodes []*fleet.Sidecar) {
+func (w *world) three(t *testing.T, section, changes map[string]any) (nodes []*proctest.Sidecar) {
 	t.Helper()
 	maps.Copy(section, changes)
 	for _, name := range []string{"a", "b", "c"} {
@@ -81,7 +81,7 @@ func TestRefusal_ByOneArchiveHarmsNoOther(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			eachBackend(t, func(t *testing.T, start func(*world, map[string]any) []*fleet.Sidecar) {
+			eachBackend(t, func(t *testing.T, start func(*world, map[string]any) []*proctest.Sidecar) {
 				w := newWorld(t, worldOptions{})
 				_, servers := w.twoArchives(t)
 				nodes := start(w, servers)
@@ -144,7 +144,7 @@ func TestRefusal_OneLiveTokenAndNobodyShares(t *testing.T) {
 	nodes := w.three(t, w.section("memory"), nil)
 	tr := keepSending(t, nodes...)
 	// One whose new token is ended on the way to the archive is paced for 30 s.
-	must(t, fleet.Eventually(t.Context(), 3*patience, func(ctx context.Context) error {
+	must(t, proctest.Eventually(t.Context(), 3*patience, func(ctx context.Context) error {
 		for _, n := range nodes {
 			s, err := status(ctx, n.Client)
 			if err != nil || s.Status != "degraded" || !strings.Contains(strings.Join(s.Reasons, "\n"), tokens.HintEndsEarly) {

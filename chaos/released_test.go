@@ -15,19 +15,19 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/lab/promise"
+	"orthanc-oauth/internal/testkit/compattest"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // allBuilds returns the released builds, oldest first, and then the current one.
-func allBuilds(t *testing.T) []promise.Build {
+func allBuilds(t *testing.T) []compattest.Build {
 	t.Helper()
-	return append(promise.Releases(t), promise.Build{Name: "current", Binary: os.Getenv(binaryVar), Plugin: os.Getenv(pluginVar)})
+	return append(compattest.Releases(t), compattest.Build{Name: "current", Binary: os.Getenv(binaryVar), Plugin: os.Getenv(pluginVar)})
 }
 
 // outputOf runs a command of a build and returns what it prints.
-func outputOf(t *testing.T, build promise.Build, stdin string, args ...string) string {
+func outputOf(t *testing.T, build compattest.Build, stdin string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), build.Binary, args...)
 	cmd.Stdin = strings.NewReader(stdin)
@@ -45,7 +45,7 @@ type mixedFleet struct {
 	users    string // content of the users file
 	password string
 	keyRing  string // file; if empty, the gossip secret is in the configuration
-	nodes    []*fleet.Sidecar
+	nodes    []*proctest.Sidecar
 }
 
 func newMixedFleet(t *testing.T, backend string) *mixedFleet {
@@ -58,7 +58,7 @@ func newMixedFleet(t *testing.T, backend string) *mixedFleet {
 }
 
 // useFilesOf lets a build write the fleet's users file and key ring.
-func (m *mixedFleet) useFilesOf(t *testing.T, build promise.Build) {
+func (m *mixedFleet) useFilesOf(t *testing.T, build compattest.Build) {
 	t.Helper()
 	m.users = outputOf(t, build, m.password+"\n", "hash-password", "modality")
 	m.keyRing = filepath.Join(m.fleet.Dir(), "gossip.key")
@@ -69,7 +69,7 @@ func (m *mixedFleet) useFilesOf(t *testing.T, build promise.Build) {
 }
 
 // start starts one node for each build.
-func (m *mixedFleet) start(t *testing.T, builds ...promise.Build) {
+func (m *mixedFleet) start(t *testing.T, builds ...compattest.Build) {
 	t.Helper()
 	ports := make([]int, len(builds))
 	for i := range ports {
@@ -80,7 +80,7 @@ func (m *mixedFleet) start(t *testing.T, builds ...promise.Build) {
 	}
 	for i, build := range builds {
 		name := fmt.Sprintf("node-%d", i+1)
-		node, err := m.fleet.Sidecar(t.Context(), fleet.SidecarConfig{
+		node, err := m.fleet.Sidecar(t.Context(), proctest.SidecarConfig{
 			Binary: build.Binary, Name: name, Section: m.sectionOf(name, ports[i], ports),
 			Users: m.users, User: "modality", Password: m.password, Token: randomWord(),
 		})
@@ -107,7 +107,7 @@ func (m *mixedFleet) sectionOf(name string, port int, ports []int) map[string]an
 func (m *mixedFleet) waitUntilJoined(t *testing.T) {
 	t.Helper()
 	if m.backend == "gossip" {
-		var admins []fleet.Client
+		var admins []proctest.Client
 		for _, node := range m.nodes {
 			admins = append(admins, node.Client)
 		}
@@ -116,17 +116,17 @@ func (m *mixedFleet) waitUntilJoined(t *testing.T) {
 }
 
 // restart stops a node and starts another build with the same files.
-func (m *mixedFleet) restart(t *testing.T, node *fleet.Sidecar, build promise.Build) {
+func (m *mixedFleet) restart(t *testing.T, node *proctest.Sidecar, build compattest.Build) {
 	t.Helper()
 	node.Stop()
 	var err error
-	node.Process, err = m.fleet.Start(fleet.Spec{Name: node.Name, Path: build.Binary, Args: []string{"serve", filepath.Join(m.fleet.Dir(), node.Name+".json")}})
+	node.Process, err = m.fleet.Start(proctest.Spec{Name: node.Name, Path: build.Binary, Args: []string{"serve", filepath.Join(m.fleet.Dir(), node.Name+".json")}})
 	must(t, err)
 	var live struct {
 		Version string `json:"plugin_version"`
 	}
 	eventually(t, func(ctx context.Context) error { return node.Get(ctx, "/dicomweb-oauth/live", &live) })
-	if slices.Contains(promise.Commits(), build.Name) && live.Version != build.Name {
+	if slices.Contains(compattest.Commits(), build.Name) && live.Version != build.Name {
 		t.Fatalf("%s should run %s, but reports version %q", node.Name, build.Name, live.Version)
 	}
 	// The first request does not wait for the node to join, and must succeed.
@@ -227,7 +227,7 @@ func TestReleased_RollingUpgradeAndRollback(t *testing.T) {
 	}
 }
 
-func (m *mixedFleet) rollTo(t *testing.T, build promise.Build) {
+func (m *mixedFleet) rollTo(t *testing.T, build compattest.Build) {
 	t.Helper()
 	for i, node := range m.nodes {
 		others := slices.Delete(slices.Clone(m.nodes), i, i+1)

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/lab/promise"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/compattest"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // unsentProperty is the global property of Orthanc's database that holds the list of unsent jobs.
@@ -33,11 +33,11 @@ func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 	oldest, withList, current := builds[0], builds[1:len(builds)-1], builds[len(builds)-1]
 	w := newWorld(t, worldOptions{})
 	w.gate.Script(idptest.GateScript{Forbid: true, Drain: true})
-	unsent := []fleet.Study{study(1, 2), study(2, 1)}
+	unsent := []proctest.Study{study(1, 2), study(2, 1)}
 	w.leaveUnsent(t, tools, withList[0], unsent)
 
 	for _, released := range withList {
-		for _, build := range []promise.Build{current, released} {
+		for _, build := range []compattest.Build{current, released} {
 			o := w.orthancWith(t, tools, build)
 			waitForUnsent(t, o, build, len(unsent))
 			refused := w.gate.Counts().Forbidden
@@ -71,9 +71,9 @@ func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 }
 
 // orthancWith starts an Orthanc with the plugin of a build. All of them use one database.
-func (w *world) orthancWith(t *testing.T, tools fleet.Tools, build promise.Build) *fleet.Orthanc {
+func (w *world) orthancWith(t *testing.T, tools proctest.Tools, build compattest.Build) *proctest.Orthanc {
 	t.Helper()
-	o, err := w.fleet.Orthanc(t.Context(), fleet.OrthancConfig{
+	o, err := w.fleet.Orthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, build.Plugin},
 		Settings: map[string]any{"DicomWebOAuth": w.section("memory")}, User: orthancUser, Password: w.password,
 	})
@@ -85,7 +85,7 @@ func (w *world) orthancWith(t *testing.T, tools fleet.Tools, build promise.Build
 // leaveUnsent leaves a stopped Orthanc whose database lists two studies as unsent. Before
 // version 1.18 the DICOMweb plugin does not say what a job sends, so no build can list a
 // failed job. The recorded list is then written into the database.
-func (w *world) leaveUnsent(t *testing.T, tools fleet.Tools, build promise.Build, studies []fleet.Study) {
+func (w *world) leaveUnsent(t *testing.T, tools proctest.Tools, build compattest.Build, studies []proctest.Study) {
 	t.Helper()
 	o := w.orthancWith(t, tools, build)
 	var ids []any
@@ -105,7 +105,7 @@ func (w *world) leaveUnsent(t *testing.T, tools fleet.Tools, build promise.Build
 		return
 	}
 	o.Stop()
-	needs.Command(t, "python3")
+	testenv.Command(t, "python3")
 	const store = `import sqlite3, sys
 with sqlite3.connect(sys.argv[1]) as db: db.execute("INSERT OR REPLACE INTO GlobalProperties VALUES (?, ?)", sys.argv[2:])`
 	database := filepath.Join(w.fleet.Dir(), "orthanc", "index")
@@ -114,13 +114,13 @@ with sqlite3.connect(sys.argv[1]) as db: db.execute("INSERT OR REPLACE INTO Glob
 	}
 }
 
-func resendAll(t *testing.T, o *fleet.Orthanc) {
+func resendAll(t *testing.T, o *proctest.Orthanc) {
 	t.Helper()
 	_, err := o.Do(t.Context(), http.MethodPost, "/dicomweb-oauth/resend", "", nil)
 	must(t, err)
 }
 
-func waitForUnsent(t *testing.T, o *fleet.Orthanc, build promise.Build, want int) {
+func waitForUnsent(t *testing.T, o *proctest.Orthanc, build compattest.Build, want int) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {
 		var status struct{ Data struct{ Unsent int } }

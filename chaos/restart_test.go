@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // resources is what a process holds.
@@ -27,7 +27,7 @@ func (r resources) String() string {
 	return fmt.Sprintf("%d descriptors, %d threads", r.descriptors, r.threads)
 }
 
-func resourcesOf(t *testing.T, p *fleet.Process) resources {
+func resourcesOf(t *testing.T, p *proctest.Process) resources {
 	t.Helper()
 	proc := "/proc/" + strconv.Itoa(p.Pid)
 	descriptors, err := os.ReadDir(proc + "/fd")
@@ -40,19 +40,19 @@ func resourcesOf(t *testing.T, p *fleet.Process) resources {
 // restarts are the two ways to unload and load plugins within one process.
 var restarts = []struct {
 	name string
-	do   func(ctx context.Context, w *world, o *fleet.Orthanc) error
+	do   func(ctx context.Context, w *world, o *proctest.Orthanc) error
 }{
-	{"reset", func(ctx context.Context, _ *world, o *fleet.Orthanc) error {
+	{"reset", func(ctx context.Context, _ *world, o *proctest.Orthanc) error {
 		_, err := o.Do(ctx, http.MethodPost, "/tools/reset", "", nil)
 		return err
 	}},
-	{"hangup", func(ctx context.Context, w *world, o *fleet.Orthanc) error {
+	{"hangup", func(ctx context.Context, w *world, o *proctest.Orthanc) error {
 		if err := w.rename(o); err != nil {
 			return err
 		}
 		// After a restart Orthanc serves before it minds signals again; until then this
 		// one would end it.
-		err := fleet.Eventually(ctx, patience, func(context.Context) error { return fleet.Catches(o.Pid, syscall.SIGHUP) })
+		err := proctest.Eventually(ctx, patience, func(context.Context) error { return proctest.Catches(o.Pid, syscall.SIGHUP) })
 		if err != nil {
 			return err
 		}
@@ -62,7 +62,7 @@ var restarts = []struct {
 
 // rename changes an Orthanc's configuration, which it compares with the old one
 // before it takes notice of SIGHUP.
-func (w *world) rename(o *fleet.Orthanc) error {
+func (w *world) rename(o *proctest.Orthanc) error {
 	name := o.Name + ".json"
 	raw, err := os.ReadFile(filepath.Join(w.fleet.Dir(), name))
 	if err != nil {
@@ -126,7 +126,7 @@ const lostAfter = 2 * time.Second
 
 // restart restarts Orthanc within its process and waits for the plugin's new
 // life, which registers another loopback port.
-func (w *world) restart(t *testing.T, o *fleet.Orthanc, do func(context.Context, *world, *fleet.Orthanc) error) {
+func (w *world) restart(t *testing.T, o *proctest.Orthanc, do func(context.Context, *world, *proctest.Orthanc) error) {
 	t.Helper()
 	before, err := registration(t.Context(), o)
 	must(t, err)
@@ -145,12 +145,12 @@ func (w *world) restart(t *testing.T, o *fleet.Orthanc, do func(context.Context,
 	})
 }
 
-func registration(ctx context.Context, o *fleet.Orthanc) ([]byte, error) {
+func registration(ctx context.Context, o *proctest.Orthanc) ([]byte, error) {
 	return o.Do(ctx, http.MethodGet, "/dicom-web/servers?expand", "", nil)
 }
 
 // terminate sends SIGTERM and returns how long the process takes to end.
-func terminate(t *testing.T, o *fleet.Orthanc) time.Duration {
+func terminate(t *testing.T, o *proctest.Orthanc) time.Duration {
 	t.Helper()
 	begin := time.Now()
 	must(t, o.Signal(syscall.SIGTERM))
@@ -166,7 +166,7 @@ func terminate(t *testing.T, o *fleet.Orthanc) time.Duration {
 }
 
 // endsLater is how much longer than Orthanc alone the end may take.
-const endsLater = time.Second + needs.Slack
+const endsLater = time.Second + testenv.Slack
 
 func TestRestart_AHungRemoteDoesNotHoldUpTheEnd(t *testing.T) {
 	t.Parallel()
@@ -174,7 +174,7 @@ func TestRestart_AHungRemoteDoesNotHoldUpTheEnd(t *testing.T) {
 	w := newWorld(t, worldOptions{})
 	alone := make([]time.Duration, 3)
 	for i := range alone {
-		o, err := w.fleet.Orthanc(t.Context(), fleet.OrthancConfig{Tools: tools, Name: fmt.Sprintf("alone-%d", i), Plugins: []string{tools.DicomWeb}})
+		o, err := w.fleet.Orthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: fmt.Sprintf("alone-%d", i), Plugins: []string{tools.DicomWeb}})
 		must(t, err)
 		alone[i] = terminate(t, o)
 	}

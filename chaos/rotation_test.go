@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // replace changes a secret file as an operator's tools do: the new content
@@ -60,7 +60,7 @@ func TestRotation_AClientSecretIsReadAgainAndCostsOneTokenForTheFleet(t *testing
 
 // sharedKey waits until all nodes hold a valid token under one key that is not
 // old, and returns its prefix.
-func sharedKey(t *testing.T, nodes []*fleet.Sidecar, old string) (key string) {
+func sharedKey(t *testing.T, nodes []*proctest.Sidecar, old string) (key string) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {
 		for i, n := range nodes {
@@ -123,7 +123,7 @@ func TestRotation_TheClustersKeyChangesInThreeStepsUnderLoad(t *testing.T) {
 	isAlone(t, w.sidecar(t, "stranger", w.section("gossip", map[string]any{"Gossip": stranger})))
 }
 
-func fingerprints(t *testing.T, n *fleet.Sidecar) []string {
+func fingerprints(t *testing.T, n *proctest.Sidecar) []string {
 	t.Helper()
 	v, err := cluster(t.Context(), n.Client)
 	must(t, err)
@@ -135,7 +135,7 @@ func fingerprints(t *testing.T, n *fleet.Sidecar) []string {
 
 // hasRing waits until a node's ring has so many keys and signs with the old one,
 // or with another.
-func hasRing(t *testing.T, n *fleet.Sidecar, keys int, old string, oldSigns bool) {
+func hasRing(t *testing.T, n *proctest.Sidecar, keys int, old string, oldSigns bool) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {
 		v, err := cluster(ctx, n.Client)
@@ -150,7 +150,7 @@ func hasRing(t *testing.T, n *fleet.Sidecar, keys int, old string, oldSigns bool
 }
 
 // addresses returns where nodes take part in the cluster.
-func addresses(t *testing.T, nodes []*fleet.Sidecar) []string {
+func addresses(t *testing.T, nodes []*proctest.Sidecar) []string {
 	t.Helper()
 	var v struct {
 		Data struct{ Members []struct{ Address string } }

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // stowMiB is the size of a study. The figures of docs/figures.md are of 512 MiB;
@@ -49,7 +49,7 @@ func TestPlugin_MemoryStaysFlatWhileStudiesPassThrough(t *testing.T) {
 }
 
 // loadBig puts a study of n instances into an Orthanc and returns its id there.
-func loadBig(t *testing.T, o *fleet.Orthanc, n int) string {
+func loadBig(t *testing.T, o *proctest.Orthanc, n int) string {
 	t.Helper()
 	var study struct{ ParentStudy string }
 	for i := range n {
@@ -59,14 +59,14 @@ func loadBig(t *testing.T, o *fleet.Orthanc, n int) string {
 		}
 		raw, err := o.Do(t.Context(), http.MethodPost, "/instances", "application/dicom", bytes.NewReader(d.Encode(instanceMiB<<20)))
 		must(t, err)
-		must(t, fleet.Decode("/instances", raw, &study))
+		must(t, proctest.Decode("/instances", raw, &study))
 	}
 	return study.ParentStudy
 }
 
 // stowing sends a study n times at once and returns the most memory that the
 // plugin's Go runtime had meanwhile.
-func (w *world) stowing(t *testing.T, o *fleet.Orthanc, id string, n int) (peak float64) {
+func (w *world) stowing(t *testing.T, o *proctest.Orthanc, id string, n int) (peak float64) {
 	t.Helper()
 	ctx, done := context.WithCancel(t.Context())
 	defer done()
@@ -91,13 +91,13 @@ func (w *world) stowing(t *testing.T, o *fleet.Orthanc, id string, n int) (peak 
 	}
 }
 
-func bigStow(ctx context.Context, o *fleet.Orthanc, id string) error {
+func bigStow(ctx context.Context, o *proctest.Orthanc, id string) error {
 	var job struct{ ID string }
 	body := map[string]any{"Resources": []string{id}, "Synchronous": false}
 	if err := o.Post(ctx, "/dicom-web/servers/"+archive+"/stow", body, &job); err != nil {
 		return err
 	}
-	return fleet.Eventually(ctx, stowPatience, func(ctx context.Context) error {
+	return proctest.Eventually(ctx, stowPatience, func(ctx context.Context) error {
 		var state struct{ State, ErrorDescription string }
 		if err := o.Get(ctx, "/jobs/"+job.ID, &state); err != nil {
 			return err
@@ -106,7 +106,7 @@ func bigStow(ctx context.Context, o *fleet.Orthanc, id string) error {
 		case "Success":
 			return nil
 		case "Failure":
-			return fleet.Final(fmt.Errorf("stow: %s", state.ErrorDescription))
+			return proctest.Final(fmt.Errorf("stow: %s", state.ErrorDescription))
 		}
 		return fmt.Errorf("stow: still %s", state.State)
 	})

@@ -11,12 +11,12 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // refusals is how many strangers a node says that it has refused, by its metrics
 // and by its cluster route.
-func refusals(ctx context.Context, n *fleet.Sidecar) (metrics, route float64, err error) {
+func refusals(ctx context.Context, n *proctest.Sidecar) (metrics, route float64, err error) {
 	refused, err := metric(ctx, n.Client, "orthanc_oauth_cluster_refused_connections_total")
 	if err != nil {
 		return 0, 0, err
@@ -71,7 +71,7 @@ func TestStrangers_AreRefusedCountedAndDisturbNobody(t *testing.T) {
 
 // isAlone asserts that a stranger serves with a token of its own, sees nobody,
 // and says so.
-func isAlone(t *testing.T, stranger *fleet.Sidecar) {
+func isAlone(t *testing.T, stranger *proctest.Sidecar) {
 	t.Helper()
 	must(t, works(t.Context(), stranger, archive))
 	// Not the provider's count: the fleet may be renewing its token meanwhile.
@@ -86,7 +86,7 @@ func isAlone(t *testing.T, stranger *fleet.Sidecar) {
 }
 
 // refuses waits until a node has counted more strangers than before.
-func refuses(t *testing.T, n *fleet.Sidecar, before float64) {
+func refuses(t *testing.T, n *proctest.Sidecar, before float64) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {
 		metrics, route, err := refusals(ctx, n)

@@ -18,9 +18,9 @@ import (
 	"testing"
 
 	"orthanc-oauth/chaos/hung"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // symptomsPage quotes what an operator sees. The tests of this file provoke every entry
@@ -147,7 +147,7 @@ func TestSymptoms_FailedSends(t *testing.T) {
 
 // failedSend sends a study and returns all that an operator sees of its failure: the
 // job, what the test route answers, and the log.
-func failedSend(t *testing.T, o *fleet.Orthanc, server, id string) string {
+func failedSend(t *testing.T, o *proctest.Orthanc, server, id string) string {
 	t.Helper()
 	before := len(o.Log(1 << 20))
 	var job struct{ ID string }
@@ -171,7 +171,7 @@ func failedSend(t *testing.T, o *fleet.Orthanc, server, id string) string {
 }
 
 // table is what the status command prints of instances.
-func (w *world) table(t *testing.T, nodes ...*fleet.Orthanc) string {
+func (w *world) table(t *testing.T, nodes ...*proctest.Orthanc) string {
 	t.Helper()
 	args := []string{"status", "--user", orthancUser, "--password-file", w.write(t, "password", w.password)}
 	for _, o := range nodes {
@@ -185,8 +185,8 @@ func (w *world) table(t *testing.T, nodes ...*fleet.Orthanc) string {
 }
 
 // provoked are the other entries of the page, and what brings about what each quotes.
-func provoked() map[string]func(t *testing.T, w *world, tools fleet.Tools) string {
-	return map[string]func(t *testing.T, w *world, tools fleet.Tools) string{
+func provoked() map[string]func(t *testing.T, w *world, tools proctest.Tools) string {
+	return map[string]func(t *testing.T, w *world, tools proctest.Tools) string{
 		"The HTTP proxy refuses":                   behindProxy,
 		"No request arrives":                       nothingIsSent,
 		"A retried job sends nothing":              retriedJob,
@@ -230,12 +230,12 @@ func TestSymptoms_EveryEntryIsProvoked(t *testing.T) {
 }
 
 // search looks for a study through an Orthanc, which needs a token.
-func search(ctx context.Context, o *fleet.Orthanc) error {
+func search(ctx context.Context, o *proctest.Orthanc) error {
 	var found any
 	return o.Post(ctx, "/dicom-web/servers/"+archive+"/qido", map[string]any{"Uri": "/studies"}, &found)
 }
 
-func behindProxy(t *testing.T, w *world, tools fleet.Tools) string {
+func behindProxy(t *testing.T, w *world, tools proctest.Tools) string {
 	refuses := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusProxyAuthRequired) })
 	server := w.server()
 	server["Url"] = "https://archive.example/dicom-web/"
@@ -247,12 +247,12 @@ func behindProxy(t *testing.T, w *world, tools fleet.Tools) string {
 	return o.Log(1 << 20)
 }
 
-func nothingIsSent(t *testing.T, w *world, tools fleet.Tools) string {
+func nothingIsSent(t *testing.T, w *world, tools proctest.Tools) string {
 	return w.table(t, w.orthanc(t, tools, "orthanc", w.section("memory"), nil))
 }
 
 // retriedJob has a job fail, and the archive work when it is retried.
-func retriedJob(t *testing.T, w *world, tools fleet.Tools) string {
+func retriedJob(t *testing.T, w *world, tools proctest.Tools) string {
 	var mended atomic.Bool
 	server := w.server()
 	server["Url"] = listen(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -273,7 +273,7 @@ func retriedJob(t *testing.T, w *world, tools fleet.Tools) string {
 	return w.says(t, o, "holds no instance")
 }
 
-func unknownServer(t *testing.T, w *world, tools fleet.Tools) string {
+func unknownServer(t *testing.T, w *world, tools proctest.Tools) string {
 	o := w.orthanc(t, tools, "orthanc", w.section("memory"), nil)
 	id, err := o.Load(t.Context(), studies(t, tools, 1)[0])
 	must(t, err)
@@ -281,21 +281,21 @@ func unknownServer(t *testing.T, w *world, tools fleet.Tools) string {
 	return w.says(t, o, "Inexistent")
 }
 
-func idlePlugin(t *testing.T, w *world, tools fleet.Tools) string {
+func idlePlugin(t *testing.T, w *world, tools proctest.Tools) string {
 	o, err := w.launch(t, tools, "orthanc", nil, map[string]any{"DicomWeb": map[string]any{"Enable": true}})
 	must(t, err)
 	return o.Log(1<<20) + w.table(t, o)
 }
 
-func withoutDICOMweb(t *testing.T, w *world, tools fleet.Tools) string {
+func withoutDICOMweb(t *testing.T, w *world, tools proctest.Tools) string {
 	tools.DicomWeb = ""
 	o, err := w.launch(t, tools, "orthanc", w.section("memory"), nil)
 	must(t, err)
 	return w.says(t, o, "cannot register")
 }
 
-func inMemory(t *testing.T, w *world, tools fleet.Tools) string {
-	nodes := []*fleet.Orthanc{w.orthanc(t, tools, "a", w.section("memory"), nil), w.orthanc(t, tools, "b", w.section("memory"), nil)}
+func inMemory(t *testing.T, w *world, tools proctest.Tools) string {
+	nodes := []*proctest.Orthanc{w.orthanc(t, tools, "a", w.section("memory"), nil), w.orthanc(t, tools, "b", w.section("memory"), nil)}
 	for _, o := range nodes {
 		must(t, search(t.Context(), o))
 	}
@@ -303,7 +303,7 @@ func inMemory(t *testing.T, w *world, tools fleet.Tools) string {
 }
 
 // pair starts two Orthancs that name each other as peers, the second with changes.
-func (w *world) pair(t *testing.T, tools fleet.Tools, change func(section map[string]any)) (a, b *fleet.Orthanc) {
+func (w *world) pair(t *testing.T, tools proctest.Tools, change func(section map[string]any)) (a, b *proctest.Orthanc) {
 	t.Helper()
 	ports := []int{w.port(t), w.port(t)}
 	second := w.section("gossip", map[string]any{"Gossip": w.gossip("b", ports[1], ports...)})
@@ -312,17 +312,17 @@ func (w *world) pair(t *testing.T, tools fleet.Tools, change func(section map[st
 		w.orthanc(t, tools, "b", second, nil)
 }
 
-func aloneInGossip(t *testing.T, w *world, tools fleet.Tools) string {
+func aloneInGossip(t *testing.T, w *world, tools proctest.Tools) string {
 	o := w.orthanc(t, tools, "a", w.section("gossip", map[string]any{"Gossip": w.gossip("a", w.port(t), w.port(t))}), nil)
 	return w.says(t, o, "running alone") + w.table(t, o)
 }
 
-func otherSecret(t *testing.T, w *world, tools fleet.Tools) string {
+func otherSecret(t *testing.T, w *world, tools proctest.Tools) string {
 	a, b := w.pair(t, tools, func(section map[string]any) { section["Gossip"].(map[string]any)["SecretKey"] = randomKey() })
 	return w.says(t, a, "peer rejected") + w.says(t, b, "peer rejected")
 }
 
-func otherScope(t *testing.T, w *world, tools fleet.Tools) string {
+func otherScope(t *testing.T, w *world, tools proctest.Tools) string {
 	a, b := w.pair(t, tools, func(section map[string]any) {
 		server := w.server()
 		server["Scope"] = "dicom archive"
@@ -330,7 +330,7 @@ func otherScope(t *testing.T, w *world, tools fleet.Tools) string {
 	})
 	together(t, a.Client, b.Client)
 	seen := ""
-	for _, o := range []*fleet.Orthanc{a, b} {
+	for _, o := range []*proctest.Orthanc{a, b} {
 		must(t, search(t.Context(), o))
 		servers, err := ask(t.Context(), o.Client, http.MethodGet, "/dicomweb-oauth/servers")
 		must(t, err)
@@ -339,18 +339,18 @@ func otherScope(t *testing.T, w *world, tools fleet.Tools) string {
 	return seen + w.table(t, a, b)
 }
 
-func withoutRedis(t *testing.T, w *world, tools fleet.Tools) string {
+func withoutRedis(t *testing.T, w *world, tools proctest.Tools) string {
 	section := w.section("redis", map[string]any{"Redis": map[string]any{"Host": "127.0.0.1", "Port": w.port(t)}})
 	o := w.orthanc(t, tools, "orthanc", section, nil)
 	return w.says(t, o, "redis unavailable") + w.table(t, o)
 }
 
 // rivals has the provider keep one live token, and somebody else ask for tokens.
-func rivals(t *testing.T, w *world, tools fleet.Tools) string {
+func rivals(t *testing.T, w *world, tools proctest.Tools) string {
 	w.idp.Single(true)
 	o := w.orthanc(t, tools, "orthanc", w.section("memory"), nil)
 	const said = "repeatedly refused"
-	must(t, fleet.Eventually(t.Context(), 2*patience, func(ctx context.Context) error {
+	must(t, proctest.Eventually(t.Context(), 2*patience, func(ctx context.Context) error {
 		w.idp.RevokeAll()  // as a grant to another instance does
 		_ = search(ctx, o) // refused now and then
 		if !strings.Contains(o.Log(1<<20), said) {
@@ -362,13 +362,13 @@ func rivals(t *testing.T, w *world, tools fleet.Tools) string {
 }
 
 // nearlyUsedUp has a budget of one token, and uses it.
-func nearlyUsedUp(t *testing.T, w *world, tools fleet.Tools) string {
+func nearlyUsedUp(t *testing.T, w *world, tools proctest.Tools) string {
 	o := w.orthanc(t, tools, "orthanc", w.section("memory", map[string]any{"TokenBudget": map[string]any{"PerMonth": 1}}), nil)
 	must(t, search(t.Context(), o))
 	return w.table(t, o)
 }
 
-func refusedConfiguration(t *testing.T, w *world, tools fleet.Tools) string {
+func refusedConfiguration(t *testing.T, w *world, tools proctest.Tools) string {
 	o, err := w.launch(t, tools, "orthanc", w.section("memory", map[string]any{"CacheBackends": "memory"}), nil)
 	if err == nil {
 		t.Error("Orthanc starts")
@@ -381,11 +381,11 @@ func refusedConfiguration(t *testing.T, w *world, tools fleet.Tools) string {
 }
 
 // slowStart has a secret on a mount whose server is gone.
-func slowStart(t *testing.T, w *world, tools fleet.Tools) string {
+func slowStart(t *testing.T, w *world, tools proctest.Tools) string {
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)
 	if err != nil {
-		needs.Missing(t, "no file system that hangs can be made here: %v", err)
+		testenv.Missing(t, "no file system that hangs can be made here: %v", err)
 	}
 	t.Cleanup(end)
 	server := w.server()
@@ -398,7 +398,7 @@ func slowStart(t *testing.T, w *world, tools fleet.Tools) string {
 }
 
 // says waits until an Orthanc has logged something, and returns its log.
-func (w *world) says(t *testing.T, o *fleet.Orthanc, text string) string {
+func (w *world) says(t *testing.T, o *proctest.Orthanc, text string) string {
 	t.Helper()
 	eventually(t, func(context.Context) error {
 		if !strings.Contains(o.Log(1<<20), text) {

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // archive is the name that every node gives to the remote server.
@@ -28,7 +28,7 @@ const patience = 40 * time.Second
 // world is the outside of a fleet: a scripted provider, a DICOMweb server behind
 // a gate that wants the provider's tokens, and a folder for processes.
 type world struct {
-	fleet  *fleet.Fleet
+	fleet  *proctest.Fleet
 	idp    *idptest.IdP
 	others []*idptest.IdP  // whose tokens the gate takes as well
 	issuer *idptest.Server // the provider's address
@@ -44,10 +44,10 @@ type world struct {
 
 // worldOptions change a world.
 type worldOptions struct {
-	fleet    *fleet.Fleet // nil: one of its own
-	upstream *url.URL     // a real DICOMweb server; nil: a small one in this process
-	tls      *tls.Config  // of provider and gate
-	sink     bool         // the small one keeps nothing: studies of any size
+	fleet    *proctest.Fleet // nil: one of its own
+	upstream *url.URL        // a real DICOMweb server; nil: a small one in this process
+	tls      *tls.Config     // of provider and gate
+	sink     bool            // the small one keeps nothing: studies of any size
 }
 
 func newWorld(t *testing.T, opts worldOptions) *world {
@@ -71,9 +71,9 @@ func newWorld(t *testing.T, opts worldOptions) *world {
 
 // newFleet makes a fleet that shows the last words of its processes if the test
 // fails. It outlives the test's context, which ends before clean-up begins.
-func newFleet(t *testing.T) *fleet.Fleet {
+func newFleet(t *testing.T) *proctest.Fleet {
 	t.Helper()
-	f, err := fleet.New(context.WithoutCancel(t.Context()), fleet.Options{})
+	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -95,7 +95,7 @@ func (w *world) write(t *testing.T, name, content string) string {
 
 func (w *world) port(t *testing.T) int {
 	t.Helper()
-	port, err := ports.Take()
+	port, err := freeport.Take()
 	must(t, err)
 	return port
 }
@@ -151,8 +151,8 @@ func (w *world) counted(t *testing.T, want int) {
 }
 
 // study makes up a small study.
-func study(number, instances int) fleet.Study {
-	s := fleet.Study{UID: fmt.Sprintf("1.2.826.0.1.3680043.10.1337.%d", number), Patient: "Chaos", Modality: "OT"}
+func study(number, instances int) proctest.Study {
+	s := proctest.Study{UID: fmt.Sprintf("1.2.826.0.1.3680043.10.1337.%d", number), Patient: "Chaos", Modality: "OT"}
 	for n := range instances {
 		d := idptest.Instance{
 			Class: "1.2.840.10008.5.1.4.1.1.7", SOP: fmt.Sprintf("%s.1.%d", s.UID, n+1), Series: s.UID + ".1", Study: s.UID,
@@ -182,7 +182,7 @@ func must(t *testing.T, err error) {
 // eventually waits until check returns nil.
 func eventually(t *testing.T, check func(ctx context.Context) error) {
 	t.Helper()
-	must(t, fleet.Eventually(t.Context(), patience, check))
+	must(t, proctest.Eventually(t.Context(), patience, check))
 }
 
 // randomKey returns 32 random bytes in base64, as keygen does.

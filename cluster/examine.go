@@ -8,7 +8,7 @@ import (
 	"net"
 	"net/netip"
 
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // Look is what came of calling one address of a peer.
@@ -33,7 +33,7 @@ func (c *Cluster) Examine(ctx context.Context, peers []string) ([]*Look, error) 
 	for i, p := range parsed {
 		ways[i] = &way{peer: p}
 	}
-	life.Each(c.log, "resolve", maxJoins, ways, func(w *way) { w.addrs, w.err = w.peer.through(ctx, c.lookup) })
+	taskgroup.Each(c.log, "resolve", maxJoins, ways, func(w *way) { w.addrs, w.err = w.peer.through(ctx, c.lookup) })
 	var looks []*Look
 	for i, w := range ways {
 		if len(w.addrs) == 0 {
@@ -43,7 +43,7 @@ func (c *Cluster) Examine(ctx context.Context, peers []string) ([]*Look, error) 
 			looks = append(looks, &Look{Peer: peers[i], Addr: a})
 		}
 	}
-	life.Each(c.log, "examine", maxJoins, looks, func(l *Look) {
+	taskgroup.Each(c.log, "examine", maxJoins, looks, func(l *Look) {
 		if l.Err == nil {
 			c.call(ctx, l)
 		}

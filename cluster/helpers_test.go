@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/memnet"
+	"orthanc-oauth/internal/testkit/memnet"
 )
 
 // secret returns a key of the ring that differs by n.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // running returns memberlist, or nil where there is none.
@@ -190,7 +190,7 @@ func (c *Cluster) ask(m Member, known *Member, after time.Duration) {
 	}
 	c.news.poke()
 	c.life.Go("ask", func(ctx context.Context) {
-		for tries := 0; life.Sleep(ctx, after) && c.news.asks(m.ID); tries++ {
+		for tries := 0; taskgroup.Sleep(ctx, after) && c.news.asks(m.ID); tries++ {
 			after = askEvery
 			if tries == maxAsks {
 				c.quiet.warn("contested", "gossip contradicts a member that answers; check that UDP is open between the nodes", "member", m.Name, "address", m.Addr)

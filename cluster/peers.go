@@ -9,7 +9,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/dnscache"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // peer is an entry of the peer list.
@@ -21,7 +22,7 @@ type peer struct {
 // peerList is the peer list, and where it leads.
 type peerList struct {
 	all      []peer
-	names    netname.Book                     // of those that are names
+	names    dnscache.Book                    // of those that are names
 	resolved atomic.Pointer[[]netip.AddrPort] // what all led to last
 }
 
@@ -48,7 +49,7 @@ func parsePeer(s string, defaultPort uint16) (peer, error) {
 		host, port, hasPort = strings.Cut(host, ":")
 	}
 	p := peer{host: host, port: defaultPort}
-	if hasPort && netname.IsService(host) {
+	if hasPort && netutil.IsService(host) {
 		return peer{}, fmt.Errorf("peer %q: DNS names the port of a service; leave :%s out", s, port)
 	}
 	if hasPort {

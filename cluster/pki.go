@@ -8,7 +8,7 @@ import (
 	"os"
 	"slices"
 
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // PKI names the files of an operator's own certificates, which then replace the
@@ -39,7 +39,7 @@ func (p *PKI) check(insecure bool) error {
 		return nil
 	case p.PeerName == "":
 		return ErrNoPeerName
-	case !netname.IsPattern(p.PeerName):
+	case !netutil.IsPattern(p.PeerName):
 		return fmt.Errorf("PeerName %q is not a DNS name, nor one with *. in front", p.PeerName)
 	}
 	return nil
@@ -93,7 +93,7 @@ const shownNames = 3
 
 // carriesName reports a certificate without the name that is demanded.
 func (s *security) carriesName(leaf *x509.Certificate) error {
-	matches := func(name string) bool { return netname.Match(s.peerName, name) }
+	matches := func(name string) bool { return netutil.Match(s.peerName, name) }
 	if s.peerName == "" || slices.ContainsFunc(leaf.DNSNames, matches) {
 		return nil
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"syscall"
 
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // Status is what an operator wants to see. It holds no secret.
@@ -95,7 +95,7 @@ func (c *Cluster) Trouble() (state, reason string) {
 	case c.joinErr != nil && strings.Contains(c.joinErr.Error(), errKey.Error()): // memberlist does not wrap
 		return StateAlone, "no other instance has answered yet; one has another secret key or cluster name" + c.transport.sec.Load().encoded
 	}
-	if seen, _ := netname.Trouble(c.joinErr, "Gossip.Peers"); seen != "" {
+	if seen, _ := netutil.Trouble(c.joinErr, "Gossip.Peers"); seen != "" {
 		return StateAlone, "no other instance has answered yet; " + seen
 	}
 	return StateAlone, "no other instance has answered yet"

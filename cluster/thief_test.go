@@ -7,17 +7,17 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/lab/liar"
+	"orthanc-oauth/internal/testkit/roguepeer"
 )
 
 // lies are what a thief of the secret gossips about a member.
-var lies = map[string]func(m Member) liar.Lie{
-	"it is gone": func(m Member) liar.Lie { return liar.Gone(m.ID) },
-	"it is elsewhere": func(m Member) liar.Lie {
-		return liar.Is(m.ID, netip.MustParseAddrPort("10.0.9.9:7946"), m.Meta.encode())
+var lies = map[string]func(m Member) roguepeer.Lie{
+	"it is gone": func(m Member) roguepeer.Lie { return roguepeer.Gone(m.ID) },
+	"it is elsewhere": func(m Member) roguepeer.Lie {
+		return roguepeer.Is(m.ID, netip.MustParseAddrPort("10.0.9.9:7946"), m.Meta.encode())
 	},
-	"it has no credentials": func(m Member) liar.Lie {
-		return liar.Is(m.ID, m.Addr, Meta{Name: m.Name, ProtocolMin: 1, ProtocolMax: 1}.encode())
+	"it has no credentials": func(m Member) roguepeer.Lie {
+		return roguepeer.Is(m.ID, m.Addr, Meta{Name: m.Name, ProtocolMin: 1, ProtocolMax: 1}.encode())
 	},
 }
 
@@ -30,12 +30,12 @@ func (l *lab) lie(what ...string) (end func()) {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	thief, err := liar.New(conn, secret(1), "default")
+	thief, err := roguepeer.New(conn, secret(1), "default")
 	if err != nil {
 		l.t.Fatal(err)
 	}
 	var to []netip.AddrPort
-	var all []liar.Lie
+	var all []roguepeer.Lie
 	for _, c := range l.nodes {
 		to = append(to, c.Addr())
 		for _, name := range what {

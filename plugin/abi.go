@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"unsafe"
 
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/node"
+	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // loaded is the plugin that Orthanc has initialised. The C interface calls plain
@@ -28,7 +28,7 @@ func OrthancPluginInitialize(context *C.OrthancPluginContext) (code C.int32_t) {
 	C.oauthThreadIsOrthancs()
 	o := newOrthanc(context)
 	code = -1
-	defer life.Recover(newLogger(o, slog.LevelError), "initialize")
+	defer taskgroup.Recover(newLogger(o, slog.LevelError), "initialize")
 	if !o.atLeast(oldestMajor, oldestMinor, oldestRevision) {
 		o.Log(slog.LevelError, fmt.Sprintf("%sOrthanc %s is too old, %d.%d.%d is needed",
 			logName, C.GoString(context.orthancVersion), oldestMajor, oldestMinor, oldestRevision))
@@ -62,7 +62,7 @@ func OrthancPluginFinalize() {
 	}
 	C.orthancDicomWebOAuthInUse = 0
 	defer p.orthanc().detach()
-	defer life.Recover(p.log, "finalize")
+	defer taskgroup.Recover(p.log, "finalize")
 	p.Close()
 }
 
@@ -87,7 +87,7 @@ func oauthMetrics() { active("metrics", (*plugin).RefreshGauges) }
 // that reached Orthanc would end it.
 func active(what string, do func(*plugin)) {
 	if p := loaded.Load(); p != nil && p.node != nil {
-		defer life.Recover(p.log, what)
+		defer taskgroup.Recover(p.log, what)
 		do(p)
 	}
 }
@@ -109,7 +109,7 @@ func oauthRest(output *C.OrthancPluginRestOutput, path *C.char, r *C.OrthancPlug
 		return C.OrthancPluginErrorCode_UnknownResource
 	}
 	code = C.OrthancPluginErrorCode_Plugin
-	defer life.Recover(p.log, "route")
+	defer taskgroup.Recover(p.log, "route")
 	p.orthanc().send(output, p.Answer(readCall(path, r)))
 	return C.OrthancPluginErrorCode_Success
 }

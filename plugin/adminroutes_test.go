@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/admin"
+	"orthanc-oauth/internal/app/admin"
 )
 
 const adminRoot = "/dicomweb-oauth/"

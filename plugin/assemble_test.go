@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/node"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/node"
 )
 
 const goodConf = `{

@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"strings"
 
-	"orthanc-oauth/internal/httpauth"
+	"orthanc-oauth/internal/netx/httpauth"
 )
 
 // maxAnswer bounds what one admin route may answer; the largest, the metrics of

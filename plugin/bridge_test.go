@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/httpauth"
+	"orthanc-oauth/internal/netx/httpauth"
 )
 
 func TestServe_RebuildsTheRequest(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 
-	"orthanc-oauth/internal/httpauth"
+	"orthanc-oauth/internal/netx/httpauth"
 )
 
 // credentials protect the loopback listener from other users of the machine. They

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // drainPause is the time between two requests for the list of jobs during the drain.
@@ -29,7 +29,7 @@ func (p *plugin) drain(deadline time.Time) {
 	p.life.Go("drain", func(context.Context) {
 		defer done()
 		open := map[string]bool{}
-		for p.pollSends(open) && life.Sleep(ctx, drainPause) {
+		for p.pollSends(open) && taskgroup.Sleep(ctx, drainPause) {
 		}
 	})
 	<-ctx.Done()

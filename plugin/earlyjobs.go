@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 const (
@@ -34,7 +34,7 @@ type earlyJobs struct {
 	log       *slog.Logger
 	registrar *registrar
 	unsent    *unsent
-	tasks     *life.Group
+	tasks     *taskgroup.Group
 
 	mu       sync.Mutex
 	examined map[string]bool // Each job is examined once, so it is resubmitted at most once.
@@ -42,7 +42,7 @@ type earlyJobs struct {
 }
 
 func newEarlyJobs(r rest, log *slog.Logger, registrar *registrar, unsent *unsent) *earlyJobs {
-	return &earlyJobs{rest: r, log: log, registrar: registrar, unsent: unsent, tasks: life.New(log), examined: map[string]bool{}}
+	return &earlyJobs{rest: r, log: log, registrar: registrar, unsent: unsent, tasks: taskgroup.New(log), examined: map[string]bool{}}
 }
 
 // StartFinished begins the last earlyWindow.
@@ -82,7 +82,7 @@ func (e *earlyJobs) resubmit(ctx context.Context, id string) bool {
 	ctx, cancel := context.WithTimeout(ctx, earlyWindow)
 	defer cancel()
 	for !e.registrar.Has(server) {
-		if !life.Sleep(ctx, settlePause) {
+		if !taskgroup.Sleep(ctx, settlePause) {
 			return false
 		}
 	}

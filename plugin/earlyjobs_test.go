@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // resubmitCounter is an Orthanc that counts the requests to resubmit a job.
@@ -31,7 +31,7 @@ func (o *resubmitCounter) Call(method, uri string, body []byte) ([]byte, error) 
 // pluginForJobs returns the parts of a plugin that deal with jobs, for use in virtual time.
 func pluginForJobs(t *testing.T, h host) *plugin {
 	log := slog.New(slog.DiscardHandler)
-	p := &plugin{host: h, log: log, life: life.New(log), unsent: newUnsent(h, log)}
+	p := &plugin{host: h, log: log, life: taskgroup.New(log), unsent: newUnsent(h, log)}
 	p.unsent.ours = func() []string { return []string{"pacs"} }
 	p.registrar = newRegistrar(h, log, config.Orthanc{DicomWebRoot: "/dicom-web/"}, wanted)
 	p.early = newEarlyJobs(h, log, p.registrar, p.unsent)

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/proxy"
+	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // stowJob is the type of the jobs in which Orthanc's DICOMweb plugin sends. Those that
@@ -137,7 +137,7 @@ func (j *jobs) End(ctx context.Context) {
 // lock gives up when ctx ends: the holder may be in a call into Orthanc, which takes no context.
 func lock(ctx context.Context, mu *sync.Mutex) bool {
 	for !mu.TryLock() {
-		if !life.Sleep(ctx, time.Millisecond) {
+		if !taskgroup.Sleep(ctx, time.Millisecond) {
 			return false
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/proxy"
+	"orthanc-oauth/internal/app/proxy"
 )
 
 // asJob is a job as Orthanc lists it, with what is not to be read.

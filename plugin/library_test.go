@@ -18,7 +18,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 func testExports(t *testing.T, path string) {
@@ -228,7 +228,7 @@ func testBadConfiguration(t *testing.T, plugin string) {
 	bad["Servres"] = bad["Servers"]
 	delete(bad, "Servers")
 	p, err := launch(t, plugin, dicomWeb(bad))
-	if _, ended := errors.AsType[*fleet.EndedError](err); !ended || p.ExitCode() == 0 {
+	if _, ended := errors.AsType[*proctest.EndedError](err); !ended || p.ExitCode() == 0 {
 		t.Fatalf("on a bad configuration Orthanc is %s: %v", p.State(), err)
 	}
 	log := p.logged()
@@ -300,7 +300,7 @@ func testTwice(t *testing.T, library string) {
 		t.Fatal(err)
 	}
 	p := start(t, library, map[string]any{
-		"DicomWebOAuth": section(newRemote(t)), "Plugins": []string{byHand, fleet.Find().DicomWeb, library},
+		"DicomWebOAuth": section(newRemote(t)), "Plugins": []string{byHand, proctest.Find().DicomWeb, library},
 	})
 	eventually(t, func() error { return p.works(t) })
 	p.reset(t)

@@ -14,13 +14,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/httpserver"
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/netname"
-	"orthanc-oauth/internal/node"
-	"orthanc-oauth/internal/proxy"
-	"orthanc-oauth/internal/regular"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/netx/httpserver"
+	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/safefile"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // How long stopping may take. Orthanc is to be gone 3 s after SIGTERM and has
@@ -51,7 +51,7 @@ type assembly interface {
 
 // proxyHistory outlives a reset of Orthanc, which must not make the plugin bypass an HTTP proxy
 // that has worked before.
-var proxyHistory netname.ProxyHistory
+var proxyHistory netutil.ProxyHistory
 
 func newNode(cfg node.Config) (assembly, error) {
 	cfg.ProxyHistory = &proxyHistory
@@ -79,7 +79,7 @@ type plugin struct {
 
 	credentials credentials // of the data path
 
-	life         *life.Group // parent of every request; ends after their connections are cut
+	life         *taskgroup.Group // parent of every request; ends after their connections are cut
 	stopping     atomic.Bool
 	restGone     atomic.Bool   // Orthanc's REST interface no longer answers
 	unregister   chan struct{} // closed to end the registration
@@ -104,7 +104,7 @@ func load(h host, newNode func(node.Config) (assembly, error)) (*plugin, error) 
 	level := new(slog.LevelVar)
 	level.Set(conf.LogLevel)
 	log := newLogger(h, level)
-	p := &plugin{host: h, log: log, life: life.New(log), unregister: make(chan struct{}), resend: conf.Resend}
+	p := &plugin{host: h, log: log, life: taskgroup.New(log), unregister: make(chan struct{}), resend: conf.Resend}
 	if conf.Idle != "" {
 		log.Warn("the plugin stays idle", "reason", conf.Idle)
 		p.admin = node.Idle(conf.Idle)
@@ -115,7 +115,7 @@ func load(h host, newNode func(node.Config) (assembly, error)) (*plugin, error) 
 		Config: conf, Log: log, Unsent: p.unsent, WaitLimits: waitLimits(text),
 		Authorize: p.credentials.authorize, // Orthanc has authenticated the callers of admin routes
 		Trouble:   func() (what, do string) { return p.registrar.Trouble() },
-		Reread:    func(files *regular.Steady) (*config.Config, error) { return reread(from, files) },
+		Reread:    func(files *safefile.Steady) (*config.Config, error) { return reread(from, files) },
 		Changed: func(conf *config.Config) {
 			level.Set(conf.LogLevel)
 			p.registrar.Change(p.wanted(conf.Orthanc.TakenOver))
@@ -133,7 +133,7 @@ func load(h host, newNode func(node.Config) (assembly, error)) (*plugin, error) 
 
 // reread reads the configuration as its files are now: Orthanc remembers what they were
 // when it started. What it does to them is done here.
-func reread(from []string, files *regular.Steady) (*config.Config, error) {
+func reread(from []string, files *safefile.Steady) (*config.Config, error) {
 	if len(from) == 0 {
 		return nil, errors.New("orthanc was started without a configuration file")
 	}
@@ -327,7 +327,7 @@ func (p *plugin) shutDown() {
 // Answer serves one request for an admin route of Orthanc's own port.
 func (p *plugin) Answer(c restCall) (answer restAnswer) {
 	answer = plainAnswer(http.StatusInternalServerError)
-	defer life.Recover(p.log, "route")
+	defer taskgroup.Recover(p.log, "route")
 	if p.stopping.Load() {
 		return plainAnswer(http.StatusServiceUnavailable)
 	}

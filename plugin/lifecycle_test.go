@@ -13,10 +13,10 @@ import (
 
 	"go.uber.org/goleak"
 
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/needs"
-	"orthanc-oauth/internal/node"
-	"orthanc-oauth/internal/proxy"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // fakeNode is an assembly whose data path answers with "pong", holds /hang until
@@ -289,11 +289,11 @@ func TestClose_IsBoundedWhenNothingEnds(t *testing.T) {
 
 	begin := time.Now()
 	p.Stopped()
-	if took := time.Since(begin); took > removeTimeout+needs.Slack {
+	if took := time.Since(begin); took > removeTimeout+testenv.Slack {
 		t.Errorf("Stopped took %v with an Orthanc that does not answer", took)
 	}
 	p.Close()
-	if took := time.Since(begin); took > closeTimeout+needs.Slack {
+	if took := time.Since(begin); took > closeTimeout+testenv.Slack {
 		t.Errorf("Close took %v", took)
 	}
 	if len(o.logged("some tasks still running")) != 1 {

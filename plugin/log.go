@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 // logName begins every line: Orthanc does not say which plugin wrote one.
@@ -68,7 +68,7 @@ func (h *logHandler) format(ctx context.Context, r slog.Record) (string, error) 
 		return "", err
 	}
 	attrs := strings.TrimSpace(h.out.buf.String())
-	line := logName + shown.Line(strings.ReplaceAll(r.Message, "\n", "; "))
+	line := logName + sanitize.Line(strings.ReplaceAll(r.Message, "\n", "; "))
 	if attrs != "" {
 		line += " " + attrs
 	}

@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // library returns the plugin to test: the one that make has built, or a build of
@@ -71,7 +71,7 @@ func newRemote(t *testing.T) *remote {
 
 // process is a real Orthanc with the library in it.
 type process struct {
-	*fleet.Orthanc
+	*proctest.Orthanc
 	file string // its configuration
 }
 
@@ -83,13 +83,13 @@ func (p *process) logged() string { return p.Log(16 << 20) }
 // that does not answer. After a failure its folder is kept.
 func launch(t *testing.T, library string, settings map[string]any) (*process, error) {
 	t.Helper()
-	tools := fleet.Find()
-	f, err := fleet.New(context.WithoutCancel(t.Context()), fleet.Options{})
+	tools := proctest.Find()
+	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(f.Close)
-	o, err := f.Orthanc(t.Context(), fleet.OrthancConfig{
+	o, err := f.Orthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Settings: settings,
 		Plugins: []string{library, tools.DicomWeb}, // ours first: its registration meets the other's reload
 		Env:     []string{"http_proxy=http://127.0.0.1:9", "NO_PROXY=example.org"},
@@ -210,7 +210,7 @@ func (p *process) reset(t *testing.T) {
 // the new life serves HTTP before it has them again: by then SIGTERM just kills.
 func (p *process) stops(t *testing.T) {
 	t.Helper()
-	eventually(t, func() error { return fleet.Catches(p.Pid, syscall.SIGTERM) })
+	eventually(t, func() error { return proctest.Catches(p.Pid, syscall.SIGTERM) })
 	if err := p.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // complaint is a line that is a warning or an error, of ours or of what Orthanc thinks
@@ -23,8 +23,8 @@ var complaint = regexp.MustCompile(`(?mi)^[WE]\d{4} .*(` + logName + `|deprecate
 // a reset and a SIGTERM among requests included, has no warning that is about us.
 func testQuiet(t *testing.T, library string) {
 	for name, plugins := range map[string][]string{
-		"ours first": {library, fleet.Find().DicomWeb},
-		"ours last":  {fleet.Find().DicomWeb, library},
+		"ours first": {library, proctest.Find().DicomWeb},
+		"ours last":  {proctest.Find().DicomWeb, library},
 	} {
 		t.Run(name, func(t *testing.T) {
 			settings := map[string]any{"DicomWebOAuth": section(newRemote(t)), "Plugins": plugins}
@@ -48,7 +48,7 @@ func testQuiet(t *testing.T, library string) {
 // There is no reset here: with GDCM's and Python's plugins Orthanc 1.13.0 crashes in one
 // without us as well.
 func testBeside(t *testing.T, library string) {
-	plugins := []string{library, fleet.Find().DicomWeb}
+	plugins := []string{library, proctest.Find().DicomWeb}
 	for _, name := range []string{"Gdcm", "PostgreSQLIndex", "PostgreSQLStorage", "Python"} {
 		path := "/usr/share/orthanc/plugins/libOrthanc" + name + ".so"
 		if _, err := os.Stat(path); err != nil {

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"orthanc-oauth/internal/config"
+	"orthanc-oauth/internal/app/config"
 )
 
 // How the registration is paced. The DICOMweb plugin replaces its list of servers when

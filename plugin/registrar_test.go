@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/config"
+	"orthanc-oauth/internal/app/config"
 )
 
 var wanted = map[string]dicomWebServer{

@@ -12,9 +12,9 @@ import (
 	"strconv"
 	"strings"
 
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/trouble"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // relayRoot is where the Python plugin took requests for its DICOMweb servers, on
@@ -74,7 +74,7 @@ func (p *plugin) forward(c relayCall, body io.ReadCloser, w *relayWriter) {
 	defer func() {
 		v := recover()
 		if err, _ := v.(error); v != nil && !errors.Is(err, http.ErrAbortHandler) {
-			p.log.Error("internal error", "in", "relay", "panic", life.Panic(v), "stack", string(debug.Stack()))
+			p.log.Error("internal error", "in", "relay", "panic", taskgroup.Panic(v), "stack", string(debug.Stack()))
 		}
 		w.aborted = v != nil
 	}()
@@ -161,12 +161,12 @@ type readCloser struct {
 	io.Closer
 }
 
-func badRequest(message, do string) *trouble.Trouble {
-	return trouble.Own(http.StatusBadRequest, trouble.CodeRequest, message, do)
+func badRequest(message, do string) *problem.Trouble {
+	return problem.Own(http.StatusBadRequest, problem.CodeRequest, message, do)
 }
 
-func orthancStopping() *trouble.Trouble {
-	return trouble.Own(http.StatusServiceUnavailable, trouble.CodeRequest, "Orthanc is stopping", "send the request again later")
+func orthancStopping() *problem.Trouble {
+	return problem.Own(http.StatusServiceUnavailable, problem.CodeRequest, "Orthanc is stopping", "send the request again later")
 }
 
 // upload is a request whose body Orthanc hands over in pieces, and whose answer it takes

@@ -23,7 +23,7 @@ import (
 	"sync"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // received is one request as the archive saw it.
@@ -171,7 +171,7 @@ func newRelayRig(t *testing.T) *relayRig {
 		"LimitFindInstances": 1, "LimitFindResults": 1, "StorageCompression": true, "MaximumStorageCacheSize": 0,
 	}
 	if _, err := os.Stat(pythonPlugin); err == nil {
-		settings["Plugins"] = []string{ours, fleet.Find().DicomWeb, pythonPlugin}
+		settings["Plugins"] = []string{ours, proctest.Find().DicomWeb, pythonPlugin}
 		settings["PythonScript"] = writeScript(t, "call.py", pythonCaller)
 	}
 	r.process = start(t, ours, settings)

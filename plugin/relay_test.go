@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/testenv"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // relayNode is a node whose data path is the given function.
@@ -26,7 +26,7 @@ func (n relayNode) Data() http.Handler { return n.data }
 
 func relayTo(t *testing.T, data http.HandlerFunc) *plugin {
 	log := slog.New(slog.DiscardHandler)
-	p := &plugin{host: newFakeOrthanc(), log: log, node: relayNode{newFakeNode(), data}, credentials: newCredentials(), life: life.New(log)}
+	p := &plugin{host: newFakeOrthanc(), log: log, node: relayNode{newFakeNode(), data}, credentials: newCredentials(), life: taskgroup.New(log)}
 	t.Cleanup(p.life.End)
 	return p
 }
@@ -164,7 +164,7 @@ func TestUpload_TellsTheArchiveThatItBrokeOff(t *testing.T) {
 func TestUpload_DoesNotHoldUpTheStop(t *testing.T) {
 	p := relayTo(t, func(_ http.ResponseWriter, r *http.Request) { _, _ = io.ReadAll(r.Body) })
 	p.upload(relayed(http.MethodPost, "pacs/studies")).add([]byte("and no more"))
-	ctx, cancel := context.WithTimeout(t.Context(), needs.Slack)
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Slack)
 	defer cancel()
 	if err := p.life.Close(ctx); err != nil {
 		t.Error(err)

@@ -11,7 +11,7 @@ import (
 	"net/http"
 	"strings"
 
-	"orthanc-oauth/internal/trouble"
+	"orthanc-oauth/internal/app/problem"
 )
 
 // maxResourceList bounds the JSON that names what to send. It holds over 300,000 ids.
@@ -63,7 +63,7 @@ func (p *plugin) sendResources(req *http.Request, server string, list io.Reader,
 	}
 	body := stowBody{boundary: rand.Text(), instances: all}
 	reader, writer := io.Pipe()
-	unreadable := make(chan *trouble.Trouble, 1)
+	unreadable := make(chan *problem.Trouble, 1)
 	begun := p.life.Go("read instances", func(context.Context) {
 		defer writer.CloseWithError(io.ErrUnexpectedEOF) // The archive must not see a clean end after a failure.
 		if refusal := body.writeTo(writer, p.host); refusal != nil {
@@ -89,13 +89,13 @@ func (p *plugin) sendResources(req *http.Request, server string, list io.Reader,
 }
 
 // parseResourceList returns the ids. Like the Python plugin, it ignores all other keys.
-func parseResourceList(list io.Reader) ([]string, *trouble.Trouble) {
+func parseResourceList(list io.Reader) ([]string, *problem.Trouble) {
 	text, err := io.ReadAll(io.LimitReader(list, maxResourceList+1))
 	if err != nil {
 		return nil, badRequest("the request broke off", "send it again")
 	}
 	if len(text) > maxResourceList {
-		return nil, trouble.Own(http.StatusRequestEntityTooLarge, trouble.CodeRequest,
+		return nil, problem.Own(http.StatusRequestEntityTooLarge, problem.CodeRequest,
 			fmt.Sprintf("the list of resources is larger than %d MiB", maxResourceList>>20), "name studies instead of instances, or send several requests")
 	}
 	var asked struct{ Resources []string }
@@ -107,7 +107,7 @@ func parseResourceList(list io.Reader) ([]string, *trouble.Trouble) {
 
 // findInstances returns the instances of all resources, each once. Its errors name a resource by
 // its position, because they are logged and a wrong id may be a patient's.
-func findInstances(ctx context.Context, r rest, ids []string) (all []storedInstance, refusal *trouble.Trouble) {
+func findInstances(ctx context.Context, r rest, ids []string) (all []storedInstance, refusal *problem.Trouble) {
 	seen := map[string]bool{}
 	for i, id := range ids {
 		if ctx.Err() != nil {
@@ -115,7 +115,7 @@ func findInstances(ctx context.Context, r rest, ids []string) (all []storedInsta
 		}
 		found := instancesOf(r, id)
 		if len(found) == 0 {
-			return nil, trouble.Own(http.StatusNotFound, trouble.CodeRequest,
+			return nil, problem.Own(http.StatusNotFound, problem.CodeRequest,
 				fmt.Sprintf("Orthanc does not find entry %d of Resources, so nothing was sent", i+1), resourceListHint)
 		}
 		for _, instance := range found {
@@ -167,11 +167,11 @@ func (b stowBody) length() int64 {
 
 // writeTo returns an error only if Orthanc cannot read an instance. If a write fails, the request
 // is over and the data path knows why.
-func (b stowBody) writeTo(w io.Writer, r rest) *trouble.Trouble {
+func (b stowBody) writeTo(w io.Writer, r rest) *problem.Trouble {
 	for i, instance := range b.instances {
 		file, err := r.Call(http.MethodGet, "/instances/"+instance.ID+"/file", nil)
 		if err != nil {
-			return trouble.Own(http.StatusInternalServerError, trouble.CodeRequest,
+			return problem.Own(http.StatusInternalServerError, problem.CodeRequest,
 				fmt.Sprintf("the upload was aborted, because Orthanc cannot read instance %d of %d: %v", i+1, len(b.instances), err),
 				"check whether it was deleted meanwhile, and check Orthanc's storage; then send the request again")
 		}

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"orthanc-oauth/internal/node"
-	"orthanc-oauth/internal/reply"
-	"orthanc-oauth/internal/trouble"
+	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/reply"
 )
 
 // streamAfter is how much of an answer is buffered before it is streamed. An answer that breaks
@@ -42,7 +42,7 @@ type relayWriter struct {
 	multipart multipartEnd
 
 	aborted bool             // the answer broke off
-	refusal *trouble.Trouble // replaces the answer
+	refusal *problem.Trouble // replaces the answer
 }
 
 func newRelayWriter(c relayCall, log *slog.Logger) *relayWriter {
@@ -73,7 +73,7 @@ func (w *relayWriter) Write(piece []byte) (int, error) {
 	}
 	n, err := w.recorder.Write(piece)
 	if err != nil {
-		w.refusal = trouble.Own(http.StatusBadGateway, trouble.CodeRequest,
+		w.refusal = problem.Own(http.StatusBadGateway, problem.CodeRequest,
 			fmt.Sprintf("the archive's answer (status %d) is larger than %d MiB; this address passes on larger answers only with status 200 and Orthanc 1.12.6 or newer", w.status, maxAnswer>>20),
 			"ask for less at a time, or use Orthanc's own route /dicom-web/servers/NAME/get")
 	}
@@ -87,7 +87,7 @@ func (w *relayWriter) finish() bool {
 	// Then only the content shows whether it is complete.
 	complete := !w.aborted && (w.hasLength() || !w.multipart.missing(w.sent.Get("Content-Type")))
 	if !complete && w.refusal == nil {
-		w.refusal = trouble.Own(http.StatusBadGateway, trouble.CodeConnection,
+		w.refusal = problem.Own(http.StatusBadGateway, problem.CodeConnection,
 			"the archive's answer broke off before its end", "repeat the request; after an upload, the archive may have stored the images already")
 	}
 	if w.refusal != nil {

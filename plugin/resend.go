@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"orthanc-oauth/internal/admin"
+	"orthanc-oauth/internal/app/admin"
 )
 
 // The pauses of what is sent again without being asked for.

@@ -18,7 +18,7 @@ import (
 	"sync"
 	"testing"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 var startsPerOrder = flag.Int("starts", 1, "how often TestLibraryStart starts Orthanc in each load order")
@@ -124,7 +124,7 @@ func (s *site) start(t *testing.T, more map[string]any, plugins ...string) *proc
 // store puts a server of the operator's into the database, without our plugin.
 func (s *site) store(t *testing.T, name string) {
 	t.Helper()
-	p := s.start(t, nil, fleet.Find().DicomWeb)
+	p := s.start(t, nil, proctest.Find().DicomWeb)
 	p.mustCall(t, http.MethodPut, "/dicom-web/servers/"+name, `{"Url": "`+s.archive.URL+`/theirs/", "Username": "operator", "Password": "their-password"}`)
 	p.Kill() // A regular stop takes Orthanc two seconds.
 }
@@ -133,7 +133,7 @@ func (s *site) store(t *testing.T, name string) {
 func (s *site) requireStored(t *testing.T, name string) {
 	t.Helper()
 	// The environment names a proxy that does not answer, so the archive stands in for it.
-	p := s.start(t, map[string]any{"HttpProxy": s.archive.URL}, fleet.Find().DicomWeb)
+	p := s.start(t, map[string]any{"HttpProxy": s.archive.URL}, proctest.Find().DicomWeb)
 	var names []string
 	if err := p.Get(t.Context(), "/dicom-web/servers", &names); err != nil || !slices.Equal(names, []string{name}) {
 		t.Fatalf("the database holds the servers %q, want only %q: %v", names, name, err)
@@ -228,7 +228,7 @@ func testPython(t *testing.T, library, synchronous string, plugins []string) {
 	needPython(t)
 	// With ServersInDatabase, Orthanc 1.10 deadlocks on a job that is submitted before the DICOMweb
 	// plugin has started, also without our plugin.
-	s := newSite(t, library, plugins[0] == fleet.Find().DicomWeb)
+	s := newSite(t, library, plugins[0] == proctest.Find().DicomWeb)
 	// Orthanc 1.10 deadlocks on any job from Python's stop handler, also without our plugin.
 	const atStop = "not json.loads(orthanc.RestApiGet('/system'))['Version'].startswith('1.10.')"
 	script := writeScript(t, "send.py", fmt.Sprintf(pythonSender, synchronous, atStop))
@@ -257,7 +257,7 @@ func testPython(t *testing.T, library, synchronous string, plugins []string) {
 func testReloadDuringStart(t *testing.T, library, slow string) {
 	s := newSite(t, library, true)
 	s.store(t, "theirs")
-	p := s.start(t, nil, library, slow, fleet.Find().DicomWeb)
+	p := s.start(t, nil, library, slow, proctest.Find().DicomWeb)
 	hold := filepath.Join(filepath.Dir(p.file), "hold-start")
 	if err := os.WriteFile(hold, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -289,7 +289,7 @@ func testReloadDuringStart(t *testing.T, library, slow string) {
 func testStoredServerOfTheSameName(t *testing.T, library string) {
 	s := newSite(t, library, true)
 	s.store(t, "pacs")
-	p := s.start(t, nil, library, fleet.Find().DicomWeb)
+	p := s.start(t, nil, library, proctest.Find().DicomWeb)
 	if err := p.works(t); err != nil {
 		t.Error(err)
 	}
@@ -297,7 +297,7 @@ func testStoredServerOfTheSameName(t *testing.T, library string) {
 		t.Error("the log does not warn of the replacement, or shows the password")
 	}
 	p.Kill()
-	p = s.start(t, nil, library, fleet.Find().DicomWeb)
+	p = s.start(t, nil, library, proctest.Find().DicomWeb)
 	if err := p.works(t); err != nil {
 		t.Error(err)
 	}
@@ -319,7 +319,7 @@ func testWithoutDICOMweb(t *testing.T, library string, settings map[string]any, 
 }
 
 func TestLibraryStart(t *testing.T) {
-	ours, web, slow := library(t), fleet.Find().DicomWeb, buildSlowPlugin(t)
+	ours, web, slow := library(t), proctest.Find().DicomWeb, buildSlowPlugin(t)
 	// The subtests mostly wait for Orthanc, so they run at once even on one processor.
 	var all sync.WaitGroup
 	defer all.Wait()

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"orthanc-oauth/internal/proxy"
+	"orthanc-oauth/internal/app/proxy"
 )
 
 const (

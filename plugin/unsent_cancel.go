@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // Orthanc sends no event if a user cancels a job that is queued or paused. This file finds such
@@ -31,7 +31,7 @@ const (
 // BeginStop checks the open jobs one last time and records that Orthanc is stopping. It must be
 // called before the stop makes jobs fail: those push cancelled jobs out of Orthanc's short history,
 // and afterwards the two kinds cannot be told apart.
-func (u *unsent) BeginStop(tasks *life.Group) {
+func (u *unsent) BeginStop(tasks *taskgroup.Group) {
 	ctx, done := context.WithTimeout(context.Background(), finalCancelCheckTimeout)
 	defer done()
 	check := func(context.Context) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"orthanc-oauth/internal/tally"
+	"orthanc-oauth/tokens/internal/usage"
 )
 
 // Budget is how many tokens a provider grants to a client, or an operator wants to pay
@@ -25,7 +25,7 @@ const DefaultWarnAt = 80
 // UTC, by all processes that share its tokens, as far as this one has heard. Requests
 // that the provider refused are counted too.
 type Asked struct {
-	tally.Counts
+	usage.Counts
 	Budget Budget
 }
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/requestid"
+	"orthanc-oauth/internal/util/requestid"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // pacedFor is for how long at the most a paced complaint is not made again. It is
@@ -74,7 +74,7 @@ func (s *Source) beginComplaint(bad *grant, isDoubtful bool) (*backend.Complaint
 
 // replacement makes a complaint, after a wait that is nobody's but its own.
 func (s *Source) replacement(ctx context.Context, bad *grant, by *backend.Complaint, wait time.Duration) (*grant, error) {
-	if wait > 0 && life.Sleep(ctx, wait) && !bad.answers.refused.Load() {
+	if wait > 0 && taskgroup.Sleep(ctx, wait) && !bad.answers.refused.Load() {
 		return bad, nil // taken after all, or replaced
 	}
 	g, err := s.obtain(ctx, bad, backend.Want{Refused: by})

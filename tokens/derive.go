@@ -5,8 +5,8 @@ import (
 	"net/url"
 	"runtime"
 
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // The key of a credential takes 0.13 s of a core (see Root), and is needed when its token
@@ -26,7 +26,7 @@ func originOf(u *url.URL) string {
 	if u == nil {
 		return ""
 	}
-	return netname.Origin(u)
+	return netutil.Origin(u)
 }
 
 // credentialOf returns what a source works with, whose key the backend has been told of.
@@ -51,7 +51,7 @@ func (m *Manager) credentialOf(s *Source) *credential {
 
 // derive derives the keys of those sources that have none yet.
 func (m *Manager) derive(sources []*Source, workers int) {
-	life.Each(m.log, "derive key", workers, sources, func(s *Source) {
+	taskgroup.Each(m.log, "derive key", workers, sources, func(s *Source) {
 		if s.cred.Load() == nil && !m.life.Closed() {
 			s.derive()
 		}

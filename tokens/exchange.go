@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -271,7 +271,7 @@ func (x *exchange) choose() (err error) {
 // tokenAfter waits and returns what is in service then.
 func (x *exchange) tokenAfter(wait time.Duration) (*grant, error) {
 	ctx := x.req.Context()
-	if !life.Sleep(ctx, wait) {
+	if !taskgroup.Sleep(ctx, wait) {
 		return nil, failure(x.source.name, ctx.Err())
 	}
 	t, err := x.source.Token(ctx)

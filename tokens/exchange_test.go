@@ -15,13 +15,13 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/tokens/provider"
 )
 
 // Where anything will do, the path says whether a page can be meant.
 func TestJudge_PageWhereAnythingWillDo(t *testing.T) {
-	tasks := life.New(nil)
+	tasks := taskgroup.New(nil)
 	for path, want := range map[string]verdict{
 		"/dicom-web/studies": detour, "/dicom-web/studies/": detour, "/studies/1.2": detour, "/studies/1.2/series": detour,
 		"/studies/1.2/metadata": detour, "/studies/1.2/series/3/instances/4/frames/1,2": detour, "/workitems": detour,
@@ -39,7 +39,7 @@ func TestJudge_PageWhereAnythingWillDo(t *testing.T) {
 }
 
 func TestJudge(t *testing.T) {
-	tasks := life.New(nil)
+	tasks := taskgroup.New(nil)
 	for _, c := range []struct {
 		status                   int
 		location, accept, answer string

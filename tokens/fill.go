@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/requestid"
-	"orthanc-oauth/internal/tally"
+	"orthanc-oauth/internal/util/requestid"
+	"orthanc-oauth/internal/util/taskgroup"
+	"orthanc-oauth/tokens/internal/usage"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -39,7 +39,7 @@ type credential struct {
 	served   atomic.Bool   // the backend has been told of its key
 	fills    atomic.Uint64 // times the provider was asked
 	budget   Budget
-	tally    *tally.Tally // what the fleet has asked for, with whatever secret
+	tally    *usage.Tally // what the fleet has asked for, with whatever secret
 	sealer
 }
 
@@ -55,7 +55,7 @@ func (c *credential) fill(ctx context.Context) (backend.Seal, error) {
 	if e, failed := errors.AsType[*provider.Error](err); !failed || e.Sent() {
 		c.tally.Asked()
 	}
-	if wait, ends := c.ending(resp); err == nil && ends && life.Sleep(ctx, wait) {
+	if wait, ends := c.ending(resp); err == nil && ends && taskgroup.Sleep(ctx, wait) {
 		return c.fill(ctx)
 	}
 	var g granted

@@ -19,7 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -49,7 +49,7 @@ func (p *idp) Fetch(ctx context.Context) (provider.Response, error) {
 
 // Probe implements Provider.
 func (p *idp) Probe(ctx context.Context) error {
-	if p.way > 0 && !life.Sleep(ctx, p.way) {
+	if p.way > 0 && !taskgroup.Sleep(ctx, p.way) {
 		return ctx.Err()
 	}
 	return nil
@@ -307,7 +307,7 @@ func (s *site) RoundTrip(req *http.Request) (*http.Response, error) {
 	s.mu.Lock()
 	s.sent = append(s.sent, token)
 	s.mu.Unlock()
-	if !life.Sleep(req.Context(), s.took) {
+	if !taskgroup.Sleep(req.Context(), s.took) {
 		return nil, req.Context().Err()
 	}
 	resp := &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Request: req}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/tally"
+	"orthanc-oauth/tokens/internal/usage"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -28,7 +28,7 @@ func pair(t *testing.T, p, q Provider) (v, w *world) {
 func (w *world) elsewhere(token string, gen uint64) backend.Entry {
 	w.t.Helper()
 	peer := &idp{answer: func(int) (provider.Response, error) { return grants(token, time.Hour) }}
-	c := credential{manager: w.manager, provider: peer, past: newPast(), tally: tally.New(time.Now), sealer: w.source.cred.Load().sealer}
+	c := credential{manager: w.manager, provider: peer, past: newPast(), tally: usage.New(time.Now), sealer: w.source.cred.Load().sealer}
 	seal, err := c.fill(w.t.Context())
 	if err != nil {
 		w.t.Fatal(err)

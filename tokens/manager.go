@@ -15,9 +15,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/requestid"
-	"orthanc-oauth/internal/tally"
+	"orthanc-oauth/internal/util/requestid"
+	"orthanc-oauth/internal/util/taskgroup"
+	"orthanc-oauth/tokens/internal/usage"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -52,7 +52,7 @@ type Manager struct {
 	base    time.Time        // zero of the near caches' clock
 	own     *backend.Store   // floors, and acquisitions that the backend could not deliver
 	flights *backend.Flights // of these acquisitions
-	life    *life.Group      // refreshes
+	life    *taskgroup.Group // refreshes
 
 	serving sync.Mutex // one call of the backend's Serve at a time, so that the last has the newest keys
 	started bool       // under serving
@@ -75,7 +75,7 @@ func New(cfg Config) (*Manager, error) {
 	}
 	m := &Manager{
 		backend: cfg.Backend, clock: cfg.Clock, log: cfg.Log,
-		base: time.Now(), own: backend.NewStore(cfg.Clock), flights: backend.NewFlights(), life: life.New(cfg.Log),
+		base: time.Now(), own: backend.NewStore(cfg.Clock), flights: backend.NewFlights(), life: taskgroup.New(cfg.Log),
 		sources: make(map[string]*Source), keys: make(map[string][]*credential),
 	}
 	var err error
@@ -130,7 +130,7 @@ func (m *Manager) newCredential(cfg SourceConfig) (*credential, error) {
 	c := &credential{
 		manager: m, server: cfg.Name, identity: sha256.Sum256(cfg.Credential.identity()),
 		provider: cfg.Provider, buffer: cfg.RefreshBuffer, repeats: cmp.Or(cfg.Repeats, provider.MaxLifetime), past: newPast(),
-		budget: cfg.Budget, tally: tally.New(m.clock.Wall),
+		budget: cfg.Budget, tally: usage.New(m.clock.Wall),
 	}
 	if c.buffer <= 0 {
 		c.buffer = DefaultRefreshBuffer

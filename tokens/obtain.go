@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/requestid"
+	"orthanc-oauth/internal/util/requestid"
 )
 
 // maxReads is how many entries that cannot be used are asked to be replaced

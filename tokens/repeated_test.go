@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/lab/idptest"
 	"orthanc-oauth/internal/secret"
+	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/tokens/provider"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/requestid"
+	"orthanc-oauth/internal/util/requestid"
+	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -168,7 +168,7 @@ func (s *Source) refresh(ctx context.Context, g *grant) {
 		bounded, cancel := context.WithTimeout(ctx, refreshBudget)
 		_, err = s.obtain(bounded, g, backend.Want{Patient: g.canWait(s.manager.now())})
 		cancel()
-		if errors.Is(err, backend.ErrAlone) && (!life.Sleep(ctx, refreshPause) || s.near.Load() != g) {
+		if errors.Is(err, backend.ErrAlone) && (!taskgroup.Sleep(ctx, refreshPause) || s.near.Load() != g) {
 			return
 		}
 	}

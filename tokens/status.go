@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/requestid"
+	"orthanc-oauth/internal/util/requestid"
 	"orthanc-oauth/tokens/provider"
 )
 

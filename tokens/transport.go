@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // Transport returns an http.RoundTripper that sends the token with every
@@ -77,12 +77,12 @@ func (a *roundTrips) Send(token Token) (*http.Response, error) {
 // mayCarry reports whether the token may go where the request goes.
 func (t *transport) mayCarry(req *http.Request) bool {
 	if o := t.source.manager.credentialOf(t.source).origin; o != nil {
-		return netname.SameOrigin(o, req.URL)
+		return netutil.SameOrigin(o, req.URL)
 	}
 	// http.Client sets Response on requests that a redirect caused.
 	for r := req; r.Response != nil && r.Response.Request != nil; {
 		r = r.Response.Request
-		if !netname.SameOrigin(r.URL, req.URL) {
+		if !netutil.SameOrigin(r.URL, req.URL) {
 			return false
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // verdict is what an answer says about the token.
@@ -52,7 +52,7 @@ func leadsAway(req *http.Request, resp *http.Response) bool {
 		if resp.Request != nil {
 			from = resp.Request.URL
 		}
-		return err == nil && !netname.SameOrigin(from, target)
+		return err == nil && !netutil.SameOrigin(from, target)
 	}
 	return false
 }
@@ -60,7 +60,7 @@ func leadsAway(req *http.Request, resp *http.Response) bool {
 // isPage reports whether an answer is a page for people although the request asked
 // for something else, or for whatever there is of what is never a page. It may read the
 // beginning of the answer's body, as a task of tasks.
-func isPage(req *http.Request, resp *http.Response, tasks *life.Group) bool {
+func isPage(req *http.Request, resp *http.Response, tasks *taskgroup.Group) bool {
 	if resp.StatusCode >= 300 && resp.StatusCode != http.StatusForbidden {
 		return false
 	}
@@ -107,7 +107,7 @@ const (
 // holdsPage reports whether the body of an answer begins as a page does. Its type does
 // not tell: several web frameworks call every text HTML, and an empty one, too. The body
 // can still be read from its beginning.
-func holdsPage(resp *http.Response, tasks *life.Group) (page bool) {
+func holdsPage(resp *http.Response, tasks *taskgroup.Group) (page bool) {
 	if resp.Body == nil || resp.Body == http.NoBody {
 		return false
 	}
@@ -142,7 +142,7 @@ func beginsPage(text []byte) (page, sure bool) {
 // peeked is a body whose beginning was looked at.
 type peeked struct {
 	io.ReadCloser
-	tasks *life.Group
+	tasks *taskgroup.Group
 	seen  []byte     // and not yet passed on
 	err   error      // that came after it
 	due   chan piece // of a read that is under way; nil for none

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 func packed(text string) string {
@@ -61,7 +61,7 @@ func TestPage_IsWhatItsBodySays(t *testing.T) {
 				"whole": iotest.DataErrReader, "halves": iotest.HalfReader, "bytes": iotest.OneByteReader,
 			} {
 				req, resp := asked(read(strings.NewReader(body)))
-				if got := isPage(req, resp, life.New(nil)); got != c.page {
+				if got := isPage(req, resp, taskgroup.New(nil)); got != c.page {
 					t.Errorf("%s, %s, in %s: %v", name, way, pieces, got)
 				}
 				if all, err := io.ReadAll(resp.Body); err != nil || string(all) != body {
@@ -89,7 +89,7 @@ func TestPage_BodyThatTakesItsTimeIsPassedOnAsItComes(t *testing.T) {
 			}()
 			start := time.Now()
 			req, resp := asked(r)
-			if got := isPage(req, resp, life.New(nil)); got != page || time.Since(start) > peekTime {
+			if got := isPage(req, resp, taskgroup.New(nil)); got != page || time.Since(start) > peekTime {
 				t.Errorf("%q: %v after %v", first, got, time.Since(start))
 			}
 			text, buf := "", make([]byte, 16)
@@ -114,7 +114,7 @@ func TestPage_BodyThatTakesItsTimeIsPassedOnAsItComes(t *testing.T) {
 func TestPage_BodyThatBreaksOffSaysSo(t *testing.T) {
 	for _, text := range []string{"", "[{", "<html>"} {
 		req, resp := asked(io.MultiReader(strings.NewReader(text), iotest.ErrReader(io.ErrUnexpectedEOF)))
-		isPage(req, resp, life.New(nil))
+		isPage(req, resp, taskgroup.New(nil))
 		if got, err := io.ReadAll(resp.Body); string(got) != text || err != io.ErrUnexpectedEOF { //nolint:errorlint // the very one
 			t.Errorf("%q: %q, %v", text, got, err)
 		}
@@ -135,7 +135,7 @@ func TestPage_CloseEndsAReadUnderWay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tasks := life.New(nil)
+	tasks := taskgroup.New(nil)
 	if isPage(&http.Request{URL: &url.URL{Path: "/studies"}}, resp, tasks) {
 		t.Error("a page without a body")
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -108,7 +108,7 @@ func (o *opening) traced(ctx context.Context) context.Context {
 
 // slow are what an acquisition may wait for, and what helps.
 var slow = map[string]string{
-	"DNS":                   netname.SlowDNS,
+	"DNS":                   netutil.SlowDNS,
 	"TCP":                   "check routes, firewall and HttpProxy",
 	"TLS":                   "the provider is busy, or a packet size (MTU) on the way is too small",
 	"the proxy":             "the proxy takes long to connect to the provider; see its log",

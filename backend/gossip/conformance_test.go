@@ -10,7 +10,7 @@ import (
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/backendtest"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/memnet"
+	"orthanc-oauth/internal/testkit/memnet"
 )
 
 func TestBackendContract(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )
@@ -84,7 +84,7 @@ func prepare() (stop func(), err error) {
 	if err != nil {
 		return stop, err
 	}
-	if port, err = ports.Take(); err != nil {
+	if port, err = freeport.Take(); err != nil {
 		return stop, err
 	}
 	keyFile = filepath.Join(dir, "gossip.key")

@@ -21,8 +21,8 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/memnet"
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/testkit/memnet"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // provider is what the fleet's fills ask: it holds the truth about how often it
@@ -49,7 +49,7 @@ func (p *provider) fill(node int) backend.FillFunc {
 		n, latency, ttl, refuse, repeat := p.calls, p.latency, p.life, p.refuse, p.repeat
 		p.mu.Unlock()
 		defer func() { p.mu.Lock(); p.flying--; p.mu.Unlock() }()
-		life.Sleep(ctx, latency)
+		taskgroup.Sleep(ctx, latency)
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}

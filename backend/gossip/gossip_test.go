@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/requestid"
+	"orthanc-oauth/internal/util/requestid"
 )
 
 func TestFill_ColdFleetAcquiresOnce(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/memnet"
+	"orthanc-oauth/internal/testkit/memnet"
 )
 
 // A program that leaves its fleet and joins one again keeps the registry that it serves.

@@ -11,7 +11,7 @@ import (
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/memnet"
+	"orthanc-oauth/internal/testkit/memnet"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )

@@ -15,7 +15,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/liar"
+	"orthanc-oauth/internal/testkit/roguepeer"
 )
 
 // thief is a member that has the gossip secret and not the credential. It knows
@@ -23,7 +23,7 @@ import (
 type thief struct {
 	f       *fleet
 	cluster *cluster.Cluster
-	liar    *liar.Liar // nil until it is needed
+	liar    *roguepeer.Liar // nil until it is needed
 
 	mu     sync.Mutex
 	answer http.HandlerFunc // to what it is asked
@@ -73,7 +73,7 @@ func (f *fleet) join(answer http.HandlerFunc) *thief {
 }
 
 // liar gossips from an address of its own.
-func (f *fleet) liar() *liar.Liar {
+func (f *fleet) liar() *roguepeer.Liar {
 	f.t.Helper()
 	at := netip.MustParseAddrPort(addrOf(101) + ":7946")
 	conn, err := f.net.Host(addrOf(101)).ListenPacket(f.t.Context(), at)
@@ -81,7 +81,7 @@ func (f *fleet) liar() *liar.Liar {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() { conn.Close() })
-	l, err := liar.New(conn, testSecret, "test")
+	l, err := roguepeer.New(conn, testSecret, "test")
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -240,7 +240,7 @@ var attacks = map[string]struct {
 			}
 			for _, about := range th.f.nodes {
 				for _, to := range th.f.nodes {
-					if err := th.liar.Tell(to.cluster.Addr(), liar.Gone(about.cluster.Self().ID)); err != nil {
+					if err := th.liar.Tell(to.cluster.Addr(), roguepeer.Gone(about.cluster.Self().ID)); err != nil {
 						th.f.t.Error(err)
 					}
 				}

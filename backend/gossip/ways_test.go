@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // disturbed is what stands between one node and the provider.
@@ -286,7 +286,7 @@ func TestFill_SlowWaysAreTriedOneAfterTheOther(t *testing.T) {
 			var users sync.WaitGroup
 			for i, n := range order[1:] {
 				users.Go(func() {
-					for pause := time.Duration(i*7%15) * 270 * time.Millisecond; life.Sleep(ctx, pause); pause = 500 * time.Millisecond {
+					for pause := time.Duration(i*7%15) * 270 * time.Millisecond; taskgroup.Sleep(ctx, pause); pause = 500 * time.Millisecond {
 						if _, err := n.get(ctx, stale); err == nil {
 							return
 						}

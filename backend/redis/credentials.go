@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 
 	"github.com/redis/go-redis/v9/auth"
 )
@@ -98,7 +98,7 @@ func (k *keeper) renew(ctx context.Context) error {
 
 // keep renews until ctx ends.
 func (k *keeper) keep(ctx context.Context) {
-	for failing := false; life.Sleep(ctx, k.every); {
+	for failing := false; taskgroup.Sleep(ctx, k.every); {
 		err := k.renew(ctx)
 		if err != nil && !failing {
 			k.log.Warn("cannot get new redis credentials, existing connections keep the old ones", "error", err)

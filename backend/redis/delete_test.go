@@ -13,7 +13,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/redis"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/redistest"
 )
 
 func floorKey() string { return valueKey() + ":floor" }

@@ -7,7 +7,7 @@ import (
 	"net/http/httptest"
 
 	"orthanc-oauth/backend/redis"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )
@@ -55,11 +55,11 @@ func Example() {
 // startRedis starts a redis-server. Where none is installed nobody answers at the
 // address, and the program acquires for itself: the example shows the same.
 func startRedis(ctx context.Context) (addr string, stop func(), err error) {
-	tools := fleet.Find()
+	tools := proctest.Find()
 	if tools.Redis == "" {
 		return "127.0.0.1:1", func() {}, nil
 	}
-	f, err := fleet.New(ctx, fleet.Options{})
+	f, err := proctest.New(ctx, proctest.Options{})
 	if err != nil {
 		return "", nil, err
 	}

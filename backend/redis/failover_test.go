@@ -9,7 +9,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/redis"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/redistest"
 )
 
 // A load is a fleet that asks all the time.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 const (
@@ -256,7 +256,7 @@ func (f *flight) release(ctx context.Context, v view, cause error) {
 // from a dead holder. A lost lock is not taken back: what is acquired without it is
 // not stored over anything newer.
 func (f *flight) keepLock(ctx context.Context) {
-	for held := any(nil); held != int64(0) && life.Sleep(ctx, renewEvery); {
+	for held := any(nil); held != int64(0) && taskgroup.Sleep(ctx, renewEvery); {
 		held, _ = f.r.run(ctx, f.key, renew, []string{ofLock}, f.nonce, lockTTL.Milliseconds())
 	}
 }

@@ -17,8 +17,7 @@ import (
 	"github.com/sony/gobreaker/v2"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/neterr"
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // Reasons that State and the metric can name and the code decides about; the others
@@ -51,7 +50,7 @@ var reasons = []struct {
 	{reasonUnreachable, "is Redis running, and do Host, Port and firewalls let this machine reach it? If it hangs up: does this port require SSL, is maxclients reached, is protected-mode on?", nil}, // go-redis drops what such a server says before it hangs up
 	{reasonTimeout, "its host is off or a firewall drops packets; Redis hangs, is overloaded or too far away (DialTimeoutMs, ReadTimeoutMs); or SSL is set for a plain port", nil},
 	{reasonName, "DNS has no address for Redis: correct Host or Addrs", nil},
-	{reasonDNS, netname.SlowDNS, nil},
+	{reasonDNS, netutil.SlowDNS, nil},
 	{reasonTLS, "check SSL, CAFile and ServerName against the server's certificate; set CertFile and KeyFile if it requires a client certificate", nil},
 	{"noauth", "Redis requires a password: set Redis.Password", []string{"NOAUTH", "Protocol error: unauthenticated"}}, // the second: what a long command gets before AUTH
 	{"wrongpass", "Redis rejects Username or Password: correct them, or the content of PasswordFile", []string{"WRONGPASS", "ERR invalid password", "ERR Client sent AUTH", "ERR AUTH"}},
@@ -110,15 +109,15 @@ func classify(err error) string {
 	}
 	_, dns := errors.AsType[*net.DNSError](err)
 	switch {
-	case netname.IsUnknown(err):
+	case netutil.IsUnknown(err):
 		return reasonName
 	case dns:
 		return reasonDNS
 	case errors.Is(err, goredis.ErrPoolTimeout), errors.Is(err, goredis.ErrPoolExhausted):
 		return reasonPool
-	case neterr.IsTLS(err):
+	case netutil.IsTLS(err):
 		return reasonTLS
-	case neterr.IsTimeout(err):
+	case netutil.IsTimeout(err):
 		return reasonTimeout
 	case isNetwork(err):
 		return reasonUnreachable

@@ -15,7 +15,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/redis"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/redistest"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/redistest"
 )
 
 // A Redis has 10,000 connections by default, and a fleet of thousands of instances starts at

@@ -12,8 +12,8 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/neterr"
+	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 const (
@@ -75,7 +75,7 @@ func (r *Redis) read(ctx context.Context) {
 		case <-r.reading:
 			// A flight that has been woken looks by itself, and no flood of messages becomes
 			// one of reads.
-			life.Sleep(ctx, fastPoll)
+			taskgroup.Sleep(ctx, fastPoll)
 			r.unread.Range(func(key, _ any) bool {
 				r.unread.Delete(key)
 				r.readOne(ctx, key.(string))
@@ -118,7 +118,7 @@ func (r *Redis) listen(ctx context.Context) {
 			r.health.count(reason)
 			pause = maxResubscribe
 		}
-		if !life.Sleep(ctx, pause/2+rand.N(pause)) {
+		if !taskgroup.Sleep(ctx, pause/2+rand.N(pause)) {
 			return
 		}
 		// A subscription that ends is the first sign of an outage, and the only one until a
@@ -144,7 +144,7 @@ func (r *Redis) listenOnce(ctx context.Context) error {
 		case err == nil:
 			pinged = false
 			r.hear(msg)
-		case !neterr.IsTimeout(err) || ctx.Err() != nil:
+		case !netutil.IsTimeout(err) || ctx.Err() != nil:
 			return err
 		case pinged:
 			return errors.New("subscription: no answer to a ping")

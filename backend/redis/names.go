@@ -6,14 +6,14 @@ import (
 	"net/netip"
 	"time"
 
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/dnscache"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // byName returns a way to servers whose names are looked up beside it: DNS may take longer
 // than an operation. Sentinels and clusters name servers as well.
-func byName(by *life.Group, timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	names := &netname.Book{
+func byName(by *taskgroup.Group, timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	names := &dnscache.Book{
 		Go:       by.Go,
 		Lookup:   lookup,
 		Patience: timeout * 4 / 5, // so that the operation ends with what is known of the name

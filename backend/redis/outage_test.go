@@ -17,7 +17,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/redis"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/redistest"
 )
 
 func TestOutage_DownAtStartThenOfferedToTheFleet(t *testing.T) {

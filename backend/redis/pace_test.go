@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/redistest"
 )
 
 // grants is a provider whose next acquisition has an id that a test chooses.

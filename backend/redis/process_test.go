@@ -24,8 +24,8 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/redis"
-	"orthanc-oauth/internal/lab/child"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/childproc"
+	"orthanc-oauth/internal/testkit/redistest"
 )
 
 // childEnv makes this test binary a member of a fleet in a process of its own.
@@ -200,7 +200,7 @@ func startProcess(t testing.TB, as membership) *process {
 	cmd := exec.CommandContext(context.Background(), os.Args[0]) // ended below
 	cmd.Env = append(os.Environ(), childEnv+"="+string(text))
 	cmd.Stderr = os.Stderr
-	child.DieWithParent(cmd)
+	childproc.DieWithParent(cmd)
 	in, errIn := cmd.StdinPipe()
 	out, errOut := cmd.StdoutPipe()
 	if errIn != nil || errOut != nil {

@@ -17,7 +17,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // DefaultPrefix is the prefix of all keys unless configured.
@@ -55,7 +55,7 @@ type Redis struct {
 	waiting *sync.Map // flights by key, each a chan struct{} that wakes it
 	ways    *backend.Ways
 
-	life    *life.Group // everything that runs beside a caller
+	life    *taskgroup.Group // everything that runs beside a caller
 	started sync.Once
 	stopped sync.Once
 	unread  *sync.Map     // keys to read behind the callers
@@ -85,7 +85,7 @@ func New(cfg Config) (*Redis, error) {
 		health: health, timeout: max(opts.ReadTimeout, opts.DialTimeout), prefix: cfg.Prefix, self: backend.NewID().String(),
 		clock: cfg.Clock, local: backend.NewStore(cfg.Clock), owed: new(sync.Map),
 		flights: backend.NewFlights(), waiting: new(sync.Map),
-		life: life.New(cfg.Log), unread: new(sync.Map), reading: make(chan struct{}, 1),
+		life: taskgroup.New(cfg.Log), unread: new(sync.Map), reading: make(chan struct{}, 1),
 	}
 	r.ways = backend.NewWays(r.life, r.local.Reached)
 	if opts.Dial == nil {

@@ -14,7 +14,7 @@ import (
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/backendtest"
 	"orthanc-oauth/backend/redis"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/redistest"
 )
 
 func TestMain(m *testing.M) {

@@ -16,7 +16,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/redis"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/redistest"
 )
 
 // leastACL is what an ACL user needs, and nothing else.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/backend/redis"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/redistest"
 )
 
 // Each node of this cluster announces a plain port and a TLS port. A client that speaks

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/httpauth"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/netx/httpauth"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // result is what a client got.
@@ -29,22 +29,22 @@ type result struct {
 
 // stand is what rows share.
 type stand struct {
-	*fleet.Fleet
-	tools          fleet.Tools
+	*proctest.Fleet
+	tools          proctest.Tools
 	binary, plugin string // of the product
 	ca             *idptest.CA
 	caFile         string
 	idp            *idptest.IdP
 	issuer         string
 	hash           string // of password
-	study          fleet.Study
+	study          proctest.Study
 }
 
 const user, password, secret = "modality", "a-password-of-the-data-path", "a-client-secret-of-many-characters"
 
-func newStand(t *testing.T, tools fleet.Tools, binary, plugin string) *stand {
+func newStand(t *testing.T, tools proctest.Tools, binary, plugin string) *stand {
 	t.Helper()
-	f, err := fleet.New(context.WithoutCancel(t.Context()), fleet.Options{})
+	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
 	t.Cleanup(f.Close)
 	s := &stand{Fleet: f, tools: tools, binary: binary, plugin: plugin}
@@ -58,9 +58,9 @@ func newStand(t *testing.T, tools fleet.Tools, binary, plugin string) *stand {
 	s.issuer = provider.URL
 	s.hash, err = httpauth.HashPassword(password)
 	must(t, err)
-	studies, err := fleet.Studies(tools.Dicom)
+	studies, err := proctest.Studies(tools.Dicom)
 	must(t, err)
-	s.study = studies[slices.IndexFunc(studies, func(s fleet.Study) bool { return len(s.Instances) == 2 })] // as in stored
+	s.study = studies[slices.IndexFunc(studies, func(s proctest.Study) bool { return len(s.Instances) == 2 })] // as in stored
 	return s
 }
 
@@ -85,7 +85,7 @@ func (s *stand) section(urls map[string]string, settings map[string]any) map[str
 
 // orthanc starts an Orthanc. It reaches some servers by itself, with a fixed header, and
 // others through the plugin.
-func (s *stand) orthanc(t *testing.T, name string, own, plugin map[string]string, settings map[string]any) *fleet.Orthanc {
+func (s *stand) orthanc(t *testing.T, name string, own, plugin map[string]string, settings map[string]any) *proctest.Orthanc {
 	t.Helper()
 	servers := make(map[string]any)
 	for server, url := range own {
@@ -96,17 +96,17 @@ func (s *stand) orthanc(t *testing.T, name string, own, plugin map[string]string
 		"DicomWeb": map[string]any{"Servers": servers, "OAuth": s.section(plugin, nil)},
 	}
 	maps.Copy(all, settings)
-	o, err := s.Orthanc(t.Context(), fleet.OrthancConfig{Tools: s.tools, Name: name, Plugins: []string{s.tools.DicomWeb, s.plugin}, Settings: all})
+	o, err := s.Orthanc(t.Context(), proctest.OrthancConfig{Tools: s.tools, Name: name, Plugins: []string{s.tools.DicomWeb, s.plugin}, Settings: all})
 	must(t, err)
 	o.JobPatience = patience()
 	for server := range plugin {
-		must(t, fleet.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return o.Knows(ctx, server) }))
+		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return o.Knows(ctx, server) }))
 	}
 	return o
 }
 
 // byOrthanc has Orthanc send the study to a server, or ask it for its studies.
-func (s *stand) byOrthanc(t *testing.T, o *fleet.Orthanc, server string, query bool) result {
+func (s *stand) byOrthanc(t *testing.T, o *proctest.Orthanc, server string, query bool) result {
 	var body []byte
 	var err error
 	if query {
@@ -122,9 +122,9 @@ func (s *stand) byOrthanc(t *testing.T, o *fleet.Orthanc, server string, query b
 }
 
 // sidecar starts a sidecar. Binary is the product's, or a script that runs it.
-func (s *stand) sidecar(t *testing.T, name, binary string, section map[string]any, env ...string) *fleet.Sidecar {
+func (s *stand) sidecar(t *testing.T, name, binary string, section map[string]any, env ...string) *proctest.Sidecar {
 	t.Helper()
-	node, err := s.Sidecar(t.Context(), fleet.SidecarConfig{
+	node, err := s.Sidecar(t.Context(), proctest.SidecarConfig{
 		Binary: binary, Name: name, Section: section, Env: env,
 		Users: user + ":" + s.hash + "\n", User: user, Password: password, Token: "a-token-of-the-admin-routes-0123456789",
 	})
@@ -155,7 +155,7 @@ func (s *stand) curl(t *testing.T, base string, query bool, env ...string) resul
 }
 
 // through is curl to a server of a sidecar.
-func (s *stand) through(t *testing.T, node *fleet.Sidecar, server string, query bool) result {
+func (s *stand) through(t *testing.T, node *proctest.Sidecar, server string, query bool) result {
 	r := s.curl(t, node.Data.Base+"/"+server, query)
 	r.words = remembered(t, node.Client, server)
 	if !r.delivered {
@@ -166,7 +166,7 @@ func (s *stand) through(t *testing.T, node *fleet.Sidecar, server string, query 
 
 // remembered returns what the product says of the failed transfers of a server; "" if there
 // are none, if it does not know the server, or if it has ended.
-func remembered(t *testing.T, c fleet.Client, server string) (words string) {
+func remembered(t *testing.T, c proctest.Client, server string) (words string) {
 	var list struct {
 		Data struct{ Failures []map[string]any }
 	}

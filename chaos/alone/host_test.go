@@ -17,8 +17,8 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/life"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // hostRows check the rest of Orthanc while callers keep using a server that is in trouble. A row
@@ -53,21 +53,21 @@ var unavailable = answers("HTTP/1.1 503 Service Unavailable\r\n" + empty)
 func silent(x *exchange) { _, _ = io.Copy(io.Discard, x.conn) }
 
 // A load is a request that callers repeat. Its failures are expected.
-type load func(ctx context.Context, o *fleet.Orthanc, studyID string) error
+type load func(ctx context.Context, o *proctest.Orthanc, studyID string) error
 
-func queries(ctx context.Context, o *fleet.Orthanc, _ string) error {
+func queries(ctx context.Context, o *proctest.Orthanc, _ string) error {
 	return o.Post(ctx, "/dicom-web/servers/troubled/get", map[string]any{"Uri": "/studies"}, nil)
 }
 
-func synchronousSends(ctx context.Context, o *fleet.Orthanc, studyID string) error {
+func synchronousSends(ctx context.Context, o *proctest.Orthanc, studyID string) error {
 	return o.Post(ctx, "/dicom-web/servers/troubled/stow", map[string]any{"Resources": []string{studyID}, "Synchronous": true}, nil)
 }
 
-func jobs(ctx context.Context, o *fleet.Orthanc, studyID string) error {
+func jobs(ctx context.Context, o *proctest.Orthanc, studyID string) error {
 	return o.Post(ctx, "/dicom-web/servers/troubled/stow", map[string]any{"Resources": []string{studyID}, "Synchronous": false}, nil)
 }
 
-func doctorCalls(ctx context.Context, o *fleet.Orthanc, _ string) error {
+func doctorCalls(ctx context.Context, o *proctest.Orthanc, _ string) error {
 	_, err := o.Do(ctx, http.MethodGet, "/dicomweb-oauth/doctor", "", nil)
 	return err
 }
@@ -95,7 +95,7 @@ func (c outage) run(t *testing.T, s *stand) (alone, product result) {
 
 // startOrthanc starts an Orthanc with the servers "troubled" and "healthy", and a server of the
 // operator's own. The troubled archive recovers when over is set.
-func (c outage) startOrthanc(t *testing.T, s *stand, withPlugin bool, over *atomic.Bool) *fleet.Orthanc {
+func (c outage) startOrthanc(t *testing.T, s *stand, withPlugin bool, over *atomic.Bool) *proctest.Orthanc {
 	t.Helper()
 	troubled := func(x *exchange) {
 		if over.Load() {
@@ -122,11 +122,11 @@ func (c outage) startOrthanc(t *testing.T, s *stand, withPlugin bool, over *atom
 		settings["HttpThreadsCount"] = c.threads
 	}
 	name := fmt.Sprint(strings.ReplaceAll(filepath.Base(t.Name()), ":", ""), "-", withPlugin)
-	o, err := s.Orthanc(t.Context(), fleet.OrthancConfig{Tools: s.tools, Name: name, Plugins: plugins, Settings: settings})
+	o, err := s.Orthanc(t.Context(), proctest.OrthancConfig{Tools: s.tools, Name: name, Plugins: plugins, Settings: settings})
 	must(t, err)
 	o.JobPatience = maxJobDelay
 	for server := range urls {
-		must(t, fleet.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return o.Knows(ctx, server) }))
+		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return o.Knows(ctx, server) }))
 	}
 	return o
 }
@@ -142,7 +142,7 @@ func (c outage) section(t *testing.T, s *stand, urls map[string]string) map[stri
 }
 
 // observe applies the load, and meanwhile polls some routes and sends studies to the healthy archive.
-func (c outage) observe(ctx context.Context, s *stand, o *fleet.Orthanc, over *atomic.Bool, routes ...string) result {
+func (c outage) observe(ctx context.Context, s *stand, o *proctest.Orthanc, over *atomic.Bool, routes ...string) result {
 	studyID, errLoad := o.Load(ctx, s.study)
 	before, errBefore := listServers(ctx, o)
 	if err := errors.Join(errLoad, errBefore); err != nil {
@@ -167,7 +167,7 @@ func (c outage) observe(ctx context.Context, s *stand, o *fleet.Orthanc, over *a
 	sender.Go(func() {
 		sends.measure(ctx, end, 5*time.Second, maxJobDelay, func(ctx context.Context) error { return o.Stow(ctx, "healthy", s.study) })
 	})
-	for time.Now().Before(end) && life.Sleep(ctx, cmp.Or(c.interval, time.Second/3)) {
+	for time.Now().Before(end) && taskgroup.Sleep(ctx, cmp.Or(c.interval, time.Second/3)) {
 		requests.Go(func() { c.load(callers, o, studyID) })
 	}
 	observers.Wait()
@@ -187,7 +187,7 @@ func (c outage) observe(ctx context.Context, s *stand, o *fleet.Orthanc, over *a
 	return result{delivered: true, text: fmt.Sprintf("routes %.1f s; healthy archive %.1f s, else %.1f s", responses.first.Seconds(), sends.first.Seconds(), sends.second.Seconds())}
 }
 
-func listServers(ctx context.Context, o *fleet.Orthanc) ([]byte, error) {
+func listServers(ctx context.Context, o *proctest.Orthanc) ([]byte, error) {
 	return o.Do(ctx, http.MethodGet, "/dicom-web/servers?expand", "", nil)
 }
 
@@ -200,7 +200,7 @@ type slowest struct {
 
 // measure repeats an action until the end, with a pause before each time and a limit for each.
 func (s *slowest) measure(ctx context.Context, end time.Time, pause, limit time.Duration, action func(context.Context) error) {
-	for time.Now().Before(end) && life.Sleep(ctx, pause) {
+	for time.Now().Before(end) && taskgroup.Sleep(ctx, pause) {
 		limited, cancel := context.WithTimeout(ctx, limit)
 		begin := time.Now()
 		err := action(limited)

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // row is one condition.
@@ -33,11 +33,11 @@ type row struct {
 }
 
 func TestAlone(t *testing.T) {
-	needs.Command(t, "curl")
-	tools, missing := fleet.Find(), fleet.Find().Missing(false)
+	testenv.Command(t, "curl")
+	tools, missing := proctest.Find(), proctest.Find().Missing(false)
 	binary, plugin := built("BINARY", "orthanc-oauth"), built("PLUGIN", "libOrthancDicomWebOAuth.so")
 	if binary == "" || plugin == "" || len(missing) > 0 {
-		needs.Missing(t, "run make build, and install %v", missing)
+		testenv.Missing(t, "run make build, and install %v", missing)
 	}
 	s := newStand(t, tools, binary, plugin)
 	serveDNS(t)

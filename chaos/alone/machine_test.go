@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // machine are conditions of the machine that the product runs on, and of its way to the
@@ -173,7 +173,7 @@ func renewedBundle(t *testing.T, s *stand) (alone, product result) {
 	}
 	s.write(t, "bundle.pem", string(old.PEM())+string(s.ca.PEM()))
 	alone = s.curl(t, url, false, bundle)
-	_ = fleet.Eventually(t.Context(), 20*time.Second, func(context.Context) error { // the judge sees the last result
+	_ = proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error { // the judge sees the last result
 		if product = s.through(t, node, "archive", false); !product.delivered {
 			return errors.New(product.text)
 		}

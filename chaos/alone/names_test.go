@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // named gives an address at remote a name that the second of two DNS servers knows.
@@ -42,7 +42,7 @@ func namedPeers(t *testing.T, s *stand) (alone, product result) {
 	var all []int
 	var peers []string
 	for range 2 {
-		port, err := ports.Take()
+		port, err := freeport.Take()
 		must(t, err)
 		all, peers = append(all, port), append(peers, fmt.Sprintf("peer.test:%d", port))
 	}
@@ -61,7 +61,7 @@ func namedRedis(t *testing.T, s *stand) (alone, product result) {
 // token.
 func (s *stand) pair(t *testing.T, backend string, settings func(i int) map[string]any) (alone, product result) {
 	address := listen(t, remote, good, nil)
-	nodes := make([]*fleet.Sidecar, 2)
+	nodes := make([]*proctest.Sidecar, 2)
 	for i := range nodes {
 		section := s.section(map[string]string{backend: "http://" + address}, nil)
 		maps.Copy(section, map[string]any{"CacheBackend": backend, map[string]string{"gossip": "Gossip", "redis": "Redis"}[backend]: settings(i)})
@@ -69,7 +69,7 @@ func (s *stand) pair(t *testing.T, backend string, settings func(i int) map[stri
 	}
 	alone = s.curl(t, "http://"+named("archive.test", address), false) // until then they know how their backend is
 	for _, node := range nodes {
-		must(t, fleet.Eventually(t.Context(), 12*time.Second, func(ctx context.Context) error { return shares(ctx, node) }))
+		must(t, proctest.Eventually(t.Context(), 12*time.Second, func(ctx context.Context) error { return shares(ctx, node) }))
 	}
 	for _, node := range nodes {
 		if product = s.through(t, node, backend, false); !product.delivered {
@@ -83,7 +83,7 @@ func (s *stand) pair(t *testing.T, backend string, settings func(i int) map[stri
 }
 
 // shares returns why an instance does not share, as it says itself.
-func shares(ctx context.Context, node *fleet.Sidecar) error {
+func shares(ctx context.Context, node *proctest.Sidecar) error {
 	var status struct {
 		Data struct {
 			Backend struct{ State, Reason string }

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"orthanc-oauth/backend/gossip"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )
@@ -147,7 +147,7 @@ func (s *stage) coldGossip(t *testing.T) func(*testing.T) figures {
 	t.Cleanup(idp.Close)
 	return func(t *testing.T) figures {
 		var nodes []string // where they are asked
-		var all []*fleet.Process
+		var all []*proctest.Process
 		first := port(t)
 		for i := range coldNodes {
 			control, at := port(t), first
@@ -162,7 +162,7 @@ func (s *stage) coldGossip(t *testing.T) func(*testing.T) figures {
 				p.Stop()
 			}
 		}()
-		must(t, fleet.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
+		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
 			for _, node := range nodes {
 				if n, err := get(ctx, node+"members"); err != nil || n != strconv.Itoa(coldNodes) {
 					return fmt.Errorf("%s members, %w", n, err)

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // throughOrthanc sends queries by Orthanc's own routes: once to a server that the plugin
@@ -24,9 +24,9 @@ func throughOrthanc(t *testing.T) *section {
 	if plugin == "" {
 		t.Skip(pluginVar + " is not set: run make bench")
 	}
-	s, tools := newStage(t), fleet.Find()
+	s, tools := newStage(t), proctest.Find()
 	archive := s.archive(t)
-	o, err := s.Orthanc(t.Context(), fleet.OrthancConfig{
+	o, err := s.Orthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, plugin},
 		Settings: map[string]any{
 			"HttpsCACertificates": s.caFile,
@@ -37,7 +37,7 @@ func throughOrthanc(t *testing.T) *section {
 		},
 	})
 	must(t, err)
-	must(t, fleet.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error { return o.Knows(ctx, "pacs") }))
+	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error { return o.Knows(ctx, "pacs") }))
 	o.HTTP = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 	t.Cleanup(o.HTTP.CloseIdleConnections)
 	out := &section{
@@ -61,7 +61,7 @@ func throughOrthanc(t *testing.T) *section {
 }
 
 // query has so many callers send queries for a second.
-func query(t *testing.T, o *fleet.Orthanc, server string, callers int) figures {
+func query(t *testing.T, o *proctest.Orthanc, server string, callers int) figures {
 	t.Helper()
 	const body = `{"Uri": "/studies", "Arguments": {"limit": "1"}}`
 	var all sync.WaitGroup

@@ -23,7 +23,7 @@ import (
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )
@@ -135,7 +135,7 @@ func (s *stage) gossipPeer(t *testing.T) func(*testing.T) figures {
 	keys := looks * (rounds() + 1) // one for each look, and for the turn that does not count
 	at, ready := port(t), port(t)
 	s.child(t, "peer", at, ready, strconv.Itoa(keys))
-	must(t, fleet.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
+	must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", "127.0.0.1:"+ready)
 		if err != nil {
 			return err
@@ -146,7 +146,7 @@ func (s *stage) gossipPeer(t *testing.T) func(*testing.T) figures {
 	must(t, err)
 	must(t, member.Serve(nil, m))
 	t.Cleanup(func() { must(t, errors.Join(m.Close(context.Background()), member.Close(context.Background()))) })
-	must(t, fleet.Eventually(t.Context(), 30*time.Second, func(context.Context) error {
+	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(context.Context) error {
 		if n := len(member.Cluster.Members()); n != 2 {
 			return fmt.Errorf("%d members", n)
 		}
@@ -232,7 +232,7 @@ func (s *stage) trust() *x509.CertPool {
 func (s *stage) redisPeers(t *testing.T) (all []entrant) {
 	t.Helper()
 	secure, socket := port(t), filepath.Join(s.Dir(), "redis.sock")
-	server, err := s.Redis(t.Context(), fleet.Find(), "redis", "--unixsocket", socket,
+	server, err := s.Redis(t.Context(), proctest.Find(), "redis", "--unixsocket", socket,
 		"--tls-port", secure, "--tls-cert-file", s.pair, "--tls-key-file", s.pair, "--tls-ca-cert-file", s.caFile, "--tls-auth-clients", "no")
 	must(t, err)
 	for _, way := range []struct {

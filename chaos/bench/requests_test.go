@@ -20,14 +20,14 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"orthanc-oauth/internal/httpauth"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/netx/httpauth"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // rival is a proxy between callers and the archive.
 type rival struct {
 	name    string
-	process *fleet.Process
+	process *proctest.Process
 	front   string                                // URL
 	metrics func(context.Context) ([]byte, error) // nil where it is not Go's
 }
@@ -92,7 +92,7 @@ func smallRequests(t *testing.T) *section {
 	others, note := s.reverseOAuth2Proxy(t, archive)
 	rivals = append(rivals, others...)
 	at := port(t)
-	bare := fleet.Client{Base: "http://127.0.0.1:" + at, HTTP: http.DefaultClient}
+	bare := proctest.Client{Base: "http://127.0.0.1:" + at, HTTP: http.DefaultClient}
 	rivals = append(rivals, rival{
 		name: "`httputil.ReverseProxy`", process: s.child(t, "bare", at, archive, s.caFile), front: bare.Base,
 		metrics: func(ctx context.Context) ([]byte, error) { return bare.Do(ctx, http.MethodGet, "/metrics", "", nil) },

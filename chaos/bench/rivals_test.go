@@ -19,16 +19,16 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"orthanc-oauth/internal/garbage"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/proxy"
+	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/util/gctune"
 )
 
 const fixedToken = "Bearer canary-token-of-the-bench"
 
 // nginx starts one with these blocks in its http section. Connections are kept for good
 // and nothing goes by the disk, which is what a site does that sends studies through it.
-func (s *stage) nginx(t *testing.T, name, port, blocks string) *fleet.Process {
+func (s *stage) nginx(t *testing.T, name, port, blocks string) *proctest.Process {
 	t.Helper()
 	conf := s.file(t, name+".conf", fmt.Appendf(nil, `
 user root;
@@ -47,7 +47,7 @@ http {
 	scgi_temp_path temp;
 	%s
 }`, name, blocks))
-	return s.start(t, port, fleet.Spec{Name: name, Path: "/usr/sbin/nginx", Args: []string{"-e", "stderr", "-p", s.Dir(), "-c", conf}})
+	return s.start(t, port, proctest.Spec{Name: name, Path: "/usr/sbin/nginx", Args: []string{"-e", "stderr", "-p", s.Dir(), "-c", conf}})
 }
 
 const oneStudy = `[{"0020000D":{"vr":"UI","Value":["1.2.276.0.7230010.3.1.2.8323329.5323.1517875166.543128"]}}]`
@@ -75,7 +75,7 @@ const largeBuffers = `
 		proxy_busy_buffers_size 256k;`
 
 // reverseNginx starts nginx in our place: it adds a fixed header on the way to URLs.
-func (s *stage) reverseNginx(t *testing.T, name string, to map[string]string, more string) (p *fleet.Process, front string) {
+func (s *stage) reverseNginx(t *testing.T, name string, to map[string]string, more string) (p *proctest.Process, front string) {
 	t.Helper()
 	at := port(t)
 	var upstreams, locations string
@@ -103,7 +103,7 @@ func (s *stage) reverseNginx(t *testing.T, name string, to map[string]string, mo
 }
 
 // reverseHAProxy starts HAProxy in our place.
-func (s *stage) reverseHAProxy(t *testing.T, archive string) (p *fleet.Process, front string) {
+func (s *stage) reverseHAProxy(t *testing.T, archive string) (p *proctest.Process, front string) {
 	t.Helper()
 	u, err := url.Parse(archive)
 	must(t, err)
@@ -122,7 +122,7 @@ backend archive
 	http-request set-header Authorization "%s"
 	server archive %s ssl verify required verifyhost localhost ca-file %s
 `, at, fixedToken, u.Host, s.caFile))
-	p = s.start(t, at, fleet.Spec{Name: "haproxy", Path: "/usr/sbin/haproxy", Args: []string{"-db", "-f", conf}})
+	p = s.start(t, at, proctest.Spec{Name: "haproxy", Path: "/usr/sbin/haproxy", Args: []string{"-db", "-f", conf}})
 	return p, "http://127.0.0.1:" + at
 }
 
@@ -156,11 +156,11 @@ injectRequestHeaders: [{name: Authorization, values: [{secretSource: {fromFile: 
 upstreamConfig: {upstreams: [{id: pacs, path: /pacs/, uri: "%s"}]}
 providers: [{id: unused, provider: github, clientID: unused, clientSecret: unused}]
 `, at, metrics, s.file(t, "oauth2-proxy.token", []byte(fixedToken)), archive))
-	p := s.start(t, at, fleet.Spec{
+	p := s.start(t, at, proctest.Spec{
 		Name: "oauth2-proxy", Path: path, Args: []string{"--config", conf, "--alpha-config", alpha}, Env: []string{"SSL_CERT_FILE=" + s.caFile},
 	})
 	release := version.FindString(filepath.Base(filepath.Dir(filepath.Dir(path)))) // it does not know its own
-	figures := fleet.Client{Base: "http://127.0.0.1:" + metrics, HTTP: http.DefaultClient}
+	figures := proctest.Client{Base: "http://127.0.0.1:" + metrics, HTTP: http.DefaultClient}
 	return []rival{{name: "oauth2-proxy", process: p, front: "http://127.0.0.1:" + at, metrics: func(ctx context.Context) ([]byte, error) {
 		return figures.Do(ctx, http.MethodGet, "/metrics", "", nil)
 	}}}, strings.TrimSpace("oauth2-proxy "+release) + " checks a password, too, and keeps only two idle connections."
@@ -172,7 +172,7 @@ var children = map[string]func(args []string) error{"bare": bareProxy, "cold": s
 // bareProxy is the standard library's proxy over our transport and under our rule for
 // garbage: what is ours beside that is the difference.
 func bareProxy(args []string) error {
-	garbage.Limit()
+	gctune.Limit()
 	base, err := url.Parse(args[1])
 	if err != nil {
 		return err

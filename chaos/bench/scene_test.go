@@ -21,12 +21,12 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sync/errgroup"
 
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // scene is processes that will be at rest, by what they are.
 type scene struct {
-	processes map[string][]*fleet.Process
+	processes map[string][]*proctest.Process
 	wake      func() error // what callers do right before the measurement
 	check     func() error // whether it was what it says, afterwards
 }
@@ -176,7 +176,7 @@ func (s scene) figures(t *testing.T) map[string]figures {
 
 // cost is the processor time and the memory of processes without children. The time is
 // the scheduler's: ticks are too coarse for what rests.
-func cost(t *testing.T, some []*fleet.Process) (busy time.Duration, resident int) {
+func cost(t *testing.T, some []*proctest.Process) (busy time.Duration, resident int) {
 	t.Helper()
 	for _, p := range some {
 		threads, err := procfs.AllThreads(p.Pid)
@@ -208,8 +208,8 @@ func payload(t *testing.T) float64 {
 }
 
 // node starts a sidecar and sends one request to each of its servers.
-func (s *stage) node(ctx context.Context, name, users string, section map[string]any) (*fleet.Sidecar, error) {
-	n, err := s.Sidecar(ctx, fleet.SidecarConfig{
+func (s *stage) node(ctx context.Context, name, users string, section map[string]any) (*proctest.Sidecar, error) {
+	n, err := s.Sidecar(ctx, proctest.SidecarConfig{
 		Binary: os.Getenv(binaryVar), Name: name, Section: section,
 		Users: users, User: user, Password: password, Token: "canary-admin-word",
 	})
@@ -225,18 +225,18 @@ func (s *stage) node(ctx context.Context, name, users string, section map[string
 }
 
 // orthanc starts an Orthanc with this OAuth section, or without the plugin.
-func (s *stage) orthanc(t *testing.T, name string, section map[string]any) *fleet.Process {
+func (s *stage) orthanc(t *testing.T, name string, section map[string]any) *proctest.Process {
 	t.Helper()
-	tools := fleet.Find()
+	tools := proctest.Find()
 	plugins, dicomWeb := []string{tools.DicomWeb}, map[string]any{}
 	if section != nil {
 		plugins, dicomWeb["OAuth"] = append(plugins, os.Getenv(pluginVar)), section
 	}
-	o, err := s.Orthanc(t.Context(), fleet.OrthancConfig{Tools: tools, Name: name, Plugins: plugins, Settings: map[string]any{"DicomWeb": dicomWeb}})
+	o, err := s.Orthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: name, Plugins: plugins, Settings: map[string]any{"DicomWeb": dicomWeb}})
 	must(t, err)
 	servers, _ := section["Servers"].(map[string]any)
 	for server := range servers {
-		must(t, fleet.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error { return o.Knows(ctx, server) }))
+		must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error { return o.Knows(ctx, server) }))
 		_, err := o.Do(t.Context(), http.MethodPost, "/dicom-web/servers/"+server+"/qido", "application/json", strings.NewReader(`{"Uri": "/studies"}`))
 		must(t, err)
 	}
@@ -249,9 +249,9 @@ func servers(n int) func(*testing.T, *stage) scene {
 		section := map[string]any{"CacheBackend": "memory", "Servers": s.clientsServers(t, s.archive(t), n)}
 		one, err := s.node(t.Context(), "sidecar", usersLine(t), section)
 		must(t, err)
-		all := map[string][]*fleet.Process{sidecars: {one.Process}, orthancs: {s.orthanc(t, "orthanc", section)}}
+		all := map[string][]*proctest.Process{sidecars: {one.Process}, orthancs: {s.orthanc(t, "orthanc", section)}}
 		if n == 1 {
-			all[alone] = []*fleet.Process{s.orthanc(t, "orthanc-alone", nil)}
+			all[alone] = []*proctest.Process{s.orthanc(t, "orthanc-alone", nil)}
 		}
 		return scene{processes: all}
 	}
@@ -267,7 +267,7 @@ func members(n int) func(*testing.T, *stage) scene {
 				"SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=",
 			}}
 		}
-		nodes := make([]*fleet.Process, n-1)
+		nodes := make([]*proctest.Process, n-1)
 		seed, err := s.node(t.Context(), "node-0", users, section("node-0", first))
 		must(t, err)
 		nodes[0] = seed.Process
@@ -285,7 +285,7 @@ func members(n int) func(*testing.T, *stage) scene {
 		}
 		must(t, starts.Wait())
 		plugin := s.orthanc(t, "orthanc", section("orthanc", port(t)))
-		must(t, fleet.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
+		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
 			var found struct{ Data struct{ Members []any } }
 			err := seed.Get(ctx, "/dicomweb-oauth/cluster", &found)
 			if err == nil && len(found.Data.Members) != n {
@@ -293,7 +293,7 @@ func members(n int) func(*testing.T, *stage) scene {
 			}
 			return err
 		}))
-		return scene{processes: map[string][]*fleet.Process{sidecars: nodes, orthancs: {plugin}}}
+		return scene{processes: map[string][]*proctest.Process{sidecars: nodes, orthancs: {plugin}}}
 	}
 }
 
@@ -330,11 +330,11 @@ func thousandCallers(t *testing.T, s *stage) scene {
 		}
 		return nil
 	}
-	return scene{processes: map[string][]*fleet.Process{sidecars: {n.Process}}, wake: wake, check: check}
+	return scene{processes: map[string][]*proctest.Process{sidecars: {n.Process}}, wake: wake, check: check}
 }
 
 // ask sends one request over a connection, and fails if that has ended.
-func ask(ctx context.Context, n *fleet.Sidecar, conn net.Conn) error {
+func ask(ctx context.Context, n *proctest.Sidecar, conn net.Conn) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.Data.Base+"/pacs/studies", nil)
 	if err != nil {
 		return err

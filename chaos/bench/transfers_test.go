@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
 )
 
 // large is how much a turn moves.

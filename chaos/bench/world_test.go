@@ -15,14 +15,14 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // stage holds the processes of one section, which end with it.
 type stage struct {
-	*fleet.Fleet
+	*proctest.Fleet
 	ca       *idptest.CA
 	caFile   string
 	pair     string // certificate and key of every server here, one file
@@ -47,7 +47,7 @@ func clients() (all []idptest.Client) {
 
 func newStage(t *testing.T) *stage {
 	t.Helper()
-	f, err := fleet.New(context.WithoutCancel(t.Context()), fleet.Options{})
+	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -90,19 +90,19 @@ func (s *stage) file(t *testing.T, name string, content []byte) string {
 
 func port(t *testing.T) string {
 	t.Helper()
-	p, err := ports.Take()
+	p, err := freeport.Take()
 	must(t, err)
 	return strconv.Itoa(p)
 }
 
 // start starts a process and waits until it listens on a port.
-func (s *stage) start(t *testing.T, port string, spec fleet.Spec) *fleet.Process {
+func (s *stage) start(t *testing.T, port string, spec proctest.Spec) *proctest.Process {
 	t.Helper()
 	p, err := s.Start(spec)
 	must(t, err)
-	must(t, fleet.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
+	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
 		if !p.Running() {
-			return fleet.Final(fmt.Errorf("%s has ended: %s", p.Name, p.Log(2<<10)))
+			return proctest.Final(fmt.Errorf("%s has ended: %s", p.Name, p.Log(2<<10)))
 		}
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", "127.0.0.1:"+port)
 		if err != nil {
@@ -114,19 +114,19 @@ func (s *stage) start(t *testing.T, port string, spec fleet.Spec) *fleet.Process
 }
 
 // child starts this test binary as something else.
-func (s *stage) child(t *testing.T, as, port string, args ...string) *fleet.Process {
+func (s *stage) child(t *testing.T, as, port string, args ...string) *proctest.Process {
 	t.Helper()
 	self, err := os.Executable()
 	must(t, err)
-	return s.start(t, port, fleet.Spec{Name: as, Path: self, Args: append([]string{port}, args...), Env: []string{childVar + "=" + as}})
+	return s.start(t, port, proctest.Spec{Name: as, Path: self, Args: append([]string{port}, args...), Env: []string{childVar + "=" + as}})
 }
 
 const user, password = "modality", "canary-user-word"
 
 // sidecar starts orthanc-oauth serve with these servers and no fleet.
-func (s *stage) sidecar(t *testing.T, name, binary string, servers map[string]any) *fleet.Sidecar {
+func (s *stage) sidecar(t *testing.T, name, binary string, servers map[string]any) *proctest.Sidecar {
 	t.Helper()
-	n, err := s.Sidecar(t.Context(), fleet.SidecarConfig{
+	n, err := s.Sidecar(t.Context(), proctest.SidecarConfig{
 		Binary: binary, Name: name,
 		Section: map[string]any{"CacheBackend": "memory", "Servers": servers},
 		Users:   usersLine(t), User: user, Password: password, Token: "canary-admin-word",
@@ -144,7 +144,7 @@ func (s *stage) server(url string) map[string]any {
 }
 
 // used is the processor time and the memory of a process and its children.
-func used(t *testing.T, p *fleet.Process) (processor time.Duration, resident int) {
+func used(t *testing.T, p *proctest.Process) (processor time.Duration, resident int) {
 	t.Helper()
 	all, err := procfs.AllProcs()
 	must(t, err)

@@ -13,8 +13,8 @@ import (
 
 	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/chaos/storm"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 const (
@@ -133,7 +133,7 @@ func (s *breaker) roll(ctx context.Context, tag string) error {
 
 // takeOnly holds this node and no other, once whatever is done to it is over.
 func (s *breaker) takeOnly(ctx context.Context, n *node) (free func(), err error) {
-	err = fleet.Eventually(ctx, commandPatience, func(context.Context) error {
+	err = proctest.Eventually(ctx, commandPatience, func(context.Context) error {
 		i, release, ok := s.Take(n.number, len(s.w.nodes))
 		switch {
 		case ok && i == n.number:
@@ -322,7 +322,7 @@ func (s *breaker) keys(ctx context.Context) (map[*node]string, error) {
 // renewed waits until each node has another key than before, and all share it if they
 // share tokens.
 func (s *breaker) renewed(ctx context.Context, before map[*node]string) error {
-	return fleet.Eventually(ctx, ringPatience, func(ctx context.Context) error {
+	return proctest.Eventually(ctx, ringPatience, func(ctx context.Context) error {
 		now, err := s.keys(ctx)
 		all := map[string]bool{}
 		for n, key := range now {
@@ -385,7 +385,7 @@ const ringPatience = 90 * time.Second
 // ringOf waits until all nodes have a ring of that many keys with this one first.
 func (s *breaker) ringOf(ctx context.Context, keys int, first string) (ring []string, err error) {
 	var mu sync.Mutex
-	err = fleet.Eventually(ctx, ringPatience, func(ctx context.Context) error {
+	err = proctest.Eventually(ctx, ringPatience, func(ctx context.Context) error {
 		return s.w.each(func(n *node) error {
 			v, err := n.view(ctx)
 			if err == nil && (len(v.Fingerprints) != keys || v.Fingerprints[0] != first) {

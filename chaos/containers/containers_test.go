@@ -12,7 +12,7 @@ import (
 
 	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/chaos/storm"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // TestContainers_KeepTheirPromisesUnderFaults is the run: storms of overlapping
@@ -71,13 +71,13 @@ type runner struct {
 // begin brings everything up and starts the clients.
 func (r *runner) begin(ctx context.Context) {
 	r.t.Helper()
-	tools := fleet.Find()
+	tools := proctest.Find()
 	if tools.Dicom == "" {
 		r.t.Fatal("no DICOM files: install python3-pydicom (scripts/install-deps)")
 	}
-	studies, err := fleet.Studies(tools.Dicom)
+	studies, err := proctest.Studies(tools.Dicom)
 	r.must(err)
-	var chosen []fleet.Study
+	var chosen []proctest.Study
 	for _, s := range studies {
 		if n := len(s.Instances); n >= 2 && n <= 8 { // transfers that take less than a fault
 			chosen = append(chosen, s)
@@ -92,7 +92,7 @@ func (r *runner) begin(ctx context.Context) {
 	r.must(r.w.up(ctx))
 	r.must(r.w.load(ctx, sent, kept))
 	ids := map[string]string{}
-	o := fleet.Orthanc{Client: r.w.nodes[0].client("8042")}
+	o := proctest.Orthanc{Client: r.w.nodes[0].client("8042")}
 	for _, s := range sent {
 		ids[s.UID], err = o.Load(ctx, s)
 		r.must(err)
@@ -117,12 +117,12 @@ func (r *runner) must(err error) {
 // quiet waits until the fleet is one, and then does nothing, to see what it costs.
 func (r *runner) quiet(ctx context.Context) {
 	r.t.Helper()
-	r.must(fleet.Eventually(ctx, startPatience, r.w.converged))
+	r.must(proctest.Eventually(ctx, startPatience, r.w.converged))
 	syscall.Sync() // what the images and the start have written would hold up the archive half a minute later
 	r.quietFrom = r.w.time.Now()
 	storm.Pause(ctx, *quietFlag)
 	r.quietTo = r.w.time.Now()
-	r.must(fleet.Eventually(ctx, bookPatience, r.w.counted))
+	r.must(proctest.Eventually(ctx, bookPatience, r.w.counted))
 }
 
 // bookPatience is for a request that is under way just then.
@@ -170,7 +170,7 @@ const settle = 5 * time.Second
 func (r *runner) calm(ctx context.Context) {
 	r.t.Helper()
 	began := r.breaker.Last()
-	err := fleet.Eventually(ctx, 2*history.ConvergeBound, r.w.converged)
+	err := proctest.Eventually(ctx, 2*history.ConvergeBound, r.w.converged)
 	took := r.w.time.Now() - began
 	if err != nil || took > history.ConvergeBound {
 		r.broken("%v after the last fault of a storm (at %v) the fleet is not one: %v", took.Round(time.Millisecond), began.Round(time.Millisecond), err)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/storm"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
 )
 
 // plan is one fault of a schedule.

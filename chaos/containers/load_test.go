@@ -17,8 +17,8 @@ import (
 
 	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/chaos/storm"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // op is one request of a client through the load balancer, or of a token only
@@ -58,7 +58,7 @@ const patience = 15 * time.Second
 // load is the clients: each asks one thing after the other.
 type load struct {
 	w          *world
-	sent, kept []fleet.Study
+	sent, kept []proctest.Study
 	ids        map[string]string // Orthanc's ids, by study UID
 	marks      atomic.Int64      // given out
 	http       *http.Client
@@ -72,7 +72,7 @@ type load struct {
 // newLoad starts the clients of each kind of transfer, and one for each node that
 // only wants a token. After each transfer a client makes the same one past the
 // gate, which needs no token: what both suffer is not ours.
-func newLoad(ctx context.Context, w *world, sent, kept []fleet.Study, ids map[string]string) *load {
+func newLoad(ctx context.Context, w *world, sent, kept []proctest.Study, ids map[string]string) *load {
 	ctx, end := context.WithCancel(ctx)
 	l := &load{w: w, sent: sent, kept: kept, ids: ids, end: end, http: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
 	for _, kind := range []string{stow, qido, qido, retrieve} {
@@ -198,7 +198,7 @@ func (l *load) job(ctx context.Context, node int, raw []byte) error {
 	if err := json.Unmarshal(raw, &submitted); err != nil || node < 0 {
 		return fmt.Errorf("a job of nobody: %.200s", raw)
 	}
-	err := fleet.Eventually(ctx, patience, func(ctx context.Context) error {
+	err := proctest.Eventually(ctx, patience, func(ctx context.Context) error {
 		var job struct {
 			State, ErrorDescription string
 			Content                 struct{ FunctionErrorDetails string }
@@ -210,7 +210,7 @@ func (l *load) job(ctx context.Context, node int, raw []byte) error {
 		case "Success":
 			return nil
 		case "Failure":
-			return fleet.Final(errors.New("job failed: " + job.ErrorDescription + " " + job.Content.FunctionErrorDetails))
+			return proctest.Final(errors.New("job failed: " + job.ErrorDescription + " " + job.Content.FunctionErrorDetails))
 		}
 		return errors.New("job is in state " + job.State)
 	})

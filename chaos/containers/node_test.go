@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/history"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // Servers of every orthanc.json: the archive behind the gate, and the same past
@@ -76,9 +76,9 @@ func (c *container) do(ctx context.Context, verb string, args ...string) error {
 }
 
 // client returns one that asks the container directly, past the load balancer.
-func (c *container) client(port string) fleet.Client {
+func (c *container) client(port string) proctest.Client {
 	addr, _ := c.at()
-	return fleet.Client{Base: "http://" + addr + ":" + port, HTTP: direct, User: demoUser, Password: demoWord}
+	return proctest.Client{Base: "http://" + addr + ":" + port, HTTP: direct, User: demoUser, Password: demoWord}
 }
 
 // direct keeps no connection: an address may be another container's by then.
@@ -106,8 +106,8 @@ func (n *node) ready(ctx context.Context) error {
 	if err := n.world.links.Apply(ctx); err != nil { // a new namespace has none
 		return err
 	}
-	err := fleet.Eventually(ctx, startPatience, func(ctx context.Context) error {
-		o := fleet.Orthanc{Client: n.client("8042")}
+	err := proctest.Eventually(ctx, startPatience, func(ctx context.Context) error {
+		o := proctest.Orthanc{Client: n.client("8042")}
 		return errors.Join(o.Knows(ctx, archive), n.stoppable())
 	})
 	if err != nil {
@@ -124,7 +124,7 @@ func (n *node) stoppable() error {
 	if err != nil {
 		return fmt.Errorf("%s has no process: %w", n.service, err)
 	}
-	return fleet.Catches(pid, syscall.SIGTERM)
+	return proctest.Catches(pid, syscall.SIGTERM)
 }
 
 // host is the node's name among the others.

@@ -15,7 +15,7 @@ import (
 
 	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/chaos/storm"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // storeFault holds Redis for one fault at a time. The nodes count as parted from
@@ -26,7 +26,7 @@ func (s *breaker) storeFault(ctx context.Context, f func(primary *container) err
 	}
 	defer s.redis.Unlock()
 	var primary *container
-	err := fleet.Eventually(ctx, redisPatience, func(ctx context.Context) (err error) {
+	err := proctest.Eventually(ctx, redisPatience, func(ctx context.Context) (err error) {
 		primary, err = s.w.primary(ctx)
 		return err
 	})
@@ -37,7 +37,7 @@ func (s *breaker) storeFault(ctx context.Context, f func(primary *container) err
 	if err := f(primary); err != nil {
 		return err
 	}
-	err = fleet.Eventually(ctx, redisPatience, func(ctx context.Context) error {
+	err = proctest.Eventually(ctx, redisPatience, func(ctx context.Context) error {
 		_, err := s.w.primary(ctx)
 		return err
 	})
@@ -154,7 +154,7 @@ func (s *breaker) failover(ctx context.Context, _ plan) error {
 	return s.storeFault(ctx, func(before *container) error {
 		// Refused while the last failover is not long past; asked once more then, and
 		// never again after a yes, which would turn it back.
-		err := fleet.Eventually(ctx, redisPatience, func(ctx context.Context) error {
+		err := proctest.Eventually(ctx, redisPatience, func(ctx context.Context) error {
 			sentinel := s.w.sentinel.sentinel()
 			defer func() { _ = sentinel.Close() }()
 			return sentinel.Failover(ctx, "tokens").Err()
@@ -162,7 +162,7 @@ func (s *breaker) failover(ctx context.Context, _ plan) error {
 		if err != nil {
 			return err
 		}
-		return fleet.Eventually(ctx, redisPatience, func(ctx context.Context) error {
+		return proctest.Eventually(ctx, redisPatience, func(ctx context.Context) error {
 			now, err := s.w.primary(ctx)
 			if err == nil && now == before {
 				err = errors.New("the Sentinels have not changed the primary yet")
@@ -211,7 +211,7 @@ func (s *breaker) evict(ctx context.Context, p plan) error {
 		if err := s.tells(ctx, config("maxmemory-policy", "allkeys-random"), config("maxmemory", "1"))(c); err != nil {
 			return err
 		}
-		return fleet.Eventually(ctx, redisPatience, func(ctx context.Context) error {
+		return proctest.Eventually(ctx, redisPatience, func(ctx context.Context) error {
 			left, err := s.w.tell(ctx, c, "dbsize")
 			if err == nil && left != int64(0) {
 				err = fmt.Errorf("%v keys are left", left)

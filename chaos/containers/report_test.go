@@ -13,7 +13,7 @@ import (
 
 	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/chaos/report"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
 )
 
 // shown bounds how many of each complaint are printed.

@@ -20,9 +20,9 @@ import (
 	"orthanc-oauth/chaos/canary"
 	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/chaos/storm"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 const (
@@ -95,7 +95,7 @@ func newWorld(ctx context.Context, backend string) (*world, error) {
 	w.time = history.NewTimeline(count, shares(backend))
 	w.links = storm.NewLinks(w.time, w.filters)
 	for _, port := range []*string{&w.port, &w.metrics} { // the balancer's and Prometheus'
-		n, err := ports.Take()
+		n, err := freeport.Take()
 		if err != nil {
 			return nil, err
 		}
@@ -266,7 +266,7 @@ func (w *world) provider() idptest.Remote {
 
 // load puts the studies that will be sent into each node, and those that will
 // be retrieved into the archive.
-func (w *world) load(ctx context.Context, sent, kept []fleet.Study) error {
+func (w *world) load(ctx context.Context, sent, kept []proctest.Study) error {
 	err := w.each(func(n *node) error {
 		for _, s := range sent {
 			if err := put(ctx, n.client("8042"), s); err != nil {
@@ -285,7 +285,7 @@ func (w *world) load(ctx context.Context, sent, kept []fleet.Study) error {
 	return err
 }
 
-func put(ctx context.Context, c fleet.Client, s fleet.Study) error {
+func put(ctx context.Context, c proctest.Client, s proctest.Study) error {
 	for _, d := range s.Instances {
 		if _, err := c.Do(ctx, http.MethodPost, "/instances", "application/dicom", bytes.NewReader(d.Raw)); err != nil {
 			return err

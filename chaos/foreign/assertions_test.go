@@ -19,7 +19,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
 	oauth "orthanc-oauth/tokens/provider"
 	"orthanc-oauth/tokens/provider/assertion"
 )
@@ -77,7 +77,7 @@ func TestAssertions(t *testing.T) {
 		keys[id] = c.public
 	}
 	for name, args := range map[string][]string{"fosite": {"@/go", "fosite"}, "oidc-provider": {"node", "@/npm/oidc-provider.js"}} {
-		port, err := ports.Take()
+		port, err := freeport.Take()
 		must(t, err)
 		w.run(t, name+"-keys", port, program{args: args, settings: map[string]any{"life": life, "clients": map[string]string{}, "keys": keys}})
 		for id, c := range clients {
@@ -101,7 +101,7 @@ func TestAssertions(t *testing.T) {
 
 func TestAssertions_SignedWithTheSecret(t *testing.T) {
 	w := newWorld(t)
-	port, err := ports.Take()
+	port, err := freeport.Take()
 	must(t, err)
 	word := secret + secret
 	w.run(t, "oidc-provider-secret", port, program{args: []string{"node", "@/npm/oidc-provider.js"}, settings: map[string]any{
@@ -115,7 +115,7 @@ func TestAssertions_SignedWithTheSecret(t *testing.T) {
 // wants the issuer as audience.
 func TestAssertions_AsZitadelReadsThem(t *testing.T) {
 	w := newWorld(t)
-	port, err := ports.Take()
+	port, err := freeport.Take()
 	must(t, err)
 	client := signings(t)["RS256"]
 	w.run(t, "zitadel-keys", port, program{args: []string{"@/go", "zitadel"}, settings: map[string]any{
@@ -149,7 +149,7 @@ func TestDiscovery(t *testing.T) {
 		"zitadel":       {[]string{"@/go", "zitadel"}, "/oauth/token"},
 		"oidc-provider": {[]string{"node", "@/npm/oidc-provider.js"}, "/token"},
 	} {
-		port, err := ports.Take()
+		port, err := freeport.Take()
 		must(t, err)
 		w.run(t, name+"-discovery", port, program{args: p.args, settings: map[string]any{"life": life, "clients": map[string]string{"orthanc": secret}}})
 		d, err := oauth.NewDiscovery(oauth.DiscoveryConfig{Issuer: local(port)})

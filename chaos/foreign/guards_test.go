@@ -18,9 +18,9 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // guard is a resource server that others wrote, before a DICOMweb server.
@@ -70,7 +70,7 @@ type site struct {
 	clients map[string]string
 	target  *idptest.Server
 	tls     *httptest.Server // the provider by https, which mod_auth_openidc insists on
-	started []*fleet.Process
+	started []*proctest.Process
 }
 
 func newSite(t *testing.T, w *world) *site {
@@ -79,13 +79,13 @@ func newSite(t *testing.T, w *world) *site {
 	must(t, err)
 	t.Cleanup(target.Close)
 	s := &site{world: w, ports: map[string]int{}, clients: map[string]string{asker: askerKey}, target: target}
-	s.issuer, err = ports.Take()
+	s.issuer, err = freeport.Take()
 	must(t, err)
 	provider := &url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", s.issuer)}
 	s.tls = httptest.NewTLSServer(httputil.NewSingleHostReverseProxy(provider))
 	t.Cleanup(s.tls.Close)
 	for _, g := range guards {
-		s.ports[g.name], err = ports.Take()
+		s.ports[g.name], err = freeport.Take()
 		must(t, err)
 		for _, k := range kinds {
 			s.clients[g.server(k)] = secret
@@ -101,7 +101,7 @@ func (s *site) renew(t *testing.T) {
 		p.Stop()
 	}
 	key := filepath.Join(s.Dir(), "provider.pem")
-	s.started = []*fleet.Process{s.run(t, "provider", s.issuer, program{
+	s.started = []*proctest.Process{s.run(t, "provider", s.issuer, program{
 		args:     []string{"node", "@/npm/oidc-provider.js"},
 		settings: map[string]any{"life": 600, "clients": s.clients, "keyFile": key},
 	})}
@@ -204,7 +204,7 @@ func newStudy(t *testing.T) study {
 }
 
 // ask makes one request through the product and returns what became of it.
-func (s study) ask(t *testing.T, node *fleet.Sidecar, server string, k kind) (int, string) {
+func (s study) ask(t *testing.T, node *proctest.Sidecar, server string, k kind) (int, string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -17,8 +17,8 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/lab/clouds"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/cloudtest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // TestIdentity_LibrariesTakeTheScriptedClouds has azidentity and x/oauth2/google obtain
@@ -26,16 +26,16 @@ import (
 // those libraries is the real format.
 func TestIdentity_LibrariesTakeTheScriptedClouds(t *testing.T) {
 	if os.Getenv(foreignVar) == "" {
-		needs.Missing(t, "%s is not set: make foreign sets it", foreignVar)
+		testenv.Missing(t, "%s is not set: make foreign sets it", foreignVar)
 	}
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	must(t, err)
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	must(t, err)
 	const account, resource = "orthanc@hospital.iam.gserviceaccount.com", "/subscriptions/1/identities/orthanc"
-	cloud := &clouds.Cloud{
+	cloud := &cloudtest.Cloud{
 		Assigned: []string{"c1", "o1", resource}, IdentityHeader: secret,
-		Accounts: map[string]clouds.Account{account: {KeyID: "k1", Key: &key.PublicKey}},
+		Accounts: map[string]cloudtest.Account{account: {KeyID: "k1", Key: &key.PublicKey}},
 		Refresh:  secret, Subject: secret,
 	}
 	srv := httptest.NewServer(cloud)
@@ -43,7 +43,7 @@ func TestIdentity_LibrariesTakeTheScriptedClouds(t *testing.T) {
 	subject := filepath.Join(t.TempDir(), "token")
 	must(t, os.WriteFile(subject, []byte(secret), 0o600))
 
-	arc := &clouds.Cloud{ArcFile: "/var/opt/azcmagent/tokens/1.key", ArcKey: secret, Assigned: []string{"c1", resource}}
+	arc := &cloudtest.Cloud{ArcFile: "/var/opt/azcmagent/tokens/1.key", ArcKey: secret, Assigned: []string{"c1", resource}}
 	agent := httptest.NewServer(arc)
 	defer agent.Close()
 	inApp := []string{"IDENTITY_ENDPOINT=http://169.254.130.2:8081/msi/token", "IDENTITY_HEADER=" + secret}

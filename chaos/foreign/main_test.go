@@ -20,9 +20,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"orthanc-oauth/internal/httpauth"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/netx/httpauth"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // The variables that name what is tested, and the folder where scripts/foreign has
@@ -48,16 +48,16 @@ const startPatience = 30 * time.Second
 
 // world is a fleet of the product's processes and of others'.
 type world struct {
-	*fleet.Fleet
+	*proctest.Fleet
 	foreign string
 }
 
 func newWorld(t *testing.T) *world {
 	t.Helper()
 	if os.Getenv(binaryVar) == "" || os.Getenv(foreignVar) == "" {
-		needs.Missing(t, "%s and %s are not set: make foreign sets them", binaryVar, foreignVar)
+		testenv.Missing(t, "%s and %s are not set: make foreign sets them", binaryVar, foreignVar)
 	}
-	f, err := fleet.New(context.WithoutCancel(t.Context()), fleet.Options{})
+	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -79,7 +79,7 @@ type program struct {
 }
 
 // run starts a program and waits until its port answers.
-func (w *world) run(t *testing.T, name string, port int, p program) *fleet.Process {
+func (w *world) run(t *testing.T, name string, port int, p program) *proctest.Process {
 	t.Helper()
 	settings := map[string]any{"port": port, "scope": scope, "audience": audience}
 	maps.Copy(settings, p.settings)
@@ -93,11 +93,11 @@ func (w *world) run(t *testing.T, name string, port int, p program) *fleet.Proce
 		args[i] = arg
 	}
 	began := time.Now()
-	process, err := w.Start(fleet.Spec{Name: name, Path: args[0], Args: args[1:], Env: []string{"FOREIGN=" + string(raw)}})
+	process, err := w.Start(proctest.Spec{Name: name, Path: args[0], Args: args[1:], Env: []string{"FOREIGN=" + string(raw)}})
 	must(t, err)
-	must(t, fleet.Eventually(t.Context(), startPatience, func(ctx context.Context) error {
+	must(t, proctest.Eventually(t.Context(), startPatience, func(ctx context.Context) error {
 		if !process.Running() {
-			return fleet.Final(fmt.Errorf("%s has ended: %s", name, process.Log(2<<10)))
+			return proctest.Final(fmt.Errorf("%s has ended: %s", name, process.Log(2<<10)))
 		}
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, local(port), nil)
 		must(t, err)
@@ -129,11 +129,11 @@ const (
 )
 
 // sidecar starts the product with these servers.
-func (w *world) sidecar(t *testing.T, servers map[string]any) *fleet.Sidecar {
+func (w *world) sidecar(t *testing.T, servers map[string]any) *proctest.Sidecar {
 	t.Helper()
 	hash, err := httpauth.HashPassword(password)
 	must(t, err)
-	s, err := w.Sidecar(t.Context(), fleet.SidecarConfig{
+	s, err := w.Sidecar(t.Context(), proctest.SidecarConfig{
 		Binary: os.Getenv(binaryVar), Name: "sidecar", Section: map[string]any{"Servers": servers},
 		Users: user + ":" + hash + "\n", User: user, Password: password, Token: adminToken,
 	})

@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // provider is an identity provider that others wrote.
@@ -163,7 +163,7 @@ func TestProviders(t *testing.T) {
 	servers := map[string]any{}
 	archives := map[string]archive{}
 	for _, p := range providers {
-		port, err := ports.Take()
+		port, err := freeport.Take()
 		must(t, err)
 		p.program.settings = map[string]any{"life": life, "clients": map[string]string{"orthanc": secret, asker: askerKey}}
 		w.run(t, p.server("provider"), port, p.program)
@@ -184,12 +184,12 @@ func TestProviders(t *testing.T) {
 }
 
 // renews has a token used until another is in its place.
-func (p provider) renews(t *testing.T, s *fleet.Sidecar, a archive) {
+func (p provider) renews(t *testing.T, s *proctest.Sidecar, a archive) {
 	t.Helper()
 	began := time.Now()
-	must(t, fleet.Eventually(t.Context(), 2*life*time.Second, func(ctx context.Context) error {
+	must(t, proctest.Eventually(t.Context(), 2*life*time.Second, func(ctx context.Context) error {
 		if _, err := s.Data.Do(ctx, http.MethodGet, "/"+url.PathEscape(p.server("auto"))+"/studies?limit=1", "", nil); err != nil {
-			return fleet.Final(err)
+			return proctest.Final(err)
 		}
 		if n := a.Counts().Tokens; n < 2 {
 			return fmt.Errorf("%d tokens seen", n)
@@ -203,7 +203,7 @@ func (p provider) renews(t *testing.T, s *fleet.Sidecar, a archive) {
 }
 
 // authenticates tries each AuthStyle.
-func (p provider) authenticates(t *testing.T, s *fleet.Sidecar) {
+func (p provider) authenticates(t *testing.T, s *proctest.Sidecar) {
 	t.Helper()
 	for _, style := range styles {
 		said, err := obtain(t.Context(), s, p.server(style))
@@ -215,7 +215,7 @@ func (p provider) authenticates(t *testing.T, s *fleet.Sidecar) {
 }
 
 // explains tries what can be wrong.
-func (p provider) explains(t *testing.T, s *fleet.Sidecar) {
+func (p provider) explains(t *testing.T, s *proctest.Sidecar) {
 	t.Helper()
 	for key := range wrong {
 		said, err := obtain(t.Context(), s, p.server(key))
@@ -230,7 +230,7 @@ func (p provider) explains(t *testing.T, s *fleet.Sidecar) {
 const granted = "granted"
 
 // obtain has the product get a token and returns what it says of that.
-func obtain(ctx context.Context, s *fleet.Sidecar, server string) (string, error) {
+func obtain(ctx context.Context, s *proctest.Sidecar, server string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.Base+"/dicomweb-oauth/servers/"+url.PathEscape(server)+"/token", bytes.NewReader(nil))
 	if err != nil {
 		return "", err

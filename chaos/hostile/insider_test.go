@@ -22,7 +22,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // insider has the key and is a member, for every key by its own account. It
@@ -182,7 +182,7 @@ func TestInsider_LiesAreRefusedAndDisturbNobody(t *testing.T) {
 	warm := tg.idp.Counts().Total
 	in := tg.join(t, tg.ring[0])
 	var members []cluster.Member
-	must(t, fleet.Eventually(t.Context(), 20*time.Second, func(context.Context) error {
+	must(t, proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error {
 		if members = in.cluster.Members(); len(members) != 4 {
 			return errors.New("the insider is not in yet")
 		}
@@ -299,7 +299,7 @@ func TestOutsider_WithoutTheKeyLearnsNothing(t *testing.T) {
 	rand.Read(wrong)
 	out := tg.join(t, wrong)
 	tg.fetchBare(t)
-	must(t, fleet.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
+	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
 		for _, n := range tg.nodes {
 			if v, err := view(ctx, n); err != nil || v.Refused == 0 {
 				return errors.Join(err, errors.New(n.Name+" has not refused it yet"))

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/flood"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // The bounds of testing.md, 55.
@@ -190,7 +190,7 @@ func TestStranger_CostsLittleMemoryAndDelaysNobody(t *testing.T) {
 
 // measure attacks one node while another makes cold gets for keys that it does
 // not lead itself.
-func (tg *target) measure(t *testing.T, a attack, s *stranger, attacked, asker *fleet.Sidecar) result {
+func (tg *target) measure(t *testing.T, a attack, s *stranger, attacked, asker *proctest.Sidecar) result {
 	t.Helper()
 	before, _, err := flood.Memory(attacked.Pid)
 	must(t, err)
@@ -217,7 +217,7 @@ func (tg *target) measure(t *testing.T, a attack, s *stranger, attacked, asker *
 
 // get has a node delete the token of a key and get another from the key's leader,
 // who looks at the other nodes and goes to the provider: more than a cold get.
-func (r *result) get(ctx context.Context, asker *fleet.Sidecar, key string) {
+func (r *result) get(ctx context.Context, asker *proctest.Sidecar, key string) {
 	began := time.Now()
 	_, err := asker.Do(ctx, http.MethodPost, "/dicomweb-oauth/servers/"+key+"/invalidate", "", nil)
 	switch {

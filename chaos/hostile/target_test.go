@@ -21,16 +21,16 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // target is a fleet of three nodes, a provider and an archive that wants its
 // tokens.
 type target struct {
 	idp   *idptest.IdP
-	nodes []*fleet.Sidecar
+	nodes []*proctest.Sidecar
 	port  []int // of gossip
 	keys  []string
 	ring  [][]byte // the gossip secret
@@ -52,7 +52,7 @@ type options struct {
 
 func newTarget(t *testing.T, opts options) *target {
 	t.Helper()
-	f, err := fleet.New(context.WithoutCancel(t.Context()), fleet.Options{})
+	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -91,11 +91,11 @@ func newTarget(t *testing.T, opts options) *target {
 	return tg
 }
 
-func (tg *target) start(t *testing.T, f *fleet.Fleet, servers map[string]any, opts options) {
+func (tg *target) start(t *testing.T, f *proctest.Fleet, servers map[string]any, opts options) {
 	t.Helper()
 	var peers []string
 	for range 3 {
-		port, err := ports.Take()
+		port, err := freeport.Take()
 		must(t, err)
 		tg.port = append(tg.port, port)
 		peers = append(peers, "127.0.0.1:"+strconv.Itoa(port))
@@ -110,7 +110,7 @@ func (tg *target) start(t *testing.T, f *fleet.Fleet, servers map[string]any, op
 		if opts.advertise != nil {
 			gossip["AdvertisePort"] = opts.advertise(i, port)
 		}
-		n, err := f.Sidecar(t.Context(), fleet.SidecarConfig{
+		n, err := f.Sidecar(t.Context(), proctest.SidecarConfig{
 			Binary: os.Getenv(binaryVar), Name: gossip["Name"].(string),
 			Section: map[string]any{"CacheBackend": "gossip", "Servers": servers, "Gossip": gossip},
 			Users:   users, User: "modality", Password: password, Token: "canary-admin-word",
@@ -137,7 +137,7 @@ type clusterView struct {
 	Leaders []struct{ Server, Leader string }
 }
 
-func view(ctx context.Context, n *fleet.Sidecar) (clusterView, error) {
+func view(ctx context.Context, n *proctest.Sidecar) (clusterView, error) {
 	var v struct{ Data clusterView }
 	err := n.Get(ctx, "/dicomweb-oauth/cluster", &v)
 	return v.Data, err
@@ -146,7 +146,7 @@ func view(ctx context.Context, n *fleet.Sidecar) (clusterView, error) {
 // together waits until every node sees three.
 func (tg *target) together(t *testing.T) {
 	t.Helper()
-	must(t, fleet.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
+	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
 		for _, n := range tg.nodes {
 			if v, err := view(ctx, n); err != nil || len(v.Members) != len(tg.nodes) {
 				return fmt.Errorf("%s sees %d members, %w", n.Name, len(v.Members), err)
@@ -157,7 +157,7 @@ func (tg *target) together(t *testing.T) {
 }
 
 // get makes one request through a node's data path.
-func get(ctx context.Context, n *fleet.Sidecar, key string) error {
+func get(ctx context.Context, n *proctest.Sidecar, key string) error {
 	_, err := n.Data.Do(ctx, http.MethodGet, "/"+key+"/studies?limit=1", "", nil)
 	return err
 }
@@ -176,7 +176,7 @@ func (tg *target) warm(t *testing.T) {
 const loadKey = "archive0"
 
 // notLedBy returns the keys for cold gets that another node than n leads.
-func (tg *target) notLedBy(t *testing.T, n *fleet.Sidecar) (keys []string) {
+func (tg *target) notLedBy(t *testing.T, n *proctest.Sidecar) (keys []string) {
 	t.Helper()
 	v, err := view(t.Context(), n)
 	must(t, err)
@@ -197,7 +197,7 @@ type clients struct {
 	failed []error
 }
 
-func (tg *target) send(t *testing.T, nodes ...*fleet.Sidecar) *clients {
+func (tg *target) send(t *testing.T, nodes ...*proctest.Sidecar) *clients {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
@@ -247,7 +247,7 @@ func percentile(all []time.Duration, p int) time.Duration {
 }
 
 // metric adds up the samples of a counter whose labels hold text.
-func metric(ctx context.Context, n *fleet.Sidecar, name, labels string) (total float64, err error) {
+func metric(ctx context.Context, n *proctest.Sidecar, name, labels string) (total float64, err error) {
 	raw, err := n.Do(ctx, http.MethodGet, "/dicomweb-oauth/metrics", "", nil)
 	for lines := bufio.NewScanner(bytes.NewReader(raw)); lines.Scan(); {
 		line := lines.Text()

@@ -20,8 +20,8 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/liar"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/roguepeer"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )
@@ -109,7 +109,7 @@ type attacker struct {
 	key     string
 	heard   *stamps
 	members []cluster.Member
-	liar    *liar.Liar
+	liar    *roguepeer.Liar
 }
 
 // say broadcasts a record in the name of every member.
@@ -193,7 +193,7 @@ var thefts = []struct {
 		for _, about := range a.members {
 			for _, to := range a.members {
 				if !about.Self && !to.Self {
-					_ = a.liar.Tell(to.Addr, liar.Gone(about.ID)) // or the next time
+					_ = a.liar.Tell(to.Addr, roguepeer.Gone(about.ID)) // or the next time
 				}
 			}
 		}
@@ -226,10 +226,10 @@ func TestThief_WithoutTheClientSecretTakesNothing(t *testing.T) {
 			conn, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", "127.0.0.1:0")
 			must(t, err)
 			defer conn.Close()
-			tells, err := liar.New(conn, tg.ring[0], "default")
+			tells, err := roguepeer.New(conn, tg.ring[0], "default")
 			must(t, err)
 			at := attacker{insider: in, key: key, heard: heard, liar: tells}
-			must(t, fleet.Eventually(t.Context(), 20*time.Second, func(context.Context) error {
+			must(t, proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error {
 				if at.members = in.cluster.Members(); len(at.members) != 4 {
 					return errors.New("the thief is not in yet")
 				}

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
 )
 
 // archive counts how often it has confirmed each instance.

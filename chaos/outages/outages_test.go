@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 var (
@@ -41,8 +41,8 @@ type row struct {
 }
 
 func TestOutages_EachStudyArrivesOnceAfterTheEnd(t *testing.T) {
-	if tools := fleet.Find(); os.Getenv(pluginVar) == "" || tools.Orthanc == "" || tools.DicomWeb == "" {
-		needs.Missing(t, "%s names no plugin, or Orthanc or its DICOMweb plugin are not installed", pluginVar)
+	if tools := proctest.Find(); os.Getenv(pluginVar) == "" || tools.Orthanc == "" || tools.DicomWeb == "" {
+		testenv.Missing(t, "%s names no plugin, or Orthanc or its DICOMweb plugin are not installed", pluginVar)
 	}
 	outages := []struct {
 		name       string
@@ -77,9 +77,9 @@ func TestOutages_EachStudyArrivesOnceAfterTheEnd(t *testing.T) {
 
 // site is an Orthanc with its archive and its provider.
 type site struct {
-	fleet   *fleet.Fleet
-	orthanc *fleet.Orthanc
-	conf    fleet.OrthancConfig
+	fleet   *proctest.Fleet
+	orthanc *proctest.Orthanc
+	conf    proctest.OrthancConfig
 
 	far               *far // where both are, if not on this machine
 	archive, provider *idptest.Server
@@ -90,7 +90,7 @@ type site struct {
 
 func newSite(t *testing.T, name string) *site {
 	t.Helper()
-	f, err := fleet.New(context.WithoutCancel(t.Context()), fleet.Options{})
+	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
 	t.Cleanup(f.Close)
 	s := &site{fleet: f}
@@ -98,8 +98,8 @@ func newSite(t *testing.T, name string) *site {
 	ca := s.serve(t, name == "network")
 	file, err := f.WriteFile("ca.pem", ca.PEM())
 	must(t, err)
-	tools := fleet.Find()
-	s.conf = fleet.OrthancConfig{
+	tools := proctest.Find()
+	s.conf = proctest.OrthancConfig{
 		Tools: tools, Name: name, Plugins: []string{tools.DicomWeb, os.Getenv(pluginVar)},
 		Settings: map[string]any{
 			"StorageDirectory": f.Dir() + "/storage", "IndexDirectory": f.Dir() + "/storage",
@@ -152,7 +152,7 @@ func (s *site) start(t *testing.T) {
 	var err error
 	s.orthanc, err = s.fleet.Orthanc(t.Context(), conf)
 	must(t, err)
-	must(t, fleet.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return s.orthanc.Knows(ctx, "pacs") }))
+	must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return s.orthanc.Knows(ctx, "pacs") }))
 }
 
 // keep leaves logs and configuration behind after a failure, where -artifacts says.
@@ -171,7 +171,7 @@ func (s *site) keep(t *testing.T) {
 func (s *site) endure(t *testing.T, n int, away, back func(*site) error) (r row) {
 	t.Helper()
 	s.tell(t) // so that there are a token and open connections
-	must(t, fleet.Eventually(t.Context(), time.Minute, s.complete))
+	must(t, proctest.Eventually(t.Context(), time.Minute, s.complete))
 	s.told = nil
 
 	must(t, away(s))
@@ -194,7 +194,7 @@ func (s *site) endure(t *testing.T, n int, away, back func(*site) error) (r row)
 	if r.late < n/2 {
 		t.Errorf("%d of %d studies were late: that was no outage", r.late, n)
 	}
-	if err := fleet.Eventually(t.Context(), patience, s.complete); err != nil {
+	if err := proctest.Eventually(t.Context(), patience, s.complete); err != nil {
 		t.Error(err)
 	}
 	r.arrived, r.twice = s.stored.counts(s.told)
@@ -220,7 +220,7 @@ func (s *site) tell(t *testing.T) {
 	t.Helper()
 	s.number++
 	number := strconv.Itoa(s.number)
-	study := fleet.Study{UID: "1.2.3." + number}
+	study := proctest.Study{UID: "1.2.3." + number}
 	var sops []string
 	for i := range 2 {
 		d := idptest.Instance{

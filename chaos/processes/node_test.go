@@ -25,7 +25,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/history"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 const (
@@ -43,10 +43,10 @@ type node struct {
 	data    string // base URLs
 	admin   string
 	client  *http.Client
-	fleet   *fleet.Fleet
+	fleet   *proctest.Fleet
 	time    *history.Timeline
 	mu      sync.Mutex
-	process *fleet.Process
+	process *proctest.Process
 	lives   int
 }
 
@@ -124,14 +124,14 @@ func (n *node) start(ctx context.Context) error {
 	defer n.mu.Unlock()
 	n.lives++
 	line := n.place.command(n.binary, "serve", n.file)
-	p, err := n.fleet.Start(fleet.Spec{Name: fmt.Sprintf("n%d-%d", n.number, n.lives), Path: line[0], Args: line[1:]})
+	p, err := n.fleet.Start(proctest.Spec{Name: fmt.Sprintf("n%d-%d", n.number, n.lives), Path: line[0], Args: line[1:]})
 	if err != nil {
 		return err
 	}
 	n.process = p
-	err = fleet.Eventually(ctx, startPatience, func(ctx context.Context) error {
+	err = proctest.Eventually(ctx, startPatience, func(ctx context.Context) error {
 		if !p.Running() {
-			return fleet.Final(errors.New("has ended: " + p.Log(2<<10)))
+			return proctest.Final(errors.New("has ended: " + p.Log(2<<10)))
 		}
 		_, err := n.ask(ctx, http.MethodGet, n.admin+"/dicomweb-oauth/live")
 		return err

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/history"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
 )
 
 // outside is the world beyond the fleet: a provider for each key and a guarded

@@ -11,7 +11,7 @@ import (
 
 	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/chaos/storm"
-	"orthanc-oauth/internal/lab/fleet"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // TestFleet_KeepsItsPromisesUnderFaults is the run: storms of overlapping
@@ -86,7 +86,7 @@ func (r *runner) calm(after string) {
 	r.t.Helper()
 	began := r.breaker.Last()
 	var last error
-	err := fleet.Eventually(r.t.Context(), 2*history.ConvergeBound, func(ctx context.Context) error {
+	err := proctest.Eventually(r.t.Context(), 2*history.ConvergeBound, func(ctx context.Context) error {
 		last = r.w.converged(ctx)
 		return last
 	})

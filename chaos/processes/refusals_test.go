@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/storm"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
 )
 
 // refusals are the faults in which an archive refuses what the provider stands by,

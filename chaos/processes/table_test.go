@@ -20,9 +20,9 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/history"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // row is a network of the table: what its hosts have, and what the nodes on them
@@ -238,7 +238,7 @@ func TestNetworks_EachFleetSharesOneTokenOrSaysWhyNot(t *testing.T) {
 			f := &field{row: r, mine: fmt.Sprintf("%s%d-t%d-", netnsPrefix, os.Getpid(), i), bridges: map[string]bool{}}
 			t.Cleanup(f.close)
 			if err := f.lay(); err != nil {
-				needs.Missing(t, "no namespaces: %v", err)
+				testenv.Missing(t, "no namespaces: %v", err)
 			}
 			must(t, f.populate(t.Context()))
 			f.play(t)
@@ -262,7 +262,7 @@ type field struct {
 	router  place
 	places  []place
 	bridges map[string]bool
-	fleet   *fleet.Fleet
+	fleet   *proctest.Fleet
 	idp     *idptest.IdP
 	servers []*http.Server
 	nodes   []*node
@@ -358,7 +358,7 @@ func (f *field) route() error {
 
 // populate starts the provider and a node on each host.
 func (f *field) populate(ctx context.Context) (err error) {
-	if f.fleet, err = fleet.New(context.WithoutCancel(ctx), fleet.Options{Keep: *keepFlag}); err != nil {
+	if f.fleet, err = proctest.New(context.WithoutCancel(ctx), proctest.Options{Keep: *keepFlag}); err != nil {
 		return err
 	}
 	client := idptest.Client{ID: "radiology", Secrets: []string{"canary-client-secret-of-the-table"}}
@@ -466,7 +466,7 @@ func (f *field) play(t *testing.T) {
 
 func (f *field) becomes(t *testing.T, what func(ctx context.Context) error) {
 	t.Helper()
-	if err := fleet.Eventually(t.Context(), time.Minute, what); err != nil {
+	if err := proctest.Eventually(t.Context(), time.Minute, what); err != nil {
 		t.Fatalf("%v\n%s", err, f.fleet.Processes()[len(f.nodes)-1].Log(4<<10))
 	}
 }

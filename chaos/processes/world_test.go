@@ -15,9 +15,9 @@ import (
 	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/chaos/storm"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // world is a network with a fleet of nodes and what lies outside of it.
@@ -25,7 +25,7 @@ type world struct {
 	ctx    context.Context //nolint:containedctx // the run's: nodes outlive the fault that started them
 	net    *network
 	time   *history.Timeline
-	fleet  *fleet.Fleet
+	fleet  *proctest.Fleet
 	out    *outside
 	nodes  []*node
 	ports  nodePorts
@@ -46,12 +46,12 @@ func newWorld(ctx context.Context, network *network, keep bool) (w *world, err e
 		ports:  nodePorts{gossip: 7946, data: 8043, admin: 8044},
 	}
 	w.gossipKey = base64.StdEncoding.EncodeToString(w.secret)
-	if w.fleet, err = fleet.New(ctx, fleet.Options{Keep: keep}); err != nil {
+	if w.fleet, err = proctest.New(ctx, proctest.Options{Keep: keep}); err != nil {
 		return nil, err
 	}
 	if !network.real {
 		for _, port := range []*int{&w.ports.gossip, &w.ports.data, &w.ports.admin} {
-			if *port, err = ports.Take(); err != nil {
+			if *port, err = freeport.Take(); err != nil {
 				return w, err
 			}
 		}

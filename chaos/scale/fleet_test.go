@@ -15,7 +15,7 @@ import (
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/memnet"
+	"orthanc-oauth/internal/testkit/memnet"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )

@@ -15,7 +15,7 @@ import (
 
 	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/chaos/report"
-	"orthanc-oauth/internal/lab/redistest"
+	"orthanc-oauth/internal/testkit/redistest"
 	"orthanc-oauth/tokens"
 )
 

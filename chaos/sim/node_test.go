@@ -11,7 +11,7 @@ import (
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/lab/memnet"
+	"orthanc-oauth/internal/testkit/memnet"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )
@@ -51,7 +51,7 @@ func (n *node) running() *instance {
 // reachable is for holders of the world's mutex.
 func (n *node) reachable() bool { return n.in != nil && n.pauses == 0 }
 
-// instance is one process: the real code of a node, wired as internal/node does.
+// instance is one process: the real code of a node, wired as internal/app/node does.
 type instance struct {
 	node    *node
 	n       int // which start this is
@@ -147,7 +147,7 @@ func (in *instance) assemble() (err error) {
 }
 
 // door makes the instance's way to a server: each is configured by itself, as in
-// internal/node, and shares the credential with the key's others.
+// internal/app/node, and shares the credential with the key's others.
 func (in *instance) door(s *server) (d door, err error) {
 	endpoint := fmt.Sprintf("https://idp.example/%d", s.key)
 	client, err := provider.NewClientCredentials(provider.Config{

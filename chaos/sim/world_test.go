@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/history"
-	"orthanc-oauth/internal/lab/memnet"
+	"orthanc-oauth/internal/testkit/memnet"
 )
 
 // options describe one simulated fleet.

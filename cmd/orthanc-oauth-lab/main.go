@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/lab/demo"
-	"orthanc-oauth/internal/lab/fleet"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/cmd/orthanc-oauth-lab/internal/demo"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 func main() {
@@ -51,7 +51,7 @@ Without --orthanc the instances are sidecars and the remote is a small DICOMweb
 server inside of this program: no package and no root are needed, except that
 --backend redis wants a redis-server to start. With --orthanc they are real
 Orthancs of Debian's packages, which "make demo" installs, or the one that the
-variable ` + fleet.OrthancVar + ` names.`,
+variable ` + proctest.OrthancVar + ` names.`,
 		Example: `  go run ./cmd/orthanc-oauth-lab demo
   go run ./cmd/orthanc-oauth-lab demo --backend memory
   make demo BACKEND=redis

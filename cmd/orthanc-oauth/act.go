@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/reply"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/reply"
 )
 
 // actTime is what an instance gets that asks for a token, 10 s, and then the archive, 10 s.

@@ -19,11 +19,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/neterr"
-	"orthanc-oauth/internal/netname"
-	"orthanc-oauth/internal/reply"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/reply"
+	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 // defaultInstance is where an Orthanc listens unless told otherwise.
@@ -221,11 +220,11 @@ func (c *instanceClient) ask(ctx context.Context, method, url string, into any) 
 // through adds to an error that a proxy was asked, which may be whose fault it is.
 func through(at string, err error) error {
 	u, _ := url.Parse(at) // instanceAt has done so
-	if ambiguity := netname.FindProxyAmbiguity(u, "", os.Getenv); ambiguity != nil {
+	if ambiguity := netutil.FindProxyAmbiguity(u, "", os.Getenv); ambiguity != nil {
 		return fmt.Errorf("%w; %s", err, ambiguity)
 	}
-	if proxy, _ := netname.ProxyFor(u, ""); proxy != nil {
-		return fmt.Errorf("%w; asked through the proxy %s; NO_PROXY=%s goes without", err, proxy.Host, shown.Word(u.Hostname(), "host"))
+	if proxy, _ := netutil.ProxyFor(u, ""); proxy != nil {
+		return fmt.Errorf("%w; asked through the proxy %s; NO_PROXY=%s goes without", err, proxy.Host, sanitize.Word(u.Hostname(), "host"))
 	}
 	return err
 }
@@ -284,7 +283,7 @@ func (c *instanceClient) send(ctx context.Context, method, at string) (*http.Res
 // refusal says what a 401 or 403 means. Orthanc gives the first to right credentials as
 // well, from another machine and with Debian's configuration.
 func (c *instanceClient) refusal(host string) error {
-	if netname.IsLoopback(host) {
+	if netutil.IsLoopback(host) {
 		return refusedError(c.refused)
 	}
 	return refusedError(c.refused + "; an Orthanc refuses all other machines unless RemoteAccessAllowed is true")
@@ -295,14 +294,14 @@ func (c *instanceClient) explain(err error) error {
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err
 	}
-	hint := neterr.Hint(err, "instance", "the address", "--ca-file")
+	hint := netutil.Hint(err, "instance", "the address", "--ca-file")
 	switch {
 	case hint != "":
 	case errors.Is(err, syscall.ECONNREFUSED):
 		hint = "is Orthanc running, and is this its HTTP port?"
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
 		hint = "is this its HTTP port, and does it require https?"
-	case neterr.IsTimeout(err):
+	case netutil.IsTimeout(err):
 		return fmt.Errorf("timeout after %v; the instance hangs, or a firewall drops the connection", c.http.Timeout)
 	default:
 		return err

@@ -19,8 +19,8 @@ import (
 	"time"
 	"unicode"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/testkit/freeport"
 )
 
 // liar answers every route with what a terminal must not get to see.
@@ -226,7 +226,7 @@ func TestAsk_SaysWhyThereIsNoAnswer(t *testing.T) {
 	secure.StartTLS()
 	t.Cleanup(secure.Close)
 	rude := hostile(t, func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
-	gone := ports.Gone()
+	gone := freeport.Gone()
 	idle := httptest.NewServer(admin.NewIdle("1.2.3", "no section"))
 	t.Cleanup(idle.Close)
 	for _, c := range []struct {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/node"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/util/sanitize"
 	"orthanc-oauth/tokens/provider/aws"
 )
 
@@ -74,7 +74,7 @@ func newCheckCommand() *cobra.Command {
 			if asJSON {
 				err = writeJSON(cmd.OutOrStdout(), newCheckReport(strings.Join(args, " "), conf, problems))
 			} else {
-				err = printCheck(cmd, shown.Line(strings.Join(args, " ")), conf, problems)
+				err = printCheck(cmd, sanitize.Line(strings.Join(args, " ")), conf, problems)
 			}
 			if err == nil && len(problems) > 0 {
 				return errReported
@@ -176,10 +176,10 @@ func notesOn(conf *config.Config) (notes []config.Warning) {
 
 func printCheck(cmd *cobra.Command, name string, conf *config.Config, problems config.Errors) error {
 	for _, w := range conf.Warnings {
-		cmd.PrintErrf("warning: %s\n", shown.Line(w.String()))
+		cmd.PrintErrf("warning: %s\n", sanitize.Line(w.String()))
 	}
 	for _, n := range notesOn(conf) {
-		cmd.PrintErrf("note: %s\n", shown.Line(n.String()))
+		cmd.PrintErrf("note: %s\n", sanitize.Line(n.String()))
 	}
 	if len(problems) > 0 {
 		printErrors(cmd, problems)
@@ -190,7 +190,7 @@ func printCheck(cmd *cobra.Command, name string, conf *config.Config, problems c
 		return err
 	}
 	if conf.Idle != "" {
-		cmd.PrintErrf("%s: ok, the plugin stays idle: %s\n", name, shown.Line(conf.Idle))
+		cmd.PrintErrf("%s: ok, the plugin stays idle: %s\n", name, sanitize.Line(conf.Idle))
 		return nil
 	}
 	cmd.PrintErrf("%s: ok, %s, %s\n", name, count(len(conf.Servers), "server"), count(len(conf.Warnings), "warning"))
@@ -206,7 +206,7 @@ func count(n int, what string) string {
 
 // writeJSON writes a value for people and programs alike.
 func writeJSON(w io.Writer, value any) error {
-	enc := json.NewEncoder(shown.Writer{To: w})
+	enc := json.NewEncoder(sanitize.Writer{To: w})
 	enc.SetIndent("", "  ")
 	enc.SetEscapeHTML(false)
 	return enc.Encode(value)
@@ -232,7 +232,7 @@ editors that complete and check as you type. It contains only the current keys;
 func printErrors(cmd *cobra.Command, err error) {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
-		cmd.PrintErrf("error: %s\n", shown.Line(err.Error()))
+		cmd.PrintErrf("error: %s\n", sanitize.Line(err.Error()))
 		return
 	}
 	for _, err := range joined.Unwrap() {

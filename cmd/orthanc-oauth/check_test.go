@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/config"
+	"orthanc-oauth/internal/app/config"
 )
 
 func TestCheck_WarnsOfAPortThatIsTakenAndOfAnAddressThatIsNotHere(t *testing.T) {

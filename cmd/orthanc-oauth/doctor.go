@@ -24,11 +24,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/doctor"
-	"orthanc-oauth/internal/node"
-	"orthanc-oauth/internal/requestid"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/util/requestid"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 // doctorTime is what an instance gets: its doctor takes 15 s at most.
@@ -160,18 +160,18 @@ func ticksOf(getenv func(string) string) map[doctor.State]string {
 func printDoctor(w io.Writer, found []examined, ticks map[doctor.State]string) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) // a line without a tab begins other columns
 	for _, e := range found {
-		fmt.Fprintln(t, shown.Line(e.URL))
+		fmt.Fprintln(t, sanitize.Line(e.URL))
 		if e.Error != "" {
-			fmt.Fprintf(t, "  %s  no answer: %s\n", ticks[doctor.Wrong], shown.Line(e.Error))
+			fmt.Fprintf(t, "  %s  no answer: %s\n", ticks[doctor.Wrong], sanitize.Line(e.Error))
 			continue
 		}
 		wrong := 0
 		for _, g := range e.Groups {
-			fmt.Fprintf(t, "\n%s\n", shown.Line(g.Name))
+			fmt.Fprintf(t, "\n%s\n", sanitize.Line(g.Name))
 			for _, f := range g.Findings {
-				fmt.Fprintf(t, "  %s\t%s\t%s\n", ticks[f.State], shown.Line(f.Name), shown.Line(f.Seen))
+				fmt.Fprintf(t, "  %s\t%s\t%s\n", ticks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Seen))
 				if f.Do != "" {
-					fmt.Fprintf(t, "  \t\tdo: %s\n", shown.Line(f.Do))
+					fmt.Fprintf(t, "  \t\tdo: %s\n", sanitize.Line(f.Do))
 				}
 				if f.State == doctor.Wrong {
 					wrong++
@@ -228,13 +228,13 @@ func forStranger(content []byte) []byte {
 	numbers := json.NewDecoder(bytes.NewReader(content))
 	numbers.UseNumber()
 	if json.Valid(content) && numbers.Decode(&value) == nil {
-		return []byte(shown.Lines(string(encoded(anonymous("", value)))))
+		return []byte(sanitize.Lines(string(encoded(anonymous("", value)))))
 	}
 	lines := strings.Split(string(content), "\n")
 	for i, line := range lines {
 		lines[i] = plainly("", line)
 	}
-	return []byte(shown.Lines(strings.Join(lines, "\n")))
+	return []byte(sanitize.Lines(strings.Join(lines, "\n")))
 }
 
 // anonymous returns a value of JSON that stands under a name.
@@ -320,7 +320,7 @@ func writeBundle(cmd *cobra.Command, name string, found []examined) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w; nothing of it was kept", name, err)
 	}
-	cmd.PrintErrf("Written: %s\n", shown.Line(name))
+	cmd.PrintErrf("Written: %s\n", sanitize.Line(name))
 	return nil
 }
 

@@ -14,9 +14,9 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/needs"
-	"orthanc-oauth/internal/proxy"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -133,7 +133,7 @@ func TestDoctor_NamesWhoDoesNotAnswer(t *testing.T) {
 
 func TestDoctor_AFullDiskKeepsNoHalfOfABundle(t *testing.T) {
 	t.Parallel()
-	needs.Namespace(t, "mount")
+	testenv.Namespace(t, "mount")
 	n, disk := newNewcomer(t), t.TempDir()
 	doctor := program(t, "doctor", "--pre", planned(n, ""), "--bundle", filepath.Join(disk, "bundle.tar.gz"))
 	const script = `disk=$1; shift; mount -t tmpfs -o size=4k full "$disk" && head -c 4096 /dev/zero >"$disk/other" && { "$@" >/dev/null; echo "code $?"; ls -A "$disk"; }`

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // nobody is a user who owns nothing here.
@@ -22,7 +22,7 @@ const nobody = 65534
 // still counts its own descriptors.
 func TestServe_LeavesNoCoreDump(t *testing.T) {
 	t.Parallel()
-	needs.Root(t, "to be another user")
+	testenv.Root(t, "to be another user")
 	p := newProcess(t, nil)
 	p.runAs(t, nobody)
 	p.start()

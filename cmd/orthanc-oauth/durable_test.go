@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // syscalls finds what was done. Where another thread has something to show before a call
@@ -20,7 +20,7 @@ var syscalls = regexp.MustCompile(`(?m)(?:^|\] )(fsync|fdatasync|renameat|rename
 // of a file, sync of its folder, rename.
 func traced(t *testing.T, folder string, args ...string) (steps []string) {
 	t.Helper()
-	needs.Command(t, "strace")
+	testenv.Command(t, "strace")
 	strace, err := exec.LookPath("strace")
 	must(t, err)
 	cmd := program(t, args...)
@@ -28,7 +28,7 @@ func traced(t *testing.T, folder string, args ...string) (steps []string) {
 	cmd.Args = append([]string{strace, "-f", "-qq", "-y", "-e", "trace=fsync,fdatasync,rename,renameat,renameat2", "-o", out, cmd.Path}, args...)
 	cmd.Path = strace
 	if text, err := cmd.CombinedOutput(); err != nil {
-		needs.Missing(t, "strace: %v\n%s", err, text)
+		testenv.Missing(t, "strace: %v\n%s", err, text)
 	}
 	trace, err := os.ReadFile(out)
 	must(t, err)

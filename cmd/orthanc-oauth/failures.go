@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/proxy"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/proxy"
 )
 
 func newFailuresCommand() *cobra.Command {

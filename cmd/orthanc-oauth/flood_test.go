@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/flood"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // TestServe_FloodCostsLittleAndTheDataPathIsServed floods one listener after the
@@ -42,7 +42,7 @@ func TestServe_FloodCostsLittleAndTheDataPathIsServed(t *testing.T) {
 // needsRoot: to others the kernel does not tell what a sidecar uses.
 func needsRoot(t *testing.T) {
 	t.Helper()
-	needs.Root(t, "to look into a process that forbids it")
+	testenv.Root(t, "to look into a process that forbids it")
 }
 
 // TestServe_AdminCannotStarveTheDataPath where a process may open few files: 400

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/regular"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/util/safefile"
 )
 
 // pollConfiguration is how often the configuration is looked at. Two looks find a change,
@@ -28,7 +28,7 @@ type configFile struct {
 	tried   atomic.Value     // digest of what was read last, whatever came of it
 }
 
-func (f *configFile) parse(now []config.File, err error, files *regular.Steady) (*config.Config, error) {
+func (f *configFile) parse(now []config.File, err error, files *safefile.Steady) (*config.Config, error) {
 	f.tried.Store(digest(now, err))
 	if err != nil {
 		return nil, fmt.Errorf("read configuration: %w", err)
@@ -47,7 +47,7 @@ func (f *configFile) open() (*config.Config, error) {
 }
 
 // again reads it for a sidecar that runs.
-func (f *configFile) again(files *regular.Steady) (*config.Config, error) {
+func (f *configFile) again(files *safefile.Steady) (*config.Config, error) {
 	now, err := config.ReadAgain(f.path)
 	return f.parse(now, err, files)
 }
@@ -88,12 +88,12 @@ func (s *sidecar) follow(ctx context.Context) {
 // certificate is that of ListenTLS, as its files last held one.
 type certificate struct {
 	conf  config.TLSFiles
-	files *regular.Steady
+	files *safefile.Steady
 	pair  atomic.Pointer[tls.Certificate]
 }
 
 // loadCertificate returns nil where none is configured.
-func loadCertificate(conf config.TLSFiles, files *regular.Steady) (*certificate, error) {
+func loadCertificate(conf config.TLSFiles, files *safefile.Steady) (*certificate, error) {
 	if !conf.IsSet() {
 		return nil, nil //nolint:nilnil // a listener without TLS
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // TestIncidents_CommandsWork goes through docs/operations/incidents.md with three
@@ -99,7 +99,7 @@ func renewGossipSecret(t *testing.T, fleet siblings, blocks []string) {
 // instance made of it.
 func TestRecovery_CommandsWork(t *testing.T) {
 	t.Parallel()
-	needs.Command(t, "tar")
+	testenv.Command(t, "tar")
 	page := blocksOf(t, "README.md")
 	fleet := startSiblings(t, 1)
 	section := fleet[0].section()

@@ -15,9 +15,9 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/reply"
-	"orthanc-oauth/internal/setup"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/reply"
+	"orthanc-oauth/internal/app/setup"
 )
 
 // harm is what a name can be that somebody else has chosen: HTML, commands of a terminal and

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/setup"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/setup"
 )
 
 // initOptions are the flags that are not answers about a provider.

@@ -17,9 +17,9 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/amazon"
-	"orthanc-oauth/internal/lab/clouds"
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/awstest"
+	"orthanc-oauth/internal/testkit/cloudtest"
+	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/tokens/provider/assertion"
 )
 
@@ -164,9 +164,9 @@ func TestInit_WorkloadFederation(t *testing.T) {
 func TestInit_MachinesAndAccounts(t *testing.T) {
 	key, text := signingKey(t)
 	const email = "orthanc@hospital.iam.gserviceaccount.com"
-	cloud := &clouds.Cloud{
+	cloud := &cloudtest.Cloud{
 		Assigned: []string{"11-22"}, IdentityHeader: "canary-header", Refresh: "canary-refresh", Subject: "canary-subject",
-		Accounts: map[string]clouds.Account{email: {Key: &key.PublicKey, KeyID: "1"}},
+		Accounts: map[string]cloudtest.Account{email: {Key: &key.PublicKey, KeyID: "1"}},
 	}
 	n := newNewcomer(t)
 	n.private = append(n.private, "canary-", "token-1-of")
@@ -204,10 +204,10 @@ func TestInit_MachinesAndAccounts(t *testing.T) {
 
 // TestInit_AWS signs by what EC2, a profile and lasting keys give.
 func TestInit_AWS(t *testing.T) {
-	cloud := &amazon.Cloud{Role: "orthanc"}
+	cloud := &awstest.Cloud{Role: "orthanc"}
 	n := newNewcomer(t)
 	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", n.listen(cloud))
-	archive := n.listen(&amazon.Archive{Cloud: cloud}) + "/datastore/0123456789abcdef0123456789abcdef/"
+	archive := n.listen(&awstest.Archive{Cloud: cloud}) + "/datastore/0123456789abcdef0123456789abcdef/"
 	const role = "arn:aws:iam::123456789012:role/orthanc"
 	got := n.init("", "aws", "--url", archive, "--region", "eu-west-1", "--role-arn", role)
 	n.wantAnswer(got)

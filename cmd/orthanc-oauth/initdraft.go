@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/setup"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/setup"
 )
 
 // draft is a configuration that is being made.

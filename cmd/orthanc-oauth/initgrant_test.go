@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/needs"
-	"orthanc-oauth/internal/setup"
+	"orthanc-oauth/internal/app/setup"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // administrator is somebody who pastes what init prints into a shell. The shell knows no other
@@ -35,7 +35,7 @@ func newAdministrator(t *testing.T) *administrator {
 		}
 	}
 	for _, name := range []string{"grep", "openssl"} {
-		needs.Command(t, name)
+		testenv.Command(t, name)
 		path, err := exec.LookPath(name)
 		must(t, err)
 		must(t, os.Symlink(path, filepath.Join(a.bin, name)))

@@ -17,13 +17,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/netname"
-	"orthanc-oauth/internal/node"
-	"orthanc-oauth/internal/setup"
-	"orthanc-oauth/internal/shown"
-	"orthanc-oauth/internal/trouble"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/setup"
+	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/sanitize"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -84,12 +84,12 @@ func (d *draft) again() string {
 	for _, q := range d.way.Ask {
 		answer := d.answers[q.Name]
 		if answer != "" && (q.Kind == setup.Secret || answer != d.answers.Fill(q.Default)) {
-			words = append(words, "--"+q.Name, shown.Word(answer, q.Name))
+			words = append(words, "--"+q.Name, sanitize.Word(answer, q.Name))
 		}
 	}
 	for _, name := range []string{"name", "output"} {
 		if f := d.cmd.Flag(name); f.Changed {
-			words = append(words, "--"+name, shown.Word(f.Value.String(), name))
+			words = append(words, "--"+name, sanitize.Word(f.Value.String(), name))
 		}
 	}
 	return strings.Join(append(words, "--force"), " ")
@@ -105,7 +105,7 @@ func (r *initReport) printDraft(cmd *cobra.Command, asJSON bool) error {
 		return err
 	}
 	r.printGrant(cmd.ErrOrStderr())
-	cmd.PrintErrf("\nNothing was written or sent. This would go to %s\n", shown.Line(r.File))
+	cmd.PrintErrf("\nNothing was written or sent. This would go to %s\n", sanitize.Line(r.File))
 	return nil
 }
 
@@ -116,7 +116,7 @@ func (r *initReport) printGrant(w io.Writer) {
 func printSteps(w io.Writer, title string, steps []setup.Step) {
 	fmt.Fprintf(w, "\n%s\n", title)
 	for _, s := range steps {
-		fmt.Fprintf(w, "- %s\n", shown.Line(admin.Capital(s.Do)))
+		fmt.Fprintf(w, "- %s\n", sanitize.Line(admin.Capital(s.Do)))
 		if s.Run != "" {
 			fmt.Fprintf(w, "    %s\n", s.Run)
 		}
@@ -132,7 +132,7 @@ func (r *initReport) written(conf *config.Config) {
 	file, each := filepath.Join(orthancFolder, filepath.Base(r.File)), ""
 	if r.File != file {
 		next("put the file where Orthanc reads its configuration; the files that it names stay where they are",
-			"cp -p "+shown.Word(r.File, "configuration-file")+" "+orthancFolder+"/")
+			"cp -p "+sanitize.Word(r.File, "configuration-file")+" "+orthancFolder+"/")
 	}
 	if !giveToOrthanc(append([]string{r.File}, r.Secrets...)) {
 		next("let the user that runs Orthanc read it, and every file that it names", "chown orthanc: "+words(file, r.Secrets))
@@ -143,7 +143,7 @@ func (r *initReport) written(conf *config.Config) {
 	}
 	for _, host := range slices.DeleteFunc(otherHosts(conf.Gossip), isNoTarget) {
 		next("install the packages on "+host+", and copy the files there",
-			"tar -cP "+words(file, r.named)+" | ssh "+shown.Word(host, "host")+" tar -xP")
+			"tar -cP "+words(file, r.named)+" | ssh "+sanitize.Word(host, "host")+" tar -xP")
 	}
 	next(each+"check the whole configuration as Orthanc's user", "runuser -u orthanc -- orthanc-oauth check "+orthancFolder+" > /dev/null")
 	next(each+"restart Orthanc", "service orthanc restart")
@@ -165,9 +165,9 @@ func giveToOrthanc(files []string) bool {
 
 // words writes files as a command has them.
 func words(first string, others []string) string {
-	line := []string{shown.Word(first, "file")}
+	line := []string{sanitize.Word(first, "file")}
 	for _, file := range others {
-		line = append(line, shown.Word(file, "file"))
+		line = append(line, sanitize.Word(file, "file"))
 	}
 	return strings.Join(line, " ")
 }
@@ -178,16 +178,16 @@ func isNoTarget(host string) bool {
 	self, _ := os.Hostname() // without it this host is listed
 	self, _, _ = strings.Cut(self, ".")
 	name, _, _ := strings.Cut(host, ".")
-	return strings.EqualFold(name, self) || netname.IsService(host)
+	return strings.EqualFold(name, self) || netutil.IsService(host)
 }
 
 func (r *initReport) printWritten(w io.Writer) {
-	fmt.Fprintf(w, "Written: %s\n", shown.Line(r.File))
+	fmt.Fprintf(w, "Written: %s\n", sanitize.Line(r.File))
 	for _, file := range r.Secrets {
-		fmt.Fprintf(w, "Its secret is in %s\n", shown.Line(file))
+		fmt.Fprintf(w, "Its secret is in %s\n", sanitize.Line(file))
 	}
 	for _, warning := range r.Warnings {
-		fmt.Fprintf(w, "warning: %s\n", shown.Line(warning))
+		fmt.Fprintf(w, "warning: %s\n", sanitize.Line(warning))
 	}
 	r.printGrant(w)
 	fmt.Fprintln(w)
@@ -222,7 +222,7 @@ func (r *initReport) try(ctx context.Context, conf *config.Config) error {
 }
 
 func noToken(server string, err error) *refusal {
-	t := trouble.NoToken(server, err)
+	t := problem.NoToken(server, err)
 	refused := &refusal{What: "token", Code: t.Code, Why: strings.TrimPrefix(t.Error(), t.Code+": "), Do: t.CallersAdvice()}
 	if !t.Words.IsZero() {
 		refused.Words = &t.Words
@@ -261,9 +261,9 @@ func (r *initReport) printResult(cmd *cobra.Command) {
 	case r.Refused == nil:
 		fmt.Fprintln(out, "Not tried yet.")
 	default:
-		cmd.PrintErrf("error: %s\n", shown.Line(r.Refused.Why))
+		cmd.PrintErrf("error: %s\n", sanitize.Line(r.Refused.Why))
 		for _, do := range r.Refused.Do {
-			cmd.PrintErrf("  %s\n", shown.Line(do))
+			cmd.PrintErrf("  %s\n", sanitize.Line(do))
 		}
 	}
 	printSteps(out, "What is left to do:", r.Next)

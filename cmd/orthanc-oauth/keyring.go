@@ -14,7 +14,7 @@ import (
 
 	"orthanc-oauth/cluster"
 	"orthanc-oauth/internal/secret"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 // keyBytes is what SecretKey and EncryptionKey need: as much as AES-256.
@@ -49,7 +49,7 @@ To replace a gossip secret without a failed request, see "orthanc-oauth keyring"
 			case asJSON:
 				return writeJSON(cmd.OutOrStdout(), map[string]string{"key": key})
 			case output != "":
-				file = shown.Word(output, file)
+				file = sanitize.Word(output, file)
 				// One that is there may be a running fleet's, which would lose this instance.
 				err = putFile(output, key+"\n", secretMode, false)
 			default:
@@ -222,7 +222,7 @@ func (r *ring) write(cmd *cobra.Command, file string) error {
 		return fmt.Errorf("write key ring: %w", err)
 	}
 	if old.Mode()&0o004 != 0 {
-		cmd.PrintErrf("%s could be read by every user, and is now for its owner and group alone; if the service is neither: chown orthanc: %s\n", shown.Line(file), shown.Word(file, "file"))
+		cmd.PrintErrf("%s could be read by every user, and is now for its owner and group alone; if the service is neither: chown orthanc: %s\n", sanitize.Line(file), sanitize.Word(file, "file"))
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
+	"orthanc-oauth/internal/app/admin"
 )
 
 func newKeysCommand() *cobra.Command {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/node"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 // The main goroutine keeps the process's first thread, and only waits there: the kernel may
@@ -48,8 +48,8 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	refuseUnknownTopics(root)
 	root.SetArgs(append([]string{}, args...)) // cobra takes nil for os.Args
 	root.SetIn(stdin)
-	root.SetOut(shown.Writer{To: stdout})
-	root.SetErr(shown.Writer{To: stderr})
+	root.SetOut(sanitize.Writer{To: stdout})
+	root.SetErr(sanitize.Writer{To: stderr})
 	cmd, err := root.ExecuteContextC(context.Background())
 	switch {
 	case err == nil:

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
+	"orthanc-oauth/internal/app/admin"
 )
 
 // result is what one command line did.

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 
-	"orthanc-oauth/internal/node"
+	"orthanc-oauth/internal/app/node"
 )
 
 // The packages take their manual pages from here: what formats them gets into no

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
+	"orthanc-oauth/internal/app/admin"
 )
 
 func newMembersCommand() *cobra.Command {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
 )
 
 var (
@@ -57,7 +57,7 @@ type siblings []*process
 
 func startSiblings(t *testing.T, n int) (all siblings) {
 	t.Helper()
-	port, err := ports.Take()
+	port, err := freeport.Take()
 	must(t, err)
 	key := command(t, "", "keygen").out
 	for i := range n {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/httpauth"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/netx/httpauth"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 func newHashPasswordCommand() *cobra.Command {
@@ -25,7 +25,7 @@ shell's history.`,
   orthanc-oauth hash-password orthanc < orthanc.password >> users`,
 		Args: demands,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if args[0] == "" || strings.Contains(args[0], ":") || shown.Line(args[0]) != args[0] {
+			if args[0] == "" || strings.Contains(args[0], ":") || sanitize.Line(args[0]) != args[0] {
 				return fmt.Errorf("name %q: it may hold no colon, and only characters that can be seen", args[0])
 			}
 			password, err := readPassword(cmd)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/httpauth"
+	"orthanc-oauth/internal/netx/httpauth"
 )
 
 // turn is what a terminal shows, and what somebody types then.

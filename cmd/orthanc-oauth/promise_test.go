@@ -14,10 +14,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/doctor"
-	"orthanc-oauth/internal/lab/promise"
-	"orthanc-oauth/internal/proxy"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/testkit/compattest"
 )
 
 func TestPromise_CommandsAndFlags(t *testing.T) {
@@ -41,8 +41,8 @@ func TestPromise_CommandsAndFlags(t *testing.T) {
 	}
 	root, _ := newRootCommand()
 	collect(root)
-	promise.Hold(t, "command", commands)
-	promise.Hold(t, "flag", flags)
+	compattest.Hold(t, "command", commands)
+	compattest.Hold(t, "flag", flags)
 }
 
 // offering is an instance whose every answer has all its fields.
@@ -54,23 +54,23 @@ func offering(t *testing.T, health admin.Health) *httptest.Server {
 // saying is an instance that answers with a text in every field that can hold one.
 func saying(t *testing.T, health admin.Health, text string) *httptest.Server {
 	t.Helper()
-	status, result := promise.FilledWith[admin.Status](text), promise.FilledWith[admin.TestResult](text)
+	status, result := compattest.FilledWith[admin.Status](text), compattest.FilledWith[admin.TestResult](text)
 	status.Status = health
-	archive := promise.FilledWith[proxy.ArchiveResult](text)
+	archive := compattest.FilledWith[proxy.ArchiveResult](text)
 	s := httptest.NewServer(admin.New(admin.Config{
 		Version: "x", Gatherer: prometheus.NewRegistry(),
 		Status: func(context.Context) admin.Status { return status },
 		Servers: func(context.Context) []admin.ServerStatus {
-			return []admin.ServerStatus{promise.FilledWith[admin.ServerStatus](text)}
+			return []admin.ServerStatus{compattest.FilledWith[admin.ServerStatus](text)}
 		},
 		Test:       func(context.Context, string) (admin.TestResult, error) { return result, nil },
 		Probe:      func(context.Context, string) proxy.ArchiveResult { return archive },
 		Invalidate: func(context.Context, string) (admin.TestResult, error) { return result, nil },
 		ClearCache: func(context.Context) error { return nil },
-		Reload:     func(context.Context) (admin.Reloaded, error) { return promise.FilledWith[admin.Reloaded](text), nil },
-		Cluster:    func(context.Context) admin.ClusterStatus { return promise.FilledWith[admin.ClusterStatus](text) },
-		Failures:   func(string) (admin.Failures, error) { return promise.FilledWith[admin.Failures](text), nil },
-		Doctor:     func(context.Context) (doctor.Report, error) { return promise.FilledWith[doctor.Report](text), nil },
+		Reload:     func(context.Context) (admin.Reloaded, error) { return compattest.FilledWith[admin.Reloaded](text), nil },
+		Cluster:    func(context.Context) admin.ClusterStatus { return compattest.FilledWith[admin.ClusterStatus](text) },
+		Failures:   func(string) (admin.Failures, error) { return compattest.FilledWith[admin.Failures](text), nil },
+		Doctor:     func(context.Context) (doctor.Report, error) { return compattest.FilledWith[doctor.Report](text), nil },
 		Redacted:   func() any { return map[string]any{} }, // its fields are the configuration's keys
 	}))
 	t.Cleanup(s.Close)
@@ -108,13 +108,13 @@ func TestPromise_RoutesAndTheirFields(t *testing.T) {
 		kind, _, _ := strings.Cut(res.Header.Get("Content-Type"), ";")
 		routes = append(routes, fmt.Sprintf("%s %s = %d %s", method, path, res.StatusCode, kind))
 		if kind == "application/json" && !strings.Contains(path, "?") {
-			for _, f := range promise.Fields(t, body) {
+			for _, f := range compattest.Fields(t, body) {
 				fields = append(fields, method+" "+path+" "+f)
 			}
 		}
 	}
-	promise.Hold(t, "route", routes)
-	promise.Hold(t, "field", fields)
+	compattest.Hold(t, "route", routes)
+	compattest.Hold(t, "field", fields)
 }
 
 // asking are the commands that ask instances and print JSON.
@@ -150,19 +150,19 @@ func TestPromise_ExitCodesAndPrintedFields(t *testing.T) {
 			continue
 		}
 		out := command(t, "", append(slices.Clone(args), "--json", well.URL, silent)...).out
-		for _, f := range promise.Fields(t, []byte(out)) {
+		for _, f := range compattest.Fields(t, []byte(out)) {
 			fields = append(fields, name+" "+f)
 		}
 	}
 	for _, args := range [][]string{{"check", "--json", "-"}, {"keygen", "--json"}, {"version", "--json"}} {
 		out := command(t, `{"Servers": {"x": {"Url": "http://x/", "TokenEndpoint": "https://x/", "ClientId": "x"}}, "LogLevel": "x"}`, args...).out
-		for _, f := range promise.Fields(t, []byte(out)) {
+		for _, f := range compattest.Fields(t, []byte(out)) {
 			fields = append(fields, args[0]+" "+f)
 		}
 	}
 	slices.Sort(fields)
-	promise.Hold(t, "exit", exits)
-	promise.Hold(t, "printed", slices.Compact(fields))
+	compattest.Hold(t, "exit", exits)
+	compattest.Hold(t, "printed", slices.Compact(fields))
 }
 
 func mustRoot() *cobra.Command {

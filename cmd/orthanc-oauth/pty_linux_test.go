@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // terminal returns both ends of a pseudo-terminal.
@@ -15,7 +15,7 @@ func terminal(t *testing.T) (ours, theirs *os.File) {
 	t.Helper()
 	ours, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
-		needs.Missing(t, "no terminals here: %v", err)
+		testenv.Missing(t, "no terminals here: %v", err)
 	}
 	t.Cleanup(func() { ours.Close() })
 	must(t, unix.IoctlSetPointerInt(int(ours.Fd()), unix.TIOCSPTLCK, 0))

@@ -6,12 +6,12 @@ import (
 	"os"
 	"testing"
 
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // terminal ends the test, because each system opens pseudo-terminals in its own way.
 func terminal(t *testing.T) (ours, theirs *os.File) {
 	t.Helper()
-	needs.Missing(t, "needs the pseudo-terminals of Linux")
+	testenv.Missing(t, "needs the pseudo-terminals of Linux")
 	return nil, nil
 }

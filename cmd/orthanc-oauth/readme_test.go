@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/needs"
-	"orthanc-oauth/internal/setup"
+	"orthanc-oauth/internal/app/setup"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 func block(t *testing.T, text, language string) string {
@@ -27,7 +27,7 @@ func block(t *testing.T, text, language string) string {
 // that they make are their owner's alone, and check says nothing.
 func TestReadme_SidecarCommandsWork(t *testing.T) {
 	t.Parallel()
-	needs.Command(t, "openssl")
+	testenv.Command(t, "openssl")
 	raw, err := os.ReadFile("../../docs/install.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(raw), "\n## Sidecar\n")

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"testing"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/reply"
-	"orthanc-oauth/internal/trouble"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/reply"
 )
 
 // instanceWithoutSelection behaves like a plugin of version 1.0.0 inside Orthanc: it has only the
@@ -29,7 +29,7 @@ func instanceWithoutSelection(t *testing.T) (url string, paths func() []string) 
 			reply.JSON(w, "1.0.0", http.StatusOK, admin.Resent{Status: "resent", Summary: "everything was sent"})
 			return
 		}
-		reply.Fail(w, "1.0.0", "", trouble.Own(http.StatusNotFound, trouble.CodeRequest, admin.NoRoute, "see the status"))
+		reply.Fail(w, "1.0.0", "", problem.Own(http.StatusNotFound, problem.CodeRequest, admin.NoRoute, "see the status"))
 	}))
 	t.Cleanup(s.Close)
 	return s.URL, func() []string {
@@ -79,7 +79,7 @@ func TestResend_RejectsANameThatOrthancWouldShorten(t *testing.T) {
 // An unhealthy instance answers 503 with a valid status. An error with that code is not a report.
 func TestDoctor_SaysThatTheInstanceIsBusy(t *testing.T) {
 	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		reply.Fail(w, "1.1.0", "", trouble.Own(http.StatusServiceUnavailable, trouble.CodeRequest, "too many callers", "try again"))
+		reply.Fail(w, "1.1.0", "", problem.Own(http.StatusServiceUnavailable, problem.CodeRequest, "too many callers", "try again"))
 	}))
 	defer busy.Close()
 	if got := command(t, "", "doctor", busy.URL); got.code != exitFailed || !strings.Contains(got.out, "too many callers; try again") {

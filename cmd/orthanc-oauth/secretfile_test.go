@@ -12,7 +12,7 @@ import (
 
 	"orthanc-oauth/chaos/flood"
 	"orthanc-oauth/chaos/hung"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // TestServe_EndsWhateverHasBecomeOfASecretFile: each of them is replaced while
@@ -54,7 +54,7 @@ func TestServe_EndsWhateverHasBecomeOfASecretFile(t *testing.T) {
 			took := p.stop()
 			state := p.cmd.ProcessState
 			t.Logf("ended %v after %v, took up to %.0f MiB", state, took.Round(time.Millisecond), peak)
-			if took > 4*time.Second+needs.Slack || !state.Success() {
+			if took > 4*time.Second+testenv.Slack || !state.Success() {
 				t.Errorf("ended %v after %v", state, took)
 			}
 			if peak > 512 {
@@ -70,7 +70,7 @@ func hangs(t *testing.T, path string) {
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)
 	if err != nil {
-		needs.Missing(t, "no file system that hangs can be made here: %v", err)
+		testenv.Missing(t, "no file system that hangs can be made here: %v", err)
 	}
 	t.Cleanup(end)
 	must(t, os.Symlink(filepath.Join(dir, "secret"), path))
@@ -111,7 +111,7 @@ func TestServe_EndsWhileItStarts(t *testing.T) {
 	eventually(t, p.hangs)
 	took := p.stop()
 	t.Logf("ended %v after %v", p.cmd.ProcessState, took.Round(time.Millisecond))
-	if took > 3*time.Second+needs.Slack || !p.cmd.ProcessState.Success() {
+	if took > 3*time.Second+testenv.Slack || !p.cmd.ProcessState.Success() {
 		t.Errorf("ended %v after %v:\n%s", p.cmd.ProcessState, took, p.logs)
 	}
 }

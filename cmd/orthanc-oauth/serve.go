@@ -18,15 +18,15 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/audit"
-	"orthanc-oauth/internal/config"
-	"orthanc-oauth/internal/httpauth"
-	"orthanc-oauth/internal/httpserver"
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/node"
-	"orthanc-oauth/internal/proxy"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/audit"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/netx/httpauth"
+	"orthanc-oauth/internal/netx/httpserver"
+	"orthanc-oauth/internal/util/sanitize"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 func newServeCommand() *cobra.Command {
@@ -130,7 +130,7 @@ func newLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, er
 		return slog.New(slog.NewTextHandler(w, opts)), nil
 	case "json":
 		opts.ReplaceAttr = audit.Plain // events look the same here as in a security log
-		return slog.New(slog.NewJSONHandler(shown.Writer{To: w}, opts)), nil
+		return slog.New(slog.NewJSONHandler(sanitize.Writer{To: w}, opts)), nil
 	}
 	return nil, fmt.Errorf("--log-format %q: allowed are text and json", format)
 }
@@ -142,9 +142,9 @@ type sidecar struct {
 	cert    *certificate         // nil: plain HTTP
 	servers []*httpserver.Server // that of Listen first
 	sockets []net.Listener
-	keys    []string       // that the addresses of sockets stand at
-	held    []net.Listener // by systemd, and not in use yet
-	life    *life.Group    // the serving of sockets
+	keys    []string         // that the addresses of sockets stand at
+	held    []net.Listener   // by systemd, and not in use yet
+	life    *taskgroup.Group // the serving of sockets
 	file    *configFile
 	stop    time.Duration // what the supervisor leaves for a stop
 }
@@ -171,7 +171,7 @@ func newSidecar(conf *config.Config, log *slog.Logger, from *configFile) (_ *sid
 		return nil, err
 	}
 	log = n.Log()
-	s := &sidecar{log: log, node: n, cert: cert, life: life.New(log), file: from, held: heldSockets(), stop: conf.Sidecar.StopTimeout}
+	s := &sidecar{log: log, node: n, cert: cert, life: taskgroup.New(log), file: from, held: heldSockets(), stop: conf.Sidecar.StopTimeout}
 	defer func() {
 		if err != nil {
 			s.close()
@@ -332,7 +332,7 @@ func (s *sidecar) report(ctx context.Context) {
 		s.log.Warn("cannot read the watchdog interval from systemd, sending no keep-alives", "error", err)
 		return
 	}
-	for within > 0 && life.Sleep(ctx, within/3) {
+	for within > 0 && taskgroup.Sleep(ctx, within/3) {
 		// This passes every lock that a request passes. Where one is never given
 		// back it does not return, systemd hears nothing, and restarts the service.
 		// Neither the identity provider nor a peer can hold it up.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 func newServersCommand() *cobra.Command {
@@ -88,7 +88,7 @@ func images(s admin.ServerStatus) string {
 func localTime(text string) string {
 	at, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
-		return shown.Line(cmp.Or(text, "none"))
+		return sanitize.Line(cmp.Or(text, "none"))
 	}
 	return at.Local().Format(time.DateTime)
 }

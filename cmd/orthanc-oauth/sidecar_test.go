@@ -23,7 +23,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
 )
 
 // asProgram makes the test binary the program itself: some things can only be

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/proxy"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 func newStatusCommand() *cobra.Command {
@@ -91,7 +91,7 @@ func sharingNotes(instances []instance) (notes []string) {
 		fleet++
 		for _, group := range admin.SharedAlike(i.Servers) {
 			if group.Text != "" { // else an older instance
-				said = admin.Join(said, i.URL, shown.Line(admin.Few(group.Names)+": "+group.Text))
+				said = admin.Join(said, i.URL, sanitize.Line(admin.Few(group.Names)+": "+group.Text))
 			}
 		}
 	}
@@ -123,7 +123,7 @@ func monthState(a admin.TokensAsked) string {
 		text += fmt.Sprintf(" (%d without sharing)", a.WithoutSharing)
 	}
 	if day, _, _ := strings.Cut(a.Since, "T"); day != "" {
-		text += ", since " + shown.Line(day)
+		text += ", since " + sanitize.Line(day)
 	}
 	return text
 }

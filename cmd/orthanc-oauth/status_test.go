@@ -9,7 +9,7 @@ import (
 	"testing"
 	"unicode"
 
-	"orthanc-oauth/internal/admin"
+	"orthanc-oauth/internal/app/admin"
 )
 
 // escapes are what a hostile instance puts into everything that it answers: to

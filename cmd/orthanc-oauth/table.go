@@ -7,7 +7,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 // table is what instances said: a line or more for each, and below them what has no
@@ -29,13 +29,13 @@ func newTable(out io.Writer, heads ...string) *table {
 func (t *table) row(cells ...string) {
 	line := make([]string, t.columns)
 	for i, cell := range cells {
-		line[i] = shown.Line(cell)
+		line[i] = sanitize.Line(cell)
 	}
 	fmt.Fprintln(t.lines, strings.Join(line, "\t"))
 }
 
 // note adds a line below the table.
-func (t *table) note(text string) { t.notes = append(t.notes, shown.Line(text)) }
+func (t *table) note(text string) { t.notes = append(t.notes, sanitize.Line(text)) }
 
 // hears reports whether an instance has answered, and shows it if not.
 func (t *table) hears(a asked) bool {
@@ -62,7 +62,7 @@ func (t *table) print(todo advice) error {
 type advice []string
 
 func (a *advice) add(cause, do string) {
-	text := shown.Line(cause) + ":\n  " + shown.Line(do)
+	text := sanitize.Line(cause) + ":\n  " + sanitize.Line(do)
 	if do != "" && !slices.Contains(*a, text) {
 		*a = append(*a, text)
 	}

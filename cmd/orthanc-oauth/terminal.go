@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/setup"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/setup"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 // demands checks the arguments of a command that wants exactly those in capitals which
@@ -42,7 +42,7 @@ func terminalOf(cmd *cobra.Command) *os.File {
 // raw returns the stream behind what a command prints to: for a terminal that is told
 // where to write, and for lines that are escaped already.
 func raw(out io.Writer) io.Writer {
-	if w, ok := out.(shown.Writer); ok {
+	if w, ok := out.(sanitize.Writer); ok {
 		return w.To
 	}
 	return out
@@ -82,14 +82,14 @@ func newScreen(cmd *cobra.Command) (*screen, error) {
 	return &screen{t, func() { _ = term.Restore(int(terminal.Fd()), before) }}, nil // nobody could do more
 }
 
-func (s *screen) say(text string) { fmt.Fprintln(s.term, shown.Lines(text)) }
+func (s *screen) say(text string) { fmt.Fprintln(s.term, sanitize.Lines(text)) }
 
 // line asks for a line. An empty one is the usual answer.
 func (s *screen) line(prompt, usual string) (string, error) {
 	s.say(prompt)
 	s.term.SetPrompt("> ")
 	if usual != "" {
-		s.term.SetPrompt("[" + shown.Line(usual) + "] ")
+		s.term.SetPrompt("[" + sanitize.Line(usual) + "] ")
 	}
 	text, err := s.typed(s.term.ReadLine())
 	return cmp.Or(strings.TrimSpace(text), usual), err
@@ -99,7 +99,7 @@ func (s *screen) line(prompt, usual string) (string, error) {
 func (s *screen) hidden(q setup.Question, file string, isThere bool) (string, error) {
 	prompt := admin.Capital(q.Ask) + " (not shown): "
 	if isThere {
-		prompt = admin.Capital(q.Ask) + " (not shown; Enter keeps the one in " + shown.Line(file) + ", another one replaces it): "
+		prompt = admin.Capital(q.Ask) + " (not shown; Enter keeps the one in " + sanitize.Line(file) + ", another one replaces it): "
 	}
 	s.say("")
 	for {

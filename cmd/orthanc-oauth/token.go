@@ -15,10 +15,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/doctor"
-	"orthanc-oauth/internal/node"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 func newTokenCommand() *cobra.Command {
@@ -94,7 +94,7 @@ func printTokens(w io.Writer, instances []held) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, h := range instances {
 		fmt.Fprintln(t, h.URL) // without a tab: other columns begin
-		h.describe(func(name, text string) { fmt.Fprintf(t, "  %s\t%s\n", name, shown.Line(cmp.Or(text, "none"))) })
+		h.describe(func(name, text string) { fmt.Fprintf(t, "  %s\t%s\n", name, sanitize.Line(cmp.Or(text, "none"))) })
 	}
 	return t.Flush()
 }
@@ -160,6 +160,6 @@ func revealToken(cmd *cobra.Command, name string, args []string) error {
 		return errors.New(strings.Join(append([]string{refused.Why}, refused.Do...), "; "))
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "Valid for %v, for whoever has it:\n", time.Until(t.Expiry()).Round(time.Second))
-	_, err = fmt.Fprintln(out, shown.Line(t.Reveal()))
+	_, err = fmt.Fprintln(out, sanitize.Line(t.Reveal()))
 	return err
 }

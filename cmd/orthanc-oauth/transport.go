@@ -6,16 +6,16 @@ import (
 	"net/http"
 	"os"
 
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // newInstanceTransport returns the transport by which commands reach an instance. It reads the
 // proxy variables as an instance does, and warns on standard error if it falls back.
-func newInstanceTransport() netname.FallbackTransport {
+func newInstanceTransport() netutil.FallbackTransport {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	selector := &netname.ProxySelector{
-		History: new(netname.ProxyHistory), Dial: new(net.Dialer).DialContext, Log: log, Go: life.New(log).Go,
+	selector := &netutil.ProxySelector{
+		History: new(netutil.ProxyHistory), Dial: new(net.Dialer).DialContext, Log: log, Go: taskgroup.New(log).Go,
 	}
-	return netname.FallbackTransport{Transport: &http.Transport{Proxy: selector.Proxy, DialContext: selector.DialContext, DisableKeepAlives: true}}
+	return netutil.FallbackTransport{Transport: &http.Transport{Proxy: selector.Proxy, DialContext: selector.DialContext, DisableKeepAlives: true}}
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
 )
 
 // The instance's address is not loopback, so the proxy variables apply, and nothing listens there.
@@ -15,7 +15,7 @@ func TestAsk_FallsBackToHTTPProxyInCapitals(t *testing.T) {
 	proxy := hostile(t, func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"data": {"status": "behind-the-proxy"}}`)
 	})
-	port, err := ports.Take()
+	port, err := freeport.Take()
 	if err != nil {
 		t.Fatal(err)
 	}

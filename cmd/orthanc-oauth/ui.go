@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 func newUICommand() *cobra.Command {
@@ -40,7 +40,7 @@ A URL is an Orthanc's own address, or a sidecar's AdminListen; without one,
 					return err
 				}
 			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), shown.Line(at+"/dicomweb-oauth/ui/"+answer.Link))
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), sanitize.Line(at+"/dicomweb-oauth/ui/"+answer.Link))
 			return err
 		},
 	}

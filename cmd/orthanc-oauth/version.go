@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/internal/node"
+	"orthanc-oauth/internal/app/node"
 )
 
 // revision is the commit, with "-dirty" behind it where the tree differed, set by the

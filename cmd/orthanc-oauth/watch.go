@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"orthanc-oauth/internal/admin"
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/shown"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/util/sanitize"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // watchTime is what an instance gets here: one that hangs holds up the others' news.
@@ -64,7 +64,7 @@ func (o askOptions) watch(ctx context.Context, out io.Writer, every time.Duratio
 		if err == nil && ctx.Err() == nil { // else the answers are those of a question that was broken off
 			err = show(instances)
 		}
-		if err != nil || !life.Sleep(ctx, every) {
+		if err != nil || !taskgroup.Sleep(ctx, every) {
 			return err
 		}
 	}
@@ -95,7 +95,7 @@ func (l look) text(instances []instance) string {
 	}
 	_ = t.print(nil) // to a buffer
 	for _, wrong := range wrongs(instances) {
-		fmt.Fprintf(&b, "\n%s:\n  %s\n", admin.Few(wrong.Names), shown.Line(wrong.Text))
+		fmt.Fprintf(&b, "\n%s:\n  %s\n", admin.Few(wrong.Names), sanitize.Line(wrong.Text))
 	}
 	return b.String()
 }
@@ -179,7 +179,7 @@ func canvas(out io.Writer) (show func(text string) error, leave func()) {
 	last := ""
 	_, _ = io.WriteString(terminal, enterScreen) // the first text meets the same error
 	return func(text string) error {
-			last = shown.Lines(text)
+			last = sanitize.Lines(text)
 			width, height, err := term.GetSize(int(terminal.Fd()))
 			if err != nil || width <= 0 || height <= 0 {
 				width, height = 80, 24

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
 )
 
 // stamps are assertions that say when they were made, and count.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"orthanc-oauth/internal/neterr"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // refusal turns an answer that grants nothing into a typed error.
@@ -108,9 +108,9 @@ func failed(err error, reach Reach) *Error {
 	}
 	e := &Error{Code: CodeConnection, Reach: reach, Err: err}
 	switch {
-	case neterr.IsTLS(err):
+	case netutil.IsTLS(err):
 		e.Code = CodeTLS
-	case neterr.IsTimeout(err):
+	case netutil.IsTimeout(err):
 		e.Code = CodeTimeout
 	}
 	return e

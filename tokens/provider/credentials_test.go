@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/freeport"
 )
 
 const grantBody = `{"access_token":"tok","token_type":"bearer","expires_in":3600}`
@@ -267,7 +267,7 @@ func TestFetch_Classifies(t *testing.T) {
 }
 
 func TestFetch_ConnectionRefusedIsTheWay(t *testing.T) {
-	gone := ports.Gone()
+	gone := freeport.Gone()
 	e := fetchError(t, client(t, Config{TokenEndpoint: gone.URL + "/token?canary=1"}))
 	if e.Code != CodeConnection || e.Reach != Unreachable || e.Retryable {
 		t.Errorf("got %+v", e)

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/lab/idptest"
+	"orthanc-oauth/internal/testkit/idptest"
 )
 
 const issuer = "https://idp.example/realms/hospital"

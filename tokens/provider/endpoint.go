@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"time"
 
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // EndpointConfig describes an address that gives tokens.
@@ -65,7 +65,7 @@ func parseEndpoint(name, endpoint string) (*url.URL, error) {
 		return nil, errors.New(name + " holds user info")
 	case u.Fragment != "":
 		return nil, errors.New(name + " holds a fragment")
-	case u.Scheme == "https", u.Scheme == "http" && netname.IsLoopback(u.Hostname()):
+	case u.Scheme == "https", u.Scheme == "http" && netutil.IsLoopback(u.Hostname()):
 		return u, nil
 	}
 	return nil, errors.New(name + " is not https, which only loopback may go without")
@@ -78,7 +78,7 @@ func parseMachine(endpoint string) (*url.URL, error) {
 		return nil, errors.New("address of the machine's own service is not a URL of scheme, host and path")
 	}
 	addr, _ := netip.ParseAddr(u.Hostname())
-	near := addr.IsLinkLocalUnicast() || addr.IsPrivate() || netname.IsLoopback(u.Hostname()) || u.Hostname() == "metadata.google.internal"
+	near := addr.IsLinkLocalUnicast() || addr.IsPrivate() || netutil.IsLoopback(u.Hostname()) || u.Hostname() == "metadata.google.internal"
 	if u.Scheme == "https" || u.Scheme == "http" && near {
 		return u, nil
 	}

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 var errImpostor = errors.New("something else answers in the service's place")
@@ -117,7 +117,7 @@ func (e *Endpoint) told(bad *Error, said *spoken, r Request) *Error {
 	}
 	bad.clue = clueTo(bad, said, e.line.endpoint)
 	bad.Hint, bad.Code = bad.clue.hint, cmp.Or(bad.clue.means, bad.Code)
-	if ambiguous, ok := errors.AsType[*netname.AmbiguousProxyError](bad.Err); ok && bad.Hint != "" {
+	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](bad.Err); ok && bad.Hint != "" {
 		bad.Hint += "; " + ambiguous.Hint
 	}
 	if bad.Err != nil {

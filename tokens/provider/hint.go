@@ -13,8 +13,7 @@ import (
 	"sync"
 	"syscall"
 
-	"orthanc-oauth/internal/neterr"
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // clue is a row of the table from what a provider says to what an operator does.
@@ -248,7 +247,7 @@ func networkHint(e *Error) string {
 		return unanswered
 	}
 	refused, isProxy := errors.AsType[*proxyError](e.Err)
-	name, do := netname.Trouble(e.Err, "TokenEndpoint")
+	name, do := netutil.Trouble(e.Err, "TokenEndpoint")
 	switch {
 	case isProxy && refused.status == http.StatusProxyAuthRequired:
 		return "the proxy requires credentials; check user and password in HttpProxy"
@@ -262,7 +261,7 @@ func networkHint(e *Error) string {
 		return ""
 	case errors.Is(e.Err, io.EOF), errors.Is(e.Err, io.ErrUnexpectedEOF), errors.Is(e.Err, syscall.ECONNRESET):
 		return "the connection is closed before TLS is established: by a firewall that inspects TLS, or a proxy that must be set in HttpProxy"
-	case neterr.IsTimeout(e.Err):
+	case netutil.IsTimeout(e.Err):
 		return "no connection within 30 s; check routes, firewall and HttpProxy. Where TCP connects and TLS does not, a packet size (MTU) on the way is too small"
 	}
 	return "the identity provider cannot be reached; check the host and port of TokenEndpoint, firewalls, and HttpProxy"
@@ -270,10 +269,10 @@ func networkHint(e *Error) string {
 
 // certificateHint is about a handshake that failed for what is in it.
 func certificateHint(err error) string {
-	if hint := neterr.Hint(err, "provider", "TokenEndpoint", "TokenVerifySSL"); hint != "" {
+	if hint := netutil.Hint(err, "provider", "TokenEndpoint", "TokenVerifySSL"); hint != "" {
 		return hint
 	}
-	if neterr.SaysAlert(err, neterr.RefusedCertificate) {
+	if netutil.SaysAlert(err, netutil.RefusedCertificate) {
 		return "the provider demands a client certificate, or does not take this one"
 	}
 	return "the provider and this host have no TLS version or cipher in common, its certificate does not verify, or it demands a client certificate"

@@ -15,9 +15,8 @@ import (
 
 	"golang.org/x/net/idna"
 
-	"orthanc-oauth/internal/life"
-	"orthanc-oauth/internal/neterr"
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // Reach is how far a failed token request came. It decides for whom the failure
@@ -125,13 +124,13 @@ func (l *line) connect(ctx context.Context) (*http.ClientConn, *Error) {
 	})
 	limited, cancel := context.WithTimeout(ctx, wayTimeout)
 	defer cancel()
-	limited, attempt := netname.WithProxyAttempt(limited)
+	limited, attempt := netutil.WithProxyAttempt(limited)
 	conn, err := l.transport.NewClientConn(limited, l.endpoint.Scheme, address(l.endpoint))
 	if err == nil {
 		attempt.Reached()
 		return conn, nil
 	}
-	if shaking.Load() && !neterr.IsTLS(err) {
+	if shaking.Load() && !netutil.IsTLS(err) {
 		err = fmt.Errorf("TLS handshake: %w", err) // "EOF" alone says nothing
 	}
 	return nil, failed(attempt.Explain(err), Unreachable)
@@ -201,7 +200,7 @@ func (l *line) roundTripOther(req *http.Request) (*http.Response, *Error) {
 		return resp, nil
 	}
 	if !tells.Load() {
-		written.Store(!neterr.IsDial(err) && !neterr.IsTLS(err))
+		written.Store(!netutil.IsDial(err) && !netutil.IsTLS(err))
 	}
 	return nil, failed(err, reached(written.Load(), err))
 }
@@ -238,7 +237,7 @@ func (l *line) probe(ctx context.Context) *Error {
 		old.Close() //nolint:errcheck // it has served
 	}
 	time.AfterFunc(spareFor, func() {
-		defer life.Recover(nil, "close spare connection")
+		defer taskgroup.Recover(nil, "close spare connection")
 		if l.spare.CompareAndSwap(conn, nil) {
 			conn.Close() //nolint:errcheck // it has served
 		}
@@ -250,7 +249,7 @@ func (l *line) probe(ctx context.Context) *Error {
 func reached(written bool, err error) Reach {
 	// With TLS 1.3 a server looks at our certificate when for us the handshake is
 	// over. One that refuses it has read no request.
-	if !written || neterr.SaysAlert(err, neterr.RefusedCertificate) {
+	if !written || netutil.SaysAlert(err, netutil.RefusedCertificate) {
 		return Unreachable
 	}
 	return Unanswered

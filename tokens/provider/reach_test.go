@@ -22,7 +22,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // failures are all that can happen to a token request, and what each says.
@@ -193,7 +193,7 @@ func TestFetch_SaysHowFarAFailureCame(t *testing.T) {
 			if p.requests != nil && p.requests() != f.sent {
 				t.Errorf("%d requests arrived, want %d", p.requests(), f.sent)
 			}
-			if most := p.timeout + needs.Slack; took > most {
+			if most := p.timeout + testenv.Slack; took > most {
 				t.Errorf("took %v, want at most %v", took, most)
 			}
 			for _, secret := range []string{"canary", "svc", "page-"} {
@@ -413,7 +413,7 @@ func TestFetch_CancelledWhileConnecting(t *testing.T) {
 	go func() { <-arrived; cancel() }()
 	begin := time.Now()
 	_, err := place{url: overTLS(addr)}.client(t, AuthBasic).Fetch(ctx)
-	if !errors.Is(err, context.Canceled) || time.Since(begin) > needs.Slack {
+	if !errors.Is(err, context.Canceled) || time.Since(begin) > testenv.Slack {
 		t.Errorf("after %v: %v", time.Since(begin), err)
 	}
 }
@@ -481,7 +481,7 @@ func TestFetch_KeepsNoConnection(t *testing.T) {
 		if !errors.Is(err, io.EOF) {
 			t.Error(err)
 		}
-	case <-time.After(needs.Slack):
+	case <-time.After(testenv.Slack):
 		t.Error("the connection is kept")
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"orthanc-oauth/internal/lab/handbook"
+	"orthanc-oauth/internal/testkit/doctest"
 )
 
 // refusals are what providers answer, by their documentation and as seen, and the
@@ -473,7 +473,7 @@ func TestDocs_HintsAreThoseOfTheCode(t *testing.T) {
 	for _, hint := range hints {
 		fmt.Fprintf(&table, "| %s | %s |\n", strings.Join(said[hint], ", "), strings.ReplaceAll(hint, "<", "\\<"))
 	}
-	handbook.Hold(t, "../../docs/operations/messages.md", "provider", table.String())
+	doctest.Hold(t, "../../docs/operations/messages.md", "provider", table.String())
 }
 
 // words are what the row is taken for, as the page shows it.

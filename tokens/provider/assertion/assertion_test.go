@@ -22,9 +22,9 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"orthanc-oauth/internal/lab/idptest"
-	"orthanc-oauth/internal/needs"
 	"orthanc-oauth/internal/secret"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -36,7 +36,7 @@ const (
 // made returns what openssl writes, and JWKs of the same keys, by name.
 func made(t testing.TB) map[string][]byte {
 	t.Helper()
-	needs.Command(t, "openssl")
+	testenv.Command(t, "openssl")
 	dir := t.TempDir()
 	for _, args := range []string{
 		"req -x509 -newkey rsa:2048 -nodes -keyout rsa -out cert -days 2 -subj /CN=client",

@@ -18,7 +18,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"software.sslmate.com/src/go-pkcs12"
 
-	"orthanc-oauth/internal/keypair"
+	"orthanc-oauth/internal/util/keypair"
 )
 
 type certificate = x509.Certificate

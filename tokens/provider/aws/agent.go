@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"orthanc-oauth/internal/netname"
+	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -31,7 +31,7 @@ func newContainer(cfg Config, address, principal string) (*Source, error) {
 		return nil, errors.New("AWS_CONTAINER_CREDENTIALS_FULL_URI is not a URL")
 	}
 	addr, _ := netip.ParseAddr(u.Hostname())
-	if u.Scheme != "https" && !netname.IsLoopback(u.Hostname()) && !agents[addr] {
+	if u.Scheme != "https" && !netutil.IsLoopback(u.Hostname()) && !agents[addr] {
 		return nil, fmt.Errorf("AWS_CONTAINER_CREDENTIALS_FULL_URI leads to %s by http; want https, loopback, or the agent of ECS or EKS", u.Hostname())
 	}
 	e, err := cfg.agent(address)

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/ports"
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/tokens/provider/aws"
 )
 
@@ -45,8 +45,8 @@ func TestSource_AgainstEC2MetadataMock(t *testing.T) {
 // startMetadataMock starts the mock on loopback and returns its address once it listens.
 func startMetadataMock(t *testing.T, expiration time.Time) string {
 	t.Helper()
-	needs.Command(t, "ec2-metadata-mock")
-	port, err := ports.Take()
+	testenv.Command(t, "ec2-metadata-mock")
+	port, err := freeport.Take()
 	if err != nil {
 		t.Fatal(err)
 	}

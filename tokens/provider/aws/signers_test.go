@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/needs"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // wire remembers requests as they came.
@@ -136,7 +136,7 @@ func send(t *testing.T, check func(name string, got *http.Request, uri string)) 
 func TestSign_AsBotocoreDoes(t *testing.T) {
 	const python = "/usr/bin/python3" // Debian's, whose botocore it is
 	if exec.CommandContext(t.Context(), python, "-c", "import botocore").Run() != nil {
-		needs.Missing(t, "python3-botocore is not installed: make deps does it")
+		testenv.Missing(t, "python3-botocore is not installed: make deps does it")
 	}
 	cmd := exec.CommandContext(t.Context(), python, "testdata/botocore_sign.py")
 	in, _ := cmd.StdinPipe()
@@ -176,7 +176,7 @@ func TestSign_AsBotocoreDoes(t *testing.T) {
 func TestSign_AsCurlDoes(t *testing.T) {
 	curl, err := exec.LookPath("curl")
 	if err != nil || exec.CommandContext(t.Context(), curl, "--aws-sigv4", "a", "--version").Run() != nil {
-		needs.Missing(t, "no curl that signs: make deps installs it")
+		testenv.Missing(t, "no curl that signs: make deps installs it")
 	}
 	server := &wire{}
 	s := httptest.NewTLSServer(server)

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/lab/amazon"
+	"orthanc-oauth/internal/testkit/awstest"
 	"orthanc-oauth/tokens/provider"
 	"orthanc-oauth/tokens/provider/aws"
 )
@@ -24,8 +24,8 @@ const role = "arn:aws:iam::123456789012:role/orthanc"
 
 // ways are a cloud and the configuration by which its sessions are obtained, for each
 // place where Orthanc may run.
-func ways(t *testing.T) (cloud *amazon.Cloud, configs map[string]aws.Config) {
-	cloud = &amazon.Cloud{Role: "orthanc", AgentToken: "agent-token-of-this-pod", Identity: "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJvcnRoYW5jIn0.signature"}
+func ways(t *testing.T) (cloud *awstest.Cloud, configs map[string]aws.Config) {
+	cloud = &awstest.Cloud{Role: "orthanc", AgentToken: "agent-token-of-this-pod", Identity: "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJvcnRoYW5jIn0.signature"}
 	s := httptest.NewServer(cloud)
 	t.Cleanup(s.Close)
 	identity, agentToken := file(t, cloud.Identity+"\n"), file(t, cloud.AgentToken)
@@ -95,16 +95,16 @@ func TestSource_AnswersThatAreNone(t *testing.T) {
 		fault http.HandlerFunc
 		want  provider.Code
 	}{
-		{"throttled", amazon.Say(429, ""), provider.CodeUnavailable},
-		{"broken", amazon.Say(500, ""), provider.CodeUnavailable},
-		{"gone", amazon.Say(404, "<html>404</html>"), provider.CodeAcquisition},
-		{"page", amazon.Say(200, "<html>Sign in</html>"), provider.CodeResponse},
-		{"redirect", amazon.Say(302, "http://127.0.0.1:1/"), provider.CodeResponse},
-		{"empty", amazon.Say(200, "{}"), provider.CodeResponse},
-		{"endless", amazon.Say(200, strings.Repeat(" ", 2<<20)), provider.CodeResponse},
-		{"ended", amazon.Say(200, `{"AccessKeyId":"A","SecretAccessKey":"B","Token":"C","Expiration":"2001-01-01T00:00:00Z"}`), provider.CodeResponse},
-		{"line end", amazon.Say(200, `{"AccessKeyId":"A\nB","SecretAccessKey":"B","Token":"C","Expiration":"2101-01-01T00:00:00Z"}`), provider.CodeResponse},
-		{"failure", amazon.Say(200, `{"Code":"AssumeRoleUnauthorizedAccess","Message":"EC2 cannot assume the role"}`), provider.CodeResponse},
+		{"throttled", awstest.Say(429, ""), provider.CodeUnavailable},
+		{"broken", awstest.Say(500, ""), provider.CodeUnavailable},
+		{"gone", awstest.Say(404, "<html>404</html>"), provider.CodeAcquisition},
+		{"page", awstest.Say(200, "<html>Sign in</html>"), provider.CodeResponse},
+		{"redirect", awstest.Say(302, "http://127.0.0.1:1/"), provider.CodeResponse},
+		{"empty", awstest.Say(200, "{}"), provider.CodeResponse},
+		{"endless", awstest.Say(200, strings.Repeat(" ", 2<<20)), provider.CodeResponse},
+		{"ended", awstest.Say(200, `{"AccessKeyId":"A","SecretAccessKey":"B","Token":"C","Expiration":"2001-01-01T00:00:00Z"}`), provider.CodeResponse},
+		{"line end", awstest.Say(200, `{"AccessKeyId":"A\nB","SecretAccessKey":"B","Token":"C","Expiration":"2101-01-01T00:00:00Z"}`), provider.CodeResponse},
+		{"failure", awstest.Say(200, `{"Code":"AssumeRoleUnauthorizedAccess","Message":"EC2 cannot assume the role"}`), provider.CodeResponse},
 	}
 	cloud, configs := ways(t)
 	for _, way := range []string{"ECS", "EC2", "STS"} {
@@ -112,7 +112,7 @@ func TestSource_AnswersThatAreNone(t *testing.T) {
 		for _, f := range faults {
 			answers := []http.HandlerFunc{f.fault}
 			if way == "EC2" { // the third of its requests
-				answers = []http.HandlerFunc{amazon.Say(200, "proof"), amazon.Say(200, "orthanc"), f.fault}
+				answers = []http.HandlerFunc{awstest.Say(200, "proof"), awstest.Say(200, "orthanc"), f.fault}
 			}
 			if way == "EC2" && f.name == "ended" {
 				continue // its sessions go on
@@ -143,14 +143,14 @@ func TestSource_EC2SessionsGoOnPastTheirEnd(t *testing.T) {
 		if err != nil || life <= time.Minute && r.Lifetime != 5*time.Minute {
 			t.Fatalf("ends in %v: life %v, %v", life, r.Lifetime, err)
 		}
-		for _, fault := range []http.HandlerFunc{amazon.Say(500, ""), amazon.Say(429, ""), func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }} {
+		for _, fault := range []http.HandlerFunc{awstest.Say(500, ""), awstest.Say(429, ""), func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }} {
 			cloud.Next(fault)
 			again, err := s.Fetch(t.Context())
 			if goesOn := err == nil; goesOn != wants || goesOn && (again.AccessToken.Reveal() != r.AccessToken.Reveal() || again.Lifetime != 5*time.Minute) {
 				t.Errorf("ends in %v, and EC2 fails: life %v, %v", life, again.Lifetime, err)
 			}
 		}
-		cloud.Next(amazon.Say(200, "proof"), amazon.Say(404, ""))
+		cloud.Next(awstest.Say(200, "proof"), awstest.Say(404, ""))
 		if _, err := s.Fetch(t.Context()); err == nil {
 			t.Errorf("ends in %v, and the instance has no role any more: the session goes on", life)
 		}
@@ -198,8 +198,8 @@ func TestSource_SaysWhatHelps(t *testing.T) {
 		says  string // in the cause, which a log has
 	}{
 		{"EKS", nil, provider.CodeConnection, "eks-pod-identity-agent", "connection refused"},
-		{"EKS", amazon.Say(400, "(AccessDeniedException): Unauthorized Exception! EKS does not have permissions to assume the associated role."), provider.CodeAcquisition, "pod identity association", "permissions to assume the associated role"},
-		{"ECS", amazon.Say(400, `{"code":"InvalidIdInRequest","message":"CredentialsV2Request: ID not found","HTTPErrorCode":400}`), provider.CodeAcquisition, "role of the ECS task", "ID not found"},
+		{"EKS", awstest.Say(400, "(AccessDeniedException): Unauthorized Exception! EKS does not have permissions to assume the associated role."), provider.CodeAcquisition, "pod identity association", "permissions to assume the associated role"},
+		{"ECS", awstest.Say(400, `{"code":"InvalidIdInRequest","message":"CredentialsV2Request: ID not found","HTTPErrorCode":400}`), provider.CodeAcquisition, "role of the ECS task", "ID not found"},
 		{"STS", cloud.Refuse("Throttling", "Rate exceeded"), provider.CodeUnavailable, "throttles", "Rate exceeded"},
 		{"STS", cloud.Refuse("ValidationError", "Request ARN is invalid"), provider.CodeCredentials, "correct that one", "Request ARN is invalid"},
 		{"STS", cloud.Refuse("AccessDenied", "Not authorized to perform sts:AssumeRoleWithWebIdentity"), provider.CodeScope, "trust policy", "Not authorized"},

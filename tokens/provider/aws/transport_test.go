@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/lab/amazon"
-	"orthanc-oauth/internal/proxy"
+	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/testkit/awstest"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider/aws"
 )
@@ -23,8 +23,8 @@ import (
 type lane struct {
 	*http.Client
 	t         *testing.T
-	cloud     *amazon.Cloud
-	archive   *amazon.Archive
+	cloud     *awstest.Cloud
+	archive   *awstest.Archive
 	transport *aws.Transport
 	store     backend.Backend
 	source    *tokens.Source
@@ -32,9 +32,9 @@ type lane struct {
 	spool     string
 }
 
-func newLane(t *testing.T, configure func(*amazon.Archive)) *lane {
+func newLane(t *testing.T, configure func(*awstest.Archive)) *lane {
 	cloud, configs := ways(t)
-	l := &lane{t: t, cloud: cloud, archive: &amazon.Archive{Cloud: cloud}, spool: t.TempDir()}
+	l := &lane{t: t, cloud: cloud, archive: &awstest.Archive{Cloud: cloud}, spool: t.TempDir()}
 	if configure != nil {
 		configure(l.archive)
 	}
@@ -121,7 +121,7 @@ func TestTransport_SearchesAndStores(t *testing.T) {
 }
 
 func TestTransport_SignsTheHashWhereThatIsWanted(t *testing.T) {
-	l := newLane(t, func(a *amazon.Archive) { a.DemandHash = true })
+	l := newLane(t, func(a *awstest.Archive) { a.DemandHash = true })
 	for range 2 {
 		if status, body := l.do("POST", "/studies", stream(200<<10)); status != 200 {
 			t.Fatalf("%d %s", status, body)
@@ -140,7 +140,7 @@ func TestTransport_SignsTheHashWhereThatIsWanted(t *testing.T) {
 
 func TestTransport_AClockThatIsOff(t *testing.T) {
 	for _, ahead := range []time.Duration{-10 * time.Minute, 10 * time.Minute} {
-		l := newLane(t, func(a *amazon.Archive) { a.Ahead = ahead; a.DemandHash = true })
+		l := newLane(t, func(a *awstest.Archive) { a.Ahead = ahead; a.DemandHash = true })
 		if status, body := l.do("POST", "/studies", stream(1000)); status != 200 {
 			t.Errorf("%v: %d %s", ahead, status, body)
 		}
@@ -228,7 +228,7 @@ func TestTransport_AnUploadThatBreaksOff(t *testing.T) {
 // knows nothing of AWS.
 func TestTransport_UnderTheDataPath(t *testing.T) {
 	for _, isHash := range []bool{false, true} {
-		l := newLane(t, func(a *amazon.Archive) { a.DemandHash = isHash })
+		l := newLane(t, func(a *awstest.Archive) { a.DemandHash = isHash })
 		p, err := proxy.New(proxy.Config{Authorize: func(*http.Request) error { return nil }, ReplayBytes: 1000, ReplayTotalBytes: 64 << 20})
 		if err != nil {
 			t.Fatal(err)

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/lab/clouds"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/cloudtest"
+	"orthanc-oauth/internal/testkit/freeport"
 	"orthanc-oauth/tokens/provider"
 	"orthanc-oauth/tokens/provider/azure"
 )
@@ -48,7 +48,7 @@ func machine(cfg azure.Config, env map[string]string) azure.Config {
 }
 
 // identity is one that reaches a cloud over real connections.
-func identity(t *testing.T, cloud *clouds.Cloud, cfg azure.Config, env map[string]string) *azure.ManagedIdentity {
+func identity(t *testing.T, cloud *cloudtest.Cloud, cfg azure.Config, env map[string]string) *azure.ManagedIdentity {
 	t.Helper()
 	srv := httptest.NewServer(cloud)
 	t.Cleanup(srv.Close)
@@ -97,12 +97,12 @@ func TestFetch_EveryMachineAndIdentity(t *testing.T) {
 		{"Arc, by resource id", arc, azure.Config{ResourceID: "/subscriptions/1"}, "/subscriptions/1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			cloud := &clouds.Cloud{Assigned: []string{"c1", "C1", "o1", "/subscriptions/1"}, IdentityHeader: canary}
+			cloud := &cloudtest.Cloud{Assigned: []string{"c1", "C1", "o1", "/subscriptions/1"}, IdentityHeader: canary}
 			if strings.HasPrefix(c.name, "Arc") {
 				cloud.ArcFile, cloud.ArcKey = keyed, canary
 			}
 			m := identity(t, cloud, c.cfg, c.env)
-			for _, retyped := range []clouds.Fault{nil, clouds.Retype} {
+			for _, retyped := range []cloudtest.Fault{nil, cloudtest.Retype} {
 				cloud.Next(retyped, retyped)
 				r, err := m.Fetch(t.Context())
 				if err != nil {
@@ -121,12 +121,12 @@ func TestFetch_EveryMachineAndIdentity(t *testing.T) {
 
 // TestFetch_ReadsEveryEnd: a token that is repeated is good for less than it was.
 func TestFetch_ReadsEveryEnd(t *testing.T) {
-	for _, layout := range clouds.ExpiresOn {
+	for _, layout := range cloudtest.ExpiresOn {
 		for name, env := range map[string]map[string]string{"VM": vm, "App Service": appService} {
 			synctest.Test(t, func(t *testing.T) {
 				time.Sleep(2 * 366 * 24 * time.Hour) // no number of the year 2000 is taken for an instant
 				cfg := machine(azure.Config{}, env)
-				cfg.Transport = &clouds.Cloud{IdentityHeader: canary, ExpiresOn: layout, Life: 20 * time.Hour}
+				cfg.Transport = &cloudtest.Cloud{IdentityHeader: canary, ExpiresOn: layout, Life: 20 * time.Hour}
 				m, err := azure.New(cfg)
 				if err != nil {
 					t.Fatal(err)
@@ -143,7 +143,7 @@ func TestFetch_ReadsEveryEnd(t *testing.T) {
 }
 
 func TestFetch_ArcWithoutAChallenge(t *testing.T) {
-	cloud := &clouds.Cloud{ArcFile: keyed}
+	cloud := &cloudtest.Cloud{ArcFile: keyed}
 	r, err := identity(t, cloud, azure.Config{}, arc).Fetch(t.Context())
 	if err != nil || r.AccessToken.Reveal() != "token-1-of-system" {
 		t.Errorf("%q, %v", r.AccessToken.Reveal(), err)
@@ -153,7 +153,7 @@ func TestFetch_ArcWithoutAChallenge(t *testing.T) {
 // TestFetch_ArcKnowsNoOtherIdentity: an old agent gives the token of the machine's own.
 func TestFetch_ArcKnowsNoOtherIdentity(t *testing.T) {
 	for _, secret := range []string{canary, ""} {
-		cloud := &clouds.Cloud{ArcFile: keyed, ArcKey: secret}
+		cloud := &cloudtest.Cloud{ArcFile: keyed, ArcKey: secret}
 		if e := refused(t, identity(t, cloud, azure.Config{ClientID: "c1"}, arc)); e.Code != provider.CodeCredentials || !strings.Contains(e.Hint, "update the agent") {
 			t.Errorf("%v, hint %q", e, e.Hint)
 		}
@@ -165,29 +165,29 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 		name  string
 		env   map[string]string
 		cfg   azure.Config
-		fault clouds.Fault
+		fault cloudtest.Fault
 		code  provider.Code
 		again bool
 		hint  string
 	}{
 		{"not assigned", vm, azure.Config{ClientID: "c2"}, nil, provider.CodeCredentials, false, "not assigned to this machine"},
-		{"several", vm, azure.Config{}, clouds.Say(400, `{"error":"invalid_request","error_description":"Multiple user assigned identities exist, please specify the clientId / resourceId of the identity in the token request"}`), provider.CodeCredentials, false, "name one by"},
-		{"404", vm, azure.Config{}, clouds.Refuse(404), provider.CodeUnavailable, true, "being updated"},
-		{"410", vm, azure.Config{}, clouds.Refuse(410), provider.CodeUnavailable, true, "being updated"},
-		{"429", vm, azure.Config{}, clouds.Throttle(0), provider.CodeUnavailable, false, "throttles"},
-		{"429 with a time", vm, azure.Config{}, clouds.Throttle(time.Minute), provider.CodeUnavailable, false, "throttles"},
-		{"500", vm, azure.Config{}, clouds.Refuse(500), provider.CodeUnavailable, true, "busy"},
-		{"redirect", vm, azure.Config{}, clouds.Redirect("https://login.example/"), provider.CodeResponse, false, "something else answers"},
-		{"page", vm, azure.Config{}, clouds.Say(200, "<html>"+canary), provider.CodeResponse, false, "something else answers"},
+		{"several", vm, azure.Config{}, cloudtest.Say(400, `{"error":"invalid_request","error_description":"Multiple user assigned identities exist, please specify the clientId / resourceId of the identity in the token request"}`), provider.CodeCredentials, false, "name one by"},
+		{"404", vm, azure.Config{}, cloudtest.Refuse(404), provider.CodeUnavailable, true, "being updated"},
+		{"410", vm, azure.Config{}, cloudtest.Refuse(410), provider.CodeUnavailable, true, "being updated"},
+		{"429", vm, azure.Config{}, cloudtest.Throttle(0), provider.CodeUnavailable, false, "throttles"},
+		{"429 with a time", vm, azure.Config{}, cloudtest.Throttle(time.Minute), provider.CodeUnavailable, false, "throttles"},
+		{"500", vm, azure.Config{}, cloudtest.Refuse(500), provider.CodeUnavailable, true, "busy"},
+		{"redirect", vm, azure.Config{}, cloudtest.Redirect("https://login.example/"), provider.CodeResponse, false, "something else answers"},
+		{"page", vm, azure.Config{}, cloudtest.Say(200, "<html>"+canary), provider.CodeResponse, false, "something else answers"},
 		{"old environment", map[string]string{"IDENTITY_ENDPOINT": appService["IDENTITY_ENDPOINT"], "IDENTITY_HEADER": "old"}, azure.Config{}, nil, provider.CodeCredentials, false, "restart the app"},
 		{"a pod's workload identity", aks, azure.Config{ClientID: "c2"}, nil, provider.CodeAcquisition, false, "set UseWorkloadIdentity"},
-		{"intercepted", vm, azure.Config{}, clouds.Say(403, "failed to refresh token"), provider.CodeScope, false, "something else answers"},
-		{"App Service, not assigned", appService, azure.Config{}, clouds.Say(400, `{"statusCode":400,"message":"No User Assigned or Delegated Managed Identity found for specified ClientId/ResourceId/PrincipalId."}`), provider.CodeCredentials, false, "not assigned to this machine"},
-		{"App Service, set up wrong", appService, azure.Config{}, clouds.Say(500, `{"statusCode":500,"message":"An unexpected error occured while fetching the AAD Token."}`), provider.CodeUnavailable, true, "If it lasts, check how the identity is set up"},
-		{"Entra ID's words", vm, azure.Config{}, clouds.Say(400, `{"error":"invalid_resource","error_description":"AADSTS500011: The resource principal was not found"}`), provider.CodeScope, false, "the tenant does not know"},
+		{"intercepted", vm, azure.Config{}, cloudtest.Say(403, "failed to refresh token"), provider.CodeScope, false, "something else answers"},
+		{"App Service, not assigned", appService, azure.Config{}, cloudtest.Say(400, `{"statusCode":400,"message":"No User Assigned or Delegated Managed Identity found for specified ClientId/ResourceId/PrincipalId."}`), provider.CodeCredentials, false, "not assigned to this machine"},
+		{"App Service, set up wrong", appService, azure.Config{}, cloudtest.Say(500, `{"statusCode":500,"message":"An unexpected error occured while fetching the AAD Token."}`), provider.CodeUnavailable, true, "If it lasts, check how the identity is set up"},
+		{"Entra ID's words", vm, azure.Config{}, cloudtest.Say(400, `{"error":"invalid_resource","error_description":"AADSTS500011: The resource principal was not found"}`), provider.CodeScope, false, "the tenant does not know"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			cloud := &clouds.Cloud{Assigned: []string{"c1"}, IdentityHeader: canary}
+			cloud := &cloudtest.Cloud{Assigned: []string{"c1"}, IdentityHeader: canary}
 			cloud.Next(c.fault)
 			e := refused(t, identity(t, cloud, c.cfg, c.env))
 			if e.Code != c.code || e.Retryable != c.again || !strings.Contains(e.Hint, c.hint) {
@@ -205,7 +205,7 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 
 // TestFetch_NobodyThere is a laptop, or a container that has just started.
 func TestFetch_NobodyThere(t *testing.T) {
-	transport := new(clouds.Cloud).Transport(ports.Gone())
+	transport := new(cloudtest.Cloud).Transport(freeport.Gone())
 	for _, c := range []struct {
 		env  map[string]string
 		hint string
@@ -228,8 +228,8 @@ func TestFetch_NobodyThere(t *testing.T) {
 
 func TestFetch_SlowServiceEndsWithinAFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cloud := new(clouds.Cloud)
-		cloud.Next(clouds.Slow(time.Minute))
+		cloud := new(cloudtest.Cloud)
+		cloud.Next(cloudtest.Slow(time.Minute))
 		cfg := machine(azure.Config{}, vm)
 		cfg.Transport = cloud
 		m, err := azure.New(cfg)
@@ -252,9 +252,9 @@ func TestFetch_ArcShowsNoOtherFile(t *testing.T) {
 		"/etc/shadow", "/var/opt/azcmagent/tokens/../../../../etc/x.key", "/var/opt/azcmagent/tokens/a/b.key",
 		"/var/opt/azcmagent/tokens/secret.txt", "0815.key", "",
 	} {
-		cloud := &clouds.Cloud{ArcFile: challenge, ArcKey: canary}
+		cloud := &cloudtest.Cloud{ArcFile: challenge, ArcKey: canary}
 		if challenge == "" {
-			cloud.Next(clouds.Refuse(401))
+			cloud.Next(cloudtest.Refuse(401))
 			cloud.ArcFile = "x"
 		}
 		e := refused(t, identity(t, cloud, azure.Config{}, arc))
@@ -262,7 +262,7 @@ func TestFetch_ArcShowsNoOtherFile(t *testing.T) {
 			t.Errorf("%q: %v after %v", challenge, e, cloud.Calls())
 		}
 	}
-	cloud := &clouds.Cloud{ArcFile: "/var/opt/azcmagent/tokens/other.key", ArcKey: canary}
+	cloud := &cloudtest.Cloud{ArcFile: "/var/opt/azcmagent/tokens/other.key", ArcKey: canary}
 	if e := refused(t, identity(t, cloud, azure.Config{}, arc)); !strings.Contains(e.Hint, "group himds") {
 		t.Errorf("a file that cannot be read: %v, hint %q", e, e.Hint)
 	}
@@ -305,8 +305,8 @@ func TestManagedIdentity_ShowsNoSecret(t *testing.T) {
 // TestResilient_RidesOutAnUpdate: 404 and 410 while the identity is assigned.
 func TestResilient_RidesOutAnUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cloud := new(clouds.Cloud)
-		cloud.Next(clouds.Refuse(404), clouds.Refuse(410))
+		cloud := new(cloudtest.Cloud)
+		cloud.Next(cloudtest.Refuse(404), cloudtest.Refuse(410))
 		cfg := machine(azure.Config{}, vm)
 		cfg.Transport = cloud
 		m, err := azure.New(cfg)

@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/lab/clouds"
+	"orthanc-oauth/internal/testkit/cloudtest"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 	"orthanc-oauth/tokens/provider/azure"
 )
 
 // archive answers as a DICOMweb server: one of Azure's roles is missing at "refuses".
-type archive struct{ cloud *clouds.Cloud }
+type archive struct{ cloud *cloudtest.Cloud }
 
 func (a archive) RoundTrip(r *http.Request) (*http.Response, error) {
 	status := http.StatusUnauthorized
@@ -29,8 +29,8 @@ func (a archive) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // node is a machine with an identity of its own, for two archives.
-func node(t *testing.T) (get func(host string) int, cloud *clouds.Cloud) {
-	cloud = &clouds.Cloud{Life: 12 * time.Hour}
+func node(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud) {
+	cloud = &cloudtest.Cloud{Life: 12 * time.Hour}
 	clock := backend.NewClock(nil)
 	store := backend.NewMemory(clock)
 	manager, err := tokens.New(tokens.Config{Backend: store, Clock: clock})

@@ -21,8 +21,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/lab/clouds"
-	"orthanc-oauth/internal/lab/ports"
+	"orthanc-oauth/internal/testkit/cloudtest"
+	"orthanc-oauth/internal/testkit/freeport"
 	"orthanc-oauth/tokens/provider"
 	"orthanc-oauth/tokens/provider/google"
 )
@@ -104,9 +104,9 @@ func files(t testing.TB, base string) map[string]file {
 	}
 }
 
-func cloud() *clouds.Cloud {
-	return &clouds.Cloud{
-		Accounts: map[string]clouds.Account{account: {KeyID: "k1", Key: &key().PublicKey}},
+func cloud() *cloudtest.Cloud {
+	return &cloudtest.Cloud{
+		Accounts: map[string]cloudtest.Account{account: {KeyID: "k1", Key: &key().PublicKey}},
 		Refresh:  canary, Subject: canary,
 	}
 }
@@ -152,7 +152,7 @@ func TestFetch_EveryFile(t *testing.T) {
 			defer srv.Close()
 			f := files(t, srv.URL)[name]
 			p := create(t, google.Config{Credentials: f.text(t)})
-			for _, retyped := range []clouds.Fault{nil, clouds.Retype} {
+			for _, retyped := range []cloudtest.Fault{nil, cloudtest.Retype} {
 				c.Next(retyped)
 				r, err := p.Fetch(t.Context())
 				if err != nil {
@@ -219,17 +219,17 @@ func TestFetch_MetadataServer(t *testing.T) {
 		}
 	}
 	for _, f := range []struct {
-		fault clouds.Fault
+		fault cloudtest.Fault
 		again bool
 		code  provider.Code
 		hint  string
 	}{
-		{clouds.Refuse(404), false, provider.CodeAcquisition, "not a machine of Google's"},
-		{clouds.Refuse(503), true, provider.CodeUnavailable, "busy"},
-		{clouds.Say(403, "Unable to generate access token; IAM returned 403 Forbidden: Permission 'iam.serviceAccounts.getAccessToken' denied on resource (or it may not exist)."), false, provider.CodeScope, "roles/iam.workloadIdentityUser"}, // GKE
-		{clouds.Throttle(0), false, provider.CodeUnavailable, "throttles"},
-		{clouds.Say(200, `{"access_token":"`+canary+`","expires_in":3600}`), false, provider.CodeResponse, "not a machine of Google's"},
-		{clouds.Redirect("/elsewhere"), false, provider.CodeResponse, "not a machine of Google's"},
+		{cloudtest.Refuse(404), false, provider.CodeAcquisition, "not a machine of Google's"},
+		{cloudtest.Refuse(503), true, provider.CodeUnavailable, "busy"},
+		{cloudtest.Say(403, "Unable to generate access token; IAM returned 403 Forbidden: Permission 'iam.serviceAccounts.getAccessToken' denied on resource (or it may not exist)."), false, provider.CodeScope, "roles/iam.workloadIdentityUser"}, // GKE
+		{cloudtest.Throttle(0), false, provider.CodeUnavailable, "throttles"},
+		{cloudtest.Say(200, `{"access_token":"`+canary+`","expires_in":3600}`), false, provider.CodeResponse, "not a machine of Google's"},
+		{cloudtest.Redirect("/elsewhere"), false, provider.CodeResponse, "not a machine of Google's"},
 	} {
 		c.Next(f.fault)
 		e := refused(t, create(t, google.Config{Transport: transport}))
@@ -241,7 +241,7 @@ func TestFetch_MetadataServer(t *testing.T) {
 
 // TestFetch_GKEsMetadataServerIsNotUpYet: it starts after the pod.
 func TestFetch_GKEsMetadataServerIsNotUpYet(t *testing.T) {
-	srv := ports.Gone()
+	srv := freeport.Gone()
 	transport := cloud().Transport(srv)
 	gone := files(t, srv.URL)["service account"]
 	if e := refused(t, create(t, google.Config{Credentials: gone.text(t)})); !strings.Contains(e.Hint, "token_uri in the credential file") {

@@ -1,5 +1,5 @@
 // Command identity obtains one token by the libraries of Azure and Google, from the
-// scripted services of internal/lab/clouds: what satisfies those libraries may be taken
+// scripted services of internal/testkit/cloudtest: what satisfies those libraries may be taken
 // for the real format.
 package main
 

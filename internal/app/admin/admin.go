@@ -1,0 +1,511 @@
+// Package admin is the routes that tell an operator how a node is doing and let one
+// act on it: /dicomweb-oauth/..., as a plain http.Handler. It keeps out who has no
+// business there, foreign web pages among them.
+//
+// It knows what the data path says of its servers, and nothing of how a node is made:
+// internal/app/node hands it a function for each route.
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math"
+	"net/http"
+	"net/url"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"golang.org/x/time/rate"
+
+	"orthanc-oauth/internal/app/admin/webui"
+	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/reply"
+	"orthanc-oauth/internal/netx/httpauth"
+	"orthanc-oauth/internal/netx/httpserver"
+	"orthanc-oauth/internal/util/requestid"
+)
+
+// ErrUnknownServer is what Config's functions return for a name that is not
+// configured.
+var ErrUnknownServer = errors.New("unknown server")
+
+// ErrUnknownJob is what Config.Resend returns for a job that is not waiting to be resent.
+var ErrUnknownJob = errors.New("unknown job")
+
+// Config says what the admin routes show. A nil function's route is absent.
+type Config struct {
+	Version string
+
+	Status     func(ctx context.Context) Status
+	Servers    func(ctx context.Context) []ServerStatus
+	Test       func(ctx context.Context, name string) (TestResult, error) // obtain a token
+	Probe      func(ctx context.Context, name string) proxy.ArchiveResult // and show it to the server; may be nil
+	Invalidate func(ctx context.Context, name string) (TestResult, error) // revoke it, obtain another
+	ClearCache func(ctx context.Context) error
+	Reload     func(ctx context.Context) (Reloaded, error) // its error is a *problem.Trouble
+	Resend     func(server, job string) (int, error)       // what has failed; "": to all servers, by all jobs
+	Cluster    func(ctx context.Context) ClusterStatus
+	Failures   func(server string) (Failures, error) // "": of all servers
+	Doctor     func(ctx context.Context) (doctor.Report, error)
+	Redacted   func() any // the effective configuration, without secrets
+	Gatherer   prometheus.Gatherer
+
+	// Operators may use every route; all others only live. Nil: the host knows who may.
+	Operators *Operators
+	// Limit, if not nil, returns how long a POST has to wait; see NewLimit.
+	Limit func(*http.Request) time.Duration
+	// MaxWaiters is how many of the host's HTTP threads may wait in all routes together. It is 0
+	// if the host has no fixed pool of threads.
+	MaxWaiters int
+
+	Metrics *reply.Metrics
+	Log     *slog.Logger
+
+	idle string // why there is no more than live, status and reload; see NewIdle
+}
+
+// The two names the routes go by; the second is the predecessor's, for status
+// and metrics only.
+const (
+	root      = "/dicomweb-oauth/"
+	aliasRoot = "/plugins/oauth/"
+)
+
+// NoRoute is the message about a path that is none of the routes.
+const NoRoute = "no such route"
+
+type admin struct {
+	cfg     Config
+	routes  map[string]route // by path below root
+	over    rate.Sometimes   // says that RateLimitRequests is reached
+	unsaid  atomic.Int64     // times that it was, since a line said so
+	refused httpauth.Refusals
+	threads *threadBudget // It is nil if the host has no fixed pool of threads.
+}
+
+// route is what one path does.
+type route struct {
+	endpoint string        // the metrics label: bounded, without names
+	method   string        // GET (then HEAD too) or POST
+	open     bool          // without credentials
+	seats    chan struct{} // taken by callers who wait; nil if it only tells what is known
+	remote   bool          // The route waits for a provider or an archive.
+	serve    http.HandlerFunc
+}
+
+// maxSeats is how many callers may wait for what one route does. A provider or an archive
+// that hangs lets them wait for up to 15 s. In the plugin, threadBudget limits them further.
+const maxSeats = 8
+
+// New returns the handler of the admin routes: /dicomweb-oauth/... and its
+// aliases. It answers 404 for every other path.
+func New(cfg Config) http.Handler {
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Metrics == nil {
+		cfg.Metrics, _ = reply.NewMetrics(nil)
+	}
+	a := &admin{cfg: cfg, over: rate.Sometimes{Interval: time.Minute}}
+	if cfg.MaxWaiters > 0 {
+		a.threads = newThreadBudget(cfg.MaxWaiters)
+	}
+	a.routes = a.table()
+	return a
+}
+
+// Routes lists the routes of a handler that New has returned, in the form
+// "POST /dicomweb-oauth/servers/{name}/test". Tests use it to find routes that they do not cover.
+func Routes(handler http.Handler) (all []string) {
+	placeholders := strings.NewReplacer("servers/*", "servers/{name}", "jobs/*", "jobs/{id}")
+	for path, r := range handler.(*admin).routes {
+		all = append(all, r.method+" "+root+placeholders.Replace(path))
+		if hasAlias(path) {
+			all = append(all, r.method+" "+aliasRoot+path)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// hasAlias reports whether a route is also served below aliasRoot.
+func hasAlias(path string) bool { return path == "status" || path == "metrics" }
+
+// table returns the routes that the configuration has functions for.
+func (a *admin) table() map[string]route {
+	all, cfg := map[string]route{}, a.cfg
+	add := func(have bool, path string, r route) {
+		if have {
+			all[path] = r
+		}
+	}
+	tells := func(endpoint string, serve http.HandlerFunc) route {
+		return route{endpoint: endpoint, method: http.MethodGet, serve: serve}
+	}
+	acts := func(method, endpoint string, serve http.HandlerFunc) route {
+		return route{endpoint: endpoint, method: method, seats: make(chan struct{}, maxSeats), serve: serve}
+	}
+	remote := func(r route) route {
+		r.remote = true
+		return r
+	}
+	add(true, "live", route{endpoint: "live", method: http.MethodGet, open: true, serve: a.live})
+	add(cfg.Status != nil, "status", tells("status", a.status))
+	add(cfg.Servers != nil, "servers", tells("servers", a.servers))
+	add(cfg.Cluster != nil, "cluster", tells("cluster", a.cluster))
+	add(cfg.Failures != nil, "failures", tells("failures", a.failures))
+	add(cfg.Redacted != nil, "configuration", tells("configuration", a.configuration))
+	add(cfg.Gatherer != nil, "metrics", tells("metrics", promhttp.HandlerFor(cfg.Gatherer, promhttp.HandlerOpts{
+		DisableCompression: true, // Orthanc's callback answers are buffered anyway
+		ErrorHandling:      promhttp.ContinueOnError,
+	}).ServeHTTP))
+	add(cfg.Doctor != nil, "doctor", remote(acts(http.MethodGet, "doctor", a.doctor)))
+	add(cfg.ClearCache != nil, "cache/clear", acts(http.MethodPost, "clear", a.clear))
+	add(cfg.Reload != nil, "reload", acts(http.MethodPost, "reload", a.reload))
+	add(cfg.Resend != nil, "resend", acts(http.MethodPost, "resend", a.resend))
+	add(cfg.Resend != nil, "servers/*/resend", acts(http.MethodPost, "resend", a.resend))
+	add(cfg.Resend != nil, "jobs/*/resend", acts(http.MethodPost, "resend", a.resend))
+	add(cfg.Test != nil, "servers/*/test", remote(acts(http.MethodPost, "test", a.act(a.testBoth))))
+	add(cfg.Test != nil, "servers/*/token", remote(acts(http.MethodPost, "token", a.act(cfg.Test))))
+	add(cfg.Invalidate != nil, "servers/*/invalidate", remote(acts(http.MethodPost, "invalidate", a.act(cfg.Invalidate))))
+	add(cfg.Servers != nil, "ui", tells("ui", redirect("ui/index.html")))
+	add(cfg.Servers != nil, "ui/ui/index.html", tells("ui", redirect("../index.html")))
+	for _, file := range webui.Files() {
+		add(cfg.Servers != nil, "ui/"+file, tells("ui", webui.Handler(file)))
+	}
+	// These let browsers in and out, if the host does not.
+	add(cfg.Operators != nil, "ui/link", acts(http.MethodPost, "link", a.link))
+	add(cfg.Operators != nil, "ui/enter", route{endpoint: "enter", method: http.MethodGet, open: true, serve: a.enter})
+	add(cfg.Operators != nil, "ui/leave", acts(http.MethodPost, "leave", a.leave))
+	return all
+}
+
+// NewIdle returns the routes of a host that runs no node: live, status and reload. They
+// say so, and so does the 404 of all others.
+func NewIdle(version, reason string) http.Handler {
+	return New(Config{
+		Version: version,
+		Status:  func(context.Context) Status { return Status{Status: Idle, Reasons: []string{reason}} },
+		Reload: func(context.Context) (Reloaded, error) {
+			return Reloaded{}, problem.Own(http.StatusConflict, problem.CodeRequest, "needs a restart: the plugin is idle, "+reason, restart)
+		},
+		idle: reason,
+	})
+}
+
+// restart is what there is to do about an idle plugin.
+const restart = "restart Orthanc once the configuration is right"
+
+func (a *admin) noRoute() *problem.Trouble {
+	if a.cfg.idle != "" {
+		return problem.Own(http.StatusNotFound, problem.CodeRequest, "the plugin is idle: "+a.cfg.idle, restart)
+	}
+	return problem.Own(http.StatusNotFound, problem.CodeRequest, NoRoute, "GET "+root+"status tells how this instance is")
+}
+
+// ServeHTTP implements http.Handler.
+func (a *admin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	rec := &reply.Recorder{ResponseWriter: w}
+	start, endpoint := time.Now(), "other"
+	defer func() {
+		if v := recover(); v != nil {
+			a.cfg.Log.Error("panic in an admin route", "endpoint", endpoint, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+			if rec.Status == 0 {
+				a.fail(rec, "", &problem.Trouble{Code: problem.CodeInternal})
+			}
+		}
+		a.cfg.Metrics.Count(r.Method, endpoint, rec.Status, time.Since(start))
+	}()
+	found, selected, ok := a.find(r.URL)
+	if !ok {
+		a.fail(rec, "", a.noRoute())
+		return
+	}
+	endpoint = found.endpoint
+	if f := a.admit(rec, r, found); f != nil {
+		if status := f.StatusCode(); status == http.StatusUnauthorized || status == http.StatusForbidden {
+			a.turnAway(rec, r, f)
+		} else {
+			a.fail(rec, "", f)
+		}
+		return
+	}
+	if found.seats != nil {
+		if !a.startWaiting(found) {
+			a.fail(rec, "", crowded())
+			return
+		}
+		defer a.stopWaiting(found)
+	}
+	if r.Method == http.MethodPost {
+		id := requestid.Of(r.Header.Get(requestid.Header)) // in the log of all that follows from it
+		r = r.WithContext(requestid.With(r.Context(), &id))
+		defer func() { a.account(r, endpoint, selected.server, rec.Status) }()
+	}
+	r.SetPathValue("server", selected.server)
+	r.SetPathValue("job", selected.job)
+	if r.Method == http.MethodHead {
+		found.serve(headOnly{rec}, r)
+		return
+	}
+	found.serve(rec, r)
+}
+
+// startWaiting reports whether one more caller may wait for a route. If so, the caller must
+// call stopWaiting.
+func (a *admin) startWaiting(r route) bool {
+	select {
+	case r.seats <- struct{}{}:
+	default:
+		return false
+	}
+	if a.threads != nil && !a.threads.tryAcquire(!r.remote) {
+		<-r.seats
+		return false
+	}
+	return true
+}
+
+func (a *admin) stopWaiting(r route) {
+	if a.threads != nil {
+		a.threads.release()
+	}
+	<-r.seats
+}
+
+// selection is the server or the job that a path names. A POST route must take its arguments
+// from the path, because Orthanc drops the query string of every request except GET.
+type selection struct{ server, job string }
+
+// find returns the route of a path and what the path selects.
+func (a *admin) find(u *url.URL) (found route, selected selection, ok bool) {
+	path, below := strings.CutPrefix(u.EscapedPath(), root)
+	if !below {
+		path, below = strings.CutPrefix(path, aliasRoot)
+		below = below && hasAlias(path)
+	}
+	if parts := strings.Split(path, "/"); len(parts) == 3 && (parts[0] == "servers" || parts[0] == "jobs") {
+		name, _ := url.PathUnescape(parts[1]) // "" if it cannot be read
+		path, below = parts[0]+"/*/"+parts[2], below && name != ""
+		if parts[0] == "servers" {
+			selected.server = name
+		} else {
+			selected.job = name
+		}
+	}
+	found, ok = a.routes[path]
+	return found, selected, ok && below
+}
+
+// admit applies the rules every route shares.
+func (a *admin) admit(w http.ResponseWriter, r *http.Request, found route) *problem.Trouble {
+	allow := []string{found.method}
+	if found.method == http.MethodGet {
+		allow = append(allow, http.MethodHead)
+	}
+	if !slices.Contains(allow, r.Method) {
+		w.Header().Set("Allow", strings.Join(allow, ", "))
+		return problem.Own(http.StatusMethodNotAllowed, problem.CodeRequest, "this route answers "+strings.Join(allow, " and ")+" only", "send "+allow[0])
+	}
+	if !found.open && a.cfg.Operators != nil {
+		if !a.cfg.Operators.allow(r) {
+			w.Header().Set("WWW-Authenticate", `Bearer realm="orthanc-oauth"`)
+			return problem.Own(http.StatusUnauthorized, problem.CodeCredentials, "the admin token is required", "send Authorization: Bearer with the token in AdminTokenFile; for a browser, orthanc-oauth ui prints a link")
+		}
+		httpserver.Trust(r)
+	}
+	var pause time.Duration
+	if r.Method == http.MethodPost && a.cfg.Limit != nil {
+		pause = a.cfg.Limit(r)
+	}
+	if pause > 0 {
+		a.unsaid.Add(1)
+		a.over.Do(func() {
+			a.cfg.Log.Warn("too many POST requests; RateLimitRequests is reached", "endpoint", found.endpoint, "refused", a.unsaid.Swap(0))
+		})
+		f := problem.Own(http.StatusTooManyRequests, problem.CodeRequest, "too many requests", "RateLimitRequests is reached; wait, or raise it")
+		f.RetryAfter = pause
+		return f
+	}
+	if found.seats == nil {
+		return nil
+	}
+	if f := checkPage(r); f != nil || found.method != http.MethodPost {
+		return f
+	}
+	return checkBody(w, r)
+}
+
+// account logs who has had something done.
+func (a *admin) account(r *http.Request, endpoint, server string, status int) {
+	if status == http.StatusNotFound {
+		server = "" // no name of ours, so it may be anything
+	}
+	requestid.Log(r.Context(), a.cfg.Log).Info("admin request", "event", "admin_request", "method", r.Method, "endpoint", endpoint,
+		"server", server, "user", httpauth.User(r), "address", httpauth.Address(r), "status", status)
+}
+
+// live says that the process works, whatever the identity provider does: an
+// orchestrator that restarts the fleet over an outage makes it worse.
+func (a *admin) live(w http.ResponseWriter, _ *http.Request) {
+	state := "alive"
+	if a.cfg.idle != "" {
+		state = string(Idle)
+	}
+	a.ok(w, map[string]string{"status": state})
+}
+
+func (a *admin) status(w http.ResponseWriter, r *http.Request) {
+	s := a.cfg.Status(r.Context())
+	s.Session = a.cfg.Operators != nil && a.cfg.Operators.inSession(r)
+	code := http.StatusOK
+	if s.Status == Unhealthy && !r.URL.Query().Has("quiet") { // a browser's console calls each 503 an error
+		code = http.StatusServiceUnavailable
+	}
+	reply.JSON(w, a.cfg.Version, code, s)
+}
+
+func (a *admin) servers(w http.ResponseWriter, r *http.Request) {
+	a.ok(w, map[string][]ServerStatus{"servers": append([]ServerStatus{}, a.cfg.Servers(r.Context())...)})
+}
+
+func (a *admin) cluster(w http.ResponseWriter, r *http.Request) {
+	a.ok(w, a.cfg.Cluster(r.Context()))
+}
+
+func (a *admin) failures(w http.ResponseWriter, r *http.Request) {
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	server, last := query["server"], math.MaxInt
+	if query.Has("last") && err == nil {
+		last, err = strconv.Atoi(query.Get("last"))
+	}
+	if err != nil || len(server) > 1 || last < 0 {
+		a.fail(w, "", problem.Own(http.StatusBadRequest, problem.CodeRequest, "the query is malformed, or names two servers",
+			"GET "+root+"failures?server=NAME, or without it for all servers; &last=N for the newest N"))
+		return
+	}
+	list, err := a.cfg.Failures(strings.Join(server, ""))
+	list.Failures = list.Failures[:min(last, len(list.Failures))]
+	a.answer(w, list, err)
+}
+
+// doctor answers 200 whatever is wrong: the answer is right.
+func (a *admin) doctor(w http.ResponseWriter, r *http.Request) {
+	report, err := a.cfg.Doctor(r.Context())
+	switch {
+	case r.Context().Err() != nil:
+		a.fail(w, "", problem.ClientGone(context.Cause(r.Context())))
+	case err != nil: // it is stopping
+		a.fail(w, "", &problem.Trouble{
+			Code: problem.CodeInternal, Message: err.Error(), Status: http.StatusServiceUnavailable,
+			Do: []string{"ask again when it has started"},
+		})
+	default:
+		a.ok(w, report)
+	}
+}
+
+func (a *admin) configuration(w http.ResponseWriter, _ *http.Request) {
+	a.ok(w, a.cfg.Redacted())
+}
+
+func (a *admin) clear(w http.ResponseWriter, r *http.Request) {
+	if err := a.cfg.ClearCache(r.Context()); err != nil {
+		f := noToken(r.Context(), "", err)
+		f.Status = http.StatusServiceUnavailable
+		a.fail(w, "", f)
+		return
+	}
+	a.ok(w, map[string]string{"status": "cleared"})
+}
+
+// resend serves the routes for one server, for one job and for everything. If a host passes a
+// query string on, it narrows the selection too: ignoring it would send more than was asked for.
+func (a *admin) resend(w http.ResponseWriter, r *http.Request) {
+	argument := func(name string) string { return cmp.Or(r.PathValue(name), r.URL.Query().Get(name)) }
+	sent, err := a.cfg.Resend(argument("server"), argument("job"))
+	if errors.Is(err, ErrUnknownJob) {
+		err = problem.Own(http.StatusNotFound, problem.CodeRequest, "no job with this id is waiting to be resent",
+			"check the id with orthanc-oauth failures; a job that was cancelled or already resent is no longer waiting")
+	} else if err != nil && !errors.Is(err, ErrUnknownServer) {
+		err = &problem.Trouble{Code: problem.CodeInternal, Message: err.Error(), Do: []string{"check that Orthanc's DICOMweb plugin runs, and repeat this"}}
+	}
+	a.answer(w, Resent{"resent", fmt.Sprintf("transfers that are sent again: %d", sent), sent}, err)
+}
+
+func (a *admin) reload(w http.ResponseWriter, r *http.Request) {
+	done, err := a.cfg.Reload(r.Context())
+	done.Status, done.Summary = "reloaded", done.String()
+	a.answer(w, done, err)
+}
+
+// redirect leads to the page, which finds its files relative to its own address. It names
+// no path from the root on, as a proxy may have put another one before it. Orthanc hands a
+// plugin ".../ui/" as ".../ui", so that the first way may lead a folder too deep; from
+// there the second leads back.
+func redirect(to string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Location", strings.TrimSuffix(to+"?"+r.URL.RawQuery, "?"))
+		w.WriteHeader(http.StatusTemporaryRedirect)
+	}
+}
+
+// act serves what obtains a token for a server.
+func (a *admin) act(do func(context.Context, string) (TestResult, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		name := r.PathValue("server")
+		result, err := do(r.Context(), name)
+		switch {
+		case errors.Is(err, ErrUnknownServer):
+			a.answer(w, nil, err)
+		case err != nil:
+			a.fail(w, name, noToken(r.Context(), name, err))
+		default:
+			reply.JSON(w, a.cfg.Version, result.status(), result)
+		}
+	}
+}
+
+func noToken(ctx context.Context, server string, err error) *problem.Trouble {
+	if cause := context.Cause(ctx); cause != nil {
+		return problem.ClientGone(cause)
+	}
+	f := problem.NoToken(server, err)
+	if f.RetryAfter > 0 {
+		f.Message += "; the pause lasts until " + time.Now().Add(f.RetryAfter).UTC().Format(time.TimeOnly) + " UTC"
+	}
+	return f
+}
+
+// testBoth is Test and then Probe.
+func (a *admin) testBoth(ctx context.Context, name string) (TestResult, error) {
+	result, err := a.cfg.Test(ctx, name)
+	if err != nil || a.cfg.Probe == nil {
+		return result, err
+	}
+	result.Add(a.cfg.Probe(ctx, name))
+	for _, s := range a.cfg.Servers(ctx) {
+		if s.Name == name {
+			result.But(s.Trouble)
+		}
+	}
+	return result, nil
+}
+
+// headOnly drops the body where the host's server does not do so itself.
+type headOnly struct{ http.ResponseWriter }
+
+// Write implements io.Writer.
+func (h headOnly) Write(p []byte) (int, error) { return io.Discard.Write(p) }

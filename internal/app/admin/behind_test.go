@@ -1,0 +1,252 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/cookiejar"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+// fronts are reverse proxies with their default settings: each serves an instance at /one/
+// and another at /two/, and listens on a port of [::1] and 127.0.0.1.
+var fronts = map[string]func(t *testing.T, port int, one, two string){
+	"nginx": func(t *testing.T, port int, one, two string) {
+		process(t, "nginx", []string{"-e", "stderr", "-c"}, `
+daemon off; pid nginx.pid; worker_processes 1; events {}
+http { access_log off; client_body_temp_path a; proxy_temp_path b; fastcgi_temp_path c; uwsgi_temp_path d; scgi_temp_path e;
+server { listen 127.0.0.1:%[1]d; listen [::1]:%[1]d;
+location /one/ { proxy_pass %[2]s/; }
+location /two/ { proxy_pass %[3]s/; } } }`, port, one, two)
+	},
+	"apache2": func(t *testing.T, port int, one, two string) {
+		modules := ""
+		for _, m := range []string{"mpm_event", "authz_core", "proxy", "proxy_http"} {
+			modules += fmt.Sprintf("LoadModule %s_module /usr/lib/apache2/modules/mod_%[1]s.so\n", m)
+		}
+		process(t, "apache2", []string{"-X", "-f"}, modules+`
+ServerRoot {dir}
+PidFile pid
+ErrorLog /dev/stderr
+User nobody
+Group nogroup
+ServerName pacs.example
+Listen 127.0.0.1:%[1]d
+Listen [::1]:%[1]d
+ProxyPass /one/ %[2]s/
+ProxyPass /two/ %[3]s/
+`, port, one, two)
+	},
+	"like nginx": func(t *testing.T, port int, one, two string) {
+		standIn(t, port, one, two, func(out *httputil.ProxyRequest) { out.Out.Host = "" })
+	},
+	"like Apache": func(t *testing.T, port int, one, two string) {
+		standIn(t, port, one, two, func(out *httputil.ProxyRequest) {
+			out.SetXForwarded()
+			out.Out.Host = ""
+			out.Out.Header.Del("X-Forwarded-Proto")
+		})
+	},
+	"like Traefik": func(t *testing.T, port int, one, two string) {
+		standIn(t, port, one, two, func(out *httputil.ProxyRequest) {
+			out.SetXForwarded()
+			out.Out.Host = out.In.Host
+		})
+	},
+}
+
+// process runs a proxy with a file of its configuration.
+func process(t *testing.T, program string, args []string, text string, values ...any) {
+	t.Helper()
+	testenv.Command(t, program)
+	dir := t.TempDir()
+	must(t, os.Chmod(dir, 0o755)) //nolint:gosec // for the user that a proxy becomes
+	file := filepath.Join(dir, "conf.yml")
+	must(t, os.WriteFile(file, []byte(strings.ReplaceAll(fmt.Sprintf(text, values...), "{dir}", dir)), 0o600))
+	if program == "nginx" {
+		args = append([]string{"-p", dir + "/"}, args...)
+	}
+	cmd := exec.CommandContext(t.Context(), program, append(args, file)...) //nolint:gosec // a proxy of the table
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }   // which ends its children as well
+	cmd.Stderr, cmd.WaitDelay = t.Output(), testenv.Slack
+	must(t, cmd.Start())
+	t.Cleanup(func() { _ = cmd.Wait() })
+}
+
+// standIn passes on what one of them does by default, after its documents.
+func standIn(t *testing.T, port int, one, two string, as func(*httputil.ProxyRequest)) {
+	t.Helper()
+	routes := http.NewServeMux()
+	for path, to := range map[string]string{"/one": one, "/two": two} {
+		target, err := url.Parse(to)
+		must(t, err)
+		routes.Handle(path+"/", http.StripPrefix(path, &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(target)
+			as(r)
+		}}))
+	}
+	for _, host := range []string{"127.0.0.1", "::1"} {
+		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(host, strconv.Itoa(port)))
+		must(t, err)
+		s := httptest.NewUnstartedServer(routes)
+		must(t, s.Listener.Close())
+		s.Listener = l
+		s.Start()
+		t.Cleanup(s.Close)
+	}
+}
+
+// instance is a sidecar's admin address.
+func instance(t *testing.T) (direct string, routes http.Handler) {
+	t.Helper()
+	routes = testAdmin(t, func(c *Config) {
+		c.Operators = operators(t)
+		c.Doctor = func(context.Context) (doctor.Report, error) { return doctor.Report{Right: true}, nil }
+	})
+	s := httptest.NewServer(CheckHost(func(name string) bool { return name == "pacs.example" }, routes))
+	t.Cleanup(s.Close)
+	return s.URL, routes
+}
+
+// visitor is a browser at a proxy.
+type visitor struct {
+	t      *testing.T
+	client *http.Client
+	site   string // scheme and host, as its address line shows them
+}
+
+func newVisitor(t *testing.T, site string, port int) *visitor {
+	t.Helper()
+	jar, err := cookiejar.New(nil)
+	must(t, err)
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if host, _, _ := net.SplitHostPort(addr); host != "::1" {
+			addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) // pacs.example
+		}
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	transport := &http.Transport{DialContext: dial}
+	t.Cleanup(transport.CloseIdleConnections)
+	return &visitor{t, &http.Client{Jar: jar, Transport: transport, Timeout: time.Minute}, site}
+}
+
+func (v *visitor) ask(method, path string, headers ...string) (status int, body string) {
+	v.t.Helper()
+	req, err := http.NewRequestWithContext(v.t.Context(), method, v.site+path, nil)
+	must(v.t, err)
+	for i := 0; i < len(headers); i += 2 {
+		req.Header.Set(headers[i], headers[i+1])
+	}
+	resp, err := v.client.Do(req)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	must(v.t, err)
+	return resp.StatusCode, string(text)
+}
+
+// TestBehind_RightfulUsersGetInAndTheirButtonsWork, and what other pages send does not,
+// behind each proxy as it is installed.
+func TestBehind_RightfulUsersGetInAndTheirButtonsWork(t *testing.T) {
+	for name, start := range fronts {
+		t.Run(name, func(t *testing.T) {
+			port, err := freeport.Take()
+			must(t, err)
+			one, routesOne := instance(t)
+			two, routesTwo := instance(t)
+			start(t, port, one, two)
+			for _, host := range []string{"pacs.example", "[::1]"} {
+				site := fmt.Sprintf("http://%s:%d", host, port)
+				v := newVisitor(t, site, port)
+				for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+					if status, said := v.ask(http.MethodGet, "/one/dicomweb-oauth/live"); status == http.StatusOK {
+						break
+					} else if time.Since(began) > 2*testenv.Slack {
+						t.Fatalf("%s: %d %s", name, status, said)
+					}
+				}
+				for path, routes := range map[string]http.Handler{"/one": routesOne, "/two": routesTwo} {
+					status, page := v.ask(http.MethodGet, path+asked(t, routes))
+					if status != http.StatusOK || !strings.Contains(page, "page.js") {
+						t.Errorf("%s%s: the link leads to %d %s", site, path, status, page)
+					}
+				}
+				for _, path := range []string{"/one", "/two"} {
+					v.presses(path + "/dicomweb-oauth/")
+				}
+			}
+		})
+	}
+}
+
+// presses has a browser send what the page sends, and then what others have it send.
+func (v *visitor) presses(root string) {
+	v.t.Helper()
+	const json, page = "application/json", "1"
+	secure := strings.Replace(v.site, "http:", "https:", 1)
+	for _, c := range []struct {
+		what, method, path string
+		status             int
+		headers            []string
+	}{
+		{"the page looks", "GET", "servers", 200, []string{pageHeader, page}},
+		{"a button, by HTTPS", "POST", "servers/my%20pacs/test", 200, []string{"Origin", secure, "Sec-Fetch-Site", "same-origin", "Content-Type", json}},
+		{"a button, by HTTP", "POST", "servers/my%20pacs/test", 200, []string{"Origin", v.site, pageHeader, page, "Content-Type", json}},
+		{"an address that was typed", "GET", "doctor", 200, []string{"Accept-Language", "de", "Upgrade-Insecure-Requests", "1"}},
+		{"a program", "GET", "doctor", 200, []string{"Accept-Language", "*"}},
+		{"a link on another site", "GET", "ui/", 200, []string{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate", "Referer", "https://wiki.example/"}},
+		{"another site's script", "POST", "cache/clear", 403, []string{"Origin", "https://evil.example", "Sec-Fetch-Site", "cross-site", "Content-Type", json}},
+		{"the same, by HTTP", "POST", "cache/clear", 403, []string{"Origin", "http://evil.example", "Content-Type", json}},
+		{"another site's image", "GET", "doctor", 403, []string{"Sec-Fetch-Site", "cross-site"}},
+		{"another port's image", "HEAD", "doctor", 403, []string{"Sec-Fetch-Site", "same-site"}},
+		{"an image, by HTTP", "GET", "doctor", 403, []string{"Accept-Language", "de"}},
+		{"a frame, by HTTP", "GET", "doctor", 403, []string{"Accept-Language", "de", "Upgrade-Insecure-Requests", "1", "Referer", "http://evil.example/"}},
+	} {
+		if status, said := v.ask(c.method, root+c.path, c.headers...); status != c.status {
+			v.t.Errorf("%s%s: %s: %d, want %d: %s", v.site, root, c.what, status, c.status, said)
+		}
+	}
+}
+
+func TestSeats_FewWaitForARoute(t *testing.T) {
+	hangs, free := make(chan struct{}), make(chan struct{})
+	h := testAdmin(t, func(c *Config) {
+		c.Doctor = func(context.Context) (doctor.Report, error) {
+			hangs <- struct{}{}
+			<-free
+			return doctor.Report{}, nil
+		}
+	})
+	answers := make(chan int)
+	for range maxSeats {
+		go func() { answers <- ask(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "").Code }()
+		<-hangs
+	}
+	w := ask(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "")
+	want(t, "one too many", w.Code, 503)
+	want(t, "Retry-After", w.Header().Get("Retry-After"), "5")
+	want(t, "another route", ask(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "").Code, 200)
+	close(free)
+	for range maxSeats {
+		want(t, "a caller who waited", <-answers, 200)
+	}
+	go func() { <-hangs }()
+	want(t, "afterwards", ask(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "").Code, 200)
+}

@@ -1,0 +1,60 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"orthanc-oauth/internal/app/doctor"
+)
+
+func TestWaitingCallers_AreBoundedAcrossRoutes(t *testing.T) {
+	for maxWaiters, limit := range map[int]struct{ remote, all int64 }{
+		0:   {4 * maxSeats, 7 * maxSeats}, // A sidecar has only the limit of each route.
+		1:   {1, 2},
+		10:  {8, 10},
+		20:  {16, 20},
+		200: {4 * maxSeats, 7 * maxSeats},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var waiting atomic.Int64
+			var free chan struct{}
+			wait := func() {
+				waiting.Add(1)
+				<-free
+				waiting.Add(-1)
+			}
+			h := testAdmin(t, func(c *Config) {
+				c.MaxWaiters = maxWaiters
+				c.Doctor = func(context.Context) (doctor.Report, error) { wait(); return doctor.Report{}, nil }
+				c.Test = func(context.Context, string) (TestResult, error) { wait(); return TestResult{}, nil }
+				c.Invalidate = c.Test
+				c.ClearCache = func(context.Context) error { wait(); return nil }
+				c.Reload = func(context.Context) (Reloaded, error) { wait(); return Reloaded{}, nil }
+				c.Resend = func(string, string) (int, error) { wait(); return 0, nil }
+			})
+			flood := func(routes ...string) int64 {
+				for _, route := range routes {
+					method, path, _ := strings.Cut(route, " ")
+					for range 2 * maxSeats {
+						go ask(t, h, method, root+path, "")
+					}
+					synctest.Wait()
+				}
+				return waiting.Load()
+			}
+			for range 2 { // The second round shows that every thread was given back.
+				free = make(chan struct{})
+				want(t, "callers waiting for remote systems", flood("GET doctor", "POST servers/a/test", "POST servers/a/token", "POST servers/a/invalidate"), limit.remote)
+				want(t, "all waiting callers", flood("POST reload", "POST cache/clear", "POST resend"), limit.all)
+				want(t, "live", ask(t, h, http.MethodGet, root+"live", "").Code, http.StatusOK)
+				want(t, "status", ask(t, h, http.MethodGet, root+"status", "").Code, http.StatusOK)
+				close(free)
+				synctest.Wait()
+			}
+		})
+	}
+}

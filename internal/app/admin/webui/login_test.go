@@ -1,0 +1,82 @@
+//go:build chaos
+
+package webui_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/doctor"
+)
+
+// TestPage_WorksByPlainHTTPBehindAProxy that passes its own Host on, as nginx does. To such
+// an address a browser does not say where a request comes from.
+func TestPage_WorksByPlainHTTPBehindAProxy(t *testing.T) {
+	const token = "0123456789abcdef0123"
+	operators, err := admin.NewOperators([]byte(token))
+	must(t, err)
+	var told, examined atomic.Int32
+	conf := healthy().config()
+	conf.Doctor = func(context.Context) (doctor.Report, error) { examined.Add(1); return doctor.Report{}, nil }
+	plugin := http.StripPrefix("/plugin", admin.New(conf)) // which lets everybody in
+	conf.Operators = operators
+	sidecar := admin.New(conf)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Sec-Fetch-Site") != "" {
+			told.Add(1)
+		}
+		at := port(r.Host)
+		r.Host = "127.0.0.1:8044"
+		switch {
+		case r.URL.Path == "/evil":
+			w.Header().Set("Content-Type", "text/html")
+			fmt.Fprintf(w, `<script>var done = 0</script><img src="http://pacs.example:%s/plugin/dicomweb-oauth/doctor" referrerpolicy=no-referrer onerror="done++">`, at)
+		case strings.HasPrefix(r.URL.Path, "/plugin"):
+			plugin.ServeHTTP(w, r)
+		default:
+			sidecar.ServeHTTP(w, r)
+		}
+	}))
+	t.Cleanup(server.Close)
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+"/dicomweb-oauth/ui/link", nil)
+	must(t, err)
+	req.Header.Set("Authorization", "Bearer "+token)
+	resp, err := server.Client().Do(req)
+	must(t, err)
+	defer resp.Body.Close()
+	var answer struct{ Data struct{ Link string } }
+	text, err := io.ReadAll(resp.Body)
+	must(t, err)
+	must(t, json.Unmarshal(text, &answer))
+
+	b, at := open(t), "http://pacs.example:"+port(server.URL)
+	b.look(at+"/dicomweb-oauth/ui/"+answer.Data.Link, desk)
+	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('#servers button').click()"))
+	b.until("document.querySelector('[data-is=result]').textContent === 'Token yes, archive yes'")
+	b.clean(at)
+
+	run(b, chromedp.Navigate("http://evil.example:"+port(server.URL)+"/evil"))
+	b.until("done === 1")
+	if examined.Load() != 0 {
+		t.Error("an image on another site had the doctor look")
+	}
+
+	b.look(at+"/dicomweb-oauth/ui/", desk)
+	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('#leave').click()"))
+	b.until("document.querySelector('#sentence').textContent === 'This instance requires a login.' && document.querySelector('#leave').hidden")
+	if told.Load() != 0 {
+		t.Error("the browser has told more than it does to plain HTTP addresses")
+	}
+}
+
+func port(host string) string { return host[strings.LastIndex(host, ":")+1:] }

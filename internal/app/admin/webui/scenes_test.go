@@ -1,0 +1,203 @@
+//go:build chaos
+
+package webui_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/proxy"
+)
+
+// scene is a node that says what it is told to.
+type scene struct {
+	status   admin.Status
+	servers  []admin.ServerStatus
+	cluster  admin.ClusterStatus
+	failures []proxy.Failure
+
+	tested, invalidated atomic.Pointer[string]
+	resent              atomic.Pointer[string] // a job
+	looks               atomic.Int64
+}
+
+func (s *scene) config() admin.Config {
+	act := func(did *atomic.Pointer[string]) func(context.Context, string) (admin.TestResult, error) {
+		return func(_ context.Context, name string) (admin.TestResult, error) {
+			did.Store(&name)
+			return admin.TestResult{Server: name, Status: "success", TokenAcquired: true, HasToken: true}, nil
+		}
+	}
+	return admin.Config{
+		Version: "1.4.0",
+		Status: func(context.Context) admin.Status {
+			s.looks.Add(1)
+			status := s.status
+			status.Sending = admin.SendingOf(s.judged())
+			return status
+		},
+		Servers: func(context.Context) []admin.ServerStatus { return s.judged() },
+		Cluster: func(context.Context) admin.ClusterStatus { return s.cluster },
+		Failures: func(string) (admin.Failures, error) {
+			return admin.Failures{Failures: append([]proxy.Failure{}, s.failures...)}, nil
+		},
+		Resend: func(_, job string) (int, error) {
+			s.resent.Store(&job)
+			return 1, nil
+		},
+		Test:       act(&s.tested),
+		Invalidate: act(&s.invalidated),
+		Probe:      func(context.Context, string) proxy.ArchiveResult { return proxy.ArchiveResult{Accepted: true} },
+	}
+}
+
+// judged are the servers with their trouble, as a node has them.
+func (s *scene) judged() []admin.ServerStatus {
+	all := slices.Clone(s.servers)
+	for i := range all {
+		all[i].Trouble = admin.TroubleOf(&all[i])
+	}
+	return all
+}
+
+func ago(d time.Duration) string { return time.Now().Add(-d).UTC().Format(time.RFC3339Nano) }
+
+const sharing = "shared with every instance that has this client secret"
+
+func server(name, url string, left time.Duration) admin.ServerStatus {
+	var day proxy.Day
+	for hour := 7; hour < 24; hour++ {
+		day.Sent[hour] = 3 + hour%5
+	}
+	return admin.ServerStatus{
+		LastDay: day,
+		Name:    name, URL: url, HasCachedToken: true, TokenValid: true, ExpiresIn: int64(left.Seconds()), Lifetime: 3540,
+		Source: "peer", KeyPrefix: name, Shared: true, Sharing: sharing, LastSuccess: ago(left / 20), LastSent: ago(left / 20),
+		TokensAsked: admin.TokensAsked{Month: 431, WithoutSharing: 1293},
+		Archive:     proxy.ArchiveStatus{State: proxy.ArchiveOK},
+	}
+}
+
+// healthy is a fleet of three with four servers.
+func healthy() *scene {
+	s := &scene{
+		status: admin.Status{Status: admin.Healthy, Backend: admin.BackendStatus{Name: "gossip", State: "ok"}, Members: 3, UptimeSeconds: 19 * 86400},
+		servers: []admin.ServerStatus{
+			server("azure", "https://radiology.dicom.azurehealthcareapis.com/v2/", 47*time.Minute),
+			server("teleradiology", "https://pacs.night-readers.example/dicom-web/", 12*time.Minute),
+			server("research", "https://archive.university.example/dicomweb/", 55*time.Minute),
+			server("second-opinion", "https://dicom.tumour-board.example/", 30*time.Minute),
+		},
+	}
+	s.servers[0].Source, s.servers[0].TokensAsked.PerMonth = "idp", 1000
+	s.cluster = fleetOf(3)
+	s.failures = []proxy.Failure{{
+		Time: time.Now().Add(-26 * time.Hour), Server: "research", Operation: "STOW", Request: "5e90b7c2214fd8ab", Half: "archive",
+		Cause: "the upload is larger than the archive, or a proxy in front of it, accepts (it answered STOW with 413)",
+		Do:    "raise the limit there (nginx: client_max_body_size), or send the study series by series",
+		Size:  812_400_000, Sent: 104_900_000,
+	}}
+	s.servers[2].LastFailure = &s.failures[0]
+	return s
+}
+
+func fleetOf(n int) admin.ClusterStatus {
+	c := admin.ClusterStatus{Enabled: true, Joined: true}
+	for i := range n {
+		c.Members = append(c.Members, admin.MemberStatus{
+			Name: fmt.Sprintf("orthanc-%d", i+1), ID: fmt.Sprintf("%016x", i), Address: fmt.Sprintf("10.20.0.%d:7946", 11+i),
+			State: "alive", Self: i == 0, RTTMillis: float64(i) * 0.4, Version: "1.4.0",
+			Sending: admin.SendsAll, Page: fmt.Sprintf("http://10.20.0.%d:8042/dicomweb-oauth/ui/", 11+i),
+		})
+	}
+	return c
+}
+
+// fiveOf is a fleet in which this instance is well, and others are not.
+func fiveOf() *scene {
+	s := healthy()
+	s.cluster, s.status.Members = fleetOf(5), 5
+	m := s.cluster.Members
+	m[1].Sending, m[2].Sending, m[4].Sending = admin.SendsUnknown, admin.SendsNothing, admin.SendsPartly
+	m[3].Sending, m[3].Page, m[3].Version = "", "", "1.3.0" // which says nothing
+	m[4].Address, m[4].Page = "10.20.0.11:7947", "https://10.20.0.11:8044/dicomweb-oauth/ui/"
+	return s
+}
+
+// refused is healthy with a client secret that has expired, and an archive that is down.
+func refused() *scene {
+	s := healthy()
+	s.status.Status = admin.Unhealthy
+	azure, night := &s.servers[0], &s.servers[1]
+	azure.TokenValid, azure.HasCachedToken, azure.ExpiresIn, azure.LastErrorCode = false, false, 0, "AUTH-001"
+	azure.LastError = "invalid_client: AADSTS7000222: The provided client secret keys for app '5a1c' are expired. Trace ID: 6f1e"
+	azure.Hint = "Entra ID: the client secret has expired; add one under Certificates & secrets and write its Value to ClientSecretFile"
+	azure.LastSent, azure.LastDay.Failed[23] = ago(26*time.Minute), 8
+	night.Archive = proxy.ArchiveStatus{
+		State: proxy.ArchiveUnreachable, ErrorCode: "NET-002", Failures: 4, Reason: "NET-002: no connection: connection refused",
+		Cause: "the archive is down, or Url has a wrong port", Do: "see whether it runs, and whether Url is right",
+	}
+	night.LastSent, night.LastDay.Failed = ago(3*time.Hour), [24]int{21: 2, 22: 1, 23: 4}
+	clear(night.LastDay.Sent[21:])
+	s.failures = append([]proxy.Failure{
+		{
+			Time: time.Now().Add(-40 * time.Second), Server: "azure", Operation: "STOW", Request: "a3c1f09be2d47715", Half: "token", ErrorCode: "AUTH-001",
+			Cause: "Entra ID: the client secret has expired", Do: "add one under Certificates & secrets and write its Value to ClientSecretFile", Size: 3_000_000,
+		},
+		{
+			Time: time.Now().Add(-4 * time.Minute), Server: "teleradiology", Operation: "STOW", Request: "b3c1f09be2d47715", Half: "archive", ErrorCode: "NET-002",
+			Cause: night.Archive.Cause, Do: night.Archive.Do, Size: 41_200_000,
+		},
+	}, s.failures...)
+	s.status.Others = []string{
+		"gossip: unreachable; member orthanc-3 says it is at 172.17.0.1:7946, and nobody answers there; set Gossip.AdvertiseAddr there",
+	}
+	return s
+}
+
+// hostile has in every field what would do harm in a page that trusted it.
+func hostile() *scene {
+	evil := func(where string) string {
+		return `</td><img src=x onerror="window.harm=1"><script>window.harm=1</script>{{.}}` + "\u202e\x1b[2J\x00" + where + strings.Repeat("W", 300)
+	}
+	s := refused()
+	s.status.Others = []string{evil("reason")}
+	s.status.Backend = admin.BackendStatus{Name: evil("backend"), State: evil("state")}
+	for i := range s.servers {
+		v := &s.servers[i]
+		v.Name, v.URL, v.Sharing, v.Source, v.KeyPrefix = fmt.Sprint(i, evil("name")), "javascript:window.harm=1//"+evil("url"), evil("sharing"), evil("source"), evil("key")
+		v.LastError, v.Hint, v.LastErrorCode = evil("words"), evil("cause")+"; "+evil("do"), evil("code")
+		v.Archive.Cause, v.Archive.Do, v.Archive.Reason = evil("cause"), evil("do"), evil("reason")
+	}
+	for i := range s.cluster.Members {
+		m := &s.cluster.Members[i]
+		m.Name, m.Address, m.State, m.Version, m.ID = evil("name"), evil("address"), evil("state"), evil("version"), fmt.Sprint(i, evil("id"))
+		m.Sending, m.Page = admin.Sends(evil("sending")), "javascript:window.harm=1//"+m.Page
+	}
+	for i := range s.failures {
+		f := &s.failures[i]
+		f.Server, f.Operation, f.Cause, f.Do, f.Request = evil("server"), evil("operation"), evil("cause"), evil("do"), fmt.Sprint(i, evil("id"))
+		f.Job = evil("job")
+	}
+	return s
+}
+
+// crowd has 200 servers, of which 7 fail, and 12 members.
+func crowd() *scene {
+	s := healthy()
+	s.servers = nil
+	for i := range 200 {
+		one := server(fmt.Sprintf("clinic-%03d", i+1), fmt.Sprintf("https://clinic-%03d.example/dicom-web/", i+1), time.Duration(i%59+1)*time.Minute)
+		if i%30 == 5 {
+			one.Archive = proxy.ArchiveStatus{State: proxy.ArchiveRefuses, Cause: "the archive does not accept the token", Do: "check Scope and Audience", Reason: "AUTH-001: 401"}
+		}
+		s.servers = append(s.servers, one)
+	}
+	s.cluster, s.status.Members = fleetOf(12), 12
+	return s
+}

@@ -1,0 +1,116 @@
+package config
+
+import (
+	"slices"
+	"strings"
+
+	"orthanc-oauth/internal/util/keypair"
+)
+
+// ClientCertificate is what a server that demands a certificate is shown.
+type ClientCertificate struct {
+	CertFile string    `key:"CertificateFile"`    // "" for none
+	KeyFile  string    `key:"CertificateKeyFile"` // "" where CertFile holds the key
+	Password SecretRef // of an encrypted key
+}
+
+// Files returns the files to watch.
+func (c ClientCertificate) Files() []string {
+	return []string{c.CertFile, c.KeyFile, c.Password.Path()}
+}
+
+// DICOMweb is what Orthanc's DICOMweb plugin is told of a server; nil where nothing
+// is said and its own default applies.
+type DICOMweb struct {
+	HasDelete                        *bool
+	ChunkedTransfers                 *bool
+	HasWadoRsUniversalTransferSyntax *bool
+}
+
+// readHeaders checks the header fields of a server. Those are refused that this proxy,
+// or HTTP, decides.
+func readHeaders(c *checker, e element) Headers {
+	at, all := e.at, map[string]string{}
+	for _, name := range e.keys() {
+		value, _ := e.text(name)
+		switch lower := strings.ToLower(name); {
+		case name == "" || strings.ContainsFunc(name, notToken):
+			c.invalid(at, brief(name), "names of header fields: letters, digits and hyphens")
+		case lower == "authorization":
+			c.refuse(at.at(name), InvalidValue, "is the access token's; remove it here, or take the server out of OAuth")
+		case slices.Contains(setByHTTP, lower):
+			c.refuse(at.at(name), InvalidValue, "is set by HTTP itself; remove it")
+		case strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
+			c.refuse(at.at(name), InvalidValue, "has a control character in it")
+		}
+		all[name] = value
+	}
+	return Headers{&all}
+}
+
+// notToken follows RFC 9110, 5.6.2.
+func notToken(r rune) bool {
+	return r <= ' ' || r > '~' || strings.ContainsRune("\"(),/:;<=>?@[\\]{}", r)
+}
+
+var setByHTTP = []string{
+	"host", "content-length", "transfer-encoding", "connection", "keep-alive", "upgrade", "te", "trailer",
+	"expect", "proxy-authorization", "proxy-connection", "accept-encoding",
+}
+
+// readCertificate checks that a certificate, its key and its password belong
+// together.
+func readCertificate(c *checker, e element) (own ClientCertificate) {
+	e.decode(&own)
+	own.Password = c.secret(e, "CertificateKeyPassword")
+	certAt, keyAt := e.at.at("CertificateFile"), e.at.at("CertificateKeyFile")
+	if own.CertFile == "" {
+		if own.KeyFile != "" || own.Password.IsSet() {
+			c.refuse(certAt, MissingKey, "is missing; CertificateKeyFile and its password are of no use without it")
+		}
+		return ClientCertificate{}
+	}
+	certificate, ok := c.read(certAt, &own.CertFile, maxPEM, own.KeyFile == "")
+	secretFile, secretAt := own.CertFile, certAt
+	var key []byte
+	if ok && own.KeyFile != "" {
+		key, ok = c.read(keyAt, &own.KeyFile, maxPEM, private)
+		secretFile, secretAt = own.KeyFile, keyAt
+	}
+	if password, err := own.LoadPassword(); ok && err == nil { // else it has been reported
+		if _, err := keypair.Parse(certificate, key, password); err != nil {
+			c.refuse(secretAt, InvalidValue, "file %q: %v", secretFile, err)
+		}
+	}
+	return own
+}
+
+// LoadPassword returns the key's password, "" for none, reading its file again.
+func (c ClientCertificate) LoadPassword() (string, error) {
+	secret, err := c.Password.loadIfSet()
+	return secret.Reveal(), err
+}
+
+// VerifySSL says whom to trust.
+type VerifySSL struct {
+	Skip   bool
+	CAFile string // "" for the system's
+}
+
+func readVerifySSL(c *checker, e element, key string) VerifySSL {
+	at := e.at.at(key)
+	switch v := e.take(key).(type) {
+	case bool:
+		if !v {
+			c.warnUnsafe(at, "is false: whoever is on the way can read secrets, tokens and images; name a CA file instead")
+		}
+		return VerifySSL{Skip: !v}
+	case string:
+		if asSwitch(v) != v {
+			c.invalid(at, brief(v), "true or false without quotes, or the path of a CA file")
+		} else if c.require(at, v) {
+			return VerifySSL{CAFile: c.caFile(at, v)}
+		}
+	}
+	return VerifySSL{}
+}

@@ -1,0 +1,107 @@
+package config
+
+import (
+	"encoding/json"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+func TestServers_TakeWhatADICOMwebServerOfOrthancCanHave(t *testing.T) {
+	cfg := parse(t, withServer(`"HasDelete": true, "ChunkedTransfers": false, "Timeout": 60, "TokenVerifySSL": false, "LegacyTLS": true,
+		"HttpHeaders": {"Ocp-Apim-Subscription-Key": "canary-key-of-the-api", "X-Empty": ""}, `, ``), Options{})
+	s := cfg.Servers[0]
+	if !*s.DICOMweb.HasDelete || *s.DICOMweb.ChunkedTransfers || s.DICOMweb.HasWadoRsUniversalTransferSyntax != nil {
+		t.Errorf("%+v", s.DICOMweb)
+	}
+	if s.Timeout != time.Minute || s.VerifySSL.Skip || !s.TokenVerifySSL.Skip || !s.LegacyTLS {
+		t.Errorf("%+v", s)
+	}
+	if s.Headers.Values()["Ocp-Apim-Subscription-Key"] != "canary-key-of-the-api" {
+		t.Error("the header is lost")
+	}
+	shown, err := json.Marshal(cfg.Redacted())
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := string(shown) + fmt.Sprintf("%+v %#v %s", cfg, s.Headers, warningsOf(cfg))
+	if strings.Contains(all, "canary-key") {
+		t.Errorf("a header's value is shown: %s", all)
+	}
+	if !strings.Contains(warningsOf(cfg), "LegacyTLS: is true: ") {
+		t.Errorf("no word about LegacyTLS: %s", warningsOf(cfg))
+	}
+}
+
+func TestServers_TokenVerifySSLFollowsVerifySSLUnlessTold(t *testing.T) {
+	for keys, want := range map[string]bool{
+		`"VerifySSL": false, `: true, `"VerifySSL": false, "TokenVerifySSL": true, `: false, ``: false,
+	} {
+		if s := parse(t, withServer(keys, ``), Options{}).Servers[0]; s.TokenVerifySSL.Skip != want {
+			t.Errorf("%s: %+v", keys, s.TokenVerifySSL)
+		}
+	}
+}
+
+func TestServers_NamesWithBlanks(t *testing.T) {
+	if s := parse(t, withSection(`"Servers": {"my pacs 2": {`+aServer+`}}`), Options{}).Servers[0]; s.Name != "my pacs 2" {
+		t.Errorf("%q", s.Name)
+	}
+	for _, name := range []string{" pacs", "pacs ", " ", `a\tb`, `a\u00a0b`} {
+		if _, err := Parse([]byte(withSection(`"Servers": {"`+name+`": {`+aServer+`}}`)), Options{}); err == nil || !strings.Contains(err.Error(), "a space at either end") {
+			t.Errorf("%q: %v", name, err)
+		}
+	}
+}
+
+func TestServers_RefuseHeadersThatAreNotTheirs(t *testing.T) {
+	for keys, says := range map[string]string{
+		`"HttpHeaders": {"authorization": "canary"}, `:     "HttpHeaders.authorization: is the access token's",
+		`"HttpHeaders": {"Host": "canary"}, `:              "HttpHeaders.Host: is set by HTTP itself",
+		`"HttpHeaders": {"Content-Length": "canary"}, `:    "is set by HTTP itself",
+		`"HttpHeaders": {"X y": "canary"}, `:               "names of header fields",
+		`"HttpHeaders": {"": "canary"}, `:                  "names of header fields",
+		`"HttpHeaders": {"X-Y": "canary\r\nHost: evil"}, `: "has a control character",
+		`"HttpHeaders": {"X-Y": true}, `:                   "a string",
+		`"Timeout": 0, `:                                   "an integer from 1 to 604800",
+		`"HasDelete": "yes", `:                             "true or false",
+		`"CertificateKeyFile": "/none", `:                  "CertificateFile: is missing",
+		`"CertificateFile": "/none", `:                     "CertificateFile: ",
+	} {
+		_, err := Parse([]byte(withServer(keys, ``)), Options{})
+		if err == nil || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "canary") {
+			t.Errorf("%s: got %v, want %s", keys, err, says)
+		}
+	}
+}
+
+func TestServers_ClientCertificateIsChecked(t *testing.T) {
+	testenv.Command(t, "openssl")
+	dir := t.TempDir()
+	cmd := exec.CommandContext(t.Context(), "openssl", strings.Fields(
+		"req -x509 -newkey rsa:2048 -keyout key.pem -out cert.pem -days 2 -subj /CN=client -passout pass:canary-word")...)
+	cmd.Dir = dir
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	files := fmt.Sprintf(`"CertificateFile": "cert.pem", "CertificateKeyFile": %q, `, filepath.Join(dir, "key.pem"))
+	opts := Options{From: []string{dir}}
+	s := parse(t, withServer(files+`"CertificateKeyPassword": "canary-word", `, ``), opts).Servers[0]
+	if s.Certificate.CertFile != filepath.Join(dir, "cert.pem") {
+		t.Errorf("%+v", s.Certificate)
+	}
+	if password, err := s.Certificate.LoadPassword(); err != nil || password != "canary-word" {
+		t.Errorf("%v", err)
+	}
+	for keys, says := range map[string]string{"": "CertificateKeyPassword is missing", `"CertificateKeyPassword": "canary-wrong", `: "cannot be decrypted"} {
+		_, err := Parse([]byte(withServer(files+keys, ``)), opts)
+		if err == nil || !strings.Contains(err.Error(), "CertificateKeyFile: file ") || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "canary") {
+			t.Errorf("got %v, want %s", err, says)
+		}
+	}
+}

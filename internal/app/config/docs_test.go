@@ -1,0 +1,299 @@
+package config
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var update = flag.Bool("update", false, "write the generated tables of docs/configuration.md")
+
+const docsFile = "../../../docs/configuration.md"
+
+// TestDocs_TablesAreThoseOfTheSchema holds the tables of docs/configuration.md
+// equal to schema.json and to the tables of legacy.go. With -update it writes
+// them.
+func TestDocs_TablesAreThoseOfTheSchema(t *testing.T) {
+	raw, err := os.ReadFile(docsFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := string(raw)
+	for name, table := range tables(t) {
+		begin, end := "<!-- "+name+": generated -->\n", "<!-- end -->"
+		before, rest, found := strings.Cut(text, begin)
+		old, after, closed := strings.Cut(rest, end)
+		if !found || !closed {
+			t.Fatalf("docs/configuration.md has no place for the table %q", name)
+		}
+		if old != table && !*update {
+			t.Errorf("the table %q differs from the schema; run: go test ./internal/app/config -run Docs -update\ngot\n%s\nwant\n%s", name, old, table)
+		}
+		text = before + begin + table + end + after
+	}
+	if *update {
+		if err := os.WriteFile(docsFile, []byte(text), 0o644); err != nil { //nolint:gosec // a document
+			t.Fatal(err)
+		}
+	}
+}
+
+// A keyPart is a table: the keys of an object of schema.json, or those from one key on.
+type keyPart struct {
+	name, object, from string
+	scope              scope
+}
+
+// keyParts keep the order of schema.json, which is the order to read the keys in.
+var keyParts = []keyPart{
+	{"section", "", "", inSection},
+	{"archive", "/$defs/server", "Name", inServer},
+	{"token", "/$defs/server", "ProviderType", inServer},
+	{"private key", "/$defs/server", "PrivateKeyFile", 0},
+	{"certificates", "/$defs/server", "VerifySSL", 0},
+	{"azure", "/$defs/server", "TenantId", 0},
+	{"aws", "/$defs/server", "UseInstanceProfile", 0},
+	{"google", "/$defs/server", "ServiceAccount", 0},
+	{"redis", "/$defs/redis", "", 0},
+	{"gossip", "/$defs/gossip", "", 0},
+	{"gossip TLS", "/$defs/gossip/properties/TLS", "", 0},
+	{"proxy", "/$defs/proxy", "", 0},
+	{"listen TLS", "/$defs/listenTLS", "", 0},
+	{"budget", "/$defs/budget", "", 0},
+	{"resilience", "/$defs/resilience", "", 0},
+}
+
+func tables(t *testing.T) map[string]string {
+	t.Helper()
+	root := sectionSchema
+	server := root.Properties["Servers"].Items
+	objects := map[string]*property{
+		"": root, "/$defs/server": server, "/$defs/proxy": root.Properties["Proxy"],
+		"/$defs/redis": root.Properties["Redis"], "/$defs/gossip": root.Properties["Gossip"],
+		"/$defs/gossip/properties/TLS": root.Properties["Gossip"].Properties["TLS"], "/$defs/listenTLS": root.Properties["ListenTLS"],
+		"/$defs/budget": server.Properties["TokenBudget"], "/$defs/resilience": server.Properties["ResilienceConfig"],
+	}
+	orders, limits := keyOrders(t)
+	all := map[string]string{"refused": unbuiltTable(), "without effect": idleTable()}
+	for i, p := range keyParts {
+		keys := orders[p.object+"/properties"]
+		if i+1 < len(keyParts) && keyParts[i+1].object == p.object {
+			keys = keys[:slices.Index(keys, keyParts[i+1].from)]
+		}
+		keys = keys[max(0, slices.Index(keys, p.from)):]
+		all[p.name] = keyTable(objects[p.object], keys, p.scope, func(key string) string { return limits[p.object+"/properties/"+key] })
+	}
+	return all
+}
+
+// keyTable has a column of other spellings if keys of the object have any.
+func keyTable(p *property, keys []string, in scope, limit func(key string) string) string {
+	head := []string{"key", "value", "default", "what it does"}
+	if in != 0 {
+		head = append(head, "also accepted")
+	}
+	text := row(head...) + "|" + strings.Repeat("---|", len(head)) + "\n"
+	for _, key := range keys {
+		child := p.Properties[key]
+		cells := []string{"`" + key + "`", valueText(child, limit(key)), defaultText(child), meaning(child), aliasText(key, in)}
+		text += row(cells[:len(head)]...)
+	}
+	return text
+}
+
+func row(cells ...string) string {
+	text := "|"
+	for _, cell := range cells {
+		text += strings.TrimSuffix(" "+cell, " ") + " |"
+	}
+	return text + "\n"
+}
+
+// valueText says what a value may be: its words, its bounds, or its kind.
+func valueText(p *property, limit string) string {
+	known := map[string]string{
+		"the path of a file": "file", "the path of a PEM file": "PEM file", "true, false, or the path of a CA file": "boolean or CA file",
+		"an IP address": "IP address", "host:port": "host:port", "the name of an environment variable": "variable",
+		"boolean": "boolean", "string": "text", "array": "list", "object": "object",
+	}
+	kind, _ := p.Type.(string)
+	text := cmp.Or(known[p.Allowed], known[kind])
+	switch {
+	case len(p.Enum) > 0:
+		text = "`" + strings.Join(p.Enum, "` `") + "`"
+	case p.Minimum != nil && p.Maximum != nil:
+		text = fmt.Sprintf("%s to %s", *p.Minimum, *p.Maximum)
+	case strings.Contains(p.Allowed, " URL"):
+		text = "URL"
+	}
+	if limit != "" {
+		text += ", up to " + limit
+	}
+	return text
+}
+
+// keyOrders returns the keys of each object of schema.json in their order, by
+// the object's path, and how long a text or a list may be.
+func keyOrders(t *testing.T) (orders map[string][]string, limits map[string]string) {
+	t.Helper()
+	orders, limits = map[string][]string{}, map[string]string{}
+	dec := json.NewDecoder(bytes.NewReader(schemaJSON))
+	token := func() json.Token {
+		next, err := dec.Token()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return next
+	}
+	var walk func(path string)
+	walk = func(path string) {
+		switch next := token(); next {
+		default:
+			if object, keyword := filepath.Split(path); strings.HasPrefix(keyword, "max") && keyword != "maximum" {
+				limits[strings.TrimSuffix(object, "/")] = fmt.Sprint(next)
+			}
+		case json.Delim('{'):
+			for dec.More() {
+				key, _ := token().(string)
+				orders[path] = append(orders[path], key)
+				walk(path + "/" + key)
+			}
+			token()
+		case json.Delim('['):
+			for dec.More() {
+				walk(path + "/-")
+			}
+			token()
+		}
+	}
+	walk("")
+	return orders, limits
+}
+
+func defaultText(p *property) string {
+	switch d := p.Default.(type) {
+	case nil:
+		return p.DefaultText
+	case string:
+		if d == "" {
+			return "`\"\"`"
+		}
+		return "`" + d + "`"
+	case []any:
+		words := make([]string, len(d))
+		for i, v := range d {
+			words[i] = fmt.Sprintf("`%v`", v)
+		}
+		return strings.Join(words, " ")
+	case map[string]any:
+		return ""
+	}
+	return fmt.Sprintf("`%v`", p.Default)
+}
+
+func meaning(p *property) string {
+	if p.Sidecar {
+		return "Sidecar only. " + p.Description
+	}
+	return p.Description
+}
+
+func aliasText(key string, in scope) string {
+	var old []string
+	for _, a := range oldKeys {
+		if a.now == key && a.scope&in != 0 {
+			old = append(old, "`"+a.key+"`")
+		}
+	}
+	if key == "Redis" && in == inSection {
+		old = append(old, "`RedisUrl`: `redis://`, `rediss://` or `unix://`")
+	}
+	return strings.Join(old, " ")
+}
+
+func unbuiltTable() string {
+	text := "| key | why |\n|---|---|\n" + row("`Mode`", noDirect)
+	keys := slices.DeleteFunc(slices.Clone(oldKeys), func(k oldKey) bool { return k.why == "" })
+	for len(keys) > 0 {
+		why, names := keys[0].why, ""
+		for ; len(keys) > 0 && keys[0].why == why; keys = keys[1:] {
+			names += " `" + keys[0].key + "`"
+		}
+		text += row(strings.TrimSpace(names), why)
+	}
+	return text
+}
+
+func idleTable() string {
+	text := "| key | instead |\n|---|---|\n"
+	for _, k := range oldKeys {
+		if k.instead != "" {
+			text += row("`"+k.key+"`", k.instead)
+		}
+	}
+	return text
+}
+
+// TestDocs_ExamplesAreAccepted parses every JSON block of the document. Files
+// that the examples name are made here.
+func TestDocs_ExamplesAreAccepted(t *testing.T) {
+	raw, err := os.ReadFile(docsFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	getenv := env("AZURE_SECRET", "01234567890123456789", "KEYCLOAK_SECRET", "01234567890123456789", "REDIS_PASSWORD", "p")
+	blocks := regexp.MustCompile("(?s)```json\n(.*?)```").FindAllStringSubmatch(string(raw), -1)
+	if len(blocks) < 2 {
+		t.Fatalf("%d JSON blocks", len(blocks))
+	}
+	for i, block := range blocks {
+		text := regexp.MustCompile(`"/(run/secrets|etc/orthanc-oauth)/([a-z.-]+)"`).ReplaceAllStringFunc(block[1], func(path string) string {
+			name := filepath.Join(dir, filepath.Base(strings.Trim(path, `"`)))
+			if err := os.WriteFile(name, []byte(strings.Repeat("A", 43)+"=\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			return `"` + name + `"`
+		})
+		opts := Options{Expand: true, Getenv: getenv, Sidecar: strings.Contains(text, "UsersFile")}
+		if _, err := Parse([]byte(text), opts); err != nil {
+			t.Errorf("example %d: %v\n%s", i+1, err, text)
+		}
+	}
+}
+
+// TestSchema_DefaultsAreWithinTheSchema and every key has a description, or the
+// document would have an empty cell.
+func TestSchema_DefaultsAreWithinTheSchema(t *testing.T) {
+	cfg := parse(t, withServer(``, `"Redis": {}, "Gossip": {}, "Proxy": {}, "ResilienceConfig": {}, `), Options{})
+	text, err := json.Marshal(cfg.Redacted())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Parse(text, Options{}); err != nil {
+		t.Errorf("the defaults are refused: %v", err)
+	}
+	root := sectionSchema
+	described(t, "", root)
+}
+
+func described(t *testing.T, path string, p *property) {
+	t.Helper()
+	if p.Description == "" {
+		t.Errorf("%s has no description", path)
+	}
+	for key, child := range p.Properties {
+		described(t, path+"."+key, child)
+	}
+	if p.Items != nil && p.Items.Properties != nil {
+		described(t, path+"[]", p.Items)
+	}
+}

@@ -1,0 +1,147 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"orthanc-oauth/internal/util/safefile"
+)
+
+// maxFiles bounds a configuration folder; Debian's has five.
+const maxFiles = 256
+
+// File is the text of a configuration file. One of several has its name.
+type File struct {
+	Name string
+	Text []byte
+}
+
+// Read returns configuration files, and those of folders that Orthanc takes: the *.json
+// files directly in them.
+func Read(paths ...string) ([]File, error) {
+	if _, err := os.Stat(paths[0]); err != nil {
+		return nil, fmt.Errorf("%q: %w", paths[0], bare(err))
+	}
+	return readPaths(paths, readAny)
+}
+
+// ReadAgain is Read for an instance that runs, and was started with these files and
+// folders: a pipe has been read, and what does not answer is an error.
+func ReadAgain(paths ...string) ([]File, error) { return readPaths(paths, readRegular) }
+
+// readPaths reads files and folders; a file that is the only one by a function of the caller's.
+func readPaths(paths []string, readOnlyFile func(path string) ([]byte, error)) (files []File, err error) {
+	if len(paths) == 1 && !isFolder(paths[0]) {
+		text, err := readOnlyFile(paths[0])
+		return []File{{Text: text}}, err
+	}
+	for _, path := range paths {
+		names := []string{path}
+		if isFolder(path) {
+			if names, err = jsonFiles(path); err != nil {
+				return nil, fmt.Errorf("folder %q: %w", path, bare(err))
+			}
+			if len(names) == 0 || len(names) > maxFiles {
+				return nil, fmt.Errorf("folder %q holds %d *.json files; allowed: 1 to %d", path, len(names), maxFiles)
+			}
+		}
+		for _, name := range names {
+			text, err := readRegular(name)
+			if err != nil {
+				return nil, err
+			}
+			files = append(files, File{name, text})
+		}
+	}
+	return files, nil
+}
+
+func isFolder(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+func readRegular(path string) ([]byte, error) { return new(safefile.Reader).Read(path, maxFile) }
+
+// readAny reads a pipe as well: nobody's Orthanc waits for it here.
+func readAny(path string) (content []byte, err error) {
+	f, err := os.Open(path)
+	if err == nil {
+		defer f.Close() //nolint:errcheck // only read
+		content, err = io.ReadAll(io.LimitReader(f, maxFile+1))
+	}
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("file %q: %w", path, bare(err))
+	case len(content) > maxFile:
+		return nil, fmt.Errorf("file %q is larger than %d KiB", path, maxFile>>10)
+	}
+	return content, nil
+}
+
+// bare strips the operation and path that os puts before an error, since the
+// message names the path already.
+func bare(err error) error {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		return pathErr.Err
+	}
+	return err
+}
+
+// merge reads files, and joins several by their top-level keys as Orthanc does, each of
+// which may stand in one only. What its parser passes over in one of several is passed over.
+func merge(files []File, opts Options) (reading, error) {
+	if len(files) == 1 && files[0].Name == "" {
+		return readJSON(files[0].Text, opts)
+	}
+	whole, from := map[string]any{}, map[string]string{}
+	var newer []string
+	for _, f := range files {
+		part, err := readJSON(f.Text, opts)
+		if err != nil {
+			return reading{}, fmt.Errorf("file %q: %w", f.Name, err)
+		}
+		object, ok := part.tree.(map[string]any)
+		if !ok {
+			return reading{}, fmt.Errorf("file %q does not hold a JSON object", f.Name)
+		}
+		for _, text := range part.newer {
+			newer = append(newer, fmt.Sprintf("file %q: %s", f.Name, text))
+		}
+		for _, key := range slices.Sorted(maps.Keys(object)) {
+			if other, twice := from[key]; twice {
+				return reading{}, fmt.Errorf("key %q stands in %q and in %q; Orthanc takes it from one file only", key, other, f.Name)
+			}
+			whole[key], from[key] = object[key], f.Name
+		}
+	}
+	return reading{tree: whole, newer: newer}, nil
+}
+
+// SetsNothing reports whether a file can be read and has no key: an example that a
+// package brings, say, which is all comments.
+func SetsNothing(name string) bool {
+	text, err := readRegular(name)
+	read, errJSON := readJSON(text, Options{})
+	object, isObject := read.tree.(map[string]any)
+	return err == nil && errJSON == nil && isObject && len(object) == 0
+}
+
+// jsonFiles returns the files directly in a folder that Orthanc reads: the ending
+// may be in any case.
+func jsonFiles(dir string) (names []string, err error) {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if name := filepath.Join(dir, e.Name()); strings.EqualFold(filepath.Ext(name), ".json") && !isFolder(name) {
+			names = append(names, name)
+		}
+	}
+	return names, err
+}

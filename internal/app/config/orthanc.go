@@ -1,0 +1,189 @@
+package config
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+
+	"orthanc-oauth/internal/netx/netutil"
+)
+
+// Orthanc is what the rest of orthanc.json says that concerns this plugin.
+type Orthanc struct {
+	DicomWebEnabled     bool              // DicomWeb.Enable
+	DicomWebRoot        string            // DicomWeb.Root, with slashes at both ends
+	ServersInDatabase   bool              // DicomWeb.ServersInDatabase
+	DicomWebServers     map[string]string // DicomWeb.Servers: name to URL
+	TakenOver           map[string]string // those of them that lead to the Python plugin, which has gone: name to OAuth server
+	HTTPProxy           Secret            // HttpProxy; may hold a password
+	HTTPSVerifyPeers    bool
+	HTTPSCACertificates string // path
+	StorageDirectory    string // where images go
+	HTTPPort            string
+	Page                string   // scheme and port of its web server, as in "https:8042"; "" if it answers this machine only
+	TokenNames          []string // headers and query arguments by which its authorization plugin knows callers
+}
+
+// readOrthanc reads the keys of Orthanc and of its DICOMweb plugin that concern
+// us. What is wrong there is for them to refuse, so other types count as absent.
+func readOrthanc(c *checker, root map[string]any) Orthanc {
+	dicomWeb := objectAt(root, "DicomWeb")
+	port := valueOr(root["HttpPort"], json.Number("8042")).String()
+	return Orthanc{
+		DicomWebEnabled:     valueOr(dicomWeb["Enable"], true),
+		DicomWebRoot:        slashed(valueOr(dicomWeb["Root"], "/dicom-web/")),
+		ServersInDatabase:   valueOr(dicomWeb["ServersInDatabase"], false),
+		DicomWebServers:     dicomWebServers(objectAt(dicomWeb, "Servers")),
+		HTTPProxy:           NewSecret(valueOr(root["HttpProxy"], "")),
+		HTTPSVerifyPeers:    valueOr(root["HttpsVerifyPeers"], true),
+		HTTPSCACertificates: c.path(place{path: "HttpsCACertificates"}, valueOr(root["HttpsCACertificates"], ""), public),
+		StorageDirectory:    c.locate(place{path: "StorageDirectory"}, valueOr(root["StorageDirectory"], "")),
+		HTTPPort:            port,
+		Page:                page(root, port),
+		TokenNames:          tokenNames(objectAt(root, "Authorization")),
+	}
+}
+
+func page(root map[string]any, port string) string {
+	switch {
+	case !valueOr(root["HttpServerEnabled"], true) || !valueOr(root["RemoteAccessAllowed"], false):
+		return ""
+	case valueOr(root["SslEnabled"], false):
+		return "https:" + port
+	}
+	return "http:" + port
+}
+
+// tokenNames reads the section of Orthanc's authorization plugin, nil where there is none.
+func tokenNames(section map[string]any) []string {
+	if section == nil {
+		return nil
+	}
+	const standard = "token" // of its StandardConfigurations
+	return slices.Concat(texts(listAt(section, "TokenHttpHeaders")), texts(listAt(section, "TokenGetArguments")), []string{standard})
+}
+
+func slashed(root string) string {
+	if root = strings.Trim(root, "/"); root == "" {
+		return "/"
+	}
+	return "/" + root + "/"
+}
+
+// dicomWebServers reads both shapes that the DICOMweb plugin takes: an array
+// that begins with the URL, or an object with Url. Passwords are left out.
+func dicomWebServers(servers map[string]any) map[string]string {
+	urls := make(map[string]string, len(servers))
+	for name, server := range servers {
+		text := cmp.Or(valueOr(objectAt(server)["Url"], ""), valueOr(objectAt(server)["URL"], ""))
+		if list := listAt(servers, name); len(list) > 0 {
+			text = valueOr(list[0], "")
+		}
+		urls[name] = "" // what is no URL may hold anything
+		if u, err := url.Parse(text); err == nil {
+			u.User = nil
+			urls[name] = u.String()
+		}
+	}
+	return urls
+}
+
+// strays says where OAuth servers belong that stand among Orthanc's own, who would send to
+// them without a token. They have keys that no server of Orthanc's has.
+func strays(root map[string]any) (advice []string) {
+	ours := []string{"TokenEndpoint", "TenantId", "ClientId", "ClientSecret", "ClientSecretFile"}
+	servers := objectAt(root, "DicomWeb", "Servers")
+	for _, name := range slices.Sorted(maps.Keys(servers)) {
+		if i := slices.IndexFunc(ours, element{object: objectAt(servers, name)}.has); i >= 0 {
+			advice = append(advice, fmt.Sprintf("server %q in DicomWeb.Servers has %q, which only this plugin reads: move the server to %s.Servers", name, ours[i], insideBase))
+		}
+	}
+	return advice
+}
+
+// pythonRoute is where the Python plugin took requests for its servers, on Orthanc's own
+// port.
+const pythonRoute = "/oauth-dicom-web/servers/"
+
+// takenOver finds the DICOMweb servers whose requests this Orthanc would send to itself,
+// for an OAuth server that has another name than they have. An Orthanc that calls itself
+// runs out of threads, and the plugin can serve them directly.
+func takenOver(o Orthanc, servers []Server) map[string]string {
+	found := map[string]string{}
+	for entry, text := range o.DicomWebServers {
+		u, err := url.Parse(text)
+		if err != nil || !netutil.IsLoopback(u.Hostname()) || u.Port() != o.HTTPPort {
+			continue
+		}
+		_, rest, _ := strings.Cut(u.Path, pythonRoute)
+		if name, _, _ := strings.Cut(rest, "/"); serverNamed(servers, name) != nil && serverNamed(servers, entry) == nil {
+			found[entry] = name
+		}
+	}
+	return found
+}
+
+// warnPythonPlugin names the plugin that this one supersedes where both are loaded: each
+// would ask for tokens, and who answers the routes that they share is left to chance.
+func warnPythonPlugin(c *checker, root map[string]any) {
+	const script = "dicomweb_oauth_plugin.py"
+	for _, key := range []string{"PythonScript", "Plugins"} {
+		if slices.ContainsFunc(texts(root[key]), func(file string) bool { return path.Base(file) == script }) {
+			c.warn(place{path: key}, "loads %s, the Python plugin that this one supersedes; take it out, and orthanc-python if nothing else needs it", script)
+		}
+	}
+}
+
+// warnOrthanc tells what in the rest of orthanc.json will surprise.
+func warnOrthanc(c *checker, cfg *Config, root map[string]any) {
+	o, at := cfg.Orthanc, place{path: "DicomWeb"}
+	if !o.DicomWebEnabled {
+		c.warn(at.at("Enable"), "is false: the plugin registers its servers with Orthanc's DICOMweb plugin, which is off")
+	}
+	if o.ServersInDatabase {
+		c.warnUnsafe(at.at("ServersInDatabase"), "is true: Orthanc keeps the plugin's loopback address and password in its database until a regular stop")
+	}
+	if cfg.Resend && root["JobsHistorySize"] == json.Number("0") {
+		c.warn(place{path: "JobsHistorySize"}, "is 0: Resend misses jobs that fail at once; set it to 10 or more")
+	}
+	for _, server := range cfg.Servers {
+		if _, both := o.DicomWebServers[server.Name]; both {
+			c.warn(at.at("Servers"), "%q is an OAuth server as well, whose registration replaces this entry; remove it here", server.Name)
+		}
+	}
+	for _, entry := range slices.Sorted(maps.Keys(o.TakenOver)) {
+		c.warn(at.at("Servers"), "%q leads to the Python plugin; the OAuth server %q is registered in its place", entry, o.TakenOver[entry])
+	}
+	if proxy := o.HTTPProxy.Reveal(); proxy != "" {
+		if _, err := netutil.ParseProxy(proxy); err != nil {
+			c.warn(place{path: "HttpProxy"}, "cannot be read, so no server can be reached; allowed: host:port or http://user:password@host:port")
+		}
+	}
+	if o.HTTPSCACertificates != "" {
+		warnCA(c, o.HTTPSCACertificates, cfg.Servers)
+	}
+	warnPythonPlugin(c, root)
+	for _, advice := range strays(root) {
+		c.warn(place{}, "%s", advice)
+	}
+}
+
+// warnCA tells which servers Orthanc's CA file will keep from being used: Orthanc
+// starts with it, and so does the plugin.
+func warnCA(c *checker, file string, servers []Server) {
+	var need []string
+	for _, s := range servers {
+		if s.VerifySSL == (VerifySSL{}) {
+			need = append(need, s.Name)
+		}
+	}
+	at := place{path: "HttpsCACertificates"}
+	if err := c.readCA(at, file); err != nil && len(need) > 0 {
+		c.warn(at, "%v; until it is there these servers cannot be used: %s", err, strings.Join(need, ", "))
+	}
+}

@@ -1,0 +1,153 @@
+package config
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"orthanc-oauth/internal/util/safefile"
+)
+
+// client is a server whose client has no secret.
+func client(keys string) string {
+	return `{"DicomWeb": {"OAuth": {"CacheBackend": "memory", "Servers": [{"Name": "pacs", "Url": "https://dicom.example.com/v2/",
+		"TokenEndpoint": "https://idp.example.com/token", "ClientId": "orthanc"` + keys + `}]}}}`
+}
+
+// account is a server whose tokens are granted to no client.
+func account(keys string) string {
+	return `{"DicomWeb": {"OAuth": {"CacheBackend": "memory", "Servers": [{"Name": "pacs", "Url": "https://dicom.example.com/v2/"` + keys + `}]}}}`
+}
+
+func keyFile(t *testing.T) string {
+	t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "key.pem")
+	if err := os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+func TestServers_ClientWithoutASecret(t *testing.T) {
+	key := keyFile(t)
+	jwt := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(jwt, []byte("a.b.c\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for keys, style := range map[string]string{
+		`, "PrivateKeyFile": "` + key + `"`:                                                     styleKey,
+		`, "PrivateKeyFile": "` + key + `", "Algorithm": "ES256"`:                               styleKey,
+		`, "AssertionFile": "` + jwt + `"`:                                                      styleFile,
+		`, "AuthStyle": "client_secret_jwt", "ClientSecret": "` + strings.Repeat("s", 40) + `"`: styleSecret,
+	} {
+		cfg := parse(t, client(keys), Options{})
+		s := cfg.Servers[0]
+		by, err := s.Asserter(NewSecret(strings.Repeat("s", 40)), new(safefile.Reader).Read)
+		if s.AuthStyle != style || err != nil || by == nil {
+			t.Errorf("%s: style %s, %v, %v", keys, s.AuthStyle, by, err)
+		}
+	}
+}
+
+func TestServers_ClientWithoutASecretIsChecked(t *testing.T) {
+	key := keyFile(t)
+	for keys, why := range map[string]string{
+		`, "AuthStyle": "private_key_jwt"`:                                 "PrivateKeyFile: is missing",
+		`, "AuthStyle": "assertion_file"`:                                  "AssertionFile: is missing",
+		`, "AuthStyle": "tls_client_auth"`:                                 "CertificateFile: is empty",
+		`, "PrivateKeyFile": "/none"`:                                      "no such file",
+		`, "PrivateKeyFile": "` + key + `", "AssertionAudience": "issuer"`: "AssertionAudience: found \"issuer\"; allowed: the issuer's URL, or",
+		`, "AssertionFile": "/none"`:                                       "no such file",
+		`, "PrivateKeyFile": "` + key + `", "Algorithm": "RS256"`:          "RS256",
+		`, "ServiceAccount": "a@b"`:                                        "of no use with ProviderType",
+
+		`, "AuthStyle": "post", "PrivateKeyFile": "` + key + `", "ClientSecret": "12345678901234567890"`: "of no use with AuthStyle",
+	} {
+		if _, err := Parse([]byte(client(keys)), Options{}); err == nil || strings.Count(err.Error(), why) != 1 {
+			t.Errorf("%s: got %v, want %s, once", keys, err, why)
+		}
+	}
+}
+
+func TestServers_Accounts(t *testing.T) {
+	cfg := parse(t, account(`, "ProviderType": "azuremanagedidentity", "ManagedIdentity": {"ClientId": "11-22"}`), Options{})
+	if s := cfg.Servers[0]; !s.IsAccount() || s.Account.ManagedIdentity.ClientID != "11-22" || !strings.HasSuffix(s.Scope, "/.default") {
+		t.Errorf("%+v", s)
+	}
+	// As the Python plugin's chart has it.
+	cfg = parse(t, account(`, "UseManagedIdentity": true, "TokenEndpoint": "https://login.microsoftonline.com/t/oauth2/v2.0/token"`), Options{})
+	if s := cfg.Servers[0]; s.Provider != ManagedIdentities || !strings.Contains(warningsOf(cfg), "TokenEndpoint: has no effect") {
+		t.Errorf("%+v; warnings %q", s, warningsOf(cfg))
+	}
+	cfg = parse(t, account(`, "ProviderType": "google", "ServiceAccount": "a@b"`), Options{})
+	if s := cfg.Servers[0]; s.Account.Email != "a@b" {
+		t.Errorf("%+v", s)
+	}
+	for keys, why := range map[string]string{
+		`, "ProviderType": "google", "ServiceAccountFile": "/none"`:                                       "no such file",
+		`, "ProviderType": "google", "ClientId": "a"`:                                                     "Google gives no token for a client id",
+		`, "ProviderType": "azuremanagedidentity", "ManagedIdentity": {"ClientId": "a", "ObjectId": "b"}`: "more than one",
+	} {
+		if _, err := Parse([]byte(account(keys)), Options{}); err == nil || !strings.Contains(err.Error(), why) {
+			t.Errorf("%s: got %v, want %s", keys, err, why)
+		}
+	}
+}
+
+// Somebody who moves from a secret to a key, or to another provider, leaves keys behind.
+func TestServers_WhatIsLeftOverIsNamed(t *testing.T) {
+	const pacs, remove = `DicomWeb.OAuth.Servers[0] "pacs": `, `; remove one of the two`
+	for text, want := range map[string]string{
+		withServer(`"PrivateKeyFile": "`+keyFile(t)+`", `, ``):                       `ClientSecret: is of no use with AuthStyle "private_key_jwt"`,
+		withServer(`"ProviderType": "keycloak", "UseWorkloadIdentity": false, `, ``): `UseWorkloadIdentity: is of no use with ProviderType "keycloak"`,
+		withServer(`"ManagedIdentity": {}, `, ``):                                    `ManagedIdentity: is of no use with ProviderType "auto"`,
+		account(`, "ProviderType": "google", "Region": "eu-west-1"`):                 `Region: is of no use with ProviderType "google"`,
+		account(`, "ProviderType": "aws", "ServiceAccount": "a@b"`):                  `ServiceAccount: is of no use with ProviderType "aws"`,
+		account(`, "ProviderType": "azuremanagedidentity", "ClientId": "c"`):         `ClientId: is of no use with ProviderType "azuremanagedidentity"`,
+	} {
+		if _, err := Parse([]byte(text), Options{}); err == nil || err.Error() != pacs+want+remove {
+			t.Errorf("got  %v\nwant %s", err, want)
+		}
+	}
+}
+
+// Version 1.0.0 named a certificate by SHA-256 and signed with PS256 at AD FS, too.
+func TestAsserters_FallBackOnlyIfTheFormHasChanged(t *testing.T) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	certificate, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	plain := string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}))
+	certified := plain + string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}))
+	for _, c := range []struct {
+		path, key string
+		fallsBack bool
+	}{{"/adfs/oauth2/token", certified, true}, {"/adfs/oauth2/token", plain, false}, {"/token", certified, false}} {
+		s := Server{ClientID: "orthanc", TokenEndpoint: "https://idp.example.com" + c.path, AuthStyle: styleKey, Proof: Proof{KeyFile: writeFile(t, "key.pem", c.key)}}
+		if _, fallback, err := s.Asserters(Secret{}, new(safefile.Reader).Read); err != nil || (fallback != nil) != c.fallsBack {
+			t.Errorf("%s, with certificate %v: fallback %v, %v", c.path, c.key == certified, fallback, err)
+		}
+	}
+}

@@ -1,0 +1,30 @@
+package config
+
+import (
+	"net/url"
+
+	"orthanc-oauth/internal/netx/netutil"
+)
+
+// warnProxyVariables warns once for each host to which the proxy variables select another
+// route than they did in version 1.0.0.
+func warnProxyVariables(c *checker, cfg *Config) {
+	getenv := func(name string) string {
+		value, _ := c.opts.Getenv(name)
+		return value
+	}
+	warned := map[string]bool{}
+	for _, server := range cfg.Servers {
+		for _, address := range []string{server.URL, server.TokenEndpoint} {
+			target, err := url.Parse(address)
+			if err != nil || target.Host == "" {
+				continue
+			}
+			ambiguity := netutil.FindProxyAmbiguity(target, cfg.Orthanc.HTTPProxy.Reveal(), getenv)
+			if ambiguity != nil && !warned[ambiguity.String()] {
+				warned[ambiguity.String()] = true
+				c.warn(place{}, "%s", ambiguity)
+			}
+		}
+	}
+}

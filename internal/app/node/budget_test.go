@@ -1,0 +1,49 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"orthanc-oauth/internal/testkit/redistest"
+)
+
+// Two nodes that share a Redis count together, one that is started later goes on with
+// what they counted, and all say when the budget is nearly used up.
+func TestBudget_IsTheFleetsAndSaidInStatus(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	w := newWorld(t)
+	with := redisAt(s, nil)
+	with["TokenBudget"] = map[string]any{"PerMonth": 2}
+	section := w.section(secretFile(t, oldSecret), with)
+	a, _ := started(t, section)
+	b, _ := started(t, section)
+	serve(t, a)
+	serve(t, b)
+	w.wantRequests(t, 1)
+	for name, n := range map[string]*Node{"a": a, "b": b} {
+		if got := n.serverStatus(t.Context())[0].TokensAsked; got.Month != 1 || got.PerMonth != 2 {
+			t.Errorf("%s: %+v", name, got)
+		}
+		if st := n.status(t.Context()); st.Status != "healthy" {
+			t.Errorf("%s: %+v", name, st)
+		}
+	}
+	if _, err := b.invalidate(t.Context(), b.now().servers[0].conf.Name); err != nil {
+		t.Fatal(err)
+	}
+	later, _ := started(t, section)
+	serve(t, later)
+	w.wantRequests(t, 2)
+	for name, n := range map[string]*Node{"a": a, "b": b, "later": later} {
+		eventually(t, func() error {
+			st := n.status(t.Context())
+			if st.Status != "degraded" || !strings.Contains(fmt.Sprint(st.Reasons), "2 of 2 tokens asked for this month") {
+				return errors.New(name + ": " + fmt.Sprint(st.Status, st.Reasons))
+			}
+			return nil
+		})
+	}
+}

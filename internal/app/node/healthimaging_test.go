@@ -1,0 +1,181 @@
+package node
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/testkit/awstest"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+const (
+	healthImaging = "dicom-medical-imaging.eu-west-1.amazonaws.com"
+	hospital      = "https://login.hospital.example"
+)
+
+// tunnel is an HTTP proxy that leads to one server, whatever it is asked for.
+func tunnel(t *testing.T, to string) string {
+	return listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		near, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer near.Close()
+		far, err := new(net.Dialer).DialContext(t.Context(), "tcp", to)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer far.Close()
+		fmt.Fprint(near, "HTTP/1.1 200 OK\r\n\r\n")
+		go func() {
+			defer near.Close()
+			_, _ = io.Copy(near, far) // either may end first
+		}()
+		_, _ = io.Copy(far, near)
+	}))
+}
+
+// bearer is a token as HealthImaging wants it: a JWT with exp and iat.
+func bearer(issuer string, issued time.Time) string {
+	claims := fmt.Sprintf(`{"iss": %q, "iat": %d, "exp": %d}`, issuer, issued.Unix(), issued.Add(24*time.Hour).Unix())
+	part := base64.RawURLEncoding.EncodeToString
+	return part([]byte(`{"alg":"RS256"}`)) + "." + part([]byte(claims)) + ".c2lnbmF0dXJl"
+}
+
+// study is a STOW of size bytes: as many instances of half a megabyte as fit, and one that
+// takes the rest.
+func study(size int64) io.Reader {
+	const head, end = "--study\r\nContent-Type: application/dicom\r\n\r\n", "\r\n"
+	const closing = "--study--"
+	var parts []io.Reader
+	for left := size - int64(len(closing)); left > 0; {
+		part := min(left, 1<<19)
+		if left-part < 1<<10 {
+			part = left
+		}
+		content := append(make([]byte, 128), "DICM"...)
+		rest := part - int64(len(head)+len(end)+len(content))
+		parts = append(parts, strings.NewReader(head), bytes.NewReader(content), io.LimitReader(zeros{}, rest), strings.NewReader(end))
+		left -= part
+	}
+	return io.MultiReader(append(parts, strings.NewReader(closing))...)
+}
+
+type zeros struct{}
+
+func (zeros) Read(p []byte) (int, error) {
+	clear(p)
+	return len(p), nil
+}
+
+// dataStore is HealthImaging with an authorizer, and a node that sends there with the tokens of
+// a hospital's own provider.
+type dataStore struct {
+	*awstest.Archive
+	node  *Node
+	logs  *logs
+	front string
+}
+
+// newDataStore runs all by the names that the services have, so it needs a network where
+// nothing else is.
+func newDataStore(t *testing.T) *dataStore {
+	ca, err := idptest.NewCA()
+	if err != nil {
+		t.Fatal(err)
+	}
+	secure, err := ca.Server(healthImaging)
+	if err != nil {
+		t.Fatal(err)
+	}
+	archive := &awstest.Archive{Cloud: new(awstest.Cloud), Issuer: hospital}
+	server, err := idptest.Listen(archive, idptest.ServerOptions{TLS: secure})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(server.Close)
+	issuer, age := hospital, 13*time.Hour // the first token is too old
+	provider := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.PostFormValue("grant_type") != "client_credentials" {
+			http.Error(w, `{"error": "unsupported_grant_type"}`, http.StatusBadRequest)
+			return
+		}
+		fmt.Fprintf(w, `{"access_token": %q, "token_type": "Bearer", "expires_in": 86400}`, bearer(issuer, time.Now().Add(-age)))
+		age = 0
+	}))
+	raw, err := json.Marshal(map[string]any{
+		"HttpProxy": tunnel(t, strings.TrimPrefix(server.URL, "https://")),
+		"DicomWeb": map[string]any{"OAuth": map[string]any{"Servers": map[string]any{"aws": map[string]any{
+			"Url":           "https://" + healthImaging + "/datastore/0123456789abcdef0123456789abcdef/",
+			"TokenEndpoint": provider, "ClientId": clientID, "ClientSecret": oldSecret, "VerifySSL": secretFile(t, string(ca.PEM())),
+		}}}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	conf, err := config.Parse(raw, config.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	logs := new(logs)
+	n, err := newNode(t, conf, slog.New(slog.NewTextHandler(logs, nil)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Start(); err != nil {
+		t.Fatal(err)
+	}
+	return &dataStore{archive, n, logs, listen(t, n.Data())}
+}
+
+// send sends a study of size bytes and returns the status of the answer.
+func (d *dataStore) send(t *testing.T, size int64) int {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, d.front+"/aws/studies", study(size))
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.ContentLength = size
+	req.Header.Set("Content-Type", `multipart/related; type="application/dicom"; boundary=study`)
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
+	return resp.StatusCode
+}
+
+// A data store with an authorizer takes the tokens of any provider, and no keys of AWS's are
+// needed.
+func TestNode_HealthImagingTakesABearerToken(t *testing.T) {
+	t.Parallel()
+	if !testenv.OwnNetwork(t) {
+		return
+	}
+	d := newDataStore(t)
+	if res := get(d.node, "/aws/studies"); res.Code != http.StatusOK {
+		t.Errorf("%d: %s\n%s", res.Code, res.Body, d.logs)
+	}
+	if !strings.Contains(d.logs.String(), "expires_in=11h59m") {
+		t.Errorf("a token of a day is not renewed after half of it:\n%s", d.logs)
+	}
+	if got := d.send(t, 4_000_000); got != http.StatusOK {
+		t.Errorf("upload: %d\n%s", got, d.logs)
+	}
+	if res := get(d.node, "/aws/studies/1.2.3"); res.Code != http.StatusNotFound || !strings.Contains(d.logs.String(), "gives out no whole study") {
+		t.Errorf("retrieval of a study: %d\n%s", res.Code, d.logs)
+	}
+}

@@ -1,0 +1,89 @@
+package node
+
+import (
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/testkit/doctest"
+)
+
+// TestMetrics_TheDocumentNamesThemAll holds the table of the document equal to
+// what nodes of the three backends register.
+func TestMetrics_TheDocumentNamesThemAll(t *testing.T) {
+	t.Parallel()
+	all := make(map[string]metric)
+	of := make(map[string][]string) // the backends that register it
+	for _, backend := range []string{config.BackendMemory, config.BackendRedis, config.BackendGossip} {
+		for _, m := range registered(t, backend) {
+			all[m.name], of[m.name] = m, append(of[m.name], backend)
+		}
+	}
+	var table strings.Builder
+	table.WriteString("| metric | labels | what it counts |\n|---|---|---|\n")
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		fmt.Fprintf(&table, "| `%s` | %s | %s |\n", name, all[name].labels, strings.TrimSuffix(all[name].help, "."))
+		ofGossip := strings.HasPrefix(name, "orthanc_oauth_cluster_") || strings.HasPrefix(name, "orthanc_oauth_gossip_")
+		if ofGossip != (len(of[name]) == 1) {
+			t.Errorf("%s is registered by %v; the document tells those of gossip by their names", name, of[name])
+		}
+	}
+	doctest.Hold(t, "../../../docs/operations/metrics.md", "metrics", table.String())
+}
+
+// metric is a row of the table.
+type metric struct{ name, labels, help string }
+
+// description is how a Desc prints; it has no other way to tell its parts.
+var description = regexp.MustCompile(`^Desc\{fqName: "(.*)", help: "(.*?)",(?: unit: "",)? constLabels: \{.*\}, variableLabels: \{(.*)\}\}$`)
+
+// registered returns our metrics of a node with one backend, those included that
+// have no sample yet. Those of Go's runtime and of the process are left out.
+func registered(t *testing.T, backend string) (out []metric) {
+	t.Helper()
+	raw := fmt.Sprintf(`{"DicomWeb": {"OAuth": {"CacheBackend": %q,
+		"Gossip": {"BindAddr": "127.0.0.1", "BindPort": 0},
+		"Servers": {"pacs": {"Url": "https://dicom.example.com/", "TokenEndpoint": "https://idp.example.com/token",
+			"ClientId": "orthanc", "ClientSecret": "0123456789-0123456789"}}}}}`, backend)
+	conf, err := config.Parse([]byte(raw), config.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, err := New(Config{
+		Config: conf, Log: slog.New(slog.DiscardHandler),
+		Authorize: func(*http.Request) error { return nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.abandon()
+	ch := make(chan *prometheus.Desc)
+	go func() { defer close(ch); n.registry.Describe(ch) }()
+	for d := range ch {
+		parts := description.FindStringSubmatch(d.String())
+		if parts == nil {
+			t.Errorf("cannot read %s", d)
+			continue
+		}
+		if !strings.HasPrefix(parts[1], "go_") && !strings.HasPrefix(parts[1], "process_") {
+			out = append(out, metric{name: parts[1], help: parts[2], labels: code(parts[3])})
+		}
+	}
+	return out
+}
+
+// code sets a list of labels as code.
+func code(labels string) string {
+	if labels == "" {
+		return ""
+	}
+	return "`" + strings.ReplaceAll(labels, ",", "` `") + "`"
+}

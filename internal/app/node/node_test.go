@@ -1,0 +1,595 @@
+package node
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/testkit/idptest"
+)
+
+func TestMain(m *testing.M) {
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).triggerFunc"))
+}
+
+const (
+	clientID  = "radiology"
+	oldSecret = "canary-old-secret-0123456789"
+	newSecret = "canary-new-secret-0123456789"
+)
+
+// world is the outside: a provider and a remote behind a bearer gate.
+type world struct {
+	idp        *idptest.IdP
+	token, pac string // URLs
+}
+
+func newWorld(t *testing.T) *world {
+	t.Helper()
+	idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: clientID, Secrets: []string{oldSecret}}}})
+	gate := idptest.NewGate(idptest.GateConfig{State: idp.State, Handler: idptest.NewTarget(idptest.TargetConfig{})})
+	return &world{idp: idp, token: listen(t, idp) + "/token", pac: listen(t, gate)}
+}
+
+func listen(t *testing.T, h http.Handler) string {
+	t.Helper()
+	s, err := idptest.Listen(h, idptest.ServerOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.Close)
+	return s.URL
+}
+
+// section returns a configuration with one server whose secret stands in file.
+func (w *world) section(file string, more map[string]any) map[string]any {
+	s := map[string]any{"Servers": map[string]any{"pacs": map[string]any{
+		"Url": w.pac, "TokenEndpoint": w.token, "ClientId": clientID, "ClientSecretFile": file,
+	}}}
+	maps.Copy(s, more)
+	return s
+}
+
+func parse(t *testing.T, section map[string]any) *config.Config {
+	t.Helper()
+	raw, err := json.Marshal(map[string]any{"DicomWeb": map[string]any{"OAuth": section}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	conf, err := config.Parse(raw, config.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return conf
+}
+
+// endTime is what a node may take to close: it waits for a key that is being derived, which
+// with the race detector takes seconds.
+const endTime = time.Minute
+
+func newNode(t *testing.T, conf *config.Config, log *slog.Logger) (*Node, error) {
+	t.Helper()
+	n, err := New(Config{Config: conf, Log: log, Authorize: func(*http.Request) error { return nil }})
+	if err == nil {
+		t.Cleanup(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), endTime)
+			defer cancel()
+			if err := n.Close(ctx); err != nil {
+				t.Errorf("close: %v", err)
+			}
+		})
+	}
+	return n, err
+}
+
+// started returns a running node of section, and what it logs.
+func started(t *testing.T, section map[string]any) (*Node, *logs) {
+	t.Helper()
+	logs := new(logs)
+	n, err := newNode(t, parse(t, section), slog.New(slog.NewTextHandler(logs, nil)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.clients.derive = deriveQuickly
+	if err := n.Start(); err != nil {
+		t.Fatal(err)
+	}
+	return n, logs
+}
+
+// deriveQuickly stands in for tokens.Root, which is slow by design and has tests of its own.
+func deriveQuickly(secret []byte, tokenEndpoint, clientID string) []byte {
+	root := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", secret, tokenEndpoint, clientID))
+	return root[:]
+}
+
+func secretFile(t *testing.T, secret string) string {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "secret")
+	write(t, name, secret)
+	return name
+}
+
+func write(t *testing.T, name, content string) {
+	t.Helper()
+	if err := os.WriteFile(name, []byte(content+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func query(n *Node) *httptest.ResponseRecorder { return get(n, "/pacs/studies") }
+
+func get(n *Node, path string) *httptest.ResponseRecorder {
+	rec := httptest.NewRecorder()
+	n.Data().ServeHTTP(rec, httptest.NewRequestWithContext(context.Background(), http.MethodGet, path, nil))
+	return rec
+}
+
+func (w *world) wantRequests(t *testing.T, want int) {
+	t.Helper()
+	if got := len(w.idp.Requests()); got != want {
+		t.Errorf("the provider was asked %d times, want %d", got, want)
+	}
+}
+
+func TestNode_LendsOneTokenToManyRequests(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	n, logs := started(t, w.section(secretFile(t, oldSecret), nil))
+	for range 20 {
+		if rec := query(n); rec.Code != http.StatusOK {
+			t.Fatalf("status %d: %s", rec.Code, rec.Body)
+		}
+	}
+	w.wantRequests(t, 1)
+	rec := httptest.NewRecorder()
+	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/dicomweb-oauth/metrics", nil))
+	for _, want := range []string{
+		`orthanc_oauth_cache_hits_total{backend="memory",server="pacs",source="local"} 19`,
+		`orthanc_oauth_token_acquisitions_total{backend="memory",result="success",server="pacs"} 1`,
+	} {
+		if !strings.Contains(rec.Body.String(), want) {
+			t.Errorf("metrics lack %s", want)
+		}
+	}
+	for sink, text := range map[string]string{"log": logs.String(), "metrics": rec.Body.String()} {
+		for _, secret := range append(w.idp.Tokens(), oldSecret) {
+			if strings.Contains(text, secret) {
+				t.Errorf("%s holds a secret", sink)
+			}
+		}
+	}
+}
+
+func TestNode_RotatedSecretIsTakenIntoUse(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	file := secretFile(t, oldSecret)
+	n, logs := started(t, w.section(file, nil))
+	query(n)
+	w.idp.SetSecrets(clientID, newSecret)
+	write(t, file, newSecret)
+	lookNow(t, n)
+	if rec := query(n); rec.Code != http.StatusOK {
+		t.Fatalf("status %d: %s", rec.Code, rec.Body)
+	}
+	if !strings.Contains(logs.String(), "secret file changed and is in use") {
+		t.Errorf("the rotation is not logged:\n%s", logs)
+	}
+	// The old token serves until the new secret has brought one.
+	eventually(t, func() error {
+		if got := n.now().servers[0].source.Status().Renewed; got != 2 {
+			return fmt.Errorf("%d tokens so far, none with the new secret", got)
+		}
+		return nil
+	})
+	w.wantRequests(t, 2)
+}
+
+func TestNode_UnusableSecretFileKeepsTheOldSecretAndSaysSoOnce(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	file := secretFile(t, oldSecret)
+	n, logs := started(t, w.section(file, nil))
+	write(t, file, "")
+	for range 3 {
+		lookNow(t, n)
+	}
+	if got := strings.Count(logs.String(), "cannot be used"); got != 1 {
+		t.Errorf("said %d times, want once:\n%s", got, logs)
+	}
+	if rec := query(n); rec.Code != http.StatusOK {
+		t.Errorf("status %d with the old secret", rec.Code)
+	}
+	if s := n.status(t.Context()); s.Status != admin.Degraded || len(s.Reasons) != 1 || !strings.Contains(s.Reasons[0], "the old one stays in use") {
+		t.Errorf("a restart would fail, and the status is %+v", s)
+	}
+	shows(t, n, "orthanc_oauth_healthy", 0, 0)
+	write(t, file, oldSecret)
+	lookNow(t, n)
+	if s := n.status(t.Context()); s.Status != admin.Healthy {
+		t.Errorf("mended, and the status is %+v", s)
+	}
+	shows(t, n, "orthanc_oauth_healthy", 1, 1)
+	if !strings.Contains(logs.String(), "secret file changed and is in use") {
+		t.Errorf("the mended file is not taken into use:\n%s", logs)
+	}
+}
+
+// Orthanc must start, whoever else has the port.
+func TestNode_PortInUseIsDegradedAndServes(t *testing.T) {
+	t.Parallel()
+	taken, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	port := taken.Addr().(*net.TCPAddr).Port
+	w := newWorld(t)
+	section := gossipOn("a", "127.0.0.1:1")
+	section["Gossip"].(map[string]any)["BindPort"] = port
+	n, logs := started(t, w.section(secretFile(t, oldSecret), section))
+	if rec := query(n); rec.Code != http.StatusOK {
+		t.Errorf("status %d: %s", rec.Code, rec.Body)
+	}
+	st := n.status(t.Context())
+	if reasons := strings.Join(st.Reasons, ", "); st.Status != "degraded" || !strings.Contains(reasons, fmt.Sprint(port)) || !strings.Contains(reasons, "in use") {
+		t.Errorf("status %+v", st)
+	}
+	_ = taken.Close()
+	eventually(t, func() error {
+		if st := n.status(t.Context()); st.Backend.State != "alone" {
+			return fmt.Errorf("backend %+v", st.Backend)
+		}
+		return nil
+	})
+	if got := strings.Count(logs.String(), "still trying"); got != 1 {
+		t.Errorf("said %d times:\n%s", got, logs)
+	}
+}
+
+// Orthanc starts without the file that HttpsCACertificates names.
+func TestNode_MissingCAFileOfOrthancIsHealedWhenItComes(t *testing.T) {
+	t.Parallel()
+	ca, err := idptest.NewCA()
+	if err != nil {
+		t.Fatal(err)
+	}
+	tls, err := ca.Server("127.0.0.1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	own := filepath.Join(t.TempDir(), "own.pem")
+	write(t, own, string(ca.PEM()))
+	for name, broken := range map[string]func(file string) error{
+		"missing":        func(string) error { return nil },
+		"folder":         func(file string) error { return os.Mkdir(file, 0o700) },
+		"no certificate": func(file string) error { return os.WriteFile(file, []byte("none"), 0o600) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			gate := idptest.NewGate(idptest.GateConfig{State: w.idp.State, Handler: idptest.NewTarget(idptest.TargetConfig{})})
+			front, err := idptest.Listen(gate, idptest.ServerOptions{TLS: tls})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(front.Close)
+			w.pac = front.URL
+			file := filepath.Join(t.TempDir(), "ca.pem")
+			if err := broken(file); err != nil {
+				t.Fatal(err)
+			}
+			section := w.section(secretFile(t, oldSecret), nil)
+			other := maps.Clone(section["Servers"].(map[string]any)["pacs"].(map[string]any))
+			other["VerifySSL"] = own
+			section["Servers"].(map[string]any)["other"] = other
+			raw, err := json.Marshal(map[string]any{"HttpsCACertificates": file, "DicomWebOAuth": section})
+			if err != nil {
+				t.Fatal(err)
+			}
+			conf, err := config.Parse(raw, config.Options{})
+			if err != nil || len(conf.Warnings) == 0 || !strings.Contains(fmt.Sprint(conf.Warnings), "HttpsCACertificates") {
+				t.Fatalf("%v, warnings %v", err, conf.Warnings)
+			}
+			logs := new(logs)
+			n, err := newNode(t, conf, slog.New(slog.NewTextHandler(logs, nil)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := n.Start(); err != nil {
+				t.Fatal(err)
+			}
+			if rec := get(n, "/pacs/studies"); rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "NET-003") || !strings.Contains(rec.Body.String(), "HttpsCACertificates") {
+				t.Errorf("status %d: %s", rec.Code, rec.Body)
+			}
+			if rec := get(n, "/other/studies"); rec.Code != http.StatusOK {
+				t.Errorf("the server with a file of its own: status %d: %s", rec.Code, rec.Body)
+			}
+			if st := n.status(t.Context()); st.Status != "unhealthy" || !strings.Contains(fmt.Sprint(st.Reasons), "server pacs: HttpsCACertificates") || strings.Contains(fmt.Sprint(st.Reasons), "other") {
+				t.Errorf("status %+v", st)
+			}
+			_ = os.RemoveAll(file)
+			write(t, file, string(ca.PEM()))
+			lookNow(t, n)
+			if rec := get(n, "/pacs/studies"); rec.Code != http.StatusOK {
+				t.Errorf("with the file there: status %d: %s", rec.Code, rec.Body)
+			}
+			if st := n.status(t.Context()); st.Status != "healthy" {
+				t.Errorf("status %+v", st)
+			}
+			_ = os.Remove(file) // what was read of it stays in use
+			lookNow(t, n)
+			if rec := get(n, "/pacs/studies"); rec.Code != http.StatusOK {
+				t.Errorf("with the file gone again: status %d: %s", rec.Code, rec.Body)
+			}
+		})
+	}
+}
+
+// Without its CA a node has no way to the provider. The renewed file is a way, also
+// for a backend that looks for a lost one before it tries it.
+func TestNode_RenewedCAOfTheTokenEndpointEndsALostWay(t *testing.T) {
+	t.Parallel()
+	ca, err := idptest.NewCA()
+	if err != nil {
+		t.Fatal(err)
+	}
+	tls, err := ca.Server("127.0.0.1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	another, err := idptest.NewCA()
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := newWorld(t)
+	secure, err := idptest.Listen(w.idp, idptest.ServerOptions{TLS: tls})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(secure.Close)
+	w.token = secure.URL + "/token"
+	file := filepath.Join(t.TempDir(), "ca.pem")
+	write(t, file, string(another.PEM()))
+	section := w.section(secretFile(t, oldSecret), gossipOn("a"))
+	section["Servers"].(map[string]any)["pacs"].(map[string]any)["TokenVerifySSL"] = file
+	n, _ := started(t, section)
+	if rec := query(n); rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "NET-003") {
+		t.Fatalf("status %d: %s", rec.Code, rec.Body)
+	}
+	write(t, file, string(ca.PEM()))
+	lookNow(t, n)
+	eventually(t, func() error {
+		if rec := query(n); rec.Code != http.StatusOK {
+			return fmt.Errorf("status %d: %s", rec.Code, rec.Body)
+		}
+		return nil
+	})
+}
+
+func TestNode_TwoGossipNodesShareOneToken(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	file := secretFile(t, oldSecret)
+	a, _ := started(t, w.section(file, gossipOn("a")))
+	port := a.store.(*gossipStorage).Cluster.Addr().Port()
+	b, _ := started(t, w.section(file, gossipOn("b", fmt.Sprintf("127.0.0.1:%d", port))))
+	eventually(t, func() error {
+		if got := len(b.store.members()); got != 2 {
+			return fmt.Errorf("%d members", got)
+		}
+		return nil
+	})
+	for _, n := range []*Node{b, a, b} {
+		if rec := query(n); rec.Code != http.StatusOK {
+			t.Fatalf("status %d: %s", rec.Code, rec.Body)
+		}
+	}
+	w.wantRequests(t, 1)
+	if st := b.status(t.Context()); st.Status != "healthy" || st.Members != 2 {
+		t.Errorf("status %+v", st)
+	}
+	eventually(t, func() error { // gossip tells who has a key
+		cl := b.store.clusterStatus(b.tokens.Sources())
+		if len(cl.Leaders) != 1 || cl.Leaders[0].Leader == "" || len(cl.Leaders[0].Order) != 2 {
+			return fmt.Errorf("cluster %+v", cl)
+		}
+		if silent := func(m admin.MemberStatus) bool { return m.Sending != admin.SendsUnknown }; slices.ContainsFunc(cl.Members, silent) {
+			return fmt.Errorf("somebody does not say that nothing has been sent: %+v", cl.Members)
+		}
+		return nil
+	})
+}
+
+// lookNow applies what has changed in secret files, when a look under way has ended.
+func lookNow(t *testing.T, n *Node) {
+	t.Helper()
+	n.secrets.turn <- struct{}{}
+	defer func() { <-n.secrets.turn }()
+	n.secrets.reloadChanged(t.Context())
+}
+
+func gossipOn(name string, peers ...string) map[string]any {
+	if peers == nil {
+		peers = []string{}
+	}
+	return map[string]any{"CacheBackend": "gossip", "Gossip": map[string]any{
+		"Name": name, "BindAddr": "127.0.0.1", "BindPort": 0, "Peers": peers,
+		"SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=",
+	}}
+}
+
+func TestStatus_FollowsTheProvidersHealth(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	n, _ := started(t, w.section(secretFile(t, oldSecret), nil))
+	w.idp.Always(idptest.Answer{Kind: idptest.Refuse, Status: http.StatusUnauthorized})
+	if rec := query(n); rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "AUTH-001") {
+		t.Errorf("status %d: %s; want 502 with AUTH-001", rec.Code, rec.Body)
+	}
+	if st := n.status(t.Context()); st.Status != "unhealthy" || len(st.Reasons) != 1 {
+		t.Errorf("status %+v, want unhealthy with one reason", st)
+	}
+	rec := httptest.NewRecorder()
+	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/dicomweb-oauth/live", nil))
+	if rec.Code != http.StatusOK {
+		t.Errorf("live: %d", rec.Code)
+	}
+}
+
+// The provider is well, one of two archives refuses: status says which, and why.
+func TestStatus_NamesTheArchiveThatRefuses(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	refuses := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("WWW-Authenticate", `Bearer error="insufficient_scope", error_description="insufficient_scope"`)
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	t.Cleanup(refuses.Close)
+	section := w.section(secretFile(t, oldSecret), nil)
+	servers := section["Servers"].(map[string]any)
+	other := maps.Clone(servers["pacs"].(map[string]any))
+	other["Url"] = refuses.URL
+	servers["archive"] = other
+	n, _ := started(t, section)
+	get := func(path string) string {
+		rec := httptest.NewRecorder()
+		n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
+		return rec.Body.String()
+	}
+	for range 10 {
+		query(n)
+		n.Data().ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/archive/studies", nil))
+	}
+	st := n.status(t.Context())
+	if st.Status != "degraded" || len(st.Reasons) != 1 {
+		t.Fatalf("status %+v, want degraded with one reason", st)
+	}
+	for _, word := range []string{"server archive: images do not go out", "since 20", "AUTH-002", "403", "insufficient_scope"} {
+		if !strings.Contains(st.Reasons[0], word) {
+			t.Errorf("no %q in %q", word, st.Reasons[0])
+		}
+	}
+	if text := get("/dicomweb-oauth/servers"); !strings.Contains(text, `"state":"refuses","error_code":"AUTH-002"`) || !strings.Contains(text, `"state":"ok"`) {
+		t.Errorf("servers: %s", text)
+	}
+	text := get("/dicomweb-oauth/metrics")
+	for _, line := range []string{
+		`orthanc_oauth_archive_ok{server="archive"} 0`, `orthanc_oauth_archive_ok{server="pacs"} 1`,
+		`orthanc_oauth_transfer_failures_total{half="archive",server="archive"} 10`,
+	} {
+		if !strings.Contains(text, line) {
+			t.Errorf("metrics lack %s", line)
+		}
+	}
+	rec := httptest.NewRecorder()
+	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/archive/test", nil))
+	if rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "token yes, archive no: ") {
+		t.Errorf("test: %d %s", rec.Code, rec.Body)
+	}
+}
+
+func TestStatus_SaysWhatTheProviderSaid(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	n, _ := started(t, w.section(secretFile(t, "another-secret-than-the-right-one"), nil))
+	query(n)
+	st := n.status(t.Context())
+	if st.Status != "unhealthy" || len(st.Reasons) != 1 || !strings.Contains(st.Reasons[0], "invalid_client") || !strings.Contains(st.Reasons[0], "check ClientId and the client secret") {
+		t.Errorf("status %+v, want the provider's code and a hint", st)
+	}
+	if s := n.serverStatus(t.Context())[0]; s.LastError == "" || s.Hint == "" || strings.Contains(s.LastError, "another-secret") {
+		t.Errorf("server %+v", s)
+	}
+}
+
+func TestServers_HideTheQueryOfATokenEndpoint(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.token += "?api-key=canary"
+	n, _ := started(t, w.section(secretFile(t, oldSecret), nil))
+	rec := httptest.NewRecorder()
+	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/dicomweb-oauth/servers", nil))
+	if text := rec.Body.String(); strings.Contains(text, "canary") || !strings.Contains(text, "/token?...") {
+		t.Errorf("servers: %s", text)
+	}
+}
+
+// A private archive and a provider of another CA, or of none that is private: each
+// leg has a key of its own.
+func TestNode_VerifiesEachLegByItsOwnKey(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	private := httptest.NewTLSServer(w.idp)
+	t.Cleanup(private.Close)
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: private.Certificate().Raw}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	w.token = private.URL + "/token"
+	for name, c := range map[string]struct {
+		verify, token any
+		code          string
+	}{
+		"one key for both":         {ca, nil, ""},
+		"the token's own":          {true, ca, ""},
+		"not the archive's":        {ca, true, "NET-003"},
+		"neither":                  {true, nil, "NET-003"},
+		"the token's is not asked": {true, false, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			section := w.section(secretFile(t, oldSecret), nil)
+			server := section["Servers"].(map[string]any)["pacs"].(map[string]any)
+			server["VerifySSL"] = c.verify
+			if c.token != nil {
+				server["TokenVerifySSL"] = c.token
+			}
+			n, _ := started(t, section)
+			rec := query(n)
+			if (rec.Code == http.StatusOK) != (c.code == "") || !strings.Contains(rec.Body.String(), c.code) {
+				t.Errorf("%d %s, want %q", rec.Code, rec.Body, c.code)
+			}
+		})
+	}
+}
+
+// What keeps Orthanc from sending is no fault of the node's, and the first thing that an
+// operator has to know.
+func TestStatus_SaysWhatKeepsTheHostFromUsingIt(t *testing.T) {
+	t.Parallel()
+	n, _ := started(t, map[string]any{"Servers": map[string]any{}})
+	if s := n.status(t.Context()); s.Status != admin.Healthy {
+		t.Fatalf("before: %+v", s)
+	}
+	n.cfg.Trouble = func() (what, do string) { return "No plugin", "load it" }
+	if s := n.status(t.Context()); s.Status != admin.Degraded || !slices.Contains(s.Reasons, "No plugin; load it") {
+		t.Errorf("status %+v", s)
+	}
+	rec := httptest.NewRecorder()
+	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/dicomweb-oauth/status", nil))
+	if !strings.Contains(rec.Body.String(), `"state":"no","text":"Images do not go out. No plugin.","do":"load it"`) {
+		t.Errorf("images are said to go out: %s", rec.Body)
+	}
+	found := n.checkConfiguration(t.Context())
+	if !slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.State == doctor.Wrong && f.Seen == "No plugin" }) {
+		t.Errorf("the doctor finds %+v", found)
+	}
+}

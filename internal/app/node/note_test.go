@@ -1,0 +1,101 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/backend/gossip"
+	"orthanc-oauth/cluster"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/testkit/memnet"
+)
+
+// member is one that has not joined anybody.
+func member(t *testing.T, page string) *gossipStorage {
+	t.Helper()
+	m, err := gossip.NewMember(cluster.Config{Name: "a", Network: memnet.New(1).Host("10.0.0.1"), AllowInsecure: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = m.Close(context.Background()) })
+	return &gossipStorage{Member: m, page: page}
+}
+
+func TestNote_FollowsWhetherImagesGoOutAndRests(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := member(t, "https:8043")
+		var state atomic.Value
+		state.Store(admin.SendsUnknown)
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			s.tell(ctx, func() admin.Sends { return state.Load().(admin.Sends) })
+		}()
+		shows := func(want admin.Sends) {
+			synctest.Wait()
+			if got, page := readNote(s.Cluster.Status().Self); got != want || page != "https://10.0.0.1:8043/dicomweb-oauth/ui/" {
+				t.Errorf("says %q and %q, want %q", got, page, want)
+			}
+		}
+		shows(admin.SendsUnknown)
+		state.Store(admin.SendsAll)
+		time.Sleep(noteRest - 1)
+		shows(admin.SendsUnknown)
+		time.Sleep(time.Minute)
+		shows(admin.SendsAll)
+		state.Store(admin.SendsNothing)
+		time.Sleep(noteEvery)
+		shows(admin.SendsNothing)
+		cancel()
+		<-done
+	})
+}
+
+func TestNote_OnlyKnownWordsAndItsOwnAddress(t *testing.T) {
+	t.Parallel()
+	const here = "://10.0.0.2:8042/dicomweb-oauth/ui/"
+	for note, want := range map[string][2]string{
+		"":                                 {},
+		"yes":                              {"yes", ""},
+		"at_risk http:8042":                {"at_risk", "http" + here},
+		"partly https:8042 more":           {"partly", "https" + here},
+		"later http:8042":                  {"", "http" + here},
+		"no javascript:8042":               {"no", ""},
+		"no http:0":                        {"no", ""},
+		"no http:80420":                    {"no", ""},
+		"no http:8042@evil":                {"no", ""},
+		"no http://evil:80":                {"no", ""},
+		"<script>alert(1)</script> http:-": {},
+	} {
+		sending, page := readNote(cluster.MemberStatus{Addr: "10.0.0.2:7946", Note: note})
+		if got := [2]string{string(sending), page}; got != want {
+			t.Errorf("%q: %q, want %q", note, got, want)
+		}
+	}
+	if _, page := readNote(cluster.MemberStatus{Addr: "[fd00::2]:7946", Note: "yes http:8042"}); page != "http://[fd00::2]:8042/dicomweb-oauth/ui/" {
+		t.Errorf("IPv6: %s", page)
+	}
+}
+
+func TestPageOf_ASidecarsIsAtAdminListen(t *testing.T) {
+	t.Parallel()
+	own := config.TLSFiles{CertFile: "c", KeyFile: "k"}
+	for addr, want := range map[string]string{"127.0.0.1:8044": "", "localhost:8044": "", "[::1]:8044": "", ":8044": "8044", "10.0.0.2:8044": "8044"} {
+		for scheme, files := range map[string]config.TLSFiles{"http": {}, "https": own} {
+			full := want
+			if want != "" {
+				full = fmt.Sprintf("%s:%s", scheme, want)
+			}
+			if got := pageOf(&config.Config{Sidecar: config.Sidecar{AdminListen: addr, ListenTLS: files}}); got != full {
+				t.Errorf("%s, %s: %q, want %q", addr, scheme, got, full)
+			}
+		}
+	}
+}

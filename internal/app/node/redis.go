@@ -1,0 +1,76 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"orthanc-oauth/backend/redis"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/config"
+)
+
+// redisStorage is the backend on Redis.
+type redisStorage struct {
+	*redis.Redis
+	alone
+	identity *redisIdentity // nil where a password is configured, or none
+	how      string         // it is spoken to, for people
+}
+
+func (n *Node) newRedis(conf config.Redis) (storage, error) {
+	s := &redisStorage{}
+	opts, err := redisOptions(conf)
+	if err != nil {
+		return nil, err
+	}
+	if conf.IdentityOf != "" {
+		if s.identity, err = n.newRedisIdentity(conf); err != nil {
+			return nil, fmt.Errorf("redis: identity of %q: %w", conf.IdentityOf, err)
+		}
+		opts.Credentials = s.identity.credentials
+	}
+	if conf.TLS {
+		s.how = " over TLS"
+		opts.TLS = &redis.TLS{CAFile: conf.CAFile, CertFile: conf.CertFile, KeyFile: conf.KeyFile, ServerName: conf.ServerName, SystemCAs: &n.secrets.system.pool}
+	}
+	redis.RedirectDriverLog(n.cfg.Log)
+	if s.Redis, err = redis.New(redis.Config{Options: opts, Prefix: conf.Prefix, Log: n.cfg.Log, Registerer: n.registry}); err != nil {
+		return nil, fmt.Errorf("redis: %w", err)
+	}
+	return s, nil
+}
+
+// redisOptions maps the configuration's Redis section. The password is asked for
+// at every new connection, so a file or a variable may change under it.
+func redisOptions(conf config.Redis) (opts redis.Options, err error) {
+	opts = redis.Options{
+		Mode:             conf.Mode,
+		Addrs:            conf.Addrs,
+		DB:               conf.DB,
+		Username:         conf.Username,
+		MasterName:       conf.MasterName,
+		SentinelUsername: conf.SentinelUsername,
+		DialTimeout:      conf.DialTimeout,
+		ReadTimeout:      conf.ReadTimeout,
+	}
+	if opts.SentinelPassword, err = loadIfSet(conf.SentinelPassword); err != nil || !conf.Password.IsSet() {
+		return opts, err
+	}
+	opts.Credentials = func(context.Context) (string, string, error) {
+		password, err := conf.Password.Load()
+		return conf.Username, password.Reveal(), err
+	}
+	_, err = conf.Password.Load() // now, and not at the first connection
+	return opts, err
+}
+
+func (s *redisStorage) status() admin.BackendStatus {
+	ok, reason, since := s.State()
+	st := admin.BackendStatus{Name: config.BackendRedis, State: "ok"}
+	if !ok {
+		st.State, st.Reason = reason, redis.Hint(reason)
+		st.Since = time.Now().Add(-since).UTC().Format(time.RFC3339)
+	}
+	return st
+}

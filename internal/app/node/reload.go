@@ -1,0 +1,143 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/audit"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/requestid"
+)
+
+// RestartError says that a configuration is right and cannot be taken into use by a node
+// that runs.
+type RestartError struct{ Keys []string }
+
+// Error implements error.
+func (e *RestartError) Error() string { return "needs a restart: " + strings.Join(e.Keys, ", ") }
+
+var (
+	// errWaited is for who reloads while something else holds up changes for long.
+	errWaited   = errors.New("another change is still under way")
+	errStopping = errors.New("the instance is stopping")
+)
+
+// Reload reads the configuration again and takes it into use: all of it, or nothing,
+// where something in it is wrong or differs that needs a restart. A server that is the
+// same goes on as it is, with its token, and transfers under way end as they began.
+//
+// A second Reload waits for the first, as long as ctx allows, and reads again. Errors are
+// a [RestartError], config.Errors, or say why the files could not be read. The last one
+// stands in the status until a Reload succeeds.
+func (n *Node) Reload(ctx context.Context) (config.Change, error) {
+	if n.cfg.Reread == nil {
+		return config.Change{}, errors.New("this host has nothing to read again")
+	}
+	leave, ok := n.life.Enter("reload")
+	if !ok {
+		return config.Change{}, errStopping
+	}
+	defer leave()
+	select {
+	case n.secrets.turn <- struct{}{}:
+		defer func() { <-n.secrets.turn }()
+	case <-ctx.Done():
+		return config.Change{}, errWaited
+	}
+	before := n.now().conf.Warnings
+	n.files.Settle(ctx) // what has changed with the configuration belongs to it
+	change, err := n.reread()
+	if err != nil {
+		n.cfg.Log.Error("the configuration has changed and cannot be used; the old one stays in use", "error", OneLine(err))
+		refused := *n.now()
+		refused.refused = err
+		n.state.Store(&refused)
+		return change, err
+	}
+	requestid.Log(ctx, n.cfg.Log).Info("the configuration was read again and is in use", audit.Key, "reloaded", "added", change.Added, "changed", change.Changed, "removed", change.Removed)
+	n.logWarnings(before)
+	if len(change.Added)+len(change.Changed) > 0 {
+		n.logSharing()
+	}
+	return change, nil
+}
+
+func (n *Node) reread() (change config.Change, err error) {
+	conf, err := n.cfg.Reread(n.files)
+	if err != nil {
+		return change, err
+	}
+	was := n.now()
+	if change = was.conf.Compare(conf); len(change.Restart) > 0 {
+		return change, &RestartError{change.Restart}
+	}
+	keep := make(map[string]*server)
+	for _, s := range was.servers {
+		if !slices.Contains(change.Changed, s.conf.Name) {
+			keep[s.conf.Name] = s
+		}
+	}
+	gone := change.Removed
+	defer func() {
+		for _, name := range gone {
+			n.clients.metrics.Forget(name)
+		}
+		n.clients.keep(n.now().servers)
+	}()
+	servers, err := n.build(conf, keep)
+	if err != nil {
+		gone = change.Added
+		return change, err
+	}
+	if err := n.install(conf, servers); err != nil {
+		n.cfg.Log.Warn("the fleet could not be told of changed servers; their tokens are acquired by this instance alone", "error", err)
+	}
+	n.proxy.AddTokenNames(conf.Orthanc.TokenNames)
+	if err := n.setUpstreams(); err != nil {
+		return change, err // cannot be: config has refused what it refuses
+	}
+	if n.cfg.Changed != nil {
+		n.cfg.Changed(conf)
+	}
+	return change, nil
+}
+
+// reload is Reload for the admin routes.
+func (n *Node) reload(ctx context.Context) (admin.Reloaded, error) {
+	change, err := n.Reload(ctx)
+	if err == nil {
+		return admin.Reloaded{Added: change.Added, Changed: change.Changed, Removed: change.Removed, Servers: len(n.now().servers)}, nil
+	}
+	f := problem.Own(http.StatusConflict, problem.CodeRequest, "nothing has changed: "+strings.ReplaceAll(err.Error(), "\n", "; "), "reload again")
+	var restart *RestartError
+	switch {
+	case errors.Is(err, errWaited), errors.Is(err, errStopping):
+	case errors.As(err, &restart):
+		f.Do = []string{"restart the instance, or take those keys back and reload; until then the old configuration is in use"}
+	default:
+		f.Code, f.Status = string(config.InvalidValue), http.StatusUnprocessableEntity
+		if problems, ok := errors.AsType[config.Errors](err); ok {
+			f.Code = string(problems[0].Code)
+		}
+		f.Do = []string{"correct the configuration (orthanc-oauth check FILE) and reload; until then the old one is in use"}
+	}
+	return admin.Reloaded{}, f
+}
+
+// OneLine joins errors, and those of a configuration each with its code.
+func OneLine(err error) string {
+	all, ok := errors.AsType[config.Errors](err)
+	if !ok {
+		return strings.ReplaceAll(err.Error(), "\n", "; ")
+	}
+	lines := make([]string, len(all))
+	for i, e := range all {
+		lines[i] = string(e.Code) + " " + e.Error()
+	}
+	return strings.Join(lines, "; ")
+}

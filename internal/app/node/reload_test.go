@@ -1,0 +1,323 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/util/safefile"
+)
+
+// changing is a node whose configuration file is a variable.
+type changing struct {
+	*Node
+	logs *logs
+
+	mu     sync.Mutex
+	file   map[string]any
+	parsed map[string]*config.Config // by content, where a test does not read it anew each time
+}
+
+func startChanging(t *testing.T, section map[string]any) *changing {
+	t.Helper()
+	c := &changing{logs: new(logs), file: section}
+	conf, err := c.read(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Node, err = New(Config{
+		Config: conf, Log: slog.New(slog.NewTextHandler(c.logs, nil)),
+		Authorize: func(*http.Request) error { return nil }, Reread: c.read,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), endTime)
+		defer cancel()
+		if err := c.Close(ctx); err != nil {
+			t.Errorf("close: %v", err)
+		}
+	})
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func (c *changing) read(files *safefile.Steady) (*config.Config, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	raw, err := json.Marshal(c.file)
+	if err != nil {
+		return nil, err
+	}
+	if conf, ok := c.parsed[string(raw)]; ok {
+		again := *conf
+		return &again, nil
+	}
+	conf, err := config.Parse(raw, config.Options{Files: files})
+	if c.parsed != nil && err == nil {
+		c.parsed[string(raw)] = conf
+	}
+	return conf, err
+}
+
+// edit changes the file.
+func (c *changing) edit(change func(section, servers map[string]any)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change(c.file, c.file["Servers"].(map[string]any))
+}
+
+// like returns the section of a server that differs from another in one key.
+func like(server any, key string, value any) map[string]any {
+	other := maps.Clone(server.(map[string]any))
+	other[key] = value
+	return other
+}
+
+func (c *changing) reload(t *testing.T) {
+	t.Helper()
+	if _, err := c.Reload(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (c *changing) exposition(t *testing.T) string {
+	t.Helper()
+	rec := httptest.NewRecorder()
+	c.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/dicomweb-oauth/metrics", nil))
+	return rec.Body.String()
+}
+
+func (c *changing) wantStatus(t *testing.T, path string, want int) {
+	t.Helper()
+	if rec := get(c.Node, path); rec.Code != want {
+		t.Errorf("%s: status %d, want %d: %s", path, rec.Code, want, rec.Body)
+	}
+}
+
+func TestReload_AddsChangesAndRemovesServers(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	c := startChanging(t, w.section(secretFile(t, oldSecret), nil))
+	c.edit(func(_, servers map[string]any) { servers["moves"] = like(servers["pacs"], "Scope", "other") })
+	c.reload(t)
+	c.wantStatus(t, "/pacs/studies", http.StatusOK)
+	c.wantStatus(t, "/moves/studies", http.StatusOK)
+	w.wantRequests(t, 2)
+	same, elsewhere := c.now().servers[1], listen(t, http.NotFoundHandler())
+
+	c.edit(func(_, servers map[string]any) { servers["moves"] = like(servers["moves"], "Url", elsewhere) })
+	c.reload(t)
+	if got := c.now().servers[1]; same.conf.Name != "pacs" || got != same {
+		t.Errorf("the server that did not change is another one: %q, %q", same.conf.Name, got.conf.Name)
+	}
+	c.wantStatus(t, "/pacs/studies", http.StatusOK)
+	c.wantStatus(t, "/moves/studies", http.StatusNotFound) // the archive's answer
+	w.wantRequests(t, 2)                                   // the same client's token serves on
+
+	c.edit(func(_, servers map[string]any) { delete(servers, "moves") })
+	c.reload(t)
+	if rec := get(c.Node, "/moves/studies"); !strings.Contains(rec.Body.String(), "no server of this name") {
+		t.Errorf("the removed server answers %d: %s", rec.Code, rec.Body)
+	}
+	c.wantStatus(t, "/pacs/studies", http.StatusOK)
+	if text := c.exposition(t); strings.Contains(text, `server="moves"`) || !strings.Contains(text, `server="pacs"`) {
+		t.Errorf("metrics of the wrong servers:\n%s", text)
+	}
+	w.wantRequests(t, 2)
+}
+
+func TestReload_RefusesTheWholeOfWhatItCannotUse(t *testing.T) {
+	t.Parallel()
+	for what, c := range map[string]struct {
+		spoil  func(section, servers map[string]any)
+		want   string
+		status int
+	}{
+		"a restart": {func(section, _ map[string]any) { section["RateLimitRequests"], section["CacheBackend"] = 5, "redis" }, "needs a restart: CacheBackend, RateLimitRequests", http.StatusConflict},
+		"a mistake": {func(_, servers map[string]any) { servers["pacs"] = like(servers["pacs"], "Url", "nowhere") }, "CFG-002", http.StatusUnprocessableEntity},
+		"no secret": {func(_, servers map[string]any) {
+			servers["pacs"] = like(servers["pacs"], "ClientSecretFile", "/does/not/exist")
+		}, "/does/not/exist", http.StatusUnprocessableEntity},
+	} {
+		t.Run(what, func(t *testing.T) {
+			w := newWorld(t)
+			n := startChanging(t, w.section(secretFile(t, oldSecret), nil))
+			good := maps.Clone(n.file["Servers"].(map[string]any))
+			n.edit(func(section, servers map[string]any) {
+				servers["new"] = like(servers["pacs"], "Scope", "new")
+				c.spoil(section, servers)
+			})
+			rec := httptest.NewRecorder()
+			n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/dicomweb-oauth/reload", nil))
+			st := strings.Join(n.status(t.Context()).Reasons, "\n")
+			for where, text := range map[string]string{"the answer": rec.Body.String(), "the log": n.logs.String(), "the status": st} {
+				if !strings.Contains(text, c.want) {
+					t.Errorf("%s does not say %q: %s", where, c.want, text)
+				}
+			}
+			if rec.Code != c.status || len(n.now().servers) != 1 {
+				t.Errorf("status %d, want %d; %d servers", rec.Code, c.status, len(n.now().servers))
+			}
+			n.wantStatus(t, "/pacs/studies", http.StatusOK)
+			n.edit(func(section, _ map[string]any) {
+				delete(section, "RateLimitRequests")
+				delete(section, "CacheBackend")
+				section["Servers"] = good
+			})
+			n.reload(t)
+			if st := n.status(t.Context()); st.Status != "healthy" {
+				t.Errorf("with the file mended: %+v", st)
+			}
+		})
+	}
+}
+
+// slowArchive takes an upload as its caller sends it, and says how much has come.
+func slowArchive(t *testing.T, began chan<- struct{}) string {
+	return listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		one := make([]byte, 1)
+		_, _ = io.ReadFull(r.Body, one)
+		began <- struct{}{}
+		n, _ := io.Copy(io.Discard, r.Body)
+		fmt.Fprint(w, n+1)
+	}))
+}
+
+func TestReload_UploadsUnderWayEndAsTheyBegan(t *testing.T) {
+	t.Parallel()
+	for what, change := range map[string]func(servers map[string]any){
+		"removed": func(servers map[string]any) { delete(servers, "pacs") },
+		"changed": func(servers map[string]any) {
+			servers["pacs"] = like(like(servers["pacs"], "Url", "http://127.0.0.1:1/"), "ClientId", "another")
+		},
+	} {
+		t.Run(what, func(t *testing.T) {
+			w, began := newWorld(t), make(chan struct{}, 1)
+			w.pac = slowArchive(t, began)
+			c := startChanging(t, w.section(secretFile(t, oldSecret), nil))
+			c.edit(func(_, servers map[string]any) { servers["stays"] = like(servers["pacs"], "Scope", "s") })
+			front := listen(t, c.Data())
+			body, caller := io.Pipe()
+			done := make(chan string, 1)
+			go func() {
+				req, _ := http.NewRequestWithContext(context.Background(), http.MethodPost, front+"/pacs/studies", body)
+				resp, err := http.DefaultClient.Do(req)
+				if err != nil {
+					done <- err.Error()
+					return
+				}
+				defer resp.Body.Close()
+				text, err := io.ReadAll(resp.Body)
+				done <- fmt.Sprint(resp.StatusCode, " ", string(text), " ", err)
+			}()
+			_, _ = caller.Write(make([]byte, 1000))
+			<-began
+			c.edit(func(_, servers map[string]any) { change(servers) })
+			c.reload(t)
+			_, _ = caller.Write(make([]byte, 1000))
+			_ = caller.Close()
+			if got := <-done; got != "200 2000 <nil>" {
+				t.Errorf("the upload ended as %q", got)
+			}
+		})
+	}
+}
+
+// Some reload at once, others send: it is for the race detector as well.
+func TestReload_ThousandTimesLeavesNothingBehind(t *testing.T) {
+	w := newWorld(t)
+	section := w.section(secretFile(t, oldSecret), nil)
+	servers := section["Servers"].(map[string]any)
+	found := like(servers["pacs"], "Issuer", strings.TrimSuffix(w.token, "/token"))
+	delete(found, "TokenEndpoint")
+	c := startChanging(t, section)
+	// Parsing takes ten times as long as the rest of a reload. Names come back, so that each
+	// is parsed once, and are more than the leftovers that pass below.
+	const names = 50
+	c.parsed = map[string]*config.Config{}
+	change := func(i int) {
+		c.edit(func(_, servers map[string]any) {
+			delete(servers, fmt.Sprint("s", (i-1)%names))
+			servers[fmt.Sprint("s", i%names)] = found
+		})
+		if _, err := c.Reload(t.Context()); err != nil {
+			t.Error(err)
+		}
+	}
+	change(0)
+	before := runtime.NumGoroutine()
+	var all sync.WaitGroup
+	for i := range 1000 {
+		change(i + 1)
+		if i%100 == 0 {
+			all.Go(func() { c.wantStatus(t, "/pacs/studies", http.StatusOK) })
+			all.Go(func() { _, _ = c.Reload(t.Context()) })
+		}
+	}
+	all.Wait()
+	eventually(t, func() error {
+		if now := runtime.NumGoroutine(); now > before+10 {
+			return fmt.Errorf("%d goroutines, %d before", now, before)
+		}
+		return nil
+	})
+	w.wantRequests(t, 1)
+	if len(c.clients.quiets) > 2 || len(c.clients.roots) > 2 || len(c.secrets.ofServers) != 4 {
+		t.Errorf("left: %d clients, %d roots, %d watches", len(c.clients.quiets), len(c.clients.roots), len(c.secrets.ofServers))
+	}
+}
+
+func TestReload_WaitsForItsTurn(t *testing.T) {
+	t.Parallel()
+	c := startChanging(t, newWorld(t).section(secretFile(t, oldSecret), nil))
+	c.secrets.turn <- struct{}{} // a change that takes long
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := c.Reload(ctx); !errors.Is(err, errWaited) {
+		t.Errorf("got %v", err)
+	}
+	<-c.secrets.turn
+	c.reload(t)
+}
+
+func TestReload_WithholdsANewlyNamedUserToken(t *testing.T) {
+	t.Parallel()
+	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Header.Get("X-Ticket")) }))
+	section := newWorld(t).section(secretFile(t, oldSecret), nil)
+	servers := section["Servers"].(map[string]any)
+	servers["pacs"] = like(servers["pacs"], "Url", archive)
+	file := map[string]any{"DicomWebOAuth": section}
+	c := startChanging(t, file)
+	for _, step := range []struct {
+		tokenHeaders []string
+		forwarded    string
+	}{
+		{[]string{}, "secret"},
+		{[]string{"x-ticket"}, ""},
+		{[]string{}, ""}, // Removing a name needs a restart.
+	} {
+		file["Authorization"] = map[string]any{"TokenHttpHeaders": step.tokenHeaders}
+		c.reload(t)
+		req, rec := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/pacs/studies", nil), httptest.NewRecorder()
+		req.Header.Set("X-Ticket", "secret")
+		c.Data().ServeHTTP(rec, req)
+		if got := rec.Body.String(); got != step.forwarded {
+			t.Errorf("with %q, the archive received %q, want %q", step.tokenHeaders, got, step.forwarded)
+		}
+	}
+}

@@ -1,0 +1,47 @@
+package node
+
+import (
+	"context"
+	"net/http"
+
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/reply"
+)
+
+func (n *Node) routes(conf *config.Config, metrics *reply.Metrics) http.Handler {
+	routes := admin.Config{
+		Version:    Version,
+		Status:     n.status,
+		Servers:    n.serverStatus,
+		Test:       n.test,
+		Probe:      n.proxy.Probe,
+		Invalidate: n.invalidate,
+		ClearCache: n.tokens.Clear,
+		Cluster:    func(context.Context) admin.ClusterStatus { return n.store.clusterStatus(n.tokens.Sources()) },
+		Failures:   n.failures,
+		Doctor:     n.doctor.Examine,
+		Redacted:   func() any { return n.now().conf.Redacted() },
+		Operators:  n.cfg.Operators,
+		Metrics:    metrics,
+		Log:        n.cfg.Log,
+	}
+	if n.cfg.Unsent != nil {
+		routes.Resend = n.resend
+		// Only in the plugin do admin requests and transfers use the same pool of threads.
+		routes.MaxWaiters = n.cfg.WaitLimits.MaxWaiters
+	}
+	if n.cfg.Reread != nil {
+		routes.Reload = n.reload
+	}
+	if conf.EnableMetrics {
+		routes.Gatherer = n.registry
+	}
+	if l := conf.RateLimit; l.Requests > 0 {
+		routes.Limit = admin.NewLimit(l.Requests, l.Window, l.PerAddress)
+	}
+	return admin.New(routes)
+}
+
+// Idle returns the routes of a host that runs no node, for the reason given.
+func Idle(reason string) http.Handler { return admin.NewIdle(Version, reason) }

@@ -1,0 +1,43 @@
+package problem
+
+import (
+	"errors"
+	"fmt"
+
+	"orthanc-oauth/tokens"
+)
+
+// Own is about a request that goes nowhere, by no fault of anybody else's.
+func Own(status int, code, message, do string) *Trouble {
+	return &Trouble{Code: code, Half: Caller, Message: message, Do: []string{do}, Status: status}
+}
+
+// statusClientGone is nginx's: nobody is left to read it.
+const statusClientGone = 499
+
+// ClientGone is for a caller that did not wait for its answer.
+func ClientGone(cause error) *Trouble {
+	return &Trouble{
+		Code: CodeConnection, Half: Caller, Message: "the client disconnected", Cause: "the client gave up before the DICOMweb server had answered",
+		Do:  []string{"Orthanc does so after Timeout of the server, or Proxy.TimeoutSeconds: raise it, or find out why the archive is slow"},
+		Err: cause, Status: statusClientGone, Result: "client_gone",
+	}
+}
+
+// NoToken is what an error of package tokens means for a request to a server.
+func NoToken(server string, err error) *Trouble {
+	t := new(Trouble)
+	if given, ok := errors.AsType[*Trouble](err); ok {
+		*t = *given // shared with the other waiters of a flight
+	} else if e, ok := errors.AsType[*tokens.Error](err); ok {
+		*t = Trouble{Code: string(e.Code), RetryAfter: e.RetryAfter, Err: e.Err, Words: e.Words}
+		t.Because(e.Hint)
+	} else {
+		*t = Trouble{Code: CodeAcquisition, Err: err}
+	}
+	t.Half, t.Result = Token, "no_token"
+	if t.Message == "" {
+		t.Message = fmt.Sprintf("no access token for server %q: %s", server, t.Kind().Summary)
+	}
+	return t
+}

@@ -1,0 +1,206 @@
+package proxy
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+	"time"
+
+	"orthanc-oauth/internal/util/taskgroup"
+)
+
+const (
+	// retrySpacing, multiplied by the number of refusals, is the least time between two attempts
+	// of one transfer. Without it, a request that the archive always refuses would be repeated
+	// after every success of another request.
+	retrySpacing = 50 * time.Millisecond
+	// timeoutMargin is reserved for the last attempt before the caller's own timeout, so that
+	// the caller gets the archive's response instead of a timeout.
+	timeoutMargin = time.Second
+)
+
+// busyRetry is the part of an exchange that deals with 429 and 503 responses.
+type busyRetry struct {
+	state       *busyState // nil for a request that must not be repeated
+	slot        *waitSlot  // nil until the transfer waits for the first time
+	deadline    time.Time  // when the transfer has waited long enough
+	refusals    int
+	retrying    bool // the transfer is counted in state.retrying
+	mayBeStored bool // an earlier attempt may have stored the upload
+}
+
+// busyStateFor returns the state that governs an operation. It returns nil unless the archive may
+// safely receive the request twice, because it changes nothing or stores the same instances.
+func (u *upstream) busyStateFor(operation string) *busyState {
+	switch operation {
+	case opStore:
+		return &u.manners.uploads
+	case opQuery, opRetrieve:
+		return &u.manners.queries
+	}
+	return nil
+}
+
+// holdBackIfUnrepeatable delays the first attempt of an upload that a busy archive would read
+// and then refuse, unless the whole upload fits into the replay buffer.
+func (x *exchange) holdBackIfUnrepeatable(ctx context.Context) {
+	if x.body == nil || x.xfer.operation != opStore {
+		return
+	}
+	outageAt, endangered := x.retry.state.endangersUploads()
+	if !endangered || x.req.ContentLength <= x.body.limit && x.body.readAhead() {
+		return
+	}
+	if deadline := x.waitDeadline(outageAt); time.Now().Before(deadline) && x.acquireWaitSlot(ctx) {
+		x.wait(&waiter{heldBack: true}, 0, deadline)
+	}
+}
+
+// retryIfBusy records a response in the archive's state. If the response is a refusal and the
+// request can be repeated, retryIfBusy discards the response, waits, and returns true.
+func (x *exchange) retryIfBusy(ctx context.Context, resp *http.Response) bool {
+	r := &x.retry
+	if resp.StatusCode != http.StatusTooManyRequests && resp.StatusCode != http.StatusServiceUnavailable {
+		x.endRetries(resp.StatusCode < http.StatusInternalServerError)
+		return false
+	}
+	r.refusals++
+	x.up.manners.ask.Store(true) // The archive can then refuse later uploads before they begin.
+	if r.state == nil {
+		return false
+	}
+	bodyUnread := x.answeredEarly.Load()
+	outageAt, shouldLog := r.state.recordRefusal(busyRefusal{firstAttempt: r.refusals == 1, bodyUnread: bodyUnread})
+	if shouldLog {
+		x.up.proxy.cfg.Log.Warn("archive is busy; transfers to it wait for up to a minute", "server", x.up.Name, "status", resp.StatusCode)
+	}
+	deadline, requested := x.waitDeadline(outageAt), retryAfter(resp, time.Now())
+	// A failed Rewind would cut the upload off, and with it the response that the caller needs.
+	if time.Until(deadline) <= requested || x.body != nil && !x.body.whole() || !x.acquireWaitSlot(ctx) {
+		return false
+	}
+	// A 429 says that the request was not processed. A 503 can come from a gateway that gave up
+	// on an archive which then stored the upload.
+	mayBeStored := resp.StatusCode == http.StatusServiceUnavailable && x.body != nil && !bodyUnread && x.body.fullySent()
+	if !x.Rewind() {
+		return false
+	}
+	r.mayBeStored = r.mayBeStored || mayBeStored
+	if !r.retrying {
+		r.retrying = true
+		r.state.addRetrying(1)
+	}
+	discard(resp)
+	x.wait(&waiter{}, requested, deadline)
+	return true
+}
+
+// waitDeadline returns the time of the transfer's last attempt.
+func (x *exchange) waitDeadline(outageAt time.Time) time.Time {
+	r := &x.retry
+	if r.deadline.IsZero() {
+		r.deadline = time.Now().Add(maxBusyWait)
+		if until := x.xfer.until; !until.IsZero() {
+			r.deadline = earlier(r.deadline, until.Add(-timeoutMargin))
+		}
+	}
+	return earlier(r.deadline, outageAt)
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// acquireWaitSlot reports whether the host can afford to let this transfer wait.
+func (x *exchange) acquireWaitSlot(ctx context.Context) bool {
+	limiter := x.up.proxy.waits
+	if limiter.hostOverloaded() {
+		// If waiting resumed whenever a thread became free, Orthanc's backlog would never shrink.
+		x.retry.state.beginOutage()
+		return false
+	}
+	if x.retry.slot == nil {
+		x.retry.slot = limiter.acquire(ctx, x.waitPriority())
+	}
+	return x.retry.slot != nil && x.retry.slot.ctx.Err() == nil
+}
+
+func (x *exchange) waitPriority() waitPriority {
+	switch {
+	case x.xfer.operation != opStore:
+		return forQuery
+	case x.up.proxy.cfg.isOrthancs(x.req):
+		return forJobUpload
+	}
+	return forUpload
+}
+
+// wait sleeps for the time that the archive has requested, and then queues until it is released.
+// It returns early at the deadline, or if the transfer loses its slot. The transfer then makes a
+// last attempt, which gets the caller a current response from the archive.
+func (x *exchange) wait(w *waiter, requested time.Duration, deadline time.Time) {
+	x.xfer.dog.off()
+	defer x.xfer.dog.kick()
+	r := &x.retry
+	x.overload.watch(overloadPollInterval, r.slot.revoke)
+	defer x.overload.stop()
+	ctx, cancel := context.WithDeadline(r.slot.ctx, deadline)
+	defer cancel()
+	notBefore := time.Now().Add(time.Duration(r.refusals) * retrySpacing)
+	if !taskgroup.Sleep(ctx, requested) {
+		return
+	}
+	w.released = make(chan struct{})
+	r.state.enqueue(w)
+	defer r.state.dequeue(w)
+	select {
+	case <-w.released:
+		taskgroup.Sleep(ctx, time.Until(notBefore))
+	case <-ctx.Done():
+	}
+}
+
+// endRetries frees what the transfer held while it waited, and counts it if it was refused.
+// Accepted says whether the archive processed the last attempt.
+func (x *exchange) endRetries(accepted bool) {
+	r := &x.retry
+	if accepted && r.state != nil {
+		r.state.recordSuccess()
+	}
+	if r.retrying {
+		r.retrying = false
+		r.state.addRetrying(-1)
+	}
+	if r.slot != nil {
+		x.up.proxy.waits.release(r.slot)
+		r.slot = nil
+	}
+	if r.refusals == 0 {
+		return
+	}
+	r.refusals = 0
+	result := "refused"
+	if accepted {
+		result = "accepted"
+	}
+	x.xfer.metrics.delayed.WithLabelValues(x.up.Name, result).Inc()
+}
+
+// retryAfter returns the pause that a response requests (RFC 9110, 10.2.3), or 0.
+func retryAfter(resp *http.Response, now time.Time) time.Duration {
+	value := resp.Header.Get("Retry-After")
+	if n, err := strconv.ParseUint(value, 10, 31); err == nil {
+		return time.Duration(n) * time.Second
+	}
+	at, err := http.ParseTime(value)
+	if err != nil {
+		return 0
+	}
+	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
+		now = date // The archive's clock may differ from ours.
+	}
+	return max(at.Sub(now), 0)
+}

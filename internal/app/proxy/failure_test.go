@@ -1,0 +1,433 @@
+package proxy
+
+import (
+	"context"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/netx/tcpwatch"
+	idp "orthanc-oauth/tokens/provider"
+)
+
+func TestTokenErrors_MapToTheirStatus(t *testing.T) {
+	for code, status := range map[idp.Code]int{
+		"NET-001": 504, "NET-002": 502, "NET-003": 502, "AUTH-001": 502, "AUTH-002": 502, "AUTH-003": 503,
+		"TOK-001": 502, "TOK-005": 502, "XYZ-999": 500,
+	} {
+		r := newRig(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
+		r.idp.fail(&idp.Error{Code: code, RetryAfter: 90 * time.Second, Err: errors.New("cause")})
+		_, _, err := r.source.Invalidate(t.Context())
+		resp, body := r.get("/pacs/studies")
+		want(t, string(code), resp.StatusCode, status)
+		want(t, "Retry-After", resp.Header.Get("Retry-After"), "90")
+		r.counts(1, "transfers_total", "pacs", "no_token")
+		if f := failureIn(t, body); code != "XYZ-999" && f.ErrorCode != string(code) || !strings.Contains(fmt.Sprint(f.Details["cause"]), "cause") {
+			t.Errorf("%s: %s (%v)", code, body, err)
+		}
+	}
+}
+
+func TestTokenErrors_AfterARefusalTheCauseIsTold(t *testing.T) {
+	r := newRig(t, status(401))
+	r.idp.fail(&idp.Error{Code: "AUTH-003", RetryAfter: time.Minute, Err: errors.New("maintenance")})
+	resp, body := r.get("/pacs/studies")
+	want(t, "status", resp.StatusCode, 503)
+	want(t, "Retry-After", resp.Header.Get("Retry-After"), "60")
+	want(t, "code", failureIn(t, body).ErrorCode, "AUTH-003")
+	r.counts(1, "remote_responses_total", "pacs", "401")
+}
+
+func TestRemote_407NeverPasses(t *testing.T) {
+	r := newRig(t, status(http.StatusProxyAuthRequired))
+	resp, body := r.get("/pacs/studies")
+	want(t, "status", resp.StatusCode, http.StatusBadGateway)
+	want[any](t, "true status", failureIn(t, body).Details["remote_status"], 407.0)
+}
+
+func TestRemote_OtherErrorsPassUnchanged(t *testing.T) {
+	for _, code := range []int{400, 404, 409, 429, 500, 503} {
+		r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Retry-After", "3600") // for which nobody waits
+			http.Error(w, "the remote's own words", code)
+		})
+		resp, body := r.get("/pacs/studies")
+		want(t, "status", resp.StatusCode, code)
+		want(t, "body", body, "the remote's own words\n")
+		want(t, "Retry-After", resp.Header.Get("Retry-After"), "3600")
+		r.counts(1, "transfers_total", "pacs", "remote_error")
+	}
+}
+
+func TestRemote_ThatIsNotThereIsNET002(t *testing.T) {
+	r := newRig(t, status(200))
+	r.remote.Close()
+	resp, body := r.get("/pacs/studies")
+	want(t, "status", resp.StatusCode, http.StatusBadGateway)
+	want(t, "code", failureIn(t, body).ErrorCode, "NET-002")
+	r.counts(1, "transfers_total", "pacs", "unreachable")
+}
+
+func TestRemote_SilentAfterTheRequestIsNET001(t *testing.T) {
+	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) {
+		io.Copy(io.Discard, req.Body)
+		<-req.Context().Done()
+	}, func(c *Config, _ *TransportConfig) { c.IdleTimeout = 50 * time.Millisecond })
+	for _, method := range []string{http.MethodGet, http.MethodPost} {
+		resp, body := r.do(r.request(method, "/pacs/studies", strings.NewReader("x")))
+		want(t, method, resp.StatusCode, http.StatusGatewayTimeout)
+		want(t, "code", failureIn(t, body).ErrorCode, "NET-001")
+	}
+}
+
+func TestIdle_UploadTheRemoteStopsReadingIsNET001(t *testing.T) {
+	deaf := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * time.Minute) } // of the bubble's time
+	inBubble(t, deaf, time.Minute, func(t *testing.T, r *rig) {
+		resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(64<<20))))
+		want(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
+		want(t, "code", failureIn(t, body).ErrorCode, "NET-001")
+		r.counts(1, "transfers_total", "pacs", "timeout")
+		r.blames("archive", "the archive stopped in the middle of the transfer")
+	})
+}
+
+// blames checks the newest failure.
+func (r *rig) blames(half, cause string) {
+	r.t.Helper()
+	f := r.proxy.Record("pacs").Last
+	if f == nil || f.Half != half || !strings.HasPrefix(f.Cause, cause) {
+		r.t.Errorf("%+v, want %q: %s", f, half, cause)
+	}
+}
+
+func TestIdle_CallerThatStopsSendingIsNotTheArchivesFault(t *testing.T) {
+	inBubble(t, size, time.Minute, func(t *testing.T, r *rig) {
+		body, caller := io.Pipe()
+		defer caller.Close()
+		go caller.Write([]byte("begin"))
+		resp, _ := r.do(r.request(http.MethodPost, "/pacs/studies", body))
+		want(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
+		r.counts(1, "transfers_total", "pacs", "timeout")
+		r.blames("", "the transfer stalled")
+	})
+}
+
+// Orthanc says nothing but "Timeout was reached", and while an upload stands still nobody
+// notices that it has gone.
+func TestTimeout_IsToldBeforeTheCallerGivesUp(t *testing.T) {
+	deaf := func(http.ResponseWriter, *http.Request) { time.Sleep(time.Minute) }
+	for _, size := range []int64{10, 64 << 20} {
+		inBubble(t, deaf, time.Hour, func(t *testing.T, r *rig) {
+			(*r.proxy.upstreams.Load())["pacs"].Timeout = 8 * time.Second
+			begin := time.Now()
+			resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(size))))
+			if took := time.Since(begin); took >= 8*time.Second || took < 7*time.Second {
+				t.Errorf("answered after %v", took)
+			}
+			want(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
+			want(t, "code", failureIn(t, body).ErrorCode, "NET-001")
+			r.counts(1, "transfers_total", "pacs", "timeout")
+			r.blames("archive", "the archive had not answered completely when the server's Timeout was over")
+		})
+	}
+}
+
+func TestIdle_AnswerThatStandsStillIsCutOff(t *testing.T) {
+	begins := func(w http.ResponseWriter, req *http.Request) {
+		w.Write([]byte("begin"))
+		http.NewResponseController(w).Flush()
+		<-req.Context().Done()
+	}
+	inBubble(t, begins, time.Minute, func(t *testing.T, r *rig) {
+		resp, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies/1", nil))
+		must(t, err)
+		defer resp.Body.Close()
+		if _, err := io.ReadAll(resp.Body); err == nil {
+			t.Error("the answer arrived as if it were whole")
+		}
+	})
+}
+
+// An archive may index what it has got, or ask a tape robot, for as long as the operator's
+// Timeout allows.
+func TestIdle_TheOperatorsTimeoutIsTheOnlyLimit(t *testing.T) {
+	thinks := func(w http.ResponseWriter, req *http.Request) {
+		n, _ := io.Copy(io.Discard, req.Body)
+		time.Sleep(30 * time.Minute)
+		fmt.Fprint(w, n)
+	}
+	inBubble(t, thinks, time.Minute, func(t *testing.T, r *rig) {
+		patient := (*r.proxy.upstreams.Load())["pacs"].Upstream
+		patient.Silence = time.Hour
+		must(t, r.proxy.SetUpstreams([]Upstream{patient}))
+		resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1<<20))))
+		want(t, "status", resp.StatusCode, 200)
+		want(t, "body", body, fmt.Sprint(1<<20))
+	})
+}
+
+func TestUpload_ThatBreaksOffIsTheCallersFault(t *testing.T) {
+	r := newRig(t, size)
+	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", strings.TrimPrefix(r.front.URL, "http://"))
+	must(t, err)
+	defer conn.Close()
+	req := r.request(http.MethodPost, "/pacs/studies", nil)
+	fmt.Fprintf(conn, "POST /pacs/studies HTTP/1.1\r\nHost: x\r\nAuthorization: %s\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\nnonsense\r\n", req.Header.Get("Authorization"))
+	answer := make([]byte, 32)
+	_, err = io.ReadFull(conn, answer)
+	must(t, err)
+	if !strings.HasPrefix(string(answer), "HTTP/1.1 400") {
+		t.Errorf("got %q, want 400", answer)
+	}
+	want(t, "granted", r.idp.granted(), 1) // nobody complained
+}
+
+// net/http would not write an answer while the caller's next bytes are awaited.
+func TestUpload_StalledCallerGetsAnEarlyAnswerAndHoldsNothingUp(t *testing.T) {
+	r := newRig(t, status(http.StatusNotFound))
+	in, out := io.Pipe()
+	defer out.Close()
+	go io.Copy(out, newPattern(1<<20)) // and never the end
+	resp, _ := r.do(r.request(http.MethodPost, "/pacs/studies", in))
+	want(t, "status", resp.StatusCode, http.StatusNotFound)
+	must(t, r.proxy.Close(t.Context()))
+}
+
+func tlsRemote(t *testing.T) (*httptest.Server, string) {
+	t.Helper()
+	s := httptest.NewTLSServer(status(200))
+	t.Cleanup(s.Close)
+	file := filepath.Join(t.TempDir(), "ca.pem")
+	must(t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}), 0o600))
+	return s, file
+}
+
+func (r *rig) aim(raw string, tc TransportConfig) {
+	r.t.Helper()
+	u, err := url.Parse(raw)
+	must(r.t, err)
+	transport, err := NewTransport(tc)
+	must(r.t, err)
+	must(r.t, r.proxy.SetUpstreams([]Upstream{{Name: "pacs", URL: u, Source: r.source, Transport: transport}}))
+}
+
+func TestTransport_VerifiesUnlessTold(t *testing.T) {
+	remote, ca := tlsRemote(t)
+	r := newRig(t, status(200))
+	r.remote.Close()
+	for name, c := range map[string]struct {
+		cfg    TransportConfig
+		status int
+	}{
+		"system's CAs": {TransportConfig{}, http.StatusBadGateway},
+		"CA file":      {TransportConfig{CAFile: ca}, 200},
+		"skip":         {TransportConfig{SkipVerify: true}, 200},
+	} {
+		r.aim(remote.URL, c.cfg)
+		resp, body := r.get("/pacs/studies")
+		want(t, name, resp.StatusCode, c.status)
+		if c.status != 200 {
+			f := failureIn(t, body)
+			want(t, name, f.ErrorCode, "NET-003")
+			want[any](t, "documented status", f.Details["http_status"], 495.0)
+		}
+	}
+}
+
+func TestTransport_GivesUpDeadPaths(t *testing.T) {
+	remote := httptest.NewServer(status(200))
+	defer remote.Close()
+	transport, err := NewPlainTransport(TransportConfig{})
+	must(t, err)
+	conn, err := transport.DialContext(t.Context(), "tcp", remote.Listener.Addr().String())
+	must(t, err)
+	defer conn.Close()
+	if _, watched := conn.(*lingerer).Conn.(*tcpwatch.Conn); !watched {
+		t.Errorf("%T is not watched", conn)
+	}
+}
+
+func TestTransport_RefusesUnusableFiles(t *testing.T) {
+	empty := filepath.Join(t.TempDir(), "empty.pem")
+	must(t, os.WriteFile(empty, nil, 0o600))
+	for name, cfg := range map[string]TransportConfig{
+		"missing": {CAFile: empty + ".no"}, "empty": {CAFile: empty},
+	} {
+		if _, err := NewTransport(cfg); err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+}
+
+// What libcurl takes works, and what it cannot read fails each request only.
+func TestTransport_ReadsTheProxyAsLibcurl(t *testing.T) {
+	t.Setenv("http_proxy", "")
+	for proxy, want := range map[string]string{`DOMAIN\svc:100%@`: `DOMAIN\svc:100%`, "http://svc:p@ss%40:%@": "svc:p@ss@:%"} {
+		var got string
+		l := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			r.Header.Set("Authorization", r.Header.Get("Proxy-Authorization"))
+			user, password, _ := r.BasicAuth()
+			got = user + ":" + password
+		}))
+		defer l.Close()
+		transport, err := NewTransport(TransportConfig{Proxy: proxy + l.Listener.Addr().String()})
+		must(t, err)
+		defer transport.CloseIdleConnections()
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://remote.example/x", nil)
+		must(t, err)
+		resp, err := transport.RoundTrip(req)
+		must(t, err)
+		must(t, resp.Body.Close())
+		if got != want {
+			t.Errorf("%s: the proxy got %q, want %q", proxy, got, want)
+		}
+	}
+	transport, err := NewTransport(TransportConfig{Proxy: "http://user:canary@"})
+	must(t, err)
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://remote.example/x", nil)
+	must(t, err)
+	if _, err = transport.RoundTrip(req); err == nil || strings.Contains(err.Error(), "canary") || !strings.Contains(err.Error(), "HttpProxy") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestTransport_UsesOrthancsProxyAndSparesLoopback(t *testing.T) {
+	t.Setenv("http_proxy", "")
+	transport, err := NewPlainTransport(TransportConfig{Proxy: "user:pw@proxy.example:3128"})
+	must(t, err)
+	for target, proxied := range map[string]string{
+		"http://remote.example/x": "http://user:pw@proxy.example:3128", "https://remote.example/x": "http://user:pw@proxy.example:3128",
+		"http://127.0.0.1:8042/": "", "http://localhost/": "",
+	} {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, target, nil)
+		must(t, err)
+		u, err := transport.Proxy(req)
+		must(t, err)
+		got := ""
+		if u != nil {
+			got = u.String()
+		}
+		want(t, target, got, proxied)
+	}
+}
+
+// A server that closes with unread bytes makes writes fail while its 401 is
+// already there to be read.
+func TestTransport_EarlyAnswerBeforeACutConnectionIsSeen(t *testing.T) {
+	var lc net.ListenConfig
+	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	must(t, err)
+	defer l.Close()
+	go func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			io.ReadFull(c, make([]byte, 4096))
+			io.WriteString(c, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n")
+			c.Close() // with bytes unread: a reset follows
+		}
+	}()
+	r := newRig(t, status(200))
+	r.aim("http://"+l.Addr().String(), TransportConfig{})
+	for range 20 {
+		resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(4<<20))))
+		want(t, "status", resp.StatusCode, http.StatusBadGateway)
+		want(t, "code", failureIn(t, body).ErrorCode, "AUTH-001")
+	}
+}
+
+func TestLogsAndAnswers_HoldNoSecret(t *testing.T) {
+	r := newRig(t, status(401))
+	_, a := r.get("/pacs/studies?PatientName=canary-patient")
+	r.remote.Close()
+	_, b := r.get("/pacs/studies/canary-patient")
+	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	req.Header.Set("Authorization", "Bearer canary-caller")
+	_, c := r.do(req)
+	all := a + b + c + r.log.String()
+	for _, secret := range []string{"token-1", "token-2", testPassword, "canary"} {
+		if strings.Contains(all, secret) {
+			t.Errorf("%q leaked: %s", secret, all)
+		}
+	}
+}
+
+func TestCancelled_TellsWhoEndedIt(t *testing.T) {
+	if f := cancelled(t.Context()); f != nil {
+		t.Errorf("a live context: %v", f)
+	}
+	for cause, status := range map[error]int{errClosing: 503, errIdle: 504, context.Canceled: 499} {
+		want(t, cause.Error(), cancelledBy(cause).StatusCode(), status)
+	}
+}
+
+func TestAnswer_ThatBreaksOffIsLoggedWithItsServer(t *testing.T) {
+	r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "1000000")
+		io.CopyN(w, newPattern(1<<20), 500_000)
+		http.NewResponseController(w).Flush()
+		panic(http.ErrAbortHandler)
+	})
+	resp, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies/1.2.3?PatientID=canary", nil))
+	must(t, err)
+	defer resp.Body.Close()
+	if _, err := io.ReadAll(resp.Body); err == nil {
+		t.Error("the answer arrived as if it were whole")
+	}
+	eventually(t, func() error {
+		log := r.log.String()
+		if !strings.Contains(log, "result=aborted") || strings.Contains(log, "canary") || strings.Contains(log, "1.2.3") {
+			return fmt.Errorf("log: %s", log)
+		}
+		return nil
+	})
+}
+
+func TestAnswer_WithoutATypeStaysWithoutOne(t *testing.T) {
+	r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header()["Content-Type"] = nil
+		io.WriteString(w, "<html>that is what a sniffer would think</html>")
+	})
+	resp, _ := r.get("/pacs/studies/1")
+	if got, ok := resp.Header["Content-Type"]; ok {
+		t.Errorf("Content-Type %q was added", got)
+	}
+}
+
+// Nobody gets these answers, and nobody would wait for the rest of them.
+func TestStall_OfAnAnswerThatIsNotPassedOnHoldsNobody(t *testing.T) {
+	for _, code := range []int{http.StatusTemporaryRedirect, http.StatusUnauthorized} {
+		for _, method := range []string{http.MethodGet, http.MethodDelete} { // of either transport
+			stalls := func(w http.ResponseWriter, req *http.Request) {
+				if req.URL.Path == "/dicom-web/moved" || req.Header.Get("Authorization") == "Bearer token-2" {
+					return
+				}
+				w.Header().Set("Location", "/dicom-web/moved")
+				w.Header().Set("Content-Length", "100")
+				w.WriteHeader(code)
+				must(t, http.NewResponseController(w).Flush())
+				<-req.Context().Done()
+			}
+			inBubble(t, stalls, time.Minute, func(t *testing.T, r *rig) {
+				start := time.Now()
+				resp, _ := r.do(r.request(method, "/pacs/studies", nil))
+				want(t, "status", resp.StatusCode, http.StatusOK)
+				if took := time.Since(start); took > 5*time.Second {
+					t.Errorf("%s, %d: answered after %v", method, code, took)
+				}
+			})
+		}
+	}
+}

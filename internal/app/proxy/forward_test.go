@@ -1,0 +1,394 @@
+package proxy
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/textproto"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/netx/httpauth"
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+func TestForward_SendsTokenToTheServersBase(t *testing.T) {
+	var got *http.Request
+	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+		got = req.Clone(context.Background())
+		w.Header().Set("Content-Type", "application/dicom+json")
+		io.WriteString(w, "[]")
+	})
+	req := r.request(http.MethodGet, "/pacs/studies%2Fx/1.2;v=1?PatientName=%zz&a;b=%2e%2e&c=+&&", nil)
+	for k, v := range map[string]string{
+		"X-Forwarded-For": "10.1.1.1", "X-Forwarded-Host": "evil", "Forwarded": "for=1", "Accept": "application/dicom+json",
+		"Proxy-Authorization": "Basic x", "Expect": "100-continue", "Connection": "Upgrade", "Upgrade": "websocket",
+	} {
+		req.Header.Set(k, v)
+	}
+	resp, body := r.do(req)
+	want(t, "status", resp.StatusCode, 200)
+	want(t, "body", body, "[]")
+	want(t, "request line", got.RequestURI, "/dicom-web/studies%2Fx/1.2;v=1?PatientName=%zz&a;b=%2e%2e&c=+&&")
+	want(t, "host", got.Host, strings.TrimPrefix(r.remote.URL, "http://"))
+	want(t, "authorization", strings.Join(got.Header.Values("Authorization"), "|"), "Bearer token-1")
+	want(t, "accept", got.Header.Get("Accept"), "application/dicom+json")
+	for _, h := range []string{"X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "Forwarded", "Accept-Encoding", "Proxy-Authorization", "Expect", "Upgrade", "Via"} {
+		if v, ok := got.Header[h]; ok {
+			t.Errorf("%s reached the Remote: %q", h, v)
+		}
+	}
+	r.counts(1, "transfers_total", "pacs", "ok")
+	r.counts(1, "http_requests_total", "GET", "dicomweb", "200")
+}
+
+func TestForward_DropsHeadersThatNameAnotherPathOrMethod(t *testing.T) {
+	var got http.Header
+	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header })
+	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	for _, name := range []string{
+		"X-Original-URL", "X-Original-Uri", "X-Rewrite-URL", "X-Override-URL", "x_original_url", "X-Original_Url", "X-Envoy-Original-Path", "X-Original-Host",
+		"X-HTTP-Method-Override", "X-HTTP-Method", "X-Method-Override", "X_HTTP_METHOD_OVERRIDE",
+		"X-Forwarded-Prefix", "X-Forwarded-Uri", "X-Forwarded-Path", "X_Forwarded_Host",
+	} {
+		req.Header[name] = []string{"DELETE"}
+	}
+	req.Header.Set("X-Request-Id", "7")
+	r.do(req)
+	for name, values := range got {
+		if strings.Contains(strings.Join(values, ""), "DELETE") {
+			t.Errorf("%s reached the remote", name)
+		}
+	}
+	want(t, "another header", got.Get("X-Request-Id"), "7")
+}
+
+func TestForward_TrailersOfACallerEndHere(t *testing.T) {
+	var got http.Header
+	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+		size(w, req)
+		got = req.Trailer
+	})
+	req := r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(9)))
+	req.Trailer = http.Header{"X-Original-Url": {"/admin"}}
+	_, body := r.do(req)
+	want(t, "size", body[:2], "9 ")
+	if len(got) > 0 {
+		t.Errorf("%v reached the remote", got)
+	}
+}
+
+// What is about one connection does not pass (RFC 9110, 7.6.1), and all else does.
+func TestForward_HeadersOfOneConnectionEndThere(t *testing.T) {
+	var got http.Header
+	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+		got = req.Header
+		w.Header().Set("Link", "</early>")
+		w.WriteHeader(http.StatusEarlyHints)
+		for name, value := range map[string]string{
+			"Connection": "X-Theirs", "X-Theirs": "1", "Keep-Alive": "timeout=9", "Proxy-Authenticate": "Basic", "X-Kept": "2", "Trailer": "X-Sum",
+		} {
+			w.Header().Set(name, value)
+		}
+		io.WriteString(w, "[]")
+		w.Header().Set("X-Sum", "3")
+	})
+	var early []string
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{Got1xxResponse: func(status int, h textproto.MIMEHeader) error {
+		early = append(early, fmt.Sprint(status, h["Link"]))
+		return nil
+	}})
+	for _, method := range []string{http.MethodGet, http.MethodPost} { // each has a way of its own
+		early = nil
+		req := r.request(method, "/pacs/studies", nil).WithContext(ctx)
+		for name, value := range map[string]string{"Connection": "close, x-ours", "X-Ours": "1", "Te": "trailers", "Keep-Alive": "9", "X-Kept": "2"} {
+			req.Header.Set(name, value)
+		}
+		resp, body := r.do(req)
+		want(t, "body", body, "[]")
+		want(t, "early", strings.Join(early, " "), "103 [</early>]")
+		want(t, "trailer", resp.Trailer.Get("X-Sum"), "3")
+		for side, h := range map[string]http.Header{"server": got, "caller": resp.Header} {
+			want(t, "kept for the "+side, h.Get("X-Kept"), "2")
+			for _, name := range []string{"X-Ours", "X-Theirs", "Keep-Alive", "Te", "Proxy-Authenticate"} {
+				want(t, name+" for the "+side, h.Get(name), "")
+			}
+		}
+	}
+}
+
+// Others would take it for the answer, or get it in the middle of another one.
+func TestForward_InterimAnswerGoesOnlyToWhomItCanBeSent(t *testing.T) {
+	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+		w.WriteHeader(http.StatusProcessing)
+		io.Copy(io.Discard, req.Body)
+	})
+	for request, interim := range map[string]string{
+		"GET /pacs/studies HTTP/1.1\r\n":                          "102 ",
+		"GET /pacs/studies HTTP/1.0\r\n":                          "",
+		"POST /pacs/studies HTTP/1.1\r\n":                         "102 ",
+		"POST /pacs/studies HTTP/1.1\r\nExpect: 100-continue\r\n": "100 ",
+	} {
+		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", r.front.Listener.Addr().String())
+		must(t, err)
+		defer conn.Close()
+		credentials := base64.StdEncoding.EncodeToString([]byte(testUser + ":" + testPassword))
+		body := "\r\n"
+		if strings.HasPrefix(request, "POST") {
+			body = "Content-Length: 2\r\n\r\nhi"
+		}
+		_, err = io.WriteString(conn, request+"Host: a\r\nConnection: close\r\nAuthorization: Basic "+credentials+"\r\n"+body)
+		must(t, err)
+		answer, err := io.ReadAll(conn)
+		must(t, err)
+		got := ""
+		for _, line := range regexp.MustCompile(`HTTP/1\.. ([0-9]+ )`).FindAllStringSubmatch(string(answer), -1) {
+			got += line[1]
+		}
+		want(t, request, got, interim+"200 ")
+	}
+}
+
+func TestForward_PiecesArriveAsTheyCome(t *testing.T) {
+	read := make(chan struct{})
+	r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+		http.NewResponseController(w).Flush() // the header alone
+		<-read
+		for range 3 {
+			io.WriteString(w, "piece")
+			http.NewResponseController(w).Flush()
+			<-read
+		}
+	})
+	req := r.request(http.MethodGet, "/pacs/studies/1", nil)
+	ctx, cancel := context.WithTimeout(req.Context(), time.Minute)
+	defer cancel()
+	resp, err := r.front.Client().Do(req.WithContext(ctx))
+	if err != nil {
+		close(read)
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	read <- struct{}{}
+	for range 3 {
+		_, err := io.ReadFull(resp.Body, make([]byte, len("piece")))
+		must(t, err)
+		read <- struct{}{}
+	}
+}
+
+func TestForward_StatusThatIsNoneIsExplained(t *testing.T) {
+	r := newRig(t, status(200))
+	r.aim("http://"+speaks(t, func(conn net.Conn) {
+		conn.Read(make([]byte, 4096))
+		io.WriteString(conn, "HTTP/1.1 000 what\r\nContent-Length: 0\r\n\r\n")
+	}), TransportConfig{})
+	r.failsWith("status 000", "NET-002", "no status of HTTP", "")
+}
+
+func TestForward_StreamsBodiesBothWays(t *testing.T) {
+	r := newRig(t, size)
+	const n = 5 << 20
+	body := newPattern(n)
+	resp, got := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(body)))
+	want(t, "status", resp.StatusCode, 200)
+	want(t, "size and sum", got, fmt.Sprintf("%d %x", n, body.sum.Sum32()))
+
+	r = newRig(t, func(w http.ResponseWriter, _ *http.Request) { io.Copy(w, newPattern(n)) })
+	resp, got = r.get("/pacs/studies/1")
+	sum := newChecksum()
+	io.WriteString(sum, got)
+	want(t, "status", resp.StatusCode, 200)
+	want(t, "sum", sum.Sum32(), body.sum.Sum32())
+}
+
+func TestForward_RefusesDotSegmentsBeforeAnythingIsSent(t *testing.T) {
+	r := newRig(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
+	for _, path := range []string{"/pacs/../admin", "/pacs/%2e%2e/admin", "/pacs/a/..%5c..%5cadmin", "/pacs/%252e%252e/x"} {
+		resp, body := r.get(path)
+		want(t, path, resp.StatusCode, http.StatusBadRequest)
+		want(t, "code", failureIn(t, body).ErrorCode, "REQ-001")
+	}
+}
+
+func TestForward_RefusesTraceAndUnknownServers(t *testing.T) {
+	r := newRig(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
+	resp, _ := r.do(r.request(http.MethodTrace, "/pacs/studies", nil))
+	want(t, "TRACE", resp.StatusCode, http.StatusMethodNotAllowed)
+	resp, body := r.get("/other/studies")
+	want(t, "unknown", resp.StatusCode, http.StatusNotFound)
+	f := failureIn(t, body)
+	want(t, "code", f.ErrorCode, "REQ-001")
+	want[any](t, "status inside", f.Details["http_status"], 404.0)
+}
+
+func TestAuthorize_ForeignAuthorizationIsExplained(t *testing.T) {
+	r := newRig(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
+	for name, set := range map[string]func(*http.Request){
+		"bearer":         func(q *http.Request) { q.Header.Set("Authorization", "Bearer abc") },
+		"wrong password": func(q *http.Request) { q.SetBasicAuth(testUser, "x") },
+		"wrong user":     func(q *http.Request) { q.SetBasicAuth("x", testPassword) },
+		"two":            func(q *http.Request) { q.Header.Add("Authorization", "Bearer abc") },
+	} {
+		req := r.request(http.MethodGet, "/pacs/studies", nil)
+		set(req)
+		resp, body := r.do(req)
+		want(t, name, resp.StatusCode, http.StatusForbidden)
+		if f := failureIn(t, body); !strings.Contains(strings.Join(f.Troubleshooting, " "), "HttpHeaders.Authorization") {
+			t.Errorf("%s: no word about HttpHeaders.Authorization: %s", name, body)
+		}
+	}
+	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	req.Header.Del("Authorization")
+	resp, _ := r.do(req)
+	want(t, "none", resp.StatusCode, http.StatusForbidden)
+	want(t, "challenge", resp.Header.Get("WWW-Authenticate"), "")
+}
+
+func TestAuthorize_SidecarChallengesItsOwnUsers(t *testing.T) {
+	r := newRig(t, status(200), func(c *Config, _ *TransportConfig) { c.Realm = "orthanc-oauth" })
+	for says, set := range map[string]func(*http.Request){
+		"credentials are required": func(q *http.Request) { q.Header.Del("Authorization") },
+		"name and password":        func(q *http.Request) { q.SetBasicAuth(testUser, "wrong") },
+		"HTTP Basic":               func(q *http.Request) { q.Header.Set("Authorization", "Bearer x") },
+	} {
+		req := r.request(http.MethodGet, "/pacs/studies", nil)
+		set(req)
+		resp, body := r.do(req)
+		want(t, says, resp.StatusCode, http.StatusUnauthorized)
+		want(t, "challenge", resp.Header.Get("WWW-Authenticate"), `Basic realm="orthanc-oauth", charset="UTF-8"`)
+		f := failureIn(t, body)
+		want[any](t, "status inside", f.Details["http_status"], 401.0)
+		if !strings.Contains(f.Message, says) || strings.Contains(body, "Orthanc that") || strings.Contains(body, "HttpHeaders") {
+			t.Errorf("want %q, got %s", says, body)
+		}
+	}
+}
+
+func TestAuthorize_BusyIsAnsweredWithRetryAfter(t *testing.T) {
+	r := newRig(t, status(200), func(c *Config, _ *TransportConfig) {
+		c.Authorize = func(*http.Request) error { return httpauth.ErrBusy }
+	})
+	resp, body := r.get("/pacs/studies")
+	want(t, "status", resp.StatusCode, http.StatusServiceUnavailable)
+	want(t, "retry after", resp.Header.Get("Retry-After"), "1")
+	want(t, "challenge", resp.Header.Get("WWW-Authenticate"), "")
+	f := failureIn(t, body)
+	want(t, "code", f.ErrorCode, "REQ-001")
+	want[any](t, "status inside", f.Details["http_status"], 503.0)
+}
+
+func TestForward_ClientGoneCancelsTheRemote(t *testing.T) {
+	gone, arrived := make(chan struct{}), make(chan struct{})
+	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) {
+		close(arrived)
+		<-req.Context().Done()
+		close(gone)
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		<-arrived
+		cancel()
+	}()
+	_, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies", nil).WithContext(ctx))
+	if !errors.Is(err, context.Canceled) {
+		t.Fatal(err)
+	}
+	<-gone
+	r.counts(1, "transfers_total", "pacs", "client_gone")
+}
+
+func TestClose_CancelsWhatHangsAndRefusesWhatFollows(t *testing.T) {
+	arrived := make(chan struct{})
+	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) {
+		close(arrived)
+		<-req.Context().Done()
+	})
+	got := make(chan int, 1)
+	go func() {
+		resp, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies", nil))
+		if err != nil {
+			got <- 0
+			return
+		}
+		resp.Body.Close()
+		got <- resp.StatusCode
+	}()
+	<-arrived
+	start := time.Now()
+	must(t, r.proxy.Close(t.Context()))
+	if took := time.Since(start); took > testenv.Slack {
+		t.Errorf("Close took %v", took)
+	}
+	want(t, "hanging", <-got, http.StatusServiceUnavailable)
+	resp, _ := r.get("/pacs/studies")
+	want(t, "later", resp.StatusCode, http.StatusServiceUnavailable)
+	must(t, r.proxy.Close(t.Context())) // idempotent
+}
+
+func TestForward_BrokenAnswerIsNotTakenForAWholeOne(t *testing.T) {
+	r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "1000000")
+		w.Write(make([]byte, 100_000)) // beyond net/http's buffers
+		panic(http.ErrAbortHandler)
+	})
+	resp, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies/1", nil))
+	if err == nil {
+		_, err = io.Copy(io.Discard, resp.Body)
+		resp.Body.Close()
+	}
+	if err == nil {
+		t.Fatal("the broken answer arrived as if it were whole")
+	}
+	r.counts(1, "transfers_total", "pacs", "aborted")
+}
+
+type panics struct{}
+
+func (panics) RoundTrip(*http.Request) (*http.Response, error) { panic("planted") }
+
+func TestForward_PanicBecomesAnError(t *testing.T) {
+	r := newRig(t, status(200))
+	old := (*r.proxy.upstreams.Load())["pacs"]
+	must(t, r.proxy.SetUpstreams([]Upstream{{Name: "pacs", URL: old.URL, Source: old.Source, Transport: panics{}}}))
+	resp, body := r.get("/pacs/studies")
+	want(t, "status", resp.StatusCode, http.StatusInternalServerError)
+	want(t, "code", failureIn(t, body).ErrorCode, "INT-001")
+	if strings.Contains(body, "planted") || !strings.Contains(r.log.String(), "planted") {
+		t.Error("the panic belongs in the log, not in the answer")
+	}
+}
+
+func TestSetUpstreams_RefusesUnusableOnes(t *testing.T) {
+	r := newRig(t, status(200))
+	good := (*r.proxy.upstreams.Load())["pacs"].Upstream
+	for name, change := range map[string]func(u *Upstream){
+		"name":      func(u *Upstream) { u.Name = "" },
+		"no url":    func(u *Upstream) { u.URL = nil },
+		"scheme":    func(u *Upstream) { c := *u.URL; c.Scheme = "ftp"; u.URL = &c },
+		"query":     func(u *Upstream) { c := *u.URL; c.RawQuery = "a=b"; u.URL = &c },
+		"source":    func(u *Upstream) { u.Source = nil },
+		"transport": func(u *Upstream) { u.Transport = nil },
+	} {
+		bad := good
+		change(&bad)
+		if r.proxy.SetUpstreams([]Upstream{bad}) == nil {
+			t.Errorf("%s: accepted", name)
+		}
+	}
+	if r.proxy.SetUpstreams([]Upstream{good, good}) == nil {
+		t.Error("two servers of one name: accepted")
+	}
+	resp, _ := r.get("/pacs/studies")
+	want(t, "still there", resp.StatusCode, 200)
+	if _, err := New(Config{}); err == nil {
+		t.Error("a proxy that lends tokens to everybody was made")
+	}
+}

@@ -1,0 +1,118 @@
+package proxy
+
+import (
+	"net/http"
+	"sync"
+	"time"
+
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/taskgroup"
+)
+
+const (
+	// overloadPollInterval is how often a waiting transfer checks whether the host is overloaded.
+	overloadPollInterval = 100 * time.Millisecond
+	// tokenGrace is how long a transfer waits for a token even on an overloaded host. A working
+	// identity provider answers within that time, so a burst at a cold start does not fail.
+	tokenGrace = 2 * time.Second
+	// slowTokenMemory is how long later transfers get no tokenGrace after one has exceeded it.
+	// Otherwise Orthanc's queued jobs would each use it up, and the queue would keep growing.
+	slowTokenMemory = 5 * time.Second
+	// responseGrace is how long a query waits for the archive even on an overloaded host. It is
+	// the default timeout of Orthanc's own client, which the plugin raises for large uploads.
+	responseGrace = time.Minute
+)
+
+// overloadWatch ends a transfer's wait when the host is running out of threads. All methods do
+// nothing on a nil overloadWatch, which is used for hosts that cannot be overloaded.
+type overloadWatch struct {
+	limiter *waitLimiter
+
+	mu     sync.Mutex
+	timer  *time.Timer
+	due    time.Time
+	giveUp func() // nil while stopped
+}
+
+func newOverloadWatch(limiter *waitLimiter) *overloadWatch {
+	if limiter.Overloaded == nil {
+		return nil
+	}
+	return &overloadWatch{limiter: limiter}
+}
+
+// watch calls giveUp once if the host is overloaded at any time after the grace period. It
+// replaces the previous watch.
+func (w *overloadWatch) watch(grace time.Duration, giveUp func()) {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.due, w.giveUp = time.Now().Add(grace), giveUp
+	if w.timer == nil {
+		w.timer = time.AfterFunc(grace, w.poll)
+	} else {
+		w.timer.Reset(grace)
+	}
+}
+
+// stop ends the watch.
+func (w *overloadWatch) stop() {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.giveUp != nil {
+		w.giveUp = nil
+		w.timer.Stop()
+	}
+}
+
+func (w *overloadWatch) poll() {
+	defer taskgroup.Recover(w.limiter.log, "check for overload")
+	overloaded := w.limiter.hostOverloaded()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case w.giveUp == nil || time.Now().Before(w.due): // The watch was stopped or replaced meanwhile.
+	case overloaded:
+		w.giveUp()
+		w.giveUp = nil
+	default:
+		w.timer.Reset(overloadPollInterval)
+	}
+}
+
+// watchTokenWait covers the time between attempts, in which an exchange waits for its first
+// token or for the replacement of a rejected token.
+func (x *exchange) watchTokenWait() {
+	if x.overload == nil {
+		return
+	}
+	grace := tokenGrace
+	if time.Now().UnixNano() < x.up.slowTokenUntil.Load() {
+		grace = overloadPollInterval
+	}
+	x.overload.watch(grace, func() {
+		x.up.slowTokenUntil.Store(time.Now().Add(slowTokenMemory).UnixNano())
+		x.abort(problem.NoToken(x.up.Name, &problem.Trouble{
+			Code: problem.CodeTimeout, Status: http.StatusServiceUnavailable,
+			Message: "stopped waiting for an access token, because Orthanc is running out of HTTP threads",
+			Do:      []string{"run orthanc-oauth doctor to find out why the identity provider is slow, then send the request again"},
+		}))
+	})
+}
+
+// watchResponseWait covers one attempt, until the header of the response arrives. Only queries
+// and retrievals are ended: an archive may need many minutes to store a large study.
+func (x *exchange) watchResponseWait() {
+	if x.overload == nil || x.xfer.operation != opQuery && x.xfer.operation != opRetrieve {
+		x.overload.stop()
+		return
+	}
+	x.overload.watch(responseGrace, func() {
+		x.abort(timeout("the DICOMweb server did not answer within a minute, and Orthanc is running out of HTTP threads", nil))
+	})
+}

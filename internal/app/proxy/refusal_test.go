@@ -1,0 +1,432 @@
+package proxy
+
+import (
+	"bufio"
+	"encoding/base64"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/internal/app/reply"
+	"orthanc-oauth/internal/testkit/memnet"
+	"orthanc-oauth/tokens/provider"
+)
+
+// refuse answers with a status, a challenge, and a body of a type.
+func refuse(code int, challenge, kind, body string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		if challenge != "" {
+			w.Header().Set("WWW-Authenticate", challenge)
+		}
+		w.Header().Set("Content-Type", kind)
+		w.WriteHeader(code)
+		io.WriteString(w, body)
+	}
+}
+
+func wordsIn(f reply.ErrorBody) map[string]any {
+	words, _ := f.Details["words"].(map[string]any)
+	return words
+}
+
+func TestRefusal_SaysWhyInTheServersWords(t *testing.T) {
+	const azure = `{"statusCode":401,"message":"Access denied due to missing subscription key. Make sure to include subscription key when making requests to an API."}`
+	for name, c := range map[string]struct {
+		answer              http.HandlerFunc
+		code, message, hint string
+		words               map[string]string
+	}{
+		"expired token": {
+			refuse(401, `Bearer error="invalid_token", error_description="The token expired at 12:00"`, "text/plain", ""),
+			"AUTH-001", "invalid_token: The token expired at 12:00", "trusts this identity provider",
+			map[string]string{"error": "invalid_token", "error_description": "The token expired at 12:00"},
+		},
+		"scope at 401": {
+			refuse(401, `Bearer realm="x", error="insufficient_scope", error_description="dicom.read is missing", scope="dicom.read"`, "text/plain", ""),
+			"AUTH-002", "insufficient_scope: dicom.read is missing", "Scope",
+			map[string]string{"error": "insufficient_scope"},
+		},
+		"subscription key, by its body": {
+			refuse(401, "", "application/json", azure),
+			"AUTH-001", "subscription key", "HttpHeaders",
+			map[string]string{"error_description": "Access denied due to missing subscription key"},
+		},
+		"subscription key, by its challenge": {
+			refuse(401, `AzureApiManagementKey realm="https://x.azure-api.net",name="Ocp-Apim-Subscription-Key",type="header"`, "text/plain", ""),
+			"AUTH-001", "subscription key", "Ocp-Apim-Subscription-Key", nil,
+		},
+		"permission": {
+			refuse(403, "", "application/json", `{"error":{"message":"caller lacks healthcare.dicomStores.dicomWebRead","status":"PERMISSION_DENIED"}}`),
+			"AUTH-002", "403 (Forbidden)", "lacks a permission",
+			map[string]string{"error": "PERMISSION_DENIED", "error_description": "caller lacks healthcare.dicomStores.dicomWebRead"},
+		},
+		"Google, a VM without the scope": {
+			refuse(403, `Bearer realm="https://accounts.google.com/", error="insufficient_scope"`, "application/json", `{"error":{"code":403,"message":"Request had insufficient authentication scopes.","status":"PERMISSION_DENIED"}}`),
+			"AUTH-002", "scopes leave out the Healthcare API", "cloud-healthcare", nil,
+		},
+		"Google, no API": {
+			refuse(403, "", "application/json", `{"error":{"code":403,"message":"Cloud Healthcare API has not been used in project 1 before or it is disabled.","status":"PERMISSION_DENIED"}}`),
+			"AUTH-002", "not enabled in the project", "enable it", nil,
+		},
+		"AWS, no policy": {
+			refuse(403, "", "application/json", `{"Message":"User: arn:aws:sts::123456789012:assumed-role/orthanc/i-0 is not authorized to perform: medical-imaging:SearchDICOMStudies"}`),
+			"AUTH-002", "no policy allows this", "StoreDICOM", nil,
+		},
+		"AWS, wrong secret": {
+			refuse(403, "", "application/json", `{"message":"The request signature we calculated does not match the signature you provided. Check your AWS Secret Access Key and signing method."}`),
+			"AUTH-001", "does not belong to the access key", "SecretAccessKey", nil,
+		},
+		"proxy": {refuse(407, "", "text/plain", "who are you?"), "NET-002", "407", "HttpProxy", map[string]string{"body": "who are you?"}},
+		"login page": {
+			refuse(200, "", "text/html; charset=utf-8", "<title>Log in</title>"),
+			"AUTH-001", "login page", "bearer tokens", nil,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, c.answer)
+			resp, body := r.get("/pacs/studies")
+			f := failureIn(t, body)
+			want(t, "status", resp.StatusCode, http.StatusBadGateway)
+			want(t, "code", f.ErrorCode, c.code)
+			hints := strings.Join(f.Troubleshooting, " ")
+			if !strings.Contains(f.Message+hints, c.message) || !strings.Contains(hints, c.hint) {
+				t.Errorf("message %q, hints %q", f.Message, f.Troubleshooting)
+			}
+			for field, text := range c.words {
+				if got, _ := wordsIn(f)[field].(string); !strings.Contains(got, text) {
+					t.Errorf("%s: %q in %v", field, text, f.Details)
+				}
+			}
+			known, free, _ := strings.Cut(c.message, ": ")
+			if log := r.log.String(); !strings.Contains(log, known) || free != "" && strings.Contains(log, free) {
+				t.Errorf("the log does not say it, or in the server's words: %s", log)
+			}
+		})
+	}
+}
+
+// Several web frameworks type an answer as HTML that they are told nothing about.
+func TestRefusal_AnswerTypedAsAPageIsDelivered(t *testing.T) {
+	for _, c := range []struct {
+		status       int
+		method, body string
+	}{
+		{http.StatusOK, http.MethodPost, listed(kept, "")},
+		{http.StatusOK, http.MethodGet, "[]"},
+		{http.StatusOK, http.MethodDelete, ""},
+		{http.StatusNoContent, http.MethodGet, ""},
+	} {
+		r := newRig(t, refuse(c.status, "", "text/html; charset=utf-8", c.body))
+		req := r.request(c.method, "/pacs/studies", strings.NewReader("a study"))
+		req.Header.Set("Accept", "application/dicom+json")
+		resp, body := r.do(req)
+		if resp.StatusCode != c.status || body != c.body || resp.Header.Get("Content-Type") != "text/html; charset=utf-8" {
+			t.Errorf("%s: %d %v %q", c.method, resp.StatusCode, resp.Header, body)
+		}
+		r.counts(1, "transfers_total", "pacs", "ok")
+		want(t, "tokens", r.idp.granted(), 1)
+	}
+}
+
+func TestRefusal_PageIsNoSuccessWhateverIsAccepted(t *testing.T) {
+	r := newRig(t, refuse(200, "", "text/html", "<html>Log in</html>"))
+	for _, c := range []struct {
+		method, path, accept string
+		status               int
+	}{
+		{http.MethodGet, "/pacs/studies?limit=1", "*/*", 502},
+		{http.MethodGet, "/pacs/studies/1.2/series/", "", 502},
+		{http.MethodGet, "/pacs/studies/1.2", "*/*", 502},
+		{http.MethodGet, "/pacs/studies/1.2/metadata", "*/*", 502},
+		{http.MethodPost, "/pacs/studies", "application/dicom+json", 502},
+		{http.MethodGet, "/pacs/studies/1.2/rendered", "*/*", 200},
+		{http.MethodGet, "/pacs/studies/1.2", "text/html", 200},
+		{http.MethodGet, "/pacs/index.html", "*/*", 200},
+	} {
+		req := r.request(c.method, c.path, nil)
+		req.Header.Set("Accept", c.accept)
+		resp, _ := r.do(req)
+		want(t, c.method+" "+c.path+" "+c.accept, resp.StatusCode, c.status)
+	}
+}
+
+// echoes are the encodings in which a server may send back what it was sent.
+var echoes = map[string]func(string) string{
+	"plain":   func(s string) string { return s },
+	"upper":   strings.ToUpper,
+	"percent": url.QueryEscape,
+	"hex":     func(s string) string { return hex.EncodeToString([]byte(s)) },
+	"base64":  func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) },
+	"url64":   func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte("x" + s)) },
+	"json":    func(s string) string { return strings.ReplaceAll(s, "-", `\u002d`) },
+	"html":    func(s string) string { return strings.ReplaceAll(s, "-", "&#45;") },
+	"spaced":  func(s string) string { return s[:4] + "\x01" + s[4:] },
+}
+
+// showsSecret reports whether a secret can be read in a text, in whatever encoding.
+func showsSecret(text, secret string) bool {
+	text, secret = strings.ToLower(text), strings.ToLower(secret)
+	for _, encode := range echoes {
+		if strings.Contains(text, strings.ToLower(encode(secret))) {
+			return true
+		}
+	}
+	return false
+}
+
+func TestCanary_NothingThatWasSentComesBackInTheServersWords(t *testing.T) {
+	for name, encode := range echoes {
+		for _, code := range []int{200, 302, 401, 403, 407} {
+			var sent []string
+			r := newRigOn(t, place{tokens: "a-long-canary-of-a-token-"}, func(w http.ResponseWriter, req *http.Request) {
+				token := strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")
+				sent = append(sent, token)
+				said := encode(token)
+				header := strings.Map(func(r rune) rune { return max(r, ' ') }, said)
+				w.Header().Set("WWW-Authenticate", `Bearer realm="`+header+`", error="`+header+`", error_description="token `+header+` is bad"`)
+				w.Header().Set("X-Request-Id", header)
+				w.Header().Set("Location", "https://login.example/"+url.PathEscape(said))
+				w.Header().Set("Content-Type", "application/json")
+				if code == 200 {
+					w.Header().Set("Content-Type", "text/html")
+				}
+				w.WriteHeader(code)
+				if code == 200 {
+					io.WriteString(w, "<html>")
+				}
+				fmt.Fprintf(w, `{"error":"x","message":"token %s is bad","error_codes":["%s"]}`, said, said)
+			}, nil)
+			_, body := r.get("/pacs/studies")
+			failureIn(t, body)
+			if len(sent) == 0 {
+				t.Fatal("the remote was not asked")
+			}
+			for _, token := range sent {
+				if text := body + r.log.String(); showsSecret(text, token) {
+					t.Errorf("%s at %d: %s shows in %s", name, code, token, text)
+				}
+			}
+		}
+	}
+}
+
+func TestHeaders_AreSentAndNeverShown(t *testing.T) {
+	var got http.Header
+	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+		got = req.Header
+		w.Header().Set("Content-Type", "text/plain")
+		w.WriteHeader(http.StatusForbidden)
+		fmt.Fprintf(w, "the key %s is not subscribed to a product", hex.EncodeToString([]byte(req.Header.Get("Ocp-Apim-Subscription-Key"))))
+	})
+	up := (*r.proxy.upstreams.Load())["pacs"].Upstream
+	up.Headers = map[string]string{"Ocp-Apim-Subscription-Key": "canary-key-of-the-api", "X-Tenant": "a", "Accept": "application/json"}
+	must(t, r.proxy.SetUpstreams([]Upstream{up}))
+	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	req.Header.Set("Ocp-Apim-Subscription-Key", "the caller's")
+	_, body := r.do(req)
+	want(t, "key", strings.Join(got.Values("Ocp-Apim-Subscription-Key"), "|"), "canary-key-of-the-api")
+	want(t, "tenant", got.Get("X-Tenant"), "a")
+	want(t, "token", got.Get("Authorization"), "Bearer token-2") // a 403 of a token never taken
+	if !strings.Contains(body, "the key [redacted] is not subscribed to a product") || showsSecret(body+r.log.String(), "canary-key-of-the-api") {
+		t.Errorf("%s\n%s", body, r.log)
+	}
+}
+
+// A server may name a patient whom no header of the request names: an upload's body does.
+func TestRefusal_OnlyTheCallerIsToldWhatMayNameAPatient(t *testing.T) {
+	const patient = "DOE-JANE"
+	for name, answer := range map[string]http.HandlerFunc{
+		"challenge":            refuse(401, `Bearer error="invalid_token", error_description="no images of `+patient+`"`, "text/plain", ""),
+		"a code of its own":    refuse(403, `Bearer error="`+patient+`"`, "text/plain", ""),
+		"realm":                refuse(403, `Basic realm="`+patient+`"`, "text/plain", ""),
+		"body":                 refuse(403, "", "application/json", `{"error":"`+patient+`","message":"`+patient+`"}`),
+		"answer that is given": refuse(409, "", "text/plain", patient),
+		"login page": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Location", "https://login.example/"+patient+"?of="+patient)
+			w.WriteHeader(http.StatusFound)
+		},
+		"another place": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Location", "https://new.example/"+patient+"/studies")
+			w.WriteHeader(http.StatusTemporaryRedirect)
+		},
+	} {
+		r := newRig(t, answer)
+		_, body := r.do(r.request(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
+		if !strings.Contains(body, patient) {
+			t.Errorf("%s: the caller is not told: %s", name, body)
+		}
+		r.counts(1, "http_requests_total", "POST", "dicomweb")
+		last, _, _ := r.proxy.Failures("pacs")
+		if all := fmt.Sprintf("%s %+v %+v", r.log, last, r.proxy.Record("pacs").Archive); strings.Contains(all, "DOE") {
+			t.Errorf("%s: others are told: %s", name, all)
+		}
+	}
+}
+
+func TestRefusal_LogHoldsNothingThatTheRequestNames(t *testing.T) {
+	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+		name := req.URL.Query().Get("PatientName")
+		w.Header().Set("WWW-Authenticate", `Bearer error="invalid_token", error_description="no `+name+` of `+req.URL.Path+` for you, Canary"`)
+		w.Header().Set("Content-Type", "text/plain")
+		w.WriteHeader(401)
+		io.WriteString(w, "the study of "+name+" is not yours")
+	})
+	_, body := r.get("/pacs/studies/1.2.840.99/series?PatientName=CANARY%5EJOHN*&limit=1")
+	if !strings.Contains(body, "the study of CANARY^JOHN* is not yours") {
+		t.Errorf("the caller does not see the body: %s", body)
+	}
+	log := r.log.String()
+	for _, named := range []string{"CANARY", "Canary", "JOHN", "1.2.840.99"} {
+		if strings.Contains(log, named) {
+			t.Errorf("%s stands in the log: %s", named, log)
+		}
+	}
+	if !strings.Contains(log, "invalid_token") {
+		t.Errorf("the log does not say why: %s", log)
+	}
+}
+
+func TestRefusal_WordsAreBounded(t *testing.T) {
+	long := strings.Repeat("why \x1b[2J\u202e ", 9<<10)
+	r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("WWW-Authenticate", `Bearer error_description="`+strings.Repeat("because ", 12<<10)+`"`)
+		w.Header().Set("Content-Type", "text/plain")
+		w.WriteHeader(401)
+		for {
+			if _, err := io.WriteString(w, long); err != nil {
+				return // it would never end
+			}
+		}
+	})
+	_, body := r.get("/pacs/studies")
+	words := wordsIn(failureIn(t, body))
+	for field, most := range map[string]int{"body": 2 << 10, "error_description": 1 << 10, "challenge": 1 << 10} {
+		got, _ := words[field].(string)
+		if n := len([]rune(got)); n == 0 || n > most || strings.ContainsAny(got, "\x1b\u202e") {
+			t.Errorf("%s: %d characters, want 1 to %d that can be seen", field, n, most)
+		}
+	}
+	for line := range strings.Lines(r.log.String()) {
+		if strings.Contains(line, "because") && len(line) > 900 {
+			t.Errorf("a log line of %d bytes", len(line))
+		}
+	}
+}
+
+func TestRefusal_BodyThatDripsIsNotWaitedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		on := place{host: memnet.New(1).Host("10.0.0.1")}
+		r := newRigOn(t, on, func(w http.ResponseWriter, req *http.Request) {
+			w.Header().Set("Content-Type", "text/plain")
+			w.WriteHeader(403)
+			for req.Context().Err() == nil {
+				io.WriteString(w, "drip ")
+				http.NewResponseController(w).Flush()
+				time.Sleep(time.Second)
+			}
+		}, nil)
+		began := time.Now()
+		resp, body := r.get("/pacs/studies")
+		want(t, "status", resp.StatusCode, http.StatusBadGateway)
+		if took := time.Since(began); took > hearTime+2*time.Second {
+			t.Errorf("took %v", took)
+		}
+		if got, _ := wordsIn(failureIn(t, body))["body"].(string); !strings.HasPrefix(got, "drip") {
+			t.Errorf("heard %q", got)
+		}
+	})
+}
+
+func TestTokenErrors_CarryTheProvidersWordsAndHint(t *testing.T) {
+	r := newRig(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
+	r.idp.fail(&provider.Error{
+		Code: provider.CodeCredentials, Status: 401, OAuthError: "invalid_client", Hint: "the client secret has expired; renew it",
+		Words: provider.Words{Code: "invalid_client", Description: "AADSTS7000222: expired", TraceID: "t-1", Codes: []string{"7000222"}, Body: "for the caller"},
+	})
+	_, _, err := r.source.Invalidate(t.Context())
+	_, body := r.get("/pacs/studies")
+	f := failureIn(t, body)
+	words := wordsIn(f)
+	want[any](t, "description", words["error_description"], "AADSTS7000222: expired")
+	want[any](t, "trace", words["trace_id"], "t-1")
+	want[any](t, "body", words["body"], "for the caller")
+	want(t, "hints", strings.Join(f.Troubleshooting, "|"), "the client secret has expired; renew it")
+	log := r.log.String()
+	if !strings.Contains(log, "AADSTS7000222: expired") || strings.Contains(log, "for the caller") {
+		t.Errorf("log: %s (%v)", log, err)
+	}
+}
+
+// What is no HTTP is quoted by net/http, and may be what was sent.
+func TestCanary_AnswerThatIsNoHTTPIsNotQuoted(t *testing.T) {
+	const canary = "a-long-canary-of-a-token-"
+	for name, answer := range map[string]func(line string) string{
+		"first line": func(line string) string { return line + "\r\n\r\n" },
+		"status":     func(line string) string { return "HTTP/1.1 " + line + "\r\n\r\n" },
+		"version":    func(line string) string { return "HTTP/" + line + " 200 OK\r\n\r\n" },
+		"length":     func(line string) string { return "HTTP/1.1 200 OK\r\nContent-Length: " + line + "\r\n\r\n" },
+		"encoding":   func(line string) string { return "HTTP/1.1 200 OK\r\nTransfer-Encoding: " + line + "\r\n\r\n" },
+		"chunk's header": func(line string) string {
+			return "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + line + "\r\n"
+		},
+	} {
+		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+		must(t, err)
+		go func() {
+			for {
+				c, err := l.Accept()
+				if err != nil {
+					return
+				}
+				req, err := http.ReadRequest(bufio.NewReader(c))
+				if err == nil {
+					io.WriteString(c, answer(strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")+" of 1.2.840.99"))
+				}
+				c.Close()
+			}
+		}()
+		r := newRigOn(t, place{tokens: canary}, status(200), nil)
+		r.aim("http://"+l.Addr().String(), TransportConfig{})
+		resp, err := r.front.Client().Transport.RoundTrip(r.request(http.MethodGet, "/pacs/studies/1.2.840.99?PatientName=CANARY", nil))
+		body := ""
+		if err == nil {
+			text, _ := io.ReadAll(resp.Body)
+			resp.Body.Close()
+			body = string(text)
+		}
+		r.counts(1, "http_requests_total", "GET", "dicomweb")
+		if text := body + r.log.String(); !strings.Contains(text, "NET-002") || strings.Contains(text, "canary") || strings.Contains(r.log.String(), "1.2.840") {
+			t.Errorf("%s: %s", name, text)
+		}
+		l.Close()
+	}
+}
+
+func TestCanary_ProxyThatRefusesIsNotQuoted(t *testing.T) {
+	refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		conn, _, err := http.NewResponseController(w).Hijack()
+		if err == nil {
+			io.WriteString(conn, "HTTP/1.1 407 no "+req.Header.Get("Proxy-Authorization")+" canary\r\nContent-Length: 0\r\n\r\n")
+			conn.Close()
+		}
+	}))
+	t.Cleanup(refusing.Close)
+	r := newRig(t, status(200))
+	r.aim("https://archive.example/dicom-web/", TransportConfig{Proxy: strings.Replace(refusing.URL, "//", "//user:canary-of-a-password@", 1)})
+	_, body := r.get("/pacs/studies")
+	f := failureIn(t, body)
+	want(t, "code", f.ErrorCode, "NET-002")
+	want(t, "message", f.Message, "the HTTP proxy answered CONNECT with status 407")
+	want(t, "hint", strings.Contains(f.Troubleshooting[0], "password"), true)
+	if text := body + r.log.String(); strings.Contains(text, "canary") || showsSecret(text, "user:canary-of-a-password") {
+		t.Errorf("%s", text)
+	}
+}

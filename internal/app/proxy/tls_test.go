@@ -1,0 +1,235 @@
+package proxy
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+// tlsServer is a server of ours whose TLS is changed.
+func tlsServer(t *testing.T, h http.Handler, change func(*tls.Config)) *httptest.Server {
+	t.Helper()
+	s := httptest.NewUnstartedServer(h)
+	s.Config.ErrorLog = log.New(io.Discard, "", 0)
+	s.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
+	change(s.TLS)
+	s.StartTLS()
+	t.Cleanup(s.Close)
+	return s
+}
+
+func TestTLS_AlertsOfTheRemoteAreNET003WithAHintThatFits(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*tls.Config)
+		hint   string
+	}{
+		"certificate wanted, TLS 1.3": {func(c *tls.Config) { c.ClientAuth = tls.RequireAnyClientCert }, "CertificateFile"},
+		"certificate wanted, TLS 1.2": {func(c *tls.Config) { c.ClientAuth, c.MaxVersion = tls.RequireAnyClientCert, tls.VersionTLS12 }, "CertificateFile"},
+		"old version":                 {func(c *tls.Config) { c.MinVersion, c.MaxVersion = tls.VersionTLS10, tls.VersionTLS11 }, "version"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			remote := tlsServer(t, status(200), c.change)
+			between := tunnel(t, remote.Listener.Addr().String())
+			r := newRig(t, status(200))
+			for way, aim := range map[string]func(){
+				"directly":        func() { r.aim(remote.URL, TransportConfig{SkipVerify: true}) },
+				"through a proxy": func() { r.aim("https://pacs.invalid", TransportConfig{SkipVerify: true, Proxy: between}) },
+			} {
+				aim()
+				for _, method := range []string{http.MethodGet, http.MethodPost} {
+					var body io.Reader
+					if method == http.MethodPost {
+						body = io.NopCloser(newPattern(4 << 20))
+					}
+					resp, text := r.do(r.request(method, "/pacs/studies", body))
+					what := method + " " + way
+					want(t, what, resp.StatusCode, http.StatusBadGateway)
+					f := failureIn(t, text)
+					want(t, what, f.ErrorCode, "NET-003")
+					if hints := strings.Join(f.Troubleshooting, " "); !strings.Contains(hints, c.hint) {
+						t.Errorf("%s: no %q in %q; %v", what, c.hint, hints, f.Details["cause"])
+					}
+				}
+			}
+		})
+	}
+}
+
+// tunnel returns an HTTP proxy whose tunnels all lead to one address.
+func tunnel(t *testing.T, to string) (proxy string) {
+	t.Helper()
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		far, err := new(net.Dialer).DialContext(req.Context(), "tcp", to)
+		if err != nil || req.Method != http.MethodConnect {
+			w.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		defer far.Close()
+		near, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			return
+		}
+		defer near.Close()
+		io.WriteString(near, "HTTP/1.1 200 OK\r\n\r\n")
+		go func() {
+			io.Copy(far, near)
+			far.(*net.TCPConn).CloseWrite()
+		}()
+		io.Copy(near, far)
+	}))
+	t.Cleanup(s.Close)
+	return s.URL
+}
+
+func TestTLS_ServerOfHTTP2Alone(t *testing.T) {
+	remote := tlsServer(t, status(200), func(*tls.Config) {})
+	only := remote.TLS.Clone()
+	only.NextProtos = []string{"h3"} // with "h2" Go would take HTTP/1.1 for granted
+	l, err := tls.Listen("tcp", "127.0.0.1:0", only)
+	must(t, err)
+	t.Cleanup(func() { l.Close() })
+	go func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			c.(*tls.Conn).HandshakeContext(t.Context())
+			c.Close()
+		}
+	}()
+	r := newRig(t, status(200))
+	r.aim("https://"+l.Addr().String(), TransportConfig{SkipVerify: true})
+	_, text := r.get("/pacs/studies")
+	f := failureIn(t, text)
+	want(t, "code", f.ErrorCode, "NET-003")
+	want(t, "hint", strings.Contains(f.Troubleshooting[0], "HTTP/2 only"), true)
+}
+
+// certificateFiles returns a certificate, and its key in the clear and encrypted.
+func certificateFiles(t *testing.T) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	openssl(t, dir,
+		"req -x509 -newkey rsa:2048 -nodes -keyout plain.key -out cert.pem -days 2 -subj /CN=client",
+		"pkcs8 -topk8 -v2 aes-256-cbc -in plain.key -out pkcs8.key -passout pass:canary-word")
+	return dir
+}
+
+func openssl(t *testing.T, dir string, commands ...string) {
+	t.Helper()
+	testenv.Command(t, "openssl")
+	for _, args := range commands {
+		cmd := exec.CommandContext(t.Context(), "openssl", strings.Fields(args)...) //nolint:gosec // the tests' own
+		cmd.Dir = dir
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("openssl %s: %v\n%s", args, err, out)
+		}
+	}
+}
+
+func TestTLS_ClientCertificateIsPresented(t *testing.T) {
+	dir := certificateFiles(t)
+	remote := tlsServer(t, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		io.WriteString(w, req.TLS.PeerCertificates[0].Subject.CommonName)
+	}), func(c *tls.Config) { c.ClientAuth = tls.RequireAnyClientCert })
+	for _, key := range []string{"plain.key", "pkcs8.key"} {
+		cfg := TransportConfig{SkipVerify: true, CertFile: filepath.Join(dir, "cert.pem"), KeyFile: filepath.Join(dir, key), KeyPassword: "canary-word"}
+		r := newRig(t, status(200))
+		r.aim(remote.URL, cfg)
+		resp, body := r.get("/pacs/studies")
+		want(t, key, resp.StatusCode, 200)
+		want(t, key, body, "client")
+	}
+}
+
+func TestTLS_UnusableCertificatesSayWhy(t *testing.T) {
+	dir := certificateFiles(t)
+	at := func(name string) string { return filepath.Join(dir, name) }
+	for says, cfg := range map[string]TransportConfig{
+		"read CertificateFile":              {CertFile: at("none.pem"), KeyFile: at("plain.key")},
+		"read CertificateKeyFile":           {CertFile: at("cert.pem"), KeyFile: at("none.key")},
+		"CertificateKeyPassword is missing": {CertFile: at("cert.pem"), KeyFile: at("pkcs8.key")},
+	} {
+		_, err := NewTransport(cfg)
+		if err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("got %v, want %s", err, says)
+		}
+	}
+}
+
+func TestTLS_LegacyReachesWhatHasNoForwardSecrecy(t *testing.T) {
+	remote := tlsServer(t, status(200), func(c *tls.Config) {
+		c.MaxVersion, c.CipherSuites = tls.VersionTLS12, []uint16{tls.TLS_RSA_WITH_AES_256_CBC_SHA}
+	})
+	for legacy, code := range map[bool]int{false: 502, true: 200} {
+		r := newRig(t, status(200))
+		r.aim(remote.URL, TransportConfig{SkipVerify: true, Legacy: legacy})
+		resp, body := r.get("/pacs/studies")
+		want(t, fmt.Sprint(legacy), resp.StatusCode, code)
+		if !legacy && !strings.Contains(failureIn(t, body).Troubleshooting[0], "LegacyTLS") {
+			t.Errorf("hints: %s", body)
+		}
+	}
+}
+
+// Apache asks for a certificate when it knows the path, as IIS and Azure API Management
+// do. Of what it was sent before it keeps 128 KiB.
+func TestTLS_LegacyGivesItsCertificateByRenegotiation(t *testing.T) {
+	dir := certificateFiles(t)
+	archive := newRig(t, size)
+	at := func(name string) string { return filepath.Join(dir, name) }
+	where := "https://" + apache(t, fmt.Sprintf(`
+SSLEngine on
+SSLProtocol TLSv1.2
+SSLCertificateFile %[1]s
+SSLCertificateKeyFile %[2]s
+SSLCACertificateFile %[1]s
+<Location />
+	SSLVerifyClient require
+	ProxyPass %[3]s/
+</Location>`, at("cert.pem"), at("plain.key"), archive.remote.URL), "ssl", "proxy", "proxy_http")
+	for _, n := range []int64{0, 100_000, 1 << 20, large} {
+		r := newRig(t, status(500)) // which knows nothing of the server yet
+		cfg := TransportConfig{SkipVerify: true, CertFile: at("cert.pem"), KeyFile: at("plain.key")}
+		r.aim(where, cfg)
+		_, text := r.get("/pacs/studies")
+		f := failureIn(t, text)
+		want(t, "code", f.ErrorCode, "NET-003")
+		want(t, "hint", strings.Contains(f.Troubleshooting[0], "LegacyTLS"), true)
+		cfg.Legacy = true
+		r.aim(where, cfg)
+		body := newPattern(n)
+		resp, got := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(body)))
+		want(t, fmt.Sprint(n), resp.StatusCode, http.StatusOK)
+		want(t, "size and sum", got, fmt.Sprintf("%d %x", n, body.sum.Sum32()))
+	}
+}
+
+// A middlebox drops a ClientHello that does not fit into one packet.
+func TestTLS_LegacyHelloFitsIntoOnePacket(t *testing.T) {
+	for _, legacy := range []bool{false, true} {
+		c, err := clientTLS(TransportConfig{SkipVerify: true, Legacy: legacy})
+		must(t, err)
+		c.ServerName = "archive.hospital.example.org"
+		ours, theirs := net.Pipe()
+		go tls.Client(ours, c).HandshakeContext(t.Context())
+		record := make([]byte, 5)
+		_, err = io.ReadFull(theirs, record)
+		must(t, err)
+		ours.Close()
+		if n := int(record[3])<<8 | int(record[4]); (n < 600) != legacy {
+			t.Errorf("legacy %v: a ClientHello of %d bytes", legacy, n)
+		}
+	}
+}

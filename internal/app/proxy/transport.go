@@ -1,0 +1,140 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"time"
+
+	"golang.org/x/net/idna"
+
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/netx/dnscache"
+	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/netx/tcpwatch"
+	"orthanc-oauth/internal/util/safefile"
+	"orthanc-oauth/internal/util/taskgroup"
+)
+
+// TransportConfig says how to reach one DICOMweb server. Zero durations mean the
+// defaults.
+type TransportConfig struct {
+	SkipVerify bool   // VerifySSL false, or Orthanc's HttpsVerifyPeers false
+	CAFile     string // PEM; VerifySSL's file, else Orthanc's HttpsCACertificates; empty: the system's
+	CertFile   string // PEM, for a server that demands a client certificate; empty: none
+	KeyFile    string // its key; empty: in CertFile
+	Legacy     bool   // the server is old: LegacyTLS
+
+	Files *safefile.Steady // reads them; nil: once, as they are
+
+	KeyPassword string // of KeyFile, where it is encrypted
+	Proxy       string // Orthanc's HttpProxy, as libcurl reads it; empty: http_proxy, https_proxy and no_proxy of the environment
+
+	ProxyHistory *netutil.ProxyHistory // which routes have worked; nil: the transport has its own
+	Log          *slog.Logger          // gets the warning about a fallback; nil: none
+
+	SystemCAs *x509.CertPool // where CAFile is empty; nil: as crypto/x509 has read them
+
+	// Unverifiable says why there is no CA to verify with: every certificate is
+	// refused for that reason. CAFile is not read.
+	Unverifiable error
+
+	ConnectTimeout time.Duration // DNS and TCP; a tunnel through a proxy; TLS: each; 30 s
+	HeaderTimeout  time.Duration // of a provider: from the end of the request to the answer's header
+
+	dial func(ctx context.Context, network, addr string) (net.Conn, error) // by TCP; nil: see package deadpath
+}
+
+// NewTransport returns a transport for one DICOMweb server. It speaks HTTP/1.1:
+// one stream of a study a connection is faster than HTTP/2's windows and holds
+// less memory. Wrap it in a netutil.FallbackTransport to allow for ambiguous proxy variables.
+func NewTransport(cfg TransportConfig) (*http.Transport, error) {
+	t, err := NewPlainTransport(cfg)
+	if err != nil {
+		return nil, err
+	}
+	w := &way{reach: t.DialContext, choose: t.Proxy, tls: t.TLSClientConfig, limit: t.TLSHandshakeTimeout, pool: newBufferPool()}
+	t.DialContext, t.DialTLSContext, t.Proxy = w.plain, w.secure, w.forwarder
+	return t, nil
+}
+
+// NewPlainTransport returns net/http's own, for an identity provider, or a look at an archive.
+func NewPlainTransport(cfg TransportConfig) (*http.Transport, error) {
+	tlsConfig, err := clientTLS(cfg)
+	if err != nil {
+		return nil, err
+	}
+	connect := orDefault(cfg.ConnectTimeout, dnscache.LookupTime)
+	reach := cfg.dial
+	if reach == nil {
+		reach = tcpwatch.Dialer(connect)
+	}
+	log := cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	selector := &netutil.ProxySelector{
+		Configured: cfg.Proxy, History: cmp.Or(cfg.ProxyHistory, new(netutil.ProxyHistory)), Log: log,
+		Go: taskgroup.New(log).Go, // Probes end by themselves within seconds, so nothing closes this group.
+		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			return reach(ctx, network, asciiAddress(addr))
+		},
+	}
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := selector.DialContext(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return newLingerer(conn), nil
+	}
+	return &http.Transport{
+		Proxy:                  proxyFunc(selector),
+		DialContext:            dial,
+		OnProxyConnectResponse: connected,
+		TLSClientConfig:        tlsConfig,
+		TLSNextProto:           map[string]func(string, *tls.Conn) http.RoundTripper{},
+		TLSHandshakeTimeout:    connect,
+		ExpectContinueTimeout:  expectWait,
+		ResponseHeaderTimeout:  cfg.HeaderTimeout,
+		// Orthanc has 50 HTTP threads by default; one that finds no idle
+		// connection pays a TLS handshake.
+		MaxIdleConnsPerHost:    64,
+		IdleConnTimeout:        keepFor,
+		DisableCompression:     true, // pixel data does not shrink, and lengths must survive
+		MaxResponseHeaderBytes: maxHeader,
+	}, nil
+}
+
+// asciiAddress encodes an international host name for DNS. net/http does so for its own
+// connections, but not for the probes of a netutil.ProxySelector.
+func asciiAddress(addr string) string {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return addr
+	}
+	if encoded, err := idna.Punycode.ToASCII(host); err == nil {
+		return net.JoinHostPort(encoded, port)
+	}
+	return addr
+}
+
+func orDefault[T int64 | time.Duration](n, otherwise T) T {
+	if n > 0 {
+		return n
+	}
+	return otherwise
+}
+
+// proxyFunc says which proxy leads to a server. One that cannot be read fails each request
+// and nothing else, as it does with libcurl.
+func proxyFunc(selector *netutil.ProxySelector) func(*http.Request) (*url.URL, error) {
+	return func(req *http.Request) (*url.URL, error) {
+		proxy, err := selector.Proxy(req)
+		if err != nil {
+			return nil, &problem.Trouble{Code: problem.CodeConnection, Message: "the HTTP proxy cannot be used", Do: []string{err.Error()}, Err: err, Half: problem.Archive, Result: "unreachable"}
+		}
+		return proxy, nil
+	}
+}

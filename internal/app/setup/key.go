@@ -1,0 +1,71 @@
+package setup
+
+import (
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+
+	"orthanc-oauth/internal/secret"
+	"orthanc-oauth/internal/util/safefile"
+	"orthanc-oauth/tokens/provider/assertion"
+)
+
+// keyBits is RSA's size for 128 bits of security (NIST SP 800-57, part 1, table 2).
+const keyBits = 3072
+
+// NewKey makes a private key in PEM. It is RSA's, which every provider takes.
+func NewKey() (secret.Text, error) {
+	key, err := rsa.GenerateKey(rand.Reader, keyBits)
+	if err != nil {
+		return secret.Text{}, fmt.Errorf("make a key: %w", err)
+	}
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return secret.Text{}, fmt.Errorf("make a key: %w", err)
+	}
+	return secret.New(string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))), nil
+}
+
+// Publish answers {jwks}, the key set that the provider has to know, and returns the key's name
+// in it. Requests have that name only if isOurs or SMART demands it: the provider may know an
+// older key by another one.
+func (w Way) Publish(a Answers, key []byte, isOurs bool) (name string, err error) {
+	cfg := assertion.Config{ClientID: a["client-id"], Key: key, KeyID: a["key-id"], Algorithm: a["algorithm"]}
+	if file := a["private-key-password-file"]; file != "" {
+		content, err := new(safefile.Reader).Read(file, maxFile)
+		if err != nil {
+			return "", err
+		}
+		password, err := secret.OfFile(content)
+		if err != nil {
+			return "", fmt.Errorf("%s %w", file, err)
+		}
+		cfg.Password = secret.New(password)
+	}
+	_, isSMART := w.Server["Algorithm"]
+	if isSMART {
+		cfg.Supported = []string{"RS384", "ES384", "ES256"}
+	}
+	signer, err := assertion.New(cfg)
+	if err != nil {
+		return "", errors.New(w.InFlags(err.Error()))
+	}
+	set := signer.KeySet()
+	text, err := json.Marshal(set)
+	if err != nil {
+		return "", fmt.Errorf("write the public key: %w", err)
+	}
+	public := set.Keys[0]
+	a["jwks"] = string(text)
+	if cfg.KeyID == "" {
+		a["own-key-id"] = public.KeyID // the next run finds it again, so no command has to repeat it
+	}
+	if isOurs || isSMART {
+		a["key-id"], a["algorithm"] = public.KeyID, public.Algorithm
+	}
+	return public.KeyID, nil
+}

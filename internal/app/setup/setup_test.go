@@ -1,0 +1,125 @@
+package setup
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestProviders_NameOnlyWhatIsAsked: what a template names is a question of its way, or
+// found in an answer, so that nothing is left out of a file by a misspelt name.
+func TestProviders_NameOnlyWhatIsAsked(t *testing.T) {
+	for _, p := range Providers() {
+		for _, w := range p.Ways {
+			known := []string{"folder", "name", "jwks", "jwks-file", "own-key-id"}
+			for i, q := range w.Ask {
+				if slices.ContainsFunc(w.Ask[:i], func(other Question) bool { return other.Name == q.Name }) {
+					t.Errorf("%s, %s asks twice for --%s", p.Name, w.Name, q.Name)
+				}
+				if known = append(known, q.Name); q.Finds != nil {
+					known = append(known, q.Finds.SubexpNames()...)
+				}
+				if q.Tells != nil {
+					known = slices.AppendSeq(known, maps.Keys(q.Tells(q.Such)))
+				}
+				if q.Ask == "" || q.Such == "" {
+					t.Errorf("%s, %s: --%s does not explain itself", p.Name, w.Name, q.Name)
+				}
+				if q.Finds != nil && q.Kind <= URL && !q.Finds.MatchString(q.Such) {
+					t.Errorf("%s, %s: the example of --%s is none", p.Name, w.Name, q.Name)
+				}
+				if strings.HasSuffix(q.Such, ".json") {
+					t.Errorf("%s, %s: Orthanc would read the file of --%s as configuration", p.Name, w.Name, q.Name)
+				}
+				if q.Instead != "" && !w.asks(q.Instead) {
+					t.Errorf("%s, %s: nobody asks for --%s", p.Name, w.Name, q.Instead)
+				}
+			}
+			used := fmt.Sprint(w.Ask, w.Server, w.Grant)
+			for _, name := range braces.FindAllString(used, -1) {
+				// An endpoint, a scope and an audience are not everybody's.
+				if name = strings.Trim(name, "{}"); !slices.Contains(append(known, "scope", "audience", "token-endpoint", "algorithm", "assignee"), name) {
+					t.Errorf("%s, %s: {%s} is not asked for", p.Name, w.Name, name)
+				}
+			}
+			if len(w.Grant) == 0 || w.Title == "" {
+				t.Errorf("%s, %s: nothing to grant, or no title", p.Name, w.Name)
+			}
+		}
+	}
+}
+
+func TestAnswers_StepsShowWhatIsNotKnown(t *testing.T) {
+	a := Answers{"role": "orthanc", "client-id": "x; reboot"}
+	got := a.Steps([]Step{{Do: "use {role} in {region} for {client-id}", Run: `put {"a": {"b": 1}} {role} {client-id}`}})
+	if want := (Step{Do: "use orthanc in REGION for x; reboot", Run: `put {"a": {"b": 1}} orthanc CLIENT-ID`}); got[0] != want {
+		t.Errorf("%+v, want %+v", got[0], want)
+	}
+}
+
+// TestPublish_NamesTheKey that init has made, and what SMART demands, RS384 and a name. Another
+// provider may know an older key by another name than its thumbprint.
+func TestPublish_NamesTheKey(t *testing.T) {
+	private, err := NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		provider  Provider
+		isOurs    bool
+		algorithm string // which requests are signed with
+		isNamed   bool
+	}{{smart, false, "RS384", true}, {smart, true, "RS384", true}, {keycloak, true, "RS256", true}, {keycloak, false, "", false}} {
+		way, err := tt.provider.Find("", []string{"private-key-file"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		a := Answers{"client-id": "orthanc"}
+		name, err := way.Publish(a, []byte(private.Reveal()), tt.isOurs)
+		if err != nil || !strings.Contains(a["jwks"], `"kid":"`+name+`"`) || strings.Contains(a["jwks"], `"d":`) {
+			t.Errorf("%s: %s, %q, %v", tt.provider.Name, a["jwks"], name, err)
+		}
+		if a["algorithm"] != tt.algorithm || (a["key-id"] == name) != tt.isNamed {
+			t.Errorf("%s, made here: %v: signs as %q with %s", tt.provider.Name, tt.isOurs, a["key-id"], a["algorithm"])
+		}
+	}
+}
+
+// The command that tries again repeats each answer that is not its default, and a thumbprint that
+// begins with a dash would become a placeholder there. Only a name that was given has to be repeated.
+func TestPublish_NameOfTheKeyIsADefault(t *testing.T) {
+	private, err := NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	way := smart.Ways[0]
+	question := way.Ask[slices.IndexFunc(way.Ask, func(q Question) bool { return q.Name == "key-id" })]
+	for given, isDefault := range map[string]bool{"": true, "orthanc-1": false} {
+		a := Answers{"client-id": "orthanc", "key-id": given}
+		name, err := way.Publish(a, []byte(private.Reveal()), true)
+		if err != nil || a["key-id"] != name || (a.Fill(question.Default) == name) != isDefault {
+			t.Errorf("given %q: named %q, by default %q, %v", given, a["key-id"], a.Fill(question.Default), err)
+		}
+	}
+}
+
+func TestExamples_AreInRegionsWithHealthImaging(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/providers.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	regions := []string{"us-east-1", "us-west-2", "ap-southeast-2", "eu-west-1", "eu-west-2"}
+	hosts := regexp.MustCompile(`medical-imaging\.([a-z0-9-]+)\.amazonaws`).FindAllStringSubmatch(string(page)+aws.Example(), -1)
+	for _, host := range hosts {
+		if !slices.Contains(regions, host[1]) {
+			t.Errorf("HealthImaging is not in %s", host[1])
+		}
+	}
+	if len(hosts) < 2 {
+		t.Errorf("only %d examples", len(hosts))
+	}
+}

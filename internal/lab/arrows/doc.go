@@ -1,6 +1,0 @@
-// Package arrows tests properties of the whole repository that neither the compiler nor a linter
-// checks: links in documents and comments have a target, generated tables and examples match the
-// code, goroutines inside Orthanc recover from panics, and libraries leave process-wide state alone.
-//
-// The package contains only tests. The import rules are depguard's, in .golangci.yml.
-package arrows

@@ -1,8 +1,0 @@
-//go:build !linux
-
-package child
-
-import "os/exec"
-
-// DieWithParent does nothing: only Linux can tie a process to its parent.
-func DieWithParent(*exec.Cmd) {}

@@ -1,0 +1,232 @@
+package httpauth
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+// basic is a request with a user's credentials.
+func basic(t *testing.T, user, password, addr string) *http.Request {
+	t.Helper()
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
+	r.SetBasicAuth(user, password)
+	r.RemoteAddr = addr + ":1"
+	return r
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// hashed fails the test unless users has checked so many hashes.
+func hashed(t testing.TB, why string, users *Users, want int64) {
+	t.Helper()
+	if got := users.hashed.Load(); got != want {
+		t.Errorf("%s: %d hashes, want %d", why, got, want)
+	}
+}
+
+const local, remote, other = "127.0.0.1", "192.0.2.1", "192.0.2.2"
+
+func TestUsers_RightPasswordIsHashedOnce(t *testing.T) {
+	hash, err := pbkdf2Hash("s3cret:with colon", minIterations)
+	must(t, err)
+	users, err := NewUsers([]byte("# people\n\nann:" + hash + "\n"))
+	must(t, err)
+	check := func(user, password string) bool { return users.Authorize(basic(t, user, password, local)) == nil }
+	if !check("ann", "s3cret:with colon") {
+		t.Fatal("the right password was refused")
+	}
+	if check("ann", "s3cret") || check("bob", "s3cret:with colon") || check("", "") {
+		t.Fatal("a wrong one was accepted")
+	}
+	hashes := users.hashed.Load()
+	if !check("ann", "s3cret:with colon") || users.hashed.Load() != hashes {
+		t.Error("the password was hashed a second time")
+	}
+	changed, err := pbkdf2Hash("new", minIterations)
+	must(t, err)
+	must(t, users.Load([]byte("ann:"+changed)))
+	if check("ann", "s3cret:with colon") || !check("ann", "new") {
+		t.Error("the file was changed, and the old password goes on")
+	}
+}
+
+func TestUsers_WhatWasVerifiedSurvivesAReload(t *testing.T) {
+	ann, err := pbkdf2Hash("ann's", minIterations)
+	must(t, err)
+	bob, err := pbkdf2Hash("bob's", minIterations)
+	must(t, err)
+	users, err := NewUsers([]byte("ann:" + ann + "\nbob:" + bob))
+	must(t, err)
+	for user, password := range map[string]string{"ann": "ann's", "bob": "bob's"} {
+		must(t, users.Authorize(basic(t, user, password, local)))
+	}
+	again, err := pbkdf2Hash("bob's", minIterations) // another salt
+	must(t, err)
+	must(t, users.Load([]byte("bob:"+again+"\nann:"+ann)))
+	hashes := users.hashed.Load()
+	must(t, users.Authorize(basic(t, "ann", "ann's", local)))
+	hashed(t, "a user whose line is as it was", users, hashes)
+	must(t, users.Authorize(basic(t, "bob", "bob's", local)))
+	hashed(t, "a user whose line has changed", users, hashes+1)
+	must(t, users.Load([]byte("bob:"+again)))
+	if users.Authorize(basic(t, "ann", "ann's", local)) == nil {
+		t.Error("a user who was taken out goes on")
+	}
+}
+
+// TestUsers_WrongPasswordsDoNotDelayRightOnes: a hundred callers try passwords
+// when the file is read again, as after any change of it.
+func TestUsers_WrongPasswordsDoNotDelayRightOnes(t *testing.T) {
+	hash, err := HashPassword("right")
+	must(t, err)
+	file := []byte("ann:" + hash + "\nbob:" + hash)
+	users, err := NewUsers(file)
+	must(t, err)
+	began := time.Now()
+	must(t, users.Authorize(basic(t, "ann", "right", local)))
+	one := time.Since(began)
+	must(t, users.Load(append(file, '\n')))
+
+	var all sync.WaitGroup
+	var busy atomic.Int32
+	told := make(chan struct{}, 100)
+	began = time.Now()
+	for i := range 100 {
+		all.Go(func() {
+			err := users.Authorize(basic(t, "ann", fmt.Sprint("wrong", i), remote))
+			if errors.Is(err, ErrBusy) {
+				busy.Add(1)
+				told <- struct{}{}
+			} else if err == nil {
+				t.Error("a wrong password was accepted")
+			}
+		})
+	}
+	select {
+	case <-told:
+	case <-time.After(10 * time.Second):
+		t.Fatal("nobody is told to come again")
+	}
+	since := time.Now()
+	must(t, users.Authorize(basic(t, "ann", "right", local)))
+	known := time.Since(since)
+	since = time.Now()
+	must(t, users.Authorize(basic(t, "bob", "right", other)))
+	unknown := time.Since(since)
+	all.Wait()
+	took := time.Since(began)
+	t.Logf("a known user waited %v, one who came the first time %v; 100 guesses took %v, %d were told to come again", known, unknown, took, busy.Load())
+	if known > testenv.Slack {
+		t.Errorf("a known user waited for %v", known)
+	}
+	if took > 10*one+testenv.Slack || busy.Load() < 90 {
+		t.Errorf("100 guesses took %v, %d were told to come again", took, busy.Load())
+	}
+}
+
+// TestUsers_ManyRequestsOfOneUserAreOneHash: a client that opens fifty
+// connections at once.
+func TestUsers_ManyRequestsOfOneUserAreOneHash(t *testing.T) {
+	hash, err := HashPassword("right")
+	must(t, err)
+	users, err := NewUsers([]byte("ann:" + hash))
+	must(t, err)
+	var all sync.WaitGroup
+	for range 50 {
+		all.Go(func() {
+			if err := users.Authorize(basic(t, "ann", "right", remote)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	all.Wait()
+	hashed(t, "fifty requests", users, 1)
+}
+
+func TestUsers_TakesWhatHtpasswdWrites(t *testing.T) {
+	for name, hash := range map[string]string{ // of "canary word", by crypt(3)
+		"htpasswd": "$2y$05$abcdefghijklmnopqrstuu/12EHU0R1/OMcyt/976uZABsE2ncRJi",
+		"OpenBSD":  "$2b$05$abcdefghijklmnopqrstuu/12EHU0R1/OMcyt/976uZABsE2ncRJi",
+		"older":    "$2a$05$abcdefghijklmnopqrstuu/12EHU0R1/OMcyt/976uZABsE2ncRJi",
+		"passlib":  "$pbkdf2-sha256$10000$MDEyMzQ1Njc4OWFiY2RlZg$" + passlibSum,
+	} {
+		users, err := NewUsers([]byte("ann:" + hash))
+		must(t, err)
+		if err := users.Authorize(basic(t, "ann", "canary word", local)); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		for _, user := range []string{"ann", "bob"} {
+			if users.Authorize(basic(t, user, "canary", local)) == nil {
+				t.Errorf("%s: a wrong password is accepted", name)
+			}
+		}
+	}
+}
+
+const passlibSum = "LOSG2DkuhDGwj.Yth0FZNKq2kOAVk5Rpo1mJdoUZmgg"
+
+func TestHashPassword_IsBcryptAsHtpasswdHasIt(t *testing.T) {
+	hash, err := HashPassword("canary word")
+	must(t, err)
+	if !strings.HasPrefix(hash, "$2y$12$") || len(hash) != 60 {
+		t.Errorf("hash %s", hash)
+	}
+	long := strings.Repeat("x", 72) // bcrypt looks at no more
+	for _, password := range []string{"canary word", long, long + "y", strings.Repeat("ä", 40)} {
+		hash, err := HashPassword(password)
+		must(t, err)
+		users, err := NewUsers([]byte("ann:" + hash))
+		must(t, err)
+		if err := users.Authorize(basic(t, "ann", password, local)); err != nil {
+			t.Errorf("%d bytes: %v", len(password), err)
+		}
+		if users.Authorize(basic(t, "ann", password+"z", local)) == nil {
+			t.Errorf("%d bytes: accepted with another end", len(password))
+		}
+	}
+}
+
+func TestUsers_RefusesUnusableFiles(t *testing.T) {
+	const good = "$pbkdf2-sha256$600000$MDEyMzQ1Njc4OWFiY2RlZg$1JJXwn6vjVqEWr6TpN8Do8IWGk8TDNvKOWCqiuDFbz4"
+	const crypt = "$2y$05$abcdefghijklmnopqrstuu/12EHU0R1/OMcyt/976uZABsE2ncRJi"
+	for _, line := range []string{good, crypt} {
+		if _, err := NewUsers([]byte("ann:" + line)); err != nil {
+			t.Fatalf("the good one: %v", err)
+		}
+	}
+	for name, file := range map[string]string{
+		"empty": "", "comment": "# x", "no colon": "ann", "no name": ":" + good, "clear text": "ann:canary",
+		"short bcrypt": "ann:$2y$05$canarycanarycanary", "few rounds": "ann:" + strings.Replace(good, "600000", "1", 1),
+		"rounds": "ann:" + strings.Replace(good, "600000", "99999999999", 1), "salt": "ann:" + strings.Replace(good, "MDEyMzQ1Njc4OWFiY2RlZg", "MDE", 1),
+		"sum": "ann:" + good[:len(good)-4], "twice": "ann:" + good + "\nann:" + good,
+		"cheap": "ann:" + strings.Replace(crypt, "$05$", "$04$", 1), "dear": "ann:" + strings.Replace(crypt, "$05$", "$31$", 1),
+		"sign in bcrypt": "ann:" + strings.Replace(crypt, "abc", "a!c", 1), "md5": "ann:$apr1$canary$canarycanarycanarycana", "sha": "ann:{SHA}canarycanarycanarycanarycan=",
+	} {
+		_, err := NewUsers([]byte(file))
+		if err == nil || strings.Contains(err.Error(), "canary") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestBearer_RefusesUnusableTokens(t *testing.T) {
+	for _, bad := range []string{"", "short", "0123456789 abcdef0123", "line one 0123456\nline two", strings.Repeat("\x00", 20), strings.Repeat("x", 1025), "0123456789abcdef\u00e9"} {
+		if _, err := Bearer([]byte(bad)); err == nil {
+			t.Errorf("%q was accepted as a token", bad)
+		}
+	}
+}

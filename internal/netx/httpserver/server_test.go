@@ -1,0 +1,553 @@
+package httpserver
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/memnet"
+)
+
+// world is a server on a network in memory, in a bubble of virtual time.
+type world struct {
+	t      *testing.T
+	addr   netip.AddrPort
+	hosts  map[string]*memnet.Host
+	server *Server
+	log    *syncBuffer
+	hang   chan struct{} // ends the requests for /hang
+}
+
+var testLimits = Limits{Total: 32, Strangers: 16, Patient: 4, Idle: 4}
+
+// inWorld runs f with a server. Requests with "Authorization: right" are a
+// caller's.
+func inWorld(t *testing.T, cfg Config, f func(t *testing.T, w *world)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New(1)
+		w := &world{t: t, log: &syncBuffer{}, hang: make(chan struct{})}
+		w.hosts = map[string]*memnet.Host{a: net.Host(a), b: net.Host(b)}
+		host := net.Host("10.0.0.1")
+		ln, err := host.Listen(t.Context(), netip.AddrPortFrom(host.Addr(), 0))
+		must(t, err)
+		w.addr = netip.MustParseAddrPort(ln.Addr().String())
+		cfg.Limits, cfg.Handler = testLimits, w.handler()
+		cfg.Log = slog.New(slog.NewTextHandler(w.log, nil))
+		w.server = New(cfg)
+		done := make(chan error)
+		go func() { done <- w.server.Serve(ln) }()
+		t.Cleanup(func() {
+			close(w.hang)
+			w.server.Close()
+			if err := <-done; !errors.Is(err, http.ErrServerClosed) {
+				t.Errorf("Serve returned %v", err)
+			}
+			synctest.Wait()
+			if n := w.open(); n != 0 {
+				t.Errorf("%d connections in the book of a closed server", n)
+			}
+		})
+		f(t, w)
+	})
+}
+
+func (w *world) handler() http.Handler {
+	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		ok := r.Header.Get("Authorization") == "right"
+		if ok {
+			Trust(r)
+		}
+		switch r.URL.Path {
+		case "/read":
+			n, err := io.Copy(io.Discard, r.Body)
+			fmt.Fprint(rw, n, err)
+		case "/large": // more than net/http holds back until the handler returns
+			_, _ = io.WriteString(rw, strings.Repeat("x", 8<<10))
+		case "/silent":
+		case "/panic":
+			panic(http.ErrAbortHandler)
+		case "/aborted": // a transfer whose remote breaks off
+			_ = http.NewResponseController(rw).EnableFullDuplex()
+			_ = http.NewResponseController(rw).Flush()
+			panic(http.ErrAbortHandler)
+		case "/early": // an answer that comes while the upload is still read
+			_ = http.NewResponseController(rw).EnableFullDuplex()
+			_ = http.NewResponseController(rw).Flush()
+			go func() { _, _ = io.Copy(io.Discard, r.Body) }()
+			time.Sleep(time.Second)
+		case "/hang":
+			<-w.hang
+		default:
+			if !ok {
+				rw.WriteHeader(http.StatusUnauthorized)
+			}
+			_, _ = io.WriteString(rw, "small")
+		}
+	})
+}
+
+type syncBuffer struct {
+	mu sync.Mutex
+	b  bytes.Buffer
+}
+
+func (s *syncBuffer) Write(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.b.Write(p)
+}
+
+func (s *syncBuffer) String() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.b.String()
+}
+
+// open returns how many connections the server has.
+func (w *world) open() int {
+	b := w.server.book
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.strangers.Len() + b.idle.Len() + b.busy
+}
+
+// dial connects from an address and sends text.
+func (w *world) dial(from, text string) net.Conn {
+	w.t.Helper()
+	c, err := w.hosts[from].Dial(w.t.Context(), w.addr)
+	for errors.Is(err, syscall.ECONNREFUSED) { // the queue is full, where the kernel would wait
+		time.Sleep(time.Millisecond)
+		c, err = w.hosts[from].Dial(w.t.Context(), w.addr)
+	}
+	must(w.t, err)
+	w.t.Cleanup(func() { c.Close() })
+	_, err = io.WriteString(c, text)
+	must(w.t, err)
+	return c
+}
+
+func request(method, path, header string) string {
+	return method + " " + path + " HTTP/1.1\r\nHost: a\r\n" + header + "\r\n"
+}
+
+const asCaller = "Authorization: right\r\n"
+
+// answered reads one answer and returns whether the connection is kept.
+func answered(t *testing.T, c net.Conn) (status int, kept bool) {
+	t.Helper()
+	must(t, c.SetReadDeadline(time.Now().Add(10*time.Minute)))
+	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+	if err != nil {
+		t.Fatalf("no answer: %v", err)
+	}
+	_, err = io.Copy(io.Discard, resp.Body)
+	must(t, err)
+	return resp.StatusCode, !resp.Close
+}
+
+// closedAfter returns how long the server keeps a connection.
+func closedAfter(t *testing.T, c net.Conn) time.Duration {
+	t.Helper()
+	began := time.Now()
+	must(t, c.SetReadDeadline(began.Add(10*time.Minute)))
+	if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatal("held for ten minutes")
+	}
+	return time.Since(began)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+const (
+	a = "10.0.0.2"
+	b = "10.0.0.3"
+)
+
+func TestServer_BodyThatStallsHoldsNothing(t *testing.T) {
+	bodies := map[string]string{
+		"small":   "Content-Length: 100000\r\n",
+		"huge":    "Content-Length: 10000000000\r\n",
+		"chunked": "Transfer-Encoding: chunked\r\n",
+		"asking":  "Content-Length: 100000\r\nExpect: 100-continue\r\n",
+	}
+	for _, path := range []string{"/", "/large", "/silent", "/panic", "/aborted", "/early"} {
+		for name, body := range bodies {
+			for who, header := range map[string]string{"caller": asCaller, "stranger": ""} {
+				t.Run(path[1:]+" "+name+" "+who, func(t *testing.T) {
+					inWorld(t, Config{}, func(t *testing.T, w *world) {
+						c := w.dial(a, request("POST", path, header+body)+"1")
+						if took := closedAfter(t, c); took > 5*time.Second {
+							t.Errorf("held for %v", took)
+						}
+						synctest.Wait()
+						if n := w.open(); n != 0 {
+							t.Errorf("%d connections are still open", n)
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestServer_SmallRequestsHaveATimeInAll(t *testing.T) {
+	inWorld(t, Config{Small: true}, func(t *testing.T, w *world) {
+		c := w.dial(a, request("POST", "/read", asCaller+"Content-Length: 10\r\n")+"1")
+		if took := closedAfter(t, c); took > requestTimeout+5*time.Second {
+			t.Errorf("held for %v", took)
+		}
+	})
+}
+
+func TestServer_BodyThatIsReadLeavesTheConnectionToItsCaller(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		c := w.dial(a, request("POST", "/read", asCaller+"Content-Length: 3\r\n")+"123")
+		for range 3 {
+			if status, kept := answered(t, c); status != 200 || !kept {
+				t.Fatalf("status %d, kept %v", status, kept)
+			}
+			time.Sleep(10 * time.Second) // longer than what is left of a body may take
+			_, err := io.WriteString(c, request("POST", "/read", asCaller+"Content-Length: 2\r\n")+"45")
+			must(t, err)
+		}
+	})
+}
+
+func TestServer_StrangerGetsOneAnswerAndCallersKeepTheirs(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		c := w.dial(a, request("GET", "/", ""))
+		if status, kept := answered(t, c); status != 401 || kept {
+			t.Errorf("a stranger: status %d, kept %v", status, kept)
+		}
+		c = w.dial(a, request("GET", "/", asCaller))
+		if status, kept := answered(t, c); status != 200 || !kept {
+			t.Errorf("a caller: status %d, kept %v", status, kept)
+		}
+	})
+}
+
+func TestServer_HalfHeadersAndIdleConnectionsAreBounded(t *testing.T) {
+	for name, text := range map[string]string{"half headers": "POST / HTTP/1.1\r\nHost: a\r\nX: ", "idle": ""} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, Config{}, func(t *testing.T, w *world) {
+				for range 500 {
+					w.dial(a, text)
+				}
+				status, _ := answered(t, w.dial(a, request("GET", "/", asCaller)))
+				if status != 200 {
+					t.Errorf("a caller at the strangers' address: %d", status)
+				}
+				if n := w.open(); n > testLimits.Strangers+1 {
+					t.Errorf("%d connections", n)
+				}
+				time.Sleep(patience + 2*grace)
+				synctest.Wait()
+				if n := w.open(); n > testLimits.Patient+1 {
+					t.Errorf("%d connections after %v", n, patience)
+				}
+				time.Sleep(headerTimeout)
+				synctest.Wait()
+				if n := w.open(); n > 1 {
+					t.Errorf("%d connections after %v", n, headerTimeout)
+				}
+			})
+		})
+	}
+}
+
+func TestServer_FloodSendsItsOwnAway(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		slow := w.dial(b, "GET / HTTP/1.1\r\n")
+		for range 100 {
+			w.dial(a, "GET / HTTP/1.1\r\n")
+			time.Sleep(50 * time.Millisecond)
+		}
+		_, err := io.WriteString(slow, "Host: a\r\n"+asCaller+"\r\n")
+		must(t, err)
+		if status, _ := answered(t, slow); status != 200 {
+			t.Errorf("status %d", status)
+		}
+	})
+}
+
+func TestServer_BurstOfCallersIsServedWhole(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		var all []net.Conn
+		for i := range 3 * testLimits.Strangers {
+			all = append(all, w.dial(a, request("GET", "/", asCaller+"Connection: close\r\n")))
+			if i%7 == 0 {
+				time.Sleep(time.Millisecond)
+			}
+		}
+		for i, c := range all {
+			if status, _ := answered(t, c); status != 200 {
+				t.Errorf("%d: status %d", i, status)
+			}
+		}
+		if text := w.log.String(); text != "" {
+			t.Errorf("logged: %s", text)
+		}
+	})
+}
+
+func TestServer_OfTooManyIdleConnectionsTheOldestGoes(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		var all []net.Conn
+		for range 2 * testLimits.Idle {
+			c := w.dial(a, request("GET", "/", asCaller))
+			answered(t, c)
+			all = append(all, c)
+			time.Sleep(10 * time.Millisecond)
+		}
+		if n := w.open(); n != len(all) {
+			t.Errorf("%d connections are open, want %d: none has been idle for long", n, len(all))
+		}
+		time.Sleep(patience)
+		synctest.Wait()
+		if n := w.open(); n != testLimits.Idle {
+			t.Errorf("%d connections are open, want %d", n, testLimits.Idle)
+		}
+		c := all[len(all)-1]
+		_, err := io.WriteString(c, request("GET", "/", asCaller))
+		must(t, err)
+		if status, _ := answered(t, c); status != 200 {
+			t.Errorf("the last one that was used: status %d", status)
+		}
+		if took := closedAfter(t, all[0]); took > 0 {
+			t.Errorf("the first one that was used is open, for %v more", took)
+		}
+	})
+}
+
+func TestServer_WhenRequestsTakeAllPlacesNewOnesWait(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		for range testLimits.Total {
+			w.dial(a, request("GET", "/hang", asCaller))
+			time.Sleep(time.Millisecond)
+		}
+		late := w.dial(b, request("GET", "/", asCaller))
+		must(t, late.SetReadDeadline(time.Now().Add(time.Hour)))
+		if n := w.open(); n != testLimits.Total {
+			t.Errorf("%d connections, want %d", n, testLimits.Total)
+		}
+		time.Sleep(5 * time.Minute)
+		if n := strings.Count(w.log.String(), "connection limit reached"); n < 1 || n > 6 {
+			t.Errorf("%d log lines in five minutes:\n%s", n, w.log.String())
+		}
+		w.hang <- struct{}{}
+		if status, _ := answered(t, late); status != 200 {
+			t.Errorf("status %d", status)
+		}
+	})
+}
+
+func TestServer_CloseEndsAWaitForAPlace(t *testing.T) {
+	inWorld(t, Config{Context: context.Background()}, func(t *testing.T, w *world) {
+		for range testLimits.Total + 1 {
+			w.dial(a, request("GET", "/hang", asCaller))
+			time.Sleep(time.Millisecond)
+		}
+	}) // which closes, and waits for Serve
+}
+
+// drain has the server drain, and returns how long that took once it has ended.
+func (w *world) drain(ctx context.Context) <-chan time.Duration {
+	took, began := make(chan time.Duration, 1), time.Now()
+	go func() {
+		w.server.Drain(ctx)
+		took <- time.Since(began)
+	}()
+	synctest.Wait()
+	return took
+}
+
+func TestServer_DrainFinishesWhatIsUnderWay(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		transfer, kept := w.dial(a, request("GET", "/hang", asCaller)), w.dial(a, request("GET", "/", asCaller))
+		answered(t, kept)
+		w.dial(b, "GET / HT")
+		took := w.drain(t.Context())
+		time.Sleep(20 * time.Second)
+		_, err := io.WriteString(kept, request("GET", "/", asCaller))
+		must(t, err)
+		if status, again := answered(t, kept); status != 200 || again {
+			t.Errorf("a request that comes while it drains: status %d, kept %t", status, again)
+		}
+		time.Sleep(20 * time.Second)
+		w.hang <- struct{}{}
+		if status, _ := answered(t, transfer); status != 200 {
+			t.Errorf("the transfer: status %d", status)
+		}
+		if d := <-took; d < 40*time.Second || d > 41*time.Second {
+			t.Errorf("drained after %v, want 40 s", d)
+		}
+	})
+}
+
+func TestServer_DrainWaitsForNobodyWhoBringsNothing(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		answered(t, w.dial(a, request("GET", "/", asCaller)))
+		w.dial(b, "GET / HT")
+		time.Sleep(settling)
+		if d := <-w.drain(t.Context()); d != 0 {
+			t.Errorf("an idle server drained for %v", d)
+		}
+	})
+}
+
+// Whoever sends one request after the other finds no connection closed.
+func TestServer_DrainEndsABusyConnectionByAnAnswer(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		c := w.dial(a, request("GET", "/", asCaller))
+		answered(t, c)
+		took := w.drain(t.Context())
+		time.Sleep(settling / 2)
+		if len(took) != 0 {
+			t.Error("drained at once")
+		}
+		_, err := io.WriteString(c, request("GET", "/", asCaller))
+		must(t, err)
+		if status, kept := answered(t, c); status != 200 || kept {
+			t.Errorf("status %d, kept %t", status, kept)
+		}
+		if d := <-took; d > settling {
+			t.Errorf("drained for %v", d)
+		}
+	})
+}
+
+func TestServer_DrainEndsWithItsContext(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		w.dial(a, request("GET", "/hang", asCaller))
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if d := <-w.drain(ctx); d != time.Minute {
+			t.Errorf("drained for %v", d)
+		}
+	})
+}
+
+func TestLimits_LeaveRoomWhereFewDescriptorsAreAllowed(t *testing.T) {
+	for _, l := range []Limits{DataLimits(), AdminLimits()} {
+		if l.Strangers > l.Total/2 || l.Patient >= l.Strangers || l.Patient < 1 || l.Idle > l.Total {
+			t.Errorf("%+v: callers have no places of their own", l)
+		}
+	}
+}
+
+func TestAddressOf_TakesANetworkOfIPv6ForOneAddress(t *testing.T) {
+	for _, c := range [][2]string{
+		{"[2001:db8::1]:1", "2001:db8::"},
+		{"[2001:db8::ffff:1]:2", "2001:db8::"},
+		{"[::ffff:192.0.2.1]:1", "192.0.2.1"},
+		{"192.0.2.1:1", "192.0.2.1"},
+		{"[fe80::1%lo]:1", "fe80::"},
+	} {
+		got := addressOf(remote{netip.MustParseAddrPort(c[0])})
+		if got.String() != c[1] {
+			t.Errorf("%s: got %s, want %s", c[0], got, c[1])
+		}
+	}
+}
+
+type remote struct{ addr netip.AddrPort }
+
+func (r remote) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(r.addr) }
+
+func TestServer_HeaderOfManyLinesIsNotKept(t *testing.T) {
+	inWorld(t, Config{}, func(t *testing.T, w *world) {
+		c := w.dial(a, "POST / HTTP/1.1\r\nHost: a\r\n"+strings.Repeat("A:\r\n", maxLines))
+		if took := closedAfter(t, c); took > 0 {
+			t.Errorf("read for %v", took)
+		}
+		lines := strings.Repeat("A: b\r\n", maxLines-10)
+		body := strings.Repeat("\n", 3000) // no header, whatever it looks like
+		c = w.dial(a, request("POST", "/read", asCaller+lines+"Content-Length: 3000\r\n")+body)
+		for range 2 {
+			if status, kept := answered(t, c); status != 200 || !kept {
+				t.Fatalf("a long header: status %d, kept %v", status, kept)
+			}
+			_, err := io.WriteString(c, request("POST", "/read", asCaller+lines+"Content-Length: 3000\r\n")+body)
+			must(t, err)
+		}
+	})
+}
+
+// TestLineCounter_SeesOnlyTheHeader however it is cut into pieces.
+func TestLineCounter_SeesOnlyTheHeader(t *testing.T) {
+	for _, c := range []struct {
+		text  string
+		lines int
+		done  bool
+	}{
+		{"GET / HTTP/1.1\r\nA: b\r\n\r\n\n\n\n\n", 2, true},
+		{"GET / HTTP/1.1\nA: b\n\n\n\n\n", 2, true},
+		{"GET / HTTP/1.1\r\nA: b\r\n", 2, false},
+		{"GET / HTTP/1.1\r\nA: b", 1, false},
+	} {
+		for cut := range len(c.text) {
+			var l lineCounter
+			l.within([]byte(c.text[:cut]))
+			l.within([]byte(c.text[cut:]))
+			if l.lines != c.lines || l.done != c.done {
+				t.Errorf("%q cut at %d: %+v", c.text, cut, l)
+			}
+		}
+	}
+}
+
+func TestServer_TLSIsBoundedInTheSameWay(t *testing.T) {
+	ca, err := idptest.NewCA()
+	must(t, err)
+	secure, err := ca.Server("localhost")
+	must(t, err)
+	valid := time.Now() // the bubble is in another year
+	inWorld(t, Config{TLS: secure}, func(t *testing.T, w *world) {
+		for range 100 {
+			w.dial(b, "\x16\x03\x01\x02\x00\x01\x00") // half of a handshake
+		}
+		if n := w.open(); n > testLimits.Strangers {
+			t.Errorf("%d connections", n)
+		}
+		c := tls.Client(w.dial(a, ""), &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost", Time: func() time.Time { return valid }, MinVersion: tls.VersionTLS12})
+		_, err := io.WriteString(c, request("GET", "/", asCaller))
+		must(t, err)
+		if status, kept := answered(t, c); status != 200 || !kept {
+			t.Errorf("status %d, kept %v", status, kept)
+		}
+		time.Sleep(headerTimeout)
+		synctest.Wait()
+		if n := w.open(); n != 1 {
+			t.Errorf("%d connections, want the caller's", n)
+		}
+		plain := w.dial(a, request("GET", "/", asCaller))
+		text, err := io.ReadAll(plain)
+		must(t, err)
+		if !strings.Contains(string(text), "HTTPS server") {
+			t.Errorf("plain HTTP is told %q", text)
+		}
+	})
+}

@@ -1,0 +1,148 @@
+package netutil
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"strings"
+)
+
+// ProxyAmbiguity describes proxy variables that select one route to a host by the rule of
+// libcurl, which ProxyFor follows, and another by the rule of Go, which the first release followed.
+type ProxyAmbiguity struct {
+	current route
+	older   route
+	target  *url.URL
+}
+
+// route is the result of one rule for one URL.
+type route struct {
+	proxy    *url.URL // It is nil for a direct connection, and if err is set.
+	variable string   // The variable that names a proxy, even if no_proxy exempts the host.
+	exempt   bool     // Whether no_proxy exempts the host.
+	err      error    // Why the variable cannot be read.
+}
+
+// FindProxyAmbiguity returns nil if both rules select the same route to a URL, or if
+// configured, which is Orthanc's HttpProxy, is set.
+func FindProxyAmbiguity(target *url.URL, configured string, getenv func(string) string) *ProxyAmbiguity {
+	if configured != "" || IsLoopback(target.Hostname()) {
+		return nil
+	}
+	current := currentRoute(target, "", getenv)
+	if current.err != nil && !strings.EqualFold(current.variable, "all_proxy") {
+		// The variable is meant for this program, so a typo in it must not send images past
+		// the proxy. ALL_PROXY may have a scheme that only other programs know.
+		return nil
+	}
+	older := olderRoute(target, getenv)
+	if older.err != nil || current.err == nil && current.firstHop(target) == older.firstHop(target) {
+		return nil
+	}
+	return &ProxyAmbiguity{current: current, older: older, target: target}
+}
+
+// String names the variable, both routes, and the setting that ends the ambiguity. It shows
+// no credentials.
+func (a *ProxyAmbiguity) String() string {
+	variable, fix := a.advice()
+	return fmt.Sprintf("%s is ambiguous for %s: this version first tries %s, and the first release used %s; %s",
+		variable, a.target.Hostname(), a.current, a.older, fix)
+}
+
+func (a *ProxyAmbiguity) advice() (variable, fix string) {
+	const orSetting = ", or set Orthanc's HttpProxy"
+	current, older, host := a.current, a.older, a.target.Hostname()
+	switch {
+	case current.variable != older.variable:
+		return cmp.Or(current.variable, older.variable), fmt.Sprintf(
+			"to connect directly, add %s to no_proxy; to use a proxy, set %s_proxy in lower case"+orSetting, host, a.target.Scheme)
+	case current.exempt != older.exempt:
+		return "no_proxy", "to connect directly, list exactly " + host + " in no_proxy, separated by commas; to use the proxy, remove the entry that matches this host"
+	case older.proxy == nil:
+		return current.variable, "percent-encode the user and the password in " + current.variable + orSetting
+	}
+	return current.variable, "write the proxy's port into " + current.variable + orSetting
+}
+
+// String describes the route without its credentials.
+func (r route) String() string {
+	switch {
+	case r.err != nil:
+		return "a proxy whose address cannot be read"
+	case r.proxy == nil:
+		return "a direct connection"
+	}
+	return "the proxy " + r.proxy.Host + " of " + r.variable
+}
+
+// firstHop returns the address to which the route makes its TCP connection.
+func (r route) firstHop(target *url.URL) string {
+	if r.proxy != nil {
+		return strings.ToLower(r.proxy.Host)
+	}
+	return strings.ToLower(net.JoinHostPort(target.Hostname(), port(target)))
+}
+
+// olderPorts are the default ports of proxies in net/http.
+var olderPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080", "socks5h": "1080"}
+
+// olderRoute applies the rule of golang.org/x/net/http/httpproxy, which this package may not
+// import. The route has an error if it cannot have worked.
+func olderRoute(target *url.URL, getenv func(string) string) route {
+	variable, text := firstSet(getenv, target.Scheme+"_proxy", strings.ToUpper(target.Scheme)+"_PROXY")
+	if text == "" {
+		return route{}
+	}
+	if target.Scheme == "http" && getenv("REQUEST_METHOD") != "" {
+		return route{err: ErrProxy} // Under CGI, a caller can set HTTP_PROXY.
+	}
+	if _, list := firstSet(getenv, "no_proxy", "NO_PROXY"); olderExempts(list, target) {
+		return route{variable: variable, exempt: true}
+	}
+	proxy, err := url.Parse(text)
+	if err != nil || proxy.Scheme == "" || proxy.Host == "" {
+		if proxy, err = url.Parse("http://" + text); err != nil {
+			return route{variable: variable} // Go ignores a variable that it cannot parse.
+		}
+	}
+	// Go takes a part of the credentials for the host if the password has "#" or "/" in it.
+	if intended, err := ParseProxy(text); err != nil || intended.Hostname() != proxy.Hostname() {
+		return route{err: ErrProxy}
+	}
+	proxy.Host = net.JoinHostPort(proxy.Hostname(), cmp.Or(proxy.Port(), olderPorts[proxy.Scheme]))
+	return route{proxy: proxy, variable: variable}
+}
+
+// olderExempts reads no_proxy as Go does. Unlike in exempts, only commas separate entries,
+// and ".example.com" does not match example.com itself.
+func olderExempts(list string, target *url.URL) bool {
+	host := strings.ToLower(target.Hostname())
+	addr, notIP := netip.ParseAddr(host)
+	addr = addr.Unmap().WithZone("")
+	for entry := range strings.SplitSeq(strings.ToLower(list), ",") {
+		entry = strings.TrimSpace(entry)
+		if network, err := netip.ParsePrefix(entry); entry == "*" || err == nil && network.Contains(addr) {
+			return true
+		}
+		if name, at, err := net.SplitHostPort(entry); err == nil && (at == "" || at == port(target)) {
+			entry = name
+		}
+		listed, err := netip.ParseAddr(entry)
+		switch {
+		case notIP == nil:
+			if err == nil && listed.Unmap() == addr {
+				return true
+			}
+		case strings.HasPrefix(entry, "*."), strings.HasPrefix(entry, "."):
+			if strings.HasSuffix(host, strings.TrimPrefix(entry, "*")) {
+				return true
+			}
+		case entry != "" && strings.HasSuffix("."+host, "."+entry):
+			return true
+		}
+	}
+	return false
+}

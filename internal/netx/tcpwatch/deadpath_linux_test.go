@@ -1,0 +1,123 @@
+package tcpwatch
+
+import (
+	"errors"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+// The far end drops what arrives before TCP sees it, as if a router had forgotten
+// the connection.
+func TestWatch_ConnectionThatAcknowledgesNothingIsGivenUp(t *testing.T) {
+	testenv.SocketFilter(t)
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	near, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	far, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer far.Close()
+	raw, err := far.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	drop := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: 0}
+	var failed error
+	err = raw.Control(func(fd uintptr) {
+		failed = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop})
+	})
+	if err != nil || failed != nil {
+		t.Fatal(err, failed)
+	}
+	conn := Watch(near.(*net.TCPConn), time.Second)
+	defer conn.Close()
+	if _, err := conn.Write([]byte("hello")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, errSilence) {
+		t.Errorf("got %v, want that the connection was given up", err)
+	}
+}
+
+// The kernel cannot send what is written then, and does not say so.
+func TestWatch_ConnectionInUseWhoseAddressIsGoneIsGivenUp(t *testing.T) {
+	if !testenv.OwnNetwork(t) {
+		return
+	}
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "198.18.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	near, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(198, 18, 0, 2)}}).DialContext(t.Context(), "tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	far, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer far.Close()
+	conn := Watch(near.(*net.TCPConn), time.Second)
+	defer conn.Close()
+	testenv.IP(t, "address delete 198.18.0.2/32 dev lo")
+	_, err = near.Write([]byte("hello"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, errSilence) {
+		t.Errorf("got %v, want that the connection was given up", err)
+	}
+}
+
+// TestDialer_ProbesIdleConnections: chaos/containers found transfers that were
+// sent into connections of an address that the host no longer had, and waited.
+func TestDialer_ProbesIdleConnections(t *testing.T) {
+	remote := httptest.NewServer(http.NotFoundHandler())
+	defer remote.Close()
+	conn, err := Dialer(time.Second)(t.Context(), "tcp", remote.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	line, ok := conn.(*Conn)
+	if !ok {
+		t.Fatalf("%T is not watched", conn)
+	}
+	raw, err := line.SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	options := map[string]int{}
+	err = raw.Control(func(fd uintptr) {
+		for name, option := range map[string]int{"idle": unix.TCP_KEEPIDLE, "interval": unix.TCP_KEEPINTVL, "count": unix.TCP_KEEPCNT} {
+			options[name], _ = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, option) // 0 fails below
+		}
+		options["on"], _ = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	seconds := options["idle"] + options["interval"]*options["count"]
+	if options["on"] == 0 || options["idle"] == 0 || seconds > 15 {
+		t.Errorf("a dead connection is found out after %d s: %v", seconds, options)
+	}
+	// What is sent again must not meet another connection of the same dead path.
+	if line.limit <= time.Duration(seconds)*time.Second {
+		t.Errorf("a connection in use is given up after %v, idle ones later: %d s", line.limit, seconds)
+	}
+}

@@ -1,0 +1,260 @@
+package archtest
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// A comment points at a page by its file's name, from docs or from the top, as
+// in protocol.md, operations/metrics.md, docs/figures.md. What stands behind a comma
+// and begins with a capital letter or a digit is the place on that page:
+//
+//	protocol.md, Time: a heading
+//	protocol.md, Membership, Packets: a heading, and one below it
+//	protocol.md, Lead, 3: a step of the numbered list under a heading
+//	testing.md, 21a: a row of the matrix; 30 is in the row 28-31
+//	testing.md, 52-55: the rows from one to another
+//
+// A place ends with the comment, or where a mark follows it: one of , . ; : ) or
+// a quote. Behind a comma another place may follow: testing.md, 3, 7, are two
+// rows. A word in lower case is the comment's own again. A number without the
+// comma, or an anchor, is a mistake. An address on the web is no page of ours.
+
+// pages are the pages by their path from the top.
+type pages map[string]page
+
+// page is what comments can point at on a page.
+type page struct {
+	headings []heading
+	rows     []string // numbers of the fault matrix, on its page only
+}
+
+type heading struct {
+	level int
+	title string   // without the marks of code
+	steps []string // numbers of the numbered list under it
+}
+
+// matrix is the page whose tables have numbered rows.
+const matrix = "docs/testing.md"
+
+var (
+	headingLine = regexp.MustCompile(`^(#{1,6}) +(.+?) *$`)
+	stepLine    = regexp.MustCompile(`^([0-9]+)\. `)
+	rowLine     = regexp.MustCompile(`^\| ([0-9]+[a-z]?(?:-[0-9]+)?) \|`)
+)
+
+func readPage(name, text string) (p page) {
+	for line := range strings.Lines(fences.ReplaceAllString(text, "")) {
+		line = strings.TrimRight(line, "\n")
+		if m := headingLine.FindStringSubmatch(line); m != nil {
+			p.headings = append(p.headings, heading{level: len(m[1]), title: strings.ReplaceAll(m[2], "`", "")})
+		} else if m := stepLine.FindStringSubmatch(line); m != nil && len(p.headings) > 0 {
+			last := &p.headings[len(p.headings)-1]
+			last.steps = append(last.steps, m[1])
+		} else if m := rowLine.FindStringSubmatch(line); m != nil && name == matrix {
+			p.rows = append(p.rows, m[1])
+		}
+	}
+	return p
+}
+
+func (p pages) find(name string) (page, bool) {
+	for _, path := range []string{name, "docs/" + name} {
+		if found, ok := p[path]; ok {
+			return found, true
+		}
+	}
+	return page{}, false
+}
+
+var (
+	mention   = regexp.MustCompile(`(?:[a-z]+://)?[\w./-]*\w\.md\b`)
+	beginning = regexp.MustCompile(`^, ([A-Z0-9].*)`)
+	unjoined  = regexp.MustCompile(`^(?: [0-9]|#)`)
+	ending    = regexp.MustCompile(`^(?:$|[,.;:](?: |$)|[)"'])`)
+	number    = regexp.MustCompile(`^[0-9]+[a-z]?(?:-[0-9]+[a-z]?)?`)
+)
+
+// broken returns what is wrong with the pointers of a comment, and how many
+// places they name.
+func (p pages) broken(comment string) (wrong []string, places int) {
+	for _, at := range mention.FindAllStringIndex(comment, -1) {
+		name := comment[at[0]:at[1]]
+		if strings.Contains(name, "://") {
+			continue
+		}
+		on, ok := p.find(name)
+		if !ok {
+			wrong = append(wrong, fmt.Sprintf("there is no page %s", name))
+			continue
+		}
+		n, why := on.follow(comment[at[1]:])
+		if places += n; why != "" {
+			wrong = append(wrong, name+why)
+		}
+	}
+	return wrong, places
+}
+
+// follow goes from place to place of what stands behind a page's name.
+func (p page) follow(rest string) (places int, wrong string) {
+	if unjoined.MatchString(rest) {
+		return 0, " wants a comma before the place that follows it"
+	}
+	under := -1 // the heading reached; none yet
+	for {
+		m := beginning.FindStringSubmatch(rest)
+		if m == nil {
+			return places, ""
+		}
+		length, next := p.place(m[1], under)
+		if length == 0 {
+			return places, fmt.Sprintf(" has no such place here: %q", m[1][:min(len(m[1]), 40)])
+		}
+		places, under, rest = places+1, next, m[1][length:]
+	}
+}
+
+// place returns the length of the place that text begins with, 0 for none, and
+// the heading that further places are under.
+func (p page) place(text string, under int) (length, next int) {
+	next = under
+	for i := under + 1; i < len(p.headings); i++ {
+		if under >= 0 && p.headings[i].level <= p.headings[under].level {
+			break
+		}
+		title := p.headings[i].title
+		if strings.HasPrefix(text, title) && ending.MatchString(text[len(title):]) && len(title) > length {
+			length, next = len(title), i
+		}
+	}
+	if length > 0 {
+		return length, next
+	}
+	n := number.FindString(text)
+	step := under >= 0 && slices.Contains(p.headings[under].steps, n)
+	if n == "" || !ending.MatchString(text[len(n):]) || !step && !p.hasRows(n) {
+		return 0, under
+	}
+	return len(n), under
+}
+
+// hasRows reports whether the matrix has a row, or both ends of a range.
+func (p page) hasRows(n string) bool {
+	if from, to, isRange := strings.Cut(n, "-"); isRange && !slices.Contains(p.rows, n) {
+		return p.hasRows(from) && p.hasRows(to)
+	}
+	return slices.ContainsFunc(p.rows, func(row string) bool { return row == n || spans(row, n) })
+}
+
+// spans reports whether a row for several numbers is for this one as well.
+func spans(row, n string) bool {
+	from, to, isRange := strings.Cut(row, "-")
+	if !isRange {
+		return false
+	}
+	least, errLeast := strconv.Atoi(from)
+	most, errMost := strconv.Atoi(to)
+	is, errIs := strconv.Atoi(n)
+	return errLeast == nil && errMost == nil && errIs == nil && least <= is && is <= most
+}
+
+// prose returns the text of a comment in one line, so that a pointer may be
+// broken over two.
+func prose(group *ast.CommentGroup) string {
+	var words []string
+	for _, c := range group.List {
+		text := strings.TrimSuffix(strings.TrimLeft(c.Text, "/*"), "*/")
+		words = append(words, strings.Fields(text)...)
+	}
+	return strings.ReplaceAll(strings.Join(words, " "), "`", "")
+}
+
+func TestComments_PointAtPagesAndHeadingsThatExist(t *testing.T) {
+	all := make(pages)
+	walk(t, ".md", func(name string, text []byte) {
+		if strings.HasPrefix(name, "docs/") || name == "README.md" {
+			all[name] = readPage(name, string(text))
+		}
+	})
+	files, places := token.NewFileSet(), 0
+	walk(t, ".go", func(name string, text []byte) {
+		file, err := parser.ParseFile(files, name, text, parser.ParseComments|parser.SkipObjectResolution)
+		if err != nil {
+			t.Logf("%v; the compiler will say more", err)
+			return
+		}
+		for _, group := range file.Comments {
+			wrong, n := all.broken(prose(group))
+			places += n
+			for _, why := range wrong {
+				t.Errorf("%s: %s", files.Position(group.Pos()), why)
+			}
+		}
+	})
+	if places == 0 {
+		t.Error("no comment names a heading or a row; the test has gone blind")
+	}
+}
+
+func TestComments_APlantedPointerToNowhereIsCaught(t *testing.T) {
+	planted := pages{
+		"docs/protocol.md": readPage("docs/protocol.md", "# Protocol\n## Get\n## Lead\n1. look\n2. ask\n## Backoff, budget\n"+
+			"## 401\n## Bounds\n| 7 |\n### `Gossip.TLS`\n```\n# Herd\n```\n## Redis\n"),
+		"docs/operations/redis.md": {},
+		matrix:                     readPage(matrix, "# Faults\n### Available\n| 7 | leave |\n| 21a | way |\n| 28-31 | lives |\n"),
+		"README.md":                {},
+	}
+	for _, c := range []struct {
+		why, comment string
+		wrong        bool
+	}{
+		{"a page", `// see protocol.md`, false},
+		{"a page and its owner", `// protocol.md's order of entries`, false},
+		{"a page by its path", `// docs/operations/redis.md, operations/redis.md and README.md`, false},
+		{"no page", `// says so (orthanc.md)`, true},
+		{"a page of another folder", `// see redis.md`, true},
+		{"an address on the web", `// https://example.org/design.md, Herd`, false},
+		{"a heading", `// the order (protocol.md, Get).`, false},
+		{"a heading over two lines", "// nodes in common (protocol.md,\n// Lead)", false},
+		{"a heading in a block", "/* protocol.md, Get */", false},
+		{"a heading with a comma in it", `// (protocol.md, Backoff, budget)`, false},
+		{"no heading", `// finds its peers' token (protocol.md, Herd)`, true},
+		{"no heading, over two lines", "// (protocol.md,\n// Herd)", true},
+		{"more than a heading", `// (protocol.md, Get on node X)`, true},
+		{"a heading in a code block", `// (protocol.md, Herd)`, true},
+		{"a heading below another", `// (protocol.md, Bounds, Gossip.TLS)`, false},
+		{"a heading beside another", `// (protocol.md, Bounds, Redis)`, true},
+		{"a step", `// (protocol.md, Lead, 2)`, false},
+		{"no step", `// (protocol.md, Lead, 3)`, true},
+		{"a heading that is a number", `// protocol.md, 401: what a refusal does`, false},
+		{"the comment goes on", `// protocol.md, which says 3 s, and protocol.md, Get, says how`, false},
+		{"an invariant and a row", `// testing.md, Available, and testing.md, 7`, false},
+		{"rows", `// what testing.md, 21a, 7, demands; testing.md, 28-31; testing.md, 30`, false},
+		{"from row to row", `// testing.md, 7-21a`, false},
+		{"no row", `// testing.md, 8`, true},
+		{"no such rows", `// testing.md, 7-32`, true},
+		{"a row of another page", `// protocol.md, 7`, true},
+		{"a row without a comma", `// the longest links supported (testing.md 7)`, true},
+		{"a heading as an anchor", `// see protocol.md#get`, true},
+	} {
+		t.Run(c.why, func(t *testing.T) {
+			file, err := parser.ParseFile(token.NewFileSet(), "planted.go", c.comment+"\npackage p", parser.ParseComments)
+			if err != nil {
+				t.Fatal(err)
+			}
+			wrong, _ := planted.broken(prose(file.Comments[0]))
+			if (len(wrong) > 0) != c.wrong {
+				t.Errorf("%s: found %q", c.comment, wrong)
+			}
+		})
+	}
+}

@@ -1,0 +1,82 @@
+package archtest
+
+import (
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"unicode"
+)
+
+// Readers of the Python plugin's guide, "Distributed Caching for Multi-Instance
+// Deployments", look for what they knew. What they look up has its successor.
+func TestGuide_HeadingsOfTheOldOneHaveSuccessors(t *testing.T) {
+	const guide = "docs/operations/distributed-caching.md"
+	all := allPages(t)
+	for _, h := range []struct{ old, now string }{
+		{"Distributed Caching for Multi-Instance Deployments", "#distributed-caching-sharing-tokens-between-instances"},
+		{"Overview", "#which-backend"},
+		{"Option 1: Redis (Recommended)", "#redis"},
+		{"Option 2: Memory Cache (Default)", "#memory"},
+		{"AWS ElastiCache Redis", "#amazon-elasticache"},
+		{"Azure Cache for Redis", "#azure"},
+		{"Google Cloud Memorystore", "#google-memorystore"},
+		{"... Scalability", "#size-of-a-fleet"},
+		{"... Failover", "#failures"},
+		{"Monitoring", "#monitoring"},
+		{"Troubleshooting", "#troubleshooting"},
+		{"Security Considerations", "#security"},
+		{"Migration from Memory to Redis", "#change-the-backend"},
+	} {
+		name, anchor, _ := strings.Cut(h.now, "#")
+		if name == "" {
+			name = guide
+		}
+		if !slices.Contains(all[name].anchors(), anchor) {
+			t.Errorf("%q has no successor: %s has no heading #%s", h.old, name, anchor)
+		}
+	}
+}
+
+func TestDocs_EveryAnchorIsAHeading(t *testing.T) {
+	all, seen := allPages(t), 0
+	walk(t, ".md", func(name string, text []byte) {
+		for _, l := range links(name, strings.ReplaceAll(string(text), "](#", "]("+path.Base(name)+"#")) {
+			file, ok := l.leadsTo()
+			_, anchor, found := strings.Cut(l.target, "#")
+			if on, isPage := all[file]; ok && found && isPage {
+				seen++
+				if !slices.Contains(on.anchors(), anchor) {
+					t.Errorf("%s: %s has no heading #%s", name, file, anchor)
+				}
+			}
+		}
+	})
+	if seen == 0 {
+		t.Error("no link leads to a heading; the test has gone blind")
+	}
+}
+
+// anchors returns the headings of a page as links name them: in lower case, without
+// marks, with hyphens for blanks.
+func (p page) anchors() (anchors []string) {
+	for _, h := range p.headings {
+		anchors = append(anchors, strings.Map(func(r rune) rune {
+			switch {
+			case r == ' ':
+				return '-'
+			case unicode.IsLetter(r), unicode.IsDigit(r), r == '-', r == '_':
+				return unicode.ToLower(r)
+			}
+			return -1
+		}, h.title))
+	}
+	return anchors
+}
+
+func allPages(t *testing.T) pages {
+	t.Helper()
+	all := make(pages)
+	walk(t, ".md", func(name string, text []byte) { all[name] = readPage(name, string(text)) })
+	return all
+}

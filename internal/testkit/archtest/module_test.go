@@ -1,0 +1,56 @@
+package archtest
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// module is this module's path. In patterns "./x" stands for its package x.
+const module = "orthanc-oauth"
+
+// lab lists the packages that support tests and are not part of the product.
+var lab = []string{"./internal/testkit/...", "./cmd/orthanc-oauth-lab/...", "./chaos/..."}
+
+// matches reports whether a pattern names an import path: exactly, or with /...
+// at its end the whole tree.
+func matches(pattern, path string) bool {
+	pattern = fullPath(pattern)
+	if tree, ok := strings.CutSuffix(pattern, "/..."); ok {
+		return path == tree || strings.HasPrefix(path, tree+"/")
+	}
+	return path == pattern
+}
+
+// fullPath replaces a leading "./" by the module's path.
+func fullPath(pattern string) string {
+	if rest, ok := strings.CutPrefix(pattern, "./"); ok {
+		return module + "/" + rest
+	}
+	return pattern
+}
+
+func matchesAny(patterns []string, path string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool { return matches(p, path) })
+}
+
+// root is the module's folder: the nearest one above with a go.mod.
+func root(t *testing.T) string {
+	t.Helper()
+	dir, err := os.Getwd()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for {
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			return dir
+		}
+		parent := filepath.Dir(dir)
+		if parent == dir {
+			t.Fatal("no go.mod above the test")
+		}
+		dir = parent
+	}
+}

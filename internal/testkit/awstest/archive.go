@@ -1,0 +1,165 @@
+package awstest
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Archive is HealthImaging, as its Developer Guide describes it. It stores nothing.
+type Archive struct {
+	Cloud       *Cloud
+	DemandHash  bool          // it does not take UNSIGNED-PAYLOAD
+	Ahead       time.Duration // of its clock
+	Issuer      string        // whose tokens the authorizer of the data store takes; none when empty
+	mu          sync.Mutex
+	uploads     []int64
+	lastPayload string
+}
+
+// maxUpload is the limit of "Storing instances with STOW-RS".
+const maxUpload = 1e9
+
+// Uploads returns the sizes of what was taken, and what stood for the last one's
+// content in its signature.
+func (a *Archive) Uploads() (sizes []int64, payload string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Clone(a.uploads), a.lastPayload
+}
+
+// ServeHTTP implements http.Handler.
+func (a *Archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	now := time.Now().Add(a.Ahead)
+	w.Header().Set("Date", now.UTC().Format(http.TimeFormat))
+	sum := sha256.New()
+	size, broken := io.Copy(sum, r.Body)
+	name, why := a.judge(r, hex.EncodeToString(sum.Sum(nil)), now)
+	if name != "" {
+		w.Header().Set("X-Amzn-Errortype", name+":http://internal.amazon.com/coral/com.amazon.coral.service/")
+		write(w, http.StatusForbidden, map[string]string{"message": why})
+		return
+	}
+	parts := strings.Split(strings.Trim(r.URL.Path, "/"), "/") // datastore, id, studies, ...
+	switch {
+	case broken != nil:
+		write(w, http.StatusBadRequest, map[string]string{"message": "Body ended early"})
+	case r.Method == http.MethodPost && r.ContentLength < 0: // the guide's example sends a length
+		write(w, http.StatusLengthRequired, map[string]string{"message": "Content-Length is required"})
+	case r.Method == http.MethodPost && size > maxUpload: // the status is a guess
+		write(w, http.StatusRequestEntityTooLarge, map[string]string{"message": "Request Too Long"})
+	case r.Method == http.MethodPost:
+		a.mu.Lock()
+		a.uploads, a.lastPayload = append(a.uploads, size), r.Header.Get("X-Amz-Content-Sha256")
+		a.mu.Unlock()
+		write(w, http.StatusOK, map[string]any{})
+	case len(parts) == 4 || len(parts) == 6: // "Retrieving DICOM data" has neither studies nor series
+		write(w, http.StatusNotFound, map[string]string{"message": "Not Found"})
+	default:
+		write(w, http.StatusOK, []any{})
+	}
+}
+
+// judge returns the name and text of a refusal, or nothing. A token is looked at before a
+// signature ("Using AWS Lambda authorizers").
+func (a *Archive) judge(r *http.Request, hash string, now time.Time) (name, why string) {
+	if token, isBearer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer "); isBearer {
+		if a.Issuer == "" || !a.authorize(token, now) {
+			return "AccessDeniedException", "The token is not valid for this data store" // the guide names no status or text
+		}
+		return "", ""
+	}
+	return a.verify(r, hash, now)
+}
+
+// authorize does HealthImaging's own part ("Token Validation Rules"), and then that of an
+// authorizer, which knows its provider.
+func (a *Archive) authorize(token string, now time.Time) bool {
+	parts := strings.Split(token, ".")
+	if len(parts) != 3 {
+		return false
+	}
+	payload, err := base64.RawURLEncoding.DecodeString(parts[1])
+	var claims struct {
+		Iss           string
+		Exp, Nbf, Iat int64
+	}
+	if err != nil || json.Unmarshal(payload, &claims) != nil {
+		return false
+	}
+	issued := time.Unix(claims.Iat, 0)
+	return now.Before(time.Unix(claims.Exp, 0)) && !now.Before(time.Unix(claims.Nbf, 0)) &&
+		!now.Before(issued) && now.Sub(issued) <= 12*time.Hour && claims.Iss == a.Issuer
+}
+
+// verify checks a signature (IAM User Guide, "Create a signed AWS API request").
+func (a *Archive) verify(r *http.Request, hash string, now time.Time) (name, why string) {
+	var key, signed, signature string
+	fields := strings.FieldsFunc(strings.TrimPrefix(r.Header.Get("Authorization"), "AWS4-HMAC-SHA256 "), func(c rune) bool { return c == ',' || c == ' ' })
+	for _, field := range fields {
+		switch k, v, _ := strings.Cut(field, "="); k {
+		case "Credential":
+			key = v
+		case "SignedHeaders":
+			signed = v
+		case "Signature":
+			signature = v
+		}
+	}
+	key, scope, _ := strings.Cut(key, "/")
+	at, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
+	s, known := a.Cloud.Known(key)
+	switch {
+	case signature == "" || err != nil:
+		return "MissingAuthenticationTokenException", "Missing Authentication Token"
+	case now.Sub(at).Abs() > 5*time.Minute:
+		return "InvalidSignatureException", "Signature expired: " + at.String() + " is now earlier than it may be"
+	case !known || r.Header.Get("X-Amz-Security-Token") != s.Token:
+		return "UnrecognizedClientException", "The security token included in the request is invalid."
+	case !time.Now().Before(s.End):
+		return "ExpiredTokenException", "The security token included in the request is expired"
+	}
+	payload := hash
+	if said := r.Header.Get("X-Amz-Content-Sha256"); said == "UNSIGNED-PAYLOAD" && !a.DemandHash {
+		payload = said
+	}
+	if !hmac.Equal([]byte(signature), []byte(signatureOf(r, s.Secret, scope, signed, payload))) {
+		return "InvalidSignatureException", "The request signature we calculated does not match the signature you provided."
+	}
+	return "", ""
+}
+
+// signatureOf computes what a request should carry, from what came over the wire.
+func signatureOf(r *http.Request, secret, scope, signed, payload string) string {
+	path, query, _ := strings.Cut(r.RequestURI, "?")
+	pairs := strings.Split(query, "&")
+	slices.Sort(pairs)
+	var headers strings.Builder
+	for name := range strings.SplitSeq(signed, ";") {
+		value := strings.Join(r.Header.Values(name), ",")
+		if name == "host" {
+			value = r.Host
+		}
+		fmt.Fprintf(&headers, "%s:%s\n", name, value)
+	}
+	twice := strings.ReplaceAll(url.PathEscape(path), "%2F", "/")
+	canonical := strings.Join([]string{r.Method, twice, strings.Join(pairs, "&"), headers.String(), signed, payload}, "\n")
+	sum := sha256.Sum256([]byte(canonical))
+	key := []byte("AWS4" + secret)
+	for _, part := range append(strings.Split(scope, "/"), strings.Join([]string{"AWS4-HMAC-SHA256", r.Header.Get("X-Amz-Date"), scope, hex.EncodeToString(sum[:])}, "\n")) {
+		h := hmac.New(sha256.New, key)
+		h.Write([]byte(part))
+		key = h.Sum(nil)
+	}
+	return hex.EncodeToString(key)
+}

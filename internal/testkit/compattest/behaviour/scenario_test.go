@@ -1,0 +1,133 @@
+package behaviour
+
+import (
+	"slices"
+	"sync"
+	"testing"
+
+	"orthanc-oauth/internal/testkit/compattest"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+// host is what runs during a scenario.
+type host int
+
+const (
+	sidecar host = iota
+	plugin       // in a real Orthanc
+	commandsOnly
+)
+
+// A scenario is a set-up, and what a user does with it. Its texts may contain the placeholders
+// of [world.expand].
+type scenario struct {
+	name string
+	host host
+
+	// These three are members of a JSON object, without the braces. They are merged into the
+	// default configuration, and null removes a key.
+	server  string // of the archive "pacs"
+	section string // of the OAuth section
+	root    string // of the file
+
+	env   []string
+	files map[string]string // by name, in {dir}
+	setUp func(*world)      // changes the archive or the provider
+	steps []step
+
+	// The scenario succeeds if its transcript contains each text of want and none of never.
+	want, never []string
+	// timed says that the other facts depend on the machine's speed, so they are not compared.
+	timed bool
+
+	except *exception
+}
+
+// An exception lets the current build differ from a released build on which a scenario
+// succeeds. It is only for a wrong result that was corrected.
+type exception struct {
+	release string
+	reason  string
+	now     []string // replaces the scenario's want and never for the current build
+}
+
+// concurrentScenarios bounds the processes that run at once. Scenarios mostly wait, so more
+// of them run than t.Parallel would allow on a small machine.
+const concurrentScenarios = 4
+
+// shownProblems limits the errors of one scenario. The first ones name the cause, and the
+// transcripts show the rest.
+const shownProblems = 3
+
+func TestPromise_Behaviour(t *testing.T) {
+	t.Parallel()
+	runAll(t, slices.Concat(transferScenarios, tokenScenarios, commandScenarios, upgradeScenarios))
+}
+
+func TestPromise_BehaviourInOrthanc(t *testing.T) {
+	t.Parallel()
+	if tools := proctest.Find(); tools.Orthanc == "" || tools.DicomWeb == "" {
+		testenv.Missing(t, "Orthanc or its DICOMweb plugin is missing: make deps installs them")
+	}
+	runAll(t, pluginScenarios)
+}
+
+// These scenarios need fixed ports and an address that is not loopback, or they name hosts
+// that must not be contacted.
+func TestPromise_BehaviourInOwnNetwork(t *testing.T) {
+	t.Parallel()
+	compattest.Releases(t)
+	compattest.Current(t)
+	if testenv.OwnNetwork(t) {
+		runAll(t, slices.Concat(proxyScenarios, cloudScenarios))
+	}
+}
+
+func runAll(t *testing.T, scenarios []scenario) {
+	builds := append(compattest.Releases(t), compattest.Current(t))
+	slots := make(chan struct{}, concurrentScenarios)
+	var running sync.WaitGroup
+	for _, s := range scenarios {
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			t.Run(s.name, func(t *testing.T) { s.compare(t, builds) })
+		})
+	}
+	running.Wait()
+}
+
+// compare runs the scenario on all builds, of which the last is the current one.
+func (s scenario) compare(t *testing.T, builds []compattest.Build) {
+	transcripts := make([]*transcript, len(builds))
+	var running sync.WaitGroup
+	for i, build := range builds {
+		running.Go(func() { transcripts[i] = s.run(t, build) })
+	}
+	running.Wait()
+	last := len(builds) - 1
+	problems := s.judge(transcripts[:last], transcripts[last])
+	for _, problem := range problems[:min(len(problems), shownProblems)] {
+		t.Errorf("scenario %q: %s", s.name, problem)
+	}
+	for _, tr := range transcripts {
+		t.Logf("transcript of %s, unmet %q:\n%s", tr.build, tr.unmet(s.want, s.never), tr)
+	}
+}
+
+// run plays the scenario on one build. A fault of the test's own set-up fails the test, so
+// that it cannot pass for a released build on which the scenario does not succeed.
+func (s scenario) run(t *testing.T, build compattest.Build) *transcript {
+	tr := &transcript{build: build.Name}
+	w, err := newWorld(t.Context(), s, build, tr)
+	if err != nil {
+		t.Errorf("scenario %q: set-up for %s: %v", s.name, build.Name, err)
+		return tr
+	}
+	defer w.close()
+	if err := w.play(t.Context(), s); err != nil {
+		t.Errorf("scenario %q: run on %s: %v", s.name, build.Name, err)
+	}
+	return tr
+}

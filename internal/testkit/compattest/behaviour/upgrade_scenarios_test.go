@@ -1,0 +1,207 @@
+package behaviour
+
+import (
+	"net/http"
+	"time"
+
+	"orthanc-oauth/internal/testkit/idptest"
+)
+
+const (
+	smartServer = withKey + `, "TokenEndpoint": null, "FhirBase": "http://{provider}/r4", "Scope": "system/ImagingStudy.read"`
+
+	// longSilence exceeds a time limit of one second even if the machine stalls.
+	longSilence = 4 * time.Second
+)
+
+// upgradeScenarios are set-ups on which the released builds differ, and the points that the
+// changelog asks operators to check. The tables for proxies, clouds and the plugin have more.
+var upgradeScenarios = []scenario{
+	{
+		name:   "SMART: a strict server gets RS384 and the key's thumbprint",
+		server: smartServer,
+		files:  keyFiles,
+		setUp:  providerKnowsKey(idptest.SMART),
+		steps:  []step{query},
+		want:   []string{succeeds, "assertion header alg=RS384", "assertion header kid="},
+	},
+	{
+		name:   "SMART: a server that knows the key by its own name gets RS256 and no kid",
+		server: smartServer,
+		files:  keyFiles,
+		setUp:  providerKnowsKey(0, "named by the server"),
+		steps:  []step{query},
+		want:   []string{succeeds, "assertion header alg=RS256"},
+	},
+	{
+		name:   "SMART: KeyId names the key",
+		server: smartServer + `, "KeyId": "key-1"`,
+		files:  keyFiles,
+		setUp:  providerKnowsKey(0, "key-1"),
+		steps:  []step{query},
+		want:   []string{succeeds, "assertion header kid=key-1"},
+	},
+	{
+		name:   "AD FS gets RS256",
+		server: withKey + `, "TokenEndpoint": "http://{provider}/adfs/oauth2/token", "AssertionCertificateFile": "{dir}/certificate.pem"`,
+		files:  keyFiles,
+		setUp:  providerKnowsKey(idptest.ADFS),
+		steps:  []step{query},
+		want:   []string{succeeds, "assertion header alg=RS256"},
+	},
+	gatewayHeader("api-key"),
+	gatewayHeader("CF-Access-Client-Id"),
+	gatewayHeader("CF-Access-Client-Secret"),
+	gatewayHeader("Remote-AET"),
+	{
+		name:  "a gateway header that the configuration names as a user's token is dropped",
+		root:  `"Authorization": {"TokenHttpHeaders": ["api-key"], "TokenGetArguments": ["session"]}`,
+		steps: []step{request("GET /pacs/studies?session=of-a-user&limit=1", "", "api-key: of-a-user")},
+		want:  []string{succeeds, "archive received GET /dicom-web/studies?limit=1"},
+		never: []string{"of-a-user"},
+	},
+	{
+		name: "headers that identify a caller are dropped",
+		steps: []step{request("GET /pacs/studies", "", "Cookie: of-a-user", "X-Remote-User: of-a-user", "Remote-User: of-a-user",
+			"Cf-Access-Jwt-Assertion: of-a-user", "X-Auth-Request-Email: of-a-user", "Token: of-a-user")},
+		want:  []string{succeeds},
+		never: []string{"of-a-user"},
+	},
+	{
+		name:  "an archive relies on the caller's X-Remote-User",
+		setUp: archiveDemands("X-Remote-User"),
+		steps: []step{request("GET /pacs/studies", "", "X-Remote-User: alice")},
+		want:  []string{succeeds},
+		except: &exception{
+			release: "1078049", now: []string{"step 1: status 502"},
+			reason: "The archive learned who the caller was and could act as that user. HttpHeaders can still set the header.",
+		},
+	},
+	{
+		name:   "a small Timeout does not end a sidecar's transfer",
+		server: `"Timeout": 1`,
+		setUp:  archiveIsSilent(longSilence),
+		steps:  []step{upload(512)},
+		want:   []string{succeeds},
+	},
+	{
+		name:   "a small Timeout ends a sidecar's silent transfer",
+		server: `"Timeout": 1`,
+		setUp:  archiveIsSilent(longSilence),
+		steps:  []step{upload(512)},
+		want:   []string{"step 1: status 504"},
+		timed:  true,
+		except: &exception{
+			release: "db827ff", now: []string{succeeds},
+			reason: "1078049 documented that a sidecar ignores Timeout, so files contain small values. Timeout can only lengthen the limit on silence.",
+		},
+	},
+	{
+		name:    "Proxy.TimeoutSeconds ends a sidecar's silent transfer",
+		section: `"Proxy": {"TimeoutSeconds": 1}`,
+		setUp:   archiveIsSilent(longSilence),
+		steps:   []step{upload(512)},
+		timed:   true,
+		want:    []string{"step 1: status 504"},
+	},
+	{
+		name:    "Proxy.TimeoutSeconds does not limit a sidecar's total time",
+		section: `"Proxy": {"TimeoutSeconds": 4}`,
+		setUp:   archiveTrickles(5 * time.Second),
+		steps:   []step{query},
+		want:    []string{succeeds},
+	},
+	{
+		name:    "Timeout lengthens a sidecar's limit on silence",
+		section: `"Proxy": {"TimeoutSeconds": 1}`,
+		server:  `"Timeout": 60`,
+		setUp:   archiveIsSilent(2 * time.Second),
+		steps:   []step{upload(512)},
+		want:    []string{succeeds},
+	},
+	{
+		name:    "ReplayBytes 0 switches repeated uploads off",
+		section: `"Proxy": {"ReplayBytes": 0}`,
+		steps:   []step{query, revoke, upload(512)},
+		want:    []string{"step 3: status 502"},
+	},
+	{
+		name:    "ReplayBytes 0 means the default",
+		section: `"Proxy": {"ReplayBytes": 0}`,
+		steps:   []step{query, revoke, upload(512)},
+		want:    []string{"step 3: status 200"},
+		except: &exception{
+			release: "1078049", now: []string{"step 3: status 502"},
+			reason: "The setting was ignored. The two released builds conflict here, and the newer one decides.",
+		},
+	},
+	{
+		name:  "doctor, test and status report failing uploads although queries work",
+		setUp: archiveRefusesUploads(http.StatusInsufficientStorage),
+		steps: []step{upload(512), query, admin("GET status", "status", "sending.state"), ask("test pacs"), ask("doctor"), ask("servers --fail")},
+		want:  []string{`sending.state = "no"`, "step 4: exit code 1", "step 5: exit code 1", "step 6: exit code 1"},
+	},
+	{
+		name:  "test succeeds although uploads fail",
+		setUp: archiveRefusesUploads(http.StatusInsufficientStorage),
+		steps: []step{upload(512), ask("test pacs")},
+		want:  []string{"step 2: exit code 0"},
+		except: &exception{
+			release: "1078049", now: []string{"step 2: exit code 1"},
+			reason: "The command reported success while no image could be sent.",
+		},
+	},
+	{
+		name:  "uploads that are rejected for their content change the status only after three in a row",
+		setUp: archiveRefusesUploads(http.StatusConflict),
+		steps: []step{upload(512), admin("GET status", "status", "sending.state"), upload(512), upload(512), admin("GET status", "status", "sending.state")},
+		want:  []string{`step 2: field status = "healthy"`, `step 5: field status = "degraded"`, `step 5: field sending.state = "no"`},
+		never: []string{`step 2: field sending.state = "no"`},
+	},
+	{
+		name:  "an archive that rejects every token makes the instance degraded",
+		setUp: archiveAnswers(http.StatusUnauthorized, ""),
+		steps: []step{query, admin("GET status", "status", "sending.state")},
+		want:  []string{"step 1: status 502", `field status = "degraded"`, `sending.state = "no"`},
+		timed: true,
+	},
+	{
+		name:  "a POST that is no upload is repeated for a busy archive",
+		setUp: archiveAnswersFirst(http.StatusServiceUnavailable, "Retry-After: 1"),
+		steps: []step{request("POST /pacs/studies/1.2/export", "{}", "Content-Type: application/json")},
+		want:  []string{"archive requests: 2."},
+		except: &exception{
+			release: "db827ff", now: []string{"step 1: status 503", "archive requests: 1."},
+			reason: "The archive may have acted on the first request, so an export could run twice.",
+		},
+	},
+	{
+		name:   "a sidecar and check --sidecar accept a quote in a variable",
+		server: `"EndpointParams": {"site": "${SITE}"}`,
+		env:    []string{`SITE=St. "Mary"`},
+		steps:  []step{query, command("check --sidecar config.json")},
+		want:   []string{succeeds, `provider form site=St. "Mary"`, "step 2: exit code 0"},
+	},
+	{
+		name:   "check without --sidecar accepts a quote in a variable",
+		host:   commandsOnly,
+		server: `"EndpointParams": {"site": "${SITE}"}`,
+		env:    []string{`SITE=St. "Mary"`},
+		steps:  []step{command("check config.json")},
+		want:   []string{"step 1: exit code 0"},
+		except: &exception{
+			release: "1078049", now: []string{"step 1: exit code 1", "SITE", "--sidecar"},
+			reason: "check approved a file with which Orthanc does not start.",
+		},
+	},
+}
+
+// gatewayHeader is the scenario of a gateway in front of the archive that demands a header.
+func gatewayHeader(name string) scenario {
+	return scenario{
+		name:  "the gateway header " + name + " passes through a sidecar",
+		setUp: archiveDemands(name),
+		steps: []step{request("GET /pacs/studies", "", name+": for the gateway")},
+		want:  []string{succeeds},
+	}
+}

@@ -1,0 +1,64 @@
+package compattest
+
+import (
+	"cmp"
+	_ "embed"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+const (
+	binaryFile = "orthanc-oauth"
+	pluginFile = "libOrthancDicomWebOAuth.so"
+)
+
+//go:embed released.txt
+var releasedCommits string
+
+// Build is one build of the product.
+type Build struct {
+	// Name is "current", or the commit of a released build, which reports it as its version.
+	Name           string
+	Binary, Plugin string
+}
+
+// Commits returns the released commits, oldest first.
+func Commits() []string { return strings.Fields(releasedCommits) }
+
+// Releases returns the released builds, oldest first. It ends the test if one is missing.
+func Releases(t *testing.T) []Build {
+	t.Helper()
+	var builds []Build
+	for _, commit := range Commits() {
+		dir := filepath.Join(Top(t), "build", "before", commit)
+		build := Build{Name: commit, Binary: filepath.Join(dir, binaryFile), Plugin: filepath.Join(dir, pluginFile)}
+		if !exists(build.Binary) || !exists(build.Plugin) {
+			testenv.Missing(t, "the released build %s is missing: make before builds it", commit)
+		}
+		builds = append(builds, build)
+	}
+	return builds
+}
+
+// Current returns the build under test, which the environment names. It ends the test if
+// there is none: a build that happens to be in build/ could be out of date.
+func Current(t *testing.T) Build {
+	t.Helper()
+	binary := os.Getenv("ORTHANC_OAUTH_BINARY")
+	plugin := cmp.Or(os.Getenv("ORTHANC_OAUTH_PLUGIN"), filepath.Join(filepath.Dir(binary), pluginFile))
+	if !exists(binary) || !exists(plugin) {
+		testenv.Missing(t, "ORTHANC_OAUTH_BINARY and ORTHANC_OAUTH_PLUGIN do not name a build: make promise sets them")
+	}
+	return Build{Name: "current", Binary: binary, Plugin: plugin}
+}
+
+// exists reports whether a file exists. The call also tells go test that a cached result is
+// out of date once the file changes.
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}

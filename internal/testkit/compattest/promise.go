@@ -1,0 +1,106 @@
+// Package compattest holds the product to what it has offered since its release: commands,
+// flags, exit codes, configuration keys, variables, routes, JSON fields, metrics, alerts,
+// error codes and security events. They stand in offered.txt, a line each.
+//
+// The tests that know a kind collect it from the build and hand it to [Hold]. The Go API
+// is compared with each released commit itself, by this package's own tests.
+//
+// released.txt lists the released commits, and [Releases] finds their builds. The package
+// behaviour compares what these builds do with what the current one does.
+package compattest
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const (
+	list = "internal/testkit/compattest/offered.txt"
+
+	// exception begins a line about something offered that is gone or has changed:
+	// "except KIND ENTRY | REASON".
+	exception = "except "
+
+	// update is the environment variable with which new lines are added.
+	update = "PROMISE_UPDATE"
+)
+
+// Hold fails the test for each line of a kind in the list that the build does not have, and
+// for each that it has and the list lacks. Lines must be the same in every run.
+func Hold(t *testing.T, kind string, have []string) {
+	t.Helper()
+	path := filepath.Join(Top(t), list)
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(have) == 0 {
+		t.Errorf("%s: nothing was collected", kind)
+	}
+	offered, excepted := parse(string(text), kind)
+	for _, line := range offered {
+		if !slices.Contains(have, line) && !slices.Contains(excepted, line) {
+			t.Errorf("offered since the release and gone or changed: %s %s\n\tbring it back, or add %q with a reason to %s", kind, line, exception+kind+" "+line+" | ", list)
+		}
+	}
+	var added []string
+	for _, line := range have {
+		if !slices.Contains(offered, line) {
+			added = append(added, kind+" "+line)
+		}
+	}
+	switch {
+	case len(added) == 0:
+	case os.Getenv(update) == "":
+		t.Errorf("new, and not in %s yet; \"make promise UPDATE=1\" adds it:\n\t%s", list, strings.Join(added, "\n\t"))
+	default:
+		if err := os.WriteFile(path, add(text, added), 0o644); err != nil { //nolint:gosec // a document
+			t.Fatal(err)
+		}
+	}
+}
+
+// parse returns the lines of a kind, and those of them that are excepted.
+func parse(text, kind string) (offered, excepted []string) {
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		if rest, ok := strings.CutPrefix(line, exception+kind+" "); ok {
+			if entry, reason, _ := strings.Cut(rest, " | "); reason != "" {
+				excepted = append(excepted, entry)
+			}
+		} else if rest, ok := strings.CutPrefix(line, kind+" "); ok {
+			offered = append(offered, rest)
+		}
+	}
+	return offered, excepted
+}
+
+// add returns the list with more lines, sorted behind its heading and exceptions.
+func add(text []byte, more []string) []byte {
+	head, body, _ := bytes.Cut(text, []byte("\n\n"))
+	lines := append(strings.Split(strings.TrimSpace(string(body)), "\n"), more...)
+	slices.Sort(lines)
+	lines = slices.DeleteFunc(slices.Compact(lines), func(l string) bool { return l == "" })
+	return []byte(string(head) + "\n\n" + strings.Join(lines, "\n") + "\n")
+}
+
+// Top returns the folder of go.mod.
+func Top(t *testing.T) string {
+	t.Helper()
+	dir, err := os.Getwd()
+	for err == nil {
+		if _, missing := os.Stat(filepath.Join(dir, "go.mod")); missing == nil {
+			return dir
+		}
+		if dir == filepath.Dir(dir) {
+			break
+		}
+		dir = filepath.Dir(dir)
+	}
+	t.Fatalf("no go.mod above the test's folder: %v", err)
+	return ""
+}

@@ -1,0 +1,226 @@
+package compattest
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+// The values of constants are free, and so is what only our own tests use.
+var free = regexp.MustCompile(`: value changed from |^\./(backend/backendtest|chaos|cmd|internal|plugin)\b`)
+
+func TestPromise_GoAPI(t *testing.T) {
+	t.Parallel()
+	top, releases := Top(t), Releases(t)
+	tools, _ := filepath.Glob(filepath.Join(top, ".cache", "bin", "apidiff-*"))
+	if len(tools) == 0 {
+		testenv.Missing(t, "apidiff is missing: make before builds it")
+	}
+	apidiff := func(args ...string) string {
+		cmd := exec.CommandContext(t.Context(), slices.Max(tools), args...)
+		cmd.Dir = top
+		// With these settings, apidiff reuses the packages that were compiled for the binary.
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
+		var complaints strings.Builder
+		cmd.Stderr = &complaints
+		out, err := cmd.Output()
+		if err != nil {
+			t.Fatalf("apidiff %v: %v\n%s", args, err, complaints.String())
+		}
+		return string(out)
+	}
+	text, err := os.ReadFile(filepath.Join(top, list))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, excepted := parse(string(text), "api")
+	current := filepath.Join(t.TempDir(), "api")
+	apidiff("-m", "-w", current, "orthanc-oauth")
+	for _, release := range releases {
+		api := filepath.Join(filepath.Dir(release.Binary), "api")
+		if _, err := os.Stat(api); err != nil {
+			testenv.Missing(t, "the Go API of %s is missing: make before writes it", release.Name)
+		}
+		for line := range strings.Lines(apidiff("-m", "-incompatible", api, current)) {
+			line = strings.TrimPrefix(strings.TrimSpace(line), "- ")
+			if !free.MatchString(line) && !slices.Contains(excepted, line) {
+				t.Errorf("programs written for %s no longer compile: %s", release.Name, line)
+			}
+		}
+	}
+}
+
+// TestPromise_Programs runs two processes of each program that was written against the
+// released build. By gossip and by Redis they share what one of them has asked for.
+func TestPromise_Programs(t *testing.T) {
+	server, stop := startRedis(t)
+	defer stop()
+	first, err := freeport.Take()
+	if err != nil {
+		t.Fatal(err)
+	}
+	second, err := freeport.Take()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, program := range []struct {
+		name     string
+		args     [2][]string
+		requests int
+	}{
+		{"gossip", [2][]string{{strconv.Itoa(first)}, {strconv.Itoa(second), "127.0.0.1:" + strconv.Itoa(first)}}, 1},
+		{"redis", [2][]string{{server}, {server}}, 1},
+		{"memory", [2][]string{}, 2},
+	} {
+		t.Run(program.name, func(t *testing.T) {
+			binary := filepath.Join(t.TempDir(), program.name)
+			if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, "./testdata/"+program.name).CombinedOutput(); err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+			idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "radiology", Secrets: []string{"a client secret of more than 20 characters"}}}})
+			ok := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+			endpoint := serve(t, idp) + "/token"
+			archive := serve(t, idptest.NewGate(idptest.GateConfig{State: idp.State, Handler: ok}))
+			for _, args := range program.args {
+				start(t, binary, append([]string{endpoint, archive}, args...)...)
+			}
+			if n := idp.Counts().Total; n != program.requests {
+				t.Errorf("the provider got %d token requests, want %d", n, program.requests)
+			}
+		})
+	}
+}
+
+func serve(t *testing.T, h http.Handler) string {
+	t.Helper()
+	s, err := idptest.Listen(h, idptest.ServerOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.Close)
+	return s.URL
+}
+
+func startRedis(t *testing.T) (address string, stop func()) {
+	t.Helper()
+	tools := proctest.Find()
+	if tools.Redis == "" {
+		testenv.Missing(t, "no redis-server: make deps installs it")
+	}
+	f, err := proctest.New(t.Context(), proctest.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, err := f.Redis(t.Context(), tools, "redis")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return server.Addr(), f.Close
+}
+
+// start starts a program, waits until its request has succeeded, and ends it with the test.
+func start(t *testing.T, binary string, args ...string) {
+	t.Helper()
+	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), binary, args...) // it ends after the test's context has
+	var complaints strings.Builder
+	cmd.Stderr = &complaints
+	in, errIn := cmd.StdinPipe()
+	out, errOut := cmd.StdoutPipe()
+	if err := cmd.Start(); err != nil || errIn != nil || errOut != nil {
+		t.Fatal(err, errIn, errOut)
+	}
+	line, _ := bufio.NewReader(out).ReadString('\n')
+	t.Cleanup(func() {
+		in.Close()
+		if err := cmd.Wait(); err != nil || line != "200 OK\n" {
+			t.Errorf("%q, then %v\n%s", line, err, complaints.String())
+		}
+	})
+}
+
+// What the code names in a fixed way: the events of the security log, and variables of the
+// environment.
+func TestPromise_EventsAndVariables(t *testing.T) {
+	event := regexp.MustCompile(`(?:"event"|audit\.Key|\bKey), "([a-z_]+)"`)
+	variable := regexp.MustCompile(`(?i)(?:getenv|lookupenv)\("(\w+)"\)`)
+	var events, variables []string
+	for _, folder := range []string{"backend", "cluster", "cmd/orthanc-oauth", "internal", "plugin", "tokens"} {
+		err := filepath.WalkDir(filepath.Join(Top(t), folder), func(path string, d fs.DirEntry, err error) error {
+			if err != nil || d.IsDir() && d.Name() == "testkit" {
+				return cmp.Or(err, filepath.SkipDir)
+			}
+			if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+				return nil
+			}
+			text, err := os.ReadFile(path)
+			for _, m := range event.FindAllSubmatch(text, -1) {
+				events = append(events, string(m[1]))
+			}
+			for _, m := range variable.FindAllSubmatch(text, -1) {
+				variables = append(variables, string(m[1]))
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	Hold(t, "event", events)
+	Hold(t, "variable", variables)
+}
+
+// The list must keep every line that it had at a released commit. The first released commit
+// has no list; the list was added by the commit after it.
+func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
+	const releasedList = "internal/lab/promise/offered.txt" // The path of the list in the released commits.
+	git := func(args ...string) string {
+		cmd := exec.CommandContext(t.Context(), "git", args...)
+		cmd.Dir = Top(t)
+		out, err := cmd.Output()
+		if err != nil {
+			testenv.Missing(t, "git %v: %v", args, err)
+		}
+		return string(out)
+	}
+	added := strings.Fields(git("log", "--format=%h", "--diff-filter=A", "--", releasedList))
+	if len(added) == 0 {
+		t.Fatal("no commit has added the list")
+	}
+	now, err := os.ReadFile(filepath.Join(Top(t), list))
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := strings.Split(string(now), "\n")
+	for _, commit := range append(Commits()[1:], added[len(added)-1]) {
+		for line := range strings.Lines(git("show", commit+":"+releasedList)) {
+			line = strings.TrimSuffix(line, "\n")
+			// An exception may go, because the name that it excuses can come back.
+			if !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, exception) && !slices.Contains(lines, line) {
+				t.Errorf("removed from the list since %s: %s", commit, line)
+			}
+		}
+	}
+}
+
+func TestHold_NamesWhatIsGone(t *testing.T) {
+	offered, excepted := parse("# flag\n\nflag a\nflag b = 1\nkey c\nexcept flag b = 1 | it was wrong\nexcept flag a | \n", "flag")
+	if fmt.Sprint(offered, excepted) != "[a b = 1] [b = 1]" {
+		t.Errorf("%q %q", offered, excepted)
+	}
+}

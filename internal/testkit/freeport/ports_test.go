@@ -1,0 +1,86 @@
+package freeport
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+const asOther = "ORTHANC_OAUTH_TEST_TAKE_PORTS"
+
+// TestMain makes the test binary another process that takes ports, prints them and
+// keeps them until its standard input ends.
+func TestMain(m *testing.M) {
+	if os.Getenv(asOther) == "" {
+		os.Exit(m.Run())
+	}
+	for range many {
+		port, err := Take()
+		if err != nil {
+			fmt.Println(err)
+			os.Exit(1)
+		}
+		fmt.Println(port)
+	}
+	fmt.Println()
+	_, _ = io.Copy(io.Discard, os.Stdin)
+}
+
+const many = 2*block + 1
+
+// TestTake_ProcessesShareNone: what one package's tests have found free is not
+// found free by another's, whether or not a server listens there yet.
+func TestTake_ProcessesShareNone(t *testing.T) {
+	owner := make(map[string]int)
+	for process := range 8 {
+		for port := range strings.FieldsSeq(other(t)) {
+			if first, ok := owner[port]; ok {
+				t.Fatalf("port %s belongs to process %d and to %d", port, first, process)
+			}
+			owner[port] = process
+		}
+	}
+	if want := 8 * many; len(owner) != want {
+		t.Fatalf("%d ports, want %d", len(owner), want)
+	}
+}
+
+// other starts such a process and returns what it has taken.
+func other(t *testing.T) string {
+	t.Helper()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command(self) //nolint:noctx // it ends with its standard input
+	cmd.Env = append(os.Environ(), asOther+"=1")
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = in.Close()
+		if err := cmd.Wait(); err != nil {
+			t.Errorf("the other process ended with %v", err)
+		}
+	})
+	var all strings.Builder
+	for buf := make([]byte, 4096); !strings.HasSuffix(all.String(), "\n\n"); {
+		n, err := out.Read(buf)
+		all.Write(buf[:n])
+		if err != nil {
+			t.Fatalf("%v after %q", err, all.String())
+		}
+	}
+	return all.String()
+}

@@ -1,0 +1,121 @@
+// Package roguepeer gossips, as somebody who has the fleet's gossip secret and no
+// credential can: anything about anybody, with the highest incarnation that
+// memberlist knows, so that nobody can say otherwise. It seals its packets by
+// docs/protocol.md, Packets.
+package roguepeer
+
+import (
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"math"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
+)
+
+// Liar sends packets in the name of an instance that does not exist. It is not safe
+// for concurrent use.
+type Liar struct {
+	conn   net.PacketConn
+	from   [8]byte
+	marks  cipher.Block
+	packet cipher.AEAD
+}
+
+// New returns a liar that knows the secret of a cluster.
+func New(conn net.PacketConn, secret []byte, clusterName string) (*Liar, error) {
+	l := &Liar{conn: conn}
+	rand.Read(l.from[:]) // never fails
+	root, err := hkdf.Key(sha256.New, secret, nil, "orthanc-oauth cluster 1 packets "+clusterName, 32)
+	if err != nil {
+		return nil, err
+	}
+	marks, err := hkdf.Key(sha256.New, secret, nil, "orthanc-oauth cluster 1 marks "+clusterName, 32)
+	if err != nil {
+		return nil, err
+	}
+	key, err := hkdf.Expand(sha256.New, root, "orthanc-oauth cluster 1 packets of "+string(l.from[:]), 32)
+	if err != nil {
+		return nil, err
+	}
+	if l.marks, err = aes.NewCipher(marks); err != nil {
+		return nil, err
+	}
+	block, err := aes.NewCipher(key)
+	if err != nil {
+		return nil, err
+	}
+	l.packet, err = cipher.NewGCM(block)
+	return l, err
+}
+
+// Lie is one message of memberlist's.
+type Lie []byte
+
+// Gone says of an instance, in its own name, that it has left.
+func Gone(id string) Lie {
+	const dead = 5
+	return encode(dead, struct {
+		Incarnation uint32
+		Node, From  string
+	}{math.MaxUint32, id, id})
+}
+
+// Is says where an instance is and what it announces.
+func Is(id string, at netip.AddrPort, meta []byte) Lie {
+	const alive = 4
+	return encode(alive, struct {
+		Incarnation uint32
+		Node        string
+		Addr        []byte
+		Port        uint16
+		Meta, Vsn   []byte
+	}{math.MaxUint32, id, at.Addr().AsSlice(), at.Port(), meta, []byte{1, 5, 2, 0, 0, 0}})
+}
+
+func encode(kind byte, v any) Lie {
+	b := bytes.NewBuffer([]byte{kind})
+	if err := codec.NewEncoder(b, new(codec.MsgpackHandle)).Encode(v); err != nil {
+		panic(fmt.Sprintf("encode a message of memberlist's: %v", err)) // of fixed types
+	}
+	return b.Bytes()
+}
+
+// Tell sends a lie to an instance.
+func (l *Liar) Tell(to netip.AddrPort, lie Lie) error {
+	nonce := make([]byte, 12)
+	rand.Read(nonce) // never fails
+	var mark [aes.BlockSize]byte
+	copy(mark[:], l.from[:])
+	copy(mark[8:], nonce)
+	l.marks.Encrypt(mark[:], mark[:])
+	header := append([]byte{1}, l.from[:]...)
+	header = append(append(header, mark[:4]...), nonce...)
+	_, err := l.conn.WriteTo(l.packet.Seal(header, nonce, lie, header), net.UDPAddrFromAddrPort(to))
+	return err
+}
+
+// Repeat tells everybody all lies, ten times a second, until stop is closed.
+func (l *Liar) Repeat(stop <-chan struct{}, to []netip.AddrPort, lies ...Lie) {
+	tick := time.NewTicker(100 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		for _, lie := range lies {
+			for _, addr := range to {
+				_ = l.Tell(addr, lie) // or the next time
+			}
+		}
+		select {
+		case <-stop:
+			return
+		case <-tick.C:
+		}
+	}
+}

@@ -1,0 +1,27 @@
+package testenv
+
+import (
+	"errors"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// SocketFilter ends the test if it may not attach a packet filter to a TCP socket. Some kernels
+// allow that to everybody, others only with CAP_NET_ADMIN.
+func SocketFilter(t testing.TB) {
+	t.Helper()
+	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	drop := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}
+	err = unix.SetsockoptSockFprog(socket, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop})
+	_ = unix.Close(socket)
+	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) {
+		Missing(t, "needs root, to drop the packets of a socket")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}

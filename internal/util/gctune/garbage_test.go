@@ -1,0 +1,82 @@
+package gctune
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"runtime/debug"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestPercent_LeavesRoomToSmallHeapsAndLittleToLargeOnes(t *testing.T) {
+	for live, want := range map[uint64]int{0: 300, 1 << 20: 300, 4 << 20: 200, 6 << 20: 100, 11 << 20: 25, 12 << 20: 25, 1 << 40: 25} {
+		if got := percentOf(live); got != want {
+			t.Errorf("%d MiB in use: %d%%, want %d", live>>20, got, want)
+		}
+	}
+}
+
+// The runtime reads its variables when it starts, so each case runs in a new process.
+func TestLimit_RespectsGOGC(t *testing.T) {
+	const child = "ORTHANC_OAUTH_TEST_GOGC"
+	if os.Getenv(child) != "" {
+		Limit()
+		fmt.Printf("percent=%d;", debug.SetGCPercent(100))
+		return
+	}
+	for _, c := range []struct {
+		gogc, memoryLimit string
+		want              int
+	}{
+		{"", "", most},
+		{"", "1GiB", most},
+		{"100", "", 100},
+		{"800", "1GiB", 800},
+		{"0", "", 0},
+		{"off", "", most},
+		{"off", "off", most},
+		{"-1", "", most},
+		{"off", "1GiB", -1},
+		{"-1", "1GiB", -1},
+		{"50%", "", most},
+		{"+50", "", most},
+		{"99999999999", "", most},
+	} {
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), child+"=1", "GOGC="+c.gogc, "GOMEMLIMIT="+c.memoryLimit)
+		out, err := cmd.CombinedOutput()
+		if want := fmt.Sprintf("percent=%d;", c.want); err != nil || !strings.Contains(string(out), want) {
+			t.Errorf("GOGC=%s GOMEMLIMIT=%s: got %q, %v; want %s", c.gogc, c.memoryLimit, out, err, want)
+		}
+	}
+}
+
+var kept []byte
+
+func TestLimit_FollowsWhatIsInUse(t *testing.T) {
+	t.Setenv("GOGC", "")
+	Limit()
+	kept = make([]byte, 64<<20)
+	until(t, percent)
+	kept = nil
+	until(t, 200)
+}
+
+// until collects garbage until the rule is at least, or for a large heap just, so much.
+func until(t *testing.T, want int) {
+	t.Helper()
+	for deadline := time.Now().Add(30 * time.Second); ; runtime.Gosched() {
+		runtime.GC()
+		now := debug.SetGCPercent(100)
+		debug.SetGCPercent(now)
+		if now == want || want > percent && now >= want {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("%d%%, want %d", now, want)
+		}
+	}
+}

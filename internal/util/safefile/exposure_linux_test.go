@@ -1,0 +1,190 @@
+package safefile
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+// said is what is exposed of one file, without its folder in the text.
+func said(dir string, files ...File) (all []string) {
+	for _, e := range Exposures(files) {
+		all = append(all, strings.ReplaceAll(e.Who+": "+e.Do, dir+"/", ""))
+	}
+	return all
+}
+
+func TestExposures_OfModes(t *testing.T) {
+	testenv.Root(t, "to give files to others")
+	dir := t.TempDir()
+	path := filepath.Join(dir, "f")
+	must(t, os.WriteFile(path, nil, 0o600))
+	nobody, _ := idsOf(t, "nobody", "nogroup")
+	_, mail := idsOf(t, "nobody", "mail")
+	for _, c := range []struct {
+		mode         fs.FileMode
+		user, group  int
+		file, secret string // what is said of a file, and of one with a secret
+	}{
+		{mode: 0o600},
+		{mode: 0o660}, // root's own group
+		{0o640, 0, mail, "", ""},
+		{0o660, 0, mail, "its group can write it: chmod g-w f", "its group can write it: chmod g-w f"},
+		{0o640, nobody, mail, "", "its group can read it: chmod g-r f"},
+		{0o644, nobody, mail, "", "every user of this machine can read it: chmod g-r,o-r f"},
+		{0o664, nobody, mail, "its group can write it: chmod g-w f", "every user of this machine can read it, and its group can write it: chmod g-rw,o-r f"},
+		{0o644, 0, 0, "", "every user of this machine can read it: chmod 600 f (or, if its reader is not root: chgrp GROUP-OF-THE-SERVICE f && chmod 640 f)"},
+		{0o646, nobody, mail, "every user of this machine can write it: chmod o-w f", "every user of this machine can read and write it: chmod g-r,o-rw f"},
+	} {
+		must(t, os.Chown(path, c.user, c.group))
+		must(t, os.Chmod(path, c.mode))
+		for secret, want := range map[bool]string{false: c.file, true: c.secret} {
+			if got := strings.Join(said(dir, File{path, secret}), "\n"); got != want {
+				t.Errorf("%o of %d:%d, secret %v:\ngot  %s\nwant %s", c.mode, c.user, c.group, secret, got, want)
+			}
+		}
+	}
+}
+
+func idsOf(t *testing.T, user, group string) (uid, gid int) {
+	t.Helper()
+	a := readAccounts()
+	for id, g := range a.groups {
+		if g.name == group {
+			return a.users[user].user, id
+		}
+	}
+	t.Fatalf("no group %q", group)
+	return 0, 0
+}
+
+func TestAccounts_KnowAPrivateGroup(t *testing.T) {
+	a := &accounts{
+		users: map[string]owner{"pacs": {7001, 7001}, "team": {7002, 7002}, "ann": {7003, 7002}, "club": {7004, 7004}, "root": {0, 0}},
+		groups: map[int]group{
+			7001: {"pacs", []string{"pacs"}}, 7002: {"team", nil}, 7004: {"club", []string{"ann"}}, 7005: {"empty", nil}, 7006: {"gone", nil}, 0: {"root", nil},
+		},
+	}
+	for of, want := range map[owner]bool{
+		{7001, 7001}: true, {0, 0}: true,
+		{7003, 7001}: false, // another's
+		{7002, 7002}: false, // somebody else's first group
+		{7004, 7004}: false, // with a member
+		{7001, 7005}: false, // without a user of its name
+		{7001, 7009}: false, // of which nothing is known
+		{7001, 0}:    true,
+	} {
+		if got := a.isPrivate(of); got != want {
+			t.Errorf("%+v: %v", of, got)
+		}
+	}
+}
+
+func TestExposures_OfFoldersOnTheWay(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.MkdirAll(filepath.Join(dir, "up", "near"), 0o755))
+	must(t, os.Mkdir(filepath.Join(dir, "links"), 0o755))
+	file, link := filepath.Join(dir, "up", "near", "f"), filepath.Join(dir, "links", "f")
+	must(t, os.WriteFile(file, nil, 0o600))
+	must(t, os.Symlink("../up/near/f", link))
+	for folder, mode := range map[string]fs.FileMode{"up/near": 0o777, "up": 0o777, "links": 0o777} {
+		path := filepath.Join(dir, folder)
+		for _, sticky := range []fs.FileMode{0, fs.ModeSticky} {
+			must(t, os.Chmod(path, mode|sticky))
+			got := said(dir, File{Path: link}, File{Path: file, Secret: true}) // one line for both
+			want := []string{"every user of this machine can replace files in it: chmod o-w " + folder}
+			if os.Geteuid() != 0 || len(got) > 0 && strings.Contains(got[0], "g-w") {
+				want[0] = strings.Replace(want[0], "o-w", "g-w,o-w", 1)
+			}
+			if sticky != 0 {
+				want = nil
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("%s, sticky %v: got %q, want %q", folder, sticky != 0, got, want)
+			}
+		}
+		must(t, os.Chmod(path, 0o755))
+	}
+	// Whatever is added to a folder of configurations is read: sticky is not enough.
+	must(t, os.Chmod(filepath.Join(dir, "up"), 0o777|fs.ModeSticky))
+	if got := said(dir, File{Path: filepath.Join(dir, "up")}); len(got) != 1 {
+		t.Errorf("a folder that is read: %q", got)
+	}
+}
+
+func TestExposures_OfAReadOnlyMountAreReadingAlone(t *testing.T) {
+	testenv.Namespace(t, "mount") // The same privilege allows mounting.
+	dir := t.TempDir()
+	file := filepath.Join(dir, "f")
+	must(t, syscall.Mount("tmpfs", dir, "tmpfs", 0, "mode=777"))
+	t.Cleanup(func() { _ = syscall.Unmount(dir, 0) })
+	must(t, os.WriteFile(file, nil, 0o600))
+	must(t, os.Chmod(file, 0o666))
+	if got := said(dir, File{Path: file}); len(got) != 2 {
+		t.Errorf("a file and a folder: %q", got)
+	}
+	must(t, syscall.Mount("", dir, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+	if got := said(dir, File{Path: file}); len(got) != 0 {
+		t.Errorf("read-only: %q", got)
+	}
+	if got := fmt.Sprint(said(dir, File{Path: file, Secret: true})); !strings.Contains(got, "can read it") {
+		t.Errorf("a secret: %s", got)
+	}
+}
+
+// TestExposures_AdviceWorksInAShell, and runs nothing out of a name.
+func TestExposures_AdviceWorksInAShell(t *testing.T) {
+	odd := filepath.Join(t.TempDir(), "it's a $(secret)")
+	must(t, os.WriteFile(odd, nil, 0o600))
+	must(t, os.Chmod(odd, 0o602))
+	if found := Exposures([]File{{Path: odd}}); len(found) != 1 || found[0].Do != "chmod o-w FILE" {
+		t.Errorf("%+v", found)
+	}
+	file := filepath.Join(t.TempDir(), "secret")
+	must(t, os.WriteFile(file, nil, 0o600))
+	must(t, os.Chmod(file, 0o602))
+	found := Exposures([]File{{Path: file}})
+	if len(found) != 1 {
+		t.Fatalf("%+v", found)
+	}
+	if out, err := exec.CommandContext(t.Context(), "sh", "-c", found[0].Do).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v, %s", found[0].Do, err, out)
+	}
+	if left := Exposures([]File{{Path: file}}); len(left) > 0 {
+		t.Errorf("still: %+v", left)
+	}
+}
+
+// TestExposures_OfAccessLists: the mode shows their rights as the group's.
+func TestExposures_OfAccessLists(t *testing.T) {
+	testenv.Root(t, "to own a file with a private group")
+	dir := t.TempDir()
+	path := filepath.Join(dir, "f")
+	must(t, os.WriteFile(path, nil, 0o600))
+	for user, want := range map[uint32]string{0: "", 65534: "its group or access list can write it: chmod g-w f"} {
+		list := binary.LittleEndian.AppendUint32(nil, 2)
+		for _, e := range [][3]uint32{{1, 6, 0xffffffff}, {2, 6, user}, {4, 0, 0xffffffff}, {16, 6, 0xffffffff}, {32, 0, 0xffffffff}} {
+			list = binary.LittleEndian.AppendUint16(list, uint16(e[0])) //nolint:gosec // small
+			list = binary.LittleEndian.AppendUint16(list, uint16(e[1])) //nolint:gosec // small
+			list = binary.LittleEndian.AppendUint32(list, e[2])
+		}
+		if err := syscall.Setxattr(path, "system.posix_acl_access", list, 0); errors.Is(err, syscall.ENOTSUP) {
+			testenv.Missing(t, "no access lists in %s: %v", dir, err)
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(said(dir, File{Path: path}), "\n"); got != want {
+			t.Errorf("user %d: got %q, want %q", user, got, want)
+		}
+	}
+}

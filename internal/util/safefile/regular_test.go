@@ -1,0 +1,138 @@
+package safefile
+
+import (
+	"bytes"
+	"errors"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"orthanc-oauth/chaos/hung"
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestRead_TakesRegularFilesOfBoundedSizeOnly(t *testing.T) {
+	dir := t.TempDir()
+	at := func(name string) string { return filepath.Join(dir, name) }
+	must(t, os.WriteFile(at("full"), bytes.Repeat([]byte{'x'}, 64<<10), 0o600))
+	must(t, os.WriteFile(at("over"), bytes.Repeat([]byte{'x'}, 64<<10+1), 0o600))
+	must(t, os.Symlink(at("full"), at("link")))
+	must(t, os.Symlink("/dev/zero", at("zero")))
+	must(t, os.Symlink("/dev/null", at("null")))
+	must(t, os.Symlink("loop", at("loop")))
+	must(t, syscall.Mkfifo(at("pipe"), 0o600))
+	socket, err := new(net.ListenConfig).Listen(t.Context(), "unix", at("socket"))
+	must(t, err)
+	defer socket.Close()
+	for name, want := range map[string]string{
+		"full": "", "link": "", "over": "larger than 64 KiB", "zero": "not a regular file", "null": "not a regular file",
+		"pipe": "not a regular file", "socket": "not a regular file", ".": "not a regular file", "loop": "symbolic links", "none": "no such file",
+	} {
+		var r Reader
+		began := time.Now()
+		content, err := r.Read(at(name), 64<<10)
+		switch {
+		case want == "" && (err != nil || len(content) != 64<<10):
+			t.Errorf("%s: %d bytes, %v", name, len(content), err)
+		case want != "" && (err == nil || !strings.Contains(err.Error(), want)):
+			t.Errorf("%s: got %v, want %q", name, err, want)
+		}
+		if took := time.Since(began); took > testenv.Slack {
+			t.Errorf("%s took %v", name, took)
+		}
+	}
+}
+
+// Who starts a program elsewhere than its files are learns where they were looked for.
+func TestRead_SaysWhereARelativeNameLeads(t *testing.T) {
+	t.Chdir(t.TempDir())
+	here, err := os.Getwd()
+	must(t, err)
+	if _, err := new(Reader).Read("users", 1); err == nil || err.Error() != `file "users": no such file or directory in `+here {
+		t.Error(err)
+	}
+}
+
+// TestRead_PipeInPlaceOfAFile that takes its place between the look and the
+// opening.
+func TestRead_PipeInPlaceOfAFile(t *testing.T) {
+	dir := t.TempDir()
+	path, pipe, file := filepath.Join(dir, "secret"), filepath.Join(dir, "pipe"), filepath.Join(dir, "file")
+	must(t, syscall.Mkfifo(pipe, 0o600))
+	must(t, os.WriteFile(file, []byte("x"), 0o600))
+	stop := make(chan struct{})
+	var swapping sync.WaitGroup
+	swapping.Go(func() {
+		for {
+			select {
+			case <-stop:
+				return
+			default:
+			}
+			for _, target := range []string{pipe, file} {
+				_ = os.Remove(path + ".new")
+				_ = os.Symlink(target, path+".new")
+				_ = os.Rename(path+".new", path)
+			}
+		}
+	})
+	var r Reader
+	for end := time.Now().Add(time.Second); time.Now().Before(end); {
+		if content, err := r.Read(path, 10); err == nil && string(content) != "x" || errors.Is(err, ErrSilent) {
+			t.Errorf("%q, %v", content, err)
+		}
+	}
+	close(stop)
+	swapping.Wait()
+}
+
+// hungMount mounts a file system whose server never answers, and ends it with the
+// test.
+func hungMount(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	end, err := hung.Mount(dir)
+	if err != nil {
+		testenv.Missing(t, "no file system that hangs can be made here: %v", err)
+	}
+	t.Cleanup(end)
+	return dir
+}
+
+func TestRead_OfAHungMountIsGivenUpAndNotTriedAgain(t *testing.T) {
+	dir := hungMount(t)
+	r := Reader{Patience: time.Second}
+	began := time.Now()
+	if _, err := r.Read(filepath.Join(dir, "secret"), 10); !errors.Is(err, ErrSilent) {
+		t.Fatalf("got %v", err)
+	}
+	if took := time.Since(began); took > time.Second+testenv.Slack {
+		t.Errorf("took %v", took)
+	}
+	began = time.Now()
+	for range 100 {
+		if _, err := r.Read(filepath.Join(dir, "another"), 10); !errors.Is(err, ErrSilent) {
+			t.Fatalf("got %v", err)
+		}
+	}
+	if took := time.Since(began); took > testenv.Slack {
+		t.Errorf("100 more took %v", took)
+	}
+	file := filepath.Join(t.TempDir(), "secret")
+	must(t, os.WriteFile(file, []byte("x"), 0o600))
+	if _, err := r.Read(file, 10); err != nil {
+		t.Errorf("another folder: %v", err)
+	}
+}
