@@ -155,6 +155,28 @@ func TestAddress_ThatIsWrongIsNotHiddenByACallElsewhere(t *testing.T) {
 	})
 }
 
+// A node that advertises a wrong address receives no acknowledgements, so its own gossip soon
+// declares the other members dead. Their reports of the wrong address must outlast that, and expire
+// only when those members stop responding.
+func TestAddress_ReportOfAWrongAddressOutlastsTheReportersMembership(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r reach
+		alone := []Member{{ID: "self", Self: true}}
+		reporter := Member{ID: "reporter", Addr: netip.MustParseAddrPort("141.14.1.1:7946")}
+		for range 20 {
+			r.answered(reporter, "141.14.1.3")
+			time.Sleep(retryEvery)
+			if due, _ := r.due(alone); len(due) != 1 {
+				t.Fatalf("%d members are due for a call, want the reporter", len(due))
+			}
+		}
+		time.Sleep(ghostFor)
+		if r.due(alone); len(r.by) != 0 {
+			t.Error("the report of a member that no longer responds is kept")
+		}
+	})
+}
+
 // What goes by is no reason to call anything wrong.
 func TestAddress_OfARestartedCrashedOrHungNodeIsNotCalledWrong(t *testing.T) {
 	for name, happens := range map[string]func(l *lab){
