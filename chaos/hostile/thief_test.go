@@ -103,6 +103,21 @@ func (s *stamps) newest() (gen uint64, id []byte) {
 	return s.gen, s.id
 }
 
+// awaitGeneration fails the test unless the listener learns the stamp of a token of at least this
+// generation. Without real stamps, the attacks would be weaker than they claim to be. A broadcast
+// can miss a member, so the wait covers several periodic state exchanges.
+func (s *stamps) awaitGeneration(t *testing.T, want uint64) {
+	t.Helper()
+	must(t, proctest.Eventually(t.Context(), time.Minute, func(context.Context) error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.gen < want {
+			return fmt.Errorf("the newest token that the attacker knows of has generation %d, want %d", s.gen, want)
+		}
+		return nil
+	}))
+}
+
 // attacker is an insider at work on one key.
 type attacker struct {
 	*insider
@@ -235,6 +250,7 @@ func TestThief_WithoutTheClientSecretTakesNothing(t *testing.T) {
 				}
 				return nil
 			}))
+			heard.awaitGeneration(t, 1)
 			calls, sends, failed := tg.sendDuring(t, func(ctx context.Context) { a.once(ctx, at) })
 			t.Logf("| %s | %d of %d gets failed, %d calls |", a.name, failed, sends, calls)
 			if failed > 0 {
@@ -243,9 +259,7 @@ func TestThief_WithoutTheClientSecretTakesNothing(t *testing.T) {
 			if calls > quietCalls+3 {
 				t.Errorf("%d calls, %d in quiet", calls, quietCalls)
 			}
-			if gen, _ := heard.newest(); gen < 2 {
-				t.Error("the thief has heard of no token: the test shows less than it says")
-			}
+			heard.awaitGeneration(t, 2)
 			tg.alive(t)
 		})
 	}
