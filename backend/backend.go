@@ -134,11 +134,11 @@ type FillFunc func(ctx context.Context) (Seal, error)
 
 // Second returns the fill of a node that is asked because another one got no answer from
 // the provider, or one that needs a second opinion. If this node gets no token either, its
-// refusal binds the whole fleet: it says Silence in place of NoAnswer.
+// refusal binds the whole fleet: it says ProviderDown in place of Unanswered.
 func (f FillFunc) Second() FillFunc { return f.forAll(true) }
 
 // Alone returns the fill of a node that has nobody to ask for a second opinion. A lack of
-// an answer says Silence; what else needs one, this node asks for itself after a pause.
+// an answer says ProviderDown; what else needs one, this node asks for itself after a pause.
 func (f FillFunc) Alone() FillFunc { return f.forAll(false) }
 
 func (f FillFunc) forAll(isSecond bool) FillFunc {
@@ -147,8 +147,8 @@ func (f FillFunc) forAll(isSecond bool) FillFunc {
 		if r, ok := errors.AsType[*Refusal](err); ok {
 			all := *r
 			all.Client = r.Client && !isSecond
-			if r.Reach == NoAnswer {
-				all.Reach = Silence
+			if r.Reach == Unanswered {
+				all.Reach = ProviderDown
 			}
 			err = &all
 		}
@@ -177,14 +177,14 @@ type Change struct {
 // one the caller has. The zero Want takes any.
 type Want struct {
 	Stale   Stamp      // what the caller has and does not want
-	Refused *Complaint // a server refused it; nil for a cold or refreshing caller
+	Refused *Rejection // a server refused it; nil for a cold or refreshing caller
 	Patient bool       // what the caller has will do for a while: rather ErrAlone than a token that only this node has
 	Insists bool       // an operator asks: a pause holds only if it is the provider's word
 }
 
-// Complaint says that a server refused a token, and all that an arbiter needs to
+// Rejection says that a server refused a token, and all that an arbiter needs to
 // know of it to tell a dead token from a server that refuses whatever it is sent.
-type Complaint struct {
+type Rejection struct {
 	Server    Server
 	Accepted  bool // the server's last answer before was not a refusal
 	Doubtful  bool // the refusal was no plain 401: it may be about the request
@@ -205,17 +205,17 @@ func (w Want) Takes(e Entry) bool {
 	return e.Newer(w.Stale) && (w.Refused == nil || e.ID != w.Stale.ID)
 }
 
-// Paced is what a complaint is told when its server, or servers like it, have had
+// CooldownError is what a complaint is told when its server, or servers like it, have had
 // their token replaced too recently, or when the provider granted the same bytes
 // again: the refusal then means "not allowed" rather than "stale token". It is no
 // Refusal: it says nothing about the provider and binds nobody else.
-type Paced struct {
-	By   Complaint     // whose complaint was too soon
+type CooldownError struct {
+	By   Rejection     // whose complaint was too soon
 	Left time.Duration // until the next one may be carried out
 }
 
 // Error implements error.
-func (p *Paced) Error() string {
+func (p *CooldownError) Error() string {
 	return fmt.Sprintf("refused too soon after the last replacement; next in %v", p.Left.Round(time.Millisecond))
 }
 
@@ -269,7 +269,7 @@ type Backend interface {
 	// they wait for goes on without them, and later ones join it. The fill that runs may
 	// be another node's: see Resolver. It fails with a *Refusal when the provider said no,
 	// which no caller retries before RetryAfter, and for a complaint with a
-	// *Paced when it is too soon to replace another token. Whatever comes of it,
+	// *CooldownError when it is too soon to replace another token. Whatever comes of it,
 	// what was held stays in service for whoever it serves.
 	Fill(ctx context.Context, key string, want Want, fill FillFunc) (Entry, error)
 

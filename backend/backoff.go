@@ -51,7 +51,7 @@ func (b *Backoff) Refused(now, took time.Duration, r *Refusal) *Refusal {
 		after = least + rand.N(ceiling-least+1)
 	}
 	b.last, b.refused = min(after, MaxBackoff), now
-	if r.Reach == Word {
+	if r.Reach == ProviderRefused {
 		b.trouble = pause{} // it is over: the provider has answered
 	}
 	why := *r
@@ -64,14 +64,14 @@ func (b *Backoff) Refused(now, took time.Duration, r *Refusal) *Refusal {
 // pause wins, so the order of messages does not matter.
 func (b *Backoff) Adopt(now time.Duration, r *Refusal) {
 	until, held := now+min(r.RetryAfter, MaxRetryAfter), &b.trouble
-	if r.Reach == Word {
+	if r.Reach == ProviderRefused {
 		held = &b.word
 	}
 	if until > held.until {
 		*held = pause{until, *r}
 	}
 	b.sure = max(b.sure, until+MaxBackoff)
-	if r.Reach == Silence { // the next to try goes on from here
+	if r.Reach == ProviderDown { // the next to try goes on from here
 		b.silent = max(b.silent, until+MaxBackoff)
 		b.last = max(b.last, min(r.RetryAfter, MaxBackoff))
 	}
@@ -93,16 +93,16 @@ func (b *Backoff) repeats(now time.Duration, r *Refusal) bool {
 
 // Granted notes that another node has been granted what it asked for at asked. If
 // that is not before this node was last refused, the provider is not down, and pauses
-// start small again. A pause of reach Word goes on, as does one of this node's own.
+// start small again. A pause of reach ProviderRefused goes on, as does one of this node's own.
 func (b *Backoff) Granted(asked time.Duration) {
 	if asked >= b.refused {
 		b.last, b.silent, b.sure = 0, 0, 0
-		b.end(Silence)
+		b.end(ProviderDown)
 	}
 }
 
 // Reached ends a pause that followed a lost way, which is back.
-func (b *Backoff) Reached() { b.end(NoWay) }
+func (b *Backoff) Reached() { b.end(Unreachable) }
 
 func (b *Backoff) end(reach Reach) {
 	if b.trouble.why.Reach == reach {

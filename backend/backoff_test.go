@@ -37,7 +37,7 @@ func TestBackoff_HoldsForComplaintsAndEndsWithATokenOfWhateverBytes(t *testing.T
 	if r, ok := errors.AsType[*Refusal](err); !ok || r.Code != "AUTH-003" {
 		t.Errorf("got %v", err)
 	}
-	if _, err := s.Admit(testKey, complains(e.Stamp, 'x'), a); !errors.As(err, new(*Paced)) || s.Backoff(testKey) != nil {
+	if _, err := s.Admit(testKey, complains(e.Stamp, 'x'), a); !errors.As(err, new(*CooldownError)) || s.Backoff(testKey) != nil {
 		t.Errorf("%v and the backoff %v after a grant", err, s.Backoff(testKey))
 	}
 }
@@ -48,7 +48,7 @@ func longestAfter(age time.Duration) (longest time.Duration) {
 	for range 50 {
 		s := NewStore(NewClock(nil))
 		for range 10 {
-			time.Sleep(s.Refused(testKey, s.clock.Now(), &Refusal{Code: "NET-002", Reach: NoWay}).RetryAfter)
+			time.Sleep(s.Refused(testKey, s.clock.Now(), &Refusal{Code: "NET-002", Reach: Unreachable}).RetryAfter)
 		}
 		s.Merge(testKey, aged(entry(1, 1, time.Hour), age))
 		longest = max(longest, s.Refused(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}).RetryAfter)
@@ -85,7 +85,7 @@ func TestBackoff_GrowsWithinItsBounds(t *testing.T) {
 // whichever of the two a node hears of first.
 func TestStore_OperatorHeedsTheWordWithinASilence(t *testing.T) {
 	word := &Refusal{Code: "AUTH-003", RetryAfter: 20 * time.Second}
-	silence := &Refusal{Code: "AUTH-003", Reach: Silence, RetryAfter: time.Minute}
+	silence := &Refusal{Code: "AUTH-003", Reach: ProviderDown, RetryAfter: time.Minute}
 	for _, heard := range [][]*Refusal{{word, silence}, {silence, word}, {silence, word, silence, word}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := NewStore(NewClock(nil))
@@ -112,10 +112,10 @@ func TestStore_TokenEndsThePauseOfAProviderThatWasDownBefore(t *testing.T) {
 		age   time.Duration // the refusal was 10 s ago
 		ends  bool
 	}{
-		"down":               {Silence, time.Second, true},
-		"down since":         {Silence, 11 * time.Second, false},
-		"the provider's own": {Word, time.Second, false},
-		"this node's way":    {NoWay, time.Second, false},
+		"down":               {ProviderDown, time.Second, true},
+		"down since":         {ProviderDown, 11 * time.Second, false},
+		"the provider's own": {ProviderRefused, time.Second, false},
+		"this node's way":    {Unreachable, time.Second, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := NewStore(NewClock(nil))

@@ -109,7 +109,7 @@ type question struct {
 // answered reports whether the end of a flight answers the question. Own says that the
 // flight was started for this question. A flight that the caller joined does not answer it
 //   - with an entry that the caller does not take, or that has been deleted since,
-//   - with *Paced, which concerns only those who complain of the same server,
+//   - with *CooldownError, which concerns only those who complain of the same server,
 //   - with ErrAlone, which concerns only the patient,
 //   - the first time, with a refusal or a timeout: that may be older than the question.
 func (q *question) answered(e Entry, err error, own bool) bool {
@@ -124,7 +124,7 @@ func (q *question) answered(e Entry, err error, own bool) bool {
 		q.waited = true
 		return false
 	}
-	p, paced := errors.AsType[*Paced](err)
+	p, paced := errors.AsType[*CooldownError](err)
 	return !paced || own || q.want.Refused != nil && *q.want.Refused == p.By
 }
 

@@ -21,7 +21,7 @@ func sealing(id byte, ttl time.Duration) FillFunc {
 // complains is the question of a caller whose token a server refused that had taken
 // it.
 func complains(stale Stamp, server byte) Want {
-	return Want{Stale: stale, Refused: &Complaint{Server: Server{server}, Accepted: true}}
+	return Want{Stale: stale, Refused: &Rejection{Server: Server{server}, Accepted: true}}
 }
 
 func (s *Store) mustAcquire(t *testing.T, want Want, id byte) Entry {
@@ -33,12 +33,12 @@ func (s *Store) mustAcquire(t *testing.T, want Want, id byte) Entry {
 	return e
 }
 
-func (s *Store) mustBePaced(t *testing.T, want Want) *Paced {
+func (s *Store) mustBePaced(t *testing.T, want Want) *CooldownError {
 	t.Helper()
 	_, err := s.Acquire(t.Context(), testKey, want, sealing(99, time.Hour))
-	p, ok := errors.AsType[*Paced](err)
+	p, ok := errors.AsType[*CooldownError](err)
 	if !ok || p.By != *want.Refused {
-		t.Fatalf("acquire for %+v: %v, want Paced", want, err)
+		t.Fatalf("acquire for %+v: %v, want CooldownError", want, err)
 	}
 	return p
 }
@@ -218,7 +218,7 @@ func TestWant_TakesOnlyOtherBytesForAComplaint(t *testing.T) {
 		for want, takes := range map[*Want]bool{
 			{}:                                   c.cold,
 			{Stale: held}:                        c.refresh,
-			{Stale: held, Refused: &Complaint{}}: c.spite,
+			{Stale: held, Refused: &Rejection{}}: c.spite,
 		} {
 			if want.Takes(e) != takes {
 				t.Errorf("%+v takes %v: %v", *want, c.stamp, !takes)
@@ -231,7 +231,7 @@ func TestQuestion_WhoJoinedAFlightForAnotherQuestionAsksAgain(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	s.Raise(testKey, Floor{Gen: 3, TTL: time.Hour})
 	mine := complains(Stamp{Gen: 5, ID: ID{5}}, 'x')
-	paced, other := &Paced{By: *mine.Refused, Left: 1}, &Paced{By: Complaint{Server: Server{'y'}}, Left: 1}
+	paced, other := &CooldownError{By: *mine.Refused, Left: 1}, &CooldownError{By: Rejection{Server: Server{'y'}}, Left: 1}
 	for _, c := range []struct {
 		what string
 		want Want

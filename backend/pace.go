@@ -31,7 +31,7 @@ type PaceKey struct {
 // PaceKeys returns the pauses that hold for a complaint: its server's and, unless
 // that server has just been taking tokens, the one it shares with its like. So a
 // server that refuses everything never keeps another one waiting.
-func (c Complaint) PaceKeys() []PaceKey {
+func (c Rejection) PaceKeys() []PaceKey {
 	own := PaceKey{c.Server, c.Doubtful}
 	if c.Accepted {
 		return []PaceKey{own}
@@ -42,7 +42,7 @@ func (c Complaint) PaceKeys() []PaceKey {
 // MaxPause is the longest pause after a complaint about a token of this life:
 // rights that differ from study to study must not cost more than the token's own
 // renewal does.
-func (c Complaint) MaxPause(life time.Duration) time.Duration {
+func (c Rejection) MaxPause(life time.Duration) time.Duration {
 	if c.Doubtful {
 		return max(life, MaxPace)
 	}
@@ -64,7 +64,7 @@ type paces map[PaceKey]pace
 // wait at now. What was asked for before the replacement that a pause follows was
 // not acquired because of it, so it need not wait: there are only so many of
 // those, and what replaces them is younger.
-func (p paces) left(now time.Duration, c Complaint, asked time.Duration) (left time.Duration) {
+func (p paces) left(now time.Duration, c Rejection, asked time.Duration) (left time.Duration) {
 	if c.Due {
 		return 0
 	}
@@ -77,7 +77,7 @@ func (p paces) left(now time.Duration, c Complaint, asked time.Duration) (left t
 }
 
 // replaced notes a replacement that was asked for at asked.
-func (p *paces) replaced(c Complaint, asked, life time.Duration, gen uint64) {
+func (p *paces) replaced(c Rejection, asked, life time.Duration, gen uint64) {
 	if *p == nil {
 		*p = make(paces)
 	}

@@ -122,7 +122,7 @@ func TestPace_IsNoLongerThanTheTokensLifeWhereItCostsNoMoreThan(t *testing.T) {
 		{true, time.Hour, time.Hour},
 		{true, time.Minute, MaxPace},
 	} {
-		if got := (Complaint{Doubtful: c.doubtful}).MaxPause(c.life); got != c.want {
+		if got := (Rejection{Doubtful: c.doubtful}).MaxPause(c.life); got != c.want {
 			t.Errorf("doubtful %v, life %v: %v", c.doubtful, c.life, got)
 		}
 	}
@@ -179,7 +179,7 @@ func TestPace_RepeatedBytesCountAndStay(t *testing.T) {
 		for _, pause := range []time.Duration{MinPace, 2 * MinPace, 4 * MinPace} {
 			want := complains(e.Stamp, 'x')
 			got, err := s.Acquire(t.Context(), testKey, want, sealing(1, time.Hour))
-			if p, ok := errors.AsType[*Paced](err); !ok || p.Left != pause || p.By != *want.Refused {
+			if p, ok := errors.AsType[*CooldownError](err); !ok || p.Left != pause || p.By != *want.Refused {
 				t.Fatalf("got %v and %v, want a pause of %v", got.Stamp, err, pause)
 			}
 			held, ok := s.Get(testKey)
@@ -216,7 +216,7 @@ func TestPace_BindsNobodyWhoDoesNotComplain(t *testing.T) {
 func TestPace_ServersAreBoundedAndTheOldestIsForgotten(t *testing.T) {
 	var p paces
 	for i := range maxPaces + 10 {
-		c := Complaint{Server: Server{byte(i), 1}, Accepted: true}
+		c := Rejection{Server: Server{byte(i), 1}, Accepted: true}
 		p.replaced(c, time.Duration(i)*time.Second, time.Hour, uint64(i))
 	}
 	if len(p) != maxPaces {

@@ -132,7 +132,7 @@ func (r *record) live(now time.Duration) (Entry, bool) {
 }
 
 // Decide answers a question with what is known here: with the live entry that want takes,
-// else with why the provider must not be asked now, a *Paced or a *Refusal. ErrMiss says that
+// else with why the provider must not be asked now, a *CooldownError or a *Refusal. ErrMiss says that
 // somebody has to ask it.
 //
 // An entry is an answer at once. A no is one only after others have been looked at: they may
@@ -155,7 +155,7 @@ func (s *Store) Decide(key string, want Want) (e Entry, err error) {
 				asked = r.asked
 			}
 			if left := r.paces.left(now, *want.Refused, asked); left > 0 {
-				err = &Paced{By: *want.Refused, Left: left}
+				err = &CooldownError{By: *want.Refused, Left: left}
 				return
 			}
 		}
@@ -177,9 +177,9 @@ func (s *Store) Newer(key string, want Want) (Entry, bool) {
 }
 
 // Paced returns the pause that a complaint has to wait for, or nil.
-func (s *Store) Paced(key string, want Want) *Paced {
+func (s *Store) Paced(key string, want Want) *CooldownError {
 	_, err := s.Decide(key, want)
-	p, _ := errors.AsType[*Paced](err)
+	p, _ := errors.AsType[*CooldownError](err)
 	return p
 }
 
@@ -315,7 +315,7 @@ func (s *Store) Confirm(key string, stamp Stamp, server Server) {
 func (s *Store) Refused(key string, asked time.Duration, why *Refusal) (out *Refusal) {
 	s.with(key, func(r *record, now time.Duration) {
 		if _, alive := r.live(now); alive && why.Client && !r.backoff.repeats(now, why) {
-			why = &Refusal{Code: why.Code, Clue: why.Clue, Reach: NoAnswer, Err: why.Err, Probe: why.Probe}
+			why = &Refusal{Code: why.Code, Clue: why.Clue, Reach: Unanswered, Err: why.Err, Probe: why.Probe}
 		}
 		out = r.backoff.Refused(now, now-asked, why)
 	})
@@ -472,7 +472,7 @@ func (s *Store) AdmitAs(key string, want Want, a Acquisition, gen uint64) (e Ent
 		}
 		r.paces.replaced(*want.Refused, a.asked, e.Age+e.TTL, e.Gen)
 		if e.ID == want.Stale.ID {
-			err = &Paced{By: *want.Refused, Left: r.paces.left(now, *want.Refused, a.asked)}
+			err = &CooldownError{By: *want.Refused, Left: r.paces.left(now, *want.Refused, a.asked)}
 		}
 	})
 	return e, err

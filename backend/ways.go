@@ -15,21 +15,21 @@ type Reach uint8
 
 // The values of Reach.
 const (
-	// Word: the provider itself said no. It binds everybody, operators included.
-	Word Reach = iota
-	// NoWay: this node could not reach the provider, so no token can have been issued.
+	// ProviderRefused: the provider itself said no. It binds everybody, operators included.
+	ProviderRefused Reach = iota
+	// Unreachable: this node could not reach the provider, so no token can have been issued.
 	// Another node may reach it.
-	NoWay
-	// NoAnswer: a token request was written, and nothing came back that only the
+	Unreachable
+	// Unanswered: a token request was written, and nothing came back that only the
 	// provider can have said, or that all of it stands by. A second node is to try.
-	NoAnswer
-	// Silence: the provider is down, as it says itself, or as two nodes got no answer. It
+	Unanswered
+	// ProviderDown: the provider is down, as it says itself, or as two nodes got no answer. It
 	// binds everybody.
-	Silence
+	ProviderDown
 )
 
 // Own reports whether a refusal binds only the node that met it.
-func (r *Refusal) Own() bool { return r.Reach == NoWay || r.Reach == NoAnswer }
+func (r *Refusal) Own() bool { return r.Reach == Unreachable || r.Reach == Unanswered }
 
 // IsOpening reports whether an error is a way to the provider that is slow to open: see
 // Refusal.Opening.
@@ -71,13 +71,13 @@ func (w *Ways) Ended(key string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case err == nil || r.Reach != NoWay || r.Probe == nil:
+	case err == nil || r.Reach != Unreachable || r.Probe == nil:
 		delete(w.lost, key)
 		return
 	case w.lost[key] != nil:
 		return
 	}
-	lost := &Refusal{Code: r.Code, Reach: NoWay, RetryAfter: MinBackoff, Err: r.Err, Opening: r.Opening, probed: true}
+	lost := &Refusal{Code: r.Code, Reach: Unreachable, RetryAfter: MinBackoff, Err: r.Err, Opening: r.Opening, probed: true}
 	w.lost[key] = lost
 	w.life.Go("probe provider", func(ctx context.Context) { w.probe(ctx, key, lost, r.Probe) })
 }

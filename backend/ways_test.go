@@ -17,7 +17,7 @@ func TestWays_SayWhenALostWayIsTriedAgain(t *testing.T) {
 		group := taskgroup.New(slog.New(slog.DiscardHandler))
 		w := NewWays(group, func(string) {})
 		refused := errors.New("connection refused")
-		w.Ended("key", &Refusal{Code: "NET-002", Reach: NoWay, Err: refused, Probe: func(context.Context) error { return refused }})
+		w.Ended("key", &Refusal{Code: "NET-002", Reach: Unreachable, Err: refused, Probe: func(context.Context) error { return refused }})
 		if got := w.Lost("key").Error(); !strings.HasSuffix(got, "connection refused; tried again at least every 30s") {
 			t.Error(got)
 		}

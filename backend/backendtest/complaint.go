@@ -40,7 +40,7 @@ var x, y = backend.Server{'x'}, backend.Server{'y'}
 // complaint is the question of a caller whose token a server refused that had
 // taken it.
 func complaint(stale backend.Stamp, server backend.Server) backend.Want {
-	return backend.Want{Stale: stale, Refused: &backend.Complaint{Server: server, Accepted: true}}
+	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server, Accepted: true}}
 }
 
 func (f fleet) ask(t testing.TB, member int, want backend.Want) (backend.Entry, error) {
@@ -65,7 +65,7 @@ func (f fleet) replaced(t testing.TB, member int, want backend.Want) backend.Ent
 func (f fleet) paced(t testing.TB, member int, want backend.Want) {
 	t.Helper()
 	e, err := f.ask(t, member, want)
-	p, ok := errors.AsType[*backend.Paced](err)
+	p, ok := errors.AsType[*backend.CooldownError](err)
 	if !ok || p.Left <= 0 || p.By != *want.Refused {
 		t.Fatalf("complaint on member %d: %v and %v, want Paced", member, e.Stamp, err)
 	}
@@ -189,7 +189,7 @@ func lateConfirmation(t *testing.T, h Harness) {
 func ownPause(t *testing.T, h Harness) {
 	f := h.fleet(t, 1)
 	stranger := func(stale backend.Stamp, server backend.Server) backend.Want {
-		return backend.Want{Stale: stale, Refused: &backend.Complaint{Server: server}}
+		return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server}}
 	}
 	first := f.fill(t, 0, backend.Stamp{})
 	second := f.replaced(t, 0, stranger(first.Stamp, x))
@@ -291,7 +291,7 @@ func pacesNoOthers(t *testing.T, h Harness) {
 				want = complaint(second.Stamp, x)
 			}
 			_, err := f.ask(t, 0, want)
-			if _, paced := errors.AsType[*backend.Paced](err); err != nil && (!paced || !isComplaint) {
+			if _, paced := errors.AsType[*backend.CooldownError](err); err != nil && (!paced || !isComplaint) {
 				errs <- fmt.Errorf("complaint %v: %w", isComplaint, err)
 			}
 		})

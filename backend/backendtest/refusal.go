@@ -167,7 +167,7 @@ func opening(open <-chan struct{}) func(context.Context, int, backend.Entry) (ba
 		case <-open:
 			return e, nil
 		default:
-			return backend.Entry{}, &backend.Refusal{Code: "NET-001", Reach: backend.NoWay, Opening: true, Probe: reach}
+			return backend.Entry{}, &backend.Refusal{Code: "NET-001", Reach: backend.Unreachable, Opening: true, Probe: reach}
 		}
 	}
 }
@@ -202,7 +202,7 @@ func otherNodeHasAWay(t *testing.T, h Harness) {
 }
 
 // down is the refusal of a provider that nobody gets an answer from.
-var down = backend.Refusal{Code: "AUTH-003", Reach: backend.Silence, RetryAfter: time.Minute}
+var down = backend.Refusal{Code: "AUTH-003", Reach: backend.ProviderDown, RetryAfter: time.Minute}
 
 // byHand is a Fill that an operator has asked for.
 func (f fleet) byHand(t *testing.T, member int) error {

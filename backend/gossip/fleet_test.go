@@ -123,7 +123,7 @@ var x, y = backend.Server{'x'}, backend.Server{'y'}
 // complaint is the question of a caller whose token a server refused that had
 // taken it.
 func complaint(stale backend.Stamp, server backend.Server) backend.Want {
-	return backend.Want{Stale: stale, Refused: &backend.Complaint{Server: server, Accepted: true}}
+	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server, Accepted: true}}
 }
 
 type fleet struct {

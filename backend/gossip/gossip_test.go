@@ -222,7 +222,7 @@ func TestFill_BrokenWayOfOneLeaderIsGoneRound(t *testing.T) {
 		broken := order[0]
 		f.idp.refuse = func(i int) error {
 			if f.nodes[i] == broken {
-				return &backend.Refusal{Code: "NET-002", Reach: backend.NoWay}
+				return &backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}
 			}
 			return nil
 		}

@@ -18,12 +18,12 @@ type disturbed struct {
 }
 
 var disturbances = map[string]disturbed{
-	"the handshake is reset":     {backend.Refusal{Code: "NET-002", Reach: backend.NoWay}, 20 * time.Millisecond},
-	"all is swallowed":           {backend.Refusal{Code: "NET-001", Reach: backend.NoWay}, 3 * time.Second},
-	"the proxy refuses CONNECT":  {backend.Refusal{Code: "NET-002", Reach: backend.NoWay}, 5 * time.Millisecond},
-	"the name does not resolve":  {backend.Refusal{Code: "NET-002", Reach: backend.NoWay}, time.Second},
-	"a box answers with a page":  {backend.Refusal{Code: "TOK-005", Reach: backend.NoAnswer, RetryAfter: 5 * time.Second}, 100 * time.Millisecond},
-	"a box answers 502 for good": {backend.Refusal{Code: "AUTH-003", Reach: backend.NoAnswer}, 100 * time.Millisecond},
+	"the handshake is reset":     {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, 20 * time.Millisecond},
+	"all is swallowed":           {backend.Refusal{Code: "NET-001", Reach: backend.Unreachable}, 3 * time.Second},
+	"the proxy refuses CONNECT":  {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, 5 * time.Millisecond},
+	"the name does not resolve":  {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, time.Second},
+	"a box answers with a page":  {backend.Refusal{Code: "TOK-005", Reach: backend.Unanswered, RetryAfter: 5 * time.Second}, 100 * time.Millisecond},
+	"a box answers 502 for good": {backend.Refusal{Code: "AUTH-003", Reach: backend.Unanswered}, 100 * time.Millisecond},
 }
 
 // ways is a provider that some nodes do not reach.
@@ -78,7 +78,7 @@ func (w *ways) refuse(i int) error {
 		w.mu.Lock()
 		w.probes++
 		w.mu.Unlock()
-		if now, still := w.of(n); still && now.refusal.Reach == backend.NoWay {
+		if now, still := w.of(n); still && now.refusal.Reach == backend.Unreachable {
 			time.Sleep(now.after)
 			return errors.New("still")
 		}
@@ -149,7 +149,7 @@ func TestFill_LeadersOwnFaultIsNotTheProvidersNo(t *testing.T) {
 func TestFill_SilenceForAllIsTheProviders(t *testing.T) {
 	inFleet(t, 10, func(t *testing.T, f *fleet) {
 		w := newWays(f)
-		w.put(disturbed{backend.Refusal{Code: "NET-001", Reach: backend.NoAnswer}, 9500 * time.Millisecond}, f.nodes...)
+		w.put(disturbed{backend.Refusal{Code: "NET-001", Reach: backend.Unanswered}, 9500 * time.Millisecond}, f.nodes...)
 		var mu sync.Mutex
 		var gets int
 		var waited time.Duration

@@ -157,7 +157,7 @@ const (
 	isDue       = 'r' // for renewal
 )
 
-func formatComplaint(c backend.Complaint) string {
+func formatComplaint(c backend.Rejection) string {
 	text := []byte(c.Server.String() + ":")
 	for _, f := range []struct {
 		yes    bool
@@ -171,9 +171,9 @@ func formatComplaint(c backend.Complaint) string {
 }
 
 // parseComplaint passes over letters that it does not know.
-func parseComplaint(s string) (*backend.Complaint, error) {
+func parseComplaint(s string) (*backend.Rejection, error) {
 	server, letters, ok := strings.Cut(s, ":")
-	c := &backend.Complaint{}
+	c := &backend.Rejection{}
 	if n, err := hex.Decode(c.Server[:], []byte(server[:min(len(server), 2*len(c.Server))])); err != nil || !ok || n != len(c.Server) || len(server) != 2*n {
 		return nil, fmt.Errorf("%w: complaint", errWire)
 	}
@@ -213,7 +213,7 @@ func readFloor(h http.Header) (f backend.Floor, err error) {
 	return f, err
 }
 
-func setPaced(h http.Header, p *backend.Paced) { h.Set(hPause, formatMillis(p.Left)) }
+func setPaced(h http.Header, p *backend.CooldownError) { h.Set(hPause, formatMillis(p.Left)) }
 
 // readPaced reads how long a complaint has to wait. The answer may be that to
 // another complaint, which has joined the same flight: to this one it is its own.
@@ -222,7 +222,7 @@ func readPaced(h http.Header, want backend.Want) error {
 	if err != nil || want.Refused == nil {
 		return fmt.Errorf("%w: pause", errWire)
 	}
-	return &backend.Paced{By: *want.Refused, Left: left}
+	return &backend.CooldownError{By: *want.Refused, Left: left}
 }
 
 // formatMillis rounds down: a remaining lifetime may only shrink on its way, and
@@ -273,7 +273,7 @@ func setRefusal(h http.Header, r *backend.Refusal) {
 	if r.Clue != "" {
 		h.Set(hClue, r.Clue)
 	}
-	if r.Reach != backend.Word {
+	if r.Reach != backend.ProviderRefused {
 		h.Set(hReach, strconv.Itoa(int(r.Reach)))
 	}
 }
@@ -293,7 +293,7 @@ func readRefusal(h http.Header) (*backend.Refusal, error) {
 		return nil, err
 	}
 	reach, err := strconv.ParseUint(cmp.Or(h.Get(hReach), "0"), 10, 8)
-	if err != nil || backend.Reach(reach) > backend.Silence {
+	if err != nil || backend.Reach(reach) > backend.ProviderDown {
 		return nil, fmt.Errorf("%w: reach", errWire)
 	}
 	clue := h.Get(hClue)

@@ -27,9 +27,9 @@ func TestWire_EntryAndRefusalComeBackAsSent(t *testing.T) {
 	if out.Age != time.Minute {
 		t.Fatalf("age of %v came as %v, want it rounded down", in.Age, out.Age)
 	}
-	setRefusal(h, &backend.Refusal{Code: "AUTH-003", Clue: "K3QZ7TA", Reach: backend.NoWay, RetryAfter: 3 * time.Second, Err: errors.New("secret text")})
+	setRefusal(h, &backend.Refusal{Code: "AUTH-003", Clue: "K3QZ7TA", Reach: backend.Unreachable, RetryAfter: 3 * time.Second, Err: errors.New("secret text")})
 	r, err := readRefusal(h)
-	if err != nil || r.Code != "AUTH-003" || r.Clue != "K3QZ7TA" || r.Reach != backend.NoWay || r.RetryAfter != 3*time.Second || r.Err != nil {
+	if err != nil || r.Code != "AUTH-003" || r.Clue != "K3QZ7TA" || r.Reach != backend.Unreachable || r.RetryAfter != 3*time.Second || r.Err != nil {
 		t.Fatalf("refusal: %+v, %v", r, err)
 	}
 	for k, v := range h {
@@ -93,7 +93,7 @@ func TestWire_RejectsWhatIsMalformed(t *testing.T) {
 
 func TestWire_QuestionsComeBackAsSent(t *testing.T) {
 	server := backend.Server{0xfe, 1}
-	for _, c := range []backend.Complaint{
+	for _, c := range []backend.Rejection{
 		{},
 		{Server: server, Accepted: true},
 		{Server: server, Confirmed: true},
@@ -111,7 +111,7 @@ func TestWire_QuestionsComeBackAsSent(t *testing.T) {
 		t.Errorf("who has nothing came as %+v, %v", out, err)
 	}
 	later := http.Header{hRefused: {server.String() + ":aZ9"}} // of a later build
-	if out, err := readWant(later); err != nil || *out.Refused != (backend.Complaint{Server: server, Accepted: true}) {
+	if out, err := readWant(later); err != nil || *out.Refused != (backend.Rejection{Server: server, Accepted: true}) {
 		t.Errorf("letters that are not known: %+v, %v", out.Refused, err)
 	}
 }
@@ -127,8 +127,8 @@ func TestWire_FloorAndPauseComeBackAsSent(t *testing.T) {
 		t.Errorf("floor: %+v, %v", f, err)
 	}
 	want := complaint(backend.Stamp{Gen: 1}, backend.Server{1})
-	setPaced(h, &backend.Paced{By: backend.Complaint{Server: backend.Server{2}}, Left: time.Minute})
-	p, ok := errors.AsType[*backend.Paced](readPaced(h, want))
+	setPaced(h, &backend.CooldownError{By: backend.Rejection{Server: backend.Server{2}}, Left: time.Minute})
+	p, ok := errors.AsType[*backend.CooldownError](readPaced(h, want))
 	if !ok || p.Left != time.Minute || p.By != *want.Refused {
 		t.Errorf("pause: %+v", p)
 	}

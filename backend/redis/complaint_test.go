@@ -106,7 +106,7 @@ func TestComplaint_SameBytesPaceTheirServerOnEveryNode(t *testing.T) {
 	release()
 	for _, got := range []<-chan answer{led, waited} {
 		r := <-got
-		if paced, ok := errors.AsType[*backend.Paced](r.err); !ok || paced.Left <= 0 || paced.Left > backend.MinPace {
+		if paced, ok := errors.AsType[*backend.CooldownError](r.err); !ok || paced.Left <= 0 || paced.Left > backend.MinPace {
 			t.Errorf("got %v (%v), want Paced", r.entry.Stamp, r.err)
 		}
 	}

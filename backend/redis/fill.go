@@ -104,7 +104,7 @@ func (f *flight) decide(ctx context.Context, v view) (backend.Entry, error) {
 	case v.locked:
 		return f.lead(ctx, v)
 	case v.paced > 0:
-		return backend.Entry{}, &backend.Paced{By: *f.want.Refused, Left: v.paced}
+		return backend.Entry{}, &backend.CooldownError{By: *f.want.Refused, Left: v.paced}
 	case v.denied != nil:
 		return f.alone(ctx)
 	}
@@ -156,7 +156,7 @@ func (f *flight) lead(ctx context.Context, v view) (backend.Entry, error) {
 	defer stop()
 	f.r.life.Go("renew lock", func(context.Context) { f.keepLock(holding) }) // the flight ends first
 	fill := f.fill
-	if f.r.local.Silent(f.key) || v.refusal != nil && v.refusal.Reach == backend.NoAnswer {
+	if f.r.local.Silent(f.key) || v.refusal != nil && v.refusal.Reach == backend.Unanswered {
 		fill = fill.Second()
 	}
 	a, err := f.r.local.AskFor(ctx, f.key, f.want, fill)

@@ -79,12 +79,12 @@ var x, y = backend.Server{'x'}, backend.Server{'y'}
 // complaint is the question of a caller whose token a server refused that had
 // taken it.
 func complaint(stale backend.Stamp, server backend.Server) backend.Want {
-	return backend.Want{Stale: stale, Refused: &backend.Complaint{Server: server, Accepted: true}}
+	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server, Accepted: true}}
 }
 
 // stranger is a complaint of a server that has not been seen to take a token.
 func stranger(stale backend.Stamp, server backend.Server) backend.Want {
-	return backend.Want{Stale: stale, Refused: &backend.Complaint{Server: server}}
+	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server}}
 }
 
 // replaced demands that a complaint is answered with a token that it takes.
@@ -105,7 +105,7 @@ func paced(t testing.TB, b backend.Backend, w backend.Want) time.Duration {
 		t.Error("a paced complaint asks the provider")
 		return nil, context.Canceled
 	})
-	p, ok := errors.AsType[*backend.Paced](err)
+	p, ok := errors.AsType[*backend.CooldownError](err)
 	if !ok || p.By != *w.Refused || p.Left <= 0 {
 		t.Fatalf("complaint about %v got %v (%v), want Paced", w.Stale, e.Stamp, err)
 	}
@@ -130,7 +130,7 @@ func must(t testing.TB, b backend.Backend, stale backend.Stamp, fill backend.Fil
 }
 
 func isPaced(err error) bool {
-	_, ok := errors.AsType[*backend.Paced](err)
+	_, ok := errors.AsType[*backend.CooldownError](err)
 	return ok
 }
 

@@ -65,7 +65,7 @@ func TestHear_PassesHintsOn(t *testing.T) {
 			told = append(told, c.Replacing)
 		}
 	})
-	w := backend.Want{Stale: backend.Stamp{Gen: 7, ID: backend.ID{1}}, Refused: &backend.Complaint{Server: backend.Server{9}}}
+	w := backend.Want{Stale: backend.Stamp{Gen: 7, ID: backend.ID{1}}, Refused: &backend.Rejection{Server: backend.Server{9}}}
 	of := func(from, key string) string { return (&Redis{self: from}).hint(key, w) }
 	for _, message := range []string{
 		of(r.self, testKey),

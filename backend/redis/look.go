@@ -52,7 +52,7 @@ type below struct {
 // enter reads a key and, where nonce is set and the value is none that the flight
 // could serve, competes for its lock. It offers the floor that this node knows.
 func (r *Redis) enter(ctx context.Context, key string, low below, nonce string) (view, error) {
-	floor, c, refused := r.local.Floor(key), backend.Complaint{Accepted: true}, ""
+	floor, c, refused := r.local.Floor(key), backend.Rejection{Accepted: true}, ""
 	if low.want.Refused != nil {
 		c, refused = *low.want.Refused, low.want.Stale.ID.String()
 	}

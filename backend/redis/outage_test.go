@@ -264,7 +264,7 @@ func TestOutage_RefusalIsHonouredWithoutRedis(t *testing.T) {
 // One node's traffic to the provider is disturbed, that of the others is not.
 func TestWay_OneNodesOwnFaultBindsThatNode(t *testing.T) {
 	s := redistest.Start(t)
-	for _, reach := range []backend.Reach{backend.NoWay, backend.NoAnswer} {
+	for _, reach := range []backend.Reach{backend.Unreachable, backend.Unanswered} {
 		broken, healthy := member(t, on(s)), member(t, on(s))
 		own := fmt.Sprintf("%063x%d", 7, reach)
 		tried := 0
@@ -297,7 +297,7 @@ func TestWay_WhoWaitsForALostOneAcquiresAndIsHeldUpOnce(t *testing.T) {
 		tried++
 		close(asking)
 		<-giveUp
-		return nil, &backend.Refusal{Code: "NET-001", Reach: backend.NoWay, Probe: func(context.Context) error { return errors.New("still") }}
+		return nil, &backend.Refusal{Code: "NET-001", Reach: backend.Unreachable, Probe: func(context.Context) error { return errors.New("still") }}
 	}
 	failed := make(chan error, 1)
 	go func() {
@@ -332,11 +332,11 @@ func TestWay_TwoWithoutAnAnswerAreTheProvidersSilence(t *testing.T) {
 	calls := 0
 	silent := func(context.Context) (backend.Seal, error) {
 		calls++
-		return nil, &backend.Refusal{Code: "NET-001", Reach: backend.NoAnswer}
+		return nil, &backend.Refusal{Code: "NET-001", Reach: backend.Unanswered}
 	}
 	for range 5 {
 		_, err := member(t, on(s)).Fill(t.Context(), key, backend.Want{}, silent)
-		if r, ok := errors.AsType[*backend.Refusal](err); !ok || calls >= 2 && r.Reach != backend.Silence {
+		if r, ok := errors.AsType[*backend.Refusal](err); !ok || calls >= 2 && r.Reach != backend.ProviderDown {
 			t.Fatalf("after %d calls: %v", calls, err)
 		}
 	}
@@ -350,7 +350,7 @@ func TestWay_ThreeNodesTryTheirOwnThenAllKeepStill(t *testing.T) {
 	calls := 0
 	no := func(context.Context) (backend.Seal, error) {
 		calls++
-		return nil, &backend.Refusal{Code: "NET-002", Reach: backend.NoWay, RetryAfter: time.Minute}
+		return nil, &backend.Refusal{Code: "NET-002", Reach: backend.Unreachable, RetryAfter: time.Minute}
 	}
 	for range 6 {
 		m := member(t, on(s))

@@ -24,7 +24,7 @@ const (
 
 // save stores e if nothing newer is held, and gives up the lock of nonce. Where e
 // replaces what a server complained about it begins the pauses that follow.
-func (r *Redis) save(ctx context.Context, key, nonce string, e backend.Entry, v view, complaint *backend.Complaint) (saved, error) {
+func (r *Redis) save(ctx context.Context, key, nonce string, e backend.Entry, v view, complaint *backend.Rejection) (saved, error) {
 	px, pxat := r.expiry(v, e.TTL)
 	held, longest := []string{ofValue, ofBackoff, ofLock, ofFloor}, time.Duration(0)
 	if complaint != nil {
@@ -51,7 +51,7 @@ func (r *Redis) save(ctx context.Context, key, nonce string, e backend.Entry, v 
 // that follows begins when the replacement is offered.
 type debt struct {
 	stamp     backend.Stamp
-	complaint *backend.Complaint
+	complaint *backend.Rejection
 }
 
 // owe notes that e, which want has brought, is to be offered later.
@@ -70,7 +70,7 @@ func (r *Redis) offer(ctx context.Context, key string, want backend.Want, v view
 	if !ok || !e.Newer(v.seen) {
 		return backend.Entry{}, false
 	}
-	var complaint *backend.Complaint
+	var complaint *backend.Rejection
 	if d, ok := r.owed.Load(key); ok && d.(debt).stamp == e.Stamp {
 		complaint = d.(debt).complaint
 	}

@@ -122,7 +122,7 @@ func parseHint(text string) (w backend.Want, err error) {
 	if err != nil || len(server) != len(backend.Server{}) {
 		return w, fmt.Errorf("%w: malformed server", errForeign)
 	}
-	w.Refused = &backend.Complaint{Server: backend.Server(server)}
+	w.Refused = &backend.Rejection{Server: backend.Server(server)}
 	return w, nil
 }
 
@@ -176,7 +176,7 @@ func decodeRefusal(raw string) (sharedRefusal, error) {
 	}
 	tries, err := strconv.ParseUint(fields[2], 10, 8)
 	reach, bad := strconv.ParseUint(fields[1], 10, 8)
-	if err != nil || bad != nil || backend.Reach(reach) > backend.Silence {
+	if err != nil || bad != nil || backend.Reach(reach) > backend.ProviderDown {
 		return sharedRefusal{}, fmt.Errorf("%w: malformed refusal", errForeign)
 	}
 	r := backend.Refusal{Code: fields[0], Reach: backend.Reach(reach)}

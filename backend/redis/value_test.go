@@ -93,7 +93,7 @@ func FuzzDecode(f *testing.F) {
 
 func FuzzDecodeRefusal(f *testing.F) {
 	f.Add(sharedRefusal{Refusal: backend.Refusal{Code: "AUTH-003", Clue: "K3QZ7TA"}, tries: 1}.encode())
-	f.Add(sharedRefusal{Refusal: backend.Refusal{Code: "NET-002", Reach: backend.NoWay}, tries: 3}.encode())
+	f.Add(sharedRefusal{Refusal: backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, tries: 3}.encode())
 	f.Add("oo1 X 2 1")
 	f.Add("oo1 X 1 1 later=1")
 	f.Fuzz(func(t *testing.T, raw string) {
