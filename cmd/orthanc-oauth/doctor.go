@@ -134,25 +134,25 @@ func (o doctorOptions) foresee(cmd *cobra.Command) (e examined, err error) {
 	if len(problems) == 0 {
 		ctx, stop := signalled(cmd.Context())
 		defer stop()
-		*e.Report, err = node.Examine(ctx, conf, slog.New(slog.DiscardHandler))
+		*e.Report, err = node.Diagnose(ctx, conf, slog.New(slog.DiscardHandler))
 		return e, err
 	}
 	wrong := doctor.Group{Name: "configuration"}
 	for _, p := range problems {
-		wrong.Findings = append(wrong.Findings, doctor.Finding{Name: string(p.Code), State: doctor.Wrong, Seen: p.String()})
+		wrong.Findings = append(wrong.Findings, doctor.Finding{Name: string(p.Code), State: doctor.StateFailed, Observed: p.String()})
 	}
 	e.Groups = []doctor.Group{wrong}
 	return e, nil
 }
 
 // plainTicks mark findings where no other sign can be shown.
-var plainTicks = map[doctor.State]string{doctor.Right: "ok", doctor.Note: "note", doctor.Wrong: "WRONG"}
+var plainTicks = map[doctor.State]string{doctor.StateOK: "ok", doctor.StateNote: "note", doctor.StateFailed: "WRONG"}
 
 // ticksOf returns the marks that a terminal can show, by its locale.
 func ticksOf(getenv func(string) string) map[doctor.State]string {
 	locale := strings.ToLower(cmp.Or(getenv("LC_ALL"), getenv("LC_CTYPE"), getenv("LANG")))
 	if strings.Contains(locale, "utf-8") || strings.Contains(locale, "utf8") {
-		return map[doctor.State]string{doctor.Right: "✓", doctor.Note: "·", doctor.Wrong: "✗"}
+		return map[doctor.State]string{doctor.StateOK: "✓", doctor.StateNote: "·", doctor.StateFailed: "✗"}
 	}
 	return plainTicks
 }
@@ -162,18 +162,18 @@ func printDoctor(w io.Writer, found []examined, ticks map[doctor.State]string) e
 	for _, e := range found {
 		fmt.Fprintln(t, sanitize.Line(e.URL))
 		if e.Error != "" {
-			fmt.Fprintf(t, "  %s  no answer: %s\n", ticks[doctor.Wrong], sanitize.Line(e.Error))
+			fmt.Fprintf(t, "  %s  no answer: %s\n", ticks[doctor.StateFailed], sanitize.Line(e.Error))
 			continue
 		}
 		wrong := 0
 		for _, g := range e.Groups {
 			fmt.Fprintf(t, "\n%s\n", sanitize.Line(g.Name))
 			for _, f := range g.Findings {
-				fmt.Fprintf(t, "  %s\t%s\t%s\n", ticks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Seen))
-				if f.Do != "" {
-					fmt.Fprintf(t, "  \t\tdo: %s\n", sanitize.Line(f.Do))
+				fmt.Fprintf(t, "  %s\t%s\t%s\n", ticks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Observed))
+				if f.Fix != "" {
+					fmt.Fprintf(t, "  \t\tdo: %s\n", sanitize.Line(f.Fix))
 				}
-				if f.State == doctor.Wrong {
+				if f.State == doctor.StateFailed {
 					wrong++
 				}
 			}

@@ -203,7 +203,7 @@ func (r *initReport) try(ctx context.Context, conf *config.Config) error {
 	defer cancel()
 	alone := *conf // an instance on this machine may have the fleet's port
 	alone.Backend = config.BackendMemory
-	return node.Apart(ctx, &alone, slog.New(slog.DiscardHandler), func(n *node.Node) error {
+	return node.WithStandalone(ctx, &alone, slog.New(slog.DiscardHandler), func(n *node.Node) error {
 		result, err := n.Test(ctx, r.server)
 		switch a := result.Archive; {
 		case errors.Is(ctx.Err(), context.Canceled): // by a signal: it is still to be tried

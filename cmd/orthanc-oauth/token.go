@@ -151,7 +151,7 @@ func revealToken(cmd *cobra.Command, name string, args []string) error {
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, tryTime)
 	defer cancel()
-	t, err := node.Obtain(ctx, conf, args[0])
+	t, err := node.AcquireToken(ctx, conf, args[0])
 	switch {
 	case errors.Is(err, admin.ErrUnknownServer):
 		return errors.New("no server of this name is configured there")

@@ -17,8 +17,8 @@ type Claims struct {
 	Expires  time.Time `json:"expires,omitzero"` // zero where it does not say
 }
 
-// lastSecond is the end of the year 9999: later ones cannot be written as JSON.
-const lastSecond = 253402300800
+// maxExpiryUnix is the end of the year 9999: later ones cannot be written as JSON.
+const maxExpiryUnix = 253402300800
 
 // ReadClaims reads a few claims of a JWT (RFC 7519), always the same ones: others name
 // people. It is false for a token that is none, which only its provider can read.
@@ -28,39 +28,39 @@ func ReadClaims(token string) (c Claims, ok bool) {
 		return c, false
 	}
 	raw, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "="))
-	var said struct {
-		Iss   words       `json:"iss"`
-		Aud   words       `json:"aud"`
-		Scope words       `json:"scope"`
-		Scp   words       `json:"scp"` // Entra ID, Okta
-		Roles words       `json:"roles"`
+	var payload struct {
+		Iss   claimList   `json:"iss"`
+		Aud   claimList   `json:"aud"`
+		Scope claimList   `json:"scope"`
+		Scp   claimList   `json:"scp"` // Entra ID, Okta
+		Roles claimList   `json:"roles"`
 		Exp   json.Number `json:"exp"`
 	}
-	if err != nil || json.Unmarshal(raw, &said) != nil {
+	if err != nil || json.Unmarshal(raw, &payload) != nil {
 		return c, false
 	}
-	if exp, err := said.Exp.Float64(); err == nil && exp > 0 && exp < lastSecond {
+	if exp, err := payload.Exp.Float64(); err == nil && exp > 0 && exp < maxExpiryUnix {
 		c.Expires = time.Unix(int64(exp), 0).UTC()
 	}
-	c.Issuer, c.Audience, c.Scopes, c.Roles = strings.Join(said.Iss, " "), said.Aud, append(said.Scope, said.Scp...), said.Roles
+	c.Issuer, c.Audience, c.Scopes, c.Roles = strings.Join(payload.Iss, " "), payload.Aud, append(payload.Scope, payload.Scp...), payload.Roles
 	return c, true
 }
 
-// words are a string of words, or a list of them. Whatever else stands there is none.
-type words []string
+// claimList are a string of words, or a list of them. Whatever else stands there is none.
+type claimList []string
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (w *words) UnmarshalJSON(raw []byte) error {
+func (l *claimList) UnmarshalJSON(raw []byte) error {
 	var text string
 	if json.Unmarshal(raw, &text) == nil {
-		*w = strings.Fields(text)
+		*l = strings.Fields(text)
 		return nil
 	}
 	var list []any
 	_ = json.Unmarshal(raw, &list)
 	for _, item := range list {
 		if text, isText := item.(string); isText {
-			*w = append(*w, text)
+			*l = append(*l, text)
 		}
 	}
 	return nil
@@ -68,25 +68,25 @@ func (w *words) UnmarshalJSON(raw []byte) error {
 
 // String says it in a line.
 func (c Claims) String() string {
-	return fmt.Sprintf("for %s; scopes: %s; roles: %s", list(c.Audience, "no audience"), list(c.Scopes, "none"), list(c.Roles, "none"))
+	return fmt.Sprintf("for %s; scopes: %s; roles: %s", formatList(c.Audience, "no audience"), formatList(c.Scopes, "none"), formatList(c.Roles, "none"))
 }
 
 // Bounds of what a line shows of a token: people read it.
 const (
-	maxWords = 8
-	maxWord  = 120
+	maxListItems  = 8
+	maxItemLength = 120
 )
 
-func list(words []string, none string) string {
-	if len(words) == 0 {
-		return none
+func formatList(items []string, ifEmpty string) string {
+	if len(items) == 0 {
+		return ifEmpty
 	}
-	var shown []string
-	for _, w := range words[:min(len(words), maxWords)] {
-		shown = append(shown, fmt.Sprintf("%.*q", maxWord, w))
+	var quoted []string
+	for _, item := range items[:min(len(items), maxListItems)] {
+		quoted = append(quoted, fmt.Sprintf("%.*q", maxItemLength, item))
 	}
-	if more := len(words) - maxWords; more > 0 {
-		shown = append(shown, fmt.Sprintf("and %d more", more))
+	if more := len(items) - maxListItems; more > 0 {
+		quoted = append(quoted, fmt.Sprintf("and %d more", more))
 	}
-	return strings.Join(shown, ", ")
+	return strings.Join(quoted, ", ")
 }

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// checking returns a doctor with one check, which ends with its test.
-func checking(t *testing.T, run func(context.Context) []Finding) *Doctor {
+// newTestDoctor returns a doctor with one check, which ends with its test.
+func newTestDoctor(t *testing.T, run func(context.Context) []Finding) *Doctor {
 	t.Helper()
 	d := New(slog.New(slog.DiscardHandler), func() []Check { return []Check{{"group", "thing", run}} })
 	t.Cleanup(func() {
@@ -29,65 +29,68 @@ func checking(t *testing.T, run func(context.Context) []Finding) *Doctor {
 	return d
 }
 
-func TestExamine_ManyWhoAskCauseOneRun(t *testing.T) {
+func TestDiagnose_ConcurrentCallersShareOneRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
-		d := checking(t, func(context.Context) []Finding {
+		d := newTestDoctor(t, func(context.Context) []Finding {
 			time.Sleep(3 * time.Second)
-			return []Finding{{"thing", Right, fmt.Sprint(runs.Add(1)), ""}}
+			return []Finding{{"thing", StateOK, fmt.Sprint(runs.Add(1)), ""}}
 		})
-		ask := func(want string) {
-			if r, err := d.Examine(t.Context()); err != nil || !r.Right || r.Groups[0].Findings[0].Seen != want {
+		wantRun := func(want string) {
+			if r, err := d.Diagnose(t.Context()); err != nil || !r.Right || r.Groups[0].Findings[0].Observed != want {
 				t.Errorf("%+v, %v; want run %s", r, err, want)
 			}
 		}
 		var all sync.WaitGroup
 		for range 20 {
-			all.Go(func() { ask("1") })
+			all.Go(func() { wantRun("1") })
 		}
 		all.Wait()
-		time.Sleep(keepTime - time.Second)
-		ask("1")
+		time.Sleep(reportTTL - time.Second)
+		wantRun("1")
 		time.Sleep(time.Second)
-		ask("2")
+		wantRun("2")
 	})
 }
 
-func TestExamine_WhatIsMendedIsSeenSoon(t *testing.T) {
+func TestDiagnose_SeesAFixOnceTheReportExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		state := Wrong
-		d := checking(t, func(context.Context) []Finding { return []Finding{{"thing", state, "", ""}} })
+		state := StateFailed
+		d := newTestDoctor(t, func(context.Context) []Finding { return []Finding{{"thing", state, "", ""}} })
 		for _, want := range []bool{false, true} {
-			if r, err := d.Examine(t.Context()); err != nil || r.Right != want {
+			if r, err := d.Diagnose(t.Context()); err != nil || r.Right != want {
 				t.Errorf("%+v, %v; want right %v", r, err, want)
 			}
-			state = Right
-			time.Sleep(keepTime)
+			state = StateOK
+			time.Sleep(reportTTL)
 		}
 	})
 }
 
-func TestExamine_EndsWhateverAChecksDoes(t *testing.T) {
+func TestDiagnose_ReturnsEvenIfACheckHangsOrPanics(t *testing.T) {
 	for name, c := range map[string]struct {
 		run   func(context.Context) []Finding
 		state State
 	}{
-		"hangs":   {func(context.Context) []Finding { time.Sleep(time.Minute); return nil }, Wrong},
-		"panics":  {func(context.Context) []Finding { panic("canary") }, Note},
-		"is slow": {func(ctx context.Context) []Finding { <-ctx.Done(); return []Finding{{"thing", Wrong, "late", ""}} }, Wrong},
+		"hangs":  {func(context.Context) []Finding { time.Sleep(time.Minute); return nil }, StateFailed},
+		"panics": {func(context.Context) []Finding { panic("canary") }, StateNote},
+		"is slow": {func(ctx context.Context) []Finding {
+			<-ctx.Done()
+			return []Finding{{"thing", StateFailed, "late", ""}}
+		}, StateFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d := New(nil, func() []Check {
-					return []Check{{"group", "thing", c.run}, {"group", "other", func(context.Context) []Finding { return []Finding{{"other", Right, "", ""}} }}}
+					return []Check{{"group", "thing", c.run}, {"group", "other", func(context.Context) []Finding { return []Finding{{"other", StateOK, "", ""}} }}}
 				})
 				began := time.Now()
-				r, err := d.Examine(t.Context())
+				r, err := d.Diagnose(t.Context())
 				if took := time.Since(began); err != nil || took > 15*time.Second {
 					t.Fatalf("%v after %v", err, took)
 				}
 				found := r.Groups[0].Findings
-				if len(found) != 2 || found[0].State != c.state || found[1].State != Right || strings.Contains(fmt.Sprint(r), "canary") {
+				if len(found) != 2 || found[0].State != c.state || found[1].State != StateOK || strings.Contains(fmt.Sprint(r), "canary") {
 					t.Errorf("%+v", r)
 				}
 				if err := d.Close(t.Context()); err != nil {
@@ -98,29 +101,29 @@ func TestExamine_EndsWhateverAChecksDoes(t *testing.T) {
 	}
 }
 
-func TestExamine_AClosedDoctorSaysSo(t *testing.T) {
-	d := checking(t, func(context.Context) []Finding { return nil })
+func TestDiagnose_FailsAfterClose(t *testing.T) {
+	d := newTestDoctor(t, func(context.Context) []Finding { return nil })
 	if err := d.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := d.Examine(t.Context()); !errors.Is(err, ErrClosed) {
+	if _, err := d.Diagnose(t.Context()); !errors.Is(err, ErrClosed) {
 		t.Errorf("%v", err)
 	}
 }
 
-func jwt(claims string) string {
+func jwtWithClaims(claims string) string {
 	return "e30." + base64.RawURLEncoding.EncodeToString([]byte(claims)) + ".c2lnbmVk"
 }
 
-func TestReadClaims_TellsWhatATokenAllowsAndNothingElse(t *testing.T) {
+func TestReadClaims_ReturnsOnlyPermissionClaims(t *testing.T) {
 	for claims, want := range map[string]string{
 		`{"aud":"https://dicom","scp":"a b","exp":1e9,"sub":"canary","name":"canary"}`:     `for "https://dicom"; scopes: "a", "b"; roles: none`,
 		`{"aud":["x","y"],"scope":["a"],"roles":["DICOM Data Owner"],"exp":"1000000000"}`:  `for "x", "y"; scopes: "a"; roles: "DICOM Data Owner"`,
 		`{"aud":{"canary":1},"scope":5,"roles":[1,{"a":"canary"}],"upn":"canary@example"}`: `for no audience; scopes: none; roles: none`,
 		`{"scope":"` + strings.Repeat("s ", 20) + `"}`:                                     `for no audience; scopes: ` + strings.Repeat(`"s", `, 8) + `and 12 more; roles: none`,
-		`{"aud":"` + strings.Repeat("z", 5000) + `"}`:                                      `for "` + strings.Repeat("z", maxWord) + `"; scopes: none; roles: none`,
+		`{"aud":"` + strings.Repeat("z", 5000) + `"}`:                                      `for "` + strings.Repeat("z", maxItemLength) + `"; scopes: none; roles: none`,
 	} {
-		got, ok := ReadClaims(jwt(claims))
+		got, ok := ReadClaims(jwtWithClaims(claims))
 		if !ok || got.String() != want {
 			t.Errorf("%.60s: %v, %s", claims, ok, got)
 		}
@@ -128,7 +131,7 @@ func TestReadClaims_TellsWhatATokenAllowsAndNothingElse(t *testing.T) {
 			t.Errorf("%.60s: ends at %v", claims, got.Expires)
 		}
 	}
-	for _, token := range []string{"", "opaque", "a.b.c", "..", jwt("[]"), jwt("{")} {
+	for _, token := range []string{"", "opaque", "a.b.c", "..", jwtWithClaims("[]"), jwtWithClaims("{")} {
 		if c, ok := ReadClaims(token); ok {
 			t.Errorf("%q is no JWT: %+v", token, c)
 		}
@@ -136,15 +139,15 @@ func TestReadClaims_TellsWhatATokenAllowsAndNothingElse(t *testing.T) {
 }
 
 func FuzzReadClaims(f *testing.F) {
-	f.Add(jwt(`{"aud":["x"],"scope":"a b","exp":1}`))
-	f.Add(jwt(`{"exp":253402300800}`))
+	f.Add(jwtWithClaims(`{"aud":["x"],"scope":"a b","exp":1}`))
+	f.Add(jwtWithClaims(`{"exp":253402300800}`))
 	f.Fuzz(func(t *testing.T, token string) {
 		if c, ok := ReadClaims(token); ok {
 			if _, err := json.Marshal(c); err != nil {
 				t.Error(err)
 			}
 		}
-		if c, ok := ReadClaims(token); ok && len(c.String()) > 3*maxWords*(4*maxWord+8)+200 {
+		if c, ok := ReadClaims(token); ok && len(c.String()) > 3*maxListItems*(4*maxItemLength+8)+200 {
 			t.Errorf("a line of %d bytes", len(c.String()))
 		}
 	})

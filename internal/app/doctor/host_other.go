@@ -2,8 +2,8 @@
 
 package doctor
 
-// Disk looks at nothing here.
-func Disk(string) []Check { return nil }
+// DiskChecks looks at nothing here.
+func DiskChecks(string) []Check { return nil }
 
-// Files looks at nothing here.
-func Files() []Check { return nil }
+// OpenFileChecks looks at nothing here.
+func OpenFileChecks() []Check { return nil }

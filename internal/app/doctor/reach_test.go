@@ -9,15 +9,15 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-func TestTraced_TellsALookupThatNeededASecondServer(t *testing.T) {
+func TestConnectionTrace_ReportsALookupThatNeededASecondServer(t *testing.T) {
 	for took, want := range map[time.Duration]string{100 * time.Millisecond: "", 5 * time.Second: netutil.SlowDNS} {
 		synctest.Test(t, func(t *testing.T) {
-			seen := &traced{}
-			hooks := seen.hooks()
+			trace := &connectionTrace{}
+			hooks := trace.hooks()
 			hooks.DNSStart(httptrace.DNSStartInfo{Host: "pacs"})
 			time.Sleep(took)
 			hooks.DNSDone(httptrace.DNSDoneInfo{})
-			if got, _ := netutil.Trouble(seen.slowDNS(), "Url"); got != want {
+			if got, _ := netutil.Trouble(trace.slowDNSError(), "Url"); got != want {
 				t.Errorf("after %v: %q", took, got)
 			}
 		})

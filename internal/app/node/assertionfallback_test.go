@@ -20,10 +20,10 @@ import (
 
 // smartProvider accepts one form of assertion, and records the forms that it receives.
 type smartProvider struct {
-	accepts atomic.Value // The form, as a string.
-	refusal string
-	mu      sync.Mutex
-	forms   []string
+	accepts   atomic.Value // The form, as a string.
+	errorCode string
+	mu        sync.Mutex
+	forms     []string
 }
 
 func (p *smartProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -47,7 +47,7 @@ func (p *smartProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer p.mu.Unlock()
 	if p.forms = append(p.forms, form); form != p.accepts.Load() {
 		w.WriteHeader(http.StatusUnauthorized)
-		fmt.Fprintf(w, `{"error": %q}`, p.refusal)
+		fmt.Fprintf(w, `{"error": %q}`, p.errorCode)
 		return
 	}
 	io.WriteString(w, `{"access_token": "token", "token_type": "Bearer", "expires_in": 300}`)
@@ -60,7 +60,7 @@ func (p *smartProvider) takeForms() (forms []string) {
 	return forms
 }
 
-func TestAssertionFallback_OfASMARTClient(t *testing.T) {
+func TestAssertionFallback_SMARTClientTriesBothForms(t *testing.T) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
@@ -87,15 +87,15 @@ func TestAssertionFallback_OfASMARTClient(t *testing.T) {
 		"with Algorithm":          {map[string]any{"Algorithm": "RS384"}, "invalid_client", []fetch{{"RS384", []string{current, "RS384"}}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			provider := &smartProvider{refusal: c.refusal}
-			at := listen(t, provider)
-			server := map[string]any{"Url": at, "FhirBase": "/r4", "ClientId": clientID, "PrivateKeyFile": file}
+			provider := &smartProvider{errorCode: c.refusal}
+			providerURL := startServer(t, provider)
+			server := map[string]any{"Url": providerURL, "FhirBase": "/r4", "ClientId": clientID, "PrivateKeyFile": file}
 			maps.Copy(server, c.keys)
-			server["FhirBase"] = fmt.Sprint(at, server["FhirBase"])
-			n, _ := started(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": server}})
+			server["FhirBase"] = fmt.Sprint(providerURL, server["FhirBase"])
+			n, _ := startNode(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": server}})
 			for i, f := range c.fetches {
 				provider.accepts.Store(f.accepted)
-				granted, err := n.now().servers[0].account.Fetch(t.Context())
+				granted, err := n.currentState().servers[0].account.Fetch(t.Context())
 				works := slices.Contains(f.sent, f.accepted)
 				if sent := provider.takeForms(); !slices.Equal(sent, f.sent) || (err == nil) != works || works && granted.Requests != len(sent) {
 					t.Errorf("fetch %d sent %q, want %q; counted %d, error: %v", i, sent, f.sent, granted.Requests, err)

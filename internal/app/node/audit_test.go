@@ -26,9 +26,9 @@ import (
 
 const auditDoc = "../../../docs/operations/security-log.md"
 
-// documented returns the fields of each event in the document's table, and which of them
+// documentedEvents returns the fields of each event in the document's table, and which of them
 // may be missing.
-func documented(t *testing.T) (fields, optional map[string][]string) {
+func documentedEvents(t *testing.T) (fields, optional map[string][]string) {
 	t.Helper()
 	text, err := os.ReadFile(auditDoc)
 	if err != nil {
@@ -66,17 +66,17 @@ func TestAudit_TheDocumentNamesEveryEvent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fields, _ := documented(t)
+	fields, _ := documentedEvents(t)
 	if got, want := slices.Sorted(maps.Keys(fields)), slices.Sorted(maps.Keys(logged)); !slices.Equal(got, want) {
 		t.Errorf("documented %v\nlogged     %v", got, want)
 	}
 }
 
-// recorded is the security log of one node, as a test reads it.
-type recorded struct{ path string }
+// securityLogFile is the security log of one node, as a test reads it.
+type securityLogFile struct{ path string }
 
-// find returns the events of a name, once there is one.
-func (r recorded) find(t *testing.T, event string) (found []map[string]any) {
+// waitForEvents returns the events of a name, once there is one.
+func (r securityLogFile) waitForEvents(t *testing.T, event string) (found []map[string]any) {
 	t.Helper()
 	eventually(t, func() error {
 		text, _ := os.ReadFile(r.path)
@@ -95,19 +95,19 @@ func (r recorded) find(t *testing.T, event string) (found []map[string]any) {
 	return found
 }
 
-// audited returns a running node that writes a security log, whose admin routes ask for
+// startAuditedNode returns a running node that writes a security log, whose admin routes ask for
 // a header.
-func audited(t *testing.T, section map[string]any) (*Node, recorded) {
+func startAuditedNode(t *testing.T, section map[string]any) (*Node, securityLogFile) {
 	t.Helper()
-	r := recorded{filepath.Join(t.TempDir(), "security.log")}
+	r := securityLogFile{filepath.Join(t.TempDir(), "security.log")}
 	section["SecurityLog"], section["LogLevel"] = r.path, "ERROR"
 	operators, err := admin.NewOperators([]byte(adminToken))
 	if err != nil {
 		t.Fatal(err)
 	}
-	read := func(*safefile.Steady) (*config.Config, error) { return parse(t, section), nil }
+	read := func(*safefile.Steady) (*config.Config, error) { return parseSection(t, section), nil }
 	n, err := New(Config{
-		Config: parse(t, section), Reread: read, Log: slog.New(slog.DiscardHandler),
+		Config: parseSection(t, section), Reread: read, Log: slog.New(slog.DiscardHandler),
 		Authorize: func(r *http.Request) error {
 			if r.Header.Get("Authorization") != "" {
 				return httpauth.ErrCredentials
@@ -128,7 +128,7 @@ func audited(t *testing.T, section map[string]any) (*Node, recorded) {
 
 const adminToken = "0123456789abcdef0123"
 
-func post(n *Node, path, credentials string) int {
+func postAdmin(n *Node, path, credentials string) int {
 	r := httptest.NewRequestWithContext(context.Background(), http.MethodPost, "/dicomweb-oauth/"+path, nil)
 	r.Header.Set("Authorization", credentials)
 	rec := httptest.NewRecorder()
@@ -136,12 +136,12 @@ func post(n *Node, path, credentials string) int {
 	return rec.Code
 }
 
-// driven makes every event happen that a node can tell of, and returns the log of it.
-func driven(t *testing.T, w *world) recorded {
+// triggerAllEvents makes every event happen that a node can tell of, and returns the log of it.
+func triggerAllEvents(t *testing.T, w *testEnv) securityLogFile {
 	t.Helper()
-	secret, ring := secretFile(t, oldSecret), secretFile(t, newKey())
+	secret, ring := secretFile(t, oldSecret), secretFile(t, newGossipKey())
 	member := func(name, ring string, peers ...string) map[string]any {
-		section := w.section(secret, gossipOn(name, peers...))
+		section := w.configSection(secret, gossipSettings(name, peers...))
 		g := section["Gossip"].(map[string]any)
 		delete(g, "SecretKey")
 		g["SecretKeyFile"] = ring
@@ -149,65 +149,65 @@ func driven(t *testing.T, w *world) recorded {
 	}
 	section := member("a", ring)
 	section["Servers"].(map[string]any)["pacs"].(map[string]any)["VerifySSL"] = false
-	n, log := audited(t, section)
-	here := n.store.(*gossipStorage).Cluster.Addr().String()
+	n, log := startAuditedNode(t, section)
+	addr := n.backend.(*gossipBackend).Cluster.Addr().String()
 
-	b, _ := started(t, member("b", ring, here))
-	log.find(t, "member_joined")
-	started(t, member("stranger", secretFile(t, newKey()), here))
-	log.find(t, "peer_rejected")
+	b, _ := startNode(t, member("b", ring, addr))
+	log.waitForEvents(t, "member_joined")
+	startNode(t, member("stranger", secretFile(t, newGossipKey()), addr))
+	log.waitForEvents(t, "peer_rejected")
 	if err := b.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
-	log.find(t, "member_left")
+	log.waitForEvents(t, "member_left")
 
 	get(n, "/pacs/studies?PatientID=canary")
 	w.idp.RevokeAll()
 	get(n, "/pacs/studies?PatientID=canary")
-	stranger := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/pacs/studies?PatientID=canary", nil)
-	stranger.SetBasicAuth("canary", "canary")
-	n.Data().ServeHTTP(httptest.NewRecorder(), stranger)
+	unauthenticated := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/pacs/studies?PatientID=canary", nil)
+	unauthenticated.SetBasicAuth("canary", "canary")
+	n.Data().ServeHTTP(httptest.NewRecorder(), unauthenticated)
 	for path, want := range map[string]int{"servers/pacs/invalidate": 200, "cache/clear": 200, "reload": 200, "servers/none/test": 404} {
-		if got := post(n, path, "Bearer "+adminToken); got != want {
+		if got := postAdmin(n, path, "Bearer "+adminToken); got != want {
 			t.Errorf("%s: status %d", path, got)
 		}
 	}
-	post(n, "cache/clear", "canary-wrong")
+	postAdmin(n, "cache/clear", "canary-wrong")
 
-	write(t, secret, "")
-	lookNow(t, n)
-	write(t, secret, oldSecret)
-	write(t, ring, newKey())
-	lookNow(t, n)
+	writeFile(t, secret, "")
+	pollSecretsNow(t, n)
+	writeFile(t, secret, oldSecret)
+	writeFile(t, ring, newGossipKey())
+	pollSecretsNow(t, n)
 	if err := n.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
 	return log
 }
 
-// newKey returns a gossip secret as keygen prints it.
-func newKey() string {
+// newGossipKey returns a gossip secret as keygen prints it.
+func newGossipKey() string {
 	return base64.StdEncoding.EncodeToString([]byte("canary" + rand.Text()))
 }
 
-// elsewhere are the events that need another test: of a sidecar's browsers, and of a disk
+// eventsTestedElsewhere are the events that need another test: of a sidecar's browsers, and of a disk
 // that was full.
-var elsewhere = []string{"session_began", "log_restored"}
+var eventsTestedElsewhere = []string{"session_began", "log_restored"}
 
 func TestAudit_EveryEventHasItsFieldsAndNoSecret(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	log := driven(t, w)
-	fields, optional := documented(t)
+	w := newTestEnv(t)
+	log := triggerAllEvents(t, w)
+	fields, optional := documentedEvents(t)
 	for event, want := range fields {
-		if slices.Contains(elsewhere, event) {
+		if slices.Contains(eventsTestedElsewhere, event) {
 			continue
 		}
-		for _, e := range log.find(t, event) {
+		for _, e := range log.waitForEvents(t, event) {
 			wantFields(t, e, want, optional[event])
 		}
 	}
-	if changed := log.find(t, "gossip_key_changed")[0]; len(changed["fingerprints"].([]any)) != 1 {
+	if changed := log.waitForEvents(t, "gossip_key_changed")[0]; len(changed["fingerprints"].([]any)) != 1 {
 		t.Errorf("no list of fingerprints in %v", changed)
 	}
 	text, err := os.ReadFile(log.path)
@@ -239,49 +239,49 @@ func wantFields(t *testing.T, e map[string]any, want, optional []string) {
 	}
 }
 
-func TestAudit_TheDocumentsLinesAreLikeReal(t *testing.T) {
+func TestAudit_DocumentedExamplesHaveTheDocumentedFields(t *testing.T) {
 	t.Parallel()
-	fields, optional := documented(t)
-	events := recorded{auditDoc}
+	fields, optional := documentedEvents(t)
+	events := securityLogFile{auditDoc}
 	for _, event := range []string{"member_joined", "token_invalidated", "token_acquired", "admin_request"} {
-		wantFields(t, events.find(t, event)[0], fields[event], optional[event])
+		wantFields(t, events.waitForEvents(t, event)[0], fields[event], optional[event])
 	}
 }
 
 // What an operator has done is found by the id of the request.
-func TestAudit_TellsWhoHadATokenDeleted(t *testing.T) {
+func TestAudit_RecordsWhoInvalidatedAToken(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	n, log := audited(t, w.section(secretFile(t, oldSecret), nil))
-	post(n, "servers/pacs/invalidate", "Bearer "+adminToken)
-	request := log.find(t, "admin_request")[0]
+	w := newTestEnv(t)
+	n, log := startAuditedNode(t, w.configSection(secretFile(t, oldSecret), nil))
+	postAdmin(n, "servers/pacs/invalidate", "Bearer "+adminToken)
+	request := log.waitForEvents(t, "admin_request")[0]
 	if request["user"] != "alice" || request["server"] != "pacs" || request["status"] != 200.0 || request["address"] != "192.0.2.1" {
 		t.Errorf("request %v", request)
 	}
 	for _, event := range []string{"token_invalidated", "token_acquired"} {
-		if e := log.find(t, event)[0]; e["request"] != request["request"] {
+		if e := log.waitForEvents(t, event)[0]; e["request"] != request["request"] {
 			t.Errorf("%v is not of request %v", e, request["request"])
 		}
 	}
 }
 
-func TestAudit_GoesOnInTheSameFileAfterAReload(t *testing.T) {
+func TestAudit_KeepsTheSameFileAfterAReload(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	section := w.section(secretFile(t, oldSecret), nil)
-	n, log := audited(t, section)
+	w := newTestEnv(t)
+	section := w.configSection(secretFile(t, oldSecret), nil)
+	n, log := startAuditedNode(t, section)
 	servers := section["Servers"].(map[string]any)
-	servers["new"] = like(servers["pacs"], "Scope", "new")
+	servers["new"] = withSetting(servers["pacs"], "Scope", "new")
 	if _, err := n.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if got := get(n, "/new/studies").Code; got != http.StatusOK {
 		t.Errorf("status %d", got)
 	}
-	if e := log.find(t, "token_acquired")[0]; e["server"] != "new" {
+	if e := log.waitForEvents(t, "token_acquired")[0]; e["server"] != "new" {
 		t.Errorf("%v", e)
 	}
-	if all := log.find(t, "reloaded"); len(all) != 1 || fmt.Sprint(all[0]["added"]) != "[new]" || len(log.find(t, "started")) != 1 {
+	if all := log.waitForEvents(t, "reloaded"); len(all) != 1 || fmt.Sprint(all[0]["added"]) != "[new]" || len(log.waitForEvents(t, "started")) != 1 {
 		t.Errorf("%v", all)
 	}
 }
@@ -289,15 +289,15 @@ func TestAudit_GoesOnInTheSameFileAfterAReload(t *testing.T) {
 // A full disk is said where operators look, and images go out.
 func TestAudit_AFullDiskStopsNothing(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	n, logs := started(t, w.section(secretFile(t, oldSecret), map[string]any{"SecurityLog": "/dev/full"}))
+	w := newTestEnv(t)
+	n, logs := startNode(t, w.configSection(secretFile(t, oldSecret), map[string]any{"SecurityLog": "/dev/full"}))
 	eventually(t, func() error {
 		if st := n.status(t.Context()); !strings.Contains(strings.Join(st.Reasons, ", "), "security log") {
 			return fmt.Errorf("status %+v", st)
 		}
 		return nil
 	})
-	if rec := query(n); rec.Code != http.StatusOK {
+	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Errorf("status %d", rec.Code)
 	}
 	if got := strings.Count(logs.String(), "security log cannot be written"); got != 1 {

@@ -12,22 +12,22 @@ import (
 	"sync/atomic"
 )
 
-// systemCAs stands, among the paths that are watched, for the files in which the system has
+// systemRootsPath stands, among the paths that are watched, for the files in which the system has
 // its CA certificates.
-const systemCAs = "the system's CA certificates"
+const systemRootsPath = "the system's CA certificates"
 
-// authorities are those that the system trusts. crypto/x509 reads them once in a process, so
+// systemRoots are those that the system trusts. crypto/x509 reads them once in a process, so
 // that a CA which is added to a host would be of no use until a restart.
-type authorities struct {
-	state [sha256.Size]byte
-	pool  atomic.Pointer[x509.CertPool] // nil where none are found: x509 may know better
+type systemRoots struct {
+	digest [sha256.Size]byte
+	pool   atomic.Pointer[x509.CertPool] // nil where none are found: x509 may know better
 }
 
-// look reads the files again if they have changed. While they hold no certificate, as in
+// reloadIfChanged reads the files again if they have changed. While they hold no certificate, as in
 // the middle of an update, what was read before stays in use.
-func (a *authorities) look() {
-	files, state := a.find()
-	if state == a.state {
+func (r *systemRoots) reloadIfChanged() {
+	files, digest := r.findFiles()
+	if digest == r.digest {
 		return
 	}
 	pool, found := x509.NewCertPool(), false
@@ -36,24 +36,24 @@ func (a *authorities) look() {
 		found = pool.AppendCertsFromPEM(content) || found
 	}
 	if found {
-		a.pool.Store(pool)
-		a.state = state
+		r.pool.Store(pool)
+		r.digest = digest
 	}
 }
 
-// find returns the files that x509 reads on Linux, and a digest that changes with them: the
+// findFiles returns the files that x509 reads on Linux, and a digest that changes with them: the
 // first bundle that there is, and all that is in some folders.
-func (*authorities) find() (files []string, state [sha256.Size]byte) {
+func (*systemRoots) findFiles() (files []string, digest [sha256.Size]byte) {
 	bundles := []string{
 		"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
 		"/etc/pki/tls/cacert.pem", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", "/etc/ssl/cert.pem",
 	}
-	if own := os.Getenv("SSL_CERT_FILE"); own != "" {
-		bundles = []string{own}
+	if override := os.Getenv("SSL_CERT_FILE"); override != "" {
+		bundles = []string{override}
 	}
 	folders := []string{"/etc/ssl/certs", "/etc/pki/tls/certs"}
-	if own := os.Getenv("SSL_CERT_DIR"); own != "" {
-		folders = filepath.SplitList(own)
+	if override := os.Getenv("SSL_CERT_DIR"); override != "" {
+		folders = filepath.SplitList(override)
 	}
 	h := sha256.New()
 	add := func(name string) bool {
@@ -70,7 +70,7 @@ func (*authorities) find() (files []string, state [sha256.Size]byte) {
 		entries, _ := os.ReadDir(folder) // most systems have one of them
 		for _, e := range entries {
 			name := filepath.Join(folder, e.Name())
-			if to, err := os.Readlink(name); err != nil || strings.Contains(to, "/") { // else it is another's second name
+			if target, err := os.Readlink(name); err != nil || strings.Contains(target, "/") { // else it is another's second name
 				add(name)
 			}
 		}
@@ -78,11 +78,11 @@ func (*authorities) find() (files []string, state [sha256.Size]byte) {
 	return files, [sha256.Size]byte(h.Sum(nil))
 }
 
-// renewAll makes the ways to all providers and archives anew.
-func (n *Node) renewAll() error {
+// rebuildTransports makes the ways to all providers and archives anew.
+func (n *Node) rebuildTransports() error {
 	var errs []error
-	for _, s := range n.now().servers {
-		errs = append(errs, s.renewSource(), s.renewTransport())
+	for _, s := range n.currentState().servers {
+		errs = append(errs, s.reloadCredentials(), s.reloadTransport())
 	}
 	return errors.Join(errs...)
 }

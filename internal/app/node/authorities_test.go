@@ -12,7 +12,7 @@ import (
 )
 
 // A hospital adds its new CA to a host, and provider and archive change to it.
-func TestNode_RenewedCAOfTheSystemIsTakenIntoUse(t *testing.T) {
+func TestNode_AppliesUpdatedSystemRoots(t *testing.T) {
 	for name, variable := range map[string]string{"bundle": "SSL_CERT_FILE", "folder": "SSL_CERT_DIR"} {
 		t.Run(name, func(t *testing.T) {
 			folder := t.TempDir()
@@ -24,7 +24,7 @@ func TestNode_RenewedCAOfTheSystemIsTakenIntoUse(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			write(t, file, string(old.PEM()))
+			writeFile(t, file, string(old.PEM()))
 
 			renewed, err := idptest.NewCA()
 			if err != nil {
@@ -34,7 +34,7 @@ func TestNode_RenewedCAOfTheSystemIsTakenIntoUse(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			w := newWorld(t)
+			w := newTestEnv(t)
 			secure := func(h http.Handler) string {
 				s, err := idptest.Listen(h, idptest.ServerOptions{TLS: tls})
 				if err != nil {
@@ -43,31 +43,31 @@ func TestNode_RenewedCAOfTheSystemIsTakenIntoUse(t *testing.T) {
 				t.Cleanup(s.Close)
 				return s.URL
 			}
-			w.token = secure(w.idp) + "/token"
-			w.pac = secure(idptest.NewGate(idptest.GateConfig{State: w.idp.State, Handler: idptest.NewTarget(idptest.TargetConfig{})}))
-			n, logs := started(t, w.section(secretFile(t, oldSecret), nil))
-			if rec := query(n); rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "NET-003") {
+			w.tokenURL = secure(w.idp) + "/token"
+			w.archiveURL = secure(idptest.NewGate(idptest.GateConfig{State: w.idp.State, Handler: idptest.NewTarget(idptest.TargetConfig{})}))
+			n, logs := startNode(t, w.configSection(secretFile(t, oldSecret), nil))
+			if rec := queryStudies(n); rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "NET-003") {
 				t.Fatalf("with the old CA: status %d: %s", rec.Code, rec.Body)
 			}
 
-			write(t, file, "") // as an update may leave it for a moment
-			lookNow(t, n)
-			write(t, file, string(old.PEM())+string(renewed.PEM()))
-			lookNow(t, n)
+			writeFile(t, file, "") // as an update may leave it for a moment
+			pollSecretsNow(t, n)
+			writeFile(t, file, string(old.PEM())+string(renewed.PEM()))
+			pollSecretsNow(t, n)
 			eventually(t, func() error { // the provider is not asked again at once
-				if rec := query(n); rec.Code != http.StatusOK {
+				if rec := queryStudies(n); rec.Code != http.StatusOK {
 					return fmt.Errorf("with the new one: status %d: %s", rec.Code, rec.Body)
 				}
 				return nil
 			})
-			if said := strings.Count(logs.String(), "CA certificates of the system"); said != 1 {
-				t.Errorf("said %d times:\n%s", said, logs)
+			if count := strings.Count(logs.String(), "CA certificates of the system"); count != 1 {
+				t.Errorf("said %d times:\n%s", count, logs)
 			}
 			if err := os.Remove(file); err != nil {
 				t.Fatal(err)
 			}
-			lookNow(t, n)
-			if rec := query(n); rec.Code != http.StatusOK {
+			pollSecretsNow(t, n)
+			if rec := queryStudies(n); rec.Code != http.StatusOK {
 				t.Errorf("with the file gone: status %d: %s", rec.Code, rec.Body)
 			}
 			w.wantRequests(t, 1) // a renewed CA is no reason for a new token

@@ -11,17 +11,17 @@ import (
 
 // Two nodes that share a Redis count together, one that is started later goes on with
 // what they counted, and all say when the budget is nearly used up.
-func TestBudget_IsTheFleetsAndSaidInStatus(t *testing.T) {
+func TestBudget_IsFleetWideAndReportedInStatus(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	w := newWorld(t)
-	with := redisAt(s, nil)
-	with["TokenBudget"] = map[string]any{"PerMonth": 2}
-	section := w.section(secretFile(t, oldSecret), with)
-	a, _ := started(t, section)
-	b, _ := started(t, section)
-	serve(t, a)
-	serve(t, b)
+	w := newTestEnv(t)
+	settings := redisSettings(s, nil)
+	settings["TokenBudget"] = map[string]any{"PerMonth": 2}
+	section := w.configSection(secretFile(t, oldSecret), settings)
+	a, _ := startNode(t, section)
+	b, _ := startNode(t, section)
+	mustQuery(t, a)
+	mustQuery(t, b)
 	w.wantRequests(t, 1)
 	for name, n := range map[string]*Node{"a": a, "b": b} {
 		if got := n.serverStatus(t.Context())[0].TokensAsked; got.Month != 1 || got.PerMonth != 2 {
@@ -31,11 +31,11 @@ func TestBudget_IsTheFleetsAndSaidInStatus(t *testing.T) {
 			t.Errorf("%s: %+v", name, st)
 		}
 	}
-	if _, err := b.invalidate(t.Context(), b.now().servers[0].conf.Name); err != nil {
+	if _, err := b.invalidateToken(t.Context(), b.currentState().servers[0].conf.Name); err != nil {
 		t.Fatal(err)
 	}
-	later, _ := started(t, section)
-	serve(t, later)
+	later, _ := startNode(t, section)
+	mustQuery(t, later)
 	w.wantRequests(t, 2)
 	for name, n := range map[string]*Node{"a": a, "b": b, "later": later} {
 		eventually(t, func() error {

@@ -11,50 +11,50 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// manyServers is a configuration of 200 servers of one client, whose tokens are shared.
-func (w *world) manyServers(file string) map[string]any {
+// sectionWithManyServers is a configuration of 200 servers of one client, whose tokens are shared.
+func (w *testEnv) sectionWithManyServers(file string) map[string]any {
 	servers := map[string]any{}
 	for i := range 200 {
 		servers[fmt.Sprintf("pacs%d", i)] = map[string]any{
-			"Url": w.pac, "TokenEndpoint": w.token, "ClientId": clientID, "ClientSecretFile": file, "Scope": fmt.Sprint("s", i%7),
+			"Url": w.archiveURL, "TokenEndpoint": w.tokenURL, "ClientId": clientID, "ClientSecretFile": file, "Scope": fmt.Sprint("s", i%7),
 		}
 	}
-	section := gossipOn("many")
+	section := gossipSettings("many")
 	section["Servers"] = servers
 	return section
 }
 
-// TestNew_ServersOfOneClientAreOneDerivation at the start, and when the secret is
+// TestNew_ServersOfOneClientShareOneKeyDerivation at the start, and when the secret is
 // rotated: 0.13 s of one core each, which for 200 kept an Orthanc from starting
 // for 18 s.
-func TestNew_ServersOfOneClientAreOneDerivation(t *testing.T) {
+func TestNew_ServersOfOneClientShareOneKeyDerivation(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	began := time.Now()
-	tokens.Root([]byte(oldSecret), w.token, clientID)
-	one := time.Since(began)
+	tokens.Root([]byte(oldSecret), w.tokenURL, clientID)
+	derivationTime := time.Since(began)
 
 	file := secretFile(t, oldSecret)
-	conf := parse(t, w.manyServers(file))
+	conf := parseSection(t, w.sectionWithManyServers(file))
 	began = time.Now()
 	n, err := newNode(t, conf, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	start := time.Since(began)
-	write(t, file, newSecret)
+	writeFile(t, file, newSecret)
 	n.files.Settle(t.Context())
 	began = time.Now()
-	lookNow(t, n)
+	pollSecretsNow(t, n)
 	rotation := time.Since(began)
-	t.Logf("one derivation %v; start with 200 servers %v, rotation %v", one, start, rotation)
+	t.Logf("one derivation %v; start with 200 servers %v, rotation %v", derivationTime, start, rotation)
 	for what, took := range map[string]time.Duration{"start": start, "rotation": rotation} {
-		if took > 10*one+testenv.Slack {
-			t.Errorf("the %s takes %v, %.0f derivations", what, took, took.Seconds()/one.Seconds())
+		if took > 10*derivationTime+testenv.Slack {
+			t.Errorf("the %s takes %v, %.0f derivations", what, took, took.Seconds()/derivationTime.Seconds())
 		}
 	}
 	keys := map[string]bool{}
-	for _, s := range n.now().servers {
+	for _, s := range n.currentState().servers {
 		keys[s.source.Key()] = true
 	}
 	if len(keys) != 7 {
@@ -62,22 +62,22 @@ func TestNew_ServersOfOneClientAreOneDerivation(t *testing.T) {
 	}
 }
 
-// TestNew_DerivesNothing: what takes 0.13 s of a core for each client secret is done
+// TestNew_DerivesNoKeys: what takes 0.13 s of a core for each client secret is done
 // behind the start, as Orthanc waits for that.
-func TestNew_DerivesNothing(t *testing.T) {
+func TestNew_DerivesNoKeys(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	servers := map[string]any{}
 	for i := range 8 {
 		servers[fmt.Sprint("pacs", i)] = map[string]any{
-			"Url": w.pac, "TokenEndpoint": w.token, "ClientId": fmt.Sprint("client", i), "ClientSecretFile": secretFile(t, oldSecret),
+			"Url": w.archiveURL, "TokenEndpoint": w.tokenURL, "ClientId": fmt.Sprint("client", i), "ClientSecretFile": secretFile(t, oldSecret),
 		}
 	}
-	n, err := newNode(t, parse(t, map[string]any{"Servers": servers}), slog.New(slog.DiscardHandler))
+	n, err := newNode(t, parseSection(t, map[string]any{"Servers": servers}), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range n.now().servers {
+	for _, s := range n.currentState().servers {
 		if key := s.source.Key(); key != "" {
 			t.Errorf("the key of %s is there before the start", s.conf.Name)
 		}
@@ -93,21 +93,21 @@ func TestNew_DerivesNothing(t *testing.T) {
 	})
 }
 
-// TestMemory_DerivesNothingSlow: tokens that are nobody else's have a key of this process,
+// TestMemory_SkipsTheSlowKeyDerivation: tokens that are nobody else's have a key of this process,
 // which tells nobody anything of the client secret.
-func TestMemory_DerivesNothingSlow(t *testing.T) {
+func TestMemory_SkipsTheSlowKeyDerivation(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	file, again, other := secretFile(t, oldSecret), secretFile(t, oldSecret), secretFile(t, "canary-of-another-client")
-	of := func(client, file string) map[string]any {
-		return map[string]any{"Url": w.pac, "TokenEndpoint": w.token, "ClientId": client, "ClientSecretFile": file}
+	w := newTestEnv(t)
+	file, sameSecret, other := secretFile(t, oldSecret), secretFile(t, oldSecret), secretFile(t, "canary-of-another-client")
+	serverSettings := func(client, file string) map[string]any {
+		return map[string]any{"Url": w.archiveURL, "TokenEndpoint": w.tokenURL, "ClientId": client, "ClientSecretFile": file}
 	}
 	section := map[string]any{"CacheBackend": "memory", "Servers": map[string]any{
-		"a": of(clientID, file), "b": of(clientID, again), "c": of("another", file), "d": of(clientID, other),
+		"a": serverSettings(clientID, file), "b": serverSettings(clientID, sameSecret), "c": serverSettings("another", file), "d": serverSettings(clientID, other),
 	}}
-	seen := map[string]string{}
+	serverByKey := map[string]string{}
 	for instance := range 2 {
-		n, _ := started(t, section)
+		n, _ := startNode(t, section)
 		eventually(t, func() error {
 			if left := n.status(t.Context()).KeysPending; left > 0 {
 				return fmt.Errorf("%d keys are missing", left)
@@ -117,15 +117,15 @@ func TestMemory_DerivesNothingSlow(t *testing.T) {
 		if made := len(n.clients.roots); made > 0 {
 			t.Errorf("%d slow derivations", made)
 		}
-		for _, s := range n.now().servers {
+		for _, s := range n.currentState().servers {
 			key, name := s.source.Key(), fmt.Sprint(s.conf.Name, instance)
-			if first, known := seen[key]; known && (first != fmt.Sprint("a", instance) || s.conf.Name != "b") {
+			if first, known := serverByKey[key]; known && (first != fmt.Sprint("a", instance) || s.conf.Name != "b") {
 				t.Errorf("%s and %s have one key", first, name)
 			}
-			seen[key] = cmp.Or(seen[key], name)
+			serverByKey[key] = cmp.Or(serverByKey[key], name)
 		}
 	}
-	if len(seen) != 6 {
-		t.Errorf("%d keys for two instances with three credentials each", len(seen))
+	if len(serverByKey) != 6 {
+		t.Errorf("%d keys for two instances with three credentials each", len(serverByKey))
 	}
 }

@@ -15,9 +15,9 @@ import (
 // A tenant of Azure's is all that an application needs beside its credentials.
 func TestNode_Tenant(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	const tenant = "01234567-89ab-cdef-0123-456789abcdef"
-	authority := listen(t, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+	authority := startServer(t, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/"+tenant+"/oauth2/v2.0/token" || r.PostFormValue("scope") != "https://dicom.example/.default" {
 			http.NotFound(rw, r)
 			return
@@ -25,11 +25,11 @@ func TestNode_Tenant(t *testing.T) {
 		r.URL.Path = "/token"
 		w.idp.ServeHTTP(rw, r)
 	}))
-	n, _ := started(t, map[string]any{"Servers": map[string]any{"pacs": map[string]any{
-		"Url": w.pac, "ProviderType": "azure", "TenantId": tenant, "AuthorityHost": authority,
+	n, _ := startNode(t, map[string]any{"Servers": map[string]any{"pacs": map[string]any{
+		"Url": w.archiveURL, "ProviderType": "azure", "TenantId": tenant, "AuthorityHost": authority,
 		"ClientId": clientID, "ClientSecret": oldSecret, "Scope": "https://dicom.example/.default",
 	}}})
-	serve(t, n)
+	mustQuery(t, n)
 	w.wantRequests(t, 1)
 }
 
@@ -37,13 +37,13 @@ func TestNode_Tenant(t *testing.T) {
 func TestNode_AccountOfTheGoogleCloudPlugin(t *testing.T) {
 	t.Parallel()
 	cloud := &cloudtest.Cloud{Refresh: "canary-refresh"}
-	store := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	store := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 		if !strings.HasPrefix(r.URL.Path, "/v1/projects/p/locations/l/datasets/d/dicomStores/s/dicomWeb/studies") || !cloud.Granted(token) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	}))
-	user := secretFile(t, fmt.Sprintf(`{"client_id": "x", "client_secret": "y", "refresh_token": "canary-refresh", "token_uri": %q}`, listen(t, cloud)+"/token"))
+	user := secretFile(t, fmt.Sprintf(`{"client_id": "x", "client_secret": "y", "refresh_token": "canary-refresh", "token_uri": %q}`, startServer(t, cloud)+"/token"))
 	text, err := json.Marshal(map[string]any{"GoogleCloudPlatform": map[string]any{"BaseUrl": store + "/v1/", "Accounts": map[string]any{
 		"pacs": map[string]any{"Project": "p", "Location": "l", "Dataset": "d", "DicomStore": "s", "AuthorizedUserFile": user},
 	}}})
@@ -61,20 +61,20 @@ func TestNode_AccountOfTheGoogleCloudPlugin(t *testing.T) {
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
-	serve(t, n)
+	mustQuery(t, n)
 }
 
 // Google refuses requests of people that name no project, and their file names one.
 func TestNode_QuotaProjectOfGoogle(t *testing.T) {
 	t.Parallel()
-	cloud := listen(t, &cloudtest.Cloud{Refresh: "canary-refresh"})
-	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Values("X-Goog-User-Project")) }))
+	cloud := startServer(t, &cloudtest.Cloud{Refresh: "canary-refresh"})
+	archive := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Values("X-Goog-User-Project")) }))
 	user := secretFile(t, fmt.Sprintf(`{"type": "authorized_user", "client_id": "x", "client_secret": "y", "refresh_token": "canary-refresh", "quota_project_id": "hospital", "token_uri": %q}`, cloud+"/token"))
-	of := func(headers map[string]any) map[string]any {
+	serverSettings := func(headers map[string]any) map[string]any {
 		return map[string]any{"Url": archive, "ProviderType": "google", "AuthorizedUserFile": user, "HttpHeaders": headers}
 	}
-	n, _ := started(t, map[string]any{"Servers": map[string]any{
-		"file": of(map[string]any{}), "own": of(map[string]any{"x-goog-user-project": "mine"}),
+	n, _ := startNode(t, map[string]any{"Servers": map[string]any{
+		"file": serverSettings(map[string]any{}), "own": serverSettings(map[string]any{"x-goog-user-project": "mine"}),
 	}})
 	for server, want := range map[string]string{"file": "[hospital]", "own": "[mine]"} {
 		if got := get(n, "/"+server+"/studies").Body.String(); got != want {
@@ -84,7 +84,7 @@ func TestNode_QuotaProjectOfGoogle(t *testing.T) {
 }
 
 // Servers of one account share one token, and so have to ask for it in one way.
-func TestCheckAccounts_OneWayForEachAccount(t *testing.T) {
+func TestCheckAccounts_RequiresOneAuthMethodPerAccount(t *testing.T) {
 	t.Parallel()
 	aws := func(source string) string {
 		return `{"Url": "https://dicom-medical-imaging.eu-west-1.amazonaws.com/datastore/0123456789abcdef0123456789abcdef/",
@@ -106,15 +106,15 @@ func TestCheckAccounts_OneWayForEachAccount(t *testing.T) {
 // Two users are two principals, although gcloud gives one client id to all.
 func TestNode_UsersOfGoogleAreNotMixedUp(t *testing.T) {
 	t.Parallel()
-	google := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	google := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, `{"access_token": "for-%s", "expires_in": 3600}`, r.PostFormValue("refresh_token"))
 	}))
-	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("Authorization")) }))
-	of := func(user string) map[string]any {
+	archive := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("Authorization")) }))
+	serverSettings := func(user string) map[string]any {
 		file := secretFile(t, fmt.Sprintf(`{"client_id": "gcloud", "client_secret": "y", "refresh_token": %q, "token_uri": %q}`, user, google))
 		return map[string]any{"Url": archive, "ProviderType": "google", "AuthorizedUserFile": file}
 	}
-	n, _ := started(t, map[string]any{"Servers": map[string]any{"a": of("a"), "b": of("b")}})
+	n, _ := startNode(t, map[string]any{"Servers": map[string]any{"a": serverSettings("a"), "b": serverSettings("b")}})
 	for _, user := range []string{"a", "b"} {
 		if got := get(n, "/"+user+"/studies").Body.String(); got != "Bearer for-"+user {
 			t.Errorf("%s sends %q", user, got)
@@ -125,11 +125,11 @@ func TestNode_UsersOfGoogleAreNotMixedUp(t *testing.T) {
 // Two profiles are two principals, in one process as well.
 func TestNode_ProfilesOfAWSAreNotMixedUp(t *testing.T) {
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", secretFile(t, "[a]\naws_access_key_id = AKIAOFA\naws_secret_access_key = x\n[b]\naws_access_key_id = AKIAOFB\naws_secret_access_key = y"))
-	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("Authorization")) }))
-	of := func(profile string) map[string]any {
+	archive := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("Authorization")) }))
+	serverSettings := func(profile string) map[string]any {
 		return map[string]any{"Url": archive, "ProviderType": "aws", "Region": "eu-central-1", "Profile": profile}
 	}
-	n, _ := started(t, map[string]any{"Servers": map[string]any{"a": of("a"), "b": of("b")}})
+	n, _ := startNode(t, map[string]any{"Servers": map[string]any{"a": serverSettings("a"), "b": serverSettings("b")}})
 	for server, key := range map[string]string{"a": "AKIAOFA", "b": "AKIAOFB"} {
 		if got := get(n, "/"+server+"/studies").Body.String(); !strings.Contains(got, "Credential="+key+"/") {
 			t.Errorf("%s signs by %q", server, got)
@@ -140,12 +140,12 @@ func TestNode_ProfilesOfAWSAreNotMixedUp(t *testing.T) {
 // Keys of a session are signed with, and the session's token is sent beside.
 func TestNode_SessionOfAWS(t *testing.T) {
 	t.Parallel()
-	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("X-Amz-Security-Token")) }))
-	n, _ := started(t, map[string]any{"Servers": map[string]any{"pacs": map[string]any{
+	archive := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("X-Amz-Security-Token")) }))
+	n, _ := startNode(t, map[string]any{"Servers": map[string]any{"pacs": map[string]any{
 		"Url": archive, "ProviderType": "aws", "Region": "eu-central-1",
 		"AccessKeyId": "ASIAIOSFODNN7EXAMPLE", "SecretAccessKey": "wJalrXUtnFEMI", "SessionTokenFile": secretFile(t, "of-the-session"),
 	}}})
-	if got := query(n).Body.String(); got != "of-the-session" {
+	if got := queryStudies(n).Body.String(); got != "of-the-session" {
 		t.Errorf("sent %q", got)
 	}
 }
@@ -153,16 +153,16 @@ func TestNode_SessionOfAWS(t *testing.T) {
 // The document itself is as good as the server in front of it.
 func TestNode_SmartConfiguration(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	fhir := listen(t, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+	w := newTestEnv(t)
+	fhir := startServer(t, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/r4/.well-known/smart-configuration" {
 			http.NotFound(rw, r)
 			return
 		}
-		fmt.Fprintf(rw, `{"token_endpoint": %q}`, w.token)
+		fmt.Fprintf(rw, `{"token_endpoint": %q}`, w.tokenURL)
 	}))
-	n, _ := started(t, map[string]any{"Servers": map[string]any{"pacs": map[string]any{
-		"Url": w.pac, "SmartConfiguration": fhir + "/r4/.well-known/smart-configuration", "ClientId": clientID, "ClientSecret": oldSecret,
+	n, _ := startNode(t, map[string]any{"Servers": map[string]any{"pacs": map[string]any{
+		"Url": w.archiveURL, "SmartConfiguration": fhir + "/r4/.well-known/smart-configuration", "ClientId": clientID, "ClientSecret": oldSecret,
 	}}})
-	serve(t, n)
+	mustQuery(t, n)
 }

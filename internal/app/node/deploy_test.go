@@ -33,8 +33,8 @@ func TestDeploy_AlertsFireWhenTheyShould(t *testing.T) {
 
 func TestDeploy_EachAlertIsTestedAndExplained(t *testing.T) {
 	t.Parallel()
-	tests, guide := read(t, ruleTests), read(t, "../../../docs/operations/metrics.md")
-	for _, found := range regexp.MustCompile(`(?s)alert: (\w+).*?\bfor: (\d+)m`).FindAllStringSubmatch(read(t, alertRules), -1) {
+	tests, guide := readTextFile(t, ruleTests), readTextFile(t, "../../../docs/operations/metrics.md")
+	for _, found := range regexp.MustCompile(`(?s)alert: (\w+).*?\bfor: (\d+)m`).FindAllStringSubmatch(readTextFile(t, alertRules), -1) {
 		if !strings.Contains(guide, "| `"+found[1]+"` | "+found[2]+" min | ") {
 			t.Errorf("metrics.md does not say what to do about %s, which comes after %s min", found[1], found[2])
 		}
@@ -50,7 +50,7 @@ func TestDeploy_QueriesNameMetricsThatExist(t *testing.T) {
 	t.Parallel()
 	exist := map[string]bool{}
 	for _, backend := range []string{config.BackendMemory, config.BackendRedis, config.BackendGossip} {
-		for _, m := range registered(t, backend) {
+		for _, m := range registeredMetrics(t, backend) {
 			exist[m.name] = true
 		}
 	}
@@ -60,10 +60,10 @@ func TestDeploy_QueriesNameMetricsThatExist(t *testing.T) {
 			Targets []struct{ Expr string }
 		}
 	}
-	if err := json.Unmarshal([]byte(read(t, dashboard)), &board); err != nil {
+	if err := json.Unmarshal([]byte(readTextFile(t, dashboard)), &board); err != nil {
 		t.Fatal(err)
 	}
-	queries := map[string]string{"rules.yaml": read(t, alertRules), "the guide": strings.Join(guideQueries(t), "\n")}
+	queries := map[string]string{"rules.yaml": readTextFile(t, alertRules), "the guide": strings.Join(guideQueries(t), "\n")}
 	for _, p := range board.Panels {
 		for _, target := range p.Targets {
 			queries[p.Title] += target.Expr + "\n"
@@ -85,7 +85,7 @@ func TestDeploy_QueriesNameMetricsThatExist(t *testing.T) {
 // guideQueries are what docs/operations/distributed-caching.md has Prometheus asked.
 func guideQueries(t *testing.T) (queries []string) {
 	t.Helper()
-	for _, found := range regexp.MustCompile("(?s)```promql\n(.*?)```").FindAllStringSubmatch(read(t, "../../../docs/operations/distributed-caching.md"), -1) {
+	for _, found := range regexp.MustCompile("(?s)```promql\n(.*?)```").FindAllStringSubmatch(readTextFile(t, "../../../docs/operations/distributed-caching.md"), -1) {
 		queries = append(queries, found[1])
 	}
 	return queries
@@ -111,7 +111,7 @@ func TestDeploy_PrometheusUnderstandsTheGuide(t *testing.T) {
 	}
 }
 
-func read(t *testing.T, file string) string {
+func readTextFile(t *testing.T, file string) string {
 	t.Helper()
 	raw, err := os.ReadFile(file)
 	if err != nil {

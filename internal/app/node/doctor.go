@@ -17,169 +17,169 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// checks are what the doctor looks at.
-func (n *Node) checks() []doctor.Check {
+// doctorChecks are what the doctor looks at.
+func (n *Node) doctorChecks() []doctor.Check {
 	all := []doctor.Check{
 		{Group: "configuration", Name: "configuration", Run: n.checkConfiguration},
 		{Group: "configuration", Name: "files", Run: n.checkFiles},
 	}
-	for _, s := range n.now().servers {
+	for _, s := range n.currentState().servers {
 		group := "server " + s.conf.Name
 		if !s.conf.IsAccount() { // a cloud's own library knows where its services are
-			all = append(all, doctor.Check{Group: group, Name: "provider connection", Run: s.reachProvider})
+			all = append(all, doctor.Check{Group: group, Name: "provider connection", Run: s.checkProviderConnection})
 		}
 		all = append(
 			all,
-			doctor.Check{Group: group, Name: "archive connection", Run: s.reachArchive},
+			doctor.Check{Group: group, Name: "archive connection", Run: s.checkArchiveConnection},
 			doctor.Check{Group: group, Name: "token", Run: func(ctx context.Context) []doctor.Finding { return n.checkToken(ctx, s) }},
 		)
 	}
-	all = append(all, n.store.checks(n)...)
-	all = append(all, doctor.Disk(n.now().conf.Orthanc.StorageDirectory)...)
-	if n.cfg.Apart {
+	all = append(all, n.backend.doctorChecks(n)...)
+	all = append(all, doctor.DiskChecks(n.currentState().conf.Orthanc.StorageDirectory)...)
+	if n.cfg.Standalone {
 		return all // a shell's limit says nothing of Orthanc's
 	}
-	return append(all, doctor.Files()...)
+	return append(all, doctor.OpenFileChecks()...)
 }
 
 // checkConfiguration repeats what "check" warns of, but for the modes of files: those are
 // looked at again.
 func (n *Node) checkConfiguration(context.Context) []doctor.Finding {
-	found := []doctor.Finding{{
-		Name: "configuration", State: doctor.Right,
-		Seen: fmt.Sprintf("read without errors; servers: %d, backend: %s, version: %s", len(n.now().servers), n.now().conf.Backend, Version),
+	findings := []doctor.Finding{{
+		Name: "configuration", State: doctor.StateOK,
+		Observed: fmt.Sprintf("read without errors; servers: %d, backend: %s, version: %s", len(n.currentState().servers), n.currentState().conf.Backend, Version),
 	}}
-	if what, do := n.cfg.Trouble(); what != "" {
-		found = append(found, doctor.Finding{Name: "orthanc", State: doctor.Wrong, Seen: what, Do: do})
+	if cause, fix := n.cfg.Trouble(); cause != "" {
+		findings = append(findings, doctor.Finding{Name: "orthanc", State: doctor.StateFailed, Observed: cause, Fix: fix})
 	}
-	for _, w := range n.now().conf.Warnings {
+	for _, w := range n.currentState().conf.Warnings {
 		if !w.Exposed {
-			found = append(found, doctor.Finding{Name: "configuration", State: doctor.Note, Seen: w.String()})
+			findings = append(findings, doctor.Finding{Name: "configuration", State: doctor.StateNote, Observed: w.String()})
 		}
 	}
-	return found
+	return findings
 }
 
 // checkFiles tells of all files with secrets, and of the others that something is wrong with.
-func (n *Node) checkFiles(context.Context) (found []doctor.Finding) {
-	files := n.now().conf.Obeyed
+func (n *Node) checkFiles(context.Context) (findings []doctor.Finding) {
+	files := n.currentState().conf.Obeyed
 	exposed := safefile.Exposures(files)
 	for _, e := range exposed {
-		f := doctor.Finding{Name: "file", State: doctor.Wrong, Seen: e.Path + ": " + e.Who, Do: e.Do}
+		f := doctor.Finding{Name: "file", State: doctor.StateFailed, Observed: e.Path + ": " + e.Who, Fix: e.Do}
 		if slices.Contains(files, safefile.File{Path: e.Path, Secret: true}) {
-			f.Name, f.Do = "secret file", e.Do+"; and renew the secret if others may have read it"
+			f.Name, f.Fix = "secret file", e.Do+"; and renew the secret if others may have read it"
 		}
-		found = append(found, f)
+		findings = append(findings, f)
 	}
 	for _, file := range files {
 		switch _, err := os.Stat(file.Path); {
 		case !file.Secret, slices.ContainsFunc(exposed, func(e safefile.Exposure) bool { return e.Path == file.Path }):
 		case err != nil:
-			found = append(found, doctor.Finding{
-				Name: "secret file", State: doctor.Wrong, Seen: file.Path + " cannot be checked: " + err.Error(),
-				Do: "restore the file; the secret read earlier stays in use until a restart",
+			findings = append(findings, doctor.Finding{
+				Name: "secret file", State: doctor.StateFailed, Observed: file.Path + " cannot be checked: " + err.Error(),
+				Fix: "restore the file; the secret read earlier stays in use until a restart",
 			})
 		default:
-			found = append(found, doctor.Finding{Name: "secret file", State: doctor.Right, Seen: file.Path + ": not readable by other users"})
+			findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateOK, Observed: file.Path + ": not readable by other users"})
 		}
 	}
-	return found
+	return findings
 }
 
-func (s *server) reachProvider(ctx context.Context) []doctor.Finding {
-	transport, err := s.tokenTransport()
+func (s *serverState) checkProviderConnection(ctx context.Context) []doctor.Finding {
+	transport, err := s.newProviderTransport()
 	key := cmp.Or(map[config.Discovery]string{config.ByIssuer: "Issuer", config.ByFHIR: "FhirBase"}[s.conf.Discovery], "TokenEndpoint")
-	return s.reach(ctx, transport, err, doctor.Way{Whose: "provider", URL: s.conf.TokenEndpoint, Key: key, Verify: "TokenVerifySSL"})
+	return s.checkConnection(ctx, transport, err, doctor.Target{Role: "provider", URL: s.conf.TokenEndpoint, URLSetting: key, VerifySetting: "TokenVerifySSL"})
 }
 
-func (s *server) reachArchive(ctx context.Context) []doctor.Finding {
+func (s *serverState) checkArchiveConnection(ctx context.Context) []doctor.Finding {
 	var transport *http.Transport
 	tc, err := s.transportConfig(s.conf.VerifySSL)
 	if err == nil {
 		transport, err = proxy.NewPlainTransport(tc)
 	}
-	return s.reach(ctx, transport, err, doctor.Way{Whose: "archive", URL: s.conf.URL, Key: "Url", Verify: "VerifySSL"})
+	return s.checkConnection(ctx, transport, err, doctor.Target{Role: "archive", URL: s.conf.URL, URLSetting: "Url", VerifySetting: "VerifySSL"})
 }
 
-func (s *server) reach(ctx context.Context, transport *http.Transport, err error, way doctor.Way) []doctor.Finding {
-	if err != nil {
-		return []doctor.Finding{{Name: way.Whose + " connection", State: doctor.Wrong, Seen: err.Error(), Do: "correct the file named here in the settings of server " + s.conf.Name}}
+func (s *serverState) checkConnection(ctx context.Context, transport *http.Transport, transportErr error, target doctor.Target) []doctor.Finding {
+	if transportErr != nil {
+		return []doctor.Finding{{Name: target.Role + " connection", State: doctor.StateFailed, Observed: transportErr.Error(), Fix: "correct the file named here in the settings of server " + s.conf.Name}}
 	}
-	way.Transport = transport
-	return way.Reach(ctx)
+	target.Transport = transport
+	return target.CheckConnection(ctx)
 }
 
 // checkToken obtains a token, unless one is held, and shows it to the archive. Of the
 // token only what it allows is told.
-func (n *Node) checkToken(ctx context.Context, s *server) []doctor.Finding {
+func (n *Node) checkToken(ctx context.Context, s *serverState) []doctor.Finding {
 	t, err := s.source.Token(ctx)
 	if err != nil {
 		f := problem.NoToken(s.conf.Name, err)
 		return []doctor.Finding{
-			{Name: "token", State: doctor.Wrong, Seen: "none: " + f.Reason() + "; " + f.Err.Error(), Do: f.Help()},
-			{Name: "archive", State: doctor.Note, Seen: "not tested, there is no token"},
+			{Name: "token", State: doctor.StateFailed, Observed: "none: " + f.Reason() + "; " + f.Err.Error(), Fix: f.Help()},
+			{Name: "archive", State: doctor.StateNote, Observed: "not tested, there is no token"},
 		}
 	}
-	found := []doctor.Finding{{
-		Name: "token", State: doctor.Right,
-		Seen: fmt.Sprintf("good for %v, from %s", time.Until(t.Expiry()).Round(time.Second), t.Origin()),
+	findings := []doctor.Finding{{
+		Name: "token", State: doctor.StateOK,
+		Observed: fmt.Sprintf("good for %v, from %s", time.Until(t.Expiry()).Round(time.Second), t.Origin()),
 	}}
 	claims, isJWT := doctor.ReadClaims(t.Reveal())
-	allows := "the token is opaque, so its rights cannot be shown"
+	permissions := "the token is opaque, so its rights cannot be shown"
 	if isJWT {
-		allows = "the token is " + claims.String()
-		found = append(found, saysOf(claims))
+		permissions = "the token is " + claims.String()
+		findings = append(findings, claimsFinding(claims))
 	}
 	if s.source.EndsEarly() {
-		found = append(found, doctor.Finding{Name: "token", State: doctor.Wrong, Seen: "tokens are repeatedly refused before they expire", Do: "let the instances share: CacheBackend gossip or redis; and give other programs a ClientId of their own"})
+		findings = append(findings, doctor.Finding{Name: "token", State: doctor.StateFailed, Observed: "tokens are repeatedly refused before they expire", Fix: "let the instances share: CacheBackend gossip or redis; and give other programs a ClientId of their own"})
 	}
-	found = append(found, n.showArchive(ctx, s, allows))
-	if slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.State == doctor.Wrong }) {
-		return found
+	findings = append(findings, n.probeArchive(ctx, s, permissions))
+	if slices.ContainsFunc(findings, func(f doctor.Finding) bool { return f.State == doctor.StateFailed }) {
+		return findings
 	}
-	return append(found, n.imagesOf(ctx, s)...) // an archive that is full answers queries
+	return append(findings, n.transferFindings(ctx, s)...) // an archive that is full answers queries
 }
 
-// imagesOf says why images do not go out to a server, or will soon not.
-func (n *Node) imagesOf(ctx context.Context, s *server) (found []doctor.Finding) {
+// transferFindings says why images do not go out to a server, or will soon not.
+func (n *Node) transferFindings(ctx context.Context, s *serverState) (findings []doctor.Finding) {
 	for _, st := range n.serverStatus(ctx) {
 		if t := st.Trouble; t != nil && st.Name == s.conf.Name {
-			found = append(found, doctor.Finding{Name: "images", State: doctor.Wrong, Seen: t.When() + ": " + t.Cause, Do: t.Do})
+			findings = append(findings, doctor.Finding{Name: "images", State: doctor.StateFailed, Observed: t.When() + ": " + t.Cause, Fix: t.Do})
 		}
 	}
-	return found
+	return findings
 }
 
-func saysOf(claims doctor.Claims) doctor.Finding {
-	f := doctor.Finding{Name: "token says", State: doctor.Right, Seen: claims.String()}
+func claimsFinding(claims doctor.Claims) doctor.Finding {
+	f := doctor.Finding{Name: "token says", State: doctor.StateOK, Observed: claims.String()}
 	if !claims.Expires.IsZero() && claims.Expires.Before(time.Now()) {
-		f.State = doctor.Wrong
-		f.Seen += "; it ended at " + claims.Expires.UTC().Format(time.RFC3339) + ", according to the token itself"
-		f.Do = "set the clocks of this machine and of the provider; here: timedatectl status"
+		f.State = doctor.StateFailed
+		f.Observed += "; it ended at " + claims.Expires.UTC().Format(time.RFC3339) + ", according to the token itself"
+		f.Fix = "set the clocks of this machine and of the provider; here: timedatectl status"
 	}
 	return f
 }
 
-// showArchive asks the archive one harmless question. What the token allows stands beside
+// probeArchive asks the archive one harmless question. What the token allows stands beside
 // a refusal: it is the other half of the reason.
-func (n *Node) showArchive(ctx context.Context, s *server, allows string) doctor.Finding {
-	a := n.proxy.Probe(ctx, s.conf.Name)
-	f := doctor.Finding{Name: "archive", State: doctor.Wrong, Seen: a.Message, Do: strings.Join(a.Troubleshooting, "; ")}
-	if a.Failure != nil { // a stranger may get the report: see problem.Trouble
-		f.Seen, f.Do = a.Failure.Error(), a.Failure.Help()
-		if cause := a.Failure.Cause; !strings.Contains(f.Seen, cause) {
-			f.Seen = cause + "; " + f.Seen
+func (n *Node) probeArchive(ctx context.Context, s *serverState, permissions string) doctor.Finding {
+	probe := n.proxy.Probe(ctx, s.conf.Name)
+	f := doctor.Finding{Name: "archive", State: doctor.StateFailed, Observed: probe.Message, Fix: strings.Join(probe.Troubleshooting, "; ")}
+	if probe.Failure != nil { // a stranger may get the report: see problem.Trouble
+		f.Observed, f.Fix = probe.Failure.Error(), probe.Failure.Help()
+		if cause := probe.Failure.Cause; !strings.Contains(f.Observed, cause) {
+			f.Observed = cause + "; " + f.Observed
 		}
 	}
 	switch {
 	case ctx.Err() != nil:
-		f.Seen, f.Do = "no answer in time", "find out why the archive is slow"
-	case a.Accepted && a.Message == "":
-		return doctor.Finding{Name: "archive", State: doctor.Right, Seen: "takes the token, and answers a query"}
-	case a.Accepted: // some archives only store
-		f.State, f.Do = doctor.Note, "if nothing arrives there either, correct Url: it is what stands before /studies"
-	case slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden}, a.HTTPStatus):
-		f.Seen += "; " + allows
+		f.Observed, f.Fix = "no answer in time", "find out why the archive is slow"
+	case probe.Accepted && probe.Message == "":
+		return doctor.Finding{Name: "archive", State: doctor.StateOK, Observed: "takes the token, and answers a query"}
+	case probe.Accepted: // some archives only store
+		f.State, f.Fix = doctor.StateNote, "if nothing arrives there either, correct Url: it is what stands before /studies"
+	case slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden}, probe.HTTPStatus):
+		f.Observed += "; " + permissions
 	}
 	return f
 }

@@ -10,17 +10,17 @@ import (
 
 // The test changes Version while the other member starts, so it must not run in parallel.
 func TestDoctor_DoesNotBlameTheSettingsOfAnotherVersion(t *testing.T) {
-	o, ownVersion := newOutside(t, fault{}), Version
+	env, ownVersion := newDoctorEnv(t, envFault{}), Version
 	t.Cleanup(func() { Version = ownVersion })
 	Version = "0.9.0"
-	section := o.besideOther(t, "Scope", "another")
+	section := env.joinDifferentMember(t, "Scope", "another")
 	Version = ownVersion
-	n, _ := started(t, section)
+	n, _ := startNode(t, section)
 	eventually(t, func() error {
-		report := n.doctor.Now(t.Context())
+		report := n.doctor.RunChecks(t.Context())
 		for _, group := range report.Groups {
 			for _, f := range group.Findings {
-				if f.Name == "configuration" && f.State == doctor.Note && strings.Contains(f.Seen, "runs version 0.9.0") {
+				if f.Name == "configuration" && f.State == doctor.StateNote && strings.Contains(f.Observed, "runs version 0.9.0") {
 					return nil
 				}
 			}

@@ -12,18 +12,18 @@ import (
 // an attack on the account.
 func TestNode_NeverSendsHalfASecret(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	file := secretFile(t, oldSecret)
-	n, _ := started(t, w.section(file, nil))
-	query(n)
+	n, _ := startNode(t, w.configSection(file, nil))
+	queryStudies(n)
 	w.idp.SetSecrets(clientID, newSecret)
-	write(t, file, newSecret[:len(newSecret)/2])
+	writeFile(t, file, newSecret[:len(newSecret)/2])
 	n.files.Look(t.Context())
-	write(t, file, newSecret)
-	lookNow(t, n)
-	query(n)
+	writeFile(t, file, newSecret)
+	pollSecretsNow(t, n)
+	queryStudies(n)
 	eventually(t, func() error {
-		if got := n.now().servers[0].source.Status().Renewed; got != 2 {
+		if got := n.currentState().servers[0].source.Status().Renewed; got != 2 {
 			return fmt.Errorf("%d tokens so far, none with the new secret", got)
 		}
 		return nil
@@ -31,38 +31,38 @@ func TestNode_NeverSendsHalfASecret(t *testing.T) {
 	w.wantRequests(t, 2)
 }
 
-// TestReload_TakesTheSecretThatCameWithTheConfiguration: the old one with a new setting
+// TestReload_UsesASecretThatChangedWithTheConfiguration: the old one with a new setting
 // would be refused.
-func TestReload_TakesTheSecretThatCameWithTheConfiguration(t *testing.T) {
+func TestReload_UsesASecretThatChangedWithTheConfiguration(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	file := secretFile(t, oldSecret)
-	c := startChanging(t, w.section(file, nil))
+	c := startReloadableNode(t, w.configSection(file, nil))
 	w.idp.SetSecrets(clientID, newSecret)
-	write(t, file, newSecret)
-	c.edit(func(_, servers map[string]any) { servers["pacs"] = like(servers["pacs"], "Scope", "other") })
-	c.reload(t)
+	writeFile(t, file, newSecret)
+	c.editConfig(func(_, servers map[string]any) { servers["pacs"] = withSetting(servers["pacs"], "Scope", "other") })
+	c.mustReload(t)
 	c.wantStatus(t, "/pacs/studies", http.StatusOK)
 	w.wantRequests(t, 1)
 }
 
-func TestReload_SaysOnceWhatIsWrongWithAFile(t *testing.T) {
+func TestReload_WarnsOncePerFilePermissionProblem(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	file := secretFile(t, oldSecret)
-	open := func(mode os.FileMode) {
+	chmod := func(mode os.FileMode) {
 		t.Helper()
 		if err := os.Chmod(file, mode); err != nil {
 			t.Fatal(err)
 		}
 	}
-	open(0o644)
-	c := startChanging(t, w.section(file, nil))
+	chmod(0o644)
+	c := startReloadableNode(t, w.configSection(file, nil))
 	for _, mode := range []os.FileMode{0o644, 0o600, 0o644} {
-		open(mode)
-		c.reload(t)
+		chmod(mode)
+		c.mustReload(t)
 	}
-	if said := strings.Count(c.logs.String(), "event=insecure_setting"); said != 2 {
-		t.Errorf("said %d times of a file that became readable twice:\n%s", said, c.logs)
+	if count := strings.Count(c.logs.String(), "event=insecure_setting"); count != 2 {
+		t.Errorf("said %d times of a file that became readable twice:\n%s", count, c.logs)
 	}
 }

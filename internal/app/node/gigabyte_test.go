@@ -19,14 +19,14 @@ func TestNode_AGigabyteReachesHealthImaging(t *testing.T) {
 	}
 	d := newDataStore(t)
 	get(d.node, "/aws/studies") // the first token is too old, and half a study cannot be sent again
-	if got := d.send(t, 999_999_999); got != http.StatusOK {
+	if got := d.sendStudy(t, 999_999_999); got != http.StatusOK {
 		t.Errorf("below the limit: %d\n%s", got, d.logs)
 	}
 	var memory runtime.MemStats
 	if runtime.ReadMemStats(&memory); memory.Sys > 200<<20 {
 		t.Errorf("took %d MiB of memory", memory.Sys>>20)
 	}
-	if got := d.send(t, 1_000_000_001); got != http.StatusRequestEntityTooLarge || !strings.Contains(d.logs.String(), "AWS HealthImaging takes at most 1 GB") {
+	if got := d.sendStudy(t, 1_000_000_001); got != http.StatusRequestEntityTooLarge || !strings.Contains(d.logs.String(), "AWS HealthImaging takes at most 1 GB") {
 		t.Errorf("above the limit: %d\n%s", got, d.logs)
 	}
 	if sizes, _ := d.Uploads(); len(sizes) != 1 || sizes[0] != 999_999_999 {

@@ -20,44 +20,44 @@ import (
 )
 
 const (
-	healthImaging = "dicom-medical-imaging.eu-west-1.amazonaws.com"
-	hospital      = "https://login.hospital.example"
+	healthImagingHost = "dicom-medical-imaging.eu-west-1.amazonaws.com"
+	hospitalIssuer    = "https://login.hospital.example"
 )
 
-// tunnel is an HTTP proxy that leads to one server, whatever it is asked for.
-func tunnel(t *testing.T, to string) string {
-	return listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		near, _, err := http.NewResponseController(w).Hijack()
+// startTunnelProxy is an HTTP proxy that leads to one server, whatever it is asked for.
+func startTunnelProxy(t *testing.T, to string) string {
+	return startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		client, _, err := http.NewResponseController(w).Hijack()
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		defer near.Close()
-		far, err := new(net.Dialer).DialContext(t.Context(), "tcp", to)
+		defer client.Close()
+		upstream, err := new(net.Dialer).DialContext(t.Context(), "tcp", to)
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		defer far.Close()
-		fmt.Fprint(near, "HTTP/1.1 200 OK\r\n\r\n")
+		defer upstream.Close()
+		fmt.Fprint(client, "HTTP/1.1 200 OK\r\n\r\n")
 		go func() {
-			defer near.Close()
-			_, _ = io.Copy(near, far) // either may end first
+			defer client.Close()
+			_, _ = io.Copy(client, upstream) // either may end first
 		}()
-		_, _ = io.Copy(far, near)
+		_, _ = io.Copy(upstream, client)
 	}))
 }
 
-// bearer is a token as HealthImaging wants it: a JWT with exp and iat.
-func bearer(issuer string, issued time.Time) string {
+// healthImagingJWT is a token as HealthImaging wants it: a JWT with exp and iat.
+func healthImagingJWT(issuer string, issued time.Time) string {
 	claims := fmt.Sprintf(`{"iss": %q, "iat": %d, "exp": %d}`, issuer, issued.Unix(), issued.Add(24*time.Hour).Unix())
 	part := base64.RawURLEncoding.EncodeToString
 	return part([]byte(`{"alg":"RS256"}`)) + "." + part([]byte(claims)) + ".c2lnbmF0dXJl"
 }
 
-// study is a STOW of size bytes: as many instances of half a megabyte as fit, and one that
+// stowBody is a STOW of size bytes: as many instances of half a megabyte as fit, and one that
 // takes the rest.
-func study(size int64) io.Reader {
+func stowBody(size int64) io.Reader {
 	const head, end = "--study\r\nContent-Type: application/dicom\r\n\r\n", "\r\n"
 	const closing = "--study--"
 	var parts []io.Reader
@@ -68,15 +68,15 @@ func study(size int64) io.Reader {
 		}
 		content := append(make([]byte, 128), "DICM"...)
 		rest := part - int64(len(head)+len(end)+len(content))
-		parts = append(parts, strings.NewReader(head), bytes.NewReader(content), io.LimitReader(zeros{}, rest), strings.NewReader(end))
+		parts = append(parts, strings.NewReader(head), bytes.NewReader(content), io.LimitReader(zeroReader{}, rest), strings.NewReader(end))
 		left -= part
 	}
 	return io.MultiReader(append(parts, strings.NewReader(closing))...)
 }
 
-type zeros struct{}
+type zeroReader struct{}
 
-func (zeros) Read(p []byte) (int, error) {
+func (zeroReader) Read(p []byte) (int, error) {
 	clear(p)
 	return len(p), nil
 }
@@ -85,9 +85,9 @@ func (zeros) Read(p []byte) (int, error) {
 // a hospital's own provider.
 type dataStore struct {
 	*awstest.Archive
-	node  *Node
-	logs  *logs
-	front string
+	node     *Node
+	logs     *logBuffer
+	proxyURL string
 }
 
 // newDataStore runs all by the names that the services have, so it needs a network where
@@ -97,29 +97,29 @@ func newDataStore(t *testing.T) *dataStore {
 	if err != nil {
 		t.Fatal(err)
 	}
-	secure, err := ca.Server(healthImaging)
+	secure, err := ca.Server(healthImagingHost)
 	if err != nil {
 		t.Fatal(err)
 	}
-	archive := &awstest.Archive{Cloud: new(awstest.Cloud), Issuer: hospital}
+	archive := &awstest.Archive{Cloud: new(awstest.Cloud), Issuer: hospitalIssuer}
 	server, err := idptest.Listen(archive, idptest.ServerOptions{TLS: secure})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(server.Close)
-	issuer, age := hospital, 13*time.Hour // the first token is too old
-	provider := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	issuer, age := hospitalIssuer, 13*time.Hour // the first token is too old
+	provider := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.PostFormValue("grant_type") != "client_credentials" {
 			http.Error(w, `{"error": "unsupported_grant_type"}`, http.StatusBadRequest)
 			return
 		}
-		fmt.Fprintf(w, `{"access_token": %q, "token_type": "Bearer", "expires_in": 86400}`, bearer(issuer, time.Now().Add(-age)))
+		fmt.Fprintf(w, `{"access_token": %q, "token_type": "Bearer", "expires_in": 86400}`, healthImagingJWT(issuer, time.Now().Add(-age)))
 		age = 0
 	}))
 	raw, err := json.Marshal(map[string]any{
-		"HttpProxy": tunnel(t, strings.TrimPrefix(server.URL, "https://")),
+		"HttpProxy": startTunnelProxy(t, strings.TrimPrefix(server.URL, "https://")),
 		"DicomWeb": map[string]any{"OAuth": map[string]any{"Servers": map[string]any{"aws": map[string]any{
-			"Url":           "https://" + healthImaging + "/datastore/0123456789abcdef0123456789abcdef/",
+			"Url":           "https://" + healthImagingHost + "/datastore/0123456789abcdef0123456789abcdef/",
 			"TokenEndpoint": provider, "ClientId": clientID, "ClientSecret": oldSecret, "VerifySSL": secretFile(t, string(ca.PEM())),
 		}}}},
 	})
@@ -130,7 +130,7 @@ func newDataStore(t *testing.T) *dataStore {
 	if err != nil {
 		t.Fatal(err)
 	}
-	logs := new(logs)
+	logs := new(logBuffer)
 	n, err := newNode(t, conf, slog.New(slog.NewTextHandler(logs, nil)))
 	if err != nil {
 		t.Fatal(err)
@@ -138,13 +138,13 @@ func newDataStore(t *testing.T) *dataStore {
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
-	return &dataStore{archive, n, logs, listen(t, n.Data())}
+	return &dataStore{archive, n, logs, startServer(t, n.Data())}
 }
 
-// send sends a study of size bytes and returns the status of the answer.
-func (d *dataStore) send(t *testing.T, size int64) int {
+// sendStudy sends a study of size bytes and returns the status of the answer.
+func (d *dataStore) sendStudy(t *testing.T, size int64) int {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, d.front+"/aws/studies", study(size))
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, d.proxyURL+"/aws/studies", stowBody(size))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func (d *dataStore) send(t *testing.T, size int64) int {
 
 // A data store with an authorizer takes the tokens of any provider, and no keys of AWS's are
 // needed.
-func TestNode_HealthImagingTakesABearerToken(t *testing.T) {
+func TestNode_HealthImagingAcceptsABearerToken(t *testing.T) {
 	t.Parallel()
 	if !testenv.OwnNetwork(t) {
 		return
@@ -172,7 +172,7 @@ func TestNode_HealthImagingTakesABearerToken(t *testing.T) {
 	if !strings.Contains(d.logs.String(), "expires_in=11h59m") {
 		t.Errorf("a token of a day is not renewed after half of it:\n%s", d.logs)
 	}
-	if got := d.send(t, 4_000_000); got != http.StatusOK {
+	if got := d.sendStudy(t, 4_000_000); got != http.StatusOK {
 		t.Errorf("upload: %d\n%s", got, d.logs)
 	}
 	if res := get(d.node, "/aws/studies/1.2.3"); res.Code != http.StatusNotFound || !strings.Contains(d.logs.String(), "gives out no whole study") {

@@ -10,9 +10,9 @@ import (
 // starts. The race detector watches.
 func TestClose_WhileStarting(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	for range 5 {
-		n, err := newNode(t, parse(t, w.section(secretFile(t, oldSecret), nil)), slog.New(slog.DiscardHandler))
+		n, err := newNode(t, parseSection(t, w.configSection(secretFile(t, oldSecret), nil)), slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -23,7 +23,7 @@ func TestClose_WhileStarting(t *testing.T) {
 				t.Error(err)
 			}
 		}()
-		ctx, cancel := context.WithTimeout(t.Context(), endTime)
+		ctx, cancel := context.WithTimeout(t.Context(), closeTimeout)
 		if err := n.Close(ctx); err != nil {
 			t.Error(err)
 		}

@@ -11,11 +11,11 @@ import (
 	"orthanc-oauth/internal/app/config"
 )
 
-// newAudit returns the security log of a node. One that is there to look does not write
+// newAuditLog returns the security log of a node. One that is there to look does not write
 // to the file of the one that runs.
-func newAudit(cfg Config) *audit.Log {
+func newAuditLog(cfg Config) *audit.Log {
 	conf := audit.Config{To: cfg.Config.SecurityLog, Instance: cfg.Config.Gossip.Name, Log: cfg.Log}
-	if cfg.Apart {
+	if cfg.Standalone {
 		conf.To = audit.Inline
 	}
 	if conf.Instance == "" {
@@ -24,11 +24,11 @@ func newAudit(cfg Config) *audit.Log {
 	return audit.New(conf)
 }
 
-// logWarnings logs what was not to be said of the configuration before.
-func (n *Node) logWarnings(before []config.Warning) {
-	for _, w := range n.now().conf.Warnings {
+// logNewWarnings logs what was not to be said of the configuration before.
+func (n *Node) logNewWarnings(previous []config.Warning) {
+	for _, w := range n.currentState().conf.Warnings {
 		switch {
-		case slices.Contains(before, w):
+		case slices.Contains(previous, w):
 		case w.Unsafe:
 			n.cfg.Log.Warn("configuration", audit.Key, "insecure_setting", "warning", w.String())
 		default:
@@ -37,21 +37,21 @@ func (n *Node) logWarnings(before []config.Warning) {
 	}
 }
 
-// goLog is where Go's own packages log, which is standard error otherwise. There
+// stdLogWriter is where Go's own packages log, which is standard error otherwise. There
 // net/http quotes what a server sends without being asked, and that may be the token
 // or a patient: nothing quoted is kept.
-type goLog struct{ log *slog.Logger }
+type stdLogWriter struct{ log *slog.Logger }
 
-// redirectGoLog sends what Go's own packages log to log, at debug level. There is one
+// redirectStdLog sends what Go's own packages log to log, at debug level. There is one
 // such logger in a process.
-func redirectGoLog(to *slog.Logger) {
+func redirectStdLog(to *slog.Logger) {
 	log.SetFlags(0)
-	log.SetOutput(goLog{to})
+	log.SetOutput(stdLogWriter{to})
 }
 
 // Write implements io.Writer.
-func (g goLog) Write(line []byte) (int, error) {
-	said, _, _ := bytes.Cut(line, []byte(`"`))
-	g.log.Debug("go", "message", string(bytes.TrimSpace(said)))
+func (g stdLogWriter) Write(line []byte) (int, error) {
+	unquoted, _, _ := bytes.Cut(line, []byte(`"`))
+	g.log.Debug("go", "message", string(bytes.TrimSpace(unquoted)))
 	return len(line), nil
 }

@@ -14,7 +14,7 @@ import (
 
 // A server that sends more than was asked for is quoted by net/http, on standard error.
 // The test is not parallel, because the newest node takes over Go's standard logger.
-func TestGoLog_QuotesNoServer(t *testing.T) {
+func TestStdLog_DropsQuotedServerData(t *testing.T) {
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -35,25 +35,25 @@ func TestGoLog_QuotesNoServer(t *testing.T) {
 		io.WriteString(conn, "canary "+req.Header.Get("Authorization")+" CANARY^PATIENT")
 		in.ReadByte() // until the other side has had enough
 	}()
-	w := newWorld(t)
-	w.pac = "http://" + l.Addr().String() + "/"
-	said := &logs{}
-	n, err := newNode(t, parse(t, w.section(secretFile(t, oldSecret), nil)), slog.New(slog.NewTextHandler(said, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	w := newTestEnv(t)
+	w.archiveURL = "http://" + l.Addr().String() + "/"
+	logs := &logBuffer{}
+	n, err := newNode(t, parseSection(t, w.configSection(secretFile(t, oldSecret), nil)), slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer := httptest.NewRecorder()
-	n.Data().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodDelete, "/pacs/studies/1", nil)) // a GET leaves it out
-	if answer.Code != http.StatusOK {
-		t.Fatalf("%d %s", answer.Code, answer.Body)
+	rec := httptest.NewRecorder()
+	n.Data().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodDelete, "/pacs/studies/1", nil)) // a GET leaves it out
+	if rec.Code != http.StatusOK {
+		t.Fatalf("%d %s", rec.Code, rec.Body)
 	}
 	eventually(t, func() error {
-		if !strings.Contains(said.String(), "Unsolicited response") {
+		if !strings.Contains(logs.String(), "Unsolicited response") {
 			return errors.New("nothing is logged of it")
 		}
 		return nil
 	})
-	if text := said.String(); strings.Contains(strings.ToLower(text), "canary") || strings.Contains(text, "Bearer") {
+	if text := logs.String(); strings.Contains(strings.ToLower(text), "canary") || strings.Contains(text, "Bearer") {
 		t.Error(text)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// sample returns the value of a metric as the route tells it.
-func sample(n *Node, metric string) (float64, error) {
+// metricValue returns the value of a metric as the route tells it.
+func metricValue(n *Node, metric string) (float64, error) {
 	rec := httptest.NewRecorder()
 	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(context.Background(), http.MethodGet, "/dicomweb-oauth/metrics", nil))
 	found := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(metric) + ` (\S+)$`).FindStringSubmatch(rec.Body.String())
@@ -25,11 +25,11 @@ func sample(n *Node, metric string) (float64, error) {
 	return strconv.ParseFloat(found[1], 64)
 }
 
-// shows waits until a metric is within the bounds: an answer arrives before it is noted.
-func shows(t *testing.T, n *Node, metric string, low, high float64) {
+// waitForMetric waits until a metric is within the bounds: an answer arrives before it is noted.
+func waitForMetric(t *testing.T, n *Node, metric string, low, high float64) {
 	t.Helper()
 	eventually(t, func() error {
-		if got, err := sample(n, metric); err != nil || got < low || got > high {
+		if got, err := metricValue(n, metric); err != nil || got < low || got > high {
 			return fmt.Errorf("%s is %v, want %v to %v: %w", metric, got, low, high, err)
 		}
 		return nil
@@ -38,36 +38,36 @@ func shows(t *testing.T, n *Node, metric string, low, high float64) {
 
 func TestMetrics_FollowTokensAndTransfers(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	n, _ := started(t, w.section(secretFile(t, oldSecret), nil))
+	w := newTestEnv(t)
+	n, _ := startNode(t, w.configSection(secretFile(t, oldSecret), nil))
 	const valid, expires, failing = `orthanc_oauth_token_valid{server="pacs"}`, `orthanc_oauth_token_expiry_seconds{server="pacs"}`, `orthanc_oauth_token_failing{server="pacs"}`
 	const last = `orthanc_oauth_last_success_timestamp_seconds{server="pacs"}`
 	for _, metric := range []string{valid, expires, failing, last} {
-		shows(t, n, metric, 0, 0)
+		waitForMetric(t, n, metric, 0, 0)
 	}
-	shows(t, n, `orthanc_oauth_config_fingerprint_info{fingerprint="`+n.now().conf.Fingerprint()+`"}`, 1, 1)
+	waitForMetric(t, n, `orthanc_oauth_config_fingerprint_info{fingerprint="`+n.currentState().conf.Fingerprint()+`"}`, 1, 1)
 	began := float64(time.Now().UnixMilli()) / 1e3
-	if rec := query(n); rec.Code != http.StatusOK {
+	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Fatalf("%d %s", rec.Code, rec.Body)
 	}
-	shows(t, n, valid, 1, 1)
-	shows(t, n, expires, 3000, 3600)
-	shows(t, n, last, began, began+60)
+	waitForMetric(t, n, valid, 1, 1)
+	waitForMetric(t, n, expires, 3000, 3600)
+	waitForMetric(t, n, last, began, began+60)
 
 	w.idp.Always(idptest.Answer{Kind: idptest.Refuse, Status: 401, Error: "invalid_client"})
-	if _, err := n.invalidate(t.Context(), "pacs"); err == nil {
+	if _, err := n.invalidateToken(t.Context(), "pacs"); err == nil {
 		t.Fatal("a token after all")
 	}
-	shows(t, n, valid, 0, 0)
-	shows(t, n, failing, 1, 1)
-	query(n)
-	shows(t, n, `orthanc_oauth_transfer_failures_total{half="token",server="pacs"}`, 1, 1)
+	waitForMetric(t, n, valid, 0, 0)
+	waitForMetric(t, n, failing, 1, 1)
+	queryStudies(n)
+	waitForMetric(t, n, `orthanc_oauth_transfer_failures_total{half="token",server="pacs"}`, 1, 1)
 }
 
-func TestGauges_SayWhatIsMissing(t *testing.T) {
+func TestGauges_CountServersWithoutAToken(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	n, _ := started(t, w.section(secretFile(t, oldSecret), nil))
+	w := newTestEnv(t)
+	n, _ := startNode(t, w.configSection(secretFile(t, oldSecret), nil))
 	expect := func(want map[string]float64) {
 		t.Helper()
 		got := n.Gauges()
@@ -78,15 +78,15 @@ func TestGauges_SayWhatIsMissing(t *testing.T) {
 		}
 	}
 	expect(map[string]float64{"servers": 1, "servers_without_token": 1, "first_expiry_seconds": 0, "failures": 0, "members": 1})
-	query(n)
+	queryStudies(n)
 	expect(map[string]float64{"valid_tokens": 1, "servers_without_token": 0, "acquisitions": 1, "failures": 0})
 	if left := n.Gauges()["orthanc_oauth_first_expiry_seconds"]; left < 3000 || left > 3600 {
 		t.Errorf("%v s until the token ends", left)
 	}
 	w.idp.Always(idptest.Answer{Kind: idptest.Refuse, Status: 401, Error: "invalid_client"})
-	if _, err := n.invalidate(t.Context(), "pacs"); err == nil {
+	if _, err := n.invalidateToken(t.Context(), "pacs"); err == nil {
 		t.Fatal("a token after all")
 	}
-	query(n)
+	queryStudies(n)
 	expect(map[string]float64{"valid_tokens": 0, "servers_without_token": 1, "first_expiry_seconds": 0, "failures": 1})
 }

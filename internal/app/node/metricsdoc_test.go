@@ -20,11 +20,11 @@ import (
 // what nodes of the three backends register.
 func TestMetrics_TheDocumentNamesThemAll(t *testing.T) {
 	t.Parallel()
-	all := make(map[string]metric)
-	of := make(map[string][]string) // the backends that register it
+	all := make(map[string]metricRow)
+	backendsByMetric := make(map[string][]string) // the backends that register it
 	for _, backend := range []string{config.BackendMemory, config.BackendRedis, config.BackendGossip} {
-		for _, m := range registered(t, backend) {
-			all[m.name], of[m.name] = m, append(of[m.name], backend)
+		for _, m := range registeredMetrics(t, backend) {
+			all[m.name], backendsByMetric[m.name] = m, append(backendsByMetric[m.name], backend)
 		}
 	}
 	var table strings.Builder
@@ -32,22 +32,22 @@ func TestMetrics_TheDocumentNamesThemAll(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		fmt.Fprintf(&table, "| `%s` | %s | %s |\n", name, all[name].labels, strings.TrimSuffix(all[name].help, "."))
 		ofGossip := strings.HasPrefix(name, "orthanc_oauth_cluster_") || strings.HasPrefix(name, "orthanc_oauth_gossip_")
-		if ofGossip != (len(of[name]) == 1) {
-			t.Errorf("%s is registered by %v; the document tells those of gossip by their names", name, of[name])
+		if ofGossip != (len(backendsByMetric[name]) == 1) {
+			t.Errorf("%s is registered by %v; the document tells those of gossip by their names", name, backendsByMetric[name])
 		}
 	}
 	doctest.Hold(t, "../../../docs/operations/metrics.md", "metrics", table.String())
 }
 
-// metric is a row of the table.
-type metric struct{ name, labels, help string }
+// metricRow is a row of the table.
+type metricRow struct{ name, labels, help string }
 
-// description is how a Desc prints; it has no other way to tell its parts.
-var description = regexp.MustCompile(`^Desc\{fqName: "(.*)", help: "(.*?)",(?: unit: "",)? constLabels: \{.*\}, variableLabels: \{(.*)\}\}$`)
+// descPattern is how a Desc prints; it has no other way to tell its parts.
+var descPattern = regexp.MustCompile(`^Desc\{fqName: "(.*)", help: "(.*?)",(?: unit: "",)? constLabels: \{.*\}, variableLabels: \{(.*)\}\}$`)
 
-// registered returns our metrics of a node with one backend, those included that
+// registeredMetrics returns our metrics of a node with one backend, those included that
 // have no sample yet. Those of Go's runtime and of the process are left out.
-func registered(t *testing.T, backend string) (out []metric) {
+func registeredMetrics(t *testing.T, backend string) (out []metricRow) {
 	t.Helper()
 	raw := fmt.Sprintf(`{"DicomWeb": {"OAuth": {"CacheBackend": %q,
 		"Gossip": {"BindAddr": "127.0.0.1", "BindPort": 0},
@@ -64,24 +64,24 @@ func registered(t *testing.T, backend string) (out []metric) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer n.abandon()
+	defer n.closeQuickly()
 	ch := make(chan *prometheus.Desc)
 	go func() { defer close(ch); n.registry.Describe(ch) }()
 	for d := range ch {
-		parts := description.FindStringSubmatch(d.String())
+		parts := descPattern.FindStringSubmatch(d.String())
 		if parts == nil {
 			t.Errorf("cannot read %s", d)
 			continue
 		}
 		if !strings.HasPrefix(parts[1], "go_") && !strings.HasPrefix(parts[1], "process_") {
-			out = append(out, metric{name: parts[1], help: parts[2], labels: code(parts[3])})
+			out = append(out, metricRow{name: parts[1], help: parts[2], labels: labelsAsCode(parts[3])})
 		}
 	}
 	return out
 }
 
-// code sets a list of labels as code.
-func code(labels string) string {
+// labelsAsCode sets a list of labels as code.
+func labelsAsCode(labels string) string {
 	if labels == "" {
 		return ""
 	}

@@ -52,8 +52,8 @@ type Config struct {
 	// for one of them is then never bypassed.
 	ProxyHistory *netutil.ProxyHistory
 
-	// Apart keeps the node from joining its fleet: it is there to look, see Examine.
-	Apart bool
+	// Standalone keeps the node from joining its fleet: it is there to look, see Examine.
+	Standalone bool
 
 	// Reread returns the configuration as its files have it now, for Reload, with
 	// config.Options.Files as given; nil where there is nothing to read again. Changed, if
@@ -66,75 +66,75 @@ type Config struct {
 	Trouble func() (what, do string)
 
 	// Unsent, if not nil, is what the host has not got through.
-	Unsent Unsent
+	Unsent UnsentJobs
 }
 
-// Unsent is what a host was told to send and has not arrived.
-type Unsent interface {
+// UnsentJobs is what a host was told to send and has not arrived.
+type UnsentJobs interface {
 	Waiting() (jobs []string)
 	Resend(server, job string) (sent int, err error) // "": to all, and by all
 }
 
 // Node is one running member of a fleet, or one that stands alone.
 type Node struct {
-	cfg      Config // but its Config, which state has; Log is that of audit
-	audit    *audit.Log
-	state    atomic.Pointer[state]
-	started  atomic.Int64 // a time.Duration on the backend's clock; 0 before
-	registry *prometheus.Registry
-	store    storage
-	tokens   *tokens.Manager
-	proxy    *proxy.Proxy
-	admin    http.Handler
-	secrets  secrets
-	clients  clients
-	files    *safefile.Steady // all that are read while it runs
-	doctor   *doctor.Doctor
+	cfg       Config // but its Config, which state has; Log is that of audit
+	audit     *audit.Log
+	state     atomic.Pointer[configState]
+	startedAt atomic.Int64 // a time.Duration on the backend's clock; 0 before
+	registry  *prometheus.Registry
+	backend   tokenBackend
+	tokens    *tokens.Manager
+	proxy     *proxy.Proxy
+	admin     http.Handler
+	watcher   secretWatcher
+	clients   oauthClients
+	files     *safefile.Steady // all that are read while it runs
+	doctor    *doctor.Doctor
 
-	life  *taskgroup.Group              // everything that runs beside a caller
-	parts []func(context.Context) error // close what has been made; the last one first
-	close sync.Once
-	ended error
+	tasks     *taskgroup.Group              // everything that runs beside a caller
+	closers   []func(context.Context) error // close what has been made; the last one first
+	closeOnce sync.Once
+	closeErr  error
 }
 
-// state is what a node works with. It is replaced whole, and never changed.
-type state struct {
-	conf    *config.Config
-	servers []*server
-	refused error // why a newer configuration is not in use; nil where there is none
+// configState is what a node works with. It is replaced whole, and never changed.
+type configState struct {
+	conf      *config.Config
+	servers   []*serverState
+	reloadErr error // why a newer configuration is not in use; nil where there is none
 }
 
-func (n *Node) now() *state { return n.state.Load() }
+func (n *Node) currentState() *configState { return n.state.Load() }
 
 // New builds a node from a validated configuration. It reads secrets and binds the gossip
 // port; keys are derived behind Start. A New that fails leaves nothing behind.
 func New(cfg Config) (*Node, error) {
 	gctune.Limit()
-	redirectGoLog(cfg.Log)
-	conf, security := cfg.Config, newAudit(cfg)
-	cfg.Config, cfg.Log = nil, security.Logger()
+	redirectStdLog(cfg.Log)
+	conf, auditLog := cfg.Config, newAuditLog(cfg)
+	cfg.Config, cfg.Log = nil, auditLog.Logger()
 	if cfg.Trouble == nil {
 		cfg.Trouble = func() (what, do string) { return "", "" }
 	}
-	n := &Node{cfg: cfg, audit: security, files: conf.Files, registry: prometheus.NewRegistry(), life: taskgroup.New(cfg.Log)}
-	n.state.Store(&state{conf: conf})
-	n.doctor = doctor.New(cfg.Log, n.checks)
-	n.secrets = secrets{log: cfg.Log, files: n.files, looks: taskgroup.New(cfg.Log), turn: make(chan struct{}, 1)}
-	n.clients = newClients(conf)
+	n := &Node{cfg: cfg, audit: auditLog, files: conf.Files, registry: prometheus.NewRegistry(), tasks: taskgroup.New(cfg.Log)}
+	n.state.Store(&configState{conf: conf})
+	n.doctor = doctor.New(cfg.Log, n.doctorChecks)
+	n.watcher = secretWatcher{log: cfg.Log, files: n.files, polls: taskgroup.New(cfg.Log), changeLock: make(chan struct{}, 1)}
+	n.clients = newOAuthClients(conf)
 	n.clients.proxyHistory = cmp.Or(cfg.ProxyHistory, n.clients.proxyHistory)
-	n.secrets.system.look()
-	n.Watch("CA certificates of the system", n.renewAll, systemCAs)
-	n.parts = append(n.parts, security.Close, briefly(n.secrets.looks.Close), n.life.Close) // the others have something to log
-	if err := n.assemble(conf); err != nil {
-		n.abandon()
+	n.watcher.systemRoots.reloadIfChanged()
+	n.Watch("CA certificates of the system", n.rebuildTransports, systemRootsPath)
+	n.closers = append(n.closers, auditLog.Close, withShortTimeout(n.watcher.polls.Close), n.tasks.Close) // the others have something to log
+	if err := n.buildComponents(conf); err != nil {
+		n.closeQuickly()
 		return nil, err
 	}
-	n.logWarnings(nil)
+	n.logNewWarnings(nil)
 	return n, nil
 }
 
-// assemble makes the parts, each on those before it.
-func (n *Node) assemble(conf *config.Config) (err error) {
+// buildComponents makes the parts, each on those before it.
+func (n *Node) buildComponents(conf *config.Config) (err error) {
 	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if n.clients.metrics, err = provider.NewMetrics(n.registry); err != nil {
 		return fmt.Errorf("metrics: %w", err)
@@ -143,18 +143,18 @@ func (n *Node) assemble(conf *config.Config) (err error) {
 	if err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
-	if n.store, err = n.newStorage(conf); err != nil {
+	if n.backend, err = n.newBackend(conf); err != nil {
 		return err
 	}
-	if n.tokens, err = tokens.New(tokens.Config{Backend: n.store, BackendName: conf.Backend, Log: n.cfg.Log, Registerer: n.registry}); err != nil {
+	if n.tokens, err = tokens.New(tokens.Config{Backend: n.backend, BackendName: conf.Backend, Log: n.cfg.Log, Registerer: n.registry}); err != nil {
 		return err
 	}
-	n.parts = append(n.parts, n.tokens.Close)
-	servers, err := n.build(conf, nil)
+	n.closers = append(n.closers, n.tokens.Close)
+	servers, err := n.buildServers(conf, nil)
 	if err != nil {
 		return err
 	}
-	if err := n.install(conf, servers); err != nil {
+	if err := n.installServers(conf, servers); err != nil {
 		return err
 	}
 	n.proxy, err = proxy.New(proxy.Config{
@@ -172,23 +172,23 @@ func (n *Node) assemble(conf *config.Config) (err error) {
 	if err != nil {
 		return err
 	}
-	n.parts = append(n.parts, n.proxy.Close, briefly(n.doctor.Close))
-	n.admin = n.routes(conf, metrics.Replies)
-	return errors.Join(n.setUpstreams(), n.registry.Register(collector{n}))
+	n.closers = append(n.closers, n.proxy.Close, withShortTimeout(n.doctor.Close))
+	n.admin = n.newAdminHandler(conf, metrics.Replies)
+	return errors.Join(n.setUpstreams(), n.registry.Register(statusCollector{n}))
 }
 
 // Start joins the fleet, if there is one, and begins to watch the secret files. It
 // does not wait for either.
 func (n *Node) Start() error {
-	n.started.Store(int64(n.store.Clock().Now()))
+	n.startedAt.Store(int64(n.backend.Clock().Now()))
 	if err := n.tokens.Start(); err != nil {
 		return err
 	}
-	n.life.Go("secret files", n.secrets.watch)
-	n.life.Go("note", func(ctx context.Context) {
-		n.store.tell(ctx, func() admin.Sends { return n.sending(n.serverStatus(ctx)).State })
+	n.tasks.Go("secret files", n.watcher.run)
+	n.tasks.Go("note", func(ctx context.Context) {
+		n.backend.publishSummary(ctx, func() admin.Sends { return n.transferStatus(n.serverStatus(ctx)).State })
 	})
-	n.cfg.Log.Info("orthanc-oauth started", audit.Key, "started", "version", Version, "backend", n.now().conf.Backend, "servers", len(n.now().servers))
+	n.cfg.Log.Info("orthanc-oauth started", audit.Key, "started", "version", Version, "backend", n.currentState().conf.Backend, "servers", len(n.currentState().servers))
 	n.logSharing()
 	return nil
 }
@@ -208,37 +208,37 @@ func (n *Node) Admin() http.Handler { return n.admin }
 func (n *Node) FindJobs(find func(proxy.Failure) (id string)) { n.proxy.FindJobs(find) }
 
 // Servers returns the DICOMweb servers as they are configured.
-func (n *Node) Servers() []config.Server { return slices.Clone(n.now().conf.Servers) }
+func (n *Node) Servers() []config.Server { return slices.Clone(n.currentState().conf.Servers) }
 
 // Close ends the node: requests in flight are cancelled, entries handed to the
 // nodes that lead next, the fleet told. It is idempotent and takes no longer
 // than ctx allows.
 func (n *Node) Close(ctx context.Context) error {
-	n.close.Do(func() {
-		if n.started.Load() != 0 {
+	n.closeOnce.Do(func() {
+		if n.startedAt.Load() != 0 {
 			n.cfg.Log.Info("orthanc-oauth stops", audit.Key, "stopped")
 		}
-		n.life.End()
-		n.secrets.looks.End()
-		for _, closePart := range slices.Backward(n.parts) {
-			n.ended = errors.Join(n.ended, closePart(ctx))
+		n.tasks.End()
+		n.watcher.polls.End()
+		for _, closeComponent := range slices.Backward(n.closers) {
+			n.closeErr = errors.Join(n.closeErr, closeComponent(ctx))
 		}
 	})
-	return n.ended
+	return n.closeErr
 }
 
-// briefly bounds the end of a part that reads files: it waits for one that computes a key, and
+// withShortTimeout bounds the end of a part that reads files: it waits for one that computes a key, and
 // not for one that hangs.
-func briefly(closePart func(context.Context) error) func(context.Context) error {
+func withShortTimeout(closeComponent func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 		defer cancel()
-		return closePart(ctx)
+		return closeComponent(ctx)
 	}
 }
 
-// abandon closes a node that nobody depends on, within a second.
-func (n *Node) abandon() {
+// closeQuickly closes a node that nobody depends on, within a second.
+func (n *Node) closeQuickly() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = n.Close(ctx) // the error that led here is the one to tell

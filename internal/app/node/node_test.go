@@ -36,20 +36,20 @@ const (
 	newSecret = "canary-new-secret-0123456789"
 )
 
-// world is the outside: a provider and a remote behind a bearer gate.
-type world struct {
-	idp        *idptest.IdP
-	token, pac string // URLs
+// testEnv is the outside: a provider and a remote behind a bearer gate.
+type testEnv struct {
+	idp                  *idptest.IdP
+	tokenURL, archiveURL string // URLs
 }
 
-func newWorld(t *testing.T) *world {
+func newTestEnv(t *testing.T) *testEnv {
 	t.Helper()
 	idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: clientID, Secrets: []string{oldSecret}}}})
 	gate := idptest.NewGate(idptest.GateConfig{State: idp.State, Handler: idptest.NewTarget(idptest.TargetConfig{})})
-	return &world{idp: idp, token: listen(t, idp) + "/token", pac: listen(t, gate)}
+	return &testEnv{idp: idp, tokenURL: startServer(t, idp) + "/token", archiveURL: startServer(t, gate)}
 }
 
-func listen(t *testing.T, h http.Handler) string {
+func startServer(t *testing.T, h http.Handler) string {
 	t.Helper()
 	s, err := idptest.Listen(h, idptest.ServerOptions{})
 	if err != nil {
@@ -59,16 +59,16 @@ func listen(t *testing.T, h http.Handler) string {
 	return s.URL
 }
 
-// section returns a configuration with one server whose secret stands in file.
-func (w *world) section(file string, more map[string]any) map[string]any {
+// configSection returns a configuration with one server whose secret stands in file.
+func (w *testEnv) configSection(file string, more map[string]any) map[string]any {
 	s := map[string]any{"Servers": map[string]any{"pacs": map[string]any{
-		"Url": w.pac, "TokenEndpoint": w.token, "ClientId": clientID, "ClientSecretFile": file,
+		"Url": w.archiveURL, "TokenEndpoint": w.tokenURL, "ClientId": clientID, "ClientSecretFile": file,
 	}}}
 	maps.Copy(s, more)
 	return s
 }
 
-func parse(t *testing.T, section map[string]any) *config.Config {
+func parseSection(t *testing.T, section map[string]any) *config.Config {
 	t.Helper()
 	raw, err := json.Marshal(map[string]any{"DicomWeb": map[string]any{"OAuth": section}})
 	if err != nil {
@@ -81,16 +81,16 @@ func parse(t *testing.T, section map[string]any) *config.Config {
 	return conf
 }
 
-// endTime is what a node may take to close: it waits for a key that is being derived, which
+// closeTimeout is what a node may take to close: it waits for a key that is being derived, which
 // with the race detector takes seconds.
-const endTime = time.Minute
+const closeTimeout = time.Minute
 
 func newNode(t *testing.T, conf *config.Config, log *slog.Logger) (*Node, error) {
 	t.Helper()
 	n, err := New(Config{Config: conf, Log: log, Authorize: func(*http.Request) error { return nil }})
 	if err == nil {
 		t.Cleanup(func() {
-			ctx, cancel := context.WithTimeout(context.Background(), endTime)
+			ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 			defer cancel()
 			if err := n.Close(ctx); err != nil {
 				t.Errorf("close: %v", err)
@@ -100,15 +100,15 @@ func newNode(t *testing.T, conf *config.Config, log *slog.Logger) (*Node, error)
 	return n, err
 }
 
-// started returns a running node of section, and what it logs.
-func started(t *testing.T, section map[string]any) (*Node, *logs) {
+// startNode returns a running node of section, and what it logs.
+func startNode(t *testing.T, section map[string]any) (*Node, *logBuffer) {
 	t.Helper()
-	logs := new(logs)
-	n, err := newNode(t, parse(t, section), slog.New(slog.NewTextHandler(logs, nil)))
+	logs := new(logBuffer)
+	n, err := newNode(t, parseSection(t, section), slog.New(slog.NewTextHandler(logs, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.clients.derive = deriveQuickly
+	n.clients.deriveRoot = deriveQuickly
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -124,18 +124,18 @@ func deriveQuickly(secret []byte, tokenEndpoint, clientID string) []byte {
 func secretFile(t *testing.T, secret string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "secret")
-	write(t, name, secret)
+	writeFile(t, name, secret)
 	return name
 }
 
-func write(t *testing.T, name, content string) {
+func writeFile(t *testing.T, name, content string) {
 	t.Helper()
 	if err := os.WriteFile(name, []byte(content+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func query(n *Node) *httptest.ResponseRecorder { return get(n, "/pacs/studies") }
+func queryStudies(n *Node) *httptest.ResponseRecorder { return get(n, "/pacs/studies") }
 
 func get(n *Node, path string) *httptest.ResponseRecorder {
 	rec := httptest.NewRecorder()
@@ -143,19 +143,19 @@ func get(n *Node, path string) *httptest.ResponseRecorder {
 	return rec
 }
 
-func (w *world) wantRequests(t *testing.T, want int) {
+func (w *testEnv) wantRequests(t *testing.T, want int) {
 	t.Helper()
 	if got := len(w.idp.Requests()); got != want {
 		t.Errorf("the provider was asked %d times, want %d", got, want)
 	}
 }
 
-func TestNode_LendsOneTokenToManyRequests(t *testing.T) {
+func TestNode_ReusesOneTokenForManyRequests(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	n, logs := started(t, w.section(secretFile(t, oldSecret), nil))
+	w := newTestEnv(t)
+	n, logs := startNode(t, w.configSection(secretFile(t, oldSecret), nil))
 	for range 20 {
-		if rec := query(n); rec.Code != http.StatusOK {
+		if rec := queryStudies(n); rec.Code != http.StatusOK {
 			t.Fatalf("status %d: %s", rec.Code, rec.Body)
 		}
 	}
@@ -179,16 +179,16 @@ func TestNode_LendsOneTokenToManyRequests(t *testing.T) {
 	}
 }
 
-func TestNode_RotatedSecretIsTakenIntoUse(t *testing.T) {
+func TestNode_AppliesARotatedSecret(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	file := secretFile(t, oldSecret)
-	n, logs := started(t, w.section(file, nil))
-	query(n)
+	n, logs := startNode(t, w.configSection(file, nil))
+	queryStudies(n)
 	w.idp.SetSecrets(clientID, newSecret)
-	write(t, file, newSecret)
-	lookNow(t, n)
-	if rec := query(n); rec.Code != http.StatusOK {
+	writeFile(t, file, newSecret)
+	pollSecretsNow(t, n)
+	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Fatalf("status %d: %s", rec.Code, rec.Body)
 	}
 	if !strings.Contains(logs.String(), "secret file changed and is in use") {
@@ -196,7 +196,7 @@ func TestNode_RotatedSecretIsTakenIntoUse(t *testing.T) {
 	}
 	// The old token serves until the new secret has brought one.
 	eventually(t, func() error {
-		if got := n.now().servers[0].source.Status().Renewed; got != 2 {
+		if got := n.currentState().servers[0].source.Status().Renewed; got != 2 {
 			return fmt.Errorf("%d tokens so far, none with the new secret", got)
 		}
 		return nil
@@ -204,31 +204,31 @@ func TestNode_RotatedSecretIsTakenIntoUse(t *testing.T) {
 	w.wantRequests(t, 2)
 }
 
-func TestNode_UnusableSecretFileKeepsTheOldSecretAndSaysSoOnce(t *testing.T) {
+func TestNode_UnusableSecretFileKeepsTheOldSecretAndLogsOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	file := secretFile(t, oldSecret)
-	n, logs := started(t, w.section(file, nil))
-	write(t, file, "")
+	n, logs := startNode(t, w.configSection(file, nil))
+	writeFile(t, file, "")
 	for range 3 {
-		lookNow(t, n)
+		pollSecretsNow(t, n)
 	}
 	if got := strings.Count(logs.String(), "cannot be used"); got != 1 {
 		t.Errorf("said %d times, want once:\n%s", got, logs)
 	}
-	if rec := query(n); rec.Code != http.StatusOK {
+	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Errorf("status %d with the old secret", rec.Code)
 	}
 	if s := n.status(t.Context()); s.Status != admin.Degraded || len(s.Reasons) != 1 || !strings.Contains(s.Reasons[0], "the old one stays in use") {
 		t.Errorf("a restart would fail, and the status is %+v", s)
 	}
-	shows(t, n, "orthanc_oauth_healthy", 0, 0)
-	write(t, file, oldSecret)
-	lookNow(t, n)
+	waitForMetric(t, n, "orthanc_oauth_healthy", 0, 0)
+	writeFile(t, file, oldSecret)
+	pollSecretsNow(t, n)
 	if s := n.status(t.Context()); s.Status != admin.Healthy {
 		t.Errorf("mended, and the status is %+v", s)
 	}
-	shows(t, n, "orthanc_oauth_healthy", 1, 1)
+	waitForMetric(t, n, "orthanc_oauth_healthy", 1, 1)
 	if !strings.Contains(logs.String(), "secret file changed and is in use") {
 		t.Errorf("the mended file is not taken into use:\n%s", logs)
 	}
@@ -243,11 +243,11 @@ func TestNode_PortInUseIsDegradedAndServes(t *testing.T) {
 	}
 	defer taken.Close()
 	port := taken.Addr().(*net.TCPAddr).Port
-	w := newWorld(t)
-	section := gossipOn("a", "127.0.0.1:1")
+	w := newTestEnv(t)
+	section := gossipSettings("a", "127.0.0.1:1")
 	section["Gossip"].(map[string]any)["BindPort"] = port
-	n, logs := started(t, w.section(secretFile(t, oldSecret), section))
-	if rec := query(n); rec.Code != http.StatusOK {
+	n, logs := startNode(t, w.configSection(secretFile(t, oldSecret), section))
+	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Errorf("status %d: %s", rec.Code, rec.Body)
 	}
 	st := n.status(t.Context())
@@ -267,7 +267,7 @@ func TestNode_PortInUseIsDegradedAndServes(t *testing.T) {
 }
 
 // Orthanc starts without the file that HttpsCACertificates names.
-func TestNode_MissingCAFileOfOrthancIsHealedWhenItComes(t *testing.T) {
+func TestNode_RecoversWhenOrthancsCAFileAppears(t *testing.T) {
 	t.Parallel()
 	ca, err := idptest.NewCA()
 	if err != nil {
@@ -278,26 +278,26 @@ func TestNode_MissingCAFileOfOrthancIsHealedWhenItComes(t *testing.T) {
 		t.Fatal(err)
 	}
 	own := filepath.Join(t.TempDir(), "own.pem")
-	write(t, own, string(ca.PEM()))
+	writeFile(t, own, string(ca.PEM()))
 	for name, broken := range map[string]func(file string) error{
 		"missing":        func(string) error { return nil },
 		"folder":         func(file string) error { return os.Mkdir(file, 0o700) },
 		"no certificate": func(file string) error { return os.WriteFile(file, []byte("none"), 0o600) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			gate := idptest.NewGate(idptest.GateConfig{State: w.idp.State, Handler: idptest.NewTarget(idptest.TargetConfig{})})
 			front, err := idptest.Listen(gate, idptest.ServerOptions{TLS: tls})
 			if err != nil {
 				t.Fatal(err)
 			}
 			t.Cleanup(front.Close)
-			w.pac = front.URL
+			w.archiveURL = front.URL
 			file := filepath.Join(t.TempDir(), "ca.pem")
 			if err := broken(file); err != nil {
 				t.Fatal(err)
 			}
-			section := w.section(secretFile(t, oldSecret), nil)
+			section := w.configSection(secretFile(t, oldSecret), nil)
 			other := maps.Clone(section["Servers"].(map[string]any)["pacs"].(map[string]any))
 			other["VerifySSL"] = own
 			section["Servers"].(map[string]any)["other"] = other
@@ -309,7 +309,7 @@ func TestNode_MissingCAFileOfOrthancIsHealedWhenItComes(t *testing.T) {
 			if err != nil || len(conf.Warnings) == 0 || !strings.Contains(fmt.Sprint(conf.Warnings), "HttpsCACertificates") {
 				t.Fatalf("%v, warnings %v", err, conf.Warnings)
 			}
-			logs := new(logs)
+			logs := new(logBuffer)
 			n, err := newNode(t, conf, slog.New(slog.NewTextHandler(logs, nil)))
 			if err != nil {
 				t.Fatal(err)
@@ -327,8 +327,8 @@ func TestNode_MissingCAFileOfOrthancIsHealedWhenItComes(t *testing.T) {
 				t.Errorf("status %+v", st)
 			}
 			_ = os.RemoveAll(file)
-			write(t, file, string(ca.PEM()))
-			lookNow(t, n)
+			writeFile(t, file, string(ca.PEM()))
+			pollSecretsNow(t, n)
 			if rec := get(n, "/pacs/studies"); rec.Code != http.StatusOK {
 				t.Errorf("with the file there: status %d: %s", rec.Code, rec.Body)
 			}
@@ -336,7 +336,7 @@ func TestNode_MissingCAFileOfOrthancIsHealedWhenItComes(t *testing.T) {
 				t.Errorf("status %+v", st)
 			}
 			_ = os.Remove(file) // what was read of it stays in use
-			lookNow(t, n)
+			pollSecretsNow(t, n)
 			if rec := get(n, "/pacs/studies"); rec.Code != http.StatusOK {
 				t.Errorf("with the file gone again: status %d: %s", rec.Code, rec.Body)
 			}
@@ -346,7 +346,7 @@ func TestNode_MissingCAFileOfOrthancIsHealedWhenItComes(t *testing.T) {
 
 // Without its CA a node has no way to the provider. The renewed file is a way, also
 // for a backend that looks for a lost one before it tries it.
-func TestNode_RenewedCAOfTheTokenEndpointEndsALostWay(t *testing.T) {
+func TestNode_RenewedCAMakesTheProviderReachableAgain(t *testing.T) {
 	t.Parallel()
 	ca, err := idptest.NewCA()
 	if err != nil {
@@ -360,25 +360,25 @@ func TestNode_RenewedCAOfTheTokenEndpointEndsALostWay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t)
+	w := newTestEnv(t)
 	secure, err := idptest.Listen(w.idp, idptest.ServerOptions{TLS: tls})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(secure.Close)
-	w.token = secure.URL + "/token"
+	w.tokenURL = secure.URL + "/token"
 	file := filepath.Join(t.TempDir(), "ca.pem")
-	write(t, file, string(another.PEM()))
-	section := w.section(secretFile(t, oldSecret), gossipOn("a"))
+	writeFile(t, file, string(another.PEM()))
+	section := w.configSection(secretFile(t, oldSecret), gossipSettings("a"))
 	section["Servers"].(map[string]any)["pacs"].(map[string]any)["TokenVerifySSL"] = file
-	n, _ := started(t, section)
-	if rec := query(n); rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "NET-003") {
+	n, _ := startNode(t, section)
+	if rec := queryStudies(n); rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "NET-003") {
 		t.Fatalf("status %d: %s", rec.Code, rec.Body)
 	}
-	write(t, file, string(ca.PEM()))
-	lookNow(t, n)
+	writeFile(t, file, string(ca.PEM()))
+	pollSecretsNow(t, n)
 	eventually(t, func() error {
-		if rec := query(n); rec.Code != http.StatusOK {
+		if rec := queryStudies(n); rec.Code != http.StatusOK {
 			return fmt.Errorf("status %d: %s", rec.Code, rec.Body)
 		}
 		return nil
@@ -387,19 +387,19 @@ func TestNode_RenewedCAOfTheTokenEndpointEndsALostWay(t *testing.T) {
 
 func TestNode_TwoGossipNodesShareOneToken(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	file := secretFile(t, oldSecret)
-	a, _ := started(t, w.section(file, gossipOn("a")))
-	port := a.store.(*gossipStorage).Cluster.Addr().Port()
-	b, _ := started(t, w.section(file, gossipOn("b", fmt.Sprintf("127.0.0.1:%d", port))))
+	a, _ := startNode(t, w.configSection(file, gossipSettings("a")))
+	port := a.backend.(*gossipBackend).Cluster.Addr().Port()
+	b, _ := startNode(t, w.configSection(file, gossipSettings("b", fmt.Sprintf("127.0.0.1:%d", port))))
 	eventually(t, func() error {
-		if got := len(b.store.members()); got != 2 {
+		if got := len(b.backend.members()); got != 2 {
 			return fmt.Errorf("%d members", got)
 		}
 		return nil
 	})
 	for _, n := range []*Node{b, a, b} {
-		if rec := query(n); rec.Code != http.StatusOK {
+		if rec := queryStudies(n); rec.Code != http.StatusOK {
 			t.Fatalf("status %d: %s", rec.Code, rec.Body)
 		}
 	}
@@ -408,7 +408,7 @@ func TestNode_TwoGossipNodesShareOneToken(t *testing.T) {
 		t.Errorf("status %+v", st)
 	}
 	eventually(t, func() error { // gossip tells who has a key
-		cl := b.store.clusterStatus(b.tokens.Sources())
+		cl := b.backend.clusterStatus(b.tokens.Sources())
 		if len(cl.Leaders) != 1 || cl.Leaders[0].Leader == "" || len(cl.Leaders[0].Order) != 2 {
 			return fmt.Errorf("cluster %+v", cl)
 		}
@@ -419,15 +419,15 @@ func TestNode_TwoGossipNodesShareOneToken(t *testing.T) {
 	})
 }
 
-// lookNow applies what has changed in secret files, when a look under way has ended.
-func lookNow(t *testing.T, n *Node) {
+// pollSecretsNow applies what has changed in secret files, when a look under way has ended.
+func pollSecretsNow(t *testing.T, n *Node) {
 	t.Helper()
-	n.secrets.turn <- struct{}{}
-	defer func() { <-n.secrets.turn }()
-	n.secrets.reloadChanged(t.Context())
+	n.watcher.changeLock <- struct{}{}
+	defer func() { <-n.watcher.changeLock }()
+	n.watcher.reloadChanged(t.Context())
 }
 
-func gossipOn(name string, peers ...string) map[string]any {
+func gossipSettings(name string, peers ...string) map[string]any {
 	if peers == nil {
 		peers = []string{}
 	}
@@ -439,10 +439,10 @@ func gossipOn(name string, peers ...string) map[string]any {
 
 func TestStatus_FollowsTheProvidersHealth(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	n, _ := started(t, w.section(secretFile(t, oldSecret), nil))
+	w := newTestEnv(t)
+	n, _ := startNode(t, w.configSection(secretFile(t, oldSecret), nil))
 	w.idp.Always(idptest.Answer{Kind: idptest.Refuse, Status: http.StatusUnauthorized})
-	if rec := query(n); rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "AUTH-001") {
+	if rec := queryStudies(n); rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "AUTH-001") {
 		t.Errorf("status %d: %s; want 502 with AUTH-001", rec.Code, rec.Body)
 	}
 	if st := n.status(t.Context()); st.Status != "unhealthy" || len(st.Reasons) != 1 {
@@ -456,27 +456,27 @@ func TestStatus_FollowsTheProvidersHealth(t *testing.T) {
 }
 
 // The provider is well, one of two archives refuses: status says which, and why.
-func TestStatus_NamesTheArchiveThatRefuses(t *testing.T) {
+func TestStatus_NamesTheArchiveThatRejectsRequests(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	refuses := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	w := newTestEnv(t)
+	rejecting := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("WWW-Authenticate", `Bearer error="insufficient_scope", error_description="insufficient_scope"`)
 		w.WriteHeader(http.StatusForbidden)
 	}))
-	t.Cleanup(refuses.Close)
-	section := w.section(secretFile(t, oldSecret), nil)
+	t.Cleanup(rejecting.Close)
+	section := w.configSection(secretFile(t, oldSecret), nil)
 	servers := section["Servers"].(map[string]any)
 	other := maps.Clone(servers["pacs"].(map[string]any))
-	other["Url"] = refuses.URL
+	other["Url"] = rejecting.URL
 	servers["archive"] = other
-	n, _ := started(t, section)
+	n, _ := startNode(t, section)
 	get := func(path string) string {
 		rec := httptest.NewRecorder()
 		n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
 		return rec.Body.String()
 	}
 	for range 10 {
-		query(n)
+		queryStudies(n)
 		n.Data().ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/archive/studies", nil))
 	}
 	st := n.status(t.Context())
@@ -507,11 +507,11 @@ func TestStatus_NamesTheArchiveThatRefuses(t *testing.T) {
 	}
 }
 
-func TestStatus_SaysWhatTheProviderSaid(t *testing.T) {
+func TestStatus_IncludesTheProvidersError(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	n, _ := started(t, w.section(secretFile(t, "another-secret-than-the-right-one"), nil))
-	query(n)
+	w := newTestEnv(t)
+	n, _ := startNode(t, w.configSection(secretFile(t, "another-secret-than-the-right-one"), nil))
+	queryStudies(n)
 	st := n.status(t.Context())
 	if st.Status != "unhealthy" || len(st.Reasons) != 1 || !strings.Contains(st.Reasons[0], "invalid_client") || !strings.Contains(st.Reasons[0], "check ClientId and the client secret") {
 		t.Errorf("status %+v, want the provider's code and a hint", st)
@@ -523,9 +523,9 @@ func TestStatus_SaysWhatTheProviderSaid(t *testing.T) {
 
 func TestServers_HideTheQueryOfATokenEndpoint(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.token += "?api-key=canary"
-	n, _ := started(t, w.section(secretFile(t, oldSecret), nil))
+	w := newTestEnv(t)
+	w.tokenURL += "?api-key=canary"
+	n, _ := startNode(t, w.configSection(secretFile(t, oldSecret), nil))
 	rec := httptest.NewRecorder()
 	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/dicomweb-oauth/servers", nil))
 	if text := rec.Body.String(); strings.Contains(text, "canary") || !strings.Contains(text, "/token?...") {
@@ -535,16 +535,16 @@ func TestServers_HideTheQueryOfATokenEndpoint(t *testing.T) {
 
 // A private archive and a provider of another CA, or of none that is private: each
 // leg has a key of its own.
-func TestNode_VerifiesEachLegByItsOwnKey(t *testing.T) {
+func TestNode_VerifiesProviderAndArchiveBySeparateSettings(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	private := httptest.NewTLSServer(w.idp)
 	t.Cleanup(private.Close)
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: private.Certificate().Raw}), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	w.token = private.URL + "/token"
+	w.tokenURL = private.URL + "/token"
 	for name, c := range map[string]struct {
 		verify, token any
 		code          string
@@ -556,14 +556,14 @@ func TestNode_VerifiesEachLegByItsOwnKey(t *testing.T) {
 		"the token's is not asked": {true, false, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			section := w.section(secretFile(t, oldSecret), nil)
+			section := w.configSection(secretFile(t, oldSecret), nil)
 			server := section["Servers"].(map[string]any)["pacs"].(map[string]any)
 			server["VerifySSL"] = c.verify
 			if c.token != nil {
 				server["TokenVerifySSL"] = c.token
 			}
-			n, _ := started(t, section)
-			rec := query(n)
+			n, _ := startNode(t, section)
+			rec := queryStudies(n)
 			if (rec.Code == http.StatusOK) != (c.code == "") || !strings.Contains(rec.Body.String(), c.code) {
 				t.Errorf("%d %s, want %q", rec.Code, rec.Body, c.code)
 			}
@@ -573,9 +573,9 @@ func TestNode_VerifiesEachLegByItsOwnKey(t *testing.T) {
 
 // What keeps Orthanc from sending is no fault of the node's, and the first thing that an
 // operator has to know.
-func TestStatus_SaysWhatKeepsTheHostFromUsingIt(t *testing.T) {
+func TestStatus_ReportsAProblemOfTheHost(t *testing.T) {
 	t.Parallel()
-	n, _ := started(t, map[string]any{"Servers": map[string]any{}})
+	n, _ := startNode(t, map[string]any{"Servers": map[string]any{}})
 	if s := n.status(t.Context()); s.Status != admin.Healthy {
 		t.Fatalf("before: %+v", s)
 	}
@@ -589,7 +589,7 @@ func TestStatus_SaysWhatKeepsTheHostFromUsingIt(t *testing.T) {
 		t.Errorf("images are said to go out: %s", rec.Body)
 	}
 	found := n.checkConfiguration(t.Context())
-	if !slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.State == doctor.Wrong && f.Seen == "No plugin" }) {
+	if !slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.State == doctor.StateFailed && f.Observed == "No plugin" }) {
 		t.Errorf("the doctor finds %+v", found)
 	}
 }

@@ -18,24 +18,24 @@ import (
 
 // Each note reaches every member of the fleet, so one follows another after a pause.
 const (
-	noteEvery = 5 * time.Second
-	noteRest  = 15 * time.Second
+	summaryPollInterval = 5 * time.Second
+	summaryCooldown     = 15 * time.Second
 )
 
-// tell has the pages of the other members show how this one is, until ctx ends. Its note is
+// publishSummary has the pages of the other members show how this one is, until ctx ends. Its note is
 // whether images go out, then scheme and port of its own page, as in "yes https:8042".
-func (s *gossipStorage) tell(ctx context.Context, sends func() admin.Sends) {
+func (s *gossipBackend) publishSummary(ctx context.Context, transferState func() admin.Sends) {
 	for wait := time.Duration(0); taskgroup.Sleep(ctx, wait); {
-		wait = noteEvery
-		if s.Cluster.SetNote(strings.TrimSpace(string(sends()) + " " + s.page)) {
-			wait = noteRest
+		wait = summaryPollInterval
+		if s.Cluster.SetNote(strings.TrimSpace(string(transferState()) + " " + s.uiEndpoint)) {
+			wait = summaryCooldown
 		}
 	}
 }
 
-// pageOf returns scheme and port at which other machines find this node's page, "" if they
+// webUIEndpoint returns scheme and port at which other machines find this node's page, "" if they
 // do not.
-func pageOf(conf *config.Config) string {
+func webUIEndpoint(conf *config.Config) string {
 	host, port, err := net.SplitHostPort(conf.Sidecar.AdminListen)
 	switch {
 	case err != nil:
@@ -48,20 +48,20 @@ func pageOf(conf *config.Config) string {
 	return "http:" + port
 }
 
-// readNote returns whether a member's images go out, and the URL of its page, "" for what it
+// parseMemberSummary returns whether a member's images go out, and the URL of its page, "" for what it
 // does not say. It may be of another release, or lie: its page is at its own address.
-func readNote(m cluster.MemberStatus) (sending admin.Sends, page string) {
-	words := append(strings.Fields(m.Note), "", "")
-	switch state := admin.Sends(words[0]); state {
+func parseMemberSummary(m cluster.MemberStatus) (sending admin.Sends, uiURL string) {
+	fields := append(strings.Fields(m.Note), "", "")
+	switch state := admin.Sends(fields[0]); state {
 	case admin.SendsAll, admin.SendsAtRisk, admin.SendsPartly, admin.SendsNothing, admin.SendsUnknown:
 		sending = state
 	}
-	scheme, text, _ := strings.Cut(words[1], ":")
-	port, err := strconv.ParseUint(text, 10, 16)
-	at, wrong := netip.ParseAddrPort(m.Addr)
-	if err == nil && wrong == nil && port != 0 && (scheme == "http" || scheme == "https") {
-		u := url.URL{Scheme: scheme, Host: netip.AddrPortFrom(at.Addr(), uint16(port)).String(), Path: "/dicomweb-oauth/ui/"}
-		page = u.String()
+	scheme, portText, _ := strings.Cut(fields[1], ":")
+	port, err := strconv.ParseUint(portText, 10, 16)
+	addr, addrErr := netip.ParseAddrPort(m.Addr)
+	if err == nil && addrErr == nil && port != 0 && (scheme == "http" || scheme == "https") {
+		u := url.URL{Scheme: scheme, Host: netip.AddrPortFrom(addr.Addr(), uint16(port)).String(), Path: "/dicomweb-oauth/ui/"}
+		uiURL = u.String()
 	}
-	return sending, page
+	return sending, uiURL
 }

@@ -15,50 +15,50 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// member is one that has not joined anybody.
-func member(t *testing.T, page string) *gossipStorage {
+// newLoneMember is one that has not joined anybody.
+func newLoneMember(t *testing.T, page string) *gossipBackend {
 	t.Helper()
 	m, err := gossip.NewMember(cluster.Config{Name: "a", Network: memnet.New(1).Host("10.0.0.1"), AllowInsecure: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = m.Close(context.Background()) })
-	return &gossipStorage{Member: m, page: page}
+	return &gossipBackend{Member: m, uiEndpoint: page}
 }
 
-func TestNote_FollowsWhetherImagesGoOutAndRests(t *testing.T) {
+func TestMemberSummary_FollowsTheTransferStateWithACooldown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := member(t, "https:8043")
+		s := newLoneMember(t, "https:8043")
 		var state atomic.Value
 		state.Store(admin.SendsUnknown)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			s.tell(ctx, func() admin.Sends { return state.Load().(admin.Sends) })
+			s.publishSummary(ctx, func() admin.Sends { return state.Load().(admin.Sends) })
 		}()
-		shows := func(want admin.Sends) {
+		wantSummary := func(want admin.Sends) {
 			synctest.Wait()
-			if got, page := readNote(s.Cluster.Status().Self); got != want || page != "https://10.0.0.1:8043/dicomweb-oauth/ui/" {
+			if got, page := parseMemberSummary(s.Cluster.Status().Self); got != want || page != "https://10.0.0.1:8043/dicomweb-oauth/ui/" {
 				t.Errorf("says %q and %q, want %q", got, page, want)
 			}
 		}
-		shows(admin.SendsUnknown)
+		wantSummary(admin.SendsUnknown)
 		state.Store(admin.SendsAll)
-		time.Sleep(noteRest - 1)
-		shows(admin.SendsUnknown)
+		time.Sleep(summaryCooldown - 1)
+		wantSummary(admin.SendsUnknown)
 		time.Sleep(time.Minute)
-		shows(admin.SendsAll)
+		wantSummary(admin.SendsAll)
 		state.Store(admin.SendsNothing)
-		time.Sleep(noteEvery)
-		shows(admin.SendsNothing)
+		time.Sleep(summaryPollInterval)
+		wantSummary(admin.SendsNothing)
 		cancel()
 		<-done
 	})
 }
 
-func TestNote_OnlyKnownWordsAndItsOwnAddress(t *testing.T) {
+func TestMemberSummary_AcceptsOnlyKnownStatesAndTheMembersAddress(t *testing.T) {
 	t.Parallel()
 	const here = "://10.0.0.2:8042/dicomweb-oauth/ui/"
 	for note, want := range map[string][2]string{
@@ -74,17 +74,17 @@ func TestNote_OnlyKnownWordsAndItsOwnAddress(t *testing.T) {
 		"no http://evil:80":                {"no", ""},
 		"<script>alert(1)</script> http:-": {},
 	} {
-		sending, page := readNote(cluster.MemberStatus{Addr: "10.0.0.2:7946", Note: note})
+		sending, page := parseMemberSummary(cluster.MemberStatus{Addr: "10.0.0.2:7946", Note: note})
 		if got := [2]string{string(sending), page}; got != want {
 			t.Errorf("%q: %q, want %q", note, got, want)
 		}
 	}
-	if _, page := readNote(cluster.MemberStatus{Addr: "[fd00::2]:7946", Note: "yes http:8042"}); page != "http://[fd00::2]:8042/dicomweb-oauth/ui/" {
+	if _, page := parseMemberSummary(cluster.MemberStatus{Addr: "[fd00::2]:7946", Note: "yes http:8042"}); page != "http://[fd00::2]:8042/dicomweb-oauth/ui/" {
 		t.Errorf("IPv6: %s", page)
 	}
 }
 
-func TestPageOf_ASidecarsIsAtAdminListen(t *testing.T) {
+func TestWebUIEndpoint_OfASidecarFollowsAdminListen(t *testing.T) {
 	t.Parallel()
 	own := config.TLSFiles{CertFile: "c", KeyFile: "k"}
 	for addr, want := range map[string]string{"127.0.0.1:8044": "", "localhost:8044": "", "[::1]:8044": "", ":8044": "8044", "10.0.0.2:8044": "8044"} {
@@ -93,7 +93,7 @@ func TestPageOf_ASidecarsIsAtAdminListen(t *testing.T) {
 			if want != "" {
 				full = fmt.Sprintf("%s:%s", scheme, want)
 			}
-			if got := pageOf(&config.Config{Sidecar: config.Sidecar{AdminListen: addr, ListenTLS: files}}); got != full {
+			if got := webUIEndpoint(&config.Config{Sidecar: config.Sidecar{AdminListen: addr, ListenTLS: files}}); got != full {
 				t.Errorf("%s, %s: %q, want %q", addr, scheme, got, full)
 			}
 		}

@@ -12,11 +12,11 @@ import (
 func TestPromise_MetricsAndAlerts(t *testing.T) {
 	var metrics, alerts []string
 	for _, backend := range []string{config.BackendMemory, config.BackendRedis, config.BackendGossip} {
-		for _, m := range registered(t, backend) {
+		for _, m := range registeredMetrics(t, backend) {
 			metrics = append(metrics, strings.TrimSpace(backend+": "+m.name+" "+strings.ReplaceAll(m.labels, "`", "")))
 		}
 	}
-	for _, found := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, alertRules), -1) {
+	for _, found := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(readTextFile(t, alertRules), -1) {
 		alerts = append(alerts, found[1])
 	}
 	compattest.Hold(t, "metric", metrics)

@@ -27,7 +27,7 @@ import (
 )
 
 // signingClient is a client whose public keys an IdP knows, one for each instance.
-func signingClient(t *testing.T, instances int) (w *world, files []string) {
+func signingClient(t *testing.T, instances int) (w *testEnv, files []string) {
 	t.Helper()
 	var public []crypto.PublicKey
 	for range instances {
@@ -40,17 +40,17 @@ func signingClient(t *testing.T, instances int) (w *world, files []string) {
 			t.Fatal(err)
 		}
 		file := filepath.Join(t.TempDir(), "key.pem")
-		write(t, file, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})))
+		writeFile(t, file, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})))
 		public, files = append(public, key.Public()), append(files, file)
 	}
 	idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: clientID, Keys: public, Styles: []string{"assertion"}}}})
 	gate := idptest.NewGate(idptest.GateConfig{State: idp.State, Handler: idptest.NewTarget(idptest.TargetConfig{})})
-	return &world{idp: idp, token: listen(t, idp) + "/token", pac: listen(t, gate)}, files
+	return &testEnv{idp: idp, tokenURL: startServer(t, idp) + "/token", archiveURL: startServer(t, gate)}, files
 }
 
-func (w *world) signed(file string, more map[string]any) map[string]any {
+func (w *testEnv) signingSection(file string, more map[string]any) map[string]any {
 	s := map[string]any{"Servers": map[string]any{"pacs": map[string]any{
-		"Url": w.pac, "TokenEndpoint": w.token, "ClientId": clientID, "PrivateKeyFile": file,
+		"Url": w.archiveURL, "TokenEndpoint": w.tokenURL, "ClientId": clientID, "PrivateKeyFile": file,
 	}}}
 	maps.Copy(s, more)
 	return s
@@ -61,16 +61,16 @@ func (w *world) signed(file string, more map[string]any) map[string]any {
 func TestNode_ClientsWithKeysOfTheirOwnShareOneToken(t *testing.T) {
 	t.Parallel()
 	w, files := signingClient(t, 2)
-	a, _ := started(t, w.signed(files[0], gossipOn("a")))
-	b, _ := started(t, w.signed(files[1], gossipOn("b", a.store.members()[0].Addr.String())))
+	a, _ := startNode(t, w.signingSection(files[0], gossipSettings("a")))
+	b, _ := startNode(t, w.signingSection(files[1], gossipSettings("b", a.backend.members()[0].Addr.String())))
 	eventually(t, func() error {
-		if got := len(b.store.members()); got != 2 {
+		if got := len(b.backend.members()); got != 2 {
 			return fmt.Errorf("%d members", got)
 		}
 		return nil
 	})
 	for _, n := range []*Node{a, b} {
-		if res := query(n); res.Code != http.StatusOK {
+		if res := queryStudies(n); res.Code != http.StatusOK {
 			t.Fatalf("%d: %s", res.Code, res.Body)
 		}
 	}
@@ -118,21 +118,21 @@ func TestNode_SignsAsTheProviderDemands(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			idp := idptest.New(idptest.Options{Demands: c.demands, Clients: []idptest.Client{{ID: clientID, Keys: []crypto.PublicKey{key.Public()}, KeyIDs: []string{c.keyID}}}})
-			at := listen(t, idp)
+			providerURL := startServer(t, idp)
 			object := func(text string) (m map[string]any) {
-				if err := json.Unmarshal([]byte("{"+strings.ReplaceAll(text, "HOST", at)+"}"), &m); err != nil {
+				if err := json.Unmarshal([]byte("{"+strings.ReplaceAll(text, "HOST", providerURL)+"}"), &m); err != nil {
 					t.Fatal(err)
 				}
 				return m
 			}
 			idp.Publish(object(c.publishes))
 			file := filepath.Join(t.TempDir(), "key.pem")
-			write(t, file, string(c.file))
+			writeFile(t, file, string(c.file))
 			gate := idptest.NewGate(idptest.GateConfig{State: idp.State, Handler: idptest.NewTarget(idptest.TargetConfig{})})
 			server := object(c.keys)
-			maps.Copy(server, map[string]any{"Url": listen(t, gate), "ClientId": clientID, "PrivateKeyFile": file})
-			n, logs := started(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": server}})
-			if res := query(n); res.Code != http.StatusOK {
+			maps.Copy(server, map[string]any{"Url": startServer(t, gate), "ClientId": clientID, "PrivateKeyFile": file})
+			n, logs := startNode(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": server}})
+			if res := queryStudies(n); res.Code != http.StatusOK {
 				t.Errorf("%d: %s\n%s", res.Code, res.Body, logs)
 			}
 		})
@@ -142,17 +142,17 @@ func TestNode_SignsAsTheProviderDemands(t *testing.T) {
 // An identity of the machine's needs nothing but its name in the configuration.
 func TestNode_ManagedIdentity(t *testing.T) {
 	cloud := &cloudtest.Cloud{Assigned: []string{"11-22"}, IdentityHeader: "canary"}
-	t.Setenv("IDENTITY_ENDPOINT", listen(t, cloud)+"/msi/token")
+	t.Setenv("IDENTITY_ENDPOINT", startServer(t, cloud)+"/msi/token")
 	t.Setenv("IDENTITY_HEADER", "canary")
-	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	archive := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if len(r.Header.Get("Authorization")) < len("Bearer x") {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	}))
-	n, _ := started(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": map[string]any{
+	n, _ := startNode(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": map[string]any{
 		"Url": archive, "ProviderType": "azuremanagedidentity", "ManagedIdentity": map[string]any{"ClientId": "11-22"},
 	}}})
-	if res := query(n); res.Code != http.StatusOK {
+	if res := queryStudies(n); res.Code != http.StatusOK {
 		t.Errorf("%d: %s", res.Code, res.Body)
 	}
 }
@@ -160,19 +160,19 @@ func TestNode_ManagedIdentity(t *testing.T) {
 // A provider's name leads to its token endpoint.
 func TestNode_FindsTheTokenEndpoint(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	issuer := ""
-	issuer = listen(t, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+	issuer = startServer(t, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/.well-known/openid-configuration" {
 			http.NotFound(rw, r)
 			return
 		}
-		fmt.Fprintf(rw, `{"issuer": %q, "token_endpoint": %q, "token_endpoint_auth_methods_supported": ["client_secret_post"]}`, issuer, w.token)
+		fmt.Fprintf(rw, `{"issuer": %q, "token_endpoint": %q, "token_endpoint_auth_methods_supported": ["client_secret_post"]}`, issuer, w.tokenURL)
 	}))
-	n, _ := started(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": map[string]any{
-		"Url": w.pac, "Issuer": issuer, "ClientId": clientID, "ClientSecret": oldSecret,
+	n, _ := startNode(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": map[string]any{
+		"Url": w.archiveURL, "Issuer": issuer, "ClientId": clientID, "ClientSecret": oldSecret,
 	}}})
-	if res := query(n); res.Code != http.StatusOK {
+	if res := queryStudies(n); res.Code != http.StatusOK {
 		t.Errorf("%d: %s", res.Code, res.Body)
 	}
 	w.wantRequests(t, 1)
@@ -182,12 +182,12 @@ func TestNode_FindsTheTokenEndpoint(t *testing.T) {
 func TestNode_SignsForAWS(t *testing.T) {
 	t.Parallel()
 	var signed atomic.Value
-	archive := listen(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { signed.Store(r.Header.Get("Authorization")) }))
-	n, _ := started(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": map[string]any{
+	archive := startServer(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { signed.Store(r.Header.Get("Authorization")) }))
+	n, _ := startNode(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": map[string]any{
 		"Url": archive, "ProviderType": "aws", "Region": "eu-central-1",
 		"AccessKeyId": "AKIAIOSFODNN7EXAMPLE", "SecretAccessKey": "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY",
 	}}})
-	if res := query(n); res.Code != http.StatusOK {
+	if res := queryStudies(n); res.Code != http.StatusOK {
 		t.Errorf("%d: %s", res.Code, res.Body)
 	}
 	got, _ := signed.Load().(string)
@@ -200,16 +200,16 @@ func TestNode_SignsForAWS(t *testing.T) {
 // instances share its tokens.
 func TestNode_GoogleServiceAccount(t *testing.T) {
 	t.Parallel()
-	file := googleAccount(t)
-	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	file := googleAccountFile(t)
+	archive := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.Header.Get("Authorization"), "Bearer ") {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	}))
-	n, _ := started(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": map[string]any{
+	n, _ := startNode(t, map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": map[string]any{
 		"Url": archive, "ProviderType": "google", "ServiceAccountFile": file,
 	}}})
-	if res := query(n); res.Code != http.StatusOK {
+	if res := queryStudies(n); res.Code != http.StatusOK {
 		t.Errorf("%d: %s", res.Code, res.Body)
 	}
 }

@@ -16,9 +16,9 @@ import (
 // ambiguouslyProxied returns the settings of a server whose provider and archive run on this
 // machine, and sets ALL_PROXY. Loopback addresses never use a proxy, so the URLs have the
 // unspecified address, which also leads to this machine.
-func ambiguouslyProxied(t *testing.T, proxy string) (w *world, section map[string]any) {
+func ambiguouslyProxied(t *testing.T, proxy string) (w *testEnv, section map[string]any) {
 	t.Helper()
-	w = newWorld(t)
+	w = newTestEnv(t)
 	provider := httptest.NewTLSServer(w.idp)
 	t.Cleanup(provider.Close)
 	for _, name := range []string{"http_proxy", "https_proxy", "all_proxy", "no_proxy"} {
@@ -28,7 +28,7 @@ func ambiguouslyProxied(t *testing.T, proxy string) (w *world, section map[strin
 	t.Setenv("ALL_PROXY", proxy)
 	unspecified := strings.NewReplacer("127.0.0.1", "0.0.0.0").Replace
 	return w, map[string]any{"CacheBackend": "memory", "AllowInsecure": true, "Servers": map[string]any{"pacs": map[string]any{
-		"Url": unspecified(w.pac), "TokenEndpoint": unspecified(provider.URL) + "/token", "TokenVerifySSL": false,
+		"Url": unspecified(w.archiveURL), "TokenEndpoint": unspecified(provider.URL) + "/token", "TokenVerifySSL": false,
 		"ClientId": clientID, "ClientSecret": oldSecret,
 	}}}
 }
@@ -44,8 +44,8 @@ func deadProxy(t *testing.T) string {
 
 func TestProxyFallback_ReachesProviderAndArchive(t *testing.T) {
 	w, section := ambiguouslyProxied(t, deadProxy(t))
-	n, logs := started(t, section)
-	if res := query(n); res.Code != http.StatusOK {
+	n, logs := startNode(t, section)
+	if res := queryStudies(n); res.Code != http.StatusOK {
 		t.Fatalf("%d: %s\n%s", res.Code, res.Body, logs)
 	}
 	w.wantRequests(t, 1)
@@ -56,10 +56,10 @@ func TestProxyFallback_ReachesProviderAndArchive(t *testing.T) {
 
 func TestProxyFallback_TheDoctorFollowsItAndNamesTheVariable(t *testing.T) {
 	_, section := ambiguouslyProxied(t, deadProxy(t))
-	n, _ := started(t, section)
-	s := n.now().servers[0]
-	for _, found := range [][]doctor.Finding{s.reachProvider(t.Context()), s.reachArchive(t.Context())} {
-		if found[0].State != doctor.Right || strings.Contains(found[0].Seen, "proxy") {
+	n, _ := startNode(t, section)
+	s := n.currentState().servers[0]
+	for _, found := range [][]doctor.Finding{s.checkProviderConnection(t.Context()), s.checkArchiveConnection(t.Context())} {
+		if found[0].State != doctor.StateOK || strings.Contains(found[0].Observed, "proxy") {
 			t.Errorf("want a direct connection: %+v", found)
 		}
 	}
@@ -74,14 +74,14 @@ func TestProxyFallback_NoTokenIsRequestedAroundAProxyThatRefuses(t *testing.T) {
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 	defer proxy.Close()
 	w, section := ambiguouslyProxied(t, proxy.URL)
-	n, _ := started(t, section)
-	if res := query(n); res.Code == http.StatusOK || !strings.Contains(res.Body.String(), "ALL_PROXY is ambiguous") {
+	n, _ := startNode(t, section)
+	if res := queryStudies(n); res.Code == http.StatusOK || !strings.Contains(res.Body.String(), "ALL_PROXY is ambiguous") {
 		t.Errorf("want a failure that names the variable: %d: %s", res.Code, res.Body)
 	}
 	proxy.Close()
-	s := n.now().servers[0]
-	for _, found := range [][]doctor.Finding{s.reachProvider(t.Context()), s.reachArchive(t.Context())} {
-		if found[0].State != doctor.Wrong || !strings.Contains(found[0].Do, "ALL_PROXY is ambiguous") {
+	s := n.currentState().servers[0]
+	for _, found := range [][]doctor.Finding{s.checkProviderConnection(t.Context()), s.checkArchiveConnection(t.Context())} {
+		if found[0].State != doctor.StateFailed || !strings.Contains(found[0].Fix, "ALL_PROXY is ambiguous") {
 			t.Errorf("want a failure that names the variable: %+v", found)
 		}
 	}
@@ -96,7 +96,7 @@ func TestProxyFallback_ALaterNodeDoesNotBypassAProxyThatHasConnected(t *testing.
 	history := new(netutil.ProxyHistory)
 	for range 2 {
 		n, err := New(Config{
-			Config: parse(t, section), Log: slog.New(slog.DiscardHandler), ProxyHistory: history,
+			Config: parseSection(t, section), Log: slog.New(slog.DiscardHandler), ProxyHistory: history,
 			Authorize: func(*http.Request) error { return nil },
 		})
 		if err != nil {
@@ -105,8 +105,8 @@ func TestProxyFallback_ALaterNodeDoesNotBypassAProxyThatHasConnected(t *testing.
 		if err := n.Start(); err != nil {
 			t.Fatal(err)
 		}
-		query(n)
-		n.abandon()
+		queryStudies(n)
+		n.closeQuickly()
 		proxy.Close()
 	}
 	w.wantRequests(t, 0)

@@ -10,16 +10,16 @@ import (
 	"orthanc-oauth/internal/app/config"
 )
 
-// redisStorage is the backend on Redis.
-type redisStorage struct {
+// redisBackend is the backend on Redis.
+type redisBackend struct {
 	*redis.Redis
-	alone
-	identity *redisIdentity // nil where a password is configured, or none
-	how      string         // it is spoken to, for people
+	noCluster
+	identity        *redisIdentity // nil where a password is configured, or none
+	transportSuffix string         // it is spoken to, for people
 }
 
-func (n *Node) newRedis(conf config.Redis) (storage, error) {
-	s := &redisStorage{}
+func (n *Node) newRedisBackend(conf config.Redis) (tokenBackend, error) {
+	s := &redisBackend{}
 	opts, err := redisOptions(conf)
 	if err != nil {
 		return nil, err
@@ -31,8 +31,8 @@ func (n *Node) newRedis(conf config.Redis) (storage, error) {
 		opts.Credentials = s.identity.credentials
 	}
 	if conf.TLS {
-		s.how = " over TLS"
-		opts.TLS = &redis.TLS{CAFile: conf.CAFile, CertFile: conf.CertFile, KeyFile: conf.KeyFile, ServerName: conf.ServerName, SystemCAs: &n.secrets.system.pool}
+		s.transportSuffix = " over TLS"
+		opts.TLS = &redis.TLS{CAFile: conf.CAFile, CertFile: conf.CertFile, KeyFile: conf.KeyFile, ServerName: conf.ServerName, SystemCAs: &n.watcher.systemRoots.pool}
 	}
 	redis.RedirectDriverLog(n.cfg.Log)
 	if s.Redis, err = redis.New(redis.Config{Options: opts, Prefix: conf.Prefix, Log: n.cfg.Log, Registerer: n.registry}); err != nil {
@@ -65,7 +65,7 @@ func redisOptions(conf config.Redis) (opts redis.Options, err error) {
 	return opts, err
 }
 
-func (s *redisStorage) status() admin.BackendStatus {
+func (s *redisBackend) status() admin.BackendStatus {
 	ok, reason, since := s.State()
 	st := admin.BackendStatus{Name: config.BackendRedis, State: "ok"}
 	if !ok {

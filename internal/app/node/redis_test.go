@@ -16,25 +16,25 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// redisPatience is how long Redis has in these tests, in milliseconds: none is
+// redisTimeoutMillis is how long Redis has in these tests, in milliseconds: none is
 // about one that does not answer, and on a busy machine the product's 250 pass
 // with nobody at fault.
-const redisPatience = 5000
+const redisTimeoutMillis = 5000
 
-// redisAt is the guide's configuration of a Redis.
-func redisAt(s *redistest.Server, more map[string]any) map[string]any {
+// redisSettings is the guide's configuration of a Redis.
+func redisSettings(s *redistest.Server, more map[string]any) map[string]any {
 	host, port, _ := net.SplitHostPort(s.Addr)
 	number, _ := strconv.Atoi(port)
-	section := map[string]any{"Host": host, "Port": number, "DialTimeoutMs": redisPatience, "ReadTimeoutMs": redisPatience}
+	section := map[string]any{"Host": host, "Port": number, "DialTimeoutMs": redisTimeoutMillis, "ReadTimeoutMs": redisTimeoutMillis}
 	maps.Copy(section, more)
 	return map[string]any{"CacheBackend": "redis", "Redis": section}
 }
 
-// serve asks a node for something of the remote, and fails the test if that
+// mustQuery asks a node for something of the remote, and fails the test if that
 // fails.
-func serve(t *testing.T, n *Node) {
+func mustQuery(t *testing.T, n *Node) {
 	t.Helper()
-	if rec := query(n); rec.Code != http.StatusOK {
+	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Fatalf("status %d: %s", rec.Code, rec.Body)
 	}
 }
@@ -42,10 +42,10 @@ func serve(t *testing.T, n *Node) {
 func TestRedis_StatusNamesTheFaultAndWhatToDo(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "requirepass canary-redis")
-	w := newWorld(t)
-	n, logs := started(t, w.section(secretFile(t, oldSecret), redisAt(s, nil)))
+	w := newTestEnv(t)
+	n, logs := startNode(t, w.configSection(secretFile(t, oldSecret), redisSettings(s, nil)))
 	for range 3 {
-		serve(t, n)
+		mustQuery(t, n)
 	}
 	st := n.status(t.Context())
 	if st.Status != "degraded" || st.Backend.State != "noauth" || st.Backend.Since == "" {
@@ -63,11 +63,11 @@ func TestRedis_StatusNamesTheFaultAndWhatToDo(t *testing.T) {
 func TestRedis_URLOfTheOldDocuments(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "requirepass canary-redis")
-	w := newWorld(t)
-	n, logs := started(t, w.section(secretFile(t, oldSecret), map[string]any{
+	w := newTestEnv(t)
+	n, logs := startNode(t, w.configSection(secretFile(t, oldSecret), map[string]any{
 		"CacheType": "redis", "RedisUrl": "redis://:canary-redis@" + s.Addr + "/3",
 	}))
-	serve(t, n)
+	mustQuery(t, n)
 	if st := n.status(t.Context()); st.Backend.State != "ok" {
 		t.Errorf("status %+v; log:\n%s", st.Backend, logs)
 	}
@@ -82,15 +82,15 @@ func TestRedis_PasswordFileIsReadAgain(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	s.Do("ACL", "SETUSER", "oauth", "on", ">first", "~*", "&*", "+@all")
-	w := newWorld(t)
+	w := newTestEnv(t)
 	password := secretFile(t, "first")
-	n, logs := started(t, w.section(secretFile(t, oldSecret), redisAt(s, map[string]any{"Username": "oauth", "PasswordFile": password})))
-	serve(t, n)
+	n, logs := startNode(t, w.configSection(secretFile(t, oldSecret), redisSettings(s, map[string]any{"Username": "oauth", "PasswordFile": password})))
+	mustQuery(t, n)
 	s.Do("ACL", "SETUSER", "oauth", "resetpass", ">second")
-	write(t, password, "second")
+	writeFile(t, password, "second")
 	n.files.Settle(t.Context())
 	s.Do("CLIENT", "KILL", "USER", "oauth")
-	if e, err := n.store.Get(t.Context(), n.tokens.Keys()[0]); err != nil || e.From != backend.FromRedis {
+	if e, err := n.backend.Get(t.Context(), n.tokens.Keys()[0]); err != nil || e.From != backend.FromRedis {
 		t.Errorf("redis does not answer: %v; log:\n%s", err, logs)
 	}
 	if st := n.status(t.Context()); st.Backend.State != "ok" {
@@ -99,18 +99,18 @@ func TestRedis_PasswordFileIsReadAgain(t *testing.T) {
 }
 
 // What a start prepares says at once that Redis is wrong, before any request.
-func TestRedis_StartSaysThatRedisIsAway(t *testing.T) {
+func TestRedis_StatusReportsUnreachableRedisBeforeAnyRequest(t *testing.T) {
 	t.Parallel()
 	s := redistest.Prepare(t)
-	w := newWorld(t)
-	n, _ := started(t, w.section(secretFile(t, oldSecret), redisAt(s, nil)))
+	w := newTestEnv(t)
+	n, _ := startNode(t, w.configSection(secretFile(t, oldSecret), redisSettings(s, nil)))
 	eventually(t, func() error {
 		if st := n.status(t.Context()).Backend; st.State != "unreachable" || st.Reason == "" {
 			return fmt.Errorf("status %+v", st)
 		}
 		return nil
 	})
-	serve(t, n)
+	mustQuery(t, n)
 	w.wantRequests(t, 1)
 }
 
@@ -119,19 +119,19 @@ func TestRedis_NothingInTheClear(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "appendonly yes", "appendfsync always", "requirepass canary-redis")
 	stop := s.Monitor()
-	w := newWorld(t)
+	w := newTestEnv(t)
 	file := secretFile(t, oldSecret)
 	password := secretFile(t, "canary-redis")
-	section := w.section(file, redisAt(s, map[string]any{"PasswordFile": password}))
-	a, logs := started(t, section)
-	b, _ := started(t, section)
-	serve(t, a)
-	serve(t, b)
+	section := w.configSection(file, redisSettings(s, map[string]any{"PasswordFile": password}))
+	a, logs := startNode(t, section)
+	b, _ := startNode(t, section)
+	mustQuery(t, a)
+	mustQuery(t, b)
 	w.wantRequests(t, 1)
 	// A revoked token, its successor, and a node that finds that one.
 	w.idp.RevokeAll()
-	serve(t, a)
-	serve(t, b)
+	mustQuery(t, a)
+	mustQuery(t, b)
 	w.wantRequests(t, 2)
 
 	value := s.Do("GET", "orthanc:oauth:{"+a.tokens.Keys()[0]+"}")
@@ -153,12 +153,12 @@ func TestRedis_NothingInTheClear(t *testing.T) {
 	}
 }
 
-// roll replaces the nodes of a fleet one by one, as a rolling restart with
+// rollingRestart replaces the nodes of a fleet one by one, as a rolling restart with
 // another configuration does. All that run are in use in between.
-func roll(t *testing.T, fleet []*Node, section func(i int) map[string]any) {
+func rollingRestart(t *testing.T, fleet []*Node, section func(i int) map[string]any) {
 	t.Helper()
 	for i := range fleet {
-		next, _ := started(t, section(i))
+		next, _ := startNode(t, section(i))
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		err := fleet[i].Close(ctx)
 		cancel()
@@ -167,36 +167,36 @@ func roll(t *testing.T, fleet []*Node, section func(i int) map[string]any) {
 		}
 		fleet[i] = next
 		for _, n := range fleet {
-			serve(t, n)
+			mustQuery(t, n)
 		}
 	}
 }
 
 // Every way between two backends costs one acquisition of a key at most: that of
 // the first node on the new one.
-func TestMigration_RollingRestartCostsOneAcquisitionAKey(t *testing.T) {
+func TestMigration_RollingRestartCostsOneAcquisitionPerKey(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	w := newWorld(t)
+	w := newTestEnv(t)
 	file := secretFile(t, oldSecret)
-	memory := func(int) map[string]any { return w.section(file, nil) }
-	onRedis := func(int) map[string]any { return w.section(file, redisAt(s, nil)) }
+	memory := func(int) map[string]any { return w.configSection(file, nil) }
+	onRedis := func(int) map[string]any { return w.configSection(file, redisSettings(s, nil)) }
 	ports := []string{redistest.FreePort(t), redistest.FreePort(t)}
 	onGossip := func(i int) map[string]any {
-		g := gossipOn("n"+strconv.Itoa(i), "127.0.0.1:"+ports[0], "127.0.0.1:"+ports[1])
+		g := gossipSettings("n"+strconv.Itoa(i), "127.0.0.1:"+ports[0], "127.0.0.1:"+ports[1])
 		g["Gossip"].(map[string]any)["BindPort"], _ = strconv.Atoi(ports[i])
-		return w.section(file, g)
+		return w.configSection(file, g)
 	}
 
 	var fleet []*Node
 	for i := range 2 {
-		n, _ := started(t, memory(i))
-		serve(t, n)
+		n, _ := startNode(t, memory(i))
+		mustQuery(t, n)
 		fleet = append(fleet, n)
 	}
-	asked := len(w.idp.Requests())
-	if asked != 2 {
-		t.Fatalf("%d acquisitions of two nodes on their own", asked)
+	requests := len(w.idp.Requests())
+	if requests != 2 {
+		t.Fatalf("%d acquisitions of two nodes on their own", requests)
 	}
 	for _, step := range []struct {
 		name    string
@@ -206,12 +206,12 @@ func TestMigration_RollingRestartCostsOneAcquisitionAKey(t *testing.T) {
 		{"redis to gossip", onGossip},
 		{"gossip to redis", onRedis},
 	} {
-		roll(t, fleet, step.section)
+		rollingRestart(t, fleet, step.section)
 		now := len(w.idp.Requests())
-		t.Logf("%s: %d more", step.name, now-asked)
-		if now-asked > 1 {
-			t.Errorf("%s costs %d acquisitions", step.name, now-asked)
+		t.Logf("%s: %d more", step.name, now-requests)
+		if now-requests > 1 {
+			t.Errorf("%s costs %d acquisitions", step.name, now-requests)
 		}
-		asked = now
+		requests = now
 	}
 }

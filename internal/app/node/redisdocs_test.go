@@ -14,76 +14,76 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// shapes start what a block of docs/operations/distributed-caching.md is about, on
-// loopback, and return what is different there. All passwords are shapePassword.
-var shapes = map[string]func(t *testing.T) map[string]any{
-	"plain":  func(t *testing.T) map[string]any { return at(redistest.Start(t, withPassword).Addr) },
+// redisSetups start what a block of docs/operations/distributed-caching.md is about, on
+// loopback, and return what is different there. All passwords are setupPassword.
+var redisSetups = map[string]func(t *testing.T) map[string]any{
+	"plain":  func(t *testing.T) map[string]any { return hostPortSettings(redistest.Start(t, withPassword).Addr) },
 	"socket": func(t *testing.T) map[string]any { return map[string]any{"Host": redistest.Start(t).Socket} },
 	"tls": func(t *testing.T) map[string]any {
-		s, keys := secureServer(t)
-		s.Do(shapeUser...)
+		s, keys := startTLSRedis(t)
+		s.Do(createUserCommand...)
 		return keys
 	},
 	"sentinel": func(t *testing.T) map[string]any {
-		_, addrs := redistest.StartSentinels(t, "main", shapePassword, "sentinel-password")
+		_, addrs := redistest.StartSentinels(t, "main", setupPassword, "sentinel-password")
 		return map[string]any{"Addrs": addrs}
 	},
-	"cluster":                secureCluster,
-	"elasticache":            secure,
-	"elasticache-serverless": secureCluster,
-	"azure-cache":            secure,
-	"azure-managed":          secureCluster,
-	"memorystore":            secure,
+	"cluster":                startTLSClusterSetup,
+	"elasticache":            startTLSRedisSetup,
+	"elasticache-serverless": startTLSClusterSetup,
+	"azure-cache":            startTLSRedisSetup,
+	"azure-managed":          startTLSClusterSetup,
+	"memorystore":            startTLSRedisSetup,
 }
 
 const (
-	shapePassword = "canary-redis"
-	withPassword  = "requirepass " + shapePassword
+	setupPassword = "canary-redis"
+	withPassword  = "requirepass " + setupPassword
 )
 
-var shapeUser = []string{"ACL", "SETUSER", "oauth", "on", ">" + shapePassword, "~orthanc:oauth:*", "&orthanc:oauth:*", "+@all"}
+var createUserCommand = []string{"ACL", "SETUSER", "oauth", "on", ">" + setupPassword, "~orthanc:oauth:*", "&orthanc:oauth:*", "+@all"}
 
-func at(addr string) map[string]any {
+func hostPortSettings(addr string) map[string]any {
 	host, port, _ := net.SplitHostPort(addr)
 	number, _ := strconv.Atoi(port)
 	return map[string]any{"Host": host, "Port": number}
 }
 
-// secureServer starts a server with TLS, a private CA and a password. The
+// startTLSRedis starts a server with TLS, a private CA and a password. The
 // services' public CAs cannot be had on loopback.
-func secureServer(t *testing.T) (*redistest.Server, map[string]any) {
+func startTLSRedis(t *testing.T) (*redistest.Server, map[string]any) {
 	a, port := redistest.NewAuthority(t), redistest.FreePort(t)
-	s := redistest.Start(t, append(tlsOf(a), withPassword, "tls-port "+port)...)
-	keys := at(net.JoinHostPort("127.0.0.1", port))
+	s := redistest.Start(t, append(tlsDirectives(a), withPassword, "tls-port "+port)...)
+	keys := hostPortSettings(net.JoinHostPort("127.0.0.1", port))
 	keys["CAFile"], keys["ServerName"] = a.CA, "redis.test"
 	return s, keys
 }
 
-func tlsOf(a redistest.Authority) []string {
+func tlsDirectives(a redistest.Authority) []string {
 	return []string{"tls-cert-file " + a.Cert, "tls-key-file " + a.Key, "tls-ca-cert-file " + a.CA, "tls-auth-clients no"}
 }
 
-func secure(t *testing.T) map[string]any {
-	_, keys := secureServer(t)
+func startTLSRedisSetup(t *testing.T) map[string]any {
+	_, keys := startTLSRedis(t)
 	return keys
 }
 
-// secureCluster answers with IP addresses, which its certificate does not name.
-func secureCluster(t *testing.T) map[string]any {
+// startTLSClusterSetup answers with IP addresses, which its certificate does not name.
+func startTLSClusterSetup(t *testing.T) map[string]any {
 	a := redistest.NewAuthority(t)
-	nodes := redistest.StartCluster(t, 3, 0, append(tlsOf(a), withPassword, "masterauth "+shapePassword, "tls-cluster yes")...)
+	nodes := redistest.StartCluster(t, 3, 0, append(tlsDirectives(a), withPassword, "masterauth "+setupPassword, "tls-cluster yes")...)
 	for _, n := range nodes {
-		n.Do(shapeUser...)
+		n.Do(createUserCommand...)
 	}
 	addr := net.JoinHostPort("127.0.0.1", nodes[0].Directive("tls-port"))
 	return map[string]any{"Addrs": []string{addr}, "CAFile": a.CA, "ServerName": "redis.test"}
 }
 
-// shapeBlock is a value of Redis, so no whole configuration as other JSON of pages is.
-var shapeBlock = regexp.MustCompile("(?s)<!-- shape: ([a-z-]+) -->\n```jsonc\n(.*?)\n```")
+// setupBlockPattern is a value of Redis, so no whole configuration as other JSON of pages is.
+var setupBlockPattern = regexp.MustCompile("(?s)<!-- shape: ([a-z-]+) -->\n```jsonc\n(.*?)\n```")
 
-// plainShapes need no example on the page.
-const plainShapes = "<!-- shape: plain -->\n```jsonc\n{\"PasswordFile\": \"x\"}\n```\n<!-- shape: socket -->\n```jsonc\n{}\n```\n"
+// undocumentedSetups need no example on the page.
+const undocumentedSetups = "<!-- shape: plain -->\n```jsonc\n{\"PasswordFile\": \"x\"}\n```\n<!-- shape: socket -->\n```jsonc\n{}\n```\n"
 
 func TestRedisDocs_EachBlockWorks(t *testing.T) {
 	t.Parallel()
@@ -91,12 +91,12 @@ func TestRedisDocs_EachBlockWorks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	blocks := shapeBlock.FindAllStringSubmatch(plainShapes+string(page), -1)
-	if len(blocks) != len(shapes) {
-		t.Errorf("%d blocks of %d shapes are found", len(blocks), len(shapes))
+	blocks := setupBlockPattern.FindAllStringSubmatch(undocumentedSetups+string(page), -1)
+	if len(blocks) != len(redisSetups) {
+		t.Errorf("%d blocks of %d shapes are found", len(blocks), len(redisSetups))
 	}
 	for _, block := range blocks {
-		start := shapes[block[1]]
+		start := redisSetups[block[1]]
 		if start == nil {
 			t.Errorf("nobody knows how to run %q", block[1])
 			continue
@@ -115,16 +115,16 @@ func runBlock(t *testing.T, block string, local map[string]any) {
 		t.Fatal(err)
 	}
 	maps.Copy(redis, local)
-	redis["DialTimeoutMs"], redis["ReadTimeoutMs"] = redisPatience, redisPatience
+	redis["DialTimeoutMs"], redis["ReadTimeoutMs"] = redisTimeoutMillis, redisTimeoutMillis
 	if redis["PasswordFile"] != nil {
-		redis["PasswordFile"] = secretFile(t, shapePassword)
+		redis["PasswordFile"] = secretFile(t, setupPassword)
 	}
-	w := newWorld(t)
-	n, logs := started(t, w.section(secretFile(t, oldSecret), map[string]any{"CacheBackend": "redis", "Redis": redis}))
-	if rec := query(n); rec.Code != http.StatusOK {
+	w := newTestEnv(t)
+	n, logs := startNode(t, w.configSection(secretFile(t, oldSecret), map[string]any{"CacheBackend": "redis", "Redis": redis}))
+	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Fatalf("status %d: %s; log:\n%s", rec.Code, rec.Body, logs)
 	}
-	e, err := n.store.Get(t.Context(), n.tokens.Keys()[0])
+	e, err := n.backend.Get(t.Context(), n.tokens.Keys()[0])
 	if err != nil || e.From != backend.FromRedis {
 		t.Errorf("redis does not hold the token: %v", err)
 	}

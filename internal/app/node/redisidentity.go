@@ -24,19 +24,19 @@ type redisIdentity struct {
 	username string
 	cache    *aws.Cache // nil with Azure, where the token is the password
 
-	mu     sync.Mutex
-	signed string // by cache, at
-	at     time.Time
-	by     string // the session
+	mu            sync.Mutex
+	password      string // by cache, at
+	signedAt      time.Time
+	signedSession string // the session
 }
 
 // newRedisIdentity borrows the identity of a DICOMweb server.
 func (n *Node) newRedisIdentity(redis config.Redis) (*redisIdentity, error) {
-	all := n.now().conf.Servers
+	all := n.currentState().conf.Servers
 	conf := all[slices.IndexFunc(all, func(s config.Server) bool { return s.Name == redis.IdentityOf })]
 	r := &redisIdentity{username: redis.Username}
 	if conf.Provider == config.AWSSessions {
-		region, err := regionOf(conf)
+		region, err := awsRegion(conf)
 		if err != nil {
 			return nil, err
 		}
@@ -48,21 +48,21 @@ func (n *Node) newRedisIdentity(redis config.Redis) (*redisIdentity, error) {
 		}
 	}
 	conf.Name = "redis" // in logs
-	own, err := tokens.New(tokens.Config{Backend: backend.NewMemory(nil), Log: n.cfg.Log})
+	manager, err := tokens.New(tokens.Config{Backend: backend.NewMemory(nil), Log: n.cfg.Log})
 	if err != nil {
 		return nil, err
 	}
-	n.parts = append(n.parts, own.Close)
-	s := &server{node: n, conf: conf}
-	if r.source, err = s.setIn(own); err != nil {
+	n.closers = append(n.closers, manager.Close)
+	s := &serverState{node: n, conf: conf}
+	if r.source, err = s.applyCredentials(manager); err != nil {
 		return nil, err
 	}
-	s.discover()
+	s.startDiscovery()
 	n.Watch("identity of redis", func() error {
-		_, err := s.setIn(own)
+		_, err := s.applyCredentials(manager)
 		return err
-	}, append(s.credentialFiles(), systemCAs)...)
-	return r, own.Start()
+	}, append(s.credentialFiles(), systemRootsPath)...)
+	return r, manager.Start()
 }
 
 // credentials implements redis.Credentials: user and password as they are now.
@@ -74,23 +74,23 @@ func (r *redisIdentity) credentials(ctx context.Context) (username, password str
 	if r.cache == nil {
 		return r.username, t.Reveal(), nil
 	}
-	password, err = r.sign(t.Header(), time.Now())
+	password, err = r.signedPassword(t.Header(), time.Now())
 	return r.username, password, err
 }
 
-// signAfter is when a password is replaced: late enough that connections do not
+// passwordRenewAfter is when a password is replaced: late enough that connections do not
 // authenticate all the time, and well before its end.
-const signAfter = aws.CacheLife * 2 / 3
+const passwordRenewAfter = aws.CacheLife * 2 / 3
 
-func (r *redisIdentity) sign(session string, now time.Time) (string, error) {
+func (r *redisIdentity) signedPassword(session string, now time.Time) (string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.by == session && now.Sub(r.at) < signAfter {
-		return r.signed, nil
+	if r.signedSession == session && now.Sub(r.signedAt) < passwordRenewAfter {
+		return r.password, nil
 	}
 	password, err := r.cache.Password(session, now)
 	if err == nil {
-		r.signed, r.at, r.by = password, now, session
+		r.password, r.signedAt, r.signedSession = password, now, session
 	}
 	return password, err
 }

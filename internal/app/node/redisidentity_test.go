@@ -22,66 +22,66 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// issuer is a cloud whose tokens for Redis are passwords of a user there: the last one, and
+// redisTokenIssuer is a cloud whose tokens for Redis are passwords of a user there: the last one, and
 // the one before, which has not ended yet.
-type issuer struct {
-	cloud http.Handler
-	redis *redistest.Server
-	mu    sync.Mutex
-	all   []string
+type redisTokenIssuer struct {
+	cloud     http.Handler
+	redis     *redistest.Server
+	mu        sync.Mutex
+	passwords []string
 }
 
-func (i *issuer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (i *redisTokenIssuer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	isRedis := strings.HasPrefix(r.FormValue("resource")+r.FormValue("scope"), "https://redis.azure.com")
-	answer := httptest.NewRecorder()
-	i.cloud.ServeHTTP(answer, r)
-	var said struct {
+	rec := httptest.NewRecorder()
+	i.cloud.ServeHTTP(rec, r)
+	var response struct {
 		Token string `json:"access_token"`
 	}
-	if json.Unmarshal(answer.Body.Bytes(), &said) == nil && isRedis {
-		i.issue(said.Token)
+	if json.Unmarshal(rec.Body.Bytes(), &response) == nil && isRedis {
+		i.addPassword(response.Token)
 	}
-	w.WriteHeader(answer.Code)
-	w.Write(answer.Body.Bytes())
+	w.WriteHeader(rec.Code)
+	w.Write(rec.Body.Bytes())
 }
 
-func (i *issuer) issue(password string) {
+func (i *redisTokenIssuer) addPassword(password string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if slices.Contains(i.all, password) {
+	if slices.Contains(i.passwords, password) {
 		return
 	}
-	i.all = append(i.all, password)
+	i.passwords = append(i.passwords, password)
 	rules := []string{"ACL", "SETUSER", "object-id", "on", "resetpass", "~*", "&*", "+@all"}
-	for _, good := range i.all[max(0, len(i.all)-2):] {
+	for _, good := range i.passwords[max(0, len(i.passwords)-2):] {
 		rules = append(rules, ">"+good)
 	}
 	i.redis.Do(rules...)
 }
 
-func (i *issuer) issued() int {
+func (i *redisTokenIssuer) issuedCount() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return len(i.all)
+	return len(i.passwords)
 }
 
 // redisByIdentity is the configuration of a Redis that server opens, too.
 func redisByIdentity(t *testing.T, s *redistest.Server, server map[string]any) map[string]any {
 	t.Helper()
-	conf := redisAt(s, map[string]any{"Username": "object-id", "IdentityOf": "pacs"})
-	server["Url"] = listen(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	conf := redisSettings(s, map[string]any{"Username": "object-id", "IdentityOf": "pacs"})
+	server["Url"] = startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	conf["Servers"] = map[string]any{"pacs": server}
 	return conf
 }
 
 // Azure Managed Redis takes a token of the machine's identity as a password.
 func TestRedis_IdentityOfAzure(t *testing.T) {
-	cloud := &issuer{redis: redistest.Start(t), cloud: &cloudtest.Cloud{Assigned: []string{"11-22"}, IdentityHeader: "canary"}}
-	t.Setenv("IDENTITY_ENDPOINT", listen(t, cloud)+"/msi/token")
+	cloud := &redisTokenIssuer{redis: redistest.Start(t), cloud: &cloudtest.Cloud{Assigned: []string{"11-22"}, IdentityHeader: "canary"}}
+	t.Setenv("IDENTITY_ENDPOINT", startServer(t, cloud)+"/msi/token")
 	t.Setenv("IDENTITY_HEADER", "canary")
 	conf := redisByIdentity(t, cloud.redis, map[string]any{"ProviderType": "azuremanagedidentity", "ManagedIdentity": map[string]any{"ClientId": "11-22"}})
-	n, logs := started(t, conf)
-	serve(t, n)
+	n, logs := startNode(t, conf)
+	mustQuery(t, n)
 	eventually(t, func() error {
 		if st := n.status(t.Context()).Backend; st.State != "ok" {
 			return fmt.Errorf("%+v", st)
@@ -100,17 +100,17 @@ func TestRedis_IdentityOfAzure(t *testing.T) {
 func TestRedis_ConnectionsOutliveTheirToken(t *testing.T) {
 	t.Parallel()
 	idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: clientID, Secrets: []string{oldSecret}}}, Lifetime: 4 * time.Second})
-	cloud := &issuer{redis: redistest.Start(t), cloud: idp}
+	cloud := &redisTokenIssuer{redis: redistest.Start(t), cloud: idp}
 	conf := redisByIdentity(t, cloud.redis, map[string]any{
-		"ProviderType": "azure", "TokenEndpoint": listen(t, cloud) + "/token", "ClientId": clientID, "ClientSecret": oldSecret,
+		"ProviderType": "azure", "TokenEndpoint": startServer(t, cloud) + "/token", "ClientId": clientID, "ClientSecret": oldSecret,
 	})
-	n, err := newNode(t, parse(t, conf), slog.New(slog.DiscardHandler))
+	n, err := newNode(t, parseSection(t, conf), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	r, err := redis.New(redis.Config{Options: redis.Options{
 		Addrs: []string{cloud.redis.Addr}, DialTimeout: 5 * time.Second, ReadTimeout: 5 * time.Second,
-		Credentials: n.store.(*redisStorage).identity.credentials, CredentialsEvery: 50 * time.Millisecond,
+		Credentials: n.backend.(*redisBackend).identity.credentials, CredentialsEvery: 50 * time.Millisecond,
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -126,29 +126,29 @@ func TestRedis_ConnectionsOutliveTheirToken(t *testing.T) {
 		}
 	}
 	use()
-	before := connectionsOf(cloud.redis)
+	before := identityConnections(cloud.redis)
 	if len(before) == 0 {
 		t.Fatal("nobody is connected by the identity")
 	}
 	cloud.redis.Do("CONFIG", "RESETSTAT")
 	eventually(t, func() error {
 		use()
-		if stats := cloud.redis.Do("INFO", "commandstats"); cloud.issued() < 2 || !strings.Contains(stats, "cmdstat_auth") {
-			return fmt.Errorf("%d passwords were issued, and no connection has shown the new one:\n%s", cloud.issued(), stats)
+		if stats := cloud.redis.Do("INFO", "commandstats"); cloud.issuedCount() < 2 || !strings.Contains(stats, "cmdstat_auth") {
+			return fmt.Errorf("%d passwords were issued, and no connection has shown the new one:\n%s", cloud.issuedCount(), stats)
 		}
 		return nil
 	})
 	// A new connection says HELLO; AUTH is said by those that live.
-	after := connectionsOf(cloud.redis)
+	after := identityConnections(cloud.redis)
 	maps.DeleteFunc(after, func(id string, _ bool) bool { return !before[id] })
 	if len(after) == 0 {
 		t.Error("no connection has outlived its token")
 	}
 }
 
-// connectionsOf returns the connections that the identity has made, by their ids. That of
+// identityConnections returns the connections that the identity has made, by their ids. That of
 // the subscription is left out: it cannot authenticate again.
-func connectionsOf(s *redistest.Server) map[string]bool {
+func identityConnections(s *redistest.Server) map[string]bool {
 	all := map[string]bool{}
 	for line := range strings.Lines(s.Do("CLIENT", "LIST")) {
 		if id, _, _ := strings.Cut(line, " "); strings.Contains(line, "user=object-id") && strings.Contains(line, " sub=0 ") {
@@ -164,11 +164,11 @@ func TestRedis_IdentityOfAWS(t *testing.T) {
 	s := redistest.Start(t)
 	conf := redisByIdentity(t, s, map[string]any{"ProviderType": "aws", "Region": "eu-central-1", "AccessKeyId": "AKIAX", "SecretAccessKey": "wJalrXUtnFEMI/K7MDENG"})
 	maps.Copy(conf["Redis"].(map[string]any), map[string]any{"Username": "orthanc", "CacheName": "oauth"})
-	n, err := newNode(t, parse(t, conf), slog.New(slog.DiscardHandler))
+	n, err := newNode(t, parseSection(t, conf), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	identity := n.store.(*redisStorage).identity
+	identity := n.backend.(*redisBackend).identity
 	user, password, err := identity.credentials(t.Context())
 	if err != nil || user != "orthanc" || !strings.HasPrefix(password, "oauth/?Action=connect&User=orthanc&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=AKIAX%2F") {
 		t.Fatalf("%s %q, %v", user, password, err)
@@ -177,11 +177,11 @@ func TestRedis_IdentityOfAWS(t *testing.T) {
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
-	serve(t, n)
+	mustQuery(t, n)
 	if st := n.status(t.Context()).Backend; st.State != "ok" {
 		t.Errorf("%+v", st)
 	}
-	later, err := identity.sign("AWS4-HMAC-SHA256 AKIAX\nx\n", time.Now().Add(signAfter))
+	later, err := identity.signedPassword("AWS4-HMAC-SHA256 AKIAX\nx\n", time.Now().Add(passwordRenewAfter))
 	if err != nil || later == password {
 		t.Errorf("the password is not replaced before its end: %v", err)
 	}

@@ -22,9 +22,9 @@ type RestartError struct{ Keys []string }
 func (e *RestartError) Error() string { return "needs a restart: " + strings.Join(e.Keys, ", ") }
 
 var (
-	// errWaited is for who reloads while something else holds up changes for long.
-	errWaited   = errors.New("another change is still under way")
-	errStopping = errors.New("the instance is stopping")
+	// errChangeInProgress is for who reloads while something else holds up changes for long.
+	errChangeInProgress = errors.New("another change is still under way")
+	errStopping         = errors.New("the instance is stopping")
 )
 
 // Reload reads the configuration again and takes it into use: all of it, or nothing,
@@ -38,63 +38,63 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 	if n.cfg.Reread == nil {
 		return config.Change{}, errors.New("this host has nothing to read again")
 	}
-	leave, ok := n.life.Enter("reload")
+	leave, ok := n.tasks.Enter("reload")
 	if !ok {
 		return config.Change{}, errStopping
 	}
 	defer leave()
 	select {
-	case n.secrets.turn <- struct{}{}:
-		defer func() { <-n.secrets.turn }()
+	case n.watcher.changeLock <- struct{}{}:
+		defer func() { <-n.watcher.changeLock }()
 	case <-ctx.Done():
-		return config.Change{}, errWaited
+		return config.Change{}, errChangeInProgress
 	}
-	before := n.now().conf.Warnings
+	oldWarnings := n.currentState().conf.Warnings
 	n.files.Settle(ctx) // what has changed with the configuration belongs to it
-	change, err := n.reread()
+	change, err := n.applyConfigFiles()
 	if err != nil {
 		n.cfg.Log.Error("the configuration has changed and cannot be used; the old one stays in use", "error", OneLine(err))
-		refused := *n.now()
-		refused.refused = err
-		n.state.Store(&refused)
+		next := *n.currentState()
+		next.reloadErr = err
+		n.state.Store(&next)
 		return change, err
 	}
 	requestid.Log(ctx, n.cfg.Log).Info("the configuration was read again and is in use", audit.Key, "reloaded", "added", change.Added, "changed", change.Changed, "removed", change.Removed)
-	n.logWarnings(before)
+	n.logNewWarnings(oldWarnings)
 	if len(change.Added)+len(change.Changed) > 0 {
 		n.logSharing()
 	}
 	return change, nil
 }
 
-func (n *Node) reread() (change config.Change, err error) {
+func (n *Node) applyConfigFiles() (change config.Change, err error) {
 	conf, err := n.cfg.Reread(n.files)
 	if err != nil {
 		return change, err
 	}
-	was := n.now()
-	if change = was.conf.Compare(conf); len(change.Restart) > 0 {
+	previous := n.currentState()
+	if change = previous.conf.Compare(conf); len(change.Restart) > 0 {
 		return change, &RestartError{change.Restart}
 	}
-	keep := make(map[string]*server)
-	for _, s := range was.servers {
+	unchanged := make(map[string]*serverState)
+	for _, s := range previous.servers {
 		if !slices.Contains(change.Changed, s.conf.Name) {
-			keep[s.conf.Name] = s
+			unchanged[s.conf.Name] = s
 		}
 	}
-	gone := change.Removed
+	unused := change.Removed
 	defer func() {
-		for _, name := range gone {
+		for _, name := range unused {
 			n.clients.metrics.Forget(name)
 		}
-		n.clients.keep(n.now().servers)
+		n.clients.pruneUnused(n.currentState().servers)
 	}()
-	servers, err := n.build(conf, keep)
+	servers, err := n.buildServers(conf, unchanged)
 	if err != nil {
-		gone = change.Added
+		unused = change.Added
 		return change, err
 	}
-	if err := n.install(conf, servers); err != nil {
+	if err := n.installServers(conf, servers); err != nil {
 		n.cfg.Log.Warn("the fleet could not be told of changed servers; their tokens are acquired by this instance alone", "error", err)
 	}
 	n.proxy.AddTokenNames(conf.Orthanc.TokenNames)
@@ -107,16 +107,16 @@ func (n *Node) reread() (change config.Change, err error) {
 	return change, nil
 }
 
-// reload is Reload for the admin routes.
-func (n *Node) reload(ctx context.Context) (admin.Reloaded, error) {
+// reloadForAdmin is Reload for the admin routes.
+func (n *Node) reloadForAdmin(ctx context.Context) (admin.Reloaded, error) {
 	change, err := n.Reload(ctx)
 	if err == nil {
-		return admin.Reloaded{Added: change.Added, Changed: change.Changed, Removed: change.Removed, Servers: len(n.now().servers)}, nil
+		return admin.Reloaded{Added: change.Added, Changed: change.Changed, Removed: change.Removed, Servers: len(n.currentState().servers)}, nil
 	}
 	f := problem.Own(http.StatusConflict, problem.CodeRequest, "nothing has changed: "+strings.ReplaceAll(err.Error(), "\n", "; "), "reload again")
 	var restart *RestartError
 	switch {
-	case errors.Is(err, errWaited), errors.Is(err, errStopping):
+	case errors.Is(err, errChangeInProgress), errors.Is(err, errStopping):
 	case errors.As(err, &restart):
 		f.Do = []string{"restart the instance, or take those keys back and reload; until then the old configuration is in use"}
 	default:

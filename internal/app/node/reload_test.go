@@ -19,32 +19,32 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// changing is a node whose configuration file is a variable.
-type changing struct {
+// reloadableNode is a node whose configuration file is a variable.
+type reloadableNode struct {
 	*Node
-	logs *logs
+	logs *logBuffer
 
 	mu     sync.Mutex
 	file   map[string]any
 	parsed map[string]*config.Config // by content, where a test does not read it anew each time
 }
 
-func startChanging(t *testing.T, section map[string]any) *changing {
+func startReloadableNode(t *testing.T, section map[string]any) *reloadableNode {
 	t.Helper()
-	c := &changing{logs: new(logs), file: section}
-	conf, err := c.read(nil)
+	c := &reloadableNode{logs: new(logBuffer), file: section}
+	conf, err := c.readConfig(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.Node, err = New(Config{
 		Config: conf, Log: slog.New(slog.NewTextHandler(c.logs, nil)),
-		Authorize: func(*http.Request) error { return nil }, Reread: c.read,
+		Authorize: func(*http.Request) error { return nil }, Reread: c.readConfig,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), endTime)
+		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()
 		if err := c.Close(ctx); err != nil {
 			t.Errorf("close: %v", err)
@@ -56,7 +56,7 @@ func startChanging(t *testing.T, section map[string]any) *changing {
 	return c
 }
 
-func (c *changing) read(files *safefile.Steady) (*config.Config, error) {
+func (c *reloadableNode) readConfig(files *safefile.Steady) (*config.Config, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	raw, err := json.Marshal(c.file)
@@ -64,8 +64,8 @@ func (c *changing) read(files *safefile.Steady) (*config.Config, error) {
 		return nil, err
 	}
 	if conf, ok := c.parsed[string(raw)]; ok {
-		again := *conf
-		return &again, nil
+		clone := *conf
+		return &clone, nil
 	}
 	conf, err := config.Parse(raw, config.Options{Files: files})
 	if c.parsed != nil && err == nil {
@@ -74,35 +74,35 @@ func (c *changing) read(files *safefile.Steady) (*config.Config, error) {
 	return conf, err
 }
 
-// edit changes the file.
-func (c *changing) edit(change func(section, servers map[string]any)) {
+// editConfig changes the file.
+func (c *reloadableNode) editConfig(change func(section, servers map[string]any)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change(c.file, c.file["Servers"].(map[string]any))
 }
 
-// like returns the section of a server that differs from another in one key.
-func like(server any, key string, value any) map[string]any {
+// withSetting returns the section of a server that differs from another in one key.
+func withSetting(server any, key string, value any) map[string]any {
 	other := maps.Clone(server.(map[string]any))
 	other[key] = value
 	return other
 }
 
-func (c *changing) reload(t *testing.T) {
+func (c *reloadableNode) mustReload(t *testing.T) {
 	t.Helper()
 	if _, err := c.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (c *changing) exposition(t *testing.T) string {
+func (c *reloadableNode) metricsText(t *testing.T) string {
 	t.Helper()
 	rec := httptest.NewRecorder()
 	c.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/dicomweb-oauth/metrics", nil))
 	return rec.Body.String()
 }
 
-func (c *changing) wantStatus(t *testing.T, path string, want int) {
+func (c *reloadableNode) wantStatus(t *testing.T, path string, want int) {
 	t.Helper()
 	if rec := get(c.Node, path); rec.Code != want {
 		t.Errorf("%s: status %d, want %d: %s", path, rec.Code, want, rec.Body)
@@ -111,56 +111,56 @@ func (c *changing) wantStatus(t *testing.T, path string, want int) {
 
 func TestReload_AddsChangesAndRemovesServers(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	c := startChanging(t, w.section(secretFile(t, oldSecret), nil))
-	c.edit(func(_, servers map[string]any) { servers["moves"] = like(servers["pacs"], "Scope", "other") })
-	c.reload(t)
+	w := newTestEnv(t)
+	c := startReloadableNode(t, w.configSection(secretFile(t, oldSecret), nil))
+	c.editConfig(func(_, servers map[string]any) { servers["moves"] = withSetting(servers["pacs"], "Scope", "other") })
+	c.mustReload(t)
 	c.wantStatus(t, "/pacs/studies", http.StatusOK)
 	c.wantStatus(t, "/moves/studies", http.StatusOK)
 	w.wantRequests(t, 2)
-	same, elsewhere := c.now().servers[1], listen(t, http.NotFoundHandler())
+	same, elsewhere := c.currentState().servers[1], startServer(t, http.NotFoundHandler())
 
-	c.edit(func(_, servers map[string]any) { servers["moves"] = like(servers["moves"], "Url", elsewhere) })
-	c.reload(t)
-	if got := c.now().servers[1]; same.conf.Name != "pacs" || got != same {
+	c.editConfig(func(_, servers map[string]any) { servers["moves"] = withSetting(servers["moves"], "Url", elsewhere) })
+	c.mustReload(t)
+	if got := c.currentState().servers[1]; same.conf.Name != "pacs" || got != same {
 		t.Errorf("the server that did not change is another one: %q, %q", same.conf.Name, got.conf.Name)
 	}
 	c.wantStatus(t, "/pacs/studies", http.StatusOK)
 	c.wantStatus(t, "/moves/studies", http.StatusNotFound) // the archive's answer
 	w.wantRequests(t, 2)                                   // the same client's token serves on
 
-	c.edit(func(_, servers map[string]any) { delete(servers, "moves") })
-	c.reload(t)
+	c.editConfig(func(_, servers map[string]any) { delete(servers, "moves") })
+	c.mustReload(t)
 	if rec := get(c.Node, "/moves/studies"); !strings.Contains(rec.Body.String(), "no server of this name") {
 		t.Errorf("the removed server answers %d: %s", rec.Code, rec.Body)
 	}
 	c.wantStatus(t, "/pacs/studies", http.StatusOK)
-	if text := c.exposition(t); strings.Contains(text, `server="moves"`) || !strings.Contains(text, `server="pacs"`) {
+	if text := c.metricsText(t); strings.Contains(text, `server="moves"`) || !strings.Contains(text, `server="pacs"`) {
 		t.Errorf("metrics of the wrong servers:\n%s", text)
 	}
 	w.wantRequests(t, 2)
 }
 
-func TestReload_RefusesTheWholeOfWhatItCannotUse(t *testing.T) {
+func TestReload_AppliesNothingIfAnyChangeIsUnusable(t *testing.T) {
 	t.Parallel()
 	for what, c := range map[string]struct {
-		spoil  func(section, servers map[string]any)
-		want   string
-		status int
+		breakConfig func(section, servers map[string]any)
+		want        string
+		status      int
 	}{
 		"a restart": {func(section, _ map[string]any) { section["RateLimitRequests"], section["CacheBackend"] = 5, "redis" }, "needs a restart: CacheBackend, RateLimitRequests", http.StatusConflict},
-		"a mistake": {func(_, servers map[string]any) { servers["pacs"] = like(servers["pacs"], "Url", "nowhere") }, "CFG-002", http.StatusUnprocessableEntity},
+		"a mistake": {func(_, servers map[string]any) { servers["pacs"] = withSetting(servers["pacs"], "Url", "nowhere") }, "CFG-002", http.StatusUnprocessableEntity},
 		"no secret": {func(_, servers map[string]any) {
-			servers["pacs"] = like(servers["pacs"], "ClientSecretFile", "/does/not/exist")
+			servers["pacs"] = withSetting(servers["pacs"], "ClientSecretFile", "/does/not/exist")
 		}, "/does/not/exist", http.StatusUnprocessableEntity},
 	} {
 		t.Run(what, func(t *testing.T) {
-			w := newWorld(t)
-			n := startChanging(t, w.section(secretFile(t, oldSecret), nil))
+			w := newTestEnv(t)
+			n := startReloadableNode(t, w.configSection(secretFile(t, oldSecret), nil))
 			good := maps.Clone(n.file["Servers"].(map[string]any))
-			n.edit(func(section, servers map[string]any) {
-				servers["new"] = like(servers["pacs"], "Scope", "new")
-				c.spoil(section, servers)
+			n.editConfig(func(section, servers map[string]any) {
+				servers["new"] = withSetting(servers["pacs"], "Scope", "new")
+				c.breakConfig(section, servers)
 			})
 			rec := httptest.NewRecorder()
 			n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/dicomweb-oauth/reload", nil))
@@ -170,16 +170,16 @@ func TestReload_RefusesTheWholeOfWhatItCannotUse(t *testing.T) {
 					t.Errorf("%s does not say %q: %s", where, c.want, text)
 				}
 			}
-			if rec.Code != c.status || len(n.now().servers) != 1 {
-				t.Errorf("status %d, want %d; %d servers", rec.Code, c.status, len(n.now().servers))
+			if rec.Code != c.status || len(n.currentState().servers) != 1 {
+				t.Errorf("status %d, want %d; %d servers", rec.Code, c.status, len(n.currentState().servers))
 			}
 			n.wantStatus(t, "/pacs/studies", http.StatusOK)
-			n.edit(func(section, _ map[string]any) {
+			n.editConfig(func(section, _ map[string]any) {
 				delete(section, "RateLimitRequests")
 				delete(section, "CacheBackend")
 				section["Servers"] = good
 			})
-			n.reload(t)
+			n.mustReload(t)
 			if st := n.status(t.Context()); st.Status != "healthy" {
 				t.Errorf("with the file mended: %+v", st)
 			}
@@ -189,7 +189,7 @@ func TestReload_RefusesTheWholeOfWhatItCannotUse(t *testing.T) {
 
 // slowArchive takes an upload as its caller sends it, and says how much has come.
 func slowArchive(t *testing.T, began chan<- struct{}) string {
-	return listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		one := make([]byte, 1)
 		_, _ = io.ReadFull(r.Body, one)
 		began <- struct{}{}
@@ -198,20 +198,20 @@ func slowArchive(t *testing.T, began chan<- struct{}) string {
 	}))
 }
 
-func TestReload_UploadsUnderWayEndAsTheyBegan(t *testing.T) {
+func TestReload_RunningUploadsKeepTheOldConfiguration(t *testing.T) {
 	t.Parallel()
 	for what, change := range map[string]func(servers map[string]any){
 		"removed": func(servers map[string]any) { delete(servers, "pacs") },
 		"changed": func(servers map[string]any) {
-			servers["pacs"] = like(like(servers["pacs"], "Url", "http://127.0.0.1:1/"), "ClientId", "another")
+			servers["pacs"] = withSetting(withSetting(servers["pacs"], "Url", "http://127.0.0.1:1/"), "ClientId", "another")
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
-			w, began := newWorld(t), make(chan struct{}, 1)
-			w.pac = slowArchive(t, began)
-			c := startChanging(t, w.section(secretFile(t, oldSecret), nil))
-			c.edit(func(_, servers map[string]any) { servers["stays"] = like(servers["pacs"], "Scope", "s") })
-			front := listen(t, c.Data())
+			w, began := newTestEnv(t), make(chan struct{}, 1)
+			w.archiveURL = slowArchive(t, began)
+			c := startReloadableNode(t, w.configSection(secretFile(t, oldSecret), nil))
+			c.editConfig(func(_, servers map[string]any) { servers["stays"] = withSetting(servers["pacs"], "Scope", "s") })
+			front := startServer(t, c.Data())
 			body, caller := io.Pipe()
 			done := make(chan string, 1)
 			go func() {
@@ -227,8 +227,8 @@ func TestReload_UploadsUnderWayEndAsTheyBegan(t *testing.T) {
 			}()
 			_, _ = caller.Write(make([]byte, 1000))
 			<-began
-			c.edit(func(_, servers map[string]any) { change(servers) })
-			c.reload(t)
+			c.editConfig(func(_, servers map[string]any) { change(servers) })
+			c.mustReload(t)
 			_, _ = caller.Write(make([]byte, 1000))
 			_ = caller.Close()
 			if got := <-done; got != "200 2000 <nil>" {
@@ -239,21 +239,21 @@ func TestReload_UploadsUnderWayEndAsTheyBegan(t *testing.T) {
 }
 
 // Some reload at once, others send: it is for the race detector as well.
-func TestReload_ThousandTimesLeavesNothingBehind(t *testing.T) {
-	w := newWorld(t)
-	section := w.section(secretFile(t, oldSecret), nil)
+func TestReload_ThousandReloadsLeakNothing(t *testing.T) {
+	w := newTestEnv(t)
+	section := w.configSection(secretFile(t, oldSecret), nil)
 	servers := section["Servers"].(map[string]any)
-	found := like(servers["pacs"], "Issuer", strings.TrimSuffix(w.token, "/token"))
-	delete(found, "TokenEndpoint")
-	c := startChanging(t, section)
+	discovered := withSetting(servers["pacs"], "Issuer", strings.TrimSuffix(w.tokenURL, "/token"))
+	delete(discovered, "TokenEndpoint")
+	c := startReloadableNode(t, section)
 	// Parsing takes ten times as long as the rest of a reload. Names come back, so that each
 	// is parsed once, and are more than the leftovers that pass below.
 	const names = 50
 	c.parsed = map[string]*config.Config{}
 	change := func(i int) {
-		c.edit(func(_, servers map[string]any) {
+		c.editConfig(func(_, servers map[string]any) {
 			delete(servers, fmt.Sprint("s", (i-1)%names))
-			servers[fmt.Sprint("s", i%names)] = found
+			servers[fmt.Sprint("s", i%names)] = discovered
 		})
 		if _, err := c.Reload(t.Context()); err != nil {
 			t.Error(err)
@@ -277,32 +277,32 @@ func TestReload_ThousandTimesLeavesNothingBehind(t *testing.T) {
 		return nil
 	})
 	w.wantRequests(t, 1)
-	if len(c.clients.quiets) > 2 || len(c.clients.roots) > 2 || len(c.secrets.ofServers) != 4 {
-		t.Errorf("left: %d clients, %d roots, %d watches", len(c.clients.quiets), len(c.clients.roots), len(c.secrets.ofServers))
+	if len(c.clients.throttles) > 2 || len(c.clients.roots) > 2 || len(c.watcher.serverWatches) != 4 {
+		t.Errorf("left: %d clients, %d roots, %d watches", len(c.clients.throttles), len(c.clients.roots), len(c.watcher.serverWatches))
 	}
 }
 
-func TestReload_WaitsForItsTurn(t *testing.T) {
+func TestReload_WaitsForAChangeInProgress(t *testing.T) {
 	t.Parallel()
-	c := startChanging(t, newWorld(t).section(secretFile(t, oldSecret), nil))
-	c.secrets.turn <- struct{}{} // a change that takes long
+	c := startReloadableNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
+	c.watcher.changeLock <- struct{}{} // a change that takes long
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := c.Reload(ctx); !errors.Is(err, errWaited) {
+	if _, err := c.Reload(ctx); !errors.Is(err, errChangeInProgress) {
 		t.Errorf("got %v", err)
 	}
-	<-c.secrets.turn
-	c.reload(t)
+	<-c.watcher.changeLock
+	c.mustReload(t)
 }
 
 func TestReload_WithholdsANewlyNamedUserToken(t *testing.T) {
 	t.Parallel()
-	archive := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Header.Get("X-Ticket")) }))
-	section := newWorld(t).section(secretFile(t, oldSecret), nil)
+	archive := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Header.Get("X-Ticket")) }))
+	section := newTestEnv(t).configSection(secretFile(t, oldSecret), nil)
 	servers := section["Servers"].(map[string]any)
-	servers["pacs"] = like(servers["pacs"], "Url", archive)
+	servers["pacs"] = withSetting(servers["pacs"], "Url", archive)
 	file := map[string]any{"DicomWebOAuth": section}
-	c := startChanging(t, file)
+	c := startReloadableNode(t, file)
 	for _, step := range []struct {
 		tokenHeaders []string
 		forwarded    string
@@ -312,7 +312,7 @@ func TestReload_WithholdsANewlyNamedUserToken(t *testing.T) {
 		{[]string{}, ""}, // Removing a name needs a restart.
 	} {
 		file["Authorization"] = map[string]any{"TokenHttpHeaders": step.tokenHeaders}
-		c.reload(t)
+		c.mustReload(t)
 		req, rec := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/pacs/studies", nil), httptest.NewRecorder()
 		req.Header.Set("X-Ticket", "secret")
 		c.Data().ServeHTTP(rec, req)

@@ -9,30 +9,30 @@ import (
 	"orthanc-oauth/internal/app/reply"
 )
 
-func (n *Node) routes(conf *config.Config, metrics *reply.Metrics) http.Handler {
+func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http.Handler {
 	routes := admin.Config{
 		Version:    Version,
 		Status:     n.status,
 		Servers:    n.serverStatus,
-		Test:       n.test,
+		Test:       n.testToken,
 		Probe:      n.proxy.Probe,
-		Invalidate: n.invalidate,
+		Invalidate: n.invalidateToken,
 		ClearCache: n.tokens.Clear,
-		Cluster:    func(context.Context) admin.ClusterStatus { return n.store.clusterStatus(n.tokens.Sources()) },
-		Failures:   n.failures,
-		Doctor:     n.doctor.Examine,
-		Redacted:   func() any { return n.now().conf.Redacted() },
+		Cluster:    func(context.Context) admin.ClusterStatus { return n.backend.clusterStatus(n.tokens.Sources()) },
+		Failures:   n.listFailures,
+		Doctor:     n.doctor.Diagnose,
+		Redacted:   func() any { return n.currentState().conf.Redacted() },
 		Operators:  n.cfg.Operators,
 		Metrics:    metrics,
 		Log:        n.cfg.Log,
 	}
 	if n.cfg.Unsent != nil {
-		routes.Resend = n.resend
+		routes.Resend = n.resendJobs
 		// Only in the plugin do admin requests and transfers use the same pool of threads.
 		routes.MaxWaiters = n.cfg.WaitLimits.MaxWaiters
 	}
 	if n.cfg.Reread != nil {
-		routes.Reload = n.reload
+		routes.Reload = n.reloadForAdmin
 	}
 	if conf.EnableMetrics {
 		routes.Gatherer = n.registry

@@ -21,39 +21,39 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// kinds are servers with a credential of each kind, by the name that
+// credentialKinds are servers with a credential of each kind, by the name that
 // docs/operations/distributed-caching.md has for it, and after a dash what sets a variant apart.
 // All of their providers are scripted. Each instance has a key of its own.
-func kinds(t *testing.T, instances int) func(i int) map[string]any {
+func credentialKinds(t *testing.T, instances int) func(i int) map[string]any {
 	t.Helper()
 	w, keys := signingClient(t, instances)
-	plain := newWorld(t)
-	azure := listen(t, &cloudtest.Cloud{Assigned: []string{"11-22"}, IdentityHeader: "canary"})
+	plain := newTestEnv(t)
+	azure := startServer(t, &cloudtest.Cloud{Assigned: []string{"11-22"}, IdentityHeader: "canary"})
 	t.Setenv("IDENTITY_ENDPOINT", azure+"/msi/token")
 	t.Setenv("IDENTITY_HEADER", "canary")
-	account := googleAccount(t)
-	google := listen(t, &cloudtest.Cloud{Accounts: map[string]cloudtest.Account{"pacs@hospital.example": {}}, Refresh: "canary", Subject: "a.b.c"})
+	account := googleAccountFile(t)
+	google := startServer(t, &cloudtest.Cloud{Accounts: map[string]cloudtest.Account{"pacs@hospital.example": {}}, Refresh: "canary", Subject: "a.b.c"})
 	t.Setenv("GCE_METADATA_HOST", strings.TrimPrefix(google, "http://"))
 	workload := secretFile(t, "a.b.c")
 	user := secretFile(t, fmt.Sprintf(`{"client_id": "x", "client_secret": "y", "refresh_token": "canary", "token_uri": %q}`, google+"/token"))
 	pool := secretFile(t, fmt.Sprintf(`{"type": "external_account", "audience": "//iam.googleapis.com/projects/1/x", "subject_token_type": "jwt",
 		"token_url": %q, "credential_source": {"file": %q}}`, google+"/v1/token", workload))
-	trusting := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	trusting := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.PostFormValue("client_assertion") == "a.b.c" {
 			fmt.Fprint(w, `{"access_token": "federated", "expires_in": 3600}`)
 		}
 	}))
-	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", listen(t, &awstest.Cloud{Role: "orthanc"}))
+	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", startServer(t, &awstest.Cloud{Role: "orthanc"}))
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", secretFile(t, "[pacs]\naws_access_key_id = AKIAX\naws_secret_access_key = x"))
-	archive := listen(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	archive := startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	aws := func(keys map[string]any) map[string]any {
 		maps.Copy(keys, map[string]any{"ProviderType": "aws", "Region": "eu-central-1"})
 		return keys
 	}
 	return func(i int) map[string]any {
 		servers := map[string]any{
-			"client secret":          map[string]any{"TokenEndpoint": plain.token, "ClientId": clientID, "ClientSecret": oldSecret},
-			"private key":            map[string]any{"TokenEndpoint": w.token, "ClientId": clientID, "PrivateKeyFile": keys[i]},
+			"client secret":          map[string]any{"TokenEndpoint": plain.tokenURL, "ClientId": clientID, "ClientSecret": oldSecret},
+			"private key":            map[string]any{"TokenEndpoint": w.tokenURL, "ClientId": clientID, "PrivateKeyFile": keys[i]},
 			"named Azure identity":   map[string]any{"ProviderType": "azuremanagedidentity", "ManagedIdentity": map[string]any{"ClientId": "11-22"}},
 			"Azure machine identity": map[string]any{"ProviderType": "azuremanagedidentity"},
 			"Google account file":    map[string]any{"ProviderType": "google", "ServiceAccountFile": account},
@@ -79,9 +79,9 @@ func kinds(t *testing.T, instances int) func(i int) map[string]any {
 	}
 }
 
-// compared says for each kind what its requests, and the answers of its scripted provider,
+// referenceSources says for each kind what its requests, and the answers of its scripted provider,
 // were last held against: whoever looks again does so in newer versions of these.
-var compared = map[string]string{
+var referenceSources = map[string]string{
 	"client secret":          "2026-12: RFC 6749; Entra ID, v2.0 client credentials flow; AWS HealthImaging Developer Guide, OIDC authentication for DICOMweb APIs",
 	"private key":            "2026-12: RFC 7523, RFC 10070; SMART App Launch 2.2; MSAL for Go 1.10 (Entra ID, AD FS); Keycloak's sources",
 	"named Azure identity":   "2026-12: azidentity 1.15, MSAL for Go 1.10",
@@ -99,8 +99,8 @@ var compared = map[string]string{
 	"ServiceAccount":                    "2026-12: golang.org/x/oauth2/google 0.38",
 }
 
-// googleAccount returns the file of a service account that a scripted Google knows.
-func googleAccount(t *testing.T) string {
+// googleAccountFile returns the file of a service account that a scripted Google knows.
+func googleAccountFile(t *testing.T) string {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
@@ -111,7 +111,7 @@ func googleAccount(t *testing.T) string {
 		t.Fatal(err)
 	}
 	const email = "orthanc@hospital.iam.gserviceaccount.com"
-	endpoint := listen(t, &cloudtest.Cloud{Accounts: map[string]cloudtest.Account{email: {Key: &key.PublicKey, KeyID: "1"}}})
+	endpoint := startServer(t, &cloudtest.Cloud{Accounts: map[string]cloudtest.Account{email: {Key: &key.PublicKey, KeyID: "1"}}})
 	text, err := json.Marshal(map[string]string{
 		"type": "service_account", "client_email": email, "private_key_id": "1", "token_uri": endpoint + "/token",
 		"private_key": string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})),
@@ -120,7 +120,7 @@ func googleAccount(t *testing.T) string {
 		t.Fatal(err)
 	}
 	file := filepath.Join(t.TempDir(), "account.json")
-	write(t, file, string(text))
+	writeFile(t, file, string(text))
 	return file
 }
 
@@ -133,44 +133,44 @@ func TestSharing_EveryKindOnEveryBackend(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	section := kinds(t, instances)
+	section := credentialKinds(t, instances)
 	key := map[string]any{"EncryptionKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}
 	columns := []func(i int, fleet []*Node) map[string]any{
-		func(_ int, fleet []*Node) map[string]any { return gossipAfter(fleet) },
+		func(_ int, fleet []*Node) map[string]any { return nextGossipSettings(fleet) },
 		func(_ int, fleet []*Node) map[string]any {
-			both := gossipAfter(fleet)
+			both := nextGossipSettings(fleet)
 			maps.Copy(both, key)
 			return both
 		},
-		redisOfItsOwn(t, nil), redisOfItsOwn(t, key),
+		dedicatedRedis(t, nil), dedicatedRedis(t, key),
 		func(int, []*Node) map[string]any { return map[string]any{"CacheBackend": "memory"} },
 	}
-	asked := map[string][]string{}
+	requests := map[string][]string{}
 	for _, backend := range columns {
 		var fleet []*Node
 		for i := range instances {
 			conf := section(i)
 			maps.Copy(conf, backend(i, fleet))
-			n, _ := started(t, conf)
+			n, _ := startNode(t, conf)
 			fleet = append(fleet, n)
 		}
 		eventually(t, func() error {
 			for _, n := range fleet {
-				if got := len(n.store.members()); n.now().conf.Backend == "gossip" && got != instances {
+				if got := len(n.backend.members()); n.currentState().conf.Backend == "gossip" && got != instances {
 					return fmt.Errorf("%d members", got)
 				}
 			}
 			return nil
 		})
-		for name, count := range useAll(t, fleet) {
-			asked[name] = append(asked[name], fmt.Sprint(count))
+		for name, count := range queryAllServers(t, fleet) {
+			requests[name] = append(requests[name], fmt.Sprint(count))
 		}
 	}
 	t.Log("| kind of credential | requests of three instances: gossip, with EncryptionKey, redis, with EncryptionKey, memory | last compared with |")
-	for _, name := range slices.Sorted(maps.Keys(asked)) {
-		counts := asked[name]
-		t.Logf("| %s | %s | %s |", name, strings.Join(counts, ", "), compared[name])
-		if compared[name] == "" {
+	for _, name := range slices.Sorted(maps.Keys(requests)) {
+		counts := requests[name]
+		t.Logf("| %s | %s | %s |", name, strings.Join(counts, ", "), referenceSources[name])
+		if referenceSources[name] == "" {
 			t.Errorf("%s: nothing says what it was compared with", name)
 		}
 		kind, _, _ := strings.Cut(name, " - ")
@@ -183,13 +183,13 @@ func TestSharing_EveryKindOnEveryBackend(t *testing.T) {
 // A pod's agent proves the account of a session and not its role, so each instance asks its
 // own. The page says so.
 func TestSharing_PodIdentityIsNotShared(t *testing.T) {
-	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", listen(t, &awstest.Cloud{Role: "orthanc"})+"/v1/credentials")
-	archive := listen(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	conf := gossipAfter(nil)
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", startServer(t, &awstest.Cloud{Role: "orthanc"})+"/v1/credentials")
+	archive := startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	conf := nextGossipSettings(nil)
 	maps.Copy(conf, map[string]any{"Servers": map[string]any{"aws": map[string]any{
 		"Url": archive, "ProviderType": "aws", "Region": "eu-west-1", "UseInstanceProfile": true, "RoleArn": "arn:aws:iam::123456789012:role/orthanc",
 	}}})
-	n, _ := started(t, conf)
+	n, _ := startNode(t, conf)
 	if res := get(n, "/aws/studies"); res.Code != http.StatusOK {
 		t.Errorf("%d: %s", res.Code, res.Body)
 	}
@@ -216,39 +216,39 @@ func sharedCells(counts []string) string {
 	return strings.Join(counts, " ")
 }
 
-// gossipAfter is the section of the next instance.
-func gossipAfter(fleet []*Node) map[string]any {
+// nextGossipSettings is the section of the next instance.
+func nextGossipSettings(fleet []*Node) map[string]any {
 	var peers []string
 	for _, n := range fleet {
-		peers = append(peers, n.store.members()[0].Addr.String())
+		peers = append(peers, n.backend.members()[0].Addr.String())
 	}
-	return gossipOn(fmt.Sprint("n", len(fleet)), peers...)
+	return gossipSettings(fmt.Sprint("n", len(fleet)), peers...)
 }
 
-func redisOfItsOwn(t *testing.T, more map[string]any) func(int, []*Node) map[string]any {
+func dedicatedRedis(t *testing.T, more map[string]any) func(int, []*Node) map[string]any {
 	s := redistest.Start(t)
 	return func(int, []*Node) map[string]any {
-		conf := redisAt(s, nil)
+		conf := redisSettings(s, nil)
 		maps.Copy(conf, more)
 		return conf
 	}
 }
 
-// useAll sends a request to each server through each instance, and returns how often its
+// queryAllServers sends a request to each server through each instance, and returns how often its
 // provider was asked. That has to be what status says.
-func useAll(t *testing.T, fleet []*Node) map[string]uint64 {
+func queryAllServers(t *testing.T, fleet []*Node) map[string]uint64 {
 	t.Helper()
-	asked := map[string]uint64{}
+	requests := map[string]uint64{}
 	for _, n := range fleet {
-		for _, s := range n.now().servers {
+		for _, s := range n.currentState().servers {
 			if res := get(n, "/"+strings.ReplaceAll(s.conf.Name, " ", "%20")+"/studies"); res.Code != http.StatusOK {
-				t.Errorf("%s, %s: %d: %s", n.now().conf.Backend, s.conf.Name, res.Code, res.Body)
+				t.Errorf("%s, %s: %d: %s", n.currentState().conf.Backend, s.conf.Name, res.Code, res.Body)
 			}
 		}
 	}
 	for _, n := range fleet {
 		for _, st := range n.serverStatus(t.Context()) {
-			asked[st.Name] += uint64(st.TokenAcquisition) //nolint:gosec // a count
+			requests[st.Name] += uint64(st.TokenAcquisition) //nolint:gosec // a count
 		}
 	}
 	for _, st := range fleet[0].serverStatus(t.Context()) {
@@ -256,10 +256,10 @@ func useAll(t *testing.T, fleet []*Node) map[string]uint64 {
 		if st.Shared {
 			want = 1
 		}
-		if asked[st.Name] != want || strings.HasPrefix(st.Sharing, "not shared") == st.Shared {
-			t.Errorf("%s, %s: asked %d times, and status says %v, %q", fleet[0].now().conf.Backend, st.Name, asked[st.Name], st.Shared, st.Sharing)
+		if requests[st.Name] != want || strings.HasPrefix(st.Sharing, "not shared") == st.Shared {
+			t.Errorf("%s, %s: asked %d times, and status says %v, %q", fleet[0].currentState().conf.Backend, st.Name, requests[st.Name], st.Shared, st.Sharing)
 		}
-		t.Logf("%s, %s: %d, %s", fleet[0].now().conf.Backend, st.Name, asked[st.Name], st.Sharing)
+		t.Logf("%s, %s: %d, %s", fleet[0].currentState().conf.Backend, st.Name, requests[st.Name], st.Sharing)
 	}
-	return asked
+	return requests
 }

@@ -14,16 +14,16 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// sending says whether images go out.
-func (n *Node) sending(servers []admin.ServerStatus) *admin.Sending {
-	if what, do := n.cfg.Trouble(); what != "" {
-		return &admin.Sending{State: admin.SendsNothing, Text: "Images do not go out. " + what + ".", Do: do}
+// transferStatus says whether images go out.
+func (n *Node) transferStatus(servers []admin.ServerStatus) *admin.Sending {
+	if cause, fix := n.cfg.Trouble(); cause != "" {
+		return &admin.Sending{State: admin.SendsNothing, Text: "Images do not go out. " + cause + ".", Do: fix}
 	}
 	return admin.SendingOf(servers)
 }
 
-// unsent names Orthanc's jobs that have failed and whose images have not arrived since.
-func (n *Node) unsent() []string {
+// unsentJobs names Orthanc's jobs that have failed and whose images have not arrived since.
+func (n *Node) unsentJobs() []string {
 	if n.cfg.Unsent == nil {
 		return nil
 	}
@@ -31,45 +31,45 @@ func (n *Node) unsent() []string {
 }
 
 func (n *Node) status(ctx context.Context) admin.Status {
-	s, _ := n.statuses(ctx)
+	s, _ := n.statusWithServers(ctx)
 	return s
 }
 
-// statuses returns the status of the node, and that of each server behind it.
-func (n *Node) statuses(ctx context.Context) (s admin.Status, servers []admin.ServerStatus) {
-	now := n.now()
+// statusWithServers returns the status of the node, and that of each server behind it.
+func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers []admin.ServerStatus) {
+	state := n.currentState()
 	s = admin.Status{
 		Status:            admin.Healthy,
-		TokenManagers:     len(now.servers),
-		ServersConfigured: len(now.servers) + len(now.conf.Disabled),
-		Backend:           n.store.status(),
-		Members:           len(n.store.members()),
-		Unsent:            len(n.unsent()),
-		UptimeSeconds:     int64((n.store.Clock().Now() - time.Duration(n.started.Load())) / time.Second),
+		TokenManagers:     len(state.servers),
+		ServersConfigured: len(state.servers) + len(state.conf.Disabled),
+		Backend:           n.backend.status(),
+		Members:           len(n.backend.members()),
+		Unsent:            len(n.unsentJobs()),
+		UptimeSeconds:     int64((n.backend.Clock().Now() - time.Duration(n.startedAt.Load())) / time.Second),
 	}
-	degrade := func(to admin.Health, reason string) {
+	degrade := func(health admin.Health, reason string) {
 		if s.Status != admin.Unhealthy {
-			s.Status = to
+			s.Status = health
 		}
 		s.Reasons = append(s.Reasons, reason)
 	}
-	if now.refused != nil {
-		degrade(admin.Degraded, "the configuration has changed and is not in use: "+OneLine(now.refused))
+	if state.reloadErr != nil {
+		degrade(admin.Degraded, "the configuration has changed and is not in use: "+OneLine(state.reloadErr))
 	}
-	if what, do := n.cfg.Trouble(); what != "" {
-		degrade(admin.Degraded, what+"; "+do)
+	if cause, fix := n.cfg.Trouble(); cause != "" {
+		degrade(admin.Degraded, cause+"; "+fix)
 	}
-	for _, reason := range slices.Concat(now.conf.Degraded, n.secrets.troubles()) {
+	for _, reason := range slices.Concat(state.conf.Degraded, n.watcher.unusableFiles()) {
 		degrade(admin.Degraded, reason)
 	}
 	if s.Backend.State != "ok" {
-		degrade(admin.Degraded, strings.TrimSuffix(now.conf.Backend+": "+s.Backend.State+"; "+s.Backend.Reason, "; "))
+		degrade(admin.Degraded, strings.TrimSuffix(state.conf.Backend+": "+s.Backend.State+"; "+s.Backend.Reason, "; "))
 	}
 	if err := n.audit.Trouble(); err != nil {
 		degrade(admin.Degraded, "security log: cannot be written; "+err.Error())
 	}
-	for _, s := range now.servers {
-		if err := s.missingCA(); err != nil {
+	for _, s := range state.servers {
+		if err := s.orthancCAError(); err != nil {
 			degrade(admin.Unhealthy, "server "+s.conf.Name+": "+err.Error())
 		}
 	}
@@ -86,15 +86,15 @@ func (n *Node) statuses(ctx context.Context) (s admin.Status, servers []admin.Se
 		}
 	}
 	servers = n.serverStatus(ctx)
-	s.Sending = n.sending(servers)
+	s.Sending = n.transferStatus(servers)
 	s.Others = slices.Clone(s.Reasons)
 	for _, server := range servers {
 		for i, t := range admin.TroublesOf(&server) {
-			to := admin.Degraded
+			health := admin.Degraded
 			if t.Half == problem.Token && !t.Passing {
-				to = admin.Unhealthy
+				health = admin.Unhealthy
 			}
-			degrade(to, "server "+server.Name+": "+t.String())
+			degrade(health, "server "+server.Name+": "+t.String())
 			if i > 0 { // the first is the server's Trouble
 				s.Others = append(s.Others, s.Reasons[len(s.Reasons)-1])
 			}
@@ -104,18 +104,18 @@ func (n *Node) statuses(ctx context.Context) (s admin.Status, servers []admin.Se
 }
 
 func (n *Node) serverStatus(context.Context) []admin.ServerStatus {
-	servers, jobs := n.now().servers, n.unsent()
+	servers, jobs := n.currentState().servers, n.unsentJobs()
 	out := make([]admin.ServerStatus, len(servers))
 	for i, s := range servers {
-		st, sent := s.source.Status(), n.proxy.Record(s.conf.Name)
-		shared, sharing := s.sharedWith()
+		st, record := s.source.Status(), n.proxy.Record(s.conf.Name)
+		shared, sharing := s.sharingStatus()
 		out[i] = admin.ServerStatus{
 			Name:             s.conf.Name,
 			URL:              s.conf.URL,
 			TokenEndpoint:    config.HideQuery(s.conf.TokenEndpoint),
 			Provider:         s.conf.Provider,
 			HasCachedToken:   st.HasToken,
-			TokenValid:       st.Valid && (st.LastError == "" || sent.NoToken == nil),
+			TokenValid:       st.Valid && (st.LastError == "" || record.NoToken == nil),
 			ExpiresIn:        int64(st.ExpiresIn / time.Second),
 			Source:           string(st.Origin),
 			KeyPrefix:        st.Key,
@@ -127,17 +127,17 @@ func (n *Node) serverStatus(context.Context) []admin.ServerStatus {
 			Hint:             st.Hint,
 			RetryAfter:       int64(st.RetryAfter / time.Second),
 			TokenAcquisition: int64(st.Fills), //nolint:gosec // a count of requests
-			TokensAsked:      askedOf(st.Asked),
+			TokensAsked:      tokenUsageStatus(st.Asked),
 			Lifetime:         int64(st.Life / time.Second),
-			Archive:          sent.Archive,
-			LastSuccess:      instant(sent.Served),
-			LastSent:         instant(sent.Sent),
-			LastFailure:      sent.Last,
-			LastDay:          sent.Day,
-			NoToken:          sent.NoToken,
+			Archive:          record.Archive,
+			LastSuccess:      formatTimestamp(record.Served),
+			LastSent:         formatTimestamp(record.Sent),
+			LastFailure:      record.Last,
+			LastDay:          record.Day,
+			NoToken:          record.NoToken,
 		}
-		if sent.Last != nil {
-			sent.Last.Unsent = slices.Contains(jobs, sent.Last.Job)
+		if record.Last != nil {
+			record.Last.Unsent = slices.Contains(jobs, record.Last.Job)
 		}
 		if claims, ok := doctor.ReadClaims(s.source.Held().Reveal()); ok {
 			out[i].Claims = &claims
@@ -147,7 +147,7 @@ func (n *Node) serverStatus(context.Context) []admin.ServerStatus {
 	return out
 }
 
-func instant(t time.Time) string {
+func formatTimestamp(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
@@ -161,31 +161,31 @@ func (n *Node) logSharing() {
 	}
 }
 
-func askedOf(a tokens.Asked) admin.TokensAsked {
+func tokenUsageStatus(usage tokens.Asked) admin.TokensAsked {
 	out := admin.TokensAsked{
-		Minute: a.Minute, Day: a.Day, Month: a.Month, WithoutSharing: a.Alone,
-		PerDay: a.Budget.PerDay, PerMonth: a.Budget.PerMonth,
+		Minute: usage.Minute, Day: usage.Day, Month: usage.Month, WithoutSharing: usage.Alone,
+		PerDay: usage.Budget.PerDay, PerMonth: usage.Budget.PerMonth,
 	}
-	if !a.Since.IsZero() {
-		out.Since = a.Since.UTC().Format(time.RFC3339)
+	if !usage.Since.IsZero() {
+		out.Since = usage.Since.UTC().Format(time.RFC3339)
 	}
 	return out
 }
 
-func (n *Node) failures(server string) (admin.Failures, error) {
-	last, total, ok := n.proxy.Failures(server)
+func (n *Node) listFailures(server string) (admin.Failures, error) {
+	recent, total, ok := n.proxy.Failures(server)
 	if !ok {
 		return admin.Failures{}, admin.ErrUnknownServer
 	}
-	jobs := n.unsent()
-	for i := range last {
-		last[i].Unsent = slices.Contains(jobs, last[i].Job)
+	jobs := n.unsentJobs()
+	for i := range recent {
+		recent[i].Unsent = slices.Contains(jobs, recent[i].Job)
 	}
-	return admin.Failures{Failures: append([]proxy.Failure{}, last...), Total: total}, nil
+	return admin.Failures{Failures: append([]proxy.Failure{}, recent...), Total: total}, nil
 }
 
-func (n *Node) resend(server, job string) (int, error) {
-	if _, err := n.find(server); server != "" && err != nil {
+func (n *Node) resendJobs(server, job string) (int, error) {
+	if _, err := n.findServer(server); server != "" && err != nil {
 		return 0, err
 	}
 	return n.cfg.Unsent.Resend(server, job)
@@ -194,13 +194,13 @@ func (n *Node) resend(server, job string) (int, error) {
 // Refuses reports whether uploads to a server have failed since an instant, and all for their
 // images, which will be refused again. Which of them was whose is not known.
 func (n *Node) Refuses(server string, since time.Time) bool {
-	last, _, _ := n.proxy.Failures(server)
-	last = slices.DeleteFunc(last, func(f proxy.Failure) bool { return f.Operation != "STOW" || f.Time.Before(since) })
-	return len(last) > 0 && !slices.ContainsFunc(last, func(f proxy.Failure) bool { return !f.OfImages })
+	recent, _, _ := n.proxy.Failures(server)
+	recent = slices.DeleteFunc(recent, func(f proxy.Failure) bool { return f.Operation != "STOW" || f.Time.Before(since) })
+	return len(recent) > 0 && !slices.ContainsFunc(recent, func(f proxy.Failure) bool { return !f.OfImages })
 }
 
-func (n *Node) find(name string) (*server, error) {
-	for _, s := range n.now().servers {
+func (n *Node) findServer(name string) (*serverState, error) {
+	for _, s := range n.currentState().servers {
 		if s.conf.Name == name {
 			return s, nil
 		}
@@ -211,36 +211,36 @@ func (n *Node) find(name string) (*server, error) {
 // Test obtains a server's token and shows it to the server, as the admin route of that
 // name does. Its error is about the token and comes from package tokens.
 func (n *Node) Test(ctx context.Context, name string) (admin.TestResult, error) {
-	result, err := n.test(ctx, name)
+	result, err := n.testToken(ctx, name)
 	if err == nil {
 		result.Add(n.proxy.Probe(ctx, name))
 	}
 	return result, err
 }
 
-func (n *Node) test(ctx context.Context, name string) (admin.TestResult, error) {
-	s, err := n.find(name)
+func (n *Node) testToken(ctx context.Context, name string) (admin.TestResult, error) {
+	s, err := n.findServer(name)
 	if err != nil {
 		return admin.TestResult{}, err
 	}
 	t, err := s.source.Proven(ctx)
-	return s.result(t), err
+	return s.testResult(t), err
 }
 
-func (n *Node) invalidate(ctx context.Context, name string) (admin.TestResult, error) {
-	s, err := n.find(name)
+func (n *Node) invalidateToken(ctx context.Context, name string) (admin.TestResult, error) {
+	s, err := n.findServer(name)
 	if err != nil {
 		return admin.TestResult{}, err
 	}
 	t, repeated, err := s.source.Invalidate(ctx)
-	result := s.result(t)
+	result := s.testResult(t)
 	if repeated {
 		result.Note = "the provider sent the same token again; end it there"
 	}
 	return result, err
 }
 
-func (s *server) result(t tokens.Token) admin.TestResult {
+func (s *serverState) testResult(t tokens.Token) admin.TestResult {
 	return admin.TestResult{
 		Server:        s.conf.Name,
 		Status:        "success",
@@ -255,24 +255,24 @@ func (s *server) result(t tokens.Token) admin.TestResult {
 // without labels.
 func (n *Node) Gauges() map[string]float64 {
 	var valid, acquisitions float64
-	var first time.Duration // until the first of the tokens held ends
+	var firstExpiry time.Duration // until the first of the tokens held ends
 	for _, s := range n.tokens.Sources() {
 		st := s.Status()
 		acquisitions += float64(st.Fills)
 		if !st.Valid {
 			continue
 		}
-		if valid++; valid == 1 || st.ExpiresIn < first {
-			first = st.ExpiresIn
+		if valid++; valid == 1 || st.ExpiresIn < firstExpiry {
+			firstExpiry = st.ExpiresIn
 		}
 	}
-	servers := float64(len(n.now().servers))
+	servers := float64(len(n.currentState().servers))
 	return map[string]float64{
-		"orthanc_oauth_members":               float64(len(n.store.members())),
+		"orthanc_oauth_members":               float64(len(n.backend.members())),
 		"orthanc_oauth_servers":               servers,
 		"orthanc_oauth_valid_tokens":          valid,
 		"orthanc_oauth_servers_without_token": servers - valid,
-		"orthanc_oauth_first_expiry_seconds":  first.Seconds(),
+		"orthanc_oauth_first_expiry_seconds":  firstExpiry.Seconds(),
 		"orthanc_oauth_acquisitions":          acquisitions,
 		"orthanc_oauth_failures":              float64(n.proxy.Failed()),
 	}

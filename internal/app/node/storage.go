@@ -13,63 +13,64 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// storage is a backend that can say how it is.
-type storage interface {
+// tokenBackend is a backend that can say how it is.
+type tokenBackend interface {
 	backend.Backend
 	status() admin.BackendStatus
 	members() []cluster.Member // the fleet as this node sees it, itself included
 	clusterStatus(sources []*tokens.Source) admin.ClusterStatus
-	checks(n *Node) []doctor.Check // of how it shares
-	tell(ctx context.Context, sends func() admin.Sends)
+	doctorChecks(n *Node) []doctor.Check // of how it shares
+	publishSummary(ctx context.Context, sends func() admin.Sends)
 }
 
-func (n *Node) newStorage(conf *config.Config) (storage, error) {
+func (n *Node) newBackend(conf *config.Config) (tokenBackend, error) {
 	switch conf.Backend {
 	case config.BackendGossip:
-		return n.newGossip(conf.Gossip)
+		return n.newGossipBackend(conf.Gossip)
 	case config.BackendRedis:
-		return n.newRedis(conf.Redis)
+		return n.newRedisBackend(conf.Redis)
 	}
-	return memoryStorage{Memory: backend.NewMemory(nil)}, nil
+	return memoryBackend{Memory: backend.NewMemory(nil)}, nil
 }
 
-// alone is what a storage without a cluster knows of the fleet.
-type alone struct{}
+// noCluster is what a storage without a cluster knows of the fleet.
+type noCluster struct{}
 
-func (alone) members() []cluster.Member                          { return []cluster.Member{{Self: true}} }
-func (alone) clusterStatus([]*tokens.Source) admin.ClusterStatus { return admin.ClusterStatus{} }
-func (alone) tell(context.Context, func() admin.Sends)           {}
+func (noCluster) members() []cluster.Member { return []cluster.Member{{Self: true}} }
 
-// memoryStorage is each instance for itself.
-type memoryStorage struct {
+func (noCluster) clusterStatus([]*tokens.Source) admin.ClusterStatus { return admin.ClusterStatus{} }
+func (noCluster) publishSummary(context.Context, func() admin.Sends) {}
+
+// memoryBackend is each instance for itself.
+type memoryBackend struct {
 	*backend.Memory
-	alone
+	noCluster
 }
 
-func (memoryStorage) checks(*Node) []doctor.Check {
-	return []doctor.Check{{Group: groupFleet, Name: "sharing", Run: func(context.Context) []doctor.Finding {
-		return []doctor.Finding{{Name: "sharing", State: doctor.Right, Seen: "each instance asks for its own tokens (CacheBackend memory)"}}
+func (memoryBackend) doctorChecks(*Node) []doctor.Check {
+	return []doctor.Check{{Group: groupSharing, Name: "sharing", Run: func(context.Context) []doctor.Finding {
+		return []doctor.Finding{{Name: "sharing", State: doctor.StateOK, Observed: "each instance asks for its own tokens (CacheBackend memory)"}}
 	}}}
 }
 
-func (memoryStorage) status() admin.BackendStatus {
+func (memoryBackend) status() admin.BackendStatus {
 	return admin.BackendStatus{Name: config.BackendMemory, State: "ok"}
 }
 
-// gossipStorage is a member of a fleet.
-type gossipStorage struct {
+// gossipBackend is a member of a fleet.
+type gossipBackend struct {
 	*gossip.Member
-	conf config.Gossip
-	page string // as in a note
+	conf       config.Gossip
+	uiEndpoint string // as in a note
 }
 
-func (n *Node) newGossip(conf config.Gossip) (storage, error) {
+func (n *Node) newGossipBackend(conf config.Gossip) (tokenBackend, error) {
 	secrets, err := conf.Secrets.Load()
 	if err != nil {
 		return nil, err
 	}
 	peers := conf.Peers
-	if n.cfg.Apart {
+	if n.cfg.Standalone {
 		peers = nil
 	}
 	m, err := gossip.NewMember(cluster.Config{
@@ -82,8 +83,8 @@ func (n *Node) newGossip(conf config.Gossip) (storage, error) {
 		Peers:         peers,
 		ClusterName:   conf.ClusterName,
 		Secrets:       secrets,
-		AllowInsecure: n.now().conf.AllowInsecure,
-		PKI:           pkiOf(conf.TLS),
+		AllowInsecure: n.currentState().conf.AllowInsecure,
+		PKI:           clusterPKI(conf.TLS),
 		Profile:       conf.Profile,
 		AllowedCIDRs:  conf.AllowedCIDRs,
 		Replicas:      conf.Replicas,
@@ -93,30 +94,30 @@ func (n *Node) newGossip(conf config.Gossip) (storage, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &gossipStorage{Member: m, conf: conf, page: pageOf(n.now().conf)}
-	n.Watch("gossip secrets", func() error { return s.reload(n.files) }, append(conf.Secrets.Paths(), conf.TLS.CAFile, conf.TLS.CertFile, conf.TLS.KeyFile)...)
+	s := &gossipBackend{Member: m, conf: conf, uiEndpoint: webUIEndpoint(n.currentState().conf)}
+	n.Watch("gossip secrets", func() error { return s.reloadSecrets(n.files) }, append(conf.Secrets.Paths(), conf.TLS.CAFile, conf.TLS.CertFile, conf.TLS.KeyFile)...)
 	return s, nil
 }
 
-func pkiOf(own config.PeerTLS) *cluster.PKI {
-	if own == (config.PeerTLS{}) {
+func clusterPKI(files config.PeerTLS) *cluster.PKI {
+	if files == (config.PeerTLS{}) {
 		return nil
 	}
-	pki := cluster.PKI(own)
+	pki := cluster.PKI(files)
 	return &pki
 }
 
-// maxPEM bounds a PEM file.
-const maxPEM = 4 << 20
+// maxPEMBytes bounds a PEM file.
+const maxPEMBytes = 4 << 20
 
-// reload takes a changed ring or certificate into use.
-func (s *gossipStorage) reload(files *safefile.Steady) error {
+// reloadSecrets takes a changed ring or certificate into use.
+func (s *gossipBackend) reloadSecrets(files *safefile.Steady) error {
 	for _, name := range []string{s.conf.TLS.CAFile, s.conf.TLS.CertFile, s.conf.TLS.KeyFile} {
 		if name == "" {
 			continue
 		}
 		// The cluster reads them itself, whatever they are, and would wait for a pipe.
-		if _, err := files.Read(name, maxPEM); err != nil {
+		if _, err := files.Read(name, maxPEMBytes); err != nil {
 			return err
 		}
 	}
@@ -127,7 +128,7 @@ func (s *gossipStorage) reload(files *safefile.Steady) error {
 	return s.Cluster.SetSecrets(secrets)
 }
 
-func (s *gossipStorage) status() admin.BackendStatus {
+func (s *gossipBackend) status() admin.BackendStatus {
 	st := admin.BackendStatus{Name: config.BackendGossip, State: "ok"}
 	if state, reason := s.Cluster.Trouble(); state != "" {
 		st.State, st.Reason = state, reason
@@ -135,10 +136,10 @@ func (s *gossipStorage) status() admin.BackendStatus {
 	return st
 }
 
-func (s *gossipStorage) members() []cluster.Member { return s.Cluster.Members() }
+func (s *gossipBackend) members() []cluster.Member { return s.Cluster.Members() }
 
 // clusterStatus is what GET /dicomweb-oauth/cluster shows.
-func (s *gossipStorage) clusterStatus(sources []*tokens.Source) admin.ClusterStatus {
+func (s *gossipBackend) clusterStatus(sources []*tokens.Source) admin.ClusterStatus {
 	st := s.Cluster.Status()
 	out := admin.ClusterStatus{
 		Enabled:         true,
@@ -149,26 +150,26 @@ func (s *gossipStorage) clusterStatus(sources []*tokens.Source) admin.ClusterSta
 		KeyFingerprints: st.Fingerprints,
 	}
 	for _, m := range st.Members {
-		sending, page := readNote(m)
+		sending, uiURL := parseMemberSummary(m)
 		out.Members = append(out.Members, admin.MemberStatus{
 			Name: m.Name, ID: m.ID, Address: m.Addr, State: m.State, Version: m.Version, Self: m.ID == st.Self.ID,
-			Sending: sending, Page: page, RTTMillis: m.RTTMillis, KeyFingerprints: m.Fingerprints,
+			Sending: sending, Page: uiURL, RTTMillis: m.RTTMillis, KeyFingerprints: m.Fingerprints,
 		})
 	}
 	for _, refused := range st.Refused {
 		out.Refused += int64(refused) //nolint:gosec // a count of connections
 	}
 	for _, src := range sources {
-		out.Leaders = append(out.Leaders, s.leaders(src))
+		out.Leaders = append(out.Leaders, s.leaderStatus(src))
 	}
 	return out
 }
 
-// shownLeaders is how much of a key's order is worth showing: those that are
+// maxListedLeaders is how much of a key's order is worth showing: those that are
 // asked before a node helps itself.
-const shownLeaders = 3
+const maxListedLeaders = 3
 
-func (s *gossipStorage) leaders(src *tokens.Source) admin.LeaderStatus {
+func (s *gossipBackend) leaderStatus(src *tokens.Source) admin.LeaderStatus {
 	st := admin.LeaderStatus{Server: src.Name()}
 	if src.Key() == "" {
 		return st // nobody leads it yet
@@ -177,7 +178,7 @@ func (s *gossipStorage) leaders(src *tokens.Source) admin.LeaderStatus {
 		switch {
 		case i == 0:
 			st.Leader, st.ID = m.Name, m.ID
-		case i >= shownLeaders:
+		case i >= maxListedLeaders:
 			return st
 		}
 		st.Order = append(st.Order, m.Name)
