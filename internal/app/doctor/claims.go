@@ -8,20 +8,21 @@ import (
 	"time"
 )
 
-// Claims is what a token allows, by its own words.
+// Claims holds the JWT claims that describe a token's permissions. They are not verified.
 type Claims struct {
 	Issuer   string    `json:"issuer,omitempty"`
 	Audience []string  `json:"audience,omitempty"`
 	Scopes   []string  `json:"scopes,omitempty"`
 	Roles    []string  `json:"roles,omitempty"`
-	Expires  time.Time `json:"expires,omitzero"` // zero where it does not say
+	Expires  time.Time `json:"expires,omitzero"` // zero if the token has no usable exp claim
 }
 
-// maxExpiryUnix is the end of the year 9999: later ones cannot be written as JSON.
+// maxExpiryUnix is the end of the year 9999. Later times cannot be encoded as JSON.
 const maxExpiryUnix = 253402300800
 
-// ReadClaims reads a few claims of a JWT (RFC 7519), always the same ones: others name
-// people. It is false for a token that is none, which only its provider can read.
+// ReadClaims extracts a fixed set of claims from a JWT (RFC 7519). It ignores all other claims,
+// because they can identify people. It returns false if the token is not a JWT; only the provider
+// can read such a token.
 func ReadClaims(token string) (c Claims, ok bool) {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
@@ -46,7 +47,8 @@ func ReadClaims(token string) (c Claims, ok bool) {
 	return c, true
 }
 
-// claimList are a string of words, or a list of them. Whatever else stands there is none.
+// claimList is a claim that is either a space-separated string or an array of strings. Values of
+// any other type are ignored.
 type claimList []string
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -66,17 +68,18 @@ func (l *claimList) UnmarshalJSON(raw []byte) error {
 	return nil
 }
 
-// String says it in a line.
+// String summarizes the audience, scopes and roles in one line.
 func (c Claims) String() string {
 	return fmt.Sprintf("for %s; scopes: %s; roles: %s", formatList(c.Audience, "no audience"), formatList(c.Scopes, "none"), formatList(c.Roles, "none"))
 }
 
-// Bounds of what a line shows of a token: people read it.
+// These limits keep the result of Claims.String short enough to read.
 const (
 	maxListItems  = 8
 	maxItemLength = 120
 )
 
+// formatList quotes, truncates and joins items. It returns ifEmpty if there are none.
 func formatList(items []string, ifEmpty string) string {
 	if len(items) == 0 {
 		return ifEmpty

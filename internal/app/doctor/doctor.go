@@ -1,8 +1,9 @@
-// Package doctor looks at everything that a transfer needs, and says of each thing what
-// was seen and, where that is not right, how to fix it.
+// Package doctor runs diagnostic checks on everything that a transfer needs. Each check reports
+// what it observed and, if it failed, how to fix the problem.
 //
-// A check is data: who makes them knows servers and backends, and this package does not.
-// What every network and every machine has, it looks at itself: see Way, Disk and Files.
+// The package knows nothing about servers or backends; the caller supplies those checks. It
+// provides the generic checks of the network and the machine: see [Target], [DiskChecks] and
+// [OpenFileChecks].
 package doctor
 
 import (
@@ -16,59 +17,60 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// State is what a thing is like.
+// State is the outcome of a finding.
 type State string
 
-// The states of a thing.
+// The states of a finding.
 const (
 	StateOK     State = "right"
-	StateNote   State = "note" // works, or could not be looked at
+	StateNote   State = "note" // works with a caveat, or could not be checked
 	StateFailed State = "wrong"
 )
 
-// Finding is what was seen of one thing. It holds no secret.
+// Finding is one result of a check. It never contains a secret.
 type Finding struct {
 	Name     string `json:"name"`
 	State    State  `json:"state"`
 	Observed string `json:"seen"`
-	Fix      string `json:"do,omitempty"` // the mend, where there is something to do
+	Fix      string `json:"do,omitempty"` // what the operator should do, if anything
 }
 
-// Check looks at one thing, or at several that depend on each other.
+// Check tests one thing, or several things that depend on each other.
 type Check struct {
-	Group string // the heading under which its findings stand
-	Name  string // of what it looks at
+	Group string // heading under which the findings are reported
+	Name  string // names the finding if Run panics or times out
 	Run   func(ctx context.Context) []Finding
 }
 
-// Group is what was found under one heading.
+// Group holds the findings under one heading.
 type Group struct {
 	Name     string    `json:"name"`
 	Findings []Finding `json:"findings"`
 }
 
-// Report is the doctor's answer.
+// Report is the result of running all checks.
 type Report struct {
-	Right  bool      `json:"right"` // nothing is wrong
+	Right  bool      `json:"right"` // true if no finding has failed
 	Time   time.Time `json:"time"`
 	Groups []Group   `json:"groups"`
 }
 
 const (
-	// checkTimeout is what a check has: a token and the archive's answer take up to 10 s each,
-	// and an operator waits for the whole, 15 s at most.
+	// checkTimeout is the time limit of one check. The token request and the archive's response can
+	// take up to 10 s each, but an operator should wait at most 15 s for the whole report.
 	checkTimeout = 13 * time.Second
-	// hardTimeout is for checks that heed no context, as a file system that hangs.
+	// hardTimeout is when a run stops waiting for checks that ignore their context, for example
+	// because a file system hangs.
 	hardTimeout = checkTimeout + time.Second
-	// reportTTL is how long an answer is good: each costs traffic to providers and archives,
-	// and who mends something asks again soon.
+	// reportTTL is how long a report is reused. Every run causes traffic to providers and archives,
+	// but an operator who has fixed something soon runs the doctor again.
 	reportTTL = 5 * time.Second
 )
 
-// ErrClosed says that the doctor has gone.
+// ErrClosed is returned by Diagnose after the Doctor has been closed.
 var ErrClosed = errors.New("this instance is stopping")
 
-// Doctor carries out checks, one run at a time.
+// Doctor runs checks. Concurrent callers of Diagnose share one run.
 type Doctor struct {
 	log    *slog.Logger
 	checks func() []Check
@@ -78,22 +80,22 @@ type Doctor struct {
 	lastRun *checkRun
 }
 
-// checkRun is one time of carrying out all checks.
+// checkRun is one execution of all checks.
 type checkRun struct {
-	done   chan struct{} // closed when report is there
+	done   chan struct{} // closed once report is set
 	report Report
 }
 
-// New returns a doctor. Each run asks for the checks anew.
+// New returns a Doctor that calls checks at the start of every run to get the current list.
 func New(log *slog.Logger, checks func() []Check) *Doctor {
 	return &Doctor{log: log, checks: checks, tasks: taskgroup.New(log)}
 }
 
-// Close ends a run that is under way, and waits no longer than ctx allows.
+// Close cancels a run in progress and waits for it until ctx is done.
 func (d *Doctor) Close(ctx context.Context) error { return d.tasks.Close(ctx) }
 
-// Diagnose returns what is right and what is wrong, within 15 s. Who asks while a run is
-// under way gets the answer of that one, and so does who asks within reportTTL of its end.
+// Diagnose returns a report within 15 s. If a run is in progress, or finished less than reportTTL
+// ago, Diagnose returns the report of that run.
 func (d *Doctor) Diagnose(ctx context.Context) (Report, error) {
 	r := d.currentRun()
 	select {
@@ -106,8 +108,8 @@ func (d *Doctor) Diagnose(ctx context.Context) (Report, error) {
 	}
 }
 
-// currentRun returns the run to wait for, and begins one if need be. Once the doctor has gone,
-// that one never ends.
+// currentRun returns the run to wait for, and starts a new run if the last one is stale. After
+// Close, a new run never finishes.
 func (d *Doctor) currentRun() *checkRun {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -131,14 +133,14 @@ func (r *checkRun) isStale() bool {
 	}
 }
 
-// RunChecks carries out all checks at once, whatever was answered a moment ago.
+// RunChecks runs all checks concurrently. Unlike Diagnose, it never reuses a recent report.
 func (d *Doctor) RunChecks(ctx context.Context) (report Report) {
 	checks := d.checks()
 	deadline, cancel := context.WithTimeout(ctx, hardTimeout)
 	defer cancel()
 	results := make([]chan []Finding, len(checks))
 	for i, c := range checks {
-		results[i] = make(chan []Finding, 1) // nobody may be left to take it
+		results[i] = make(chan []Finding, 1) // buffered, because the receiver may have given up
 		d.tasks.Go("check "+c.Group+", "+c.Name, func(ctx context.Context) { results[i] <- c.runWithTimeout(ctx, d.log) })
 	}
 	report.Right = true
@@ -149,7 +151,7 @@ func (d *Doctor) RunChecks(ctx context.Context) (report Report) {
 	return report
 }
 
-// runWithTimeout runs a check in its time. One that panics has found nothing.
+// runWithTimeout runs the check within checkTimeout. A panic is reported as a note.
 func (c Check) runWithTimeout(ctx context.Context, log *slog.Logger) (findings []Finding) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -158,7 +160,8 @@ func (c Check) runWithTimeout(ctx context.Context, log *slog.Logger) (findings [
 	return c.Run(ctx)
 }
 
-// awaitFindings returns what a check finds, until it is late.
+// awaitFindings waits for the check's result. If deadline is done first, it returns a failed
+// finding.
 func (c Check) awaitFindings(deadline context.Context, result <-chan []Finding) []Finding {
 	select {
 	case f := <-result:
@@ -166,14 +169,14 @@ func (c Check) awaitFindings(deadline context.Context, result <-chan []Finding) 
 	case <-deadline.Done():
 	}
 	select {
-	case f := <-result: // in time, while another one was waited for
+	case f := <-result: // arrived in time, while the run was waiting for another check
 		return f
 	default:
 		return []Finding{{c.Name, StateFailed, "no answer within " + hardTimeout.String(), "look for a file system or a host that hangs"}}
 	}
 }
 
-// addFindings puts findings under their heading. Headings stand in the order of the checks.
+// addFindings appends findings to their group. Groups keep the order of the checks.
 func (r *Report) addFindings(group string, findings []Finding) {
 	r.Right = r.Right && !slices.ContainsFunc(findings, func(f Finding) bool { return f.State == StateFailed })
 	for i := range r.Groups {

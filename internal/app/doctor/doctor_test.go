@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// newTestDoctor returns a doctor with one check, which ends with its test.
+// newTestDoctor returns a Doctor with one check. It is closed when the test ends.
 func newTestDoctor(t *testing.T, run func(context.Context) []Finding) *Doctor {
 	t.Helper()
 	d := New(slog.New(slog.DiscardHandler), func() []Check { return []Check{{"group", "thing", run}} })

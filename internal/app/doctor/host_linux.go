@@ -11,7 +11,8 @@ import (
 
 const groupMachine = "this machine"
 
-// DiskChecks looks at the room for Orthanc's images in folder, "" for the working directory.
+// DiskChecks returns a check of the free space in folder, where Orthanc stores its images. An empty
+// folder means the working directory.
 func DiskChecks(folder string) []Check {
 	return []Check{{groupMachine, "free disk", func(context.Context) []Finding {
 		folder, err := filepath.Abs(folder)
@@ -19,11 +20,11 @@ func DiskChecks(folder string) []Check {
 		if err := errors.Join(err, syscall.Statfs(folder, &fs)); err != nil {
 			return []Finding{{"free disk", StateNote, "folder " + folder + " cannot be checked: " + err.Error(), ""}}
 		}
-		return []Finding{diskSpaceFinding(folder, fs.Bavail*uint64(fs.Bsize), fs.Blocks*uint64(fs.Bsize))} //nolint:gosec // a block has a size
+		return []Finding{diskSpaceFinding(folder, fs.Bavail*uint64(fs.Bsize), fs.Blocks*uint64(fs.Bsize))} //nolint:gosec // the block size is positive
 	}}}
 }
 
-// OpenFileChecks looks at how many files this process may open, connections included.
+// OpenFileChecks returns a check of this process's limit on open files, which includes connections.
 func OpenFileChecks() []Check {
 	return []Check{{groupMachine, "open files", func(context.Context) []Finding {
 		var limit syscall.Rlimit
@@ -35,10 +36,10 @@ func OpenFileChecks() []Check {
 	}}}
 }
 
-// Below these Orthanc soon refuses what it is sent.
+// Below these limits, Orthanc will soon refuse incoming images.
 const (
 	minFreeBytes     = 1 << 30
-	minOpenFileLimit = 1024 // as every Linux allows; a transfer takes two to four
+	minOpenFileLimit = 1024 // the Linux default; a transfer needs two to four files
 )
 
 func diskSpaceFinding(folder string, free, size uint64) Finding {

@@ -2,8 +2,8 @@
 
 package doctor
 
-// DiskChecks looks at nothing here.
+// DiskChecks returns no checks on this platform.
 func DiskChecks(string) []Check { return nil }
 
-// OpenFileChecks looks at nothing here.
+// OpenFileChecks returns no checks on this platform.
 func OpenFileChecks() []Check { return nil }

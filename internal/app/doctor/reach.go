@@ -19,17 +19,18 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// Target is how a host is reached: the provider of tokens, or the archive.
+// Target is a host whose connectivity is checked: the identity provider or the archive.
 type Target struct {
-	Role          string          // "provider" or "archive": what findings are called
-	URL           string          // of which scheme, host and port count
-	Transport     *http.Transport // as requests take it; of this look alone
-	URLSetting    string          // the setting that holds URL
-	VerifySetting string          // the one that can name a CA
+	Role          string          // "provider" or "archive"; prefixes the names of findings
+	URL           string          // only scheme, host and port are used
+	Transport     *http.Transport // configured as for real requests, but used only by this check
+	URLSetting    string          // name of the setting that holds URL
+	VerifySetting string          // name of the setting that can specify a CA file
 }
 
-// CheckConnection makes one connection, asks for nothing with it, and says how DNS, TCP and TLS went,
-// for how long the certificate is good, and how far the clocks are apart.
+// CheckConnection sends one HEAD request without credentials to the target's root. It reports
+// whether DNS, TCP and TLS work, how long the certificate remains valid, and how far the two clocks
+// differ.
 func (t Target) CheckConnection(ctx context.Context) []Finding {
 	defer t.Transport.CloseIdleConnections()
 	trace := &connectionTrace{}
@@ -70,7 +71,7 @@ func (t Target) failedFinding(aspect, observed, fix string) Finding {
 	return Finding{t.Role + " " + aspect, StateFailed, observed, fix}
 }
 
-// explainFailure says at which step the way ends.
+// explainFailure returns findings that name the step at which the connection failed.
 func (t Target) explainFailure(u *url.URL, trace *connectionTrace, err error) []Finding {
 	dnsProblem, fix := netutil.Trouble(err, t.URLSetting)
 	op, _ := errors.AsType[*net.OpError](err)
@@ -94,7 +95,8 @@ func (t Target) explainFailure(u *url.URL, trace *connectionTrace, err error) []
 	return []Finding{t.failedFinding("connection", u.Host+" gives no answer in HTTP", "correct the scheme and the port in "+t.URLSetting+", and look for a proxy or a firewall on the way")}
 }
 
-// expiredCertificateFix is what to do about a certificate whose time is not now.
+// expiredCertificateFix returns advice if err reports a certificate that has expired or is not yet
+// valid, and "" otherwise.
 func (t Target) expiredCertificateFix(err error) string {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); !ok || invalid.Reason != x509.Expired {
 		return ""
@@ -102,12 +104,12 @@ func (t Target) expiredCertificateFix(err error) string {
 	return "ask the administrator of the " + t.Role + " to renew its certificate, or correct this machine's clock if that is wrong: timedatectl status"
 }
 
-// hostPort is host and port.
+// hostPort returns the host and port of u, using the scheme's default port if u has none.
 func hostPort(u *url.URL) string {
 	return net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), map[string]string{"https": "443"}[u.Scheme], "80"))
 }
 
-// rootCause is the end of an error's chain: what is before it names addresses again.
+// rootCause returns the text of the innermost error. The errors that wrap it only repeat addresses.
 func rootCause(err error) string {
 	for errors.Unwrap(err) != nil {
 		err = errors.Unwrap(err)
@@ -115,7 +117,8 @@ func rootCause(err error) string {
 	return err.Error()
 }
 
-// unknownIssuerSuffix names who has signed a certificate that nobody here knows.
+// unknownIssuerSuffix names the certificate's issuer if err reports an unknown CA, and returns ""
+// otherwise.
 func unknownIssuerSuffix(err error) string {
 	unknown, ok := errors.AsType[x509.UnknownAuthorityError](err)
 	if !ok || unknown.Cert == nil {
@@ -124,12 +127,14 @@ func unknownIssuerSuffix(err error) string {
 	return fmt.Sprintf(" (issued by %q)", unknown.Cert.Issuer.String())
 }
 
-// renewalDueAt is when a certificate should have been renewed: most are a month before their
-// end, and those that live for days at two thirds of their life.
+// renewalDueAt returns the time by which c should have been renewed. It allows for usual practice:
+// most certificates are renewed a month before they expire, and short-lived ones after two thirds
+// of their lifetime.
 func renewalDueAt(c *x509.Certificate) time.Time {
 	return c.NotAfter.Add(-min(14*24*time.Hour, c.NotAfter.Sub(c.NotBefore)/5))
 }
 
+// certificateFinding reports on the certificate in the chain that expires first.
 func (t Target) certificateFinding(state *tls.ConnectionState) Finding {
 	firstToExpire := state.PeerCertificates[0]
 	for _, c := range state.PeerCertificates {
@@ -147,10 +152,12 @@ func (t Target) certificateFinding(state *tls.ConnectionState) Finding {
 	return Finding{t.Role + " certificate", StateOK, observed, ""}
 }
 
-// maxSkew is how far two clocks may be apart. Servers that compare a token's times with
-// their clock allow for one to five minutes.
+// maxSkew is the largest acceptable difference between two clocks. Servers that check a token's
+// timestamps tolerate one to five minutes.
 const maxSkew = time.Minute
 
+// clockFindings compares the response's Date header with the local clock. It returns nothing if the
+// header is missing or invalid.
 func (t Target) clockFindings(date string, sentAt, receivedAt time.Time) []Finding {
 	remoteTime, err := http.ParseTime(date)
 	if err != nil {
@@ -158,7 +165,7 @@ func (t Target) clockFindings(date string, sentAt, receivedAt time.Time) []Findi
 	}
 	name := t.Role + " clock"
 	localTime := sentAt.Add(receivedAt.Sub(sentAt) / 2)
-	skew := localTime.Sub(remoteTime.Add(500 * time.Millisecond)) // it has whole seconds
+	skew := localTime.Sub(remoteTime.Add(500 * time.Millisecond)) // the Date header is truncated to whole seconds
 	if skew.Abs() < maxSkew {
 		return []Finding{{name, StateOK, "as here, to " + max(time.Second, skew.Abs().Round(time.Second)).String(), ""}}
 	}
@@ -172,7 +179,7 @@ func (t Target) clockFindings(date string, sentAt, receivedAt time.Time) []Findi
 	}}
 }
 
-// formatDuration is a time in the unit in which one thinks of it.
+// formatDuration formats d in days, in hours or to the second, depending on its length.
 func formatDuration(d time.Duration) string {
 	switch days := int(d / (24 * time.Hour)); {
 	case days > 1:
@@ -183,7 +190,8 @@ func formatDuration(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// connectionTrace is what a request tells on its way. Its hooks run on goroutines of net/http's.
+// connectionTrace records the DNS lookup and the connections of one request. Its hooks run on
+// goroutines of net/http.
 type connectionTrace struct {
 	mu              sync.Mutex
 	connected       []string // addresses
@@ -214,8 +222,9 @@ func (trace *connectionTrace) hooks() *httptrace.ClientTrace {
 	}
 }
 
-// slowDNSError returns what a lookup would have failed with that had no time for a second server,
-// if it has asked one: resolvers do so after 5 s.
+// slowDNSError returns a DNS timeout error if the lookup was slow enough to suggest that the first
+// name server did not respond, and nil otherwise. Resolvers try the second server after 5 s, so a
+// lookup with a shorter time limit would have failed with this error.
 func (trace *connectionTrace) slowDNSError() error {
 	trace.mu.Lock()
 	defer trace.mu.Unlock()
@@ -225,7 +234,8 @@ func (trace *connectionTrace) slowDNSError() error {
 	return &net.DNSError{Err: "slow", Name: trace.host, IsTimeout: true}
 }
 
-// addressSuffix says at which address a host was met, unless that is its name.
+// addressSuffix returns " at " and the addresses that were connected to. It returns "" if there are
+// none or u already contains the address.
 func (trace *connectionTrace) addressSuffix(u *url.URL) string {
 	trace.mu.Lock()
 	defer trace.mu.Unlock()

@@ -17,8 +17,10 @@ import (
 	"orthanc-oauth/tokens/provider/google"
 )
 
-// newAccountFetcher returns who asks for an account's tokens, and says in client whose they are;
-// nil where a client asks.
+// newAccountFetcher returns the token fetcher of a cloud account (Azure managed identity, Google or
+// AWS). It also sets client.TokenEndpoint and client.ClientID to the provider type and the
+// principal, which identify the account's tokens. It returns nil if the server uses an ordinary
+// OAuth client.
 func (c *oauthClients) newAccountFetcher(conf config.Server, client *provider.Config) (fetcher provider.Fetcher, err error) {
 	principal := ""
 	switch conf.Provider {
@@ -34,7 +36,7 @@ func (c *oauthClients) newAccountFetcher(conf config.Server, client *provider.Co
 	case config.AWSSessions:
 		fetcher, principal, err = c.newAWSFetcher(conf.Account.AWS, client)
 	default:
-		return nil, nil //nolint:nilnil // nobody but the client
+		return nil, nil //nolint:nilnil // an ordinary client needs no account fetcher
 	}
 	if err != nil {
 		return nil, err
@@ -43,7 +45,7 @@ func (c *oauthClients) newAccountFetcher(conf config.Server, client *provider.Co
 	return fetcher, nil
 }
 
-// archiveHeaders are sent to the archive beside the token.
+// archiveHeaders returns the headers that are sent to the archive in addition to the token.
 func (s *serverState) archiveHeaders() map[string]string {
 	configured := s.conf.Headers.Values()
 	account, ok := s.account.(*google.Provider)
@@ -57,9 +59,10 @@ func (s *serverState) archiveHeaders() map[string]string {
 	return all
 }
 
-// maxCredentialsBytes is far more than any file of Google's has.
+// maxCredentialsBytes limits a Google credentials file. Real files are far smaller.
 const maxCredentialsBytes = 64 << 10
 
+// newGoogleFetcher returns the token fetcher and the principal of a Google account.
 func (c *oauthClients) newGoogleFetcher(conf config.Server, client *provider.Config) (provider.Fetcher, string, error) {
 	cfg := google.Config{
 		Scope: conf.Scope, Account: conf.Account.Email, MetadataHost: os.Getenv("GCE_METADATA_HOST"),
@@ -86,6 +89,7 @@ func (c *oauthClients) newGoogleFetcher(conf config.Server, client *provider.Con
 	return fetcher, fetcher.Principal(), nil
 }
 
+// newAWSFetcher returns the session fetcher and the principal of an AWS account.
 func (c *oauthClients) newAWSFetcher(conf config.AWS, client *provider.Config) (provider.Fetcher, string, error) {
 	session, err := loadIfSet(conf.SessionToken)
 	if err != nil {
@@ -99,12 +103,12 @@ func (c *oauthClients) newAWSFetcher(conf config.AWS, client *provider.Config) (
 	if err != nil {
 		return nil, "", err
 	}
-	// The keys of a profile are whoever's this machine says: nobody else's of that name, and
-	// not those of another profile.
+	// The keys of a profile can belong to anyone, depending on this machine's files. They must not
+	// be confused with a profile of the same name elsewhere, or with another profile here.
 	return fetcher, cmp.Or(fetcher.Principal(), conf.Profile), nil
 }
 
-// awsRegion returns the region of a server at AWS.
+// awsRegion returns the AWS region of a server.
 func awsRegion(conf config.Server) (string, error) {
 	base, err := url.Parse(conf.URL)
 	if err != nil {
@@ -113,9 +117,11 @@ func awsRegion(conf config.Server) (string, error) {
 	return aws.CheckURL(base, conf.Account.AWS.Region)
 }
 
-// healthImagingMaxTokenAge is for how long after its issue HealthImaging takes a token, whatever that says.
+// healthImagingMaxTokenAge is how long after its issue HealthImaging accepts a token, regardless of
+// the token's own expiry.
 const healthImagingMaxTokenAge = 12 * time.Hour
 
+// lifetimeCappedFetcher limits the lifetime of tokens to healthImagingMaxTokenAge.
 type lifetimeCappedFetcher struct{ provider.Fetcher }
 
 // Fetch implements provider.Fetcher.
@@ -125,7 +131,8 @@ func (l lifetimeCappedFetcher) Fetch(ctx context.Context) (provider.Response, er
 	return granted, err
 }
 
-// newHealthImagingFetcher returns who asks for HealthImaging's tokens: the client where asks is nil.
+// newHealthImagingFetcher wraps fetcher in a lifetimeCappedFetcher. If fetcher is nil, it uses the
+// client credentials grant with client.
 func newHealthImagingFetcher(fetcher provider.Fetcher, client provider.Config) (provider.Fetcher, error) {
 	var err error
 	if fetcher == nil {
@@ -134,8 +141,7 @@ func newHealthImagingFetcher(fetcher provider.Fetcher, client provider.Config) (
 	return lifetimeCappedFetcher{fetcher}, err
 }
 
-// CheckAccounts returns what is wrong with accounts of the clouds in a configuration
-// that has been read. It sends nothing.
+// CheckAccounts validates the cloud accounts of a parsed configuration. It sends no requests.
 func CheckAccounts(conf *config.Config) (problems config.Errors) {
 	type accountUse struct{ server, by string }
 	uses := map[[2]string]accountUse{} // by provider and principal
@@ -145,7 +151,7 @@ func CheckAccounts(conf *config.Config) (problems config.Errors) {
 		}
 		secret, err := loadIfSet(s.ClientSecret)
 		if err != nil {
-			continue // config has said so
+			continue // package config has already reported this error
 		}
 		client := provider.Config{ClientSecret: secret}
 		_, err = new(oauthClients).newAccountFetcher(s, &client)

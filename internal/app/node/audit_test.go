@@ -26,8 +26,8 @@ import (
 
 const auditDoc = "../../../docs/operations/security-log.md"
 
-// documentedEvents returns the fields of each event in the document's table, and which of them
-// may be missing.
+// documentedEvents returns the fields of each event in the document's table, and which of those
+// fields are optional.
 func documentedEvents(t *testing.T) (fields, optional map[string][]string) {
 	t.Helper()
 	text, err := os.ReadFile(auditDoc)
@@ -48,7 +48,8 @@ func documentedEvents(t *testing.T) (fields, optional map[string][]string) {
 	return fields, optional
 }
 
-// TestAudit_TheDocumentNamesEveryEvent that the code logs, and no other.
+// TestAudit_TheDocumentNamesEveryEvent checks that the document lists exactly the events that the
+// code logs.
 func TestAudit_TheDocumentNamesEveryEvent(t *testing.T) {
 	t.Parallel()
 	logged := map[string]bool{}
@@ -72,10 +73,10 @@ func TestAudit_TheDocumentNamesEveryEvent(t *testing.T) {
 	}
 }
 
-// securityLogFile is the security log of one node, as a test reads it.
+// securityLogFile reads the security log of one node.
 type securityLogFile struct{ path string }
 
-// waitForEvents returns the events of a name, once there is one.
+// waitForEvents waits until the log has an event with the given name, and returns all such events.
 func (r securityLogFile) waitForEvents(t *testing.T, event string) (found []map[string]any) {
 	t.Helper()
 	eventually(t, func() error {
@@ -95,8 +96,8 @@ func (r securityLogFile) waitForEvents(t *testing.T, event string) (found []map[
 	return found
 }
 
-// startAuditedNode returns a running node that writes a security log, whose admin routes ask for
-// a header.
+// startAuditedNode starts a node that writes a security log and requires adminToken on its admin
+// routes.
 func startAuditedNode(t *testing.T, section map[string]any) (*Node, securityLogFile) {
 	t.Helper()
 	r := securityLogFile{filepath.Join(t.TempDir(), "security.log")}
@@ -136,7 +137,7 @@ func postAdmin(n *Node, path, credentials string) int {
 	return rec.Code
 }
 
-// triggerAllEvents makes every event happen that a node can tell of, and returns the log of it.
+// triggerAllEvents causes every security event that a node can log, and returns the log.
 func triggerAllEvents(t *testing.T, w *testEnv) securityLogFile {
 	t.Helper()
 	secret, ring := secretFile(t, oldSecret), secretFile(t, newGossipKey())
@@ -185,13 +186,13 @@ func triggerAllEvents(t *testing.T, w *testEnv) securityLogFile {
 	return log
 }
 
-// newGossipKey returns a gossip secret as keygen prints it.
+// newGossipKey returns a gossip secret in the format that keygen prints.
 func newGossipKey() string {
 	return base64.StdEncoding.EncodeToString([]byte("canary" + rand.Text()))
 }
 
-// eventsTestedElsewhere are the events that need another test: of a sidecar's browsers, and of a disk
-// that was full.
+// eventsTestedElsewhere need a different setup: a browser session with a sidecar, and a disk that
+// has been full.
 var eventsTestedElsewhere = []string{"session_began", "log_restored"}
 
 func TestAudit_EveryEventHasItsFieldsAndNoSecret(t *testing.T) {
@@ -214,7 +215,7 @@ func TestAudit_EveryEventHasItsFieldsAndNoSecret(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, secret := range append(w.idp.Tokens(), "canary", "Y2FuYXJ5", "studies") { // one in base64
+	for _, secret := range append(w.idp.Tokens(), "canary", "Y2FuYXJ5", "studies") { // "Y2FuYXJ5" is "canary" in base64
 		if strings.Contains(string(text), secret) {
 			t.Errorf("the log holds %q", secret)
 		}
@@ -248,7 +249,7 @@ func TestAudit_DocumentedExamplesHaveTheDocumentedFields(t *testing.T) {
 	}
 }
 
-// What an operator has done is found by the id of the request.
+// The request ID links an operator's request to the events that it caused.
 func TestAudit_RecordsWhoInvalidatedAToken(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)
@@ -286,7 +287,7 @@ func TestAudit_KeepsTheSameFileAfterAReload(t *testing.T) {
 	}
 }
 
-// A full disk is said where operators look, and images go out.
+// A full disk is reported in the status and the log, and requests still succeed.
 func TestAudit_AFullDiskStopsNothing(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)

@@ -12,19 +12,19 @@ import (
 	"sync/atomic"
 )
 
-// systemRootsPath stands, among the paths that are watched, for the files in which the system has
-// its CA certificates.
+// systemRootsPath is a placeholder in a list of watched paths. It represents all files that hold
+// the system's CA certificates.
 const systemRootsPath = "the system's CA certificates"
 
-// systemRoots are those that the system trusts. crypto/x509 reads them once in a process, so
-// that a CA which is added to a host would be of no use until a restart.
+// systemRoots holds the CA certificates that the system trusts. Package crypto/x509 reads them only
+// once per process, so without this type a CA added to the host would be ignored until a restart.
 type systemRoots struct {
 	digest [sha256.Size]byte
-	pool   atomic.Pointer[x509.CertPool] // nil where none are found: x509 may know better
+	pool   atomic.Pointer[x509.CertPool] // nil if none were found, which leaves the choice to crypto/x509
 }
 
-// reloadIfChanged reads the files again if they have changed. While they hold no certificate, as in
-// the middle of an update, what was read before stays in use.
+// reloadIfChanged reads the certificate files again if they have changed. If they contain no
+// certificate, as in the middle of an update, the previous pool stays in use.
 func (r *systemRoots) reloadIfChanged() {
 	files, digest := r.findFiles()
 	if digest == r.digest {
@@ -32,7 +32,7 @@ func (r *systemRoots) reloadIfChanged() {
 	}
 	pool, found := x509.NewCertPool(), false
 	for _, name := range files {
-		content, _ := os.ReadFile(name) // x509 passes over what it cannot read, too
+		content, _ := os.ReadFile(name) // crypto/x509 also skips unreadable files
 		found = pool.AppendCertsFromPEM(content) || found
 	}
 	if found {
@@ -41,8 +41,8 @@ func (r *systemRoots) reloadIfChanged() {
 	}
 }
 
-// findFiles returns the files that x509 reads on Linux, and a digest that changes with them: the
-// first bundle that there is, and all that is in some folders.
+// findFiles returns the files that crypto/x509 reads on Linux: the first bundle that exists, and
+// the contents of the certificate folders. The digest changes whenever one of the files does.
 func (*systemRoots) findFiles() (files []string, digest [sha256.Size]byte) {
 	bundles := []string{
 		"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
@@ -67,10 +67,10 @@ func (*systemRoots) findFiles() (files []string, digest [sha256.Size]byte) {
 	}
 	_ = slices.ContainsFunc(bundles, add)
 	for _, folder := range folders {
-		entries, _ := os.ReadDir(folder) // most systems have one of them
+		entries, _ := os.ReadDir(folder) // most systems have only one of the folders
 		for _, e := range entries {
 			name := filepath.Join(folder, e.Name())
-			if target, err := os.Readlink(name); err != nil || strings.Contains(target, "/") { // else it is another's second name
+			if target, err := os.Readlink(name); err != nil || strings.Contains(target, "/") { // skip links to files in the same folder
 				add(name)
 			}
 		}
@@ -78,7 +78,8 @@ func (*systemRoots) findFiles() (files []string, digest [sha256.Size]byte) {
 	return files, [sha256.Size]byte(h.Sum(nil))
 }
 
-// rebuildTransports makes the ways to all providers and archives anew.
+// rebuildTransports creates new transports to all providers and archives, so that they use the
+// current system roots.
 func (n *Node) rebuildTransports() error {
 	var errs []error
 	for _, s := range n.currentState().servers {

@@ -11,7 +11,7 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// A hospital adds its new CA to a host, and provider and archive change to it.
+// A hospital installs its new CA on the host, and the provider and the archive switch to that CA.
 func TestNode_AppliesUpdatedSystemRoots(t *testing.T) {
 	for name, variable := range map[string]string{"bundle": "SSL_CERT_FILE", "folder": "SSL_CERT_DIR"} {
 		t.Run(name, func(t *testing.T) {
@@ -50,11 +50,11 @@ func TestNode_AppliesUpdatedSystemRoots(t *testing.T) {
 				t.Fatalf("with the old CA: status %d: %s", rec.Code, rec.Body)
 			}
 
-			writeFile(t, file, "") // as an update may leave it for a moment
+			writeFile(t, file, "") // an update may leave the file empty for a moment
 			pollSecretsNow(t, n)
 			writeFile(t, file, string(old.PEM())+string(renewed.PEM()))
 			pollSecretsNow(t, n)
-			eventually(t, func() error { // the provider is not asked again at once
+			eventually(t, func() error { // the next token request waits for the backoff
 				if rec := queryStudies(n); rec.Code != http.StatusOK {
 					return fmt.Errorf("with the new one: status %d: %s", rec.Code, rec.Body)
 				}

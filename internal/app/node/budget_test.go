@@ -9,8 +9,8 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// Two nodes that share a Redis count together, one that is started later goes on with
-// what they counted, and all say when the budget is nearly used up.
+// Two nodes that share a Redis count their token requests together. A node that starts later
+// continues from their count, and all three report when the budget is nearly used up.
 func TestBudget_IsFleetWideAndReportedInStatus(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)

@@ -17,25 +17,25 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// oauthClients are the identity providers' side of the servers: what those of one client
-// share. They change in New, and else only under secrets.turn.
+// oauthClients holds the state that is shared by servers with the same OAuth client, such as
+// derived keys and throttling. After New, it is modified only under secretWatcher.changeLock.
 type oauthClients struct {
 	files         *safefile.Steady
-	processSecret config.Secret // of this process, for tokens that are nobody else's
-	fleetSecret   fleetSecret   // stands in for a client secret where there is none
+	processSecret config.Secret // random; protects tokens that are not shared
+	fleetSecret   fleetSecret   // replaces the client secret for credentials that have none
 	metrics       *provider.Metrics
 
 	proxyHistory *netutil.ProxyHistory // shared by the transports to all providers and archives
 
-	deriveRoot func(secret []byte, tokenEndpoint, clientID string) []byte // tokens.Root
+	deriveRoot func(secret []byte, tokenEndpoint, clientID string) []byte // tokens.Root, except in tests
 	roots      map[rootID]func() []byte
-	throttles  map[clientRegistration]*provider.Quiet // the provider's 429
+	throttles  map[clientRegistration]*provider.Quiet // backoff after a 429 from the provider
 }
 
-// rootID stands for what a root is made from: secret, token endpoint and client.
+// rootID is a hash of the inputs of a root key: secret, token endpoint and client ID.
 type rootID [sha256.Size]byte
 
-// clientRegistration is whom a provider knows: at which token endpoint, and by which name.
+// clientRegistration identifies an OAuth client by its token endpoint and client ID.
 type clientRegistration [2]string
 
 func newOAuthClients(conf *config.Config) oauthClients {
@@ -45,17 +45,18 @@ func newOAuthClients(conf *config.Config) oauthClients {
 	}
 }
 
-// rootKeyFunc returns what derives the root of a server's tokens. A shared one takes 0.13 s of a core,
-// and many servers are often one client's: each is derived once, when it is first needed.
+// rootKeyFunc returns a function that derives the root key of a server's tokens. Deriving a shared
+// key takes 0.13 s of CPU time, and many servers often use the same client, so each key is derived
+// only once, on first use.
 func (c *oauthClients) rootKeyFunc(conf config.Server, policy sharingPolicy) (id rootID, root func() []byte) {
 	h := sha256.New()
 	for _, part := range []string{policy.secret.Reveal(), conf.TokenEndpoint, conf.ClientID} {
-		fmt.Fprintf(h, "%d:%s", len(part), part) // no two lists of parts give the same bytes
+		fmt.Fprintf(h, "%d:%s", len(part), part) // the length prefix makes the encoding unambiguous
 	}
 	h.Sum(id[:0])
 	if !policy.shared {
-		// This says nothing of a client secret without the secret of this process, so a slow
-		// derivation would protect nothing.
+		// Without the process secret, this key reveals nothing about the client secret, so a slow
+		// derivation would add no protection.
 		mac := hmac.New(sha256.New, []byte(c.processSecret.Reveal()))
 		mac.Write(id[:])
 		localRoot := mac.Sum(nil)
@@ -88,7 +89,7 @@ func (c *oauthClients) resilienceConfig(r config.Resilience, client clientRegist
 	}
 }
 
-// pruneUnused forgets what no server needs any more.
+// pruneUnused drops the root keys and throttles that none of servers uses.
 func (c *oauthClients) pruneUnused(servers []*serverState) {
 	maps.DeleteFunc(c.roots, func(id rootID, _ func() []byte) bool {
 		return !slices.ContainsFunc(servers, func(s *serverState) bool { return s.rootID == id })
@@ -98,10 +99,10 @@ func (c *oauthClients) pruneUnused(servers []*serverState) {
 	})
 }
 
-// fileReadTimeout is how long a request may wait for a file.
+// fileReadTimeout is how long a request may wait for a file to be read.
 const fileReadTimeout = 3 * time.Second
 
-// readFile is for what is read while a request may wait for it.
+// readFile reads a file within fileReadTimeout. Use it for reads that can block a request.
 func (c *oauthClients) readFile(name string, limit int64) ([]byte, error) {
 	return c.files.Within(fileReadTimeout)(name, limit)
 }

@@ -11,7 +11,8 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// sectionWithManyServers is a configuration of 200 servers of one client, whose tokens are shared.
+// sectionWithManyServers returns a configuration with 200 servers that use the same client and
+// share tokens by gossip.
 func (w *testEnv) sectionWithManyServers(file string) map[string]any {
 	servers := map[string]any{}
 	for i := range 200 {
@@ -24,9 +25,9 @@ func (w *testEnv) sectionWithManyServers(file string) map[string]any {
 	return section
 }
 
-// TestNew_ServersOfOneClientShareOneKeyDerivation at the start, and when the secret is
-// rotated: 0.13 s of one core each, which for 200 kept an Orthanc from starting
-// for 18 s.
+// The root key is derived once per client, both at startup and when the secret is rotated. A
+// derivation takes 0.13 s of CPU time, and one per server delayed the start of an Orthanc with 200
+// servers by 18 s.
 func TestNew_ServersOfOneClientShareOneKeyDerivation(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)
@@ -62,8 +63,8 @@ func TestNew_ServersOfOneClientShareOneKeyDerivation(t *testing.T) {
 	}
 }
 
-// TestNew_DerivesNoKeys: what takes 0.13 s of a core for each client secret is done
-// behind the start, as Orthanc waits for that.
+// A key derivation takes 0.13 s of CPU time per client secret. It must run in the background after
+// Start, because Orthanc waits for New.
 func TestNew_DerivesNoKeys(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)
@@ -93,8 +94,8 @@ func TestNew_DerivesNoKeys(t *testing.T) {
 	})
 }
 
-// TestMemory_SkipsTheSlowKeyDerivation: tokens that are nobody else's have a key of this process,
-// which tells nobody anything of the client secret.
+// Tokens that are not shared get a key based on the process secret, which reveals nothing about the
+// client secret.
 func TestMemory_SkipsTheSlowKeyDerivation(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)

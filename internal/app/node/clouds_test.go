@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/internal/testkit/cloudtest"
 )
 
-// A tenant of Azure's is all that an application needs beside its credentials.
+// For Azure, a tenant ID is enough to build the token endpoint.
 func TestNode_Tenant(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)
@@ -33,7 +33,8 @@ func TestNode_Tenant(t *testing.T) {
 	w.wantRequests(t, 1)
 }
 
-// Who comes from Orthanc's own Google Cloud plugin has no section of this one's.
+// A configuration written for Orthanc's Google Cloud plugin works without a section for this
+// plugin.
 func TestNode_AccountOfTheGoogleCloudPlugin(t *testing.T) {
 	t.Parallel()
 	cloud := &cloudtest.Cloud{Refresh: "canary-refresh"}
@@ -64,7 +65,8 @@ func TestNode_AccountOfTheGoogleCloudPlugin(t *testing.T) {
 	mustQuery(t, n)
 }
 
-// Google refuses requests of people that name no project, and their file names one.
+// Google rejects requests of user accounts that name no quota project. The project comes from the
+// credentials file.
 func TestNode_QuotaProjectOfGoogle(t *testing.T) {
 	t.Parallel()
 	cloud := startServer(t, &cloudtest.Cloud{Refresh: "canary-refresh"})
@@ -83,7 +85,7 @@ func TestNode_QuotaProjectOfGoogle(t *testing.T) {
 	}
 }
 
-// Servers of one account share one token, and so have to ask for it in one way.
+// Servers with the same account share one token, so they must use the same authentication method.
 func TestCheckAccounts_RequiresOneAuthMethodPerAccount(t *testing.T) {
 	t.Parallel()
 	aws := func(source string) string {
@@ -137,7 +139,7 @@ func TestNode_ProfilesOfAWSAreNotMixedUp(t *testing.T) {
 	}
 }
 
-// Keys of a session are signed with, and the session's token is sent beside.
+// Requests are signed with temporary keys and also carry the session token.
 func TestNode_SessionOfAWS(t *testing.T) {
 	t.Parallel()
 	archive := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("X-Amz-Security-Token")) }))
@@ -150,7 +152,8 @@ func TestNode_SessionOfAWS(t *testing.T) {
 	}
 }
 
-// The document itself is as good as the server in front of it.
+// SmartConfiguration names the discovery document directly, instead of the FHIR server that
+// publishes it.
 func TestNode_SmartConfiguration(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)

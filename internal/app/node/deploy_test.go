@@ -14,7 +14,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// What operators load into their own Prometheus and Grafana.
+// These are the files that operators load into Prometheus and Grafana.
 const (
 	alertRules = "../../../deploy/prometheus/rules.yaml"
 	ruleTests  = "../../../deploy/prometheus/rules_test.yaml"
@@ -44,8 +44,7 @@ func TestDeploy_EachAlertIsTestedAndExplained(t *testing.T) {
 	}
 }
 
-// A query for a metric that does not exist shows an empty panel, and an alert on one
-// never fires.
+// A query for a nonexistent metric shows an empty panel, and an alert on such a metric never fires.
 func TestDeploy_QueriesNameMetricsThatExist(t *testing.T) {
 	t.Parallel()
 	exist := map[string]bool{}
@@ -82,7 +81,7 @@ func TestDeploy_QueriesNameMetricsThatExist(t *testing.T) {
 	}
 }
 
-// guideQueries are what docs/operations/distributed-caching.md has Prometheus asked.
+// guideQueries returns the PromQL queries in docs/operations/distributed-caching.md.
 func guideQueries(t *testing.T) (queries []string) {
 	t.Helper()
 	for _, found := range regexp.MustCompile("(?s)```promql\n(.*?)```").FindAllStringSubmatch(readTextFile(t, "../../../docs/operations/distributed-caching.md"), -1) {
@@ -98,7 +97,7 @@ func TestDeploy_PrometheusUnderstandsTheGuide(t *testing.T) {
 	for i, query := range guideQueries(t) {
 		rules = append(rules, map[string]string{"record": "guide:" + strconv.Itoa(i), "expr": query})
 	}
-	text, err := json.Marshal(map[string]any{"groups": []any{map[string]any{"name": "guide", "rules": rules}}}) // which is YAML, too
+	text, err := json.Marshal(map[string]any{"groups": []any{map[string]any{"name": "guide", "rules": rules}}}) // JSON is valid YAML
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,8 +1,8 @@
-// Package node is the composition root: it turns a configuration into a running
-// node, so that the plugin, the sidecar and the tests of the whole run the same
-// assembly. It is the only package that knows all backends.
+// Package node is the composition root: it turns a configuration into a running instance. The
+// plugin, the sidecar and the end-to-end tests all use it, so they run the same assembly. It is the
+// only package that knows all backends.
 //
-// New validates, binds and derives keys; nothing is visible to anybody yet.
-// Start makes the node a member and begins to watch secret files. Close is
-// bounded by its context and waits for every goroutine.
+// [New] validates the configuration, reads secrets and binds the gossip port, but does not contact
+// other instances. [Node.Start] joins the fleet and starts watching the secret files. [Node.Close]
+// waits for every goroutine until its context is done.
 package node

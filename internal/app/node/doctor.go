@@ -17,7 +17,7 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// doctorChecks are what the doctor looks at.
+// doctorChecks returns the checks for the current configuration.
 func (n *Node) doctorChecks() []doctor.Check {
 	all := []doctor.Check{
 		{Group: "configuration", Name: "configuration", Run: n.checkConfiguration},
@@ -25,7 +25,7 @@ func (n *Node) doctorChecks() []doctor.Check {
 	}
 	for _, s := range n.currentState().servers {
 		group := "server " + s.conf.Name
-		if !s.conf.IsAccount() { // a cloud's own library knows where its services are
+		if !s.conf.IsAccount() { // cloud accounts have no configured token endpoint to check
 			all = append(all, doctor.Check{Group: group, Name: "provider connection", Run: s.checkProviderConnection})
 		}
 		all = append(
@@ -37,13 +37,13 @@ func (n *Node) doctorChecks() []doctor.Check {
 	all = append(all, n.backend.doctorChecks(n)...)
 	all = append(all, doctor.DiskChecks(n.currentState().conf.Orthanc.StorageDirectory)...)
 	if n.cfg.Standalone {
-		return all // a shell's limit says nothing of Orthanc's
+		return all // the open-file limit of a shell says nothing about Orthanc's
 	}
 	return append(all, doctor.OpenFileChecks()...)
 }
 
-// checkConfiguration repeats what "check" warns of, but for the modes of files: those are
-// looked at again.
+// checkConfiguration repeats the warnings of the "check" command. It omits those about file
+// permissions, because checkFiles tests the permissions again.
 func (n *Node) checkConfiguration(context.Context) []doctor.Finding {
 	findings := []doctor.Finding{{
 		Name: "configuration", State: doctor.StateOK,
@@ -60,7 +60,8 @@ func (n *Node) checkConfiguration(context.Context) []doctor.Finding {
 	return findings
 }
 
-// checkFiles tells of all files with secrets, and of the others that something is wrong with.
+// checkFiles reports on the permissions of every secret file, and of other files only if they are
+// unsafe.
 func (n *Node) checkFiles(context.Context) (findings []doctor.Finding) {
 	files := n.currentState().conf.Obeyed
 	exposed := safefile.Exposures(files)
@@ -101,6 +102,8 @@ func (s *serverState) checkArchiveConnection(ctx context.Context) []doctor.Findi
 	return s.checkConnection(ctx, transport, err, doctor.Target{Role: "archive", URL: s.conf.URL, URLSetting: "Url", VerifySetting: "VerifySSL"})
 }
 
+// checkConnection checks the connection to target. If the transport could not be built, it reports
+// transportErr instead.
 func (s *serverState) checkConnection(ctx context.Context, transport *http.Transport, transportErr error, target doctor.Target) []doctor.Finding {
 	if transportErr != nil {
 		return []doctor.Finding{{Name: target.Role + " connection", State: doctor.StateFailed, Observed: transportErr.Error(), Fix: "correct the file named here in the settings of server " + s.conf.Name}}
@@ -109,8 +112,8 @@ func (s *serverState) checkConnection(ctx context.Context, transport *http.Trans
 	return target.CheckConnection(ctx)
 }
 
-// checkToken obtains a token, unless one is held, and shows it to the archive. Of the
-// token only what it allows is told.
+// checkToken gets a token, from the cache if possible, and tries it on the archive. The findings
+// show the token's permissions but never the token.
 func (n *Node) checkToken(ctx context.Context, s *serverState) []doctor.Finding {
 	t, err := s.source.Token(ctx)
 	if err != nil {
@@ -137,10 +140,10 @@ func (n *Node) checkToken(ctx context.Context, s *serverState) []doctor.Finding 
 	if slices.ContainsFunc(findings, func(f doctor.Finding) bool { return f.State == doctor.StateFailed }) {
 		return findings
 	}
-	return append(findings, n.transferFindings(ctx, s)...) // an archive that is full answers queries
+	return append(findings, n.transferFindings(ctx, s)...) // a full archive still responds to queries
 }
 
-// transferFindings says why images do not go out to a server, or will soon not.
+// transferFindings reports why uploads to a server are failing or will soon fail.
 func (n *Node) transferFindings(ctx context.Context, s *serverState) (findings []doctor.Finding) {
 	for _, st := range n.serverStatus(ctx) {
 		if t := st.Trouble; t != nil && st.Name == s.conf.Name {
@@ -150,6 +153,8 @@ func (n *Node) transferFindings(ctx context.Context, s *serverState) (findings [
 	return findings
 }
 
+// claimsFinding shows a token's claims. It fails if the token has expired according to the local
+// clock.
 func claimsFinding(claims doctor.Claims) doctor.Finding {
 	f := doctor.Finding{Name: "token says", State: doctor.StateOK, Observed: claims.String()}
 	if !claims.Expires.IsZero() && claims.Expires.Before(time.Now()) {
@@ -160,12 +165,12 @@ func claimsFinding(claims doctor.Claims) doctor.Finding {
 	return f
 }
 
-// probeArchive asks the archive one harmless question. What the token allows stands beside
-// a refusal: it is the other half of the reason.
+// probeArchive sends one harmless query to the archive. If the archive rejects the token, the
+// finding includes the token's permissions, which help to explain the rejection.
 func (n *Node) probeArchive(ctx context.Context, s *serverState, permissions string) doctor.Finding {
 	probe := n.proxy.Probe(ctx, s.conf.Name)
 	f := doctor.Finding{Name: "archive", State: doctor.StateFailed, Observed: probe.Message, Fix: strings.Join(probe.Troubleshooting, "; ")}
-	if probe.Failure != nil { // a stranger may get the report: see problem.Trouble
+	if probe.Failure != nil { // the report may be passed to outsiders, so omit the archive's own text
 		f.Observed, f.Fix = probe.Failure.Error(), probe.Failure.Help()
 		if cause := probe.Failure.Cause; !strings.Contains(f.Observed, cause) {
 			f.Observed = cause + "; " + f.Observed
@@ -176,7 +181,7 @@ func (n *Node) probeArchive(ctx context.Context, s *serverState, permissions str
 		f.Observed, f.Fix = "no answer in time", "find out why the archive is slow"
 	case probe.Accepted && probe.Message == "":
 		return doctor.Finding{Name: "archive", State: doctor.StateOK, Observed: "takes the token, and answers a query"}
-	case probe.Accepted: // some archives only store
+	case probe.Accepted: // some archives support only uploads
 		f.State, f.Fix = doctor.StateNote, "if nothing arrives there either, correct Url: it is what stands before /studies"
 	case slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden}, probe.HTTPStatus):
 		f.Observed += "; " + permissions

@@ -20,17 +20,17 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// doctorEnv is a provider and an archive that a case has spoilt.
+// doctorEnv is a provider and an archive that a test case can break.
 type doctorEnv struct {
 	*testEnv
 	gate   *idptest.Gate
-	secret string // file
-	ca     string // file with the CA of certificates, which nobody trusts unless told
+	secret string // path of the client secret file
+	ca     string // path of the CA file; not trusted unless configured
 }
 
-// envFault says how the outside differs from one that works.
+// envFault describes how a doctorEnv differs from a working one.
 type envFault struct {
-	skew              time.Duration // of the provider's clock
+	skew              time.Duration // offset of the provider's clock
 	provider, archive func(ca *idptest.CA) (*tls.Config, error)
 }
 
@@ -62,27 +62,30 @@ func newDoctorEnv(t *testing.T, f envFault) *doctorEnv {
 	return env
 }
 
-// sectionWith is a section whose server differs in some keys.
+// sectionWith returns a configuration section in which the given server settings are overridden.
 func (env *doctorEnv) sectionWith(server map[string]any) map[string]any {
 	section := env.configSection(env.secret, nil)
 	maps.Copy(section["Servers"].(map[string]any)["pacs"].(map[string]any), server)
 	return section
 }
 
-// sectionWithRefusal makes the provider refuse with words.
+// sectionWithRefusal makes the provider refuse all token requests with the given error, and returns
+// the default section.
 func (env *doctorEnv) sectionWithRefusal(status int, code, description string) map[string]any {
 	body, _ := json.Marshal(map[string]string{"error": code, "error_description": description})
 	env.idp.Always(idptest.Answer{Kind: idptest.Raw, Status: status, Body: string(body), Header: map[string]string{"Content-Type": "application/json"}})
 	return env.sectionWith(nil)
 }
 
-// unresolvableHost is a host that no DNS is asked about: a label has 63 characters at most.
+// unresolvableHost fails to resolve without a DNS query, because a label may have at most 63
+// characters.
 var unresolvableHost = strings.Repeat("x", 64) + ".example.com"
 
-// closedAddr is an address where nobody listens.
+// closedAddr returns a loopback address on which nothing listens.
 func closedAddr(t *testing.T) string { return "127.0.0.1:" + redistest.FreePort(t) }
 
-// gossipSection is a section with a gossip cluster on a port.
+// gossipSection returns a section that gossips on port. An empty key selects the default gossip
+// secret.
 func (env *doctorEnv) gossipSection(port, key string, peers ...string) map[string]any {
 	section := env.configSection(env.secret, gossipSettings("here", peers...))
 	g := section["Gossip"].(map[string]any)
@@ -95,14 +98,14 @@ func (env *doctorEnv) gossipSection(port, key string, peers ...string) map[strin
 
 const otherGossipKey = "ZmVkY2JhOTg3NjU0MzIxMGZlZGNiYTk4NzY1NDMyMTA="
 
-// brokenSetUps are made for real. The finding named is wrong in each, and says how to fix
-// it.
+// brokenSetUps are real misconfigurations. In each, the named finding must fail and say how to fix
+// the problem.
 var brokenSetUps = []struct {
 	name    string
 	fault   envFault
 	section func(t *testing.T, env *doctorEnv) map[string]any
 	finding string
-	wantFix string // part of what it says to do
+	wantFix string // substring of the finding's Fix
 }{
 	{"the client secret is wrong", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		writeFile(t, env.secret, newSecret)
@@ -148,7 +151,7 @@ var brokenSetUps = []struct {
 		return env.sectionWith(nil)
 	}, "provider clock", "timedatectl"},
 	{"others can read a secret", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
-		if err := os.Chmod(env.secret, 0o644); err != nil { //nolint:gosec // what is to be found
+		if err := os.Chmod(env.secret, 0o644); err != nil { //nolint:gosec // the doctor must find this mode
 			t.Fatal(err)
 		}
 		return env.sectionWith(nil)
@@ -200,8 +203,8 @@ func chmodAdvice() string {
 	return "o-r"
 }
 
-// joinDifferentMember starts a member whose server has another setting, and returns what the node
-// beside it is configured with.
+// joinDifferentMember starts a member whose server differs in one setting, and returns the section
+// of a node that joins that member.
 func (env *doctorEnv) joinDifferentMember(t *testing.T, setting, value string) map[string]any {
 	t.Helper()
 	peerPort := redistest.FreePort(t)
@@ -212,7 +215,7 @@ func (env *doctorEnv) joinDifferentMember(t *testing.T, setting, value string) m
 	return env.gossipSection(redistest.FreePort(t), "", "127.0.0.1:"+peerPort)
 }
 
-// getDoctorReport returns what the doctor of a node says, by its route.
+// getDoctorReport returns the report of the node's doctor route, decoded and as text.
 func getDoctorReport(t *testing.T, n *Node) (report doctor.Report, text string) {
 	t.Helper()
 	rec := httptest.NewRecorder()
@@ -223,7 +226,8 @@ func getDoctorReport(t *testing.T, n *Node) (report doctor.Report, text string) 
 	return report, rec.Body.String()
 }
 
-// findFailure returns the first finding of a name that is wrong, or what else was found.
+// findFailure returns the first failed finding with the given name, or an error that contains the
+// whole report.
 func findFailure(r doctor.Report, name string) (doctor.Finding, error) {
 	for _, g := range r.Groups {
 		for _, f := range g.Findings {
@@ -235,7 +239,8 @@ func findFailure(r doctor.Report, name string) (doctor.Finding, error) {
 	return doctor.Finding{}, fmt.Errorf("no %q that is wrong in %+v", name, r)
 }
 
-// TestDoctor_FindsWhatIsBroken makes each set-up, and looks for the fix that the doctor names.
+// TestDoctor_FindsWhatIsBroken builds each broken setup and checks the fix that the doctor
+// suggests.
 func TestDoctor_FindsWhatIsBroken(t *testing.T) {
 	t.Parallel()
 	for _, c := range brokenSetUps {
@@ -250,8 +255,8 @@ func TestDoctor_FindsWhatIsBroken(t *testing.T) {
 	}
 }
 
-// waitForFailedFinding waits for a finding: members find each other, and a connection is refused, in
-// their own time. It goes past the answer that is kept.
+// waitForFailedFinding reruns the checks, bypassing the cached report, until the named finding
+// fails. Members need some time to find each other or to have a connection refused.
 func waitForFailedFinding(t *testing.T, n *Node, name string) (f doctor.Finding) {
 	t.Helper()
 	eventually(t, func() (err error) {

@@ -14,7 +14,7 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// groupSharing is the heading of how instances share.
+// groupSharing is the heading of the findings about token sharing.
 const groupSharing = "sharing"
 
 func (s *gossipBackend) doctorChecks(n *Node) []doctor.Check {
@@ -24,14 +24,15 @@ func (s *gossipBackend) doctorChecks(n *Node) []doctor.Check {
 	}
 }
 
-// clusterStateFixes say what mends each state of a cluster that does not share; where there is
-// nothing, its reason says so already.
+// clusterStateFixes holds advice for the cluster states that prevent sharing. A state has no entry
+// if its reason already includes the fix.
 var clusterStateFixes = map[string]string{
 	cluster.StateAlone:   "see what is said of the peers",
 	cluster.StateUnbound: "free the port (ss -tulpn), or set Gossip.BindPort, and the port in Gossip.Peers",
 }
 
-// checkMembers tells what the cluster knows by itself, and who is configured otherwise.
+// checkMembers reports the cluster's own status, and the members whose key ring or server settings
+// differ from this instance's.
 func (s *gossipBackend) checkMembers(ctx context.Context, n *Node) []doctor.Finding {
 	st := s.Cluster.Status()
 	findings := []doctor.Finding{{Name: "address", State: doctor.StateOK, Observed: "others are told to reach this instance at " + st.Self.Addr}}
@@ -52,19 +53,19 @@ func (s *gossipBackend) checkMembers(ctx context.Context, n *Node) []doctor.Find
 		}
 	}
 	notSharing := s.checkTokenSharing(ctx, n.currentState().servers)
-	if len(notSharing) > 0 { // a member that has just started has no key yet
+	if len(notSharing) > 0 { // a member that has just started has not derived its keys yet
 		taskgroup.Sleep(ctx, time.Second)
 		notSharing = s.checkTokenSharing(ctx, n.currentState().servers)
 	}
 	return append(findings, notSharing...)
 }
 
-// checkTokenSharing names the members that are not configured for a server's tokens. Which of the
-// settings differs, this node cannot tell.
+// checkTokenSharing reports the members that are not configured for a server's tokens. This
+// instance cannot tell which setting differs.
 func (s *gossipBackend) checkTokenSharing(ctx context.Context, servers []*serverState) (findings []doctor.Finding) {
 	for _, srv := range servers {
 		if srv.source.Key() == "" {
-			continue // a moment after the start
+			continue // the key is still being derived
 		}
 		for _, m := range s.Without(ctx, srv.source.Key()) {
 			findings = append(findings, notSharingFinding(m, srv.conf.Name, s.Cluster.Self().Meta.Version))
@@ -73,8 +74,9 @@ func (s *gossipBackend) checkTokenSharing(ctx context.Context, servers []*server
 	return findings
 }
 
-// notSharingFinding describes a member that shares no token for a server. The settings are blamed only
-// if the member runs the same version, because another version may read equal files differently.
+// notSharingFinding describes a member that shares no token for a server. The settings are blamed
+// only if the member runs the same version, because another version may read equal files
+// differently.
 func notSharingFinding(m cluster.Member, server, ownVersion string) doctor.Finding {
 	f := doctor.Finding{
 		Name: "configuration", State: doctor.StateFailed,
@@ -90,7 +92,7 @@ func notSharingFinding(m cluster.Member, server, ownVersion string) doctor.Findi
 	return f
 }
 
-// checkPeers calls every address of Peers.
+// checkPeers probes every address in Gossip.Peers.
 func (s *gossipBackend) checkPeers(ctx context.Context) []doctor.Finding {
 	probes, err := s.Cluster.Examine(ctx, s.conf.Peers)
 	if err != nil {
@@ -111,7 +113,7 @@ func (s *gossipBackend) checkPeers(ctx context.Context) []doctor.Finding {
 	return findings
 }
 
-// peerFinding says what came of calling a peer.
+// peerFinding converts the result of probing a peer into a finding.
 func peerFinding(probe *cluster.Look) doctor.Finding {
 	f := doctor.Finding{Name: "peer " + probe.Peer, State: doctor.StateFailed}
 	dnsProblem, dnsFix := netutil.Trouble(probe.Err, "Gossip.Peers")
@@ -141,7 +143,7 @@ func (s *redisBackend) doctorChecks(*Node) []doctor.Check {
 	return []doctor.Check{{Group: groupSharing, Name: "redis", Run: s.checkRedis}}
 }
 
-// checkRedis says whether Redis can be used, and what it does with what it is given.
+// checkRedis reports whether Redis is usable, and on its memory use and persistence.
 func (s *redisBackend) checkRedis(ctx context.Context) []doctor.Finding {
 	info := s.Inspect(ctx)
 	if !info.Usable {

@@ -11,9 +11,9 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// Diagnose says what an instance of this configuration would meet, where none runs: it is
-// one for a moment, which obtains tokens and shows them to the archives. It joins no
-// fleet, and holds the gossip port meanwhile.
+// Diagnose runs the doctor for a configuration without a running instance. It starts a temporary
+// node, which acquires tokens and tries them on the archives. That node does not join the fleet,
+// but it occupies the gossip port until Diagnose returns.
 func Diagnose(ctx context.Context, conf *config.Config, log *slog.Logger) (report doctor.Report, err error) {
 	err = WithStandalone(ctx, conf, log, func(n *Node) error {
 		report, err = n.doctor.Diagnose(ctx)
@@ -22,8 +22,8 @@ func Diagnose(ctx context.Context, conf *config.Config, log *slog.Logger) (repor
 	return report, err
 }
 
-// AcquireToken obtains a token for a server as an instance of this configuration would, where
-// none runs. The provider grants it to nobody else, so no instance knows of it.
+// AcquireToken requests a token for a server without a running instance, using the configured
+// credentials. The token is not shared, so no instance knows about it.
 func AcquireToken(ctx context.Context, conf *config.Config, server string) (t tokens.Token, err error) {
 	err = WithStandalone(ctx, conf, slog.New(slog.DiscardHandler), func(n *Node) error {
 		s, err := n.findServer(server)
@@ -36,7 +36,8 @@ func AcquireToken(ctx context.Context, conf *config.Config, server string) (t to
 	return t, err
 }
 
-// WithStandalone runs a node for a moment. It joins no fleet.
+// WithStandalone starts a temporary node that does not join the fleet, calls fn with it, and closes
+// it.
 func WithStandalone(ctx context.Context, conf *config.Config, log *slog.Logger, fn func(*Node) error) error {
 	denyAll := func(*http.Request) error { return errors.New("this instance serves no requests") }
 	n, err := New(Config{Config: conf, Log: log, Authorize: denyAll, Standalone: true})

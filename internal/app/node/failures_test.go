@@ -16,17 +16,17 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// failureCase is a send that fails: what is other than where it works.
+// failureCase describes how a failing upload differs from a working one, and the expected report.
 type failureCase struct {
-	provider  *idptest.Answer // nil: it grants
-	archive   http.Handler    // nil: it takes what has a token
-	expired   bool            // the archive's certificate is
-	down      bool            // the archive
-	unknownCA bool            // the provider's certificate is signed by nobody known here
+	provider  *idptest.Answer // if nil, the provider grants tokens
+	archive   http.Handler    // if nil, the archive accepts any valid token
+	expired   bool            // the archive's certificate has expired
+	down      bool            // the archive is down
+	unknownCA bool            // the provider's certificate is signed by an untrusted CA
 	gate      idptest.GateScript
 
 	side  string
-	cause string // the first sentence
+	cause string // expected first sentence of the report
 }
 
 func providerResponse(status int, text string) *idptest.Answer {
@@ -37,14 +37,14 @@ func respondWith(status int, text string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Retry-After", "3600") // for which nobody waits
+		w.Header().Set("Retry-After", "3600") // too long for the proxy to wait
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, text)
 	})
 }
 
-// failureCases are what goes wrong in the field. An operator who reads the first sentence and
-// no other knows what it is.
+// failureCases are failures that occur in practice. For each, the first sentence of the report must
+// be enough for an operator to understand the cause.
 var failureCases = map[string]failureCase{
 	"client secret expired": {
 		provider: providerResponse(401, `{"error":"invalid_client","error_description":"AADSTS7000222: The provided client secret keys are expired.","error_codes":[7000222]}`),
@@ -69,7 +69,7 @@ var failureCases = map[string]failureCase{
 	"a part of the instances only": {archive: respondWith(202, "CANARY"), side: "archive", cause: "the archive stored only some of the instances"},
 }
 
-// startNode starts what the broken send goes through.
+// startNode starts the case's provider and archive, and a node that uses them.
 func (b failureCase) startNode(t *testing.T) *Node {
 	t.Helper()
 	ca, err := idptest.NewCA()
@@ -164,7 +164,7 @@ func TestFailures_ListIsEmptyAfterASuccess(t *testing.T) {
 	}
 }
 
-// What is refused is not sent again without people, so a doubt counts against it.
+// Rejected images are not resent automatically, so Refuses must return false in case of doubt.
 func TestRefuses_RequiresAllRecentUploadFailuresToBeAboutImages(t *testing.T) {
 	t.Parallel()
 	for requests, want := range map[string]bool{"POST 400": true, "POST 400,GET 507": true, "GET 400": false, "POST 507,POST 400": false} {

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestNode_NeverSendsHalfASecret that somebody is writing: the provider would count it as
-// an attack on the account.
+// A partly written secret file must not be used, because the provider would count the wrong secret
+// as an attack on the account.
 func TestNode_NeverSendsHalfASecret(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)
@@ -31,8 +31,7 @@ func TestNode_NeverSendsHalfASecret(t *testing.T) {
 	w.wantRequests(t, 2)
 }
 
-// TestReload_UsesASecretThatChangedWithTheConfiguration: the old one with a new setting
-// would be refused.
+// The provider would refuse a token request that combined the new setting with the old secret.
 func TestReload_UsesASecretThatChangedWithTheConfiguration(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Loading the packages of all backends must not use what FIPS 140 does not have:
-// it would end Orthanc, whatever its backend.
+// Initializing the backend packages must not use an algorithm that FIPS 140 forbids. That would
+// crash Orthanc, whichever backend is configured.
 func TestPackages_LoadUnderFIPS140(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^$")

@@ -11,14 +11,15 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// A study just below HealthImaging's limit arrives and is not held in memory. Of one just above
-// it the log names the limit. It takes half a minute: make alone runs it.
+// A study just below HealthImaging's size limit arrives without being held in memory. For a study
+// just above the limit, the log names the limit. The test takes half a minute; "make alone" runs
+// it.
 func TestNode_AGigabyteReachesHealthImaging(t *testing.T) {
 	if !testenv.OwnNetwork(t) {
 		return
 	}
 	d := newDataStore(t)
-	get(d.node, "/aws/studies") // the first token is too old, and half a study cannot be sent again
+	get(d.node, "/aws/studies") // replace the first token, which is too old; a large upload cannot be retried
 	if got := d.sendStudy(t, 999_999_999); got != http.StatusOK {
 		t.Errorf("below the limit: %d\n%s", got, d.logs)
 	}

@@ -24,7 +24,8 @@ const (
 	hospitalIssuer    = "https://login.hospital.example"
 )
 
-// startTunnelProxy is an HTTP proxy that leads to one server, whatever it is asked for.
+// startTunnelProxy starts an HTTP proxy that tunnels every request to one address, and returns its
+// URL.
 func startTunnelProxy(t *testing.T, to string) string {
 	return startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		client, _, err := http.NewResponseController(w).Hijack()
@@ -42,21 +43,21 @@ func startTunnelProxy(t *testing.T, to string) string {
 		fmt.Fprint(client, "HTTP/1.1 200 OK\r\n\r\n")
 		go func() {
 			defer client.Close()
-			_, _ = io.Copy(client, upstream) // either may end first
+			_, _ = io.Copy(client, upstream) // either side may close first
 		}()
 		_, _ = io.Copy(upstream, client)
 	}))
 }
 
-// healthImagingJWT is a token as HealthImaging wants it: a JWT with exp and iat.
+// healthImagingJWT returns a token in the form that HealthImaging requires: a JWT with exp and iat.
 func healthImagingJWT(issuer string, issued time.Time) string {
 	claims := fmt.Sprintf(`{"iss": %q, "iat": %d, "exp": %d}`, issuer, issued.Unix(), issued.Add(24*time.Hour).Unix())
 	part := base64.RawURLEncoding.EncodeToString
 	return part([]byte(`{"alg":"RS256"}`)) + "." + part([]byte(claims)) + ".c2lnbmF0dXJl"
 }
 
-// stowBody is a STOW of size bytes: as many instances of half a megabyte as fit, and one that
-// takes the rest.
+// stowBody returns a STOW request body of exactly size bytes. It holds DICOM instances of half a
+// megabyte each, and a last one with the remainder.
 func stowBody(size int64) io.Reader {
 	const head, end = "--study\r\nContent-Type: application/dicom\r\n\r\n", "\r\n"
 	const closing = "--study--"
@@ -81,8 +82,8 @@ func (zeroReader) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// dataStore is HealthImaging with an authorizer, and a node that sends there with the tokens of
-// a hospital's own provider.
+// dataStore is a fake HealthImaging with an OIDC authorizer, and a node that sends to it with
+// tokens from a hospital's own provider.
 type dataStore struct {
 	*awstest.Archive
 	node     *Node
@@ -90,8 +91,7 @@ type dataStore struct {
 	proxyURL string
 }
 
-// newDataStore runs all by the names that the services have, so it needs a network where
-// nothing else is.
+// newDataStore uses the real host name of the service, so the test must run in an isolated network.
 func newDataStore(t *testing.T) *dataStore {
 	ca, err := idptest.NewCA()
 	if err != nil {
@@ -141,7 +141,7 @@ func newDataStore(t *testing.T) *dataStore {
 	return &dataStore{archive, n, logs, startServer(t, n.Data())}
 }
 
-// sendStudy sends a study of size bytes and returns the status of the answer.
+// sendStudy uploads a study of size bytes and returns the response status.
 func (d *dataStore) sendStudy(t *testing.T, size int64) int {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, d.proxyURL+"/aws/studies", stowBody(size))
@@ -158,8 +158,7 @@ func (d *dataStore) sendStudy(t *testing.T, size int64) int {
 	return resp.StatusCode
 }
 
-// A data store with an authorizer takes the tokens of any provider, and no keys of AWS's are
-// needed.
+// A data store with an authorizer accepts tokens from any provider, so no AWS keys are needed.
 func TestNode_HealthImagingAcceptsABearerToken(t *testing.T) {
 	t.Parallel()
 	if !testenv.OwnNetwork(t) {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// logBuffer keeps what goroutines log for a test to read.
+// logBuffer collects log output. It is safe for concurrent use.
 type logBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// The plugin starts a node behind Orthanc's back, so Orthanc may stop while it
-// starts. The race detector watches.
+// The plugin starts a node in the background, so Orthanc may stop while the node is starting. This
+// test relies on the race detector.
 func TestClose_WhileStarting(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)

@@ -11,20 +11,20 @@ import (
 	"orthanc-oauth/internal/app/config"
 )
 
-// newAuditLog returns the security log of a node. One that is there to look does not write
-// to the file of the one that runs.
+// newAuditLog returns the node's security log. A standalone node logs inline, so that it does not
+// write to the file of a running instance.
 func newAuditLog(cfg Config) *audit.Log {
 	conf := audit.Config{To: cfg.Config.SecurityLog, Instance: cfg.Config.Gossip.Name, Log: cfg.Log}
 	if cfg.Standalone {
 		conf.To = audit.Inline
 	}
 	if conf.Instance == "" {
-		conf.Instance, _ = os.Hostname() // a line without it is still one
+		conf.Instance, _ = os.Hostname() // events are still useful without the name
 	}
 	return audit.New(conf)
 }
 
-// logNewWarnings logs what was not to be said of the configuration before.
+// logNewWarnings logs the configuration warnings that are not in previous.
 func (n *Node) logNewWarnings(previous []config.Warning) {
 	for _, w := range n.currentState().conf.Warnings {
 		switch {
@@ -37,13 +37,13 @@ func (n *Node) logNewWarnings(previous []config.Warning) {
 	}
 }
 
-// stdLogWriter is where Go's own packages log, which is standard error otherwise. There
-// net/http quotes what a server sends without being asked, and that may be the token
-// or a patient: nothing quoted is kept.
+// stdLogWriter forwards the output of the standard log package, which would otherwise go to
+// standard error. It cuts each line at the first quotation mark, because net/http quotes
+// unsolicited data from a server, and that data may contain a token or patient data.
 type stdLogWriter struct{ log *slog.Logger }
 
-// redirectStdLog sends what Go's own packages log to log, at debug level. There is one
-// such logger in a process.
+// redirectStdLog sends the output of the standard log package to the given logger at debug level.
+// It affects the whole process.
 func redirectStdLog(to *slog.Logger) {
 	log.SetFlags(0)
 	log.SetOutput(stdLogWriter{to})

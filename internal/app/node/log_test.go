@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// A server that sends more than was asked for is quoted by net/http, on standard error.
-// The test is not parallel, because the newest node takes over Go's standard logger.
+// If a server sends unsolicited data, net/http quotes that data in the standard log. The test is
+// not parallel, because the newest node takes over Go's standard logger.
 func TestStdLog_DropsQuotedServerData(t *testing.T) {
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -33,7 +33,7 @@ func TestStdLog_DropsQuotedServerData(t *testing.T) {
 		}
 		io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 		io.WriteString(conn, "canary "+req.Header.Get("Authorization")+" CANARY^PATIENT")
-		in.ReadByte() // until the other side has had enough
+		in.ReadByte() // wait until the client closes the connection
 	}()
 	w := newTestEnv(t)
 	w.archiveURL = "http://" + l.Addr().String() + "/"
@@ -43,7 +43,7 @@ func TestStdLog_DropsQuotedServerData(t *testing.T) {
 		t.Fatal(err)
 	}
 	rec := httptest.NewRecorder()
-	n.Data().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodDelete, "/pacs/studies/1", nil)) // a GET leaves it out
+	n.Data().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodDelete, "/pacs/studies/1", nil)) // with GET, net/http does not log the data
 	if rec.Code != http.StatusOK {
 		t.Fatalf("%d %s", rec.Code, rec.Body)
 	}

@@ -10,15 +10,15 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
-// statusCollector tells what a node knows when it is asked for metrics. Nothing is counted for
-// it on the way of a request.
+// statusCollector computes gauges from the node's status at scrape time. It adds no work to the
+// request path.
 type statusCollector struct{ node *Node }
 
 func newGaugeDesc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, labels, nil)
 }
 
-// The metrics of a collector.
+// The metrics of statusCollector.
 var (
 	tokenValid   = newGaugeDesc("orthanc_oauth_token_valid", "1 while this instance holds a token that can be used, else 0; also 0 before the first request.", "server")
 	tokenExpires = newGaugeDesc("orthanc_oauth_token_expiry_seconds", "For how long the held token can still be used; 0 without one.", "server")

@@ -14,7 +14,7 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// metricValue returns the value of a metric as the route tells it.
+// metricValue returns the value of a metric from the metrics route.
 func metricValue(n *Node, metric string) (float64, error) {
 	rec := httptest.NewRecorder()
 	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(context.Background(), http.MethodGet, "/dicomweb-oauth/metrics", nil))
@@ -25,7 +25,8 @@ func metricValue(n *Node, metric string) (float64, error) {
 	return strconv.ParseFloat(found[1], 64)
 }
 
-// waitForMetric waits until a metric is within the bounds: an answer arrives before it is noted.
+// waitForMetric waits until a metric is between low and high. Waiting is necessary because a
+// response arrives before it is recorded.
 func waitForMetric(t *testing.T, n *Node, metric string, low, high float64) {
 	t.Helper()
 	eventually(t, func() error {

@@ -16,8 +16,8 @@ import (
 	"orthanc-oauth/internal/testkit/doctest"
 )
 
-// TestMetrics_TheDocumentNamesThemAll holds the table of the document equal to
-// what nodes of the three backends register.
+// TestMetrics_TheDocumentNamesThemAll checks that the document's table matches the metrics that
+// nodes register with the three backends.
 func TestMetrics_TheDocumentNamesThemAll(t *testing.T) {
 	t.Parallel()
 	all := make(map[string]metricRow)
@@ -39,14 +39,14 @@ func TestMetrics_TheDocumentNamesThemAll(t *testing.T) {
 	doctest.Hold(t, "../../../docs/operations/metrics.md", "metrics", table.String())
 }
 
-// metricRow is a row of the table.
+// metricRow is a row of the document's table.
 type metricRow struct{ name, labels, help string }
 
-// descPattern is how a Desc prints; it has no other way to tell its parts.
+// descPattern parses the string form of a prometheus.Desc, which has no accessors.
 var descPattern = regexp.MustCompile(`^Desc\{fqName: "(.*)", help: "(.*?)",(?: unit: "",)? constLabels: \{.*\}, variableLabels: \{(.*)\}\}$`)
 
-// registeredMetrics returns our metrics of a node with one backend, those included that
-// have no sample yet. Those of Go's runtime and of the process are left out.
+// registeredMetrics returns the metrics that a node with the given backend registers, including
+// those without a sample. It omits the Go runtime and process metrics.
 func registeredMetrics(t *testing.T, backend string) (out []metricRow) {
 	t.Helper()
 	raw := fmt.Sprintf(`{"DicomWeb": {"OAuth": {"CacheBackend": %q,
@@ -80,7 +80,7 @@ func registeredMetrics(t *testing.T, backend string) (out []metricRow) {
 	return out
 }
 
-// labelsAsCode sets a list of labels as code.
+// labelsAsCode formats a comma-separated list of labels as Markdown code.
 func labelsAsCode(labels string) string {
 	if labels == "" {
 		return ""

@@ -31,13 +31,13 @@ import (
 // Version is the version of this build, set by the linker.
 var Version = "dev"
 
-// Config is what the host of a node decides.
+// Config holds the options that a node's host (the plugin or the sidecar) provides.
 type Config struct {
 	Config *config.Config
 	Log    *slog.Logger
 
-	// Authorize guards the data path, see proxy.Config, and Operators the admin routes:
-	// nil where the host has authenticated the caller already.
+	// Authorize authenticates requests on the data path; see proxy.Config. Operators authenticates
+	// requests to the admin routes, and is nil if the host has already authenticated the caller.
 	Authorize func(*http.Request) error
 	Operators *admin.Operators
 
@@ -52,35 +52,38 @@ type Config struct {
 	// for one of them is then never bypassed.
 	ProxyHistory *netutil.ProxyHistory
 
-	// Standalone keeps the node from joining its fleet: it is there to look, see Examine.
+	// Standalone keeps the node from joining its fleet. It is set for temporary nodes; see
+	// WithStandalone.
 	Standalone bool
 
-	// Reread returns the configuration as its files have it now, for Reload, with
-	// config.Options.Files as given; nil where there is nothing to read again. Changed, if
-	// not nil, is told of one that Reload has taken into use, before Reload returns.
+	// Reread loads the current configuration files for Reload. It must pass files on as
+	// config.Options.Files. It is nil if the host cannot reload.
+	//
+	// OnReload, if not nil, is called with the new configuration after Reload has applied it and
+	// before Reload returns.
 	Reread  func(files *safefile.Steady) (*config.Config, error)
 	Changed func(*config.Config)
 
-	// Trouble, if not nil, says what keeps the host from sending by the node, "" for
-	// nothing, and what to do about it.
+	// HostProblem, if not nil, returns the problem that keeps the host from sending through this
+	// node, and how to fix it. It returns "" if there is no problem.
 	Trouble func() (what, do string)
 
-	// Unsent, if not nil, is what the host has not got through.
+	// Unsent, if not nil, gives access to the host's undelivered transfers.
 	Unsent UnsentJobs
 }
 
-// UnsentJobs is what a host was told to send and has not arrived.
+// UnsentJobs is the host's list of transfer jobs whose images have not been delivered.
 type UnsentJobs interface {
 	Waiting() (jobs []string)
-	Resend(server, job string) (sent int, err error) // "": to all, and by all
+	Resend(server, job string) (sent int, err error) // "" selects all servers or all jobs
 }
 
-// Node is one running member of a fleet, or one that stands alone.
+// Node is one running instance, either on its own or as a member of a fleet.
 type Node struct {
-	cfg       Config // but its Config, which state has; Log is that of audit
+	cfg       Config // cfg.Config is nil (see state); cfg.Log also feeds audit
 	audit     *audit.Log
 	state     atomic.Pointer[configState]
-	startedAt atomic.Int64 // a time.Duration on the backend's clock; 0 before
+	startedAt atomic.Int64 // a time.Duration on the backend's clock; 0 before Start
 	registry  *prometheus.Registry
 	backend   tokenBackend
 	tokens    *tokens.Manager
@@ -88,26 +91,28 @@ type Node struct {
 	admin     http.Handler
 	watcher   secretWatcher
 	clients   oauthClients
-	files     *safefile.Steady // all that are read while it runs
+	files     *safefile.Steady // reads all files that are needed at run time
 	doctor    *doctor.Doctor
 
-	tasks     *taskgroup.Group              // everything that runs beside a caller
-	closers   []func(context.Context) error // close what has been made; the last one first
+	tasks     *taskgroup.Group              // background goroutines
+	closers   []func(context.Context) error // close the components; called in reverse order
 	closeOnce sync.Once
 	closeErr  error
 }
 
-// configState is what a node works with. It is replaced whole, and never changed.
+// configState is the configuration in use and the servers built from it. It is immutable; a reload
+// replaces it as a whole.
 type configState struct {
 	conf      *config.Config
 	servers   []*serverState
-	reloadErr error // why a newer configuration is not in use; nil where there is none
+	reloadErr error // why the last reload failed; nil if it succeeded
 }
 
 func (n *Node) currentState() *configState { return n.state.Load() }
 
-// New builds a node from a validated configuration. It reads secrets and binds the gossip
-// port; keys are derived behind Start. A New that fails leaves nothing behind.
+// New builds a node from a validated configuration. It reads secrets and binds the gossip port.
+// Keys are derived in the background after Start. If New fails, it releases everything that it has
+// acquired.
 func New(cfg Config) (*Node, error) {
 	gctune.Limit()
 	redirectStdLog(cfg.Log)
@@ -124,7 +129,7 @@ func New(cfg Config) (*Node, error) {
 	n.clients.proxyHistory = cmp.Or(cfg.ProxyHistory, n.clients.proxyHistory)
 	n.watcher.systemRoots.reloadIfChanged()
 	n.Watch("CA certificates of the system", n.rebuildTransports, systemRootsPath)
-	n.closers = append(n.closers, auditLog.Close, withShortTimeout(n.watcher.polls.Close), n.tasks.Close) // the others have something to log
+	n.closers = append(n.closers, auditLog.Close, withShortTimeout(n.watcher.polls.Close), n.tasks.Close) // the log closes last, because the others write to it
 	if err := n.buildComponents(conf); err != nil {
 		n.closeQuickly()
 		return nil, err
@@ -133,7 +138,8 @@ func New(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// buildComponents makes the parts, each on those before it.
+// buildComponents creates the backend, token manager, servers, proxy and admin routes, in
+// dependency order.
 func (n *Node) buildComponents(conf *config.Config) (err error) {
 	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if n.clients.metrics, err = provider.NewMetrics(n.registry); err != nil {
@@ -161,7 +167,7 @@ func (n *Node) buildComponents(conf *config.Config) (err error) {
 		Authorize:        n.cfg.Authorize,
 		Realm:            n.cfg.Realm,
 		TokenNames:       conf.Orthanc.TokenNames,
-		Private:          n.cfg.Operators == nil, // Orthanc's users see images, too
+		Private:          n.cfg.Operators == nil, // in the plugin, admin users may see patient data anyway
 		ReplayBytes:      conf.Proxy.ReplayBytes,
 		ReplayTotalBytes: conf.Proxy.ReplayTotalBytes,
 		WaitLimits:       n.cfg.WaitLimits,
@@ -177,8 +183,8 @@ func (n *Node) buildComponents(conf *config.Config) (err error) {
 	return errors.Join(n.setUpstreams(), n.registry.Register(statusCollector{n}))
 }
 
-// Start joins the fleet, if there is one, and begins to watch the secret files. It
-// does not wait for either.
+// Start joins the fleet, if there is one, and starts watching the secret files. It does not wait
+// for either.
 func (n *Node) Start() error {
 	n.startedAt.Store(int64(n.backend.Clock().Now()))
 	if err := n.tokens.Start(); err != nil {
@@ -197,22 +203,22 @@ func (n *Node) Start() error {
 // log as well.
 func (n *Node) Log() *slog.Logger { return n.cfg.Log }
 
-// Data returns the data path: /{server}/...
+// Data returns the handler of the data path, /{server}/..., which forwards requests to the
+// archives.
 func (n *Node) Data() http.Handler { return n.proxy }
 
-// Admin returns the admin routes: /dicomweb-oauth/...
+// Admin returns the handler of the admin routes, /dicomweb-oauth/....
 func (n *Node) Admin() http.Handler { return n.admin }
 
-// FindJobs has find say to which of Orthanc's jobs a failed transfer belongs, "" where
-// that is not known. It is called before Data is served.
+// FindJobs sets the function that maps a failed transfer to the ID of its Orthanc job, or to "" if
+// the job is unknown. FindJobs must be called before Data serves requests.
 func (n *Node) FindJobs(find func(proxy.Failure) (id string)) { n.proxy.FindJobs(find) }
 
 // Servers returns the DICOMweb servers as they are configured.
 func (n *Node) Servers() []config.Server { return slices.Clone(n.currentState().conf.Servers) }
 
-// Close ends the node: requests in flight are cancelled, entries handed to the
-// nodes that lead next, the fleet told. It is idempotent and takes no longer
-// than ctx allows.
+// Close stops the node. It cancels running requests, hands tokens over to their next leaders, and
+// leaves the fleet. Close is idempotent and waits only until ctx is done.
 func (n *Node) Close(ctx context.Context) error {
 	n.closeOnce.Do(func() {
 		if n.startedAt.Load() != 0 {
@@ -227,8 +233,8 @@ func (n *Node) Close(ctx context.Context) error {
 	return n.closeErr
 }
 
-// withShortTimeout bounds the end of a part that reads files: it waits for one that computes a key, and
-// not for one that hangs.
+// withShortTimeout limits the wait for a component that reads files. The limit is long enough for a
+// key derivation to finish, but a hanging file system cannot block shutdown.
 func withShortTimeout(closeComponent func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
@@ -237,9 +243,10 @@ func withShortTimeout(closeComponent func(context.Context) error) func(context.C
 	}
 }
 
-// closeQuickly closes a node that nobody depends on, within a second.
+// closeQuickly closes the node within a second. It is for temporary and partly built nodes, on
+// which nothing depends.
 func (n *Node) closeQuickly() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = n.Close(ctx) // the error that led here is the one to tell
+	_ = n.Close(ctx) // the caller has a more relevant result to report
 }

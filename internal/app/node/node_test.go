@@ -36,10 +36,10 @@ const (
 	newSecret = "canary-new-secret-0123456789"
 )
 
-// testEnv is the outside: a provider and a remote behind a bearer gate.
+// testEnv is an identity provider and an archive that requires its bearer tokens.
 type testEnv struct {
 	idp                  *idptest.IdP
-	tokenURL, archiveURL string // URLs
+	tokenURL, archiveURL string
 }
 
 func newTestEnv(t *testing.T) *testEnv {
@@ -59,7 +59,8 @@ func startServer(t *testing.T, h http.Handler) string {
 	return s.URL
 }
 
-// configSection returns a configuration with one server whose secret stands in file.
+// configSection returns a configuration section with one server, whose client secret is in file.
+// The settings in more are added to it.
 func (w *testEnv) configSection(file string, more map[string]any) map[string]any {
 	s := map[string]any{"Servers": map[string]any{"pacs": map[string]any{
 		"Url": w.archiveURL, "TokenEndpoint": w.tokenURL, "ClientId": clientID, "ClientSecretFile": file,
@@ -81,8 +82,8 @@ func parseSection(t *testing.T, section map[string]any) *config.Config {
 	return conf
 }
 
-// closeTimeout is what a node may take to close: it waits for a key that is being derived, which
-// with the race detector takes seconds.
+// closeTimeout is how long a node may take to close. Close waits for a running key derivation,
+// which takes seconds under the race detector.
 const closeTimeout = time.Minute
 
 func newNode(t *testing.T, conf *config.Config, log *slog.Logger) (*Node, error) {
@@ -100,7 +101,7 @@ func newNode(t *testing.T, conf *config.Config, log *slog.Logger) (*Node, error)
 	return n, err
 }
 
-// startNode returns a running node of section, and what it logs.
+// startNode starts a node with the given configuration section, and returns it and its log.
 func startNode(t *testing.T, section map[string]any) (*Node, *logBuffer) {
 	t.Helper()
 	logs := new(logBuffer)
@@ -115,7 +116,7 @@ func startNode(t *testing.T, section map[string]any) (*Node, *logBuffer) {
 	return n, logs
 }
 
-// deriveQuickly stands in for tokens.Root, which is slow by design and has tests of its own.
+// deriveQuickly replaces tokens.Root, which is slow by design and has its own tests.
 func deriveQuickly(secret []byte, tokenEndpoint, clientID string) []byte {
 	root := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", secret, tokenEndpoint, clientID))
 	return root[:]
@@ -194,7 +195,7 @@ func TestNode_AppliesARotatedSecret(t *testing.T) {
 	if !strings.Contains(logs.String(), "secret file changed and is in use") {
 		t.Errorf("the rotation is not logged:\n%s", logs)
 	}
-	// The old token serves until the new secret has brought one.
+	// The old token stays in use until the new secret has yielded a token.
 	eventually(t, func() error {
 		if got := n.currentState().servers[0].source.Status().Renewed; got != 2 {
 			return fmt.Errorf("%d tokens so far, none with the new secret", got)
@@ -234,7 +235,7 @@ func TestNode_UnusableSecretFileKeepsTheOldSecretAndLogsOnce(t *testing.T) {
 	}
 }
 
-// Orthanc must start, whoever else has the port.
+// Orthanc must start even if another process has the gossip port.
 func TestNode_PortInUseIsDegradedAndServes(t *testing.T) {
 	t.Parallel()
 	taken, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -266,7 +267,8 @@ func TestNode_PortInUseIsDegradedAndServes(t *testing.T) {
 	}
 }
 
-// Orthanc starts without the file that HttpsCACertificates names.
+// Orthanc starts even if the file named by HttpsCACertificates is missing, so the node must start
+// too.
 func TestNode_RecoversWhenOrthancsCAFileAppears(t *testing.T) {
 	t.Parallel()
 	ca, err := idptest.NewCA()
@@ -335,7 +337,7 @@ func TestNode_RecoversWhenOrthancsCAFileAppears(t *testing.T) {
 			if st := n.status(t.Context()); st.Status != "healthy" {
 				t.Errorf("status %+v", st)
 			}
-			_ = os.Remove(file) // what was read of it stays in use
+			_ = os.Remove(file) // the certificates read earlier stay in use
 			pollSecretsNow(t, n)
 			if rec := get(n, "/pacs/studies"); rec.Code != http.StatusOK {
 				t.Errorf("with the file gone again: status %d: %s", rec.Code, rec.Body)
@@ -344,8 +346,8 @@ func TestNode_RecoversWhenOrthancsCAFileAppears(t *testing.T) {
 	}
 }
 
-// Without its CA a node has no way to the provider. The renewed file is a way, also
-// for a backend that looks for a lost one before it tries it.
+// Without the right CA, a node cannot reach the provider. The renewed file must restore access,
+// even with a backend that probes an unreachable provider before it sends token requests again.
 func TestNode_RenewedCAMakesTheProviderReachableAgain(t *testing.T) {
 	t.Parallel()
 	ca, err := idptest.NewCA()
@@ -407,7 +409,7 @@ func TestNode_TwoGossipNodesShareOneToken(t *testing.T) {
 	if st := b.status(t.Context()); st.Status != "healthy" || st.Members != 2 {
 		t.Errorf("status %+v", st)
 	}
-	eventually(t, func() error { // gossip tells who has a key
+	eventually(t, func() error { // members learn by gossip which peers have a key
 		cl := b.backend.clusterStatus(b.tokens.Sources())
 		if len(cl.Leaders) != 1 || cl.Leaders[0].Leader == "" || len(cl.Leaders[0].Order) != 2 {
 			return fmt.Errorf("cluster %+v", cl)
@@ -419,7 +421,7 @@ func TestNode_TwoGossipNodesShareOneToken(t *testing.T) {
 	})
 }
 
-// pollSecretsNow applies what has changed in secret files, when a look under way has ended.
+// pollSecretsNow waits for a running poll to finish, and then applies changed secret files.
 func pollSecretsNow(t *testing.T, n *Node) {
 	t.Helper()
 	n.watcher.changeLock <- struct{}{}
@@ -455,7 +457,8 @@ func TestStatus_FollowsTheProvidersHealth(t *testing.T) {
 	}
 }
 
-// The provider is well, one of two archives refuses: status says which, and why.
+// The provider works, but one of two archives rejects requests. The status names that archive and
+// the reason.
 func TestStatus_NamesTheArchiveThatRejectsRequests(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)
@@ -533,8 +536,8 @@ func TestServers_HideTheQueryOfATokenEndpoint(t *testing.T) {
 	}
 }
 
-// A private archive and a provider of another CA, or of none that is private: each
-// leg has a key of its own.
+// The archive and the provider may have certificates from different CAs, private or public, so each
+// connection has its own setting.
 func TestNode_VerifiesProviderAndArchiveBySeparateSettings(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)
@@ -571,8 +574,8 @@ func TestNode_VerifiesProviderAndArchiveBySeparateSettings(t *testing.T) {
 	}
 }
 
-// What keeps Orthanc from sending is no fault of the node's, and the first thing that an
-// operator has to know.
+// A problem that keeps Orthanc from sending is not the node's fault, but it is the first thing that
+// an operator needs to know.
 func TestStatus_ReportsAProblemOfTheHost(t *testing.T) {
 	t.Parallel()
 	n, _ := startNode(t, map[string]any{"Servers": map[string]any{}})

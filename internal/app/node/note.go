@@ -16,14 +16,16 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// Each note reaches every member of the fleet, so one follows another after a pause.
+// A member's summary is checked every summaryPollInterval. Every change is gossiped to the whole
+// fleet, so the next check after a change waits for the longer summaryCooldown.
 const (
 	summaryPollInterval = 5 * time.Second
 	summaryCooldown     = 15 * time.Second
 )
 
-// publishSummary has the pages of the other members show how this one is, until ctx ends. Its note is
-// whether images go out, then scheme and port of its own page, as in "yes https:8042".
+// publishSummary keeps this member's cluster note up to date until ctx is done, so that the web UI
+// of other members can show it. The note holds the transfer state and the scheme and port of this
+// member's web UI, as in "yes https:8042".
 func (s *gossipBackend) publishSummary(ctx context.Context, transferState func() admin.Sends) {
 	for wait := time.Duration(0); taskgroup.Sleep(ctx, wait); {
 		wait = summaryPollInterval
@@ -33,8 +35,8 @@ func (s *gossipBackend) publishSummary(ctx context.Context, transferState func()
 	}
 }
 
-// webUIEndpoint returns scheme and port at which other machines find this node's page, "" if they
-// do not.
+// webUIEndpoint returns the "scheme:port" at which other machines can reach this node's web UI, or
+// "" if they cannot.
 func webUIEndpoint(conf *config.Config) string {
 	host, port, err := net.SplitHostPort(conf.Sidecar.AdminListen)
 	switch {
@@ -48,8 +50,9 @@ func webUIEndpoint(conf *config.Config) string {
 	return "http:" + port
 }
 
-// parseMemberSummary returns whether a member's images go out, and the URL of its page, "" for what it
-// does not say. It may be of another release, or lie: its page is at its own address.
+// parseMemberSummary returns a member's transfer state and the URL of its web UI. Either is "" if
+// missing or invalid. The member may run another release or be malicious, so the URL always uses
+// the member's own address.
 func parseMemberSummary(m cluster.MemberStatus) (sending admin.Sends, uiURL string) {
 	fields := append(strings.Fields(m.Note), "", "")
 	switch state := admin.Sends(fields[0]); state {

@@ -15,7 +15,7 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// newLoneMember is one that has not joined anybody.
+// newLoneMember returns a gossip backend that has not joined any peer.
 func newLoneMember(t *testing.T, page string) *gossipBackend {
 	t.Helper()
 	m, err := gossip.NewMember(cluster.Config{Name: "a", Network: memnet.New(1).Host("10.0.0.1"), AllowInsecure: true})

@@ -26,7 +26,8 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// signingClient is a client whose public keys an IdP knows, one for each instance.
+// signingClient returns an environment whose provider knows one public key per instance for the
+// same client, and the files with the private keys.
 func signingClient(t *testing.T, instances int) (w *testEnv, files []string) {
 	t.Helper()
 	var public []crypto.PublicKey
@@ -56,8 +57,8 @@ func (w *testEnv) signingSection(file string, more map[string]any) map[string]an
 	return s
 }
 
-// Two instances with a key each are one client, and share its token by what they have
-// in common: the encryption key here.
+// Two instances with different private keys are the same client. They share its token by means of a
+// common secret, here the gossip secret.
 func TestNode_ClientsWithKeysOfTheirOwnShareOneToken(t *testing.T) {
 	t.Parallel()
 	w, files := signingClient(t, 2)
@@ -77,7 +78,7 @@ func TestNode_ClientsWithKeysOfTheirOwnShareOneToken(t *testing.T) {
 	w.wantRequests(t, 1)
 }
 
-// Each provider takes the assertions of a configuration without KeyId and Algorithm.
+// Each provider accepts the assertions of a configuration that sets neither KeyId nor Algorithm.
 func TestNode_SignsAsTheProviderDemands(t *testing.T) {
 	t.Parallel()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
@@ -99,7 +100,7 @@ func TestNode_SignsAsTheProviderDemands(t *testing.T) {
 	certified := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), plain...)
 	for name, c := range map[string]struct {
 		demands         idptest.Demands
-		keyID           string // at the provider
+		keyID           string // as registered at the provider
 		file            []byte
 		publishes, keys string // JSON
 	}{
@@ -139,7 +140,7 @@ func TestNode_SignsAsTheProviderDemands(t *testing.T) {
 	}
 }
 
-// An identity of the machine's needs nothing but its name in the configuration.
+// A managed identity needs only its name in the configuration.
 func TestNode_ManagedIdentity(t *testing.T) {
 	cloud := &cloudtest.Cloud{Assigned: []string{"11-22"}, IdentityHeader: "canary"}
 	t.Setenv("IDENTITY_ENDPOINT", startServer(t, cloud)+"/msi/token")
@@ -157,7 +158,7 @@ func TestNode_ManagedIdentity(t *testing.T) {
 	}
 }
 
-// A provider's name leads to its token endpoint.
+// The token endpoint is discovered from the issuer.
 func TestNode_FindsTheTokenEndpoint(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)
@@ -196,8 +197,8 @@ func TestNode_SignsForAWS(t *testing.T) {
 	}
 }
 
-// A service account of Google's proves itself by its key, and names itself, so that
-// instances share its tokens.
+// A Google service account authenticates with its key file. The file also names the account, so
+// instances can share its tokens.
 func TestNode_GoogleServiceAccount(t *testing.T) {
 	t.Parallel()
 	file := googleAccountFile(t)

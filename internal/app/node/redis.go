@@ -10,12 +10,12 @@ import (
 	"orthanc-oauth/internal/app/config"
 )
 
-// redisBackend is the backend on Redis.
+// redisBackend adapts the Redis backend to tokenBackend.
 type redisBackend struct {
 	*redis.Redis
 	noCluster
-	identity        *redisIdentity // nil where a password is configured, or none
-	transportSuffix string         // it is spoken to, for people
+	identity        *redisIdentity // nil unless Redis.IdentityOf is set
+	transportSuffix string         // " over TLS" or "", for the doctor's report
 }
 
 func (n *Node) newRedisBackend(conf config.Redis) (tokenBackend, error) {
@@ -41,8 +41,8 @@ func (n *Node) newRedisBackend(conf config.Redis) (tokenBackend, error) {
 	return s, nil
 }
 
-// redisOptions maps the configuration's Redis section. The password is asked for
-// at every new connection, so a file or a variable may change under it.
+// redisOptions converts the Redis section of the configuration. The password is loaded for every
+// new connection, so its file or variable may change at run time.
 func redisOptions(conf config.Redis) (opts redis.Options, err error) {
 	opts = redis.Options{
 		Mode:             conf.Mode,
@@ -61,7 +61,7 @@ func redisOptions(conf config.Redis) (opts redis.Options, err error) {
 		password, err := conf.Password.Load()
 		return conf.Username, password.Reveal(), err
 	}
-	_, err = conf.Password.Load() // now, and not at the first connection
+	_, err = conf.Password.Load() // fail now rather than at the first connection
 	return opts, err
 }
 

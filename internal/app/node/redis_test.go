@@ -16,12 +16,11 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// redisTimeoutMillis is how long Redis has in these tests, in milliseconds: none is
-// about one that does not answer, and on a busy machine the product's 250 pass
-// with nobody at fault.
+// redisTimeoutMillis is the Redis timeout in these tests. None of them tests an unresponsive Redis,
+// and on a busy machine even a healthy Redis can exceed the default of 250 ms.
 const redisTimeoutMillis = 5000
 
-// redisSettings is the guide's configuration of a Redis.
+// redisSettings returns the settings for Redis server s, in the form that the guide uses.
 func redisSettings(s *redistest.Server, more map[string]any) map[string]any {
 	host, port, _ := net.SplitHostPort(s.Addr)
 	number, _ := strconv.Atoi(port)
@@ -30,8 +29,7 @@ func redisSettings(s *redistest.Server, more map[string]any) map[string]any {
 	return map[string]any{"CacheBackend": "redis", "Redis": section}
 }
 
-// mustQuery asks a node for something of the remote, and fails the test if that
-// fails.
+// mustQuery sends a query to the archive through n, and fails the test unless it succeeds.
 func mustQuery(t *testing.T, n *Node) {
 	t.Helper()
 	if rec := queryStudies(n); rec.Code != http.StatusOK {
@@ -59,7 +57,8 @@ func TestRedis_StatusNamesTheFaultAndWhatToDo(t *testing.T) {
 	w.wantRequests(t, 1)
 }
 
-// A deployment written from the Python plugin's documents, its spellings included.
+// A configuration that follows the Python plugin's documentation works, with its spelling of the
+// settings.
 func TestRedis_URLOfTheOldDocuments(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "requirepass canary-redis")
@@ -76,8 +75,8 @@ func TestRedis_URLOfTheOldDocuments(t *testing.T) {
 	}
 }
 
-// A sidecar renews what stands in PasswordFile; the server no longer takes the
-// password before. Nobody restarts.
+// Another process rotates the password in PasswordFile, and Redis stops accepting the old one. The
+// node recovers without a restart.
 func TestRedis_PasswordFileIsReadAgain(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -98,7 +97,7 @@ func TestRedis_PasswordFileIsReadAgain(t *testing.T) {
 	}
 }
 
-// What a start prepares says at once that Redis is wrong, before any request.
+// The node contacts Redis at startup, so the status reports a problem before the first request.
 func TestRedis_StatusReportsUnreachableRedisBeforeAnyRequest(t *testing.T) {
 	t.Parallel()
 	s := redistest.Prepare(t)
@@ -114,7 +113,7 @@ func TestRedis_StatusReportsUnreachableRedisBeforeAnyRequest(t *testing.T) {
 	w.wantRequests(t, 1)
 }
 
-// What the fleet shares through Redis, and who can look over its shoulder.
+// No secret appears in Redis's values, its files, its MONITOR output or the log.
 func TestRedis_NothingInTheClear(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "appendonly yes", "appendfsync always", "requirepass canary-redis")
@@ -128,7 +127,7 @@ func TestRedis_NothingInTheClear(t *testing.T) {
 	mustQuery(t, a)
 	mustQuery(t, b)
 	w.wantRequests(t, 1)
-	// A revoked token, its successor, and a node that finds that one.
+	// Revoke the token, so that one node stores a replacement and the other node reads it.
 	w.idp.RevokeAll()
 	mustQuery(t, a)
 	mustQuery(t, b)
@@ -153,8 +152,8 @@ func TestRedis_NothingInTheClear(t *testing.T) {
 	}
 }
 
-// rollingRestart replaces the nodes of a fleet one by one, as a rolling restart with
-// another configuration does. All that run are in use in between.
+// rollingRestart replaces the nodes of a fleet one by one with nodes of another configuration.
+// After each step, it sends a query through every node.
 func rollingRestart(t *testing.T, fleet []*Node, section func(i int) map[string]any) {
 	t.Helper()
 	for i := range fleet {
@@ -172,8 +171,8 @@ func rollingRestart(t *testing.T, fleet []*Node, section func(i int) map[string]
 	}
 }
 
-// Every way between two backends costs one acquisition of a key at most: that of
-// the first node on the new one.
+// Each migration between two backends costs at most one token request per key, made by the first
+// node on the new backend.
 func TestMigration_RollingRestartCostsOneAcquisitionPerKey(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)

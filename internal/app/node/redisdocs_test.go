@@ -14,8 +14,9 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// redisSetups start what a block of docs/operations/distributed-caching.md is about, on
-// loopback, and return what is different there. All passwords are setupPassword.
+// redisSetups has an entry for each example in docs/operations/distributed-caching.md. Each
+// function starts a matching Redis on loopback and returns the settings that differ from the
+// example. All passwords are setupPassword.
 var redisSetups = map[string]func(t *testing.T) map[string]any{
 	"plain":  func(t *testing.T) map[string]any { return hostPortSettings(redistest.Start(t, withPassword).Addr) },
 	"socket": func(t *testing.T) map[string]any { return map[string]any{"Host": redistest.Start(t).Socket} },
@@ -49,8 +50,8 @@ func hostPortSettings(addr string) map[string]any {
 	return map[string]any{"Host": host, "Port": number}
 }
 
-// startTLSRedis starts a server with TLS, a private CA and a password. The
-// services' public CAs cannot be had on loopback.
+// startTLSRedis starts a server with TLS, a private CA and a password. The public CAs of the real
+// services are not available on loopback.
 func startTLSRedis(t *testing.T) (*redistest.Server, map[string]any) {
 	a, port := redistest.NewAuthority(t), redistest.FreePort(t)
 	s := redistest.Start(t, append(tlsDirectives(a), withPassword, "tls-port "+port)...)
@@ -68,7 +69,8 @@ func startTLSRedisSetup(t *testing.T) map[string]any {
 	return keys
 }
 
-// startTLSClusterSetup answers with IP addresses, which its certificate does not name.
+// startTLSClusterSetup starts a Redis Cluster that announces IP addresses, which its certificate
+// does not contain.
 func startTLSClusterSetup(t *testing.T) map[string]any {
 	a := redistest.NewAuthority(t)
 	nodes := redistest.StartCluster(t, 3, 0, append(tlsDirectives(a), withPassword, "masterauth "+setupPassword, "tls-cluster yes")...)
@@ -79,10 +81,11 @@ func startTLSClusterSetup(t *testing.T) map[string]any {
 	return map[string]any{"Addrs": []string{addr}, "CAFile": a.CA, "ServerName": "redis.test"}
 }
 
-// setupBlockPattern is a value of Redis, so no whole configuration as other JSON of pages is.
+// setupBlockPattern matches an example on the page. Unlike other JSON in the documents, an example
+// is only the value of the Redis setting.
 var setupBlockPattern = regexp.MustCompile("(?s)<!-- shape: ([a-z-]+) -->\n```jsonc\n(.*?)\n```")
 
-// undocumentedSetups need no example on the page.
+// undocumentedSetups are too simple to need an example on the page.
 const undocumentedSetups = "<!-- shape: plain -->\n```jsonc\n{\"PasswordFile\": \"x\"}\n```\n<!-- shape: socket -->\n```jsonc\n{}\n```\n"
 
 func TestRedisDocs_EachBlockWorks(t *testing.T) {
@@ -108,7 +111,7 @@ func TestRedisDocs_EachBlockWorks(t *testing.T) {
 	}
 }
 
-// runBlock runs a node with a block, whose token Redis must then hold.
+// runBlock runs a node with an example's settings and checks that Redis then holds the token.
 func runBlock(t *testing.T, block string, local map[string]any) {
 	var redis map[string]any
 	if err := json.Unmarshal([]byte(block), &redis); err != nil {

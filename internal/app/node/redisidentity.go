@@ -13,24 +13,24 @@ import (
 	"orthanc-oauth/tokens/provider/aws"
 )
 
-// redisScope is that of Azure Managed Redis and of Azure Cache for Redis.
+// redisScope is the OAuth scope of Azure Managed Redis and Azure Cache for Redis.
 const redisScope = "https://redis.azure.com/.default"
 
-// redisIdentity gives what stands in for a password of Redis. Its tokens are this
-// process's own, held and renewed as those of a server: they cannot be shared by what they
-// open.
+// redisIdentity authenticates to Redis with a cloud identity instead of a password. Its tokens are
+// cached and renewed like those of a server, but only within this process: they cannot be shared
+// through the Redis that they unlock.
 type redisIdentity struct {
 	source   *tokens.Source
 	username string
-	cache    *aws.Cache // nil with Azure, where the token is the password
+	cache    *aws.Cache // nil for Azure, which uses the token as the password
 
 	mu            sync.Mutex
-	password      string // by cache, at
+	password      string // last password signed by cache
 	signedAt      time.Time
-	signedSession string // the session
+	signedSession string // AWS session that signed password
 }
 
-// newRedisIdentity borrows the identity of a DICOMweb server.
+// newRedisIdentity reuses the credentials of the DICOMweb server named by Redis.IdentityOf.
 func (n *Node) newRedisIdentity(redis config.Redis) (*redisIdentity, error) {
 	all := n.currentState().conf.Servers
 	conf := all[slices.IndexFunc(all, func(s config.Server) bool { return s.Name == redis.IdentityOf })]
@@ -43,11 +43,11 @@ func (n *Node) newRedisIdentity(redis config.Redis) (*redisIdentity, error) {
 		r.cache = &aws.Cache{Name: redis.CacheName, Region: region, User: r.username, Serverless: strings.Contains(redis.Addrs[0], ".serverless.")}
 	} else {
 		conf.Scope = redisScope
-		if conf.Resource != "" { // of Entra's v1 endpoint
+		if conf.Resource != "" { // Entra's v1 endpoint uses a resource instead of a scope
 			conf.Resource = strings.TrimSuffix(redisScope, "/.default")
 		}
 	}
-	conf.Name = "redis" // in logs
+	conf.Name = "redis" // the name that appears in logs
 	manager, err := tokens.New(tokens.Config{Backend: backend.NewMemory(nil), Log: n.cfg.Log})
 	if err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ func (n *Node) newRedisIdentity(redis config.Redis) (*redisIdentity, error) {
 	return r, manager.Start()
 }
 
-// credentials implements redis.Credentials: user and password as they are now.
+// credentials returns the current user name and password. It implements redis.Credentials.
 func (r *redisIdentity) credentials(ctx context.Context) (username, password string, err error) {
 	t, err := r.source.Token(ctx)
 	if err != nil {
@@ -78,10 +78,12 @@ func (r *redisIdentity) credentials(ctx context.Context) (username, password str
 	return r.username, password, err
 }
 
-// passwordRenewAfter is when a password is replaced: late enough that connections do not
-// authenticate all the time, and well before its end.
+// passwordRenewAfter is the age at which a signed password is replaced. It is late enough that
+// connections rarely have to authenticate again, and well before the password expires.
 const passwordRenewAfter = aws.CacheLife * 2 / 3
 
+// signedPassword returns an ElastiCache password for session. It reuses the last password until the
+// session changes or passwordRenewAfter has passed.
 func (r *redisIdentity) signedPassword(session string, now time.Time) (string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

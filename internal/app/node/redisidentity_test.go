@@ -22,8 +22,8 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// redisTokenIssuer is a cloud whose tokens for Redis are passwords of a user there: the last one, and
-// the one before, which has not ended yet.
+// redisTokenIssuer wraps a fake cloud and makes each token that it issues for Redis a password of a
+// Redis user. The newest token and the previous one, which has not expired yet, are valid.
 type redisTokenIssuer struct {
 	cloud     http.Handler
 	redis     *redistest.Server
@@ -65,7 +65,7 @@ func (i *redisTokenIssuer) issuedCount() int {
 	return len(i.passwords)
 }
 
-// redisByIdentity is the configuration of a Redis that server opens, too.
+// redisByIdentity returns a configuration in which Redis uses the identity of server.
 func redisByIdentity(t *testing.T, s *redistest.Server, server map[string]any) map[string]any {
 	t.Helper()
 	conf := redisSettings(s, map[string]any{"Username": "object-id", "IdentityOf": "pacs"})
@@ -74,7 +74,7 @@ func redisByIdentity(t *testing.T, s *redistest.Server, server map[string]any) m
 	return conf
 }
 
-// Azure Managed Redis takes a token of the machine's identity as a password.
+// Azure Managed Redis accepts a token of the managed identity as the password.
 func TestRedis_IdentityOfAzure(t *testing.T) {
 	cloud := &redisTokenIssuer{redis: redistest.Start(t), cloud: &cloudtest.Cloud{Assigned: []string{"11-22"}, IdentityHeader: "canary"}}
 	t.Setenv("IDENTITY_ENDPOINT", startServer(t, cloud)+"/msi/token")
@@ -96,7 +96,8 @@ func TestRedis_IdentityOfAzure(t *testing.T) {
 	}
 }
 
-// A connection outlives the token that it was made with: it shows the next one in time.
+// A connection outlives the token that it was opened with, because it authenticates with the next
+// token in time.
 func TestRedis_ConnectionsOutliveTheirToken(t *testing.T) {
 	t.Parallel()
 	idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: clientID, Secrets: []string{oldSecret}}}, Lifetime: 4 * time.Second})
@@ -138,7 +139,7 @@ func TestRedis_ConnectionsOutliveTheirToken(t *testing.T) {
 		}
 		return nil
 	})
-	// A new connection says HELLO; AUTH is said by those that live.
+	// New connections send HELLO, so AUTH must have come from an existing connection.
 	after := identityConnections(cloud.redis)
 	maps.DeleteFunc(after, func(id string, _ bool) bool { return !before[id] })
 	if len(after) == 0 {
@@ -146,8 +147,8 @@ func TestRedis_ConnectionsOutliveTheirToken(t *testing.T) {
 	}
 }
 
-// identityConnections returns the connections that the identity has made, by their ids. That of
-// the subscription is left out: it cannot authenticate again.
+// identityConnections returns the IDs of the connections that authenticated with the identity. It
+// omits the subscription's connection, which cannot authenticate again.
 func identityConnections(s *redistest.Server) map[string]bool {
 	all := map[string]bool{}
 	for line := range strings.Lines(s.Do("CLIENT", "LIST")) {
@@ -158,7 +159,7 @@ func identityConnections(s *redistest.Server) map[string]bool {
 	return all
 }
 
-// ElastiCache takes a signature of the session as a password.
+// ElastiCache accepts a request signed with the AWS session as the password.
 func TestRedis_IdentityOfAWS(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)

@@ -14,26 +14,26 @@ import (
 	"orthanc-oauth/internal/util/requestid"
 )
 
-// RestartError says that a configuration is right and cannot be taken into use by a node
-// that runs.
+// RestartError reports that a configuration is valid, but the settings in Keys cannot change
+// without a restart.
 type RestartError struct{ Keys []string }
 
 // Error implements error.
 func (e *RestartError) Error() string { return "needs a restart: " + strings.Join(e.Keys, ", ") }
 
 var (
-	// errChangeInProgress is for who reloads while something else holds up changes for long.
+	// errChangeInProgress is returned if Reload's context ends while it waits for another change.
 	errChangeInProgress = errors.New("another change is still under way")
 	errStopping         = errors.New("the instance is stopping")
 )
 
-// Reload reads the configuration again and takes it into use: all of it, or nothing,
-// where something in it is wrong or differs that needs a restart. A server that is the
-// same goes on as it is, with its token, and transfers under way end as they began.
+// Reload reads the configuration again and applies all of it or nothing. It applies nothing if the
+// configuration is invalid or a change requires a restart. Unchanged servers keep their state and
+// token, and running transfers finish with the old settings.
 //
-// A second Reload waits for the first, as long as ctx allows, and reads again. Errors are
-// a [RestartError], config.Errors, or say why the files could not be read. The last one
-// stands in the status until a Reload succeeds.
+// A concurrent Reload waits for the first one until ctx is done, and then reads the files again.
+// The error is a [RestartError], a config.Errors, or the reason why the files could not be read.
+// The status shows the last error until a Reload succeeds.
 func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 	if n.cfg.Reread == nil {
 		return config.Change{}, errors.New("this host has nothing to read again")
@@ -50,7 +50,7 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 		return config.Change{}, errChangeInProgress
 	}
 	oldWarnings := n.currentState().conf.Warnings
-	n.files.Settle(ctx) // what has changed with the configuration belongs to it
+	n.files.Settle(ctx) // include secret files that changed together with the configuration
 	change, err := n.applyConfigFiles()
 	if err != nil {
 		n.cfg.Log.Error("the configuration has changed and cannot be used; the old one stays in use", "error", OneLine(err))
@@ -67,6 +67,7 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 	return change, nil
 }
 
+// applyConfigFiles does the work of Reload. The caller must hold secretWatcher.changeLock.
 func (n *Node) applyConfigFiles() (change config.Change, err error) {
 	conf, err := n.cfg.Reread(n.files)
 	if err != nil {
@@ -99,7 +100,7 @@ func (n *Node) applyConfigFiles() (change config.Change, err error) {
 	}
 	n.proxy.AddTokenNames(conf.Orthanc.TokenNames)
 	if err := n.setUpstreams(); err != nil {
-		return change, err // cannot be: config has refused what it refuses
+		return change, err // cannot happen: package config has validated the servers
 	}
 	if n.cfg.Changed != nil {
 		n.cfg.Changed(conf)
@@ -107,7 +108,7 @@ func (n *Node) applyConfigFiles() (change config.Change, err error) {
 	return change, nil
 }
 
-// reloadForAdmin is Reload for the admin routes.
+// reloadForAdmin calls Reload and converts its result and errors for the admin route.
 func (n *Node) reloadForAdmin(ctx context.Context) (admin.Reloaded, error) {
 	change, err := n.Reload(ctx)
 	if err == nil {
@@ -129,7 +130,7 @@ func (n *Node) reloadForAdmin(ctx context.Context) (admin.Reloaded, error) {
 	return admin.Reloaded{}, f
 }
 
-// OneLine joins errors, and those of a configuration each with its code.
+// ErrorLine formats err as a single line. Each configuration error is prefixed with its code.
 func OneLine(err error) string {
 	all, ok := errors.AsType[config.Errors](err)
 	if !ok {

@@ -19,14 +19,14 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// reloadableNode is a node whose configuration file is a variable.
+// reloadableNode is a node whose configuration "file" is a map that the test can edit.
 type reloadableNode struct {
 	*Node
 	logs *logBuffer
 
 	mu     sync.Mutex
 	file   map[string]any
-	parsed map[string]*config.Config // by content, where a test does not read it anew each time
+	parsed map[string]*config.Config // if not nil, caches parsed configurations by content
 }
 
 func startReloadableNode(t *testing.T, section map[string]any) *reloadableNode {
@@ -74,14 +74,14 @@ func (c *reloadableNode) readConfig(files *safefile.Steady) (*config.Config, err
 	return conf, err
 }
 
-// editConfig changes the file.
+// editConfig changes the configuration that the next reload reads.
 func (c *reloadableNode) editConfig(change func(section, servers map[string]any)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change(c.file, c.file["Servers"].(map[string]any))
 }
 
-// withSetting returns the section of a server that differs from another in one key.
+// withSetting returns a copy of a server's settings with one key changed.
 func withSetting(server any, key string, value any) map[string]any {
 	other := maps.Clone(server.(map[string]any))
 	other[key] = value
@@ -126,8 +126,8 @@ func TestReload_AddsChangesAndRemovesServers(t *testing.T) {
 		t.Errorf("the server that did not change is another one: %q, %q", same.conf.Name, got.conf.Name)
 	}
 	c.wantStatus(t, "/pacs/studies", http.StatusOK)
-	c.wantStatus(t, "/moves/studies", http.StatusNotFound) // the archive's answer
-	w.wantRequests(t, 2)                                   // the same client's token serves on
+	c.wantStatus(t, "/moves/studies", http.StatusNotFound) // the 404 comes from the archive
+	w.wantRequests(t, 2)                                   // the client is unchanged, so its token is reused
 
 	c.editConfig(func(_, servers map[string]any) { delete(servers, "moves") })
 	c.mustReload(t)
@@ -187,7 +187,8 @@ func TestReload_AppliesNothingIfAnyChangeIsUnusable(t *testing.T) {
 	}
 }
 
-// slowArchive takes an upload as its caller sends it, and says how much has come.
+// slowArchive starts an archive that signals began after the first byte of an upload, and responds
+// with the number of bytes received.
 func slowArchive(t *testing.T, began chan<- struct{}) string {
 	return startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		one := make([]byte, 1)
@@ -238,7 +239,7 @@ func TestReload_RunningUploadsKeepTheOldConfiguration(t *testing.T) {
 	}
 }
 
-// Some reload at once, others send: it is for the race detector as well.
+// Some reloads and requests run concurrently, so this test also exercises the race detector.
 func TestReload_ThousandReloadsLeakNothing(t *testing.T) {
 	w := newTestEnv(t)
 	section := w.configSection(secretFile(t, oldSecret), nil)
@@ -246,8 +247,9 @@ func TestReload_ThousandReloadsLeakNothing(t *testing.T) {
 	discovered := withSetting(servers["pacs"], "Issuer", strings.TrimSuffix(w.tokenURL, "/token"))
 	delete(discovered, "TokenEndpoint")
 	c := startReloadableNode(t, section)
-	// Parsing takes ten times as long as the rest of a reload. Names come back, so that each
-	// is parsed once, and are more than the leftovers that pass below.
+	// Parsing takes ten times as long as the rest of a reload, so server names are reused and each
+	// configuration is parsed once. There are still more names than the leftovers that the checks
+	// below tolerate.
 	const names = 50
 	c.parsed = map[string]*config.Config{}
 	change := func(i int) {
@@ -285,7 +287,7 @@ func TestReload_ThousandReloadsLeakNothing(t *testing.T) {
 func TestReload_WaitsForAChangeInProgress(t *testing.T) {
 	t.Parallel()
 	c := startReloadableNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
-	c.watcher.changeLock <- struct{}{} // a change that takes long
+	c.watcher.changeLock <- struct{}{} // simulate a slow change
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := c.Reload(ctx); !errors.Is(err, errChangeInProgress) {

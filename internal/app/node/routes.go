@@ -43,5 +43,5 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 	return admin.New(routes)
 }
 
-// Idle returns the routes of a host that runs no node, for the reason given.
+// IdleHandler returns the admin routes of a host that runs no node. They report the given reason.
 func Idle(reason string) http.Handler { return admin.NewIdle(Version, reason) }

@@ -18,33 +18,33 @@ import (
 	"orthanc-oauth/tokens/provider/aws"
 )
 
-// serverState is one DICOMweb server of the configuration.
+// serverState is the run-time state of one configured DICOMweb server.
 type serverState struct {
 	node    *Node
 	conf    config.Server
 	base    *url.URL
 	source  *tokens.Source
-	rootID  rootID             // of the secret in use
-	client  clientRegistration // that its tokens are granted to
-	watches []*fileWatch       // that it depends on
+	rootID  rootID             // identifies the root key of the current secret
+	client  clientRegistration // the OAuth client that receives this server's tokens
+	watches []*fileWatch       // the files that this server depends on
 
-	discovery     *provider.Discovery // nil where the token endpoint is configured
-	stopDiscovery context.CancelFunc  // ends its looks
+	discovery     *provider.Discovery // nil if the token endpoint is configured
+	stopDiscovery context.CancelFunc  // nil until startDiscovery
 
 	mu        sync.Mutex
-	sharing   sharingPolicy     // replaced with the secret
-	account   provider.Fetcher  // that asks for tokens; nil where a client does
+	sharing   sharingPolicy     // replaced when the secret changes
+	account   provider.Fetcher  // requests tokens; nil for plain client credentials
 	transport http.RoundTripper // replaced when its CA file changes
-	caErr     error             // why Orthanc's CA file cannot be used, which this server needs
+	caErr     error             // set if this server needs Orthanc's CA file and it is unusable
 }
 
-// buildServers makes the servers of a configuration, but for those in keep, which go on as they
-// are. Nothing is in use yet: see install.
+// buildServers creates the servers of a configuration, and reuses those in unchanged. The new
+// servers are not in use until installServers is called.
 func (n *Node) buildServers(conf *config.Config, unchanged map[string]*serverState) (servers []*serverState, err error) {
 	if problems := CheckAccounts(conf); len(problems) > 0 {
 		return nil, problems
 	}
-	var loadErrs []error // all secrets at once
+	var loadErrs []error // report all unreadable secrets at once
 	for _, conf := range conf.Servers {
 		if unchanged[conf.Name] == nil {
 			_, err := n.clients.sharingPolicyFor(conf)
@@ -66,8 +66,8 @@ func (n *Node) buildServers(conf *config.Config, unchanged map[string]*serverSta
 	return servers, nil
 }
 
-// installServers makes these the servers that the node has, and lets go of those that it had.
-// The data path is told by setUpstreams.
+// installServers makes servers the node's current servers and releases the ones that they replace.
+// The caller must then call setUpstreams to update the proxy.
 func (n *Node) installServers(conf *config.Config, servers []*serverState) error {
 	previous := n.currentState().servers
 	sources := make([]*tokens.Source, len(servers))
@@ -87,7 +87,7 @@ func (n *Node) installServers(conf *config.Config, servers []*serverState) error
 	return err
 }
 
-var errURL = errors.New("url cannot be parsed") // config has checked it
+var errURL = errors.New("url cannot be parsed") // not expected: package config validates URLs
 
 func (n *Node) newServer(conf config.Server) (s *serverState, err error) {
 	s = &serverState{node: n, conf: conf}
@@ -112,7 +112,8 @@ func (n *Node) newServer(conf config.Server) (s *serverState, err error) {
 	return s, err
 }
 
-// startDiscovery begins to look where the provider of a server has its token endpoint.
+// startDiscovery starts looking up the provider's token endpoint in the background. It does nothing
+// if the endpoint is configured or discovery is already running.
 func (s *serverState) startDiscovery() {
 	if s.discovery == nil || s.stopDiscovery != nil {
 		return
@@ -122,7 +123,7 @@ func (s *serverState) startDiscovery() {
 	s.node.tasks.Go("discovery", func(context.Context) { s.discovery.Run(discoveryCtx) })
 }
 
-// credentialFiles returns the files that credential reads.
+// credentialFiles returns the files that loadTokenConfig reads.
 func (s *serverState) credentialFiles() []string {
 	conf := s.conf
 	return slices.Concat(conf.Certificate.Files(), conf.Proof.Files(), []string{
@@ -130,7 +131,8 @@ func (s *serverState) credentialFiles() []string {
 	})
 }
 
-// loadTokenConfig reads what a server's tokens are asked for with.
+// loadTokenConfig reads the server's credentials and returns its configuration for package tokens.
+// It also records the client, root key ID and sharing policy in s.
 func (s *serverState) loadTokenConfig() (tokenConfig tokens.Server, err error) {
 	conf, clients := s.conf, &s.node.clients
 	policy, err := clients.sharingPolicyFor(conf)
@@ -168,7 +170,7 @@ func (s *serverState) loadTokenConfig() (tokenConfig tokens.Server, err error) {
 	return tokenConfig, nil
 }
 
-// applyCredentials reads the credential, and takes it into use.
+// applyCredentials reads the server's credentials and registers them with m.
 func (s *serverState) applyCredentials(m *tokens.Manager) (*tokens.Source, error) {
 	tokenConfig, err := s.loadTokenConfig()
 	if err != nil {
@@ -177,7 +179,8 @@ func (s *serverState) applyCredentials(m *tokens.Manager) (*tokens.Source, error
 	return m.SetServer(tokenConfig)
 }
 
-// newDiscoveryFetcher returns who asks for tokens where the provider says its endpoint is.
+// newDiscoveryFetcher returns a fetcher that requests tokens from the endpoint named in the
+// provider's metadata.
 func (s *serverState) newDiscoveryFetcher(client provider.Config, secret config.Secret) (_ provider.Fetcher, err error) {
 	if s.discovery == nil {
 		discoveryConfig := provider.DiscoveryConfig{Issuer: s.conf.TokenEndpoint, Transport: client.Transport, Log: s.node.cfg.Log}
@@ -198,7 +201,7 @@ func (s *serverState) newDiscoveryFetcher(client provider.Config, secret config.
 			return nil, err
 		}
 		if resolved.Assertion != nil {
-			conf.TokenEndpoint = cmp.Or(m.Issuer, conf.TokenEndpoint) // as the provider writes it
+			conf.TokenEndpoint = cmp.Or(m.Issuer, conf.TokenEndpoint) // use the provider's own spelling of its issuer
 			if resolved.Assertion, resolved.FallbackAssertion, err = conf.Asserters(secret, s.node.clients.readFile, m.Algorithms...); err != nil {
 				return nil, err
 			}
@@ -207,14 +210,15 @@ func (s *serverState) newDiscoveryFetcher(client provider.Config, secret config.
 	}), nil
 }
 
-// providerConfig says what the provider of a server knows us as, and how it is reached.
+// providerConfig returns the OAuth client settings and the transport for the server's token
+// requests.
 func (s *serverState) providerConfig(secret config.Secret) (client provider.Config, err error) {
 	conf := s.conf
 	transport, err := s.newProviderTransport()
 	if err != nil {
 		return client, err
 	}
-	transport.OnProxyConnectResponse = nil // package provider has its own
+	transport.OnProxyConnectResponse = nil // package provider installs its own hook
 	asserter, fallback, err := conf.Asserters(secret, s.node.clients.readFile)
 	return provider.Config{
 		TokenEndpoint:   conf.TokenEndpoint,
@@ -237,24 +241,24 @@ func tokenBudget(b config.Budget) tokens.Budget {
 	return tokens.Budget{PerDay: b.PerDay, PerMonth: b.PerMonth, WarnAt: b.WarnPercent, Stretch: b.AtLimit == config.StopEarlyRefresh}
 }
 
-// orthancSettings returns what Orthanc is told about HTTPS, which holds for its servers as well.
+// orthancSettings returns Orthanc's own settings. Its HTTPS settings also apply to these servers.
 func (s *serverState) orthancSettings() *config.Orthanc { return &s.node.currentState().conf.Orthanc }
 
-// newProviderTransport makes the way to the provider.
+// newProviderTransport creates the transport for requests to the identity provider.
 func (s *serverState) newProviderTransport() (*http.Transport, error) {
 	tc, err := s.transportConfig(s.conf.TokenVerifySSL)
 	if err != nil {
 		return nil, err
 	}
-	// Orthanc's HttpsVerifyPeers is about DICOMweb; a client secret is sent
-	// unverified only where this server's own keys say so. LegacyTLS is about
-	// DICOMweb, too.
+	// Orthanc's HttpsVerifyPeers and the server's LegacyTLS apply only to DICOMweb requests. A
+	// client secret is sent over an unverified connection only if the server's own settings ask for
+	// that.
 	tc.SkipVerify, tc.Legacy = s.conf.TokenVerifySSL.Skip, false
 	tc.HeaderTimeout = provider.DefaultTimeout
 	return proxy.NewPlainTransport(tc)
 }
 
-// newArchiveTransport makes the way to the DICOMweb server.
+// newArchiveTransport creates the transport for requests to the DICOMweb server.
 func (s *serverState) newArchiveTransport() (http.RoundTripper, error) {
 	tc, err := s.transportConfig(s.conf.VerifySSL)
 	if err != nil {
@@ -275,15 +279,15 @@ func (s *serverState) newArchiveTransport() (http.RoundTripper, error) {
 	return aws.NewTransport(aws.TransportConfig{Region: region, Base: base, Log: s.node.cfg.Log})
 }
 
-// transportConfig says how to reach a server, or its provider: its own keys first,
-// then what Orthanc is told about HTTPS.
+// transportConfig returns the settings for connections to the archive or the provider. The server's
+// own settings take precedence over Orthanc's HTTPS settings.
 func (s *serverState) transportConfig(verify config.VerifySSL) (proxy.TransportConfig, error) {
 	conf := s.conf
 	password, err := conf.Certificate.LoadPassword()
 	if err != nil {
 		return proxy.TransportConfig{}, err
 	}
-	inOrthanc := s.orthancSettings().DicomWebRoot != "" // the rest of orthanc.json was there to be read
+	inOrthanc := s.orthancSettings().DicomWebRoot != "" // true if the rest of orthanc.json was available
 	tc := proxy.TransportConfig{
 		SkipVerify:  verify.Skip || inOrthanc && !s.orthancSettings().HTTPSVerifyPeers && verify.CAFile == "",
 		CAFile:      s.caFile(verify),
@@ -304,14 +308,15 @@ func (s *serverState) transportConfig(verify config.VerifySSL) (proxy.TransportC
 	return tc, nil
 }
 
-// usesOrthancCA reports whether a leg is verified by Orthanc's own CA file.
+// usesOrthancCA reports whether a connection with this setting is verified against Orthanc's CA
+// file.
 func (s *serverState) usesOrthancCA(verify config.VerifySSL) bool {
 	return s.orthancSettings().HTTPSCACertificates != "" && verify.CAFile == "" && !verify.Skip
 }
 
-// checkOrthancCA returns why the CA file that a server takes from Orthanc cannot be used.
-// Orthanc starts without it, and so does the plugin: servers with files of their own
-// for both legs work.
+// checkOrthancCA returns an error if the server needs Orthanc's CA file and that file is unusable.
+// The error is not fatal: Orthanc starts without the file, and servers with their own CA files for
+// both archive and provider still work.
 func (s *serverState) checkOrthancCA() error {
 	if !s.usesOrthancCA(s.conf.VerifySSL) && !s.usesOrthancCA(s.conf.TokenVerifySSL) {
 		return nil
@@ -328,8 +333,9 @@ func (s *serverState) orthancCAError() error {
 	return s.caErr
 }
 
-// recheckOrthancCA looks at Orthanc's CA file again. One that is gone, or damaged, is an
-// error unless it has been so since the start: what was read of it stays in use.
+// recheckOrthancCA checks Orthanc's CA file again and updates caErr. If a file that used to work is
+// now missing or damaged, it returns an error, so that the certificates read earlier stay in use. A
+// file that has been unusable since the start is not an error.
 func (s *serverState) recheckOrthancCA() error {
 	err := s.checkOrthancCA()
 	s.mu.Lock()
@@ -345,8 +351,8 @@ func (s *serverState) caFile(verify config.VerifySSL) string {
 	return cmp.Or(verify.CAFile, s.orthancSettings().HTTPSCACertificates)
 }
 
-// reloadCredentials takes a rotated client secret into use. It makes a new key, so
-// this node shares tokens with those that have the new secret too.
+// reloadCredentials applies a rotated client secret. The new secret yields a new cache key, so this
+// node then shares tokens with the instances that also have the new secret.
 func (s *serverState) reloadCredentials() error {
 	if err := s.recheckOrthancCA(); err != nil {
 		return err
@@ -372,7 +378,7 @@ func (s *serverState) reloadTransport() error {
 	return s.node.setUpstreams()
 }
 
-// setUpstreams tells the data path of the servers as they are now.
+// setUpstreams passes the current servers to the proxy.
 func (n *Node) setUpstreams() error {
 	state := n.currentState()
 	out := make([]proxy.Upstream, len(state.servers))
@@ -383,7 +389,7 @@ func (n *Node) setUpstreams() error {
 		if s.conf.IsHealthImaging() {
 			out[i].LimitOf = aws.LimitOf
 		}
-		if state.conf.Sidecar.Listen == "" { // its callers have limits of their own
+		if state.conf.Sidecar.Listen == "" { // not for the sidecar, whose callers have their own timeouts
 			out[i].Timeout = s.conf.Timeout
 		}
 	}

@@ -7,16 +7,17 @@ import (
 	"orthanc-oauth/tokens/provider/aws"
 )
 
-// sharingPolicy is who has a server's tokens in common: whoever has the secret that their key
-// and seal are made from.
+// sharingPolicy determines which instances share a server's tokens: all instances that have secret,
+// from which the cache key and the encryption of the tokens are derived.
 type sharingPolicy struct {
 	secret      config.Secret
 	shared      bool
 	description string
 }
 
-// sharingPolicyFor decides that, and nothing else does. An account that the configuration does not
-// name is this machine's, and another one elsewhere.
+// sharingPolicyFor is the only place that decides whether a server's tokens are shared. The tokens
+// of an account that the configuration does not name are never shared, because the same settings
+// select a different account on each machine.
 func (c *oauthClients) sharingPolicyFor(conf config.Server) (sharingPolicy, error) {
 	s := sharingPolicy{secret: c.processSecret}
 	switch {
@@ -45,6 +46,7 @@ func (c *oauthClients) sharingPolicyFor(conf config.Server) (sharingPolicy, erro
 	return s, nil
 }
 
+// secretKind returns the provider's term for the server's secret.
 func secretKind(conf config.Server) string {
 	if conf.Provider == config.AWSSessions {
 		return "secret access key"
@@ -52,7 +54,7 @@ func secretKind(conf config.Server) string {
 	return "client secret"
 }
 
-// accountNamingHint says how an account gets a name.
+// accountNamingHint tells the operator how to name the account, so that its tokens can be shared.
 func accountNamingHint(conf config.Server) string {
 	switch {
 	case conf.Provider == config.ManagedIdentities:
@@ -65,15 +67,16 @@ func accountNamingHint(conf config.Server) string {
 	return "set RoleArn"
 }
 
-// fleetSecret is what the instances have in common beside client secrets.
+// fleetSecret is a secret that all instances have. It allows sharing the tokens of credentials that
+// have no client secret.
 type fleetSecret struct {
-	load              func() (config.Secret, error) // nil for nothing
-	description       string                        // what is to be said of a token under it, or of its absence
-	descriptionSuffix string                        // what a client secret alone does not open
-	memoryOnly        bool                          // there are no others
+	load              func() (config.Secret, error) // nil if there is no such secret
+	description       string                        // explains how tokens are shared, or why they are not
+	descriptionSuffix string                        // names a secret that is needed in addition to a client secret
+	memoryOnly        bool                          // the backend is memory, so nothing is shared
 }
 
-// selectFleetSecret finds it: the encryption key, or else the cluster's secret.
+// selectFleetSecret chooses the encryption key if there is one, and otherwise the gossip secret.
 func selectFleetSecret(conf *config.Config) fleetSecret {
 	switch ring := conf.Gossip.Secrets; {
 	case conf.Backend == config.BackendMemory:

@@ -21,9 +21,10 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// credentialKinds are servers with a credential of each kind, by the name that
-// docs/operations/distributed-caching.md has for it, and after a dash what sets a variant apart.
-// All of their providers are scripted. Each instance has a key of its own.
+// credentialKinds returns a function that builds the section of instance i, with one server per
+// kind of credential. Each server is named after its kind in
+// docs/operations/distributed-caching.md; a variant follows after a dash. All providers are fakes.
+// Each instance has its own private key.
 func credentialKinds(t *testing.T, instances int) func(i int) map[string]any {
 	t.Helper()
 	w, keys := signingClient(t, instances)
@@ -79,8 +80,9 @@ func credentialKinds(t *testing.T, instances int) func(i int) map[string]any {
 	}
 }
 
-// referenceSources says for each kind what its requests, and the answers of its scripted provider,
-// were last held against: whoever looks again does so in newer versions of these.
+// referenceSources records, for each kind of credential, the sources with which its requests and
+// the fake provider's responses were last compared. The next review should use newer versions of
+// these sources.
 var referenceSources = map[string]string{
 	"client secret":          "2026-12: RFC 6749; Entra ID, v2.0 client credentials flow; AWS HealthImaging Developer Guide, OIDC authentication for DICOMweb APIs",
 	"private key":            "2026-12: RFC 7523, RFC 10070; SMART App Launch 2.2; MSAL for Go 1.10 (Entra ID, AD FS); Keycloak's sources",
@@ -99,7 +101,7 @@ var referenceSources = map[string]string{
 	"ServiceAccount":                    "2026-12: golang.org/x/oauth2/google 0.38",
 }
 
-// googleAccountFile returns the file of a service account that a scripted Google knows.
+// googleAccountFile starts a fake Google and returns the key file of one of its service accounts.
 func googleAccountFile(t *testing.T) string {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
@@ -124,9 +126,9 @@ func googleAccountFile(t *testing.T) string {
 	return file
 }
 
-// TestSharing_EveryKindOnEveryBackend has three instances use every kind of credential,
-// and counts who asked a provider. Status says the same in advance, and the table of
-// docs/operations/distributed-caching.md says it to everybody.
+// TestSharing_EveryKindOnEveryBackend has three instances use every kind of credential, and counts
+// their token requests. The counts must match both the status and the table in
+// docs/operations/distributed-caching.md.
 func TestSharing_EveryKindOnEveryBackend(t *testing.T) {
 	const instances = 3
 	page, err := os.ReadFile("../../../docs/operations/distributed-caching.md")
@@ -180,8 +182,8 @@ func TestSharing_EveryKindOnEveryBackend(t *testing.T) {
 	}
 }
 
-// A pod's agent proves the account of a session and not its role, so each instance asks its
-// own. The page says so.
+// The Pod Identity agent proves a session's account but not its role, so each instance asks its own
+// agent. The documentation must say so.
 func TestSharing_PodIdentityIsNotShared(t *testing.T) {
 	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", startServer(t, &awstest.Cloud{Role: "orthanc"})+"/v1/credentials")
 	archive := startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
@@ -202,8 +204,8 @@ func TestSharing_PodIdentityIsNotShared(t *testing.T) {
 	}
 }
 
-// sharedCells says by how often a provider was asked who shares, as the page does: by
-// gossip, without EncryptionKey and with, by Redis in the same way, and in memory.
+// sharedCells converts counts of token requests into the cells of the documented table. The counts
+// are for gossip without and with EncryptionKey, Redis without and with it, and memory.
 func sharedCells(counts []string) string {
 	switch strings.Join(counts, " ") {
 	case "1 1 1 1 3":
@@ -216,7 +218,7 @@ func sharedCells(counts []string) string {
 	return strings.Join(counts, " ")
 }
 
-// nextGossipSettings is the section of the next instance.
+// nextGossipSettings returns the gossip settings of a new instance that joins fleet.
 func nextGossipSettings(fleet []*Node) map[string]any {
 	var peers []string
 	for _, n := range fleet {
@@ -234,8 +236,8 @@ func dedicatedRedis(t *testing.T, more map[string]any) func(int, []*Node) map[st
 	}
 }
 
-// queryAllServers sends a request to each server through each instance, and returns how often its
-// provider was asked. That has to be what status says.
+// queryAllServers sends a request to each server through each instance, and returns the number of
+// token requests per server. It checks those numbers against the sharing that the status reports.
 func queryAllServers(t *testing.T, fleet []*Node) map[string]uint64 {
 	t.Helper()
 	requests := map[string]uint64{}

@@ -8,8 +8,8 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// TestStart_UsesAPeersTokenWhileTheProviderIsDown at the first request: the node's keys
-// are derived behind its start, so it joins without one.
+// A node derives its keys in the background after Start, so it joins the fleet without any. Its
+// first request must still find the peer's token.
 func TestStart_UsesAPeersTokenWhileTheProviderIsDown(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)

@@ -15,12 +15,13 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// transferScenario is one server with a provider and an archive that can be told what to answer.
+// transferScenario is a node with one server, whose provider and archive responses the test
+// controls.
 type transferScenario struct {
 	*testEnv
 	t              *testing.T
 	n              *Node
-	archiveHandler atomic.Pointer[http.HandlerFunc] // of the archive, to valid tokens; nil: it stores
+	archiveHandler atomic.Pointer[http.HandlerFunc] // handles requests with a valid token; if nil, they succeed
 }
 
 const storedResponse = `{"00081199": {"vr": "SQ", "Value": [{"00081155": {"vr": "UI", "Value": ["1.2.3"]}}]}}`
@@ -44,7 +45,8 @@ func newTransferScenario(t *testing.T, more map[string]any) *transferScenario {
 	return s
 }
 
-// setArchiveResponse has the archive answer uploads so, and queries rightly unless queries is set.
+// setArchiveResponse sets the archive's response to uploads. If queries is true, queries get the
+// same response; otherwise they succeed.
 func (s *transferScenario) setArchiveResponse(status int, contentType, body string, queries bool) {
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost && !queries {
@@ -52,14 +54,14 @@ func (s *transferScenario) setArchiveResponse(status int, contentType, body stri
 			return
 		}
 		w.Header().Set("Content-Type", contentType)
-		w.Header().Set("Retry-After", "3600") // for which nobody waits
+		w.Header().Set("Retry-After", "3600") // too long for the proxy to wait
 		w.WriteHeader(status)
 		fmt.Fprint(w, body)
 	})
 	s.archiveHandler.Store(&handler)
 }
 
-// sendStudies sends a study so often.
+// sendStudies uploads a study the given number of times.
 func (s *transferScenario) sendStudies(times int) {
 	for range times {
 		body := "--b\r\nContent-Type: application/dicom\r\n\r\nimage\r\n--b--\r\n"
@@ -69,7 +71,7 @@ func (s *transferScenario) sendStudies(times int) {
 	}
 }
 
-// callAdmin returns the data of an admin route.
+// callAdmin calls an admin route and decodes the "data" field of its response.
 func (s *transferScenario) callAdmin(method, route string, into any) (status int) {
 	w := httptest.NewRecorder()
 	s.n.Admin().ServeHTTP(w, httptest.NewRequestWithContext(s.t.Context(), method, "/dicomweb-oauth/"+route, nil))
@@ -80,7 +82,7 @@ func (s *transferScenario) callAdmin(method, route string, into any) (status int
 	return w.Code
 }
 
-// runServerTest presses the button.
+// runServerTest calls the server's test route, as the button in the web UI does.
 func (s *transferScenario) runServerTest() {
 	s.callAdmin(http.MethodPost, "servers/pacs/test", new(any))
 }
@@ -89,8 +91,8 @@ var abortConnection http.HandlerFunc = func(http.ResponseWriter, *http.Request) 
 
 const loginPage = "<!DOCTYPE html><html><head><title>Sign in</title></head><body><form><input type=password></form></body></html>"
 
-// TestStates_SixViewsAgree on whether images go out: status, servers, doctor, test, failures and
-// metrics. The page shows the first two.
+// TestStates_SixViewsAgree checks that status, servers, doctor, test, failures and metrics agree on
+// whether images can be sent. The web UI shows the first two.
 func TestStates_SixViewsAgree(t *testing.T) {
 	t.Parallel()
 	const json, html = "application/dicom+json", "text/html"
@@ -101,7 +103,7 @@ func TestStates_SixViewsAgree(t *testing.T) {
 	for name, c := range map[string]struct {
 		want    admin.Sends
 		arrange func(s *transferScenario)
-		cause   string // of the last failure
+		cause   string // expected cause of the last failure
 	}{
 		"nothing has been sent": {admin.SendsUnknown, func(*transferScenario) {}, ""},
 		"all is well":           {admin.SendsAll, func(s *transferScenario) { s.sendStudies(1) }, ""},
@@ -292,7 +294,7 @@ func TestStates_SixViewsAgree(t *testing.T) {
 	}
 }
 
-// An instance that cannot share asks for its own token. The doctor says what is wrong with that.
+// An instance that cannot share requests its own token, and the doctor reports why sharing fails.
 func TestStates_UploadsWorkEvenIfTokensCannotBeShared(t *testing.T) {
 	t.Parallel()
 	withPeer := func(key string) func(*testing.T) map[string]any {
@@ -304,7 +306,7 @@ func TestStates_UploadsWorkEvenIfTokensCannotBeShared(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		shares        func(*testing.T) map[string]any
-		failedFinding string // the doctor's finding
+		failedFinding string // name of the doctor's failed finding
 	}{
 		"the peer is off":                    {func(t *testing.T) map[string]any { return gossipSettings("here", closedAddr(t)) }, "peer"},
 		"the peer has another gossip secret": {withPeer(otherGossipKey), "peer"},

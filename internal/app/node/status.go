@@ -14,7 +14,7 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// transferStatus says whether images go out.
+// transferStatus summarizes whether images can be sent to the servers.
 func (n *Node) transferStatus(servers []admin.ServerStatus) *admin.Sending {
 	if cause, fix := n.cfg.Trouble(); cause != "" {
 		return &admin.Sending{State: admin.SendsNothing, Text: "Images do not go out. " + cause + ".", Do: fix}
@@ -22,7 +22,7 @@ func (n *Node) transferStatus(servers []admin.ServerStatus) *admin.Sending {
 	return admin.SendingOf(servers)
 }
 
-// unsentJobs names Orthanc's jobs that have failed and whose images have not arrived since.
+// unsentJobs returns the IDs of the failed Orthanc jobs whose images are still undelivered.
 func (n *Node) unsentJobs() []string {
 	if n.cfg.Unsent == nil {
 		return nil
@@ -35,7 +35,7 @@ func (n *Node) status(ctx context.Context) admin.Status {
 	return s
 }
 
-// statusWithServers returns the status of the node, and that of each server behind it.
+// statusWithServers returns the status of the node and the server statuses on which it is based.
 func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers []admin.ServerStatus) {
 	state := n.currentState()
 	s = admin.Status{
@@ -95,7 +95,7 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 				health = admin.Unhealthy
 			}
 			degrade(health, "server "+server.Name+": "+t.String())
-			if i > 0 { // the first is the server's Trouble
+			if i > 0 { // the first problem is already shown in the server's own status
 				s.Others = append(s.Others, s.Reasons[len(s.Reasons)-1])
 			}
 		}
@@ -154,7 +154,8 @@ func formatTimestamp(t time.Time) string {
 	return t.UTC().Format(time.RFC3339Nano)
 }
 
-// logSharing says it at the start, and of changed servers.
+// logSharing logs how the tokens of each server are shared. It is called at startup and after
+// servers have changed.
 func (n *Node) logSharing() {
 	for _, group := range admin.SharedAlike(n.serverStatus(context.Background())) {
 		n.cfg.Log.Info("token sharing", "servers", admin.Few(group.Names), "sharing", group.Text)
@@ -191,8 +192,9 @@ func (n *Node) resendJobs(server, job string) (int, error) {
 	return n.cfg.Unsent.Resend(server, job)
 }
 
-// Refuses reports whether uploads to a server have failed since an instant, and all for their
-// images, which will be refused again. Which of them was whose is not known.
+// Refuses reports whether uploads to a server have failed since the given time, and all of them
+// because of the images that they contained. The archive would reject those images again. All
+// failures must agree, because they cannot be matched to individual jobs.
 func (n *Node) Refuses(server string, since time.Time) bool {
 	recent, _, _ := n.proxy.Failures(server)
 	recent = slices.DeleteFunc(recent, func(f proxy.Failure) bool { return f.Operation != "STOW" || f.Time.Before(since) })
@@ -208,8 +210,8 @@ func (n *Node) findServer(name string) (*serverState, error) {
 	return nil, admin.ErrUnknownServer
 }
 
-// Test obtains a server's token and shows it to the server, as the admin route of that
-// name does. Its error is about the token and comes from package tokens.
+// Test gets a token for a server and tries it on the archive, like the admin route of the same
+// name. An error comes from package tokens and means that no token could be acquired.
 func (n *Node) Test(ctx context.Context, name string) (admin.TestResult, error) {
 	result, err := n.testToken(ctx, name)
 	if err == nil {
@@ -251,11 +253,11 @@ func (s *serverState) testResult(t tokens.Token) admin.TestResult {
 	}
 }
 
-// Gauges returns what Orthanc's own metrics can show, and its Explorer 2 graphs: numbers
-// without labels.
+// Gauges returns the values that the plugin exports through Orthanc's own metrics, which Orthanc
+// Explorer 2 can graph. Those metrics cannot have labels.
 func (n *Node) Gauges() map[string]float64 {
 	var valid, acquisitions float64
-	var firstExpiry time.Duration // until the first of the tokens held ends
+	var firstExpiry time.Duration // time until the first cached token expires
 	for _, s := range n.tokens.Sources() {
 		st := s.Status()
 		acquisitions += float64(st.Fills)

@@ -13,13 +13,13 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// tokenBackend is a backend that can say how it is.
+// tokenBackend is a backend.Backend that also reports its status and provides doctor checks.
 type tokenBackend interface {
 	backend.Backend
 	status() admin.BackendStatus
 	members() []cluster.Member // the fleet as this node sees it, itself included
 	clusterStatus(sources []*tokens.Source) admin.ClusterStatus
-	doctorChecks(n *Node) []doctor.Check // of how it shares
+	doctorChecks(n *Node) []doctor.Check // checks of token sharing
 	publishSummary(ctx context.Context, sends func() admin.Sends)
 }
 
@@ -33,7 +33,7 @@ func (n *Node) newBackend(conf *config.Config) (tokenBackend, error) {
 	return memoryBackend{Memory: backend.NewMemory(nil)}, nil
 }
 
-// noCluster is what a storage without a cluster knows of the fleet.
+// noCluster implements the cluster methods of tokenBackend for backends that have no cluster.
 type noCluster struct{}
 
 func (noCluster) members() []cluster.Member { return []cluster.Member{{Self: true}} }
@@ -41,7 +41,7 @@ func (noCluster) members() []cluster.Member { return []cluster.Member{{Self: tru
 func (noCluster) clusterStatus([]*tokens.Source) admin.ClusterStatus { return admin.ClusterStatus{} }
 func (noCluster) publishSummary(context.Context, func() admin.Sends) {}
 
-// memoryBackend is each instance for itself.
+// memoryBackend adapts the in-memory backend, which shares nothing, to tokenBackend.
 type memoryBackend struct {
 	*backend.Memory
 	noCluster
@@ -57,11 +57,11 @@ func (memoryBackend) status() admin.BackendStatus {
 	return admin.BackendStatus{Name: config.BackendMemory, State: "ok"}
 }
 
-// gossipBackend is a member of a fleet.
+// gossipBackend adapts a member of a gossip cluster to tokenBackend.
 type gossipBackend struct {
 	*gossip.Member
 	conf       config.Gossip
-	uiEndpoint string // as in a note
+	uiEndpoint string // see webUIEndpoint
 }
 
 func (n *Node) newGossipBackend(conf config.Gossip) (tokenBackend, error) {
@@ -107,16 +107,17 @@ func clusterPKI(files config.PeerTLS) *cluster.PKI {
 	return &pki
 }
 
-// maxPEMBytes bounds a PEM file.
+// maxPEMBytes limits the size of a PEM file.
 const maxPEMBytes = 4 << 20
 
-// reloadSecrets takes a changed ring or certificate into use.
+// reloadSecrets applies a changed key ring or certificate.
 func (s *gossipBackend) reloadSecrets(files *safefile.Steady) error {
 	for _, name := range []string{s.conf.TLS.CAFile, s.conf.TLS.CertFile, s.conf.TLS.KeyFile} {
 		if name == "" {
 			continue
 		}
-		// The cluster reads them itself, whatever they are, and would wait for a pipe.
+		// Check the files first. The cluster reads them without checking their type, and would
+		// block on a named pipe.
 		if _, err := files.Read(name, maxPEMBytes); err != nil {
 			return err
 		}
@@ -138,7 +139,7 @@ func (s *gossipBackend) status() admin.BackendStatus {
 
 func (s *gossipBackend) members() []cluster.Member { return s.Cluster.Members() }
 
-// clusterStatus is what GET /dicomweb-oauth/cluster shows.
+// clusterStatus returns the response of GET /dicomweb-oauth/cluster.
 func (s *gossipBackend) clusterStatus(sources []*tokens.Source) admin.ClusterStatus {
 	st := s.Cluster.Status()
 	out := admin.ClusterStatus{
@@ -165,14 +166,14 @@ func (s *gossipBackend) clusterStatus(sources []*tokens.Source) admin.ClusterSta
 	return out
 }
 
-// maxListedLeaders is how much of a key's order is worth showing: those that are
-// asked before a node helps itself.
+// maxListedLeaders is how many members of a key's order (its hash-ring preference list) the status
+// shows. A node tries that many before it acquires the token itself.
 const maxListedLeaders = 3
 
 func (s *gossipBackend) leaderStatus(src *tokens.Source) admin.LeaderStatus {
 	st := admin.LeaderStatus{Server: src.Name()}
 	if src.Key() == "" {
-		return st // nobody leads it yet
+		return st // the key is still being derived, so it has no leader yet
 	}
 	for i, m := range s.Cluster.Order(src.Key()) {
 		switch {

@@ -13,55 +13,55 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// secretPollInterval is how often secret files are looked at. Reading a few small files
-// is cheaper than a watch that has to understand the symlink swaps of every
-// secret store. A changed one takes a second look 2 s later, and is in use within 5 s.
+// secretPollInterval is how often secret files are polled. Reading a few small files is cheaper
+// than file notifications, which would have to handle the symlink swaps of every secret store. A
+// changed file is read again 2 s later to confirm that it is stable, and is applied within 5 s.
 const secretPollInterval = 2500 * time.Millisecond
 
-// fileWatch is a set of files and what to do when one changes.
+// fileWatch is a set of files and the function to call when one of them changes.
 type fileWatch struct {
 	name         string
 	paths        []string
 	apply        func() error
 	sum          [sha256.Size]byte
-	applyErr     error // why the last apply failed, which was logged
-	unresponsive bool  // a file does not answer, which was logged
+	applyErr     error // error of the last apply; already logged
+	unresponsive bool  // reading a file timed out; already logged
 }
 
-// secretWatcher are the files that a node watches. One look is under way at a time, in
-// a lifetime of its own that the node's end waits for, and not for long: a file whose
-// mount hangs holds a look, and must not hold the end of the process.
+// secretWatcher polls the node's secret files and applies changes. Only one poll runs at a time.
+// Polls have their own task group, for which Close waits only briefly: a hanging mount can block a
+// poll, and that must not keep the process from exiting.
 type secretWatcher struct {
 	log     *slog.Logger
-	watches []*fileWatch // but those of servers
+	watches []*fileWatch // all watches except those of servers
 	files   *safefile.Steady
 
-	unusable atomic.Pointer[[]string] // what the last look found changed and of no use, and why
+	unusable atomic.Pointer[[]string] // changed files that the last poll could not apply, with reasons
 
-	serverWatches []*fileWatch     // as they are now
-	polls         *taskgroup.Group // those under way: not of the node's, which waits for its own
+	serverWatches []*fileWatch     // watches of the current servers
+	polls         *taskgroup.Group // separate from Node.tasks, for which Close waits fully
 	systemRoots   systemRoots
 
-	// changeLock holds one value while what the node works with changes, by a look as by a new
-	// configuration: a look must not bring back a server that has just gone.
+	// changeLock is a mutex, held by sending a value. It serializes polls and reloads, so that a
+	// poll cannot bring back a server that a reload has just removed.
 	changeLock chan struct{}
 }
 
-// Watch calls apply whenever one of the files changes, from Start on. It must be
-// called before Start. Empty paths are left out.
+// Watch registers apply to be called whenever one of the files changes. Watch must be called before
+// Start, which begins the polling. Empty paths are ignored.
 func (n *Node) Watch(name string, apply func() error, paths ...string) {
 	n.watcher.watches = append(n.watcher.watches, n.watcher.newWatch(name, apply, paths))
 }
 
 func (s *secretWatcher) newWatch(name string, apply func() error, paths []string) *fileWatch {
 	w := &fileWatch{name: name, apply: apply, paths: slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return p == "" })}
-	w.sum, _ = s.checksumFiles(w) // what cannot be read now has changed later
+	w.sum, _ = s.checksumFiles(w) // a file that is unreadable now counts as changed later
 	return w
 }
 
-// checksumFiles tells two states of the files apart. What cannot be read counts as empty: a file
-// that is being replaced comes back. What does not answer is an error: nothing is known of
-// it.
+// checksumFiles returns a hash of the watched files. An unreadable file counts as empty, because a
+// file that is being replaced will reappear. A read that times out is an error, because the file's
+// state is unknown.
 func (s *secretWatcher) checksumFiles(w *fileWatch) (sum [sha256.Size]byte, err error) {
 	h := sha256.New()
 	for _, p := range w.paths {
@@ -76,15 +76,14 @@ func (s *secretWatcher) checksumFiles(w *fileWatch) (sum [sha256.Size]byte, err 
 	return [sha256.Size]byte(h.Sum(nil)), nil
 }
 
-// run looks at the files until ctx ends.
+// run polls the files until ctx is done.
 func (s *secretWatcher) run(ctx context.Context) {
 	for taskgroup.Sleep(ctx, secretPollInterval) {
 		s.startPoll()
 	}
 }
 
-// startPoll begins a look unless one is still under way, or a new configuration is taken into
-// use.
+// startPoll starts a poll in the background, unless another poll or a reload is in progress.
 func (s *secretWatcher) startPoll() {
 	select {
 	case s.changeLock <- struct{}{}:
@@ -100,9 +99,9 @@ func (s *secretWatcher) startPoll() {
 	}
 }
 
-// reloadChanged applies what has changed, until ctx ends. What fails
-// keeps the old secret in use, is logged once, and is tried again at every look
-// until it works.
+// reloadChanged applies every watch whose files have changed, and stops early if ctx is done. If
+// applying fails, the old secret stays in use, the failure is logged once, and every later poll
+// tries again.
 func (s *secretWatcher) reloadChanged(ctx context.Context) {
 	s.systemRoots.reloadIfChanged()
 	s.files.Settle(ctx)
@@ -130,8 +129,9 @@ func (s *secretWatcher) reloadChanged(ctx context.Context) {
 	s.unusable.Store(&unusable)
 }
 
-// unusableFiles says which changed files are of no use, and why: a restart would find nothing
-// else, and an old certificate ends one day.
+// unusableFiles describes the changed files that could not be applied. They degrade the status,
+// because after a restart only the unusable file would be left, and an old certificate eventually
+// expires.
 func (s *secretWatcher) unusableFiles() []string {
 	if reasons := s.unusable.Load(); reasons != nil {
 		return *reasons
@@ -139,6 +139,7 @@ func (s *secretWatcher) unusableFiles() []string {
 	return nil
 }
 
+// applyChange calls w.apply and logs the result. A failure is logged once per state of the files.
 func (s *secretWatcher) applyChange(w *fileWatch, sum [sha256.Size]byte) {
 	isNewState := sum != w.sum || w.applyErr == nil
 	w.sum, w.applyErr = sum, w.apply()
