@@ -5,7 +5,7 @@
 
 const char oauthName[] = "dicomweb-oauth";
 
-/* The two exports that return const char*, which cgo cannot declare. */
+/* These two exports are written in C because cgo cannot declare a const char* result. */
 
 ORTHANC_PLUGINS_API const char *OrthancPluginGetName(void) {
   return oauthCopyInUse() ? "dicomweb-oauth-copy" : oauthName;
@@ -19,8 +19,8 @@ ORTHANC_PLUGINS_API const char *OrthancPluginGetVersion(void) {
 
 static OrthancPluginErrorCode onRest(OrthancPluginRestOutput *output, const char *url,
                                      const OrthancPluginHttpRequest *request) {
-  oauthThreadIsOrthancs();
-  return (OrthancPluginErrorCode)oauthRest(output, (char *)url, (OrthancPluginHttpRequest *)request);
+  oauthMarkOrthancThread();
+  return (OrthancPluginErrorCode)oauthServeAdmin(output, (char *)url, (OrthancPluginHttpRequest *)request);
 }
 
 /* The context of the current initialization, for onChange. */
@@ -36,14 +36,14 @@ static OrthancPluginErrorCode onChangeLast(OrthancPluginChangeType change, Ortha
   if (change == OrthancPluginChangeType_OrthancStarted) {
     oauthAllStarted();
   } else if (change == OrthancPluginChangeType_OrthancStopped) {
-    oauthThreadIsOrthancs();
+    oauthMarkOrthancThread();
     oauthStopped();
   }
   return OrthancPluginErrorCode_Success;
 }
 
-/* Runs under a global lock for every stored instance: anything but our changes must not
-   cost a call into Go. */
+/* Orthanc calls onChange under a global lock for every stored instance, so it calls into Go only
+   for the changes that the plugin handles. */
 static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPluginResourceType type,
                                        const char *id) {
   (void)type;
@@ -52,12 +52,12 @@ static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPl
                       : change == OrthancPluginChangeType_JobFailure ? "Failure"
                                                                      : NULL;
   if (state != NULL) {
-    oauthThreadIsOrthancs();
-    oauthJob((char *)id, (char *)state);
+    oauthMarkOrthancThread();
+    oauthJobChanged((char *)id, (char *)state);
     return OrthancPluginErrorCode_Success;
   }
   if (change == OrthancPluginChangeType_OrthancStarted) {
-    oauthThreadIsOrthancs();
+    oauthMarkOrthancThread();
     oauthStarted();
     OrthancPluginRegisterOnChangeCallback(changeContext, onChangeLast);
   }
@@ -65,17 +65,17 @@ static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPl
 }
 
 static void onMetrics(void) {
-  oauthThreadIsOrthancs();
-  oauthMetrics();
+  oauthMarkOrthancThread();
+  oauthRefreshMetrics();
 }
 
-static void describe(OrthancPluginContext *context) {
+static void setDescription(OrthancPluginContext *context) {
   OrthancPluginSetDescription(context, "OAuth2 tokens for remote DICOMweb servers, shared by a fleet.");
 }
 
-/* Makes Orthanc's explorers show a button that opens our page. The SDK has this call as
-   SetRootUri up to 1.12.3 and as SetRootUri2 since; both ask for the same service. */
-static void openAt(OrthancPluginContext *context, const char *uri) {
+/* Makes Orthanc's explorers show a button that opens our page. The SDK names this call SetRootUri
+   up to 1.12.3 and SetRootUri2 since. Both invoke the same service. */
+static void setRootUri(OrthancPluginContext *context, const char *uri) {
   _OrthancPluginSetPluginProperty params = {oauthName, _OrthancPluginProperty_RootUri, uri};
   context->InvokeService(context, _OrthancPluginService_SetPluginProperty, &params);
 }
@@ -87,14 +87,14 @@ void oauthRegister(OrthancPluginContext *context) {
   OrthancPluginRegisterOnChangeCallback(context, onChange);
   OrthancPluginRegisterRefreshMetricsCallback(context, onMetrics);
   oauthRegisterRelay(context);
-  describe(context);
-  openAt(context, "/dicomweb-oauth/ui/index.html");
+  setDescription(context);
+  setRootUri(context, "/dicomweb-oauth/ui/index.html");
 }
 
 void oauthRegisterIdle(OrthancPluginContext *context) {
   OrthancPluginRegisterRestCallbackNoLock(context, "/dicomweb-oauth/.*", onRest);
   OrthancPluginRegisterRestCallbackNoLock(context, "/plugins/oauth/status", onRest);
-  describe(context);
+  setDescription(context);
 }
 
 OrthancPluginErrorCode oauthSendStatus(OrthancPluginContext *context, OrthancPluginRestOutput *output,

@@ -16,35 +16,35 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// loaded is the plugin that Orthanc has initialised. The C interface calls plain
-// functions without an argument of ours, so this one pointer has to be global.
-var loaded atomic.Pointer[plugin]
+// loadedPlugin is the plugin that Orthanc has initialised. It has to be global because Orthanc's
+// callbacks carry no user data pointer.
+var loadedPlugin atomic.Pointer[plugin]
 
-// The oldest Orthanc this has been tried with.
+// These constants give the oldest Orthanc version that the plugin has been tested with.
 const oldestMajor, oldestMinor, oldestRevision = 1, 10, 1
 
 //export OrthancPluginInitialize
 func OrthancPluginInitialize(context *C.OrthancPluginContext) (code C.int32_t) {
-	C.oauthThreadIsOrthancs()
-	o := newOrthanc(context)
+	C.oauthMarkOrthancThread()
+	o := newOrthancSDK(context)
 	code = -1
 	defer taskgroup.Recover(newLogger(o, slog.LevelError), "initialize")
-	if !o.atLeast(oldestMajor, oldestMinor, oldestRevision) {
+	if !o.versionAtLeast(oldestMajor, oldestMinor, oldestRevision) {
 		o.Log(slog.LevelError, fmt.Sprintf("%sOrthanc %s is too old, %d.%d.%d is needed",
-			logName, C.GoString(context.orthancVersion), oldestMajor, oldestMinor, oldestRevision))
+			logPrefix, C.GoString(context.orthancVersion), oldestMajor, oldestMinor, oldestRevision))
 		return -1
 	}
 	if other := C.oauthCopyInUse(); other != nil {
 		o.Log(slog.LevelWarn, fmt.Sprintf("%sloaded already from %s; this copy stays idle, delete one of them: %s",
-			logName, C.GoString(other), C.GoString(C.oauthPath())))
+			logPrefix, C.GoString(other), C.GoString(C.oauthLibraryPath())))
 		return 0
 	}
-	p, err := load(o, newNode)
+	p, err := loadPlugin(o, newNode)
 	if err != nil {
-		o.Log(slog.LevelError, logName+node.OneLine(err))
+		o.Log(slog.LevelError, logPrefix+node.OneLine(err))
 		return -1
 	}
-	loaded.Store(p)
+	loadedPlugin.Store(p)
 	C.orthancDicomWebOAuthInUse = 1
 	if p.node == nil {
 		C.oauthRegisterIdle(context)
@@ -56,44 +56,44 @@ func OrthancPluginInitialize(context *C.OrthancPluginContext) (code C.int32_t) {
 
 //export OrthancPluginFinalize
 func OrthancPluginFinalize() {
-	p := loaded.Swap(nil)
+	p := loadedPlugin.Swap(nil)
 	if p == nil {
 		return
 	}
 	C.orthancDicomWebOAuthInUse = 0
-	defer p.orthanc().detach()
+	defer p.sdk().detach()
 	defer taskgroup.Recover(p.log, "finalize")
 	p.Close()
 }
 
 //export oauthStarted
-func oauthStarted() { active("start", (*plugin).Started) }
+func oauthStarted() { withActivePlugin("start", (*plugin).Started) }
 
 //export oauthAllStarted
-func oauthAllStarted() { active("start", (*plugin).AllStarted) }
+func oauthAllStarted() { withActivePlugin("start", (*plugin).AllStarted) }
 
 //export oauthStopped
-func oauthStopped() { active("stop", (*plugin).Stopped) }
+func oauthStopped() { withActivePlugin("stop", (*plugin).Stopped) }
 
-//export oauthJob
-func oauthJob(id, state *C.char) {
-	active("job", func(p *plugin) { p.JobChanged(C.GoString(id), C.GoString(state)) })
+//export oauthJobChanged
+func oauthJobChanged(id, state *C.char) {
+	withActivePlugin("job", func(p *plugin) { p.JobChanged(C.GoString(id), C.GoString(state)) })
 }
 
-//export oauthMetrics
-func oauthMetrics() { active("metrics", (*plugin).RefreshGauges) }
+//export oauthRefreshMetrics
+func oauthRefreshMetrics() { withActivePlugin("metrics", (*plugin).RefreshGauges) }
 
-// active calls the loaded plugin, unless it is idle. Like every export it lets no panic out: one
-// that reached Orthanc would end it.
-func active(what string, do func(*plugin)) {
-	if p := loaded.Load(); p != nil && p.node != nil {
-		defer taskgroup.Recover(p.log, what)
-		do(p)
+// withActivePlugin calls f with the loaded plugin, unless there is none or it is idle. It recovers
+// panics, because a panic that reached Orthanc would crash it.
+func withActivePlugin(taskName string, f func(*plugin)) {
+	if p := loadedPlugin.Load(); p != nil && p.node != nil {
+		defer taskgroup.Recover(p.log, taskName)
+		f(p)
 	}
 }
 
-// orthanc returns the host of a plugin that has been loaded here.
-func (p *plugin) orthanc() *orthanc { return p.host.(*orthanc) }
+// sdk returns the host of a plugin that OrthancPluginInitialize has loaded.
+func (p *plugin) sdk() *orthancSDK { return p.host.(*orthancSDK) }
 
 //export oauthVersion
 func oauthVersion(target *C.char, size C.size_t) {
@@ -102,38 +102,38 @@ func oauthVersion(target *C.char, size C.size_t) {
 	out[n] = 0
 }
 
-//export oauthRest
-func oauthRest(output *C.OrthancPluginRestOutput, path *C.char, r *C.OrthancPluginHttpRequest) (code C.int32_t) {
-	p := loaded.Load()
+//export oauthServeAdmin
+func oauthServeAdmin(output *C.OrthancPluginRestOutput, path *C.char, r *C.OrthancPluginHttpRequest) (code C.int32_t) {
+	p := loadedPlugin.Load()
 	if p == nil {
 		return C.OrthancPluginErrorCode_UnknownResource
 	}
 	code = C.OrthancPluginErrorCode_Plugin
 	defer taskgroup.Recover(p.log, "route")
-	p.orthanc().send(output, p.Answer(readCall(path, r)))
+	p.sdk().sendResponse(output, p.ServeAdmin(readRequest(path, r)))
 	return C.OrthancPluginErrorCode_Success
 }
 
-// readCall copies a request out of Orthanc's memory.
-func readCall(path *C.char, r *C.OrthancPluginHttpRequest) restCall {
-	c := readHead(path, r)
+// readRequest copies a request out of Orthanc's memory.
+func readRequest(path *C.char, r *C.OrthancPluginHttpRequest) restRequest {
+	c := readRequestHead(path, r)
 	if r.body != nil {
-		// One byte over the bound is enough for the bridge to refuse it.
-		c.body = C.GoBytes(r.body, C.int(min(uint32(r.bodySize), maxBody+1)))
+		// One byte over the limit is enough for serveWith to reject the request.
+		c.body = C.GoBytes(r.body, C.int(min(uint32(r.bodySize), maxRequestBytes+1)))
 	}
 	return c
 }
 
-// readHead copies all of a request but its body.
-func readHead(path *C.char, r *C.OrthancPluginHttpRequest) restCall {
-	return restCall{
-		method: method(r.method), path: C.GoString(path),
-		query:  pairs(r.getKeys, r.getValues, r.getCount),
-		header: pairs(r.headersKeys, r.headersValues, r.headersCount),
+// readRequestHead copies everything of a request except its body.
+func readRequestHead(path *C.char, r *C.OrthancPluginHttpRequest) restRequest {
+	return restRequest{
+		method: methodName(r.method), path: C.GoString(path),
+		query:  readKeyValues(r.getKeys, r.getValues, r.getCount),
+		header: readKeyValues(r.headersKeys, r.headersValues, r.headersCount),
 	}
 }
 
-func method(m C.OrthancPluginHttpMethod) string {
+func methodName(m C.OrthancPluginHttpMethod) string {
 	switch m {
 	case C.OrthancPluginHttpMethod_Post:
 		return http.MethodPost
@@ -146,14 +146,14 @@ func method(m C.OrthancPluginHttpMethod) string {
 	}
 }
 
-func pairs(keys, values **C.char, n C.uint32_t) []pair {
+func readKeyValues(keys, values **C.char, n C.uint32_t) []keyValue {
 	if n == 0 || keys == nil || values == nil {
 		return nil
 	}
 	ks, vs := unsafe.Slice(keys, int(n)), unsafe.Slice(values, int(n))
-	out := make([]pair, n)
+	out := make([]keyValue, n)
 	for i := range out {
-		out[i] = pair{key: C.GoString(ks[i]), value: C.GoString(vs[i])}
+		out[i] = keyValue{key: C.GoString(ks[i]), value: C.GoString(vs[i])}
 	}
 	return out
 }

@@ -1,5 +1,5 @@
-/* What abi.c and abi.go share. The Orthanc SDK header is included from where it
-   is installed and not copied in. */
+/* Declarations shared by the C files and the Go files that use cgo. The Orthanc SDK header is
+   included from the system and not vendored. */
 #ifndef ORTHANC_OAUTH_ABI_H
 #define ORTHANC_OAUTH_ABI_H
 
@@ -10,34 +10,36 @@
 /* The plugin's name in Orthanc. */
 extern const char oauthName[];
 
-/* copies.c: other copies of this library in the same Orthanc. */
+/* Defined in duplicate_library.c, which detects other copies of this library in the same
+   Orthanc. */
 
-/* Whether Orthanc uses this one. */
+/* Non-zero while Orthanc uses this copy of the library. */
 extern int32_t orthancDicomWebOAuthInUse;
 
-/* The file of this one. */
-const char *oauthPath(void);
+/* Returns the file from which this copy was loaded. */
+const char *oauthLibraryPath(void);
 
-/* The file of the one that Orthanc uses, or NULL. */
+/* Returns the file of the copy that Orthanc uses, or NULL if none is in use. */
 const char *oauthCopyInUse(void);
 
 /* Registers our routes, the change callback and the metrics callback. */
 void oauthRegister(OrthancPluginContext *context);
 
-/* Registers the Python plugin's data path, in relay.c. */
+/* Registers the Python plugin's route for DICOMweb requests. Defined in data_relay.c. */
 void oauthRegisterRelay(OrthancPluginContext *context);
 
-/* Registers what an idle plugin answers: how it is. */
+/* Registers only the routes through which an idle plugin reports its status. */
 void oauthRegisterIdle(OrthancPluginContext *context);
 
-/* OrthancPluginSendHttpStatus, but says whether Orthanc knows the status. */
+/* Like OrthancPluginSendHttpStatus, but returns an error if Orthanc does not support the status. */
 OrthancPluginErrorCode oauthSendStatus(OrthancPluginContext *context, OrthancPluginRestOutput *output,
                                        uint16_t status, const char *body, uint32_t size);
 
-/* newer.c: only for an Orthanc that has them. */
+/* Defined in sdk_newer.c. The caller must check that Orthanc's version has the service. */
 
-/* Says that the thread is one of Orthanc's, which is not to be named. */
-void oauthThreadIsOrthancs(void);
+/* Marks the current thread as one of Orthanc's, so that oauthNameThread leaves its name
+   unchanged. */
+void oauthMarkOrthancThread(void);
 
 /* Names this thread in Orthanc's log, unless it has a name. From 1.12.2 on. */
 void oauthNameThread(OrthancPluginContext *context);
@@ -46,7 +48,7 @@ void oauthNameThread(OrthancPluginContext *context);
    information. From 1.12.4 on. */
 void oauthLogMessage(OrthancPluginContext *context, const char *message, int32_t level);
 
-/* An answer with status 200 whose body follows in pieces. From 1.12.6 on. */
+/* Start a response with status 200 and send its body in chunks. From 1.12.6 on. */
 OrthancPluginErrorCode oauthStartStream(OrthancPluginContext *context, OrthancPluginRestOutput *output,
                                         const char *contentType);
 OrthancPluginErrorCode oauthStreamChunk(OrthancPluginContext *context, OrthancPluginRestOutput *output,

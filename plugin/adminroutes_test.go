@@ -71,18 +71,18 @@ var pagePaths = []string{"ui", "ui/", "ui/index.html", "ui/ui/index.html"}
 
 func TestLibraryRoutes_WorkThroughOrthanc(t *testing.T) {
 	archive := newSwitchableArchive(t)
-	p := start(t, library(t), routeSettings(archive))
-	p.settles(t, 0)
+	p := startOrthanc(t, libraryPath(t), routeSettings(archive))
+	p.awaitRegistration(t, 0)
 	cases := routeCases()
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		t.Run(name, func(t *testing.T) { cases[name](resendLab{p, t, archive}) })
 	}
-	p.stops(t)
+	p.stopCleanly(t)
 }
 
 // The routes come from the plugin's own table, and their query arguments from docs/api.md.
 func TestLibraryRoutes_EachHasACase(t *testing.T) {
-	p, err := load(newFakeOrthanc(), newNode)
+	p, err := loadPlugin(newFakeOrthanc(), newNode)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,13 +221,13 @@ func (l resendLab) addTokenlessServer() {
 		"Url": l.archive.URL + "/third", "TokenEndpoint": l.archive.URL + "/missing",
 		"ClientId": "third", "ClientSecret": "canary-secret-of-some-length",
 	}
-	l.configure(l.t, settings)
+	l.updateConfig(l.t, settings)
 	l.expect(http.MethodPost, adminRoot+"reload", 200, `"servers":3`)
 }
 
 func (l resendLab) removeTokenlessServer() {
 	l.t.Helper()
-	l.configure(l.t, routeSettings(l.archive))
+	l.updateConfig(l.t, routeSettings(l.archive))
 	l.expect(http.MethodPost, adminRoot+"reload", 200, `"servers":2`)
 }
 
@@ -247,7 +247,7 @@ func testQuietStatus(l resendLab) {
 	}
 }
 
-// tokenState is what the list of servers says about the token of one of them.
+// tokenState is the state of a server's token, as the list of servers reports it.
 type tokenState struct {
 	Name         string `json:"name"`
 	Cached       bool   `json:"has_cached_token"`
@@ -295,13 +295,13 @@ func testClearRoute(l resendLab) {
 	}
 }
 
-// failUploads leaves one unsent study for each server, and returns the jobs. If the DICOMweb
-// plugin is too old for resending, it checks that the route says so and skips the test.
+// failUploads leaves one unsent study for each server, and returns the jobs. If the DICOMweb plugin
+// is too old for resending, it checks that the route says so and skips the test.
 func (l resendLab) failUploads(route string) (jobs []string) {
 	l.t.Helper()
 	if a := l.post(adminRoot + "resend"); a.status != http.StatusOK {
 		l.expect(http.MethodPost, route, a.status, "needs version 1.18")
-		l.needsJobsThatTell(l.t, tellsOfFailed)
+		l.skipUnlessJobsListResources(l.t, tellsOfFailed)
 	}
 	jobs = []string{l.send(plainServer, l.study("a")), l.send(url.PathEscape(spacedServer), l.study("b"))}
 	l.awaitUnsent(2)

@@ -12,9 +12,9 @@ import (
 	"testing"
 )
 
-// A monitor that polls while the provider is silent must not use up Orthanc's HTTP threads.
+// A monitor that polls while the provider does not respond must not use up Orthanc's HTTP threads.
 func TestLibraryRoutes_FewCallersWaitAtOnce(t *testing.T) {
-	library := library(t)
+	library := libraryPath(t)
 	for threads, waiting := range map[int]int{50: 8, 10: 1} {
 		t.Run(fmt.Sprint(threads, " threads"), func(t *testing.T) {
 			t.Parallel()
@@ -32,12 +32,12 @@ func testWaitingCallers(t *testing.T, library string, threads, waiting int) {
 	var callers sync.WaitGroup
 	defer callers.Wait()
 	defer cancel()
-	l := resendLab{start(t, library, settings), t, silent}
-	l.settles(t, 0)
+	l := resendLab{startOrthanc(t, library, settings), t, silent}
+	l.awaitRegistration(t, 0)
 
 	const callersPerRoute = 10
 	routes := []string{"GET doctor", "POST servers/pacs/test", "POST servers/pacs/token", "POST servers/pacs/invalidate"}
-	answers := make(chan answer, callersPerRoute*len(routes))
+	answers := make(chan testResponse, callersPerRoute*len(routes))
 	for i := range cap(answers) {
 		method, route, _ := strings.Cut(routes[i%len(routes)], " ")
 		callers.Go(func() {

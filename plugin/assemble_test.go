@@ -9,7 +9,7 @@ import (
 	"orthanc-oauth/internal/app/node"
 )
 
-const goodConf = `{
+const validConfig = `{
 	"HttpPort": 8042,
 	"RegisteredUsers": {"u": "canary"},
 	"DicomWeb": {
@@ -26,12 +26,13 @@ const goodConf = `{
 	}
 }`
 
-// assembleNode loads conf with a node that does nothing, and returns what that was given.
-func assembleNode(t *testing.T, conf string) (*plugin, *config.Config, *fakeOrthanc, error) {
+// loadWithFakeNode loads conf with a fake node, and returns the configuration that the node
+// received.
+func loadWithFakeNode(t *testing.T, conf string) (*plugin, *config.Config, *fakeOrthanc, error) {
 	t.Helper()
 	o, n := newFakeOrthanc(), newFakeNode()
 	o.conf = conf
-	p, err := load(o, n.with)
+	p, err := loadPlugin(o, n.construct)
 	if err == nil {
 		t.Cleanup(p.Close)
 		p.log.Debug("the level is debug")
@@ -39,25 +40,25 @@ func assembleNode(t *testing.T, conf string) (*plugin, *config.Config, *fakeOrth
 	return p, n.cfg.Config, o, err
 }
 
-func TestAssemble_TakesFromOrthancsConfigurationWhatItNeeds(t *testing.T) {
-	p, conf, o, err := assembleNode(t, goodConf)
+func TestLoad_ReadsItsSettingsFromOrthancsConfiguration(t *testing.T) {
+	p, conf, o, err := loadWithFakeNode(t, validConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p.node == nil || p.registrar.uri != "/dw/servers" || !p.registrar.said["pacs"] {
-		t.Errorf("registers at %s, has warned of %v", p.registrar.uri, p.registrar.said)
+	if p.node == nil || p.registrar.uri != "/dw/servers" || !p.registrar.warnedReplaced["pacs"] {
+		t.Errorf("registers at %s, has warned of %v", p.registrar.uri, p.registrar.warnedReplaced)
 	}
-	if len(conf.Servers) != 1 || len(o.logged("level is debug")) != 1 {
+	if len(conf.Servers) != 1 || len(o.logLinesWith("level is debug")) != 1 {
 		t.Errorf("servers %v, log %q", conf.Servers, o.lines)
 	}
-	if lines := o.logged("canary"); len(lines) != 0 {
+	if lines := o.logLinesWith("canary"); len(lines) != 0 {
 		t.Errorf("secrets logged: %q", lines)
 	}
 }
 
-func TestAssemble_RefusesInOneErrorWithCodes(t *testing.T) {
-	bad := strings.NewReplacer(`"https://pacs.example/dicom-web"`, `"no url"`, `"orthanc",`, `"",`).Replace(goodConf)
-	_, _, _, err := assembleNode(t, bad)
+func TestLoad_ReportsAllConfigErrorsInOneLine(t *testing.T) {
+	bad := strings.NewReplacer(`"https://pacs.example/dicom-web"`, `"no url"`, `"orthanc",`, `"",`).Replace(validConfig)
+	_, _, _, err := loadWithFakeNode(t, bad)
 	if err == nil {
 		t.Fatal("accepted")
 	}
@@ -71,20 +72,20 @@ func TestAssemble_RefusesInOneErrorWithCodes(t *testing.T) {
 	}
 }
 
-func TestAssemble_MakesNoNodeWhenSwitchedOff(t *testing.T) {
-	p, conf, o, err := assembleNode(t, strings.Replace(goodConf, `"LogLevel"`, `"Enabled": false, "LogLevel"`, 1))
+func TestLoad_CreatesNoNodeWhenDisabled(t *testing.T) {
+	p, conf, o, err := loadWithFakeNode(t, strings.Replace(validConfig, `"LogLevel"`, `"Enabled": false, "LogLevel"`, 1))
 	if err != nil || p.node != nil || conf != nil {
 		t.Errorf("%+v, %v, %v", p, conf, err)
 	}
-	if len(o.lines) != 1 || len(o.logged("DicomWeb.OAuth.Enabled is false")) != 1 {
+	if len(o.lines) != 1 || len(o.logLinesWith("DicomWeb.OAuth.Enabled is false")) != 1 {
 		t.Errorf("log %q", o.lines)
 	}
 }
 
-func TestAssemble_PassesTheNodesErrorOn(t *testing.T) {
+func TestLoad_ReturnsTheNodesError(t *testing.T) {
 	inUse := errors.New("port 7946 in use")
-	fail := func(node.Config) (assembly, error) { return nil, inUse }
-	_, err := load(newFakeOrthanc(), fail)
+	fail := func(node.Config) (appNode, error) { return nil, inUse }
+	_, err := loadPlugin(newFakeOrthanc(), fail)
 	if !errors.Is(err, inUse) {
 		t.Errorf("err = %v", err)
 	}

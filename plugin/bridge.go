@@ -10,56 +10,57 @@ import (
 	"orthanc-oauth/internal/netx/httpauth"
 )
 
-// maxAnswer bounds what one admin route may answer; the largest, the metrics of
-// some hundred servers, is far below 1 MiB.
-const maxAnswer = 16 << 20
+// maxResponseBytes limits the size of a buffered response. The largest admin response, the metrics
+// of a few hundred servers, is far below 1 MiB.
+const maxResponseBytes = 16 << 20
 
-// maxBody bounds what one admin route may be sent; none reads more than a few
-// bytes, and Orthanc has read the whole body before it calls.
-const maxBody = 1 << 20
+// maxRequestBytes limits the request body of an admin route. No route reads more than a few bytes,
+// and Orthanc has read the whole body before it calls the plugin.
+const maxRequestBytes = 1 << 20
 
-// pair is one query parameter or header.
-type pair struct{ key, value string }
+// keyValue is one query parameter or header.
+type keyValue struct{ key, value string }
 
-// restCall is a request as Orthanc hands it to a plugin: path decoded, parameters
-// split, header names in lower case, the whole body in memory.
-type restCall struct {
+// restRequest is a request as Orthanc passes it to a plugin: the path is decoded, the query is
+// split into parameters, header names are in lower case, and the whole body is in memory.
+type restRequest struct {
 	method string
 	path   string
-	query  []pair
-	header []pair
+	query  []keyValue
+	header []keyValue
 	body   []byte
 }
 
-// restAnswer is what goes back; Orthanc cannot stream it.
-type restAnswer struct {
+// restResponse is a complete response, which is passed to Orthanc in one call.
+type restResponse struct {
 	status int
 	header http.Header
 	body   []byte
 }
 
-// headers are those to set before the answer is sent. Orthanc is told the type of
-// a 200 together with the body. With any other status it takes none: up to 1.12.1
-// the header that is set is the only one; since then Orthanc calls every such body
-// text/plain, its own JSON errors too, and a header of ours would be a second one
-// beside that. No call of its interface sets one only, but for ways that fail
-// first and log an error each time.
-func (a restAnswer) headers(orthancTypesErrors bool) http.Header {
+// headersToSet returns the headers to set before the response is sent.
+//
+// Content-Type needs special handling. For status 200, Orthanc receives the type together with the
+// body. For any other status its interface has no such parameter. Up to Orthanc 1.12.1, a header
+// that the plugin sets is then the only Content-Type. Later versions label every such body
+// text/plain, even their own JSON errors, so the plugin's header would be a duplicate. The only SDK
+// calls that avoid the duplicate fail first and log an error each time.
+func (a restResponse) headersToSet(orthancSetsErrorType bool) http.Header {
 	h := a.header.Clone()
-	if a.status == http.StatusOK || len(a.body) == 0 || orthancTypesErrors {
+	if a.status == http.StatusOK || len(a.body) == 0 || orthancSetsErrorType {
 		h.Del("Content-Type")
 	}
 	return h
 }
 
-// request rebuilds the HTTP request. Of the Orthanc user's own credentials only the name
-// comes along: nothing here needs the rest, so nothing here can log or forward it.
-func (c *restCall) request(ctx context.Context) (*http.Request, error) {
+// toHTTPRequest rebuilds the HTTP request. It keeps the Orthanc user's name but drops the
+// credentials: the plugin does not need them, and without them it cannot log or forward them.
+func (c *restRequest) toHTTPRequest(ctx context.Context) (*http.Request, error) {
 	req, err := http.NewRequestWithContext(ctx, c.method, "/", bytes.NewReader(c.body))
 	if err != nil {
 		return nil, err
 	}
-	// Not through the parser, which would take "//x/" for a host.
+	// The URL is built directly, because the parser would read the path "//x/" as a host.
 	req.URL = &url.URL{Path: c.path, RawQuery: c.rawQuery()}
 	for _, h := range c.header {
 		switch h.key = strings.ToLower(h.key); h.key {
@@ -78,9 +79,9 @@ func (c *restCall) request(ctx context.Context) (*http.Request, error) {
 	return req, nil
 }
 
-// rawQuery joins the parameters. Orthanc 1.10.1 splits the query and decodes
-// nothing, so what is valid as it stands is left as it is.
-func (c *restCall) rawQuery() string {
+// rawQuery joins the parameters into a query string. Orthanc 1.10.1 splits the query without
+// decoding it, so text that is already validly encoded is left unchanged.
+func (c *restRequest) rawQuery() string {
 	var b strings.Builder
 	for i, p := range c.query {
 		if i > 0 {
@@ -95,6 +96,7 @@ func (c *restCall) rawQuery() string {
 	return b.String()
 }
 
+// escapeOnce percent-encodes s unless it is already a validly encoded query component.
 func escapeOnce(s string) string {
 	if _, err := url.QueryUnescape(s); err != nil || strings.ContainsAny(s, " &#;\x00\r\n") {
 		return url.QueryEscape(s)
@@ -102,72 +104,72 @@ func escapeOnce(s string) string {
 	return s
 }
 
-// serve runs one call through h.
-func (c *restCall) serve(ctx context.Context, h http.Handler) restAnswer {
-	if len(c.body) > maxBody {
-		return plainAnswer(http.StatusRequestEntityTooLarge)
+// serveWith passes the request to h and returns the buffered response.
+func (c *restRequest) serveWith(ctx context.Context, h http.Handler) restResponse {
+	if len(c.body) > maxRequestBytes {
+		return plainTextResponse(http.StatusRequestEntityTooLarge)
 	}
-	req, err := c.request(ctx)
+	req, err := c.toHTTPRequest(ctx)
 	if err != nil {
-		return plainAnswer(http.StatusBadRequest)
+		return plainTextResponse(http.StatusBadRequest)
 	}
-	rec := &recorder{header: http.Header{}}
+	rec := &responseRecorder{header: http.Header{}}
 	h.ServeHTTP(rec, req)
-	return rec.answer()
+	return rec.toResponse()
 }
 
-func plainAnswer(status int) restAnswer {
-	return restAnswer{
+func plainTextResponse(status int) restResponse {
+	return restResponse{
 		status: status,
 		header: http.Header{"Content-Type": {"text/plain; charset=utf-8"}},
 		body:   []byte(http.StatusText(status) + "\n"),
 	}
 }
 
-// recorder is the http.ResponseWriter of one call.
-type recorder struct {
-	header http.Header
-	sent   http.Header // as it was when the status was written, as net/http has it
-	status int
-	body   bytes.Buffer
+// responseRecorder is an http.ResponseWriter that buffers one response in memory.
+type responseRecorder struct {
+	header     http.Header
+	sentHeader http.Header // snapshot of header when the status was written, as in net/http
+	status     int
+	body       bytes.Buffer
 }
 
 // Header implements http.ResponseWriter.
-func (r *recorder) Header() http.Header { return r.header }
+func (r *responseRecorder) Header() http.Header { return r.header }
 
-// WriteHeader implements http.ResponseWriter. Informational answers have no way
-// through Orthanc.
-func (r *recorder) WriteHeader(status int) {
+// WriteHeader implements http.ResponseWriter. It drops informational (1xx) responses, which Orthanc
+// cannot send.
+func (r *responseRecorder) WriteHeader(status int) {
 	if r.status == 0 && status >= http.StatusOK {
-		r.status, r.sent = status, r.header.Clone()
+		r.status, r.sentHeader = status, r.header.Clone()
 	}
 }
 
 // Write implements http.ResponseWriter.
-func (r *recorder) Write(p []byte) (int, error) {
+func (r *responseRecorder) Write(p []byte) (int, error) {
 	r.WriteHeader(http.StatusOK)
-	if r.body.Len()+len(p) > maxAnswer {
+	if r.body.Len()+len(p) > maxResponseBytes {
 		return 0, http.ErrContentLength
 	}
 	return r.body.Write(p)
 }
 
-func (r *recorder) answer() restAnswer {
+func (r *responseRecorder) toResponse() restResponse {
 	r.WriteHeader(http.StatusOK)
-	if r.sent.Get("Content-Type") == "" {
-		r.sent.Set("Content-Type", http.DetectContentType(r.body.Bytes()))
+	if r.sentHeader.Get("Content-Type") == "" {
+		r.sentHeader.Set("Content-Type", http.DetectContentType(r.body.Bytes()))
 	}
-	// Orthanc counts for itself; a second Content-Length breaks the answer.
+	// Orthanc sets these headers itself, and a second Content-Length breaks the response.
 	for _, name := range []string{"Content-Length", "Connection", "Transfer-Encoding", "Date"} {
-		r.sent.Del(name)
+		r.sentHeader.Del(name)
 	}
-	return restAnswer{status: sendable(r.status), header: r.sent, body: r.body.Bytes()}
+	return restResponse{status: nearestSupportedStatus(r.status), header: r.sentHeader, body: r.body.Bytes()}
 }
 
-// sendable returns a status that Orthanc has a name for: that of the answer, or
-// the closest. For each try of another one it logs an error and drops the
-// connection. The true code stays in the body.
-func sendable(status int) int {
+// nearestSupportedStatus returns status if Orthanc supports it, and otherwise the closest status
+// that it supports. Given an unknown status, Orthanc logs an error and drops the connection. The
+// response body still contains the original code.
+func nearestSupportedStatus(status int) int {
 	switch {
 	case 200 <= status && status <= 207, status == 226,
 		300 <= status && status <= 305, status == 307,
@@ -175,8 +177,8 @@ func sendable(status int) int {
 		500 <= status && status <= 507, status == 510:
 		return status
 	case status == http.StatusTooManyRequests:
-		return http.StatusServiceUnavailable // as Retry-After has it
-	case status == statusTLS:
+		return http.StatusServiceUnavailable // the other status that goes with Retry-After
+	case status == statusTLSError:
 		return http.StatusBadGateway
 	case status >= http.StatusInternalServerError:
 		return http.StatusInternalServerError
@@ -185,5 +187,5 @@ func sendable(status int) int {
 	}
 }
 
-// statusTLS is what NET-003 answers with: nginx's "SSL certificate error".
-const statusTLS = 495
+// statusTLSError is the status of error NET-003. It is nginx's "SSL certificate error".
+const statusTLSError = 495

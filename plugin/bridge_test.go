@@ -16,14 +16,14 @@ func TestServe_RebuildsTheRequest(t *testing.T) {
 		got = r
 		body, _ = io.ReadAll(r.Body)
 	})
-	c := restCall{
+	c := restRequest{
 		method: http.MethodPost,
 		path:   "/dicomweb-oauth/servers/two words/test",
-		query:  []pair{{"a", "b%20c+d%26"}, {"flag", ""}, {"raw", "x y&z"}, {"bad", "%zz"}},
-		header: []pair{{"host", "orthanc:8042"}, {"origin", "http://orthanc:8042"}, {"sec-fetch-site", "same-origin"}},
+		query:  []keyValue{{"a", "b%20c+d%26"}, {"flag", ""}, {"raw", "x y&z"}, {"bad", "%zz"}},
+		header: []keyValue{{"host", "orthanc:8042"}, {"origin", "http://orthanc:8042"}, {"sec-fetch-site", "same-origin"}},
 		body:   []byte("{}"),
 	}
-	c.serve(t.Context(), h)
+	c.serveWith(t.Context(), h)
 	if got.Method != http.MethodPost || got.URL.Path != c.path || got.Host != "orthanc:8042" || string(body) != "{}" {
 		t.Errorf("got %s %s for %q with body %q", got.Method, got.URL.Path, got.Host, body)
 	}
@@ -38,7 +38,7 @@ func TestServe_RebuildsTheRequest(t *testing.T) {
 	}
 }
 
-func TestServe_KeepsTheOrthancUsersCredentialsBack(t *testing.T) {
+func TestServe_DropsTheOrthancUsersCredentials(t *testing.T) {
 	h := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		for name, values := range r.Header {
 			if strings.Contains(strings.Join(values, ""), "canary") {
@@ -46,25 +46,25 @@ func TestServe_KeepsTheOrthancUsersCredentialsBack(t *testing.T) {
 			}
 		}
 	})
-	c := restCall{method: http.MethodGet, path: "/dicomweb-oauth/live", header: []pair{
+	c := restRequest{method: http.MethodGet, path: "/dicomweb-oauth/live", header: []keyValue{
 		{"authorization", "Basic canary"},
 		{"Authorization", "Basic canary"},
 		{"proxy-authorization", "canary"},
 		{"cookie", "session=canary"},
 	}}
-	c.serve(t.Context(), h)
+	c.serveWith(t.Context(), h)
 }
 
-func TestServe_TellsTheNameOfTheOrthancUser(t *testing.T) {
+func TestServe_PassesOnTheOrthancUserName(t *testing.T) {
 	named := ""
 	h := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { named = httpauth.User(r) + r.Header.Get("Authorization") })
-	c := restCall{method: http.MethodGet, path: "/", header: []pair{{"authorization", "Basic YWxpY2U6Y2FuYXJ5"}}} // alice:canary
-	if c.serve(t.Context(), h); named != "alice" {
+	c := restRequest{method: http.MethodGet, path: "/", header: []keyValue{{"authorization", "Basic YWxpY2U6Y2FuYXJ5"}}} // alice:canary
+	if c.serveWith(t.Context(), h); named != "alice" {
 		t.Errorf("got %q", named)
 	}
 }
 
-func TestServe_AnswersAsTheHandlerDid(t *testing.T) {
+func TestServe_ReturnsTheHandlersResponse(t *testing.T) {
 	h := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Content-Length", "2")
@@ -75,7 +75,7 @@ func TestServe_AnswersAsTheHandlerDid(t *testing.T) {
 		w.Header().Set("X-Late", "1")
 		_, _ = io.WriteString(w, "{}")
 	})
-	a := (&restCall{method: http.MethodGet, path: "/"}).serve(t.Context(), h)
+	a := (&restRequest{method: http.MethodGet, path: "/"}).serveWith(t.Context(), h)
 	if a.status != http.StatusServiceUnavailable || string(a.body) != "{}" {
 		t.Errorf("answer %d %q", a.status, a.body)
 	}
@@ -84,40 +84,40 @@ func TestServe_AnswersAsTheHandlerDid(t *testing.T) {
 	}
 }
 
-func TestServe_AHandlerThatSaysNothingAnswers200(t *testing.T) {
+func TestServe_EmptyResponseHasStatus200(t *testing.T) {
 	h := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
-	a := (&restCall{method: http.MethodGet, path: "/"}).serve(t.Context(), h)
+	a := (&restRequest{method: http.MethodGet, path: "/"}).serveWith(t.Context(), h)
 	if a.status != http.StatusOK || a.header.Get("Content-Type") == "" {
 		t.Errorf("answer %+v", a)
 	}
 }
 
-func TestServe_RefusesWhatIsTooLargeOrNoRequest(t *testing.T) {
+func TestServe_RejectsOversizedOrMalformedRequests(t *testing.T) {
 	h := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the handler was called") })
-	large := restCall{method: http.MethodPost, path: "/", body: make([]byte, maxBody+1)}
-	if a := large.serve(t.Context(), h); a.status != http.StatusRequestEntityTooLarge {
+	large := restRequest{method: http.MethodPost, path: "/", body: make([]byte, maxRequestBytes+1)}
+	if a := large.serveWith(t.Context(), h); a.status != http.StatusRequestEntityTooLarge {
 		t.Errorf("a body of %d bytes: %d", len(large.body), a.status)
 	}
-	odd := restCall{method: "NO METHOD", path: "/"}
-	if a := odd.serve(t.Context(), h); a.status != http.StatusBadRequest {
+	odd := restRequest{method: "NO METHOD", path: "/"}
+	if a := odd.serveWith(t.Context(), h); a.status != http.StatusBadRequest {
 		t.Errorf("a method with a blank: %d", a.status)
 	}
 }
 
-func TestServe_BoundsTheAnswer(t *testing.T) {
+func TestServe_LimitsTheResponseSize(t *testing.T) {
 	var failed error
 	h := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		for chunk := make([]byte, 1<<20); failed == nil; {
 			_, failed = w.Write(chunk)
 		}
 	})
-	a := (&restCall{method: http.MethodGet, path: "/"}).serve(t.Context(), h)
-	if len(a.body) > maxAnswer {
+	a := (&restRequest{method: http.MethodGet, path: "/"}).serveWith(t.Context(), h)
+	if len(a.body) > maxResponseBytes {
 		t.Errorf("answer of %d bytes", len(a.body))
 	}
 }
 
-func TestHeaders_NameTheTypeWhereOrthancDoesNot(t *testing.T) {
+func TestHeadersToSet_IncludeContentTypeOnlyIfOrthancSetsNone(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		status      int
@@ -131,8 +131,8 @@ func TestHeaders_NameTheTypeWhereOrthancDoesNot(t *testing.T) {
 		{"an error, newer Orthanc calls it text/plain", 404, "{}", true, ""},
 		{"an error without a body", 404, "", false, ""},
 	} {
-		a := restAnswer{status: c.status, body: []byte(c.body), header: http.Header{"Content-Type": {"application/json"}, "Retry-After": {"7"}}}
-		h := a.headers(c.typesErrors)
+		a := restResponse{status: c.status, body: []byte(c.body), header: http.Header{"Content-Type": {"application/json"}, "Retry-After": {"7"}}}
+		h := a.headersToSet(c.typesErrors)
 		if h.Get("Content-Type") != c.want || h.Get("Retry-After") != "7" {
 			t.Errorf("%s: %v", c.name, h)
 		}
@@ -142,15 +142,15 @@ func TestHeaders_NameTheTypeWhereOrthancDoesNot(t *testing.T) {
 	}
 }
 
-// TestServe_AnswersWithAStatusThatOrthancHasANameFor: each try of another one
-// makes Orthanc log an error, and cut the connection. What is meant by it stays.
-func TestServe_AnswersWithAStatusThatOrthancHasANameFor(t *testing.T) {
+// Given a status that it does not know, Orthanc logs an error and drops the connection. The
+// replacement status must keep the meaning, the headers and the body.
+func TestServe_MapsStatusesThatOrthancDoesNotSupport(t *testing.T) {
 	for status, want := range map[int]int{
 		429: 503, 495: 502, 421: 400, 428: 400, 431: 400, 451: 400, 499: 400, 508: 500, 511: 500, 599: 500,
 		200: 200, 204: 204, 400: 400, 401: 401, 403: 403, 404: 404, 405: 405, 413: 413, 415: 415, 500: 500, 502: 502, 503: 503, 504: 504,
 	} {
-		c := restCall{method: http.MethodPost, path: "/x"}
-		got := c.serve(t.Context(), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		c := restRequest{method: http.MethodPost, path: "/x"}
+		got := c.serveWith(t.Context(), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Retry-After", "1")
 			w.WriteHeader(status)
 			_, _ = io.WriteString(w, "why")

@@ -5,28 +5,29 @@
 #include <link.h>
 #include "abi.h"
 
-/* Orthanc does not start where two plugins have one name, and so it would not where a
-   package has come beside a library that was copied by hand. So each copy of this
-   library tells the others whether it is in use, and one that comes later has another
-   name and stays idle. */
+/* Orthanc refuses to start if two plugins have the same name. That would happen if the package is
+   installed after the library was copied by hand. Each copy of this library therefore exports a
+   flag that says whether it is in use. A copy that is loaded later reports a different name and
+   stays idle. */
 
-/* Set from Initialize to Finalize. Other copies find it by its name. */
+/* Set from Initialize to Finalize. Other copies look this symbol up, so its name must not
+   change. */
 ORTHANC_PLUGINS_API int32_t orthancDicomWebOAuthInUse = 0;
 
-static struct link_map *self(void) {
+static struct link_map *ownLinkMap(void) {
   Dl_info info;
   struct link_map *map = NULL;
   dladdr1(&orthancDicomWebOAuthInUse, &info, (void **)&map, RTLD_DL_LINKMAP);
   return map;
 }
 
-const char *oauthPath(void) {
-  const struct link_map *map = self();
+const char *oauthLibraryPath(void) {
+  const struct link_map *map = ownLinkMap();
   return map ? map->l_name : "";
 }
 
 const char *oauthCopyInUse(void) {
-  struct link_map *map = self();
+  struct link_map *map = ownLinkMap();
   while (map && map->l_prev) map = map->l_prev;
   for (; map; map = map->l_next) {
     if (map->l_name[0] == '\0') continue; /* Orthanc itself */

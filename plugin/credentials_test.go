@@ -10,7 +10,7 @@ import (
 
 func TestCredentials_RedactThemselves(t *testing.T) {
 	o := newFakeOrthanc()
-	c := newCredentials()
+	c := newLoopbackCredentials()
 	newLogger(o, slog.LevelInfo).Info("x", "c", c)
 	all := strings.Join(o.lines, "") + fmt.Sprint(c) + fmt.Sprintf("%+v %#v %s", c, c, c)
 	if strings.Contains(all, c.password) {
@@ -18,8 +18,8 @@ func TestCredentials_RedactThemselves(t *testing.T) {
 	}
 }
 
-func TestCredentials_AuthorizeNobodyElse(t *testing.T) {
-	c := newCredentials()
+func TestCredentials_AuthorizeOnlyAnExactMatch(t *testing.T) {
+	c := newLoopbackCredentials()
 	tests := []struct {
 		user, password string
 		want           bool
@@ -38,14 +38,14 @@ func TestCredentials_AuthorizeNobodyElse(t *testing.T) {
 			t.Errorf("%q with %d characters: %v", tt.user, len(tt.password), got)
 		}
 	}
-	for what, header := range map[string][]string{"a bearer token": {"Bearer " + c.password}, "two headers": {basic(c), "Bearer x"}} {
+	for what, header := range map[string][]string{"a bearer token": {"Bearer " + c.password}, "two headers": {basicAuthHeader(c), "Bearer x"}} {
 		if c.authorize(&http.Request{Header: http.Header{"Authorization": header}}) == nil {
 			t.Errorf("%s: accepted", what)
 		}
 	}
 }
 
-func basic(c credentials) string {
+func basicAuthHeader(c loopbackCredentials) string {
 	r := &http.Request{Header: http.Header{}}
 	r.SetBasicAuth(c.user, c.password)
 	return r.Header.Get("Authorization")

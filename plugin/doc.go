@@ -1,26 +1,29 @@
-// Command plugin is the native Orthanc plugin "dicomweb-oauth": it translates
-// between Orthanc's C interface and the assembly that the sidecar runs as well.
+// Command plugin is the native Orthanc plugin "dicomweb-oauth". It adapts Orthanc's C interface to
+// package node, which the sidecar runs as well.
 //
-// Orthanc calls, in this order: Initialize (reads the configuration, listens,
-// registers routes), change 10 "OrthancStarted" (joins, and registers the
-// DICOMweb servers), change 11 "OrthancStopped" (takes them away again), and
-// Finalize. The start reaches the plugin twice: in its place in the load order, and
-// after all other plugins. The stop reaches it after all other plugins.
+// Orthanc makes these calls, in this order:
+//   - Initialize reads the configuration, opens the loopback listener and registers the routes.
+//   - OrthancStarted (change 10) joins the fleet and registers the DICOMweb servers. The plugin
+//     receives this event twice: at its position in the load order, and again after all other
+//     plugins.
+//   - OrthancStopped (change 11) removes the DICOMweb servers. The plugin receives it after all
+//     other plugins.
+//   - Finalize waits for the shutdown to complete.
 //
-// A reset of Orthanc goes through all of these and begins anew in the same
-// process and the same Go runtime, so nothing here survives in a global but the
-// one pointer that the C interface cannot carry, and the history of HTTP proxies.
+// A reset of Orthanc repeats the whole sequence in the same process and the same Go runtime. The
+// package therefore has only two mutable globals: the pointer to the loaded plugin, which the C
+// interface cannot carry, and the history of HTTP proxies.
 //
-// Everything is plain Go against the small interface host, and builds and tests
-// without cgo and without Orthanc; only abi.go and abi.c know the C interface.
-// A panic in any goroutine would end a hospital's Orthanc, so whatever is started
-// or exported here recovers.
+// Most of the package is plain Go written against the orthancHost interface, so it builds and is
+// tested without cgo or Orthanc. Only abi.go, sdk.go, data_relay_abi.go and the C files use the C
+// interface. An unrecovered panic in any goroutine would crash a hospital's Orthanc, so every
+// goroutine and every call from C into the plugin recovers.
 //
 // Build it with
 //
 //	go build -tags orthanc -buildmode=c-shared -o libOrthancDicomWebOAuth.so ./plugin
 package main
 
-// main is never called: the library is loaded, not run. Without the orthanc tag
-// (or without cgo) this is all that is left of the program.
+// main is never called, because Orthanc loads the library instead of running it. It lets the
+// package build without the orthanc tag or without cgo.
 func main() {}

@@ -29,13 +29,13 @@ func (o *resubmitCounter) Call(method, uri string, body []byte) ([]byte, error) 
 }
 
 // pluginForJobs returns the parts of a plugin that deal with jobs, for use in virtual time.
-func pluginForJobs(t *testing.T, h host) *plugin {
+func pluginForJobs(t *testing.T, h orthancHost) *plugin {
 	log := slog.New(slog.DiscardHandler)
-	p := &plugin{host: h, log: log, life: taskgroup.New(log), unsent: newUnsent(h, log)}
-	p.unsent.ours = func() []string { return []string{"pacs"} }
-	p.registrar = newRegistrar(h, log, config.Orthanc{DicomWebRoot: "/dicom-web/"}, wanted)
-	p.early = newEarlyJobs(h, log, p.registrar, p.unsent)
-	t.Cleanup(p.early.tasks.End)
+	p := &plugin{host: h, log: log, tasks: taskgroup.New(log), unsent: newUnsent(h, log)}
+	p.unsent.ourServers = func() []string { return []string{"pacs"} }
+	p.registrar = newServerRegistrar(h, log, config.Orthanc{DicomWebRoot: "/dicom-web/"}, desiredTestServers)
+	p.earlyJobs = newEarlyJobs(h, log, p.registrar, p.unsent)
+	t.Cleanup(p.earlyJobs.tasks.End)
 	return p
 }
 
@@ -43,9 +43,9 @@ func failedJob(kind string, code int, details string) string {
 	return fmt.Sprintf(`{"Type": %q, "State": "Failure", "ErrorCode": %d, "Content": {"FunctionErrorDetails": %q}}`, kind, code, details)
 }
 
-func TestEarlyJobs_ResubmitsOnlyWhatFailedForOurMissingServer(t *testing.T) {
+func TestEarlyJobs_ResubmitsOnlyJobsThatMissedOurServer(t *testing.T) {
 	early := failedJob(stowJob, 1, "Inexistent server: pacs")
-	register := func(o *fakeOrthanc) { o.servers["pacs"] = wanted["pacs"] }
+	register := func(o *fakeOrthanc) { o.servers["pacs"] = desiredTestServers["pacs"] }
 	for name, c := range map[string]struct {
 		job       string
 		after     time.Duration
@@ -59,21 +59,21 @@ func TestEarlyJobs_ResubmitsOnlyWhatFailedForOurMissingServer(t *testing.T) {
 		"another error":           {failedJob(stowJob, 1, "HTTP status code 502"), 0, register, 0},
 		"a retrieval":             {failedJob("DicomWebWadoRetrieveClient", 1, "Inexistent server: pacs"), 0, register, 0},
 		"cancelled":               {failedJob(stowJob, cancelled, "Inexistent server: pacs"), 0, register, 0},
-		"cancelled during a wait": {early, 0, func(o *fakeOrthanc) { register(o); o.job["j"] = failedJob(stowJob, cancelled, "") }, 0},
+		"cancelled during a wait": {early, 0, func(o *fakeOrthanc) { register(o); o.jobByID["j"] = failedJob(stowJob, cancelled, "") }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				o := &resubmitCounter{fakeOrthanc: newFakeOrthanc()}
-				o.job["j"] = c.job
+				o.jobByID["j"] = c.job
 				p := pluginForJobs(t, o)
-				p.early.StartFinished()
+				p.earlyJobs.StartFinished()
 				time.Sleep(c.after)
 				p.JobChanged("j", failure)
 				time.Sleep(time.Second)
 				if o.resubmits.Load() != 0 {
 					t.Error("the job was resubmitted before its server existed")
 				}
-				o.set(c.meanwhile)
+				o.update(c.meanwhile)
 				time.Sleep(2 * earlyWindow)
 				if got, passedOn := o.resubmits.Load(), len(p.unsent.events); got != c.want || passedOn != 1-int(c.want) {
 					t.Errorf("%d resubmits, want %d; %d failures were passed on", got, c.want, passedOn)
@@ -86,12 +86,12 @@ func TestEarlyJobs_ResubmitsOnlyWhatFailedForOurMissingServer(t *testing.T) {
 func TestEarlyJobs_ResubmitsEachJobOnceAndNotWithoutLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &resubmitCounter{fakeOrthanc: newFakeOrthanc()}
-		o.servers["pacs"] = wanted["pacs"]
+		o.servers["pacs"] = desiredTestServers["pacs"]
 		p := pluginForJobs(t, o)
 		const jobs = maxEarlyJobs + 10
 		for i := range jobs {
 			id := fmt.Sprint(i)
-			o.set(func(o *fakeOrthanc) { o.job[id] = failedJob(stowJob, 1, "Inexistent server: pacs") })
+			o.update(func(o *fakeOrthanc) { o.jobByID[id] = failedJob(stowJob, 1, "Inexistent server: pacs") })
 			p.JobChanged(id, failure)
 			p.JobChanged(id, failure)
 		}

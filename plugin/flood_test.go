@@ -18,12 +18,12 @@ import (
 	"orthanc-oauth/chaos/flood"
 )
 
-// asOrthanc makes the test binary a process that has the plugin loaded, with
-// this configuration, and no Orthanc around it.
-const asOrthanc = "ORTHANC_OAUTH_TEST_AS_ORTHANC"
+// pluginProcessEnv names an environment variable that holds a configuration. If it is set, the test
+// binary runs the plugin with that configuration and a fake Orthanc instead of running tests.
+const pluginProcessEnv = "ORTHANC_OAUTH_TEST_AS_ORTHANC"
 
 func TestMain(m *testing.M) {
-	if conf := os.Getenv(asOrthanc); conf != "" {
+	if conf := os.Getenv(pluginProcessEnv); conf != "" {
 		if err := servePlugin(conf); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
@@ -33,18 +33,18 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// servePlugin prints what the plugin has registered and serves until standard
-// input ends.
+// servePlugin prints the server that the plugin has registered, and serves until standard input is
+// closed.
 func servePlugin(conf string) error {
 	o := newFakeOrthanc()
 	o.conf = conf
-	p, err := load(o, newNode)
+	p, err := loadPlugin(o, newNode)
 	if err != nil {
 		return err
 	}
 	defer p.Close()
 	p.Started()
-	if err := json.NewEncoder(os.Stdout).Encode(p.registrar.want["pacs"]); err != nil {
+	if err := json.NewEncoder(os.Stdout).Encode(p.registrar.desired["pacs"]); err != nil {
 		return err
 	}
 	_, err = io.Copy(io.Discard, os.Stdin)
@@ -52,8 +52,8 @@ func servePlugin(conf string) error {
 	return err
 }
 
-// startLoaded starts such a process.
-func startLoaded(t *testing.T) (pid int, server dicomWebServer) {
+// startPluginProcess runs servePlugin in a child process.
+func startPluginProcess(t *testing.T) (pid int, server dicomWebServer) {
 	t.Helper()
 	remote := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/token" {
@@ -69,8 +69,8 @@ func startLoaded(t *testing.T) (pid int, server dicomWebServer) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(self) //nolint:noctx // it ends with its standard input
-	cmd.Env = append(os.Environ(), asOrthanc+"="+realConf(remote.URL, ""))
+	cmd := exec.Command(self) //nolint:noctx // The process exits when its standard input is closed.
+	cmd.Env = append(os.Environ(), pluginProcessEnv+"="+nodeConfig(remote.URL, ""))
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -99,17 +99,17 @@ func startLoaded(t *testing.T) (pid int, server dicomWebServer) {
 	return cmd.Process.Pid, server
 }
 
-// libcurl opens a connection for each request, as Orthanc does.
-var libcurl = &http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+// libcurlLikeClient opens a new connection for each request, as Orthanc does.
+var libcurlLikeClient = &http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// send is one STOW of Orthanc's.
-func send(ctx context.Context, s dicomWebServer, size int) error {
+// sendSTOW uploads size bytes the way Orthanc would.
+func sendSTOW(ctx context.Context, s dicomWebServer, size int) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.URL+"studies", strings.NewReader(strings.Repeat("\n", size)))
 	if err != nil {
 		return err
 	}
 	req.SetBasicAuth(s.Username, s.Password)
-	resp, err := libcurl.Do(req)
+	resp, err := libcurlLikeClient.Do(req)
 	if err != nil {
 		return err
 	}
@@ -121,17 +121,17 @@ func send(ctx context.Context, s dicomWebServer, size int) error {
 	return err
 }
 
-// TestLoopback_FloodCostsOrthancLittle: a local user without the password, see
-// docs/security.md. With the build tag chaos the flood is ten times as large.
+// A local user without the password floods the loopback port; see docs/security.md. With the build
+// tag chaos, the flood is ten times as large.
 func TestLoopback_FloodCostsOrthancLittle(t *testing.T) {
-	pid, server := startLoaded(t)
-	if err := send(t.Context(), server, 1000); err != nil {
+	pid, server := startPluginProcess(t)
+	if err := sendSTOW(t.Context(), server, 1000); err != nil {
 		t.Fatal(err)
 	}
 	addr := strings.TrimSuffix(strings.TrimPrefix(server.URL, "http://"), "/pacs/")
 	r, err := flood.Attack{
 		PID: pid, Addr: addr, Waves: flood.Waves("/pacs/studies"), Hold: flood.Time,
-		Probe: func(ctx context.Context) error { return send(ctx, server, 1000) },
+		Probe: func(ctx context.Context) error { return sendSTOW(ctx, server, 1000) },
 	}.Run(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -142,10 +142,10 @@ func TestLoopback_FloodCostsOrthancLittle(t *testing.T) {
 	}
 }
 
-// TestLoopback_AllOfOrthancsThreadsAtOnce are served, again and again: 50 HTTP
-// threads and as many jobs, a new connection for each request.
+// The loopback port must serve all of Orthanc's threads at once: 50 HTTP threads and as many jobs,
+// each with a new connection per request.
 func TestLoopback_AllOfOrthancsThreadsAtOnce(t *testing.T) {
-	_, server := startLoaded(t)
+	_, server := startPluginProcess(t)
 	for _, threads := range []int{50, 100, 200} {
 		var all sync.WaitGroup
 		failed := make(chan error, threads)
@@ -154,7 +154,7 @@ func TestLoopback_AllOfOrthancsThreadsAtOnce(t *testing.T) {
 			all.Go(func() {
 				<-begin
 				for range 10 {
-					if err := send(t.Context(), server, 20_000); err != nil {
+					if err := sendSTOW(t.Context(), server, 20_000); err != nil {
 						failed <- err
 						return
 					}

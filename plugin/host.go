@@ -6,61 +6,62 @@ import (
 	"log/slog"
 )
 
-// errDetached is what a call to Orthanc returns when there is no Orthanc to call:
-// after Finalize the context pointer is dead.
+// errDetached is returned by calls into Orthanc after Finalize, when the plugin context pointer is
+// no longer valid.
 var errDetached = errors.New("orthanc has unloaded the plugin")
 
-// rest is Orthanc's own REST interface as its plugins left it. The calls block,
-// take no context and run on Orthanc's side, without HTTP and without a user.
-type rest interface {
-	Call(method, uri string, body []byte) (answer []byte, err error)
+// restAPI is Orthanc's REST API, including the routes of its plugins. Calls block and cannot be
+// cancelled. They run inside Orthanc, without HTTP or authentication.
+type restAPI interface {
+	Call(method, uri string, body []byte) (response []byte, err error)
 }
 
-// logSink takes one finished line.
+// logSink receives formatted log lines.
 type logSink interface {
 	Log(level slog.Level, line string)
 }
 
-// environment is that of the C library, which libcurl reads. Go keeps a copy of
-// its own, made when the library was loaded.
-type environment interface {
+// processEnv is the C library's environment, which libcurl reads. Go keeps a separate copy, made
+// when the library was loaded.
+type processEnv interface {
 	Getenv(name string) string
 	Setenv(name, value string) error
 }
 
-// properties are the texts that plugins keep in Orthanc's database, by number.
-type properties interface {
+// globalProperties are the numbered strings that plugins store in Orthanc's database.
+type globalProperties interface {
 	GlobalProperty(id int) (string, error) // "" if it has never been set
 	SetGlobalProperty(id int, text string) error
 }
 
-// host is the Orthanc that has loaded this plugin.
-type host interface {
-	rest
+// orthancHost is the Orthanc that has loaded this plugin.
+type orthancHost interface {
+	restAPI
 	logSink
-	environment
-	properties
+	processEnv
+	globalProperties
 	Configuration() ([]byte, error)
-	Arguments() []string // Orthanc's command line after its own name
+	Arguments() []string // Orthanc's command line, without the program name
 	SetGauge(name string, value float64)
-	Property() (string, error) // this plugin's text in Orthanc's database, "" before there is one
+	Property() (string, error) // the stored list of unsent jobs, "" if there is none
 	SetProperty(text string) error
 }
 
-// call calls Orthanc in JSON. Question and answer may be nil.
-func call(r rest, method, uri string, question, answer any) error {
+// callJSON calls Orthanc's REST API with a JSON body and decodes the JSON response. Both request
+// and response may be nil.
+func callJSON(r restAPI, method, uri string, request, response any) error {
 	var body []byte
-	if question != nil {
-		body = encode(question)
+	if request != nil {
+		body = encodeJSON(request)
 	}
 	body, err := r.Call(method, uri, body)
-	if err != nil || answer == nil {
+	if err != nil || response == nil {
 		return err
 	}
-	return json.Unmarshal(body, answer)
+	return json.Unmarshal(body, response)
 }
 
-func encode(value any) []byte {
-	text, _ := json.Marshal(value) //nolint:errchkjson // of texts, numbers and times
+func encodeJSON(value any) []byte {
+	text, _ := json.Marshal(value) //nolint:errchkjson // Strings, numbers and times always encode.
 	return text
 }

@@ -12,46 +12,46 @@ import (
 	"sync"
 )
 
-// fakeOrthanc behaves like Orthanc with its DICOMweb plugin, as measured: servers
-// are kept by name, passwords read back as null, an unknown route is an error.
+// fakeOrthanc imitates the observed behaviour of Orthanc with its DICOMweb plugin: servers are
+// stored by name, passwords are not returned, and an unknown route is an error.
 type fakeOrthanc struct {
-	mu      sync.Mutex
-	absent  bool // the DICOMweb plugin is not loaded
-	failPut bool
-	hang    chan struct{} // REST calls wait for it to be closed
-	conf    string
-	args    []string
-	confErr error
-	envErr  error
-	servers map[string]dicomWebServer
-	jobs    string            // what it answers about them
-	job     map[string]string // about each
-	sent    []string          // what it was told to send, as it was told
-	kept    string            // the property
-	deleted string            // a resource that it has no more
-	sending func(id string)   // what happens before it answers that a job has begun
-	gets    int
-	puts    int
-	lines   []string
-	gauges  map[string]float64
-	env     map[string]string
+	mu              sync.Mutex
+	dicomWebMissing bool // the DICOMweb plugin is not loaded
+	failPut         bool
+	hang            chan struct{} // REST calls wait for it to be closed
+	conf            string
+	args            []string
+	confErr         error
+	envErr          error
+	servers         map[string]dicomWebServer
+	jobs            string            // the response to GET /jobs
+	jobByID         map[string]string // the responses to GET /jobs/ID
+	sent            []string          // the URI and the resources of each submitted job
+	storedProperty  string            // the value of Property
+	deletedResource string            // a resource that no longer exists
+	onSubmit        func(id string)   // called before the response to a submitted job
+	gets            int
+	puts            int
+	lines           []string
+	gauges          map[string]float64
+	env             map[string]string
 
 	properties map[int]string
 	inDatabase bool // every change of the servers stores their list
 
-	version    string // of the DICOMweb plugin
-	removed    string // a server that a reload has taken away
-	noDatabase bool
-	writes     int // of the property
+	version        string // of the DICOMweb plugin
+	removedServer  string // a server that a reload has removed
+	noDatabase     bool
+	propertyWrites int // number of calls of SetProperty
 }
 
 func newFakeOrthanc() *fakeOrthanc {
 	return &fakeOrthanc{
-		conf:    realConf("http://127.0.0.1:1", ""),
+		conf:    nodeConfig("http://127.0.0.1:1", ""),
 		servers: map[string]dicomWebServer{},
 		gauges:  map[string]float64{},
 		env:     map[string]string{},
-		job:     map[string]string{},
+		jobByID: map[string]string{},
 
 		properties: map[int]string{},
 	}
@@ -75,17 +75,17 @@ func (o *fakeOrthanc) Call(method, uri string, body []byte) ([]byte, error) {
 }
 
 func (o *fakeOrthanc) Get(uri string) ([]byte, error) {
-	o.wait()
+	o.blockIfHanging()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if uri == "/jobs?expand" || uri == "/jobs" {
 		return []byte(o.jobs), nil
 	}
 	if id, ok := strings.CutPrefix(uri, "/jobs/"); ok {
-		if o.job[id] == "" {
+		if o.jobByID[id] == "" {
 			return nil, errUnknownResource
 		}
-		return []byte(o.job[id]), nil
+		return []byte(o.jobByID[id]), nil
 	}
 	if strings.HasSuffix(uri, "/statistics") {
 		return []byte(`{"CountInstances": 1}`), nil
@@ -94,40 +94,40 @@ func (o *fakeOrthanc) Get(uri string) ([]byte, error) {
 		return json.Marshal(map[string]string{"Version": o.version})
 	}
 	o.gets++
-	if o.absent || uri != "/dicom-web/servers?expand" {
+	if o.dicomWebMissing || uri != "/dicom-web/servers?expand" {
 		return nil, errUnknownResource
 	}
 	return json.Marshal(o.servers)
 }
 
-// unsendable is a resource that Orthanc has and begins no job for.
+// unsendable is a resource that exists, but for which no job can be submitted.
 const unsendable = "unsendable"
 
-// Post begins jobs as the DICOMweb plugin does, and knows every resource but one.
+// Post submits jobs as the DICOMweb plugin does. Every resource exists except deletedResource.
 func (o *fakeOrthanc) Post(uri string, body []byte) ([]byte, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	var asked struct{ Resources []string }
-	if err := json.Unmarshal(body, &asked); err != nil {
+	var request struct{ Resources []string }
+	if err := json.Unmarshal(body, &request); err != nil {
 		return nil, err
 	}
 	if uri == "/tools/bulk-content" {
-		there := []map[string]string{}
-		for _, id := range asked.Resources {
-			if id != o.deleted {
-				there = append(there, map[string]string{"ID": id})
+		existing := []map[string]string{}
+		for _, id := range request.Resources {
+			if id != o.deletedResource {
+				existing = append(existing, map[string]string{"ID": id})
 			}
 		}
-		return json.Marshal(there)
+		return json.Marshal(existing)
 	}
-	if o.absent || slices.Contains(asked.Resources, unsendable) {
+	if o.dicomWebMissing || slices.Contains(request.Resources, unsendable) {
 		return nil, errUnknownResource
 	}
-	o.sent = append(o.sent, uri+" "+strings.Join(asked.Resources, ","))
+	o.sent = append(o.sent, uri+" "+strings.Join(request.Resources, ","))
 	id := fmt.Sprint("again-", len(o.sent))
-	if o.sending != nil {
+	if o.onSubmit != nil {
 		o.mu.Unlock()
-		o.sending(id)
+		o.onSubmit(id)
 		o.mu.Lock()
 	}
 	return json.Marshal(map[string]string{"ID": id})
@@ -139,7 +139,7 @@ func (o *fakeOrthanc) Property() (string, error) {
 	if o.noDatabase {
 		return "", errNoDatabase
 	}
-	return o.kept, nil
+	return o.storedProperty, nil
 }
 
 func (o *fakeOrthanc) SetProperty(text string) error {
@@ -148,8 +148,8 @@ func (o *fakeOrthanc) SetProperty(text string) error {
 	if o.noDatabase {
 		return errNoDatabase
 	}
-	o.kept = text
-	o.writes++
+	o.storedProperty = text
+	o.propertyWrites++
 	return nil
 }
 
@@ -175,7 +175,7 @@ func (o *fakeOrthanc) SetGlobalProperty(id int, text string) error {
 // storeServers is called with mu held.
 func (o *fakeOrthanc) storeServers() {
 	if o.inDatabase {
-		o.properties[serversProperty] = string(encode(o.servers))
+		o.properties[serversProperty] = string(encodeJSON(o.servers))
 	}
 }
 
@@ -183,7 +183,7 @@ func (o *fakeOrthanc) Put(uri string, body []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	name, ok := strings.CutPrefix(uri, "/dicom-web/servers/")
-	if o.absent || o.failPut || !ok {
+	if o.dicomWebMissing || o.failPut || !ok {
 		return errUnknownResource
 	}
 	var s dicomWebServer
@@ -201,7 +201,7 @@ func (o *fakeOrthanc) Delete(uri string) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	name := strings.TrimPrefix(uri, "/dicom-web/servers/")
-	if _, ok := o.servers[name]; o.absent || !ok {
+	if _, ok := o.servers[name]; o.dicomWebMissing || !ok {
 		return errUnknownResource
 	}
 	delete(o.servers, name)
@@ -209,7 +209,7 @@ func (o *fakeOrthanc) Delete(uri string) error {
 	return nil
 }
 
-func (o *fakeOrthanc) wait() {
+func (o *fakeOrthanc) blockIfHanging() {
 	o.mu.Lock()
 	hang := o.hang
 	o.mu.Unlock()
@@ -218,8 +218,8 @@ func (o *fakeOrthanc) wait() {
 	}
 }
 
-// reload is what the DICOMweb plugin does in its own OrthancStarted handler.
-func (o *fakeOrthanc) reload(configured map[string]dicomWebServer) {
+// reloadServers replaces all servers, as the DICOMweb plugin does in its OrthancStarted handler.
+func (o *fakeOrthanc) reloadServers(configured map[string]dicomWebServer) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.servers = maps.Clone(configured)
@@ -228,19 +228,19 @@ func (o *fakeOrthanc) reload(configured map[string]dicomWebServer) {
 	}
 }
 
-func (o *fakeOrthanc) set(f func(*fakeOrthanc)) {
+func (o *fakeOrthanc) update(f func(*fakeOrthanc)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	f(o)
 }
 
-func (o *fakeOrthanc) registered() map[string]dicomWebServer {
+func (o *fakeOrthanc) registeredServers() map[string]dicomWebServer {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return maps.Clone(o.servers)
 }
 
-func (o *fakeOrthanc) counts() (gets, puts int) {
+func (o *fakeOrthanc) callCounts() (gets, puts int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.gets, o.puts
@@ -252,8 +252,8 @@ func (o *fakeOrthanc) Log(level slog.Level, line string) {
 	o.lines = append(o.lines, level.String()+" "+line)
 }
 
-// logged returns the lines that hold text.
-func (o *fakeOrthanc) logged(text string) (found []string) {
+// logLinesWith returns the log lines that contain text.
+func (o *fakeOrthanc) logLinesWith(text string) (found []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, l := range o.lines {

@@ -14,31 +14,31 @@ func TestLoad_IsIdleWithoutASectionOrSwitchedOff(t *testing.T) {
 		`{"Plugins": ["p.so"], "DicomWebOAuth": {"Enabled": false, "LogLevel": "error"}}`: `DicomWebOAuth.Enabled is false`,
 	} {
 		t.Run(reason, func(t *testing.T) {
-			requireNoLeak(t) // no goroutine, so no listener that is served either
+			requireNoLeak(t) // Without goroutines, no listener is served either.
 			o := newFakeOrthanc()
 			o.conf = conf
-			i, err := load(o, newNode)
+			p, err := loadPlugin(o, newNode)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if i.node != nil || i.listener != nil {
-				t.Fatalf("loaded %+v", i)
+			if p.node != nil || p.listener != nil {
+				t.Fatalf("loaded %+v", p)
 			}
 			if len(o.lines) != 1 || !strings.Contains(o.lines[0], "idle") || !strings.Contains(o.lines[0], reason) {
 				t.Errorf("log %q, want one line with the reason", o.lines)
 			}
-			i.Close()
-			if gets, puts := o.counts(); gets+puts+len(o.env)+len(o.gauges)+len(o.lines) != 1 {
+			p.Close()
+			if gets, puts := o.callCounts(); gets+puts+len(o.env)+len(o.gauges)+len(o.lines) != 1 {
 				t.Errorf("an idle plugin did something: %d gets, %d puts, environment %v, gauges %v, log %q", gets, puts, o.env, o.gauges, o.lines)
 			}
 		})
 	}
 }
 
-func TestIdle_LiveAndStatusSaySoAndNothingElseIsThere(t *testing.T) {
+func TestIdle_ServesOnlyLiveAndStatus(t *testing.T) {
 	o := newFakeOrthanc()
 	o.conf = `{"DicomWebOAuth": {"Enabled": false}}`
-	i, err := load(o, newNode)
+	p, err := loadPlugin(o, newNode)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestIdle_LiveAndStatusSaySoAndNothingElseIsThere(t *testing.T) {
 		"/dicomweb-oauth/live": 200, "/dicomweb-oauth/status": 200, "/plugins/oauth/status": 200,
 		"/dicomweb-oauth/servers": 404, "/dicomweb-oauth/metrics": 404, "/dicomweb-oauth/cluster": 404,
 	} {
-		a := i.Answer(restCall{method: http.MethodGet, path: path})
+		a := p.ServeAdmin(restRequest{method: http.MethodGet, path: path})
 		if a.status != want {
 			t.Errorf("%s: %d", path, a.status)
 		}
@@ -64,7 +64,7 @@ func TestIdle_LiveAndStatusSaySoAndNothingElseIsThere(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"/dicomweb-oauth/servers/pacs/test", "/dicomweb-oauth/cache/clear"} {
-		if a := i.Answer(restCall{method: http.MethodPost, path: path}); a.status != http.StatusNotFound {
+		if a := p.ServeAdmin(restRequest{method: http.MethodPost, path: path}); a.status != http.StatusNotFound {
 			t.Errorf("%s: %d", path, a.status)
 		}
 	}

@@ -49,7 +49,7 @@ type job struct {
 
 // asked returns what a job was asked to send. Single instances are listed among those of its
 // studies: if there are more than these have, all count singly.
-func (j job) asked(r rest) (ids []string) {
+func (j job) asked(r restAPI) (ids []string) {
 	singles := len(j.Content.Resources[instances])
 	for level, some := range j.Content.Resources {
 		if level == instances {
@@ -57,7 +57,7 @@ func (j job) asked(r rest) (ids []string) {
 		}
 		for _, id := range some {
 			var has struct{ CountInstances int }
-			_ = call(r, http.MethodGet, "/"+strings.ToLower(level)+"/"+id+"/statistics", nil, &has) // one that is gone has none
+			_ = callJSON(r, http.MethodGet, "/"+strings.ToLower(level)+"/"+id+"/statistics", nil, &has) // one that is gone has none
 			ids, singles = append(ids, id), singles-has.CountInstances
 		}
 	}
@@ -89,7 +89,7 @@ func (j job) wasRunning(at time.Time) bool {
 // jobs finds the job of a transfer that failed. Orthanc is asked for one at a time, and is
 // left alone for most of the time: a job lists all that it sends, and thousands may fail.
 type jobs struct {
-	rest rest
+	rest restAPI
 
 	mu    sync.Mutex // held while Orthanc is asked
 	pause time.Time  // until when it is left alone
@@ -111,7 +111,7 @@ func (j *jobs) Of(f proxy.Failure) (id string) {
 		return ""
 	}
 	var all []job
-	_ = call(j.rest, http.MethodGet, "/jobs?expand", nil, &all) // it skips what jobs of other types have under the same names
+	_ = callJSON(j.rest, http.MethodGet, "/jobs?expand", nil, &all) // it skips what jobs of other types have under the same names
 	j.pause = time.Now().Add(restShare * time.Since(asked))
 	for _, one := range all {
 		if one.Type != stowJob || one.Content.Server != "" && one.Content.Server != f.Server || !one.wasRunning(f.Time) {

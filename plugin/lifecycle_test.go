@@ -19,14 +19,14 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// fakeNode is an assembly whose data path answers with "pong", holds /hang until
-// its request is cancelled, and panics where it is told to.
+// fakeNode is an appNode whose data path responds with "pong", except that it holds /hang until the
+// request is cancelled. If panics is set, Start and the admin handler panic.
 type fakeNode struct {
 	cfg       node.Config
-	creds     credentials
+	creds     loopbackCredentials
 	started   chan struct{}
 	closed    chan struct{}
-	cut       chan struct{} // a held request was cancelled
+	cancelled chan struct{} // a held request was cancelled
 	startErr  error
 	closeErr  error
 	panics    bool
@@ -34,7 +34,7 @@ type fakeNode struct {
 }
 
 func newFakeNode() *fakeNode {
-	return &fakeNode{started: make(chan struct{}), closed: make(chan struct{}), cut: make(chan struct{}, 16)}
+	return &fakeNode{started: make(chan struct{}), closed: make(chan struct{}), cancelled: make(chan struct{}, 16)}
 }
 
 func (n *fakeNode) Start() error {
@@ -64,7 +64,7 @@ func (n *fakeNode) Data() http.Handler {
 			w.WriteHeader(http.StatusOK)
 			_ = http.NewResponseController(w).Flush()
 			<-r.Context().Done()
-			n.cut <- struct{}{}
+			n.cancelled <- struct{}{}
 			return
 		}
 		_, _ = io.WriteString(w, "pong")
@@ -94,8 +94,8 @@ func (n *fakeNode) Close(ctx context.Context) error {
 	return n.closeErr
 }
 
-// with stands in for newNode.
-func (n *fakeNode) with(cfg node.Config) (assembly, error) {
+// construct is a replacement for newNode that returns n.
+func (n *fakeNode) construct(cfg node.Config) (appNode, error) {
 	n.cfg = cfg
 	return n, nil
 }
@@ -105,7 +105,8 @@ func requireNoLeak(t *testing.T) {
 	ignore := goleak.IgnoreCurrent()
 	t.Cleanup(func() {
 		http.DefaultClient.CloseIdleConnections()
-		// The end does not wait for a key that is being derived: with the race detector, seconds.
+		// Close does not wait for a running key derivation, which takes seconds with the race
+		// detector.
 		eventually(t, func() error { return goleak.Find(ignore) })
 	})
 }
@@ -121,10 +122,10 @@ func eventually(t *testing.T, f func() error) {
 	t.Fatal(err)
 }
 
-// startPlugin brings a plugin up to where Orthanc's users can send.
+// startPlugin loads and starts a plugin, and waits until its servers are registered.
 func startPlugin(t *testing.T, o *fakeOrthanc, n *fakeNode) *plugin {
 	t.Helper()
-	p, err := load(o, n.with)
+	p, err := loadPlugin(o, n.construct)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +133,7 @@ func startPlugin(t *testing.T, o *fakeOrthanc, n *fakeNode) *plugin {
 	n.creds = p.credentials
 	p.Started()
 	eventually(t, func() error {
-		if found := o.registered(); len(found) != 2 {
+		if found := o.registeredServers(); len(found) != 2 {
 			return fmt.Errorf("registered: %v", found)
 		}
 		return nil
@@ -140,8 +141,8 @@ func startPlugin(t *testing.T, o *fakeOrthanc, n *fakeNode) *plugin {
 	return p
 }
 
-// ask sends one request the way libcurl would for a registered server.
-func ask(t *testing.T, n *fakeNode, url, password string) (*http.Response, error) {
+// getViaLoopback sends one request the way libcurl would for a registered server.
+func getViaLoopback(t *testing.T, n *fakeNode, url, password string) (*http.Response, error) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	if err != nil {
@@ -155,14 +156,14 @@ func TestPlugin_RegistersALoopbackAddressThatAnswers(t *testing.T) {
 	requireNoLeak(t)
 	o, n := newFakeOrthanc(), newFakeNode()
 	startPlugin(t, o, n)
-	for name, s := range o.registered() {
+	for name, s := range o.registeredServers() {
 		if name == "two words" && (s.HasDelete != "1" || s.ChunkedTransfers != "0" || s.HasWadoRsUniversalTransferSyntax != "") {
 			t.Errorf("%s: %+v", name, s)
 		}
 		if s.Timeout != 3600 || s.Username != n.creds.user || !strings.HasPrefix(s.URL, "http://127.0.0.1:") {
 			t.Errorf("%s: %+v", name, s)
 		}
-		resp, err := ask(t, n, s.URL+"studies", n.creds.password)
+		resp, err := getViaLoopback(t, n, s.URL+"studies", n.creds.password)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -172,19 +173,19 @@ func TestPlugin_RegistersALoopbackAddressThatAnswers(t *testing.T) {
 			t.Errorf("%s answers %d %q", name, resp.StatusCode, body)
 		}
 	}
-	if o.env["no_proxy"] != loopback {
+	if o.env["no_proxy"] != loopbackIP {
 		t.Errorf("environment %v", o.env)
 	}
 }
 
-func TestNewPlugin_TouchesNothingOfOrthancs(t *testing.T) {
+func TestLoad_NeitherCallsOrthancNorJoins(t *testing.T) {
 	requireNoLeak(t)
 	o, n := newFakeOrthanc(), newFakeNode()
-	p, err := load(o, n.with)
+	p, err := loadPlugin(o, n.construct)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if gets, puts := o.counts(); gets+puts != 0 {
+	if gets, puts := o.callCounts(); gets+puts != 0 {
 		t.Errorf("%d REST calls during Initialize", gets+puts)
 	}
 	select {
@@ -194,15 +195,15 @@ func TestNewPlugin_TouchesNothingOfOrthancs(t *testing.T) {
 	}
 	p.Close() // a plugin loaded after ours refused to start
 	<-n.closed
-	if gets, _ := o.counts(); gets != 0 {
+	if gets, _ := o.callCounts(); gets != 0 {
 		t.Error("REST call in Finalize")
 	}
 }
 
-func TestNewPlugin_RefusesABadConfigurationAndLeavesNothingOpen(t *testing.T) {
+func TestLoad_LeavesNothingOpenAfterAnError(t *testing.T) {
 	requireNoLeak(t)
 	bad := errors.New("CFG-002: Url of server pacs is not a valid URL")
-	_, err := load(newFakeOrthanc(), func(node.Config) (assembly, error) {
+	_, err := loadPlugin(newFakeOrthanc(), func(node.Config) (appNode, error) {
 		return nil, bad
 	})
 	if !errors.Is(err, bad) {
@@ -210,52 +211,52 @@ func TestNewPlugin_RefusesABadConfigurationAndLeavesNothingOpen(t *testing.T) {
 	}
 	o := newFakeOrthanc()
 	o.confErr = errDetached
-	if _, err := load(o, newFakeNode().with); !errors.Is(err, errDetached) {
+	if _, err := loadPlugin(o, newFakeNode().construct); !errors.Is(err, errDetached) {
 		t.Errorf("without a configuration: %v", err)
 	}
 	o, n := newFakeOrthanc(), newFakeNode()
 	o.envErr = errors.New("out of memory")
-	if _, err := load(o, n.with); !errors.Is(err, o.envErr) {
+	if _, err := loadPlugin(o, n.construct); !errors.Is(err, o.envErr) {
 		t.Errorf("without an environment: %v", err)
 	}
 	<-n.closed
 }
 
-func TestStopped_DeregistersCutsRequestsAndClosesTheListener(t *testing.T) {
+func TestStopped_UnregistersAbortsRequestsAndClosesTheListener(t *testing.T) {
 	requireNoLeak(t)
 	o, n := newFakeOrthanc(), newFakeNode()
 	p := startPlugin(t, o, n)
-	base := o.registered()["pacs"].URL
-	resp, err := ask(t, n, base+"hang", n.creds.password)
+	base := o.registeredServers()["pacs"].URL
+	resp, err := getViaLoopback(t, n, base+"hang", n.creds.password)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
 
 	p.Stopped()
-	if found := o.registered(); len(found) != 0 {
+	if found := o.registeredServers(); len(found) != 0 {
 		t.Errorf("still registered: %v", found)
 	}
 	if _, err := io.ReadAll(resp.Body); err == nil {
 		t.Error("a request that was cut ended as if it were whole")
 	}
-	<-n.cut
+	<-n.cancelled
 	if _, err := new(net.Dialer).DialContext(t.Context(), "tcp", p.listener.Addr().String()); err == nil {
 		t.Error("the listener still accepts")
 	}
-	if a := p.Answer(restCall{method: http.MethodGet, path: "/dicomweb-oauth/live"}); a.status != http.StatusServiceUnavailable {
+	if a := p.ServeAdmin(restRequest{method: http.MethodGet, path: "/dicomweb-oauth/live"}); a.status != http.StatusServiceUnavailable {
 		t.Errorf("a route answers %d while stopping", a.status)
 	}
-	p.Stopped() // twice does no harm
+	p.Stopped() // A second call is harmless.
 	p.Close()
 	<-n.closed
 	p.Close()
-	if lines := append(o.logged("WARN"), o.logged("ERROR")...); len(lines) != 0 {
+	if lines := append(o.logLinesWith("WARN"), o.logLinesWith("ERROR")...); len(lines) != 0 {
 		t.Errorf("an orderly stop logged %q", lines)
 	}
 }
 
-func TestReset_EveryLifeHasItsOwnPortAndPassword(t *testing.T) {
+func TestReset_EveryRunHasItsOwnPortAndPassword(t *testing.T) {
 	requireNoLeak(t)
 	o := newFakeOrthanc()
 	passwords := map[string]bool{}
@@ -263,7 +264,7 @@ func TestReset_EveryLifeHasItsOwnPortAndPassword(t *testing.T) {
 		n := newFakeNode()
 		p := startPlugin(t, o, n)
 		passwords[n.creds.password] = true
-		resp, err := ask(t, n, o.registered()["pacs"].URL, "not "+n.creds.password)
+		resp, err := getViaLoopback(t, n, o.registeredServers()["pacs"].URL, "not "+n.creds.password)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -279,12 +280,12 @@ func TestReset_EveryLifeHasItsOwnPortAndPassword(t *testing.T) {
 	}
 }
 
-func TestClose_IsBoundedWhenNothingEnds(t *testing.T) {
+func TestClose_IsBoundedWhenEverythingHangs(t *testing.T) {
 	o, n := newFakeOrthanc(), newFakeNode()
 	n.hangClose = true
 	p := startPlugin(t, o, n)
 	hang := make(chan struct{})
-	o.set(func(o *fakeOrthanc) { o.hang = hang })
+	o.update(func(o *fakeOrthanc) { o.hang = hang })
 	defer close(hang)
 
 	begin := time.Now()
@@ -296,34 +297,34 @@ func TestClose_IsBoundedWhenNothingEnds(t *testing.T) {
 	if took := time.Since(begin); took > closeTimeout+testenv.Slack {
 		t.Errorf("Close took %v", took)
 	}
-	if len(o.logged("some tasks still running")) != 1 {
+	if len(o.logLinesWith("some tasks still running")) != 1 {
 		t.Errorf("log %q", o.lines)
 	}
 }
 
-func TestPlugin_LetsNoPanicOut(t *testing.T) {
+func TestPlugin_RecoversPanics(t *testing.T) {
 	requireNoLeak(t)
 	o, n := newFakeOrthanc(), newFakeNode()
 	n.panics = true
 	p := startPlugin(t, o, n)
-	if a := p.Answer(restCall{method: http.MethodGet, path: "/dicomweb-oauth/live"}); a.status != http.StatusInternalServerError {
+	if a := p.ServeAdmin(restRequest{method: http.MethodGet, path: "/dicomweb-oauth/live"}); a.status != http.StatusInternalServerError {
 		t.Errorf("a handler that panics answers %d", a.status)
 	}
 	eventually(t, func() error {
-		if n := len(o.logged("internal error")) + len(o.logged("task panicked")); n != 2 {
+		if n := len(o.logLinesWith("internal error")) + len(o.logLinesWith("task panicked")); n != 2 {
 			return fmt.Errorf("%d panics logged, want those of start and route", n)
 		}
 		return nil
 	})
 }
 
-func TestStarted_GoesOnAloneWhenItCannotJoin(t *testing.T) {
+func TestStarted_ContinuesStandaloneIfItCannotJoin(t *testing.T) {
 	requireNoLeak(t)
 	o, n := newFakeOrthanc(), newFakeNode()
 	n.startErr = errors.New("port 7946 in use")
 	startPlugin(t, o, n)
 	eventually(t, func() error {
-		if lines := o.logged("port 7946 in use"); len(lines) != 1 {
+		if lines := o.logLinesWith("port 7946 in use"); len(lines) != 1 {
 			return fmt.Errorf("log %q", o.lines)
 		}
 		return nil

@@ -10,19 +10,18 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// logName begins every line: Orthanc does not say which plugin wrote one.
-const logName = "dicomweb-oauth: "
+// logPrefix starts every line, because older Orthancs do not say which plugin wrote a line.
+const logPrefix = "dicomweb-oauth: "
 
-// newLogger returns a logger that writes to Orthanc's log and drops what is
-// below level.
+// newLogger returns a logger that writes to Orthanc's log and drops records below level.
 func newLogger(sink logSink, level slog.Leveler) *slog.Logger {
 	out := &lineBuffer{sink: sink}
 	text := slog.NewTextHandler(&out.buf, &slog.HandlerOptions{Level: level, ReplaceAttr: dropBuiltins})
 	return slog.New(&logHandler{Handler: text, out: out})
 }
 
-// dropBuiltins leaves time and level to Orthanc, which prints its own, and the
-// message to Handle, which puts it first and unquoted.
+// dropBuiltins removes the time and the level, which Orthanc prints itself, and the message, which
+// Handle prints first and without quotes.
 func dropBuiltins(groups []string, a slog.Attr) slog.Attr {
 	if len(groups) > 0 {
 		return a
@@ -34,15 +33,15 @@ func dropBuiltins(groups []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// lineBuffer is where the text handler leaves the attributes of one record.
+// lineBuffer receives the text handler's output for the attributes of one record.
 type lineBuffer struct {
 	mu   sync.Mutex
 	buf  bytes.Buffer
 	sink logSink
 }
 
-// logHandler prints "dicomweb-oauth: message key=value ...". The text handler
-// underneath quotes values, so no value can begin a line of its own.
+// logHandler prints "dicomweb-oauth: message key=value ...". The underlying text handler quotes
+// values, so a value cannot inject a new line.
 type logHandler struct {
 	slog.Handler
 	out *lineBuffer
@@ -58,8 +57,8 @@ func (h *logHandler) Handle(ctx context.Context, r slog.Record) error {
 	return nil
 }
 
-// format holds the lock while attributes are printed and not while Orthanc logs.
-// An attribute whose printing panics must not leave it locked, hence the defer.
+// format renders a record as one line. It is separate from Handle so that the lock is not held
+// while Orthanc logs. The unlock is deferred because formatting an attribute may panic.
 func (h *logHandler) format(ctx context.Context, r slog.Record) (string, error) {
 	h.out.mu.Lock()
 	defer h.out.mu.Unlock()
@@ -68,7 +67,7 @@ func (h *logHandler) format(ctx context.Context, r slog.Record) (string, error) 
 		return "", err
 	}
 	attrs := strings.TrimSpace(h.out.buf.String())
-	line := logName + sanitize.Line(strings.ReplaceAll(r.Message, "\n", "; "))
+	line := logPrefix + sanitize.Line(strings.ReplaceAll(r.Message, "\n", "; "))
 	if attrs != "" {
 		line += " " + attrs
 	}

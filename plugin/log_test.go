@@ -26,19 +26,19 @@ func TestLogger_WritesOneLineWithLevelMessageAndValues(t *testing.T) {
 	}
 }
 
-type explosive struct{}
+type panickingValue struct{}
 
-func (explosive) MarshalText() ([]byte, error) { panic("boom") }
+func (panickingValue) MarshalText() ([]byte, error) { panic("boom") }
 
-func TestLogger_GoesOnAfterAValueThatPanics(t *testing.T) {
+func TestLogger_KeepsWorkingAfterAValuePanics(t *testing.T) {
 	o := newFakeOrthanc()
 	log := newLogger(o, slog.LevelInfo)
 	func() {
 		defer func() { _ = recover() }()
-		log.Info("bad", "value", explosive{})
+		log.Info("bad", "value", panickingValue{})
 	}()
 	log.Info("good")
-	if len(o.logged("good")) != 1 {
+	if len(o.logLinesWith("good")) != 1 {
 		t.Errorf("lines %q", o.lines)
 	}
 }

@@ -2,9 +2,9 @@
 
 #include "abi.h"
 
-/* What Orthancs have that are newer than the header of Debian 12. The numbers and the
-   structures are the SDK's. No Orthanc may be asked for what it does not have: it would
-   log an error each time. So who calls these has looked at its version. */
+/* This file calls services that are newer than the SDK header of Debian 12. The numbers and the
+   structures are those of the newer SDKs. Callers must check Orthanc's version first, because
+   Orthanc logs an error for each call of a service that it does not have. */
 
 enum {
   serviceSetCurrentThreadName = 44, /* 1.12.2 */
@@ -31,10 +31,10 @@ static OrthancPluginErrorCode invoke(OrthancPluginContext *context, int service,
   return context->InvokeService(context, (_OrthancPluginService)service, params);
 }
 
-/* Threads that Orthanc has made have names already, and no plugin may change them. */
+/* Orthanc's own threads already have names, which a plugin must not change. */
 static __thread int hasName;
 
-void oauthThreadIsOrthancs(void) { hasName = 1; }
+void oauthMarkOrthancThread(void) { hasName = 1; }
 
 void oauthNameThread(OrthancPluginContext *context) {
   if (hasName) return;

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestBypassProxy_KeepsWhatTheOperatorWrote(t *testing.T) {
+func TestBypassProxy_KeepsExistingEntries(t *testing.T) {
 	tests := []struct{ lower, upper, want string }{
 		{"", "", "127.0.0.1"},
 		{"example.org", "", "example.org,127.0.0.1"},

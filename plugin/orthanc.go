@@ -19,45 +19,45 @@ import (
 	"unsafe"
 )
 
-// detachTimeout bounds how long Finalize waits for calls into Orthanc that are
-// under way. By then the plugin has waited for all of its goroutines, so there is
-// one only if Orthanc itself hangs.
+// detachTimeout bounds how long Finalize waits for running calls into Orthanc. By then the plugin
+// has waited for all of its goroutines, so a call is still running only if Orthanc itself hangs.
 const detachTimeout = 300 * time.Millisecond
 
-// orthanc is the host. Its context is dead after Finalize, so every call goes
-// through use.
-type orthanc struct {
+// orthancSDK implements orthancHost with Orthanc's C SDK. The plugin context is invalid after
+// Finalize, so every call goes through withContext.
+type orthancSDK struct {
 	mu       sync.RWMutex // held for reading during a call
 	detached atomic.Bool
 	context  *C.OrthancPluginContext
 
-	typesErrors  bool // calls the body of an answer other than 200 text/plain
-	namesThreads bool // in its log
-	namesPlugins bool // in its log
-	streams      bool // an answer may leave in pieces
+	setsErrorContentType bool // Orthanc labels the body of any status but 200 as text/plain
+	logsThreadNames      bool // Orthanc's log shows thread names
+	logsPluginNames      bool // Orthanc's log shows plugin names
+	canStream            bool // Orthanc can stream a response
 
 	// decodesQueries is true if Orthanc is known to decode the query of an HTTP client. In older
 	// versions that depends on the web server library with which Orthanc was built.
 	decodesQueries bool
 }
 
-func newOrthanc(context *C.OrthancPluginContext) *orthanc {
-	o := &orthanc{context: context}
-	o.typesErrors = o.atLeast(1, 12, 2)
-	o.namesThreads = o.atLeast(1, 12, 2)
-	o.namesPlugins = o.atLeast(1, 12, 4)
-	o.streams = o.atLeast(1, 12, 6)
-	o.decodesQueries = o.atLeast(1, 13, 0)
+func newOrthancSDK(context *C.OrthancPluginContext) *orthancSDK {
+	o := &orthancSDK{context: context}
+	o.setsErrorContentType = o.versionAtLeast(1, 12, 2)
+	o.logsThreadNames = o.versionAtLeast(1, 12, 2)
+	o.logsPluginNames = o.versionAtLeast(1, 12, 4)
+	o.canStream = o.versionAtLeast(1, 12, 6)
+	o.decodesQueries = o.versionAtLeast(1, 13, 0)
 	return o
 }
 
-// atLeast compares Orthanc's version. A build from its sources is newer than any.
-func (o *orthanc) atLeast(major, minor, revision C.int32_t) bool {
+// versionAtLeast reports whether Orthanc has the given version or a newer one. A mainline build
+// counts as newer than any release.
+func (o *orthancSDK) versionAtLeast(major, minor, revision C.int32_t) bool {
 	return C.OrthancPluginCheckVersionAdvanced(o.context, major, minor, revision) != 0
 }
 
-// use runs f with the context, unless Orthanc is gone.
-func (o *orthanc) use(f func(*C.OrthancPluginContext) error) error {
+// withContext calls f with the plugin context. After detach it returns errDetached instead.
+func (o *orthancSDK) withContext(f func(*C.OrthancPluginContext) error) error {
 	o.mu.RLock()
 	defer o.mu.RUnlock()
 	if o.context == nil || o.detached.Load() {
@@ -66,9 +66,9 @@ func (o *orthanc) use(f func(*C.OrthancPluginContext) error) error {
 	return f(o.context)
 }
 
-// detach forgets the context. It tries instead of locking: a waiting writer would
-// block new readers, and with them whoever holds up the call it waits for.
-func (o *orthanc) detach() {
+// detach invalidates the plugin context. It polls with TryLock because a waiting writer would block
+// new readers, and the running call that it waits for may depend on one of them.
+func (o *orthancSDK) detach() {
 	o.detached.Store(true)
 	for end := time.Now().Add(detachTimeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if o.mu.TryLock() {
@@ -80,15 +80,15 @@ func (o *orthanc) detach() {
 }
 
 // Log implements logSink.
-func (o *orthanc) Log(level slog.Level, line string) {
+func (o *orthancSDK) Log(level slog.Level, line string) {
 	text := C.CString(line)
 	defer C.free(unsafe.Pointer(text))
-	_ = o.use(func(context *C.OrthancPluginContext) error { // nowhere to log to: nothing to do
-		if o.namesThreads {
+	_ = o.withContext(func(context *C.OrthancPluginContext) error { // After detach there is no log to write to.
+		if o.logsThreadNames {
 			C.oauthNameThread(context)
 		}
 		switch {
-		case o.namesPlugins:
+		case o.logsPluginNames:
 			C.oauthLogMessage(context, text, orthancLevel(level))
 		case level >= slog.LevelError:
 			C.OrthancPluginLogError(context, text)
@@ -101,7 +101,7 @@ func (o *orthanc) Log(level slog.Level, line string) {
 	})
 }
 
-// orthancLevel is the level as Orthanc's LogMessage takes it.
+// orthancLevel converts a log level to the value that Orthanc's LogMessage expects.
 func orthancLevel(level slog.Level) C.int32_t {
 	switch {
 	case level >= slog.LevelError:
@@ -113,9 +113,9 @@ func orthancLevel(level slog.Level) C.int32_t {
 	}
 }
 
-// Configuration implements host. It holds passwords: it is parsed, never logged.
-func (o *orthanc) Configuration() (conf []byte, err error) {
-	err = o.use(func(context *C.OrthancPluginContext) error {
+// Configuration implements orthancHost. The result contains passwords and must never be logged.
+func (o *orthancSDK) Configuration() (conf []byte, err error) {
+	err = o.withContext(func(context *C.OrthancPluginContext) error {
 		text := C.OrthancPluginGetConfiguration(context)
 		if text == nil {
 			return errors.New("orthanc returned no configuration")
@@ -127,9 +127,9 @@ func (o *orthanc) Configuration() (conf []byte, err error) {
 	return conf, err
 }
 
-// Arguments implements host.
-func (o *orthanc) Arguments() (all []string) {
-	_ = o.use(func(context *C.OrthancPluginContext) error { // without Orthanc there are none
+// Arguments implements orthancHost.
+func (o *orthancSDK) Arguments() (all []string) {
+	_ = o.withContext(func(context *C.OrthancPluginContext) error { // After detach the list is empty.
 		for i := range C.OrthancPluginGetCommandLineArgumentsCount(context) {
 			text := C.OrthancPluginGetCommandLineArgument(context, i)
 			if text == nil {
@@ -143,12 +143,12 @@ func (o *orthanc) Arguments() (all []string) {
 	return all
 }
 
-// Call implements rest.
-func (o *orthanc) Call(method, uri string, body []byte) (answer []byte, err error) {
+// Call implements restAPI.
+func (o *orthancSDK) Call(method, uri string, body []byte) (response []byte, err error) {
 	curi, cbody, size := C.CString(uri), C.CBytes(body), C.uint32_t(len(body))
 	defer C.free(unsafe.Pointer(curi))
 	defer C.free(cbody)
-	err = o.use(func(context *C.OrthancPluginContext) error {
+	err = o.withContext(func(context *C.OrthancPluginContext) error {
 		var target C.OrthancPluginMemoryBuffer
 		var code C.OrthancPluginErrorCode
 		switch method {
@@ -161,31 +161,33 @@ func (o *orthanc) Call(method, uri string, body []byte) (answer []byte, err erro
 		default:
 			code = C.OrthancPluginRestApiGetAfterPlugins(context, &target, curi)
 		}
-		if err := errorOf(context, code); err != nil {
+		if err := errorFromCode(context, code); err != nil {
 			return err
 		}
 		defer C.OrthancPluginFreeMemoryBuffer(context, &target)
-		answer = bytes.Clone(unsafe.Slice((*byte)(target.data), target.size)) // C.GoBytes ends at 2 GiB.
+		response = bytes.Clone(unsafe.Slice((*byte)(target.data), target.size)) // C.GoBytes is limited to 2 GiB.
 		return nil
 	})
-	return answer, err
+	return response, err
 }
 
-// property is the number of this plugin's text in Orthanc's database. Those below 1024 are
-// Orthanc's.
-const property = 7946
+// unsentJobsProperty is the number of the global property that holds the list of unsent jobs.
+// Orthanc reserves the numbers below 1024.
+const unsentJobsProperty = 7946
 
-// Property implements host.
-func (o *orthanc) Property() (string, error) { return o.GlobalProperty(property) }
+// Property implements orthancHost.
+func (o *orthancSDK) Property() (string, error) { return o.GlobalProperty(unsentJobsProperty) }
 
-// SetProperty implements host.
-func (o *orthanc) SetProperty(text string) error { return o.SetGlobalProperty(property, text) }
+// SetProperty implements orthancHost.
+func (o *orthancSDK) SetProperty(text string) error {
+	return o.SetGlobalProperty(unsentJobsProperty, text)
+}
 
-// GlobalProperty implements properties.
-func (o *orthanc) GlobalProperty(id int) (text string, err error) {
+// GlobalProperty implements globalProperties.
+func (o *orthancSDK) GlobalProperty(id int) (text string, err error) {
 	none := C.CString("")
 	defer C.free(unsafe.Pointer(none))
-	err = o.use(func(context *C.OrthancPluginContext) error {
+	err = o.withContext(func(context *C.OrthancPluginContext) error {
 		value := C.OrthancPluginGetGlobalProperty(context, C.int32_t(id), none)
 		if value == nil {
 			return errors.New("orthanc's database does not answer")
@@ -197,45 +199,45 @@ func (o *orthanc) GlobalProperty(id int) (text string, err error) {
 	return text, err
 }
 
-// SetGlobalProperty implements properties.
-func (o *orthanc) SetGlobalProperty(id int, text string) error {
+// SetGlobalProperty implements globalProperties.
+func (o *orthancSDK) SetGlobalProperty(id int, text string) error {
 	value := C.CString(text)
 	defer C.free(unsafe.Pointer(value))
-	return o.use(func(context *C.OrthancPluginContext) error {
-		return errorOf(context, C.OrthancPluginSetGlobalProperty(context, C.int32_t(id), value))
+	return o.withContext(func(context *C.OrthancPluginContext) error {
+		return errorFromCode(context, C.OrthancPluginSetGlobalProperty(context, C.int32_t(id), value))
 	})
 }
 
-func errorOf(context *C.OrthancPluginContext, code C.OrthancPluginErrorCode) error {
+func errorFromCode(context *C.OrthancPluginContext, code C.OrthancPluginErrorCode) error {
 	if code == C.OrthancPluginErrorCode_Success {
 		return nil
 	}
 	return fmt.Errorf("orthanc error %d: %s", int(code), C.GoString(C.OrthancPluginGetErrorDescription(context, code)))
 }
 
-// SetGauge implements host.
-func (o *orthanc) SetGauge(name string, value float64) {
+// SetGauge implements orthancHost.
+func (o *orthancSDK) SetGauge(name string, value float64) {
 	if math.IsNaN(value) {
 		return
 	}
 	cname := C.CString(name)
 	defer C.free(unsafe.Pointer(cname))
-	_ = o.use(func(context *C.OrthancPluginContext) error {
+	_ = o.withContext(func(context *C.OrthancPluginContext) error {
 		C.OrthancPluginSetMetricsValue(context, cname, C.float(value), C.OrthancPluginMetricsType_Default)
 		return nil
 	})
 }
 
-// Getenv implements environment.
-func (o *orthanc) Getenv(name string) string {
+// Getenv implements processEnv.
+func (o *orthancSDK) Getenv(name string) string {
 	cname := C.CString(name)
 	defer C.free(unsafe.Pointer(cname))
 	return C.GoString(C.getenv(cname))
 }
 
-// Setenv implements environment. It is called during Initialize only, when no
+// Setenv implements processEnv. It is called only during Initialize, when no
 // other thread of Orthanc reads the environment yet.
-func (o *orthanc) Setenv(name, value string) error {
+func (o *orthancSDK) Setenv(name, value string) error {
 	cname, cvalue := C.CString(name), C.CString(value)
 	defer C.free(unsafe.Pointer(cname))
 	defer C.free(unsafe.Pointer(cvalue))
@@ -245,12 +247,12 @@ func (o *orthanc) Setenv(name, value string) error {
 	return nil
 }
 
-// send answers one REST call.
-func (o *orthanc) send(output *C.OrthancPluginRestOutput, a restAnswer) {
+// sendResponse writes a buffered response to the output of a REST callback.
+func (o *orthancSDK) sendResponse(output *C.OrthancPluginRestOutput, a restResponse) {
 	body := C.CBytes(a.body)
 	defer C.free(body)
-	_ = o.use(func(context *C.OrthancPluginContext) error {
-		for name, values := range a.headers(o.typesErrors) {
+	_ = o.withContext(func(context *C.OrthancPluginContext) error {
+		for name, values := range a.headersToSet(o.setsErrorContentType) {
 			setHeader(context, output, name, strings.Join(values, ", "))
 		}
 		sendBody(context, output, a, body)
@@ -258,14 +260,14 @@ func (o *orthanc) send(output *C.OrthancPluginRestOutput, a restAnswer) {
 	})
 }
 
-func sendBody(context *C.OrthancPluginContext, output *C.OrthancPluginRestOutput, a restAnswer, body unsafe.Pointer) {
+func sendBody(context *C.OrthancPluginContext, output *C.OrthancPluginRestOutput, a restResponse, body unsafe.Pointer) {
 	size := C.uint32_t(len(a.body))
 	switch a.status {
 	case http.StatusOK:
 		mime := C.CString(a.header.Get("Content-Type"))
 		defer C.free(unsafe.Pointer(mime))
 		C.OrthancPluginAnswerBuffer(context, output, body, size, mime)
-	case http.StatusMethodNotAllowed: // has a call of its own, without a body
+	case http.StatusMethodNotAllowed: // The SDK has a separate call for this status, without a body.
 		allow := C.CString(a.header.Get("Allow"))
 		defer C.free(unsafe.Pointer(allow))
 		C.OrthancPluginSendMethodNotAllowed(context, output, allow)

@@ -23,9 +23,9 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// library returns the plugin to test: the one that make has built, or a build of
-// its own.
-func library(t *testing.T) string {
+// libraryPath returns the path of the plugin library to test. It builds the library unless
+// ORTHANC_OAUTH_PLUGIN names one.
+func libraryPath(t *testing.T) string {
 	t.Helper()
 	if path := os.Getenv("ORTHANC_OAUTH_PLUGIN"); path != "" {
 		return path
@@ -39,14 +39,14 @@ func library(t *testing.T) string {
 	return path
 }
 
-// remote is an identity provider and a DICOMweb server that takes its tokens.
-type remote struct {
+// fakeRemote is both an identity provider and an archive that accepts its tokens.
+type fakeRemote struct {
 	*httptest.Server
 	held chan struct{} // one value for each request that is left hanging
 }
 
-func newRemote(t *testing.T) *remote {
-	r := &remote{held: make(chan struct{}, 16)}
+func newFakeRemote(t *testing.T) *fakeRemote {
+	r := &fakeRemote{held: make(chan struct{}, 16)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /token", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -69,19 +69,19 @@ func newRemote(t *testing.T) *remote {
 	return r
 }
 
-// process is a real Orthanc with the library in it.
-type process struct {
+// orthancProcess is a real Orthanc with the library loaded.
+type orthancProcess struct {
 	*proctest.Orthanc
-	file string // its configuration
+	configFile string
 }
 
-// logged is all that Orthanc has written.
-func (p *process) logged() string { return p.Log(16 << 20) }
+// logText returns Orthanc's log so far.
+func (p *orthancProcess) logText() string { return p.Log(16 << 20) }
 
-// launch starts this machine's Orthanc, or the one that ORTHANC_OAUTH_ORTHANC
-// names, with the library and the DICOMweb plugin. Its environment names a proxy
-// that does not answer. After a failure its folder is kept.
-func launch(t *testing.T, library string, settings map[string]any) (*process, error) {
+// tryStartOrthanc starts the installed Orthanc, or the one that ORTHANC_OAUTH_ORTHANC names, with
+// the library and the DICOMweb plugin. Its environment names an HTTP proxy that does not respond.
+// If the test fails, Orthanc's folder is kept.
+func tryStartOrthanc(t *testing.T, library string, settings map[string]any) (*orthancProcess, error) {
 	t.Helper()
 	tools := proctest.Find()
 	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
@@ -91,33 +91,32 @@ func launch(t *testing.T, library string, settings map[string]any) (*process, er
 	t.Cleanup(f.Close)
 	o, err := f.Orthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Settings: settings,
-		Plugins: []string{library, tools.DicomWeb}, // ours first: its registration meets the other's reload
+		Plugins: []string{library, tools.DicomWeb}, // Ours is first, so the DICOMweb plugin's reload erases its registration.
 		Env:     []string{"http_proxy=http://127.0.0.1:9", "NO_PROXY=example.org"},
 		Args:    []string{"--verbose"},
 	})
 	if o == nil {
 		t.Fatal(err)
 	}
-	p := &process{Orthanc: o, file: filepath.Join(f.Dir(), "orthanc.json")}
-	t.Cleanup(func() { p.keep(t, f.Dir()) })
+	p := &orthancProcess{Orthanc: o, configFile: filepath.Join(f.Dir(), "orthanc.json")}
+	t.Cleanup(func() { p.saveArtifactsOnFailure(t, f.Dir()) })
 	return p, err
 }
 
-// start is launch for an Orthanc that is to come up.
-func start(t *testing.T, library string, settings map[string]any) *process {
+// startOrthanc is like tryStartOrthanc, but fails the test if Orthanc does not start.
+func startOrthanc(t *testing.T, library string, settings map[string]any) *orthancProcess {
 	t.Helper()
-	p, err := launch(t, library, settings)
+	p, err := tryStartOrthanc(t, library, settings)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return p
 }
 
-// keep says after a failure how Orthanc is, or by what it ended, and copies its
-// folder to where -artifacts leaves it: log, configuration, and a core where the
-// limit allows one. Without that flag the copy goes with the test, so the log is
-// printed as well.
-func (p *process) keep(t *testing.T, folder string) {
+// saveArtifactsOnFailure logs the state of the process if the test has failed, and copies its
+// folder to the artifact directory: the log, the configuration, and a core dump if the limits allow
+// one. Without -artifacts that directory is deleted after the test, so the log is printed as well.
+func (p *orthancProcess) saveArtifactsOnFailure(t *testing.T, folder string) {
 	if !t.Failed() {
 		return
 	}
@@ -125,46 +124,46 @@ func (p *process) keep(t *testing.T, folder string) {
 	if err := os.CopyFS(kept, os.DirFS(folder)); err != nil {
 		t.Log(err)
 	}
-	t.Logf("Orthanc, process %d: %s; its folder is kept in %s\n%s", p.Pid, p.State(), kept, p.logged())
+	t.Logf("Orthanc, process %d: %s; its folder is kept in %s\n%s", p.Pid, p.State(), kept, p.logText())
 }
 
-// answer is what came of one request.
-type answer struct {
+// testResponse is an HTTP response with its body read.
+type testResponse struct {
 	status int
 	header http.Header
 	body   string
 }
 
-// callTimeout is far more than any answer takes. It is needed: an Orthanc that is
-// reset forgets connections that it has accepted and not read from, so that they
-// stay open and are never answered.
+// callTimeout is far longer than any response takes. It is needed because a reset makes Orthanc
+// forget connections that it has accepted but not read from. They stay open and never get a
+// response.
 const callTimeout = 5 * time.Second
 
-// call makes one request.
-func (p *process) call(t *testing.T, method, path, body string) (answer, error) {
+// call makes one request, limited to callTimeout.
+func (p *orthancProcess) call(t *testing.T, method, path, body string) (testResponse, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 	defer cancel()
 	return p.request(ctx, method, path, body)
 }
 
-func (p *process) request(ctx context.Context, method, path, body string) (answer, error) {
+func (p *orthancProcess) request(ctx context.Context, method, path, body string) (testResponse, error) {
 	req, err := http.NewRequestWithContext(ctx, method, p.Base+path, strings.NewReader(body))
 	if err != nil {
-		return answer{}, err
+		return testResponse{}, err
 	}
 	resp, err := p.HTTP.Do(req)
 	if err != nil {
-		return answer{}, err
+		return testResponse{}, err
 	}
 	defer resp.Body.Close()
 	raw, err := io.ReadAll(resp.Body)
-	return answer{resp.StatusCode, resp.Header, string(raw)}, err
+	return testResponse{resp.StatusCode, resp.Header, string(raw)}, err
 }
 
-// works says whether a DICOMweb query goes through Orthanc, the plugin and the
-// token to the remote.
-func (p *process) works(t *testing.T) error {
+// checkQuery returns nil if a DICOMweb query reaches the archive through Orthanc and the plugin,
+// with a token.
+func (p *orthancProcess) checkQuery(t *testing.T) error {
 	a, err := p.call(t, http.MethodPost, "/dicom-web/servers/pacs/get", `{"Uri":"/studies"}`)
 	if err != nil || a.status != http.StatusOK || strings.TrimSpace(a.body) != "[]" {
 		return fmt.Errorf("query: %d %q, %w", a.status, a.body, err)
@@ -172,9 +171,9 @@ func (p *process) works(t *testing.T) error {
 	return nil
 }
 
-// life returns the user's name by which the plugin has registered its servers, and
-// of which each life has another. The DICOMweb plugin may just have forgotten them.
-func (p *process) life(t *testing.T) (string, error) {
+// registeredUser returns the user name under which the plugin has registered its servers. Each run
+// of the plugin has a different one. It fails if the DICOMweb plugin has just reloaded its list.
+func (p *orthancProcess) registeredUser(t *testing.T) (string, error) {
 	t.Helper()
 	a, err := p.call(t, http.MethodGet, "/dicom-web/servers?expand", "")
 	_, rest, found := strings.Cut(a.body, userPrefix)
@@ -185,19 +184,19 @@ func (p *process) life(t *testing.T) (string, error) {
 	return name, nil
 }
 
-// reset restarts Orthanc inside its process and waits for the new life.
-func (p *process) reset(t *testing.T) {
+// reset restarts Orthanc within its process and waits until the plugin has registered again.
+func (p *orthancProcess) reset(t *testing.T) {
 	t.Helper()
 	var before string
 	eventually(t, func() (err error) {
-		before, err = p.life(t)
+		before, err = p.registeredUser(t)
 		return err
 	})
 	if a, err := p.call(t, http.MethodPost, "/tools/reset", ""); err != nil || a.status != http.StatusOK {
 		t.Fatalf("reset: %d, %v", a.status, err)
 	}
 	eventually(t, func() error {
-		after, err := p.life(t)
+		after, err := p.registeredUser(t)
 		if err == nil && after == before {
 			err = errors.New("the life before the reset still answers")
 		}
@@ -205,10 +204,10 @@ func (p *process) reset(t *testing.T) {
 	})
 }
 
-// stops waits for the end of the process after SIGTERM, far below the hour that a
-// hung transfer may take. A reset takes Orthanc's handlers of signals away, and
-// the new life serves HTTP before it has them again: by then SIGTERM just kills.
-func (p *process) stops(t *testing.T) {
+// stopCleanly sends SIGTERM and requires a clean exit, long before the hour that a hanging transfer
+// may take. It first waits until the signal is handled: a reset removes Orthanc's signal handlers,
+// and Orthanc serves HTTP again before it has reinstalled them.
+func (p *orthancProcess) stopCleanly(t *testing.T) {
 	t.Helper()
 	eventually(t, func() error { return proctest.Catches(p.Pid, syscall.SIGTERM) })
 	if err := p.Signal(syscall.SIGTERM); err != nil {
@@ -224,19 +223,19 @@ func (p *process) stops(t *testing.T) {
 	}
 }
 
-// hang leaves a request to the remote hanging and returns what is closed at its
-// end. The DICOMweb plugin may just have forgotten its servers, so it is made
-// again until the remote has it.
-func (p *process) hang(t *testing.T, r *remote) <-chan struct{} {
+// startHangingRequest leaves a request hanging at the archive, and returns a channel that is closed
+// when the request ends. The DICOMweb plugin may just have reloaded its list of servers, so the
+// request is repeated until it reaches the archive.
+func (p *orthancProcess) startHangingRequest(t *testing.T, r *fakeRemote) <-chan struct{} {
 	t.Helper()
 	var ended chan struct{}
 	eventually(t, func() error {
 		ended = make(chan struct{})
-		var a answer
+		var a testResponse
 		var err error
 		go func() {
 			defer close(ended)
-			a, err = p.request(t.Context(), http.MethodPost, "/dicom-web/servers/pacs/get", `{"Uri":"/hang"}`) // cut by the stop
+			a, err = p.request(t.Context(), http.MethodPost, "/dicom-web/servers/pacs/get", `{"Uri":"/hang"}`) // aborted when Orthanc stops
 		}()
 		select {
 		case <-r.held:
@@ -249,10 +248,10 @@ func (p *process) hang(t *testing.T, r *remote) <-chan struct{} {
 	return ended
 }
 
-// configure changes the configuration that the next life will read.
-func (p *process) configure(t *testing.T, settings map[string]any) {
+// updateConfig merges settings into the configuration file, for the next reload or reset.
+func (p *orthancProcess) updateConfig(t *testing.T, settings map[string]any) {
 	t.Helper()
-	raw, err := os.ReadFile(p.file)
+	raw, err := os.ReadFile(p.configFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -264,14 +263,14 @@ func (p *process) configure(t *testing.T, settings map[string]any) {
 	if raw, err = json.Marshal(conf); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(p.file, raw, 0o600); err != nil {
+	if err := os.WriteFile(p.configFile, raw, 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// listening returns the addresses at which a process accepts TCP connections, as
-// proc(5) prints them.
-func listening(t *testing.T, pid int) (addrs []string) {
+// listeningAddrs returns the addresses at which a process accepts TCP connections, in the format of
+// proc(5).
+func listeningAddrs(t *testing.T, pid int) (addrs []string) {
 	t.Helper()
 	folder := fmt.Sprintf("/proc/%d/fd", pid)
 	entries, err := os.ReadDir(folder)
@@ -280,11 +279,11 @@ func listening(t *testing.T, pid int) (addrs []string) {
 	}
 	own := map[string]bool{}
 	for _, e := range entries {
-		target, _ := os.Readlink(filepath.Join(folder, e.Name())) // closed meanwhile: no socket
+		target, _ := os.Readlink(filepath.Join(folder, e.Name())) // It fails only if the descriptor was closed meanwhile.
 		own[target] = true
 	}
 	for _, table := range []string{"tcp", "tcp6"} {
-		raw, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", pid, table)) // no IPv6 here: nobody listens there
+		raw, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", pid, table)) // The tcp6 table is missing without IPv6.
 		for line := range strings.Lines(string(raw)) {
 			const listens, state, inode = "0A", 3, 9
 			if f := strings.Fields(line); len(f) > inode && f[state] == listens && own["socket:["+f[inode]+"]"] {

@@ -15,28 +15,29 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// complaint is a line that is a warning or an error, of ours or of what Orthanc thinks
-// of how we use it. That it loads a plugin is a warning to Orthanc as well.
-var complaint = regexp.MustCompile(`(?mi)^[WE]\d{4} .*(` + logName + `|deprecated).*$`)
+// warningAboutPlugin matches warnings and errors that the plugin logs, and those in which Orthanc
+// reports the use of a deprecated call. Not every warning matches, because Orthanc also logs the
+// loading of a plugin as a warning.
+var warningAboutPlugin = regexp.MustCompile(`(?mi)^[WE]\d{4} .*(` + logPrefix + `|deprecated).*$`)
 
-// testQuiet holds what a guest owes: with either order of loading Orthanc's whole life,
-// a reset and a SIGTERM among requests included, has no warning that is about us.
-func testQuiet(t *testing.T, library string) {
+// testNoWarnings checks that the plugin causes no warning in either load order, even with a reset
+// and a SIGTERM during requests.
+func testNoWarnings(t *testing.T, library string) {
 	for name, plugins := range map[string][]string{
 		"ours first": {library, proctest.Find().DicomWeb},
 		"ours last":  {proctest.Find().DicomWeb, library},
 	} {
 		t.Run(name, func(t *testing.T) {
-			settings := map[string]any{"DicomWebOAuth": section(newRemote(t)), "Plugins": plugins}
-			p := start(t, library, settings)
-			eventually(t, func() error { return p.works(t) })
+			settings := map[string]any{"DicomWebOAuth": oauthSection(newFakeRemote(t)), "Plugins": plugins}
+			p := startOrthanc(t, library, settings)
+			eventually(t, func() error { return p.checkQuery(t) })
 			p.reset(t)
-			eventually(t, func() error { return p.works(t) })
-			ended := p.load(t)
-			p.stops(t)
-			ended()
-			for _, line := range complaint.FindAllString(p.logged(), -1) {
-				if !strings.Contains(line, "result=client_gone") { // Orthanc cut its own request off
+			eventually(t, func() error { return p.checkQuery(t) })
+			waitForClients := p.startQueryLoad(t)
+			p.stopCleanly(t)
+			waitForClients()
+			for _, line := range warningAboutPlugin.FindAllString(p.logText(), -1) {
+				if !strings.Contains(line, "result=client_gone") { // Orthanc aborted its own request.
 					t.Errorf("a warning about us: %s", line)
 				}
 			}
@@ -44,10 +45,10 @@ func testQuiet(t *testing.T, library string) {
 	}
 }
 
-// testBeside loads what else Debian has: transcoders, another database, another language.
-// There is no reset here: with GDCM's and Python's plugins Orthanc 1.13.0 crashes in one
-// without us as well.
-func testBeside(t *testing.T, library string) {
+// testWithOtherPlugins also loads Debian's plugins for transcoding, PostgreSQL and Python. It does
+// not reset Orthanc: with the GDCM and Python plugins, Orthanc 1.13.0 crashes in a reset even
+// without our plugin.
+func testWithOtherPlugins(t *testing.T, library string) {
 	plugins := []string{library, proctest.Find().DicomWeb}
 	for _, name := range []string{"Gdcm", "PostgreSQLIndex", "PostgreSQLStorage", "Python"} {
 		path := "/usr/share/orthanc/plugins/libOrthanc" + name + ".so"
@@ -56,31 +57,31 @@ func testBeside(t *testing.T, library string) {
 		}
 		plugins = append(plugins, path)
 	}
-	p := start(t, library, map[string]any{"DicomWebOAuth": section(newRemote(t)), "Plugins": plugins})
-	eventually(t, func() error { return p.works(t) })
-	p.stops(t)
-	for _, line := range complaint.FindAllString(p.logged(), -1) {
+	p := startOrthanc(t, library, map[string]any{"DicomWebOAuth": oauthSection(newFakeRemote(t)), "Plugins": plugins})
+	eventually(t, func() error { return p.checkQuery(t) })
+	p.stopCleanly(t)
+	for _, line := range warningAboutPlugin.FindAllString(p.logText(), -1) {
 		t.Errorf("a warning about us: %s", line)
 	}
 }
 
-// load has eight clients ask until Orthanc is gone. It returns when each has had an
-// answer; ended waits for them.
-func (p *process) load(t *testing.T) (ended func()) {
+// startQueryLoad starts eight clients that send queries until Orthanc exits. It returns when each
+// client has had a response. The returned function waits for the clients to end.
+func (p *orthancProcess) startQueryLoad(t *testing.T) (wait func()) {
 	const clients = 8
 	var answered atomic.Int32
 	var all sync.WaitGroup
-	ask := func() bool {
+	query := func() bool {
 		a, err := p.request(t.Context(), http.MethodPost, "/dicom-web/servers/pacs/get", `{"Uri":"/studies"}`)
 		return err == nil && a.status == http.StatusOK
 	}
 	for range clients {
 		all.Go(func() {
-			for !ask() && p.alive() { // the DICOMweb plugin may just have forgotten its servers
+			for !query() && p.isRunning() { // The DICOMweb plugin may just have reloaded its servers.
 			}
 			answered.Add(1)
-			for p.alive() {
-				ask()
+			for p.isRunning() {
+				query()
 			}
 		})
 	}
@@ -93,7 +94,7 @@ func (p *process) load(t *testing.T) (ended func()) {
 	return all.Wait
 }
 
-func (p *process) alive() bool {
+func (p *orthancProcess) isRunning() bool {
 	select {
 	case <-p.Done():
 		return false

@@ -16,84 +16,85 @@ import (
 	"orthanc-oauth/internal/app/config"
 )
 
-// How the registration is paced. The DICOMweb plugin replaces its list of servers when
-// it handles OrthancStarted, which may be before or after us. Orthanc's callbacks tell
-// when to register, but their order is undocumented, so a timer checks as well.
+// These durations set the registrar's poll schedule. The DICOMweb plugin replaces its list of
+// servers when it handles OrthancStarted, which may be before or after this plugin does. Orthanc's
+// callbacks signal when to register, but their order is undocumented, so a timer checks as well.
 const (
-	settlePause    = 100 * time.Millisecond // between looks while not settled
-	settleTime     = 2 * time.Second        // how long it must have looked right
-	absentAfter    = 10 * time.Second       // no DICOMweb plugin so far: say so and slow down
-	absentPause    = time.Second
-	reconcilePause = 30 * time.Second // somebody may delete a server by hand
+	settleInterval      = 100 * time.Millisecond // between polls until the registration has settled
+	settleDuration      = 2 * time.Second        // how long all polls must succeed without a change
+	unavailableAfter    = 10 * time.Second       // after failing for this long, warn and poll less often
+	unavailableInterval = time.Second            // between polls after that warning
+	reconcileInterval   = 30 * time.Second       // between polls once settled; an operator may delete a server
 )
 
-// userPrefix marks the DICOMweb servers that this plugin has made. What follows
-// is random, because Orthanc tells nobody the password it holds: the user's name
-// is how a look knows that an entry is of this very process.
+// userPrefix starts the user name of every DICOMweb server that this plugin registers. The rest of
+// the name is random. Orthanc never returns a server's password, so the user name is how the
+// registrar recognises the entries of this run.
 const userPrefix = "orthanc-oauth-"
 
-// dicomWebServer is one DICOMweb server as Orthanc's REST interface has it.
+// dicomWebServer is one DICOMweb server as Orthanc's REST API represents it.
 type dicomWebServer struct {
 	URL      string `json:"Url"`
 	Username string `json:"Username"`
 	Password string `json:"Password"` // null when read
 	Timeout  int    `json:"Timeout"`  // seconds that a whole transfer may take
 
-	// "1" or "0", as Orthanc gives them back; absent where its own default applies.
+	// These options are "1" or "0", as Orthanc returns them. If one is omitted, Orthanc's default
+	// applies.
 	HasDelete                        string `json:"HasDelete,omitempty"`
 	ChunkedTransfers                 string `json:"ChunkedTransfers,omitempty"`
 	HasWadoRsUniversalTransferSyntax string `json:"HasWadoRsUniversalTransferSyntax,omitempty"`
 }
 
-// matches reports whether found is what a PUT of s leaves behind.
+// matches reports whether found is the entry that Orthanc returns after a PUT of s.
 func (s dicomWebServer) matches(found dicomWebServer) bool {
-	found.Password = s.Password // which nobody is told
+	found.Password = s.Password // Orthanc does not return the password.
 	return s == found
 }
 
-// ours reports whether this plugin has made the server, in this process or in one
-// that was killed and left it in Orthanc's database.
-func (s dicomWebServer) ours() bool {
-	return strings.HasPrefix(s.Username, userPrefix) && strings.HasPrefix(s.URL, "http://"+loopback+":")
+// isOurs reports whether this plugin has registered the server, either in this process or in one
+// that was killed and left the entry in Orthanc's database.
+func (s dicomWebServer) isOurs() bool {
+	return strings.HasPrefix(s.Username, userPrefix) && strings.HasPrefix(s.URL, "http://"+loopbackIP+":")
 }
 
 // errNotLoaded means that a write to the DICOMweb plugin would come too early.
 var errNotLoaded = errors.New("the DICOMweb plugin has not loaded its own servers yet")
 
-// registrar keeps Orthanc's DICOMweb servers pointing at our loopback proxy.
-type registrar struct {
-	rest       rest
-	log        *slog.Logger
-	uri        string    // {DicomWeb.Root}servers
-	configured bool      // DicomWeb.Servers has entries
-	database   *serverDB // nil without DicomWeb.ServersInDatabase
+// serverRegistrar keeps Orthanc's DICOMweb servers pointing at our loopback proxy.
+type serverRegistrar struct {
+	rest                 restAPI
+	log                  *slog.Logger
+	uri                  string    // {DicomWeb.Root}servers
+	hasConfiguredServers bool      // DicomWeb.Servers has entries
+	database             *serverDB // nil without DicomWeb.ServersInDatabase
 
-	// These fields belong to the goroutine that calls Run and then Remove.
-	want map[string]dicomWebServer
-	said map[string]bool // names of servers reported as replaced
+	// These fields belong to the goroutine that calls Run and then UnregisterAll.
+	desired        map[string]dicomWebServer
+	warnedReplaced map[string]bool // names of servers whose replacement has been logged
 
-	mu      sync.Mutex
-	next    map[string]dicomWebServer // replaces want, unless it is nil
-	waiters []chan struct{}           // are closed after the next pass
-	wake    chan struct{}
+	mu          sync.Mutex
+	nextDesired map[string]dicomWebServer // replaces desired, unless it is nil
+	waiters     []chan struct{}           // are closed after the next pass
+	wake        chan struct{}
 
-	puts   atomic.Int64 // how many servers have been put
-	loaded atomic.Bool  // the DICOMweb plugin is known to have handled OrthancStarted
-	absent atomic.Bool  // nothing has worked for absentAfter
+	putCount        atomic.Int64 // number of successful PUTs
+	dicomWebStarted atomic.Bool  // the DICOMweb plugin is known to have handled OrthancStarted
+	unavailable     atomic.Bool  // every pass has failed for unavailableAfter
 }
 
-func newRegistrar(h host, log *slog.Logger, orthanc config.Orthanc, want map[string]dicomWebServer) *registrar {
+func newServerRegistrar(h orthancHost, log *slog.Logger, orthanc config.Orthanc, want map[string]dicomWebServer) *serverRegistrar {
 	uri := "/" + strings.Trim(orthanc.DicomWebRoot, "/") + "/servers"
-	r := &registrar{
-		rest: h, log: log, uri: strings.Replace(uri, "//", "/", 1), configured: len(orthanc.DicomWebServers) > 0,
-		want: want, said: map[string]bool{}, wake: make(chan struct{}, 1),
+	r := &serverRegistrar{
+		rest: h, log: log, uri: strings.Replace(uri, "//", "/", 1), hasConfiguredServers: len(orthanc.DicomWebServers) > 0,
+		desired: want, warnedReplaced: map[string]bool{}, wake: make(chan struct{}, 1),
 	}
 	if orthanc.ServersInDatabase {
 		r.database = &serverDB{properties: h}
 		return r // Orthanc ignores DicomWeb.Servers.
 	}
 	for name := range orthanc.DicomWebServers {
-		r.said[name] = true // by the warnings of the configuration
+		r.warnedReplaced[name] = true // Loading the configuration has already warned about these.
 	}
 	return r
 }
@@ -103,17 +104,17 @@ func newRegistrar(h host, log *slog.Logger, orthanc config.Orthanc, want map[str
 // all calls until the current change callback has returned.
 const stallTimeout = 2 * time.Second
 
-// Change replaces the servers to register, and waits a moment for Orthanc to know them.
-// A change before Orthanc's start takes effect at the start.
-func (r *registrar) Change(want map[string]dicomWebServer) {
+// SetServers replaces the servers to register and waits for the change as Sync does. A change
+// before Orthanc's start takes effect at the start.
+func (r *serverRegistrar) SetServers(want map[string]dicomWebServer) {
 	r.mu.Lock()
-	r.next = want
+	r.nextDesired = want
 	r.mu.Unlock()
 	r.Sync()
 }
 
 // Sync makes Run check the servers now, and waits for that as long as Run makes progress.
-func (r *registrar) Sync() {
+func (r *serverRegistrar) Sync() {
 	done := make(chan struct{})
 	r.mu.Lock()
 	r.waiters = append(r.waiters, done)
@@ -123,31 +124,31 @@ func (r *registrar) Sync() {
 	default:
 	}
 	for {
-		before := r.puts.Load()
+		before := r.putCount.Load()
 		select {
 		case <-done:
 			return
 		case <-time.After(stallTimeout):
 		}
-		if r.puts.Load() == before {
+		if r.putCount.Load() == before {
 			return
 		}
 	}
 }
 
 // Run registers the servers and keeps them registered until stop is closed.
-func (r *registrar) Run(stop <-chan struct{}) {
-	p := pace{started: time.Now()}
+func (r *serverRegistrar) Run(stop <-chan struct{}) {
+	schedule := pollSchedule{lastSuccessAt: time.Now()}
 	for {
 		waiters := r.takeRequests()
 		changed, err := r.reconcile()
-		first := p.absent(err)
-		r.absent.Store(p.warned)
-		if first {
+		shouldWarn := schedule.noteError(err)
+		r.unavailable.Store(schedule.warned)
+		if shouldWarn {
 			r.log.Warn("cannot register DICOMweb servers; is the DICOMweb plugin loaded and enabled?", "error", err)
 		}
-		if p.settled(changed == 0 && err == nil) {
-			r.log.Info("DICOMweb servers registered", "servers", len(r.want))
+		if schedule.noteInSync(changed == 0 && err == nil) {
+			r.log.Info("DICOMweb servers registered", "servers", len(r.desired))
 		}
 		for _, done := range waiters {
 			close(done)
@@ -156,86 +157,87 @@ func (r *registrar) Run(stop <-chan struct{}) {
 		case <-stop:
 			return
 		case <-r.wake:
-		case <-time.After(p.pause()):
+		case <-time.After(schedule.nextInterval()):
 		}
 	}
 }
 
-// takeRequests applies the latest Change and returns the callers that wait for the next pass.
-func (r *registrar) takeRequests() (waiters []chan struct{}) {
+// takeRequests applies the latest SetServers and returns the callers that wait for the next pass.
+func (r *serverRegistrar) takeRequests() (waiters []chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.next != nil {
-		r.want = r.next
+	if r.nextDesired != nil {
+		r.desired = r.nextDesired
 	}
-	waiters, r.next, r.waiters = r.waiters, nil, nil
+	waiters, r.nextDesired, r.waiters = r.waiters, nil, nil
 	return waiters
 }
 
 // Has reports whether Orthanc has one of our servers under this name at the moment.
-func (r *registrar) Has(name string) bool {
-	found, err := r.list()
-	return err == nil && found[name].ours()
+func (r *serverRegistrar) Has(name string) bool {
+	found, err := r.listServers()
+	return err == nil && found[name].isOurs()
 }
 
-// Trouble says why Orthanc sends nothing to the servers, "" if it can, and what to do.
-func (r *registrar) Trouble() (what, do string) {
-	if r.absent.Load() {
+// Problem returns why Orthanc cannot send to our servers and how to fix that. Both strings are
+// empty if there is no problem.
+func (r *serverRegistrar) Problem() (message, hint string) {
+	if r.unavailable.Load() {
 		return "Orthanc's DICOMweb plugin does not take the servers", "check Plugins and DicomWeb.Enable in Orthanc's configuration"
 	}
 	return "", ""
 }
 
-// pace says how long to wait until the next look.
-type pace struct {
-	started time.Time
-	right   time.Time // since when every look has been right; zero: it was not
-	steady  bool      // right for settleTime
-	warned  bool
+// pollSchedule decides how long the registrar waits until its next pass.
+type pollSchedule struct {
+	lastSuccessAt time.Time // the last pass without an error, or the start
+	inSyncSince   time.Time // since when no pass has failed or changed a server; zero if the last one did
+	settled       bool      // in sync for settleDuration
+	warned        bool
 }
 
-// settled notes the outcome of a look and reports whether it made the
-// registration steady.
-func (p *pace) settled(right bool) bool {
-	if !right {
-		p.right, p.steady = time.Time{}, false
+// noteInSync records whether a pass found all servers as desired. It reports whether the
+// registration has settled with this pass.
+func (p *pollSchedule) noteInSync(inSync bool) bool {
+	if !inSync {
+		p.inSyncSince, p.settled = time.Time{}, false
 		return false
 	}
-	if p.right.IsZero() {
-		p.right = time.Now()
+	if p.inSyncSince.IsZero() {
+		p.inSyncSince = time.Now()
 	}
-	was := p.steady
-	p.steady = time.Since(p.right) >= settleTime
-	return p.steady && !was
+	wasSettled := p.settled
+	p.settled = time.Since(p.inSyncSince) >= settleDuration
+	return p.settled && !wasSettled
 }
 
-// absent reports, once, that nothing has worked for so long that it will not come
-// right by waiting for the DICOMweb plugin to start.
-func (p *pace) absent(err error) bool {
+// noteError records the error of a pass, which may be nil. It returns true once when passes have
+// failed for so long that the DICOMweb plugin cannot be merely slow to start.
+func (p *pollSchedule) noteError(err error) bool {
 	if err == nil {
-		p.started, p.warned = time.Now(), false
+		p.lastSuccessAt, p.warned = time.Now(), false
 		return false
 	}
-	first := !p.warned && time.Since(p.started) >= absentAfter
+	first := !p.warned && time.Since(p.lastSuccessAt) >= unavailableAfter
 	p.warned = p.warned || first
 	return first
 }
 
-func (p *pace) pause() time.Duration {
+func (p *pollSchedule) nextInterval() time.Duration {
 	switch {
-	case p.steady:
-		return reconcilePause
+	case p.settled:
+		return reconcileInterval
 	case p.warned:
-		return absentPause
+		return unavailableInterval
 	default:
-		return settlePause
+		return settleInterval
 	}
 }
 
-// reconcile looks once, puts what is missing or different, and returns how many
-// servers that were.
-func (r *registrar) reconcile() (changed int, err error) {
-	found, err := r.list()
+// reconcile makes one pass: it registers servers that are missing or different and removes orphans.
+// It returns the number of servers that it has changed or tried to register.
+func (r *serverRegistrar) reconcile() (changed int, err error) {
+	found, err := r.listServers()
 	if err != nil {
 		return 0, err
 	}
@@ -243,13 +245,13 @@ func (r *registrar) reconcile() (changed int, err error) {
 		return 0, err
 	}
 	errs := []error{r.database.Prune(found)}
-	for _, name := range slices.Sorted(maps.Keys(r.want)) {
-		if r.want[name].matches(found[name]) {
+	for _, name := range slices.Sorted(maps.Keys(r.desired)) {
+		if r.desired[name].matches(found[name]) {
 			continue
 		}
 		changed++
-		r.sayReplaced(name, found[name])
-		errs = append(errs, r.put(name, found[name]))
+		r.warnIfReplacing(name, found[name])
+		errs = append(errs, r.putServer(name, found[name]))
 	}
 	return changed + r.removeOrphans(found), errors.Join(errs...)
 }
@@ -257,11 +259,11 @@ func (r *registrar) reconcile() (changed int, err error) {
 // checkLoaded returns errNotLoaded while the DICOMweb plugin has yet to load the operator's
 // servers. With ServersInDatabase every write stores the whole list, so an early one would erase
 // them. If there is nothing to load, that moment cannot be seen, but then a write does no harm.
-func (r *registrar) checkLoaded(found map[string]dicomWebServer) error {
+func (r *serverRegistrar) checkLoaded(found map[string]dicomWebServer) error {
 	switch {
-	case r.loaded.Load():
+	case r.dicomWebStarted.Load():
 		return nil
-	case r.database == nil && r.configured && len(found) == 0:
+	case r.database == nil && r.hasConfiguredServers && len(found) == 0:
 		return errNotLoaded
 	case r.database == nil:
 		return nil
@@ -275,56 +277,56 @@ func (r *registrar) checkLoaded(found map[string]dicomWebServer) error {
 	return err
 }
 
-func (r *registrar) list() (found map[string]dicomWebServer, err error) {
-	if err := call(r.rest, http.MethodGet, r.uri+"?expand", nil, &found); err != nil {
+func (r *serverRegistrar) listServers() (found map[string]dicomWebServer, err error) {
+	if err := callJSON(r.rest, http.MethodGet, r.uri+"?expand", nil, &found); err != nil {
 		return nil, fmt.Errorf("list DICOMweb servers: %w", err)
 	}
 	return found, nil
 }
 
-// path returns the URI of a server. Orthanc does not unescape what a plugin asks it
-// for: a blank stands as it is.
-func (r *registrar) path(name string) string { return r.uri + "/" + name }
+// serverURI returns the URI of a server. Orthanc does not unescape the URIs of calls from plugins,
+// so the name is not escaped, even if it contains a space.
+func (r *serverRegistrar) serverURI(name string) string { return r.uri + "/" + name }
 
-// put registers one server in the place of old, which is empty if the name is free.
-func (r *registrar) put(name string, old dicomWebServer) error {
-	if old.URL != "" && !old.ours() {
+// putServer registers one server in place of old, which is empty if the name is free.
+func (r *serverRegistrar) putServer(name string, old dicomWebServer) error {
+	if old.URL != "" && !old.isOurs() {
 		if err := r.database.BackUp(name); err != nil {
 			return fmt.Errorf("back up the DICOMweb server %q before replacing it: %w", name, err)
 		}
 	}
-	if err := call(r.rest, http.MethodPut, r.path(name), r.want[name], nil); err != nil {
+	if err := callJSON(r.rest, http.MethodPut, r.serverURI(name), r.desired[name], nil); err != nil {
 		return fmt.Errorf("register DICOMweb server %q: %w", name, err)
 	}
-	r.puts.Add(1)
+	r.putCount.Add(1)
 	return nil
 }
 
-// release takes one of our servers away. If it had replaced a server in Orthanc's database,
-// that server comes back.
-func (r *registrar) release(name string) error {
+// unregisterServer removes one of our servers. If that server had replaced one in Orthanc's
+// database, the original is restored.
+func (r *serverRegistrar) unregisterServer(name string) error {
 	original, err := r.database.Original(name)
 	if err != nil {
 		return err
 	}
 	if original == nil {
-		return call(r.rest, http.MethodDelete, r.path(name), nil, nil)
+		return callJSON(r.rest, http.MethodDelete, r.serverURI(name), nil, nil)
 	}
-	return call(r.rest, http.MethodPut, r.path(name), original, nil)
+	return callJSON(r.rest, http.MethodPut, r.serverURI(name), original, nil)
 }
 
-// sayReplaced warns when a server of the operator's own, with the name of an
-// OAuth server, loses to ours: once, not on every look.
-func (r *registrar) sayReplaced(name string, found dicomWebServer) {
-	if found.URL == "" || found.ours() || r.said[name] {
+// warnIfReplacing logs a warning if an OAuth server replaces an operator's server of the same name.
+// It warns once per name, not on every pass.
+func (r *serverRegistrar) warnIfReplacing(name string, found dicomWebServer) {
+	if found.URL == "" || found.isOurs() || r.warnedReplaced[name] {
 		return
 	}
-	r.said[name] = true
+	r.warnedReplaced[name] = true
 	r.log.Warn("the OAuth server replaces a DICOMweb server of the same name; remove it from DicomWeb.Servers",
 		"server", name, "replaced_url", withoutUserinfo(found.URL))
 }
 
-// withoutUserinfo shortens a URL to what may stand in a log.
+// withoutUserinfo reduces a URL to its scheme, host and path, which are safe to log.
 func withoutUserinfo(raw string) string {
 	u, err := url.Parse(raw)
 	if err != nil {
@@ -333,14 +335,15 @@ func withoutUserinfo(raw string) string {
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }
 
-// removeOrphans deletes servers that an earlier process of this plugin left in
-// Orthanc's database: they name a port where nobody, or a stranger, listens.
-func (r *registrar) removeOrphans(found map[string]dicomWebServer) (removed int) {
+// removeOrphans deletes our servers that are no longer desired, such as those that an earlier
+// process left in Orthanc's database. They point to a port that is closed or belongs to another
+// program by now.
+func (r *serverRegistrar) removeOrphans(found map[string]dicomWebServer) (removed int) {
 	for name, s := range found {
-		if _, wanted := r.want[name]; wanted || !s.ours() {
+		if _, wanted := r.desired[name]; wanted || !s.isOurs() {
 			continue
 		}
-		if err := r.release(name); err != nil {
+		if err := r.unregisterServer(name); err != nil {
 			r.log.Warn("a DICOMweb server left by an earlier run cannot be deleted", "server", name, "error", err)
 			continue
 		}
@@ -349,24 +352,24 @@ func (r *registrar) removeOrphans(found map[string]dicomWebServer) (removed int)
 	return removed
 }
 
-// Remove deletes the servers again, so that neither Orthanc's database nor a
-// request that is still to come meets a dead port. It leaves alone what somebody
-// else has put under the same name meanwhile. Run must have returned.
-func (r *registrar) Remove() error {
-	if r.puts.Load() == 0 {
+// UnregisterAll removes our servers, so that neither Orthanc's database nor a later request refers
+// to a closed port. It keeps entries that an operator has overwritten in the meantime. Run must
+// have returned.
+func (r *serverRegistrar) UnregisterAll() error {
+	if r.putCount.Load() == 0 {
 		return nil
 	}
-	found, err := r.list()
+	found, err := r.listServers()
 	if err != nil {
 		return err
 	}
 	var errs []error
-	for name, want := range r.want {
+	for name, want := range r.desired {
 		if found[name].Username == want.Username {
-			errs = append(errs, r.release(name))
+			errs = append(errs, r.unregisterServer(name))
 		}
 	}
-	if found, err = r.list(); err == nil {
+	if found, err = r.listServers(); err == nil {
 		err = r.database.Prune(found)
 	}
 	return errors.Join(append(errs, err)...)

@@ -17,40 +17,41 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// relayRoot is where the Python plugin took requests for its DICOMweb servers, on
-// Orthanc's own port. Scripts that were written for it go on; Orthanc's DICOMweb plugin
-// never comes this way, see config.Orthanc.TakenOver.
+// relayRoot is the route on Orthanc's own port at which the Python plugin accepted requests for its
+// DICOMweb servers. The relay serves this route so that existing scripts keep working. Orthanc's
+// DICOMweb plugin never uses it; see config.Orthanc.TakenOver.
 const relayRoot = "/oauth-dicom-web/servers/"
 
-// origin says who has called the relay. Orthanc gives a script the bytes of an answer as they
-// are, whereas an HTTP client decodes them according to the headers.
-type origin int
+// callerOrigin is the kind of caller that has made a relay request. Orthanc gives a script the raw
+// bytes of a response, whereas an HTTP client decodes them according to the headers.
+type callerOrigin int
 
 const (
-	originUnknown origin = iota
-	originNetwork        // an HTTP client
-	originScript         // Lua, Python or another plugin, inside Orthanc
+	originUnknown callerOrigin = iota
+	originNetwork              // an HTTP client
+	originScript               // Lua, Python or another plugin, inside Orthanc
 )
 
-// relayCall is a request for relayRoot.
-type relayCall struct {
-	restCall
-	origin origin
-	length int64 // of the body; -1 if it is not known in advance
+// relayRequest is a request for a path below relayRoot.
+type relayRequest struct {
+	restRequest
+	origin        callerOrigin
+	contentLength int64 // -1 if it is not known in advance
 }
 
-// newRelayCall classifies a request. FromNetwork is true if Orthanc's HTTP server is known to
-// have received it. The opposite is not certain: Orthanc hides requests that carry one of its own
-// bearer tokens from the filter that tells. But every HTTP client sends a Host header.
-func newRelayCall(c restCall, fromNetwork bool) relayCall {
-	call := relayCall{restCall: c, origin: originScript, length: -1}
+// newRelayRequest determines the origin and the content length of a request. FromNetwork is true if
+// Orthanc's HTTP server is known to have received it. False proves nothing, because requests with
+// one of Orthanc's own bearer tokens bypass the request filter that sets the flag. Every HTTP
+// client sends a Host header, though, so a request without one comes from a script.
+func newRelayRequest(c restRequest, fromNetwork bool) relayRequest {
+	call := relayRequest{restRequest: c, origin: originScript, contentLength: -1}
 	for _, h := range c.header {
 		switch strings.ToLower(h.key) {
 		case "host":
 			call.origin = originUnknown
 		case "content-length":
 			if n, err := strconv.ParseInt(h.value, 10, 64); err == nil && n >= 0 {
-				call.length = n
+				call.contentLength = n
 			}
 		}
 	}
@@ -60,17 +61,17 @@ func newRelayCall(c restCall, fromNetwork bool) relayCall {
 	return call
 }
 
-// relay serves a request without a body. It returns false if the answer broke off after its
-// beginning had been sent. Orthanc then has to fail the call.
-func (p *plugin) relay(c relayCall, out outlet) bool {
+// relayWithoutBody serves a request that has no body. It returns false if the response was
+// truncated after streaming had begun. Orthanc then has to fail the call.
+func (p *plugin) relayWithoutBody(c relayRequest, out responseSink) bool {
 	w := newRelayWriter(c, p.log)
-	w.attach(out)
-	p.forward(c, nil, w)
+	w.setSink(out)
+	p.forwardToProxy(c, nil, w)
 	return w.finish()
 }
 
-// forward sends a request down the data path. Body is nil if the request has none.
-func (p *plugin) forward(c relayCall, body io.ReadCloser, w *relayWriter) {
+// forwardToProxy passes a request to the proxy's handler. Body is nil if the request has none.
+func (p *plugin) forwardToProxy(c relayRequest, body io.ReadCloser, w *relayWriter) {
 	defer func() {
 		v := recover()
 		if err, _ := v.(error); v != nil && !errors.Is(err, http.ErrAbortHandler) {
@@ -78,9 +79,9 @@ func (p *plugin) forward(c relayCall, body io.ReadCloser, w *relayWriter) {
 		}
 		w.aborted = v != nil
 	}()
-	req, server, err := p.relayRequest(c)
+	req, server, err := p.newProxyRequest(c)
 	if err != nil {
-		w.refusal = badRequest("the request is malformed", "check its method and path")
+		w.failure = badRequest("the request is malformed", "check its method and path")
 		return
 	}
 	if body == nil {
@@ -92,19 +93,19 @@ func (p *plugin) forward(c relayCall, body io.ReadCloser, w *relayWriter) {
 		p.sendResources(req, server, content, w)
 		return
 	}
-	p.setBody(req, server, readCloser{content, body}, c.length)
+	p.setBody(req, server, readCloser{content, body}, c.contentLength)
 	p.node.Data().ServeHTTP(w, req)
 }
 
-// relayRequest returns the request for the data path, without a body, and the name of its server.
-func (p *plugin) relayRequest(c relayCall) (req *http.Request, server string, err error) {
-	if req, err = c.request(p.life.Context()); err != nil {
+// newProxyRequest returns the request for the proxy, without a body, and the name of its server.
+func (p *plugin) newProxyRequest(c relayRequest) (req *http.Request, server string, err error) {
+	if req, err = c.toHTTPRequest(p.tasks.Context()); err != nil {
 		return nil, "", err
 	}
 	path := strings.TrimPrefix(c.path, relayRoot)
 	if before, query, found := strings.Cut(path, "?"); found && c.origin == originScript {
-		// Orthanc parses the query only for GET. For other methods it drops that of an HTTP
-		// client, and leaves that of a script in the path.
+		// Orthanc parses the query only for GET. For other methods it drops an HTTP client's query,
+		// and leaves a script's query in the path.
 		path, req.URL.RawQuery = before, query
 	}
 	req.URL.RawQuery = escapeQuery(req.URL.RawQuery, "%+&=;")
@@ -113,23 +114,23 @@ func (p *plugin) relayRequest(c relayCall) (req *http.Request, server string, er
 		rest = "studies"
 	}
 	req.URL.Path, req.RequestURI = "/"+server+"/"+rest, ""
-	// Orthanc compresses answers itself, even those that are compressed already, and a script
-	// could not decompress one.
+	// Orthanc compresses responses itself, even those that are compressed already, and a script
+	// could not decompress them.
 	req.Header.Del("Accept-Encoding")
 	req.SetBasicAuth(p.credentials.user, p.credentials.password)
 	return req, server, nil
 }
 
-// encodeQuery undoes the decoding of an Orthanc that decodes the query of an HTTP client.
-// Otherwise the archive would take a "+" for a space, and decode a "%" once more.
-func (c *relayCall) encodeQuery() {
+// encodeQuery re-encodes a query that Orthanc has decoded. Otherwise the archive would read a "+"
+// as a space, and decode a "%" a second time.
+func (c *relayRequest) encodeQuery() {
 	for i, p := range c.query {
-		c.query[i] = pair{escapeQuery(p.key, ""), escapeQuery(p.value, "=")}
+		c.query[i] = keyValue{escapeQuery(p.key, ""), escapeQuery(p.value, "=")}
 	}
 }
 
-// escapeQuery percent-encodes all bytes except those in keep and those that stand for themselves
-// in a query. Unlike url.QueryEscape it leaves the wildcards and lists of QIDO-RS as they are.
+// escapeQuery percent-encodes all bytes except those in keep and those without a special meaning in
+// a query. Unlike url.QueryEscape, it leaves the wildcards and lists of QIDO-RS unchanged.
 func escapeQuery(text, keep string) string {
 	var b strings.Builder
 	for _, c := range []byte(text) {
@@ -161,59 +162,60 @@ type readCloser struct {
 	io.Closer
 }
 
-func badRequest(message, do string) *problem.Trouble {
-	return problem.Own(http.StatusBadRequest, problem.CodeRequest, message, do)
+func badRequest(message, hint string) *problem.Trouble {
+	return problem.Own(http.StatusBadRequest, problem.CodeRequest, message, hint)
 }
 
 func orthancStopping() *problem.Trouble {
 	return problem.Own(http.StatusServiceUnavailable, problem.CodeRequest, "Orthanc is stopping", "send the request again later")
 }
 
-// upload is a request whose body Orthanc hands over in pieces, and whose answer it takes
-// after the last.
-type upload struct {
-	body   *io.PipeWriter
-	answer *relayWriter
-	done   chan struct{} // closed when the data path has returned
+// relayUpload is a request whose body Orthanc delivers in chunks. Orthanc accepts the response only
+// after the last chunk.
+type relayUpload struct {
+	body     *io.PipeWriter
+	response *relayWriter
+	done     chan struct{} // closed when the data path has returned
 }
 
-// upload begins a request with a body.
-func (p *plugin) upload(c relayCall) *upload {
+// beginUpload starts to forward a request that has a body.
+func (p *plugin) beginUpload(c relayRequest) *relayUpload {
 	r, w := io.Pipe()
-	u := &upload{body: w, answer: newRelayWriter(c, p.log), done: make(chan struct{})}
+	u := &relayUpload{body: w, response: newRelayWriter(c, p.log), done: make(chan struct{})}
 	end := func() {
-		r.Close() //nolint:errcheck // has none
+		r.Close() //nolint:errcheck // Closing a pipe cannot fail.
 		close(u.done)
 	}
-	begun := p.life.Go("upload", func(ctx context.Context) {
+	started := p.tasks.Go("upload", func(ctx context.Context) {
 		defer end()
 		defer context.AfterFunc(ctx, u.cancel)() // A caller that stalls must not hold up the stop.
-		p.forward(c, r, u.answer)
+		p.forwardToProxy(c, r, u.response)
 	})
-	if !begun {
-		u.answer.refusal = orthancStopping()
+	if !started {
+		u.response.failure = orthancStopping()
 		end()
 	}
 	return u
 }
 
-// add takes the next piece, and does not keep it. What comes after an early answer is dropped:
-// Orthanc gives no answer before the last piece.
-func (u *upload) add(piece []byte) {
+// addChunk forwards the next chunk of the body and does not retain it. If the proxy has responded
+// early, the remaining chunks are dropped, because Orthanc cannot respond before the last chunk.
+func (u *relayUpload) addChunk(piece []byte) {
 	if len(piece) > 0 {
 		_, _ = u.body.Write(piece)
 	}
 }
 
-// end follows the last piece and sends the answer. Its result is that of relay.
-func (u *upload) end(out outlet) bool {
-	u.answer.attach(out)
-	u.body.Close() //nolint:errcheck // has none
+// finish ends the body and sends the response. Its result means the same as that of
+// relayWithoutBody.
+func (u *relayUpload) finish(out responseSink) bool {
+	u.response.setSink(out)
+	u.body.Close() //nolint:errcheck // Closing a pipe cannot fail.
 	<-u.done
-	return u.answer.finish()
+	return u.response.finish()
 }
 
-// cancel ends an upload that broke off. After end it does nothing.
-func (u *upload) cancel() {
+// cancel aborts an incomplete upload. After finish it does nothing.
+func (u *relayUpload) cancel() {
 	u.body.CloseWithError(io.ErrUnexpectedEOF)
 }

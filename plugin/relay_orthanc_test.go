@@ -26,43 +26,43 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// received is one request as the archive saw it.
-type received struct {
+// receivedRequest is one request as the archive received it.
+type receivedRequest struct {
 	line   string // method and target
 	header http.Header
 	length int64
 	size   int64
-	body   []byte // its first maxAnswer bytes
-	err    error  // of reading the body
+	body   []byte // the first maxResponseBytes bytes
+	err    error  // the error from reading the body
 }
 
 // scriptedArchive records requests, and answers /answer/FRAMING/SIZE/END and /status/CODE as the
 // path says. Everything else gets "stored".
 type scriptedArchive struct {
-	*remote
+	*fakeRemote
 	mu       sync.Mutex
-	requests []received
+	requests []receivedRequest
 }
 
 func newScriptedArchive(t *testing.T) *scriptedArchive {
-	a := &scriptedArchive{remote: newRemote(t)}
+	a := &scriptedArchive{fakeRemote: newFakeRemote(t)}
 	tokens := a.Config.Handler
 	a.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/token" {
 			tokens.ServeHTTP(w, r)
 			return
 		}
-		body, err := io.ReadAll(io.LimitReader(r.Body, maxAnswer))
+		body, err := io.ReadAll(io.LimitReader(r.Body, maxResponseBytes))
 		more, errMore := io.Copy(io.Discard, r.Body)
 		a.mu.Lock()
-		a.requests = append(a.requests, received{
+		a.requests = append(a.requests, receivedRequest{
 			r.Method + " " + strings.TrimPrefix(r.RequestURI, "/dicom-web"), r.Header, r.ContentLength, int64(len(body)) + more, body, errors.Join(err, errMore),
 		})
 		a.mu.Unlock()
 		switch words := strings.Split(r.URL.Path, "/")[2:]; words[0] {
 		case "answer":
 			size, _ := strconv.Atoi(words[2])
-			writeRawAnswer(w, words[1], size, words[3] == "cut")
+			writeRawResponse(w, words[1], size, words[3] == "cut")
 		case "status":
 			status, _ := strconv.Atoi(words[1])
 			w.WriteHeader(status)
@@ -92,19 +92,20 @@ func hexDigits(size int) (text []byte) {
 	return text
 }
 
-// answerOf returns a multipart body with one part of this size.
-func answerOf(size int) string {
+// multipartBody returns a multipart body with one part of this size.
+func multipartBody(size int) string {
 	return "--B\r\n\r\n" + strings.Repeat("0123456789abcde\n", size/16) + "\r\n--B--\r\n"
 }
 
-// writeRawAnswer frames an answer by "length", in "chunks" or by "close", and may leave out its end.
-func writeRawAnswer(w http.ResponseWriter, framing string, size int, cut bool) {
+// writeRawResponse writes a response whose framing is "length", "chunks" or "close". If cut is set,
+// it omits the end.
+func writeRawResponse(w http.ResponseWriter, framing string, size int, cut bool) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return
 	}
 	defer conn.Close()
-	body, header := answerOf(size), "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Type: multipart/related; type=application/dicom; boundary=B\r\n"
+	body, header := multipartBody(size), "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Type: multipart/related; type=application/dicom; boundary=B\r\n"
 	missing := len("\r\n--B--\r\n")
 	switch framing {
 	case "length":
@@ -119,18 +120,19 @@ func writeRawAnswer(w http.ResponseWriter, framing string, size int, cut bool) {
 	_, _ = io.WriteString(conn, header+"\r\n"+body)
 }
 
-// take returns the requests since the last call.
-func (a *scriptedArchive) take() (requests []received) {
+// takeRequests returns the requests since the last call.
+func (a *scriptedArchive) takeRequests() (requests []receivedRequest) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	requests, a.requests = a.requests, nil
 	return requests
 }
 
-// only returns the one request that has arrived since the last call, complete and with a token.
-func (a *scriptedArchive) only(t *testing.T) received {
+// takeOnlyRequest checks that exactly one request has arrived since the last call, complete and
+// with a token, and returns it.
+func (a *scriptedArchive) takeOnlyRequest(t *testing.T) receivedRequest {
 	t.Helper()
-	all := a.take()
+	all := a.takeRequests()
 	if len(all) != 1 {
 		t.Fatalf("the archive got %d requests, want 1", len(all))
 	}
@@ -140,11 +142,11 @@ func (a *scriptedArchive) only(t *testing.T) received {
 	return all[0]
 }
 
-// relayRig is one Orthanc for all tests of the old address.
-type relayRig struct {
-	*process
+// relayFixture is the Orthanc that all relay tests share.
+type relayFixture struct {
+	*orthancProcess
 	archive *scriptedArchive
-	streams bool // Orthanc can stream answers
+	streams bool // Orthanc can stream responses
 }
 
 // pythonCaller makes the call that the body of a request to /call describes.
@@ -163,25 +165,25 @@ def call(output, uri, **request):
 orthanc.RegisterRestCallback('/call', call)
 `
 
-func newRelayRig(t *testing.T) *relayRig {
-	r := &relayRig{archive: newScriptedArchive(t)}
-	ours := library(t)
+func newRelayFixture(t *testing.T) *relayFixture {
+	r := &relayFixture{archive: newScriptedArchive(t)}
+	ours := libraryPath(t)
 	settings := map[string]any{
-		"DicomWebOAuth": twoServers(r.archive.remote), "ExecuteLuaEnabled": true, "HttpCompressionEnabled": true,
+		"DicomWebOAuth": twoServerSection(r.archive.fakeRemote), "ExecuteLuaEnabled": true, "HttpCompressionEnabled": true,
 		"LimitFindInstances": 1, "LimitFindResults": 1, "StorageCompression": true, "MaximumStorageCacheSize": 0,
 	}
 	if _, err := os.Stat(pythonPlugin); err == nil {
 		settings["Plugins"] = []string{ours, proctest.Find().DicomWeb, pythonPlugin}
 		settings["PythonScript"] = writeScript(t, "call.py", pythonCaller)
 	}
-	r.process = start(t, ours, settings)
+	r.orthancProcess = startOrthanc(t, ours, settings)
 	t.Cleanup(r.Kill)
 	r.streams = !regexp.MustCompile(`^1\.(10\.|11\.|12\.[0-5]$)`).MatchString(r.version(t))
 	return r
 }
 
 // send makes a request as an HTTP client.
-func (r *relayRig) send(t *testing.T, method, path, contentType string, body io.Reader) (answer, error) {
+func (r *relayFixture) send(t *testing.T, method, path, contentType string, body io.Reader) (testResponse, error) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, r.Base+relayRoot+path, body)
 	if err != nil {
@@ -196,17 +198,17 @@ func (r *relayRig) send(t *testing.T, method, path, contentType string, body io.
 	}
 	defer resp.Body.Close()
 	raw, err := io.ReadAll(resp.Body)
-	return answer{resp.StatusCode, resp.Header, string(raw)}, err
+	return testResponse{resp.StatusCode, resp.Header, string(raw)}, err
 }
 
-// lua returns the value of an expression, in which root is the old address.
-func (r *relayRig) lua(t *testing.T, expression string) string {
+// evalLua returns the value of a Lua expression, in which the variable root is relayRoot.
+func (r *relayFixture) evalLua(t *testing.T, expression string) string {
 	t.Helper()
 	script := fmt.Sprintf("local root = %q\nprint(tostring(%s))", relayRoot, expression)
 	return strings.TrimSuffix(r.mustCall(t, http.MethodPost, "/tools/execute-script", script), "\n")
 }
 
-func (r *relayRig) testRequests(t *testing.T) {
+func (r *relayFixture) testRequests(t *testing.T) {
 	for _, c := range []struct{ method, path, body, want string }{
 		{"GET", "pacs/studies?PatientName=A%5EB*&limit=2", "", "GET /studies?PatientName=A%5EB*&limit=2"},
 		{"GET", "pacs/studies?a=1%2B2&b=x%20y&c=%2541&d=%C3%BC&e=1,2", "", "GET /studies?a=1%2B2&b=x%20y&c=%2541&d=%C3%BC&e=1,2"},
@@ -221,42 +223,42 @@ func (r *relayRig) testRequests(t *testing.T) {
 		{"DELETE", "pacs/studies/1.2", "", "DELETE /studies/1.2"},
 	} {
 		a, err := r.send(t, c.method, c.path, "", strings.NewReader(c.body))
-		if got := r.archive.only(t); err != nil || a.status != http.StatusOK || a.body != "stored" || got.line != c.want || string(got.body) != c.body {
+		if got := r.archive.takeOnlyRequest(t); err != nil || a.status != http.StatusOK || a.body != "stored" || got.line != c.want || string(got.body) != c.body {
 			t.Errorf("%s %s: %d %q, %v; the archive got %s %q", c.method, c.path, a.status, a.body, err, got.line, got.body)
 		}
 	}
 	for _, method := range []string{"GET", "POST", "PUT", "DELETE"} {
 		for _, status := range []int{201, 202, 404, 409} {
 			a, err := r.send(t, method, fmt.Sprint("pacs/status/", status), "", nil)
-			if r.archive.only(t); err != nil || a.status != status || a.body != "as told" {
+			if r.archive.takeOnlyRequest(t); err != nil || a.status != status || a.body != "as told" {
 				t.Errorf("%s, answered with %d: %d %q, %v", method, status, a.status, a.body, err)
 			}
 		}
 		a, err := r.send(t, method, "none/stow", "multipart/related", strings.NewReader(""))
-		if err != nil || a.status != http.StatusNotFound || !strings.Contains(a.body, "no server of this name") || len(r.archive.take()) > 0 {
+		if err != nil || a.status != http.StatusNotFound || !strings.Contains(a.body, "no server of this name") || len(r.archive.takeRequests()) > 0 {
 			t.Errorf("%s to an unknown server: %d %s, %v", method, a.status, a.body, err)
 		}
 	}
 	form := "--B\r\nContent-Type: application/dicom\r\n\r\nimage\r\n--B--\r\n"
 	a, err := r.send(t, "POST", "pacs/stow", "Multipart/Form-Data; boundary=B", strings.NewReader(form))
-	if err != nil || a.status == http.StatusOK || len(r.archive.take()) > 0 || !strings.Contains(r.logged(), "as multipart/related") {
+	if err != nil || a.status == http.StatusOK || len(r.archive.takeRequests()) > 0 || !strings.Contains(r.logText(), "as multipart/related") {
 		t.Errorf("a form is not refused with a reason in the log: %d, %v", a.status, err)
 	}
 	a, err = r.send(t, "GET", "pacs/compressible", "", nil) // Go's client asks for gzip and unpacks once.
-	if r.archive.only(t); err != nil || a.body != string(hexDigits(1<<16)) {
+	if r.archive.takeOnlyRequest(t); err != nil || a.body != string(hexDigits(1<<16)) {
 		t.Errorf("a compressed answer: %.20q, %v", a.body, err)
 	}
 }
 
-func (r *relayRig) testAnswers(t *testing.T) {
-	defer r.archive.take()
+func (r *relayFixture) testResponses(t *testing.T) {
+	defer r.archive.takeRequests()
 	for _, framing := range []string{"length", "chunks", "close"} {
-		for _, size := range []int{16, 2 * streamAfter, maxAnswer + 16} {
+		for _, size := range []int{16, 2 * streamThreshold, maxResponseBytes + 16} {
 			for _, method := range []string{"GET", "POST"} {
-				path, tooLarge := fmt.Sprintf("pacs/answer/%s/%d/", framing, size), size > maxAnswer && !r.streams
+				path, tooLarge := fmt.Sprintf("pacs/answer/%s/%d/", framing, size), size > maxResponseBytes && !r.streams
 				a, err := r.send(t, method, path+"whole", "", nil)
 				refused := a.status == http.StatusBadGateway && strings.Contains(a.body, "1.12.6")
-				if err != nil || tooLarge && !refused || !tooLarge && (a.status != http.StatusOK || a.body != answerOf(size)) {
+				if err != nil || tooLarge && !refused || !tooLarge && (a.status != http.StatusOK || a.body != multipartBody(size)) {
 					t.Errorf("%s %swhole: %d with %d bytes, %v", method, path, a.status, len(a.body), err)
 				}
 				if a, err = r.send(t, method, path+"cut", "", nil); err == nil && a.status != http.StatusBadGateway {
@@ -267,8 +269,8 @@ func (r *relayRig) testAnswers(t *testing.T) {
 	}
 }
 
-func (r *relayRig) testLua(t *testing.T) {
-	const large = 3 * maxBody
+func (r *relayFixture) testLua(t *testing.T) {
+	const large = 3 * maxRequestBytes
 	for _, c := range []struct {
 		call, result, line string
 		size               int64
@@ -283,21 +285,21 @@ func (r *relayRig) testLua(t *testing.T) {
 		{`RestApiPost(root .. 'pacs/status/409', '{}')`, "nil", "POST /status/409", 2},
 		{`RestApiDelete(root .. 'pacs/status/204?force=1')`, "true", "DELETE /status/204?force=1", 0},
 	} {
-		result := r.lua(t, c.call)
-		if got := r.archive.only(t); result != c.result || got.line != c.line || got.size != c.size {
+		result := r.evalLua(t, c.call)
+		if got := r.archive.takeOnlyRequest(t); result != c.result || got.line != c.line || got.size != c.size {
 			t.Errorf("%s = %s; the archive got %s with %d bytes", c.call, result, got.line, got.size)
 		}
 	}
-	if result := r.lua(t, `RestApiPost(root .. 'none/stow', 'images')`); result != "nil" || !strings.Contains(r.logged(), "has status 404") {
+	if result := r.evalLua(t, `RestApiPost(root .. 'none/stow', 'images')`); result != "nil" || !strings.Contains(r.logText(), "has status 404") {
 		t.Errorf("an unknown server: %s, or its status is not in the log", result)
 	}
-	defer r.archive.take()
+	defer r.archive.takeRequests()
 	for _, framing := range []string{"length", "chunks", "close"} {
-		for _, size := range []int{16, 2 * streamAfter} {
+		for _, size := range []int{16, 2 * streamThreshold} {
 			for _, call := range []string{"RestApiGet(root .. '%s')", "RestApiPost(root .. '%s', '')"} {
 				path := fmt.Sprintf("pacs/answer/%s/%d/", framing, size)
-				whole, cut := r.lua(t, "#("+fmt.Sprintf(call, path+"whole")+" or '')"), r.lua(t, fmt.Sprintf(call, path+"cut"))
-				if whole != strconv.Itoa(len(answerOf(size))) || cut != "nil" {
+				whole, cut := r.evalLua(t, "#("+fmt.Sprintf(call, path+"whole")+" or '')"), r.evalLua(t, fmt.Sprintf(call, path+"cut"))
+				if whole != strconv.Itoa(len(multipartBody(size))) || cut != "nil" {
 					t.Errorf(call+": %s bytes; cut: %.20q", path, whole, cut)
 				}
 			}
@@ -306,25 +308,25 @@ func (r *relayRig) testLua(t *testing.T) {
 }
 
 // testPython calls from a REST callback, which runs on a thread of Orthanc's HTTP server.
-func (r *relayRig) testPython(t *testing.T) {
-	needPython(t)
+func (r *relayFixture) testPython(t *testing.T) {
+	skipWithoutPython(t)
 	python := func(method, path, body string) string {
-		return r.mustCall(t, http.MethodPost, "/call", string(encode(map[string]string{"method": method, "uri": relayRoot + path, "body": body})))
+		return r.mustCall(t, http.MethodPost, "/call", string(encodeJSON(map[string]string{"method": method, "uri": relayRoot + path, "body": body})))
 	}
-	instance, _ := r.makes(t, "python")
+	instance, _ := r.createStudy(t, "python")
 	if result := python("POST", "pacs/stow", `{"Resources": ["`+instance+`"]}`); result != "stored" {
 		t.Errorf("an upload: %s", result)
 	}
-	r.requireInstances(t, r.archive.only(t), instance)
-	defer r.archive.take()
-	path := fmt.Sprintf("pacs/answer/chunks/%d/", 2*streamAfter)
-	if whole, cut := python("GET", path+"whole", ""), python("GET", path+"cut", ""); whole != answerOf(2*streamAfter) || cut != "failed" {
+	r.requireInstances(t, r.archive.takeOnlyRequest(t), instance)
+	defer r.archive.takeRequests()
+	path := fmt.Sprintf("pacs/answer/chunks/%d/", 2*streamThreshold)
+	if whole, cut := python("GET", path+"whole", ""), python("GET", path+"cut", ""); whole != multipartBody(2*streamThreshold) || cut != "failed" {
 		t.Errorf("whole: %.20q; cut: %.20q", whole, cut)
 	}
 }
 
 // requireInstances checks that an upload consists of the files of these instances.
-func (r *relayRig) requireInstances(t *testing.T, got received, ids ...string) {
+func (r *relayFixture) requireInstances(t *testing.T, got receivedRequest, ids ...string) {
 	t.Helper()
 	var files, want []string
 	parts := multipart.NewReader(bytes.NewReader(got.body), boundaryOf(got.header.Get("Content-Type")))
@@ -349,7 +351,7 @@ func (r *relayRig) requireInstances(t *testing.T, got received, ids ...string) {
 	}
 }
 
-func (r *relayRig) testResources(t *testing.T) {
+func (r *relayFixture) testResources(t *testing.T) {
 	type made struct{ ID, ParentSeries, ParentStudy, ParentPatient string }
 	create := func(body string) (m made) {
 		if err := json.Unmarshal([]byte(r.mustCall(t, http.MethodPost, "/tools/create-dicom", body)), &m); err != nil {
@@ -361,7 +363,7 @@ func (r *relayRig) testResources(t *testing.T) {
 	first := create(`{"Tags": {"PatientID": "resources"}}`)
 	inSeries, inStudy, inPatient := below(first.ParentSeries).ID, below(first.ParentStudy).ID, below(first.ParentPatient).ID
 	list := func(ids ...string) string {
-		return string(encode(map[string]any{"Resources": ids, "Synchronous": false}))
+		return string(encodeJSON(map[string]any{"Resources": ids, "Synchronous": false}))
 	}
 	for _, c := range []struct {
 		path, kind, body string
@@ -375,16 +377,16 @@ func (r *relayRig) testResources(t *testing.T) {
 		if a, err := r.send(t, "POST", c.path, c.kind, strings.NewReader(c.body)); err != nil || a.status != http.StatusOK || a.body != "stored" {
 			t.Errorf("%s %s: %d %s, %v", c.path, c.body, a.status, a.body, err)
 		}
-		got := r.archive.only(t)
+		got := r.archive.takeOnlyRequest(t)
 		r.requireInstances(t, got, c.want...)
 		if chunked := strings.HasPrefix(c.path, "pacs"); chunked != (got.length < 0) {
 			t.Errorf("%s: Content-Length %d does not follow ChunkedTransfers", c.path, got.length)
 		}
 	}
-	if result := r.lua(t, "RestApiPost(root .. 'pacs/stow', '"+list(first.ID)+"')"); result != "stored" {
+	if result := r.evalLua(t, "RestApiPost(root .. 'pacs/stow', '"+list(first.ID)+"')"); result != "stored" {
 		t.Errorf("from Lua: %s", result)
 	}
-	r.requireInstances(t, r.archive.only(t), first.ID)
+	r.requireInstances(t, r.archive.takeOnlyRequest(t), first.ID)
 
 	for body, want := range map[string]int{
 		"": 400, "{": 400, "{}": 400, `["a"]`: 400, `{"Resources": []}`: 400, `{"Resources": "a"}`: 400, `{"Resources": [1]}`: 400,
@@ -392,7 +394,7 @@ func (r *relayRig) testResources(t *testing.T) {
 		list(strings.Repeat("a", maxResourceList)): 413,
 	} {
 		a, err := r.send(t, "POST", "pacs/stow", "application/json", strings.NewReader(body))
-		if err != nil || a.status != want || !strings.Contains(a.body, "REQ-001") || len(r.archive.take()) > 0 {
+		if err != nil || a.status != want || !strings.Contains(a.body, "REQ-001") || len(r.archive.takeRequests()) > 0 {
 			t.Errorf("%.80s: %d %s, %v; want %d and no upload", body, a.status, a.body, err, want)
 		}
 	}
@@ -402,21 +404,21 @@ func (r *relayRig) testResources(t *testing.T) {
 }
 
 // testUnreadableInstance deletes the file of the second instance behind Orthanc's back.
-func (r *relayRig) testUnreadableInstance(t *testing.T) {
-	good, _ := r.makes(t, "readable")
-	storage := filepath.Join(filepath.Dir(r.file), "orthanc")
+func (r *relayFixture) testUnreadableInstance(t *testing.T) {
+	good, _ := r.createStudy(t, "readable")
+	storage := filepath.Join(filepath.Dir(r.configFile), "orthanc")
 	files := func() []string {
 		found, _ := fs.Glob(os.DirFS(storage), "??/??/*")
 		return found
 	}
 	before := files()
-	bad, _ := r.makes(t, "unreadable")
+	bad, _ := r.createStudy(t, "unreadable")
 	for _, file := range files() {
 		if !slices.Contains(before, file) {
 			_ = os.Remove(filepath.Join(storage, file))
 		}
 	}
-	if r.lua(t, "RestApiGet('/instances/"+bad+"/file') == nil") != "true" {
+	if r.evalLua(t, "RestApiGet('/instances/"+bad+"/file') == nil") != "true" {
 		t.Skip("this Orthanc has the file in a cache that cannot be switched off")
 	}
 	a, err := r.send(t, "POST", "pacs/stow", "", strings.NewReader(`{"Resources": ["`+good+`", "`+bad+`"]}`))
@@ -427,11 +429,11 @@ func (r *relayRig) testUnreadableInstance(t *testing.T) {
 }
 
 // requireBrokenUpload waits for an upload that the archive did not get as a complete request.
-func (r *relayRig) requireBrokenUpload(t *testing.T) {
+func (r *relayFixture) requireBrokenUpload(t *testing.T) {
 	t.Helper()
-	var got []received
+	var got []receivedRequest
 	eventually(t, func() error {
-		if got = r.archive.take(); len(got) == 0 {
+		if got = r.archive.takeRequests(); len(got) == 0 {
 			return errors.New("the archive has seen no upload end")
 		}
 		return nil
@@ -441,8 +443,8 @@ func (r *relayRig) requireBrokenUpload(t *testing.T) {
 	}
 }
 
-func (r *relayRig) testCallerBreaksOff(t *testing.T) {
-	part := answerOf(2 * streamAfter)[:2*streamAfter]
+func (r *relayFixture) testCallerDisconnects(t *testing.T) {
+	part := multipartBody(2 * streamThreshold)[:2*streamThreshold]
 	for _, rest := range []string{"\r\n", "\r\n100\r\nhalf a chunk"} {
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(r.Base, "http://"))
 		if err != nil {
@@ -454,15 +456,15 @@ func (r *relayRig) testCallerBreaksOff(t *testing.T) {
 	}
 }
 
-type zeros struct{}
+type zeroReader struct{}
 
-func (zeros) Read(p []byte) (int, error) {
+func (zeroReader) Read(p []byte) (int, error) {
 	clear(p)
 	return len(p), nil
 }
 
 // testLargeUpload has to run first, because it reads the peak of Orthanc's memory.
-func (r *relayRig) testLargeUpload(t *testing.T) {
+func (r *relayFixture) testLargeUpload(t *testing.T) {
 	const size = 256 << 20
 	peak := func() (bytes int) {
 		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.Pid))
@@ -473,8 +475,8 @@ func (r *relayRig) testLargeUpload(t *testing.T) {
 		return bytes << 10
 	}
 	before := peak()
-	a, err := r.send(t, "POST", "pacs/stow", "multipart/related", io.LimitReader(zeros{}, size))
-	if got := r.archive.only(t); err != nil || a.status != http.StatusOK || got.size != size {
+	a, err := r.send(t, "POST", "pacs/stow", "multipart/related", io.LimitReader(zeroReader{}, size))
+	if got := r.archive.takeOnlyRequest(t); err != nil || a.status != http.StatusOK || got.size != size {
 		t.Errorf("%d, %v; the archive got %d bytes", a.status, err, got.size)
 	}
 	if grown := peak() - before; grown > size/2 {
@@ -483,13 +485,13 @@ func (r *relayRig) testLargeUpload(t *testing.T) {
 }
 
 func TestLibraryRelay(t *testing.T) {
-	r := newRelayRig(t)
+	r := newRelayFixture(t)
 	t.Run("streams a large upload", r.testLargeUpload)
 	t.Run("passes on methods, paths, queries and statuses", r.testRequests)
-	t.Run("passes on answers of any framing, and never half of one", r.testAnswers)
+	t.Run("passes on answers of any framing, and never half of one", r.testResponses)
 	t.Run("serves Lua", r.testLua)
 	t.Run("serves Python", r.testPython)
 	t.Run("sends the resources that a list names", r.testResources)
 	t.Run("aborts an upload if an instance cannot be read", r.testUnreadableInstance)
-	t.Run("aborts an upload whose caller breaks off", r.testCallerBreaksOff)
+	t.Run("aborts an upload whose caller breaks off", r.testCallerDisconnects)
 }

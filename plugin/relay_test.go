@@ -24,58 +24,58 @@ type relayNode struct {
 
 func (n relayNode) Data() http.Handler { return n.data }
 
-func relayTo(t *testing.T, data http.HandlerFunc) *plugin {
+func pluginWithDataPath(t *testing.T, data http.HandlerFunc) *plugin {
 	log := slog.New(slog.DiscardHandler)
-	p := &plugin{host: newFakeOrthanc(), log: log, node: relayNode{newFakeNode(), data}, credentials: newCredentials(), life: taskgroup.New(log)}
-	t.Cleanup(p.life.End)
+	p := &plugin{host: newFakeOrthanc(), log: log, node: relayNode{newFakeNode(), data}, credentials: newLoopbackCredentials(), tasks: taskgroup.New(log)}
+	t.Cleanup(p.tasks.End)
 	return p
 }
 
-// outletLog is an outlet that remembers.
-type outletLog struct {
+// recordingSink is a responseSink that records the response.
+type recordingSink struct {
 	header   http.Header
 	streamed bytes.Buffer
-	whole    *restAnswer
+	whole    *restResponse
 }
 
-func (o *outletLog) canStream() bool   { return true }
-func (o *outletLog) send(a restAnswer) { o.whole = &a }
+func (o *recordingSink) canStream() bool             { return true }
+func (o *recordingSink) sendResponse(a restResponse) { o.whole = &a }
 
-func (o *outletLog) begin(header http.Header) error {
+func (o *recordingSink) beginStream(header http.Header) error {
 	o.header = header
 	return nil
 }
 
-func (o *outletLog) more(piece []byte) error {
+func (o *recordingSink) sendChunk(piece []byte) error {
 	o.streamed.Write(piece)
 	return nil
 }
 
-func relayed(method, path string, header ...pair) relayCall {
-	return newRelayCall(restCall{method: method, path: relayRoot + path, header: header}, true)
+func networkRelayRequest(method, path string, header ...keyValue) relayRequest {
+	return newRelayRequest(restRequest{method: method, path: relayRoot + path, header: header}, true)
 }
 
 func TestRelay_SendsOurCredentialsInsteadOfTheCallers(t *testing.T) {
-	p := relayTo(t, func(w http.ResponseWriter, r *http.Request) {
+	p := pluginWithDataPath(t, func(w http.ResponseWriter, r *http.Request) {
 		user, _, _ := r.BasicAuth()
 		_, _ = io.WriteString(w, user)
 	})
-	out := &outletLog{}
-	p.relay(relayed(http.MethodGet, "pacs/studies", pair{"authorization", "Basic canary"}), out)
+	out := &recordingSink{}
+	p.relayWithoutBody(networkRelayRequest(http.MethodGet, "pacs/studies", keyValue{"authorization", "Basic canary"}), out)
 	if string(out.whole.body) != p.credentials.user {
 		t.Errorf("user %q", out.whole.body)
 	}
 }
 
-func TestRelay_StreamsOnlyIfTheCallerWouldNoticeABreak(t *testing.T) {
-	body := strings.Repeat("x", streamAfter+1)
-	p := relayTo(t, func(w http.ResponseWriter, _ *http.Request) {
+func TestRelay_StreamsOnlyIfTheCallerCanDetectTruncation(t *testing.T) {
+	body := strings.Repeat("x", streamThreshold+1)
+	p := pluginWithDataPath(t, func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, body)
 		_, _ = w.Write(nil)
 	})
-	host := []pair{{"host", "orthanc"}}
+	host := []keyValue{{"host", "orthanc"}}
 	for name, c := range map[string]struct {
-		header      []pair
+		header      []keyValue
 		fromNetwork bool
 		want        string
 	}{
@@ -83,27 +83,27 @@ func TestRelay_StreamsOnlyIfTheCallerWouldNoticeABreak(t *testing.T) {
 		"a script gets the bytes":    {nil, false, body},
 		"an unknown caller waits":    {host, false, ""},
 	} {
-		out := &outletLog{}
-		complete := p.relay(newRelayCall(restCall{method: http.MethodGet, path: relayRoot + "pacs/x", header: c.header}, c.fromNetwork), out)
+		out := &recordingSink{}
+		complete := p.relayWithoutBody(newRelayRequest(restRequest{method: http.MethodGet, path: relayRoot + "pacs/x", header: c.header}, c.fromNetwork), out)
 		if !complete || out.streamed.String() != c.want || c.want == "" && string(out.whole.body) != body {
 			t.Errorf("%s: complete: %t, streamed %d bytes: %.20q", name, complete, out.streamed.Len(), out.streamed.String())
 		}
 	}
 }
 
-func TestMultipartEnd_FindsTheClosingDelimiterInPiecesOfAnySize(t *testing.T) {
+func TestTruncationDetector_FindsTheClosingDelimiterInChunksOfAnySize(t *testing.T) {
 	const kind = "multipart/related; type=application/dicom; Boundary=\"b:1\""
-	begin := "--b:1\r\n\r\n" + strings.Repeat("x", 3*multipartEdge)
+	begin := "--b:1\r\n\r\n" + strings.Repeat("x", 3*multipartEdgeBytes)
 	for body, want := range map[string]bool{
 		begin + "\r\n--b:1--\r\n": false, begin + "\r\n--b:1--": false, "": false, "no parts": false,
 		begin: true, begin + "\r\n--b:1-": true, begin + "\r\n--b:1\r\n": true,
 	} {
-		for _, size := range []int{1, 7, multipartEdge, len(body) + 1} {
-			var m multipartEnd
+		for _, size := range []int{1, 7, multipartEdgeBytes, len(body) + 1} {
+			var m truncationDetector
 			for piece := range slices.Chunk([]byte(body), size) {
 				m.observe(piece)
 			}
-			if m.missing(kind) != want || m.missing("application/json") {
+			if m.isTruncated(kind) != want || m.isTruncated("application/json") {
 				t.Errorf("%d bytes in pieces of %d: missing is not %t", len(body), size, want)
 			}
 		}
@@ -112,7 +112,7 @@ func TestMultipartEnd_FindsTheClosingDelimiterInPiecesOfAnySize(t *testing.T) {
 
 func TestUpload_ArrivesWhileItIsSent(t *testing.T) {
 	first := make(chan string)
-	p := relayTo(t, func(w http.ResponseWriter, r *http.Request) {
+	p := pluginWithDataPath(t, func(w http.ResponseWriter, r *http.Request) {
 		piece := make([]byte, 3)
 		_, _ = io.ReadFull(r.Body, piece)
 		first <- r.URL.Path + " " + string(piece)
@@ -123,38 +123,38 @@ func TestUpload_ArrivesWhileItIsSent(t *testing.T) {
 		w.WriteHeader(http.StatusAccepted)
 		_, _ = w.Write(rest)
 	})
-	u := p.upload(relayed(http.MethodPost, "pacs/stow"))
-	u.add([]byte("one"))
+	u := p.beginUpload(networkRelayRequest(http.MethodPost, "pacs/stow"))
+	u.addChunk([]byte("one"))
 	if got := <-first; got != "/pacs/studies one" {
 		t.Errorf("got %q before the end", got)
 	}
-	u.add([]byte("two"))
-	out := &outletLog{}
-	if !u.end(out) || out.whole.status != http.StatusAccepted || string(out.whole.body) != "two" {
+	u.addChunk([]byte("two"))
+	out := &recordingSink{}
+	if !u.finish(out) || out.whole.status != http.StatusAccepted || string(out.whole.body) != "two" {
 		t.Errorf("%+v", out.whole)
 	}
 	u.cancel()
 }
 
-func TestUpload_TakesAnEarlyAnswer(t *testing.T) {
-	p := relayTo(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
-	u := p.upload(relayed(http.MethodPost, "pacs/studies"))
-	u.add([]byte("nobody"))
-	u.add([]byte("reads this"))
-	out := &outletLog{}
-	if !u.end(out) || out.whole.status != http.StatusForbidden {
+func TestUpload_HandlesAnEarlyResponse(t *testing.T) {
+	p := pluginWithDataPath(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
+	u := p.beginUpload(networkRelayRequest(http.MethodPost, "pacs/studies"))
+	u.addChunk([]byte("nobody"))
+	u.addChunk([]byte("reads this"))
+	out := &recordingSink{}
+	if !u.finish(out) || out.whole.status != http.StatusForbidden {
 		t.Errorf("%+v", out.whole)
 	}
 }
 
-func TestUpload_TellsTheArchiveThatItBrokeOff(t *testing.T) {
+func TestUpload_CancelAbortsTheRequestToTheArchive(t *testing.T) {
 	got := make(chan error, 1)
-	p := relayTo(t, func(_ http.ResponseWriter, r *http.Request) {
+	p := pluginWithDataPath(t, func(_ http.ResponseWriter, r *http.Request) {
 		_, err := io.ReadAll(r.Body)
 		got <- err
 	})
-	u := p.upload(relayed(http.MethodPost, "pacs/studies"))
-	u.add([]byte("half"))
+	u := p.beginUpload(networkRelayRequest(http.MethodPost, "pacs/studies"))
+	u.addChunk([]byte("half"))
 	u.cancel()
 	if err := <-got; !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("the archive got a whole body: %v", err)
@@ -162,15 +162,15 @@ func TestUpload_TellsTheArchiveThatItBrokeOff(t *testing.T) {
 }
 
 func TestUpload_DoesNotHoldUpTheStop(t *testing.T) {
-	p := relayTo(t, func(_ http.ResponseWriter, r *http.Request) { _, _ = io.ReadAll(r.Body) })
-	p.upload(relayed(http.MethodPost, "pacs/studies")).add([]byte("and no more"))
+	p := pluginWithDataPath(t, func(_ http.ResponseWriter, r *http.Request) { _, _ = io.ReadAll(r.Body) })
+	p.beginUpload(networkRelayRequest(http.MethodPost, "pacs/studies")).addChunk([]byte("and no more"))
 	ctx, cancel := context.WithTimeout(t.Context(), testenv.Slack)
 	defer cancel()
-	if err := p.life.Close(ctx); err != nil {
+	if err := p.tasks.Close(ctx); err != nil {
 		t.Error(err)
 	}
-	out := &outletLog{}
-	if !p.upload(relayed(http.MethodPost, "pacs/studies")).end(out) || out.whole.status != http.StatusServiceUnavailable {
+	out := &recordingSink{}
+	if !p.beginUpload(networkRelayRequest(http.MethodPost, "pacs/studies")).finish(out) || out.whole.status != http.StatusServiceUnavailable {
 		t.Errorf("after the stop: %+v", out.whole)
 	}
 }

@@ -14,77 +14,78 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
-// maxResourceList bounds the JSON that names what to send. It holds over 300,000 ids.
+// maxResourceList limits the size of a JSON list of resources to send. It allows over 300,000 ids.
 const maxResourceList = 16 << 20
 
-// beforeJSON are the bytes that may precede a JSON object: white space and a byte order mark.
-const beforeJSON = " \t\r\n\xef\xbb\xbf"
+// jsonPrefixBytes are the bytes that may precede a JSON object: white space and a byte order mark.
+const jsonPrefixBytes = " \t\r\n\xef\xbb\xbf"
 
 const resourceListHint = `send {"Resources": ["ID"]} with Orthanc's ids of patients, studies, series or instances, or send DICOM files as multipart/related`
 
-// storedInstance is what Orthanc says about one of its instances.
+// storedInstance is Orthanc's description of a DICOM instance.
 type storedInstance struct {
 	ID       string
 	FileSize int64
 }
 
 // isResourceList reports whether the body of an upload is meant as {"Resources": [...]} and not as
-// images. Scripts often send it without a type or with curl's default, so the content decides too.
+// images. Scripts often send such a list without a Content-Type or with curl's default, so the
+// content is inspected too.
 func isResourceList(contentType string, body *bufio.Reader) bool {
-	kind, _, _ := strings.Cut(strings.ToLower(contentType), ";")
-	switch kind = strings.TrimSpace(kind); {
-	case strings.HasPrefix(kind, "multipart/"), kind == "application/dicom":
+	mediaType, _, _ := strings.Cut(strings.ToLower(contentType), ";")
+	switch mediaType = strings.TrimSpace(mediaType); {
+	case strings.HasPrefix(mediaType, "multipart/"), mediaType == "application/dicom":
 		return false
-	case kind == "application/json":
+	case mediaType == "application/json":
 		return true
 	}
 	for n := 1; ; n++ {
 		begin, err := body.Peek(n)
 		if err != nil {
-			return true // There are no images in a body that is blank or broke off here.
+			return true // A body that is blank or ends here contains no images.
 		}
-		if last := begin[n-1]; strings.IndexByte(beforeJSON, last) < 0 {
+		if last := begin[n-1]; strings.IndexByte(jsonPrefixBytes, last) < 0 {
 			return last == '{'
 		}
 	}
 }
 
 // sendResources uploads the instances that a resource list names, in one STOW request, and passes
-// on the archive's answer. It holds one instance in memory at a time.
+// on the archive's response. It holds one instance in memory at a time.
 func (p *plugin) sendResources(req *http.Request, server string, list io.Reader, w *relayWriter) {
-	ids, refusal := parseResourceList(list)
+	ids, failure := parseResourceList(list)
 	var all []storedInstance
-	if refusal == nil {
-		all, refusal = findInstances(req.Context(), p.host, ids)
+	if failure == nil {
+		all, failure = findInstances(req.Context(), p.host, ids)
 	}
-	if refusal != nil {
-		w.refusal = refusal
+	if failure != nil {
+		w.failure = failure
 		return
 	}
 	body := stowBody{boundary: rand.Text(), instances: all}
 	reader, writer := io.Pipe()
 	unreadable := make(chan *problem.Trouble, 1)
-	begun := p.life.Go("read instances", func(context.Context) {
+	started := p.tasks.Go("read instances", func(context.Context) {
 		defer writer.CloseWithError(io.ErrUnexpectedEOF) // The archive must not see a clean end after a failure.
-		if refusal := body.writeTo(writer, p.host); refusal != nil {
-			unreadable <- refusal
+		if failure := body.writeTo(writer, p.host); failure != nil {
+			unreadable <- failure
 			return
 		}
-		writer.Close() //nolint:errcheck // has none
+		writer.Close() //nolint:errcheck // Closing a pipe cannot fail.
 	})
-	if !begun {
+	if !started {
 		writer.CloseWithError(io.ErrUnexpectedEOF)
 	}
 	defer func() {
-		reader.Close() //nolint:errcheck // has none
+		reader.Close() //nolint:errcheck // Closing a pipe cannot fail.
 		select {
-		case w.refusal = <-unreadable:
+		case w.failure = <-unreadable:
 		default:
 		}
 	}()
 	req.Header.Set("Content-Type", `multipart/related; type="application/dicom"; boundary=`+body.boundary)
 	req.Header.Set("Accept", "application/dicom+json")
-	p.setBody(req, server, reader, body.length())
+	p.setBody(req, server, reader, body.contentLength())
 	p.node.Data().ServeHTTP(w, req)
 }
 
@@ -98,16 +99,16 @@ func parseResourceList(list io.Reader) ([]string, *problem.Trouble) {
 		return nil, problem.Own(http.StatusRequestEntityTooLarge, problem.CodeRequest,
 			fmt.Sprintf("the list of resources is larger than %d MiB", maxResourceList>>20), "name studies instead of instances, or send several requests")
 	}
-	var asked struct{ Resources []string }
-	if json.Unmarshal(bytes.TrimPrefix(text, []byte("\ufeff")), &asked) != nil || len(asked.Resources) == 0 {
+	var request struct{ Resources []string }
+	if json.Unmarshal(bytes.TrimPrefix(text, []byte("\ufeff")), &request) != nil || len(request.Resources) == 0 {
 		return nil, badRequest("the body is neither images nor JSON with a list of Resources", resourceListHint)
 	}
-	return asked.Resources, nil
+	return request.Resources, nil
 }
 
-// findInstances returns the instances of all resources, each once. Its errors name a resource by
-// its position, because they are logged and a wrong id may be a patient's.
-func findInstances(ctx context.Context, r rest, ids []string) (all []storedInstance, refusal *problem.Trouble) {
+// findInstances returns the instances of all resources, without duplicates. Its errors identify a
+// resource by its position, because they are logged and a mistaken id may be a patient ID.
+func findInstances(ctx context.Context, r restAPI, ids []string) (all []storedInstance, failure *problem.Trouble) {
 	seen := map[string]bool{}
 	for i, id := range ids {
 		if ctx.Err() != nil {
@@ -127,25 +128,26 @@ func findInstances(ctx context.Context, r rest, ids []string) (all []storedInsta
 	return all, nil
 }
 
-// instancesOf tries each level in turn, because an id does not show its level.
-func instancesOf(r rest, id string) []storedInstance {
+// instancesOf returns the instances of a patient, study, series or instance. It tries each level in
+// turn, because an id does not show its level.
+func instancesOf(r restAPI, id string) []storedInstance {
 	if id == "" || strings.Trim(id, "0123456789abcdef-") != "" {
 		return nil // Anything else could lead to another route of Orthanc's.
 	}
 	var one storedInstance
-	if call(r, http.MethodGet, "/instances/"+id, nil, &one) == nil {
+	if callJSON(r, http.MethodGet, "/instances/"+id, nil, &one) == nil {
 		return []storedInstance{one}
 	}
 	for _, level := range []string{"studies", "series", "patients"} {
 		var found []storedInstance
-		if call(r, http.MethodGet, "/"+level+"/"+id+"/instances", nil, &found) == nil && len(found) > 0 {
+		if callJSON(r, http.MethodGet, "/"+level+"/"+id+"/instances", nil, &found) == nil && len(found) > 0 {
 			return found
 		}
 	}
 	return nil
 }
 
-// stowBody is a multipart/related body of instances in Orthanc.
+// stowBody is a multipart/related body made of instances that are stored in Orthanc.
 type stowBody struct {
 	boundary  string
 	instances []storedInstance
@@ -155,19 +157,19 @@ func (b stowBody) partHeader(size int64) string {
 	return fmt.Sprintf("--%s\r\nContent-Type: application/dicom\r\nContent-Length: %d\r\n\r\n", b.boundary, size)
 }
 
-func (b stowBody) closing() string { return "--" + b.boundary + "--\r\n" }
+func (b stowBody) closingDelimiter() string { return "--" + b.boundary + "--\r\n" }
 
-func (b stowBody) length() int64 {
-	total := int64(len(b.closing()))
+func (b stowBody) contentLength() int64 {
+	total := int64(len(b.closingDelimiter()))
 	for _, instance := range b.instances {
 		total += int64(len(b.partHeader(instance.FileSize))+len("\r\n")) + instance.FileSize
 	}
 	return total
 }
 
-// writeTo returns an error only if Orthanc cannot read an instance. If a write fails, the request
-// is over and the data path knows why.
-func (b stowBody) writeTo(w io.Writer, r rest) *problem.Trouble {
+// writeTo writes the body to w. It returns an error only if Orthanc cannot read an instance. If a
+// write fails, the request has ended and the proxy reports the cause.
+func (b stowBody) writeTo(w io.Writer, r restAPI) *problem.Trouble {
 	for i, instance := range b.instances {
 		file, err := r.Call(http.MethodGet, "/instances/"+instance.ID+"/file", nil)
 		if err != nil {
@@ -181,6 +183,6 @@ func (b stowBody) writeTo(w io.Writer, r rest) *problem.Trouble {
 			}
 		}
 	}
-	_, _ = io.WriteString(w, b.closing())
+	_, _ = io.WriteString(w, b.closingDelimiter())
 	return nil
 }

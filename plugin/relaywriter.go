@@ -14,53 +14,57 @@ import (
 	"orthanc-oauth/internal/app/reply"
 )
 
-// streamAfter is how much of an answer is buffered before it is streamed. An answer that breaks
-// off earlier becomes a proper error, and a small one keeps the caller's connection open.
-const streamAfter = 1 << 20
+// streamThreshold is how much of a response is buffered before streaming begins. A response that is
+// truncated earlier becomes a proper error, and a small response keeps the caller's connection
+// open.
+const streamThreshold = 1 << 20
 
-// outlet takes one answer for Orthanc's caller: either by send, or by begin and more.
-type outlet interface {
-	send(a restAnswer)
+// responseSink delivers one response to Orthanc's caller: either whole with sendResponse, or with
+// beginStream followed by calls of sendChunk.
+type responseSink interface {
+	sendResponse(a restResponse)
 	canStream() bool
-	// begin starts an answer with status 200. Orthanc adds neither a length nor chunks to it.
-	begin(header http.Header) error
-	more(piece []byte) error
+	// beginStream starts a response with status 200. Orthanc adds neither a Content-Length nor
+	// chunked encoding to it.
+	beginStream(header http.Header) error
+	sendChunk(piece []byte) error
 }
 
-// relayWriter is the http.ResponseWriter of the data path on Orthanc's port. It buffers an answer
-// in memory, up to maxAnswer, unless it can stream it so that the caller would notice a break.
+// relayWriter is the http.ResponseWriter for relay requests. It streams a large response if the
+// caller would be able to detect truncation. Otherwise it buffers the response, up to
+// maxResponseBytes.
 type relayWriter struct {
-	recorder
+	responseRecorder
 	log    *slog.Logger
-	origin origin
+	origin callerOrigin
 	method string
-	outlet atomic.Pointer[outlet] // nil while Orthanc still receives the request
+	sink   atomic.Pointer[responseSink] // nil while Orthanc is still receiving the request
 
-	stream    outlet // nil until streaming has begun
-	chunked   bool   // the stream is in the chunked transfer coding
+	stream    responseSink // nil until streaming has begun
+	chunked   bool         // the stream uses chunked transfer encoding
 	chunk     []byte
-	multipart multipartEnd
+	multipart truncationDetector
 
-	aborted bool             // the answer broke off
-	refusal *problem.Trouble // replaces the answer
+	aborted bool             // the handler aborted the response
+	failure *problem.Trouble // if set, replaces the response
 }
 
-func newRelayWriter(c relayCall, log *slog.Logger) *relayWriter {
-	return &relayWriter{recorder: recorder{header: http.Header{}}, log: log, origin: c.origin, method: c.method}
+func newRelayWriter(c relayRequest, log *slog.Logger) *relayWriter {
+	return &relayWriter{responseRecorder: responseRecorder{header: http.Header{}}, log: log, origin: c.origin, method: c.method}
 }
 
-// attach says where the answer goes. It may be called while another goroutine writes.
-func (w *relayWriter) attach(out outlet) { w.outlet.Store(&out) }
+// setSink sets the destination of the response. It may be called while another goroutine writes.
+func (w *relayWriter) setSink(out responseSink) { w.sink.Store(&out) }
 
-// Flush implements http.Flusher, which the data path needs for answers of unknown length. There is
-// nothing to do: a stream has no buffer, and a buffered answer has to wait for its end.
+// Flush implements http.Flusher, which the proxy needs for responses of unknown length. There is
+// nothing to do: a stream has no buffer, and a buffered response is sent only when it is complete.
 func (w *relayWriter) Flush() {}
 
 // Write implements http.ResponseWriter.
 func (w *relayWriter) Write(piece []byte) (int, error) {
 	w.WriteHeader(http.StatusOK)
 	w.multipart.observe(piece)
-	if w.stream == nil && w.body.Len()+len(piece) > streamAfter && w.canStream() {
+	if w.stream == nil && w.body.Len()+len(piece) > streamThreshold && w.canStream() {
 		if err := w.beginStream(); err != nil {
 			return 0, err
 		}
@@ -71,57 +75,58 @@ func (w *relayWriter) Write(piece []byte) (int, error) {
 		}
 		return len(piece), nil
 	}
-	n, err := w.recorder.Write(piece)
+	n, err := w.responseRecorder.Write(piece)
 	if err != nil {
-		w.refusal = problem.Own(http.StatusBadGateway, problem.CodeRequest,
-			fmt.Sprintf("the archive's answer (status %d) is larger than %d MiB; this address passes on larger answers only with status 200 and Orthanc 1.12.6 or newer", w.status, maxAnswer>>20),
+		w.failure = problem.Own(http.StatusBadGateway, problem.CodeRequest,
+			fmt.Sprintf("the archive's answer (status %d) is larger than %d MiB; this address passes on larger answers only with status 200 and Orthanc 1.12.6 or newer", w.status, maxResponseBytes>>20),
 			"ask for less at a time, or use Orthanc's own route /dicom-web/servers/NAME/get")
 	}
 	return n, err
 }
 
-// finish sends what is left of the answer. It returns false if a stream has broken off.
+// finish sends the rest of the response. It returns false if a streamed response is incomplete.
 func (w *relayWriter) finish() bool {
 	w.WriteHeader(http.StatusOK)
-	// An archive may end an answer of unknown length by closing the connection, as Orthanc does.
-	// Then only the content shows whether it is complete.
-	complete := !w.aborted && (w.hasLength() || !w.multipart.missing(w.sent.Get("Content-Type")))
-	if !complete && w.refusal == nil {
-		w.refusal = problem.Own(http.StatusBadGateway, problem.CodeConnection,
+	// An archive may end a response of unknown length by closing the connection, as Orthanc does.
+	// Then only the content shows whether the response is complete.
+	complete := !w.aborted && (w.hasLength() || !w.multipart.isTruncated(w.sentHeader.Get("Content-Type")))
+	if !complete && w.failure == nil {
+		w.failure = problem.Own(http.StatusBadGateway, problem.CodeConnection,
 			"the archive's answer broke off before its end", "repeat the request; after an upload, the archive may have stored the images already")
 	}
-	if w.refusal != nil {
-		logRelayFailure(w.log, w.refusal.Message, strings.Join(w.refusal.Do, "; "))
+	if w.failure != nil {
+		logRelayFailure(w.log, w.failure.Message, strings.Join(w.failure.Do, "; "))
 	}
 	if w.stream == nil {
-		(*w.outlet.Load()).send(w.bufferedAnswer())
+		(*w.sink.Load()).sendResponse(w.bufferedResponse())
 		return true
 	}
-	if w.refusal != nil {
+	if w.failure != nil {
 		return false
 	}
-	return !w.chunked || w.stream.more([]byte("0\r\n\r\n")) == nil
+	return !w.chunked || w.stream.sendChunk([]byte("0\r\n\r\n")) == nil
 }
 
-func (w *relayWriter) hasLength() bool { return w.sent.Get("Content-Length") != "" }
+func (w *relayWriter) hasLength() bool { return w.sentHeader.Get("Content-Length") != "" }
 
-// canStream reports whether the answer can be streamed. Without a length, an HTTP client needs
-// chunks to notice a break, and a script must not get them, so the origin has to be known.
+// canStream reports whether the response can be streamed. Without a Content-Length, an HTTP client
+// needs chunked encoding to detect truncation, whereas a script must get the raw bytes. In that
+// case the origin has to be known.
 func (w *relayWriter) canStream() bool {
-	out := w.outlet.Load()
+	out := w.sink.Load()
 	return out != nil && (*out).canStream() && w.status == http.StatusOK && (w.hasLength() || w.origin != originUnknown)
 }
 
 func (w *relayWriter) beginStream() error {
-	header := w.sent.Clone()
+	header := w.sentHeader.Clone()
 	if header.Get("Content-Type") == "" {
 		header.Set("Content-Type", http.DetectContentType(w.body.Bytes()))
 	}
 	if w.chunked = !w.hasLength() && w.origin == originNetwork; w.chunked {
 		header.Set("Transfer-Encoding", "chunked")
 	}
-	w.stream = *w.outlet.Load()
-	if err := w.stream.begin(header); err != nil {
+	w.stream = *w.sink.Load()
+	if err := w.stream.beginStream(header); err != nil {
 		return err
 	}
 	buffered := w.body.Bytes()
@@ -131,29 +136,29 @@ func (w *relayWriter) beginStream() error {
 
 func (w *relayWriter) writeStream(piece []byte) error {
 	if len(piece) == 0 {
-		return nil // An empty chunk would end the answer.
+		return nil // An empty chunk would end the response.
 	}
 	if w.chunked {
 		w.chunk = fmt.Appendf(w.chunk[:0], "%x\r\n", len(piece))
 		w.chunk = append(append(w.chunk, piece...), "\r\n"...)
 		piece = w.chunk
 	}
-	err := w.stream.more(piece)
+	err := w.stream.sendChunk(piece)
 	if err != nil {
-		w.refusal = badRequest("the caller closed the connection before the end of the answer", "nothing, if the caller was cancelled")
+		w.failure = badRequest("the caller closed the connection before the end of the answer", "nothing, if the caller was cancelled")
 	}
 	return err
 }
 
-func (w *relayWriter) bufferedAnswer() restAnswer {
-	if w.refusal != nil {
-		rec := &recorder{header: http.Header{}}
-		reply.Fail(rec, node.Version, "", w.refusal)
-		return rec.answer()
+func (w *relayWriter) bufferedResponse() restResponse {
+	if w.failure != nil {
+		rec := &responseRecorder{header: http.Header{}}
+		reply.Fail(rec, node.Version, "", w.failure)
+		return rec.toResponse()
 	}
-	a := w.answer()
-	// Orthanc reports every status but 200 to a script as a failure, although the archive has done
-	// what was asked. A 202 stays one: for an upload it means that images may be missing.
+	a := w.toResponse()
+	// Orthanc reports every status but 200 to a script as a failure, even if the request has
+	// succeeded. Status 202 remains a failure: for an upload it means that images may be missing.
 	if w.origin == originScript && w.method != http.MethodGet && (a.status == http.StatusCreated || a.status == http.StatusNoContent) {
 		a.status = http.StatusOK
 	}
@@ -163,26 +168,28 @@ func (w *relayWriter) bufferedAnswer() restAnswer {
 	return a
 }
 
-// logRelayFailure logs why a request failed. A script is told only that it did.
+// logRelayFailure logs why a request failed, because a script only learns that it failed.
 func logRelayFailure(log *slog.Logger, cause, hint string) {
 	log.Warn("a request to /oauth-dicom-web/ failed", "cause", cause, "hint", hint)
 }
 
-// multipartEdge is how much of each end of a body is searched for a delimiter. A boundary has at
-// most 70 characters, and archives put no more than a line break before the first or after the last.
-const multipartEdge = 1 << 10
+// multipartEdgeBytes is how much of each end of a body is searched for a delimiter. A boundary has
+// at most 70 characters, and archives put no more than a line break before the first delimiter or
+// after the last.
+const multipartEdgeBytes = 1 << 10
 
-// multipartEnd keeps both ends of a body, to tell whether a multipart body was cut short.
-type multipartEnd struct{ head, tail []byte }
+// truncationDetector keeps both ends of a body, to detect a truncated multipart body.
+type truncationDetector struct{ head, tail []byte }
 
-func (m *multipartEnd) observe(piece []byte) {
-	m.head = append(m.head, piece[:min(len(piece), multipartEdge-len(m.head))]...)
-	m.tail = append(m.tail, piece[max(0, len(piece)-multipartEdge):]...)
-	m.tail = append(m.tail[:0], m.tail[max(0, len(m.tail)-multipartEdge):]...)
+func (m *truncationDetector) observe(piece []byte) {
+	m.head = append(m.head, piece[:min(len(piece), multipartEdgeBytes-len(m.head))]...)
+	m.tail = append(m.tail, piece[max(0, len(piece)-multipartEdgeBytes):]...)
+	m.tail = append(m.tail[:0], m.tail[max(0, len(m.tail)-multipartEdgeBytes):]...)
 }
 
-// missing reports whether the body has an opening delimiter and no closing one (RFC 2046, 5.1.1).
-func (m *multipartEnd) missing(contentType string) bool {
+// isTruncated reports whether the body has an opening delimiter and no closing one (RFC 2046,
+// 5.1.1).
+func (m *truncationDetector) isTruncated(contentType string) bool {
 	boundary := boundaryOf(contentType)
 	return boundary != "" && bytes.Contains(m.head, []byte("--"+boundary)) && !bytes.Contains(m.tail, []byte("--"+boundary+"--"))
 }

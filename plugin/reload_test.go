@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// post is an operator's request to an admin route.
-func post(p *plugin, path string) restAnswer {
-	return p.Answer(restCall{method: http.MethodPost, path: path})
+// postAdmin sends a POST request to an admin route.
+func postAdmin(p *plugin, path string) restResponse {
+	return p.ServeAdmin(restRequest{method: http.MethodPost, path: path})
 }
 
 func TestReload_RegistersAddedServersAndDeletesRemovedOnes(t *testing.T) {
@@ -35,9 +35,9 @@ func TestReload_RegistersAddedServersAndDeletesRemovedOnes(t *testing.T) {
 		}
 	}
 	o := newFakeOrthanc()
-	o.conf, o.args = realConf(remote.URL, ""), []string{"--verbose", folder}
+	o.conf, o.args = nodeConfig(remote.URL, ""), []string{"--verbose", folder}
 	write(o.conf)
-	p, err := load(o, newNode)
+	p, err := loadPlugin(o, newNode)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func TestReload_RegistersAddedServersAndDeletesRemovedOnes(t *testing.T) {
 	p.Started()
 	names := func(want ...string) func() error {
 		return func() error {
-			found := o.registered()
+			found := o.registeredServers()
 			for _, name := range want {
 				if _, ok := found[name]; !ok || len(found) != len(want) {
 					return fmt.Errorf("registered: %v, want %v", found, want)
@@ -57,50 +57,50 @@ func TestReload_RegistersAddedServersAndDeletesRemovedOnes(t *testing.T) {
 	eventually(t, names("pacs"))
 
 	write(strings.Replace(o.conf, `"pacs"`, `"${ARCHIVE}"`, 1))
-	if a := post(p, "/dicomweb-oauth/reload"); a.status != http.StatusOK || !strings.Contains(string(a.body), "added: archive; removed: pacs") {
+	if a := postAdmin(p, "/dicomweb-oauth/reload"); a.status != http.StatusOK || !strings.Contains(string(a.body), "added: archive; removed: pacs") {
 		t.Fatalf("%d %s", a.status, a.body)
 	}
 	if err := names("archive")(); err != nil {
-		t.Error(err) // at once: whoever has reloaded sends
+		t.Error(err) // There is no wait, because the caller may send right after the reload.
 	}
-	server := o.registered()["archive"]
-	resp, err := ask(t, &fakeNode{creds: credentials{server.Username, p.registrar.want["archive"].Password}}, server.URL+"studies", p.registrar.want["archive"].Password)
+	server := o.registeredServers()["archive"]
+	resp, err := getViaLoopback(t, &fakeNode{creds: loopbackCredentials{server.Username, p.registrar.desired["archive"].Password}}, server.URL+"studies", p.registrar.desired["archive"].Password)
 	if err != nil || resp.StatusCode != http.StatusOK {
 		t.Errorf("the new server: %v, %v", resp, err)
 	}
 	resp.Body.Close()
 
 	write(`{"DicomWeb": {"OAuth": {`)
-	if a := post(p, "/dicomweb-oauth/reload"); a.status != http.StatusUnprocessableEntity || names("archive")() != nil {
+	if a := postAdmin(p, "/dicomweb-oauth/reload"); a.status != http.StatusUnprocessableEntity || names("archive")() != nil {
 		t.Errorf("half a file: %d %s", a.status, a.body)
 	}
 	p.Stopped()
-	if found := o.registered(); len(found) != 0 {
+	if found := o.registeredServers(); len(found) != 0 {
 		t.Errorf("left at the end: %v", found)
 	}
 }
 
 func TestReload_WithoutAFileThereIsNothingToRead(t *testing.T) {
 	o := newFakeOrthanc()
-	o.conf = realConf("http://127.0.0.1:1", "")
-	p, err := load(o, newNode)
+	o.conf = nodeConfig("http://127.0.0.1:1", "")
+	p, err := loadPlugin(o, newNode)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	if a := post(p, "/dicomweb-oauth/reload"); a.status != http.StatusUnprocessableEntity || !strings.Contains(string(a.body), "without a configuration file") {
+	if a := postAdmin(p, "/dicomweb-oauth/reload"); a.status != http.StatusUnprocessableEntity || !strings.Contains(string(a.body), "without a configuration file") {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 }
 
-func TestReload_AnIdlePluginSaysWhyNot(t *testing.T) {
+func TestReload_AnIdlePluginNeedsARestart(t *testing.T) {
 	o := newFakeOrthanc()
 	o.conf = `{}`
-	p, err := load(o, newNode)
+	p, err := loadPlugin(o, newNode)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a := post(p, "/dicomweb-oauth/reload"); a.status != http.StatusConflict || !strings.Contains(string(a.body), "needs a restart") {
+	if a := postAdmin(p, "/dicomweb-oauth/reload"); a.status != http.StatusConflict || !strings.Contains(string(a.body), "needs a restart") {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 }

@@ -30,7 +30,7 @@ type try struct {
 // the others pass. What was for a server that is gone waits until it is configured again.
 // Resources that a later job is sending at the moment are left out.
 func (u *unsent) waiting() (list []parcel) {
-	ours := u.ours()
+	ours := u.ourServers()
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	open := openDeliveriesOf(u.list)
@@ -158,7 +158,7 @@ func (u *unsent) with(job string, f func(*parcel)) {
 // fail them all.
 func (u *unsent) there(p parcel) (ids []string, err error) {
 	var all []struct{ ID string }
-	if err := call(u.host, http.MethodPost, "/tools/bulk-content", map[string]any{"Resources": p.Resources, "Short": true}, &all); err != nil {
+	if err := callJSON(u.host, http.MethodPost, "/tools/bulk-content", map[string]any{"Resources": p.Resources, "Short": true}, &all); err != nil {
 		return nil, err
 	}
 	for _, one := range all {
@@ -173,7 +173,7 @@ func (u *unsent) there(p parcel) (ids []string, err error) {
 // calls.
 func (u *unsent) submit(p parcel) (job string, err error) {
 	var begun struct{ ID string }
-	err = call(u.host, http.MethodPost, u.uri+"/"+p.Server+"/stow", map[string]any{"Resources": p.Resources, "Synchronous": false}, &begun)
+	err = callJSON(u.host, http.MethodPost, u.uri+"/"+p.Server+"/stow", map[string]any{"Resources": p.Resources, "Synchronous": false}, &begun)
 	if err == nil && begun.ID == "" {
 		err = errors.New("it names no job")
 	}
@@ -184,7 +184,7 @@ func (u *unsent) submit(p parcel) (job string, err error) {
 // sources has no number.
 func (u *unsent) needs(minor int) error {
 	var web struct{ Version string }
-	_ = call(u.host, http.MethodGet, "/plugins/dicom-web", nil, &web) // the registrar says if there is none
+	_ = callJSON(u.host, http.MethodGet, "/plugins/dicom-web", nil, &web) // the registrar says if there is none
 	if has, err := strconv.Atoi(strings.TrimPrefix(web.Version, "1.")); err == nil && has < minor {
 		return fmt.Errorf("this needs version 1.%d of Orthanc's DICOMweb plugin, which has %s", minor, web.Version)
 	}

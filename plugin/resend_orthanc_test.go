@@ -118,12 +118,12 @@ func (a *switchableArchive) settings(servers map[string]string) map[string]any {
 
 // resendLab is a real Orthanc that sends to a switchableArchive.
 type resendLab struct {
-	*process
+	*orthancProcess
 	t       *testing.T
 	archive *switchableArchive
 }
 
-func (l resendLab) post(route string) answer {
+func (l resendLab) post(route string) testResponse {
 	l.t.Helper()
 	a, err := l.call(l.t, http.MethodPost, route, "")
 	if err != nil {
@@ -135,7 +135,7 @@ func (l resendLab) post(route string) answer {
 // study creates a study that the archive can recognise, and returns Orthanc's id for it.
 func (l resendLab) study(patient string) string {
 	l.t.Helper()
-	_, study := l.makes(l.t, "<"+patient+"-patient>")
+	_, study := l.createStudy(l.t, "<"+patient+"-patient>")
 	return study
 }
 
@@ -187,7 +187,7 @@ func (l resendLab) awaitJobs(count int, states ...string) (ids []string) {
 func (l resendLab) awaitUnsent(count int) {
 	l.t.Helper()
 	l.awaitJobs(0, pending, running)
-	eventually(l.t, l.waits(l.t, count))
+	eventually(l.t, l.unsentCountIs(l.t, count))
 }
 
 // resend calls a resend route while the archive accepts uploads, and checks what arrives.
@@ -212,15 +212,15 @@ func startResendLab(t *testing.T, library string, minor int, more map[string]any
 	settings := archive.settings(map[string]string{"pacs": "pacs"})
 	settings["ConcurrentJobs"] = 1
 	maps.Copy(settings, more)
-	p := start(t, library, settings)
-	p.settles(t, 0)
-	p.needsJobsThatTell(t, minor)
+	p := startOrthanc(t, library, settings)
+	p.awaitRegistration(t, 0)
+	p.skipUnlessJobsListResources(t, minor)
 	return resendLab{p, t, archive}
 }
 
 func TestLibraryResend_NeverSendsACancelledJob(t *testing.T) {
 	const resendAll = "/dicomweb-oauth/resend"
-	library := library(t)
+	library := libraryPath(t)
 	run := func(name string, minor int, test func(resendLab)) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -275,7 +275,7 @@ func TestLibraryResend_NeverSendsACancelledJob(t *testing.T) {
 }
 
 func TestLibraryResend_RemembersCancelsAcrossARestart(t *testing.T) {
-	library := library(t)
+	library := libraryPath(t)
 	for name, cancels := range map[string]int{"one queued job": 1, "more jobs than the history holds": 8} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -292,7 +292,7 @@ func TestLibraryResend_RemembersCancelsAcrossARestart(t *testing.T) {
 			for _, job := range mistakes {
 				l.cancel(job)
 			}
-			l.stops(t)
+			l.stopCleanly(t)
 
 			l = startResendLab(t, library, tellsOfWaiting, settings)
 			l.awaitUnsent(1)

@@ -39,7 +39,7 @@ func tellStory(t *testing.T, before func(*fakeOrthanc), told func(story)) {
 // job has a job come to a state, and Orthanc tell of it.
 func (s story) job(id, job string) {
 	time.Sleep(time.Millisecond)
-	s.o.set(func(o *fakeOrthanc) { o.job[id] = job })
+	s.o.update(func(o *fakeOrthanc) { o.jobByID[id] = job })
 	s.u.Job(id, eventOf(job))
 	synctest.Wait()
 }
@@ -56,7 +56,7 @@ func (s story) passes(d time.Duration) (arrived []string) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Second) {
 		synctest.Wait()
 		var sent []string
-		s.o.set(func(o *fakeOrthanc) { sent = slices.Clone(o.sent[ended:]) })
+		s.o.update(func(o *fakeOrthanc) { sent = slices.Clone(o.sent[ended:]) })
 		for _, one := range sent {
 			ended++
 			server, study, state := strings.Split(one, "/")[3], strings.Fields(one)[1], "Failure"
@@ -128,8 +128,8 @@ func TestResend_ForgetsWhatUsersHaveCancelled(t *testing.T) {
 	cancelled := cancelledStow("pacs", "b")
 	for name, cancel := range map[string]func(story){
 		"while it ran":          func(s story) { s.job("2", cancelled) },
-		"while it waited":       func(s story) { s.o.set(func(o *fakeOrthanc) { o.job["2"] = cancelled }) },
-		"and forgotten at once": func(s story) { s.o.set(func(o *fakeOrthanc) { delete(o.job, "2") }) },
+		"while it waited":       func(s story) { s.o.update(func(o *fakeOrthanc) { o.jobByID["2"] = cancelled }) },
+		"and forgotten at once": func(s story) { s.o.update(func(o *fakeOrthanc) { delete(o.jobByID, "2") }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			tellStory(t, nil, func(s story) {
@@ -153,17 +153,17 @@ func cancelledStow(server string, studies ...string) string {
 
 // checksJobs gives Orthanc a job list that matches its jobs, and lets the plugin check it.
 func (s story) checksJobs() {
-	s.o.set(func(o *fakeOrthanc) { o.jobs = string(encode(slices.Collect(maps.Keys(o.job)))) })
+	s.o.update(func(o *fakeOrthanc) { o.jobs = string(encodeJSON(slices.Collect(maps.Keys(o.jobByID)))) })
 	time.Sleep(cancelCheckInterval)
 	synctest.Wait()
-	s.o.set(func(o *fakeOrthanc) { o.jobs = "" })
+	s.o.update(func(o *fakeOrthanc) { o.jobs = "" })
 }
 
 // waitAfterACrash checks which jobs a new process would find in the stored list.
 func (s story) waitAfterACrash(jobs ...string) {
 	s.Helper()
 	restarted := newFakeOrthanc()
-	s.o.set(func(o *fakeOrthanc) { restarted.kept = o.kept })
+	s.o.update(func(o *fakeOrthanc) { restarted.storedProperty = o.storedProperty })
 	if u, _ := orthancSends(restarted); !slices.Equal(u.Waiting(), jobs) {
 		s.Errorf("after a crash %q wait, want %q", u.Waiting(), jobs)
 	}
@@ -189,7 +189,7 @@ func TestResend_ACancelLeavesEarlierJobsAsTheyWere(t *testing.T) {
 func TestResend_SkipsAJobThatWasResubmittedAndCancelled(t *testing.T) {
 	tellStory(t, nil, func(s story) {
 		s.fails("1", "pacs", "a")
-		s.o.set(func(o *fakeOrthanc) { o.job["1"] = cancelledStow("pacs", "a") })
+		s.o.update(func(o *fakeOrthanc) { o.jobByID["1"] = cancelledStow("pacs", "a") })
 		s.arrive(time.Hour)
 		s.wait()
 	})
@@ -198,7 +198,7 @@ func TestResend_SkipsAJobThatWasResubmittedAndCancelled(t *testing.T) {
 func TestResend_BelievesALateFailureOfAVanishedJob(t *testing.T) {
 	tellStory(t, nil, func(s story) {
 		s.job("1", stow("Running", "pacs", "a"))
-		s.o.set(func(o *fakeOrthanc) { clear(o.job) })
+		s.o.update(func(o *fakeOrthanc) { clear(o.jobByID) })
 		s.checksJobs()
 		s.u.Job("1", failure)
 		synctest.Wait()
@@ -212,8 +212,8 @@ func TestResend_KeepsAMissingJobWhileEventsAreLate(t *testing.T) {
 		s.job("1", stow("Pending", "pacs", "a"))
 		s.job("2", stow("Pending", "pacs", "b"))
 		justFailed := `{"CompletionTime": "` + time.Now().UTC().Format(orthancTime) + `", `
-		s.o.set(func(o *fakeOrthanc) {
-			o.job = map[string]string{"2": strings.Replace(stow("Failure", "pacs", "b"), "{", justFailed, 1)}
+		s.o.update(func(o *fakeOrthanc) {
+			o.jobByID = map[string]string{"2": strings.Replace(stow("Failure", "pacs", "b"), "{", justFailed, 1)}
 		})
 		s.checksJobs()
 		s.wait()
@@ -224,7 +224,7 @@ func TestResend_KeepsAMissingJobWhileEventsAreLate(t *testing.T) {
 // Commit db827ff wrote this format. Its second job was refused or cancelled, and its third was open.
 func TestResend_OpensAListOfTheLastRelease(t *testing.T) {
 	stored := func(o *fakeOrthanc) {
-		o.kept = `[{"job":"1","server":"pacs","resources":["a","b"],"began":"1999-01-01T00:00:01Z","failed":"1999-01-01T00:01:00Z","refused":false},` +
+		o.storedProperty = `[{"job":"1","server":"pacs","resources":["a","b"],"began":"1999-01-01T00:00:01Z","failed":"1999-01-01T00:01:00Z","refused":false},` +
 			`{"job":"2","server":"pacs","resources":["c"],"began":"1999-01-01T00:00:02Z","failed":"1999-01-01T00:02:00Z","refused":true},` +
 			`{"job":"3","server":"pacs","resources":["d"],"began":"1999-01-01T00:00:03Z","failed":"0001-01-01T00:00:00Z","refused":false}]`
 	}
@@ -280,13 +280,13 @@ func TestResend_PausesGrowWhileTheArchiveIsAway(t *testing.T) {
 func TestResend_KeepsWhatWasForAServerThatIsGone(t *testing.T) {
 	tellStory(t, nil, func(s story) {
 		s.fails("1", "pacs", "a")
-		s.o.set(func(o *fakeOrthanc) { o.removed = "pacs" })
+		s.o.update(func(o *fakeOrthanc) { o.removedServer = "pacs" })
 		s.arrive(time.Hour)
 		s.wait()
 		if n, err := s.u.Resend("", ""); n != 0 || err != nil {
 			s.Errorf("%d, %v", n, err)
 		}
-		s.o.set(func(o *fakeOrthanc) { o.removed = "" })
+		s.o.update(func(o *fakeOrthanc) { o.removedServer = "" })
 		s.arrive(time.Minute, "a")
 	})
 }
@@ -297,10 +297,10 @@ func TestResend_TakesOfAStoredListWhatMakesSense(t *testing.T) {
 		`[null, {"job": "0", "server": "pacs"}, {"job": "0", "server": "../..", "resources": ["b"]}, ` + good + `]`: 0,
 		`[{"job": "0", "server": "pacs", "resources": 7}, ` + good + `]`:                                            1,
 	} {
-		tellStory(t, func(o *fakeOrthanc) { o.kept = stored }, func(s story) {
+		tellStory(t, func(o *fakeOrthanc) { o.storedProperty = stored }, func(s story) {
 			s.wait("1")
 			s.arrive(time.Hour, "a")
-			if len(s.o.logged("may be forgotten")) != warnings {
+			if len(s.o.logLinesWith("may be forgotten")) != warnings {
 				s.Errorf("log %q", s.o.lines)
 			}
 		})
@@ -309,25 +309,25 @@ func TestResend_TakesOfAStoredListWhatMakesSense(t *testing.T) {
 
 func TestResend_WaitsUntilTheServersAreRegistered(t *testing.T) {
 	stored := func(o *fakeOrthanc) {
-		o.kept = `[{"job": "1", "server": "pacs", "resources": ["a"], "failed": "1999-01-01T00:00:00Z"}]`
+		o.storedProperty = `[{"job": "1", "server": "pacs", "resources": ["a"], "failed": "1999-01-01T00:00:00Z"}]`
 	}
 	tellStory(t, stored, func(s story) {
-		s.arrive(absentAfter)
+		s.arrive(unavailableAfter)
 		s.arrive(firstWait, "a")
 	})
 }
 
 func TestResend_OutlastsADatabaseThatIsAway(t *testing.T) {
 	away := func(o *fakeOrthanc) {
-		o.kept, o.noDatabase = `[{"job": "1", "server": "pacs", "resources": ["a"]}]`, true
+		o.storedProperty, o.noDatabase = `[{"job": "1", "server": "pacs", "resources": ["a"]}]`, true
 	}
 	tellStory(t, away, func(s story) {
 		s.fails("2", "pacs", "b")
-		s.o.set(func(o *fakeOrthanc) { o.noDatabase = false })
+		s.o.update(func(o *fakeOrthanc) { o.noDatabase = false })
 		s.passes(time.Minute)
 		s.wait("2", "1")
 		next, _ := orthancSends(s.o)
-		if got := next.Waiting(); len(got) != 2 || len(s.o.logged("may be forgotten")) != 1 {
+		if got := next.Waiting(); len(got) != 2 || len(s.o.logLinesWith("may be forgotten")) != 1 {
 			s.Errorf("after a restart %q wait; log %q", got, s.o.lines)
 		}
 	})
@@ -339,14 +339,14 @@ func TestResend_AFloodOfJobsPushesOutNoFailure(t *testing.T) {
 		s.fails("first", "pacs", "a")
 		s.o.mu.Lock()
 		for i := range maxParcels {
-			s.o.job[fmt.Sprint(i)] = stow("Pending", "pacs", fmt.Sprint(i))
+			s.o.jobByID[fmt.Sprint(i)] = stow("Pending", "pacs", fmt.Sprint(i))
 			s.u.Job(fmt.Sprint(i), eventOf(stow("Pending", "", "")))
 		}
 		s.o.mu.Unlock()
 		synctest.Wait()
 		s.wait("first")
-		if s.o.writes > 10 {
-			s.Errorf("the list was written %d times", s.o.writes)
+		if s.o.propertyWrites > 10 {
+			s.Errorf("the list was written %d times", s.o.propertyWrites)
 		}
 	})
 }
@@ -357,11 +357,11 @@ func TestResend_ForgetsTheOldestOfTooMany(t *testing.T) {
 		for i := range list {
 			list[i] = parcel{Job: fmt.Sprint(i), Server: "pacs", Resources: []string{fmt.Sprint(i)}}
 		}
-		o.kept = string(encode(list))
+		o.storedProperty = string(encodeJSON(list))
 	}
 	tellStory(t, full, func(s story) {
 		s.fails("new", "pacs", "a")
-		if got := s.u.Waiting(); len(got) != maxParcels || got[0] != "1" || len(s.o.logged("may be forgotten")) == 0 {
+		if got := s.u.Waiting(); len(got) != maxParcels || got[0] != "1" || len(s.o.logLinesWith("may be forgotten")) == 0 {
 			s.Errorf("%d wait, from %s on; log %q", len(got), got[0], s.o.lines)
 		}
 	})
@@ -372,7 +372,7 @@ func TestResend_SaysWhichVersionItNeeds(t *testing.T) {
 		"1.7": {}, "1.18": {asked: true}, "1.23": {true, true}, "mainline": {true, true},
 	} {
 		tellStory(t, func(o *fakeOrthanc) { o.version = version }, func(s story) {
-			if _, err := s.u.Resend("", ""); (err == nil) != want.asked || (len(s.o.logged("1.23")) == 0) != want.alone {
+			if _, err := s.u.Resend("", ""); (err == nil) != want.asked || (len(s.o.logLinesWith("1.23")) == 0) != want.alone {
 				s.Errorf("%s: %v, log %q", version, err, s.o.lines)
 			}
 		})

@@ -18,17 +18,19 @@ const (
 // interface does not return its password. So before an OAuth server takes the same name, the stored
 // entry is copied to a second property, where it also survives a crash.
 //
-// A nil serverDB stands for an Orthanc that keeps its servers in memory, and has no backups.
-// A serverDB is not safe for concurrent use.
+// A nil serverDB represents an Orthanc that keeps its servers in memory, and has no backups. A
+// serverDB is not safe for concurrent use.
 type serverDB struct {
-	properties properties
+	properties globalProperties
 	backups    map[string]json.RawMessage // by name; nil until they have been read
 	unsaved    bool                       // backups differs from the database
 }
 
 // Servers returns the entries that the DICOMweb plugin has stored, by name. Each is a valid
 // body for a PUT.
-func (d *serverDB) Servers() (map[string]json.RawMessage, error) { return d.read(serversProperty) }
+func (d *serverDB) Servers() (map[string]json.RawMessage, error) {
+	return d.readServers(serversProperty)
+}
 
 // BackUp copies the stored entry of a server that is about to be replaced.
 func (d *serverDB) BackUp(name string) error {
@@ -36,13 +38,13 @@ func (d *serverDB) BackUp(name string) error {
 		return nil
 	}
 	stored, err := d.Servers()
-	if err = cmp.Or(err, d.load()); err != nil || stored[name] == nil {
+	if err = cmp.Or(err, d.loadBackups()); err != nil || stored[name] == nil {
 		return err
 	}
 	d.backups[name], d.unsaved = stored[name], true
 	// A read-only Orthanc must still get our server, and its database loses nothing. After any
 	// other failure the backup is in memory, and Prune saves it.
-	_ = d.save()
+	_ = d.saveBackups()
 	return nil
 }
 
@@ -51,7 +53,7 @@ func (d *serverDB) Original(name string) (json.RawMessage, error) {
 	if d == nil {
 		return nil, nil
 	}
-	err := d.load()
+	err := d.loadBackups()
 	return d.backups[name], err
 }
 
@@ -61,35 +63,35 @@ func (d *serverDB) Prune(current map[string]dicomWebServer) error {
 	if d == nil {
 		return nil
 	}
-	if err := d.load(); err != nil {
+	if err := d.loadBackups(); err != nil {
 		return err
 	}
 	before := len(d.backups)
-	maps.DeleteFunc(d.backups, func(name string, _ json.RawMessage) bool { return !current[name].ours() })
+	maps.DeleteFunc(d.backups, func(name string, _ json.RawMessage) bool { return !current[name].isOurs() })
 	d.unsaved = d.unsaved || len(d.backups) != before
-	_ = d.save() // The next pass tries again. Our servers work meanwhile.
+	_ = d.saveBackups() // The next pass tries again. Our servers work meanwhile.
 	return nil
 }
 
-func (d *serverDB) load() (err error) {
+func (d *serverDB) loadBackups() (err error) {
 	if d.backups == nil {
-		d.backups, err = d.read(backupsProperty)
+		d.backups, err = d.readServers(backupsProperty)
 	}
 	return err
 }
 
-func (d *serverDB) save() error {
+func (d *serverDB) saveBackups() error {
 	if !d.unsaved {
 		return nil
 	}
-	err := d.properties.SetGlobalProperty(backupsProperty, string(encode(d.backups)))
+	err := d.properties.SetGlobalProperty(backupsProperty, string(encodeJSON(d.backups)))
 	d.unsaved = err != nil
 	return err
 }
 
-// read parses a property that holds servers by name. A damaged one counts as empty, as it does
-// for the DICOMweb plugin.
-func (d *serverDB) read(property int) (map[string]json.RawMessage, error) {
+// readServers parses a property that holds servers by name. A corrupt property counts as empty,
+// as it does for the DICOMweb plugin.
+func (d *serverDB) readServers(property int) (map[string]json.RawMessage, error) {
 	text, err := d.properties.GlobalProperty(property)
 	if err != nil {
 		return nil, fmt.Errorf("read the DICOMweb servers in Orthanc's database: %w", err)

@@ -53,16 +53,16 @@ orthanc.RegisterOnChangeCallback(on_change)
 `
 )
 
-// countingArchive stores whatever it is sent, and counts the instances by their PatientID.
+// countingArchive accepts every upload, and counts the instances by their PatientID.
 type countingArchive struct {
-	*remote
+	*fakeRemote
 	mu       sync.Mutex
 	received map[string]int
 	logins   []string // the Basic credentials with which /theirs/ was called
 }
 
 func newCountingArchive(t *testing.T) *countingArchive {
-	a := &countingArchive{remote: newRemote(t), received: map[string]int{}}
+	a := &countingArchive{fakeRemote: newFakeRemote(t), received: map[string]int{}}
 	others, marker := a.Config.Handler, regexp.MustCompile(`sent-[a-z-]+`)
 	a.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
@@ -84,8 +84,8 @@ func newCountingArchive(t *testing.T) *countingArchive {
 	return a
 }
 
-// receives waits until each of these sends has arrived exactly n times.
-func (a *countingArchive) receives(t *testing.T, n int, sends ...string) {
+// awaitReceived waits until each of these sends has arrived exactly n times.
+func (a *countingArchive) awaitReceived(t *testing.T, n int, sends ...string) {
 	t.Helper()
 	eventually(t, func() error {
 		a.mu.Lock()
@@ -97,32 +97,32 @@ func (a *countingArchive) receives(t *testing.T, n int, sends ...string) {
 	})
 }
 
-// site is an Orthanc that is started several times with the same database.
-type site struct {
+// persistentOrthanc is an Orthanc that is started several times with the same database.
+type persistentOrthanc struct {
 	library  string
 	archive  *countingArchive
 	settings map[string]any
 }
 
-func newSite(t *testing.T, library string, inDatabase bool) *site {
+func newPersistentOrthanc(t *testing.T, library string, inDatabase bool) *persistentOrthanc {
 	a, storage := newCountingArchive(t), t.TempDir()
-	return &site{library: library, archive: a, settings: map[string]any{
+	return &persistentOrthanc{library: library, archive: a, settings: map[string]any{
 		"StorageDirectory": storage, "IndexDirectory": storage, "SyncStorageArea": false,
-		"DicomWeb": map[string]any{"ServersInDatabase": inDatabase}, "DicomWebOAuth": section(a.remote),
+		"DicomWeb": map[string]any{"ServersInDatabase": inDatabase}, "DicomWebOAuth": oauthSection(a.fakeRemote),
 	}}
 }
 
 // start starts Orthanc with these plugins, and with more settings for this one start.
-func (s *site) start(t *testing.T, more map[string]any, plugins ...string) *process {
+func (s *persistentOrthanc) start(t *testing.T, more map[string]any, plugins ...string) *orthancProcess {
 	t.Helper()
 	settings := maps.Clone(s.settings)
 	maps.Copy(settings, more)
 	settings["Plugins"] = plugins
-	return start(t, s.library, settings)
+	return startOrthanc(t, s.library, settings)
 }
 
-// store puts a server of the operator's into the database, without our plugin.
-func (s *site) store(t *testing.T, name string) {
+// storeOperatorServer stores a DICOMweb server in the database, without our plugin loaded.
+func (s *persistentOrthanc) storeOperatorServer(t *testing.T, name string) {
 	t.Helper()
 	p := s.start(t, nil, proctest.Find().DicomWeb)
 	p.mustCall(t, http.MethodPut, "/dicom-web/servers/"+name, `{"Url": "`+s.archive.URL+`/theirs/", "Username": "operator", "Password": "their-password"}`)
@@ -130,9 +130,9 @@ func (s *site) store(t *testing.T, name string) {
 }
 
 // requireStored checks, without our plugin, that the database holds that server and no other.
-func (s *site) requireStored(t *testing.T, name string) {
+func (s *persistentOrthanc) requireStored(t *testing.T, name string) {
 	t.Helper()
-	// The environment names a proxy that does not answer, so the archive stands in for it.
+	// The environment names a proxy that does not respond, so the archive acts as the proxy.
 	p := s.start(t, map[string]any{"HttpProxy": s.archive.URL}, proctest.Find().DicomWeb)
 	var names []string
 	if err := p.Get(t.Context(), "/dicom-web/servers", &names); err != nil || !slices.Equal(names, []string{name}) {
@@ -148,7 +148,7 @@ func (s *site) requireStored(t *testing.T, name string) {
 }
 
 // mustCall makes a request that has to be answered with 200, and returns the body.
-func (p *process) mustCall(t *testing.T, method, path, body string) string {
+func (p *orthancProcess) mustCall(t *testing.T, method, path, body string) string {
 	t.Helper()
 	a, err := p.request(t.Context(), method, path, body)
 	if err != nil || a.status != http.StatusOK {
@@ -157,8 +157,8 @@ func (p *process) mustCall(t *testing.T, method, path, body string) string {
 	return a.body
 }
 
-// version returns Orthanc's own.
-func (p *process) version(t *testing.T) string {
+// version returns Orthanc's version.
+func (p *orthancProcess) version(t *testing.T) string {
 	t.Helper()
 	var system struct{ Version string }
 	if err := p.Get(t.Context(), "/system", &system); err != nil {
@@ -176,7 +176,7 @@ func writeScript(t *testing.T, name, text string) string {
 	return path
 }
 
-func needPython(t *testing.T) {
+func skipWithoutPython(t *testing.T) {
 	t.Helper()
 	if _, err := os.Stat(pythonPlugin); err != nil {
 		t.Skip("not installed, as make orthanc-versions does:", pythonPlugin)
@@ -194,18 +194,18 @@ func buildSlowPlugin(t *testing.T) string {
 	return path
 }
 
-// testLuaAtStartAndStop also checks the operator's server, after all starts: nothing would bring
-// it back once it was erased.
+// testLuaAtStartAndStop sends from Lua's start and stop handlers. It checks the operator's stored
+// server only after the last start, because an erased server would never come back.
 func testLuaAtStartAndStop(t *testing.T, library string, plugins []string) {
-	s := newSite(t, library, true)
-	s.store(t, "theirs")
+	s := newPersistentOrthanc(t, library, true)
+	s.storeOperatorServer(t, "theirs")
 	script := map[string]any{"LuaScripts": []string{writeScript(t, "send.lua", luaSender)}}
 	for n := 1; n <= *startsPerOrder; n++ {
 		p := s.start(t, script, plugins...)
-		s.archive.receives(t, n, "start-job", "start-call")
-		p.stops(t)
-		s.archive.receives(t, n, "stop-job", "stop-call")
-		if strings.Contains(p.logged(), missingServerError) {
+		s.archive.awaitReceived(t, n, "start-job", "start-call")
+		p.stopCleanly(t)
+		s.archive.awaitReceived(t, n, "stop-job", "stop-call")
+		if strings.Contains(p.logText(), missingServerError) {
 			t.Fatalf("start %d: a send did not find the server", n)
 		}
 	}
@@ -213,27 +213,27 @@ func testLuaAtStartAndStop(t *testing.T, library string, plugins []string) {
 }
 
 func testLuaAtReset(t *testing.T, library string, plugins []string) {
-	s := newSite(t, library, false)
+	s := newPersistentOrthanc(t, library, false)
 	p := s.start(t, map[string]any{"LuaScripts": []string{writeScript(t, "send.lua", luaSender)}}, plugins...)
-	s.archive.receives(t, 1, "start-job", "start-call")
+	s.archive.awaitReceived(t, 1, "start-job", "start-call")
 	p.mustCall(t, http.MethodPost, "/tools/reset", "")
-	s.archive.receives(t, 1, "stop-job", "stop-call")
-	s.archive.receives(t, 2, "start-job", "start-call")
+	s.archive.awaitReceived(t, 1, "stop-job", "stop-call")
+	s.archive.awaitReceived(t, 2, "start-job", "start-call")
 	p.Kill()
 }
 
 // testPython sends from Python's handlers. Its start handler has a thread of its own, and only
 // a job can be resubmitted, so a synchronous send needs the documented load order.
 func testPython(t *testing.T, library, synchronous string, plugins []string) {
-	needPython(t)
+	skipWithoutPython(t)
 	// With ServersInDatabase, Orthanc 1.10 deadlocks on a job that is submitted before the DICOMweb
 	// plugin has started, also without our plugin.
-	s := newSite(t, library, plugins[0] == proctest.Find().DicomWeb)
+	s := newPersistentOrthanc(t, library, plugins[0] == proctest.Find().DicomWeb)
 	// Orthanc 1.10 deadlocks on any job from Python's stop handler, also without our plugin.
 	const atStop = "not json.loads(orthanc.RestApiGet('/system'))['Version'].startswith('1.10.')"
 	script := writeScript(t, "send.py", fmt.Sprintf(pythonSender, synchronous, atStop))
 	p := s.start(t, map[string]any{"PythonScript": script}, plugins...)
-	s.archive.receives(t, 1, "start")
+	s.archive.awaitReceived(t, 1, "start")
 	eventually(t, func() error {
 		var jobs []job
 		if err := p.Get(t.Context(), "/jobs?expand", &jobs); err != nil || len(jobs) != 1 || jobs[0].State != success {
@@ -241,35 +241,35 @@ func testPython(t *testing.T, library, synchronous string, plugins []string) {
 		}
 		return nil
 	})
-	if err := p.waits(t, 0)(); err != nil {
+	if err := p.unsentCountIs(t, 0)(); err != nil {
 		t.Error(err)
 	}
 	sendsAtStop := !strings.HasPrefix(p.version(t), "1.10.")
 	p.Stop() // After a send at the stop, the Python plugin of Debian sid aborts, also without ours.
-	s.archive.receives(t, 1, "start")
+	s.archive.awaitReceived(t, 1, "start")
 	if sendsAtStop {
-		s.archive.receives(t, 1, "stop")
+		s.archive.awaitReceived(t, 1, "stop")
 	}
 }
 
 // testReloadDuringStart holds a start between our plugin and the DICOMweb plugin. That start is
 // a reset, which keeps Orthanc's address and working directory.
 func testReloadDuringStart(t *testing.T, library, slow string) {
-	s := newSite(t, library, true)
-	s.store(t, "theirs")
+	s := newPersistentOrthanc(t, library, true)
+	s.storeOperatorServer(t, "theirs")
 	p := s.start(t, nil, library, slow, proctest.Find().DicomWeb)
-	hold := filepath.Join(filepath.Dir(p.file), "hold-start")
+	hold := filepath.Join(filepath.Dir(p.configFile), "hold-start")
 	if err := os.WriteFile(hold, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	p.mustCall(t, http.MethodPost, "/tools/reset", "")
 	eventually(t, func() error {
-		if n := strings.Count(p.logged(), "the slow plugin holds the start"); n != 2 {
+		if n := strings.Count(p.logText(), "the slow plugin holds the start"); n != 2 {
 			return fmt.Errorf("%d starts have reached the slow plugin", n)
 		}
 		return nil
 	})
-	p.configure(t, map[string]any{"DicomWebOAuth": twoServers(s.archive.remote)})
+	p.updateConfig(t, map[string]any{"DicomWebOAuth": twoServerSection(s.archive.fakeRemote)})
 	p.HTTP.CloseIdleConnections()
 	p.mustCall(t, http.MethodPost, "/dicomweb-oauth/reload", "")
 	if list := p.mustCall(t, http.MethodGet, "/dicom-web/servers", ""); strings.Contains(list, "pacs") {
@@ -282,44 +282,44 @@ func testReloadDuringStart(t *testing.T, library, slow string) {
 		_, err := p.Do(t.Context(), http.MethodPost, "/dicom-web/servers/my%20other%20pacs/get", "", strings.NewReader(`{"Uri": "/studies"}`))
 		return err
 	})
-	p.stops(t)
+	p.stopCleanly(t)
 	s.requireStored(t, "theirs")
 }
 
 func testStoredServerOfTheSameName(t *testing.T, library string) {
-	s := newSite(t, library, true)
-	s.store(t, "pacs")
+	s := newPersistentOrthanc(t, library, true)
+	s.storeOperatorServer(t, "pacs")
 	p := s.start(t, nil, library, proctest.Find().DicomWeb)
-	if err := p.works(t); err != nil {
+	if err := p.checkQuery(t); err != nil {
 		t.Error(err)
 	}
-	if !strings.Contains(p.logged(), "replaces a DICOMweb server") || strings.Contains(p.logged(), "their-password") {
+	if !strings.Contains(p.logText(), "replaces a DICOMweb server") || strings.Contains(p.logText(), "their-password") {
 		t.Error("the log does not warn of the replacement, or shows the password")
 	}
 	p.Kill()
 	p = s.start(t, nil, library, proctest.Find().DicomWeb)
-	if err := p.works(t); err != nil {
+	if err := p.checkQuery(t); err != nil {
 		t.Error(err)
 	}
-	p.stops(t)
+	p.stopCleanly(t)
 	s.requireStored(t, "pacs")
 }
 
 // testWithoutDICOMweb checks that the start does not wait for a registration that cannot succeed.
 func testWithoutDICOMweb(t *testing.T, library string, settings map[string]any, plugins ...string) {
-	s := newSite(t, library, true)
-	s.store(t, "theirs")
+	s := newPersistentOrthanc(t, library, true)
+	s.storeOperatorServer(t, "theirs")
 	p := s.start(t, settings, plugins...)
 	p.mustCall(t, http.MethodGet, relayRoot+"pacs/studies", "")
-	if strings.Contains(p.logged(), "cannot register") {
+	if strings.Contains(p.logText(), "cannot register") {
 		t.Error("the start took as long as the registration may take")
 	}
-	p.stops(t)
+	p.stopCleanly(t)
 	s.requireStored(t, "theirs")
 }
 
 func TestLibraryStart(t *testing.T) {
-	ours, web, slow := library(t), proctest.Find().DicomWeb, buildSlowPlugin(t)
+	ours, web, slow := libraryPath(t), proctest.Find().DicomWeb, buildSlowPlugin(t)
 	// The subtests mostly wait for Orthanc, so they run at once even on one processor.
 	var all sync.WaitGroup
 	defer all.Wait()

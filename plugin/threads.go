@@ -23,7 +23,7 @@ const (
 // connectionCount describes the connections to Orthanc's HTTP port.
 type connectionCount struct {
 	total   int
-	stalled int // of total; see stalledAfter
+	stalled int // those of total that have been silent for stalledAfter
 }
 
 // waitLimits returns the limits that keep waiting transfers from taking all HTTP threads of an

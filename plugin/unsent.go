@@ -76,11 +76,11 @@ const justNow = 5 * time.Second
 // unsent knows what has not arrived, by the jobs that Orthanc tells of. Orthanc itself repeats
 // none, and forgets them when it ends. So the list is kept in its database.
 type unsent struct {
-	host  host
-	log   *slog.Logger
-	uri   string                                    // {DicomWeb.Root}servers
-	ours  func() []string                           // this plugin's servers
-	final func(server string, since time.Time) bool // what has failed there was about the images
+	host       orthancHost
+	log        *slog.Logger
+	uri        string                                    // {DicomWeb.Root}servers
+	ourServers func() []string                           // this plugin's servers
+	final      func(server string, since time.Time) bool // what has failed there was about the images
 
 	events  chan event
 	sending sync.Mutex   // held while something is sent again
@@ -100,7 +100,7 @@ type unsent struct {
 // Orthanc has told nothing.
 type event struct{ id, state string }
 
-func newUnsent(h host, log *slog.Logger) *unsent {
+func newUnsent(h orthancHost, log *slog.Logger) *unsent {
 	return &unsent{host: h, log: log, events: make(chan event, maxEvents), tries: map[string]try{}}
 }
 
@@ -175,13 +175,13 @@ func (u *unsent) End(ctx context.Context) {
 
 func (u *unsent) endJobs(ctx context.Context) {
 	var ids []string
-	_ = call(u.host, http.MethodGet, "/jobs", nil, &ids) // without an answer there is nothing to be done
+	_ = callJSON(u.host, http.MethodGet, "/jobs", nil, &ids) // without an answer there is nothing to be done
 	for u.keep(); len(ids) > 0 && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 		ids = slices.DeleteFunc(ids, func(id string) bool {
 			state := u.look(event{id: id})
 			if state == pending {
 				u.with(id, func(p *parcel) { p.cancelledByStop = true })
-				_ = call(u.host, http.MethodPost, "/jobs/"+id+"/cancel", struct{}{}, nil) // the next look shows whether it had begun
+				_ = callJSON(u.host, http.MethodPost, "/jobs/"+id+"/cancel", struct{}{}, nil) // the next look shows whether it had begun
 			}
 			return state != pending && state != running
 		})
@@ -193,14 +193,14 @@ func (u *unsent) endJobs(ctx context.Context) {
 // counts more than that: the job may have been resubmitted since, or forgotten.
 func (u *unsent) look(told event) (state string) {
 	var j job
-	_ = call(u.host, http.MethodGet, "/jobs/"+told.id, nil, &j) // one that is gone has no state; other types have other things under the same names
+	_ = callJSON(u.host, http.MethodGet, "/jobs/"+told.id, nil, &j) // one that is gone has no state; other types have other things under the same names
 	state = cmp.Or(told.state, j.State)
 	if j.State != "" && !j.wasCancelled() {
 		u.restoreIfResubmitted(told.id)
 	}
 	ending := time.Unix(0, u.ending.Load())
 	isPast := told.state == "" && j.CompletionTime != "" && !j.wasRunning(ending)
-	isNew := j.Type == stowJob && !isPast && slices.Contains(u.ours(), j.Content.Server)
+	isNew := j.Type == stowJob && !isPast && slices.Contains(u.ourServers(), j.Content.Server)
 	u.with(told.id, func(*parcel) { isNew = false })
 	var asked []string
 	if isNew {
@@ -315,7 +315,7 @@ func (u *unsent) recall() error {
 		}
 	}
 	before = slices.DeleteFunc(before, func(p parcel) bool { return len(p.Resources) == 0 })
-	u.kept = string(encode(before))
+	u.kept = string(encodeJSON(before))
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.list = append(before, u.list...)
@@ -339,5 +339,5 @@ func (u *unsent) text() (text string, lost error) {
 	if failures > maxParcels || len(stored) > maxParcels {
 		lost = fmt.Errorf("the list has more than %d jobs", maxParcels)
 	}
-	return string(encode(stored[:min(len(stored), maxParcels)])), lost
+	return string(encodeJSON(stored[:min(len(stored), maxParcels)])), lost
 }

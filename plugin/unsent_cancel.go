@@ -61,7 +61,7 @@ func (u *unsent) openJobs() (ids []string) {
 func (u *unsent) checkOpenJobs(ctx context.Context) {
 	open := u.openJobs() // This comes first, so that Orthanc's list cannot predate one of the jobs.
 	var known []string
-	if err := call(u.host, http.MethodGet, "/jobs", nil, &known); err != nil {
+	if err := callJSON(u.host, http.MethodGet, "/jobs", nil, &known); err != nil {
 		return // The next check tries again.
 	}
 	slices.Sort(known)

@@ -31,9 +31,9 @@ func eventOf(job string) string {
 func unsentOf(o *fakeOrthanc) *unsent {
 	u := newUnsent(o, newLogger(o, slog.LevelInfo))
 	u.uri, u.final = "/dicom-web/servers", func(server string, _ time.Time) bool { return server == "picky" }
-	u.ours = func() (names []string) {
-		o.set(func(o *fakeOrthanc) {
-			names = slices.DeleteFunc([]string{"pacs", "picky"}, func(name string) bool { return name == o.removed })
+	u.ourServers = func() (names []string) {
+		o.update(func(o *fakeOrthanc) {
+			names = slices.DeleteFunc([]string{"pacs", "picky"}, func(name string) bool { return name == o.removedServer })
 		})
 		return names
 	}
@@ -45,7 +45,7 @@ func orthancSends(o *fakeOrthanc) (u *unsent, do func(id, job string)) {
 	u = unsentOf(o)
 	u.keep()
 	return u, func(id, job string) {
-		o.set(func(o *fakeOrthanc) { o.job[id] = job })
+		o.update(func(o *fakeOrthanc) { o.jobByID[id] = job })
 		u.look(event{id, eventOf(job)})
 		u.keep()
 	}
@@ -69,7 +69,7 @@ func TestUnsent_IsWhatFailedAndDidNotArriveSince(t *testing.T) {
 	if n := len(u.Waiting()); n != 2 {
 		t.Errorf("%d wait, want 2", n)
 	}
-	o.set(func(o *fakeOrthanc) { o.deleted = "e" })
+	o.update(func(o *fakeOrthanc) { o.deletedResource = "e" })
 	if n, err := u.Resend("pacs", ""); n != 1 || err != nil || !slices.Equal(o.sent, []string{"/dicom-web/servers/pacs/stow c"}) {
 		t.Errorf("%d, %v, %q", n, err, o.sent)
 	}
@@ -88,8 +88,8 @@ func TestUnsent_HoldsUpNobodyWhileOrthancSends(t *testing.T) {
 		o := newFakeOrthanc()
 		u, do := orthancSends(o)
 		do("1", stow("Failure", "pacs", "a", "deleted"))
-		o.deleted = "deleted"
-		o.sending = func(id string) {
+		o.deletedResource = "deleted"
+		o.onSubmit = func(id string) {
 			over := make(chan struct{})
 			go func() {
 				u.Job(id, pending)
@@ -115,7 +115,7 @@ func TestUnsent_BelievesTheEventOfAJobThatIsGone(t *testing.T) {
 		o := newFakeOrthanc()
 		u, do := orthancSends(o)
 		do("1", stow("Running", "pacs", "a"))
-		o.set(func(o *fakeOrthanc) { clear(o.job) })
+		o.update(func(o *fakeOrthanc) { clear(o.jobByID) })
 		if u.look(event{"1", end}); len(u.Waiting()) != waiting || len(u.list) != waiting {
 			t.Errorf("%s: %+v", end, u.list)
 		}
@@ -127,7 +127,7 @@ func TestUnsent_OutlivesARestart(t *testing.T) {
 	_, do := orthancSends(o)
 	do("1", stow("Running", "pacs", "a"))
 	do("2", stow("Failure", "pacs", "b"))
-	o.set(func(o *fakeOrthanc) { o.job = map[string]string{} }) // Orthanc forgets its jobs
+	o.update(func(o *fakeOrthanc) { o.jobByID = map[string]string{} }) // Orthanc forgets its jobs
 	u, _ := orthancSends(o)
 	if n, err := u.Resend("", "2"); n != 1 || err != nil || !slices.Equal(u.Waiting(), []string{"1"}) {
 		t.Errorf("one job: %d, %v, %q", n, err, o.sent)
@@ -145,10 +145,10 @@ func TestUnsent_EndsWithOrthanc(t *testing.T) {
 	do("1", stow("Running", "picky", "a"))
 	do("2", stow("Running", "picky", "b"))
 	past := func(job string) string { return strings.Replace(job, "{", `{"CompletionTime": "20200101T000000", `, 1) }
-	o.set(func(o *fakeOrthanc) {
+	o.update(func(o *fakeOrthanc) {
 		o.jobs = `["1", "2", "3", "old", "sent"]`
-		o.job["3"] = stow("Pending", "picky", "c") // not told of
-		o.job["old"], o.job["sent"] = past(stow("Failure", "pacs", "d")), past(stow("Success", "picky", "c"))
+		o.jobByID["3"] = stow("Pending", "picky", "c") // not told of
+		o.jobByID["old"], o.jobByID["sent"] = past(stow("Failure", "pacs", "d")), past(stow("Success", "picky", "c"))
 	})
 	u.ending.Store(time.Now().Add(-time.Second).UnixNano())
 	ended := make(chan struct{})
@@ -169,8 +169,8 @@ func TestUnsent_EndsWithOrthanc(t *testing.T) {
 		t.Error("does not wait for the jobs that run")
 	default:
 	}
-	o.set(func(o *fakeOrthanc) {
-		o.job["1"], o.job["3"] = stow("Success", "picky", "a"), stow("Failure", "picky", "c")
+	o.update(func(o *fakeOrthanc) {
+		o.jobByID["1"], o.jobByID["3"] = stow("Success", "picky", "a"), stow("Failure", "picky", "c")
 	})
 	do("2", stow("Failure", "picky", "b"))
 	now := time.Now().UTC().Format(orthancTime)
@@ -233,12 +233,12 @@ func TestUnsent_EndsWhateverHasJustBegun(t *testing.T) {
 		do("1", stow("Failure", "pacs", "a"))
 		u, do := orthancSends(o)
 		do("2", stow("Running", "pacs", "b"))
-		clear(o.job)
+		clear(o.jobByID)
 		u.Job("2", success)
-		o.sending = func(id string) {
+		o.onSubmit = func(id string) {
 			if id == "again-1" {
 				time.Sleep(jobsTimeout / 2)
-				o.set(func(o *fakeOrthanc) { o.jobs, o.job[id] = `["again-1"]`, stow("Pending", "pacs", "a") })
+				o.update(func(o *fakeOrthanc) { o.jobs, o.jobByID[id] = `["again-1"]`, stow("Pending", "pacs", "a") })
 			}
 		}
 		go u.Resend("", "")
@@ -250,7 +250,7 @@ func TestUnsent_EndsWhateverHasJustBegun(t *testing.T) {
 			t.Errorf("told %q", o.sent)
 		}
 		unread := unsentOf(o)
-		o.jobs, o.job["3"] = `["3"]`, stow("Paused", "pacs", "c")
+		o.jobs, o.jobByID["3"] = `["3"]`, stow("Paused", "pacs", "c")
 		unread.End(t.Context())
 		if u, _ = orthancSends(o); !slices.Equal(u.Waiting(), []string{"again-1", "3"}) {
 			t.Errorf("after the start %q wait", u.Waiting())

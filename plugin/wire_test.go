@@ -10,16 +10,16 @@ import (
 	"testing"
 )
 
-// realConf is a configuration for a whole node; its servers' addresses are those
-// of url.
-func realConf(url, more string) string {
+// nodeConfig returns a configuration for a real node whose archive and provider are at url. More is
+// inserted into the OAuth section.
+func nodeConfig(url, more string) string {
 	return fmt.Sprintf(`{"DicomWeb": {"OAuth": {%s "Servers": [{
 		"Name": "pacs", "Url": "%s/dicom-web", "TokenEndpoint": "%s/token",
 		"ClientId": "orthanc", "ClientSecret": "canary-and-long-enough-for-anybody"
 	}]}}}`, more, url, url)
 }
 
-func TestWhole_SendsWithATokenAndLetsNobodyElseSend(t *testing.T) {
+func TestRealNode_AddsATokenOnlyForAuthorizedRequests(t *testing.T) {
 	requireNoLeak(t)
 	remote := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -31,17 +31,17 @@ func TestWhole_SendsWithATokenAndLetsNobodyElseSend(t *testing.T) {
 		}
 	}))
 	defer remote.Close()
-	o, creds := newFakeOrthanc(), credentials{}
-	o.conf = realConf(remote.URL, "")
-	p, err := load(o, newNode)
+	o, creds := newFakeOrthanc(), loopbackCredentials{}
+	o.conf = nodeConfig(remote.URL, "")
+	p, err := loadPlugin(o, newNode)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
 	p.Started()
-	creds.user, creds.password = p.registrar.want["pacs"].Username, p.registrar.want["pacs"].Password
+	creds.user, creds.password = p.registrar.desired["pacs"].Username, p.registrar.desired["pacs"].Password
 	for password, want := range map[string]string{creds.password: "Bearer canary-token", "wrong": ""} {
-		resp, err := ask(t, &fakeNode{creds: creds}, p.registrar.want["pacs"].URL+"studies", password)
+		resp, err := getViaLoopback(t, &fakeNode{creds: creds}, p.registrar.desired["pacs"].URL+"studies", password)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,13 +56,13 @@ func TestWhole_SendsWithATokenAndLetsNobodyElseSend(t *testing.T) {
 		t.Errorf("gauges %v", o.gauges)
 	}
 	p.Stopped()
-	if lines := append(o.logged("canary"), o.logged(creds.password)...); len(lines) != 0 {
+	if lines := append(o.logLinesWith("canary"), o.logLinesWith(creds.password)...); len(lines) != 0 {
 		t.Errorf("secrets logged: %q", lines)
 	}
 }
 
-// Orthanc must start, whoever else has the port.
-func TestWhole_StartsThoughTheGossipPortIsTaken(t *testing.T) {
+// Orthanc must start even if another process has the gossip port.
+func TestRealNode_StartsThoughTheGossipPortIsTaken(t *testing.T) {
 	requireNoLeak(t)
 	taken, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -70,9 +70,9 @@ func TestWhole_StartsThoughTheGossipPortIsTaken(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = taken.Close() })
 	o := newFakeOrthanc()
-	o.conf = realConf("http://127.0.0.1:1", fmt.Sprintf(`"CacheBackend": "gossip",
+	o.conf = nodeConfig("http://127.0.0.1:1", fmt.Sprintf(`"CacheBackend": "gossip",
 		"Gossip": {"BindAddr": "127.0.0.1", "BindPort": %d},`, taken.Addr().(*net.TCPAddr).Port))
-	p, err := load(o, newNode)
+	p, err := loadPlugin(o, newNode)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,20 +81,20 @@ func TestWhole_StartsThoughTheGossipPortIsTaken(t *testing.T) {
 	p.Close()
 }
 
-// An operator finds the job of a send that failed.
-func TestWhole_AFailureNamesItsJob(t *testing.T) {
+// The list of failures must show an operator which job a failed upload belongs to.
+func TestRealNode_AFailureNamesItsJob(t *testing.T) {
 	requireNoLeak(t)
 	o := newFakeOrthanc()
-	o.conf = realConf("http://127.0.0.1:1", "")
+	o.conf = nodeConfig("http://127.0.0.1:1", "")
 	o.jobs = "[" + asJob("0af1", stowJob, "Running", "pacs", "") + "]"
-	p, err := load(o, newNode)
+	p, err := loadPlugin(o, newNode)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
 	p.Started()
 	defer p.Stopped()
-	server := p.registrar.want["pacs"]
+	server := p.registrar.desired["pacs"]
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+"studies", strings.NewReader("x"))
 	if err != nil {
 		t.Fatal(err)
@@ -106,9 +106,9 @@ func TestWhole_AFailureNamesItsJob(t *testing.T) {
 	}
 	resp.Body.Close()
 	eventually(t, func() error {
-		said := p.Answer(restCall{method: http.MethodGet, path: "/dicomweb-oauth/failures"})
-		if !strings.Contains(string(said.body), `"job_id":"0af1"`) {
-			return fmt.Errorf("%d %s", said.status, said.body)
+		failures := p.ServeAdmin(restRequest{method: http.MethodGet, path: "/dicomweb-oauth/failures"})
+		if !strings.Contains(string(failures.body), `"job_id":"0af1"`) {
+			return fmt.Errorf("%d %s", failures.status, failures.body)
 		}
 		return nil
 	})

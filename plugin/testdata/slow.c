@@ -1,5 +1,5 @@
-/* A plugin that takes its time over Orthanc's start. Between this project's plugin and the
-   DICOMweb plugin, it turns every race between the two into a certain order. */
+/* A test plugin that delays Orthanc's start. Loaded between this project's plugin and the DICOMweb
+   plugin, it makes the outcome of every race between the two deterministic. */
 #include <orthanc/OrthancCPlugin.h>
 #include <unistd.h>
 
