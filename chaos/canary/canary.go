@@ -18,10 +18,10 @@ type Secrets map[string]string
 // Sinks are what must not hold any, by where it comes from.
 type Sinks map[string][]byte
 
-// disguises returns the ways in which a secret could show up: as it is, escaped
+// encodedForms returns the ways in which a secret could show up: as it is, escaped
 // for a form, in hexadecimal, and in base64 wherever it begins in the text
 // around it (Basic credentials, say).
-func disguises(secret string) [][]byte {
+func encodedForms(secret string) [][]byte {
 	all := []string{secret, url.QueryEscape(secret), hex.EncodeToString([]byte(secret)), strings.ToUpper(hex.EncodeToString([]byte(secret)))}
 	for offset, skip := range []int{0, 2, 3} { // characters that the bytes before have a share in
 		for _, enc := range []*base64.Encoding{base64.RawStdEncoding, base64.RawURLEncoding} {
@@ -44,7 +44,7 @@ func disguises(secret string) [][]byte {
 func (s Sinks) Leaks(c Secrets) (found []string) {
 	for _, what := range slices.Sorted(maps.Keys(c)) {
 		for _, where := range slices.Sorted(maps.Keys(s)) {
-			if slices.ContainsFunc(disguises(c[what]), func(text []byte) bool { return bytes.Contains(s[where], text) }) {
+			if slices.ContainsFunc(encodedForms(c[what]), func(text []byte) bool { return bytes.Contains(s[where], text) }) {
 				found = append(found, what+" in "+where)
 			}
 		}

@@ -55,7 +55,7 @@ type Result struct {
 	Served           int // probes
 	Failed           []error
 	Median, Slowest  time.Duration // of the probes
-	slow             []time.Duration
+	latencies        []time.Duration
 	mu               sync.Mutex
 	opened, released int
 }
@@ -109,12 +109,12 @@ func (a Attack) Run(ctx context.Context) (*Result, error) {
 	r.Peak = r.Rest
 	probing, stop := context.WithCancel(ctx)
 	var background sync.WaitGroup
-	background.Go(func() { a.probe(probing, r) })
-	background.Go(func() { a.watch(probing, r) })
+	background.Go(func() { a.runProbes(probing, r) })
+	background.Go(func() { a.trackPeakUsage(probing, r) })
 	holding, release := context.WithTimeout(ctx, a.Hold)
-	var crowd sync.WaitGroup
+	var waves sync.WaitGroup
 	for _, w := range a.Waves {
-		crowd.Go(func() { a.wave(holding, w, r) })
+		waves.Go(func() { a.runWave(holding, w, r) })
 	}
 	<-holding.Done()
 	r.End, err = Of(a.PID)
@@ -123,17 +123,17 @@ func (a Attack) Run(ctx context.Context) (*Result, error) {
 	r.mu.Unlock()
 	release()
 	stop()
-	crowd.Wait()
+	waves.Wait()
 	background.Wait()
-	slices.Sort(r.slow)
-	if r.Served = len(r.slow); r.Served > 0 {
-		r.Median, r.Slowest = r.slow[len(r.slow)/2], r.slow[len(r.slow)-1]
+	slices.Sort(r.latencies)
+	if r.Served = len(r.latencies); r.Served > 0 {
+		r.Median, r.Slowest = r.latencies[len(r.latencies)/2], r.latencies[len(r.latencies)-1]
 	}
 	return r, err
 }
 
-// wave opens its connections and holds them until ctx ends.
-func (a Attack) wave(ctx context.Context, w Wave, r *Result) {
+// runWave opens its connections and holds them until ctx ends.
+func (a Attack) runWave(ctx context.Context, w Wave, r *Result) {
 	slots := make(chan struct{}, 64) // connecting at once
 	var all sync.WaitGroup
 	for range w.Count {
@@ -152,18 +152,18 @@ func (a Attack) wave(ctx context.Context, w Wave, r *Result) {
 			end := context.AfterFunc(ctx, func() { c.Close() }) //nolint:errcheck // nothing more to say
 			defer end()
 			defer c.Close() //nolint:errcheck // nothing more to say
-			r.count(&r.opened)
+			r.increment(&r.opened)
 			_, _ = io.WriteString(c, w.Text)
 			_, _ = io.Copy(io.Discard, c) // until the server has had enough
 			if ctx.Err() == nil {
-				r.count(&r.released)
+				r.increment(&r.released)
 			}
 		})
 	}
 	all.Wait()
 }
 
-func (r *Result) count(n *int) {
+func (r *Result) increment(n *int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	*n++
@@ -177,8 +177,8 @@ func (a Attack) dial(ctx context.Context) (net.Conn, error) {
 	return (&tls.Dialer{NetDialer: d, Config: a.TLS}).DialContext(ctx, "tcp", a.Addr)
 }
 
-// probe is the caller.
-func (a Attack) probe(ctx context.Context, r *Result) {
+// runProbes is the caller.
+func (a Attack) runProbes(ctx context.Context, r *Result) {
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := a.Probe(ctx)
@@ -188,24 +188,24 @@ func (a Attack) probe(ctx context.Context, r *Result) {
 		if err != nil {
 			r.Failed = append(r.Failed, err)
 		} else {
-			r.slow = append(r.slow, time.Since(began))
+			r.latencies = append(r.latencies, time.Since(began))
 		}
-		pause(ctx, 20*time.Millisecond)
+		sleep(ctx, 20*time.Millisecond)
 	}
 }
 
-// watch notes the peak.
-func (a Attack) watch(ctx context.Context, r *Result) {
+// trackPeakUsage notes the peak.
+func (a Attack) trackPeakUsage(ctx context.Context, r *Result) {
 	for ctx.Err() == nil {
 		if u, err := Of(a.PID); err == nil {
 			r.Peak.MiB = max(r.Peak.MiB, u.MiB)
 			r.Peak.Descriptors = max(r.Peak.Descriptors, u.Descriptors)
 		}
-		pause(ctx, 50*time.Millisecond)
+		sleep(ctx, 50*time.Millisecond)
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

@@ -10,15 +10,15 @@ const BackFor = 10 * time.Second
 // taken it since it followed another, but has taken the older one, and that was its last word
 // on it.
 func (t *Trail) MayGoBack(who Holder, server, old string, at time.Duration) bool {
-	own := func(h Holder) bool { return h == who }
-	before := t.said(who, server, old, 0, at)
-	if !before.taken || before.refusedLast {
+	isHolder := func(h Holder) bool { return h == who }
+	before := t.responsesTo(who, server, old, 0, at)
+	if !before.accepted || before.lastWasRejection {
 		return false
 	}
 	for _, since := range []time.Duration{at + 1, at - Prompt} { // it may be on its way as another comes
-		newest := t.newest(since, own).Name
-		said := t.said(who, server, newest, t.heldSince(who, newest, since), at+1)
-		if newest != old && !said.taken && said.refused && at <= said.first+BackFor+Prompt {
+		newest := t.newestStamp(since, isHolder).Name
+		responses := t.responsesTo(who, server, newest, t.heldSince(who, newest, since), at+1)
+		if newest != old && !responses.accepted && responses.rejected && at <= responses.firstRejectedAt+BackFor+Prompt {
 			return true
 		}
 	}
@@ -40,37 +40,37 @@ func (t *Trail) heldSince(who Holder, name string, before time.Duration) (since 
 	return since
 }
 
-// wentBack reports whether a request was an upload that was lost with a token that its node
+// failedWithFallback reports whether a request was an upload that was lost with a token that its node
 // might go back to. The node cannot know that the provider has ended that one.
-func (t *Trail) wentBack(r Request) bool {
-	return r.Lost() && t.MayGoBack(r.who(), r.Server, r.Sent[0].Stamp.Name, r.Sent[0].At)
+func (t *Trail) failedWithFallback(r Request) bool {
+	return r.Lost() && t.MayGoBack(r.holder(), r.Server, r.Sent[0].Stamp.Name, r.Sent[0].At)
 }
 
-// word is what a server has told a node of a token.
-type word struct {
-	taken       bool          // ever
-	refused     bool          // ever, by a plain 401
-	first       time.Duration // of those
-	refusedLast bool
+// serverResponses is what a server has told a node of a token.
+type serverResponses struct {
+	accepted         bool          // ever
+	rejected         bool          // ever, by a plain 401
+	firstRejectedAt  time.Duration // of those
+	lastWasRejection bool
 }
 
-// said returns a server's word on a token from one instant until before another.
-func (t *Trail) said(who Holder, server, name string, from, before time.Duration) (w word) {
+// responsesTo returns a server's word on a token from one instant until before another.
+func (t *Trail) responsesTo(who Holder, server, name string, from, before time.Duration) (w serverResponses) {
 	var last time.Duration
 	for _, r := range t.Requests {
-		if r.who() != who || r.Server != server {
+		if r.holder() != who || r.Server != server {
 			continue
 		}
 		for _, s := range r.Sent {
 			if s.Stamp.Name != name || s.At < from || s.At >= before {
 				continue
 			}
-			if s.Refused && !s.Doubts && (!w.refused || s.At < w.first) {
-				w.refused, w.first = true, s.At
+			if s.Refused && !s.Doubts && (!w.rejected || s.At < w.firstRejectedAt) {
+				w.rejected, w.firstRejectedAt = true, s.At
 			}
-			w.taken = w.taken || !s.Refused
+			w.accepted = w.accepted || !s.Refused
 			if s.At >= last {
-				last, w.refusedLast = s.At, s.Refused
+				last, w.lastWasRejection = s.At, s.Refused
 			}
 		}
 	}

@@ -16,14 +16,14 @@ type Grant struct {
 	Denied          time.Duration // when a server first refused it by itself; 0: never
 	deleted         bool          // Revoked by hand: the provider and its servers stand by it
 
-	seen     map[Holder]time.Duration
-	dropped  map[Holder]time.Duration // holders that went over to another
-	passed   map[Holder]time.Duration // when they first did: they may go back to it, but lend the other
-	refused  map[Holder]bool          // holders that were told 401
-	replaced map[Holder]bool          // holders that came with another token after that
-	again    bool                     // the provider has granted these bytes before
-	end      time.Duration            // by the first of those grants: the others tell whole seconds
-	renewed  *Grant                   // that this one was acquired to replace, as far as the judge knows
+	firstPresentedAt map[Holder]time.Duration
+	droppedAt        map[Holder]time.Duration // holders that went over to another
+	supersededAt     map[Holder]time.Duration // when they first did: they may go back to it, but lend the other
+	rejectedFor      map[Holder]bool          // holders that were told 401
+	replacedBy       map[Holder]bool          // holders that came with another token after that
+	repeated         bool                     // the provider has granted these bytes before
+	expiresAt        time.Duration            // by the first of those grants: the others tell whole seconds
+	renewalOf        *Grant                   // that this one was acquired to replace, as far as the judge knows
 }
 
 // Holder is one incarnation of a node, and a key where that matters.
@@ -39,30 +39,30 @@ type Book struct {
 	Regressed []string        // revoked tokens that came back
 	Expired   []string        // tokens that came after their end
 
-	time    *Timeline
-	byToken map[string]*Grant
-	last    map[Holder]string
-	had     map[Holder][]string // tokens, in the order in which it first came with them
-	waits   map[string]*wait    // by server
+	timeline   *Timeline
+	byToken    map[string]*Grant
+	lastToken  map[Holder]string
+	tokenOrder map[Holder][]string        // tokens, in the order in which it first came with them
+	cooldowns  map[string]*serverCooldown // by server
 }
 
 // NewBook returns an empty book of a run.
 func NewBook(t *Timeline) *Book {
-	return &Book{time: t, byToken: map[string]*Grant{}, last: map[Holder]string{}, had: map[Holder][]string{}, waits: map[string]*wait{}}
+	return &Book{timeline: t, byToken: map[string]*Grant{}, lastToken: map[Holder]string{}, tokenOrder: map[Holder][]string{}, cooldowns: map[string]*serverCooldown{}}
 }
 
 // Granted adds an acquisition.
 func (b *Book) Granted(g *Grant) {
-	g.seen, g.dropped, g.passed = map[Holder]time.Duration{}, map[Holder]time.Duration{}, map[Holder]time.Duration{}
-	g.refused, g.replaced = map[Holder]bool{}, map[Holder]bool{}
-	g.end = g.Served + g.Life
+	g.firstPresentedAt, g.droppedAt, g.supersededAt = map[Holder]time.Duration{}, map[Holder]time.Duration{}, map[Holder]time.Duration{}
+	g.rejectedFor, g.replacedBy = map[Holder]bool{}, map[Holder]bool{}
+	g.expiresAt = g.Served + g.Life
 	if before := b.byToken[g.Token]; before != nil {
-		g.again, g.end = true, before.end
+		g.repeated, g.expiresAt = true, before.expiresAt
 	}
 	b.Grants = append(b.Grants, g)
 	b.byToken[g.Token] = g
-	for _, w := range b.waits {
-		w.granted(g)
+	for _, w := range b.cooldowns {
+		w.recordGrant(g)
 	}
 }
 
@@ -101,63 +101,63 @@ func (b *Book) Presented(node int, key, token string, now time.Duration) {
 // Each is asked by clients of its own, so what comes back is a matter of each. What
 // a node holds is told by those of the first, "".
 func (b *Book) PresentedTo(server string, node int, key, token string, now time.Duration) {
-	life := b.time.At(now).Life[node]
+	life := b.timeline.At(now).Life[node]
 	g := b.byToken[token]
 	if g == nil || life == 0 {
 		return // a node on its way down may still say something
 	}
 	who := Holder{node, life, key}
-	b.move(Holder{node, life, key + server}, g, now)
-	if now > g.end {
-		b.late(who, g, now)
+	b.recordTokenSwitch(Holder{node, life, key + server}, g, now)
+	if now > g.expiresAt {
+		b.recordExpiredUse(who, g, now)
 	}
-	if _, before := g.seen[who]; !before && server == "" {
-		g.seen[who] = now
+	if _, before := g.firstPresentedAt[who]; !before && server == "" {
+		g.firstPresentedAt[who] = now
 	}
 	if g.Revoked != 0 && g.Revoked <= now && !g.deleted {
-		g.refused[Holder{node, life, key + server}] = true
+		g.rejectedFor[Holder{node, life, key + server}] = true
 	}
 }
 
-// lateTail is how long before a token was presented its node must have run, and
+// lateGracePeriod is how long before a token was presented its node must have run, and
 // its network been whole, for the token's age to be the node's own fault: what
 // a client waits at most.
-const lateTail = 15 * time.Second
+const lateGracePeriod = 15 * time.Second
 
-// late notes an expired token, unless the node was stopped after it had lent the
+// recordExpiredUse notes an expired token, unless the node was stopped after it had lent the
 // token, or the request lost packets on its way.
-func (b *Book) late(who Holder, g *Grant, now time.Duration) {
-	for _, m := range b.time.During(now-lateTail, now) {
+func (b *Book) recordExpiredUse(who Holder, g *Grant, now time.Duration) {
+	for _, m := range b.timeline.During(now-lateGracePeriod, now) {
 		if m.Life[who.Node] != who.Life || m.Disturbed(who.Node) {
 			return
 		}
 	}
-	b.Expired = append(b.Expired, fmt.Sprintf("node %d presented a token of %q %v after its end, at %v", who.Node, who.Key, now-g.end, now))
+	b.Expired = append(b.Expired, fmt.Sprintf("node %d presented a token of %q %v after its end, at %v", who.Node, who.Key, now-g.expiresAt, now))
 }
 
-// move notes that a holder has come from one token to another. A client asks
+// recordTokenSwitch notes that a holder has come from one token to another. A client asks
 // one thing after the other, so a token that was refused and replaced must never
 // come back. The token that the holder had before it, and may go back to, does not
 // replace it. Where a fault has made two, the provider may have granted that one later.
-func (b *Book) move(who Holder, g *Grant, now time.Duration) {
-	if !slices.Contains(b.had[who], g.Token) {
-		b.had[who] = append(b.had[who], g.Token)
+func (b *Book) recordTokenSwitch(who Holder, g *Grant, now time.Duration) {
+	if !slices.Contains(b.tokenOrder[who], g.Token) {
+		b.tokenOrder[who] = append(b.tokenOrder[who], g.Token)
 	}
-	last := b.byToken[b.last[who]]
+	last := b.byToken[b.lastToken[who]]
 	if last != nil && last != g {
-		goesBack := slices.Index(b.had[who], g.Token) < slices.Index(b.had[who], last.Token)
-		last.dropped[who] = now
-		if _, before := last.passed[who]; !before && !goesBack {
-			last.passed[who] = now
+		goesBack := slices.Index(b.tokenOrder[who], g.Token) < slices.Index(b.tokenOrder[who], last.Token)
+		last.droppedAt[who] = now
+		if _, before := last.supersededAt[who]; !before && !goesBack {
+			last.supersededAt[who] = now
 		}
-		last.replaced[who] = last.replaced[who] || last.refused[who] && !goesBack
+		last.replacedBy[who] = last.replacedBy[who] || last.rejectedFor[who] && !goesBack
 	}
-	if g.replaced[who] && !g.again { // else its bytes may have come anew, from another node
+	if g.replacedBy[who] && !g.repeated { // else its bytes may have come anew, from another node
 		b.Regressed = append(b.Regressed, fmt.Sprintf("node %d (life %d) presented a revoked token of %q again at %v: granted at %v, revoked at %v, replaced at %v",
-			who.Node, who.Life, who.Key, now, g.Served, g.Revoked, g.dropped[who]))
+			who.Node, who.Life, who.Key, now, g.Served, g.Revoked, g.droppedAt[who]))
 	}
-	delete(g.dropped, who)
-	b.last[who] = g.Token
+	delete(g.droppedAt, who)
+	b.lastToken[who] = g.Token
 }
 
 // Alive reports whether a token can be used at an instant by who holds it.
@@ -183,8 +183,8 @@ func (g *Grant) Due(at time.Duration) bool {
 func (g *Grant) HeldIn(nodes map[int]bool, m Moment, at time.Duration) bool {
 	for n := range nodes {
 		who := Holder{n, m.Life[n], g.Key}
-		seen, ok := g.seen[who]
-		if dropped, gone := g.dropped[who]; ok && seen <= at && (!gone || dropped > at) {
+		seen, ok := g.firstPresentedAt[who]
+		if dropped, gone := g.droppedAt[who]; ok && seen <= at && (!gone || dropped > at) {
 			return true
 		}
 	}
@@ -193,6 +193,6 @@ func (g *Grant) HeldIn(nodes map[int]bool, m Moment, at time.Duration) bool {
 
 // lentBy reports whether a node would give the token to another at an instant.
 func (g *Grant) lentBy(node int, m Moment, at time.Duration) bool {
-	passed, ever := g.passed[Holder{node, m.Life[node], g.Key}]
+	passed, ever := g.supersededAt[Holder{node, m.Life[node], g.Key}]
 	return (!ever || passed > at) && g.HeldIn(map[int]bool{node: true}, m, at)
 }

@@ -30,9 +30,9 @@ const (
 	// backoffTail is how long after a refusal by the provider the fleet may keep
 	// away from it.
 	backoffTail = 30 * time.Second
-	// settled is how long two nodes must have been connected to count as one
+	// settleTime is how long two nodes must have been connected to count as one
 	// component for an acquisition that began a moment before it was counted.
-	settled = time.Second
+	settleTime = time.Second
 )
 
 // Op is one request of a client, and how it ended.
@@ -68,20 +68,20 @@ type Judge struct {
 	Denials []Denial
 }
 
-// reach says what a node could have at an instant: a token that it holds itself,
+// tokenSources says what a node could have at an instant: a token that it holds itself,
 // one that lives in its component, a provider that answers.
-type reach struct{ held, near, provider bool }
+type tokenSources struct{ ownToken, componentToken, provider bool }
 
-func (j *Judge) reach(node int, key string, at time.Duration) (r reach) {
+func (j *Judge) sourcesAt(node int, key string, at time.Duration) (r tokenSources) {
 	m := j.Time.At(at)
-	alone, all := map[int]bool{node: true}, m.Component(node)
+	self, all := map[int]bool{node: true}, m.Component(node)
 	for _, g := range j.Book.Grants {
 		if g.Key == key && g.Alive(at+Hops) {
-			r.held = r.held || g.HeldIn(alone, m, at)
-			r.near = r.near || g.HeldIn(all, m, at)
+			r.ownToken = r.ownToken || g.HeldIn(self, m, at)
+			r.componentToken = r.componentToken || g.HeldIn(all, m, at)
 		}
 	}
-	r.provider = m.IdP == 0 && m.asks(node, all) && !slices.ContainsFunc(j.Book.Refusals, func(t time.Duration) bool {
+	r.provider = m.IdP == 0 && m.canReachProvider(node, all) && !slices.ContainsFunc(j.Book.Refusals, func(t time.Duration) bool {
 		return t <= at && at-t < backoffTail
 	})
 	return r
@@ -112,48 +112,48 @@ func (j *Judge) Get(o Op) Verdict {
 		}
 	}
 	switch {
-	case o.Data && j.archiveLost(o):
+	case o.Data && j.archiveUnreachable(o):
 		return Unreached
-	case o.Data && denies(j.Denials, o.Server, o.Begun, o.Over):
+	case o.Data && inDenial(j.Denials, o.Server, o.Begun, o.Over):
 		return Denied
 	}
 	if o.Failed == "" {
-		return j.slowness(o)
+		return j.judgeLatency(o)
 	}
-	return j.failure(o)
+	return j.judgeFailure(o)
 }
 
-// archiveLost reports whether a failure of the data path is one of the way to
+// archiveUnreachable reports whether a failure of the data path is one of the way to
 // the archive, while that was disturbed.
-func (j *Judge) archiveLost(o Op) bool {
+func (j *Judge) archiveUnreachable(o Op) bool {
 	return slices.ContainsFunc(j.Time.During(o.Begun-AvailableBound, o.Over), func(m Moment) bool { return m.Disturbed(o.Node) })
 }
 
-// failure is Available: a get may fail only where no token was in reach, or had
+// judgeFailure is Available: a get may fail only where no token was in reach, or had
 // not been for 10 s: from one and the same node, or from the provider. That one's
 // own token ends when another node has just come back is not 10 s in reach.
-func (j *Judge) failure(o Op) Verdict {
-	provider, lenders := j.reach(o.Node, o.Key, o.Over).provider, j.lenders(o, o.Over)
+func (j *Judge) judgeFailure(o Op) Verdict {
+	provider, holders := j.sourcesAt(o.Node, o.Key, o.Over).provider, j.tokenHolders(o, o.Over)
 	switch {
-	case len(lenders) > 0:
+	case len(holders) > 0:
 	case !provider:
 		return Unlendable
-	case j.Book.paced(o):
+	case j.Book.rejectedDuringCooldown(o):
 		return Paced
 	}
 	for at := o.Over; at >= max(0, o.Over-AvailableBound); at -= Pace {
-		provider = provider && j.reach(o.Node, o.Key, at).provider
-		still := j.lenders(o, at)
-		maps.DeleteFunc(lenders, func(n int, _ bool) bool { return !still[n] })
+		provider = provider && j.sourcesAt(o.Node, o.Key, at).provider
+		still := j.tokenHolders(o, at)
+		maps.DeleteFunc(holders, func(n int, _ bool) bool { return !still[n] })
 	}
-	if provider || len(lenders) > 0 {
+	if provider || len(holders) > 0 {
 		return Broken
 	}
 	return Recovering
 }
 
-// lenders returns the nodes in reach of a get that hold a live token.
-func (j *Judge) lenders(o Op, at time.Duration) map[int]bool {
+// tokenHolders returns the nodes in reach of a get that hold a live token.
+func (j *Judge) tokenHolders(o Op, at time.Duration) map[int]bool {
 	m, found := j.Time.At(at), map[int]bool{}
 	for n := range m.Component(o.Node) {
 		for _, g := range j.Book.Grants {
@@ -182,22 +182,22 @@ func (j *Judge) Within(o Op) string {
 	return out.String()
 }
 
-// proves reports whether the provider had to be asked although a token was at hand: one that
+// needsSecretCheck reports whether the provider had to be asked although a token was at hand: one that
 // the old secret brought says nothing about the new one.
-func (j *Judge) proves(o Op) bool {
+func (j *Judge) needsSecretCheck(o Op) bool {
 	return o.Proof && slices.ContainsFunc(j.Time.During(o.Begun, o.Over), func(m Moment) bool { return m.Secrets > 0 })
 }
 
-func (j *Judge) slowness(o Op) Verdict {
+func (j *Judge) judgeLatency(o Op) Verdict {
 	if o.Took() <= HeldBound {
 		return Fine
 	}
-	if o.Took() <= AvailableBound && j.proves(o) {
+	if o.Took() <= AvailableBound && j.needsSecretCheck(o) {
 		return Fine
 	}
 	for at := o.Begun; at <= o.Over; at += Pace {
-		r := j.reach(o.Node, o.Key, at)
-		if o.Took() > AvailableBound && !r.near && !r.provider || o.Took() <= AvailableBound && !r.held {
+		r := j.sourcesAt(o.Node, o.Key, at)
+		if o.Took() > AvailableBound && !r.componentToken && !r.provider || o.Took() <= AvailableBound && !r.ownToken {
 			return Fine
 		}
 	}
@@ -218,30 +218,30 @@ func (j *Judge) Extras() (found []Extra) {
 		if g.Node < 0 {
 			continue
 		}
-		if g.renewed = j.renews(g); g.renewed != nil {
+		if g.renewalOf = j.findRenewedToken(g); g.renewalOf != nil {
 			continue
 		}
 		for k, h := range j.Book.Grants {
-			if k != i && j.redundant(g, h) {
-				found = append(found, Extra{Grant: g, Before: h, Component: j.first(g)})
+			if k != i && j.isRedundant(g, h) {
+				found = append(found, Extra{Grant: g, Before: h, Component: j.componentID(g)})
 				break
 			}
 		}
 	}
-	j.assign(found)
+	j.attributeToFaults(found)
 	return found
 }
 
-// renews returns a token that g may have been acquired to replace: one that was
+// findRenewedToken returns a token that g may have been acquired to replace: one that was
 // due, in use in g's component, and not yet replaced there. Beside it there may
 // be a younger one, where a fault has split the fleet or cut an acquisition off:
 // the fleet goes on with either, and renews it once.
-func (j *Judge) renews(g *Grant) *Grant {
+func (j *Judge) findRenewedToken(g *Grant) *Grant {
 	for _, h := range j.Book.Grants {
 		if h.Key != g.Key || h == g || !h.Alive(g.Arrived) {
 			continue
 		}
-		if j.dueIn(j.near(g), h, g.Arrived) && !j.replaced(h, g) {
+		if j.dueIn(j.stableComponent(g), h, g.Arrived) && !j.alreadyReplaced(h, g) {
 			return h
 		}
 	}
@@ -258,9 +258,9 @@ func (j *Judge) dueIn(nodes map[int]bool, h *Grant, at time.Duration) bool {
 		if !h.HeldIn(map[int]bool{n: true}, m, at) {
 			continue
 		}
-		aged := j.onItsWay(h)
+		aged := j.maxTransitTime(h)
 		if n != h.Node {
-			aged += min(h.seen[Holder{n, m.Life[n], h.Key}]-h.Arrived, AvailableBound)
+			aged += min(h.firstPresentedAt[Holder{n, m.Life[n], h.Key}]-h.Arrived, AvailableBound)
 		}
 		if h.Due(at + aged) {
 			return true
@@ -269,9 +269,9 @@ func (j *Judge) dueIn(nodes map[int]bool, h *Grant, at time.Duration) bool {
 	return false
 }
 
-// onItsWay is how long before its arrival the request for h may have begun: its
+// maxTransitTime is how long before its arrival the request for h may have begun: its
 // first packets were lost if anything was wrong with the network or the provider.
-func (j *Judge) onItsWay(h *Grant) time.Duration {
+func (j *Judge) maxTransitTime(h *Grant) time.Duration {
 	earliest := h.Arrived - AvailableBound // when a request is given up
 	for _, m := range j.Time.During(earliest, h.Arrived) {
 		if m.Disturbed(h.Node) || m.IdP > 0 {
@@ -281,18 +281,18 @@ func (j *Judge) onItsWay(h *Grant) time.Duration {
 	return 0
 }
 
-// replaced reports whether another node of g's component has replaced h before.
-func (j *Judge) replaced(h, g *Grant) bool {
-	near := j.near(g)
+// alreadyReplaced reports whether another node of g's component has replaced h before.
+func (j *Judge) alreadyReplaced(h, g *Grant) bool {
+	component := j.stableComponent(g)
 	return slices.ContainsFunc(j.Book.Grants, func(o *Grant) bool {
-		return o != g && o.renewed == h && o.Arrived < g.Arrived && o.HeldIn(near, j.Time.At(g.Arrived), g.Arrived)
+		return o != g && o.renewalOf == h && o.Arrived < g.Arrived && o.HeldIn(component, j.Time.At(g.Arrived), g.Arrived)
 	})
 }
 
-// near returns the nodes that were in reach of the acquirer for a while, in the
+// stableComponent returns the nodes that were in reach of the acquirer for a while, in the
 // same incarnations.
-func (j *Judge) near(g *Grant) map[int]bool {
-	here, before := j.Time.At(g.Arrived), j.Time.At(max(0, g.Arrived-settled))
+func (j *Judge) stableComponent(g *Grant) map[int]bool {
+	here, before := j.Time.At(g.Arrived), j.Time.At(max(0, g.Arrived-settleTime))
 	nodes, then := here.Component(g.Node), before.Component(g.Node)
 	for n := range nodes {
 		if !then[n] || before.Life[n] != here.Life[n] {
@@ -302,23 +302,23 @@ func (j *Judge) near(g *Grant) map[int]bool {
 	return nodes
 }
 
-// redundant reports whether g was acquired although h was there. Of two that
+// isRedundant reports whether g was acquired although h was there. Of two that
 // were under way at once, the later one is. What a server has refused by itself
 // is replaced, at a pace that is not looked at here.
-func (j *Judge) redundant(g, h *Grant) bool {
+func (j *Judge) isRedundant(g, h *Grant) bool {
 	at := g.Arrived
 	if h.Key != g.Key || h.Arrived >= at || h.Due(at) || h.Revoked != 0 && h.Revoked <= at || h.Denied != 0 && h.Denied <= at {
 		return false
 	}
-	here, near := j.Time.At(at), j.near(g)
-	if h.HeldIn(near, here, at) {
+	here, component := j.Time.At(at), j.stableComponent(g)
+	if h.HeldIn(component, here, at) {
 		return true
 	}
-	return near[h.Node] && j.Time.At(h.Arrived).Life[h.Node] == here.Life[h.Node]
+	return component[h.Node] && j.Time.At(h.Arrived).Life[h.Node] == here.Life[h.Node]
 }
 
-// first names a component by its first node.
-func (j *Judge) first(g *Grant) int {
+// componentID names a component by its first node.
+func (j *Judge) componentID(g *Grant) int {
 	nodes := j.Time.At(g.Arrived).Component(g.Node)
 	for n := range len(j.Time.At(0).Life) {
 		if nodes[n] {
@@ -328,9 +328,9 @@ func (j *Judge) first(g *Grant) int {
 	return g.Node
 }
 
-// assign puts each extra down to one fault that covers it: the one that has the
+// attributeToFaults puts each extra down to one fault that covers it: the one that has the
 // fewest already, so that overlapping faults are counted once.
-func (j *Judge) assign(found []Extra) {
+func (j *Judge) attributeToFaults(found []Extra) {
 	for i := range found {
 		e := &found[i]
 		for _, f := range j.Faults {
@@ -347,18 +347,18 @@ func (j *Judge) assign(found []Extra) {
 
 // String implements fmt.Stringer.
 func (e Extra) String() string {
-	why := "in quiet"
+	cause := "in quiet"
 	if e.Fault != nil {
-		why = fmt.Sprintf("during %s (%v to %v)", e.Fault.What, e.Fault.Begun.Round(time.Millisecond), e.Fault.End.Round(time.Millisecond))
+		cause = fmt.Sprintf("during %s (%v to %v)", e.Fault.What, e.Fault.Begun.Round(time.Millisecond), e.Fault.End.Round(time.Millisecond))
 	}
 	return fmt.Sprintf("%q by node %d at %v although node %d had asked at %v (answered at %v): %s", e.Grant.Key, e.Grant.Node,
-		e.Grant.Arrived.Round(time.Millisecond), e.Before.Node, e.Before.Arrived.Round(time.Millisecond), e.Before.Served.Round(time.Millisecond), why)
+		e.Grant.Arrived.Round(time.Millisecond), e.Before.Node, e.Before.Arrived.Round(time.Millisecond), e.Before.Served.Round(time.Millisecond), cause)
 }
 
 // Lent reports whether a live token was in reach of a get all along, and nothing
 // was done to its node or to that one's network.
 func (j *Judge) Lent(o Op) bool {
-	if j.proves(o) {
+	if j.needsSecretCheck(o) {
 		return false
 	}
 	for _, m := range j.Time.During(o.Begun-Pace, o.Over) {
@@ -366,11 +366,11 @@ func (j *Judge) Lent(o Op) bool {
 			return false
 		}
 	}
-	lenders := j.lenders(o, o.Over)
+	holders := j.tokenHolders(o, o.Over)
 	for at := o.Begun; at < o.Over; at += Pace {
-		if len(j.lenders(o, at)) == 0 {
+		if len(j.tokenHolders(o, at)) == 0 {
 			return false
 		}
 	}
-	return len(lenders) > 0
+	return len(holders) > 0
 }

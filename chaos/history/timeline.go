@@ -119,15 +119,15 @@ func (m Moment) Calm() bool {
 }
 
 // Count adds to an entry and removes it at zero.
-func Count[K comparable](m map[K]int, key K, by int) {
-	if m[key] += by; m[key] == 0 {
+func Count[K comparable](m map[K]int, key K, delta int) {
+	if m[key] += delta; m[key] == 0 {
 		delete(m, key)
 	}
 }
 
-// asks reports whether a node can have the provider asked: by itself or, where only
+// canReachProvider reports whether a node can have the provider asked: by itself or, where only
 // its own way there is disturbed, by another of its component.
-func (m Moment) asks(node int, component map[int]bool) bool {
+func (m Moment) canReachProvider(node int, component map[int]bool) bool {
 	if m.Cut[node] > 0 || m.NoWay[node] == 0 {
 		return m.Cut[node] == 0
 	}

@@ -37,9 +37,9 @@ type Token struct {
 	Supplanted bool
 }
 
-// good reports whether every server but one that refuses by itself takes the
+// validUntil reports whether every server but one that refuses by itself takes the
 // token, and every node knows it, for all of a span.
-func (t Token) good(to time.Duration) bool {
+func (t Token) validUntil(to time.Duration) bool {
 	return to < t.Sure && (t.Ended == 0 || to < t.Ended)
 }
 
@@ -127,11 +127,11 @@ type Breach struct {
 	Text string
 }
 
-func (r Request) who() Holder { return Holder{Node: r.Node, Life: r.Life} }
+func (r Request) holder() Holder { return Holder{Node: r.Node, Life: r.Life} }
 
-// refusedByItself reports whether the server turned the request down for reasons
+// deniedByServer reports whether the server turned the request down for reasons
 // of its own.
-func (r Request) refusedByItself() bool {
+func (r Request) deniedByServer() bool {
 	return slices.ContainsFunc(r.Sent, func(s Send) bool { return s.Own })
 }
 
@@ -144,38 +144,38 @@ func (r Request) Lost() bool {
 // than by servers that refuse by themselves.
 func (t *Trail) Lost() (out []Request) {
 	for _, r := range t.Requests {
-		if r.Lost() && !r.refusedByItself() {
+		if r.Lost() && !r.deniedByServer() {
 			out = append(out, r)
 		}
 	}
 	return out
 }
 
-// sending is a Send with who sent it where.
-type sending struct {
+// sendRecord is a Send with who sent it where.
+type sendRecord struct {
 	Send
 	who    Holder
 	server string
 }
 
-func (t *Trail) sendings() (out []sending) {
+func (t *Trail) sendRecords() (out []sendRecord) {
 	for _, r := range t.Requests {
 		for _, s := range r.Sent {
-			out = append(out, sending{s, r.who(), r.Server})
+			out = append(out, sendRecord{s, r.holder(), r.Server})
 		}
 	}
-	slices.SortStableFunc(out, func(a, b sending) int { return cmp.Compare(a.At, b.At) })
+	slices.SortStableFunc(out, func(a, b sendRecord) int { return cmp.Compare(a.At, b.At) })
 	return out
 }
 
-// newest returns the newest living acquisition that had come to one of the nodes
+// newestStamp returns the newest living acquisition that had come to one of the nodes
 // before an instant.
-func (t *Trail) newest(at time.Duration, of func(Holder) bool) (best Stamp) {
+func (t *Trail) newestStamp(at time.Duration, include func(Holder) bool) (best Stamp) {
 	for _, c := range t.Came {
 		if c.At >= at {
 			break
 		}
-		if (c.Stamp.Newer(best) || c.At >= t.Tokens[best.Name].Hard) && of(c.Who) && !t.forgotten(c, at) {
+		if (c.Stamp.Newer(best) || c.At >= t.Tokens[best.Name].Hard) && include(c.Who) && !t.isForgotten(c, at) {
 			best = c.Stamp
 		}
 	}
@@ -185,19 +185,19 @@ func (t *Trail) newest(at time.Duration, of func(Holder) bool) (best Stamp) {
 	return best
 }
 
-// forgotten reports whether a node takes what came to it to have ended. It looks for a
+// isForgotten reports whether a node takes what came to it to have ended. It looks for a
 // leap of its clock once a second, and what comes in between is aged with the rest.
-func (t *Trail) forgotten(c Came, at time.Duration) bool {
+func (t *Trail) isForgotten(c Came, at time.Duration) bool {
 	return slices.ContainsFunc(t.Forgot, func(f Forgot) bool { return f.Who == c.Who && c.At <= f.At+second && f.At <= at })
 }
 
-// deleted reports whether anybody had deleted an acquisition by an instant.
-func (t *Trail) deleted(s Stamp, at time.Duration) bool {
+// isDeleted reports whether anybody had deleted an acquisition by an instant.
+func (t *Trail) isDeleted(s Stamp, at time.Duration) bool {
 	return slices.ContainsFunc(t.Floors, func(f Floor) bool { return f.At <= at && s.Gen <= f.Gen })
 }
 
-// denies reports whether a server refuses by itself at any time of a span.
-func denies(all []Denial, server string, from, to time.Duration) bool {
+// inDenial reports whether a server refuses by itself at any time of a span.
+func inDenial(all []Denial, server string, from, to time.Duration) bool {
 	return slices.ContainsFunc(all, func(d Denial) bool {
 		return d.Server == server && d.From <= to && (d.To == 0 || from <= d.To)
 	})

@@ -5,51 +5,51 @@ import (
 	"time"
 )
 
-// path is a trail made by hand, of nodes that all reach one another and of tokens
+// testTrail is a trail made by hand, of nodes that all reach one another and of tokens
 // that live for an hour.
-type path struct {
+type testTrail struct {
 	Trail
-	apart, troubled bool
+	partitioned, faultActive bool
 }
 
 // Together implements Reach.
-func (p *path) Together(a, b Holder, _, _ time.Duration) bool { return !p.apart || a == b }
+func (p *testTrail) Together(a, b Holder, _, _ time.Duration) bool { return !p.partitioned || a == b }
 
 // Calm implements Reach.
-func (p *path) Calm(_, _ time.Duration) bool { return !p.troubled }
+func (p *testTrail) Calm(_, _ time.Duration) bool { return !p.faultActive }
 
-func newPath() *path { return &path{Trail: Trail{Tokens: map[string]Token{}}} }
+func newTestTrail() *testTrail { return &testTrail{Trail: Trail{Tokens: map[string]Token{}}} }
 
-func node(n int) Holder { return Holder{Node: n, Life: 1} }
+func nodeHolder(n int) Holder { return Holder{Node: n, Life: 1} }
 
-func stamp(gen uint64, name string) Stamp { return Stamp{Gen: gen, Name: name} }
+func newStamp(gen uint64, name string) Stamp { return Stamp{Gen: gen, Name: name} }
 
-// grant is a token of an hour for a node, in a generation, which others have a
+// addGrant is a token of an hour for a node, in a generation, which others have a
 // moment later.
-func (p *path) grant(at time.Duration, gen uint64, name string, nodes ...int) {
+func (p *testTrail) addGrant(at time.Duration, gen uint64, name string, nodes ...int) {
 	if _, known := p.Tokens[name]; !known {
 		p.Tokens[name] = Token{Soft: at + 50*time.Minute, Sure: at + 59*time.Minute, Hard: at + time.Hour}
 	}
-	p.Given = append(p.Given, Given{At: at, Who: node(nodes[0]), Name: name})
-	p.comes(at+second/10, gen, name, nodes...)
+	p.Given = append(p.Given, Given{At: at, Who: nodeHolder(nodes[0]), Name: name})
+	p.addArrival(at+second/10, gen, name, nodes...)
 }
 
-func (p *path) comes(at time.Duration, gen uint64, name string, nodes ...int) {
+func (p *testTrail) addArrival(at time.Duration, gen uint64, name string, nodes ...int) {
 	for _, n := range nodes {
-		p.Came = append(p.Came, Came{At: at, Who: node(n), Stamp: stamp(gen, name)})
+		p.Came = append(p.Came, Came{At: at, Who: nodeHolder(n), Stamp: newStamp(gen, name)})
 	}
 }
 
-// ends lets the provider end a token, for another of the same client or not.
-func (p *path) ends(name string, at time.Duration, supplanted bool) {
+// revokeToken lets the provider end a token, for another of the same client or not.
+func (p *testTrail) revokeToken(name string, at time.Duration, supplanted bool) {
 	t := p.Tokens[name]
 	t.Ended, t.Supplanted = at, supplanted
 	p.Tokens[name] = t
 }
 
-// ask is a request of a node to a server, which fails unless its last sending was
+// addRequest is a request of a node to a server, which fails unless its last sending was
 // taken.
-func (p *path) ask(n int, server string, at time.Duration, sent ...Send) *Request {
+func (p *testTrail) addRequest(n int, server string, at time.Duration, sent ...Send) *Request {
 	r := Request{Op: Op{Node: n, Server: server, Begun: at, Over: at}, Life: 1, Sent: sent}
 	if len(sent) == 0 || sent[len(sent)-1].Refused {
 		r.Failed = "refused"
@@ -58,265 +58,284 @@ func (p *path) ask(n int, server string, at time.Duration, sent ...Send) *Reques
 	return &p.Requests[len(p.Requests)-1]
 }
 
-func (p *path) upload(n int, server string, at time.Duration, sent ...Send) {
-	p.ask(n, server, at, sent...).Once = true
+func (p *testTrail) addUpload(n int, server string, at time.Duration, sent ...Send) {
+	p.addRequest(n, server, at, sent...).Once = true
 }
 
-func taken(at time.Duration, gen uint64, name string) Send {
-	return Send{At: at, Stamp: stamp(gen, name)}
+func acceptedSend(at time.Duration, gen uint64, name string) Send {
+	return Send{At: at, Stamp: newStamp(gen, name)}
 }
 
-func refused(at time.Duration, gen uint64, name string) Send {
-	return Send{At: at, Stamp: stamp(gen, name), Refused: true}
+func rejectedSend(at time.Duration, gen uint64, name string) Send {
+	return Send{At: at, Stamp: newStamp(gen, name), Refused: true}
 }
 
-// denied is refused by the server itself.
-func denied(at time.Duration, gen uint64, name string) Send {
-	return Send{At: at, Stamp: stamp(gen, name), Refused: true, Own: true}
+// deniedSend is refused by the server itself.
+func deniedSend(at time.Duration, gen uint64, name string) Send {
+	return Send{At: at, Stamp: newStamp(gen, name), Refused: true, Own: true}
 }
 
-// cases are stories with how many breaches each has.
-type cases map[string]struct {
-	story func(p *path)
+// breachCases are stories with how many breaches each has.
+type breachCases map[string]struct {
+	setUp func(p *testTrail)
 	want  int
 }
 
-func (c cases) judged(t *testing.T, by func(p *path) []Breach) {
+func (c breachCases) run(t *testing.T, findBreaches func(p *testTrail) []Breach) {
 	t.Helper()
 	for name, c := range c {
 		t.Run(name, func(t *testing.T) {
-			p := newPath()
-			c.story(p)
-			if found := by(p); len(found) != c.want {
+			p := newTestTrail()
+			c.setUp(p)
+			if found := findBreaches(p); len(found) != c.want {
 				t.Errorf("%d breaches, want %d: %v", len(found), c.want, found)
 			}
 		})
 	}
 }
 
-func TestTrail_UnharmedIsAServerThatTakesTheToken(t *testing.T) {
-	held := func(then func(p *path)) func(p *path) {
-		return func(p *path) { p.grant(0, 1, "a", 1); then(p) }
+func TestTrail_UnharmedFindsFailuresAtServersThatAcceptTheToken(t *testing.T) {
+	held := func(then func(p *testTrail)) func(p *testTrail) {
+		return func(p *testTrail) { p.addGrant(0, 1, "a", 1); then(p) }
 	}
 	// The new token ends the old one, and the server refuses it for a second.
-	behind := func(uploads ...time.Duration) func(p *path) {
-		return held(func(p *path) {
-			p.ask(1, "y", second, taken(second, 1, "a"))
-			p.grant(2*second, 2, "b", 1)
-			p.ends("a", 2*second, false)
-			p.upload(1, "y", 3*second, denied(3*second, 2, "b"))
+	behind := func(uploads ...time.Duration) func(p *testTrail) {
+		return held(func(p *testTrail) {
+			p.addRequest(1, "y", second, acceptedSend(second, 1, "a"))
+			p.addGrant(2*second, 2, "b", 1)
+			p.revokeToken("a", 2*second, false)
+			p.addUpload(1, "y", 3*second, deniedSend(3*second, 2, "b"))
 			for _, at := range uploads {
-				p.upload(1, "y", at, refused(at, 1, "a"))
+				p.addUpload(1, "y", at, rejectedSend(at, 1, "a"))
 			}
 		})
 	}
-	cases{
+	breachCases{
 		"an upload went back to what had ended": {behind(5 * second), 0},
 		"a second one did":                      {behind(5*second, 6*second), 1},
 		"one did too late":                      {behind(15 * second), 1},
-		"its token was thrown away":             {held(func(p *path) { p.ask(1, "y", 9*second) }), 1},
-		"it was sent another, which had ended": {held(func(p *path) {
-			p.comes(second, 2, "b", 2)
-			p.ends("b", second, false)
-			p.ask(1, "y", 9*second, refused(9*second, 2, "b"))
+		"its token was thrown away":             {held(func(p *testTrail) { p.addRequest(1, "y", 9*second) }), 1},
+		"it was sent another, which had ended": {held(func(p *testTrail) {
+			p.addArrival(second, 2, "b", 2)
+			p.revokeToken("b", second, false)
+			p.addRequest(1, "y", 9*second, rejectedSend(9*second, 2, "b"))
 		}), 1},
-		"it had to wait for the provider": {held(func(p *path) { p.ask(1, "y", 9*second, taken(12*second, 2, "b")).Over = 12 * second }), 1},
-		"it may have to wait after it has refused": {held(func(p *path) {
+		"it had to wait for the provider": {held(func(p *testTrail) { p.addRequest(1, "y", 9*second, acceptedSend(12*second, 2, "b")).Over = 12 * second }), 1},
+		"it may have to wait after it has refused": {held(func(p *testTrail) {
 			p.Denials = []Denial{{Server: "y", From: 7 * second, To: 8 * second}}
-			p.upload(1, "y", 9*second, taken(12*second, 1, "a"))
+			p.addUpload(1, "y", 9*second, acceptedSend(12*second, 1, "a"))
 			p.Requests[0].Over = 12 * second
 		}), 0},
-		"it had to wait for a moment": {held(func(p *path) { p.ask(1, "y", 9*second, taken(10*second, 2, "b")).Over = 10 * second }), 0},
-		"it was taken":                {held(func(p *path) { p.ask(1, "y", 9*second, taken(9*second, 1, "a")) }), 0},
-		"it refused by itself":        {held(func(p *path) { p.ask(1, "y", 9*second, denied(9*second, 1, "a")) }), 0},
-		"it was sent nothing while it refused by itself": {held(func(p *path) {
+		"it had to wait for a moment": {held(func(p *testTrail) { p.addRequest(1, "y", 9*second, acceptedSend(10*second, 2, "b")).Over = 10 * second }), 0},
+		"it was taken":                {held(func(p *testTrail) { p.addRequest(1, "y", 9*second, acceptedSend(9*second, 1, "a")) }), 0},
+		"it refused by itself":        {held(func(p *testTrail) { p.addRequest(1, "y", 9*second, deniedSend(9*second, 1, "a")) }), 0},
+		"it was sent nothing while it refused by itself": {held(func(p *testTrail) {
 			p.Denials = []Denial{{Server: "y", From: 8 * second}}
-			p.ask(1, "y", 9*second)
+			p.addRequest(1, "y", 9*second)
 		}), 0},
-		"another server refuses by itself": {held(func(p *path) {
+		"another server refuses by itself": {held(func(p *testTrail) {
 			p.Denials = []Denial{{Server: "x", From: 8 * second}}
-			p.ask(1, "y", 9*second)
+			p.addRequest(1, "y", 9*second)
 		}), 1},
-		"the token had ended": {held(func(p *path) { p.ends("a", 8*second, false); p.ask(1, "y", 9*second, refused(9*second, 1, "a")) }), 0},
-		"the token ended on its way": {held(func(p *path) {
-			p.ends("a", 10*second, false)
-			p.ask(1, "y", 9*second, refused(11*second, 1, "a")).Over = 11 * second
+		"the token had ended": {held(func(p *testTrail) {
+			p.revokeToken("a", 8*second, false)
+			p.addRequest(1, "y", 9*second, rejectedSend(9*second, 1, "a"))
 		}), 0},
-		"what came meanwhile had ended": {held(func(p *path) {
-			p.grant(9*second, 2, "b", 1)
-			p.ends("b", 9*second, false)
-			p.ask(1, "y", 9*second, refused(10*second, 2, "b")).Over = 10 * second
+		"the token ended on its way": {held(func(p *testTrail) {
+			p.revokeToken("a", 10*second, false)
+			p.addRequest(1, "y", 9*second, rejectedSend(11*second, 1, "a")).Over = 11 * second
 		}), 0},
-		"a newer one that ended sooner had replaced it": {held(func(p *path) {
+		"what came meanwhile had ended": {held(func(p *testTrail) {
+			p.addGrant(9*second, 2, "b", 1)
+			p.revokeToken("b", 9*second, false)
+			p.addRequest(1, "y", 9*second, rejectedSend(10*second, 2, "b")).Over = 10 * second
+		}), 0},
+		"a newer one that ended sooner had replaced it": {held(func(p *testTrail) {
 			p.Tokens["b"] = Token{Hard: 8 * second}
-			p.comes(second, 2, "b", 1)
-			p.ask(1, "y", 9*second)
+			p.addArrival(second, 2, "b", 1)
+			p.addRequest(1, "y", 9*second)
 		}), 0},
-		"another node held it":      {func(p *path) { p.grant(0, 1, "a", 2); p.ask(1, "y", 9*second) }, 0},
-		"the token is near its end": {held(func(p *path) { p.ask(1, "y", time.Hour-3*second) }), 0},
-		"it was deleted": {held(func(p *path) {
-			p.Floors = []Floor{{At: 8 * second, Who: node(2), Gen: 1}}
-			p.ask(1, "y", 9*second)
+		"another node held it":      {func(p *testTrail) { p.addGrant(0, 1, "a", 2); p.addRequest(1, "y", 9*second) }, 0},
+		"the token is near its end": {held(func(p *testTrail) { p.addRequest(1, "y", time.Hour-3*second) }), 0},
+		"it was deleted": {held(func(p *testTrail) {
+			p.Floors = []Floor{{At: 8 * second, Who: nodeHolder(2), Gen: 1}}
+			p.addRequest(1, "y", 9*second)
 		}), 0},
-		"the node's clock had jumped":  {held(func(p *path) { p.Forgot = []Forgot{{At: 8 * second, Who: node(1)}}; p.ask(1, "y", 9*second) }), 0},
-		"the node was stopped":         {held(func(p *path) { p.ask(1, "y", 9*second).Excused = true }), 0},
-		"an earlier life had the node": {held(func(p *path) { p.ask(1, "y", 9*second).Life = 2 }), 0},
-	}.judged(t, func(p *path) []Breach { return p.Unharmed(p) })
+		"the node's clock had jumped": {held(func(p *testTrail) {
+			p.Forgot = []Forgot{{At: 8 * second, Who: nodeHolder(1)}}
+			p.addRequest(1, "y", 9*second)
+		}), 0},
+		"the node was stopped":         {held(func(p *testTrail) { p.addRequest(1, "y", 9*second).Excused = true }), 0},
+		"an earlier life had the node": {held(func(p *testTrail) { p.addRequest(1, "y", 9*second).Life = 2 }), 0},
+	}.run(t, func(p *testTrail) []Breach { return p.Unharmed(p) })
 }
 
-func TestTrail_AProviderOfOneLiveTokenCostsANodeOneUpload(t *testing.T) {
-	replaced := func(then func(p *path)) func(p *path) {
-		return func(p *path) {
-			p.grant(0, 1, "a", 1, 2)
-			p.grant(9*second, 2, "b", 2)
-			p.ends("a", 9*second, true)
+func TestTrail_ASingleTokenProviderMayCostANodeOneUpload(t *testing.T) {
+	replaced := func(then func(p *testTrail)) func(p *testTrail) {
+		return func(p *testTrail) {
+			p.addGrant(0, 1, "a", 1, 2)
+			p.addGrant(9*second, 2, "b", 2)
+			p.revokeToken("a", 9*second, true)
 			then(p)
 		}
 	}
-	lost := func(at time.Duration) func(p *path) {
-		return func(p *path) { p.upload(1, "x", at, refused(at, 1, "a")) }
+	lost := func(at time.Duration) func(p *testTrail) {
+		return func(p *testTrail) { p.addUpload(1, "x", at, rejectedSend(at, 1, "a")) }
 	}
-	two := func(b time.Duration) func(p *path) {
-		return func(p *path) { lost(9 * second)(p); lost(b)(p) }
+	two := func(b time.Duration) func(p *testTrail) {
+		return func(p *testTrail) { lost(9 * second)(p); lost(b)(p) }
 	}
-	cases{
+	breachCases{
 		"one":                      {replaced(lost(9 * second)), 0},
 		"two, one after the other": {replaced(two(9*second + second/5)), 1},
 		"two at once":              {replaced(two(9 * second)), 0},
 		"the second has waited":    {replaced(two(9*second + HoldBound)), 0},
-		"the second has waited, and so has the first for a replacement": {replaced(func(p *path) {
+		"the second has waited, and so has the first for a replacement": {replaced(func(p *testTrail) {
 			two(10*second + HoldBound)(p)
 			p.Requests[0].Over, p.Requests[1].Begun = 9*second+HoldBound, 10*second
 		}), 0},
-		"the replacement is out of reach": {replaced(func(p *path) { p.apart = true; two(9*second + second/5)(p) }), 0},
-		"the provider just ended it":      {replaced(func(p *path) { p.ends("a", 9*second, false); two(9*second + second/5)(p) }), 0},
-		"two, at a server that refuses by itself": {replaced(func(p *path) {
+		"the replacement is out of reach": {replaced(func(p *testTrail) { p.partitioned = true; two(9*second + second/5)(p) }), 0},
+		"the provider just ended it":      {replaced(func(p *testTrail) { p.revokeToken("a", 9*second, false); two(9*second + second/5)(p) }), 0},
+		"two, at a server that refuses by itself": {replaced(func(p *testTrail) {
 			p.Denials = []Denial{{Server: "x", From: 8 * second}}
 			two(9*second + second/5)(p)
 		}), 0},
-		"one at each of two servers": {replaced(func(p *path) {
+		"one at each of two servers": {replaced(func(p *testTrail) {
 			lost(9 * second)(p)
-			p.upload(1, "y", 9*second+second/5, refused(9*second+second/5, 1, "a"))
+			p.addUpload(1, "y", 9*second+second/5, rejectedSend(9*second+second/5, 1, "a"))
 		}), 0},
-		"each of two nodes loses one": {replaced(func(p *path) {
+		"each of two nodes loses one": {replaced(func(p *testTrail) {
 			lost(9 * second)(p)
-			p.upload(2, "x", 9*second+second/20, refused(9*second+second/20, 1, "a"))
+			p.addUpload(2, "x", 9*second+second/20, rejectedSend(9*second+second/20, 1, "a"))
 		}), 0},
-		"what can be repeated does not count": {replaced(func(p *path) {
+		"what can be repeated does not count": {replaced(func(p *testTrail) {
 			lost(9 * second)(p)
-			p.ask(1, "x", 9*second+second/5, refused(9*second+second/5, 1, "a"), taken(9*second+second/5, 2, "b"))
+			p.addRequest(1, "x", 9*second+second/5, rejectedSend(9*second+second/5, 1, "a"), acceptedSend(9*second+second/5, 2, "b"))
 		}), 0},
-	}.judged(t, func(p *path) []Breach { return p.Unharmed(p) })
+	}.run(t, func(p *testTrail) []Breach { return p.Unharmed(p) })
 }
 
-func TestTrail_ReplacedIsWhatNobodySendsAgain(t *testing.T) {
+func TestTrail_ReplacedFindsRejectedTokensThatAreSentAgain(t *testing.T) {
 	// Node 1 is refused at 9 s; something newer comes to node 2 at 10 s.
-	refusedThen := func(then func(p *path)) func(p *path) {
-		return func(p *path) {
-			p.grant(0, 1, "a", 1, 2)
-			p.ask(1, "x", 9*second, refused(9*second, 1, "a"))
-			p.grant(10*second-second/10, 2, "b", 2)
+	refusedThen := func(then func(p *testTrail)) func(p *testTrail) {
+		return func(p *testTrail) {
+			p.addGrant(0, 1, "a", 1, 2)
+			p.addRequest(1, "x", 9*second, rejectedSend(9*second, 1, "a"))
+			p.addGrant(10*second-second/10, 2, "b", 2)
 			then(p)
 		}
 	}
-	sends := func(n int, at time.Duration) func(p *path) {
-		return func(p *path) { p.ask(n, "y", at, taken(at, 1, "a")) }
+	sends := func(n int, at time.Duration) func(p *testTrail) {
+		return func(p *testTrail) { p.addRequest(n, "y", at, acceptedSend(at, 1, "a")) }
 	}
-	cases{
+	breachCases{
 		"by the node that holds something newer": {refusedThen(sends(2, 10*second+second/5)), 1},
 		"by it, on its way already":              {refusedThen(sends(2, 10*second+second/50)), 0},
 		"by another, half a second later":        {refusedThen(sends(1, 10*second+second/2)), 0},
 		"by another, two seconds later":          {refusedThen(sends(1, 12*second)), 1},
-		"by another, again and again":            {refusedThen(func(p *path) { sends(1, 12*second)(p); sends(1, 13*second)(p) }), 1},
-		"by another, out of reach":               {refusedThen(func(p *path) { p.apart = true; sends(1, 12*second)(p) }), 0},
-		"by another, under a fault":              {refusedThen(func(p *path) { p.troubled = true; sends(1, 12*second)(p) }), 0},
-		"by the holder, under a fault":           {refusedThen(func(p *path) { p.troubled = true; sends(2, 12*second)(p) }), 1},
-		"what replaced it was deleted":           {refusedThen(func(p *path) { p.Floors = []Floor{{At: 11 * second, Who: node(2), Gen: 2}}; sends(1, 12*second)(p) }), 0},
-		"what replaced it is at its end":         {refusedThen(func(p *path) { p.Tokens["b"] = Token{Sure: 11 * second, Hard: 13 * second}; sends(1, 12*second)(p) }), 0},
-		"its bytes have been granted again":      {refusedThen(func(p *path) { p.grant(11*second, 3, "a", 1); p.ask(1, "y", 13*second, taken(13*second, 3, "a")) }), 0},
-		"the same bytes again are no replacement": {func(p *path) {
-			p.grant(0, 1, "a", 1, 2)
-			p.ask(1, "x", 9*second, refused(9*second, 1, "a"))
-			p.grant(10*second, 2, "a", 2)
+		"by another, again and again":            {refusedThen(func(p *testTrail) { sends(1, 12*second)(p); sends(1, 13*second)(p) }), 1},
+		"by another, out of reach":               {refusedThen(func(p *testTrail) { p.partitioned = true; sends(1, 12*second)(p) }), 0},
+		"by another, under a fault":              {refusedThen(func(p *testTrail) { p.faultActive = true; sends(1, 12*second)(p) }), 0},
+		"by the holder, under a fault":           {refusedThen(func(p *testTrail) { p.faultActive = true; sends(2, 12*second)(p) }), 1},
+		"what replaced it was deleted": {refusedThen(func(p *testTrail) {
+			p.Floors = []Floor{{At: 11 * second, Who: nodeHolder(2), Gen: 2}}
+			sends(1, 12*second)(p)
+		}), 0},
+		"what replaced it is at its end": {refusedThen(func(p *testTrail) {
+			p.Tokens["b"] = Token{Sure: 11 * second, Hard: 13 * second}
+			sends(1, 12*second)(p)
+		}), 0},
+		"its bytes have been granted again": {refusedThen(func(p *testTrail) {
+			p.addGrant(11*second, 3, "a", 1)
+			p.addRequest(1, "y", 13*second, acceptedSend(13*second, 3, "a"))
+		}), 0},
+		"the same bytes again are no replacement": {func(p *testTrail) {
+			p.addGrant(0, 1, "a", 1, 2)
+			p.addRequest(1, "x", 9*second, rejectedSend(9*second, 1, "a"))
+			p.addGrant(10*second, 2, "a", 2)
 			sends(1, 13*second)(p)
 		}, 0},
-		"nobody has refused it": {func(p *path) { p.grant(0, 1, "a", 1); p.grant(second, 2, "b", 2); sends(1, 13*second)(p) }, 0},
-	}.judged(t, func(p *path) []Breach { return p.Replaced(p) })
+		"nobody has refused it": {func(p *testTrail) { p.addGrant(0, 1, "a", 1); p.addGrant(second, 2, "b", 2); sends(1, 13*second)(p) }, 0},
+	}.run(t, func(p *testTrail) []Breach { return p.Replaced(p) })
 }
 
-func TestTrail_MayGoBackWhereTheNewTokenIsRefused(t *testing.T) {
+func TestTrail_MayGoBackIfTheNewTokenIsRejected(t *testing.T) {
 	// Server x has taken the first token when the second comes. What is sent at 12 s is judged.
 	for name, c := range map[string]struct {
-		story func(p *path)
+		setUp func(p *testTrail)
 		want  bool
 	}{
-		"refused a moment ago": {func(p *path) { p.ask(1, "x", 10*second, refused(10*second, 2, "b")) }, true},
-		"refused just now":     {func(p *path) { p.ask(1, "x", 12*second, refused(12*second, 2, "b")) }, true},
-		"refused 10 s ago":     {func(p *path) { p.ask(1, "x", 2*second, refused(2*second, 2, "b")) }, true},
-		"not sent":             {func(*path) {}, false},
-		"refused for too long": {func(p *path) { p.ask(1, "x", second, refused(second, 2, "b")) }, false},
-		"refused otherwise": {func(p *path) {
-			no := refused(10*second, 2, "b")
+		"refused a moment ago": {func(p *testTrail) { p.addRequest(1, "x", 10*second, rejectedSend(10*second, 2, "b")) }, true},
+		"refused just now":     {func(p *testTrail) { p.addRequest(1, "x", 12*second, rejectedSend(12*second, 2, "b")) }, true},
+		"refused 10 s ago":     {func(p *testTrail) { p.addRequest(1, "x", 2*second, rejectedSend(2*second, 2, "b")) }, true},
+		"not sent":             {func(*testTrail) {}, false},
+		"refused for too long": {func(p *testTrail) { p.addRequest(1, "x", second, rejectedSend(second, 2, "b")) }, false},
+		"refused otherwise": {func(p *testTrail) {
+			no := rejectedSend(10*second, 2, "b")
 			no.Doubts = true
-			p.ask(1, "x", 10*second, no)
+			p.addRequest(1, "x", 10*second, no)
 		}, false},
-		"refused by another server":  {func(p *path) { p.ask(1, "y", 10*second, refused(10*second, 2, "b")) }, false},
-		"refused to another node":    {func(p *path) { p.ask(2, "x", 10*second, refused(10*second, 2, "b")) }, false},
-		"taken before it is refused": {func(p *path) { p.ask(1, "x", 10*second, taken(10*second, 2, "b"), refused(11*second, 2, "b")) }, false},
-		"the old one is refused too": {func(p *path) { p.ask(1, "x", 10*second, refused(10*second, 2, "b"), refused(11*second, 1, "a")) }, false},
-		"there is a third": {func(p *path) {
-			p.ask(1, "x", 10*second, refused(10*second, 2, "b"))
-			p.grant(11*second, 3, "c", 1)
+		"refused by another server": {func(p *testTrail) { p.addRequest(1, "y", 10*second, rejectedSend(10*second, 2, "b")) }, false},
+		"refused to another node":   {func(p *testTrail) { p.addRequest(2, "x", 10*second, rejectedSend(10*second, 2, "b")) }, false},
+		"taken before it is refused": {func(p *testTrail) {
+			p.addRequest(1, "x", 10*second, acceptedSend(10*second, 2, "b"), rejectedSend(11*second, 2, "b"))
+		}, false},
+		"the old one is refused too": {func(p *testTrail) {
+			p.addRequest(1, "x", 10*second, rejectedSend(10*second, 2, "b"), rejectedSend(11*second, 1, "a"))
+		}, false},
+		"there is a third": {func(p *testTrail) {
+			p.addRequest(1, "x", 10*second, rejectedSend(10*second, 2, "b"))
+			p.addGrant(11*second, 3, "c", 1)
 		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := newPath()
-			p.grant(0, 1, "a", 1, 2)
-			p.ask(1, "x", second/2, taken(second/2, 1, "a"))
-			p.grant(second/2, 2, "b", 1, 2)
-			c.story(p)
-			if got := p.MayGoBack(node(1), "x", "a", 12*second); got != c.want {
+			p := newTestTrail()
+			p.addGrant(0, 1, "a", 1, 2)
+			p.addRequest(1, "x", second/2, acceptedSend(second/2, 1, "a"))
+			p.addGrant(second/2, 2, "b", 1, 2)
+			c.setUp(p)
+			if got := p.MayGoBack(nodeHolder(1), "x", "a", 12*second); got != c.want {
 				t.Errorf("%v, want %v", got, c.want)
 			}
 		})
 	}
 	t.Run("the provider repeats what the node had before the old one", func(t *testing.T) {
-		p := newPath()
-		p.grant(0, 1, "b", 1)
-		p.ask(1, "x", second, taken(second, 1, "b"))
-		p.grant(2*second, 2, "a", 1)
-		p.ask(1, "x", 3*second, taken(3*second, 2, "a"))
-		p.ask(1, "x", 4*second, taken(4*second, 1, "b")) // on its way as the other came
-		p.grant(9*second, 3, "b", 1)
-		p.ask(1, "x", 10*second, refused(10*second, 3, "b"))
-		if !p.MayGoBack(node(1), "x", "a", 12*second) {
+		p := newTestTrail()
+		p.addGrant(0, 1, "b", 1)
+		p.addRequest(1, "x", second, acceptedSend(second, 1, "b"))
+		p.addGrant(2*second, 2, "a", 1)
+		p.addRequest(1, "x", 3*second, acceptedSend(3*second, 2, "a"))
+		p.addRequest(1, "x", 4*second, acceptedSend(4*second, 1, "b")) // on its way as the other came
+		p.addGrant(9*second, 3, "b", 1)
+		p.addRequest(1, "x", 10*second, rejectedSend(10*second, 3, "b"))
+		if !p.MayGoBack(nodeHolder(1), "x", "a", 12*second) {
 			t.Error("a node remembers two tokens only")
 		}
 	})
 	t.Run("never taken", func(t *testing.T) {
-		p := newPath()
-		p.grant(0, 1, "a", 1)
-		p.grant(second, 2, "b", 1)
-		p.ask(1, "x", 10*second, refused(10*second, 2, "b"))
-		if p.MayGoBack(node(1), "x", "a", 12*second) {
+		p := newTestTrail()
+		p.addGrant(0, 1, "a", 1)
+		p.addGrant(second, 2, "b", 1)
+		p.addRequest(1, "x", 10*second, rejectedSend(10*second, 2, "b"))
+		if p.MayGoBack(nodeHolder(1), "x", "a", 12*second) {
 			t.Error("back to a token that the server has never taken")
 		}
 	})
 }
 
-func TestTrail_DeletedIsWhatNobodySendsWhoKnows(t *testing.T) {
+func TestTrail_DeletedFindsTokensSentAfterAKnownDelete(t *testing.T) {
 	// Node 2 deletes generations up to 2 at 9 s.
-	deletedThen := func(then func(p *path)) func(p *path) {
-		return func(p *path) {
-			p.grant(0, 2, "a", 1, 2)
-			p.Floors = []Floor{{At: 9 * second, Who: node(2), Gen: 2}}
+	deletedThen := func(then func(p *testTrail)) func(p *testTrail) {
+		return func(p *testTrail) {
+			p.addGrant(0, 2, "a", 1, 2)
+			p.Floors = []Floor{{At: 9 * second, Who: nodeHolder(2), Gen: 2}}
 			then(p)
 		}
 	}
-	sends := func(n int, at time.Duration, gen uint64, name string) func(p *path) {
-		return func(p *path) { p.ask(n, "x", at, taken(at, gen, name)) }
+	sends := func(n int, at time.Duration, gen uint64, name string) func(p *testTrail) {
+		return func(p *testTrail) { p.addRequest(n, "x", at, acceptedSend(at, gen, name)) }
 	}
-	cases{
+	breachCases{
 		"by the node that deleted it":         {deletedThen(sends(2, 10*second, 2, "a")), 1},
 		"by it, before that":                  {deletedThen(sends(2, 8*second, 2, "a")), 0},
 		"by it, a later one":                  {deletedThen(sends(2, 10*second, 3, "b")), 0},
@@ -324,93 +343,93 @@ func TestTrail_DeletedIsWhatNobodySendsWhoKnows(t *testing.T) {
 		"by it, another of one generation":    {deletedThen(sends(2, 10*second, 2, "b")), 1},
 		"by another, two seconds later":       {deletedThen(sends(1, 11*second, 2, "a")), 0},
 		"by another, four seconds later":      {deletedThen(sends(1, 13*second, 2, "a")), 1},
-		"by another, out of reach":            {deletedThen(func(p *path) { p.apart = true; sends(1, 13*second, 2, "a")(p) }), 0},
-		"by another, under a fault":           {deletedThen(func(p *path) { p.troubled = true; sends(1, 13*second, 2, "a")(p) }), 0},
-		"by another that has learned, in fault": {deletedThen(func(p *path) {
-			p.troubled = true
-			p.Floors = append(p.Floors, Floor{At: 10 * second, Who: node(1), Gen: 2})
+		"by another, out of reach":            {deletedThen(func(p *testTrail) { p.partitioned = true; sends(1, 13*second, 2, "a")(p) }), 0},
+		"by another, under a fault":           {deletedThen(func(p *testTrail) { p.faultActive = true; sends(1, 13*second, 2, "a")(p) }), 0},
+		"by another that has learned, in fault": {deletedThen(func(p *testTrail) {
+			p.faultActive = true
+			p.Floors = append(p.Floors, Floor{At: 10 * second, Who: nodeHolder(1), Gen: 2})
 			sends(1, 11*second, 2, "a")(p)
 		}), 1},
-		"by another that had learned in an earlier life": {deletedThen(func(p *path) {
-			p.troubled = true
+		"by another that had learned in an earlier life": {deletedThen(func(p *testTrail) {
+			p.faultActive = true
 			p.Floors = append(p.Floors, Floor{At: 10 * second, Who: Holder{Node: 1, Life: 7}, Gen: 2})
 			sends(1, 11*second, 2, "a")(p)
 		}), 0},
-	}.judged(t, func(p *path) []Breach { return p.Deleted(p) })
+	}.run(t, func(p *testTrail) []Breach { return p.Deleted(p) })
 }
 
-func TestTrail_UnpacedIsReplacingGoodTokensInALoop(t *testing.T) {
+func TestTrail_UnpacedFindsReplacementsDuringTheCooldown(t *testing.T) {
 	// Servers x and y have accepted the token; x refuses it at 9 s, and it is replaced.
-	acceptedThen := func(then func(p *path)) func(p *path) {
-		return func(p *path) {
-			p.grant(0, 1, "a", 1, 2)
-			p.ask(1, "x", second, taken(second, 1, "a"))
-			p.ask(1, "y", second, taken(second, 1, "a"))
-			p.ask(1, "x", 9*second, denied(9*second, 1, "a"))
-			p.grant(9*second, 2, "b", 1, 2)
+	acceptedThen := func(then func(p *testTrail)) func(p *testTrail) {
+		return func(p *testTrail) {
+			p.addGrant(0, 1, "a", 1, 2)
+			p.addRequest(1, "x", second, acceptedSend(second, 1, "a"))
+			p.addRequest(1, "y", second, acceptedSend(second, 1, "a"))
+			p.addRequest(1, "x", 9*second, deniedSend(9*second, 1, "a"))
+			p.addGrant(9*second, 2, "b", 1, 2)
 			then(p)
 		}
 	}
 	// again is another token that a server has accepted and refuses at once.
-	again := func(server string, at time.Duration, gen uint64, old, name string) func(p *path) {
-		return func(p *path) {
-			p.ask(1, server, at-second, taken(at-second, gen-1, old))
-			p.ask(1, server, at, denied(at, gen-1, old))
-			p.grant(at, gen, name, 1, 2)
+	again := func(server string, at time.Duration, gen uint64, old, name string) func(p *testTrail) {
+		return func(p *testTrail) {
+			p.addRequest(1, server, at-second, acceptedSend(at-second, gen-1, old))
+			p.addRequest(1, server, at, deniedSend(at, gen-1, old))
+			p.addGrant(at, gen, name, 1, 2)
 		}
 	}
-	cases{
-		"once":                       {acceptedThen(func(*path) {}), 0},
+	breachCases{
+		"once":                       {acceptedThen(func(*testTrail) {}), 0},
 		"again at once":              {acceptedThen(again("x", 20*second, 3, "b", "c")), 1},
 		"again after half a minute":  {acceptedThen(again("x", 40*second, 3, "b", "c")), 0},
-		"a third time, as soon":      {acceptedThen(func(p *path) { again("x", 40*second, 3, "b", "c")(p); again("x", 75*second, 4, "c", "d")(p) }), 1},
-		"a third time, later":        {acceptedThen(func(p *path) { again("x", 40*second, 3, "b", "c")(p); again("x", 101*second, 4, "c", "d")(p) }), 0},
+		"a third time, as soon":      {acceptedThen(func(p *testTrail) { again("x", 40*second, 3, "b", "c")(p); again("x", 75*second, 4, "c", "d")(p) }), 1},
+		"a third time, later":        {acceptedThen(func(p *testTrail) { again("x", 40*second, 3, "b", "c")(p); again("x", 101*second, 4, "c", "d")(p) }), 0},
 		"for another server":         {acceptedThen(again("y", 20*second, 3, "b", "c")), 0},
-		"for both, each at its pace": {acceptedThen(func(p *path) { again("y", 20*second, 3, "b", "c")(p); again("x", 41*second, 4, "c", "d")(p) }), 0},
-		"for either, which it was is not known": {acceptedThen(func(p *path) {
-			p.ask(1, "y", 12*second, denied(12*second, 2, "b"))
+		"for both, each at its pace": {acceptedThen(func(p *testTrail) { again("y", 20*second, 3, "b", "c")(p); again("x", 41*second, 4, "c", "d")(p) }), 0},
+		"for either, which it was is not known": {acceptedThen(func(p *testTrail) {
+			p.addRequest(1, "y", 12*second, deniedSend(12*second, 2, "b"))
 			again("x", 41*second, 3, "b", "c")(p)
 			again("y", 42*second, 4, "c", "d")(p)
 		}), 0},
-		"a replay was accepted in between": {acceptedThen(func(p *path) {
-			p.ask(1, "x", 10*second, denied(10*second, 1, "a"), taken(10*second, 2, "b"))
+		"a replay was accepted in between": {acceptedThen(func(p *testTrail) {
+			p.addRequest(1, "x", 10*second, deniedSend(10*second, 1, "a"), acceptedSend(10*second, 2, "b"))
 			again("x", 20*second, 3, "b", "c")(p)
 		}), 0},
-		"what was never accepted has one pace more": {acceptedThen(func(p *path) {
-			p.ask(1, "x", 12*second, denied(12*second, 2, "b"))
-			p.grant(12*second, 3, "c", 1, 2)
+		"what was never accepted has one pace more": {acceptedThen(func(p *testTrail) {
+			p.addRequest(1, "x", 12*second, deniedSend(12*second, 2, "b"))
+			p.addGrant(12*second, 3, "c", 1, 2)
 		}), 0},
-		"what has just come is refused at once": {acceptedThen(func(p *path) {
-			p.comes(9*second+second/5, 2, "b", 1)
-			p.ask(1, "x", 9*second+second/5, denied(9*second+second/5, 2, "b"))
-			p.grant(9*second+second/5, 3, "c", 1, 2)
+		"what has just come is refused at once": {acceptedThen(func(p *testTrail) {
+			p.addArrival(9*second+second/5, 2, "b", 1)
+			p.addRequest(1, "x", 9*second+second/5, deniedSend(9*second+second/5, 2, "b"))
+			p.addGrant(9*second+second/5, 3, "c", 1, 2)
 		}), 0},
-		"and only one": {acceptedThen(func(p *path) {
-			p.ask(1, "x", 12*second, denied(12*second, 2, "b"))
-			p.grant(12*second, 3, "c", 1, 2)
-			p.ask(1, "x", 15*second, denied(15*second, 3, "c"))
-			p.grant(15*second, 4, "d", 1, 2)
+		"and only one": {acceptedThen(func(p *testTrail) {
+			p.addRequest(1, "x", 12*second, deniedSend(12*second, 2, "b"))
+			p.addGrant(12*second, 3, "c", 1, 2)
+			p.addRequest(1, "x", 15*second, deniedSend(15*second, 3, "c"))
+			p.addGrant(15*second, 4, "d", 1, 2)
 		}), 1},
-		"a node that never saw it accepted": {acceptedThen(func(p *path) {
-			p.ask(1, "x", 18*second, taken(18*second, 2, "b"))
-			p.ask(2, "x", 20*second, denied(20*second, 2, "b"))
-			p.grant(20*second, 3, "c", 1, 2)
+		"a node that never saw it accepted": {acceptedThen(func(p *testTrail) {
+			p.addRequest(1, "x", 18*second, acceptedSend(18*second, 2, "b"))
+			p.addRequest(2, "x", 20*second, deniedSend(20*second, 2, "b"))
+			p.addGrant(20*second, 3, "c", 1, 2)
 		}), 0},
-		"the provider had ended it": {acceptedThen(func(p *path) { p.ends("b", 19*second, false); again("x", 20*second, 3, "b", "c")(p) }), 0},
-		"it was deleted": {acceptedThen(func(p *path) {
-			p.Floors = []Floor{{At: 19 * second, Who: node(1), Gen: 2}}
+		"the provider had ended it": {acceptedThen(func(p *testTrail) { p.revokeToken("b", 19*second, false); again("x", 20*second, 3, "b", "c")(p) }), 0},
+		"it was deleted": {acceptedThen(func(p *testTrail) {
+			p.Floors = []Floor{{At: 19 * second, Who: nodeHolder(1), Gen: 2}}
 			again("x", 20*second, 3, "b", "c")(p)
 		}), 0},
-		"it was due anyway": {acceptedThen(func(p *path) {
+		"it was due anyway": {acceptedThen(func(p *testTrail) {
 			p.Tokens["b"] = Token{Soft: 15 * second, Sure: 59 * time.Minute, Hard: time.Hour}
 			again("x", 20*second, 3, "b", "c")(p)
 		}), 0},
-		"leaders may have changed": {acceptedThen(func(p *path) { p.troubled = true; again("x", 20*second, 3, "b", "c")(p) }), 0},
-		"nobody had refused it":    {acceptedThen(func(p *path) { p.grant(20*second, 3, "c", 1, 2) }), 0},
-		"refused where it cannot be heard": {acceptedThen(func(p *path) {
-			p.apart = true
-			p.ask(3, "x", 20*second, denied(20*second, 2, "b"))
-			p.grant(20*second, 3, "c", 1)
+		"leaders may have changed": {acceptedThen(func(p *testTrail) { p.faultActive = true; again("x", 20*second, 3, "b", "c")(p) }), 0},
+		"nobody had refused it":    {acceptedThen(func(p *testTrail) { p.addGrant(20*second, 3, "c", 1, 2) }), 0},
+		"refused where it cannot be heard": {acceptedThen(func(p *testTrail) {
+			p.partitioned = true
+			p.addRequest(3, "x", 20*second, deniedSend(20*second, 2, "b"))
+			p.addGrant(20*second, 3, "c", 1)
 		}), 0},
-	}.judged(t, func(p *path) []Breach { return p.Unpaced(p) })
+	}.run(t, func(p *testTrail) []Breach { return p.Unpaced(p) })
 }

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// markdown is the section for readers.
-func (r Report) markdown() string {
+// renderMarkdown is the section for readers.
+func (r Report) renderMarkdown() string {
 	var out strings.Builder
 	out.WriteString("| |")
 	for _, backend := range Backends {
 		fmt.Fprintf(&out, " `%s` |", backend)
 	}
 	out.WriteString("\n|---|" + strings.Repeat("---|", len(Backends)) + "\n")
-	for _, row := range rows {
+	for _, row := range tableRows {
 		fmt.Fprintf(&out, "| %s |", row.name)
 		for _, backend := range Backends {
 			text := "not run"
@@ -28,8 +28,8 @@ func (r Report) markdown() string {
 	return out.String()
 }
 
-// rows are the lines of the table.
-var rows = []struct {
+// tableRows are the lines of the table.
+var tableRows = []struct {
 	name string
 	cell func(run Run) string
 }{
@@ -51,11 +51,11 @@ var rows = []struct {
 	}},
 	{"secrets found in logs and answers", func(run Run) string { return fmt.Sprint(run.Leaks) }},
 	{"run on", func(run Run) string { return run.Started.UTC().Format(time.DateOnly) }},
-	{"Orthanc", func(run Run) string { return upstream(run.Versions["orthanc"]) }},
+	{"Orthanc", func(run Run) string { return upstreamVersion(run.Versions["orthanc"]) }},
 }
 
-// upstream is a version without what Debian adds to it.
-func upstream(version string) string {
+// upstreamVersion is a version without what Debian adds to it.
+func upstreamVersion(version string) string {
 	version, _, _ = strings.Cut(version, "+")
 	return version
 }

@@ -71,12 +71,12 @@ func (r Run) Total() (all, failed int) {
 }
 
 // Stall is the longest stall of a transfer with a live token in reach.
-func (r Run) Stall() Stall { return longest(r.Transfers) }
+func (r Run) Stall() Stall { return longestStall(r.Transfers) }
 
 // ControlStall is the longest of one that needed no token: what the machine costs.
-func (r Run) ControlStall() Stall { return longest(r.Controls) }
+func (r Run) ControlStall() Stall { return longestStall(r.Controls) }
 
-func longest(tallies map[string]Tally) (longest Stall) {
+func longestStall(tallies map[string]Tally) (longest Stall) {
 	for _, t := range tallies {
 		if t.Stall.Seconds > longest.Seconds {
 			longest = t.Stall
@@ -153,5 +153,5 @@ func (r Report) Write(dir string) error {
 	if err := os.WriteFile(filepath.Join(dir, "chaos", "report.json"), append(raw, '\n'), 0o644); err != nil { //nolint:gosec // a document
 		return fmt.Errorf("write report: %w", err)
 	}
-	return Section(dir, "make chaos", r.markdown())
+	return Section(dir, "make chaos", r.renderMarkdown())
 }

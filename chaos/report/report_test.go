@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// example is a run with a failure of ours and one by a fault.
-func example(backend string) Run {
+// exampleRun is a run with a failure of ours and one by a fault.
+func exampleRun(backend string) Run {
 	return Run{
 		Backend: backend, Seed: 7, Started: time.Unix(0, 0), Duration: 400, Lifetime: 45, Versions: map[string]string{"orthanc": "1.10.1+dfsg-2+deb12u1"},
 		Faults: 4, Extra: 1, MostExtra: 1, Acquisitions: 3, Requests: 5,
@@ -22,8 +22,8 @@ func example(backend string) Run {
 }
 
 func TestReport_PutsTheBackendsSideBySide(t *testing.T) {
-	r := Report{Runs: map[string]Run{"gossip": example("gossip"), "memory": example("memory")}}
-	text := r.markdown()
+	r := Report{Runs: map[string]Run{"gossip": exampleRun("gossip"), "memory": exampleRun("memory")}}
+	text := r.renderMarkdown()
 	for _, want := range []string{
 		"| faults | 4 | not run | 4 |",
 		"| **failed because of the plugin** | **1** | not run | **1** |",
@@ -40,13 +40,13 @@ func TestReport_PutsTheBackendsSideBySide(t *testing.T) {
 }
 
 func TestReport_KeepsTheOtherBackendsOfEarlierRuns(t *testing.T) {
-	dir := page(t, "# Figures\n<!-- make chaos: generated -->\nold\n<!-- end of make chaos -->\nrest\n")
+	dir := writePage(t, "# Figures\n<!-- make chaos: generated -->\nold\n<!-- end of make chaos -->\nrest\n")
 	for _, backend := range []string{"gossip", "redis"} {
 		r, err := Load(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.Runs[backend] = example(backend)
+		r.Runs[backend] = exampleRun(backend)
 		if err := r.Write(dir); err != nil {
 			t.Fatal(err)
 		}
@@ -61,8 +61,8 @@ func TestReport_KeepsTheOtherBackendsOfEarlierRuns(t *testing.T) {
 	}
 }
 
-// page returns a folder with a page of figures.
-func page(t *testing.T, text string) string {
+// writePage returns a folder with a page of figures.
+func writePage(t *testing.T, text string) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, Page), []byte(text), 0o600); err != nil {
@@ -71,9 +71,9 @@ func page(t *testing.T, text string) string {
 	return dir
 }
 
-func TestSection_RefusesAPageWithoutAPlaceForIt(t *testing.T) {
+func TestSection_RefusesAPageWithoutItsMarkers(t *testing.T) {
 	const text = "<!-- make bench: generated -->\n<!-- end of make scale -->\n"
-	dir := page(t, text)
+	dir := writePage(t, text)
 	if err := Section(dir, "make bench", "new"); err == nil {
 		t.Error("the rest of the page would be lost")
 	}

@@ -10,7 +10,7 @@ import (
 type Deck[K any] struct {
 	rng    *rand.Rand
 	kinds  []K
-	first  []K
+	queued []K
 	weight func(K) int
 }
 
@@ -18,23 +18,23 @@ type Deck[K any] struct {
 func NewDeck[K any](rng *rand.Rand, kinds []K, weight func(K) int) *Deck[K] {
 	d := &Deck[K]{rng: rng, kinds: kinds, weight: weight}
 	for _, i := range rng.Perm(len(kinds)) {
-		d.first = append(d.first, kinds[i])
+		d.queued = append(d.queued, kinds[i])
 	}
 	return d
 }
 
 // Deal returns the next kind.
 func (d *Deck[K]) Deal() K {
-	if len(d.first) > 0 {
-		k := d.first[0]
-		d.first = d.first[1:]
+	if len(d.queued) > 0 {
+		k := d.queued[0]
+		d.queued = d.queued[1:]
 		return k
 	}
-	all := 0
+	totalWeight := 0
 	for _, k := range d.kinds {
-		all += d.weight(k)
+		totalWeight += d.weight(k)
 	}
-	n := d.rng.IntN(all)
+	n := d.rng.IntN(totalWeight)
 	for _, k := range d.kinds {
 		if n -= d.weight(k); n < 0 {
 			return k
@@ -44,9 +44,9 @@ func (d *Deck[K]) Deal() K {
 }
 
 // Again deals a kind once more before chance decides.
-func (d *Deck[K]) Again(k K) { d.first = append(d.first, k) }
+func (d *Deck[K]) Again(k K) { d.queued = append(d.queued, k) }
 
 // Between returns a time from least to most.
-func Between(rng *rand.Rand, least, most time.Duration) time.Duration {
-	return least + time.Duration(rng.Int64N(int64(most-least)+1))
+func Between(rng *rand.Rand, shortest, longest time.Duration) time.Duration {
+	return shortest + time.Duration(rng.Int64N(int64(longest-shortest)+1))
 }

@@ -28,19 +28,19 @@ const (
 // Links is the network between the nodes of a run. Its methods are safe for
 // concurrent use.
 type Links struct {
-	time  *history.Timeline
-	apply func(ctx context.Context, w Wanted) error
+	timeline *history.Timeline
+	apply    func(ctx context.Context, w Wanted) error
 
-	mu     sync.Mutex // held while filters are changed
-	lost   map[int]int
-	noWay  map[int]Spoil
-	ending map[[2]int]int
+	mu             sync.Mutex // held while filters are changed
+	lossPercent    map[int]int
+	providerFaults map[int]Spoil
+	unblocking     map[[2]int]int
 }
 
 // NewLinks returns a whole network. Apply brings the nodes' filters in line with
 // what is wanted.
 func NewLinks(t *history.Timeline, apply func(ctx context.Context, w Wanted) error) *Links {
-	return &Links{time: t, apply: apply, lost: map[int]int{}, noWay: map[int]Spoil{}, ending: map[[2]int]int{}}
+	return &Links{timeline: t, apply: apply, lossPercent: map[int]int{}, providerFaults: map[int]Spoil{}, unblocking: map[[2]int]int{}}
 }
 
 // Apply gives every node the filter that the present faults want, but for those
@@ -48,9 +48,9 @@ func NewLinks(t *history.Timeline, apply func(ctx context.Context, w Wanted) err
 func (l *Links) Apply(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	w := Wanted{Blocked: map[[2]int]bool{}, Lost: maps.Clone(l.lost), NoWay: maps.Clone(l.noWay)}
-	for pair, n := range l.time.Current().Blocked {
-		if n > l.ending[pair] {
+	w := Wanted{Blocked: map[[2]int]bool{}, Lost: maps.Clone(l.lossPercent), NoWay: maps.Clone(l.providerFaults)}
+	for pair, n := range l.timeline.Current().Blocked {
+		if n > l.unblocking[pair] {
 			w.Blocked[pair] = true
 		}
 	}
@@ -59,49 +59,49 @@ func (l *Links) Apply(ctx context.Context) error {
 
 // Drop lets no packet pass from the first to the second of each pair.
 func (l *Links) Drop(ctx context.Context, d time.Duration, pairs ...[2]int) error {
-	truth := func(by int) {
-		l.time.Change(func(m *history.Moment) {
+	record := func(delta int) {
+		l.timeline.Change(func(m *history.Moment) {
 			for _, pair := range pairs {
-				history.Count(m.Blocked, pair, by)
+				history.Count(m.Blocked, pair, delta)
 			}
 		})
 	}
-	truth(1)
+	record(1)
 	if err := l.Apply(ctx); err != nil {
 		return err
 	}
 	Pause(ctx, d)
 	// Packets pass before the truth says so: what it calls one component is one.
 	l.mu.Lock()
-	l.end(pairs, 1)
+	l.countUnblocking(pairs, 1)
 	l.mu.Unlock()
 	err := l.Apply(ctx)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	truth(-1)
-	l.end(pairs, -1)
+	record(-1)
+	l.countUnblocking(pairs, -1)
 	return err
 }
 
-// end counts pairs that are ending, with mu held.
-func (l *Links) end(pairs [][2]int, by int) {
+// countUnblocking counts pairs that are ending, with mu held.
+func (l *Links) countUnblocking(pairs [][2]int, delta int) {
 	for _, pair := range pairs {
-		history.Count(l.ending, pair, by)
+		history.Count(l.unblocking, pair, delta)
 	}
 }
 
 // Lose adds to the packets that a node loses, in percent.
-func (l *Links) Lose(ctx context.Context, node, by int) error {
+func (l *Links) Lose(ctx context.Context, node, delta int) error {
 	l.mu.Lock()
-	history.Count(l.lost, node, by)
+	history.Count(l.lossPercent, node, delta)
 	l.mu.Unlock()
 	return l.Apply(ctx)
 }
 
 // Loss lets a node lose packets for a while.
 func (l *Links) Loss(ctx context.Context, d time.Duration, node, percent int) error {
-	l.time.Change(func(m *history.Moment) { history.Count(m.Lossy, node, 1) })
-	defer l.time.Change(func(m *history.Moment) { history.Count(m.Lossy, node, -1) })
+	l.timeline.Change(func(m *history.Moment) { history.Count(m.Lossy, node, 1) })
+	defer l.timeline.Change(func(m *history.Moment) { history.Count(m.Lossy, node, -1) })
 	if err := l.Lose(ctx, node, percent); err != nil {
 		return err
 	}
@@ -113,28 +113,28 @@ func (l *Links) Loss(ctx context.Context, d time.Duration, node, percent int) er
 // ErrBusy: that of this node is disturbed already.
 func (l *Links) Spoil(ctx context.Context, d time.Duration, node int, how Spoil) error {
 	l.mu.Lock()
-	if l.noWay[node] != 0 {
+	if l.providerFaults[node] != 0 {
 		l.mu.Unlock()
 		return ErrBusy
 	}
-	l.noWay[node] = how
+	l.providerFaults[node] = how
 	l.mu.Unlock()
-	l.time.Change(func(m *history.Moment) { history.Count(m.NoWay, node, 1) })
-	defer l.time.Change(func(m *history.Moment) { history.Count(m.NoWay, node, -1) })
+	l.timeline.Change(func(m *history.Moment) { history.Count(m.NoWay, node, 1) })
+	defer l.timeline.Change(func(m *history.Moment) { history.Count(m.NoWay, node, -1) })
 	if err := l.Apply(ctx); err != nil {
 		return err
 	}
 	Pause(ctx, d)
 	l.mu.Lock()
-	delete(l.noWay, node)
+	delete(l.providerFaults, node)
 	l.mu.Unlock()
 	return l.Apply(ctx)
 }
 
 // Cut takes a node off the network for a while: off does it, on undoes it.
 func (l *Links) Cut(ctx context.Context, d time.Duration, node int, off, on func() error) error {
-	l.time.Change(func(m *history.Moment) { history.Count(m.Cut, node, 1) })
-	defer l.time.Change(func(m *history.Moment) { history.Count(m.Cut, node, -1) })
+	l.timeline.Change(func(m *history.Moment) { history.Count(m.Cut, node, 1) })
+	defer l.timeline.Change(func(m *history.Moment) { history.Count(m.Cut, node, -1) })
 	if err := off(); err != nil {
 		return err
 	}

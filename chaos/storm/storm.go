@@ -25,8 +25,8 @@ type Step struct {
 // Storm injects faults and remembers them. Its methods are safe for concurrent
 // use.
 type Storm struct {
-	time     *history.Timeline
-	provider sync.Mutex // held by a fault of the provider
+	timeline   *history.Timeline
+	providerMu sync.Mutex // held by a fault of the provider
 
 	mu     sync.Mutex
 	faults []*history.Fault
@@ -34,7 +34,7 @@ type Storm struct {
 }
 
 // New returns a storm over the nodes of a run.
-func New(t *history.Timeline) *Storm { return &Storm{time: t} }
+func New(t *history.Timeline) *Storm { return &Storm{timeline: t} }
 
 // Rage lets each step happen at its time, and returns when the last has ended.
 func (s *Storm) Rage(ctx context.Context, steps []Step) {
@@ -51,9 +51,9 @@ func (s *Storm) Rage(ctx context.Context, steps []Step) {
 }
 
 func (s *Storm) inject(ctx context.Context, p Step) {
-	f := &history.Fault{Kind: p.Kind, What: p.What, Begun: s.time.Now(), Extras: map[int]int{}}
+	f := &history.Fault{Kind: p.Kind, What: p.What, Begun: s.timeline.Now(), Extras: map[int]int{}}
 	err := p.Inject(ctx)
-	f.End = s.time.Now()
+	f.End = s.timeline.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -90,14 +90,14 @@ func (s *Storm) Last() (end time.Duration) {
 // Take holds a node's process for one fault at a time: the wanted one of so many,
 // or the next that is free.
 func (s *Storm) Take(want, nodes int) (node int, free func(), ok bool) {
-	s.time.Change(func(m *history.Moment) {
+	s.timeline.Change(func(m *history.Moment) {
 		for i := range nodes {
 			if n := (want + i) % nodes; !ok && !m.Running[n] {
 				m.Running[n], node, ok = true, n, true
 			}
 		}
 	})
-	return node, func() { s.time.Change(func(m *history.Moment) { delete(m.Running, node) }) }, ok
+	return node, func() { s.timeline.Change(func(m *history.Moment) { delete(m.Running, node) }) }, ok
 }
 
 // Hold does something to a node's process that nothing else is being done to.
@@ -112,12 +112,12 @@ func (s *Storm) Hold(want, nodes int, f func(node int) error) error {
 
 // Provider holds the provider for one fault at a time.
 func (s *Storm) Provider(ctx context.Context, d time.Duration, begin, end func() error) error {
-	if !s.provider.TryLock() {
+	if !s.providerMu.TryLock() {
 		return ErrBusy
 	}
-	defer s.provider.Unlock()
-	s.time.Change(func(m *history.Moment) { m.IdP++ })
-	defer s.time.Change(func(m *history.Moment) { m.IdP-- })
+	defer s.providerMu.Unlock()
+	s.timeline.Change(func(m *history.Moment) { m.IdP++ })
+	defer s.timeline.Change(func(m *history.Moment) { m.IdP-- })
 	if err := begin(); err != nil {
 		return err
 	}
@@ -127,10 +127,10 @@ func (s *Storm) Provider(ctx context.Context, d time.Duration, begin, end func()
 
 // Whole does something that needs the provider: no fault of it begins meanwhile.
 func (s *Storm) Whole(f func() error) error {
-	if !s.provider.TryLock() {
+	if !s.providerMu.TryLock() {
 		return ErrBusy
 	}
-	defer s.provider.Unlock()
+	defer s.providerMu.Unlock()
 	return f()
 }
 

@@ -38,7 +38,7 @@ func TestDeck_DealsEachKindOnceAndIsReplayedByItsSeed(t *testing.T) {
 	}
 }
 
-func TestStorm_CountsWhatHappenedAndSaysWhatCouldNot(t *testing.T) {
+func TestStorm_RecordsInjectedFaultsAndReportsErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tl := history.NewTimeline(2, nil)
 		s := New(tl)
@@ -82,7 +82,7 @@ func TestStorm_OneFaultAtATimeHoldsANodeAndTheProvider(t *testing.T) {
 	})
 }
 
-func TestLinks_TheTruthEndsAfterTheFilters(t *testing.T) {
+func TestLinks_TheTimelineEndsAFaultAfterTheFiltersDo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tl := history.NewTimeline(3, nil)
 		pair, other := [2]int{0, 1}, [2]int{0, 2}
