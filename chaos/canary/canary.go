@@ -1,5 +1,8 @@
-// Package canary finds planted secrets where none must be: in logs, answers and
-// stores, as they are and in every disguise that software gives them unawares.
+// Package canary searches logs, responses and stores for planted secrets, both in plain text and in
+// the encodings that software commonly applies. The chaos suites use it to check that no secret
+// leaks:
+//
+//	go test ./chaos -run Canary
 package canary
 
 import (
@@ -12,18 +15,18 @@ import (
 	"strings"
 )
 
-// Secrets are secrets by what they are.
+// Secrets maps a description of each secret to its value.
 type Secrets map[string]string
 
-// Sinks are what must not hold any, by where it comes from.
+// Sinks maps the name of each output that must not contain a secret to its content.
 type Sinks map[string][]byte
 
-// encodedForms returns the ways in which a secret could show up: as it is, escaped
-// for a form, in hexadecimal, and in base64 wherever it begins in the text
-// around it (Basic credentials, say).
+// encodedForms returns the forms in which a secret could appear: as it is, URL-encoded, in
+// hexadecimal, and in base64 at each possible offset within a longer text (such as Basic
+// credentials).
 func encodedForms(secret string) [][]byte {
 	all := []string{secret, url.QueryEscape(secret), hex.EncodeToString([]byte(secret)), strings.ToUpper(hex.EncodeToString([]byte(secret)))}
-	for offset, skip := range []int{0, 2, 3} { // characters that the bytes before have a share in
+	for offset, skip := range []int{0, 2, 3} { // skip the characters that also depend on the preceding bytes
 		for _, enc := range []*base64.Encoding{base64.RawStdEncoding, base64.RawURLEncoding} {
 			text := enc.EncodeToString(append(make([]byte, offset), secret...))
 			all = append(all, text[skip:(offset+len(secret))*8/6])
@@ -40,7 +43,7 @@ func encodedForms(secret string) [][]byte {
 	return out
 }
 
-// Leaks names every canary in every sink that holds it.
+// Leaks returns a description of each secret found in each sink.
 func (s Sinks) Leaks(c Secrets) (found []string) {
 	for _, what := range slices.Sorted(maps.Keys(c)) {
 		for _, where := range slices.Sorted(maps.Keys(s)) {

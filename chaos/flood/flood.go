@@ -1,7 +1,8 @@
-// Package flood is strangers who hold what they can of an HTTP listener:
-// requests that stall in their body, half headers, and connections on which
-// nothing is sent. It counts what that costs the process behind the listener,
-// and whether a caller is served meanwhile.
+// Package flood tests whether an HTTP listener withstands unauthenticated clients that hold
+// connections open: requests that stall in their body, incomplete headers, and connections that
+// send nothing. It measures the memory and file descriptors of the listening process, and whether a
+// legitimate client is served meanwhile. The tests of the sidecar and the plugin use it; "make
+// chaos SUITE=hostile" runs them at full size.
 //
 // Every load is bounded in count and in time.
 package flood
@@ -20,15 +21,15 @@ import (
 	"time"
 )
 
-// Wave is a number of connections that send the same beginning, and then nothing.
+// Wave is a number of connections that each send Text and then stall.
 type Wave struct {
 	Name  string
 	Count int
 	Text  string
 }
 
-// Waves are 1,000 stalled bodies, 5,000 half headers and 2,000 idle connections,
-// or one in every Share of each.
+// Waves returns 1,000 stalled bodies, 5,000 incomplete headers and 2,000 idle connections, each
+// divided by Share.
 func Waves(path string) []Wave {
 	return []Wave{
 		{"stalled POST", 1000 / Share, "POST " + path + " HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 100000\r\n\r\n1"},
@@ -37,36 +38,36 @@ func Waves(path string) []Wave {
 	}
 }
 
-// Attack says what is flooded.
+// Attack describes a flood and its target.
 type Attack struct {
 	PID   int
-	Addr  string      // of the listener
-	TLS   *tls.Config // nil: plain
+	Addr  string      // address of the listener
+	TLS   *tls.Config // nil for plain HTTP
 	Waves []Wave
 	Hold  time.Duration // how long the connections are held
 	// Probe makes one request to the data path. It is called throughout.
 	Probe func(ctx context.Context) error
 }
 
-// Result is what an attack cost.
+// Result holds the measurements of an attack.
 type Result struct {
-	Opened, Held     int // connections that were made, and that the server still has at the end
+	Opened, Held     int // connections that were opened, and those that the server still holds at the end
 	Rest, Peak, End  Usage
-	Served           int // probes
+	Served           int // number of successful probes
 	Failed           []error
-	Median, Slowest  time.Duration // of the probes
+	Median, Slowest  time.Duration // latency of the successful probes
 	latencies        []time.Duration
 	mu               sync.Mutex
 	opened, released int
 }
 
-// Usage is what the kernel says of a process.
+// Usage is the resource usage of a process, as the kernel reports it.
 type Usage struct {
-	MiB         float64 // resident
+	MiB         float64 // resident memory
 	Descriptors int
 }
 
-// Of returns what a process uses. Only root can read the descriptors of a sidecar.
+// Of returns the resource usage of a process. Only root can read the descriptors of a sidecar.
 func Of(pid int) (u Usage, err error) {
 	if u.MiB, _, err = Memory(pid); err != nil {
 		return u, err
@@ -76,9 +77,8 @@ func Of(pid int) (u Usage, err error) {
 	return u, err
 }
 
-// Memory returns what a process has resident, and the most that it has had, in MiB.
-// Maxrss of its Rusage is no such figure: it includes the peak of the process that
-// started it.
+// Memory returns the current and the peak resident memory of a process, in MiB. Rusage.Maxrss
+// cannot be used for the peak, because it includes the peak of the parent process.
 func Memory(pid int) (now, peak float64, err error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -99,7 +99,7 @@ func Memory(pid int) (now, peak float64, err error) {
 	return now, peak, nil
 }
 
-// Run makes the attack.
+// Run performs the attack and returns its measurements.
 func (a Attack) Run(ctx context.Context) (*Result, error) {
 	r := &Result{}
 	var err error
@@ -132,9 +132,9 @@ func (a Attack) Run(ctx context.Context) (*Result, error) {
 	return r, err
 }
 
-// runWave opens its connections and holds them until ctx ends.
+// runWave opens the wave's connections and holds them until ctx is done.
 func (a Attack) runWave(ctx context.Context, w Wave, r *Result) {
-	slots := make(chan struct{}, 64) // connecting at once
+	slots := make(chan struct{}, 64) // limits concurrent connection attempts
 	var all sync.WaitGroup
 	for range w.Count {
 		select {
@@ -154,7 +154,7 @@ func (a Attack) runWave(ctx context.Context, w Wave, r *Result) {
 			defer c.Close() //nolint:errcheck // nothing more to say
 			r.increment(&r.opened)
 			_, _ = io.WriteString(c, w.Text)
-			_, _ = io.Copy(io.Discard, c) // until the server has had enough
+			_, _ = io.Copy(io.Discard, c) // returns when the server closes the connection
 			if ctx.Err() == nil {
 				r.increment(&r.released)
 			}
@@ -177,7 +177,7 @@ func (a Attack) dial(ctx context.Context) (net.Conn, error) {
 	return (&tls.Dialer{NetDialer: d, Config: a.TLS}).DialContext(ctx, "tcp", a.Addr)
 }
 
-// runProbes is the caller.
+// runProbes acts as the legitimate client until ctx is done.
 func (a Attack) runProbes(ctx context.Context, r *Result) {
 	for ctx.Err() == nil {
 		began := time.Now()
@@ -194,7 +194,7 @@ func (a Attack) runProbes(ctx context.Context, r *Result) {
 	}
 }
 
-// trackPeakUsage notes the peak.
+// trackPeakUsage samples the process until ctx is done and records its peak usage.
 func (a Attack) trackPeakUsage(ctx context.Context, r *Result) {
 	for ctx.Err() == nil {
 		if u, err := Of(a.PID); err == nil {
@@ -214,11 +214,10 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// maxWait is how long a request of a caller may take during a flood on the
-// caller's own machine.
+// maxWait is how long a legitimate request may take while the flood runs on the same machine.
 const maxWait = 5 * time.Second
 
-// Check returns what was too much.
+// Check returns an error for each limit that the result exceeds.
 func (r *Result) Check() error {
 	var errs []error
 	if n := r.End.MiB - r.Rest.MiB; n > maxGrowth {
@@ -236,7 +235,7 @@ func (r *Result) Check() error {
 	return errors.Join(errs...)
 }
 
-// String is one line of a report.
+// String formats the result as one line of a report.
 func (r *Result) String() string {
 	return fmt.Sprintf("%d opened, %d held; memory %.1f MiB at rest, %+.1f peak, %+.1f at the end; descriptors %d, %+d peak, %+d at the end; "+
 		"%d requests served, %d failed, median %v, slowest %v",

@@ -2,4 +2,4 @@
 
 package flood
 
-const maxGrowth = 16 // MiB
+const maxGrowth = 16 // allowed growth of resident memory, in MiB

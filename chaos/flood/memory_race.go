@@ -2,4 +2,4 @@
 
 package flood
 
-const maxGrowth = 64 // MiB: the detector keeps its own books of all memory
+const maxGrowth = 64 // MiB; the race detector keeps shadow memory for every allocation

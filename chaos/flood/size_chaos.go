@@ -4,7 +4,8 @@ package flood
 
 import "time"
 
-// Share and Time make a flood of what a flood is: all of it.
+// Share divides the number of connections, and Time is how long they are held. The build tag chaos
+// selects the full flood.
 const (
 	Share          = 1
 	Time           = 15 * time.Second

@@ -2,20 +2,21 @@ package history
 
 import "time"
 
-// BackFor is for how long a server may be sent the token before a new one that it refuses.
+// BackFor is how long a node may fall back to the previous token at a server that rejects the new
+// one.
 const BackFor = 10 * time.Second
 
-// MayGoBack reports whether a node may send a server an older token than the newest that
-// it has: the server has begun to refuse that one a moment ago, by a 401, and has never
-// taken it since it followed another, but has taken the older one, and that was its last word
-// on it.
+// MayGoBack reports whether a node may send a server the token old although it holds a newer one.
+// That is allowed if the server began to reject the newer token with a 401 at most BackFor ago, has
+// not accepted it since it became the node's current token, and accepted the old token the last
+// time it was sent.
 func (t *Trail) MayGoBack(who Holder, server, old string, at time.Duration) bool {
 	isHolder := func(h Holder) bool { return h == who }
 	before := t.responsesTo(who, server, old, 0, at)
 	if !before.accepted || before.lastWasRejection {
 		return false
 	}
-	for _, since := range []time.Duration{at + 1, at - Prompt} { // it may be on its way as another comes
+	for _, since := range []time.Duration{at + 1, at - Prompt} { // a request may be in transit when another token arrives
 		newest := t.newestStamp(since, isHolder).Name
 		responses := t.responsesTo(who, server, newest, t.heldSince(who, newest, since), at+1)
 		if newest != old && !responses.accepted && responses.rejected && at <= responses.firstRejectedAt+BackFor+Prompt {
@@ -25,8 +26,9 @@ func (t *Trail) MayGoBack(who Holder, server, old string, at time.Duration) bool
 	return false
 }
 
-// heldSince returns when a token last followed another at a node, before an instant. A
-// provider may repeat what the node has had and forgotten.
+// heldSince returns the last time, earlier than before, at which the named token replaced another
+// token at a node. This can happen more than once, because a provider may grant a token again that
+// the node once held and has forgotten.
 func (t *Trail) heldSince(who Holder, name string, before time.Duration) (since time.Duration) {
 	var held Stamp
 	for _, c := range t.Came {
@@ -40,21 +42,21 @@ func (t *Trail) heldSince(who Holder, name string, before time.Duration) (since 
 	return since
 }
 
-// failedWithFallback reports whether a request was an upload that was lost with a token that its node
-// might go back to. The node cannot know that the provider has ended that one.
+// failedWithFallback reports whether r is an upload that was lost with a token that its node was
+// allowed to fall back to. The node cannot know that the provider has revoked that token.
 func (t *Trail) failedWithFallback(r Request) bool {
 	return r.Lost() && t.MayGoBack(r.holder(), r.Server, r.Sent[0].Stamp.Name, r.Sent[0].At)
 }
 
-// serverResponses is what a server has told a node of a token.
+// serverResponses summarizes how one server responded to one token from one node.
 type serverResponses struct {
-	accepted         bool          // ever
-	rejected         bool          // ever, by a plain 401
-	firstRejectedAt  time.Duration // of those
+	accepted         bool          // accepted at least once
+	rejected         bool          // rejected at least once with a plain 401
+	firstRejectedAt  time.Duration // time of the first such rejection
 	lastWasRejection bool
 }
 
-// responsesTo returns a server's word on a token from one instant until before another.
+// responsesTo summarizes a server's responses to the named token in the interval [from, before).
 func (t *Trail) responsesTo(who Holder, server, name string, from, before time.Duration) (w serverResponses) {
 	var last time.Duration
 	for _, r := range t.Requests {

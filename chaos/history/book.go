@@ -6,52 +6,54 @@ import (
 	"time"
 )
 
-// Grant is one acquisition, by the provider's own book.
+// Grant is one token acquisition, as the provider recorded it.
 type Grant struct {
-	Key, Token      string // Token: or what names it
-	Node            int    // -1: not known
+	Key, Token      string // Token is the token itself or a name for it
+	Node            int    // the node that requested it, or -1 if unknown
 	Life            time.Duration
-	Arrived, Served time.Duration // of the request; of its answer
-	Revoked         time.Duration // 0: never
-	Denied          time.Duration // when a server first refused it by itself; 0: never
-	deleted         bool          // Revoked by hand: the provider and its servers stand by it
+	Arrived, Served time.Duration // when the request arrived and when it was answered
+	Revoked         time.Duration // when the token was revoked, or 0
+	Denied          time.Duration // when a server first rejected it although it was valid, or 0
+	deleted         bool          // an operator deleted it; the provider and the servers still accept it
 
 	firstPresentedAt map[Holder]time.Duration
-	droppedAt        map[Holder]time.Duration // holders that went over to another
-	supersededAt     map[Holder]time.Duration // when they first did: they may go back to it, but lend the other
-	rejectedFor      map[Holder]bool          // holders that were told 401
-	replacedBy       map[Holder]bool          // holders that came with another token after that
-	repeated         bool                     // the provider has granted these bytes before
-	expiresAt        time.Duration            // by the first of those grants: the others tell whole seconds
-	renewalOf        *Grant                   // that this one was acquired to replace, as far as the judge knows
+	droppedAt        map[Holder]time.Duration // when each holder switched to another token
+	supersededAt     map[Holder]time.Duration // when each holder first did so; it may fall back to this token, but gives peers the other
+	rejectedFor      map[Holder]bool          // holders that got a 401 for this token
+	replacedBy       map[Holder]bool          // holders that presented another token after that 401
+	repeated         bool                     // the provider has granted the same bytes before
+	expiresAt        time.Duration            // taken from the first grant of these bytes, because later grants state whole seconds
+	renewalOf        *Grant                   // the grant that this one renews, as far as the judge knows
 }
 
-// Holder is one incarnation of a node, and a key where that matters.
+// Holder identifies one incarnation (Life) of a node. Key is set if the holder's tokens are tracked
+// per key.
 type Holder struct {
 	Node, Life int
 	Key        string
 }
 
-// Book is who got and presented which token when. It is not for concurrent use.
+// Book is a ledger of which node acquired and presented which token at what time. It is not safe
+// for concurrent use.
 type Book struct {
 	Grants    []*Grant
-	Refusals  []time.Duration // answers of the provider other than grants
-	Regressed []string        // revoked tokens that came back
-	Expired   []string        // tokens that came after their end
+	Refusals  []time.Duration // times of the provider's responses other than grants
+	Regressed []string        // descriptions of revoked tokens that were presented again after their replacement
+	Expired   []string        // descriptions of tokens that were presented after their expiry
 
 	timeline   *Timeline
 	byToken    map[string]*Grant
 	lastToken  map[Holder]string
-	tokenOrder map[Holder][]string        // tokens, in the order in which it first came with them
+	tokenOrder map[Holder][]string        // each holder's tokens, in the order in which it first presented them
 	cooldowns  map[string]*serverCooldown // by server
 }
 
-// NewBook returns an empty book of a run.
+// NewBook returns an empty ledger for the run that t describes.
 func NewBook(t *Timeline) *Book {
 	return &Book{timeline: t, byToken: map[string]*Grant{}, lastToken: map[Holder]string{}, tokenOrder: map[Holder][]string{}, cooldowns: map[string]*serverCooldown{}}
 }
 
-// Granted adds an acquisition.
+// Granted records an acquisition.
 func (b *Book) Granted(g *Grant) {
 	g.firstPresentedAt, g.droppedAt, g.supersededAt = map[Holder]time.Duration{}, map[Holder]time.Duration{}, map[Holder]time.Duration{}
 	g.rejectedFor, g.replacedBy = map[Holder]bool{}, map[Holder]bool{}
@@ -66,8 +68,7 @@ func (b *Book) Granted(g *Grant) {
 	}
 }
 
-// Revoke notes that all tokens of a key that have been issued are dead from now
-// on.
+// Revoke records that all tokens issued for key so far are invalid from now on.
 func (b *Book) Revoke(key string, now time.Duration) {
 	for _, g := range b.Grants {
 		if g.Key == key && g.Revoked == 0 && g.Served <= now {
@@ -76,8 +77,9 @@ func (b *Book) Revoke(key string, now time.Duration) {
 	}
 }
 
-// Delete notes that a key's tokens that have been issued were deleted by hand: nobody who
-// has heard of it uses them. A node that is cut off has not, and servers take them.
+// Delete records that an operator deleted all tokens issued for key so far. A node that knows of
+// the delete must not use them. A node that is cut off does not know of it, and the servers still
+// accept the tokens.
 func (b *Book) Delete(key string, now time.Duration) {
 	for _, g := range b.Grants {
 		g.deleted = g.deleted || g.Key == key && g.Revoked == 0 && g.Served <= now
@@ -85,26 +87,26 @@ func (b *Book) Delete(key string, now time.Duration) {
 	b.Revoke(key, now)
 }
 
-// Deny notes that a server refused by itself what the provider stands by.
+// Deny records that a server rejected a token that is still valid at the provider.
 func (b *Book) Deny(token string, now time.Duration) {
 	if g := b.byToken[token]; g != nil && g.Denied == 0 {
 		g.Denied = now
 	}
 }
 
-// Presented notes that a node came to the archive with a token.
+// Presented records that a node sent a token to the archive.
 func (b *Book) Presented(node int, key, token string, now time.Duration) {
 	b.PresentedTo("", node, key, token, now)
 }
 
-// PresentedTo is Presented for one of several servers that take the key's tokens.
-// Each is asked by clients of its own, so what comes back is a matter of each. What
-// a node holds is told by those of the first, "".
+// PresentedTo is like Presented for one of several servers that accept the key's tokens. Each
+// server has its own clients, so the return of a revoked token is tracked per server. Only requests
+// to the first server, named "", show which token a node holds.
 func (b *Book) PresentedTo(server string, node int, key, token string, now time.Duration) {
 	life := b.timeline.At(now).Life[node]
 	g := b.byToken[token]
 	if g == nil || life == 0 {
-		return // a node on its way down may still say something
+		return // a node that is shutting down may still send a request
 	}
 	who := Holder{node, life, key}
 	b.recordTokenSwitch(Holder{node, life, key + server}, g, now)
@@ -119,13 +121,12 @@ func (b *Book) PresentedTo(server string, node int, key, token string, now time.
 	}
 }
 
-// lateGracePeriod is how long before a token was presented its node must have run, and
-// its network been whole, for the token's age to be the node's own fault: what
-// a client waits at most.
+// lateGracePeriod is how long a node must have been running with an intact network for an expired
+// token to count as its own fault. It equals the longest time that a client waits.
 const lateGracePeriod = 15 * time.Second
 
-// recordExpiredUse notes an expired token, unless the node was stopped after it had lent the
-// token, or the request lost packets on its way.
+// recordExpiredUse records that an expired token was presented, unless the node was stopped after
+// it had handed the token out or the request was delayed by packet loss.
 func (b *Book) recordExpiredUse(who Holder, g *Grant, now time.Duration) {
 	for _, m := range b.timeline.During(now-lateGracePeriod, now) {
 		if m.Life[who.Node] != who.Life || m.Disturbed(who.Node) {
@@ -135,10 +136,11 @@ func (b *Book) recordExpiredUse(who Holder, g *Grant, now time.Duration) {
 	b.Expired = append(b.Expired, fmt.Sprintf("node %d presented a token of %q %v after its end, at %v", who.Node, who.Key, now-g.expiresAt, now))
 }
 
-// recordTokenSwitch notes that a holder has come from one token to another. A client asks
-// one thing after the other, so a token that was refused and replaced must never
-// come back. The token that the holder had before it, and may go back to, does not
-// replace it. Where a fault has made two, the provider may have granted that one later.
+// recordTokenSwitch records that a holder now presents g. A client sends its requests one after the
+// other, so a token that was rejected and replaced must never come back. Falling back to the
+// holder's previous token does not count as a replacement. "Previous" refers to the order of
+// presentation: if a fault has caused two acquisitions, the provider may have granted that token
+// later.
 func (b *Book) recordTokenSwitch(who Holder, g *Grant, now time.Duration) {
 	if !slices.Contains(b.tokenOrder[who], g.Token) {
 		b.tokenOrder[who] = append(b.tokenOrder[who], g.Token)
@@ -152,7 +154,7 @@ func (b *Book) recordTokenSwitch(who Holder, g *Grant, now time.Duration) {
 		}
 		last.replacedBy[who] = last.replacedBy[who] || last.rejectedFor[who] && !goesBack
 	}
-	if g.replacedBy[who] && !g.repeated { // else its bytes may have come anew, from another node
+	if g.replacedBy[who] && !g.repeated { // repeated bytes may have arrived anew from another node
 		b.Regressed = append(b.Regressed, fmt.Sprintf("node %d (life %d) presented a revoked token of %q again at %v: granted at %v, revoked at %v, replaced at %v",
 			who.Node, who.Life, who.Key, now, g.Served, g.Revoked, g.droppedAt[who]))
 	}
@@ -160,15 +162,15 @@ func (b *Book) recordTokenSwitch(who Holder, g *Grant, now time.Duration) {
 	b.lastToken[who] = g.Token
 }
 
-// Alive reports whether a token can be used at an instant by who holds it.
+// Alive reports whether a node that holds the token can still use it at the given time.
 func (g *Grant) Alive(at time.Duration) bool {
 	left := min(max(g.Life/50, time.Second), time.Minute, g.Life/4)
 	return g.Served <= at && at < g.Arrived+g.Life-left && (g.Revoked == 0 || at < g.Revoked)
 }
 
-// Due reports whether a token may be renewed at an instant: a node with the
-// default buffer does so a fifth before its end, a third if it lives less than a
-// minute, and up to a twentieth sooner.
+// Due reports whether the token may be renewed at the given time. A node with the default refresh
+// buffer renews when a fifth of the lifetime is left, or a third if the lifetime is under a minute,
+// and up to a twentieth of the lifetime earlier.
 func (g *Grant) Due(at time.Duration) bool {
 	ahead := g.Life / 5
 	if g.Life < time.Minute {
@@ -177,9 +179,9 @@ func (g *Grant) Due(at time.Duration) bool {
 	return at > g.Arrived+g.Life-min(ahead, 5*time.Minute)-g.Life/20-time.Second
 }
 
-// HeldIn reports whether one of the nodes has the token at an instant: it came
-// with it, and has not gone over to another since. Where a fault has made two, a
-// node that learns of the other keeps one.
+// HeldIn reports whether one of the nodes holds the token at the given time: the node has presented
+// it and has not switched to another token since. If a fault has caused two acquisitions, a node
+// that learns of both keeps only one.
 func (g *Grant) HeldIn(nodes map[int]bool, m Moment, at time.Duration) bool {
 	for n := range nodes {
 		who := Holder{n, m.Life[n], g.Key}
@@ -191,7 +193,7 @@ func (g *Grant) HeldIn(nodes map[int]bool, m Moment, at time.Duration) bool {
 	return false
 }
 
-// lentBy reports whether a node would give the token to another at an instant.
+// lentBy reports whether node would give the token to a peer at the given time.
 func (g *Grant) lentBy(node int, m Moment, at time.Duration) bool {
 	passed, ever := g.supersededAt[Holder{node, m.Life[node], g.Key}]
 	return (!ever || passed > at) && g.HeldIn(map[int]bool{node: true}, m, at)

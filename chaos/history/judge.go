@@ -8,68 +8,67 @@ import (
 	"time"
 )
 
-// The bounds of testing.md.
+// These are the limits that docs/testing.md promises.
 const (
-	AvailableBound = 10 * time.Second // a get, if a token is in reach
-	HeldBound      = 2 * time.Second  // a get where no call of the provider is needed
-	FaultTail      = 15 * time.Second // what a fault covers beyond its end
-	ConvergeBound  = 30 * time.Second // until the fleet is one again
-	MeanExtra      = 0.2              // acquisitions for a fault
-	MaxExtra       = 1                // and component
+	AvailableBound = 10 * time.Second // longest request, if a token can be obtained
+	HeldBound      = 2 * time.Second  // longest request, if no call to the provider is needed
+	FaultTail      = 15 * time.Second // how long a fault still counts after its end
+	ConvergeBound  = 30 * time.Second // longest time until all nodes agree again
+	MeanExtra      = 0.2              // mean number of extra acquisitions per fault
+	MaxExtra       = 1                // most extra acquisitions per fault and component
 )
 
-// Pace is the pause of a client between two requests, and the step in which the
-// judge looks at a span of time.
+// Pace is the interval between two requests of a client. It is also the step in which the judge
+// samples a span of time.
 const Pace = 250 * time.Millisecond
 
-// Hops is how much younger than in truth a copy of a token may take its end to be:
-// each request that it came by takes the whole of its own time off.
+// Hops is how much earlier than the original a copy of a token may be considered expired. Each
+// request that passes the token on subtracts its whole duration from the remaining lifetime.
 const Hops = 5 * time.Second
 
 const (
-	// backoffTail is how long after a refusal by the provider the fleet may keep
-	// away from it.
+	// backoffTail is how long the fleet may back off from the provider after a refusal.
 	backoffTail = 30 * time.Second
-	// settleTime is how long two nodes must have been connected to count as one
-	// component for an acquisition that began a moment before it was counted.
+	// settleTime is how long two nodes must have been connected to count as one component. An
+	// acquisition begins a moment before the provider counts it.
 	settleTime = time.Second
 )
 
-// Op is one request of a client, and how it ended.
+// Op is one request of a client, with its result.
 type Op struct {
 	Node        int
 	Key         string
-	Server      string // which of those that take the key's tokens, where there are several
-	Data        bool   // through the data path; else only a token was asked for
-	Proof       bool   // that the node's credential works was asked for as well
+	Server      string // the target server, if several accept the key's tokens
+	Data        bool   // the request used the data path; otherwise it only requested a token
+	Proof       bool   // the request also tested that the node's credential works
 	Begun, Over time.Duration
-	Stood       time.Duration // of that, the machine was busy with something else
-	Failed      string        // empty: it succeeded
-	Code        string        // of a failure, as documented
+	Stood       time.Duration // the part of the duration in which the whole machine stalled
+	Failed      string        // the error text, or empty on success
+	Code        string        // the documented error code of a failure
 }
 
-// Took is how long the client waited for the product.
+// Took returns how long the client waited for the product.
 func (o Op) Took() time.Duration { return o.Over - o.Begun - o.Stood }
 
-// Fault is one that was injected.
+// Fault is an injected fault.
 type Fault struct {
 	Kind       string
 	What       string
 	Begun, End time.Duration
-	Extras     map[int]int // acquisitions put down to it, by the first node of their component
+	Extras     map[int]int // extra acquisitions attributed to the fault, by the lowest node of their component
 }
 
-// Judge knows the truth of a run.
+// Judge checks requests and acquisitions against the record of a run.
 type Judge struct {
 	Time   *Timeline
 	Book   *Book
 	Faults []*Fault
-	// Denials are when servers refused by themselves what the provider stood by.
+	// Denials are the periods in which servers rejected tokens that were valid at the provider.
 	Denials []Denial
 }
 
-// tokenSources says what a node could have at an instant: a token that it holds itself,
-// one that lives in its component, a provider that answers.
+// tokenSources says where a node could get a token at some time: from its own cache, from a node in
+// its component, or from a working provider.
 type tokenSources struct{ ownToken, componentToken, provider bool }
 
 func (j *Judge) sourcesAt(node int, key string, at time.Duration) (r tokenSources) {
@@ -87,10 +86,10 @@ func (j *Judge) sourcesAt(node int, key string, at time.Duration) (r tokenSource
 	return r
 }
 
-// Verdict is what the promises say of one get.
+// Verdict classifies one request with respect to the promises.
 type Verdict string
 
-// The verdicts. Broken and Slow are the product's fault.
+// These are the verdicts. Only Broken and Slow are the product's fault.
 const (
 	Fine       Verdict = "fine"
 	Excused    Verdict = "excused: node down"
@@ -103,7 +102,7 @@ const (
 	Slow       Verdict = "SLOW"
 )
 
-// Get judges one get that failed or took long.
+// Get returns the verdict on a request that failed or was slow.
 func (j *Judge) Get(o Op) Verdict {
 	moments := j.Time.During(o.Begun-Pace, o.Over)
 	for _, m := range moments {
@@ -123,15 +122,15 @@ func (j *Judge) Get(o Op) Verdict {
 	return j.judgeFailure(o)
 }
 
-// archiveUnreachable reports whether a failure of the data path is one of the way to
-// the archive, while that was disturbed.
+// archiveUnreachable reports whether the node's own network was disturbed during the request or
+// shortly before it, which explains a failure of the data path.
 func (j *Judge) archiveUnreachable(o Op) bool {
 	return slices.ContainsFunc(j.Time.During(o.Begun-AvailableBound, o.Over), func(m Moment) bool { return m.Disturbed(o.Node) })
 }
 
-// judgeFailure is Available: a get may fail only where no token was in reach, or had
-// not been for 10 s: from one and the same node, or from the provider. That one's
-// own token ends when another node has just come back is not 10 s in reach.
+// judgeFailure checks the promise Available. A failure is the product's fault only if one and the
+// same source, a node or the provider, could have supplied a token for the last 10 s. If the node's
+// own token expires just as a peer comes back, no single source was available for that long.
 func (j *Judge) judgeFailure(o Op) Verdict {
 	provider, holders := j.sourcesAt(o.Node, o.Key, o.Over).provider, j.tokenHolders(o, o.Over)
 	switch {
@@ -152,7 +151,7 @@ func (j *Judge) judgeFailure(o Op) Verdict {
 	return Recovering
 }
 
-// tokenHolders returns the nodes in reach of a get that hold a live token.
+// tokenHolders returns the nodes in the component of the request's node that hold a live token.
 func (j *Judge) tokenHolders(o Op, at time.Duration) map[int]bool {
 	m, found := j.Time.At(at), map[int]bool{}
 	for n := range m.Component(o.Node) {
@@ -165,7 +164,8 @@ func (j *Judge) tokenHolders(o Op, at time.Duration) map[int]bool {
 	return found
 }
 
-// Within names what was in reach when a get ended: who held which acquisition.
+// Within describes, for a failure message, which reachable node held which token when the request
+// ended.
 func (j *Judge) Within(o Op) string {
 	var out strings.Builder
 	m := j.Time.At(o.Over)
@@ -182,12 +182,14 @@ func (j *Judge) Within(o Op) string {
 	return out.String()
 }
 
-// needsSecretCheck reports whether the provider had to be asked although a token was at hand: one that
-// the old secret brought says nothing about the new one.
+// needsSecretCheck reports whether the request had to call the provider although a token was
+// cached: a token acquired with the old client secret proves nothing about the new secret.
 func (j *Judge) needsSecretCheck(o Op) bool {
 	return o.Proof && slices.ContainsFunc(j.Time.During(o.Begun, o.Over), func(m Moment) bool { return m.Secrets > 0 })
 }
 
+// judgeLatency returns Slow if a successful request took longer than the promise Available allows,
+// and Fine otherwise.
 func (j *Judge) judgeLatency(o Op) Verdict {
 	if o.Took() <= HeldBound {
 		return Fine
@@ -204,15 +206,15 @@ func (j *Judge) judgeLatency(o Op) Verdict {
 	return Slow
 }
 
-// Extra is an acquisition that need not have been.
+// Extra is an unnecessary acquisition: Grant was requested although Before could have served.
 type Extra struct {
 	Grant, Before *Grant
-	Component     int    // its first node
-	Fault         *Fault // nil: in quiet
+	Component     int    // the lowest node of the component
+	Fault         *Fault // the fault that explains it, or nil if none was active
 }
 
-// Extras is Once: for each acquisition, was there a live token in the component,
-// or an acquisition under way, that was neither revoked nor due?
+// Extras checks the promise Once. It returns each acquisition that was made although its component
+// had a live token, or a pending acquisition, that was neither revoked nor due for renewal.
 func (j *Judge) Extras() (found []Extra) {
 	for i, g := range j.Book.Grants {
 		if g.Node < 0 {
@@ -232,10 +234,10 @@ func (j *Judge) Extras() (found []Extra) {
 	return found
 }
 
-// findRenewedToken returns a token that g may have been acquired to replace: one that was
-// due, in use in g's component, and not yet replaced there. Beside it there may
-// be a younger one, where a fault has split the fleet or cut an acquisition off:
-// the fleet goes on with either, and renews it once.
+// findRenewedToken returns a token that g may have been acquired to renew, or nil. Such a token was
+// due, in use in g's component, and not yet replaced there. A younger token may exist too, if a
+// fault has split the fleet or interrupted an acquisition. The fleet continues with either token
+// and renews it once.
 func (j *Judge) findRenewedToken(g *Grant) *Grant {
 	for _, h := range j.Book.Grants {
 		if h.Key != g.Key || h == g || !h.Alive(g.Arrived) {
@@ -248,10 +250,10 @@ func (j *Judge) findRenewedToken(g *Grant) *Grant {
 	return nil
 }
 
-// dueIn reports whether one of the nodes holds h and takes it to be due. Who asked
-// for it takes the whole wait off its life, so that it looks due sooner there: the
-// acquirer by what its request took to arrive, and who was given it by another
-// node by no more than what passed until the node came with it.
+// dueIn reports whether one of the nodes holds h and considers it due for renewal. A node subtracts
+// the time that it waited for a token from the lifetime, so the token seems due earlier there. For
+// the acquiring node, the difference is the transit time of its request. For a node that received a
+// copy, it also includes up to the time until that node first presented the token.
 func (j *Judge) dueIn(nodes map[int]bool, h *Grant, at time.Duration) bool {
 	m := j.Time.At(at)
 	for n := range nodes {
@@ -269,10 +271,10 @@ func (j *Judge) dueIn(nodes map[int]bool, h *Grant, at time.Duration) bool {
 	return false
 }
 
-// maxTransitTime is how long before its arrival the request for h may have begun: its
-// first packets were lost if anything was wrong with the network or the provider.
+// maxTransitTime returns how long before its arrival the request for h may have begun. If the
+// network or the provider had a fault, its first packets may have been lost.
 func (j *Judge) maxTransitTime(h *Grant) time.Duration {
-	earliest := h.Arrived - AvailableBound // when a request is given up
+	earliest := h.Arrived - AvailableBound // an older request would have timed out
 	for _, m := range j.Time.During(earliest, h.Arrived) {
 		if m.Disturbed(h.Node) || m.IdP > 0 {
 			return h.Arrived - max(m.At, earliest)
@@ -281,7 +283,7 @@ func (j *Judge) maxTransitTime(h *Grant) time.Duration {
 	return 0
 }
 
-// alreadyReplaced reports whether another node of g's component has replaced h before.
+// alreadyReplaced reports whether another node of g's component renewed h before g was requested.
 func (j *Judge) alreadyReplaced(h, g *Grant) bool {
 	component := j.stableComponent(g)
 	return slices.ContainsFunc(j.Book.Grants, func(o *Grant) bool {
@@ -289,8 +291,8 @@ func (j *Judge) alreadyReplaced(h, g *Grant) bool {
 	})
 }
 
-// stableComponent returns the nodes that were in reach of the acquirer for a while, in the
-// same incarnations.
+// stableComponent returns the nodes that were in the component of g's node, in the same
+// incarnation, both when g was requested and settleTime earlier.
 func (j *Judge) stableComponent(g *Grant) map[int]bool {
 	here, before := j.Time.At(g.Arrived), j.Time.At(max(0, g.Arrived-settleTime))
 	nodes, then := here.Component(g.Node), before.Component(g.Node)
@@ -302,9 +304,9 @@ func (j *Judge) stableComponent(g *Grant) map[int]bool {
 	return nodes
 }
 
-// isRedundant reports whether g was acquired although h was there. Of two that
-// were under way at once, the later one is. What a server has refused by itself
-// is replaced, at a pace that is not looked at here.
+// isRedundant reports whether g was acquired although h was available. Of two concurrent
+// acquisitions, the later one is redundant. Replacing a token that a server has rejected is never
+// redundant; the cooldown between such replacements is not checked here.
 func (j *Judge) isRedundant(g, h *Grant) bool {
 	at := g.Arrived
 	if h.Key != g.Key || h.Arrived >= at || h.Due(at) || h.Revoked != 0 && h.Revoked <= at || h.Denied != 0 && h.Denied <= at {
@@ -317,7 +319,7 @@ func (j *Judge) isRedundant(g, h *Grant) bool {
 	return component[h.Node] && j.Time.At(h.Arrived).Life[h.Node] == here.Life[h.Node]
 }
 
-// componentID names a component by its first node.
+// componentID identifies the component of g's node by its lowest node number.
 func (j *Judge) componentID(g *Grant) int {
 	nodes := j.Time.At(g.Arrived).Component(g.Node)
 	for n := range len(j.Time.At(0).Life) {
@@ -328,8 +330,8 @@ func (j *Judge) componentID(g *Grant) int {
 	return g.Node
 }
 
-// attributeToFaults puts each extra down to one fault that covers it: the one that has the
-// fewest already, so that overlapping faults are counted once.
+// attributeToFaults attributes each extra acquisition to one fault that covers it. It picks the
+// fault with the fewest so far, so that an acquisition during overlapping faults is counted once.
 func (j *Judge) attributeToFaults(found []Extra) {
 	for i := range found {
 		e := &found[i]
@@ -355,8 +357,8 @@ func (e Extra) String() string {
 		e.Grant.Arrived.Round(time.Millisecond), e.Before.Node, e.Before.Arrived.Round(time.Millisecond), e.Before.Served.Round(time.Millisecond), cause)
 }
 
-// Lent reports whether a live token was in reach of a get all along, and nothing
-// was done to its node or to that one's network.
+// Lent reports whether a live token was available in the node's component throughout the request,
+// and no fault affected the node or its network.
 func (j *Judge) Lent(o Op) bool {
 	if j.needsSecretCheck(o) {
 		return false

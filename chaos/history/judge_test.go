@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// testHistory is one made by hand, of three nodes that all run from the start.
+// testHistory is a hand-made record of three nodes that all run from the start.
 type testHistory struct {
 	timeline *Timeline
 	ledger   *Book
@@ -19,13 +19,13 @@ func newHistory() *testHistory {
 	return &testHistory{timeline: t, ledger: ledger, j: &Judge{Time: t, Book: ledger}}
 }
 
-// changeAt changes the truth from an instant on.
+// changeAt applies f to the timeline from the given time on.
 func (h *testHistory) changeAt(when time.Duration, f func(m *Moment)) {
 	h.timeline.Change(f)
 	h.timeline.moments[len(h.timeline.moments)-1].At = when
 }
 
-// addGrant is a token of a minute for a node, which others use from then on.
+// addGrant records that node acquires a one-minute token, which it and the users hold from then on.
 func (h *testHistory) addGrant(node int, at time.Duration, users ...int) *Grant {
 	g := &Grant{Key: "short", Token: at.String(), Node: node, Life: time.Minute, Arrived: at, Served: at + time.Second/10}
 	h.ledger.Granted(g)

@@ -6,32 +6,34 @@ import (
 	"time"
 )
 
-// The pause between two replacements of tokens that one server refused, although
-// the provider stands by them.
+// MinPace and MaxPace bound the cooldown between two replacements of valid tokens that one server
+// rejected.
 const (
 	MinPace = 30 * time.Second
 	MaxPace = 10 * time.Minute
-	// cooldownSlack is what may pass between a complaint and its call of the provider.
+	// cooldownSlack is the time that may pass between a rejection report and the resulting call to
+	// the provider.
 	cooldownSlack = 3 * time.Second
 )
 
-// cooldownState is what one server's complaints have cost.
+// cooldownState is the replacement cooldown that the rejections of one server have caused.
 type cooldownState struct {
 	interval   time.Duration
 	replacedAt time.Duration
 }
 
-// cooldownTable are the paces of all servers, in the order of their names, and one for
-// complaints about tokens that a server had never accepted; twice, as refusals that
-// may be about the request have pauses of their own.
+// cooldownTable holds the cooldown of each server, sorted by name, followed by a shared cooldown
+// for tokens that a server had never accepted. Each has two slots, because ambiguous rejections,
+// which may concern the request rather than the token, have their own cooldown.
 type cooldownTable [10]cooldownState
 
-// Unpaced is what breaks the pace: a token that a server refuses although the provider stands by it is
-// replaced at once the first time, and then after a pause that doubles from 30 s
-// to 10 min, until a replay is accepted there. Each server has a pace of its own;
-// complaints about tokens that a server never accepted share one beside them.
-// Which complaint an acquisition was made for is not known, so a breach is what
-// no choice explains. A fault lets every pause begin anew, as leaders change.
+// Unpaced returns the violations of the replacement cooldown. If a server rejects a token that is
+// valid at the provider, the token is replaced at once the first time. After that, the cooldown
+// doubles from 30 s to 10 min, until the server accepts a retried request. Each server has its own
+// cooldown, and tokens that a server never accepted share an additional one.
+//
+// The record does not show which rejection caused an acquisition, so only an acquisition that no
+// rejection can explain is a violation. A fault resets all cooldowns, because leaders may change.
 func (t *Trail) Unpaced(reach Reach) (out []Breach) {
 	j := cooldownChecker{trail: t, reach: reach, possible: map[cooldownTable]bool{{}: true}}
 	j.sends = t.sendRecords()
@@ -54,7 +56,8 @@ func (t *Trail) Unpaced(reach Reach) (out []Breach) {
 	return out
 }
 
-// acceptedRetries are the replays that were accepted.
+// acceptedRetries returns, in time order, the retries that a server accepted after it had rejected
+// the first attempt.
 func (t *Trail) acceptedRetries() (out []sendRecord) {
 	for _, r := range t.Requests {
 		if n := len(r.Sent); n > 1 && r.Sent[0].Refused && !r.Sent[n-1].Refused {
@@ -65,17 +68,19 @@ func (t *Trail) acceptedRetries() (out []sendRecord) {
 	return out
 }
 
-// cooldownChecker judges one acquisition after the other.
+// cooldownChecker checks acquisitions in time order. It tracks every cooldownTable that is
+// consistent with the acquisitions so far.
 type cooldownChecker struct {
 	trail          *Trail
 	reach          Reach
 	servers        []string
 	sends          []sendRecord
 	possible       map[cooldownTable]bool
-	lastReplacedAt time.Duration // replacement
+	lastReplacedAt time.Duration // time of the latest replacement
 }
 
-// slotIndex is where the pause of a server stands, or with "" that of all.
+// slotIndex returns the index of a server's cooldown in a cooldownTable. The server "" selects the
+// shared cooldown.
 func (j *cooldownChecker) slotIndex(server string, ambiguous bool) int {
 	i := len(j.servers)
 	if server != "" {
@@ -100,14 +105,14 @@ func (j *cooldownChecker) resetCooldown(server string) {
 
 func (j *cooldownChecker) checkGrant(g Given) (b Breach, bad bool) {
 	inComponent := func(h Holder) bool { return h == g.Who || j.reach.Together(h, g.Who, g.At, g.At) }
-	held := j.trail.newestStamp(g.At+1, inComponent) // what has just come may be refused at once
+	held := j.trail.newestStamp(g.At+1, inComponent) // a token that has just arrived may be rejected at once
 	token := j.trail.Tokens[held.Name]
 	if held.Gen == 0 || g.At >= token.Soft || token.Ended != 0 && token.Ended <= g.At || j.trail.isDeleted(held, g.At) {
-		return b, false // another was needed anyway
+		return b, false // a new token was needed anyway
 	}
 	slots := j.candidateSlots(held, g.At, inComponent)
 	if len(slots) == 0 {
-		return b, false // why it was made is another promise's business
+		return b, false // no rejection caused it, so another promise applies
 	}
 	if !j.reach.Calm(j.lastReplacedAt, g.At) {
 		j.possible = map[cooldownTable]bool{{}: true}
@@ -136,9 +141,9 @@ func (p cooldownTable) withReplacement(i int, at time.Duration) cooldownTable {
 	return p
 }
 
-// candidateSlots returns the paces that complaints about an acquisition may count
-// for: that of the server, and the shared one where the node that complained had
-// never seen it accepted there.
+// candidateSlots returns the cooldowns that a replacement of held may be charged to: that of each
+// server that rejected the token, and the shared one if the rejected node had never seen that
+// server accept it.
 func (j *cooldownChecker) candidateSlots(held Stamp, at time.Duration, inComponent func(Holder) bool) (slots []int) {
 	type meeting struct {
 		who    Holder

@@ -6,17 +6,16 @@ import (
 	"time"
 )
 
-// The bounds of what is promised about refused and deleted tokens.
+// These are the time limits in the promises about rejected and deleted tokens.
 const (
-	// Prompt is how long a request may be under way between its token and its server.
+	// Prompt is how long a request may take from getting its token to reaching its server.
 	Prompt = 50 * time.Millisecond
 	// NewerBound is how long a newer token may take to reach every node of its
 	// component.
 	NewerBound = time.Second
-	// DeletedBound is the same for word of a delete.
+	// DeletedBound is how long a delete may take to reach every node of its component.
 	DeletedBound = 3 * time.Second
-	// HoldBound is how long what cannot be repeated waits for a replacement under
-	// way.
+	// HoldBound is how long a request that cannot be replayed waits for a pending replacement.
 	HoldBound = 10 * time.Second
 )
 
@@ -26,10 +25,10 @@ func newBreach(at time.Duration, format string, args ...any) Breach {
 	return Breach{at, fmt.Sprintf(format, args...)}
 }
 
-// Unharmed is what breaks this: a request to a server that takes the token never fails, and waits no
-// longer than where no call of the provider is needed, because another server
-// refused the token, another node complained, or the provider was silent. The
-// token is the newest that its node had when the request began.
+// Unharmed returns the violations of the promise Unharmed. A request to a server that accepts the
+// token must neither fail nor wait longer than HeldBound just because another server rejected the
+// token, another node reported a rejection, or the provider was down. The token in question is the
+// newest that the node held when the request began.
 func (t *Trail) Unharmed(reach Reach) (out []Breach) {
 	for _, r := range t.Requests {
 		if r.Excused || r.Failed == "" && r.Took() <= t.latencyLimit(r) || r.deniedByServer() || inDenial(t.Denials, r.Server, r.Begun, r.Over) {
@@ -46,9 +45,9 @@ func (t *Trail) Unharmed(reach Reach) (out []Breach) {
 	return append(out, t.repeatedUploadLosses(reach)...)
 }
 
-// latencyLimit is how long a request may take where no call of the provider is needed.
-// What cannot be repeated may wait for a replacement under way at a server that
-// has refused and has not accepted since.
+// latencyLimit returns how long a request may take if no call to the provider is needed. A request
+// that cannot be replayed may also wait for a pending replacement, if its server has rejected a
+// token and has accepted none since.
 func (t *Trail) latencyLimit(r Request) time.Duration {
 	if r.Once && inDenial(t.Denials, r.Server, 0, r.Begun) {
 		return HoldBound + second/2
@@ -56,12 +55,15 @@ func (t *Trail) latencyLimit(r Request) time.Duration {
 	return HeldBound
 }
 
-// repeatedUploadLosses is what Unharmed says of a provider that keeps one live token for
-// each client: a node loses at most one request that cannot be repeated, at each
-// server, to each replacement in its component. What was sent before the first came
-// back does not count, nor does what has waited in vain, nor a token that had been
-// ended before it came to the node: two halves each acquired one, and as they meet
-// the dead one may be the newer. Nor does a server that refuses by itself meanwhile.
+// repeatedUploadLosses checks the part of Unharmed that concerns a provider with one live token per
+// client. For each replacement in its component, a node may lose at most one non-replayable request
+// per server. These losses do not count:
+//
+//   - a request that was sent before the first lost one returned
+//   - a request that waited for the replacement in vain
+//   - a token that was already revoked when it reached the node (two halves of the fleet each
+//     acquired one, and when they meet, the revoked token may be the newer)
+//   - a server that is rejecting valid tokens at the time
 func (t *Trail) repeatedUploadLosses(reach Reach) (out []Breach) {
 	type loss struct {
 		who          Holder
@@ -83,14 +85,14 @@ func (t *Trail) repeatedUploadLosses(reach Reach) (out []Breach) {
 	return out
 }
 
-// arrivedRevoked reports whether a token first came to a holder after its end.
+// arrivedRevoked reports whether the token was already revoked when it first reached the holder.
 func (t *Trail) arrivedRevoked(who Holder, name string) bool {
 	i := slices.IndexFunc(t.Came, func(c Came) bool { return c.Who == who && c.Stamp.Name == name })
 	return i >= 0 && t.Came[i].At > t.Tokens[name].Ended
 }
 
-// supplantedNearby reports whether the grant that ended a token went to the node
-// itself or, without a fault, to one of its component.
+// supplantedNearby reports whether the grant that revoked a token went to the node itself or, with
+// no fault active, to a node of its component.
 func (t *Trail) supplantedNearby(reach Reach, name string, who Holder, at time.Duration) bool {
 	ended := t.Tokens[name].Ended
 	return slices.ContainsFunc(t.Given, func(g Given) bool {
@@ -98,10 +100,10 @@ func (t *Trail) supplantedNearby(reach Reach, name string, who Holder, at time.D
 	})
 }
 
-// Replaced is what breaks this: a node that holds something newer than a refused token never sends
-// the refused one, and no node of its component does so a second later. Under a
-// fault others may, until they are told. A server that takes it may be sent it while it
-// refuses the newer one: see MayGoBack.
+// Replaced returns the violations of the promise Replaced. A node that holds a replacement for a
+// rejected token must never send the rejected one, and a second later no node of its component may.
+// During a fault, other nodes may send it until they learn of the replacement. A server that
+// accepts the old token may also receive it while it rejects the newer one; see MayGoBack.
 func (t *Trail) Replaced(reach Reach) (out []Breach) {
 	rejectedAt, reported := map[Stamp]time.Duration{}, map[Came]bool{}
 	for _, s := range t.sendRecords() {
@@ -119,7 +121,8 @@ func (t *Trail) Replaced(reach Reach) (out []Breach) {
 	return out
 }
 
-// describeReplacement says what should have been sent instead.
+// describeReplacement describes the newer token that should have been sent instead of s, or returns
+// "" if there was none.
 func (t *Trail) describeReplacement(reach Reach, s sendRecord, rejectedAt time.Duration) string {
 	for _, c := range t.Came {
 		since := max(c.At, rejectedAt)
@@ -140,9 +143,9 @@ func (t *Trail) describeReplacement(reach Reach, s sendRecord, rejectedAt time.D
 	return ""
 }
 
-// Deleted is what breaks this: a node that has learned of a delete never sends what was deleted, by
-// bytes and generation, and without a fault everybody in its component learns of
-// it within three seconds.
+// Deleted returns the violations of the promise Deleted. A node that has learned of a delete must
+// never send a deleted token, identified by its bytes and generation. Without a fault, every node
+// of the component must learn of the delete within three seconds.
 func (t *Trail) Deleted(reach Reach) (out []Breach) {
 	if len(t.Floors) == 0 {
 		return nil

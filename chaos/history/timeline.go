@@ -8,23 +8,24 @@ import (
 	"time"
 )
 
-// Moment is who could do what, and reach whom, from an instant on.
+// Moment is the state of the nodes, the network and the provider from the time At until the next
+// Moment.
 type Moment struct {
 	At      time.Duration
-	Life    []int          // incarnation of each node; 0: it does not run, or is stopped
-	Cut     map[int]int    // nodes without a cable, counted by fault
-	Blocked map[[2]int]int // from, to: packets are dropped
+	Life    []int          // incarnation of each node; 0 if it is down or paused
+	Cut     map[int]int    // disconnected nodes, with the number of faults that disconnect them
+	Blocked map[[2]int]int // pairs (from, to) whose packets are dropped
 	Lossy   map[int]int    // nodes that lose packets
 	NoWay   map[int]int    // nodes whose traffic to the provider is disturbed
-	IdP     int            // faults of the provider
-	Secrets int            // changes of the client's secret under way
-	Running map[int]bool   // nodes whose process something is being done to
+	IdP     int            // number of active provider faults
+	Secrets int            // number of client secret rotations in progress
+	Running map[int]bool   // nodes whose process is reserved by a fault
 
 	shares func(a, b int) bool
 }
 
-// Timeline is the truth of a run: how the world was, instant by instant. A fault
-// is noted before it is applied, its end after it is undone.
+// Timeline is the ground truth of a run: the sequence of its Moments. A fault is recorded before it
+// is applied, and its end is recorded after it has been undone.
 type Timeline struct {
 	start time.Time
 
@@ -32,9 +33,10 @@ type Timeline struct {
 	moments []Moment
 }
 
-// NewTimeline begins a run of so many nodes, of which none runs yet. Two nodes
-// that can talk are in one component if shares says so; nil: all are. Nodes that
-// share through a Redis count that as one more node, and share with it alone.
+// NewTimeline starts the timeline of a run with the given number of nodes, none of which runs yet.
+// Two connected nodes are in one component if shares returns true for them, or if shares is nil. If
+// the nodes share tokens through Redis, count Redis as one more node and let the others share only
+// with it.
 func NewTimeline(nodes int, shares func(a, b int) bool) *Timeline {
 	if shares == nil {
 		shares = func(int, int) bool { return true }
@@ -45,13 +47,13 @@ func NewTimeline(nodes int, shares func(a, b int) bool) *Timeline {
 	}}}
 }
 
-// Now is the time since the run began.
+// Now returns the time since the run began.
 func (t *Timeline) Now() time.Duration { return t.When(time.Now()) }
 
-// When is a time of day as one since the run began.
+// When converts a wall-clock time to the time since the run began.
 func (t *Timeline) When(at time.Time) time.Duration { return at.Sub(t.start) }
 
-// Change appends a moment that differs from the last one.
+// Change appends a copy of the last moment, modified by f.
 func (t *Timeline) Change(f func(m *Moment)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,14 +66,14 @@ func (t *Timeline) Change(f func(m *Moment)) {
 	t.moments = append(t.moments, next)
 }
 
-// Current returns the latest moment, for reading only.
+// Current returns the latest moment. The caller must not modify it.
 func (t *Timeline) Current() Moment {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.moments[len(t.moments)-1]
 }
 
-// During returns the moments that touch a span of time.
+// During returns the moments that overlap a span of time.
 func (t *Timeline) During(from, to time.Duration) []Moment {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -80,16 +82,17 @@ func (t *Timeline) During(from, to time.Duration) []Moment {
 	return t.moments[max(first-1, 0):max(last, 1)]
 }
 
-// At returns the moment that holds at an instant.
+// At returns the moment that is in effect at the given time.
 func (t *Timeline) At(when time.Duration) Moment { return t.During(when, when)[0] }
 
-// Linked reports whether two nodes can talk, both ways.
+// Linked reports whether two nodes can exchange packets in both directions.
 func (m Moment) Linked(a, b int) bool {
 	return m.Life[a] != 0 && m.Life[b] != 0 && m.Cut[a] == 0 && m.Cut[b] == 0 &&
 		m.Blocked[[2]int{a, b}] == 0 && m.Blocked[[2]int{b, a}] == 0
 }
 
-// Component returns the nodes connected with n, itself included, if it runs.
+// Component returns the nodes connected with n, including n itself. It returns nil if n is not
+// running.
 func (m Moment) Component(n int) map[int]bool {
 	if m.Life[n] == 0 {
 		return nil
@@ -108,25 +111,25 @@ func (m Moment) Component(n int) map[int]bool {
 	return seen
 }
 
-// Disturbed reports whether the node's own network is at fault.
+// Disturbed reports whether the node is disconnected or loses packets.
 func (m Moment) Disturbed(n int) bool {
 	return m.Cut[n] > 0 || m.Lossy[n] > 0
 }
 
-// Calm reports whether nothing at all is wrong.
+// Calm reports whether all nodes run and no fault is active.
 func (m Moment) Calm() bool {
 	return len(m.Cut)+len(m.Blocked)+len(m.Lossy)+len(m.NoWay)+len(m.Running)+m.IdP == 0 && !slices.Contains(m.Life, 0)
 }
 
-// Count adds to an entry and removes it at zero.
+// Count adds delta to a map entry and removes the entry if it reaches zero.
 func Count[K comparable](m map[K]int, key K, delta int) {
 	if m[key] += delta; m[key] == 0 {
 		delete(m, key)
 	}
 }
 
-// canReachProvider reports whether a node can have the provider asked: by itself or, where only
-// its own way there is disturbed, by another of its component.
+// canReachProvider reports whether a token request can be made for node: by the node itself or, if
+// only its own connection to the provider is disturbed, by another node of its component.
 func (m Moment) canReachProvider(node int, component map[int]bool) bool {
 	if m.Cut[node] > 0 || m.NoWay[node] == 0 {
 		return m.Cut[node] == 0

@@ -6,16 +6,15 @@ import (
 	"time"
 )
 
-// Replaces says that the product replaces a refused token. Today it revokes it:
-// the whole fleet throws it away before there is another. So what is judged by a
-// Trail (Unharmed, Replaced, Deleted, Unpaced), the faults that would break it,
-// and the scripts that are expected to be red are off while this is false.
+// Replaces says that the product replaces a rejected token, instead of revoking it in the whole
+// fleet before a new one exists. It is always true. The checks of a Trail (Unharmed, Replaced,
+// Deleted, Unpaced) and the faults and scripts that exercise them depend on this behaviour.
 const Replaces = true
 
-// Trail follows the tokens of one key: which acquisition came to which node,
-// what each node sent to which server, what was deleted. It is made of what the
-// provider and the servers saw and of what came to a node, and of nothing that
-// depends on how a node keeps its tokens. Every list is in the order of time.
+// Trail follows the tokens of one key: which acquisition reached which node, what each node sent to
+// which server, and which tokens were deleted. It contains only the observations of the provider
+// and the servers and the arrivals at the nodes, so it does not depend on how a node stores its
+// tokens. Every list is sorted by time.
 type Trail struct {
 	Tokens   map[string]Token // by name
 	Given    []Given
@@ -26,47 +25,47 @@ type Trail struct {
 	Forgot   []Forgot
 }
 
-// Token is what the provider knows of bytes that it granted.
+// Token is the provider's record of a token that it granted.
 type Token struct {
-	Soft  time.Duration // nobody takes it to be due for renewal before
-	Sure  time.Duration // everybody takes it to live until then; each hop ages it
-	Hard  time.Duration // nobody hands it out from then on
-	Ended time.Duration // the provider stands by it no more; 0: it does
-	// Supplanted tokens were ended by a provider that keeps one live token for each
-	// client, as it granted another.
+	Soft  time.Duration // no node considers it due for renewal before this time
+	Sure  time.Duration // every node considers it valid until this time; each hop ages it
+	Hard  time.Duration // no node hands it out from this time on
+	Ended time.Duration // when the provider revoked it, or 0
+	// Supplanted is set if a provider that keeps one live token per client revoked this token by
+	// granting another.
 	Supplanted bool
 }
 
-// validUntil reports whether every server but one that refuses by itself takes the
-// token, and every node knows it, for all of a span.
+// validUntil reports whether, up to the given time, the token is valid at the provider and every
+// node considers it valid. Only a server in a Denial rejects such a token.
 func (t Token) validUntil(to time.Duration) bool {
 	return to < t.Sure && (t.Ended == 0 || to < t.Ended)
 }
 
-// Stamp names an acquisition and orders it among those of its key, as the
-// protocol does. The same bytes granted twice are two acquisitions of one name.
+// Stamp is the version of an acquisition. It orders the acquisitions of one key as the protocol
+// does. The same bytes granted twice are two acquisitions with one Name.
 type Stamp struct {
 	Gen  uint64
-	Name string // of the token's bytes
+	Name string // identifies the token's bytes
 }
 
-// Newer is the order of entries for who asks what to hold.
+// Newer reports whether a node that knows both s and o keeps s.
 func (s Stamp) Newer(o Stamp) bool {
 	return cmp.Or(cmp.Compare(s.Gen, o.Gen), cmp.Compare(s.Name, o.Name)) > 0
 }
 
-// Replaces reports whether s is what was asked for by who complained about o: the
-// same bytes again are not.
+// Replaces reports whether s satisfies a node that reported the rejection of o. A newer grant of
+// the same bytes does not.
 func (s Stamp) Replaces(o Stamp) bool { return s.Newer(o) && s.Name != o.Name }
 
-// Given is a grant of the provider's, whether or not its answer arrived.
+// Given is a grant by the provider, whether or not its response arrived.
 type Given struct {
 	At   time.Duration
 	Who  Holder
-	Name string // "": nobody ever held it
+	Name string // empty if no node ever held the token
 }
 
-// Came is an acquisition that came to a node: it made it, or was handed it.
+// Came is the arrival of a token at a node, which either acquired it or received it from a peer.
 type Came struct {
 	At    time.Duration
 	Who   Holder
@@ -77,51 +76,52 @@ type Came struct {
 type Request struct {
 	Op
 	Life    int
-	Once    bool // its body cannot be had again
-	Excused bool // its node was stopped meanwhile
+	Once    bool // the body cannot be replayed
+	Excused bool // the node was stopped during the request
 	Sent    []Send
 }
 
-// Send is one sending of a request. Gen is the highest generation in which the
-// token had come to the node; 0: it never had.
+// Send is one attempt to send a request. Stamp.Gen is the highest generation in which the token had
+// reached the node, or 0 if it never had.
 type Send struct {
 	At      time.Duration
 	Stamp   Stamp
 	Refused bool
-	Own     bool // by the server itself: the provider stood by the token
-	Doubts  bool // the refusal was no plain 401
+	Own     bool // the server rejected a token that was valid at the provider
+	Doubts  bool // the rejection was ambiguous, not a plain 401
 }
 
-// Denial is a span in which a server refuses by itself what the provider stands
-// by. To is 0 while it lasts.
+// Denial is a period in which a server rejects tokens that are valid at the provider. To is 0 while
+// it lasts.
 type Denial struct {
 	Server   string
 	From, To time.Duration
 }
 
-// Floor is a node's knowledge that the generations up to Gen were deleted.
+// Floor is a delete tombstone: from At on, a node knows that the generations up to Gen were
+// deleted.
 type Floor struct {
 	At  time.Duration
 	Who Holder
 	Gen uint64
 }
 
-// Forgot is a moment from which on a node takes what it held to have ended: its
-// clock has jumped.
+// Forgot records a jump of a node's clock, after which the node considers the tokens that it held
+// expired.
 type Forgot struct {
 	At  time.Duration
 	Who Holder
 }
 
-// Reach is the truth about who could reach whom.
+// Reach is the ground truth about which nodes could reach one another.
 type Reach interface {
-	// Together reports whether two lives of nodes were in one component all along.
+	// Together reports whether two node incarnations were in one component for the whole period.
 	Together(a, b Holder, from, to time.Duration) bool
-	// Calm reports whether no fault of the network or of a node was felt.
+	// Calm reports whether no network or node fault had an effect during the period.
 	Calm(from, to time.Duration) bool
 }
 
-// Breach is a broken promise.
+// Breach is a violation of a promise.
 type Breach struct {
 	At   time.Duration
 	Text string
@@ -129,19 +129,18 @@ type Breach struct {
 
 func (r Request) holder() Holder { return Holder{Node: r.Node, Life: r.Life} }
 
-// deniedByServer reports whether the server turned the request down for reasons
-// of its own.
+// deniedByServer reports whether the server rejected the request although its token was valid.
 func (r Request) deniedByServer() bool {
 	return slices.ContainsFunc(r.Sent, func(s Send) bool { return s.Own })
 }
 
-// Lost reports whether it was an upload that a refusal cost.
+// Lost reports whether r is a non-replayable upload that failed because its token was rejected.
 func (r Request) Lost() bool {
 	return r.Once && r.Failed != "" && !r.Excused && len(r.Sent) > 0 && r.Sent[len(r.Sent)-1].Refused
 }
 
-// Lost returns the uploads that were refused and could not be sent again, other
-// than by servers that refuse by themselves.
+// Lost returns the uploads that were rejected and could not be replayed, except those whose token
+// was valid at the provider.
 func (t *Trail) Lost() (out []Request) {
 	for _, r := range t.Requests {
 		if r.Lost() && !r.deniedByServer() {
@@ -151,7 +150,7 @@ func (t *Trail) Lost() (out []Request) {
 	return out
 }
 
-// sendRecord is a Send with who sent it where.
+// sendRecord is a Send with its sender and its target server.
 type sendRecord struct {
 	Send
 	who    Holder
@@ -168,8 +167,8 @@ func (t *Trail) sendRecords() (out []sendRecord) {
 	return out
 }
 
-// newestStamp returns the newest living acquisition that had come to one of the nodes
-// before an instant.
+// newestStamp returns the newest unexpired acquisition that reached one of the included holders
+// before the given time.
 func (t *Trail) newestStamp(at time.Duration, include func(Holder) bool) (best Stamp) {
 	for _, c := range t.Came {
 		if c.At >= at {
@@ -180,23 +179,24 @@ func (t *Trail) newestStamp(at time.Duration, include func(Holder) bool) (best S
 		}
 	}
 	if at >= t.Tokens[best.Name].Hard {
-		return Stamp{} // what it had replaced is gone, even if that would live longer
+		return Stamp{} // the token that it replaced is gone, even if that would have lived longer
 	}
 	return best
 }
 
-// isForgotten reports whether a node takes what came to it to have ended. It looks for a
-// leap of its clock once a second, and what comes in between is aged with the rest.
+// isForgotten reports whether a clock jump has made the node consider the token of c expired. A
+// node checks for clock jumps once a second, and a token that arrives before the check is aged with
+// the others.
 func (t *Trail) isForgotten(c Came, at time.Duration) bool {
 	return slices.ContainsFunc(t.Forgot, func(f Forgot) bool { return f.Who == c.Who && c.At <= f.At+second && f.At <= at })
 }
 
-// isDeleted reports whether anybody had deleted an acquisition by an instant.
+// isDeleted reports whether any node had deleted the acquisition by the given time.
 func (t *Trail) isDeleted(s Stamp, at time.Duration) bool {
 	return slices.ContainsFunc(t.Floors, func(f Floor) bool { return f.At <= at && s.Gen <= f.Gen })
 }
 
-// inDenial reports whether a server refuses by itself at any time of a span.
+// inDenial reports whether one of the server's denials overlaps the period.
 func inDenial(all []Denial, server string, from, to time.Duration) bool {
 	return slices.ContainsFunc(all, func(d Denial) bool {
 		return d.Server == server && d.From <= to && (d.To == 0 || from <= d.To)

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// testTrail is a trail made by hand, of nodes that all reach one another and of tokens
-// that live for an hour.
+// testTrail is a hand-made Trail. By default all its nodes reach one another, and its tokens live
+// for an hour.
 type testTrail struct {
 	Trail
 	partitioned, faultActive bool
@@ -24,8 +24,8 @@ func nodeHolder(n int) Holder { return Holder{Node: n, Life: 1} }
 
 func newStamp(gen uint64, name string) Stamp { return Stamp{Gen: gen, Name: name} }
 
-// addGrant is a token of an hour for a node, in a generation, which others have a
-// moment later.
+// addGrant records that the first of the nodes acquires a one-hour token, which reaches all of them
+// a moment later.
 func (p *testTrail) addGrant(at time.Duration, gen uint64, name string, nodes ...int) {
 	if _, known := p.Tokens[name]; !known {
 		p.Tokens[name] = Token{Soft: at + 50*time.Minute, Sure: at + 59*time.Minute, Hard: at + time.Hour}
@@ -40,15 +40,16 @@ func (p *testTrail) addArrival(at time.Duration, gen uint64, name string, nodes 
 	}
 }
 
-// revokeToken lets the provider end a token, for another of the same client or not.
+// revokeToken records that the provider revokes a token. If supplanted is set, it does so because
+// it granted another token to the same client.
 func (p *testTrail) revokeToken(name string, at time.Duration, supplanted bool) {
 	t := p.Tokens[name]
 	t.Ended, t.Supplanted = at, supplanted
 	p.Tokens[name] = t
 }
 
-// addRequest is a request of a node to a server, which fails unless its last sending was
-// taken.
+// addRequest records a request from node n to a server. The request fails unless its last attempt
+// was accepted.
 func (p *testTrail) addRequest(n int, server string, at time.Duration, sent ...Send) *Request {
 	r := Request{Op: Op{Node: n, Server: server, Begun: at, Over: at}, Life: 1, Sent: sent}
 	if len(sent) == 0 || sent[len(sent)-1].Refused {
@@ -70,12 +71,12 @@ func rejectedSend(at time.Duration, gen uint64, name string) Send {
 	return Send{At: at, Stamp: newStamp(gen, name), Refused: true}
 }
 
-// deniedSend is refused by the server itself.
+// deniedSend returns an attempt that the server rejected although the token was valid.
 func deniedSend(at time.Duration, gen uint64, name string) Send {
 	return Send{At: at, Stamp: newStamp(gen, name), Refused: true, Own: true}
 }
 
-// breachCases are stories with how many breaches each has.
+// breachCases are named scenarios, each with its expected number of breaches.
 type breachCases map[string]struct {
 	setUp func(p *testTrail)
 	want  int
@@ -98,7 +99,7 @@ func TestTrail_UnharmedFindsFailuresAtServersThatAcceptTheToken(t *testing.T) {
 	held := func(then func(p *testTrail)) func(p *testTrail) {
 		return func(p *testTrail) { p.addGrant(0, 1, "a", 1); then(p) }
 	}
-	// The new token ends the old one, and the server refuses it for a second.
+	// The new token revokes the old one, and the server rejects the new token for a second.
 	behind := func(uploads ...time.Duration) func(p *testTrail) {
 		return held(func(p *testTrail) {
 			p.addRequest(1, "y", second, acceptedSend(second, 1, "a"))

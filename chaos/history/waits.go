@@ -2,21 +2,21 @@ package history
 
 import "time"
 
-// rejectedCode is what a client is told whose archive takes no token that can be had.
+// rejectedCode is the error code that a client gets if the archive rejects every available token.
 const rejectedCode = "AUTH-001"
 
-// serverCooldown is for how long complaints about one server are held back, by that server's own
-// answers (protocol.md, Pace).
+// serverCooldown infers from one server's responses the periods in which its rejections cannot
+// cause a replacement (protocol.md, Pace).
 type serverCooldown struct {
 	key              string
-	rejectedTokens   map[int]string // by node: the token, where the last answer was a refusal
-	rejectionPending bool           // the last answer of all was one, and no grant has followed it
+	rejectedTokens   map[int]string // by node: the token, if the node's last request was rejected
+	rejectionPending bool           // the server's last response was a rejection, and no grant has followed it
 	interval         time.Duration
 	spans            []Denial
 }
 
-// Answered notes whether a server took the token that a node came with. Taking another
-// one after a refusal ends the pace.
+// Answered records whether a server accepted the token that a node presented. Accepting a different
+// token after a rejection ends the replacement cooldown.
 func (b *Book) Answered(server string, node int, key, token string, accepted bool, now time.Duration) {
 	w := b.cooldowns[server]
 	if w == nil {
@@ -36,7 +36,7 @@ func (b *Book) Answered(server string, node int, key, token string, accepted boo
 	delete(w.rejectedTokens, node)
 }
 
-// recordGrant begins a pause if the server may have been the reason for a grant.
+// recordGrant starts a cooldown if a rejection by this server may have caused the grant.
 func (w *serverCooldown) recordGrant(g *Grant) {
 	if w.key == g.Key && w.rejectionPending {
 		w.rejectionPending, w.interval = false, min(max(2*w.interval, MinPace), MaxPace)
@@ -44,8 +44,8 @@ func (w *serverCooldown) recordGrant(g *Grant) {
 	}
 }
 
-// rejectedDuringCooldown reports whether a get was refused while no other token could be asked for: the
-// server had not taken the last replacement.
+// rejectedDuringCooldown reports whether a request was rejected while no replacement could be
+// requested, because the server had not accepted the last replacement.
 func (b *Book) rejectedDuringCooldown(o Op) bool {
 	w := b.cooldowns[o.Server]
 	return w != nil && o.Code == rejectedCode && inDenial(w.spans, "", o.Begun, o.Over)

@@ -1,5 +1,6 @@
-// Package hung makes a file system that does not answer, as NFS does whose server
-// is gone.
+// Package hung mounts a file system that never responds, like an NFS mount whose server is gone.
+// Tests use it to check that reading such a file does not block the product. It has no tests of its
+// own.
 package hung
 
 import (
@@ -11,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Mount mounts a FUSE file system on dir and never reads a request of it. It needs
-// root. End lets what waits fail, and takes it away.
+// Mount mounts a FUSE file system on dir and never reads its requests. It needs root. The returned
+// function fails all blocked operations and unmounts the file system.
 func Mount(dir string) (end func(), err error) {
 	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
@@ -23,7 +24,7 @@ func Mount(dir string) (end func(), err error) {
 		return nil, errors.Join(err, device.Close())
 	}
 	return func() {
-		_ = device.Close() // what waits fails now
+		_ = device.Close() // blocked operations fail now
 		_ = unix.Unmount(dir, unix.MNT_DETACH)
 		time.Sleep(10 * time.Millisecond)
 	}, nil

@@ -4,5 +4,5 @@ package hung
 
 import "errors"
 
-// Mount makes nothing here.
+// Mount is supported only on Linux.
 func Mount(string) (end func(), err error) { return nil, errors.ErrUnsupported }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// renderMarkdown is the section for readers.
+// renderMarkdown returns the report as a table with one column per backend.
 func (r Report) renderMarkdown() string {
 	var out strings.Builder
 	out.WriteString("| |")
@@ -28,7 +28,7 @@ func (r Report) renderMarkdown() string {
 	return out.String()
 }
 
-// tableRows are the lines of the table.
+// tableRows defines the label and the cells of each row of the table.
 var tableRows = []struct {
 	name string
 	cell func(run Run) string
@@ -54,7 +54,7 @@ var tableRows = []struct {
 	{"Orthanc", func(run Run) string { return upstreamVersion(run.Versions["orthanc"]) }},
 }
 
-// upstreamVersion is a version without what Debian adds to it.
+// upstreamVersion strips the Debian suffix from a package version.
 func upstreamVersion(version string) string {
 	version, _, _ = strings.Cut(version, "+")
 	return version

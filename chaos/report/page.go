@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// Page is the file with the sections of all suites, in the folder of the documents.
+// Page is the name of the file, in the documentation folder, that has a section for each suite.
 const Page = "figures.md"
 
-// Section writes what a suite has measured into its place on the page: between two
+// Section replaces a suite's section of the page with text. The section lies between two marker
 // lines that name the part.
 func Section(dir, part, text string) error {
 	begin, end := "<!-- "+part+": generated -->\n", "<!-- end of "+part+" -->\n"

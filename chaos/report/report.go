@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Backends are what is compared, in the order of every table.
+// Backends lists the compared backends in the order of the table columns.
 var Backends = []string{"gossip", "redis", "memory"}
 
 // Report is the last run of each backend.
@@ -18,8 +18,8 @@ type Report struct {
 	Runs map[string]Run `json:"runs"` // by backend
 }
 
-// Run is one run of one backend. All times are seconds, those named At or From
-// since the run began.
+// Run is one run of one backend. All times are in seconds; those named At or From count from the
+// start of the run.
 type Run struct {
 	Backend  string            `json:"backend"`
 	Seed     uint64            `json:"seed"`
@@ -32,8 +32,8 @@ type Run struct {
 	Kinds     []Kind           `json:"kinds"`
 	Transfers map[string]Tally `json:"transfers"` // by kind of transfer
 	Controls  map[string]Tally `json:"controls"`  // the same transfers to the same archive without OAuth
-	Tokens    Tally            `json:"tokens"`    // POST .../test at each node
-	Excused   map[string]int   `json:"excused"`   // failed transfers that the faults explain, by why
+	Tokens    Tally            `json:"tokens"`    // results of POST .../test at each node
+	Excused   map[string]int   `json:"excused"`   // failed transfers that the faults explain, by reason
 
 	Quiet        Quiet   `json:"quiet"`
 	Requests     int     `json:"token_requests"`
@@ -42,18 +42,17 @@ type Run struct {
 	MostExtra    int     `json:"most_extra_per_fault_and_component"`
 	Converged    float64 `json:"longest_until_converged_s"`
 
-	// Aborts is how often Orthanc ended with an abort when it was told to stop;
-	// nil: it was not looked at.
+	// Aborts is how often Orthanc aborted when it was told to stop, or nil if that was not counted.
 	Aborts *int `json:"orthanc_aborts_at_stop,omitempty"`
 
 	Leaks    int `json:"secrets_found"`
 	Searched int `json:"bytes_searched"`
 }
 
-// MeanExtra is how many acquisitions a fault has cost that need not have been.
+// MeanExtra returns the mean number of unnecessary acquisitions per fault.
 func (r Run) MeanExtra() float64 { return float64(r.Extra) / float64(max(r.Faults, 1)) }
 
-// Ours is how many transfers failed by our fault.
+// Ours returns how many transfers failed because of the product.
 func (r Run) Ours() (n int) {
 	for _, t := range r.Transfers {
 		n += t.Ours
@@ -61,7 +60,7 @@ func (r Run) Ours() (n int) {
 	return n
 }
 
-// Total is how many transfers there were, and how many failed, by whosoever fault.
+// Total returns the number of transfers and how many of them failed for any reason.
 func (r Run) Total() (all, failed int) {
 	for _, t := range r.Transfers {
 		all += t.Count
@@ -70,10 +69,11 @@ func (r Run) Total() (all, failed int) {
 	return all, failed
 }
 
-// Stall is the longest stall of a transfer with a live token in reach.
+// Stall returns the longest stall of a transfer for which a live token was available.
 func (r Run) Stall() Stall { return longestStall(r.Transfers) }
 
-// ControlStall is the longest of one that needed no token: what the machine costs.
+// ControlStall returns the longest stall of a transfer that needed no token, which shows the delay
+// that the machine itself causes.
 func (r Run) ControlStall() Stall { return longestStall(r.Controls) }
 
 func longestStall(tallies map[string]Tally) (longest Stall) {
@@ -85,47 +85,47 @@ func longestStall(tallies map[string]Tally) (longest Stall) {
 	return longest
 }
 
-// Kind is what one kind of fault has cost. Faults overlap, so that a failure, an
-// acquisition or a stall may count for several of them.
+// Kind holds the effects of one kind of fault. Faults overlap, so a failure, an acquisition or a
+// stall may count for several kinds.
 type Kind struct {
 	Name         string  `json:"name"`
-	Rows         string  `json:"rows"` // of the matrix of faults
+	Rows         string  `json:"rows"` // row numbers in the fault tables of docs/testing.md
 	Count        int     `json:"count"`
-	Failed       int     `json:"failed"` // transfers, by the fault
-	Ours         int     `json:"ours"`   // transfers, by our fault
+	Failed       int     `json:"failed"` // transfers that failed because of the fault
+	Ours         int     `json:"ours"`   // transfers that failed because of the product
 	Acquisitions int     `json:"acquisitions"`
-	Extra        int     `json:"extra"` // these count once, for one fault
+	Extra        int     `json:"extra"` // unnecessary acquisitions; each counts for only one fault
 	Stall        float64 `json:"longest_stall_s"`
 }
 
-// Tally is one kind of request.
+// Tally holds the counts and latencies of one kind of request.
 type Tally struct {
 	Count  int     `json:"count"`
 	Failed int     `json:"failed"`
-	Ours   int     `json:"ours"` // of them
+	Ours   int     `json:"ours"` // failures that the product caused
 	Median float64 `json:"median_in_quiet_s"`
 	Stall  Stall   `json:"longest_stall"`
 }
 
-// Stall is how much longer than usual a request took although a live token was in
-// reach and nothing was done to its node.
+// Stall is how much longer than usual a request took although a live token was available and no
+// fault affected its node.
 type Stall struct {
 	Seconds float64 `json:"seconds"`
 	At      float64 `json:"at"`
-	During  string  `json:"during"` // the faults then
+	During  string  `json:"during"` // the faults that were active at the time
 }
 
-// Quiet is what the fleet cost while nothing was done to it.
+// Quiet holds the acquisitions of the fleet while no fault was active.
 type Quiet struct {
 	Seconds      float64 `json:"seconds"`
 	Acquisitions int     `json:"acquisitions"`
-	Extra        int     `json:"extra"` // those that need not have been, in the whole run's quiet
-	// PerPeriod is acquisitions per refresh period of the key: two thirds of a
-	// token's life.
+	Extra        int     `json:"extra"` // unnecessary acquisitions in all fault-free periods of the run
+	// PerPeriod is the number of acquisitions per refresh period of the key, which is two thirds of
+	// a token's lifetime.
 	PerPeriod float64 `json:"per_refresh_period"`
 }
 
-// Load reads dir/chaos/report.json; without one the report is empty.
+// Load reads dir/chaos/report.json. If the file does not exist, it returns an empty report.
 func Load(dir string) (Report, error) {
 	r := Report{Runs: map[string]Run{}}
 	raw, err := os.ReadFile(filepath.Join(dir, "chaos", "report.json"))

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// exampleRun is a run with a failure of ours and one by a fault.
+// exampleRun returns a run with failures caused by the product and by a fault.
 func exampleRun(backend string) Run {
 	return Run{
 		Backend: backend, Seed: 7, Started: time.Unix(0, 0), Duration: 400, Lifetime: 45, Versions: map[string]string{"orthanc": "1.10.1+dfsg-2+deb12u1"},
@@ -61,7 +61,7 @@ func TestReport_KeepsTheOtherBackendsOfEarlierRuns(t *testing.T) {
 	}
 }
 
-// writePage returns a folder with a page of figures.
+// writePage writes text as the page of figures in a temporary folder and returns the folder.
 func writePage(t *testing.T, text string) string {
 	t.Helper()
 	dir := t.TempDir()

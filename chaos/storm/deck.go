@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Deck deals kinds of faults from a seed: each kind once, in any order, and then
-// by their weights.
+// Deck picks kinds of faults reproducibly from a seed: first each kind once, in random order, and
+// then at random according to their weights.
 type Deck[K any] struct {
 	rng    *rand.Rand
 	kinds  []K
@@ -14,7 +14,7 @@ type Deck[K any] struct {
 	weight func(K) int
 }
 
-// NewDeck returns a deck of kinds, of which each weighs at least 1.
+// NewDeck returns a deck of the given kinds. Each weight must be at least 1.
 func NewDeck[K any](rng *rand.Rand, kinds []K, weight func(K) int) *Deck[K] {
 	d := &Deck[K]{rng: rng, kinds: kinds, weight: weight}
 	for _, i := range rng.Perm(len(kinds)) {
@@ -43,10 +43,10 @@ func (d *Deck[K]) Deal() K {
 	panic("unreachable: n is below the sum of the weights")
 }
 
-// Again deals a kind once more before chance decides.
+// Again queues k to be dealt once more before the weighted random picks.
 func (d *Deck[K]) Again(k K) { d.queued = append(d.queued, k) }
 
-// Between returns a time from least to most.
+// Between returns a random duration from shortest to longest, inclusive.
 func Between(rng *rand.Rand, shortest, longest time.Duration) time.Duration {
 	return shortest + time.Duration(rng.Int64N(int64(longest-shortest)+1))
 }

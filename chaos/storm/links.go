@@ -9,24 +9,24 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
-// Wanted is what the packet filters of the nodes are to do.
+// Wanted is the desired state of the nodes' packet filters.
 type Wanted struct {
-	Blocked map[[2]int]bool // from, to
-	Lost    map[int]int     // percent of a node's packets, both ways
-	NoWay   map[int]Spoil   // what becomes of a node's packets to the provider
+	Blocked map[[2]int]bool // pairs (from, to) whose packets are dropped
+	Lost    map[int]int     // percentage of each node's packets to drop, in both directions
+	NoWay   map[int]Spoil   // how each node's traffic to the provider is disturbed
 }
 
-// Spoil is what becomes of a node's packets to the provider.
+// Spoil is a kind of disturbance of a node's traffic to the provider.
 type Spoil int
 
-// The values of Spoil.
+// These are the values of Spoil.
 const (
-	Swallow Spoil = 1 + iota // nothing comes back
-	Reset                    // each connection is reset once it has begun
+	Swallow Spoil = 1 + iota // packets are dropped silently
+	Reset                    // each connection is reset after it has been opened
 )
 
-// Links is the network between the nodes of a run. Its methods are safe for
-// concurrent use.
+// Links injects faults into the network between the nodes of a run and records them in the
+// timeline. Its methods are safe for concurrent use.
 type Links struct {
 	timeline *history.Timeline
 	apply    func(ctx context.Context, w Wanted) error
@@ -37,14 +37,13 @@ type Links struct {
 	unblocking     map[[2]int]int
 }
 
-// NewLinks returns a whole network. Apply brings the nodes' filters in line with
-// what is wanted.
+// NewLinks returns a network without faults. The function apply must set the nodes' packet filters
+// to the wanted state.
 func NewLinks(t *history.Timeline, apply func(ctx context.Context, w Wanted) error) *Links {
 	return &Links{timeline: t, apply: apply, lossPercent: map[int]int{}, providerFaults: map[int]Spoil{}, unblocking: map[[2]int]int{}}
 }
 
-// Apply gives every node the filter that the present faults want, but for those
-// that are ending.
+// Apply sets every node's packet filter for the active faults, except those that are ending.
 func (l *Links) Apply(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -57,7 +56,7 @@ func (l *Links) Apply(ctx context.Context) error {
 	return l.apply(ctx, w)
 }
 
-// Drop lets no packet pass from the first to the second of each pair.
+// Drop drops all packets from the first to the second node of each pair for the duration d.
 func (l *Links) Drop(ctx context.Context, d time.Duration, pairs ...[2]int) error {
 	record := func(delta int) {
 		l.timeline.Change(func(m *history.Moment) {
@@ -71,7 +70,8 @@ func (l *Links) Drop(ctx context.Context, d time.Duration, pairs ...[2]int) erro
 		return err
 	}
 	Pause(ctx, d)
-	// Packets pass before the truth says so: what it calls one component is one.
+	// The filters are lifted before the timeline records it, so that nodes that the timeline shows
+	// as one component really are connected.
 	l.mu.Lock()
 	l.countUnblocking(pairs, 1)
 	l.mu.Unlock()
@@ -83,14 +83,15 @@ func (l *Links) Drop(ctx context.Context, d time.Duration, pairs ...[2]int) erro
 	return err
 }
 
-// countUnblocking counts pairs that are ending, with mu held.
+// countUnblocking adds delta to the number of ending faults of each pair. The caller must hold
+// l.mu.
 func (l *Links) countUnblocking(pairs [][2]int, delta int) {
 	for _, pair := range pairs {
 		history.Count(l.unblocking, pair, delta)
 	}
 }
 
-// Lose adds to the packets that a node loses, in percent.
+// Lose adds delta to the percentage of packets that a node loses.
 func (l *Links) Lose(ctx context.Context, node, delta int) error {
 	l.mu.Lock()
 	history.Count(l.lossPercent, node, delta)
@@ -98,7 +99,7 @@ func (l *Links) Lose(ctx context.Context, node, delta int) error {
 	return l.Apply(ctx)
 }
 
-// Loss lets a node lose packets for a while.
+// Loss makes a node lose a percentage of its packets for the duration d.
 func (l *Links) Loss(ctx context.Context, d time.Duration, node, percent int) error {
 	l.timeline.Change(func(m *history.Moment) { history.Count(m.Lossy, node, 1) })
 	defer l.timeline.Change(func(m *history.Moment) { history.Count(m.Lossy, node, -1) })
@@ -109,8 +110,8 @@ func (l *Links) Loss(ctx context.Context, d time.Duration, node, percent int) er
 	return l.Lose(ctx, node, -percent)
 }
 
-// Spoil disturbs a node's traffic to the provider, and no other, for a while.
-// ErrBusy: that of this node is disturbed already.
+// Spoil disturbs only a node's traffic to the provider, for the duration d. It returns ErrBusy if
+// that traffic is already disturbed.
 func (l *Links) Spoil(ctx context.Context, d time.Duration, node int, how Spoil) error {
 	l.mu.Lock()
 	if l.providerFaults[node] != 0 {
@@ -131,7 +132,8 @@ func (l *Links) Spoil(ctx context.Context, d time.Duration, node int, how Spoil)
 	return l.Apply(ctx)
 }
 
-// Cut takes a node off the network for a while: off does it, on undoes it.
+// Cut disconnects a node for the duration d. It calls off to disconnect the node and on to
+// reconnect it.
 func (l *Links) Cut(ctx context.Context, d time.Duration, node int, off, on func() error) error {
 	l.timeline.Change(func(m *history.Moment) { history.Count(m.Cut, node, 1) })
 	defer l.timeline.Change(func(m *history.Moment) { history.Count(m.Cut, node, -1) })
@@ -142,7 +144,7 @@ func (l *Links) Cut(ctx context.Context, d time.Duration, node int, off, on func
 	return on()
 }
 
-// Flap takes a node off the network for every other beat of two seconds.
+// Flap alternately disconnects and reconnects a node, for two seconds each, until d has passed.
 func (l *Links) Flap(ctx context.Context, d time.Duration, node int, off, on func() error) error {
 	const beat = 2 * time.Second
 	for spent := time.Duration(0); spent < d; spent += 2 * beat {

@@ -1,5 +1,8 @@
-// Package storm lets faults happen to a fleet: which, when, to whom, and how
-// long, of processes as of containers. What a fault does is its caller's.
+// Package storm schedules the faults of a chaos run: their kind, time, target and duration. The
+// process and container suites share it, and each supplies the functions that inject its faults.
+// Its own tests run with
+//
+//	go test ./chaos/storm
 package storm
 
 import (
@@ -12,31 +15,31 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
-// ErrBusy is for a fault whose target another fault holds; it is not counted.
+// ErrBusy means that another fault already holds the target. A fault that returns it is not
+// counted.
 var ErrBusy = errors.New("nothing left to do this to")
 
 // Step is one fault of a schedule.
 type Step struct {
 	Kind, What string
-	After      time.Duration // since the storm began
+	After      time.Duration // start time, counted from the call of Rage
 	Inject     func(ctx context.Context) error
 }
 
-// Storm injects faults and remembers them. Its methods are safe for concurrent
-// use.
+// Storm injects faults and records them. Its methods are safe for concurrent use.
 type Storm struct {
 	timeline   *history.Timeline
-	providerMu sync.Mutex // held by a fault of the provider
+	providerMu sync.Mutex // held during a provider fault
 
 	mu     sync.Mutex
 	faults []*history.Fault
 	errs   []error
 }
 
-// New returns a storm over the nodes of a run.
+// New returns a Storm that records its faults in t.
 func New(t *history.Timeline) *Storm { return &Storm{timeline: t} }
 
-// Rage lets each step happen at its time, and returns when the last has ended.
+// Rage injects each step at its time and returns when all of them have ended.
 func (s *Storm) Rage(ctx context.Context, steps []Step) {
 	var all sync.WaitGroup
 	for _, p := range steps {
@@ -65,21 +68,21 @@ func (s *Storm) inject(ctx context.Context, p Step) {
 	}
 }
 
-// Faults returns those that happened.
+// Faults returns the faults that were injected.
 func (s *Storm) Faults() []*history.Fault {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.faults
 }
 
-// Err returns why faults could not be injected.
+// Err returns the errors of the faults that could not be injected.
 func (s *Storm) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return errors.Join(s.errs...)
 }
 
-// Last is when the last fault ended.
+// Last returns the time at which the last fault ended.
 func (s *Storm) Last() (end time.Duration) {
 	for _, f := range s.Faults() {
 		end = max(end, f.End)
@@ -87,8 +90,8 @@ func (s *Storm) Last() (end time.Duration) {
 	return end
 }
 
-// Take holds a node's process for one fault at a time: the wanted one of so many,
-// or the next that is free.
+// Take reserves a node's process, so that only one fault affects it at a time. It picks the node
+// want or, if that is reserved, the next free one among the given number of nodes.
 func (s *Storm) Take(want, nodes int) (node int, free func(), ok bool) {
 	s.timeline.Change(func(m *history.Moment) {
 		for i := range nodes {
@@ -100,7 +103,8 @@ func (s *Storm) Take(want, nodes int) (node int, free func(), ok bool) {
 	return node, func() { s.timeline.Change(func(m *history.Moment) { delete(m.Running, node) }) }, ok
 }
 
-// Hold does something to a node's process that nothing else is being done to.
+// Hold reserves a node as Take does, calls f with it, and releases it. It returns ErrBusy if no
+// node is free.
 func (s *Storm) Hold(want, nodes int, f func(node int) error) error {
 	node, free, ok := s.Take(want, nodes)
 	if !ok {
@@ -110,7 +114,8 @@ func (s *Storm) Hold(want, nodes int, f func(node int) error) error {
 	return f(node)
 }
 
-// Provider holds the provider for one fault at a time.
+// Provider injects a provider fault for the duration d by calling begin and end. It returns ErrBusy
+// if the provider is already reserved.
 func (s *Storm) Provider(ctx context.Context, d time.Duration, begin, end func() error) error {
 	if !s.providerMu.TryLock() {
 		return ErrBusy
@@ -125,7 +130,8 @@ func (s *Storm) Provider(ctx context.Context, d time.Duration, begin, end func()
 	return end()
 }
 
-// Whole does something that needs the provider: no fault of it begins meanwhile.
+// Whole calls f, which needs a working provider, and prevents provider faults from starting
+// meanwhile. It returns ErrBusy if the provider is already reserved.
 func (s *Storm) Whole(f func() error) error {
 	if !s.providerMu.TryLock() {
 		return ErrBusy
@@ -134,7 +140,7 @@ func (s *Storm) Whole(f func() error) error {
 	return f()
 }
 
-// Pause waits for d, or until ctx ends.
+// Pause waits for d, or until ctx is done.
 func Pause(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
