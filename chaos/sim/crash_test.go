@@ -19,7 +19,7 @@ const leadTime = 48 * time.Millisecond
 // demands what testing.md, 3, does: the next takes over, and at most one
 // acquisition is lost.
 func TestCrash_OfALeaderAtEveryMoment(t *testing.T) {
-	for _, how := range []ending{kill, crash, leave} {
+	for _, how := range []stopMode{kill, crash, leave} {
 		for at := time.Duration(0); at < leadTime; at += *stepFlag * slowdown {
 			t.Run(fmt.Sprintf("%v/%v", how, at), func(t *testing.T) {
 				t.Parallel()
@@ -29,18 +29,18 @@ func TestCrash_OfALeaderAtEveryMoment(t *testing.T) {
 	}
 }
 
-func endLeaderAt(t *testing.T, how ending, at time.Duration) {
-	o := small(5).with(func(o *options) { o.latency = 20 * time.Millisecond })
+func endLeaderAt(t *testing.T, how stopMode, at time.Duration) {
+	o := healthyFleet(5).modified(func(o *fleetOptions) { o.latency = 20 * time.Millisecond })
 	var err error
 	var took time.Duration
-	w := simulate(t, o, func(w *world) {
-		w.hush(true)
+	w := simulate(t, o, func(w *simWorld) {
+		w.suspendLoad(true)
 		time.Sleep(3 * time.Second)
-		order := w.order(0)
+		order := w.leaderOrder(0)
 		first, last := order[0].node, order[4]
 		w.tasks.Go(func() {
 			time.Sleep(at)
-			w.once(how.String(), false, func() { first.stop(how) })
+			w.instantFault(how.String(), false, func() { first.stop(how) })
 		})
 		began := w.now()
 		err = last.get(0)

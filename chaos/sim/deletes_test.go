@@ -9,107 +9,107 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// nowhere demands that a token is sent nowhere from an instant on.
-func nowhere(w *world, g *grant, from time.Duration) {
-	for _, r := range w.notes[g.key].requests {
-		for _, s := range r.sent {
+// assertNotSent demands that a token is sent nowhere from an instant on.
+func assertNotSent(w *simWorld, g *tokenGrant, from time.Duration) {
+	for _, r := range w.records[g.key].requests {
+		for _, s := range r.attempts {
 			if s.g == g && s.at > from && !r.excused {
-				w.judge.violated(deleted, "%v sends %v at %.1f s, deleted and known to be since %.1f s", r.in, g, s.at.Seconds(), from.Seconds())
+				w.judge.addViolation(deleted, "%v sends %v at %.1f s, deleted and known to be since %.1f s", r.in, g, s.at.Seconds(), from.Seconds())
 				return
 			}
 		}
 	}
 }
 
-// apart lets a fleet be in halves for a minute and a token be deleted through one
+// deleteDuringPartition lets a fleet be in halves for a minute and a token be deleted through one
 // of them in the midst of it, with the provider as it then is.
-func apart(name string, grants int, delete func(w *world, in *instance), meanwhile func(p *idp), expect func(w *world)) tale {
-	var first *grant
+func deleteDuringPartition(name string, grants int, delete func(w *simWorld, in *nodeInstance), meanwhile func(p *fakeProvider), expect func(w *simWorld)) tokenScenario {
+	var first *tokenGrant
 	const heal = 65 * time.Second
-	return tale{
-		name: name, o: small(6), grants: grants,
-		story: func(w *world) {
+	return tokenScenario{
+		name: name, o: healthyFleet(6), grants: grants,
+		play: func(w *simWorld) {
 			time.Sleep(5 * time.Second)
-			first = w.current(0)
-			w.during("halves", false, time.Minute, func() func() {
-				undo := w.trouble(cutting(odd))
+			first = w.currentGrant(0)
+			w.withFault("halves", false, time.Minute, func() func() {
+				undo := w.addLinkFault(cutLinks(differentParity))
 				w.tasks.Go(func() {
 					time.Sleep(20 * time.Second)
 					w.setIdP(meanwhile)
-					delete(w, w.nodes[0].running())
+					delete(w, w.nodes[0].runningInstance())
 				})
 				return undo
 			})
 			time.Sleep(20 * time.Second)
-			w.setIdP(func(p *idp) { p.mood, p.caches = mood{}, 0 })
+			w.setIdP(func(p *fakeProvider) { p.failure, p.caches = idpFailure{}, 0 })
 			time.Sleep(90 * time.Second)
 		},
-		expect: func(w *world) { nowhere(w, first, heal+covers); expect(w) }, tells: tellsBoth,
+		expect: func(w *simWorld) { assertNotSent(w, first, heal+faultTail); expect(w) }, summary: summarizeServers,
 	}
 }
 
-func byInvalidate(w *world, in *instance) { w.invalidate(in, 0) }
+func deleteByInvalidate(w *simWorld, in *nodeInstance) { w.invalidateToken(in, 0) }
 
-func byClear(w *world, in *instance) {
-	w.hist.add(in.String(), "clears: %v", in.manager.Clear(in.life))
+func deleteByClear(w *simWorld, in *nodeInstance) {
+	w.events.add(in.String(), "clears: %v", in.manager.Clear(in.ctx))
 }
 
-var deletes = []tale{
+var deleteScenarios = []tokenScenario{
 	{
-		name: "a delete through one node: everybody lets go, one acquisition", o: small(6), grants: 2,
-		story: func(w *world) {
+		name: "a delete through one node: everybody lets go, one acquisition", o: healthyFleet(6), grants: 2,
+		play: func(w *simWorld) {
 			time.Sleep(20 * time.Second)
-			w.once("delete", true, func() { w.invalidate(w.nodes[3].running(), 0) })
-			time.Sleep(20 * time.Second)
-		},
-		expect: wellAgain(0), tells: tellsBoth,
-	},
-	apart("a delete in one of two halves: the other lets go as they meet", 2, byInvalidate, func(*idp) {}, wellAgain(0)),
-	apart("a clear in one of two halves: the other lets go as they meet", 2, byClear, func(*idp) {}, wellAgain(0)),
-	apart("a delete in one of two halves, the provider is down: what the other half holds does not come back", 2, byInvalidate,
-		func(p *idp) { p.mood = mood{status: 503} }, wellAgain(150*time.Second)),
-	{
-		name: "the provider grants the same bytes again after a delete: they are served", o: small(6), grants: 1,
-		story: func(w *world) {
-			w.setIdP(func(p *idp) { p.caches = 1 })
-			time.Sleep(20 * time.Second)
-			w.once("delete", true, func() { w.invalidate(w.nodes[3].running(), 0) })
+			w.instantFault("delete", true, func() { w.invalidateToken(w.nodes[3].runningInstance(), 0) })
 			time.Sleep(20 * time.Second)
 		},
-		expect: both(wellAgain(0), calls(4)), tells: tellsBoth,
+		expect: expectRecovery(0), summary: summarizeServers,
+	},
+	deleteDuringPartition("a delete in one of two halves: the other lets go as they meet", 2, deleteByInvalidate, func(*fakeProvider) {}, expectRecovery(0)),
+	deleteDuringPartition("a clear in one of two halves: the other lets go as they meet", 2, deleteByClear, func(*fakeProvider) {}, expectRecovery(0)),
+	deleteDuringPartition("a delete in one of two halves, the provider is down: what the other half holds does not come back", 2, deleteByInvalidate,
+		func(p *fakeProvider) { p.failure = idpFailure{status: 503} }, expectRecovery(150*time.Second)),
+	{
+		name: "the provider grants the same bytes again after a delete: they are served", o: healthyFleet(6), grants: 1,
+		play: func(w *simWorld) {
+			w.setIdP(func(p *fakeProvider) { p.caches = 1 })
+			time.Sleep(20 * time.Second)
+			w.instantFault("delete", true, func() { w.invalidateToken(w.nodes[3].runningInstance(), 0) })
+			time.Sleep(20 * time.Second)
+		},
+		expect: expectBoth(expectRecovery(0), expectMaxCalls(4)), summary: summarizeServers,
 	},
 	{
-		name: "one live token per client: a fleet loses at most one upload of each node to a renewal", o: small(3).living(20 * time.Second), grants: 7,
-		story:  func(w *world) { w.setIdP(func(p *idp) { p.single = true }); time.Sleep(time.Minute) },
-		expect: both(repeatableAt((*world).x), repeatableAt((*world).y)), tells: tellsBoth,
+		name: "one live token per client: a fleet loses at most one upload of each node to a renewal", o: healthyFleet(3).withLifetime(20 * time.Second), grants: 7,
+		play:   func(w *simWorld) { w.setIdP(func(p *fakeProvider) { p.singleToken = true }); time.Sleep(time.Minute) },
+		expect: expectBoth(expectReplayableSucceed((*simWorld).x), expectReplayableSucceed((*simWorld).y)), summary: summarizeServers,
 	},
 	{
-		name: "one live token per client: a fleet in halves", o: small(6).living(time.Minute),
-		story: func(w *world) {
-			w.setIdP(func(p *idp) { p.single = true })
+		name: "one live token per client: a fleet in halves", o: healthyFleet(6).withLifetime(time.Minute),
+		play: func(w *simWorld) {
+			w.setIdP(func(p *fakeProvider) { p.singleToken = true })
 			time.Sleep(5 * time.Second)
-			w.during("halves", false, 90*time.Second, func() func() { return w.trouble(cutting(odd)) })
+			w.withFault("halves", false, 90*time.Second, func() func() { return w.addLinkFault(cutLinks(differentParity)) })
 			time.Sleep(45 * time.Second)
 		},
-		expect: wellAgainButUploads(130 * time.Second), tells: tellsBoth,
+		expect: expectRecoveryExceptUploads(130 * time.Second), summary: summarizeServers,
 	},
 	{
-		name: "one live token per client: three nodes that cannot reach one another take it from each other", o: small(3),
-		story: func(w *world) {
-			w.setIdP(func(p *idp) { p.single = true })
-			w.during("alone", false, time.Minute, func() func() {
-				return w.trouble(cutting(func(int, int) bool { return true }))
+		name: "one live token per client: three nodes that cannot reach one another take it from each other", o: healthyFleet(3),
+		play: func(w *simWorld) {
+			w.setIdP(func(p *fakeProvider) { p.singleToken = true })
+			w.withFault("alone", false, time.Minute, func() func() {
+				return w.addLinkFault(cutLinks(func(int, int) bool { return true }))
 			})
 			time.Sleep(time.Minute)
 		},
-		expect: wellAgain(100 * time.Second),
-		tells: func(w *world) string {
-			return fmt.Sprintf("apart: x %v\napart: y %v\n%s", w.tally(w.x(), 0, time.Minute), w.tally(w.y(), 0, time.Minute), tellsBoth(w))
+		expect: expectRecovery(100 * time.Second),
+		summary: func(w *simWorld) string {
+			return fmt.Sprintf("apart: x %v\napart: y %v\n%s", w.statsFor(w.x(), 0, time.Minute), w.statsFor(w.y(), 0, time.Minute), summarizeServers(w))
 		},
 	},
 }
 
-// repeatableAt demands that nothing that can be repeated fails at a server.
-func repeatableAt(which func(w *world) *server) func(w *world) {
-	return worksWithin(which, 0, backend.FlightBudget)
+// expectReplayableSucceed demands that nothing that can be repeated fails at a server.
+func expectReplayableSucceed(which func(w *simWorld) *fakeArchive) func(w *simWorld) {
+	return expectSuccessWithin(which, 0, backend.FlightBudget)
 }

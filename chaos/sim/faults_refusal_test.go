@@ -8,31 +8,31 @@ import (
 	"time"
 )
 
-// refuses lets one server of a key refuse the token in service, in some way, while
+// rejectTokenFault lets one server of a key refuse the token in service, in some way, while
 // the provider is not as it was.
-func refuses(says no, change func(p *idp)) func(*world, *rand.Rand) (string, func()) {
-	return func(w *world, r *rand.Rand) (string, func()) {
-		k, n := r.IntN(w.o.keys), r.IntN(servers)
-		g := w.current(k)
+func rejectTokenFault(style rejectionStyle, change func(p *fakeProvider)) func(*simWorld, *rand.Rand) (string, func()) {
+	return func(w *simWorld, r *rand.Rand) (string, func()) {
+		k, n := r.IntN(w.o.keys), r.IntN(serversPerKey)
+		g := w.currentGrant(k)
 		if g == nil {
-			return "nothing", nothing
+			return "nothing", noUndo
 		}
 		s := w.servers[k][n]
-		w.dressOne(s, says)
-		undo, back := w.refuse(k, n, only(g)), w.changeIdP(change)
-		return fmt.Sprintf("%v %v", s, g), func() { undo(); back(); w.dressOne(s, unauthorized) }
+		w.setServerStyle(s, style)
+		undo, back := w.startRejecting(k, n, rejectOnly(g)), w.changeIdP(change)
+		return fmt.Sprintf("%v %v", s, g), func() { undo(); back(); w.setServerStyle(s, unauthorized) }
 	}
 }
 
-// refusesAll lets so many servers of a key refuse everything.
-func refusesAll(many int) func(*world, *rand.Rand) (string, func()) {
-	return func(w *world, r *rand.Rand) (string, func()) {
-		k, n := r.IntN(w.o.keys), r.IntN(servers)
+// rejectAllFault lets so many servers of a key refuse everything.
+func rejectAllFault(count int) func(*simWorld, *rand.Rand) (string, func()) {
+	return func(w *simWorld, r *rand.Rand) (string, func()) {
+		k, n := r.IntN(w.o.keys), r.IntN(serversPerKey)
 		var undo []func()
-		for i := range many {
-			undo = append(undo, w.refuse(k, (n+i)%servers, everything))
+		for i := range count {
+			undo = append(undo, w.startRejecting(k, (n+i)%serversPerKey, rejectEverything))
 		}
-		return fmt.Sprintf("%d of key %d from %d on", many, k, n), func() {
+		return fmt.Sprintf("%d of key %d from %d on", count, k, n), func() {
 			for _, f := range undo {
 				f()
 			}
@@ -40,60 +40,60 @@ func refusesAll(many int) func(*world, *rand.Rand) (string, func()) {
 	}
 }
 
-// behind lets one server of a key, or both, take each token only some seconds after its grant.
-func behind(w *world, r *rand.Rand) (string, func()) {
-	k, n, by := r.IntN(w.o.keys), r.IntN(servers), time.Duration(1000+r.IntN(12_000))*time.Millisecond
-	undo := []func(){w.refuse(k, n, w.behind(by))}
+// lateAcceptanceFault lets one server of a key, or both, take each token only some seconds after its grant.
+func lateAcceptanceFault(w *simWorld, r *rand.Rand) (string, func()) {
+	k, n, lag := r.IntN(w.o.keys), r.IntN(serversPerKey), time.Duration(1000+r.IntN(12_000))*time.Millisecond
+	undo := []func(){w.startRejecting(k, n, w.rejectYoungerThan(lag))}
 	if r.IntN(2) == 0 {
-		undo = append(undo, w.refuse(k, 1-n, w.behind(by)))
+		undo = append(undo, w.startRejecting(k, 1-n, w.rejectYoungerThan(lag)))
 	}
-	return fmt.Sprintf("%d of key %d from %d on by %v", len(undo), k, n, by), func() {
+	return fmt.Sprintf("%d of key %d from %d on by %v", len(undo), k, n, lag), func() {
 		for _, f := range undo {
 			f()
 		}
 	}
 }
 
-// voidDressed lets the provider end a token whose servers do not say 401.
-func voidDressed(says no) func(*world, *rand.Rand) (string, func()) {
-	return func(w *world, r *rand.Rand) (string, func()) {
+// ambiguousRevocationFault lets the provider end a token whose servers do not say 401.
+func ambiguousRevocationFault(style rejectionStyle) func(*simWorld, *rand.Rand) (string, func()) {
+	return func(w *simWorld, r *rand.Rand) (string, func()) {
 		k := r.IntN(w.o.keys)
-		w.dress(k, says)
-		w.voids(k)
-		return fmt.Sprintf("key %d", k), func() { w.dress(k, unauthorized) }
+		w.setRejectionStyle(k, style)
+		w.revokeKey(k)
+		return fmt.Sprintf("key %d", k), func() { w.setRejectionStyle(k, unauthorized) }
 	}
 }
 
-func single(w *world, _ *rand.Rand) (string, func()) {
-	w.setIdP(func(p *idp) { p.single = true })
-	return "", func() { w.setIdP(func(p *idp) { p.single, p.wasSingle = false, w.now() }) }
+func singleTokenFault(w *simWorld, _ *rand.Rand) (string, func()) {
+	w.setIdP(func(p *fakeProvider) { p.singleToken = true })
+	return "", func() { w.setIdP(func(p *fakeProvider) { p.singleToken, p.singleTokenUntil = false, w.now() }) }
 }
 
-// deleteOne deletes a key's token by hand through one node, or all tokens.
-func deleteOne(w *world, r *rand.Rand) (string, func()) {
-	in, k, all := w.someone(r).running(), r.IntN(w.o.keys), r.IntN(4) == 0
+// deleteFault deletes a key's token by hand through one node, or all tokens.
+func deleteFault(w *simWorld, r *rand.Rand) (string, func()) {
+	in, k, all := w.pickNode(r).runningInstance(), r.IntN(w.o.keys), r.IntN(4) == 0
 	if in == nil {
-		return "nothing", nothing
+		return "nothing", noUndo
 	}
 	w.tasks.Go(func() {
 		if all {
-			_ = in.manager.Clear(in.life)
+			_ = in.manager.Clear(in.ctx)
 		} else {
-			w.invalidate(in, k)
+			w.invalidateToken(in, k)
 		}
 	})
-	return fmt.Sprintf("key %d through %v, all: %v", k, in, all), nothing
+	return fmt.Sprintf("key %d through %v, all: %v", k, in, all), noUndo
 }
 
 // changeIdP changes the provider's mood, latency and caches, and returns what ends
 // that where no other fault has changed it since.
-func (w *world) changeIdP(change func(p *idp)) (back func()) {
-	var is idp
-	w.setIdP(func(p *idp) { change(p); is = *p })
+func (w *simWorld) changeIdP(change func(p *fakeProvider)) (back func()) {
+	var is fakeProvider
+	w.setIdP(func(p *fakeProvider) { change(p); is = *p })
 	return func() {
-		w.setIdP(func(p *idp) {
-			if p.mood == is.mood {
-				p.mood = mood{}
+		w.setIdP(func(p *fakeProvider) {
+			if p.failure == is.failure {
+				p.failure = idpFailure{}
 			}
 			if p.latency == is.latency {
 				p.latency = w.o.latency
@@ -101,13 +101,13 @@ func (w *world) changeIdP(change func(p *idp)) (back func()) {
 			if p.caches == is.caches {
 				p.caches = 0
 			}
-			p.deaf = p.deaf && !is.deaf
+			p.unreachable = p.unreachable && !is.unreachable
 		})
 	}
 }
 
-// unsettled reports whether a get may be refused twice, because the provider keeps
+// recentlySingleToken reports whether a get may be refused twice, because the provider keeps
 // one live token of each client, or did a moment ago.
-func (p *idp) unsettled(began time.Duration) bool {
-	return p.single || p.wasSingle > 0 && began < p.wasSingle+covers
+func (p *fakeProvider) recentlySingleToken(began time.Duration) bool {
+	return p.singleToken || p.singleTokenUntil > 0 && began < p.singleTokenUntil+faultTail
 }

@@ -12,78 +12,78 @@ import (
 	"time"
 )
 
-// maxFlying bounds the requests of one instance under way.
-const maxFlying = 16
+// maxInFlight bounds the requests of one instance under way.
+const maxInFlight = 16
 
-// patience of a caller: longer than a get may take, so that a slow one is seen.
-const patience = 25 * time.Second
+// requestTimeout of a caller: longer than a get may take, so that a slow one is seen.
+const requestTimeout = 25 * time.Second
 
-// get is one request of a user.
-type get struct {
-	in    *instance
-	key   int
-	to    int  // which server
-	once  bool // an upload whose body cannot be had again
-	began time.Duration
-	sent  []sent // guarded by the world's mutex
+// clientRequest is one request of a user.
+type clientRequest struct {
+	in            *nodeInstance
+	key           int
+	to            int  // which server
+	nonReplayable bool // an upload whose body cannot be had again
+	startedAt     time.Duration
+	attempts      []sendAttempt // guarded by the world's mutex
 }
 
-// sent is one sending of a get, as its server saw it.
-type sent struct {
-	at  time.Duration
-	g   *grant
-	gen uint64 // the newest in which the token had come to the instance
-	no  bool   // refused
-	own bool   // by the server itself
-	odd bool   // in other words than a 401
+// sendAttempt is one sending of a get, as its server saw it.
+type sendAttempt struct {
+	at        time.Duration
+	g         *tokenGrant
+	gen       uint64 // the newest in which the token had come to the instance
+	rejected  bool   // refused
+	denied    bool   // by the server itself
+	ambiguous bool   // in other words than a 401
 }
 
-// replayed reports whether the server took another token after it had refused one.
-func (g *get) replayed() bool {
-	n := len(g.sent)
-	return n > 1 && g.sent[0].no && !g.sent[n-1].no
+// succeededOnRetry reports whether the server took another token after it had refused one.
+func (g *clientRequest) succeededOnRetry() bool {
+	n := len(g.attempts)
+	return n > 1 && g.attempts[0].rejected && !g.attempts[n-1].rejected
 }
 
-type getKey struct{}
+type requestKey struct{}
 
-// load is the instance's own users of one key: of both servers, some uploads
+// generateLoad is the instance's own users of one key: of both servers, some uploads
 // among them.
-func (in *instance) load(k int) {
+func (in *nodeInstance) generateLoad(k int) {
 	w := in.node.w
-	if w.o.every <= 0 {
+	if w.o.requestInterval <= 0 {
 		return
 	}
 	rng := rand.New(rand.NewPCG(w.o.seed, uint64(in.node.i*1000+in.n*100+k))) //nolint:gosec // replayable
 	for {
-		if sleep(in.life, time.Duration(rng.ExpFloat64()*float64(w.o.every))) != nil {
+		if sleep(in.ctx, time.Duration(rng.ExpFloat64()*float64(w.o.requestInterval))) != nil {
 			return
 		}
-		to, once := rng.IntN(servers), rng.Float64() < w.o.uploads
+		to, nonReplayable := rng.IntN(serversPerKey), rng.Float64() < w.o.uploadShare
 		w.mu.Lock()
-		idle := in.node.silent || in.node.pauses > 0
+		idle := in.node.loadSuspended || in.node.pauses > 0
 		w.mu.Unlock()
-		if idle || in.flying.Load() >= maxFlying {
+		if idle || in.inFlight.Load() >= maxInFlight {
 			continue
 		}
-		w.tasks.Go(func() { in.ask(k, to, once) })
+		w.tasks.Go(func() { in.sendRequest(k, to, nonReplayable) })
 	}
 }
 
 // get asks the first server of a key for something.
-func (in *instance) get(k int) error { return in.ask(k, 0, false) }
+func (in *nodeInstance) get(k int) error { return in.sendRequest(k, 0, false) }
 
-// ask is one request of a user to a server of a key.
-func (in *instance) ask(k, to int, once bool) error {
-	in.flying.Add(1)
-	defer in.flying.Add(-1)
-	g := &get{in: in, key: k, to: to, once: once, began: in.node.w.now()}
-	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), getKey{}, g), patience)
+// sendRequest is one request of a user to a server of a key.
+func (in *nodeInstance) sendRequest(k, to int, nonReplayable bool) error {
+	in.inFlight.Add(1)
+	defer in.inFlight.Add(-1)
+	g := &clientRequest{in: in, key: k, to: to, nonReplayable: nonReplayable, startedAt: in.node.w.now()}
+	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), requestKey{}, g), requestTimeout)
 	defer cancel()
-	req, err := g.request(ctx)
+	req, err := g.newHTTPRequest(ctx)
 	if err != nil {
 		return err
 	}
-	resp, err := in.doors[k][to].way.RoundTrip(req)
+	resp, err := in.clients[k][to].transport.RoundTrip(req)
 	status := 0
 	if err == nil {
 		status = resp.StatusCode
@@ -92,12 +92,12 @@ func (in *instance) ask(k, to int, once bool) error {
 		}
 		resp.Body.Close()
 	}
-	return in.node.w.got(g, status, err)
+	return in.node.w.recordResult(g, status, err)
 }
 
-func (g *get) request(ctx context.Context) (*http.Request, error) {
+func (g *clientRequest) newHTTPRequest(ctx context.Context) (*http.Request, error) {
 	url, method, body := g.in.node.w.servers[g.key][g.to].url(), http.MethodGet, io.Reader(nil)
-	if g.once {
+	if g.nonReplayable {
 		// Not a strings.Reader itself: net/http would keep a way to have it again.
 		method, body = http.MethodPost, io.NopCloser(strings.NewReader("a study"))
 	}

@@ -19,17 +19,17 @@ var historyDir = flag.String("sim.history", "", "folder for the histories of fai
 // maxLines bounds a history; what comes first explains what follows.
 const maxLines = 200_000
 
-// journal is what happened, line by line.
-type journal struct {
+// eventLog is what happened, line by line.
+type eventLog struct {
 	began time.Time
 	mu    sync.Mutex
 	lines []string
 	logs  bytes.Buffer // what the nodes log, searched for tokens
 }
 
-func newJournal() *journal { return &journal{} }
+func newEventLog() *eventLog { return &eventLog{} }
 
-func (h *journal) add(who, format string, args ...any) {
+func (h *eventLog) add(who, format string, args ...any) {
 	line := fmt.Sprintf("%10.4f %-8s ", min(time.Since(h.began), time.Hour).Seconds(), who) + fmt.Sprintf(format, args...)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -38,8 +38,8 @@ func (h *journal) add(who, format string, args ...any) {
 	}
 }
 
-// keep writes the history to a file and says where.
-func (h *journal) keep(seed uint64) string {
+// writeFile writes the history to a file and says where.
+func (h *eventLog) writeFile(seed uint64) string {
 	dir := *historyDir
 	if dir == "" {
 		dir = filepath.Join(os.TempDir(), "orthanc-oauth-sim")
@@ -57,19 +57,19 @@ func (h *journal) keep(seed uint64) string {
 	return "history: " + name
 }
 
-// leaked reports whether a token's bytes are in what the nodes logged.
-func (h *journal) leaked() bool {
+// tokenInLogs reports whether a token's bytes are in what the nodes logged.
+func (h *eventLog) tokenInLogs() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return bytes.Contains(h.logs.Bytes(), []byte(tokenPrefix))
 }
 
-// logger returns the logger of one node, whose lines become part of the history.
-func (h *journal) logger(who string) *slog.Logger {
-	return slog.New(slog.NewTextHandler(logSink{h, who}, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: noTime}))
+// newLogger returns the logger of one node, whose lines become part of the history.
+func (h *eventLog) newLogger(who string) *slog.Logger {
+	return slog.New(slog.NewTextHandler(logSink{h, who}, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: dropTimeAttr}))
 }
 
-func noTime(groups []string, a slog.Attr) slog.Attr {
+func dropTimeAttr(groups []string, a slog.Attr) slog.Attr {
 	if len(groups) == 0 && a.Key == slog.TimeKey {
 		return slog.Attr{}
 	}
@@ -77,7 +77,7 @@ func noTime(groups []string, a slog.Attr) slog.Attr {
 }
 
 type logSink struct {
-	h   *journal
+	h   *eventLog
 	who string
 }
 

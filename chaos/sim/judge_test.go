@@ -13,132 +13,134 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
-// invariant is a promise of testing.md.
-type invariant string
+// invariantName is a promise of testing.md.
+type invariantName string
 
 const (
-	available invariant = "Available" // a get succeeds while the provider or a live token is in reach
-	unexpired invariant = "Unexpired" // nothing is handed out past its hard expiry
-	once      invariant = "Once"      // none extra in quiet, one per fault and component
-	backedOff invariant = "Backoff"   // a refusal is honoured by all who were in reach of it
-	monotone  invariant = "Monotone"  // a node never goes back to an older live token
-	converged invariant = "Converged" // one ring and one entry, 30 s after the last fault
-	leakless  invariant = "Leakless"  // stops in time, leaves nothing running
+	available invariantName = "Available" // a get succeeds while the provider or a live token is in reach
+	unexpired invariantName = "Unexpired" // nothing is handed out past its hard expiry
+	once      invariantName = "Once"      // none extra in quiet, one per fault and component
+	backedOff invariantName = "Backoff"   // a refusal is honoured by all who were in reach of it
+	monotone  invariantName = "Monotone"  // a node never goes back to an older live token
+	converged invariantName = "Converged" // one ring and one entry, 30 s after the last fault
+	leakless  invariantName = "Leakless"  // stops in time, leaves nothing running
 
 	// By the trail of each key: see package history.
-	unharmed invariant = "Unharmed" // a server that takes a token is not harmed by one that does not
-	replaced invariant = "Replaced" // what was refused is not sent once something newer is there
-	deleted  invariant = "Deleted"  // what was deleted is not sent by who has learned of it
-	unpaced  invariant = "Unpaced"  // replacing what the provider stands by becomes no loop
-	secret   invariant = "Secret"   // no token's bytes in logs, nothing served that was never granted
+	unharmed invariantName = "Unharmed" // a server that takes a token is not harmed by one that does not
+	replaced invariantName = "Replaced" // what was refused is not sent once something newer is there
+	deleted  invariantName = "Deleted"  // what was deleted is not sent by who has learned of it
+	unpaced  invariantName = "Unpaced"  // replacing what the provider stands by becomes no loop
+	secret   invariantName = "Secret"   // no token's bytes in logs, nothing served that was never granted
 )
 
-type violation struct {
-	what invariant
-	text string
+type invariantViolation struct {
+	invariant invariantName
+	text      string
 }
 
-func (v violation) String() string { return fmt.Sprintf("%s: %s", v.what, v.text) }
+func (v invariantViolation) String() string { return fmt.Sprintf("%s: %s", v.invariant, v.text) }
 
-// extra is an acquisition that a fleet without faults would not have made.
-type extra struct {
-	g     *grant
-	at    time.Duration
-	label int // of the component
-	why   string
+// extraAcquisition is an acquisition that a fleet without faults would not have made.
+type extraAcquisition struct {
+	g         *tokenGrant
+	at        time.Duration
+	component int // of the component
+	reason    string
 }
 
-// step is an instance's way back to an older token while a newer one lives.
-type step struct {
+// tokenRegression is an instance's way back to an older token while a newer one lives.
+type tokenRegression struct {
 	at       time.Duration
-	in       *instance
-	to       *server
-	old, new *grant
+	in       *nodeInstance
+	to       *fakeArchive
+	old, new *tokenGrant
 }
 
-// refusal is what the provider told one node, and who was in reach to hear it.
-type refusal struct {
-	at     time.Duration
-	pause  time.Duration // the least that it asks for
-	by     *instance
-	heard  map[int]bool
-	strict bool // nothing but the provider was at fault
-	word   bool // it holds for operators, too
+// providerRefusal is what the provider told one node, and who was in reach to hear it.
+type providerRefusal struct {
+	at              time.Duration
+	minBackoff      time.Duration // the least that it asks for
+	requester       *nodeInstance
+	component       map[int]bool
+	strict          bool // nothing but the provider was at fault
+	providerOrdered bool // it holds for operators, too
 }
 
-// judge holds what happens against the invariants. The world's mutex guards it.
-type judge struct {
-	w          *world
-	violations []violation
-	extras     []extra
-	byID       map[backend.ID]*grant
-	last       map[int]refusal           // by key
-	quietUntil map[int]time.Duration     // by key: a backoff may last until then
-	bound      map[int]time.Duration     // by key: the longest jitter that is due; backoffs are shared
-	lastMove   time.Duration             // when last somebody's reach changed
-	deaf       time.Duration             // when last nobody could reach the provider
-	denied     map[*server]time.Duration // when last it refused by itself
-	deleting   map[int]time.Duration     // by key: when last a delete began
-	steps      []step                    // back to older tokens
+// invariantChecker holds what happens against the invariants. The world's mutex guards it.
+type invariantChecker struct {
+	w                 *simWorld
+	violations        []invariantViolation
+	extras            []extraAcquisition
+	byID              map[backend.ID]*tokenGrant
+	lastRefusal       map[int]providerRefusal        // by key
+	backoffUntil      map[int]time.Duration          // by key: a backoff may last until then
+	backoffBound      map[int]time.Duration          // by key: the longest jitter that is due; backoffs are shared
+	topologyChangedAt time.Duration                  // when last somebody's reach changed
+	unreachableAt     time.Duration                  // when last nobody could reach the provider
+	deniedAt          map[*fakeArchive]time.Duration // when last it refused by itself
+	deleteStartedAt   map[int]time.Duration          // by key: when last a delete began
+	regressions       []tokenRegression              // back to older tokens
 
-	gets, failed, refused int
-	lost                  int // uploads that were refused and could not be sent again
-	slowest               time.Duration
-	perFault              int // most extras charged to one fault of one component
-	quiet                 int // extras in quiet
+	gets, failed, rejected int
+	lost                   int // uploads that were refused and could not be sent again
+	slowest                time.Duration
+	perFault               int // most extras charged to one fault of one component
+	faultFreeExtras        int // extras in quiet
 }
 
-func newJudge(w *world) judge {
-	return judge{
-		w: w, byID: make(map[backend.ID]*grant), last: make(map[int]refusal), quietUntil: make(map[int]time.Duration),
-		bound: make(map[int]time.Duration), denied: make(map[*server]time.Duration), deleting: make(map[int]time.Duration),
+func newInvariantChecker(w *simWorld) invariantChecker {
+	return invariantChecker{
+		w: w, byID: make(map[backend.ID]*tokenGrant), lastRefusal: make(map[int]providerRefusal), backoffUntil: make(map[int]time.Duration),
+		backoffBound: make(map[int]time.Duration), deniedAt: make(map[*fakeArchive]time.Duration), deleteStartedAt: make(map[int]time.Duration),
 	}
 }
 
-func (j *judge) violated(what invariant, format string, args ...any) {
-	v := violation{what, fmt.Sprintf(format, args...)}
+func (j *invariantChecker) addViolation(what invariantName, format string, args ...any) {
+	v := invariantViolation{what, fmt.Sprintf(format, args...)}
 	if !j.w.over {
 		v.text = fmt.Sprintf("%.3f s: %s", j.w.now().Seconds(), v.text)
 	}
 	j.violations = append(j.violations, v)
-	j.w.hist.add("JUDGE", "VIOLATION %s", v)
+	j.w.events.add("JUDGE", "VIOLATION %s", v)
 }
 
-func (j *judge) moved() {
-	j.lastMove = j.w.now()
-	j.w.reach.note()
+func (j *invariantChecker) recordTopologyChange() {
+	j.topologyChangedAt = j.w.now()
+	j.w.topology.recordSnapshot()
 }
 
-// marginOf and softOf repeat protocol.md's text, not the code under test.
-func marginOf(life time.Duration) time.Duration {
+// expiryMargin and earliestRefreshAt repeat protocol.md's text, not the code under test.
+func expiryMargin(life time.Duration) time.Duration {
 	return min(max(life/50, time.Second), time.Minute, life/4)
 }
 
-// softOf is the earliest time at which a node may think a grant due for renewal.
-func softOf(g *grant) time.Duration {
+// earliestRefreshAt is the earliest time at which a node may think a grant due for renewal.
+func earliestRefreshAt(g *tokenGrant) time.Duration {
 	if g.repeated {
 		return 0 // it is asked for again and again, in case there is a longer one
 	}
-	share := g.life / 5
-	if g.life < time.Minute {
-		share = g.life / 3
+	share := g.lifetime / 5
+	if g.lifetime < time.Minute {
+		share = g.lifetime / 3
 	}
-	return g.asked + g.life - min(5*time.Minute, share) - g.life/20 - history.Hops
+	return g.requestedAt + g.lifetime - min(5*time.Minute, share) - g.lifetime/20 - history.Hops
 }
 
-// hardOf is when a grant may no longer be handed out. A provider that repeated
+// usableUntil is when a grant may no longer be handed out. A provider that repeated
 // it named a shorter life, with the margin of that.
-func hardOf(g *grant) time.Duration { return g.at + g.life - g.margin }
+func usableUntil(g *tokenGrant) time.Duration { return g.grantedAt + g.lifetime - g.margin }
 
-// sureOf is until when every node takes a grant to live: it counts from when it
+// surelyValidUntil is until when every node takes a grant to live: it counts from when it
 // began to ask, which a slow provider can make long before.
-func sureOf(g *grant) time.Duration { return g.asked + g.life - g.margin - history.Hops }
+func surelyValidUntil(g *tokenGrant) time.Duration {
+	return g.requestedAt + g.lifetime - g.margin - history.Hops
+}
 
-// died notes what a death takes with it.
-func (j *judge) died(in *instance, how ending) {
-	reach := j.w.component(in)
+// recordStop notes what a death takes with it.
+func (j *invariantChecker) recordStop(in *nodeInstance, how stopMode) {
+	reach := j.w.componentOf(in)
 	for _, g := range j.w.idp.grants {
-		if _, held := g.holders[in]; !held && (!g.flying || g.by != in) {
+		if _, held := g.holders[in]; !held && (!g.inFlight || g.requester != in) {
 			continue
 		}
 		delete(g.holders, in)
@@ -150,28 +152,28 @@ func (j *judge) died(in *instance, how ending) {
 	}
 }
 
-// filled sees the end of an instance's own acquisition.
-func (w *world) filled(in *instance, k int, a *attempt, e backend.Entry, err error) {
+// recordFill sees the end of an instance's own acquisition.
+func (w *simWorld) recordFill(in *nodeInstance, k int, a *fillAttempt, e backend.Entry, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
-		w.judge.refusedBy(in, k, err)
+		w.judge.recordRefusal(in, k, err)
 		return
 	}
-	w.judge.bound[k] = 0
+	w.judge.backoffBound[k] = 0
 	if g := a.grant; g != nil && !in.dead {
 		g.id, g.gen = e.ID, max(g.gen, e.Gen)
 		w.judge.byID[e.ID] = g
-		w.notes[k].arrived(in, g, e.Gen)
-		w.judge.holds(in, g)
+		w.records[k].recordArrival(in, g, e.Gen)
+		w.judge.recordHolder(in, g)
 	}
 }
 
 // longestTry is half of what a refusal may take to come: no pause is shorter.
 const longestTry = backend.FlightBudget / 2
 
-func (j *judge) refusedBy(in *instance, k int, err error) {
-	j.w.hist.add(in.String(), "key %d refused: %v", k, err)
+func (j *invariantChecker) recordRefusal(in *nodeInstance, k int, err error) {
+	j.w.events.add(in.String(), "key %d refused: %v", k, err)
 	var r *backend.Refusal
 	if !errors.As(err, &r) || in.dead {
 		return
@@ -179,58 +181,58 @@ func (j *judge) refusedBy(in *instance, k int, err error) {
 	now := j.w.now()
 	pause := r.RetryAfter
 	if pause <= 0 {
-		j.bound[k] = min(3*max(j.bound[k], longestTry), backend.MaxBackoff)
-		pause = j.bound[k]
+		j.backoffBound[k] = min(3*max(j.backoffBound[k], longestTry), backend.MaxBackoff)
+		pause = j.backoffBound[k]
 	}
-	j.bound[k] = max(j.bound[k], min(pause, backend.MaxBackoff)) // the next jitter starts from it
-	if r.Reach == backend.NoWay && (j.deaf == 0 || j.deaf+backend.FlightBudget < now) {
+	j.backoffBound[k] = max(j.backoffBound[k], min(pause, backend.MaxBackoff)) // the next jitter starts from it
+	if r.Reach == backend.NoWay && (j.unreachableAt == 0 || j.unreachableAt+backend.FlightBudget < now) {
 		return // others have ways of their own
 	}
-	j.quietUntil[k] = max(j.quietUntil[k], now+pause+time.Second)
+	j.backoffUntil[k] = max(j.backoffUntil[k], now+pause+time.Second)
 	if !r.Own() {
-		j.last[k] = refusal{
-			at: now, pause: cmp.Or(r.RetryAfter, backend.MinBackoff), by: in,
-			heard: j.w.component(in), strict: !j.troubled(now), word: r.Reach == backend.Word,
+		j.lastRefusal[k] = providerRefusal{
+			at: now, minBackoff: cmp.Or(r.RetryAfter, backend.MinBackoff), requester: in,
+			component: j.w.componentOf(in), strict: !j.fleetFaultAt(now), providerOrdered: r.Reach == backend.Word,
 		}
 	}
 }
 
-// hearing is how long it takes until everybody knows of a refusal.
-const hearing = 3 * time.Second
+// refusalSpreadTime is how long it takes until everybody knows of a refusal.
+const refusalSpreadTime = 3 * time.Second
 
-// asked sees a request arrive at the provider.
-func (j *judge) asked(in *instance, k int) {
-	r, ok := j.last[k]
+// checkBackoff sees a request arrive at the provider.
+func (j *invariantChecker) checkBackoff(in *nodeInstance, k int) {
+	r, ok := j.lastRefusal[k]
 	now := j.w.now()
 	switch {
-	case !ok, !r.strict, now < r.at+50*time.Millisecond+4*j.w.o.delay, now >= r.at+r.pause-50*time.Millisecond:
-	case !r.word && j.deleting[k] >= r.at: // whoever deletes goes past it, and ends it
-	case in.began > r.at, !r.heard[in.node.i], j.troubledBetween(r.at, r.at+hearing), j.clocked(now):
+	case !ok, !r.strict, now < r.at+50*time.Millisecond+4*j.w.o.delay, now >= r.at+r.minBackoff-50*time.Millisecond:
+	case !r.providerOrdered && j.deleteStartedAt[k] >= r.at: // whoever deletes goes past it, and ends it
+	case in.startedAt > r.at, !r.component[in.node.i], j.fleetFaultBetween(r.at, r.at+refusalSpreadTime), j.clockJumped(now):
 	default:
-		j.violated(backedOff, "%v asks for key %d %v after %v was refused for %v", in, k, now-r.at, r.by, r.pause)
+		j.addViolation(backedOff, "%v asks for key %d %v after %v was refused for %v", in, k, now-r.at, r.requester, r.minBackoff)
 	}
 }
 
-// held sees an entry that a peer handed over.
-func (w *world) held(in *instance, e backend.Entry) {
+// recordCopy sees an entry that a peer handed over.
+func (w *simWorld) recordCopy(in *nodeInstance, e backend.Entry) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if g := w.judge.byID[e.ID]; g != nil && !in.dead {
-		w.hist.add(in.String(), "is handed %v as generation %d, %v left", g, e.Gen, e.TTL)
+		w.events.add(in.String(), "is handed %v as generation %d, %v left", g, e.Gen, e.TTL)
 		g.gen = max(g.gen, e.Gen)
-		w.notes[g.key].arrived(in, g, e.Gen)
-		w.judge.holds(in, g)
+		w.records[g.key].recordArrival(in, g, e.Gen)
+		w.judge.recordHolder(in, g)
 	}
 }
 
-// holds notes that an instance has a grant: of two that live the newer displaces
+// recordHolder notes that an instance has a grant: of two that live the newer displaces
 // the older, as every node picks the same winner.
-func (j *judge) holds(in *instance, g *grant) {
+func (j *invariantChecker) recordHolder(in *nodeInstance, g *tokenGrant) {
 	for _, o := range j.w.idp.grants {
-		if o == g || o.key != g.key || !o.holders[in] || o.void || o.deleted || j.w.now() >= hardOf(o) {
+		if o == g || o.key != g.key || !o.holders[in] || o.revoked || o.deleted || j.w.now() >= usableUntil(o) {
 			continue
 		}
-		if o.newer(g) {
+		if o.newerThan(g) {
 			return
 		}
 		delete(o.holders, in)
@@ -238,95 +240,95 @@ func (j *judge) holds(in *instance, g *grant) {
 	g.holders[in] = true
 }
 
-// learned sees an instance learn that what lies at or below a generation has been
+// recordFloor sees an instance learn that what lies at or below a generation has been
 // deleted.
-func (w *world) learned(in *instance, k int, floor uint64) {
+func (w *simWorld) recordFloor(in *nodeInstance, k int, floor uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if k >= 0 && floor > in.floors[k] {
-		w.judge.buried(k, floor)
+		w.judge.markDeleted(k, floor)
 		in.floors[k] = floor
-		w.notes[k].deleted(in, floor)
+		w.records[k].recordDelete(in, floor)
 	}
 }
 
-// complained sees a complaint begin. From then on a replacement is due.
-func (w *world) complained(in *instance, id backend.ID) {
+// recordRejectionReport sees a complaint begin. From then on a replacement is due.
+func (w *simWorld) recordRejectionReport(in *nodeInstance, id backend.ID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if g := w.judge.byID[id]; g != nil {
-		g.complained = true
-		w.hist.add(in.String(), "complains about %v", g)
+		g.reported = true
+		w.events.add(in.String(), "complains about %v", g)
 	}
 }
 
-// deleting sees a delete begin. From then on a new acquisition is due.
-func (w *world) deleting(k int) {
+// recordDeleteStart sees a delete begin. From then on a new acquisition is due.
+func (w *simWorld) recordDeleteStart(k int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.judge.deleting[k] = w.now()
+	w.judge.deleteStartedAt[k] = w.now()
 	for _, g := range w.idp.grants {
-		g.deleted = g.deleted || g.key == k && !g.flying
+		g.deleted = g.deleted || g.key == k && !g.inFlight
 	}
 }
 
-// buried notes what was on its way as a delete began, and came before its end.
-func (j *judge) buried(k int, floor uint64) {
+// markDeleted notes what was on its way as a delete began, and came before its end.
+func (j *invariantChecker) markDeleted(k int, floor uint64) {
 	for _, g := range j.w.idp.grants {
-		g.deleted = g.deleted || g.key == k && g.gen > 0 && g.gen <= floor && g.at <= j.deleting[k]+backend.FlightBudget
+		g.deleted = g.deleted || g.key == k && g.gen > 0 && g.gen <= floor && g.grantedAt <= j.deleteStartedAt[k]+backend.FlightBudget
 	}
 }
 
-// used sees a token arrive at a server.
-func (j *judge) used(in *instance, to *server, g *grant) {
+// checkSentToken sees a token arrive at a server.
+func (j *invariantChecker) checkSentToken(in *nodeInstance, to *fakeArchive, g *tokenGrant) {
 	now, k := j.w.now(), to.key
 	if g == nil || g.key != k {
-		j.violated(secret, "%v sends a token that nobody granted for key %d", in, k)
+		j.addViolation(secret, "%v sends a token that nobody granted for key %d", in, k)
 		return
 	}
 	if in.dead {
 		return
 	}
-	if now >= hardOf(g) {
-		j.violated(unexpired, "%v serves %v, %v after its hard expiry", in, g, now-hardOf(g))
+	if now >= usableUntil(g) {
+		j.addViolation(unexpired, "%v serves %v, %v after its hard expiry", in, g, now-usableUntil(g))
 	}
-	j.goesOn(in, to, g)
+	j.trackRegression(in, to, g)
 }
 
-// newer is protocol.md's order of entries, not the code under test.
-func (g *grant) newer(o *grant) bool {
+// newerThan is protocol.md's order of entries, not the code under test.
+func (g *tokenGrant) newerThan(o *tokenGrant) bool {
 	return g.gen > o.gen || g.gen == o.gen && bytes.Compare(g.id[:], o.id[:]) > 0
 }
 
-// goesOn demands that an instance does not go back to an older acquisition while
+// trackRegression demands that an instance does not go back to an older acquisition while
 // the newer one lives. Today each server's near cache goes on by itself.
-func (j *judge) goesOn(in *instance, to *server, g *grant) {
+func (j *invariantChecker) trackRegression(in *nodeInstance, to *fakeArchive, g *tokenGrant) {
 	first := to
 	if history.Replaces {
 		first = j.w.servers[to.key][0]
 	}
 	last := in.served[first]
 	switch now := j.w.now(); {
-	case last == nil || g == last.g || g.newer(last.g):
+	case last == nil || g == last.g || g.newerThan(last.g):
 		if last == nil || g != last.g {
-			in.served[first] = &sight{at: now, g: g}
+			in.served[first] = &servedToken{at: now, g: g}
 		}
 	case g.repeated || last.g.repeated: // its generation rises
-	case last.at < now && !last.g.void && !last.g.deleted && now < sureOf(last.g) && !j.clocked(now):
-		j.steps = append(j.steps, step{now, in, to, g, last.g})
+	case last.at < now && !last.g.revoked && !last.g.deleted && now < surelyValidUntil(last.g) && !j.clockJumped(now):
+		j.regressions = append(j.regressions, tokenRegression{now, in, to, g, last.g})
 	}
 }
 
-// settleSteps allows the steps back that a server's refusal of the newer token explains.
+// checkRegressions allows the steps back that a server's refusal of the newer token explains.
 // What a server has said is known once the requests are over.
-func (j *judge) settleSteps() {
+func (j *invariantChecker) checkRegressions() {
 	trails := make(map[int]*history.Trail)
-	for _, s := range j.steps {
+	for _, s := range j.regressions {
 		if trails[s.to.key] == nil {
-			trails[s.to.key] = j.w.notes[s.to.key].trail(s.to.key)
+			trails[s.to.key] = j.w.records[s.to.key].buildTrail(s.to.key)
 		}
 		if !trails[s.to.key].MayGoBack(s.in.holder(), s.to.String(), s.old.name(), s.at) {
-			j.violated(monotone, "%.3f s: %v serves %v to %v after %v, which is newer and lives", s.at.Seconds(), s.in, s.old, s.to, s.new)
+			j.addViolation(monotone, "%.3f s: %v serves %v to %v after %v, which is newer and lives", s.at.Seconds(), s.in, s.old, s.to, s.new)
 		}
 	}
 }

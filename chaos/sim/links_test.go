@@ -7,49 +7,49 @@ import (
 	"time"
 )
 
-// trouble is what one fault does to some directions of the network.
-type trouble struct {
-	hits  func(from, to int) bool
+// linkFault is what one fault does to some directions of the network.
+type linkFault struct {
+	affects func(from, to int) bool
+	cut     bool
+	loss    float64
+	delay   time.Duration
+}
+
+// linkState is what all troubles together do to one direction.
+type linkState struct {
 	cut   bool
 	loss  float64
 	delay time.Duration
 }
 
-// state is what all troubles together do to one direction.
-type state struct {
-	cut   bool
-	loss  float64
-	delay time.Duration
-}
-
-// links is the network as the faults make it. They overlap, so each direction is
+// linkTable is the network as the faults make it. They overlap, so each direction is
 // worked out from all that are active.
-type links struct {
-	w      *world
-	active []*trouble
-	now    map[[2]int]state
+type linkTable struct {
+	w       *simWorld
+	active  []*linkFault
+	current map[[2]int]linkState
 }
 
-func newLinks(w *world) links { return links{w: w, now: make(map[[2]int]state)} }
+func newLinkTable(w *simWorld) linkTable { return linkTable{w: w, current: make(map[[2]int]linkState)} }
 
 // add makes trouble and returns how to end it.
-func (l *links) add(t *trouble) (undo func()) {
+func (l *linkTable) add(t *linkFault) (undo func()) {
 	l.w.mu.Lock()
 	l.active = append(l.active, t)
 	l.w.mu.Unlock()
 	l.apply()
 	return func() {
 		l.w.mu.Lock()
-		l.active = slices.DeleteFunc(l.active, func(o *trouble) bool { return o == t })
+		l.active = slices.DeleteFunc(l.active, func(o *linkFault) bool { return o == t })
 		l.w.mu.Unlock()
 		l.apply()
 	}
 }
 
-func (l *links) of(from, to int) state {
-	s := state{delay: l.w.o.delay}
+func (l *linkTable) wantedState(from, to int) linkState {
+	s := linkState{delay: l.w.o.delay}
 	for _, t := range l.active {
-		if t.hits(from, to) {
+		if t.affects(from, to) {
 			s.cut = s.cut || t.cut
 			s.loss = max(s.loss, t.loss)
 			s.delay += t.delay
@@ -59,25 +59,25 @@ func (l *links) of(from, to int) state {
 }
 
 // apply brings the network to where the troubles want it.
-func (l *links) apply() {
+func (l *linkTable) apply() {
 	l.w.mu.Lock()
 	defer l.w.mu.Unlock()
 	for i := range l.w.o.nodes {
 		for j := range l.w.o.nodes {
 			if i != j {
-				l.set(i, j)
+				l.updateLink(i, j)
 			}
 		}
 	}
-	l.w.judge.moved()
+	l.w.judge.recordTopologyChange()
 }
 
-func (l *links) set(i, j int) {
-	old, now := l.now[[2]int{i, j}], l.of(i, j)
+func (l *linkTable) updateLink(i, j int) {
+	old, now := l.current[[2]int{i, j}], l.wantedState(i, j)
 	if old == now {
 		return
 	}
-	l.now[[2]int{i, j}] = now
+	l.current[[2]int{i, j}] = now
 	from, to, net := addrOf(i), addrOf(j), l.w.net
 	if old.cut != now.cut {
 		if now.cut {
@@ -94,13 +94,13 @@ func (l *links) set(i, j int) {
 	}
 }
 
-// component returns the nodes that an instance and its neighbours can truly
+// componentOf returns the nodes that an instance and its neighbours can truly
 // reach both ways, itself included. The caller holds the world's mutex.
-func (w *world) component(in *instance) map[int]bool {
+func (w *simWorld) componentOf(in *nodeInstance) map[int]bool {
 	seen := map[int]bool{in.node.i: true}
 	for todo := []int{in.node.i}; len(todo) > 0; todo = todo[1:] {
 		for _, n := range w.nodes {
-			if !seen[n.i] && n.reachable() && w.joined(todo[0], n.i) {
+			if !seen[n.i] && n.isReachable() && w.isLinked(todo[0], n.i) {
 				seen[n.i] = true
 				todo = append(todo, n.i)
 			}
@@ -109,22 +109,22 @@ func (w *world) component(in *instance) map[int]bool {
 	return seen
 }
 
-func (w *world) joined(i, j int) bool {
-	return !w.links.now[[2]int{i, j}].cut && !w.links.now[[2]int{j, i}].cut
+func (w *simWorld) isLinked(i, j int) bool {
+	return !w.links.current[[2]int{i, j}].cut && !w.links.current[[2]int{j, i}].cut
 }
 
-// longestTrip is the longest round trip between an instance and any node. The
+// longestRoundTrip is the longest round trip between an instance and any node. The
 // caller holds the world's mutex.
-func (w *world) longestTrip(in *instance) (longest time.Duration) {
+func (w *simWorld) longestRoundTrip(in *nodeInstance) (longest time.Duration) {
 	for i := range w.nodes {
-		there, back := w.links.now[[2]int{in.node.i, i}], w.links.now[[2]int{i, in.node.i}]
+		there, back := w.links.current[[2]int{in.node.i, i}], w.links.current[[2]int{i, in.node.i}]
 		longest = max(longest, there.delay+back.delay)
 	}
 	return longest
 }
 
-// label names a component by its first node.
-func label(component map[int]bool) int {
+// componentID names a component by its first node.
+func componentID(component map[int]bool) int {
 	first := -1
 	for i := range component {
 		if first < 0 || i < first {

@@ -16,92 +16,92 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// node is one machine's place in the fleet; instances come and go in it.
-type node struct {
-	w    *world
+// simNode is one machine's place in the fleet; instances come and go in it.
+type simNode struct {
+	w    *simWorld
 	i    int
 	skew atomic.Int64 // of its wall clock
 
 	// Guarded by the world's mutex.
-	in     *instance // nil while nothing runs
-	starts int
-	pauses int
-	silent bool // no requests of its own: a story asks
+	in            *nodeInstance // nil while nothing runs
+	starts        int
+	pauses        int
+	loadSuspended bool // no requests of its own: a story asks
 }
 
-func newNode(w *world, i int) *node {
-	n := &node{w: w, i: i}
+func newNode(w *simWorld, i int) *simNode {
+	n := &simNode{w: w, i: i}
 	if w.o.skew {
 		n.skew.Store(int64(time.Duration(w.rng.IntN(1200)-600) * time.Second))
 	}
 	return n
 }
 
-func (n *node) String() string { return fmt.Sprintf("n%d", n.i) }
+func (n *simNode) String() string { return fmt.Sprintf("n%d", n.i) }
 
-// wall is the machine's idea of the time of day.
-func (n *node) wall() time.Time { return time.Now().Round(0).Add(time.Duration(n.skew.Load())) }
+// wallClock is the machine's idea of the time of day.
+func (n *simNode) wallClock() time.Time { return time.Now().Round(0).Add(time.Duration(n.skew.Load())) }
 
-func (n *node) running() *instance {
+func (n *simNode) runningInstance() *nodeInstance {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	return n.in
 }
 
-// reachable is for holders of the world's mutex.
-func (n *node) reachable() bool { return n.in != nil && n.pauses == 0 }
+// isReachable is for holders of the world's mutex.
+func (n *simNode) isReachable() bool { return n.in != nil && n.pauses == 0 }
 
-// instance is one process: the real code of a node, wired as internal/app/node does.
-type instance struct {
-	node    *node
-	n       int // which start this is
-	host    *memnet.Host
-	gossip  *gossip.Gossip
-	cluster *cluster.Cluster
-	manager *tokens.Manager
-	doors   [][servers]door // by key
-	life    context.Context
-	end     context.CancelFunc
-	flying  atomic.Int32 // gets under way
+// nodeInstance is one process: the real code of a node, wired as internal/app/node does.
+type nodeInstance struct {
+	node     *simNode
+	n        int // which start this is
+	host     *memnet.Host
+	gossip   *gossip.Gossip
+	cluster  *cluster.Cluster
+	manager  *tokens.Manager
+	clients  [][serversPerKey]serverClient // by key
+	ctx      context.Context
+	cancel   context.CancelFunc
+	inFlight atomic.Int32 // gets under way
 
 	// Guarded by the world's mutex.
-	dead   bool // killed: nothing of it is seen any more
-	began  time.Duration
-	paused time.Duration  // last moment in which it was paused
-	floors map[int]uint64 // by key
-	served map[*server]*sight
-	gens   map[*grant]uint64 // the newest in which each token has come to it
+	dead      bool // killed: nothing of it is seen any more
+	startedAt time.Duration
+	pausedAt  time.Duration  // last moment in which it was paused
+	floors    map[int]uint64 // by key
+	served    map[*fakeArchive]*servedToken
+	gens      map[*tokenGrant]uint64 // the newest in which each token has come to it
 }
 
-// door is an instance's way to one server of a key.
-type door struct {
-	source *tokens.Source
-	way    http.RoundTripper
+// serverClient is an instance's way to one server of a key.
+type serverClient struct {
+	source    *tokens.Source
+	transport http.RoundTripper
 }
 
-// sight is the newest acquisition that an instance was seen to serve.
-type sight struct {
+// servedToken is the newest acquisition that an instance was seen to serve.
+type servedToken struct {
 	at time.Duration
-	g  *grant
+	g  *tokenGrant
 }
 
-func (in *instance) String() string { return fmt.Sprintf("n%d.%d", in.node.i, in.n) }
+func (in *nodeInstance) String() string { return fmt.Sprintf("n%d.%d", in.node.i, in.n) }
 
 // start runs a new instance, if none runs.
-func (n *node) start() *instance {
+func (n *simNode) start() *nodeInstance {
 	w := n.w
-	if n.running() != nil {
+	if n.runningInstance() != nil {
 		return nil
 	}
 	w.mu.Lock()
 	n.starts++
-	in := &instance{
-		node: n, n: n.starts, began: w.now(), paused: -1,
-		floors: make(map[int]uint64), served: make(map[*server]*sight), gens: make(map[*grant]uint64),
+	in := &nodeInstance{
+		node: n, n: n.starts, startedAt: w.now(), pausedAt: -1,
+		floors: make(map[int]uint64), served: make(map[*fakeArchive]*servedToken), gens: make(map[*tokenGrant]uint64),
 	}
 	w.mu.Unlock()
 	in.host = w.net.Host(addrOf(n.i))
-	in.life, in.end = context.WithCancel(context.Background())
+	in.ctx, in.cancel = context.WithCancel(context.Background())
 	if err := in.assemble(); err != nil {
 		panic(err) // a fault of the simulation's own
 	}
@@ -110,35 +110,35 @@ func (n *node) start() *instance {
 	if n.pauses > 0 {
 		in.host.Pause()
 	}
-	w.judge.moved()
+	w.judge.recordTopologyChange()
 	w.mu.Unlock()
-	w.hist.add(in.String(), "starts as %s", in.cluster.Self().ID)
+	w.events.add(in.String(), "starts as %s", in.cluster.Self().ID)
 	for k := range w.o.keys {
-		w.tasks.Go(func() { in.load(k) })
+		w.tasks.Go(func() { in.generateLoad(k) })
 	}
 	return in
 }
 
-func (in *instance) assemble() (err error) {
-	w, log := in.node.w, in.node.w.hist.logger(in.String())
+func (in *nodeInstance) assemble() (err error) {
+	w, log := in.node.w, in.node.w.events.newLogger(in.String())
 	member, err := gossip.NewMember(cluster.Config{
-		Name: in.node.String(), BindAddr: addrOf(in.node.i), BindPort: 7946, Peers: w.peers(),
+		Name: in.node.String(), BindAddr: addrOf(in.node.i), BindPort: 7946, Peers: w.seedAddresses(),
 		ClusterName: "sim", Secrets: [][]byte{[]byte("0123456789abcdef0123456789abcdef")},
-		Log: log, Network: in.host, Wall: in.node.wall,
+		Log: log, Network: in.host, Wall: in.node.wallClock,
 	})
 	if err != nil {
 		return err
 	}
 	in.gossip, in.cluster = member.Gossip, member.Cluster
-	member.Watch(in.learn)
-	in.manager, err = tokens.New(tokens.Config{Backend: spy{member, in}, BackendName: "gossip", Log: log})
+	member.Watch(in.observeChange)
+	in.manager, err = tokens.New(tokens.Config{Backend: observedBackend{member, in}, BackendName: "gossip", Log: log})
 	if err != nil {
 		return err
 	}
-	in.doors = make([][servers]door, w.o.keys)
+	in.clients = make([][serversPerKey]serverClient, w.o.keys)
 	for k := range w.o.keys {
 		for n, s := range w.servers[k] {
-			if in.doors[k][n], err = in.door(s); err != nil {
+			if in.clients[k][n], err = in.newServerClient(s); err != nil {
 				return err
 			}
 		}
@@ -146,13 +146,13 @@ func (in *instance) assemble() (err error) {
 	return in.manager.Start()
 }
 
-// door makes the instance's way to a server: each is configured by itself, as in
+// newServerClient makes the instance's way to a server: each is configured by itself, as in
 // internal/app/node, and shares the credential with the key's others.
-func (in *instance) door(s *server) (d door, err error) {
+func (in *nodeInstance) newServerClient(s *fakeArchive) (d serverClient, err error) {
 	endpoint := fmt.Sprintf("https://idp.example/%d", s.key)
 	client, err := provider.NewClientCredentials(provider.Config{
 		TokenEndpoint: endpoint, ClientID: "sim", ClientSecret: provider.NewSecret("secret"),
-		AuthStyle: provider.AuthPost, Transport: line{in, s.key},
+		AuthStyle: provider.AuthPost, Transport: providerTransport{in, s.key},
 	})
 	if err != nil {
 		return d, err
@@ -163,42 +163,42 @@ func (in *instance) door(s *server) (d door, err error) {
 	}
 	d.source, err = in.manager.Set(tokens.SourceConfig{
 		Name: s.String(), Provider: resilient, URL: s.url(),
-		Credential: tokens.Credential{TokenEndpoint: endpoint, ClientID: "sim", Grant: "client_credentials", Root: root(s.key)},
+		Credential: tokens.Credential{TokenEndpoint: endpoint, ClientID: "sim", Grant: "client_credentials", Root: credentialRoot(s.key)},
 	})
 	if err != nil {
 		return d, err
 	}
-	d.way = d.source.Transport(remote{in, s})
+	d.transport = d.source.Transport(archiveTransport{in, s})
 	return d, nil
 }
 
-// key is the name of a key's token throughout the fleet.
-func (in *instance) key(k int) string { return in.doors[k][0].source.Key() }
+// cacheKey is the name of a key's token throughout the fleet.
+func (in *nodeInstance) cacheKey(k int) string { return in.clients[k][0].source.Key() }
 
-// ending is how an instance ends.
-type ending int
+// stopMode is how an instance ends.
+type stopMode int
 
 const (
-	kill  ending = iota // kill -9: its streams are reset
-	crash               // of the machine: silence
-	leave               // as its host asks it to
+	kill  stopMode = iota // kill -9: its streams are reset
+	crash                 // of the machine: silence
+	leave                 // as its host asks it to
 )
 
-func (e ending) String() string { return [...]string{"killed", "crashed", "leaves"}[e] }
+func (e stopMode) String() string { return [...]string{"killed", "crashed", "leaves"}[e] }
 
 // closeWithin is what stopping may take (testing.md, 7).
 const closeWithin = 3 * time.Second
 
 // stop ends the running instance. A leave takes virtual time, the others none.
-func (n *node) stop(how ending) {
-	in := n.running()
+func (n *simNode) stop(how stopMode) {
+	in := n.runningInstance()
 	if in == nil {
 		return
 	}
-	n.w.hist.add(in.String(), "%v", how)
-	in.end()
+	n.w.events.add(in.String(), "%v", how)
+	in.cancel()
 	if how != leave {
-		n.gone(in, how)
+		n.removeInstance(in, how)
 		if how == kill {
 			in.host.Kill()
 		} else {
@@ -211,48 +211,48 @@ func (n *node) stop(how ending) {
 	in.close(closeWithin)
 	n.w.mu.Lock()
 	if took := n.w.now() - began; took > closeWithin+100*time.Millisecond && n.pauses == 0 {
-		n.w.judge.violated(leakless, "%v took %v to stop", in, took)
+		n.w.judge.addViolation(leakless, "%v took %v to stop", in, took)
 	}
 	n.w.mu.Unlock()
-	n.gone(in, how)
+	n.removeInstance(in, how)
 	in.host.Kill()
 }
 
-// gone takes the instance out of the world.
-func (n *node) gone(in *instance, how ending) {
+// removeInstance takes the instance out of the world.
+func (n *simNode) removeInstance(in *nodeInstance, how stopMode) {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	in.dead, n.in = true, nil
-	n.w.judge.died(in, how)
-	n.w.judge.moved()
+	n.w.judge.recordStop(in, how)
+	n.w.judge.recordTopologyChange()
 }
 
-func (in *instance) close(within time.Duration) {
+func (in *nodeInstance) close(within time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
 	_ = in.manager.Close(ctx)
 }
 
-// pause stops a machine for others: nothing comes from it and it takes nothing.
+// addPause stops a machine for others: nothing comes from it and it takes nothing.
 // Pauses overlap.
-func (n *node) pause(by int) {
+func (n *simNode) addPause(delta int) {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
-	n.pauses += by
+	n.pauses += delta
 	in := n.in
-	n.w.judge.moved()
+	n.w.judge.recordTopologyChange()
 	if in == nil {
 		return
 	}
-	if in.paused = n.w.now(); n.pauses > 0 {
+	if in.pausedAt = n.w.now(); n.pauses > 0 {
 		in.host.Pause()
 	} else {
 		in.host.Resume()
 	}
 }
 
-// awake waits while the machine is paused.
-func (in *instance) awake(ctx context.Context) error {
+// waitUntilResumed waits while the machine is paused.
+func (in *nodeInstance) waitUntilResumed(ctx context.Context) error {
 	for {
 		in.node.w.mu.Lock()
 		paused, dead := in.node.pauses > 0, in.dead

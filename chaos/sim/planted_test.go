@@ -15,38 +15,38 @@ import (
 	"testing"
 )
 
-// edit replaces text in a file of the product, which must hold it.
-type edit struct{ file, old, new string }
+// sourceEdit replaces text in a file of the product, which must hold it.
+type sourceEdit struct{ file, old, new string }
 
-// planted is a fault in the code under test that the judge must catch: what is
+// plantedFault is a fault in the code under test that the judge must catch: what is
 // wrong, where, and what is run to show it.
-type planted struct {
+type plantedFault struct {
 	name  string
 	run   string   // the scripts, or Random
 	args  []string // more of them
-	edits []edit
+	edits []sourceEdit
 }
 
 const (
 	gossipDir = "backend/gossip/"
 )
 
-var plants = []planted{
+var plantedFaults = []plantedFault{
 	{
 		name: "no rejoin", run: "Scripts/11_of_two",
-		edits: []edit{{"cluster/join.go", "\ttargets, own := c.targets(seeds, again)\n", "\tif c.hasJoined() {\n\t\treturn\n\t}\n\ttargets, own := c.targets(seeds, again)\n"}},
+		edits: []sourceEdit{{"cluster/join.go", "\ttargets, own := c.targets(seeds, again)\n", "\tif c.hasJoined() {\n\t\treturn\n\t}\n\ttargets, own := c.targets(seeds, again)\n"}},
 	},
 	{
 		name: "acquires without asking", run: "Scripts/join", args: []string{"-test.count", "4"},
-		edits: []edit{{gossipDir + "lead.go", "rivals := g.look(ctx, key, want, toAcquire, suspects...)", "var rivals []cluster.Member"}},
+		edits: []sourceEdit{{gossipDir + "lead.go", "rivals := g.look(ctx, key, want, toAcquire, suspects...)", "var rivals []cluster.Member"}},
 	},
 	{
 		name: "asks only some before it acquires", run: "Scripts/far_nodes_renew",
-		edits: []edit{{gossipDir + "copies.go", "\tif why < toSupersede {\n", "\tif why >= toRead {\n"}},
+		edits: []sourceEdit{{gossipDir + "copies.go", "\tif why < toSupersede {\n", "\tif why >= toRead {\n"}},
 	},
 	{
 		name: "no hop limit", run: "Scripts/the_leader_has_lost_its_way",
-		edits: []edit{{
+		edits: []sourceEdit{{
 			gossipDir + "serve.go",
 			"lost := g.ways.Lost(req.key); lost != nil {\n\t\t\terr = lost // the next of the order is asked at once\n\t\t} else {\n\t\t\te, err = g.lead(ctx, req.key, req.want, splitList(r.Header.Get(hSuspects)), r.Header.Get(hSecond) != \"\", req.fill)",
 			"true {\n\t\t\te, err = g.Fill(ctx, req.key, req.want, req.fill)",
@@ -55,58 +55,58 @@ var plants = []planted{
 	{
 		// Who leads decides how far its clock is off: 23 of 25 runs of one story show it.
 		name: "absolute expiry", run: "Scripts/^20", args: []string{"-test.count", "4"},
-		edits: []edit{{"tokens/fill.go", "ttl := min(e.TTL, v.life-margin(v.life))", "ttl := v.issued.Add(v.life).Sub(c.manager.clock.Wall()) - margin(v.life)"}},
+		edits: []sourceEdit{{"tokens/fill.go", "ttl := min(e.TTL, v.life-margin(v.life))", "ttl := v.issued.Add(v.life).Sub(c.manager.clock.Wall()) - margin(v.life)"}},
 	},
 	{
 		name: "stale by inequality instead of age", run: "Scripts/^quiet",
-		edits: []edit{{"backend/backend.go", "bool { return s.Compare(o) > 0 }", "bool { return s != o }"}},
+		edits: []sourceEdit{{"backend/backend.go", "bool { return s.Compare(o) > 0 }", "bool { return s != o }"}},
 	},
 	{
 		name: "the floor not merged", run: "Scripts/a_delete_in_one_of_two_halves",
-		edits: []edit{{"backend/store.go", "\t\tr.raise(min(f.Gen, MaxGen), now+min(f.TTL, MaxTTL))\n", "\t\t_ = now\n"}},
+		edits: []sourceEdit{{"backend/store.go", "\t\tr.raise(min(f.Gen, MaxGen), now+min(f.TTL, MaxTTL))\n", "\t\t_ = now\n"}},
 	},
 	{
 		name: "the token dropped at a refusal", run: "Scripts/33a_x_refuses_a_good_token_while_the_provider_is_down",
-		edits: []edit{{"tokens/complaint.go", "\tg, err := s.obtain(", "\t_, _ = s.manager.backend.Delete(ctx, bad.cred.key)\n\tg, err := s.obtain("}},
+		edits: []sourceEdit{{"tokens/complaint.go", "\tg, err := s.obtain(", "\t_, _ = s.manager.backend.Delete(ctx, bad.cred.key)\n\tg, err := s.obtain("}},
 	},
 	{
 		// Uploads go with the token before, though no server has refused the new one.
 		name: "a step back that nothing asks for", run: "Scripts/^first_upload",
-		edits: []edit{{"tokens/answers.go", "\tif a.back > 0 {\n", "\tif a.former != nil {\n"}},
+		edits: []sourceEdit{{"tokens/answers.go", "\tif a.back > 0 {\n", "\tif a.former != nil {\n"}},
 	},
 	{
 		name: "back to the old token for as long as it lives", run: "Scripts/an_archive_that_takes_no_new_token",
-		edits: []edit{{"tokens/answers.go", " || a.back > 0 && now >= a.back", ""}},
+		edits: []sourceEdit{{"tokens/answers.go", " || a.back > 0 && now >= a.back", ""}},
 	},
 	{
 		name: "the same bytes taken for newer", run: "Scripts/A,_A,_A:_x_refuses",
-		edits: []edit{
+		edits: []sourceEdit{
 			{"backend/backend.go", "e.Newer(w.Stale) && (w.Refused == nil || e.ID != w.Stale.ID)", "e.Newer(w.Stale)"},
 			{"backend/store.go", "\t\tr.paces.replaced(*want.Refused, a.asked, e.Age+e.TTL, e.Gen)\n", "\t\tif e.ID != want.Stale.ID {\n\t\t\tr.paces.replaced(*want.Refused, a.asked, e.Age+e.TTL, e.Gen)\n\t\t}\n"},
 		},
 	},
 	{
 		name: "no hook to the near caches", run: "Scripts/one_live_token_per_client:_a_fleet",
-		edits: []edit{{"tokens/manager.go", "\tcfg.Backend.Watch(m.learn)\n", ""}},
+		edits: []sourceEdit{{"tokens/manager.go", "\tcfg.Backend.Watch(m.learn)\n", ""}},
 	},
 	{
 		name: "fixed 300 s buffer", run: "Scripts/^quiet",
-		edits: []edit{{"tokens/life.go", "return min(max(configured, 2*margin(life)), share)", "_ = share\n\treturn configured"}},
+		edits: []sourceEdit{{"tokens/life.go", "return min(max(configured, 2*margin(life)), share)", "_ = share\n\treturn configured"}},
 	},
 	{
 		name: "a local try on every 5xx", run: "Scripts/^22",
-		edits: []edit{{
+		edits: []sourceEdit{{
 			gossipDir + "ask.go", "case errors.As(err, new(*backend.Paced)), errors.As(err, &refusal) && !refusal.Own(), errors.Is(err, errNextNode):\n\t\treturn backend.Entry{}, err",
 			"case errors.Is(err, errNextNode):\n\t\treturn backend.Entry{}, err\n\tcase errors.As(err, &refusal) && !refusal.Own():\n\t\tseal, err := q.fill(ctx)\n\t\tif err != nil {\n\t\t\treturn backend.Entry{}, err\n\t\t}\n\t\treturn seal(q.store.Highest(q.key) + 1), nil",
 		}},
 	},
 	{
 		name: "backoff not shared", run: "Scripts/^24",
-		edits: []edit{{gossipDir + "client.go", "g.store.AdoptRefusal(key, why)", ""}},
+		edits: []sourceEdit{{gossipDir + "client.go", "g.store.AdoptRefusal(key, why)", ""}},
 	},
 }
 
-func repository(t *testing.T) string {
+func repositoryRoot(t *testing.T) string {
 	t.Helper()
 	dir, err := filepath.Abs("../..")
 	if err != nil {
@@ -115,12 +115,12 @@ func repository(t *testing.T) string {
 	return dir
 }
 
-// overlay writes the changed copies and the file that tells the compiler of them.
-func (p planted) overlay(t *testing.T) string {
+// writeOverlay writes the changed copies and the file that tells the compiler of them.
+func (p plantedFault) writeOverlay(t *testing.T) string {
 	t.Helper()
 	dir, changed := t.TempDir(), make(map[string]string)
 	for i, e := range p.edits {
-		path := filepath.Join(repository(t), e.file)
+		path := filepath.Join(repositoryRoot(t), e.file)
 		from := path
 		if copied, ok := changed[path]; ok {
 			from = copied
@@ -151,10 +151,10 @@ func (p planted) overlay(t *testing.T) string {
 var violationLine = regexp.MustCompile(`VIOLATION (\w+): (.*)`)
 
 // build compiles the simulation with the planted fault.
-func (p planted) build(t *testing.T) string {
+func (p plantedFault) build(t *testing.T) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "sim")
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-tags", "chaos", "-overlay", p.overlay(t), "-o", binary, ".")
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-tags", "chaos", "-overlay", p.writeOverlay(t), "-o", binary, ".")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%.2000s", p.name, err, out)
 	}
@@ -163,7 +163,7 @@ func (p planted) build(t *testing.T) string {
 
 // caughtBy runs a simulation that build made and returns the invariants that the
 // judge found violated, and the first of its words.
-func (p planted) caughtBy(t *testing.T, binary string) (kinds []string, first string) {
+func (p plantedFault) caughtBy(t *testing.T, binary string) (kinds []string, first string) {
 	t.Helper()
 	args := append([]string{"-test.timeout=120s", "-test.run", p.run, "-sim.history", t.TempDir()}, p.args...)
 	out, err := exec.CommandContext(t.Context(), binary, args...).CombinedOutput()
@@ -187,25 +187,25 @@ func (p planted) caughtBy(t *testing.T, binary string) (kinds []string, first st
 var plantedFlag = flag.Int("sim.planted", 1, "how often each planted fault has to be caught")
 
 func TestPlanted_FaultsInTheCodeUnderTestAreCaught(t *testing.T) {
-	table := make([]string, len(plants))
+	table := make([]string, len(plantedFaults))
 	t.Run("plants", func(t *testing.T) {
-		for i, p := range plants {
+		for i, p := range plantedFaults {
 			t.Run(p.name, func(t *testing.T) {
 				t.Parallel()
-				binary, caught, all, words := p.build(t), 0, []string(nil), "NOT CAUGHT"
+				binary, caught, all, firstViolation := p.build(t), 0, []string(nil), "NOT CAUGHT"
 				for range *plantedFlag {
 					kinds, first := p.caughtBy(t, binary)
 					if kinds == nil {
 						continue
 					}
 					caught++
-					all, words = append(all, kinds...), first
+					all, firstViolation = append(all, kinds...), first
 				}
 				if caught < *plantedFlag {
 					t.Errorf("caught in %d of %d runs", caught, *plantedFlag)
 				}
 				slices.Sort(all)
-				table[i] = fmt.Sprintf("%-42s %3d of %-3d %-22s %.140s", p.name, caught, *plantedFlag, strings.Join(slices.Compact(all), " "), words)
+				table[i] = fmt.Sprintf("%-42s %3d of %-3d %-22s %.140s", p.name, caught, *plantedFlag, strings.Join(slices.Compact(all), " "), firstViolation)
 			})
 		}
 	})

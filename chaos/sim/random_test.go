@@ -23,56 +23,56 @@ var (
 	keysFlag   = flag.Int("sim.keys", 0, "keys of every run (default: 1 to 20, mostly 1 to 3)")
 )
 
-// chosen returns the fleet that a seed makes.
-func chosen(seed uint64) options {
+// randomOptions returns the fleet that a seed makes.
+func randomOptions(seed uint64) fleetOptions {
 	r := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // replayable
-	o := options{
+	o := fleetOptions{
 		seed: seed, nodes: 3 + r.IntN(10), keys: 1 + r.IntN(3),
-		life:    []time.Duration{30 * time.Second, time.Minute, 2 * time.Minute, 5 * time.Minute}[r.IntN(4)],
-		latency: time.Duration(20+r.IntN(600)) * time.Millisecond,
-		delay:   []time.Duration{0, 0, time.Millisecond, 5 * time.Millisecond}[r.IntN(4)],
-		every:   time.Duration(300+r.IntN(500)) * time.Millisecond,
-		skew:    r.IntN(2) == 0, uploads: 0.15,
+		lifetime:        []time.Duration{30 * time.Second, time.Minute, 2 * time.Minute, 5 * time.Minute}[r.IntN(4)],
+		latency:         time.Duration(20+r.IntN(600)) * time.Millisecond,
+		delay:           []time.Duration{0, 0, time.Millisecond, 5 * time.Millisecond}[r.IntN(4)],
+		requestInterval: time.Duration(300+r.IntN(500)) * time.Millisecond,
+		skew:            r.IntN(2) == 0, uploadShare: 0.15,
 	}
 	switch {
 	case seed%50 == 49:
-		o.nodes, o.keys, o.every = 20+r.IntN(31), 1, 2*time.Second
+		o.nodes, o.keys, o.requestInterval = 20+r.IntN(31), 1, 2*time.Second
 	case seed%25 == 24:
-		o.keys, o.every = 20, 2*time.Second
+		o.keys, o.requestInterval = 20, 2*time.Second
 	}
 	o.nodes, o.keys = cmp.Or(*nodesFlag, o.nodes), cmp.Or(*keysFlag, o.keys)
 	return o
 }
 
-// incidents is how many bursts of faults a run has.
-const incidents = 8
+// burstsPerRun is how many bursts of faults a run has.
+const burstsPerRun = 8
 
-// chance is the random story: bursts of overlapping faults with quiet between
+// runRandomFaults is the random story: bursts of overlapping faults with quiet between
 // them, long enough for an extra acquisition there to be inexcusable.
-func chance(w *world) {
+func runRandomFaults(w *simWorld) {
 	time.Sleep(5 * time.Second)
-	for range incidents {
-		w.burst()
-		time.Sleep(covers + time.Duration(w.rng.IntN(8000))*time.Millisecond)
+	for range burstsPerRun {
+		w.runBurst()
+		time.Sleep(faultTail + time.Duration(w.rng.IntN(8000))*time.Millisecond)
 	}
 }
 
-// burst begins up to seven faults within a few seconds, each at its own time, and
+// runBurst begins up to seven faults within a few seconds, each at its own time, and
 // waits until the last has ended.
-func (w *world) burst() {
+func (w *simWorld) runBurst() {
 	type step struct {
 		at time.Duration
 		do func()
 	}
 	var steps []step
 	for range 2 + w.rng.IntN(6) {
-		k := w.pick()
+		k := w.pickFaultKind()
 		r := rand.New(rand.NewPCG(w.rng.Uint64(), 2)) //nolint:gosec // replayable
 		at := time.Duration(w.rng.IntN(8000)) * time.Millisecond
 		f := &fault{kind: k.name, onIdP: k.onIdP}
 		steps = append(steps,
-			step{at, func() { w.begin(f, func() (string, func()) { return k.act(w, r) }) }},
-			step{at + k.lasts(r), func() { w.end(f) }})
+			step{at, func() { w.beginFault(f, func() (string, func()) { return k.inject(w, r) }) }},
+			step{at + k.duration(r), func() { w.endFault(f) }})
 	}
 	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.at, b.at) })
 	began := time.Now()
@@ -82,51 +82,51 @@ func (w *world) burst() {
 	}
 }
 
-func (w *world) pick() kind {
+func (w *simWorld) pickFaultKind() faultKind {
 	total := 0
-	for _, k := range kinds {
+	for _, k := range faultKinds {
 		total += k.weight
 	}
 	n := w.rng.IntN(total)
-	for _, k := range kinds {
+	for _, k := range faultKinds {
 		if n -= k.weight; n < 0 {
 			return k
 		}
 	}
-	return kinds[0]
+	return faultKinds[0]
 }
 
-// figures are what the runs of all seeds came to.
-type figures struct {
-	mu                                          sync.Mutex
-	runs, failedRuns, faults, incidents, gets   int
-	failed, refused, grants, extras, quiet, max int
-	violations                                  map[invariant]int
-	slowest                                     time.Duration
-	byKind                                      map[string][2]int // faults, extras
+// runTotals are what the runs of all seeds came to.
+type runTotals struct {
+	mu                                           sync.Mutex
+	runs, failedRuns, faults, bursts, gets       int
+	failed, rejected, grants, extras, quiet, max int
+	violations                                   map[invariantName]int
+	slowest                                      time.Duration
+	byKind                                       map[string][2]int // faults, extras
 }
 
-func newFigures() *figures {
-	return &figures{violations: make(map[invariant]int), byKind: make(map[string][2]int)}
+func newRunTotals() *runTotals {
+	return &runTotals{violations: make(map[invariantName]int), byKind: make(map[string][2]int)}
 }
 
-func (f *figures) add(w *world, bursts int) {
+func (f *runTotals) add(w *simWorld, bursts int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	j := &w.judge
 	f.runs++
 	f.faults += len(w.faults)
-	f.incidents += bursts
+	f.bursts += bursts
 	f.gets += j.gets
 	f.failed += j.failed
-	f.refused += j.refused
+	f.rejected += j.rejected
 	f.grants += len(w.idp.grants)
 	f.extras += len(j.extras)
-	f.quiet += j.quiet
+	f.quiet += j.faultFreeExtras
 	f.max = max(f.max, j.perFault)
 	f.slowest = max(f.slowest, j.slowest)
 	for _, v := range j.violations {
-		f.violations[v.what]++
+		f.violations[v.invariant]++
 	}
 	if len(j.violations) > 0 {
 		f.failedRuns++
@@ -137,7 +137,7 @@ func (f *figures) add(w *world, bursts int) {
 	}
 }
 
-func (f *figures) String() string {
+func (f *runTotals) String() string {
 	mean := func(n int) float64 { return float64(f.extras) / max(1, float64(n)) }
 	s := fmt.Sprintf(`
 runs %d (%d with violations), faults %d in %d bursts
@@ -145,8 +145,8 @@ gets %d; without a token %d (excused unless listed below), refused by the remote
 acquisitions %d; extra %d: %.3f per fault, %.3f per burst, at most %d per fault and component; in quiet %d
 slowest get while the provider was well %v
 violations %v
-`, f.runs, f.failedRuns, f.faults, f.incidents, f.gets, f.failed, f.refused, f.grants, f.extras, mean(f.faults), mean(f.incidents), f.max, f.quiet, f.slowest, f.violations)
-	for _, k := range kinds {
+`, f.runs, f.failedRuns, f.faults, f.bursts, f.gets, f.failed, f.rejected, f.grants, f.extras, mean(f.faults), mean(f.bursts), f.max, f.quiet, f.slowest, f.violations)
+	for _, k := range faultKinds {
 		if n := f.byKind[k.name]; n[0] > 0 {
 			s += fmt.Sprintf("%-12s %6d faults %4d extra\n", k.name, n[0], n[1])
 		}
@@ -155,10 +155,10 @@ violations %v
 }
 
 func TestRandom_InvariantsHoldUnderFaultsFromASeed(t *testing.T) {
-	figs := newFigures()
+	totals := newRunTotals()
 	if *seedFlag != 0 {
-		figs.add(simulate(t, chosen(*seedFlag), chance), incidents)
-		t.Log(figs)
+		totals.add(simulate(t, randomOptions(*seedFlag), runRandomFaults), burstsPerRun)
+		t.Log(totals)
 		return
 	}
 	began := time.Now()
@@ -168,21 +168,21 @@ func TestRandom_InvariantsHoldUnderFaultsFromASeed(t *testing.T) {
 			t.Run("worker", func(t *testing.T) {
 				t.Parallel()
 				for seed := range next {
-					t.Run(fmt.Sprint(seed), func(t *testing.T) { figs.add(simulate(t, chosen(seed), chance), incidents) })
+					t.Run(fmt.Sprint(seed), func(t *testing.T) { totals.add(simulate(t, randomOptions(seed), runRandomFaults), burstsPerRun) })
 				}
 			})
 		}
 		go func() {
 			defer close(next)
-			for seed := *firstFlag; time.Since(began) < *timeFlag && figs.count() < *faultsFlag; seed++ {
+			for seed := *firstFlag; time.Since(began) < *timeFlag && totals.faultCount() < *faultsFlag; seed++ {
 				next <- seed
 			}
 		}()
 	})
-	t.Log(figs)
+	t.Log(totals)
 }
 
-func (f *figures) count() int {
+func (f *runTotals) faultCount() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.faults
