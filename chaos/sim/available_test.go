@@ -14,10 +14,10 @@ import (
 
 var errRejected = errors.New("the remote refused")
 
-// Bounds of a get (testing.md, Available).
+// maxRequestTime is the longest that a request may wait for a token (testing.md, Available).
 const maxRequestTime = 10 * time.Second
 
-// recordResult judges the end of a get.
+// recordResult records and checks the result of a request. It returns the request's error.
 func (w *simWorld) recordResult(g *clientRequest, status int, err error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -28,7 +28,7 @@ func (w *simWorld) recordResult(g *clientRequest, status int, err error) error {
 	excused := g.in.dead || g.in.ctx.Err() != nil || g.in.pausedAt >= g.startedAt || g.in.node.pauses > 0
 	w.records[g.key].requests = append(w.records[g.key].requests, finishedRequest{g, now, err, excused})
 	if excused {
-		return err // nobody was there to ask
+		return err // the instance was stopped or paused meanwhile
 	}
 	j.gets++
 	took := now - g.startedAt
@@ -38,7 +38,7 @@ func (w *simWorld) recordResult(g *clientRequest, status int, err error) error {
 	}
 	switch {
 	case errors.Is(err, errRejected) && g.nonReplayable:
-		j.lost++ // whether it need have been is judged by the trail
+		j.lost++ // the key's Trail decides whether the loss was avoidable
 	case errors.Is(err, errRejected), err != nil && g.deniedByServer():
 		j.rejected++
 		j.checkRejectedRequest(g, healthy, err)
@@ -51,18 +51,18 @@ func (w *simWorld) recordResult(g *clientRequest, status int, err error) error {
 	return err
 }
 
-// checkRejectedRequest judges a get whose replay was refused as well, or that could not be
-// replayed for want of another token.
+// checkRejectedRequest checks a request whose retry was rejected too, or that could not be retried
+// because no other token was available.
 func (j *invariantChecker) checkRejectedRequest(g *clientRequest, healthy bool, err error) {
 	if j.cooldownMayApply(g) || j.replacementUnconfirmed(g) || j.belowAmbiguousThreshold(g) || j.w.idp.recentlySingleToken(g.startedAt) || g.tokenRevokedBeforeArrival() || j.revokedSince(g.key, g.startedAt) {
-		return // pauses between replacements are due, or the next would do
+		return // a replacement cooldown applies, or the next token would work
 	}
 	j.checkFailedRequest(g, healthy, err)
 }
 
-// tokenRevokedBeforeArrival reports whether the token that was refused had been ended before the
-// answer that granted it was there. For what replaced another it means that the next
-// waits for the pause.
+// tokenRevokedBeforeArrival reports whether the rejected token had been revoked before the response
+// that granted it arrived. If that token was itself a replacement, the next replacement has to wait
+// for the cooldown.
 func (g *clientRequest) tokenRevokedBeforeArrival() bool {
 	if len(g.attempts) == 0 {
 		return false
@@ -71,19 +71,20 @@ func (g *clientRequest) tokenRevokedBeforeArrival() bool {
 	return last.revoked && last.revokedAt <= last.arrivedAt && g.startedAt < last.grantedAt+backend.MinPace+faultTail
 }
 
-// revokedSince reports whether the provider has ended a token of a key since then.
+// revokedSince reports whether the provider has revoked a token of key k since the given time.
 func (j *invariantChecker) revokedSince(k int, since time.Duration) bool {
 	return slices.ContainsFunc(j.w.idp.grants, func(g *tokenGrant) bool { return g.key == k && g.revoked && g.revokedAt >= since })
 }
 
-// deniedByServer reports whether the server refused the get by itself: it may be
-// told either, that or why there is no other token.
+// deniedByServer reports whether the server rejected the request although its token was valid. The
+// caller may then get either that rejection or the reason why there is no other token.
 func (g *clientRequest) deniedByServer() bool {
 	return slices.ContainsFunc(g.attempts, func(s sendAttempt) bool { return s.denied })
 }
 
-// cooldownMayApply reports whether a server has refused by itself so lately that pauses
-// are due: the get's own, or today any of the key.
+// cooldownMayApply reports whether the request's server rejected a valid token so recently that a
+// replacement cooldown may still be in effect. Without history.Replaces, any server of the key
+// counts.
 func (j *invariantChecker) cooldownMayApply(g *clientRequest) bool {
 	for n, s := range j.w.servers[g.key] {
 		if at, ever := j.deniedAt[s]; ever && at >= g.startedAt-backend.MaxPace && (n == g.to || !history.Replaces) {
@@ -93,10 +94,10 @@ func (j *invariantChecker) cooldownMayApply(g *clientRequest) bool {
 	return false
 }
 
-// replacementUnconfirmed reports whether a token that had been refused was replaced so lately that
-// the get's server has to wait for the pause, and nobody has said that the server
-// takes the replacement: an upload had asked for it, which is not sent again, or
-// somebody who is out of reach.
+// replacementUnconfirmed reports whether a rejected token was replaced so recently that the
+// request's server is still in its cooldown, and no node has confirmed that the server accepts the
+// replacement. That happens if the replacement was requested by an upload, which is not retried, or
+// by an unreachable node.
 func (j *invariantChecker) replacementUnconfirmed(g *clientRequest) bool {
 	var last *tokenGrant
 	rejected := false
@@ -114,17 +115,18 @@ func (j *invariantChecker) replacementUnconfirmed(g *clientRequest) bool {
 	})
 }
 
-// ambiguousThreshold is how many refusals otherwise than by a 401 make a complaint.
+// ambiguousThreshold is the number of ambiguous rejections (other than a 401) that cause a
+// rejection report.
 const ambiguousThreshold = 3
 
-// belowAmbiguousThreshold reports whether the server says no in other ways than by a 401, and has not
-// yet done so often enough to the node for a complaint.
+// belowAmbiguousThreshold reports whether the request was rejected ambiguously and its node has not
+// yet seen enough such rejections to request a replacement.
 func (j *invariantChecker) belowAmbiguousThreshold(g *clientRequest) bool {
 	if len(g.attempts) == 0 || !g.attempts[len(g.attempts)-1].ambiguous {
 		return false
 	}
 	rejected := 0
-	for _, r := range j.w.records[g.key].requests { // this one included
+	for _, r := range j.w.records[g.key].requests { // includes this request
 		if r.in != g.in || r.to != g.to {
 			continue
 		}
@@ -137,16 +139,16 @@ func (j *invariantChecker) belowAmbiguousThreshold(g *clientRequest) bool {
 	return rejected < ambiguousThreshold
 }
 
-// reconnectTimeout is how long a node that found no way may wait until it tries its own
-// again, and the flight that then is under way.
+// reconnectTimeout is how long a node that could not reach the provider may wait before it tries
+// again, plus the duration of the flight (singleflight call) that may then be running.
 const reconnectTimeout = 30*time.Second + backend.FlightBudget
 
-// checkFailedRequest judges a get without a token.
+// checkFailedRequest checks a request that got no token.
 func (j *invariantChecker) checkFailedRequest(g *clientRequest, healthy bool, err error) {
 	j.w.events.add(g.in.String(), "get of key %d failed after %v: %v", g.key, j.w.now()-g.startedAt, err)
 	reach := j.w.componentOf(g.in)
 	topologyStable := j.topologyChangedAt <= g.startedAt
-	ownConnectionCounts := topologyStable || !j.lossySince(g.startedAt) // a network that is cut up while it loses packets costs seconds a node
+	ownConnectionCounts := topologyStable || !j.lossySince(g.startedAt) // a partition during packet loss costs seconds per node that is tried
 	if healthy {
 		for i := range reach {
 			if j.w.idp.reachableFrom(i) && (topologyStable || ownConnectionCounts && i == g.in.node.i) && (j.w.idp.reachableSince[i] == 0 || j.w.idp.reachableSince[i] <= g.startedAt-reconnectTimeout) {
@@ -163,43 +165,43 @@ func (j *invariantChecker) checkFailedRequest(g *clientRequest, healthy bool, er
 	}
 }
 
-// lossySince reports whether packets have been lost since an instant.
+// lossySince reports whether a packet loss fault has been active since the given time.
 func (j *invariantChecker) lossySince(since time.Duration) bool {
 	return slices.ContainsFunc(j.w.faults, func(f *fault) bool { return f.kind == "loss" && (f.ended < 0 || f.ended >= since) })
 }
 
-// discoveryTime is how long those who can reach each other may take to act on it.
+// discoveryTime is how long nodes may take to notice that they can reach each other.
 const discoveryTime = 3 * time.Second
 
-// repeatedRevokedToken reports whether the provider has repeated a token that the remote
-// now refuses. Whoever holds its bytes serves nothing and asks again at leisure.
+// repeatedRevokedToken reports whether the provider has granted a token again that the servers now
+// reject. A node that holds this token serves nothing, and is in no hurry to request another.
 func (j *invariantChecker) repeatedRevokedToken(k int) bool {
 	return slices.ContainsFunc(j.w.idp.grants, func(g *tokenGrant) bool { return g.key == k && g.repeated && g.revoked })
 }
 
-// canRequestFrom reports whether an instance can ask another: it sees it as a member, and
-// neither has just come into reach.
+// canRequestFrom reports whether the instance in can request a token from h: it knows h as a
+// member, and neither has only just become reachable.
 func (j *invariantChecker) canRequestFrom(in, h *nodeInstance) bool {
 	if in == h {
 		return true
 	}
-	// A join takes three round trips to whoever tells of the others.
+	// A join takes three round trips to the node that supplies the member list.
 	since := j.w.now() - discoveryTime - 3*j.w.longestRoundTrip(in)
 	return in.startedAt < since && h.startedAt < since && j.topologyChangedAt < since && j.hasMember(in, h)
 }
 
-// hasMember reports whether an instance has another among its members, or is it.
+// hasMember reports whether h is in the member list of in, which includes in itself.
 func (j *invariantChecker) hasMember(in, h *nodeInstance) bool {
 	return slices.ContainsFunc(in.cluster.Members(), func(m cluster.Member) bool { return m.ID == h.cluster.Self().ID })
 }
 
-// findReachableToken returns a live token that somebody in reach has held since before the
-// get, and has long enough to be worth sharing.
+// findReachableToken returns a live token and its holder, if a reachable node has held the token
+// since before the request and it lives long enough to be worth sharing.
 func (j *invariantChecker) findReachableToken(g *clientRequest, reach map[int]bool) (*nodeInstance, *tokenGrant) {
 	const minRemaining = 10 * time.Second
 	lookupTime := 3 * j.w.longestRoundTrip(g.in) // a connection and a request
 	if j.lossySince(g.startedAt - discoveryTime) {
-		lookupTime += discoveryTime // the offer may be lost, and a node that is refused asks others every 3 s
+		lookupTime += discoveryTime // the offer may be lost, and a refused node queries its peers every 3 s
 	}
 	for _, t := range j.w.idp.grants {
 		if t.key != g.key || t.revoked || t.deleted || t.inFlight || t.arrivedAt+lookupTime >= g.startedAt || j.w.now() >= surelyValidUntil(t)-minRemaining {

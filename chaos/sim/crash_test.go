@@ -11,13 +11,12 @@ import (
 
 var stepFlag = flag.Duration("sim.step", 4*time.Millisecond, "how far apart the moments of a lead are in which the leader is ended")
 
-// leadTime is longer than a lead takes in these fleets: from the question to the
-// last copy.
+// leadTime is longer than a leader needs for one acquisition in these fleets, from the peer's
+// request to the last copy of the token.
 const leadTime = 48 * time.Millisecond
 
-// TestCrash_OfALeaderAtEveryMoment ends the leader at every moment of a lead and
-// demands what testing.md, 3, does: the next takes over, and at most one
-// acquisition is lost.
+// TestCrash_OfALeaderAtEveryMoment stops the leader at every moment of an acquisition. The next
+// node must take over, and at most one acquisition may be lost (testing.md, 3).
 func TestCrash_OfALeaderAtEveryMoment(t *testing.T) {
 	for _, how := range []stopMode{kill, crash, leave} {
 		for at := time.Duration(0); at < leadTime; at += *stepFlag * slowdown {

@@ -9,7 +9,7 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// assertNotSent demands that a token is sent nowhere from an instant on.
+// assertNotSent records a violation if the token is sent to any server after the given time.
 func assertNotSent(w *simWorld, g *tokenGrant, from time.Duration) {
 	for _, r := range w.records[g.key].requests {
 		for _, s := range r.attempts {
@@ -21,8 +21,9 @@ func assertNotSent(w *simWorld, g *tokenGrant, from time.Duration) {
 	}
 }
 
-// deleteDuringPartition lets a fleet be in halves for a minute and a token be deleted through one
-// of them in the midst of it, with the provider as it then is.
+// deleteDuringPartition returns a scenario that splits the fleet in two for a minute. During the
+// split, it applies meanwhile to the provider and then deletes the token through a node of one
+// half.
 func deleteDuringPartition(name string, grants int, delete func(w *simWorld, in *nodeInstance), meanwhile func(p *fakeProvider), expect func(w *simWorld)) tokenScenario {
 	var first *tokenGrant
 	const heal = 65 * time.Second
@@ -109,7 +110,7 @@ var deleteScenarios = []tokenScenario{
 	},
 }
 
-// expectReplayableSucceed demands that nothing that can be repeated fails at a server.
+// expectReplayableSucceed returns a check that no replayable request to a server fails.
 func expectReplayableSucceed(which func(w *simWorld) *fakeArchive) func(w *simWorld) {
 	return expectSuccessWithin(which, 0, backend.FlightBudget)
 }

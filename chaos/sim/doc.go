@@ -1,19 +1,24 @@
-// Package sim proves the gossip backend's promise (testing.md) in virtual time.
-// Whole nodes (tokens.Manager over backend/gossip over cluster, with real
-// memberlist, TLS and net/http) run in a testing/synctest bubble over an
-// in-memory network. Everything around them is false and scripted: an identity
-// provider that knows what it granted, two servers for each key that take or
-// refuse its tokens and each has a temper of its own, requests of which some
-// cannot be repeated, a wall clock per node, and faults from a seed. A judge holds what happened
-// against the invariants and knows, at every moment, who could reach whom.
+// Package sim tests the gossip backend against the promises in docs/testing.md, in virtual time.
+// Complete nodes (tokens.Manager, backend/gossip and cluster, with real memberlist, TLS and
+// net/http) run in a testing/synctest bubble over an in-memory network. Their surroundings are
+// simulated:
 //
-// The package is tests only:
+//   - an identity provider that records its grants
+//   - two archives per key, called x and y, which accept or reject tokens independently
+//   - client requests, some of them uploads that cannot be replayed
+//   - a wall clock per node
+//   - faults, either scripted or generated from a seed
 //
-//	go test ./chaos/sim -run Random -sim.seed 17             one seed again
-//	go test ./chaos/sim -run Random -sim.faults 10000 -sim.time 9m
-//	go test ./chaos/sim -run Planted -v                      the judge is judged
+// An invariant checker (the judge) knows at every moment which nodes could reach each other, and
+// reports every violation.
 //
-// A seed replays faults, delays and clocks, not the scheduler, memberlist's own
-// randomness or TLS. The history of a failure is kept in a file that its
-// message names.
+// The package contains only tests. "make sim" runs all of them. To repeat one seed, to run many
+// random faults, and to check that the judge finds bugs planted in the product:
+//
+//	go test -tags chaos ./chaos/sim -run Random -sim.seed 17
+//	go test -tags chaos ./chaos/sim -run Random -sim.faults 10000 -sim.time 9m
+//	go test -tags chaos ./chaos/sim -run Planted -v
+//
+// A seed reproduces faults, delays and clocks, but not the scheduler or the randomness of
+// memberlist and TLS. A failed run writes its event log to a file, which the failure message names.
 package sim

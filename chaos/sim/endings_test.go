@@ -9,13 +9,14 @@ import (
 	"time"
 )
 
-// tokenScenarios are all about refused, ended and deleted tokens.
+// tokenScenarios returns all scenarios about rejected, revoked and deleted tokens.
 func tokenScenarios() []tokenScenario {
 	return slices.Concat(rejectionScenarios, revocationScenarios, deleteScenarios)
 }
 
-// expectSuccessWithin demands that after an instant nothing that can be repeated fails at
-// a server, and that nobody waits longer than for one call of the provider.
+// expectSuccessWithin returns a check that every request to a server that starts after at succeeds
+// within wait, which allows for one call to the provider. Rejected uploads that cannot be replayed
+// are exempt.
 func expectSuccessWithin(which func(w *simWorld) *fakeArchive, at, wait time.Duration) func(w *simWorld) {
 	return func(w *simWorld) {
 		for _, r := range w.records[0].requests {
@@ -30,7 +31,8 @@ func expectSuccessWithin(which func(w *simWorld) *fakeArchive, at, wait time.Dur
 	}
 }
 
-// invalidateToken deletes a key's token by hand at an instance, which acquires another.
+// invalidateToken deletes a key's token at an instance, as an operator would. The instance then
+// acquires a new one.
 func (w *simWorld) invalidateToken(in *nodeInstance, k int) {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
@@ -38,8 +40,8 @@ func (w *simWorld) invalidateToken(in *nodeInstance, k int) {
 	w.events.add(in.String(), "has invalidated the token of key %d: %v", k, err)
 }
 
-// runPartitioned lets a fleet be in halves for a while, each of which renews its token,
-// and does something shortly before it is whole again.
+// runPartitioned splits the fleet in two for long enough that each half renews its token. It calls
+// before shortly before the partition heals.
 func runPartitioned(w *simWorld, before func()) {
 	time.Sleep(5 * time.Second)
 	w.withFault("halves", false, 100*time.Second, func() func() {
@@ -182,10 +184,10 @@ var revocationScenarios = []tokenScenario{
 	},
 }
 
-// maxLostUploads is what ten nodes lose at most where the provider takes 5 s to replace
-// what it has ended: one upload each, before they have heard of the complaint. In
-// ten runs it was 4 to 7; it was 0 to 5 when a refused token was revoked, and 38
-// when an upload waited for no longer than 3 s.
+// maxLostUploads is how many uploads ten nodes may lose if the provider takes 5 s to replace a
+// revoked token: one each, before the node learns of the rejection. Ten runs lost 4 to 7. For
+// comparison, discarding a rejected token fleet-wide lost 0 to 5, and letting an upload wait at
+// most 3 s lost 38.
 const maxLostUploads = 10
 
 func expectMaxCalls(limit int) func(w *simWorld) {
@@ -196,8 +198,7 @@ func expectMaxCalls(limit int) func(w *simWorld) {
 	}
 }
 
-// duringRefresh waits for the first refresh, lets it take 5 s, and does something
-// in the midst of it.
+// duringRefresh waits for the first refresh, makes it take 5 s, and calls act in the middle of it.
 func duringRefresh(w *simWorld, act func(old *tokenGrant)) {
 	time.Sleep(30 * time.Second)
 	old := w.currentGrant(0)
@@ -215,8 +216,8 @@ func duringRefresh(w *simWorld, act func(old *tokenGrant)) {
 	w.setIdP(func(p *fakeProvider) { p.latency = w.o.latency })
 }
 
-// loseConfirmation lets one node alone complain and replace a token, and be killed while
-// its replay is under way, so that nobody hears that it was accepted.
+// loseConfirmation lets a single node report a rejection and get a replacement, and kills the node
+// during its retry. No other node therefore learns that the replacement was accepted.
 func loseConfirmation(w *simWorld) {
 	time.Sleep(20 * time.Second)
 	w.suspendLoad(true)
@@ -224,22 +225,23 @@ func loseConfirmation(w *simWorld) {
 	far := w.leaderOrder(0)[5]
 	w.x().responseDelay = 200 * time.Millisecond
 	w.instantFault("void", true, func() { w.revokeKey(0) })
-	w.tasks.Go(func() { far.get(0) }) // refused at 0.2 s, a new token at 0.3 s, accepted at 0.5 s
+	w.tasks.Go(func() { far.get(0) }) // rejected at 0.2 s, new token at 0.3 s, accepted at 0.5 s
 	time.Sleep(400 * time.Millisecond)
-	w.instantFault("kill", false, func() { far.node.stop(kill) }) // a new instance might lead, and know of no pause
+	w.instantFault("kill", false, func() { far.node.stop(kill) }) // no restart: a new instance might lead and would know of no cooldown
 	time.Sleep(5 * time.Second)
 	w.x().responseDelay = 0
 	w.suspendLoad(false)
 	time.Sleep(5 * time.Second)
 	w.instantFault("void", true, func() { w.revokeKey(0) })
 	w.mu.Lock()
-	w.judge.deniedAt[w.x()] = w.now() // its pause is due, as nobody knows that it could end
+	w.judge.deniedAt[w.x()] = w.now() // the cooldown applies, because no node knows that it could end
 	w.mu.Unlock()
 	time.Sleep(time.Minute)
 }
 
-// revokedTokenWins lets the leader be alone and get a generation ahead, with a replacement that it
-// never sends. Then the others' token ends that one. They meet at 30 s, and only x is used.
+// revokedTokenWins isolates the leader and lets it get one generation ahead, with a replacement
+// that it never sends. The other nodes then acquire a token, which revokes that replacement. The
+// partition heals at 30 s. Only server x is used.
 func revokedTokenWins(w *simWorld) {
 	time.Sleep(10 * time.Second)
 	all := w.leaderOrder(0)
@@ -258,7 +260,7 @@ func revokedTokenWins(w *simWorld) {
 		w.invalidateToken(leader, 0)
 		use(all[:1], 20*time.Second)
 		w.revokeKey(0)
-		_ = leader.sendRequest(0, 0, true) // an upload is not sent again
+		_ = leader.sendRequest(0, 0, true) // an upload is not retried
 		time.Sleep(2 * time.Second)
 		use(all[1:], 30*time.Second)
 		return undo

@@ -8,9 +8,8 @@ import (
 	"slices"
 )
 
-// checkGrant judges an acquisition at the moment the provider makes it. One that
-// replaces what a server refuses by itself is due; whether too soon is a matter
-// of the pace, and for the trail.
+// checkGrant checks, at the moment of a grant, whether the acquisition was necessary. Replacing a
+// token that a server has rejected always counts as necessary; the key's Trail checks the cooldown.
 func (j *invariantChecker) checkGrant(g *tokenGrant) {
 	reach := j.w.componentOf(g.requester)
 	for _, old := range j.w.idp.grants {
@@ -18,7 +17,7 @@ func (j *invariantChecker) checkGrant(g *tokenGrant) {
 			continue
 		}
 		if reason := j.redundancyReason(g.requester, old, reach); reason != "" {
-			g.counted = true // and not again if it is lost
+			g.counted = true // do not count it again if it is lost
 			j.extras = append(j.extras, extraAcquisition{g, j.w.now(), componentID(reach), reason})
 			j.w.events.add(g.requester.String(), "%v is EXTRA in the component of n%d: %s", g, componentID(reach), reason)
 			return
@@ -27,7 +26,8 @@ func (j *invariantChecker) checkGrant(g *tokenGrant) {
 	j.w.events.add(g.requester.String(), "%v", g)
 }
 
-// redundancyReason says why an acquisition was not needed beside an older one.
+// redundancyReason explains why the older grant made a new acquisition by requester unnecessary, or
+// returns "" if it did not.
 func (j *invariantChecker) redundancyReason(requester *nodeInstance, old *tokenGrant, reach map[int]bool) string {
 	for h := range old.holders {
 		if !h.dead && reach[h.node.i] && h.node.pauses == 0 && j.canMeet(requester, h, reach) {
@@ -44,11 +44,11 @@ func (j *invariantChecker) redundancyReason(requester *nodeInstance, old *tokenG
 	return ""
 }
 
-// canMeet reports whether two who are in reach of each other can know it: they
-// have met, or there is a node of the peer list that both find.
+// canMeet reports whether two instances that can reach each other are able to find out: either they
+// have already met, or both can reach a seed node.
 func (j *invariantChecker) canMeet(a, b *nodeInstance, reach map[int]bool) bool {
 	if j.w.idp.recentlySingleToken(j.w.now()) && !j.hasMember(a, b) && !j.hasMember(b, a) {
-		return false // each ends the other's token until they have met, again and again
+		return false // until they meet, each keeps revoking the other's token
 	}
 	seeds := len(j.w.seedAddresses())
 	for i := range reach {
@@ -59,9 +59,9 @@ func (j *invariantChecker) canMeet(a, b *nodeInstance, reach map[int]bool) bool 
 	return j.hasMember(a, b) || j.hasMember(b, a)
 }
 
-// attributeExtras charges every extra acquisition to a fault, at most one of a key to
-// each fault and component. Of the faults that cover it the one that ends first
-// pays: no other choice could pay for more.
+// attributeExtras charges every extra acquisition to a fault, at most one per key, fault and
+// component. Among the faults in effect it picks the one that ends first, because this greedy
+// choice explains the most acquisitions.
 func (j *invariantChecker) attributeExtras() {
 	charged := make(map[string]int)
 	slices.SortStableFunc(j.extras, func(a, b extraAcquisition) int { return cmp.Compare(a.at, b.at) })

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// rejectTokenFault lets one server of a key refuse the token in service, in some way, while
-// the provider is not as it was.
+// rejectTokenFault returns a fault in which one server of a key rejects the current token in the
+// given style, while change is applied to the provider.
 func rejectTokenFault(style rejectionStyle, change func(p *fakeProvider)) func(*simWorld, *rand.Rand) (string, func()) {
 	return func(w *simWorld, r *rand.Rand) (string, func()) {
 		k, n := r.IntN(w.o.keys), r.IntN(serversPerKey)
@@ -24,7 +24,7 @@ func rejectTokenFault(style rejectionStyle, change func(p *fakeProvider)) func(*
 	}
 }
 
-// rejectAllFault lets so many servers of a key refuse everything.
+// rejectAllFault returns a fault in which count servers of a key reject every token.
 func rejectAllFault(count int) func(*simWorld, *rand.Rand) (string, func()) {
 	return func(w *simWorld, r *rand.Rand) (string, func()) {
 		k, n := r.IntN(w.o.keys), r.IntN(serversPerKey)
@@ -40,7 +40,8 @@ func rejectAllFault(count int) func(*simWorld, *rand.Rand) (string, func()) {
 	}
 }
 
-// lateAcceptanceFault lets one server of a key, or both, take each token only some seconds after its grant.
+// lateAcceptanceFault makes one or both servers of a key accept each token only some seconds after
+// its grant.
 func lateAcceptanceFault(w *simWorld, r *rand.Rand) (string, func()) {
 	k, n, lag := r.IntN(w.o.keys), r.IntN(serversPerKey), time.Duration(1000+r.IntN(12_000))*time.Millisecond
 	undo := []func(){w.startRejecting(k, n, w.rejectYoungerThan(lag))}
@@ -54,7 +55,8 @@ func lateAcceptanceFault(w *simWorld, r *rand.Rand) (string, func()) {
 	}
 }
 
-// ambiguousRevocationFault lets the provider end a token whose servers do not say 401.
+// ambiguousRevocationFault returns a fault in which the provider revokes a token and the servers
+// reject it in the given style instead of with a 401.
 func ambiguousRevocationFault(style rejectionStyle) func(*simWorld, *rand.Rand) (string, func()) {
 	return func(w *simWorld, r *rand.Rand) (string, func()) {
 		k := r.IntN(w.o.keys)
@@ -64,12 +66,13 @@ func ambiguousRevocationFault(style rejectionStyle) func(*simWorld, *rand.Rand) 
 	}
 }
 
+// singleTokenFault makes the provider keep only one live token per client.
 func singleTokenFault(w *simWorld, _ *rand.Rand) (string, func()) {
 	w.setIdP(func(p *fakeProvider) { p.singleToken = true })
 	return "", func() { w.setIdP(func(p *fakeProvider) { p.singleToken, p.singleTokenUntil = false, w.now() }) }
 }
 
-// deleteFault deletes a key's token by hand through one node, or all tokens.
+// deleteFault deletes one key's token, or all tokens, through one node, as an operator would.
 func deleteFault(w *simWorld, r *rand.Rand) (string, func()) {
 	in, k, all := w.pickNode(r).runningInstance(), r.IntN(w.o.keys), r.IntN(4) == 0
 	if in == nil {
@@ -85,8 +88,8 @@ func deleteFault(w *simWorld, r *rand.Rand) (string, func()) {
 	return fmt.Sprintf("key %d through %v, all: %v", k, in, all), noUndo
 }
 
-// changeIdP changes the provider's mood, latency and caches, and returns what ends
-// that where no other fault has changed it since.
+// changeIdP applies change to the provider. The returned function restores the failure mode,
+// latency and caches, except those that another fault has changed since.
 func (w *simWorld) changeIdP(change func(p *fakeProvider)) (back func()) {
 	var is fakeProvider
 	w.setIdP(func(p *fakeProvider) { change(p); is = *p })
@@ -106,8 +109,8 @@ func (w *simWorld) changeIdP(change func(p *fakeProvider)) (back func()) {
 	}
 }
 
-// recentlySingleToken reports whether a get may be refused twice, because the provider keeps
-// one live token of each client, or did a moment ago.
+// recentlySingleToken reports whether the provider keeps only one live token per client, or did so
+// shortly before began. A request may then be rejected twice.
 func (p *fakeProvider) recentlySingleToken(began time.Duration) bool {
 	return p.singleToken || p.singleTokenUntil > 0 && began < p.singleTokenUntil+faultTail
 }

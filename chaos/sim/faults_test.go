@@ -12,14 +12,14 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
-// faultTail is how long a fault is felt after its end (testing.md, Totals).
+// faultTail is how long a fault still counts after its end (testing.md, Totals).
 const faultTail = 15 * time.Second
 
-// fault is one thing that goes wrong.
+// fault is one injected fault.
 type fault struct {
 	kind   string
 	what   string
-	onIdP  bool // the network and the nodes are well
+	onIdP  bool // the fault affects neither the network nor the nodes
 	began  time.Duration
 	ended  time.Duration // -1 while it lasts
 	extras int
@@ -34,7 +34,8 @@ func (f *fault) inEffectAt(at time.Duration) bool {
 	return at >= f.began && (f.ended < 0 || at <= f.ended+faultTail)
 }
 
-// beginFault lets a fault happen; act says what it did and how to undo it.
+// beginFault records f and injects it by calling act, which returns a description and an undo
+// function.
 func (w *simWorld) beginFault(f *fault, act func() (what string, undo func())) *fault {
 	w.mu.Lock()
 	f.began, f.ended = w.now(), -1
@@ -46,7 +47,7 @@ func (w *simWorld) beginFault(f *fault, act func() (what string, undo func())) *
 	return f
 }
 
-// endFault undoes a fault. It may take virtual time, as a restart does.
+// endFault undoes a fault. It may take virtual time, for example to restart a node.
 func (w *simWorld) endFault(f *fault) {
 	if f.undo == nil {
 		return
@@ -65,7 +66,7 @@ func (w *simWorld) endFaults() {
 	}
 }
 
-// faultsInEffect returns the faults felt at a time, the one that ends first at first.
+// faultsInEffect returns the faults that count at the given time, sorted by their end.
 func (j *invariantChecker) faultsInEffect(at time.Duration) (out []*fault) {
 	for _, f := range j.w.faults {
 		if f.inEffectAt(at) {
@@ -76,7 +77,7 @@ func (j *invariantChecker) faultsInEffect(at time.Duration) (out []*fault) {
 	return out
 }
 
-// fleetFaultAt reports whether a fault of the network or a node is felt.
+// fleetFaultAt reports whether a fault of the network or of a node counts at the given time.
 func (j *invariantChecker) fleetFaultAt(at time.Duration) bool { return j.fleetFaultBetween(at, at) }
 
 func (j *invariantChecker) fleetFaultBetween(from, to time.Duration) bool {
@@ -85,12 +86,12 @@ func (j *invariantChecker) fleetFaultBetween(from, to time.Duration) bool {
 	})
 }
 
-// clockJumped reports whether a clock has jumped of late.
+// clockJumped reports whether any clock has jumped by the given time.
 func (j *invariantChecker) clockJumped(at time.Duration) bool {
 	return slices.ContainsFunc(j.w.faults, func(f *fault) bool { return f.kind == "clock" && f.began <= at })
 }
 
-// faultKind is a fault that chance can choose.
+// faultKind is a kind of fault that a random run can pick.
 type faultKind struct {
 	name     string
 	weight   int
@@ -109,7 +110,7 @@ func noDuration(*rand.Rand) time.Duration { return 0 }
 
 func noUndo() {}
 
-// faultKinds are the faults of testing.md that chance combines.
+// faultKinds are the faults of docs/testing.md that random runs combine.
 var faultKinds = []faultKind{
 	{"kill", 16, false, randomSeconds(0.1, 15), func(w *simWorld, r *rand.Rand) (string, func()) { return w.stopOneNode(r, kill) }},
 	{"crash", 10, false, randomSeconds(2, 20), func(w *simWorld, r *rand.Rand) (string, func()) { return w.stopOneNode(r, crash) }},
@@ -122,7 +123,7 @@ var faultKinds = []faultKind{
 	{"loss", 6, false, randomSeconds(3, 20), losePackets},
 	{"slow-link", 6, false, randomSeconds(3, 20), slowLink},
 	{"clock", 6, false, noDuration, clockJump},
-	{"restart", 0, false, noDuration, nil}, // one of a rolling restart
+	{"restart", 0, false, noDuration, nil}, // one step of a rolling restart
 	{"rolling", 2, false, randomSeconds(0, 0.1), rollingRestart},
 	{"all-at-once", 2, false, noDuration, restartAll},
 	{"void", 14, true, noDuration, revokeFault},
@@ -139,7 +140,7 @@ var faultKinds = []faultKind{
 	{"ways-slow", 2, true, randomSeconds(5, 30), slowConnectOnAll},
 	{"repeats", 2, true, randomSeconds(5, 20), idpRepeatsTokens},
 
-	// A server refuses what the provider stands by.
+	// A server rejects tokens that are valid at the provider.
 	{"refuses", 6, true, randomSeconds(1, 20), rejectTokenFault(0, func(*fakeProvider) {})},
 	{"refuses-down", 4, true, randomSeconds(1, 12), rejectTokenFault(0, func(p *fakeProvider) { p.failure = idpFailure{status: 503} })},
 	{"refuses-deaf", 2, true, randomSeconds(1, 12), rejectTokenFault(0, func(p *fakeProvider) { p.unreachable = true })},
@@ -156,7 +157,7 @@ var faultKinds = []faultKind{
 	{"delete", 5, true, noDuration, deleteFault},
 }
 
-// pickNode picks a running node: every other time the first of a key's order.
+// pickNode picks a running node. Half of the time it picks the leader of a random key.
 func (w *simWorld) pickNode(r *rand.Rand) *simNode {
 	if r.IntN(2) == 0 {
 		if order := w.leaderOrder(r.IntN(w.o.keys)); len(order) > 0 {
@@ -233,7 +234,8 @@ func slowLink(w *simWorld, r *rand.Rand) (string, func()) {
 	return fmt.Sprintf("%v by %v", n, d), w.addLinkFault(&linkFault{delay: d, affects: func(i, j int) bool { return i == n.i || j == n.i }})
 }
 
-// clockJump steps one wall clock. What a suspend would do to tokens follows.
+// clockJump steps one node's wall clock. A forward step ages its tokens as a suspended machine
+// would.
 func clockJump(w *simWorld, r *rand.Rand) (string, func()) {
 	n := w.pickNode(r)
 	step := time.Duration(10+r.IntN(50)) * time.Minute
@@ -252,7 +254,7 @@ func (n *simNode) jumpClock(step time.Duration) {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	for _, g := range n.w.idp.grants {
-		delete(g.holders, n.in) // it thinks them expired
+		delete(g.holders, n.in) // the node considers them expired
 	}
 	if n.in != nil {
 		for _, notes := range n.w.records {
@@ -261,8 +263,8 @@ func (n *simNode) jumpClock(step time.Duration) {
 	}
 }
 
-// rollingRestart restarts all in turn. In a fleet that is whole this costs nothing; one
-// that is split has many whose seeds are out of reach, so every restart counts.
+// rollingRestart restarts all nodes in turn. In a connected fleet this costs no acquisition. In a
+// partitioned fleet many nodes cannot reach their seed nodes, so each restart counts as a fault.
 func rollingRestart(w *simWorld, _ *rand.Rand) (string, func()) {
 	for _, n := range w.nodes {
 		f := w.beginFault(&fault{kind: "restart"}, func() (string, func()) {
@@ -282,7 +284,7 @@ func restartAll(w *simWorld, _ *rand.Rand) (string, func()) {
 	}
 	w.mu.Lock()
 	for _, g := range w.idp.grants {
-		g.lost = false // nobody was left to miss it
+		g.lost = false // no surviving node has lost anything
 	}
 	w.mu.Unlock()
 	for _, n := range w.nodes {
@@ -315,6 +317,8 @@ func idpUnreachable(w *simWorld, _ *rand.Rand) (string, func()) {
 	return "", func() { w.setIdP(func(p *fakeProvider) { p.unreachable = false }) }
 }
 
+// providerBlockedFault returns a fault that blocks one node's traffic to the provider in the given
+// way.
 func providerBlockedFault(how blockingMode) func(*simWorld, *rand.Rand) (string, func()) {
 	return func(w *simWorld, r *rand.Rand) (string, func()) {
 		n := w.pickNode(r)
@@ -323,7 +327,8 @@ func providerBlockedFault(how blockingMode) func(*simWorld, *rand.Rand) (string,
 	}
 }
 
-// slowConnectOnOne is a node with a DNS server that is down, or a proxy that takes its time.
+// slowConnectOnOne delays one node's connections to the provider, as a failed DNS server or a slow
+// proxy would.
 func slowConnectOnOne(w *simWorld, r *rand.Rand) (string, func()) {
 	n, slow := w.pickNode(r), time.Duration(1+r.IntN(25))*time.Second
 	w.setIdP(func(p *fakeProvider) { p.connectDelay[n.i] = slow })
@@ -332,7 +337,8 @@ func slowConnectOnOne(w *simWorld, r *rand.Rand) (string, func()) {
 	}
 }
 
-// slowConnectOnAll are those of nodes that share what is slow.
+// slowConnectOnAll delays every node's connections to the provider, as if they shared the slow DNS
+// server or proxy.
 func slowConnectOnAll(w *simWorld, r *rand.Rand) (string, func()) {
 	slow := time.Duration(1+r.IntN(12)) * time.Second
 	w.setIdP(func(p *fakeProvider) {

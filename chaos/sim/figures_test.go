@@ -11,24 +11,23 @@ import (
 	"time"
 )
 
-// measuredFigure is what is measured, what it may be at most, and a run from a seed that
-// measures it.
+// measuredFigure is a quantity with its limit and a function that measures it in a run from a seed.
 type measuredFigure struct {
 	name    string
 	atMost  float64
-	typical float64 // the median may be at most this; 0: as atMost
+	typical float64 // limit of the median; if 0, only atMost applies
 	unit    string
 	runs    int
 	run     func(t *testing.T, seed uint64) float64
 }
 
-// seededFleet is a healthy fleet from another seed.
+// seededFleet returns a healthy fleet of n nodes with the given seed.
 func seededFleet(seed uint64, n int) fleetOptions {
 	return healthyFleet(n).modified(func(o *fleetOptions) { o.seed = seed })
 }
 
-// requestConcurrently lets every node's users ask for key 0 at the same instant, callers of
-// each.
+// requestConcurrently sends the given number of simultaneous requests for key 0 from every node and
+// waits for them.
 func (w *simWorld) requestConcurrently(callers int) {
 	var all sync.WaitGroup
 	for _, in := range w.runningInstances() {
@@ -41,14 +40,14 @@ func (w *simWorld) requestConcurrently(callers int) {
 
 func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// measureColdStart returns the acquisitions of 50 nodes that start together and have 20
-// callers each at once.
+// measureColdStart returns the number of acquisitions of 50 nodes that start together, each with 20
+// simultaneous callers.
 func measureColdStart(t *testing.T, seed uint64) float64 {
 	w := simulate(t, seededFleet(seed, 50).modified(func(o *fleetOptions) { o.requestInterval = 0 }), func(w *simWorld) { w.requestConcurrently(20) })
 	return float64(len(w.idp.grants))
 }
 
-// measureMassRejection returns the acquisitions after a remote refuses the token of 50
+// measureMassRejection returns the number of acquisitions after an archive rejects the token of 50
 // nodes at once.
 func measureMassRejection(t *testing.T, seed uint64) float64 {
 	w := simulate(t, seededFleet(seed, 50).modified(func(o *fleetOptions) { o.requestInterval = 0 }), func(w *simWorld) {
@@ -60,8 +59,8 @@ func measureMassRejection(t *testing.T, seed uint64) float64 {
 	return float64(len(w.idp.grants) - 1)
 }
 
-// measureWaitAfterKill returns how long a node that holds no token waits for one whose
-// leader has just been killed.
+// measureWaitAfterKill returns how many milliseconds a node waits for its first token just after
+// the key's leader was killed.
 func measureWaitAfterKill(t *testing.T, seed uint64) float64 {
 	var took time.Duration
 	w := simulate(t, seededFleet(seed, 6).modified(func(o *fleetOptions) { o.requestInterval = 0 }), func(w *simWorld) {
@@ -83,8 +82,8 @@ func measureWaitAfterKill(t *testing.T, seed uint64) float64 {
 	return milliseconds(took)
 }
 
-// measureWaitAfterPause returns how long a get takes beyond the provider's latency when the
-// leader has just been stopped and nobody holds a token.
+// measureWaitAfterPause returns how many milliseconds a request takes beyond the provider's latency
+// if the leader has just been paused and no node holds a token.
 func measureWaitAfterPause(t *testing.T, seed uint64) float64 {
 	var took time.Duration
 	w := simulate(t, seededFleet(seed, 6).modified(func(o *fleetOptions) { o.requestInterval = 0 }), func(w *simWorld) {
@@ -101,8 +100,8 @@ func measureWaitAfterPause(t *testing.T, seed uint64) float64 {
 	return milliseconds(took - w.o.latency)
 }
 
-// measureHealingTime returns how long two halves take to be one ring after two minutes
-// apart, in seconds; that costs no acquisition.
+// measureHealingTime returns how many seconds a fleet takes to converge after a two-minute
+// partition. Healing must cost no acquisition.
 func measureHealingTime(t *testing.T, seed uint64) float64 {
 	var took time.Duration
 	w := simulate(t, seededFleet(seed, 8).modified(func(o *fleetOptions) { o.seedPeers = 8 }), func(w *simWorld) {
@@ -119,8 +118,8 @@ func measureHealingTime(t *testing.T, seed uint64) float64 {
 	return took.Seconds()
 }
 
-// measureClockSkewCost returns how many acquisitions more a fleet makes whose clocks are
-// wrong by up to ten minutes than the same one with right clocks.
+// measureClockSkewCost returns how many more acquisitions a fleet makes if its clocks are wrong by
+// up to ten minutes.
 func measureClockSkewCost(t *testing.T, seed uint64) float64 {
 	run := func(skew bool) int {
 		o := seededFleet(seed, 8).withLifetime(time.Minute).modified(func(o *fleetOptions) { o.skew = skew })
@@ -129,8 +128,8 @@ func measureClockSkewCost(t *testing.T, seed uint64) float64 {
 	return float64(run(true) - run(false))
 }
 
-// measureSlowLinkCost returns the acquisitions that a node makes for itself which needs a
-// token and has a round trip of 600 ms to everybody.
+// measureSlowLinkCost returns how many tokens a node acquires for itself if it needs a token and
+// has a round trip of 600 ms to all peers.
 func measureSlowLinkCost(t *testing.T, seed uint64) float64 {
 	w := simulate(t, seededFleet(seed, 6).modified(func(o *fleetOptions) { o.requestInterval, o.latency = 0, 3*time.Second }), func(w *simWorld) {
 		time.Sleep(2 * time.Second)
@@ -147,9 +146,9 @@ func measureSlowLinkCost(t *testing.T, seed uint64) float64 {
 	return float64(len(w.idp.grants) - 1)
 }
 
-// measureLostUploads returns how many uploads that cannot be repeated ten nodes lose when
-// the provider ends their token and takes 5 s to grant another. Half of all
-// requests are such uploads, to two servers.
+// measureLostUploads returns how many non-replayable uploads ten nodes lose if the provider revokes
+// their token and takes 5 s to grant another. Half of all requests, to two servers, are such
+// uploads.
 func measureLostUploads(t *testing.T, seed uint64) float64 {
 	o := seededFleet(seed, 10).modified(func(o *fleetOptions) { o.latency, o.uploadShare = 5*time.Second, 0.5 })
 	return float64(simulate(t, o, func(w *simWorld) {
@@ -159,8 +158,8 @@ func measureLostUploads(t *testing.T, seed uint64) float64 {
 	}).countLostUploads())
 }
 
-// measureRenewalLosses returns how many uploads that cannot be repeated three nodes lose in four
-// minutes, with tokens of a minute and two servers that are behind the provider by so much.
+// measureRenewalLosses returns a measurement of how many non-replayable uploads three nodes lose in
+// four minutes, with one-minute tokens and two servers that accept a new token only after lag.
 func measureRenewalLosses(lag time.Duration, single bool) func(t *testing.T, seed uint64) float64 {
 	return func(t *testing.T, seed uint64) float64 {
 		o := seededFleet(seed, 3).withLifetime(time.Minute).modified(func(o *fleetOptions) { o.uploadShare = 1 })
@@ -189,7 +188,7 @@ var figureRows = []measuredFigure{
 	{name: "fetch over a round trip of 600 ms: direct acquisitions", atMost: 0, runs: 20, run: measureSlowLinkCost},
 }
 
-// What is promised (docs/protocol.md, What is promised), in numbers.
+// This test measures the promised figures (docs/protocol.md, What is promised).
 func TestFigures_AreWithinWhatIsPromised(t *testing.T) {
 	table := make([]string, len(figureRows))
 	t.Run("rows", func(t *testing.T) {

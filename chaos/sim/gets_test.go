@@ -12,33 +12,35 @@ import (
 	"time"
 )
 
-// maxInFlight bounds the requests of one instance under way.
+// maxInFlight limits the concurrent requests of one instance.
 const maxInFlight = 16
 
-// requestTimeout of a caller: longer than a get may take, so that a slow one is seen.
+// requestTimeout is longer than a request may take, so that a slow request shows as slow rather
+// than as failed.
 const requestTimeout = 25 * time.Second
 
-// clientRequest is one request of a user.
+// clientRequest is one request of a user to an archive.
 type clientRequest struct {
 	in            *nodeInstance
 	key           int
-	to            int  // which server
-	nonReplayable bool // an upload whose body cannot be had again
+	to            int  // index of the target server
+	nonReplayable bool // an upload whose body cannot be replayed
 	startedAt     time.Duration
 	attempts      []sendAttempt // guarded by the world's mutex
 }
 
-// sendAttempt is one sending of a get, as its server saw it.
+// sendAttempt is one attempt to send a request, as its server saw it.
 type sendAttempt struct {
 	at        time.Duration
 	g         *tokenGrant
-	gen       uint64 // the newest in which the token had come to the instance
-	rejected  bool   // refused
-	denied    bool   // by the server itself
-	ambiguous bool   // in other words than a 401
+	gen       uint64 // the newest generation in which the token had reached the instance
+	rejected  bool   // the server rejected the attempt
+	denied    bool   // the server rejected it although the token was valid
+	ambiguous bool   // the rejection was not a 401
 }
 
-// succeededOnRetry reports whether the server took another token after it had refused one.
+// succeededOnRetry reports whether the server accepted the last attempt after it had rejected the
+// first.
 func (g *clientRequest) succeededOnRetry() bool {
 	n := len(g.attempts)
 	return n > 1 && g.attempts[0].rejected && !g.attempts[n-1].rejected
@@ -46,8 +48,8 @@ func (g *clientRequest) succeededOnRetry() bool {
 
 type requestKey struct{}
 
-// generateLoad is the instance's own users of one key: of both servers, some uploads
-// among them.
+// generateLoad simulates the instance's users of key k. They send requests to both servers, and
+// some of the requests are uploads.
 func (in *nodeInstance) generateLoad(k int) {
 	w := in.node.w
 	if w.o.requestInterval <= 0 {
@@ -69,10 +71,10 @@ func (in *nodeInstance) generateLoad(k int) {
 	}
 }
 
-// get asks the first server of a key for something.
+// get sends a replayable request to the first server of key k.
 func (in *nodeInstance) get(k int) error { return in.sendRequest(k, 0, false) }
 
-// sendRequest is one request of a user to a server of a key.
+// sendRequest sends one request to a server of key k and records its result.
 func (in *nodeInstance) sendRequest(k, to int, nonReplayable bool) error {
 	in.inFlight.Add(1)
 	defer in.inFlight.Add(-1)
@@ -88,7 +90,7 @@ func (in *nodeInstance) sendRequest(k, to int, nonReplayable bool) error {
 	if err == nil {
 		status = resp.StatusCode
 		if strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {
-			status = http.StatusProxyAuthRequired // a login page is no answer
+			status = http.StatusProxyAuthRequired // a login page counts as a rejection
 		}
 		resp.Body.Close()
 	}
@@ -98,7 +100,7 @@ func (in *nodeInstance) sendRequest(k, to int, nonReplayable bool) error {
 func (g *clientRequest) newHTTPRequest(ctx context.Context) (*http.Request, error) {
 	url, method, body := g.in.node.w.servers[g.key][g.to].url(), http.MethodGet, io.Reader(nil)
 	if g.nonReplayable {
-		// Not a strings.Reader itself: net/http would keep a way to have it again.
+		// Hide the strings.Reader, or net/http would make the body replayable.
 		method, body = http.MethodPost, io.NopCloser(strings.NewReader("a study"))
 	}
 	req, err := http.NewRequestWithContext(ctx, method, url, body)

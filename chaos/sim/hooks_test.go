@@ -10,10 +10,11 @@ import (
 	"orthanc-oauth/backend/gossip"
 )
 
-// What the simulation sees of the code under test stands in this file: which
-// acquisition came to which instance, and what became of it there.
+// This file has the hooks through which the simulation observes the code under test: which token
+// reached which instance, and what happened to it there.
 
-// fillAttempt is one run of a fill, carried in its context down to the provider.
+// fillAttempt is one call of a fill (fetch callback). The context carries it to the fake provider,
+// which stores its grant in it.
 type (
 	fillAttempt struct {
 		grant *tokenGrant
@@ -22,6 +23,7 @@ type (
 	fillAttemptKey struct{}
 )
 
+// observeFill wraps fill so that its result is recorded.
 func (in *nodeInstance) observeFill(k int, fill backend.FillFunc) backend.FillFunc {
 	return func(ctx context.Context) (backend.Seal, error) {
 		w, a := in.node.w, &fillAttempt{began: in.node.w.now()}
@@ -47,13 +49,13 @@ func (in *nodeInstance) keyIndex(key string) int {
 	return -1
 }
 
-// observedCredentials is what the instance serves with.
+// observedCredentials wraps the credentials with which an instance serves its peers.
 type observedCredentials struct {
 	backend.Credentials
 	in *nodeInstance
 }
 
-// Resolve notes what the fills of this instance as a leader bring.
+// Resolve wraps the fill that the instance runs as a leader, so that its result is recorded.
 func (c observedCredentials) Resolve(key string) (backend.FillFunc, bool) {
 	fill, ok := c.Credentials.Resolve(key)
 	if !ok {
@@ -62,7 +64,7 @@ func (c observedCredentials) Resolve(key string) (backend.FillFunc, bool) {
 	return c.in.observeFill(c.in.keyIndex(key), fill), true
 }
 
-// Vet sees every entry that a peer hands over.
+// Vet records every valid entry that a peer hands over.
 func (c observedCredentials) Vet(key string, e backend.Entry) error {
 	if err := c.Credentials.Vet(key, e); err != nil {
 		return err
@@ -71,12 +73,12 @@ func (c observedCredentials) Vet(key string, e backend.Entry) error {
 	return nil
 }
 
-// observeChange sees every change that the instance's backend tells of.
+// observeChange records every change that the instance's backend reports.
 func (in *nodeInstance) observeChange(key string, c backend.Change) {
 	in.node.w.recordFloor(in, in.keyIndex(key), c.Floor)
 }
 
-// observedBackend stands between the tokens and their backend and notes what passes.
+// observedBackend sits between the token manager and its backend and records the calls.
 type observedBackend struct {
 	*gossip.Member
 	in *nodeInstance

@@ -18,44 +18,43 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// idpFailure is how the identity provider answers.
+// idpFailure describes how the identity provider fails. With the zero value it grants tokens.
 type idpFailure struct {
-	status     int           // 0: it grants
-	retryAfter time.Duration // Retry-After
-	body       string        // of a 200 that grants nothing
-	silent     bool          // it takes requests, and says nothing
+	status     int           // HTTP status of the refusal, or 0
+	retryAfter time.Duration // value of the Retry-After header
+	body       string        // response body; without a status, that of a 200 with no token
+	silent     bool          // it accepts requests and never responds
 }
 
-// fakeProvider is the identity provider, and the truth about what it granted. The world's
-// mutex guards it.
+// fakeProvider is the identity provider and the record of its grants. The world's mutex guards it.
 type fakeProvider struct {
 	latency        time.Duration
 	failure        idpFailure
-	caches         int  // nodes of it that answer in turn, each with its own last token while that lives; 0: every grant is new
-	repeatsRevoked bool // its nodes repeat what the provider has ended, too
-	singleToken    bool // it keeps one live token of a client: a grant ends those before
-	revokeNext     int  // so many more grants are ended as soon as they are made
+	caches         int  // number of servers that respond in turn, each repeating its last live token; if 0, every grant is new
+	repeatsRevoked bool // the caching servers repeat revoked tokens too
+	singleToken    bool // a grant revokes the client's earlier tokens
+	revokeNext     int  // number of coming grants that are revoked as soon as they are made
 
-	singleTokenUntil time.Duration // when it last ceased to keep one
-	unreachable      bool          // nobody can connect
+	singleTokenUntil time.Duration // when singleToken was last turned off
+	unreachable      bool          // no node can connect
 	blocked          map[int]int
-	blockMode        map[int]blockingMode  // how, where not by a refused connection
-	connectDelay     map[int]time.Duration // how long nodes take to connect, where it is slow
-	reachableSince   map[int]time.Duration // when a node's way was there again
+	blockMode        map[int]blockingMode  // by node: how its traffic is blocked; by default the connection is refused
+	connectDelay     map[int]time.Duration // by node: how long it takes to connect
+	reachableSince   map[int]time.Duration // by node: when it could reach the provider again
 	grants           []*tokenGrant
 	byToken          map[string]*tokenGrant
 	calls            int
-	healthySince     time.Duration // since when it has granted at its usual pace
-	busyUntil        time.Duration // until when answers are due that it was slow with
+	healthySince     time.Duration // since when it has granted tokens with its usual latency
+	busyUntil        time.Duration // until when slow responses are still pending
 }
 
-// isHealthy reports whether whoever reaches the provider gets a token in time.
+// isHealthy reports whether a node that reaches the provider gets a token in time.
 func (p *fakeProvider) isHealthy() bool {
 	return p.failure == idpFailure{} && !p.unreachable && p.latency <= 3*time.Second && len(p.connectDelay) <= 1
 }
 
-// reachableFrom reports whether a node's own way to the provider works, and is no slower than
-// others wait for it.
+// reachableFrom reports whether node i can connect to the provider, without a delay that would make
+// its peers stop waiting.
 func (p *fakeProvider) reachableFrom(i int) bool {
 	return p.blocked[i] == 0 && !p.unreachable && p.connectDelay[i] == 0
 }
@@ -66,26 +65,26 @@ type tokenGrant struct {
 	key         int
 	token       string
 	requester   *nodeInstance
-	grantedAt   time.Duration // when it was asked for; its life counts from here
-	requestedAt time.Duration // when the node began to ask, which a pause can make long before
+	grantedAt   time.Duration // when the provider got the request; the lifetime counts from here
+	requestedAt time.Duration // when the node began the request, which is much earlier if it was paused
 	lifetime    time.Duration
-	margin      time.Duration // before its end, in which it is not handed out
+	margin      time.Duration // the time before its expiry in which it is no longer handed out
 	id          backend.ID
 	gen         uint64
-	inFlight    bool // the answer is on its way
+	inFlight    bool // the response has not arrived yet
 	arrivedAt   time.Duration
-	revoked     bool // the provider has ended it, and no server takes it
+	revoked     bool // the provider has revoked it, so no server accepts it
 	revokedAt   time.Duration
-	denied      bool // a server has refused it by itself
-	cache       int  // which of the provider's nodes keeps it
+	denied      bool // a server has rejected it while it was valid
+	cache       int  // index of the provider's caching server that keeps it
 	holders     map[*nodeInstance]bool
-	lost        bool // died with its last holder while others lived on
-	counted     bool // its loss has been charged
+	lost        bool // its last holder died while other nodes kept running
+	counted     bool // it has already been counted as an extra acquisition
 
-	repeated   bool // by the provider
-	supplanted bool // ended as another was granted
-	reported   bool // somebody has complained about it
-	deleted    bool // by hand
+	repeated   bool // the provider has granted it more than once
+	supplanted bool // it was revoked by the grant of another token
+	reported   bool // a node has reported its rejection
+	deleted    bool // an operator has deleted it
 }
 
 func (g *tokenGrant) String() string { return fmt.Sprintf("grant %d of key %d", g.n, g.key) }
@@ -95,22 +94,23 @@ const tokenPrefix = "canarytoken"
 
 var errDown = errors.New("process is gone")
 
-// providerTransport is one instance's way to the token endpoint of one key.
+// providerTransport connects one instance to the token endpoint of one key.
 type providerTransport struct {
 	in  *nodeInstance
 	key int
 }
 
-// blockingMode is what happens to a node's own traffic to the provider.
+// blockingMode says how a node's traffic to the provider is blocked.
 type blockingMode int
 
 const (
 	refusedConn    blockingMode = iota // the connection is refused
-	droppedPackets                     // packets are swallowed once there is a connection
-	captivePortal                      // a box answers in the provider's name
+	droppedPackets                     // packets are dropped once there is a connection
+	captivePortal                      // a middlebox responds in place of the provider
 )
 
-// dropTime is longer than a node looks for its way.
+// dropTime is how long dropped packets delay a request. It is longer than a node waits for a
+// connection to the provider.
 const dropTime = 3500 * time.Millisecond
 
 // Probe implements provider.Prober.
@@ -126,8 +126,8 @@ func (l providerTransport) Probe(ctx context.Context) error {
 	return err
 }
 
-// blockedResult returns what a node's own way makes of a request: an error or an answer,
-// neither where it leads to the provider.
+// blockedResult returns the error or the response that a request gets if the node's traffic to the
+// provider is blocked. Otherwise it returns nil for both.
 func (l providerTransport) blockedResult(ctx context.Context) (*http.Response, error) {
 	w, i := l.in.node.w, l.in.node.i
 	w.mu.Lock()
@@ -174,8 +174,9 @@ func (l providerTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	return answer, nil
 }
 
-// handleTokenRequest is the provider's decision, made when the request arrives: the node may
-// be dead when the answer does.
+// handleTokenRequest returns the provider's response, its grant, if any, and the delay of the
+// response. The provider decides when the request arrives, so the node may be dead by the time of
+// the response.
 func (w *simWorld) handleTokenRequest(ctx context.Context, l providerTransport) (*http.Response, *tokenGrant, time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -208,7 +209,7 @@ func (w *simWorld) handleTokenRequest(ctx context.Context, l providerTransport) 
 	return newResponse(http.StatusOK, fmt.Sprintf(`{"access_token":%q,"token_type":"Bearer","expires_in":%d}`, g.token, int(left.Seconds()))), g, w.idp.latency
 }
 
-// issueGrant makes a token, or repeats the last of the provider's node that answers.
+// issueGrant creates a token, or repeats the last token of the responding caching server.
 func (w *simWorld) issueGrant(l providerTransport) *tokenGrant {
 	p, now := &w.idp, w.now()
 	if g := p.cachedGrant(l.key, now); g != nil {
@@ -237,10 +238,10 @@ func (w *simWorld) issueGrant(l providerTransport) *tokenGrant {
 	return g
 }
 
-// cacheIndex is which of the provider's caching nodes answers this call.
+// cacheIndex returns which of the provider's caching servers responds to the current call.
 func (p *fakeProvider) cacheIndex() int { return p.calls % max(p.caches, 1) }
 
-// cachedGrant returns what the provider's node that answers repeats, if it does.
+// cachedGrant returns the grant that the responding caching server repeats, or nil.
 func (p *fakeProvider) cachedGrant(key int, now time.Duration) *tokenGrant {
 	for _, g := range slices.Backward(p.grants) {
 		kept := p.caches > 0 && g.key == key && (g.cache == p.cacheIndex() || p.caches == 1)
@@ -270,7 +271,7 @@ func (w *simWorld) recordDelivery(in *nodeInstance, g *tokenGrant, err error) {
 	}
 }
 
-// setIdP changes the provider.
+// setIdP applies change to the provider under the world's mutex.
 func (w *simWorld) setIdP(change func(p *fakeProvider)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -16,15 +16,15 @@ import (
 
 var historyDir = flag.String("sim.history", "", "folder for the histories of failures (default: a temporary one)")
 
-// maxLines bounds a history; what comes first explains what follows.
+// maxLines limits the event log. The earliest lines are kept, because they explain the later ones.
 const maxLines = 200_000
 
-// eventLog is what happened, line by line.
+// eventLog records the events of a run, line by line.
 type eventLog struct {
 	began time.Time
 	mu    sync.Mutex
 	lines []string
-	logs  bytes.Buffer // what the nodes log, searched for tokens
+	logs  bytes.Buffer // the log output of the nodes, which is searched for tokens
 }
 
 func newEventLog() *eventLog { return &eventLog{} }
@@ -38,7 +38,7 @@ func (h *eventLog) add(who, format string, args ...any) {
 	}
 }
 
-// writeFile writes the history to a file and says where.
+// writeFile writes the event log to a file and returns a message with its path.
 func (h *eventLog) writeFile(seed uint64) string {
 	dir := *historyDir
 	if dir == "" {
@@ -57,14 +57,14 @@ func (h *eventLog) writeFile(seed uint64) string {
 	return "history: " + name
 }
 
-// tokenInLogs reports whether a token's bytes are in what the nodes logged.
+// tokenInLogs reports whether a token appears in the log output of the nodes.
 func (h *eventLog) tokenInLogs() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return bytes.Contains(h.logs.Bytes(), []byte(tokenPrefix))
 }
 
-// newLogger returns the logger of one node, whose lines become part of the history.
+// newLogger returns the logger of one node, whose lines become part of the event log.
 func (h *eventLog) newLogger(who string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(logSink{h, who}, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: dropTimeAttr}))
 }

@@ -13,24 +13,24 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
-// invariantName is a promise of testing.md.
+// invariantName names a promise of docs/testing.md.
 type invariantName string
 
 const (
-	available invariantName = "Available" // a get succeeds while the provider or a live token is in reach
+	available invariantName = "Available" // a request succeeds while the provider or a live token is reachable
 	unexpired invariantName = "Unexpired" // nothing is handed out past its hard expiry
-	once      invariantName = "Once"      // none extra in quiet, one per fault and component
-	backedOff invariantName = "Backoff"   // a refusal is honoured by all who were in reach of it
+	once      invariantName = "Once"      // no extra acquisition without a fault, and one per fault and component
+	backedOff invariantName = "Backoff"   // all nodes that could learn of a refusal honour its backoff
 	monotone  invariantName = "Monotone"  // a node never goes back to an older live token
-	converged invariantName = "Converged" // one ring and one entry, 30 s after the last fault
-	leakless  invariantName = "Leakless"  // stops in time, leaves nothing running
+	converged invariantName = "Converged" // one member list and one entry, 30 s after the last fault
+	leakless  invariantName = "Leakless"  // a node stops in time and leaves nothing running
 
-	// By the trail of each key: see package history.
-	unharmed invariantName = "Unharmed" // a server that takes a token is not harmed by one that does not
-	replaced invariantName = "Replaced" // what was refused is not sent once something newer is there
-	deleted  invariantName = "Deleted"  // what was deleted is not sent by who has learned of it
-	unpaced  invariantName = "Unpaced"  // replacing what the provider stands by becomes no loop
-	secret   invariantName = "Secret"   // no token's bytes in logs, nothing served that was never granted
+	// The history.Trail of each key checks the next four.
+	unharmed invariantName = "Unharmed" // a server that accepts a token is not harmed by one that rejects it
+	replaced invariantName = "Replaced" // a rejected token is not sent once a replacement is available
+	deleted  invariantName = "Deleted"  // a node that knows of a delete does not send the deleted token
+	unpaced  invariantName = "Unpaced"  // replacements of valid tokens respect the cooldown
+	secret   invariantName = "Secret"   // no token appears in logs, and only granted tokens are served
 )
 
 type invariantViolation struct {
@@ -44,11 +44,11 @@ func (v invariantViolation) String() string { return fmt.Sprintf("%s: %s", v.inv
 type extraAcquisition struct {
 	g         *tokenGrant
 	at        time.Duration
-	component int // of the component
+	component int // the lowest node of the component
 	reason    string
 }
 
-// tokenRegression is an instance's way back to an older token while a newer one lives.
+// tokenRegression records that an instance went back to an older token while a newer one was live.
 type tokenRegression struct {
 	at       time.Duration
 	in       *nodeInstance
@@ -56,36 +56,37 @@ type tokenRegression struct {
 	old, new *tokenGrant
 }
 
-// providerRefusal is what the provider told one node, and who was in reach to hear it.
+// providerRefusal is a refused token request, with the nodes that could learn of it.
 type providerRefusal struct {
 	at              time.Duration
-	minBackoff      time.Duration // the least that it asks for
+	minBackoff      time.Duration // the shortest backoff that the refusal requires
 	requester       *nodeInstance
 	component       map[int]bool
-	strict          bool // nothing but the provider was at fault
-	providerOrdered bool // it holds for operators, too
+	strict          bool // no fault other than the provider's was in effect
+	providerOrdered bool // the backoff binds operators too
 }
 
-// invariantChecker holds what happens against the invariants. The world's mutex guards it.
+// invariantChecker, the judge, checks the events of a run against the invariants. The world's mutex
+// guards it.
 type invariantChecker struct {
 	w                 *simWorld
 	violations        []invariantViolation
 	extras            []extraAcquisition
 	byID              map[backend.ID]*tokenGrant
 	lastRefusal       map[int]providerRefusal        // by key
-	backoffUntil      map[int]time.Duration          // by key: a backoff may last until then
-	backoffBound      map[int]time.Duration          // by key: the longest jitter that is due; backoffs are shared
-	topologyChangedAt time.Duration                  // when last somebody's reach changed
-	unreachableAt     time.Duration                  // when last nobody could reach the provider
-	deniedAt          map[*fakeArchive]time.Duration // when last it refused by itself
-	deleteStartedAt   map[int]time.Duration          // by key: when last a delete began
-	regressions       []tokenRegression              // back to older tokens
+	backoffUntil      map[int]time.Duration          // by key: the latest time at which a backoff may end
+	backoffBound      map[int]time.Duration          // by key: the upper bound of the jittered backoff, which the fleet shares
+	topologyChangedAt time.Duration                  // when the reachability of a node last changed
+	unreachableAt     time.Duration                  // when the provider was last unreachable for all nodes
+	deniedAt          map[*fakeArchive]time.Duration // when each server last rejected a valid token
+	deleteStartedAt   map[int]time.Duration          // by key: when the last delete began
+	regressions       []tokenRegression              // returns to older tokens
 
 	gets, failed, rejected int
-	lost                   int // uploads that were refused and could not be sent again
+	lost                   int // rejected uploads that could not be replayed
 	slowest                time.Duration
-	perFault               int // most extras charged to one fault of one component
-	faultFreeExtras        int // extras in quiet
+	perFault               int // most extra acquisitions charged to one fault in one component
+	faultFreeExtras        int // extra acquisitions while no fault was in effect
 }
 
 func newInvariantChecker(w *simWorld) invariantChecker {
@@ -109,15 +110,16 @@ func (j *invariantChecker) recordTopologyChange() {
 	j.w.topology.recordSnapshot()
 }
 
-// expiryMargin and earliestRefreshAt repeat protocol.md's text, not the code under test.
+// expiryMargin returns how long before its expiry a token is no longer handed out. Like
+// earliestRefreshAt, it follows the text of the protocol instead of calling the code under test.
 func expiryMargin(life time.Duration) time.Duration {
 	return min(max(life/50, time.Second), time.Minute, life/4)
 }
 
-// earliestRefreshAt is the earliest time at which a node may think a grant due for renewal.
+// earliestRefreshAt returns the earliest time at which a node may consider a grant due for renewal.
 func earliestRefreshAt(g *tokenGrant) time.Duration {
 	if g.repeated {
-		return 0 // it is asked for again and again, in case there is a longer one
+		return 0 // nodes keep requesting it, in case a longer-lived token is available
 	}
 	share := g.lifetime / 5
 	if g.lifetime < time.Minute {
@@ -126,17 +128,18 @@ func earliestRefreshAt(g *tokenGrant) time.Duration {
 	return g.requestedAt + g.lifetime - min(5*time.Minute, share) - g.lifetime/20 - history.Hops
 }
 
-// usableUntil is when a grant may no longer be handed out. A provider that repeated
-// it named a shorter life, with the margin of that.
+// usableUntil returns the time from which a grant may no longer be handed out. If the provider
+// repeated the token, it stated a shorter lifetime, and the margin is based on that.
 func usableUntil(g *tokenGrant) time.Duration { return g.grantedAt + g.lifetime - g.margin }
 
-// surelyValidUntil is until when every node takes a grant to live: it counts from when it
-// began to ask, which a slow provider can make long before.
+// surelyValidUntil returns the time until which every node considers a grant valid. A node counts
+// the lifetime from the start of its request, which is much earlier if the provider is slow.
 func surelyValidUntil(g *tokenGrant) time.Duration {
 	return g.requestedAt + g.lifetime - g.margin - history.Hops
 }
 
-// recordStop notes what a death takes with it.
+// recordStop removes a stopped instance from the holders of its tokens and marks the tokens that
+// are lost with it.
 func (j *invariantChecker) recordStop(in *nodeInstance, how stopMode) {
 	reach := j.w.componentOf(in)
 	for _, g := range j.w.idp.grants {
@@ -152,7 +155,7 @@ func (j *invariantChecker) recordStop(in *nodeInstance, how stopMode) {
 	}
 }
 
-// recordFill sees the end of an instance's own acquisition.
+// recordFill records the result of an instance's own acquisition.
 func (w *simWorld) recordFill(in *nodeInstance, k int, a *fillAttempt, e backend.Entry, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -169,7 +172,8 @@ func (w *simWorld) recordFill(in *nodeInstance, k int, a *fillAttempt, e backend
 	}
 }
 
-// longestTry is half of what a refusal may take to come: no pause is shorter.
+// longestTry is half of the time that a refusal may take to arrive. No bound on the backoff is
+// shorter.
 const longestTry = backend.FlightBudget / 2
 
 func (j *invariantChecker) recordRefusal(in *nodeInstance, k int, err error) {
@@ -184,9 +188,9 @@ func (j *invariantChecker) recordRefusal(in *nodeInstance, k int, err error) {
 		j.backoffBound[k] = min(3*max(j.backoffBound[k], longestTry), backend.MaxBackoff)
 		pause = j.backoffBound[k]
 	}
-	j.backoffBound[k] = max(j.backoffBound[k], min(pause, backend.MaxBackoff)) // the next jitter starts from it
+	j.backoffBound[k] = max(j.backoffBound[k], min(pause, backend.MaxBackoff)) // the next jittered backoff starts from this one
 	if r.Reach == backend.NoWay && (j.unreachableAt == 0 || j.unreachableAt+backend.FlightBudget < now) {
-		return // others have ways of their own
+		return // other nodes may still reach the provider
 	}
 	j.backoffUntil[k] = max(j.backoffUntil[k], now+pause+time.Second)
 	if !r.Own() {
@@ -197,23 +201,24 @@ func (j *invariantChecker) recordRefusal(in *nodeInstance, k int, err error) {
 	}
 }
 
-// refusalSpreadTime is how long it takes until everybody knows of a refusal.
+// refusalSpreadTime is how long it takes until every node knows of a refusal.
 const refusalSpreadTime = 3 * time.Second
 
-// checkBackoff sees a request arrive at the provider.
+// checkBackoff checks that a token request, which has just reached the provider, does not violate a
+// backoff.
 func (j *invariantChecker) checkBackoff(in *nodeInstance, k int) {
 	r, ok := j.lastRefusal[k]
 	now := j.w.now()
 	switch {
 	case !ok, !r.strict, now < r.at+50*time.Millisecond+4*j.w.o.delay, now >= r.at+r.minBackoff-50*time.Millisecond:
-	case !r.providerOrdered && j.deleteStartedAt[k] >= r.at: // whoever deletes goes past it, and ends it
+	case !r.providerOrdered && j.deleteStartedAt[k] >= r.at: // a delete overrides such a backoff and ends it
 	case in.startedAt > r.at, !r.component[in.node.i], j.fleetFaultBetween(r.at, r.at+refusalSpreadTime), j.clockJumped(now):
 	default:
 		j.addViolation(backedOff, "%v asks for key %d %v after %v was refused for %v", in, k, now-r.at, r.requester, r.minBackoff)
 	}
 }
 
-// recordCopy sees an entry that a peer handed over.
+// recordCopy records an entry that an instance received from a peer.
 func (w *simWorld) recordCopy(in *nodeInstance, e backend.Entry) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -225,8 +230,8 @@ func (w *simWorld) recordCopy(in *nodeInstance, e backend.Entry) {
 	}
 }
 
-// recordHolder notes that an instance has a grant: of two that live the newer displaces
-// the older, as every node picks the same winner.
+// recordHolder records that an instance has received a grant. Of two live grants it keeps only the
+// newer, because every node picks the same winner.
 func (j *invariantChecker) recordHolder(in *nodeInstance, g *tokenGrant) {
 	for _, o := range j.w.idp.grants {
 		if o == g || o.key != g.key || !o.holders[in] || o.revoked || o.deleted || j.w.now() >= usableUntil(o) {
@@ -240,8 +245,8 @@ func (j *invariantChecker) recordHolder(in *nodeInstance, g *tokenGrant) {
 	g.holders[in] = true
 }
 
-// recordFloor sees an instance learn that what lies at or below a generation has been
-// deleted.
+// recordFloor records that an instance has learned of a floor (delete tombstone): all generations
+// up to floor are deleted.
 func (w *simWorld) recordFloor(in *nodeInstance, k int, floor uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -252,7 +257,8 @@ func (w *simWorld) recordFloor(in *nodeInstance, k int, floor uint64) {
 	}
 }
 
-// recordRejectionReport sees a complaint begin. From then on a replacement is due.
+// recordRejectionReport records that an instance reports a token as rejected. From then on a
+// replacement counts as necessary.
 func (w *simWorld) recordRejectionReport(in *nodeInstance, id backend.ID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -262,7 +268,8 @@ func (w *simWorld) recordRejectionReport(in *nodeInstance, id backend.ID) {
 	}
 }
 
-// recordDeleteStart sees a delete begin. From then on a new acquisition is due.
+// recordDeleteStart records the start of a delete. From then on a new acquisition counts as
+// necessary.
 func (w *simWorld) recordDeleteStart(k int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -272,14 +279,14 @@ func (w *simWorld) recordDeleteStart(k int) {
 	}
 }
 
-// markDeleted notes what was on its way as a delete began, and came before its end.
+// markDeleted marks the grants that were in flight when a delete began and arrived before it ended.
 func (j *invariantChecker) markDeleted(k int, floor uint64) {
 	for _, g := range j.w.idp.grants {
 		g.deleted = g.deleted || g.key == k && g.gen > 0 && g.gen <= floor && g.grantedAt <= j.deleteStartedAt[k]+backend.FlightBudget
 	}
 }
 
-// checkSentToken sees a token arrive at a server.
+// checkSentToken checks a token that arrives at a server.
 func (j *invariantChecker) checkSentToken(in *nodeInstance, to *fakeArchive, g *tokenGrant) {
 	now, k := j.w.now(), to.key
 	if g == nil || g.key != k {
@@ -295,13 +302,14 @@ func (j *invariantChecker) checkSentToken(in *nodeInstance, to *fakeArchive, g *
 	j.trackRegression(in, to, g)
 }
 
-// newerThan is protocol.md's order of entries, not the code under test.
+// newerThan orders grants as the protocol specifies, without calling the code under test.
 func (g *tokenGrant) newerThan(o *tokenGrant) bool {
 	return g.gen > o.gen || g.gen == o.gen && bytes.Compare(g.id[:], o.id[:]) > 0
 }
 
-// trackRegression demands that an instance does not go back to an older acquisition while
-// the newer one lives. Today each server's near cache goes on by itself.
+// trackRegression records it if an instance goes back to an older token while the newer one is
+// live. All servers of a key are tracked together; without history.Replaces, each server's cached
+// token would advance separately.
 func (j *invariantChecker) trackRegression(in *nodeInstance, to *fakeArchive, g *tokenGrant) {
 	first := to
 	if history.Replaces {
@@ -313,14 +321,15 @@ func (j *invariantChecker) trackRegression(in *nodeInstance, to *fakeArchive, g 
 		if last == nil || g != last.g {
 			in.served[first] = &servedToken{at: now, g: g}
 		}
-	case g.repeated || last.g.repeated: // its generation rises
+	case g.repeated || last.g.repeated: // the generation of a repeated token rises
 	case last.at < now && !last.g.revoked && !last.g.deleted && now < surelyValidUntil(last.g) && !j.clockJumped(now):
 		j.regressions = append(j.regressions, tokenRegression{now, in, to, g, last.g})
 	}
 }
 
-// checkRegressions allows the steps back that a server's refusal of the newer token explains.
-// What a server has said is known once the requests are over.
+// checkRegressions reports each return to an older token, unless the server's rejection of the
+// newer token explains it. It runs at the end, because only then are all responses of the servers
+// known.
 func (j *invariantChecker) checkRegressions() {
 	trails := make(map[int]*history.Trail)
 	for _, s := range j.regressions {

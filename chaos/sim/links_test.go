@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// linkFault is what one fault does to some directions of the network.
+// linkFault is the effect of one fault on some directed links of the network.
 type linkFault struct {
 	affects func(from, to int) bool
 	cut     bool
@@ -15,15 +15,15 @@ type linkFault struct {
 	delay   time.Duration
 }
 
-// linkState is what all troubles together do to one direction.
+// linkState is the combined effect of all faults on one directed link.
 type linkState struct {
 	cut   bool
 	loss  float64
 	delay time.Duration
 }
 
-// linkTable is the network as the faults make it. They overlap, so each direction is
-// worked out from all that are active.
+// linkTable applies faults to the network. Faults overlap, so the state of each link is computed
+// from all active faults.
 type linkTable struct {
 	w       *simWorld
 	active  []*linkFault
@@ -32,7 +32,7 @@ type linkTable struct {
 
 func newLinkTable(w *simWorld) linkTable { return linkTable{w: w, current: make(map[[2]int]linkState)} }
 
-// add makes trouble and returns how to end it.
+// add activates a fault and returns a function that ends it.
 func (l *linkTable) add(t *linkFault) (undo func()) {
 	l.w.mu.Lock()
 	l.active = append(l.active, t)
@@ -58,7 +58,7 @@ func (l *linkTable) wantedState(from, to int) linkState {
 	return s
 }
 
-// apply brings the network to where the troubles want it.
+// apply updates every link to match the active faults.
 func (l *linkTable) apply() {
 	l.w.mu.Lock()
 	defer l.w.mu.Unlock()
@@ -94,8 +94,8 @@ func (l *linkTable) updateLink(i, j int) {
 	}
 }
 
-// componentOf returns the nodes that an instance and its neighbours can truly
-// reach both ways, itself included. The caller holds the world's mutex.
+// componentOf returns the nodes that an instance can really reach in both directions, directly or
+// through other nodes, including its own node. The caller must hold the world's mutex.
 func (w *simWorld) componentOf(in *nodeInstance) map[int]bool {
 	seen := map[int]bool{in.node.i: true}
 	for todo := []int{in.node.i}; len(todo) > 0; todo = todo[1:] {
@@ -113,8 +113,8 @@ func (w *simWorld) isLinked(i, j int) bool {
 	return !w.links.current[[2]int{i, j}].cut && !w.links.current[[2]int{j, i}].cut
 }
 
-// longestRoundTrip is the longest round trip between an instance and any node. The
-// caller holds the world's mutex.
+// longestRoundTrip returns the longest round trip between an instance and any node. The caller must
+// hold the world's mutex.
 func (w *simWorld) longestRoundTrip(in *nodeInstance) (longest time.Duration) {
 	for i := range w.nodes {
 		there, back := w.links.current[[2]int{in.node.i, i}], w.links.current[[2]int{i, in.node.i}]
@@ -123,7 +123,7 @@ func (w *simWorld) longestRoundTrip(in *nodeInstance) (longest time.Duration) {
 	return longest
 }
 
-// componentID names a component by its first node.
+// componentID identifies a component by its lowest node number.
 func componentID(component map[int]bool) int {
 	first := -1
 	for i := range component {

@@ -16,17 +16,17 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// simNode is one machine's place in the fleet; instances come and go in it.
+// simNode is one machine of the fleet. It runs one instance after another.
 type simNode struct {
 	w    *simWorld
 	i    int
-	skew atomic.Int64 // of its wall clock
+	skew atomic.Int64 // offset of its wall clock
 
 	// Guarded by the world's mutex.
 	in            *nodeInstance // nil while nothing runs
 	starts        int
 	pauses        int
-	loadSuspended bool // no requests of its own: a story asks
+	loadSuspended bool // it sends no background load, so that a scenario controls all requests
 }
 
 func newNode(w *simWorld, i int) *simNode {
@@ -39,7 +39,7 @@ func newNode(w *simWorld, i int) *simNode {
 
 func (n *simNode) String() string { return fmt.Sprintf("n%d", n.i) }
 
-// wallClock is the machine's idea of the time of day.
+// wallClock returns the machine's time of day, including its skew.
 func (n *simNode) wallClock() time.Time { return time.Now().Round(0).Add(time.Duration(n.skew.Load())) }
 
 func (n *simNode) runningInstance() *nodeInstance {
@@ -48,13 +48,14 @@ func (n *simNode) runningInstance() *nodeInstance {
 	return n.in
 }
 
-// isReachable is for holders of the world's mutex.
+// isReachable reports whether the node runs and is not paused. The caller must hold the world's
+// mutex.
 func (n *simNode) isReachable() bool { return n.in != nil && n.pauses == 0 }
 
-// nodeInstance is one process: the real code of a node, wired as internal/app/node does.
+// nodeInstance is one process: the real code of a node, wired together as in internal/app/node.
 type nodeInstance struct {
 	node     *simNode
-	n        int // which start this is
+	n        int // counts the starts of the node
 	host     *memnet.Host
 	gossip   *gossip.Gossip
 	cluster  *cluster.Cluster
@@ -62,24 +63,24 @@ type nodeInstance struct {
 	clients  [][serversPerKey]serverClient // by key
 	ctx      context.Context
 	cancel   context.CancelFunc
-	inFlight atomic.Int32 // gets under way
+	inFlight atomic.Int32 // number of requests in progress
 
 	// Guarded by the world's mutex.
-	dead      bool // killed: nothing of it is seen any more
+	dead      bool // it was stopped, and its actions are no longer observed
 	startedAt time.Duration
-	pausedAt  time.Duration  // last moment in which it was paused
+	pausedAt  time.Duration  // the last time at which it was paused
 	floors    map[int]uint64 // by key
 	served    map[*fakeArchive]*servedToken
-	gens      map[*tokenGrant]uint64 // the newest in which each token has come to it
+	gens      map[*tokenGrant]uint64 // the newest generation in which each token has reached the instance
 }
 
-// serverClient is an instance's way to one server of a key.
+// serverClient is an instance's token source and HTTP transport for one server of a key.
 type serverClient struct {
 	source    *tokens.Source
 	transport http.RoundTripper
 }
 
-// servedToken is the newest acquisition that an instance was seen to serve.
+// servedToken is the newest token that an instance was seen to send.
 type servedToken struct {
 	at time.Duration
 	g  *tokenGrant
@@ -103,7 +104,7 @@ func (n *simNode) start() *nodeInstance {
 	in.host = w.net.Host(addrOf(n.i))
 	in.ctx, in.cancel = context.WithCancel(context.Background())
 	if err := in.assemble(); err != nil {
-		panic(err) // a fault of the simulation's own
+		panic(err) // a bug in the simulation itself
 	}
 	w.mu.Lock()
 	n.in = in
@@ -146,8 +147,8 @@ func (in *nodeInstance) assemble() (err error) {
 	return in.manager.Start()
 }
 
-// newServerClient makes the instance's way to a server: each is configured by itself, as in
-// internal/app/node, and shares the credential with the key's others.
+// newServerClient creates the instance's client for a server. As in internal/app/node, each server
+// is configured separately and shares its credential with the other servers of the key.
 func (in *nodeInstance) newServerClient(s *fakeArchive) (d serverClient, err error) {
 	endpoint := fmt.Sprintf("https://idp.example/%d", s.key)
 	client, err := provider.NewClientCredentials(provider.Config{
@@ -172,24 +173,24 @@ func (in *nodeInstance) newServerClient(s *fakeArchive) (d serverClient, err err
 	return d, nil
 }
 
-// cacheKey is the name of a key's token throughout the fleet.
+// cacheKey returns the fleet-wide name of the token of key k.
 func (in *nodeInstance) cacheKey(k int) string { return in.clients[k][0].source.Key() }
 
-// stopMode is how an instance ends.
+// stopMode says how an instance stops.
 type stopMode int
 
 const (
-	kill  stopMode = iota // kill -9: its streams are reset
-	crash                 // of the machine: silence
-	leave                 // as its host asks it to
+	kill  stopMode = iota // kill -9: its connections are reset
+	crash                 // the machine fails, and peers get no response
+	leave                 // graceful shutdown
 )
 
 func (e stopMode) String() string { return [...]string{"killed", "crashed", "leaves"}[e] }
 
-// closeWithin is what stopping may take (testing.md, 7).
+// closeWithin is how long stopping may take (testing.md, 7).
 const closeWithin = 3 * time.Second
 
-// stop ends the running instance. A leave takes virtual time, the others none.
+// stop ends the running instance. Only a graceful leave takes virtual time.
 func (n *simNode) stop(how stopMode) {
 	in := n.runningInstance()
 	if in == nil {
@@ -218,7 +219,7 @@ func (n *simNode) stop(how stopMode) {
 	in.host.Kill()
 }
 
-// removeInstance takes the instance out of the world.
+// removeInstance marks the instance as dead and informs the judge.
 func (n *simNode) removeInstance(in *nodeInstance, how stopMode) {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
@@ -233,8 +234,8 @@ func (in *nodeInstance) close(within time.Duration) {
 	_ = in.manager.Close(ctx)
 }
 
-// addPause stops a machine for others: nothing comes from it and it takes nothing.
-// Pauses overlap.
+// addPause adds delta to the number of overlapping pauses of the machine. A paused machine neither
+// sends nor receives.
 func (n *simNode) addPause(delta int) {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
@@ -251,7 +252,7 @@ func (n *simNode) addPause(delta int) {
 	}
 }
 
-// waitUntilResumed waits while the machine is paused.
+// waitUntilResumed waits while the machine is paused. It returns errDown if the instance is dead.
 func (in *nodeInstance) waitUntilResumed(ctx context.Context) error {
 	for {
 		in.node.w.mu.Lock()

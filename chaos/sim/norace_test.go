@@ -2,5 +2,5 @@
 
 package sim
 
-// slowdown is what the race detector costs.
+// slowdown divides the number of runs. Without the race detector, all of them are made.
 const slowdown = 1

@@ -10,9 +10,9 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
-// keyRecord are the trail of one key, taken down as it happens: with grants, whose
-// names are not known before their answer has come to somebody. The world's mutex
-// guards them.
+// keyRecord collects the events of one key, from which its history.Trail is built. It refers to
+// grants by pointer, because a grant has no name until its response has reached a node. The world's
+// mutex guards it.
 type keyRecord struct {
 	w          *simWorld
 	grants     []grantEvent
@@ -36,7 +36,7 @@ type arrivalEvent struct {
 	gen uint64
 }
 
-// finishedRequest is a get that has ended.
+// finishedRequest is a request with its result.
 type finishedRequest struct {
 	*clientRequest
 	finishedAt time.Duration
@@ -46,7 +46,7 @@ type finishedRequest struct {
 
 func (in *nodeInstance) holder() history.Holder { return history.Holder{Node: in.node.i, Life: in.n} }
 
-// came notes that an acquisition came to an instance.
+// recordArrival records that a token has reached an instance in the given generation.
 func (n *keyRecord) recordArrival(in *nodeInstance, g *tokenGrant, gen uint64) {
 	if gen <= in.gens[g] {
 		return
@@ -61,8 +61,7 @@ func (n *keyRecord) beginDenial(s *fakeArchive) *history.Denial {
 	return d
 }
 
-// recordDelete notes that an instance knows that what it holds, and all before that,
-// was deleted.
+// recordDelete records that an instance knows that all generations up to gen were deleted.
 func (n *keyRecord) recordDelete(in *nodeInstance, gen uint64) {
 	n.floors = append(n.floors, history.Floor{At: n.w.now(), Who: in.holder(), Gen: gen})
 	n.w.events.add(in.String(), "knows that all of key %d up to generation %d were deleted", slices.Index(n.w.records, n), gen)
@@ -70,7 +69,7 @@ func (n *keyRecord) recordDelete(in *nodeInstance, gen uint64) {
 
 func (g *tokenGrant) name() string { return g.id.String() }
 
-// buildTrail is what the promises about refused and deleted tokens are judged by.
+// buildTrail returns the Trail that checks the promises about rejected and deleted tokens.
 func (n *keyRecord) buildTrail(key int) *history.Trail {
 	t := &history.Trail{Tokens: make(map[string]history.Token), Floors: n.floors, Forgot: n.clockJumps}
 	for _, g := range n.w.idp.grants {
@@ -110,20 +109,20 @@ func (r finishedRequest) historyRequest() history.Request {
 	return out
 }
 
-// topologySnapshot is who was in which component from an instant on.
+// topologySnapshot says which node was in which component from a given time on.
 type topologySnapshot struct {
 	at        time.Duration
-	component []int // by node; -1: out of reach of everybody
+	component []int // by node; -1 if no node can reach it
 	life      []int
 }
 
-// topologyHistory is the truth about who could reach whom, moment by moment.
+// topologyHistory is the ground truth about which nodes could reach each other over time.
 type topologyHistory struct {
 	w       *simWorld
 	moments []topologySnapshot
 }
 
-// recordSnapshot adds the present moment. The caller holds the world's mutex.
+// recordSnapshot appends the current topology. The caller must hold the world's mutex.
 func (r *topologyHistory) recordSnapshot() {
 	m := topologySnapshot{at: r.w.now(), component: make([]int, len(r.w.nodes)), life: make([]int, len(r.w.nodes))}
 	for i := range m.component {
@@ -167,7 +166,7 @@ func (r *topologyHistory) Calm(from, to time.Duration) bool {
 	return !r.w.judge.fleetFaultBetween(from, to)
 }
 
-// trailBreaches returns the broken ones of those that a trail is judged by.
+// trailBreaches returns the violations that the Trail of a key finds, by invariant.
 func (w *simWorld) trailBreaches(key int) map[invariantName][]history.Breach {
 	t := w.records[key].buildTrail(key)
 	return map[invariantName][]history.Breach{
@@ -175,7 +174,8 @@ func (w *simWorld) trailBreaches(key int) map[invariantName][]history.Breach {
 	}
 }
 
-// checkTrails holds every trail against the promises, but for some.
+// checkTrails records the violations found in the Trail of every key, except those of the given
+// invariants.
 func (w *simWorld) checkTrails(except ...invariantName) {
 	for k := range w.records {
 		for what, breaches := range w.trailBreaches(k) {
@@ -189,7 +189,7 @@ func (w *simWorld) checkTrails(except ...invariantName) {
 	}
 }
 
-// countLostUploads counts the uploads that were refused and could not be sent again.
+// countLostUploads counts the uploads that were rejected and could not be replayed.
 func (w *simWorld) countLostUploads() (n int) {
 	for k, notes := range w.records {
 		n += len(notes.buildTrail(k).Lost())

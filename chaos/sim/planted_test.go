@@ -15,15 +15,15 @@ import (
 	"testing"
 )
 
-// sourceEdit replaces text in a file of the product, which must hold it.
+// sourceEdit replaces text in a source file of the product. The text must occur exactly once.
 type sourceEdit struct{ file, old, new string }
 
-// plantedFault is a fault in the code under test that the judge must catch: what is
-// wrong, where, and what is run to show it.
+// plantedFault is a deliberate bug in the product that the judge must catch, with the tests that
+// reveal it.
 type plantedFault struct {
 	name  string
-	run   string   // the scripts, or Random
-	args  []string // more of them
+	run   string   // the -test.run pattern: some scripts, or Random
+	args  []string // further arguments of the test binary
 	edits []sourceEdit
 }
 
@@ -53,7 +53,8 @@ var plantedFaults = []plantedFault{
 		}},
 	},
 	{
-		// Who leads decides how far its clock is off: 23 of 25 runs of one story show it.
+		// The clock error that matters is the leader's, and leaders vary: 23 of 25 runs of the
+		// script reveal the bug.
 		name: "absolute expiry", run: "Scripts/^20", args: []string{"-test.count", "4"},
 		edits: []sourceEdit{{"tokens/fill.go", "ttl := min(e.TTL, v.life-margin(v.life))", "ttl := v.issued.Add(v.life).Sub(c.manager.clock.Wall()) - margin(v.life)"}},
 	},
@@ -70,7 +71,7 @@ var plantedFaults = []plantedFault{
 		edits: []sourceEdit{{"tokens/complaint.go", "\tg, err := s.obtain(", "\t_, _ = s.manager.backend.Delete(ctx, bad.cred.key)\n\tg, err := s.obtain("}},
 	},
 	{
-		// Uploads go with the token before, though no server has refused the new one.
+		// Uploads use the previous token although no server has rejected the new one.
 		name: "a step back that nothing asks for", run: "Scripts/^first_upload",
 		edits: []sourceEdit{{"tokens/answers.go", "\tif a.back > 0 {\n", "\tif a.former != nil {\n"}},
 	},
@@ -115,7 +116,8 @@ func repositoryRoot(t *testing.T) string {
 	return dir
 }
 
-// writeOverlay writes the changed copies and the file that tells the compiler of them.
+// writeOverlay writes patched copies of the source files and returns the path of the compiler's
+// overlay file.
 func (p plantedFault) writeOverlay(t *testing.T) string {
 	t.Helper()
 	dir, changed := t.TempDir(), make(map[string]string)
@@ -161,8 +163,8 @@ func (p plantedFault) build(t *testing.T) string {
 	return binary
 }
 
-// caughtBy runs a simulation that build made and returns the invariants that the
-// judge found violated, and the first of its words.
+// caughtBy runs a binary from build. It returns the invariants that the judge found violated and
+// the text of the first violation.
 func (p plantedFault) caughtBy(t *testing.T, binary string) (kinds []string, first string) {
 	t.Helper()
 	args := append([]string{"-test.timeout=120s", "-test.run", p.run, "-sim.history", t.TempDir()}, p.args...)

@@ -2,5 +2,5 @@
 
 package sim
 
-// slowdown is what the race detector costs: a slice is enough where it watches.
+// slowdown divides the number of runs. The race detector is slow, and a sample is enough for it.
 const slowdown = 5

@@ -23,7 +23,7 @@ var (
 	keysFlag   = flag.Int("sim.keys", 0, "keys of every run (default: 1 to 20, mostly 1 to 3)")
 )
 
-// randomOptions returns the fleet that a seed makes.
+// randomOptions derives a fleet from a seed.
 func randomOptions(seed uint64) fleetOptions {
 	r := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // replayable
 	o := fleetOptions{
@@ -44,11 +44,11 @@ func randomOptions(seed uint64) fleetOptions {
 	return o
 }
 
-// burstsPerRun is how many bursts of faults a run has.
+// burstsPerRun is the number of bursts of faults in a run.
 const burstsPerRun = 8
 
-// runRandomFaults is the random story: bursts of overlapping faults with quiet between
-// them, long enough for an extra acquisition there to be inexcusable.
+// runRandomFaults injects bursts of overlapping faults. The fault-free time between them is long
+// enough that no fault can excuse an extra acquisition there.
 func runRandomFaults(w *simWorld) {
 	time.Sleep(5 * time.Second)
 	for range burstsPerRun {
@@ -57,8 +57,8 @@ func runRandomFaults(w *simWorld) {
 	}
 }
 
-// runBurst begins up to seven faults within a few seconds, each at its own time, and
-// waits until the last has ended.
+// runBurst starts up to seven faults at random times within a few seconds and waits until the last
+// has ended.
 func (w *simWorld) runBurst() {
 	type step struct {
 		at time.Duration
@@ -96,14 +96,14 @@ func (w *simWorld) pickFaultKind() faultKind {
 	return faultKinds[0]
 }
 
-// runTotals are what the runs of all seeds came to.
+// runTotals sums up the runs of all seeds.
 type runTotals struct {
 	mu                                           sync.Mutex
 	runs, failedRuns, faults, bursts, gets       int
 	failed, rejected, grants, extras, quiet, max int
 	violations                                   map[invariantName]int
 	slowest                                      time.Duration
-	byKind                                       map[string][2]int // faults, extras
+	byKind                                       map[string][2]int // number of faults and of extra acquisitions
 }
 
 func newRunTotals() *runTotals {

@@ -11,21 +11,21 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
-// tokenScenario is a story about refused and deleted tokens.
+// tokenScenario is a scripted run about rejected, revoked or deleted tokens.
 type tokenScenario struct {
 	name    string
 	o       fleetOptions
-	grants  int // acquisitions, at most; 0: not looked at
+	grants  int // most acquisitions allowed; 0 means no limit
 	play    func(w *simWorld)
-	expect  func(w *simWorld)        // what else, once the story is over
-	summary func(w *simWorld) string // its figure
+	expect  func(w *simWorld)        // further checks after the run
+	summary func(w *simWorld) string // returns the figures to log
 }
 
-// requestStats is what the users of one server got in a span of time.
+// requestStats summarizes the requests to one server in a span of time.
 type requestStats struct {
-	total, failed, lost int // lost: uploads that were refused
+	total, failed, lost int // lost counts rejected uploads
 	slowest             time.Duration
-	lastFailureAt       time.Duration // when the last failure was over
+	lastFailureAt       time.Duration // when the last failed request ended
 }
 
 func (t requestStats) String() string {
@@ -55,7 +55,7 @@ func (w *simWorld) y() *fakeArchive { return w.servers[0][1] }
 
 const endOfRun = 24 * time.Hour
 
-// expectYUnharmed demands that nobody at the second server noticed anything.
+// expectYUnharmed checks that no request to the second server failed or was slow.
 func expectYUnharmed(w *simWorld) {
 	if t := w.statsFor(w.y(), 0, endOfRun); t.failed > 0 || t.slowest > history.HeldBound {
 		w.judge.addViolation(unharmed, "the server that takes the token: %v", t)
@@ -66,7 +66,7 @@ func summarizeServers(w *simWorld) string {
 	return fmt.Sprintf("x: %v\ny: %v", w.statsFor(w.x(), 0, endOfRun), w.statsFor(w.y(), 0, endOfRun))
 }
 
-// expectRecovery demands that nothing fails from an instant of the story on.
+// expectRecovery returns a check that no request fails from the given time on.
 func expectRecovery(from time.Duration) func(w *simWorld) {
 	return func(w *simWorld) {
 		for _, s := range w.servers[0] {
@@ -77,7 +77,8 @@ func expectRecovery(from time.Duration) func(w *simWorld) {
 	}
 }
 
-// expectRecoveryExceptUploads is expectRecovery where each renewal may cost an upload of a node.
+// expectRecoveryExceptUploads is like expectRecovery but tolerates rejected uploads, because each
+// renewal may cost a node one.
 func expectRecoveryExceptUploads(from time.Duration) func(w *simWorld) {
 	return func(w *simWorld) {
 		for _, s := range w.servers[0] {
@@ -90,8 +91,8 @@ func expectRecoveryExceptUploads(from time.Duration) func(w *simWorld) {
 
 func expectBoth(a, b func(w *simWorld)) func(w *simWorld) { return func(w *simWorld) { a(w); b(w) } }
 
-// rejectAtX lets the first server refuse the token in service while something is
-// the matter with the provider, and then for a while while nothing is.
+// rejectAtX makes the first server reject the current token while change is applied to the provider
+// for the duration d, and for another 90 s with a healthy provider.
 func rejectAtX(d time.Duration, change func(p *fakeProvider)) func(w *simWorld) {
 	return func(w *simWorld) {
 		time.Sleep(10 * time.Second)
@@ -176,8 +177,7 @@ var rejectionScenarios = []tokenScenario{
 	ambiguousRejectionScenario("33b an ended token is told by the login page", signInPage),
 }
 
-// acceptTokensLate lets both servers take each token only so long after its grant, but for the
-// first.
+// acceptTokensLate makes both servers accept each token except the first only lag after its grant.
 func acceptTokensLate(lag time.Duration) func(w *simWorld) {
 	return func(w *simWorld) {
 		time.Sleep(10 * time.Second)
@@ -188,7 +188,7 @@ func acceptTokensLate(lag time.Duration) func(w *simWorld) {
 	}
 }
 
-// expectOnlyUploadsLost demands that only uploads are lost, one of each node to each new token.
+// expectOnlyUploadsLost checks that only uploads fail, at most one per node and new token.
 func expectOnlyUploadsLost(w *simWorld) {
 	for _, s := range w.servers[0] {
 		if t := w.statsFor(s, 0, endOfRun); t.failed > t.lost || t.lost > w.o.nodes*(len(w.idp.grants)-1) {
@@ -197,7 +197,8 @@ func expectOnlyUploadsLost(w *simWorld) {
 	}
 }
 
-// permissionScenario are a server's refusals of some requests, whatever their token.
+// permissionScenario returns a scenario in which a server rejects some requests regardless of their
+// token.
 func permissionScenario(name string, style rejectionStyle, rule rejectionRule, grants int) tokenScenario {
 	return tokenScenario{
 		name: name, o: healthyFleet(6).withLifetime(time.Hour), grants: grants,
@@ -210,7 +211,8 @@ func permissionScenario(name string, style rejectionStyle, rule rejectionRule, g
 	}
 }
 
-// ambiguousRejectionScenario is a token's end at servers that say no in some way.
+// ambiguousRejectionScenario returns a scenario in which a token is revoked and the servers reject
+// it in the given style.
 func ambiguousRejectionScenario(name string, style rejectionStyle) tokenScenario {
 	return tokenScenario{
 		name: name, o: healthyFleet(6), grants: 2,

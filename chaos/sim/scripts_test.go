@@ -7,19 +7,20 @@ import (
 	"time"
 )
 
-// faultScript is one row of testing.md as a story, with what it may cost.
+// faultScript is a scripted run for one row of the fault tables in docs/testing.md, with its
+// limits.
 type faultScript struct {
 	name     string
 	o        fleetOptions
-	extra    int           // acquisitions beyond the needed, at most
-	grants   int           // acquisitions in all, at most; 0: not looked at
-	calls    int           // requests at the provider, refused ones included, at most; 0: not looked at
-	failures int           // gets that may go without a token
-	maxWait  time.Duration // for a token, at most; 0: not looked at
+	extra    int           // most extra acquisitions allowed
+	grants   int           // most acquisitions allowed in total; 0 means no limit
+	calls    int           // most token requests allowed, including refused ones; 0 means no limit
+	failures int           // number of requests that may get no token
+	maxWait  time.Duration // longest allowed wait for a token; 0 means no limit
 	play     func(w *simWorld)
 }
 
-// healthyFleet is a healthy fleet whose tokens outlive the story.
+// healthyFleet returns a fleet of n nodes whose five-minute tokens outlive most scripts.
 func healthyFleet(n int) fleetOptions {
 	return fleetOptions{
 		seed: 1, nodes: n, keys: 1, lifetime: 5 * time.Minute, latency: 100 * time.Millisecond,
@@ -31,14 +32,15 @@ func (o fleetOptions) withLifetime(d time.Duration) fleetOptions { o.lifetime = 
 
 func (o fleetOptions) modified(change func(o *fleetOptions)) fleetOptions { change(&o); return o }
 
-// withFault lets a story go on for as long as a fault lasts.
+// withFault injects a fault by calling act, waits for d, and calls the undo function that act
+// returned.
 func (w *simWorld) withFault(kind string, onIdP bool, d time.Duration, act func() func()) {
 	f := w.beginFault(&fault{kind: kind, onIdP: onIdP}, func() (string, func()) { return "", act() })
 	time.Sleep(d)
 	w.endFault(f)
 }
 
-// instantFault lets a story do something that lasts no time.
+// instantFault injects a fault that has no duration and needs no undo.
 func (w *simWorld) instantFault(kind string, onIdP bool, act func()) {
 	w.withFault(kind, onIdP, 0, func() func() { act(); return noUndo })
 }
@@ -49,7 +51,8 @@ func cutLinks(hits func(i, j int) bool) *linkFault { return &linkFault{cut: true
 
 func differentParity(i, j int) bool { return i%2 != j%2 }
 
-// suspendLoad stops everybody's own requests, so that a story alone asks.
+// suspendLoad stops or resumes the background load of all nodes, so that a script can control every
+// request.
 func (w *simWorld) suspendLoad(silent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -64,8 +67,9 @@ var faultScripts = []faultScript{
 		play: func(*simWorld) { time.Sleep(2 * time.Minute) },
 	},
 	{
-		// A step back shows only if an upload is the first request with the new token at one server,
-		// after the other server has been sent that token. Random load rarely has this order.
+		// A return to the old token shows only if an upload is the first request with the new token
+		// at one server, after the other server has received that token. Random load rarely has
+		// this order.
 		name: "first upload after a renewal: it carries the new token", o: healthyFleet(3).withLifetime(time.Minute), grants: 2,
 		play: func(w *simWorld) {
 			const x, y = 0, 1
@@ -180,7 +184,7 @@ var faultScripts = []faultScript{
 			w.withFault("halves", false, 248*time.Second, func() func() {
 				undo := w.addLinkFault(cutLinks(differentParity))
 				w.tasks.Go(func() {
-					time.Sleep(220 * time.Second) // both are due, and cannot be renewed
+					time.Sleep(220 * time.Second) // both tokens are due for renewal and cannot be renewed
 					w.setIdP(func(p *fakeProvider) { p.failure = idpFailure{status: 503} })
 				})
 				return undo
@@ -223,7 +227,7 @@ var faultScripts = []faultScript{
 		play: func(w *simWorld) {
 			w.suspendLoad(true)
 			time.Sleep(5 * time.Second)
-			n := w.leader() // as a new instance it may be anywhere in the order
+			n := w.leader() // as a new instance it may be anywhere in the key's leader order
 			n.stop(leave)
 			w.setIdP(func(p *fakeProvider) { p.latency = 4 * time.Second })
 			at := w.leaderOrder(0)[4]
@@ -298,7 +302,7 @@ var faultScripts = []faultScript{
 			for _, in := range far {
 				in.get(0)
 			}
-			time.Sleep(50 * time.Second) // the token is due, and lives
+			time.Sleep(50 * time.Second) // the token is due for renewal but still valid
 			w.setIdP(func(p *fakeProvider) {
 				p.latency = 2 * time.Second
 				for _, in := range order[:3] {

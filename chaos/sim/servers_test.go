@@ -11,34 +11,35 @@ import (
 	"time"
 )
 
-// serversPerKey is how many archives take the tokens of each key. They share its
-// credential and nothing else: each has an origin and a temper of its own.
+// serversPerKey is how many archives accept the tokens of each key. They share only its credential:
+// each has its own origin and behaviour.
 const serversPerKey = 2
 
-// rejectionStyle is how a server turns a request down.
+// rejectionStyle says how a server rejects a token.
 type rejectionStyle int
 
 const (
 	unauthorized rejectionStyle = iota // 401
 	forbidden                          // 403
 	signIn                             // a redirect to the login page of another host
-	signInPage                         // that page itself, with a 200
+	signInPage                         // the login page itself, with status 200
 )
 
-// fakeArchive is one archive of a key. It takes what the provider has granted and not
-// ended, unless it refuses that by itself. The world's mutex guards it.
+// fakeArchive is one server of a key. It accepts every token that is valid at the provider, unless
+// one of its rejection rules applies. The world's mutex guards it.
 type fakeArchive struct {
 	key, n         int
 	style          rejectionStyle
-	styleChangedAt time.Duration      // when it last began or ceased to say no otherwise than with 401
-	responseDelay  time.Duration      // from its decision to its answer
-	rejections     []*activeRejection // by itself, by the stories and faults that want it
+	styleChangedAt time.Duration      // when style last changed
+	responseDelay  time.Duration      // time between its decision and its response
+	rejections     []*activeRejection // the rules that scenarios and faults have activated
 }
 
-// activeRejection is what one story or fault lets a server refuse.
+// activeRejection is a rule that one scenario or fault has activated. Its address identifies it for
+// removal.
 type activeRejection struct{ rule rejectionRule }
 
-// rejectionRule tells sendings apart: of which request, and with which token.
+// rejectionRule reports whether a server rejects request q with the valid token g.
 type rejectionRule func(q *clientRequest, g *tokenGrant) bool
 
 func (s *fakeArchive) String() string { return fmt.Sprintf("%c%d", "xy"[s.n], s.key) }
@@ -47,7 +48,7 @@ func (s *fakeArchive) url() string {
 	return fmt.Sprintf("https://%c.pacs.example/%d", "xy"[s.n], s.key)
 }
 
-// deniesToken reports whether the server refuses a token that the provider stands by.
+// deniesToken reports whether the server rejects a token although it is valid at the provider.
 func (s *fakeArchive) deniesToken(q *clientRequest, g *tokenGrant) bool {
 	return slices.ContainsFunc(s.rejections, func(r *activeRejection) bool { return r.rule(q, g) })
 }
@@ -58,8 +59,8 @@ func rejectOnly(g *tokenGrant) rejectionRule {
 	return func(_ *clientRequest, o *tokenGrant) bool { return o == g }
 }
 
-// everyThirdRequest is what is not allowed: every third request of each instance, however
-// often it is sent.
+// everyThirdRequest simulates missing permissions. It rejects every third request of each instance,
+// however often that request is retried.
 func everyThirdRequest() rejectionRule {
 	n, forbidden := make(map[*nodeInstance]int), make(map[*clientRequest]bool)
 	return func(q *clientRequest, _ *tokenGrant) bool {
@@ -71,21 +72,21 @@ func everyThirdRequest() rejectionRule {
 	}
 }
 
-// everyThirdAttempt is a server that refuses every third sending for no reason, and takes
-// the same request when it is sent again.
+// everyThirdAttempt rejects every third attempt for no reason, so a retry of the same request is
+// accepted.
 func everyThirdAttempt() rejectionRule {
 	n := 0
 	return func(*clientRequest, *tokenGrant) bool { n++; return n%3 == 0 }
 }
 
-// rejectYoungerThan is a server whose clock is behind the provider's, or that fetches its keys late:
-// from now on it takes a new token only so long after its grant.
+// rejectYoungerThan simulates a server whose clock is behind the provider's, or that fetches
+// signing keys late. It rejects tokens granted from now on until they are minAge old.
 func (w *simWorld) rejectYoungerThan(minAge time.Duration) rejectionRule {
 	from := w.now()
 	return func(_ *clientRequest, g *tokenGrant) bool { return g.grantedAt > from && w.now() < g.grantedAt+minAge }
 }
 
-// archiveTransport is one instance's way to one server.
+// archiveTransport connects one instance to one server.
 type archiveTransport struct {
 	in *nodeInstance
 	to *fakeArchive
@@ -104,7 +105,8 @@ func (r archiveTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// handleRequest is the server's decision, made when the request arrives.
+// handleRequest returns the server's response and its delay. The server decides when the request
+// arrives.
 func (r archiveTransport) handleRequest(req *http.Request) (*http.Response, time.Duration) {
 	token := strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")
 	w := r.in.node.w
@@ -130,7 +132,8 @@ func (r archiveTransport) handleRequest(req *http.Request) (*http.Response, time
 	return resp, r.to.responseDelay
 }
 
-// rejectionResponse is the server's no. The caller holds the world's mutex.
+// rejectionResponse returns a rejection in the server's style. The caller must hold the world's
+// mutex.
 func (s *fakeArchive) rejectionResponse(req *http.Request) *http.Response {
 	var resp *http.Response
 	switch s.style {
@@ -150,7 +153,8 @@ func (s *fakeArchive) rejectionResponse(req *http.Request) *http.Response {
 	return resp
 }
 
-// startRejecting lets a server refuse tokens by itself, until undo is called.
+// startRejecting makes server n of a key reject the valid tokens that rule selects, until undo is
+// called.
 func (w *simWorld) startRejecting(key, n int, rule rejectionRule) (undo func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -167,20 +171,20 @@ func (w *simWorld) startRejecting(key, n int, rule rejectionRule) (undo func()) 
 	}
 }
 
-// startRejectingAll lets both servers of a key refuse everything.
+// startRejectingAll makes both servers of a key reject every token.
 func (w *simWorld) startRejectingAll(key int) (undo func()) {
 	x, y := w.startRejecting(key, 0, rejectEverything), w.startRejecting(key, 1, rejectEverything)
 	return func() { x(); y() }
 }
 
-// setRejectionStyle changes how both servers of a key say no.
+// setRejectionStyle changes how both servers of a key reject tokens.
 func (w *simWorld) setRejectionStyle(key int, style rejectionStyle) {
 	for _, s := range w.servers[key] {
 		w.setServerStyle(s, style)
 	}
 }
 
-// setServerStyle changes how one server says no.
+// setServerStyle changes how one server rejects tokens.
 func (w *simWorld) setServerStyle(s *fakeArchive, style rejectionStyle) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -189,7 +193,7 @@ func (w *simWorld) setServerStyle(s *fakeArchive, style rejectionStyle) {
 	}
 }
 
-// currentGrant returns the newest grant of a key that the provider stands by.
+// currentGrant returns the newest valid grant of a key, or nil.
 func (w *simWorld) currentGrant(key int) *tokenGrant {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -201,19 +205,19 @@ func (w *simWorld) currentGrant(key int) *tokenGrant {
 	return nil
 }
 
-// isValid reports whether the provider stands by a grant.
+// isValid reports whether a grant is neither revoked nor expired.
 func (g *tokenGrant) isValid(now time.Duration) bool {
 	return !g.revoked && now < g.grantedAt+g.lifetime
 }
 
-// revokeGrant lets the provider end a grant: no server takes it any more. The caller
-// holds the world's mutex.
+// revokeGrant revokes a grant at the provider, so that no server accepts it any more. The caller
+// must hold the world's mutex.
 func (w *simWorld) revokeGrant(g *tokenGrant) {
 	g.revoked, g.revokedAt = true, w.now()
 	w.events.add("provider", "ends %v", g)
 }
 
-// revokeKey lets the provider end the live tokens of a key.
+// revokeKey revokes all valid tokens of a key.
 func (w *simWorld) revokeKey(key int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -16,35 +16,35 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// fleetOptions describe one simulated fleet.
+// fleetOptions describes one simulated fleet.
 type fleetOptions struct {
 	seed            uint64
 	nodes           int
 	keys            int
-	lifetime        time.Duration // of a token
-	latency         time.Duration // of the provider
-	delay           time.Duration // one way, between any two nodes
+	lifetime        time.Duration // lifetime of a token
+	latency         time.Duration // response time of the provider
+	delay           time.Duration // one-way network delay between any two nodes
 	requestInterval time.Duration // mean time between two requests of one node for one key
-	uploadShare     float64       // the share of requests whose bodies cannot be had again
+	uploadShare     float64       // the share of requests whose bodies cannot be replayed
 	skew            bool          // every clock is wrong, by up to ten minutes
-	seedPeers       int           // how many nodes are in the peer list; 3 when 0
+	seedPeers       int           // number of nodes in the configured peer list; 0 means 3
 }
 
 func (o fleetOptions) String() string {
 	return fmt.Sprintf("seed %d: %d nodes, %d keys, life %v, provider %v, delay %v, skew %v", o.seed, o.nodes, o.keys, o.lifetime, o.latency, o.delay, o.skew)
 }
 
-// simWorld is one simulation: the fleet and all that surrounds it. One mutex guards
-// whatever of it changes; no lock is held while virtual time passes.
+// simWorld is one simulation: the fleet and its surroundings. One mutex guards all mutable state,
+// and it is never held while virtual time passes.
 type simWorld struct {
 	o      fleetOptions
-	t      *testing.T // outside of the bubble
-	rng    *rand.Rand // of the story, which runs in one goroutine
+	t      *testing.T // the test outside the synctest bubble
+	rng    *rand.Rand // used only by the scenario, which runs in one goroutine
 	began  time.Time
 	net    *memnet.Net
 	events *eventLog
 	nodes  []*simNode
-	over   bool // the bubble, and its time
+	over   bool // the bubble has ended, and virtual time with it
 
 	mu       sync.Mutex
 	servers  [][serversPerKey]*fakeArchive // by key
@@ -54,11 +54,11 @@ type simWorld struct {
 	idp      fakeProvider
 	judge    invariantChecker
 	faults   []*fault
-	tasks    sync.WaitGroup // gets and closings under way
+	tasks    sync.WaitGroup // requests and shutdowns in progress
 }
 
-// simulate runs a story in a bubble, lets the fleet come to rest, and reports
-// what the judge found.
+// simulate runs play in a synctest bubble and lets the fleet converge. It then runs the additional
+// checks and reports all violations.
 func simulate(t *testing.T, o fleetOptions, play func(w *simWorld), checks ...func(w *simWorld)) *simWorld {
 	t.Helper()
 	w := &simWorld{o: o, t: t, events: newEventLog()}
@@ -98,12 +98,12 @@ func (w *simWorld) open() {
 	}
 }
 
-// now is the true time since the beginning.
+// now returns the virtual time since the start, without clock skew.
 func (w *simWorld) now() time.Duration { return time.Since(w.began) }
 
 func addrOf(i int) string { return fmt.Sprintf("10.0.%d.%d", i/200, i%200+1) }
 
-// seedAddresses is the list that every node is configured with.
+// seedAddresses returns the peer list that every node is configured with.
 func (w *simWorld) seedAddresses() (list []string) {
 	n := w.o.seedPeers
 	if n == 0 {
@@ -115,13 +115,13 @@ func (w *simWorld) seedAddresses() (list []string) {
 	return list
 }
 
-// credentialRoot is the secret root of a key's credential.
+// credentialRoot returns the root secret of the credential of key k.
 func credentialRoot(k int) []byte {
 	sum := sha256.Sum256(fmt.Appendf(nil, "root %d", k))
 	return sum[:]
 }
 
-// runningInstances returns the running instances.
+// runningInstances returns the instances that are running, including paused ones.
 func (w *simWorld) runningInstances() (out []*nodeInstance) {
 	for _, n := range w.nodes {
 		if in := n.runningInstance(); in != nil {
@@ -131,7 +131,7 @@ func (w *simWorld) runningInstances() (out []*nodeInstance) {
 	return out
 }
 
-// leaderOrder returns the running instances in the order in which they lead a key.
+// leaderOrder returns the running instances in the hash-ring order in which they lead key k.
 func (w *simWorld) leaderOrder(k int) (out []*nodeInstance) {
 	up := w.runningInstances()
 	if len(up) == 0 {
@@ -147,16 +147,17 @@ func (w *simWorld) leaderOrder(k int) (out []*nodeInstance) {
 	return out
 }
 
-// convergeWithin is what testing.md gives a fleet to become one again.
+// convergeWithin is how long a fleet may take to converge after the last fault.
 const convergeWithin = 30 * time.Second
 
-// endFaultsAndConverge ends every fault and demands that the fleet becomes one.
+// endFaultsAndConverge ends every fault and checks that the fleet converges.
 func (w *simWorld) endFaultsAndConverge() {
 	w.endFaults()
 	w.awaitConvergence()
 }
 
-// awaitConvergence demands that all see one ring and hold one entry of each key.
+// awaitConvergence waits until all nodes see the same members and hold the same entry for each key.
+// It records a violation if that takes too long.
 func (w *simWorld) awaitConvergence() {
 	var err error
 	for spent := time.Duration(0); spent <= convergeWithin; spent += 500 * time.Millisecond {
@@ -194,8 +195,8 @@ func (w *simWorld) checkConverged() error {
 	return nil
 }
 
-// close stops the fleet. memberlist's goroutines outlive its shutdown; the
-// bubble's time must go on for them.
+// close stops the fleet. It then lets virtual time pass, because memberlist's goroutines outlive
+// its shutdown.
 func (w *simWorld) close() {
 	for _, in := range w.runningInstances() {
 		in.node.stop(leave)
@@ -204,7 +205,7 @@ func (w *simWorld) close() {
 	time.Sleep(15 * time.Second)
 }
 
-// reportViolations tells the test what was found.
+// reportViolations runs the final checks and fails the test if there are violations.
 func (w *simWorld) reportViolations() {
 	w.t.Helper()
 	w.judge.attributeExtras()
