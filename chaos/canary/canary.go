@@ -2,7 +2,7 @@
 // the encodings that software commonly applies. The chaos suites use it to check that no secret
 // leaks:
 //
-//	go test ./chaos -run Canary
+//	go test ./chaos -run Canaries
 package canary
 
 import (

@@ -205,7 +205,8 @@ func TestJudge_ClassifiesFailedAndSlowRequests(t *testing.T) {
 	}
 }
 
-// protocol.md, Pace. The server x refuses what it is sent at 10 s, and all that follows is dead at 20 s.
+// Server x rejects its token at 10 s, and every replacement is revoked at 20 s. Failures during the
+// replacement cooldown are excused (protocol.md, Pace).
 func TestJudge_ExcusesRejectionsDuringTheCooldown(t *testing.T) {
 	replace := func(h *testHistory, at time.Duration, taken bool) {
 		h.ledger.Answered("x", 1, "short", "the one before", false, at)
@@ -278,7 +279,8 @@ func TestBook_ADeletedTokenMayComeBackOnANodeThatMissedTheDelete(t *testing.T) {
 	}
 }
 
-// protocol.md, The new token first: if the server refuses both, the new one stays in service.
+// If the server rejects both the new token and the fallback, the new one stays in service
+// (protocol.md, The new token first).
 func TestBook_TheFallbackTokenIsNoReplacement(t *testing.T) {
 	h := newHistory()
 	old, next := h.addGrant(0, 0), h.addGrant(0, second)
@@ -295,8 +297,8 @@ func TestBook_TheFallbackTokenIsNoReplacement(t *testing.T) {
 	}
 }
 
-// Each half of a fleet has acquired, and the second grant has ended the first. As they meet,
-// the dead one may have the newer stamp.
+// Each half of a partitioned fleet has acquired a token, and the second grant has revoked the
+// first. When the halves meet, the revoked token may have the newer stamp (version).
 func TestBook_TheFallbackTokenMayHaveBeenGrantedLater(t *testing.T) {
 	h := newHistory()
 	theirs, own := h.addGrant(0, 0), h.addGrant(1, second)
@@ -318,7 +320,7 @@ func TestBook_TheFallbackTokenMayHaveBeenGrantedLater(t *testing.T) {
 func TestBook_ARepeatedTokenKeepsItsFirstExpiry(t *testing.T) {
 	h := newHistory()
 	first := h.addGrant(0, 0)
-	h.ledger.Granted(&Grant{Key: "short", Token: first.Token, Life: 2 * second, Served: 57*second + second/2}) // of 2.6 s
+	h.ledger.Granted(&Grant{Key: "short", Token: first.Token, Life: 2 * second, Served: 57*second + second/2}) // 2.6 s remain, rounded down
 	if h.ledger.Presented(1, "short", first.Token, time.Minute); len(h.ledger.Expired) != 0 {
 		t.Fatalf("too soon: %v", h.ledger.Expired)
 	}

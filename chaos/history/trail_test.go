@@ -217,7 +217,7 @@ func TestTrail_ASingleTokenProviderMayCostANodeOneUpload(t *testing.T) {
 }
 
 func TestTrail_ReplacedFindsRejectedTokensThatAreSentAgain(t *testing.T) {
-	// Node 1 is refused at 9 s; something newer comes to node 2 at 10 s.
+	// Node 1's token is rejected at 9 s, and a newer token reaches node 2 at 10 s.
 	refusedThen := func(then func(p *testTrail)) func(p *testTrail) {
 		return func(p *testTrail) {
 			p.addGrant(0, 1, "a", 1, 2)
@@ -261,7 +261,8 @@ func TestTrail_ReplacedFindsRejectedTokensThatAreSentAgain(t *testing.T) {
 }
 
 func TestTrail_MayGoBackIfTheNewTokenIsRejected(t *testing.T) {
-	// Server x has taken the first token when the second comes. What is sent at 12 s is judged.
+	// Server x has accepted the first token when the second arrives. The test checks what may be
+	// sent at 12 s.
 	for name, c := range map[string]struct {
 		setUp func(p *testTrail)
 		want  bool
@@ -306,7 +307,7 @@ func TestTrail_MayGoBackIfTheNewTokenIsRejected(t *testing.T) {
 		p.addRequest(1, "x", second, acceptedSend(second, 1, "b"))
 		p.addGrant(2*second, 2, "a", 1)
 		p.addRequest(1, "x", 3*second, acceptedSend(3*second, 2, "a"))
-		p.addRequest(1, "x", 4*second, acceptedSend(4*second, 1, "b")) // on its way as the other came
+		p.addRequest(1, "x", 4*second, acceptedSend(4*second, 1, "b")) // already in transit when the other token arrived
 		p.addGrant(9*second, 3, "b", 1)
 		p.addRequest(1, "x", 10*second, rejectedSend(10*second, 3, "b"))
 		if !p.MayGoBack(nodeHolder(1), "x", "a", 12*second) {
@@ -360,7 +361,7 @@ func TestTrail_DeletedFindsTokensSentAfterAKnownDelete(t *testing.T) {
 }
 
 func TestTrail_UnpacedFindsReplacementsDuringTheCooldown(t *testing.T) {
-	// Servers x and y have accepted the token; x refuses it at 9 s, and it is replaced.
+	// Servers x and y have accepted the token. Server x rejects it at 9 s, and it is replaced.
 	acceptedThen := func(then func(p *testTrail)) func(p *testTrail) {
 		return func(p *testTrail) {
 			p.addGrant(0, 1, "a", 1, 2)
@@ -371,7 +372,8 @@ func TestTrail_UnpacedFindsReplacementsDuringTheCooldown(t *testing.T) {
 			then(p)
 		}
 	}
-	// again is another token that a server has accepted and refuses at once.
+	// again lets a server accept the current token and reject it a second later, which causes
+	// another replacement.
 	again := func(server string, at time.Duration, gen uint64, old, name string) func(p *testTrail) {
 		return func(p *testTrail) {
 			p.addRequest(1, server, at-second, acceptedSend(at-second, gen-1, old))
