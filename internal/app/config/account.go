@@ -42,7 +42,7 @@ func (a Account) IsNamed() bool {
 func (a Account) By() string {
 	switch {
 	case a.User.IsSet():
-		return userKeys[0]
+		return authorizedUserKeys[0]
 	case a.File != "":
 		return "a file"
 	case a.Email != "":
@@ -78,82 +78,82 @@ func (s *Server) IsAccount() bool {
 	return s.Provider == ManagedIdentities || s.Provider == GoogleAccounts || s.Provider == AWSSessions
 }
 
-var healthImaging = regexp.MustCompile(`(?i)^https://dicom-medical-imaging[^/]*\.amazonaws\.com/`)
+var healthImagingURL = regexp.MustCompile(`(?i)^https://dicom-medical-imaging[^/]*\.amazonaws\.com/`)
 
 // IsHealthImaging reports whether the server is AWS HealthImaging, whoever grants its tokens.
 func (s *Server) IsHealthImaging() bool {
-	return s.Provider == AWSSessions || healthImaging.MatchString(s.URL)
+	return s.Provider == AWSSessions || healthImagingURL.MatchString(s.URL)
 }
 
 // readAccount reads who the account is.
-func readAccount(c *checker, e element, s *Server) {
+func readAccount(c *checker, e jsonObject, s *Server) {
 	switch s.Provider {
 	case ManagedIdentities:
-		identity := e.part("ManagedIdentity")
-		if len(identity.object) > 1 {
-			c.refuse(identity.at, InvalidValue, "found more than one of \"ClientId\", \"ObjectId\", \"ResourceId\"; one names the identity")
+		identity := e.takeObject("ManagedIdentity")
+		if len(identity.values) > 1 {
+			c.addError(identity.path, InvalidValue, "found more than one of \"ClientId\", \"ObjectId\", \"ResourceId\"; one names the identity")
 		}
 		identity.decode(&s.Account.ManagedIdentity)
 		if s.Scope == "" {
 			s.Scope = dicomScope
-			warnGovernment(c, e.at.at("Scope"), s.URL, "the audience of the DICOM service, with /.default")
+			warnAzureGovernment(c, e.path.child("Scope"), s.URL, "the audience of the DICOM service, with /.default")
 		}
 	case GoogleAccounts:
 		readGoogle(c, e, &s.Account)
 	case AWSSessions:
-		s.ClientSecret = c.secret(e, "SecretAccessKey")
+		s.ClientSecret = c.readSecretRef(e, "SecretAccessKey")
 		readAWS(c, e, &s.Account.AWS)
 	}
 }
 
-func readAWS(c *checker, e element, aws *AWS) {
+func readAWS(c *checker, e jsonObject, aws *AWS) {
 	e.decode(aws)
-	aws.WebIdentityTokenFile = c.path(e.at.at("WebIdentityTokenFile"), aws.WebIdentityTokenFile, private)
+	aws.WebIdentityTokenFile = c.resolveAndTrack(e.path.child("WebIdentityTokenFile"), aws.WebIdentityTokenFile, privateFile)
 	if aws.Profile != "" { // AWS's tools keep its keys in these files
 		home, _ := os.UserHomeDir() // package aws says what to do without one
 		for variable, name := range map[string]string{"AWS_SHARED_CREDENTIALS_FILE": "credentials", "AWS_CONFIG_FILE": "config"} {
 			file, _ := c.opts.Getenv(variable)
-			c.obey(e.at.at("Profile"), cmp.Or(file, filepath.Join(home, ".aws", name)), private)
+			c.trackTrustedFile(e.path.child("Profile"), cmp.Or(file, filepath.Join(home, ".aws", name)), privateFile)
 		}
 	}
-	aws.SessionToken = c.secret(e, "SessionToken")
+	aws.SessionToken = c.readSecretRef(e, "SessionToken")
 	if aws.SessionToken.IsSet() && aws.AccessKeyID == "" {
-		c.refuse(e.at.at("SessionToken"), InvalidValue, "goes with AccessKeyId and its secret, which are missing")
+		c.addError(e.path.child("SessionToken"), InvalidValue, "goes with AccessKeyId and its secret, which are missing")
 	}
 }
 
-func readGoogle(c *checker, e element, a *Account) {
+func readGoogle(c *checker, e jsonObject, a *Account) {
 	e.decode(a)
 	files := []string{"ServiceAccountFile", "AuthorizedUserFile", "ExternalAccountFile"}
-	if c.count(e, append(files, userKeys[0])...) > 1 {
-		e.drop(userKeys...)
+	if c.countExclusiveKeys(e, append(files, authorizedUserKeys[0])...) > 1 {
+		e.deleteKeys(authorizedUserKeys...)
 	}
-	if slices.ContainsFunc(userKeys, e.has) {
-		a.User = readUser(c, e)
+	if slices.ContainsFunc(authorizedUserKeys, e.has) {
+		a.User = readAuthorizedUser(c, e)
 	}
 	for _, key := range files {
-		if name, given := e.text(key); given && c.require(e.at.at(key), name) {
+		if name, given := e.takeString(key); given && c.requireNonEmpty(e.path.child(key), name) {
 			a.File = name
-			c.read(e.at.at(key), &a.File, maxSecret, private)
+			c.readTrustedFile(e.path.child(key), &a.File, maxSecretBytes, privateFile)
 		}
 	}
 }
 
-// userKeys are somebody who has signed in, without a file.
-var userKeys = []string{"AuthorizedUserClientId", "AuthorizedUserClientSecret", "AuthorizedUserRefreshToken"}
+// authorizedUserKeys are somebody who has signed in, without a file.
+var authorizedUserKeys = []string{"AuthorizedUserClientId", "AuthorizedUserClientSecret", "AuthorizedUserRefreshToken"}
 
-// readUser returns such a user as the file that gcloud writes.
-func readUser(c *checker, e element) SecretRef {
+// readAuthorizedUser returns such a user as the file that gcloud writes.
+func readAuthorizedUser(c *checker, e jsonObject) SecretRef {
 	file := map[string]string{"type": "authorized_user"}
 	for i, field := range []string{"client_id", "client_secret", "refresh_token"} {
-		if value, given := e.text(userKeys[i]); given {
+		if value, given := e.takeString(authorizedUserKeys[i]); given {
 			file[field] = value
-			c.require(e.at.at(userKeys[i]), value)
+			c.requireNonEmpty(e.path.child(authorizedUserKeys[i]), value)
 		}
 	}
-	if len(file) <= len(userKeys) {
-		c.refuse(e.at, MissingKey, "%s go together; one of them is missing", quoteAll(userKeys))
+	if len(file) <= len(authorizedUserKeys) {
+		c.addError(e.path, MissingKey, "%s go together; one of them is missing", quoteAll(authorizedUserKeys))
 	}
 	text, _ := json.Marshal(file) //nolint:errchkjson // strings
-	return SecretRef{at: e.at.at(userKeys[2]), inline: NewSecret(string(text))}
+	return SecretRef{at: e.path.child(authorizedUserKeys[2]), inline: NewSecret(string(text))}
 }

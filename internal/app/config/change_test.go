@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// fleetFile is Orthanc's file with a section of three servers; edit changes its text.
-func fleetFile(t *testing.T, edits ...string) *Config {
+// parseEditedConfig is Orthanc's file with a section of three servers; edit changes its text.
+func parseEditedConfig(t *testing.T, edits ...string) *Config {
 	t.Helper()
 	const server = `"%s": {"Url": "https://%[1]s.example/dicom-web/", "TokenEndpoint": "https://idp.example/token", "ClientId": "c", "ClientSecret": "canary-%[1]s-0123456789abcdef"}`
 	var servers []string
@@ -29,7 +29,7 @@ func fleetFile(t *testing.T, edits ...string) *Config {
 	return conf
 }
 
-func TestCompare_NamesWhatAChangeTakes(t *testing.T) {
+func TestCompare_ListsChangedServersAndRestartKeys(t *testing.T) {
 	for what, c := range map[string]struct {
 		edits []string
 		want  Change
@@ -51,14 +51,14 @@ func TestCompare_NamesWhatAChangeTakes(t *testing.T) {
 		"a backend with its keys": {[]string{`"gossip"`, `"redis", "Redis": {"Host": "localhost"}`}, Change{Restart: []string{"CacheBackend"}}},
 		"the end":                 {[]string{`"LogLevel"`, `"Enabled": false, "LogLevel"`}, Change{Restart: []string{"DicomWeb.OAuth.Enabled is false"}}},
 	} {
-		if got := fleetFile(t).Compare(fleetFile(t, c.edits...)); fmt.Sprint(got) != fmt.Sprint(c.want) {
+		if got := parseEditedConfig(t).Compare(parseEditedConfig(t, c.edits...)); fmt.Sprint(got) != fmt.Sprint(c.want) {
 			t.Errorf("%s: got %+v, want %+v", what, got, c.want)
 		}
 	}
 }
 
-func TestCompare_KeepsSecretsToItself(t *testing.T) {
-	if text := fmt.Sprintf("%+v %#v", fleetFile(t), fleetFile(t)); strings.Contains(text, "canary") {
+func TestCompare_SnapshotDoesNotPrintSecrets(t *testing.T) {
+	if text := fmt.Sprintf("%+v %#v", parseEditedConfig(t), parseEditedConfig(t)); strings.Contains(text, "canary") {
 		t.Errorf("a configuration shows a secret: %s", text)
 	}
 }

@@ -15,84 +15,84 @@ import (
 	"unicode"
 )
 
-// maxPEM bounds certificate files; the system's whole CA bundle has 230 KiB.
-const maxPEM = 4 << 20
+// maxPEMBytes bounds certificate files; the system's whole CA bundle has 230 KiB.
+const maxPEMBytes = 4 << 20
 
-// require refuses an empty string and reports whether there is one.
-func (c *checker) require(at place, value string) bool {
+// requireNonEmpty refuses an empty string and reports whether there is one.
+func (c *checker) requireNonEmpty(at keyPath, value string) bool {
 	if value == "" {
-		c.refuse(at, MissingKey, emptyHint)
+		c.addError(at, MissingKey, emptyHint)
 	}
 	return value != ""
 }
 
-// needed refuses the absence of a string, and an empty one.
-func (c *checker) needed(e element, key string) {
+// requireKey refuses the absence of a string, and an empty one.
+func (c *checker) requireKey(e jsonObject, key string) {
 	if !e.has(key) {
-		c.refuse(e.at.at(key), MissingKey, "is missing")
+		c.addError(e.path.child(key), MissingKey, "is missing")
 	} else {
-		c.require(e.at.at(key), valueOr(e.object[key], ""))
+		c.requireNonEmpty(e.path.child(key), valueOr(e.values[key], ""))
 	}
 }
 
-// useless refuses those of some keys that an object has, since they contradict a setting.
-func (c *checker) useless(e element, setting, value string, keys ...string) {
+// refuseConflictingKeys refuses those of some keys that an object has, since they contradict a setting.
+func (c *checker) refuseConflictingKeys(e jsonObject, setting, value string, keys ...string) {
 	for _, key := range keys {
 		if e.take(key) != nil {
-			c.refuse(e.at.at(key), InvalidValue, "is of no use with %s %q; remove one of the two", setting, value)
+			c.addError(e.path.child(key), InvalidValue, "is of no use with %s %q; remove one of the two", setting, value)
 		}
 	}
 }
 
-// count returns how many of some keys an object has, of which one is enough. Of several,
+// countExclusiveKeys returns how many of some keys an object has, of which one is enough. Of several,
 // none is left to be read.
-func (c *checker) count(e element, keys ...string) (given int) {
+func (c *checker) countExclusiveKeys(e jsonObject, keys ...string) (given int) {
 	for _, key := range keys {
-		if e.has(key) || c.reported[e.at.at(key)] {
+		if e.has(key) || c.suppressed[e.path.child(key)] {
 			given++
 		}
 	}
 	if given > 1 {
-		c.refuse(e.at, InvalidValue, "found more than one of %s; keep one", quoteAll(keys))
-		e.drop(keys...)
+		c.addError(e.path, InvalidValue, "found more than one of %s; keep one", quoteAll(keys))
+		e.deleteKeys(keys...)
 	}
 	return given
 }
 
-// secret returns a reference to a secret that stands in an object as key, or in
+// readSecretRef returns a reference to a secret that stands in an object as key, or in
 // the file that key+"File" names, and loads it once to see that it can be.
-func (c *checker) secret(e element, key string) SecretRef {
-	inline, isInline := e.text(key)
-	file, isFile := e.text(key + "File")
+func (c *checker) readSecretRef(e jsonObject, key string) SecretRef {
+	inline, isInline := e.takeString(key)
+	file, isFile := e.takeString(key + "File")
 	switch {
 	case isInline && isFile:
-		c.refuse(e.at, InvalidValue, "found both %q and %q; keep one", key, key+"File")
+		c.addError(e.path, InvalidValue, "found both %q and %q; keep one", key, key+"File")
 	case isFile:
-		ref := c.secretFile(e.at.at(key+"File"), file, maxSecret)
+		ref := c.secretFileRef(e.path.child(key+"File"), file, maxSecretBytes)
 		if key == "ClientSecret" || key == "Password" { // keys are trimmed, and a ring has lines
-			c.warnEdges(ref)
+			c.warnHiddenWhitespace(ref)
 		}
 		return ref
 	case isInline:
-		return c.load(SecretRef{at: e.at.at(key), inline: NewSecret(inline)})
+		return c.checkSecretLoads(SecretRef{at: e.path.child(key), inline: NewSecret(inline)})
 	}
 	return SecretRef{}
 }
 
-// secretFile returns a reference to the secret in a file.
-func (c *checker) secretFile(at place, name string, limit int64) SecretRef {
-	return c.load(SecretRef{at: at, file: c.path(at, name, private), limit: limit})
+// secretFileRef returns a reference to the secret in a file.
+func (c *checker) secretFileRef(at keyPath, name string, limit int64) SecretRef {
+	return c.checkSecretLoads(SecretRef{at: at, file: c.resolveAndTrack(at, name, privateFile), limit: limit})
 }
 
-// load reports why a secret cannot be loaded.
-func (c *checker) load(ref SecretRef) SecretRef {
+// checkSecretLoads reports why a secret cannot be loaded.
+func (c *checker) checkSecretLoads(ref SecretRef) SecretRef {
 	ref.getenv, ref.files = c.opts.Getenv, c.opts.Files
-	c.loaded(ref.Load())
+	c.reportLoadError(ref.Load())
 	return ref
 }
 
-// warnEdges warns of what is part of a secret and hard to see.
-func (c *checker) warnEdges(ref SecretRef) {
+// warnHiddenWhitespace warns of what is part of a secret and hard to see.
+func (c *checker) warnHiddenWhitespace(ref SecretRef) {
 	const part = "file %q has %s, which is part of the secret; remove it unless that is intended"
 	secret, _ := ref.Load() // load has said why not
 	if text := secret.Reveal(); strings.ContainsAny(text, "\r\n") {
@@ -102,29 +102,29 @@ func (c *checker) warnEdges(ref SecretRef) {
 	}
 }
 
-// loaded reports the error of loading a secret, if any: once, however often it is loaded.
-func (c *checker) loaded(_ any, err error) {
+// reportLoadError reports the error of loading a secret, if any: once, however often it is loaded.
+func (c *checker) reportLoadError(_ any, err error) {
 	if problem, ok := errors.AsType[*Error](err); ok {
-		at := place{problem.Path, problem.Server, problem.Key}
-		c.refuse(at, problem.Code, "%s", problem.Message)
-		c.done(at)
+		at := keyPath{problem.Path, problem.Server, problem.Key}
+		c.addError(at, problem.Code, "%s", problem.Message)
+		c.suppressErrors(at)
 	}
 }
 
-// caFile checks that a file holds a certificate.
-func (c *checker) caFile(at place, name string) string {
-	if name = c.path(at, name, public); name != "" {
-		if err := c.readCA(at, name); err != nil {
-			c.refuse(at, InvalidValue, "%v", err)
+// resolveCAFile checks that a file holds a certificate.
+func (c *checker) resolveCAFile(at keyPath, name string) string {
+	if name = c.resolveAndTrack(at, name, publicFile); name != "" {
+		if err := c.validateCAFile(at, name); err != nil {
+			c.addError(at, InvalidValue, "%v", err)
 		}
 	}
 	return name
 }
 
-// readCA warns of what cannot be used in a file that holds at least one certificate.
-func (c *checker) readCA(at place, name string) error {
+// validateCAFile warns of what cannot be used in a file that holds at least one certificate.
+func (c *checker) validateCAFile(at keyPath, name string) error {
 	const maxNamed = 3
-	content, err := c.opts.Files.Read(name, maxPEM)
+	content, err := c.opts.Files.Read(name, maxPEMBytes)
 	if err != nil {
 		return err
 	}
@@ -155,19 +155,19 @@ func (c *checker) readCA(at place, name string) error {
 	return nil
 }
 
-// keyPair finds two files, and returns the certificate if they hold one and its key.
-func (c *checker) keyPair(at place, certFile, keyFile *string) *x509.Certificate {
+// loadKeyPair finds two files, and returns the certificate if they hold one and its key.
+func (c *checker) loadKeyPair(at keyPath, certFile, keyFile *string) *x509.Certificate {
 	if *certFile == "" || *keyFile == "" {
 		if *certFile != *keyFile {
-			c.refuse(at, MissingKey, "CertFile and KeyFile go together; one of them is missing or empty")
+			c.addError(at, MissingKey, "CertFile and KeyFile go together; one of them is missing or empty")
 		}
 		return nil
 	}
-	cert, hasCert := c.read(at.at("CertFile"), certFile, maxPEM, public)
-	key, hasKey := c.read(at.at("KeyFile"), keyFile, maxPEM, private)
+	cert, hasCert := c.readTrustedFile(at.child("CertFile"), certFile, maxPEMBytes, publicFile)
+	key, hasKey := c.readTrustedFile(at.child("KeyFile"), keyFile, maxPEMBytes, privateFile)
 	pair, err := tls.X509KeyPair(cert, key)
 	if hasCert && hasKey && err != nil { // the library's error is not shown: it is about the content of a key file
-		c.refuse(at, InvalidValue, "files %q and %q are not a PEM certificate and its key", *certFile, *keyFile)
+		c.addError(at, InvalidValue, "files %q and %q are not a PEM certificate and its key", *certFile, *keyFile)
 	}
 	return pair.Leaf
 }
@@ -175,10 +175,10 @@ func (c *checker) keyPair(at place, certFile, keyFile *string) *x509.Certificate
 // isHost reports whether s can be a host name or an IP address.
 func isHost(s string) bool {
 	_, err := netip.ParseAddr(s)
-	return err == nil || hostName.MatchString(s)
+	return err == nil || hostNamePattern.MatchString(s)
 }
 
-var hostName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,253}$`)
+var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,253}$`)
 
 // splitAddr splits host:port; the host may be empty, the port must be a number.
 func splitAddr(s string) (host string, ok bool) {
@@ -190,8 +190,8 @@ func splitAddr(s string) (host string, ok bool) {
 	return host, err == nil
 }
 
-// baseURL parses an absolute URL of http or https without user and fragment.
-func baseURL(s string) (*url.URL, bool) {
+// parseHTTPURL parses an absolute URL of http or https without user and fragment.
+func parseHTTPURL(s string) (*url.URL, bool) {
 	u, err := url.Parse(s)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isHost(u.Hostname()) {
 		return nil, false
@@ -203,10 +203,10 @@ func baseURL(s string) (*url.URL, bool) {
 	return u, u.User == nil && !dots && !strings.Contains(s, "#") && !strings.ContainsFunc(s, unicode.IsSpace)
 }
 
-// showURL renders a wrong URL without what may be secret in it.
-func showURL(s string) string {
+// quoteRedactedURL renders a wrong URL without what may be secret in it.
+func quoteRedactedURL(s string) string {
 	if strings.Contains(s, "@") {
 		return "a URL with a user, which is not shown"
 	}
-	return brief(HideQuery(s))
+	return quoteTruncated(HideQuery(s))
 }

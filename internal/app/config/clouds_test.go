@@ -8,12 +8,12 @@ import (
 
 const tenant = "01234567-89ab-cdef-0123-456789abcdef"
 
-// tenantServer is an application at Entra ID that has a client secret.
-func tenantServer(keys string) string {
-	return account(`, "ClientId": "id", "ClientSecret": "a-secret-of-more-than-20-characters", ` + keys)
+// withEntraClient is an application at Entra ID that has a client secret.
+func withEntraClient(keys string) string {
+	return withAccount(`, "ClientId": "id", "ClientSecret": "a-secret-of-more-than-20-characters", ` + keys)
 }
 
-func TestServers_TenantLeadsToItsTokenEndpoint(t *testing.T) {
+func TestServers_TokenEndpointIsDerivedFromTenant(t *testing.T) {
 	for keys, want := range map[string][2]string{
 		`"ProviderType": "azure", "TenantId": "` + tenant + `"`: {"https://login.microsoftonline.com/" + tenant + "/oauth2/v2.0/token", dicomScope},
 		`"TenantId": "hospital.onmicrosoft.com", "Scope": "api://x/.default"`: {
@@ -26,7 +26,7 @@ func TestServers_TenantLeadsToItsTokenEndpoint(t *testing.T) {
 			"https://login.microsoftonline.com/hospital.example.com/oauth2/v2.0/token", "https://x/.default",
 		},
 	} {
-		cfg := parse(t, tenantServer(keys), Options{})
+		cfg := mustParse(t, withEntraClient(keys), Options{})
 		s := cfg.Servers[0]
 		if s.TokenEndpoint != want[0] || s.Scope != want[1] || s.Provider != "azure" || warningsOf(cfg) != "" {
 			t.Errorf("%s: %s %q %s; warnings %q", keys, s.TokenEndpoint, s.Scope, s.Provider, warningsOf(cfg))
@@ -35,7 +35,7 @@ func TestServers_TenantLeadsToItsTokenEndpoint(t *testing.T) {
 }
 
 // The defaults are those of the public cloud.
-func TestServers_AzureGovernmentIsNotGivenDefaultsInSilence(t *testing.T) {
+func TestServers_AzureGovernmentWarnsAboutPublicCloudDefaults(t *testing.T) {
 	const client = `"ClientId": "id", "ClientSecret": "a-secret-of-more-than-20-characters", "TenantId": "` + tenant + `"`
 	const machine, scope = `"ProviderType": "azuremanagedidentity"`, `, "Scope": "https://x.us/.default"`
 	for _, c := range []struct{ domain, keys, want string }{
@@ -48,7 +48,7 @@ func TestServers_AzureGovernmentIsNotGivenDefaultsInSilence(t *testing.T) {
 		{"com", machine, ""},
 	} {
 		text := `{"DicomWebOAuth": {"Servers": {"azure": {"Url": "https://a-b.dicom.azurehealthcareapis.` + c.domain + `/v2/", ` + c.keys + `}}}}`
-		if got := warningsOf(parse(t, text, Options{})); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+		if got := warningsOf(mustParse(t, text, Options{})); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%s, %s: warnings %q, want %q", c.domain, c.keys, got, c.want)
 		}
 	}
@@ -66,7 +66,7 @@ func TestServers_WrongTenants(t *testing.T) {
 		`"AuthorityHost": "https://login.microsoftonline.us"`:                                                                  `TenantId: is empty`,
 		`"TenantId": "` + tenant + `", "TokenEndpoint": "https://login.microsoftonline.com/` + tenant[:35] + `0/oauth2/token"`: `another tenant than that of TokenEndpoint`,
 	} {
-		if _, err := Parse([]byte(tenantServer(keys)), Options{}); err == nil || !strings.Contains(err.Error(), why) || strings.Contains(err.Error(), "\n") {
+		if _, err := Parse([]byte(withEntraClient(keys)), Options{}); err == nil || !strings.Contains(err.Error(), why) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: got\n%v\nwant %s", keys, err, why)
 		}
 	}
@@ -75,23 +75,23 @@ func TestServers_WrongTenants(t *testing.T) {
 // A pod's environment counts where it is asked for, and nowhere else.
 func TestServers_WorkloadIdentity(t *testing.T) {
 	file := writeFile(t, "token", "a.b.c")
-	pod := Options{Getenv: env("AZURE_TENANT_ID", tenant, "AZURE_CLIENT_ID", "pod", "AZURE_FEDERATED_TOKEN_FILE", file, "AZURE_AUTHORITY_HOST", publicAuthority+"/")}
-	s := parse(t, account(`, "UseWorkloadIdentity": true`), pod).Servers[0]
+	pod := Options{Getenv: fakeEnv("AZURE_TENANT_ID", tenant, "AZURE_CLIENT_ID", "pod", "AZURE_FEDERATED_TOKEN_FILE", file, "AZURE_AUTHORITY_HOST", publicAuthority+"/")}
+	s := mustParse(t, withAccount(`, "UseWorkloadIdentity": true`), pod).Servers[0]
 	if s.ClientID != "pod" || s.AuthStyle != styleFile || s.Proof.File.Path() != file || s.TokenEndpoint != publicAuthority+"/"+tenant+"/oauth2/v2.0/token" || s.Scope != dicomScope {
 		t.Errorf("%+v", s)
 	}
-	if _, err := Parse([]byte(account(``)), pod); err == nil {
+	if _, err := Parse([]byte(withAccount(``)), pod); err == nil {
 		t.Error("the environment counts without being asked for")
 	}
-	pod.Getenv = env("AZURE_TENANT_ID", tenant, "AZURE_CLIENT_ID", "pod")
-	_, err := Parse([]byte(account(`, "UseWorkloadIdentity": true`)), pod)
+	pod.Getenv = fakeEnv("AZURE_TENANT_ID", tenant, "AZURE_CLIENT_ID", "pod")
+	_, err := Parse([]byte(withAccount(`, "UseWorkloadIdentity": true`)), pod)
 	if err == nil || !strings.Contains(err.Error(), `UseWorkloadIdentity: environment variable "AZURE_FEDERATED_TOKEN_FILE" is not set`) || strings.Contains(err.Error(), "\n") {
 		t.Errorf("%v", err)
 	}
 }
 
 // What HealthImaging wants is the host's doing, whoever grants the tokens.
-func TestParse_HealthImagingTakesNoChunks(t *testing.T) {
+func TestParse_HealthImagingDisablesChunkedTransfers(t *testing.T) {
 	const store = "https://dicom-medical-imaging.eu-west-1.amazonaws.com/datastore/0123456789abcdef0123456789abcdef/"
 	const client = `"TokenEndpoint": "https://idp.example/token", "ClientId": "id", "ClientSecret": "a-secret-of-more-than-20-characters"`
 	for keys, want := range map[string]string{
@@ -101,7 +101,7 @@ func TestParse_HealthImagingTakesNoChunks(t *testing.T) {
 		`"Url": "https://pacs.example/dicom-medical-imaging.amazonaws.com/", ` + client:                            "unset",
 		`"Url": "https://dicom-medical-imaging.eu-west-1.amazonaws.com.evil.example/datastore/", ` + client:        "unset",
 	} {
-		s, got := parse(t, `{"DicomWebOAuth": {"Servers": {"aws": {`+keys+`}}}}`, Options{}).Servers[0], "unset"
+		s, got := mustParse(t, `{"DicomWebOAuth": {"Servers": {"aws": {`+keys+`}}}}`, Options{}).Servers[0], "unset"
 		if s.DICOMweb.ChunkedTransfers != nil {
 			got = strconv.FormatBool(*s.DICOMweb.ChunkedTransfers)
 		}
@@ -114,7 +114,7 @@ func TestParse_HealthImagingTakesNoChunks(t *testing.T) {
 // The Python plugin's template for HealthImaging, with its other API and its client.
 func TestParse_OldTemplateForAWS(t *testing.T) {
 	const id = "0123456789abcdef0123456789abcdef"
-	cfg := parse(t, `{"DicomWebOAuth": {"Servers": {"aws": {
+	cfg := mustParse(t, `{"DicomWebOAuth": {"Servers": {"aws": {
 		"DicomWebRoot": "https://medical-imaging.us-west-2.amazonaws.com/datastore/`+id+`/imageSet",
 		"ProviderType": "aws", "TokenEndpoint": "https://sts.amazonaws.com/", "Region": "us-west-2",
 		"ClientId": "AKIAIOSFODNN7EXAMPLE", "ClientSecret": "wJalrXUtnFEMI/K7MDENG", "UseInstanceProfile": false}}}}`, Options{})
@@ -135,7 +135,7 @@ func TestParse_OldTemplateForAWS(t *testing.T) {
 	if got := warningsOf(cfg); got != strings.Join(want, "\n") {
 		t.Errorf("warnings\n%s", got)
 	}
-	cfg = parse(t, `{"DicomWebOAuth": {"Servers": {"aws": {"DicomWebRoot": "`+s.URL+`", "ProviderType": "aws",
+	cfg = mustParse(t, `{"DicomWebOAuth": {"Servers": {"aws": {"DicomWebRoot": "`+s.URL+`", "ProviderType": "aws",
 		"TokenEndpoint": "https://sts.amazonaws.com/", "Region": "us-west-2", "ClientId": "", "ClientSecret": "", "UseInstanceProfile": true}}}}`, Options{})
 	if from := cfg.Servers[0].Account.AWS; !from.UseInstanceProfile || from.AccessKeyID != "" {
 		t.Errorf("%+v", from)
@@ -143,7 +143,7 @@ func TestParse_OldTemplateForAWS(t *testing.T) {
 }
 
 func TestParse_OldTemplateForGoogle(t *testing.T) {
-	refused(t, `{"DicomWebOAuth": {"Servers": {"google": {
+	wantParseError(t, `{"DicomWebOAuth": {"Servers": {"google": {
 		"DicomWebRoot": "https://healthcare.googleapis.com/v1/projects/p/locations/l/datasets/d/dicomStores/s/dicomWeb",
 		"ProviderType": "google", "TokenEndpoint": "https://oauth2.googleapis.com/token", "ClientId": "x", "ClientSecret": "y",
 		"Scope": "https://www.googleapis.com/auth/cloud-healthcare"}}}}`,
@@ -152,10 +152,10 @@ func TestParse_OldTemplateForGoogle(t *testing.T) {
 
 func TestServers_SmartConfigurationLeadsToTheTokenEndpoint(t *testing.T) {
 	const document = "https://fhir.example.com/r4/.well-known/smart-configuration"
-	text := strings.Replace(client(`, "ClientSecret": "a-secret-of-more-than-20-characters"`), `"TokenEndpoint": "https://idp.example.com/token"`, `"SmartConfiguration": "`+document+`"`, 1)
-	if s := parse(t, text, Options{}).Servers[0]; s.Discovery != BySMART || s.TokenEndpoint != document {
+	text := strings.Replace(withClient(`, "ClientSecret": "a-secret-of-more-than-20-characters"`), `"TokenEndpoint": "https://idp.example.com/token"`, `"SmartConfiguration": "`+document+`"`, 1)
+	if s := mustParse(t, text, Options{}).Servers[0]; s.Discovery != BySMART || s.TokenEndpoint != document {
 		t.Errorf("%+v", s)
 	}
-	refused(t, strings.Replace(text, document, "https://fhir.example.com/r4", 1),
+	wantParseError(t, strings.Replace(text, document, "https://fhir.example.com/r4", 1),
 		`DicomWeb.OAuth.Servers[0] "pacs": SmartConfiguration: found "https://fhir.example.com/r4"`, "that of the server in front of it is FhirBase")
 }

@@ -37,7 +37,7 @@ func TestCompose_SampleIsAccepted(t *testing.T) {
 	}
 	for name := range sample.Services {
 		secret("0\x82\x0a\xff")
-		root := sample.start(t, folder, name)
+		root := sample.startService(t, folder, name)
 		secret("0123456789012345678901234")
 		made, err := os.ReadFile(filepath.Join(root, "tmp/orthanc.json"))
 		if err != nil {
@@ -71,9 +71,9 @@ type composeFile struct {
 	Secrets map[string]struct{ File string }
 }
 
-// start does what the image does when a service starts, and returns the folder that stands
+// startService does what the image does when a service starts, and returns the folder that stands
 // for the container's root.
-func (c composeFile) start(t *testing.T, folder, service string) (root string) {
+func (c composeFile) startService(t *testing.T, folder, service string) (root string) {
 	t.Helper()
 	root = t.TempDir()
 	links := map[string]string{"/bin/Orthanc": "/bin/true", "/usr/share/orthanc/plugins-available/libOrthancDicomWeb.so": "/dev/null"}

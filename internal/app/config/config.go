@@ -62,7 +62,7 @@ type Config struct {
 	Orthanc         Orthanc          // zero in a file that holds only the section
 
 	effective any
-	exact     parts // see Compare
+	settings  settingsSnapshot // see Compare
 }
 
 // Redacted returns the effective configuration: canonical keys, defaults filled
@@ -81,23 +81,23 @@ type Proxy struct {
 	Timeout          time.Duration `key:"TimeoutSeconds"` // total transfer time registered with DICOMweb
 	ReplayBytes      int64
 	ReplayTotalBytes int64
-	Limited          bool // the operator has set Timeout
+	TimeoutIsSet     bool // the operator has set Timeout
 }
 
 // How the proxy divides what it keeps of all bodies (internal/app/proxy, budget): a body
-// gets replayEarly of all there is, and beyond that a share.
+// gets replayMinShare of all there is, and beyond that a share.
 const (
-	replayShare = 6
-	replayEarly = 3 << 20
+	replayShareDivisor = 6
+	replayMinShare     = 3 << 20
 )
 
-func readProxy(c *checker, e element, p *Proxy) {
+func readProxy(c *checker, e jsonObject, p *Proxy) {
 	e.decode(p)
 	if p.ReplayTotalBytes < p.ReplayBytes {
-		c.invalid(e.at.at("ReplayTotalBytes"), fmt.Sprint(p.ReplayTotalBytes), fmt.Sprintf("at least ReplayBytes (%d)", p.ReplayBytes))
-	} else if share := max(p.ReplayTotalBytes/replayShare, replayEarly); p.ReplayBytes > share {
-		c.warn(e.at.at("ReplayBytes"), "is more than the %d that one body gets of ReplayTotalBytes, a sixth of it; raise that to %d",
-			share, p.ReplayBytes*replayShare)
+		c.addInvalidValue(e.path.child("ReplayTotalBytes"), fmt.Sprint(p.ReplayTotalBytes), fmt.Sprintf("at least ReplayBytes (%d)", p.ReplayBytes))
+	} else if share := max(p.ReplayTotalBytes/replayShareDivisor, replayMinShare); p.ReplayBytes > share {
+		c.warn(e.path.child("ReplayBytes"), "is more than the %d that one body gets of ReplayTotalBytes, a sixth of it; raise that to %d",
+			share, p.ReplayBytes*replayShareDivisor)
 	}
 }
 
@@ -123,16 +123,16 @@ const (
 	minDelay    = 250 * time.Millisecond
 )
 
-func readResilience(c *checker, e element) (r Resilience) {
+func readResilience(c *checker, e jsonObject) (r Resilience) {
 	e.decode(&r)
 	const tightens = "found %v, used as %v: these settings tighten the built-in limits only"
 	if r.RetryMaxAttempts > maxAttempts {
-		c.warn(e.at.at("RetryMaxAttempts"), tightens, r.RetryMaxAttempts, maxAttempts)
+		c.warn(e.path.child("RetryMaxAttempts"), tightens, r.RetryMaxAttempts, maxAttempts)
 		r.RetryMaxAttempts = maxAttempts
 	}
 	atLeast := func(key string, delay *time.Duration) {
 		if *delay < minDelay {
-			c.warn(e.at.at(key), tightens, *delay, minDelay)
+			c.warn(e.path.child(key), tightens, *delay, minDelay)
 			*delay = minDelay
 		}
 	}

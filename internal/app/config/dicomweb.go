@@ -29,60 +29,60 @@ type DICOMweb struct {
 
 // readHeaders checks the header fields of a server. Those are refused that this proxy,
 // or HTTP, decides.
-func readHeaders(c *checker, e element) Headers {
-	at, all := e.at, map[string]string{}
+func readHeaders(c *checker, e jsonObject) Headers {
+	at, all := e.path, map[string]string{}
 	for _, name := range e.keys() {
-		value, _ := e.text(name)
+		value, _ := e.takeString(name)
 		switch lower := strings.ToLower(name); {
-		case name == "" || strings.ContainsFunc(name, notToken):
-			c.invalid(at, brief(name), "names of header fields: letters, digits and hyphens")
+		case name == "" || strings.ContainsFunc(name, isNotTokenChar):
+			c.addInvalidValue(at, quoteTruncated(name), "names of header fields: letters, digits and hyphens")
 		case lower == "authorization":
-			c.refuse(at.at(name), InvalidValue, "is the access token's; remove it here, or take the server out of OAuth")
-		case slices.Contains(setByHTTP, lower):
-			c.refuse(at.at(name), InvalidValue, "is set by HTTP itself; remove it")
+			c.addError(at.child(name), InvalidValue, "is the access token's; remove it here, or take the server out of OAuth")
+		case slices.Contains(reservedHeaders, lower):
+			c.addError(at.child(name), InvalidValue, "is set by HTTP itself; remove it")
 		case strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
-			c.refuse(at.at(name), InvalidValue, "has a control character in it")
+			c.addError(at.child(name), InvalidValue, "has a control character in it")
 		}
 		all[name] = value
 	}
 	return Headers{&all}
 }
 
-// notToken follows RFC 9110, 5.6.2.
-func notToken(r rune) bool {
+// isNotTokenChar follows RFC 9110, 5.6.2.
+func isNotTokenChar(r rune) bool {
 	return r <= ' ' || r > '~' || strings.ContainsRune("\"(),/:;<=>?@[\\]{}", r)
 }
 
-var setByHTTP = []string{
+var reservedHeaders = []string{
 	"host", "content-length", "transfer-encoding", "connection", "keep-alive", "upgrade", "te", "trailer",
 	"expect", "proxy-authorization", "proxy-connection", "accept-encoding",
 }
 
 // readCertificate checks that a certificate, its key and its password belong
 // together.
-func readCertificate(c *checker, e element) (own ClientCertificate) {
-	e.decode(&own)
-	own.Password = c.secret(e, "CertificateKeyPassword")
-	certAt, keyAt := e.at.at("CertificateFile"), e.at.at("CertificateKeyFile")
-	if own.CertFile == "" {
-		if own.KeyFile != "" || own.Password.IsSet() {
-			c.refuse(certAt, MissingKey, "is missing; CertificateKeyFile and its password are of no use without it")
+func readCertificate(c *checker, e jsonObject) (clientCert ClientCertificate) {
+	e.decode(&clientCert)
+	clientCert.Password = c.readSecretRef(e, "CertificateKeyPassword")
+	certAt, keyAt := e.path.child("CertificateFile"), e.path.child("CertificateKeyFile")
+	if clientCert.CertFile == "" {
+		if clientCert.KeyFile != "" || clientCert.Password.IsSet() {
+			c.addError(certAt, MissingKey, "is missing; CertificateKeyFile and its password are of no use without it")
 		}
 		return ClientCertificate{}
 	}
-	certificate, ok := c.read(certAt, &own.CertFile, maxPEM, own.KeyFile == "")
-	secretFile, secretAt := own.CertFile, certAt
+	certificate, ok := c.readTrustedFile(certAt, &clientCert.CertFile, maxPEMBytes, clientCert.KeyFile == "")
+	secretFile, secretAt := clientCert.CertFile, certAt
 	var key []byte
-	if ok && own.KeyFile != "" {
-		key, ok = c.read(keyAt, &own.KeyFile, maxPEM, private)
-		secretFile, secretAt = own.KeyFile, keyAt
+	if ok && clientCert.KeyFile != "" {
+		key, ok = c.readTrustedFile(keyAt, &clientCert.KeyFile, maxPEMBytes, privateFile)
+		secretFile, secretAt = clientCert.KeyFile, keyAt
 	}
-	if password, err := own.LoadPassword(); ok && err == nil { // else it has been reported
+	if password, err := clientCert.LoadPassword(); ok && err == nil { // else it has been reported
 		if _, err := keypair.Parse(certificate, key, password); err != nil {
-			c.refuse(secretAt, InvalidValue, "file %q: %v", secretFile, err)
+			c.addError(secretAt, InvalidValue, "file %q: %v", secretFile, err)
 		}
 	}
-	return own
+	return clientCert
 }
 
 // LoadPassword returns the key's password, "" for none, reading its file again.
@@ -97,8 +97,8 @@ type VerifySSL struct {
 	CAFile string // "" for the system's
 }
 
-func readVerifySSL(c *checker, e element, key string) VerifySSL {
-	at := e.at.at(key)
+func readVerifySSL(c *checker, e jsonObject, key string) VerifySSL {
+	at := e.path.child(key)
 	switch v := e.take(key).(type) {
 	case bool:
 		if !v {
@@ -106,10 +106,10 @@ func readVerifySSL(c *checker, e element, key string) VerifySSL {
 		}
 		return VerifySSL{Skip: !v}
 	case string:
-		if asSwitch(v) != v {
-			c.invalid(at, brief(v), "true or false without quotes, or the path of a CA file")
-		} else if c.require(at, v) {
-			return VerifySSL{CAFile: c.caFile(at, v)}
+		if coerceBool(v) != v {
+			c.addInvalidValue(at, quoteTruncated(v), "true or false without quotes, or the path of a CA file")
+		} else if c.requireNonEmpty(at, v) {
+			return VerifySSL{CAFile: c.resolveCAFile(at, v)}
 		}
 	}
 	return VerifySSL{}

@@ -12,8 +12,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-func TestServers_TakeWhatADICOMwebServerOfOrthancCanHave(t *testing.T) {
-	cfg := parse(t, withServer(`"HasDelete": true, "ChunkedTransfers": false, "Timeout": 60, "TokenVerifySSL": false, "LegacyTLS": true,
+func TestServers_AcceptOrthancDICOMwebServerKeys(t *testing.T) {
+	cfg := mustParse(t, withServer(`"HasDelete": true, "ChunkedTransfers": false, "Timeout": 60, "TokenVerifySSL": false, "LegacyTLS": true,
 		"HttpHeaders": {"Ocp-Apim-Subscription-Key": "canary-key-of-the-api", "X-Empty": ""}, `, ``), Options{})
 	s := cfg.Servers[0]
 	if !*s.DICOMweb.HasDelete || *s.DICOMweb.ChunkedTransfers || s.DICOMweb.HasWadoRsUniversalTransferSyntax != nil {
@@ -38,29 +38,29 @@ func TestServers_TakeWhatADICOMwebServerOfOrthancCanHave(t *testing.T) {
 	}
 }
 
-func TestServers_TokenVerifySSLFollowsVerifySSLUnlessTold(t *testing.T) {
+func TestServers_TokenVerifySSLDefaultsToVerifySSL(t *testing.T) {
 	for keys, want := range map[string]bool{
 		`"VerifySSL": false, `: true, `"VerifySSL": false, "TokenVerifySSL": true, `: false, ``: false,
 	} {
-		if s := parse(t, withServer(keys, ``), Options{}).Servers[0]; s.TokenVerifySSL.Skip != want {
+		if s := mustParse(t, withServer(keys, ``), Options{}).Servers[0]; s.TokenVerifySSL.Skip != want {
 			t.Errorf("%s: %+v", keys, s.TokenVerifySSL)
 		}
 	}
 }
 
 func TestServers_NamesWithBlanks(t *testing.T) {
-	if s := parse(t, withSection(`"Servers": {"my pacs 2": {`+aServer+`}}`), Options{}).Servers[0]; s.Name != "my pacs 2" {
+	if s := mustParse(t, withSection(`"Servers": {"my pacs 2": {`+minimalServer+`}}`), Options{}).Servers[0]; s.Name != "my pacs 2" {
 		t.Errorf("%q", s.Name)
 	}
 	for _, name := range []string{" pacs", "pacs ", " ", `a\tb`, `a\u00a0b`} {
-		if _, err := Parse([]byte(withSection(`"Servers": {"`+name+`": {`+aServer+`}}`)), Options{}); err == nil || !strings.Contains(err.Error(), "a space at either end") {
+		if _, err := Parse([]byte(withSection(`"Servers": {"`+name+`": {`+minimalServer+`}}`)), Options{}); err == nil || !strings.Contains(err.Error(), "a space at either end") {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
 }
 
-func TestServers_RefuseHeadersThatAreNotTheirs(t *testing.T) {
-	for keys, says := range map[string]string{
+func TestServers_RefuseReservedHeadersAndInvalidValues(t *testing.T) {
+	for keys, want := range map[string]string{
 		`"HttpHeaders": {"authorization": "canary"}, `:     "HttpHeaders.authorization: is the access token's",
 		`"HttpHeaders": {"Host": "canary"}, `:              "HttpHeaders.Host: is set by HTTP itself",
 		`"HttpHeaders": {"Content-Length": "canary"}, `:    "is set by HTTP itself",
@@ -74,8 +74,8 @@ func TestServers_RefuseHeadersThatAreNotTheirs(t *testing.T) {
 		`"CertificateFile": "/none", `:                     "CertificateFile: ",
 	} {
 		_, err := Parse([]byte(withServer(keys, ``)), Options{})
-		if err == nil || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "canary") {
-			t.Errorf("%s: got %v, want %s", keys, err, says)
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "canary") {
+			t.Errorf("%s: got %v, want %s", keys, err, want)
 		}
 	}
 }
@@ -91,17 +91,17 @@ func TestServers_ClientCertificateIsChecked(t *testing.T) {
 	}
 	files := fmt.Sprintf(`"CertificateFile": "cert.pem", "CertificateKeyFile": %q, `, filepath.Join(dir, "key.pem"))
 	opts := Options{From: []string{dir}}
-	s := parse(t, withServer(files+`"CertificateKeyPassword": "canary-word", `, ``), opts).Servers[0]
+	s := mustParse(t, withServer(files+`"CertificateKeyPassword": "canary-word", `, ``), opts).Servers[0]
 	if s.Certificate.CertFile != filepath.Join(dir, "cert.pem") {
 		t.Errorf("%+v", s.Certificate)
 	}
 	if password, err := s.Certificate.LoadPassword(); err != nil || password != "canary-word" {
 		t.Errorf("%v", err)
 	}
-	for keys, says := range map[string]string{"": "CertificateKeyPassword is missing", `"CertificateKeyPassword": "canary-wrong", `: "cannot be decrypted"} {
+	for keys, want := range map[string]string{"": "CertificateKeyPassword is missing", `"CertificateKeyPassword": "canary-wrong", `: "cannot be decrypted"} {
 		_, err := Parse([]byte(withServer(files+keys, ``)), opts)
-		if err == nil || !strings.Contains(err.Error(), "CertificateKeyFile: file ") || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "canary") {
-			t.Errorf("got %v, want %s", err, says)
+		if err == nil || !strings.Contains(err.Error(), "CertificateKeyFile: file ") || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "canary") {
+			t.Errorf("got %v, want %s", err, want)
 		}
 	}
 }

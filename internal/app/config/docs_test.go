@@ -18,16 +18,16 @@ var update = flag.Bool("update", false, "write the generated tables of docs/conf
 
 const docsFile = "../../../docs/configuration.md"
 
-// TestDocs_TablesAreThoseOfTheSchema holds the tables of docs/configuration.md
+// TestDocs_TablesMatchTheSchema holds the tables of docs/configuration.md
 // equal to schema.json and to the tables of legacy.go. With -update it writes
 // them.
-func TestDocs_TablesAreThoseOfTheSchema(t *testing.T) {
+func TestDocs_TablesMatchTheSchema(t *testing.T) {
 	raw, err := os.ReadFile(docsFile)
 	if err != nil {
 		t.Fatal(err)
 	}
 	text := string(raw)
-	for name, table := range tables(t) {
+	for name, table := range generateTables(t) {
 		begin, end := "<!-- "+name+": generated -->\n", "<!-- end -->"
 		before, rest, found := strings.Cut(text, begin)
 		old, after, closed := strings.Cut(rest, end)
@@ -46,14 +46,14 @@ func TestDocs_TablesAreThoseOfTheSchema(t *testing.T) {
 	}
 }
 
-// A keyPart is a table: the keys of an object of schema.json, or those from one key on.
-type keyPart struct {
+// A keyTableSpec is a table: the keys of an object of schema.json, or those from one key on.
+type keyTableSpec struct {
 	name, object, from string
-	scope              scope
+	scope              keyScope
 }
 
-// keyParts keep the order of schema.json, which is the order to read the keys in.
-var keyParts = []keyPart{
+// keyTableSpecs keep the order of schema.json, which is the order to read the keys in.
+var keyTableSpecs = []keyTableSpec{
 	{"section", "", "", inSection},
 	{"archive", "/$defs/server", "Name", inServer},
 	{"token", "/$defs/server", "ProviderType", inServer},
@@ -71,22 +71,22 @@ var keyParts = []keyPart{
 	{"resilience", "/$defs/resilience", "", 0},
 }
 
-func tables(t *testing.T) map[string]string {
+func generateTables(t *testing.T) map[string]string {
 	t.Helper()
 	root := sectionSchema
 	server := root.Properties["Servers"].Items
-	objects := map[string]*property{
+	objects := map[string]*schemaProperty{
 		"": root, "/$defs/server": server, "/$defs/proxy": root.Properties["Proxy"],
 		"/$defs/redis": root.Properties["Redis"], "/$defs/gossip": root.Properties["Gossip"],
 		"/$defs/gossip/properties/TLS": root.Properties["Gossip"].Properties["TLS"], "/$defs/listenTLS": root.Properties["ListenTLS"],
 		"/$defs/budget": server.Properties["TokenBudget"], "/$defs/resilience": server.Properties["ResilienceConfig"],
 	}
 	orders, limits := keyOrders(t)
-	all := map[string]string{"refused": unbuiltTable(), "without effect": idleTable()}
-	for i, p := range keyParts {
+	all := map[string]string{"refused": refusedKeysTable(), "without effect": noEffectKeysTable()}
+	for i, p := range keyTableSpecs {
 		keys := orders[p.object+"/properties"]
-		if i+1 < len(keyParts) && keyParts[i+1].object == p.object {
-			keys = keys[:slices.Index(keys, keyParts[i+1].from)]
+		if i+1 < len(keyTableSpecs) && keyTableSpecs[i+1].object == p.object {
+			keys = keys[:slices.Index(keys, keyTableSpecs[i+1].from)]
 		}
 		keys = keys[max(0, slices.Index(keys, p.from)):]
 		all[p.name] = keyTable(objects[p.object], keys, p.scope, func(key string) string { return limits[p.object+"/properties/"+key] })
@@ -95,21 +95,21 @@ func tables(t *testing.T) map[string]string {
 }
 
 // keyTable has a column of other spellings if keys of the object have any.
-func keyTable(p *property, keys []string, in scope, limit func(key string) string) string {
+func keyTable(p *schemaProperty, keys []string, in keyScope, limit func(key string) string) string {
 	head := []string{"key", "value", "default", "what it does"}
 	if in != 0 {
 		head = append(head, "also accepted")
 	}
-	text := row(head...) + "|" + strings.Repeat("---|", len(head)) + "\n"
+	text := tableRow(head...) + "|" + strings.Repeat("---|", len(head)) + "\n"
 	for _, key := range keys {
 		child := p.Properties[key]
-		cells := []string{"`" + key + "`", valueText(child, limit(key)), defaultText(child), meaning(child), aliasText(key, in)}
-		text += row(cells[:len(head)]...)
+		cells := []string{"`" + key + "`", valueText(child, limit(key)), defaultText(child), descriptionText(child), aliasText(key, in)}
+		text += tableRow(cells[:len(head)]...)
 	}
 	return text
 }
 
-func row(cells ...string) string {
+func tableRow(cells ...string) string {
 	text := "|"
 	for _, cell := range cells {
 		text += strings.TrimSuffix(" "+cell, " ") + " |"
@@ -118,7 +118,7 @@ func row(cells ...string) string {
 }
 
 // valueText says what a value may be: its words, its bounds, or its kind.
-func valueText(p *property, limit string) string {
+func valueText(p *schemaProperty, limit string) string {
 	known := map[string]string{
 		"the path of a file": "file", "the path of a PEM file": "PEM file", "true, false, or the path of a CA file": "boolean or CA file",
 		"an IP address": "IP address", "host:port": "host:port", "the name of an environment variable": "variable",
@@ -178,7 +178,7 @@ func keyOrders(t *testing.T) (orders map[string][]string, limits map[string]stri
 	return orders, limits
 }
 
-func defaultText(p *property) string {
+func defaultText(p *schemaProperty) string {
 	switch d := p.Default.(type) {
 	case nil:
 		return p.DefaultText
@@ -199,17 +199,17 @@ func defaultText(p *property) string {
 	return fmt.Sprintf("`%v`", p.Default)
 }
 
-func meaning(p *property) string {
+func descriptionText(p *schemaProperty) string {
 	if p.Sidecar {
 		return "Sidecar only. " + p.Description
 	}
 	return p.Description
 }
 
-func aliasText(key string, in scope) string {
+func aliasText(key string, in keyScope) string {
 	var old []string
-	for _, a := range oldKeys {
-		if a.now == key && a.scope&in != 0 {
+	for _, a := range legacyKeys {
+		if a.renamedTo == key && a.scope&in != 0 {
 			old = append(old, "`"+a.key+"`")
 		}
 	}
@@ -219,24 +219,24 @@ func aliasText(key string, in scope) string {
 	return strings.Join(old, " ")
 }
 
-func unbuiltTable() string {
-	text := "| key | why |\n|---|---|\n" + row("`Mode`", noDirect)
-	keys := slices.DeleteFunc(slices.Clone(oldKeys), func(k oldKey) bool { return k.why == "" })
+func refusedKeysTable() string {
+	text := "| key | why |\n|---|---|\n" + tableRow("`Mode`", noDirectModeReason)
+	keys := slices.DeleteFunc(slices.Clone(legacyKeys), func(k legacyKey) bool { return k.refuseReason == "" })
 	for len(keys) > 0 {
-		why, names := keys[0].why, ""
-		for ; len(keys) > 0 && keys[0].why == why; keys = keys[1:] {
+		why, names := keys[0].refuseReason, ""
+		for ; len(keys) > 0 && keys[0].refuseReason == why; keys = keys[1:] {
 			names += " `" + keys[0].key + "`"
 		}
-		text += row(strings.TrimSpace(names), why)
+		text += tableRow(strings.TrimSpace(names), why)
 	}
 	return text
 }
 
-func idleTable() string {
+func noEffectKeysTable() string {
 	text := "| key | instead |\n|---|---|\n"
-	for _, k := range oldKeys {
-		if k.instead != "" {
-			text += row("`"+k.key+"`", k.instead)
+	for _, k := range legacyKeys {
+		if k.noEffectHint != "" {
+			text += tableRow("`"+k.key+"`", k.noEffectHint)
 		}
 	}
 	return text
@@ -250,7 +250,7 @@ func TestDocs_ExamplesAreAccepted(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	getenv := env("AZURE_SECRET", "01234567890123456789", "KEYCLOAK_SECRET", "01234567890123456789", "REDIS_PASSWORD", "p")
+	getenv := fakeEnv("AZURE_SECRET", "01234567890123456789", "KEYCLOAK_SECRET", "01234567890123456789", "REDIS_PASSWORD", "p")
 	blocks := regexp.MustCompile("(?s)```json\n(.*?)```").FindAllStringSubmatch(string(raw), -1)
 	if len(blocks) < 2 {
 		t.Fatalf("%d JSON blocks", len(blocks))
@@ -273,7 +273,7 @@ func TestDocs_ExamplesAreAccepted(t *testing.T) {
 // TestSchema_DefaultsAreWithinTheSchema and every key has a description, or the
 // document would have an empty cell.
 func TestSchema_DefaultsAreWithinTheSchema(t *testing.T) {
-	cfg := parse(t, withServer(``, `"Redis": {}, "Gossip": {}, "Proxy": {}, "ResilienceConfig": {}, `), Options{})
+	cfg := mustParse(t, withServer(``, `"Redis": {}, "Gossip": {}, "Proxy": {}, "ResilienceConfig": {}, `), Options{})
 	text, err := json.Marshal(cfg.Redacted())
 	if err != nil {
 		t.Fatal(err)
@@ -282,18 +282,18 @@ func TestSchema_DefaultsAreWithinTheSchema(t *testing.T) {
 		t.Errorf("the defaults are refused: %v", err)
 	}
 	root := sectionSchema
-	described(t, "", root)
+	checkDescriptions(t, "", root)
 }
 
-func described(t *testing.T, path string, p *property) {
+func checkDescriptions(t *testing.T, path string, p *schemaProperty) {
 	t.Helper()
 	if p.Description == "" {
 		t.Errorf("%s has no description", path)
 	}
 	for key, child := range p.Properties {
-		described(t, path+"."+key, child)
+		checkDescriptions(t, path+"."+key, child)
 	}
 	if p.Items != nil && p.Items.Properties != nil {
-		described(t, path+"[]", p.Items)
+		checkDescriptions(t, path+"[]", p.Items)
 	}
 }

@@ -12,32 +12,32 @@ import (
 	"orthanc-oauth/internal/secret"
 )
 
-// redacted returns the section in its canonical place with secrets replaced.
-func (d *document) redacted() any {
-	section := redact(d.section.object, sectionSchema)
+// redactedSection returns the section in its canonical place with secrets replaced.
+func (d *configDocument) redactedSection() any {
+	section := redactTree(d.section.values, sectionSchema)
 	if d.root == nil {
 		return section
 	}
 	return map[string]any{"DicomWeb": map[string]any{"OAuth": section}}
 }
 
-// anySecret stands for a value that the schema does not know, and that could be anything.
-var anySecret = &property{Secret: true}
+// unknownProperty stands for a value that the schema does not know, and that could be anything.
+var unknownProperty = &schemaProperty{Secret: true}
 
-// redact copies a tree and replaces what the schema marks as secret.
-func redact(value any, p *property) any {
-	p = cmp.Or(p, anySecret)
+// redactTree copies a tree and replaces what the schema marks as secret.
+func redactTree(value any, p *schemaProperty) any {
+	p = cmp.Or(p, unknownProperty)
 	switch v := value.(type) {
 	case map[string]any:
 		object := make(map[string]any, len(v))
 		for key, child := range v {
-			object[key] = redact(child, p.child(key))
+			object[key] = redactTree(child, p.child(key))
 		}
 		return object
 	case []any:
 		array := make([]any, len(v))
 		for i, child := range v {
-			array[i] = redact(child, p.Items)
+			array[i] = redactTree(child, p.Items)
 		}
 		return array
 	}
@@ -73,7 +73,7 @@ func (c *Config) Fingerprint() string {
 	}
 	shared["Gossip"] = gossip
 	if servers := listAt(shared, "Servers"); servers != nil {
-		shared["Servers"] = slices.SortedFunc(slices.Values(servers), compareNames)
+		shared["Servers"] = slices.SortedFunc(slices.Values(servers), compareServerNames)
 	}
 	text, _ := json.Marshal(shared) //nolint:errchkjson // it was JSON before; the keys are sorted
 	sum := sha256.Sum256(text)
@@ -94,12 +94,12 @@ func (c *Config) Compare(next *Config) (d Change) {
 		d.Restart = []string{next.Idle}
 		return d
 	}
-	longer := !c.exact.same(next.exact, timeout)
+	timeoutChanged := !c.settings.equalAt(next.settings, proxyTimeoutKey)
 	for _, s := range next.Servers {
 		switch {
 		case serverNamed(c.Servers, s.Name) == nil:
 			d.Added = append(d.Added, s.Name)
-		case longer, !c.exact.same(next.exact, serverPart(s.Name)):
+		case timeoutChanged, !c.settings.equalAt(next.settings, serverSettingKey(s.Name)):
 			d.Changed = append(d.Changed, s.Name)
 		}
 	}
@@ -108,16 +108,16 @@ func (c *Config) Compare(next *Config) (d Change) {
 			d.Removed = append(d.Removed, s.Name)
 		}
 	}
-	if of := c.Redis.IdentityOf; slices.Contains(slices.Concat(d.Changed, d.Removed), of) {
-		d.Restart = append(d.Restart, serverPart(of)) // the connection has been made with it
+	if identityServer := c.Redis.IdentityOf; slices.Contains(slices.Concat(d.Changed, d.Removed), identityServer) {
+		d.Restart = append(d.Restart, serverSettingKey(identityServer)) // the connection has been made with it
 	}
-	all := maps.Clone(next.exact)
-	maps.Copy(all, c.exact)
+	all := maps.Clone(next.settings)
+	maps.Copy(all, c.settings)
 	for _, part := range slices.Sorted(maps.Keys(all)) {
 		switch section, _, _ := strings.Cut(part, "."); {
 		case c.Backend != next.Backend && (section == "Redis" || section == "Gossip"): // goes with CacheBackend, which is named
-		case slices.Contains(changeable, section), part == timeout:
-		case !c.exact.same(next.exact, part):
+		case slices.Contains(reloadableKeys, section), part == proxyTimeoutKey:
+		case !c.settings.equalAt(next.settings, part):
 			d.Restart = append(d.Restart, part)
 		}
 	}
@@ -129,20 +129,22 @@ func (d Change) IsZero() bool {
 	return len(d.Added)+len(d.Changed)+len(d.Removed)+len(d.Restart) == 0
 }
 
-// timeout stands outside of the servers, and each has it.
-const timeout = "Proxy.TimeoutSeconds"
+// proxyTimeoutKey stands outside of the servers, and each has it.
+const proxyTimeoutKey = "Proxy.TimeoutSeconds"
 
-// changeable are the other keys of the section that can change while an instance runs.
-var changeable = append([]string{"Servers", "ConfigVersion", "LogLevel"}, ofEveryServer...)
+// reloadableKeys are the other keys of the section that can change while an instance runs.
+var reloadableKeys = append([]string{"Servers", "ConfigVersion", "LogLevel"}, inheritedObjects...)
 
-func serverPart(name string) string { return "Servers." + name }
+func serverSettingKey(name string) string { return "Servers." + name }
 
-// parts are the values of a configuration by their keys, secrets in them as they are.
-type parts map[string]secret.Text
+// settingsSnapshot are the values of a configuration by their keys, secrets in them as they are.
+type settingsSnapshot map[string]secret.Text
 
-func (p parts) same(other parts, part string) bool { return p[part].Reveal() == other[part].Reveal() }
+func (p settingsSnapshot) equalAt(other settingsSnapshot, part string) bool {
+	return p[part].Reveal() == other[part].Reveal()
+}
 
-func (p parts) add(part string, value any) {
+func (p settingsSnapshot) add(part string, value any) {
 	text, err := json.Marshal(value)
 	var plain any // in which 1 and 1.0 are the same number
 	if err == nil && json.Unmarshal(text, &plain) == nil {
@@ -151,10 +153,10 @@ func (p parts) add(part string, value any) {
 	p[part] = secret.New(string(text))
 }
 
-// exactly takes a canonical section apart, whose defaults are filled in.
-func (d *document) exactly() parts {
-	p := parts{}
-	for key, value := range d.section.object {
+// snapshotSettings takes a canonical section apart, whose defaults are filled in.
+func (d *configDocument) snapshotSettings() settingsSnapshot {
+	p := settingsSnapshot{}
+	for key, value := range d.section.values {
 		object, isObject := value.(map[string]any)
 		switch {
 		case key == "Servers":
@@ -166,15 +168,15 @@ func (d *document) exactly() parts {
 			p.add(key, value)
 		}
 	}
-	for _, s := range d.servers() {
-		p.add(serverPart(s.at.server), s.object)
+	for _, s := range d.serverObjects() {
+		p.add(serverSettingKey(s.path.server), s.values)
 	}
 	return p
 }
 
 // addOrthanc adds what of the rest of orthanc.json this plugin goes by: Orthanc itself
 // reads it once.
-func (p parts) addOrthanc(o Orthanc) {
+func (p settingsSnapshot) addOrthanc(o Orthanc) {
 	p.add("DicomWeb.Root", o.DicomWebRoot)
 	p.add("HttpProxy", o.HTTPProxy.Reveal())
 	p.add("HttpsVerifyPeers", o.HTTPSVerifyPeers)

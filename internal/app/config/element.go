@@ -10,49 +10,51 @@ import (
 	"time"
 )
 
-// element is an object of the file and where it stands. What is read is taken out of it, so
+// jsonObject is an object of the file and where it stands. What is read is taken out of it, so
 // that what is left is of no use.
-type element struct {
-	at     place
-	object map[string]any
+type jsonObject struct {
+	path   keyPath
+	values map[string]any
 }
 
-func (e element) keys() []string { return slices.Sorted(maps.Keys(e.object)) }
+func (e jsonObject) keys() []string { return slices.Sorted(maps.Keys(e.values)) }
 
-func (e element) has(key string) bool {
-	_, given := e.object[key]
+func (e jsonObject) has(key string) bool {
+	_, given := e.values[key]
 	return given
 }
 
 // take returns the value of a key, or nil.
-func (e element) take(key string) any {
-	value := e.object[key]
-	delete(e.object, key)
+func (e jsonObject) take(key string) any {
+	value := e.values[key]
+	delete(e.values, key)
 	return value
 }
 
-func (e element) drop(keys ...string) {
-	maps.DeleteFunc(e.object, func(key string, _ any) bool { return slices.Contains(keys, key) })
+func (e jsonObject) deleteKeys(keys ...string) {
+	maps.DeleteFunc(e.values, func(key string, _ any) bool { return slices.Contains(keys, key) })
 }
 
-// text takes a string, and reports whether there was one.
-func (e element) text(key string) (value string, given bool) {
+// takeString takes a string, and reports whether there was one.
+func (e jsonObject) takeString(key string) (value string, given bool) {
 	value, given = e.take(key).(string)
 	return value, given
 }
 
-// part takes an object; without it, the element has none.
-func (e element) part(key string) element { return element{e.at.at(key), objectAt(e.take(key))} }
+// takeObject takes an object; without it, the element has none.
+func (e jsonObject) takeObject(key string) jsonObject {
+	return jsonObject{e.path.child(key), objectAt(e.take(key))}
+}
 
 // decode takes values into the fields of a struct that are named like their keys, or say the
 // key in a tag. Fields that are structs, or lists of them, are read by functions of their own.
 // A number of seconds becomes a duration, and one of milliseconds where the key ends in Ms.
-func (e element) decode(into any) {
+func (e jsonObject) decode(into any) {
 	target := reflect.ValueOf(into).Elem()
 	for _, f := range reflect.VisibleFields(target.Type()) {
 		key := cmp.Or(f.Tag.Get("key"), f.Name)
-		value, found := e.object[key]
-		if !found || isPart(f.Type) {
+		value, found := e.values[key]
+		if !found || isNestedStruct(f.Type) {
 			continue
 		}
 		if number, ok := value.(json.Number); ok && f.Type == reflect.TypeFor[time.Duration]() {
@@ -60,16 +62,16 @@ func (e element) decode(into any) {
 			if strings.HasSuffix(key, "Ms") {
 				unit = time.Millisecond
 			}
-			value = time.Duration(numberOf(number) * float64(unit))
+			value = time.Duration(toFloat(number) * float64(unit))
 		}
 		text, err := json.Marshal(value)
 		if err == nil && json.Unmarshal(text, target.FieldByIndex(f.Index).Addr().Interface()) == nil {
-			delete(e.object, key)
+			delete(e.values, key)
 		}
 	}
 }
 
-func isPart(t reflect.Type) bool {
+func isNestedStruct(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct || t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Struct
 }
 
@@ -93,8 +95,8 @@ func valueOr[T any](value any, otherwise T) T {
 	return otherwise
 }
 
-// texts returns a string, or the strings of an array.
-func texts(value any) (all []string) {
+// stringsOf returns a string, or the strings of an array.
+func stringsOf(value any) (all []string) {
 	for _, item := range valueOr(value, []any{value}) {
 		if text, ok := item.(string); ok {
 			all = append(all, text)

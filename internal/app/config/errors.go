@@ -72,17 +72,17 @@ func (e Errors) Unwrap() []error {
 	return all
 }
 
-// place is where in the file something stands. Inside a server the key is kept
+// keyPath is where in the file something stands. Inside a server the key is kept
 // apart, so that a message reads: path "server": key: what is wrong.
-type place struct {
+type keyPath struct {
 	path   string
 	server string
 	key    string
 }
 
-// at returns the place of a key of the object at p.
-func (p place) at(key string) place {
-	if inner := p.inner(); *inner == "" {
+// child returns the place of a key of the object at p.
+func (p keyPath) child(key string) keyPath {
+	if inner := p.lastPart(); *inner == "" {
 		*inner = key
 	} else {
 		*inner += "." + key
@@ -91,36 +91,36 @@ func (p place) at(key string) place {
 }
 
 // item returns the place of an element of the array at p.
-func (p place) item(i int) place {
-	*p.inner() += fmt.Sprintf("[%d]", i)
+func (p keyPath) item(i int) keyPath {
+	*p.lastPart() += fmt.Sprintf("[%d]", i)
 	return p
 }
 
-// inner is what grows on the way into the file.
-func (p *place) inner() *string {
+// lastPart is what grows on the way into the file.
+func (p *keyPath) lastPart() *string {
 	if p.server != "" {
 		return &p.key
 	}
 	return &p.path
 }
 
-// say returns what there is to say about p.
-func (p place) say(format string, args ...any) Warning {
+// newWarning returns what there is to say about p.
+func (p keyPath) newWarning(format string, args ...any) Warning {
 	return Warning{Path: p.path, Server: p.server, Key: p.key, Message: fmt.Sprintf(format, args...)}
 }
 
 // checker collects errors and warnings while a configuration is read, so that an operator
 // sees all of them at once.
 type checker struct {
-	opts     Options // with Getenv and Files, for secrets that are loaded later, too
-	insecure bool    // AllowInsecure: what is refused otherwise only degrades
+	opts          Options // with Getenv and Files, for secrets that are loaded later, too
+	allowInsecure bool    // AllowInsecure: what is refused otherwise only degrades
 
-	errs     Errors
-	reported map[place]bool // see done
-	warnings []Warning
-	degraded []string         // warnings that status shows as well
-	obeyed   []safefile.File  // see Config
-	named    map[string]place // where each of those is named first
+	errs         Errors
+	suppressed   map[keyPath]bool // see done
+	warnings     []Warning
+	degraded     []string           // warnings that status shows as well
+	trustedFiles []safefile.File    // see Config
+	firstNamedAt map[string]keyPath // where each of those is named first
 }
 
 func newChecker(opts Options) *checker {
@@ -128,46 +128,46 @@ func newChecker(opts Options) *checker {
 		opts.Getenv = os.LookupEnv
 	}
 	opts.Files = cmp.Or(opts.Files, new(safefile.Steady))
-	return &checker{opts: opts, reported: map[place]bool{}, named: map[string]place{}}
+	return &checker{opts: opts, suppressed: map[keyPath]bool{}, firstNamedAt: map[string]keyPath{}}
 }
 
-// done keeps further errors about a place from being reported: that a value is missing,
+// suppressErrors keeps further errors about a place from being reported: that a value is missing,
 // say, which was taken out for being wrong.
-func (c *checker) done(at place) { c.reported[at] = true }
+func (c *checker) suppressErrors(at keyPath) { c.suppressed[at] = true }
 
-func (c *checker) refuse(at place, code Code, format string, args ...any) {
-	if !c.reported[at] {
-		c.errs = append(c.errs, &Error{code, at.say(format, args...)})
+func (c *checker) addError(at keyPath, code Code, format string, args ...any) {
+	if !c.suppressed[at] {
+		c.errs = append(c.errs, &Error{code, at.newWarning(format, args...)})
 	}
 }
 
-// invalid refuses a value in the usual words.
-func (c *checker) invalid(at place, found, allowed string) {
-	c.refuse(at, InvalidValue, "found %s; allowed: %s", found, allowed)
+// addInvalidValue refuses a value in the usual words.
+func (c *checker) addInvalidValue(at keyPath, found, allowed string) {
+	c.addError(at, InvalidValue, "found %s; allowed: %s", found, allowed)
 }
 
-func (c *checker) warn(at place, format string, args ...any) {
-	c.warnings = append(c.warnings, at.say(format, args...))
+func (c *checker) warn(at keyPath, format string, args ...any) {
+	c.warnings = append(c.warnings, at.newWarning(format, args...))
 }
 
 // warnUnsafe warns of what weakens the guard of secrets, tokens or images.
-func (c *checker) warnUnsafe(at place, format string, args ...any) {
+func (c *checker) warnUnsafe(at keyPath, format string, args ...any) {
 	c.warn(at, format, args...)
 	c.warnings[len(c.warnings)-1].Unsafe = true
 }
 
-// degrade warns of what is allowed by AllowInsecure only. Status calls it degraded.
-func (c *checker) degrade(at place, message string) {
+// warnDegraded warns of what is allowed by AllowInsecure only. Status calls it degraded.
+func (c *checker) warnDegraded(at keyPath, message string) {
 	c.warnUnsafe(at, "%s", message)
-	c.degraded = append(c.degraded, at.say("%s", message).String())
+	c.degraded = append(c.degraded, at.newWarning("%s", message).String())
 }
 
-// passOver warns of what Orthanc passes over in silence. A sidecar has no Orthanc whose way
+// warnOrFailSidecar warns of what Orthanc passes over in silence. A sidecar has no Orthanc whose way
 // it has to follow, and refuses it.
-func (c *checker) passOver(at place, code Code, what string) {
+func (c *checker) warnOrFailSidecar(at keyPath, code Code, message string) {
 	if c.opts.Sidecar {
-		c.refuse(at, code, "%s", what)
+		c.addError(at, code, "%s", message)
 	} else {
-		c.warn(at, "%s", what)
+		c.warn(at, "%s", message)
 	}
 }

@@ -86,7 +86,7 @@ func TestParse_BadInputs(t *testing.T) {
 		}},
 
 		// Required, and empty where a variable was not set.
-		{"no name", withSection(`"Servers": [{` + aServer + `}]`), []string{`DicomWeb.OAuth.Servers[0]: "Name" is missing; it is 1 to 64 of the characters A-Z a-z 0-9 - _ . and the space, without a dot at the start or a space at either end`}},
+		{"no name", withSection(`"Servers": [{` + minimalServer + `}]`), []string{`DicomWeb.OAuth.Servers[0]: "Name" is missing; it is 1 to 64 of the characters A-Z a-z 0-9 - _ . and the space, without a dot at the start or a space at either end`}},
 		{"no URL", withSection(`"Servers": {"pacs": {"TokenEndpoint": "https://i.example.com/t", "ClientId": "c", "ClientSecret": "0123456789012345678901234"}}`), []string{`DicomWeb.OAuth.Servers "pacs": "Url" is missing; it is an absolute http or https URL without user, query or fragment`}},
 		{"all at once", withSection(`"LogLevle": 1, "Servers": {"a": {"Url": true, "ClientId": "c", "Scop": "x"}, "b": {"Url": "x", "Timeout": "soon", "ClientSecret": true}}`), []string{
 			`DicomWeb.OAuth: unknown key "LogLevle", did you mean "LogLevel"?`,
@@ -122,10 +122,10 @@ func TestParse_BadInputs(t *testing.T) {
 		{"empty CA", withServer(`"VerifySSL": "", `, ``), []string{pacs + `VerifySSL: is empty; is ${VAR} set?`}},
 
 		// Servers.
-		{"two of one name", withSection(`"Servers": [{"Name": "pacs", ` + aServer + `}, {"Name": "pacs", ` + aServer + `}]`), []string{`DicomWeb.OAuth.Servers[1] "pacs": Name: two servers have this name; each needs one of its own`}},
-		{"slash in a name", withSection(`"Servers": {"a/b": {` + aServer + `}}`), []string{`DicomWeb.OAuth.Servers "a/b": Name: found "a/b"; allowed: 1 to 64 of the characters A-Z a-z 0-9 - _ . and the space, without a dot at the start or a space at either end`}},
-		{"dot segment as a name", withSection(`"Servers": {"..": {` + aServer + `}}`), []string{`DicomWeb.OAuth.Servers "..": Name: found ".."; allowed: 1 to 64 of the characters A-Z a-z 0-9 - _ . and the space, without a dot at the start or a space at either end`}},
-		{"key and name differ", withSection(`"Servers": {"a": {"Name": "b", ` + aServer + `}}`), []string{`DicomWeb.OAuth.Servers "a": Name: differs from the key that names this server; remove it`}},
+		{"two of one name", withSection(`"Servers": [{"Name": "pacs", ` + minimalServer + `}, {"Name": "pacs", ` + minimalServer + `}]`), []string{`DicomWeb.OAuth.Servers[1] "pacs": Name: two servers have this name; each needs one of its own`}},
+		{"slash in a name", withSection(`"Servers": {"a/b": {` + minimalServer + `}}`), []string{`DicomWeb.OAuth.Servers "a/b": Name: found "a/b"; allowed: 1 to 64 of the characters A-Z a-z 0-9 - _ . and the space, without a dot at the start or a space at either end`}},
+		{"dot segment as a name", withSection(`"Servers": {"..": {` + minimalServer + `}}`), []string{`DicomWeb.OAuth.Servers "..": Name: found ".."; allowed: 1 to 64 of the characters A-Z a-z 0-9 - _ . and the space, without a dot at the start or a space at either end`}},
+		{"key and name differ", withSection(`"Servers": {"a": {"Name": "b", ` + minimalServer + `}}`), []string{`DicomWeb.OAuth.Servers "a": Name: differs from the key that names this server; remove it`}},
 		{"quoted boolean", withServer(`"VerifySSL": "true", `, ``), []string{pacs + `VerifySSL: found "true"; allowed: true or false without quotes, or the path of a CA file`}},
 		{"CA file not there", withServer(`"VerifySSL": "/nowhere/ca.pem", `, ``), []string{pacs + `VerifySSL: file "/nowhere/ca.pem": no such file or directory`}},
 		{"CA is a directory", withServer(`"VerifySSL": "/", `, ``), []string{pacs + `VerifySSL: "/" is not a regular file`}},
@@ -268,7 +268,7 @@ func TestParse_ErrorsCarryCodes(t *testing.T) {
 }
 
 func TestParse_RefusesHugeFiles(t *testing.T) {
-	_, err := Parse(make([]byte, maxFile+1), Options{})
+	_, err := Parse(make([]byte, maxFileBytes+1), Options{})
 	if err == nil || err.Error() != "file of 8388609 bytes; allowed: at most 8388608" {
 		t.Error(err)
 	}

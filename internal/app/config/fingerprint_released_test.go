@@ -5,7 +5,7 @@ import "testing"
 // Operators compare fingerprints across an upgrade, so an unchanged file must keep the value that
 // commit db827ff gives it. A new setting with a default breaks this test: leave that default out
 // of Fingerprint, and do not change the expected values.
-func TestFingerprint_IsThatOfTheLastRelease(t *testing.T) {
+func TestFingerprint_MatchesTheLastRelease(t *testing.T) {
 	const (
 		archive = `"Url": "https://dicom.example.com/"`
 		client  = `"ClientId": "orthanc", "ClientSecret": "canary-0123456789-canary"`

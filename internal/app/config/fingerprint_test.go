@@ -5,10 +5,10 @@ import (
 	"testing"
 )
 
-func TestFingerprint_TellsInstancesApartThatDiffer(t *testing.T) {
+func TestFingerprint_ChangesOnlyWithSharedSettings(t *testing.T) {
 	const a = `{"DicomWebOAuth": {"CacheBackend": "gossip", "Gossip": {"Name": "a", "Peers": ["b"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="},
 		"Servers": {"pacs": {"Url": "https://dicom.example.com/", "TokenEndpoint": "https://idp.example.com/token", "ClientId": "orthanc", "ClientSecret": "canary-0123456789-canary"}}}}`
-	of := func(text string) string {
+	fingerprintOf := func(text string) string {
 		t.Helper()
 		conf, err := Parse([]byte(text), Options{})
 		if err != nil {
@@ -30,7 +30,7 @@ func TestFingerprint_TellsInstancesApartThatDiffer(t *testing.T) {
 		`https://dicom -> https://archive`:          false,
 	} {
 		from, to, _ := strings.Cut(change, " -> ")
-		if got := of(a) == of(strings.Replace(a, from, to, 1)); got != same {
+		if got := fingerprintOf(a) == fingerprintOf(strings.Replace(a, from, to, 1)); got != same {
 			t.Errorf("%s: same is %v", change, got)
 		}
 	}

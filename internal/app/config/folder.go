@@ -27,14 +27,14 @@ type File struct {
 // files directly in them.
 func Read(paths ...string) ([]File, error) {
 	if _, err := os.Stat(paths[0]); err != nil {
-		return nil, fmt.Errorf("%q: %w", paths[0], bare(err))
+		return nil, fmt.Errorf("%q: %w", paths[0], unwrapPathError(err))
 	}
-	return readPaths(paths, readAny)
+	return readPaths(paths, readFileOrPipe)
 }
 
 // ReadAgain is Read for an instance that runs, and was started with these files and
 // folders: a pipe has been read, and what does not answer is an error.
-func ReadAgain(paths ...string) ([]File, error) { return readPaths(paths, readRegular) }
+func ReadAgain(paths ...string) ([]File, error) { return readPaths(paths, readRegularFile) }
 
 // readPaths reads files and folders; a file that is the only one by a function of the caller's.
 func readPaths(paths []string, readOnlyFile func(path string) ([]byte, error)) (files []File, err error) {
@@ -46,14 +46,14 @@ func readPaths(paths []string, readOnlyFile func(path string) ([]byte, error)) (
 		names := []string{path}
 		if isFolder(path) {
 			if names, err = jsonFiles(path); err != nil {
-				return nil, fmt.Errorf("folder %q: %w", path, bare(err))
+				return nil, fmt.Errorf("folder %q: %w", path, unwrapPathError(err))
 			}
 			if len(names) == 0 || len(names) > maxFiles {
 				return nil, fmt.Errorf("folder %q holds %d *.json files; allowed: 1 to %d", path, len(names), maxFiles)
 			}
 		}
 		for _, name := range names {
-			text, err := readRegular(name)
+			text, err := readRegularFile(name)
 			if err != nil {
 				return nil, err
 			}
@@ -68,36 +68,38 @@ func isFolder(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-func readRegular(path string) ([]byte, error) { return new(safefile.Reader).Read(path, maxFile) }
+func readRegularFile(path string) ([]byte, error) {
+	return new(safefile.Reader).Read(path, maxFileBytes)
+}
 
-// readAny reads a pipe as well: nobody's Orthanc waits for it here.
-func readAny(path string) (content []byte, err error) {
+// readFileOrPipe reads a pipe as well: nobody's Orthanc waits for it here.
+func readFileOrPipe(path string) (content []byte, err error) {
 	f, err := os.Open(path)
 	if err == nil {
 		defer f.Close() //nolint:errcheck // only read
-		content, err = io.ReadAll(io.LimitReader(f, maxFile+1))
+		content, err = io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	}
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("file %q: %w", path, bare(err))
-	case len(content) > maxFile:
-		return nil, fmt.Errorf("file %q is larger than %d KiB", path, maxFile>>10)
+		return nil, fmt.Errorf("file %q: %w", path, unwrapPathError(err))
+	case len(content) > maxFileBytes:
+		return nil, fmt.Errorf("file %q is larger than %d KiB", path, maxFileBytes>>10)
 	}
 	return content, nil
 }
 
-// bare strips the operation and path that os puts before an error, since the
+// unwrapPathError strips the operation and path that os puts before an error, since the
 // message names the path already.
-func bare(err error) error {
+func unwrapPathError(err error) error {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		return pathErr.Err
 	}
 	return err
 }
 
-// merge reads files, and joins several by their top-level keys as Orthanc does, each of
+// mergeFiles reads files, and joins several by their top-level keys as Orthanc does, each of
 // which may stand in one only. What its parser passes over in one of several is passed over.
-func merge(files []File, opts Options) (reading, error) {
+func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 	if len(files) == 1 && files[0].Name == "" {
 		return readJSON(files[0].Text, opts)
 	}
@@ -106,29 +108,29 @@ func merge(files []File, opts Options) (reading, error) {
 	for _, f := range files {
 		part, err := readJSON(f.Text, opts)
 		if err != nil {
-			return reading{}, fmt.Errorf("file %q: %w", f.Name, err)
+			return parsedJSON{}, fmt.Errorf("file %q: %w", f.Name, err)
 		}
 		object, ok := part.tree.(map[string]any)
 		if !ok {
-			return reading{}, fmt.Errorf("file %q does not hold a JSON object", f.Name)
+			return parsedJSON{}, fmt.Errorf("file %q does not hold a JSON object", f.Name)
 		}
-		for _, text := range part.newer {
+		for _, text := range part.rejectedByNewer {
 			newer = append(newer, fmt.Sprintf("file %q: %s", f.Name, text))
 		}
 		for _, key := range slices.Sorted(maps.Keys(object)) {
 			if other, twice := from[key]; twice {
-				return reading{}, fmt.Errorf("key %q stands in %q and in %q; Orthanc takes it from one file only", key, other, f.Name)
+				return parsedJSON{}, fmt.Errorf("key %q stands in %q and in %q; Orthanc takes it from one file only", key, other, f.Name)
 			}
 			whole[key], from[key] = object[key], f.Name
 		}
 	}
-	return reading{tree: whole, newer: newer}, nil
+	return parsedJSON{tree: whole, rejectedByNewer: newer}, nil
 }
 
 // SetsNothing reports whether a file can be read and has no key: an example that a
 // package brings, say, which is all comments.
 func SetsNothing(name string) bool {
-	text, err := readRegular(name)
+	text, err := readRegularFile(name)
 	read, errJSON := readJSON(text, Options{})
 	object, isObject := read.tree.(map[string]any)
 	return err == nil && errJSON == nil && isObject && len(object) == 0

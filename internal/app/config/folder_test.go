@@ -17,7 +17,7 @@ func TestRead_MergesAFolderAsOrthancDoes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	write("dicomweb.json", "// comment\n"+`{"DicomWeb": {"Root": "/dw/", "OAuth": {"Servers": {"pacs": {`+aServer+`}}}}}`)
+	write("dicomweb.json", "// comment\n"+`{"DicomWeb": {"Root": "/dw/", "OAuth": {"Servers": {"pacs": {`+minimalServer+`}}}}}`)
 	write("orthanc.json", `{"Name": "a <b>", "HttpsVerifyPeers": false,}`)
 	write("notes.txt", `{`)
 	write("sub/dicomweb.json", `{"DicomWeb": {}}`)
@@ -43,7 +43,7 @@ func TestRead_MergesAFolderAsOrthancDoes(t *testing.T) {
 	}
 }
 
-func TestRead_FilesAreTakenAsTheyAre(t *testing.T) {
+func TestRead_ReturnsFilesUnchanged(t *testing.T) {
 	path := writeFile(t, "orthanc.json", "// as it is")
 	if files, err := Read(path); err != nil || len(files) != 1 || string(files[0].Text) != "// as it is" {
 		t.Errorf("%q, %v", files, err)

@@ -25,7 +25,7 @@ func FuzzParse(f *testing.F) {
 		if strings.Contains(string(text), "/dev/") || strings.Contains(string(text), "/proc/") {
 			return // a configuration may name any file; the fuzzer need not read those
 		}
-		cfg, err := Parse(text, Options{Sidecar: sidecar, Expand: sidecar, Getenv: env("A", "value")})
+		cfg, err := Parse(text, Options{Sidecar: sidecar, Expand: sidecar, Getenv: fakeEnv("A", "value")})
 		switch {
 		case err != nil && err.Error() == "":
 			t.Errorf("error %q", err)

@@ -7,20 +7,20 @@ import (
 	"testing"
 )
 
-// aServer is the least a server needs; tests put further keys before it.
-const aServer = `"Url": "https://dicom.example.com/v2/", "TokenEndpoint": "https://idp.example.com/token",
+// minimalServer is the least a server needs; tests put further keys before it.
+const minimalServer = `"Url": "https://dicom.example.com/v2/", "TokenEndpoint": "https://idp.example.com/token",
 	"ClientId": "orthanc", "ClientSecret": "a-secret-of-more-than-20-characters"`
 
 // withServer returns an orthanc.json with one server "pacs" and further keys of
 // it and of the section.
 func withServer(serverKeys, sectionKeys string) string {
-	return `{"DicomWeb": {"OAuth": {` + sectionKeys + `"Servers": [{"Name": "pacs", ` + serverKeys + aServer + `}]}}}`
+	return `{"DicomWeb": {"OAuth": {` + sectionKeys + `"Servers": [{"Name": "pacs", ` + serverKeys + minimalServer + `}]}}}`
 }
 
 // withSection returns an orthanc.json with the given section.
 func withSection(keys string) string { return `{"DicomWeb": {"OAuth": {` + keys + `}}}` }
 
-func parse(t *testing.T, text string, opts Options) *Config {
+func mustParse(t *testing.T, text string, opts Options) *Config {
 	t.Helper()
 	cfg, err := Parse([]byte(text), opts)
 	if err != nil {
@@ -38,7 +38,7 @@ func parseAt(path string, opts Options) (*Config, error) {
 	return ParseFiles(files, opts)
 }
 
-func env(pairs ...string) func(string) (string, bool) {
+func fakeEnv(pairs ...string) func(string) (string, bool) {
 	return func(name string) (string, bool) {
 		for i := 0; i < len(pairs); i += 2 {
 			if pairs[i] == name {

@@ -16,8 +16,8 @@ const imageFile = "../../../deploy/image/orthanc/env-var-non-standards-oauth.jso
 // With -update it writes the table.
 func TestDocs_ImageKnowsEveryKey(t *testing.T) {
 	root := sectionSchema
-	names := map[string]string{"ORTHANC__DICOM_WEB_OAUTH": besideBase}
-	nameVariables(names, "ORTHANC__DICOM_WEB_OAUTH", besideBase, root)
+	names := map[string]string{"ORTHANC__DICOM_WEB_OAUTH": topLevelSectionPath}
+	nameVariables(names, "ORTHANC__DICOM_WEB_OAUTH", topLevelSectionPath, root)
 	table, err := json.MarshalIndent(names, "", "  ")
 	if err != nil {
 		t.Fatal(err)
@@ -33,7 +33,7 @@ func TestDocs_ImageKnowsEveryKey(t *testing.T) {
 	}
 }
 
-func nameVariables(names map[string]string, variable, path string, p *property) {
+func nameVariables(names map[string]string, variable, path string, p *schemaProperty) {
 	for key, sub := range p.Properties {
 		if sub.Sidecar {
 			continue

@@ -10,89 +10,89 @@ import (
 	"strings"
 )
 
-// scope is the kind of object in which a key stands.
-type scope int
+// keyScope is the kind of object in which a key stands.
+type keyScope int
 
 const (
-	inSection scope = 1 << iota
+	inSection keyScope = 1 << iota
 	inServer
 	inBoth = inSection | inServer
 )
 
-// oldKey is a key of the Python plugin, or of Orthanc's own, that the schema does not have.
+// legacyKey is a key of the Python plugin, or of Orthanc's own, that the schema does not have.
 // One of now, instead and why says what becomes of it; without any, a function reads it.
-type oldKey struct {
-	scope   scope
-	key     string
-	now     string // it is another spelling of this key
-	instead string // it does nothing here
-	why     string // it is refused if it asks for something, since ignoring it would be a surprise
+type legacyKey struct {
+	scope        keyScope
+	key          string
+	renamedTo    string // it is another spelling of this key
+	noEffectHint string // it does nothing here
+	refuseReason string // it is refused if it asks for something, since ignoring it would be a surprise
 }
 
 const (
-	noJWT    = "this plugin does not validate tokens, the archive does; remove the key"
-	noDirect = "there is no direct mode: a refused token could not be replaced; use \"proxy\""
+	noJWTReason        = "this plugin does not validate tokens, the archive does; remove the key"
+	noDirectModeReason = "there is no direct mode: a refused token could not be replaced; use \"proxy\""
 )
 
-var oldKeys = []oldKey{
+var legacyKeys = []legacyKey{
 	{scope: inSection, key: "RedisUrl"},
 	{scope: inServer, key: "UseManagedIdentity"},
-	{scope: inBoth, key: "Enable", now: "Enabled"},
-	{scope: inSection, key: "CacheType", now: "CacheBackend"},
-	{scope: inServer, key: "RefreshBufferSeconds", now: "TokenRefreshBufferSeconds"},
-	{scope: inServer, key: "Type", now: "ProviderType"},
-	{scope: inServer, key: "DicomWebRoot", now: "Url"},
-	{scope: inBoth, key: "LogFile", instead: "Orthanc's own log receives this plugin's lines (--logfile, --logdir); the sidecar writes to standard error"},
-	{scope: inBoth, key: "AuditLogging", instead: "use SecurityLog"},
-	{scope: inBoth, key: "TokenValidation", instead: "the DICOMweb server validates its tokens"},
-	{scope: inBoth, key: "RateLimiting", instead: "use RateLimitRequests"},
-	{scope: inBoth, key: "TokenLifetime", instead: "the provider's expires_in counts; AssumedLifetimeSeconds is used if it sends none"},
-	{scope: inBoth, key: "RequireHTTPS", instead: "TokenEndpoint is always https, and a Url with http causes a warning"},
-	{scope: inServer, key: "Pkcs11", why: "only Orthanc itself reads keys from smart cards; use CertificateFile and CertificateKeyFile"},
-	{scope: inBoth, key: "JWTPublicKey", why: noJWT},
-	{scope: inBoth, key: "JWTAudience", why: noJWT},
-	{scope: inBoth, key: "JWTIssuer", why: noJWT},
-	{scope: inBoth, key: "JWTAlgorithms", why: noJWT},
-	{scope: inBoth, key: "JWTEnforce", why: noJWT},
-	{scope: inBoth, key: "DisableJWTValidation", why: noJWT},
+	{scope: inBoth, key: "Enable", renamedTo: "Enabled"},
+	{scope: inSection, key: "CacheType", renamedTo: "CacheBackend"},
+	{scope: inServer, key: "RefreshBufferSeconds", renamedTo: "TokenRefreshBufferSeconds"},
+	{scope: inServer, key: "Type", renamedTo: "ProviderType"},
+	{scope: inServer, key: "DicomWebRoot", renamedTo: "Url"},
+	{scope: inBoth, key: "LogFile", noEffectHint: "Orthanc's own log receives this plugin's lines (--logfile, --logdir); the sidecar writes to standard error"},
+	{scope: inBoth, key: "AuditLogging", noEffectHint: "use SecurityLog"},
+	{scope: inBoth, key: "TokenValidation", noEffectHint: "the DICOMweb server validates its tokens"},
+	{scope: inBoth, key: "RateLimiting", noEffectHint: "use RateLimitRequests"},
+	{scope: inBoth, key: "TokenLifetime", noEffectHint: "the provider's expires_in counts; AssumedLifetimeSeconds is used if it sends none"},
+	{scope: inBoth, key: "RequireHTTPS", noEffectHint: "TokenEndpoint is always https, and a Url with http causes a warning"},
+	{scope: inServer, key: "Pkcs11", refuseReason: "only Orthanc itself reads keys from smart cards; use CertificateFile and CertificateKeyFile"},
+	{scope: inBoth, key: "JWTPublicKey", refuseReason: noJWTReason},
+	{scope: inBoth, key: "JWTAudience", refuseReason: noJWTReason},
+	{scope: inBoth, key: "JWTIssuer", refuseReason: noJWTReason},
+	{scope: inBoth, key: "JWTAlgorithms", refuseReason: noJWTReason},
+	{scope: inBoth, key: "JWTEnforce", refuseReason: noJWTReason},
+	{scope: inBoth, key: "DisableJWTValidation", refuseReason: noJWTReason},
 }
 
-// oldKeysOf returns those that may stand in an object.
-func oldKeysOf(p *property) []oldKey {
-	in := map[*property]scope{sectionSchema: inSection, serverSchema: inServer}[p]
-	return slices.DeleteFunc(slices.Clone(oldKeys), func(k oldKey) bool { return k.scope&in == 0 })
+// legacyKeysOf returns those that may stand in an object.
+func legacyKeysOf(p *schemaProperty) []legacyKey {
+	in := map[*schemaProperty]keyScope{sectionSchema: inSection, serverSchema: inServer}[p]
+	return slices.DeleteFunc(slices.Clone(legacyKeys), func(k legacyKey) bool { return k.scope&in == 0 })
 }
 
-// rewrite turns the old keys of an object into today's.
-func rewrite(c *checker, e element, p *property) {
-	for _, k := range oldKeysOf(p) {
-		switch at := e.at.at(k.key); {
+// migrateLegacyKeys turns the old keys of an object into today's.
+func migrateLegacyKeys(c *checker, e jsonObject, p *schemaProperty) {
+	for _, k := range legacyKeysOf(p) {
+		switch at := e.path.child(k.key); {
 		case !e.has(k.key):
 		case k.key == "RedisUrl":
 			splitRedisURL(c, e)
-		case k.now != "":
-			rename(c, e, k.key, k.now)
-		case k.instead != "":
-			e.drop(k.key)
-			c.warn(at, "has no effect: %s", k.instead)
-		case k.why == "": // UseManagedIdentity, which counts more than Type
-		case k.asks(e.take(k.key)):
-			c.refuse(at, InvalidValue, "%s", k.why)
+		case k.renamedTo != "":
+			renameLegacyKey(c, e, k.key, k.renamedTo)
+		case k.noEffectHint != "":
+			e.deleteKeys(k.key)
+			c.warn(at, "has no effect: %s", k.noEffectHint)
+		case k.refuseReason == "": // UseManagedIdentity, which counts more than Type
+		case k.enablesFeature(e.take(k.key)):
+			c.addError(at, InvalidValue, "%s", k.refuseReason)
 		default:
 			c.warn(at, "has no effect yet")
 		}
 	}
 	if p == sectionSchema || p == serverSchema {
-		useManagedIdentity(e)
+		migrateUseManagedIdentity(e)
 	}
 	if p == serverSchema {
-		oldClouds(c, e)
+		migrateLegacyCloudServer(c, e)
 	}
 }
 
-// asks is true of every value but those that mean "not used".
-func (k oldKey) asks(value any) bool {
-	value = asSwitch(value)
+// enablesFeature is true of every value but those that mean "not used".
+func (k legacyKey) enablesFeature(value any) bool {
+	value = coerceBool(value)
 	if k.key == "DisableJWTValidation" {
 		return value != true
 	}
@@ -100,43 +100,43 @@ func (k oldKey) asks(value any) bool {
 		func(unused any) bool { return reflect.DeepEqual(value, unused) })
 }
 
-// rename gives a key today's name.
-func rename(c *checker, e element, old, now string) {
-	equal := old == "Enable" // not older, only what Orthanc's own plugins call it
-	switch value := e.take(old); {
-	case e.has(now) && equal:
-		c.refuse(e.at, InvalidValue, "found both %q and %q; keep one", now, old)
-	case e.has(now):
-		c.refuse(e.at, InvalidValue, "found both %q and its old spelling %q; keep the first", now, old)
+// renameLegacyKey gives a key today's name.
+func renameLegacyKey(c *checker, e jsonObject, oldName, newKey string) {
+	isSynonym := oldName == "Enable" // not older, only what Orthanc's own plugins call it
+	switch value := e.take(oldName); {
+	case e.has(newKey) && isSynonym:
+		c.addError(e.path, InvalidValue, "found both %q and %q; keep one", newKey, oldName)
+	case e.has(newKey):
+		c.addError(e.path, InvalidValue, "found both %q and its old spelling %q; keep the first", newKey, oldName)
 	default:
-		e.object[now] = value
-		if !equal {
-			c.warn(e.at.at(old), "is an old spelling; write %q", now)
+		e.values[newKey] = value
+		if !isSynonym {
+			c.warn(e.path.child(oldName), "is an old spelling; write %q", newKey)
 		}
 	}
 }
 
-// useManagedIdentity reads the Python plugin's word for a kind of provider.
-func useManagedIdentity(e element) {
-	if asked, found := asSwitch(e.object["UseManagedIdentity"]).(bool); found {
-		delete(e.object, "UseManagedIdentity")
-		if asked {
-			e.object["ProviderType"] = ManagedIdentities
+// migrateUseManagedIdentity reads the Python plugin's word for a kind of provider.
+func migrateUseManagedIdentity(e jsonObject) {
+	if enabled, found := coerceBool(e.values["UseManagedIdentity"]).(bool); found {
+		delete(e.values, "UseManagedIdentity")
+		if enabled {
+			e.values["ProviderType"] = ManagedIdentities
 		}
 	}
 }
 
 // splitRedisURL turns RedisUrl into the keys of Redis.
-func splitRedisURL(c *checker, section element) {
-	at := section.at.at("RedisUrl")
+func splitRedisURL(c *checker, section jsonObject) {
+	at := section.path.child("RedisUrl")
 	switch redis, ok := parseRedisURL(valueOr(section.take("RedisUrl"), "")); {
 	case section.has("Redis"):
-		c.refuse(section.at, InvalidValue, "found both \"Redis\" and its old spelling \"RedisUrl\"; keep the first")
+		c.addError(section.path, InvalidValue, "found both \"Redis\" and its old spelling \"RedisUrl\"; keep the first")
 	case !ok: // the URL may hold a password
-		c.invalid(at, "a value that is not shown", "redis://[user:password@]host[:port][/db], rediss://... or unix:///path[?db=0]")
+		c.addInvalidValue(at, "a value that is not shown", "redis://[user:password@]host[:port][/db], rediss://... or unix:///path[?db=0]")
 	default:
 		c.warn(at, "is an old spelling; write \"Redis\" with \"Host\", \"Port\", \"DB\", \"Password\", \"SSL\"")
-		section.object["Redis"] = redis
+		section.values["Redis"] = redis
 	}
 }
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestParse_StartsWhatThePythonPluginsDocumentsSay holds configurations as its
+// TestParse_AcceptsThePythonPluginsDocumentedExamples holds configurations as its
 // three documents spell them, with their own extra keys.
-func TestParse_StartsWhatThePythonPluginsDocumentsSay(t *testing.T) {
+func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 	const server = `"Url": "https://dicom.example.com/v2/", "TokenEndpoint": "https://login.example.com/oauth2/token",
 		"ClientId": "${OAUTH_CLIENT_ID}", "ClientSecret": "${OAUTH_CLIENT_SECRET}"`
 	tests := []struct {
@@ -82,7 +82,7 @@ func TestParse_StartsWhatThePythonPluginsDocumentsSay(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			cfg := parse(t, tt.text, Options{Expand: true, Getenv: env(
+			cfg := mustParse(t, tt.text, Options{Expand: true, Getenv: fakeEnv(
 				"OAUTH_CLIENT_ID", "id", "OAUTH_CLIENT_SECRET", "01234567890123456789", "REDIS_PASSWORD", "p")})
 			if cfg.Backend != tt.backend || len(cfg.Servers) != 1 || cfg.Servers[0].ClientID != "id" {
 				t.Errorf("backend %q, servers %+v", cfg.Backend, cfg.Servers)
@@ -94,25 +94,25 @@ func TestParse_StartsWhatThePythonPluginsDocumentsSay(t *testing.T) {
 	}
 }
 
-// TestParse_RefusesWhatIsNotBuilt asks for each function that a later issue
+// TestParse_RefusesUnsupportedFeatures asks for each function that a later issue
 // builds: none may be ignored in silence.
-func TestParse_RefusesWhatIsNotBuilt(t *testing.T) {
+func TestParse_RefusesUnsupportedFeatures(t *testing.T) {
 	asking := map[string]string{
 		"Mode": `"direct"`, "Pkcs11": `true`, "JWTPublicKey": `"/k.pem"`, "JWTAudience": `["a"]`,
 		"JWTIssuer": `"i"`, "JWTAlgorithms": `["RS256"]`, "JWTEnforce": `true`, "DisableJWTValidation": `false`,
 	}
-	for _, k := range append([]oldKey{{scope: inServer, key: "Mode", why: noDirect}}, oldKeys...) {
+	for _, k := range append([]legacyKey{{scope: inServer, key: "Mode", refuseReason: noDirectModeReason}}, legacyKeys...) {
 		pair := `"` + k.key + `": ` + asking[k.key] + `, `
-		if k.why != "" && k.scope&inSection != 0 {
-			refused(t, withServer(``, pair), "DicomWeb.OAuth."+k.key+": ", k.why)
+		if k.refuseReason != "" && k.scope&inSection != 0 {
+			wantParseError(t, withServer(``, pair), "DicomWeb.OAuth."+k.key+": ", k.refuseReason)
 		}
-		if k.why != "" && k.scope&inServer != 0 {
-			refused(t, withServer(pair, ``), `DicomWeb.OAuth.Servers[0] "pacs": `+k.key+": ", k.why)
+		if k.refuseReason != "" && k.scope&inServer != 0 {
+			wantParseError(t, withServer(pair, ``), `DicomWeb.OAuth.Servers[0] "pacs": `+k.key+": ", k.refuseReason)
 		}
 	}
 }
 
-func refused(t *testing.T, text, where, why string) {
+func wantParseError(t *testing.T, text, where, why string) {
 	t.Helper()
 	_, err := Parse([]byte(text), Options{})
 	if err == nil || !strings.HasPrefix(err.Error(), where) || !strings.HasSuffix(err.Error(), why) || strings.Contains(err.Error(), "\n") {
@@ -122,14 +122,14 @@ func refused(t *testing.T, text, where, why string) {
 
 func TestParse_RefusesGooglesTokenEndpoint(t *testing.T) {
 	text := strings.Replace(withServer(``, ``), "https://idp.example.com/token", "https://oauth2.googleapis.com/token", 1)
-	refused(t, text, `DicomWeb.OAuth.Servers[0] "pacs": TokenEndpoint: `, "Google has no client-secret grant; set ProviderType \"google\" and ServiceAccountFile")
+	wantParseError(t, text, `DicomWeb.OAuth.Servers[0] "pacs": TokenEndpoint: `, "Google has no client-secret grant; set ProviderType \"google\" and ServiceAccountFile")
 }
 
 func TestParse_WarnsOfAnAzureScopeWithoutDefault(t *testing.T) {
 	text := strings.Replace(withServer(`"Scope": "https://dicom.healthcareapis.azure.com", `, ``),
 		"https://idp.example.com/token", "https://login.microsoftonline.com/t/oauth2/v2.0/token", 1)
 	const want = `DicomWeb.OAuth.Servers[0] "pacs": Scope: Entra ID's v2.0 endpoint wants a scope that ends in "/.default"`
-	if got := warningsOf(parse(t, text, Options{})); got != want {
+	if got := warningsOf(mustParse(t, text, Options{})); got != want {
 		t.Errorf("warnings %q, want %q", got, want)
 	}
 }
@@ -137,7 +137,7 @@ func TestParse_WarnsOfAnAzureScopeWithoutDefault(t *testing.T) {
 // TestExpand_AsOrthancDoes in the text of its files: by four patterns, whatever is in a
 // value, and with names of anything but a colon.
 func TestExpand_AsOrthancDoes(t *testing.T) {
-	getenv := env("SECRET", `0123456789\\0123456789`, "MORE", `x", "Audience": "y`, "MY-VAR", "dash", "EMPTY", "", "PORT", "6380")
+	getenv := fakeEnv("SECRET", `0123456789\\0123456789`, "MORE", `x", "Audience": "y`, "MY-VAR", "dash", "EMPTY", "", "PORT", "6380")
 	for text, want := range map[string]string{
 		`${MY-VAR}`: "dash", `${EMPTY}${EMPTY:-d}`: "", `${N:-a}`: "a", `${N:-'a}b'}`: "a}b", `${N:-"a}b"}`: "a}b",
 		`${N:-'a"}`: `${N:-'a"}`, `$MY-VAR $${MY-VAR}`: "$MY-VAR $dash", `${MORE}`: "x",
@@ -154,7 +154,7 @@ func TestExpand_AsOrthancDoes(t *testing.T) {
 		}
 	}
 	text := strings.Replace(withServer(``, `"CacheBackend": "redis", "Redis": {"Port": "${PORT}"}, `), "a-secret-of-more-than-20-characters", "${SECRET}", 1)
-	cfg := parse(t, text, Options{Expand: true, Getenv: getenv})
+	cfg := mustParse(t, text, Options{Expand: true, Getenv: getenv})
 	if secret, err := cfg.Servers[0].ClientSecret.Load(); err != nil || secret.Reveal() != `0123456789\0123456789` || cfg.Redis.Addrs[0] != "localhost:6380" {
 		t.Errorf("%q, %v, %v: the escapes of JSON count in a value", secret.Reveal(), err, cfg.Redis.Addrs)
 	}
@@ -163,13 +163,13 @@ func TestExpand_AsOrthancDoes(t *testing.T) {
 	}
 }
 
-func TestExpand_OfASidecarLeavesStringsWhole(t *testing.T) {
-	getenv := env("NAME", "pacs", "QUOTE", `a"b`, "EMPTY", "", "SECRET", "0123456789012345678901234", "SCOPE", "s")
+func TestExpand_SidecarEscapesValuesInStrings(t *testing.T) {
+	getenv := fakeEnv("NAME", "pacs", "QUOTE", `a"b`, "EMPTY", "", "SECRET", "0123456789012345678901234", "SCOPE", "s")
 	text := `{"HttpProxy": "${UNSET}", "DicomWeb": {"OAuth": {"UsersFile": "/u", "AdminTokenFile": "/u", "Servers": [{"Name": "${NAME}", "Url": "https://${HOST:-d.example.com}/", // ${UNSET}
 		"TokenEndpoint": "https://i.example.com/t", "ClientId": "x${EMPTY}${EMPTY:-d}y", "ClientSecret": "${SECRET}",
 		"Scope": "${SCOPE} $SCOPE ${} $${SCOPE}", "EndpointParams": {"a": ["${QUOTE}", "${EMPTY2:-}"]}}]}}}`
 	text = strings.ReplaceAll(text, "/u", writeFile(t, "users", "x"))
-	cfg := parse(t, text, Options{Sidecar: true, Expand: true, Getenv: getenv})
+	cfg := mustParse(t, text, Options{Sidecar: true, Expand: true, Getenv: getenv})
 	s := cfg.Servers[0]
 	if s.Name != "pacs" || s.URL != "https://d.example.com/" || s.ClientID != "xy" || s.Scope != "s $SCOPE ${} $s" {
 		t.Errorf("server %+v", s)
@@ -182,7 +182,7 @@ func TestExpand_OfASidecarLeavesStringsWhole(t *testing.T) {
 	}
 }
 
-func TestExpand_NamesEachVariableThatIsNotSetToASidecar(t *testing.T) {
+func TestExpand_SidecarReportsEveryUnsetVariable(t *testing.T) {
 	for text, want := range map[string]string{
 		withServer(`"Scope": "${A}${B:-x}${C}", `, ``): `DicomWeb.OAuth.Servers[0] "pacs": Scope: environment variable "A" is not set; set it, or write ${A:-default}
 DicomWeb.OAuth.Servers[0] "pacs": Scope: environment variable "C" is not set; set it, or write ${C:-default}`,
@@ -190,7 +190,7 @@ DicomWeb.OAuth.Servers[0] "pacs": Scope: environment variable "C" is not set; se
 		strings.Replace(withServer(``, ``), "a-secret-of-more-than-20-characters", "${S}", 1): `DicomWeb.OAuth.Servers[0] "pacs": ClientSecret: environment variable "S" is not set; set it, or write ${S:-default}`,
 		withSection(`"Servers": {"a": {"Url": "${U}", "Name": "a"}}`):                         `DicomWeb.OAuth.Servers "a": Url: environment variable "U" is not set; set it, or write ${U:-default}`,
 	} {
-		cfg, err := Parse([]byte(text), Options{Sidecar: true, Expand: true, Getenv: env()})
+		cfg, err := Parse([]byte(text), Options{Sidecar: true, Expand: true, Getenv: fakeEnv()})
 		if err == nil || !strings.Contains(err.Error()+"\n", want+"\n") || strings.Contains(err.Error(), "is empty") {
 			t.Errorf("got\n%v\nwant\n%s", err, want)
 		}
@@ -200,22 +200,22 @@ DicomWeb.OAuth.Servers[0] "pacs": Scope: environment variable "C" is not set; se
 	}
 }
 
-func TestExpand_LeavesAPluginsStringsAlone(t *testing.T) {
-	cfg := parse(t, withServer(`"Scope": "${A}", `, ``), Options{Getenv: env("A", "x")})
+func TestExpand_PluginDoesNotExpandAgain(t *testing.T) {
+	cfg := mustParse(t, withServer(`"Scope": "${A}", `, ``), Options{Getenv: fakeEnv("A", "x")})
 	if cfg.Servers[0].Scope != "${A}" {
 		t.Errorf("scope %q: Orthanc's core replaces variables, once", cfg.Servers[0].Scope)
 	}
 }
 
 // A switch that comes from ${VAR} has quotation marks, and a word any case, in old keys too.
-func TestParse_OldKeysTakeWhatOthersTake(t *testing.T) {
-	if s := parse(t, account(`, "UseManagedIdentity": "true"`), Options{}).Servers[0]; s.Provider != ManagedIdentities {
+func TestParse_LegacyKeysAreCoercedLikeOtherKeys(t *testing.T) {
+	if s := mustParse(t, withAccount(`, "UseManagedIdentity": "true"`), Options{}).Servers[0]; s.Provider != ManagedIdentities {
 		t.Errorf("provider %q", s.Provider)
 	}
-	parse(t, withServer(`"Pkcs11": "false", "JWTEnforce": "False", "DisableJWTValidation": "true", `, ``), Options{})
-	parse(t, account(`, "ProviderType": "aws", "ClientId": "", "ClientSecret": "", "UseInstanceProfile": "true"`), Options{})
-	if cfg := parse(t, googlePlugin(signedIn, `"DicomWebOAuth": {"Enabled": "false"}, `), Options{}); warningsOf(cfg) != "" {
+	mustParse(t, withServer(`"Pkcs11": "false", "JWTEnforce": "False", "DisableJWTValidation": "true", `, ``), Options{})
+	mustParse(t, withAccount(`, "ProviderType": "aws", "ClientId": "", "ClientSecret": "", "UseInstanceProfile": "true"`), Options{})
+	if cfg := mustParse(t, withGooglePlugin(authorizedUserJSON, `"DicomWebOAuth": {"Enabled": "false"}, `), Options{}); warningsOf(cfg) != "" {
 		t.Errorf("a section that is off warns: %s", warningsOf(cfg))
 	}
-	refused(t, withServer(`"Mode": "Direct", `, ``), `DicomWeb.OAuth.Servers[0] "pacs": Mode: "direct": there is no direct mode`, `use "proxy"`)
+	wantParseError(t, withServer(`"Mode": "Direct", `, ``), `DicomWeb.OAuth.Servers[0] "pacs": Mode: "direct": there is no direct mode`, `use "proxy"`)
 }

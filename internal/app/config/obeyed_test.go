@@ -27,16 +27,16 @@ func TestParse_WarnsOfAConfigurationWithASecret(t *testing.T) {
 		}
 		cfg, err := parseAt(dir, Options{Expand: true, From: []string{dir}})
 		must(t, err)
-		said := fmt.Sprint(cfg.Warnings)
-		if strings.Contains(said, `oauth.json" holds a secret`) != want || strings.Contains(said, "orthanc.json") {
-			t.Errorf("%s: want a warning: %v, got %s", keys, want, said)
+		warnings := fmt.Sprint(cfg.Warnings)
+		if strings.Contains(warnings, `oauth.json" holds a secret`) != want || strings.Contains(warnings, "orthanc.json") {
+			t.Errorf("%s: want a warning: %v, got %s", keys, want, warnings)
 		}
 	}
 }
 
-// TestParse_WarnsOfWhatOthersCanWrite: the configuration, and all that it names.
-func TestParse_WarnsOfWhatOthersCanWrite(t *testing.T) {
-	ca, _ := pairFiles(t)
+// TestParse_WarnsOfWorldWritableFiles: the configuration, and all that it names.
+func TestParse_WarnsOfWorldWritableFiles(t *testing.T) {
+	ca, _ := writeKeyPair(t)
 	file := writeFile(t, "orthanc.json", withServer(`"VerifySSL": "`+ca+`", `, ``))
 	for _, path := range []string{ca, file, filepath.Dir(file)} {
 		info, err := os.Stat(path)
@@ -44,14 +44,14 @@ func TestParse_WarnsOfWhatOthersCanWrite(t *testing.T) {
 		must(t, os.Chmod(path, info.Mode()|0o002))
 		cfg, err := parseAt(file, Options{From: []string{file}})
 		must(t, err)
-		var said []string
+		var warnings []string
 		for _, w := range cfg.Warnings {
 			if w.Exposed && strings.Contains(w.Message, "; run: chmod o-w "+path) {
-				said = append(said, w.Message)
+				warnings = append(warnings, w.Message)
 			}
 		}
-		if len(said) != 1 {
-			t.Errorf("%s: %q of %v", path, said, cfg.Warnings)
+		if len(warnings) != 1 {
+			t.Errorf("%s: %q of %v", path, warnings, cfg.Warnings)
 		}
 		must(t, os.Chmod(path, info.Mode()))
 	}

@@ -36,20 +36,20 @@ func readOrthanc(c *checker, root map[string]any) Orthanc {
 	port := valueOr(root["HttpPort"], json.Number("8042")).String()
 	return Orthanc{
 		DicomWebEnabled:     valueOr(dicomWeb["Enable"], true),
-		DicomWebRoot:        slashed(valueOr(dicomWeb["Root"], "/dicom-web/")),
+		DicomWebRoot:        withSlashes(valueOr(dicomWeb["Root"], "/dicom-web/")),
 		ServersInDatabase:   valueOr(dicomWeb["ServersInDatabase"], false),
 		DicomWebServers:     dicomWebServers(objectAt(dicomWeb, "Servers")),
 		HTTPProxy:           NewSecret(valueOr(root["HttpProxy"], "")),
 		HTTPSVerifyPeers:    valueOr(root["HttpsVerifyPeers"], true),
-		HTTPSCACertificates: c.path(place{path: "HttpsCACertificates"}, valueOr(root["HttpsCACertificates"], ""), public),
-		StorageDirectory:    c.locate(place{path: "StorageDirectory"}, valueOr(root["StorageDirectory"], "")),
+		HTTPSCACertificates: c.resolveAndTrack(keyPath{path: "HttpsCACertificates"}, valueOr(root["HttpsCACertificates"], ""), publicFile),
+		StorageDirectory:    c.resolvePath(keyPath{path: "StorageDirectory"}, valueOr(root["StorageDirectory"], "")),
 		HTTPPort:            port,
-		Page:                page(root, port),
+		Page:                remoteSchemeAndPort(root, port),
 		TokenNames:          tokenNames(objectAt(root, "Authorization")),
 	}
 }
 
-func page(root map[string]any, port string) string {
+func remoteSchemeAndPort(root map[string]any, port string) string {
 	switch {
 	case !valueOr(root["HttpServerEnabled"], true) || !valueOr(root["RemoteAccessAllowed"], false):
 		return ""
@@ -65,10 +65,10 @@ func tokenNames(section map[string]any) []string {
 		return nil
 	}
 	const standard = "token" // of its StandardConfigurations
-	return slices.Concat(texts(listAt(section, "TokenHttpHeaders")), texts(listAt(section, "TokenGetArguments")), []string{standard})
+	return slices.Concat(stringsOf(listAt(section, "TokenHttpHeaders")), stringsOf(listAt(section, "TokenGetArguments")), []string{standard})
 }
 
-func slashed(root string) string {
+func withSlashes(root string) string {
 	if root = strings.Trim(root, "/"); root == "" {
 		return "/"
 	}
@@ -93,14 +93,14 @@ func dicomWebServers(servers map[string]any) map[string]string {
 	return urls
 }
 
-// strays says where OAuth servers belong that stand among Orthanc's own, who would send to
+// misplacedServerAdvice says where OAuth servers belong that stand among Orthanc's own, who would send to
 // them without a token. They have keys that no server of Orthanc's has.
-func strays(root map[string]any) (advice []string) {
-	ours := []string{"TokenEndpoint", "TenantId", "ClientId", "ClientSecret", "ClientSecretFile"}
+func misplacedServerAdvice(root map[string]any) (advice []string) {
+	oauthKeys := []string{"TokenEndpoint", "TenantId", "ClientId", "ClientSecret", "ClientSecretFile"}
 	servers := objectAt(root, "DicomWeb", "Servers")
 	for _, name := range slices.Sorted(maps.Keys(servers)) {
-		if i := slices.IndexFunc(ours, element{object: objectAt(servers, name)}.has); i >= 0 {
-			advice = append(advice, fmt.Sprintf("server %q in DicomWeb.Servers has %q, which only this plugin reads: move the server to %s.Servers", name, ours[i], insideBase))
+		if i := slices.IndexFunc(oauthKeys, jsonObject{values: objectAt(servers, name)}.has); i >= 0 {
+			advice = append(advice, fmt.Sprintf("server %q in DicomWeb.Servers has %q, which only this plugin reads: move the server to %s.Servers", name, oauthKeys[i], nestedSectionPath))
 		}
 	}
 	return advice
@@ -110,10 +110,10 @@ func strays(root map[string]any) (advice []string) {
 // port.
 const pythonRoute = "/oauth-dicom-web/servers/"
 
-// takenOver finds the DICOMweb servers whose requests this Orthanc would send to itself,
+// findPythonPluginServers finds the DICOMweb servers whose requests this Orthanc would send to itself,
 // for an OAuth server that has another name than they have. An Orthanc that calls itself
 // runs out of threads, and the plugin can serve them directly.
-func takenOver(o Orthanc, servers []Server) map[string]string {
+func findPythonPluginServers(o Orthanc, servers []Server) map[string]string {
 	found := map[string]string{}
 	for entry, text := range o.DicomWebServers {
 		u, err := url.Parse(text)
@@ -133,57 +133,57 @@ func takenOver(o Orthanc, servers []Server) map[string]string {
 func warnPythonPlugin(c *checker, root map[string]any) {
 	const script = "dicomweb_oauth_plugin.py"
 	for _, key := range []string{"PythonScript", "Plugins"} {
-		if slices.ContainsFunc(texts(root[key]), func(file string) bool { return path.Base(file) == script }) {
-			c.warn(place{path: key}, "loads %s, the Python plugin that this one supersedes; take it out, and orthanc-python if nothing else needs it", script)
+		if slices.ContainsFunc(stringsOf(root[key]), func(file string) bool { return path.Base(file) == script }) {
+			c.warn(keyPath{path: key}, "loads %s, the Python plugin that this one supersedes; take it out, and orthanc-python if nothing else needs it", script)
 		}
 	}
 }
 
 // warnOrthanc tells what in the rest of orthanc.json will surprise.
 func warnOrthanc(c *checker, cfg *Config, root map[string]any) {
-	o, at := cfg.Orthanc, place{path: "DicomWeb"}
+	o, at := cfg.Orthanc, keyPath{path: "DicomWeb"}
 	if !o.DicomWebEnabled {
-		c.warn(at.at("Enable"), "is false: the plugin registers its servers with Orthanc's DICOMweb plugin, which is off")
+		c.warn(at.child("Enable"), "is false: the plugin registers its servers with Orthanc's DICOMweb plugin, which is off")
 	}
 	if o.ServersInDatabase {
-		c.warnUnsafe(at.at("ServersInDatabase"), "is true: Orthanc keeps the plugin's loopback address and password in its database until a regular stop")
+		c.warnUnsafe(at.child("ServersInDatabase"), "is true: Orthanc keeps the plugin's loopback address and password in its database until a regular stop")
 	}
 	if cfg.Resend && root["JobsHistorySize"] == json.Number("0") {
-		c.warn(place{path: "JobsHistorySize"}, "is 0: Resend misses jobs that fail at once; set it to 10 or more")
+		c.warn(keyPath{path: "JobsHistorySize"}, "is 0: Resend misses jobs that fail at once; set it to 10 or more")
 	}
 	for _, server := range cfg.Servers {
 		if _, both := o.DicomWebServers[server.Name]; both {
-			c.warn(at.at("Servers"), "%q is an OAuth server as well, whose registration replaces this entry; remove it here", server.Name)
+			c.warn(at.child("Servers"), "%q is an OAuth server as well, whose registration replaces this entry; remove it here", server.Name)
 		}
 	}
 	for _, entry := range slices.Sorted(maps.Keys(o.TakenOver)) {
-		c.warn(at.at("Servers"), "%q leads to the Python plugin; the OAuth server %q is registered in its place", entry, o.TakenOver[entry])
+		c.warn(at.child("Servers"), "%q leads to the Python plugin; the OAuth server %q is registered in its place", entry, o.TakenOver[entry])
 	}
 	if proxy := o.HTTPProxy.Reveal(); proxy != "" {
 		if _, err := netutil.ParseProxy(proxy); err != nil {
-			c.warn(place{path: "HttpProxy"}, "cannot be read, so no server can be reached; allowed: host:port or http://user:password@host:port")
+			c.warn(keyPath{path: "HttpProxy"}, "cannot be read, so no server can be reached; allowed: host:port or http://user:password@host:port")
 		}
 	}
 	if o.HTTPSCACertificates != "" {
-		warnCA(c, o.HTTPSCACertificates, cfg.Servers)
+		warnUnusableCAFile(c, o.HTTPSCACertificates, cfg.Servers)
 	}
 	warnPythonPlugin(c, root)
-	for _, advice := range strays(root) {
-		c.warn(place{}, "%s", advice)
+	for _, advice := range misplacedServerAdvice(root) {
+		c.warn(keyPath{}, "%s", advice)
 	}
 }
 
-// warnCA tells which servers Orthanc's CA file will keep from being used: Orthanc
+// warnUnusableCAFile tells which servers Orthanc's CA file will keep from being used: Orthanc
 // starts with it, and so does the plugin.
-func warnCA(c *checker, file string, servers []Server) {
-	var need []string
+func warnUnusableCAFile(c *checker, file string, servers []Server) {
+	var affected []string
 	for _, s := range servers {
 		if s.VerifySSL == (VerifySSL{}) {
-			need = append(need, s.Name)
+			affected = append(affected, s.Name)
 		}
 	}
-	at := place{path: "HttpsCACertificates"}
-	if err := c.readCA(at, file); err != nil && len(need) > 0 {
-		c.warn(at, "%v; until it is there these servers cannot be used: %s", err, strings.Join(need, ", "))
+	at := keyPath{path: "HttpsCACertificates"}
+	if err := c.validateCAFile(at, file); err != nil && len(affected) > 0 {
+		c.warn(at, "%v; until it is there these servers cannot be used: %s", err, strings.Join(affected, ", "))
 	}
 }

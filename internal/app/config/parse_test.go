@@ -20,7 +20,7 @@ import (
 )
 
 func TestParse_Defaults(t *testing.T) {
-	cfg := parse(t, withServer(``, ``), Options{})
+	cfg := mustParse(t, withServer(``, ``), Options{})
 	if len(cfg.Warnings) != 0 || len(cfg.Degraded) != 0 {
 		t.Errorf("a plain configuration warns: %s", warningsOf(cfg))
 	}
@@ -55,8 +55,8 @@ func TestParse_Defaults(t *testing.T) {
 }
 
 func TestParse_ServersAsObjectAreTheSameAsAnArray(t *testing.T) {
-	object := parse(t, withSection(`"Servers": {"b": {`+aServer+`}, "a": {"Scope": "x", `+aServer+`}}`), Options{})
-	array := parse(t, withSection(`"Servers": [{"Name": "a", "Scope": "x", `+aServer+`}, {"Name": "b", `+aServer+`}]`), Options{})
+	object := mustParse(t, withSection(`"Servers": {"b": {`+minimalServer+`}, "a": {"Scope": "x", `+minimalServer+`}}`), Options{})
+	array := mustParse(t, withSection(`"Servers": [{"Name": "a", "Scope": "x", `+minimalServer+`}, {"Name": "b", `+minimalServer+`}]`), Options{})
 	for _, cfg := range []*Config{object, array} {
 		for i := range cfg.Servers {
 			cfg.Servers[i].ClientSecret = SecretRef{}
@@ -67,26 +67,26 @@ func TestParse_ServersAsObjectAreTheSameAsAnArray(t *testing.T) {
 	}
 }
 
-func TestParse_ReadsWhatOrthancReads(t *testing.T) {
-	cfg := parse(t, "\xef\xbb\xbf"+`// a comment
+func TestParse_AcceptsCommentsAndTrailingCommas(t *testing.T) {
+	cfg := mustParse(t, "\xef\xbb\xbf"+`// a comment
 	{
 	  "Name": "a // b /* c */ \" , ]", /* another,
 	  one */
-	  "DicomWeb": {"OAuth": {"Servers": [{"Name": "pacs", `+aServer+`,},], } } // last
+	  "DicomWeb": {"OAuth": {"Servers": [{"Name": "pacs", `+minimalServer+`,},], } } // last
 	,}`, Options{})
 	if len(cfg.Servers) != 1 {
 		t.Errorf("servers %v", cfg.Servers)
 	}
 }
 
-func TestParse_TakesTheThreePlacesOfTheSection(t *testing.T) {
-	section := `{"Servers": {"pacs": {` + aServer + `}}}`
+func TestParse_AcceptsAllThreeSectionLocations(t *testing.T) {
+	section := `{"Servers": {"pacs": {` + minimalServer + `}}}`
 	for text, warnings := range map[string]string{
 		`{"DicomWeb": {"OAuth": ` + section + `}}`: "",
 		`{"DicomWebOAuth": ` + section + `}`:       "",
 		section:                                    "",
 	} {
-		cfg := parse(t, text, Options{})
+		cfg := mustParse(t, text, Options{})
 		if len(cfg.Servers) != 1 || warningsOf(cfg) != warnings {
 			t.Errorf("%s\n%d servers, warnings %q", text, len(cfg.Servers), warningsOf(cfg))
 		}
@@ -95,14 +95,14 @@ func TestParse_TakesTheThreePlacesOfTheSection(t *testing.T) {
 
 func TestParse_NoServersIsOnlyAWarning(t *testing.T) {
 	// The guide's second example has none.
-	cfg := parse(t, withSection(`"Enabled": true, "CacheBackend": "memory"`), Options{})
+	cfg := mustParse(t, withSection(`"Enabled": true, "CacheBackend": "memory"`), Options{})
 	if got, want := warningsOf(cfg), "DicomWeb.OAuth.Servers: has no enabled server: nothing to do"; got != want {
 		t.Errorf("warnings %q, want %q", got, want)
 	}
 }
 
-func TestParse_DisabledSectionStartsWhateverIsWrong(t *testing.T) {
-	cfg := parse(t, withSection(`"Enabled": false, "Servers": {"pacs": {"Url": true}}`), Options{})
+func TestParse_ErrorsInADisabledSectionAreWarnings(t *testing.T) {
+	cfg := mustParse(t, withSection(`"Enabled": false, "Servers": {"pacs": {"Url": true}}`), Options{})
 	if cfg.Idle != "DicomWeb.OAuth.Enabled is false" || len(cfg.Servers) != 0 || !strings.Contains(warningsOf(cfg), "Url: found true") {
 		t.Errorf("idle %q, servers %v, warnings %q", cfg.Idle, cfg.Servers, warningsOf(cfg))
 	}
@@ -129,7 +129,7 @@ func TestParse_IsIdleWithoutASectionOrSwitchedOff(t *testing.T) {
 		`{"Enabled": false, "Servers": []}`:                                                "Enabled is false",
 		`{"DicomWeb": {"Enable": false, "OAuth": {"Enable": true}}, "Enable": "anyone's"}`: "",
 	} {
-		cfg := parse(t, text, Options{})
+		cfg := mustParse(t, text, Options{})
 		if cfg.Idle != want || len(cfg.Servers) != 0 {
 			t.Errorf("%s\nidle %q, want %q", text, cfg.Idle, want)
 		}
@@ -144,26 +144,26 @@ func TestParse_EnableIsEnabled(t *testing.T) {
 		withServer(``, `"Enable": true, `):  false,
 		withServer(``, `"Enable": false, `): true,
 	} {
-		if cfg := parse(t, text, Options{}); (cfg.Idle != "") != idle || warningsOf(cfg) != "" {
+		if cfg := mustParse(t, text, Options{}); (cfg.Idle != "") != idle || warningsOf(cfg) != "" {
 			t.Errorf("%s\nidle %q, warnings %q", text, cfg.Idle, warningsOf(cfg))
 		}
 	}
-	cfg := parse(t, withServer(`"Enable": false, `, ``), Options{})
+	cfg := mustParse(t, withServer(`"Enable": false, `, ``), Options{})
 	if !slices.Equal(cfg.Disabled, []string{"pacs"}) {
 		t.Errorf("a server that is off: %v", cfg.Disabled)
 	}
 }
 
 func TestParse_DisabledServerMayLackItsSecrets(t *testing.T) {
-	cfg := parse(t, withSection(`"Servers": [{"Name": "off", "Enabled": false, "Url": "", "ClientSecret": ""},
-		{"Name": "on", `+aServer+`}]`), Options{})
+	cfg := mustParse(t, withSection(`"Servers": [{"Name": "off", "Enabled": false, "Url": "", "ClientSecret": ""},
+		{"Name": "on", `+minimalServer+`}]`), Options{})
 	if len(cfg.Servers) != 1 || cfg.Servers[0].Name != "on" || !slices.Equal(cfg.Disabled, []string{"off"}) {
 		t.Errorf("servers %v, disabled %v", cfg.Servers, cfg.Disabled)
 	}
 }
 
 func TestParse_ServerKeys(t *testing.T) {
-	cfg := parse(t, withServer(`"Scope": "a b", "Audience": "aud", "Resource": "res", "AuthStyle": "POST",
+	cfg := mustParse(t, withServer(`"Scope": "a b", "Audience": "aud", "Resource": "res", "AuthStyle": "POST",
 		"EndpointParams": {"one": "1", "two": ["a", "b"]}, "TokenRefreshBufferSeconds": 0.0, "VerifySSL": false,
 		"ProviderType": "Keycloak", "ResilienceConfig": {"CircuitBreakerEnabled": true, "RetryMaxAttempts": 2}, `,
 		`"ResilienceConfig": {"RetryMaxAttempts": 1, "RetryInitialDelay": 2.5}, `), Options{})
@@ -180,8 +180,8 @@ func TestParse_ServerKeys(t *testing.T) {
 	}
 }
 
-func TestParse_TokenBudgetOfAServerStandsOverTheSections(t *testing.T) {
-	cfg := parse(t, withServer(`"TokenBudget": {"PerMonth": 500, "AtLimit": "Stop-Early-Refresh"}, `,
+func TestParse_ServerTokenBudgetOverridesTheSections(t *testing.T) {
+	cfg := mustParse(t, withServer(`"TokenBudget": {"PerMonth": 500, "AtLimit": "Stop-Early-Refresh"}, `,
 		`"TokenBudget": {"PerMonth": 1000, "PerDay": 40, "WarnPercent": 90}, `), Options{})
 	if b := cfg.Servers[0].Budget; b != (Budget{PerDay: 40, PerMonth: 500, WarnPercent: 90, AtLimit: StopEarlyRefresh}) {
 		t.Errorf("%+v", b)
@@ -189,7 +189,7 @@ func TestParse_TokenBudgetOfAServerStandsOverTheSections(t *testing.T) {
 }
 
 func TestParse_ResilienceTightensOnly(t *testing.T) {
-	cfg := parse(t, withServer(`"ResilienceConfig": {"RetryMaxAttempts": 10, "RetryInitialDelay": 0}, `, ``), Options{})
+	cfg := mustParse(t, withServer(`"ResilienceConfig": {"RetryMaxAttempts": 10, "RetryInitialDelay": 0}, `, ``), Options{})
 	if r := cfg.Servers[0].Resilience; r.RetryMaxAttempts != 3 || r.RetryInitialDelay != 250*time.Millisecond {
 		t.Errorf("loosened: %+v", r)
 	}
@@ -212,7 +212,7 @@ func TestParse_ProviderBySuffixOfTheHost(t *testing.T) {
 		"https://kc.example.com/auth/realms/r/protocol/openid-connect/tok": "keycloak",
 	} {
 		text := strings.Replace(withServer(``, ``), "https://idp.example.com/token", endpoint, 1)
-		if got := parse(t, text, Options{}).Servers[0].Provider; got != want {
+		if got := mustParse(t, text, Options{}).Servers[0].Provider; got != want {
 			t.Errorf("%s: %q, want %q", endpoint, got, want)
 		}
 	}
@@ -242,7 +242,7 @@ func TestParse_RedisShapes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			cfg := parse(t, withServer(``, tt.section+`, `), Options{})
+			cfg := mustParse(t, withServer(``, tt.section+`, `), Options{})
 			r := cfg.Redis
 			if r.Network != tt.network || !slices.Equal(r.Addrs, []string{tt.addr}) || r.TLS != tt.tls {
 				t.Errorf("redis %+v", r)
@@ -258,7 +258,7 @@ func TestParse_RedisShapes(t *testing.T) {
 }
 
 func TestParse_Gossip(t *testing.T) {
-	cfg := parse(t, withServer(``, `"CacheBackend": "gossip", "Gossip": {"Name": "one", "BindPort": 0,
+	cfg := mustParse(t, withServer(``, `"CacheBackend": "gossip", "Gossip": {"Name": "one", "BindPort": 0,
 		"AdvertiseAddr": "10.0.0.1", "Peers": ["a", "b.example.com:7946", "[fd00::1]:7946", "10.0.0.2"],
 		"SecretKey": "`+strings.Repeat("A", 43)+`=", "AllowedCIDRs": ["10.1.2.3/8"], "Profile": "WAN"}, `), Options{})
 	g := cfg.Gossip
@@ -274,19 +274,19 @@ func TestParse_Gossip(t *testing.T) {
 }
 
 func TestParse_RateLimit(t *testing.T) {
-	off := parse(t, withServer(``, ``), Options{})
-	on := parse(t, withServer(``, `"RateLimitRequests": 100, "RateLimitWindowSeconds": 10, `), Options{})
+	off := mustParse(t, withServer(``, ``), Options{})
+	on := mustParse(t, withServer(``, `"RateLimitRequests": 100, "RateLimitWindowSeconds": 10, `), Options{})
 	if (off.RateLimit != RateLimit{Window: time.Minute}) || (on.RateLimit != RateLimit{Requests: 100, Window: 10 * time.Second}) {
 		t.Errorf("off %+v, on %+v", off.RateLimit, on.RateLimit)
 	}
 }
 
 func TestParse_GossipWithoutAKey(t *testing.T) {
-	loopback := parse(t, withServer(``, `"CacheBackend": "gossip", "Gossip": {"BindAddr": "127.0.0.1", "Peers": ["a"]}, `), Options{})
+	loopback := mustParse(t, withServer(``, `"CacheBackend": "gossip", "Gossip": {"BindAddr": "127.0.0.1", "Peers": ["a"]}, `), Options{})
 	if loopback.Gossip.Secrets.IsSet() || len(loopback.Degraded) != 0 || loopback.Gossip.Name == "" {
 		t.Errorf("loopback: %+v, degraded %v", loopback.Gossip, loopback.Degraded)
 	}
-	open := parse(t, withServer(``, `"CacheBackend": "gossip", "AllowInsecure": true, "Gossip": {"Peers": ["a"]}, `), Options{})
+	open := mustParse(t, withServer(``, `"CacheBackend": "gossip", "AllowInsecure": true, "Gossip": {"Peers": ["a"]}, `), Options{})
 	if len(open.Degraded) != 1 {
 		t.Errorf("degraded %v", open.Degraded)
 	}
@@ -295,7 +295,7 @@ func TestParse_GossipWithoutAKey(t *testing.T) {
 func TestParse_Sidecar(t *testing.T) {
 	users := writeFile(t, "users", "orthanc:hush\n")
 	token := writeFile(t, "token", "hush\n")
-	cfg := parse(t, withServer(``, `"UsersFile": "`+users+`", "AdminTokenFile": "`+token+`", `), Options{Sidecar: true})
+	cfg := mustParse(t, withServer(``, `"UsersFile": "`+users+`", "AdminTokenFile": "`+token+`", `), Options{Sidecar: true})
 	s := cfg.Sidecar
 	if s.Listen != "127.0.0.1:8043" || s.AdminListen != "127.0.0.1:8044" || s.Users.Path() != users || s.ListenTLS.IsSet() {
 		t.Errorf("sidecar %+v", s)
@@ -304,7 +304,7 @@ func TestParse_Sidecar(t *testing.T) {
 		t.Errorf("admin token: %v", err)
 	}
 
-	plugin := parse(t, withServer(``, `"Listen": 5, "UsersFile": "/nowhere", "Hosts": "pacs", "ListenTLS": false, "AdminListen": null, `), Options{})
+	plugin := mustParse(t, withServer(``, `"Listen": 5, "UsersFile": "/nowhere", "Hosts": "pacs", "ListenTLS": false, "AdminListen": null, `), Options{})
 	if len(plugin.Warnings) != 0 || plugin.Sidecar.Listen != "" {
 		t.Errorf("the plugin reads the sidecar's keys: %v", plugin.Warnings)
 	}
@@ -315,7 +315,7 @@ func TestParse_HostsAreNames(t *testing.T) {
 	with := func(hosts string) string {
 		return withServer(``, `"UsersFile": "`+users+`", "AdminTokenFile": "`+users+`", "Hosts": `+hosts+`, `)
 	}
-	cfg := parse(t, with(`["Sidecar.Example.com.", "pacs"]`), Options{Sidecar: true})
+	cfg := mustParse(t, with(`["Sidecar.Example.com.", "pacs"]`), Options{Sidecar: true})
 	if got := cfg.Sidecar.Hosts; !slices.Equal(got, []string{"sidecar.example.com", "pacs"}) {
 		t.Errorf("hosts %v", got)
 	}
@@ -332,7 +332,7 @@ func TestParse_HostsAreNames(t *testing.T) {
 	}
 }
 
-func TestParse_SidecarRefusesWhatIsOpen(t *testing.T) {
+func TestParse_SidecarRefusesUnprotectedListeners(t *testing.T) {
 	tests := []struct{ keys, want string }{
 		{``, `DicomWeb.OAuth.UsersFile: is missing; it is the path of a file with the credentials of the data path (orthanc-oauth hash-password)
 DicomWeb.OAuth.AdminTokenFile: is missing; it is the path of a file with the bearer token of the admin routes`},
@@ -367,7 +367,7 @@ DicomWeb.OAuth.AdminListen: found "8044"; allowed: host:port`,
 
 // Orthanc looks for its own files in the folder of its configuration, and a service starts
 // in another.
-func TestParse_RelativeFilesAreFoundBesideTheConfiguration(t *testing.T) {
+func TestParse_RelativeFilesAreFoundInTheConfigurationFolder(t *testing.T) {
 	secret := writeFile(t, "secret", "0123456789012345678901234")
 	folder := filepath.Dir(secret)
 	text := `{"HttpsCACertificates": "ca.pem", ` + withSection(`"Servers": {"pacs": {"Url": "https://d.example.com", "TokenEndpoint": "https://i.example.com/t",
@@ -375,7 +375,7 @@ func TestParse_RelativeFilesAreFoundBesideTheConfiguration(t *testing.T) {
 	elsewhere := false
 	reads := func(from, wantSecret, wantCA string) {
 		t.Helper()
-		cfg := parse(t, text, Options{From: []string{from}, Elsewhere: elsewhere})
+		cfg := mustParse(t, text, Options{From: []string{from}, Elsewhere: elsewhere})
 		if got := cfg.Servers[0].ClientSecret.Path(); got != wantSecret {
 			t.Errorf("from %s: secret %q, want %q", from, got, wantSecret)
 		}
@@ -394,25 +394,25 @@ func TestParse_RelativeFilesAreFoundBesideTheConfiguration(t *testing.T) {
 	reads(folder, "secret", filepath.Join(folder, "ca.pem"))
 	elsewhere = true // as check is, for which an instance's file counts
 	reads(folder, secret, filepath.Join(folder, "ca.pem"))
-	cfg := parse(t, text, Options{From: []string{t.TempDir()}, Elsewhere: true})
+	cfg := mustParse(t, text, Options{From: []string{t.TempDir()}, Elsewhere: true})
 	if want := `ClientSecretFile: file "secret" is in this command's working directory only; an instance looks for it in`; !strings.Contains(warningsOf(cfg), want) {
 		t.Errorf("warnings %s, want %s", warningsOf(cfg), want)
 	}
 }
 
 func TestParse_WarnsOfAnOAuthServerAmongOrthancsOwn(t *testing.T) {
-	cfg := parse(t, `{"DicomWeb": {"Servers": {"own": ["http://a/"], "cloud": {"Url": "http://b/", "ClientId": "x"}},
-		"OAuth": {"Servers": {"pacs": {`+aServer+`}}}}}`, Options{})
+	cfg := mustParse(t, `{"DicomWeb": {"Servers": {"own": ["http://a/"], "cloud": {"Url": "http://b/", "ClientId": "x"}},
+		"OAuth": {"Servers": {"pacs": {`+minimalServer+`}}}}}`, Options{})
 	if got, want := warningsOf(cfg), `server "cloud" in DicomWeb.Servers has "ClientId", which only this plugin reads: move the server to DicomWeb.OAuth.Servers`; got != want {
 		t.Errorf("warnings\n%s", got)
 	}
 }
 
 func TestParse_Orthanc(t *testing.T) {
-	cfg := parse(t, `{"HttpProxy": "http://u:hush@proxy:3128", "HttpsVerifyPeers": false, "HttpsCACertificates": "/ca.pem", "JobsHistorySize": 0,
+	cfg := mustParse(t, `{"HttpProxy": "http://u:hush@proxy:3128", "HttpsVerifyPeers": false, "HttpsCACertificates": "/ca.pem", "JobsHistorySize": 0,
 		"DicomWeb": {"Enable": false, "Root": "dw", "ServersInDatabase": true,
 			"Servers": {"a": ["http://u:hush@a/", "u", "hush"], "pacs": {"Url": "http://localhost:8042/oauth-dicom-web/servers/pacs"}},
-			"OAuth": {"Resend": true, "Servers": {"pacs": {`+aServer+`}}}}}`, Options{})
+			"OAuth": {"Resend": true, "Servers": {"pacs": {`+minimalServer+`}}}}}`, Options{})
 	want := Orthanc{
 		DicomWebRoot: "/dw/", ServersInDatabase: true, HTTPSCACertificates: "/ca.pem",
 		DicomWebServers: map[string]string{"a": "http://a/", "pacs": "http://localhost:8042/oauth-dicom-web/servers/pacs"},
@@ -433,22 +433,22 @@ HttpsCACertificates: file "/ca.pem": no such file or directory; until it is ther
 	}
 }
 
-func TestParse_WhereOthersFindThePage(t *testing.T) {
+func TestParse_SchemeAndPortOfTheWebPage(t *testing.T) {
 	for root, want := range map[string]string{
 		``:                              "", // Orthanc answers its own machine only
 		`"RemoteAccessAllowed": true, `: "http:8042",
 		`"RemoteAccessAllowed": true, "HttpPort": 8043, "SslEnabled": true, `: "https:8043",
 		`"RemoteAccessAllowed": true, "HttpServerEnabled": false, `:           "",
 	} {
-		if got := parse(t, `{`+root+`"DicomWeb": {"OAuth": {"Servers": {"pacs": {`+aServer+`}}}}}`, Options{}).Orthanc.Page; got != want {
+		if got := mustParse(t, `{`+root+`"DicomWeb": {"OAuth": {"Servers": {"pacs": {`+minimalServer+`}}}}}`, Options{}).Orthanc.Page; got != want {
 			t.Errorf("%s: %q, want %q", root, got, want)
 		}
 	}
 }
 
-func TestParse_HttpProxyThatNobodyCanReadIsAWarningWithoutIt(t *testing.T) {
+func TestParse_InvalidHttpProxyWarnsWithoutShowingIt(t *testing.T) {
 	for proxy, warned := range map[string]bool{`DOMAIN\\svc:100%@proxy:3128`: false, `http://u:canary@`: true, `ftp://u:canary@proxy`: true} {
-		cfg := parse(t, `{"HttpProxy": "`+proxy+`", "DicomWeb": {"OAuth": {"Servers": {"pacs": {`+aServer+`}}}}}`, Options{})
+		cfg := mustParse(t, `{"HttpProxy": "`+proxy+`", "DicomWeb": {"OAuth": {"Servers": {"pacs": {`+minimalServer+`}}}}}`, Options{})
 		if got := warningsOf(cfg); strings.Contains(got, "HttpProxy: cannot be read") != warned || strings.Contains(got, "canary") {
 			t.Errorf("%s: warnings %s", proxy, got)
 		}
@@ -456,12 +456,12 @@ func TestParse_HttpProxyThatNobodyCanReadIsAWarningWithoutIt(t *testing.T) {
 }
 
 func TestRedacted_ParsesAgainToTheSame(t *testing.T) {
-	first := parse(t, withServer(`"EndpointParams": {"a": ["x"]}, `, `"CacheType": "redis", "RedisUrl": "redis://127.0.0.1", "ConfigVersion": "1.0", `), Options{})
+	first := mustParse(t, withServer(`"EndpointParams": {"a": ["x"]}, `, `"CacheType": "redis", "RedisUrl": "redis://127.0.0.1", "ConfigVersion": "1.0", `), Options{})
 	text, err := json.Marshal(first.Redacted())
 	if err != nil {
 		t.Fatal(err)
 	}
-	second := parse(t, string(text), Options{})
+	second := mustParse(t, string(text), Options{})
 	again, err := json.Marshal(second.Redacted())
 	if err != nil {
 		t.Fatal(err)
@@ -475,14 +475,14 @@ func TestRedacted_ParsesAgainToTheSame(t *testing.T) {
 }
 
 func TestParse_WholeNumbersMayHaveAPoint(t *testing.T) {
-	cfg := parse(t, withServer(`"TokenRefreshBufferSeconds": 6e1, `, `"Proxy": {"TimeoutSeconds": 60.0}, "ResilienceConfig": {"RetryMaxDelay": 2.50}, `), Options{})
+	cfg := mustParse(t, withServer(`"TokenRefreshBufferSeconds": 6e1, `, `"Proxy": {"TimeoutSeconds": 60.0}, "ResilienceConfig": {"RetryMaxDelay": 2.50}, `), Options{})
 	if s := cfg.Servers[0]; s.RefreshBuffer != time.Minute || cfg.Proxy.Timeout != time.Minute || s.Resilience.RetryMaxDelay != 2500*time.Millisecond {
 		t.Errorf("server %+v, proxy %+v", s, cfg.Proxy)
 	}
 }
 
-// pairFiles writes a certificate that signs itself, and its key.
-func pairFiles(t *testing.T) (cert, key string) {
+// writeKeyPair writes a certificate that signs itself, and its key.
+func writeKeyPair(t *testing.T) (cert, key string) {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -504,23 +504,23 @@ func pairFiles(t *testing.T) (cert, key string) {
 }
 
 func TestParse_CertificateFiles(t *testing.T) {
-	cert, key := pairFiles(t)
+	cert, key := writeKeyPair(t)
 	files := `"CertFile": "` + cert + `", "KeyFile": "` + key + `"`
 	users := writeFile(t, "users", strings.Repeat("x", 100<<10))
-	cfg := parse(t, withServer(`"VerifySSL": "`+cert+`", `, `"CacheBackend": "gossip",
+	cfg := mustParse(t, withServer(`"VerifySSL": "`+cert+`", `, `"CacheBackend": "gossip",
 		"Gossip": {"SecretKeys": ["`+strings.Repeat("A", 43)+`"], "Peers": ["a"], "TLS": {"CAFile": "`+cert+`", "PeerName": "oauth.pacs.example", `+files+`}},
 		"Listen": ":8043", "ListenTLS": {`+files+`}, "UsersFile": "`+users+`", "AdminTokenFile": "`+writeFile(t, "token", "x")+`", `), Options{Sidecar: true})
 	if cfg.Servers[0].VerifySSL.CAFile != cert || (cfg.Gossip.TLS != PeerTLS{cert, cert, key, "oauth.pacs.example"}) || (cfg.Sidecar.ListenTLS != TLSFiles{cert, key}) {
 		t.Errorf("files %+v %+v %+v", cfg.Servers[0].VerifySSL, cfg.Gossip.TLS, cfg.Sidecar.ListenTLS)
 	}
-	redis := parse(t, withServer(``, `"CacheBackend": "redis", "Redis": {"Host": "r.example.com", "SSL": true, "CAFile": "`+cert+`", `+files+`}, `), Options{})
+	redis := mustParse(t, withServer(``, `"CacheBackend": "redis", "Redis": {"Host": "r.example.com", "SSL": true, "CAFile": "`+cert+`", `+files+`}, `), Options{})
 	if r := redis.Redis; r.CAFile != cert || r.CertFile != cert || r.KeyFile != key || len(redis.Degraded) != 0 {
 		t.Errorf("redis %+v, degraded %v", r, redis.Degraded)
 	}
 }
 
 func TestParse_WrongCertificateFiles(t *testing.T) {
-	cert, key := pairFiles(t)
+	cert, key := writeKeyPair(t)
 	for keys, want := range map[string]string{
 		`"VerifySSL": "` + key + `"`: `VerifySSL: file "` + key + `" holds no PEM certificate`,
 	} {
@@ -541,8 +541,8 @@ func TestParse_WrongCertificateFiles(t *testing.T) {
 	}
 }
 
-func TestParse_PeerNameIsDemandedOfEveryCertificateAndOfOnesOwn(t *testing.T) {
-	cert, key := pairFiles(t)
+func TestParse_PeerNameIsRequiredAndMustMatchOwnCertificate(t *testing.T) {
+	cert, key := writeKeyPair(t)
 	gossip := func(name, more string) string {
 		return withServer(``, `"CacheBackend": "gossip", `+more+`"Gossip": {"BindAddr": "::1", "Peers": ["a"],
 			"TLS": {"CAFile": "`+cert+`", "CertFile": "`+cert+`", "KeyFile": "`+key+`"`+name+`}}, `)
@@ -559,23 +559,23 @@ func TestParse_PeerNameIsDemandedOfEveryCertificateAndOfOnesOwn(t *testing.T) {
 		}
 	}
 	for _, name := range []string{`, "PeerName": "*.pacs.example"`, `, "PeerName": "OAuth.Pacs.example"`} {
-		parse(t, gossip(name, ""), Options{})
+		mustParse(t, gossip(name, ""), Options{})
 	}
-	open := parse(t, gossip("", `"AllowInsecure": true, `), Options{})
+	open := mustParse(t, gossip("", `"AllowInsecure": true, `), Options{})
 	if want := "no PeerName"; len(open.Degraded) != 1 || !strings.Contains(open.Degraded[0], want) {
 		t.Errorf("degraded %q, want one with %q", open.Degraded, want)
 	}
 }
 
-func TestProxy_SaysWhatReplayBytesCannotHave(t *testing.T) {
+func TestProxy_WarnsIfReplayBytesExceedsItsShare(t *testing.T) {
 	const at = "DicomWeb.OAuth.Proxy.ReplayBytes: is more than the "
-	for keys, says := range map[string]string{
+	for keys, want := range map[string]string{
 		``: "", `"ReplayBytes": 0`: "", `"ReplayBytes": 3145728, "ReplayTotalBytes": 3145728`: "", `"ReplayBytes": 11184810`: "",
 		`"ReplayBytes": 11184811`:                             at + "11184810 that one body gets of ReplayTotalBytes, a sixth of it; raise that to 67108866",
 		`"ReplayBytes": 4194304, "ReplayTotalBytes": 4194304`: at + "3145728 that one body gets of ReplayTotalBytes, a sixth of it; raise that to 25165824",
 	} {
-		if got := warningsOf(parse(t, withServer(``, `"Proxy": {`+keys+`}, `), Options{})); got != says {
-			t.Errorf("%s: got %q, want %q", keys, got, says)
+		if got := warningsOf(mustParse(t, withServer(``, `"Proxy": {`+keys+`}, `), Options{})); got != want {
+			t.Errorf("%s: got %q, want %q", keys, got, want)
 		}
 	}
 }
@@ -584,14 +584,14 @@ func TestProxy_SaysWhatReplayBytesCannotHave(t *testing.T) {
 // that leads to this Orthanc itself, and the plugin's own script.
 func TestParse_TakesOverFromThePythonPlugin(t *testing.T) {
 	const route = `/oauth-dicom-web/servers/`
-	cfg := parse(t, `{"HttpPort": 8043, "PythonScript": "/etc/orthanc/dicomweb_oauth_plugin.py", "Plugins": ["/x/ours.so"], "DicomWeb": {"Servers": {
+	cfg := mustParse(t, `{"HttpPort": 8043, "PythonScript": "/etc/orthanc/dicomweb_oauth_plugin.py", "Plugins": ["/x/ours.so"], "DicomWeb": {"Servers": {
 		"old name": ["http://localhost:8043`+route+`pacs", "u", "p"],
 		"slash": {"Url": "http://127.0.0.1:8043`+route+`pacs/"},
 		"another Orthanc": ["http://localhost:8042`+route+`pacs"],
 		"another machine": ["http://orthanc:8043`+route+`pacs"],
 		"nobody": ["http://localhost:8043`+route+`gone"],
 		"apart": ["https://pacs.example/"]}},
-		"DicomWebOAuth": {"Servers": {"pacs": {`+aServer+`}}}}`, Options{})
+		"DicomWebOAuth": {"Servers": {"pacs": {`+minimalServer+`}}}}`, Options{})
 	if want := map[string]string{"old name": "pacs", "slash": "pacs"}; !maps.Equal(cfg.Orthanc.TakenOver, want) {
 		t.Errorf("taken over: %v", cfg.Orthanc.TakenOver)
 	}

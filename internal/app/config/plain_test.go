@@ -7,7 +7,7 @@ import (
 )
 
 // What Orthanc's parser takes has the value that it takes it for.
-func TestReadJSON_TakesWhatOrthancTakes(t *testing.T) {
+func TestReadJSON_AcceptsOrthancsLenientSyntax(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"a": 060, "b": -007, "c": 60., "d": +5, "e": 0, "f": -0, "g": -}`: `{"a":60,"b":-7,"c":60,"d":5,"e":0,"f":-0,"g":0}`,
 		`[1, 2,]`:                  `[1,2]`,
@@ -21,7 +21,7 @@ func TestReadJSON_TakesWhatOrthancTakes(t *testing.T) {
 		`{"a": 1, "a": 2}`:                                      `{"a":2}`,
 		strings.Repeat("[", 900) + strings.Repeat("]", 900):     strings.Repeat("[", 900) + strings.Repeat("]", 900),
 	} {
-		got, err := readJSON([]byte(text), Options{Expand: true, Getenv: env("N", "060", "O", `{"x": [1,],}`)})
+		got, err := readJSON([]byte(text), Options{Expand: true, Getenv: fakeEnv("N", "060", "O", `{"x": [1,],}`)})
 		if err != nil {
 			t.Errorf("%.60q: %v", text, err)
 			continue
@@ -29,13 +29,13 @@ func TestReadJSON_TakesWhatOrthancTakes(t *testing.T) {
 		if plain, err := json.Marshal(got.tree); err != nil || string(plain) != want {
 			t.Errorf("%.60q: %s, %v, want %s", text, plain, err, want)
 		}
-		if noted := strings.Contains(text, "and more") || strings.Contains(text, `1, "a"`); noted != (len(got.notes) > 0) {
-			t.Errorf("%.60q: notes %v", text, got.notes)
+		if noted := strings.Contains(text, "and more") || strings.Contains(text, `1, "a"`); noted != (len(got.tolerated) > 0) {
+			t.Errorf("%.60q: notes %v", text, got.tolerated)
 		}
 	}
 }
 
-func TestParse_WhatOrthancPassesOverIsAWarningAndNoSidecarStarts(t *testing.T) {
+func TestParse_MistakesThatOrthancToleratesWarnButFailASidecar(t *testing.T) {
 	twice := withServer(``, `"EnableMetrics": true, "EnableMetrics": false, `)
 	after := withServer(``, ``) + " {}"
 	tab := withServer("\"Resource\": \"a\tb\", ", ``)
@@ -57,11 +57,11 @@ func TestParse_WhatOrthancPassesOverIsAWarningAndNoSidecarStarts(t *testing.T) {
 }
 
 func TestParse_AVariableThatIsNotSetIsNamed(t *testing.T) {
-	_, err := Parse([]byte(`{"DicomWeb": {"OAuth": {"AssumedLifetimeSeconds": ${NONE}}}}`), Options{Expand: true, Getenv: env()})
+	_, err := Parse([]byte(`{"DicomWeb": {"OAuth": {"AssumedLifetimeSeconds": ${NONE}}}}`), Options{Expand: true, Getenv: fakeEnv()})
 	if want := `malformed JSON at line 1, column 50: environment variable "NONE" is not set; set it, or write ${NONE:-default}`; err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
-	cfg, err := Parse([]byte(withServer(`"Scope": "${NONE}", `, ``)), Options{Expand: true, Getenv: env()})
+	cfg, err := Parse([]byte(withServer(`"Scope": "${NONE}", `, ``)), Options{Expand: true, Getenv: fakeEnv()})
 	if err != nil || !strings.Contains(warningsOf(cfg), `Scope: environment variable "NONE" is not set`) || cfg.Servers[0].Scope != "" {
 		t.Errorf("%v, %s", err, warningsOf(cfg))
 	}

@@ -10,8 +10,8 @@ import (
 
 func TestPromise_KeysTypesAndDefaults(t *testing.T) {
 	var lines []string
-	var collect func(at string, p *property)
-	collect = func(at string, p *property) {
+	var collect func(at string, p *schemaProperty)
+	collect = func(at string, p *schemaProperty) {
 		types, several := p.Type.([]any)
 		if !several {
 			types = []any{p.Type}
@@ -31,7 +31,7 @@ func TestPromise_KeysTypesAndDefaults(t *testing.T) {
 		for name, child := range p.Properties {
 			collect(at+"."+name, child)
 		}
-		for _, name := range spellings(p) {
+		for _, name := range knownKeys(p) {
 			if p.Properties[name] == nil {
 				lines = append(lines, at+"."+name+" is known")
 			}

@@ -10,19 +10,21 @@ import (
 	"orthanc-oauth/tokens/provider/assertion"
 )
 
-// Proof is how a client shows who it is where it sends no secret (RFC 7523).
-type Proof struct {
+// ClientAssertion is how a client shows who it is where it sends no secret (RFC 7523).
+type ClientAssertion struct {
 	KeyFile         string    `key:"PrivateKeyFile"` // PEM, JWK or PFX
 	Password        SecretRef // of an encrypted key
 	KeyID           string    `key:"KeyId"`
 	Algorithm       string
-	Audience        string    `key:"AssertionAudience"` // or theIssuer
+	Audience        string    `key:"AssertionAudience"` // or audienceIssuer
 	CertificateFile string    `key:"AssertionCertificateFile"`
 	File            SecretRef // what somebody else writes and renews
 }
 
 // Files returns the files to watch. What is in File is read for each request.
-func (p Proof) Files() []string { return []string{p.KeyFile, p.Password.Path(), p.CertificateFile} }
+func (p ClientAssertion) Files() []string {
+	return []string{p.KeyFile, p.Password.Path(), p.CertificateFile}
+}
 
 // Asserter makes assertions: a provider.Asserter.
 type Asserter interface {
@@ -37,58 +39,58 @@ const (
 	styleCertificate = "tls_client_auth"
 )
 
-// theIssuer is the AssertionAudience that stands for the provider's issuer.
-const theIssuer = "issuer"
+// audienceIssuer is the AssertionAudience that stands for the provider's issuer.
+const audienceIssuer = "issuer"
 
 // hasSecret reports whether a server's client has a client secret.
 func (s *Server) hasSecret() bool {
 	return !slices.Contains([]string{styleKey, styleFile, styleCertificate}, s.AuthStyle)
 }
 
-// readProof reads what the server's AuthStyle needs, and refuses what it has no use for.
-func readProof(c *checker, e element, s *Server) {
+// readClientAssertion reads what the server's AuthStyle needs, and refuses what it has no use for.
+func readClientAssertion(c *checker, e jsonObject, s *Server) {
 	switch {
 	case s.AuthStyle == "auto" && e.has("PrivateKeyFile"):
 		s.AuthStyle = styleKey
 	case s.AuthStyle == "auto" && e.has("AssertionFile"):
 		s.AuthStyle = styleFile
 	}
-	for _, way := range [][2]string{{styleKey, "PrivateKeyFile"}, {styleFile, "AssertionFile"}, {styleCertificate, "CertificateFile"}} {
-		if style, key := way[0], way[1]; style == s.AuthStyle {
-			c.needed(e, key)
+	for _, styleAndKey := range [][2]string{{styleKey, "PrivateKeyFile"}, {styleFile, "AssertionFile"}, {styleCertificate, "CertificateFile"}} {
+		if style, key := styleAndKey[0], styleAndKey[1]; style == s.AuthStyle {
+			c.requireKey(e, key)
 		} else if style != styleCertificate { // any client may show one
-			c.useless(e, "AuthStyle", s.AuthStyle, key)
+			c.refuseConflictingKeys(e, "AuthStyle", s.AuthStyle, key)
 		}
 	}
 	e.decode(&s.Proof)
-	if s.Proof.Audience == theIssuer && s.Discovery != ByIssuer {
-		c.invalid(e.at.at("AssertionAudience"), brief(theIssuer), "the issuer's URL, or \"issuer\" if Issuer is set")
+	if s.Proof.Audience == audienceIssuer && s.Discovery != ByIssuer {
+		c.addInvalidValue(e.path.child("AssertionAudience"), quoteTruncated(audienceIssuer), "the issuer's URL, or \"issuer\" if Issuer is set")
 	}
-	s.Proof.KeyFile = c.path(e.at.at("PrivateKeyFile"), s.Proof.KeyFile, private)
-	s.Proof.CertificateFile = c.path(e.at.at("AssertionCertificateFile"), s.Proof.CertificateFile, public)
-	s.Proof.Password = c.secret(e, "PrivateKeyPassword")
-	if name, _ := e.text("AssertionFile"); name != "" {
-		s.Proof.File = c.secretFile(e.at.at("AssertionFile"), name, maxSecret)
+	s.Proof.KeyFile = c.resolveAndTrack(e.path.child("PrivateKeyFile"), s.Proof.KeyFile, privateFile)
+	s.Proof.CertificateFile = c.resolveAndTrack(e.path.child("AssertionCertificateFile"), s.Proof.CertificateFile, publicFile)
+	s.Proof.Password = c.readSecretRef(e, "PrivateKeyPassword")
+	if name, _ := e.takeString("AssertionFile"); name != "" {
+		s.Proof.File = c.secretFileRef(e.path.child("AssertionFile"), name, maxSecretBytes)
 	}
 }
 
-// checkProof makes the client's first assertion: what is wrong with a key is known
+// checkClientAssertion makes the client's first assertion: what is wrong with a key is known
 // without a network.
-func (s *Server) checkProof(c *checker, at place) {
+func (s *Server) checkClientAssertion(c *checker, at keyPath) {
 	secret, err := s.ClientSecret.Load()
 	if s.hasSecret() && err != nil {
-		return // reported by clientSecret
+		return // reported by readClientSecret
 	}
-	by, err := s.Asserter(secret, c.opts.Files.Read)
-	if err == nil && by != nil {
-		_, err = by.Assertion(s.TokenEndpoint, time.Now())
+	asserter, err := s.Asserter(secret, c.opts.Files.Read)
+	if err == nil && asserter != nil {
+		_, err = asserter.Assertion(s.TokenEndpoint, time.Now())
 	}
-	if _, ofSecret := errors.AsType[*Error](err); err != nil && !ofSecret { // that was reported when it was read
-		c.refuse(at, InvalidValue, "%v", err)
+	if _, isSecretError := errors.AsType[*Error](err); err != nil && !isSecretError { // that was reported when it was read
+		c.addError(at, InvalidValue, "%v", err)
 	}
-	if signer, ok := by.(*assertion.Signer); ok && err == nil {
-		if why := signer.Warning(time.Now()); why != "" {
-			c.warn(at, "%s", why)
+	if signer, ok := asserter.(*assertion.Signer); ok && err == nil {
+		if warning := signer.Warning(time.Now()); warning != "" {
+			c.warn(at, "%s", warning)
 		}
 	}
 }
@@ -96,7 +98,7 @@ func (s *Server) checkProof(c *checker, at place) {
 // Asserter returns what makes the client's assertions, nil where it sends none. It
 // reads the files again. Supported are the algorithms that the provider says it takes.
 func (s *Server) Asserter(clientSecret Secret, read func(name string, limit int64) ([]byte, error), supported ...string) (Asserter, error) {
-	return s.asserter(assertion.Config{Supported: supported, SMART: s.isSMART(), ADFS: isADFS(s.TokenEndpoint)}, clientSecret, read)
+	return s.newAsserter(assertion.Config{Supported: supported, SMART: s.isSMART(), ADFS: isADFS(s.TokenEndpoint)}, clientSecret, read)
 }
 
 func (s *Server) isSMART() bool { return s.Discovery == ByFHIR || s.Discovery == BySMART }
@@ -108,7 +110,7 @@ func (s *Server) Asserters(clientSecret Secret, read func(name string, limit int
 	if err != nil || s.AuthStyle != styleKey || !s.isSMART() && !isADFS(s.TokenEndpoint) {
 		return first, nil, err
 	}
-	if fallback, err = s.asserter(assertion.Config{Supported: supported}, clientSecret, read); err != nil {
+	if fallback, err = s.newAsserter(assertion.Config{Supported: supported}, clientSecret, read); err != nil {
 		return nil, nil, err
 	}
 	if assertionHeader(first) == assertionHeader(fallback) {
@@ -119,17 +121,17 @@ func (s *Server) Asserters(clientSecret Secret, read func(name string, limit int
 
 // assertionHeader returns the encoded JOSE header of an Asserter's assertions, which names the
 // algorithm and the key. It is empty if signing fails; the token request reports that.
-func assertionHeader(by Asserter) string {
-	signed, _ := by.Assertion("", time.Now())
+func assertionHeader(asserter Asserter) string {
+	signed, _ := asserter.Assertion("", time.Now())
 	header, _, _ := strings.Cut(signed.Reveal(), ".")
 	return header
 }
 
-// asserter completes cfg, which describes the provider, with the client's settings and files.
-func (s *Server) asserter(cfg assertion.Config, clientSecret Secret, read func(name string, limit int64) ([]byte, error)) (Asserter, error) {
+// newAsserter completes cfg, which describes the provider, with the client's settings and files.
+func (s *Server) newAsserter(cfg assertion.Config, clientSecret Secret, read func(name string, limit int64) ([]byte, error)) (Asserter, error) {
 	p := s.Proof
 	cfg.ClientID, cfg.KeyID, cfg.Algorithm, cfg.Audience = s.ClientID, p.KeyID, p.Algorithm, p.Audience
-	if p.Audience == theIssuer {
+	if p.Audience == audienceIssuer {
 		cfg.Issuer = s.TokenEndpoint
 	}
 	var err error
@@ -139,7 +141,7 @@ func (s *Server) asserter(cfg assertion.Config, clientSecret Secret, read func(n
 	case styleSecret:
 		cfg.Secret = clientSecret
 	case styleKey:
-		if cfg.Key, err = read(p.KeyFile, maxPEM); err != nil {
+		if cfg.Key, err = read(p.KeyFile, maxPEMBytes); err != nil {
 			return nil, err
 		}
 		if cfg.Password, err = p.Password.loadIfSet(); err != nil {
@@ -149,7 +151,7 @@ func (s *Server) asserter(cfg assertion.Config, clientSecret Secret, read func(n
 		return nil, nil //nolint:nilnil // no assertion is none
 	}
 	if p.CertificateFile != "" {
-		if cfg.Certificate, err = read(p.CertificateFile, maxPEM); err != nil {
+		if cfg.Certificate, err = read(p.CertificateFile, maxPEMBytes); err != nil {
 			return nil, err
 		}
 	}

@@ -14,18 +14,18 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// client is a server whose client has no secret.
-func client(keys string) string {
+// withClient is a server whose client has no secret.
+func withClient(keys string) string {
 	return `{"DicomWeb": {"OAuth": {"CacheBackend": "memory", "Servers": [{"Name": "pacs", "Url": "https://dicom.example.com/v2/",
 		"TokenEndpoint": "https://idp.example.com/token", "ClientId": "orthanc"` + keys + `}]}}}`
 }
 
-// account is a server whose tokens are granted to no client.
-func account(keys string) string {
+// withAccount is a server whose tokens are granted to no client.
+func withAccount(keys string) string {
 	return `{"DicomWeb": {"OAuth": {"CacheBackend": "memory", "Servers": [{"Name": "pacs", "Url": "https://dicom.example.com/v2/"` + keys + `}]}}}`
 }
 
-func keyFile(t *testing.T) string {
+func writePrivateKey(t *testing.T) string {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -43,7 +43,7 @@ func keyFile(t *testing.T) string {
 }
 
 func TestServers_ClientWithoutASecret(t *testing.T) {
-	key := keyFile(t)
+	key := writePrivateKey(t)
 	jwt := filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(jwt, []byte("a.b.c\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func TestServers_ClientWithoutASecret(t *testing.T) {
 		`, "AssertionFile": "` + jwt + `"`:                                                      styleFile,
 		`, "AuthStyle": "client_secret_jwt", "ClientSecret": "` + strings.Repeat("s", 40) + `"`: styleSecret,
 	} {
-		cfg := parse(t, client(keys), Options{})
+		cfg := mustParse(t, withClient(keys), Options{})
 		s := cfg.Servers[0]
 		by, err := s.Asserter(NewSecret(strings.Repeat("s", 40)), new(safefile.Reader).Read)
 		if s.AuthStyle != style || err != nil || by == nil {
@@ -64,7 +64,7 @@ func TestServers_ClientWithoutASecret(t *testing.T) {
 }
 
 func TestServers_ClientWithoutASecretIsChecked(t *testing.T) {
-	key := keyFile(t)
+	key := writePrivateKey(t)
 	for keys, why := range map[string]string{
 		`, "AuthStyle": "private_key_jwt"`:                                 "PrivateKeyFile: is missing",
 		`, "AuthStyle": "assertion_file"`:                                  "AssertionFile: is missing",
@@ -77,23 +77,23 @@ func TestServers_ClientWithoutASecretIsChecked(t *testing.T) {
 
 		`, "AuthStyle": "post", "PrivateKeyFile": "` + key + `", "ClientSecret": "12345678901234567890"`: "of no use with AuthStyle",
 	} {
-		if _, err := Parse([]byte(client(keys)), Options{}); err == nil || strings.Count(err.Error(), why) != 1 {
+		if _, err := Parse([]byte(withClient(keys)), Options{}); err == nil || strings.Count(err.Error(), why) != 1 {
 			t.Errorf("%s: got %v, want %s, once", keys, err, why)
 		}
 	}
 }
 
 func TestServers_Accounts(t *testing.T) {
-	cfg := parse(t, account(`, "ProviderType": "azuremanagedidentity", "ManagedIdentity": {"ClientId": "11-22"}`), Options{})
+	cfg := mustParse(t, withAccount(`, "ProviderType": "azuremanagedidentity", "ManagedIdentity": {"ClientId": "11-22"}`), Options{})
 	if s := cfg.Servers[0]; !s.IsAccount() || s.Account.ManagedIdentity.ClientID != "11-22" || !strings.HasSuffix(s.Scope, "/.default") {
 		t.Errorf("%+v", s)
 	}
 	// As the Python plugin's chart has it.
-	cfg = parse(t, account(`, "UseManagedIdentity": true, "TokenEndpoint": "https://login.microsoftonline.com/t/oauth2/v2.0/token"`), Options{})
+	cfg = mustParse(t, withAccount(`, "UseManagedIdentity": true, "TokenEndpoint": "https://login.microsoftonline.com/t/oauth2/v2.0/token"`), Options{})
 	if s := cfg.Servers[0]; s.Provider != ManagedIdentities || !strings.Contains(warningsOf(cfg), "TokenEndpoint: has no effect") {
 		t.Errorf("%+v; warnings %q", s, warningsOf(cfg))
 	}
-	cfg = parse(t, account(`, "ProviderType": "google", "ServiceAccount": "a@b"`), Options{})
+	cfg = mustParse(t, withAccount(`, "ProviderType": "google", "ServiceAccount": "a@b"`), Options{})
 	if s := cfg.Servers[0]; s.Account.Email != "a@b" {
 		t.Errorf("%+v", s)
 	}
@@ -102,22 +102,22 @@ func TestServers_Accounts(t *testing.T) {
 		`, "ProviderType": "google", "ClientId": "a"`:                                                     "Google gives no token for a client id",
 		`, "ProviderType": "azuremanagedidentity", "ManagedIdentity": {"ClientId": "a", "ObjectId": "b"}`: "more than one",
 	} {
-		if _, err := Parse([]byte(account(keys)), Options{}); err == nil || !strings.Contains(err.Error(), why) {
+		if _, err := Parse([]byte(withAccount(keys)), Options{}); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%s: got %v, want %s", keys, err, why)
 		}
 	}
 }
 
 // Somebody who moves from a secret to a key, or to another provider, leaves keys behind.
-func TestServers_WhatIsLeftOverIsNamed(t *testing.T) {
+func TestServers_LeftoverKeysAreReported(t *testing.T) {
 	const pacs, remove = `DicomWeb.OAuth.Servers[0] "pacs": `, `; remove one of the two`
 	for text, want := range map[string]string{
-		withServer(`"PrivateKeyFile": "`+keyFile(t)+`", `, ``):                       `ClientSecret: is of no use with AuthStyle "private_key_jwt"`,
+		withServer(`"PrivateKeyFile": "`+writePrivateKey(t)+`", `, ``):               `ClientSecret: is of no use with AuthStyle "private_key_jwt"`,
 		withServer(`"ProviderType": "keycloak", "UseWorkloadIdentity": false, `, ``): `UseWorkloadIdentity: is of no use with ProviderType "keycloak"`,
 		withServer(`"ManagedIdentity": {}, `, ``):                                    `ManagedIdentity: is of no use with ProviderType "auto"`,
-		account(`, "ProviderType": "google", "Region": "eu-west-1"`):                 `Region: is of no use with ProviderType "google"`,
-		account(`, "ProviderType": "aws", "ServiceAccount": "a@b"`):                  `ServiceAccount: is of no use with ProviderType "aws"`,
-		account(`, "ProviderType": "azuremanagedidentity", "ClientId": "c"`):         `ClientId: is of no use with ProviderType "azuremanagedidentity"`,
+		withAccount(`, "ProviderType": "google", "Region": "eu-west-1"`):             `Region: is of no use with ProviderType "google"`,
+		withAccount(`, "ProviderType": "aws", "ServiceAccount": "a@b"`):              `ServiceAccount: is of no use with ProviderType "aws"`,
+		withAccount(`, "ProviderType": "azuremanagedidentity", "ClientId": "c"`):     `ClientId: is of no use with ProviderType "azuremanagedidentity"`,
 	} {
 		if _, err := Parse([]byte(text), Options{}); err == nil || err.Error() != pacs+want+remove {
 			t.Errorf("got  %v\nwant %s", err, want)
@@ -145,7 +145,7 @@ func TestAsserters_FallBackOnlyIfTheFormHasChanged(t *testing.T) {
 		path, key string
 		fallsBack bool
 	}{{"/adfs/oauth2/token", certified, true}, {"/adfs/oauth2/token", plain, false}, {"/token", certified, false}} {
-		s := Server{ClientID: "orthanc", TokenEndpoint: "https://idp.example.com" + c.path, AuthStyle: styleKey, Proof: Proof{KeyFile: writeFile(t, "key.pem", c.key)}}
+		s := Server{ClientID: "orthanc", TokenEndpoint: "https://idp.example.com" + c.path, AuthStyle: styleKey, Proof: ClientAssertion{KeyFile: writeFile(t, "key.pem", c.key)}}
 		if _, fallback, err := s.Asserters(Secret{}, new(safefile.Reader).Read); err != nil || (fallback != nil) != c.fallsBack {
 			t.Errorf("%s, with certificate %v: fallback %v, %v", c.path, c.key == certified, fallback, err)
 		}

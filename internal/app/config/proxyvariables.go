@@ -23,7 +23,7 @@ func warnProxyVariables(c *checker, cfg *Config) {
 			ambiguity := netutil.FindProxyAmbiguity(target, cfg.Orthanc.HTTPProxy.Reveal(), getenv)
 			if ambiguity != nil && !warned[ambiguity.String()] {
 				warned[ambiguity.String()] = true
-				c.warn(place{}, "%s", ambiguity)
+				c.warn(keyPath{}, "%s", ambiguity)
 			}
 		}
 	}

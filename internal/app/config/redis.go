@@ -39,85 +39,85 @@ type Redis struct {
 
 // readRedis reads the object Redis. newer is a key in it that no configuration of the
 // Python plugin has, or "".
-func readRedis(c *checker, e element, newer string) (r Redis) {
+func readRedis(c *checker, e jsonObject, newer string) (r Redis) {
 	e.decode(&r)
-	r.checkShape(c, e.at)
-	r.Password = redisPassword(c, e)
-	r.CAFile = c.caFile(e.at.at("CAFile"), r.CAFile)
-	r.SentinelPassword = SecretRef{at: e.at.at("SentinelPassword"), inline: NewSecret(valueOr(e.take("SentinelPassword"), ""))}
-	c.keyPair(e.at, &r.CertFile, &r.KeyFile)
+	r.checkModeKeys(c, e.path)
+	r.Password = readRedisPassword(c, e)
+	r.CAFile = c.resolveCAFile(e.path.child("CAFile"), r.CAFile)
+	r.SentinelPassword = SecretRef{at: e.path.child("SentinelPassword"), inline: NewSecret(valueOr(e.take("SentinelPassword"), ""))}
+	c.loadKeyPair(e.path, &r.CertFile, &r.KeyFile)
 	r.readAddrs(c, e)
-	r.checkSafety(c, e.at, newer)
+	r.checkSafety(c, e.path, newer)
 	return r
 }
 
-// redisPassword is optional, and an empty one means none; but a variable that is
+// readRedisPassword is optional, and an empty one means none; but a variable that is
 // not set looks the same, and Redis would only say NOAUTH.
-func redisPassword(c *checker, e element) SecretRef {
-	if e.object["Password"] == "" && !e.has("PasswordFile") {
-		c.warn(e.at.at("Password"), "is empty, so none is sent; is ${VAR} set?")
+func readRedisPassword(c *checker, e jsonObject) SecretRef {
+	if e.values["Password"] == "" && !e.has("PasswordFile") {
+		c.warn(e.path.child("Password"), "is empty, so none is sent; is ${VAR} set?")
 		return SecretRef{}
 	}
-	return c.secret(e, "Password")
+	return c.readSecretRef(e, "Password")
 }
 
 // checkIdentity checks the server that lends its identity, which is read after Redis is.
-func (r Redis) checkIdentity(c *checker, at place, servers []Server) {
-	switch lender := serverNamed(servers, r.IdentityOf); {
+func (r Redis) checkIdentity(c *checker, at keyPath, servers []Server) {
+	switch identityServer := serverNamed(servers, r.IdentityOf); {
 	case r.IdentityOf == "" && r.CacheName != "":
-		c.refuse(at.at("CacheName"), InvalidValue, "goes with IdentityOf, which is missing")
+		c.addError(at.child("CacheName"), InvalidValue, "goes with IdentityOf, which is missing")
 	case r.IdentityOf == "":
-	case lender == nil:
-		c.invalid(at.at("IdentityOf"), brief(r.IdentityOf), "the name of an enabled server in Servers")
-	case !slices.Contains([]string{"azure", ManagedIdentities, AWSSessions}, lender.Provider):
-		c.invalid(at.at("IdentityOf"), brief(r.IdentityOf), "a server with an identity of Azure's or AWS's")
+	case identityServer == nil:
+		c.addInvalidValue(at.child("IdentityOf"), quoteTruncated(r.IdentityOf), "the name of an enabled server in Servers")
+	case !slices.Contains([]string{"azure", ManagedIdentities, AWSSessions}, identityServer.Provider):
+		c.addInvalidValue(at.child("IdentityOf"), quoteTruncated(r.IdentityOf), "a server with an identity of Azure's or AWS's")
 	case r.Password.IsSet():
-		c.refuse(at, InvalidValue, "found both \"IdentityOf\" and a password; keep one")
+		c.addError(at, InvalidValue, "found both \"IdentityOf\" and a password; keep one")
 	case !r.TLS && !r.isLocal():
-		c.refuse(at.at("SSL"), InvalidValue, "found false; with IdentityOf a token would travel in the clear; allowed: true")
+		c.addError(at.child("SSL"), InvalidValue, "found false; with IdentityOf a token would travel in the clear; allowed: true")
 	case r.Username == "":
-		c.refuse(at.at("Username"), MissingKey, "is missing; with IdentityOf it is the object id of Azure's identity, or the ElastiCache user")
-	case (lender.Provider == AWSSessions) != (r.CacheName != ""):
-		c.refuse(at.at("CacheName"), InvalidValue, "goes with a server of AWS's in IdentityOf, and is the name of the serverless cache or the id of the replication group")
+		c.addError(at.child("Username"), MissingKey, "is missing; with IdentityOf it is the object id of Azure's identity, or the ElastiCache user")
+	case (identityServer.Provider == AWSSessions) != (r.CacheName != ""):
+		c.addError(at.child("CacheName"), InvalidValue, "goes with a server of AWS's in IdentityOf, and is the name of the serverless cache or the id of the replication group")
 	}
 }
 
 // readAddrs reads where Redis is: at the addresses given, else at Host and Port.
-func (r *Redis) readAddrs(c *checker, e element) {
+func (r *Redis) readAddrs(c *checker, e jsonObject) {
 	host, port := valueOr(e.take("Host"), ""), valueOr(e.take("Port"), json.Number(""))
 	for i, addr := range r.Addrs {
 		if host, ok := splitAddr(addr); !ok || host == "" {
-			c.invalid(e.at.at("Addrs").item(i), brief(addr), "host:port")
+			c.addInvalidValue(e.path.child("Addrs").item(i), quoteTruncated(addr), "host:port")
 		}
 	}
 	r.Network = "tcp"
-	switch at := e.at.at("Host"); {
+	switch at := e.path.child("Host"); {
 	case len(r.Addrs) > 0:
 	case filepath.IsAbs(host):
 		r.Network, r.Addrs = "unix", []string{host}
 	default:
-		if c.require(at, host) && !isHost(host) {
-			c.invalid(at, brief(host), "a host name or address without a port, or the absolute path of a socket")
+		if c.requireNonEmpty(at, host) && !isHost(host) {
+			c.addInvalidValue(at, quoteTruncated(host), "a host name or address without a port, or the absolute path of a socket")
 		}
 		r.Addrs = []string{net.JoinHostPort(host, port.String())}
 	}
 }
 
-// checkShape checks which keys go with which Mode.
-func (r Redis) checkShape(c *checker, at place) {
+// checkModeKeys checks which keys go with which Mode.
+func (r Redis) checkModeKeys(c *checker, at keyPath) {
 	switch {
 	case r.Mode == "single" && len(r.Addrs) > 0:
-		c.refuse(at.at("Addrs"), InvalidValue, "goes with Mode \"sentinel\" or \"cluster\"; Mode is \"single\", which uses Host and Port")
+		c.addError(at.child("Addrs"), InvalidValue, "goes with Mode \"sentinel\" or \"cluster\"; Mode is \"single\", which uses Host and Port")
 	case r.Mode == "sentinel":
-		c.require(at.at("MasterName"), r.MasterName)
+		c.requireNonEmpty(at.child("MasterName"), r.MasterName)
 		if len(r.Addrs) == 0 {
-			c.refuse(at.at("Addrs"), MissingKey, "is missing; Mode \"sentinel\" needs the Sentinels as host:port")
+			c.addError(at.child("Addrs"), MissingKey, "is missing; Mode \"sentinel\" needs the Sentinels as host:port")
 		}
 	case r.Mode == "cluster" && r.DB != 0:
-		c.invalid(at.at("DB"), strconv.Itoa(r.DB), "0 in Mode \"cluster\"")
+		c.addInvalidValue(at.child("DB"), strconv.Itoa(r.DB), "0 in Mode \"cluster\"")
 	}
 	if !r.TLS && r.CAFile+r.CertFile+r.KeyFile+r.ServerName != "" {
-		c.refuse(at.at("SSL"), InvalidValue, "found false, but CAFile, CertFile, KeyFile or ServerName is set; allowed: true")
+		c.addError(at.child("SSL"), InvalidValue, "found false, but CAFile, CertFile, KeyFile or ServerName is set; allowed: true")
 	}
 }
 
@@ -142,7 +142,7 @@ func newerRedisKey(given map[string]any) string {
 // checkSafety refuses or marks a Redis whose traffic others can read or join.
 // Tokens are sealed, but whoever reaches Redis can delete or replay entries. What
 // was written after the guide starts all the same, open or not.
-func (r Redis) checkSafety(c *checker, at place, newer string) {
+func (r Redis) checkSafety(c *checker, at keyPath, newer string) {
 	var missing []string
 	if !r.TLS {
 		missing = append(missing, "TLS")
@@ -153,9 +153,9 @@ func (r Redis) checkSafety(c *checker, at place, newer string) {
 	message := fmt.Sprintf("Redis beyond loopback without %s", strings.Join(missing, " and "))
 	switch {
 	case r.isLocal() || len(missing) == 0:
-	case len(missing) == 2 && newer != "" && !c.insecure:
-		c.refuse(at, InvalidValue, "%s, with %q, which no configuration of the Python plugin has; set SSL, Password or AllowInsecure", message, newer)
+	case len(missing) == 2 && newer != "" && !c.allowInsecure:
+		c.addError(at, InvalidValue, "%s, with %q, which no configuration of the Python plugin has; set SSL, Password or AllowInsecure", message, newer)
 	default:
-		c.degrade(at, message)
+		c.warnDegraded(at, message)
 	}
 }

@@ -10,10 +10,10 @@ func TestRedis_WrongIdentities(t *testing.T) {
 		return `{"DicomWebOAuth": {"CacheBackend": "redis", "Redis": {"SSL": true, "Host": "redis.example.com", ` + redis + `}, "Servers": {
 			"azure": {"Url": "https://x.example/", "ProviderType": "azuremanagedidentity"},
 			"aws": {"Url": "https://x.example/", "ProviderType": "aws", "Region": "eu-west-1", "UseInstanceProfile": true},
-			"pacs": {` + aServer + `}}}}`
+			"pacs": {` + minimalServer + `}}}}`
 	}
 	for _, good := range []string{`"IdentityOf": "azure", "Username": "id"`, `"IdentityOf": "aws", "Username": "orthanc", "CacheName": "oauth"`} {
-		if cfg := parse(t, with(good), Options{}); warningsOf(cfg) != "" {
+		if cfg := mustParse(t, with(good), Options{}); warningsOf(cfg) != "" {
 			t.Errorf("%s: %s", good, warningsOf(cfg))
 		}
 	}

@@ -7,17 +7,17 @@ import (
 )
 
 // everyKey returns an object with a value for each key of a schema.
-func everyKey(p *property) map[string]any {
+func everyKey(p *schemaProperty) map[string]any {
 	object := map[string]any{}
 	for key, child := range p.Properties {
 		switch {
-		case child.is("object"):
+		case child.allowsType("object"):
 			object[key] = everyKey(child)
-		case child.is("array"):
+		case child.allowsType("array"):
 			object[key] = []any{}
-		case child.is("boolean"):
+		case child.allowsType("boolean"):
 			object[key] = true
-		case child.is("string"):
+		case child.allowsType("string"):
 			object[key] = "x"
 		default:
 			object[key] = json.Number("1")
@@ -30,7 +30,7 @@ func everyKey(p *property) map[string]any {
 func unreadKeys(backend, provider string) (paths []string) {
 	section, server := everyKey(sectionSchema), everyKey(serverSchema)
 	section["CacheBackend"], section["Servers"], server["ProviderType"] = backend, []any{server}, provider
-	element{object: section}.drop(ofEveryServer...) // each server reads a copy; see below
+	jsonObject{values: section}.deleteKeys(inheritedObjects...) // each server reads a copy; see below
 	objects := map[string]map[string]any{}
 	var collect func(path string, object map[string]any)
 	collect = func(path string, object map[string]any) {
@@ -43,13 +43,13 @@ func unreadKeys(backend, provider string) (paths []string) {
 	}
 	collect("", section)
 	objects["Servers.ManagedIdentity."] = objectAt(server, "ManagedIdentity")
-	doc, c, cfg := &document{section: element{object: section}}, newChecker(Options{Sidecar: true}), new(Config)
-	for key, read := range map[string]func(element){
-		"ResilienceConfig": func(e element) { readResilience(c, e) },
-		"TokenBudget":      func(e element) { e.decode(new(Budget)) },
+	doc, c, cfg := &configDocument{section: jsonObject{values: section}}, newChecker(Options{Sidecar: true}), new(Config)
+	for key, read := range map[string]func(jsonObject){
+		"ResilienceConfig": func(e jsonObject) { readResilience(c, e) },
+		"TokenBudget":      func(e jsonObject) { e.decode(new(Budget)) },
 	} {
 		objects["Servers."+key+"."] = everyKey(serverSchema.Properties[key])
-		read(element{object: objects["Servers."+key+"."]})
+		read(jsonObject{values: objects["Servers."+key+"."]})
 	}
 	readSection(c, cfg, doc)
 	for path, object := range objects {

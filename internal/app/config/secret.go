@@ -17,18 +17,18 @@ type Secret = secret.Text
 func NewSecret(s string) Secret { return secret.New(s) }
 
 // Params are form parameters of a token request, such as an assertion.
-type Params = hidden[url.Values]
+type Params = secretMap[url.Values]
 
 // Headers are the header fields that every request to a server carries, such as a
 // subscription key.
-type Headers = hidden[map[string]string]
+type Headers = secretMap[map[string]string]
 
-// hidden holds values by name that may be secret, and reveals them as little as a
+// secretMap holds values by name that may be secret, and reveals them as little as a
 // Secret does. As there, the pointer keeps them from fmt.
-type hidden[M url.Values | map[string]string] struct{ values *M }
+type secretMap[M url.Values | map[string]string] struct{ values *M }
 
 // Values returns what is hidden, which must not be changed.
-func (h hidden[M]) Values() (values M) {
+func (h secretMap[M]) Values() (values M) {
 	if h.values == nil {
 		return values
 	}
@@ -36,27 +36,27 @@ func (h hidden[M]) Values() (values M) {
 }
 
 // String says how many values there are.
-func (h hidden[M]) String() string { return fmt.Sprintf("%d values", len(h.Values())) }
+func (h secretMap[M]) String() string { return fmt.Sprintf("%d values", len(h.Values())) }
 
 // Format implements fmt.Formatter for every verb alike.
-func (h hidden[M]) Format(f fmt.State, _ rune) { io.WriteString(f, h.String()) } //nolint:errcheck // fmt.State's Write never fails
+func (h secretMap[M]) Format(f fmt.State, _ rune) { io.WriteString(f, h.String()) } //nolint:errcheck // fmt.State's Write never fails
 
 // MarshalText implements encoding.TextMarshaler, and so JSON and slog.
-func (h hidden[M]) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+func (h secretMap[M]) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
-// maxSecret bounds a secret file: the longest token allowed anywhere, and far
+// maxSecretBytes bounds a secret file: the longest token allowed anywhere, and far
 // more than any key or client secret.
-const maxSecret = 64 << 10
+const maxSecretBytes = 64 << 10
 
 // SecretRef says where a secret is: in the configuration, in a file or in an
 // environment variable. It reveals nothing when printed.
 type SecretRef struct {
-	at     place
+	at     keyPath
 	inline Secret
 	file   string
 	env    string
 	getenv func(string) (string, bool)
-	limit  int64 // of the file; maxSecret when 0
+	limit  int64 // of the file; maxSecretBytes when 0
 	files  *safefile.Steady
 }
 
@@ -86,22 +86,22 @@ func (r SecretRef) MarshalText() ([]byte, error) { return []byte(r.String()), ni
 // Load returns the secret, reading its file again. A byte order mark, and one line end at
 // the end of a file, are not part of the secret. Its errors are *Error and name key and server.
 func (r SecretRef) Load() (Secret, error) {
-	value, empty := r.inline.Reveal(), r.fail(MissingKey, emptyHint)
+	value, empty := r.inline.Reveal(), r.newError(MissingKey, emptyHint)
 	switch {
 	case r.file != "":
-		content, err := r.files.Read(r.file, cmp.Or(r.limit, maxSecret))
+		content, err := r.files.Read(r.file, cmp.Or(r.limit, maxSecretBytes))
 		if err != nil {
-			return Secret{}, r.fail(InvalidValue, "%v", err)
+			return Secret{}, r.newError(InvalidValue, "%v", err)
 		}
 		if value, err = secret.OfFile(content); err != nil {
-			return Secret{}, r.fail(InvalidValue, "file %q %v", r.file, err)
+			return Secret{}, r.newError(InvalidValue, "file %q %v", r.file, err)
 		}
-		empty = r.fail(MissingKey, "file %q is empty", r.file)
+		empty = r.newError(MissingKey, "file %q is empty", r.file)
 	case r.env != "":
-		if value, _ = r.getenv(r.env); len(value) > maxSecret {
-			return Secret{}, r.fail(InvalidValue, "environment variable %q is larger than 64 KiB", r.env)
+		if value, _ = r.getenv(r.env); len(value) > maxSecretBytes {
+			return Secret{}, r.newError(InvalidValue, "environment variable %q is larger than 64 KiB", r.env)
 		}
-		empty = r.fail(MissingVariable, "environment variable %q is not set or empty", r.env)
+		empty = r.newError(MissingVariable, "environment variable %q is not set or empty", r.env)
 	}
 	if value == "" {
 		return Secret{}, empty
@@ -121,8 +121,8 @@ func (r SecretRef) loadIfSet() (Secret, error) {
 // an unset ${VAR} by nothing, silently.
 const emptyHint = "is empty; is ${VAR} set?"
 
-func (r SecretRef) fail(code Code, format string, args ...any) error {
-	return &Error{code, r.at.say(format, args...)}
+func (r SecretRef) newError(code Code, format string, args ...any) error {
+	return &Error{code, r.at.newWarning(format, args...)}
 }
 
 // LoadKey returns the secret decoded from base64 of at least 32 bytes; both
@@ -134,7 +134,7 @@ func (r SecretRef) LoadKey() ([]byte, error) {
 	}
 	key, err := secret.Key(text.Reveal())
 	if err != nil {
-		return nil, r.fail(InvalidValue, "%v", err)
+		return nil, r.newError(InvalidValue, "%v", err)
 	}
 	return key, nil
 }
@@ -170,12 +170,12 @@ func (k KeyRing) Load() ([][]byte, error) {
 		}
 		found, err := secret.Keys(text.Reveal())
 		if err != nil {
-			return nil, ref.fail(InvalidValue, "%v", err)
+			return nil, ref.newError(InvalidValue, "%v", err)
 		}
 		keys = append(keys, found...)
 	}
 	if len(keys) > maxKeys {
-		return nil, k.refs[0].fail(InvalidValue, "found %d secrets; allowed: at most %d", len(keys), maxKeys)
+		return nil, k.refs[0].newError(InvalidValue, "found %d secrets; allowed: at most %d", len(keys), maxKeys)
 	}
 	return keys, nil
 }

@@ -24,15 +24,15 @@ func TestSecrets_AppearNowhere(t *testing.T) {
 	good := withServer(`"EndpointParams": {"k": "`+canary+`", "l": ["`+canary+`"]}, `, section)
 	good = strings.Replace(good, "a-secret-of-more-than-20-characters", canary, 1)
 	good = strings.Replace(good, `{"DicomWeb"`, `{"HttpProxy": "http://u:`+canary+`@p", "DicomWeb"`, 1)
-	cfg := parse(t, good, Options{})
+	cfg := mustParse(t, good, Options{})
 	type holder struct{ hidden *Config } // fmt asks no methods below an unexported field
 	sinks := map[string]string{
-		"fmt":      everyVerb(cfg, *cfg, cfg.Servers, cfg.Redis, cfg.Gossip, cfg.Redis.Password, cfg.Orthanc.HTTPProxy),
+		"fmt":      formatWithEveryVerb(cfg, *cfg, cfg.Servers, cfg.Redis, cfg.Gossip, cfg.Redis.Password, cfg.Orthanc.HTTPProxy),
 		"hidden":   fmt.Sprintf("%+v %#v", holder{cfg}, struct{ s Server }{cfg.Servers[0]}),
 		"json":     marshal(t, cfg),
 		"redacted": marshal(t, cfg.Redacted()),
 		"printed":  fmt.Sprintf("%+v", cfg.Redacted()),
-		"slog":     logged(cfg, cfg.Servers[0], cfg.Servers[0].ClientSecret, cfg.Redis.Password, cfg.Orthanc.HTTPProxy),
+		"slog":     logWithBothHandlers(cfg, cfg.Servers[0], cfg.Servers[0].ClientSecret, cfg.Redis.Password, cfg.Orthanc.HTTPProxy),
 		"warnings": warningsOf(cfg),
 	}
 	for _, bad := range []string{
@@ -65,7 +65,7 @@ func TestSecrets_AppearNowhere(t *testing.T) {
 // TestRedacted_HidesTheQueryOfATokenEndpoint: it may hold a key.
 func TestRedacted_HidesTheQueryOfATokenEndpoint(t *testing.T) {
 	text := strings.Replace(withServer("", ""), "https://idp.example.com/token", "https://idp.example.com/token?api-key="+canary, 1)
-	cfg := parse(t, text, Options{})
+	cfg := mustParse(t, text, Options{})
 	shown := marshal(t, cfg.Redacted())
 	if strings.Contains(shown, canary) || !strings.Contains(shown, `"https://idp.example.com/token?..."`) {
 		t.Errorf("shown: %s", shown)
@@ -75,7 +75,7 @@ func TestRedacted_HidesTheQueryOfATokenEndpoint(t *testing.T) {
 	}
 }
 
-func everyVerb(values ...any) string {
+func formatWithEveryVerb(values ...any) string {
 	var out strings.Builder
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%X", "%d", "%t"} {
 		for _, v := range values {
@@ -94,7 +94,7 @@ func marshal(t *testing.T, v any) string {
 	return string(b)
 }
 
-func logged(values ...any) string {
+func logWithBothHandlers(values ...any) string {
 	var out bytes.Buffer
 	for _, v := range values {
 		slog.New(slog.NewTextHandler(&out, nil)).Info("m", "v", v)
@@ -118,9 +118,9 @@ func TestSecretRef_ReadsItsFileAgain(t *testing.T) {
 	}
 }
 
-func TestSecretRef_SaysWhyItCannotBeLoaded(t *testing.T) {
+func TestSecretRef_ExplainsLoadErrors(t *testing.T) {
 	dir := t.TempDir()
-	at := place{path: "Servers[0]", server: "pacs", key: "ClientSecretFile"}
+	at := keyPath{path: "Servers[0]", server: "pacs", key: "ClientSecretFile"}
 	tests := []struct{ name, content, want string }{
 		{"missing", "", `: no such file or directory`},
 		{"empty", "\n", ` is empty`},
@@ -129,7 +129,7 @@ func TestSecretRef_SaysWhyItCannotBeLoaded(t *testing.T) {
 		{"nul", "hush\x00\n", ` contains a control character (byte 5 is 0x00); create the file again`},
 		{"escape", "\x1bhush", ` contains a control character (byte 1 is 0x1B); create the file again`},
 		{"carriage return within", "hu\rsh\n", ` contains a control character (byte 3 is 0x0D); create the file again`},
-		{"large", strings.Repeat("x", maxSecret+1), ` is larger than 64 KiB`},
+		{"large", strings.Repeat("x", maxSecretBytes+1), ` is larger than 64 KiB`},
 	}
 	for _, tt := range tests {
 		path := filepath.Join(dir, tt.name)
@@ -144,7 +144,7 @@ func TestSecretRef_SaysWhyItCannotBeLoaded(t *testing.T) {
 			t.Errorf("got  %v\nwant %s", err, want)
 		}
 	}
-	_, err := SecretRef{at: at, env: "NOT_SET", getenv: env()}.Load()
+	_, err := SecretRef{at: at, env: "NOT_SET", getenv: fakeEnv()}.Load()
 	if want := `Servers[0] "pacs": ClientSecretFile: environment variable "NOT_SET" is not set or empty`; err == nil || err.Error() != want {
 		t.Errorf("got  %v\nwant %s", err, want)
 	}
@@ -152,10 +152,10 @@ func TestSecretRef_SaysWhyItCannotBeLoaded(t *testing.T) {
 
 func TestParse_SecretsFromFilesAndVariables(t *testing.T) {
 	path := writeFile(t, "secret", "from the file, 20 and more\n")
-	text := strings.Replace(withSection(`"Servers": {"file": {`+aServer+`}, "var": {`+aServer+`}}`),
+	text := strings.Replace(withSection(`"Servers": {"file": {`+minimalServer+`}, "var": {`+minimalServer+`}}`),
 		`"ClientSecret": "a-secret-of-more-than-20-characters"`, `"ClientSecretFile": "`+path+`"`, 1)
 	text = strings.Replace(text, `"ClientSecret": "a-secret-of-more-than-20-characters"`, `"ClientSecretEnv": "S"`, 1)
-	cfg := parse(t, text, Options{Getenv: env("S", `from "the" variable, quoted`)})
+	cfg := mustParse(t, text, Options{Getenv: fakeEnv("S", `from "the" variable, quoted`)})
 	for i, want := range []string{"from the file, 20 and more", `from "the" variable, quoted`} {
 		secret, err := cfg.Servers[i].ClientSecret.Load()
 		if err != nil || secret.Reveal() != want {
@@ -164,7 +164,7 @@ func TestParse_SecretsFromFilesAndVariables(t *testing.T) {
 	}
 }
 
-func TestParse_WarnsOfWhatIsHardToSeeInASecretFile(t *testing.T) {
+func TestParse_WarnsOfHiddenWhitespaceInASecretFile(t *testing.T) {
 	for content, want := range map[string]string{
 		"a-secret-of-more-than-20-characters\n":       "",
 		"a-secret-of-more-than-20-characters\r\n":     "",
@@ -176,7 +176,7 @@ func TestParse_WarnsOfWhatIsHardToSeeInASecretFile(t *testing.T) {
 		"a-secret-of-more-than-20-characters\u00a0\n": "a blank at its beginning or end",
 	} {
 		path := writeFile(t, "secret", content)
-		cfg := parse(t, strings.Replace(withServer(``, ``), `"ClientSecret": "a-secret-of-more-than-20-characters"`, `"ClientSecretFile": "`+path+`"`, 1), Options{})
+		cfg := mustParse(t, strings.Replace(withServer(``, ``), `"ClientSecret": "a-secret-of-more-than-20-characters"`, `"ClientSecretFile": "`+path+`"`, 1), Options{})
 		if got := warningsOf(cfg); (want == "") != (got == "") || !strings.Contains(got, want) || strings.Contains(got, "characters") {
 			t.Errorf("%q: warnings %q, want %q", content, got, want)
 		}
@@ -184,7 +184,7 @@ func TestParse_WarnsOfWhatIsHardToSeeInASecretFile(t *testing.T) {
 }
 
 func TestParse_NamesTheCertificateThatCannotBeRead(t *testing.T) {
-	cert, _ := pairFiles(t)
+	cert, _ := writeKeyPair(t)
 	good, err := os.ReadFile(cert)
 	must(t, err)
 	bad := "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
@@ -207,10 +207,10 @@ func TestParse_WarnsOfAWeakSecret(t *testing.T) {
 	weak := func(section string) string {
 		return strings.Replace(withServer(``, section), "a-secret-of-more-than-20-characters", "short", 1)
 	}
-	if got := warningsOf(parse(t, weak(``), Options{})); got != "" {
+	if got := warningsOf(mustParse(t, weak(``), Options{})); got != "" {
 		t.Errorf("nobody else reads this process's memory, and yet: %s", got)
 	}
-	cfg := parse(t, weak(`"CacheBackend": "redis", `), Options{})
+	cfg := mustParse(t, weak(`"CacheBackend": "redis", `), Options{})
 	const want = `DicomWeb.OAuth.Servers[0] "pacs": ClientSecret: the client secret has fewer than 20 characters; whoever reads the shared cache could guess it`
 	if got := warningsOf(cfg); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
@@ -236,11 +236,11 @@ func TestKeyRing_ReadsOneKeyALine(t *testing.T) {
 	}
 }
 
-// TestSecretFiles_ThatOthersReachAreWarnedAbout once each, at the key that names it first.
-func TestSecretFiles_ThatOthersReachAreWarnedAbout(t *testing.T) {
+// TestSecretFiles_WarnIfOthersHaveAccess once each, at the key that names it first.
+func TestSecretFiles_WarnIfOthersHaveAccess(t *testing.T) {
 	key := writeFile(t, "key", strings.Repeat("A", 43)+"=\n")
-	cert, pemKey := pairFiles(t)
-	server := strings.Replace(aServer, `"ClientSecret": "a-secret-of-more-than-20-characters"`, `"ClientSecretFile": "`+key+`"`, 1)
+	cert, pemKey := writeKeyPair(t)
+	server := strings.Replace(minimalServer, `"ClientSecret": "a-secret-of-more-than-20-characters"`, `"ClientSecretFile": "`+key+`"`, 1)
 	section := func(more string) string {
 		return `{"DicomWeb": {"OAuth": {` + more + `"Servers": [{"Name": "pacs", ` + server + `}]}}}`
 	}
@@ -265,7 +265,7 @@ func TestSecretFiles_ThatOthersReachAreWarnedAbout(t *testing.T) {
 			for mode, want := range modes {
 				must(t, os.Chmod(key, mode))
 				must(t, os.Chmod(pemKey, mode))
-				cfg := parse(t, c.text, Options{Sidecar: c.sidecar})
+				cfg := mustParse(t, c.text, Options{Sidecar: c.sidecar})
 				var warned []string
 				for _, w := range cfg.Warnings {
 					if strings.Contains(w.Message, "can read") || strings.Contains(w.Message, "can write") {
@@ -292,14 +292,14 @@ func TestSecretFiles_ThatOthersReachAreWarnedAbout(t *testing.T) {
 	}
 }
 
-// TestSecretFiles_OfRootsAndAServicesGroupAreWell: the service can read and not
+// TestSecretFiles_OwnedByRootWithAServiceGroupDoNotWarn: the service can read and not
 // write.
-func TestSecretFiles_OfRootsAndAServicesGroupAreWell(t *testing.T) {
+func TestSecretFiles_OwnedByRootWithAServiceGroupDoNotWarn(t *testing.T) {
 	testenv.Root(t, "to give a file to another group")
 	key := writeFile(t, "key", "a-secret-of-more-than-20-characters")
 	must(t, os.Chown(key, 0, 65534))
 	must(t, os.Chmod(key, 0o640))
-	cfg := parse(t, strings.Replace(withServer("", ""), `"ClientSecret": "a-secret-of-more-than-20-characters"`, `"ClientSecretFile": "`+key+`"`, 1), Options{})
+	cfg := mustParse(t, strings.Replace(withServer("", ""), `"ClientSecret": "a-secret-of-more-than-20-characters"`, `"ClientSecretFile": "`+key+`"`, 1), Options{})
 	if len(cfg.Warnings) > 0 {
 		t.Errorf("warned: %v", cfg.Warnings)
 	}

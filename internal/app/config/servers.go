@@ -25,7 +25,7 @@ type Server struct {
 	Resource       string
 	EndpointParams Params
 	AuthStyle      string // as in package provider
-	Proof          Proof
+	Proof          ClientAssertion
 	Account        Account
 	RefreshBuffer  time.Duration `key:"TokenRefreshBufferSeconds"`
 	VerifySSL      VerifySSL
@@ -43,15 +43,15 @@ type Server struct {
 }
 
 // readServers reads the enabled servers, and remembers the names of the others.
-func readServers(c *checker, cfg *Config, at place, servers []element) {
+func readServers(c *checker, cfg *Config, at keyPath, servers []jsonObject) {
 	seen := map[string]bool{}
 	for _, e := range servers {
-		checkName(c, e.at.at("Name"), e.at.server, seen)
+		checkServerName(c, e.path.child("Name"), e.path.server, seen)
 		if e.take("Mode") == "direct" {
-			c.refuse(e.at.at("Mode"), InvalidValue, "\"direct\": %s", noDirect)
+			c.addError(e.path.child("Mode"), InvalidValue, "\"direct\": %s", noDirectModeReason)
 		}
 		if e.take("Enabled") == false {
-			cfg.Disabled = append(cfg.Disabled, e.at.server)
+			cfg.Disabled = append(cfg.Disabled, e.path.server)
 		} else {
 			cfg.Servers = append(cfg.Servers, readServer(c, cfg, e))
 		}
@@ -69,49 +69,49 @@ func serverNamed(servers []Server, name string) *Server {
 	return nil
 }
 
-// serverName is safe in a URL path, where a slash or dot segment would name another route,
+// serverNamePattern is safe in a URL path, where a slash or dot segment would name another route,
 // and short enough for metrics and tables.
-var serverName = regexp.MustCompile(`^[\w-]([\w. -]{0,62}[\w.-])?$`)
+var serverNamePattern = regexp.MustCompile(`^[\w-]([\w. -]{0,62}[\w.-])?$`)
 
-func checkName(c *checker, at place, name string, seen map[string]bool) {
-	if c.require(at, name) && !serverName.MatchString(name) {
-		c.invalid(at, brief(name), serverSchema.Properties["Name"].allowed())
+func checkServerName(c *checker, at keyPath, name string, seen map[string]bool) {
+	if c.requireNonEmpty(at, name) && !serverNamePattern.MatchString(name) {
+		c.addInvalidValue(at, quoteTruncated(name), serverSchema.Properties["Name"].describeAllowed())
 	}
 	if seen[name] {
-		c.refuse(at, InvalidValue, "two servers have this name; each needs one of its own")
+		c.addError(at, InvalidValue, "two servers have this name; each needs one of its own")
 	}
 	seen[name] = name != ""
 }
 
-// defaultSilence is how long the data path lets a transfer move no byte by default.
-const defaultSilence = 5 * time.Minute
+// defaultStallTimeout is how long the data path lets a transfer move no byte by default.
+const defaultStallTimeout = 5 * time.Minute
 
-// silence returns how long a sidecar's transfers may move no byte. A server's Timeout can
+// stallTimeout returns how long a sidecar's transfers may move no byte. A server's Timeout can
 // only lengthen this limit: sidecars of version 1.0.0 ignored Timeout, so their files may
 // hold a value that is too small for the archive.
-func (p Proxy) silence() time.Duration {
-	if p.Limited {
+func (p Proxy) stallTimeout() time.Duration {
+	if p.TimeoutIsSet {
 		return p.Timeout
 	}
-	return defaultSilence
+	return defaultStallTimeout
 }
 
 // readServer reads what a server's kind of provider needs. What is left belongs to another kind.
-func readServer(c *checker, cfg *Config, e element) Server {
-	if !readWorkload(c, e) {
+func readServer(c *checker, cfg *Config, e jsonObject) Server {
+	if !readWorkloadIdentity(c, e) {
 		return Server{}
 	}
 	s := Server{Timeout: cfg.Proxy.Timeout}
-	limited := e.has("Timeout")
+	hasTimeout := e.has("Timeout")
 	e.decode(&s)
 	e.decode(&s.DICOMweb)
 	if s.DICOMweb.ChunkedTransfers == nil && s.IsHealthImaging() { // it wants to know an upload's length
 		s.DICOMweb.ChunkedTransfers = new(bool)
 	}
 	switch {
-	case limited && c.opts.Sidecar:
-		s.Silence = max(s.Timeout, cfg.Proxy.silence())
-	case limited || cfg.Proxy.Limited:
+	case hasTimeout && c.opts.Sidecar:
+		s.Silence = max(s.Timeout, cfg.Proxy.stallTimeout())
+	case hasTimeout || cfg.Proxy.TimeoutIsSet:
 		s.Silence = s.Timeout
 	}
 	if s.IsAccount() {
@@ -119,57 +119,57 @@ func readServer(c *checker, cfg *Config, e element) Server {
 	} else {
 		readClient(c, e, &s, cfg.Backend != BackendMemory)
 	}
-	s.EndpointParams = readParams(c, e.part("EndpointParams"))
+	s.EndpointParams = readParams(c, e.takeObject("EndpointParams"))
 	s.VerifySSL = readVerifySSL(c, e, "VerifySSL")
 	s.Certificate = readCertificate(c, e)
-	s.Headers = readHeaders(c, e.part("HttpHeaders"))
-	s.Resilience = readResilience(c, e.part("ResilienceConfig"))
-	e.part("TokenBudget").decode(&s.Budget)
+	s.Headers = readHeaders(c, e.takeObject("HttpHeaders"))
+	s.Resilience = readResilience(c, e.takeObject("ResilienceConfig"))
+	e.takeObject("TokenBudget").decode(&s.Budget)
 	s.TokenVerifySSL = s.VerifySSL
 	if e.has("TokenVerifySSL") {
 		s.TokenVerifySSL = readVerifySSL(c, e, "TokenVerifySSL")
 	}
-	c.useless(e, "ProviderType", s.Provider, e.keys()...)
-	s.check(c, e.at)
+	c.refuseConflictingKeys(e, "ProviderType", s.Provider, e.keys()...)
+	s.validate(c, e.path)
 	return s
 }
 
 // readClient reads what a client is known by at a token endpoint.
-func readClient(c *checker, e element, s *Server, shared bool) {
+func readClient(c *checker, e jsonObject, s *Server, shared bool) {
 	readTenant(c, e, s)
 	s.TokenEndpoint, s.Discovery = readEndpoint(c, e)
-	c.needed(e, "ClientId")
-	s.ClientID, _ = e.text("ClientId")
-	readProof(c, e, s)
+	c.requireKey(e, "ClientId")
+	s.ClientID, _ = e.takeString("ClientId")
+	readClientAssertion(c, e, s)
 	if s.hasSecret() {
-		s.ClientSecret = clientSecret(c, e, shared)
+		s.ClientSecret = readClientSecret(c, e, shared)
 	}
-	c.useless(e, "AuthStyle", s.AuthStyle, secretKeys...)
-	s.checkProof(c, e.at)
+	c.refuseConflictingKeys(e, "AuthStyle", s.AuthStyle, clientSecretKeys...)
+	s.checkClientAssertion(c, e.path)
 }
 
-func (s *Server) check(c *checker, at place) {
+func (s *Server) validate(c *checker, at keyPath) {
 	if s.LegacyTLS {
-		c.warnUnsafe(at.at("LegacyTLS"), "is true: whoever gets the server's key later can read what was recorded before; renew the server instead")
+		c.warnUnsafe(at.child("LegacyTLS"), "is true: whoever gets the server's key later can read what was recorded before; renew the server instead")
 	}
-	switch u, ok := baseURL(s.URL); {
-	case !c.require(at.at("Url"), s.URL):
+	switch u, ok := parseHTTPURL(s.URL); {
+	case !c.requireNonEmpty(at.child("Url"), s.URL):
 	case !ok || u.RawQuery != "" || u.ForceQuery:
-		c.invalid(at.at("Url"), showURL(s.URL), serverSchema.Properties["Url"].allowed())
+		c.addInvalidValue(at.child("Url"), quoteRedactedURL(s.URL), serverSchema.Properties["Url"].describeAllowed())
 	case u.Scheme == "http" && !netutil.IsLoopback(u.Hostname()):
-		c.warnUnsafe(at.at("Url"), "is http: tokens and images travel in the clear; use https")
+		c.warnUnsafe(at.child("Url"), "is http: tokens and images travel in the clear; use https")
 	}
 	if s.TokenEndpoint != "" { // an account has none
 		s.checkEndpoint(c, at)
 	}
-	if !scopes.MatchString(s.Scope) {
-		c.invalid(at.at("Scope"), brief(s.Scope), "scopes separated by single spaces")
+	if !scopePattern.MatchString(s.Scope) {
+		c.addInvalidValue(at.child("Scope"), quoteTruncated(s.Scope), "scopes separated by single spaces")
 	}
 	if strings.ContainsFunc(s.ClientID, unicode.IsControl) {
-		c.invalid(at.at("ClientId"), brief(s.ClientID), "a string without control characters")
+		c.addInvalidValue(at.child("ClientId"), quoteTruncated(s.ClientID), "a string without control characters")
 	}
 	if s.AuthStyle == "basic_raw" && strings.Contains(s.ClientID, ":") {
-		c.refuse(at.at("AuthStyle"), InvalidValue, "found \"basic_raw\", which ends a client id at its colon; use basic or post")
+		c.addError(at.child("AuthStyle"), InvalidValue, "found \"basic_raw\", which ends a client id at its colon; use basic or post")
 	}
 }
 
@@ -188,61 +188,61 @@ const smartPath = "/.well-known/smart-configuration"
 
 // readEndpoint returns the one key that leads to the token endpoint, in its place: what
 // names the provider names its tokens as well, wherever it moves the endpoint.
-func readEndpoint(c *checker, e element) (endpoint string, d Discovery) {
+func readEndpoint(c *checker, e jsonObject) (endpoint string, d Discovery) {
 	keys := []string{"TokenEndpoint", "Issuer", "FhirBase", "SmartConfiguration"} // by Discovery
-	given := c.count(e, keys...)
+	given := c.countExclusiveKeys(e, keys...)
 	i := max(0, slices.IndexFunc(keys, e.has))
 	if given == 0 || e.has(keys[i]) {
-		c.needed(e, keys[i])
+		c.requireKey(e, keys[i])
 	}
-	endpoint, _ = e.text(keys[i])
+	endpoint, _ = e.takeString(keys[i])
 	if d = Discovery(i); d == BySMART && endpoint != "" && !strings.HasSuffix(endpoint, smartPath) {
-		c.invalid(e.at.at(keys[i]), showURL(endpoint), "a URL that ends in "+smartPath+"; that of the server in front of it is FhirBase")
+		c.addInvalidValue(e.path.child(keys[i]), quoteRedactedURL(endpoint), "a URL that ends in "+smartPath+"; that of the server in front of it is FhirBase")
 	}
 	return endpoint, d
 }
 
-// weakSecret is the length below which guessing a secret from what is stored
+// minStrongSecretLen is the length below which guessing a secret from what is stored
 // under keys derived from it is within reach. In memory nothing is stored that
 // others see.
-const weakSecret = 20
+const minStrongSecretLen = 20
 
-var secretKeys = []string{"ClientSecret", "ClientSecretFile", "ClientSecretEnv"}
+var clientSecretKeys = []string{"ClientSecret", "ClientSecretFile", "ClientSecretEnv"}
 
-func clientSecret(c *checker, e element, shared bool) (ref SecretRef) {
-	if c.count(e, secretKeys...) == 0 {
-		c.refuse(e.at, MissingKey, "one of %s is required", quoteAll(secretKeys))
+func readClientSecret(c *checker, e jsonObject, shared bool) (ref SecretRef) {
+	if c.countExclusiveKeys(e, clientSecretKeys...) == 0 {
+		c.addError(e.path, MissingKey, "one of %s is required", quoteAll(clientSecretKeys))
 	}
-	if name, inEnv := e.text("ClientSecretEnv"); inEnv {
-		ref = c.load(SecretRef{at: e.at.at("ClientSecretEnv"), env: name})
+	if name, inEnv := e.takeString("ClientSecretEnv"); inEnv {
+		ref = c.checkSecretLoads(SecretRef{at: e.path.child("ClientSecretEnv"), env: name})
 	} else {
-		ref = c.secret(e, "ClientSecret")
+		ref = c.readSecretRef(e, "ClientSecret")
 	}
-	if secret, err := ref.Load(); shared && err == nil && len(secret.Reveal()) < weakSecret {
-		c.warnUnsafe(ref.at, "the client secret has fewer than %d characters; whoever reads the shared cache could guess it", weakSecret)
+	if secret, err := ref.Load(); shared && err == nil && len(secret.Reveal()) < minStrongSecretLen {
+		c.warnUnsafe(ref.at, "the client secret has fewer than %d characters; whoever reads the shared cache could guess it", minStrongSecretLen)
 	}
 	return ref
 }
 
 // checkEndpoint checks the token endpoint, which also tells the kind of provider.
-func (s *Server) checkEndpoint(c *checker, at place) {
-	endpoint, ok := endpointURL(s.TokenEndpoint)
+func (s *Server) checkEndpoint(c *checker, at keyPath) {
+	endpoint, ok := parseEndpointURL(s.TokenEndpoint)
 	if s.Provider == "auto" && ok {
-		s.Provider = detect(endpoint)
+		s.Provider = detectProvider(endpoint)
 	}
 	switch {
 	case !ok:
-		c.invalid(at.at("TokenEndpoint"), showURL(s.TokenEndpoint), serverSchema.Properties["TokenEndpoint"].allowed())
+		c.addInvalidValue(at.child("TokenEndpoint"), quoteRedactedURL(s.TokenEndpoint), serverSchema.Properties["TokenEndpoint"].describeAllowed())
 	case s.Provider == GoogleAccounts:
-		c.refuse(at.at("TokenEndpoint"), InvalidValue,
+		c.addError(at.child("TokenEndpoint"), InvalidValue,
 			"found Google's: Google has no client-secret grant; set ProviderType \"google\" and ServiceAccountFile")
 	case s.Provider == "azure" && strings.Contains(endpoint.Path, "/v2.0/") && !strings.HasSuffix(s.Scope, "/.default"):
-		c.warn(at.at("Scope"), "Entra ID's v2.0 endpoint wants a scope that ends in \"/.default\"")
+		c.warn(at.child("Scope"), "Entra ID's v2.0 endpoint wants a scope that ends in \"/.default\"")
 	}
 }
 
-// detect compares host names by suffix, at a dot: idp.lawsonhospital.org is not AWS.
-func detect(endpoint *url.URL) string {
+// detectProvider compares host names by suffix, at a dot: idp.lawsonhospital.org is not AWS.
+func detectProvider(endpoint *url.URL) string {
 	host := strings.ToLower(strings.TrimSuffix(endpoint.Hostname(), "."))
 	under := func(domain string) bool { return host == domain || strings.HasSuffix(host, "."+domain) }
 	switch {
@@ -258,27 +258,27 @@ func detect(endpoint *url.URL) string {
 	return "generic"
 }
 
-// scopes follows RFC 6749, section 3.3: printable ASCII without " and \.
-var scopes = regexp.MustCompile(`^([!#-\[\]-~]+( [!#-\[\]-~]+)*)?$`)
+// scopePattern follows RFC 6749, section 3.3: printable ASCII without " and \.
+var scopePattern = regexp.MustCompile(`^([!#-\[\]-~]+( [!#-\[\]-~]+)*)?$`)
 
 // readParams refuses parameters that have keys of their own: two values of
 // one would be sent, and which one counts is the provider's choice.
-func readParams(c *checker, e element) Params {
-	own := map[string]string{
+func readParams(c *checker, e jsonObject) Params {
+	dedicatedKeys := map[string]string{
 		"client_id": "ClientId", "client_secret": "ClientSecret", "scope": "Scope",
 		"audience": "Audience", "resource": "Resource", "grant_type": "",
 	}
-	at, all := e.at, url.Values{}
+	at, all := e.path, url.Values{}
 	for _, name := range e.keys() {
-		switch key, taken := own[name]; {
+		switch key, taken := dedicatedKeys[name]; {
 		case name == "":
-			c.refuse(at, InvalidValue, "found a parameter without a name")
+			c.addError(at, InvalidValue, "found a parameter without a name")
 		case taken && key == "":
-			c.refuse(at.at(name), InvalidValue, "is always \"client_credentials\"; remove it")
+			c.addError(at.child(name), InvalidValue, "is always \"client_credentials\"; remove it")
 		case taken:
-			c.refuse(at.at(name), InvalidValue, "has a key of its own: %q", key)
+			c.addError(at.child(name), InvalidValue, "has a key of its own: %q", key)
 		}
-		all[name] = texts(e.take(name))
+		all[name] = stringsOf(e.take(name))
 	}
 	return Params{&all}
 }

@@ -26,56 +26,56 @@ func (t TLSFiles) IsSet() bool { return t != TLSFiles{} }
 
 // readSidecar reads the sidecar's keys of the section: without credentials it would
 // lend patient data to every local user, so there is no default for them.
-func readSidecar(c *checker, section element) (s Sidecar) {
+func readSidecar(c *checker, section jsonObject) (s Sidecar) {
 	section.decode(&s)
-	checkHosts(c, section.at.at("Hosts"), s.Hosts)
-	s.Users = requiredFile(c, section, "UsersFile", maxUsersFile, "with the credentials of the data path (orthanc-oauth hash-password)")
-	s.AdminToken = requiredFile(c, section, "AdminTokenFile", maxSecret, "with the bearer token of the admin routes")
-	c.warnEdges(s.AdminToken)
-	files := section.part("ListenTLS")
+	checkHosts(c, section.path.child("Hosts"), s.Hosts)
+	s.Users = readRequiredFile(c, section, "UsersFile", maxUsersFileBytes, "with the credentials of the data path (orthanc-oauth hash-password)")
+	s.AdminToken = readRequiredFile(c, section, "AdminTokenFile", maxSecretBytes, "with the bearer token of the admin routes")
+	c.warnHiddenWhitespace(s.AdminToken)
+	files := section.takeObject("ListenTLS")
 	files.decode(&s.ListenTLS)
-	c.keyPair(files.at, &s.ListenTLS.CertFile, &s.ListenTLS.KeyFile)
-	checkListener(c, section.at.at("Listen"), s.Listen, s.ListenTLS.IsSet())
-	checkListener(c, section.at.at("AdminListen"), s.AdminListen, s.ListenTLS.IsSet())
+	c.loadKeyPair(files.path, &s.ListenTLS.CertFile, &s.ListenTLS.KeyFile)
+	checkListener(c, section.path.child("Listen"), s.Listen, s.ListenTLS.IsSet())
+	checkListener(c, section.path.child("AdminListen"), s.AdminListen, s.ListenTLS.IsSet())
 	if s.AdminListen == s.Listen && !strings.HasSuffix(s.Listen, ":0") {
-		c.refuse(section.at.at("AdminListen"), InvalidValue, "found %q, which is taken by Listen", s.AdminListen)
+		c.addError(section.path.child("AdminListen"), InvalidValue, "found %q, which is taken by Listen", s.AdminListen)
 	}
 	return s
 }
 
-// maxUsersFile has room for ten thousand hashed passwords.
-const maxUsersFile = 2 << 20
+// maxUsersFileBytes has room for ten thousand hashed passwords.
+const maxUsersFileBytes = 2 << 20
 
-func requiredFile(c *checker, e element, key string, limit int64, what string) SecretRef {
-	at := e.at.at(key)
-	name, given := e.text(key)
+func readRequiredFile(c *checker, e jsonObject, key string, limit int64, contents string) SecretRef {
+	at := e.path.child(key)
+	name, given := e.takeString(key)
 	if !given {
-		c.refuse(at, MissingKey, "is missing; it is the path of a file %s", what)
+		c.addError(at, MissingKey, "is missing; it is the path of a file %s", contents)
 		return SecretRef{at: at}
 	}
-	return c.secretFile(at, name, limit)
+	return c.secretFileRef(at, name, limit)
 }
 
 // checkListener refuses an address where credentials would travel readably.
-func checkListener(c *checker, at place, addr string, tls bool) {
+func checkListener(c *checker, at keyPath, addr string, tls bool) {
 	host, ok := splitAddr(addr)
 	switch {
 	case !ok:
-		c.invalid(at, brief(addr), "host:port")
+		c.addInvalidValue(at, quoteTruncated(addr), "host:port")
 	case tls || netutil.IsLoopback(host):
-	case c.insecure:
-		c.degrade(at, "listens beyond loopback without TLS: credentials travel in the clear")
+	case c.allowInsecure:
+		c.warnDegraded(at, "listens beyond loopback without TLS: credentials travel in the clear")
 	default:
-		c.refuse(at, InvalidValue, "found %q, which is not loopback; set ListenTLS, or AllowInsecure", addr)
+		c.addError(at, InvalidValue, "found %q, which is not loopback; set ListenTLS, or AllowInsecure", addr)
 	}
 }
 
 // checkHosts brings names into the form in which they are compared. There is no
 // wildcard: a page of any name could then have itself pointed here.
-func checkHosts(c *checker, at place, names []string) {
+func checkHosts(c *checker, at keyPath, names []string) {
 	for i, name := range names {
-		if c.require(at.item(i), name) && !isHost(name) {
-			c.invalid(at.item(i), brief(name), "a host name without port and wildcard")
+		if c.requireNonEmpty(at.item(i), name) && !isHost(name) {
+			c.addInvalidValue(at.item(i), quoteTruncated(name), "a host name without port and wildcard")
 		}
 		names[i] = strings.ToLower(strings.TrimSuffix(name, "."))
 	}

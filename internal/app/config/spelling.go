@@ -7,34 +7,34 @@ import (
 	"strings"
 )
 
-// spellings are all keys that are known in an object, the old ones included.
-func spellings(p *property) []string {
+// knownKeys are all keys that are known in an object, the old ones included.
+func knownKeys(p *schemaProperty) []string {
 	known := slices.Sorted(maps.Keys(p.Properties))
-	for _, k := range oldKeysOf(p) {
+	for _, k := range legacyKeysOf(p) {
 		known = append(known, k.key)
 	}
 	return known
 }
 
-// respelt returns the known key that differs from key in case only, else key.
-func respelt(key string, known []string) string {
+// canonicalKey returns the known key that differs from key in case only, else key.
+func canonicalKey(key string, known []string) string {
 	if i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, key) }); i >= 0 {
 		return known[i]
 	}
 	return key
 }
 
-// unknownKey says which key was probably meant.
-func unknownKey(p *property, key string, value any) string {
+// unknownKeyMessage says which key was probably meant.
+func unknownKeyMessage(p *schemaProperty, key string, value any) string {
 	if object, _ := value.(map[string]any); p == sectionSchema && object["Url"] != nil {
 		return fmt.Sprintf("unknown key %q; a server belongs into Servers", key)
 	}
 	known := slices.Sorted(maps.Keys(p.Properties))
-	if near := nearest(key, known); near != "" {
+	if near := nearestKey(key, known); near != "" {
 		return fmt.Sprintf("unknown key %q, did you mean %q?", key, near)
 	}
-	if home := home(p, key); home != "" {
-		return fmt.Sprintf("unknown key %q; it belongs %s", key, home)
+	if location := describeKeyLocation(p, key); location != "" {
+		return fmt.Sprintf("unknown key %q; it belongs %s", key, location)
 	}
 	if p == serverSchema { // it has dozens
 		return fmt.Sprintf("unknown key %q; orthanc-oauth schema prints those of a server", key)
@@ -42,8 +42,8 @@ func unknownKey(p *property, key string, value any) string {
 	return fmt.Sprintf("unknown key %q; allowed: %s", key, strings.Join(known, ", "))
 }
 
-// home says where a key belongs that stands in the wrong object.
-func home(p *property, key string) string {
+// describeKeyLocation says where a key belongs that stands in the wrong object.
+func describeKeyLocation(p *schemaProperty, key string) string {
 	if _, ok := serverSchema.Properties[key]; ok {
 		return "into a server"
 	}
@@ -58,9 +58,9 @@ func home(p *property, key string) string {
 	return ""
 }
 
-// nearest returns the known key that differs from key by case only, or by few
+// nearestKey returns the known key that differs from key by case only, or by few
 // letters, or "".
-func nearest(key string, known []string) string {
+func nearestKey(key string, known []string) string {
 	best, least := "", max(2, len(key)/3)+1
 	for _, k := range known {
 		if d := editDistance(key, k); d < least {
@@ -96,5 +96,5 @@ func editDistance(a, b string) int {
 	return row[len(b)]
 }
 
-// isNear allows for two letters.
-func isNear(key, known string) bool { return editDistance(key, known) <= 2 }
+// isNearMiss allows for two letters.
+func isNearMiss(key, known string) bool { return editDistance(key, known) <= 2 }

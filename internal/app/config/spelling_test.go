@@ -7,14 +7,14 @@ import (
 	"testing"
 )
 
-// TestParse_TakesKeysInAnyCase as the start-up program of the Orthanc team's images
+// TestParse_AcceptsKeysInAnyCase as the start-up program of the Orthanc team's images
 // makes them of variables, and people write them.
-func TestParse_TakesKeysInAnyCase(t *testing.T) {
+func TestParse_AcceptsKeysInAnyCase(t *testing.T) {
 	const text = `{"DicomWeb": {"Oauth": {"cacheBackend": "redis", "REDIS": {"Db": 3, "Ssl": true, "ServerName": "r"},
 		"Servers": {"myPacs": {"URL": "https://dicom.example.com/v2/", "tokenendpoint": "https://idp.example.com/token",
 		"ClientID": "orthanc", "clientsecret": "a-secret-of-more-than-20-characters", "VerifySsl": false,
 		"endpointParams": {"camelCase": "A"}, "httpheaders": {"x-KEY": "B"}}}}}}`
-	cfg := parse(t, text, Options{})
+	cfg := mustParse(t, text, Options{})
 	s := cfg.Servers[0]
 	if cfg.Backend != BackendRedis || cfg.Redis.DB != 3 || s.Name != "myPacs" || s.ClientID != "orthanc" {
 		t.Errorf("%+v", cfg)
@@ -26,7 +26,7 @@ func TestParse_TakesKeysInAnyCase(t *testing.T) {
 		t.Errorf("warnings %s", warningsOf(cfg))
 	}
 	for _, section := range []string{"dicomweboauth", "DicomWebOauth"} {
-		if cfg := parse(t, `{"`+section+`": {"servers": [{"name": "Pacs", `+aServer+`}]}}`, Options{}); len(cfg.Servers) != 1 || cfg.Servers[0].Name != "Pacs" {
+		if cfg := mustParse(t, `{"`+section+`": {"servers": [{"name": "Pacs", `+minimalServer+`}]}}`, Options{}); len(cfg.Servers) != 1 || cfg.Servers[0].Name != "Pacs" {
 			t.Errorf("%s: %+v", section, cfg.Servers)
 		}
 	}
@@ -35,18 +35,18 @@ func TestParse_TakesKeysInAnyCase(t *testing.T) {
 // TestParse_WarnsOfAnOldSpellingInAnyCase, as of one in its own.
 func TestParse_WarnsOfAnOldSpellingInAnyCase(t *testing.T) {
 	const want = `DicomWeb.OAuth.CacheType: is an old spelling; write "CacheBackend"`
-	if got := warningsOf(parse(t, withServer("", `"cachetype": "memory", "logfile": "/x", "enable": true, `), Options{})); !strings.Contains(got, want) {
+	if got := warningsOf(mustParse(t, withServer("", `"cachetype": "memory", "logfile": "/x", "enable": true, `), Options{})); !strings.Contains(got, want) {
 		t.Errorf("warnings %q, want %q", got, want)
 	}
 }
 
-// TestParse_TakesANumberAsItsText where text is due: images make a number of a client
+// TestParse_AcceptsANumberForAString where text is due: images make a number of a client
 // id or a secret that is all digits.
-func TestParse_TakesANumberAsItsText(t *testing.T) {
+func TestParse_AcceptsANumberForAString(t *testing.T) {
 	for text, want := range map[string]string{
 		"5": "5", "9007199254740993": "9007199254740993", "18446744073709551615": "18446744073709551615", "-12": "-12",
 	} {
-		cfg := parse(t, withServer(`"Scope": `+text+`, "EndpointParams": {"a": [`+text+`], "b": `+text+`}, `, `"ConfigVersion": 2.0, `), Options{})
+		cfg := mustParse(t, withServer(`"Scope": `+text+`, "EndpointParams": {"a": [`+text+`], "b": `+text+`}, `, `"ConfigVersion": 2.0, `), Options{})
 		s := cfg.Servers[0]
 		if got := (url.Values{"a": {want}, "b": {want}}).Encode(); s.Scope != want || s.EndpointParams.Values().Encode() != got {
 			t.Errorf("%s: scope %q, parameters %v", text, s.Scope, s.EndpointParams.Values())
@@ -56,9 +56,9 @@ func TestParse_TakesANumberAsItsText(t *testing.T) {
 
 // TestSchema_KeysDifferInMoreThanCase, or one could not be written in any.
 func TestSchema_KeysDifferInMoreThanCase(t *testing.T) {
-	for _, p := range []*property{sectionSchema, serverSchema, sectionSchema.Properties["Redis"], sectionSchema.Properties["Gossip"]} {
+	for _, p := range []*schemaProperty{sectionSchema, serverSchema, sectionSchema.Properties["Redis"], sectionSchema.Properties["Gossip"]} {
 		seen := map[string]string{}
-		for _, key := range spellings(p) {
+		for _, key := range knownKeys(p) {
 			if other, twice := seen[strings.ToLower(key)]; twice && other != key {
 				t.Errorf("%q and %q", key, other)
 			}
@@ -67,9 +67,9 @@ func TestSchema_KeysDifferInMoreThanCase(t *testing.T) {
 	}
 }
 
-func TestWhole(t *testing.T) {
+func TestNormalizeInteger(t *testing.T) {
 	for text, want := range map[json.Number]json.Number{"6379.0": "6379", "1e3": "1000", "1.5": "1.5", "7": "7", "1e300": "1e300"} {
-		if got := whole(text); got != want {
+		if got := normalizeInteger(text); got != want {
 			t.Errorf("%s: %s, want %s", text, got, want)
 		}
 	}

@@ -13,17 +13,17 @@ func unescapedVariables(file []byte, opts Options) (names []string) {
 	if !opts.Expand || opts.Sidecar {
 		return nil
 	}
-	escaped := text{file: file, now: file}
-	escaped.expand(true, opts.Getenv)
-	escaped.plain()
-	if !json.Valid(escaped.now) {
+	escaped := sourceText{original: file, current: file}
+	escaped.expandVariables(true, opts.Getenv)
+	escaped.toStrictJSON()
+	if !json.Valid(escaped.current) {
 		return nil
 	}
-	for _, token := range sidecars.FindAll(file, -1) {
+	for _, token := range sidecarToken.FindAll(file, -1) {
 		if token[0] != '"' {
 			continue
 		}
-		for _, variable := range inString.FindAllSubmatch(token, -1) {
+		for _, variable := range sidecarVariable.FindAllSubmatch(token, -1) {
 			name := string(variable[1])
 			if value, _ := opts.Getenv(name); breaksString(value) && !slices.Contains(names, name) {
 				names = append(names, name)
@@ -36,7 +36,7 @@ func unescapedVariables(file []byte, opts Options) (names []string) {
 // breaksString reports whether a value has a quote or a backslash that is not a valid escape
 // sequence of JSON.
 func breaksString(value string) bool {
-	return !json.Valid([]byte(`"` + control.ReplaceAllString(value, " ") + `"`))
+	return !json.Valid([]byte(`"` + controlChar.ReplaceAllString(value, " ") + `"`))
 }
 
 // explainUnescaped names the variables and shows nothing of their values, which may be secrets.

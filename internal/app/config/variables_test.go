@@ -8,7 +8,7 @@ import (
 func TestParse_NamesTheVariableThatBreaksTheJSON(t *testing.T) {
 	text := withServer(`"Scope": "${HARMLESS} ${SCOPE}", "Audience": "${SCOPE}",`, "")
 	for _, value := range []string{`can"ary`, `canary"`, `canary\`, `can\qary`, `"canary"`} {
-		_, err := Parse([]byte(text), Options{Expand: true, Getenv: env("SCOPE", value, "HARMLESS", `a\tb`)})
+		_, err := Parse([]byte(text), Options{Expand: true, Getenv: fakeEnv("SCOPE", value, "HARMLESS", `a\tb`)})
 		if err == nil {
 			t.Fatalf("%s: accepted", value)
 		}
@@ -24,7 +24,7 @@ func TestParse_NamesTheVariableThatBreaksTheJSON(t *testing.T) {
 
 func TestParse_DoesNotBlameAVariableForAMistakeInTheFile(t *testing.T) {
 	text := withServer(`"Scope": ${QUOTED} "Audience": "${ESCAPED}",`, "")
-	_, err := Parse([]byte(text), Options{Expand: true, Getenv: env("QUOTED", `"scope"`, "ESCAPED", `a\"b`)})
+	_, err := Parse([]byte(text), Options{Expand: true, Getenv: fakeEnv("QUOTED", `"scope"`, "ESCAPED", `a\"b`)})
 	if err == nil || !strings.Contains(err.Error(), "a comma or a bracket is missing") || strings.Contains(err.Error(), "--sidecar") {
 		t.Errorf("got %v, want the missing comma", err)
 	}

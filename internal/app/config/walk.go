@@ -11,109 +11,109 @@ import (
 	"unicode/utf8"
 )
 
-// walker goes through a section once, beside its schema: it gives keys their names and
+// normalizer goes through a section once, beside its schema: it gives keys their names and
 // values their types, and says what is wrong with either. What is wrong is taken out, so
 // that the rest can be read.
-type walker struct {
+type normalizer struct {
 	*checker
-	*document
+	*configDocument
 }
 
-// canonical brings the section into its canonical shape: what is known by other names, or
+// normalizeSection brings the section into its canonical shape: what is known by other names, or
 // stands in other places, and then each value beside its schema.
-func (w walker) canonical() {
-	w.respell(w.section, sectionSchema)
-	w.listServers()
-	w.addAccounts()
-	w.readVariables()
-	w.liftRoot()
-	w.object(w.section, sectionSchema)
-	if w.section.object["ConfigVersion"] == "1.0" {
+func (w normalizer) normalizeSection() {
+	w.normalizeKeyCase(w.section, sectionSchema)
+	w.convertServersToArray()
+	w.addGoogleAccounts()
+	w.checkStrings()
+	w.adoptRootKeys()
+	w.normalizeObject(w.section, sectionSchema)
+	if w.section.values["ConfigVersion"] == "1.0" {
 		// 2.0 only added ProviderType and TokenRefreshBufferSeconds, whose defaults apply anyway.
-		w.warn(w.section.at.at("ConfigVersion"), "1.0 is read as 2.0; write \"2.0\"")
-		w.section.object["ConfigVersion"] = "2.0"
+		w.warn(w.section.path.child("ConfigVersion"), "1.0 is read as 2.0; write \"2.0\"")
+		w.section.values["ConfigVersion"] = "2.0"
 	}
 }
 
-// listServers turns an object of servers by name into an array, sorted so that
+// convertServersToArray turns an object of servers by name into an array, sorted so that
 // messages and the order of servers do not change from run to run.
-func (w walker) listServers() {
-	servers := objectAt(w.section.object, "Servers")
+func (w normalizer) convertServersToArray() {
+	servers := objectAt(w.section.values, "Servers")
 	if servers == nil {
 		return
 	}
 	list := make([]any, 0, len(servers))
 	for _, name := range slices.Sorted(maps.Keys(servers)) {
-		at, server := place{path: w.section.at.at("Servers").path, server: name}, objectAt(servers, name)
+		at, server := keyPath{path: w.section.path.child("Servers").path, server: name}, objectAt(servers, name)
 		if server == nil {
-			w.invalid(at, anySecret.describe(servers[name]), "an object")
+			w.addInvalidValue(at, unknownProperty.describeValue(servers[name]), "an object")
 			continue
 		}
 		if own, has := server["Name"]; has && own != name {
-			w.refuse(at.at("Name"), InvalidValue, "differs from the key that names this server; remove it")
+			w.addError(at.child("Name"), InvalidValue, "differs from the key that names this server; remove it")
 		}
 		server["Name"] = name
 		list = append(list, server)
 	}
-	w.section.object["Servers"], w.byName = list, true
+	w.section.values["Servers"], w.serversByName = list, true
 }
 
-// readVariables tells of variables that are not set, which Orthanc reads as nothing, and of
+// checkStrings tells of variables that are not set, which Orthanc reads as nothing, and of
 // bytes that are not UTF-8, as editors of old save them: what they stood for is lost.
-func (w walker) readVariables() {
-	w.eachText(w.section.object, w.section.at, func(text string, at place) string {
-		for _, variable := range isUnset.FindAllStringSubmatch(text, -1) {
-			w.passOver(at, MissingVariable, notSet(variable[1]))
+func (w normalizer) checkStrings() {
+	w.rewriteStrings(w.section.values, w.section.path, func(text string, at keyPath) string {
+		for _, variable := range unsetVariable.FindAllStringSubmatch(text, -1) {
+			w.warnOrFailSidecar(at, MissingVariable, unsetVariableMessage(variable[1]))
 		}
-		if w.opts.Sidecar && isUnset.MatchString(text) {
-			w.done(at)
+		if w.opts.Sidecar && unsetVariable.MatchString(text) {
+			w.suppressErrors(at)
 		}
 		if strings.ContainsRune(text, utf8.RuneError) {
 			w.warn(at, "holds bytes that are not UTF-8; save the file as UTF-8")
 		}
-		return withoutUnset(text)
+		return stripUnsetVariables(text)
 	})
-	w.eachText(w.root, place{}, func(text string, _ place) string { return withoutUnset(text) })
+	w.rewriteStrings(w.root, keyPath{}, func(text string, _ keyPath) string { return stripUnsetVariables(text) })
 }
 
 // rootKeys may also stand at the root of orthanc.json.
 var rootKeys = []string{"LogLevel", "EnableMetrics", "ConfigVersion"}
 
-// liftRoot takes them from there, where they are not all ours: Python-era files carry
+// adoptRootKeys takes them from there, where they are not all ours: Python-era files carry
 // "LogLevel": "default" for Orthanc, which must not stop a start.
-func (w walker) liftRoot() {
+func (w normalizer) adoptRootKeys() {
 	for _, key := range rootKeys {
 		value, found := w.root[key]
 		if !found || w.section.has(key) {
 			continue
 		}
 		p := sectionSchema.Properties[key]
-		if value = p.typed(value); p.takes(value) {
-			w.section.object[key] = value
+		if value = p.coerceValue(value); p.acceptsValue(value) {
+			w.section.values[key] = value
 		} else {
-			w.warn(place{path: key}, "found %s at the root of the file, which is not taken; allowed: %s", p.describe(value), p.allowed())
+			w.warn(keyPath{path: key}, "found %s at the root of the file, which is not taken; allowed: %s", p.describeValue(value), p.describeAllowed())
 		}
 	}
 }
 
-// object reads an object. What the operator names keeps its name: servers, parameters,
+// normalizeObject reads an object. What the operator names keeps its name: servers, parameters,
 // header fields.
-func (w walker) object(e element, p *property) {
-	w.respell(e, p)
-	rewrite(w.checker, e, p)
+func (w normalizer) normalizeObject(e jsonObject, p *schemaProperty) {
+	w.normalizeKeyCase(e, p)
+	migrateLegacyKeys(w.checker, e, p)
 	for _, key := range p.Required {
 		if !e.has(key) {
-			w.refuse(e.at, MissingKey, "%q is missing; it is %s", key, p.Properties[key].allowed())
-			w.done(e.at.at(key))
+			w.addError(e.path, MissingKey, "%q is missing; it is %s", key, p.Properties[key].describeAllowed())
+			w.suppressErrors(e.path.child(key))
 		}
 	}
 	for _, key := range e.keys() {
 		if p.child(key) != nil {
 			continue
 		}
-		w.refuse(e.at, InvalidValue, "%s", unknownKey(p, key, e.take(key)))
-		if meant := nearest(key, slices.Sorted(maps.Keys(p.Properties))); meant != "" && e.object[meant] == nil {
-			w.done(e.at.at(meant))
+		w.addError(e.path, InvalidValue, "%s", unknownKeyMessage(p, key, e.take(key)))
+		if meant := nearestKey(key, slices.Sorted(maps.Keys(p.Properties))); meant != "" && e.values[meant] == nil {
+			w.suppressErrors(e.path.child(meant))
 		}
 	}
 	for _, key := range e.keys() {
@@ -121,96 +121,98 @@ func (w walker) object(e element, p *property) {
 		if child.Sidecar && !w.opts.Sidecar { // so that it and the plugin can share a file
 			continue
 		}
-		if value, ok := w.value(given, child, e.at.at(key)); ok {
-			e.object[key] = value
+		if value, ok := w.normalizeValue(given, child, e.path.child(key)); ok {
+			e.values[key] = value
 		} else {
-			w.done(e.at.at(key))
+			w.suppressErrors(e.path.child(key))
 		}
 	}
 }
 
-// respell gives keys the case in which they are known.
-func (w walker) respell(e element, p *property) {
-	known := spellings(p)
+// normalizeKeyCase gives keys the case in which they are known.
+func (w normalizer) normalizeKeyCase(e jsonObject, p *schemaProperty) {
+	known := knownKeys(p)
 	for _, key := range e.keys() {
-		now := respelt(key, known)
-		if now == key {
+		canonical := canonicalKey(key, known)
+		if canonical == key {
 			continue
 		}
-		if value := e.take(key); e.has(now) {
-			w.refuse(e.at, InvalidValue, "found both %q and %q, which differ in case only; keep one", now, key)
+		if value := e.take(key); e.has(canonical) {
+			w.addError(e.path, InvalidValue, "found both %q and %q, which differ in case only; keep one", canonical, key)
 		} else {
-			e.object[now] = value
+			e.values[canonical] = value
 		}
 	}
 }
 
-// value returns a value as its type has it, and whether it has one.
-func (w walker) value(value any, p *property, at place) (_ any, ok bool) {
-	value = p.typed(value)
-	if _, isNumber := value.(json.Number); isNumber && p.wantsText() {
-		w.refuse(at, InvalidValue, "is a number of which Orthanc may change digits; write it in quotes")
+// normalizeValue returns a value as its type has it, and whether it has one.
+func (w normalizer) normalizeValue(value any, p *schemaProperty, at keyPath) (_ any, ok bool) {
+	value = p.coerceValue(value)
+	if _, isNumber := value.(json.Number); isNumber && p.wantsString() {
+		w.addError(at, InvalidValue, "is a number of which Orthanc may change digits; write it in quotes")
 		return value, false
 	}
-	if ok = p.takes(value); !ok {
-		w.invalid(at, p.describe(value), p.allowed())
+	if ok = p.acceptsValue(value); !ok {
+		w.addInvalidValue(at, p.describeValue(value), p.describeAllowed())
 		return value, false
 	}
 	switch v := value.(type) {
 	case []any:
 		for i := range v {
-			item, right := w.value(v[i], p.Items, w.item(at, i, v[i]))
-			v[i], ok = item, ok && (right || p.Items == serverSchema) // one server less is no reason to lose all
+			item, valid := w.normalizeValue(v[i], p.Items, w.itemPath(at, i, v[i]))
+			v[i], ok = item, ok && (valid || p.Items == serverSchema) // one server less is no reason to lose all
 		}
 	case map[string]any:
-		w.object(element{at, v}, p)
+		w.normalizeObject(jsonObject{at, v}, p)
 	}
 	return value, ok
 }
 
 var plainNumber = regexp.MustCompile(`^-?[0-9]+(\.[0-9]+)?$`)
 
-// typed reads what has one meaning only: a word of a list in any case, a number or a switch
+// coerceValue reads what has one meaning only: a word of a list in any case, a number or a switch
 // in quotation marks, as ${PORT} is, and a number as the text that is due. The Orthanc
 // team's images make one of a client id that is all digits.
-func (p *property) typed(value any) any {
+func (p *schemaProperty) coerceValue(value any) any {
 	text, isText := value.(string)
 	switch lower := strings.ToLower(text); {
 	case !isText:
 	case slices.Contains(p.Enum, lower):
 		return lower
-	case p.is("string"):
-	case p.is("boolean"):
-		return asSwitch(value)
-	case (p.is("integer") || p.is("number")) && plainNumber.MatchString(text):
+	case p.allowsType("string"):
+	case p.allowsType("boolean"):
+		return coerceBool(value)
+	case (p.allowsType("integer") || p.allowsType("number")) && plainNumber.MatchString(text):
 		value = json.Number(text)
 	}
 	number, isNumber := value.(json.Number)
 	switch {
 	case !isNumber:
 		return value
-	case p.wantsText():
-		return p.digits(number)
+	case p.wantsString():
+		return p.numberToString(number)
 	}
-	return whole(number)
+	return normalizeInteger(number)
 }
 
-// wantsText reports whether a number can only be meant as text: 1 for VerifySSL is no file.
-func (p *property) wantsText() bool { return p.is("string") && !p.is("boolean") }
+// wantsString reports whether a number can only be meant as text: 1 for VerifySSL is no file.
+func (p *schemaProperty) wantsString() bool {
+	return p.allowsType("string") && !p.allowsType("boolean")
+}
 
-// asSwitch returns true or false for these words in quotation marks, and else the value.
-func asSwitch(value any) any {
+// coerceBool returns true or false for these words in quotation marks, and else the value.
+func coerceBool(value any) any {
 	if word := strings.ToLower(valueOr(value, "")); word == "true" || word == "false" {
 		return word == "true"
 	}
 	return value
 }
 
-// digits returns a number as text. Orthanc hands whole numbers of 64 bits on with all their
+// numberToString returns a number as text. Orthanc hands whole numbers of 64 bits on with all their
 // digits, and others with some that nobody wrote, so those stay numbers.
-func (p *property) digits(number json.Number) any {
+func (p *schemaProperty) numberToString(number json.Number) any {
 	for _, word := range p.Enum { // ConfigVersion
-		if f, err := strconv.ParseFloat(word, 64); err == nil && f == numberOf(number) {
+		if f, err := strconv.ParseFloat(word, 64); err == nil && f == toFloat(number) {
 			return word
 		}
 	}
@@ -221,11 +223,11 @@ func (p *property) digits(number json.Number) any {
 	return number
 }
 
-// whole writes a whole number without point and exponent: 6379.0 is an integer in JSON
+// normalizeInteger writes a whole number without point and exponent: 6379.0 is an integer in JSON
 // Schema, but not for encoding/json.
-func whole(n json.Number) json.Number {
+func normalizeInteger(n json.Number) json.Number {
 	const exact = 1 << 53
-	if f := numberOf(n); strings.ContainsAny(n.String(), ".eE") && f == math.Trunc(f) && math.Abs(f) < exact {
+	if f := toFloat(n); strings.ContainsAny(n.String(), ".eE") && f == math.Trunc(f) && math.Abs(f) < exact {
 		return json.Number(strconv.FormatInt(int64(f), 10))
 	}
 	return n
