@@ -9,36 +9,36 @@ import (
 	"slices"
 )
 
-// Account is an identity that a cloud gives to machines or services, in place of a
-// client.
+// Account is an identity that a cloud provider assigns to a machine or a service. A server uses it
+// instead of an OAuth2 client.
 type Account struct {
 	ManagedIdentity ManagedIdentity
-	File            string    // with Google's credentials; "" for the machine's own account
-	User            SecretRef // the same without a file, as JSON
-	Email           string    `key:"ServiceAccount"` // which of the machine's accounts
+	File            string    // path of a Google credentials file; "" for the machine's own account
+	User            SecretRef // a Google authorized user that is configured inline, as the JSON of such a file
+	Email           string    `key:"ServiceAccount"` // selects one of the machine's service accounts
 	AWS             AWS
 }
 
-// AWS says where sessions come from; the secret of AccessKeyID is the server's
-// ClientSecret.
+// AWS describes where AWS session credentials come from. The secret key that belongs to AccessKeyID
+// is stored in the server's ClientSecret.
 type AWS struct {
 	Region               string
 	AccessKeyID          string    `key:"AccessKeyId"`
-	SessionToken         SecretRef // of keys that end; may be not set
+	SessionToken         SecretRef // optional; belongs to temporary access keys
 	Profile              string
 	WebIdentityTokenFile string
 	UseInstanceProfile   bool
 	RoleARN              string `key:"RoleArn"`
 }
 
-// IsNamed reports whether the configuration says whose tokens they are, so that
-// instances with the same one may share them.
+// HasExplicitIdentity reports whether the configuration names the identity that tokens are issued
+// to. Only then may instances with the same configuration share tokens.
 func (a Account) IsNamed() bool {
 	return a.ManagedIdentity != ManagedIdentity{} || a.File != "" || a.User.IsSet() || a.Email != "" ||
-		a.AWS.RoleARN != "" && a.AWS.Profile == "" // whose the keys of a profile are, nobody has checked
+		a.AWS.RoleARN != "" && a.AWS.Profile == "" // nothing verifies which identity a profile's keys belong to
 }
 
-// By names the key that says how the account proves itself.
+// CredentialSource names the setting that supplies the account's credentials, for use in messages.
 func (a Account) By() string {
 	switch {
 	case a.User.IsSet():
@@ -59,33 +59,36 @@ func (a Account) By() string {
 	return "ManagedIdentity"
 }
 
-// ManagedIdentity names one of Azure's; empty for the machine's own.
+// ManagedIdentity selects an Azure managed identity. The zero value selects the machine's own
+// identity.
 type ManagedIdentity struct {
 	ClientID   string `key:"ClientId"`
 	ObjectID   string `key:"ObjectId"`
 	ResourceID string `key:"ResourceId"`
 }
 
-// The kinds of provider that know no client of ours.
+// The values of ProviderType that issue tokens to a cloud account instead of an OAuth2 client.
 const (
 	ManagedIdentities = "azuremanagedidentity"
 	GoogleAccounts    = "google"
 	AWSSessions       = "aws"
 )
 
-// IsAccount reports whether tokens are granted to an account and not to a client.
+// IsAccount reports whether the server's tokens are issued to a cloud account instead of an OAuth2
+// client.
 func (s *Server) IsAccount() bool {
 	return s.Provider == ManagedIdentities || s.Provider == GoogleAccounts || s.Provider == AWSSessions
 }
 
 var healthImagingURL = regexp.MustCompile(`(?i)^https://dicom-medical-imaging[^/]*\.amazonaws\.com/`)
 
-// IsHealthImaging reports whether the server is AWS HealthImaging, whoever grants its tokens.
+// IsHealthImaging reports whether the server is AWS HealthImaging, regardless of which provider
+// issues its tokens.
 func (s *Server) IsHealthImaging() bool {
 	return s.Provider == AWSSessions || healthImagingURL.MatchString(s.URL)
 }
 
-// readAccount reads who the account is.
+// readAccount reads the settings of a server that authenticates with a cloud account.
 func readAccount(c *checker, e jsonObject, s *Server) {
 	switch s.Provider {
 	case ManagedIdentities:
@@ -109,8 +112,8 @@ func readAccount(c *checker, e jsonObject, s *Server) {
 func readAWS(c *checker, e jsonObject, aws *AWS) {
 	e.decode(aws)
 	aws.WebIdentityTokenFile = c.resolveAndTrack(e.path.child("WebIdentityTokenFile"), aws.WebIdentityTokenFile, privateFile)
-	if aws.Profile != "" { // AWS's tools keep its keys in these files
-		home, _ := os.UserHomeDir() // package aws says what to do without one
+	if aws.Profile != "" { // the AWS tools store a profile's keys in the files below
+		home, _ := os.UserHomeDir() // package aws reports a missing home directory
 		for variable, name := range map[string]string{"AWS_SHARED_CREDENTIALS_FILE": "credentials", "AWS_CONFIG_FILE": "config"} {
 			file, _ := c.opts.Getenv(variable)
 			c.trackTrustedFile(e.path.child("Profile"), cmp.Or(file, filepath.Join(home, ".aws", name)), privateFile)
@@ -139,10 +142,12 @@ func readGoogle(c *checker, e jsonObject, a *Account) {
 	}
 }
 
-// authorizedUserKeys are somebody who has signed in, without a file.
+// authorizedUserKeys are the settings that describe a Google authorized user inline, without a
+// credentials file.
 var authorizedUserKeys = []string{"AuthorizedUserClientId", "AuthorizedUserClientSecret", "AuthorizedUserRefreshToken"}
 
-// readAuthorizedUser returns such a user as the file that gcloud writes.
+// readAuthorizedUser converts authorizedUserKeys into the JSON of the credentials file that gcloud
+// writes.
 func readAuthorizedUser(c *checker, e jsonObject) SecretRef {
 	file := map[string]string{"type": "authorized_user"}
 	for i, field := range []string{"client_id", "client_secret", "refresh_token"} {
@@ -154,6 +159,6 @@ func readAuthorizedUser(c *checker, e jsonObject) SecretRef {
 	if len(file) <= len(authorizedUserKeys) {
 		c.addError(e.path, MissingKey, "%s go together; one of them is missing", quoteAll(authorizedUserKeys))
 	}
-	text, _ := json.Marshal(file) //nolint:errchkjson // strings
+	text, _ := json.Marshal(file) //nolint:errchkjson // a map of strings always encodes
 	return SecretRef{at: e.path.child(authorizedUserKeys[2]), inline: NewSecret(string(text))}
 }

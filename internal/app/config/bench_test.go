@@ -2,7 +2,8 @@ package config
 
 import "testing"
 
-// BenchmarkParse is what a start of Orthanc and each check pays.
+// BenchmarkParse measures the time that parsing adds to each start of Orthanc and to each check
+// command.
 func BenchmarkParse(b *testing.B) {
 	text := []byte(withServer(``, ``))
 	for b.Loop() {

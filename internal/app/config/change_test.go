@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// parseEditedConfig is Orthanc's file with a section of three servers; edit changes its text.
+// parseEditedConfig parses an orthanc.json with three servers, after applying edits, which are
+// pairs of old and new text.
 func parseEditedConfig(t *testing.T, edits ...string) *Config {
 	t.Helper()
 	const server = `"%s": {"Url": "https://%[1]s.example/dicom-web/", "TokenEndpoint": "https://idp.example/token", "ClientId": "c", "ClientSecret": "canary-%[1]s-0123456789abcdef"}`

@@ -15,10 +15,11 @@ import (
 	"unicode"
 )
 
-// maxPEMBytes bounds certificate files; the system's whole CA bundle has 230 KiB.
+// maxPEMBytes limits the size of certificate files. For comparison, the system's whole CA bundle
+// has 230 KiB.
 const maxPEMBytes = 4 << 20
 
-// requireNonEmpty refuses an empty string and reports whether there is one.
+// requireNonEmpty records an error if value is empty. It reports whether value is non-empty.
 func (c *checker) requireNonEmpty(at keyPath, value string) bool {
 	if value == "" {
 		c.addError(at, MissingKey, emptyHint)
@@ -26,7 +27,7 @@ func (c *checker) requireNonEmpty(at keyPath, value string) bool {
 	return value != ""
 }
 
-// requireKey refuses the absence of a string, and an empty one.
+// requireKey records an error if the string setting key is missing from e or is empty.
 func (c *checker) requireKey(e jsonObject, key string) {
 	if !e.has(key) {
 		c.addError(e.path.child(key), MissingKey, "is missing")
@@ -35,7 +36,8 @@ func (c *checker) requireKey(e jsonObject, key string) {
 	}
 }
 
-// refuseConflictingKeys refuses those of some keys that an object has, since they contradict a setting.
+// refuseConflictingKeys removes the given keys from e, and records an error for each that was
+// present, because it has no effect when setting has the given value.
 func (c *checker) refuseConflictingKeys(e jsonObject, setting, value string, keys ...string) {
 	for _, key := range keys {
 		if e.take(key) != nil {
@@ -44,8 +46,9 @@ func (c *checker) refuseConflictingKeys(e jsonObject, setting, value string, key
 	}
 }
 
-// countExclusiveKeys returns how many of some keys an object has, of which one is enough. Of several,
-// none is left to be read.
+// countExclusiveKeys returns how many of the mutually exclusive keys e has, including keys whose
+// value was removed as invalid. If there are several, it records an error and removes them all, so
+// that none is read.
 func (c *checker) countExclusiveKeys(e jsonObject, keys ...string) (given int) {
 	for _, key := range keys {
 		if e.has(key) || c.suppressed[e.path.child(key)] {
@@ -59,8 +62,8 @@ func (c *checker) countExclusiveKeys(e jsonObject, keys ...string) (given int) {
 	return given
 }
 
-// readSecretRef returns a reference to a secret that stands in an object as key, or in
-// the file that key+"File" names, and loads it once to see that it can be.
+// readSecretRef returns a reference to a secret that is either given inline as key, or stored in
+// the file that key+"File" names. It loads the secret once to verify that it is readable.
 func (c *checker) readSecretRef(e jsonObject, key string) SecretRef {
 	inline, isInline := e.takeString(key)
 	file, isFile := e.takeString(key + "File")
@@ -69,7 +72,7 @@ func (c *checker) readSecretRef(e jsonObject, key string) SecretRef {
 		c.addError(e.path, InvalidValue, "found both %q and %q; keep one", key, key+"File")
 	case isFile:
 		ref := c.secretFileRef(e.path.child(key+"File"), file, maxSecretBytes)
-		if key == "ClientSecret" || key == "Password" { // keys are trimmed, and a ring has lines
+		if key == "ClientSecret" || key == "Password" { // whitespace is harmless in base64 keys, which are trimmed, and a key ring has several lines
 			c.warnHiddenWhitespace(ref)
 		}
 		return ref
@@ -79,22 +82,25 @@ func (c *checker) readSecretRef(e jsonObject, key string) SecretRef {
 	return SecretRef{}
 }
 
-// secretFileRef returns a reference to the secret in a file.
+// secretFileRef returns a reference to the secret in a file, and records an error if the file
+// cannot be loaded.
 func (c *checker) secretFileRef(at keyPath, name string, limit int64) SecretRef {
 	return c.checkSecretLoads(SecretRef{at: at, file: c.resolveAndTrack(at, name, privateFile), limit: limit})
 }
 
-// checkSecretLoads reports why a secret cannot be loaded.
+// checkSecretLoads connects ref to the checker's environment and file reader and returns it. It
+// records an error if the secret cannot be loaded.
 func (c *checker) checkSecretLoads(ref SecretRef) SecretRef {
 	ref.getenv, ref.files = c.opts.Getenv, c.opts.Files
 	c.reportLoadError(ref.Load())
 	return ref
 }
 
-// warnHiddenWhitespace warns of what is part of a secret and hard to see.
+// warnHiddenWhitespace warns if a secret contains a line break, or has leading or trailing
+// whitespace. These count as part of the secret but are hard to see.
 func (c *checker) warnHiddenWhitespace(ref SecretRef) {
 	const part = "file %q has %s, which is part of the secret; remove it unless that is intended"
-	secret, _ := ref.Load() // load has said why not
+	secret, _ := ref.Load() // checkSecretLoads has reported any error
 	if text := secret.Reveal(); strings.ContainsAny(text, "\r\n") {
 		c.warn(ref.at, part, ref.file, "more than one line end")
 	} else if strings.TrimSpace(text) != text {
@@ -102,7 +108,9 @@ func (c *checker) warnHiddenWhitespace(ref SecretRef) {
 	}
 }
 
-// reportLoadError reports the error of loading a secret, if any: once, however often it is loaded.
+// reportLoadError records the error from loading a secret, if there is one. The error is recorded
+// only once, however often the secret is loaded. The first parameter lets callers pass the results
+// of Load directly.
 func (c *checker) reportLoadError(_ any, err error) {
 	if problem, ok := errors.AsType[*Error](err); ok {
 		at := keyPath{problem.Path, problem.Server, problem.Key}
@@ -111,7 +119,8 @@ func (c *checker) reportLoadError(_ any, err error) {
 	}
 }
 
-// resolveCAFile checks that a file holds a certificate.
+// resolveCAFile returns the path of a CA file, and records an error if the file contains no usable
+// certificate.
 func (c *checker) resolveCAFile(at keyPath, name string) string {
 	if name = c.resolveAndTrack(at, name, publicFile); name != "" {
 		if err := c.validateCAFile(at, name); err != nil {
@@ -121,7 +130,8 @@ func (c *checker) resolveCAFile(at keyPath, name string) string {
 	return name
 }
 
-// validateCAFile warns of what cannot be used in a file that holds at least one certificate.
+// validateCAFile returns an error if a file contains no usable certificate. If only some of its
+// certificates are unusable, it warns about them.
 func (c *checker) validateCAFile(at keyPath, name string) error {
 	const maxNamed = 3
 	content, err := c.opts.Files.Read(name, maxPEMBytes)
@@ -155,7 +165,8 @@ func (c *checker) validateCAFile(at keyPath, name string) error {
 	return nil
 }
 
-// loadKeyPair finds two files, and returns the certificate if they hold one and its key.
+// loadKeyPair replaces the names of a certificate file and a key file by their resolved paths. It
+// returns the leaf certificate if the files hold a matching pair, and nil otherwise.
 func (c *checker) loadKeyPair(at keyPath, certFile, keyFile *string) *x509.Certificate {
 	if *certFile == "" || *keyFile == "" {
 		if *certFile != *keyFile {
@@ -166,7 +177,7 @@ func (c *checker) loadKeyPair(at keyPath, certFile, keyFile *string) *x509.Certi
 	cert, hasCert := c.readTrustedFile(at.child("CertFile"), certFile, maxPEMBytes, publicFile)
 	key, hasKey := c.readTrustedFile(at.child("KeyFile"), keyFile, maxPEMBytes, privateFile)
 	pair, err := tls.X509KeyPair(cert, key)
-	if hasCert && hasKey && err != nil { // the library's error is not shown: it is about the content of a key file
+	if hasCert && hasKey && err != nil { // err is not shown, because it describes the content of a key file
 		c.addError(at, InvalidValue, "files %q and %q are not a PEM certificate and its key", *certFile, *keyFile)
 	}
 	return pair.Leaf
@@ -190,7 +201,8 @@ func splitAddr(s string) (host string, ok bool) {
 	return host, err == nil
 }
 
-// parseHTTPURL parses an absolute URL of http or https without user and fragment.
+// parseHTTPURL parses an absolute http or https URL, and reports whether it is valid and has no
+// user, fragment, dot segment or whitespace.
 func parseHTTPURL(s string) (*url.URL, bool) {
 	u, err := url.Parse(s)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isHost(u.Hostname()) {
@@ -203,7 +215,7 @@ func parseHTTPURL(s string) (*url.URL, bool) {
 	return u, u.User == nil && !dots && !strings.Contains(s, "#") && !strings.ContainsFunc(s, unicode.IsSpace)
 }
 
-// quoteRedactedURL renders a wrong URL without what may be secret in it.
+// quoteRedactedURL quotes an invalid URL for a message, without the parts that may hold a secret.
 func quoteRedactedURL(s string) string {
 	if strings.Contains(s, "@") {
 		return "a URL with a user, which is not shown"

@@ -8,7 +8,8 @@ import (
 
 const tenant = "01234567-89ab-cdef-0123-456789abcdef"
 
-// withEntraClient is an application at Entra ID that has a client secret.
+// withEntraClient returns an orthanc.json whose server is an Entra ID application with a client
+// secret and the given keys.
 func withEntraClient(keys string) string {
 	return withAccount(`, "ClientId": "id", "ClientSecret": "a-secret-of-more-than-20-characters", ` + keys)
 }
@@ -34,7 +35,7 @@ func TestServers_TokenEndpointIsDerivedFromTenant(t *testing.T) {
 	}
 }
 
-// The defaults are those of the public cloud.
+// The defaults of AuthorityHost and Scope are valid only in Azure's public cloud.
 func TestServers_AzureGovernmentWarnsAboutPublicCloudDefaults(t *testing.T) {
 	const client = `"ClientId": "id", "ClientSecret": "a-secret-of-more-than-20-characters", "TenantId": "` + tenant + `"`
 	const machine, scope = `"ProviderType": "azuremanagedidentity"`, `, "Scope": "https://x.us/.default"`
@@ -54,7 +55,7 @@ func TestServers_AzureGovernmentWarnsAboutPublicCloudDefaults(t *testing.T) {
 	}
 }
 
-// Each is one error that names the key and what to do.
+// Each mistake causes exactly one error, which names the key and the fix.
 func TestServers_WrongTenants(t *testing.T) {
 	for keys, why := range map[string]string{
 		`"TenantId": "common"`:   `TenantId: found "common"; allowed: the tenant's id`,
@@ -72,7 +73,7 @@ func TestServers_WrongTenants(t *testing.T) {
 	}
 }
 
-// A pod's environment counts where it is asked for, and nowhere else.
+// A pod's environment variables are used only if UseWorkloadIdentity is set.
 func TestServers_WorkloadIdentity(t *testing.T) {
 	file := writeFile(t, "token", "a.b.c")
 	pod := Options{Getenv: fakeEnv("AZURE_TENANT_ID", tenant, "AZURE_CLIENT_ID", "pod", "AZURE_FEDERATED_TOKEN_FILE", file, "AZURE_AUTHORITY_HOST", publicAuthority+"/")}
@@ -90,7 +91,8 @@ func TestServers_WorkloadIdentity(t *testing.T) {
 	}
 }
 
-// What HealthImaging wants is the host's doing, whoever grants the tokens.
+// The need for unchunked uploads depends on the archive's host, not on which provider issues the
+// tokens.
 func TestParse_HealthImagingDisablesChunkedTransfers(t *testing.T) {
 	const store = "https://dicom-medical-imaging.eu-west-1.amazonaws.com/datastore/0123456789abcdef0123456789abcdef/"
 	const client = `"TokenEndpoint": "https://idp.example/token", "ClientId": "id", "ClientSecret": "a-secret-of-more-than-20-characters"`
@@ -111,7 +113,8 @@ func TestParse_HealthImagingDisablesChunkedTransfers(t *testing.T) {
 	}
 }
 
-// The Python plugin's template for HealthImaging, with its other API and its client.
+// The Python plugin's template for HealthImaging has a URL of the native API, and AWS keys in the
+// place of an OAuth2 client.
 func TestParse_OldTemplateForAWS(t *testing.T) {
 	const id = "0123456789abcdef0123456789abcdef"
 	cfg := mustParse(t, `{"DicomWebOAuth": {"Servers": {"aws": {

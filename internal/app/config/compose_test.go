@@ -15,9 +15,9 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// TestCompose_SampleIsAccepted holds the sample for Docker's compose, with the secrets
-// that the commands of its page make, to what Orthanc's image makes of it, and to compose
-// itself where that is installed.
+// TestCompose_SampleIsAccepted creates the secrets of the Docker Compose sample with the documented
+// commands, and parses the configuration that Orthanc's image generates from the sample. If
+// docker-compose is installed, it validates the sample too.
 func TestCompose_SampleIsAccepted(t *testing.T) {
 	testenv.Command(t, "python3")
 	folder := composeFolder(t)
@@ -29,7 +29,8 @@ func TestCompose_SampleIsAccepted(t *testing.T) {
 	if err := yaml.Unmarshal(raw, &sample); err != nil || len(sample.Services) != 2 {
 		t.Fatalf("%d services, %v", len(sample.Services), err)
 	}
-	// A secret can be binary, such as a PFX. It is text again when the section is checked.
+	// The image must start with a binary secret, such as a PFX file. The secret is replaced by text
+	// before the section is parsed.
 	secret := func(content string) {
 		if err := os.WriteFile(filepath.Join(folder, "secrets/archive.secret"), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
@@ -61,7 +62,7 @@ func TestCompose_SampleIsAccepted(t *testing.T) {
 	}
 }
 
-// composeFile is what the sample says of files and variables.
+// composeFile holds the files and variables that the sample declares.
 type composeFile struct {
 	Services map[string]struct {
 		Environment map[string]string
@@ -71,8 +72,8 @@ type composeFile struct {
 	Secrets map[string]struct{ File string }
 }
 
-// startService does what the image does when a service starts, and returns the folder that stands
-// for the container's root.
+// startService imitates what the image does when a service starts. It returns the folder that
+// serves as the container's root.
 func (c composeFile) startService(t *testing.T, folder, service string) (root string) {
 	t.Helper()
 	root = t.TempDir()
@@ -107,8 +108,8 @@ func (c composeFile) startService(t *testing.T, folder, service string) (root st
 	return root
 }
 
-// composeFolder runs the commands of docs/install.md in a copy of the sample. What is
-// built and started is left out.
+// composeFolder runs the commands of docs/install.md in a copy of the sample, and returns the
+// copy's folder. The make and docker commands are stubbed out.
 func composeFolder(t *testing.T) string {
 	t.Helper()
 	root := t.TempDir()

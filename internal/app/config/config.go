@@ -15,51 +15,53 @@ const (
 	BackendGossip = "gossip"
 )
 
-// Options says how a configuration is read.
+// Options controls how a configuration is parsed.
 type Options struct {
-	// Sidecar reads and demands the keys of orthanc-oauth serve. Without it they
-	// are ignored, so that it and the plugin can share a file.
+	// Sidecar enables and requires the settings of "orthanc-oauth serve". If it is false these
+	// settings are ignored, so that the sidecar and the plugin can share a file.
 	Sidecar bool
-	// Expand replaces variables: as Orthanc does in the text of its files, which has done so
-	// already in what it gives to a plugin; a sidecar's ${VAR} and ${VAR:-default} in strings.
+	// Expand enables the substitution of environment variables. Without Sidecar, it follows
+	// Orthanc, which substitutes them in the raw text of its files; the configuration that Orthanc
+	// passes to a plugin is already expanded. With Sidecar, ${VAR} and ${VAR:-default} are
+	// substituted, and values are escaped inside strings.
 	Expand bool
-	// Getenv looks an environment variable up; os.LookupEnv when nil.
+	// Getenv looks up an environment variable. If it is nil, os.LookupEnv is used.
 	Getenv func(string) (string, bool)
-	// From are the files and folders that it was read from, none where it came by a pipe.
-	// Relative file names may start at the first.
+	// SourcePaths are the files and folders that the configuration was read from, or empty if it
+	// came from a pipe. Relative file names may be resolved against the first path.
 	From []string
-	// Elsewhere says that whom the configuration is for has another working directory, as
-	// Orthanc has when it is checked.
+	// OtherWorkingDir means that the process that will use the configuration has a different
+	// working directory, as when a command checks Orthanc's configuration.
 	Elsewhere bool
-	// Files reads what the configuration names. A process that parses again has one for
-	// all; nil for a new one.
+	// Files reads the files that the configuration names. A process that parses its configuration
+	// repeatedly passes the same reader each time. If it is nil, a new reader is created.
 	Files *safefile.Steady
 }
 
-// Config is a validated configuration. It may be printed: secrets in it are
-// SecretRefs.
+// Config is a validated configuration. It is safe to print, because it holds secrets only in types
+// that hide them, such as SecretRef.
 type Config struct {
-	Idle            string // why there is nothing to run: no section, or one that is off; else ""
+	Idle            string // why there is nothing to run (the section is missing or disabled); "" otherwise
 	Backend         string `key:"CacheBackend"` // BackendMemory, BackendRedis or BackendGossip
 	Redis           Redis  // set if Backend is BackendRedis
 	Gossip          Gossip // set if Backend is BackendGossip
 	AllowInsecure   bool
-	EncryptionKey   SecretRef // LoadKey; not set: client secrets alone seal
+	EncryptionKey   SecretRef // read it with LoadKey; if unset, only the client secrets encrypt tokens
 	Proxy           Proxy
 	SecurityLog     string        // "inline", "stdout" or a path
 	AssumedLifetime time.Duration `key:"AssumedLifetimeSeconds"`
 	Sidecar         Sidecar       // set if Options.Sidecar
-	Servers         []Server      // enabled ones, in the file's order
-	Disabled        []string      // names of the servers left out
+	Servers         []Server      // the enabled servers, in the order of the file
+	Disabled        []string      // the names of the disabled servers
 	LogLevel        slog.Level
 	EnableMetrics   bool
-	Resend          bool // what has failed, without being asked for
+	Resend          bool // whether failed transfers are resent automatically
 	RateLimit       RateLimit
 	Warnings        []Warning
-	Degraded        []string         // what an operator should mend: status says degraded because of it
-	Obeyed          []safefile.File  // what decides what a process does: its configuration, and what that names
-	Files           *safefile.Steady // reads them
-	Orthanc         Orthanc          // zero in a file that holds only the section
+	Degraded        []string         // problems that an operator should fix; they make the status "degraded"
+	Obeyed          []safefile.File  // the files that control the process: the configuration and the files that it names
+	Files           *safefile.Steady // the reader for those files
+	Orthanc         Orthanc          // zero if the file holds only the section
 
 	effective any
 	settings  settingsSnapshot // see Compare
@@ -69,23 +71,24 @@ type Config struct {
 // in, secrets replaced. It encodes to JSON that Parse reads.
 func (c *Config) Redacted() any { return c.effective }
 
-// RateLimit bounds the POST requests to our own routes.
+// RateLimit limits POST requests to the product's own routes.
 type RateLimit struct {
-	Requests   int           `key:"RateLimitRequests"` // in one Window; 0 for no limit
+	Requests   int           `key:"RateLimitRequests"` // requests per Window; 0 for no limit
 	Window     time.Duration `key:"RateLimitWindowSeconds"`
-	PerAddress bool          // each remote address for itself: Orthanc's callbacks see none, the sidecar does
+	PerAddress bool          // whether each remote address has its own limit; only the sidecar sees addresses, Orthanc's callbacks do not
 }
 
-// Proxy bounds the data path.
+// Proxy holds the limits of the data path.
 type Proxy struct {
 	Timeout          time.Duration `key:"TimeoutSeconds"` // total transfer time registered with DICOMweb
 	ReplayBytes      int64
 	ReplayTotalBytes int64
-	TimeoutIsSet     bool // the operator has set Timeout
+	TimeoutIsSet     bool // whether the operator has set Timeout explicitly
 }
 
-// How the proxy divides what it keeps of all bodies (internal/app/proxy, budget): a body
-// gets replayMinShare of all there is, and beyond that a share.
+// These constants mirror how package proxy divides ReplayTotalBytes among the replay buffers of
+// request bodies: a single body may use the larger of replayMinShare and the total divided by
+// replayShareDivisor.
 const (
 	replayShareDivisor = 6
 	replayMinShare     = 3 << 20
@@ -101,13 +104,13 @@ func readProxy(c *checker, e jsonObject, p *Proxy) {
 	}
 }
 
-// Resilience tightens retries of token requests and adds a circuit breaker. Its
-// values lie within the built-in limits already.
+// Resilience restricts the retries of token requests and adds a circuit breaker. Its values have
+// already been clamped to the built-in limits.
 type Resilience struct {
 	CircuitBreakerEnabled          bool
 	CircuitBreakerFailureThreshold int
 	CircuitBreakerTimeout          time.Duration
-	RetryMaxAttempts               int    // the first included
+	RetryMaxAttempts               int    // includes the first attempt
 	RetryStrategy                  string // "fixed", "linear" or "exponential"
 	RetryInitialDelay              time.Duration
 	RetryMultiplier                float64
@@ -115,9 +118,9 @@ type Resilience struct {
 	RetryIncrement                 time.Duration
 }
 
-// The limits that a configuration may tighten and not loosen: a token request
-// has two retries at most within a flight's budget, and hammering the provider
-// is what the fleet's shared backoff prevents.
+// A configuration may tighten these limits but not loosen them. At most two retries fit into the
+// time allowed for a flight (a singleflight call for a token), and shorter delays would flood the
+// provider, which the fleet's shared backoff exists to prevent.
 const (
 	maxAttempts = 3
 	minDelay    = 250 * time.Millisecond
@@ -142,13 +145,15 @@ func readResilience(c *checker, e jsonObject) (r Resilience) {
 	return r
 }
 
-// Budget is how many tokens a server's client may ask for, as package tokens has it.
+// Budget limits how many tokens a server's client may request. It mirrors the budget of package
+// tokens.
 type Budget struct {
-	PerDay      int // of UTC; 0: no limit
+	PerDay      int // per UTC day; 0 for no limit
 	PerMonth    int
 	WarnPercent int
 	AtLimit     string // "warn" or StopEarlyRefresh
 }
 
-// StopEarlyRefresh has tokens used to their end from Budget.WarnPercent on.
+// StopEarlyRefresh is the value of Budget.AtLimit under which tokens are used until they expire,
+// once usage has reached Budget.WarnPercent.
 const StopEarlyRefresh = "stop-early-refresh"

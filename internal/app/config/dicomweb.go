@@ -7,11 +7,11 @@ import (
 	"orthanc-oauth/internal/util/keypair"
 )
 
-// ClientCertificate is what a server that demands a certificate is shown.
+// ClientCertificate is the TLS client certificate for a server that requires one.
 type ClientCertificate struct {
 	CertFile string    `key:"CertificateFile"`    // "" for none
-	KeyFile  string    `key:"CertificateKeyFile"` // "" where CertFile holds the key
-	Password SecretRef // of an encrypted key
+	KeyFile  string    `key:"CertificateKeyFile"` // "" if CertFile also holds the key
+	Password SecretRef // the password of an encrypted key
 }
 
 // Files returns the files to watch.
@@ -19,16 +19,16 @@ func (c ClientCertificate) Files() []string {
 	return []string{c.CertFile, c.KeyFile, c.Password.Path()}
 }
 
-// DICOMweb is what Orthanc's DICOMweb plugin is told of a server; nil where nothing
-// is said and its own default applies.
+// DICOMweb holds the options that are passed to Orthanc's DICOMweb plugin when a server is
+// registered. A nil field is omitted, so that the DICOMweb plugin's default applies.
 type DICOMweb struct {
 	HasDelete                        *bool
 	ChunkedTransfers                 *bool
 	HasWadoRsUniversalTransferSyntax *bool
 }
 
-// readHeaders checks the header fields of a server. Those are refused that this proxy,
-// or HTTP, decides.
+// readHeaders reads a server's extra HTTP headers. It refuses headers that the proxy or the HTTP
+// transport sets itself.
 func readHeaders(c *checker, e jsonObject) Headers {
 	at, all := e.path, map[string]string{}
 	for _, name := range e.keys() {
@@ -48,7 +48,7 @@ func readHeaders(c *checker, e jsonObject) Headers {
 	return Headers{&all}
 }
 
-// isNotTokenChar follows RFC 9110, 5.6.2.
+// isNotTokenChar reports whether r is not allowed in a header name (RFC 9110, 5.6.2).
 func isNotTokenChar(r rune) bool {
 	return r <= ' ' || r > '~' || strings.ContainsRune("\"(),/:;<=>?@[\\]{}", r)
 }
@@ -58,8 +58,8 @@ var reservedHeaders = []string{
 	"expect", "proxy-authorization", "proxy-connection", "accept-encoding",
 }
 
-// readCertificate checks that a certificate, its key and its password belong
-// together.
+// readCertificate reads a server's client certificate, and checks that the certificate, its key and
+// the key's password match.
 func readCertificate(c *checker, e jsonObject) (clientCert ClientCertificate) {
 	e.decode(&clientCert)
 	clientCert.Password = c.readSecretRef(e, "CertificateKeyPassword")
@@ -77,7 +77,7 @@ func readCertificate(c *checker, e jsonObject) (clientCert ClientCertificate) {
 		key, ok = c.readTrustedFile(keyAt, &clientCert.KeyFile, maxPEMBytes, privateFile)
 		secretFile, secretAt = clientCert.KeyFile, keyAt
 	}
-	if password, err := clientCert.LoadPassword(); ok && err == nil { // else it has been reported
+	if password, err := clientCert.LoadPassword(); ok && err == nil { // otherwise an error has already been recorded
 		if _, err := keypair.Parse(certificate, key, password); err != nil {
 			c.addError(secretAt, InvalidValue, "file %q: %v", secretFile, err)
 		}
@@ -85,16 +85,17 @@ func readCertificate(c *checker, e jsonObject) (clientCert ClientCertificate) {
 	return clientCert
 }
 
-// LoadPassword returns the key's password, "" for none, reading its file again.
+// LoadPassword returns the key's password, or "" if there is none. It rereads the password file on
+// each call.
 func (c ClientCertificate) LoadPassword() (string, error) {
 	secret, err := c.Password.loadIfSet()
 	return secret.Reveal(), err
 }
 
-// VerifySSL says whom to trust.
+// VerifySSL controls how a remote host's TLS certificate is verified.
 type VerifySSL struct {
 	Skip   bool
-	CAFile string // "" for the system's
+	CAFile string // "" for the system's root CAs
 }
 
 func readVerifySSL(c *checker, e jsonObject, key string) VerifySSL {

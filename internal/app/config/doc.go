@@ -1,13 +1,15 @@
-// Package config turns orthanc.json, or a file of the sidecar's own, into one
-// validated Config, in three steps:
+// Package config turns orthanc.json, or the sidecar's own configuration file, into a validated
+// Config. "The section" is the JSON object that holds this product's settings: DicomWeb.OAuth,
+// DicomWebOAuth, or the whole file.
 //
-//  1. folder.go, text.go and json.go read the files as Orthanc does.
-//  2. walk.go gives the section the keys and types of schema.json, which also has
-//     all defaults. What older deployments wrote is in legacy.go.
-//  3. Each part is decoded into its struct, and checked by the code next to it.
+// Parsing has three steps. First, files.go, preprocess.go and json.go read the files the way
+// Orthanc does. Second, normalize.go validates the section against schema.json, which also holds
+// all defaults, and converts keys and values to their canonical form; legacy.go migrates the keys
+// of older deployments. Third, each object is decoded into its struct and checked, in the file that
+// declares the struct.
 //
-// An unknown key, a wrong type or a value that cannot work is an error that names
-// the key, the server, what was found and what is allowed, and all errors are
-// reported at once. Secrets are held as SecretRef, which reads files again each time
-// it is asked, and no message, log line or rendering of a Config contains one.
+// An unknown key, a wrong type or an unusable value is an error that names the key, the server, the
+// value found and the values allowed. All errors are reported at once. Secrets are held as
+// SecretRef values, which reread their files on each use. No message, log line or printed form of a
+// Config contains a secret.
 package config

@@ -18,9 +18,8 @@ var update = flag.Bool("update", false, "write the generated tables of docs/conf
 
 const docsFile = "../../../docs/configuration.md"
 
-// TestDocs_TablesMatchTheSchema holds the tables of docs/configuration.md
-// equal to schema.json and to the tables of legacy.go. With -update it writes
-// them.
+// TestDocs_TablesMatchTheSchema checks that the tables in docs/configuration.md match schema.json
+// and legacyKeys. With -update it rewrites them.
 func TestDocs_TablesMatchTheSchema(t *testing.T) {
 	raw, err := os.ReadFile(docsFile)
 	if err != nil {
@@ -46,13 +45,15 @@ func TestDocs_TablesMatchTheSchema(t *testing.T) {
 	}
 }
 
-// A keyTableSpec is a table: the keys of an object of schema.json, or those from one key on.
+// keyTableSpec describes one generated table. The table lists the keys of an object in schema.json,
+// starting at the key from if that is set.
 type keyTableSpec struct {
 	name, object, from string
 	scope              keyScope
 }
 
-// keyTableSpecs keep the order of schema.json, which is the order to read the keys in.
+// keyTableSpecs are in the order of schema.json, which is the order in which users should read the
+// keys.
 var keyTableSpecs = []keyTableSpec{
 	{"section", "", "", inSection},
 	{"archive", "/$defs/server", "Name", inServer},
@@ -94,7 +95,8 @@ func generateTables(t *testing.T) map[string]string {
 	return all
 }
 
-// keyTable has a column of other spellings if keys of the object have any.
+// keyTable formats keys as a Markdown table. If in is not zero, it adds a column for their legacy
+// spellings.
 func keyTable(p *schemaProperty, keys []string, in keyScope, limit func(key string) string) string {
 	head := []string{"key", "value", "default", "what it does"}
 	if in != 0 {
@@ -117,7 +119,7 @@ func tableRow(cells ...string) string {
 	return text + "\n"
 }
 
-// valueText says what a value may be: its words, its bounds, or its kind.
+// valueText describes the allowed values of a property: its enum values, its bounds, or its type.
 func valueText(p *schemaProperty, limit string) string {
 	known := map[string]string{
 		"the path of a file": "file", "the path of a PEM file": "PEM file", "true, false, or the path of a CA file": "boolean or CA file",
@@ -140,8 +142,8 @@ func valueText(p *schemaProperty, limit string) string {
 	return text
 }
 
-// keyOrders returns the keys of each object of schema.json in their order, by
-// the object's path, and how long a text or a list may be.
+// keyOrders returns the keys of each object in schema.json, in file order, and the maximum length
+// of each string or list. Both maps are keyed by the path in the schema.
 func keyOrders(t *testing.T) (orders map[string][]string, limits map[string]string) {
 	t.Helper()
 	orders, limits = map[string][]string{}, map[string]string{}
@@ -242,8 +244,8 @@ func noEffectKeysTable() string {
 	return text
 }
 
-// TestDocs_ExamplesAreAccepted parses every JSON block of the document. Files
-// that the examples name are made here.
+// TestDocs_ExamplesAreAccepted parses every JSON block in docs/configuration.md. It creates the
+// files that the examples name.
 func TestDocs_ExamplesAreAccepted(t *testing.T) {
 	raw, err := os.ReadFile(docsFile)
 	if err != nil {
@@ -270,8 +272,8 @@ func TestDocs_ExamplesAreAccepted(t *testing.T) {
 	}
 }
 
-// TestSchema_DefaultsAreWithinTheSchema and every key has a description, or the
-// document would have an empty cell.
+// TestSchema_DefaultsAreWithinTheSchema also checks that every key has a description, because the
+// generated table would otherwise have an empty cell.
 func TestSchema_DefaultsAreWithinTheSchema(t *testing.T) {
 	cfg := mustParse(t, withServer(``, `"Redis": {}, "Gossip": {}, "Proxy": {}, "ResilienceConfig": {}, `), Options{})
 	text, err := json.Marshal(cfg.Redacted())

@@ -7,28 +7,29 @@ import (
 	"strings"
 )
 
-// configDocument is a configuration file: the section that is ours, and the rest of
-// orthanc.json if the file is one.
+// configDocument is a parsed configuration: this product's section and, if the file is an
+// orthanc.json, the rest of that file.
 type configDocument struct {
 	section            jsonObject
-	root               map[string]any  // nil in a file that holds only the section
-	serversByName      bool            // Servers was an object by name
-	googleAccountNames map[string]bool // servers that stand in the section of Google's plugin
+	root               map[string]any  // nil if the file holds only the section
+	serversByName      bool            // whether Servers was written as an object keyed by name
+	googleAccountNames map[string]bool // the servers that come from the section of Orthanc's Google Cloud plugin
 }
 
-// The two places where the section may stand in orthanc.json: inside of the
-// DICOMweb plugin's section, or beside it, where a package can have a file of its
-// own (Orthanc takes a section from one file only).
+// The section may be at either of two paths in orthanc.json: nested in the DICOMweb plugin's
+// section, or at the top level. The top-level path lets an OS package ship its own file, because
+// Orthanc reads each top-level key from only one file.
 const (
 	nestedSectionPath   = "DicomWeb.OAuth"
 	topLevelSectionPath = "DicomWebOAuth"
 )
 
-// errNoSection says that a file is one of Orthanc's and not about this plugin.
+// errNoSection means that a file is an Orthanc configuration without a section for this plugin.
 var errNoSection = fmt.Errorf("no section %q or %q", nestedSectionPath, topLevelSectionPath)
 
-// findSection finds the section in a parsed file. Without one the error is errNoSection. Case does
-// not matter: the Orthanc team's images make DicomWeb.Oauth of the variable that one would expect.
+// findSection finds the section in a parsed file, and returns errNoSection if there is none. It
+// ignores case, because the Orthanc team's Docker images turn the obvious environment variable into
+// DicomWeb.Oauth.
 func findSection(root map[string]any) (*configDocument, error) {
 	doc := &configDocument{root: root}
 	var near []string
@@ -56,14 +57,16 @@ func findSection(root map[string]any) (*configDocument, error) {
 	return doc, nil
 }
 
-// sectionCandidate is what stands at one of the two places, or nearly.
+// sectionCandidate is a value whose path equals or closely resembles one of the section's two
+// paths.
 type sectionCandidate struct {
 	expectedPath, path string
 	value              any
 }
 
-// sectionCandidates includes names that are two letters off, which would be passed over in
-// silence: Orthanc's configuration has sections of many plugins.
+// sectionCandidates returns the values that may be meant as the section. It includes paths that are
+// up to two letters off. Such a typo would otherwise go unnoticed, because Orthanc's configuration
+// has sections of many plugins.
 func sectionCandidates(root map[string]any) (all []sectionCandidate) {
 	for _, key := range slices.Sorted(maps.Keys(root)) {
 		if isNearMiss(key, topLevelSectionPath) {
@@ -79,10 +82,10 @@ func sectionCandidates(root map[string]any) (all []sectionCandidate) {
 	return all
 }
 
-// holdsOnlySection tells a section from an orthanc.json without one: an Orthanc
-// that has loaded a plugin has Plugins, and its plugins may have sections that are
-// named like keys of ours. Keys that Orthanc or its plugins have as well, at the
-// root, do not count.
+// holdsOnlySection reports whether root is the section itself rather than an orthanc.json without
+// the section. A file with the key Plugins is always an orthanc.json: an Orthanc that loads plugins
+// has that key, and other plugins' sections may have the same names as this product's keys. Keys
+// that Orthanc or its plugins also use at the root are not taken as evidence.
 func holdsOnlySection(root map[string]any) bool {
 	if _, whole := root["Plugins"]; whole {
 		return false
@@ -97,7 +100,7 @@ func holdsOnlySection(root map[string]any) bool {
 	return false
 }
 
-// itemPath returns the place of an element of an array. That of a server has its name.
+// itemPath returns the path of an array element. The path of a server includes the server's name.
 func (d *configDocument) itemPath(array keyPath, i int, value any) keyPath {
 	if array != d.section.path.child("Servers") {
 		return array.item(i)
@@ -112,7 +115,8 @@ func (d *configDocument) itemPath(array keyPath, i int, value any) keyPath {
 	return at
 }
 
-// rawServerName returns the name of a server, also before the walk has come to it.
+// rawServerName returns the name in a server's JSON object. It also works before the object has
+// been normalized.
 func rawServerName(server any) string {
 	e := jsonObject{values: objectAt(server)}
 	name, given := e.values["Name"]
@@ -124,7 +128,7 @@ func rawServerName(server any) string {
 
 func compareServerNames(a, b any) int { return strings.Compare(rawServerName(a), rawServerName(b)) }
 
-// serverObjects returns the elements of Servers that are objects, with their places.
+// serverObjects returns the elements of Servers that are objects, each with its path.
 func (d *configDocument) serverObjects() (all []jsonObject) {
 	for i, item := range listAt(d.section.values, "Servers") {
 		if server := objectAt(item); server != nil {
@@ -134,8 +138,8 @@ func (d *configDocument) serverObjects() (all []jsonObject) {
 	return all
 }
 
-// rewriteStrings puts what rewrite returns in the place of every string of a tree, and
-// returns what stands for v then.
+// rewriteStrings replaces every string in the tree v by the result of rewrite, and returns the
+// updated v.
 func (d *configDocument) rewriteStrings(v any, at keyPath, rewrite func(text string, at keyPath) string) any {
 	switch t := v.(type) {
 	case string:

@@ -12,7 +12,8 @@ import (
 	"orthanc-oauth/internal/secret"
 )
 
-// redactedSection returns the section in its canonical place with secrets replaced.
+// redactedSection returns a copy of the section with its secrets redacted. The section of an
+// orthanc.json is placed at DicomWeb.OAuth.
 func (d *configDocument) redactedSection() any {
 	section := redactTree(d.section.values, sectionSchema)
 	if d.root == nil {
@@ -21,10 +22,12 @@ func (d *configDocument) redactedSection() any {
 	return map[string]any{"DicomWeb": map[string]any{"OAuth": section}}
 }
 
-// unknownProperty stands for a value that the schema does not know, and that could be anything.
+// unknownProperty is the schema for values that schema.json does not describe. Such a value could
+// be anything, so it is treated as a secret.
 var unknownProperty = &schemaProperty{Secret: true}
 
-// redactTree copies a tree and replaces what the schema marks as secret.
+// redactTree returns a copy of a JSON tree in which the values that the schema marks as secret are
+// redacted.
 func redactTree(value any, p *schemaProperty) any {
 	p = cmp.Or(p, unknownProperty)
 	switch v := value.(type) {
@@ -50,7 +53,7 @@ func redactTree(value any, p *schemaProperty) any {
 	return value
 }
 
-// HideQuery returns a URL without its query, which may hold a key.
+// HideQuery returns a URL without its query, which may hold an API key.
 func HideQuery(text string) string {
 	if before, _, found := strings.Cut(text, "?"); found {
 		return before + "?..."
@@ -58,9 +61,9 @@ func HideQuery(text string) string {
 	return text
 }
 
-// Fingerprint returns 8 hexadecimal digits that are the same for all instances which
-// are configured the same, but for what is an instance's own. It says nothing of
-// secrets: they are left out.
+// Fingerprint returns 8 hexadecimal digits that are equal on all instances with the same
+// configuration. It leaves out per-instance settings, such as the gossip address. It also leaves
+// out secrets, so it reveals nothing about them.
 func (c *Config) Fingerprint() string {
 	shared := maps.Clone(valueOr(objectAt(c.effective, "DicomWeb")["OAuth"], objectAt(c.effective)))
 	if shared == nil {
@@ -75,20 +78,20 @@ func (c *Config) Fingerprint() string {
 	if servers := listAt(shared, "Servers"); servers != nil {
 		shared["Servers"] = slices.SortedFunc(slices.Values(servers), compareServerNames)
 	}
-	text, _ := json.Marshal(shared) //nolint:errchkjson // it was JSON before; the keys are sorted
+	text, _ := json.Marshal(shared) //nolint:errchkjson // the value was decoded from JSON; Marshal sorts the keys
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:4])
 }
 
-// Change is what tells two configurations apart. Servers are named; one that is off
-// counts as absent.
+// Change describes the difference between two configurations. Servers are listed by name, and a
+// disabled server counts as absent.
 type Change struct {
 	Added, Changed, Removed []string
-	Restart                 []string // keys that hold from start to end: "Gossip.BindPort"
+	Restart                 []string // changed keys that take effect only after a restart, such as "Gossip.BindPort"
 }
 
-// Compare returns what next changes. Only keys that mean something else count, and not
-// how they are spelt, or what the files hold that they name.
+// Compare returns the changes from c to next. It compares the meaning of settings, so it ignores
+// changes in spelling. It also ignores the contents of the files that settings name.
 func (c *Config) Compare(next *Config) (d Change) {
 	if next.Idle != c.Idle {
 		d.Restart = []string{next.Idle}
@@ -109,13 +112,13 @@ func (c *Config) Compare(next *Config) (d Change) {
 		}
 	}
 	if identityServer := c.Redis.IdentityOf; slices.Contains(slices.Concat(d.Changed, d.Removed), identityServer) {
-		d.Restart = append(d.Restart, serverSettingKey(identityServer)) // the connection has been made with it
+		d.Restart = append(d.Restart, serverSettingKey(identityServer)) // the Redis connection was opened with this server's identity
 	}
 	all := maps.Clone(next.settings)
 	maps.Copy(all, c.settings)
 	for _, part := range slices.Sorted(maps.Keys(all)) {
 		switch section, _, _ := strings.Cut(part, "."); {
-		case c.Backend != next.Backend && (section == "Redis" || section == "Gossip"): // goes with CacheBackend, which is named
+		case c.Backend != next.Backend && (section == "Redis" || section == "Gossip"): // implied by the change of CacheBackend, which is listed
 		case slices.Contains(reloadableKeys, section), part == proxyTimeoutKey:
 		case !c.settings.equalAt(next.settings, part):
 			d.Restart = append(d.Restart, part)
@@ -124,20 +127,23 @@ func (c *Config) Compare(next *Config) (d Change) {
 	return d
 }
 
-// IsZero reports whether the two mean the same to the servers.
+// IsZero reports whether no server has changed and no restart is needed.
 func (d Change) IsZero() bool {
 	return len(d.Added)+len(d.Changed)+len(d.Removed)+len(d.Restart) == 0
 }
 
-// proxyTimeoutKey stands outside of the servers, and each has it.
+// proxyTimeoutKey is a setting outside Servers that affects every server.
 const proxyTimeoutKey = "Proxy.TimeoutSeconds"
 
-// reloadableKeys are the other keys of the section that can change while an instance runs.
+// reloadableKeys are the keys of the section, apart from proxyTimeoutKey, that can change while an
+// instance runs.
 var reloadableKeys = append([]string{"Servers", "ConfigVersion", "LogLevel"}, inheritedObjects...)
 
+// serverSettingKey returns the key of a server in a settingsSnapshot.
 func serverSettingKey(name string) string { return "Servers." + name }
 
-// settingsSnapshot are the values of a configuration by their keys, secrets in them as they are.
+// settingsSnapshot maps each setting to its value as JSON, for Compare. The values include
+// unredacted secrets.
 type settingsSnapshot map[string]secret.Text
 
 func (p settingsSnapshot) equalAt(other settingsSnapshot, part string) bool {
@@ -146,14 +152,15 @@ func (p settingsSnapshot) equalAt(other settingsSnapshot, part string) bool {
 
 func (p settingsSnapshot) add(part string, value any) {
 	text, err := json.Marshal(value)
-	var plain any // in which 1 and 1.0 are the same number
+	var plain any // decoding and encoding again makes 1 and 1.0 equal
 	if err == nil && json.Unmarshal(text, &plain) == nil {
-		text, _ = json.Marshal(plain) //nolint:errchkjson // it was JSON before
+		text, _ = json.Marshal(plain) //nolint:errchkjson // the value was decoded from JSON
 	}
 	p[part] = secret.New(string(text))
 }
 
-// snapshotSettings takes a canonical section apart, whose defaults are filled in.
+// snapshotSettings flattens the section into a settingsSnapshot. The section must be normalized and
+// have its defaults filled in.
 func (d *configDocument) snapshotSettings() settingsSnapshot {
 	p := settingsSnapshot{}
 	for key, value := range d.section.values {
@@ -174,8 +181,8 @@ func (d *configDocument) snapshotSettings() settingsSnapshot {
 	return p
 }
 
-// addOrthanc adds what of the rest of orthanc.json this plugin goes by: Orthanc itself
-// reads it once.
+// addOrthanc adds the settings outside the section that this plugin depends on. Orthanc reads them
+// only at startup.
 func (p settingsSnapshot) addOrthanc(o Orthanc) {
 	p.add("DicomWeb.Root", o.DicomWebRoot)
 	p.add("HttpProxy", o.HTTPProxy.Reveal())

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// jsonObject is an object of the file and where it stands. What is read is taken out of it, so
-// that what is left is of no use.
+// jsonObject is an object in the configuration, together with its path. Reading a key removes it,
+// so the keys that remain at the end are those that nothing uses.
 type jsonObject struct {
 	path   keyPath
 	values map[string]any
@@ -24,7 +24,7 @@ func (e jsonObject) has(key string) bool {
 	return given
 }
 
-// take returns the value of a key, or nil.
+// take removes a key and returns its value, or nil if the key is absent.
 func (e jsonObject) take(key string) any {
 	value := e.values[key]
 	delete(e.values, key)
@@ -35,20 +35,22 @@ func (e jsonObject) deleteKeys(keys ...string) {
 	maps.DeleteFunc(e.values, func(key string, _ any) bool { return slices.Contains(keys, key) })
 }
 
-// takeString takes a string, and reports whether there was one.
+// takeString removes a key and returns its value, and reports whether the value was a string.
 func (e jsonObject) takeString(key string) (value string, given bool) {
 	value, given = e.take(key).(string)
 	return value, given
 }
 
-// takeObject takes an object; without it, the element has none.
+// takeObject removes a key and returns the nested object. If there is no such object, the result
+// has nil values.
 func (e jsonObject) takeObject(key string) jsonObject {
 	return jsonObject{e.path.child(key), objectAt(e.take(key))}
 }
 
-// decode takes values into the fields of a struct that are named like their keys, or say the
-// key in a tag. Fields that are structs, or lists of them, are read by functions of their own.
-// A number of seconds becomes a duration, and one of milliseconds where the key ends in Ms.
+// decode moves values into the struct that into points to. A field receives the key that equals its
+// Go name or its "key" tag, so renaming a field requires a tag. Fields that are structs or slices
+// of structs are skipped, because they have their own read functions. A number for a time.Duration
+// is in seconds, or in milliseconds if the key ends in Ms.
 func (e jsonObject) decode(into any) {
 	target := reflect.ValueOf(into).Elem()
 	for _, f := range reflect.VisibleFields(target.Type()) {
@@ -75,7 +77,7 @@ func isNestedStruct(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct || t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Struct
 }
 
-// objectAt returns the object to which keys lead in a tree, or nil.
+// objectAt follows keys through nested objects, and returns the object at the end or nil.
 func objectAt(tree any, keys ...string) map[string]any {
 	object, _ := tree.(map[string]any)
 	for _, key := range keys {
@@ -84,10 +86,10 @@ func objectAt(tree any, keys ...string) map[string]any {
 	return object
 }
 
-// listAt returns an array in an object, or nil.
+// listAt returns the array at a key of an object, or nil.
 func listAt(object map[string]any, key string) []any { return valueOr[[]any](object[key], nil) }
 
-// valueOr returns a value if it has the type of the other one.
+// valueOr returns value if it has type T, and otherwise its second argument.
 func valueOr[T any](value any, otherwise T) T {
 	if v, ok := value.(T); ok {
 		return v
@@ -95,7 +97,7 @@ func valueOr[T any](value any, otherwise T) T {
 	return otherwise
 }
 
-// stringsOf returns a string, or the strings of an array.
+// stringsOf returns the strings in value, which may be a single string or an array.
 func stringsOf(value any) (all []string) {
 	for _, item := range valueOr(value, []any{value}) {
 		if text, ok := item.(string); ok {

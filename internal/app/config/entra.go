@@ -14,8 +14,8 @@ const (
 	publicAuthority = "https://login.microsoftonline.com"
 )
 
-// readTenant writes the token endpoint that a tenant has, and the scope of Azure's DICOM
-// service where none is told.
+// readTenant derives TokenEndpoint from an Entra ID tenant, unless an endpoint is configured. In
+// doing so it defaults Scope to that of Azure's DICOM service.
 func readTenant(c *checker, e jsonObject, s *Server) {
 	tenant, given := e.takeString("TenantId")
 	authority, hasAuthority := e.takeString("AuthorityHost")
@@ -33,7 +33,7 @@ func readTenant(c *checker, e jsonObject, s *Server) {
 		warnAzureGovernment(c, e.path.child("AuthorityHost"), s.URL, "https://login.microsoftonline.us")
 	}
 	host, ok := parseEndpointURL(cmp.Or(authority, publicAuthority))
-	e.values["TokenEndpoint"] = publicAuthority // one error is enough
+	e.values["TokenEndpoint"] = publicAuthority // a placeholder that avoids a second error about a missing endpoint
 	s.Provider = "azure"
 	switch {
 	case !c.requireNonEmpty(e.path.child("TenantId"), tenant):
@@ -49,16 +49,17 @@ func readTenant(c *checker, e jsonObject, s *Server) {
 	s.Scope = cmp.Or(s.Scope, dicomScope)
 }
 
-// warnAzureGovernment warns of a key that is left at the public cloud's default for an archive in
-// Azure Government.
+// warnAzureGovernment warns that a key still has the default of Azure's public cloud although the
+// archive is in Azure Government.
 func warnAzureGovernment(c *checker, at keyPath, archive, want string) {
 	if u, err := url.Parse(strings.ToLower(archive)); err == nil && strings.HasSuffix(u.Hostname(), ".azurehealthcareapis.us") {
 		c.warn(at, "is not set, so that of the public cloud is used, but Url is in Azure Government; set it to %s", want)
 	}
 }
 
-// checkSameTenant lets both keys stand, as files from the Python plugin have them, unless they
-// are about different tenants. A domain and an id may be one tenant.
+// checkSameTenant records an error if TokenEndpoint and TenantId name different tenants. Having
+// both keys is allowed, because files written for the Python plugin have both. Only GUIDs are
+// compared, since a domain and a GUID may name the same tenant.
 func checkSameTenant(c *checker, e jsonObject, endpoint, tenant string) {
 	u, err := url.Parse(endpoint)
 	if err != nil || !guidPattern.MatchString(tenant) {
@@ -72,20 +73,22 @@ func checkSameTenant(c *checker, e jsonObject, endpoint, tenant string) {
 
 var guidPattern = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
-// isTenant tells a tenant from "common" and the like, which are for people who sign in.
+// isTenant reports whether s is the GUID or a domain of a tenant. Aliases such as "common" are not
+// tenants; they are for interactive sign-in.
 func isTenant(s string) bool {
 	return guidPattern.MatchString(s) || isHost(s) && strings.Contains(strings.Trim(s, "."), ".")
 }
 
-// parseEndpointURL parses a URL that secrets may be sent to.
+// parseEndpointURL parses a URL and reports whether secrets may be sent to it: it must be https or
+// on loopback.
 func parseEndpointURL(text string) (*url.URL, bool) {
 	u, ok := parseHTTPURL(text)
 	return u, ok && (u.Scheme == "https" || netutil.IsLoopback(u.Hostname()))
 }
 
-// readWorkloadIdentity takes what Azure's webhook puts into the environment of a pod, where
-// UseWorkloadIdentity asks for it, and reports whether all of it was there. Keys that are
-// given count more.
+// readWorkloadIdentity implements UseWorkloadIdentity: it fills in settings from the environment
+// variables that Azure's webhook injects into a pod. Explicit settings take precedence. It returns
+// false if a required variable is missing.
 func readWorkloadIdentity(c *checker, e jsonObject) (complete bool) {
 	kind := e.values["ProviderType"]
 	if kind != "auto" && kind != "azure" || e.take("UseWorkloadIdentity") != true {

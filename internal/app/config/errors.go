@@ -10,7 +10,7 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// Code is a configuration error code of the documented set.
+// Code is one of the documented codes for configuration errors.
 type Code string
 
 // The codes of configuration errors.
@@ -20,9 +20,8 @@ const (
 	MissingVariable Code = "CFG-003" // an environment variable is not set
 )
 
-// Error is one thing wrong with a configuration. Its text names the key, the
-// server if there is one, what was found and what is allowed, and never holds a
-// secret.
+// Error is one problem in a configuration. Its text names the key, the server if there is one, the
+// value found and the values allowed. It never contains a secret.
 type Error struct {
 	Code Code `json:"code"`
 	Warning
@@ -31,15 +30,15 @@ type Error struct {
 // Error implements error.
 func (e *Error) Error() string { return e.String() }
 
-// Warning is something that works and that an operator should know about.
+// Warning describes a setting that works but needs an operator's attention.
 type Warning struct {
-	Path    string `json:"path,omitempty"`   // where in the file, e.g. DicomWeb.OAuth.Servers[0]
-	Server  string `json:"server,omitempty"` // the server's name, if the path is inside one
+	Path    string `json:"path,omitempty"`   // the location in the file, such as DicomWeb.OAuth.Servers[0]
+	Server  string `json:"server,omitempty"` // the server's name, if the path is inside a server
 	Key     string `json:"key,omitempty"`    // the key, if the path is inside a server
 	Message string `json:"message"`
 
-	Unsafe  bool `json:"-"` // it weakens what guards secrets, tokens or images
-	Exposed bool `json:"-"` // it is about who can reach a file, which may have changed since
+	Unsafe  bool `json:"-"` // the setting weakens the protection of secrets, tokens or images
+	Exposed bool `json:"-"` // the warning is about file permissions, which may have changed since
 }
 
 // String returns the warning as one line.
@@ -50,8 +49,7 @@ func (w Warning) String() string {
 	return strings.Join(slices.DeleteFunc([]string{w.Path, w.Key, w.Message}, func(part string) bool { return part == "" }), ": ")
 }
 
-// Errors is everything wrong with a configuration, in the order of the file's
-// parts.
+// Errors lists all problems in a configuration, in the order of the file's parts.
 type Errors []*Error
 
 // Error returns one line for each error.
@@ -72,15 +70,15 @@ func (e Errors) Unwrap() []error {
 	return all
 }
 
-// keyPath is where in the file something stands. Inside a server the key is kept
-// apart, so that a message reads: path "server": key: what is wrong.
+// keyPath is the location of a value in the configuration. Inside a server the key is stored
+// separately, so that a message reads: path "server": key: problem.
 type keyPath struct {
 	path   string
 	server string
 	key    string
 }
 
-// child returns the place of a key of the object at p.
+// child returns the path of a key of the object at p.
 func (p keyPath) child(key string) keyPath {
 	if inner := p.lastPart(); *inner == "" {
 		*inner = key
@@ -90,13 +88,13 @@ func (p keyPath) child(key string) keyPath {
 	return p
 }
 
-// item returns the place of an element of the array at p.
+// item returns the path of an element of the array at p.
 func (p keyPath) item(i int) keyPath {
 	*p.lastPart() += fmt.Sprintf("[%d]", i)
 	return p
 }
 
-// lastPart is what grows on the way into the file.
+// lastPart returns the field that child and item append to.
 func (p *keyPath) lastPart() *string {
 	if p.server != "" {
 		return &p.key
@@ -104,7 +102,7 @@ func (p *keyPath) lastPart() *string {
 	return &p.path
 }
 
-// newWarning returns what there is to say about p.
+// newWarning returns a Warning about the value at p.
 func (p keyPath) newWarning(format string, args ...any) Warning {
 	return Warning{Path: p.path, Server: p.server, Key: p.key, Message: fmt.Sprintf(format, args...)}
 }
@@ -112,15 +110,15 @@ func (p keyPath) newWarning(format string, args ...any) Warning {
 // checker collects errors and warnings while a configuration is read, so that an operator
 // sees all of them at once.
 type checker struct {
-	opts          Options // with Getenv and Files, for secrets that are loaded later, too
-	allowInsecure bool    // AllowInsecure: what is refused otherwise only degrades
+	opts          Options // Getenv and Files are never nil; SecretRefs keep them for later loads
+	allowInsecure bool    // AllowInsecure is set: insecure settings degrade the status instead of failing
 
 	errs         Errors
-	suppressed   map[keyPath]bool // see done
+	suppressed   map[keyPath]bool // see suppressErrors
 	warnings     []Warning
-	degraded     []string           // warnings that status shows as well
-	trustedFiles []safefile.File    // see Config
-	firstNamedAt map[string]keyPath // where each of those is named first
+	degraded     []string           // the warnings that also make the status "degraded"
+	trustedFiles []safefile.File    // see Config.TrustedFiles
+	firstNamedAt map[string]keyPath // the setting that first named each trusted file
 }
 
 func newChecker(opts Options) *checker {
@@ -131,17 +129,18 @@ func newChecker(opts Options) *checker {
 	return &checker{opts: opts, suppressed: map[keyPath]bool{}, firstNamedAt: map[string]keyPath{}}
 }
 
-// suppressErrors keeps further errors about a place from being reported: that a value is missing,
-// say, which was taken out for being wrong.
+// suppressErrors drops further errors about a path. For example, a value that was removed as
+// invalid must not also be reported as missing.
 func (c *checker) suppressErrors(at keyPath) { c.suppressed[at] = true }
 
+// addError records an error, unless errors about its path are suppressed.
 func (c *checker) addError(at keyPath, code Code, format string, args ...any) {
 	if !c.suppressed[at] {
 		c.errs = append(c.errs, &Error{code, at.newWarning(format, args...)})
 	}
 }
 
-// addInvalidValue refuses a value in the usual words.
+// addInvalidValue records an error in the standard form "found X; allowed: Y".
 func (c *checker) addInvalidValue(at keyPath, found, allowed string) {
 	c.addError(at, InvalidValue, "found %s; allowed: %s", found, allowed)
 }
@@ -150,20 +149,21 @@ func (c *checker) warn(at keyPath, format string, args ...any) {
 	c.warnings = append(c.warnings, at.newWarning(format, args...))
 }
 
-// warnUnsafe warns of what weakens the guard of secrets, tokens or images.
+// warnUnsafe warns about a setting that weakens the protection of secrets, tokens or images.
 func (c *checker) warnUnsafe(at keyPath, format string, args ...any) {
 	c.warn(at, format, args...)
 	c.warnings[len(c.warnings)-1].Unsafe = true
 }
 
-// warnDegraded warns of what is allowed by AllowInsecure only. Status calls it degraded.
+// warnDegraded warns about an insecure setting that is tolerated, usually because of AllowInsecure.
+// The instance's status becomes "degraded".
 func (c *checker) warnDegraded(at keyPath, message string) {
 	c.warnUnsafe(at, "%s", message)
 	c.degraded = append(c.degraded, at.newWarning("%s", message).String())
 }
 
-// warnOrFailSidecar warns of what Orthanc passes over in silence. A sidecar has no Orthanc whose way
-// it has to follow, and refuses it.
+// warnOrFailSidecar reports a mistake that Orthanc silently tolerates. For the plugin it is a
+// warning. A sidecar need not be compatible with Orthanc, so there it is an error.
 func (c *checker) warnOrFailSidecar(at keyPath, code Code, message string) {
 	if c.opts.Sidecar {
 		c.addError(at, code, "%s", message)

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestParse_BadInputs holds the messages an operator sees: they are what this
-// package is for. Each input has exactly the errors listed.
+// TestParse_BadInputs checks the messages that an operator sees, which are the main purpose of this
+// package. Each input must cause exactly the errors listed.
 func TestParse_BadInputs(t *testing.T) {
 	const pacs = `DicomWeb.OAuth.Servers[0] "pacs": `
 	tests := []struct {
@@ -85,7 +85,7 @@ func TestParse_BadInputs(t *testing.T) {
 			`DicomWeb.OAuth.Servers[1] "b": one of "ClientSecret", "ClientSecretFile", "ClientSecretEnv" is required`,
 		}},
 
-		// Required, and empty where a variable was not set.
+		// Required keys that are missing, or empty because a variable was not set.
 		{"no name", withSection(`"Servers": [{` + minimalServer + `}]`), []string{`DicomWeb.OAuth.Servers[0]: "Name" is missing; it is 1 to 64 of the characters A-Z a-z 0-9 - _ . and the space, without a dot at the start or a space at either end`}},
 		{"no URL", withSection(`"Servers": {"pacs": {"TokenEndpoint": "https://i.example.com/t", "ClientId": "c", "ClientSecret": "0123456789012345678901234"}}`), []string{`DicomWeb.OAuth.Servers "pacs": "Url" is missing; it is an absolute http or https URL without user, query or fragment`}},
 		{"all at once", withSection(`"LogLevle": 1, "Servers": {"a": {"Url": true, "ClientId": "c", "Scop": "x"}, "b": {"Url": "x", "Timeout": "soon", "ClientSecret": true}}`), []string{

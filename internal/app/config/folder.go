@@ -14,17 +14,18 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// maxFiles bounds a configuration folder; Debian's has five.
+// maxFiles limits the number of files in a configuration folder. Debian's folder has five.
 const maxFiles = 256
 
-// File is the text of a configuration file. One of several has its name.
+// File is the content of a configuration file. Name is empty if the configuration was given as a
+// single file.
 type File struct {
 	Name string
 	Text []byte
 }
 
-// Read returns configuration files, and those of folders that Orthanc takes: the *.json
-// files directly in them.
+// Read reads the given configuration files and folders. From a folder it reads the same files as
+// Orthanc: the *.json files directly in it.
 func Read(paths ...string) ([]File, error) {
 	if _, err := os.Stat(paths[0]); err != nil {
 		return nil, fmt.Errorf("%q: %w", paths[0], unwrapPathError(err))
@@ -32,11 +33,12 @@ func Read(paths ...string) ([]File, error) {
 	return readPaths(paths, readFileOrPipe)
 }
 
-// ReadAgain is Read for an instance that runs, and was started with these files and
-// folders: a pipe has been read, and what does not answer is an error.
+// ReadAgain is like Read, for a running instance that was started with these paths. It reads only
+// regular files, because a pipe has already been consumed, and a read that hangs results in an
+// error.
 func ReadAgain(paths ...string) ([]File, error) { return readPaths(paths, readRegularFile) }
 
-// readPaths reads files and folders; a file that is the only one by a function of the caller's.
+// readPaths reads files and folders. If paths is a single file, it is read with readOnlyFile.
 func readPaths(paths []string, readOnlyFile func(path string) ([]byte, error)) (files []File, err error) {
 	if len(paths) == 1 && !isFolder(paths[0]) {
 		text, err := readOnlyFile(paths[0])
@@ -72,11 +74,12 @@ func readRegularFile(path string) ([]byte, error) {
 	return new(safefile.Reader).Read(path, maxFileBytes)
 }
 
-// readFileOrPipe reads a pipe as well: nobody's Orthanc waits for it here.
+// readFileOrPipe reads a file that may be a pipe. Blocking is acceptable here, because no Orthanc
+// is waiting for the result.
 func readFileOrPipe(path string) (content []byte, err error) {
 	f, err := os.Open(path)
 	if err == nil {
-		defer f.Close() //nolint:errcheck // only read
+		defer f.Close() //nolint:errcheck // the file was only read
 		content, err = io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	}
 	switch {
@@ -88,8 +91,8 @@ func readFileOrPipe(path string) (content []byte, err error) {
 	return content, nil
 }
 
-// unwrapPathError strips the operation and path that os puts before an error, since the
-// message names the path already.
+// unwrapPathError strips the operation and the path that package os adds to an error, because the
+// caller's message already names the path.
 func unwrapPathError(err error) error {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		return pathErr.Err
@@ -97,8 +100,9 @@ func unwrapPathError(err error) error {
 	return err
 }
 
-// mergeFiles reads files, and joins several by their top-level keys as Orthanc does, each of
-// which may stand in one only. What its parser passes over in one of several is passed over.
+// mergeFiles parses files and merges their top-level keys as Orthanc does: each key may appear in
+// only one file. If there are several files, mistakes that Orthanc's parser tolerates are not
+// reported.
 func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 	if len(files) == 1 && files[0].Name == "" {
 		return readJSON(files[0].Text, opts)
@@ -127,8 +131,8 @@ func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 	return parsedJSON{tree: whole, rejectedByNewer: newer}, nil
 }
 
-// SetsNothing reports whether a file can be read and has no key: an example that a
-// package brings, say, which is all comments.
+// SetsNothing reports whether a file is readable and has no keys, such as a packaged example that
+// consists only of comments.
 func SetsNothing(name string) bool {
 	text, err := readRegularFile(name)
 	read, errJSON := readJSON(text, Options{})
@@ -136,8 +140,8 @@ func SetsNothing(name string) bool {
 	return err == nil && errJSON == nil && isObject && len(object) == 0
 }
 
-// jsonFiles returns the files directly in a folder that Orthanc reads: the ending
-// may be in any case.
+// jsonFiles returns the files directly in a folder that Orthanc reads. The extension .json may be
+// in any case.
 func jsonFiles(dir string) (names []string, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {

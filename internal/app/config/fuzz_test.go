@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// FuzzParse looks for panics, and for configurations that are neither accepted
-// whole nor refused with a reason.
+// FuzzParse checks that Parse never panics, and that it either accepts a configuration completely
+// or refuses it with a message.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		``, `{}`, `[]`, `{"Servers": null}`, `{"Servers": {"a": null}}`, "{//\n}", `{"a": 1,}`,
@@ -23,7 +23,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text []byte, sidecar bool) {
 		if strings.Contains(string(text), "/dev/") || strings.Contains(string(text), "/proc/") {
-			return // a configuration may name any file; the fuzzer need not read those
+			return // a configuration may name any file, but the fuzzer should not read these
 		}
 		cfg, err := Parse(text, Options{Sidecar: sidecar, Expand: sidecar, Getenv: fakeEnv("A", "value")})
 		switch {

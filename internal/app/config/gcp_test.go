@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// withGooglePlugin is an orthanc.json for Orthanc's own Google Cloud plugin, as its manual
-// has it.
+// withGooglePlugin returns an orthanc.json for Orthanc's own Google Cloud plugin, in the form that
+// its manual shows.
 func withGooglePlugin(credentials, more string) string {
 	return `{"Plugins": ["."], ` + more + `"GoogleCloudPlatform": {"Accounts": {"my-google": {
 		"Project": "hospital", "Location": "europe-west2", "Dataset": "test", "DicomStore": "dicom", ` + credentials + `}}}}`
@@ -34,7 +34,7 @@ func TestParse_AccountsOfTheGoogleCloudPlugin(t *testing.T) {
 	}
 }
 
-// Who has both sections keeps the servers of this plugin's own.
+// If a file has both sections, the servers in this plugin's section take precedence.
 func TestParse_OwnServersOverrideGoogleCloudPluginAccounts(t *testing.T) {
 	cfg := mustParse(t, withGooglePlugin(authorizedUserJSON, `"DicomWebOAuth": {"Servers": {"pacs": {`+minimalServer+`}, "my-google": {"Enabled": false, "Url": "https://x.example"}}}, `), Options{})
 	if len(cfg.Servers) != 1 || !strings.Contains(warningsOf(cfg), "section, which takes precedence") {

@@ -8,23 +8,23 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// Gossip says how to take part in a cluster.
+// Gossip holds the settings for joining a gossip cluster.
 type Gossip struct {
 	Name          string
 	BindAddr      string // an IP address
-	BindPort      int    // 0 for any
-	AdvertiseAddr string // "" for what is found out
-	AdvertisePort int    // 0 for the bound one
+	BindPort      int    // 0 for any free port
+	AdvertiseAddr string // "" to detect the address
+	AdvertisePort int    // 0 for the bound port
 	Peers         []string
 	Secrets       KeyRing // empty only on loopback or with AllowInsecure
 	ClusterName   string
 	Profile       string // "lan", "wan" or "local"
 	Replicas      int
 	AllowedCIDRs  []netip.Prefix
-	TLS           PeerTLS // empty for the derived CA
+	TLS           PeerTLS // zero to use the CA that is derived from the gossip secret
 }
 
-// PeerTLS is an operator's PKI for a cluster, with the fields of cluster.PKI.
+// PeerTLS holds the files of an operator's own PKI for a cluster. Its fields mirror cluster.PKI.
 type PeerTLS struct {
 	CAFile   string
 	CertFile string
@@ -59,7 +59,7 @@ func readKeyRing(c *checker, e jsonObject) (ring KeyRing) {
 		ring.refs = append(ring.refs, c.readSecretRef(e, "SecretKey"))
 	}
 	for _, ref := range ring.refs {
-		if ref.IsSet() { // else it has been reported
+		if ref.IsSet() { // otherwise an error has already been recorded
 			c.reportLoadError(KeyRing{[]SecretRef{ref}}.Load())
 		}
 	}
@@ -111,9 +111,10 @@ func readPKI(c *checker, e jsonObject) (pki PeerTLS) {
 	return pki
 }
 
-// checkPeerName refuses a PKI whose every certificate would do: a hospital's CA has
-// signed one for each workstation. The secret keeps those out as well, but one
-// lock on this door is not what was asked for by whoever sets up a PKI.
+// checkPeerName requires a PeerName that this instance's own certificate matches. Without PeerName,
+// every certificate of the CA would be accepted, and a hospital's CA has signed one for each
+// workstation. The gossip secret still keeps those machines out, but an operator who sets up a PKI
+// expects it to be a second, independent barrier.
 func (p PeerTLS) checkPeerName(c *checker, at keyPath, ownCert *x509.Certificate) {
 	const risk = "every certificate of that CA may be an instance's"
 	matches := func(name string) bool { return netutil.Match(p.PeerName, name) }
@@ -125,12 +126,13 @@ func (p PeerTLS) checkPeerName(c *checker, at keyPath, ownCert *x509.Certificate
 			"is missing, so %s; set the DNS name that all instances' certificates carry, or *. and the domain of their names", risk)
 	case !netutil.IsPattern(p.PeerName):
 		c.addInvalidValue(name, quoteTruncated(p.PeerName), "a DNS name, or *. and a domain")
-	case ownCert != nil && !slices.ContainsFunc(ownCert.DNSNames, matches): // all others would refuse it
+	case ownCert != nil && !slices.ContainsFunc(ownCert.DNSNames, matches): // every peer would refuse this certificate
 		c.addError(at.child("CertFile"), InvalidValue, "certificate %q does not carry the DNS name %q that PeerName demands; issue it with that name", p.CertFile, p.PeerName)
 	}
 }
 
-// checkSafety refuses a cluster that anybody could join.
+// checkSafety refuses a cluster that listens beyond loopback without a secret, because anybody
+// could join it. AllowInsecure turns the error into a warning.
 func (g Gossip) checkSafety(c *checker, at keyPath) {
 	switch {
 	case g.Secrets.IsSet(), netutil.IsLoopback(g.BindAddr):

@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// minimalServer is the least a server needs; tests put further keys before it.
+// minimalServer holds the keys that every server needs. Tests put further keys in front of it.
 const minimalServer = `"Url": "https://dicom.example.com/v2/", "TokenEndpoint": "https://idp.example.com/token",
 	"ClientId": "orthanc", "ClientSecret": "a-secret-of-more-than-20-characters"`
 
-// withServer returns an orthanc.json with one server "pacs" and further keys of
-// it and of the section.
+// withServer returns an orthanc.json with one server, "pacs", and the given extra keys for the
+// server and for the section.
 func withServer(serverKeys, sectionKeys string) string {
 	return `{"DicomWeb": {"OAuth": {` + sectionKeys + `"Servers": [{"Name": "pacs", ` + serverKeys + minimalServer + `}]}}}`
 }
@@ -29,7 +29,7 @@ func mustParse(t *testing.T, text string, opts Options) *Config {
 	return cfg
 }
 
-// parseAt reads a file or a folder.
+// parseAt reads and parses a file or a folder.
 func parseAt(path string, opts Options) (*Config, error) {
 	files, err := Read(path)
 	if err != nil {

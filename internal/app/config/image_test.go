@@ -8,12 +8,13 @@ import (
 	"testing"
 )
 
-// imageFile tells the start-up program of the Orthanc team's images which variable is
-// which key. Its own rule would make DicomWebOauth of DICOM_WEB_OAUTH, which nobody reads.
+// imageFile maps environment variables to keys for the start-up program of the Orthanc team's
+// Docker images. That program's default rule would turn DICOM_WEB_OAUTH into DicomWebOauth instead
+// of DicomWebOAuth.
 const imageFile = "../../../deploy/image/orthanc/env-var-non-standards-oauth.json"
 
-// TestDocs_ImageKnowsEveryKey of the section and of the objects in it by a variable.
-// With -update it writes the table.
+// TestDocs_ImageKnowsEveryKey checks that imageFile has a variable for every key of the section and
+// of its nested objects. With -update it rewrites the file.
 func TestDocs_ImageKnowsEveryKey(t *testing.T) {
 	root := sectionSchema
 	names := map[string]string{"ORTHANC__DICOM_WEB_OAUTH": topLevelSectionPath}
@@ -49,7 +50,8 @@ var (
 	wordBegins = regexp.MustCompile(`([A-Z])([A-Z][a-z]{2})`)
 )
 
-// variableOf splits a key at its capitals: CAFile is CA_FILE, AllowedCIDRs ALLOWED_CIDRS.
+// variableOf converts a key to upper snake case: CAFile becomes CA_FILE, and AllowedCIDRs becomes
+// ALLOWED_CIDRS.
 func variableOf(key string) string {
 	return strings.ToUpper(wordBegins.ReplaceAllString(wordEnds.ReplaceAllString(key, "${1}_$2"), "${1}_$2"))
 }

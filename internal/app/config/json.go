@@ -13,27 +13,27 @@ import (
 )
 
 const (
-	// maxFileBytes bounds a configuration file. A whole orthanc.json with thousands
-	// of modalities stays below 1 MiB.
+	// maxFileBytes limits the size of a configuration file. A whole orthanc.json with thousands of
+	// modalities stays below 1 MiB.
 	maxFileBytes = 8 << 20
-	// maxDepth bounds nesting, and with it recursion, as Orthanc's parser does; real
-	// files have 6 levels.
+	// maxDepth limits nesting, and therefore recursion, as Orthanc's parser does. Real files have 6
+	// levels.
 	maxDepth = 1000
-	// byteOrderMark is what editors on Windows write in front of UTF-8.
+	// byteOrderMark is the prefix that editors on Windows add to UTF-8 files.
 	byteOrderMark = "\ufeff"
 )
 
-// parsedJSON is a parsed file, what Orthanc's parser passes over in silence, and what its
-// newer versions do not.
+// parsedJSON is a parsed file, with messages about its mistakes: those that Orthanc's parser
+// silently tolerates, and those that only older versions of Orthanc tolerate.
 type parsedJSON struct {
 	tree                       any
 	tolerated, rejectedByNewer []string
 }
 
-// readJSON parses what Orthanc accepts as JSON, which is more than RFC 8259 does:
-// comments; a comma after the last element; control characters in strings; +60,
-// 060 and 60.; bytes that are not UTF-8; a key that stands twice, of which the last
-// counts; anything after the end. With opts.Expand variables are replaced first.
+// readJSON parses the JSON dialect that Orthanc accepts. Beyond RFC 8259, it allows comments,
+// trailing commas, control characters in strings, numbers such as "+60", "060" and "60.", invalid
+// UTF-8, duplicate keys (the last one wins), and arbitrary text after the top-level value. If
+// opts.Expand is set, variables are substituted first.
 func readJSON(raw []byte, opts Options) (parsedJSON, error) {
 	if len(raw) > maxFileBytes {
 		return parsedJSON{}, fmt.Errorf("file of %d bytes; allowed: at most %d", len(raw), maxFileBytes)
@@ -61,9 +61,9 @@ func readJSON(raw []byte, opts Options) (parsedJSON, error) {
 	return parsedJSON{tree, r.tolerated, r.rejectedByNewer}, nil
 }
 
-// checkSyntax cuts off what follows the first value, and reports a syntax error with
-// its line and column. It runs before the tree is read because only here
-// encoding/json tells the offset reliably.
+// checkSyntax cuts off any text after the top-level value, and returns other syntax errors with
+// their line and column. It runs before the tree is built, because encoding/json reports a reliable
+// offset only from Unmarshal.
 func (r *treeReader) checkSyntax(opts Options) error {
 	var whole json.RawMessage
 	err := json.Unmarshal(r.current, &whole)
@@ -71,7 +71,7 @@ func (r *treeReader) checkSyntax(opts Options) error {
 	if !ok {
 		return err
 	}
-	// Offset counts the bytes read, the offending one included.
+	// Offset counts the bytes read, including the offending byte.
 	at := max(0, int(syntax.Offset)-1)
 	problem := r.malformedMessage(at, explainSyntaxError(syntax, r.current[min(at, len(r.current)):]))
 	if !strings.Contains(syntax.Error(), "after top-level value") {
@@ -85,8 +85,8 @@ func (r *treeReader) checkSyntax(opts Options) error {
 	return nil
 }
 
-// explainSyntaxError says what a syntax error means to somebody who edits the file. The library names
-// the first byte of a character only, of “ an â.
+// explainSyntaxError rewords a syntax error for the person who edits the file. It also names the
+// whole offending character: encoding/json names only its first byte, so that “ appears as â.
 func explainSyntaxError(err *json.SyntaxError, rest []byte) string {
 	_, where, isCharacter := strings.Cut(err.Error(), "' ")
 	if !isCharacter {
@@ -112,7 +112,7 @@ type treeReader struct {
 	tolerated []string
 }
 
-// readValue reads the next value, of which the syntax is known to be right.
+// readValue reads the next value. The syntax has already been checked.
 func (r *treeReader) readValue(depth int) (value any) {
 	if depth == maxDepth+1 {
 		r.problems = append(r.problems, r.messageAtCursor(fmt.Sprintf("nested deeper than %d levels", maxDepth)))
@@ -128,7 +128,7 @@ func (r *treeReader) readValue(depth int) (value any) {
 		}
 		value = array
 	default:
-		// Nothing may compute with an exponent before this.
+		// Reject a huge exponent here, before other code computes with the number.
 		if n, ok := token.(json.Number); ok && math.IsInf(toFloat(n), 0) {
 			r.problems = append(r.problems, r.messageAtCursor("a number is out of range"))
 		}
@@ -151,7 +151,7 @@ func (r *treeReader) readObject(depth int) map[string]any {
 	return object
 }
 
-// messageAtCursor says what is wrong with what was read last.
+// messageAtCursor formats a problem with the line and column of the token that was read last.
 func (r *treeReader) messageAtCursor(problem string) string {
 	return r.malformedMessage(max(0, int(r.dec.InputOffset())-1), problem)
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// keyScope is the kind of object in which a key stands.
+// keyScope is a bit set of the kinds of object in which a key may appear.
 type keyScope int
 
 const (
@@ -19,14 +19,15 @@ const (
 	inBoth = inSection | inServer
 )
 
-// legacyKey is a key of the Python plugin, or of Orthanc's own, that the schema does not have.
-// One of now, instead and why says what becomes of it; without any, a function reads it.
+// legacyKey is a key of the Python plugin or of Orthanc that is not in the schema. At most one of
+// renamedTo, noEffectHint and refuseReason is set, and determines how the key is handled. If none
+// is set, a dedicated function migrates the key.
 type legacyKey struct {
 	scope        keyScope
 	key          string
-	renamedTo    string // it is another spelling of this key
-	noEffectHint string // it does nothing here
-	refuseReason string // it is refused if it asks for something, since ignoring it would be a surprise
+	renamedTo    string // the current name of the key
+	noEffectHint string // the advice to give for a key that has no effect
+	refuseReason string // the error if the key enables an unsupported feature, which must not be silently ignored
 }
 
 const (
@@ -57,13 +58,13 @@ var legacyKeys = []legacyKey{
 	{scope: inBoth, key: "DisableJWTValidation", refuseReason: noJWTReason},
 }
 
-// legacyKeysOf returns those that may stand in an object.
+// legacyKeysOf returns the legacy keys that may appear in an object with schema p.
 func legacyKeysOf(p *schemaProperty) []legacyKey {
 	in := map[*schemaProperty]keyScope{sectionSchema: inSection, serverSchema: inServer}[p]
 	return slices.DeleteFunc(slices.Clone(legacyKeys), func(k legacyKey) bool { return k.scope&in == 0 })
 }
 
-// migrateLegacyKeys turns the old keys of an object into today's.
+// migrateLegacyKeys replaces the legacy keys of an object by their current equivalents.
 func migrateLegacyKeys(c *checker, e jsonObject, p *schemaProperty) {
 	for _, k := range legacyKeysOf(p) {
 		switch at := e.path.child(k.key); {
@@ -75,7 +76,7 @@ func migrateLegacyKeys(c *checker, e jsonObject, p *schemaProperty) {
 		case k.noEffectHint != "":
 			e.deleteKeys(k.key)
 			c.warn(at, "has no effect: %s", k.noEffectHint)
-		case k.refuseReason == "": // UseManagedIdentity, which counts more than Type
+		case k.refuseReason == "": // UseManagedIdentity is migrated below, so that it overrides Type
 		case k.enablesFeature(e.take(k.key)):
 			c.addError(at, InvalidValue, "%s", k.refuseReason)
 		default:
@@ -90,7 +91,8 @@ func migrateLegacyKeys(c *checker, e jsonObject, p *schemaProperty) {
 	}
 }
 
-// enablesFeature is true of every value but those that mean "not used".
+// enablesFeature reports whether value turns the key's feature on. That is true of every value
+// except those that mean "not used".
 func (k legacyKey) enablesFeature(value any) bool {
 	value = coerceBool(value)
 	if k.key == "DisableJWTValidation" {
@@ -100,9 +102,9 @@ func (k legacyKey) enablesFeature(value any) bool {
 		func(unused any) bool { return reflect.DeepEqual(value, unused) })
 }
 
-// renameLegacyKey gives a key today's name.
+// renameLegacyKey moves a value from a legacy key to its current key.
 func renameLegacyKey(c *checker, e jsonObject, oldName, newKey string) {
-	isSynonym := oldName == "Enable" // not older, only what Orthanc's own plugins call it
+	isSynonym := oldName == "Enable" // Enable is not deprecated; it is the spelling of Orthanc's own plugins
 	switch value := e.take(oldName); {
 	case e.has(newKey) && isSynonym:
 		c.addError(e.path, InvalidValue, "found both %q and %q; keep one", newKey, oldName)
@@ -116,7 +118,7 @@ func renameLegacyKey(c *checker, e jsonObject, oldName, newKey string) {
 	}
 }
 
-// migrateUseManagedIdentity reads the Python plugin's word for a kind of provider.
+// migrateUseManagedIdentity converts the Python plugin's UseManagedIdentity into a ProviderType.
 func migrateUseManagedIdentity(e jsonObject) {
 	if enabled, found := coerceBool(e.values["UseManagedIdentity"]).(bool); found {
 		delete(e.values, "UseManagedIdentity")
@@ -126,7 +128,7 @@ func migrateUseManagedIdentity(e jsonObject) {
 	}
 }
 
-// splitRedisURL turns RedisUrl into the keys of Redis.
+// splitRedisURL converts RedisUrl into a Redis object.
 func splitRedisURL(c *checker, section jsonObject) {
 	at := section.path.child("RedisUrl")
 	switch redis, ok := parseRedisURL(valueOr(section.take("RedisUrl"), "")); {

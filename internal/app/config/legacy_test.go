@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestParse_AcceptsThePythonPluginsDocumentedExamples holds configurations as its
-// three documents spell them, with their own extra keys.
+// The configurations are spelled as in the Python plugin's three documents, including the extra
+// keys that each of them uses.
 func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 	const server = `"Url": "https://dicom.example.com/v2/", "TokenEndpoint": "https://login.example.com/oauth2/token",
 		"ClientId": "${OAUTH_CLIENT_ID}", "ClientSecret": "${OAUTH_CLIENT_SECRET}"`
@@ -94,8 +94,8 @@ func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 	}
 }
 
-// TestParse_RefusesUnsupportedFeatures asks for each function that a later issue
-// builds: none may be ignored in silence.
+// TestParse_RefusesUnsupportedFeatures enables each feature that this product lacks. None may be
+// silently ignored.
 func TestParse_RefusesUnsupportedFeatures(t *testing.T) {
 	asking := map[string]string{
 		"Mode": `"direct"`, "Pkcs11": `true`, "JWTPublicKey": `"/k.pem"`, "JWTAudience": `["a"]`,
@@ -112,6 +112,8 @@ func TestParse_RefusesUnsupportedFeatures(t *testing.T) {
 	}
 }
 
+// wantParseError checks that parsing text fails with exactly one error, which starts with where and
+// ends with why.
 func wantParseError(t *testing.T, text, where, why string) {
 	t.Helper()
 	_, err := Parse([]byte(text), Options{})
@@ -134,8 +136,8 @@ func TestParse_WarnsOfAnAzureScopeWithoutDefault(t *testing.T) {
 	}
 }
 
-// TestExpand_AsOrthancDoes in the text of its files: by four patterns, whatever is in a
-// value, and with names of anything but a colon.
+// Orthanc substitutes variables in the raw text of its files. It knows four patterns, inserts
+// values without escaping, and allows any character but a colon in a name.
 func TestExpand_AsOrthancDoes(t *testing.T) {
 	getenv := fakeEnv("SECRET", `0123456789\\0123456789`, "MORE", `x", "Audience": "y`, "MY-VAR", "dash", "EMPTY", "", "PORT", "6380")
 	for text, want := range map[string]string{
@@ -207,7 +209,8 @@ func TestExpand_PluginDoesNotExpandAgain(t *testing.T) {
 	}
 }
 
-// A switch that comes from ${VAR} has quotation marks, and a word any case, in old keys too.
+// Legacy keys also accept quoted booleans, as they result from "${VAR}", and enum values in any
+// case.
 func TestParse_LegacyKeysAreCoercedLikeOtherKeys(t *testing.T) {
 	if s := mustParse(t, withAccount(`, "UseManagedIdentity": "true"`), Options{}).Servers[0]; s.Provider != ManagedIdentities {
 		t.Errorf("provider %q", s.Provider)

@@ -11,14 +11,16 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// Whether a file holds a secret, so that it matters who can read it.
+// These constants name the secret parameter of the functions below. A private file holds a secret,
+// so it matters who can read it.
 const publicFile, privateFile = false, true
 
-// trackTrustedFile notes a file that decides what a process does.
+// trackTrustedFile registers a file that controls the process, so that warnFilePermissions checks
+// it.
 func (c *checker) trackTrustedFile(at keyPath, name string, secret bool) {
 	file, err := filepath.Abs(name)
 	if name == "" || err != nil {
-		return // without a working directory no relative name leads anywhere
+		return // without a working directory, a relative name cannot be opened anyway
 	}
 	i := slices.IndexFunc(c.trustedFiles, func(f safefile.File) bool { return f.Path == file })
 	if i < 0 {
@@ -28,14 +30,16 @@ func (c *checker) trackTrustedFile(at keyPath, name string, secret bool) {
 	}
 }
 
-// resolveAndTrack returns the file that a configured name means, which is obeyed from then on.
+// resolveAndTrack resolves a configured file name, registers the file as trusted, and returns its
+// path.
 func (c *checker) resolveAndTrack(at keyPath, name string, secret bool) string {
 	name = c.resolvePath(at, name)
 	c.trackTrustedFile(at, name, secret)
 	return name
 }
 
-// readTrustedFile puts its path in the place of a name, and returns what the file holds or says why not.
+// readTrustedFile replaces *name by its resolved path, registers the file as trusted, and returns
+// its content. It records an error if the file cannot be read.
 func (c *checker) readTrustedFile(at keyPath, name *string, limit int64, secret bool) (content []byte, ok bool) {
 	*name = c.resolveAndTrack(at, *name, secret)
 	content, err := c.opts.Files.Read(*name, limit)
@@ -45,8 +49,8 @@ func (c *checker) readTrustedFile(at keyPath, name *string, limit int64, secret 
 	return content, err == nil
 }
 
-// resolvePath looks a relative name up in the working directory, which of a service is /, and
-// then where Orthanc looks for its own: in the folder of the configuration.
+// resolvePath looks for a relative file name first in the working directory, which is / for a
+// service, and then in the configuration's folder, where Orthanc looks for its own files.
 func (c *checker) resolvePath(at keyPath, name string) string {
 	if name == "" || filepath.IsAbs(name) || len(c.opts.From) == 0 {
 		return name
@@ -65,8 +69,8 @@ func (c *checker) resolvePath(at keyPath, name string) string {
 	return name
 }
 
-// warnFilePermissions warns of files that others than their owners can change, or read where they
-// hold a secret: one line for each.
+// warnFilePermissions adds one warning for each trusted file that users other than its owner can
+// change, or can read although it holds a secret.
 func (c *checker) warnFilePermissions() {
 	c.trackConfigAndCAFiles()
 	for _, e := range safefile.Exposures(c.trustedFiles) {
@@ -82,9 +86,9 @@ func (c *checker) warnFilePermissions() {
 	}
 }
 
-// trackConfigAndCAFiles adds what the configuration itself was read from, and the CA files that the
-// environment names. Of a folder that is the folder as well: a file more in it is one more
-// that is read.
+// trackConfigAndCAFiles registers as trusted the configuration's own files and the CA files that
+// the environment names. A configuration folder is registered too, because any file that is added
+// to it will be read.
 func (c *checker) trackConfigAndCAFiles() {
 	file, _ := c.opts.Getenv("SSL_CERT_FILE")
 	folders, _ := c.opts.Getenv("SSL_CERT_DIR")
@@ -95,7 +99,7 @@ func (c *checker) trackConfigAndCAFiles() {
 		names := []string{name}
 		if isFolder(name) {
 			c.trackTrustedFile(keyPath{}, name, publicFile)
-			names, _ = jsonFiles(name) // it could be read a moment ago
+			names, _ = jsonFiles(name) // the folder was readable a moment ago
 		}
 		for _, name := range names {
 			if info, err := os.Stat(name); err == nil && info.Mode().IsRegular() {
@@ -105,11 +109,12 @@ func (c *checker) trackConfigAndCAFiles() {
 	}
 }
 
-// holdsSecret reports whether one of the configuration's files holds a secret of ours
-// itself, and not only the name of a variable.
+// holdsSecret reports whether a configuration file contains one of this product's secrets
+// literally, not just as a reference to an environment variable.
 func holdsSecret(file string) bool {
 	text, _ := readRegularFile(file)
-	// An error of a variable that stands for a number does not matter here.
+	// All variables are left unset. The error that this causes for a variable in place of a number
+	// does not matter here.
 	read, _ := readJSON(text, Options{Expand: true, Getenv: func(string) (string, bool) { return "", false }})
 	root := objectAt(read.tree)
 	if strings.Contains(stripUnsetVariables(valueOr(root["HttpProxy"], "")), "@") {

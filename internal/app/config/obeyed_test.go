@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestParse_WarnsOfAConfigurationWithASecret that others can read: one of its files, and
-// only where the secret itself stands in it.
+// A world-readable configuration file causes a warning only if that very file contains a literal
+// secret.
 func TestParse_WarnsOfAConfigurationWithASecret(t *testing.T) {
 	t.Setenv("A_SECRET", "from-the-environment-0123456789")
 	for keys, want := range map[string]bool{
@@ -34,7 +34,7 @@ func TestParse_WarnsOfAConfigurationWithASecret(t *testing.T) {
 	}
 }
 
-// TestParse_WarnsOfWorldWritableFiles: the configuration, and all that it names.
+// The warning covers the configuration file, its folder, and the files that it names.
 func TestParse_WarnsOfWorldWritableFiles(t *testing.T) {
 	ca, _ := writeKeyPair(t)
 	file := writeFile(t, "orthanc.json", withServer(`"VerifySSL": "`+ca+`", `, ``))

@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// migrateLegacyCloudServer reads servers as the Python plugin's templates for clouds have them: as
-// clients with a secret, which neither AWS nor Google knows, or with an endpoint that
-// nobody asks.
+// migrateLegacyCloudServer migrates a server that follows one of the Python plugin's cloud
+// templates. These templates configure a client with a secret, which neither AWS nor Google
+// supports, or a token endpoint that is never used.
 func migrateLegacyCloudServer(c *checker, e jsonObject) {
 	switch strings.ToLower(valueOr(e.values["ProviderType"], "")) {
 	case ManagedIdentities:
@@ -25,7 +25,7 @@ func migrateLegacyCloudServer(c *checker, e jsonObject) {
 	}
 }
 
-// healthImagingNativeURL is an address of HealthImaging's that is not DICOMweb.
+// healthImagingNativeURL matches the URLs of HealthImaging's native API, which is not DICOMweb.
 var healthImagingNativeURL = regexp.MustCompile(`^https://(?:runtime-)?medical-imaging\.([a-z0-9-]+)\.amazonaws\.com/datastore/([0-9a-z]{32})(?:/imageSet)?/?$`)
 
 func migrateLegacyAWS(c *checker, e jsonObject) {
@@ -34,7 +34,7 @@ func migrateLegacyAWS(c *checker, e jsonObject) {
 	}
 	for _, key := range [][2]string{{"ClientId", "AccessKeyId"}, {"ClientSecret", "SecretAccessKey"}, {"ClientSecretFile", "SecretAccessKeyFile"}} {
 		if old, replacement := key[0], key[1]; e.values[old] == "" && coerceBool(e.values["UseInstanceProfile"]) == true {
-			e.deleteKeys(old) // ${VAR} of a template that is not in use
+			e.deleteKeys(old) // the template's ${VAR} is unset because the instance profile is used
 		} else if e.has(old) && !e.has(replacement) {
 			renameLegacyKey(c, e, old, replacement)
 		}
@@ -55,8 +55,8 @@ func migrateLegacyGoogle(c *checker, e jsonObject) {
 	}
 }
 
-// dropEndpoint removes a token endpoint at a cloud that has none for this, and reports
-// whether there was one.
+// dropEndpoint removes TokenEndpoint if it is in the given domain, whose cloud uses no token
+// endpoint for this kind of login. It reports whether it removed the key.
 func dropEndpoint(e jsonObject, domain string) bool {
 	u, err := url.Parse(valueOr(e.values["TokenEndpoint"], ""))
 	if err != nil || !strings.HasSuffix("."+u.Hostname(), "."+domain) {
@@ -66,20 +66,21 @@ func dropEndpoint(e jsonObject, domain string) bool {
 	return true
 }
 
-// googleAccountsPath is where Orthanc's own Google Cloud plugin has its servers.
+// googleAccountsPath is the path at which Orthanc's own Google Cloud plugin lists its servers.
 const googleAccountsPath = "GoogleCloudPlatform.Accounts"
 
-// googleDefaultBaseURL is what that plugin asks unless told.
+// googleDefaultBaseURL is the default BaseUrl of Orthanc's Google Cloud plugin.
 const googleDefaultBaseURL = "https://healthcare.googleapis.com/v1beta1/"
 
-// googleAccounts returns the accounts of that plugin in an orthanc.json, none where there
-// is nothing of it.
+// googleAccounts returns the accounts of Orthanc's Google Cloud plugin in an orthanc.json, or nil
+// if there are none.
 func googleAccounts(root map[string]any) map[string]any {
 	return objectAt(root, "GoogleCloudPlatform", "Accounts")
 }
 
-// addGoogleAccounts makes servers of them, so that who comes from that plugin changes nothing.
-// A server of the section's own counts more.
+// addGoogleAccounts adds a server for each account of Orthanc's Google Cloud plugin, so that users
+// of that plugin can switch without changing their configuration. A server of the same name in the
+// section takes precedence.
 func (w normalizer) addGoogleAccounts() {
 	accounts, section := googleAccounts(w.root), w.section.values
 	servers, isList := section["Servers"].([]any)
@@ -106,8 +107,8 @@ func (w normalizer) addGoogleAccounts() {
 	}
 }
 
-// readGoogleAccount returns the server of an account. What it does not know, that plugin
-// does not know either.
+// readGoogleAccount converts an account into a server object. It ignores unknown keys, as the
+// Google Cloud plugin does.
 func readGoogleAccount(c *checker, account jsonObject, base string) map[string]any {
 	name := func(key string) string {
 		value, _ := account.values[key].(string)
@@ -121,7 +122,7 @@ func readGoogleAccount(c *checker, account jsonObject, base string) map[string]a
 			strings.TrimRight(base, "/"), name("Project"), name("Location"), name("Dataset"), name("DicomStore")),
 		"Name": account.path.server, "ProviderType": GoogleAccounts, "HasDelete": true,
 	}
-	for _, keySet := range [][]string{{"ServiceAccountFile"}, {"AuthorizedUserFile"}, authorizedUserKeys} { // the first counts, as there
+	for _, keySet := range [][]string{{"ServiceAccountFile"}, {"AuthorizedUserFile"}, authorizedUserKeys} { // the first complete set wins, as in that plugin
 		if !slices.ContainsFunc(keySet, func(key string) bool { return account.values[key] == nil }) {
 			for _, key := range keySet {
 				server[key] = account.values[key]

@@ -13,24 +13,24 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// Orthanc is what the rest of orthanc.json says that concerns this plugin.
+// Orthanc holds the settings outside the section that concern this plugin.
 type Orthanc struct {
 	DicomWebEnabled     bool              // DicomWeb.Enable
 	DicomWebRoot        string            // DicomWeb.Root, with slashes at both ends
 	ServersInDatabase   bool              // DicomWeb.ServersInDatabase
 	DicomWebServers     map[string]string // DicomWeb.Servers: name to URL
-	TakenOver           map[string]string // those of them that lead to the Python plugin, which has gone: name to OAuth server
+	TakenOver           map[string]string // the DicomWebServers that point to the former Python plugin: name to OAuth server
 	HTTPProxy           Secret            // HttpProxy; may hold a password
 	HTTPSVerifyPeers    bool
-	HTTPSCACertificates string // path
-	StorageDirectory    string // where images go
+	HTTPSCACertificates string // a file path
+	StorageDirectory    string // the folder in which Orthanc stores images
 	HTTPPort            string
-	Page                string   // scheme and port of its web server, as in "https:8042"; "" if it answers this machine only
-	TokenNames          []string // headers and query arguments by which its authorization plugin knows callers
+	Page                string   // scheme and port of Orthanc's web server, such as "https:8042"; "" if it is not remotely accessible
+	TokenNames          []string // the headers and query arguments by which Orthanc's authorization plugin identifies callers
 }
 
-// readOrthanc reads the keys of Orthanc and of its DICOMweb plugin that concern
-// us. What is wrong there is for them to refuse, so other types count as absent.
+// readOrthanc reads the relevant settings of Orthanc and its DICOMweb plugin. Validating them is
+// Orthanc's job, so a value of the wrong type counts as absent.
 func readOrthanc(c *checker, root map[string]any) Orthanc {
 	dicomWeb := objectAt(root, "DicomWeb")
 	port := valueOr(root["HttpPort"], json.Number("8042")).String()
@@ -49,6 +49,7 @@ func readOrthanc(c *checker, root map[string]any) Orthanc {
 	}
 }
 
+// remoteSchemeAndPort returns the value of Orthanc.Page.
 func remoteSchemeAndPort(root map[string]any, port string) string {
 	switch {
 	case !valueOr(root["HttpServerEnabled"], true) || !valueOr(root["RemoteAccessAllowed"], false):
@@ -59,12 +60,13 @@ func remoteSchemeAndPort(root map[string]any, port string) string {
 	return "http:" + port
 }
 
-// tokenNames reads the section of Orthanc's authorization plugin, nil where there is none.
+// tokenNames returns the names of the headers and query arguments that carry tokens for Orthanc's
+// authorization plugin, or nil if that plugin has no section.
 func tokenNames(section map[string]any) []string {
 	if section == nil {
 		return nil
 	}
-	const standard = "token" // of its StandardConfigurations
+	const standard = "token" // used by that plugin's StandardConfigurations
 	return slices.Concat(stringsOf(listAt(section, "TokenHttpHeaders")), stringsOf(listAt(section, "TokenGetArguments")), []string{standard})
 }
 
@@ -75,8 +77,9 @@ func withSlashes(root string) string {
 	return "/" + root + "/"
 }
 
-// dicomWebServers reads both shapes that the DICOMweb plugin takes: an array
-// that begins with the URL, or an object with Url. Passwords are left out.
+// dicomWebServers returns the URL of each of Orthanc's DICOMweb servers, without credentials. It
+// accepts both forms that the DICOMweb plugin accepts: an array that begins with the URL, or an
+// object with Url.
 func dicomWebServers(servers map[string]any) map[string]string {
 	urls := make(map[string]string, len(servers))
 	for name, server := range servers {
@@ -84,7 +87,7 @@ func dicomWebServers(servers map[string]any) map[string]string {
 		if list := listAt(servers, name); len(list) > 0 {
 			text = valueOr(list[0], "")
 		}
-		urls[name] = "" // what is no URL may hold anything
+		urls[name] = "" // an invalid URL may hold a secret that cannot be stripped
 		if u, err := url.Parse(text); err == nil {
 			u.User = nil
 			urls[name] = u.String()
@@ -93,8 +96,9 @@ func dicomWebServers(servers map[string]any) map[string]string {
 	return urls
 }
 
-// misplacedServerAdvice says where OAuth servers belong that stand among Orthanc's own, who would send to
-// them without a token. They have keys that no server of Orthanc's has.
+// misplacedServerAdvice returns a message for each OAuth server that was put into DicomWeb.Servers,
+// to which Orthanc would send requests without a token. Such servers are recognized by keys that
+// Orthanc's own servers never have.
 func misplacedServerAdvice(root map[string]any) (advice []string) {
 	oauthKeys := []string{"TokenEndpoint", "TenantId", "ClientId", "ClientSecret", "ClientSecretFile"}
 	servers := objectAt(root, "DicomWeb", "Servers")
@@ -106,13 +110,13 @@ func misplacedServerAdvice(root map[string]any) (advice []string) {
 	return advice
 }
 
-// pythonRoute is where the Python plugin took requests for its servers, on Orthanc's own
-// port.
+// pythonRoute is the path on Orthanc's own port at which the Python plugin accepted requests for
+// its servers.
 const pythonRoute = "/oauth-dicom-web/servers/"
 
-// findPythonPluginServers finds the DICOMweb servers whose requests this Orthanc would send to itself,
-// for an OAuth server that has another name than they have. An Orthanc that calls itself
-// runs out of threads, and the plugin can serve them directly.
+// findPythonPluginServers finds the DICOMweb servers that point back to this Orthanc's pythonRoute,
+// for an OAuth server with a different name. It maps each to that OAuth server. An Orthanc that
+// calls itself runs out of threads, and the plugin can serve these servers directly.
 func findPythonPluginServers(o Orthanc, servers []Server) map[string]string {
 	found := map[string]string{}
 	for entry, text := range o.DicomWebServers {
@@ -128,8 +132,8 @@ func findPythonPluginServers(o Orthanc, servers []Server) map[string]string {
 	return found
 }
 
-// warnPythonPlugin names the plugin that this one supersedes where both are loaded: each
-// would ask for tokens, and who answers the routes that they share is left to chance.
+// warnPythonPlugin warns if the superseded Python plugin is also loaded. Both plugins would request
+// tokens, and it would be unpredictable which of them serves the routes that they share.
 func warnPythonPlugin(c *checker, root map[string]any) {
 	const script = "dicomweb_oauth_plugin.py"
 	for _, key := range []string{"PythonScript", "Plugins"} {
@@ -139,7 +143,7 @@ func warnPythonPlugin(c *checker, root map[string]any) {
 	}
 }
 
-// warnOrthanc tells what in the rest of orthanc.json will surprise.
+// warnOrthanc warns about settings outside the section that have surprising effects on this plugin.
 func warnOrthanc(c *checker, cfg *Config, root map[string]any) {
 	o, at := cfg.Orthanc, keyPath{path: "DicomWeb"}
 	if !o.DicomWebEnabled {
@@ -173,8 +177,8 @@ func warnOrthanc(c *checker, cfg *Config, root map[string]any) {
 	}
 }
 
-// warnUnusableCAFile tells which servers Orthanc's CA file will keep from being used: Orthanc
-// starts with it, and so does the plugin.
+// warnUnusableCAFile warns if Orthanc's CA file is unusable, and lists the servers that depend on
+// it. This is not an error: Orthanc starts with such a file, so the plugin does too.
 func warnUnusableCAFile(c *checker, file string, servers []Server) {
 	var affected []string
 	for _, s := range servers {

@@ -10,17 +10,18 @@ import (
 	"strings"
 )
 
-// Parse reads a whole orthanc.json, with the section at DicomWeb.OAuth or
-// DicomWebOAuth, or a file that holds only the section. Its error is Errors and
-// holds everything that is wrong; the Config that comes with it then has only
-// Warnings. Secrets in files are loaded once to see that they can be, and not
-// kept. A file of Orthanc's without a section, or with one that is off, is no
-// error unless a sidecar is to run from it: Config.Idle says which it is.
+// Parse parses a whole orthanc.json, with the section at DicomWeb.OAuth or DicomWebOAuth, or a file
+// that holds only the section. A non-nil error has type Errors and lists every problem; the
+// returned Config then has only its Warnings set. Secret files are loaded once to verify them, and
+// their contents are not kept.
+//
+// A missing or disabled section is an error only for a sidecar. Otherwise Config.IdleReason says
+// which of the two applies.
 func Parse(orthancJSON []byte, opts Options) (*Config, error) {
 	return ParseFiles([]File{{Text: orthancJSON}}, opts)
 }
 
-// ParseFiles is Parse for what Read returns.
+// ParseFiles is like Parse, for the files that Read returns.
 func ParseFiles(files []File, opts Options) (*Config, error) {
 	c := newChecker(opts)
 	doc, err := c.readFiles(files)
@@ -38,7 +39,7 @@ func ParseFiles(files []File, opts Options) (*Config, error) {
 	return cfg, nil
 }
 
-// readFiles returns the files as one document, whose section is canonical.
+// readFiles merges the files into one document and normalizes its section.
 func (c *checker) readFiles(files []File) (*configDocument, error) {
 	read, err := mergeFiles(files, c.opts)
 	if err != nil {
@@ -61,8 +62,8 @@ func (c *checker) readFiles(files []File) (*configDocument, error) {
 	return doc, err
 }
 
-// readDocument makes the Config of a canonical section. Of one that is off, no
-// secret is read.
+// readDocument builds the Config from a normalized document. If the section is disabled, no secret
+// is read.
 func readDocument(c *checker, doc *configDocument) *Config {
 	cfg := &Config{}
 	if doc.section.values["Enabled"] == false {
@@ -86,8 +87,9 @@ func readDocument(c *checker, doc *configDocument) *Config {
 	return cfg
 }
 
-// handleDisabledSection returns why there is nothing to run. What is wrong in a section that is
-// off stops no start, unless it is a sidecar's, which has nothing to serve.
+// handleDisabledSection turns the errors in a disabled section into warnings, so that they do not
+// prevent a start, and returns the value for Config.IdleReason. For a sidecar it records an error,
+// because there is nothing to serve.
 func handleDisabledSection(c *checker, at keyPath) string {
 	for _, e := range c.errs {
 		e.Message += " (Enabled is false, so this is only a warning)"
@@ -100,14 +102,14 @@ func handleDisabledSection(c *checker, at keyPath) string {
 	return at.path + " is false"
 }
 
-// readSection reads a section that is on.
+// readSection reads an enabled section into cfg.
 func readSection(c *checker, cfg *Config, doc *configDocument) {
 	section := doc.section
-	// What the operator has written can be told from the defaults only now.
+	// Explicit settings can be told apart from defaults only before fillDefaults.
 	newerRedis := newerRedisKey(objectAt(section.values, "Redis"))
 	_, cfg.Proxy.TimeoutIsSet = objectAt(section.values, "Proxy")["TimeoutSeconds"]
 	fillDefaults(doc, c.opts.Sidecar)
-	cfg.effective, cfg.settings = doc.redactedSection(), doc.snapshotSettings() // now, since reading takes the section apart
+	cfg.effective, cfg.settings = doc.redactedSection(), doc.snapshotSettings() // this must come first, because reading removes keys from the section
 	cfg.LogLevel = parseLogLevel(valueOr(section.take("LogLevel"), ""))
 	section.decode(cfg)
 	section.decode(&cfg.RateLimit)
@@ -139,11 +141,12 @@ func readBackend(c *checker, cfg *Config, section jsonObject, newerRedis string)
 	}
 }
 
-// inheritedObjects are objects of the section that hold in each server, key by key.
+// inheritedObjects are the objects of the section that every server inherits. A server can override
+// them key by key.
 var inheritedObjects = []string{"ResilienceConfig", "TokenBudget"}
 
-// fillDefaults writes the schema's defaults into the section, of the chosen
-// backend only, and what holds in every server into each.
+// fillDefaults writes the schema's defaults into the section, and copies inheritedObjects into each
+// server. It creates an object of defaults only for the selected backend.
 func fillDefaults(doc *configDocument, sidecar bool) {
 	section := doc.section.values
 	for _, key := range []string{"Proxy", "Redis", "Gossip"} {
@@ -153,7 +156,7 @@ func fillDefaults(doc *configDocument, sidecar bool) {
 	}
 	for _, server := range doc.serverObjects() {
 		if server.values["TokenRefreshBufferSeconds"] == json.Number("0") {
-			delete(server.values, "TokenRefreshBufferSeconds") // which means the default, as in the Go API
+			delete(server.values, "TokenRefreshBufferSeconds") // 0 means the default, as in the Go API
 		}
 		for _, key := range inheritedObjects {
 			merged := map[string]any{}
@@ -165,7 +168,7 @@ func fillDefaults(doc *configDocument, sidecar bool) {
 	}
 	fillObjectDefaults(section, sectionSchema, sidecar)
 	if gossip := objectAt(section, "Gossip"); gossip != nil && gossip["Name"] == nil {
-		gossip["Name"], _ = os.Hostname() // an unnamed instance works
+		gossip["Name"], _ = os.Hostname() // an instance also works without a name
 	}
 }
 
@@ -182,7 +185,8 @@ func fillObjectDefaults(object map[string]any, p *schemaProperty, sidecar bool) 
 	}
 }
 
-// parseLogLevel returns the level of a name; of "info" and "default" that is slog's zero.
+// parseLogLevel returns the level with the given name. "info" and "default" map to the zero value,
+// slog.LevelInfo.
 func parseLogLevel(name string) slog.Level {
 	return map[string]slog.Level{
 		"debug": slog.LevelDebug, "warn": slog.LevelWarn, "warning": slog.LevelWarn, "error": slog.LevelError, "critical": slog.LevelError,

@@ -94,7 +94,7 @@ func TestParse_AcceptsAllThreeSectionLocations(t *testing.T) {
 }
 
 func TestParse_NoServersIsOnlyAWarning(t *testing.T) {
-	// The guide's second example has none.
+	// The second example in the Python plugin's guide has no servers.
 	cfg := mustParse(t, withSection(`"Enabled": true, "CacheBackend": "memory"`), Options{})
 	if got, want := warningsOf(cfg), "DicomWeb.OAuth.Servers: has no enabled server: nothing to do"; got != want {
 		t.Errorf("warnings %q, want %q", got, want)
@@ -115,7 +115,7 @@ func TestParse_IsIdleWithoutASectionOrSwitchedOff(t *testing.T) {
 		`{}`:                  none,
 		`{"Name": "orthanc"}`: none,
 		`{"Plugins": ["/usr/share/orthanc/plugins"], "DicomWeb": {"Enable": true}}`:                  none,
-		`{"Plugins": [], "Redis": {"Host": "of another plugin"}, "Proxy": 5, "CacheBackend": "odd"}`: none, // no file of a section has Plugins
+		`{"Plugins": [], "Redis": {"Host": "of another plugin"}, "Proxy": 5, "CacheBackend": "odd"}`: none, // a file with Plugins is never a bare section
 		`{"DicomWeb": 5}`: none,
 		`{"DicomWeb": {"Root": "/", "Host": "x"}, "Auth": {}}`: none,
 		`{"DicomWeb": {"Oauht": {"Enabled": true}}}`:           missing + `did you mean "DicomWeb.OAuth" by "DicomWeb.Oauht"?`,
@@ -365,8 +365,8 @@ DicomWeb.OAuth.AdminListen: found "8044"; allowed: host:port`,
 	}
 }
 
-// Orthanc looks for its own files in the folder of its configuration, and a service starts
-// in another.
+// Orthanc looks for its own files in the configuration's folder, and a service starts in a
+// different working directory.
 func TestParse_RelativeFilesAreFoundInTheConfigurationFolder(t *testing.T) {
 	secret := writeFile(t, "secret", "0123456789012345678901234")
 	folder := filepath.Dir(secret)
@@ -384,7 +384,7 @@ func TestParse_RelativeFilesAreFoundInTheConfigurationFolder(t *testing.T) {
 		}
 	}
 	for _, from := range []string{folder, filepath.Join(folder, "orthanc.json")} {
-		reads(from, secret, filepath.Join(folder, "ca.pem")) // which may come later
+		reads(from, secret, filepath.Join(folder, "ca.pem")) // the CA file may be created later
 	}
 	here := t.TempDir()
 	t.Chdir(here)
@@ -392,7 +392,7 @@ func TestParse_RelativeFilesAreFoundInTheConfigurationFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	reads(folder, "secret", filepath.Join(folder, "ca.pem"))
-	elsewhere = true // as check is, for which an instance's file counts
+	elsewhere = true // as in the check command, which must find the file that an instance would use
 	reads(folder, secret, filepath.Join(folder, "ca.pem"))
 	cfg := mustParse(t, text, Options{From: []string{t.TempDir()}, Elsewhere: true})
 	if want := `ClientSecretFile: file "secret" is in this command's working directory only; an instance looks for it in`; !strings.Contains(warningsOf(cfg), want) {
@@ -435,7 +435,7 @@ HttpsCACertificates: file "/ca.pem": no such file or directory; until it is ther
 
 func TestParse_SchemeAndPortOfTheWebPage(t *testing.T) {
 	for root, want := range map[string]string{
-		``:                              "", // Orthanc answers its own machine only
+		``:                              "", // Orthanc allows no remote access by default
 		`"RemoteAccessAllowed": true, `: "http:8042",
 		`"RemoteAccessAllowed": true, "HttpPort": 8043, "SslEnabled": true, `: "https:8043",
 		`"RemoteAccessAllowed": true, "HttpServerEnabled": false, `:           "",
@@ -481,7 +481,7 @@ func TestParse_WholeNumbersMayHaveAPoint(t *testing.T) {
 	}
 }
 
-// writeKeyPair writes a certificate that signs itself, and its key.
+// writeKeyPair writes a self-signed certificate and its key, and returns their paths.
 func writeKeyPair(t *testing.T) (cert, key string) {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(nil)
@@ -580,8 +580,8 @@ func TestProxy_WarnsIfReplayBytesExceedsItsShare(t *testing.T) {
 	}
 }
 
-// TestParse_TakesOverFromThePythonPlugin what its users have written: a DICOMweb server
-// that leads to this Orthanc itself, and the plugin's own script.
+// The configuration has two leftovers of the Python plugin: DICOMweb servers that point back to
+// this Orthanc, and the plugin's script.
 func TestParse_TakesOverFromThePythonPlugin(t *testing.T) {
 	const route = `/oauth-dicom-web/servers/`
 	cfg := mustParse(t, `{"HttpPort": 8043, "PythonScript": "/etc/orthanc/dicomweb_oauth_plugin.py", "Plugins": ["/x/ours.so"], "DicomWeb": {"Servers": {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// What Orthanc's parser takes has the value that it takes it for.
+// Each text that Orthanc's parser accepts must have the same value here as in Orthanc.
 func TestReadJSON_AcceptsOrthancsLenientSyntax(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"a": 060, "b": -007, "c": 60., "d": +5, "e": 0, "f": -0, "g": -}`: `{"a":60,"b":-7,"c":60,"d":5,"e":0,"f":-0,"g":0}`,

@@ -10,23 +10,25 @@ import (
 	"orthanc-oauth/tokens/provider/assertion"
 )
 
-// ClientAssertion is how a client shows who it is where it sends no secret (RFC 7523).
+// ClientAssertion holds the settings of a client that authenticates with a signed JWT (RFC 7523)
+// instead of sending a secret.
 type ClientAssertion struct {
 	KeyFile         string    `key:"PrivateKeyFile"` // PEM, JWK or PFX
-	Password        SecretRef // of an encrypted key
+	Password        SecretRef // the password of an encrypted key
 	KeyID           string    `key:"KeyId"`
 	Algorithm       string
-	Audience        string    `key:"AssertionAudience"` // or audienceIssuer
+	Audience        string    `key:"AssertionAudience"` // an audience, or audienceIssuer
 	CertificateFile string    `key:"AssertionCertificateFile"`
-	File            SecretRef // what somebody else writes and renews
+	File            SecretRef // a ready-made assertion that another program writes and renews
 }
 
-// Files returns the files to watch. What is in File is read for each request.
+// Files returns the files to watch. File is not among them, because it is read for each token
+// request.
 func (p ClientAssertion) Files() []string {
 	return []string{p.KeyFile, p.Password.Path(), p.CertificateFile}
 }
 
-// Asserter makes assertions: a provider.Asserter.
+// Asserter creates client assertions. It has the same method as provider.Asserter.
 type Asserter interface {
 	Assertion(endpoint string, now time.Time) (Secret, error)
 }
@@ -34,12 +36,12 @@ type Asserter interface {
 // The values of AuthStyle that send no client secret.
 const (
 	styleKey         = "private_key_jwt"
-	styleSecret      = "client_secret_jwt" // signs with it
+	styleSecret      = "client_secret_jwt" // signs an assertion with the client secret
 	styleFile        = "assertion_file"
 	styleCertificate = "tls_client_auth"
 )
 
-// audienceIssuer is the AssertionAudience that stands for the provider's issuer.
+// audienceIssuer is the special value of AssertionAudience that selects the provider's issuer URL.
 const audienceIssuer = "issuer"
 
 // hasSecret reports whether a server's client has a client secret.
@@ -47,7 +49,8 @@ func (s *Server) hasSecret() bool {
 	return !slices.Contains([]string{styleKey, styleFile, styleCertificate}, s.AuthStyle)
 }
 
-// readClientAssertion reads what the server's AuthStyle needs, and refuses what it has no use for.
+// readClientAssertion reads the settings that the server's AuthStyle needs, and refuses those that
+// belong to another style.
 func readClientAssertion(c *checker, e jsonObject, s *Server) {
 	switch {
 	case s.AuthStyle == "auto" && e.has("PrivateKeyFile"):
@@ -58,7 +61,7 @@ func readClientAssertion(c *checker, e jsonObject, s *Server) {
 	for _, styleAndKey := range [][2]string{{styleKey, "PrivateKeyFile"}, {styleFile, "AssertionFile"}, {styleCertificate, "CertificateFile"}} {
 		if style, key := styleAndKey[0], styleAndKey[1]; style == s.AuthStyle {
 			c.requireKey(e, key)
-		} else if style != styleCertificate { // any client may show one
+		} else if style != styleCertificate { // a client certificate is allowed with every style
 			c.refuseConflictingKeys(e, "AuthStyle", s.AuthStyle, key)
 		}
 	}
@@ -74,18 +77,18 @@ func readClientAssertion(c *checker, e jsonObject, s *Server) {
 	}
 }
 
-// checkClientAssertion makes the client's first assertion: what is wrong with a key is known
-// without a network.
+// checkClientAssertion signs a trial assertion, which reveals problems with the key without using
+// the network.
 func (s *Server) checkClientAssertion(c *checker, at keyPath) {
 	secret, err := s.ClientSecret.Load()
 	if s.hasSecret() && err != nil {
-		return // reported by readClientSecret
+		return // readClientSecret has reported the error
 	}
 	asserter, err := s.Asserter(secret, c.opts.Files.Read)
 	if err == nil && asserter != nil {
 		_, err = asserter.Assertion(s.TokenEndpoint, time.Now())
 	}
-	if _, isSecretError := errors.AsType[*Error](err); err != nil && !isSecretError { // that was reported when it was read
+	if _, isSecretError := errors.AsType[*Error](err); err != nil && !isSecretError { // errors from loading a secret were reported when it was read
 		c.addError(at, InvalidValue, "%v", err)
 	}
 	if signer, ok := asserter.(*assertion.Signer); ok && err == nil {
@@ -95,8 +98,9 @@ func (s *Server) checkClientAssertion(c *checker, at keyPath) {
 	}
 }
 
-// Asserter returns what makes the client's assertions, nil where it sends none. It
-// reads the files again. Supported are the algorithms that the provider says it takes.
+// Asserter returns the Asserter for the server's client, or nil if the client sends no assertions.
+// It rereads the key files on each call. supported lists the signing algorithms that the provider
+// advertises.
 func (s *Server) Asserter(clientSecret Secret, read func(name string, limit int64) ([]byte, error), supported ...string) (Asserter, error) {
 	return s.newAsserter(assertion.Config{Supported: supported, SMART: s.isSMART(), ADFS: isADFS(s.TokenEndpoint)}, clientSecret, read)
 }
@@ -148,7 +152,7 @@ func (s *Server) newAsserter(cfg assertion.Config, clientSecret Secret, read fun
 			return nil, err
 		}
 	default:
-		return nil, nil //nolint:nilnil // no assertion is none
+		return nil, nil //nolint:nilnil // nil means that the client sends no assertion
 	}
 	if p.CertificateFile != "" {
 		if cfg.Certificate, err = read(p.CertificateFile, maxPEMBytes); err != nil {
@@ -157,12 +161,13 @@ func (s *Server) newAsserter(cfg assertion.Config, clientSecret Secret, read fun
 	}
 	signer, err := assertion.New(cfg)
 	if err != nil {
-		return nil, err // and no Asserter that holds a nil
+		return nil, err // return a nil interface, not an Asserter that wraps a nil pointer
 	}
 	return signer, nil
 }
 
-// isADFS reports whether a URL is one of AD FS, as MSAL tells it from Entra ID.
+// isADFS reports whether a URL belongs to AD FS rather than Entra ID, by the same rule as
+// Microsoft's MSAL library.
 func isADFS(text string) bool {
 	u, err := url.Parse(strings.ToLower(text))
 	return err == nil && strings.HasPrefix(u.Path+"/", "/adfs/")

@@ -14,13 +14,15 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// withClient is a server whose client has no secret.
+// withClient returns an orthanc.json whose server has an OAuth2 client without a secret, and the
+// given keys.
 func withClient(keys string) string {
 	return `{"DicomWeb": {"OAuth": {"CacheBackend": "memory", "Servers": [{"Name": "pacs", "Url": "https://dicom.example.com/v2/",
 		"TokenEndpoint": "https://idp.example.com/token", "ClientId": "orthanc"` + keys + `}]}}}`
 }
 
-// withAccount is a server whose tokens are granted to no client.
+// withAccount returns an orthanc.json whose server has no OAuth2 client, only a URL and the given
+// keys.
 func withAccount(keys string) string {
 	return `{"DicomWeb": {"OAuth": {"CacheBackend": "memory", "Servers": [{"Name": "pacs", "Url": "https://dicom.example.com/v2/"` + keys + `}]}}}`
 }
@@ -88,7 +90,7 @@ func TestServers_Accounts(t *testing.T) {
 	if s := cfg.Servers[0]; !s.IsAccount() || s.Account.ManagedIdentity.ClientID != "11-22" || !strings.HasSuffix(s.Scope, "/.default") {
 		t.Errorf("%+v", s)
 	}
-	// As the Python plugin's chart has it.
+	// This is the form that the Python plugin's Helm chart uses.
 	cfg = mustParse(t, withAccount(`, "UseManagedIdentity": true, "TokenEndpoint": "https://login.microsoftonline.com/t/oauth2/v2.0/token"`), Options{})
 	if s := cfg.Servers[0]; s.Provider != ManagedIdentities || !strings.Contains(warningsOf(cfg), "TokenEndpoint: has no effect") {
 		t.Errorf("%+v; warnings %q", s, warningsOf(cfg))
@@ -108,7 +110,8 @@ func TestServers_Accounts(t *testing.T) {
 	}
 }
 
-// Somebody who moves from a secret to a key, or to another provider, leaves keys behind.
+// An operator who switches from a secret to a key, or to another provider, often leaves old keys
+// behind.
 func TestServers_LeftoverKeysAreReported(t *testing.T) {
 	const pacs, remove = `DicomWeb.OAuth.Servers[0] "pacs": `, `; remove one of the two`
 	for text, want := range map[string]string{

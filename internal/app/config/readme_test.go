@@ -13,9 +13,9 @@ var (
 	namedFile = regexp.MustCompile(`"(UsersFile|AdminTokenFile|[A-Za-z]*SecretFile|SecretKeyFile|PasswordFile)": "([^"]+)"`)
 )
 
-// TestReadme_ExamplesAreAccepted parses every JSON block of the pages that an operator
-// copies from as Orthanc or the sidecar would. Files that the examples name are made here,
-// and a server for those that leave it out.
+// TestReadme_ExamplesAreAccepted parses every JSON block in the pages that operators copy from, the
+// way Orthanc or the sidecar would. It creates the files that the examples name, and adds a server
+// to examples that have none.
 func TestReadme_ExamplesAreAccepted(t *testing.T) {
 	for _, doc := range []struct {
 		file  string
@@ -53,8 +53,7 @@ func TestReadme_ExamplesAreAccepted(t *testing.T) {
 	}
 }
 
-// withFiles replaces the secret files that a configuration names by ones that
-// are there.
+// withFiles replaces the secret files that a configuration names by temporary files that exist.
 func withFiles(t *testing.T, text string) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -14,31 +14,30 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// Redis says how to reach Redis.
+// Redis holds the settings for connecting to Redis.
 type Redis struct {
 	Mode             string   // "single", "sentinel" or "cluster"
 	Network          string   // "tcp" or "unix"
-	Addrs            []string // host:port each, or one path of a socket
+	Addrs            []string // host:port addresses, or the path of one Unix socket
 	DB               int
 	Username         string
-	Password         SecretRef // may be not set
-	IdentityOf       string    // the server whose identity stands in for a password; "" for none
-	CacheName        string    // of ElastiCache, which signs it
+	Password         SecretRef // optional
+	IdentityOf       string    // the server whose cloud identity is used instead of a password; "" for none
+	CacheName        string    // the name of the ElastiCache cache, which is part of the signed login
 	Prefix           string
 	TLS              bool   `key:"SSL"`
-	CAFile           string // "" for the system's
+	CAFile           string // "" for the system's root CAs
 	CertFile         string // "" for none
 	KeyFile          string
-	ServerName       string // "" for the host
+	ServerName       string // "" to use the host name
 	MasterName       string
 	SentinelUsername string
-	SentinelPassword SecretRef     // may be not set
+	SentinelPassword SecretRef     // optional
 	DialTimeout      time.Duration `key:"DialTimeoutMs"`
 	ReadTimeout      time.Duration `key:"ReadTimeoutMs"`
 }
 
-// readRedis reads the object Redis. newer is a key in it that no configuration of the
-// Python plugin has, or "".
+// readRedis reads the Redis object. newer is the result of newerRedisKey.
 func readRedis(c *checker, e jsonObject, newer string) (r Redis) {
 	e.decode(&r)
 	r.checkModeKeys(c, e.path)
@@ -51,8 +50,8 @@ func readRedis(c *checker, e jsonObject, newer string) (r Redis) {
 	return r
 }
 
-// readRedisPassword is optional, and an empty one means none; but a variable that is
-// not set looks the same, and Redis would only say NOAUTH.
+// readRedisPassword reads the optional password. An empty password means none, but it causes a
+// warning: an unset variable looks the same, and Redis would only respond with NOAUTH.
 func readRedisPassword(c *checker, e jsonObject) SecretRef {
 	if e.values["Password"] == "" && !e.has("PasswordFile") {
 		c.warn(e.path.child("Password"), "is empty, so none is sent; is ${VAR} set?")
@@ -61,7 +60,8 @@ func readRedisPassword(c *checker, e jsonObject) SecretRef {
 	return c.readSecretRef(e, "Password")
 }
 
-// checkIdentity checks the server that lends its identity, which is read after Redis is.
+// checkIdentity validates IdentityOf and the server that it names. It is separate from readRedis
+// because the servers are read later.
 func (r Redis) checkIdentity(c *checker, at keyPath, servers []Server) {
 	switch identityServer := serverNamed(servers, r.IdentityOf); {
 	case r.IdentityOf == "" && r.CacheName != "":
@@ -82,7 +82,7 @@ func (r Redis) checkIdentity(c *checker, at keyPath, servers []Server) {
 	}
 }
 
-// readAddrs reads where Redis is: at the addresses given, else at Host and Port.
+// readAddrs sets Network and Addrs. It uses Host and Port unless Addrs is configured.
 func (r *Redis) readAddrs(c *checker, e jsonObject) {
 	host, port := valueOr(e.take("Host"), ""), valueOr(e.take("Port"), json.Number(""))
 	for i, addr := range r.Addrs {
@@ -103,7 +103,7 @@ func (r *Redis) readAddrs(c *checker, e jsonObject) {
 	}
 }
 
-// checkModeKeys checks which keys go with which Mode.
+// checkModeKeys checks that the configured keys are consistent with Mode and SSL.
 func (r Redis) checkModeKeys(c *checker, at keyPath) {
 	switch {
 	case r.Mode == "single" && len(r.Addrs) > 0:
@@ -128,8 +128,8 @@ func (r Redis) isLocal() bool {
 	})
 }
 
-// newerRedisKey returns a key of Redis that the guide of the Python plugin does not
-// have, or "". Whoever uses one has written the configuration for this product.
+// newerRedisKey returns a key of the Redis object that the Python plugin's guide does not mention,
+// or "". Such a key shows that the configuration was written for this product.
 func newerRedisKey(given map[string]any) string {
 	for _, key := range slices.Sorted(maps.Keys(given)) {
 		if !slices.Contains([]string{"Host", "Port", "DB", "Password", "Prefix", "SSL"}, key) {
@@ -139,9 +139,10 @@ func newerRedisKey(given map[string]any) string {
 	return ""
 }
 
-// checkSafety refuses or marks a Redis whose traffic others can read or join.
-// Tokens are sealed, but whoever reaches Redis can delete or replay entries. What
-// was written after the guide starts all the same, open or not.
+// checkSafety reports a remote Redis without TLS or without authentication. Tokens are encrypted,
+// but anybody who can reach Redis can delete or replay entries. If both protections are missing,
+// that is an error unless AllowInsecure is set. A configuration that follows the Python plugin's
+// guide must still start, so it only becomes degraded.
 func (r Redis) checkSafety(c *checker, at keyPath, newer string) {
 	var missing []string
 	if !r.TLS {

@@ -19,8 +19,8 @@ var schemaJSON []byte
 // Schema returns the JSON Schema (draft 2020-12) of the section, for editors.
 func Schema() []byte { return bytes.Clone(schemaJSON) }
 
-// schemaProperty is what the schema says of a key: its type and bounds, and what becomes a
-// message, a default, redaction or documentation.
+// schemaProperty is the schema of one key. Besides the type and the bounds, it holds the data for
+// error messages, defaults, redaction and documentation.
 type schemaProperty struct {
 	Type        any                        `json:"type"`
 	Enum        []string                   `json:"enum"`
@@ -37,14 +37,14 @@ type schemaProperty struct {
 	Allowed     string                     `json:"x-allowed"`
 	DefaultText string                     `json:"x-default"`
 	Sidecar     bool                       `json:"x-sidecar"`
-	URL         bool                       `json:"x-url"` // of which the query is not shown
+	URL         bool                       `json:"x-url"` // the value is a URL whose query must be hidden
 	Defs        map[string]*schemaProperty `json:"$defs"`
 
 	Pattern                                                 string
-	MinLength, MaxLength, MinItems, MaxItems, MaxProperties int // 0 for none
+	MinLength, MaxLength, MinItems, MaxItems, MaxProperties int // 0 for no limit
 }
 
-// The keys of a section and of a server. Nothing changes them.
+// The schemas of the section and of a server. They are read-only.
 var (
 	sectionSchema = readSchema()
 	serverSchema  = sectionSchema.Properties["Servers"].Items
@@ -54,13 +54,13 @@ func readSchema() (root *schemaProperty) {
 	dec := json.NewDecoder(bytes.NewReader(schemaJSON))
 	dec.UseNumber()
 	if err := dec.Decode(&root); err != nil {
-		panic(err) // no test of this package runs with such a file
+		panic(err) // the schema is embedded, so every test of this package would catch this
 	}
 	root.resolveRefs(root.Defs)
 	return root
 }
 
-// resolveRefs replaces references to $defs by what they refer to.
+// resolveRefs replaces each reference to $defs by the definition that it refers to.
 func (p *schemaProperty) resolveRefs(defs map[string]*schemaProperty) {
 	if p.Ref != "" {
 		*p = *defs[strings.TrimPrefix(p.Ref, "#/$defs/")]
@@ -73,20 +73,20 @@ func (p *schemaProperty) resolveRefs(defs map[string]*schemaProperty) {
 	}
 }
 
-// child returns the schema of a key of an object, or nil if there is none: its own,
-// or that of all values where keys are free.
+// child returns the schema for a key of an object: the key's own schema, or additionalProperties if
+// the object allows arbitrary keys. It returns nil for an unknown key.
 func (p *schemaProperty) child(key string) *schemaProperty {
 	if child, ok := p.Properties[key]; ok {
 		return child
 	}
 	var values schemaProperty
 	if len(p.Additional) == 0 || json.Unmarshal(p.Additional, &values) != nil {
-		return nil // no such keyword, or false
+		return nil // additionalProperties is absent or false
 	}
 	return &values
 }
 
-// describeAllowed says in words which values the property takes.
+// describeAllowed describes the values that the property accepts, for messages.
 func (p *schemaProperty) describeAllowed() string {
 	kind := map[string]string{"integer": "an integer", "number": "a number", "string": "a string", "object": "an object", "array": "an array"}[valueOr(p.Type, "")]
 	switch {
@@ -110,7 +110,7 @@ func quoteAll(words []string) string {
 	return strings.Join(quoted, ", ")
 }
 
-// describeValue renders a found value for a message, briefly and without secrets.
+// describeValue formats a configured value for a message, briefly and without secrets.
 func (p *schemaProperty) describeValue(value any) string {
 	switch v := value.(type) {
 	case map[string]any:
@@ -131,7 +131,7 @@ func (p *schemaProperty) describeValue(value any) string {
 	return fmt.Sprint(value)
 }
 
-// quoteTruncated quotes a string and cuts it to what fits into a log line.
+// quoteTruncated quotes a string, truncated to fit into a log line.
 func quoteTruncated(s string) string {
 	const longest = 100
 	if runes := []rune(s); len(runes) > longest {
@@ -140,14 +140,14 @@ func quoteTruncated(s string) string {
 	return strconv.Quote(s)
 }
 
-// allowsType reports whether a type is the property's, or one of them.
+// allowsType reports whether kind is one of the property's JSON types.
 func (p *schemaProperty) allowsType(kind string) bool {
 	kinds, _ := p.Type.([]any)
 	return p.Type == kind || slices.Contains(kinds, any(kind))
 }
 
-// acceptsValue reports whether a value has the type and keeps the bounds, by the keywords that the
-// schema uses.
+// acceptsValue reports whether a value has the property's type and is within its bounds. It
+// implements only the JSON Schema keywords that schema.json uses.
 func (p *schemaProperty) acceptsValue(value any) bool {
 	switch v := value.(type) {
 	case bool:
@@ -167,7 +167,8 @@ func (p *schemaProperty) acceptsValue(value any) bool {
 	return false
 }
 
-// withinBounds reports whether n keeps its bounds; there is no upper one when most is 0.
+// withinBounds reports whether n is between minimum and maximum. A maximum of 0 means no upper
+// bound.
 func withinBounds(n, minimum, maximum int) bool {
 	return n >= minimum && (maximum == 0 || n <= maximum)
 }

@@ -65,7 +65,7 @@ func unreadKeys(backend, provider string) (paths []string) {
 	return paths
 }
 
-// A key that the schema accepts and no code reads would be ignored in silence, or refused.
+// A key that the schema accepts but no code reads would be silently ignored or wrongly refused.
 func TestSchema_EveryKeyIsRead(t *testing.T) {
 	kinds := [][2]string{{BackendRedis, "auto"}, {BackendGossip, ManagedIdentities}, {BackendRedis, GoogleAccounts}, {BackendRedis, AWSSessions}}
 	unread := map[string]int{}
@@ -75,7 +75,7 @@ func TestSchema_EveryKeyIsRead(t *testing.T) {
 		}
 	}
 	for _, key := range []string{"Enabled", "ConfigVersion", "Servers"} {
-		delete(unread, key) // it is used without being taken out
+		delete(unread, key) // these keys are read without being removed
 	}
 	for path, n := range unread {
 		if n == len(kinds) {

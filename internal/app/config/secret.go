@@ -16,18 +16,18 @@ type Secret = secret.Text
 // NewSecret returns a Secret that holds s.
 func NewSecret(s string) Secret { return secret.New(s) }
 
-// Params are form parameters of a token request, such as an assertion.
+// Params are extra form parameters of a token request. They may be secret, as an assertion is.
 type Params = secretMap[url.Values]
 
-// Headers are the header fields that every request to a server carries, such as a
-// subscription key.
+// Headers are the extra headers of every request to a server. They may be secret, as a subscription
+// key is.
 type Headers = secretMap[map[string]string]
 
-// secretMap holds values by name that may be secret, and reveals them as little as a
-// Secret does. As there, the pointer keeps them from fmt.
+// secretMap holds named values that may be secret, and hides them as Secret does. As in Secret, the
+// values are behind a pointer so that fmt cannot print them by reflection.
 type secretMap[M url.Values | map[string]string] struct{ values *M }
 
-// Values returns what is hidden, which must not be changed.
+// Values returns the hidden map. The caller must not modify it.
 func (h secretMap[M]) Values() (values M) {
 	if h.values == nil {
 		return values
@@ -35,28 +35,28 @@ func (h secretMap[M]) Values() (values M) {
 	return *h.values
 }
 
-// String says how many values there are.
+// String returns only the number of values.
 func (h secretMap[M]) String() string { return fmt.Sprintf("%d values", len(h.Values())) }
 
-// Format implements fmt.Formatter for every verb alike.
+// Format implements fmt.Formatter. Every verb prints the result of String.
 func (h secretMap[M]) Format(f fmt.State, _ rune) { io.WriteString(f, h.String()) } //nolint:errcheck // fmt.State's Write never fails
 
-// MarshalText implements encoding.TextMarshaler, and so JSON and slog.
+// MarshalText implements encoding.TextMarshaler, which JSON and slog use.
 func (h secretMap[M]) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
-// maxSecretBytes bounds a secret file: the longest token allowed anywhere, and far
-// more than any key or client secret.
+// maxSecretBytes limits the size of a secret file. It equals the longest token that is allowed
+// anywhere, and is far more than any key or client secret needs.
 const maxSecretBytes = 64 << 10
 
-// SecretRef says where a secret is: in the configuration, in a file or in an
-// environment variable. It reveals nothing when printed.
+// SecretRef refers to a secret that is inline in the configuration, in a file or in an environment
+// variable. Printing a SecretRef never reveals the secret.
 type SecretRef struct {
 	at     keyPath
 	inline Secret
 	file   string
 	env    string
 	getenv func(string) (string, bool)
-	limit  int64 // of the file; maxSecretBytes when 0
+	limit  int64 // the size limit of the file; 0 means maxSecretBytes
 	files  *safefile.Steady
 }
 
@@ -66,7 +66,7 @@ func (r SecretRef) IsSet() bool { return r.file != "" || r.env != "" || !r.inlin
 // Path returns the file to watch, or "" if the secret is not in a file.
 func (r SecretRef) Path() string { return r.file }
 
-// String says where the secret is, and not what it is.
+// String describes where the secret is stored, without revealing it.
 func (r SecretRef) String() string {
 	switch {
 	case r.file != "":
@@ -77,14 +77,14 @@ func (r SecretRef) String() string {
 	return r.inline.String()
 }
 
-// Format implements fmt.Formatter for every verb alike.
+// Format implements fmt.Formatter. Every verb prints the result of String.
 func (r SecretRef) Format(f fmt.State, _ rune) { io.WriteString(f, r.String()) } //nolint:errcheck // fmt.State's Write never fails
 
-// MarshalText implements encoding.TextMarshaler, and so JSON and slog.
+// MarshalText implements encoding.TextMarshaler, which JSON and slog use.
 func (r SecretRef) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
-// Load returns the secret, reading its file again. A byte order mark, and one line end at
-// the end of a file, are not part of the secret. Its errors are *Error and name key and server.
+// Load returns the secret, and rereads its file on each call. A byte order mark and one trailing
+// line break are stripped from a file. Errors have type *Error and name the key and the server.
 func (r SecretRef) Load() (Secret, error) {
 	value, empty := r.inline.Reveal(), r.newError(MissingKey, emptyHint)
 	switch {
@@ -109,7 +109,7 @@ func (r SecretRef) Load() (Secret, error) {
 	return NewSecret(value), nil
 }
 
-// loadIfSet is Load for a password, which may be absent.
+// loadIfSet is like Load for an optional secret: it returns an empty Secret if none is configured.
 func (r SecretRef) loadIfSet() (Secret, error) {
 	if !r.IsSet() {
 		return Secret{}, nil
@@ -117,16 +117,16 @@ func (r SecretRef) loadIfSet() (Secret, error) {
 	return r.Load()
 }
 
-// emptyHint is said of an empty string where one is required. Orthanc replaces
-// an unset ${VAR} by nothing, silently.
+// emptyHint is the message for a required string that is empty. A likely cause is that Orthanc
+// silently replaces an unset ${VAR} by the empty string.
 const emptyHint = "is empty; is ${VAR} set?"
 
 func (r SecretRef) newError(code Code, format string, args ...any) error {
 	return &Error{code, r.at.newWarning(format, args...)}
 }
 
-// LoadKey returns the secret decoded from base64 of at least 32 bytes; both
-// alphabets, padded or not.
+// LoadKey loads the secret and decodes it as a base64 key of at least 32 bytes. It accepts the
+// standard and the URL alphabet, with or without padding.
 func (r SecretRef) LoadKey() ([]byte, error) {
 	text, err := r.Load()
 	if err != nil {
@@ -139,11 +139,11 @@ func (r SecretRef) LoadKey() ([]byte, error) {
 	return key, nil
 }
 
-// maxKeys is how many secrets a cluster may have at once: the old, the new, and
-// one more for a rotation that was interrupted.
+// maxKeys limits how many gossip secrets a cluster may have at once: the old secret, the new
+// secret, and one more for an interrupted rotation.
 const maxKeys = 3
 
-// KeyRing is the secrets of a cluster, the one used for sending first.
+// KeyRing refers to the gossip secrets of a cluster. The first secret is used for sending.
 type KeyRing struct{ refs []SecretRef }
 
 // IsSet reports whether any secret is configured.
@@ -159,8 +159,8 @@ func (k KeyRing) Paths() (paths []string) {
 	return paths
 }
 
-// Load returns the decoded secrets, at most three, reading files again. A file
-// may hold several, one a line, so that a rotation needs no restart.
+// Load rereads the files and returns the decoded secrets, at most three. A file may hold several
+// secrets, one per line, so that a rotation needs no restart.
 func (k KeyRing) Load() ([][]byte, error) {
 	var keys [][]byte
 	for _, ref := range k.refs {

@@ -16,8 +16,8 @@ import (
 
 const canary = "canary-0123456789-canary"
 
-// TestSecrets_AppearNowhere greps every rendering of a configuration, of its
-// warnings and of its errors for a planted secret.
+// TestSecrets_AppearNowhere searches every printed form of a configuration, its warnings and its
+// errors for a canary secret.
 func TestSecrets_AppearNowhere(t *testing.T) {
 	section := `"CacheBackend": "redis", "Redis": {"Host": "r.example.com", "Password": "` + canary + `", "SentinelPassword": "` + canary + `"},
 		"Gossip": {"SecretKeys": ["` + canary + `"], "SecretKey": "` + canary + `"}, `
@@ -25,7 +25,7 @@ func TestSecrets_AppearNowhere(t *testing.T) {
 	good = strings.Replace(good, "a-secret-of-more-than-20-characters", canary, 1)
 	good = strings.Replace(good, `{"DicomWeb"`, `{"HttpProxy": "http://u:`+canary+`@p", "DicomWeb"`, 1)
 	cfg := mustParse(t, good, Options{})
-	type holder struct{ hidden *Config } // fmt asks no methods below an unexported field
+	type holder struct{ hidden *Config } // fmt calls no methods on values below an unexported field
 	sinks := map[string]string{
 		"fmt":      formatWithEveryVerb(cfg, *cfg, cfg.Servers, cfg.Redis, cfg.Gossip, cfg.Redis.Password, cfg.Orthanc.HTTPProxy),
 		"hidden":   fmt.Sprintf("%+v %#v", holder{cfg}, struct{ s Server }{cfg.Servers[0]}),
@@ -62,7 +62,7 @@ func TestSecrets_AppearNowhere(t *testing.T) {
 	}
 }
 
-// TestRedacted_HidesTheQueryOfATokenEndpoint: it may hold a key.
+// The query of a token endpoint may hold an API key.
 func TestRedacted_HidesTheQueryOfATokenEndpoint(t *testing.T) {
 	text := strings.Replace(withServer("", ""), "https://idp.example.com/token", "https://idp.example.com/token?api-key="+canary, 1)
 	cfg := mustParse(t, text, Options{})
@@ -236,7 +236,7 @@ func TestKeyRing_ReadsOneKeyALine(t *testing.T) {
 	}
 }
 
-// TestSecretFiles_WarnIfOthersHaveAccess once each, at the key that names it first.
+// Each file causes one warning, at the key that names it first.
 func TestSecretFiles_WarnIfOthersHaveAccess(t *testing.T) {
 	key := writeFile(t, "key", strings.Repeat("A", 43)+"=\n")
 	cert, pemKey := writeKeyPair(t)
@@ -249,7 +249,7 @@ func TestSecretFiles_WarnIfOthersHaveAccess(t *testing.T) {
 		0o600: "", 0o400: "", 0o604: "every user of this machine can read it", 0o644: "every user of this machine can read it", 0o622: "can write it",
 	}
 	if os.Geteuid() == 0 {
-		modes[0o640] = "" // For any other user, the verdict depends on who else is in the group.
+		modes[0o640] = "" // For any other user, the result depends on who else is in the group.
 	}
 	for name, c := range map[string]struct {
 		text    string
@@ -292,8 +292,7 @@ func TestSecretFiles_WarnIfOthersHaveAccess(t *testing.T) {
 	}
 }
 
-// TestSecretFiles_OwnedByRootWithAServiceGroupDoNotWarn: the service can read and not
-// write.
+// With these permissions, the service can read the file but not write it.
 func TestSecretFiles_OwnedByRootWithAServiceGroupDoNotWarn(t *testing.T) {
 	testenv.Root(t, "to give a file to another group")
 	key := writeFile(t, "key", "a-secret-of-more-than-20-characters")
@@ -312,7 +311,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// Notepad writes one in front of what it saves as UTF-8.
+// Notepad writes a byte order mark at the start of the files that it saves as UTF-8.
 func TestSecretRef_AByteOrderMarkIsNoPartOfIt(t *testing.T) {
 	secret, err := SecretRef{file: writeFile(t, "secret", "\xef\xbb\xbfhush\r\n")}.Load()
 	if err != nil || secret.Reveal() != "hush" {

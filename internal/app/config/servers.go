@@ -11,13 +11,13 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// Server is one DICOMweb server and how to obtain its tokens. Fields with the key "-" are
-// read only for a client.
+// Server describes one DICOMweb server and how to obtain its tokens. Fields with the tag key:"-"
+// are set only if the server uses an OAuth2 client rather than a cloud account.
 type Server struct {
 	Name           string    // safe in a URL path
 	URL            string    `key:"Url"` // absolute, http or https
 	TokenEndpoint  string    `key:"-"`   // absolute, https or on loopback
-	Discovery      Discovery // where TokenEndpoint names the provider and is not the endpoint
+	Discovery      Discovery // unless NoDiscovery, TokenEndpoint is the URL from which the endpoint is discovered
 	ClientID       string    `key:"-"`
 	ClientSecret   SecretRef
 	Scope          string
@@ -29,20 +29,20 @@ type Server struct {
 	Account        Account
 	RefreshBuffer  time.Duration `key:"TokenRefreshBufferSeconds"`
 	VerifySSL      VerifySSL
-	TokenVerifySSL VerifySSL // of the token endpoint; VerifySSL unless told
-	LegacyTLS      bool      // the DICOMweb server is from before 2015
+	TokenVerifySSL VerifySSL // for the token endpoint; defaults to VerifySSL
+	LegacyTLS      bool      // allow the outdated TLS of a DICOMweb server from before 2015
 	Certificate    ClientCertificate
-	Headers        Headers // of every request to URL
-	SendRequestID  bool    `key:"SendRequestId"` // to URL, in X-Request-Id
+	Headers        Headers // added to every request to URL
+	SendRequestID  bool    `key:"SendRequestId"` // send X-Request-Id to URL
 	DICOMweb       DICOMweb
-	Timeout        time.Duration // of a whole transfer, registered with DICOMweb
-	Silence        time.Duration // how long a transfer may move no byte; 0 for the default
-	Provider       string        `key:"ProviderType"` // detected or configured: "generic", "keycloak", "azure", "aws"; all plain token endpoints
+	Timeout        time.Duration // the limit for a whole transfer, registered with Orthanc's DICOMweb plugin
+	Silence        time.Duration // how long a transfer may make no progress; 0 for the default
+	Provider       string        `key:"ProviderType"` // detected or configured, such as "generic", "keycloak", "azure" or "aws"
 	Resilience     Resilience
 	Budget         Budget
 }
 
-// readServers reads the enabled servers, and remembers the names of the others.
+// readServers reads the enabled servers, and records the names of the disabled ones.
 func readServers(c *checker, cfg *Config, at keyPath, servers []jsonObject) {
 	seen := map[string]bool{}
 	for _, e := range servers {
@@ -61,7 +61,7 @@ func readServers(c *checker, cfg *Config, at keyPath, servers []jsonObject) {
 	}
 }
 
-// serverNamed returns the server of a name, or nil.
+// serverNamed returns the server with the given name, or nil.
 func serverNamed(servers []Server, name string) *Server {
 	if i := slices.IndexFunc(servers, func(s Server) bool { return s.Name == name }); i >= 0 {
 		return &servers[i]
@@ -69,8 +69,8 @@ func serverNamed(servers []Server, name string) *Server {
 	return nil
 }
 
-// serverNamePattern is safe in a URL path, where a slash or dot segment would name another route,
-// and short enough for metrics and tables.
+// serverNamePattern matches names that are safe in a URL path, where a slash or a dot segment would
+// select another route, and short enough for metrics and tables.
 var serverNamePattern = regexp.MustCompile(`^[\w-]([\w. -]{0,62}[\w.-])?$`)
 
 func checkServerName(c *checker, at keyPath, name string, seen map[string]bool) {
@@ -83,12 +83,12 @@ func checkServerName(c *checker, at keyPath, name string, seen map[string]bool) 
 	seen[name] = name != ""
 }
 
-// defaultStallTimeout is how long the data path lets a transfer move no byte by default.
+// defaultStallTimeout is the data path's default for how long a transfer may make no progress.
 const defaultStallTimeout = 5 * time.Minute
 
-// stallTimeout returns how long a sidecar's transfers may move no byte. A server's Timeout can
-// only lengthen this limit: sidecars of version 1.0.0 ignored Timeout, so their files may
-// hold a value that is too small for the archive.
+// stallTimeout returns how long a sidecar's transfers may make no progress. A server's Timeout can
+// only lengthen this limit: sidecars of version 1.0.0 ignored Timeout, so their files may hold a
+// value that is too small for the archive.
 func (p Proxy) stallTimeout() time.Duration {
 	if p.TimeoutIsSet {
 		return p.Timeout
@@ -96,7 +96,8 @@ func (p Proxy) stallTimeout() time.Duration {
 	return defaultStallTimeout
 }
 
-// readServer reads what a server's kind of provider needs. What is left belongs to another kind.
+// readServer reads the settings that the server's provider type needs. Any key that remains belongs
+// to another provider type and is an error.
 func readServer(c *checker, cfg *Config, e jsonObject) Server {
 	if !readWorkloadIdentity(c, e) {
 		return Server{}
@@ -105,7 +106,7 @@ func readServer(c *checker, cfg *Config, e jsonObject) Server {
 	hasTimeout := e.has("Timeout")
 	e.decode(&s)
 	e.decode(&s.DICOMweb)
-	if s.DICOMweb.ChunkedTransfers == nil && s.IsHealthImaging() { // it wants to know an upload's length
+	if s.DICOMweb.ChunkedTransfers == nil && s.IsHealthImaging() { // HealthImaging requires the length of an upload
 		s.DICOMweb.ChunkedTransfers = new(bool)
 	}
 	switch {
@@ -134,7 +135,8 @@ func readServer(c *checker, cfg *Config, e jsonObject) Server {
 	return s
 }
 
-// readClient reads what a client is known by at a token endpoint.
+// readClient reads the token endpoint and the credentials of an OAuth2 client. shared is true if
+// the backend shares tokens with other instances.
 func readClient(c *checker, e jsonObject, s *Server, shared bool) {
 	readTenant(c, e, s)
 	s.TokenEndpoint, s.Discovery = readEndpoint(c, e)
@@ -159,7 +161,7 @@ func (s *Server) validate(c *checker, at keyPath) {
 	case u.Scheme == "http" && !netutil.IsLoopback(u.Hostname()):
 		c.warnUnsafe(at.child("Url"), "is http: tokens and images travel in the clear; use https")
 	}
-	if s.TokenEndpoint != "" { // an account has none
+	if s.TokenEndpoint != "" { // a cloud account has no token endpoint
 		s.checkEndpoint(c, at)
 	}
 	if !scopePattern.MatchString(s.Scope) {
@@ -178,18 +180,19 @@ type Discovery int
 
 // The kinds of discovery.
 const (
-	NoDiscovery Discovery = iota // it is configured
-	ByIssuer                     // OpenID Connect
-	ByFHIR                       // SMART, by the base of a FHIR server
-	BySMART                      // the same, by the document itself
+	NoDiscovery Discovery = iota // the endpoint is configured directly
+	ByIssuer                     // OpenID Connect discovery from the issuer URL
+	ByFHIR                       // SMART discovery from the base URL of a FHIR server
+	BySMART                      // SMART discovery from the URL of the configuration document
 )
 
 const smartPath = "/.well-known/smart-configuration"
 
-// readEndpoint returns the one key that leads to the token endpoint, in its place: what
-// names the provider names its tokens as well, wherever it moves the endpoint.
+// readEndpoint returns the value of whichever key locates the token endpoint, and the kind of
+// discovery that this key implies. The value is stored as TokenEndpoint even if it is a discovery
+// URL, so that the cache key of the tokens stays the same when the provider moves its endpoint.
 func readEndpoint(c *checker, e jsonObject) (endpoint string, d Discovery) {
-	keys := []string{"TokenEndpoint", "Issuer", "FhirBase", "SmartConfiguration"} // by Discovery
+	keys := []string{"TokenEndpoint", "Issuer", "FhirBase", "SmartConfiguration"} // indexed by Discovery
 	given := c.countExclusiveKeys(e, keys...)
 	i := max(0, slices.IndexFunc(keys, e.has))
 	if given == 0 || e.has(keys[i]) {
@@ -202,9 +205,9 @@ func readEndpoint(c *checker, e jsonObject) (endpoint string, d Discovery) {
 	return endpoint, d
 }
 
-// minStrongSecretLen is the length below which guessing a secret from what is stored
-// under keys derived from it is within reach. In memory nothing is stored that
-// others see.
+// minStrongSecretLen is the length below which a client secret could be brute-forced from cache
+// entries, which are encrypted with keys derived from it. This does not matter with the memory
+// backend, whose entries no other process sees.
 const minStrongSecretLen = 20
 
 var clientSecretKeys = []string{"ClientSecret", "ClientSecretFile", "ClientSecretEnv"}
@@ -224,7 +227,8 @@ func readClientSecret(c *checker, e jsonObject, shared bool) (ref SecretRef) {
 	return ref
 }
 
-// checkEndpoint checks the token endpoint, which also tells the kind of provider.
+// checkEndpoint validates the token endpoint, and detects the provider type from it if the type is
+// "auto".
 func (s *Server) checkEndpoint(c *checker, at keyPath) {
 	endpoint, ok := parseEndpointURL(s.TokenEndpoint)
 	if s.Provider == "auto" && ok {
@@ -241,7 +245,8 @@ func (s *Server) checkEndpoint(c *checker, at keyPath) {
 	}
 }
 
-// detectProvider compares host names by suffix, at a dot: idp.lawsonhospital.org is not AWS.
+// detectProvider returns the provider type of a token endpoint. It matches whole domain suffixes
+// rather than substrings, so idp.lawsonhospital.org is not AWS.
 func detectProvider(endpoint *url.URL) string {
 	host := strings.ToLower(strings.TrimSuffix(endpoint.Hostname(), "."))
 	under := func(domain string) bool { return host == domain || strings.HasSuffix(host, "."+domain) }
@@ -261,8 +266,8 @@ func detectProvider(endpoint *url.URL) string {
 // scopePattern follows RFC 6749, section 3.3: printable ASCII without " and \.
 var scopePattern = regexp.MustCompile(`^([!#-\[\]-~]+( [!#-\[\]-~]+)*)?$`)
 
-// readParams refuses parameters that have keys of their own: two values of
-// one would be sent, and which one counts is the provider's choice.
+// readParams reads EndpointParams. It refuses parameters that have a dedicated setting, because the
+// parameter would be sent twice and the provider could use either value.
 func readParams(c *checker, e jsonObject) Params {
 	dedicatedKeys := map[string]string{
 		"client_id": "ClientId", "client_secret": "ClientSecret", "scope": "Scope",

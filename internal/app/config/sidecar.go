@@ -7,25 +7,25 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// Sidecar is what orthanc-oauth serve needs beyond the plugin.
+// Sidecar holds the settings that only "orthanc-oauth serve" uses.
 type Sidecar struct {
 	Listen      string    // host:port of the data path
-	ListenTLS   TLSFiles  // of both addresses; empty for plain HTTP
-	Hosts       []string  // further names that both answer to, in lower case
-	Users       SecretRef // the data path's credentials, as httpauth.Users reads them
+	ListenTLS   TLSFiles  // for both addresses; zero for plain HTTP
+	Hosts       []string  // additional host names that both listeners accept, in lower case
+	Users       SecretRef // the data path's users file, in the format of httpauth.Users
 	AdminListen string    // host:port of the admin routes
 	AdminToken  SecretRef
-	StopTimeout time.Duration `key:"StopTimeoutSeconds"` // from SIGTERM until the supervisor kills it
+	StopTimeout time.Duration `key:"StopTimeoutSeconds"` // the time from SIGTERM until the supervisor kills the process
 }
 
-// TLSFiles are the PEM files with which a server presents itself.
+// TLSFiles names the PEM files of a server's certificate and key.
 type TLSFiles struct{ CertFile, KeyFile string }
 
-// IsSet reports whether they are configured.
+// IsSet reports whether the files are configured.
 func (t TLSFiles) IsSet() bool { return t != TLSFiles{} }
 
-// readSidecar reads the sidecar's keys of the section: without credentials it would
-// lend patient data to every local user, so there is no default for them.
+// readSidecar reads the sidecar's keys from the section. The credential files have no default and
+// are required, because without them every local user could access patient data.
 func readSidecar(c *checker, section jsonObject) (s Sidecar) {
 	section.decode(&s)
 	checkHosts(c, section.path.child("Hosts"), s.Hosts)
@@ -43,7 +43,7 @@ func readSidecar(c *checker, section jsonObject) (s Sidecar) {
 	return s
 }
 
-// maxUsersFileBytes has room for ten thousand hashed passwords.
+// maxUsersFileBytes leaves room for ten thousand hashed passwords.
 const maxUsersFileBytes = 2 << 20
 
 func readRequiredFile(c *checker, e jsonObject, key string, limit int64, contents string) SecretRef {
@@ -56,7 +56,8 @@ func readRequiredFile(c *checker, e jsonObject, key string, limit int64, content
 	return c.secretFileRef(at, name, limit)
 }
 
-// checkListener refuses an address where credentials would travel readably.
+// checkListener validates a listen address. It refuses an address at which credentials would cross
+// the network unencrypted, unless AllowInsecure is set.
 func checkListener(c *checker, at keyPath, addr string, tls bool) {
 	host, ok := splitAddr(addr)
 	switch {
@@ -70,8 +71,8 @@ func checkListener(c *checker, at keyPath, addr string, tls bool) {
 	}
 }
 
-// checkHosts brings names into the form in which they are compared. There is no
-// wildcard: a page of any name could then have itself pointed here.
+// checkHosts validates host names and normalizes them in place for comparison. Wildcards are not
+// allowed, because they would let a web page on any domain reach the sidecar through DNS rebinding.
 func checkHosts(c *checker, at keyPath, names []string) {
 	for i, name := range names {
 		if c.requireNonEmpty(at.item(i), name) && !isHost(name) {

@@ -9,7 +9,7 @@ func TestStallTimeout_TimeoutOnlyLengthensTheLimitOfASidecar(t *testing.T) {
 	users := writeFile(t, "users", "only-read-when-the-sidecar-starts")
 	for name, c := range map[string]struct {
 		serverKeys, sectionKeys string
-		sidecar, plugin         time.Duration // 0 stands for the default of five minutes
+		sidecar, plugin         time.Duration // 0 means the default of five minutes
 	}{
 		"nothing is set":        {},
 		"small Timeout":         {`"Timeout": 3,`, ``, 5 * time.Minute, 3 * time.Second},

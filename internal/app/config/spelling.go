@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// knownKeys are all keys that are known in an object, the old ones included.
+// knownKeys returns all keys that are known in an object with schema p, including legacy keys.
 func knownKeys(p *schemaProperty) []string {
 	known := slices.Sorted(maps.Keys(p.Properties))
 	for _, k := range legacyKeysOf(p) {
@@ -16,7 +16,8 @@ func knownKeys(p *schemaProperty) []string {
 	return known
 }
 
-// canonicalKey returns the known key that differs from key in case only, else key.
+// canonicalKey returns the known key that equals key when case is ignored, or key itself if there
+// is none.
 func canonicalKey(key string, known []string) string {
 	if i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, key) }); i >= 0 {
 		return known[i]
@@ -24,7 +25,8 @@ func canonicalKey(key string, known []string) string {
 	return key
 }
 
-// unknownKeyMessage says which key was probably meant.
+// unknownKeyMessage returns the error message for an unknown key, with a suggestion of what was
+// probably meant.
 func unknownKeyMessage(p *schemaProperty, key string, value any) string {
 	if object, _ := value.(map[string]any); p == sectionSchema && object["Url"] != nil {
 		return fmt.Sprintf("unknown key %q; a server belongs into Servers", key)
@@ -36,19 +38,20 @@ func unknownKeyMessage(p *schemaProperty, key string, value any) string {
 	if location := describeKeyLocation(p, key); location != "" {
 		return fmt.Sprintf("unknown key %q; it belongs %s", key, location)
 	}
-	if p == serverSchema { // it has dozens
+	if p == serverSchema { // a server has too many keys to list
 		return fmt.Sprintf("unknown key %q; orthanc-oauth schema prints those of a server", key)
 	}
 	return fmt.Sprintf("unknown key %q; allowed: %s", key, strings.Join(known, ", "))
 }
 
-// describeKeyLocation says where a key belongs that stands in the wrong object.
+// describeKeyLocation says in which object a misplaced key belongs, or returns "" if the key is not
+// known anywhere.
 func describeKeyLocation(p *schemaProperty, key string) string {
 	if _, ok := serverSchema.Properties[key]; ok {
 		return "into a server"
 	}
 	for _, name := range slices.Sorted(maps.Keys(sectionSchema.Properties)) {
-		if _, ok := sectionSchema.Properties[name].Properties[key]; ok && p != serverSchema { // whose Password is not Redis's
+		if _, ok := sectionSchema.Properties[name].Properties[key]; ok && p != serverSchema { // Password in a server is not a misplaced Redis key
 			return "into " + name
 		}
 	}
@@ -58,8 +61,7 @@ func describeKeyLocation(p *schemaProperty, key string) string {
 	return ""
 }
 
-// nearestKey returns the known key that differs from key by case only, or by few
-// letters, or "".
+// nearestKey returns the known key that differs from key only in case or in a few letters, or "".
 func nearestKey(key string, known []string) string {
 	best, least := "", max(2, len(key)/3)+1
 	for _, k := range known {
@@ -70,7 +72,8 @@ func nearestKey(key string, known []string) string {
 	return best
 }
 
-// editDistance is Levenshtein's, whatever the case; a key longer than any of ours is far from all.
+// editDistance returns the case-insensitive Levenshtein distance. If a is longer than any known key
+// could be, it returns a large constant instead.
 func editDistance(a, b string) int {
 	const longest = 64
 	if len(a) > longest {
@@ -96,5 +99,5 @@ func editDistance(a, b string) int {
 	return row[len(b)]
 }
 
-// isNearMiss allows for two letters.
+// isNearMiss reports whether key differs from known by at most two letters, ignoring case.
 func isNearMiss(key, known string) bool { return editDistance(key, known) <= 2 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestParse_AcceptsKeysInAnyCase as the start-up program of the Orthanc team's images
-// makes them of variables, and people write them.
+// Keys arrive in varying case, both from people and from the start-up program of the Orthanc team's
+// Docker images, which derives them from environment variables.
 func TestParse_AcceptsKeysInAnyCase(t *testing.T) {
 	const text = `{"DicomWeb": {"Oauth": {"cacheBackend": "redis", "REDIS": {"Db": 3, "Ssl": true, "ServerName": "r"},
 		"Servers": {"myPacs": {"URL": "https://dicom.example.com/v2/", "tokenendpoint": "https://idp.example.com/token",
@@ -32,7 +32,7 @@ func TestParse_AcceptsKeysInAnyCase(t *testing.T) {
 	}
 }
 
-// TestParse_WarnsOfAnOldSpellingInAnyCase, as of one in its own.
+// A legacy key causes the same warning regardless of its case.
 func TestParse_WarnsOfAnOldSpellingInAnyCase(t *testing.T) {
 	const want = `DicomWeb.OAuth.CacheType: is an old spelling; write "CacheBackend"`
 	if got := warningsOf(mustParse(t, withServer("", `"cachetype": "memory", "logfile": "/x", "enable": true, `), Options{})); !strings.Contains(got, want) {
@@ -40,8 +40,7 @@ func TestParse_WarnsOfAnOldSpellingInAnyCase(t *testing.T) {
 	}
 }
 
-// TestParse_AcceptsANumberForAString where text is due: images make a number of a client
-// id or a secret that is all digits.
+// The Orthanc team's Docker images turn an all-digit client id or secret into a number.
 func TestParse_AcceptsANumberForAString(t *testing.T) {
 	for text, want := range map[string]string{
 		"5": "5", "9007199254740993": "9007199254740993", "18446744073709551615": "18446744073709551615", "-12": "-12",
@@ -54,7 +53,7 @@ func TestParse_AcceptsANumberForAString(t *testing.T) {
 	}
 }
 
-// TestSchema_KeysDifferInMoreThanCase, or one could not be written in any.
+// Keys are case-insensitive, so two keys that differ only in case could not be told apart.
 func TestSchema_KeysDifferInMoreThanCase(t *testing.T) {
 	for _, p := range []*schemaProperty{sectionSchema, serverSchema, sectionSchema.Properties["Redis"], sectionSchema.Properties["Gossip"]} {
 		seen := map[string]string{}

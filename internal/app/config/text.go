@@ -10,20 +10,21 @@ import (
 	"unicode/utf8"
 )
 
-// sourceText is a file's text on its way to JSON. It knows where each byte stood in the file.
+// sourceText is the text of a file while it is rewritten into strict JSON. It can map each offset
+// back to the original file, so that messages have the right line and column.
 type sourceText struct {
 	original        []byte
 	current         []byte
-	offsetMaps      [][]offsetMapping // of each replacement
-	problems        []string          // variables that leave no JSON
-	rejectedByNewer []string          // what newer versions of Orthanc refuse
+	offsetMaps      [][]offsetMapping // one list for each call of replaceMatches
+	problems        []string          // errors, such as variables that leave the JSON invalid
+	rejectedByNewer []string          // mistakes that newer versions of Orthanc refuse
 }
 
-// offsetMapping is the end of something that was replaced, in the new text and in the old.
+// offsetMapping records where a replaced span ends in the new text and in the old text.
 type offsetMapping struct{ newEnd, oldEnd int }
 
-// replaceMatches replaces each match of an expression. Parts are the match and its groups; before is
-// all that stands in front of it.
+// replaceMatches replaces each match of pattern by the result of replacement. That function
+// receives the match and its groups as parts, and all text in front of the match as before.
 func (t *sourceText) replaceMatches(pattern *regexp.Regexp, replacement func(parts [][]byte, before []byte) []byte) {
 	var out []byte
 	var mappings []offsetMapping
@@ -40,7 +41,8 @@ func (t *sourceText) replaceMatches(pattern *regexp.Regexp, replacement func(par
 	t.current, t.offsetMaps = append(out, t.current[last:]...), append(t.offsetMaps, mappings)
 }
 
-// malformedMessage says where in the file something is wrong.
+// malformedMessage formats a problem with its line and column in the original file. at is an offset
+// in the current text.
 func (t *sourceText) malformedMessage(at int, problem string) string {
 	for _, mappings := range slices.Backward(t.offsetMaps) {
 		i, _ := slices.BinarySearchFunc(mappings, at+1, func(m offsetMapping, at int) int { return m.newEnd - at })
@@ -66,8 +68,8 @@ var (
 	lenientNumber   = regexp.MustCompile(`^(?:\+|(-))?0*([0-9].*?)\.?$`)
 )
 
-// toStrictJSON makes JSON of what Orthanc reads as such: without comments, and without a comma
-// after the last element; with escaped control characters; 60 for +60, 060 and 60.
+// toStrictJSON rewrites Orthanc's JSON dialect into standard JSON. It removes comments and trailing
+// commas, escapes control characters, and turns "+60", "060" and "60." into 60.
 func (t *sourceText) toStrictJSON() {
 	t.replaceMatches(stringOrComment, func(parts [][]byte, before []byte) []byte {
 		if parts[0][0] != '"' {
@@ -85,12 +87,12 @@ func (t *sourceText) toStrictJSON() {
 		switch before := bytes.TrimSpace(before); {
 		case token[0] == '"':
 			return token
-		case len(parts[2]) > 0: // Orthanc reads nothing in its place, which is no value
+		case len(parts[2]) > 0: // an unset variable outside a string: Orthanc substitutes nothing, so the value is missing
 			t.problems = append(t.problems, t.malformedMessage(len(before), unsetVariableMessage(string(parts[2]))))
 			return []byte("null")
 		case token[0] != ',':
 			if string(token) == "-" {
-				return []byte("0") // which is what it is to Orthanc's parser
+				return []byte("0") // Orthanc's parser reads a lone minus sign as 0
 			}
 			return lenientNumber.ReplaceAll(token, []byte("$1$2"))
 		case len(before) > 0 && strings.IndexByte("[{,", before[len(before)-1]) < 0:
@@ -100,8 +102,8 @@ func (t *sourceText) toStrictJSON() {
 	})
 }
 
-// unsetMarker stands around the name of a variable that has no value, until it is known whose
-// text it is in. No file has this character.
+// unsetMarker encloses the name of an unset variable until it is known which setting contains it.
+// It is a Unicode noncharacter, and readJSON removes it from the input.
 const (
 	unsetMarker       = "\ufdd0"
 	unsetVariableExpr = unsetMarker + `([^` + unsetMarker + `]+)` + unsetMarker
@@ -110,23 +112,25 @@ const (
 var (
 	unsetVariable = regexp.MustCompile(unsetVariableExpr)
 
-	// orthancVariable are the variables that Orthanc replaces in a file before it reads it
-	// (SubstituteVariables in its Toolbox.cpp): whatever is in the value counts.
+	// orthancVariable matches the variables that Orthanc substitutes in a file before parsing it
+	// (SubstituteVariables in its Toolbox.cpp). The value is inserted without escaping.
 	orthancVariable = regexp.MustCompile(`\$\{([^:]*?)\}|\$\{([^:]*?)(:-)(?:([^'"]*?)|"([^"]*?)"|'([^']*?)')\}`)
 
-	// sidecarToken are those that a sidecar replaces, in strings only as text.
+	// sidecarToken matches comments, strings, and variables outside strings. A sidecar treats them
+	// differently: inside a string, a variable's value is escaped.
 	sidecarToken    = regexp.MustCompile(`(?s)//[^\n]*|/\*.*?\*/|` + stringLiteralExpr + `|` + sidecarVariableExpr)
 	sidecarVariable = regexp.MustCompile(sidecarVariableExpr)
 )
 
 const sidecarVariableExpr = `\$\{([A-Za-z_][A-Za-z0-9_]*)(:-([^}]*))?\}`
 
-// unsetVariableMessage says what to do about a variable without a value.
+// unsetVariableMessage returns the message for a variable that is not set.
 func unsetVariableMessage(name string) string {
 	return fmt.Sprintf("environment variable %q is not set; set it, or write ${%s:-default}", name, name)
 }
 
-// expandVariables replaces variables. One without a value and default leaves its name, marked.
+// expandVariables substitutes environment variables. A variable that is unset and has no default is
+// replaced by its name between two unsetMarkers.
 func (t *sourceText) expandVariables(sidecar bool, getenv func(string) (string, bool)) {
 	value := func(name string, hasDefault bool, otherwise []byte) []byte {
 		switch value, ok := getenv(name); {
@@ -134,7 +138,7 @@ func (t *sourceText) expandVariables(sidecar bool, getenv func(string) (string, 
 			return bytes.ToValidUTF8([]byte(value), []byte(string(utf8.RuneError)))
 		case hasDefault:
 			return otherwise
-		case strings.ContainsAny(name, "\"\\\r\n"): // of no variable: ${ stands somewhere, and } much later
+		case strings.ContainsAny(name, "\"\\\r\n"): // not a real variable: a stray ${ was matched with a much later }
 			return nil
 		}
 		return []byte(unsetMarker + name + unsetMarker)
@@ -157,7 +161,7 @@ func (t *sourceText) expandVariables(sidecar bool, getenv func(string) (string, 
 			return sidecarVariable.ReplaceAllFunc(p[0], func(variable []byte) []byte {
 				p := sidecarVariable.FindSubmatch(variable)
 				if value, ok := getenv(string(p[1])); ok {
-					quoted, _ := json.Marshal(value) //nolint:errchkjson // a string
+					quoted, _ := json.Marshal(value) //nolint:errchkjson // a string always encodes
 					return quoted[1 : len(quoted)-1]
 				}
 				return value(string(p[1]), len(p[2]) > 0, p[3])
@@ -167,5 +171,5 @@ func (t *sourceText) expandVariables(sidecar bool, getenv func(string) (string, 
 	})
 }
 
-// stripUnsetVariables has nothing in the place of each variable without a value, as Orthanc has.
+// stripUnsetVariables replaces each marked unset variable by the empty string, as Orthanc does.
 func stripUnsetVariables(text string) string { return unsetVariable.ReplaceAllString(text, "") }

@@ -11,16 +11,16 @@ import (
 	"unicode/utf8"
 )
 
-// normalizer goes through a section once, beside its schema: it gives keys their names and
-// values their types, and says what is wrong with either. What is wrong is taken out, so
-// that the rest can be read.
+// normalizer traverses a section once, together with its schema. It converts keys to their
+// canonical spelling and values to their types, and records the errors in both. It removes invalid
+// values, so that the rest can still be read.
 type normalizer struct {
 	*checker
 	*configDocument
 }
 
-// normalizeSection brings the section into its canonical shape: what is known by other names, or
-// stands in other places, and then each value beside its schema.
+// normalizeSection brings the section into its canonical form. It first handles settings that have
+// other names or locations, and then checks each value against its schema.
 func (w normalizer) normalizeSection() {
 	w.normalizeKeyCase(w.section, sectionSchema)
 	w.convertServersToArray()
@@ -35,8 +35,8 @@ func (w normalizer) normalizeSection() {
 	}
 }
 
-// convertServersToArray turns an object of servers by name into an array, sorted so that
-// messages and the order of servers do not change from run to run.
+// convertServersToArray converts Servers from an object keyed by name into an array. The array is
+// sorted, so that messages and the order of servers do not change from run to run.
 func (w normalizer) convertServersToArray() {
 	servers := objectAt(w.section.values, "Servers")
 	if servers == nil {
@@ -58,8 +58,9 @@ func (w normalizer) convertServersToArray() {
 	w.section.values["Servers"], w.serversByName = list, true
 }
 
-// checkStrings tells of variables that are not set, which Orthanc reads as nothing, and of
-// bytes that are not UTF-8, as editors of old save them: what they stood for is lost.
+// checkStrings reports and strips unset variables, which Orthanc replaces by the empty string. It
+// also warns about invalid UTF-8, as older editors save it, because the original characters are
+// lost.
 func (w normalizer) checkStrings() {
 	w.rewriteStrings(w.section.values, w.section.path, func(text string, at keyPath) string {
 		for _, variable := range unsetVariable.FindAllStringSubmatch(text, -1) {
@@ -76,11 +77,12 @@ func (w normalizer) checkStrings() {
 	w.rewriteStrings(w.root, keyPath{}, func(text string, _ keyPath) string { return stripUnsetVariables(text) })
 }
 
-// rootKeys may also stand at the root of orthanc.json.
+// rootKeys are the keys of the section that may also appear at the root of orthanc.json.
 var rootKeys = []string{"LogLevel", "EnableMetrics", "ConfigVersion"}
 
-// adoptRootKeys takes them from there, where they are not all ours: Python-era files carry
-// "LogLevel": "default" for Orthanc, which must not stop a start.
+// adoptRootKeys copies rootKeys into the section, unless the section sets them. An invalid value is
+// only a warning, because the key may be meant for another program: files from the time of the
+// Python plugin have "LogLevel": "default" for Orthanc, which must not prevent a start.
 func (w normalizer) adoptRootKeys() {
 	for _, key := range rootKeys {
 		value, found := w.root[key]
@@ -96,8 +98,8 @@ func (w normalizer) adoptRootKeys() {
 	}
 }
 
-// normalizeObject reads an object. What the operator names keeps its name: servers, parameters,
-// header fields.
+// normalizeObject normalizes the keys and values of an object. Names that the operator chooses keep
+// their case: those of servers, parameters and headers.
 func (w normalizer) normalizeObject(e jsonObject, p *schemaProperty) {
 	w.normalizeKeyCase(e, p)
 	migrateLegacyKeys(w.checker, e, p)
@@ -118,7 +120,7 @@ func (w normalizer) normalizeObject(e jsonObject, p *schemaProperty) {
 	}
 	for _, key := range e.keys() {
 		child, given := p.child(key), e.take(key)
-		if child.Sidecar && !w.opts.Sidecar { // so that it and the plugin can share a file
+		if child.Sidecar && !w.opts.Sidecar { // ignored, so that the sidecar and the plugin can share a file
 			continue
 		}
 		if value, ok := w.normalizeValue(given, child, e.path.child(key)); ok {
@@ -129,7 +131,7 @@ func (w normalizer) normalizeObject(e jsonObject, p *schemaProperty) {
 	}
 }
 
-// normalizeKeyCase gives keys the case in which they are known.
+// normalizeKeyCase renames each key that differs from a known key only in case.
 func (w normalizer) normalizeKeyCase(e jsonObject, p *schemaProperty) {
 	known := knownKeys(p)
 	for _, key := range e.keys() {
@@ -145,7 +147,8 @@ func (w normalizer) normalizeKeyCase(e jsonObject, p *schemaProperty) {
 	}
 }
 
-// normalizeValue returns a value as its type has it, and whether it has one.
+// normalizeValue converts a value to the type of its schema, recursively, and reports whether it is
+// valid.
 func (w normalizer) normalizeValue(value any, p *schemaProperty, at keyPath) (_ any, ok bool) {
 	value = p.coerceValue(value)
 	if _, isNumber := value.(json.Number); isNumber && p.wantsString() {
@@ -160,7 +163,7 @@ func (w normalizer) normalizeValue(value any, p *schemaProperty, at keyPath) (_ 
 	case []any:
 		for i := range v {
 			item, valid := w.normalizeValue(v[i], p.Items, w.itemPath(at, i, v[i]))
-			v[i], ok = item, ok && (valid || p.Items == serverSchema) // one server less is no reason to lose all
+			v[i], ok = item, ok && (valid || p.Items == serverSchema) // one invalid server does not invalidate the others
 		}
 	case map[string]any:
 		w.normalizeObject(jsonObject{at, v}, p)
@@ -170,9 +173,9 @@ func (w normalizer) normalizeValue(value any, p *schemaProperty, at keyPath) (_ 
 
 var plainNumber = regexp.MustCompile(`^-?[0-9]+(\.[0-9]+)?$`)
 
-// coerceValue reads what has one meaning only: a word of a list in any case, a number or a switch
-// in quotation marks, as ${PORT} is, and a number as the text that is due. The Orthanc
-// team's images make one of a client id that is all digits.
+// coerceValue applies the conversions that are unambiguous: an enum value in any case, a quoted
+// number or boolean such as "${PORT}", and a number in place of a string. The last is needed
+// because the Orthanc team's Docker images turn an all-digit client id into a number.
 func (p *schemaProperty) coerceValue(value any) any {
 	text, isText := value.(string)
 	switch lower := strings.ToLower(text); {
@@ -195,12 +198,14 @@ func (p *schemaProperty) coerceValue(value any) any {
 	return normalizeInteger(number)
 }
 
-// wantsString reports whether a number can only be meant as text: 1 for VerifySSL is no file.
+// wantsString reports whether a number for this property can only be meant as a string. That is not
+// so if booleans are allowed too: 1 for VerifySSL is not a file name.
 func (p *schemaProperty) wantsString() bool {
 	return p.allowsType("string") && !p.allowsType("boolean")
 }
 
-// coerceBool returns true or false for these words in quotation marks, and else the value.
+// coerceBool converts the strings "true" and "false", in any case, to booleans. It returns other
+// values unchanged.
 func coerceBool(value any) any {
 	if word := strings.ToLower(valueOr(value, "")); word == "true" || word == "false" {
 		return word == "true"
@@ -208,10 +213,10 @@ func coerceBool(value any) any {
 	return value
 }
 
-// numberToString returns a number as text. Orthanc hands whole numbers of 64 bits on with all their
-// digits, and others with some that nobody wrote, so those stay numbers.
+// numberToString converts a number to a string if that loses nothing. Orthanc passes on 64-bit
+// integers exactly, but may change the digits of other numbers, so those are returned unchanged.
 func (p *schemaProperty) numberToString(number json.Number) any {
-	for _, word := range p.Enum { // ConfigVersion
+	for _, word := range p.Enum { // such as 2.0 for ConfigVersion
 		if f, err := strconv.ParseFloat(word, 64); err == nil && f == toFloat(number) {
 			return word
 		}
@@ -223,8 +228,8 @@ func (p *schemaProperty) numberToString(number json.Number) any {
 	return number
 }
 
-// normalizeInteger writes a whole number without point and exponent: 6379.0 is an integer in JSON
-// Schema, but not for encoding/json.
+// normalizeInteger rewrites a whole number without decimal point and exponent. 6379.0 is an integer
+// in JSON Schema, but not for encoding/json.
 func normalizeInteger(n json.Number) json.Number {
 	const exact = 1 << 53
 	if f := toFloat(n); strings.ContainsAny(n.String(), ".eE") && f == math.Trunc(f) && math.Abs(f) < exact {
