@@ -16,8 +16,8 @@ const (
 	// LookupTime is enough for a lookup where DNS servers are down: resolvers ask the
 	// second one after 5 s and the third after 10 s, and do so again for each search domain.
 	LookupTime = 30 * time.Second
-	// renewTime is how long a lookup holds up those who have an earlier answer.
-	renewTime = 50 * time.Millisecond
+	// maxWaitIfCached is how long a lookup holds up those who have an earlier answer.
+	maxWaitIfCached = 50 * time.Millisecond
 	// maxLookups is how many lookups run at a time: each takes sockets, or a thread.
 	maxLookups = 64
 )
@@ -35,38 +35,38 @@ type Book struct {
 	// be nil.
 	Late func()
 
-	mu    sync.Mutex
-	pages map[string]*page
-	slots chan struct{}
+	mu      sync.Mutex
+	entries map[string]*hostEntry
+	slots   chan struct{}
 }
 
-// page is what is known of a name.
-type page struct {
-	last []netip.AddrPort // of the last lookup that has found anything
-	now  *lookup          // nil: none is under way
+// hostEntry is what is known of a name.
+type hostEntry struct {
+	lastAddrs  []netip.AddrPort // of the last lookup that has found anything
+	inProgress *pendingLookup   // nil: none is under way
 }
 
-type lookup struct {
-	began time.Time
-	over  chan struct{} // closed when what follows is there
-	found []netip.AddrPort
-	err   error
+type pendingLookup struct {
+	startedAt time.Time
+	done      chan struct{} // closed when what follows is there
+	addrs     []netip.AddrPort
+	err       error
 }
 
 // Find returns where a name leads, by a lookup that begins now or is under way. If that
 // takes too long, or fails, it is where the name led before. What DNS does not know any more
 // is forgotten.
-func (b *Book) Find(ctx context.Context, name string) ([]netip.AddrPort, error) {
-	now, last := b.look(name)
-	patience := b.Patience
+func (c *Book) Find(ctx context.Context, name string) ([]netip.AddrPort, error) {
+	pending, last := c.joinOrStartLookup(name)
+	maxWait := c.Patience
 	if len(last) > 0 {
-		patience = min(patience, renewTime)
+		maxWait = min(maxWait, maxWaitIfCached)
 	}
-	timer := time.NewTimer(patience - time.Since(now.began))
+	timer := time.NewTimer(maxWait - time.Since(pending.startedAt))
 	defer timer.Stop()
 	select {
-	case <-now.over:
-		return now.found, now.err
+	case <-pending.done:
+		return pending.addrs, pending.err
 	case <-timer.C:
 	case <-ctx.Done():
 	}
@@ -76,55 +76,55 @@ func (b *Book) Find(ctx context.Context, name string) ([]netip.AddrPort, error) 
 	return nil, &net.DNSError{Err: "no answer yet", Name: name, IsTimeout: true}
 }
 
-// look returns the lookup under way, or begins one, and where the name led before.
-func (b *Book) look(name string) (now *lookup, last []netip.AddrPort) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.pages == nil {
-		b.pages, b.slots = make(map[string]*page), make(chan struct{}, maxLookups)
+// joinOrStartLookup returns the lookup under way, or begins one, and where the name led before.
+func (c *Book) joinOrStartLookup(name string) (pending *pendingLookup, last []netip.AddrPort) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.entries == nil {
+		c.entries, c.slots = make(map[string]*hostEntry), make(chan struct{}, maxLookups)
 	}
-	p := b.pages[name]
-	if p == nil {
-		p = &page{}
-		b.pages[name] = p
+	entry := c.entries[name]
+	if entry == nil {
+		entry = &hostEntry{}
+		c.entries[name] = entry
 	}
-	if p.now == nil {
-		l := &lookup{began: time.Now(), over: make(chan struct{}), err: context.Canceled}
-		if !b.Go("look up", func(ctx context.Context) { b.run(ctx, name, p, l) }) {
-			close(l.over)
-			return l, p.last
+	if entry.inProgress == nil {
+		l := &pendingLookup{startedAt: time.Now(), done: make(chan struct{}), err: context.Canceled}
+		if !c.Go("look up", func(ctx context.Context) { c.runLookup(ctx, name, entry, l) }) {
+			close(l.done)
+			return l, entry.lastAddrs
 		}
-		p.now = l
+		entry.inProgress = l
 	}
-	return p.now, p.last
+	return entry.inProgress, entry.lastAddrs
 }
 
-// run carries a lookup out.
-func (b *Book) run(ctx context.Context, name string, p *page, l *lookup) {
-	defer b.tell(l)
-	defer b.end(p, l)
-	b.slots <- struct{}{}
-	defer func() { <-b.slots }()
+// runLookup carries a lookup out.
+func (c *Book) runLookup(ctx context.Context, name string, entry *hostEntry, l *pendingLookup) {
+	defer c.notifyIfLate(l)
+	defer c.storeResult(entry, l)
+	c.slots <- struct{}{}
+	defer func() { <-c.slots }()
 	ctx, cancel := context.WithTimeout(ctx, LookupTime)
 	defer cancel()
-	l.found, l.err = b.Lookup(ctx, name)
+	l.addrs, l.err = c.Lookup(ctx, name)
 }
 
-// end notes what has come of a lookup.
-func (b *Book) end(p *page, l *lookup) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if len(l.found) > 0 || l.err == nil || netutil.IsUnknown(l.err) {
-		p.last = l.found
+// storeResult notes what has come of a lookup.
+func (c *Book) storeResult(entry *hostEntry, l *pendingLookup) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(l.addrs) > 0 || l.err == nil || netutil.IsUnknown(l.err) {
+		entry.lastAddrs = l.addrs
 	}
-	l.found = p.last
-	p.now = nil
-	close(l.over)
+	l.addrs = entry.lastAddrs
+	entry.inProgress = nil
+	close(l.done)
 }
 
-// tell calls Late if it is due.
-func (b *Book) tell(l *lookup) {
-	if b.Late != nil && len(l.found) > 0 && time.Since(l.began) >= b.Patience {
-		b.Late()
+// notifyIfLate calls Late if it is due.
+func (c *Book) notifyIfLate(l *pendingLookup) {
+	if c.Late != nil && len(l.addrs) > 0 && time.Since(l.startedAt) >= c.Patience {
+		c.Late()
 	}
 }

@@ -15,24 +15,24 @@ import (
 
 // slowDNS answers after a while. It is what the test says it is.
 type slowDNS struct {
-	after time.Duration
-	found []netip.AddrPort
-	err   error
-	asked atomic.Int64
+	delay   time.Duration
+	found   []netip.AddrPort
+	err     error
+	lookups atomic.Int64
 }
 
 func (d *slowDNS) lookup(ctx context.Context, _ string) ([]netip.AddrPort, error) {
-	d.asked.Add(1)
+	d.lookups.Add(1)
 	found, err := d.found, d.err
 	select {
-	case <-time.After(d.after):
+	case <-time.After(d.delay):
 		return found, err
 	case <-ctx.Done():
 		return nil, &net.DNSError{Err: "i/o timeout", IsTimeout: true}
 	}
 }
 
-func (d *slowDNS) book(t *testing.T) *Book {
+func (d *slowDNS) newCache(t *testing.T) *Book {
 	start := func(_ string, run func(context.Context)) bool {
 		go run(t.Context())
 		return true
@@ -40,70 +40,70 @@ func (d *slowDNS) book(t *testing.T) *Book {
 	return &Book{Go: start, Lookup: d.lookup, Patience: 500 * time.Millisecond}
 }
 
-// pass lets time pass, and what happens in it end.
-func pass(d time.Duration) {
+// advanceTime lets time pass, and what happens in it end.
+func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-func TestBook_NobodyWaitsForASlowServerAndItsAnswerIsKept(t *testing.T) {
+func TestCache_DoesNotWaitForASlowServerAndKeepsItsResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		before, after := []netip.AddrPort{netip.MustParseAddrPort("10.0.0.1:0")}, []netip.AddrPort{netip.MustParseAddrPort("10.0.0.2:0")}
-		dns := &slowDNS{after: 5 * time.Second, found: before}
-		b, late := dns.book(t), 0
-		b.Late = func() { late++ }
+		dns := &slowDNS{delay: 5 * time.Second, found: before}
+		cache, late := dns.newCache(t), 0
+		cache.Late = func() { late++ }
 		find := func(want []netip.AddrPort, took time.Duration) error {
 			t.Helper()
 			began := time.Now()
-			found, err := b.Find(t.Context(), "pacs")
+			found, err := cache.Find(t.Context(), "pacs")
 			if len(found) != len(want) || len(want) > 0 && found[0] != want[0] || time.Since(began) != took {
 				t.Errorf("%v, %v after %v; want %v after %v", found, err, time.Since(began), want, took)
 			}
 			return err
 		}
-		if seen, _ := netutil.Trouble(find(nil, b.Patience), "Host"); seen != netutil.SlowDNS {
-			t.Errorf("says %q", seen)
+		if problem, _ := netutil.Trouble(find(nil, cache.Patience), "Host"); problem != netutil.SlowDNS {
+			t.Errorf("says %q", problem)
 		}
 		_ = find(nil, 0) // the lookup has held up who began it
-		pass(5 * time.Second)
+		advanceTime(5 * time.Second)
 		if late != 1 {
 			t.Errorf("told %d times of a late answer", late)
 		}
 		dns.found = after
-		_ = find(before, renewTime)
+		_ = find(before, maxWaitIfCached)
 		_ = find(before, 0)
-		if n := dns.asked.Load(); n != 2 {
+		if n := dns.lookups.Load(); n != 2 {
 			t.Errorf("%d lookups, want 2", n)
 		}
-		pass(5 * time.Second)
-		dns.after, dns.err, dns.found = 0, errors.New("server misbehaving"), nil
+		advanceTime(5 * time.Second)
+		dns.delay, dns.err, dns.found = 0, errors.New("server misbehaving"), nil
 		_ = find(after, 0)
 		dns.err = &net.DNSError{Err: "no such host", Name: "pacs", IsNotFound: true}
 		if err := find(nil, 0); !netutil.IsUnknown(err) {
 			t.Error(err)
 		}
-		dns.after = time.Hour
-		_ = find(nil, b.Patience)
-		pass(LookupTime)
-		dns.after, dns.err, dns.found = 0, nil, before
+		dns.delay = time.Hour
+		_ = find(nil, cache.Patience)
+		advanceTime(LookupTime)
+		dns.delay, dns.err, dns.found = 0, nil, before
 		_ = find(before, 0)
 	})
 }
 
-func TestTrouble_TellsASlowServerFromAnUnknownName(t *testing.T) {
-	said := make(map[string]bool)
+func TestDNSHint_DistinguishesASlowServerFromAnUnknownName(t *testing.T) {
+	problems := make(map[string]bool)
 	for _, err := range []error{
 		&net.DNSError{Name: "pacs", IsNotFound: true},
 		&net.DNSError{Name: "pacs", IsTimeout: true},
 		&net.DNSError{Name: "pacs", IsTemporary: true},
 	} {
-		seen, do := netutil.Trouble(&net.OpError{Op: "dial", Err: err}, "Url")
-		if seen == "" || do == "" || said[seen] {
-			t.Errorf("%v: %q, %q", err, seen, do)
+		problem, fix := netutil.Trouble(&net.OpError{Op: "dial", Err: err}, "Url")
+		if problem == "" || fix == "" || problems[problem] {
+			t.Errorf("%v: %q, %q", err, problem, fix)
 		}
-		said[seen] = true
+		problems[problem] = true
 	}
-	if seen, do := netutil.Trouble(errors.New("refused"), "Url"); seen != "" || do != "" {
-		t.Errorf("%q, %q", seen, do)
+	if problem, fix := netutil.Trouble(errors.New("refused"), "Url"); problem != "" || fix != "" {
+		t.Errorf("%q, %q", problem, fix)
 	}
 }

@@ -29,13 +29,13 @@ func Address(r *http.Request) string {
 
 type userKey struct{}
 
-// maxName bounds a user's name in a log.
-const maxName = 64
+// maxUserNameLen bounds a user's name in a log.
+const maxUserNameLen = 64
 
 // WithUser returns a request with the name of the user who has sent it, as the host of
 // this process has it.
 func WithUser(r *http.Request, name string) *http.Request {
-	return r.WithContext(context.WithValue(r.Context(), userKey{}, fmt.Sprintf("%.*s", maxName, name)))
+	return r.WithContext(context.WithValue(r.Context(), userKey{}, fmt.Sprintf("%.*s", maxUserNameLen, name)))
 }
 
 // User returns the name that WithUser has noted, or "".

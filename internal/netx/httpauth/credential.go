@@ -28,46 +28,46 @@ func Credential(user, password string) func(*http.Request) error {
 		u, p, ok := r.BasicAuth()
 		// Both are compared in any case.
 		sameUser, samePassword := sameSecret(u, user), sameSecret(p, password)
-		if !ok || !single(r) || !sameUser || !samePassword {
+		if !ok || !hasOneAuthHeader(r) || !sameUser || !samePassword {
 			return ErrCredentials
 		}
 		return nil
 	}
 }
 
-// minToken is what an admin token must have: 16 characters from a generator
-// cannot be tried out over HTTP. One of more than maxToken is none.
-const minToken, maxToken = 16, 1024
+// minTokenLen is what an admin token must have: 16 characters from a generator
+// cannot be tried out over HTTP. One of more than maxTokenLen is none.
+const minTokenLen, maxTokenLen = 16, 1024
 
 // Bearer returns a check for an admin token, the content of AdminTokenFile.
 func Bearer(file []byte) (func(*http.Request) bool, error) {
 	token := strings.TrimSpace(string(file))
-	unfit := func(r rune) bool { return r <= ' ' || r > '~' }
-	if len(token) < minToken || len(token) > maxToken || strings.ContainsFunc(token, unfit) {
+	isInvalid := func(r rune) bool { return r <= ' ' || r > '~' }
+	if len(token) < minTokenLen || len(token) > maxTokenLen || strings.ContainsFunc(token, isInvalid) {
 		return nil, errors.New("admin token: expected one line of 16 to 1,024 ASCII characters without blanks; try: openssl rand -hex 32")
 	}
 	return func(r *http.Request) bool {
 		scheme, given, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 		same := sameSecret(strings.TrimSpace(given), token)
-		return single(r) && strings.EqualFold(scheme, "Bearer") && same
+		return hasOneAuthHeader(r) && strings.EqualFold(scheme, "Bearer") && same
 	}, nil
 }
 
-// single refuses two Authorization headers: which one counts is anybody's guess.
-func single(r *http.Request) bool { return len(r.Header.Values("Authorization")) == 1 }
+// hasOneAuthHeader refuses two Authorization headers: which one counts is anybody's guess.
+func hasOneAuthHeader(r *http.Request) bool { return len(r.Header.Values("Authorization")) == 1 }
 
-// seal is a keyed digest that stands for credentials in a cache: useless to
+// credentialDigester is a keyed digest that stands for credentials in a cache: useless to
 // whoever reads the memory later, and comparable in any way. It is no MAC for others to
 // see, which could be extended.
-type seal struct{ key [32]byte }
+type credentialDigester struct{ key [32]byte }
 
-func newSeal() *seal {
-	s := &seal{}
+func newCredentialDigester() *credentialDigester {
+	s := &credentialDigester{}
 	rand.Read(s.key[:]) // crypto/rand.Read never fails since Go 1.24
 	return s
 }
 
-func (s *seal) of(user, password string) [32]byte {
+func (s *credentialDigester) digest(user, password string) [32]byte {
 	digest := sha256.Sum256([]byte(user)) // of fixed length: "a"+"bc" is not "ab"+"c"
 	text := make([]byte, 0, 128)
 	text = append(append(append(text, s.key[:]...), digest[:]...), password...)

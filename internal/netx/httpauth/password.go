@@ -40,13 +40,13 @@ const (
 	bcryptWork = 150 // iterations of PBKDF2 for each of bcrypt's
 )
 
-// maxBcrypt is how much of a password bcrypt looks at.
-const maxBcrypt = 72
+// maxBcryptPasswordLen is how much of a password bcrypt looks at.
+const maxBcryptPasswordLen = 72
 
 // HashPassword returns a password's text for a users file: bcrypt, as htpasswd -B
 // writes it, or PBKDF2 for a password that is longer than bcrypt looks.
 func HashPassword(password string) (string, error) {
-	if len(password) > maxBcrypt {
+	if len(password) > maxBcryptPasswordLen {
 		return pbkdf2Hash(password, hashIterations)
 	}
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), bcryptCost)
@@ -68,13 +68,13 @@ func pbkdf2Hash(password string, iterations int) (string, error) {
 
 func (h passwordHash) matches(password string) bool {
 	if h.bcrypt {
-		return len(password) <= maxBcrypt && bcrypt.CompareHashAndPassword([]byte(h.text), []byte(password)) == nil
+		return len(password) <= maxBcryptPasswordLen && bcrypt.CompareHashAndPassword([]byte(h.text), []byte(password)) == nil
 	}
 	sum, err := pbkdf2.Key(sha256.New, password, h.salt, h.iterations, len(h.sum))
 	return err == nil && subtle.ConstantTimeCompare(sum, h.sum) == 1
 }
 
-var bcryptForm = regexp.MustCompile(`^\$2[aby]\$([0-9]{2})\$[./A-Za-z0-9]{53}$`)
+var bcryptPattern = regexp.MustCompile(`^\$2[aby]\$([0-9]{2})\$[./A-Za-z0-9]{53}$`)
 
 func parseHash(text string) (passwordHash, error) {
 	switch parts := strings.Split(text, "$"); {
@@ -87,7 +87,7 @@ func parseHash(text string) (passwordHash, error) {
 }
 
 func parseBcrypt(text string) (passwordHash, error) {
-	form := bcryptForm.FindStringSubmatch(text)
+	form := bcryptPattern.FindStringSubmatch(text)
 	if form == nil {
 		return passwordHash{}, errors.New("bcrypt: expected $2y$, a cost of two digits, $ and 53 characters")
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestRefusals_AStrangerFillsNoDisk(t *testing.T) {
+func TestDenialLog_IsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Refusals
 		var text strings.Builder
@@ -19,8 +19,8 @@ func TestRefusals_AStrangerFillsNoDisk(t *testing.T) {
 		for range 1000 {
 			r.Note(log, req, "wrong")
 		}
-		if got := strings.Count(text.String(), "event=credentials_refused address=192.0.2.1 reason=wrong unlogged=0"); got != refusalBurst {
-			t.Errorf("%d lines, want %d", got, refusalBurst)
+		if got := strings.Count(text.String(), "event=credentials_refused address=192.0.2.1 reason=wrong unlogged=0"); got != denialBurst {
+			t.Errorf("%d lines, want %d", got, denialBurst)
 		}
 		time.Sleep(time.Minute)
 		r.Note(log, req, "wrong")

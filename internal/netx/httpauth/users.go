@@ -36,30 +36,30 @@ var (
 // checked one at a time, and few may wait for their turn: who tries passwords gets
 // one core at most, and ErrBusy beyond that.
 type Users struct {
-	table atomic.Pointer[userTable]
-	seal  *seal
+	table    atomic.Pointer[userTable]
+	digester *credentialDigester
 
-	slow   sync.Mutex // held while a hash is checked
-	mu     sync.Mutex // guards what follows
-	checks map[checkKey]*check
-	from   map[netip.Addr]int // checks by address
-	hashed atomic.Int64
+	hashMu       sync.Mutex // held while a hash is checked
+	mu           sync.Mutex // guards what follows
+	checks       map[checkKey]*passwordCheck
+	checksByAddr map[netip.Addr]int // checks by address
+	hashCount    atomic.Int64
 }
 
 // The bounds of checks that run or wait. Eight take two seconds, which is what a
 // client bears; a quarter of them may be of one address, so that one guesser does
 // not keep all others out. On loopback all share one address.
 const (
-	maxChecks     = 8
-	maxChecksEach = 2
+	maxChecks        = 8
+	maxChecksPerAddr = 2
 )
 
 type userTable struct {
 	hashes  map[string]passwordHash
 	slowest passwordHash // for names that do not exist
 
-	mu    sync.Mutex
-	known map[string][32]byte // by user; at most one each
+	mu       sync.Mutex
+	verified map[string][32]byte // by user; at most one each
 }
 
 // checkKey is a question: the same one is asked once, whoever waits for the answer.
@@ -68,8 +68,8 @@ type checkKey struct {
 	sum   [32]byte
 }
 
-// check is a hash that is checked, or will be.
-type check struct {
+// passwordCheck is a hash that is checked, or will be.
+type passwordCheck struct {
 	done chan struct{}
 	ok   bool // once done
 }
@@ -79,20 +79,20 @@ const maxUsers = 10_000
 
 // NewUsers reads the content of a users file. It must name somebody.
 func NewUsers(file []byte) (*Users, error) {
-	u := &Users{seal: newSeal(), checks: map[checkKey]*check{}, from: map[netip.Addr]int{}}
+	u := &Users{digester: newCredentialDigester(), checks: map[checkKey]*passwordCheck{}, checksByAddr: map[netip.Addr]int{}}
 	return u, u.Load(file)
 }
 
 // Load replaces the users, after the file has changed. On an error nothing does.
 func (u *Users) Load(file []byte) error {
-	t := &userTable{hashes: map[string]passwordHash{}, known: map[string][32]byte{}}
+	t := &userTable{hashes: map[string]passwordHash{}, verified: map[string][32]byte{}}
 	lines := bufio.NewScanner(bytes.NewReader(file))
 	for n := 1; lines.Scan(); n++ {
 		line := strings.TrimSpace(lines.Text())
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
-		if err := t.add(line); err != nil {
+		if err := t.addLine(line); err != nil {
 			return fmt.Errorf("users file, line %d: %w", n, err)
 		}
 	}
@@ -103,13 +103,13 @@ func (u *Users) Load(file []byte) error {
 		return errors.New("users file: it names no user")
 	}
 	if old := u.table.Load(); old != nil {
-		t.inherit(old)
+		t.inheritVerified(old)
 	}
 	u.table.Store(t)
 	return nil
 }
 
-func (t *userTable) add(line string) error {
+func (t *userTable) addLine(line string) error {
 	name, text, ok := strings.Cut(line, ":")
 	if !ok || name == "" {
 		return errors.New("expected name:hash")
@@ -131,15 +131,15 @@ func (t *userTable) add(line string) error {
 	return nil
 }
 
-// inherit takes over what was verified of users whose line has not changed: all
+// inheritVerified takes over what was verified of users whose line has not changed: all
 // of them at once would otherwise queue for the hash, behind whoever tries
 // passwords.
-func (t *userTable) inherit(old *userTable) {
+func (t *userTable) inheritVerified(old *userTable) {
 	old.mu.Lock()
 	defer old.mu.Unlock()
-	for name, sum := range old.known {
+	for name, sum := range old.verified {
 		if h, still := t.hashes[name]; still && h.text == old.hashes[name].text {
-			t.known[name] = sum
+			t.verified[name] = sum
 		}
 	}
 }
@@ -148,45 +148,45 @@ func (t *userTable) inherit(old *userTable) {
 // ErrCredentials, or ErrBusy.
 func (u *Users) Authorize(r *http.Request) error {
 	name, password, ok := r.BasicAuth()
-	if !ok || !single(r) {
+	if !ok || !hasOneAuthHeader(r) {
 		return ErrCredentials
 	}
 	t := u.table.Load()
-	sum := u.seal.of(name, password)
-	if t.knows(name, sum) {
+	sum := u.digester.digest(name, password)
+	if t.isVerified(name, sum) {
 		return nil
 	}
-	ok, err := u.verify(r.Context(), addressOf(r), checkKey{t, sum}, name, password)
+	ok, err := u.joinOrRunCheck(r.Context(), rateLimitAddr(r), checkKey{t, sum}, name, password)
 	if err == nil && !ok {
 		return ErrCredentials
 	}
 	return err
 }
 
-func (t *userTable) knows(name string, sum [32]byte) bool {
+func (t *userTable) isVerified(name string, sum [32]byte) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	known, ok := t.known[name]
+	known, ok := t.verified[name]
 	return ok && subtle.ConstantTimeCompare(known[:], sum[:]) == 1
 }
 
-// verify answers a question that is not asked yet, or waits for the answer.
-func (u *Users) verify(ctx context.Context, from netip.Addr, key checkKey, name, password string) (bool, error) {
+// joinOrRunCheck answers a question that is not asked yet, or waits for the answer.
+func (u *Users) joinOrRunCheck(ctx context.Context, from netip.Addr, key checkKey, name, password string) (bool, error) {
 	u.mu.Lock()
-	c, asked := u.checks[key]
-	if !asked {
-		if len(u.checks) >= maxChecks || u.from[from] >= maxChecksEach && !from.IsLoopback() {
+	c, inProgress := u.checks[key]
+	if !inProgress {
+		if len(u.checks) >= maxChecks || u.checksByAddr[from] >= maxChecksPerAddr && !from.IsLoopback() {
 			u.mu.Unlock()
 			return false, ErrBusy
 		}
-		c = &check{done: make(chan struct{})}
+		c = &passwordCheck{done: make(chan struct{})}
 		u.checks[key] = c
-		u.from[from]++
+		u.checksByAddr[from]++
 	}
 	u.mu.Unlock()
-	if !asked {
-		defer u.answer(key, from, c)
-		c.ok = u.hash(key, name, password)
+	if !inProgress {
+		defer u.finishCheck(key, from, c)
+		c.ok = u.checkPassword(key, name, password)
 		return c.ok, nil
 	}
 	select {
@@ -197,40 +197,40 @@ func (u *Users) verify(ctx context.Context, from netip.Addr, key checkKey, name,
 	}
 }
 
-// answer lets those go on who wait for a check.
-func (u *Users) answer(key checkKey, from netip.Addr, c *check) {
+// finishCheck lets those go on who wait for a check.
+func (u *Users) finishCheck(key checkKey, from netip.Addr, c *passwordCheck) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	delete(u.checks, key)
-	if u.from[from]--; u.from[from] == 0 {
-		delete(u.from, from)
+	if u.checksByAddr[from]--; u.checksByAddr[from] == 0 {
+		delete(u.checksByAddr, from)
 	}
 	close(c.done)
 }
 
-// hash checks one password. One at a time: somebody who tries passwords gets one
+// checkPassword checks one password. One at a time: somebody who tries passwords gets one
 // core at most.
-func (u *Users) hash(key checkKey, name, password string) bool {
-	u.slow.Lock()
-	defer u.slow.Unlock()
+func (u *Users) checkPassword(key checkKey, name, password string) bool {
+	u.hashMu.Lock()
+	defer u.hashMu.Unlock()
 	t := key.table
 	hash, exists := t.hashes[name]
 	if !exists {
 		hash = t.slowest // as slow as a name that exists
 	}
-	u.hashed.Add(1)
+	u.hashCount.Add(1)
 	if !hash.matches(password) || !exists {
 		return false
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.known[name] = key.sum
+	t.verified[name] = key.sum
 	return true
 }
 
-// addressOf returns the address that a request comes from, and of an IPv6 one its
+// rateLimitAddr returns the address that a request comes from, and of an IPv6 one its
 // network, of which a caller has as many addresses as it likes.
-func addressOf(r *http.Request) netip.Addr {
+func rateLimitAddr(r *http.Request) netip.Addr {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {
 		return netip.Addr{}

@@ -14,8 +14,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// basic is a request with a user's credentials.
-func basic(t *testing.T, user, password, addr string) *http.Request {
+// basicAuthRequest is a request with a user's credentials.
+func basicAuthRequest(t *testing.T, user, password, addr string) *http.Request {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
 	r.SetBasicAuth(user, password)
@@ -30,11 +30,11 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// hashed fails the test unless users has checked so many hashes.
-func hashed(t testing.TB, why string, users *Users, want int64) {
+// wantHashCount fails the test unless users has checked so many hashes.
+func wantHashCount(t testing.TB, description string, users *Users, want int64) {
 	t.Helper()
-	if got := users.hashed.Load(); got != want {
-		t.Errorf("%s: %d hashes, want %d", why, got, want)
+	if got := users.hashCount.Load(); got != want {
+		t.Errorf("%s: %d hashes, want %d", description, got, want)
 	}
 }
 
@@ -45,15 +45,17 @@ func TestUsers_RightPasswordIsHashedOnce(t *testing.T) {
 	must(t, err)
 	users, err := NewUsers([]byte("# people\n\nann:" + hash + "\n"))
 	must(t, err)
-	check := func(user, password string) bool { return users.Authorize(basic(t, user, password, local)) == nil }
+	check := func(user, password string) bool {
+		return users.Authorize(basicAuthRequest(t, user, password, local)) == nil
+	}
 	if !check("ann", "s3cret:with colon") {
 		t.Fatal("the right password was refused")
 	}
 	if check("ann", "s3cret") || check("bob", "s3cret:with colon") || check("", "") {
 		t.Fatal("a wrong one was accepted")
 	}
-	hashes := users.hashed.Load()
-	if !check("ann", "s3cret:with colon") || users.hashed.Load() != hashes {
+	hashes := users.hashCount.Load()
+	if !check("ann", "s3cret:with colon") || users.hashCount.Load() != hashes {
 		t.Error("the password was hashed a second time")
 	}
 	changed, err := pbkdf2Hash("new", minIterations)
@@ -72,18 +74,18 @@ func TestUsers_WhatWasVerifiedSurvivesAReload(t *testing.T) {
 	users, err := NewUsers([]byte("ann:" + ann + "\nbob:" + bob))
 	must(t, err)
 	for user, password := range map[string]string{"ann": "ann's", "bob": "bob's"} {
-		must(t, users.Authorize(basic(t, user, password, local)))
+		must(t, users.Authorize(basicAuthRequest(t, user, password, local)))
 	}
 	again, err := pbkdf2Hash("bob's", minIterations) // another salt
 	must(t, err)
 	must(t, users.Load([]byte("bob:"+again+"\nann:"+ann)))
-	hashes := users.hashed.Load()
-	must(t, users.Authorize(basic(t, "ann", "ann's", local)))
-	hashed(t, "a user whose line is as it was", users, hashes)
-	must(t, users.Authorize(basic(t, "bob", "bob's", local)))
-	hashed(t, "a user whose line has changed", users, hashes+1)
+	hashes := users.hashCount.Load()
+	must(t, users.Authorize(basicAuthRequest(t, "ann", "ann's", local)))
+	wantHashCount(t, "a user whose line is as it was", users, hashes)
+	must(t, users.Authorize(basicAuthRequest(t, "bob", "bob's", local)))
+	wantHashCount(t, "a user whose line has changed", users, hashes+1)
 	must(t, users.Load([]byte("bob:"+again)))
-	if users.Authorize(basic(t, "ann", "ann's", local)) == nil {
+	if users.Authorize(basicAuthRequest(t, "ann", "ann's", local)) == nil {
 		t.Error("a user who was taken out goes on")
 	}
 }
@@ -97,35 +99,35 @@ func TestUsers_WrongPasswordsDoNotDelayRightOnes(t *testing.T) {
 	users, err := NewUsers(file)
 	must(t, err)
 	began := time.Now()
-	must(t, users.Authorize(basic(t, "ann", "right", local)))
+	must(t, users.Authorize(basicAuthRequest(t, "ann", "right", local)))
 	one := time.Since(began)
 	must(t, users.Load(append(file, '\n')))
 
 	var all sync.WaitGroup
 	var busy atomic.Int32
-	told := make(chan struct{}, 100)
+	gotBusy := make(chan struct{}, 100)
 	began = time.Now()
 	for i := range 100 {
 		all.Go(func() {
-			err := users.Authorize(basic(t, "ann", fmt.Sprint("wrong", i), remote))
+			err := users.Authorize(basicAuthRequest(t, "ann", fmt.Sprint("wrong", i), remote))
 			if errors.Is(err, ErrBusy) {
 				busy.Add(1)
-				told <- struct{}{}
+				gotBusy <- struct{}{}
 			} else if err == nil {
 				t.Error("a wrong password was accepted")
 			}
 		})
 	}
 	select {
-	case <-told:
+	case <-gotBusy:
 	case <-time.After(10 * time.Second):
 		t.Fatal("nobody is told to come again")
 	}
 	since := time.Now()
-	must(t, users.Authorize(basic(t, "ann", "right", local)))
+	must(t, users.Authorize(basicAuthRequest(t, "ann", "right", local)))
 	known := time.Since(since)
 	since = time.Now()
-	must(t, users.Authorize(basic(t, "bob", "right", other)))
+	must(t, users.Authorize(basicAuthRequest(t, "bob", "right", other)))
 	unknown := time.Since(since)
 	all.Wait()
 	took := time.Since(began)
@@ -148,16 +150,16 @@ func TestUsers_ManyRequestsOfOneUserAreOneHash(t *testing.T) {
 	var all sync.WaitGroup
 	for range 50 {
 		all.Go(func() {
-			if err := users.Authorize(basic(t, "ann", "right", remote)); err != nil {
+			if err := users.Authorize(basicAuthRequest(t, "ann", "right", remote)); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	all.Wait()
-	hashed(t, "fifty requests", users, 1)
+	wantHashCount(t, "fifty requests", users, 1)
 }
 
-func TestUsers_TakesWhatHtpasswdWrites(t *testing.T) {
+func TestUsers_AcceptsHtpasswdAndPasslibHashes(t *testing.T) {
 	for name, hash := range map[string]string{ // of "canary word", by crypt(3)
 		"htpasswd": "$2y$05$abcdefghijklmnopqrstuu/12EHU0R1/OMcyt/976uZABsE2ncRJi",
 		"OpenBSD":  "$2b$05$abcdefghijklmnopqrstuu/12EHU0R1/OMcyt/976uZABsE2ncRJi",
@@ -166,11 +168,11 @@ func TestUsers_TakesWhatHtpasswdWrites(t *testing.T) {
 	} {
 		users, err := NewUsers([]byte("ann:" + hash))
 		must(t, err)
-		if err := users.Authorize(basic(t, "ann", "canary word", local)); err != nil {
+		if err := users.Authorize(basicAuthRequest(t, "ann", "canary word", local)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		for _, user := range []string{"ann", "bob"} {
-			if users.Authorize(basic(t, user, "canary", local)) == nil {
+			if users.Authorize(basicAuthRequest(t, user, "canary", local)) == nil {
 				t.Errorf("%s: a wrong password is accepted", name)
 			}
 		}
@@ -179,7 +181,7 @@ func TestUsers_TakesWhatHtpasswdWrites(t *testing.T) {
 
 const passlibSum = "LOSG2DkuhDGwj.Yth0FZNKq2kOAVk5Rpo1mJdoUZmgg"
 
-func TestHashPassword_IsBcryptAsHtpasswdHasIt(t *testing.T) {
+func TestHashPassword_UsesHtpasswdsBcryptFormat(t *testing.T) {
 	hash, err := HashPassword("canary word")
 	must(t, err)
 	if !strings.HasPrefix(hash, "$2y$12$") || len(hash) != 60 {
@@ -191,10 +193,10 @@ func TestHashPassword_IsBcryptAsHtpasswdHasIt(t *testing.T) {
 		must(t, err)
 		users, err := NewUsers([]byte("ann:" + hash))
 		must(t, err)
-		if err := users.Authorize(basic(t, "ann", password, local)); err != nil {
+		if err := users.Authorize(basicAuthRequest(t, "ann", password, local)); err != nil {
 			t.Errorf("%d bytes: %v", len(password), err)
 		}
-		if users.Authorize(basic(t, "ann", password+"z", local)) == nil {
+		if users.Authorize(basicAuthRequest(t, "ann", password+"z", local)) == nil {
 			t.Errorf("%d bytes: accepted with another end", len(password))
 		}
 	}

@@ -7,86 +7,86 @@ import (
 	"sync/atomic"
 )
 
-// upload is a request's body that remembers whether it was read to its end.
-type upload struct {
+// trackedBody is a request's body that remembers whether it was read to its end.
+type trackedBody struct {
 	io.ReadCloser
 	done atomic.Bool
 }
 
 // Read implements io.Reader.
-func (u *upload) Read(p []byte) (int, error) {
-	n, err := u.ReadCloser.Read(p)
+func (b *trackedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
 	if errors.Is(err, io.EOF) {
-		u.done.Store(true)
+		b.done.Store(true)
 	}
 	return n, err
 }
 
-// answer is the http.ResponseWriter of one request.
-type answer struct {
+// responseWriter is the http.ResponseWriter of one request.
+type responseWriter struct {
 	http.ResponseWriter
-	conn   *conn   // nil where another server serves the handler
-	body   *upload // nil without one
-	duplex bool    // the handler reads on while it answers
-	begun  bool
+	conn          *trackedConn // nil where another server serves the handler
+	body          *trackedBody // nil without one
+	duplex        bool         // the handler reads on while it answers
+	headerStarted bool
 }
 
-// begin is called before the header goes out.
+// beforeHeader is called before the header goes out.
 //
 // net/http would read what is left of a small body before it sends the header,
 // and again afterwards, for as long as the caller takes: so the connection is
 // not kept, and is cut where that takes too long after finish. A stranger's is
 // not kept either, and nobody's once the server drains.
-func (a *answer) begin() {
-	if a.begun {
+func (w *responseWriter) beforeHeader() {
+	if w.headerStarted {
 		return
 	}
-	a.begun = true
-	kept := a.conn == nil || a.conn.book.keeps(a.conn)
-	if !kept || a.unread() && !a.duplex {
-		a.Header().Set("Connection", "close")
+	w.headerStarted = true
+	keepAlive := w.conn == nil || w.conn.tracker.allowsKeepAlive(w.conn)
+	if !keepAlive || w.hasUnreadBody() && !w.duplex {
+		w.Header().Set("Connection", "close")
 	}
 }
 
-func (a *answer) unread() bool { return a.body != nil && !a.body.done.Load() }
+func (w *responseWriter) hasUnreadBody() bool { return w.body != nil && !w.body.done.Load() }
 
 // finish is called when the handler has returned, or panicked.
-func (a *answer) finish() {
-	a.begin()
-	if a.conn == nil {
+func (w *responseWriter) finish() {
+	w.beforeHeader()
+	if w.conn == nil {
 		return
 	}
-	a.conn.spare.Store(a.conn.book.now())
-	if a.unread() {
-		a.conn.cutWithin(lingerTimeout)
+	w.conn.evictableSince.Store(w.conn.tracker.elapsedNanos())
+	if w.hasUnreadBody() {
+		w.conn.abortAfter(lingerTimeout)
 	}
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (a *answer) WriteHeader(status int) {
+func (w *responseWriter) WriteHeader(status int) {
 	if status >= http.StatusOK { // 1xx may come first
-		a.begin()
+		w.beforeHeader()
 	}
-	a.ResponseWriter.WriteHeader(status)
+	w.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements io.Writer.
-func (a *answer) Write(p []byte) (int, error) {
-	a.begin()
-	return a.ResponseWriter.Write(p)
+func (w *responseWriter) Write(p []byte) (int, error) {
+	w.beforeHeader()
+	return w.ResponseWriter.Write(p)
 }
 
 // FlushError serves http.ResponseController.
-func (a *answer) FlushError() error {
-	a.begin()
-	return http.NewResponseController(a.ResponseWriter).Flush()
+func (w *responseWriter) FlushError() error {
+	w.beforeHeader()
+	return http.NewResponseController(w.ResponseWriter).Flush()
 }
 
 // EnableFullDuplex serves http.ResponseController.
-func (a *answer) EnableFullDuplex() error {
-	a.duplex = true
-	return http.NewResponseController(a.ResponseWriter).EnableFullDuplex()
+func (w *responseWriter) EnableFullDuplex() error {
+	w.duplex = true
+	return http.NewResponseController(w.ResponseWriter).EnableFullDuplex()
 }
 
 // Unwrap serves http.ResponseController.
-func (a *answer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (w *responseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -7,255 +7,255 @@ import (
 	"time"
 )
 
-// standing is what is known of a connection.
-type standing int
+// connState is what is known of a connection.
+type connState int
 
 const (
-	stranger standing = iota // no request on it has carried credentials
-	busy                     // a caller's request is under way
-	idle                     // kept by a caller between requests
-	gone
+	stateUnauthenticated connState = iota // no request on it has carried credentials
+	stateBusy                             // a caller's request is under way
+	stateIdle                             // kept by a caller between requests
+	stateUntracked
 )
 
-// book is who is connected to one listener.
-type book struct {
-	limits Limits
-	start  time.Time
-	tell   func(victim *conn, why string) // closes the victim, if any; called without the lock
+// connTracker is who is connected to one listener.
+type connTracker struct {
+	limits    Limits
+	startedAt time.Time
+	onLimit   func(victim *trackedConn, reason string) // closes the victim, if any; called without the lock
 
-	mu        sync.Mutex
-	strangers *list.List // of *conn, oldest first
-	idle      *list.List // of *conn, the one that has been idle longest first
-	busy      int
-	draining  bool
-	from      map[netip.Addr]int // strangers by address
-	sweeper   *time.Timer        // nil while nobody has to go
-	freed     chan struct{}      // holds a value when a place has become free
+	mu                    sync.Mutex
+	unauthenticated       *list.List // of *conn, oldest first
+	idle                  *list.List // of *conn, the one that has been idle longest first
+	busy                  int
+	draining              bool
+	unauthenticatedByAddr map[netip.Addr]int // strangers by address
+	sweeper               *time.Timer        // nil while nobody has to go
+	slotFreed             chan struct{}      // holds a value when a place has become free
 }
 
-func newBook(limits Limits, tell func(*conn, string)) *book {
-	return &book{
-		limits: limits, start: time.Now(), tell: tell,
-		strangers: list.New(), idle: list.New(),
-		from: make(map[netip.Addr]int), freed: make(chan struct{}, 1),
+func newConnTracker(limits Limits, onLimit func(*trackedConn, string)) *connTracker {
+	return &connTracker{
+		limits: limits, startedAt: time.Now(), onLimit: onLimit,
+		unauthenticated: list.New(), idle: list.New(),
+		unauthenticatedByAddr: make(map[netip.Addr]int), slotFreed: make(chan struct{}, 1),
 	}
 }
 
 // What a limit does; for the log.
 const (
-	whyStrangers = "too many connections without credentials, the oldest is closed"
-	whyIdle      = "too many idle connections, the oldest is closed"
-	whyBusy      = "requests take up all connections, new ones wait"
+	reasonUnauthenticated = "too many connections without credentials, the oldest is closed"
+	reasonIdle            = "too many idle connections, the oldest is closed"
+	reasonBusy            = "requests take up all connections, new ones wait"
 )
 
-// admit takes a newcomer in. If there is no place for it, and nobody who could
+// tryAdmit takes a newcomer in. If there is no place for it, and nobody who could
 // be sent away yet, it says for how long to wait before asking again.
-func (b *book) admit(c *conn) (wait time.Duration) {
-	b.mu.Lock()
-	victim, why, wait := b.makeRoom()
+func (t *connTracker) tryAdmit(c *trackedConn) (wait time.Duration) {
+	t.mu.Lock()
+	victim, reason, wait := t.makeRoom()
 	if wait <= 0 {
-		c.since, c.standing = time.Now(), stranger
-		c.place = b.strangers.PushBack(c)
-		b.from[c.from]++
-		b.schedule()
+		c.since, c.state = time.Now(), stateUnauthenticated
+		c.listElement = t.unauthenticated.PushBack(c)
+		t.unauthenticatedByAddr[c.remoteAddr]++
+		t.scheduleSweep()
 	}
-	b.mu.Unlock()
-	if victim != nil || why == whyBusy {
-		b.tell(victim, why)
+	t.mu.Unlock()
+	if victim != nil || reason == reasonBusy {
+		t.onLimit(victim, reason)
 	}
 	return max(wait, 0)
 }
 
 // makeRoom takes out whoever has to go for one more stranger, and says who that
 // is, or for how long to wait for a place.
-func (b *book) makeRoom() (victim *conn, why string, wait time.Duration) {
-	full := b.strangers.Len()+b.idle.Len()+b.busy >= b.limits.Total
+func (t *connTracker) makeRoom() (victim *trackedConn, reason string, wait time.Duration) {
+	full := t.unauthenticated.Len()+t.idle.Len()+t.busy >= t.limits.Total
 	switch {
-	case !full && b.strangers.Len() < b.limits.Strangers:
+	case !full && t.unauthenticated.Len() < t.limits.Unauthenticated:
 		return nil, "", 0
-	case b.strangers.Len() >= b.limits.Strangers, full && b.idle.Len() == 0 && b.strangers.Len() > 0:
-		if victim = b.unmissed(grace); victim == nil {
-			return nil, "", grace
+	case t.unauthenticated.Len() >= t.limits.Unauthenticated, full && t.idle.Len() == 0 && t.unauthenticated.Len() > 0:
+		if victim = t.pickUnauthenticatedVictim(evictionGrace); victim == nil {
+			return nil, "", evictionGrace
 		}
-		why = whyStrangers
-	case b.idle.Len() > 0:
-		victim, why = first(b.idle), whyIdle
+		reason = reasonUnauthenticated
+	case t.idle.Len() > 0:
+		victim, reason = oldestConn(t.idle), reasonIdle
 	default:
-		return nil, whyBusy, patience // freed ends it
+		return nil, reasonBusy, excessTimeout // freed ends it
 	}
-	b.remove(victim)
-	return victim, why, 0
+	t.removeLocked(victim)
+	return victim, reason, 0
 }
 
-// trust notes that a request on the connection has carried right credentials.
-func (b *book) trust(c *conn) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if c.standing == stranger {
-		b.remove(c)
-		c.standing = busy
-		b.busy++
-	}
-}
-
-// rest notes that a request has ended and the connection is kept.
-func (b *book) rest(c *conn) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if c.standing == busy {
-		b.busy--
-		c.since, c.standing = time.Now(), idle
-		c.place = b.idle.PushBack(c)
-		b.free()
-		b.schedule()
+// markAuthenticated notes that a request on the connection has carried right credentials.
+func (t *connTracker) markAuthenticated(c *trackedConn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c.state == stateUnauthenticated {
+		t.removeLocked(c)
+		c.state = stateBusy
+		t.busy++
 	}
 }
 
-// wake notes that a kept connection has brought another request.
-func (b *book) wake(c *conn) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if c.standing == idle {
-		b.remove(c)
-		c.standing = busy
-		b.busy++
+// markIdle notes that a request has ended and the connection is kept.
+func (t *connTracker) markIdle(c *trackedConn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c.state == stateBusy {
+		t.busy--
+		c.since, c.state = time.Now(), stateIdle
+		c.listElement = t.idle.PushBack(c)
+		t.signalSlotFreed()
+		t.scheduleSweep()
 	}
 }
 
-// leave notes that the connection is closed.
-func (b *book) leave(c *conn) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.remove(c)
+// markBusy notes that a kept connection has brought another request.
+func (t *connTracker) markBusy(c *trackedConn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c.state == stateIdle {
+		t.removeLocked(c)
+		c.state = stateBusy
+		t.busy++
+	}
 }
 
-// keeps reports whether the connection may bring another request.
-func (b *book) keeps(c *conn) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return !b.draining && (c.standing == busy || c.standing == idle)
+// markClosed notes that the connection is closed.
+func (t *connTracker) markClosed(c *trackedConn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.removeLocked(c)
 }
 
-// drain ends each connection with its next answer.
-func (b *book) drain() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.draining = true
+// allowsKeepAlive reports whether the connection may bring another request.
+func (t *connTracker) allowsKeepAlive(c *trackedConn) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !t.draining && (c.state == stateBusy || c.state == stateIdle)
 }
 
-// unfinished reports whether a request is under way, or may be about to come.
-func (b *book) unfinished() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for e := b.strangers.Front(); e != nil; e = e.Next() {
-		if c, _ := e.Value.(*conn); c.spare.Load() == 0 || time.Since(c.since) < settling {
+// startDraining ends each connection with its next answer.
+func (t *connTracker) startDraining() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.draining = true
+}
+
+// hasPendingRequests reports whether a request is under way, or may be about to come.
+func (t *connTracker) hasPendingRequests() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for e := t.unauthenticated.Front(); e != nil; e = e.Next() {
+		if c, _ := e.Value.(*trackedConn); c.evictableSince.Load() == 0 || time.Since(c.since) < drainSettleTime {
 			return true
 		}
 	}
-	if last := b.idle.Back(); last != nil {
-		if c, _ := last.Value.(*conn); time.Since(c.since) < settling {
+	if last := t.idle.Back(); last != nil {
+		if c, _ := last.Value.(*trackedConn); time.Since(c.since) < drainSettleTime {
 			return true
 		}
 	}
-	return b.busy > 0
+	return t.busy > 0
 }
 
-// remove takes a connection out, wherever it stands.
-func (b *book) remove(c *conn) {
-	switch c.standing {
-	case stranger:
-		b.strangers.Remove(c.place)
-		if b.from[c.from]--; b.from[c.from] == 0 {
-			delete(b.from, c.from)
+// removeLocked takes a connection out, wherever it stands.
+func (t *connTracker) removeLocked(c *trackedConn) {
+	switch c.state {
+	case stateUnauthenticated:
+		t.unauthenticated.Remove(c.listElement)
+		if t.unauthenticatedByAddr[c.remoteAddr]--; t.unauthenticatedByAddr[c.remoteAddr] == 0 {
+			delete(t.unauthenticatedByAddr, c.remoteAddr)
 		}
-	case idle:
-		b.idle.Remove(c.place)
-	case busy:
-		b.busy--
-	case gone:
+	case stateIdle:
+		t.idle.Remove(c.listElement)
+	case stateBusy:
+		t.busy--
+	case stateUntracked:
 		return
 	}
-	c.standing = gone
-	b.free()
+	c.state = stateUntracked
+	t.signalSlotFreed()
 }
 
-func (b *book) free() {
+func (t *connTracker) signalSlotFreed() {
 	select {
-	case b.freed <- struct{}{}:
+	case t.slotFreed <- struct{}{}:
 	default: // it is known already
 	}
 }
 
-// now is the book's time, which is never 0.
-func (b *book) now() int64 { return int64(time.Since(b.start)) + 1 }
+// elapsedNanos is the book's time, which is never 0.
+func (t *connTracker) elapsedNanos() int64 { return int64(time.Since(t.startedAt)) + 1 }
 
-// unmissed returns the stranger to send away, if there is one for which we have
+// pickUnauthenticatedVictim returns the stranger to send away, if there is one for which we have
 // waited for that long, or which has its answer: one that waits for us, because
 // this machine is busy, may be a caller. It is of the address that has the most
 // strangers: who floods sends away its own, and an address that many callers
 // share (a proxy's, loopback) is not held to a share that one caller would need.
-func (b *book) unmissed(waited time.Duration) (victim *conn) {
-	now, most := b.now(), 0
-	for e := b.strangers.Front(); e != nil; e = e.Next() {
-		c, _ := e.Value.(*conn)
-		spare := c.spare.Load()
-		if n := b.from[c.from]; n > most && spare > 0 && now-spare >= int64(waited) {
-			victim, most = c, n
+func (t *connTracker) pickUnauthenticatedVictim(minWait time.Duration) (victim *trackedConn) {
+	now, maxCount := t.elapsedNanos(), 0
+	for e := t.unauthenticated.Front(); e != nil; e = e.Next() {
+		c, _ := e.Value.(*trackedConn)
+		evictableSince := c.evictableSince.Load()
+		if n := t.unauthenticatedByAddr[c.remoteAddr]; n > maxCount && evictableSince > 0 && now-evictableSince >= int64(minWait) {
+			victim, maxCount = c, n
 		}
 	}
 	return victim
 }
 
-// schedule sees to it that whoever is too many goes when the time has come.
-func (b *book) schedule() {
-	if b.sweeper != nil {
+// scheduleSweep sees to it that whoever is too many goes when the time has come.
+func (t *connTracker) scheduleSweep() {
+	if t.sweeper != nil {
 		return
 	}
-	if wait, needed := b.nextSweep(); needed {
-		b.sweeper = time.AfterFunc(wait, b.sweep)
+	if wait, needed := t.nextSweep(); needed {
+		t.sweeper = time.AfterFunc(wait, t.evictExcess)
 	}
 }
 
 // nextSweep returns when to look again, if any connection is too many.
-func (b *book) nextSweep() (wait time.Duration, needed bool) {
-	if b.strangers.Len() > b.limits.Patient {
-		return max(patience-time.Since(first(b.strangers).since), grace), true
+func (t *connTracker) nextSweep() (wait time.Duration, needed bool) {
+	if t.unauthenticated.Len() > t.limits.SlowUnauthenticated {
+		return max(excessTimeout-time.Since(oldestConn(t.unauthenticated).since), evictionGrace), true
 	}
-	if b.idle.Len() > b.limits.Idle {
-		return patience - time.Since(first(b.idle).since), true
+	if t.idle.Len() > t.limits.Idle {
+		return excessTimeout - time.Since(oldestConn(t.idle).since), true
 	}
 	return 0, false
 }
 
-// sweep sends away who is too many and has outstayed.
-func (b *book) sweep() {
-	var strangers, idle []*conn
-	b.mu.Lock()
-	for b.strangers.Len() > b.limits.Patient {
-		victim := b.unmissed(0)
-		if victim == nil || time.Since(victim.since) < patience {
+// evictExcess sends away who is too many and has outstayed.
+func (t *connTracker) evictExcess() {
+	var unauthenticated, idle []*trackedConn
+	t.mu.Lock()
+	for t.unauthenticated.Len() > t.limits.SlowUnauthenticated {
+		victim := t.pickUnauthenticatedVictim(0)
+		if victim == nil || time.Since(victim.since) < excessTimeout {
 			break
 		}
-		b.remove(victim)
-		strangers = append(strangers, victim)
+		t.removeLocked(victim)
+		unauthenticated = append(unauthenticated, victim)
 	}
-	for b.idle.Len() > b.limits.Idle && time.Since(first(b.idle).since) >= patience {
-		victim := first(b.idle)
-		b.remove(victim)
+	for t.idle.Len() > t.limits.Idle && time.Since(oldestConn(t.idle).since) >= excessTimeout {
+		victim := oldestConn(t.idle)
+		t.removeLocked(victim)
 		idle = append(idle, victim)
 	}
-	b.sweeper = nil
-	b.schedule()
-	b.mu.Unlock()
-	for _, c := range strangers {
-		b.tell(c, whyStrangers)
+	t.sweeper = nil
+	t.scheduleSweep()
+	t.mu.Unlock()
+	for _, c := range unauthenticated {
+		t.onLimit(c, reasonUnauthenticated)
 	}
 	for _, c := range idle {
-		b.tell(c, whyIdle)
+		t.onLimit(c, reasonIdle)
 	}
 }
 
-func first(l *list.List) *conn {
-	c, _ := l.Front().Value.(*conn)
+func oldestConn(l *list.List) *trackedConn {
+	c, _ := l.Front().Value.(*trackedConn)
 	return c
 }

@@ -14,33 +14,33 @@ import (
 	"time"
 )
 
-// conn is a connection in a book, TLS included. Its Close takes it out.
-type conn struct {
-	net.Conn          // plain, or TLS on top of raw
-	raw      net.Conn // what is cut
-	book     *book
-	from     netip.Addr
+// trackedConn is a connection in a book, TLS included. Its Close takes it out.
+type trackedConn struct {
+	net.Conn            // plain, or TLS on top of raw
+	raw        net.Conn // what is cut
+	tracker    *connTracker
+	remoteAddr netip.Addr
 
 	// Guarded by the book's lock.
-	since    time.Time // accepted, or idle since
-	standing standing
-	place    *list.Element // in the list of its standing
+	since       time.Time // accepted, or idle since
+	state       connState
+	listElement *list.Element // in the list of its standing
 
-	header atomic.Bool  // a request's header is due, not a body
-	lines  lineCounter  // of that header; belongs to whoever reads
-	spare  atomic.Int64 // the book's time since which we wait for it, or have answered; 0: it waits for us
+	readingHeader  atomic.Bool  // a request's header is due, not a body
+	lines          lineCounter  // of that header; belongs to whoever reads
+	evictableSince atomic.Int64 // the book's time since which we wait for it, or have answered; 0: it waits for us
 
-	leave sync.Once
-	mu    sync.Mutex
-	end   *time.Timer // cuts it; set once a body has been left unread
+	untrackOnce sync.Once
+	mu          sync.Mutex
+	abortTimer  *time.Timer // cuts it; set once a body has been left unread
 }
 
-func newConn(raw net.Conn, secure *tls.Config, b *book) *conn {
-	c := &conn{Conn: raw, raw: raw, book: b, from: addressOf(raw), standing: gone}
-	if secure != nil {
-		c.Conn = tls.Server(raw, secure) // shakes hands at the first read
+func newConn(raw net.Conn, tlsConfig *tls.Config, tracker *connTracker) *trackedConn {
+	c := &trackedConn{Conn: raw, raw: raw, tracker: tracker, remoteAddr: rateLimitAddr(raw), state: stateUntracked}
+	if tlsConfig != nil {
+		c.Conn = tls.Server(raw, tlsConfig) // shakes hands at the first read
 	}
-	c.header.Store(true)
+	c.readingHeader.Store(true)
 	return c
 }
 
@@ -48,14 +48,14 @@ func newConn(raw net.Conn, secure *tls.Config, b *book) *conn {
 var errTooManyLines = errors.New("too many lines in a request's header")
 
 // Read implements net.Conn.
-func (c *conn) Read(p []byte) (int, error) {
-	if !c.header.Load() {
+func (c *trackedConn) Read(p []byte) (int, error) {
+	if !c.readingHeader.Load() {
 		return c.Conn.Read(p)
 	}
-	c.spare.Store(c.book.now())
+	c.evictableSince.Store(c.tracker.elapsedNanos())
 	n, err := c.Conn.Read(p)
-	c.spare.Store(0)
-	if !c.lines.within(p[:n]) {
+	c.evictableSince.Store(0)
+	if !c.lines.countWithinLimit(p[:n]) {
 		return 0, errTooManyLines
 	}
 	if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil && looksLikeHTTP(plain.RecordHeader) {
@@ -74,60 +74,60 @@ func looksLikeHTTP(header [5]byte) bool {
 }
 
 // expectHeader says that the next request is due.
-func (c *conn) expectHeader() {
+func (c *trackedConn) expectHeader() {
 	c.lines = lineCounter{}
-	c.header.Store(true)
+	c.readingHeader.Store(true)
 }
 
 // Close implements net.Conn.
-func (c *conn) Close() error {
-	c.forget()
+func (c *trackedConn) Close() error {
+	c.untrack()
 	return c.Conn.Close()
 }
 
-// cut closes the connection without a word: one under TLS would take its time.
-func (c *conn) cut() {
-	c.forget()
+// abort closes the connection without a word: one under TLS would take its time.
+func (c *trackedConn) abort() {
+	c.untrack()
 	c.raw.Close() //nolint:errcheck // nobody could do more
 }
 
-func (c *conn) forget() {
-	c.leave.Do(func() { c.book.leave(c) })
+func (c *trackedConn) untrack() {
+	c.untrackOnce.Do(func() { c.tracker.markClosed(c) })
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.end != nil {
-		c.end.Stop()
+	if c.abortTimer != nil {
+		c.abortTimer.Stop()
 	}
 }
 
 // CloseWrite lets net/http end an answer before it closes the connection, so
 // that the caller reads it.
-func (c *conn) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
+func (c *trackedConn) CloseWrite() error {
+	if closer, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return closer.CloseWrite()
 	}
 	return nil
 }
 
-// cutWithin cuts the connection after d, or when net/http would keep it.
+// abortAfter cuts the connection after d, or when net/http would keep it.
 //
 // A read deadline would not do: net/http takes it away when it ends a read that
 // is under way, and then reads on. And where a handler has answered while it read
 // the body, net/http keeps a connection whose body broke off, and would take the
 // rest of it for the next request.
-func (c *conn) cutWithin(d time.Duration) {
+func (c *trackedConn) abortAfter(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.end == nil {
-		c.end = time.AfterFunc(d, c.cut)
+	if c.abortTimer == nil {
+		c.abortTimer = time.AfterFunc(d, c.abort)
 	}
 }
 
-// ends reports whether cutWithin has been called.
-func (c *conn) ends() bool {
+// isAbortScheduled reports whether abortAfter has been called.
+func (c *trackedConn) isAbortScheduled() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.end != nil
+	return c.abortTimer != nil
 }
 
 // lineCounter counts the lines of a header as it is read. net/http bounds its
@@ -138,8 +138,8 @@ type lineCounter struct {
 	done  bool // the header is over; what follows is a body
 }
 
-// within reports whether there are no more than maxLines so far.
-func (l *lineCounter) within(p []byte) bool {
+// countWithinLimit reports whether there are no more than maxHeaderLines so far.
+func (l *lineCounter) countWithinLimit(p []byte) bool {
 	for _, b := range p {
 		switch {
 		case l.done:
@@ -153,13 +153,13 @@ func (l *lineCounter) within(p []byte) bool {
 			l.blank = false
 		}
 	}
-	return l.lines <= maxLines
+	return l.lines <= maxHeaderLines
 }
 
 type connKey struct{}
 
-func connOf(ctx context.Context) *conn {
-	c, _ := ctx.Value(connKey{}).(*conn)
+func connOf(ctx context.Context) *trackedConn {
+	c, _ := ctx.Value(connKey{}).(*trackedConn)
 	return c
 }
 
@@ -167,13 +167,13 @@ func connOf(ctx context.Context) *conn {
 // the strangers' places. It does nothing for a request that no Server serves.
 func Trust(r *http.Request) {
 	if c := connOf(r.Context()); c != nil {
-		c.book.trust(c)
+		c.tracker.markAuthenticated(c)
 	}
 }
 
-// addressOf returns what strangers are counted by: an IPv4 address, or the
+// rateLimitAddr returns what strangers are counted by: an IPv4 address, or the
 // network of an IPv6 one, of which a caller has as many addresses as it likes.
-func addressOf(c interface{ RemoteAddr() net.Addr }) netip.Addr {
+func rateLimitAddr(c interface{ RemoteAddr() net.Addr }) netip.Addr {
 	tcp, ok := c.RemoteAddr().(*net.TCPAddr)
 	if !ok {
 		return netip.Addr{}

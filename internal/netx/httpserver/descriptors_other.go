@@ -4,5 +4,5 @@ package httpserver
 
 import "math"
 
-// descriptors returns how many files this process may open.
-func descriptors() int { return math.MaxInt32 }
+// maxOpenFiles returns how many files this process may open.
+func maxOpenFiles() int { return math.MaxInt32 }

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// descriptors returns how many files this process may open.
-func descriptors() int {
+// maxOpenFiles returns how many files this process may open.
+func maxOpenFiles() int {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
 		return math.MaxInt32

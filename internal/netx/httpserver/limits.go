@@ -4,10 +4,10 @@ import "time"
 
 // Limits bounds the connections of one listener.
 type Limits struct {
-	Total     int // of all kinds; whoever comes then waits in the kernel's queue
-	Strangers int // without credentials so far; the oldest makes room
-	Patient   int // strangers that may stay for longer than patience
-	Idle      int // of callers with credentials, kept between requests for longer than patience
+	Total               int // of all kinds; whoever comes then waits in the kernel's queue
+	Unauthenticated     int // without credentials so far; the oldest makes room
+	SlowUnauthenticated int // strangers that may stay for longer than patience
+	Idle                int // of callers with credentials, kept between requests for longer than patience
 }
 
 // DataLimits are the limits of a data path.
@@ -21,41 +21,41 @@ type Limits struct {
 // leaves as many again for the rest of it; 4,096 transfers are more than a node can
 // do.
 func DataLimits() Limits {
-	total := share(4, 16, 4096)
-	return Limits{Total: total, Strangers: min(512, total/2), Patient: min(32, total/4), Idle: min(64, total/2)}
+	total := shareOfOpenFiles(4, 16, 4096)
+	return Limits{Total: total, Unauthenticated: min(512, total/2), SlowUnauthenticated: min(32, total/4), Idle: min(64, total/2)}
 }
 
 // AdminLimits are the limits of the admin routes: probes, Prometheus and an
 // operator or two. They are so few that the data path does not miss them.
 func AdminLimits() Limits {
-	total := share(16, 8, 64)
-	return Limits{Total: total, Strangers: min(32, total/2), Patient: min(16, total/4), Idle: min(16, total/2)}
+	total := shareOfOpenFiles(16, 8, 64)
+	return Limits{Total: total, Unauthenticated: min(32, total/2), SlowUnauthenticated: min(16, total/4), Idle: min(16, total/2)}
 }
 
-// share returns the part-th part of the descriptors that this process may open,
+// shareOfOpenFiles returns the part-th part of the descriptors that this process may open,
 // within bounds.
-func share(part, least, most int) int {
-	return min(max(descriptors()/part, least), most)
+func shareOfOpenFiles(divisor, minimum, maximum int) int {
+	return min(max(maxOpenFiles()/divisor, minimum), maximum)
 }
 
 // How long connections may take that have no credentials, or do nothing.
 const (
-	// patience is how long a stranger is left alone when there are more than
+	// excessTimeout is how long a stranger is left alone when there are more than
 	// Patient, and a kept connection of a caller with credentials when there are more
 	// than Idle: to close one just as a request comes would fail an upload. On a
 	// machine with four times the work that it can do, some callers took a second to
 	// send their header.
-	patience = 5 * time.Second
-	// grace is how long we wait for a stranger in any case: a caller sends its
+	excessTimeout = 5 * time.Second
+	// evictionGrace is how long we wait for a stranger in any case: a caller sends its
 	// request right after it has connected. Newcomers wait meanwhile, so 512 places
 	// take in 10,000 connections a second, and a caller behind a queue of the
 	// kernel's that others have filled (4,096) waits for less than half a second.
-	grace = 50 * time.Millisecond
+	evictionGrace = 50 * time.Millisecond
 
-	// settling is how long a server that drains waits for the next request on a
+	// drainSettleTime is how long a server that drains waits for the next request on a
 	// connection that has just been opened, or has just had an answer: whoever sends one
 	// after the other would lose one to a connection that closes under it.
-	settling = time.Second
+	drainSettleTime = time.Second
 
 	// headerTimeout is for one request's header, and for a TLS handshake. Two lost
 	// packets in a row cost a caller 3 s, three cost 7 s.
@@ -75,10 +75,10 @@ const (
 	replyTimeout   = time.Minute
 )
 
-// maxHeader and maxLines bound a request's header. Orthanc's has some 300 bytes
+// maxHeaderBytes and maxHeaderLines bound a request's header. Orthanc's has some 300 bytes
 // in ten lines, a browser's with the cookies of all that listens on a host's
 // ports up to 16 KiB (net/http takes 4 KiB more); Apache takes 100 fields.
 const (
-	maxHeader = 16 << 10
-	maxLines  = 128
+	maxHeaderBytes = 16 << 10
+	maxHeaderLines = 128
 )

@@ -8,10 +8,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// deferSeconds is how long the kernel keeps a connection to itself on which
+// deferAcceptSeconds is how long the kernel keeps a connection to itself on which
 // nothing has come. It is no shorter than headerTimeout: what is silent for that
 // long would be closed anyway.
-const deferSeconds = 10
+const deferAcceptSeconds = 10
 
 // Listen listens for a Server. The kernel hands a connection over when its first
 // bytes are there (Apache has it so as well): who connects and says nothing costs
@@ -21,7 +21,7 @@ func Listen(ctx context.Context, network, address string) (net.Listener, error) 
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		return raw.Control(func(fd uintptr) {
 			// Without it, all is as it is elsewhere.
-			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, deferSeconds)
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, deferAcceptSeconds)
 		})
 	}}
 	return config.Listen(ctx, network, address)

@@ -8,17 +8,17 @@ import (
 	"testing"
 )
 
-// TestListen_WhoSaysNothingStaysWithTheKernel and is served when it speaks.
-func TestListen_WhoSaysNothingStaysWithTheKernel(t *testing.T) {
+// TestListen_SilentConnectionsStayInTheKernel and is served when it speaks.
+func TestListen_SilentConnectionsStayInTheKernel(t *testing.T) {
 	ln, err := Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(t, err)
 	s := New(Config{Limits: testLimits, Log: slog.New(slog.DiscardHandler), Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})})
 	done := make(chan error)
 	go func() { done <- s.Serve(ln) }()
 	defer func() { s.Close(); <-done }()
-	w := &world{server: s}
+	w := &testServer{server: s}
 	var silent []net.Conn
-	for range 3 * testLimits.Strangers {
+	for range 3 * testLimits.Unauthenticated {
 		c, err := new(net.Dialer).DialContext(t.Context(), "tcp", ln.Addr().String())
 		must(t, err)
 		defer c.Close()
@@ -29,18 +29,18 @@ func TestListen_WhoSaysNothingStaysWithTheKernel(t *testing.T) {
 	last, err := new(net.Dialer).DialContext(t.Context(), "tcp", ln.Addr().String())
 	must(t, err)
 	defer last.Close()
-	_, err = io.WriteString(last, request("GET", "/", ""))
+	_, err = io.WriteString(last, rawRequest("GET", "/", ""))
 	must(t, err)
-	if status, _ := answered(t, last); status != 200 {
+	if status, _ := readResponse(t, last); status != 200 {
 		t.Errorf("status %d", status)
 	}
-	if n := w.open(); n > 1 { // the last
+	if n := w.openConns(); n > 1 { // the last
 		t.Errorf("%d silent connections are open here", n)
 	}
 	for _, c := range silent {
-		_, err := io.WriteString(c, request("GET", "/", ""))
+		_, err := io.WriteString(c, rawRequest("GET", "/", ""))
 		must(t, err)
-		if status, _ := answered(t, c); status != 200 {
+		if status, _ := readResponse(t, c); status != 200 {
 			t.Errorf("status %d", status)
 		}
 	}

@@ -31,27 +31,27 @@ type Config struct {
 
 // Server serves one listener.
 type Server struct {
-	cfg    Config
-	http   *http.Server
-	book   *book
-	said   rate.Sometimes
-	unsaid atomic.Int64 // limits reached since a line said so
+	cfg            Config
+	http           *http.Server
+	tracker        *connTracker
+	logThrottle    rate.Sometimes
+	unloggedLimits atomic.Int64 // limits reached since a line said so
 }
 
 // New returns a Server; nothing is served before Serve.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, said: rate.Sometimes{Interval: quiet}}
-	s.book = newBook(cfg.Limits, s.limited)
+	s := &Server{cfg: cfg, logThrottle: rate.Sometimes{Interval: limitLogInterval}}
+	s.tracker = newConnTracker(cfg.Limits, s.onLimitReached)
 	s.http = &http.Server{
 		Handler:           s,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    maxHeader,
+		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(ctx, connKey{}, c)
 		},
-		ConnState: s.track,
+		ConnState: s.onConnState,
 	}
 	if cfg.Small {
 		s.http.ReadTimeout, s.http.WriteTimeout = requestTimeout, replyTimeout
@@ -65,16 +65,16 @@ func New(cfg Config) *Server {
 // Serve accepts connections until the listener or the server is closed. It never
 // returns nil.
 func (s *Server) Serve(ln net.Listener) error {
-	return s.http.Serve(&listener{Listener: ln, tls: s.cfg.TLS, book: s.book, done: make(chan struct{})})
+	return s.http.Serve(&limitListener{Listener: ln, tls: s.cfg.TLS, tracker: s.tracker, done: make(chan struct{})})
 }
 
 // Drain waits until no request is under way, and reports false where ctx ends before. Its
 // caller has closed the listener. What still comes on kept connections is answered, and
 // ends them; those that bring nothing keep nobody waiting.
 func (s *Server) Drain(ctx context.Context) bool {
-	s.book.drain()
-	for s.book.unfinished() {
-		if !taskgroup.Sleep(ctx, grace) {
+	s.tracker.startDraining()
+	for s.tracker.hasPendingRequests() {
+		if !taskgroup.Sleep(ctx, evictionGrace) {
 			return false
 		}
 	}
@@ -86,52 +86,54 @@ func (s *Server) Close() {
 	s.http.Close()
 }
 
-// track follows a connection from request to request.
-func (s *Server) track(nc net.Conn, state http.ConnState) {
-	c, ok := nc.(*conn)
+// onConnState follows a connection from request to request.
+func (s *Server) onConnState(nc net.Conn, state http.ConnState) {
+	c, ok := nc.(*trackedConn)
 	switch {
 	case !ok:
 	case state == http.StateActive:
-		c.header.Store(false)
-		c.spare.Store(s.book.now()) // until ServeHTTP, where net/http refuses the request itself for good
-		s.book.wake(c)
-	case state == http.StateIdle && c.ends():
-		c.cut()
+		c.readingHeader.Store(false)
+		c.evictableSince.Store(s.tracker.elapsedNanos()) // until ServeHTTP, where net/http refuses the request itself for good
+		s.tracker.markBusy(c)
+	case state == http.StateIdle && c.isAbortScheduled():
+		c.abort()
 	case state == http.StateIdle:
 		c.expectHeader()
-		s.book.rest(c)
+		s.tracker.markIdle(c)
 	}
 }
 
-// quiet is how often a limit is logged at most: what strangers do must not fill
+// limitLogInterval is how often a limit is logged at most: what strangers do must not fill
 // the log.
-const quiet = time.Minute
+const limitLogInterval = time.Minute
 
-// limited closes the victim of a limit, if there is one, and says so.
-func (s *Server) limited(victim *conn, why string) {
+// onLimitReached closes the victim of a limit, if there is one, and says so.
+func (s *Server) onLimitReached(victim *trackedConn, reason string) {
 	if victim != nil {
-		victim.cut()
+		victim.abort()
 	}
-	if why == whyIdle {
+	if reason == reasonIdle {
 		return // costs a caller a connection, and nothing else
 	}
-	s.unsaid.Add(1)
-	s.said.Do(func() { s.cfg.Log.Warn("connection limit reached", "reason", why, "times", s.unsaid.Swap(0)) })
+	s.unloggedLimits.Add(1)
+	s.logThrottle.Do(func() {
+		s.cfg.Log.Warn("connection limit reached", "reason", reason, "times", s.unloggedLimits.Swap(0))
+	})
 }
 
 // ServeHTTP implements http.Handler: it lets the handler answer and sees to the
 // connection afterwards.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	a := &answer{ResponseWriter: w, conn: connOf(r.Context())}
+	rw := &responseWriter{ResponseWriter: w, conn: connOf(r.Context())}
 	if r.ContentLength != 0 {
 		// A copy: net/http looks at its own request's body to see how much is left.
-		a.body = &upload{ReadCloser: r.Body}
+		rw.body = &trackedBody{ReadCloser: r.Body}
 		r = r.WithContext(r.Context())
-		r.Body = a.body
+		r.Body = rw.body
 	}
-	if a.conn != nil {
-		a.conn.spare.Store(0)
+	if rw.conn != nil {
+		rw.conn.evictableSince.Store(0)
 	}
-	defer a.finish()
-	s.cfg.Handler.ServeHTTP(a, r)
+	defer rw.finish()
+	s.cfg.Handler.ServeHTTP(rw, r)
 }

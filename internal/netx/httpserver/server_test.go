@@ -24,8 +24,8 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// world is a server on a network in memory, in a bubble of virtual time.
-type world struct {
+// testServer is a server on a network in memory, in a bubble of virtual time.
+type testServer struct {
 	t      *testing.T
 	addr   netip.AddrPort
 	hosts  map[string]*memnet.Host
@@ -34,16 +34,16 @@ type world struct {
 	hang   chan struct{} // ends the requests for /hang
 }
 
-var testLimits = Limits{Total: 32, Strangers: 16, Patient: 4, Idle: 4}
+var testLimits = Limits{Total: 32, Unauthenticated: 16, SlowUnauthenticated: 4, Idle: 4}
 
-// inWorld runs f with a server. Requests with "Authorization: right" are a
+// withTestServer runs f with a server. Requests with "Authorization: right" are a
 // caller's.
-func inWorld(t *testing.T, cfg Config, f func(t *testing.T, w *world)) {
+func withTestServer(t *testing.T, cfg Config, f func(t *testing.T, w *testServer)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
-		w := &world{t: t, log: &syncBuffer{}, hang: make(chan struct{})}
-		w.hosts = map[string]*memnet.Host{a: net.Host(a), b: net.Host(b)}
+		w := &testServer{t: t, log: &syncBuffer{}, hang: make(chan struct{})}
+		w.hosts = map[string]*memnet.Host{hostA: net.Host(hostA), hostB: net.Host(hostB)}
 		host := net.Host("10.0.0.1")
 		ln, err := host.Listen(t.Context(), netip.AddrPortFrom(host.Addr(), 0))
 		must(t, err)
@@ -60,7 +60,7 @@ func inWorld(t *testing.T, cfg Config, f func(t *testing.T, w *world)) {
 				t.Errorf("Serve returned %v", err)
 			}
 			synctest.Wait()
-			if n := w.open(); n != 0 {
+			if n := w.openConns(); n != 0 {
 				t.Errorf("%d connections in the book of a closed server", n)
 			}
 		})
@@ -68,7 +68,7 @@ func inWorld(t *testing.T, cfg Config, f func(t *testing.T, w *world)) {
 	})
 }
 
-func (w *world) handler() http.Handler {
+func (w *testServer) handler() http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		ok := r.Header.Get("Authorization") == "right"
 		if ok {
@@ -120,16 +120,16 @@ func (s *syncBuffer) String() string {
 	return s.b.String()
 }
 
-// open returns how many connections the server has.
-func (w *world) open() int {
-	b := w.server.book
+// openConns returns how many connections the server has.
+func (w *testServer) openConns() int {
+	b := w.server.tracker
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.strangers.Len() + b.idle.Len() + b.busy
+	return b.unauthenticated.Len() + b.idle.Len() + b.busy
 }
 
 // dial connects from an address and sends text.
-func (w *world) dial(from, text string) net.Conn {
+func (w *testServer) dial(from, text string) net.Conn {
 	w.t.Helper()
 	c, err := w.hosts[from].Dial(w.t.Context(), w.addr)
 	for errors.Is(err, syscall.ECONNREFUSED) { // the queue is full, where the kernel would wait
@@ -143,14 +143,14 @@ func (w *world) dial(from, text string) net.Conn {
 	return c
 }
 
-func request(method, path, header string) string {
+func rawRequest(method, path, header string) string {
 	return method + " " + path + " HTTP/1.1\r\nHost: a\r\n" + header + "\r\n"
 }
 
-const asCaller = "Authorization: right\r\n"
+const authHeader = "Authorization: right\r\n"
 
-// answered reads one answer and returns whether the connection is kept.
-func answered(t *testing.T, c net.Conn) (status int, kept bool) {
+// readResponse reads one answer and returns whether the connection is kept.
+func readResponse(t *testing.T, c net.Conn) (status int, kept bool) {
 	t.Helper()
 	must(t, c.SetReadDeadline(time.Now().Add(10*time.Minute)))
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -181,11 +181,11 @@ func must(t *testing.T, err error) {
 }
 
 const (
-	a = "10.0.0.2"
-	b = "10.0.0.3"
+	hostA = "10.0.0.2"
+	hostB = "10.0.0.3"
 )
 
-func TestServer_BodyThatStallsHoldsNothing(t *testing.T) {
+func TestServer_StalledBodyDoesNotHoldTheConnection(t *testing.T) {
 	bodies := map[string]string{
 		"small":   "Content-Length: 100000\r\n",
 		"huge":    "Content-Length: 10000000000\r\n",
@@ -194,15 +194,15 @@ func TestServer_BodyThatStallsHoldsNothing(t *testing.T) {
 	}
 	for _, path := range []string{"/", "/large", "/silent", "/panic", "/aborted", "/early"} {
 		for name, body := range bodies {
-			for who, header := range map[string]string{"caller": asCaller, "stranger": ""} {
+			for who, header := range map[string]string{"caller": authHeader, "stranger": ""} {
 				t.Run(path[1:]+" "+name+" "+who, func(t *testing.T) {
-					inWorld(t, Config{}, func(t *testing.T, w *world) {
-						c := w.dial(a, request("POST", path, header+body)+"1")
+					withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
+						c := w.dial(hostA, rawRequest("POST", path, header+body)+"1")
 						if took := closedAfter(t, c); took > 5*time.Second {
 							t.Errorf("held for %v", took)
 						}
 						synctest.Wait()
-						if n := w.open(); n != 0 {
+						if n := w.openConns(); n != 0 {
 							t.Errorf("%d connections are still open", n)
 						}
 					})
@@ -212,37 +212,37 @@ func TestServer_BodyThatStallsHoldsNothing(t *testing.T) {
 	}
 }
 
-func TestServer_SmallRequestsHaveATimeInAll(t *testing.T) {
-	inWorld(t, Config{Small: true}, func(t *testing.T, w *world) {
-		c := w.dial(a, request("POST", "/read", asCaller+"Content-Length: 10\r\n")+"1")
+func TestServer_SmallRequestsHaveATotalTimeout(t *testing.T) {
+	withTestServer(t, Config{Small: true}, func(t *testing.T, w *testServer) {
+		c := w.dial(hostA, rawRequest("POST", "/read", authHeader+"Content-Length: 10\r\n")+"1")
 		if took := closedAfter(t, c); took > requestTimeout+5*time.Second {
 			t.Errorf("held for %v", took)
 		}
 	})
 }
 
-func TestServer_BodyThatIsReadLeavesTheConnectionToItsCaller(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
-		c := w.dial(a, request("POST", "/read", asCaller+"Content-Length: 3\r\n")+"123")
+func TestServer_FullyReadBodyKeepsTheConnectionAlive(t *testing.T) {
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
+		c := w.dial(hostA, rawRequest("POST", "/read", authHeader+"Content-Length: 3\r\n")+"123")
 		for range 3 {
-			if status, kept := answered(t, c); status != 200 || !kept {
+			if status, kept := readResponse(t, c); status != 200 || !kept {
 				t.Fatalf("status %d, kept %v", status, kept)
 			}
 			time.Sleep(10 * time.Second) // longer than what is left of a body may take
-			_, err := io.WriteString(c, request("POST", "/read", asCaller+"Content-Length: 2\r\n")+"45")
+			_, err := io.WriteString(c, rawRequest("POST", "/read", authHeader+"Content-Length: 2\r\n")+"45")
 			must(t, err)
 		}
 	})
 }
 
-func TestServer_StrangerGetsOneAnswerAndCallersKeepTheirs(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
-		c := w.dial(a, request("GET", "/", ""))
-		if status, kept := answered(t, c); status != 401 || kept {
+func TestServer_OnlyAuthenticatedConnectionsAreKeptAlive(t *testing.T) {
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
+		c := w.dial(hostA, rawRequest("GET", "/", ""))
+		if status, kept := readResponse(t, c); status != 401 || kept {
 			t.Errorf("a stranger: status %d, kept %v", status, kept)
 		}
-		c = w.dial(a, request("GET", "/", asCaller))
-		if status, kept := answered(t, c); status != 200 || !kept {
+		c = w.dial(hostA, rawRequest("GET", "/", authHeader))
+		if status, kept := readResponse(t, c); status != 200 || !kept {
 			t.Errorf("a caller: status %d, kept %v", status, kept)
 		}
 	})
@@ -251,25 +251,25 @@ func TestServer_StrangerGetsOneAnswerAndCallersKeepTheirs(t *testing.T) {
 func TestServer_HalfHeadersAndIdleConnectionsAreBounded(t *testing.T) {
 	for name, text := range map[string]string{"half headers": "POST / HTTP/1.1\r\nHost: a\r\nX: ", "idle": ""} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, Config{}, func(t *testing.T, w *world) {
+			withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
 				for range 500 {
-					w.dial(a, text)
+					w.dial(hostA, text)
 				}
-				status, _ := answered(t, w.dial(a, request("GET", "/", asCaller)))
+				status, _ := readResponse(t, w.dial(hostA, rawRequest("GET", "/", authHeader)))
 				if status != 200 {
 					t.Errorf("a caller at the strangers' address: %d", status)
 				}
-				if n := w.open(); n > testLimits.Strangers+1 {
+				if n := w.openConns(); n > testLimits.Unauthenticated+1 {
 					t.Errorf("%d connections", n)
 				}
-				time.Sleep(patience + 2*grace)
+				time.Sleep(excessTimeout + 2*evictionGrace)
 				synctest.Wait()
-				if n := w.open(); n > testLimits.Patient+1 {
-					t.Errorf("%d connections after %v", n, patience)
+				if n := w.openConns(); n > testLimits.SlowUnauthenticated+1 {
+					t.Errorf("%d connections after %v", n, excessTimeout)
 				}
 				time.Sleep(headerTimeout)
 				synctest.Wait()
-				if n := w.open(); n > 1 {
+				if n := w.openConns(); n > 1 {
 					t.Errorf("%d connections after %v", n, headerTimeout)
 				}
 			})
@@ -277,32 +277,32 @@ func TestServer_HalfHeadersAndIdleConnectionsAreBounded(t *testing.T) {
 	}
 }
 
-func TestServer_FloodSendsItsOwnAway(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
-		slow := w.dial(b, "GET / HTTP/1.1\r\n")
+func TestServer_FloodEvictsItsOwnConnections(t *testing.T) {
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
+		slow := w.dial(hostB, "GET / HTTP/1.1\r\n")
 		for range 100 {
-			w.dial(a, "GET / HTTP/1.1\r\n")
+			w.dial(hostA, "GET / HTTP/1.1\r\n")
 			time.Sleep(50 * time.Millisecond)
 		}
-		_, err := io.WriteString(slow, "Host: a\r\n"+asCaller+"\r\n")
+		_, err := io.WriteString(slow, "Host: a\r\n"+authHeader+"\r\n")
 		must(t, err)
-		if status, _ := answered(t, slow); status != 200 {
+		if status, _ := readResponse(t, slow); status != 200 {
 			t.Errorf("status %d", status)
 		}
 	})
 }
 
-func TestServer_BurstOfCallersIsServedWhole(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
+func TestServer_BurstOfAuthenticatedRequestsIsServed(t *testing.T) {
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
 		var all []net.Conn
-		for i := range 3 * testLimits.Strangers {
-			all = append(all, w.dial(a, request("GET", "/", asCaller+"Connection: close\r\n")))
+		for i := range 3 * testLimits.Unauthenticated {
+			all = append(all, w.dial(hostA, rawRequest("GET", "/", authHeader+"Connection: close\r\n")))
 			if i%7 == 0 {
 				time.Sleep(time.Millisecond)
 			}
 		}
 		for i, c := range all {
-			if status, _ := answered(t, c); status != 200 {
+			if status, _ := readResponse(t, c); status != 200 {
 				t.Errorf("%d: status %d", i, status)
 			}
 		}
@@ -312,27 +312,27 @@ func TestServer_BurstOfCallersIsServedWhole(t *testing.T) {
 	})
 }
 
-func TestServer_OfTooManyIdleConnectionsTheOldestGoes(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
+func TestServer_OldestExcessIdleConnectionsAreClosed(t *testing.T) {
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
 		var all []net.Conn
 		for range 2 * testLimits.Idle {
-			c := w.dial(a, request("GET", "/", asCaller))
-			answered(t, c)
+			c := w.dial(hostA, rawRequest("GET", "/", authHeader))
+			readResponse(t, c)
 			all = append(all, c)
 			time.Sleep(10 * time.Millisecond)
 		}
-		if n := w.open(); n != len(all) {
+		if n := w.openConns(); n != len(all) {
 			t.Errorf("%d connections are open, want %d: none has been idle for long", n, len(all))
 		}
-		time.Sleep(patience)
+		time.Sleep(excessTimeout)
 		synctest.Wait()
-		if n := w.open(); n != testLimits.Idle {
+		if n := w.openConns(); n != testLimits.Idle {
 			t.Errorf("%d connections are open, want %d", n, testLimits.Idle)
 		}
 		c := all[len(all)-1]
-		_, err := io.WriteString(c, request("GET", "/", asCaller))
+		_, err := io.WriteString(c, rawRequest("GET", "/", authHeader))
 		must(t, err)
-		if status, _ := answered(t, c); status != 200 {
+		if status, _ := readResponse(t, c); status != 200 {
 			t.Errorf("the last one that was used: status %d", status)
 		}
 		if took := closedAfter(t, all[0]); took > 0 {
@@ -341,15 +341,15 @@ func TestServer_OfTooManyIdleConnectionsTheOldestGoes(t *testing.T) {
 	})
 }
 
-func TestServer_WhenRequestsTakeAllPlacesNewOnesWait(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
+func TestServer_NewConnectionsWaitIfAllSlotsAreBusy(t *testing.T) {
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
 		for range testLimits.Total {
-			w.dial(a, request("GET", "/hang", asCaller))
+			w.dial(hostA, rawRequest("GET", "/hang", authHeader))
 			time.Sleep(time.Millisecond)
 		}
-		late := w.dial(b, request("GET", "/", asCaller))
+		late := w.dial(hostB, rawRequest("GET", "/", authHeader))
 		must(t, late.SetReadDeadline(time.Now().Add(time.Hour)))
-		if n := w.open(); n != testLimits.Total {
+		if n := w.openConns(); n != testLimits.Total {
 			t.Errorf("%d connections, want %d", n, testLimits.Total)
 		}
 		time.Sleep(5 * time.Minute)
@@ -357,23 +357,23 @@ func TestServer_WhenRequestsTakeAllPlacesNewOnesWait(t *testing.T) {
 			t.Errorf("%d log lines in five minutes:\n%s", n, w.log.String())
 		}
 		w.hang <- struct{}{}
-		if status, _ := answered(t, late); status != 200 {
+		if status, _ := readResponse(t, late); status != 200 {
 			t.Errorf("status %d", status)
 		}
 	})
 }
 
-func TestServer_CloseEndsAWaitForAPlace(t *testing.T) {
-	inWorld(t, Config{Context: context.Background()}, func(t *testing.T, w *world) {
+func TestServer_CloseInterruptsTheWaitForASlot(t *testing.T) {
+	withTestServer(t, Config{Context: context.Background()}, func(t *testing.T, w *testServer) {
 		for range testLimits.Total + 1 {
-			w.dial(a, request("GET", "/hang", asCaller))
+			w.dial(hostA, rawRequest("GET", "/hang", authHeader))
 			time.Sleep(time.Millisecond)
 		}
 	}) // which closes, and waits for Serve
 }
 
 // drain has the server drain, and returns how long that took once it has ended.
-func (w *world) drain(ctx context.Context) <-chan time.Duration {
+func (w *testServer) drain(ctx context.Context) <-chan time.Duration {
 	took, began := make(chan time.Duration, 1), time.Now()
 	go func() {
 		w.server.Drain(ctx)
@@ -383,21 +383,21 @@ func (w *world) drain(ctx context.Context) <-chan time.Duration {
 	return took
 }
 
-func TestServer_DrainFinishesWhatIsUnderWay(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
-		transfer, kept := w.dial(a, request("GET", "/hang", asCaller)), w.dial(a, request("GET", "/", asCaller))
-		answered(t, kept)
-		w.dial(b, "GET / HT")
+func TestServer_DrainFinishesRunningRequests(t *testing.T) {
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
+		transfer, kept := w.dial(hostA, rawRequest("GET", "/hang", authHeader)), w.dial(hostA, rawRequest("GET", "/", authHeader))
+		readResponse(t, kept)
+		w.dial(hostB, "GET / HT")
 		took := w.drain(t.Context())
 		time.Sleep(20 * time.Second)
-		_, err := io.WriteString(kept, request("GET", "/", asCaller))
+		_, err := io.WriteString(kept, rawRequest("GET", "/", authHeader))
 		must(t, err)
-		if status, again := answered(t, kept); status != 200 || again {
+		if status, again := readResponse(t, kept); status != 200 || again {
 			t.Errorf("a request that comes while it drains: status %d, kept %t", status, again)
 		}
 		time.Sleep(20 * time.Second)
 		w.hang <- struct{}{}
-		if status, _ := answered(t, transfer); status != 200 {
+		if status, _ := readResponse(t, transfer); status != 200 {
 			t.Errorf("the transfer: status %d", status)
 		}
 		if d := <-took; d < 40*time.Second || d > 41*time.Second {
@@ -406,11 +406,11 @@ func TestServer_DrainFinishesWhatIsUnderWay(t *testing.T) {
 	})
 }
 
-func TestServer_DrainWaitsForNobodyWhoBringsNothing(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
-		answered(t, w.dial(a, request("GET", "/", asCaller)))
-		w.dial(b, "GET / HT")
-		time.Sleep(settling)
+func TestServer_DrainDoesNotWaitForIdleConnections(t *testing.T) {
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
+		readResponse(t, w.dial(hostA, rawRequest("GET", "/", authHeader)))
+		w.dial(hostB, "GET / HT")
+		time.Sleep(drainSettleTime)
 		if d := <-w.drain(t.Context()); d != 0 {
 			t.Errorf("an idle server drained for %v", d)
 		}
@@ -418,29 +418,29 @@ func TestServer_DrainWaitsForNobodyWhoBringsNothing(t *testing.T) {
 }
 
 // Whoever sends one request after the other finds no connection closed.
-func TestServer_DrainEndsABusyConnectionByAnAnswer(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
-		c := w.dial(a, request("GET", "/", asCaller))
-		answered(t, c)
+func TestServer_DrainClosesAnActiveConnectionAfterAResponse(t *testing.T) {
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
+		c := w.dial(hostA, rawRequest("GET", "/", authHeader))
+		readResponse(t, c)
 		took := w.drain(t.Context())
-		time.Sleep(settling / 2)
+		time.Sleep(drainSettleTime / 2)
 		if len(took) != 0 {
 			t.Error("drained at once")
 		}
-		_, err := io.WriteString(c, request("GET", "/", asCaller))
+		_, err := io.WriteString(c, rawRequest("GET", "/", authHeader))
 		must(t, err)
-		if status, kept := answered(t, c); status != 200 || kept {
+		if status, kept := readResponse(t, c); status != 200 || kept {
 			t.Errorf("status %d, kept %t", status, kept)
 		}
-		if d := <-took; d > settling {
+		if d := <-took; d > drainSettleTime {
 			t.Errorf("drained for %v", d)
 		}
 	})
 }
 
 func TestServer_DrainEndsWithItsContext(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
-		w.dial(a, request("GET", "/hang", asCaller))
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
+		w.dial(hostA, rawRequest("GET", "/hang", authHeader))
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -452,13 +452,13 @@ func TestServer_DrainEndsWithItsContext(t *testing.T) {
 
 func TestLimits_LeaveRoomWhereFewDescriptorsAreAllowed(t *testing.T) {
 	for _, l := range []Limits{DataLimits(), AdminLimits()} {
-		if l.Strangers > l.Total/2 || l.Patient >= l.Strangers || l.Patient < 1 || l.Idle > l.Total {
+		if l.Unauthenticated > l.Total/2 || l.SlowUnauthenticated >= l.Unauthenticated || l.SlowUnauthenticated < 1 || l.Idle > l.Total {
 			t.Errorf("%+v: callers have no places of their own", l)
 		}
 	}
 }
 
-func TestAddressOf_TakesANetworkOfIPv6ForOneAddress(t *testing.T) {
+func TestRateLimitAddr_GroupsIPv6ByNetwork(t *testing.T) {
 	for _, c := range [][2]string{
 		{"[2001:db8::1]:1", "2001:db8::"},
 		{"[2001:db8::ffff:1]:2", "2001:db8::"},
@@ -466,31 +466,31 @@ func TestAddressOf_TakesANetworkOfIPv6ForOneAddress(t *testing.T) {
 		{"192.0.2.1:1", "192.0.2.1"},
 		{"[fe80::1%lo]:1", "fe80::"},
 	} {
-		got := addressOf(remote{netip.MustParseAddrPort(c[0])})
+		got := rateLimitAddr(fakeRemoteConn{netip.MustParseAddrPort(c[0])})
 		if got.String() != c[1] {
 			t.Errorf("%s: got %s, want %s", c[0], got, c[1])
 		}
 	}
 }
 
-type remote struct{ addr netip.AddrPort }
+type fakeRemoteConn struct{ addr netip.AddrPort }
 
-func (r remote) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(r.addr) }
+func (r fakeRemoteConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(r.addr) }
 
 func TestServer_HeaderOfManyLinesIsNotKept(t *testing.T) {
-	inWorld(t, Config{}, func(t *testing.T, w *world) {
-		c := w.dial(a, "POST / HTTP/1.1\r\nHost: a\r\n"+strings.Repeat("A:\r\n", maxLines))
+	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
+		c := w.dial(hostA, "POST / HTTP/1.1\r\nHost: a\r\n"+strings.Repeat("A:\r\n", maxHeaderLines))
 		if took := closedAfter(t, c); took > 0 {
 			t.Errorf("read for %v", took)
 		}
-		lines := strings.Repeat("A: b\r\n", maxLines-10)
+		lines := strings.Repeat("A: b\r\n", maxHeaderLines-10)
 		body := strings.Repeat("\n", 3000) // no header, whatever it looks like
-		c = w.dial(a, request("POST", "/read", asCaller+lines+"Content-Length: 3000\r\n")+body)
+		c = w.dial(hostA, rawRequest("POST", "/read", authHeader+lines+"Content-Length: 3000\r\n")+body)
 		for range 2 {
-			if status, kept := answered(t, c); status != 200 || !kept {
+			if status, kept := readResponse(t, c); status != 200 || !kept {
 				t.Fatalf("a long header: status %d, kept %v", status, kept)
 			}
-			_, err := io.WriteString(c, request("POST", "/read", asCaller+lines+"Content-Length: 3000\r\n")+body)
+			_, err := io.WriteString(c, rawRequest("POST", "/read", authHeader+lines+"Content-Length: 3000\r\n")+body)
 			must(t, err)
 		}
 	})
@@ -510,8 +510,8 @@ func TestLineCounter_SeesOnlyTheHeader(t *testing.T) {
 	} {
 		for cut := range len(c.text) {
 			var l lineCounter
-			l.within([]byte(c.text[:cut]))
-			l.within([]byte(c.text[cut:]))
+			l.countWithinLimit([]byte(c.text[:cut]))
+			l.countWithinLimit([]byte(c.text[cut:]))
 			if l.lines != c.lines || l.done != c.done {
 				t.Errorf("%q cut at %d: %+v", c.text, cut, l)
 			}
@@ -525,25 +525,25 @@ func TestServer_TLSIsBoundedInTheSameWay(t *testing.T) {
 	secure, err := ca.Server("localhost")
 	must(t, err)
 	valid := time.Now() // the bubble is in another year
-	inWorld(t, Config{TLS: secure}, func(t *testing.T, w *world) {
+	withTestServer(t, Config{TLS: secure}, func(t *testing.T, w *testServer) {
 		for range 100 {
-			w.dial(b, "\x16\x03\x01\x02\x00\x01\x00") // half of a handshake
+			w.dial(hostB, "\x16\x03\x01\x02\x00\x01\x00") // half of a handshake
 		}
-		if n := w.open(); n > testLimits.Strangers {
+		if n := w.openConns(); n > testLimits.Unauthenticated {
 			t.Errorf("%d connections", n)
 		}
-		c := tls.Client(w.dial(a, ""), &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost", Time: func() time.Time { return valid }, MinVersion: tls.VersionTLS12})
-		_, err := io.WriteString(c, request("GET", "/", asCaller))
+		c := tls.Client(w.dial(hostA, ""), &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost", Time: func() time.Time { return valid }, MinVersion: tls.VersionTLS12})
+		_, err := io.WriteString(c, rawRequest("GET", "/", authHeader))
 		must(t, err)
-		if status, kept := answered(t, c); status != 200 || !kept {
+		if status, kept := readResponse(t, c); status != 200 || !kept {
 			t.Errorf("status %d, kept %v", status, kept)
 		}
 		time.Sleep(headerTimeout)
 		synctest.Wait()
-		if n := w.open(); n != 1 {
+		if n := w.openConns(); n != 1 {
 			t.Errorf("%d connections, want the caller's", n)
 		}
-		plain := w.dial(a, request("GET", "/", asCaller))
+		plain := w.dial(hostA, rawRequest("GET", "/", authHeader))
 		text, err := io.ReadAll(plain)
 		must(t, err)
 		if !strings.Contains(string(text), "HTTPS server") {

@@ -12,13 +12,13 @@ import (
 // ProxyAmbiguity describes proxy variables that select one route to a host by the rule of
 // libcurl, which ProxyFor follows, and another by the rule of Go, which the first release followed.
 type ProxyAmbiguity struct {
-	current route
-	older   route
+	current proxyRoute
+	older   proxyRoute
 	target  *url.URL
 }
 
-// route is the result of one rule for one URL.
-type route struct {
+// proxyRoute is the result of one rule for one URL.
+type proxyRoute struct {
 	proxy    *url.URL // It is nil for a direct connection, and if err is set.
 	variable string   // The variable that names a proxy, even if no_proxy exempts the host.
 	exempt   bool     // Whether no_proxy exempts the host.
@@ -68,7 +68,7 @@ func (a *ProxyAmbiguity) advice() (variable, fix string) {
 }
 
 // String describes the route without its credentials.
-func (r route) String() string {
+func (r proxyRoute) String() string {
 	switch {
 	case r.err != nil:
 		return "a proxy whose address cannot be read"
@@ -79,11 +79,11 @@ func (r route) String() string {
 }
 
 // firstHop returns the address to which the route makes its TCP connection.
-func (r route) firstHop(target *url.URL) string {
+func (r proxyRoute) firstHop(target *url.URL) string {
 	if r.proxy != nil {
 		return strings.ToLower(r.proxy.Host)
 	}
-	return strings.ToLower(net.JoinHostPort(target.Hostname(), port(target)))
+	return strings.ToLower(net.JoinHostPort(target.Hostname(), portOrDefault(target)))
 }
 
 // olderPorts are the default ports of proxies in net/http.
@@ -91,29 +91,29 @@ var olderPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080
 
 // olderRoute applies the rule of golang.org/x/net/http/httpproxy, which this package may not
 // import. The route has an error if it cannot have worked.
-func olderRoute(target *url.URL, getenv func(string) string) route {
-	variable, text := firstSet(getenv, target.Scheme+"_proxy", strings.ToUpper(target.Scheme)+"_PROXY")
+func olderRoute(target *url.URL, getenv func(string) string) proxyRoute {
+	variable, text := firstSetVariable(getenv, target.Scheme+"_proxy", strings.ToUpper(target.Scheme)+"_PROXY")
 	if text == "" {
-		return route{}
+		return proxyRoute{}
 	}
 	if target.Scheme == "http" && getenv("REQUEST_METHOD") != "" {
-		return route{err: ErrProxy} // Under CGI, a caller can set HTTP_PROXY.
+		return proxyRoute{err: ErrProxy} // Under CGI, a caller can set HTTP_PROXY.
 	}
-	if _, list := firstSet(getenv, "no_proxy", "NO_PROXY"); olderExempts(list, target) {
-		return route{variable: variable, exempt: true}
+	if _, list := firstSetVariable(getenv, "no_proxy", "NO_PROXY"); olderExempts(list, target) {
+		return proxyRoute{variable: variable, exempt: true}
 	}
 	proxy, err := url.Parse(text)
 	if err != nil || proxy.Scheme == "" || proxy.Host == "" {
 		if proxy, err = url.Parse("http://" + text); err != nil {
-			return route{variable: variable} // Go ignores a variable that it cannot parse.
+			return proxyRoute{variable: variable} // Go ignores a variable that it cannot parse.
 		}
 	}
 	// Go takes a part of the credentials for the host if the password has "#" or "/" in it.
 	if intended, err := ParseProxy(text); err != nil || intended.Hostname() != proxy.Hostname() {
-		return route{err: ErrProxy}
+		return proxyRoute{err: ErrProxy}
 	}
 	proxy.Host = net.JoinHostPort(proxy.Hostname(), cmp.Or(proxy.Port(), olderPorts[proxy.Scheme]))
-	return route{proxy: proxy, variable: variable}
+	return proxyRoute{proxy: proxy, variable: variable}
 }
 
 // olderExempts reads no_proxy as Go does. Unlike in exempts, only commas separate entries,
@@ -127,7 +127,7 @@ func olderExempts(list string, target *url.URL) bool {
 		if network, err := netip.ParsePrefix(entry); entry == "*" || err == nil && network.Contains(addr) {
 			return true
 		}
-		if name, at, err := net.SplitHostPort(entry); err == nil && (at == "" || at == port(target)) {
+		if name, at, err := net.SplitHostPort(entry); err == nil && (at == "" || at == portOrDefault(target)) {
 			entry = name
 		}
 		listed, err := netip.ParseAddr(entry)

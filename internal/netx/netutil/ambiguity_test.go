@@ -8,8 +8,8 @@ import (
 	"golang.org/x/net/http/httpproxy"
 )
 
-// environment reads NAME=value pairs, one a line.
-func environment(lines string) func(string) string {
+// fakeEnv reads NAME=value pairs, one a line.
+func fakeEnv(lines string) func(string) string {
 	values := map[string]string{}
 	for line := range strings.SplitSeq(lines, "\n") {
 		name, value, _ := strings.Cut(line, "=")
@@ -48,7 +48,7 @@ func TestFindProxyAmbiguity_NamesTheVariableAndTheFix(t *testing.T) {
 		{"https://pacs", "https_proxy=proxy:typo", "", ""},
 		{"https://pacs", "https_proxy=http://svc:1234#canary@proxy:3128", "", ""},
 	} {
-		target, getenv := mustParse(t, c.url), environment(c.env)
+		target, getenv := mustParse(t, c.url), fakeEnv(c.env)
 		if a := FindProxyAmbiguity(target, "configured:1", getenv); a != nil {
 			t.Errorf("%q with HttpProxy: %v", c.env, a)
 		}
@@ -62,7 +62,7 @@ func TestFindProxyAmbiguity_NamesTheVariableAndTheFix(t *testing.T) {
 }
 
 // Version 1.0.0 used package httpproxy, so that package is the reference.
-func TestOlderRoute_IsThatOfHTTPProxy(t *testing.T) {
+func TestOlderRoute_MatchesPackageHTTPProxy(t *testing.T) {
 	proxies := []string{"proxy", "proxy:3128", "http://svc:pw@proxy/", "https://proxy", "socks5://proxy", "[fd00::9]", "[svc]:pw@proxy:1"}
 	lists := []string{
 		"", "*", "x,*", "lan", ".lan", "*.lan", "a.lan", ".a.lan", "A.LAN", "x a.lan", " x , a.lan ", "a.lan.", "a.lan:443", "a.lan:8443", "a.lan:", ":443", ",",
@@ -73,7 +73,7 @@ func TestOlderRoute_IsThatOfHTTPProxy(t *testing.T) {
 		for _, proxy := range proxies {
 			for _, list := range lists {
 				want, _ := (&httpproxy.Config{HTTPSProxy: proxy, NoProxy: list}).ProxyFunc()(target)
-				got := olderRoute(target, environment("HTTPS_PROXY="+proxy+"\nNO_PROXY="+list))
+				got := olderRoute(target, fakeEnv("HTTPS_PROXY="+proxy+"\nNO_PROXY="+list))
 				if got.err != nil || (got.proxy == nil) != (want == nil) || want != nil && (got.proxy.Hostname() != want.Hostname() || got.proxy.Scheme != want.Scheme) {
 					t.Errorf("%s with proxy %q and no_proxy %q: got %v, want %v", text, proxy, list, got, want)
 				}

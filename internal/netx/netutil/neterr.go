@@ -17,16 +17,16 @@ import (
 // verify, another version or cipher, a plaintext answer, an alert of either
 // side. Time that ran out during a handshake is no failure of TLS.
 func IsTLS(err error) bool {
-	_, verify := errors.AsType[*tls.CertificateVerificationError](err)
+	_, caSetting := errors.AsType[*tls.CertificateVerificationError](err)
 	_, record := errors.AsType[tls.RecordHeaderError](err)
 	_, quic := errors.AsType[tls.AlertError](err)
-	return verify || record || quic || isCertificate(err) || isAlert(err) || isUntyped(err) || errors.Is(err, http.ErrSchemeMismatch)
+	return caSetting || record || quic || isX509Error(err) || isTLSAlert(err) || isUntypedTLSError(err) || errors.Is(err, http.ErrSchemeMismatch)
 }
 
-// isUntyped knows what crypto/tls says without a type, of a certificate that it cannot
+// isUntypedTLSError knows what crypto/tls says without a type, of a certificate that it cannot
 // read or a version that it does not speak, by how it begins. What it says of a
 // connection that we have closed is about none of that.
-func isUntyped(err error) bool {
+func isUntypedTLSError(err error) bool {
 	for ; err != nil; err = errors.Unwrap(err) {
 		if text := err.Error(); strings.HasPrefix(text, "tls: ") {
 			return text != "tls: protocol is shutdown"
@@ -35,8 +35,8 @@ func isUntyped(err error) bool {
 	return false
 }
 
-// isCertificate knows what x509 says where no handshake wraps it.
-func isCertificate(err error) bool {
+// isX509Error knows what x509 says where no handshake wraps it.
+func isX509Error(err error) bool {
 	_, authority := errors.AsType[x509.UnknownAuthorityError](err)
 	_, host := errors.AsType[x509.HostnameError](err)
 	_, invalid := errors.AsType[x509.CertificateInvalidError](err)
@@ -44,9 +44,9 @@ func isCertificate(err error) bool {
 	return authority || host || invalid || roots
 }
 
-// isAlert knows an alert, whose type crypto/tls does not export, by the operation
+// isTLSAlert knows an alert, whose type crypto/tls does not export, by the operation
 // of the net.OpError around it. That a peer refuses our certificate arrives so.
-func isAlert(err error) bool {
+func isTLSAlert(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && (op.Op == "remote error" || op.Op == "local error")
 }
@@ -59,33 +59,33 @@ var RefusedCertificate = []tls.AlertError{42, 43, 44, 45, 46, 48, 49, 116}
 // text: crypto/tls does not export the type that a connection returns.
 func SaysAlert(err error, alerts []tls.AlertError) bool {
 	op, _ := errors.AsType[*net.OpError](err)
-	return isAlert(err) &&
+	return isTLSAlert(err) &&
 		slices.ContainsFunc(alerts, func(a tls.AlertError) bool { return op.Err.Error() == a.Error() })
 }
 
 // Hint says what is wrong with the certificate or the protocol of a remote and what to
 // do about it, or "" where err does not tell. The remote is called whose, "server" say;
 // key is the setting that holds its URL, and verify the one that can name its CA.
-func Hint(err error, whose, key, verify string) string {
+func Hint(err error, remoteName, urlSetting, caSetting string) string {
 	_, authority := errors.AsType[x509.UnknownAuthorityError](err)
 	name, isName := errors.AsType[x509.HostnameError](err)
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
 	_, plain := errors.AsType[tls.RecordHeaderError](err)
-	certificate := "the " + whose + "'s certificate "
+	certificate := "the " + remoteName + "'s certificate "
 	switch {
 	case authority && strings.Contains(err.Error(), "insecure algorithm"):
-		return certificate + "is signed with an algorithm that is no longer safe (SHA-1); renew it, or name a file with this very certificate in " + verify
+		return certificate + "is signed with an algorithm that is no longer safe (SHA-1); renew it, or name a file with this very certificate in " + caSetting
 	case authority:
-		return certificate + "was issued by a CA that this machine does not trust; for a private CA, or a firewall that inspects TLS, set " + verify + " to the CA's file"
+		return certificate + "was issued by a CA that this machine does not trust; for a private CA, or a firewall that inspects TLS, set " + caSetting + " to the CA's file"
 	case isName && len(name.Certificate.DNSNames)+len(name.Certificate.IPAddresses) == 0:
 		return certificate + "has its host's name as Common Name alone, which no longer counts; renew it with a subjectAltName"
 	case isName:
-		return certificate + "is for another name; check the host in " + key
+		return certificate + "is for another name; check the host in " + urlSetting
 	case isInvalid && invalid.Reason == x509.Expired:
 		return certificate + "has expired, or this machine's clock is wrong; renew the certificate, or correct the clock"
 	case plain, errors.Is(err, http.ErrSchemeMismatch):
-		return "no TLS at this port; check the scheme and the port of " + key
-	case isUntyped(err) && strings.Contains(err.Error(), "parse certificate"):
+		return "no TLS at this port; check the scheme and the port of " + urlSetting
+	case isUntypedTLSError(err) && strings.Contains(err.Error(), "parse certificate"):
 		return certificate + "does not follow the standard (RFC 5280); renew it"
 	}
 	return ""

@@ -27,16 +27,16 @@ func SameOrigin(a, b *url.URL) bool { return strings.EqualFold(a.Scheme, b.Schem
 // Origin names the origin of a URL in one way: two URLs have the same if and only
 // if they are of the SameOrigin.
 func Origin(u *url.URL) string {
-	return strings.ToLower(u.Scheme) + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), port(u))
+	return strings.ToLower(u.Scheme) + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), portOrDefault(u))
 }
 
 // SameHost reports whether two URLs have one host and port, where the port that
 // is not written is the scheme's.
 func SameHost(a, b *url.URL) bool {
-	return strings.EqualFold(a.Hostname(), b.Hostname()) && port(a) == port(b)
+	return strings.EqualFold(a.Hostname(), b.Hostname()) && portOrDefault(a) == portOrDefault(b)
 }
 
-func port(u *url.URL) string {
+func portOrDefault(u *url.URL) string {
 	switch p := u.Port(); {
 	case p != "":
 		return p
@@ -67,14 +67,14 @@ func IsPattern(s string) bool {
 		return false
 	}
 	for label := range strings.SplitSeq(name, ".") {
-		if !isLabel(label) {
+		if !isDNSLabel(label) {
 			return false
 		}
 	}
 	return true
 }
 
-func isLabel(s string) bool {
+func isDNSLabel(s string) bool {
 	if s == "" || len(s) > 63 || s[0] == '-' || s[len(s)-1] == '-' {
 		return false
 	}
@@ -93,7 +93,7 @@ func Match(pattern, name string) bool {
 		return strings.EqualFold(pattern, name)
 	}
 	label, rest, ok := strings.Cut(name, ".")
-	return ok && strings.EqualFold(domain, rest) && (label == "*" || isLabel(label))
+	return ok && strings.EqualFold(domain, rest) && (label == "*" || isDNSLabel(label))
 }
 
 // IsService reports whether a name is that of a service, as DNS SRV records have it

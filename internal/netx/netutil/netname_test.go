@@ -49,7 +49,7 @@ func TestIsLoopback(t *testing.T) {
 	}
 }
 
-func TestMatch(t *testing.T) {
+func TestMatchCertName(t *testing.T) {
 	cases := []struct {
 		pattern, name string
 		want          bool
@@ -74,7 +74,7 @@ func TestMatch(t *testing.T) {
 	}
 }
 
-func TestIsPattern(t *testing.T) {
+func TestIsCertNamePattern(t *testing.T) {
 	for s, want := range map[string]bool{
 		"oauth.pacs.example": true, "*.pacs.example": true, "localhost": true, "xn--bcher-kva.example": true, "a_b.example": true,
 		"": false, "*": false, "*.": false, "*pacs.example": false, "a.*.example": false, "a..example": false, "a.example.": false,
@@ -87,7 +87,7 @@ func TestIsPattern(t *testing.T) {
 	}
 }
 
-func TestIsService(t *testing.T) {
+func TestIsSRVName(t *testing.T) {
 	for name, want := range map[string]bool{
 		"_gossip._tcp.fleet.example": true, "_gossip-tcp._tcp.fleet": true,
 		"orthanc_1": false, "_orthanc.example": false, "_gossip._tcp": false, "_gossip._tcp.": false, "_._tcp.fleet": false, "gossip._tcp.fleet": false, "": false,

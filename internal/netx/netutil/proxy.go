@@ -31,25 +31,25 @@ func ProxyFor(u *url.URL, configured string) (*url.URL, error) {
 	return r.proxy, r.err
 }
 
-func currentRoute(u *url.URL, configured string, getenv func(string) string) route {
+func currentRoute(u *url.URL, configured string, getenv func(string) string) proxyRoute {
 	name, text := "HttpProxy", configured
 	if text == "" {
-		name, text = firstSet(getenv, proxyVariables[u.Scheme]...)
+		name, text = firstSetVariable(getenv, proxyVariables[u.Scheme]...)
 	}
 	if text == "" || IsLoopback(u.Hostname()) {
-		return route{}
+		return proxyRoute{}
 	}
-	if _, list := firstSet(getenv, "no_proxy", "NO_PROXY"); exempts(list, u) {
-		return route{variable: name, exempt: true}
+	if _, list := firstSetVariable(getenv, "no_proxy", "NO_PROXY"); noProxyExempts(list, u) {
+		return proxyRoute{variable: name, exempt: true}
 	}
 	proxy, err := ParseProxy(text)
 	if err != nil {
-		return route{variable: name, err: fmt.Errorf("%s %w", name, err)}
+		return proxyRoute{variable: name, err: fmt.Errorf("%s %w", name, err)}
 	}
-	return route{proxy: proxy, variable: name}
+	return proxyRoute{proxy: proxy, variable: name}
 }
 
-func firstSet(getenv func(string) string, names ...string) (name, value string) {
+func firstSetVariable(getenv func(string) string, names ...string) (name, value string) {
 	for _, name = range names {
 		if value = getenv(name); value != "" {
 			break
@@ -58,14 +58,14 @@ func firstSet(getenv func(string) string, names ...string) (name, value string) 
 	return name, value
 }
 
-// exempts reports whether a no_proxy lists a host: by its name, a domain above it, its
+// noProxyExempts reports whether a no_proxy lists a host: by its name, a domain above it, its
 // address or a network. libcurl knows no ports and no stars beside other entries; other
 // programs do, for which the list may have been written.
-func exempts(list string, u *url.URL) bool {
+func noProxyExempts(list string, u *url.URL) bool {
 	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
 	addr, notIP := netip.ParseAddr(host)
 	for entry := range strings.FieldsFuncSeq(strings.ToLower(list), func(r rune) bool { return r == ',' || r == ' ' || r == '\t' }) {
-		if name, at, err := net.SplitHostPort(entry); err == nil && at == port(u) {
+		if name, at, err := net.SplitHostPort(entry); err == nil && at == portOrDefault(u) {
 			entry = name
 		}
 		if entry == "*" {

@@ -39,7 +39,7 @@ type routeSearch struct {
 	useOlder bool // It is valid after done is closed.
 }
 
-func (h *ProxyHistory) hasConnected(r route, target *url.URL) bool {
+func (h *ProxyHistory) hasConnected(r proxyRoute, target *url.URL) bool {
 	_, connected := h.connected.Load(r.firstHop(target))
 	return connected && r.err == nil
 }
@@ -123,7 +123,7 @@ func (s *ProxySelector) onlyOlderConnects(ctx context.Context, a *ProxyAmbiguity
 		}
 		started := s.Go("probe proxy routes", func(ctx context.Context) {
 			defer finish()
-			search.useOlder = !s.probe(ctx, limit, a.current, a.target) && s.probe(ctx, limit, a.older, a.target)
+			search.useOlder = !s.probeRoute(ctx, limit, a.current, a.target) && s.probeRoute(ctx, limit, a.older, a.target)
 		})
 		if !started {
 			finish()
@@ -157,8 +157,8 @@ func (s *ProxySelector) currentHasConnected(a *ProxyAmbiguity) bool {
 	return s.History.hasConnected(a.current, a.target)
 }
 
-// probe reports whether the first hop of a route accepts a connection. It sends nothing.
-func (s *ProxySelector) probe(ctx context.Context, limit time.Duration, r route, target *url.URL) bool {
+// probeRoute reports whether the first hop of a route accepts a connection. It sends nothing.
+func (s *ProxySelector) probeRoute(ctx context.Context, limit time.Duration, r proxyRoute, target *url.URL) bool {
 	if r.err != nil {
 		return false
 	}
@@ -180,7 +180,7 @@ type attemptKey struct{}
 type ProxyAttempt struct {
 	once      sync.Once
 	history   *ProxyHistory
-	route     route
+	route     proxyRoute
 	ambiguity *ProxyAmbiguity
 	fellBack  bool
 }

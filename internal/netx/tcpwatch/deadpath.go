@@ -26,14 +26,14 @@ import (
 // those 11 s.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
-// silenceLimit is how long a remote's host may acknowledge nothing of what was
+// ackTimeout is how long a remote's host may acknowledge nothing of what was
 // sent to it. It is longer than keepAlive needs (11 s), so that a request that
 // net/http sends again does not meet another kept connection of the same dead
 // path; and longer than a router or a virtual machine takes to move.
-const silenceLimit = 15 * time.Second
+const ackTimeout = 15 * time.Second
 
-// errSilence is what the kernel would say as well, after a quarter of an hour.
-var errSilence = fmt.Errorf("the remote's host acknowledges nothing: %w", syscall.ETIMEDOUT)
+// errAckTimeout is what the kernel would say as well, after a quarter of an hour.
+var errAckTimeout = fmt.Errorf("the remote's host acknowledges nothing: %w", syscall.ETIMEDOUT)
 
 // ErrMoved is for a kept connection from an address that this host has no more.
 // Nothing was sent into it, so net/http takes another one.
@@ -46,7 +46,7 @@ func Dialer(timeout time.Duration) func(ctx context.Context, network, addr strin
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dialer.DialContext(ctx, network, addr)
 		if tcp, ok := conn.(*net.TCPConn); ok && err == nil {
-			return Watch(tcp, silenceLimit), nil
+			return Watch(tcp, ackTimeout), nil
 		}
 		return conn, err
 	}
@@ -59,64 +59,64 @@ func Dialer(timeout time.Duration) func(ctx context.Context, network, addr strin
 // why this is not TCP_USER_TIMEOUT.
 type Conn struct {
 	*net.TCPConn
-	limit time.Duration
-	timer *time.Timer
-	dead  atomic.Bool
-	made  time.Time
-	heard atomic.Int64 // when something was read, in ns since made; 0: not since the last write
+	limit         time.Duration
+	timer         *time.Timer
+	dead          atomic.Bool
+	createdAt     time.Time
+	lastReadNanos atomic.Int64 // when something was read, in ns since made; 0: not since the last write
 }
 
 // Watch gives conn up once the remote's host has acknowledged nothing for limit of
 // what it was sent.
 func Watch(conn *net.TCPConn, limit time.Duration) *Conn {
-	c := &Conn{TCPConn: conn, limit: limit, made: time.Now()}
-	c.timer = time.AfterFunc(limit, c.look)
+	c := &Conn{TCPConn: conn, limit: limit, createdAt: time.Now()}
+	c.timer = time.AfterFunc(limit, c.checkPath)
 	c.timer.Reset(limit) // look reads timer, which is set only now
 	return c
 }
 
-// look gives the connection up, or looks again when it could next be time. At a
+// checkPath gives the connection up, or looks again when it could next be time. At a
 // connection that is closed it ends.
-func (c *Conn) look() {
-	silent, inVain, err := silence(c.TCPConn)
+func (c *Conn) checkPath() {
+	sinceAck, unacknowledged, err := ackStatus(c.TCPConn)
 	switch {
 	case err != nil:
-	case inVain && silent >= c.limit:
+	case unacknowledged && sinceAck >= c.limit:
 		c.dead.Store(true)
 		// A reset: the kernel would go on sending, and a STOW that was reported as
 		// failed be stored when the path is back.
 		c.SetLinger(0)    //nolint:errcheck // fails only where it is closed
 		c.TCPConn.Close() //nolint:errcheck // nobody could do more
 	default:
-		c.timer.Reset(max(c.limit-silent, time.Second))
+		c.timer.Reset(max(c.limit-sinceAck, time.Second))
 	}
 }
 
 // Read implements net.Conn.
 func (c *Conn) Read(p []byte) (int, error) {
 	n, err := c.TCPConn.Read(p)
-	c.heard.Store(int64(time.Since(c.made)))
-	return n, c.explain(err)
+	c.lastReadNanos.Store(int64(time.Since(c.createdAt)))
+	return n, c.translateError(err)
 }
 
-// news is for how long what was read proves that this host has the address. To look
+// addrCheckInterval is for how long what was read proves that this host has the address. To look
 // costs a socket, which is a fifth of a small request's processor time.
-const news = 10 * time.Millisecond
+const addrCheckInterval = 10 * time.Millisecond
 
 // Write implements net.Conn. Before a request on a kept connection it looks
 // whether this host still has the address, and not between the pieces of an
 // upload, which survives a short absence.
 func (c *Conn) Write(p []byte) (int, error) {
-	if heard := time.Duration(c.heard.Swap(0)); heard != 0 && time.Since(c.made)-heard >= news && moved(c.TCPConn) {
+	if lastRead := time.Duration(c.lastReadNanos.Swap(0)); lastRead != 0 && time.Since(c.createdAt)-lastRead >= addrCheckInterval && localAddrLost(c.TCPConn) {
 		return 0, ErrMoved
 	}
 	n, err := c.TCPConn.Write(p)
-	return n, c.explain(err)
+	return n, c.translateError(err)
 }
 
-// moved reports whether this host no longer has the connection's address: a
+// localAddrLost reports whether this host no longer has the connection's address: a
 // socket could not be bound to it any more.
-func moved(conn *net.TCPConn) bool {
+func localAddrLost(conn *net.TCPConn) bool {
 	local, ok := conn.LocalAddr().(*net.TCPAddr)
 	if !ok {
 		return false
@@ -128,10 +128,10 @@ func moved(conn *net.TCPConn) bool {
 	return errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
-// explain tells a connection that was given up from one that was closed.
-func (c *Conn) explain(err error) error {
+// translateError tells a connection that was given up from one that was closed.
+func (c *Conn) translateError(err error) error {
 	if err != nil && c.dead.Load() {
-		return errSilence
+		return errAckTimeout
 	}
 	return err
 }

@@ -15,7 +15,7 @@ import (
 
 // The far end drops what arrives before TCP sees it, as if a router had forgotten
 // the connection.
-func TestWatch_ConnectionThatAcknowledgesNothingIsGivenUp(t *testing.T) {
+func TestWatch_ClosesAConnectionWithoutAcknowledgements(t *testing.T) {
 	testenv.SocketFilter(t)
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -48,13 +48,13 @@ func TestWatch_ConnectionThatAcknowledgesNothingIsGivenUp(t *testing.T) {
 	if _, err := conn.Write([]byte("hello")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, errSilence) {
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, errAckTimeout) {
 		t.Errorf("got %v, want that the connection was given up", err)
 	}
 }
 
 // The kernel cannot send what is written then, and does not say so.
-func TestWatch_ConnectionInUseWhoseAddressIsGoneIsGivenUp(t *testing.T) {
+func TestWatch_ClosesAnActiveConnectionWhoseLocalAddressIsGone(t *testing.T) {
 	if !testenv.OwnNetwork(t) {
 		return
 	}
@@ -79,7 +79,7 @@ func TestWatch_ConnectionInUseWhoseAddressIsGoneIsGivenUp(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, errSilence) {
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, errAckTimeout) {
 		t.Errorf("got %v, want that the connection was given up", err)
 	}
 }
@@ -94,11 +94,11 @@ func TestDialer_ProbesIdleConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	line, ok := conn.(*Conn)
+	watched, ok := conn.(*Conn)
 	if !ok {
 		t.Fatalf("%T is not watched", conn)
 	}
-	raw, err := line.SyscallConn()
+	raw, err := watched.SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +117,7 @@ func TestDialer_ProbesIdleConnections(t *testing.T) {
 		t.Errorf("a dead connection is found out after %d s: %v", seconds, options)
 	}
 	// What is sent again must not meet another connection of the same dead path.
-	if line.limit <= time.Duration(seconds)*time.Second {
-		t.Errorf("a connection in use is given up after %v, idle ones later: %d s", line.limit, seconds)
+	if watched.limit <= time.Duration(seconds)*time.Second {
+		t.Errorf("a connection in use is given up after %v, idle ones later: %d s", watched.limit, seconds)
 	}
 }

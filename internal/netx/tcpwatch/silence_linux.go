@@ -7,14 +7,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// silence reports how long ago the other end last acknowledged anything, and
+// ackStatus reports how long ago the other end last acknowledged anything, and
 // whether it has been sent data in vain since. That is data which was repeated,
 // or which this host could not send at all, because it has lost the address or
 // the route: Linux then tries as it probes a window that is shut, though the
 // window is open. Where the other end does keep it shut there is nothing to
 // repeat, and the probes become ever rarer, so that silence alone means little.
 // Twice, because the first may be due at once after this machine was suspended.
-func silence(conn *net.TCPConn) (since time.Duration, inVain bool, err error) {
+func ackStatus(conn *net.TCPConn) (since time.Duration, unacknowledged bool, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return 0, false, err

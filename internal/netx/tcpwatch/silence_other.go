@@ -8,5 +8,5 @@ import (
 	"time"
 )
 
-// silence is not known here: such a connection is left to the kernel's patience.
-func silence(*net.TCPConn) (time.Duration, bool, error) { return 0, false, errors.ErrUnsupported }
+// ackStatus is not known here: such a connection is left to the kernel's patience.
+func ackStatus(*net.TCPConn) (time.Duration, bool, error) { return 0, false, errors.ErrUnsupported }
