@@ -13,26 +13,27 @@ import (
 )
 
 const (
-	// LookupTime is enough for a lookup where DNS servers are down: resolvers ask the
-	// second one after 5 s and the third after 10 s, and do so again for each search domain.
+	// LookupTimeout is long enough for a lookup while DNS servers are down. Resolvers query the
+	// second server after 5 s and the third after 10 s, and repeat this for each search domain.
 	LookupTime = 30 * time.Second
-	// maxWaitIfCached is how long a lookup holds up those who have an earlier answer.
+	// maxWaitIfCached is how long a caller waits for a lookup if an earlier result is cached.
 	maxWaitIfCached = 50 * time.Millisecond
-	// maxLookups is how many lookups run at a time: each takes sockets, or a thread.
+	// maxLookups limits concurrent lookups, because each uses sockets or a thread.
 	maxLookups = 64
 )
 
-// Book looks names up beside those who ask, and remembers where each led last. So a DNS
-// server that is down costs nobody more than a moment: whoever asks again has the answer.
+// Cache resolves names in the background and remembers the last result for each name. A DNS server
+// that is down therefore delays callers only briefly, and a caller that retries gets the result of
+// the slow lookup.
 type Book struct {
-	// Go runs a task beside the caller, as the method of life.Group does.
+	// Go runs a task in the background. It has the signature of taskgroup.Group.Go.
 	Go func(task string, run func(context.Context)) bool
-	// Lookup asks DNS. Ports are zero where it does not name them.
+	// Lookup queries DNS. Ports are zero if the records have none.
 	Lookup func(ctx context.Context, name string) ([]netip.AddrPort, error)
-	// Patience is how long a lookup holds up those who have no earlier answer.
+	// MaxWait is how long a caller waits for a lookup if no earlier result is cached.
 	Patience time.Duration
-	// Late is called when a lookup has found something that nobody waits for any more. It may
-	// be nil.
+	// OnLateResult, if not nil, is called when a lookup finds addresses after its callers have
+	// stopped waiting.
 	Late func()
 
 	mu      sync.Mutex
@@ -40,22 +41,23 @@ type Book struct {
 	slots   chan struct{}
 }
 
-// hostEntry is what is known of a name.
+// hostEntry is the cached state of one name.
 type hostEntry struct {
-	lastAddrs  []netip.AddrPort // of the last lookup that has found anything
-	inProgress *pendingLookup   // nil: none is under way
+	lastAddrs  []netip.AddrPort // the result of the last lookup that got a definite response
+	inProgress *pendingLookup   // nil if no lookup is running
 }
 
+// pendingLookup is one DNS lookup, which all callers for its name share.
 type pendingLookup struct {
 	startedAt time.Time
-	done      chan struct{} // closed when what follows is there
+	done      chan struct{} // closed once addrs and err are set
 	addrs     []netip.AddrPort
 	err       error
 }
 
-// Find returns where a name leads, by a lookup that begins now or is under way. If that
-// takes too long, or fails, it is where the name led before. What DNS does not know any more
-// is forgotten.
+// Resolve returns the addresses of a name. It starts a lookup or joins the one that is running. If
+// the lookup is too slow or fails, Resolve returns the cached addresses. They are forgotten once
+// DNS reports that the name does not exist.
 func (c *Book) Find(ctx context.Context, name string) ([]netip.AddrPort, error) {
 	pending, last := c.joinOrStartLookup(name)
 	maxWait := c.Patience
@@ -76,7 +78,8 @@ func (c *Book) Find(ctx context.Context, name string) ([]netip.AddrPort, error) 
 	return nil, &net.DNSError{Err: "no answer yet", Name: name, IsTimeout: true}
 }
 
-// joinOrStartLookup returns the lookup under way, or begins one, and where the name led before.
+// joinOrStartLookup returns the running lookup for a name, starting one if necessary, and the
+// cached addresses.
 func (c *Book) joinOrStartLookup(name string) (pending *pendingLookup, last []netip.AddrPort) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -99,7 +102,7 @@ func (c *Book) joinOrStartLookup(name string) (pending *pendingLookup, last []ne
 	return entry.inProgress, entry.lastAddrs
 }
 
-// runLookup carries a lookup out.
+// runLookup waits for a free slot and performs the lookup.
 func (c *Book) runLookup(ctx context.Context, name string, entry *hostEntry, l *pendingLookup) {
 	defer c.notifyIfLate(l)
 	defer c.storeResult(entry, l)
@@ -110,7 +113,8 @@ func (c *Book) runLookup(ctx context.Context, name string, entry *hostEntry, l *
 	l.addrs, l.err = c.Lookup(ctx, name)
 }
 
-// storeResult notes what has come of a lookup.
+// storeResult caches the result of a lookup and releases the callers that wait for it. After a
+// temporary failure, the cached addresses are kept.
 func (c *Book) storeResult(entry *hostEntry, l *pendingLookup) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -122,7 +126,7 @@ func (c *Book) storeResult(entry *hostEntry, l *pendingLookup) {
 	close(l.done)
 }
 
-// notifyIfLate calls Late if it is due.
+// notifyIfLate calls OnLateResult if the lookup has addresses but took longer than MaxWait.
 func (c *Book) notifyIfLate(l *pendingLookup) {
 	if c.Late != nil && len(l.addrs) > 0 && time.Since(l.startedAt) >= c.Patience {
 		c.Late()

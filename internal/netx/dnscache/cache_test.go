@@ -13,7 +13,7 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// slowDNS answers after a while. It is what the test says it is.
+// slowDNS is a fake resolver that returns the configured result after a delay.
 type slowDNS struct {
 	delay   time.Duration
 	found   []netip.AddrPort
@@ -40,7 +40,7 @@ func (d *slowDNS) newCache(t *testing.T) *Book {
 	return &Book{Go: start, Lookup: d.lookup, Patience: 500 * time.Millisecond}
 }
 
-// advanceTime lets time pass, and what happens in it end.
+// advanceTime advances the virtual clock by d and waits until all goroutines are blocked again.
 func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
@@ -64,7 +64,7 @@ func TestCache_DoesNotWaitForASlowServerAndKeepsItsResult(t *testing.T) {
 		if problem, _ := netutil.Trouble(find(nil, cache.Patience), "Host"); problem != netutil.SlowDNS {
 			t.Errorf("says %q", problem)
 		}
-		_ = find(nil, 0) // the lookup has held up who began it
+		_ = find(nil, 0) // the wait counts from the start of the lookup, so it is already over
 		advanceTime(5 * time.Second)
 		if late != 1 {
 			t.Errorf("told %d times of a late answer", late)

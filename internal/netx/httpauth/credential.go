@@ -1,9 +1,9 @@
-// Package httpauth says who may: it checks the credentials of HTTP requests, which
-// are the one user of the plugin's data path (Credential), the people of a sidecar
-// (Users, with the hashes of their passwords) or an operator's token (Bearer).
+// Package httpauth authenticates HTTP requests. It checks three kinds of credentials: the single
+// user of the plugin's data path (Credential), the users of a sidecar with their password hashes
+// (Users), and the admin token (Bearer).
 //
-// What it returns are functions of a request; who serves HTTP is given one and
-// knows nothing of passwords.
+// Each check is a function of a request, so that the code that serves HTTP needs to know nothing
+// about passwords.
 package httpauth
 
 import (
@@ -15,18 +15,20 @@ import (
 	"strings"
 )
 
-// sameSecret compares in a time that tells neither content nor length.
+// sameSecret compares two secrets in constant time. It hashes them first, so that the timing does
+// not reveal their length either.
 func sameSecret(a, b string) bool {
 	x, y := sha256.Sum256([]byte(a)), sha256.Sum256([]byte(b))
 	return subtle.ConstantTimeCompare(x[:], y[:]) == 1
 }
 
-// Credential returns a check for one user's HTTP Basic credentials: those with
-// which the plugin registers itself. A second Authorization header fails it.
+// Credential returns a check for the HTTP Basic credentials of a single user. The plugin uses it
+// for the credentials that it registers with Orthanc. A request with more than one Authorization
+// header fails the check.
 func Credential(user, password string) func(*http.Request) error {
 	return func(r *http.Request) error {
 		u, p, ok := r.BasicAuth()
-		// Both are compared in any case.
+		// Always compare both, so that the timing does not reveal which is wrong.
 		sameUser, samePassword := sameSecret(u, user), sameSecret(p, password)
 		if !ok || !hasOneAuthHeader(r) || !sameUser || !samePassword {
 			return ErrCredentials
@@ -35,11 +37,11 @@ func Credential(user, password string) func(*http.Request) error {
 	}
 }
 
-// minTokenLen is what an admin token must have: 16 characters from a generator
-// cannot be tried out over HTTP. One of more than maxTokenLen is none.
+// minTokenLen and maxTokenLen limit the length of an admin token. 16 random characters cannot be
+// brute-forced over HTTP, and a text longer than maxTokenLen is not a token.
 const minTokenLen, maxTokenLen = 16, 1024
 
-// Bearer returns a check for an admin token, the content of AdminTokenFile.
+// Bearer returns a check for the admin token. file is the content of AdminTokenFile.
 func Bearer(file []byte) (func(*http.Request) bool, error) {
 	token := strings.TrimSpace(string(file))
 	isInvalid := func(r rune) bool { return r <= ' ' || r > '~' }
@@ -53,12 +55,13 @@ func Bearer(file []byte) (func(*http.Request) bool, error) {
 	}, nil
 }
 
-// hasOneAuthHeader refuses two Authorization headers: which one counts is anybody's guess.
+// hasOneAuthHeader reports whether a request has exactly one Authorization header. With several, it
+// would be ambiguous which header applies.
 func hasOneAuthHeader(r *http.Request) bool { return len(r.Header.Values("Authorization")) == 1 }
 
-// credentialDigester is a keyed digest that stands for credentials in a cache: useless to
-// whoever reads the memory later, and comparable in any way. It is no MAC for others to
-// see, which could be extended.
+// credentialDigester computes keyed digests that represent credentials in a cache. A digest does
+// not reveal the password to someone who later reads the memory, and need not be compared in
+// constant time. It is not a MAC and must never be exposed, because it allows length extension.
 type credentialDigester struct{ key [32]byte }
 
 func newCredentialDigester() *credentialDigester {
@@ -68,7 +71,7 @@ func newCredentialDigester() *credentialDigester {
 }
 
 func (s *credentialDigester) digest(user, password string) [32]byte {
-	digest := sha256.Sum256([]byte(user)) // of fixed length: "a"+"bc" is not "ab"+"c"
+	digest := sha256.Sum256([]byte(user)) // the fixed length keeps "a"+"bc" distinct from "ab"+"c"
 	text := make([]byte, 0, 128)
 	text = append(append(append(text, s.key[:]...), digest[:]...), password...)
 	return sha256.Sum256(text)

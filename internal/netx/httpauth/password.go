@@ -15,21 +15,21 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-// passwordHash is one line's hash, of either scheme.
+// passwordHash is the bcrypt or PBKDF2 hash from one line of a users file.
 type passwordHash struct {
-	text string // as it stands in the file
-	work int    // about how many iterations of PBKDF2 it costs to check
+	text string // the hash as written in the file
+	work int    // the approximate cost of a check, in PBKDF2 iterations
 
 	bcrypt     bool
-	iterations int // of PBKDF2, and its salt and result
+	iterations int // iterations, salt and sum are set only for PBKDF2
 	salt, sum  []byte
 }
 
-// The costs of hashes: about 0.2 s of one core for one that is made here, at most
-// some seconds for one that is not.
+// The cost parameters of hashes. Checking a hash from HashPassword takes about 0.2 s on one core.
+// The upper limits keep checks of other hashes to a few seconds.
 const (
 	bcryptCost    = 12
-	minBcryptCost = 5 // htpasswd's own
+	minBcryptCost = 5 // the default of htpasswd
 	maxBcryptCost = 15
 
 	hashScheme     = "pbkdf2-sha256"
@@ -37,14 +37,14 @@ const (
 	minIterations  = 10_000
 	maxIterations  = 10_000_000
 
-	bcryptWork = 150 // iterations of PBKDF2 for each of bcrypt's
+	bcryptWork = 150 // the number of PBKDF2 iterations that cost as much as one bcrypt round
 )
 
-// maxBcryptPasswordLen is how much of a password bcrypt looks at.
+// maxBcryptPasswordLen is the number of bytes of a password that bcrypt uses.
 const maxBcryptPasswordLen = 72
 
-// HashPassword returns a password's text for a users file: bcrypt, as htpasswd -B
-// writes it, or PBKDF2 for a password that is longer than bcrypt looks.
+// HashPassword returns the hash of a password for a users file. It uses bcrypt, in the format of
+// htpasswd -B, or PBKDF2 if the password is too long for bcrypt.
 func HashPassword(password string) (string, error) {
 	if len(password) > maxBcryptPasswordLen {
 		return pbkdf2Hash(password, hashIterations)
@@ -53,7 +53,7 @@ func HashPassword(password string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("hash password: %w", err)
 	}
-	return "$2y$" + strings.TrimPrefix(string(hash), "$2a$"), nil // one algorithm, two names
+	return "$2y$" + strings.TrimPrefix(string(hash), "$2a$"), nil // $2y$ and $2a$ name the same algorithm
 }
 
 func pbkdf2Hash(password string, iterations int) (string, error) {

@@ -8,23 +8,24 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// How many refusals are logged: as many at once as tell somebody who tries passwords from
-// somebody who mistyped one, and then one a minute, so that strangers fill no disk.
+// The rate limit of the denial log. The burst is large enough to tell password guessing from a
+// typo. After it, one denial a minute is logged, so that unauthenticated clients cannot fill the
+// disk.
 const (
 	denialBurst = 20
-	denialRate  = rate.Limit(1.0 / 60) // a second
+	denialRate  = rate.Limit(1.0 / 60) // per second
 )
 
-// Refusals logs who was turned away, as an event of the security log. The zero value is
-// ready.
+// DenialLog writes denied requests to the security log, with a rate limit. The zero value is ready
+// for use.
 type Refusals struct {
 	mu       sync.Mutex
 	limit    *rate.Limiter
 	unlogged int
 }
 
-// Note logs that a request was refused, and why. It tells no name that was tried: people
-// type passwords there.
+// Record logs that a request was denied, and the reason. It never logs the user name that was
+// tried, because people sometimes type their password there.
 func (r *Refusals) Note(log *slog.Logger, req *http.Request, reason string) {
 	r.mu.Lock()
 	if r.limit == nil {

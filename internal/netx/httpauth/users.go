@@ -15,75 +15,76 @@ import (
 	"sync/atomic"
 )
 
-// Why a request may not go on.
+// The errors with which a request is denied.
 var (
 	ErrCredentials = errors.New("the credentials are missing or wrong")
 	ErrBusy        = errors.New("too many passwords are being checked")
 )
 
-// Users checks HTTP Basic credentials against a users file. Each line is
+// Users checks HTTP Basic credentials against a users file. Each line has one of these forms:
 //
 //	name:$2y$COST$SALTANDHASH
 //	name:$pbkdf2-sha256$ITERATIONS$SALT$HASH
 //
-// as htpasswd -B and HashPassword write the first, and Python's passlib the second
-// (salt and hash in base64 without padding, "." or "+" for the 62nd character);
-// empty lines and lines that begin with # are skipped. Passwords in the clear are
-// refused.
+// htpasswd -B and HashPassword write the first form. Python's passlib writes the second, with salt
+// and hash in unpadded base64 whose 62nd character is "." or "+". Empty lines and lines that begin
+// with # are skipped. Plaintext passwords are refused.
 //
-// A hash takes 0.2 s to check, so it is checked once: after that a keyed digest of
-// what was right is compared, for as long as the line stays as it is. Others are
-// checked one at a time, and few may wait for their turn: who tries passwords gets
-// one core at most, and ErrBusy beyond that.
+// Checking a hash takes 0.2 s, so a correct password is hashed only once. Later requests are
+// compared with a cached keyed digest, as long as the user's line is unchanged. Other passwords are
+// checked one at a time, and only a few may wait. Password guessing therefore uses at most one
+// core, and further requests get ErrBusy.
 type Users struct {
 	table    atomic.Pointer[userTable]
 	digester *credentialDigester
 
 	hashMu       sync.Mutex // held while a hash is checked
-	mu           sync.Mutex // guards what follows
+	mu           sync.Mutex // guards the two maps below
 	checks       map[checkKey]*passwordCheck
-	checksByAddr map[netip.Addr]int // checks by address
+	checksByAddr map[netip.Addr]int // the number of pending checks of each address
 	hashCount    atomic.Int64
 }
 
-// The bounds of checks that run or wait. Eight take two seconds, which is what a
-// client bears; a quarter of them may be of one address, so that one guesser does
-// not keep all others out. On loopback all share one address.
+// The limits on checks that are running or waiting. Eight checks take two seconds, which a client
+// tolerates. One address may use a quarter of them, so that a single attacker cannot lock out
+// everyone else. Loopback is exempt from that limit, because all local clients share its address.
 const (
 	maxChecks        = 8
 	maxChecksPerAddr = 2
 )
 
+// userTable is one version of the users file, with the passwords verified so far.
 type userTable struct {
 	hashes  map[string]passwordHash
-	slowest passwordHash // for names that do not exist
+	slowest passwordHash // checked for unknown user names, so that the timing does not reveal them
 
 	mu       sync.Mutex
-	verified map[string][32]byte // by user; at most one each
+	verified map[string][32]byte // by user: the digest of the last correct credentials
 }
 
-// checkKey is a question: the same one is asked once, whoever waits for the answer.
+// checkKey identifies a password check. Concurrent requests with the same key share one check.
 type checkKey struct {
 	table *userTable
 	sum   [32]byte
 }
 
-// passwordCheck is a hash that is checked, or will be.
+// passwordCheck is a hash check that is running or waiting.
 type passwordCheck struct {
 	done chan struct{}
-	ok   bool // once done
+	ok   bool // valid once done is closed
 }
 
-// maxUsers bounds a users file.
+// maxUsers limits the number of users in a file.
 const maxUsers = 10_000
 
-// NewUsers reads the content of a users file. It must name somebody.
+// NewUsers parses the content of a users file, which must list at least one user.
 func NewUsers(file []byte) (*Users, error) {
 	u := &Users{digester: newCredentialDigester(), checks: map[checkKey]*passwordCheck{}, checksByAddr: map[netip.Addr]int{}}
 	return u, u.Load(file)
 }
 
-// Load replaces the users, after the file has changed. On an error nothing does.
+// Load replaces the users with those in file. If it returns an error, the previous users stay in
+// effect.
 func (u *Users) Load(file []byte) error {
 	t := &userTable{hashes: map[string]passwordHash{}, verified: map[string][32]byte{}}
 	lines := bufio.NewScanner(bytes.NewReader(file))
@@ -131,9 +132,8 @@ func (t *userTable) addLine(line string) error {
 	return nil
 }
 
-// inheritVerified takes over what was verified of users whose line has not changed: all
-// of them at once would otherwise queue for the hash, behind whoever tries
-// passwords.
+// inheritVerified copies the verified credentials of users whose line is unchanged. Otherwise all
+// users would queue for a hash check after a reload, behind any password guesses.
 func (t *userTable) inheritVerified(old *userTable) {
 	old.mu.Lock()
 	defer old.mu.Unlock()
@@ -144,8 +144,8 @@ func (t *userTable) inheritVerified(old *userTable) {
 	}
 }
 
-// Authorize reports whether a request carries a user's credentials: nil, or
-// ErrCredentials, or ErrBusy.
+// Authorize returns nil if a request carries a user's valid credentials. Otherwise it returns
+// ErrCredentials or ErrBusy.
 func (u *Users) Authorize(r *http.Request) error {
 	name, password, ok := r.BasicAuth()
 	if !ok || !hasOneAuthHeader(r) {
@@ -170,7 +170,8 @@ func (t *userTable) isVerified(name string, sum [32]byte) bool {
 	return ok && subtle.ConstantTimeCompare(known[:], sum[:]) == 1
 }
 
-// joinOrRunCheck answers a question that is not asked yet, or waits for the answer.
+// joinOrRunCheck checks a password, or waits for the result if the same check is already pending.
+// It returns ErrBusy if too many checks are pending.
 func (u *Users) joinOrRunCheck(ctx context.Context, from netip.Addr, key checkKey, name, password string) (bool, error) {
 	u.mu.Lock()
 	c, inProgress := u.checks[key]
@@ -193,11 +194,11 @@ func (u *Users) joinOrRunCheck(ctx context.Context, from netip.Addr, key checkKe
 	case <-c.done:
 		return c.ok, nil
 	case <-ctx.Done():
-		return false, ErrBusy // to nobody
+		return false, ErrBusy // the client is gone and will not see this error
 	}
 }
 
-// finishCheck lets those go on who wait for a check.
+// finishCheck removes a pending check and releases the requests that wait for it.
 func (u *Users) finishCheck(key checkKey, from netip.Addr, c *passwordCheck) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -208,15 +209,15 @@ func (u *Users) finishCheck(key checkKey, from netip.Addr, c *passwordCheck) {
 	close(c.done)
 }
 
-// checkPassword checks one password. One at a time: somebody who tries passwords gets one
-// core at most.
+// checkPassword compares a password with the user's hash, and caches a match. Checks run one at a
+// time, so that password guessing uses at most one core.
 func (u *Users) checkPassword(key checkKey, name, password string) bool {
 	u.hashMu.Lock()
 	defer u.hashMu.Unlock()
 	t := key.table
 	hash, exists := t.hashes[name]
 	if !exists {
-		hash = t.slowest // as slow as a name that exists
+		hash = t.slowest // an unknown name must take as long as a known name
 	}
 	u.hashCount.Add(1)
 	if !hash.matches(password) || !exists {
@@ -228,8 +229,8 @@ func (u *Users) checkPassword(key checkKey, name, password string) bool {
 	return true
 }
 
-// rateLimitAddr returns the address that a request comes from, and of an IPv6 one its
-// network, of which a caller has as many addresses as it likes.
+// rateLimitAddr returns the address by which a request's checks are counted. For IPv6 that is the
+// /64 network, because a client can use any number of addresses in it.
 func rateLimitAddr(r *http.Request) netip.Addr {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {

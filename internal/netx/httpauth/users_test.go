@@ -14,7 +14,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// basicAuthRequest is a request with a user's credentials.
+// basicAuthRequest returns a request from addr with the given Basic credentials.
 func basicAuthRequest(t *testing.T, user, password, addr string) *http.Request {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
@@ -30,7 +30,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// wantHashCount fails the test unless users has checked so many hashes.
+// wantHashCount fails the test unless users has checked exactly want hashes.
 func wantHashCount(t testing.TB, description string, users *Users, want int64) {
 	t.Helper()
 	if got := users.hashCount.Load(); got != want {
@@ -90,8 +90,8 @@ func TestUsers_WhatWasVerifiedSurvivesAReload(t *testing.T) {
 	}
 }
 
-// TestUsers_WrongPasswordsDoNotDelayRightOnes: a hundred callers try passwords
-// when the file is read again, as after any change of it.
+// A hundred clients guess passwords just after the users file was reloaded, as happens after any
+// change to it.
 func TestUsers_WrongPasswordsDoNotDelayRightOnes(t *testing.T) {
 	hash, err := HashPassword("right")
 	must(t, err)
@@ -140,8 +140,7 @@ func TestUsers_WrongPasswordsDoNotDelayRightOnes(t *testing.T) {
 	}
 }
 
-// TestUsers_ManyRequestsOfOneUserAreOneHash: a client that opens fifty
-// connections at once.
+// One client opens fifty connections at once.
 func TestUsers_ManyRequestsOfOneUserAreOneHash(t *testing.T) {
 	hash, err := HashPassword("right")
 	must(t, err)
@@ -160,7 +159,7 @@ func TestUsers_ManyRequestsOfOneUserAreOneHash(t *testing.T) {
 }
 
 func TestUsers_AcceptsHtpasswdAndPasslibHashes(t *testing.T) {
-	for name, hash := range map[string]string{ // of "canary word", by crypt(3)
+	for name, hash := range map[string]string{ // hashes of "canary word", made with crypt(3)
 		"htpasswd": "$2y$05$abcdefghijklmnopqrstuu/12EHU0R1/OMcyt/976uZABsE2ncRJi",
 		"OpenBSD":  "$2b$05$abcdefghijklmnopqrstuu/12EHU0R1/OMcyt/976uZABsE2ncRJi",
 		"older":    "$2a$05$abcdefghijklmnopqrstuu/12EHU0R1/OMcyt/976uZABsE2ncRJi",
@@ -187,7 +186,7 @@ func TestHashPassword_UsesHtpasswdsBcryptFormat(t *testing.T) {
 	if !strings.HasPrefix(hash, "$2y$12$") || len(hash) != 60 {
 		t.Errorf("hash %s", hash)
 	}
-	long := strings.Repeat("x", 72) // bcrypt looks at no more
+	long := strings.Repeat("x", 72) // bcrypt uses only the first 72 bytes
 	for _, password := range []string{"canary word", long, long + "y", strings.Repeat("ä", 40)} {
 		hash, err := HashPassword(password)
 		must(t, err)

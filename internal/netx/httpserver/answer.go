@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// trackedBody is a request's body that remembers whether it was read to its end.
+// trackedBody is a request body that records whether it was read to its end.
 type trackedBody struct {
 	io.ReadCloser
 	done atomic.Bool
@@ -22,21 +22,22 @@ func (b *trackedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// responseWriter is the http.ResponseWriter of one request.
+// responseWriter wraps the http.ResponseWriter of one request, to decide whether the connection is
+// kept alive afterwards.
 type responseWriter struct {
 	http.ResponseWriter
-	conn          *trackedConn // nil where another server serves the handler
-	body          *trackedBody // nil without one
-	duplex        bool         // the handler reads on while it answers
+	conn          *trackedConn // nil if the request did not arrive through this Server's listener
+	body          *trackedBody // nil if the request has no body
+	duplex        bool         // the handler keeps reading the body while it responds
 	headerStarted bool
 }
 
-// beforeHeader is called before the header goes out.
+// beforeHeader runs before the response header is sent. It sets "Connection: close" if the
+// connection is unauthenticated, if the server is draining, or if the request body is unread.
 //
-// net/http would read what is left of a small body before it sends the header,
-// and again afterwards, for as long as the caller takes: so the connection is
-// not kept, and is cut where that takes too long after finish. A stranger's is
-// not kept either, and nobody's once the server drains.
+// On a keep-alive connection, net/http would read the rest of a small body before it sends the
+// header, and again afterwards, for as long as the client takes. Instead the connection is closed,
+// and finish aborts it if that takes too long.
 func (w *responseWriter) beforeHeader() {
 	if w.headerStarted {
 		return
@@ -50,7 +51,8 @@ func (w *responseWriter) beforeHeader() {
 
 func (w *responseWriter) hasUnreadBody() bool { return w.body != nil && !w.body.done.Load() }
 
-// finish is called when the handler has returned, or panicked.
+// finish runs after the handler has returned or panicked. It limits the time for the rest of an
+// unread body.
 func (w *responseWriter) finish() {
 	w.beforeHeader()
 	if w.conn == nil {
@@ -64,7 +66,7 @@ func (w *responseWriter) finish() {
 
 // WriteHeader implements http.ResponseWriter.
 func (w *responseWriter) WriteHeader(status int) {
-	if status >= http.StatusOK { // 1xx may come first
+	if status >= http.StatusOK { // 1xx responses may precede the final header
 		w.beforeHeader()
 	}
 	w.ResponseWriter.WriteHeader(status)
@@ -76,17 +78,17 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-// FlushError serves http.ResponseController.
+// FlushError is called by http.ResponseController.
 func (w *responseWriter) FlushError() error {
 	w.beforeHeader()
 	return http.NewResponseController(w.ResponseWriter).Flush()
 }
 
-// EnableFullDuplex serves http.ResponseController.
+// EnableFullDuplex is called by http.ResponseController.
 func (w *responseWriter) EnableFullDuplex() error {
 	w.duplex = true
 	return http.NewResponseController(w.ResponseWriter).EnableFullDuplex()
 }
 
-// Unwrap serves http.ResponseController.
+// Unwrap is called by http.ResponseController.
 func (w *responseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -7,30 +7,30 @@ import (
 	"time"
 )
 
-// connState is what is known of a connection.
+// connState is the state of a connection in a connTracker.
 type connState int
 
 const (
-	stateUnauthenticated connState = iota // no request on it has carried credentials
-	stateBusy                             // a caller's request is under way
-	stateIdle                             // kept by a caller between requests
+	stateUnauthenticated connState = iota // no request has carried valid credentials yet
+	stateBusy                             // authenticated, and a request is in progress
+	stateIdle                             // authenticated, and kept alive between requests
 	stateUntracked
 )
 
-// connTracker is who is connected to one listener.
+// connTracker tracks the connections of one listener and enforces its Limits.
 type connTracker struct {
 	limits    Limits
 	startedAt time.Time
-	onLimit   func(victim *trackedConn, reason string) // closes the victim, if any; called without the lock
+	onLimit   func(victim *trackedConn, reason string) // closes the victim, if any; called without holding mu
 
 	mu                    sync.Mutex
-	unauthenticated       *list.List // of *conn, oldest first
-	idle                  *list.List // of *conn, the one that has been idle longest first
+	unauthenticated       *list.List // of *trackedConn, oldest first
+	idle                  *list.List // of *trackedConn, longest idle first
 	busy                  int
 	draining              bool
-	unauthenticatedByAddr map[netip.Addr]int // strangers by address
-	sweeper               *time.Timer        // nil while nobody has to go
-	slotFreed             chan struct{}      // holds a value when a place has become free
+	unauthenticatedByAddr map[netip.Addr]int // the number of unauthenticated connections of each address
+	sweeper               *time.Timer        // nil while no connection is in excess
+	slotFreed             chan struct{}      // holds a value after a slot has become free
 }
 
 func newConnTracker(limits Limits, onLimit func(*trackedConn, string)) *connTracker {
@@ -41,15 +41,16 @@ func newConnTracker(limits Limits, onLimit func(*trackedConn, string)) *connTrac
 	}
 }
 
-// What a limit does; for the log.
+// The reasons that are logged when a limit is reached.
 const (
 	reasonUnauthenticated = "too many connections without credentials, the oldest is closed"
 	reasonIdle            = "too many idle connections, the oldest is closed"
 	reasonBusy            = "requests take up all connections, new ones wait"
 )
 
-// tryAdmit takes a newcomer in. If there is no place for it, and nobody who could
-// be sent away yet, it says for how long to wait before asking again.
+// tryAdmit adds a new connection and returns 0, evicting another connection if necessary. If no
+// slot is free and no connection may be evicted yet, it returns how long to wait before trying
+// again.
 func (t *connTracker) tryAdmit(c *trackedConn) (wait time.Duration) {
 	t.mu.Lock()
 	victim, reason, wait := t.makeRoom()
@@ -66,8 +67,8 @@ func (t *connTracker) tryAdmit(c *trackedConn) (wait time.Duration) {
 	return max(wait, 0)
 }
 
-// makeRoom takes out whoever has to go for one more stranger, and says who that
-// is, or for how long to wait for a place.
+// makeRoom makes a slot available for one more unauthenticated connection. It returns the
+// connection that it removed for this, if any, or else how long to wait for a slot.
 func (t *connTracker) makeRoom() (victim *trackedConn, reason string, wait time.Duration) {
 	full := t.unauthenticated.Len()+t.idle.Len()+t.busy >= t.limits.Total
 	switch {
@@ -81,13 +82,13 @@ func (t *connTracker) makeRoom() (victim *trackedConn, reason string, wait time.
 	case t.idle.Len() > 0:
 		victim, reason = oldestConn(t.idle), reasonIdle
 	default:
-		return nil, reasonBusy, excessTimeout // freed ends it
+		return nil, reasonBusy, excessTimeout // slotFreed ends the wait early
 	}
 	t.removeLocked(victim)
 	return victim, reason, 0
 }
 
-// markAuthenticated notes that a request on the connection has carried right credentials.
+// markAuthenticated records that a request on the connection has carried valid credentials.
 func (t *connTracker) markAuthenticated(c *trackedConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,7 +99,7 @@ func (t *connTracker) markAuthenticated(c *trackedConn) {
 	}
 }
 
-// markIdle notes that a request has ended and the connection is kept.
+// markIdle records that a request has ended and its connection is kept alive.
 func (t *connTracker) markIdle(c *trackedConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -111,7 +112,7 @@ func (t *connTracker) markIdle(c *trackedConn) {
 	}
 }
 
-// markBusy notes that a kept connection has brought another request.
+// markBusy records that another request has arrived on an idle connection.
 func (t *connTracker) markBusy(c *trackedConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -122,28 +123,28 @@ func (t *connTracker) markBusy(c *trackedConn) {
 	}
 }
 
-// markClosed notes that the connection is closed.
+// markClosed records that the connection is closed.
 func (t *connTracker) markClosed(c *trackedConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.removeLocked(c)
 }
 
-// allowsKeepAlive reports whether the connection may bring another request.
+// allowsKeepAlive reports whether the connection may be used for another request.
 func (t *connTracker) allowsKeepAlive(c *trackedConn) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return !t.draining && (c.state == stateBusy || c.state == stateIdle)
 }
 
-// startDraining ends each connection with its next answer.
+// startDraining makes every connection close after its next response.
 func (t *connTracker) startDraining() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.draining = true
 }
 
-// hasPendingRequests reports whether a request is under way, or may be about to come.
+// hasPendingRequests reports whether a request is in progress or may be about to arrive.
 func (t *connTracker) hasPendingRequests() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -160,7 +161,7 @@ func (t *connTracker) hasPendingRequests() bool {
 	return t.busy > 0
 }
 
-// removeLocked takes a connection out, wherever it stands.
+// removeLocked stops tracking a connection, whatever its state. The caller must hold mu.
 func (t *connTracker) removeLocked(c *trackedConn) {
 	switch c.state {
 	case stateUnauthenticated:
@@ -182,18 +183,21 @@ func (t *connTracker) removeLocked(c *trackedConn) {
 func (t *connTracker) signalSlotFreed() {
 	select {
 	case t.slotFreed <- struct{}{}:
-	default: // it is known already
+	default: // a signal is already pending
 	}
 }
 
-// elapsedNanos is the book's time, which is never 0.
+// elapsedNanos returns the tracker's age in nanoseconds. It is never 0, so that 0 can mean "unset".
 func (t *connTracker) elapsedNanos() int64 { return int64(time.Since(t.startedAt)) + 1 }
 
-// pickUnauthenticatedVictim returns the stranger to send away, if there is one for which we have
-// waited for that long, or which has its answer: one that waits for us, because
-// this machine is busy, may be a caller. It is of the address that has the most
-// strangers: who floods sends away its own, and an address that many callers
-// share (a proxy's, loopback) is not held to a share that one caller would need.
+// pickUnauthenticatedVictim returns the unauthenticated connection to evict, or nil. A connection
+// qualifies if, for at least minWait, the server has been waiting for it or has finished responding
+// to it. A connection that is waiting for the server, because this machine is busy, may be a
+// legitimate client and is never picked.
+//
+// The victim is the oldest such connection of the address that has the most unauthenticated
+// connections. A flood therefore evicts its own connections, and an address that many clients
+// share, such as a proxy's or loopback, needs no fixed quota.
 func (t *connTracker) pickUnauthenticatedVictim(minWait time.Duration) (victim *trackedConn) {
 	now, maxCount := t.elapsedNanos(), 0
 	for e := t.unauthenticated.Front(); e != nil; e = e.Next() {
@@ -206,7 +210,8 @@ func (t *connTracker) pickUnauthenticatedVictim(minWait time.Duration) (victim *
 	return victim
 }
 
-// scheduleSweep sees to it that whoever is too many goes when the time has come.
+// scheduleSweep starts a timer for evictExcess if there are excess connections and no timer is
+// running.
 func (t *connTracker) scheduleSweep() {
 	if t.sweeper != nil {
 		return
@@ -216,7 +221,8 @@ func (t *connTracker) scheduleSweep() {
 	}
 }
 
-// nextSweep returns when to look again, if any connection is too many.
+// nextSweep reports whether there are excess connections, and how long to wait until the next one
+// may be evicted.
 func (t *connTracker) nextSweep() (wait time.Duration, needed bool) {
 	if t.unauthenticated.Len() > t.limits.SlowUnauthenticated {
 		return max(excessTimeout-time.Since(oldestConn(t.unauthenticated).since), evictionGrace), true
@@ -227,7 +233,8 @@ func (t *connTracker) nextSweep() (wait time.Duration, needed bool) {
 	return 0, false
 }
 
-// evictExcess sends away who is too many and has outstayed.
+// evictExcess closes the connections that exceed Limits.SlowUnauthenticated or Limits.Idle and have
+// been in their state for excessTimeout.
 func (t *connTracker) evictExcess() {
 	var unauthenticated, idle []*trackedConn
 	t.mu.Lock()

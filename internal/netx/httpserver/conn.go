@@ -14,37 +14,38 @@ import (
 	"time"
 )
 
-// trackedConn is a connection in a book, TLS included. Its Close takes it out.
+// trackedConn is a connection, including its TLS layer, that a connTracker tracks until it is
+// closed.
 type trackedConn struct {
-	net.Conn            // plain, or TLS on top of raw
-	raw        net.Conn // what is cut
+	net.Conn            // raw itself, or TLS on top of raw
+	raw        net.Conn // closed directly by abort
 	tracker    *connTracker
 	remoteAddr netip.Addr
 
-	// Guarded by the book's lock.
-	since       time.Time // accepted, or idle since
+	// These fields are guarded by the tracker's lock.
+	since       time.Time // when it was accepted or became idle
 	state       connState
-	listElement *list.Element // in the list of its standing
+	listElement *list.Element // its element in the tracker's list for its state
 
-	readingHeader  atomic.Bool  // a request's header is due, not a body
-	lines          lineCounter  // of that header; belongs to whoever reads
-	evictableSince atomic.Int64 // the book's time since which we wait for it, or have answered; 0: it waits for us
+	readingHeader  atomic.Bool  // the next bytes belong to a request header, not a body
+	lines          lineCounter  // counts that header's lines; used only by the reading goroutine
+	evictableSince atomic.Int64 // tracker time since the server has waited for the client or has responded; 0 while the client waits
 
 	untrackOnce sync.Once
 	mu          sync.Mutex
-	abortTimer  *time.Timer // cuts it; set once a body has been left unread
+	abortTimer  *time.Timer // calls abort; set once a body has been left unread
 }
 
 func newConn(raw net.Conn, tlsConfig *tls.Config, tracker *connTracker) *trackedConn {
 	c := &trackedConn{Conn: raw, raw: raw, tracker: tracker, remoteAddr: rateLimitAddr(raw), state: stateUntracked}
 	if tlsConfig != nil {
-		c.Conn = tls.Server(raw, tlsConfig) // shakes hands at the first read
+		c.Conn = tls.Server(raw, tlsConfig) // the handshake happens on the first read
 	}
 	c.readingHeader.Store(true)
 	return c
 }
 
-// errTooManyLines ends a header of more lines than any client sends.
+// errTooManyLines is returned for a header with more lines than any real client sends.
 var errTooManyLines = errors.New("too many lines in a request's header")
 
 // Read implements net.Conn.
@@ -59,7 +60,7 @@ func (c *trackedConn) Read(p []byte) (int, error) {
 		return 0, errTooManyLines
 	}
 	if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil && looksLikeHTTP(plain.RecordHeader) {
-		// As net/http does: to whoever wrote http for https.
+		// Like net/http, tell a client that used http instead of https.
 		_, _ = io.WriteString(plain.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n")
 	}
 	return n, err
@@ -73,7 +74,7 @@ func looksLikeHTTP(header [5]byte) bool {
 	return false
 }
 
-// expectHeader says that the next request is due.
+// expectHeader prepares the connection for the header of the next request.
 func (c *trackedConn) expectHeader() {
 	c.lines = lineCounter{}
 	c.readingHeader.Store(true)
@@ -85,10 +86,11 @@ func (c *trackedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// abort closes the connection without a word: one under TLS would take its time.
+// abort closes the underlying connection at once. It skips the TLS close notification, which could
+// block.
 func (c *trackedConn) abort() {
 	c.untrack()
-	c.raw.Close() //nolint:errcheck // nobody could do more
+	c.raw.Close() //nolint:errcheck // a failed close cannot be handled
 }
 
 func (c *trackedConn) untrack() {
@@ -100,8 +102,8 @@ func (c *trackedConn) untrack() {
 	}
 }
 
-// CloseWrite lets net/http end an answer before it closes the connection, so
-// that the caller reads it.
+// CloseWrite lets net/http half-close the connection before it closes it, so that the client can
+// still read the response.
 func (c *trackedConn) CloseWrite() error {
 	if closer, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return closer.CloseWrite()
@@ -109,12 +111,12 @@ func (c *trackedConn) CloseWrite() error {
 	return nil
 }
 
-// abortAfter cuts the connection after d, or when net/http would keep it.
+// abortAfter aborts the connection after d, or earlier if net/http would keep it alive.
 //
-// A read deadline would not do: net/http takes it away when it ends a read that
-// is under way, and then reads on. And where a handler has answered while it read
-// the body, net/http keeps a connection whose body broke off, and would take the
-// rest of it for the next request.
+// A read deadline would not be enough: net/http clears the deadline when it interrupts a pending
+// read, and then continues to read. Also, if a handler responded while it was reading the body,
+// net/http keeps a connection whose body broke off, and would parse the rest of the body as the
+// next request.
 func (c *trackedConn) abortAfter(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -130,15 +132,16 @@ func (c *trackedConn) isAbortScheduled() bool {
 	return c.abortTimer != nil
 }
 
-// lineCounter counts the lines of a header as it is read. net/http bounds its
-// bytes only, and keeps ten times as many of a header that is all short lines.
+// lineCounter counts the lines of a request header as it is read. net/http limits only the header's
+// bytes, and needs ten times as much memory for a header that consists of short lines.
 type lineCounter struct {
 	lines int
-	blank bool // nothing has come since the last line end
-	done  bool // the header is over; what follows is a body
+	blank bool // the current line is empty so far
+	done  bool // the header has ended, and the body follows
 }
 
-// countWithinLimit reports whether there are no more than maxHeaderLines so far.
+// countWithinLimit counts the header lines in p, and reports whether the total is still within
+// maxHeaderLines.
 func (l *lineCounter) countWithinLimit(p []byte) bool {
 	for _, b := range p {
 		switch {
@@ -163,16 +166,16 @@ func connOf(ctx context.Context) *trackedConn {
 	return c
 }
 
-// Trust says that a request has carried right credentials: its connection leaves
-// the strangers' places. It does nothing for a request that no Server serves.
+// Trust records that a request has carried valid credentials, so that its connection no longer
+// counts as unauthenticated. It does nothing for a request that did not arrive through a Server.
 func Trust(r *http.Request) {
 	if c := connOf(r.Context()); c != nil {
 		c.tracker.markAuthenticated(c)
 	}
 }
 
-// rateLimitAddr returns what strangers are counted by: an IPv4 address, or the
-// network of an IPv6 one, of which a caller has as many addresses as it likes.
+// rateLimitAddr returns the address by which unauthenticated connections are counted. For IPv6 that
+// is the /64 network, because a client can use any number of addresses in it.
 func rateLimitAddr(c interface{ RemoteAddr() net.Addr }) netip.Addr {
 	tcp, ok := c.RemoteAddr().(*net.TCPAddr)
 	if !ok {

@@ -1,13 +1,12 @@
-// Package httpserver is how this product serves HTTP to whoever can reach a
-// port: the data path and the admin routes of the sidecar, and the plugin's
-// loopback port inside Orthanc.
+// Package httpserver is an HTTP server that resists connection floods and slow clients. It serves
+// the sidecar's data path and admin routes, and the plugin's loopback port inside Orthanc.
 //
-// A connection is a stranger until a request on it has carried right
-// credentials. Strangers get one answer each, little time, and a bounded number
-// of places; when these run out the oldest stranger of the busiest address goes.
-// Callers with credentials have places that no stranger can take. Every listener
-// has a book of its own, so that a flood of one does not reach the other.
+// A connection is unauthenticated until a request on it has carried valid credentials.
+// Unauthenticated connections get one response each, short timeouts, and a limited number of slots.
+// When these slots run out, the oldest such connection of the busiest address is evicted.
+// Authenticated clients have slots that unauthenticated connections cannot take. Each listener has
+// its own connection tracker, so that a flood on one listener does not affect another.
 //
-// Nobody can hold a connection by sending half a request: what is left of a body
-// when its handler has returned is read for a moment only.
+// A client cannot hold a connection by sending half a request: after the handler has returned, the
+// rest of the body is read only briefly.
 package httpserver

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestListen_SilentConnectionsStayInTheKernel and is served when it speaks.
+// A silent connection is not accepted, but it is served once it sends a request.
 func TestListen_SilentConnectionsStayInTheKernel(t *testing.T) {
 	ln, err := Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(t, err)
@@ -24,8 +24,8 @@ func TestListen_SilentConnectionsStayInTheKernel(t *testing.T) {
 		defer c.Close()
 		silent = append(silent, c)
 	}
-	// Connections are handed over in their order: one that comes last and is answered
-	// has let the others have their turn.
+	// The kernel hands over connections in order. Once a later connection has been served, the
+	// silent ones would have been accepted too.
 	last, err := new(net.Dialer).DialContext(t.Context(), "tcp", ln.Addr().String())
 	must(t, err)
 	defer last.Close()
@@ -34,7 +34,7 @@ func TestListen_SilentConnectionsStayInTheKernel(t *testing.T) {
 	if status, _ := readResponse(t, last); status != 200 {
 		t.Errorf("status %d", status)
 	}
-	if n := w.openConns(); n > 1 { // the last
+	if n := w.openConns(); n > 1 { // the last connection may still be open
 		t.Errorf("%d silent connections are open here", n)
 	}
 	for _, c := range silent {

@@ -7,7 +7,7 @@ import (
 	"net"
 )
 
-// Listen listens for a Server.
+// Listen opens a listener for a Server.
 func Listen(ctx context.Context, network, address string) (net.Listener, error) {
 	return new(net.ListenConfig).Listen(ctx, network, address)
 }

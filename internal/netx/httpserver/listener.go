@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// limitListener accepts whoever its book has a place for.
+// limitListener accepts connections only as fast as its tracker has slots for them.
 type limitListener struct {
 	net.Listener
-	tls     *tls.Config // nil: plain
+	tls     *tls.Config // nil for plain HTTP
 	tracker *connTracker
 	once    sync.Once
 	done    chan struct{}
@@ -29,13 +29,14 @@ func (l *limitListener) Accept() (net.Conn, error) {
 			return c, nil
 		}
 		if !l.waitForSlot(wait) {
-			raw.Close() //nolint:errcheck // nobody could do more
+			raw.Close() //nolint:errcheck // a failed close cannot be handled
 			return nil, net.ErrClosed
 		}
 	}
 }
 
-// waitForSlot waits until a place may be free, or reports that the listener is closed.
+// waitForSlot waits until a slot may be free, for at most wait. It returns false if the listener is
+// closed.
 func (l *limitListener) waitForSlot(wait time.Duration) bool {
 	t := time.NewTimer(wait)
 	defer t.Stop()

@@ -14,17 +14,17 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// Config says what a Server serves, and to how many. Handler and Log are
-// required. Handler calls Trust for requests with right credentials.
+// Config configures a Server. Handler and Log are required. Handler must call Trust for requests
+// with valid credentials.
 type Config struct {
 	Handler http.Handler
 	Limits  Limits
-	TLS     *tls.Config // nil: plain HTTP
-	// Small says that requests and answers are small: a whole request gets 10 s,
-	// and its answer a minute. A data path has no such limits: a study may take
-	// its hour, and the proxy watches for transfers that stand still.
+	TLS     *tls.Config // nil for plain HTTP
+	// Small means that requests and responses are small, so that a whole request is limited to 10 s
+	// and its response to a minute. A data path has no such limits: a study may take an hour, and
+	// the proxy detects stalled transfers itself.
 	Small bool
-	// Context is the parent of every request's; nil: none.
+	// Context, if not nil, is the parent of every request's context.
 	Context context.Context //nolint:containedctx // http.Server.BaseContext wants one
 	Log     *slog.Logger
 }
@@ -35,10 +35,10 @@ type Server struct {
 	http           *http.Server
 	tracker        *connTracker
 	logThrottle    rate.Sometimes
-	unloggedLimits atomic.Int64 // limits reached since a line said so
+	unloggedLimits atomic.Int64 // how often a limit was reached since the last log line
 }
 
-// New returns a Server; nothing is served before Serve.
+// New returns a Server. It accepts no connections until Serve is called.
 func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, logThrottle: rate.Sometimes{Interval: limitLogInterval}}
 	s.tracker = newConnTracker(cfg.Limits, s.onLimitReached)
@@ -68,9 +68,9 @@ func (s *Server) Serve(ln net.Listener) error {
 	return s.http.Serve(&limitListener{Listener: ln, tls: s.cfg.TLS, tracker: s.tracker, done: make(chan struct{})})
 }
 
-// Drain waits until no request is under way, and reports false where ctx ends before. Its
-// caller has closed the listener. What still comes on kept connections is answered, and
-// ends them; those that bring nothing keep nobody waiting.
+// Drain waits until no request is in progress, and returns false if ctx ends first. The caller must
+// have closed the listener. Requests that still arrive on keep-alive connections are served, and
+// their connections are then closed. Idle connections do not delay Drain.
 func (s *Server) Drain(ctx context.Context) bool {
 	s.tracker.startDraining()
 	for s.tracker.hasPendingRequests() {
@@ -81,19 +81,20 @@ func (s *Server) Drain(ctx context.Context) bool {
 	return true
 }
 
-// Close cuts all connections, whatever state they are in.
+// Close closes all connections immediately, whatever their state.
 func (s *Server) Close() {
 	s.http.Close()
 }
 
-// onConnState follows a connection from request to request.
+// onConnState is the http.Server.ConnState hook. It updates the tracker as a connection moves from
+// one request to the next.
 func (s *Server) onConnState(nc net.Conn, state http.ConnState) {
 	c, ok := nc.(*trackedConn)
 	switch {
 	case !ok:
 	case state == http.StateActive:
 		c.readingHeader.Store(false)
-		c.evictableSince.Store(s.tracker.elapsedNanos()) // until ServeHTTP, where net/http refuses the request itself for good
+		c.evictableSince.Store(s.tracker.elapsedNanos()) // ServeHTTP resets this; it stays set if net/http itself refuses the request
 		s.tracker.markBusy(c)
 	case state == http.StateIdle && c.isAbortScheduled():
 		c.abort()
@@ -103,17 +104,17 @@ func (s *Server) onConnState(nc net.Conn, state http.ConnState) {
 	}
 }
 
-// limitLogInterval is how often a limit is logged at most: what strangers do must not fill
-// the log.
+// limitLogInterval is the minimum time between log lines about limits, so that unauthenticated
+// clients cannot fill the log.
 const limitLogInterval = time.Minute
 
-// onLimitReached closes the victim of a limit, if there is one, and says so.
+// onLimitReached aborts the evicted connection, if there is one, and logs the reason.
 func (s *Server) onLimitReached(victim *trackedConn, reason string) {
 	if victim != nil {
 		victim.abort()
 	}
 	if reason == reasonIdle {
-		return // costs a caller a connection, and nothing else
+		return // not worth logging: the client only has to reconnect
 	}
 	s.unloggedLimits.Add(1)
 	s.logThrottle.Do(func() {
@@ -121,12 +122,13 @@ func (s *Server) onLimitReached(victim *trackedConn, reason string) {
 	})
 }
 
-// ServeHTTP implements http.Handler: it lets the handler answer and sees to the
-// connection afterwards.
+// ServeHTTP implements http.Handler. It calls the configured handler, and then decides whether the
+// connection is kept alive.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	rw := &responseWriter{ResponseWriter: w, conn: connOf(r.Context())}
 	if r.ContentLength != 0 {
-		// A copy: net/http looks at its own request's body to see how much is left.
+		// Wrap the body in a copy of the request, because net/http inspects the original body to
+		// see how much is left.
 		rw.body = &trackedBody{ReadCloser: r.Body}
 		r = r.WithContext(r.Context())
 		r.Body = rw.body

@@ -24,20 +24,20 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// testServer is a server on a network in memory, in a bubble of virtual time.
+// testServer is a Server on an in-memory network, inside a synctest bubble.
 type testServer struct {
 	t      *testing.T
 	addr   netip.AddrPort
 	hosts  map[string]*memnet.Host
 	server *Server
 	log    *syncBuffer
-	hang   chan struct{} // ends the requests for /hang
+	hang   chan struct{} // a receive from it ends a request for /hang
 }
 
 var testLimits = Limits{Total: 32, Unauthenticated: 16, SlowUnauthenticated: 4, Idle: 4}
 
-// withTestServer runs f with a server. Requests with "Authorization: right" are a
-// caller's.
+// withTestServer runs f with a new testServer. Requests with "Authorization: right" are
+// authenticated.
 func withTestServer(t *testing.T, cfg Config, f func(t *testing.T, w *testServer)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -78,16 +78,16 @@ func (w *testServer) handler() http.Handler {
 		case "/read":
 			n, err := io.Copy(io.Discard, r.Body)
 			fmt.Fprint(rw, n, err)
-		case "/large": // more than net/http holds back until the handler returns
+		case "/large": // more than net/http buffers until the handler returns
 			_, _ = io.WriteString(rw, strings.Repeat("x", 8<<10))
 		case "/silent":
 		case "/panic":
 			panic(http.ErrAbortHandler)
-		case "/aborted": // a transfer whose remote breaks off
+		case "/aborted": // a transfer that the archive breaks off
 			_ = http.NewResponseController(rw).EnableFullDuplex()
 			_ = http.NewResponseController(rw).Flush()
 			panic(http.ErrAbortHandler)
-		case "/early": // an answer that comes while the upload is still read
+		case "/early": // a response that starts while the upload is still being read
 			_ = http.NewResponseController(rw).EnableFullDuplex()
 			_ = http.NewResponseController(rw).Flush()
 			go func() { _, _ = io.Copy(io.Discard, r.Body) }()
@@ -120,7 +120,7 @@ func (s *syncBuffer) String() string {
 	return s.b.String()
 }
 
-// openConns returns how many connections the server has.
+// openConns returns how many connections the server tracks.
 func (w *testServer) openConns() int {
 	b := w.server.tracker
 	b.mu.Lock()
@@ -132,7 +132,7 @@ func (w *testServer) openConns() int {
 func (w *testServer) dial(from, text string) net.Conn {
 	w.t.Helper()
 	c, err := w.hosts[from].Dial(w.t.Context(), w.addr)
-	for errors.Is(err, syscall.ECONNREFUSED) { // the queue is full, where the kernel would wait
+	for errors.Is(err, syscall.ECONNREFUSED) { // the accept queue is full; a real kernel would make the client wait
 		time.Sleep(time.Millisecond)
 		c, err = w.hosts[from].Dial(w.t.Context(), w.addr)
 	}
@@ -149,7 +149,7 @@ func rawRequest(method, path, header string) string {
 
 const authHeader = "Authorization: right\r\n"
 
-// readResponse reads one answer and returns whether the connection is kept.
+// readResponse reads one response, and returns its status and whether the connection is kept alive.
 func readResponse(t *testing.T, c net.Conn) (status int, kept bool) {
 	t.Helper()
 	must(t, c.SetReadDeadline(time.Now().Add(10*time.Minute)))
@@ -162,7 +162,7 @@ func readResponse(t *testing.T, c net.Conn) (status int, kept bool) {
 	return resp.StatusCode, !resp.Close
 }
 
-// closedAfter returns how long the server keeps a connection.
+// closedAfter returns how long it takes until the server closes the connection.
 func closedAfter(t *testing.T, c net.Conn) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -228,7 +228,7 @@ func TestServer_FullyReadBodyKeepsTheConnectionAlive(t *testing.T) {
 			if status, kept := readResponse(t, c); status != 200 || !kept {
 				t.Fatalf("status %d, kept %v", status, kept)
 			}
-			time.Sleep(10 * time.Second) // longer than what is left of a body may take
+			time.Sleep(10 * time.Second) // longer than lingerTimeout
 			_, err := io.WriteString(c, rawRequest("POST", "/read", authHeader+"Content-Length: 2\r\n")+"45")
 			must(t, err)
 		}
@@ -369,10 +369,10 @@ func TestServer_CloseInterruptsTheWaitForASlot(t *testing.T) {
 			w.dial(hostA, rawRequest("GET", "/hang", authHeader))
 			time.Sleep(time.Millisecond)
 		}
-	}) // which closes, and waits for Serve
+	}) // the cleanup closes the server and waits for Serve
 }
 
-// drain has the server drain, and returns how long that took once it has ended.
+// drain starts draining the server. The channel receives how long draining took.
 func (w *testServer) drain(ctx context.Context) <-chan time.Duration {
 	took, began := make(chan time.Duration, 1), time.Now()
 	go func() {
@@ -417,7 +417,7 @@ func TestServer_DrainDoesNotWaitForIdleConnections(t *testing.T) {
 	})
 }
 
-// Whoever sends one request after the other finds no connection closed.
+// A client that sends requests back to back must never hit a closed connection.
 func TestServer_DrainClosesAnActiveConnectionAfterAResponse(t *testing.T) {
 	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
 		c := w.dial(hostA, rawRequest("GET", "/", authHeader))
@@ -484,7 +484,7 @@ func TestServer_HeaderOfManyLinesIsNotKept(t *testing.T) {
 			t.Errorf("read for %v", took)
 		}
 		lines := strings.Repeat("A: b\r\n", maxHeaderLines-10)
-		body := strings.Repeat("\n", 3000) // no header, whatever it looks like
+		body := strings.Repeat("\n", 3000) // these empty lines must not count as header lines
 		c = w.dial(hostA, rawRequest("POST", "/read", authHeader+lines+"Content-Length: 3000\r\n")+body)
 		for range 2 {
 			if status, kept := readResponse(t, c); status != 200 || !kept {
@@ -496,7 +496,7 @@ func TestServer_HeaderOfManyLinesIsNotKept(t *testing.T) {
 	})
 }
 
-// TestLineCounter_SeesOnlyTheHeader however it is cut into pieces.
+// The count must not depend on how the input is split into reads.
 func TestLineCounter_SeesOnlyTheHeader(t *testing.T) {
 	for _, c := range []struct {
 		text  string
@@ -524,7 +524,7 @@ func TestServer_TLSIsBoundedInTheSameWay(t *testing.T) {
 	must(t, err)
 	secure, err := ca.Server("localhost")
 	must(t, err)
-	valid := time.Now() // the bubble is in another year
+	valid := time.Now() // the synctest bubble's clock is in another year
 	withTestServer(t, Config{TLS: secure}, func(t *testing.T, w *testServer) {
 		for range 100 {
 			w.dial(hostB, "\x16\x03\x01\x02\x00\x01\x00") // half of a handshake

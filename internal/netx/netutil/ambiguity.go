@@ -17,7 +17,7 @@ type ProxyAmbiguity struct {
 	target  *url.URL
 }
 
-// proxyRoute is the result of one rule for one URL.
+// proxyRoute is the route to one URL according to one of the two rules.
 type proxyRoute struct {
 	proxy    *url.URL // It is nil for a direct connection, and if err is set.
 	variable string   // The variable that names a proxy, even if no_proxy exempts the host.
@@ -116,7 +116,7 @@ func olderRoute(target *url.URL, getenv func(string) string) proxyRoute {
 	return proxyRoute{proxy: proxy, variable: variable}
 }
 
-// olderExempts reads no_proxy as Go does. Unlike in exempts, only commas separate entries,
+// olderExempts reads no_proxy as Go does. Unlike in noProxyExempts, only commas separate entries,
 // and ".example.com" does not match example.com itself.
 func olderExempts(list string, target *url.URL) bool {
 	host := strings.ToLower(target.Hostname())

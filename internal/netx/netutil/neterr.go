@@ -13,9 +13,9 @@ import (
 	"syscall"
 )
 
-// IsTLS reports whether TLS was tried and failed: a certificate that does not
-// verify, another version or cipher, a plaintext answer, an alert of either
-// side. Time that ran out during a handshake is no failure of TLS.
+// IsTLS reports whether err is a TLS failure: a certificate that does not verify, an incompatible
+// version or cipher, a plaintext response, or an alert from either side. A timeout during the
+// handshake does not count.
 func IsTLS(err error) bool {
 	_, caSetting := errors.AsType[*tls.CertificateVerificationError](err)
 	_, record := errors.AsType[tls.RecordHeaderError](err)
@@ -23,9 +23,9 @@ func IsTLS(err error) bool {
 	return caSetting || record || quic || isX509Error(err) || isTLSAlert(err) || isUntypedTLSError(err) || errors.Is(err, http.ErrSchemeMismatch)
 }
 
-// isUntypedTLSError knows what crypto/tls says without a type, of a certificate that it cannot
-// read or a version that it does not speak, by how it begins. What it says of a
-// connection that we have closed is about none of that.
+// isUntypedTLSError recognizes, by their prefix, the errors of crypto/tls that have no type, such
+// as an unparsable certificate or an unsupported version. It excludes the error for using a
+// connection that this side has already closed.
 func isUntypedTLSError(err error) bool {
 	for ; err != nil; err = errors.Unwrap(err) {
 		if text := err.Error(); strings.HasPrefix(text, "tls: ") {
@@ -35,7 +35,7 @@ func isUntypedTLSError(err error) bool {
 	return false
 }
 
-// isX509Error knows what x509 says where no handshake wraps it.
+// isX509Error recognizes errors of crypto/x509 that are not wrapped in a handshake error.
 func isX509Error(err error) bool {
 	_, authority := errors.AsType[x509.UnknownAuthorityError](err)
 	_, host := errors.AsType[x509.HostnameError](err)
@@ -44,28 +44,30 @@ func isX509Error(err error) bool {
 	return authority || host || invalid || roots
 }
 
-// isTLSAlert knows an alert, whose type crypto/tls does not export, by the operation
-// of the net.OpError around it. That a peer refuses our certificate arrives so.
+// isTLSAlert recognizes a TLS alert by the operation of the enclosing net.OpError, because
+// crypto/tls does not export the alert's type. A peer's refusal of the client certificate arrives
+// in this form.
 func isTLSAlert(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && (op.Op == "remote error" || op.Op == "local error")
 }
 
-// RefusedCertificate are the alerts by which a server refuses a client's certificate
-// or the lack of one (RFC 8446, 6.2).
+// ClientCertAlerts are the TLS alerts with which a server refuses a client certificate, or the lack
+// of one (RFC 8446, 6.2).
 var RefusedCertificate = []tls.AlertError{42, 43, 44, 45, 46, 48, 49, 116}
 
-// SaysAlert reports whether either side sent one of these alerts. It is known by its
-// text: crypto/tls does not export the type that a connection returns.
+// HasTLSAlert reports whether err is one of the given alerts, sent by either side. It compares the
+// error text, because crypto/tls does not export the type that a connection returns.
 func SaysAlert(err error, alerts []tls.AlertError) bool {
 	op, _ := errors.AsType[*net.OpError](err)
 	return isTLSAlert(err) &&
 		slices.ContainsFunc(alerts, func(a tls.AlertError) bool { return op.Err.Error() == a.Error() })
 }
 
-// Hint says what is wrong with the certificate or the protocol of a remote and what to
-// do about it, or "" where err does not tell. The remote is called whose, "server" say;
-// key is the setting that holds its URL, and verify the one that can name its CA.
+// TLSHint explains a problem with a remote host's certificate or protocol, and how to fix it. It
+// returns "" if it does not recognize err. remoteName is what the message calls the host, such as
+// "server". urlSetting is the setting that holds the host's URL, and caSetting is the setting that
+// can name its CA file.
 func Hint(err error, remoteName, urlSetting, caSetting string) string {
 	_, authority := errors.AsType[x509.UnknownAuthorityError](err)
 	name, isName := errors.AsType[x509.HostnameError](err)
@@ -91,16 +93,16 @@ func Hint(err error, remoteName, urlSetting, caSetting string) string {
 	return ""
 }
 
-// IsTimeout reports whether time ran out: a context's, a deadline's, or that of
-// an error which says so of itself.
+// IsTimeout reports whether err is a timeout: an expired context, an expired I/O deadline, or an
+// error whose Timeout method returns true.
 func IsTimeout(err error) bool {
 	var t interface{ Timeout() bool }
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) ||
 		errors.As(err, &t) && t.Timeout()
 }
 
-// IsDial reports whether no connection came about, to the host or to the proxy
-// before it: nothing was sent.
+// IsDial reports whether err means that no connection was established, to the host or to its proxy,
+// so that nothing was sent.
 func IsDial(err error) bool {
 	if _, dns := errors.AsType[*net.DNSError](err); dns {
 		return true

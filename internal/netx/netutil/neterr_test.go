@@ -18,8 +18,8 @@ import (
 	"orthanc-oauth/internal/testkit/freeport"
 )
 
-// tlsFailure is what a client is told by a server of ours. Change adapts the two
-// sides, which would understand each other otherwise.
+// tlsFailure returns the error of a request to a local TLS server. The request would succeed unless
+// change makes the two configurations incompatible.
 func tlsFailure(t *testing.T, change func(client, server *tls.Config)) error {
 	t.Helper()
 	s := httptest.NewUnstartedServer(http.NotFoundHandler())
@@ -49,7 +49,7 @@ func get(t *testing.T, url string, transport *http.Transport) error {
 	return err
 }
 
-// silentServerAddr is the address of a server that accepts and says nothing.
+// silentServerAddr returns the address of a server that accepts connections and never responds.
 func silentServerAddr(t *testing.T) string {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -60,7 +60,7 @@ func silentServerAddr(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// writeAfterCloseError is what a TLS connection says that we have closed for writing.
+// writeAfterCloseError returns the error from writing to a TLS connection after CloseWrite.
 func writeAfterCloseError(t *testing.T) error {
 	t.Helper()
 	s := httptest.NewTLSServer(http.NotFoundHandler())
@@ -78,7 +78,7 @@ func writeAfterCloseError(t *testing.T) error {
 	return err
 }
 
-// errorKinds is what the three functions should say of an error.
+// errorKinds holds the results of IsTLS, IsTimeout and IsDial for an error.
 type errorKinds struct{ tls, timeout, dial bool }
 
 func TestErrors_AreClassified(t *testing.T) {

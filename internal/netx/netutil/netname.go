@@ -1,14 +1,12 @@
-// Package netutil compares the names by which hosts are called: the origins of
-// URLs and what stays on this machine. It finds the proxy that leads to a host, whose
-// name is no URL: it has a user and a password. A ProxySelector falls back to another route if
-// the proxy variables are ambiguous. A Book looks names up, and Trouble says why one leads
-// nowhere.
+// Package netutil has helpers for outgoing connections:
 //
-// It imports only the standard library, so that every package may use it.
-//
-// It also tells kinds of network errors apart: where TLS failed, where
-// time ran out, where no connection came about. The standard library has a dozen
-// types for the first, some of them unexported.
+//   - Host names: comparing the origins of URLs, recognizing loopback addresses, and matching
+//     certificate names (hostname.go).
+//   - Errors: telling TLS failures, timeouts and failed dials apart, and suggesting a fix for TLS
+//     and DNS errors (errors.go, dns_hint.go). The standard library has a dozen types for TLS
+//     failures, some of them unexported.
+//   - HTTP proxies: finding a URL's proxy the way libcurl does (proxy.go), and falling back to
+//     another route if the proxy variables are ambiguous (proxy_ambiguity.go, proxy_selector.go).
 //
 // It imports only the standard library, so that every package may use it.
 package netutil
@@ -20,18 +18,18 @@ import (
 	"strings"
 )
 
-// SameOrigin reports whether two URLs have one scheme, host and port, which is
-// as far as a token may go.
+// SameOrigin reports whether two URLs have the same scheme, host and port. A token may be sent only
+// within its server's origin.
 func SameOrigin(a, b *url.URL) bool { return strings.EqualFold(a.Scheme, b.Scheme) && SameHost(a, b) }
 
-// Origin names the origin of a URL in one way: two URLs have the same if and only
-// if they are of the SameOrigin.
+// Origin returns the canonical form of a URL's origin. Two URLs have equal results if and only if
+// SameOrigin is true for them.
 func Origin(u *url.URL) string {
 	return strings.ToLower(u.Scheme) + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), portOrDefault(u))
 }
 
-// SameHost reports whether two URLs have one host and port, where the port that
-// is not written is the scheme's.
+// SameHost reports whether two URLs have the same host and port. A missing port means the scheme's
+// default port.
 func SameHost(a, b *url.URL) bool {
 	return strings.EqualFold(a.Hostname(), b.Hostname()) && portOrDefault(a) == portOrDefault(b)
 }
@@ -46,9 +44,9 @@ func portOrDefault(u *url.URL) string {
 	return "80"
 }
 
-// IsLoopback reports whether a host name or an IP address stays on this machine,
-// so that what is sent there needs no TLS. Names below localhost do not count:
-// Go asks the network's resolver for them.
+// IsLoopback reports whether a host name or an IP address refers to this machine, so that traffic
+// to it needs no TLS. Subdomains of localhost do not count, because Go resolves them through the
+// network's DNS server.
 func IsLoopback(host string) bool {
 	if addr, err := netip.ParseAddr(host); err == nil {
 		return addr.Unmap().IsLoopback()
@@ -56,8 +54,8 @@ func IsLoopback(host string) bool {
 	return strings.EqualFold(strings.TrimSuffix(host, "."), "localhost")
 }
 
-// IsPattern reports whether s is a DNS name as certificates spell it, or one with
-// "*." in front. An address is none.
+// IsCertNamePattern reports whether s is a DNS name in the form that certificates use, optionally
+// preceded by "*.". An IP address is not a valid pattern.
 func IsPattern(s string) bool {
 	name := strings.TrimPrefix(s, "*.")
 	if len(name) > 253 {
@@ -83,10 +81,10 @@ func isDNSLabel(s string) bool {
 	})
 }
 
-// Match reports whether a name that a certificate carries is the one of a
-// pattern, whatever the case. "*." in front of the pattern stands for one label,
-// which may be a star itself; that of a name stands for nothing, since whoever
-// has a certificate for all names of a domain is not meant by one of them.
+// MatchCertName reports whether a DNS name from a certificate matches a pattern, ignoring case. A
+// leading "*." in the pattern matches exactly one label, which may itself be "*". A "*" in the name
+// is not a wildcard: a pattern for one host must not accept the holder of a wildcard certificate
+// for the whole domain.
 func Match(pattern, name string) bool {
 	domain, wild := strings.CutPrefix(pattern, "*.")
 	if !wild {
@@ -96,8 +94,8 @@ func Match(pattern, name string) bool {
 	return ok && strings.EqualFold(domain, rest) && (label == "*" || isDNSLabel(label))
 }
 
-// IsService reports whether a name is that of a service, as DNS SRV records have it
-// (RFC 2782): _gossip._tcp.example.com. They name hosts and ports.
+// IsSRVName reports whether name has the form of a DNS SRV name (RFC 2782), such as
+// _gossip._tcp.example.com. SRV records list both hosts and ports.
 func IsService(name string) bool {
 	service, rest, _ := strings.Cut(name, ".")
 	proto, host, _ := strings.Cut(rest, ".")

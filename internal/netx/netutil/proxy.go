@@ -12,25 +12,27 @@ import (
 	"strings"
 )
 
-// ErrProxy says that a proxy cannot be read. It does not repeat the text, which
-// may hold a password.
+// ErrProxy means that a proxy address cannot be parsed. The message omits the address, which may
+// contain a password.
 var ErrProxy = errors.New("cannot be read; expected host:port or http://user:password@host:port")
 
-// proxyVariables name the proxy of a scheme, the first that is not empty. HTTP_PROXY is
-// none of them: libcurl leaves it out, since a web server's caller can set it.
+// proxyVariables lists the environment variables that name the proxy for each scheme. The first
+// non-empty variable wins. As in libcurl, HTTP_PROXY is left out, because under CGI a web server's
+// client can set it.
 var proxyVariables = map[string][]string{
 	"http":  {"http_proxy", "all_proxy", "ALL_PROXY"},
 	"https": {"https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"},
 }
 
-// ProxyFor returns the proxy that leads to a URL, or nil, as libcurl finds it: configured,
-// which is Orthanc's HttpProxy, or the environment's where that is empty, unless no_proxy
-// exempts the host. This machine's own addresses are always exempt.
+// ProxyFor returns the proxy for a URL, or nil, by libcurl's rules. It uses configured, which is
+// Orthanc's HttpProxy, or the environment if configured is empty. No proxy is used if no_proxy
+// exempts the host. Loopback addresses are always exempt.
 func ProxyFor(u *url.URL, configured string) (*url.URL, error) {
 	r := currentRoute(u, configured, os.Getenv)
 	return r.proxy, r.err
 }
 
+// currentRoute applies the rules of ProxyFor.
 func currentRoute(u *url.URL, configured string, getenv func(string) string) proxyRoute {
 	name, text := "HttpProxy", configured
 	if text == "" {
@@ -58,9 +60,9 @@ func firstSetVariable(getenv func(string) string, names ...string) (name, value 
 	return name, value
 }
 
-// noProxyExempts reports whether a no_proxy lists a host: by its name, a domain above it, its
-// address or a network. libcurl knows no ports and no stars beside other entries; other
-// programs do, for which the list may have been written.
+// noProxyExempts reports whether a no_proxy list matches a URL's host by name, parent domain,
+// address or network. Unlike libcurl, it also accepts ports, and stars among other entries, because
+// the list may have been written for other programs that support them.
 func noProxyExempts(list string, u *url.URL) bool {
 	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
 	addr, notIP := netip.ParseAddr(host)
@@ -87,13 +89,13 @@ func noProxyExempts(list string, u *url.URL) bool {
 	return false
 }
 
-// proxyPorts are libcurl's for proxies that name none.
+// proxyPorts are libcurl's default ports for proxies.
 var proxyPorts = map[string]string{"http": "1080", "https": "443", "socks5": "1080", "socks5h": "1080"}
 
-// ParseProxy reads a proxy as libcurl does, which Orthanc gives it to. What
-// passwords contain is no URL, so net/url does not read it: the host begins after
-// the last @, the password after the first colon, and of a percent sign only what
-// stands before two hexadecimal digits is decoded.
+// ParseProxy parses a proxy address the way libcurl does, to which Orthanc passes it. net/url
+// cannot be used, because passwords often contain characters that are invalid in a URL. The host
+// begins after the last @, and the password after the first colon. A percent sign is decoded only
+// if two hexadecimal digits follow it.
 func ParseProxy(text string) (*url.URL, error) {
 	scheme, rest, found := strings.Cut(text, ":/") // one slash is enough for libcurl
 	if !found {

@@ -46,7 +46,7 @@ func TestParseProxy_AsLibcurl(t *testing.T) {
 func TestProxyFor_AsLibcurl(t *testing.T) {
 	const here, other = "proxy:3128", "http://other:1"
 	for _, c := range []struct {
-		url, env string // NAME=value, one a line
+		url, env string // NAME=value, one per line
 		direct   bool
 	}{
 		{"https://pacs", "https_proxy=" + here, false},
@@ -77,7 +77,7 @@ func TestProxyFor_AsLibcurl(t *testing.T) {
 		{"https://[fd00::1]", "no_proxy=fd00:0::1", true},
 		{"https://[fd00::1]", "no_proxy=fd00::/8", true},
 
-		// As other programs read it, and libcurl does not.
+		// Other programs support these entries, but libcurl does not.
 		{"https://a.lan", "no_proxy=x,*", true},
 		{"https://a.lan", "no_proxy=*.lan", true},
 		{"https://a.lan", "no_proxy=a.lan:443", true},
@@ -107,7 +107,7 @@ func TestProxyFor_AsLibcurl(t *testing.T) {
 	}
 }
 
-// What cannot be read must not send a request past the proxy.
+// An invalid proxy address must cause an error, not a direct connection that bypasses the proxy.
 func TestProxyFor_NamesTheVariableThatCannotBeRead(t *testing.T) {
 	t.Setenv("no_proxy", "")
 	t.Setenv("https_proxy", "")

@@ -55,7 +55,7 @@ type ProxySelector struct {
 	History    *ProxyHistory
 	Dial       func(ctx context.Context, network, addr string) (net.Conn, error)
 	Log        *slog.Logger
-	// Go runs a task in the background, as the method of life.Group does.
+	// Go runs a task in the background. It has the signature of taskgroup.Group.Go.
 	Go func(task string, run func(context.Context)) bool
 }
 
@@ -68,8 +68,8 @@ func (s *ProxySelector) DialContext(ctx context.Context, network, addr string) (
 	return conn, err
 }
 
-// Proxy returns the proxy for a request, or nil. It looks for a working route only if the
-// request's context has a ProxyAttempt, and then gives the same answer for that attempt.
+// Proxy returns the proxy for a request, or nil. It looks for a working route only if the request's
+// context has a ProxyAttempt, and then always returns the same result for that attempt.
 func (s *ProxySelector) Proxy(req *http.Request) (*url.URL, error) {
 	attempt, tracked := req.Context().Value(attemptKey{}).(*ProxyAttempt)
 	if !tracked {
@@ -174,9 +174,9 @@ func (s *ProxySelector) probeRoute(ctx context.Context, limit time.Duration, r p
 
 type attemptKey struct{}
 
-// ProxyAttempt is the route of one request. A ProxySelector fills it in on the request's
-// goroutine, and whoever sends the request reports the outcome. With another Proxy function it
-// stays empty, and its methods have no effect.
+// ProxyAttempt is the route of one request. A ProxySelector fills it in on the request's goroutine,
+// and the code that sends the request reports the outcome. With another Proxy function it stays
+// empty, and its methods have no effect.
 type ProxyAttempt struct {
 	once      sync.Once
 	history   *ProxyHistory
@@ -199,7 +199,7 @@ func (a *ProxyAttempt) Reached() {
 	}
 }
 
-// Answered calls Reached unless the answer may be a proxy's own. Without TLS, only a success
+// Answered calls Reached unless the response may be a proxy's own. Without TLS, only a success
 // shows that a proxy has reached the host, and only if it cannot be the proxy's block page.
 func (a *ProxyAttempt) Answered(resp *http.Response) {
 	if !a.fellBack {

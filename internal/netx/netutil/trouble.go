@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Trouble says why a name has led to no address, and what to do about it; nothing where err
-// is about something else. Key is the setting that holds the name.
+// DNSHint explains why a DNS lookup failed and how to fix it. Both results are empty if err is not
+// a DNS error. setting names the setting that holds the host name.
 func Trouble(err error, setting string) (problem, fix string) {
 	dns, isDNS := errors.AsType[*net.DNSError](err)
 	switch {
@@ -21,16 +21,17 @@ func Trouble(err error, setting string) (problem, fix string) {
 	return "DNS fails to look up " + dns.Name, "look at this machine's DNS servers: " + lookupCommand(dns.Name)
 }
 
-// SlowDNS says that time ran out in a lookup: resolvers wait 5 s for each server.
+// SlowDNS is the message for a lookup that timed out. The likely cause is a DNS server that is
+// down, because resolvers wait 5 s for each server.
 const SlowDNS = "DNS is slow here: a server in /etc/resolv.conf seems to be down"
 
-// hostNameChars are those of names in DNS, and no shell reads them.
+// hostNameChars are the characters of DNS names. None of them is special to a shell.
 const hostNameChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_."
 
-// lookupCommand asks DNS for a name.
+// lookupCommand returns a shell command that looks up name.
 func lookupCommand(name string) string {
 	if strings.Trim(name, hostNameChars) != "" || strings.HasPrefix(name, "-") {
-		name = "HOST" // to be put in: people copy the command
+		name = "HOST" // a placeholder: people paste the command into a shell
 	}
 	if IsService(name) {
 		return "dig srv " + name
@@ -38,7 +39,7 @@ func lookupCommand(name string) string {
 	return "getent hosts " + name
 }
 
-// IsUnknown reports whether DNS has answered that a name leads nowhere.
+// IsHostNotFound reports whether DNS has responded that the name does not exist.
 func IsUnknown(err error) bool {
 	dns, isDNS := errors.AsType[*net.DNSError](err)
 	return isDNS && dns.IsNotFound

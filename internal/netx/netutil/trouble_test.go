@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// People copy the command, and whoever chose the name has not written it.
+// People paste the suggested command into a shell, so a host name must not be able to inject
+// another command.
 func TestDNSHint_SuggestedCommandIsShellSafe(t *testing.T) {
 	for name, want := range map[string]string{
 		"archive.example.com": "getent hosts archive.example.com", "_dicom._tcp.example.com": "dig srv _dicom._tcp.example.com",

@@ -1,12 +1,12 @@
-// Package tcpwatch gives up TCP connections whose path is dead, and not those
-// whose other end takes its time.
+// Package tcpwatch closes TCP connections whose network path is dead, without closing connections
+// whose remote end is merely slow.
 //
-// Both look the same from above: nothing comes back. Below, a remote that has
-// stopped reading still acknowledges, and a path that has lost a router does not.
-// So each connection has keep-alive for while it is idle, and for while it is not a
-// look at the kernel's TCP_INFO; docs/decisions.md, Dead connections are closed early,
-// compares it with socket options. Elsewhere than on Linux the second is left to the
-// kernel's patience.
+// To the application both cases look the same: no data arrives. TCP can tell them apart, because a
+// host that has stopped reading still sends acknowledgements, and a broken path delivers none. Each
+// connection uses TCP keep-alive while it is idle, and is checked through the kernel's TCP_INFO
+// while it is sending; docs/decisions.md, Dead connections are closed early, compares this with
+// socket options. The second check works only on Linux. On other systems, the kernel's own
+// retransmission timeout applies.
 package tcpwatch
 
 import (
@@ -19,28 +19,25 @@ import (
 	"time"
 )
 
-// keepAlive finds out within 11 s that a kept connection leads nowhere: this host
-// has another address since, or a firewall has forgotten the connection. The next
-// request would be sent into it and wait for its answer's whole time. A remote that
-// thinks about its answer answers the probes. Conn looks after what is sent in
-// those 11 s.
+// keepAlive detects within 11 s that an idle connection is dead, because this host's address has
+// changed or a firewall has dropped the connection's state. Otherwise the next request would be
+// written to it and wait for the full response timeout. A remote host that is slow to respond still
+// acknowledges the probes. Conn handles data that is sent during those 11 s.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
-// ackTimeout is how long a remote's host may acknowledge nothing of what was
-// sent to it. It is longer than keepAlive needs (11 s), so that a request that
-// net/http sends again does not meet another kept connection of the same dead
-// path; and longer than a router or a virtual machine takes to move.
+// ackTimeout is how long a remote host may leave sent data unacknowledged. It is longer than the 11
+// s of keepAlive, so that a request that net/http retries does not pick another idle connection on
+// the same dead path. It is also longer than it takes a router or a virtual machine to move.
 const ackTimeout = 15 * time.Second
 
-// errAckTimeout is what the kernel would say as well, after a quarter of an hour.
+// errAckTimeout wraps the error that the kernel would return too, but only after 15 minutes.
 var errAckTimeout = fmt.Errorf("the remote's host acknowledges nothing: %w", syscall.ETIMEDOUT)
 
-// ErrMoved is for a kept connection from an address that this host has no more.
-// Nothing was sent into it, so net/http takes another one.
+// ErrLocalAddrLost is returned for an idle connection whose local address this host no longer has.
+// Nothing was written to the connection, so net/http retries on another one.
 var ErrMoved = fmt.Errorf("this host has lost the connection's address: %w", syscall.EADDRNOTAVAIL)
 
-// Dialer returns a function that dials as net.Dialer does, and watches what it has
-// connected.
+// Dialer returns a function that dials like net.Dialer and wraps each TCP connection with Watch.
 func Dialer(timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	dialer := &net.Dialer{Timeout: timeout, KeepAliveConfig: keepAlive}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -52,41 +49,40 @@ func Dialer(timeout time.Duration) func(ctx context.Context, network, addr strin
 	}
 }
 
-// Conn is a TCP connection that is given up when its path is dead. keepAlive
-// sees to that while nothing is on its way to the remote; but what has been sent
-// and is not acknowledged holds keep-alive back, and is repeated for 15 min. A
-// remote that has stopped reading still acknowledges and is waited for, which is
-// why this is not TCP_USER_TIMEOUT.
+// Conn is a TCP connection that closes itself when its network path is dead. keepAlive covers idle
+// connections, but unacknowledged data suspends the keep-alive probes and is retransmitted for 15
+// minutes. TCP_USER_TIMEOUT is not used, because it would also close the connection to a host that
+// has stopped reading but still acknowledges.
 type Conn struct {
 	*net.TCPConn
 	limit         time.Duration
 	timer         *time.Timer
 	dead          atomic.Bool
 	createdAt     time.Time
-	lastReadNanos atomic.Int64 // when something was read, in ns since made; 0: not since the last write
+	lastReadNanos atomic.Int64 // time of the last read, in ns since createdAt; 0 if there was none since the last write
 }
 
-// Watch gives conn up once the remote's host has acknowledged nothing for limit of
-// what it was sent.
+// Watch wraps conn so that it is closed once the remote host has left sent data unacknowledged for
+// limit.
 func Watch(conn *net.TCPConn, limit time.Duration) *Conn {
 	c := &Conn{TCPConn: conn, limit: limit, createdAt: time.Now()}
 	c.timer = time.AfterFunc(limit, c.checkPath)
-	c.timer.Reset(limit) // look reads timer, which is set only now
+	c.timer.Reset(limit) // orders the assignment of timer before checkPath reads it
 	return c
 }
 
-// checkPath gives the connection up, or looks again when it could next be time. At a
-// connection that is closed it ends.
+// checkPath closes the connection if its path is dead, and otherwise schedules the next check for
+// the earliest time at which it could be. Checks stop once the connection is closed.
 func (c *Conn) checkPath() {
 	sinceAck, unacknowledged, err := ackStatus(c.TCPConn)
 	switch {
 	case err != nil:
 	case unacknowledged && sinceAck >= c.limit:
 		c.dead.Store(true)
-		// A reset: the kernel would go on sending, and a STOW that was reported as
-		// failed be stored when the path is back.
-		c.SetLinger(0)    //nolint:errcheck // fails only where it is closed
-		c.TCPConn.Close() //nolint:errcheck // nobody could do more
+		// Close with a reset. Otherwise the kernel would keep retransmitting, and a STOW request
+		// that was reported as failed could be stored once the path recovers.
+		c.SetLinger(0)    //nolint:errcheck // fails only if the connection is already closed
+		c.TCPConn.Close() //nolint:errcheck // a failed close cannot be handled
 	default:
 		c.timer.Reset(max(c.limit-sinceAck, time.Second))
 	}
@@ -99,13 +95,13 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return n, c.translateError(err)
 }
 
-// addrCheckInterval is for how long what was read proves that this host has the address. To look
-// costs a socket, which is a fifth of a small request's processor time.
+// addrCheckInterval is how long a successful read counts as proof that this host still has the
+// local address. A check opens a socket, which costs a fifth of a small request's processor time.
 const addrCheckInterval = 10 * time.Millisecond
 
-// Write implements net.Conn. Before a request on a kept connection it looks
-// whether this host still has the address, and not between the pieces of an
-// upload, which survives a short absence.
+// Write implements net.Conn. Before a new request on a reused connection, it checks that this host
+// still has the local address. It does not check between the writes of one upload, which can
+// survive a short loss of the address.
 func (c *Conn) Write(p []byte) (int, error) {
 	if lastRead := time.Duration(c.lastReadNanos.Swap(0)); lastRead != 0 && time.Since(c.createdAt)-lastRead >= addrCheckInterval && localAddrLost(c.TCPConn) {
 		return 0, ErrMoved
@@ -114,8 +110,8 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return n, c.translateError(err)
 }
 
-// localAddrLost reports whether this host no longer has the connection's address: a
-// socket could not be bound to it any more.
+// localAddrLost reports whether this host no longer has the connection's local address. It tests
+// this by binding a socket to the address.
 func localAddrLost(conn *net.TCPConn) bool {
 	local, ok := conn.LocalAddr().(*net.TCPAddr)
 	if !ok {
@@ -128,7 +124,7 @@ func localAddrLost(conn *net.TCPConn) bool {
 	return errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
-// translateError tells a connection that was given up from one that was closed.
+// translateError returns errAckTimeout instead of err if checkPath has closed the connection.
 func (c *Conn) translateError(err error) error {
 	if err != nil && c.dead.Load() {
 		return errAckTimeout

@@ -13,8 +13,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// The far end drops what arrives before TCP sees it, as if a router had forgotten
-// the connection.
+// A socket filter at the far end drops packets before TCP sees them, as if a router had lost the
+// connection's state.
 func TestWatch_ClosesAConnectionWithoutAcknowledgements(t *testing.T) {
 	testenv.SocketFilter(t)
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -53,7 +53,7 @@ func TestWatch_ClosesAConnectionWithoutAcknowledgements(t *testing.T) {
 	}
 }
 
-// The kernel cannot send what is written then, and does not say so.
+// Without the local address, the kernel cannot send written data, and reports no error.
 func TestWatch_ClosesAnActiveConnectionWhoseLocalAddressIsGone(t *testing.T) {
 	if !testenv.OwnNetwork(t) {
 		return
@@ -84,8 +84,8 @@ func TestWatch_ClosesAnActiveConnectionWhoseLocalAddressIsGone(t *testing.T) {
 	}
 }
 
-// TestDialer_ProbesIdleConnections: chaos/containers found transfers that were
-// sent into connections of an address that the host no longer had, and waited.
+// This is a regression test: in chaos/containers, transfers hung on idle connections whose local
+// address the host no longer had.
 func TestDialer_ProbesIdleConnections(t *testing.T) {
 	remote := httptest.NewServer(http.NotFoundHandler())
 	defer remote.Close()
@@ -105,7 +105,7 @@ func TestDialer_ProbesIdleConnections(t *testing.T) {
 	options := map[string]int{}
 	err = raw.Control(func(fd uintptr) {
 		for name, option := range map[string]int{"idle": unix.TCP_KEEPIDLE, "interval": unix.TCP_KEEPINTVL, "count": unix.TCP_KEEPCNT} {
-			options[name], _ = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, option) // 0 fails below
+			options[name], _ = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, option) // after an error the value is 0, which fails the check below
 		}
 		options["on"], _ = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE)
 	})
@@ -116,7 +116,7 @@ func TestDialer_ProbesIdleConnections(t *testing.T) {
 	if options["on"] == 0 || options["idle"] == 0 || seconds > 15 {
 		t.Errorf("a dead connection is found out after %d s: %v", seconds, options)
 	}
-	// What is sent again must not meet another connection of the same dead path.
+	// A retried request must not pick another connection on the same dead path.
 	if watched.limit <= time.Duration(seconds)*time.Second {
 		t.Errorf("a connection in use is given up after %v, idle ones later: %d s", watched.limit, seconds)
 	}

@@ -7,13 +7,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ackStatus reports how long ago the other end last acknowledged anything, and
-// whether it has been sent data in vain since. That is data which was repeated,
-// or which this host could not send at all, because it has lost the address or
-// the route: Linux then tries as it probes a window that is shut, though the
-// window is open. Where the other end does keep it shut there is nothing to
-// repeat, and the probes become ever rarer, so that silence alone means little.
-// Twice, because the first may be due at once after this machine was suspended.
+// ackStatus reports how long ago the remote host last acknowledged anything, and whether data has
+// gone unacknowledged since then.
+//
+// Data counts as unacknowledged if it was retransmitted, or if this host could not send it at all
+// because it has lost the address or the route. In the latter case Linux sends zero-window probes
+// although the window is open. If the remote host really keeps its window closed, nothing is
+// retransmitted and the probes become ever rarer, so the time alone means little. Two
+// retransmissions or probes are required, because the first may be due immediately after this
+// machine resumes from suspension.
 func ackStatus(conn *net.TCPConn) (since time.Duration, unacknowledged bool, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {

@@ -8,5 +8,5 @@ import (
 	"time"
 )
 
-// ackStatus is not known here: such a connection is left to the kernel's patience.
+// ackStatus is not supported on this system, so the kernel's own retransmission timeout applies.
 func ackStatus(*net.TCPConn) (time.Duration, bool, error) { return 0, false, errors.ErrUnsupported }
