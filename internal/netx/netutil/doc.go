@@ -1,0 +1,12 @@
+// Package netutil has helpers for outgoing connections:
+//
+//   - Host names: comparing the origins of URLs, recognizing loopback addresses, and matching
+//     certificate names (hostname.go).
+//   - Errors: telling TLS failures, timeouts and failed dials apart, and suggesting a fix for TLS
+//     and DNS errors (errors.go, dns_hint.go). The standard library has a dozen types for TLS
+//     failures, some of them unexported.
+//   - HTTP proxies: finding a URL's proxy the way libcurl does (proxy.go), and falling back to
+//     another route if the proxy variables are ambiguous (proxy_ambiguity.go, proxy_selector.go).
+//
+// It imports only the standard library, so that every package may use it.
+package netutil
