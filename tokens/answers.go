@@ -8,121 +8,123 @@ import (
 )
 
 const (
-	// doubts is how many refusals in a row that may be about the request make a
+	// ambiguousRejectionThreshold is how many refusals in a row that may be about the request make a
 	// complaint about the token. A token that was never taken needs no more than one.
-	doubts = 3
-	// holdFor is how long what cannot be sent twice waits for a replacement under way
+	ambiguousRejectionThreshold = 3
+	// replacementWaitTimeout is how long what cannot be sent twice waits for a replacement under way
 	// of a token that its server has refused: as long as a flight may take. With 3 s,
 	// ten nodes lost 38 uploads where the provider took 5 s, with this 4 to 7.
-	holdFor = backend.FlightBudget
-	// backFor is for how long a server may refuse a new token before anybody complains: its
+	replacementWaitTimeout = backend.FlightBudget
+	// fallbackWindow is for how long a server may refuse a new token before anybody complains: its
 	// clock is a few seconds behind the provider's, or it fetches the signing keys late.
-	backFor = 10 * time.Second
+	fallbackWindow = 10 * time.Second
 )
 
-// answers is what a server has said of one token, and what is done about that. The
+// acceptanceState is what a server has said of one token, and what is done about that. The
 // source's mutex guards what is not atomic. Times are on the manager's clock.
-type answers struct {
-	accepted  atomic.Bool   // the server has taken it at least once
-	refusals  atomic.Int32  // since the server last took it
-	refused   atomic.Bool   // one of these was reason to complain, and nothing has replaced the token
-	replaces  atomic.Bool   // this token replaced one that the server refused; it has not been refused itself
-	confirmed atomic.Uint64 // the generation as which it ended the server's pace
+type acceptanceState struct {
+	accepted           atomic.Bool   // the server has taken it at least once
+	rejections         atomic.Int32  // since the server last took it
+	needsReplacement   atomic.Bool   // one of these was reason to complain, and nothing has replaced the token
+	awaitsConfirmation atomic.Bool   // this token replaced one that the server refused; it has not been refused itself
+	confirmedGen       atomic.Uint64 // the generation as which it ended the server's pace
 
-	trusted bool // the server took a token right before the first refusal
-	plain   bool // at least one refusal was about the token for certain: a 401
+	acceptedBefore bool // the server took a token right before the first refusal
+	saw401         bool // at least one refusal was about the token for certain: a 401
 
-	asking    int           // complaints of this process under way
-	elsewhere time.Duration // when another node's is no longer worth waiting for; 0: there is none
-	over      chan struct{} // closed when neither is under way; nil where nobody waits
-	paced     *Error        // what the last complaint was told
-	until     time.Duration // no other before
+	localRequests   int           // complaints of this process under way
+	peerUntil       time.Duration // when another node's is no longer worth waiting for; 0: there is none
+	replacementDone chan struct{} // closed when neither is under way; nil where nobody waits
+	cooldownErr     *Error        // what the last complaint was told
+	cooldownUntil   time.Duration // no other before
 
-	former *grant        // the server took it until this token came, and is sent it while it refuses this one
-	back   time.Duration // until when; 0 before the first refusal
+	previous      *grantedToken // the server took it until this token came, and is sent it while it refuses this one
+	fallbackUntil time.Duration // until when; 0 before the first refusal
 }
 
-// doubted reports whether a refusal that may be about the request is reason enough to
+// blamesToken reports whether a refusal that may be about the request is reason enough to
 // complain about the token.
-func (a *answers) doubted() bool { return a.refusals.Load() >= doubts || !a.accepted.Load() }
-
-// left is for how long a replacement under way is worth waiting for.
-func (a *answers) left(now time.Duration) time.Duration {
-	if a.asking > 0 && a.refused.Load() {
-		return holdFor
-	}
-	return max(0, a.elsewhere-now)
+func (a *acceptanceState) blamesToken() bool {
+	return a.rejections.Load() >= ambiguousRejectionThreshold || !a.accepted.Load()
 }
 
-// letGo ends the wait for a replacement if none is under way.
-func (a *answers) letGo(now time.Duration) {
-	if a.over != nil && a.left(now) == 0 {
-		close(a.over)
-		a.over = nil
+// remainingWait is for how long a replacement under way is worth waiting for.
+func (a *acceptanceState) remainingWait(now time.Duration) time.Duration {
+	if a.localRequests > 0 && a.needsReplacement.Load() {
+		return replacementWaitTimeout
+	}
+	return max(0, a.peerUntil-now)
+}
+
+// releaseWaiters ends the wait for a replacement if none is under way.
+func (a *acceptanceState) releaseWaiters(now time.Duration) {
+	if a.replacementDone != nil && a.remainingWait(now) == 0 {
+		close(a.replacementDone)
+		a.replacementDone = nil
 	}
 }
 
-// standIn returns what may be sent in place of the token, if anything.
-func (a *answers) standIn(now time.Duration) *grant {
-	f := a.former
-	if f == nil || a.accepted.Load() || f.answers.refusals.Load() > 0 || now >= f.hard || a.back > 0 && now >= a.back {
+// usableFallback returns what may be sent in place of the token, if anything.
+func (a *acceptanceState) usableFallback(now time.Duration) *grantedToken {
+	previous := a.previous
+	if previous == nil || a.accepted.Load() || previous.acceptance.rejections.Load() > 0 || now >= previous.usableUntil || a.fallbackUntil > 0 && now >= a.fallbackUntil {
 		return nil
 	}
-	return f
+	return previous
 }
 
-// follow notes what the server takes as g comes: the held token or, if it never took that
+// inheritFrom notes what the server takes as g comes: the held token or, if it never took that
 // one, still the one before. What it refuses, or what is another client's, is never gone
 // back to.
-func (g *grant) follow(held *grant) {
-	before := held.answers
-	g.answers.replaces.Store(before.refused.Load() && before.plain)
+func (g *grantedToken) inheritFrom(held *grantedToken) {
+	before := held.acceptance
+	g.acceptance.awaitsConfirmation.Store(before.needsReplacement.Load() && before.saw401)
 	switch {
-	case !held.of(g.cred):
+	case !held.belongsTo(g.cred):
 	case !before.accepted.Load():
-		if f := before.former; f != nil && f.stamp.ID != g.stamp.ID {
-			g.answers.former = f
+		if previous := before.previous; previous != nil && previous.stamp.ID != g.stamp.ID {
+			g.acceptance.previous = previous
 		}
-	case before.refusals.Load() == 0 && before.elsewhere == 0:
-		g.answers.former = held
+	case before.rejections.Load() == 0 && before.peerUntil == 0:
+		g.acceptance.previous = held
 	}
 }
 
-// put takes g into service, nil for no token, under mu. Nobody waits any more for
+// setCachedLocked takes g into service, nil for no token, under mu. Nobody waits any more for
 // what replaces the one before.
-func (s *Source) put(g *grant) {
-	old := s.near.Swap(g)
-	if old == nil || g != nil && g.answers == old.answers {
+func (s *Source) setCachedLocked(g *grantedToken) {
+	old := s.cached.Swap(g)
+	if old == nil || g != nil && g.acceptance == old.acceptance {
 		return
 	}
-	a := old.answers
-	a.refused.Store(false)
-	a.elsewhere, a.former = 0, nil
-	a.letGo(s.manager.now())
+	a := old.acceptance
+	a.needsReplacement.Store(false)
+	a.peerUntil, a.previous = 0, nil
+	a.releaseWaiters(s.manager.now())
 }
 
-// refuse notes, under mu, a refusal that is reason to complain. It reports whether the token
+// markRejectedLocked notes, under mu, a refusal that is reason to complain. It reports whether the token
 // has been replaced by now: then there is none.
-func (s *Source) refuse(bad *grant, isDoubtful bool) (replaced bool) {
-	a := bad.answers
-	a.replaces.Store(false)
-	if s.near.Load().succeeds(bad, s.manager.now()) {
+func (s *Source) markRejectedLocked(rejected *grantedToken, ambiguous bool) (replaced bool) {
+	a := rejected.acceptance
+	a.awaitsConfirmation.Store(false)
+	if s.cached.Load().isReplacementFor(rejected, s.manager.now()) {
 		return true
 	}
-	if !a.refused.Swap(true) {
-		a.trusted, a.plain, a.until = s.taken, false, 0
-		s.manager.log.Info("server refuses the token", "event", "token_refused", "server", s.name, "key", fingerprint(bad.cred.key))
+	if !a.needsReplacement.Swap(true) {
+		a.acceptedBefore, a.saw401, a.cooldownUntil = s.lastAccepted, false, 0
+		s.manager.log.Info("server refuses the token", "event", "token_refused", "server", s.name, "key", shortKey(rejected.cred.key))
 	}
-	a.plain = a.plain || !isDoubtful
-	s.taken = false
+	a.saw401 = a.saw401 || !ambiguous
+	s.lastAccepted = false
 	return false
 }
 
-// refusedAgain notes a refusal that is not worth a complaint.
-func (s *Source) refusedAgain(bad *grant, isDoubtful bool) {
+// markRejected notes a refusal that is not worth a complaint.
+func (s *Source) markRejected(rejected *grantedToken, ambiguous bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.refuse(bad, isDoubtful)
+	s.markRejectedLocked(rejected, ambiguous)
 }
 
 // Accepted notes that the server took a token. It is cheap enough to be called for every
@@ -131,47 +133,47 @@ func (s *Source) Accepted(t Token) {
 	if t.g == nil {
 		return
 	}
-	a := t.g.answers
-	if a.accepted.Load() && a.refusals.Load() == 0 && !a.refused.Load() {
+	a := t.g.acceptance
+	if a.accepted.Load() && a.rejections.Load() == 0 && !a.needsReplacement.Load() {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !a.accepted.Swap(true) && t.g.cred.past.taken(t.g.stamp.ID) {
-		t.g.cred.tally.Used()
+	if !a.accepted.Swap(true) && t.g.cred.history.recordAccepted(t.g.stamp.ID) {
+		t.g.cred.usage.AddTokenUsed()
 	}
-	s.taken = true
-	a.refusals.Store(0)
-	a.refused.Store(false)
-	a.letGo(s.manager.now())
+	s.lastAccepted = true
+	a.rejections.Store(0)
+	a.needsReplacement.Store(false)
+	a.releaseWaiters(s.manager.now())
 }
 
-// goBack returns what to send after the server has refused a token, nil if there is
+// fallbackToken returns what to send after the server has refused a token, nil if there is
 // nothing to go back to. The first refusal begins the time in which that is done.
-func (s *Source) goBack(bad *grant) *grant {
+func (s *Source) fallbackToken(rejected *grantedToken) *grantedToken {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.manager.now()
-	old := bad.answers.standIn(now)
-	if old != nil && bad.answers.back == 0 {
-		bad.answers.back = now + backFor
-		s.manager.log.Info("server does not take the new token yet, sending the one before", "server", s.name, "key", fingerprint(bad.cred.key))
+	fallback := rejected.acceptance.usableFallback(now)
+	if fallback != nil && rejected.acceptance.fallbackUntil == 0 {
+		rejected.acceptance.fallbackUntil = now + fallbackWindow
+		s.manager.log.Info("server does not take the new token yet, sending the one before", "server", s.name, "key", shortKey(rejected.cred.key))
 	}
-	return old
+	return fallback
 }
 
-// forOne returns what a request that can be sent once only is sent with: the token before g
+// tokenForNonReplayable returns what a request that can be sent once only is sent with: the token before g
 // if the server has refused g a moment ago, else what there is after a wait for over, which
 // is 0 where no replacement of g is under way.
-func (s *Source) forOne(g *grant) (old *grant, over <-chan struct{}, wait time.Duration) {
+func (s *Source) tokenForNonReplayable(g *grantedToken) (fallback *grantedToken, done <-chan struct{}, maxWait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	a, now := g.answers, s.manager.now()
-	if a.back > 0 {
-		old = a.standIn(now)
+	a, now := g.acceptance, s.manager.now()
+	if a.fallbackUntil > 0 {
+		fallback = a.usableFallback(now)
 	}
-	if wait = a.left(now); wait > 0 && a.over == nil {
-		a.over = make(chan struct{})
+	if maxWait = a.remainingWait(now); maxWait > 0 && a.replacementDone == nil {
+		a.replacementDone = make(chan struct{})
 	}
-	return old, a.over, wait
+	return fallback, a.replacementDone, maxWait
 }

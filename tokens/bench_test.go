@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// benchSource is newWorld for benchmarks.
+// benchSource is newTestProcess for benchmarks.
 func benchSource(b testing.TB) *Source {
 	b.Helper()
 	clock := backend.NewClock(nil)
@@ -25,7 +25,7 @@ func benchSource(b testing.TB) *Source {
 		_ = m.Close(context.Background())
 		_ = store.Close(context.Background())
 	})
-	s, err := m.Set(SourceConfig{Name: "pacs", Credential: credentialOf("s"), Provider: fresh(time.Hour)})
+	s, err := m.Set(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: newFakeProvider(time.Hour)})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -35,9 +35,9 @@ func benchSource(b testing.TB) *Source {
 	return s
 }
 
-// reuse is what a Go program has without this package: a held token behind a
+// newReuseTokenSource is what a Go program has without this package: a held token behind a
 // mutex.
-func reuse() oauth2.TokenSource {
+func newReuseTokenSource() oauth2.TokenSource {
 	return oauth2.ReuseTokenSource(&oauth2.Token{AccessToken: "tok", Expiry: time.Now().Add(time.Hour)}, nil)
 }
 
@@ -45,7 +45,7 @@ func reuse() oauth2.TokenSource {
 //
 //	go test -bench Fresh -cpu 2 ./tokens
 func BenchmarkFresh(b *testing.B) {
-	s, ts := benchSource(b), reuse()
+	s, ts := benchSource(b), newReuseTokenSource()
 	ctx := b.Context()
 	b.Run("serial/Source", func(b *testing.B) {
 		b.ReportAllocs()
@@ -110,17 +110,17 @@ func BenchmarkAccepted(b *testing.B) {
 	}
 }
 
-// nothing is a request over no network.
-type nothing struct{ resp http.Response }
+// stubAttempts is a request over no network.
+type stubAttempts struct{ resp http.Response }
 
-func (*nothing) Repeatable() bool                     { return false }
-func (*nothing) Rewind() bool                         { return false }
-func (*nothing) Strays(*http.Response) bool           { return false }
-func (n *nothing) Send(Token) (*http.Response, error) { return &n.resp, nil }
+func (*stubAttempts) Repeatable() bool                     { return false }
+func (*stubAttempts) Rewind() bool                         { return false }
+func (*stubAttempts) Strays(*http.Response) bool           { return false }
+func (n *stubAttempts) Send(Token) (*http.Response, error) { return &n.resp, nil }
 
 // BenchmarkExchange is what a request that is taken at once has to pay.
 func BenchmarkExchange(b *testing.B) {
-	s, n := benchSource(b), &nothing{http.Response{StatusCode: http.StatusOK, Header: http.Header{}}}
+	s, n := benchSource(b), &stubAttempts{http.Response{StatusCode: http.StatusOK, Header: http.Header{}}}
 	req, err := http.NewRequestWithContext(b.Context(), http.MethodGet, "https://pacs.example", nil)
 	if err != nil {
 		b.Fatal(err)
@@ -136,7 +136,7 @@ func BenchmarkExchange(b *testing.B) {
 
 // BenchmarkSeal is what one acquisition and one adoption cost.
 func BenchmarkSeal(b *testing.B) {
-	s, err := newSealer(credentialOf("s"))
+	s, err := newSealer(testCredential("s"))
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -152,7 +152,7 @@ func BenchmarkSeal(b *testing.B) {
 }
 
 func TestHotPath_AllocatesNothing(t *testing.T) {
-	s, n := benchSource(t), &nothing{http.Response{StatusCode: http.StatusOK, Header: http.Header{}}}
+	s, n := benchSource(t), &stubAttempts{http.Response{StatusCode: http.StatusOK, Header: http.Header{}}}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://pacs.example", nil)
 	if err != nil {
 		t.Fatal(err)

@@ -29,15 +29,17 @@ type Asked struct {
 	Budget Budget
 }
 
-func (c *credential) asked() Asked { return Asked{Counts: c.tally.Counts(), Budget: c.budget} }
+func (c *activeCredential) requestUsage() Asked {
+	return Asked{Counts: c.usage.Counts(), Budget: c.budget}
+}
 
 // Near reports whether the budget is nearly used up, or more than that.
 func (a Asked) Near() bool {
-	return a.Budget.near(a.Day, a.Budget.PerDay) || a.Budget.near(a.Month, a.Budget.PerMonth)
+	return a.Budget.isNearLimit(a.Day, a.Budget.PerDay) || a.Budget.isNearLimit(a.Month, a.Budget.PerMonth)
 }
 
-func (b Budget) near(asked, limit int) bool {
-	return limit > 0 && asked*100 >= limit*cmp.Or(b.WarnAt, DefaultWarnAt)
+func (b Budget) isNearLimit(requests, limit int) bool {
+	return limit > 0 && requests*100 >= limit*cmp.Or(b.WarnAt, DefaultWarnAt)
 }
 
 // HintBudget is what an operator does about a budget that is nearly used up.
@@ -59,40 +61,40 @@ func (a Asked) String() string {
 	return text
 }
 
-// asking shows as metrics what the servers' clients have asked for.
-type asking struct{ manager *Manager }
+// usageCollector shows as metrics what the servers' clients have asked for.
+type usageCollector struct{ manager *Manager }
 
 var (
-	askedDesc = prometheus.NewDesc("orthanc_oauth_tokens_asked",
+	requestedDesc = prometheus.NewDesc("orthanc_oauth_tokens_asked",
 		"Tokens that all instances have asked for in the present minute, day and month (UTC), as far as this one has heard.", []string{"server", "period"}, nil)
-	aloneDesc = prometheus.NewDesc("orthanc_oauth_tokens_without_sharing",
+	withoutSharingDesc = prometheus.NewDesc("orthanc_oauth_tokens_without_sharing",
 		"How many it would be this month, at the least, if each instance asked for itself.", []string{"server"}, nil)
 	budgetDesc = prometheus.NewDesc("orthanc_oauth_token_budget",
 		"Tokens that TokenBudget allows for, by period.", []string{"server", "period"}, nil)
 )
 
 // Describe implements prometheus.Collector.
-func (asking) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{askedDesc, aloneDesc, budgetDesc} {
-		to <- d
+func (usageCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{requestedDesc, withoutSharingDesc, budgetDesc} {
+		ch <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (k asking) Collect(to chan<- prometheus.Metric) {
+func (u usageCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, n int, labels ...string) {
-		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(n), labels...)
+		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(n), labels...)
 	}
-	for _, s := range k.manager.Sources() {
+	for _, s := range u.manager.Sources() {
 		c := s.cred.Load()
 		if c == nil {
 			continue // its key is not known yet
 		}
-		a := c.asked()
-		gauge(askedDesc, a.Minute, s.name, "minute")
-		gauge(askedDesc, a.Day, s.name, "day")
-		gauge(askedDesc, a.Month, s.name, "month")
-		gauge(aloneDesc, a.Alone, s.name)
+		a := c.requestUsage()
+		gauge(requestedDesc, a.Minute, s.name, "minute")
+		gauge(requestedDesc, a.Day, s.name, "day")
+		gauge(requestedDesc, a.Month, s.name, "month")
+		gauge(withoutSharingDesc, a.Alone, s.name)
 		if a.Budget.PerDay > 0 {
 			gauge(budgetDesc, a.Budget.PerDay, s.name, "day")
 		}

@@ -13,8 +13,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// counts compares what a process says in virtual time, which begins with a month.
-func (w *world) counts(minute, day, month, alone int) {
+// checkCounts compares what a process says in virtual time, which begins with a month.
+func (w *testProcess) checkCounts(minute, day, month, alone int) {
 	w.t.Helper()
 	a := w.source.Status().Asked
 	if a.Minute != minute || a.Day != day || a.Month != month || a.Alone != alone {
@@ -22,13 +22,13 @@ func (w *world) counts(minute, day, month, alone int) {
 	}
 }
 
-// hourly uses a token of an hour for a while, and returns how many were asked for.
-func hourly(t *testing.T, budget Budget, hours int) int {
+// countHourlyTokenRequests uses a token of an hour for a while, and returns how many were asked for.
+func countHourlyTokenRequests(t *testing.T, budget Budget, hours int) int {
 	t.Helper()
-	p := fresh(time.Hour)
-	p.took = 2 * time.Second
-	w := newWorld(t, p)
-	s := w.set(SourceConfig{Name: "pacs", Credential: credentialOf("s"), Provider: p, Budget: budget})
+	p := newFakeProvider(time.Hour)
+	p.latency = 2 * time.Second
+	w := newTestProcess(t, p)
+	s := w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: p, Budget: budget})
 	if _, err := s.Token(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -38,14 +38,14 @@ func hourly(t *testing.T, budget Budget, hours int) int {
 			t.Fatalf("after %v: waited %v, %v", time.Since(start), time.Since(before), err)
 		}
 	}
-	return p.count()
+	return p.requestCount()
 }
 
-func TestBudget_StretchUsesTokensToTheirEndAndNobodyWaits(t *testing.T) {
+func TestBudget_StretchRenewsLateWithoutBlockingCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const hours = 200
-		plain := hourly(t, Budget{PerMonth: 1}, hours)
-		stretched := hourly(t, Budget{PerMonth: 1, Stretch: true}, hours)
+		plain := countHourlyTokenRequests(t, Budget{PerMonth: 1}, hours)
+		stretched := countHourlyTokenRequests(t, Budget{PerMonth: 1, Stretch: true}, hours)
 		// 59 minutes can be used of each, and what a refresh may take is left of them.
 		if least := hours * 60 / 59; stretched < least || stretched > least+5 {
 			t.Errorf("%d tokens for %d hours, %d if they are not stretched", stretched, hours, plain)
@@ -58,13 +58,13 @@ func TestBudget_StretchUsesTokensToTheirEndAndNobodyWaits(t *testing.T) {
 
 func TestBudget_StretchBeginsAtTheWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, fresh(time.Hour))
-		w.source = w.set(SourceConfig{
-			Name: "pacs", Credential: credentialOf("s"), Provider: w.idp, RefreshBuffer: 10 * time.Minute,
+		w := newTestProcess(t, newFakeProvider(time.Hour))
+		w.source = w.mustSet(SourceConfig{
+			Name: "pacs", Credential: testCredential("s"), Provider: w.idp, RefreshBuffer: 10 * time.Minute,
 			Budget: Budget{PerDay: 4, WarnAt: 75, Stretch: true},
 		})
 		for n := 1; n <= 4; n++ {
-			w.token()
+			w.mustToken()
 			late := w.source.Status().RefreshIn > 55*time.Minute
 			if near := w.source.Status().Asked.Near(); near != (n >= 3) || late != near {
 				t.Errorf("%d of 4: near %v, renewed late %v", n, near, late)
@@ -75,24 +75,24 @@ func TestBudget_StretchBeginsAtTheWarning(t *testing.T) {
 }
 
 // Two processes that share count for each other, by what is sealed with the tokens.
-func TestAsked_IsThatOfTheFleet(t *testing.T) {
+func TestAsked_CountsTheWholeFleet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := backend.NewClock(nil)
 		shared := backend.NewMemory(clock)
-		p := fresh(time.Hour)
-		a, b := join(t, p, shared, clock), join(t, p, shared, clock)
-		a.source.Accepted(a.wants("tok-1"))
-		b.source.Accepted(b.wants("tok-1"))
-		a.counts(1, 1, 1, 1)
+		p := newFakeProvider(time.Hour)
+		a, b := joinBackend(t, p, shared, clock), joinBackend(t, p, shared, clock)
+		a.source.Accepted(a.expectToken("tok-1"))
+		b.source.Accepted(b.expectToken("tok-1"))
+		a.checkCounts(1, 1, 1, 1)
 		time.Sleep(time.Hour)
-		b.wants("tok-2")
-		a.counts(1, 2, 2, 2) // b has said now that it used the first as well
+		b.expectToken("tok-2")
+		a.checkCounts(1, 2, 2, 2) // b has said now that it used the first as well
 		time.Sleep(24 * time.Hour)
-		a.counts(0, 0, 2, 2)
-		a.wants("tok-3")
-		b.counts(1, 1, 3, 3)
+		a.checkCounts(0, 0, 2, 2)
+		a.expectToken("tok-3")
+		b.checkCounts(1, 1, 3, 3)
 		time.Sleep(30 * 24 * time.Hour)
-		a.counts(0, 0, 0, 0)
+		a.checkCounts(0, 0, 0, 0)
 	})
 }
 
@@ -102,18 +102,18 @@ func TestAsked_AfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := backend.NewClock(nil)
 		shared := backend.NewMemory(clock)
-		p := fresh(time.Hour)
-		join(t, p, shared, clock).wants("tok-1")
+		p := newFakeProvider(time.Hour)
+		joinBackend(t, p, shared, clock).expectToken("tok-1")
 		time.Sleep(30 * time.Minute)
-		one := join(t, p, shared, clock)
-		one.wants("tok-1")
-		one.counts(0, 1, 1, 1)
+		one := joinBackend(t, p, shared, clock)
+		one.expectToken("tok-1")
+		one.checkCounts(0, 1, 1, 1)
 		if text := one.source.Status().Asked.String(); strings.Contains(text, "since") {
 			t.Errorf("one of several: %s", text)
 		}
-		all := newWorld(t, p)
-		all.wants("tok-2")
-		all.counts(1, 1, 1, 1)
+		all := newTestProcess(t, p)
+		all.expectToken("tok-2")
+		all.checkCounts(1, 1, 1, 1)
 		if text := all.source.Status().Asked.String(); text != "1 tokens asked for this month, counted since 2000-01-01 00:30:00 UTC" {
 			t.Errorf("all of them: %s", text)
 		}
@@ -130,7 +130,7 @@ func TestAsked_CountsWhatReachedTheProvider(t *testing.T) {
 		"another's":   {errors.New("of an embedder's"), 1},
 		"unreachable": {&provider.Error{Code: provider.CodeConnection, Reach: provider.Unreachable}, 0},
 	} {
-		w := newWorld(t, &idp{answer: func(int) (provider.Response, error) { return provider.Response{}, c.err }})
+		w := newTestProcess(t, &fakeProvider{respond: func(int) (provider.Response, error) { return provider.Response{}, c.err }})
 		if _, err := w.source.Token(t.Context()); err == nil {
 			t.Fatal(name)
 		}
@@ -140,21 +140,21 @@ func TestAsked_CountsWhatReachedTheProvider(t *testing.T) {
 	}
 }
 
-func TestAsked_SurvivesANewSecretAndIsAnotherClientsOwn(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
-	w.token()
-	w.set(SourceConfig{Name: "pacs", Credential: credentialOf("x"), Provider: w.idp})
+func TestAsked_SurvivesANewSecretAndIsPerClient(t *testing.T) {
+	w := newTestProcess(t, newFakeProvider(time.Hour))
+	w.mustToken()
+	w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("x"), Provider: w.idp})
 	if got := w.source.Status().Asked.Month; got != 1 {
 		t.Errorf("with a new secret: %d", got)
 	}
-	other := credentialOf("s")
+	other := testCredential("s")
 	other.ClientID = "other"
-	if got := w.set(SourceConfig{Name: "pacs", Credential: other, Provider: w.idp}).Status().Asked.Month; got != 0 {
+	if got := w.mustSet(SourceConfig{Name: "pacs", Credential: other, Provider: w.idp}).Status().Asked.Month; got != 0 {
 		t.Errorf("of another client: %d", got)
 	}
 }
 
-func TestAsked_SaysWhatIsNearer(t *testing.T) {
+func TestAsked_StringNamesThePeriodNearestItsLimit(t *testing.T) {
 	for _, c := range []struct {
 		budget Budget
 		near   bool
@@ -176,10 +176,10 @@ func TestAsked_SaysWhatIsNearer(t *testing.T) {
 	}
 }
 
-func TestAsked_IsShownAsMetrics(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
-	w.set(SourceConfig{Name: "pacs", Credential: credentialOf("s"), Provider: w.idp, Budget: Budget{PerMonth: 1000}})
-	w.token()
+func TestAsked_IsExportedAsMetrics(t *testing.T) {
+	w := newTestProcess(t, newFakeProvider(time.Hour))
+	w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: w.idp, Budget: Budget{PerMonth: 1000}})
+	w.mustToken()
 	err := testutil.GatherAndCompare(w.reg, strings.NewReader(`
 # HELP orthanc_oauth_token_budget Tokens that TokenBudget allows for, by period.
 # TYPE orthanc_oauth_token_budget gauge

@@ -17,8 +17,8 @@ import (
 
 const canary = "canaryDEADBEEF"
 
-// shown renders a value in every way that could reach a log.
-func shown(t *testing.T, v any) string {
+// renderAllFormats renders a value in every way that could reach a log.
+func renderAllFormats(t *testing.T, v any) string {
 	t.Helper()
 	var b bytes.Buffer
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%X", "%d", "%t"} {
@@ -32,7 +32,7 @@ func shown(t *testing.T, v any) string {
 	return b.String()
 }
 
-func hides(t *testing.T, what string, text string) {
+func checkNoSecret(t *testing.T, what string, text string) {
 	t.Helper()
 	for _, form := range []string{canary, fmt.Sprintf("%x", canary), fmt.Sprintf("%X", canary), strings.Trim(fmt.Sprintf("%d", []byte(canary)), "[]")} {
 		if i := strings.Index(text, form); i >= 0 {
@@ -64,24 +64,24 @@ func TestCanary_NoSinkShowsTokensOrSecrets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, resilient)
-	c := credentialOf("s")
+	w := newTestProcess(t, resilient)
+	c := testCredential("s")
 	c.Params = url.Values{"assertion": {canary}}
 	c.Root, c.EncryptionKey = []byte(canary+canary), []byte(canary)
 	cfg := SourceConfig{Name: "pacs", Credential: c, Provider: resilient}
-	w.set(cfg)
-	tok := w.token()
+	w.mustSet(cfg)
+	tok := w.mustToken()
 	entry, err := w.backend.Get(t.Context(), w.source.Key())
 	if err != nil {
 		t.Fatal(err)
 	}
 	refuse = true
-	_, refusal := w.source.complain(t.Context(), tok.g, false, 0)
+	_, refusal := w.source.requestReplacement(t.Context(), tok.g, false, 0)
 	if refusal == nil {
 		t.Fatal("no refusal")
 	}
 	// Nothing changes what is shown from here on.
-	if err := w.manager.Close(t.Context()); err != nil || !w.manager.life.Closed() {
+	if err := w.manager.Close(t.Context()); err != nil || !w.manager.tasks.Closed() {
 		t.Fatal(err)
 	}
 	type holder struct {
@@ -103,15 +103,15 @@ func TestCanary_NoSinkShowsTokensOrSecrets(t *testing.T) {
 		http.Client{Transport: w.source.Transport(nil)},
 		w.source.OAuth2(),
 	} {
-		hides(t, fmt.Sprintf("%T", v), shown(t, v))
+		checkNoSecret(t, fmt.Sprintf("%T", v), renderAllFormats(t, v))
 	}
-	hides(t, "the log", w.log.String())
-	hides(t, "an error", refusal.Error())
+	checkNoSecret(t, "the log", w.log.String())
+	checkNoSecret(t, "an error", refusal.Error())
 	families, err := w.reg.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
-	hides(t, "a metric", fmt.Sprint(families))
+	checkNoSecret(t, "a metric", fmt.Sprint(families))
 	if tok.Header() != "Bearer "+canary {
 		t.Error("the token is lost")
 	}

@@ -13,10 +13,10 @@ import (
 // is first asked for. So a start waits for none: each is derived behind it, or by the
 // first who asks.
 
-// identify gives a credential its names and seal, which follow from the root.
-func (c *credential) identify(from Credential) (err error) {
-	if c.sealer, err = newSealer(from); err == nil {
-		c.tag = c.serverOf(originOf(c.origin))
+// deriveKeys gives a credential its names and seal, which follow from the root.
+func (c *activeCredential) deriveKeys(from Credential) (err error) {
+	if c.tokenSealer, err = newSealer(from); err == nil {
+		c.serverID = c.serverIDOf(originOf(c.origin))
 	}
 	return err
 }
@@ -29,56 +29,56 @@ func originOf(u *url.URL) string {
 	return netutil.Origin(u)
 }
 
-// credentialOf returns what a source works with, whose key the backend has been told of.
-func (m *Manager) credentialOf(s *Source) *credential {
+// readyCredential returns what a source works with, whose key the backend has been told of.
+func (m *Manager) readyCredential(s *Source) *activeCredential {
 	c := s.cred.Load()
 	if c == nil {
-		s.derive()
+		s.deriveKeysOnce()
 		c = s.cred.Load()
 	}
-	if c.served.Load() {
+	if c.registered.Load() {
 		return c
 	}
-	m.serving.Lock()
-	defer m.serving.Unlock()
-	if m.started && !c.served.Load() {
-		if err := m.serve(); err != nil {
+	m.registerMu.Lock()
+	defer m.registerMu.Unlock()
+	if m.started && !c.registered.Load() {
+		if err := m.registerKeysLocked(); err != nil {
 			m.log.Warn("the fleet could not be told of a server; its tokens are acquired by this instance alone", "server", s.name, "error", err)
 		}
 	}
 	return c
 }
 
-// derive derives the keys of those sources that have none yet.
-func (m *Manager) derive(sources []*Source, workers int) {
+// deriveKeys derives the keys of those sources that have none yet.
+func (m *Manager) deriveKeys(sources []*Source, workers int) {
 	taskgroup.Each(m.log, "derive key", workers, sources, func(s *Source) {
-		if s.cred.Load() == nil && !m.life.Closed() {
-			s.derive()
+		if s.cred.Load() == nil && !m.tasks.Closed() {
+			s.deriveKeysOnce()
 		}
 	})
 }
 
-// deriveAll does so behind a start. It leaves a core to those who ask.
-func (m *Manager) deriveAll(context.Context) {
-	m.derive(m.Sources(), max(1, runtime.GOMAXPROCS(0)-1))
-	m.serving.Lock()
-	defer m.serving.Unlock()
-	if err := m.serve(); err != nil {
+// deriveKeysInBackground does so behind a start. It leaves a core to those who ask.
+func (m *Manager) deriveKeysInBackground(context.Context) {
+	m.deriveKeys(m.Sources(), max(1, runtime.GOMAXPROCS(0)-1))
+	m.registerMu.Lock()
+	defer m.registerMu.Unlock()
+	if err := m.registerKeysLocked(); err != nil {
 		m.log.Warn("the fleet could not be told of all servers", "error", err)
 	}
 }
 
-// serve makes this process take part for all keys that are known. It needs serving.
-func (m *Manager) serve() error {
-	var told []*credential
+// registerKeysLocked makes this process take part for all keys that are known. It needs serving.
+func (m *Manager) registerKeysLocked() error {
+	var registered []*activeCredential
 	for _, s := range m.Sources() {
 		if c := s.cred.Load(); c != nil {
-			told = append(told, c)
+			registered = append(registered, c)
 		}
 	}
 	err := m.backend.Serve(m.Keys(), m)
-	for _, c := range told {
-		c.served.Store(true)
+	for _, c := range registered {
+		c.registered.Store(true)
 	}
 	return err
 }

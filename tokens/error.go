@@ -20,7 +20,7 @@ var (
 	// has just taken it: the refusal is about the request, not the token.
 	ErrAccepted = errors.New("server has just accepted this token")
 
-	errDead = errors.New("token expired before it arrived")
+	errExpiredOnArrival = errors.New("token expired before it arrived")
 )
 
 // Error says why there is no token for a server. It holds no secret.
@@ -39,39 +39,39 @@ func (e *Error) Error() string { return fmt.Sprintf("server %q: %v", e.Server, e
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// attrs are what a log says of the error.
-func (e *Error) attrs() []any {
+// logAttrs are what a log says of the error.
+func (e *Error) logAttrs() []any {
 	return []any{"server", e.Server, "code", string(e.Code), "retry_after", e.RetryAfter.Round(time.Millisecond), "cause", e.Err, "hint", e.Hint}
 }
 
-// failure gives err the code of what it means to the user of a server.
-func failure(server string, err error) *Error {
+// newError gives err the code of what it means to the user of a server.
+func newError(server string, err error) *Error {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e
 	}
 	e := &Error{Code: provider.CodeInternal, Server: server, Err: err}
 	r, refused := errors.AsType[*backend.Refusal](err)
-	p, paced := errors.AsType[*backend.Paced](err)
+	cooldown, inCooldown := errors.AsType[*backend.Paced](err)
 	switch {
 	case refused:
 		e.Code, e.RetryAfter = knownCode(r.Code), r.RetryAfter
-		e.told(r)
-	case paced:
-		e.Code, e.RetryAfter, e.Err = provider.CodeValidation, p.Left, fmt.Errorf("%w: %w", ErrPaced, err)
+		e.addProviderDetails(r)
+	case inCooldown:
+		e.Code, e.RetryAfter, e.Err = provider.CodeValidation, cooldown.Left, fmt.Errorf("%w: %w", ErrPaced, err)
 	case errors.Is(err, context.DeadlineExceeded):
 		e.Code = provider.CodeTimeout
 	}
 	return e
 }
 
-// hintElsewhere is about a refusal that another node met. What crosses between nodes is its
+// hintPeerRefused is about a refusal that another node met. What crosses between nodes is its
 // code with a clue, and its pause, never the provider's words.
-const hintElsewhere = "another node asked the identity provider and got no token; that node's log and status say why"
+const hintPeerRefused = "another node asked the identity provider and got no token; that node's log and status say why"
 
-// told adds what the provider said, and what helps.
-func (e *Error) told(r *backend.Refusal) {
+// addProviderDetails adds what the provider said, and what helps.
+func (e *Error) addProviderDetails(r *backend.Refusal) {
 	if r.Err == nil {
-		e.Hint, e.Err = hintElsewhere, fmt.Errorf("asked by another node: %w", r)
+		e.Hint, e.Err = hintPeerRefused, fmt.Errorf("asked by another node: %w", r)
 		if hint := provider.HintOf(r.Clue); hint != "" {
 			e.Hint = "another node found: " + hint
 		}
@@ -90,11 +90,11 @@ func (e *Error) told(r *backend.Refusal) {
 	}
 }
 
-// clueTo names the first hint among the causes of a failure that has a name.
-func clueTo(e *provider.Error) string {
+// firstHintCode names the first hint among the causes of a failure that has a name.
+func firstHintCode(e *provider.Error) string {
 	for cause, ok := e, true; ok; cause, ok = errors.AsType[*provider.Error](cause.Err) {
-		if clue := cause.Clue(); clue != "" {
-			return clue
+		if code := cause.Clue(); code != "" {
+			return code
 		}
 	}
 	return ""
@@ -111,9 +111,9 @@ func knownCode(s string) provider.Code {
 	return provider.CodeInternal
 }
 
-// refusal turns a failed fetch into what the fleet is told. A stop of this
+// toRefusal turns a failed fetch into what the fleet is told. A stop of this
 // process is none: it says nothing about the provider.
-func refusal(err error, probe func(context.Context) error) error {
+func toRefusal(err error, probe func(context.Context) error) error {
 	if errors.Is(err, context.Canceled) {
 		return err
 	}
@@ -126,7 +126,7 @@ func refusal(err error, probe func(context.Context) error) error {
 		return &backend.Refusal{Code: string(code), Err: err}
 	}
 	r := &backend.Refusal{
-		Code: string(e.Code), Clue: clueTo(e), Reach: reaches[e.Reach], Client: e.OfClient(), RetryAfter: e.RetryAfter, Err: e, Probe: probe,
+		Code: string(e.Code), Clue: firstHintCode(e), Reach: backendReach[e.Reach], Client: e.OfClient(), RetryAfter: e.RetryAfter, Err: e, Probe: probe,
 	}
 	if e.Down() {
 		r.Reach = backend.Silence
@@ -134,7 +134,7 @@ func refusal(err error, probe func(context.Context) error) error {
 	return r
 }
 
-// reaches are for whom a failure of each reach speaks.
-var reaches = map[provider.Reach]backend.Reach{
+// backendReach are for whom a failure of each reach speaks.
+var backendReach = map[provider.Reach]backend.Reach{
 	provider.Answered: backend.Word, provider.Unreachable: backend.NoWay, provider.Unanswered: backend.NoAnswer,
 }

@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-func TestFailure_SaysWhatItMeansHere(t *testing.T) {
+func TestNewError_SetsCodeAndRetryAfter(t *testing.T) {
 	cause := errors.New("cause")
 	for _, c := range []struct {
 		err   error
@@ -27,34 +27,34 @@ func TestFailure_SaysWhatItMeansHere(t *testing.T) {
 		{backend.ErrClosed, provider.CodeInternal, 0},
 		{&Error{Code: provider.CodeScope}, provider.CodeScope, 0},
 	} {
-		if e := failure("pacs", c.err); e.Code != c.code || e.RetryAfter != c.after {
+		if e := newError("pacs", c.err); e.Code != c.code || e.RetryAfter != c.after {
 			t.Errorf("%v: %s after %v", c.err, e.Code, e.RetryAfter)
 		}
 	}
-	e := failure("pacs", &backend.Refusal{Code: "AUTH-001", Err: cause})
+	e := newError("pacs", &backend.Refusal{Code: "AUTH-001", Err: cause})
 	if !errors.Is(e, cause) || e.Error() != `server "pacs": cause` {
 		t.Errorf("got %v", e)
 	}
-	if e := failure("pacs", &backend.Paced{}); !errors.Is(e, ErrPaced) || !errors.As(e, new(*backend.Paced)) {
+	if e := newError("pacs", &backend.Paced{}); !errors.Is(e, ErrPaced) || !errors.As(e, new(*backend.Paced)) {
 		t.Errorf("paced: %v", e)
 	}
 }
 
-func TestFailure_CarriesTheProvidersWordsWhereThisNodeWasTold(t *testing.T) {
-	said := provider.Words{Code: "invalid_client", Description: "AADSTS7000222: expired"}
-	inner := &provider.Error{Code: provider.CodeCredentials, Words: said, Hint: "renew it"}
+func TestNewError_IncludesProviderMessageOnTheRequestingNode(t *testing.T) {
+	words := provider.Words{Code: "invalid_client", Description: "AADSTS7000222: expired"}
+	inner := &provider.Error{Code: provider.CodeCredentials, Words: words, Hint: "renew it"}
 	for name, err := range map[string]error{
-		"plain":   refusal(inner, nil),
-		"wrapped": refusal(&provider.Error{Code: provider.CodeUnavailable, Err: fmt.Errorf("circuit breaker open: %w", inner)}, nil),
+		"plain":   toRefusal(inner, nil),
+		"wrapped": toRefusal(&provider.Error{Code: provider.CodeUnavailable, Err: fmt.Errorf("circuit breaker open: %w", inner)}, nil),
 		"backoff": fmt.Errorf("fill: %w", &backend.Refusal{Code: "AUTH-001", RetryAfter: time.Minute, Err: inner}),
 	} {
-		if e := failure("pacs", err); e.Words.Description != said.Description || e.Hint != "renew it" {
+		if e := newError("pacs", err); e.Words.Description != words.Description || e.Hint != "renew it" {
 			t.Errorf("%s: words %+v, hint %q", name, e.Words, e.Hint)
 		}
 	}
 	// What a peer was told crosses as a code.
-	e := failure("pacs", &backend.Refusal{Code: "AUTH-001", RetryAfter: time.Minute})
-	if !e.Words.IsZero() || e.Hint != hintElsewhere || !strings.Contains(e.Error(), "asked by another node") {
+	e := newError("pacs", &backend.Refusal{Code: "AUTH-001", RetryAfter: time.Minute})
+	if !e.Words.IsZero() || e.Hint != hintPeerRefused || !strings.Contains(e.Error(), "asked by another node") {
 		t.Errorf("of a peer: %+v", e)
 	}
 	if !errors.As(e, new(*backend.Refusal)) {
@@ -63,27 +63,27 @@ func TestFailure_CarriesTheProvidersWordsWhereThisNodeWasTold(t *testing.T) {
 }
 
 // The whole fleet reads why, whichever node was told.
-func TestFailure_NamesTheCauseThatAnotherNodeMet(t *testing.T) {
+func TestNewError_IncludesTheHintFromAnotherNode(t *testing.T) {
 	const hint = "Google: there is no such client; check ClientId"
 	inner := &provider.Error{Code: provider.CodeCredentials, Hint: hint, Words: provider.Words{Description: "canary"}}
 	for _, err := range []error{inner, &provider.Error{Code: provider.CodeCredentials, Err: fmt.Errorf("breaker: %w", inner)}} {
-		crossed, _ := errors.AsType[*backend.Refusal](refusal(err, nil))
+		crossed, _ := errors.AsType[*backend.Refusal](toRefusal(err, nil))
 		if crossed.Code != "AUTH-001" || !backend.IsCode(crossed.Clue) { // other builds know the code
 			t.Fatalf("%q with %q", crossed.Code, crossed.Clue)
 		}
-		e := failure("pacs", &backend.Refusal{Code: crossed.Code, Clue: crossed.Clue, RetryAfter: time.Minute})
+		e := newError("pacs", &backend.Refusal{Code: crossed.Code, Clue: crossed.Clue, RetryAfter: time.Minute})
 		if e.Code != provider.CodeCredentials || e.Hint != "another node found: "+hint || !strings.Contains(e.Error(), "(AUTH-001)") {
 			t.Errorf("%s, %v; hint %q", e.Code, e, e.Hint)
 		}
 	}
-	if e := failure("pacs", &backend.Refusal{Code: "AUTH-001", Clue: "2222222"}); e.Code != provider.CodeCredentials || e.Hint != hintElsewhere {
+	if e := newError("pacs", &backend.Refusal{Code: "AUTH-001", Clue: "2222222"}); e.Code != provider.CodeCredentials || e.Hint != hintPeerRefused {
 		t.Errorf("a clue of another build: %s, %q", e.Code, e.Hint)
 	}
 }
 
-func TestRefusal_TellsTheFleetWhatTheProviderSaid(t *testing.T) {
+func TestToRefusal_KeepsCodeReachAndRetryAfter(t *testing.T) {
 	stop := &provider.Error{Code: provider.CodeConnection, Err: context.Canceled}
-	if err := refusal(stop, nil); !errors.Is(err, context.Canceled) || errors.As(err, new(*backend.Refusal)) {
+	if err := toRefusal(stop, nil); !errors.Is(err, context.Canceled) || errors.As(err, new(*backend.Refusal)) {
 		t.Errorf("our own stop became %v", err)
 	}
 	for _, c := range []struct {
@@ -95,7 +95,7 @@ func TestRefusal_TellsTheFleetWhatTheProviderSaid(t *testing.T) {
 		{context.DeadlineExceeded, backend.Refusal{Code: "NET-001"}},
 		{errors.New("other"), backend.Refusal{Code: "TOK-001"}},
 	} {
-		r, ok := errors.AsType[*backend.Refusal](refusal(c.err, nil))
+		r, ok := errors.AsType[*backend.Refusal](toRefusal(c.err, nil))
 		if !ok || r.Code != c.want.Code || r.Reach != c.want.Reach || r.RetryAfter != c.want.RetryAfter || !errors.Is(r, c.err) {
 			t.Errorf("%v became %+v", c.err, r)
 		}
@@ -103,21 +103,21 @@ func TestRefusal_TellsTheFleetWhatTheProviderSaid(t *testing.T) {
 }
 
 func TestMetrics_KeepBothFamiliesOfNames(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
-	w.token()
+	w := newTestProcess(t, newFakeProvider(time.Hour))
+	w.mustToken()
 	for name, label := range map[string]string{
 		"orthanc_oauth_token_acquisitions_total":  "success",
 		"dicomweb_oauth_token_acquisitions_total": "success",
 		"orthanc_oauth_cache_misses_total":        "memory",
 		"dicomweb_oauth_cache_misses_total":       "pacs",
 	} {
-		if got := w.metric(name, label); got != 1 {
+		if got := w.sumCounter(name, label); got != 1 {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
-	_ = w.source.failed(t.Context(), &backend.Refusal{Code: "AUTH-001"}, noToken)
-	w.manager.metrics.acquired("pacs", time.Second, &backend.Refusal{Code: "AUTH-001"})
-	if w.metric("dicomweb_oauth_errors_total", "AUTHORIZATION") != 1 || w.metric("orthanc_oauth_token_acquisitions_total", "failure") != 1 {
+	_ = w.source.recordFailure(t.Context(), &backend.Refusal{Code: "AUTH-001"}, noToken)
+	w.manager.metrics.countAcquisition("pacs", time.Second, &backend.Refusal{Code: "AUTH-001"})
+	if w.sumCounter("dicomweb_oauth_errors_total", "AUTHORIZATION") != 1 || w.sumCounter("orthanc_oauth_token_acquisitions_total", "failure") != 1 {
 		t.Error("failure not counted")
 	}
 	if _, err := New(Config{Backend: w.backend, Registerer: w.reg}); err == nil {
@@ -125,22 +125,22 @@ func TestMetrics_KeepBothFamiliesOfNames(t *testing.T) {
 	}
 }
 
-// lostWay is a provider that cannot be reached, until it can.
-type lostWay struct{ err error }
+// unreachableProvider is a provider that cannot be reached, until it can.
+type unreachableProvider struct{ err error }
 
-func (p lostWay) Fetch(context.Context) (provider.Response, error) {
+func (p unreachableProvider) Fetch(context.Context) (provider.Response, error) {
 	if p.err == nil {
-		return grants("tok-1", time.Hour)
+		return grantResponse("tok-1", time.Hour)
 	}
 	return provider.Response{}, &provider.Error{Code: provider.CodeTLS, Reach: provider.Unreachable, Err: p.err}
 }
 
-func (p lostWay) Probe(context.Context) error { return p.err }
+func (p unreachableProvider) Probe(context.Context) error { return p.err }
 
 // A CA file is renewed: another provider is at work for the same key. Who looks for
 // the lost way must not look by the old one for ever.
-func TestRefusal_ProbeIsOfTheProviderThatIsAtWork(t *testing.T) {
-	w := newWorld(t, lostWay{errors.New("unknown authority")})
+func TestToRefusal_ProbeUsesTheCurrentProvider(t *testing.T) {
+	w := newTestProcess(t, unreachableProvider{errors.New("unknown authority")})
 	key := w.source.Key()
 	fill, _ := w.manager.Resolve(key)
 	_, err := fill(t.Context())
@@ -148,7 +148,7 @@ func TestRefusal_ProbeIsOfTheProviderThatIsAtWork(t *testing.T) {
 	if !ok || r.Reach != backend.NoWay || r.Probe(t.Context()) == nil {
 		t.Fatalf("got %v", err)
 	}
-	w.set(SourceConfig{Name: "pacs", Credential: credentialOf("s"), Provider: lostWay{}})
+	w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: unreachableProvider{}})
 	if w.source.Key() != key {
 		t.Fatal("another key")
 	}

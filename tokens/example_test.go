@@ -14,8 +14,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// open returns a manager of one server, and that server's URL.
-func open() (manager *tokens.Manager, url string, stop func()) {
+// openExampleManager returns a manager of one server, and that server's URL.
+func openExampleManager() (manager *tokens.Manager, url string, stop func()) {
 	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
 	}))
@@ -38,7 +38,7 @@ func open() (manager *tokens.Manager, url string, stop func()) {
 // A program on its own: its client sends each request with a token that is renewed
 // in time, and replaced when the server refuses it.
 func Example() {
-	manager, archive, stop := open()
+	manager, archive, stop := openExampleManager()
 	defer stop()
 
 	resp, err := manager.Client("archive").Get(archive) //nolint:noctx // an example
@@ -54,7 +54,7 @@ func Example() {
 
 // A program that knows golang.org/x/oauth2 uses a source as a TokenSource.
 func ExampleSource_OAuth2() {
-	manager, _, stop := open()
+	manager, _, stop := openExampleManager()
 	defer stop()
 
 	source, _ := manager.Source("archive")
@@ -70,7 +70,7 @@ func ExampleSource_OAuth2() {
 
 // Transport puts the token into a client of one's own.
 func ExampleSource_Transport() {
-	manager, archive, stop := open()
+	manager, archive, stop := openExampleManager()
 	defer stop()
 
 	source, _ := manager.Source("archive")
@@ -88,7 +88,7 @@ func ExampleSource_Transport() {
 
 // Tokens do not show themselves.
 func ExampleToken() {
-	manager, _, stop := open()
+	manager, _, stop := openExampleManager()
 	defer stop()
 
 	source, _ := manager.Source("archive")

@@ -18,11 +18,11 @@ import (
 const MaxReplays = 2
 
 const (
-	// youngFor is for how long after its grant a refused token may yet be taken: a
+	// newTokenAge is for how long after its grant a refused token may yet be taken: a
 	// clock behind the provider's, or a replica that has not heard of it.
-	youngFor = 2 * time.Second
-	// youngPause is how long to wait before such a token is tried once more.
-	youngPause = time.Second
+	newTokenAge = 2 * time.Second
+	// newTokenRetryDelay is how long to wait before such a token is tried once more.
+	newTokenRetryDelay = time.Second
 )
 
 // Attempts is how one request is sent, maybe more than once.
@@ -61,9 +61,9 @@ func (s *Source) Exchange(req *http.Request, a Attempts) (*http.Response, Outcom
 	if err != nil {
 		return nil, Outcome{}, err
 	}
-	x := exchange{source: s, req: req, attempts: a, once: !a.Repeatable(), Outcome: Outcome{Token: t}}
-	if x.once {
-		if err := x.choose(); err != nil {
+	x := exchangeState{source: s, req: req, attempts: a, nonReplayable: !a.Repeatable(), Outcome: Outcome{Token: t}}
+	if x.nonReplayable {
+		if err := x.chooseNonReplayableToken(); err != nil {
 			return nil, Outcome{}, err
 		}
 	}
@@ -71,188 +71,188 @@ func (s *Source) Exchange(req *http.Request, a Attempts) (*http.Response, Outcom
 	return resp, x.Outcome, err
 }
 
-// exchange is an Exchange under way.
-type exchange struct {
-	source   *Source
-	req      *http.Request
-	attempts Attempts
-	once     bool          // it cannot be repeated
-	untaken  bool          // the server had not taken the token yet as it was sent
-	newer    *grant        // refused by the server, which is sent the token before it now; else nil
-	waited   bool          // for a refused token to be taken after all
-	since    time.Duration // of the first refusal, on the manager's clock
+// exchangeState is an Exchange under way.
+type exchangeState struct {
+	source           *Source
+	req              *http.Request
+	attempts         Attempts
+	nonReplayable    bool          // it cannot be repeated
+	sentUnaccepted   bool          // the server had not taken the token yet as it was sent
+	rejectedNewer    *grantedToken // refused by the server, which is sent the token before it now; else nil
+	retriedSameToken bool          // for a refused token to be taken after all
+	firstRejectedAt  time.Duration // of the first refusal, on the manager's clock
 	Outcome
 }
 
-func (x *exchange) run() (*http.Response, error) {
+func (x *exchangeState) run() (*http.Response, error) {
 	for {
-		x.untaken = x.newer != nil || !x.Token.g.answers.accepted.Load()
+		x.sentUnaccepted = x.rejectedNewer != nil || !x.Token.g.acceptance.accepted.Load()
 		resp, err := x.attempts.Send(x.Token)
 		if err != nil {
 			return nil, err
 		}
-		isDetour := x.attempts.Strays(resp) || isPage(x.req, resp, x.source.manager.life)
-		switch v := judge(x.req, resp, isDetour); v {
-		case unknown:
+		isLogin := x.attempts.Strays(resp) || isUnexpectedHTML(x.req, resp, x.source.manager.tasks)
+		switch class := classifyResponse(x.req, resp, isLogin); class {
+		case classUnknown:
 			return resp, nil
-		case accepted:
-			x.accepted()
+		case classAccepted:
+			x.handleAcceptance()
 			return resp, nil
 		default:
-			next, again := x.refused(v, resp)
-			if !again {
+			next, retry := x.handleRejection(class, resp)
+			if !retry {
 				x.Refused = true
 				return resp, nil
 			}
-			discard(resp)
+			discardResponse(resp)
 			x.Token = next
 		}
 	}
 }
 
-// accepted notes that the server took the token. What it had refused the one before
+// handleAcceptance notes that the server took the token. What it had refused the one before
 // with may have been an upload, which nobody could repeat: then a later one says
 // what a replay would have, if nothing has been refused for as long as the shortest
 // pause. Other requests do not, nor do the first ones: a server may well refuse
 // uploads only, or some of them, whatever the token.
-func (x *exchange) accepted() {
+func (x *exchangeState) handleAcceptance() {
 	g := x.Token.g
-	if n := x.newer; n != nil {
+	if newer := x.rejectedNewer; newer != nil {
 		x.source.Accepted(x.Token)
 		// If g is from the other side of a divided fleet, its grant may have ended the newer one.
-		if (g.stamp.Gen == n.stamp.Gen || g.asked > n.asked) && n.answers.confirmed.Load() == 0 {
-			x.source.endPace(x.req.Context(), n)
+		if (g.stamp.Gen == newer.stamp.Gen || g.requestedAt > newer.requestedAt) && newer.acceptance.confirmedGen.Load() == 0 {
+			x.source.resetCooldown(x.req.Context(), newer)
 		}
 		return
 	}
-	late := x.once && g.answers.replaces.Load() && x.source.manager.now()-g.asked >= backend.MinPace
+	confirmsLate := x.nonReplayable && g.acceptance.awaitsConfirmation.Load() && x.source.manager.now()-g.requestedAt >= backend.MinPace
 	switch {
 	case x.Replays > 0:
-		x.endedEarly()
-	case x.waited:
-		g.cred.past.takenAfterAll(g.stamp)
+		x.recordEarlyExpiry()
+	case x.retriedSameToken:
+		g.cred.history.recordAcceptedOnRetry(g.stamp)
 	}
-	if x.Replays > 0 || late {
+	if x.Replays > 0 || confirmsLate {
 		x.source.Confirm(x.req.Context(), x.Token)
 		return
 	}
 	x.source.Accepted(x.Token)
 }
 
-// endedEarly notes that the server took the token after it had refused the one before.
+// recordEarlyExpiry notes that the server took the token after it had refused the one before.
 // One whose life is a guess says nothing.
-func (x *exchange) endedEarly() {
+func (x *exchangeState) recordEarlyExpiry() {
 	m, next := x.source.manager, x.Token.g
-	if !next.assumed && next.cred.past.endedEarly(next.stamp, m.clock.Now(), next.hard-next.asked) {
+	if !next.assumed && next.cred.history.recordEarlyExpiry(next.stamp, m.clock.Now(), next.usableUntil-next.requestedAt) {
 		m.log.Warn("tokens are repeatedly refused before they expire", "server", x.source.name, "hint", HintEndsEarly)
 	}
 }
 
-// refused deals with a refusal: it returns what to try next, or notes why nothing
+// handleRejection deals with a refusal: it returns what to try next, or notes why nothing
 // is. The attempt is ended at once, so that no more of an upload goes to waste.
-func (x *exchange) refused(v verdict, resp *http.Response) (next Token, again bool) {
-	if x.since == 0 {
-		x.since = x.source.manager.now()
+func (x *exchangeState) handleRejection(class responseClass, resp *http.Response) (next Token, retry bool) {
+	if x.firstRejectedAt == 0 {
+		x.firstRejectedAt = x.source.manager.now()
 	}
-	bad, v := x.blamed(v)
-	repeat := x.Replays < MaxReplays && x.mayRepeat(resp) && x.attempts.Rewind()
-	g := x.remedy(bad, v, repeat)
+	rejected, class := x.attributeRejection(class)
+	canReplay := x.Replays < MaxReplays && x.isSafeToReplay(resp) && x.attempts.Rewind()
+	g := x.chooseRetryToken(rejected, class, canReplay)
 	switch {
 	case x.Cause != nil, g == nil:
 		return Token{}, false
-	case !repeat && x.Replays == 0:
+	case !canReplay && x.Replays == 0:
 		x.Cause = ErrUnrepeatable
 		return Token{}, false
-	case !repeat:
+	case !canReplay:
 		return Token{}, false
-	case g.stamp != bad.stamp:
+	case g.stamp != rejected.stamp:
 		x.Replays++
 	}
 	return Token{g}, true
 }
 
-// blamed returns the token that a refusal is about and what it says of that: accepted,
+// attributeRejection returns the token that a refusal is about and what it says of that: accepted,
 // where it is about the request. Each refusal counts, whatever comes of it.
-func (x *exchange) blamed(v verdict) (*grant, verdict) {
-	bad := x.Token.g
-	bad.answers.refusals.Add(1)
-	if v == doubtful && !bad.answers.doubted() {
-		return bad, accepted
+func (x *exchangeState) attributeRejection(class responseClass) (*grantedToken, responseClass) {
+	rejected := x.Token.g
+	rejected.acceptance.rejections.Add(1)
+	if class == classAmbiguous && !rejected.acceptance.blamesToken() {
+		return rejected, classAccepted
 	}
-	if newer := x.newer; newer != nil { // the server takes neither
-		x.newer = nil
-		return newer, refusal401
+	if newer := x.rejectedNewer; newer != nil { // the server takes neither
+		x.rejectedNewer = nil
+		return newer, classUnauthorized
 	}
-	return bad, v
+	return rejected, class
 }
 
-// remedy returns what to send instead of a refused token, which may be that one once more.
+// chooseRetryToken returns what to send instead of a refused token, which may be that one once more.
 // It is nil if there is nothing, and Cause then says why, unless another was tried.
-func (x *exchange) remedy(bad *grant, v verdict, repeat bool) (g *grant) {
-	s, now, isDoubtful := x.source, x.source.manager.now(), v != refusal401
-	young := !x.waited && (now-bad.asked < youngFor || bad.cred.past.follows(bad.stamp))
-	g = s.near.Load()
-	if !isDoubtful {
-		if old := s.goBack(bad); old != nil {
-			x.newer = bad
-			return old
+func (x *exchangeState) chooseRetryToken(rejected *grantedToken, class responseClass, canReplay bool) (g *grantedToken) {
+	s, now, ambiguous := x.source, x.source.manager.now(), class != classUnauthorized
+	isNew := !x.retriedSameToken && (now-rejected.requestedAt < newTokenAge || rejected.cred.history.deservesRetry(rejected.stamp))
+	g = s.cached.Load()
+	if !ambiguous {
+		if fallback := s.fallbackToken(rejected); fallback != nil {
+			x.rejectedNewer = rejected
+			return fallback
 		}
-		if x.untaken && g.isTaken(bad, now) {
+		if x.sentUnaccepted && g.isSameAndAccepted(rejected, now) {
 			return g // since it was sent
 		}
 	}
 	switch {
-	case x.newer == nil && g.succeeds(bad, now): // another request's complaint was carried out
-	case x.Replays > 0 && bad.asked >= x.since:
-		s.refusedAgain(bad, isDoubtful)
+	case x.rejectedNewer == nil && g.isReplacementFor(rejected, now): // another request's complaint was carried out
+	case x.Replays > 0 && rejected.requestedAt >= x.firstRejectedAt:
+		s.markRejected(rejected, ambiguous)
 		return nil // it was acquired for this request, and is refused too
-	case v == accepted:
+	case class == classAccepted:
 		x.Cause = &Error{Code: provider.CodeValidation, Server: s.name, Err: ErrAccepted}
-	case young && repeat:
-		x.waited = true
-		s.refusedAgain(bad, isDoubtful)
-		g, x.Cause = x.tokenAfter(youngPause)
-	case young:
-		g, x.Cause = s.complain(x.req.Context(), bad, isDoubtful, youngPause)
+	case isNew && canReplay:
+		x.retriedSameToken = true
+		s.markRejected(rejected, ambiguous)
+		g, x.Cause = x.tokenAfterDelay(newTokenRetryDelay)
+	case isNew:
+		g, x.Cause = s.requestReplacement(x.req.Context(), rejected, ambiguous, newTokenRetryDelay)
 	default:
-		g, x.Cause = s.complain(x.req.Context(), bad, isDoubtful, 0)
+		g, x.Cause = s.requestReplacement(x.req.Context(), rejected, ambiguous, 0)
 	}
 	return g
 }
 
-// mayRepeat reports whether the answer leaves it open that the request has been
+// isSafeToReplay reports whether the answer leaves it open that the request has been
 // carried out: what changes something is then not sent twice.
-func (x *exchange) mayRepeat(resp *http.Response) bool {
-	done := resp.StatusCode < 300 || resp.StatusCode == http.StatusSeeOther
-	return !done || x.req.Method == http.MethodGet || x.req.Method == http.MethodHead
+func (x *exchangeState) isSafeToReplay(resp *http.Response) bool {
+	processed := resp.StatusCode < 300 || resp.StatusCode == http.StatusSeeOther
+	return !processed || x.req.Method == http.MethodGet || x.req.Method == http.MethodHead
 }
 
 // maxDrain is what is read of an answer nobody wants, to keep its connection: an
 // error text, and cheaper than a new TLS handshake.
 const maxDrain = 16 << 10
 
-// drainTime is how long that may take: no longer than a caller notices.
-const drainTime = 2 * time.Second
+// drainTimeout is how long that may take: no longer than a caller notices.
+const drainTimeout = 2 * time.Second
 
-// discard ends an answer that nobody gets. One of unknown length is cut off, and so is
+// discardResponse ends an answer that nobody gets. One of unknown length is cut off, and so is
 // one that takes its time: it could drip for ever.
-func discard(resp *http.Response) {
+func discardResponse(resp *http.Response) {
 	if 0 <= resp.ContentLength && resp.ContentLength <= maxDrain {
-		enough := time.AfterFunc(drainTime, func() { resp.Body.Close() })
-		defer enough.Stop()
+		timeout := time.AfterFunc(drainTimeout, func() { resp.Body.Close() })
+		defer timeout.Stop()
 		io.CopyN(io.Discard, resp.Body, maxDrain) //nolint:errcheck // only to keep the connection
 	}
 	resp.Body.Close()
 }
 
-// choose decides what a request that can be sent once only is sent with: the token before a
+// chooseNonReplayableToken decides what a request that can be sent once only is sent with: the token before a
 // new one that the server has just refused, or what is in service after the end of a
 // complaint about the token.
-func (x *exchange) choose() (err error) {
-	old, over, wait := x.source.forOne(x.Token.g)
+func (x *exchangeState) chooseNonReplayableToken() (err error) {
+	fallback, done, wait := x.source.tokenForNonReplayable(x.Token.g)
 	switch {
-	case old != nil:
-		x.newer, x.Token = x.Token.g, Token{old}
+	case fallback != nil:
+		x.rejectedNewer, x.Token = x.Token.g, Token{fallback}
 		return nil
 	case wait == 0:
 		return nil
@@ -260,7 +260,7 @@ func (x *exchange) choose() (err error) {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {
-	case <-over:
+	case <-done:
 	case <-timer.C:
 	case <-x.req.Context().Done():
 	}
@@ -268,11 +268,11 @@ func (x *exchange) choose() (err error) {
 	return err
 }
 
-// tokenAfter waits and returns what is in service then.
-func (x *exchange) tokenAfter(wait time.Duration) (*grant, error) {
+// tokenAfterDelay waits and returns what is in service then.
+func (x *exchangeState) tokenAfterDelay(wait time.Duration) (*grantedToken, error) {
 	ctx := x.req.Context()
 	if !taskgroup.Sleep(ctx, wait) {
-		return nil, failure(x.source.name, ctx.Err())
+		return nil, newError(x.source.name, ctx.Err())
 	}
 	t, err := x.source.Token(ctx)
 	return t.g, err

@@ -14,43 +14,43 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// renewed returns a server that took tok-1 and is now sent tok-2.
-func renewed(t *testing.T, p *idp) (*world, *site) {
+// newRenewedServer returns a server that took tok-1 and is now sent tok-2.
+func newRenewedServer(t *testing.T, p *fakeProvider) (*testProcess, *fakeServer) {
 	t.Helper()
-	w := newWorld(t, p)
-	x := w.site("x")
-	x.warm("tok-1")
-	w.adopts("tok-2")
-	w.backend.asked()
+	w := newTestProcess(t, p)
+	x := w.addServer("x")
+	x.warmUp("tok-1")
+	w.renewTo("tok-2")
+	w.backend.drainWants()
 	return w, x
 }
 
-// sends demands that a request is taken, at once, after these tokens were sent.
-func (s *site) sends(r result, tokens string) {
+// checkSent demands that a request is taken, at once, after these tokens were sent.
+func (s *fakeServer) checkSent(r exchangeResult, tokens string) {
 	s.t.Helper()
-	if sent := s.tokens(); r.status != http.StatusOK || sent != tokens {
+	if sent := s.drainTokens(); r.status != http.StatusOK || sent != tokens {
 		s.t.Errorf("status %d, cause %v, sent %s, want %s", r.status, r.Cause, sent, tokens)
 	}
 }
 
-func TestFormer_IsSentUntilTheServerTakesTheNewToken(t *testing.T) {
+func TestFallback_IsSentUntilTheServerAcceptsTheNewToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w, x := renewed(t, p)
-		x.takes("tok-1")
+		p := newFakeProvider(time.Hour)
+		w, x := newRenewedServer(t, p)
+		x.acceptOnly("tok-1")
 		start := time.Now()
 		for range 5 {
-			x.sends(x.get(), "tok-2 tok-1")
-			x.sends(x.upload(), "tok-1")
+			x.checkSent(x.get(), "tok-2 tok-1")
+			x.checkSent(x.upload(), "tok-1")
 		}
 		if time.Since(start) != 0 {
 			t.Errorf("waited %v", time.Since(start))
 		}
-		x.takes("tok-2")
-		x.sends(x.get(), "tok-2")
-		x.sends(x.upload(), "tok-2")
-		if asked := w.backend.asked(); len(asked) != 0 || p.count() != 2 || len(w.backend.confirms) != 0 || x.marked() {
-			t.Errorf("complained: %+v, %d acquisitions, %d confirmations", asked, p.count(), len(w.backend.confirms))
+		x.acceptOnly("tok-2")
+		x.checkSent(x.get(), "tok-2")
+		x.checkSent(x.upload(), "tok-2")
+		if wants := w.backend.drainWants(); len(wants) != 0 || p.requestCount() != 2 || len(w.backend.confirms) != 0 || x.isMarkedRejected() {
+			t.Errorf("complained: %+v, %d acquisitions, %d confirmations", wants, p.requestCount(), len(w.backend.confirms))
 		}
 		if n := strings.Count(w.log.String(), "does not take the new token yet"); n != 1 {
 			t.Errorf("said %d times", n)
@@ -60,7 +60,7 @@ func TestFormer_IsSentUntilTheServerTakesTheNewToken(t *testing.T) {
 
 // The server takes tok-1 and refuses what has won against it. If tok-1 can be the later of
 // the two, the provider may have ended the winner, and its replacement must not wait.
-func TestFormer_OfTheOtherSideOfADividedFleetEndsThePace(t *testing.T) {
+func TestFallback_FromAcrossAPartitionResetsTheCooldown(t *testing.T) {
 	for name, c := range map[string]struct {
 		gen      uint64
 		age      time.Duration // tok-1 has the generation 1, and is a minute old
@@ -72,19 +72,19 @@ func TestFormer_OfTheOtherSideOfADividedFleetEndsThePace(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, fresh(time.Hour))
-				x := w.site("x")
-				x.warm("tok-1")
-				x.takes("tok-1")
+				w := newTestProcess(t, newFakeProvider(time.Hour))
+				x := w.addServer("x")
+				x.warmUp("tok-1")
+				x.acceptOnly("tok-1")
 				time.Sleep(time.Minute)
 				var winner backend.Entry
 				for token := "other"; !winner.Newer(x.Held().g.stamp); token += "s" { // ids are hashes
-					winner = w.elsewhere(token, c.gen)
+					winner = w.entryFromPeer(token, c.gen)
 				}
 				winner.Age = c.age
-				w.manager.learn(x.Key(), backend.Change{Entry: winner})
+				w.manager.applyChange(x.Key(), backend.Change{Entry: winner})
 				for range 3 {
-					x.sends(x.get(), x.held()+" tok-1")
+					x.checkSent(x.get(), x.cachedValue()+" tok-1")
 				}
 				if got := w.backend.confirms; len(got) != c.confirms || c.confirms > 0 && got[0].stamp != winner.Stamp {
 					t.Errorf("confirmed %+v, want %v %d times", got, winner.Stamp, c.confirms)
@@ -95,44 +95,44 @@ func TestFormer_OfTheOtherSideOfADividedFleetEndsThePace(t *testing.T) {
 }
 
 // The first upload is lost: only its refusal tells that the server is behind.
-func TestFormer_UploadsUseItForAWhileAfterARefusal(t *testing.T) {
+func TestFallback_IsUsedByUploadsForAWhileAfterARejection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		_, x := renewed(t, p)
-		x.takes("tok-1")
-		if r := x.upload(); !errors.Is(r.Cause, ErrUnrepeatable) || p.count() != 2 {
-			t.Errorf("the first: status %d, cause %v, %d acquisitions", r.status, r.Cause, p.count())
+		p := newFakeProvider(time.Hour)
+		_, x := newRenewedServer(t, p)
+		x.acceptOnly("tok-1")
+		if r := x.upload(); !errors.Is(r.Cause, ErrUnrepeatable) || p.requestCount() != 2 {
+			t.Errorf("the first: status %d, cause %v, %d acquisitions", r.status, r.Cause, p.requestCount())
 		}
-		x.tokens()
-		time.Sleep(backFor - time.Nanosecond)
-		x.sends(x.upload(), "tok-1")
+		x.drainTokens()
+		time.Sleep(fallbackWindow - time.Nanosecond)
+		x.checkSent(x.upload(), "tok-1")
 		time.Sleep(time.Nanosecond)
-		x.takes("tok-2")
-		x.sends(x.upload(), "tok-2")
+		x.acceptOnly("tok-2")
+		x.checkSent(x.upload(), "tok-2")
 	})
 }
 
-func TestFormer_ServerThatStillRefusesTheNewTokenIsComplainedAbout(t *testing.T) {
+func TestFallback_NewTokenIsReplacedIfStillRejectedAfterTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w, x := renewed(t, p)
-		x.takes("tok-1", "tok-3")
-		x.sends(x.get(), "tok-2 tok-1")
-		time.Sleep(backFor)
-		x.sends(x.get(), "tok-2 tok-3")
-		if asked := w.backend.asked(); len(asked) != 1 || asked[0].Refused == nil || !asked[0].Refused.Accepted || asked[0].Refused.Doubtful {
-			t.Errorf("asked %+v", asked)
+		p := newFakeProvider(time.Hour)
+		w, x := newRenewedServer(t, p)
+		x.acceptOnly("tok-1", "tok-3")
+		x.checkSent(x.get(), "tok-2 tok-1")
+		time.Sleep(fallbackWindow)
+		x.checkSent(x.get(), "tok-2 tok-3")
+		if wants := w.backend.drainWants(); len(wants) != 1 || wants[0].Refused == nil || !wants[0].Refused.Accepted || wants[0].Refused.Doubtful {
+			t.Errorf("asked %+v", wants)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) { // it takes nothing new at all: the pauses between complaints hold
-		p := fresh(time.Hour)
-		_, x := renewed(t, p)
-		x.takes("tok-1")
+		p := newFakeProvider(time.Hour)
+		_, x := newRenewedServer(t, p)
+		x.acceptOnly("tok-1")
 		for range 120 {
 			x.get()
 			time.Sleep(time.Second)
 		}
-		if n := p.count(); n != 2+3 { // after 10, 40 and 100 s
+		if n := p.requestCount(); n != 2+3 { // after 10, 40 and 100 s
 			t.Errorf("%d acquisitions", n)
 		}
 	})
@@ -140,69 +140,69 @@ func TestFormer_ServerThatStillRefusesTheNewTokenIsComplainedAbout(t *testing.T)
 
 // The server took tok-1. What is sent after a moment in which that is spoiled does not
 // hold what it was spoiled for.
-func TestFormer_IsNeverGoneBackToOnceItIsNoGood(t *testing.T) {
+func TestFallback_NeverUsesAnInvalidPreviousToken(t *testing.T) {
 	for name, c := range map[string]struct {
-		spoil func(w *world, x *site)
+		spoil func(w *testProcess, x *fakeServer)
 		never string
 	}{
-		"refused before the new one came": {func(_ *world, x *site) {
-			x.refuses(http.StatusUnauthorized)
+		"refused before the new one came": {func(_ *testProcess, x *fakeServer) {
+			x.rejectWith(http.StatusUnauthorized)
 			x.get()
-			x.sends(result{status: http.StatusOK}, "tok-1 tok-2")
+			x.checkSent(exchangeResult{status: http.StatusOK}, "tok-1 tok-2")
 		}, "tok-1"},
-		"refused once by a login page before the new one came": {func(w *world, x *site) {
-			x.refuses(http.StatusForbidden)
+		"refused once by a login page before the new one came": {func(w *testProcess, x *fakeServer) {
+			x.rejectWith(http.StatusForbidden)
 			x.get()
-			w.adopts("tok-2")
+			w.renewTo("tok-2")
 		}, "tok-1"},
-		"refused before the new one came, as another node says": {func(w *world, x *site) {
+		"refused before the new one came, as another node says": {func(w *testProcess, x *fakeServer) {
 			held, c := x.Held().g, x.cred.Load()
-			w.manager.learn(c.key, backend.Change{Replacing: backend.Want{Stale: held.stamp, Refused: &backend.Complaint{Server: c.tag}}})
-			w.adopts("tok-2")
+			w.manager.applyChange(c.key, backend.Change{Replacing: backend.Want{Stale: held.stamp, Refused: &backend.Complaint{Server: c.serverID}}})
+			w.renewTo("tok-2")
 		}, "tok-1"},
-		"refused since": {func(w *world, x *site) {
-			w.adopts("tok-2")
-			x.refuses(http.StatusUnauthorized, "tok-1", "tok-2")
+		"refused since": {func(w *testProcess, x *fakeServer) {
+			w.renewTo("tok-2")
+			x.rejectWith(http.StatusUnauthorized, "tok-1", "tok-2")
 			x.get()
 		}, "tok-1"},
-		"deleted": {func(w *world, _ *site) {
+		"deleted": {func(w *testProcess, _ *fakeServer) {
 			if _, _, err := w.source.Invalidate(w.t.Context()); err != nil {
 				w.t.Fatal(err)
 			}
 		}, "tok-1"},
-		"deleted, as is heard later": {func(w *world, x *site) {
-			w.adopts("tok-2")
-			w.manager.learn(x.Key(), backend.Change{Floor: 1})
+		"deleted, as is heard later": {func(w *testProcess, x *fakeServer) {
+			w.renewTo("tok-2")
+			w.manager.applyChange(x.Key(), backend.Change{Floor: 1})
 		}, "tok-1"},
-		"expired": {func(w *world, _ *site) {
-			w.adopts("tok-2")
+		"expired": {func(w *testProcess, _ *fakeServer) {
+			w.renewTo("tok-2")
 			w.manager.Age(50 * time.Minute)
 		}, "tok-1"},
-		"another client's": {func(w *world, x *site) {
-			w.adopts("tok-2")
-			w.set(SourceConfig{Name: "x", Credential: credentialOf("rotated"), Provider: w.idp, URL: x.url})
+		"another client's": {func(w *testProcess, x *fakeServer) {
+			w.renewTo("tok-2")
+			w.mustSet(SourceConfig{Name: "x", Credential: testCredential("rotated"), Provider: w.idp, URL: x.url})
 		}, "tok-1"},
-		"another client's, and held until the new one came": {func(w *world, x *site) {
-			w.set(SourceConfig{Name: "x", Credential: credentialOf("rotated"), Provider: w.idp, URL: x.url})
+		"another client's, and held until the new one came": {func(w *testProcess, x *fakeServer) {
+			w.mustSet(SourceConfig{Name: "x", Credential: testCredential("rotated"), Provider: w.idp, URL: x.url})
 			x.get() // and asks for the new one behind
-			settle()
+			waitUntilIdle()
 		}, "tok-1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, fresh(time.Hour))
-				x := w.site("x")
-				x.warm("tok-1")
+				w := newTestProcess(t, newFakeProvider(time.Hour))
+				x := w.addServer("x")
+				x.warmUp("tok-1")
 				time.Sleep(10 * time.Minute)
 				c.spoil(w, x)
-				x.tokens()
-				x.refuses(http.StatusUnauthorized)
+				x.drainTokens()
+				x.rejectWith(http.StatusUnauthorized)
 				for range 30 {
 					x.get()
 					x.upload()
 					time.Sleep(time.Second)
 				}
-				if sent := x.tokens(); sent == "" || strings.Contains(sent, c.never) {
+				if sent := x.drainTokens(); sent == "" || strings.Contains(sent, c.never) {
 					t.Errorf("sent %s", sent)
 				}
 			})
@@ -211,151 +211,151 @@ func TestFormer_IsNeverGoneBackToOnceItIsNoGood(t *testing.T) {
 }
 
 // Another server's complaint replaces the new token before this one has taken it.
-func TestFormer_OutlivesATokenThatWasNeverTaken(t *testing.T) {
+func TestFallback_OutlivesATokenThatWasNeverAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, x := renewed(t, fresh(time.Hour))
-		x.takes("tok-1")
-		x.sends(x.get(), "tok-2 tok-1")
-		time.Sleep(backFor)
-		w.adopts("tok-3")
-		x.sends(x.get(), "tok-3 tok-1")
-		x.sends(x.upload(), "tok-1")
+		w, x := newRenewedServer(t, newFakeProvider(time.Hour))
+		x.acceptOnly("tok-1")
+		x.checkSent(x.get(), "tok-2 tok-1")
+		time.Sleep(fallbackWindow)
+		w.renewTo("tok-3")
+		x.checkSent(x.get(), "tok-3 tok-1")
+		x.checkSent(x.upload(), "tok-1")
 	})
 }
 
 // The provider keeps one live token of each client, and the server is behind: neither
 // is taken, and all goes on as without the old one.
-func TestFormer_ThatIsRefusedTooLeadsToAComplaint(t *testing.T) {
+func TestFallback_RejectionOfBothTokensRequestsAReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w, x := renewed(t, p)
-		time.Sleep(youngFor)
-		x.takes("tok-3")
-		x.sends(x.get(), "tok-2 tok-1 tok-3")
-		asked := w.backend.asked()
-		if len(asked) != 1 || asked[0].Refused == nil || asked[0].Stale.Gen != 2 || len(w.backend.confirms) != 1 {
-			t.Errorf("asked %+v, %d confirmations", asked, len(w.backend.confirms))
+		p := newFakeProvider(time.Hour)
+		w, x := newRenewedServer(t, p)
+		time.Sleep(newTokenAge)
+		x.acceptOnly("tok-3")
+		x.checkSent(x.get(), "tok-2 tok-1 tok-3")
+		wants := w.backend.drainWants()
+		if len(wants) != 1 || wants[0].Refused == nil || wants[0].Stale.Gen != 2 || len(w.backend.confirms) != 1 {
+			t.Errorf("asked %+v, %d confirmations", wants, len(w.backend.confirms))
 		}
 	})
 	synctest.Test(t, func(t *testing.T) { // uploads
-		p := fresh(time.Hour)
-		_, x := renewed(t, p)
-		time.Sleep(youngFor)
-		x.takes("tok-3")
+		p := newFakeProvider(time.Hour)
+		_, x := newRenewedServer(t, p)
+		time.Sleep(newTokenAge)
+		x.acceptOnly("tok-3")
 		for _, sent := range []string{"tok-2", "tok-1"} {
-			if r := x.upload(); !errors.Is(r.Cause, ErrUnrepeatable) || x.tokens() != sent {
+			if r := x.upload(); !errors.Is(r.Cause, ErrUnrepeatable) || x.drainTokens() != sent {
 				t.Errorf("%s: status %d, cause %v", sent, r.status, r.Cause)
 			}
 		}
-		x.sends(x.upload(), "tok-3")
+		x.checkSent(x.upload(), "tok-3")
 	})
 }
 
 // A 403 is mostly about the request, whatever the token.
-func TestFormer_DoubtfulRefusals(t *testing.T) {
+func TestFallback_AmbiguousRejections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		_, x := renewed(t, p)
-		x.refuses(http.StatusForbidden, "tok-2")
-		time.Sleep(youngFor)
-		x.sends(x.get(), "tok-2 tok-3") // as ever: it has never taken that one
+		p := newFakeProvider(time.Hour)
+		_, x := newRenewedServer(t, p)
+		x.rejectWith(http.StatusForbidden, "tok-2")
+		time.Sleep(newTokenAge)
+		x.checkSent(x.get(), "tok-2 tok-3") // as ever: it has never taken that one
 	})
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		_, x := renewed(t, p)
+		p := newFakeProvider(time.Hour)
+		_, x := newRenewedServer(t, p)
 		x.status = func(token string) int {
 			return map[string]int{"tok-1": http.StatusForbidden, "tok-2": http.StatusUnauthorized}[token]
 		}
-		if r := x.get(); r.status != http.StatusForbidden || !errors.Is(r.Cause, ErrAccepted) || p.count() != 2 {
-			t.Errorf("status %d, cause %v, %d acquisitions", r.status, r.Cause, p.count())
+		if r := x.get(); r.status != http.StatusForbidden || !errors.Is(r.Cause, ErrAccepted) || p.requestCount() != 2 {
+			t.Errorf("status %d, cause %v, %d acquisitions", r.status, r.Cause, p.requestCount())
 		}
-		x.tokens()
-		time.Sleep(youngFor)
-		if x.get(); strings.Contains(x.tokens(), "tok-1") {
+		x.drainTokens()
+		time.Sleep(newTokenAge)
+		if x.get(); strings.Contains(x.drainTokens(), "tok-1") {
 			t.Error("gone back to a token that was refused")
 		}
 	})
 }
 
 // The refusal of a slow request comes when others have been taken with the token.
-func TestFormer_LateRefusalOfATokenThatIsTakenByNow(t *testing.T) {
+func TestFallback_LateRejectionOfATokenAcceptedSince(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, x := renewed(t, fresh(time.Hour))
-		x.takes("tok-1")
-		query := x.slowly(x.request(t.Context(), http.MethodGet, nil))
-		x.takes("tok-2")
-		x.sends(x.get(), "tok-2 tok-2")
-		x.sends(query(), "tok-2")
-		if asked := w.backend.asked(); len(asked) != 0 {
-			t.Errorf("complained: %+v", asked)
+		w, x := newRenewedServer(t, newFakeProvider(time.Hour))
+		x.acceptOnly("tok-1")
+		query := x.startDelayed(x.newRequest(t.Context(), http.MethodGet, nil))
+		x.acceptOnly("tok-2")
+		x.checkSent(x.get(), "tok-2 tok-2")
+		x.checkSent(query(), "tok-2")
+		if wants := w.backend.drainWants(); len(wants) != 0 {
+			t.Errorf("complained: %+v", wants)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) { // an upload, with the one before
-		w, x := renewed(t, fresh(time.Hour))
-		x.takes("tok-1")
+		w, x := newRenewedServer(t, newFakeProvider(time.Hour))
+		x.acceptOnly("tok-1")
 		x.get()
-		x.takes("tok-2")
-		upload := x.slowly(x.request(t.Context(), http.MethodPost, struct{ io.Reader }{strings.NewReader("study")}))
+		x.acceptOnly("tok-2")
+		upload := x.startDelayed(x.newRequest(t.Context(), http.MethodPost, struct{ io.Reader }{strings.NewReader("study")}))
 		x.get()
-		if r := upload(); !errors.Is(r.Cause, ErrUnrepeatable) || len(w.backend.asked()) != 0 {
+		if r := upload(); !errors.Is(r.Cause, ErrUnrepeatable) || len(w.backend.drainWants()) != 0 {
 			t.Errorf("status %d, cause %v, or a complaint", r.status, r.Cause)
 		}
 	})
 }
 
-// slowly sends a request, and returns what lets its answers come.
-func (s *site) slowly(req *http.Request) (end func() result) {
-	until, done := make(chan struct{}), make(chan result, 1)
-	go func() { done <- s.exchangeBy(req, &held{roundTrips{base: s, req: req}, until}) }()
-	settle()
-	time.Sleep(youngFor)
-	return func() result {
-		close(until)
+// startDelayed sends a request, and returns what lets its answers come.
+func (s *fakeServer) startDelayed(req *http.Request) (end func() exchangeResult) {
+	release, done := make(chan struct{}), make(chan exchangeResult, 1)
+	go func() { done <- s.exchangeWith(req, &delayedAttempts{clientAttempts{base: s, req: req}, release}) }()
+	waitUntilIdle()
+	time.Sleep(newTokenAge)
+	return func() exchangeResult {
+		close(release)
 		return <-done
 	}
 }
 
-// held keeps the answers to a request until it is told.
-type held struct {
-	roundTrips
-	until <-chan struct{}
+// delayedAttempts keeps the answers to a request until it is told.
+type delayedAttempts struct {
+	clientAttempts
+	release <-chan struct{}
 }
 
-func (h *held) Send(t Token) (*http.Response, error) {
-	resp, err := h.roundTrips.Send(t)
-	<-h.until
+func (h *delayedAttempts) Send(t Token) (*http.Response, error) {
+	resp, err := h.clientAttempts.Send(t)
+	<-h.release
 	return resp, err
 }
 
-func TestFormer_ManyAtOnceAndOtherServers(t *testing.T) {
+func TestFallback_ConcurrentRequestsAndOtherServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w := newWorld(t, p)
-		x, y := w.site("x"), w.site("y")
-		x.warm("tok-1")
-		y.works("tok-1")
-		w.adopts("tok-2")
-		x.takes("tok-1")
-		x.took = time.Millisecond
+		p := newFakeProvider(time.Hour)
+		w := newTestProcess(t, p)
+		x, y := w.addServer("x"), w.addServer("y")
+		x.warmUp("tok-1")
+		y.expectSuccess("tok-1")
+		w.renewTo("tok-2")
+		x.acceptOnly("tok-1")
+		x.latency = time.Millisecond
 		start := time.Now()
-		var many sync.WaitGroup
+		var wg sync.WaitGroup
 		for range 50 {
-			many.Go(func() {
+			wg.Go(func() {
 				if r := x.get(); r.status != http.StatusOK || r.Replays != 1 || r.Token.Reveal() != "tok-1" {
 					t.Errorf("status %d after %d replays, %v", r.status, r.Replays, r.Cause)
 				}
 			})
 		}
-		many.Wait()
-		y.works("tok-2")
-		if p.count() != 2 || time.Since(start) != 2*x.took {
-			t.Errorf("%d acquisitions, %v", p.count(), time.Since(start))
+		wg.Wait()
+		y.expectSuccess("tok-2")
+		if p.requestCount() != 2 || time.Since(start) != 2*x.latency {
+			t.Errorf("%d acquisitions, %v", p.requestCount(), time.Since(start))
 		}
 	})
 }
 
 // A provider that repeats its bytes grants nothing new.
-func TestFormer_SameBytesAgainAreNoNewToken(t *testing.T) {
+func TestFallback_RepeatedTokenDoesNotCountAsNew(t *testing.T) {
 	for name, c := range map[string]struct{ granted, sent string }{
 		"the same":           {"a a", "a"},
 		"the new one's":      {"a b b", "b a"},
@@ -364,18 +364,18 @@ func TestFormer_SameBytesAgainAreNoNewToken(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				granted := strings.Fields(c.granted)
-				w := newWorld(t, &idp{answer: func(n int) (provider.Response, error) {
-					return grants(granted[min(n, len(granted))-1], time.Hour)
+				w := newTestProcess(t, &fakeProvider{respond: func(n int) (provider.Response, error) {
+					return grantResponse(granted[min(n, len(granted))-1], time.Hour)
 				}})
-				x := w.site("x")
-				x.warm("a")
+				x := w.addServer("x")
+				x.warmUp("a")
 				for _, token := range granted[1:] {
-					w.adopts(token)
+					w.renewTo(token)
 				}
-				time.Sleep(youngFor)
-				x.refuses(http.StatusUnauthorized)
-				x.get().pausedFor(t)
-				if sent := x.tokens(); sent != c.sent {
+				time.Sleep(newTokenAge)
+				x.rejectWith(http.StatusUnauthorized)
+				x.get().requireCooldown(t)
+				if sent := x.drainTokens(); sent != c.sent {
 					t.Errorf("sent %s, want %s", sent, c.sent)
 				}
 			})

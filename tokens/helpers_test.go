@@ -23,46 +23,46 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// idp is a provider whose answers a test chooses. Call n is the number of the
+// fakeProvider is a provider whose answers a test chooses. Call n is the number of the
 // request, from 1.
-type idp struct {
-	answer func(n int) (provider.Response, error)
-	took   time.Duration
-	way    time.Duration // to it
+type fakeProvider struct {
+	respond     func(n int) (provider.Response, error)
+	latency     time.Duration
+	connectTime time.Duration // to it
 
 	mu    sync.Mutex
 	calls []time.Time
 }
 
-func (p *idp) Fetch(ctx context.Context) (provider.Response, error) {
+func (p *fakeProvider) Fetch(ctx context.Context) (provider.Response, error) {
 	p.mu.Lock()
 	p.calls = append(p.calls, time.Now())
 	n := len(p.calls)
 	p.mu.Unlock()
 	select {
-	case <-time.After(p.took): // only inside bubbles is this ever more than 0
+	case <-time.After(p.latency): // only inside bubbles is this ever more than 0
 	case <-ctx.Done():
 		return provider.Response{}, &provider.Error{Code: provider.CodeTimeout, Err: ctx.Err()}
 	}
-	return p.answer(n)
+	return p.respond(n)
 }
 
 // Probe implements Provider.
-func (p *idp) Probe(ctx context.Context) error {
-	if p.way > 0 && !taskgroup.Sleep(ctx, p.way) {
+func (p *fakeProvider) Probe(ctx context.Context) error {
+	if p.connectTime > 0 && !taskgroup.Sleep(ctx, p.connectTime) {
 		return ctx.Err()
 	}
 	return nil
 }
 
-func (p *idp) count() int {
+func (p *fakeProvider) requestCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.calls)
 }
 
-// gaps returns the times between the calls.
-func (p *idp) gaps() (out []time.Duration) {
+// requestIntervals returns the times between the calls.
+func (p *fakeProvider) requestIntervals() (out []time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i := 1; i < len(p.calls); i++ {
@@ -71,47 +71,47 @@ func (p *idp) gaps() (out []time.Duration) {
 	return out
 }
 
-func grants(token string, life time.Duration) (provider.Response, error) {
+func grantResponse(token string, life time.Duration) (provider.Response, error) {
 	return provider.Response{AccessToken: provider.NewSecret(token), Scheme: "Bearer", Lifetime: life}, nil
 }
 
-// fresh grants tok-1, tok-2, ... of one life.
-func fresh(life time.Duration) *idp {
-	return &idp{answer: func(n int) (provider.Response, error) { return grants(fmt.Sprintf("tok-%d", n), life) }}
+// newFakeProvider grants tok-1, tok-2, ... of one life.
+func newFakeProvider(life time.Duration) *fakeProvider {
+	return &fakeProvider{respond: func(n int) (provider.Response, error) { return grantResponse(fmt.Sprintf("tok-%d", n), life) }}
 }
 
-func refuses(e provider.Error) (provider.Response, error) { return provider.Response{}, &e }
+func refusalResponse(e provider.Error) (provider.Response, error) { return provider.Response{}, &e }
 
-// world is one process with one source.
-type world struct {
+// testProcess is one process with one source.
+type testProcess struct {
 	t       *testing.T
 	idp     Provider
 	manager *Manager
 	source  *Source
-	backend *faulty
+	backend *spyBackend
 	reg     *prometheus.Registry
-	log     *journal
+	log     *logBuffer
 }
 
-// faulty is a backend whose answers a test can change, and that notes what it is
+// spyBackend is a backend whose answers a test can change, and that notes what it is
 // asked.
-type faulty struct {
+type spyBackend struct {
 	backend.Backend
-	fill    func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error)
-	deleted error
-	lost    bool // confirmations
+	fill         func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error)
+	deleteErr    error
+	dropConfirms bool // confirmations
 
 	mu       sync.Mutex
 	wants    []backend.Want
-	confirms []confirmation
+	confirms []confirmCall
 }
 
-type confirmation struct {
+type confirmCall struct {
 	stamp  backend.Stamp
 	server backend.Server
 }
 
-func (f *faulty) Fill(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+func (f *spyBackend) Fill(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 	f.mu.Lock()
 	f.wants = append(f.wants, want)
 	f.mu.Unlock()
@@ -121,8 +121,8 @@ func (f *faulty) Fill(ctx context.Context, key string, want backend.Want, fill b
 	return f.Backend.Fill(ctx, key, want, fill)
 }
 
-// asked returns what it has been asked since.
-func (f *faulty) asked() []backend.Want {
+// drainWants returns what it has been asked since.
+func (f *spyBackend) drainWants() []backend.Want {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out := f.wants
@@ -130,43 +130,43 @@ func (f *faulty) asked() []backend.Want {
 	return out
 }
 
-func (f *faulty) Delete(ctx context.Context, key string) (bool, error) {
-	if f.deleted != nil {
-		return false, f.deleted
+func (f *spyBackend) Delete(ctx context.Context, key string) (bool, error) {
+	if f.deleteErr != nil {
+		return false, f.deleteErr
 	}
 	return f.Backend.Delete(ctx, key)
 }
 
-func (f *faulty) Confirm(ctx context.Context, key string, stamp backend.Stamp, server backend.Server) error {
+func (f *spyBackend) Confirm(ctx context.Context, key string, stamp backend.Stamp, server backend.Server) error {
 	f.mu.Lock()
-	f.confirms = append(f.confirms, confirmation{stamp, server})
+	f.confirms = append(f.confirms, confirmCall{stamp, server})
 	f.mu.Unlock()
-	if f.lost {
+	if f.dropConfirms {
 		return errors.New("backend unreachable")
 	}
 	return f.Backend.Confirm(ctx, key, stamp, server)
 }
 
-func credentialOf(secret string) Credential {
+func testCredential(secret string) Credential {
 	return Credential{
 		TokenEndpoint: "https://idp.example/token", ClientID: "orthanc", Scope: "dicom",
 		Grant: "client_credentials", AuthStyle: "auto", Root: bytes.Repeat([]byte(secret[:1]), 32),
 	}
 }
 
-// newWorld starts a process over a memory backend of its own.
-func newWorld(t *testing.T, p Provider) *world {
+// newTestProcess starts a process over a memory backend of its own.
+func newTestProcess(t *testing.T, p Provider) *testProcess {
 	t.Helper()
 	clock := backend.NewClock(nil)
 	b := backend.NewMemory(clock)
 	t.Cleanup(func() { _ = b.Close(context.Background()) })
-	return join(t, p, b, clock)
+	return joinBackend(t, p, b, clock)
 }
 
-// join starts a process over a backend that others may share.
-func join(t *testing.T, p Provider, b backend.Backend, clock *backend.Clock) *world {
+// joinBackend starts a process over a backend that others may share.
+func joinBackend(t *testing.T, p Provider, b backend.Backend, clock *backend.Clock) *testProcess {
 	t.Helper()
-	w := &world{t: t, idp: p, backend: &faulty{Backend: b}, reg: prometheus.NewPedanticRegistry(), log: new(journal)}
+	w := &testProcess{t: t, idp: p, backend: &spyBackend{Backend: b}, reg: prometheus.NewPedanticRegistry(), log: new(logBuffer)}
 	log := slog.New(slog.NewJSONHandler(w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	m, err := New(Config{Backend: w.backend, BackendName: "memory", Clock: clock, Log: log, Registerer: w.reg})
 	if err != nil {
@@ -178,29 +178,29 @@ func join(t *testing.T, p Provider, b backend.Backend, clock *backend.Clock) *wo
 		}
 	})
 	w.manager = m
-	w.source = w.set(SourceConfig{Name: "pacs", Credential: credentialOf("s"), Provider: p})
+	w.source = w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: p})
 	return w
 }
 
-// journal is a log that can be read while it is written.
-type journal struct {
+// logBuffer is a log that can be read while it is written.
+type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (j *journal) Write(p []byte) (int, error) {
+func (j *logBuffer) Write(p []byte) (int, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.text.Write(p)
 }
 
-func (j *journal) String() string {
+func (j *logBuffer) String() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.text.String()
 }
 
-func (w *world) set(cfg SourceConfig) *Source {
+func (w *testProcess) mustSet(cfg SourceConfig) *Source {
 	w.t.Helper()
 	s, err := w.manager.Set(cfg)
 	if err != nil {
@@ -209,8 +209,8 @@ func (w *world) set(cfg SourceConfig) *Source {
 	return s
 }
 
-// token demands one.
-func (w *world) token() Token {
+// mustToken demands one.
+func (w *testProcess) mustToken() Token {
 	w.t.Helper()
 	tok, err := w.source.Token(w.t.Context())
 	if err != nil {
@@ -222,18 +222,18 @@ func (w *world) token() Token {
 	return tok
 }
 
-// wants demands a certain one.
-func (w *world) wants(token string) Token {
+// expectToken demands a certain one.
+func (w *testProcess) expectToken(token string) Token {
 	w.t.Helper()
-	tok := w.token()
+	tok := w.mustToken()
 	if got := tok.Reveal(); got != token {
 		w.t.Fatalf("token %s, want %s", got, token)
 	}
 	return tok
 }
 
-// fails demands an *Error.
-func (w *world) fails(err error) *Error {
+// requireError demands an *Error.
+func (w *testProcess) requireError(err error) *Error {
 	w.t.Helper()
 	e, ok := errors.AsType[*Error](err)
 	if !ok {
@@ -242,35 +242,35 @@ func (w *world) fails(err error) *Error {
 	return e
 }
 
-// site is a server that a test gives its answers, at a network that loses nothing.
-type site struct {
+// fakeServer is a server that a test gives its answers, at a network that loses nothing.
+type fakeServer struct {
 	*Source
-	t      *testing.T
-	url    string
-	status func(token string) int          // of its answers; 200 when nil
-	header func(status int, h http.Header) // what else they say
-	took   time.Duration
+	t       *testing.T
+	url     string
+	status  func(token string) int          // of its answers; 200 when nil
+	header  func(status int, h http.Header) // what else they say
+	latency time.Duration
 
-	mu   sync.Mutex
-	sent []string     // the tokens that came
-	open atomic.Int32 // answers that nobody has closed
+	mu         sync.Mutex
+	sent       []string     // the tokens that came
+	openBodies atomic.Int32 // answers that nobody has closed
 }
 
-// site adds a server of the same credential.
-func (w *world) site(name string) *site {
+// addServer adds a server of the same credential.
+func (w *testProcess) addServer(name string) *fakeServer {
 	w.t.Helper()
-	s := &site{t: w.t, url: "https://" + name + ".example/dicom-web"}
-	s.Source = w.set(SourceConfig{Name: name, Credential: credentialOf("s"), Provider: w.idp, URL: s.url})
+	s := &fakeServer{t: w.t, url: "https://" + name + ".example/dicom-web"}
+	s.Source = w.mustSet(SourceConfig{Name: name, Credential: testCredential("s"), Provider: w.idp, URL: s.url})
 	w.t.Cleanup(func() {
-		if n := s.open.Load(); n != 0 {
+		if n := s.openBodies.Load(); n != 0 {
 			w.t.Errorf("%d answers of %s were never closed", n, name)
 		}
 	})
 	return s
 }
 
-// takes makes the server refuse all tokens but some.
-func (s *site) takes(tokens ...string) {
+// acceptOnly makes the server refuse all tokens but some.
+func (s *fakeServer) acceptOnly(tokens ...string) {
 	s.status = func(token string) int {
 		if slices.Contains(tokens, token) {
 			return http.StatusOK
@@ -279,8 +279,8 @@ func (s *site) takes(tokens ...string) {
 	}
 }
 
-// refuses makes the server refuse some tokens with a status.
-func (s *site) refuses(status int, tokens ...string) {
+// rejectWith makes the server refuse some tokens with a status.
+func (s *fakeServer) rejectWith(status int, tokens ...string) {
 	s.status = func(token string) int {
 		if len(tokens) == 0 || slices.Contains(tokens, token) {
 			return status
@@ -289,16 +289,16 @@ func (s *site) refuses(status int, tokens ...string) {
 	}
 }
 
-// answer is a body that tells whether it was closed.
-type answer struct {
+// trackedBody is a body that tells whether it was closed.
+type trackedBody struct {
 	io.Reader
-	closed func()
+	onClose func()
 }
 
-func (a *answer) Close() error { a.closed(); return nil }
+func (a *trackedBody) Close() error { a.onClose(); return nil }
 
 // RoundTrip implements http.RoundTripper.
-func (s *site) RoundTrip(req *http.Request) (*http.Response, error) {
+func (s *fakeServer) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Body != nil {
 		_, _ = io.Copy(io.Discard, req.Body)
 		req.Body.Close()
@@ -307,7 +307,7 @@ func (s *site) RoundTrip(req *http.Request) (*http.Response, error) {
 	s.mu.Lock()
 	s.sent = append(s.sent, token)
 	s.mu.Unlock()
-	if !taskgroup.Sleep(req.Context(), s.took) {
+	if !taskgroup.Sleep(req.Context(), s.latency) {
 		return nil, req.Context().Err()
 	}
 	resp := &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Request: req}
@@ -317,15 +317,15 @@ func (s *site) RoundTrip(req *http.Request) (*http.Response, error) {
 	if s.header != nil {
 		s.header(resp.StatusCode, resp.Header)
 	}
-	s.open.Add(1)
+	s.openBodies.Add(1)
 	text := "<html>" // which says so only under its type
-	resp.Body = &answer{strings.NewReader(text), sync.OnceFunc(func() { s.open.Add(-1) })}
+	resp.Body = &trackedBody{strings.NewReader(text), sync.OnceFunc(func() { s.openBodies.Add(-1) })}
 	resp.ContentLength = int64(len(text))
 	return resp, nil
 }
 
-// tokens returns the tokens that came since.
-func (s *site) tokens() string {
+// drainTokens returns the tokens that came since.
+func (s *fakeServer) drainTokens() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := strings.Join(s.sent, " ")
@@ -333,27 +333,27 @@ func (s *site) tokens() string {
 	return out
 }
 
-// result is what a caller gets.
-type result struct {
+// exchangeResult is what a caller gets.
+type exchangeResult struct {
 	status int
 	Outcome
 	err error
 }
 
-func (s *site) exchange(req *http.Request) result {
-	return s.exchangeBy(req, &roundTrips{base: s, req: req})
+func (s *fakeServer) exchange(req *http.Request) exchangeResult {
+	return s.exchangeWith(req, &clientAttempts{base: s, req: req})
 }
 
-func (s *site) exchangeBy(req *http.Request, a Attempts) result {
+func (s *fakeServer) exchangeWith(req *http.Request, a Attempts) exchangeResult {
 	resp, out, err := s.Exchange(req, a)
 	if err != nil {
-		return result{0, out, err}
+		return exchangeResult{0, out, err}
 	}
 	resp.Body.Close()
-	return result{resp.StatusCode, out, nil}
+	return exchangeResult{resp.StatusCode, out, nil}
 }
 
-func (s *site) request(ctx context.Context, method string, body io.Reader) *http.Request {
+func (s *fakeServer) newRequest(ctx context.Context, method string, body io.Reader) *http.Request {
 	s.t.Helper()
 	req, err := http.NewRequestWithContext(ctx, method, s.url, body)
 	if err != nil {
@@ -363,36 +363,38 @@ func (s *site) request(ctx context.Context, method string, body io.Reader) *http
 }
 
 // get makes a request that can be sent again.
-func (s *site) get() result { return s.exchange(s.request(s.t.Context(), http.MethodGet, nil)) }
-
-// upload makes one that cannot.
-func (s *site) upload() result {
-	return s.exchange(s.request(s.t.Context(), http.MethodPost, struct{ io.Reader }{strings.NewReader("study")}))
+func (s *fakeServer) get() exchangeResult {
+	return s.exchange(s.newRequest(s.t.Context(), http.MethodGet, nil))
 }
 
-// works demands that both work, with a certain token.
-func (s *site) works(token string) {
+// upload makes one that cannot.
+func (s *fakeServer) upload() exchangeResult {
+	return s.exchange(s.newRequest(s.t.Context(), http.MethodPost, struct{ io.Reader }{strings.NewReader("study")}))
+}
+
+// expectSuccess demands that both work, with a certain token.
+func (s *fakeServer) expectSuccess(token string) {
 	s.t.Helper()
-	for _, r := range []result{s.get(), s.upload()} {
+	for _, r := range []exchangeResult{s.get(), s.upload()} {
 		if r.err != nil || r.status != http.StatusOK || r.Token.Reveal() != token {
 			s.t.Fatalf("status %d, %v, cause %v, with %s, want %s", r.status, r.err, r.Cause, r.Token.Reveal(), token)
 		}
 	}
-	s.tokens()
+	s.drainTokens()
 }
 
-// warm gets a token that is no longer young.
-func (s *site) warm(token string) {
+// warmUp gets a token that is no longer young.
+func (s *fakeServer) warmUp(token string) {
 	s.t.Helper()
-	s.works(token)
-	time.Sleep(youngFor)
+	s.expectSuccess(token)
+	time.Sleep(newTokenAge)
 }
 
-// settle lets what runs behind come to rest.
-func settle() { synctest.Wait() }
+// waitUntilIdle lets what runs behind come to rest.
+func waitUntilIdle() { synctest.Wait() }
 
-// metric sums the samples of a counter whose labels have a certain value.
-func (w *world) metric(name, label string) (sum float64) {
+// sumCounter sums the samples of a counter whose labels have a certain value.
+func (w *testProcess) sumCounter(name, label string) (sum float64) {
 	w.t.Helper()
 	families, err := w.reg.Gather()
 	if err != nil {
@@ -414,8 +416,8 @@ func contextWithin(t *testing.T, d time.Duration) (context.Context, context.Canc
 	return context.WithTimeout(t.Context(), d)
 }
 
-// marked reports whether the server refuses the token in service.
-func (s *Source) marked() bool {
-	g := s.near.Load()
-	return g != nil && g.answers.refused.Load()
+// isMarkedRejected reports whether the server refuses the token in service.
+func (s *Source) isMarkedRejected() bool {
+	g := s.cached.Load()
+	return g != nil && g.acceptance.needsReplacement.Load()
 }

@@ -19,7 +19,7 @@ import (
 const (
 	keySize        = 32
 	rootIterations = 600_000 // OWASP's figure for PBKDF2-HMAC-SHA256
-	minRoot        = 16      // shorter ones come from no derivation
+	minRootSize    = 16      // shorter ones come from no derivation
 	rootLabel      = "orthanc-oauth/root/1"
 	keyLabel       = "orthanc-oauth/key/1"
 	sealLabel      = "orthanc-oauth/seal/1"
@@ -44,7 +44,7 @@ type Credential struct {
 // with 600,000 iterations, 0.13 s. Whoever sees a key can test guesses of the
 // secret at that price. Call it once per secret, off every request's path.
 func Root(secret []byte, tokenEndpoint, clientID string) []byte {
-	salt := sha256.Sum256(encode(rootLabel, tokenEndpoint, clientID))
+	salt := sha256.Sum256(encodeFields(rootLabel, tokenEndpoint, clientID))
 	root, err := pbkdf2.Key(sha256.New, string(secret), salt[:], rootIterations, keySize)
 	if err != nil {
 		panic(err) // only for a key length that no hash can give
@@ -52,9 +52,9 @@ func Root(secret []byte, tokenEndpoint, clientID string) []byte {
 	return root
 }
 
-// encode joins fields so that no two lists of fields give the same bytes: each
+// encodeFields joins fields so that no two lists of fields give the same bytes: each
 // is preceded by its length.
-func encode(fields ...string) []byte {
+func encodeFields(fields ...string) []byte {
 	var out []byte
 	for _, f := range fields {
 		out = binary.AppendUvarint(out, uint64(len(f)))
@@ -63,35 +63,35 @@ func encode(fields ...string) []byte {
 	return out
 }
 
-// identity encodes what the credential asks for, without what it proves it by.
-func (c Credential) identity() []byte {
+// encodeIdentity encodes what the credential asks for, without what it proves it by.
+func (c Credential) encodeIdentity() []byte {
 	fields := []string{keyLabel, c.TokenEndpoint, c.ClientID, c.Scope, c.Audience, c.Resource, c.Grant, c.AuthStyle}
 	for _, name := range slices.Sorted(maps.Keys(c.Params)) {
-		fields = append(fields, name, string(encode(c.Params[name]...)))
+		fields = append(fields, name, string(encodeFields(c.Params[name]...)))
 	}
-	return encode(fields...)
+	return encodeFields(fields...)
 }
 
-// key returns K, which names the credential's token throughout a fleet: 64
+// cacheKey returns K, which names the credential's token throughout a fleet: 64
 // hexadecimal digits. An EncryptionKey enters it, as nodes that cannot open
 // each other's entries would otherwise overwrite them for ever.
-func (c Credential) key() (string, error) {
-	if len(c.Root) < minRoot {
-		return "", fmt.Errorf("root of %d bytes, want at least %d", len(c.Root), minRoot)
+func (c Credential) cacheKey() (string, error) {
+	if len(c.Root) < minRootSize {
+		return "", fmt.Errorf("root of %d bytes, want at least %d", len(c.Root), minRootSize)
 	}
-	k, err := c.derive("key")
+	k, err := c.deriveSubkey("key")
 	if err != nil {
 		return "", err
 	}
 	mac := hmac.New(sha256.New, k)
-	mac.Write(c.identity())
+	mac.Write(c.encodeIdentity())
 	return hex.EncodeToString(mac.Sum(nil)), nil
 }
 
-// derive returns the key for one use of the credential: "key" for its name, "seal"
+// deriveSubkey returns the key for one use of the credential: "key" for its name, "seal"
 // for AES-256, "id" for acquisitions, "server" for those it is used at, "peers" for
 // what those who share it tell each other.
-func (c Credential) derive(use string) ([]byte, error) {
+func (c Credential) deriveSubkey(use string) ([]byte, error) {
 	k, err := hkdf.Key(sha256.New, c.Root, c.EncryptionKey, use, keySize)
 	if err != nil {
 		return nil, fmt.Errorf("derive %s key: %w", use, err)
@@ -115,5 +115,5 @@ func (c Credential) MarshalText() ([]byte, error) { return []byte(c.String()), n
 
 var errNoProvider = errors.New("no provider")
 
-// fingerprint shortens a key for logs and status.
-func fingerprint(key string) string { return key[:8] }
+// shortKey shortens a key for logs and status.
+func shortKey(key string) string { return key[:8] }

@@ -45,21 +45,21 @@ type SourceConfig struct {
 
 // Manager holds the sources of one process. It is safe for concurrent use.
 type Manager struct {
-	backend backend.Backend
-	clock   *backend.Clock
-	log     *slog.Logger
-	metrics *metrics
-	base    time.Time        // zero of the near caches' clock
-	own     *backend.Store   // floors, and acquisitions that the backend could not deliver
-	flights *backend.Flights // of these acquisitions
-	life    *taskgroup.Group // refreshes
+	backend      backend.Backend
+	clock        *backend.Clock
+	log          *slog.Logger
+	metrics      *managerMetrics
+	base         time.Time        // zero of the near caches' clock
+	localStore   *backend.Store   // floors, and acquisitions that the backend could not deliver
+	localFlights *backend.Flights // of these acquisitions
+	tasks        *taskgroup.Group // refreshes
 
-	serving sync.Mutex // one call of the backend's Serve at a time, so that the last has the newest keys
-	started bool       // under serving
+	registerMu sync.Mutex // one call of the backend's Serve at a time, so that the last has the newest keys
+	started    bool       // under serving
 
 	mu      sync.RWMutex
 	sources map[string]*Source
-	keys    map[string][]*credential // those of the sources, by key: one for each server
+	keys    map[string][]*activeCredential // those of the sources, by key: one for each server
 }
 
 // New returns a Manager without sources. A New that fails closes the backend.
@@ -75,42 +75,42 @@ func New(cfg Config) (*Manager, error) {
 	}
 	m := &Manager{
 		backend: cfg.Backend, clock: cfg.Clock, log: cfg.Log,
-		base: time.Now(), own: backend.NewStore(cfg.Clock), flights: backend.NewFlights(), life: taskgroup.New(cfg.Log),
-		sources: make(map[string]*Source), keys: make(map[string][]*credential),
+		base: time.Now(), localStore: backend.NewStore(cfg.Clock), localFlights: backend.NewFlights(), tasks: taskgroup.New(cfg.Log),
+		sources: make(map[string]*Source), keys: make(map[string][]*activeCredential),
 	}
 	var err error
-	if m.metrics, err = newMetrics(cfg.Registerer, cmp.Or(cfg.BackendName, "memory"), asking{m}); err != nil {
-		abandon(cfg.Backend.Close)
+	if m.metrics, err = newMetrics(cfg.Registerer, cmp.Or(cfg.BackendName, "memory"), usageCollector{m}); err != nil {
+		closeAfterFailure(cfg.Backend.Close)
 		return nil, fmt.Errorf("tokens: %w", err)
 	}
-	cfg.Backend.Watch(m.learn)
+	cfg.Backend.Watch(m.applyChange)
 	return m, nil
 }
 
-// abandonTimeout bounds what is closed because something else has failed.
-const abandonTimeout = time.Second
+// cleanupTimeout bounds what is closed because something else has failed.
+const cleanupTimeout = time.Second
 
-func abandon(end func(context.Context) error) {
-	ctx, cancel := context.WithTimeout(context.Background(), abandonTimeout)
+func closeAfterFailure(closeFunc func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 	defer cancel()
-	end(ctx) //nolint:errcheck // the error that led here is the one to tell
+	closeFunc(ctx) //nolint:errcheck // the error that led here is the one to tell
 }
 
-// relate gives a credential that is new what it has in common with those at work. It
+// shareStateLocked gives a credential that is new what it has in common with those at work. It
 // needs mu.
-func (m *Manager) relate(c *credential) {
+func (m *Manager) shareStateLocked(c *activeCredential) {
 	if same := m.keys[c.key]; len(same) > 0 {
-		c.past = same[0].past // one key, one past
+		c.history = same[0].history // one key, one past
 	}
 	for _, others := range m.keys {
 		if others[0].identity == c.identity {
-			c.tally = others[0].tally // one client, whatever its secret
+			c.usage = others[0].usage // one client, whatever its secret
 		}
 	}
 }
 
-// index finds the credentials by key again. It needs mu.
-func (m *Manager) index() {
+// reindexKeysLocked finds the credentials by key again. It needs mu.
+func (m *Manager) reindexKeysLocked() {
 	clear(m.keys)
 	for _, s := range m.sources {
 		if c := s.cred.Load(); c != nil {
@@ -120,20 +120,20 @@ func (m *Manager) index() {
 }
 
 // newCredential checks all of a credential but its root, which identify takes.
-func (m *Manager) newCredential(cfg SourceConfig) (*credential, error) {
+func (m *Manager) newCredential(cfg SourceConfig) (*activeCredential, error) {
 	if cfg.Name == "" {
 		return nil, errors.New("no name")
 	}
 	if cfg.Provider == nil {
 		return nil, errNoProvider
 	}
-	c := &credential{
-		manager: m, server: cfg.Name, identity: sha256.Sum256(cfg.Credential.identity()),
-		provider: cfg.Provider, buffer: cfg.RefreshBuffer, repeats: cmp.Or(cfg.Repeats, provider.MaxLifetime), past: newPast(),
-		budget: cfg.Budget, tally: usage.New(m.clock.Wall),
+	c := &activeCredential{
+		manager: m, server: cfg.Name, identity: sha256.Sum256(cfg.Credential.encodeIdentity()),
+		provider: cfg.Provider, refreshBuffer: cfg.RefreshBuffer, repeatsUntilLeft: cmp.Or(cfg.Repeats, provider.MaxLifetime), history: newTokenHistory(),
+		budget: cfg.Budget, usage: usage.New(m.clock.Wall),
 	}
-	if c.buffer <= 0 {
-		c.buffer = DefaultRefreshBuffer
+	if c.refreshBuffer <= 0 {
+		c.refreshBuffer = DefaultRefreshBuffer
 	}
 	if cfg.URL != "" {
 		var err error
@@ -176,8 +176,8 @@ func (m *Manager) Keys() []string {
 	return out
 }
 
-// configured returns the credential that is at work for a key now.
-func (m *Manager) configured(key string) (*credential, bool) {
+// credentialForKey returns the credential that is at work for a key now.
+func (m *Manager) credentialForKey(key string) (*activeCredential, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if all := m.keys[key]; len(all) > 0 {
@@ -188,7 +188,7 @@ func (m *Manager) configured(key string) (*credential, bool) {
 
 // Resolve is a backend.Resolver.
 func (m *Manager) Resolve(key string) (backend.FillFunc, bool) {
-	c, ok := m.configured(key)
+	c, ok := m.credentialForKey(key)
 	if !ok {
 		return nil, false
 	}
@@ -199,22 +199,22 @@ func (m *Manager) Resolve(key string) (backend.FillFunc, bool) {
 // monotonic clock did not count. Start sees to it.
 func (m *Manager) Age(leap time.Duration) {
 	for _, s := range m.Sources() {
-		s.age(leap)
+		s.ageCachedToken(leap)
 	}
 }
 
-// learn is told by the backend what has become known of a key: something newer is
+// applyChange is told by the backend what has become known of a key: something newer is
 // adopted by every source of the key, and what lies below the floor is dropped.
-func (m *Manager) learn(key string, change backend.Change) {
+func (m *Manager) applyChange(key string, change backend.Change) {
 	m.mu.RLock()
-	using := m.keys[key] // never written to once it is there
+	credentials := m.keys[key] // never written to once it is there
 	m.mu.RUnlock()
-	if len(using) > 0 && change.Floor > m.own.Floor(key).Gen {
-		m.own.Raise(key, backend.Floor{Gen: change.Floor, TTL: backend.MaxTTL})
+	if len(credentials) > 0 && change.Floor > m.localStore.Floor(key).Gen {
+		m.localStore.Raise(key, backend.Floor{Gen: change.Floor, TTL: backend.MaxTTL})
 	}
-	for _, c := range using {
+	for _, c := range credentials {
 		if s, ok := m.Source(c.server); ok {
-			s.learn(c, change)
+			s.applyChange(c, change)
 		}
 	}
 }
@@ -232,7 +232,7 @@ func (m *Manager) Clear(ctx context.Context) error {
 // longer than ctx allows. Held tokens stay readable; nothing is acquired any more, and
 // no metrics are shown.
 func (m *Manager) Close(ctx context.Context) error {
-	m.life.End() // before the flights that refreshes wait for
+	m.tasks.End() // before the flights that refreshes wait for
 	defer m.metrics.unregister()
-	return errors.Join(m.flights.Close(ctx), m.life.Close(ctx), m.backend.Close(ctx))
+	return errors.Join(m.localFlights.Close(ctx), m.tasks.Close(ctx), m.backend.Close(ctx))
 }

@@ -9,9 +9,9 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// metrics holds the counters of this package, each under the name of the
+// managerMetrics holds the counters of this package, each under the name of the
 // operations guide and, where the Python plugin had one, under that too.
-type metrics struct {
+type managerMetrics struct {
 	backend string // label
 
 	hits, misses, errors, acquisitions *prometheus.CounterVec
@@ -23,16 +23,16 @@ type metrics struct {
 }
 
 // newMetrics registers the counters, and what the manager shows beside them.
-func newMetrics(reg prometheus.Registerer, backendName string, beside prometheus.Collector) (m *metrics, err error) {
-	m = &metrics{
+func newMetrics(reg prometheus.Registerer, backendName string, extra prometheus.Collector) (m *managerMetrics, err error) {
+	m = &managerMetrics{
 		backend:        backendName,
-		hits:           counter("orthanc_oauth_cache_hits_total", "Requests served with a held token (source local), and tokens adopted from elsewhere.", "server", "backend", "source"),
-		misses:         counter("orthanc_oauth_cache_misses_total", "Requests that found no usable token in this process.", "server", "backend"),
-		acquisitions:   counter("orthanc_oauth_token_acquisitions_total", "Requests for a token that this process made to the identity provider.", "server", "backend", "result"),
-		pyHits:         counter("dicomweb_oauth_cache_hits_total", "Requests served without asking the identity provider.", "server"),
-		pyMisses:       counter("dicomweb_oauth_cache_misses_total", "Requests that found no usable token in this process.", "server"),
-		pyAcquisitions: counter("dicomweb_oauth_token_acquisitions_total", "Requests for a token that this process made to the identity provider.", "server", "status"),
-		pyErrors:       counter("dicomweb_oauth_errors_total", "Failures by error code.", "server", "error_code", "category"),
+		hits:           newCounterVec("orthanc_oauth_cache_hits_total", "Requests served with a held token (source local), and tokens adopted from elsewhere.", "server", "backend", "source"),
+		misses:         newCounterVec("orthanc_oauth_cache_misses_total", "Requests that found no usable token in this process.", "server", "backend"),
+		acquisitions:   newCounterVec("orthanc_oauth_token_acquisitions_total", "Requests for a token that this process made to the identity provider.", "server", "backend", "result"),
+		pyHits:         newCounterVec("dicomweb_oauth_cache_hits_total", "Requests served without asking the identity provider.", "server"),
+		pyMisses:       newCounterVec("dicomweb_oauth_cache_misses_total", "Requests that found no usable token in this process.", "server"),
+		pyAcquisitions: newCounterVec("dicomweb_oauth_token_acquisitions_total", "Requests for a token that this process made to the identity provider.", "server", "status"),
+		pyErrors:       newCounterVec("dicomweb_oauth_errors_total", "Failures by error code.", "server", "error_code", "category"),
 		pyDuration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "dicomweb_oauth_token_acquisition_duration_seconds",
 			Help:    "How long the identity provider took.",
@@ -43,11 +43,11 @@ func newMetrics(reg prometheus.Registerer, backendName string, beside prometheus
 		return nil, err
 	}
 	m.unregister, err = backend.Register(reg, m.hits, m.misses, m.acquisitions,
-		m.pyHits, m.pyMisses, m.pyAcquisitions, m.pyErrors, m.pyDuration, beside)
+		m.pyHits, m.pyMisses, m.pyAcquisitions, m.pyErrors, m.pyDuration, extra)
 	return m, err
 }
 
-func counter(name, help string, labels ...string) *prometheus.CounterVec {
+func newCounterVec(name, help string, labels ...string) *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 }
 
@@ -55,8 +55,8 @@ func counter(name, help string, labels ...string) *prometheus.CounterVec {
 // resolved once.
 type serverMetrics struct{ hits, misses, pyHits, pyMisses prometheus.Counter }
 
-// of resolves a server's counters, which also makes them visible at zero.
-func (m *metrics) of(server string) serverMetrics {
+// forServer resolves a server's counters, which also makes them visible at zero.
+func (m *managerMetrics) forServer(server string) serverMetrics {
 	for _, result := range []string{"success", "failure"} {
 		m.acquisitions.WithLabelValues(server, m.backend, result)
 		m.pyAcquisitions.WithLabelValues(server, result)
@@ -69,22 +69,22 @@ func (m *metrics) of(server string) serverMetrics {
 	}
 }
 
-// forget takes away what is shown of a server.
-func (m *metrics) forget(server string) {
-	of := prometheus.Labels{"server": server}
+// deleteServer takes away what is shown of a server.
+func (m *managerMetrics) deleteServer(server string) {
+	labels := prometheus.Labels{"server": server}
 	for _, c := range []*prometheus.CounterVec{m.hits, m.misses, m.acquisitions, m.pyHits, m.pyMisses, m.pyAcquisitions, m.pyErrors} {
-		c.DeletePartialMatch(of)
+		c.DeletePartialMatch(labels)
 	}
-	m.pyDuration.DeletePartialMatch(of)
+	m.pyDuration.DeletePartialMatch(labels)
 }
 
-func (s serverMetrics) hit() { s.hits.Inc(); s.pyHits.Inc() }
+func (s serverMetrics) countHit() { s.hits.Inc(); s.pyHits.Inc() }
 
-func (s serverMetrics) miss() { s.misses.Inc(); s.pyMisses.Inc() }
+func (s serverMetrics) countMiss() { s.misses.Inc(); s.pyMisses.Inc() }
 
-// adopted counts a token that came from elsewhere; those from the provider are
+// countAdopted counts a token that came from elsewhere; those from the provider are
 // acquisitions.
-func (m *metrics) adopted(server string, from backend.Origin) {
+func (m *managerMetrics) countAdopted(server string, from backend.Origin) {
 	switch from {
 	case backend.FromPeer, backend.FromRedis:
 		m.hits.WithLabelValues(server, m.backend, string(from)).Inc()
@@ -92,21 +92,21 @@ func (m *metrics) adopted(server string, from backend.Origin) {
 	}
 }
 
-func (m *metrics) acquired(server string, took time.Duration, err error) {
+func (m *managerMetrics) countAcquisition(server string, took time.Duration, err error) {
 	result := "success"
 	if err != nil {
 		result = "failure"
-		m.failed(server, failure(server, err).Code)
+		m.countFailure(server, newError(server, err).Code)
 	}
 	m.acquisitions.WithLabelValues(server, m.backend, result).Inc()
 	m.pyAcquisitions.WithLabelValues(server, result).Inc()
 	m.pyDuration.WithLabelValues(server).Observe(took.Seconds())
 }
 
-func (m *metrics) failed(server string, code provider.Code) {
+func (m *managerMetrics) countFailure(server string, code provider.Code) {
 	m.pyErrors.WithLabelValues(server, string(code), code.Category()).Inc()
 }
 
-func (m *metrics) cacheError(reason string) {
+func (m *managerMetrics) countCacheError(reason string) {
 	m.errors.WithLabelValues(m.backend, reason).Inc()
 }

@@ -18,7 +18,7 @@ type oauth2Source struct{ source *Source }
 // Token implements oauth2.TokenSource. It waits no longer than a flight may
 // take.
 func (o oauth2Source) Token() (*oauth2.Token, error) {
-	ctx, cancel := context.WithTimeout(o.source.manager.life.Context(), backend.FlightBudget)
+	ctx, cancel := context.WithTimeout(o.source.manager.tasks.Context(), backend.FlightBudget)
 	defer cancel()
 	t, err := o.source.Use(ctx)
 	if err != nil {

@@ -38,7 +38,7 @@ func Open(cfg Config, servers ...Server) (*Manager, error) {
 		err = m.Start()
 	}
 	if err != nil {
-		abandon(m.Close)
+		closeAfterFailure(m.Close)
 		return nil, err
 	}
 	return m, nil
@@ -47,20 +47,20 @@ func Open(cfg Config, servers ...Server) (*Manager, error) {
 // Start makes this process take part in its fleet, with the sources that it has and
 // those that follow, and begins to watch the clock for suspends. It waits for nobody.
 func (m *Manager) Start() error {
-	m.serving.Lock()
-	defer m.serving.Unlock()
+	m.registerMu.Lock()
+	defer m.registerMu.Unlock()
 	if m.started {
 		return errors.New("tokens: started twice") // and a suspend would count twice
 	}
 	m.started = true
-	m.life.Go("clock", func(ctx context.Context) {
+	m.tasks.Go("clock", func(ctx context.Context) {
 		m.clock.Watch(ctx, func(leap time.Duration) {
 			m.log.Warn("machine was suspended or its clock jumped, token lifetimes adjusted", "seconds", leap.Seconds())
 			m.Age(leap)
 		})
 	})
-	m.life.Go("derive keys", m.deriveAll)
-	return m.serve()
+	m.tasks.Go("derive keys", m.deriveKeysInBackground)
+	return m.registerKeysLocked()
 }
 
 // Set adds a source, or replaces what the source of that name works with:
@@ -69,58 +69,58 @@ func (m *Manager) Start() error {
 func (m *Manager) Set(cfg SourceConfig) (*Source, error) {
 	c, err := m.newCredential(cfg)
 	if err == nil {
-		err = c.identify(cfg.Credential)
+		err = c.deriveKeys(cfg.Credential)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("server %q: %w", cfg.Name, err)
 	}
-	s, err := m.put(c)
+	s, err := m.installCredential(c)
 	if err != nil {
 		return nil, fmt.Errorf("server %q: %w", cfg.Name, err)
 	}
-	m.serving.Lock()
-	defer m.serving.Unlock()
+	m.registerMu.Lock()
+	defer m.registerMu.Unlock()
 	if m.started {
-		err = m.serve()
+		err = m.registerKeysLocked()
 	}
 	return s, err
 }
 
-// put takes a credential into use.
-func (m *Manager) put(c *credential) (*Source, error) {
+// installCredential takes a credential into use.
+func (m *Manager) installCredential(c *activeCredential) (*Source, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.life.Closed() {
+	if m.tasks.Closed() {
 		return nil, backend.ErrClosed
 	}
-	m.relate(c)
+	m.shareStateLocked(c)
 	s, ok := m.sources[c.server]
 	if ok {
-		s.replace(c)
+		s.replaceCredential(c)
 	} else {
 		s = newSource(m, c.server)
 		s.cred.Store(c)
-		s.metrics = m.metrics.of(c.server)
+		s.metrics = m.metrics.forServer(c.server)
 		m.sources[c.server] = s
 	}
-	m.index()
+	m.reindexKeysLocked()
 	return s, nil
 }
 
 // SetServer is Set for a server whose tokens are granted to a client, or an account.
 func (m *Manager) SetServer(s Server) (*Source, error) {
-	cfg, err := s.source(m.log)
+	cfg, err := s.sourceConfig(m.log)
 	if err != nil {
 		return nil, fmt.Errorf("server %q: %w", s.Name, err)
 	}
-	cfg.Credential.Root = s.root()
+	cfg.Credential.Root = s.deriveRoot()
 	return m.Set(cfg)
 }
 
 // NewSource returns a source for Replace. Until then the manager knows nothing of it, and
 // it must not be used.
 func (m *Manager) NewSource(s Server) (*Source, error) {
-	cfg, err := s.source(m.log)
+	cfg, err := s.sourceConfig(m.log)
 	if err != nil {
 		return nil, err
 	}
@@ -129,16 +129,16 @@ func (m *Manager) NewSource(s Server) (*Source, error) {
 		return nil, err
 	}
 	source := newSource(m, s.Name)
-	source.derive = sync.OnceFunc(func() {
-		cfg.Credential.Root = s.root()
-		if err := c.identify(cfg.Credential); err != nil {
+	source.deriveKeysOnce = sync.OnceFunc(func() {
+		cfg.Credential.Root = s.deriveRoot()
+		if err := c.deriveKeys(cfg.Credential); err != nil {
 			panic(err) // only for a root that no derivation gives
 		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.relate(c)
+		m.shareStateLocked(c)
 		if source.cred.CompareAndSwap(nil, c) { // else another has taken its place meanwhile
-			m.index()
+			m.reindexKeysLocked()
 		}
 	})
 	return source, nil
@@ -151,21 +151,21 @@ func (m *Manager) NewSource(s Server) (*Source, error) {
 // The sources are in place when the backend cannot be told of their keys, which is the
 // only error but that of a closed manager.
 func (m *Manager) Replace(sources []*Source) error {
-	m.serving.Lock()
-	defer m.serving.Unlock()
-	if m.life.Closed() {
+	m.registerMu.Lock()
+	defer m.registerMu.Unlock()
+	if m.tasks.Closed() {
 		return backend.ErrClosed
 	}
 	if !m.started {
-		m.replace(sources)
+		m.swapSources(sources)
 		return nil // Start derives what it takes
 	}
-	m.derive(sources, runtime.GOMAXPROCS(0))
-	m.replace(sources)
-	return m.serve()
+	m.deriveKeys(sources, runtime.GOMAXPROCS(0))
+	m.swapSources(sources)
+	return m.registerKeysLocked()
 }
 
-func (m *Manager) replace(sources []*Source) {
+func (m *Manager) swapSources(sources []*Source) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	old := m.sources
@@ -173,20 +173,20 @@ func (m *Manager) replace(sources []*Source) {
 	for _, s := range sources {
 		if old[s.name] != s {
 			if c := s.cred.Load(); c != nil {
-				m.relate(c)
+				m.shareStateLocked(c)
 				m.keys[c.key] = append(m.keys[c.key], c) // for the next one of the same client
 			}
-			s.metrics = m.metrics.of(s.name)
-			s.changed.Store(old[s.name] != nil)
+			s.metrics = m.metrics.forServer(s.name)
+			s.configChanged.Store(old[s.name] != nil)
 		}
 		m.sources[s.name] = s
 	}
 	for name := range old {
 		if m.sources[name] == nil {
-			m.metrics.forget(name)
+			m.metrics.deleteServer(name)
 		}
 	}
-	m.index()
+	m.reindexKeysLocked()
 }
 
 // Client returns an HTTP client whose requests carry the token of a server: see
@@ -194,16 +194,16 @@ func (m *Manager) replace(sources []*Source) {
 func (m *Manager) Client(server string) *http.Client {
 	s, ok := m.Source(server)
 	if !ok {
-		return &http.Client{Transport: noServer(server)}
+		return &http.Client{Transport: unknownServerTransport(server)}
 	}
 	return &http.Client{Transport: s.Transport(nil)}
 }
 
-// noServer is the name of a server that there is not.
-type noServer string
+// unknownServerTransport is the name of a server that there is not.
+type unknownServerTransport string
 
 // RoundTrip implements http.RoundTripper.
-func (name noServer) RoundTrip(req *http.Request) (*http.Response, error) {
+func (name unknownServerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Body != nil {
 		req.Body.Close() // a RoundTripper always closes it
 	}

@@ -7,27 +7,27 @@ import (
 	"orthanc-oauth/backend"
 )
 
-func TestPast_IsBoundedAndForgetsWhatEndsFirst(t *testing.T) {
-	p := newPast()
+func TestHistory_IsBoundedAndEvictsTheEarliestExpiry(t *testing.T) {
+	p := newTokenHistory()
 	first, last := backend.NewID(), backend.NewID()
-	p.note(first, time.Minute)
-	p.note(last, time.Hour)
-	for range 10 * maxSightings {
-		p.note(backend.NewID(), 30*time.Minute)
+	p.recordExpiry(first, time.Minute)
+	p.recordExpiry(last, time.Hour)
+	for range 10 * maxHistorySize {
+		p.recordExpiry(backend.NewID(), 30*time.Minute)
 	}
-	_, early := p.end(first)
-	_, late := p.end(last)
-	if len(p.ends) != maxSightings || early || !late {
-		t.Errorf("%d sightings, that of the first end %v, that of the last %v", len(p.ends), early, late)
+	_, early := p.expiresAt(first)
+	_, late := p.expiresAt(last)
+	if len(p.expiries) != maxHistorySize || early || !late {
+		t.Errorf("%d sightings, that of the first end %v, that of the last %v", len(p.expiries), early, late)
 	}
 }
 
-func TestPast_KeepsTheLongerEnd(t *testing.T) {
-	p := newPast()
+func TestHistory_KeepsTheLaterExpiry(t *testing.T) {
+	p := newTokenHistory()
 	id := backend.NewID()
-	p.note(id, time.Hour)
-	p.note(id, time.Minute)
-	if end, ok := p.end(id); !ok || end != time.Hour {
+	p.recordExpiry(id, time.Hour)
+	p.recordExpiry(id, time.Minute)
+	if end, ok := p.expiresAt(id); !ok || end != time.Hour {
 		t.Errorf("ends at %v, %v", end, ok)
 	}
 }

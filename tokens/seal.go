@@ -25,9 +25,9 @@ import (
 // with K, id, gen and everything before the nonce as associated data: an entry
 // opens only under the name and the age limit it was sealed for.
 const (
-	sealVersion = 1
-	sealHeader  = 1 + 8
-	sealFields  = 1 + 8 + 8 + 1 + 2 // beside the texts
+	sealVersion    = 1
+	sealHeaderSize = 1 + 8
+	sealFixedSize  = 1 + 8 + 8 + 1 + 2 // beside the texts
 
 	flagAssumed  = 1 << 0
 	flagRepeated = 1 << 1
@@ -46,33 +46,33 @@ var (
 	errReplayed = errors.New("value was issued too long ago")
 )
 
-// sealed is what a value holds.
-type sealed struct {
+// tokenPayload is what a value holds.
+type tokenPayload struct {
 	token    string
 	scheme   string
-	life     time.Duration // from issue to expiry
+	lifetime time.Duration // from issue to expiry
 	jitter   time.Duration
-	issued   time.Time // wall; for refusing replays and nothing else
+	issuedAt time.Time // wall; for refusing replays and nothing else
 	assumed  bool
 	repeated bool   // the provider sent the bytes it had sent before
-	tally    string // what the fleet has asked for: see package tally
+	usage    string // what the fleet has asked for: see package tally
 }
 
-type sealer struct {
-	key     string // K
-	aead    cipher.AEAD
-	id      []byte // key of nameOf
-	servers []byte // key of serverOf
-	peers   []byte // key of macOf
+type tokenSealer struct {
+	key         string // K
+	aead        cipher.AEAD
+	tokenIDKey  []byte // key of tokenID
+	serverIDKey []byte // key of testServerConfig
+	macKey      []byte // key of computeMAC
 }
 
-func newSealer(c Credential) (s sealer, err error) {
-	if s.key, err = c.key(); err != nil {
+func newSealer(c Credential) (s tokenSealer, err error) {
+	if s.key, err = c.cacheKey(); err != nil {
 		return s, err
 	}
 	var secret []byte
-	for use, key := range map[string]*[]byte{"seal": &secret, "id": &s.id, "server": &s.servers, "peers": &s.peers} {
-		if *key, err = c.derive(use); err != nil {
+	for use, key := range map[string]*[]byte{"seal": &secret, "id": &s.tokenIDKey, "server": &s.serverIDKey, "peers": &s.macKey} {
+		if *key, err = c.deriveSubkey(use); err != nil {
 			return s, err
 		}
 	}
@@ -86,55 +86,55 @@ func newSealer(c Credential) (s sealer, err error) {
 	return s, nil
 }
 
-// nameOf returns the id of the acquisition that brought token. It is the same
+// tokenID returns the id of the acquisition that brought token. It is the same
 // wherever and whenever these bytes are granted: a provider that caches hands
 // them to several nodes, and again after they were refused, and none of those
 // nodes need have seen them before. Without the credential it says nothing
 // about the token.
-func (s sealer) nameOf(token string) (id backend.ID) {
-	mac := hmac.New(sha256.New, s.id)
+func (s tokenSealer) tokenID(token string) (id backend.ID) {
+	mac := hmac.New(sha256.New, s.tokenIDKey)
 	io.WriteString(mac, token) //nolint:errcheck // a hash never fails
 	copy(id[:], mac.Sum(nil))
 	return id
 }
 
-// serverOf names a server's origin to those who share the credential, and says
+// serverIDOf names a server's origin to those who share the credential, and says
 // nothing about it to others.
-func (s sealer) serverOf(origin string) (out backend.Server) {
-	mac := hmac.New(sha256.New, s.servers)
+func (s tokenSealer) serverIDOf(origin string) (out backend.Server) {
+	mac := hmac.New(sha256.New, s.serverIDKey)
 	io.WriteString(mac, origin) //nolint:errcheck // a hash never fails
 	copy(out[:], mac.Sum(nil))
 	return out
 }
 
-// macOf proves to others who have the credential that fields come from one of them.
-func (s sealer) macOf(fields ...string) []byte {
-	mac := hmac.New(sha256.New, s.peers)
-	mac.Write(encode(fields...))
+// computeMAC proves to others who have the credential that fields come from one of them.
+func (s tokenSealer) computeMAC(fields ...string) []byte {
+	mac := hmac.New(sha256.New, s.macKey)
+	mac.Write(encodeFields(fields...))
 	return mac.Sum(nil)
 }
 
-func (s sealer) associated(stamp backend.Stamp, header []byte) []byte {
-	ad := encode(sealLabel, s.key)
+func (s tokenSealer) associatedData(stamp backend.Stamp, header []byte) []byte {
+	ad := encodeFields(sealLabel, s.key)
 	ad = append(ad, stamp.ID[:]...)
 	ad = binary.BigEndian.AppendUint64(ad, stamp.Gen)
 	return append(ad, header...)
 }
 
-func (s sealer) seal(stamp backend.Stamp, v sealed) []byte {
-	header := binary.BigEndian.AppendUint64([]byte{sealVersion}, uint64(v.life.Milliseconds()))
+func (s tokenSealer) seal(stamp backend.Stamp, v tokenPayload) []byte {
+	header := binary.BigEndian.AppendUint64([]byte{sealVersion}, uint64(v.lifetime.Milliseconds()))
 	nonce := make([]byte, s.aead.NonceSize())
 	rand.Read(nonce)
 	out := bytes.Join([][]byte{header, nonce}, nil)
-	return s.aead.Seal(out, nonce, v.encode(), s.associated(stamp, header))
+	return s.aead.Seal(out, nonce, v.encode(), s.associatedData(stamp, header))
 }
 
-// size is how many bytes the sealed value of v has.
-func (s sealer) size(v sealed) int {
-	return sealHeader + s.aead.NonceSize() + sealFields + len(v.scheme) + len(v.tally) + len(v.token) + s.aead.Overhead()
+// sealedSize is how many bytes the sealed value of v has.
+func (s tokenSealer) sealedSize(v tokenPayload) int {
+	return sealHeaderSize + s.aead.NonceSize() + sealFixedSize + len(v.scheme) + len(v.usage) + len(v.token) + s.aead.Overhead()
 }
 
-func (v sealed) encode() []byte {
+func (v tokenPayload) encode() []byte {
 	var flags byte
 	if v.assumed {
 		flags |= flagAssumed
@@ -144,70 +144,70 @@ func (v sealed) encode() []byte {
 	}
 	b := []byte{flags}
 	b = binary.BigEndian.AppendUint64(b, uint64(v.jitter.Milliseconds()))
-	b = binary.BigEndian.AppendUint64(b, uint64(v.issued.Unix()))
+	b = binary.BigEndian.AppendUint64(b, uint64(v.issuedAt.Unix()))
 	b = append(b, byte(len(v.scheme)))
 	b = append(b, v.scheme...)
-	b = binary.BigEndian.AppendUint16(b, uint16(len(v.tally))) //nolint:gosec // at most tally.MaxTold
-	b = append(b, v.tally...)
+	b = binary.BigEndian.AppendUint16(b, uint16(len(v.usage))) //nolint:gosec // at most tally.MaxTold
+	b = append(b, v.usage...)
 	return append(b, v.token...)
 }
 
-func (s sealer) open(e backend.Entry) (sealed, error) {
+func (s tokenSealer) open(e backend.Entry) (tokenPayload, error) {
 	n := s.aead.NonceSize()
-	if len(e.Value) < sealHeader+n || e.Value[0] != sealVersion {
-		return sealed{}, errForeign
+	if len(e.Value) < sealHeaderSize+n || e.Value[0] != sealVersion {
+		return tokenPayload{}, errForeign
 	}
-	header, rest := e.Value[:sealHeader], e.Value[sealHeader:]
-	plain, err := s.aead.Open(nil, rest[:n], rest[n:], s.associated(e.Stamp, header))
+	header, rest := e.Value[:sealHeaderSize], e.Value[sealHeaderSize:]
+	plain, err := s.aead.Open(nil, rest[:n], rest[n:], s.associatedData(e.Stamp, header))
 	if err != nil {
-		return sealed{}, errForeign // the cause is always "authentication failed"
+		return tokenPayload{}, errForeign // the cause is always "authentication failed"
 	}
-	v, err := decode(plain)
+	v, err := decodePayload(plain)
 	if err != nil {
-		return sealed{}, err
+		return tokenPayload{}, err
 	}
-	v.life = millis(header[1:])
-	if v.life <= 0 || v.life > backend.MaxTTL || e.ID != s.nameOf(v.token) {
-		return sealed{}, errForeign
+	v.lifetime = decodeMillis(header[1:])
+	if v.lifetime <= 0 || v.lifetime > backend.MaxTTL || e.ID != s.tokenID(v.token) {
+		return tokenPayload{}, errForeign
 	}
 	return v, nil
 }
 
-// decode reads what encode wrote. The bytes are authentic, but may be those of
+// decodePayload reads what encode wrote. The bytes are authentic, but may be those of
 // a member of another version.
-func decode(b []byte) (sealed, error) {
-	if len(b) < sealFields {
-		return sealed{}, errForeign
+func decodePayload(b []byte) (tokenPayload, error) {
+	if len(b) < sealFixedSize {
+		return tokenPayload{}, errForeign
 	}
-	v := sealed{
+	v := tokenPayload{
 		assumed:  b[0]&flagAssumed != 0,
 		repeated: b[0]&flagRepeated != 0,
-		jitter:   millis(b[1:9]),
-		issued:   time.Unix(int64(binary.BigEndian.Uint64(b[9:17])), 0),
+		jitter:   decodeMillis(b[1:9]),
+		issuedAt: time.Unix(int64(binary.BigEndian.Uint64(b[9:17])), 0),
 	}
 	n, rest := int(b[17]), b[18:]
 	if len(rest) < n+2 {
-		return sealed{}, errForeign
+		return tokenPayload{}, errForeign
 	}
 	v.scheme, rest = string(rest[:n]), rest[n:]
 	n, rest = int(binary.BigEndian.Uint16(rest)), rest[2:]
 	if len(rest) <= n {
-		return sealed{}, errForeign
+		return tokenPayload{}, errForeign
 	}
-	v.tally, v.token = string(rest[:n]), string(rest[n:])
+	v.usage, v.token = string(rest[:n]), string(rest[n:])
 	return v, nil
 }
 
-func millis(b []byte) time.Duration {
-	const most = uint64(backend.MaxTTL / time.Millisecond)
+func decodeMillis(b []byte) time.Duration {
+	const limit = uint64(backend.MaxTTL / time.Millisecond)
 	n := binary.BigEndian.Uint64(b)
-	if n > most {
+	if n > limit {
 		return -1 // refused by open; as a jitter it is none
 	}
 	return time.Duration(n) * time.Millisecond
 }
 
-// replayed reports whether the token died long before now.
-func (v sealed) replayed(now time.Time) bool {
-	return now.After(v.issued.Add(v.life + replaySlack))
+// isTooOld reports whether the token died long before now.
+func (v tokenPayload) isTooOld(now time.Time) bool {
+	return now.After(v.issuedAt.Add(v.lifetime + replaySlack))
 }

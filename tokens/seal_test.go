@@ -13,7 +13,7 @@ import (
 	"orthanc-oauth/backend"
 )
 
-func sealerOf(t *testing.T, c Credential) sealer {
+func sealerOf(t *testing.T, c Credential) tokenSealer {
 	t.Helper()
 	s, err := newSealer(c)
 	if err != nil {
@@ -22,18 +22,18 @@ func sealerOf(t *testing.T, c Credential) sealer {
 	return s
 }
 
-var someValue = sealed{
-	token: "tok", scheme: "Bearer", life: time.Hour, jitter: 1500 * time.Millisecond,
-	issued: time.Unix(1_790_000_000, 0), assumed: true, repeated: true, tally: "told",
+var someValue = tokenPayload{
+	token: "tok", scheme: "Bearer", lifetime: time.Hour, jitter: 1500 * time.Millisecond,
+	issuedAt: time.Unix(1_790_000_000, 0), assumed: true, repeated: true, usage: "told",
 }
 
 // stampOf returns the stamp that s seals v under, in generation 7.
-func stampOf(s sealer, v sealed) backend.Stamp {
-	return backend.Stamp{Gen: 7, ID: s.nameOf(v.token)}
+func stampOf(s tokenSealer, v tokenPayload) backend.Stamp {
+	return backend.Stamp{Gen: 7, ID: s.tokenID(v.token)}
 }
 
 func TestSeal_OpensToWhatWasSealed(t *testing.T) {
-	s := sealerOf(t, credentialOf("s"))
+	s := sealerOf(t, testCredential("s"))
 	someStamp := stampOf(s, someValue)
 	got, err := s.open(backend.Entry{Stamp: someStamp, Value: s.seal(someStamp, someValue)})
 	if err != nil || got != someValue {
@@ -42,7 +42,7 @@ func TestSeal_OpensToWhatWasSealed(t *testing.T) {
 }
 
 func TestSeal_HidesTheToken(t *testing.T) {
-	s := sealerOf(t, credentialOf("s"))
+	s := sealerOf(t, testCredential("s"))
 	v := someValue
 	v.token = strings.Repeat("canary", 10)
 	someStamp := stampOf(s, v)
@@ -55,13 +55,13 @@ func TestSeal_HidesTheToken(t *testing.T) {
 }
 
 func TestSeal_EveryByteAndNameIsBound(t *testing.T) {
-	s := sealerOf(t, credentialOf("s"))
+	s := sealerOf(t, testCredential("s"))
 	someStamp := stampOf(s, someValue)
 	value := s.seal(someStamp, someValue)
 	for i := range value {
-		bad := bytes.Clone(value)
-		bad[i] ^= 1
-		if _, err := s.open(backend.Entry{Stamp: someStamp, Value: bad}); !errors.Is(err, errForeign) {
+		rejected := bytes.Clone(value)
+		rejected[i] ^= 1
+		if _, err := s.open(backend.Entry{Stamp: someStamp, Value: rejected}); !errors.Is(err, errForeign) {
 			t.Errorf("byte %d changed: %v", i, err)
 		}
 	}
@@ -75,11 +75,11 @@ func TestSeal_EveryByteAndNameIsBound(t *testing.T) {
 			t.Errorf("under %v: %v", stamp, err)
 		}
 	}
-	encrypted := credentialOf("s")
+	encrypted := testCredential("s")
 	encrypted.EncryptionKey = []byte("a key of the operator's")
-	other := credentialOf("s")
+	other := testCredential("s")
 	other.Scope = "other" // the same root, another key
-	for name, c := range map[string]Credential{"another root": credentialOf("x"), "an encryption key": encrypted, "another scope": other} {
+	for name, c := range map[string]Credential{"another root": testCredential("x"), "an encryption key": encrypted, "another scope": other} {
 		if _, err := sealerOf(t, c).open(backend.Entry{Stamp: someStamp, Value: value}); !errors.Is(err, errForeign) {
 			t.Errorf("with %s: %v", name, err)
 		}
@@ -87,32 +87,32 @@ func TestSeal_EveryByteAndNameIsBound(t *testing.T) {
 }
 
 // A value that another token's id stands on is not what its name says.
-func TestOpen_RefusesAnIDThatIsNotTheTokens(t *testing.T) {
-	s := sealerOf(t, credentialOf("s"))
+func TestOpen_RefusesAMismatchedTokenID(t *testing.T) {
+	s := sealerOf(t, testCredential("s"))
 	stamp := backend.Stamp{Gen: 7, ID: backend.ID{9}}
 	if _, err := s.open(backend.Entry{Stamp: stamp, Value: s.seal(stamp, someValue)}); !errors.Is(err, errForeign) {
 		t.Errorf("got %v", err)
 	}
 }
 
-func TestNameOf_IsTheTokensUnderOneCredential(t *testing.T) {
-	s := sealerOf(t, credentialOf("s"))
-	switch name := s.nameOf("a"); {
-	case name != sealerOf(t, credentialOf("s")).nameOf("a"):
+func TestTokenID_DependsOnTokenAndCredential(t *testing.T) {
+	s := sealerOf(t, testCredential("s"))
+	switch name := s.tokenID("a"); {
+	case name != sealerOf(t, testCredential("s")).tokenID("a"):
 		t.Error("another process names it differently")
-	case name == s.nameOf("b"):
+	case name == s.tokenID("b"):
 		t.Error("two tokens have one name")
-	case name == sealerOf(t, credentialOf("x")).nameOf("a"):
+	case name == sealerOf(t, testCredential("x")).tokenID("a"):
 		t.Error("the name can be told without the credential")
 	}
 }
 
 // What members say to each other is proved by those who have the credential, and by
 // nobody for a key that is not configured.
-func TestMAC_IsThatOfTheCredentialOfAKey(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
-	one := w.set(SourceConfig{Name: "x", Credential: credentialOf("s"), Provider: fresh(time.Hour)}).Key()
-	two := w.set(SourceConfig{Name: "y", Credential: credentialOf("x"), Provider: fresh(time.Hour)}).Key()
+func TestMAC_DependsOnCredentialAndFields(t *testing.T) {
+	w := newTestProcess(t, newFakeProvider(time.Hour))
+	one := w.mustSet(SourceConfig{Name: "x", Credential: testCredential("s"), Provider: newFakeProvider(time.Hour)}).Key()
+	two := w.mustSet(SourceConfig{Name: "y", Credential: testCredential("x"), Provider: newFakeProvider(time.Hour)}).Key()
 	seen := make(map[string]string)
 	for name, mac := range map[string][]byte{
 		"one": w.manager.MAC(one, "a", "b"), "of another key": w.manager.MAC(two, "a", "b"),
@@ -128,36 +128,36 @@ func TestMAC_IsThatOfTheCredentialOfAKey(t *testing.T) {
 	}
 }
 
-func TestServerOf_NamesAnOriginUnderOneCredential(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
-	tag := func(url, secret string) backend.Server {
-		cfg := SourceConfig{Name: "x", Credential: credentialOf(secret), Provider: fresh(time.Hour), URL: url}
-		return w.set(cfg).cred.Load().tag
+func TestServerID_DependsOnOriginAndCredential(t *testing.T) {
+	w := newTestProcess(t, newFakeProvider(time.Hour))
+	serverID := func(url, secret string) backend.Server {
+		cfg := SourceConfig{Name: "x", Credential: testCredential(secret), Provider: newFakeProvider(time.Hour), URL: url}
+		return w.mustSet(cfg).cred.Load().serverID
 	}
-	one := tag("https://pacs.example/dicom-web", "s")
+	one := serverID("https://pacs.example/dicom-web", "s")
 	for _, url := range []string{"https://pacs.example", "HTTPS://PACS.example:443/other?x#y", "https://user@pacs.example/"} {
-		if tag(url, "s") != one {
+		if serverID(url, "s") != one {
 			t.Errorf("%s has another name", url)
 		}
 	}
 	seen := map[backend.Server]string{one: "the first"}
 	for _, url := range []string{"http://pacs.example", "https://pacs.example:8443", "https://www.pacs.example", "https://[::1]", ""} {
-		other := tag(url, "s")
+		other := serverID(url, "s")
 		if same, dup := seen[other]; dup || other == (backend.Server{}) {
 			t.Errorf("%q has the name of %s", url, same)
 		}
 		seen[other] = url
 	}
-	if tag("https://pacs.example", "x") == one {
+	if serverID("https://pacs.example", "x") == one {
 		t.Error("the name can be told without the credential")
 	}
 }
 
-func TestOpen_RefusesAbsurdLives(t *testing.T) {
-	s := sealerOf(t, credentialOf("s"))
+func TestOpen_RefusesImpossibleLifetimes(t *testing.T) {
+	s := sealerOf(t, testCredential("s"))
 	for _, life := range []time.Duration{0, -time.Second, 25 * time.Hour} {
 		v := someValue
-		v.life = life
+		v.lifetime = life
 		someStamp := stampOf(s, v)
 		if _, err := s.open(backend.Entry{Stamp: someStamp, Value: s.seal(someStamp, v)}); !errors.Is(err, errForeign) {
 			t.Errorf("%v: %v", life, err)
@@ -165,7 +165,7 @@ func TestOpen_RefusesAbsurdLives(t *testing.T) {
 	}
 }
 
-func TestReplayed(t *testing.T) {
+func TestIsTooOld(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration
 		want  bool
@@ -175,14 +175,14 @@ func TestReplayed(t *testing.T) {
 		{time.Hour + replaySlack, false},
 		{time.Hour + replaySlack + time.Second, true},
 	} {
-		if got := someValue.replayed(someValue.issued.Add(c.after)); got != c.want {
+		if got := someValue.isTooOld(someValue.issuedAt.Add(c.after)); got != c.want {
 			t.Errorf("%v after issue: %v", c.after, got)
 		}
 	}
 }
 
 func FuzzOpen(f *testing.F) {
-	s, err := newSealer(credentialOf("s"))
+	s, err := newSealer(testCredential("s"))
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -192,8 +192,8 @@ func FuzzOpen(f *testing.F) {
 	f.Add(someValue.encode(), true)
 	f.Fuzz(func(t *testing.T, b []byte, asPlain bool) {
 		if asPlain { // what a member of another version may have sealed
-			v, err := decode(b)
-			if err == nil && (v.token == "" || !bytes.Equal(v.encode()[sealFields-2:], b[sealFields-2:])) {
+			v, err := decodePayload(b)
+			if err == nil && (v.token == "" || !bytes.Equal(v.encode()[sealFixedSize-2:], b[sealFixedSize-2:])) {
 				t.Fatalf("%q was read as %+v", b, v)
 			}
 			return
@@ -205,7 +205,7 @@ func FuzzOpen(f *testing.F) {
 }
 
 func TestKey_DependsOnEverythingThatDecidesTheToken(t *testing.T) {
-	base := credentialOf("s")
+	base := testCredential("s")
 	base.Params = url.Values{"a": {"b"}}
 	seen := map[string]string{}
 	for name, change := range map[string]func(*Credential){
@@ -229,7 +229,7 @@ func TestKey_DependsOnEverythingThatDecidesTheToken(t *testing.T) {
 	} {
 		c := base
 		change(&c)
-		k, err := c.key()
+		k, err := c.cacheKey()
 		if err != nil || len(k) != 64 {
 			t.Fatalf("%s: %q, %v", name, k, err)
 		}
@@ -246,20 +246,20 @@ func TestKey_IsTheSameEverywhere(t *testing.T) {
 	if got := hex.EncodeToString(root); got != goldenRoot {
 		t.Errorf("root %s", got)
 	}
-	c := credentialOf("s")
+	c := testCredential("s")
 	c.Root, c.Params = root, url.Values{"b": {"2"}, "a": {"1", "0"}}
-	k, err := c.key()
+	k, err := c.cacheKey()
 	if err != nil || k != goldenKey {
 		t.Errorf("key %s, %v", k, err)
 	}
 	value, _ := hex.DecodeString(goldenValue)
-	if id := sealerOf(t, c).nameOf(someValue.token).String(); id != goldenID {
+	if id := sealerOf(t, c).tokenID(someValue.token).String(); id != goldenID {
 		t.Errorf("id %s", id)
 	}
-	if server := sealerOf(t, c).serverOf("https://pacs.example:443").String(); server != goldenServer {
+	if server := sealerOf(t, c).serverIDOf("https://pacs.example:443").String(); server != goldenServer {
 		t.Errorf("server %s", server)
 	}
-	if mac := hex.EncodeToString(sealerOf(t, c).macOf("member", "0123456789abcdef")); mac != goldenMAC {
+	if mac := hex.EncodeToString(sealerOf(t, c).computeMAC("member", "0123456789abcdef")); mac != goldenMAC {
 		t.Errorf("mac %s", mac)
 	}
 	v, err := sealerOf(t, c).open(backend.Entry{Stamp: stampOf(sealerOf(t, c), someValue), Value: value})
@@ -277,27 +277,27 @@ const (
 	goldenValue  = "01000000000036ee803f9a71d3d0a6049f003972b2622be7daca1c73fac62d7fde463a380138fde523f803d5c86391ba0df01f757efab3c5ba1841528ccb9a4a5b82d7fdfad6"
 )
 
-func TestSpan_HoldsForEveryLife(t *testing.T) {
+func TestSchedule_IsConsistentForEveryLifetime(t *testing.T) {
 	for range 20_000 {
 		life := time.Duration(rand.Int64N(int64(24*time.Hour/time.Second))+1) * time.Second
-		v := sealed{life: life, jitter: newJitter(life), repeated: rand.N(4) == 0}
+		v := tokenPayload{lifetime: life, jitter: newJitter(life), repeated: rand.N(4) == 0}
 		buffer := time.Duration(rand.Int64N(int64(2 * life)))
 		end := life + time.Hour
-		at := spanOf(v, end, buffer)
+		times := scheduleFor(v, end, buffer)
 		start := end - life
-		if at.soft > at.hard || at.hard >= end || at.hard < start+life*3/4 {
-			t.Fatalf("life %v buffer %v: soft %v hard %v of end %v", life, buffer, at.soft, at.hard, end)
+		if times.refreshAt > times.usableUntil || times.usableUntil >= end || times.usableUntil < start+life*3/4 {
+			t.Fatalf("life %v buffer %v: soft %v hard %v of end %v", life, buffer, times.refreshAt, times.usableUntil, end)
 		}
-		if !v.repeated && at.soft < start+life*6/10 {
-			t.Fatalf("life %v buffer %v: renewed after %v", life, buffer, at.soft-start)
+		if !v.repeated && times.refreshAt < start+life*6/10 {
+			t.Fatalf("life %v buffer %v: renewed after %v", life, buffer, times.refreshAt-start)
 		}
-		if !v.repeated && at.soft == at.hard {
+		if !v.repeated && times.refreshAt == times.usableUntil {
 			t.Fatalf("life %v buffer %v: no time to renew behind", life, buffer)
 		}
 	}
 }
 
-func TestSpan_IsWhatIsDocumented(t *testing.T) {
+func TestSchedule_MatchesTheDocumentation(t *testing.T) {
 	for _, c := range []struct{ life, buffer, soft, hard time.Duration }{
 		{time.Hour, 5 * time.Minute, 55 * time.Minute, 59 * time.Minute},
 		{time.Hour, time.Hour, 48 * time.Minute, 59 * time.Minute},
@@ -307,8 +307,8 @@ func TestSpan_IsWhatIsDocumented(t *testing.T) {
 		{30 * time.Second, 5 * time.Minute, 20 * time.Second, 29 * time.Second},
 		{3 * time.Second, 5 * time.Minute, 2 * time.Second, 2250 * time.Millisecond},
 	} {
-		if at := spanOf(sealed{life: c.life}, c.life, c.buffer); at.soft != c.soft || at.hard != c.hard {
-			t.Errorf("%v with buffer %v: %v and %v, want %v and %v", c.life, c.buffer, at.soft, at.hard, c.soft, c.hard)
+		if times := scheduleFor(tokenPayload{lifetime: c.life}, c.life, c.buffer); times.refreshAt != c.soft || times.usableUntil != c.hard {
+			t.Errorf("%v with buffer %v: %v and %v, want %v and %v", c.life, c.buffer, times.refreshAt, times.usableUntil, c.soft, c.hard)
 		}
 	}
 }

@@ -37,8 +37,8 @@ type Server struct {
 // 4.4).
 const grantName = "client_credentials"
 
-// credential returns what names the server's token, but for its root.
-func (s Server) credential() Credential {
+// credentialWithoutRoot returns what names the server's token, but for its root.
+func (s Server) credentialWithoutRoot() Credential {
 	c := s.Client
 	return Credential{
 		TokenEndpoint: c.TokenEndpoint, ClientID: c.ClientID, Scope: c.Scope, Audience: c.Audience, Resource: c.Resource,
@@ -47,42 +47,42 @@ func (s Server) credential() Credential {
 	}
 }
 
-// unshared is the root of clients without a secret: anybody could derive one from nothing,
+// processLocalRoot is the root of clients without a secret: anybody could derive one from nothing,
 // and open what it seals.
-var unshared = sync.OnceValue(func() []byte {
+var processLocalRoot = sync.OnceValue(func() []byte {
 	root := make([]byte, keySize)
 	rand.Read(root) // never fails
 	return root
 })
 
-func (s Server) root() []byte {
+func (s Server) deriveRoot() []byte {
 	if s.Root != nil {
 		return s.Root()
 	}
 	if s.Client.ClientSecret.IsZero() && len(s.EncryptionKey) == 0 {
-		return unshared()
+		return processLocalRoot()
 	}
 	return Root([]byte(s.Client.ClientSecret.Reveal()), s.Client.TokenEndpoint, s.Client.ClientID)
 }
 
-func (s Server) source(log *slog.Logger) (cfg SourceConfig, err error) {
-	asks := s.Account
-	if asks == nil {
-		if asks, err = provider.NewClientCredentials(s.Client); err != nil {
+func (s Server) sourceConfig(log *slog.Logger) (cfg SourceConfig, err error) {
+	fetcher := s.Account
+	if fetcher == nil {
+		if fetcher, err = provider.NewClientCredentials(s.Client); err != nil {
 			return cfg, err
 		}
 	}
 	s.Resilience.Server, s.Resilience.Log = s.Name, log
-	bounded, err := provider.NewResilient(asks, s.Resilience)
+	resilient, err := provider.NewResilient(fetcher, s.Resilience)
 	if err != nil {
 		return cfg, err
 	}
 	cfg = SourceConfig{
-		Name: s.Name, URL: s.URL, Provider: bounded, Credential: s.credential(),
+		Name: s.Name, URL: s.URL, Provider: resilient, Credential: s.credentialWithoutRoot(),
 		RefreshBuffer: s.RefreshBuffer, Budget: s.Budget,
 	}
-	if by, ok := asks.(provider.Repeater); ok {
-		cfg.Repeats = by.Repeats()
+	if repeater, ok := fetcher.(provider.Repeater); ok {
+		cfg.Repeats = repeater.Repeats()
 	}
 	return cfg, nil
 }

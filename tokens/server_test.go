@@ -21,63 +21,63 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// served is a backend that notes what its manager tells it.
-type served struct {
+// serveRecorder is a backend that notes what its manager tells it.
+type serveRecorder struct {
 	*backend.Memory
-	keys  [][]string
-	fills bool // the process it serves can fill each of the last keys
-	fault error
+	keys     [][]string
+	canFill  bool // the process it serves can fill each of the last keys
+	serveErr error
 }
 
-func (s *served) Serve(keys []string, by backend.Credentials) error {
-	s.keys, s.fills = append(s.keys, keys), true
+func (s *serveRecorder) Serve(keys []string, credentials backend.Credentials) error {
+	s.keys, s.canFill = append(s.keys, keys), true
 	for _, key := range keys {
-		_, ok := by.Resolve(key)
-		s.fills = s.fills && ok && by.MAC(key) != nil
+		_, ok := credentials.Resolve(key)
+		s.canFill = s.canFill && ok && credentials.MAC(key) != nil
 	}
-	return s.fault
+	return s.serveErr
 }
 
-func (s *served) closed() bool {
+func (s *serveRecorder) isClosed() bool {
 	_, err := s.Get(context.Background(), strings.Repeat("0", 64))
 	return err == backend.ErrClosed //nolint:errorlint // it is what Memory returns
 }
 
-func serverOf(name string) Server {
+func testServerConfig(name string) Server {
 	return Server{Name: name, URL: "https://" + name + ".example", Root: func() []byte { return make([]byte, 32) }, Client: provider.Config{
 		TokenEndpoint: "https://idp.example/token", ClientID: "orthanc", ClientSecret: provider.NewSecret("secret"), Scope: name,
 	}}
 }
 
-func TestOpen_BackendServesTheKeysAndEachChangeOfThem(t *testing.T) {
+func TestOpen_RegistersKeysAndEachChangeWithTheBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &served{Memory: backend.NewMemory(nil)}
-		m, err := Open(Config{Backend: b}, serverOf("x"), serverOf("y"))
+		b := &serveRecorder{Memory: backend.NewMemory(nil)}
+		m, err := Open(Config{Backend: b}, testServerConfig("x"), testServerConfig("y"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		if len(b.keys) != 2 || len(b.keys[0]) != 0 || len(b.keys[1]) != 2 || !b.fills {
-			t.Fatalf("told of %q before anybody asks, can fill: %v", b.keys, b.fills)
+		if len(b.keys) != 2 || len(b.keys[0]) != 0 || len(b.keys[1]) != 2 || !b.canFill {
+			t.Fatalf("told of %q before anybody asks, can fill: %v", b.keys, b.canFill)
 		}
-		if _, err := m.SetServer(serverOf("z")); err != nil {
+		if _, err := m.SetServer(testServerConfig("z")); err != nil {
 			t.Fatal(err)
 		}
-		if len(b.keys) != 3 || !slices.Equal(b.keys[2], m.Keys()) || len(m.Keys()) != 3 || !b.fills {
+		if len(b.keys) != 3 || !slices.Equal(b.keys[2], m.Keys()) || len(m.Keys()) != 3 || !b.canFill {
 			t.Errorf("told of %q, want %q", b.keys[2:], m.Keys())
 		}
 		if m.Start() == nil {
 			t.Error("started twice")
 		}
-		if err := m.Close(t.Context()); err != nil || !b.closed() {
-			t.Errorf("closed: %v, %v", b.closed(), err)
+		if err := m.Close(t.Context()); err != nil || !b.isClosed() {
+			t.Errorf("closed: %v, %v", b.isClosed(), err)
 		}
 	})
 }
 
 // A start waits for no derivation, and neither does who asks for a token wait for those
 // of others: the one that is needed comes first.
-func TestOpen_DerivesWhatIsAskedForFirst(t *testing.T) {
+func TestOpen_DerivesTheNeededKeyFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release, derived := make(chan struct{}), make(map[string]int)
 		var mu sync.Mutex
@@ -87,8 +87,8 @@ func TestOpen_DerivesWhatIsAskedForFirst(t *testing.T) {
 			if i == runtime.GOMAXPROCS(0) {
 				name = "wanted"
 			}
-			s := serverOf(name)
-			s.Account = fresh(time.Hour)
+			s := testServerConfig(name)
+			s.Account = newFakeProvider(time.Hour)
 			s.Root = func() []byte {
 				mu.Lock()
 				derived[name]++
@@ -100,7 +100,7 @@ func TestOpen_DerivesWhatIsAskedForFirst(t *testing.T) {
 			}
 			servers = append(servers, s)
 		}
-		b := &served{Memory: backend.NewMemory(nil)}
+		b := &serveRecorder{Memory: backend.NewMemory(nil)}
 		m, err := Open(Config{Backend: b}, servers...)
 		if err != nil {
 			t.Fatal(err)
@@ -114,13 +114,13 @@ func TestOpen_DerivesWhatIsAskedForFirst(t *testing.T) {
 		if _, err := source.Token(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if told := b.keys[len(b.keys)-1]; !slices.Equal(told, []string{source.Key()}) || !b.fills {
-			t.Errorf("the backend was told of %q before the token was asked for", told)
+		if keys := b.keys[len(b.keys)-1]; !slices.Equal(keys, []string{source.Key()}) || !b.canFill {
+			t.Errorf("the backend was told of %q before the token was asked for", keys)
 		}
 		close(release)
 		synctest.Wait()
-		if told := b.keys[len(b.keys)-1]; len(told) != len(servers) || !b.fills {
-			t.Errorf("the backend was told of %q in the end", told)
+		if keys := b.keys[len(b.keys)-1]; len(keys) != len(servers) || !b.canFill {
+			t.Errorf("the backend was told of %q in the end", keys)
 		}
 		for name, n := range derived {
 			if n != 1 {
@@ -131,21 +131,21 @@ func TestOpen_DerivesWhatIsAskedForFirst(t *testing.T) {
 }
 
 func TestOpen_FailureClosesTheBackend(t *testing.T) {
-	wrong := serverOf("x")
+	wrong := testServerConfig("x")
 	wrong.Client.TokenEndpoint = "http://idp.example/token"
 	for name, c := range map[string]struct {
 		server Server
 		fault  error
-	}{"a server": {wrong, nil}, "the fleet": {serverOf("x"), http.ErrServerClosed}} {
-		b := &served{Memory: backend.NewMemory(nil), fault: c.fault}
-		if _, err := Open(Config{Backend: b}, c.server); err == nil || !b.closed() {
-			t.Errorf("%s: closed: %v, %v", name, b.closed(), err)
+	}{"a server": {wrong, nil}, "the fleet": {testServerConfig("x"), http.ErrServerClosed}} {
+		b := &serveRecorder{Memory: backend.NewMemory(nil), serveErr: c.fault}
+		if _, err := Open(Config{Backend: b}, c.server); err == nil || !b.isClosed() {
+			t.Errorf("%s: closed: %v, %v", name, b.isClosed(), err)
 		}
 	}
 }
 
 func TestOpen_RefusesTwoServersOfOneName(t *testing.T) {
-	if m, err := Open(Config{Backend: backend.NewMemory(nil)}, serverOf("x"), serverOf("y"), serverOf("x")); err == nil {
+	if m, err := Open(Config{Backend: backend.NewMemory(nil)}, testServerConfig("x"), testServerConfig("y"), testServerConfig("x")); err == nil {
 		m.Close(t.Context())
 		t.Error("one of them is gone without a word")
 	}
@@ -159,21 +159,21 @@ func TestOpen_RegistryServesOneManagerAfterAnother(t *testing.T) {
 		open := func(s Server) (*Manager, error) {
 			return Open(Config{Backend: backend.NewMemory(nil), Registerer: reg}, s)
 		}
-		wrong := serverOf("x")
+		wrong := testServerConfig("x")
 		wrong.URL = "x.example"
 		if _, err := open(wrong); err == nil {
 			t.Fatal("a URL without a scheme is accepted")
 		}
-		first, err := open(serverOf("x"))
+		first, err := open(testServerConfig("x"))
 		if err != nil {
 			t.Fatalf("after one that failed: %v", err)
 		}
-		if second, err := open(serverOf("y")); err == nil {
+		if second, err := open(testServerConfig("y")); err == nil {
 			second.Close(t.Context())
 			t.Error("two at once show the same metrics")
 		}
 		first.Close(t.Context())
-		second, err := open(serverOf("y"))
+		second, err := open(testServerConfig("y"))
 		if err != nil {
 			t.Fatalf("after one that was closed: %v", err)
 		}
@@ -187,8 +187,8 @@ func TestOpen_RegistryServesOneManagerAfterAnother(t *testing.T) {
 
 // Nodes of all versions have to give a token the same name: it is derived from what
 // they are configured with, spelled out.
-func TestServer_NameOfTheTokenFollowsFromTheClient(t *testing.T) {
-	s := serverOf("x")
+func TestServer_CacheKeyFollowsFromTheClient(t *testing.T) {
+	s := testServerConfig("x")
 	s.Client.Audience, s.Client.Resource, s.Client.EndpointParams = "audience", "resource", url.Values{"tenant": {"a"}}
 	s.Root, s.EncryptionKey = nil, []byte("key")
 	want := Credential{
@@ -196,27 +196,27 @@ func TestServer_NameOfTheTokenFollowsFromTheClient(t *testing.T) {
 		Grant: "client_credentials", AuthStyle: "auto", Params: url.Values{"tenant": {"a"}},
 		Root: Root([]byte("secret"), "https://idp.example/token", "orthanc"), EncryptionKey: []byte("key"),
 	}
-	c := s.credential()
-	c.Root = s.root()
-	got, err := c.key()
-	if key, _ := want.key(); err != nil || got != key {
+	c := s.credentialWithoutRoot()
+	c.Root = s.deriveRoot()
+	got, err := c.cacheKey()
+	if key, _ := want.cacheKey(); err != nil || got != key {
 		t.Errorf("%s, want %s; %v", got, key, err)
 	}
 }
 
-func TestServer_TokenWithoutASecretIsSealedByNothingThatOthersCanDerive(t *testing.T) {
-	s := serverOf("x")
+func TestServer_RootWithoutASecretCannotBeDerivedByOthers(t *testing.T) {
+	s := testServerConfig("x")
 	s.Root, s.Client.ClientSecret = nil, provider.Secret{}
 	guess := Root(nil, s.Client.TokenEndpoint, s.Client.ClientID)
-	if own := s.root(); bytes.Equal(own, guess) || !bytes.Equal(own, s.root()) {
+	if own := s.deriveRoot(); bytes.Equal(own, guess) || !bytes.Equal(own, s.deriveRoot()) {
 		t.Error("whoever knows the client can open its token, or the next request cannot")
 	}
-	if s.EncryptionKey = []byte("key"); !bytes.Equal(s.root(), guess) {
+	if s.EncryptionKey = []byte("key"); !bytes.Equal(s.deriveRoot(), guess) {
 		t.Error("processes with one EncryptionKey do not share the token")
 	}
 }
 
-func TestClient_OfNoServerFails(t *testing.T) {
+func TestClient_FailsForAnUnknownServer(t *testing.T) {
 	m, err := Open(Config{Backend: backend.NewMemory(nil)})
 	if err != nil {
 		t.Fatal(err)

@@ -20,74 +20,74 @@ import (
 
 func TestToken_ColdCallersShareOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		p.took = 100 * time.Millisecond
-		w := newWorld(t, p)
+		p := newFakeProvider(time.Hour)
+		p.latency = 100 * time.Millisecond
+		w := newTestProcess(t, p)
 		start := time.Now()
 		var wg sync.WaitGroup
 		for range 200 {
-			wg.Go(func() { w.wants("tok-1") })
+			wg.Go(func() { w.expectToken("tok-1") })
 		}
 		wg.Wait()
-		if took := time.Since(start); p.count() != 1 || took != p.took {
-			t.Errorf("%d requests in %v", p.count(), took)
+		if took := time.Since(start); p.requestCount() != 1 || took != p.latency {
+			t.Errorf("%d requests in %v", p.requestCount(), took)
 		}
-		w.wants("tok-1")
+		w.expectToken("tok-1")
 	})
 }
 
-func TestToken_IsRenewedBehindItsCallers(t *testing.T) {
+func TestToken_IsRenewedInTheBackground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w := newWorld(t, p)
-		w.wants("tok-1")
-		p.took = 5 * time.Second
+		p := newFakeProvider(time.Hour)
+		w := newTestProcess(t, p)
+		w.expectToken("tok-1")
+		p.latency = 5 * time.Second
 		time.Sleep(55 * time.Minute)
 		start := time.Now()
 		for range 100 {
-			w.wants("tok-1")
+			w.expectToken("tok-1")
 		}
 		if took := time.Since(start); took != 0 {
 			t.Errorf("callers waited %v", took)
 		}
-		time.Sleep(p.took)
-		settle()
-		w.wants("tok-2")
-		if p.count() != 2 {
-			t.Errorf("%d requests", p.count())
+		time.Sleep(p.latency)
+		waitUntilIdle()
+		w.expectToken("tok-2")
+		if p.requestCount() != 2 {
+			t.Errorf("%d requests", p.requestCount())
 		}
 	})
 }
 
-func TestToken_UnusedOnesExpire(t *testing.T) {
+func TestToken_IsNotRenewedWhileUnused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w := newWorld(t, p)
-		w.wants("tok-1")
+		p := newFakeProvider(time.Hour)
+		w := newTestProcess(t, p)
+		w.expectToken("tok-1")
 		time.Sleep(24 * time.Hour)
-		if p.count() != 1 {
-			t.Errorf("%d requests without a caller", p.count())
+		if p.requestCount() != 1 {
+			t.Errorf("%d requests without a caller", p.requestCount())
 		}
-		w.wants("tok-2")
+		w.expectToken("tok-2")
 	})
 }
 
 // A failed refresh costs callers nothing until the hard end, and asks no more
 // often than the refusal allows.
-func TestToken_FailingRefreshIsQuietUntilTheHardEnd(t *testing.T) {
+func TestToken_FailingRefreshDoesNotAffectCallersUntilExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w := newWorld(t, p)
-		w.wants("tok-1")
-		p.answer = func(int) (provider.Response, error) {
-			return refuses(provider.Error{Code: provider.CodeUnavailable, Status: 429, RetryAfter: time.Minute})
+		p := newFakeProvider(time.Hour)
+		w := newTestProcess(t, p)
+		w.expectToken("tok-1")
+		p.respond = func(int) (provider.Response, error) {
+			return refusalResponse(provider.Error{Code: provider.CodeUnavailable, Status: 429, RetryAfter: time.Minute})
 		}
-		hard := time.Hour - time.Minute
-		for range int(hard/time.Second) - 1 {
+		usableFor := time.Hour - time.Minute
+		for range int(usableFor/time.Second) - 1 {
 			time.Sleep(time.Second)
-			w.wants("tok-1")
+			w.expectToken("tok-1")
 		}
-		gaps := p.gaps()
+		gaps := p.requestIntervals()
 		if len(gaps) < 4 || len(gaps) > 9 {
 			t.Errorf("%d refreshes", len(gaps))
 		}
@@ -98,7 +98,7 @@ func TestToken_FailingRefreshIsQuietUntilTheHardEnd(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		_, err := w.source.Token(t.Context())
-		if e := w.fails(err); e.Code != provider.CodeUnavailable || e.RetryAfter <= 0 || e.Server != "pacs" {
+		if e := w.requireError(err); e.Code != provider.CodeUnavailable || e.RetryAfter <= 0 || e.Server != "pacs" {
 			t.Errorf("got %+v", e)
 		}
 		for _, level := range []string{"WARN", "ERROR"} { // while the token served, and once it did not
@@ -110,75 +110,75 @@ func TestToken_FailingRefreshIsQuietUntilTheHardEnd(t *testing.T) {
 }
 
 // What a refresh logs can be found by one name, though no transfer has caused it.
-func TestToken_LinesOfARefreshShareItsName(t *testing.T) {
+func TestToken_LogLinesOfARefreshShareARequestID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		grant := p.answer
-		w := newWorld(t, p)
-		w.wants("tok-1")
+		p := newFakeProvider(time.Hour)
+		grant := p.respond
+		w := newTestProcess(t, p)
+		w.expectToken("tok-1")
 		refresh := func(answer func(int) (provider.Response, error)) (name string, messages []string) {
-			p.answer = answer
+			p.respond = answer
 			before := len(w.log.String())
-			w.wants("tok-1")
-			settle()
+			w.expectToken("tok-1")
+			waitUntilIdle()
 			for line := range strings.Lines(w.log.String()[before:]) {
-				var said struct{ Msg, Request string }
-				if err := json.Unmarshal([]byte(line), &said); err != nil {
+				var record struct{ Msg, Request string }
+				if err := json.Unmarshal([]byte(line), &record); err != nil {
 					t.Fatal(err)
 				}
-				if said.Msg == "token available again" {
+				if record.Msg == "token available again" {
 					continue // that is news, whoever has asked
 				}
-				if name = cmp.Or(name, said.Request); said.Request == "" || said.Request != name {
+				if name = cmp.Or(name, record.Request); record.Request == "" || record.Request != name {
 					t.Errorf("not named %q: %s", name, line)
 				}
-				messages = append(messages, said.Msg)
+				messages = append(messages, record.Msg)
 			}
 			return name, messages
 		}
 		time.Sleep(55 * time.Minute)
-		first, said := refresh(func(int) (provider.Response, error) {
-			return refuses(provider.Error{Code: provider.CodeUnavailable, Status: 503, RetryAfter: time.Second})
+		first, messages := refresh(func(int) (provider.Response, error) {
+			return refusalResponse(provider.Error{Code: provider.CodeUnavailable, Status: 503, RetryAfter: time.Second})
 		})
-		if !slices.Contains(said, "token refresh failed, current token still valid") {
-			t.Errorf("a refresh that fails says %q", said)
+		if !slices.Contains(messages, "token refresh failed, current token still valid") {
+			t.Errorf("a refresh that fails says %q", messages)
 		}
 		time.Sleep(2 * time.Minute)
-		second, said := refresh(grant)
-		if !slices.Contains(said, "token acquired") || second == first {
-			t.Errorf("a refresh named %s after %s says %q", second, first, said)
+		second, messages := refresh(grant)
+		if !slices.Contains(messages, "token acquired") || second == first {
+			t.Errorf("a refresh named %s after %s says %q", second, first, messages)
 		}
 	})
 }
 
 // A backend may be a network away: it is not asked on every call either.
-func TestToken_FailingRefreshLeavesTheBackendAlone(t *testing.T) {
+func TestToken_FailingRefreshBacksOffFromTheBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, fresh(time.Hour))
-		w.wants("tok-1")
-		asked := 0
+		w := newTestProcess(t, newFakeProvider(time.Hour))
+		w.expectToken("tok-1")
+		fills := 0
 		w.backend.fill = func(context.Context, string, backend.Want, backend.FillFunc) (backend.Entry, error) {
-			asked++
+			fills++
 			return backend.Entry{}, &backend.Refusal{Code: "AUTH-003", RetryAfter: 10 * time.Second}
 		}
 		time.Sleep(55 * time.Minute)
 		for range 1000 {
-			w.wants("tok-1")
-			settle()
+			w.expectToken("tok-1")
+			waitUntilIdle()
 			time.Sleep(100 * time.Millisecond)
 		}
-		if asked != 10 {
-			t.Errorf("asked %d times in 100 s", asked)
+		if fills != 10 {
+			t.Errorf("asked %d times in 100 s", fills)
 		}
 	})
 }
 
 // Redis goes away for good while the token is due. It lives for minutes more.
-func TestToken_RefreshWaitsForTheOthersForHalfOfItsTime(t *testing.T) {
+func TestToken_RefreshWaitsForTheBackendForHalfOfItsWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w := newWorld(t, p)
-		w.wants("tok-1")
+		p := newFakeProvider(time.Hour)
+		w := newTestProcess(t, p)
+		w.expectToken("tok-1")
 		var waited atomic.Bool
 		w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 			if want.Patient {
@@ -189,14 +189,14 @@ func TestToken_RefreshWaitsForTheOthersForHalfOfItsTime(t *testing.T) {
 		}
 		time.Sleep(50 * time.Minute)
 		due, began := time.Duration(0), time.Now()
-		for p.count() == 1 {
-			w.wants("tok-1")
+		for p.requestCount() == 1 {
+			w.expectToken("tok-1")
 			time.Sleep(time.Second)
-			if settle(); due == 0 && waited.Load() { // the renewal wakes at the same instant
+			if waitUntilIdle(); due == 0 && waited.Load() { // the renewal wakes at the same instant
 				due = time.Since(began)
 			}
 		}
-		w.wants("tok-2")
+		w.expectToken("tok-2")
 		left := 10*time.Minute - due
 		if wait := time.Since(began) - due; wait < left/3 || wait > left/2+2*time.Second || strings.Contains(w.log.String(), "WARN") {
 			t.Errorf("due %v before its end, waited for %v: %s", left, wait, w.log.String())
@@ -206,25 +206,25 @@ func TestToken_RefreshWaitsForTheOthersForHalfOfItsTime(t *testing.T) {
 
 // While Redis is away: with tokens of seconds, and with a single request in the time that
 // such a renewal has.
-func TestToken_PatienceMakesNobodyWaitForTheProvider(t *testing.T) {
+func TestToken_DelayedRefreshFinishesBeforeExpiry(t *testing.T) {
 	for _, life := range []time.Duration{5 * time.Second, 10 * time.Second, 30 * time.Second, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			p := fresh(life)
-			w := newWorld(t, p)
-			w.wants("tok-1")
+			p := newFakeProvider(life)
+			w := newTestProcess(t, p)
+			w.expectToken("tok-1")
 			w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 				if want.Patient {
 					return backend.Entry{}, backend.ErrAlone
 				}
 				return w.backend.Backend.Fill(ctx, key, want, fill)
 			}
-			near := w.source.near.Load()
-			time.Sleep(near.soft - time.Since(near.base))
-			w.wants("tok-1")
-			time.Sleep(near.hard - time.Since(near.base))
-			settle()
-			if p.count() != 2 {
-				t.Errorf("a token of %v has ended, and %d were asked for", life, p.count())
+			cached := w.source.cached.Load()
+			time.Sleep(cached.refreshAt - time.Since(cached.base))
+			w.expectToken("tok-1")
+			time.Sleep(cached.usableUntil - time.Since(cached.base))
+			waitUntilIdle()
+			if p.requestCount() != 2 {
+				t.Errorf("a token of %v has ended, and %d were asked for", life, p.requestCount())
 			}
 		})
 	}
@@ -232,66 +232,66 @@ func TestToken_PatienceMakesNobodyWaitForTheProvider(t *testing.T) {
 
 func TestToken_RecoversAfterAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &idp{answer: func(n int) (provider.Response, error) {
+		p := &fakeProvider{respond: func(n int) (provider.Response, error) {
 			if n <= 3 {
-				return refuses(provider.Error{Code: provider.CodeConnection, Reach: provider.Unreachable})
+				return refusalResponse(provider.Error{Code: provider.CodeConnection, Reach: provider.Unreachable})
 			}
-			return grants("tok", time.Hour)
+			return grantResponse("tok", time.Hour)
 		}}
-		w := newWorld(t, p)
+		w := newTestProcess(t, p)
 		for range 300 {
 			if _, err := w.source.Token(t.Context()); err == nil {
 				break
 			}
 			time.Sleep(time.Second)
 		}
-		w.wants("tok")
-		if st := w.source.Status(); st.LastError != "" || p.count() != 4 {
-			t.Errorf("status %+v after %d requests", st, p.count())
+		w.expectToken("tok")
+		if st := w.source.Status(); st.LastError != "" || p.requestCount() != 4 {
+			t.Errorf("status %+v after %d requests", st, p.requestCount())
 		}
 	})
 }
 
 // One request per call is what the Python plugin did with a life below its
 // refresh buffer.
-func TestToken_NoLifeMeansARequestPerCall(t *testing.T) {
+func TestToken_ShortLifetimeDoesNotCauseARequestPerCall(t *testing.T) {
 	for _, life := range []time.Duration{time.Second, 2 * time.Second, 5 * time.Second, 9 * time.Second, 30 * time.Second, time.Minute, 5 * time.Minute, time.Hour, 24 * time.Hour} {
 		for _, buffer := range []time.Duration{0, time.Second, time.Minute, 48 * time.Hour} {
 			t.Run(fmt.Sprint(life, " with buffer ", buffer), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { renewsInTime(t, life, buffer) })
+				synctest.Test(t, func(t *testing.T) { checkRenewsInTime(t, life, buffer) })
 			})
 		}
 	}
 }
 
-func renewsInTime(t *testing.T, life, buffer time.Duration) {
-	p := fresh(life)
-	w := newWorld(t, p)
-	w.source = w.set(SourceConfig{Name: "pacs", Credential: credentialOf("s"), Provider: p, RefreshBuffer: buffer})
-	w.token()
+func checkRenewsInTime(t *testing.T, life, buffer time.Duration) {
+	p := newFakeProvider(life)
+	w := newTestProcess(t, p)
+	w.source = w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: p, RefreshBuffer: buffer})
+	w.mustToken()
 	const calls, rounds = 200, 10
 	for range calls * rounds {
 		time.Sleep(life / calls)
 		start := time.Now()
-		w.token()
+		w.mustToken()
 		if waited := time.Since(start); waited != 0 {
 			t.Fatalf("waited %v", waited)
 		}
-		settle()
+		waitUntilIdle()
 	}
 	// A refresh comes after at least 60% of the life.
-	if most := rounds*10/6 + 1; p.count() > most {
-		t.Errorf("%d requests in %d lives", p.count(), rounds)
+	if limit := rounds*10/6 + 1; p.requestCount() > limit {
+		t.Errorf("%d requests in %d lives", p.requestCount(), rounds)
 	}
 }
 
-func TestToken_ThatArrivesDeadIsAnError(t *testing.T) {
+func TestToken_ExpiredOnArrivalIsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(2 * time.Second)
-		p.took = 3 * time.Second
-		w := newWorld(t, p)
+		p := newFakeProvider(2 * time.Second)
+		p.latency = 3 * time.Second
+		w := newTestProcess(t, p)
 		_, err := w.source.Token(t.Context())
-		if e := w.fails(err); e.Code != provider.CodeExpired {
+		if e := w.requireError(err); e.Code != provider.CodeExpired {
 			t.Errorf("got %+v", e)
 		}
 	})
@@ -299,50 +299,50 @@ func TestToken_ThatArrivesDeadIsAnError(t *testing.T) {
 
 func TestToken_CallerWaitsOnlyUnderItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		p.took = 5 * time.Second
-		w := newWorld(t, p)
+		p := newFakeProvider(time.Hour)
+		p.latency = 5 * time.Second
+		w := newTestProcess(t, p)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		start := time.Now()
 		_, err := w.source.Token(ctx)
-		if e := w.fails(err); e.Code != provider.CodeTimeout || !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Second {
+		if e := w.requireError(err); e.Code != provider.CodeTimeout || !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Second {
 			t.Errorf("got %v after %v", err, time.Since(start))
 		}
-		w.wants("tok-1") // the flight went on without the caller
-		if p.count() != 1 {
-			t.Errorf("%d requests", p.count())
+		w.expectToken("tok-1") // the flight went on without the caller
+		if p.requestCount() != 1 {
+			t.Errorf("%d requests", p.requestCount())
 		}
 	})
 }
 
 func TestToken_PanicInAProviderIsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w := newWorld(t, p)
-		good := p.answer
-		p.answer = func(int) (provider.Response, error) { panic("canary") }
+		p := newFakeProvider(time.Hour)
+		w := newTestProcess(t, p)
+		good := p.respond
+		p.respond = func(int) (provider.Response, error) { panic("canary") }
 		if _, err := w.source.Token(t.Context()); err == nil {
 			t.Fatal("no error")
 		}
-		p.answer = good
+		p.respond = good
 		time.Sleep(time.Minute)
-		w.token()
+		w.mustToken()
 	})
 }
 
 func TestRefresh_PanicInABackendIsCaught(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, fresh(time.Hour))
-		w.wants("tok-1")
+		w := newTestProcess(t, newFakeProvider(time.Hour))
+		w.expectToken("tok-1")
 		w.backend.fill = func(context.Context, string, backend.Want, backend.FillFunc) (backend.Entry, error) { panic("canary") }
 		time.Sleep(55 * time.Minute)
-		w.wants("tok-1")
-		settle()
+		w.expectToken("tok-1")
+		waitUntilIdle()
 		w.backend.fill = nil
-		w.wants("tok-1")
-		settle()
-		w.wants("tok-2")
+		w.expectToken("tok-1")
+		waitUntilIdle()
+		w.expectToken("tok-2")
 		if !strings.Contains(w.log.String(), "task panicked") {
 			t.Error("not logged")
 		}
@@ -356,24 +356,24 @@ func TestAge_SuspendedTokenIsNotServed(t *testing.T) {
 		clock := backend.NewClock(func() time.Time { return time.Now().Add(time.Duration(skew.Load())) })
 		b := backend.NewMemory(clock)
 		t.Cleanup(func() { _ = b.Close(context.Background()) })
-		p := fresh(time.Hour)
-		w := join(t, p, b, clock)
+		p := newFakeProvider(time.Hour)
+		w := joinBackend(t, p, b, clock)
 		if err := w.manager.Start(); err != nil {
 			t.Fatal(err)
 		}
-		w.wants("tok-1")
+		w.expectToken("tok-1")
 		time.Sleep(1500 * time.Millisecond)
 		skew.Store(int64(58 * time.Minute)) // within the refresh window now
 		time.Sleep(time.Second)
-		w.wants("tok-1")
-		settle()
-		w.wants("tok-2")
+		w.expectToken("tok-1")
+		waitUntilIdle()
+		w.expectToken("tok-2")
 		skew.Add(int64(2 * time.Hour))
 		time.Sleep(time.Second)
-		w.wants("tok-3")
+		w.expectToken("tok-3")
 		skew.Add(-int64(5 * time.Hour)) // a step back changes nothing
 		time.Sleep(time.Second)
-		w.wants("tok-3")
+		w.expectToken("tok-3")
 	})
 }
 
@@ -382,44 +382,44 @@ func TestSource_TwoProcessesShareOneToken(t *testing.T) {
 		clock := backend.NewClock(nil)
 		b := backend.NewMemory(clock)
 		t.Cleanup(func() { _ = b.Close(context.Background()) })
-		p, q := fresh(time.Hour), fresh(time.Hour)
-		v, w := join(t, p, b, clock), join(t, q, b, clock)
-		v.wants("tok-1")
+		p, q := newFakeProvider(time.Hour), newFakeProvider(time.Hour)
+		v, w := joinBackend(t, p, b, clock), joinBackend(t, q, b, clock)
+		v.expectToken("tok-1")
 		time.Sleep(10 * time.Minute)
-		tok := w.wants("tok-1")
-		if q.count() != 0 {
+		tok := w.expectToken("tok-1")
+		if q.requestCount() != 0 {
 			t.Errorf("the second process asked")
 		}
 		if left := time.Until(tok.Expiry()); left != 49*time.Minute {
 			t.Errorf("the copy has %v left", left)
 		}
 		// Another secret shares nothing.
-		w.source = w.set(SourceConfig{Name: "other", Credential: credentialOf("x"), Provider: q})
-		w.wants("tok-1")
-		if q.count() != 1 {
-			t.Errorf("%d requests", q.count())
+		w.source = w.mustSet(SourceConfig{Name: "other", Credential: testCredential("x"), Provider: q})
+		w.expectToken("tok-1")
+		if q.requestCount() != 1 {
+			t.Errorf("%d requests", q.requestCount())
 		}
 	})
 }
 
-func TestSource_WrongWallClocksShareAllTheSame(t *testing.T) {
+func TestSource_SharesDespiteWrongWallClocks(t *testing.T) {
 	for _, skew := range []time.Duration{10 * time.Minute, -10 * time.Minute, 100 * 24 * time.Hour, -100 * 24 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			clock := backend.NewClock(nil)
 			b := backend.NewMemory(clock)
 			t.Cleanup(func() { _ = b.Close(context.Background()) })
-			p, q := fresh(time.Hour), fresh(time.Hour)
-			v := join(t, p, b, backend.NewClock(func() time.Time { return time.Now().Add(skew) }))
-			w := join(t, q, b, clock)
+			p, q := newFakeProvider(time.Hour), newFakeProvider(time.Hour)
+			v := joinBackend(t, p, b, backend.NewClock(func() time.Time { return time.Now().Add(skew) }))
+			w := joinBackend(t, q, b, clock)
 			for range 10 {
-				v.token()
-				w.token()
-				settle()
+				v.mustToken()
+				w.mustToken()
+				waitUntilIdle()
 				time.Sleep(50 * time.Minute)
 			}
 			// One more each time a token of absurd age is replaced before it is
 			// believed; never a failure.
-			if n := p.count() + q.count(); n > 20 {
+			if n := p.requestCount() + q.requestCount(); n > 20 {
 				t.Errorf("skew %v: %d requests for 10 lives", skew, n)
 			}
 		})
@@ -428,58 +428,58 @@ func TestSource_WrongWallClocksShareAllTheSame(t *testing.T) {
 
 func TestFill_ForeignEntryIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w := newWorld(t, p)
+		p := newFakeProvider(time.Hour)
+		w := newTestProcess(t, p)
 		if err := w.backend.Set(t.Context(), w.source.Key(), []byte("something else"), time.Hour); err != nil {
 			t.Fatal(err)
 		}
-		w.wants("tok-1")
-		if p.count() != 1 || w.metric("orthanc_oauth_cache_errors_total", "foreign") != 1 {
-			t.Errorf("%d requests, %v errors", p.count(), w.metric("orthanc_oauth_cache_errors_total", "foreign"))
+		w.expectToken("tok-1")
+		if p.requestCount() != 1 || w.sumCounter("orthanc_oauth_cache_errors_total", "foreign") != 1 {
+			t.Errorf("%d requests, %v errors", p.requestCount(), w.sumCounter("orthanc_oauth_cache_errors_total", "foreign"))
 		}
 	})
 }
 
 // Whoever fills the key seals it in a way that this process cannot open.
-func TestFill_AcquiresForItselfWhereNothingOpens(t *testing.T) {
+func TestFill_AcquiresLocallyIfNoEntryDecrypts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w := newWorld(t, p)
-		w.backend.fill = foreign
-		w.wants("tok-1")
-		w.wants("tok-1")
-		if p.count() != 1 {
-			t.Errorf("%d requests", p.count())
+		p := newFakeProvider(time.Hour)
+		w := newTestProcess(t, p)
+		w.backend.fill = fillForeignEntry
+		w.expectToken("tok-1")
+		w.expectToken("tok-1")
+		if p.requestCount() != 1 {
+			t.Errorf("%d requests", p.requestCount())
 		}
 	})
 }
 
 // Reaching a provider takes up to 3 s, and one that refuses is asked again.
-func TestToken_LivesFromTheRequestThatBroughtIt(t *testing.T) {
+func TestToken_LifetimeCountsFromTheSuccessfulRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(0)
-		p.took = 5 * time.Second
-		p.answer = func(int) (provider.Response, error) {
-			r, err := grants("tok", 20*time.Second)
+		p := newFakeProvider(0)
+		p.latency = 5 * time.Second
+		p.respond = func(int) (provider.Response, error) {
+			r, err := grantResponse("tok", 20*time.Second)
 			r.Sent = time.Now().Add(-time.Second)
 			return r, err
 		}
-		if left := time.Until(newWorld(t, p).token().Expiry()); left != 18*time.Second {
+		if left := time.Until(newTestProcess(t, p).mustToken().Expiry()); left != 18*time.Second {
 			t.Errorf("%v left of a token of 20 s with a margin of 1 s that was asked for 1 s ago", left)
 		}
 	})
 }
 
-func TestRead_BackendCannotLengthenALife(t *testing.T) {
+func TestTokenFromEntry_BackendCannotExtendTheLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, fresh(time.Minute))
+		w := newTestProcess(t, newFakeProvider(time.Minute))
 		fill := w.backend.Backend.Fill
 		w.backend.fill = func(ctx context.Context, key string, want backend.Want, f backend.FillFunc) (backend.Entry, error) {
 			e, err := fill(ctx, key, want, f)
 			e.TTL = 24 * time.Hour
 			return e, err
 		}
-		if left := time.Until(w.token().Expiry()); left > time.Minute {
+		if left := time.Until(w.mustToken().Expiry()); left > time.Minute {
 			t.Errorf("%v left of a minute", left)
 		}
 	})
@@ -487,46 +487,46 @@ func TestRead_BackendCannotLengthenALife(t *testing.T) {
 
 func TestSet_RotatedSecretServesTheHeldTokenMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, q := fresh(time.Hour), &idp{answer: func(int) (provider.Response, error) { return grants("new", time.Hour) }}
-		w := newWorld(t, p)
-		w.wants("tok-1")
+		p, q := newFakeProvider(time.Hour), &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("new", time.Hour) }}
+		w := newTestProcess(t, p)
+		w.expectToken("tok-1")
 		oldKey := w.source.Key()
-		same := w.set(SourceConfig{Name: "pacs", Credential: credentialOf("rotated"), Provider: q})
+		same := w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("rotated"), Provider: q})
 		if same != w.source || w.source.Key() == oldKey {
 			t.Fatal("another handle or the same key")
 		}
 		if _, ok := w.manager.Resolve(oldKey); ok {
 			t.Error("leads for a secret it no longer has")
 		}
-		w.wants("tok-1")
-		settle()
-		w.wants("new")
-		if p.count() != 1 || q.count() != 1 {
-			t.Errorf("%d and %d requests", p.count(), q.count())
+		w.expectToken("tok-1")
+		waitUntilIdle()
+		w.expectToken("new")
+		if p.requestCount() != 1 || q.requestCount() != 1 {
+			t.Errorf("%d and %d requests", p.requestCount(), q.requestCount())
 		}
 	})
 }
 
 func TestSet_WrongNewSecretLeavesTheHeldTokenInService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, fresh(time.Hour))
-		w.wants("tok-1")
-		q := &idp{answer: func(int) (provider.Response, error) {
-			return refuses(provider.Error{Code: provider.CodeCredentials, RetryAfter: 30 * time.Second})
+		w := newTestProcess(t, newFakeProvider(time.Hour))
+		w.expectToken("tok-1")
+		q := &fakeProvider{respond: func(int) (provider.Response, error) {
+			return refusalResponse(provider.Error{Code: provider.CodeCredentials, RetryAfter: 30 * time.Second})
 		}}
-		w.set(SourceConfig{Name: "pacs", Credential: credentialOf("rotated"), Provider: q})
+		w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("rotated"), Provider: q})
 		for range 30 * 60 {
 			time.Sleep(time.Second)
-			w.wants("tok-1")
+			w.expectToken("tok-1")
 		}
-		if st := w.source.Status(); st.LastError != provider.CodeCredentials || q.count() > 61 {
-			t.Errorf("status %+v after %d requests", st, q.count())
+		if st := w.source.Status(); st.LastError != provider.CodeCredentials || q.requestCount() > 61 {
+			t.Errorf("status %+v after %d requests", st, q.requestCount())
 		}
 		if _, err := w.source.Proven(t.Context()); err == nil {
 			t.Error("the wrong secret passes for one that works")
 		}
-		w.wants("tok-1")
-		w.set(SourceConfig{Name: "pacs", Credential: credentialOf("fresh"), Provider: &idp{answer: func(int) (provider.Response, error) { return grants("new", time.Hour) }}})
+		w.expectToken("tok-1")
+		w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("fresh"), Provider: &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("new", time.Hour) }}})
 		if got, err := w.source.Proven(t.Context()); err != nil || got.Reveal() != "new" {
 			t.Errorf("the right one: %v", err)
 		}
@@ -535,31 +535,31 @@ func TestSet_WrongNewSecretLeavesTheHeldTokenInService(t *testing.T) {
 
 func TestSet_AnotherClientNeverGetsTheHeldToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, fresh(time.Hour))
-		w.wants("tok-1")
-		c := credentialOf("s")
+		w := newTestProcess(t, newFakeProvider(time.Hour))
+		w.expectToken("tok-1")
+		c := testCredential("s")
 		c.Scope = "other"
-		w.set(SourceConfig{Name: "pacs", Credential: c, Provider: &idp{answer: func(int) (provider.Response, error) { return grants("other", time.Hour) }}})
-		w.wants("other")
+		w.mustSet(SourceConfig{Name: "pacs", Credential: c, Provider: &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("other", time.Hour) }}})
+		w.expectToken("other")
 	})
 }
 
 func TestSet_SameCredentialKeepsTheToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, fresh(time.Hour))
-		w.wants("tok-1")
-		q := fresh(time.Hour)
-		w.set(SourceConfig{Name: "pacs", Credential: credentialOf("s"), Provider: q, RefreshBuffer: time.Minute})
-		w.wants("tok-1")
-		if q.count() != 0 {
+		w := newTestProcess(t, newFakeProvider(time.Hour))
+		w.expectToken("tok-1")
+		q := newFakeProvider(time.Hour)
+		w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: q, RefreshBuffer: time.Minute})
+		w.expectToken("tok-1")
+		if q.requestCount() != 0 {
 			t.Error("asked again")
 		}
 	})
 }
 
 func TestSet_RefusesWhatCannotWork(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
-	good := SourceConfig{Name: "x", Credential: credentialOf("s"), Provider: fresh(time.Hour)}
+	w := newTestProcess(t, newFakeProvider(time.Hour))
+	good := SourceConfig{Name: "x", Credential: testCredential("s"), Provider: newFakeProvider(time.Hour)}
 	for name, change := range map[string]func(*SourceConfig){
 		"no name":     func(c *SourceConfig) { c.Name = "" },
 		"no provider": func(c *SourceConfig) { c.Provider = nil },
@@ -578,9 +578,9 @@ func TestSet_RefusesWhatCannotWork(t *testing.T) {
 }
 
 func TestManager_NamesItsSourcesAndKeys(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
-	w.set(SourceConfig{Name: "archive", Credential: credentialOf("a"), Provider: fresh(time.Hour)})
-	w.set(SourceConfig{Name: "twin", Credential: credentialOf("a"), Provider: fresh(time.Hour)})
+	w := newTestProcess(t, newFakeProvider(time.Hour))
+	w.mustSet(SourceConfig{Name: "archive", Credential: testCredential("a"), Provider: newFakeProvider(time.Hour)})
+	w.mustSet(SourceConfig{Name: "twin", Credential: testCredential("a"), Provider: newFakeProvider(time.Hour)})
 	var names []string
 	for _, s := range w.manager.Sources() {
 		names = append(names, s.Name())
@@ -607,8 +607,8 @@ func TestManager_NamesItsSourcesAndKeys(t *testing.T) {
 }
 
 func TestVet_RefusesOnlyWhatThisProcessCouldOpen(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
-	w.token()
+	w := newTestProcess(t, newFakeProvider(time.Hour))
+	w.mustToken()
 	key := w.source.Key()
 	e, err := w.backend.Get(t.Context(), key)
 	if err != nil {
@@ -623,13 +623,13 @@ func TestVet_RefusesOnlyWhatThisProcessCouldOpen(t *testing.T) {
 	}
 }
 
-func TestStatus_TellsWhatIsHeld(t *testing.T) {
+func TestStatus_DescribesTheCachedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, fresh(time.Hour))
+		w := newTestProcess(t, newFakeProvider(time.Hour))
 		if st := w.source.Status(); st.HasToken || st.Valid || len(st.Key) != 8 || st.Name != "pacs" {
 			t.Errorf("cold: %+v", st)
 		}
-		w.token()
+		w.mustToken()
 		time.Sleep(9 * time.Minute)
 		st := w.source.Status()
 		if !st.Valid || st.ExpiresIn != 50*time.Minute || st.Origin != backend.FromIdP || st.Fills != 1 || st.RefreshIn <= 0 {
@@ -642,15 +642,15 @@ func TestStatus_TellsWhatIsHeld(t *testing.T) {
 	})
 }
 
-func TestClose_EndsWhatRunsAndStaysClosed(t *testing.T) {
+func TestClose_CancelsRefreshesAndStaysClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		w := newWorld(t, p)
-		w.wants("tok-1")
-		p.took = time.Hour
+		p := newFakeProvider(time.Hour)
+		w := newTestProcess(t, p)
+		w.expectToken("tok-1")
+		p.latency = time.Hour
 		time.Sleep(55 * time.Minute)
-		w.wants("tok-1") // a refresh hangs now
-		settle()
+		w.expectToken("tok-1") // a refresh hangs now
+		waitUntilIdle()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		start := time.Now()
@@ -663,33 +663,33 @@ func TestClose_EndsWhatRunsAndStaysClosed(t *testing.T) {
 		if took := time.Since(start); took != 0 {
 			t.Errorf("took %v", took)
 		}
-		w.wants("tok-1") // held tokens stay readable
+		w.expectToken("tok-1") // held tokens stay readable
 		time.Sleep(time.Hour)
 		if _, err := w.source.Token(t.Context()); !errors.Is(err, backend.ErrClosed) {
 			t.Errorf("after Close and the token's expiry: got %v, want ErrClosed", err)
 		}
-		if _, err := w.manager.Set(SourceConfig{Name: "y", Credential: credentialOf("s"), Provider: p}); err == nil {
+		if _, err := w.manager.Set(SourceConfig{Name: "y", Credential: testCredential("s"), Provider: p}); err == nil {
 			t.Error("set after Close")
 		}
 	})
 }
 
-// TestSource_ChangedServerIsAskedForWithinASilence: a reload may have cured it.
-func TestSource_ChangedServerIsAskedForWithinASilence(t *testing.T) {
+// TestSource_ChangedServerIgnoresTheOutageBackoff: a reload may have cured it.
+func TestSource_ChangedServerIgnoresTheOutageBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &idp{answer: func(n int) (provider.Response, error) {
+		p := &fakeProvider{respond: func(n int) (provider.Response, error) {
 			if n == 1 {
-				return refuses(provider.Error{Code: provider.CodeUnavailable, Reach: provider.Unanswered, RetryAfter: time.Minute})
+				return refusalResponse(provider.Error{Code: provider.CodeUnavailable, Reach: provider.Unanswered, RetryAfter: time.Minute})
 			}
-			return grants("tok", time.Hour)
+			return grantResponse("tok", time.Hour)
 		}}
-		w := newWorld(t, p)
+		w := newTestProcess(t, p)
 		for range 2 {
 			if _, err := w.source.Token(t.Context()); err == nil {
 				t.Fatal("a pause does not hold")
 			}
 		}
-		w.source.replace(w.source.cred.Load())
-		w.wants("tok")
+		w.source.replaceCredential(w.source.cred.Load())
+		w.expectToken("tok")
 	})
 }

@@ -38,17 +38,17 @@ func (s *Source) Status() SourceStatus {
 	defer s.mu.Unlock()
 	st := SourceStatus{Name: s.name, Refreshing: s.refreshing.Load(), Renewed: s.renewed}
 	if c := s.cred.Load(); c != nil {
-		st.Key, st.Fills, st.Asked = fingerprint(c.key), c.fills.Load(), c.asked()
+		st.Key, st.Fills, st.Asked = shortKey(c.key), c.fills.Load(), c.requestUsage()
 	}
-	if s.last != nil {
-		st.LastError, st.Cause, st.Hint, st.RetryAfter = s.last.Code, s.last.Err.Error(), s.last.Hint, s.last.RetryAfter
+	if s.lastErr != nil {
+		st.LastError, st.Cause, st.Hint, st.RetryAfter = s.lastErr.Code, s.lastErr.Err.Error(), s.lastErr.Hint, s.lastErr.RetryAfter
 	}
-	if g := s.near.Load(); g != nil {
+	if g := s.cached.Load(); g != nil {
 		now := s.manager.now()
-		st.HasToken, st.Valid = true, now < g.hard
-		st.ExpiresIn, st.RefreshIn = max(0, g.hard-now), max(0, max(g.soft, 0)-now)
-		st.Life = g.hard - g.asked
-		st.Origin, st.Assumed, st.Accepted = g.origin, g.assumed, g.answers.accepted.Load()
+		st.HasToken, st.Valid = true, now < g.usableUntil
+		st.ExpiresIn, st.RefreshIn = max(0, g.usableUntil-now), max(0, max(g.refreshAt, 0)-now)
+		st.Life = g.usableUntil - g.requestedAt
+		st.Origin, st.Assumed, st.Accepted = g.origin, g.assumed, g.acceptance.accepted.Load()
 		st.Generation = g.stamp.Gen
 	}
 	return st
@@ -63,17 +63,17 @@ func (s *Source) Key() string {
 	return ""
 }
 
-// byHand is what an operator asks for.
-var byHand = backend.Want{Insists: true}
+// operatorWant is what an operator asks for.
+var operatorWant = backend.Want{Insists: true}
 
 // Proven is Token for operators who want to know whether the credential works: a token that
 // an earlier credential brought still serves, and says nothing about that.
 func (s *Source) Proven(ctx context.Context) (Token, error) {
-	c := s.manager.credentialOf(s)
-	if g := s.current(); g.of(c) {
+	c := s.manager.readyCredential(s)
+	if g := s.currentToken(); g.belongsTo(c) {
 		return Token{g}, nil
 	}
-	return s.await(ctx, byHand)
+	return s.awaitToken(ctx, operatorWant)
 }
 
 // Invalidate deletes the token now in service throughout the fleet and acquires
@@ -81,21 +81,21 @@ func (s *Source) Proven(ctx context.Context) (Token, error) {
 // the same bytes again: only it can end those.
 func (s *Source) Invalidate(ctx context.Context) (t Token, repeated bool, err error) {
 	ctx = requestid.Ensure(ctx)
-	m, c := s.manager, s.manager.credentialOf(s)
+	m, c := s.manager, s.manager.readyCredential(s)
 	before, _ := m.backend.Get(ctx, c.key) // where this process has not asked yet
-	if g := s.near.Load(); g.of(c) && g.stamp.Newer(before.Stamp) {
+	if g := s.cached.Load(); g.belongsTo(c) && g.stamp.Newer(before.Stamp) {
 		before.Stamp = g.stamp
 	}
 	if _, err := m.backend.Delete(ctx, c.key); err != nil {
 		if ctx.Err() != nil {
-			return Token{}, false, failure(s.name, err)
+			return Token{}, false, newError(s.name, err)
 		}
-		m.metrics.cacheError("backend")
+		m.metrics.countCacheError("backend")
 		m.log.Warn("token deleted on this instance only, others not reached", "server", s.name, "err", err)
 	}
 	// What cannot be shared holds here, as does what the backend has never held.
-	m.learn(c.key, backend.Change{Floor: before.Gen})
-	requestid.Log(ctx, m.log).Info("token deleted by hand", "event", "token_invalidated", "server", s.name, "key", fingerprint(c.key))
-	t, err = s.await(ctx, byHand)
+	m.applyChange(c.key, backend.Change{Floor: before.Gen})
+	requestid.Log(ctx, m.log).Info("token deleted by hand", "event", "token_invalidated", "server", s.name, "key", shortKey(c.key))
+	t, err = s.awaitToken(ctx, operatorWant)
 	return t, err == nil && t.ID() == before.ID, err
 }

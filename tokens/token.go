@@ -13,51 +13,51 @@ import (
 // Token is one granted bearer token, ready to be sent. It is one pointer wide,
 // immutable, and shows itself as "[redacted]" in fmt, slog and JSON. The zero
 // Token is invalid.
-type Token struct{ g *grant }
+type Token struct{ g *grantedToken }
 
-// grant is what a Token points to. Times are on the clock that began at base.
-type grant struct {
-	header  *string // finished: scheme, space, token; a pointer, as fmt can dump the struct that Token points to
-	scheme  string
-	stamp   backend.Stamp
-	origin  backend.Origin
-	cred    *credential
-	base    time.Time
-	asked   time.Duration // when the provider was asked for it, or later
-	soft    time.Duration // renewed from here on
-	hard    time.Duration // not handed out from here on
-	assumed bool
-	answers *answers // shared by all grants of the same bytes
+// grantedToken is what a Token points to. Times are on the clock that began at base.
+type grantedToken struct {
+	header      *string // finished: scheme, space, token; a pointer, as fmt can dump the struct that Token points to
+	scheme      string
+	stamp       backend.Stamp
+	origin      backend.Origin
+	cred        *activeCredential
+	base        time.Time
+	requestedAt time.Duration // when the provider was asked for it, or later
+	refreshAt   time.Duration // renewed from here on
+	usableUntil time.Duration // not handed out from here on
+	assumed     bool
+	acceptance  *acceptanceState // shared by all grants of the same bytes
 }
 
-// of reports whether g, if there is one, is a credential's.
-func (g *grant) of(c *credential) bool { return g != nil && g.cred.key == c.key }
+// belongsTo reports whether g, if there is one, is a credential's.
+func (g *grantedToken) belongsTo(c *activeCredential) bool { return g != nil && g.cred.key == c.key }
 
-// with returns a copy of g with another span.
-func (g *grant) with(soft, hard time.Duration) *grant {
+// withSchedule returns a copy of g with another span.
+func (g *grantedToken) withSchedule(refreshAt, usableUntil time.Duration) *grantedToken {
 	c := *g
-	c.soft, c.hard = soft, hard
+	c.refreshAt, c.usableUntil = refreshAt, usableUntil
 	return &c
 }
 
-// covers reports whether an entry of a credential's gives way to g.
-func (g *grant) covers(c *credential, e backend.Entry, now time.Duration) bool {
-	return g.of(c) && now < g.hard && !e.Newer(g.stamp)
+// makesRedundant reports whether an entry of a credential's gives way to g.
+func (g *grantedToken) makesRedundant(c *activeCredential, e backend.Entry, now time.Duration) bool {
+	return g.belongsTo(c) && now < g.usableUntil && !e.Newer(g.stamp)
 }
 
-// succeeds reports whether a token, if there is one, has replaced a refused one and may
+// isReplacementFor reports whether a token, if there is one, has replaced a refused one and may
 // be sent now.
-func (g *grant) succeeds(bad *grant, now time.Duration) bool {
-	if g == nil || now >= g.hard || g.stamp.ID == bad.stamp.ID {
+func (g *grantedToken) isReplacementFor(rejected *grantedToken, now time.Duration) bool {
+	if g == nil || now >= g.usableUntil || g.stamp.ID == rejected.stamp.ID {
 		return false
 	}
-	return g.cred.key != bad.cred.key || g.stamp.Newer(bad.stamp)
+	return g.cred.key != rejected.cred.key || g.stamp.Newer(rejected.stamp)
 }
 
-// isTaken reports whether g, if there is one, is a refused token that may be sent now and
+// isSameAndAccepted reports whether g, if there is one, is a refused token that may be sent now and
 // that the server has taken.
-func (g *grant) isTaken(bad *grant, now time.Duration) bool {
-	return g != nil && now < g.hard && g.stamp.ID == bad.stamp.ID && g.answers.accepted.Load()
+func (g *grantedToken) isSameAndAccepted(rejected *grantedToken, now time.Duration) bool {
+	return g != nil && now < g.usableUntil && g.stamp.ID == rejected.stamp.ID && g.acceptance.accepted.Load()
 }
 
 // Header returns the value of the Authorization header.
@@ -85,7 +85,7 @@ func (t Token) Reveal() string {
 }
 
 // Valid reports whether the token may still be sent.
-func (t Token) Valid() bool { return t.g != nil && time.Since(t.g.base) < t.g.hard }
+func (t Token) Valid() bool { return t.g != nil && time.Since(t.g.base) < t.g.usableUntil }
 
 // Expiry returns the instant from which the token is no longer handed out. It
 // carries a monotonic reading, so comparing it with time.Now is safe.
@@ -93,7 +93,7 @@ func (t Token) Expiry() time.Time {
 	if t.g == nil {
 		return time.Time{}
 	}
-	return t.g.base.Add(t.g.hard)
+	return t.g.base.Add(t.g.usableUntil)
 }
 
 // ID names the acquisition that the token came from.

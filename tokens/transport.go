@@ -16,20 +16,20 @@ func (s *Source) Transport(base http.RoundTripper) http.RoundTripper {
 	if base == nil {
 		base = http.DefaultTransport
 	}
-	return &transport{source: s, base: base}
+	return &bearerTransport{source: s, base: base}
 }
 
-type transport struct {
+type bearerTransport struct {
 	source *Source
 	base   http.RoundTripper
 }
 
 // RoundTrip implements http.RoundTripper.
-func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
-	if !t.mayCarry(req) {
+func (t *bearerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if !t.maySendToken(req) {
 		return t.base.RoundTrip(req)
 	}
-	a := &roundTrips{base: t.base, req: req}
+	a := &clientAttempts{base: t.base, req: req}
 	resp, _, err := t.source.Exchange(req, a)
 	if a.sent == 0 && req.Body != nil {
 		req.Body.Close() // a RoundTripper always closes it
@@ -40,28 +40,28 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// roundTrips sends one request of an http.Client.
-type roundTrips struct {
+// clientAttempts sends one request of an http.Client.
+type clientAttempts struct {
 	base http.RoundTripper
 	req  *http.Request
 	sent int
 }
 
 // Repeatable implements Attempts.
-func (a *roundTrips) Repeatable() bool {
+func (a *clientAttempts) Repeatable() bool {
 	return a.req.Body == nil || a.req.Body == http.NoBody || a.req.GetBody != nil
 }
 
 // Rewind implements Attempts.
-func (a *roundTrips) Rewind() bool { return a.Repeatable() }
+func (a *clientAttempts) Rewind() bool { return a.Repeatable() }
 
 // Strays implements Attempts: an http.Client follows every redirect, without the
 // token where it must not go.
-func (a *roundTrips) Strays(*http.Response) bool { return false }
+func (a *clientAttempts) Strays(*http.Response) bool { return false }
 
 // Send implements Attempts. It sends a copy, as a RoundTripper must not change its
 // request.
-func (a *roundTrips) Send(token Token) (*http.Response, error) {
+func (a *clientAttempts) Send(token Token) (*http.Response, error) {
 	r := a.req.Clone(a.req.Context())
 	r.Header.Set("Authorization", token.Header())
 	if a.sent++; a.sent > 1 && a.req.GetBody != nil {
@@ -74,9 +74,9 @@ func (a *roundTrips) Send(token Token) (*http.Response, error) {
 	return a.base.RoundTrip(r)
 }
 
-// mayCarry reports whether the token may go where the request goes.
-func (t *transport) mayCarry(req *http.Request) bool {
-	if o := t.source.manager.credentialOf(t.source).origin; o != nil {
+// maySendToken reports whether the token may go where the request goes.
+func (t *bearerTransport) maySendToken(req *http.Request) bool {
+	if o := t.source.manager.readyCredential(t.source).origin; o != nil {
 		return netutil.SameOrigin(o, req.URL)
 	}
 	// http.Client sets Response on requests that a redirect caused.

@@ -13,20 +13,20 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// pacs is a server that accepts one token.
-type pacs struct {
+// httpArchive is a server that accepts one token.
+type httpArchive struct {
 	*httptest.Server
-	accepts atomic.Value // string
-	status  int          // of a refusal
-	bodies  []string     // of accepted requests
-	seen    atomic.Int32
+	accepts  atomic.Value // string
+	status   int          // of a refusal
+	bodies   []string     // of accepted requests
+	requests atomic.Int32
 }
 
-func newPACS(t *testing.T, accepts string) *pacs {
-	p := &pacs{status: http.StatusUnauthorized}
+func newPACS(t *testing.T, accepts string) *httpArchive {
+	p := &httpArchive{status: http.StatusUnauthorized}
 	p.accepts.Store(accepts)
 	p.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		p.seen.Add(1)
+		p.requests.Add(1)
 		if r.Header.Get("Authorization") != "Bearer "+p.accepts.Load().(string) {
 			w.WriteHeader(p.status)
 			return
@@ -38,7 +38,7 @@ func newPACS(t *testing.T, accepts string) *pacs {
 	return p
 }
 
-func (p *pacs) send(t *testing.T, w *world, body io.Reader) int {
+func (p *httpArchive) send(t *testing.T, w *testProcess, body io.Reader) int {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.URL, body)
 	if err != nil {
@@ -57,17 +57,17 @@ func (p *pacs) send(t *testing.T, w *world, body io.Reader) int {
 }
 
 func TestTransport_SendsTheTokenAndCountsTheHit(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
+	w := newTestProcess(t, newFakeProvider(time.Hour))
 	p := newPACS(t, "tok-1")
 	for range 3 {
 		if status := p.send(t, w, nil); status != http.StatusOK {
 			t.Fatalf("status %d", status)
 		}
 	}
-	if hits := w.metric("orthanc_oauth_cache_hits_total", "local"); hits != 2 {
+	if hits := w.sumCounter("orthanc_oauth_cache_hits_total", "local"); hits != 2 {
 		t.Errorf("%v hits", hits)
 	}
-	if misses := w.metric("dicomweb_oauth_cache_misses_total", "pacs"); misses != 1 {
+	if misses := w.sumCounter("dicomweb_oauth_cache_misses_total", "pacs"); misses != 1 {
 		t.Errorf("%v misses", misses)
 	}
 	if !w.source.Status().Accepted {
@@ -75,28 +75,28 @@ func TestTransport_SendsTheTokenAndCountsTheHit(t *testing.T) {
 	}
 }
 
-// old gets a token that is no longer young.
-func (w *world) old() {
+// warmUpToken gets a token that is no longer young.
+func (w *testProcess) warmUpToken() {
 	w.t.Helper()
-	w.token()
-	w.manager.Age(youngFor)
+	w.mustToken()
+	w.manager.Age(newTokenAge)
 }
 
 func TestTransport_ReplaysOnceWithANewToken(t *testing.T) {
 	for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden} {
-		w := newWorld(t, fresh(time.Hour))
+		w := newTestProcess(t, newFakeProvider(time.Hour))
 		p := newPACS(t, "tok-2")
 		p.status = status
-		w.old()
-		if got := p.send(t, w, strings.NewReader("study")); got != http.StatusOK || p.seen.Load() != 2 {
-			t.Fatalf("%d: status %d after %d requests", status, got, p.seen.Load())
+		w.warmUpToken()
+		if got := p.send(t, w, strings.NewReader("study")); got != http.StatusOK || p.requests.Load() != 2 {
+			t.Fatalf("%d: status %d after %d requests", status, got, p.requests.Load())
 		}
 		if len(p.bodies) != 1 || p.bodies[0] != "study" {
 			t.Errorf("%d: bodies %q", status, p.bodies)
 		}
 		// The replay was accepted, so the next complaint need not wait; a 403 is not
 		// about a token that has just been taken.
-		w.manager.Age(youngFor)
+		w.manager.Age(newTokenAge)
 		p.accepts.Store("tok-3")
 		want := map[int]int{401: http.StatusOK, 403: http.StatusForbidden}[status]
 		if got := p.send(t, w, nil); got != want {
@@ -105,29 +105,29 @@ func TestTransport_ReplaysOnceWithANewToken(t *testing.T) {
 	}
 }
 
-func TestTransport_PassesALastingRefusalOn(t *testing.T) {
-	idp := fresh(time.Hour)
-	w := newWorld(t, idp)
+func TestTransport_PassesOnAPersistentRejection(t *testing.T) {
+	idp := newFakeProvider(time.Hour)
+	w := newTestProcess(t, idp)
 	p := newPACS(t, "never")
-	w.old()
+	w.warmUpToken()
 	for range 10 {
 		if got := p.send(t, w, strings.NewReader("study")); got != http.StatusUnauthorized {
 			t.Fatalf("status %d", got)
 		}
-		w.manager.Age(youngFor)
+		w.manager.Age(newTokenAge)
 	}
-	if idp.count() != 2 || p.seen.Load() != 11 {
-		t.Errorf("%d tokens, %d requests", idp.count(), p.seen.Load())
+	if idp.requestCount() != 2 || p.requests.Load() != 11 {
+		t.Errorf("%d tokens, %d requests", idp.requestCount(), p.requests.Load())
 	}
 }
 
-func TestTransport_BodyThatIsGoneStillGetsTheTokenReplaced(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
+func TestTransport_NonReplayableBodyStillGetsTheTokenReplaced(t *testing.T) {
+	w := newTestProcess(t, newFakeProvider(time.Hour))
 	p := newPACS(t, "tok-2")
-	w.old()
+	w.warmUpToken()
 	once := func() io.Reader { return struct{ io.Reader }{strings.NewReader("stream")} }
-	if got := p.send(t, w, once()); got != http.StatusUnauthorized || p.seen.Load() != 1 {
-		t.Fatalf("status %d after %d requests", got, p.seen.Load())
+	if got := p.send(t, w, once()); got != http.StatusUnauthorized || p.requests.Load() != 1 {
+		t.Fatalf("status %d after %d requests", got, p.requests.Load())
 	}
 	if got := p.send(t, w, once()); got != http.StatusOK || p.bodies[0] != "stream" {
 		t.Errorf("the next: status %d, bodies %q", got, p.bodies)
@@ -135,10 +135,10 @@ func TestTransport_BodyThatIsGoneStillGetsTheTokenReplaced(t *testing.T) {
 }
 
 // A body that cannot be had again after all: the refusal is gone by then.
-func TestTransport_BodyThatBreaksIsTheError(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
+func TestTransport_ReturnsTheErrorOfGetBody(t *testing.T) {
+	w := newTestProcess(t, newFakeProvider(time.Hour))
 	p := newPACS(t, "tok-2")
-	w.old()
+	w.warmUpToken()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.URL, strings.NewReader("study"))
 	if err != nil {
 		t.Fatal(err)
@@ -154,7 +154,7 @@ func TestTransport_BodyThatBreaksIsTheError(t *testing.T) {
 }
 
 func TestTransport_NeverSendsTheTokenElsewhere(t *testing.T) {
-	w := newWorld(t, fresh(time.Hour))
+	w := newTestProcess(t, newFakeProvider(time.Hour))
 	var leaked atomic.Value
 	leaked.Store("")
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -190,26 +190,26 @@ func TestTransport_NeverSendsTheTokenElsewhere(t *testing.T) {
 	if hops != 2 || leaked.Load() != "" {
 		t.Errorf("%d hops, leaked %q", hops, leaked.Load())
 	}
-	w.set(SourceConfig{Name: "pacs", Credential: credentialOf("s"), Provider: fresh(time.Hour), URL: front.URL + "/base"})
+	w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: newFakeProvider(time.Hour), URL: front.URL + "/base"})
 	get(elsewhere.URL)
 	if leaked.Load() != "" {
 		t.Errorf("leaked %q to a first request elsewhere", leaked.Load())
 	}
 }
 
-type closer struct {
+type closeRecorder struct {
 	io.Reader
 	closed bool
 }
 
-func (c *closer) Close() error { c.closed = true; return nil }
+func (c *closeRecorder) Close() error { c.closed = true; return nil }
 
 func TestTransport_WithoutATokenSendsNothing(t *testing.T) {
-	w := newWorld(t, &idp{answer: func(int) (provider.Response, error) {
-		return refuses(provider.Error{Code: provider.CodeCredentials})
+	w := newTestProcess(t, &fakeProvider{respond: func(int) (provider.Response, error) {
+		return refusalResponse(provider.Error{Code: provider.CodeCredentials})
 	}})
 	p := newPACS(t, "tok")
-	body := &closer{Reader: strings.NewReader("x")}
+	body := &closeRecorder{Reader: strings.NewReader("x")}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.URL, body)
 	if err != nil {
 		t.Fatal(err)
@@ -218,7 +218,7 @@ func TestTransport_WithoutATokenSendsNothing(t *testing.T) {
 	if e, ok := errors.AsType[*Error](err); !ok || e.Code != provider.CodeCredentials {
 		t.Errorf("got %v", err)
 	}
-	if p.seen.Load() != 0 || !body.closed {
-		t.Errorf("%d requests, body closed %v", p.seen.Load(), body.closed)
+	if p.requests.Load() != 0 || !body.closed {
+		t.Errorf("%d requests, body closed %v", p.requests.Load(), body.closed)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-func packed(text string) string {
+func gzipString(text string) string {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
 	_, _ = io.WriteString(z, text)
@@ -24,13 +24,13 @@ func packed(text string) string {
 	return b.String()
 }
 
-// asked is an answer to a query, typed as HTML.
-func asked(body io.Reader) (*http.Request, *http.Response) {
+// htmlTypedResponse is an answer to a query, typed as HTML.
+func htmlTypedResponse(body io.Reader) (*http.Request, *http.Response) {
 	req := &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/studies"}, Header: http.Header{"Accept": {"application/dicom+json"}}}
 	return req, &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {"text/html; charset=utf-8"}}, Body: io.NopCloser(body)}
 }
 
-func TestPage_IsWhatItsBodySays(t *testing.T) {
+func TestUnexpectedHTML_IsDecidedByTheBody(t *testing.T) {
 	const native = `<NativeDicomModel xmlns="http://dicom.nema.org/PS3.19/models/NativeDICOM"></NativeDicomModel>`
 	long := strings.Repeat("all rights reserved ", maxPeek)
 	for name, c := range map[string]struct {
@@ -56,16 +56,16 @@ func TestPage_IsWhatItsBodySays(t *testing.T) {
 		"XHTML":                     {`<?xml version="1.0"?><!DOCTYPE html PUBLIC "-//W3C//DTD XHTML 1.0 Strict//EN" "x"><html xmlns="http://www.w3.org/1999/xhtml">`, true},
 		"a beginning of HTML":       {"<", true},
 	} {
-		for way, body := range map[string]string{"plain": c.body, "packed": packed(c.body)} {
+		for encoding, body := range map[string]string{"plain": c.body, "packed": gzipString(c.body)} {
 			for pieces, read := range map[string]func(io.Reader) io.Reader{
 				"whole": iotest.DataErrReader, "halves": iotest.HalfReader, "bytes": iotest.OneByteReader,
 			} {
-				req, resp := asked(read(strings.NewReader(body)))
-				if got := isPage(req, resp, taskgroup.New(nil)); got != c.page {
-					t.Errorf("%s, %s, in %s: %v", name, way, pieces, got)
+				req, resp := htmlTypedResponse(read(strings.NewReader(body)))
+				if got := isUnexpectedHTML(req, resp, taskgroup.New(nil)); got != c.page {
+					t.Errorf("%s, %s, in %s: %v", name, encoding, pieces, got)
 				}
 				if all, err := io.ReadAll(resp.Body); err != nil || string(all) != body {
-					t.Errorf("%s, %s, in %s: %d bytes came of %d: %v", name, way, pieces, len(all), len(body), err)
+					t.Errorf("%s, %s, in %s: %d bytes came of %d: %v", name, encoding, pieces, len(all), len(body), err)
 				}
 			}
 		}
@@ -73,7 +73,7 @@ func TestPage_IsWhatItsBodySays(t *testing.T) {
 }
 
 // An archive may need minutes for its first byte, or for the next one.
-func TestPage_BodyThatTakesItsTimeIsPassedOnAsItComes(t *testing.T) {
+func TestUnexpectedHTML_SlowBodyIsStreamed(t *testing.T) {
 	for first, page := range map[string]bool{"": false, "\n": false, "<": true} {
 		synctest.Test(t, func(t *testing.T) {
 			r, w := io.Pipe()
@@ -88,8 +88,8 @@ func TestPage_BodyThatTakesItsTimeIsPassedOnAsItComes(t *testing.T) {
 				_ = w.Close()
 			}()
 			start := time.Now()
-			req, resp := asked(r)
-			if got := isPage(req, resp, taskgroup.New(nil)); got != page || time.Since(start) > peekTime {
+			req, resp := htmlTypedResponse(r)
+			if got := isUnexpectedHTML(req, resp, taskgroup.New(nil)); got != page || time.Since(start) > peekTimeout {
 				t.Errorf("%q: %v after %v", first, got, time.Since(start))
 			}
 			text, buf := "", make([]byte, 16)
@@ -111,10 +111,10 @@ func TestPage_BodyThatTakesItsTimeIsPassedOnAsItComes(t *testing.T) {
 	}
 }
 
-func TestPage_BodyThatBreaksOffSaysSo(t *testing.T) {
+func TestUnexpectedHTML_ReadErrorIsPreserved(t *testing.T) {
 	for _, text := range []string{"", "[{", "<html>"} {
-		req, resp := asked(io.MultiReader(strings.NewReader(text), iotest.ErrReader(io.ErrUnexpectedEOF)))
-		isPage(req, resp, taskgroup.New(nil))
+		req, resp := htmlTypedResponse(io.MultiReader(strings.NewReader(text), iotest.ErrReader(io.ErrUnexpectedEOF)))
+		isUnexpectedHTML(req, resp, taskgroup.New(nil))
 		if got, err := io.ReadAll(resp.Body); string(got) != text || err != io.ErrUnexpectedEOF { //nolint:errorlint // the very one
 			t.Errorf("%q: %q, %v", text, got, err)
 		}
@@ -122,7 +122,7 @@ func TestPage_BodyThatBreaksOffSaysSo(t *testing.T) {
 }
 
 // A caller that leaves while the first byte is awaited ends the connection.
-func TestPage_CloseEndsAReadUnderWay(t *testing.T) {
+func TestUnexpectedHTML_CloseEndsAPendingRead(t *testing.T) {
 	left := make(chan struct{})
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
@@ -136,7 +136,7 @@ func TestPage_CloseEndsAReadUnderWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	tasks := taskgroup.New(nil)
-	if isPage(&http.Request{URL: &url.URL{Path: "/studies"}}, resp, tasks) {
+	if isUnexpectedHTML(&http.Request{URL: &url.URL{Path: "/studies"}}, resp, tasks) {
 		t.Error("a page without a body")
 	}
 	resp.Body.Close()

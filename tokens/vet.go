@@ -9,26 +9,26 @@ var _ backend.Credentials = (*Manager)(nil)
 // not configured here. A backend proves by it what is said about a key, since a peer
 // may have the cluster's secret and not the credential.
 func (m *Manager) MAC(key string, fields ...string) []byte {
-	c, ok := m.configured(key)
+	c, ok := m.credentialForKey(key)
 	if !ok {
 		return nil
 	}
-	return c.macOf(fields...)
+	return c.computeMAC(fields...)
 }
 
 // Tell implements backend.Credentials: what is told is the tally of the client.
 func (m *Manager) Tell(key string) []byte {
-	c, ok := m.configured(key)
+	c, ok := m.credentialForKey(key)
 	if !ok {
 		return nil
 	}
-	return c.tally.Tell()
+	return c.usage.Encode()
 }
 
 // Hear implements backend.Credentials.
-func (m *Manager) Hear(key string, told []byte) {
-	if c, ok := m.configured(key); ok {
-		_ = c.tally.Hear(told) // what cannot be read is of another version
+func (m *Manager) Hear(key string, encoded []byte) {
+	if c, ok := m.credentialForKey(key); ok {
+		_ = c.usage.Merge(encoded) // what cannot be read is of another version
 	}
 }
 
@@ -38,10 +38,10 @@ func (m *Manager) Hear(key string, told []byte) {
 // credential. Entries of keys that are not configured here pass: nobody here
 // will use them.
 func (m *Manager) Vet(key string, e backend.Entry) error {
-	c, ok := m.configured(key)
+	c, ok := m.credentialForKey(key)
 	if !ok {
 		return nil
 	}
-	_, err := c.open(e)
+	_, err := c.openEntry(e)
 	return err
 }

@@ -12,11 +12,11 @@ import (
 
 // What Orthanc alone would wait for brings a token here as well: a second DNS server, a slow
 // proxy, a provider that takes its time.
-func TestSlow_EveryWayAndAnswerBringsItsToken(t *testing.T) {
+func TestSlowProvider_SlowConnectionOrResponseStillYieldsAToken(t *testing.T) {
 	for _, c := range []struct {
-		name      string
-		way, took time.Duration
-		hint      string // of those that did not wait for it
+		name              string
+		connectTime, took time.Duration
+		hint              string // of those that did not wait for it
 	}{
 		{"a way of 5 s", 5 * time.Second, 0, ""},
 		{"a way of 25 s", 25 * time.Second, 0, "DNS"},
@@ -27,19 +27,19 @@ func TestSlow_EveryWayAndAnswerBringsItsToken(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := fresh(time.Hour)
-				p.way, p.took = c.way, c.took
-				w, began := newWorld(t, p), time.Now()
+				p := newFakeProvider(time.Hour)
+				p.connectTime, p.latency = c.connectTime, c.took
+				w, began := newTestProcess(t, p), time.Now()
 				for {
-					asked := time.Now()
+					calledAt := time.Now()
 					_, err := w.source.Token(t.Context())
-					if time.Since(asked) > backend.FlightBudget {
-						t.Errorf("a caller waited %v", time.Since(asked))
+					if time.Since(calledAt) > backend.FlightBudget {
+						t.Errorf("a caller waited %v", time.Since(calledAt))
 					}
 					if err == nil {
 						break
 					}
-					if e := failure("s", err); e.Code != provider.CodeTimeout || c.hint == "" || time.Since(began) > 15*time.Second && !strings.Contains(e.Hint, c.hint) {
+					if e := newError("s", err); e.Code != provider.CodeTimeout || c.hint == "" || time.Since(began) > 15*time.Second && !strings.Contains(e.Hint, c.hint) {
 						t.Errorf("%v after %v, hint %q", err, time.Since(began), e.Hint)
 					}
 					if time.Since(began) > 2*time.Minute {
@@ -47,8 +47,8 @@ func TestSlow_EveryWayAndAnswerBringsItsToken(t *testing.T) {
 					}
 					time.Sleep(time.Second)
 				}
-				if took := time.Since(began); took > c.way+c.took+2*time.Second || p.count() != 1 {
-					t.Errorf("token after %v, %d requests", took, p.count())
+				if took := time.Since(began); took > c.connectTime+c.took+2*time.Second || p.requestCount() != 1 {
+					t.Errorf("token after %v, %d requests", took, p.requestCount())
 				}
 			})
 		})
@@ -56,38 +56,38 @@ func TestSlow_EveryWayAndAnswerBringsItsToken(t *testing.T) {
 }
 
 // Nobody waits for a token any more when it comes, and the next request has it at hand.
-func TestSlow_TokenIsThereThoughItsCallersHaveGone(t *testing.T) {
+func TestSlowProvider_TokenIsCachedAfterItsCallersTimedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Hour)
-		p.took = 20 * time.Second
-		w := newWorld(t, p)
+		p := newFakeProvider(time.Hour)
+		p.latency = 20 * time.Second
+		w := newTestProcess(t, p)
 		if _, err := w.source.Token(t.Context()); err == nil {
 			t.Error("token before its time")
 		}
 		time.Sleep(time.Minute)
 		began := time.Now()
-		w.wants("tok-1")
-		if time.Since(began) != 0 || p.count() != 1 {
-			t.Errorf("after %v and %d requests", time.Since(began), p.count())
+		w.expectToken("tok-1")
+		if time.Since(began) != 0 || p.requestCount() != 1 {
+			t.Errorf("after %v and %d requests", time.Since(began), p.requestCount())
 		}
 	})
 }
 
 // Each server of a client has a way of its own. All take the one that has been opened, also
 // after its caller has gone.
-func TestSlow_ServersOfOneClientTakeTheWayThatIsOpen(t *testing.T) {
+func TestSlowProvider_ServersOfOneClientShareTheOpenConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fresh(time.Minute)
-		p.way = 5 * time.Second
-		w := newWorld(t, p)
-		both := []*Source{w.source, w.set(SourceConfig{Name: "second", Credential: credentialOf("s"), Provider: p})}
+		p := newFakeProvider(time.Minute)
+		p.connectTime = 5 * time.Second
+		w := newTestProcess(t, p)
+		both := []*Source{w.source, w.mustSet(SourceConfig{Name: "second", Credential: testCredential("s"), Provider: p})}
 		for _, opens := range both {
 			for _, s := range both {
 				began := time.Now()
 				if _, err := opens.cred.Load().fill(t.Context()); !backend.IsOpening(err) || backend.AsRefusal(err).Probe(t.Context()) != nil {
 					t.Fatalf("got %v, want a way that opens", err)
 				}
-				if _, err := s.Token(t.Context()); err != nil || time.Since(began) != p.way {
+				if _, err := s.Token(t.Context()); err != nil || time.Since(began) != p.connectTime {
 					t.Errorf("%s by the way of %s: %v after %v", s.Name(), opens.Name(), err, time.Since(began))
 				}
 				time.Sleep(2 * time.Minute)

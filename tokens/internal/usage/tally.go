@@ -28,44 +28,44 @@ const (
 	maxInMinute = 1<<7 - 1
 )
 
-// Tally is the count of one process and of all that it has heard of. It is safe for
+// Counter is the count of one process and of all that it has heard of. It is safe for
 // concurrent use.
-type Tally struct {
-	clock func() time.Time
-	born  time.Time
-	self  uint32 // random: two of 64 processes have the same once in two million days
+type Counter struct {
+	clock     func() time.Time
+	createdAt time.Time
+	processID uint32 // random: two of 64 processes have the same once in two million days
 
-	mu    sync.Mutex
-	since time.Time // what has been heard of goes back to
-	days  map[int]*day
+	mu         sync.Mutex
+	peersSince time.Time // what has been heard of goes back to
+	days       map[int]*dayCounts
 }
 
-// day is what is known of one.
-type day struct {
-	least count           // that it was in all, whoever it was
-	by    map[uint32]work // processes, until the day after is over
+// dayCounts is what is known of one.
+type dayCounts struct {
+	lowerBound requestCounts            // that it was in all, whoever it was
+	byProcess  map[uint32]processCounts // processes, until the day after is over
 }
 
-// count is of requests made, and of what would have been made by processes that do
+// requestCounts is of requests made, and of what would have been made by processes that do
 // not share. Both only grow.
-type count struct{ asked, used uint32 }
+type requestCounts struct{ requested, used uint32 }
 
-// work is what one process has counted in a day.
-type work struct {
-	count
+// processCounts is what one process has counted in a day.
+type processCounts struct {
+	requestCounts
 	minute   uint32 // of the day: the last one with a request
 	inMinute uint32
 }
 
 // New returns an empty Tally that goes by clock.
-func New(clock func() time.Time) *Tally {
-	return &Tally{clock: clock, born: clock(), self: rand.Uint32(), days: make(map[int]*day)}
+func New(clock func() time.Time) *Counter {
+	return &Counter{clock: clock, createdAt: clock(), processID: rand.Uint32(), days: make(map[int]*dayCounts)}
 }
 
-// Asked counts a request of this process.
-func (t *Tally) Asked() {
-	t.add(func(w *work, minute uint32) {
-		w.asked = min(w.asked+1, maxCount)
+// AddRequest counts a request of this process.
+func (t *Counter) AddRequest() {
+	t.updateOwnCounts(func(w *processCounts, minute uint32) {
+		w.requested = min(w.requested+1, maxCount)
 		if minute > w.minute {
 			w.minute, w.inMinute = minute, 0
 		}
@@ -73,27 +73,27 @@ func (t *Tally) Asked() {
 	})
 }
 
-// Used counts what this process would have asked for if it had shared with nobody.
-func (t *Tally) Used() {
-	t.add(func(w *work, _ uint32) { w.used = min(w.used+1, maxCount) })
+// AddTokenUsed counts what this process would have asked for if it had shared with nobody.
+func (t *Counter) AddTokenUsed() {
+	t.updateOwnCounts(func(w *processCounts, _ uint32) { w.used = min(w.used+1, maxCount) })
 }
 
-func (t *Tally) add(one func(w *work, minute uint32)) {
+func (t *Counter) updateOwnCounts(update func(w *processCounts, minute uint32)) {
 	now := t.clock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.tidy(now)
-	d := t.day(dayOf(now))
-	w := d.by[t.self]
-	one(&w, minuteOf(now))
-	d.by[t.self] = w
-	d.bound(t.self)
+	t.pruneLocked(now)
+	d := t.ensureDay(dayOf(now))
+	w := d.byProcess[t.processID]
+	update(&w, minuteOfDay(now))
+	d.byProcess[t.processID] = w
+	d.limitProcesses(t.processID)
 }
 
-func (t *Tally) day(n int) *day {
+func (t *Counter) ensureDay(n int) *dayCounts {
 	d := t.days[n]
 	if d == nil {
-		d = &day{by: make(map[uint32]work)}
+		d = &dayCounts{byProcess: make(map[uint32]processCounts)}
 		t.days[n] = d
 	}
 	return d
@@ -109,73 +109,75 @@ type Counts struct {
 }
 
 // Counts returns what is known now.
-func (t *Tally) Counts() (c Counts) {
+func (t *Counter) Counts() (c Counts) {
 	now := t.clock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	today, first := dayOf(now), firstOf(now)
+	today, first := dayOf(now), firstDayOfMonth(now)
 	for n := first; n <= today; n++ {
 		if d := t.days[n]; d != nil {
 			sum := d.sum()
-			c.Month += int(sum.asked)
+			c.Month += int(sum.requested)
 			c.Alone += int(sum.used)
 		}
 	}
 	c.Alone = max(c.Alone, c.Month)
 	if d := t.days[today]; d != nil {
-		c.Day = int(d.sum().asked)
-		for _, w := range d.by {
-			if w.minute == minuteOf(now) {
+		c.Day = int(d.sum().requested)
+		for _, w := range d.byProcess {
+			if w.minute == minuteOfDay(now) {
 				c.Minute += int(w.inMinute)
 			}
 		}
 	}
-	if since := t.began(now); since.After(midnight(first)) {
+	if since := t.countingSinceLocked(now); since.After(startOfDay(first)) {
 		c.Since = since
 	}
 	return c
 }
 
-// began is when the count began, under mu. The clock may have been set right since
+// countingSinceLocked is when the count began, under mu. The clock may have been set right since
 // this process did: what has passed is true all the same.
-func (t *Tally) began(now time.Time) time.Time {
-	own := now.Add(-now.Sub(t.born))
-	if t.since.IsZero() || own.Before(t.since) {
+func (t *Counter) countingSinceLocked(now time.Time) time.Time {
+	own := now.Add(-now.Sub(t.createdAt))
+	if t.peersSince.IsZero() || own.Before(t.peersSince) {
 		return own
 	}
-	return t.since
+	return t.peersSince
 }
 
-// tidy forgets what no count needs any more, under mu: days of another month but for
+// pruneLocked forgets what no count needs any more, under mu: days of another month but for
 // yesterday, of which news may still be on its way, and who asked on days whose next day
 // is over, as everybody has heard of it by then.
-func (t *Tally) tidy(now time.Time) {
+func (t *Counter) pruneLocked(now time.Time) {
 	today := dayOf(now)
 	for n, d := range t.days {
 		switch {
-		case n < min(firstOf(now), today-1), n > today:
+		case n < min(firstDayOfMonth(now), today-1), n > today:
 			delete(t.days, n)
-		case n < today-1 && len(d.by) > 0:
-			d.least, d.by = d.sum(), make(map[uint32]work)
+		case n < today-1 && len(d.byProcess) > 0:
+			d.lowerBound, d.byProcess = d.sum(), make(map[uint32]processCounts)
 		}
 	}
 }
 
 // sum is the count of a day: of its processes, unless more has been heard of.
-func (d *day) sum() count {
-	var all count
-	for _, w := range d.by {
-		all.asked = min(all.asked+w.asked, maxCount)
+func (d *dayCounts) sum() requestCounts {
+	var all requestCounts
+	for _, w := range d.byProcess {
+		all.requested = min(all.requested+w.requested, maxCount)
 		all.used = min(all.used+w.used, maxCount)
 	}
-	return d.least.merge(all)
+	return d.lowerBound.merge(all)
 }
 
-func (c count) merge(o count) count { return count{max(c.asked, o.asked), max(c.used, o.used)} }
+func (c requestCounts) merge(o requestCounts) requestCounts {
+	return requestCounts{max(c.requested, o.requested), max(c.used, o.used)}
+}
 
 // merge takes in what somebody says of a process.
-func (w work) merge(o work) work {
-	out := work{count: w.count.merge(o.count), minute: w.minute, inMinute: w.inMinute}
+func (w processCounts) merge(o processCounts) processCounts {
+	out := processCounts{requestCounts: w.requestCounts.merge(o.requestCounts), minute: w.minute, inMinute: w.inMinute}
 	switch cmp.Compare(o.minute, w.minute) {
 	case 0:
 		out.inMinute = max(w.inMinute, o.inMinute)
@@ -185,30 +187,30 @@ func (w work) merge(o work) work {
 	return out
 }
 
-// bound leaves out the least busy processes where there are too many, and never self.
+// limitProcesses leaves out the least busy processes where there are too many, and never self.
 // What they have counted so far stays in the sum.
-func (d *day) bound(self uint32) {
-	if len(d.by) <= maxProcesses {
+func (d *dayCounts) limitProcesses(self uint32) {
+	if len(d.byProcess) <= maxProcesses {
 		return
 	}
-	d.least = d.sum()
-	ids := slices.SortedFunc(maps.Keys(d.by), func(a, b uint32) int {
-		return cmp.Or(cmp.Compare(d.by[b].asked, d.by[a].asked), cmp.Compare(d.by[b].used, d.by[a].used), cmp.Compare(a, b))
+	d.lowerBound = d.sum()
+	ids := slices.SortedFunc(maps.Keys(d.byProcess), func(a, b uint32) int {
+		return cmp.Or(cmp.Compare(d.byProcess[b].requested, d.byProcess[a].requested), cmp.Compare(d.byProcess[b].used, d.byProcess[a].used), cmp.Compare(a, b))
 	})
 	for _, id := range slices.Backward(ids) {
-		if len(d.by) > maxProcesses && id != self {
-			delete(d.by, id)
+		if len(d.byProcess) > maxProcesses && id != self {
+			delete(d.byProcess, id)
 		}
 	}
 }
 
-const secondsOfDay = 24 * 60 * 60
+const secondsPerDay = 24 * 60 * 60
 
 // dayOf numbers the days of UTC since 1970.
-func dayOf(t time.Time) int { return int(t.Unix() / secondsOfDay) }
+func dayOf(t time.Time) int { return int(t.Unix() / secondsPerDay) }
 
-func firstOf(t time.Time) int { return dayOf(t) - t.UTC().Day() + 1 }
+func firstDayOfMonth(t time.Time) int { return dayOf(t) - t.UTC().Day() + 1 }
 
-func midnight(day int) time.Time { return time.Unix(int64(day)*secondsOfDay, 0) }
+func startOfDay(day int) time.Time { return time.Unix(int64(day)*secondsPerDay, 0) }
 
-func minuteOf(t time.Time) uint32 { return uint32(t.Unix() % secondsOfDay / 60) }
+func minuteOfDay(t time.Time) uint32 { return uint32(t.Unix() % secondsPerDay / 60) }
