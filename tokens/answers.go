@@ -8,20 +8,23 @@ import (
 )
 
 const (
-	// ambiguousRejectionThreshold is how many refusals in a row that may be about the request make a
-	// complaint about the token. A token that was never taken needs no more than one.
+	// ambiguousRejectionThreshold is the number of consecutive ambiguous rejections, such as a 403,
+	// after which the token is replaced. One is enough if the server has never accepted the token.
 	ambiguousRejectionThreshold = 3
-	// replacementWaitTimeout is how long what cannot be sent twice waits for a replacement under way
-	// of a token that its server has refused: as long as a flight may take. With 3 s,
-	// ten nodes lost 38 uploads where the provider took 5 s, with this 4 to 7.
+	// replacementWaitTimeout is how long a request that cannot be replayed waits for the pending
+	// replacement of a rejected token. It equals the time that a caller waits for a flight (the
+	// backend's singleflight call). With ten nodes and a provider that needed 5 s, a timeout of 3 s
+	// lost 38 uploads, and this one lost 4 to 7.
 	replacementWaitTimeout = backend.FlightBudget
-	// fallbackWindow is for how long a server may refuse a new token before anybody complains: its
-	// clock is a few seconds behind the provider's, or it fetches the signing keys late.
+	// fallbackWindow is how long a server may reject a new token before a replacement is requested.
+	// The server's clock may be a few seconds behind the provider's, or it may fetch the signing
+	// keys late.
 	fallbackWindow = 10 * time.Second
 )
 
-// acceptanceState is what a server has said of one token, and what is done about that. The
-// source's mutex guards what is not atomic. Times are on the manager's clock.
+// acceptanceState records how a server has responded to one token, and what this process is doing
+// about a rejection. Source.mu guards the fields that are not atomic. Times are on the manager's
+// clock.
 type acceptanceState struct {
 	accepted           atomic.Bool   // the server has taken it at least once
 	rejections         atomic.Int32  // since the server last took it
@@ -42,13 +45,14 @@ type acceptanceState struct {
 	fallbackUntil time.Duration // until when; 0 before the first refusal
 }
 
-// blamesToken reports whether a refusal that may be about the request is reason enough to
-// complain about the token.
+// blamesToken reports whether an ambiguous rejection, which may be caused by the request, is reason
+// enough to replace the token.
 func (a *acceptanceState) blamesToken() bool {
 	return a.rejections.Load() >= ambiguousRejectionThreshold || !a.accepted.Load()
 }
 
-// remainingWait is for how long a replacement under way is worth waiting for.
+// remainingWait returns how much longer a pending replacement is worth waiting for, or 0 if none is
+// pending.
 func (a *acceptanceState) remainingWait(now time.Duration) time.Duration {
 	if a.localRequests > 0 && a.needsReplacement.Load() {
 		return replacementWaitTimeout
@@ -56,7 +60,7 @@ func (a *acceptanceState) remainingWait(now time.Duration) time.Duration {
 	return max(0, a.peerUntil-now)
 }
 
-// releaseWaiters ends the wait for a replacement if none is under way.
+// releaseWaiters wakes the requests that wait for a replacement, unless one is still pending.
 func (a *acceptanceState) releaseWaiters(now time.Duration) {
 	if a.replacementDone != nil && a.remainingWait(now) == 0 {
 		close(a.replacementDone)
@@ -64,7 +68,8 @@ func (a *acceptanceState) releaseWaiters(now time.Duration) {
 	}
 }
 
-// usableFallback returns what may be sent in place of the token, if anything.
+// usableFallback returns the previous token if it may be sent in place of this one, and nil
+// otherwise.
 func (a *acceptanceState) usableFallback(now time.Duration) *grantedToken {
 	previous := a.previous
 	if previous == nil || a.accepted.Load() || previous.acceptance.rejections.Load() > 0 || now >= previous.usableUntil || a.fallbackUntil > 0 && now >= a.fallbackUntil {
@@ -73,9 +78,9 @@ func (a *acceptanceState) usableFallback(now time.Duration) *grantedToken {
 	return previous
 }
 
-// inheritFrom notes what the server takes as g comes: the held token or, if it never took that
-// one, still the one before. What it refuses, or what is another client's, is never gone
-// back to.
+// inheritFrom initializes the acceptance state of g from the cached token that g replaces. The
+// fallback for g is the cached token or, if the server never accepted that token, its own fallback.
+// A token that the server rejects, or that belongs to another credential, never becomes a fallback.
 func (g *grantedToken) inheritFrom(held *grantedToken) {
 	before := held.acceptance
 	g.acceptance.awaitsConfirmation.Store(before.needsReplacement.Load() && before.saw401)
@@ -90,8 +95,8 @@ func (g *grantedToken) inheritFrom(held *grantedToken) {
 	}
 }
 
-// setCachedLocked takes g into service, nil for no token, under mu. Nobody waits any more for
-// what replaces the one before.
+// setCachedLocked makes g the cached token, or empties the cache if g is nil. It wakes the requests
+// that wait for the old token's replacement. The caller holds s.mu.
 func (s *Source) setCachedLocked(g *grantedToken) {
 	old := s.cached.Swap(g)
 	if old == nil || g != nil && g.acceptance == old.acceptance {
@@ -103,8 +108,8 @@ func (s *Source) setCachedLocked(g *grantedToken) {
 	a.releaseWaiters(s.manager.now())
 }
 
-// markRejectedLocked notes, under mu, a refusal that is reason to complain. It reports whether the token
-// has been replaced by now: then there is none.
+// markRejectedLocked records a rejection that justifies replacing the token. If the token has
+// already been replaced, it sets no mark and reports true. The caller holds s.mu.
 func (s *Source) markRejectedLocked(rejected *grantedToken, ambiguous bool) (replaced bool) {
 	a := rejected.acceptance
 	a.awaitsConfirmation.Store(false)
@@ -120,15 +125,15 @@ func (s *Source) markRejectedLocked(rejected *grantedToken, ambiguous bool) (rep
 	return false
 }
 
-// markRejected notes a refusal that is not worth a complaint.
+// markRejected records a rejection without requesting a replacement.
 func (s *Source) markRejected(rejected *grantedToken, ambiguous bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.markRejectedLocked(rejected, ambiguous)
 }
 
-// Accepted notes that the server took a token. It is cheap enough to be called for every
-// answer.
+// Accepted records that the server accepted a token. It is cheap enough to be called for every
+// response. Exchange and Transport call it themselves.
 func (s *Source) Accepted(t Token) {
 	if t.g == nil {
 		return
@@ -148,8 +153,8 @@ func (s *Source) Accepted(t Token) {
 	a.releaseWaiters(s.manager.now())
 }
 
-// fallbackToken returns what to send after the server has refused a token, nil if there is
-// nothing to go back to. The first refusal begins the time in which that is done.
+// fallbackToken returns the previous token, to be sent after the server has rejected a new one. It
+// returns nil if there is no usable previous token. The first rejection starts the fallbackWindow.
 func (s *Source) fallbackToken(rejected *grantedToken) *grantedToken {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,9 +167,10 @@ func (s *Source) fallbackToken(rejected *grantedToken) *grantedToken {
 	return fallback
 }
 
-// tokenForNonReplayable returns what a request that can be sent once only is sent with: the token before g
-// if the server has refused g a moment ago, else what there is after a wait for over, which
-// is 0 where no replacement of g is under way.
+// tokenForNonReplayable decides how to send a request that cannot be replayed. If the server has
+// recently rejected g, fallback is the previous token. Otherwise the caller waits until done is
+// closed, for at most maxWait, and then uses the cached token. maxWait is 0 if no replacement of g
+// is pending.
 func (s *Source) tokenForNonReplayable(g *grantedToken) (fallback *grantedToken, done <-chan struct{}, maxWait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// benchSource is newTestProcess for benchmarks.
+// benchSource is like newTestProcess, for benchmarks.
 func benchSource(b testing.TB) *Source {
 	b.Helper()
 	clock := backend.NewClock(nil)
@@ -35,8 +35,8 @@ func benchSource(b testing.TB) *Source {
 	return s
 }
 
-// newReuseTokenSource is what a Go program has without this package: a held token behind a
-// mutex.
+// newReuseTokenSource returns the baseline that a Go program has without this package: a cached
+// token behind a mutex.
 func newReuseTokenSource() oauth2.TokenSource {
 	return oauth2.ReuseTokenSource(&oauth2.Token{AccessToken: "tok", Expiry: time.Now().Add(time.Hour)}, nil)
 }
@@ -85,7 +85,7 @@ func BenchmarkFresh(b *testing.B) {
 	})
 }
 
-// BenchmarkUse adds what is counted for a request.
+// BenchmarkUse measures a cached token including the cache hit metrics.
 func BenchmarkUse(b *testing.B) {
 	s := benchSource(b)
 	ctx := b.Context()
@@ -97,7 +97,7 @@ func BenchmarkUse(b *testing.B) {
 	}
 }
 
-// BenchmarkAccepted is what each answer of the server costs.
+// BenchmarkAccepted measures the cost that each response of the server adds.
 func BenchmarkAccepted(b *testing.B) {
 	s := benchSource(b)
 	t, err := s.Use(b.Context())
@@ -110,7 +110,7 @@ func BenchmarkAccepted(b *testing.B) {
 	}
 }
 
-// stubAttempts is a request over no network.
+// stubAttempts returns a fixed response without using the network.
 type stubAttempts struct{ resp http.Response }
 
 func (*stubAttempts) Repeatable() bool                     { return false }
@@ -118,7 +118,7 @@ func (*stubAttempts) Rewind() bool                         { return false }
 func (*stubAttempts) Strays(*http.Response) bool           { return false }
 func (n *stubAttempts) Send(Token) (*http.Response, error) { return &n.resp, nil }
 
-// BenchmarkExchange is what a request that is taken at once has to pay.
+// BenchmarkExchange measures the overhead for a request that is accepted at once.
 func BenchmarkExchange(b *testing.B) {
 	s, n := benchSource(b), &stubAttempts{http.Response{StatusCode: http.StatusOK, Header: http.Header{}}}
 	req, err := http.NewRequestWithContext(b.Context(), http.MethodGet, "https://pacs.example", nil)
@@ -134,7 +134,7 @@ func BenchmarkExchange(b *testing.B) {
 	}
 }
 
-// BenchmarkSeal is what one acquisition and one adoption cost.
+// BenchmarkSeal measures sealing and opening one token.
 func BenchmarkSeal(b *testing.B) {
 	s, err := newSealer(testCredential("s"))
 	if err != nil {

@@ -10,20 +10,20 @@ import (
 	"orthanc-oauth/tokens/internal/usage"
 )
 
-// Budget is how many tokens a provider grants to a client, or an operator wants to pay
-// for. Nothing is refused because of it. The zero Budget has no limit.
+// Budget is the number of tokens that a provider grants to a client, or that an operator wants to
+// pay for. Exceeding it never blocks a token request. The zero Budget has no limit.
 type Budget struct {
-	PerDay, PerMonth int  // of UTC; 0: no limit
-	WarnAt           int  // percent of either from which on it is nearly used up; DefaultWarnAt when 0
-	Stretch          bool // from then on renew tokens as late as callers need not wait for it
+	PerDay, PerMonth int  // limits per UTC day and month; 0 means no limit
+	WarnAt           int  // percentage of either limit at which the budget is nearly used up; DefaultWarnAt if 0
+	Stretch          bool // once WarnAt is reached, renew tokens as late as possible without making callers wait
 }
 
-// DefaultWarnAt is a Budget's WarnAt where the configuration says nothing.
+// DefaultWarnAt is the default of Budget.WarnAt.
 const DefaultWarnAt = 80
 
-// Asked is what a client has asked its provider for: in this minute, day and month of
-// UTC, by all processes that share its tokens, as far as this one has heard. Requests
-// that the provider refused are counted too.
+// Asked is the number of token requests that a client has made in the current UTC minute, day and
+// month. It covers all processes that share the client's tokens, as far as their counts have
+// reached this process. Requests that the provider refused are counted too.
 type Asked struct {
 	usage.Counts
 	Budget Budget
@@ -33,7 +33,7 @@ func (c *activeCredential) requestUsage() Asked {
 	return Asked{Counts: c.usage.Counts(), Budget: c.budget}
 }
 
-// Near reports whether the budget is nearly used up, or more than that.
+// Near reports whether the budget is nearly used up or exceeded.
 func (a Asked) Near() bool {
 	return a.Budget.isNearLimit(a.Day, a.Budget.PerDay) || a.Budget.isNearLimit(a.Month, a.Budget.PerMonth)
 }
@@ -42,11 +42,11 @@ func (b Budget) isNearLimit(requests, limit int) bool {
 	return limit > 0 && requests*100 >= limit*cmp.Or(b.WarnAt, DefaultWarnAt)
 }
 
-// HintBudget is what an operator does about a budget that is nearly used up.
+// HintBudget is the advice for an operator whose budget is nearly used up.
 const HintBudget = "let all instances share tokens (CacheBackend gossip or redis), have the provider grant longer ones, or raise its limit"
 
-// String says how much of the budget is used up, by the period that is nearer to its
-// limit, and since when that has been counted if it is not all of the month.
+// String describes how much of the budget is used, for the period that is nearer to its limit. If
+// counting began during this month, it also says when.
 func (a Asked) String() string {
 	text := fmt.Sprintf("%d tokens asked for this month", a.Month)
 	switch day, month := a.Budget.PerDay, a.Budget.PerMonth; {
@@ -61,7 +61,7 @@ func (a Asked) String() string {
 	return text
 }
 
-// usageCollector shows as metrics what the servers' clients have asked for.
+// usageCollector exports the token request counts and budgets of all servers as metrics.
 type usageCollector struct{ manager *Manager }
 
 var (
@@ -88,7 +88,7 @@ func (u usageCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, s := range u.manager.Sources() {
 		c := s.cred.Load()
 		if c == nil {
-			continue // its key is not known yet
+			continue // the key has not been derived yet
 		}
 		a := c.requestUsage()
 		gauge(requestedDesc, a.Minute, s.name, "minute")

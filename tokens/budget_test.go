@@ -13,7 +13,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// checkCounts compares what a process says in virtual time, which begins with a month.
+// checkCounts checks the token request counts of the process. Virtual time starts at the beginning
+// of a month.
 func (w *testProcess) checkCounts(minute, day, month, alone int) {
 	w.t.Helper()
 	a := w.source.Status().Asked
@@ -22,7 +23,8 @@ func (w *testProcess) checkCounts(minute, day, month, alone int) {
 	}
 }
 
-// countHourlyTokenRequests uses a token of an hour for a while, and returns how many were asked for.
+// countHourlyTokenRequests uses one-hour tokens for the given number of hours and returns how many
+// were requested.
 func countHourlyTokenRequests(t *testing.T, budget Budget, hours int) int {
 	t.Helper()
 	p := newFakeProvider(time.Hour)
@@ -46,7 +48,7 @@ func TestBudget_StretchRenewsLateWithoutBlockingCallers(t *testing.T) {
 		const hours = 200
 		plain := countHourlyTokenRequests(t, Budget{PerMonth: 1}, hours)
 		stretched := countHourlyTokenRequests(t, Budget{PerMonth: 1, Stretch: true}, hours)
-		// 59 minutes can be used of each, and what a refresh may take is left of them.
+		// Each token is usable for 59 minutes, minus the time reserved for its refresh.
 		if least := hours * 60 / 59; stretched < least || stretched > least+5 {
 			t.Errorf("%d tokens for %d hours, %d if they are not stretched", stretched, hours, plain)
 		}
@@ -74,7 +76,7 @@ func TestBudget_StretchBeginsAtTheWarning(t *testing.T) {
 	})
 }
 
-// Two processes that share count for each other, by what is sealed with the tokens.
+// Two processes that share tokens exchange their counts inside the sealed tokens.
 func TestAsked_CountsTheWholeFleet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := backend.NewClock(nil)
@@ -86,7 +88,7 @@ func TestAsked_CountsTheWholeFleet(t *testing.T) {
 		a.checkCounts(1, 1, 1, 1)
 		time.Sleep(time.Hour)
 		b.expectToken("tok-2")
-		a.checkCounts(1, 2, 2, 2) // b has said now that it used the first as well
+		a.checkCounts(1, 2, 2, 2) // b has now reported that it used the first token too
 		time.Sleep(24 * time.Hour)
 		a.checkCounts(0, 0, 2, 2)
 		a.expectToken("tok-3")
@@ -96,8 +98,8 @@ func TestAsked_CountsTheWholeFleet(t *testing.T) {
 	})
 }
 
-// A process that is started anew goes on with what the others know, and a whole fleet
-// says that it does not know all of the month.
+// A restarted process continues from the counts of the others. If the whole fleet restarts, it
+// reports that its counts do not cover the whole month.
 func TestAsked_AfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := backend.NewClock(nil)

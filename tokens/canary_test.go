@@ -17,7 +17,7 @@ import (
 
 const canary = "canaryDEADBEEF"
 
-// renderAllFormats renders a value in every way that could reach a log.
+// renderAllFormats formats a value in every way that could reach a log.
 func renderAllFormats(t *testing.T, v any) string {
 	t.Helper()
 	var b bytes.Buffer
@@ -45,7 +45,7 @@ func TestCanary_NoSinkShowsTokensOrSecrets(t *testing.T) {
 	refuse := false
 	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_ = r.ParseForm()
-		if refuse { // and echo what was sent, as careless providers do
+		if refuse { // echo the request, as careless providers do
 			w.WriteHeader(http.StatusBadRequest)
 			_, _ = fmt.Fprintf(w, `{"error":"%s","error_description":"%s %s"}`, canary, canary, r.Form.Encode())
 			return
@@ -80,7 +80,7 @@ func TestCanary_NoSinkShowsTokensOrSecrets(t *testing.T) {
 	if refusal == nil {
 		t.Fatal("no refusal")
 	}
-	// Nothing changes what is shown from here on.
+	// Close the manager, so that nothing changes while the values are formatted.
 	if err := w.manager.Close(t.Context()); err != nil || !w.manager.tasks.Closed() {
 		t.Fatal(err)
 	}

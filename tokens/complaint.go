@@ -10,20 +10,21 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// maxCooldownCacheTime is for how long at the most a paced complaint is not made again. It is
-// repeated sooner than it can be carried out: something newer may be there by then
-// of which this process has not heard.
+// maxCooldownCacheTime is the longest time for which a cooldown error is reused without contacting
+// the backend. It is shorter than the cooldown itself, because the backend may by then hold a newer
+// token that this process does not know about.
 const maxCooldownCacheTime = time.Second
 
-// errPanicked is what callers get of a complaint that panicked. Its log entry says
-// more.
+// errPanicked is returned to callers if a replacement request panicked. The log has the details.
 var errPanicked = errors.New("complaint panicked")
 
-// requestReplacement asks for what replaces a refused token, which stays in service
-// meanwhile and where nothing does. A late complaint about a token that has been
-// replaced gets the one that replaced it. It goes on without a caller that leaves:
-// others may wait for its end. One that is made for a later request than the refused
-// one waits a moment first, and is not made if the server takes the token meanwhile.
+// requestReplacement reports a rejected token to the backend and returns its replacement. The
+// rejected token stays in the cache in the meantime, and also if no replacement comes. If the token
+// has already been replaced, the existing replacement is returned.
+//
+// The request continues if the caller's context ends, because other requests may be waiting for it.
+// A positive delay postpones it, and it is dropped if the server accepts the token during the
+// delay. That serves the requests after one that could not be replayed.
 func (s *Source) requestReplacement(ctx context.Context, rejected *grantedToken, ambiguous bool, delay time.Duration) (*grantedToken, error) {
 	report, err := s.beginReplacement(rejected, ambiguous)
 	switch {
@@ -39,7 +40,7 @@ func (s *Source) requestReplacement(ctx context.Context, rejected *grantedToken,
 		defer close(done)
 		ctx, cancel := context.WithTimeout(requestid.Keep(ctx, caller), refreshTimeout)
 		defer cancel()
-		err = errPanicked // unless it gets to its end
+		err = errPanicked // overwritten unless obtainReplacement panics
 		defer func() { err = s.endReplacement(ctx, rejected, err) }()
 		g, err = s.obtainReplacement(ctx, rejected, report, delay)
 	})
@@ -54,8 +55,9 @@ func (s *Source) requestReplacement(ctx context.Context, rejected *grantedToken,
 	}
 }
 
-// beginReplacement notes a complaint, or says why one is of no use now. It is nil if the
-// token has just been replaced.
+// beginReplacement marks the token as rejected, counts a pending replacement request and returns
+// the rejection report for the backend. It returns an error during a cooldown, and a nil report if
+// the token has just been replaced.
 func (s *Source) beginReplacement(rejected *grantedToken, ambiguous bool) (*backend.Complaint, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,21 +74,22 @@ func (s *Source) beginReplacement(rejected *grantedToken, ambiguous bool) (*back
 	}, nil
 }
 
-// obtainReplacement makes a complaint, after a wait that is nobody's but its own.
+// obtainReplacement waits for delay, which holds up no other replacement request, and then sends
+// the rejection report to the backend.
 func (s *Source) obtainReplacement(ctx context.Context, rejected *grantedToken, report *backend.Complaint, delay time.Duration) (*grantedToken, error) {
 	if delay > 0 && taskgroup.Sleep(ctx, delay) && !rejected.acceptance.needsReplacement.Load() {
-		return rejected, nil // taken after all, or replaced
+		return rejected, nil // the token was accepted or replaced during the delay
 	}
 	g, err := s.obtainToken(ctx, rejected, backend.Want{Refused: report})
 	if err == nil && g.stamp.ID == rejected.stamp.ID {
-		err = &backend.Paced{By: *report, Left: refreshRetryDelay} // the same bytes, acquired without the backend
+		err = &backend.Paced{By: *report, Left: refreshRetryDelay} // a local acquisition returned the same token
 	}
 	return g, err
 }
 
-// endReplacement notes what came of a complaint and gives an error its code. A
-// backend that the provider has refused answers at once, so nothing is noted of
-// that.
+// endReplacement records the result of a replacement request and converts a failure to an *Error.
+// Only cooldown errors are cached: after a refusal by the provider, the backend itself responds at
+// once.
 func (s *Source) endReplacement(ctx context.Context, rejected *grantedToken, err error) error {
 	var e *Error
 	switch {
@@ -111,8 +114,9 @@ func (s *Source) endReplacement(ctx context.Context, rejected *grantedToken, err
 	return e
 }
 
-// Confirm notes that the server took a token after it had refused the one before.
-// Replacing that one was right, so the next complaint need not wait.
+// Confirm records that the server accepted a token after it had rejected the previous one. This
+// shows that the replacement was justified, so the next replacement need not wait for the cooldown.
+// Exchange and Transport call it themselves.
 func (s *Source) Confirm(ctx context.Context, t Token) {
 	if t.g == nil {
 		return
@@ -122,9 +126,10 @@ func (s *Source) Confirm(ctx context.Context, t Token) {
 	s.resetCooldown(ctx, t.g)
 }
 
-// resetCooldown lets the server's next complaint about g pass.
+// resetCooldown tells the backend that the server's next rejection of g need not wait for the
+// replacement cooldown.
 func (s *Source) resetCooldown(ctx context.Context, g *grantedToken) {
-	g.acceptance.confirmedGen.Store(g.stamp.Gen) // said again by that complaint, should this be lost
+	g.acceptance.confirmedGen.Store(g.stamp.Gen) // repeated in the next rejection report, in case this call is lost
 	if err := s.manager.backend.Confirm(ctx, g.cred.key, g.stamp, g.cred.serverID); err != nil {
 		s.manager.log.Debug("confirmation not shared", "server", s.name, "err", err)
 	}

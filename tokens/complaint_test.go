@@ -15,7 +15,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// requireCooldown demands that a complaint was paced, and for how long.
+// requireCooldown fails the test unless the replacement was denied by a cooldown, and returns the
+// remaining cooldown.
 func (r exchangeResult) requireCooldown(t *testing.T) time.Duration {
 	t.Helper()
 	e, ok := errors.AsType[*Error](r.Cause)
@@ -51,7 +52,7 @@ func TestRejection_FiftyRejectedRequestsCostOneAcquisition(t *testing.T) {
 	})
 }
 
-// The answer comes when the token that it refuses has long been replaced.
+// The rejection arrives long after the token has been replaced.
 func TestRejection_LateRejectionUsesTheExistingReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -75,7 +76,7 @@ func TestRejection_LateRejectionUsesTheExistingReplacement(t *testing.T) {
 	})
 }
 
-// Archive A cannot ask the provider either, and answers 401.
+// Archive A cannot reach the provider either, and responds with 401.
 func TestRejection_OtherServersKeepWorkingWhileProviderIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -116,7 +117,7 @@ func TestRejection_OtherServersKeepWorkingWhileProviderIsDown(t *testing.T) {
 	})
 }
 
-// A, A, A: a provider that repeats its bytes, and a server that refuses them.
+// The provider returns the same token every time, and server A rejects it.
 func TestRejection_OtherServersKeepWorkingWhileProviderRepeatsToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
@@ -154,8 +155,8 @@ func TestRejection_OtherServersKeepWorkingWhileProviderRepeatsToken(t *testing.T
 	})
 }
 
-// A, B, A, B: two nodes of the provider behind a balancer, each with a cache. Both
-// tokens have been ended for X; Y asks nobody.
+// The provider alternates between two tokens, like two caching replicas behind a load balancer.
+// Server X treats both as revoked, while Y accepts any token.
 func TestRejection_OtherServersKeepWorkingWhileProviderAlternatesTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(n int) (provider.Response, error) { return grantResponse([]string{"b", "a"}[n%2], time.Hour) }}
@@ -176,7 +177,7 @@ func TestRejection_OtherServersKeepWorkingWhileProviderAlternatesTokens(t *testi
 			}
 			time.Sleep(time.Second)
 		}
-		// B at 0, A at 0.5 and B at 1.5 min: each brought other bytes.
+		// Token b at 0, a at 0.5 and b at 1.5 min: each differed from the one before.
 		if n := p.requestCount(); n != 1+3 {
 			t.Errorf("%d requests", n)
 		}
@@ -190,7 +191,7 @@ func TestRejection_OtherServersKeepWorkingWhileProviderAlternatesTokens(t *testi
 	})
 }
 
-// Y has always accepted, so that its complaint is not taken for one like X's.
+// Y has always accepted tokens, so its rejection does not share X's cooldown.
 func TestRejection_ServerThatRejectsEverythingDelaysNoOtherServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(2 * time.Hour)
@@ -212,7 +213,7 @@ func TestRejection_ServerThatRejectsEverythingDelaysNoOtherServer(t *testing.T) 
 			t.Errorf("%d acquisitions, want 7", n)
 		}
 		x.get().requireCooldown(t)
-		y.acceptOnly("tok-8") // the provider ends what there is
+		y.acceptOnly("tok-8") // the provider revokes all current tokens
 		p.latency = 300 * time.Millisecond
 		start := time.Now()
 		if r := y.get(); r.status != http.StatusOK || r.Token.Reveal() != "tok-8" || time.Since(start) != p.latency {
@@ -248,8 +249,8 @@ func TestRejection_CooldownIsAtMostTenMinutes(t *testing.T) {
 	})
 }
 
-// A refresh is under way when the provider ends all tokens. What it brings is
-// refused too, and was not acquired because of the refusal.
+// A refresh is running when the provider revokes all tokens. Its token is rejected too, but was not
+// acquired because of the rejection, so it is replaced as well.
 func TestRejection_TokenFromConcurrentRefreshIsReplacedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -267,13 +268,13 @@ func TestRejection_TokenFromConcurrentRefreshIsReplacedAtOnce(t *testing.T) {
 		if got := x.drainTokens(); r.status != http.StatusOK || r.Replays != 2 || got != "tok-1 tok-2 tok-3" || p.requestCount() != 3 {
 			t.Fatalf("status %d, sent %s, %d acquisitions, %v", r.status, got, p.requestCount(), r.Cause)
 		}
-		x.acceptOnly("tok-4") // and once more: the replay was accepted, which ends the pause
+		x.acceptOnly("tok-4") // once more: the accepted replay has reset the cooldown
 		time.Sleep(newTokenAge)
 		x.expectSuccess("tok-4")
 	})
 }
 
-// What the arbiter is told decides which pauses hold.
+// The backend decides from the rejection report which cooldowns apply.
 func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestProcess(t, newFakeProvider(time.Hour))
@@ -303,12 +304,12 @@ func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 		checkReport("another one, for the first time", backend.Complaint{Server: y.cred.Load().serverID})
 		time.Sleep(newTokenAge)
 		x.rejectWith(http.StatusForbidden, "tok-4")
-		x.get() // it has not seen this one yet
+		x.get() // x has not seen this token yet
 		checkReport("a 403", backend.Complaint{Server: serverID, Accepted: true, Doubtful: true})
 		x.rejectWith(http.StatusUnauthorized, "tok-5")
 		time.Sleep(57 * time.Minute)
 		w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
-			if want.Refused == nil { // the refreshes that using it begins
+			if want.Refused == nil { // a background refresh
 				return backend.Entry{}, &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}
 			}
 			return w.backend.Backend.Fill(ctx, key, want, fill)
@@ -321,8 +322,8 @@ func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 	})
 }
 
-// The server's last answer before it began to refuse counts, however often it has
-// refused since.
+// The report describes the server's last response before it began to reject the token, however
+// often it has rejected it since.
 func TestRejection_ReportSaysAcceptedUntilTheNextTokenIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -340,7 +341,7 @@ func TestRejection_ReportSaysAcceptedUntilTheNextTokenIsRejected(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		p.respond = good
-		x.get() // replaced, and refused too
+		x.get() // the token is replaced, and the replacement is rejected too
 		time.Sleep(backend.MinPace)
 		x.get()
 		wants := w.backend.drainWants()
@@ -377,7 +378,7 @@ func TestRejectedMark_IsPerServerAndToken(t *testing.T) {
 	})
 }
 
-// A proxy in front of X restarted: it refused for a moment.
+// A proxy in front of X restarted and rejected requests for a moment.
 func TestRejectedMark_IsClearedByAcceptance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
@@ -401,8 +402,8 @@ func TestRejectedMark_IsClearedByAcceptance(t *testing.T) {
 	})
 }
 
-// A refusal of a token that has been replaced meanwhile marks nothing: the mark
-// would be in the way of every acceptance, and of the successor's own.
+// A rejection of a token that has already been replaced sets no mark. Such a mark would interfere
+// with later acceptances and with the replacement's own mark.
 func TestRejectedMark_IsNotSetForAReplacedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestProcess(t, newFakeProvider(time.Hour))
@@ -455,7 +456,7 @@ func TestIsReplacementFor_RequiresADifferentValidNewerToken(t *testing.T) {
 	})
 }
 
-// The answer comes when both the refused token and its successor have expired.
+// The rejection arrives after both the rejected token and its replacement have expired.
 func TestRejection_LateRejectionSkipsAnExpiredReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -474,8 +475,8 @@ func TestRejection_LateRejectionSkipsAnExpiredReplacement(t *testing.T) {
 	})
 }
 
-// Where the backend is of no use the process acquires for itself, and is granted the
-// refused bytes again.
+// The backend returns unusable entries, so the process acquires locally and gets the rejected token
+// again.
 func TestRejection_RepeatedTokenStartsCooldownWithoutTheBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
@@ -491,7 +492,7 @@ func TestRejection_RepeatedTokenStartsCooldownWithoutTheBackend(t *testing.T) {
 	})
 }
 
-// Two complaints under way: the first fails, the second brings a token.
+// Two replacement requests are pending. The first fails, and the second yields a token.
 func TestRejection_UploadWaitsForTheLastReplacementRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestProcess(t, newFakeProvider(time.Hour))
@@ -520,14 +521,14 @@ func TestRejection_UploadWaitsForTheLastReplacementRequest(t *testing.T) {
 	})
 }
 
-// A complaint that was paced is not made for every request.
+// During a cooldown, the backend is not contacted for every request.
 func TestRejection_CooldownErrorIsCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestProcess(t, newFakeProvider(time.Hour))
 		x := w.addServer("x")
 		x.warmUp("tok-1")
 		x.rejectWith(http.StatusUnauthorized)
-		x.get() // replaced, and refused too
+		x.get() // the token is replaced, and the replacement is rejected too
 		w.backend.drainWants()
 		time.Sleep(newTokenAge)
 		for range 100 {
@@ -551,13 +552,13 @@ func TestConfirm_CarriesStampAndServerAndResetsTheCooldown(t *testing.T) {
 			t.Fatal(r.status)
 		}
 		want := confirmCall{w.mustToken().g.stamp, x.cred.Load().serverID}
-		y.get() // accepts without having refused
+		y.get() // y accepts without an earlier rejection
 		if got := w.backend.confirms; len(got) != 1 || got[0] != want {
 			t.Errorf("confirmed %+v, want %+v", got, want)
 		}
 		time.Sleep(newTokenAge)
 		x.acceptOnly("tok-3")
-		x.expectSuccess("tok-3") // within the pause, had it not been confirmed
+		x.expectSuccess("tok-3") // would fall into the cooldown without the confirmation
 		if p.requestCount() != 3 {
 			t.Errorf("%d acquisitions", p.requestCount())
 		}
@@ -584,8 +585,8 @@ func TestConfirm_IsRepeatedInTheNextRejectionReport(t *testing.T) {
 	})
 }
 
-// The one who complains first leaves. Who came after him, and who holds an upload
-// back, wait for the same complaint.
+// The caller that requested the replacement gives up. A later caller and a waiting upload depend on
+// the same replacement.
 func TestRejection_CancelledCallerDoesNotAffectOthers(t *testing.T) {
 	for name, leave := range map[string]func(context.Context) (context.Context, context.CancelFunc){
 		"cancelled": context.WithCancel,
@@ -697,7 +698,7 @@ func TestRejection_AfterCloseReportsErrClosed(t *testing.T) {
 	})
 }
 
-// A stop ends a complaint that hangs.
+// Close cancels a replacement request that hangs.
 func TestRejection_CloseCancelsTheReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -719,14 +720,14 @@ func TestRejection_CloseCancelsTheReplacement(t *testing.T) {
 	})
 }
 
-// A rotated secret: the held token is of the old one.
+// After a secret rotation, the cached token still belongs to the old secret.
 func TestRejection_OfAnOldCredentialsTokenRequestsAnyToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, q := newFakeProvider(time.Hour), &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("new", time.Hour) }}
 		w := newTestProcess(t, p)
 		x := w.addServer("x")
 		x.warmUp("tok-1")
-		q.latency = time.Minute // what is asked for behind does not come
+		q.latency = time.Minute // the background refresh does not finish
 		w.mustSet(SourceConfig{Name: "x", Credential: testCredential("rotated"), Provider: q, URL: x.url})
 		x.acceptOnly("new")
 		w.backend.drainWants()
@@ -743,8 +744,8 @@ func TestRejection_OfAnOldCredentialsTokenRequestsAnyToken(t *testing.T) {
 	})
 }
 
-// What this process cannot use has not been refused by any server: the pause of the
-// complaint that brought it does not hold.
+// No server has rejected an entry that this process cannot use, so the cooldown of the replacement
+// that produced it does not apply.
 func TestRejection_UnusableReplacementIsReplacedDespiteCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := backend.NewClock(nil)
@@ -753,7 +754,7 @@ func TestRejection_UnusableReplacementIsReplacedDespiteCooldown(t *testing.T) {
 		p := newFakeProvider(time.Hour)
 		v := joinBackend(t, p, b, backend.NewClock(func() time.Time { return time.Now().Add(-100 * 24 * time.Hour) }))
 		w := joinBackend(t, p, b, clock)
-		v.backend.dropConfirms = true // or the pause would have ended
+		v.backend.dropConfirms = true // otherwise the confirmation would reset the cooldown
 		xv, xw := v.addServer("x"), w.addServer("x")
 		xw.warmUp("tok-1")
 		xv.acceptOnly("tok-2", "tok-3")

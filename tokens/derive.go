@@ -9,11 +9,11 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// The key of a credential takes 0.13 s of a core (see Root), and is needed when its token
-// is first asked for. So a start waits for none: each is derived behind it, or by the
-// first who asks.
+// Deriving the keys of a credential takes 0.13 s of CPU time (see Root), and they are not needed
+// before its token is first requested. Start therefore does not wait for them. They are derived in
+// the background, or by the first caller that needs them.
 
-// deriveKeys gives a credential its names and seal, which follow from the root.
+// deriveKeys derives the credential's cache key, sealing keys and server ID from the root.
 func (c *activeCredential) deriveKeys(from Credential) (err error) {
 	if c.tokenSealer, err = newSealer(from); err == nil {
 		c.serverID = c.serverIDOf(originOf(c.origin))
@@ -21,7 +21,7 @@ func (c *activeCredential) deriveKeys(from Credential) (err error) {
 	return err
 }
 
-// originOf is how a URL's origin is named, "" for none.
+// originOf returns the origin of u as a string, or "" if u is nil.
 func originOf(u *url.URL) string {
 	if u == nil {
 		return ""
@@ -29,7 +29,8 @@ func originOf(u *url.URL) string {
 	return netutil.Origin(u)
 }
 
-// readyCredential returns what a source works with, whose key the backend has been told of.
+// readyCredential returns the credential of a source. If necessary, it first derives the
+// credential's keys and registers its cache key with the backend.
 func (m *Manager) readyCredential(s *Source) *activeCredential {
 	c := s.cred.Load()
 	if c == nil {
@@ -49,7 +50,7 @@ func (m *Manager) readyCredential(s *Source) *activeCredential {
 	return c
 }
 
-// deriveKeys derives the keys of those sources that have none yet.
+// deriveKeys derives the keys of the sources that have none yet.
 func (m *Manager) deriveKeys(sources []*Source, workers int) {
 	taskgroup.Each(m.log, "derive key", workers, sources, func(s *Source) {
 		if s.cred.Load() == nil && !m.tasks.Closed() {
@@ -58,7 +59,8 @@ func (m *Manager) deriveKeys(sources []*Source, workers int) {
 	})
 }
 
-// deriveKeysInBackground does so behind a start. It leaves a core to those who ask.
+// deriveKeysInBackground derives and registers the keys of all sources after Start. It leaves one
+// core free for callers that need a token.
 func (m *Manager) deriveKeysInBackground(context.Context) {
 	m.deriveKeys(m.Sources(), max(1, runtime.GOMAXPROCS(0)-1))
 	m.registerMu.Lock()
@@ -68,7 +70,8 @@ func (m *Manager) deriveKeysInBackground(context.Context) {
 	}
 }
 
-// registerKeysLocked makes this process take part for all keys that are known. It needs serving.
+// registerKeysLocked passes all cache keys derived so far to the backend, so that this process
+// takes part in sharing their tokens. The caller holds m.registerMu.
 func (m *Manager) registerKeysLocked() error {
 	var registered []*activeCredential
 	for _, s := range m.Sources() {

@@ -1,17 +1,51 @@
-// Package tokens keeps a valid bearer token at hand for each server.
+// Package tokens adds OAuth2 bearer tokens to a program's HTTP requests. It caches the
+// token of each server, renews it before it expires, and replaces it if the server rejects
+// it. With a shared backend, all processes of a fleet use one token instead of each
+// requesting its own.
 //
-// A Source is a handle on one server's token. A fresh token costs one atomic
-// load and one reading of the monotonic clock. In the refresh window the caller
-// gets the held token at once, and one Fill runs behind it. Without a usable
-// token the caller joins the flight of the backend, which lets the whole fleet
-// acquire once. When the server refuses a token, the Source asks for a newer one and
-// names the refused one by its stamp, so a late complaint cannot touch a later token.
-// The refused token stays in service until it is replaced: other servers may take it.
-// A server that does not take a new token yet is sent the one before for a few seconds.
+//	manager, err := tokens.Open(tokens.Config{Backend: backend.NewMemory(nil)}, tokens.Server{
+//		Name: "archive",
+//		URL:  "https://archive.example.org/dicom-web",
+//		Client: provider.Config{
+//			TokenEndpoint: "https://login.example.org/token",
+//			ClientID:      "radiology",
+//			ClientSecret:  provider.NewSecret(os.Getenv("CLIENT_SECRET")),
+//		},
+//	})
+//	if err != nil {
+//		return err
+//	}
+//	defer manager.Close(context.Background())
 //
-// A program begins with Open. The Manager that it gets owns its backend: it tells it
-// which keys are configured here, starts it and closes it.
+//	resp, err := manager.Client("archive").Get("https://archive.example.org/dicom-web/studies")
 //
-// What goes into a backend is sealed under the credential; neither the backend
-// nor who shares it can read or use a token.
+// To share tokens between processes, use a backend from package backend/gossip or
+// backend/redis. The [Manager] owns its backend: it starts it, registers the configured
+// servers with it, and closes it.
+//
+// # Caching and renewal
+//
+// A [Source] provides the token of one server, which is any HTTP service that requires
+// tokens, such as a DICOMweb archive. Reading a cached token costs one atomic load and one
+// reading of the monotonic clock. If the token is due for renewal, the caller still gets
+// it at once, and one refresh runs in the background. If there is no valid token, the
+// caller waits for the backend's flight (singleflight call), in which one node requests a
+// token for the whole fleet.
+//
+// # Rejected tokens
+//
+// A server rejects a token, usually with a 401; an identity provider refuses a token
+// request. Some exported names, such as [Outcome].Refused, say "refused" for a rejection.
+//
+// After a rejection, the Source requests a newer token. It identifies the rejected token
+// by its stamp (version), so a late rejection cannot affect a later token. The rejected
+// token stays in use until it is replaced, because other servers may accept it. A cooldown
+// limits how often one server can cause a replacement. If a server does not accept a new
+// token yet, it is sent the previous token for a few seconds.
+//
+// # Encryption
+//
+// Tokens are sealed (encrypted and authenticated) under a key derived from the client
+// secret before they reach the backend. Neither the backend nor a process without that
+// secret can read or use them.
 package tokens

@@ -13,7 +13,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// checkEarlyExpiryWarning demands that a process says so in its log once, or not at all.
+// checkEarlyExpiryWarning checks that the process logged the warning exactly once, or not at all if
+// want is false.
 func (w *testProcess) checkEarlyExpiryWarning(want bool) {
 	w.t.Helper()
 	n := strings.Count(w.log.String(), "tokens are repeatedly refused before they expire")
@@ -22,8 +23,8 @@ func (w *testProcess) checkEarlyExpiryWarning(want bool) {
 	}
 }
 
-// acceptOnlyNewest makes a server take the token that a provider granted last: it keeps one
-// live token per client.
+// acceptOnlyNewest makes the server accept only the provider's latest token, as if the provider
+// kept one live token per client.
 func (s *fakeServer) acceptOnlyNewest(p *fakeProvider) {
 	s.status = func(token string) int {
 		if token == fmt.Sprintf("tok-%d", p.requestCount()) {
@@ -33,8 +34,7 @@ func (s *fakeServer) acceptOnlyNewest(p *fakeProvider) {
 	}
 }
 
-// Two processes that do not share end each other's tokens. Neither knows of the
-// other.
+// Two processes that do not share revoke each other's tokens. Neither knows about the other.
 func TestEndsEarly_WarnsIfProcessesDoNotShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -74,12 +74,12 @@ func TestEndsEarly_WarnsIfProcessesDoNotShare(t *testing.T) {
 	})
 }
 
-// What looks like it for a while, and is something else.
+// These situations resemble early expiry for a while, but have other causes.
 func TestEndsEarly_NoFalseAlarm(t *testing.T) {
 	for name, c := range map[string]struct {
 		status      func(p *fakeProvider, x *fakeServer) func(token string) int
-		every       time.Duration // a request
-		maxRequests int           // acquisitions in a day, with tokens of an hour that are renewed after 52 to 55 min
+		every       time.Duration // interval between requests
+		maxRequests int           // token requests per day; one-hour tokens are renewed after 52 to 55 min
 	}{
 		"one of three replicas refuses every token":         {rejectPeriodically(3, 0), 10 * time.Second, 3 * 24},
 		"replicas refuse at random, twice in a row as well": {rejectPeriodically(13, 3, 7, 8), 10 * time.Second, 24 * 60},
@@ -139,7 +139,8 @@ func TestEndsEarly_NoFalseAlarm(t *testing.T) {
 	}
 }
 
-// rejectPeriodically makes a server refuse some requests of every so many, whatever the token.
+// rejectPeriodically makes a server reject the given positions in each cycle of requests, whatever
+// the token.
 func rejectPeriodically(every int, rejected ...int) func(*fakeProvider, *fakeServer) func(string) int {
 	return func(*fakeProvider, *fakeServer) func(string) int {
 		requests := 0
@@ -152,7 +153,8 @@ func rejectPeriodically(every int, rejected ...int) func(*fakeProvider, *fakeSer
 	}
 }
 
-// acceptForDuration is a server that takes a token for no longer than d after its grant.
+// acceptForDuration returns a status function that accepts tokens only for d after the last token
+// request.
 func (p *fakeProvider) acceptForDuration(d time.Duration) func(string) int {
 	return func(string) int {
 		p.mu.Lock()
@@ -164,8 +166,8 @@ func (p *fakeProvider) acceptForDuration(d time.Duration) func(string) int {
 	}
 }
 
-// Processes that share are not told to: the one that renews early ends the token that
-// the other's requests are on their way with.
+// Processes that already share must not be advised to. Here one of them renews early, which revokes
+// the token of the other's requests in flight.
 func TestEndsEarly_DoesNotWarnIfProcessesShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Minute)

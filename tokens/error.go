@@ -12,24 +12,24 @@ import (
 )
 
 var (
-	// ErrPaced says that a refused token was not replaced, because the last
-	// replacement is recent and brought no token that the server takes: its refusal
-	// means "not allowed", and the caller passes it on.
+	// ErrPaced means that a rejected token was not replaced because of the replacement cooldown:
+	// the last replacement is recent, and the server did not accept that token either. The
+	// rejection then means "not allowed", and the caller should pass it on.
 	ErrPaced = errors.New("the last replacement is too recent")
-	// ErrAccepted says that a token was not complained about, because this server
-	// has just taken it: the refusal is about the request, not the token.
+	// ErrAccepted means that no replacement was requested because the server has just accepted the
+	// same token. The rejection is about the request, not the token.
 	ErrAccepted = errors.New("server has just accepted this token")
 
 	errExpiredOnArrival = errors.New("token expired before it arrived")
 )
 
-// Error says why there is no token for a server. It holds no secret.
+// Error explains why there is no token for a server. It contains no secret.
 type Error struct {
 	Code       provider.Code
 	Server     string
-	RetryAfter time.Duration  // asking earlier gives the same answer; 0: not known
-	Words      provider.Words // what the provider said, where this node was told
-	Hint       string         // what an operator does about it; empty: what the code says
+	RetryAfter time.Duration  // an earlier retry gives the same error; 0 if unknown
+	Words      provider.Words // the provider's error response, if this node made the token request
+	Hint       string         // advice for the operator; empty if there is nothing to add to Code
 	Err        error
 }
 
@@ -39,12 +39,13 @@ func (e *Error) Error() string { return fmt.Sprintf("server %q: %v", e.Server, e
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// logAttrs are what a log says of the error.
+// logAttrs returns the error as key-value pairs for slog.
 func (e *Error) logAttrs() []any {
 	return []any{"server", e.Server, "code", string(e.Code), "retry_after", e.RetryAfter.Round(time.Millisecond), "cause", e.Err, "hint", e.Hint}
 }
 
-// newError gives err the code of what it means to the user of a server.
+// newError wraps err in an *Error with the code that describes it to the users of a server. If err
+// already contains an *Error, that one is returned.
 func newError(server string, err error) *Error {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e
@@ -64,11 +65,11 @@ func newError(server string, err error) *Error {
 	return e
 }
 
-// hintPeerRefused is about a refusal that another node met. What crosses between nodes is its
-// code with a clue, and its pause, never the provider's words.
+// hintPeerRefused is the hint for a refusal that another node received. Only the error code, a hint
+// code and the backoff are sent between nodes, never the provider's text.
 const hintPeerRefused = "another node asked the identity provider and got no token; that node's log and status say why"
 
-// addProviderDetails adds what the provider said, and what helps.
+// addProviderDetails copies the provider's error response and the hint from a refusal.
 func (e *Error) addProviderDetails(r *backend.Refusal) {
 	if r.Err == nil {
 		e.Hint, e.Err = hintPeerRefused, fmt.Errorf("asked by another node: %w", r)
@@ -77,7 +78,7 @@ func (e *Error) addProviderDetails(r *backend.Refusal) {
 		}
 		return
 	}
-	for err := r.Err; err != nil; { // of a wrapped refusal the innermost that says something
+	for err := r.Err; err != nil; { // among wrapped errors, the innermost details win
 		p, ok := errors.AsType[*provider.Error](err)
 		if !ok {
 			return
@@ -90,7 +91,7 @@ func (e *Error) addProviderDetails(r *backend.Refusal) {
 	}
 }
 
-// firstHintCode names the first hint among the causes of a failure that has a name.
+// firstHintCode returns the code of the first hint in the error chain that has one, or "".
 func firstHintCode(e *provider.Error) string {
 	for cause, ok := e, true; ok; cause, ok = errors.AsType[*provider.Error](cause.Err) {
 		if code := cause.Clue(); code != "" {
@@ -100,7 +101,8 @@ func firstHintCode(e *provider.Error) string {
 	return ""
 }
 
-// knownCode keeps what a peer sent out of logs and labels unless it is a code.
+// knownCode returns s if it is a known error code, and CodeInternal otherwise. This keeps arbitrary
+// text from peers out of logs and metric labels.
 func knownCode(s string) provider.Code {
 	switch c := provider.Code(s); c {
 	case provider.CodeAcquisition, provider.CodeExpired, provider.CodeValidation, provider.CodeResponse,
@@ -111,8 +113,9 @@ func knownCode(s string) provider.Code {
 	return provider.CodeInternal
 }
 
-// toRefusal turns a failed fetch into what the fleet is told. A stop of this
-// process is none: it says nothing about the provider.
+// toRefusal converts a failed token request to the refusal that is shared with the fleet. A
+// cancellation is returned unchanged: it means that this process is stopping, and says nothing
+// about the provider.
 func toRefusal(err error, probe func(context.Context) error) error {
 	if errors.Is(err, context.Canceled) {
 		return err
@@ -134,7 +137,8 @@ func toRefusal(err error, probe func(context.Context) error) error {
 	return r
 }
 
-// backendReach are for whom a failure of each reach speaks.
+// backendReach maps how far a token request got to the backend's Reach, which decides which nodes
+// have to back off.
 var backendReach = map[provider.Reach]backend.Reach{
 	provider.Answered: backend.Word, provider.Unreachable: backend.NoWay, provider.Unanswered: backend.NoAnswer,
 }

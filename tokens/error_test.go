@@ -52,7 +52,7 @@ func TestNewError_IncludesProviderMessageOnTheRequestingNode(t *testing.T) {
 			t.Errorf("%s: words %+v, hint %q", name, e.Words, e.Hint)
 		}
 	}
-	// What a peer was told crosses as a code.
+	// Only the error code of a peer's refusal reaches this node.
 	e := newError("pacs", &backend.Refusal{Code: "AUTH-001", RetryAfter: time.Minute})
 	if !e.Words.IsZero() || e.Hint != hintPeerRefused || !strings.Contains(e.Error(), "asked by another node") {
 		t.Errorf("of a peer: %+v", e)
@@ -62,7 +62,7 @@ func TestNewError_IncludesProviderMessageOnTheRequestingNode(t *testing.T) {
 	}
 }
 
-// The whole fleet reads why, whichever node was told.
+// Every node can show the hint, whichever node made the token request.
 func TestNewError_IncludesTheHintFromAnotherNode(t *testing.T) {
 	const hint = "Google: there is no such client; check ClientId"
 	inner := &provider.Error{Code: provider.CodeCredentials, Hint: hint, Words: provider.Words{Description: "canary"}}
@@ -125,7 +125,7 @@ func TestMetrics_KeepBothFamiliesOfNames(t *testing.T) {
 	}
 }
 
-// unreachableProvider is a provider that cannot be reached, until it can.
+// unreachableProvider is a provider that cannot be reached if err is set.
 type unreachableProvider struct{ err error }
 
 func (p unreachableProvider) Fetch(context.Context) (provider.Response, error) {
@@ -137,8 +137,8 @@ func (p unreachableProvider) Fetch(context.Context) (provider.Response, error) {
 
 func (p unreachableProvider) Probe(context.Context) error { return p.err }
 
-// A CA file is renewed: another provider is at work for the same key. Who looks for
-// the lost way must not look by the old one for ever.
+// After a CA file is renewed, the same key has a new provider. The background probe must switch to
+// it instead of using the old one forever.
 func TestToRefusal_ProbeUsesTheCurrentProvider(t *testing.T) {
 	w := newTestProcess(t, unreachableProvider{errors.New("unknown authority")})
 	key := w.source.Key()
@@ -156,7 +156,7 @@ func TestToRefusal_ProbeUsesTheCurrentProvider(t *testing.T) {
 		t.Errorf("with the renewed one at work: %v", err)
 	}
 	w.manager.mu.Lock()
-	delete(w.manager.keys, key) // rotated away
+	delete(w.manager.keys, key) // as if the secret had been rotated
 	w.manager.mu.Unlock()
 	if err := r.Probe(t.Context()); err != nil {
 		t.Errorf("of a key that nobody asks for: %v", err)

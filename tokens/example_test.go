@@ -14,7 +14,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// openExampleManager returns a manager of one server, and that server's URL.
+// openExampleManager starts a provider and an archive, and returns a manager for the archive and
+// its URL.
 func openExampleManager() (manager *tokens.Manager, url string, stop func()) {
 	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
@@ -35,8 +36,8 @@ func openExampleManager() (manager *tokens.Manager, url string, stop func()) {
 	}
 }
 
-// A program on its own: its client sends each request with a token that is renewed
-// in time, and replaced when the server refuses it.
+// A standalone program. Its client sends each request with a token that is renewed in time, and
+// replaced if the server rejects it.
 func Example() {
 	manager, archive, stop := openExampleManager()
 	defer stop()
@@ -52,7 +53,7 @@ func Example() {
 	// Output: got Bearer secret-token
 }
 
-// A program that knows golang.org/x/oauth2 uses a source as a TokenSource.
+// A program that uses golang.org/x/oauth2 can use a Source as its TokenSource.
 func ExampleSource_OAuth2() {
 	manager, _, stop := openExampleManager()
 	defer stop()
@@ -68,7 +69,7 @@ func ExampleSource_OAuth2() {
 	// Output: Bearer secret-token true
 }
 
-// Transport puts the token into a client of one's own.
+// Transport adds the token to the requests of your own http.Client.
 func ExampleSource_Transport() {
 	manager, archive, stop := openExampleManager()
 	defer stop()
@@ -86,7 +87,7 @@ func ExampleSource_Transport() {
 	// Output: got Bearer secret-token
 }
 
-// Tokens do not show themselves.
+// A Token is redacted when it is printed.
 func ExampleToken() {
 	manager, _, stop := openExampleManager()
 	defer stop()

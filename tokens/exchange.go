@@ -11,51 +11,57 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// MaxReplays is how often a refused request is worth sending again with another token.
-// The first replay may be with the token before a new one, or with one that somebody
-// acquired before the refusal, and which is refused with it: after a partition two live
-// tokens of one credential are about. The second has one that was acquired since.
+// MaxReplays is how often a rejected request is sent again with another token. The first replay may
+// use the previous token, or a token that was acquired before the rejection and is rejected as
+// well: after a network partition, a credential can have two live tokens. The second replay then
+// uses a token acquired after the rejection.
 const MaxReplays = 2
 
 const (
-	// newTokenAge is for how long after its grant a refused token may yet be taken: a
-	// clock behind the provider's, or a replica that has not heard of it.
+	// newTokenAge is the age below which a rejected token may still be accepted on a retry. The
+	// server's clock may be behind the provider's, or a replica may not know the token yet.
 	newTokenAge = 2 * time.Second
-	// newTokenRetryDelay is how long to wait before such a token is tried once more.
+	// newTokenRetryDelay is how long to wait before such a token is retried.
 	newTokenRetryDelay = time.Second
 )
 
-// Attempts is how one request is sent, maybe more than once.
+// Attempts sends one request on behalf of Source.Exchange, possibly several times.
 type Attempts interface {
-	// Repeatable reports, before the first attempt, whether another one is sure to
-	// be possible.
+	// Repeatable reports, before the first attempt, whether a second attempt is certain to be
+	// possible.
 	Repeatable() bool
-	// Send makes an attempt. An answer that asks for a token is no error.
+	// Send makes one attempt with the given token. A response that rejects the token is not an
+	// error.
 	Send(t Token) (*http.Response, error)
-	// Rewind ends the attempt under way and reports whether there can be another.
+	// Rewind ends the current attempt and reports whether another one is possible.
 	Rewind() bool
-	// Strays reports whether an answer is a redirect that nobody follows, since it
-	// leads to where the token must not go: a guard's to its login page, as a rule.
+	// Strays reports whether a response is a redirect that will not be followed because the token
+	// must not be sent to its target. Typically an authenticating proxy is redirecting to its login
+	// page.
 	Strays(resp *http.Response) bool
 }
 
-// Outcome is what an Exchange came to, beside the answer.
+// Outcome describes what happened to the token during an Exchange.
 type Outcome struct {
-	Token   Token // the last one sent
+	Token Token // the last token sent
+	// Replays is how often the request was sent again with another token.
 	Replays int
-	Refused bool  // the answer stands for a refusal of the token
-	Cause   error // of a refusal: why no other token was tried; nil when one was, and refused too
+	Refused bool  // the response is a rejection of the token
+	Cause   error // if Refused, why no other token was tried; nil if one was tried and rejected too
 }
 
-// ErrUnrepeatable is the Cause of a refusal whose request could not be sent again.
-// What is sent next goes with a token that the server takes, as far as is known.
+// ErrUnrepeatable is the Outcome.Cause if a rejected request could not be sent again. The next
+// request uses a token that the server is expected to accept.
 var ErrUnrepeatable = errors.New("request cannot be sent again")
 
-// Exchange sends a request to the source's server with its token and, where the
-// server refuses that, again with another: the one before, if the server has not begun
-// to take a new one, else a newer one. A refused token is complained about and stays in
-// service for every server that takes it. An error says that there is no answer: there
-// was no token, or Send failed.
+// Exchange sends a request to the source's server with the current token. If the server rejects the
+// token, Exchange sends the request again with another one: the previous token if the server has
+// not yet accepted the new one, and otherwise a replacement. A rejected token is reported to the
+// backend, but stays in use for every server that accepts it. An error means that there is no
+// response, because no token was available or Send failed.
+//
+// Exchange is the low-level interface that the application's proxy uses. Most programs use
+// Transport.
 func (s *Source) Exchange(req *http.Request, a Attempts) (*http.Response, Outcome, error) {
 	t, err := s.Use(req.Context())
 	if err != nil {
@@ -71,19 +77,20 @@ func (s *Source) Exchange(req *http.Request, a Attempts) (*http.Response, Outcom
 	return resp, x.Outcome, err
 }
 
-// exchangeState is an Exchange under way.
+// exchangeState is the state of one call of Exchange.
 type exchangeState struct {
 	source           *Source
 	req              *http.Request
 	attempts         Attempts
-	nonReplayable    bool          // it cannot be repeated
-	sentUnaccepted   bool          // the server had not taken the token yet as it was sent
-	rejectedNewer    *grantedToken // refused by the server, which is sent the token before it now; else nil
-	retriedSameToken bool          // for a refused token to be taken after all
-	firstRejectedAt  time.Duration // of the first refusal, on the manager's clock
+	nonReplayable    bool          // the request can be sent only once
+	sentUnaccepted   bool          // the server had not yet accepted the newest token when the attempt began
+	rejectedNewer    *grantedToken // while the previous token is sent as a fallback, the rejected newer one; else nil
+	retriedSameToken bool          // the request has already waited and retried a rejected token
+	firstRejectedAt  time.Duration // on the manager's clock; 0 before the first rejection
 	Outcome
 }
 
+// run sends the request until a response is final.
 func (x *exchangeState) run() (*http.Response, error) {
 	for {
 		x.sentUnaccepted = x.rejectedNewer != nil || !x.Token.g.acceptance.accepted.Load()
@@ -110,16 +117,19 @@ func (x *exchangeState) run() (*http.Response, error) {
 	}
 }
 
-// handleAcceptance notes that the server took the token. What it had refused the one before
-// with may have been an upload, which nobody could repeat: then a later one says
-// what a replay would have, if nothing has been refused for as long as the shortest
-// pause. Other requests do not, nor do the first ones: a server may well refuse
-// uploads only, or some of them, whatever the token.
+// handleAcceptance records that the server accepted the token, and confirms the replacement if a
+// replay succeeded.
+//
+// If the previous token was rejected on an upload that could not be replayed, a later upload
+// confirms the replacement instead, provided that nothing has been rejected for the minimum
+// cooldown. Other requests and earlier uploads confirm nothing, because a server may reject only
+// uploads, or only some of them, whatever the token.
 func (x *exchangeState) handleAcceptance() {
 	g := x.Token.g
 	if newer := x.rejectedNewer; newer != nil {
 		x.source.Accepted(x.Token)
-		// If g is from the other side of a divided fleet, its grant may have ended the newer one.
+		// If g comes from the other side of a network partition, issuing it may have revoked the
+		// newer token.
 		if (g.stamp.Gen == newer.stamp.Gen || g.requestedAt > newer.requestedAt) && newer.acceptance.confirmedGen.Load() == 0 {
 			x.source.resetCooldown(x.req.Context(), newer)
 		}
@@ -139,8 +149,9 @@ func (x *exchangeState) handleAcceptance() {
 	x.source.Accepted(x.Token)
 }
 
-// recordEarlyExpiry notes that the server took the token after it had refused the one before.
-// One whose life is a guess says nothing.
+// recordEarlyExpiry records that the server accepted the token after it had rejected the previous
+// one, and logs a warning if that keeps happening. Tokens with an assumed lifetime are not counted,
+// because their real expiry is unknown.
 func (x *exchangeState) recordEarlyExpiry() {
 	m, next := x.source.manager, x.Token.g
 	if !next.assumed && next.cred.history.recordEarlyExpiry(next.stamp, m.clock.Now(), next.usableUntil-next.requestedAt) {
@@ -148,8 +159,8 @@ func (x *exchangeState) recordEarlyExpiry() {
 	}
 }
 
-// handleRejection deals with a refusal: it returns what to try next, or notes why nothing
-// is. The attempt is ended at once, so that no more of an upload goes to waste.
+// handleRejection returns the token for the next attempt, or sets x.Cause to the reason why there
+// is none. It ends the current attempt at once, so that no more of an upload is sent in vain.
 func (x *exchangeState) handleRejection(class responseClass, resp *http.Response) (next Token, retry bool) {
 	if x.firstRejectedAt == 0 {
 		x.firstRejectedAt = x.source.manager.now()
@@ -171,23 +182,24 @@ func (x *exchangeState) handleRejection(class responseClass, resp *http.Response
 	return Token{g}, true
 }
 
-// attributeRejection returns the token that a refusal is about and what it says of that: accepted,
-// where it is about the request. Each refusal counts, whatever comes of it.
+// attributeRejection counts a rejection and returns the token at fault, with the class of the
+// rejection. The class is classAccepted if the request, not the token, caused it.
 func (x *exchangeState) attributeRejection(class responseClass) (*grantedToken, responseClass) {
 	rejected := x.Token.g
 	rejected.acceptance.rejections.Add(1)
 	if class == classAmbiguous && !rejected.acceptance.blamesToken() {
 		return rejected, classAccepted
 	}
-	if newer := x.rejectedNewer; newer != nil { // the server takes neither
+	if newer := x.rejectedNewer; newer != nil { // the server rejects both the new token and the fallback
 		x.rejectedNewer = nil
 		return newer, classUnauthorized
 	}
 	return rejected, class
 }
 
-// chooseRetryToken returns what to send instead of a refused token, which may be that one once more.
-// It is nil if there is nothing, and Cause then says why, unless another was tried.
+// chooseRetryToken returns the token to send after a rejection, which may be the same token again.
+// If there is none, it returns nil or sets x.Cause. x.Cause stays nil if a replacement has already
+// been tried.
 func (x *exchangeState) chooseRetryToken(rejected *grantedToken, class responseClass, canReplay bool) (g *grantedToken) {
 	s, now, ambiguous := x.source, x.source.manager.now(), class != classUnauthorized
 	isNew := !x.retriedSameToken && (now-rejected.requestedAt < newTokenAge || rejected.cred.history.deservesRetry(rejected.stamp))
@@ -198,14 +210,14 @@ func (x *exchangeState) chooseRetryToken(rejected *grantedToken, class responseC
 			return fallback
 		}
 		if x.sentUnaccepted && g.isSameAndAccepted(rejected, now) {
-			return g // since it was sent
+			return g // the server has accepted the token since this attempt began
 		}
 	}
 	switch {
-	case x.rejectedNewer == nil && g.isReplacementFor(rejected, now): // another request's complaint was carried out
+	case x.rejectedNewer == nil && g.isReplacementFor(rejected, now): // another request has already obtained a replacement
 	case x.Replays > 0 && rejected.requestedAt >= x.firstRejectedAt:
 		s.markRejected(rejected, ambiguous)
-		return nil // it was acquired for this request, and is refused too
+		return nil // the replacement acquired for this request was rejected too
 	case class == classAccepted:
 		x.Cause = &Error{Code: provider.CodeValidation, Server: s.name, Err: ErrAccepted}
 	case isNew && canReplay:
@@ -220,22 +232,22 @@ func (x *exchangeState) chooseRetryToken(rejected *grantedToken, class responseC
 	return g
 }
 
-// isSafeToReplay reports whether the answer leaves it open that the request has been
-// carried out: what changes something is then not sent twice.
+// isSafeToReplay reports whether the request may be sent again. After a 2xx or 303 the server may
+// have processed it, so only GET and HEAD are replayed.
 func (x *exchangeState) isSafeToReplay(resp *http.Response) bool {
 	processed := resp.StatusCode < 300 || resp.StatusCode == http.StatusSeeOther
 	return !processed || x.req.Method == http.MethodGet || x.req.Method == http.MethodHead
 }
 
-// maxDrain is what is read of an answer nobody wants, to keep its connection: an
-// error text, and cheaper than a new TLS handshake.
+// maxDrain is how much of an unwanted response is read in order to keep its connection. It is
+// enough for an error text, and cheaper than a new TLS handshake.
 const maxDrain = 16 << 10
 
-// drainTimeout is how long that may take: no longer than a caller notices.
+// drainTimeout limits that reading, so that a caller hardly notices it.
 const drainTimeout = 2 * time.Second
 
-// discardResponse ends an answer that nobody gets. One of unknown length is cut off, and so is
-// one that takes its time: it could drip for ever.
+// discardResponse drains and closes a response that is not passed on. A body of unknown length is
+// not drained, and a slow one is cut off, because either could trickle in forever.
 func discardResponse(resp *http.Response) {
 	if 0 <= resp.ContentLength && resp.ContentLength <= maxDrain {
 		timeout := time.AfterFunc(drainTimeout, func() { resp.Body.Close() })
@@ -245,9 +257,9 @@ func discardResponse(resp *http.Response) {
 	resp.Body.Close()
 }
 
-// chooseNonReplayableToken decides what a request that can be sent once only is sent with: the token before a
-// new one that the server has just refused, or what is in service after the end of a
-// complaint about the token.
+// chooseNonReplayableToken selects the token for a request that can be sent only once. If the
+// server has just rejected a new token, it selects the previous one. If a replacement is pending,
+// it waits and then selects the cached token.
 func (x *exchangeState) chooseNonReplayableToken() (err error) {
 	fallback, done, wait := x.source.tokenForNonReplayable(x.Token.g)
 	switch {
@@ -268,7 +280,7 @@ func (x *exchangeState) chooseNonReplayableToken() (err error) {
 	return err
 }
 
-// tokenAfterDelay waits and returns what is in service then.
+// tokenAfterDelay waits and then returns the current token.
 func (x *exchangeState) tokenAfterDelay(wait time.Duration) (*grantedToken, error) {
 	ctx := x.req.Context()
 	if !taskgroup.Sleep(ctx, wait) {

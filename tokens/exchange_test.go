@@ -19,7 +19,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Where anything will do, the path says whether a page can be meant.
+// If the request accepts any media type, the path decides whether HTML is expected.
 func TestClassifyResponse_PathDecidesIfAnyMediaTypeIsAccepted(t *testing.T) {
 	tasks := taskgroup.New(nil)
 	for path, want := range map[string]responseClass{
@@ -48,13 +48,13 @@ func TestClassifyResponse(t *testing.T) {
 		{200, "", "", "", classAccepted},
 		{204, "", "application/json", "", classAccepted},
 		{304, "", "", "", classAccepted},
-		{404, "", "application/json", "text/html", classAccepted}, // a plain error page: it has looked for the study
+		{404, "", "application/json", "text/html", classAccepted}, // a plain error page: the server searched for the study
 		{409, "", "", "", classAccepted},
 		{401, "", "", "", classUnauthorized},
 		{401, "", "application/json", "text/html", classUnauthorized},
 		{403, "", "", "", classAmbiguous},
 		{403, "", "application/json", "application/json", classAmbiguous},
-		{403, "", "application/json", "text/html", classLogin}, // oauth2-proxy's, with its way to the login
+		{403, "", "application/json", "text/html", classLogin}, // oauth2-proxy's page with its login link
 		{407, "", "", "", classUnknown},
 		{429, "", "", "", classUnknown},
 		{500, "", "", "", classUnknown},
@@ -67,16 +67,16 @@ func TestClassifyResponse(t *testing.T) {
 		{308, "http://x.example/", "", "", classAmbiguous},
 		{302, "https://X.example:443/studies/", "", "", classAccepted},
 		{302, "/studies/", "", "", classAccepted},
-		{302, "", "", "", classAccepted}, // leads nowhere
+		{302, "", "", "", classAccepted}, // no target
 		{300, "https://login.example/", "", "", classAccepted},
-		{201, "https://login.example/", "", "", classAccepted}, // where the new thing is
-		// A page where data was asked for.
+		{201, "https://login.example/", "", "", classAccepted}, // the location of the created resource
+		// An HTML page in response to a request for data.
 		{200, "", "application/dicom+json", "text/html", classLogin},
 		{200, "", "multipart/related; type=\"application/dicom\"", "Text/HTML; charset=utf-8", classLogin},
 		{203, "", "application/json", "text/html", classLogin},
-		{200, "", "", "text/html", classLogin},                            // of studies there is no page
-		{200, "", "*/*", "text/html", classLogin},                         // of studies there is no page
-		{200, "", "application/json, */*;q=0.1", "text/html", classLogin}, // of studies there is no page
+		{200, "", "", "text/html", classLogin},                            // /studies is never HTML
+		{200, "", "*/*", "text/html", classLogin},                         // /studies is never HTML
+		{200, "", "application/json, */*;q=0.1", "text/html", classLogin}, // /studies is never HTML
 		{200, "", "text/*", "text/html", classAccepted},
 		{200, "", "application/xhtml+xml, TEXT/HTML", "text/html", classAccepted},
 		{200, "", "application/json", "application/json", classAccepted},
@@ -99,8 +99,8 @@ func TestClassifyResponse(t *testing.T) {
 	}
 }
 
-// The redirect is judged by where the answer came from: Send may have followed
-// others within the server.
+// A redirect is compared with the URL that returned it, because Send may have followed other
+// redirects within the server.
 func TestClassifyResponse_RedirectIsRelativeToTheLastRequest(t *testing.T) {
 	at := func(host string) *http.Request {
 		return &http.Request{Method: http.MethodGet, URL: &url.URL{Scheme: "https", Host: host, Path: "/"}, Header: http.Header{}}
@@ -116,8 +116,8 @@ func TestClassifyResponse_RedirectIsRelativeToTheLastRequest(t *testing.T) {
 	}
 }
 
-// A clock that is behind the provider's, or a replica that has not heard of the
-// token: a second later it is taken.
+// The server's clock is behind the provider's, or a replica does not know the token yet. A second
+// later the token is accepted.
 func TestNewToken_IsRetriedOnceBeforeItIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -170,8 +170,8 @@ func TestNewToken_IsReplacedIfRejectedAgain(t *testing.T) {
 	})
 }
 
-// While it waits somebody else's complaint is carried out, or an operator deletes
-// the token: what is in service then is sent.
+// During the delay, another request replaces the token or an operator deletes it. The retry uses
+// the token that is cached by then.
 func TestNewToken_RetryUsesTheTokenCachedAfterTheDelay(t *testing.T) {
 	for name, meanwhile := range map[string]func(w *testProcess){
 		"replaced": func(w *testProcess) { w.renewTo("tok-2") },
@@ -194,7 +194,7 @@ func TestNewToken_RetryUsesTheTokenCachedAfterTheDelay(t *testing.T) {
 	}
 }
 
-// renewTo makes the process renew its token.
+// renewTo makes the process renew its token, and checks the new one.
 func (w *testProcess) renewTo(token string) {
 	w.t.Helper()
 	g := w.mustToken().g
@@ -204,8 +204,8 @@ func (w *testProcess) renewTo(token string) {
 	w.expectToken(token)
 }
 
-// An upload cannot be tried once more. It is replaced behind it, unless the server
-// takes the token meanwhile, so that the next one works.
+// An upload cannot be retried. Its token is replaced after the retry delay, unless the server
+// accepts it meanwhile, so that the next upload succeeds.
 func TestNewToken_IsReplacedAfterARejectedUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -258,7 +258,7 @@ func TestNewToken_RejectedUploadReportsAmbiguity(t *testing.T) {
 	})
 }
 
-// Bytes that are granted again are as old as ever.
+// A token that the provider returns again keeps its original age.
 func TestNewToken_RepeatedTokenDoesNotCountAsNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
@@ -293,8 +293,8 @@ func TestUpload_RejectedUploadFailsAndTheNextSucceeds(t *testing.T) {
 	})
 }
 
-// Nothing but uploads, and a provider that ends what it has granted every five
-// minutes: no replay says that a replacement was right.
+// There are only uploads, and the provider revokes its tokens every five minutes. No replay can
+// confirm a replacement.
 func TestUpload_EachRevokedTokenCostsOneUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(24 * time.Hour)
@@ -318,8 +318,8 @@ func TestUpload_EachRevokedTokenCostsOneUpload(t *testing.T) {
 	})
 }
 
-// A user's rights, told by 401s: that the others' requests are taken with the
-// replacement does not make it right.
+// The server responds with 401 or 403 if a user lacks a permission. Other requests succeed with the
+// replacement, but that does not confirm it.
 func TestConfirm_IsNotSentIfTheReplacementWasRejectedToo(t *testing.T) {
 	for name, c := range map[string]struct {
 		status int
@@ -328,10 +328,10 @@ func TestConfirm_IsNotSentIfTheReplacementWasRejectedToo(t *testing.T) {
 		"401":               {http.StatusUnauthorized, (*fakeServer).get},
 		"403":               {http.StatusForbidden, (*fakeServer).get},
 		"403 for an upload": {http.StatusForbidden, (*fakeServer).upload},
-		"401 for an upload": {http.StatusUnauthorized, (*fakeServer).upload}, // uploads want a scope that is not there
+		"401 for an upload": {http.StatusUnauthorized, (*fakeServer).upload}, // uploads need a scope that is missing
 		"401 for some": {http.StatusUnauthorized, func(x *fakeServer) exchangeResult {
 			x.status = nil
-			x.upload() // is taken
+			x.upload() // this upload is accepted
 			x.rejectWith(http.StatusUnauthorized)
 			return x.upload()
 		}},
@@ -363,8 +363,8 @@ func TestConfirm_IsNotSentIfTheReplacementWasRejectedToo(t *testing.T) {
 	}
 }
 
-// Uploads want a scope that is not there, and the server says so by a 401. What it
-// answers to queries says nothing about that.
+// Uploads need a scope that is missing, and the server responds to them with 401. Successful
+// queries do not show that the replacement helped.
 func TestConfirm_IsNotSentForQueriesAfterARejectedUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(24 * time.Hour)
@@ -388,8 +388,8 @@ func TestConfirm_IsNotSentForQueriesAfterARejectedUpload(t *testing.T) {
 	})
 }
 
-// Ten of them are on their way when the provider ends the token: they are lost. What
-// begins while it is being replaced is not.
+// Ten uploads are in flight when the provider revokes the token, and they fail. An upload that
+// starts during the replacement waits for it.
 func TestUpload_WaitsForAPendingReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
@@ -419,7 +419,7 @@ func TestUpload_WaitsForAPendingReplacement(t *testing.T) {
 					}
 				})
 			}
-			time.Sleep(x.latency) // all are refused now
+			time.Sleep(x.latency) // all ten have been rejected now
 			waitUntilIdle()
 			start := time.Now()
 			wg.Go(func() {
@@ -432,7 +432,7 @@ func TestUpload_WaitsForAPendingReplacement(t *testing.T) {
 					t.Errorf("what can be repeated: status %d after %d replays", r.status, r.Replays)
 				}
 			})
-			wg.Go(func() { // an empty body is none
+			wg.Go(func() { // an empty body counts as no body
 				r := x.exchange(x.newRequest(t.Context(), http.MethodDelete, http.NoBody))
 				if r.status != http.StatusOK || r.Replays != 1 {
 					t.Errorf("without a body: status %d after %d replays", r.status, r.Replays)
@@ -463,14 +463,14 @@ func TestUpload_WaitsForAPendingReplacement(t *testing.T) {
 	})
 }
 
-// A complaint that comes to nothing does not hold what comes later.
+// A replacement request that failed does not delay later uploads.
 func TestUpload_DoesNotWaitForAFailedReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
 		x := newTestProcess(t, p).addServer("x")
 		x.warmUp("tok-1")
 		x.rejectWith(http.StatusUnauthorized)
-		x.get() // replaced, and refused too
+		x.get() // the token is replaced, and the replacement is rejected too
 		x.get().requireCooldown(t)
 		start := time.Now()
 		if r := x.upload(); !errors.Is(r.Cause, ErrPaced) || time.Since(start) > newTokenRetryDelay {
@@ -500,7 +500,7 @@ func TestUpload_WaitsOnlyUnderItsContext(t *testing.T) {
 	})
 }
 
-// Three tokens are refused in a row: all but the last were acquired before.
+// Three tokens are rejected in a row. None of them was acquired for this request.
 func TestExchange_ReplaysTwiceAtTheMost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -510,7 +510,7 @@ func TestExchange_ReplaysTwiceAtTheMost(t *testing.T) {
 		x.rejectWith(http.StatusUnauthorized)
 		x.latency = time.Second
 		var others sync.WaitGroup
-		others.Go(func() { // acquire, for reasons of their own
+		others.Go(func() { // renewals that are unrelated to the request
 			for _, next := range []string{"tok-2", "tok-3", "tok-4"} {
 				time.Sleep(900 * time.Millisecond)
 				w.renewTo(next)
@@ -527,7 +527,7 @@ func TestExchange_ReplaysTwiceAtTheMost(t *testing.T) {
 	})
 }
 
-// What was acquired for this very request and is refused too is no stale token.
+// If the token acquired for this very request is rejected too, a stale token is not the cause.
 func TestExchange_RejectionOfTheReplacementIsFinal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -564,7 +564,7 @@ func TestExchange_ResponseUnrelatedToTheTokenIsPassedOn(t *testing.T) {
 	})
 }
 
-// doubts in their clothes.
+// ambiguousRejections lists the forms in which a server can reject a request without a 401.
 var ambiguousRejections = map[string]func(x *fakeServer){
 	"403": func(x *fakeServer) { x.rejectWith(http.StatusForbidden) },
 	"302": func(x *fakeServer) {
@@ -584,14 +584,14 @@ var ambiguousRejections = map[string]func(x *fakeServer){
 	},
 }
 
-// noRedirectAttempts follows no redirect.
+// noRedirectAttempts reports every 302 as a redirect that will not be followed.
 type noRedirectAttempts struct{ *clientAttempts }
 
 func (noRedirectAttempts) Strays(resp *http.Response) bool {
 	return resp.StatusCode == http.StatusFound
 }
 
-// queryJSON asks for data.
+// queryJSON sends a request that accepts only DICOM JSON.
 func (s *fakeServer) queryJSON(method string) exchangeResult {
 	var body io.Reader
 	if method == http.MethodPost {
@@ -602,8 +602,8 @@ func (s *fakeServer) queryJSON(method string) exchangeResult {
 	return s.exchangeWith(req, noRedirectAttempts{&clientAttempts{base: s, req: req}})
 }
 
-// A guard that shows its login page, or the way there, does not know the token,
-// whatever it said before.
+// An authenticating proxy that returns its login page, or a redirect to it, does not recognize the
+// token, even if it accepted it before.
 func TestLoginPage_ReplacesAnAcceptedTokenAtOnce(t *testing.T) {
 	for name, begins := range ambiguousRejections {
 		if name == "403" {
@@ -670,7 +670,8 @@ func TestAmbiguousRejection_ThirdInARowReplacesAnAcceptedToken(t *testing.T) {
 	})
 }
 
-// A replay may be the first to be refused with a token that others had just been served with.
+// A replay can be the first rejection of a token that the server has just accepted for other
+// requests.
 func TestAmbiguousRejection_RejectedReplayCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTestProcess(t, newFakeProvider(time.Hour)).addServer("x")
@@ -698,8 +699,8 @@ func TestAmbiguousRejection_RejectedReplayCounts(t *testing.T) {
 	})
 }
 
-// A token that this server has never taken needs no third refusal. What it cures is
-// cured.
+// A token that this server has never accepted is replaced without waiting for a third rejection. If
+// the replacement works, the request succeeds.
 func TestAmbiguousRejection_ReplacesANeverAcceptedTokenAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -714,7 +715,8 @@ func TestAmbiguousRejection_ReplacesANeverAcceptedTokenAtOnce(t *testing.T) {
 	})
 }
 
-// A renewal falls between two refusals: they are counted for each token.
+// Rejections are counted per token. The count survives the copy that a suspend makes, and starts
+// again with the next token.
 func TestAmbiguousRejection_CountIsPerTokenAndSurvivesASuspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestProcess(t, newFakeProvider(time.Hour))
@@ -779,15 +781,14 @@ func TestAmbiguousRejection_PerStudyPermissionsCostOneAcquisitionPerRenewal(t *t
 	for name, forbidden := range ambiguousRejections {
 		n := acquisitions(t, forbidden)
 		t.Logf("%s: %d acquisitions in ten hours, %d without", name, n, own)
-		// After pauses of 0.5, 1, ... 32 min there is one for each renewal.
+		// After cooldowns of 0.5, 1, ... 32 min, there is one replacement per renewal.
 		if n > 7+2*own {
 			t.Errorf("%s: %d acquisitions, %d without", name, n, own)
 		}
 	}
 }
 
-// What may have been carried out is not sent twice, and costs a replacement all the
-// same.
+// A request that the server may have processed is not sent twice, but its token is still replaced.
 func TestReplay_AfterA2xxOr303OnlyOfGetAndHead(t *testing.T) {
 	for _, c := range []struct {
 		status int
@@ -843,7 +844,7 @@ func TestReplay_AfterA2xxOr303OnlyOfGetAndHead(t *testing.T) {
 	}
 }
 
-// failingTransport fails as a network does.
+// failingTransport fails one attempt with a network error.
 type failingTransport struct {
 	*fakeServer
 	failAt int // the attempt that fails
@@ -872,8 +873,8 @@ func TestExchange_BrokenAttemptIsTheError(t *testing.T) {
 	})
 }
 
-// Everything at once, for the race detector: servers that refuse and take by turns,
-// uploads, callers that leave, renewals, deletions, a rotated secret.
+// This test runs everything at once for the race detector: servers that alternately reject and
+// accept, uploads, cancelled callers, renewals, deletes and secret rotations.
 func TestExchange_Storm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(20 * time.Second)

@@ -16,34 +16,36 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Provider obtains a token. Failures are *provider.Error values; others count
-// as refusals without a pause of their own.
+// Provider obtains tokens from an identity provider. Its errors should be *provider.Error values.
+// Any other error counts as a refusal without a retry delay of its own.
 type Provider interface {
 	Fetch(ctx context.Context) (provider.Response, error)
-	Probe(ctx context.Context) error // reaches it, and asks for nothing
+	Probe(ctx context.Context) error // connects to the provider without requesting a token
 }
 
-// activeCredential is a Credential at work: it fills its key, for this process and
-// for peers that ask. A rotated secret makes a new one.
+// activeCredential is a configured Credential with its derived keys and its provider. It acquires
+// the tokens of its cache key, for this process and for peers. Rotating the secret creates a new
+// activeCredential.
 type activeCredential struct {
 	manager          *Manager
-	server           string            // for labels and logs
-	identity         [sha256.Size]byte // digest of what is asked for, without what proves it
-	origin           *url.URL          // nil where the server's URL is not known
-	serverID         backend.Server    // names the origin to others
+	server           string            // the server's name, for metric labels and logs
+	identity         [sha256.Size]byte // hash of the token request's parameters, without the secret
+	origin           *url.URL          // nil if the server's URL is not configured
+	serverID         backend.Server    // identifies the origin to other nodes
 	provider         Provider
 	refreshBuffer    time.Duration
 	repeatsUntilLeft time.Duration
-	connecting       atomic.Pointer[connectAttempt] // nil where there was none, or its connection has been used
+	connecting       atomic.Pointer[connectAttempt] // nil if there was no attempt, or its connection has been used
 	history          *tokenHistory
-	registered       atomic.Bool   // the backend has been told of its key
-	fills            atomic.Uint64 // times the provider was asked
+	registered       atomic.Bool   // the backend knows the cache key
+	fills            atomic.Uint64 // number of token requests
 	budget           Budget
-	usage            *usage.Counter // what the fleet has asked for, with whatever secret
+	usage            *usage.Counter // the fleet's token requests for this client, across secret rotations
 	tokenSealer
 }
 
-// fill is the backend.FillFunc of the credential.
+// fill is the credential's backend.FillFunc, the fetch callback that requests a token from the
+// provider. It returns a function that seals the token.
 func (c *activeCredential) fill(ctx context.Context) (backend.Seal, error) {
 	c = c.preferConnected()
 	if connectErr := c.awaitProviderConnect(ctx); connectErr != nil {
@@ -62,8 +64,8 @@ func (c *activeCredential) fill(ctx context.Context) (backend.Seal, error) {
 	if err != nil {
 		err = toRefusal(err, c.probeProvider)
 	} else {
-		// The token can have been issued any time after its request was sent, and not
-		// while the provider was being reached, or had said no to an earlier one.
+		// The token's lifetime starts no earlier than the successful request was sent. Time spent
+		// connecting, or on earlier refused requests, does not count.
 		g, err = c.prepareToken(resp, requestedAt+max(0, resp.Sent.Sub(began)))
 	}
 	c.manager.metrics.countAcquisition(c.server, c.manager.clock.Now()-requestedAt, err)
@@ -78,23 +80,25 @@ func (c *activeCredential) fill(ctx context.Context) (backend.Seal, error) {
 	}, nil
 }
 
-// waitForRepeatedToken reports whether the provider repeats a token that ends within a short wait. Told in whole
-// seconds, so small a rest may be off by more than its margin, and 0 would get an assumed life.
+// waitForRepeatedToken reports whether the provider has repeated a token that is about to expire,
+// and how long to wait before requesting another. Lifetimes are given in whole seconds, so such a
+// short one may be off by more than the expiry margin, and a lifetime of 0 would be replaced by the
+// assumed lifetime.
 func (c *activeCredential) waitForRepeatedToken(resp provider.Response) (wait time.Duration, expiring bool) {
 	expiresAt, known := c.history.expiresAt(c.tokenID(resp.AccessToken.Reveal()))
 	wait = expiresAt + time.Second - c.manager.clock.Now()
 	return wait, known && 0 < wait && wait < 5*time.Second && (resp.Assumed || resp.Lifetime <= wait)
 }
 
-// fetchedToken is a response of the provider's that can be sealed.
+// fetchedToken is a token from the provider that is ready to be sealed.
 type fetchedToken struct {
 	tokenPayload
 	id        backend.ID
-	expiresAt time.Duration // of its life, on backend.Clock
+	expiresAt time.Duration // on backend.Clock
 }
 
-// prepareToken judges a response that was asked for at t0. A token that the provider
-// has sent before keeps the longer of its ends.
+// prepareToken validates a token response and computes its expiry. If the provider has sent the
+// same token before, the later of the two expiries applies.
 func (c *activeCredential) prepareToken(resp provider.Response, requestedAt time.Duration) (fetchedToken, error) {
 	token := resp.AccessToken.Reveal()
 	g := fetchedToken{id: c.tokenID(token), expiresAt: requestedAt + resp.Lifetime, tokenPayload: tokenPayload{
@@ -103,11 +107,11 @@ func (c *activeCredential) prepareToken(resp provider.Response, requestedAt time
 	}}
 	if before, ok := c.history.expiresAt(g.id); ok {
 		g.expiresAt, g.repeated = max(g.expiresAt, before), true
-		g.lifetime = min(g.expiresAt-requestedAt, provider.MaxLifetime) // as if it had been granted now
+		g.lifetime = min(g.expiresAt-requestedAt, provider.MaxLifetime) // as if it had been issued now
 	}
 	g.jitter = newJitter(g.lifetime)
 	if c.usableFor(g) <= 0 {
-		// This machine may have stood still: another node is to try.
+		// This machine may have been suspended, so another node should try.
 		return g, &backend.Refusal{Code: string(provider.CodeExpired), Reach: backend.NoAnswer, Err: errExpiredOnArrival}
 	}
 	if n := c.sealedSize(g.tokenPayload); n > backend.MaxValue {
@@ -117,13 +121,13 @@ func (c *activeCredential) prepareToken(resp provider.Response, requestedAt time
 	return g, nil
 }
 
-// usableFor is for how long the token may be handed out.
+// usableFor returns how much longer the token may be handed out.
 func (c *activeCredential) usableFor(g fetchedToken) time.Duration {
 	return g.expiresAt - expiryMargin(g.lifetime) - c.manager.clock.Now()
 }
 
-// openEntry opens an entry, and hears what its seal tells of the fleet's requests. A tally
-// that cannot be read is of another version, and no reason to refuse a token.
+// openEntry decrypts an entry and merges the usage counts sealed in it. Counts that cannot be
+// decoded come from another version, and are no reason to discard the token.
 func (c *activeCredential) openEntry(e backend.Entry) (tokenPayload, error) {
 	v, err := c.tokenSealer.open(e)
 	if err == nil {
@@ -132,9 +136,9 @@ func (c *activeCredential) openEntry(e backend.Entry) (tokenPayload, error) {
 	return v, err
 }
 
-// tokenFromEntry opens an entry that was just received. Reading again accepts a value
-// whose age by the wall clock is absurd: two in a row mean that a clock is
-// wrong, here or there.
+// tokenFromEntry decrypts an entry that was just received and computes its refresh schedule. If
+// allowOld is set, it accepts a token that expired long ago according to the wall clock: two such
+// entries in a row mean that the clock of this node or of the sender is wrong.
 func (c *activeCredential) tokenFromEntry(e backend.Entry, allowOld bool) (*grantedToken, error) {
 	v, err := c.openEntry(e)
 	switch {
@@ -145,7 +149,7 @@ func (c *activeCredential) tokenFromEntry(e backend.Entry, allowOld bool) (*gran
 	case e.Gen <= c.manager.localStore.Floor(c.key).Gen:
 		return nil, errDeleted
 	}
-	// A backend cannot make a token live longer than it was granted for.
+	// A backend cannot extend a token beyond the lifetime that the provider granted.
 	ttl := min(e.TTL, v.lifetime-expiryMargin(v.lifetime))
 	c.history.recordExpiry(e.ID, c.manager.clock.Now()+ttl+expiryMargin(v.lifetime))
 	now := c.manager.now()
@@ -164,5 +168,5 @@ func (c *activeCredential) tokenFromEntry(e backend.Entry, allowOld bool) (*gran
 	}, nil
 }
 
-// errDeleted is an entry that was deleted while it was on its way here.
+// errDeleted means that an entry was deleted while it was in transit.
 var errDeleted = errors.New("token has been deleted")

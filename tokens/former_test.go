@@ -14,7 +14,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// newRenewedServer returns a server that took tok-1 and is now sent tok-2.
+// newRenewedServer returns a server that has accepted tok-1, after the process has renewed it to
+// tok-2.
 func newRenewedServer(t *testing.T, p *fakeProvider) (*testProcess, *fakeServer) {
 	t.Helper()
 	w := newTestProcess(t, p)
@@ -25,7 +26,7 @@ func newRenewedServer(t *testing.T, p *fakeProvider) (*testProcess, *fakeServer)
 	return w, x
 }
 
-// checkSent demands that a request is taken, at once, after these tokens were sent.
+// checkSent checks that a request succeeded and that exactly these tokens were sent.
 func (s *fakeServer) checkSent(r exchangeResult, tokens string) {
 	s.t.Helper()
 	if sent := s.drainTokens(); r.status != http.StatusOK || sent != tokens {
@@ -58,8 +59,9 @@ func TestFallback_IsSentUntilTheServerAcceptsTheNewToken(t *testing.T) {
 	})
 }
 
-// The server takes tok-1 and refuses what has won against it. If tok-1 can be the later of
-// the two, the provider may have ended the winner, and its replacement must not wait.
+// The server accepts tok-1 and rejects the token that superseded it. If tok-1 may have been issued
+// later, the provider may have revoked the other token, so its replacement must not wait for the
+// cooldown.
 func TestFallback_FromAcrossAPartitionResetsTheCooldown(t *testing.T) {
 	for name, c := range map[string]struct {
 		gen      uint64
@@ -94,7 +96,7 @@ func TestFallback_FromAcrossAPartitionResetsTheCooldown(t *testing.T) {
 	}
 }
 
-// The first upload is lost: only its refusal tells that the server is behind.
+// The first upload fails, because only its rejection shows that the server lags behind.
 func TestFallback_IsUsedByUploadsForAWhileAfterARejection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -124,7 +126,7 @@ func TestFallback_NewTokenIsReplacedIfStillRejectedAfterTheWindow(t *testing.T) 
 			t.Errorf("asked %+v", wants)
 		}
 	})
-	synctest.Test(t, func(t *testing.T) { // it takes nothing new at all: the pauses between complaints hold
+	synctest.Test(t, func(t *testing.T) { // the server accepts no new token at all, so the cooldowns apply
 		p := newFakeProvider(time.Hour)
 		_, x := newRenewedServer(t, p)
 		x.acceptOnly("tok-1")
@@ -138,8 +140,8 @@ func TestFallback_NewTokenIsReplacedIfStillRejectedAfterTheWindow(t *testing.T) 
 	})
 }
 
-// The server took tok-1. What is sent after a moment in which that is spoiled does not
-// hold what it was spoiled for.
+// The server has accepted tok-1. Each case then makes tok-1 unfit as a fallback, and it must never
+// be sent again.
 func TestFallback_NeverUsesAnInvalidPreviousToken(t *testing.T) {
 	for name, c := range map[string]struct {
 		spoil func(w *testProcess, x *fakeServer)
@@ -184,7 +186,7 @@ func TestFallback_NeverUsesAnInvalidPreviousToken(t *testing.T) {
 		}, "tok-1"},
 		"another client's, and held until the new one came": {func(w *testProcess, x *fakeServer) {
 			w.mustSet(SourceConfig{Name: "x", Credential: testCredential("rotated"), Provider: w.idp, URL: x.url})
-			x.get() // and asks for the new one behind
+			x.get() // starts a background refresh
 			waitUntilIdle()
 		}, "tok-1"},
 	} {
@@ -210,7 +212,7 @@ func TestFallback_NeverUsesAnInvalidPreviousToken(t *testing.T) {
 	}
 }
 
-// Another server's complaint replaces the new token before this one has taken it.
+// Another server's rejection replaces the new token before this server has accepted it.
 func TestFallback_OutlivesATokenThatWasNeverAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, x := newRenewedServer(t, newFakeProvider(time.Hour))
@@ -223,8 +225,8 @@ func TestFallback_OutlivesATokenThatWasNeverAccepted(t *testing.T) {
 	})
 }
 
-// The provider keeps one live token of each client, and the server is behind: neither
-// is taken, and all goes on as without the old one.
+// The provider keeps one live token per client, and the server lags behind. It accepts neither
+// token, so the new one is replaced as if there were no fallback.
 func TestFallback_RejectionOfBothTokensRequestsAReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -251,14 +253,14 @@ func TestFallback_RejectionOfBothTokensRequestsAReplacement(t *testing.T) {
 	})
 }
 
-// A 403 is mostly about the request, whatever the token.
+// A 403 is usually caused by the request, not by the token.
 func TestFallback_AmbiguousRejections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
 		_, x := newRenewedServer(t, p)
 		x.rejectWith(http.StatusForbidden, "tok-2")
 		time.Sleep(newTokenAge)
-		x.checkSent(x.get(), "tok-2 tok-3") // as ever: it has never taken that one
+		x.checkSent(x.get(), "tok-2 tok-3") // no fallback: tok-2 was never accepted, so it is replaced
 	})
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -277,7 +279,7 @@ func TestFallback_AmbiguousRejections(t *testing.T) {
 	})
 }
 
-// The refusal of a slow request comes when others have been taken with the token.
+// The rejection of a slow request arrives after other requests have succeeded with the same token.
 func TestFallback_LateRejectionOfATokenAcceptedSince(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, x := newRenewedServer(t, newFakeProvider(time.Hour))
@@ -290,7 +292,7 @@ func TestFallback_LateRejectionOfATokenAcceptedSince(t *testing.T) {
 			t.Errorf("complained: %+v", wants)
 		}
 	})
-	synctest.Test(t, func(t *testing.T) { // an upload, with the one before
+	synctest.Test(t, func(t *testing.T) { // an upload that is sent with the previous token
 		w, x := newRenewedServer(t, newFakeProvider(time.Hour))
 		x.acceptOnly("tok-1")
 		x.get()
@@ -303,7 +305,8 @@ func TestFallback_LateRejectionOfATokenAcceptedSince(t *testing.T) {
 	})
 }
 
-// startDelayed sends a request, and returns what lets its answers come.
+// startDelayed sends a request and holds back its responses. The returned function releases them
+// and returns the result.
 func (s *fakeServer) startDelayed(req *http.Request) (end func() exchangeResult) {
 	release, done := make(chan struct{}), make(chan exchangeResult, 1)
 	go func() { done <- s.exchangeWith(req, &delayedAttempts{clientAttempts{base: s, req: req}, release}) }()
@@ -315,7 +318,7 @@ func (s *fakeServer) startDelayed(req *http.Request) (end func() exchangeResult)
 	}
 }
 
-// delayedAttempts keeps the answers to a request until it is told.
+// delayedAttempts holds back each response until release is closed.
 type delayedAttempts struct {
 	clientAttempts
 	release <-chan struct{}
@@ -354,7 +357,7 @@ func TestFallback_ConcurrentRequestsAndOtherServers(t *testing.T) {
 	})
 }
 
-// A provider that repeats its bytes grants nothing new.
+// A token that the provider repeats is not a new token, and is never its own fallback.
 func TestFallback_RepeatedTokenDoesNotCountAsNew(t *testing.T) {
 	for name, c := range map[string]struct{ granted, sent string }{
 		"the same":           {"a a", "a"},

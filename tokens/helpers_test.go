@@ -23,12 +23,12 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// fakeProvider is a provider whose answers a test chooses. Call n is the number of the
-// request, from 1.
+// fakeProvider is a Provider whose responses a test chooses. The argument of respond is the number
+// of the request, starting at 1.
 type fakeProvider struct {
 	respond     func(n int) (provider.Response, error)
 	latency     time.Duration
-	connectTime time.Duration // to it
+	connectTime time.Duration // how long Probe takes
 
 	mu    sync.Mutex
 	calls []time.Time
@@ -40,7 +40,7 @@ func (p *fakeProvider) Fetch(ctx context.Context) (provider.Response, error) {
 	n := len(p.calls)
 	p.mu.Unlock()
 	select {
-	case <-time.After(p.latency): // only inside bubbles is this ever more than 0
+	case <-time.After(p.latency): // nonzero only in virtual time
 	case <-ctx.Done():
 		return provider.Response{}, &provider.Error{Code: provider.CodeTimeout, Err: ctx.Err()}
 	}
@@ -61,7 +61,7 @@ func (p *fakeProvider) requestCount() int {
 	return len(p.calls)
 }
 
-// requestIntervals returns the times between the calls.
+// requestIntervals returns the times between the token requests.
 func (p *fakeProvider) requestIntervals() (out []time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -75,14 +75,14 @@ func grantResponse(token string, life time.Duration) (provider.Response, error) 
 	return provider.Response{AccessToken: provider.NewSecret(token), Scheme: "Bearer", Lifetime: life}, nil
 }
 
-// newFakeProvider grants tok-1, tok-2, ... of one life.
+// newFakeProvider returns a provider that issues tok-1, tok-2, ... with the given lifetime.
 func newFakeProvider(life time.Duration) *fakeProvider {
 	return &fakeProvider{respond: func(n int) (provider.Response, error) { return grantResponse(fmt.Sprintf("tok-%d", n), life) }}
 }
 
 func refusalResponse(e provider.Error) (provider.Response, error) { return provider.Response{}, &e }
 
-// testProcess is one process with one source.
+// testProcess is a Manager with one source, together with its provider, backend, metrics and log.
 type testProcess struct {
 	t       *testing.T
 	idp     Provider
@@ -93,13 +93,13 @@ type testProcess struct {
 	log     *logBuffer
 }
 
-// spyBackend is a backend whose answers a test can change, and that notes what it is
-// asked.
+// spyBackend wraps a backend, records the calls of Fill and Confirm, and lets a test override their
+// results.
 type spyBackend struct {
 	backend.Backend
 	fill         func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error)
 	deleteErr    error
-	dropConfirms bool // confirmations
+	dropConfirms bool // Confirm fails without reaching the backend
 
 	mu       sync.Mutex
 	wants    []backend.Want
@@ -121,7 +121,7 @@ func (f *spyBackend) Fill(ctx context.Context, key string, want backend.Want, fi
 	return f.Backend.Fill(ctx, key, want, fill)
 }
 
-// drainWants returns what it has been asked since.
+// drainWants returns the arguments of Fill since the last call of drainWants.
 func (f *spyBackend) drainWants() []backend.Want {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -154,7 +154,7 @@ func testCredential(secret string) Credential {
 	}
 }
 
-// newTestProcess starts a process over a memory backend of its own.
+// newTestProcess starts a process with its own memory backend.
 func newTestProcess(t *testing.T, p Provider) *testProcess {
 	t.Helper()
 	clock := backend.NewClock(nil)
@@ -163,7 +163,7 @@ func newTestProcess(t *testing.T, p Provider) *testProcess {
 	return joinBackend(t, p, b, clock)
 }
 
-// joinBackend starts a process over a backend that others may share.
+// joinBackend starts a process with a backend that other processes may share.
 func joinBackend(t *testing.T, p Provider, b backend.Backend, clock *backend.Clock) *testProcess {
 	t.Helper()
 	w := &testProcess{t: t, idp: p, backend: &spyBackend{Backend: b}, reg: prometheus.NewPedanticRegistry(), log: new(logBuffer)}
@@ -182,7 +182,7 @@ func joinBackend(t *testing.T, p Provider, b backend.Backend, clock *backend.Clo
 	return w
 }
 
-// logBuffer is a log that can be read while it is written.
+// logBuffer collects log output and can be read while it is written.
 type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -209,7 +209,7 @@ func (w *testProcess) mustSet(cfg SourceConfig) *Source {
 	return s
 }
 
-// mustToken demands one.
+// mustToken returns a valid token or fails the test.
 func (w *testProcess) mustToken() Token {
 	w.t.Helper()
 	tok, err := w.source.Token(w.t.Context())
@@ -222,7 +222,7 @@ func (w *testProcess) mustToken() Token {
 	return tok
 }
 
-// expectToken demands a certain one.
+// expectToken fails the test unless the current token has the given value.
 func (w *testProcess) expectToken(token string) Token {
 	w.t.Helper()
 	tok := w.mustToken()
@@ -232,7 +232,7 @@ func (w *testProcess) expectToken(token string) Token {
 	return tok
 }
 
-// requireError demands an *Error.
+// requireError fails the test unless err is an *Error.
 func (w *testProcess) requireError(err error) *Error {
 	w.t.Helper()
 	e, ok := errors.AsType[*Error](err)
@@ -242,21 +242,21 @@ func (w *testProcess) requireError(err error) *Error {
 	return e
 }
 
-// fakeServer is a server that a test gives its answers, at a network that loses nothing.
+// fakeServer is an in-memory server whose responses a test chooses, together with its Source.
 type fakeServer struct {
 	*Source
 	t       *testing.T
 	url     string
-	status  func(token string) int          // of its answers; 200 when nil
-	header  func(status int, h http.Header) // what else they say
+	status  func(token string) int          // chooses the response status; 200 if nil
+	header  func(status int, h http.Header) // sets the response headers
 	latency time.Duration
 
 	mu         sync.Mutex
-	sent       []string     // the tokens that came
-	openBodies atomic.Int32 // answers that nobody has closed
+	sent       []string     // the tokens received
+	openBodies atomic.Int32 // response bodies that have not been closed
 }
 
-// addServer adds a server of the same credential.
+// addServer adds a server that uses the same credential as the process's source.
 func (w *testProcess) addServer(name string) *fakeServer {
 	w.t.Helper()
 	s := &fakeServer{t: w.t, url: "https://" + name + ".example/dicom-web"}
@@ -269,7 +269,7 @@ func (w *testProcess) addServer(name string) *fakeServer {
 	return s
 }
 
-// acceptOnly makes the server refuse all tokens but some.
+// acceptOnly makes the server reject all tokens except the given ones.
 func (s *fakeServer) acceptOnly(tokens ...string) {
 	s.status = func(token string) int {
 		if slices.Contains(tokens, token) {
@@ -279,7 +279,8 @@ func (s *fakeServer) acceptOnly(tokens ...string) {
 	}
 }
 
-// rejectWith makes the server refuse some tokens with a status.
+// rejectWith makes the server respond with status to the given tokens, or to all tokens if none are
+// given.
 func (s *fakeServer) rejectWith(status int, tokens ...string) {
 	s.status = func(token string) int {
 		if len(tokens) == 0 || slices.Contains(tokens, token) {
@@ -289,7 +290,7 @@ func (s *fakeServer) rejectWith(status int, tokens ...string) {
 	}
 }
 
-// trackedBody is a body that tells whether it was closed.
+// trackedBody is a response body that reports when it is closed.
 type trackedBody struct {
 	io.Reader
 	onClose func()
@@ -318,13 +319,13 @@ func (s *fakeServer) RoundTrip(req *http.Request) (*http.Response, error) {
 		s.header(resp.StatusCode, resp.Header)
 	}
 	s.openBodies.Add(1)
-	text := "<html>" // which says so only under its type
+	text := "<html>" // counts as a page only with an HTML Content-Type
 	resp.Body = &trackedBody{strings.NewReader(text), sync.OnceFunc(func() { s.openBodies.Add(-1) })}
 	resp.ContentLength = int64(len(text))
 	return resp, nil
 }
 
-// drainTokens returns the tokens that came since.
+// drainTokens returns the tokens received since the last call, separated by spaces.
 func (s *fakeServer) drainTokens() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -333,7 +334,7 @@ func (s *fakeServer) drainTokens() string {
 	return out
 }
 
-// exchangeResult is what a caller gets.
+// exchangeResult is the result of one call of Exchange.
 type exchangeResult struct {
 	status int
 	Outcome
@@ -362,17 +363,17 @@ func (s *fakeServer) newRequest(ctx context.Context, method string, body io.Read
 	return req
 }
 
-// get makes a request that can be sent again.
+// get sends a request that can be replayed.
 func (s *fakeServer) get() exchangeResult {
 	return s.exchange(s.newRequest(s.t.Context(), http.MethodGet, nil))
 }
 
-// upload makes one that cannot.
+// upload sends a request that cannot be replayed.
 func (s *fakeServer) upload() exchangeResult {
 	return s.exchange(s.newRequest(s.t.Context(), http.MethodPost, struct{ io.Reader }{strings.NewReader("study")}))
 }
 
-// expectSuccess demands that both work, with a certain token.
+// expectSuccess fails the test unless a query and an upload both succeed with the given token.
 func (s *fakeServer) expectSuccess(token string) {
 	s.t.Helper()
 	for _, r := range []exchangeResult{s.get(), s.upload()} {
@@ -383,17 +384,17 @@ func (s *fakeServer) expectSuccess(token string) {
 	s.drainTokens()
 }
 
-// warmUp gets a token that is no longer young.
+// warmUp has the server accept the token, and waits until the token no longer counts as new.
 func (s *fakeServer) warmUp(token string) {
 	s.t.Helper()
 	s.expectSuccess(token)
 	time.Sleep(newTokenAge)
 }
 
-// waitUntilIdle lets what runs behind come to rest.
+// waitUntilIdle waits until all background goroutines are blocked.
 func waitUntilIdle() { synctest.Wait() }
 
-// sumCounter sums the samples of a counter whose labels have a certain value.
+// sumCounter sums the series of a counter that have a label with the given value.
 func (w *testProcess) sumCounter(name, label string) (sum float64) {
 	w.t.Helper()
 	families, err := w.reg.Gather()
@@ -416,7 +417,7 @@ func contextWithin(t *testing.T, d time.Duration) (context.Context, context.Canc
 	return context.WithTimeout(t.Context(), d)
 }
 
-// isMarkedRejected reports whether the server refuses the token in service.
+// isMarkedRejected reports whether the cached token is marked as rejected by the server.
 func (s *Source) isMarkedRejected() bool {
 	g := s.cached.Load()
 	return g != nil && g.acceptance.needsReplacement.Load()

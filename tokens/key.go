@@ -19,14 +19,14 @@ import (
 const (
 	keySize        = 32
 	rootIterations = 600_000 // OWASP's figure for PBKDF2-HMAC-SHA256
-	minRootSize    = 16      // shorter ones come from no derivation
+	minRootSize    = 16      // no derivation yields a shorter root
 	rootLabel      = "orthanc-oauth/root/1"
 	keyLabel       = "orthanc-oauth/key/1"
 	sealLabel      = "orthanc-oauth/seal/1"
 )
 
-// Credential is everything that decides which token a provider grants. Nodes
-// with equal credentials share tokens, and no others can. It redacts itself.
+// Credential holds everything that determines which token a provider grants. Nodes share tokens if
+// and only if their credentials are equal. A Credential hides its secrets in fmt, slog and JSON.
 type Credential struct {
 	TokenEndpoint string
 	ClientID      string
@@ -36,13 +36,13 @@ type Credential struct {
 	Grant         string // e.g. "client_credentials"
 	AuthStyle     string
 	Params        url.Values // extra parameters of the token request
-	Root          []byte     // see Root
-	EncryptionKey []byte     // mixed into the seal; may be empty
+	Root          []byte     // key material derived from the secret by the function Root
+	EncryptionKey []byte     // mixed into all derived keys; may be empty
 }
 
-// Root derives the root of a credential from its secret: PBKDF2-HMAC-SHA256
-// with 600,000 iterations, 0.13 s. Whoever sees a key can test guesses of the
-// secret at that price. Call it once per secret, off every request's path.
+// Root derives a credential's root key from its secret, using PBKDF2-HMAC-SHA256 with 600,000
+// iterations. This takes 0.13 s, which is also what each guess of the secret costs an attacker who
+// sees a cache key. Call Root once per secret, outside the request path.
 func Root(secret []byte, tokenEndpoint, clientID string) []byte {
 	salt := sha256.Sum256(encodeFields(rootLabel, tokenEndpoint, clientID))
 	root, err := pbkdf2.Key(sha256.New, string(secret), salt[:], rootIterations, keySize)
@@ -52,8 +52,7 @@ func Root(secret []byte, tokenEndpoint, clientID string) []byte {
 	return root
 }
 
-// encodeFields joins fields so that no two lists of fields give the same bytes: each
-// is preceded by its length.
+// encodeFields joins fields unambiguously, by prefixing each with its length.
 func encodeFields(fields ...string) []byte {
 	var out []byte
 	for _, f := range fields {
@@ -63,7 +62,7 @@ func encodeFields(fields ...string) []byte {
 	return out
 }
 
-// encodeIdentity encodes what the credential asks for, without what it proves it by.
+// encodeIdentity encodes the parameters of the credential's token request, without its secrets.
 func (c Credential) encodeIdentity() []byte {
 	fields := []string{keyLabel, c.TokenEndpoint, c.ClientID, c.Scope, c.Audience, c.Resource, c.Grant, c.AuthStyle}
 	for _, name := range slices.Sorted(maps.Keys(c.Params)) {
@@ -72,9 +71,9 @@ func (c Credential) encodeIdentity() []byte {
 	return encodeFields(fields...)
 }
 
-// cacheKey returns K, which names the credential's token throughout a fleet: 64
-// hexadecimal digits. An EncryptionKey enters it, as nodes that cannot open
-// each other's entries would otherwise overwrite them for ever.
+// cacheKey returns the key that identifies the credential's token throughout a fleet, as 64
+// hexadecimal digits. It depends on EncryptionKey, because nodes that cannot decrypt each other's
+// entries would otherwise overwrite them forever.
 func (c Credential) cacheKey() (string, error) {
 	if len(c.Root) < minRootSize {
 		return "", fmt.Errorf("root of %d bytes, want at least %d", len(c.Root), minRootSize)
@@ -88,9 +87,9 @@ func (c Credential) cacheKey() (string, error) {
 	return hex.EncodeToString(mac.Sum(nil)), nil
 }
 
-// deriveSubkey returns the key for one use of the credential: "key" for its name, "seal"
-// for AES-256, "id" for acquisitions, "server" for those it is used at, "peers" for
-// what those who share it tell each other.
+// deriveSubkey derives the key for one use of the credential: "key" for the cache key, "seal" for
+// AES-256, "id" for token IDs, "server" for server IDs, and "peers" for authenticating messages
+// between nodes.
 func (c Credential) deriveSubkey(use string) ([]byte, error) {
 	k, err := hkdf.Key(sha256.New, c.Root, c.EncryptionKey, use, keySize)
 	if err != nil {
@@ -115,5 +114,5 @@ func (c Credential) MarshalText() ([]byte, error) { return []byte(c.String()), n
 
 var errNoProvider = errors.New("no provider")
 
-// shortKey shortens a key for logs and status.
+// shortKey abbreviates a cache key for logs and status output.
 func shortKey(key string) string { return key[:8] }

@@ -15,7 +15,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// newProcessPair starts two processes over one backend.
+// newProcessPair starts two processes that share one backend.
 func newProcessPair(t *testing.T, p, q Provider) (v, w *testProcess) {
 	t.Helper()
 	clock := backend.NewClock(nil)
@@ -24,7 +24,7 @@ func newProcessPair(t *testing.T, p, q Provider) (v, w *testProcess) {
 	return joinBackend(t, p, b, clock), joinBackend(t, q, b, clock)
 }
 
-// entryFromPeer returns a token that another process has acquired.
+// entryFromPeer returns a sealed token as if another process had acquired it.
 func (w *testProcess) entryFromPeer(token string, gen uint64) backend.Entry {
 	w.t.Helper()
 	peer := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse(token, time.Hour) }}
@@ -36,7 +36,7 @@ func (w *testProcess) entryFromPeer(token string, gen uint64) backend.Entry {
 	return seal(gen)
 }
 
-// cachedValue returns what a source would send, without asking.
+// cachedValue returns the cached token, or "", without requesting one.
 func (s *Source) cachedValue() string {
 	if g := s.cached.Load(); g != nil {
 		return Token{g}.Reveal()
@@ -64,7 +64,8 @@ func TestApplyChange_EverySourceOfTheKeyAdoptsTheNewToken(t *testing.T) {
 	})
 }
 
-// A near cache used to change only when it was refused itself, or aged.
+// A process switches to a newer token without waiting for its own token to be rejected or to
+// expire.
 func TestApplyChange_AnotherProcessUsesTheNewerTokenAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, q := newFakeProvider(time.Hour), newFakeProvider(time.Hour)
@@ -110,7 +111,7 @@ func TestApplyChange_DeletedTokenIsDroppedEverywhere(t *testing.T) {
 	})
 }
 
-// Of two changes the second may be told first.
+// Two changes may be delivered in reverse order.
 func TestApplyChange_IgnoresOutdatedChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestProcess(t, newFakeProvider(time.Hour))
@@ -145,7 +146,7 @@ func TestApplyChange_IgnoresOutdatedChanges(t *testing.T) {
 	})
 }
 
-// A backend that returns what it has been told to be dead.
+// The backend returns an entry that is known to be deleted.
 func TestApplyChange_DeletedEntryIsNotAcceptedFromTheBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -156,7 +157,7 @@ func TestApplyChange_DeletedEntryIsNotAcceptedFromTheBackend(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.manager.applyChange(w.source.Key(), backend.Change{Floor: dead.Gen})
-		late := w.addServer("late") // one key, one past
+		late := w.addServer("late") // a source added later knows about the delete too
 		times := 0
 		w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 			if times++; times == 1 {
@@ -171,7 +172,7 @@ func TestApplyChange_DeletedEntryIsNotAcceptedFromTheBackend(t *testing.T) {
 	})
 }
 
-// What cannot be used is said by whoever asks for it.
+// An unusable entry is counted and logged only if a caller requests it.
 func TestApplyChange_IgnoresAnUndecryptableEntry(t *testing.T) {
 	w := newTestProcess(t, newFakeProvider(time.Hour))
 	w.expectToken("tok-1")
@@ -184,7 +185,7 @@ func TestApplyChange_IgnoresAnUndecryptableEntry(t *testing.T) {
 	}
 }
 
-// The provider hangs for this process, and another one has the new token.
+// The provider hangs for this process, while another process already has the new token.
 func TestApplyChange_ReleasesAWaitingUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -231,14 +232,14 @@ func TestInvalidate_HasNoCooldown(t *testing.T) {
 	})
 }
 
-// Only the provider can end what it grants again. It is a new acquisition, and
-// served.
+// Only the provider can revoke a token that it issues again. The token counts as a new acquisition
+// and is served.
 func TestInvalidate_ReportsARepeatedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
 		v, w := newProcessPair(t, p, p)
 		v.expectToken("same")
-		late := joinBackend(t, p, v.backend.Backend, v.manager.clock) // has not asked for any token yet
+		late := joinBackend(t, p, v.backend.Backend, v.manager.clock) // has not requested any token yet
 		for _, process := range []*testProcess{late, v, w} {
 			tok, repeated, err := process.source.Invalidate(t.Context())
 			if err != nil || !repeated || tok.Reveal() != "same" {
@@ -283,7 +284,7 @@ func TestInvalidate_AppliesLocallyIfTheBackendFails(t *testing.T) {
 	})
 }
 
-// fillForeignEntry answers with what does not open here.
+// fillForeignEntry returns an entry that this process cannot decrypt.
 func fillForeignEntry(_ context.Context, _ string, want backend.Want, _ backend.FillFunc) (backend.Entry, error) {
 	return backend.Entry{Stamp: backend.Stamp{Gen: want.Stale.Gen + 1, ID: backend.NewID()}, Value: make([]byte, 100), TTL: time.Hour}, nil
 }
@@ -361,15 +362,16 @@ func TestClear_DropsAllTokens(t *testing.T) {
 	})
 }
 
-// announcePeerReplacement tells of a complaint by another node to the server of s.
+// announcePeerReplacement notifies the process that another node is replacing a token that the
+// server s rejected.
 func (w *testProcess) announcePeerReplacement(s *fakeServer, id backend.ID) {
 	w.manager.applyChange(s.Key(), backend.Change{Replacing: backend.Want{
 		Stale: backend.Stamp{Gen: 1, ID: id}, Refused: &backend.Complaint{Server: s.cred.Load().serverID},
 	}})
 }
 
-// A complaint that nobody reports the end of holds uploads for as long as a flight
-// may take, counted from its beginning.
+// If the end of another node's replacement is never announced, uploads wait for at most
+// replacementWaitTimeout, counted from its start.
 func TestPeerReplacement_LateUploadWaitsOnlyForTheRemainingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestProcess(t, newFakeProvider(time.Hour))
@@ -384,7 +386,7 @@ func TestPeerReplacement_LateUploadWaitsOnlyForTheRemainingTime(t *testing.T) {
 	})
 }
 
-// The provider ended the token, and another node is having it replaced.
+// The provider has revoked the token, and another node is replacing it.
 func TestPeerReplacement_UploadsToTheSameServerWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, c := range map[string]struct {
@@ -435,11 +437,11 @@ func TestPeerReplacement_OfAnotherTokenDelaysNoUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestProcess(t, newFakeProvider(time.Hour))
 		x := w.addServer("x")
-		w.announcePeerReplacement(x, backend.NewID()) // nothing is held
+		w.announcePeerReplacement(x, backend.NewID()) // no token is cached yet
 		x.warmUp("tok-1")
 		first := w.mustToken().ID()
 		w.renewTo("tok-2")
-		w.announcePeerReplacement(x, first) // told late
+		w.announcePeerReplacement(x, first) // a late notification
 		w.announcePeerReplacement(x, backend.NewID())
 		start := time.Now()
 		x.expectSuccess("tok-2")
@@ -449,9 +451,9 @@ func TestPeerReplacement_OfAnotherTokenDelaysNoUpload(t *testing.T) {
 	})
 }
 
-// A key has been deleted many times, and then nobody has used it for longer than a
-// floor is remembered. Whoever leads has been restarted since, and begins with the
-// first generation.
+// A key has been deleted many times, and then stays unused for longer than its floor (delete
+// tombstone) is remembered. The leader has restarted since, and begins again with the first
+// generation.
 func TestApplyChange_GenerationsMayRestartAfterTheFloorExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)

@@ -21,48 +21,52 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Config says what a Manager works with.
+// Config configures a Manager.
 type Config struct {
-	Backend     backend.Backend // the manager's from New on: it starts and closes it
-	BackendName string          // label of metrics; "memory" when empty
-	Clock       *backend.Clock  // the backend's when nil
+	Backend     backend.Backend // stores and shares the tokens; the Manager starts and closes it
+	BackendName string          // the backend's label in metrics; "memory" if empty
+	Clock       *backend.Clock  // the backend's clock if nil
 	Log         *slog.Logger
-	Registerer  prometheus.Registerer // no metrics are shown when nil
+	Registerer  prometheus.Registerer // no metrics are exported if nil
 }
 
-// SourceConfig describes one server's token.
+// SourceConfig is the low-level configuration of one server's token, for Manager.Set. Most programs
+// use Server instead.
 type SourceConfig struct {
 	Name          string
 	Credential    Credential
 	Provider      Provider
-	RefreshBuffer time.Duration // DefaultRefreshBuffer when 0
-	Repeats       time.Duration // see provider.Repeater; 0: renewed by RefreshBuffer alone
+	RefreshBuffer time.Duration // DefaultRefreshBuffer if 0
+	Repeats       time.Duration // see provider.Repeater; if 0, only RefreshBuffer decides when to renew
 	Budget        Budget
-	// URL is the server's base URL. Transport sends the token nowhere else; when
-	// empty, it sends it wherever its user's first request goes.
+	// URL is the server's base URL. Transport sends the token only to its origin. If URL is empty,
+	// Transport sends the token to the origin of each request, but not along redirects to another
+	// origin.
 	URL string
 }
 
-// Manager holds the sources of one process. It is safe for concurrent use.
+// Manager holds the token sources of one process, one for each server. It is safe for concurrent
+// use.
 type Manager struct {
 	backend      backend.Backend
 	clock        *backend.Clock
 	log          *slog.Logger
 	metrics      *managerMetrics
-	base         time.Time        // zero of the near caches' clock
-	localStore   *backend.Store   // floors, and acquisitions that the backend could not deliver
-	localFlights *backend.Flights // of these acquisitions
-	tasks        *taskgroup.Group // refreshes
+	base         time.Time        // zero point of the manager's clock
+	localStore   *backend.Store   // floors (delete tombstones), and tokens acquired without the backend
+	localFlights *backend.Flights // singleflight calls for acquisitions without the backend
+	tasks        *taskgroup.Group // background work such as refreshes
 
-	registerMu sync.Mutex // one call of the backend's Serve at a time, so that the last has the newest keys
-	started    bool       // under serving
+	registerMu sync.Mutex // serializes calls of Backend.Serve, so that the last call has the newest keys
+	started    bool       // guarded by registerMu
 
 	mu      sync.RWMutex
 	sources map[string]*Source
-	keys    map[string][]*activeCredential // those of the sources, by key: one for each server
+	keys    map[string][]*activeCredential // the sources' credentials by cache key, one for each server
 }
 
-// New returns a Manager without sources. A New that fails closes the backend.
+// New returns a Manager that has no sources and is not started. Most programs use Open instead. If
+// New fails, it closes the backend.
 func New(cfg Config) (*Manager, error) {
 	if cfg.Backend == nil {
 		return nil, errors.New("no backend")
@@ -87,29 +91,29 @@ func New(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-// cleanupTimeout bounds what is closed because something else has failed.
+// cleanupTimeout limits how long closeAfterFailure waits.
 const cleanupTimeout = time.Second
 
 func closeAfterFailure(closeFunc func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 	defer cancel()
-	closeFunc(ctx) //nolint:errcheck // the error that led here is the one to tell
+	closeFunc(ctx) //nolint:errcheck // the caller reports the original error
 }
 
-// shareStateLocked gives a credential that is new what it has in common with those at work. It
-// needs mu.
+// shareStateLocked makes a new credential share its token history and usage counter with the
+// related credentials in use. The caller holds m.mu.
 func (m *Manager) shareStateLocked(c *activeCredential) {
 	if same := m.keys[c.key]; len(same) > 0 {
-		c.history = same[0].history // one key, one past
+		c.history = same[0].history // the history belongs to the cache key
 	}
 	for _, others := range m.keys {
 		if others[0].identity == c.identity {
-			c.usage = others[0].usage // one client, whatever its secret
+			c.usage = others[0].usage // the counter belongs to the client, whatever its secret
 		}
 	}
 }
 
-// reindexKeysLocked finds the credentials by key again. It needs mu.
+// reindexKeysLocked rebuilds m.keys from the sources. The caller holds m.mu.
 func (m *Manager) reindexKeysLocked() {
 	clear(m.keys)
 	for _, s := range m.sources {
@@ -119,7 +123,8 @@ func (m *Manager) reindexKeysLocked() {
 	}
 }
 
-// newCredential checks all of a credential but its root, which identify takes.
+// newCredential validates cfg and returns a credential without keys. The root is checked later, by
+// deriveKeys.
 func (m *Manager) newCredential(cfg SourceConfig) (*activeCredential, error) {
 	if cfg.Name == "" {
 		return nil, errors.New("no name")
@@ -138,13 +143,13 @@ func (m *Manager) newCredential(cfg SourceConfig) (*activeCredential, error) {
 	if cfg.URL != "" {
 		var err error
 		if c.origin, err = url.Parse(cfg.URL); err != nil || c.origin.Host == "" {
-			return nil, errors.New("url is not a valid URL; write it like https://archive.example.com/dicom-web") // the text could hold a password
+			return nil, errors.New("url is not a valid URL; write it like https://archive.example.com/dicom-web") // the URL is not quoted, because it could contain a password
 		}
 	}
 	return c, nil
 }
 
-// Source returns the handle of a server. Resolve it once, not per request.
+// Source returns the token source of the named server. Look it up once, not for each request.
 func (m *Manager) Source(name string) (*Source, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -152,7 +157,7 @@ func (m *Manager) Source(name string) (*Source, bool) {
 	return s, ok
 }
 
-// Sources returns all sources by name.
+// Sources returns all sources, sorted by name.
 func (m *Manager) Sources() []*Source {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -164,7 +169,8 @@ func (m *Manager) Sources() []*Source {
 	return out
 }
 
-// Keys returns the keys this process is configured for, in order.
+// Keys returns the sorted cache keys of the configured servers. It exists for the backends;
+// programs do not need it.
 func (m *Manager) Keys() []string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -176,7 +182,7 @@ func (m *Manager) Keys() []string {
 	return out
 }
 
-// credentialForKey returns the credential that is at work for a key now.
+// credentialForKey returns the credential currently in use for a cache key.
 func (m *Manager) credentialForKey(key string) (*activeCredential, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -186,7 +192,8 @@ func (m *Manager) credentialForKey(key string) (*activeCredential, bool) {
 	return nil, false
 }
 
-// Resolve is a backend.Resolver.
+// Resolve implements backend.Credentials. It returns the function that acquires a token for key, or
+// false if the key is not configured here. It exists for the backends; programs do not need it.
 func (m *Manager) Resolve(key string) (backend.FillFunc, bool) {
 	c, ok := m.credentialForKey(key)
 	if !ok {
@@ -195,19 +202,19 @@ func (m *Manager) Resolve(key string) (backend.FillFunc, bool) {
 	return c.fill, true
 }
 
-// Age makes every held token older by the length of a suspend, which the
-// monotonic clock did not count. Start sees to it.
+// Age makes every cached token older by leap, the length of a suspend that the monotonic clock did
+// not count. A started Manager calls it automatically; programs do not need it.
 func (m *Manager) Age(leap time.Duration) {
 	for _, s := range m.Sources() {
 		s.ageCachedToken(leap)
 	}
 }
 
-// applyChange is told by the backend what has become known of a key: something newer is
-// adopted by every source of the key, and what lies below the floor is dropped.
+// applyChange receives the backend's notifications about a cache key. Every source of the key
+// adopts a newer token, and drops a token at or below the floor (delete tombstone).
 func (m *Manager) applyChange(key string, change backend.Change) {
 	m.mu.RLock()
-	credentials := m.keys[key] // never written to once it is there
+	credentials := m.keys[key] // a published slice is never modified
 	m.mu.RUnlock()
 	if len(credentials) > 0 && change.Floor > m.localStore.Floor(key).Gen {
 		m.localStore.Raise(key, backend.Floor{Gen: change.Floor, TTL: backend.MaxTTL})
@@ -219,7 +226,7 @@ func (m *Manager) applyChange(key string, change backend.Change) {
 	}
 }
 
-// Clear deletes every token of the backend.
+// Clear deletes all tokens in the backend.
 func (m *Manager) Clear(ctx context.Context) error {
 	if err := m.backend.Clear(ctx); err != nil {
 		return fmt.Errorf("clear tokens: %w", err)
@@ -228,11 +235,10 @@ func (m *Manager) Clear(ctx context.Context) error {
 	return nil
 }
 
-// Close ends the refreshes under way and then the backend, and waits for both no
-// longer than ctx allows. Held tokens stay readable; nothing is acquired any more, and
-// no metrics are shown.
+// Close cancels running refreshes, closes the backend, and waits for both until ctx ends. Cached
+// tokens stay readable, but no new ones are acquired, and the metrics are unregistered.
 func (m *Manager) Close(ctx context.Context) error {
-	m.tasks.End() // before the flights that refreshes wait for
+	m.tasks.End() // cancel refreshes before the flights that they wait for
 	defer m.metrics.unregister()
 	return errors.Join(m.localFlights.Close(ctx), m.tasks.Close(ctx), m.backend.Close(ctx))
 }

@@ -9,10 +9,11 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// managerMetrics holds the counters of this package, each under the name of the
-// operations guide and, where the Python plugin had one, under that too.
+// managerMetrics holds the counters of this package. Each is exported under its name in the
+// operations guide and, if the Python plugin had an equivalent, under that name too (the py
+// fields).
 type managerMetrics struct {
-	backend string // label
+	backend string // value of the backend label
 
 	hits, misses, errors, acquisitions *prometheus.CounterVec
 
@@ -22,7 +23,7 @@ type managerMetrics struct {
 	unregister func()
 }
 
-// newMetrics registers the counters, and what the manager shows beside them.
+// newMetrics creates the counters and registers them together with the extra collector.
 func newMetrics(reg prometheus.Registerer, backendName string, extra prometheus.Collector) (m *managerMetrics, err error) {
 	m = &managerMetrics{
 		backend:        backendName,
@@ -51,11 +52,11 @@ func newCounterVec(name, help string, labels ...string) *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 }
 
-// serverMetrics are the counters of one server on the path of a request,
-// resolved once.
+// serverMetrics holds the counters of one server that are used on the request path. Their labels
+// are resolved only once.
 type serverMetrics struct{ hits, misses, pyHits, pyMisses prometheus.Counter }
 
-// forServer resolves a server's counters, which also makes them visible at zero.
+// forServer resolves a server's counters, which also exports them with the value zero.
 func (m *managerMetrics) forServer(server string) serverMetrics {
 	for _, result := range []string{"success", "failure"} {
 		m.acquisitions.WithLabelValues(server, m.backend, result)
@@ -69,7 +70,7 @@ func (m *managerMetrics) forServer(server string) serverMetrics {
 	}
 }
 
-// deleteServer takes away what is shown of a server.
+// deleteServer removes all series of a server.
 func (m *managerMetrics) deleteServer(server string) {
 	labels := prometheus.Labels{"server": server}
 	for _, c := range []*prometheus.CounterVec{m.hits, m.misses, m.acquisitions, m.pyHits, m.pyMisses, m.pyAcquisitions, m.pyErrors} {
@@ -82,8 +83,8 @@ func (s serverMetrics) countHit() { s.hits.Inc(); s.pyHits.Inc() }
 
 func (s serverMetrics) countMiss() { s.misses.Inc(); s.pyMisses.Inc() }
 
-// countAdopted counts a token that came from elsewhere; those from the provider are
-// acquisitions.
+// countAdopted counts a token from a peer or from Redis as a cache hit. Tokens from the provider
+// are counted by countAcquisition.
 func (m *managerMetrics) countAdopted(server string, from backend.Origin) {
 	switch from {
 	case backend.FromPeer, backend.FromRedis:

@@ -8,15 +8,13 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// OAuth2 returns the source as an oauth2.TokenSource for other Go programs.
-// Where a refused token should be replaced, use Transport: an
-// oauth2.Transport cannot tell anyone that the server refused.
+// OAuth2 returns the source as an oauth2.TokenSource. If rejected tokens should be replaced, use
+// Transport instead: an oauth2.Transport cannot report that the server rejected a token.
 func (s *Source) OAuth2() oauth2.TokenSource { return oauth2Source{s} }
 
 type oauth2Source struct{ source *Source }
 
-// Token implements oauth2.TokenSource. It waits no longer than a flight may
-// take.
+// Token implements oauth2.TokenSource. It waits for at most backend.FlightBudget.
 func (o oauth2Source) Token() (*oauth2.Token, error) {
 	ctx, cancel := context.WithTimeout(o.source.manager.tasks.Context(), backend.FlightBudget)
 	defer cancel()

@@ -9,21 +9,21 @@ import (
 	"orthanc-oauth/internal/util/requestid"
 )
 
-// maxUnusableEntries is how many entries that cannot be used are asked to be replaced
-// before this process acquires for itself.
+// maxUnusableEntries is how many unusable entries the backend may return before this process
+// acquires a token without it.
 const maxUnusableEntries = 2
 
-// obtainToken asks the backend for a token in place of old until it gets an entry that this
-// process can use. One that it cannot use is named as stale, so that it is replaced. After
-// maxUnusableEntries of them the process works as with the backend memory: whoever seals entries of
-// this key does it in a way that this process cannot open.
+// obtainToken gets a token that replaces old, which may be nil, from the backend and caches it. An
+// unusable entry is passed back as stale, so that the backend replaces it. After maxUnusableEntries
+// of them, another node is evidently sealing this key's entries in a way that this process cannot
+// open, so the process acquires a token locally, as with the memory backend.
 func (s *Source) obtainToken(ctx context.Context, old *grantedToken, want backend.Want) (*grantedToken, error) {
 	m, c := s.manager, s.manager.readyCredential(s)
 	want.Insists = s.configChanged.Swap(false) || want.Insists
 	if old.belongsTo(c) {
 		want.Stale = old.stamp
 	} else {
-		want.Refused = nil // that was a token of another credential
+		want.Refused = nil // the rejected token belongs to another credential
 	}
 	for n := range maxUnusableEntries {
 		e, err := m.backend.Fill(ctx, c.key, want, c.fill)
@@ -42,7 +42,7 @@ func (s *Source) obtainToken(ctx context.Context, old *grantedToken, want backen
 		}
 		m.metrics.countCacheError(cmp.Or(unusableReasons[err], "foreign"))
 		requestid.Log(ctx, m.log).Warn("cached token unusable, requesting another", "server", s.name, "source", string(e.From), "cause", err)
-		want = backend.Want{Stale: e.Stamp} // no server has refused that one
+		want = backend.Want{Stale: e.Stamp} // no server has rejected this entry
 	}
 	e, err := m.localFlights.Answer(ctx, m.localStore, c.key, want, func(ctx context.Context) (backend.Entry, error) {
 		return m.localStore.AcquireAlone(ctx, c.key, want, c.fill)
@@ -53,21 +53,21 @@ func (s *Source) obtainToken(ctx context.Context, old *grantedToken, want backen
 	return s.adoptEntry(c, e, true)
 }
 
-// unusableReasons names for metrics why an entry cannot be served by this process.
+// unusableReasons maps the reason why an entry is unusable to its metric label.
 var unusableReasons = map[error]string{errReplayed: "replayed", errDeleted: "deleted", errExpiredOnArrival: "expired"}
 
-// isBackendFailure reports whether an error of the backend's is neither the provider's nor the
-// caller's.
+// isBackendFailure reports whether err is a failure of the backend itself, as opposed to a refusal,
+// a cooldown, backend.ErrAlone or the end of the caller's context.
 func isBackendFailure(ctx context.Context, err error) bool {
 	_, refused := errors.AsType[*backend.Refusal](err)
 	_, inCooldown := errors.AsType[*backend.Paced](err)
 	return !refused && !inCooldown && !errors.Is(err, backend.ErrAlone) && ctx.Err() == nil
 }
 
-// adoptEntry opens an entry and takes it into service. An entry that is not newer than the held
-// one gives way to it.
+// adoptEntry decrypts an entry and makes it the cached token. If the cached token is valid and at
+// least as new, it is kept and returned.
 func (s *Source) adoptEntry(c *activeCredential, e backend.Entry, allowOld bool) (*grantedToken, error) {
-	// All but one of those who waited for an entry need no lock.
+	// Of all callers that waited for the same entry, only the first needs the lock.
 	if held := s.cached.Load(); held.makesRedundant(c, e, s.manager.now()) {
 		return held, nil
 	}
@@ -82,11 +82,11 @@ func (s *Source) adoptEntry(c *activeCredential, e backend.Entry, allowOld bool)
 		return nil, err
 	}
 	if s.cred.Load() != c {
-		return g, nil // replaced meanwhile: good for this caller, not for the next
+		return g, nil // the credential was replaced meanwhile: serve this caller, but do not cache
 	}
 	switch {
 	case held == nil:
-	case held.belongsTo(c) && held.stamp.ID == g.stamp.ID: // the same bytes: the server's answers to them stand
+	case held.belongsTo(c) && held.stamp.ID == g.stamp.ID: // the same token, so its acceptance state still applies
 		g.acceptance, g.requestedAt = held.acceptance, min(held.requestedAt, g.requestedAt)
 		g.acceptance.peerUntil = 0
 		g.acceptance.releaseWaiters(s.manager.now())
@@ -107,8 +107,8 @@ func (s *Source) adoptEntry(c *activeCredential, e backend.Entry, allowOld bool)
 	return g, nil
 }
 
-// applyChange takes in what the backend has come to know. What this process cannot use it would
-// not use when asked for it either, so that is counted there.
+// applyChange updates the source from a backend notification. An unusable entry is ignored here:
+// obtainToken counts it if the backend returns it to a caller.
 func (s *Source) applyChange(c *activeCredential, change backend.Change) {
 	if !change.Entry.IsZero() {
 		_, _ = s.adoptEntry(c, change.Entry, false)
@@ -131,7 +131,7 @@ func (s *Source) applyChange(c *activeCredential, change backend.Change) {
 		a.peerUntil = 0
 		a.releaseWaiters(now)
 	}
-	// Gossip says everything several times: only the first begins the wait.
+	// Gossip delivers a message several times. Only the first delivery starts the wait.
 	if replacing.Refused != nil && replacing.Refused.Server == c.serverID && replacing.Stale.ID == g.stamp.ID && now >= a.peerUntil {
 		a.peerUntil = now + replacementWaitTimeout
 	}

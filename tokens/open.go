@@ -13,8 +13,8 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// Open returns a Manager of these servers, one of each name, that has started. An Open
-// that fails closes the backend.
+// Open returns a started Manager for the given servers, whose names must be unique. If Open fails,
+// it closes the backend.
 func Open(cfg Config, servers ...Server) (*Manager, error) {
 	m, err := New(cfg)
 	if err != nil {
@@ -44,13 +44,13 @@ func Open(cfg Config, servers ...Server) (*Manager, error) {
 	return m, nil
 }
 
-// Start makes this process take part in its fleet, with the sources that it has and
-// those that follow, and begins to watch the clock for suspends. It waits for nobody.
+// Start joins the fleet with the current sources and any that are added later, and begins to watch
+// the clock for suspends. It does not wait for other nodes. Open calls it.
 func (m *Manager) Start() error {
 	m.registerMu.Lock()
 	defer m.registerMu.Unlock()
 	if m.started {
-		return errors.New("tokens: started twice") // and a suspend would count twice
+		return errors.New("tokens: started twice") // a second clock watcher would count each suspend twice
 	}
 	m.started = true
 	m.tasks.Go("clock", func(ctx context.Context) {
@@ -63,9 +63,9 @@ func (m *Manager) Start() error {
 	return m.registerKeysLocked()
 }
 
-// Set adds a source, or replaces what the source of that name works with:
-// handles already given out go on with the new credential. After a mere change
-// of the secret the held token serves on until the new one is there.
+// Set adds a source, or replaces the configuration of the source with the same name. A *Source
+// obtained earlier stays valid and uses the new credential. If only the secret has changed, the
+// cached token stays in use until a new one arrives.
 func (m *Manager) Set(cfg SourceConfig) (*Source, error) {
 	c, err := m.newCredential(cfg)
 	if err == nil {
@@ -86,7 +86,7 @@ func (m *Manager) Set(cfg SourceConfig) (*Source, error) {
 	return s, err
 }
 
-// installCredential takes a credential into use.
+// installCredential assigns a credential to its server's source, which it creates if necessary.
 func (m *Manager) installCredential(c *activeCredential) (*Source, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -107,7 +107,7 @@ func (m *Manager) installCredential(c *activeCredential) (*Source, error) {
 	return s, nil
 }
 
-// SetServer is Set for a server whose tokens are granted to a client, or an account.
+// SetServer is like Set, but takes a Server and builds the provider from its Client or Account.
 func (m *Manager) SetServer(s Server) (*Source, error) {
 	cfg, err := s.sourceConfig(m.log)
 	if err != nil {
@@ -117,8 +117,7 @@ func (m *Manager) SetServer(s Server) (*Source, error) {
 	return m.Set(cfg)
 }
 
-// NewSource returns a source for Replace. Until then the manager knows nothing of it, and
-// it must not be used.
+// NewSource creates a source to be passed to Replace. It must not be used before then.
 func (m *Manager) NewSource(s Server) (*Source, error) {
 	cfg, err := s.sourceConfig(m.log)
 	if err != nil {
@@ -132,24 +131,24 @@ func (m *Manager) NewSource(s Server) (*Source, error) {
 	source.deriveKeysOnce = sync.OnceFunc(func() {
 		cfg.Credential.Root = s.deriveRoot()
 		if err := c.deriveKeys(cfg.Credential); err != nil {
-			panic(err) // only for a root that no derivation gives
+			panic(err) // only if the root is too short, which a derived root never is
 		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.shareStateLocked(c)
-		if source.cred.CompareAndSwap(nil, c) { // else another has taken its place meanwhile
+		if source.cred.CompareAndSwap(nil, c) { // fails if Set has installed another credential meanwhile
 			m.reindexKeysLocked()
 		}
 	})
 	return source, nil
 }
 
-// Replace makes these the manager's sources, all at once: those that it has, and others
-// from NewSource, one of each name. One that it had and that is not among them works on
-// for whoever uses it, and is forgotten with its last user.
+// Replace atomically replaces the manager's sources. Each element is an existing source or one from
+// NewSource, and the names must be unique. A source that is left out keeps working for callers that
+// still hold it, and is then garbage collected.
 //
-// The sources are in place when the backend cannot be told of their keys, which is the
-// only error but that of a closed manager.
+// Replace fails only if the manager is closed, or if the keys cannot be registered with the
+// backend. In the second case the new sources are in place nevertheless.
 func (m *Manager) Replace(sources []*Source) error {
 	m.registerMu.Lock()
 	defer m.registerMu.Unlock()
@@ -158,13 +157,14 @@ func (m *Manager) Replace(sources []*Source) error {
 	}
 	if !m.started {
 		m.swapSources(sources)
-		return nil // Start derives what it takes
+		return nil // Start derives the keys
 	}
 	m.deriveKeys(sources, runtime.GOMAXPROCS(0))
 	m.swapSources(sources)
 	return m.registerKeysLocked()
 }
 
+// swapSources installs the new set of sources and removes the metrics of the servers that are gone.
 func (m *Manager) swapSources(sources []*Source) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -174,7 +174,7 @@ func (m *Manager) swapSources(sources []*Source) {
 		if old[s.name] != s {
 			if c := s.cred.Load(); c != nil {
 				m.shareStateLocked(c)
-				m.keys[c.key] = append(m.keys[c.key], c) // for the next one of the same client
+				m.keys[c.key] = append(m.keys[c.key], c) // so that later sources of the same client find it
 			}
 			s.metrics = m.metrics.forServer(s.name)
 			s.configChanged.Store(old[s.name] != nil)
@@ -189,8 +189,8 @@ func (m *Manager) swapSources(sources []*Source) {
 	m.reindexKeysLocked()
 }
 
-// Client returns an HTTP client whose requests carry the token of a server: see
-// Source.Transport. Where there is no such server they fail.
+// Client returns an HTTP client that adds the named server's token to its requests; see
+// Source.Transport. If there is no such server, the requests fail.
 func (m *Manager) Client(server string) *http.Client {
 	s, ok := m.Source(server)
 	if !ok {
@@ -199,7 +199,7 @@ func (m *Manager) Client(server string) *http.Client {
 	return &http.Client{Transport: s.Transport(nil)}
 }
 
-// unknownServerTransport is the name of a server that there is not.
+// unknownServerTransport fails every request. Its value is the name of the unknown server.
 type unknownServerTransport string
 
 // RoundTrip implements http.RoundTripper.

@@ -10,26 +10,26 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// maxHistorySize bounds a past: replacements are paced to one per 30 s, so these
-// reach back minutes even while every token is refused.
+// maxHistorySize limits the number of tokens in a tokenHistory. The cooldown allows one replacement
+// per 30 s, so the history reaches back minutes even if every token is rejected.
 const maxHistorySize = 32
 
-// tokenHistory is what this process remembers of the acquisitions of one key: how long
-// each token lives, so that it knows one that comes back (providers that cache
-// repeat theirs), and which tokens ended early.
+// tokenHistory remembers the recent tokens of one cache key. It knows when each token expires, in
+// order to recognize a token that a caching provider returns again, and it tracks tokens that
+// expired early.
 type tokenHistory struct {
 	mu           sync.Mutex
 	expiries     map[backend.ID]time.Duration // on backend.Clock
 	early        earlyExpiryStreak
-	lastAccepted backend.ID // the last token that a server took
+	lastAccepted backend.ID // the last token that a server accepted
 }
 
 func newTokenHistory() *tokenHistory {
 	return &tokenHistory{expiries: make(map[backend.ID]time.Duration)}
 }
 
-// recordExpiry remembers that the token of an id lives until end, and forgets the one
-// that ends first where there are too many.
+// recordExpiry remembers when a token expires. If the history is full, it evicts the token that
+// expires first.
 func (h *tokenHistory) recordExpiry(id backend.ID, expiresAt time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -39,7 +39,7 @@ func (h *tokenHistory) recordExpiry(id backend.ID, expiresAt time.Duration) {
 	}
 }
 
-// expiresAt returns when a token that has been seen before ends.
+// expiresAt returns the expiry of a token, if it is in the history.
 func (h *tokenHistory) expiresAt(id backend.ID) (expiresAt time.Duration, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -47,8 +47,9 @@ func (h *tokenHistory) expiresAt(id backend.ID) (expiresAt time.Duration, ok boo
 	return expiresAt, ok
 }
 
-// recordAccepted notes that a server took a token, and reports whether no other of this process
-// has before: processes that do not share ask once for all their servers too.
+// recordAccepted records that a server accepted a token, and reports whether it is the first server
+// of this process to do so. Only the first counts as a use, because even without sharing a process
+// requests one token for all servers of a key.
 func (h *tokenHistory) recordAccepted(id backend.ID) (first bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -56,34 +57,35 @@ func (h *tokenHistory) recordAccepted(id backend.ID) (first bool) {
 	return first
 }
 
-// HintEndsEarly is what an operator does about Source.EndsEarly.
+// HintEndsEarly is the advice for an operator if Source.EndsEarly reports true.
 const HintEndsEarly = "the provider seems to allow one valid token per client, and another program requests tokens with this ClientId: " +
 	"let all instances share them (CacheBackend gossip or redis), or give each its own ClientId"
 
-// earlyExpiryThreshold is how many tokens have to end early, each within half a life of the one
-// before, until a process says so. An operator or a provider that restarts ends one or
-// two, and a renewal elsewhere comes later than that.
+// earlyExpiryThreshold is how many tokens must expire early, each within half a lifetime of the
+// previous one, before the process warns. An operator or a restarting provider revokes only one or
+// two, and regular renewals by another program are further apart.
 const earlyExpiryThreshold = 5
 
-// earlyExpiryStreak counts the tokens of one key that ended early: a server refused each, and took
-// the one that was acquired because of that. This is all that a process sees of a
-// provider that keeps one live token per client while others are granted tokens too:
-// with CacheBackend memory it does not know of them. Times are on backend.Clock.
+// earlyExpiryStreak counts consecutive tokens of one key that expired early: a server rejected each
+// and then accepted its replacement. This is the only symptom of a provider that keeps one live
+// token per client while other processes also request tokens, because with the memory backend this
+// process does not know about them. Times are on backend.Clock.
 type earlyExpiryStreak struct {
 	count       int
-	replacement backend.Stamp // what replaced the last of them
-	replacedAt  time.Duration // when it did
-	warnUntil   time.Duration // for how long tokens are said to end early
+	replacement backend.Stamp // the token that replaced the last one that expired early
+	replacedAt  time.Duration // when that happened
+	warnUntil   time.Duration // Source.EndsEarly reports true until then
 }
 
-// recordEarlyExpiry notes that a server took next, which lives for life, after it had refused
-// the one before. It reports whether that makes many and no earlier call has said so.
+// recordEarlyExpiry records that a server accepted a replacement after it had rejected the previous
+// token. It reports whether to log a warning, which is the case if the streak has reached
+// earlyExpiryThreshold and no warning is active yet.
 func (h *tokenHistory) recordEarlyExpiry(replacement backend.Stamp, now, lifetime time.Duration) (warn bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	e := &h.early
 	if replacement == e.replacement {
-		return false // told by another request
+		return false // another request has already recorded it
 	}
 	if now-e.replacedAt > lifetime/2 {
 		e.count = 0
@@ -96,17 +98,18 @@ func (h *tokenHistory) recordEarlyExpiry(replacement backend.Stamp, now, lifetim
 	return warn
 }
 
-// deservesRetry reports whether a token replaced one that ended early. It is shown to its
-// server once more before it is replaced too: a server that refuses now and then,
-// whatever the token, takes it.
+// deservesRetry reports whether a token replaced one that expired early, or was accepted on a
+// retry. If such a token is rejected, it is retried once before it is replaced: a server that
+// rejects requests now and then, whatever the token, will accept it.
 func (h *tokenHistory) deservesRetry(s backend.Stamp) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return s == h.early.replacement
 }
 
-// recordAcceptedOnRetry notes that a server took the token that it had refused: it refuses by
-// itself, and this token is shown to it once more each time.
+// recordAcceptedOnRetry records that a server accepted a token that it had just rejected. Its
+// rejections are therefore not caused by the token, so the streak ends, and this token is retried
+// after each further rejection.
 func (h *tokenHistory) recordAcceptedOnRetry(s backend.Stamp) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -119,8 +122,8 @@ func (h *tokenHistory) expiresEarly(now time.Duration) bool {
 	return now < h.early.warnUntil
 }
 
-// EndsEarly reports whether tokens of the source's credential have been ending before
-// their time, again and again, in the past lifetime of one: HintEndsEarly says why.
+// EndsEarly reports whether, within the last token lifetime, the server has repeatedly rejected
+// tokens before their expiry. HintEndsEarly explains the likely cause.
 func (s *Source) EndsEarly() bool {
 	c := s.cred.Load()
 	return c != nil && c.history.expiresEarly(s.manager.clock.Now())

@@ -13,7 +13,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// A metadata server repeats its token until minutes before its end.
+// A metadata server repeats its token until a few minutes before it expires.
 func TestRepeatedToken_KeepsItsIDAtARefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -71,8 +71,8 @@ func TestRepeatedToken_KeepsTheLaterExpiry(t *testing.T) {
 	})
 }
 
-// A managed identity's token, for a day: X refuses it for the whole of it, Y never
-// does, and the provider is asked no more often than its pauses say.
+// A managed identity's token lives for a day. Server X rejects it all day, Y never does, and the
+// provider gets no more requests than the cooldowns allow.
 func TestRepeatedToken_IsServedAsLongAsTheProviderRepeatsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -96,15 +96,15 @@ func TestRepeatedToken_IsServedAsLongAsTheProviderRepeatsIt(t *testing.T) {
 		}
 		x.expectSuccess("second")
 		y.expectSuccess("second")
-		// 0.5, 1, ... 8 min, then every 10, beside its own renewals.
+		// Cooldowns of 0.5, 1, ... 8 min and then 10 min each, plus the regular renewals.
 		if n := p.requestCount(); n > 5+24*6+6 {
 			t.Errorf("%d requests", n)
 		}
 	})
 }
 
-// What a slow answer repeats has the margin of the life that it names, not of what is
-// left of it when it comes.
+// A token repeated in a slow response gets the expiry margin of the lifetime that the response
+// states, not of the time that is left when it arrives.
 func TestRepeatedToken_FromASlowProviderExpiresInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -123,14 +123,14 @@ func TestRepeatedToken_FromASlowProviderExpiresInTime(t *testing.T) {
 		w := newTestProcess(t, p)
 		w.expectToken("same")
 		time.Sleep(20500 * time.Millisecond)
-		w.expectToken("same") // and is renewed behind
+		w.expectToken("same") // starts a background refresh
 		time.Sleep(8700 * time.Millisecond)
-		w.expectToken("next") // 0.8 s before the end
+		w.expectToken("next") // 0.8 s before the first token expires
 	})
 }
 
-// A cache before the provider repeats a token to its very end, and tells the rest in whole
-// seconds. The real client and its budget stand between.
+// A cache in front of the provider repeats a token until it expires, and states the remaining
+// lifetime in whole seconds. The test uses the real client with its rate limit.
 func TestRepeatedToken_IsNotServedAfterItsExpiry(t *testing.T) {
 	for name, round := range map[string]func(float64) float64{"down": math.Floor, "up": math.Ceil, "nearest": math.Round} {
 		for _, life := range []time.Duration{20 * time.Second, 100 * time.Second, 10 * time.Minute} {
@@ -143,7 +143,7 @@ func TestRepeatedToken_IsNotServedAfterItsExpiry(t *testing.T) {
 
 func checkRepeatedUntilExpiry(t *testing.T, life time.Duration, round func(float64) float64) {
 	t.Helper()
-	var end time.Time // of the token, which is named after it
+	var end time.Time // the token's expiry, which is also its value
 	cache := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		time.Sleep(30 * time.Millisecond)
 		if !time.Now().Before(end) {
@@ -168,8 +168,8 @@ func checkRepeatedUntilExpiry(t *testing.T, life time.Duration, round func(float
 	}
 }
 
-// That the server took a replacement ends the pause which followed it. It says nothing
-// of the pauses that follow the same bytes, granted again.
+// When the server accepts a replacement, that resets the cooldown of this replacement. It does not
+// reset later cooldowns, which start when the provider repeats the token.
 func TestRepeatedToken_CooldownAppliesToAConfirmedReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(n int) (provider.Response, error) {

@@ -16,54 +16,58 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// A sealed value is
+// Tokens are sealed (encrypted and authenticated) before they reach a backend. The format, with
+// sizes in bytes, is
 //
 //	version (1) | lifetime in ms (8) | nonce (12) | AES-256-GCM of
 //	  flags (1) | jitter in ms (8) | wall time of issue in s (8) | length of scheme (1) | scheme |
-//	  length of tally (2) | tally | token
+//	  length of usage counts (2) | usage counts | token
 //
-// with K, id, gen and everything before the nonce as associated data: an entry
-// opens only under the name and the age limit it was sealed for.
+// The associated data are the cache key, the stamp (version: token ID and generation) and
+// everything before the nonce. An entry therefore opens only with the key, stamp and lifetime that
+// it was sealed for.
 const (
 	sealVersion    = 1
 	sealHeaderSize = 1 + 8
-	sealFixedSize  = 1 + 8 + 8 + 1 + 2 // beside the texts
+	sealFixedSize  = 1 + 8 + 8 + 1 + 2 // the payload without its variable-length fields
 
 	flagAssumed  = 1 << 0
 	flagRepeated = 1 << 1
 )
 
-// replaySlack is how long past its life a value is still taken, for the sake of
-// nodes whose wall clocks differ. Real skew is minutes; a replay that matters is
-// of a token that has been dead for days.
+// replaySlack is how long after its expiry by the wall clock a sealed token is still accepted,
+// because the nodes' wall clocks may differ. Real skew is minutes, while a replay attack that
+// matters uses a token that expired days ago.
 const replaySlack = 24 * time.Hour
 
 var (
-	// errForeign is a value that does not open: corrupt, from another version,
-	// or not ours.
+	// errForeign means that a value cannot be opened: it is corrupt, from another version, or not
+	// sealed with this credential.
 	errForeign = errors.New("value does not open")
-	// errReplayed is a value whose token died long ago by this node's wall clock.
+	// errReplayed means that a value's token expired long ago by this node's wall clock.
 	errReplayed = errors.New("value was issued too long ago")
 )
 
-// tokenPayload is what a value holds.
+// tokenPayload is the content of a sealed value.
 type tokenPayload struct {
 	token    string
 	scheme   string
 	lifetime time.Duration // from issue to expiry
 	jitter   time.Duration
-	issuedAt time.Time // wall; for refusing replays and nothing else
+	issuedAt time.Time // wall clock; used only to detect replays
 	assumed  bool
-	repeated bool   // the provider sent the bytes it had sent before
-	usage    string // what the fleet has asked for: see package tally
+	repeated bool   // the provider had sent the same token before
+	usage    string // the fleet's token request counts, encoded by package usage
 }
 
+// tokenSealer holds the keys derived from a credential. It seals and opens tokens, and computes IDs
+// and MACs.
 type tokenSealer struct {
-	key         string // K
+	key         string // the cache key
 	aead        cipher.AEAD
-	tokenIDKey  []byte // key of tokenID
-	serverIDKey []byte // key of testServerConfig
-	macKey      []byte // key of computeMAC
+	tokenIDKey  []byte // HMAC key of tokenID
+	serverIDKey []byte // HMAC key of serverIDOf
+	macKey      []byte // HMAC key of computeMAC
 }
 
 func newSealer(c Credential) (s tokenSealer, err error) {
@@ -86,11 +90,9 @@ func newSealer(c Credential) (s tokenSealer, err error) {
 	return s, nil
 }
 
-// tokenID returns the id of the acquisition that brought token. It is the same
-// wherever and whenever these bytes are granted: a provider that caches hands
-// them to several nodes, and again after they were refused, and none of those
-// nodes need have seen them before. Without the credential it says nothing
-// about the token.
+// tokenID returns the ID of a token, which is the same on every node and at any time. A caching
+// provider gives the same token to several nodes, even after it was rejected, and those nodes may
+// never have seen it before. Without the credential, the ID reveals nothing about the token.
 func (s tokenSealer) tokenID(token string) (id backend.ID) {
 	mac := hmac.New(sha256.New, s.tokenIDKey)
 	io.WriteString(mac, token) //nolint:errcheck // a hash never fails
@@ -98,8 +100,8 @@ func (s tokenSealer) tokenID(token string) (id backend.ID) {
 	return id
 }
 
-// serverIDOf names a server's origin to those who share the credential, and says
-// nothing about it to others.
+// serverIDOf returns the ID of a server's origin. Nodes with the same credential compute the same
+// ID, and it reveals nothing about the origin to others.
 func (s tokenSealer) serverIDOf(origin string) (out backend.Server) {
 	mac := hmac.New(sha256.New, s.serverIDKey)
 	io.WriteString(mac, origin) //nolint:errcheck // a hash never fails
@@ -107,7 +109,7 @@ func (s tokenSealer) serverIDOf(origin string) (out backend.Server) {
 	return out
 }
 
-// computeMAC proves to others who have the credential that fields come from one of them.
+// computeMAC authenticates fields to other nodes that have the same credential.
 func (s tokenSealer) computeMAC(fields ...string) []byte {
 	mac := hmac.New(sha256.New, s.macKey)
 	mac.Write(encodeFields(fields...))
@@ -129,7 +131,7 @@ func (s tokenSealer) seal(stamp backend.Stamp, v tokenPayload) []byte {
 	return s.aead.Seal(out, nonce, v.encode(), s.associatedData(stamp, header))
 }
 
-// sealedSize is how many bytes the sealed value of v has.
+// sealedSize returns the size of v in bytes once it is sealed.
 func (s tokenSealer) sealedSize(v tokenPayload) int {
 	return sealHeaderSize + s.aead.NonceSize() + sealFixedSize + len(v.scheme) + len(v.usage) + len(v.token) + s.aead.Overhead()
 }
@@ -147,7 +149,7 @@ func (v tokenPayload) encode() []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(v.issuedAt.Unix()))
 	b = append(b, byte(len(v.scheme)))
 	b = append(b, v.scheme...)
-	b = binary.BigEndian.AppendUint16(b, uint16(len(v.usage))) //nolint:gosec // at most tally.MaxTold
+	b = binary.BigEndian.AppendUint16(b, uint16(len(v.usage))) //nolint:gosec // at most usage.MaxEncodedSize
 	b = append(b, v.usage...)
 	return append(b, v.token...)
 }
@@ -173,8 +175,8 @@ func (s tokenSealer) open(e backend.Entry) (tokenPayload, error) {
 	return v, nil
 }
 
-// decodePayload reads what encode wrote. The bytes are authentic, but may be those of
-// a member of another version.
+// decodePayload is the inverse of tokenPayload.encode. The bytes are authentic, but may come from a
+// node of another version.
 func decodePayload(b []byte) (tokenPayload, error) {
 	if len(b) < sealFixedSize {
 		return tokenPayload{}, errForeign
@@ -202,12 +204,12 @@ func decodeMillis(b []byte) time.Duration {
 	const limit = uint64(backend.MaxTTL / time.Millisecond)
 	n := binary.BigEndian.Uint64(b)
 	if n > limit {
-		return -1 // refused by open; as a jitter it is none
+		return -1 // open fails for such a lifetime, and such a jitter counts as 0
 	}
 	return time.Duration(n) * time.Millisecond
 }
 
-// isTooOld reports whether the token died long before now.
+// isTooOld reports whether the token expired more than replaySlack before now.
 func (v tokenPayload) isTooOld(now time.Time) bool {
 	return now.After(v.issuedAt.Add(v.lifetime + replaySlack))
 }

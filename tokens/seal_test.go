@@ -27,7 +27,7 @@ var someValue = tokenPayload{
 	issuedAt: time.Unix(1_790_000_000, 0), assumed: true, repeated: true, usage: "told",
 }
 
-// stampOf returns the stamp that s seals v under, in generation 7.
+// stampOf returns the stamp (version) for sealing v in generation 7.
 func stampOf(s tokenSealer, v tokenPayload) backend.Stamp {
 	return backend.Stamp{Gen: 7, ID: s.tokenID(v.token)}
 }
@@ -86,7 +86,7 @@ func TestSeal_EveryByteAndNameIsBound(t *testing.T) {
 	}
 }
 
-// A value that another token's id stands on is not what its name says.
+// A value must not open under the ID of another token.
 func TestOpen_RefusesAMismatchedTokenID(t *testing.T) {
 	s := sealerOf(t, testCredential("s"))
 	stamp := backend.Stamp{Gen: 7, ID: backend.ID{9}}
@@ -107,8 +107,8 @@ func TestTokenID_DependsOnTokenAndCredential(t *testing.T) {
 	}
 }
 
-// What members say to each other is proved by those who have the credential, and by
-// nobody for a key that is not configured.
+// Only nodes with a key's credential can authenticate messages about it. A key that is not
+// configured has no MAC.
 func TestMAC_DependsOnCredentialAndFields(t *testing.T) {
 	w := newTestProcess(t, newFakeProvider(time.Hour))
 	one := w.mustSet(SourceConfig{Name: "x", Credential: testCredential("s"), Provider: newFakeProvider(time.Hour)}).Key()
@@ -191,7 +191,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add([]byte{sealVersion}, false)
 	f.Add(someValue.encode(), true)
 	f.Fuzz(func(t *testing.T, b []byte, asPlain bool) {
-		if asPlain { // what a member of another version may have sealed
+		if asPlain { // a payload that a node of another version may have sealed
 			v, err := decodePayload(b)
 			if err == nil && (v.token == "" || !bytes.Equal(v.encode()[sealFixedSize-2:], b[sealFixedSize-2:])) {
 				t.Fatalf("%q was read as %+v", b, v)

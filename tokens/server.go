@@ -10,34 +10,34 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Server is a server and the client that its tokens are granted to. What is asked of
-// the provider and the name that the token has throughout a fleet both follow from
-// Client, so that they cannot differ.
+// Server describes a server that requires tokens, and the OAuth2 client that obtains them. Both the
+// token request and the token's cache key are derived from Client, so they always match.
 //
-// The client's secret seals what is shared. Where it has none, as with an Account or an
-// Assertion, EncryptionKey takes its place; without that either, the token stays in this
-// process.
+// Shared tokens are encrypted under the client secret. If there is none, as with an Account or an
+// Assertion, EncryptionKey takes its place. If that is empty too, the token is not shared with
+// other processes.
 type Server struct {
-	Name          string // for labels, logs and Manager.Client
-	URL           string // see SourceConfig
+	Name          string // identifies the server in metrics, logs and Manager.Client
+	URL           string // the server's base URL; see SourceConfig.URL
 	Client        provider.Config
-	Account       provider.Fetcher          // asks in place of Client, which then only names whose tokens they are
-	Resilience    provider.ResilienceConfig // the zero value is the default; Server and Log are filled in
-	RefreshBuffer time.Duration             // DefaultRefreshBuffer when 0
+	Account       provider.Fetcher          // if set, requests the tokens; Client then only determines the cache key
+	Resilience    provider.ResilienceConfig // the zero value selects the defaults; Server and Log are filled in
+	RefreshBuffer time.Duration             // DefaultRefreshBuffer if 0
 	Budget        Budget
-	EncryptionKey []byte // mixed into the seal; may be empty, and is the same on all nodes
+	EncryptionKey []byte // mixed into the encryption; may be empty, and must be the same on all nodes
 
-	// Root returns that of the client's secret, for whoever has many servers of one client:
-	// see the function Root, which derives it where this is nil. It is called when the
-	// token is first asked for, or soon after the start, and once.
+	// Root optionally returns the root key of the client secret, so that a program with many
+	// servers of one client derives it only once. If it is nil, the function Root is used. It is
+	// called once, when the token is first needed or soon after the start.
 	Root func() []byte
 }
 
-// grantName is the grant of package provider that enters the key (RFC 6749, section
-// 4.4).
+// grantName is the grant type that package provider uses (RFC 6749, section 4.4). It is part of the
+// cache key.
 const grantName = "client_credentials"
 
-// credentialWithoutRoot returns what names the server's token, but for its root.
+// credentialWithoutRoot returns the server's Credential with an empty Root, which is expensive to
+// derive.
 func (s Server) credentialWithoutRoot() Credential {
 	c := s.Client
 	return Credential{
@@ -47,8 +47,8 @@ func (s Server) credentialWithoutRoot() Credential {
 	}
 }
 
-// processLocalRoot is the root of clients without a secret: anybody could derive one from nothing,
-// and open what it seals.
+// processLocalRoot is the random root for clients without any secret. A root derived from an empty
+// secret would let anyone open the sealed tokens.
 var processLocalRoot = sync.OnceValue(func() []byte {
 	root := make([]byte, keySize)
 	rand.Read(root) // never fails
@@ -65,6 +65,8 @@ func (s Server) deriveRoot() []byte {
 	return Root([]byte(s.Client.ClientSecret.Reveal()), s.Client.TokenEndpoint, s.Client.ClientID)
 }
 
+// sourceConfig builds the server's provider and returns its SourceConfig, without the credential's
+// root.
 func (s Server) sourceConfig(log *slog.Logger) (cfg SourceConfig, err error) {
 	fetcher := s.Account
 	if fetcher == nil {

@@ -21,11 +21,11 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// serveRecorder is a backend that notes what its manager tells it.
+// serveRecorder is a backend that records the calls of Serve.
 type serveRecorder struct {
 	*backend.Memory
 	keys     [][]string
-	canFill  bool // the process it serves can fill each of the last keys
+	canFill  bool // every key of the last call can be resolved and has a MAC
 	serveErr error
 }
 
@@ -40,7 +40,7 @@ func (s *serveRecorder) Serve(keys []string, credentials backend.Credentials) er
 
 func (s *serveRecorder) isClosed() bool {
 	_, err := s.Get(context.Background(), strings.Repeat("0", 64))
-	return err == backend.ErrClosed //nolint:errorlint // it is what Memory returns
+	return err == backend.ErrClosed //nolint:errorlint // Memory returns it unwrapped
 }
 
 func testServerConfig(name string) Server {
@@ -75,14 +75,14 @@ func TestOpen_RegistersKeysAndEachChangeWithTheBackend(t *testing.T) {
 	})
 }
 
-// A start waits for no derivation, and neither does who asks for a token wait for those
-// of others: the one that is needed comes first.
+// Start does not wait for any key derivation, and a caller does not wait for the derivations of
+// other servers.
 func TestOpen_DerivesTheNeededKeyFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release, derived := make(chan struct{}), make(map[string]int)
 		var mu sync.Mutex
 		var servers []Server
-		for i := range runtime.GOMAXPROCS(0) + 1 { // one more than derive at once
+		for i := range runtime.GOMAXPROCS(0) + 1 { // more servers than are derived in parallel
 			name := fmt.Sprintf("%03d", i)
 			if i == runtime.GOMAXPROCS(0) {
 				name = "wanted"
@@ -151,8 +151,7 @@ func TestOpen_RefusesTwoServersOfOneName(t *testing.T) {
 	}
 }
 
-// A program that mends its configuration, or takes another, opens again with the registry
-// that it serves.
+// A program that corrects or changes its configuration opens a new manager with the same registry.
 func TestOpen_RegistryServesOneManagerAfterAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg := prometheus.NewRegistry()
@@ -178,15 +177,15 @@ func TestOpen_RegistryServesOneManagerAfterAnother(t *testing.T) {
 			t.Fatalf("after one that was closed: %v", err)
 		}
 		defer second.Close(t.Context())
-		first.Close(t.Context()) // again: the metrics are not its own any more
+		first.Close(t.Context()) // a second Close must not unregister the other manager's metrics
 		if n, err := testutil.GatherAndCount(reg, "orthanc_oauth_cache_misses_total"); n != 1 || err != nil {
 			t.Errorf("%d servers are shown, want 1: %v", n, err)
 		}
 	})
 }
 
-// Nodes of all versions have to give a token the same name: it is derived from what
-// they are configured with, spelled out.
+// Nodes of all versions must derive the same cache key from the same configuration, so this test
+// spells out the credential.
 func TestServer_CacheKeyFollowsFromTheClient(t *testing.T) {
 	s := testServerConfig("x")
 	s.Client.Audience, s.Client.Resource, s.Client.EndpointParams = "audience", "resource", url.Values{"tenant": {"a"}}

@@ -15,48 +15,47 @@ import (
 )
 
 const (
-	// refreshTimeout bounds a refresh behind: its own flight, and those under way that
-	// it joins before.
+	// refreshTimeout limits a background refresh. It allows for the refresh's own flight
+	// (singleflight call) and for running flights that it joins first.
 	refreshTimeout = 3 * backend.FlightBudget
-	// refreshRetryDelay follows a failed refresh that names no pause of its own.
+	// refreshRetryDelay is the minimum delay after a failed refresh.
 	refreshRetryDelay = time.Second
 )
 
-// outageLevel is what a failure means to the users of a server.
+// outageLevel is how badly a failure affects the users of a server.
 type outageLevel int
 
 const (
 	noOutage       outageLevel = iota
-	refreshFailing             // the held token serves on
-	tokenRejected              // it serves on for whoever takes it, and this server does not
+	refreshFailing             // the cached token is still valid
+	tokenRejected              // this server rejects the cached token; other servers may still accept it
 	noToken                    // requests to the server fail
 )
 
-// Source is a handle on the token of one server. It is safe for concurrent use
-// and stays good when the credential is replaced.
+// Source provides the token of one server. It is safe for concurrent use and stays valid if the
+// credential is replaced.
 type Source struct {
-	cached atomic.Pointer[grantedToken] // first: the hot path touches it and base
+	cached atomic.Pointer[grantedToken] // first, next to base, because the hot path reads both
 	base   time.Time
 
 	manager        *Manager
 	name           string
-	cred           atomic.Pointer[activeCredential] // nil while its key is not known: see Manager.testCredential
-	deriveKeysOnce func()                           // makes cred, the first time; nil where it came with its key
+	cred           atomic.Pointer[activeCredential] // nil until its keys are derived; see Manager.readyCredential
+	deriveKeysOnce func()                           // sets cred on the first call; nil if cred was set from the start
 	metrics        serverMetrics
 
-	configChanged  atomic.Bool // by an operator, and not asked for since: a pause may be over with that
+	configChanged  atomic.Bool // the next token request may ignore a backoff, because an operator changed the configuration
 	refreshing     atomic.Bool
-	noRefreshUntil atomic.Int64 // no refresh before, on the manager's clock
+	noRefreshUntil atomic.Int64 // on the manager's clock
 
-	mu           sync.Mutex // serialises writes of near, cred and answers, and guards the rest
-	lastAccepted bool       // the server's last answer about a token was no refusal
-	lastErr      *Error     // why the last Fill failed; nil since one succeeded
+	mu           sync.Mutex // serializes writes to cached, cred and the acceptance states, and guards the fields below
+	lastAccepted bool       // the server's last response about a token was not a rejection
+	lastErr      *Error     // why the last Fill failed; nil after a success
 	outage       outageLevel
-	renewed      uint64 // grants published
+	renewed      uint64 // number of tokens cached so far
 }
 
-// newSource returns a source that has no metrics yet: whoever adds it to the manager's
-// gives it them.
+// newSource returns a source without metrics. They are set when the source is added to the manager.
 func newSource(m *Manager, name string) *Source {
 	return &Source{base: m.base, manager: m, name: name}
 }
@@ -64,8 +63,9 @@ func newSource(m *Manager, name string) *Source {
 // Name returns the server's name.
 func (s *Source) Name() string { return s.name }
 
-// Use is Token for a caller that is about to send it. It also counts hits. A fresh token
-// costs one atomic load and one clock read.
+// Use is like Token, but also counts a cache hit in the metrics. It is meant for a caller that is
+// about to send the token. A token that is not due for renewal costs one atomic load and one clock
+// read.
 func (s *Source) Use(ctx context.Context) (Token, error) {
 	if g := s.cached.Load(); g != nil && time.Since(s.base) < g.refreshAt {
 		s.metrics.countHit()
@@ -78,7 +78,7 @@ func (s *Source) Use(ctx context.Context) (Token, error) {
 	return s.awaitToken(ctx, backend.Want{})
 }
 
-// Token returns a token that may be sent now. Failures are *Error values.
+// Token returns a valid token, and waits for one if none is cached. Errors are *Error values.
 func (s *Source) Token(ctx context.Context) (Token, error) {
 	if g := s.currentToken(); g != nil {
 		return Token{g}, nil
@@ -86,12 +86,12 @@ func (s *Source) Token(ctx context.Context) (Token, error) {
 	return s.awaitToken(ctx, backend.Want{})
 }
 
-// Held returns the token that this process has, which may be past its end, and asks
-// nobody for one. It is the zero Token where there is none.
+// Held returns the cached token, which may have expired, or the zero Token if there is none. It
+// never requests a token. It exists for the application's own packages; programs use Token.
 func (s *Source) Held() Token { return Token{s.cached.Load()} }
 
-// currentToken returns the token in service while that is valid, else nil, and renews it in the
-// background when it is due.
+// currentToken returns the cached token if it is valid, and nil otherwise. If the token is due for
+// renewal, it starts a background refresh.
 func (s *Source) currentToken() *grantedToken {
 	g, now := s.cached.Load(), s.manager.now()
 	if g == nil || now >= g.usableUntil {
@@ -103,7 +103,7 @@ func (s *Source) currentToken() *grantedToken {
 	return g
 }
 
-// awaitToken has the caller wait for a new token.
+// awaitToken counts a cache miss and blocks until a new token or an error arrives.
 func (s *Source) awaitToken(ctx context.Context, want backend.Want) (Token, error) {
 	s.metrics.countMiss()
 	ctx = requestid.Ensure(ctx)
@@ -111,18 +111,18 @@ func (s *Source) awaitToken(ctx context.Context, want backend.Want) (Token, erro
 	switch {
 	case err == nil:
 		return Token{g}, nil
-	case s.Held().Valid(): // of an earlier credential
+	case s.Held().Valid(): // a token of an earlier credential is still valid
 		return Token{}, s.recordFailure(ctx, err, refreshFailing)
 	}
 	return Token{}, s.recordFailure(ctx, err, noToken)
 }
 
-// recordFailure notes a failure and returns it as an *Error. It is logged when it
-// makes things worse.
+// recordFailure stores a failure for Status and returns it as an *Error. It logs the failure only
+// if it raises the outage level.
 func (s *Source) recordFailure(ctx context.Context, err error, level outageLevel) *Error {
 	e := newError(s.name, err)
 	if errors.Is(err, context.Canceled) {
-		return e // the caller left, or this process stops
+		return e // the caller gave up, or this process is stopping
 	}
 	s.mu.Lock()
 	worse := level > s.outage
@@ -143,7 +143,8 @@ func (s *Source) recordFailure(ctx context.Context, err error, level outageLevel
 	return e
 }
 
-// refreshInBackground starts one refresh of a token in its refresh window.
+// refreshInBackground starts a refresh of g, unless one is running or the last one failed too
+// recently.
 func (s *Source) refreshInBackground(g *grantedToken, now time.Duration) {
 	if int64(now) < s.noRefreshUntil.Load() || s.refreshing.Load() || !s.refreshing.CompareAndSwap(false, true) {
 		return
@@ -157,8 +158,9 @@ func (s *Source) refreshInBackground(g *grantedToken, now time.Duration) {
 	}
 }
 
-// refreshToken replaces g. A failure is quiet: g serves until its hard end. While the nodes
-// cannot reach what they share, it waits as long as g can.
+// refreshToken replaces g. A failure does not reach callers, because g stays in use until
+// g.usableUntil. While the shared store is unreachable, it keeps retrying for as long as
+// g.canDelayRefresh allows.
 func (s *Source) refreshToken(ctx context.Context, g *grantedToken) {
 	ctx = requestid.Ensure(ctx)
 	log := requestid.Log(ctx, s.manager.log)
@@ -182,7 +184,7 @@ func (s *Source) refreshToken(ctx context.Context, g *grantedToken) {
 		"serves_for", g.usableUntil-s.manager.now())
 }
 
-// replaceCredential makes the source work with another credential.
+// replaceCredential switches the source to another credential.
 func (s *Source) replaceCredential(c *activeCredential) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -198,14 +200,15 @@ func (s *Source) replaceCredential(c *activeCredential) {
 	switch {
 	case old == nil, old.key == c.key:
 	case old.identity == c.identity:
-		// The same client, proved by another secret: its token is still good.
+		// The client is the same and only its secret differs, so the token stays valid but is due
+		// for renewal.
 		s.setCachedLocked(held.withSchedule(math.MinInt64, held.usableUntil))
 	default:
 		s.setCachedLocked(nil)
 	}
 }
 
-// ageCachedToken makes the held token older.
+// ageCachedToken makes the cached token and its fallback older by leap.
 func (s *Source) ageCachedToken(leap time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

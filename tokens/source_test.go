@@ -72,8 +72,8 @@ func TestToken_IsNotRenewedWhileUnused(t *testing.T) {
 	})
 }
 
-// A failed refresh costs callers nothing until the hard end, and asks no more
-// often than the refusal allows.
+// A failing refresh does not affect callers while the token is usable, and is retried no more often
+// than the refusal allows.
 func TestToken_FailingRefreshDoesNotAffectCallersUntilExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -101,7 +101,7 @@ func TestToken_FailingRefreshDoesNotAffectCallersUntilExpiry(t *testing.T) {
 		if e := w.requireError(err); e.Code != provider.CodeUnavailable || e.RetryAfter <= 0 || e.Server != "pacs" {
 			t.Errorf("got %+v", e)
 		}
-		for _, level := range []string{"WARN", "ERROR"} { // while the token served, and once it did not
+		for _, level := range []string{"WARN", "ERROR"} { // one while the token was valid, and one after it expired
 			if n := strings.Count(w.log.String(), `"level":"`+level+`"`); n != 1 {
 				t.Errorf("%d times %s, want one per change", n, level)
 			}
@@ -109,7 +109,7 @@ func TestToken_FailingRefreshDoesNotAffectCallersUntilExpiry(t *testing.T) {
 	})
 }
 
-// What a refresh logs can be found by one name, though no transfer has caused it.
+// All log lines of a refresh share one request ID, although no transfer caused it.
 func TestToken_LogLinesOfARefreshShareARequestID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -127,7 +127,7 @@ func TestToken_LogLinesOfARefreshShareARequestID(t *testing.T) {
 					t.Fatal(err)
 				}
 				if record.Msg == "token available again" {
-					continue // that is news, whoever has asked
+					continue // this line reports a change of state and belongs to no request
 				}
 				if name = cmp.Or(name, record.Request); record.Request == "" || record.Request != name {
 					t.Errorf("not named %q: %s", name, line)
@@ -151,7 +151,7 @@ func TestToken_LogLinesOfARefreshShareARequestID(t *testing.T) {
 	})
 }
 
-// A backend may be a network away: it is not asked on every call either.
+// The backend may be across a network, so it is not contacted on every call either.
 func TestToken_FailingRefreshBacksOffFromTheBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestProcess(t, newFakeProvider(time.Hour))
@@ -173,7 +173,7 @@ func TestToken_FailingRefreshBacksOffFromTheBackend(t *testing.T) {
 	})
 }
 
-// Redis goes away for good while the token is due. It lives for minutes more.
+// Redis fails permanently while the token is due for renewal but still valid for minutes.
 func TestToken_RefreshWaitsForTheBackendForHalfOfItsWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -204,8 +204,8 @@ func TestToken_RefreshWaitsForTheBackendForHalfOfItsWindow(t *testing.T) {
 	})
 }
 
-// While Redis is away: with tokens of seconds, and with a single request in the time that
-// such a renewal has.
+// Redis is unreachable. The refresh must still finish in time, even if tokens live for seconds and
+// only one request falls into the refresh window.
 func TestToken_DelayedRefreshFinishesBeforeExpiry(t *testing.T) {
 	for _, life := range []time.Duration{5 * time.Second, 10 * time.Second, 30 * time.Second, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -252,8 +252,8 @@ func TestToken_RecoversAfterAnOutage(t *testing.T) {
 	})
 }
 
-// One request per call is what the Python plugin did with a life below its
-// refresh buffer.
+// The Python plugin made one token request per call if the lifetime was shorter than its refresh
+// buffer.
 func TestToken_ShortLifetimeDoesNotCauseARequestPerCall(t *testing.T) {
 	for _, life := range []time.Duration{time.Second, 2 * time.Second, 5 * time.Second, 9 * time.Second, 30 * time.Second, time.Minute, 5 * time.Minute, time.Hour, 24 * time.Hour} {
 		for _, buffer := range []time.Duration{0, time.Second, time.Minute, 48 * time.Hour} {
@@ -279,7 +279,7 @@ func checkRenewsInTime(t *testing.T, life, buffer time.Duration) {
 		}
 		waitUntilIdle()
 	}
-	// A refresh comes after at least 60% of the life.
+	// A refresh comes after at least 60% of the lifetime.
 	if limit := rounds*10/6 + 1; p.requestCount() > limit {
 		t.Errorf("%d requests in %d lives", p.requestCount(), rounds)
 	}
@@ -309,7 +309,7 @@ func TestToken_CallerWaitsOnlyUnderItsContext(t *testing.T) {
 		if e := w.requireError(err); e.Code != provider.CodeTimeout || !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Second {
 			t.Errorf("got %v after %v", err, time.Since(start))
 		}
-		w.expectToken("tok-1") // the flight went on without the caller
+		w.expectToken("tok-1") // the acquisition continued without the caller
 		if p.requestCount() != 1 {
 			t.Errorf("%d requests", p.requestCount())
 		}
@@ -349,7 +349,7 @@ func TestRefresh_PanicInABackendIsCaught(t *testing.T) {
 	})
 }
 
-// A suspend stops the monotonic clock; the token's life goes on.
+// A suspend stops the monotonic clock, but the token keeps aging.
 func TestAge_SuspendedTokenIsNotServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var skew atomic.Int64
@@ -417,8 +417,8 @@ func TestSource_SharesDespiteWrongWallClocks(t *testing.T) {
 				waitUntilIdle()
 				time.Sleep(50 * time.Minute)
 			}
-			// One more each time a token of absurd age is replaced before it is
-			// believed; never a failure.
+			// A token that seems far too old is replaced once before it is accepted. That costs an
+			// extra request, but never a failure.
 			if n := p.requestCount() + q.requestCount(); n > 20 {
 				t.Errorf("skew %v: %d requests for 10 lives", skew, n)
 			}
@@ -440,7 +440,7 @@ func TestFill_ForeignEntryIsReplaced(t *testing.T) {
 	})
 }
 
-// Whoever fills the key seals it in a way that this process cannot open.
+// Another node seals the key's entries in a way that this process cannot open.
 func TestFill_AcquiresLocallyIfNoEntryDecrypts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -454,7 +454,8 @@ func TestFill_AcquiresLocallyIfNoEntryDecrypts(t *testing.T) {
 	})
 }
 
-// Reaching a provider takes up to 3 s, and one that refuses is asked again.
+// Time spent connecting to the provider, which can be 3 s, or on refused requests does not shorten
+// the token's lifetime.
 func TestToken_LifetimeCountsFromTheSuccessfulRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(0)
@@ -599,7 +600,7 @@ func TestManager_NamesItsSourcesAndKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, gen := range []uint64{7, 8} { // sealed again, should a floor rise above the first
+	for _, gen := range []uint64{7, 8} { // a token is sealed again if a delete covers its first generation
 		if e := seal(gen); e.Gen != gen || w.manager.Vet(w.source.Key(), e) != nil {
 			t.Errorf("sealed as %v, want generation %d", e.Stamp, gen)
 		}
@@ -663,7 +664,7 @@ func TestClose_CancelsRefreshesAndStaysClosed(t *testing.T) {
 		if took := time.Since(start); took != 0 {
 			t.Errorf("took %v", took)
 		}
-		w.expectToken("tok-1") // held tokens stay readable
+		w.expectToken("tok-1") // cached tokens stay readable
 		time.Sleep(time.Hour)
 		if _, err := w.source.Token(t.Context()); !errors.Is(err, backend.ErrClosed) {
 			t.Errorf("after Close and the token's expiry: got %v, want ErrClosed", err)
@@ -674,7 +675,7 @@ func TestClose_CancelsRefreshesAndStaysClosed(t *testing.T) {
 	})
 }
 
-// TestSource_ChangedServerIgnoresTheOutageBackoff: a reload may have cured it.
+// A configuration reload may have fixed the cause of the outage, so the backoff is ignored once.
 func TestSource_ChangedServerIgnoresTheOutageBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(n int) (provider.Response, error) {

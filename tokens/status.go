@@ -9,30 +9,30 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// SourceStatus is what an operator may see of a source.
+// SourceStatus describes a source to operators. It contains no secret.
 type SourceStatus struct {
 	Name       string         `json:"name"`
-	Key        string         `json:"key"` // first 8 hexadecimal digits of K; "" while that is not known
+	Key        string         `json:"key"` // first 8 hexadecimal digits of the cache key; "" until it is derived
 	HasToken   bool           `json:"has_cached_token"`
 	Valid      bool           `json:"token_valid"`
-	ExpiresIn  time.Duration  `json:"-"` // until the token is no longer handed out
-	Life       time.Duration  `json:"-"` // from when it was asked for until then
-	RefreshIn  time.Duration  `json:"-"` // until it is renewed; 0 when due
+	ExpiresIn  time.Duration  `json:"-"` // time until the token is no longer handed out
+	Life       time.Duration  `json:"-"` // time from the token request until then
+	RefreshIn  time.Duration  `json:"-"` // time until the token is renewed; 0 if it is due
 	Refreshing bool           `json:"refreshing"`
 	Origin     backend.Origin `json:"source,omitempty"`
-	Generation uint64         `json:"generation,omitempty"` // of the held token; a newer one of its key has a higher one
-	Assumed    bool           `json:"lifetime_assumed"`     // the provider named no lifetime
+	Generation uint64         `json:"generation,omitempty"` // of the cached token; newer tokens of the key have higher ones
+	Assumed    bool           `json:"lifetime_assumed"`     // the provider stated no lifetime
 	Accepted   bool           `json:"accepted"`             // the server has accepted the token
-	Renewed    uint64         `json:"renewed"`              // tokens held so far, adopted ones included
-	Fills      uint64         `json:"acquisitions"`         // times this process asked the provider with the present credential
-	Asked      Asked          `json:"-"`                    // by its client, on all instances
+	Renewed    uint64         `json:"renewed"`              // tokens cached so far, including those from other nodes
+	Fills      uint64         `json:"acquisitions"`         // token requests of this process with the current credential
+	Asked      Asked          `json:"-"`                    // token requests of the client on all instances
 	LastError  provider.Code  `json:"last_error,omitempty"`
-	Cause      string         `json:"cause,omitempty"` // of LastError, with the provider's words
+	Cause      string         `json:"cause,omitempty"` // text of the last error, including the provider's message
 	Hint       string         `json:"hint,omitempty"`
-	RetryAfter time.Duration  `json:"-"` // what LastError asked for when it came
+	RetryAfter time.Duration  `json:"-"` // the retry delay of the last error when it occurred
 }
 
-// Status returns a snapshot.
+// Status returns a snapshot of the source's state.
 func (s *Source) Status() SourceStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -54,8 +54,8 @@ func (s *Source) Status() SourceStatus {
 	return st
 }
 
-// Key returns K, which names the source's token throughout the fleet: "" while it is
-// still being derived, after the start.
+// Key returns the cache key that identifies the source's token throughout the fleet. It returns ""
+// shortly after the start, while the key is still being derived.
 func (s *Source) Key() string {
 	if c := s.cred.Load(); c != nil {
 		return c.key
@@ -63,11 +63,13 @@ func (s *Source) Key() string {
 	return ""
 }
 
-// operatorWant is what an operator asks for.
+// operatorWant is the backend request made on behalf of an operator. It ignores any backoff that
+// the provider did not order itself.
 var operatorWant = backend.Want{Insists: true}
 
-// Proven is Token for operators who want to know whether the credential works: a token that
-// an earlier credential brought still serves, and says nothing about that.
+// Proven is like Token, but returns only a token of the current credential, and so shows that this
+// credential works. Token may still return a token of an earlier credential. Proven exists for the
+// application's own packages, which use it for an operator's test.
 func (s *Source) Proven(ctx context.Context) (Token, error) {
 	c := s.manager.readyCredential(s)
 	if g := s.currentToken(); g.belongsTo(c) {
@@ -76,13 +78,13 @@ func (s *Source) Proven(ctx context.Context) (Token, error) {
 	return s.awaitToken(ctx, operatorWant)
 }
 
-// Invalidate deletes the token now in service throughout the fleet and acquires
-// another: what an operator asks for. Repeated reports that the provider granted
-// the same bytes again: only it can end those.
+// Invalidate deletes the current token throughout the fleet and acquires another. It is meant for
+// operators. The result repeated is true if the provider issued the same token again, which only
+// the provider can revoke.
 func (s *Source) Invalidate(ctx context.Context) (t Token, repeated bool, err error) {
 	ctx = requestid.Ensure(ctx)
 	m, c := s.manager, s.manager.readyCredential(s)
-	before, _ := m.backend.Get(ctx, c.key) // where this process has not asked yet
+	before, _ := m.backend.Get(ctx, c.key) // this process may not have cached the token yet
 	if g := s.cached.Load(); g.belongsTo(c) && g.stamp.Newer(before.Stamp) {
 		before.Stamp = g.stamp
 	}
@@ -93,7 +95,8 @@ func (s *Source) Invalidate(ctx context.Context) (t Token, repeated bool, err er
 		m.metrics.countCacheError("backend")
 		m.log.Warn("token deleted on this instance only, others not reached", "server", s.name, "err", err)
 	}
-	// What cannot be shared holds here, as does what the backend has never held.
+	// Apply the delete locally too, in case it could not be shared or the backend never held the
+	// token.
 	m.applyChange(c.key, backend.Change{Floor: before.Gen})
 	requestid.Log(ctx, m.log).Info("token deleted by hand", "event", "token_invalidated", "server", s.name, "key", shortKey(c.key))
 	t, err = s.awaitToken(ctx, operatorWant)

@@ -10,43 +10,41 @@ import (
 	"orthanc-oauth/internal/secret"
 )
 
-// Token is one granted bearer token, ready to be sent. It is one pointer wide,
-// immutable, and shows itself as "[redacted]" in fmt, slog and JSON. The zero
-// Token is invalid.
+// Token is a bearer token that is ready to be sent. It is immutable, has the size of a pointer, and
+// appears as "[redacted]" in fmt, slog and JSON. The zero Token is invalid.
 type Token struct{ g *grantedToken }
 
-// grantedToken is what a Token points to. Times are on the clock that began at base.
+// grantedToken is the decrypted token that a Token points to. Its times are relative to base.
 type grantedToken struct {
-	header      *string // finished: scheme, space, token; a pointer, as fmt can dump the struct that Token points to
+	header      *string // the Authorization value; a pointer, so that fmt prints only an address if it dumps this struct
 	scheme      string
 	stamp       backend.Stamp
 	origin      backend.Origin
 	cred        *activeCredential
 	base        time.Time
-	requestedAt time.Duration // when the provider was asked for it, or later
-	refreshAt   time.Duration // renewed from here on
-	usableUntil time.Duration // not handed out from here on
+	requestedAt time.Duration // when the token was requested from the provider, or later
+	refreshAt   time.Duration // the token is renewed from then on
+	usableUntil time.Duration // the token is not handed out from then on
 	assumed     bool
-	acceptance  *acceptanceState // shared by all grants of the same bytes
+	acceptance  *acceptanceState // shared by all copies of the same token
 }
 
-// belongsTo reports whether g, if there is one, is a credential's.
+// belongsTo reports whether g, which may be nil, has the same cache key as c.
 func (g *grantedToken) belongsTo(c *activeCredential) bool { return g != nil && g.cred.key == c.key }
 
-// withSchedule returns a copy of g with another span.
+// withSchedule returns a copy of g with other refresh and expiry times.
 func (g *grantedToken) withSchedule(refreshAt, usableUntil time.Duration) *grantedToken {
 	c := *g
 	c.refreshAt, c.usableUntil = refreshAt, usableUntil
 	return &c
 }
 
-// makesRedundant reports whether an entry of a credential's gives way to g.
+// makesRedundant reports whether g is a valid token of c that is at least as new as the entry.
 func (g *grantedToken) makesRedundant(c *activeCredential, e backend.Entry, now time.Duration) bool {
 	return g.belongsTo(c) && now < g.usableUntil && !e.Newer(g.stamp)
 }
 
-// isReplacementFor reports whether a token, if there is one, has replaced a refused one and may
-// be sent now.
+// isReplacementFor reports whether g, which may be nil, is valid and supersedes the rejected token.
 func (g *grantedToken) isReplacementFor(rejected *grantedToken, now time.Duration) bool {
 	if g == nil || now >= g.usableUntil || g.stamp.ID == rejected.stamp.ID {
 		return false
@@ -54,8 +52,8 @@ func (g *grantedToken) isReplacementFor(rejected *grantedToken, now time.Duratio
 	return g.cred.key != rejected.cred.key || g.stamp.Newer(rejected.stamp)
 }
 
-// isSameAndAccepted reports whether g, if there is one, is a refused token that may be sent now and
-// that the server has taken.
+// isSameAndAccepted reports whether g, which may be nil, is the same token as rejected, is still
+// valid, and has been accepted by the server.
 func (g *grantedToken) isSameAndAccepted(rejected *grantedToken, now time.Duration) bool {
 	return g != nil && now < g.usableUntil && g.stamp.ID == rejected.stamp.ID && g.acceptance.accepted.Load()
 }
@@ -87,8 +85,8 @@ func (t Token) Reveal() string {
 // Valid reports whether the token may still be sent.
 func (t Token) Valid() bool { return t.g != nil && time.Since(t.g.base) < t.g.usableUntil }
 
-// Expiry returns the instant from which the token is no longer handed out. It
-// carries a monotonic reading, so comparing it with time.Now is safe.
+// Expiry returns the time from which the token is no longer handed out. It includes a monotonic
+// clock reading, so comparing it with time.Now is safe.
 func (t Token) Expiry() time.Time {
 	if t.g == nil {
 		return time.Time{}
@@ -96,7 +94,7 @@ func (t Token) Expiry() time.Time {
 	return t.g.base.Add(t.g.usableUntil)
 }
 
-// ID names the acquisition that the token came from.
+// ID returns an identifier of the token that does not reveal it.
 func (t Token) ID() backend.ID {
 	if t.g == nil {
 		return backend.ID{}
@@ -104,7 +102,7 @@ func (t Token) ID() backend.ID {
 	return t.g.stamp.ID
 }
 
-// Origin returns where this process found the token.
+// Origin returns where this process got the token from.
 func (t Token) Origin() backend.Origin {
 	if t.g == nil {
 		return ""

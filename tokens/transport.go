@@ -7,11 +7,12 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// Transport returns an http.RoundTripper that sends the token with every
-// request to the source's server, over base (http.DefaultTransport when nil). A
-// request that the server refuses is sent again with another token, at most
-// MaxReplays times and if its body can be had again (GetBody). The token goes to no other host: neither
-// where a redirect leads nor, if SourceConfig.URL is set, anywhere but there.
+// Transport returns an http.RoundTripper that adds the token to every request to the source's
+// server and sends it through base, or through http.DefaultTransport if base is nil.
+//
+// If the server rejects the token, the request is sent again with another one, at most MaxReplays
+// times. A request with a body needs GetBody for that. The token is never sent along a redirect to
+// another origin and, if SourceConfig.URL is set, only to that URL's origin.
 func (s *Source) Transport(base http.RoundTripper) http.RoundTripper {
 	if base == nil {
 		base = http.DefaultTransport
@@ -40,7 +41,7 @@ func (t *bearerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// clientAttempts sends one request of an http.Client.
+// clientAttempts implements Attempts for one request of an http.Client.
 type clientAttempts struct {
 	base http.RoundTripper
 	req  *http.Request
@@ -55,12 +56,11 @@ func (a *clientAttempts) Repeatable() bool {
 // Rewind implements Attempts.
 func (a *clientAttempts) Rewind() bool { return a.Repeatable() }
 
-// Strays implements Attempts: an http.Client follows every redirect, without the
-// token where it must not go.
+// Strays implements Attempts. It is always false, because an http.Client follows every redirect,
+// without the token if the target must not get it.
 func (a *clientAttempts) Strays(*http.Response) bool { return false }
 
-// Send implements Attempts. It sends a copy, as a RoundTripper must not change its
-// request.
+// Send implements Attempts. It sends a copy, because a RoundTripper must not modify its request.
 func (a *clientAttempts) Send(token Token) (*http.Response, error) {
 	r := a.req.Clone(a.req.Context())
 	r.Header.Set("Authorization", token.Header())
@@ -74,7 +74,7 @@ func (a *clientAttempts) Send(token Token) (*http.Response, error) {
 	return a.base.RoundTrip(r)
 }
 
-// maySendToken reports whether the token may go where the request goes.
+// maySendToken reports whether the token may be sent to the request's URL.
 func (t *bearerTransport) maySendToken(req *http.Request) bool {
 	if o := t.source.manager.readyCredential(t.source).origin; o != nil {
 		return netutil.SameOrigin(o, req.URL)

@@ -13,12 +13,12 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// httpArchive is a server that accepts one token.
+// httpArchive is an HTTP server that accepts one token.
 type httpArchive struct {
 	*httptest.Server
 	accepts  atomic.Value // string
-	status   int          // of a refusal
-	bodies   []string     // of accepted requests
+	status   int          // the status of a rejection
+	bodies   []string     // the bodies of accepted requests
 	requests atomic.Int32
 }
 
@@ -75,7 +75,7 @@ func TestTransport_SendsTheTokenAndCountsTheHit(t *testing.T) {
 	}
 }
 
-// warmUpToken gets a token that is no longer young.
+// warmUpToken acquires a token and ages it until it no longer counts as new.
 func (w *testProcess) warmUpToken() {
 	w.t.Helper()
 	w.mustToken()
@@ -94,8 +94,8 @@ func TestTransport_ReplaysOnceWithANewToken(t *testing.T) {
 		if len(p.bodies) != 1 || p.bodies[0] != "study" {
 			t.Errorf("%d: bodies %q", status, p.bodies)
 		}
-		// The replay was accepted, so the next complaint need not wait; a 403 is not
-		// about a token that has just been taken.
+		// The replay was accepted, so the next replacement need not wait for a cooldown. A 403,
+		// however, is not blamed on a token that has just been accepted.
 		w.manager.Age(newTokenAge)
 		p.accepts.Store("tok-3")
 		want := map[int]int{401: http.StatusOK, 403: http.StatusForbidden}[status]
@@ -134,7 +134,7 @@ func TestTransport_NonReplayableBodyStillGetsTheTokenReplaced(t *testing.T) {
 	}
 }
 
-// A body that cannot be had again after all: the refusal is gone by then.
+// GetBody fails after the rejection has already been discarded, so its error is returned.
 func TestTransport_ReturnsTheErrorOfGetBody(t *testing.T) {
 	w := newTestProcess(t, newFakeProvider(time.Hour))
 	p := newPACS(t, "tok-2")
@@ -169,7 +169,7 @@ func TestTransport_NeverSendsTheTokenElsewhere(t *testing.T) {
 		}
 		to := elsewhere.URL
 		if hops == 1 {
-			to = "/again" // home first, then away
+			to = "/again" // first within the server, then to another origin
 		}
 		http.Redirect(rw, r, to, http.StatusFound)
 	}))

@@ -16,19 +16,19 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// responseClass is what an answer says about the token.
+// responseClass is the conclusion about the token that a server's response allows.
 type responseClass int
 
 const (
-	classUnknown  responseClass = iota // a failure or a throttle may have come before it was looked at
-	classAccepted                      // a server that finds no such study has looked past it
+	classUnknown  responseClass = iota // a failure or rate limit, which may have come before the token was checked
+	classAccepted                      // includes errors such as 404, which come after the token was checked
 	classUnauthorized
-	classLogin     // a page for people, or the way to one: a guard that takes nobody for logged in
-	classAmbiguous // mostly about the request: a 403, a redirect that somebody follows
+	classLogin     // a login page or a redirect to one, typically from an authenticating proxy
+	classAmbiguous // a 403 or a followed redirect to another origin, usually caused by the request
 )
 
-// classifyResponse returns what an answer says about the token it was asked for with. A detour is a
-// page for people, or a redirect that nobody follows.
+// classifyResponse classifies a response by its meaning for the token that was sent. isLogin is
+// true if the response is an unexpected HTML page or a redirect that will not be followed.
 func classifyResponse(req *http.Request, resp *http.Response, isLogin bool) responseClass {
 	switch status := resp.StatusCode; {
 	case status == http.StatusUnauthorized:
@@ -43,7 +43,7 @@ func classifyResponse(req *http.Request, resp *http.Response, isLogin bool) resp
 	return classAccepted
 }
 
-// redirectsToOtherOrigin reports whether an answer sends its reader to another host.
+// redirectsToOtherOrigin reports whether a response redirects to another scheme, host or port.
 func redirectsToOtherOrigin(req *http.Request, resp *http.Response) bool {
 	switch resp.StatusCode {
 	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
@@ -57,9 +57,10 @@ func redirectsToOtherOrigin(req *http.Request, resp *http.Response) bool {
 	return false
 }
 
-// isUnexpectedHTML reports whether an answer is a page for people although the request asked
-// for something else, or for whatever there is of what is never a page. It may read the
-// beginning of the answer's body, as a task of tasks.
+// isUnexpectedHTML reports whether a response is an HTML page although the request expected
+// something else. That is the case if the Accept header excludes HTML, or if it allows anything and
+// the path is a DICOMweb data resource. The function may read the start of the body, in a goroutine
+// of tasks.
 func isUnexpectedHTML(req *http.Request, resp *http.Response, tasks *taskgroup.Group) bool {
 	if resp.StatusCode >= 300 && resp.StatusCode != http.StatusForbidden {
 		return false
@@ -80,8 +81,8 @@ func isUnexpectedHTML(req *http.Request, resp *http.Response, tasks *taskgroup.G
 	return bodyIsHTML(resp, tasks)
 }
 
-// isDICOMwebDataPath reports whether a path names what DICOMweb answers with DICOM or JSON
-// (PS3.18, 10): a service, or what it holds. A rendering of it may be a page.
+// isDICOMwebDataPath reports whether a path names a DICOMweb resource that is returned as DICOM or
+// JSON (PS3.18, 10). Rendered resources are excluded, because they may be HTML.
 func isDICOMwebDataPath(path string) bool {
 	segments := strings.Split(strings.TrimRight(path, "/"), "/")
 	for _, s := range segments[max(0, len(segments)-2):] {
@@ -96,17 +97,17 @@ func isDICOMwebDataPath(path string) bool {
 }
 
 const (
-	// maxPeek is how much of a body is looked at: more than comes before the first
-	// element of any DICOM in XML.
+	// maxPeek is how much of a body is inspected. It is more than precedes the first element of any
+	// DICOM XML document.
 	maxPeek = 1 << 10
-	// peekTimeout is how long that may take. A login page comes at once, and an archive
-	// that is still at work may need minutes.
+	// peekTimeout limits the wait for those bytes. A login page arrives at once, while a working
+	// archive may need minutes.
 	peekTimeout = 2 * time.Second
 )
 
-// bodyIsHTML reports whether the body of an answer begins as a page does. Its type does
-// not tell: several web frameworks call every text HTML, and an empty one, too. The body
-// can still be read from its beginning.
+// bodyIsHTML reports whether the response body starts like an HTML page. The Content-Type is not
+// enough, because several web frameworks label any text as HTML, even an empty one. Afterwards
+// resp.Body still reads from the beginning.
 func bodyIsHTML(resp *http.Response, tasks *taskgroup.Group) (isHTML bool) {
 	if resp.Body == nil || resp.Body == http.NoBody {
 		return false
@@ -121,31 +122,31 @@ func bodyIsHTML(resp *http.Response, tasks *taskgroup.Group) (isHTML bool) {
 	return isHTML
 }
 
-// firstElementName finds the name of the first element, or of the document type before it.
+// firstElementName matches the name of the first element, or of the document type that precedes it.
 var firstElementName = regexp.MustCompile(`(?is)^(?:\s|<\?.*?\?>|<!--.*?-->)*<(?:!doctype\s+)?(?:[\w.-]+:)?([\w.-]+)[\s/>]`)
 
-// sniffHTML reports whether a text begins as a page does, and whether more of the text
-// cannot change that.
+// sniffHTML reports whether text starts like an HTML page, and whether that result is certain or
+// more text could change it.
 func sniffHTML(text []byte) (isHTML, certain bool) {
-	unzipped, err := gzip.NewReader(bytes.NewReader(text)) // some servers pack unasked
+	unzipped, err := gzip.NewReader(bytes.NewReader(text)) // some servers compress without being asked
 	if err == nil {
-		text, _ = io.ReadAll(io.LimitReader(unzipped, maxPeek)) // what there is of it so far
+		text, _ = io.ReadAll(io.LimitReader(unzipped, maxPeek)) // as much as has arrived so far
 	}
 	text = bytes.TrimLeft(text, "\uFEFF \t\r\n")
 	if !bytes.HasPrefix(text, []byte("<")) {
-		return false, utf8.FullRune(text) && (err == nil || errors.Is(err, gzip.ErrHeader)) // else too short to tell
+		return false, utf8.FullRune(text) && (err == nil || errors.Is(err, gzip.ErrHeader)) // otherwise the text is too short to decide
 	}
 	name := firstElementName.FindSubmatch(text)
 	return name == nil || !bytes.EqualFold(name[1], []byte("NativeDicomModel")), name != nil // PS3.19, A.1
 }
 
-// peekedBody is a body whose beginning was looked at.
+// peekedBody is a response body whose first bytes have been read ahead.
 type peekedBody struct {
 	io.ReadCloser
 	tasks    *taskgroup.Group
-	buffered []byte          // and not yet passed on
-	err      error           // that came after it
-	pending  chan readResult // of a read that is under way; nil for none
+	buffered []byte          // bytes read ahead and not yet returned by Read
+	err      error           // the error that followed the buffered bytes
+	pending  chan readResult // delivers the result of the read in progress; nil if there is none
 }
 
 type readResult struct {
@@ -153,8 +154,8 @@ type readResult struct {
 	err  error
 }
 
-// peekMore reads on, and reports whether there is more to look at. It leaves a read that takes
-// too long to whoever reads the body next.
+// peekMore reads ahead and reports whether it is worth inspecting the buffer again. If the timeout
+// fires first, the read stays pending for the next call of Read.
 func (p *peekedBody) peekMore(timeout <-chan time.Time) bool {
 	if p.err != nil || len(p.buffered) >= maxPeek {
 		return false
@@ -176,7 +177,7 @@ func (p *peekedBody) peekMore(timeout <-chan time.Time) bool {
 }
 
 func (p *peekedBody) readChunk(result chan<- readResult) {
-	next := readResult{err: io.ErrUnexpectedEOF} // of a reader that panics
+	next := readResult{err: io.ErrUnexpectedEOF} // the result if Read panics
 	defer func() { result <- next }()
 	buf := make([]byte, maxPeek)
 	n, err := p.ReadCloser.Read(buf)

@@ -24,7 +24,7 @@ func gzipString(text string) string {
 	return b.String()
 }
 
-// htmlTypedResponse is an answer to a query, typed as HTML.
+// htmlTypedResponse returns a query and a response with the given body, labelled as HTML.
 func htmlTypedResponse(body io.Reader) (*http.Request, *http.Response) {
 	req := &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/studies"}, Header: http.Header{"Accept": {"application/dicom+json"}}}
 	return req, &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {"text/html; charset=utf-8"}}, Body: io.NopCloser(body)}
@@ -115,13 +115,13 @@ func TestUnexpectedHTML_ReadErrorIsPreserved(t *testing.T) {
 	for _, text := range []string{"", "[{", "<html>"} {
 		req, resp := htmlTypedResponse(io.MultiReader(strings.NewReader(text), iotest.ErrReader(io.ErrUnexpectedEOF)))
 		isUnexpectedHTML(req, resp, taskgroup.New(nil))
-		if got, err := io.ReadAll(resp.Body); string(got) != text || err != io.ErrUnexpectedEOF { //nolint:errorlint // the very one
+		if got, err := io.ReadAll(resp.Body); string(got) != text || err != io.ErrUnexpectedEOF { //nolint:errorlint // the error must not be wrapped
 			t.Errorf("%q: %q, %v", text, got, err)
 		}
 	}
 }
 
-// A caller that leaves while the first byte is awaited ends the connection.
+// Closing the body while its first byte is awaited closes the connection.
 func TestUnexpectedHTML_CloseEndsAPendingRead(t *testing.T) {
 	left := make(chan struct{})
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -4,10 +4,12 @@ import "orthanc-oauth/backend"
 
 var _ backend.Credentials = (*Manager)(nil)
 
-// MAC returns 32 bytes of HMAC-SHA-256 over fields, each preceded by its length,
-// under a key that only a holder of the credential of key has; nil for a key that is
-// not configured here. A backend proves by it what is said about a key, since a peer
-// may have the cluster's secret and not the credential.
+// MAC implements backend.Credentials. It returns the 32-byte HMAC-SHA-256 of the length-prefixed
+// fields, under a key derived from the credential of key, or nil if key is not configured here.
+// Backends authenticate their messages about a key with it, because a peer may have the gossip
+// secret but not the credential.
+//
+// MAC exists for the backends; programs do not need it.
 func (m *Manager) MAC(key string, fields ...string) []byte {
 	c, ok := m.credentialForKey(key)
 	if !ok {
@@ -16,7 +18,8 @@ func (m *Manager) MAC(key string, fields ...string) []byte {
 	return c.computeMAC(fields...)
 }
 
-// Tell implements backend.Credentials: what is told is the tally of the client.
+// Tell implements backend.Credentials. It returns the encoded token request counts of the key's
+// client, to be sent to peers. It exists for the backends; programs do not need it.
 func (m *Manager) Tell(key string) []byte {
 	c, ok := m.credentialForKey(key)
 	if !ok {
@@ -25,18 +28,20 @@ func (m *Manager) Tell(key string) []byte {
 	return c.usage.Encode()
 }
 
-// Hear implements backend.Credentials.
+// Hear implements backend.Credentials. It merges the token request counts that a peer's Tell
+// returned. It exists for the backends; programs do not need it.
 func (m *Manager) Hear(key string, encoded []byte) {
 	if c, ok := m.credentialForKey(key); ok {
-		_ = c.usage.Merge(encoded) // what cannot be read is of another version
+		_ = c.usage.Merge(encoded) // counts that cannot be decoded come from another version
 	}
 }
 
-// Vet reports whether this process could use an entry of key: it opens under
-// the credential and is bound to its stamp. A backend asks before it holds what
-// a peer sent, since a peer may have the cluster's secret and not the
-// credential. Entries of keys that are not configured here pass: nobody here
-// will use them.
+// Vet implements backend.Credentials. It returns an error unless the entry decrypts under the
+// credential of key and matches its stamp (version). A backend calls it before storing an entry
+// from a peer, because a peer may have the gossip secret but not the credential. Entries of keys
+// that are not configured here pass, since this process never uses them.
+//
+// Vet exists for the backends; programs do not need it.
 func (m *Manager) Vet(key string, e backend.Entry) error {
 	c, ok := m.credentialForKey(key)
 	if !ok {

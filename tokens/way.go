@@ -13,23 +13,24 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// slowConnectThreshold is how long a node may take to reach the provider before other nodes are
-// asked: they still have most of a caller's time. It goes on connecting meanwhile.
+// slowConnectThreshold is how long a node may take to connect to the provider before other nodes
+// are asked to try. That leaves them most of the caller's time. The node keeps connecting
+// meanwhile.
 const slowConnectThreshold = 3 * time.Second
 
-// connectionReuseWindow is how long a way that is open needs no new attempt: its connection waits for the
-// request.
+// connectionReuseWindow is how long after a successful attempt no new one is needed, because its
+// connection is kept for the token request.
 const connectionReuseWindow = 4 * time.Second
 
-// connectAttempt is an attempt to reach a provider, made once for all who wait for it.
+// connectAttempt is an attempt to connect to the provider, shared by all callers that wait for it.
 type connectAttempt struct {
-	stage   atomic.Pointer[string] // what it waits for
-	done    chan struct{}          // closed at its end, after which the rest is set
+	stage   atomic.Pointer[string] // the current step, a key of hintsByStage
+	done    chan struct{}          // closed when the attempt ends; err and endedAt are valid from then on
 	err     error
 	endedAt time.Time
 }
 
-// isUsable reports whether the attempt, if there is one, goes on or has succeeded a moment ago.
+// isUsable reports whether the attempt, which may be nil, is still running or has just succeeded.
 func (attempt *connectAttempt) isUsable() bool {
 	if attempt == nil {
 		return false
@@ -42,8 +43,9 @@ func (attempt *connectAttempt) isUsable() bool {
 	}
 }
 
-// preferConnected returns who is to ask for c's token: of the servers that share it, one whose way is
-// open or being opened, else c.
+// preferConnected returns the credential that should request c's token. Among the servers that
+// share the token, it prefers one whose connection to the provider is open or being opened.
+// Otherwise it returns c.
 func (c *activeCredential) preferConnected() *activeCredential {
 	c.manager.mu.RLock()
 	defer c.manager.mu.RUnlock()
@@ -55,15 +57,16 @@ func (c *activeCredential) preferConnected() *activeCredential {
 	return c
 }
 
-// awaitProviderConnect opens the way to the provider before anything is asked. A way that fails says so by
-// the request that follows: only of one that is slow there is something to tell here.
+// awaitProviderConnect connects to the provider ahead of the token request. It returns an error
+// only if connecting is slow or ctx ends. A failed connection is reported by the token request that
+// follows.
 func (c *activeCredential) awaitProviderConnect(ctx context.Context) error {
 	attempt := c.joinOrStartConnect()
 	timer := time.NewTimer(slowConnectThreshold)
 	defer timer.Stop()
 	select {
 	case <-attempt.done:
-		c.connecting.CompareAndSwap(attempt, nil) // the request takes what it has opened
+		c.connecting.CompareAndSwap(attempt, nil) // the token request consumes the connection
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -72,7 +75,7 @@ func (c *activeCredential) awaitProviderConnect(ctx context.Context) error {
 	}
 }
 
-// joinOrStartConnect joins the attempt to reach the provider, or begins one.
+// joinOrStartConnect returns the usable connection attempt, or starts a new one.
 func (c *activeCredential) joinOrStartConnect() *connectAttempt {
 	last := c.connecting.Load()
 	if last.isUsable() {
@@ -96,7 +99,7 @@ func (c *activeCredential) joinOrStartConnect() *connectAttempt {
 
 func (attempt *connectAttempt) setStage(stage string) { attempt.stage.Store(&stage) }
 
-// withStageTrace has the attempt say what it waits for.
+// withStageTrace returns a context whose HTTP trace keeps the attempt's stage up to date.
 func (attempt *connectAttempt) withStageTrace(ctx context.Context) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		ConnectStart:      func(string, string) { attempt.setStage("TCP") },
@@ -106,7 +109,7 @@ func (attempt *connectAttempt) withStageTrace(ctx context.Context) context.Conte
 	})
 }
 
-// hintsByStage are what an acquisition may wait for, and what helps.
+// hintsByStage maps each step that an acquisition may wait for to advice for the operator.
 var hintsByStage = map[string]string{
 	"DNS":                   netutil.SlowDNS,
 	"TCP":                   "check routes, firewall and HttpProxy",
@@ -115,9 +118,9 @@ var hintsByStage = map[string]string{
 	"the provider's answer": "the provider is slow; see its status page or its log. A token that comes late is used all the same",
 }
 
-// waitingError is an acquisition that goes on while somebody is told that it takes long.
+// waitingError tells a caller that an acquisition is slow. The acquisition itself continues.
 type waitingError struct {
-	stage  string // a key of slow
+	stage  string // a key of hintsByStage
 	waited time.Duration
 }
 
@@ -126,7 +129,7 @@ func (w waitingError) Error() string {
 	return fmt.Sprintf("waiting for %s for %v, and going on", w.stage, w.waited)
 }
 
-// Unwrap makes it a timeout.
+// Unwrap makes the error match context.DeadlineExceeded.
 func (w waitingError) Unwrap() error { return context.DeadlineExceeded }
 
 func (w waitingError) toRefusal(r backend.Refusal) *backend.Refusal {
@@ -135,8 +138,9 @@ func (w waitingError) toRefusal(r backend.Refusal) *backend.Refusal {
 	return &r
 }
 
-// stillWaitingError says to a caller that has waited for long enough what the acquisition still waits
-// for: here the way to the provider, or its answer to this node or another.
+// stillWaitingError returns the error for a caller that timed out. It names the step that the
+// acquisition is waiting for: this node's connection to the provider, or the provider's response to
+// this node or another.
 func (c *activeCredential) stillWaitingError() error {
 	stage := "the provider's answer"
 	if attempt := c.preferConnected().connecting.Load(); attempt.isUsable() {
@@ -145,8 +149,9 @@ func (c *activeCredential) stillWaitingError() error {
 	return waitingError{stage, backend.FlightBudget}.toRefusal(backend.Refusal{Reach: backend.NoAnswer})
 }
 
-// probeProvider reaches the provider that is at work for the key now: with a renewed CA file
-// it is another one. A key that is not configured any more has nothing to look for.
+// probeProvider checks whether the provider is reachable. It uses the key's current credential,
+// which is no longer c after a change such as a renewed CA file. It returns nil if the key is no
+// longer configured.
 func (c *activeCredential) probeProvider(ctx context.Context) error {
 	current, ok := c.manager.credentialForKey(c.key)
 	if !ok {

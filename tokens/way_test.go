@@ -10,13 +10,13 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// What Orthanc alone would wait for brings a token here as well: a second DNS server, a slow
-// proxy, a provider that takes its time.
+// Delays that Orthanc itself would tolerate still yield a token: a fallback to a second DNS server,
+// a slow proxy, or a slow provider.
 func TestSlowProvider_SlowConnectionOrResponseStillYieldsAToken(t *testing.T) {
 	for _, c := range []struct {
 		name              string
 		connectTime, took time.Duration
-		hint              string // of those that did not wait for it
+		hint              string // expected in the errors of callers that time out
 	}{
 		{"a way of 5 s", 5 * time.Second, 0, ""},
 		{"a way of 25 s", 25 * time.Second, 0, "DNS"},
@@ -55,7 +55,7 @@ func TestSlowProvider_SlowConnectionOrResponseStillYieldsAToken(t *testing.T) {
 	}
 }
 
-// Nobody waits for a token any more when it comes, and the next request has it at hand.
+// The token arrives after all callers have timed out, and the next request finds it in the cache.
 func TestSlowProvider_TokenIsCachedAfterItsCallersTimedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
@@ -73,8 +73,8 @@ func TestSlowProvider_TokenIsCachedAfterItsCallersTimedOut(t *testing.T) {
 	})
 }
 
-// Each server of a client has a way of its own. All take the one that has been opened, also
-// after its caller has gone.
+// Each server of a client has its own connection to the provider. All of them use the one that has
+// been opened, even after its caller has given up.
 func TestSlowProvider_ServersOfOneClientShareTheOpenConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Minute)

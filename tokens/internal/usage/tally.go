@@ -1,12 +1,12 @@
-// Package usage counts what a fleet has asked for, by many that share no memory and
-// may not reach each other for a while.
+// Package usage counts the token requests of a fleet, whose processes share no memory and may be
+// unable to reach each other for a while.
 //
-// Each process counts for itself, by day, and tells all that it has heard of. What two
-// say of the same process and day is merged by the greater count, so it does not matter
-// how often, in which order or by which way it comes: halves of a divided fleet are
-// added up when they meet. Days are those of UTC, by each process's own clock.
+// A Counter is a grow-only distributed counter. Each process counts its own requests per day, and
+// sends its peers all the counts that it knows. Two counts for the same process and day are merged
+// by taking the greater one, so duplicates, order and route do not matter, and the two sides of a
+// network partition add up when they meet again. Days are UTC days by each process's own clock.
 //
-// A tally is kept in memory only. It knows since when it has been counted.
+// Counts are kept in memory only. A Counter records when counting began.
 package usage
 
 import (
@@ -19,50 +19,50 @@ import (
 )
 
 const (
-	// maxProcesses bounds the processes of one day that are told apart. Of more, the
-	// least busy are left out of what is counted later.
+	// maxProcesses limits how many processes are tracked per day. Beyond it, the least busy
+	// processes are left out of later counts.
 	maxProcesses = 64
-	// maxCount bounds the count of a day, of one process and of all: 24 a second.
+	// maxCount limits a day's count, per process and in total. It allows 24 requests per second.
 	maxCount = 1<<21 - 1
-	// maxInMinute bounds what it can have counted in a minute.
+	// maxInMinute limits the count of one process in one minute.
 	maxInMinute = 1<<7 - 1
 )
 
-// Counter is the count of one process and of all that it has heard of. It is safe for
+// Counter holds the counts of this process and those received from its peers. It is safe for
 // concurrent use.
 type Counter struct {
 	clock     func() time.Time
 	createdAt time.Time
-	processID uint32 // random: two of 64 processes have the same once in two million days
+	processID uint32 // random; among 64 processes, two collide once in two million days
 
 	mu         sync.Mutex
-	peersSince time.Time // what has been heard of goes back to
+	peersSince time.Time // the earliest start of counting that a peer has reported
 	days       map[int]*dayCounts
 }
 
-// dayCounts is what is known of one.
+// dayCounts holds the counts of one day.
 type dayCounts struct {
-	lowerBound requestCounts            // that it was in all, whoever it was
-	byProcess  map[uint32]processCounts // processes, until the day after is over
+	lowerBound requestCounts            // the total is at least this, including processes that are no longer listed
+	byProcess  map[uint32]processCounts // by process ID; kept until the end of the following day
 }
 
-// requestCounts is of requests made, and of what would have been made by processes that do
-// not share. Both only grow.
+// requestCounts holds the number of token requests made, and the number of tokens used, which is
+// how many requests would have been made without sharing. Both only grow.
 type requestCounts struct{ requested, used uint32 }
 
-// processCounts is what one process has counted in a day.
+// processCounts holds the counts of one process on one day.
 type processCounts struct {
 	requestCounts
-	minute   uint32 // of the day: the last one with a request
+	minute   uint32 // the last minute of the day with a request
 	inMinute uint32
 }
 
-// New returns an empty Tally that goes by clock.
+// New returns an empty Counter that reads the time from clock.
 func New(clock func() time.Time) *Counter {
 	return &Counter{clock: clock, createdAt: clock(), processID: rand.Uint32(), days: make(map[int]*dayCounts)}
 }
 
-// AddRequest counts a request of this process.
+// AddRequest counts a token request of this process.
 func (t *Counter) AddRequest() {
 	t.updateOwnCounts(func(w *processCounts, minute uint32) {
 		w.requested = min(w.requested+1, maxCount)
@@ -73,7 +73,8 @@ func (t *Counter) AddRequest() {
 	})
 }
 
-// AddTokenUsed counts what this process would have asked for if it had shared with nobody.
+// AddTokenUsed counts a token that this process used, and would have had to request itself without
+// sharing.
 func (t *Counter) AddTokenUsed() {
 	t.updateOwnCounts(func(w *processCounts, _ uint32) { w.used = min(w.used+1, maxCount) })
 }
@@ -99,16 +100,16 @@ func (t *Counter) ensureDay(n int) *dayCounts {
 	return d
 }
 
-// Counts is what a fleet has asked for, as far as this process knows.
+// Counts is the number of token requests that a fleet has made, as far as this process knows.
 type Counts struct {
-	Minute, Day, Month int // the present ones
-	// Alone is what Month would be if its processes did not share, at the least.
+	Minute, Day, Month int // requests in the current UTC minute, day and month
+	// Alone is a lower bound of what Month would be if the processes did not share tokens.
 	Alone int
-	// Since is when counting began, if that was within this month; else the zero Time.
+	// Since is when counting began, if that was during this month. Otherwise it is the zero Time.
 	Since time.Time
 }
 
-// Counts returns what is known now.
+// Counts returns the current totals.
 func (t *Counter) Counts() (c Counts) {
 	now := t.clock()
 	t.mu.Lock()
@@ -136,8 +137,9 @@ func (t *Counter) Counts() (c Counts) {
 	return c
 }
 
-// countingSinceLocked is when the count began, under mu. The clock may have been set right since
-// this process did: what has passed is true all the same.
+// countingSinceLocked returns when this process or any peer began counting. The start of this
+// process is computed from the elapsed time, which stays correct if the wall clock has been set
+// since. The caller holds t.mu.
 func (t *Counter) countingSinceLocked(now time.Time) time.Time {
 	own := now.Add(-now.Sub(t.createdAt))
 	if t.peersSince.IsZero() || own.Before(t.peersSince) {
@@ -146,9 +148,9 @@ func (t *Counter) countingSinceLocked(now time.Time) time.Time {
 	return t.peersSince
 }
 
-// pruneLocked forgets what no count needs any more, under mu: days of another month but for
-// yesterday, of which news may still be on its way, and who asked on days whose next day
-// is over, as everybody has heard of it by then.
+// pruneLocked drops data that is no longer needed. It deletes future days and the days of earlier
+// months, except yesterday, for which counts may still arrive. For days before yesterday it keeps
+// only the total, because all peers have received the counts by then. The caller holds t.mu.
 func (t *Counter) pruneLocked(now time.Time) {
 	today := dayOf(now)
 	for n, d := range t.days {
@@ -161,7 +163,7 @@ func (t *Counter) pruneLocked(now time.Time) {
 	}
 }
 
-// sum is the count of a day: of its processes, unless more has been heard of.
+// sum returns the day's total: the sum over its processes, or the lower bound if that is greater.
 func (d *dayCounts) sum() requestCounts {
 	var all requestCounts
 	for _, w := range d.byProcess {
@@ -175,7 +177,7 @@ func (c requestCounts) merge(o requestCounts) requestCounts {
 	return requestCounts{max(c.requested, o.requested), max(c.used, o.used)}
 }
 
-// merge takes in what somebody says of a process.
+// merge combines two reports about the same process.
 func (w processCounts) merge(o processCounts) processCounts {
 	out := processCounts{requestCounts: w.requestCounts.merge(o.requestCounts), minute: w.minute, inMinute: w.inMinute}
 	switch cmp.Compare(o.minute, w.minute) {
@@ -187,8 +189,8 @@ func (w processCounts) merge(o processCounts) processCounts {
 	return out
 }
 
-// limitProcesses leaves out the least busy processes where there are too many, and never self.
-// What they have counted so far stays in the sum.
+// limitProcesses drops the least busy processes, but never self, until at most maxProcesses remain.
+// Their counts so far stay in the total.
 func (d *dayCounts) limitProcesses(self uint32) {
 	if len(d.byProcess) <= maxProcesses {
 		return
@@ -206,7 +208,7 @@ func (d *dayCounts) limitProcesses(self uint32) {
 
 const secondsPerDay = 24 * 60 * 60
 
-// dayOf numbers the days of UTC since 1970.
+// dayOf returns the number of UTC days between 1970 and t.
 func dayOf(t time.Time) int { return int(t.Unix() / secondsPerDay) }
 
 func firstDayOfMonth(t time.Time) int { return dayOf(t) - t.UTC().Day() + 1 }

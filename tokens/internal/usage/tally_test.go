@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A bubble begins at midnight of the first of January 2000, UTC.
+// inJanuary runs a test in virtual time, which starts at midnight UTC on January 1, 2000.
 func inJanuary(t *testing.T, test func(t *testing.T)) { t.Helper(); synctest.Test(t, test) }
 
 func mergeFrom(t *testing.T, to *Counter, from ...*Counter) {
@@ -27,7 +27,7 @@ func (t *Counter) addRequests(n int) {
 	}
 }
 
-// checkCounts compares all but Since.
+// checkCounts checks all fields of Counts except Since.
 func checkCounts(t *testing.T, label string, counter *Counter, minute, day, month, alone int) {
 	t.Helper()
 	got := counter.Counts()
@@ -61,8 +61,8 @@ func TestCounts_ResetEachMinuteDayAndMonth(t *testing.T) {
 	})
 }
 
-// Halves of a fleet that could not hear each other are added up when they can, also
-// when that is the day after, and however often each is told.
+// The two sides of a network partition add up when they meet again, even on the next day and
+// however often they are merged.
 func TestMerge_AddsUpBothSidesOfAPartition(t *testing.T) {
 	inJanuary(t, func(t *testing.T) {
 		a, b, c := New(time.Now), New(time.Now), New(time.Now)
@@ -83,7 +83,7 @@ func TestMerge_AddsUpBothSidesOfAPartition(t *testing.T) {
 	})
 }
 
-// A longer division counts the days before yesterday by the half that asked more.
+// After a longer partition, days before yesterday count only the side with more requests.
 func TestMerge_KeepsTheLargerSideOfALongPartition(t *testing.T) {
 	inJanuary(t, func(t *testing.T) {
 		a, b := New(time.Now), New(time.Now)
@@ -110,7 +110,8 @@ func TestCounts_EstimateRequestsWithoutSharing(t *testing.T) {
 	})
 }
 
-// What begins in the midst of a month says so, unless somebody has counted since before.
+// A counter that starts during a month reports its start, unless a peer has been counting since
+// before the month.
 func TestCounts_ReportWhenCountingBegan(t *testing.T) {
 	inJanuary(t, func(t *testing.T) {
 		old := New(time.Now)
@@ -133,7 +134,7 @@ func TestCounts_ReportWhenCountingBegan(t *testing.T) {
 	})
 }
 
-// A clock that is put right, or back, costs what was counted under the wrong date.
+// If the clock is corrected, only the counts under the wrong date are lost.
 func TestCounter_SurvivesClockChanges(t *testing.T) {
 	now := time.Date(2099, 5, 5, 5, 5, 0, 0, time.UTC)
 	a := New(func() time.Time { return now })
@@ -152,8 +153,8 @@ func TestCounter_SurvivesClockChanges(t *testing.T) {
 	checkCounts(t, "in April as well", a, 1, 1, 1, 1)
 }
 
-// However large the fleet and however often it is restarted, what is told is bounded,
-// and what is left out by that does not take back what was counted.
+// The encoded size is bounded for any fleet size and number of restarts, and dropping processes
+// never lowers the totals.
 func TestEncode_SizeIsBounded(t *testing.T) {
 	inJanuary(t, func(t *testing.T) {
 		a := New(time.Now)
@@ -175,7 +176,7 @@ func TestEncode_SizeIsBounded(t *testing.T) {
 	})
 }
 
-// Any number of processes that tell each other anything in any order agree.
+// Processes that merge each other's counts in any order converge.
 func TestCounter_ConvergesInAnyMergeOrder(t *testing.T) {
 	for seed := range uint64(50) {
 		inJanuary(t, func(t *testing.T) {

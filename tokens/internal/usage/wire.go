@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// MaxEncodedSize bounds what Tell returns and what Hear takes: 31 days, two of them with as
-// many processes as are told apart. Of three instances it is 150 bytes.
+// MaxEncodedSize limits the output of Encode and the input of Merge. It allows 31 days, two of them
+// with maxProcesses processes. The counts of three instances need 150 bytes.
 const MaxEncodedSize = 1920
 
-// What is told is, in unsigned varints unless a size is given,
+// The wire format consists of unsigned varints, except for fields with a size in bytes:
 //
-//	since in s | for each day: number | least asked | least used | processes |
-//	  for each process: id (4) | asked | used | minute (2) | in that minute (1)
+//	since in s | for each day: number | lower bound of requested | lower bound of used | processes |
+//	  for each process: id (4) | requested | used | minute (2) | in that minute (1)
 //
-// with the first day numbered from 1970 and every other from the one before.
+// The first day's number counts from 1970, and each later one from the day before it in the list.
 
-// Encode returns all that is known, for other processes to Hear.
+// Encode returns all known counts, for other processes to Merge.
 func (t *Counter) Encode() []byte {
 	now := t.clock()
 	t.mu.Lock()
@@ -53,8 +53,8 @@ func (c requestCounts) appendTo(out []byte) []byte {
 
 var errMalformed = errors.New("tally cannot be read")
 
-// Merge takes in what another process has told. Of what cannot be read nothing is, and
-// counts that no process can have are cut.
+// Merge adds the counts that another process has encoded. Malformed input changes nothing, and
+// impossibly large counts are capped.
 func (t *Counter) Merge(encoded []byte) error {
 	if len(encoded) > MaxEncodedSize {
 		return errMalformed
@@ -79,11 +79,11 @@ func (t *Counter) Merge(encoded []byte) error {
 		}
 		d.limitProcesses(t.processID)
 	}
-	t.pruneLocked(now) // days that are over, and those of a wrong clock: one that is seconds ahead tells them again
+	t.pruneLocked(now) // drops past days and future ones; a peer whose clock is seconds ahead sends them again
 	return nil
 }
 
-// wireDecoder reads what Tell has written. The first thing that is wrong makes it bad.
+// wireDecoder reads the output of Encode. The first error sets failed.
 type wireDecoder struct {
 	rest   []byte
 	failed bool
@@ -113,7 +113,7 @@ func (r *wireDecoder) readCounts() requestCounts {
 	return requestCounts{uint32(min(r.readUvarint(1<<62), maxCount)), uint32(min(r.readUvarint(1<<62), maxCount))}
 }
 
-// readUvarint reads one of at most most.
+// readUvarint reads a number and fails if it exceeds limit.
 func (r *wireDecoder) readUvarint(limit uint64) uint64 {
 	v, n := binary.Uvarint(r.rest)
 	if n <= 0 || v > limit {
