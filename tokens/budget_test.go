@@ -68,8 +68,8 @@ func TestBudget_StretchBeginsAtTheWarning(t *testing.T) {
 		for n := 1; n <= 4; n++ {
 			w.mustToken()
 			late := w.source.Status().RefreshIn > 55*time.Minute
-			if near := w.source.Status().Asked.Near(); near != (n >= 3) || late != near {
-				t.Errorf("%d of 4: near %v, renewed late %v", n, near, late)
+			if nearLimit := w.source.Status().Asked.Near(); nearLimit != (n >= 3) || late != nearLimit {
+				t.Errorf("%d of 4: near %v, renewed late %v", n, nearLimit, late)
 			}
 			time.Sleep(time.Hour)
 		}

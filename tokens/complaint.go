@@ -58,7 +58,7 @@ func (s *Source) requestReplacement(ctx context.Context, rejected *grantedToken,
 // beginReplacement marks the token as rejected, counts a pending replacement request and returns
 // the rejection report for the backend. It returns an error during a cooldown, and a nil report if
 // the token has just been replaced.
-func (s *Source) beginReplacement(rejected *grantedToken, ambiguous bool) (*backend.Complaint, error) {
+func (s *Source) beginReplacement(rejected *grantedToken, ambiguous bool) (*backend.Rejection, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.markRejectedLocked(rejected, ambiguous) {
@@ -69,20 +69,20 @@ func (s *Source) beginReplacement(rejected *grantedToken, ambiguous bool) (*back
 		return nil, a.cooldownErr
 	}
 	a.localRequests++
-	return &backend.Complaint{
+	return &backend.Rejection{
 		Server: rejected.cred.serverID, Accepted: a.acceptedBefore, Doubtful: ambiguous, Due: now >= rejected.refreshAt, Confirmed: a.confirmedGen.Load() == rejected.stamp.Gen,
 	}, nil
 }
 
 // obtainReplacement waits for delay, which holds up no other replacement request, and then sends
 // the rejection report to the backend.
-func (s *Source) obtainReplacement(ctx context.Context, rejected *grantedToken, report *backend.Complaint, delay time.Duration) (*grantedToken, error) {
+func (s *Source) obtainReplacement(ctx context.Context, rejected *grantedToken, report *backend.Rejection, delay time.Duration) (*grantedToken, error) {
 	if delay > 0 && taskgroup.Sleep(ctx, delay) && !rejected.acceptance.needsReplacement.Load() {
 		return rejected, nil // the token was accepted or replaced during the delay
 	}
 	g, err := s.obtainToken(ctx, rejected, backend.Want{Refused: report})
 	if err == nil && g.stamp.ID == rejected.stamp.ID {
-		err = &backend.Paced{By: *report, Left: refreshRetryDelay} // a local acquisition returned the same token
+		err = &backend.CooldownError{By: *report, Left: refreshRetryDelay} // a local acquisition returned the same token
 	}
 	return g, err
 }
@@ -94,7 +94,7 @@ func (s *Source) endReplacement(ctx context.Context, rejected *grantedToken, err
 	var e *Error
 	switch {
 	case err == nil:
-	case errors.As(err, new(*backend.Paced)):
+	case errors.As(err, new(*backend.CooldownError)):
 		e = newError(s.name, err)
 		s.manager.metrics.countFailure(s.name, e.Code)
 	default:

@@ -283,7 +283,7 @@ func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 		stamp := w.mustToken().g.stamp
 		w.backend.drainWants()
 		serverID := x.cred.Load().serverID
-		checkReport := func(what string, want backend.Complaint) {
+		checkReport := func(what string, want backend.Rejection) {
 			t.Helper()
 			wants := slices.DeleteFunc(w.backend.drainWants(), func(w backend.Want) bool { return w.Refused == nil })
 			if len(wants) != 1 || wants[0].Refused == nil || *wants[0].Refused != want || wants[0].Stale != stamp {
@@ -293,19 +293,19 @@ func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 		}
 		x.acceptOnly("tok-2")
 		x.get()
-		checkReport("a server that took it", backend.Complaint{Server: serverID, Accepted: true})
+		checkReport("a server that took it", backend.Rejection{Server: serverID, Accepted: true})
 		time.Sleep(newTokenAge)
 		x.acceptOnly("tok-3")
 		x.get()
-		checkReport("one that took the replay", backend.Complaint{Server: serverID, Accepted: true, Confirmed: true})
+		checkReport("one that took the replay", backend.Rejection{Server: serverID, Accepted: true, Confirmed: true})
 		time.Sleep(newTokenAge)
 		y.acceptOnly("tok-4")
 		y.get()
-		checkReport("another one, for the first time", backend.Complaint{Server: y.cred.Load().serverID})
+		checkReport("another one, for the first time", backend.Rejection{Server: y.cred.Load().serverID})
 		time.Sleep(newTokenAge)
 		x.rejectWith(http.StatusForbidden, "tok-4")
 		x.get() // x has not seen this token yet
-		checkReport("a 403", backend.Complaint{Server: serverID, Accepted: true, Doubtful: true})
+		checkReport("a 403", backend.Rejection{Server: serverID, Accepted: true, Doubtful: true})
 		x.rejectWith(http.StatusUnauthorized, "tok-5")
 		time.Sleep(57 * time.Minute)
 		w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
@@ -315,7 +315,7 @@ func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 			return w.backend.Backend.Fill(ctx, key, want, fill)
 		}
 		x.get()
-		checkReport("one that is due", backend.Complaint{Server: serverID, Accepted: true, Confirmed: true, Due: true})
+		checkReport("one that is due", backend.Rejection{Server: serverID, Accepted: true, Confirmed: true, Due: true})
 		if serverID == y.cred.Load().serverID {
 			t.Error("two servers have one name")
 		}
@@ -588,7 +588,7 @@ func TestConfirm_IsRepeatedInTheNextRejectionReport(t *testing.T) {
 // The caller that requested the replacement gives up. A later caller and a waiting upload depend on
 // the same replacement.
 func TestRejection_CancelledCallerDoesNotAffectOthers(t *testing.T) {
-	for name, leave := range map[string]func(context.Context) (context.Context, context.CancelFunc){
+	for name, withEnd := range map[string]func(context.Context) (context.Context, context.CancelFunc){
 		"cancelled": context.WithCancel,
 		"too slow": func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, time.Second)
@@ -603,7 +603,7 @@ func TestRejection_CancelledCallerDoesNotAffectOthers(t *testing.T) {
 				y.expectSuccess("tok-1")
 				p.latency = 2 * time.Second
 				x.acceptOnly("tok-2")
-				ctx, cancel := leave(t.Context())
+				ctx, cancel := withEnd(t.Context())
 				defer cancel()
 				var wg sync.WaitGroup
 				wg.Go(func() {

@@ -52,7 +52,7 @@ func newError(server string, err error) *Error {
 	}
 	e := &Error{Code: provider.CodeInternal, Server: server, Err: err}
 	r, refused := errors.AsType[*backend.Refusal](err)
-	cooldown, inCooldown := errors.AsType[*backend.Paced](err)
+	cooldown, inCooldown := errors.AsType[*backend.CooldownError](err)
 	switch {
 	case refused:
 		e.Code, e.RetryAfter = knownCode(r.Code), r.RetryAfter
@@ -132,7 +132,7 @@ func toRefusal(err error, probe func(context.Context) error) error {
 		Code: string(e.Code), Clue: firstHintCode(e), Reach: backendReach[e.Reach], Client: e.OfClient(), RetryAfter: e.RetryAfter, Err: e, Probe: probe,
 	}
 	if e.Down() {
-		r.Reach = backend.Silence
+		r.Reach = backend.ProviderDown
 	}
 	return r
 }
@@ -140,5 +140,5 @@ func toRefusal(err error, probe func(context.Context) error) error {
 // backendReach maps how far a token request got to the backend's Reach, which decides which nodes
 // have to back off.
 var backendReach = map[provider.Reach]backend.Reach{
-	provider.Answered: backend.Word, provider.Unreachable: backend.NoWay, provider.Unanswered: backend.NoAnswer,
+	provider.Answered: backend.ProviderRefused, provider.Unreachable: backend.Unreachable, provider.Unanswered: backend.Unanswered,
 }

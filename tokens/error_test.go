@@ -23,7 +23,7 @@ func TestNewError_SetsCodeAndRetryAfter(t *testing.T) {
 		{fmt.Errorf("fill: %w", &backend.Refusal{Code: "NET-003"}), provider.CodeTLS, 0},
 		{&backend.Refusal{Code: "<script>", RetryAfter: time.Second}, provider.CodeInternal, time.Second},
 		{context.DeadlineExceeded, provider.CodeTimeout, 0},
-		{fmt.Errorf("fill: %w", &backend.Paced{Left: time.Minute}), provider.CodeValidation, time.Minute},
+		{fmt.Errorf("fill: %w", &backend.CooldownError{Left: time.Minute}), provider.CodeValidation, time.Minute},
 		{backend.ErrClosed, provider.CodeInternal, 0},
 		{&Error{Code: provider.CodeScope}, provider.CodeScope, 0},
 	} {
@@ -35,7 +35,7 @@ func TestNewError_SetsCodeAndRetryAfter(t *testing.T) {
 	if !errors.Is(e, cause) || e.Error() != `server "pacs": cause` {
 		t.Errorf("got %v", e)
 	}
-	if e := newError("pacs", &backend.Paced{}); !errors.Is(e, ErrPaced) || !errors.As(e, new(*backend.Paced)) {
+	if e := newError("pacs", &backend.CooldownError{}); !errors.Is(e, ErrPaced) || !errors.As(e, new(*backend.CooldownError)) {
 		t.Errorf("paced: %v", e)
 	}
 }
@@ -90,7 +90,7 @@ func TestToRefusal_KeepsCodeReachAndRetryAfter(t *testing.T) {
 		err  error
 		want backend.Refusal
 	}{
-		{&provider.Error{Code: provider.CodeConnection, Reach: provider.Unreachable}, backend.Refusal{Code: "NET-002", Reach: backend.NoWay}},
+		{&provider.Error{Code: provider.CodeConnection, Reach: provider.Unreachable}, backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}},
 		{&provider.Error{Code: provider.CodeUnavailable, RetryAfter: time.Minute}, backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}},
 		{context.DeadlineExceeded, backend.Refusal{Code: "NET-001"}},
 		{errors.New("other"), backend.Refusal{Code: "TOK-001"}},
@@ -145,7 +145,7 @@ func TestToRefusal_ProbeUsesTheCurrentProvider(t *testing.T) {
 	fill, _ := w.manager.Resolve(key)
 	_, err := fill(t.Context())
 	r, ok := errors.AsType[*backend.Refusal](err)
-	if !ok || r.Reach != backend.NoWay || r.Probe(t.Context()) == nil {
+	if !ok || r.Reach != backend.Unreachable || r.Probe(t.Context()) == nil {
 		t.Fatalf("got %v", err)
 	}
 	w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: unreachableProvider{}})

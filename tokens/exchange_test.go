@@ -791,9 +791,9 @@ func TestAmbiguousRejection_PerStudyPermissionsCostOneAcquisitionPerRenewal(t *t
 // A request that the server may have processed is not sent twice, but its token is still replaced.
 func TestReplay_AfterA2xxOr303OnlyOfGetAndHead(t *testing.T) {
 	for _, c := range []struct {
-		status int
-		method string
-		again  bool
+		status   int
+		method   string
+		replayed bool
 	}{
 		{200, http.MethodGet, true},
 		{200, http.MethodPost, false},
@@ -827,10 +827,10 @@ func TestReplay_AfterA2xxOr303OnlyOfGetAndHead(t *testing.T) {
 				}
 				r := x.queryJSON(c.method)
 				sent := x.drainTokens()
-				if c.again && (r.status != http.StatusNoContent || r.Replays != 1 || sent != "tok-1 tok-2") {
+				if c.replayed && (r.status != http.StatusNoContent || r.Replays != 1 || sent != "tok-1 tok-2") {
 					t.Errorf("status %d, %+v, sent %s", r.status, r.Outcome, sent)
 				}
-				if !c.again && (r.status != c.status || !errors.Is(r.Cause, ErrUnrepeatable) || sent != "tok-1") {
+				if !c.replayed && (r.status != c.status || !errors.Is(r.Cause, ErrUnrepeatable) || sent != "tok-1") {
 					t.Errorf("status %d, %+v, sent %s", r.status, r.Outcome, sent)
 				}
 				if p.requestCount() != 2 {

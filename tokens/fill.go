@@ -85,7 +85,7 @@ func (c *activeCredential) fill(ctx context.Context) (backend.Seal, error) {
 // short one may be off by more than the expiry margin, and a lifetime of 0 would be replaced by the
 // assumed lifetime.
 func (c *activeCredential) waitForRepeatedToken(resp provider.Response) (wait time.Duration, expiring bool) {
-	expiresAt, known := c.history.expiresAt(c.tokenID(resp.AccessToken.Reveal()))
+	expiresAt, known := c.history.expiryOf(c.tokenID(resp.AccessToken.Reveal()))
 	wait = expiresAt + time.Second - c.manager.clock.Now()
 	return wait, known && 0 < wait && wait < 5*time.Second && (resp.Assumed || resp.Lifetime <= wait)
 }
@@ -105,14 +105,14 @@ func (c *activeCredential) prepareToken(resp provider.Response, requestedAt time
 		token: token, scheme: resp.Scheme, assumed: resp.Assumed,
 		lifetime: resp.Lifetime, issuedAt: c.manager.clock.Wall(), usage: string(c.usage.Encode()),
 	}}
-	if before, ok := c.history.expiresAt(g.id); ok {
+	if before, ok := c.history.expiryOf(g.id); ok {
 		g.expiresAt, g.repeated = max(g.expiresAt, before), true
 		g.lifetime = min(g.expiresAt-requestedAt, provider.MaxLifetime) // as if it had been issued now
 	}
 	g.jitter = newJitter(g.lifetime)
 	if c.usableFor(g) <= 0 {
 		// This machine may have been suspended, so another node should try.
-		return g, &backend.Refusal{Code: string(provider.CodeExpired), Reach: backend.NoAnswer, Err: errExpiredOnArrival}
+		return g, &backend.Refusal{Code: string(provider.CodeExpired), Reach: backend.Unanswered, Err: errExpiredOnArrival}
 	}
 	if n := c.sealedSize(g.tokenPayload); n > backend.MaxValue {
 		return g, &backend.Refusal{Code: string(provider.CodeValidation), Err: fmt.Errorf("sealed token of %d bytes, want at most %d", n, backend.MaxValue)}

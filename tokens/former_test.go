@@ -159,7 +159,7 @@ func TestFallback_NeverUsesAnInvalidPreviousToken(t *testing.T) {
 		}, "tok-1"},
 		"refused before the new one came, as another node says": {func(w *testProcess, x *fakeServer) {
 			held, c := x.Held().g, x.cred.Load()
-			w.manager.applyChange(c.key, backend.Change{Replacing: backend.Want{Stale: held.stamp, Refused: &backend.Complaint{Server: c.serverID}}})
+			w.manager.applyChange(c.key, backend.Change{Replacing: backend.Want{Stale: held.stamp, Refused: &backend.Rejection{Server: c.serverID}}})
 			w.renewTo("tok-2")
 		}, "tok-1"},
 		"refused since": {func(w *testProcess, x *fakeServer) {

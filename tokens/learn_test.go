@@ -366,7 +366,7 @@ func TestClear_DropsAllTokens(t *testing.T) {
 // server s rejected.
 func (w *testProcess) announcePeerReplacement(s *fakeServer, id backend.ID) {
 	w.manager.applyChange(s.Key(), backend.Change{Replacing: backend.Want{
-		Stale: backend.Stamp{Gen: 1, ID: id}, Refused: &backend.Complaint{Server: s.cred.Load().serverID},
+		Stale: backend.Stamp{Gen: 1, ID: id}, Refused: &backend.Rejection{Server: s.cred.Load().serverID},
 	}})
 }
 

@@ -38,7 +38,7 @@ func newJitter(lifetime time.Duration) time.Duration { return rand.N(lifetime/20
 // the same clock as the expiry that they were computed from.
 type tokenSchedule struct{ refreshAt, usableUntil time.Duration }
 
-// scheduleFor returns the schedule of a token that expires at expiresAt.
+// scheduleFor returns the schedule of a token that expires at expiryOf.
 func scheduleFor(v tokenPayload, expiresAt, buffer time.Duration) tokenSchedule {
 	usableUntil := expiresAt - expiryMargin(v.lifetime)
 	refreshAt := expiresAt - effectiveRefreshBuffer(v.lifetime, buffer) - max(0, min(v.jitter, v.lifetime/20))

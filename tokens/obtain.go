@@ -60,7 +60,7 @@ var unusableReasons = map[error]string{errReplayed: "replayed", errDeleted: "del
 // a cooldown, backend.ErrAlone or the end of the caller's context.
 func isBackendFailure(ctx context.Context, err error) bool {
 	_, refused := errors.AsType[*backend.Refusal](err)
-	_, inCooldown := errors.AsType[*backend.Paced](err)
+	_, inCooldown := errors.AsType[*backend.CooldownError](err)
 	return !refused && !inCooldown && !errors.Is(err, backend.ErrAlone) && ctx.Err() == nil
 }
 

@@ -39,8 +39,8 @@ func (h *tokenHistory) recordExpiry(id backend.ID, expiresAt time.Duration) {
 	}
 }
 
-// expiresAt returns the expiry of a token, if it is in the history.
-func (h *tokenHistory) expiresAt(id backend.ID) (expiresAt time.Duration, ok bool) {
+// expiryOf returns the expiry of a token, if it is in the history.
+func (h *tokenHistory) expiryOf(id backend.ID) (expiresAt time.Duration, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	expiresAt, ok = h.expiries[id]

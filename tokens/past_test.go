@@ -15,8 +15,8 @@ func TestHistory_IsBoundedAndEvictsTheEarliestExpiry(t *testing.T) {
 	for range 10 * maxHistorySize {
 		p.recordExpiry(backend.NewID(), 30*time.Minute)
 	}
-	_, early := p.expiresAt(first)
-	_, late := p.expiresAt(last)
+	_, early := p.expiryOf(first)
+	_, late := p.expiryOf(last)
 	if len(p.expiries) != maxHistorySize || early || !late {
 		t.Errorf("%d sightings, that of the first end %v, that of the last %v", len(p.expiries), early, late)
 	}
@@ -27,7 +27,7 @@ func TestHistory_KeepsTheLaterExpiry(t *testing.T) {
 	id := backend.NewID()
 	p.recordExpiry(id, time.Hour)
 	p.recordExpiry(id, time.Minute)
-	if end, ok := p.expiresAt(id); !ok || end != time.Hour {
+	if end, ok := p.expiryOf(id); !ok || end != time.Hour {
 		t.Errorf("ends at %v, %v", end, ok)
 	}
 }

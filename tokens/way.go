@@ -71,7 +71,7 @@ func (c *activeCredential) awaitProviderConnect(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-timer.C:
-		return waitingError{*attempt.stage.Load(), slowConnectThreshold}.toRefusal(backend.Refusal{Reach: backend.NoWay, Probe: c.probeProvider, Opening: true})
+		return waitingError{*attempt.stage.Load(), slowConnectThreshold}.toRefusal(backend.Refusal{Reach: backend.Unreachable, Probe: c.probeProvider, Opening: true})
 	}
 }
 
@@ -146,7 +146,7 @@ func (c *activeCredential) stillWaitingError() error {
 	if attempt := c.preferConnected().connecting.Load(); attempt.isUsable() {
 		stage = *attempt.stage.Load()
 	}
-	return waitingError{stage, backend.FlightBudget}.toRefusal(backend.Refusal{Reach: backend.NoAnswer})
+	return waitingError{stage, backend.FlightBudget}.toRefusal(backend.Refusal{Reach: backend.Unanswered})
 }
 
 // probeProvider checks whether the provider is reachable. It uses the key's current credential,
