@@ -26,53 +26,88 @@ const (
 // about a rejection. Source.mu guards the fields that are not atomic. Times are on the manager's
 // clock.
 type acceptanceState struct {
-	accepted           atomic.Bool   // the server has taken it at least once
-	rejections         atomic.Int32  // since the server last took it
-	needsReplacement   atomic.Bool   // one of these was reason to complain, and nothing has replaced the token
-	awaitsConfirmation atomic.Bool   // this token replaced one that the server refused; it has not been refused itself
-	confirmedGen       atomic.Uint64 // the generation as which it ended the server's pace
+	responses responseRecord
+	mark      rejectionMark
+	pending   pendingReplacement
+	cooldown  cooldownState
+	fallback  fallbackState
+}
 
-	acceptedBefore bool // the server took a token right before the first refusal
-	saw401         bool // at least one refusal was about the token for certain: a 401
-
-	localRequests   int           // complaints of this process under way
-	peerUntil       time.Duration // when another node's is no longer worth waiting for; 0: there is none
-	replacementDone chan struct{} // closed when neither is under way; nil where nobody waits
-	cooldownErr     *Error        // what the last complaint was told
-	cooldownUntil   time.Duration // no other before
-
-	previous      *grantedToken // the server took it until this token came, and is sent it while it refuses this one
-	fallbackUntil time.Duration // until when; 0 before the first refusal
+// responseRecord summarizes the server's responses to a token.
+type responseRecord struct {
+	accepted   atomic.Bool  // the server has accepted the token at least once
+	rejections atomic.Int32 // number of rejections since the last acceptance
 }
 
 // blamesToken reports whether an ambiguous rejection, which may be caused by the request, is reason
 // enough to replace the token.
-func (a *acceptanceState) blamesToken() bool {
-	return a.rejections.Load() >= ambiguousRejectionThreshold || !a.accepted.Load()
+func (r *responseRecord) blamesToken() bool {
+	return r.rejections.Load() >= ambiguousRejectionThreshold || !r.accepted.Load()
 }
+
+// rejectionMark marks a token that needs a replacement. It is set by a rejection that is blamed on
+// the token, and cleared when the token is accepted or replaced.
+type rejectionMark struct {
+	active         atomic.Bool
+	acceptedBefore bool // the server accepted a token just before the mark was set
+	saw401         bool // at least one rejection was a 401, and so certainly about the token
+}
+
+// pendingReplacement tracks the running requests for a token's replacement, so that requests that
+// cannot be replayed can wait for them.
+type pendingReplacement struct {
+	localRequests int           // running replacement requests of this process
+	peerUntil     time.Duration // when to stop waiting for another node's request; 0 if there is none
+	done          chan struct{} // closed when no request is pending; nil if nothing is waiting
+}
+
+// cooldownState is this process's view of the server's replacement cooldown, which the backend
+// enforces.
+type cooldownState struct {
+	err      *Error        // the cooldown error of the last replacement request
+	errUntil time.Duration // err is returned without contacting the backend until then
+
+	// awaitsConfirmation is set if the token replaced one that got a 401, and has not been
+	// rejected itself. A later upload can then confirm it, which resets the cooldown.
+	awaitsConfirmation atomic.Bool
+	// confirmedGen is the token's generation when it was confirmed, or 0.
+	confirmedGen atomic.Uint64
+}
+
+// fallbackState holds the previous token, which is sent while the server rejects a new one.
+type fallbackState struct {
+	token *grantedToken // the token that the server accepted before; nil if there is none
+	until time.Duration // end of the fallbackWindow; 0 before the first rejection
+}
+
+// expired reports whether the fallbackWindow has started and is over.
+func (f *fallbackState) expired(now time.Duration) bool { return f.until > 0 && now >= f.until }
 
 // remainingWait returns how much longer a pending replacement is worth waiting for, or 0 if none is
 // pending.
 func (a *acceptanceState) remainingWait(now time.Duration) time.Duration {
-	if a.localRequests > 0 && a.needsReplacement.Load() {
+	if a.pending.localRequests > 0 && a.mark.active.Load() {
 		return replacementWaitTimeout
 	}
-	return max(0, a.peerUntil-now)
+	return max(0, a.pending.peerUntil-now)
 }
 
 // releaseWaiters wakes the requests that wait for a replacement, unless one is still pending.
 func (a *acceptanceState) releaseWaiters(now time.Duration) {
-	if a.replacementDone != nil && a.remainingWait(now) == 0 {
-		close(a.replacementDone)
-		a.replacementDone = nil
+	if a.pending.done != nil && a.remainingWait(now) == 0 {
+		close(a.pending.done)
+		a.pending.done = nil
 	}
 }
 
 // usableFallback returns the previous token if it may be sent in place of this one, and nil
 // otherwise.
 func (a *acceptanceState) usableFallback(now time.Duration) *grantedToken {
-	previous := a.previous
-	if previous == nil || a.accepted.Load() || previous.acceptance.rejections.Load() > 0 || now >= previous.usableUntil || a.fallbackUntil > 0 && now >= a.fallbackUntil {
+	previous := a.fallback.token
+	if previous == nil || a.responses.accepted.Load() || a.fallback.expired(now) {
+		return nil
+	}
+	if previous.acceptance.responses.rejections.Load() > 0 || now >= previous.usableUntil {
 		return nil
 	}
 	return previous
@@ -83,15 +118,15 @@ func (a *acceptanceState) usableFallback(now time.Duration) *grantedToken {
 // A token that the server rejects, or that belongs to another credential, never becomes a fallback.
 func (g *grantedToken) inheritFrom(held *grantedToken) {
 	before := held.acceptance
-	g.acceptance.awaitsConfirmation.Store(before.needsReplacement.Load() && before.saw401)
+	g.acceptance.cooldown.awaitsConfirmation.Store(before.mark.active.Load() && before.mark.saw401)
 	switch {
 	case !held.belongsTo(g.cred):
-	case !before.accepted.Load():
-		if previous := before.previous; previous != nil && previous.stamp.ID != g.stamp.ID {
-			g.acceptance.previous = previous
+	case !before.responses.accepted.Load():
+		if previous := before.fallback.token; previous != nil && previous.stamp.ID != g.stamp.ID {
+			g.acceptance.fallback.token = previous
 		}
-	case before.rejections.Load() == 0 && before.peerUntil == 0:
-		g.acceptance.previous = held
+	case before.responses.rejections.Load() == 0 && before.pending.peerUntil == 0:
+		g.acceptance.fallback.token = held
 	}
 }
 
@@ -103,8 +138,8 @@ func (s *Source) setCachedLocked(g *grantedToken) {
 		return
 	}
 	a := old.acceptance
-	a.needsReplacement.Store(false)
-	a.peerUntil, a.previous = 0, nil
+	a.mark.active.Store(false)
+	a.pending.peerUntil, a.fallback.token = 0, nil
 	a.releaseWaiters(s.manager.now())
 }
 
@@ -112,15 +147,15 @@ func (s *Source) setCachedLocked(g *grantedToken) {
 // already been replaced, it sets no mark and reports true. The caller holds s.mu.
 func (s *Source) markRejectedLocked(rejected *grantedToken, ambiguous bool) (replaced bool) {
 	a := rejected.acceptance
-	a.awaitsConfirmation.Store(false)
+	a.cooldown.awaitsConfirmation.Store(false)
 	if s.cached.Load().isReplacementFor(rejected, s.manager.now()) {
 		return true
 	}
-	if !a.needsReplacement.Swap(true) {
-		a.acceptedBefore, a.saw401, a.cooldownUntil = s.lastAccepted, false, 0
+	if !a.mark.active.Swap(true) {
+		a.mark.acceptedBefore, a.mark.saw401, a.cooldown.errUntil = s.lastAccepted, false, 0
 		s.manager.log.Info("server refuses the token", "event", "token_refused", "server", s.name, "key", shortKey(rejected.cred.key))
 	}
-	a.saw401 = a.saw401 || !ambiguous
+	a.mark.saw401 = a.mark.saw401 || !ambiguous
 	s.lastAccepted = false
 	return false
 }
@@ -139,17 +174,17 @@ func (s *Source) Accepted(t Token) {
 		return
 	}
 	a := t.g.acceptance
-	if a.accepted.Load() && a.rejections.Load() == 0 && !a.needsReplacement.Load() {
+	if a.responses.accepted.Load() && a.responses.rejections.Load() == 0 && !a.mark.active.Load() {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !a.accepted.Swap(true) && t.g.cred.history.recordAccepted(t.g.stamp.ID) {
+	if !a.responses.accepted.Swap(true) && t.g.cred.history.recordAccepted(t.g.stamp.ID) {
 		t.g.cred.usage.AddTokenUsed()
 	}
 	s.lastAccepted = true
-	a.rejections.Store(0)
-	a.needsReplacement.Store(false)
+	a.responses.rejections.Store(0)
+	a.mark.active.Store(false)
 	a.releaseWaiters(s.manager.now())
 }
 
@@ -160,8 +195,8 @@ func (s *Source) fallbackToken(rejected *grantedToken) *grantedToken {
 	defer s.mu.Unlock()
 	now := s.manager.now()
 	fallback := rejected.acceptance.usableFallback(now)
-	if fallback != nil && rejected.acceptance.fallbackUntil == 0 {
-		rejected.acceptance.fallbackUntil = now + fallbackWindow
+	if fallback != nil && rejected.acceptance.fallback.until == 0 {
+		rejected.acceptance.fallback.until = now + fallbackWindow
 		s.manager.log.Info("server does not take the new token yet, sending the one before", "server", s.name, "key", shortKey(rejected.cred.key))
 	}
 	return fallback
@@ -175,11 +210,11 @@ func (s *Source) tokenForNonReplayable(g *grantedToken) (fallback *grantedToken,
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a, now := g.acceptance, s.manager.now()
-	if a.fallbackUntil > 0 {
+	if a.fallback.until > 0 {
 		fallback = a.usableFallback(now)
 	}
-	if maxWait = a.remainingWait(now); maxWait > 0 && a.replacementDone == nil {
-		a.replacementDone = make(chan struct{})
+	if maxWait = a.remainingWait(now); maxWait > 0 && a.pending.done == nil {
+		a.pending.done = make(chan struct{})
 	}
-	return fallback, a.replacementDone, maxWait
+	return fallback, a.pending.done, maxWait
 }

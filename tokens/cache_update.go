@@ -88,11 +88,11 @@ func (s *Source) adoptEntry(c *activeCredential, e backend.Entry, allowOld bool)
 	case held == nil:
 	case held.belongsTo(c) && held.stamp.ID == g.stamp.ID: // the same token, so its acceptance state still applies
 		g.acceptance, g.requestedAt = held.acceptance, min(held.requestedAt, g.requestedAt)
-		g.acceptance.peerUntil = 0
+		g.acceptance.pending.peerUntil = 0
 		g.acceptance.releaseWaiters(s.manager.now())
 	default:
 		g.inheritFrom(held)
-		if held.acceptance.needsReplacement.Load() {
+		if held.acceptance.mark.active.Load() {
 			s.manager.log.Info("refused token replaced", "server", s.name, "key", shortKey(c.key))
 		}
 	}
@@ -124,15 +124,15 @@ func (s *Source) applyChange(c *activeCredential, change backend.Change) {
 		return
 	}
 	a, now, replacing := g.acceptance, s.manager.now(), change.Replacing
-	if a.previous != nil && a.previous.stamp.Gen <= change.Floor {
-		a.previous = nil
+	if a.fallback.token != nil && a.fallback.token.stamp.Gen <= change.Floor {
+		a.fallback.token = nil
 	}
 	if change.Refused {
-		a.peerUntil = 0
+		a.pending.peerUntil = 0
 		a.releaseWaiters(now)
 	}
 	// Gossip delivers a message several times. Only the first delivery starts the wait.
-	if replacing.Refused != nil && replacing.Refused.Server == c.serverID && replacing.Stale.ID == g.stamp.ID && now >= a.peerUntil {
-		a.peerUntil = now + replacementWaitTimeout
+	if replacing.Refused != nil && replacing.Refused.Server == c.serverID && replacing.Stale.ID == g.stamp.ID && now >= a.pending.peerUntil {
+		a.pending.peerUntil = now + replacementWaitTimeout
 	}
 }

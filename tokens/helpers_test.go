@@ -420,5 +420,5 @@ func contextWithin(t *testing.T, d time.Duration) (context.Context, context.Canc
 // isMarkedRejected reports whether the cached token is marked as rejected by the server.
 func (s *Source) isMarkedRejected() bool {
 	g := s.cached.Load()
-	return g != nil && g.acceptance.needsReplacement.Load()
+	return g != nil && g.acceptance.mark.active.Load()
 }

@@ -65,19 +65,23 @@ func (s *Source) beginReplacement(rejected *grantedToken, ambiguous bool) (*back
 		return nil, nil
 	}
 	a, now := rejected.acceptance, s.manager.now()
-	if now < a.cooldownUntil {
-		return nil, a.cooldownErr
+	if now < a.cooldown.errUntil {
+		return nil, a.cooldown.err
 	}
-	a.localRequests++
+	a.pending.localRequests++
 	return &backend.Rejection{
-		Server: rejected.cred.serverID, Accepted: a.acceptedBefore, Doubtful: ambiguous, Due: now >= rejected.refreshAt, Confirmed: a.confirmedGen.Load() == rejected.stamp.Gen,
+		Server:    rejected.cred.serverID,
+		Accepted:  a.mark.acceptedBefore,
+		Doubtful:  ambiguous,
+		Due:       now >= rejected.refreshAt,
+		Confirmed: a.cooldown.confirmedGen.Load() == rejected.stamp.Gen,
 	}, nil
 }
 
 // obtainReplacement waits for delay, which holds up no other replacement request, and then sends
 // the rejection report to the backend.
 func (s *Source) obtainReplacement(ctx context.Context, rejected *grantedToken, report *backend.Rejection, delay time.Duration) (*grantedToken, error) {
-	if delay > 0 && taskgroup.Sleep(ctx, delay) && !rejected.acceptance.needsReplacement.Load() {
+	if delay > 0 && taskgroup.Sleep(ctx, delay) && !rejected.acceptance.mark.active.Load() {
 		return rejected, nil // the token was accepted or replaced during the delay
 	}
 	g, err := s.obtainToken(ctx, rejected, backend.Want{Refused: report})
@@ -103,13 +107,13 @@ func (s *Source) endReplacement(ctx context.Context, rejected *grantedToken, err
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a, now := rejected.acceptance, s.manager.now()
-	a.localRequests--
+	a.pending.localRequests--
 	a.releaseWaiters(now)
 	if e == nil {
 		return nil
 	}
 	if errors.Is(e, ErrPaced) {
-		a.cooldownErr, a.cooldownUntil = e, now+min(e.RetryAfter, maxCooldownCacheTime)
+		a.cooldown.err, a.cooldown.errUntil = e, now+min(e.RetryAfter, maxCooldownCacheTime)
 	}
 	return e
 }
@@ -122,14 +126,14 @@ func (s *Source) Confirm(ctx context.Context, t Token) {
 		return
 	}
 	s.Accepted(t)
-	t.g.acceptance.awaitsConfirmation.Store(false)
+	t.g.acceptance.cooldown.awaitsConfirmation.Store(false)
 	s.resetCooldown(ctx, t.g)
 }
 
 // resetCooldown tells the backend that the server's next rejection of g need not wait for the
 // replacement cooldown.
 func (s *Source) resetCooldown(ctx context.Context, g *grantedToken) {
-	g.acceptance.confirmedGen.Store(g.stamp.Gen) // repeated in the next rejection report, in case this call is lost
+	g.acceptance.cooldown.confirmedGen.Store(g.stamp.Gen) // repeated in the next rejection report, in case this call is lost
 	if err := s.manager.backend.Confirm(ctx, g.cred.key, g.stamp, g.cred.serverID); err != nil {
 		s.manager.log.Debug("confirmation not shared", "server", s.name, "err", err)
 	}

@@ -93,7 +93,7 @@ type exchangeState struct {
 // run sends the request until a response is final.
 func (x *exchangeState) run() (*http.Response, error) {
 	for {
-		x.sentUnaccepted = x.rejectedNewer != nil || !x.Token.g.acceptance.accepted.Load()
+		x.sentUnaccepted = x.rejectedNewer != nil || !x.Token.g.acceptance.responses.accepted.Load()
 		resp, err := x.attempts.Send(x.Token)
 		if err != nil {
 			return nil, err
@@ -130,12 +130,12 @@ func (x *exchangeState) handleAcceptance() {
 		x.source.Accepted(x.Token)
 		// If g comes from the other side of a network partition, issuing it may have revoked the
 		// newer token.
-		if (g.stamp.Gen == newer.stamp.Gen || g.requestedAt > newer.requestedAt) && newer.acceptance.confirmedGen.Load() == 0 {
+		if (g.stamp.Gen == newer.stamp.Gen || g.requestedAt > newer.requestedAt) && newer.acceptance.cooldown.confirmedGen.Load() == 0 {
 			x.source.resetCooldown(x.req.Context(), newer)
 		}
 		return
 	}
-	confirmsLate := x.nonReplayable && g.acceptance.awaitsConfirmation.Load() && x.source.manager.now()-g.requestedAt >= backend.MinPace
+	confirmsLate := x.nonReplayable && g.acceptance.cooldown.awaitsConfirmation.Load() && x.source.manager.now()-g.requestedAt >= backend.MinPace
 	switch {
 	case x.Replays > 0:
 		x.recordEarlyExpiry()
@@ -186,8 +186,8 @@ func (x *exchangeState) handleRejection(class responseClass, resp *http.Response
 // rejection. The class is classAccepted if the request, not the token, caused it.
 func (x *exchangeState) attributeRejection(class responseClass) (*grantedToken, responseClass) {
 	rejected := x.Token.g
-	rejected.acceptance.rejections.Add(1)
-	if class == classAmbiguous && !rejected.acceptance.blamesToken() {
+	rejected.acceptance.responses.rejections.Add(1)
+	if class == classAmbiguous && !rejected.acceptance.responses.blamesToken() {
 		return rejected, classAccepted
 	}
 	if newer := x.rejectedNewer; newer != nil { // the server rejects both the new token and the fallback

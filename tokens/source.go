@@ -196,7 +196,7 @@ func (s *Source) replaceCredential(c *activeCredential) {
 	if held == nil {
 		return
 	}
-	held.acceptance.previous = nil
+	held.acceptance.fallback.token = nil
 	switch {
 	case old == nil, old.key == c.key:
 	case old.identity == c.identity:
@@ -216,8 +216,8 @@ func (s *Source) ageCachedToken(leap time.Duration) {
 		older := g.withSchedule(max(g.refreshAt, 0)-leap, g.usableUntil-leap)
 		older.requestedAt -= leap
 		s.setCachedLocked(older)
-		if previous := g.acceptance.previous; previous != nil {
-			g.acceptance.previous = previous.withSchedule(previous.refreshAt, previous.usableUntil-leap)
+		if previous := g.acceptance.fallback.token; previous != nil {
+			g.acceptance.fallback.token = previous.withSchedule(previous.refreshAt, previous.usableUntil-leap)
 		}
 	}
 	s.noRefreshUntil.Store(0)

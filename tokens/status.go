@@ -48,7 +48,7 @@ func (s *Source) Status() SourceStatus {
 		st.HasToken, st.Valid = true, now < g.usableUntil
 		st.ExpiresIn, st.RefreshIn = max(0, g.usableUntil-now), max(0, max(g.refreshAt, 0)-now)
 		st.Life = g.usableUntil - g.requestedAt
-		st.Origin, st.Assumed, st.Accepted = g.origin, g.assumed, g.acceptance.accepted.Load()
+		st.Origin, st.Assumed, st.Accepted = g.origin, g.assumed, g.acceptance.responses.accepted.Load()
 		st.Generation = g.stamp.Gen
 	}
 	return st

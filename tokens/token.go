@@ -55,7 +55,7 @@ func (g *grantedToken) isReplacementFor(rejected *grantedToken, now time.Duratio
 // isSameAndAccepted reports whether g, which may be nil, is the same token as rejected, is still
 // valid, and has been accepted by the server.
 func (g *grantedToken) isSameAndAccepted(rejected *grantedToken, now time.Duration) bool {
-	return g != nil && now < g.usableUntil && g.stamp.ID == rejected.stamp.ID && g.acceptance.accepted.Load()
+	return g != nil && now < g.usableUntil && g.stamp.ID == rejected.stamp.ID && g.acceptance.responses.accepted.Load()
 }
 
 // Header returns the value of the Authorization header.
