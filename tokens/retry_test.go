@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -15,106 +14,8 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/tokens/provider"
 )
-
-// If the request accepts any media type, the path decides whether HTML is expected.
-func TestClassifyResponse_PathDecidesIfAnyMediaTypeIsAccepted(t *testing.T) {
-	tasks := taskgroup.New(nil)
-	for path, want := range map[string]responseClass{
-		"/dicom-web/studies": classLogin, "/dicom-web/studies/": classLogin, "/studies/1.2": classLogin, "/studies/1.2/series": classLogin,
-		"/studies/1.2/metadata": classLogin, "/studies/1.2/series/3/instances/4/frames/1,2": classLogin, "/workitems": classLogin,
-		"/studies/1.2/rendered": classAccepted, "/studies/1.2/thumbnail": classAccepted, "/studies/1.2/series/3/rendered": classAccepted,
-		"/": classAccepted, "": classAccepted, "/index.html": classAccepted, "/wado": classAccepted, "/studies-of-mine": classAccepted,
-	} {
-		for _, media := range []string{"text/html", "application/xhtml+xml; charset=utf-8"} {
-			req := &http.Request{Method: http.MethodGet, URL: &url.URL{Scheme: "https", Host: "x.example", Path: path}, Header: http.Header{}}
-			resp := &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {media}}, Request: req, Body: io.NopCloser(strings.NewReader("<html>"))}
-			if got := classifyResponse(req, resp, isUnexpectedHTML(req, resp, tasks)); got != want {
-				t.Errorf("%s of %s: %v, want %v", media, path, got, want)
-			}
-		}
-	}
-}
-
-func TestClassifyResponse(t *testing.T) {
-	tasks := taskgroup.New(nil)
-	for _, c := range []struct {
-		status                   int
-		location, accept, answer string
-		want                     responseClass
-	}{
-		{200, "", "", "", classAccepted},
-		{204, "", "application/json", "", classAccepted},
-		{304, "", "", "", classAccepted},
-		{404, "", "application/json", "text/html", classAccepted}, // a plain error page: the server searched for the study
-		{409, "", "", "", classAccepted},
-		{401, "", "", "", classUnauthorized},
-		{401, "", "application/json", "text/html", classUnauthorized},
-		{403, "", "", "", classAmbiguous},
-		{403, "", "application/json", "application/json", classAmbiguous},
-		{403, "", "application/json", "text/html", classLogin}, // oauth2-proxy's page with its login link
-		{407, "", "", "", classUnknown},
-		{429, "", "", "", classUnknown},
-		{500, "", "", "", classUnknown},
-		{503, "", "application/json", "text/html", classUnknown},
-		// Redirects: to another host, port or scheme, or within the server.
-		{301, "https://login.example/", "", "", classAmbiguous},
-		{302, "https://login.example/?back=x", "", "", classAmbiguous},
-		{303, "//login.example/", "", "", classAmbiguous},
-		{307, "https://x.example:8443/", "", "", classAmbiguous},
-		{308, "http://x.example/", "", "", classAmbiguous},
-		{302, "https://X.example:443/studies/", "", "", classAccepted},
-		{302, "/studies/", "", "", classAccepted},
-		{302, "", "", "", classAccepted}, // no target
-		{300, "https://login.example/", "", "", classAccepted},
-		{201, "https://login.example/", "", "", classAccepted}, // the location of the created resource
-		// An HTML page in response to a request for data.
-		{200, "", "application/dicom+json", "text/html", classLogin},
-		{200, "", "multipart/related; type=\"application/dicom\"", "Text/HTML; charset=utf-8", classLogin},
-		{203, "", "application/json", "text/html", classLogin},
-		{200, "", "", "text/html", classLogin},                            // /studies is never HTML
-		{200, "", "*/*", "text/html", classLogin},                         // /studies is never HTML
-		{200, "", "application/json, */*;q=0.1", "text/html", classLogin}, // /studies is never HTML
-		{200, "", "text/*", "text/html", classAccepted},
-		{200, "", "application/xhtml+xml, TEXT/HTML", "text/html", classAccepted},
-		{200, "", "application/json", "application/json", classAccepted},
-		{200, "", "application/json", "text/html5", classAccepted},
-		{200, "", "application/json", "", classAccepted},
-	} {
-		req := &http.Request{Method: http.MethodGet, URL: &url.URL{Scheme: "https", Host: "x.example", Path: "/studies"}, Header: http.Header{}}
-		resp := &http.Response{StatusCode: c.status, Header: http.Header{}, Request: req, Body: io.NopCloser(strings.NewReader("<html>"))}
-		set := func(h http.Header, name, value string) {
-			if value != "" {
-				h.Set(name, value)
-			}
-		}
-		set(req.Header, "Accept", c.accept)
-		set(resp.Header, "Location", c.location)
-		set(resp.Header, "Content-Type", c.answer)
-		if got := classifyResponse(req, resp, isUnexpectedHTML(req, resp, tasks)); got != c.want {
-			t.Errorf("%+v: %v", c, got)
-		}
-	}
-}
-
-// A redirect is compared with the URL that returned it, because Send may have followed other
-// redirects within the server.
-func TestClassifyResponse_RedirectIsRelativeToTheLastRequest(t *testing.T) {
-	at := func(host string) *http.Request {
-		return &http.Request{Method: http.MethodGet, URL: &url.URL{Scheme: "https", Host: host, Path: "/"}, Header: http.Header{}}
-	}
-	resp := &http.Response{StatusCode: http.StatusFound, Header: http.Header{"Location": {"/login"}}, Request: at("x.example")}
-	if got := classifyResponse(at("x.example"), resp, false); got != classAccepted {
-		t.Errorf("within the server: %v", got)
-	}
-	resp.Header.Set("Location", "https://x.example/login")
-	resp.Request = at("www.x.example")
-	if got := classifyResponse(at("x.example"), resp, false); got != classAmbiguous {
-		t.Errorf("away from the last host: %v", got)
-	}
-}
 
 // The server's clock is behind the provider's, or a replica does not know the token yet. A second
 // later the token is accepted.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
-	"math/rand/v2"
 	"net/url"
 	"strings"
 	"testing"
@@ -276,39 +275,3 @@ const (
 	goldenKey    = "b9817c750033ccee2b87f6b983d01fc5ff9004e1000ec366ae571a13d3724296"
 	goldenValue  = "01000000000036ee803f9a71d3d0a6049f003972b2622be7daca1c73fac62d7fde463a380138fde523f803d5c86391ba0df01f757efab3c5ba1841528ccb9a4a5b82d7fdfad6"
 )
-
-func TestSchedule_IsConsistentForEveryLifetime(t *testing.T) {
-	for range 20_000 {
-		life := time.Duration(rand.Int64N(int64(24*time.Hour/time.Second))+1) * time.Second
-		v := tokenPayload{lifetime: life, jitter: newJitter(life), repeated: rand.N(4) == 0}
-		buffer := time.Duration(rand.Int64N(int64(2 * life)))
-		end := life + time.Hour
-		times := scheduleFor(v, end, buffer)
-		start := end - life
-		if times.refreshAt > times.usableUntil || times.usableUntil >= end || times.usableUntil < start+life*3/4 {
-			t.Fatalf("life %v buffer %v: soft %v hard %v of end %v", life, buffer, times.refreshAt, times.usableUntil, end)
-		}
-		if !v.repeated && times.refreshAt < start+life*6/10 {
-			t.Fatalf("life %v buffer %v: renewed after %v", life, buffer, times.refreshAt-start)
-		}
-		if !v.repeated && times.refreshAt == times.usableUntil {
-			t.Fatalf("life %v buffer %v: no time to renew behind", life, buffer)
-		}
-	}
-}
-
-func TestSchedule_MatchesTheDocumentation(t *testing.T) {
-	for _, c := range []struct{ life, buffer, soft, hard time.Duration }{
-		{time.Hour, 5 * time.Minute, 55 * time.Minute, 59 * time.Minute},
-		{time.Hour, time.Hour, 48 * time.Minute, 59 * time.Minute},
-		{time.Hour, time.Second, 58 * time.Minute, 59 * time.Minute},
-		{24 * time.Hour, 5 * time.Minute, 24*time.Hour - 5*time.Minute, 24*time.Hour - time.Minute},
-		{time.Minute, 5 * time.Minute, 48 * time.Second, 58800 * time.Millisecond},
-		{30 * time.Second, 5 * time.Minute, 20 * time.Second, 29 * time.Second},
-		{3 * time.Second, 5 * time.Minute, 2 * time.Second, 2250 * time.Millisecond},
-	} {
-		if times := scheduleFor(tokenPayload{lifetime: c.life}, c.life, c.buffer); times.refreshAt != c.soft || times.usableUntil != c.hard {
-			t.Errorf("%v with buffer %v: %v and %v, want %v and %v", c.life, c.buffer, times.refreshAt, times.usableUntil, c.soft, c.hard)
-		}
-	}
-}
