@@ -12,8 +12,8 @@ import (
 // end at the end, are not part of it.
 func OfFile(content []byte) (string, error) {
 	content = bytes.TrimPrefix(content, []byte("\ufeff"))
-	if what := foreign(content); what != "" {
-		return "", errors.New(what)
+	if problem := describeInvalidBytes(content); problem != "" {
+		return "", errors.New(problem)
 	}
 	value := strings.TrimSuffix(string(content), "\n")
 	return strings.TrimSuffix(value, "\r"), nil
@@ -27,9 +27,9 @@ func IsUTF16(content []byte) bool {
 // UTF16Advice says what to do about such a file.
 const UTF16Advice = "is UTF-16; save it as UTF-8 (PowerShell: Set-Content -Encoding ascii)"
 
-// foreign says what in a file with a secret no secret holds, and editors or
+// describeInvalidBytes says what in a file with a secret no secret holds, and editors or
 // redirections put there: it would be another secret, and nobody would see why.
-func foreign(content []byte) string {
+func describeInvalidBytes(content []byte) string {
 	if IsUTF16(content) {
 		return UTF16Advice
 	}
@@ -42,9 +42,9 @@ func foreign(content []byte) string {
 	return ""
 }
 
-// minKey is the least number of random bytes in a key of the cluster's or of
+// minKeyBytes is the least number of random bytes in a key of the cluster's or of
 // sealing: as much as AES-256 and HKDF-SHA-256 use.
-const minKey = 32
+const minKeyBytes = 32
 
 // Key decodes base64 of at least 32 bytes; both alphabets, padded or not.
 func Key(text string) ([]byte, error) {
@@ -54,8 +54,8 @@ func Key(text string) ([]byte, error) {
 	if err != nil {
 		return nil, errors.New("is not base64; make one with: orthanc-oauth keygen")
 	}
-	if len(key) < minKey {
-		return nil, fmt.Errorf("found base64 of %d bytes; allowed: at least %d, made with: orthanc-oauth keygen", len(key), minKey)
+	if len(key) < minKeyBytes {
+		return nil, fmt.Errorf("found base64 of %d bytes; allowed: at least %d, made with: orthanc-oauth keygen", len(key), minKeyBytes)
 	}
 	return key, nil
 }

@@ -13,8 +13,8 @@ import (
 
 const canary = "canary-0123456789"
 
-// shown is v by every verb, as JSON and in a log.
-func shown(t *testing.T, v any) string {
+// formatEveryWay is v by every verb, as JSON and in a log.
+func formatEveryWay(t *testing.T, v any) string {
 	t.Helper()
 	var out bytes.Buffer
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%X", "%d", "%t"} {
@@ -30,14 +30,14 @@ func shown(t *testing.T, v any) string {
 	return out.String()
 }
 
-func TestText_ShowsItselfNowhere(t *testing.T) {
-	type holder struct {
+func TestText_IsRedactedInEveryFormat(t *testing.T) {
+	type wrapper struct {
 		Public secret.Text
 		hidden secret.Text
 	}
 	s := secret.New(canary)
-	for _, v := range []any{s, &s, holder{s, s}, &holder{s, s}, []secret.Text{s}, map[string]secret.Text{"k": s}, struct{ s any }{s}} {
-		out := shown(t, v)
+	for _, v := range []any{s, &s, wrapper{s, s}, &wrapper{s, s}, []secret.Text{s}, map[string]secret.Text{"k": s}, struct{ s any }{s}} {
+		out := formatEveryWay(t, v)
 		if strings.Contains(out, canary) || strings.Contains(out, fmt.Sprintf("%x", canary)) || strings.Contains(out, fmt.Sprintf("%X", canary)) {
 			t.Errorf("%T shows its secret:\n%s", v, out)
 		}
@@ -47,7 +47,7 @@ func TestText_ShowsItselfNowhere(t *testing.T) {
 	}
 }
 
-func TestText_OfNothingShowsNothing(t *testing.T) {
+func TestText_EmptySecretPrintsAsEmpty(t *testing.T) {
 	for _, s := range []secret.Text{{}, secret.New("")} {
 		if !s.IsZero() || s.Reveal() != "" || fmt.Sprint(s) != "" {
 			t.Errorf("%q, zero: %v", s.Reveal(), s.IsZero())

@@ -12,14 +12,14 @@ var update = flag.Bool("update", false, "write the generated parts of the docume
 
 // Hold compares a part of a page with what the code says. It is between a line that names
 // it and a line that ends it. With -update it is written.
-func Hold(t *testing.T, page, part, want string) {
+func Hold(t *testing.T, page, section, want string) {
 	t.Helper()
-	begin, end := "<!-- "+part+": generated -->\n", "<!-- end -->"
-	old, before, after := cut(t, page, begin, end)
+	begin, end := "<!-- "+section+": generated -->\n", "<!-- end -->"
+	old, before, after := splitPage(t, page, begin, end)
 	switch {
 	case old == want:
 	case !*update:
-		t.Errorf("%s, %s, differs from the code; run this test with -update\ngot\n%s\nwant\n%s", page, part, old, want)
+		t.Errorf("%s, %s, differs from the code; run this test with -update\ngot\n%s\nwant\n%s", page, section, old, want)
 	default:
 		if err := os.WriteFile(page, []byte(before+begin+want+end+after), 0o644); err != nil { //nolint:gosec // a document
 			t.Fatal(err)
@@ -28,22 +28,22 @@ func Hold(t *testing.T, page, part, want string) {
 }
 
 // Part returns what a page has now.
-func Part(t *testing.T, page, part string) string {
+func Part(t *testing.T, page, section string) string {
 	t.Helper()
-	old, _, _ := cut(t, page, "<!-- "+part+": generated -->\n", "<!-- end -->")
+	old, _, _ := splitPage(t, page, "<!-- "+section+": generated -->\n", "<!-- end -->")
 	return old
 }
 
-func cut(t *testing.T, page, begin, end string) (part, before, after string) {
+func splitPage(t *testing.T, page, begin, end string) (section, before, after string) {
 	t.Helper()
 	raw, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
 	before, rest, opened := strings.Cut(string(raw), begin)
-	part, after, closed := strings.Cut(rest, end)
+	section, after, closed := strings.Cut(rest, end)
 	if !opened || !closed {
 		t.Fatalf("%s has no place for %q", page, begin)
 	}
-	return part, before, after
+	return section, before, after
 }

@@ -17,20 +17,20 @@ import (
 // Ports below the range that the kernel takes for outgoing connections
 // (net.ipv4.ip_local_port_range starts at 32768).
 const (
-	first = 10_000
-	last  = 32_000
-	// block is how many ports a process takes at a time.
-	block = 100
+	firstPort = 10_000
+	lastPort  = 32_000
+	// blockSize is how many ports a process takes at a time.
+	blockSize = 100
 )
 
-// ErrNone says that every block is taken.
-var ErrNone = errors.New("no free ports: too many tests run on this machine, or something else listens on most ports from 10000 to 32000")
+// ErrExhausted says that every block is taken.
+var ErrExhausted = errors.New("no free ports: too many tests run on this machine, or something else listens on most ports from 10000 to 32000")
 
-// taken is what this process has. Between the look at a port and the start of its
+// reservation is what this process has. Between the look at a port and the start of its
 // server, which takes Orthanc a second, the tests of another package look as well:
 // so a process takes a block at a time, and shows that by listening on its first
 // port for as long as it lives.
-var taken struct {
+var reservation struct {
 	sync.Mutex
 	next, end int
 	guards    []net.Listener
@@ -39,17 +39,17 @@ var taken struct {
 // Take returns a port that is free for TCP and UDP on every address. Nobody who
 // asks this package gets the same one while this process lives.
 func Take() (int, error) {
-	taken.Lock()
-	defer taken.Unlock()
+	reservation.Lock()
+	defer reservation.Unlock()
 	for {
-		if taken.next == taken.end {
-			if err := takeBlock(); err != nil {
+		if reservation.next == reservation.end {
+			if err := reserveBlock(); err != nil {
 				return 0, err
 			}
 		}
-		port := taken.next
-		taken.next++
-		if free(port) {
+		port := reservation.next
+		reservation.next++
+		if isFree(port) {
 			return port, nil
 		}
 	}
@@ -62,7 +62,7 @@ func Gone() *httptest.Server {
 	if err != nil {
 		panic(err)
 	}
-	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", address("127.0.0.1", port))
+	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", hostPort("127.0.0.1", port))
 	if err != nil {
 		panic(err)
 	}
@@ -72,36 +72,36 @@ func Gone() *httptest.Server {
 	return srv
 }
 
-// takeBlock is called with the lock.
-func takeBlock() error {
-	const blocks = (last - first) / block
+// reserveBlock is called with the lock.
+func reserveBlock() error {
+	const blocks = (lastPort - firstPort) / blockSize
 	from := rand.IntN(blocks) //nolint:gosec // no secret
 	for i := range blocks {
-		start := first + (from+i)%blocks*block
-		guard, err := new(net.ListenConfig).Listen(context.Background(), "tcp", address("127.0.0.1", start)) // cannot block
+		start := firstPort + (from+i)%blocks*blockSize
+		guard, err := new(net.ListenConfig).Listen(context.Background(), "tcp", hostPort("127.0.0.1", start)) // cannot block
 		if err != nil {
 			continue
 		}
-		taken.guards = append(taken.guards, guard)
-		taken.next, taken.end = start+1, start+block
+		reservation.guards = append(reservation.guards, guard)
+		reservation.next, reservation.end = start+1, start+blockSize
 		return nil
 	}
-	return fmt.Errorf("take a port: %w", ErrNone)
+	return fmt.Errorf("take a port: %w", ErrExhausted)
 }
 
-// free looks at every address: Orthanc binds to all of them.
-func free(port int) bool {
+// isFree looks at every address: Orthanc binds to all of them.
+func isFree(port int) bool {
 	ctx := context.Background() // neither call can block
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", address("", port))
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", hostPort("", port))
 	if err != nil {
 		return false
 	}
 	defer func() { _ = l.Close() }()
-	p, err := new(net.ListenConfig).ListenPacket(ctx, "udp", address("", port))
+	p, err := new(net.ListenConfig).ListenPacket(ctx, "udp", hostPort("", port))
 	if err != nil {
 		return false
 	}
 	return p.Close() == nil
 }
 
-func address(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
+func hostPort(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }

@@ -9,15 +9,15 @@ import (
 	"testing"
 )
 
-const asOther = "ORTHANC_OAUTH_TEST_TAKE_PORTS"
+const childEnv = "ORTHANC_OAUTH_TEST_TAKE_PORTS"
 
 // TestMain makes the test binary another process that takes ports, prints them and
 // keeps them until its standard input ends.
 func TestMain(m *testing.M) {
-	if os.Getenv(asOther) == "" {
+	if os.Getenv(childEnv) == "" {
 		os.Exit(m.Run())
 	}
-	for range many {
+	for range portsPerProcess {
 		port, err := Take()
 		if err != nil {
 			fmt.Println(err)
@@ -29,34 +29,34 @@ func TestMain(m *testing.M) {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
 
-const many = 2*block + 1
+const portsPerProcess = 2*blockSize + 1
 
-// TestTake_ProcessesShareNone: what one package's tests have found free is not
+// TestTake_GivesProcessesDistinctPorts: what one package's tests have found free is not
 // found free by another's, whether or not a server listens there yet.
-func TestTake_ProcessesShareNone(t *testing.T) {
+func TestTake_GivesProcessesDistinctPorts(t *testing.T) {
 	owner := make(map[string]int)
 	for process := range 8 {
-		for port := range strings.FieldsSeq(other(t)) {
+		for port := range strings.FieldsSeq(takePortsInChild(t)) {
 			if first, ok := owner[port]; ok {
 				t.Fatalf("port %s belongs to process %d and to %d", port, first, process)
 			}
 			owner[port] = process
 		}
 	}
-	if want := 8 * many; len(owner) != want {
+	if want := 8 * portsPerProcess; len(owner) != want {
 		t.Fatalf("%d ports, want %d", len(owner), want)
 	}
 }
 
-// other starts such a process and returns what it has taken.
-func other(t *testing.T) string {
+// takePortsInChild starts such a process and returns what it has taken.
+func takePortsInChild(t *testing.T) string {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(self) //nolint:noctx // it ends with its standard input
-	cmd.Env = append(os.Environ(), asOther+"=1")
+	cmd.Env = append(os.Environ(), childEnv+"=1")
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)

@@ -4,5 +4,5 @@ package proctest
 
 import "syscall"
 
-// attributes has no death signal to offer here.
-func attributes() *syscall.SysProcAttr { return nil }
+// processAttributes has no death signal to offer here.
+func processAttributes() *syscall.SysProcAttr { return nil }

@@ -19,9 +19,9 @@ type Client struct {
 	HTTP           *http.Client
 }
 
-// client returns a Client of a loopback port that shares the fleet's
+// newClient returns a Client of a loopback port that shares the fleet's
 // connections, which end with the fleet.
-func (f *Fleet) client(port int) Client {
+func (f *Fleet) newClient(port int) Client {
 	return Client{Base: fmt.Sprintf("http://127.0.0.1:%d", port), HTTP: f.http}
 }
 
@@ -37,21 +37,21 @@ func (e *StatusError) Error() string {
 	return fmt.Sprintf("%s %s: %d %s: %s", e.Method, e.Path, e.Status, http.StatusText(e.Status), strings.TrimSpace(e.Body))
 }
 
-// maxAnswer bounds what is read of an answer, maxComplaint what an error shows
+// maxResponseBytes bounds what is read of an answer, maxErrorBodyBytes what an error shows
 // of one.
 const (
-	maxAnswer    = 64 << 20
-	maxComplaint = 1 << 10
+	maxResponseBytes  = 64 << 20
+	maxErrorBodyBytes = 1 << 10
 )
 
 // Do sends a request and returns the body of a success.
 func (c Client) Do(ctx context.Context, method, path, contentType string, body io.Reader) ([]byte, error) {
-	resp, err := c.open(ctx, method, path, contentType, body)
+	resp, err := c.sendRequest(ctx, method, path, contentType, body)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", method, path, err)
 	}
@@ -61,10 +61,10 @@ func (c Client) Do(ctx context.Context, method, path, contentType string, body i
 // Open gets path and returns the answer, if it is a success, for the caller to
 // read and close.
 func (c Client) Open(ctx context.Context, path string) (*http.Response, error) {
-	return c.open(ctx, http.MethodGet, path, "", nil)
+	return c.sendRequest(ctx, http.MethodGet, path, "", nil)
 }
 
-func (c Client) open(ctx context.Context, method, path, contentType string, body io.Reader) (*http.Response, error) {
+func (c Client) sendRequest(ctx context.Context, method, path, contentType string, body io.Reader) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.Base+path, body)
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
@@ -86,7 +86,7 @@ func (c Client) open(ctx context.Context, method, path, contentType string, body
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	raw, _ := io.ReadAll(io.LimitReader(resp.Body, maxComplaint)) // whatever came of it is better than nothing
+	raw, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodyBytes)) // whatever came of it is better than nothing
 	return nil, &StatusError{Method: method, Path: path, Status: resp.StatusCode, Body: string(raw)}
 }
 

@@ -18,8 +18,8 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// jobPatience is Orthanc.JobPatience if that is not set.
-const jobPatience = 30 * time.Second
+// defaultJobTimeout is Orthanc.JobPatience if that is not set.
+const defaultJobTimeout = 30 * time.Second
 
 // Knows returns an error unless Orthanc's DICOMweb plugin has a server of this
 // name.
@@ -61,21 +61,21 @@ func (o *Orthanc) Stow(ctx context.Context, server string, study Study) error {
 	if err != nil {
 		return err
 	}
-	return o.job(ctx, serverRoute(server)+"/stow", []string{id})
+	return o.runJob(ctx, serverRoute(server)+"/stow", []string{id})
 }
 
 func serverRoute(server string) string { return "/dicom-web/servers/" + url.PathEscape(server) }
 
-// job makes a request that Orthanc carries out as a job, and waits for its end.
+// runJob makes a request that Orthanc carries out as a job, and waits for its end.
 // Not with Synchronous: dicom-web 1.7 then looks at the job every 100 ms, takes
 // one that still waits for a thread for a failure (with the error "Success"),
 // and drops the connection; which happens on a busy machine.
-func (o *Orthanc) job(ctx context.Context, route string, resources any) error {
+func (o *Orthanc) runJob(ctx context.Context, route string, resources any) error {
 	var submitted struct{ ID string }
 	if err := o.Post(ctx, route, map[string]any{"Resources": resources, "Synchronous": false}, &submitted); err != nil {
 		return err
 	}
-	return Eventually(ctx, cmp.Or(o.JobPatience, jobPatience), func(ctx context.Context) error {
+	return Eventually(ctx, cmp.Or(o.JobPatience, defaultJobTimeout), func(ctx context.Context) error {
 		var job struct {
 			State, ErrorDescription string
 			Content                 struct{ FunctionErrorDetails string } // the DICOMweb plugin's own reason
@@ -103,7 +103,7 @@ func (o *Orthanc) Retrieve(ctx context.Context, server string, study Study) (int
 	if _, err := o.Do(ctx, http.MethodDelete, "/studies/"+id, "", nil); err != nil {
 		return 0, err
 	}
-	if err := o.job(ctx, serverRoute(server)+"/retrieve", []any{map[string]string{"Study": study.UID}}); err != nil {
+	if err := o.runJob(ctx, serverRoute(server)+"/retrieve", []any{map[string]string{"Study": study.UID}}); err != nil {
 		return 0, err
 	}
 	var instances []struct{ ID string }

@@ -24,13 +24,13 @@ type Options struct {
 
 // Fleet is a set of processes and the folder they live in.
 type Fleet struct {
-	dir      string
-	keep     bool
-	log      *slog.Logger
-	launcher *launcher
-	http     *http.Client
-	unwatch  func() bool // stops watching the context
-	closing  sync.Once
+	dir              string
+	keep             bool
+	log              *slog.Logger
+	launcher         *processLauncher
+	http             *http.Client
+	stopContextWatch func() bool // stops watching the context
+	closeOnce        sync.Once
 
 	mu        sync.Mutex
 	closed    bool
@@ -57,7 +57,7 @@ func New(ctx context.Context, opts Options) (*Fleet, error) {
 		launcher: newLauncher(),
 		http:     &http.Client{Transport: transport},
 	}
-	f.unwatch = context.AfterFunc(ctx, f.Close)
+	f.stopContextWatch = context.AfterFunc(ctx, f.Close)
 	return f, nil
 }
 
@@ -67,7 +67,7 @@ func (f *Fleet) Dir() string { return f.dir }
 // Close ends every process, waits for it and removes the folder. It is
 // idempotent; every caller waits for the end.
 func (f *Fleet) Close() {
-	f.closing.Do(func() {
+	f.closeOnce.Do(func() {
 		f.mu.Lock()
 		f.closed = true
 		running := f.processes
@@ -82,7 +82,7 @@ func (f *Fleet) Close() {
 			_ = os.RemoveAll(f.dir) // a file that a dying process still wrote is not worth an error
 		}
 	})
-	f.unwatch()
+	f.stopContextWatch()
 }
 
 // Processes returns every process started so far, the ended ones included.
@@ -92,8 +92,8 @@ func (f *Fleet) Processes() []*Process {
 	return append([]*Process(nil), f.processes...)
 }
 
-// folder makes a folder of the fleet's own.
-func (f *Fleet) folder(parts ...string) (string, error) {
+// makeFolder makes a folder of the fleet's own.
+func (f *Fleet) makeFolder(parts ...string) (string, error) {
 	dir := filepath.Join(append([]string{f.dir}, parts...)...)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", fmt.Errorf("make folder: %w", err)
@@ -104,7 +104,7 @@ func (f *Fleet) folder(parts ...string) (string, error) {
 // WriteFile writes a file, readable by this user only, and returns its path.
 func (f *Fleet) WriteFile(name string, content []byte) (string, error) {
 	path := filepath.Join(f.dir, name)
-	if _, err := f.folder(filepath.Dir(name)); err != nil {
+	if _, err := f.makeFolder(filepath.Dir(name)); err != nil {
 		return "", err
 	}
 	if err := os.WriteFile(path, content, 0o600); err != nil {
@@ -113,20 +113,20 @@ func (f *Fleet) WriteFile(name string, content []byte) (string, error) {
 	return path, nil
 }
 
-// finalError is an error that waiting cannot mend.
-type finalError struct{ error }
+// permanentError is an error that waiting cannot mend.
+type permanentError struct{ error }
 
 // Unwrap returns the error itself.
-func (e finalError) Unwrap() error { return e.error }
+func (e permanentError) Unwrap() error { return e.error }
 
 // Final marks an error of a check for Eventually as one that waiting cannot
 // mend: it is returned at once.
-func Final(err error) error { return finalError{err} }
+func Final(err error) error { return permanentError{err} }
 
 // Eventually calls check every 25 ms until it returns nil or a Final error. When
 // ctx or the patience ends first it returns the last error.
-func Eventually(ctx context.Context, patience time.Duration, check func(ctx context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func Eventually(ctx context.Context, timeout time.Duration, check func(ctx context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	tick := time.NewTicker(25 * time.Millisecond)
 	defer tick.Stop()
@@ -136,15 +136,15 @@ func Eventually(ctx context.Context, patience time.Duration, check func(ctx cont
 		if err == nil {
 			return nil
 		}
-		if final, ok := errors.AsType[finalError](err); ok {
-			return final.error
+		if permanent, ok := errors.AsType[permanentError](err); ok {
+			return permanent.error
 		}
 		if ctx.Err() == nil || last == nil {
 			last = err // a check that ctx cut short knows nothing new
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("still after %v: %w", patience, last)
+			return fmt.Errorf("still after %v: %w", timeout, last)
 		case <-tick.C:
 		}
 	}

@@ -15,15 +15,15 @@ import (
 
 func TestMain(m *testing.M) {
 	if os.Getenv("FLEET_TEST_PARENT") != "" {
-		parent()
+		runParentProcess()
 		return
 	}
 	goleak.VerifyTestMain(m)
 }
 
-// parent is the process that TestFleet_DiesWithItsParent kills: it prints the
+// runParentProcess is the process that TestFleet_DiesWithItsParent kills: it prints the
 // process id of its child and waits.
-func parent() {
+func runParentProcess() {
 	f, err := New(context.Background(), Options{})
 	if err != nil {
 		panic(err)
@@ -47,7 +47,7 @@ func newFleet(t *testing.T) *Fleet {
 	return f
 }
 
-func shell(t *testing.T, f *Fleet, name, script string) *Process {
+func startShell(t *testing.T, f *Fleet, name, script string) *Process {
 	t.Helper()
 	p, err := f.Start(Spec{Name: name, Path: "/bin/sh", Args: []string{"-c", script}})
 	if err != nil {
@@ -56,8 +56,8 @@ func shell(t *testing.T, f *Fleet, name, script string) *Process {
 	return p
 }
 
-// says waits until a process has written text.
-func says(t *testing.T, p *Process, text string) {
+// awaitOutput waits until a process has written text.
+func awaitOutput(t *testing.T, p *Process, text string) {
 	t.Helper()
 	err := Eventually(t.Context(), 10*time.Second, func(context.Context) error {
 		if log := p.Log(1 << 10); !strings.Contains(log, text) {
@@ -70,7 +70,7 @@ func says(t *testing.T, p *Process, text string) {
 	}
 }
 
-func gone(t *testing.T, p *Process) {
+func requireGone(t *testing.T, p *Process) {
 	t.Helper()
 	if err := syscall.Kill(p.Pid, 0); !errors.Is(err, syscall.ESRCH) {
 		t.Errorf("%s (%d) is still there: %v", p.Name, p.Pid, err)
@@ -79,15 +79,15 @@ func gone(t *testing.T, p *Process) {
 
 func TestClose_EndsEveryProcessAndRemovesTheFolder(t *testing.T) {
 	f := newFleet(t)
-	obedient := shell(t, f, "obedient", "trap 'echo bye; exit 7' TERM; echo up; while :; do sleep 0.05; done")
-	stopped := shell(t, f, "stopped", "exec sleep 1000")
-	says(t, obedient, "up")
+	obedient := startShell(t, f, "obedient", "trap 'echo bye; exit 7' TERM; echo up; while :; do sleep 0.05; done")
+	stopped := startShell(t, f, "stopped", "exec sleep 1000")
+	awaitOutput(t, obedient, "up")
 	if err := stopped.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	f.Close()
-	gone(t, obedient)
-	gone(t, stopped)
+	requireGone(t, obedient)
+	requireGone(t, stopped)
 	if obedient.ExitCode() != 7 {
 		t.Errorf("exit code %d: it was not asked first", obedient.ExitCode())
 	}
@@ -100,13 +100,13 @@ func TestClose_EndsEveryProcessAndRemovesTheFolder(t *testing.T) {
 	f.Close()
 }
 
-func TestNew_TheEndOfTheContextEndsTheFleet(t *testing.T) {
+func TestNew_CancellingTheContextClosesTheFleet(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	f, err := New(ctx, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := shell(t, f, "p", "exec sleep 1000")
+	p := startShell(t, f, "p", "exec sleep 1000")
 	cancel()
 	<-p.Done()
 	f.Close() // waits for the end that the context began
@@ -124,7 +124,7 @@ func TestFleet_DiesWithItsParent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	says(t, p, "child ")
+	awaitOutput(t, p, "child ")
 	var child Process
 	if _, err := fmt.Sscanf(p.Log(1<<10), "child %d", &child.Pid); err != nil {
 		t.Fatal(err)
@@ -153,11 +153,11 @@ func processState(pid int) string {
 	return state
 }
 
-func TestKill_IsSudden(t *testing.T) {
-	p := shell(t, newFleet(t), "p", "trap 'exit 0' TERM; echo up; while :; do sleep 0.05; done")
-	says(t, p, "up")
+func TestKill_GivesNoChanceToExitCleanly(t *testing.T) {
+	p := startShell(t, newFleet(t), "p", "trap 'exit 0' TERM; echo up; while :; do sleep 0.05; done")
+	awaitOutput(t, p, "up")
 	p.Kill()
-	gone(t, p)
+	requireGone(t, p)
 	if p.Running() || p.ExitCode() != -1 {
 		t.Errorf("running %v, exit code %d", p.Running(), p.ExitCode())
 	}
@@ -181,7 +181,7 @@ func TestEventually_ReportsTheLastError(t *testing.T) {
 	}
 }
 
-func TestFind_TakesTheNamedOrthancAndNoOtherInItsPlace(t *testing.T) {
+func TestFindTools_NeverFallsBackFromTheNamedOrthanc(t *testing.T) {
 	t.Setenv(OrthancVar, "/nowhere/Orthanc-trixie")
 	tools := Find()
 	if tools.Orthanc != "/nowhere/Orthanc-trixie" {

@@ -5,26 +5,26 @@ import (
 	"runtime"
 )
 
-// launcher starts processes from one thread that lives as long as the fleet.
+// processLauncher starts processes from one thread that lives as long as the fleet.
 // Linux sends the death signal (see attributes) when the *thread* that started
 // a process ends, and Go ends threads as it likes.
-type launcher struct {
-	requests chan launch
+type processLauncher struct {
+	requests chan launchRequest
 	done     chan struct{}
 }
 
-type launch struct {
+type launchRequest struct {
 	cmd *exec.Cmd
 	err chan error
 }
 
-func newLauncher() *launcher {
-	l := &launcher{requests: make(chan launch), done: make(chan struct{})}
+func newLauncher() *processLauncher {
+	l := &processLauncher{requests: make(chan launchRequest), done: make(chan struct{})}
 	go l.run()
 	return l
 }
 
-func (l *launcher) run() {
+func (l *processLauncher) run() {
 	defer close(l.done)
 	runtime.LockOSThread() // never unlocked: the thread ends with this goroutine
 	for r := range l.requests {
@@ -32,14 +32,14 @@ func (l *launcher) run() {
 	}
 }
 
-func (l *launcher) start(cmd *exec.Cmd) error {
-	r := launch{cmd: cmd, err: make(chan error, 1)}
+func (l *processLauncher) start(cmd *exec.Cmd) error {
+	r := launchRequest{cmd: cmd, err: make(chan error, 1)}
 	l.requests <- r
 	return <-r.err
 }
 
 // close ends the thread; no start may follow.
-func (l *launcher) close() {
+func (l *processLauncher) close() {
 	close(l.requests)
 	<-l.done
 }

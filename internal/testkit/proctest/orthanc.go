@@ -16,9 +16,9 @@ import (
 	"orthanc-oauth/internal/testkit/freeport"
 )
 
-// startPatience is how long a server may take to answer its first request; an
+// startTimeout is how long a server may take to answer its first request; an
 // Orthanc needs 0.2 s on an idle machine.
-const startPatience = 30 * time.Second
+const startTimeout = 30 * time.Second
 
 // OrthancConfig describes an Orthanc.
 type OrthancConfig struct {
@@ -50,11 +50,11 @@ func (f *Fleet) Orthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, error
 	if err != nil {
 		return nil, err
 	}
-	storage, err := f.folder(cfg.Name)
+	storage, err := f.makeFolder(cfg.Name)
 	if err != nil {
 		return nil, err
 	}
-	raw, err := json.MarshalIndent(cfg.json(port, storage), "", "  ")
+	raw, err := json.MarshalIndent(cfg.toSettings(port, storage), "", "  ")
 	if err != nil {
 		return nil, fmt.Errorf("configuration of %s: %w", cfg.Name, err)
 	}
@@ -66,14 +66,14 @@ func (f *Fleet) Orthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, error
 	if err != nil {
 		return nil, err
 	}
-	o := &Orthanc{Process: p, Client: f.client(port)}
+	o := &Orthanc{Process: p, Client: f.newClient(port)}
 	o.User, o.Password = cfg.User, cfg.Password
-	if err := o.answers(ctx, p, "/system"); err != nil {
+	if err := o.awaitReady(ctx, p, "/system"); err != nil {
 		return o, err
 	}
 	// It answers before it minds being told to stop.
-	return o, Eventually(ctx, startPatience, func(context.Context) error {
-		if err := p.alive(); err != nil {
+	return o, Eventually(ctx, startTimeout, func(context.Context) error {
+		if err := p.checkRunning(); err != nil {
 			return Final(err)
 		}
 		return Catches(p.Pid, syscall.SIGTERM)
@@ -101,7 +101,7 @@ func (f *Fleet) Archive(ctx context.Context, tools Tools, password string) (*url
 	return base, nil
 }
 
-func (c OrthancConfig) json(port int, storage string) map[string]any {
+func (c OrthancConfig) toSettings(port int, storage string) map[string]any {
 	settings := map[string]any{
 		"Name":                  c.Name,
 		"HttpPort":              port,
@@ -121,10 +121,10 @@ func (c OrthancConfig) json(port int, storage string) map[string]any {
 	return settings
 }
 
-// answers waits until a GET of path succeeds, or the process ends.
-func (c Client) answers(ctx context.Context, p *Process, path string) error {
-	err := Eventually(ctx, startPatience, func(ctx context.Context) error {
-		if err := p.alive(); err != nil {
+// awaitReady waits until a GET of path succeeds, or the process ends.
+func (c Client) awaitReady(ctx context.Context, p *Process, path string) error {
+	err := Eventually(ctx, startTimeout, func(ctx context.Context) error {
+		if err := p.checkRunning(); err != nil {
 			return Final(err)
 		}
 		_, err := c.Do(ctx, http.MethodGet, path, "", nil)

@@ -50,7 +50,7 @@ func (f *Fleet) Start(spec Spec) (*Process, error) {
 	}
 	cmd.Env = append(os.Environ(), spec.Env...)
 	cmd.Stdout, cmd.Stderr = out, out
-	cmd.SysProcAttr = attributes()
+	cmd.SysProcAttr = processAttributes()
 
 	// Under the lock, so that Close either sees the process or prevents it.
 	f.mu.Lock()
@@ -179,8 +179,8 @@ func (e *EndedError) Error() string {
 	return fmt.Sprintf("%s has ended (%s):\n%s", e.Name, e.State, e.Log)
 }
 
-// alive returns an *EndedError once the process has ended.
-func (p *Process) alive() error {
+// checkRunning returns an *EndedError once the process has ended.
+func (p *Process) checkRunning() error {
 	if p.Running() {
 		return nil
 	}

@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// tools returns what is installed. A machine without Orthanc runs the pure-Go
+// requireTools returns what is installed. A machine without Orthanc runs the pure-Go
 // part only; where the real thing is required (make test-real), its absence fails.
-func tools(t *testing.T) Tools {
+func requireTools(t *testing.T) Tools {
 	t.Helper()
 	tools := Find()
 	missing := tools.Missing(true)
@@ -26,8 +26,8 @@ func tools(t *testing.T) Tools {
 	return tools
 }
 
-func TestOrthanc_StoresAndGivesBackEveryStudyThatWeChoose(t *testing.T) {
-	tools := tools(t)
+func TestOrthanc_StoresAndReturnsEverySelectedStudy(t *testing.T) {
+	tools := requireTools(t)
 	studies, err := Studies(tools.Dicom)
 	if err != nil || len(studies) < 10 || len(studies[0].Instances) < 5 {
 		t.Fatalf("%d studies, %v", len(studies), err)
@@ -50,21 +50,21 @@ func TestOrthanc_StoresAndGivesBackEveryStudyThatWeChoose(t *testing.T) {
 }
 
 func TestOrthanc_DemandsItsPassword(t *testing.T) {
-	tools := tools(t)
+	tools := requireTools(t)
 	o, err := newFleet(t).Orthanc(t.Context(), OrthancConfig{Tools: tools, Name: "remote", User: "alice", Password: "pw"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	stranger := o.Client
-	stranger.User = ""
-	err = stranger.Get(t.Context(), "/system", &json.RawMessage{})
+	anonymous := o.Client
+	anonymous.User = ""
+	err = anonymous.Get(t.Context(), "/system", &json.RawMessage{})
 	if status, ok := errors.AsType[*StatusError](err); !ok || status.Status != http.StatusUnauthorized {
 		t.Errorf("without a password: %v", err)
 	}
 }
 
-func TestOrthanc_ThatEndsAtStartIsReportedWithItsLog(t *testing.T) {
-	tools := tools(t)
+func TestOrthanc_ExitAtStartIsReportedWithItsLog(t *testing.T) {
+	tools := requireTools(t)
 	_, err := newFleet(t).Orthanc(t.Context(), OrthancConfig{Tools: tools, Name: "bad", Settings: map[string]any{"HttpPort": "none"}})
 	if err == nil || !strings.Contains(err.Error(), "has ended") || !strings.Contains(err.Error(), "HttpPort") {
 		t.Errorf("got %v", err)
@@ -72,7 +72,7 @@ func TestOrthanc_ThatEndsAtStartIsReportedWithItsLog(t *testing.T) {
 }
 
 func TestRedis_Answers(t *testing.T) {
-	tools := tools(t)
+	tools := requireTools(t)
 	r, err := newFleet(t).Redis(t.Context(), tools, "redis", "--requirepass", "pw")
 	if err != nil {
 		t.Fatal(err)

@@ -29,7 +29,7 @@ func (f *Fleet) Redis(ctx context.Context, tools Tools, name string, args ...str
 	if err != nil {
 		return nil, err
 	}
-	dir, err := f.folder(name)
+	dir, err := f.makeFolder(name)
 	if err != nil {
 		return nil, err
 	}
@@ -41,8 +41,8 @@ func (f *Fleet) Redis(ctx context.Context, tools Tools, name string, args ...str
 		return nil, err
 	}
 	r := &Redis{Process: p, Host: "127.0.0.1", Port: port}
-	err = Eventually(ctx, startPatience, func(ctx context.Context) error {
-		if err := p.alive(); err != nil {
+	err = Eventually(ctx, startTimeout, func(ctx context.Context) error {
+		if err := p.checkRunning(); err != nil {
 			return Final(err)
 		}
 		return r.ping(ctx)

@@ -30,15 +30,15 @@ type Sidecar struct {
 
 // Sidecar starts `orthanc-oauth serve` and waits until it is live.
 func (f *Fleet) Sidecar(ctx context.Context, cfg SidecarConfig) (*Sidecar, error) {
-	data, err := freeport.Take()
+	dataPort, err := freeport.Take()
 	if err != nil {
 		return nil, err
 	}
-	admin, err := freeport.Take()
+	adminPort, err := freeport.Take()
 	if err != nil {
 		return nil, err
 	}
-	file, err := f.sidecarFiles(cfg, data, admin)
+	file, err := f.writeSidecarFiles(cfg, dataPort, adminPort)
 	if err != nil {
 		return nil, err
 	}
@@ -46,12 +46,12 @@ func (f *Fleet) Sidecar(ctx context.Context, cfg SidecarConfig) (*Sidecar, error
 	if err != nil {
 		return nil, err
 	}
-	s := &Sidecar{Process: p, Client: f.client(admin), Data: f.client(data)}
+	s := &Sidecar{Process: p, Client: f.newClient(adminPort), Data: f.newClient(dataPort)}
 	s.Token, s.Data.User, s.Data.Password = cfg.Token, cfg.User, cfg.Password
-	return s, s.answers(ctx, p, "/dicomweb-oauth/live")
+	return s, s.awaitReady(ctx, p, "/dicomweb-oauth/live")
 }
 
-func (f *Fleet) sidecarFiles(cfg SidecarConfig, data, admin int) (string, error) {
+func (f *Fleet) writeSidecarFiles(cfg SidecarConfig, dataPort, adminPort int) (string, error) {
 	users, err := f.WriteFile(cfg.Name+".users", []byte(cfg.Users))
 	if err != nil {
 		return "", err
@@ -61,8 +61,8 @@ func (f *Fleet) sidecarFiles(cfg SidecarConfig, data, admin int) (string, error)
 		return "", err
 	}
 	section := map[string]any{
-		"Listen":         fmt.Sprintf("127.0.0.1:%d", data),
-		"AdminListen":    fmt.Sprintf("127.0.0.1:%d", admin),
+		"Listen":         fmt.Sprintf("127.0.0.1:%d", dataPort),
+		"AdminListen":    fmt.Sprintf("127.0.0.1:%d", adminPort),
 		"UsersFile":      users,
 		"AdminTokenFile": token,
 	}

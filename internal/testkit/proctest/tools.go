@@ -30,22 +30,22 @@ const OrthancVar = "ORTHANC_OAUTH_ORTHANC"
 // Find looks for the tools where Debian's packages put them.
 func Find() Tools {
 	return Tools{
-		Orthanc:  cmp.Or(os.Getenv(OrthancVar), program("Orthanc", "/usr/sbin/Orthanc", "/usr/bin/Orthanc")),
-		DicomWeb: existing("/usr/share/orthanc/plugins/libOrthancDicomWeb.so", "/usr/lib/orthanc/libOrthancDicomWeb.so"),
-		Redis:    program("redis-server", "/usr/bin/redis-server"),
-		Dicom:    existing("/usr/lib/python3/dist-packages/pydicom/data/test_files"),
+		Orthanc:  cmp.Or(os.Getenv(OrthancVar), findProgram("Orthanc", "/usr/sbin/Orthanc", "/usr/bin/Orthanc")),
+		DicomWeb: firstExisting("/usr/share/orthanc/plugins/libOrthancDicomWeb.so", "/usr/lib/orthanc/libOrthancDicomWeb.so"),
+		Redis:    findProgram("redis-server", "/usr/bin/redis-server"),
+		Dicom:    firstExisting("/usr/lib/python3/dist-packages/pydicom/data/test_files"),
 	}
 }
 
-// program looks in PATH, then where an unprivileged user's PATH does not lead.
-func program(name string, paths ...string) string {
+// findProgram looks in PATH, then where an unprivileged user's PATH does not lead.
+func findProgram(name string, paths ...string) string {
 	if path, err := exec.LookPath(name); err == nil {
 		return path
 	}
-	return existing(paths...)
+	return firstExisting(paths...)
 }
 
-func existing(paths ...string) string {
+func firstExisting(paths ...string) string {
 	for _, p := range paths {
 		if _, err := os.Stat(p); err == nil {
 			return p
@@ -80,8 +80,8 @@ type Study struct {
 	Instances []idptest.Instance
 }
 
-// maxInstance keeps the giants of the collection out of quick runs.
-const maxInstance = 1 << 20
+// maxInstanceBytes keeps the giants of the collection out of quick runs.
+const maxInstanceBytes = 1 << 20
 
 // Studies reads the DICOM files under dir and returns the studies that Orthanc
 // stores and gives back: whole, uncompressed (Orthanc 1.10.1 answers 500 to a
@@ -110,12 +110,12 @@ func Studies(dir string) ([]Study, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read DICOM files: %w", err)
 	}
-	return sorted(byUID), nil
+	return sortStudies(byUID), nil
 }
 
 func readInstance(path string, entry fs.DirEntry) (idptest.Instance, bool) {
 	info, err := entry.Info()
-	if err != nil || info.Size() > maxInstance || strings.Contains(entry.Name(), "truncated") {
+	if err != nil || info.Size() > maxInstanceBytes || strings.Contains(entry.Name(), "truncated") {
 		return idptest.Instance{}, false
 	}
 	raw, err := os.ReadFile(path)
@@ -127,7 +127,7 @@ func readInstance(path string, entry fs.DirEntry) (idptest.Instance, bool) {
 	return d, err == nil && plain
 }
 
-func sorted(byUID map[string]*Study) []Study {
+func sortStudies(byUID map[string]*Study) []Study {
 	out := make([]Study, 0, len(byUID))
 	for _, s := range byUID {
 		out = append(out, *s)

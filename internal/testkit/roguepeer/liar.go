@@ -23,16 +23,16 @@ import (
 // Liar sends packets in the name of an instance that does not exist. It is not safe
 // for concurrent use.
 type Liar struct {
-	conn   net.PacketConn
-	from   [8]byte
-	marks  cipher.Block
-	packet cipher.AEAD
+	conn       net.PacketConn
+	senderID   [8]byte
+	markCipher cipher.Block
+	packetAEAD cipher.AEAD
 }
 
 // New returns a liar that knows the secret of a cluster.
 func New(conn net.PacketConn, secret []byte, clusterName string) (*Liar, error) {
-	l := &Liar{conn: conn}
-	rand.Read(l.from[:]) // never fails
+	p := &Liar{conn: conn}
+	rand.Read(p.senderID[:]) // never fails
 	root, err := hkdf.Key(sha256.New, secret, nil, "orthanc-oauth cluster 1 packets "+clusterName, 32)
 	if err != nil {
 		return nil, err
@@ -41,19 +41,19 @@ func New(conn net.PacketConn, secret []byte, clusterName string) (*Liar, error) 
 	if err != nil {
 		return nil, err
 	}
-	key, err := hkdf.Expand(sha256.New, root, "orthanc-oauth cluster 1 packets of "+string(l.from[:]), 32)
+	key, err := hkdf.Expand(sha256.New, root, "orthanc-oauth cluster 1 packets of "+string(p.senderID[:]), 32)
 	if err != nil {
 		return nil, err
 	}
-	if l.marks, err = aes.NewCipher(marks); err != nil {
+	if p.markCipher, err = aes.NewCipher(marks); err != nil {
 		return nil, err
 	}
 	block, err := aes.NewCipher(key)
 	if err != nil {
 		return nil, err
 	}
-	l.packet, err = cipher.NewGCM(block)
-	return l, err
+	p.packetAEAD, err = cipher.NewGCM(block)
+	return p, err
 }
 
 // Lie is one message of memberlist's.
@@ -69,7 +69,7 @@ func Gone(id string) Lie {
 }
 
 // Is says where an instance is and what it announces.
-func Is(id string, at netip.AddrPort, meta []byte) Lie {
+func Is(id string, addr netip.AddrPort, meta []byte) Lie {
 	const alive = 4
 	return encode(alive, struct {
 		Incarnation uint32
@@ -77,7 +77,7 @@ func Is(id string, at netip.AddrPort, meta []byte) Lie {
 		Addr        []byte
 		Port        uint16
 		Meta, Vsn   []byte
-	}{math.MaxUint32, id, at.Addr().AsSlice(), at.Port(), meta, []byte{1, 5, 2, 0, 0, 0}})
+	}{math.MaxUint32, id, addr.Addr().AsSlice(), addr.Port(), meta, []byte{1, 5, 2, 0, 0, 0}})
 }
 
 func encode(kind byte, v any) Lie {
@@ -89,27 +89,27 @@ func encode(kind byte, v any) Lie {
 }
 
 // Tell sends a lie to an instance.
-func (l *Liar) Tell(to netip.AddrPort, lie Lie) error {
+func (p *Liar) Tell(to netip.AddrPort, msg Lie) error {
 	nonce := make([]byte, 12)
 	rand.Read(nonce) // never fails
 	var mark [aes.BlockSize]byte
-	copy(mark[:], l.from[:])
+	copy(mark[:], p.senderID[:])
 	copy(mark[8:], nonce)
-	l.marks.Encrypt(mark[:], mark[:])
-	header := append([]byte{1}, l.from[:]...)
+	p.markCipher.Encrypt(mark[:], mark[:])
+	header := append([]byte{1}, p.senderID[:]...)
 	header = append(append(header, mark[:4]...), nonce...)
-	_, err := l.conn.WriteTo(l.packet.Seal(header, nonce, lie, header), net.UDPAddrFromAddrPort(to))
+	_, err := p.conn.WriteTo(p.packetAEAD.Seal(header, nonce, msg, header), net.UDPAddrFromAddrPort(to))
 	return err
 }
 
 // Repeat tells everybody all lies, ten times a second, until stop is closed.
-func (l *Liar) Repeat(stop <-chan struct{}, to []netip.AddrPort, lies ...Lie) {
+func (p *Liar) Repeat(stop <-chan struct{}, to []netip.AddrPort, msgs ...Lie) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		for _, lie := range lies {
+		for _, msg := range msgs {
 			for _, addr := range to {
-				_ = l.Tell(addr, lie) // or the next time
+				_ = p.Tell(addr, msg) // or the next time
 			}
 		}
 		select {

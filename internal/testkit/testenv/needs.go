@@ -13,13 +13,13 @@ import (
 // to every bound there: without it the test measures the machine.
 const Slack = 5 * time.Second
 
-// requireReal is the environment variable that turns a skip into a failure.
-const requireReal = "ORTHANC_OAUTH_REQUIRE_REAL"
+// requireRealEnv is the environment variable that turns a skip into a failure.
+const requireRealEnv = "ORTHANC_OAUTH_REQUIRE_REAL"
 
 // Missing skips the test, or fails it where nothing may be missing.
 func Missing(t testing.TB, format string, args ...any) {
 	t.Helper()
-	if os.Getenv(requireReal) != "" {
+	if os.Getenv(requireRealEnv) != "" {
 		t.Fatalf(format, args...)
 	}
 	t.Skipf(format, args...)
@@ -34,9 +34,9 @@ func Command(t testing.TB, name string) {
 }
 
 // Root ends the test where it does not run as root.
-func Root(t testing.TB, why string) {
+func Root(t testing.TB, purpose string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		Missing(t, "needs root, %s", why)
+		Missing(t, "needs root, %s", purpose)
 	}
 }

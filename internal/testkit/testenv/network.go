@@ -22,8 +22,8 @@ func Namespace(t testing.TB, kind string) {
 // addresses 198.18.0.1 and 198.18.0.2, and reports whether this is that process.
 func OwnNetwork(t testing.TB) bool {
 	t.Helper()
-	const mark = "ORTHANC_OAUTH_TEST_NAMESPACE"
-	if os.Getenv(mark) != "" {
+	const childEnv = "ORTHANC_OAUTH_TEST_NAMESPACE"
+	if os.Getenv(childEnv) != "" {
 		for _, args := range []string{"link set lo up", "address add 198.18.0.1/32 dev lo", "address add 198.18.0.2/32 dev lo"} {
 			IP(t, args)
 		}
@@ -32,7 +32,7 @@ func OwnNetwork(t testing.TB) bool {
 	Namespace(t, "net")
 	Command(t, "ip")
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v") //nolint:gosec // this test itself
-	cmd.Env = append(os.Environ(), mark+"=1")
+	cmd.Env = append(os.Environ(), childEnv+"=1")
 	out, err := cmd.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
 		t.Fatalf("in a namespace: %v\n%s", err, out)

@@ -21,18 +21,18 @@ import (
 )
 
 const (
-	// room is how large the heap may grow in any case, in bytes. The runtime needs about
+	// minHeapGoal is how large the heap may grow in any case, in bytes. The runtime needs about
 	// 10 MiB beside it.
-	room = 12 << 20
-	// percent of what is in use may pile up where that is more than room.
-	percent = 25
+	minHeapGoal = 12 << 20
+	// minGCPercent of what is in use may pile up where that is more than room.
+	minGCPercent = 25
 )
 
 // Limit sets the rule for the rest of the process's life, unless the environment has chosen
 // another one. It may be called more than once.
 var Limit = sync.OnceFunc(func() {
 	if !chosenByOperator() {
-		adjust()
+		adjustGCPercent()
 	}
 })
 
@@ -50,26 +50,26 @@ func chosenByOperator() bool {
 	}
 }
 
-// cycle is an object that nobody holds, so that its end tells of a collection.
-type cycle struct{ _ *cycle }
+// gcSentinel is an object that nobody holds, so that its end tells of a collection.
+type gcSentinel struct{ _ *gcSentinel }
 
-// adjust turns room into a percentage of what the last collection has left, and comes
+// adjustGCPercent turns room into a percentage of what the last collection has left, and comes
 // back after the next one.
-func adjust() {
+func adjustGCPercent() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
-	debug.SetGCPercent(percentOf(live[0].Value.Uint64()))
-	runtime.AddCleanup(new(cycle), func(struct{}) { adjust() }, struct{}{})
+	debug.SetGCPercent(gcPercentFor(live[0].Value.Uint64()))
+	runtime.AddCleanup(new(gcSentinel), func(struct{}) { adjustGCPercent() }, struct{}{})
 }
 
-// most is the percentage that gives room to the smallest heaps: the runtime multiplies
+// maxGCPercent is the percentage that gives room to the smallest heaps: the runtime multiplies
 // it with 4 MiB where less than that is in use.
-const most = room * 100 / (4 << 20)
+const maxGCPercent = minHeapGoal * 100 / (4 << 20)
 
-// percentOf returns how much may pile up beside so many bytes in use.
-func percentOf(live uint64) int {
-	if live >= room {
-		return percent
+// gcPercentFor returns how much may pile up beside so many bytes in use.
+func gcPercentFor(live uint64) int {
+	if live >= minHeapGoal {
+		return minGCPercent
 	}
-	return min(most, max(percent, int((room-live)*100/max(live, 1)))) //nolint:gosec // at most 100 times room
+	return min(maxGCPercent, max(minGCPercent, int((minHeapGoal-live)*100/max(live, 1)))) //nolint:gosec // at most 100 times room
 }

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-func TestPercent_LeavesRoomToSmallHeapsAndLittleToLargeOnes(t *testing.T) {
+func TestGCPercentFor_IsHighForSmallHeapsAndLowForLargeOnes(t *testing.T) {
 	for live, want := range map[uint64]int{0: 300, 1 << 20: 300, 4 << 20: 200, 6 << 20: 100, 11 << 20: 25, 12 << 20: 25, 1 << 40: 25} {
-		if got := percentOf(live); got != want {
+		if got := gcPercentFor(live); got != want {
 			t.Errorf("%d MiB in use: %d%%, want %d", live>>20, got, want)
 		}
 	}
@@ -31,19 +31,19 @@ func TestLimit_RespectsGOGC(t *testing.T) {
 		gogc, memoryLimit string
 		want              int
 	}{
-		{"", "", most},
-		{"", "1GiB", most},
+		{"", "", maxGCPercent},
+		{"", "1GiB", maxGCPercent},
 		{"100", "", 100},
 		{"800", "1GiB", 800},
 		{"0", "", 0},
-		{"off", "", most},
-		{"off", "off", most},
-		{"-1", "", most},
+		{"off", "", maxGCPercent},
+		{"off", "off", maxGCPercent},
+		{"-1", "", maxGCPercent},
 		{"off", "1GiB", -1},
 		{"-1", "1GiB", -1},
-		{"50%", "", most},
-		{"+50", "", most},
-		{"99999999999", "", most},
+		{"50%", "", maxGCPercent},
+		{"+50", "", maxGCPercent},
+		{"99999999999", "", maxGCPercent},
 	} {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^"+t.Name()+"$")
 		cmd.Env = append(os.Environ(), child+"=1", "GOGC="+c.gogc, "GOMEMLIMIT="+c.memoryLimit)
@@ -54,25 +54,25 @@ func TestLimit_RespectsGOGC(t *testing.T) {
 	}
 }
 
-var kept []byte
+var largeAllocation []byte
 
-func TestLimit_FollowsWhatIsInUse(t *testing.T) {
+func TestLimit_FollowsTheLiveHeap(t *testing.T) {
 	t.Setenv("GOGC", "")
 	Limit()
-	kept = make([]byte, 64<<20)
-	until(t, percent)
-	kept = nil
-	until(t, 200)
+	largeAllocation = make([]byte, 64<<20)
+	awaitGCPercent(t, minGCPercent)
+	largeAllocation = nil
+	awaitGCPercent(t, 200)
 }
 
-// until collects garbage until the rule is at least, or for a large heap just, so much.
-func until(t *testing.T, want int) {
+// awaitGCPercent collects garbage until the rule is at least, or for a large heap just, so much.
+func awaitGCPercent(t *testing.T, want int) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); ; runtime.Gosched() {
 		runtime.GC()
 		now := debug.SetGCPercent(100)
 		debug.SetGCPercent(now)
-		if now == want || want > percent && now >= want {
+		if now == want || want > minGCPercent && now >= want {
 			return
 		}
 		if time.Now().After(deadline) {

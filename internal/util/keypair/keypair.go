@@ -19,9 +19,9 @@ var (
 )
 
 var (
-	errUnreadable = errors.New("the key is encrypted in a way that is not read here; " +
+	errUnsupportedEncryption = errors.New("the key is encrypted in a way that is not read here; " +
 		"convert it with: openssl pkcs8 -topk8 -v2 aes-256-cbc")
-	errNoPair = errors.New("this is not a PEM certificate and its key")
+	errNotAKeyPair = errors.New("this is not a PEM certificate and its key")
 )
 
 // Parse returns the pair of two PEM texts. An empty key stands in the certificate's
@@ -36,7 +36,7 @@ func Parse(certificate, key []byte, password string) (tls.Certificate, error) {
 	}
 	pair, err := tls.X509KeyPair(certificate, key)
 	if err != nil {
-		return tls.Certificate{}, errNoPair
+		return tls.Certificate{}, errNotAKeyPair
 	}
 	return pair, nil
 }
@@ -49,13 +49,13 @@ func InTheClear(text []byte, password string) ([]byte, error) {
 		if block, rest = pem.Decode(rest); block == nil {
 			return text, nil // nothing in it is encrypted
 		}
-		old := x509.IsEncryptedPEMBlock(block) //nolint:staticcheck // what openssl wrote until 2021
+		legacy := x509.IsEncryptedPEMBlock(block) //nolint:staticcheck // what openssl wrote until 2021
 		switch {
-		case !old && block.Type != "ENCRYPTED PRIVATE KEY":
+		case !legacy && block.Type != "ENCRYPTED PRIVATE KEY":
 		case password == "":
 			return nil, ErrNoPassword
-		case !old:
-			return decryptedPKCS8(block.Bytes, password)
+		case !legacy:
+			return decryptPKCS8(block.Bytes, password)
 		default:
 			der, err := x509.DecryptPEMBlock(block, []byte(password)) //nolint:staticcheck // as above
 			if err != nil {

@@ -10,8 +10,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// made returns what openssl writes, by name.
-func made(t *testing.T) map[string][]byte {
+// generateWithOpenSSL returns what openssl writes, by name.
+func generateWithOpenSSL(t *testing.T) map[string][]byte {
 	t.Helper()
 	testenv.Command(t, "openssl")
 	dir := t.TempDir()
@@ -44,7 +44,7 @@ func made(t *testing.T) map[string][]byte {
 }
 
 func TestParse_ReadsWhatOpensslWrites(t *testing.T) {
-	files := made(t)
+	files := generateWithOpenSSL(t)
 	for _, names := range [][2]string{{"cert", "plain"}, {"cert", "default"}, {"cert", "sha1"}, {"cert", "old"}, {"cert", "req"}, {"both", ""}} {
 		pair, err := Parse(files[names[0]], files[names[1]], "canary-word")
 		if err != nil || pair.PrivateKey == nil {
@@ -53,8 +53,8 @@ func TestParse_ReadsWhatOpensslWrites(t *testing.T) {
 	}
 }
 
-func TestParse_SaysWhatIsWrongAndNotWhatIsInIt(t *testing.T) {
-	files := made(t)
+func TestParse_ReturnsErrorsWithoutKeyMaterial(t *testing.T) {
+	files := generateWithOpenSSL(t)
 	for _, c := range []struct {
 		cert, key, password string
 		want                error
@@ -63,12 +63,12 @@ func TestParse_SaysWhatIsWrongAndNotWhatIsInIt(t *testing.T) {
 		{"cert", "old", "", ErrNoPassword},
 		{"cert", "default", "canary-wrong", ErrWrongPassword},
 		{"cert", "old", "canary-wrong", ErrWrongPassword},
-		{"cert", "scrypt", "canary-word", errUnreadable},
-		{"cert", "camellia", "canary-word", errUnreadable},
-		{"cert", "other", "", errNoPair},
-		{"cert", "text", "", errNoPair},
-		{"cert", "", "", errNoPair},
-		{"empty", "empty", "x", errNoPair},
+		{"cert", "scrypt", "canary-word", errUnsupportedEncryption},
+		{"cert", "camellia", "canary-word", errUnsupportedEncryption},
+		{"cert", "other", "", errNotAKeyPair},
+		{"cert", "text", "", errNotAKeyPair},
+		{"cert", "", "", errNotAKeyPair},
+		{"empty", "empty", "x", errNotAKeyPair},
 	} {
 		if _, err := Parse(files[c.cert], files[c.key], c.password); err != c.want { //nolint:errorlint // sentinels of this package
 			t.Errorf("%s with %s: got %v, want %v", c.cert, c.key, err, c.want)
@@ -80,7 +80,7 @@ func TestParse_SaysWhatIsWrongAndNotWhatIsInIt(t *testing.T) {
 func FuzzDecryptedPKCS8(f *testing.F) {
 	f.Add([]byte{0x30, 0x03, 0x02, 0x01, 0x01})
 	f.Fuzz(func(t *testing.T, der []byte) {
-		if key, err := decryptedPKCS8(der, "password"); err == nil && len(key) == 0 {
+		if key, err := decryptPKCS8(der, "password"); err == nil && len(key) == 0 {
 			t.Error("neither a key nor an error")
 		}
 	})

@@ -30,8 +30,8 @@ var (
 )
 
 type blockCipher struct {
-	keySize int
-	make    func(key []byte) (cipher.Block, error)
+	keySize  int
+	newBlock func(key []byte) (cipher.Block, error)
 }
 
 type encryptedKey struct {
@@ -52,8 +52,8 @@ type pbkdf2Params struct {
 // careful people a million.
 const maxKeyIterations = 10_000_000
 
-// decryptedPKCS8 opens what "openssl genpkey -aes256" and "openssl req" write.
-func decryptedPKCS8(der []byte, password string) ([]byte, error) {
+// decryptPKCS8 opens what "openssl genpkey -aes256" and "openssl req" write.
+func decryptPKCS8(der []byte, password string) ([]byte, error) {
 	var (
 		file   encryptedKey
 		params pbes2Params
@@ -61,31 +61,31 @@ func decryptedPKCS8(der []byte, password string) ([]byte, error) {
 		iv     []byte
 	)
 	if _, err := asn1.Unmarshal(der, &file); err != nil || !file.Scheme.Algorithm.Equal(oidPBES2) {
-		return nil, errUnreadable
+		return nil, errUnsupportedEncryption
 	}
 	if _, err := asn1.Unmarshal(file.Scheme.Parameters.FullBytes, &params); err != nil || !params.KDF.Algorithm.Equal(oidPBKDF2) {
-		return nil, errUnreadable
+		return nil, errUnsupportedEncryption
 	}
 	if _, err := asn1.Unmarshal(params.KDF.Parameters.FullBytes, &kdf); err != nil || kdf.Iterations < 1 || kdf.Iterations > maxKeyIterations {
-		return nil, errUnreadable
+		return nil, errUnsupportedEncryption
 	}
 	if _, err := asn1.Unmarshal(params.Cipher.Parameters.FullBytes, &iv); err != nil {
-		return nil, errUnreadable
+		return nil, errUnsupportedEncryption
 	}
-	by, known := ciphers[params.Cipher.Algorithm.String()]
+	algorithm, known := ciphers[params.Cipher.Algorithm.String()]
 	prf := prfOf(kdf.PRF.Algorithm)
 	if !known || prf == nil {
-		return nil, errUnreadable
+		return nil, errUnsupportedEncryption
 	}
-	key, err := pbkdf2.Key(prf, password, kdf.Salt, kdf.Iterations, by.keySize)
+	key, err := pbkdf2.Key(prf, password, kdf.Salt, kdf.Iterations, algorithm.keySize)
 	if err != nil {
-		return nil, errUnreadable
+		return nil, errUnsupportedEncryption
 	}
-	block, err := by.make(key)
+	block, err := algorithm.newBlock(key)
 	if err != nil || len(iv) != block.BlockSize() || len(file.Data) == 0 || len(file.Data)%block.BlockSize() != 0 {
-		return nil, errUnreadable
+		return nil, errUnsupportedEncryption
 	}
-	return opened(file.Data, block, iv)
+	return decryptCBC(file.Data, block, iv)
 }
 
 func prfOf(oid asn1.ObjectIdentifier) func() hash.Hash {
@@ -98,9 +98,9 @@ func prfOf(oid asn1.ObjectIdentifier) func() hash.Hash {
 	return nil
 }
 
-// opened decrypts a key and takes its padding off. A wrong password shows in what is
+// decryptCBC decrypts a key and takes its padding off. A wrong password shows in what is
 // then no key.
-func opened(data []byte, block cipher.Block, iv []byte) ([]byte, error) {
+func decryptCBC(data []byte, block cipher.Block, iv []byte) ([]byte, error) {
 	plain := make([]byte, len(data))
 	cipher.NewCBCDecrypter(block, iv).CryptBlocks(plain, data)
 	pad := int(plain[len(plain)-1])

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-func TestGiven_OnlyWhatIsFitForALog(t *testing.T) {
-	for text, sane := range map[string]bool{
+func TestParse_AcceptsOnlyIDsThatAreSafeToLog(t *testing.T) {
+	for text, valid := range map[string]bool{
 		"4bf92f3577b34da6a3ce929d0e0e4736":     true, // W3C, Trace Context
 		"f81d4fae-7dec-11d0-a765-00a0c91e6bf6": true,
 		"01ARZ3NDEKTSV4RRFFQ69G5FAV":           true,
@@ -24,21 +24,21 @@ func TestGiven_OnlyWhatIsFitForALog(t *testing.T) {
 		strings.Repeat("a", 65):                false,
 	} {
 		id := Given(text)
-		if got := id.String(); (got == text) != (sane || text == "") || !sane && got != "" {
+		if got := id.String(); (got == text) != (valid || text == "") || !valid && got != "" {
 			t.Errorf("%q becomes %q", text, got)
 		}
 		made := Of(text)
-		if got := made.String(); sane && got != text || len(got) < minLength || got != made.String() {
+		if got := made.String(); valid && got != text || len(got) < minLength || got != made.String() {
 			t.Errorf("%q becomes %q", text, got)
 		}
 	}
 }
 
-func TestKeep_OutlivesTheCaller(t *testing.T) {
+func TestInherit_OutlivesTheCaller(t *testing.T) {
 	id := Of("")
-	caller, leave := context.WithCancel(With(t.Context(), &id))
+	caller, cancel := context.WithCancel(With(t.Context(), &id))
 	shared := Keep(t.Context(), caller)
-	leave()
+	cancel()
 	if shared.Err() != nil || From(shared) != id.String() || From(Keep(t.Context(), t.Context())) != "" {
 		t.Errorf("%v, %q", shared.Err(), From(shared))
 	}
@@ -51,7 +51,7 @@ func TestKeep_OutlivesTheCaller(t *testing.T) {
 	}
 }
 
-func TestIsMachineMade_LetsNoNameOrNumberOfAPatientPass(t *testing.T) {
+func TestIsMachineGenerated_RejectsPatientNamesAndNumbers(t *testing.T) {
 	for text, want := range map[string]bool{
 		"9f2c1a7be04d6358":                     true,
 		"4bf92f3577b34da6a3ce929d0e0e4736":     true,

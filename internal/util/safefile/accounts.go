@@ -6,33 +6,33 @@ import (
 	"strings"
 )
 
-// accounts are the users and groups of this machine. They are read here, since the
+// accountDB are the users and groups of this machine. They are read here, since the
 // system's own way may ask a directory over the network, and wait for it.
-type accounts struct {
-	users  map[string]owner // with their first group, by name
-	groups map[int]group
+type accountDB struct {
+	users  map[string]fileOwner // with their first group, by name
+	groups map[int]groupEntry
 }
 
-type group struct {
+type groupEntry struct {
 	name    string
 	members []string
 }
 
-func readAccounts() *accounts {
-	a := &accounts{users: make(map[string]owner), groups: make(map[int]group)}
-	each("/etc/passwd", func(name string, id int, rest []string) {
-		if first, err := strconv.Atoi(rest[0]); err == nil {
-			a.users[name] = owner{id, first}
+func readAccounts() *accountDB {
+	a := &accountDB{users: make(map[string]fileOwner), groups: make(map[int]groupEntry)}
+	forEachAccountLine("/etc/passwd", func(name string, id int, rest []string) {
+		if primaryGroup, err := strconv.Atoi(rest[0]); err == nil {
+			a.users[name] = fileOwner{id, primaryGroup}
 		}
 	})
-	each("/etc/group", func(name string, id int, rest []string) {
-		a.groups[id] = group{name, strings.FieldsFunc(rest[0], func(r rune) bool { return r == ',' })}
+	forEachAccountLine("/etc/group", func(name string, id int, rest []string) {
+		a.groups[id] = groupEntry{name, strings.FieldsFunc(rest[0], func(r rune) bool { return r == ',' })}
 	})
 	return a
 }
 
-// each calls use for the lines name:password:id:... of a file.
-func each(file string, use func(name string, id int, rest []string)) {
+// forEachAccountLine calls use for the lines name:password:id:... of a file.
+func forEachAccountLine(file string, f func(name string, id int, rest []string)) {
 	content, _ := os.ReadFile(file) // a container may have none, and then no group is known
 	for line := range strings.Lines(string(content)) {
 		parts := strings.Split(strings.TrimRight(line, "\r\n"), ":")
@@ -40,33 +40,35 @@ func each(file string, use func(name string, id int, rest []string)) {
 			continue
 		}
 		if id, err := strconv.Atoi(parts[2]); err == nil {
-			use(parts[0], id, parts[3:])
+			f(parts[0], id, parts[3:])
 		}
 	}
 }
 
-// orRoot reports whether a user may change a file anyway: its owner, root, and whom this
+// trustsUser reports whether a user may change a file anyway: its owner, root, and whom this
 // process runs as.
-func (o owner) orRoot(user int) bool { return user == o.user || user == 0 || user == os.Geteuid() }
+func (o fileOwner) trustsUser(user int) bool {
+	return user == o.user || user == 0 || user == os.Geteuid()
+}
 
-// isPrivate reports whether a file's group is that of a single user, of the same name, who
+// isPrivateGroup reports whether a file's group is that of a single user, of the same name, who
 // may change the file anyway.
-func (a *accounts) isPrivate(by owner) bool {
-	may := func(name string) bool {
+func (a *accountDB) isPrivateGroup(owner fileOwner) bool {
+	isTrusted := func(name string) bool {
 		user, known := a.users[name]
-		return known && by.orRoot(user.user)
+		return known && owner.trustsUser(user.user)
 	}
-	g, known := a.groups[by.group]
-	if !known || !may(g.name) {
+	g, known := a.groups[owner.group]
+	if !known || !isTrusted(g.name) {
 		return false
 	}
 	for _, name := range g.members {
-		if !may(name) {
+		if !isTrusted(name) {
 			return false
 		}
 	}
 	for name, user := range a.users {
-		if user.group == by.group && !may(name) {
+		if user.group == owner.group && !isTrusted(name) {
 			return false
 		}
 	}

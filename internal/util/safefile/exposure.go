@@ -31,9 +31,9 @@ type Exposure struct {
 // Exposures returns one for each path that others can reach. It returns none where a mount
 // hangs: whoever reads the files says so.
 func Exposures(files []File) []Exposure {
-	return briefly(func() []Exposure {
-		s := survey{seen: make(map[string]bool)}
-		s.lookAt(files)
+	return runWithStatTimeout(func() []Exposure {
+		s := permissionScan{visited: make(map[string]bool)}
+		s.checkFiles(files)
 		return s.found
 	})
 }
@@ -41,40 +41,40 @@ func Exposures(files []File) []Exposure {
 // IsMissing reports whether a path leads nowhere. One whose mount hangs is not missing: a Reader
 // says what is wrong with it.
 func IsMissing(path string) bool {
-	return briefly(func() bool {
+	return runWithStatTimeout(func() bool {
 		_, err := os.Stat(path)
 		return err != nil
 	})
 }
 
-// briefly returns what a look at files finds, or the zero value after surveyTime.
-func briefly[T any](look func() T) (found T) {
+// runWithStatTimeout returns what a look at files finds, or the zero value after statTimeout.
+func runWithStatTimeout[T any](inspect func() T) (result T) {
 	done := make(chan T, 1)
-	taskgroup.New(nil).Go("survey files", func(context.Context) { done <- look() }) // nobody can wait for one that hangs
+	taskgroup.New(nil).Go("survey files", func(context.Context) { done <- inspect() }) // nobody can wait for one that hangs
 	select {
-	case found = <-done:
-	case <-time.After(surveyTime):
+	case result = <-done:
+	case <-time.After(statTimeout):
 	}
-	return found
+	return result
 }
 
-// surveyTime is how long a look at the modes of all files may take.
-const surveyTime = 3 * time.Second
+// statTimeout is how long a look at the modes of all files may take.
+const statTimeout = 3 * time.Second
 
-// survey looks at each path once.
-type survey struct {
-	seen     map[string]bool
-	accounts *accounts // nil until a group has to be known
+// permissionScan looks at each path once.
+type permissionScan struct {
+	visited  map[string]bool
+	accounts *accountDB // nil until a group has to be known
 	found    []Exposure
 }
 
-func (s *survey) lookAt(files []File) {
+func (s *permissionScan) checkFiles(files []File) {
 	for _, f := range files {
-		s.look(f.Path, f.Secret, false)
+		s.checkPath(f.Path, f.Secret, false)
 	}
 	for _, f := range files {
-		for _, folder := range foldersOf(f.Path) {
-			s.look(folder, false, true)
+		for _, folder := range parentFolders(f.Path) {
+			s.checkPath(folder, false, true)
 		}
 	}
 }
@@ -85,50 +85,50 @@ const (
 	canWrite fs.FileMode = 2
 )
 
-// look judges a path. One above others is a folder that is not read itself: where it is
+// checkPath judges a path. One above others is a folder that is not read itself: where it is
 // sticky, nobody can replace what is another's.
-func (s *survey) look(path string, secret, above bool) {
+func (s *permissionScan) checkPath(path string, secret, isAncestor bool) {
 	info, err := os.Stat(path)
-	if s.seen[path] || err != nil {
+	if s.visited[path] || err != nil {
 		return // whoever needs it will say so
 	}
-	s.seen[path] = true
-	by, known := ownerOf(info)
+	s.visited[path] = true
+	owner, known := ownerOf(info)
 	if !known {
 		return
 	}
-	var matters fs.FileMode
+	var relevant fs.FileMode
 	if secret {
-		matters |= canRead
+		relevant |= canRead
 	}
-	if above && info.Mode()&fs.ModeSticky == 0 || !above {
-		matters |= canWrite
+	if isAncestor && info.Mode()&fs.ModeSticky == 0 || !isAncestor {
+		relevant |= canWrite
 	}
-	all, group := info.Mode()&matters, info.Mode()>>3&matters
-	listed := group != 0 && listsOthers(path, by.orRoot)
-	if by.user == 0 && by.group != 0 && !listed {
+	others, group := info.Mode()&relevant, info.Mode()>>3&relevant
+	hasACL := group != 0 && aclNamesOthers(path, owner.trustsUser)
+	if owner.user == 0 && owner.group != 0 && !hasACL {
 		group &^= canRead // root's file for a service, which cannot change it
 	}
-	if (all|group)&canWrite != 0 && isReadOnly(path) {
-		all, group = all&^canWrite, group&^canWrite
+	if (others|group)&canWrite != 0 && isReadOnly(path) {
+		others, group = others&^canWrite, group&^canWrite
 	}
-	if group != 0 && !listed && s.isPrivate(by) {
+	if group != 0 && !hasACL && s.isPrivateGroup(owner) {
 		group = 0
 	}
-	if all|group != 0 {
-		s.found = append(s.found, Exposure{Path: path, Folder: info.IsDir(), Who: who(all, group, info.IsDir(), listed), Do: remedy(path, all, group, by)})
+	if others|group != 0 {
+		s.found = append(s.found, Exposure{Path: path, Folder: info.IsDir(), Who: describeAccess(others, group, info.IsDir(), hasACL), Do: fixCommand(path, others, group, owner)})
 	}
 }
 
-func (s *survey) isPrivate(by owner) bool {
+func (s *permissionScan) isPrivateGroup(owner fileOwner) bool {
 	if s.accounts == nil {
 		s.accounts = readAccounts()
 	}
-	return s.accounts.isPrivate(by)
+	return s.accounts.isPrivateGroup(owner)
 }
 
-func who(all, group fs.FileMode, folder, listed bool) string {
-	does := func(bits fs.FileMode) string {
+func describeAccess(others, group fs.FileMode, folder, hasACL bool) string {
+	describe := func(bits fs.FileMode) string {
 		switch {
 		case folder:
 			return "can replace files in it"
@@ -140,65 +140,65 @@ func who(all, group fs.FileMode, folder, listed bool) string {
 		return "can write it"
 	}
 	var parts []string
-	if all != 0 {
-		parts = append(parts, "every user of this machine "+does(all))
+	if others != 0 {
+		parts = append(parts, "every user of this machine "+describe(others))
 	}
-	if more := group &^ all; more != 0 {
-		whose := "its group "
-		if listed {
-			whose = "its group or access list "
+	if more := group &^ others; more != 0 {
+		subject := "its group "
+		if hasACL {
+			subject = "its group or access list "
 		}
-		parts = append(parts, whose+does(more))
+		parts = append(parts, subject+describe(more))
 	}
 	return strings.Join(parts, ", and ")
 }
 
-// remedy takes away what is too much and nothing else. A process that can read a file only
+// fixCommand takes away what is too much and nothing else. A process that can read a file only
 // because everybody can has to get it by its group instead.
-func remedy(path string, all, group fs.FileMode, by owner) string {
+func fixCommand(path string, others, group fs.FileMode, owner fileOwner) string {
 	file := sanitize.Word(path, "file")
 	switch {
-	case all&canRead != 0 && os.Geteuid() == 0 && by == owner{}:
+	case others&canRead != 0 && os.Geteuid() == 0 && owner == fileOwner{}:
 		return fmt.Sprintf("chmod 600 %s (or, if its reader is not root: chgrp GROUP-OF-THE-SERVICE %s && chmod 640 %s)", file, file, file)
-	case all&canRead != 0 && os.Geteuid() != 0 && !by.isThisProcess():
+	case others&canRead != 0 && os.Geteuid() != 0 && !owner.includesThisProcess():
 		return fmt.Sprintf("chgrp %d %s && chmod 640 %s", os.Getegid(), file, file)
 	}
-	var less []string
+	var removals []string
 	for _, part := range []struct {
 		whose string
 		bits  fs.FileMode
-	}{{"g", group}, {"o", all}} {
+	}{{"g", group}, {"o", others}} {
 		if part.bits != 0 {
-			less = append(less, part.whose+"-"+map[fs.FileMode]string{canRead: "r", canWrite: "w", canRead | canWrite: "rw"}[part.bits])
+			removals = append(removals, part.whose+"-"+map[fs.FileMode]string{canRead: "r", canWrite: "w", canRead | canWrite: "rw"}[part.bits])
 		}
 	}
-	return "chmod " + strings.Join(less, ",") + " " + file
+	return "chmod " + strings.Join(removals, ",") + " " + file
 }
 
 // maxLinks is how many links Linux follows.
 const maxLinks = 40
 
-// foldersOf returns the folders on the way to a file, from the nearest up, those of links
+// parentFolders returns the folders on the way to a file, from the nearest up, those of links
 // to it included.
-func foldersOf(path string) (folders []string) {
+func parentFolders(path string) (folders []string) {
 	path, err := filepath.Abs(path)
 	for range maxLinks {
 		if err != nil {
 			break
 		}
-		near := filepath.Dir(path)
-		folders = append(folders, above(near)...)
-		if real, err := filepath.EvalSymlinks(near); err == nil && real != near {
-			folders = append(folders, above(real)...)
+		dir := filepath.Dir(path)
+		folders = append(folders, folderAndAncestors(dir)...)
+		if real, err := filepath.EvalSymlinks(dir); err == nil && real != dir {
+			folders = append(folders, folderAndAncestors(real)...)
 		}
 		if path, err = os.Readlink(path); err == nil && !filepath.IsAbs(path) {
-			path = filepath.Join(near, path)
+			path = filepath.Join(dir, path)
 		}
 	}
 	return folders
 }
 
-func above(folder string) (all []string) {
+func folderAndAncestors(folder string) (all []string) {
 	for {
 		all = append(all, folder)
 		up := filepath.Dir(folder)

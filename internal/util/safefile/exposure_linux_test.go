@@ -16,15 +16,15 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// said is what is exposed of one file, without its folder in the text.
-func said(dir string, files ...File) (all []string) {
+// describeExposures is what is exposed of one file, without its folder in the text.
+func describeExposures(dir string, files ...File) (all []string) {
 	for _, e := range Exposures(files) {
 		all = append(all, strings.ReplaceAll(e.Who+": "+e.Do, dir+"/", ""))
 	}
 	return all
 }
 
-func TestExposures_OfModes(t *testing.T) {
+func TestFindExposures_ChecksModes(t *testing.T) {
 	testenv.Root(t, "to give files to others")
 	dir := t.TempDir()
 	path := filepath.Join(dir, "f")
@@ -49,7 +49,7 @@ func TestExposures_OfModes(t *testing.T) {
 		must(t, os.Chown(path, c.user, c.group))
 		must(t, os.Chmod(path, c.mode))
 		for secret, want := range map[bool]string{false: c.file, true: c.secret} {
-			if got := strings.Join(said(dir, File{path, secret}), "\n"); got != want {
+			if got := strings.Join(describeExposures(dir, File{path, secret}), "\n"); got != want {
 				t.Errorf("%o of %d:%d, secret %v:\ngot  %s\nwant %s", c.mode, c.user, c.group, secret, got, want)
 			}
 		}
@@ -68,14 +68,14 @@ func idsOf(t *testing.T, user, group string) (uid, gid int) {
 	return 0, 0
 }
 
-func TestAccounts_KnowAPrivateGroup(t *testing.T) {
-	a := &accounts{
-		users: map[string]owner{"pacs": {7001, 7001}, "team": {7002, 7002}, "ann": {7003, 7002}, "club": {7004, 7004}, "root": {0, 0}},
-		groups: map[int]group{
+func TestAccountDB_RecognisesAPrivateGroup(t *testing.T) {
+	a := &accountDB{
+		users: map[string]fileOwner{"pacs": {7001, 7001}, "team": {7002, 7002}, "ann": {7003, 7002}, "club": {7004, 7004}, "root": {0, 0}},
+		groups: map[int]groupEntry{
 			7001: {"pacs", []string{"pacs"}}, 7002: {"team", nil}, 7004: {"club", []string{"ann"}}, 7005: {"empty", nil}, 7006: {"gone", nil}, 0: {"root", nil},
 		},
 	}
-	for of, want := range map[owner]bool{
+	for of, want := range map[fileOwner]bool{
 		{7001, 7001}: true, {0, 0}: true,
 		{7003, 7001}: false, // another's
 		{7002, 7002}: false, // somebody else's first group
@@ -84,13 +84,13 @@ func TestAccounts_KnowAPrivateGroup(t *testing.T) {
 		{7001, 7009}: false, // of which nothing is known
 		{7001, 0}:    true,
 	} {
-		if got := a.isPrivate(of); got != want {
+		if got := a.isPrivateGroup(of); got != want {
 			t.Errorf("%+v: %v", of, got)
 		}
 	}
 }
 
-func TestExposures_OfFoldersOnTheWay(t *testing.T) {
+func TestFindExposures_ChecksParentFolders(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.MkdirAll(filepath.Join(dir, "up", "near"), 0o755))
 	must(t, os.Mkdir(filepath.Join(dir, "links"), 0o755))
@@ -101,7 +101,7 @@ func TestExposures_OfFoldersOnTheWay(t *testing.T) {
 		path := filepath.Join(dir, folder)
 		for _, sticky := range []fs.FileMode{0, fs.ModeSticky} {
 			must(t, os.Chmod(path, mode|sticky))
-			got := said(dir, File{Path: link}, File{Path: file, Secret: true}) // one line for both
+			got := describeExposures(dir, File{Path: link}, File{Path: file, Secret: true}) // one line for both
 			want := []string{"every user of this machine can replace files in it: chmod o-w " + folder}
 			if os.Geteuid() != 0 || len(got) > 0 && strings.Contains(got[0], "g-w") {
 				want[0] = strings.Replace(want[0], "o-w", "g-w,o-w", 1)
@@ -117,12 +117,12 @@ func TestExposures_OfFoldersOnTheWay(t *testing.T) {
 	}
 	// Whatever is added to a folder of configurations is read: sticky is not enough.
 	must(t, os.Chmod(filepath.Join(dir, "up"), 0o777|fs.ModeSticky))
-	if got := said(dir, File{Path: filepath.Join(dir, "up")}); len(got) != 1 {
+	if got := describeExposures(dir, File{Path: filepath.Join(dir, "up")}); len(got) != 1 {
 		t.Errorf("a folder that is read: %q", got)
 	}
 }
 
-func TestExposures_OfAReadOnlyMountAreReadingAlone(t *testing.T) {
+func TestFindExposures_IgnoresWriteBitsOnAReadOnlyMount(t *testing.T) {
 	testenv.Namespace(t, "mount") // The same privilege allows mounting.
 	dir := t.TempDir()
 	file := filepath.Join(dir, "f")
@@ -130,20 +130,20 @@ func TestExposures_OfAReadOnlyMountAreReadingAlone(t *testing.T) {
 	t.Cleanup(func() { _ = syscall.Unmount(dir, 0) })
 	must(t, os.WriteFile(file, nil, 0o600))
 	must(t, os.Chmod(file, 0o666))
-	if got := said(dir, File{Path: file}); len(got) != 2 {
+	if got := describeExposures(dir, File{Path: file}); len(got) != 2 {
 		t.Errorf("a file and a folder: %q", got)
 	}
 	must(t, syscall.Mount("", dir, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
-	if got := said(dir, File{Path: file}); len(got) != 0 {
+	if got := describeExposures(dir, File{Path: file}); len(got) != 0 {
 		t.Errorf("read-only: %q", got)
 	}
-	if got := fmt.Sprint(said(dir, File{Path: file, Secret: true})); !strings.Contains(got, "can read it") {
+	if got := fmt.Sprint(describeExposures(dir, File{Path: file, Secret: true})); !strings.Contains(got, "can read it") {
 		t.Errorf("a secret: %s", got)
 	}
 }
 
-// TestExposures_AdviceWorksInAShell, and runs nothing out of a name.
-func TestExposures_AdviceWorksInAShell(t *testing.T) {
+// TestFindExposures_FixWorksInAShell, and runs nothing out of a name.
+func TestFindExposures_FixWorksInAShell(t *testing.T) {
 	odd := filepath.Join(t.TempDir(), "it's a $(secret)")
 	must(t, os.WriteFile(odd, nil, 0o600))
 	must(t, os.Chmod(odd, 0o602))
@@ -165,8 +165,8 @@ func TestExposures_AdviceWorksInAShell(t *testing.T) {
 	}
 }
 
-// TestExposures_OfAccessLists: the mode shows their rights as the group's.
-func TestExposures_OfAccessLists(t *testing.T) {
+// TestFindExposures_ChecksAccessLists: the mode shows their rights as the group's.
+func TestFindExposures_ChecksAccessLists(t *testing.T) {
 	testenv.Root(t, "to own a file with a private group")
 	dir := t.TempDir()
 	path := filepath.Join(dir, "f")
@@ -183,7 +183,7 @@ func TestExposures_OfAccessLists(t *testing.T) {
 		} else if err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(said(dir, File{Path: path}), "\n"); got != want {
+		if got := strings.Join(describeExposures(dir, File{Path: path}), "\n"); got != want {
 			t.Errorf("user %d: got %q, want %q", user, got, want)
 		}
 	}

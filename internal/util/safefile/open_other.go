@@ -2,4 +2,4 @@
 
 package safefile
 
-const dontWait = 0
+const nonBlockingFlags = 0

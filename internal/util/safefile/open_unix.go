@@ -4,6 +4,6 @@ package safefile
 
 import "syscall"
 
-// dontWait opens a pipe that has taken a file's place at once, and gives no
+// nonBlockingFlags opens a pipe that has taken a file's place at once, and gives no
 // terminal to this process.
-const dontWait = syscall.O_NONBLOCK | syscall.O_NOCTTY
+const nonBlockingFlags = syscall.O_NONBLOCK | syscall.O_NOCTTY

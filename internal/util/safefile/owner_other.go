@@ -4,9 +4,9 @@ package safefile
 
 import "io/fs"
 
-type owner struct{ user, group int }
+type fileOwner struct{ user, groupEntry int }
 
 // ownerOf reports false: a file's mode does not tell here who can reach it.
-func ownerOf(fs.FileInfo) (by owner, known bool) { return by, false }
+func ownerOf(fs.FileInfo) (by fileOwner, known bool) { return by, false }
 
-func (owner) isThisProcess() bool { return true }
+func (fileOwner) includesThisProcess() bool { return true }

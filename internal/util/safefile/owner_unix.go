@@ -9,20 +9,20 @@ import (
 	"syscall"
 )
 
-// owner is whom a file belongs to.
-type owner struct{ user, group int }
+// fileOwner is whom a file belongs to.
+type fileOwner struct{ user, group int }
 
 // ownerOf reports false where a file's mode does not tell who can reach it.
-func ownerOf(info fs.FileInfo) (by owner, known bool) {
+func ownerOf(info fs.FileInfo) (owner fileOwner, known bool) {
 	stat, known := info.Sys().(*syscall.Stat_t)
 	if !known {
-		return by, false
+		return owner, false
 	}
-	return owner{int(stat.Uid), int(stat.Gid)}, true
+	return fileOwner{int(stat.Uid), int(stat.Gid)}, true
 }
 
-// isThisProcess reports whether this process need not be everybody to reach the file.
-func (o owner) isThisProcess() bool {
+// includesThisProcess reports whether this process need not be everybody to reach the file.
+func (o fileOwner) includesThisProcess() bool {
 	groups, _ := os.Getgroups()
 	return o.user == os.Geteuid() || o.group == os.Getegid() || slices.Contains(groups, o.group)
 }

@@ -20,13 +20,13 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// ErrSilent is returned for a file that does not answer: its mount hangs.
-var ErrSilent = errors.New("cannot be read: its file system does not answer")
+// ErrTimeout is returned for a file that does not answer: its mount hangs.
+var ErrTimeout = errors.New("cannot be read: its file system does not answer")
 
-// patience is how long a read may take: longer than a disk needs that was asleep,
+// defaultReadTimeout is how long a read may take: longer than a disk needs that was asleep,
 // or is busy writing what somebody else has sent it. An Orthanc that gave up too
 // soon would not start.
-const patience = 20 * time.Second
+const defaultReadTimeout = 20 * time.Second
 
 // Reader reads files. While a read hangs, other files of the same folder are not
 // tried: each try would cost a thread of the process that nothing can end. The
@@ -38,7 +38,7 @@ type Reader struct {
 	hung map[string]int // reads under way that have been given up, by folder
 }
 
-type result struct {
+type readResult struct {
 	content []byte
 	err     error
 }
@@ -48,46 +48,46 @@ func (r *Reader) Read(path string, limit int64) ([]byte, error) {
 	if r == nil {
 		r = &Reader{}
 	}
-	return r.within(cmp.Or(r.Patience, patience), path, limit)
+	return r.readWithTimeout(cmp.Or(r.Patience, defaultReadTimeout), path, limit)
 }
 
-func (r *Reader) within(patience time.Duration, path string, limit int64) ([]byte, error) {
+func (r *Reader) readWithTimeout(timeout time.Duration, path string, limit int64) ([]byte, error) {
 	folder := filepath.Dir(path)
-	if r.hangs(folder) {
-		return nil, fmt.Errorf("file %q %w", path, ErrSilent)
+	if r.hasHungRead(folder) {
+		return nil, fmt.Errorf("file %q %w", path, ErrTimeout)
 	}
-	read := make(chan result)
-	givenUp := make(chan struct{})
+	read := make(chan readResult)
+	abandoned := make(chan struct{})
 	taskgroup.New(nil).Go("read file", func(context.Context) { // nobody can wait for one that hangs
-		got := result{err: fmt.Errorf("read file %q: it panicked", path)}
+		got := readResult{err: fmt.Errorf("read file %q: it panicked", path)}
 		defer func() {
 			select {
 			case read <- got:
-			case <-givenUp:
-				r.count(folder, -1)
+			case <-abandoned:
+				r.addHungReads(folder, -1)
 			}
 		}()
-		got.content, got.err = readNow(path, limit)
+		got.content, got.err = readRegularFile(path, limit)
 	})
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case got := <-read:
 		return got.content, got.err
 	case <-timer.C:
-		r.count(folder, 1)
-		close(givenUp)
-		return nil, fmt.Errorf("file %q %w", path, ErrSilent)
+		r.addHungReads(folder, 1)
+		close(abandoned)
+		return nil, fmt.Errorf("file %q %w", path, ErrTimeout)
 	}
 }
 
-func (r *Reader) hangs(folder string) bool {
+func (r *Reader) hasHungRead(folder string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.hung[folder] > 0
 }
 
-func (r *Reader) count(folder string, n int) {
+func (r *Reader) addHungReads(folder string, n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.hung == nil {
@@ -98,48 +98,48 @@ func (r *Reader) count(folder string, n int) {
 	}
 }
 
-// readNow reads in the caller's goroutine. It looks before it opens, since to
+// readRegularFile reads in the caller's goroutine. It looks before it opens, since to
 // open a device may do something, and once more afterwards, at what it has
 // opened.
-func readNow(path string, limit int64) ([]byte, error) {
+func readRegularFile(path string, limit int64) ([]byte, error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) && !filepath.IsAbs(path) {
-		here, _ := os.Getwd() // without it the message is short of one word
-		return nil, fmt.Errorf("file %q: %w in %s", path, bare(err), here)
+		workDir, _ := os.Getwd() // without it the message is short of one word
+		return nil, fmt.Errorf("file %q: %w in %s", path, unwrapPathError(err), workDir)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("file %q: %w", path, bare(err))
+		return nil, fmt.Errorf("file %q: %w", path, unwrapPathError(err))
 	}
 	if !info.Mode().IsRegular() {
-		return nil, notRegular(path)
+		return nil, notRegularError(path)
 	}
-	f, err := os.OpenFile(path, os.O_RDONLY|dontWait, 0)
+	f, err := os.OpenFile(path, os.O_RDONLY|nonBlockingFlags, 0)
 	if err != nil {
-		return nil, fmt.Errorf("file %q: %w", path, bare(err))
+		return nil, fmt.Errorf("file %q: %w", path, unwrapPathError(err))
 	}
 	defer f.Close() //nolint:errcheck // only read
 	if info, err = f.Stat(); err != nil || !info.Mode().IsRegular() {
-		return nil, notRegular(path)
+		return nil, notRegularError(path)
 	}
 	content, err := io.ReadAll(io.LimitReader(f, limit+1))
 	if err != nil {
-		return nil, fmt.Errorf("file %q: %w", path, bare(err))
+		return nil, fmt.Errorf("file %q: %w", path, unwrapPathError(err))
 	}
 	if int64(len(content)) > limit {
-		return nil, tooLarge(path, limit)
+		return nil, tooLargeError(path, limit)
 	}
 	return content, nil
 }
 
-func tooLarge(path string, limit int64) error {
+func tooLargeError(path string, limit int64) error {
 	return fmt.Errorf("file %q is larger than %d KiB", path, limit>>10)
 }
 
-func notRegular(path string) error { return fmt.Errorf("%q is not a regular file", path) }
+func notRegularError(path string) error { return fmt.Errorf("%q is not a regular file", path) }
 
-// bare strips the operation and path that os puts before an error, since the
+// unwrapPathError strips the operation and path that os puts before an error, since the
 // message names the path already.
-func bare(err error) error {
+func unwrapPathError(err error) error {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		return pathErr.Err
 	}

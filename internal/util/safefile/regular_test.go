@@ -23,7 +23,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func TestRead_TakesRegularFilesOfBoundedSizeOnly(t *testing.T) {
+func TestRead_AcceptsOnlyRegularFilesWithinTheLimit(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	must(t, os.WriteFile(at("full"), bytes.Repeat([]byte{'x'}, 64<<10), 0o600))
@@ -56,7 +56,7 @@ func TestRead_TakesRegularFilesOfBoundedSizeOnly(t *testing.T) {
 }
 
 // Who starts a program elsewhere than its files are learns where they were looked for.
-func TestRead_SaysWhereARelativeNameLeads(t *testing.T) {
+func TestRead_NamesTheWorkingDirectoryForARelativePath(t *testing.T) {
 	t.Chdir(t.TempDir())
 	here, err := os.Getwd()
 	must(t, err)
@@ -90,7 +90,7 @@ func TestRead_PipeInPlaceOfAFile(t *testing.T) {
 	})
 	var r Reader
 	for end := time.Now().Add(time.Second); time.Now().Before(end); {
-		if content, err := r.Read(path, 10); err == nil && string(content) != "x" || errors.Is(err, ErrSilent) {
+		if content, err := r.Read(path, 10); err == nil && string(content) != "x" || errors.Is(err, ErrTimeout) {
 			t.Errorf("%q, %v", content, err)
 		}
 	}
@@ -111,11 +111,11 @@ func hungMount(t *testing.T) string {
 	return dir
 }
 
-func TestRead_OfAHungMountIsGivenUpAndNotTriedAgain(t *testing.T) {
+func TestRead_TimesOutOnAHungMountAndDoesNotRetry(t *testing.T) {
 	dir := hungMount(t)
 	r := Reader{Patience: time.Second}
 	began := time.Now()
-	if _, err := r.Read(filepath.Join(dir, "secret"), 10); !errors.Is(err, ErrSilent) {
+	if _, err := r.Read(filepath.Join(dir, "secret"), 10); !errors.Is(err, ErrTimeout) {
 		t.Fatalf("got %v", err)
 	}
 	if took := time.Since(began); took > time.Second+testenv.Slack {
@@ -123,7 +123,7 @@ func TestRead_OfAHungMountIsGivenUpAndNotTriedAgain(t *testing.T) {
 	}
 	began = time.Now()
 	for range 100 {
-		if _, err := r.Read(filepath.Join(dir, "another"), 10); !errors.Is(err, ErrSilent) {
+		if _, err := r.Read(filepath.Join(dir, "another"), 10); !errors.Is(err, ErrTimeout) {
 			t.Fatalf("got %v", err)
 		}
 	}

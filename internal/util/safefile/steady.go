@@ -20,64 +20,64 @@ type Steady struct {
 	files Reader
 
 	mu    sync.Mutex
-	known map[string]*state
+	known map[string]*fileState
 }
 
-// state is what counts of a file, and what one look has found since.
-type state struct {
-	seen  seen
-	next  seen
-	since time.Time // of next; zero where nothing has changed
-	mute  error     // ErrSilent, where the last look got no answer
+// fileState is what counts of a file, and what one look has found since.
+type fileState struct {
+	current      fileSnapshot
+	pending      fileSnapshot
+	pendingSince time.Time // of next; zero where nothing has changed
+	timeoutErr   error     // ErrTimeout, where the last look got no answer
 }
 
-// seen is what a look has found in a file, or why nothing.
-type seen struct {
+// fileSnapshot is what a look has found in a file, or why nothing.
+type fileSnapshot struct {
 	content []byte
 	err     error
 	sum     [sha256.Size]byte // of the content; why there is none makes no difference
 }
 
 const (
-	// apart is the least time between two looks that count.
-	apart = 2 * time.Second
-	// maxKnown bounds what is read, whoever asks: two limits for a file would be two
+	// debounceInterval is the least time between two looks that count.
+	debounceInterval = 2 * time.Second
+	// maxTrackedBytes bounds what is read, whoever asks: two limits for a file would be two
 	// contents. The system's whole CA bundle has 230 KiB.
-	maxKnown = 4 << 20
+	maxTrackedBytes = 4 << 20
 )
 
 // Read returns what counts of a regular file of at most limit bytes.
 func (s *Steady) Read(path string, limit int64) ([]byte, error) {
-	return s.Within(patience)(path, limit)
+	return s.Within(defaultReadTimeout)(path, limit)
 }
 
 // Within returns a Read that waits no longer than that for a file.
-func (s *Steady) Within(patience time.Duration) func(path string, limit int64) ([]byte, error) {
+func (s *Steady) Within(timeout time.Duration) func(path string, limit int64) ([]byte, error) {
 	return func(path string, limit int64) ([]byte, error) {
 		if s == nil {
-			return new(Reader).within(patience, path, limit)
+			return new(Reader).readWithTimeout(timeout, path, limit)
 		}
-		found, err := s.look(patience, path, limit)
+		found, err := s.readDebounced(timeout, path, limit)
 		if err != nil {
 			return nil, err
 		}
 		if int64(len(found.content)) > limit {
-			return nil, tooLarge(path, limit)
+			return nil, tooLargeError(path, limit)
 		}
 		return found.content, found.err
 	}
 }
 
 // Sum returns a digest of what counts of a file, which is that of nothing where it cannot
-// be read. It looks only at files that nobody has read. The error is ErrSilent.
+// be read. It looks only at files that nobody has read. The error is ErrTimeout.
 func (s *Steady) Sum(path string) ([sha256.Size]byte, error) {
 	s.mu.Lock()
 	if f := s.known[path]; f != nil {
 		defer s.mu.Unlock()
-		return f.seen.sum, f.mute
+		return f.current.sum, f.timeoutErr
 	}
 	s.mu.Unlock()
-	found, err := s.look(patience, path, maxKnown)
+	found, err := s.readDebounced(defaultReadTimeout, path, maxTrackedBytes)
 	return found.sum, err
 }
 
@@ -91,12 +91,12 @@ func (s *Steady) Look(ctx context.Context) (changing bool) {
 		if ctx.Err() != nil {
 			return false
 		}
-		s.look(patience, path, maxKnown) //nolint:errcheck // Sum tells
+		s.readDebounced(defaultReadTimeout, path, maxTrackedBytes) //nolint:errcheck // Sum tells
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, f := range s.known {
-		changing = changing || !f.since.IsZero()
+		changing = changing || !f.pendingSince.IsZero()
 	}
 	return changing
 }
@@ -110,52 +110,52 @@ func (s *Steady) Settle(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(apart):
+		case <-time.After(debounceInterval):
 		}
 	}
 	s.Look(ctx)
 }
 
-// look reads a file and returns what counts of it.
-func (s *Steady) look(patience time.Duration, path string, limit int64) (seen, error) {
-	content, err := s.files.within(patience, path, max(limit, maxKnown))
-	found := seen{content: content, err: err, sum: sha256.Sum256(content)}
+// readDebounced reads a file and returns what counts of it.
+func (s *Steady) readDebounced(timeout time.Duration, path string, limit int64) (fileSnapshot, error) {
+	content, err := s.files.readWithTimeout(timeout, path, max(limit, maxTrackedBytes))
+	found := fileSnapshot{content: content, err: err, sum: sha256.Sum256(content)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := s.known[path]
 	switch {
-	case errors.Is(err, ErrSilent):
+	case errors.Is(err, ErrTimeout):
 		if f != nil {
-			f.mute = err
+			f.timeoutErr = err
 		}
 		return found, err
 	case f == nil && err != nil:
 		return found, nil // whoever made it a moment later is believed as well
 	case f == nil:
 		if s.known == nil {
-			s.known = make(map[string]*state)
+			s.known = make(map[string]*fileState)
 		}
-		s.known[path] = &state{seen: found}
+		s.known[path] = &fileState{current: found}
 		return found, nil
 	}
-	f.mute = nil
-	return f.judge(found), nil
+	f.timeoutErr = nil
+	return f.update(found), nil
 }
 
-// judge returns what counts after another look.
-func (f *state) judge(found seen) seen {
+// update returns what counts after another look.
+func (f *fileState) update(found fileSnapshot) fileSnapshot {
 	switch {
-	case found.same(f.seen):
-		f.next, f.since = seen{}, time.Time{}
-	case f.since.IsZero() || !found.same(f.next):
-		f.next, f.since = found, time.Now()
-	case time.Since(f.since) >= apart:
-		f.seen, f.next, f.since = found, seen{}, time.Time{}
+	case found.equal(f.current):
+		f.pending, f.pendingSince = fileSnapshot{}, time.Time{}
+	case f.pendingSince.IsZero() || !found.equal(f.pending):
+		f.pending, f.pendingSince = found, time.Now()
+	case time.Since(f.pendingSince) >= debounceInterval:
+		f.current, f.pending, f.pendingSince = found, fileSnapshot{}, time.Time{}
 	}
-	return f.seen
+	return f.current
 }
 
-// same reports whether two looks have found the same content, or none.
-func (s seen) same(other seen) bool {
+// equal reports whether two looks have found the same content, or none.
+func (s fileSnapshot) equal(other fileSnapshot) bool {
 	return s.sum == other.sum && (s.err == nil) == (other.err == nil)
 }

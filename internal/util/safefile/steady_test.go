@@ -11,46 +11,46 @@ import (
 	"time"
 )
 
-// TestSteady_TakesAChangeOnceTwoLooksAgree: between them it goes on with what it had.
-func TestSteady_TakesAChangeOnceTwoLooksAgree(t *testing.T) {
+// TestDebouncedReader_AcceptsAChangeOnceTwoReadsAgree: between them it goes on with what it had.
+func TestDebouncedReader_AcceptsAChangeOnceTwoReadsAgree(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	write := func(text string) { must(t, os.WriteFile(path, []byte(text), 0o600)) }
 	synctest.Test(t, func(t *testing.T) {
 		var s Steady
-		holds := func(want string) {
+		expectRead := func(want string) {
 			t.Helper()
 			got, err := s.Read(path, 100)
 			if what := string(got); err != nil && !strings.Contains(err.Error(), want) || err == nil && what != want {
 				t.Errorf("got %q, %v; want %q", got, err, want)
 			}
 		}
-		holds("no such file")
+		expectRead("no such file")
 		write("old")
-		holds("old")
+		expectRead("old")
 		for _, half := range []string{"", "ne", "new-sec"} {
 			write(half)
-			holds("old")
-			time.Sleep(apart - 1)
-			holds("old")
+			expectRead("old")
+			time.Sleep(debounceInterval - 1)
+			expectRead("old")
 		}
 		write("new-secret")
 		s.Look(t.Context())
-		holds("old")
-		time.Sleep(apart)
-		holds("new-secret")
+		expectRead("old")
+		time.Sleep(debounceInterval)
+		expectRead("new-secret")
 		must(t, os.Remove(path))
-		holds("new-secret")
-		time.Sleep(apart)
-		holds("no such file")
+		expectRead("new-secret")
+		time.Sleep(debounceInterval)
+		expectRead("no such file")
 		write("restored")
-		holds("no such file")
+		expectRead("no such file")
 		s.Settle(t.Context())
-		holds("restored")
+		expectRead("restored")
 	})
 }
 
-// TestSteady_AnswersAllWhoAskFromOneLook: hundreds of servers name one CA file.
-func TestSteady_AnswersAllWhoAskFromOneLook(t *testing.T) {
+// TestDebouncedReader_SumReadsAFileOnlyOnce: hundreds of servers name one CA file.
+func TestDebouncedReader_SumReadsAFileOnlyOnce(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ca.pem")
 	must(t, os.WriteFile(path, []byte("ca"), 0o600))
 	var s Steady
@@ -62,8 +62,8 @@ func TestSteady_AnswersAllWhoAskFromOneLook(t *testing.T) {
 	}
 }
 
-// TestSteady_SettleEndsWithAFileThatGoesOnChanging.
-func TestSteady_SettleEndsWithAFileThatGoesOnChanging(t *testing.T) {
+// TestDebouncedReader_WaitEndsIfAFileKeepsChanging.
+func TestDebouncedReader_WaitEndsIfAFileKeepsChanging(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	must(t, os.WriteFile(path, nil, 0o600))
 	synctest.Test(t, func(t *testing.T) {
@@ -84,13 +84,13 @@ func TestSteady_SettleEndsWithAFileThatGoesOnChanging(t *testing.T) {
 		synctest.Wait()
 		began := time.Now()
 		s.Settle(ctx)
-		if took := time.Since(began); took > 2*apart {
+		if took := time.Since(began); took > 2*debounceInterval {
 			t.Errorf("took %v", took)
 		}
 	})
 }
 
-func TestSteady_LimitsWhatIsReturnedAndNotWhatIsCompared(t *testing.T) {
+func TestDebouncedReader_AppliesTheLimitPerCall(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	must(t, os.WriteFile(path, make([]byte, 2048), 0o600))
 	var s Steady

@@ -4,4 +4,4 @@ package safefile
 
 func isReadOnly(string) bool { return false }
 
-func listsOthers(string, func(user int) bool) bool { return false }
+func aclNamesOthers(string, func(user int) bool) bool { return false }

@@ -23,15 +23,15 @@ func Line(text string) string { return escape(text, "") }
 // Lines is Line for several lines, and for JSON, whose values stay the same.
 func Lines(text string) string { return escape(text, "\n\t") }
 
-func escape(text, kept string) string {
-	isObeyed := func(r rune) bool { return !unicode.IsPrint(r) && !strings.ContainsRune(kept, r) }
+func escape(text, keep string) string {
+	needsEscape := func(r rune) bool { return !unicode.IsPrint(r) && !strings.ContainsRune(keep, r) }
 	text = strings.ToValidUTF8(text, string(utf8.RuneError))
-	if !strings.ContainsFunc(text, isObeyed) {
+	if !strings.ContainsFunc(text, needsEscape) {
 		return text
 	}
 	var b strings.Builder
 	for _, r := range text {
-		if !isObeyed(r) {
+		if !needsEscape(r) {
 			b.WriteRune(r)
 			continue
 		}
@@ -53,14 +53,14 @@ func (w Writer) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// plainWord has only signs that no shell reads.
-var plainWord = regexp.MustCompile(`^[A-Za-z0-9._:/@=+][A-Za-z0-9._:/@=+-]*$`)
+// shellSafePattern has only signs that no shell reads.
+var shellSafePattern = regexp.MustCompile(`^[A-Za-z0-9._:/@=+][A-Za-z0-9._:/@=+-]*$`)
 
 // Word returns a text that goes into a command for people to copy, or where that is no
 // plain word, what names it: they put it there themselves.
-func Word(text, name string) string {
-	if plainWord.MatchString(text) {
+func Word(text, placeholder string) string {
+	if shellSafePattern.MatchString(text) {
 		return text
 	}
-	return strings.ToUpper(name)
+	return strings.ToUpper(placeholder)
 }

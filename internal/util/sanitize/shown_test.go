@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestLine_ShowsWhatATerminalWouldObey(t *testing.T) {
+func TestLine_EscapesControlCharacters(t *testing.T) {
 	for text, want := range map[string]string{
 		"Müller, 東京 <b>=1+1":          "Müller, 東京 <b>=1+1",
 		"a\x1b[2J\n\tb":               `a\u001b[2J\u000a\u0009b`,
@@ -37,7 +37,7 @@ func TestWriter_KeepsTheValuesOfJSON(t *testing.T) {
 	}
 }
 
-func TestWord_IsReadByNoShell(t *testing.T) {
+func TestShellArgOrPlaceholder_ReplacesUnsafeText(t *testing.T) {
 	for text, plain := range map[string]bool{
 		"orthanc@hospital.example": true, "https://a.example:8042/dicom-web/": true, "a=b+c-d_e": true,
 		"": false, "-rf": false, "a b": false, "$(id)": false, "a;b": false, "a,b": false, "a%b": false, "~/a": false, "a\nb": false, "a\n": false, "*": false, "é": false, "'a'": false,

@@ -23,12 +23,12 @@ import (
 // Group is a lifetime. Its methods are safe for concurrent use; make one with
 // New.
 type Group struct {
-	log *slog.Logger
-	ctx context.Context
-	end context.CancelFunc
+	log    *slog.Logger
+	ctx    context.Context
+	cancel context.CancelFunc
 
 	mu      sync.Mutex // held from "not ended" to "counted in", so that Close misses nobody
-	ended   bool
+	closed  bool
 	running map[string]int // tasks by name
 	idle    chan struct{}  // closed when ended and nothing runs
 }
@@ -40,7 +40,7 @@ func New(log *slog.Logger) *Group {
 		log = slog.New(slog.DiscardHandler)
 	}
 	g := &Group{log: log, running: make(map[string]int), idle: make(chan struct{})}
-	g.ctx, g.end = context.WithCancel(context.Background())
+	g.ctx, g.cancel = context.WithCancel(context.Background())
 	return g
 }
 
@@ -51,16 +51,16 @@ func (g *Group) Context() context.Context { return g.ctx }
 func (g *Group) Closed() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.ended
+	return g.closed
 }
 
 // Go runs task in a goroutine that Close waits for. It reports false, and runs
 // nothing, once the group has ended.
 func (g *Group) Go(name string, task func(ctx context.Context)) bool {
-	leave, ok := g.Enter(name)
+	done, ok := g.Enter(name)
 	if ok {
 		go func() {
-			defer leave()
+			defer done()
 			defer Recover(g.log, name)
 			task(g.ctx)
 		}()
@@ -71,23 +71,23 @@ func (g *Group) Go(name string, task func(ctx context.Context)) bool {
 // Enter counts the caller's own goroutine in until it calls leave, once. It
 // reports false when the group has ended. Unlike Go it recovers nothing: it is
 // for work whose panic is somebody's answer.
-func (g *Group) Enter(name string) (leave func(), ok bool) {
+func (g *Group) Enter(name string) (done func(), ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.ended {
+	if g.closed {
 		return nil, false
 	}
 	g.running[name]++
-	return func() { g.leave(name) }, true
+	return func() { g.finishTask(name) }, true
 }
 
-func (g *Group) leave(name string) {
+func (g *Group) finishTask(name string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.running[name]--; g.running[name] == 0 {
 		delete(g.running, name)
 	}
-	if g.ended && len(g.running) == 0 {
+	if g.closed && len(g.running) == 0 {
 		close(g.idle) // for the last only: nothing enters any more
 	}
 }
@@ -98,11 +98,11 @@ func (g *Group) leave(name string) {
 func (g *Group) End() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.ended {
+	if g.closed {
 		return
 	}
-	g.ended = true
-	g.end()
+	g.closed = true
+	g.cancel()
 	if len(g.running) == 0 {
 		close(g.idle)
 	}
@@ -117,15 +117,15 @@ func (g *Group) Close(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 	}
-	still := g.still()
-	if len(still) == 0 {
+	running := g.runningTasks()
+	if len(running) == 0 {
 		return nil // select picks at random when both are ready
 	}
-	return fmt.Errorf("still running: %s: %w", strings.Join(still, ", "), ctx.Err())
+	return fmt.Errorf("still running: %s: %w", strings.Join(running, ", "), ctx.Err())
 }
 
-// still names the tasks that run, and how many of each.
-func (g *Group) still() (names []string) {
+// runningTasks names the tasks that run, and how many of each.
+func (g *Group) runningTasks() (names []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(g.running)) {

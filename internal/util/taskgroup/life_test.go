@@ -16,7 +16,7 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-func TestClose_EndsTheContextAndWaitsForTasks(t *testing.T) {
+func TestClose_CancelsTheContextAndWaitsForTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := taskgroup.New(nil)
 		var done atomic.Bool
@@ -41,7 +41,7 @@ func TestClose_EndsTheContextAndWaitsForTasks(t *testing.T) {
 	})
 }
 
-func TestClose_WaitsNoLongerThanItsContextAndNamesWhatRuns(t *testing.T) {
+func TestClose_TimesOutAndNamesTheRunningTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := taskgroup.New(nil)
 		hang := make(chan struct{})
@@ -61,7 +61,7 @@ func TestClose_WaitsNoLongerThanItsContextAndNamesWhatRuns(t *testing.T) {
 	})
 }
 
-func TestClose_OfNothingSucceedsUnderAnEndedContext(t *testing.T) {
+func TestClose_WithoutTasksSucceedsWithACancelledContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for range 100 { // select picks at random when both are ready
@@ -71,7 +71,7 @@ func TestClose_OfNothingSucceedsUnderAnEndedContext(t *testing.T) {
 	}
 }
 
-func TestGo_RunsNothingAfterEnd(t *testing.T) {
+func TestGo_RunsNothingAfterCancel(t *testing.T) {
 	g := taskgroup.New(nil)
 	g.End()
 	if g.Go("late", func(context.Context) { t.Error("ran") }) {
@@ -110,14 +110,14 @@ func TestGo_DuringClose(t *testing.T) {
 	}
 }
 
-func TestEnter_IsWaitedForUntilLeave(t *testing.T) {
+func TestTrack_MakesCloseWaitUntilDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := taskgroup.New(nil)
-		leave, ok := g.Enter("request")
+		done, ok := g.Enter("request")
 		if !ok {
 			t.Fatal("a new group lets nobody in")
 		}
-		time.AfterFunc(time.Minute, leave)
+		time.AfterFunc(time.Minute, done)
 		began := time.Now()
 		if err := g.Close(t.Context()); err != nil || time.Since(began) != time.Minute {
 			t.Errorf("Close after %v: %v", time.Since(began), err)
@@ -125,7 +125,7 @@ func TestEnter_IsWaitedForUntilLeave(t *testing.T) {
 	})
 }
 
-func TestGo_LogsAPanicWithItsPlaceAndWithoutItsValue(t *testing.T) {
+func TestGo_LogsAPanicWithItsStackButNotItsValue(t *testing.T) {
 	cases := []struct {
 		name string
 		task func(context.Context)
@@ -155,7 +155,7 @@ func TestGo_LogsAPanicWithItsPlaceAndWithoutItsValue(t *testing.T) {
 	}
 }
 
-func TestEach_RunsAllInParallelAndWaits(t *testing.T) {
+func TestForEach_RunsAllInParallelAndWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		var ran atomic.Int64
@@ -166,7 +166,7 @@ func TestEach_RunsAllInParallelAndWaits(t *testing.T) {
 	})
 }
 
-func TestEach_KeepsItsLimit(t *testing.T) {
+func TestForEach_RespectsItsLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		taskgroup.Each(nil, "sleep", 3, make([]int, 7), func(int) { time.Sleep(time.Second) })
@@ -176,11 +176,11 @@ func TestEach_KeepsItsLimit(t *testing.T) {
 	})
 }
 
-func TestEach_OfNothingReturns(t *testing.T) {
+func TestForEach_ReturnsWithoutItems(t *testing.T) {
 	taskgroup.Each(nil, "nothing", 0, nil, func(int) { t.Error("ran") })
 }
 
-func TestEach_APanicEndsOneOnly(t *testing.T) {
+func TestForEach_APanicEndsOnlyOneTask(t *testing.T) {
 	var log bytes.Buffer
 	var ran atomic.Int64
 	taskgroup.Each(slog.New(slog.NewTextHandler(&log, nil)), "divide", 1, []int{0, 1, 0, 2}, func(n int) {
