@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// OfFile returns the secret in a file with this content. A byte order mark, and one line
-// end at the end, are not part of it.
+// OfFile returns the secret that a file with this content holds. It strips a byte order mark and
+// one trailing line ending. It returns an error if the content is UTF-16 or contains a control
+// character other than a tab or a line ending.
 func OfFile(content []byte) (string, error) {
 	content = bytes.TrimPrefix(content, []byte("\ufeff"))
 	if problem := describeInvalidBytes(content); problem != "" {
@@ -19,16 +20,18 @@ func OfFile(content []byte) (string, error) {
 	return strings.TrimSuffix(value, "\r"), nil
 }
 
-// IsUTF16 knows what PowerShell's redirections write.
+// IsUTF16 reports whether content starts with a UTF-16 byte order mark, as files written by
+// PowerShell's redirection do.
 func IsUTF16(content []byte) bool {
 	return bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff"))
 }
 
-// UTF16Advice says what to do about such a file.
+// UTF16Advice is the error text for a UTF-16 file. It is meant to follow the name of the file.
 const UTF16Advice = "is UTF-16; save it as UTF-8 (PowerShell: Set-Content -Encoding ascii)"
 
-// describeInvalidBytes says what in a file with a secret no secret holds, and editors or
-// redirections put there: it would be another secret, and nobody would see why.
+// describeInvalidBytes returns an error text if content has bytes that no secret contains but that
+// an editor or a redirection may have added. Otherwise it returns "". Such bytes would invisibly
+// change the secret.
 func describeInvalidBytes(content []byte) string {
 	if IsUTF16(content) {
 		return UTF16Advice
@@ -42,11 +45,12 @@ func describeInvalidBytes(content []byte) string {
 	return ""
 }
 
-// minKeyBytes is the least number of random bytes in a key of the cluster's or of
-// sealing: as much as AES-256 and HKDF-SHA-256 use.
+// minKeyBytes is the minimum length of a gossip or encryption key. It matches the key size of
+// AES-256 and HKDF-SHA-256.
 const minKeyBytes = 32
 
-// Key decodes base64 of at least 32 bytes; both alphabets, padded or not.
+// Key decodes a base64 key of at least 32 bytes. It accepts the standard and the URL alphabet, with
+// or without padding.
 func Key(text string) ([]byte, error) {
 	text = strings.TrimRight(strings.TrimSpace(text), "=")
 	text = strings.NewReplacer("-", "+", "_", "/").Replace(text)
@@ -60,7 +64,7 @@ func Key(text string) ([]byte, error) {
 	return key, nil
 }
 
-// Keys decodes a key in each line that is not blank.
+// Keys decodes one key per line, as Key does. It skips blank lines.
 func Keys(text string) (keys [][]byte, err error) {
 	for line := range strings.Lines(text) {
 		if strings.TrimSpace(line) == "" {

@@ -1,5 +1,5 @@
-// Package secret holds text that must reach no log, file or answer. It is handed
-// on as a [Text], which only Reveal opens.
+// Package secret provides [Text], a string type for values that must not appear in logs, files or
+// responses. Only [Text.Reveal] returns the value.
 //
 // It imports only the standard library, so that every package may use it.
 package secret
@@ -10,20 +10,21 @@ import (
 	"log/slog"
 )
 
-// Redacted is what stands in the place of a secret, whatever it is.
+// Redacted is printed in place of a secret.
 const Redacted = "[redacted]"
 
-// Text is a secret. It shows itself as "[redacted]" in fmt, slog and JSON, and
-// as nothing when there is none; JSON and text decode into it. The text sits
-// behind a pointer, because fmt prints the unexported fields of a struct without
-// asking their methods: it then prints an address. So two Texts are not compared
-// with ==.
+// Text is a secret string. fmt, slog and JSON print it as "[redacted]", or as an empty string if it
+// is empty. It can be decoded from JSON and text.
+//
+// The value is stored behind a pointer, because fmt prints the unexported fields of a struct
+// without calling their methods. It then prints only an address. As a consequence, two Texts must
+// not be compared with ==.
 type Text struct{ p *string }
 
 // New wraps text.
 func New(text string) Text { return Text{p: &text} }
 
-// Reveal returns the text.
+// Reveal returns the secret in plain text.
 func (t Text) Reveal() string {
 	if t.p == nil {
 		return ""
@@ -31,7 +32,7 @@ func (t Text) Reveal() string {
 	return *t.p
 }
 
-// IsZero reports whether there is no text.
+// IsZero reports whether the secret is empty.
 func (t Text) IsZero() bool { return t.Reveal() == "" }
 
 // String implements fmt.Stringer.
@@ -50,10 +51,11 @@ func (t Text) Format(f fmt.State, _ rune) {
 // LogValue implements slog.LogValuer.
 func (t Text) LogValue() slog.Value { return slog.StringValue(t.String()) }
 
-// MarshalText implements encoding.TextMarshaler, and so JSON.
+// MarshalText implements encoding.TextMarshaler, which encoding/json also uses. It returns the
+// redacted form.
 func (t Text) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler, and so JSON.
+// UnmarshalText implements encoding.TextUnmarshaler, which encoding/json also uses.
 func (t *Text) UnmarshalText(text []byte) error {
 	*t = New(string(text))
 	return nil

@@ -13,8 +13,8 @@ import (
 
 const canary = "canary-0123456789"
 
-// formatEveryWay is v by every verb, as JSON and in a log.
-func formatEveryWay(t *testing.T, v any) string {
+// printInAllFormats returns v as printed by many fmt verbs, by encoding/json and by slog.
+func printInAllFormats(t *testing.T, v any) string {
 	t.Helper()
 	var out bytes.Buffer
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%X", "%d", "%t"} {
@@ -37,7 +37,7 @@ func TestText_IsRedactedInEveryFormat(t *testing.T) {
 	}
 	s := secret.New(canary)
 	for _, v := range []any{s, &s, wrapper{s, s}, &wrapper{s, s}, []secret.Text{s}, map[string]secret.Text{"k": s}, struct{ s any }{s}} {
-		out := formatEveryWay(t, v)
+		out := printInAllFormats(t, v)
 		if strings.Contains(out, canary) || strings.Contains(out, fmt.Sprintf("%x", canary)) || strings.Contains(out, fmt.Sprintf("%X", canary)) {
 			t.Errorf("%T shows its secret:\n%s", v, out)
 		}

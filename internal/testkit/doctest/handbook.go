@@ -1,4 +1,4 @@
-// Package doctest holds parts of the documentation equal to the code that they are about.
+// Package doctest keeps generated sections of the documentation in sync with the code.
 package doctest
 
 import (
@@ -10,8 +10,9 @@ import (
 
 var update = flag.Bool("update", false, "write the generated parts of the documentation")
 
-// Hold compares a part of a page with what the code says. It is between a line that names
-// it and a line that ends it. With -update it is written.
+// CheckSection fails the test unless a section of a page equals want. The section lies between the
+// lines "<!-- SECTION: generated -->" and "<!-- end -->". With the flag -update, the section is
+// rewritten instead.
 func Hold(t *testing.T, page, section, want string) {
 	t.Helper()
 	begin, end := "<!-- "+section+": generated -->\n", "<!-- end -->"
@@ -27,7 +28,7 @@ func Hold(t *testing.T, page, section, want string) {
 	}
 }
 
-// Part returns what a page has now.
+// ReadSection returns the current text of a generated section.
 func Part(t *testing.T, page, section string) string {
 	t.Helper()
 	old, _, _ := splitPage(t, page, "<!-- "+section+": generated -->\n", "<!-- end -->")

@@ -1,5 +1,5 @@
-// Package freeport hands out ports to servers that are processes of their own, which
-// can only be told a port and not be given a listener.
+// Package freeport allocates ports for test servers that run as separate processes. Such a server
+// must be given a port number, because it cannot inherit a listener.
 package freeport
 
 import (
@@ -14,30 +14,30 @@ import (
 	"sync"
 )
 
-// Ports below the range that the kernel takes for outgoing connections
-// (net.ipv4.ip_local_port_range starts at 32768).
+// The ports lie below the kernel's range for outgoing connections (net.ipv4.ip_local_port_range
+// starts at 32768).
 const (
 	firstPort = 10_000
 	lastPort  = 32_000
-	// blockSize is how many ports a process takes at a time.
+	// blockSize is how many ports a process reserves at a time.
 	blockSize = 100
 )
 
-// ErrExhausted says that every block is taken.
+// ErrExhausted means that every block of ports is reserved.
 var ErrExhausted = errors.New("no free ports: too many tests run on this machine, or something else listens on most ports from 10000 to 32000")
 
-// reservation is what this process has. Between the look at a port and the start of its
-// server, which takes Orthanc a second, the tests of another package look as well:
-// so a process takes a block at a time, and shows that by listening on its first
-// port for as long as it lives.
+// reservation holds the ports of this process. A server binds its port some time after the port was
+// found free, a second for Orthanc, and meanwhile the tests of other packages search for ports too.
+// Each process therefore reserves a whole block, by listening on the block's first port until it
+// exits.
 var reservation struct {
 	sync.Mutex
 	next, end int
 	guards    []net.Listener
 }
 
-// Take returns a port that is free for TCP and UDP on every address. Nobody who
-// asks this package gets the same one while this process lives.
+// Take returns a port that is free for TCP and UDP on every address. No other user of this package,
+// in any process, gets the same port while this process lives.
 func Take() (int, error) {
 	reservation.Lock()
 	defer reservation.Unlock()
@@ -55,8 +55,8 @@ func Take() (int, error) {
 	}
 }
 
-// Gone returns a server that has been closed, at a port that no other test is given. Like
-// httptest.NewServer it panics if there is none.
+// ClosedServer returns a server that has already been closed, at a port that no other test gets.
+// Like httptest.NewServer, it panics if no port is available.
 func Gone() *httptest.Server {
 	port, err := Take()
 	if err != nil {
@@ -72,7 +72,7 @@ func Gone() *httptest.Server {
 	return srv
 }
 
-// reserveBlock is called with the lock.
+// reserveBlock reserves a new block of ports. The caller must hold the lock.
 func reserveBlock() error {
 	const blocks = (lastPort - firstPort) / blockSize
 	from := rand.IntN(blocks) //nolint:gosec // no secret
@@ -89,7 +89,7 @@ func reserveBlock() error {
 	return fmt.Errorf("take a port: %w", ErrExhausted)
 }
 
-// isFree looks at every address: Orthanc binds to all of them.
+// isFree checks the port on all addresses, because Orthanc binds to all of them.
 func isFree(port int) bool {
 	ctx := context.Background() // neither call can block
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", hostPort("", port))

@@ -11,8 +11,8 @@ import (
 
 const childEnv = "ORTHANC_OAUTH_TEST_TAKE_PORTS"
 
-// TestMain makes the test binary another process that takes ports, prints them and
-// keeps them until its standard input ends.
+// If childEnv is set, TestMain takes ports, prints them and keeps them until its standard input is
+// closed, instead of running tests.
 func TestMain(m *testing.M) {
 	if os.Getenv(childEnv) == "" {
 		os.Exit(m.Run())
@@ -31,8 +31,8 @@ func TestMain(m *testing.M) {
 
 const portsPerProcess = 2*blockSize + 1
 
-// TestTake_GivesProcessesDistinctPorts: what one package's tests have found free is not
-// found free by another's, whether or not a server listens there yet.
+// A port that one package's tests have taken must not be given to another's, even if no server
+// listens on it yet.
 func TestTake_GivesProcessesDistinctPorts(t *testing.T) {
 	owner := make(map[string]int)
 	for process := range 8 {
@@ -48,14 +48,14 @@ func TestTake_GivesProcessesDistinctPorts(t *testing.T) {
 	}
 }
 
-// takePortsInChild starts such a process and returns what it has taken.
+// takePortsInChild starts a child process and returns the ports that it has taken.
 func takePortsInChild(t *testing.T) string {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(self) //nolint:noctx // it ends with its standard input
+	cmd := exec.Command(self) //nolint:noctx // The process exits when its standard input is closed.
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	in, err := cmd.StdinPipe()
 	if err != nil {

@@ -2,9 +2,9 @@ package proctest
 
 import "syscall"
 
-// processAttributes puts a process into a group of its own, so that a Ctrl-C at the
-// terminal reaches only this process, which then ends the others in order; and
-// lets the kernel kill it should this process die first.
+// processAttributes puts a child into its own process group, so that Ctrl-C reaches only this
+// process, which then stops the children cleanly. It also makes the kernel kill the child if this
+// process dies first.
 func processAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }

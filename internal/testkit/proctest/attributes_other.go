@@ -4,5 +4,5 @@ package proctest
 
 import "syscall"
 
-// processAttributes has no death signal to offer here.
+// processAttributes returns nil, because only Linux has a parent-death signal.
 func processAttributes() *syscall.SysProcAttr { return nil }

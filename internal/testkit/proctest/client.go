@@ -13,23 +13,22 @@ import (
 
 // Client makes JSON requests to one server.
 type Client struct {
-	Base           string // without a slash at its end
+	Base           string // URL without a trailing slash
 	User, Password string
 	Token          string // bearer token, instead of User and Password
 	HTTP           *http.Client
 }
 
-// newClient returns a Client of a loopback port that shares the fleet's
-// connections, which end with the fleet.
+// newClient returns a Client for a loopback port. It uses the fleet's HTTP client.
 func (f *Fleet) newClient(port int) Client {
 	return Client{Base: fmt.Sprintf("http://127.0.0.1:%d", port), HTTP: f.http}
 }
 
-// StatusError is an answer that was no success.
+// StatusError is a response with a status other than 2xx.
 type StatusError struct {
 	Method, Path string
 	Status       int
-	Body         string // the beginning of it
+	Body         string // at most maxErrorBodyBytes
 }
 
 // Error implements error.
@@ -37,14 +36,13 @@ func (e *StatusError) Error() string {
 	return fmt.Sprintf("%s %s: %d %s: %s", e.Method, e.Path, e.Status, http.StatusText(e.Status), strings.TrimSpace(e.Body))
 }
 
-// maxResponseBytes bounds what is read of an answer, maxErrorBodyBytes what an error shows
-// of one.
+// These constants limit how much of a response is read, and how much of it an error shows.
 const (
 	maxResponseBytes  = 64 << 20
 	maxErrorBodyBytes = 1 << 10
 )
 
-// Do sends a request and returns the body of a success.
+// Do sends a request and returns the response body. A status other than 2xx is a *StatusError.
 func (c Client) Do(ctx context.Context, method, path, contentType string, body io.Reader) ([]byte, error) {
 	resp, err := c.sendRequest(ctx, method, path, contentType, body)
 	if err != nil {
@@ -58,8 +56,7 @@ func (c Client) Do(ctx context.Context, method, path, contentType string, body i
 	return raw, nil
 }
 
-// Open gets path and returns the answer, if it is a success, for the caller to
-// read and close.
+// Open sends a GET request and returns a successful response, whose body the caller must close.
 func (c Client) Open(ctx context.Context, path string) (*http.Response, error) {
 	return c.sendRequest(ctx, http.MethodGet, path, "", nil)
 }
@@ -86,12 +83,12 @@ func (c Client) sendRequest(ctx context.Context, method, path, contentType strin
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	raw, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodyBytes)) // whatever came of it is better than nothing
+	raw, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodyBytes)) // A partial body is still useful.
 	return nil, &StatusError{Method: method, Path: path, Status: resp.StatusCode, Body: string(raw)}
 }
 
-// withoutURL drops the URL that net/http puts into its errors: its port says
-// nothing to a reader who knows the server by name.
+// withoutURL removes the URL that net/http adds to its errors. Its random port means nothing to a
+// reader who knows the server by name.
 func withoutURL(method, path string, err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
@@ -99,7 +96,7 @@ func withoutURL(method, path string, err error) error {
 	return fmt.Errorf("%s %s: %w", method, path, err)
 }
 
-// Get decodes a JSON answer.
+// Get sends a GET request and decodes the JSON response.
 func (c Client) Get(ctx context.Context, path string, into any) error {
 	raw, err := c.Do(ctx, http.MethodGet, path, "", nil)
 	if err != nil {
@@ -108,7 +105,7 @@ func (c Client) Get(ctx context.Context, path string, into any) error {
 	return Decode(path, raw, into)
 }
 
-// Post sends JSON and decodes the answer, unless into is nil.
+// Post sends body as JSON and decodes the response, unless into is nil.
 func (c Client) Post(ctx context.Context, path string, body, into any) error {
 	raw, err := json.Marshal(body)
 	if err != nil {
@@ -121,7 +118,7 @@ func (c Client) Post(ctx context.Context, path string, body, into any) error {
 	return Decode(path, raw, into)
 }
 
-// Decode decodes the JSON answer of a path.
+// Decode decodes a JSON response. The path is used only in the error.
 func Decode(path string, raw []byte, into any) error {
 	if err := json.Unmarshal(raw, into); err != nil {
 		return fmt.Errorf("answer of %s: %w", path, err)

@@ -18,10 +18,10 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// defaultJobTimeout is Orthanc.JobPatience if that is not set.
+// defaultJobTimeout is the default of Orthanc.JobTimeout.
 const defaultJobTimeout = 30 * time.Second
 
-// Knows returns an error unless Orthanc's DICOMweb plugin has a server of this
+// CheckServerRegistered returns an error unless Orthanc's DICOMweb plugin has a server of this
 // name.
 func (o *Orthanc) Knows(ctx context.Context, server string) error {
 	var servers []string
@@ -34,9 +34,9 @@ func (o *Orthanc) Knows(ctx context.Context, server string) error {
 	return fmt.Errorf("server %q is not registered with Orthanc's DICOMweb yet", server)
 }
 
-// Load puts a study into this Orthanc and returns Orthanc's own id of it. Callers take
-// turns: Orthanc 1.10 removes the file of an instance that it has already, with its empty
-// folders, and answers 500 if another thread is just making one of these.
+// ImportStudy stores a study in this Orthanc and returns Orthanc's id for it. Calls are serialised
+// because of a race in Orthanc 1.10: it removes the file of a duplicate instance together with its
+// empty folders, and responds with 500 if another thread is just creating one of them.
 func (o *Orthanc) Load(ctx context.Context, study Study) (string, error) {
 	o.loading.Lock()
 	defer o.loading.Unlock()
@@ -55,7 +55,7 @@ func (o *Orthanc) Load(ctx context.Context, study Study) (string, error) {
 	return id, nil
 }
 
-// Stow loads a study and sends it to a server.
+// Stow imports a study and sends it to a server.
 func (o *Orthanc) Stow(ctx context.Context, server string, study Study) error {
 	id, err := o.Load(ctx, study)
 	if err != nil {
@@ -66,10 +66,9 @@ func (o *Orthanc) Stow(ctx context.Context, server string, study Study) error {
 
 func serverRoute(server string) string { return "/dicom-web/servers/" + url.PathEscape(server) }
 
-// runJob makes a request that Orthanc carries out as a job, and waits for its end.
-// Not with Synchronous: dicom-web 1.7 then looks at the job every 100 ms, takes
-// one that still waits for a thread for a failure (with the error "Success"),
-// and drops the connection; which happens on a busy machine.
+// runJob submits a job and waits for it to finish. It avoids the Synchronous option. With that
+// option, dicom-web 1.7 polls the job every 100 ms, mistakes a job that is still queued for a
+// failure (with the error "Success"), and drops the connection. That happens on a busy machine.
 func (o *Orthanc) runJob(ctx context.Context, route string, resources any) error {
 	var submitted struct{ ID string }
 	if err := o.Post(ctx, route, map[string]any{"Resources": resources, "Synchronous": false}, &submitted); err != nil {
@@ -93,8 +92,8 @@ func (o *Orthanc) runJob(ctx context.Context, route string, resources any) error
 	})
 }
 
-// Retrieve gets a study from a server and returns how many of its instances
-// came. It deletes the study here first, so that what is counted came back.
+// Retrieve fetches a study from a server and returns how many of its instances arrived. It first
+// deletes the local copy, so that only retrieved instances are counted.
 func (o *Orthanc) Retrieve(ctx context.Context, server string, study Study) (int, error) {
 	id, err := o.Load(ctx, study)
 	if err != nil {
@@ -111,7 +110,7 @@ func (o *Orthanc) Retrieve(ctx context.Context, server string, study Study) (int
 	return len(instances), err
 }
 
-// Query returns how many studies of this UID a server knows.
+// Query returns how many studies with this UID a server has.
 func (o *Orthanc) Query(ctx context.Context, server string, study Study) (int, error) {
 	body := map[string]any{"Uri": "/studies", "Arguments": map[string]string{"StudyInstanceUID": study.UID}}
 	var found []map[string]any
@@ -128,7 +127,7 @@ func (s *Sidecar) Stow(ctx context.Context, server string, study Study) error {
 		if err != nil {
 			return fmt.Errorf("make body: %w", err)
 		}
-		_, _ = part.Write(d.Raw) // to memory
+		_, _ = part.Write(d.Raw) // Writing to memory cannot fail.
 	}
 	_ = parts.Close()
 	contentType := `multipart/related; type="application/dicom"; boundary=` + parts.Boundary()
@@ -136,8 +135,7 @@ func (s *Sidecar) Stow(ctx context.Context, server string, study Study) error {
 	return err
 }
 
-// Retrieve gets a study from a server and returns how many of its instances
-// came whole.
+// Retrieve fetches a study from a server and returns how many of its instances arrived intact.
 func (s *Sidecar) Retrieve(ctx context.Context, server string, study Study) (int, error) {
 	resp, err := s.Data.Open(ctx, "/"+url.PathEscape(server)+"/studies/"+study.UID)
 	if err != nil {
@@ -151,11 +149,11 @@ func (s *Sidecar) Retrieve(ctx context.Context, server string, study Study) (int
 	return countInstances(multipart.NewReader(resp.Body, params["boundary"]))
 }
 
-// countInstances reads a multipart answer and counts the whole instances in it.
+// countInstances reads a multipart response and counts the intact instances in it.
 func countInstances(parts *multipart.Reader) (int, error) {
 	for n := 0; ; n++ {
 		part, err := parts.NextPart()
-		if err == io.EOF { //nolint:errorlint // a wrapped EOF means that the answer broke off
+		if err == io.EOF { //nolint:errorlint // A wrapped EOF means that the response was truncated.
 			return n, nil
 		}
 		if err != nil {
@@ -171,7 +169,7 @@ func countInstances(parts *multipart.Reader) (int, error) {
 	}
 }
 
-// Query returns how many studies of this UID a server knows.
+// Query returns how many studies with this UID a server has.
 func (s *Sidecar) Query(ctx context.Context, server string, study Study) (int, error) {
 	raw, err := s.Data.Do(ctx, http.MethodGet, "/"+url.PathEscape(server)+"/studies?StudyInstanceUID="+study.UID, "", nil)
 	if err != nil {

@@ -1,6 +1,5 @@
-// Package proctest starts real processes on loopback (Orthancs with plugins, Redis
-// servers, sidecar nodes) in one temporary folder and ends them all, by process
-// id, whatever happens: Close, the end of a context, or the death of this
-// process. The demo, the tests against real servers and the chaos runs stand on
-// it.
+// Package proctest runs real processes on loopback for the demo, the integration tests and the
+// chaos tests: Orthancs with plugins, Redis servers and sidecars. The processes of a [Fleet] share
+// one temporary folder. They are always stopped, by process id: on Close, when the context is done,
+// or when this process dies.
 package proctest

@@ -12,24 +12,24 @@ import (
 	"time"
 )
 
-// ErrClosed says that the fleet has been closed.
+// ErrClosed means that the fleet has been closed.
 var ErrClosed = errors.New("fleet closed")
 
 // Options configures a Fleet.
 type Options struct {
-	Log *slog.Logger // starts and ends of processes, at debug level; nil: none
-	// Keep leaves the folder behind for a look at logs and configurations.
+	Log *slog.Logger // logs process starts and exits at debug level; may be nil
+	// Keep preserves the folder after Close, so that logs and configurations can be inspected.
 	Keep bool
 }
 
-// Fleet is a set of processes and the folder they live in.
+// Fleet is a set of processes and their temporary folder.
 type Fleet struct {
 	dir              string
 	keep             bool
 	log              *slog.Logger
 	launcher         *processLauncher
 	http             *http.Client
-	stopContextWatch func() bool // stops watching the context
+	stopContextWatch func() bool
 	closeOnce        sync.Once
 
 	mu        sync.Mutex
@@ -37,7 +37,7 @@ type Fleet struct {
 	processes []*Process
 }
 
-// New makes the temporary folder. The end of ctx closes the fleet.
+// New creates a fleet and its temporary folder. The fleet is closed when ctx is done.
 func New(ctx context.Context, opts Options) (*Fleet, error) {
 	dir, err := os.MkdirTemp("", "orthanc-oauth-fleet-")
 	if err != nil {
@@ -47,8 +47,9 @@ func New(ctx context.Context, opts Options) (*Fleet, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	// Without proxies: all is loopback. And no connection is kept: Orthanc closes one
-	// that is idle for a second, and a POST that begins just then is lost.
+	// The transport uses no proxy, because all traffic is on loopback. It keeps no connections,
+	// because Orthanc closes a connection after one idle second, and a POST that begins just then
+	// is lost.
 	transport := &http.Transport{DisableKeepAlives: true}
 	f := &Fleet{
 		dir:      dir,
@@ -64,8 +65,8 @@ func New(ctx context.Context, opts Options) (*Fleet, error) {
 // Dir returns the folder, which Close removes.
 func (f *Fleet) Dir() string { return f.dir }
 
-// Close ends every process, waits for it and removes the folder. It is
-// idempotent; every caller waits for the end.
+// Close stops every process, waits for it and removes the folder. It is idempotent, and every
+// caller waits until it has finished.
 func (f *Fleet) Close() {
 	f.closeOnce.Do(func() {
 		f.mu.Lock()
@@ -79,20 +80,20 @@ func (f *Fleet) Close() {
 		wg.Wait()
 		f.launcher.close()
 		if !f.keep {
-			_ = os.RemoveAll(f.dir) // a file that a dying process still wrote is not worth an error
+			_ = os.RemoveAll(f.dir) // A file that a dying process has just written is not worth an error.
 		}
 	})
 	f.stopContextWatch()
 }
 
-// Processes returns every process started so far, the ended ones included.
+// Processes returns every process started so far, including those that have exited.
 func (f *Fleet) Processes() []*Process {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]*Process(nil), f.processes...)
 }
 
-// makeFolder makes a folder of the fleet's own.
+// makeFolder creates a subfolder of the fleet's folder.
 func (f *Fleet) makeFolder(parts ...string) (string, error) {
 	dir := filepath.Join(append([]string{f.dir}, parts...)...)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -113,18 +114,17 @@ func (f *Fleet) WriteFile(name string, content []byte) (string, error) {
 	return path, nil
 }
 
-// permanentError is an error that waiting cannot mend.
+// permanentError is an error that retrying cannot fix.
 type permanentError struct{ error }
 
-// Unwrap returns the error itself.
+// Unwrap returns the underlying error.
 func (e permanentError) Unwrap() error { return e.error }
 
-// Final marks an error of a check for Eventually as one that waiting cannot
-// mend: it is returned at once.
+// Permanent wraps an error so that Eventually returns it at once instead of retrying.
 func Final(err error) error { return permanentError{err} }
 
-// Eventually calls check every 25 ms until it returns nil or a Final error. When
-// ctx or the patience ends first it returns the last error.
+// Eventually calls check every 25 ms until it returns nil or a Permanent error. If ctx is done or
+// the timeout expires first, it returns the last error.
 func Eventually(ctx context.Context, timeout time.Duration, check func(ctx context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -140,7 +140,7 @@ func Eventually(ctx context.Context, timeout time.Duration, check func(ctx conte
 			return permanent.error
 		}
 		if ctx.Err() == nil || last == nil {
-			last = err // a check that ctx cut short knows nothing new
+			last = err // The error of a check that ctx interrupted is less useful.
 		}
 		select {
 		case <-ctx.Done():

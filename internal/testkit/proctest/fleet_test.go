@@ -21,8 +21,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// runParentProcess is the process that TestFleet_DiesWithItsParent kills: it prints the
-// process id of its child and waits.
+// runParentProcess is the process that TestFleet_DiesWithItsParent kills. It prints the process id
+// of its child and waits.
 func runParentProcess() {
 	f, err := New(context.Background(), Options{})
 	if err != nil {
@@ -32,7 +32,7 @@ func runParentProcess() {
 	if err != nil {
 		panic(err)
 	}
-	_ = os.RemoveAll(f.Dir()) // nobody will be left to do it
+	_ = os.RemoveAll(f.Dir()) // This process will be killed before it can clean up.
 	fmt.Printf("child %d\n", p.Pid)
 	<-p.Done()
 }
@@ -109,7 +109,7 @@ func TestNew_CancellingTheContextClosesTheFleet(t *testing.T) {
 	p := startShell(t, f, "p", "exec sleep 1000")
 	cancel()
 	<-p.Done()
-	f.Close() // waits for the end that the context began
+	f.Close() // waits for the shutdown that the context has begun
 	if _, err := os.Stat(f.Dir()); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("folder: %v", err)
 	}
@@ -141,8 +141,8 @@ func TestFleet_DiesWithItsParent(t *testing.T) {
 	}
 }
 
-// processState returns the kernel's letter for the state of a process, or
-// nothing once it is gone. A zombie is dead: who reaps it is not ours to say.
+// processState returns the kernel's letter for the state of a process, or "" if the process is
+// gone. Callers treat a zombie as dead, because the test does not control when it is reaped.
 func processState(pid int) string {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

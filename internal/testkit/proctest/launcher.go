@@ -5,9 +5,9 @@ import (
 	"runtime"
 )
 
-// processLauncher starts processes from one thread that lives as long as the fleet.
-// Linux sends the death signal (see attributes) when the *thread* that started
-// a process ends, and Go ends threads as it likes.
+// processLauncher starts processes from one thread that lives as long as the fleet. Linux sends the
+// parent-death signal (see processAttributes) when the thread that started a process exits, and the
+// Go runtime may end other threads at any time.
 type processLauncher struct {
 	requests chan launchRequest
 	done     chan struct{}
@@ -38,7 +38,7 @@ func (l *processLauncher) start(cmd *exec.Cmd) error {
 	return <-r.err
 }
 
-// close ends the thread; no start may follow.
+// close ends the thread. The launcher must not be used afterwards.
 func (l *processLauncher) close() {
 	close(l.requests)
 	<-l.done

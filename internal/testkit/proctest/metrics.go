@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// Metric adds up the samples of a metric that carry all labels, each as it stands
-// in Prometheus' text format (`result="success"`).
+// Metric returns the sum of the samples of a metric that have all the given labels. Each label is
+// written as in the Prometheus text format, for example `result="success"`.
 func (c Client) Metric(ctx context.Context, name string, labels ...string) (float64, error) {
 	raw, err := c.Do(ctx, http.MethodGet, "/dicomweb-oauth/metrics", "", nil)
 	if err != nil {

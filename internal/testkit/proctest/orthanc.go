@@ -16,8 +16,8 @@ import (
 	"orthanc-oauth/internal/testkit/freeport"
 )
 
-// startTimeout is how long a server may take to answer its first request; an
-// Orthanc needs 0.2 s on an idle machine.
+// startTimeout is how long a server may take to respond to its first request. Orthanc needs 0.2 s
+// on an idle machine.
 const startTimeout = 30 * time.Second
 
 // OrthancConfig describes an Orthanc.
@@ -26,10 +26,10 @@ type OrthancConfig struct {
 	Name  string // unique within the fleet
 	// Plugins are loaded in this order, the DICOMweb plugin included.
 	Plugins []string
-	// Settings are added to, and win over, the configuration that keeps an
-	// Orthanc on loopback, on a free port and in its own folder.
+	// Settings extend and override the default configuration, which runs Orthanc on loopback, on a
+	// free port and in its own folder.
 	Settings map[string]any
-	// User and Password, if set, are demanded of every request.
+	// User and Password, if set, are required for every request.
 	User, Password string
 	Env            []string
 	Args           []string // before the configuration's path, such as --verbose
@@ -39,12 +39,12 @@ type OrthancConfig struct {
 type Orthanc struct {
 	*Process
 	Client
-	JobPatience time.Duration // how long it may take to send or fetch a study; default 30 s
+	JobPatience time.Duration // limit for sending or retrieving a study; default 30 s
 
 	loading sync.Mutex
 }
 
-// Orthanc starts an Orthanc and waits until it answers.
+// StartOrthanc starts an Orthanc and waits until it responds.
 func (f *Fleet) Orthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, error) {
 	port, err := freeport.Take()
 	if err != nil {
@@ -71,7 +71,7 @@ func (f *Fleet) Orthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, error
 	if err := o.awaitReady(ctx, p, "/system"); err != nil {
 		return o, err
 	}
-	// It answers before it minds being told to stop.
+	// Orthanc serves HTTP before it has installed its handler for SIGTERM.
 	return o, Eventually(ctx, startTimeout, func(context.Context) error {
 		if err := p.checkRunning(); err != nil {
 			return Final(err)
@@ -80,14 +80,15 @@ func (f *Fleet) Orthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, error
 	})
 }
 
-// Archive starts an Orthanc as the DICOMweb server that the others send to. It returns the
-// address with the user and the password that it demands.
+// StartArchive starts an Orthanc that acts as the remote DICOMweb server. It returns its URL,
+// including the user and the password.
 func (f *Fleet) Archive(ctx context.Context, tools Tools, password string) (*url.URL, error) {
 	o, err := f.Orthanc(ctx, OrthancConfig{
 		Tools: tools, Name: "remote", Plugins: []string{tools.DicomWeb}, User: "gate", Password: password,
-		// One request at a time. Orthanc 1.10 removes a folder that has become empty while it
-		// writes into it for another client, and then stores one or two uploads in a thousand
-		// in part: with 200, and without a word about the instances that it has lost.
+		// The archive serves one request at a time. Orthanc 1.10 removes a folder that has become
+		// empty while it is writing into it for another client. It then stores one or two uploads
+		// in a thousand only in part, but responds with 200 and does not mention the lost
+		// instances.
 		Settings: map[string]any{"HttpThreadsCount": 1, "KeepAlive": false},
 	})
 	if err != nil {
@@ -112,7 +113,7 @@ func (c OrthancConfig) toSettings(port int, storage string) map[string]any {
 		"StorageDirectory":      storage,
 		"IndexDirectory":        storage,
 		"OverwriteInstances":    true,
-		"Plugins":               append([]string{}, c.Plugins...), // Orthanc takes no null for a list
+		"Plugins":               append([]string{}, c.Plugins...), // Orthanc rejects null for a list.
 	}
 	if c.User == "" {
 		delete(settings, "RegisteredUsers")
@@ -121,7 +122,7 @@ func (c OrthancConfig) toSettings(port int, storage string) map[string]any {
 	return settings
 }
 
-// awaitReady waits until a GET of path succeeds, or the process ends.
+// awaitReady waits until a GET of path succeeds or the process exits.
 func (c Client) awaitReady(ctx context.Context, p *Process, path string) error {
 	err := Eventually(ctx, startTimeout, func(ctx context.Context) error {
 		if err := p.checkRunning(); err != nil {

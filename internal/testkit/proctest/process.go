@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// stopGrace is how long a process has to end after SIGTERM before SIGKILL: the
-// 3 s that this project promises, and some for the host around it.
+// stopGrace is the time between SIGTERM and SIGKILL: the 3 s that this project promises for its
+// shutdown, plus time for the host process.
 const stopGrace = 6 * time.Second
 
 // Spec describes a process.
@@ -22,10 +22,10 @@ type Spec struct {
 	Path string
 	Args []string
 	Env  []string // added to this process's own environment
-	Dir  string   // default the fleet's folder
+	Dir  string   // default: the fleet's folder
 }
 
-// Process is a running process, or one that has ended.
+// Process is a process that is running or has exited.
 type Process struct {
 	Name string
 	Pid  int
@@ -43,7 +43,7 @@ func (f *Fleet) Start(spec Spec) (*Process, error) {
 		return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 	}
 	defer func() { _ = out.Close() }()           // the child has its own descriptor
-	cmd := exec.Command(spec.Path, spec.Args...) //nolint:noctx // its life is the fleet's: SIGTERM first, not the SIGKILL of a context
+	cmd := exec.Command(spec.Path, spec.Args...) //nolint:noctx // A context would send SIGKILL, but the fleet sends SIGTERM first.
 	cmd.Dir = spec.Dir
 	if cmd.Dir == "" {
 		cmd.Dir = f.dir
@@ -52,7 +52,7 @@ func (f *Fleet) Start(spec Spec) (*Process, error) {
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.SysProcAttr = processAttributes()
 
-	// Under the lock, so that Close either sees the process or prevents it.
+	// The lock ensures that Close either sees the process or prevents its start.
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.closed {
@@ -71,14 +71,14 @@ func (f *Fleet) Start(spec Spec) (*Process, error) {
 // wait reaps the process; Stop and Kill wait for it.
 func (p *Process) wait() {
 	defer close(p.done)
-	_ = p.cmd.Wait() // how it ended is in ProcessState
+	_ = p.cmd.Wait() // ProcessState records the result.
 	p.log("process ended", "name", p.Name, "pid", p.Pid, "state", p.cmd.ProcessState.String())
 }
 
-// Done is closed once the process has ended.
+// Done returns a channel that is closed when the process has exited.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Running reports whether the process has not ended.
+// Running reports whether the process is still running.
 func (p *Process) Running() bool {
 	select {
 	case <-p.done:
@@ -88,8 +88,8 @@ func (p *Process) Running() bool {
 	}
 }
 
-// ExitCode returns the exit code of an ended process; -1 while it runs or when
-// a signal ended it.
+// ExitCode returns the exit code. It returns -1 if the process is still running or was killed by a
+// signal.
 func (p *Process) ExitCode() int {
 	if p.Running() {
 		return -1
@@ -97,8 +97,8 @@ func (p *Process) ExitCode() int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// State says how the process ended: its exit status, or the signal and whether
-// there is a core; "running" while it has not.
+// State describes how the process exited: its exit status, or the signal and whether it dumped
+// core. Until then it returns "running".
 func (p *Process) State() string {
 	if p.Running() {
 		return "running"
@@ -106,7 +106,7 @@ func (p *Process) State() string {
 	return p.cmd.ProcessState.String()
 }
 
-// Signal sends a signal: SIGSTOP and SIGCONT, say.
+// Signal sends a signal, such as SIGSTOP or SIGCONT.
 func (p *Process) Signal(sig syscall.Signal) error {
 	if err := p.cmd.Process.Signal(sig); err != nil {
 		return fmt.Errorf("signal %s: %w", p.Name, err)
@@ -114,8 +114,8 @@ func (p *Process) Signal(sig syscall.Signal) error {
 	return nil
 }
 
-// Catches returns an error unless a process has a handler of a signal (proc(5):
-// SigCgt).
+// CheckSignalHandler returns an error unless a process has a handler for the signal (SigCgt in
+// proc(5)).
 func Catches(pid int, sig syscall.Signal) error {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -143,7 +143,7 @@ func (p *Process) Kill() {
 // and waits for it.
 func (p *Process) Stop() {
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
-	_ = p.cmd.Process.Signal(syscall.SIGCONT) // a stopped process would not see the first
+	_ = p.cmd.Process.Signal(syscall.SIGCONT) // A stopped process would not handle SIGTERM.
 	timer := time.NewTimer(stopGrace)
 	defer timer.Stop()
 	select {
@@ -153,7 +153,7 @@ func (p *Process) Stop() {
 	}
 }
 
-// Log returns what the process has written so far, at most the last n bytes.
+// Log returns the output of the process so far, at most the last n bytes.
 func (p *Process) Log(n int64) string {
 	file, err := os.Open(p.logFile)
 	if err != nil {
@@ -167,7 +167,7 @@ func (p *Process) Log(n int64) string {
 	return string(raw)
 }
 
-// EndedError says that a process ended that should be running.
+// ExitedError reports that a process has exited unexpectedly.
 type EndedError struct {
 	Name  string
 	State string // how it ended: exit status or signal
@@ -179,7 +179,7 @@ func (e *EndedError) Error() string {
 	return fmt.Sprintf("%s has ended (%s):\n%s", e.Name, e.State, e.Log)
 }
 
-// checkRunning returns an *EndedError once the process has ended.
+// checkRunning returns an *ExitedError if the process has exited.
 func (p *Process) checkRunning() error {
 	if p.Running() {
 		return nil

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// requireTools returns what is installed. A machine without Orthanc runs the pure-Go
-// part only; where the real thing is required (make test-real), its absence fails.
+// requireTools returns the installed tools. If one is missing, it skips the test, or fails it if
+// real servers are required (make test-real).
 func requireTools(t *testing.T) Tools {
 	t.Helper()
 	tools := Find()

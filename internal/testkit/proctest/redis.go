@@ -22,8 +22,8 @@ type Redis struct {
 // Addr returns host:port.
 func (r *Redis) Addr() string { return net.JoinHostPort(r.Host, strconv.Itoa(r.Port)) }
 
-// Redis starts a redis-server on a free loopback port and waits until it
-// answers. More arguments are added to its command line.
+// StartRedis starts a redis-server on a free loopback port and waits until it responds. Args are
+// appended to its command line.
 func (f *Fleet) Redis(ctx context.Context, tools Tools, name string, args ...string) (*Redis, error) {
 	port, err := freeport.Take()
 	if err != nil {
@@ -50,7 +50,7 @@ func (f *Fleet) Redis(ctx context.Context, tools Tools, name string, args ...str
 	return r, err
 }
 
-// ping asks for any answer at all: with a password set, that is an error reply.
+// ping accepts any reply except LOADING, because a server with a password replies with an error.
 func (r *Redis) ping(ctx context.Context) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", r.Addr())
 	if err != nil {

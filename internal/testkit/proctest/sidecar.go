@@ -9,26 +9,26 @@ import (
 	"orthanc-oauth/internal/testkit/freeport"
 )
 
-// SidecarConfig describes a node of the standalone binary.
+// SidecarConfig describes a sidecar, an instance of the standalone binary.
 type SidecarConfig struct {
 	Binary string // orthanc-oauth
 	Name   string // unique within the fleet
 	// Section is the OAuth section; listeners and their credentials are added.
 	Section map[string]any
-	// Users is the content of the users file, User and Password what one line of
-	// it wants; Token is what the admin routes want.
+	// Users is the content of the users file. User and Password must match one of its lines. Token
+	// is the bearer token for the admin routes.
 	Users, User, Password, Token string
 	Env                          []string
 }
 
-// Sidecar is a running node.
+// Sidecar is a running sidecar.
 type Sidecar struct {
 	*Process
-	Client        // of the admin routes
-	Data   Client // of the data path: /{server}/studies...
+	Client        // for the admin routes
+	Data   Client // for the data path: /{server}/studies...
 }
 
-// Sidecar starts `orthanc-oauth serve` and waits until it is live.
+// StartSidecar starts `orthanc-oauth serve` and waits until it is live.
 func (f *Fleet) Sidecar(ctx context.Context, cfg SidecarConfig) (*Sidecar, error) {
 	dataPort, err := freeport.Take()
 	if err != nil {

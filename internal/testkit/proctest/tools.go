@@ -13,8 +13,8 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// Tools are the programs and files that a fleet of real servers needs. What is
-// not installed is empty.
+// Tools holds the paths of the programs and files that real servers need. A field is empty if the
+// tool is not installed.
 type Tools struct {
 	Orthanc  string // the Orthanc server
 	DicomWeb string // its DICOMweb plugin
@@ -22,12 +22,12 @@ type Tools struct {
 	Dicom    string // folder of python3-pydicom's DICOM files
 }
 
-// OrthancVar names the Orthanc to run in place of the installed one: a program
-// that takes Orthanc's arguments and becomes it, such as those that
-// scripts/orthanc-chroot makes.
+// OrthancVar is the environment variable that names an Orthanc to run instead of the installed one.
+// The program must accept Orthanc's arguments and exec Orthanc, like the wrappers that
+// scripts/orthanc-chroot creates.
 const OrthancVar = "ORTHANC_OAUTH_ORTHANC"
 
-// Find looks for the tools where Debian's packages put them.
+// FindTools searches for the tools in the places where Debian's packages install them.
 func Find() Tools {
 	return Tools{
 		Orthanc:  cmp.Or(os.Getenv(OrthancVar), findProgram("Orthanc", "/usr/sbin/Orthanc", "/usr/bin/Orthanc")),
@@ -37,7 +37,7 @@ func Find() Tools {
 	}
 }
 
-// findProgram looks in PATH, then where an unprivileged user's PATH does not lead.
+// findProgram searches PATH, and then the given paths, which an unprivileged user's PATH may lack.
 func findProgram(name string, paths ...string) string {
 	if path, err := exec.LookPath(name); err == nil {
 		return path
@@ -54,7 +54,8 @@ func firstExisting(paths ...string) string {
 	return ""
 }
 
-// Missing names the Debian packages that a fleet of Orthancs lacks.
+// MissingPackages returns the Debian packages that have to be installed to run a fleet of Orthancs,
+// including Redis if redis is true.
 func (t Tools) Missing(redis bool) (packages []string) {
 	for _, need := range []struct {
 		found, pkg string
@@ -72,7 +73,7 @@ func (t Tools) Missing(redis bool) (packages []string) {
 	return packages
 }
 
-// Study is the instances of one study.
+// Study is a DICOM study with its instances.
 type Study struct {
 	UID       string
 	Patient   string
@@ -80,13 +81,13 @@ type Study struct {
 	Instances []idptest.Instance
 }
 
-// maxInstanceBytes keeps the giants of the collection out of quick runs.
+// maxInstanceBytes excludes the largest sample files, to keep runs short.
 const maxInstanceBytes = 1 << 20
 
-// Studies reads the DICOM files under dir and returns the studies that Orthanc
-// stores and gives back: whole, uncompressed (Orthanc 1.10.1 answers 500 to a
-// retrieve of others without a transcoder), little-endian. The biggest studies
-// come first.
+// ReadStudies reads the DICOM files under dir and returns the studies that Orthanc can store and
+// return. It uses only files that are complete, little-endian and uncompressed, because Orthanc
+// 1.10.1 without a transcoder responds with 500 when others are retrieved. Studies with the most
+// instances come first.
 func Studies(dir string) ([]Study, error) {
 	byUID := make(map[string]*Study)
 	seen := make(map[string]bool)

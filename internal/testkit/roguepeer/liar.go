@@ -1,6 +1,6 @@
-// Package roguepeer gossips, as somebody who has the fleet's gossip secret and no
-// credential can: anything about anybody, with the highest incarnation that
-// memberlist knows, so that nobody can say otherwise. It seals its packets by
+// Package roguepeer simulates, for tests, a peer that has the fleet's gossip secret but no
+// credential. It can forge memberlist messages about any member. They carry the highest incarnation
+// number, so that the member cannot refute them. The packets are encrypted as specified in
 // docs/protocol.md, Packets.
 package roguepeer
 
@@ -20,8 +20,7 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// Liar sends packets in the name of an instance that does not exist. It is not safe
-// for concurrent use.
+// Peer sends packets as an instance that does not exist. It is not safe for concurrent use.
 type Liar struct {
 	conn       net.PacketConn
 	senderID   [8]byte
@@ -29,7 +28,7 @@ type Liar struct {
 	packetAEAD cipher.AEAD
 }
 
-// New returns a liar that knows the secret of a cluster.
+// New returns a Peer that knows the gossip secret of a cluster.
 func New(conn net.PacketConn, secret []byte, clusterName string) (*Liar, error) {
 	p := &Liar{conn: conn}
 	rand.Read(p.senderID[:]) // never fails
@@ -56,10 +55,10 @@ func New(conn net.PacketConn, secret []byte, clusterName string) (*Liar, error) 
 	return p, err
 }
 
-// Lie is one message of memberlist's.
+// Message is an encoded memberlist message.
 type Lie []byte
 
-// Gone says of an instance, in its own name, that it has left.
+// LeftMessage forges the message with which an instance announces that it has left.
 func Gone(id string) Lie {
 	const dead = 5
 	return encode(dead, struct {
@@ -68,7 +67,7 @@ func Gone(id string) Lie {
 	}{math.MaxUint32, id, id})
 }
 
-// Is says where an instance is and what it announces.
+// AliveMessage forges the message that announces an instance's address and metadata.
 func Is(id string, addr netip.AddrPort, meta []byte) Lie {
 	const alive = 4
 	return encode(alive, struct {
@@ -83,12 +82,12 @@ func Is(id string, addr netip.AddrPort, meta []byte) Lie {
 func encode(kind byte, v any) Lie {
 	b := bytes.NewBuffer([]byte{kind})
 	if err := codec.NewEncoder(b, new(codec.MsgpackHandle)).Encode(v); err != nil {
-		panic(fmt.Sprintf("encode a message of memberlist's: %v", err)) // of fixed types
+		panic(fmt.Sprintf("encode a message of memberlist's: %v", err)) // cannot happen with these types
 	}
 	return b.Bytes()
 }
 
-// Tell sends a lie to an instance.
+// Send sends a message to an instance.
 func (p *Liar) Tell(to netip.AddrPort, msg Lie) error {
 	nonce := make([]byte, 12)
 	rand.Read(nonce) // never fails
@@ -102,14 +101,14 @@ func (p *Liar) Tell(to netip.AddrPort, msg Lie) error {
 	return err
 }
 
-// Repeat tells everybody all lies, ten times a second, until stop is closed.
+// SendRepeatedly sends all messages to all addresses, ten times a second, until stop is closed.
 func (p *Liar) Repeat(stop <-chan struct{}, to []netip.AddrPort, msgs ...Lie) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		for _, msg := range msgs {
 			for _, addr := range to {
-				_ = p.Tell(addr, msg) // or the next time
+				_ = p.Tell(addr, msg) // The next round tries again.
 			}
 		}
 		select {

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SocketFilter ends the test if it may not attach a packet filter to a TCP socket. Some kernels
-// allow that to everybody, others only with CAP_NET_ADMIN.
+// RequireSocketFilter calls SkipOrFail if the test may not attach a packet filter to a TCP socket.
+// Some kernels allow that to every user, others only with CAP_NET_ADMIN.
 func SocketFilter(t testing.TB) {
 	t.Helper()
 	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)

@@ -1,5 +1,5 @@
-// Package testenv ends a test that lacks something of the machine: a package, root, a
-// kind of socket. Where everything is to be real, as in CI, that is a failure.
+// Package testenv skips tests that need something that the machine lacks, such as a program, root
+// or a kind of socket. If ORTHANC_OAUTH_REQUIRE_REAL is set, as in CI, such tests fail instead.
 package testenv
 
 import (
@@ -9,14 +9,15 @@ import (
 	"time"
 )
 
-// Slack is for how long a busy machine may stand still in a test on real time. Add it
-// to every bound there: without it the test measures the machine.
+// Slack is how long a busy machine may stall a test that runs in real time. Add it to every time
+// limit in such a test, or the test measures the machine instead of the code.
 const Slack = 5 * time.Second
 
 // requireRealEnv is the environment variable that turns a skip into a failure.
 const requireRealEnv = "ORTHANC_OAUTH_REQUIRE_REAL"
 
-// Missing skips the test, or fails it where nothing may be missing.
+// SkipOrFail ends a test whose requirement is missing. It skips the test, or fails it if
+// ORTHANC_OAUTH_REQUIRE_REAL is set.
 func Missing(t testing.TB, format string, args ...any) {
 	t.Helper()
 	if os.Getenv(requireRealEnv) != "" {
@@ -25,7 +26,7 @@ func Missing(t testing.TB, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
-// Command ends the test where a program is not installed.
+// RequireCommand calls SkipOrFail if a program is not installed.
 func Command(t testing.TB, name string) {
 	t.Helper()
 	if _, err := exec.LookPath(name); err != nil {
@@ -33,7 +34,7 @@ func Command(t testing.TB, name string) {
 	}
 }
 
-// Root ends the test where it does not run as root.
+// RequireRoot calls SkipOrFail unless the test runs as root.
 func Root(t testing.TB, purpose string) {
 	t.Helper()
 	if os.Geteuid() != 0 {

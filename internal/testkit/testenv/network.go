@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Namespace ends the test if it cannot create a namespace of a kind that unshare(1) knows, such as
-// "net" or "mount". Root in a container usually cannot.
+// RequireNamespace calls SkipOrFail if the test cannot create a namespace of the given kind, such
+// as "net" or "mount" (see unshare(1)). Root in a container usually cannot.
 func Namespace(t testing.TB, kind string) {
 	t.Helper()
 	Root(t, "to create a "+kind+" namespace")
@@ -18,8 +18,9 @@ func Namespace(t testing.TB, kind string) {
 	}
 }
 
-// OwnNetwork runs the test once more in a process whose network is its own, with the
-// addresses 198.18.0.1 and 198.18.0.2, and reports whether this is that process.
+// InNetworkNamespace runs the current test again in a child process with its own network namespace,
+// which has the addresses 198.18.0.1 and 198.18.0.2. It returns true in the child. In the parent it
+// returns false once the child has passed, and the test should then return.
 func OwnNetwork(t testing.TB) bool {
 	t.Helper()
 	const childEnv = "ORTHANC_OAUTH_TEST_NAMESPACE"
@@ -31,7 +32,7 @@ func OwnNetwork(t testing.TB) bool {
 	}
 	Namespace(t, "net")
 	Command(t, "ip")
-	cmd := exec.CommandContext(t.Context(), "unshare", "--net", os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v") //nolint:gosec // this test itself
+	cmd := exec.CommandContext(t.Context(), "unshare", "--net", os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v") //nolint:gosec // It runs this test binary.
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	out, err := cmd.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
@@ -40,7 +41,7 @@ func OwnNetwork(t testing.TB) bool {
 	return false
 }
 
-// IP runs ip(8), as in "link set lo up".
+// RunIP runs ip(8) with arguments such as "link set lo up".
 func IP(t testing.TB, args string) {
 	t.Helper()
 	if out, err := exec.CommandContext(t.Context(), "ip", strings.Fields(args)...).CombinedOutput(); err != nil { //nolint:gosec // constants

@@ -1,11 +1,11 @@
-// Package gctune decides how much of it may pile up in this process before it is
-// collected.
+// Package gctune adjusts GOGC after each garbage collection: the heap may grow to 12 MiB or by 25%,
+// whichever is more.
 //
-// The runtime's rule is a percentage of what is in use, and one percentage does not fit
-// both of what happens here. Four large uploads keep 16 MiB for a replay: at the
-// runtime's own 100% Orthanc grew by 46 MiB, at 25% by 25. Small requests let go of
-// 30 KiB each while 3 MiB are in use: at 25% they cause hundreds of collections a
-// second, which take a quarter of the time.
+// The runtime lets the heap grow by a fixed percentage of the live heap, and no single percentage
+// suits both of our workloads. Four large uploads keep 16 MiB in replay buffers: Orthanc then grew
+// by 46 MiB at the default of 100%, and by 25 MiB at 25%. Small requests leave 30 KiB of garbage
+// each with a live heap of 3 MiB: at 25% they cause hundreds of collections a second, which take a
+// quarter of the time.
 //
 // An operator who sets GOGC gets the runtime's rule with that percentage instead.
 package gctune
@@ -21,15 +21,15 @@ import (
 )
 
 const (
-	// minHeapGoal is how large the heap may grow in any case, in bytes. The runtime needs about
-	// 10 MiB beside it.
+	// minHeapGoal is the size in bytes to which the heap may always grow. The runtime needs about
+	// 10 MiB in addition.
 	minHeapGoal = 12 << 20
-	// minGCPercent of what is in use may pile up where that is more than room.
+	// minGCPercent is the growth that is allowed if it leads beyond minHeapGoal.
 	minGCPercent = 25
 )
 
-// Limit sets the rule for the rest of the process's life, unless the environment has chosen
-// another one. It may be called more than once.
+// Limit turns the tuning on for the rest of the process's life, unless the operator has set GOGC.
+// It may be called more than once.
 var Limit = sync.OnceFunc(func() {
 	if !chosenByOperator() {
 		adjustGCPercent()
@@ -50,11 +50,11 @@ func chosenByOperator() bool {
 	}
 }
 
-// gcSentinel is an object that nobody holds, so that its end tells of a collection.
+// gcSentinel is an unreferenced object whose cleanup signals that a collection has run.
 type gcSentinel struct{ _ *gcSentinel }
 
-// adjustGCPercent turns room into a percentage of what the last collection has left, and comes
-// back after the next one.
+// adjustGCPercent sets GOGC for the live heap that the last collection has left, and arranges to be
+// called again after the next collection.
 func adjustGCPercent() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
@@ -62,14 +62,14 @@ func adjustGCPercent() {
 	runtime.AddCleanup(new(gcSentinel), func(struct{}) { adjustGCPercent() }, struct{}{})
 }
 
-// maxGCPercent is the percentage that gives room to the smallest heaps: the runtime multiplies
-// it with 4 MiB where less than that is in use.
+// maxGCPercent is the percentage that gives the smallest heaps a goal of minHeapGoal. The runtime's
+// minimum heap goal is this percentage of 4 MiB.
 const maxGCPercent = minHeapGoal * 100 / (4 << 20)
 
-// gcPercentFor returns how much may pile up beside so many bytes in use.
+// gcPercentFor returns the GOGC value for a live heap of this many bytes.
 func gcPercentFor(live uint64) int {
 	if live >= minHeapGoal {
 		return minGCPercent
 	}
-	return min(maxGCPercent, max(minGCPercent, int((minHeapGoal-live)*100/max(live, 1)))) //nolint:gosec // at most 100 times room
+	return min(maxGCPercent, max(minGCPercent, int((minHeapGoal-live)*100/max(live, 1)))) //nolint:gosec // at most 100 times minHeapGoal
 }

@@ -65,7 +65,8 @@ func TestLimit_FollowsTheLiveHeap(t *testing.T) {
 	awaitGCPercent(t, 200)
 }
 
-// awaitGCPercent collects garbage until the rule is at least, or for a large heap just, so much.
+// awaitGCPercent collects garbage until GOGC equals want. If want is above minGCPercent, a higher
+// value is accepted too.
 func awaitGCPercent(t *testing.T, want int) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); ; runtime.Gosched() {

@@ -1,6 +1,6 @@
-// Package keypair reads the certificate and the private key with which a client
-// presents itself: PEM, the key in the clear or encrypted as openssl does it today
-// (PKCS #8 with PBES2) and did until 2021.
+// Package keypair parses a client certificate and its private key from PEM. The key may be
+// unencrypted, encrypted as openssl does today (PKCS #8 with PBES2), or encrypted in the legacy
+// format that openssl wrote until 2021.
 //
 // It imports only the standard library, so that every package may use it.
 package keypair
@@ -12,7 +12,7 @@ import (
 	"errors"
 )
 
-// What is wrong with the password of an encrypted key.
+// These errors report a problem with the password of an encrypted key.
 var (
 	ErrNoPassword    = errors.New("the key is encrypted, and CertificateKeyPassword is missing")
 	ErrWrongPassword = errors.New("the key cannot be decrypted with CertificateKeyPassword")
@@ -24,8 +24,8 @@ var (
 	errNotAKeyPair = errors.New("this is not a PEM certificate and its key")
 )
 
-// Parse returns the pair of two PEM texts. An empty key stands in the certificate's
-// text. Its errors say nothing of what is in a key.
+// Parse parses a PEM certificate and its PEM key. If key is empty, the key is expected in the
+// certificate's text. Errors never include key material.
 func Parse(certificate, key []byte, password string) (tls.Certificate, error) {
 	if len(key) == 0 {
 		key = certificate
@@ -41,13 +41,13 @@ func Parse(certificate, key []byte, password string) (tls.Certificate, error) {
 	return pair, nil
 }
 
-// InTheClear returns the PEM text of a private key, decrypted if need be. Of a text
-// that holds an encrypted key, that key alone is returned.
+// DecryptPEM returns the PEM text of a private key, decrypted if necessary. If text contains an
+// encrypted key, the result contains only that key. Otherwise text is returned unchanged.
 func InTheClear(text []byte, password string) ([]byte, error) {
 	for rest := text; ; {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {
-			return text, nil // nothing in it is encrypted
+			return text, nil // No block is encrypted.
 		}
 		legacy := x509.IsEncryptedPEMBlock(block) //nolint:staticcheck // what openssl wrote until 2021
 		switch {

@@ -10,7 +10,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// generateWithOpenSSL returns what openssl writes, by name.
+// generateWithOpenSSL returns a certificate and keys in several formats, by name.
 func generateWithOpenSSL(t *testing.T) map[string][]byte {
 	t.Helper()
 	testenv.Command(t, "openssl")
@@ -76,8 +76,8 @@ func TestParse_ReturnsErrorsWithoutKeyMaterial(t *testing.T) {
 	}
 }
 
-// FuzzDecryptedPKCS8: a damaged file is an error.
-func FuzzDecryptedPKCS8(f *testing.F) {
+// A corrupt key file must cause an error, not a panic or an empty key.
+func FuzzDecryptPKCS8(f *testing.F) {
 	f.Add([]byte{0x30, 0x03, 0x02, 0x01, 0x01})
 	f.Fuzz(func(t *testing.T, der []byte) {
 		if key, err := decryptPKCS8(der, "password"); err == nil && len(key) == 0 {

@@ -3,9 +3,9 @@ package keypair
 import (
 	"crypto/aes"
 	"crypto/cipher"
-	"crypto/des" //nolint:gosec // what openssl encrypts a key with
+	"crypto/des" //nolint:gosec // "openssl req" encrypts keys with 3DES.
 	"crypto/pbkdf2"
-	"crypto/sha1" //nolint:gosec // the PRF that PBES2 has by default (RFC 8018, A.2)
+	"crypto/sha1" //nolint:gosec // SHA-1 is the default PRF of PBES2 (RFC 8018, A.2).
 	"crypto/sha256"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -14,18 +14,18 @@ import (
 	"hash"
 )
 
-// The schemes of PBES2 (RFC 8018) that openssl writes.
+// These are the PBES2 (RFC 8018) algorithms that openssl uses.
 var (
 	oidPBES2  = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 5, 13}
 	oidPBKDF2 = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 5, 12}
 	oidSHA256 = asn1.ObjectIdentifier{1, 2, 840, 113549, 2, 9}
 	oidSHA1   = asn1.ObjectIdentifier{1, 2, 840, 113549, 2, 7}
 
-	ciphers = map[string]blockCipher{ // in CBC
+	ciphers = map[string]blockCipher{ // all in CBC mode
 		"2.16.840.1.101.3.4.1.2":  {16, aes.NewCipher},
 		"2.16.840.1.101.3.4.1.22": {24, aes.NewCipher},
 		"2.16.840.1.101.3.4.1.42": {32, aes.NewCipher},
-		"1.2.840.113549.3.7":      {24, des.NewTripleDESCipher}, // of "openssl req", to this day
+		"1.2.840.113549.3.7":      {24, des.NewTripleDESCipher}, // still used by "openssl req"
 	}
 )
 
@@ -48,11 +48,12 @@ type pbkdf2Params struct {
 	PRF        pkix.AlgorithmIdentifier `asn1:"optional"`
 }
 
-// maxKeyIterations bounds the work that a key file may ask for: openssl has 2,048,
-// careful people a million.
+// maxKeyIterations bounds the work that a key file can demand. openssl uses 2,048 iterations by
+// default, and cautious users choose a million.
 const maxKeyIterations = 10_000_000
 
-// decryptPKCS8 opens what "openssl genpkey -aes256" and "openssl req" write.
+// decryptPKCS8 decrypts a key as "openssl genpkey -aes256" and "openssl req" write it, and returns
+// it as PEM.
 func decryptPKCS8(der []byte, password string) ([]byte, error) {
 	var (
 		file   encryptedKey
@@ -98,8 +99,8 @@ func prfOf(oid asn1.ObjectIdentifier) func() hash.Hash {
 	return nil
 }
 
-// decryptCBC decrypts a key and takes its padding off. A wrong password shows in what is
-// then no key.
+// decryptCBC decrypts a key, removes its padding and returns it as PEM. CBC has no integrity check,
+// so a wrong password is detected by the result not being a valid key.
 func decryptCBC(data []byte, block cipher.Block, iv []byte) ([]byte, error) {
 	plain := make([]byte, len(data))
 	cipher.NewCBCDecrypter(block, iv).CryptBlocks(plain, data)

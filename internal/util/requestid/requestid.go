@@ -1,6 +1,6 @@
-// Package requestid names one transfer in everything that it causes: log lines, the
-// request for its token, here or at a peer, and what is remembered of its failure. A
-// request for a token that no transfer has caused has a name of its own.
+// Package requestid provides the id that correlates one transfer with everything that it causes:
+// log lines, the token request on this instance or at a peer, and the record of its failure. A
+// token request that no transfer has caused gets an id of its own.
 //
 // It imports only the standard library, so that every package may use it.
 package requestid
@@ -17,24 +17,23 @@ import (
 // Header is the request header that carries an id.
 const Header = "X-Request-Id"
 
-// ID names one transfer. Its text is made when somebody wants it, as few do. The zero
-// ID names none.
+// ID identifies one transfer. A generated ID is formatted only on demand, because most are never
+// printed. The zero value means no ID.
 type ID struct {
 	supplied  string
 	generated uint64
 }
 
-// What an id may look like that somebody else has made. It gets into logs, so it must
-// not be what callers identify patients by: names, numbers and UIDs are mostly shorter or
-// have dots.
+// These constants restrict the ids that callers supply. An id appears in logs, so it must not be a
+// patient identifier. Patient names, patient numbers and UIDs are mostly shorter or contain dots.
 const (
 	minLength    = 16
 	maxLength    = 64
 	allowedChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 )
 
-// Given returns the id that somebody else has made, or none where it is not fit for a
-// log.
+// Parse returns the id that a caller or a peer has supplied. It returns the zero ID if the text is
+// not safe to log.
 func Given(text string) ID {
 	if len(text) < minLength || len(text) > maxLength || strings.Trim(text, allowedChars) != "" {
 		return ID{}
@@ -42,25 +41,26 @@ func Given(text string) ID {
 	return ID{supplied: text}
 }
 
-// machineGeneratedPattern is a UUID, a ULID of these decades, or 16 to 64 hexadecimal digits in steps of
-// eight, as trace ids are.
+// machineGeneratedPattern matches a UUID, a ULID with a present-day timestamp, or a trace id: 16 to
+// 64 hexadecimal digits, in steps of eight.
 var machineGeneratedPattern = regexp.MustCompile(`^(?i:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|01[0-9a-hjkmnp-tv-z]{24}|([0-9a-f]{8}){2,8})$`)
 
-// IsMachineMade reports whether an id can be no name and no number of a patient: one that may
-// leave the hospital.
+// IsMachineGenerated reports whether an id cannot be a patient's name or number, so that it may be
+// sent outside the hospital.
 func IsMachineMade(text string) bool {
 	return machineGeneratedPattern.MatchString(text) && strings.Trim(text, "0123456789") != ""
 }
 
-// Of returns the id that a caller gave with its request, or a new one.
+// ParseOrNew returns the id that a caller has supplied with its request. If that is missing or not
+// safe to log, it returns a new id.
 func Of(supplied string) ID {
 	if id := Given(supplied); id != (ID{}) {
 		return id
 	}
-	return ID{generated: rand.Uint64() | 0xa<<60} //nolint:gosec // a name and no secret, with a letter in front
+	return ID{generated: rand.Uint64() | 0xa<<60} //nolint:gosec // An id is not a secret. The mask makes it start with a letter.
 }
 
-// String returns the id as it is shown, "" for none.
+// String returns the text of the id, or "" for the zero ID.
 func (id *ID) String() string {
 	if id.generated != 0 {
 		return fmt.Sprintf("%016x", id.generated)
@@ -70,12 +70,12 @@ func (id *ID) String() string {
 
 type contextKey struct{}
 
-// With returns a context for what is done on behalf of the transfer.
+// NewContext returns a copy of ctx that carries id.
 func With(ctx context.Context, id *ID) context.Context {
 	return context.WithValue(ctx, contextKey{}, id)
 }
 
-// From returns the id of the transfer on whose behalf ctx is, "" for none.
+// FromContext returns the id that ctx carries, or "" if there is none.
 func From(ctx context.Context) string {
 	if id, ok := ctx.Value(contextKey{}).(*ID); ok {
 		return id.String()
@@ -83,18 +83,19 @@ func From(ctx context.Context) string {
 	return ""
 }
 
-// Keep returns ctx with the id of another: for work that a caller begins and others
-// share, so that it does not end with the caller.
+// Inherit returns a copy of ctx that carries the id of caller. It is for shared work that one
+// caller starts, but that must not be cancelled with that caller.
 func Keep(ctx, caller context.Context) context.Context {
 	id, ok := caller.Value(contextKey{}).(*ID)
 	if !ok {
 		return ctx
 	}
-	idCopy := *id // what id is a part of may be large
+	idCopy := *id // id may point into a large struct, which must not be kept alive.
 	return With(ctx, &idCopy)
 }
 
-// Ensure returns ctx, with a new id where it has none: for what no transfer has caused.
+// Ensure returns ctx if it carries an id, and otherwise a copy with a new id. It is for work that
+// no transfer has caused.
 func Ensure(ctx context.Context) context.Context {
 	if _, ok := ctx.Value(contextKey{}).(*ID); ok {
 		return ctx
@@ -103,7 +104,7 @@ func Ensure(ctx context.Context) context.Context {
 	return With(ctx, &id)
 }
 
-// Log returns a log whose lines name the transfer, if there is one.
+// Logger returns a logger that adds the id in ctx to each line. If there is no id, it returns log.
 func Log(ctx context.Context, log *slog.Logger) *slog.Logger {
 	if id := From(ctx); id != "" {
 		return log.With("request", id)

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// accountDB are the users and groups of this machine. They are read here, since the
-// system's own way may ask a directory over the network, and wait for it.
+// accountDB holds the local users and groups. It is read directly from /etc, because the system's
+// lookup functions may query a directory service over the network and block.
 type accountDB struct {
-	users  map[string]fileOwner // with their first group, by name
+	users  map[string]fileOwner // user id and primary group, by name
 	groups map[int]groupEntry
 }
 
@@ -31,9 +31,9 @@ func readAccounts() *accountDB {
 	return a
 }
 
-// forEachAccountLine calls use for the lines name:password:id:... of a file.
+// forEachAccountLine calls f for each line of the form name:password:id:... in a file.
 func forEachAccountLine(file string, f func(name string, id int, rest []string)) {
-	content, _ := os.ReadFile(file) // a container may have none, and then no group is known
+	content, _ := os.ReadFile(file) // A container may lack the file. Then no group is known.
 	for line := range strings.Lines(string(content)) {
 		parts := strings.Split(strings.TrimRight(line, "\r\n"), ":")
 		if len(parts) < 4 {
@@ -45,14 +45,14 @@ func forEachAccountLine(file string, f func(name string, id int, rest []string))
 	}
 }
 
-// trustsUser reports whether a user may change a file anyway: its owner, root, and whom this
-// process runs as.
+// trustsUser reports whether a user may change the file anyway: its owner, root, or the user of
+// this process.
 func (o fileOwner) trustsUser(user int) bool {
 	return user == o.user || user == 0 || user == os.Geteuid()
 }
 
-// isPrivateGroup reports whether a file's group is that of a single user, of the same name, who
-// may change the file anyway.
+// isPrivateGroup reports whether a file's group is a per-user group: it is named after a trusted
+// user and has only trusted members.
 func (a *accountDB) isPrivateGroup(owner fileOwner) bool {
 	isTrusted := func(name string) bool {
 		user, known := a.users[name]

@@ -13,23 +13,25 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// File is one that a process obeys: whoever can write it decides what the process does.
+// File is a file that controls this process, so any user who can write it can decide what the
+// process does.
 type File struct {
 	Path   string
-	Secret bool // it holds one, so that it matters as well who can read it
+	Secret bool // the file contains a secret, so read access matters too
 }
 
-// Exposure is what others than its owner can do with a file, or with a folder on the way
-// to one.
+// Exposure describes the access that users other than the owner have to a file, or to one of its
+// parent folders.
 type Exposure struct {
 	Path   string
 	Folder bool
-	Who    string // "every user of this machine can read it"
-	Do     string // what ends that: a command
+	Who    string // for example "every user of this machine can read it"
+	Do     string // a shell command that removes the access
 }
 
-// Exposures returns one for each path that others can reach. It returns none where a mount
-// hangs: whoever reads the files says so.
+// FindExposures returns an Exposure for each of the files and their parent folders that gives other
+// users too much access. If a mount hangs it returns nothing, because reading the files reports
+// that problem.
 func Exposures(files []File) []Exposure {
 	return runWithStatTimeout(func() []Exposure {
 		s := permissionScan{visited: make(map[string]bool)}
@@ -38,8 +40,8 @@ func Exposures(files []File) []Exposure {
 	})
 }
 
-// IsMissing reports whether a path leads nowhere. One whose mount hangs is not missing: a Reader
-// says what is wrong with it.
+// IsMissing reports whether os.Stat fails for a path. A path on a hung mount does not count as
+// missing, so that a Reader can report the real problem.
 func IsMissing(path string) bool {
 	return runWithStatTimeout(func() bool {
 		_, err := os.Stat(path)
@@ -47,10 +49,11 @@ func IsMissing(path string) bool {
 	})
 }
 
-// runWithStatTimeout returns what a look at files finds, or the zero value after statTimeout.
+// runWithStatTimeout returns the result of inspect, or the zero value if inspect takes longer than
+// statTimeout.
 func runWithStatTimeout[T any](inspect func() T) (result T) {
 	done := make(chan T, 1)
-	taskgroup.New(nil).Go("survey files", func(context.Context) { done <- inspect() }) // nobody can wait for one that hangs
+	taskgroup.New(nil).Go("survey files", func(context.Context) { done <- inspect() }) // The group is not closed, because the task may hang forever.
 	select {
 	case result = <-done:
 	case <-time.After(statTimeout):
@@ -58,13 +61,13 @@ func runWithStatTimeout[T any](inspect func() T) (result T) {
 	return result
 }
 
-// statTimeout is how long a look at the modes of all files may take.
+// statTimeout bounds the time for checking the modes of all files.
 const statTimeout = 3 * time.Second
 
-// permissionScan looks at each path once.
+// permissionScan collects exposures, checking each path once.
 type permissionScan struct {
 	visited  map[string]bool
-	accounts *accountDB // nil until a group has to be known
+	accounts *accountDB // read on first use
 	found    []Exposure
 }
 
@@ -79,18 +82,19 @@ func (s *permissionScan) checkFiles(files []File) {
 	}
 }
 
-// The bits of everybody else in a mode; those of the group are three further left.
+// These are the mode bits for other users. The group's bits are three positions further left.
 const (
 	canRead  fs.FileMode = 4
 	canWrite fs.FileMode = 2
 )
 
-// checkPath judges a path. One above others is a folder that is not read itself: where it is
-// sticky, nobody can replace what is another's.
+// checkPath records an exposure of the path, if there is one. IsAncestor marks a parent folder
+// whose listing the process does not read. Such a folder may be writable if it is sticky, because
+// users then cannot replace each other's files.
 func (s *permissionScan) checkPath(path string, secret, isAncestor bool) {
 	info, err := os.Stat(path)
 	if s.visited[path] || err != nil {
-		return // whoever needs it will say so
+		return // The code that reads the file reports the error.
 	}
 	s.visited[path] = true
 	owner, known := ownerOf(info)
@@ -107,7 +111,7 @@ func (s *permissionScan) checkPath(path string, secret, isAncestor bool) {
 	others, group := info.Mode()&relevant, info.Mode()>>3&relevant
 	hasACL := group != 0 && aclNamesOthers(path, owner.trustsUser)
 	if owner.user == 0 && owner.group != 0 && !hasACL {
-		group &^= canRead // root's file for a service, which cannot change it
+		group &^= canRead // Root shares the file with a service's group on purpose.
 	}
 	if (others|group)&canWrite != 0 && isReadOnly(path) {
 		others, group = others&^canWrite, group&^canWrite
@@ -153,8 +157,8 @@ func describeAccess(others, group fs.FileMode, folder, hasACL bool) string {
 	return strings.Join(parts, ", and ")
 }
 
-// fixCommand takes away what is too much and nothing else. A process that can read a file only
-// because everybody can has to get it by its group instead.
+// fixCommand returns a shell command that removes only the excess permissions. If the process can
+// read the file only because every user can, the command gives it access through the group instead.
 func fixCommand(path string, others, group fs.FileMode, owner fileOwner) string {
 	file := sanitize.Word(path, "file")
 	switch {
@@ -175,11 +179,11 @@ func fixCommand(path string, others, group fs.FileMode, owner fileOwner) string 
 	return "chmod " + strings.Join(removals, ",") + " " + file
 }
 
-// maxLinks is how many links Linux follows.
+// maxLinks is the number of symbolic links that Linux follows.
 const maxLinks = 40
 
-// parentFolders returns the folders on the way to a file, from the nearest up, those of links
-// to it included.
+// parentFolders returns all ancestor folders of a file, nearest first. If the path involves
+// symbolic links, it includes the ancestors of their targets.
 func parentFolders(path string) (folders []string) {
 	path, err := filepath.Abs(path)
 	for range maxLinks {

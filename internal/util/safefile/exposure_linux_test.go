@@ -16,7 +16,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// describeExposures is what is exposed of one file, without its folder in the text.
+// describeExposures returns the description and the fix of each exposure, with dir removed from the
+// paths.
 func describeExposures(dir string, files ...File) (all []string) {
 	for _, e := range Exposures(files) {
 		all = append(all, strings.ReplaceAll(e.Who+": "+e.Do, dir+"/", ""))
@@ -34,7 +35,7 @@ func TestFindExposures_ChecksModes(t *testing.T) {
 	for _, c := range []struct {
 		mode         fs.FileMode
 		user, group  int
-		file, secret string // what is said of a file, and of one with a secret
+		file, secret string // the expected text for an ordinary file, and for a file with a secret
 	}{
 		{mode: 0o600},
 		{mode: 0o660}, // root's own group
@@ -77,11 +78,11 @@ func TestAccountDB_RecognisesAPrivateGroup(t *testing.T) {
 	}
 	for of, want := range map[fileOwner]bool{
 		{7001, 7001}: true, {0, 0}: true,
-		{7003, 7001}: false, // another's
-		{7002, 7002}: false, // somebody else's first group
-		{7004, 7004}: false, // with a member
-		{7001, 7005}: false, // without a user of its name
-		{7001, 7009}: false, // of which nothing is known
+		{7003, 7001}: false, // another user's private group
+		{7002, 7002}: false, // also the primary group of another user
+		{7004, 7004}: false, // has another member
+		{7001, 7005}: false, // no user has its name
+		{7001, 7009}: false, // unknown group
 		{7001, 0}:    true,
 	} {
 		if got := a.isPrivateGroup(of); got != want {
@@ -101,7 +102,7 @@ func TestFindExposures_ChecksParentFolders(t *testing.T) {
 		path := filepath.Join(dir, folder)
 		for _, sticky := range []fs.FileMode{0, fs.ModeSticky} {
 			must(t, os.Chmod(path, mode|sticky))
-			got := describeExposures(dir, File{Path: link}, File{Path: file, Secret: true}) // one line for both
+			got := describeExposures(dir, File{Path: link}, File{Path: file, Secret: true}) // Both paths share one report.
 			want := []string{"every user of this machine can replace files in it: chmod o-w " + folder}
 			if os.Geteuid() != 0 || len(got) > 0 && strings.Contains(got[0], "g-w") {
 				want[0] = strings.Replace(want[0], "o-w", "g-w,o-w", 1)
@@ -115,7 +116,7 @@ func TestFindExposures_ChecksParentFolders(t *testing.T) {
 		}
 		must(t, os.Chmod(path, 0o755))
 	}
-	// Whatever is added to a folder of configurations is read: sticky is not enough.
+	// Every file in a configuration folder is read, so the sticky bit does not make it safe.
 	must(t, os.Chmod(filepath.Join(dir, "up"), 0o777|fs.ModeSticky))
 	if got := describeExposures(dir, File{Path: filepath.Join(dir, "up")}); len(got) != 1 {
 		t.Errorf("a folder that is read: %q", got)
@@ -142,7 +143,7 @@ func TestFindExposures_IgnoresWriteBitsOnAReadOnlyMount(t *testing.T) {
 	}
 }
 
-// TestFindExposures_FixWorksInAShell, and runs nothing out of a name.
+// The suggested command must work in a shell, and a file name must not be able to inject commands.
 func TestFindExposures_FixWorksInAShell(t *testing.T) {
 	odd := filepath.Join(t.TempDir(), "it's a $(secret)")
 	must(t, os.WriteFile(odd, nil, 0o600))
@@ -165,7 +166,7 @@ func TestFindExposures_FixWorksInAShell(t *testing.T) {
 	}
 }
 
-// TestFindExposures_ChecksAccessLists: the mode shows their rights as the group's.
+// The mode of a file shows the permissions of its access list in the group bits.
 func TestFindExposures_ChecksAccessLists(t *testing.T) {
 	testenv.Root(t, "to own a file with a private group")
 	dir := t.TempDir()

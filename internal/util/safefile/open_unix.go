@@ -4,6 +4,6 @@ package safefile
 
 import "syscall"
 
-// nonBlockingFlags opens a pipe that has taken a file's place at once, and gives no
-// terminal to this process.
+// nonBlockingFlags keep open from blocking if a pipe has replaced the file, and from making a
+// terminal the controlling terminal of this process.
 const nonBlockingFlags = syscall.O_NONBLOCK | syscall.O_NOCTTY

@@ -4,9 +4,10 @@ package safefile
 
 import "io/fs"
 
-type fileOwner struct{ user, groupEntry int }
+type fileOwner struct{ user, group int }
 
-// ownerOf reports false: a file's mode does not tell here who can reach it.
-func ownerOf(fs.FileInfo) (by fileOwner, known bool) { return by, false }
+// ownerOf always returns false, because on this platform a file's mode does not show who can access
+// it.
+func ownerOf(fs.FileInfo) (owner fileOwner, known bool) { return owner, false }
 
 func (fileOwner) includesThisProcess() bool { return true }

@@ -1,8 +1,9 @@
-// Package safefile reads the files that an operator names: secrets, keys,
-// certificates. What stands at a path can change under a running process, so
-// nothing is taken for granted: a pipe would wait for a writer, a device never
-// end, and a mount whose server is gone hold whoever asks, and with it the end of
-// the process.
+// Package safefile reads the files that an operator configures, such as secrets, keys and
+// certificates, and checks their permissions.
+//
+// A path can change while the process runs, so the package guards against anything that would
+// block: a pipe waits for a writer, a device may never end, and a mount whose server is gone blocks
+// the reader, and with it the shutdown of the process.
 package safefile
 
 import (
@@ -20,22 +21,21 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// ErrTimeout is returned for a file that does not answer: its mount hangs.
+// ErrTimeout is returned if reading a file takes too long, usually because its mount hangs.
 var ErrTimeout = errors.New("cannot be read: its file system does not answer")
 
-// defaultReadTimeout is how long a read may take: longer than a disk needs that was asleep,
-// or is busy writing what somebody else has sent it. An Orthanc that gave up too
-// soon would not start.
+// defaultReadTimeout is longer than a disk needs to wake up or to finish other writes. A timeout
+// that is too short would keep Orthanc from starting.
 const defaultReadTimeout = 20 * time.Second
 
-// Reader reads files. While a read hangs, other files of the same folder are not
-// tried: each try would cost a thread of the process that nothing can end. The
-// zero value is ready, and so is nil, which remembers nothing.
+// Reader reads files with a timeout. While a read hangs, reads of other files in the same folder
+// fail at once, because each attempt would tie up a thread that cannot be interrupted. The zero
+// value is ready to use. A nil Reader works too, but does not remember hung reads.
 type Reader struct {
-	Patience time.Duration // how long a read may take; 20 s
+	Patience time.Duration // limit for one read; default 20 s
 
 	mu   sync.Mutex
-	hung map[string]int // reads under way that have been given up, by folder
+	hung map[string]int // number of reads that have timed out and still hang, by folder
 }
 
 type readResult struct {
@@ -58,7 +58,7 @@ func (r *Reader) readWithTimeout(timeout time.Duration, path string, limit int64
 	}
 	read := make(chan readResult)
 	abandoned := make(chan struct{})
-	taskgroup.New(nil).Go("read file", func(context.Context) { // nobody can wait for one that hangs
+	taskgroup.New(nil).Go("read file", func(context.Context) { // The group is not closed, because the task may hang forever.
 		got := readResult{err: fmt.Errorf("read file %q: it panicked", path)}
 		defer func() {
 			select {
@@ -98,13 +98,13 @@ func (r *Reader) addHungReads(folder string, n int) {
 	}
 }
 
-// readRegularFile reads in the caller's goroutine. It looks before it opens, since to
-// open a device may do something, and once more afterwards, at what it has
-// opened.
+// readRegularFile reads in the caller's goroutine. It checks the file type before opening, because
+// opening a device may have side effects, and again afterwards, because the path may have changed
+// in between.
 func readRegularFile(path string, limit int64) ([]byte, error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) && !filepath.IsAbs(path) {
-		workDir, _ := os.Getwd() // without it the message is short of one word
+		workDir, _ := os.Getwd() // On failure, the message just lacks the folder.
 		return nil, fmt.Errorf("file %q: %w in %s", path, unwrapPathError(err), workDir)
 	}
 	if err != nil {
@@ -117,7 +117,7 @@ func readRegularFile(path string, limit int64) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("file %q: %w", path, unwrapPathError(err))
 	}
-	defer f.Close() //nolint:errcheck // only read
+	defer f.Close() //nolint:errcheck // The file was only read.
 	if info, err = f.Stat(); err != nil || !info.Mode().IsRegular() {
 		return nil, notRegularError(path)
 	}
@@ -137,8 +137,8 @@ func tooLargeError(path string, limit int64) error {
 
 func notRegularError(path string) error { return fmt.Errorf("%q is not a regular file", path) }
 
-// unwrapPathError strips the operation and path that os puts before an error, since the
-// message names the path already.
+// unwrapPathError strips the operation and the path that package os adds to an error, because our
+// message already names the path.
 func unwrapPathError(err error) error {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		return pathErr.Err

@@ -55,7 +55,7 @@ func TestRead_AcceptsOnlyRegularFilesWithinTheLimit(t *testing.T) {
 	}
 }
 
-// Who starts a program elsewhere than its files are learns where they were looked for.
+// A user who starts the program in the wrong folder must learn where the file was expected.
 func TestRead_NamesTheWorkingDirectoryForARelativePath(t *testing.T) {
 	t.Chdir(t.TempDir())
 	here, err := os.Getwd()
@@ -65,8 +65,7 @@ func TestRead_NamesTheWorkingDirectoryForARelativePath(t *testing.T) {
 	}
 }
 
-// TestRead_PipeInPlaceOfAFile that takes its place between the look and the
-// opening.
+// A pipe may replace the file between the check of its type and the open call.
 func TestRead_PipeInPlaceOfAFile(t *testing.T) {
 	dir := t.TempDir()
 	path, pipe, file := filepath.Join(dir, "secret"), filepath.Join(dir, "pipe"), filepath.Join(dir, "file")
@@ -98,8 +97,7 @@ func TestRead_PipeInPlaceOfAFile(t *testing.T) {
 	swapping.Wait()
 }
 
-// hungMount mounts a file system whose server never answers, and ends it with the
-// test.
+// hungMount mounts a file system that never responds, and unmounts it at the end of the test.
 func hungMount(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

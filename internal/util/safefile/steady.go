@@ -10,12 +10,14 @@ import (
 	"time"
 )
 
-// Steady reads files that others write while the process runs. Nobody says when they are
-// done, and half a secret locks an account: a file that has changed counts as it was until
-// two looks have found the same in it. The first look at a file is believed.
+// DebouncedReader reads files that other programs may rewrite while this process runs. Writers do
+// not signal when they have finished, and sending half a secret can lock an account. After a
+// change, the reader therefore keeps returning the old content until two reads, at least
+// debounceInterval apart, have found the same new content. The first read of a file is accepted at
+// once.
 //
-// All of a process that may read the same file share one. The zero value is ready, and so
-// is nil, which remembers nothing.
+// All parts of a process that may read the same file should share one DebouncedReader. The zero
+// value is ready to use. Read and ReadWithTimeout also work on a nil reader, without debouncing.
 type Steady struct {
 	files Reader
 
@@ -23,35 +25,36 @@ type Steady struct {
 	known map[string]*fileState
 }
 
-// fileState is what counts of a file, and what one look has found since.
+// fileState is the accepted content of a file, and a change that is not confirmed yet.
 type fileState struct {
 	current      fileSnapshot
 	pending      fileSnapshot
-	pendingSince time.Time // of next; zero where nothing has changed
-	timeoutErr   error     // ErrTimeout, where the last look got no answer
+	pendingSince time.Time // when pending was first read; zero if there is no change
+	timeoutErr   error     // wraps ErrTimeout if the last read timed out
 }
 
-// fileSnapshot is what a look has found in a file, or why nothing.
+// fileSnapshot is the result of one read of a file.
 type fileSnapshot struct {
 	content []byte
 	err     error
-	sum     [sha256.Size]byte // of the content; why there is none makes no difference
+	sum     [sha256.Size]byte // hash of content; the same for every error
 }
 
 const (
-	// debounceInterval is the least time between two looks that count.
+	// debounceInterval is the minimum time between the two reads that confirm a change.
 	debounceInterval = 2 * time.Second
-	// maxTrackedBytes bounds what is read, whoever asks: two limits for a file would be two
-	// contents. The system's whole CA bundle has 230 KiB.
+	// maxTrackedBytes is how much of a file is read even if the caller's limit is lower. Otherwise
+	// two callers with different limits would see different contents. The system's whole CA bundle
+	// has 230 KiB.
 	maxTrackedBytes = 4 << 20
 )
 
-// Read returns what counts of a regular file of at most limit bytes.
+// Read returns the accepted content of a regular file of at most limit bytes.
 func (s *Steady) Read(path string, limit int64) ([]byte, error) {
 	return s.Within(defaultReadTimeout)(path, limit)
 }
 
-// Within returns a Read that waits no longer than that for a file.
+// ReadWithTimeout returns a function like Read that uses the given timeout.
 func (s *Steady) Within(timeout time.Duration) func(path string, limit int64) ([]byte, error) {
 	return func(path string, limit int64) ([]byte, error) {
 		if s == nil {
@@ -68,8 +71,9 @@ func (s *Steady) Within(timeout time.Duration) func(path string, limit int64) ([
 	}
 }
 
-// Sum returns a digest of what counts of a file, which is that of nothing where it cannot
-// be read. It looks only at files that nobody has read. The error is ErrTimeout.
+// Sum returns the SHA-256 hash of a file's accepted content. An unreadable file has the hash of
+// empty content. Sum reads the file only if it is not tracked yet. The only possible error is
+// ErrTimeout.
 func (s *Steady) Sum(path string) ([sha256.Size]byte, error) {
 	s.mu.Lock()
 	if f := s.known[path]; f != nil {
@@ -81,8 +85,8 @@ func (s *Steady) Sum(path string) ([sha256.Size]byte, error) {
 	return found.sum, err
 }
 
-// Look looks at all files that have been read, until ctx ends. It reports whether one of
-// them may be in the middle of a change.
+// Poll reads all tracked files again, or until ctx is done. It reports whether any of them has a
+// change that is not confirmed yet.
 func (s *Steady) Look(ctx context.Context) (changing bool) {
 	s.mu.Lock()
 	paths := slices.Sorted(maps.Keys(s.known))
@@ -91,7 +95,7 @@ func (s *Steady) Look(ctx context.Context) (changing bool) {
 		if ctx.Err() != nil {
 			return false
 		}
-		s.readDebounced(defaultReadTimeout, path, maxTrackedBytes) //nolint:errcheck // Sum tells
+		s.readDebounced(defaultReadTimeout, path, maxTrackedBytes) //nolint:errcheck // Sum reports the error.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,8 +105,8 @@ func (s *Steady) Look(ctx context.Context) (changing bool) {
 	return changing
 }
 
-// Settle waits until what has just changed counts. It does not wait for a file that goes on
-// changing.
+// WaitUntilStable waits until recent changes have been accepted. If a file keeps changing, it gives
+// up after two intervals.
 func (s *Steady) Settle(ctx context.Context) {
 	for range 2 {
 		if !s.Look(ctx) {
@@ -116,7 +120,7 @@ func (s *Steady) Settle(ctx context.Context) {
 	s.Look(ctx)
 }
 
-// readDebounced reads a file and returns what counts of it.
+// readDebounced reads a file and returns its accepted content.
 func (s *Steady) readDebounced(timeout time.Duration, path string, limit int64) (fileSnapshot, error) {
 	content, err := s.files.readWithTimeout(timeout, path, max(limit, maxTrackedBytes))
 	found := fileSnapshot{content: content, err: err, sum: sha256.Sum256(content)}
@@ -130,7 +134,7 @@ func (s *Steady) readDebounced(timeout time.Duration, path string, limit int64) 
 		}
 		return found, err
 	case f == nil && err != nil:
-		return found, nil // whoever made it a moment later is believed as well
+		return found, nil // The file stays untracked, so it is accepted at once when it appears.
 	case f == nil:
 		if s.known == nil {
 			s.known = make(map[string]*fileState)
@@ -142,7 +146,7 @@ func (s *Steady) readDebounced(timeout time.Duration, path string, limit int64) 
 	return f.update(found), nil
 }
 
-// update returns what counts after another look.
+// update records the result of another read and returns the accepted content.
 func (f *fileState) update(found fileSnapshot) fileSnapshot {
 	switch {
 	case found.equal(f.current):
@@ -155,7 +159,7 @@ func (f *fileState) update(found fileSnapshot) fileSnapshot {
 	return f.current
 }
 
-// equal reports whether two looks have found the same content, or none.
+// equal reports whether two reads have found the same content, or have both failed.
 func (s fileSnapshot) equal(other fileSnapshot) bool {
 	return s.sum == other.sum && (s.err == nil) == (other.err == nil)
 }

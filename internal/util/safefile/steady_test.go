@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// TestDebouncedReader_AcceptsAChangeOnceTwoReadsAgree: between them it goes on with what it had.
+// Until a change is confirmed, the reader returns the previous content.
 func TestDebouncedReader_AcceptsAChangeOnceTwoReadsAgree(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	write := func(text string) { must(t, os.WriteFile(path, []byte(text), 0o600)) }
@@ -49,7 +49,7 @@ func TestDebouncedReader_AcceptsAChangeOnceTwoReadsAgree(t *testing.T) {
 	})
 }
 
-// TestDebouncedReader_SumReadsAFileOnlyOnce: hundreds of servers name one CA file.
+// Hundreds of servers may name the same CA file.
 func TestDebouncedReader_SumReadsAFileOnlyOnce(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ca.pem")
 	must(t, os.WriteFile(path, []byte("ca"), 0o600))
@@ -62,7 +62,6 @@ func TestDebouncedReader_SumReadsAFileOnlyOnce(t *testing.T) {
 	}
 }
 
-// TestDebouncedReader_WaitEndsIfAFileKeepsChanging.
 func TestDebouncedReader_WaitEndsIfAFileKeepsChanging(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	must(t, os.WriteFile(path, nil, 0o600))

@@ -1,7 +1,6 @@
-// Package sanitize puts text where people read it. Users, archives, providers and other
-// nodes choose names and messages, and text has to stay text wherever it is shown: a
-// terminal obeys no part of it, a log or a table gets no more lines, and a shell runs
-// nothing.
+// Package sanitize makes untrusted text safe to display. Names and messages come from users,
+// archives, providers and other instances. They must not be able to send control sequences to a
+// terminal, add lines to a log or a table, or run commands when pasted into a shell.
 //
 // It imports only the standard library, so that every package may use it.
 package sanitize
@@ -16,11 +15,12 @@ import (
 	"unicode/utf8"
 )
 
-// Line returns a text as it can be shown in one line, or in a cell of a table. What cannot
-// be seen, or turns the direction of a line around, is escaped as in JSON.
+// Line returns text in a form that is safe for one line or one table cell. Non-printable
+// characters, including those that change the writing direction, are escaped as in JSON.
 func Line(text string) string { return escape(text, "") }
 
-// Lines is Line for several lines, and for JSON, whose values stay the same.
+// Lines is like Line, but keeps newlines and tabs. Applied to JSON, it does not change the decoded
+// values.
 func Lines(text string) string { return escape(text, "\n\t") }
 
 func escape(text, keep string) string {
@@ -42,7 +42,8 @@ func escape(text, keep string) string {
 	return b.String()
 }
 
-// Writer shows whole texts by Lines. It takes no part of a character.
+// Writer is an io.Writer that passes its input through Lines. A multi-byte character must not be
+// split across two writes.
 type Writer struct{ To io.Writer }
 
 // Write implements io.Writer.
@@ -53,11 +54,12 @@ func (w Writer) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// shellSafePattern has only signs that no shell reads.
+// shellSafePattern matches a word that has no special meaning to a shell and does not start with a
+// dash.
 var shellSafePattern = regexp.MustCompile(`^[A-Za-z0-9._:/@=+][A-Za-z0-9._:/@=+-]*$`)
 
-// Word returns a text that goes into a command for people to copy, or where that is no
-// plain word, what names it: they put it there themselves.
+// ShellArgOrPlaceholder returns text if it is safe as an unquoted argument in a command that users
+// copy. Otherwise it returns placeholder in upper case, for the user to replace.
 func Word(text, placeholder string) string {
 	if shellSafePattern.MatchString(text) {
 		return text

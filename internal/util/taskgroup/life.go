@@ -1,8 +1,7 @@
-// Package taskgroup bounds what runs beside its caller. A [Group] is the lifetime of
-// one thing that starts goroutines: each gets a context that ends with the
-// group, a panic in one is logged and ends nothing else, and Close starts no
-// more and waits for those there are. A panic that escapes a goroutine would end
-// the host, which is an imaging server.
+// Package taskgroup runs goroutines with panic recovery and an orderly shutdown. A component that
+// starts goroutines owns a [Group]. Each task gets a context that is cancelled with the group, and
+// Close rejects new tasks and waits for the running ones. A panic in a task is logged and affects
+// nothing else. Unrecovered, it would crash the host process, which is an imaging server.
 //
 // It imports only the standard library, so that every package may use it.
 package taskgroup
@@ -20,21 +19,20 @@ import (
 	"time"
 )
 
-// Group is a lifetime. Its methods are safe for concurrent use; make one with
-// New.
+// Group is a set of tasks that are cancelled together. Create one with New. Its methods are safe
+// for concurrent use.
 type Group struct {
 	log    *slog.Logger
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	mu      sync.Mutex // held from "not ended" to "counted in", so that Close misses nobody
+	mu      sync.Mutex // held from checking closed to counting a task, so that Close misses none
 	closed  bool
-	running map[string]int // tasks by name
-	idle    chan struct{}  // closed when ended and nothing runs
+	running map[string]int // number of running tasks, by name
+	idle    chan struct{}  // closed when the group is closed and no task is running
 }
 
-// New returns a lifetime that has begun. Panics of its tasks go to log; nil
-// discards them.
+// New returns an open group. Panics of its tasks are written to log, or discarded if log is nil.
 func New(log *slog.Logger) *Group {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -44,18 +42,18 @@ func New(log *slog.Logger) *Group {
 	return g
 }
 
-// Context returns the context that ends with the group, at End or Close.
+// Context returns the context that Cancel and Close cancel.
 func (g *Group) Context() context.Context { return g.ctx }
 
-// Closed reports whether the group has ended, at End or Close.
+// Closed reports whether Cancel or Close has been called.
 func (g *Group) Closed() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.closed
 }
 
-// Go runs task in a goroutine that Close waits for. It reports false, and runs
-// nothing, once the group has ended.
+// Go runs task in a goroutine that Close waits for. If the group is closed, it runs nothing and
+// returns false.
 func (g *Group) Go(name string, task func(ctx context.Context)) bool {
 	done, ok := g.Enter(name)
 	if ok {
@@ -68,9 +66,9 @@ func (g *Group) Go(name string, task func(ctx context.Context)) bool {
 	return ok
 }
 
-// Enter counts the caller's own goroutine in until it calls leave, once. It
-// reports false when the group has ended. Unlike Go it recovers nothing: it is
-// for work whose panic is somebody's answer.
+// Track counts the caller's own goroutine as a task until the caller calls done, which it must do
+// exactly once. If the group is closed, ok is false. Unlike Go, Track does not recover panics: it
+// is for work whose panic has to reach the caller.
 func (g *Group) Enter(name string) (done func(), ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -88,13 +86,13 @@ func (g *Group) finishTask(name string) {
 		delete(g.running, name)
 	}
 	if g.closed && len(g.running) == 0 {
-		close(g.idle) // for the last only: nothing enters any more
+		close(g.idle) // This happens only once, because a closed group accepts no tasks.
 	}
 }
 
-// End ends the context and starts nothing more, without waiting. It is for who
-// must do something between the two, such as closing what a task reads from;
-// Close follows.
+// Cancel cancels the context and rejects new tasks, but does not wait. It is for callers that must
+// act between cancelling and waiting, for example to close a connection that a task reads from.
+// They call Close afterwards.
 func (g *Group) End() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -108,8 +106,8 @@ func (g *Group) End() {
 	}
 }
 
-// Close ends the group and waits for its tasks, no longer than ctx allows; its
-// error names those that still run. It may be called again, to go on waiting.
+// Close cancels the group and waits for its tasks. If ctx is done first, the error names the tasks
+// that are still running. Close may be called again to continue waiting.
 func (g *Group) Close(ctx context.Context) error {
 	g.End()
 	select {
@@ -124,7 +122,7 @@ func (g *Group) Close(ctx context.Context) error {
 	return fmt.Errorf("still running: %s: %w", strings.Join(running, ", "), ctx.Err())
 }
 
-// runningTasks names the tasks that run, and how many of each.
+// runningTasks returns the names of the running tasks, each with its count.
 func (g *Group) runningTasks() (names []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -134,9 +132,9 @@ func (g *Group) runningTasks() (names []string) {
 	return names
 }
 
-// Each calls task for all items in parallel, at most limit at a time and all at
-// once when limit is 0, and returns when the last has ended: who waits for the
-// caller has waited for them. A panic in one is logged; the others go on.
+// ForEach calls task for all items in parallel, at most limit at a time, or all at once if limit is
+// 0. It returns when all calls have returned, so no goroutine outlives it. A panic in one call is
+// logged, and the others continue.
 func Each[T any](log *slog.Logger, name string, limit int, items []T, task func(T)) {
 	if limit <= 0 {
 		limit = len(items)
@@ -154,7 +152,7 @@ func Each[T any](log *slog.Logger, name string, limit int, items []T, task func(
 	all.Wait()
 }
 
-// Sleep waits for d, and reports false where ctx ended before.
+// Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -166,17 +164,16 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Recover is deferred where a panic must go no further. It logs where the panic
-// was, and Panic of its value. The stack holds no text of values either. A nil log
-// discards it.
+// Recover stops a panic and must be called with defer. It logs the stack, which does not contain
+// the text of any value, and the result of DescribePanic. If log is nil, the panic is discarded.
 func Recover(log *slog.Logger, name string) {
 	if v := recover(); v != nil && log != nil {
 		log.Error("task panicked", "task", name, "panic", Panic(v), "stack", string(debug.Stack()))
 	}
 }
 
-// Panic says of a recovered value the text of a runtime error or else only the
-// type: what a panic carries may be a token.
+// DescribePanic returns a description of a recovered value that is safe to log: the message of a
+// runtime error, or otherwise only the type. The value itself might contain a token.
 func Panic(v any) string {
 	if err, ok := v.(runtime.Error); ok {
 		return err.Error()

@@ -22,7 +22,7 @@ func TestClose_CancelsTheContextAndWaitsForTasks(t *testing.T) {
 		var done atomic.Bool
 		started := g.Go("slow", func(ctx context.Context) {
 			<-ctx.Done()
-			time.Sleep(time.Second) // what it does to finish
+			time.Sleep(time.Second) // simulates cleanup work
 			done.Store(true)
 		})
 		if !started || g.Closed() {
@@ -85,7 +85,8 @@ func TestGo_RunsNothingAfterCancel(t *testing.T) {
 	}
 }
 
-// Close misses no task that Go has promised to run; the race detector watches.
+// Close must wait for every task that Go has accepted. This test is most useful with the race
+// detector.
 func TestGo_DuringClose(t *testing.T) {
 	for range 200 {
 		g := taskgroup.New(nil)
@@ -141,7 +142,7 @@ func TestGo_LogsAPanicWithItsStackButNotItsValue(t *testing.T) {
 			g := taskgroup.New(slog.New(slog.NewTextHandler(&log, nil)))
 			g.Go("the task", c.task)
 			if err := g.Close(t.Context()); err != nil {
-				t.Fatal(err) // a panic must be counted out
+				t.Fatal(err) // A task that has panicked must count as finished.
 			}
 			for _, want := range []string{c.want, `task="the task"`, "life_test.go"} {
 				if !strings.Contains(log.String(), want) {
