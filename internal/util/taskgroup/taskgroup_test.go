@@ -144,7 +144,7 @@ func TestGo_LogsAPanicWithItsStackButNotItsValue(t *testing.T) {
 			if err := g.Close(t.Context()); err != nil {
 				t.Fatal(err) // A task that has panicked must count as finished.
 			}
-			for _, want := range []string{c.want, `task="the task"`, "life_test.go"} {
+			for _, want := range []string{c.want, `task="the task"`, "taskgroup_test.go"} {
 				if !strings.Contains(log.String(), want) {
 					t.Errorf("%q is missing in %s", want, log.String())
 				}
