@@ -13,8 +13,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// apache starts Debian's Apache with these directives and returns its address.
-func apache(t *testing.T, directives string, modules ...string) (addr string) {
+// startApache starts Debian's Apache with these directives and returns its address.
+func startApache(t *testing.T, directives string, modules ...string) (addr string) {
 	t.Helper()
 	testenv.Command(t, "apache2")
 	port, err := freeport.Take()
@@ -30,15 +30,15 @@ func apache(t *testing.T, directives string, modules ...string) (addr string) {
 	}
 	file := filepath.Join(dir, "conf")
 	must(t, os.WriteFile(file, []byte(strings.Join(conf, "\n")+"\n"+directives), 0o600))
-	said := &syncBuffer{}
+	output := &syncBuffer{}
 	cmd := exec.CommandContext(t.Context(), "apache2", "-X", "-f", file) //nolint:gosec // the test's own file
-	cmd.Stdout, cmd.Stderr = said, said
+	cmd.Stdout, cmd.Stderr = output, output
 	must(t, cmd.Start())
 	t.Cleanup(func() { cmd.Wait() })
 	eventually(t, func() error {
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", addr)
 		if err != nil {
-			return fmt.Errorf("%w; apache says %s", err, said)
+			return fmt.Errorf("%w; apache says %s", err, output)
 		}
 		return conn.Close()
 	})

@@ -58,15 +58,15 @@ type busyState struct {
 	refusesUnread bool // the last refusal came before any of the request body was sent
 	retrying      int  // transfers that have been refused and will be sent again
 
-	queue      []*waiter
+	queue      []*queuedTransfer
 	probeTimer *time.Timer // nil while the queue is empty
 	probeAt    time.Time
 	probePause time.Duration
 	probes     int // released since the last refusal or success
 }
 
-// waiter is a transfer in the queue of a busyState.
-type waiter struct {
+// queuedTransfer is a transfer in the queue of a busyState.
+type queuedTransfer struct {
 	released chan struct{}
 	heldBack bool // the transfer is an unsent upload that could not be repeated after a refusal
 }
@@ -114,7 +114,7 @@ func (s *busyState) beginOutage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.firstRefusal.IsZero() {
-		s.firstRefusal = earlier(s.firstRefusal, s.lastRefusal.Add(-maxBusyWait))
+		s.firstRefusal = earlierTime(s.firstRefusal, s.lastRefusal.Add(-maxBusyWait))
 	}
 }
 
@@ -151,7 +151,7 @@ func (s *busyState) endangersUploadsLocked() bool {
 }
 
 // enqueue adds a waiter. The caller must call dequeue when it stops waiting.
-func (s *busyState) enqueue(w *waiter) {
+func (s *busyState) enqueue(w *queuedTransfer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w.heldBack && !s.endangersUploadsLocked() {
@@ -163,7 +163,7 @@ func (s *busyState) enqueue(w *waiter) {
 }
 
 // dequeue removes a waiter, unless it has been released.
-func (s *busyState) dequeue(w *waiter) {
+func (s *busyState) dequeue(w *queuedTransfer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i := slices.Index(s.queue, w); i >= 0 {
@@ -181,10 +181,10 @@ func (s *busyState) releaseLocked(n int) {
 	s.queue = slices.Delete(s.queue, 0, n)
 }
 
-// probe releases a waiter to find out whether the archive has recovered. If earlier probes have
+// releaseProbes releases a waiter to find out whether the archive has recovered. If earlier probes have
 // not been refused, the archive is working on them, which can take an hour. Their number then
 // doubles, so that the queue does not wait for their end.
-func (s *busyState) probe() {
+func (s *busyState) releaseProbes() {
 	defer taskgroup.Recover(s.log, "probe of a busy archive")
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -196,7 +196,7 @@ func (s *busyState) probe() {
 		n := min(max(s.probes, 1), len(s.queue))
 		s.releaseLocked(n)
 		s.probes += n
-	} else if i := slices.IndexFunc(s.queue, func(w *waiter) bool { return !w.heldBack }); i >= 0 {
+	} else if i := slices.IndexFunc(s.queue, func(w *queuedTransfer) bool { return !w.heldBack }); i >= 0 {
 		close(s.queue[i].released)
 		s.queue = slices.Delete(s.queue, i, i+1)
 		s.probes++
@@ -217,7 +217,7 @@ func (s *busyState) resetProbesLocked(now time.Time) {
 func (s *busyState) scheduleProbeLocked() {
 	switch {
 	case len(s.queue) > 0 && s.probeTimer == nil:
-		s.probeTimer = time.AfterFunc(time.Until(s.probeAt), s.probe)
+		s.probeTimer = time.AfterFunc(time.Until(s.probeAt), s.releaseProbes)
 	case len(s.queue) > 0:
 		s.probeTimer.Reset(time.Until(s.probeAt))
 	case s.probeTimer != nil:

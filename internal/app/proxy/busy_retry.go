@@ -33,18 +33,18 @@ type busyRetry struct {
 // safely receive the request twice, because it changes nothing or stores the same instances.
 func (u *upstream) busyStateFor(operation string) *busyState {
 	switch operation {
-	case opStore:
-		return &u.manners.uploads
-	case opQuery, opRetrieve:
-		return &u.manners.queries
+	case OpStore:
+		return &u.quirks.uploads
+	case OpQuery, OpRetrieve:
+		return &u.quirks.queries
 	}
 	return nil
 }
 
 // holdBackIfUnrepeatable delays the first attempt of an upload that a busy archive would read
 // and then refuse, unless the whole upload fits into the replay buffer.
-func (x *exchange) holdBackIfUnrepeatable(ctx context.Context) {
-	if x.body == nil || x.xfer.operation != opStore {
+func (x *upstreamRequest) holdBackIfUnrepeatable(ctx context.Context) {
+	if x.body == nil || x.transfer.operation != OpStore {
 		return
 	}
 	outageAt, endangered := x.retry.state.endangersUploads()
@@ -52,31 +52,31 @@ func (x *exchange) holdBackIfUnrepeatable(ctx context.Context) {
 		return
 	}
 	if deadline := x.waitDeadline(outageAt); time.Now().Before(deadline) && x.acquireWaitSlot(ctx) {
-		x.wait(&waiter{heldBack: true}, 0, deadline)
+		x.waitForRetry(&queuedTransfer{heldBack: true}, 0, deadline)
 	}
 }
 
 // retryIfBusy records a response in the archive's state. If the response is a refusal and the
 // request can be repeated, retryIfBusy discards the response, waits, and returns true.
-func (x *exchange) retryIfBusy(ctx context.Context, resp *http.Response) bool {
+func (x *upstreamRequest) retryIfBusy(ctx context.Context, resp *http.Response) bool {
 	r := &x.retry
 	if resp.StatusCode != http.StatusTooManyRequests && resp.StatusCode != http.StatusServiceUnavailable {
 		x.endRetries(resp.StatusCode < http.StatusInternalServerError)
 		return false
 	}
 	r.refusals++
-	x.up.manners.ask.Store(true) // The archive can then refuse later uploads before they begin.
+	x.up.quirks.needsExpect.Store(true) // The archive can then refuse later uploads before they begin.
 	if r.state == nil {
 		return false
 	}
-	bodyUnread := x.answeredEarly.Load()
+	bodyUnread := x.respondedEarly.Load()
 	outageAt, shouldLog := r.state.recordRefusal(busyRefusal{firstAttempt: r.refusals == 1, bodyUnread: bodyUnread})
 	if shouldLog {
 		x.up.proxy.cfg.Log.Warn("archive is busy; transfers to it wait for up to a minute", "server", x.up.Name, "status", resp.StatusCode)
 	}
 	deadline, requested := x.waitDeadline(outageAt), retryAfter(resp, time.Now())
 	// A failed Rewind would cut the upload off, and with it the response that the caller needs.
-	if time.Until(deadline) <= requested || x.body != nil && !x.body.whole() || !x.acquireWaitSlot(ctx) {
+	if time.Until(deadline) <= requested || x.body != nil && !x.body.canRewind() || !x.acquireWaitSlot(ctx) {
 		return false
 	}
 	// A 429 says that the request was not processed. A 503 can come from a gateway that gave up
@@ -90,24 +90,24 @@ func (x *exchange) retryIfBusy(ctx context.Context, resp *http.Response) bool {
 		r.retrying = true
 		r.state.addRetrying(1)
 	}
-	discard(resp)
-	x.wait(&waiter{}, requested, deadline)
+	discardResponse(resp)
+	x.waitForRetry(&queuedTransfer{}, requested, deadline)
 	return true
 }
 
 // waitDeadline returns the time of the transfer's last attempt.
-func (x *exchange) waitDeadline(outageAt time.Time) time.Time {
+func (x *upstreamRequest) waitDeadline(outageAt time.Time) time.Time {
 	r := &x.retry
 	if r.deadline.IsZero() {
 		r.deadline = time.Now().Add(maxBusyWait)
-		if until := x.xfer.until; !until.IsZero() {
-			r.deadline = earlier(r.deadline, until.Add(-timeoutMargin))
+		if until := x.transfer.callerDeadline; !until.IsZero() {
+			r.deadline = earlierTime(r.deadline, until.Add(-timeoutMargin))
 		}
 	}
-	return earlier(r.deadline, outageAt)
+	return earlierTime(r.deadline, outageAt)
 }
 
-func earlier(a, b time.Time) time.Time {
+func earlierTime(a, b time.Time) time.Time {
 	if b.Before(a) {
 		return b
 	}
@@ -115,7 +115,7 @@ func earlier(a, b time.Time) time.Time {
 }
 
 // acquireWaitSlot reports whether the host can afford to let this transfer wait.
-func (x *exchange) acquireWaitSlot(ctx context.Context) bool {
+func (x *upstreamRequest) acquireWaitSlot(ctx context.Context) bool {
 	limiter := x.up.proxy.waits
 	if limiter.hostOverloaded() {
 		// If waiting resumed whenever a thread became free, Orthanc's backlog would never shrink.
@@ -128,22 +128,22 @@ func (x *exchange) acquireWaitSlot(ctx context.Context) bool {
 	return x.retry.slot != nil && x.retry.slot.ctx.Err() == nil
 }
 
-func (x *exchange) waitPriority() waitPriority {
+func (x *upstreamRequest) waitPriority() waitPriority {
 	switch {
-	case x.xfer.operation != opStore:
+	case x.transfer.operation != OpStore:
 		return forQuery
-	case x.up.proxy.cfg.isOrthancs(x.req):
+	case x.up.proxy.cfg.isFromOrthancClient(x.req):
 		return forJobUpload
 	}
 	return forUpload
 }
 
-// wait sleeps for the time that the archive has requested, and then queues until it is released.
+// waitForRetry sleeps for the time that the archive has requested, and then queues until it is released.
 // It returns early at the deadline, or if the transfer loses its slot. The transfer then makes a
 // last attempt, which gets the caller a current response from the archive.
-func (x *exchange) wait(w *waiter, requested time.Duration, deadline time.Time) {
-	x.xfer.dog.off()
-	defer x.xfer.dog.kick()
+func (x *upstreamRequest) waitForRetry(w *queuedTransfer, requested time.Duration, deadline time.Time) {
+	x.transfer.watchdog.stop()
+	defer x.transfer.watchdog.reset()
 	r := &x.retry
 	x.overload.watch(overloadPollInterval, r.slot.revoke)
 	defer x.overload.stop()
@@ -165,7 +165,7 @@ func (x *exchange) wait(w *waiter, requested time.Duration, deadline time.Time) 
 
 // endRetries frees what the transfer held while it waited, and counts it if it was refused.
 // Accepted says whether the archive processed the last attempt.
-func (x *exchange) endRetries(accepted bool) {
+func (x *upstreamRequest) endRetries(accepted bool) {
 	r := &x.retry
 	if accepted && r.state != nil {
 		r.state.recordSuccess()
@@ -186,7 +186,7 @@ func (x *exchange) endRetries(accepted bool) {
 	if accepted {
 		result = "accepted"
 	}
-	x.xfer.metrics.delayed.WithLabelValues(x.up.Name, result).Inc()
+	x.transfer.metrics.delayed.WithLabelValues(x.up.Name, result).Inc()
 }
 
 // retryAfter returns the pause that a response requests (RFC 9110, 10.2.3), or 0.

@@ -32,7 +32,7 @@ func busyUntil(end *atomic.Int64, retryAfter string, refused *atomic.Int32) http
 func TestBusy_AStreamOfStudiesLosesNone(t *testing.T) {
 	var end atomic.Int64
 	var refused atomic.Int32
-	inBubble(t, busyUntil(&end, "1", &refused), 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, busyUntil(&end, "1", &refused), 0, func(t *testing.T, r *proxyFixture) {
 		end.Store(time.Now().Add(20 * time.Second).UnixNano())
 		var all sync.WaitGroup
 		for i := range int64(40) {
@@ -41,7 +41,7 @@ func TestBusy_AStreamOfStudiesLosesNone(t *testing.T) {
 				size = 20 << 20
 			}
 			all.Go(func() {
-				resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(size))))
+				resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(size))))
 				if resp.StatusCode != http.StatusOK || body != fmt.Sprint(size) {
 					t.Errorf("upload %d: %d %s", i, resp.StatusCode, body)
 				}
@@ -56,7 +56,7 @@ func TestBusy_AStreamOfStudiesLosesNone(t *testing.T) {
 	})
 }
 
-func TestBusy_WhatTakesTooLongIsPassedOnAtOnce(t *testing.T) {
+func TestBusy_RefusalIsForwardedIfTheWaitWouldBeTooLong(t *testing.T) {
 	for name, c := range map[string]struct {
 		retryAfter     string
 		timeout, least time.Duration
@@ -67,13 +67,13 @@ func TestBusy_WhatTakesTooLongIsPassedOnAtOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var end atomic.Int64
-			inBubble(t, busyUntil(&end, c.retryAfter, new(atomic.Int32)), 0, func(t *testing.T, r *rig) {
+			inVirtualTime(t, busyUntil(&end, c.retryAfter, new(atomic.Int32)), 0, func(t *testing.T, r *proxyFixture) {
 				end.Store(time.Now().Add(time.Hour).UnixNano())
 				(*r.proxy.upstreams.Load())["pacs"].Timeout = c.timeout
 				begin := time.Now()
 				resp, _ := r.get("/pacs/studies")
-				want(t, "status", resp.StatusCode, http.StatusServiceUnavailable)
-				want(t, "Retry-After", resp.Header.Get("Retry-After"), c.retryAfter)
+				wantEqual(t, "status", resp.StatusCode, http.StatusServiceUnavailable)
+				wantEqual(t, "Retry-After", resp.Header.Get("Retry-After"), c.retryAfter)
 				if took := time.Since(begin); took < c.least || took > time.Minute {
 					t.Errorf("answered after %v", took)
 				}
@@ -87,7 +87,7 @@ func TestBusy_WhatTakesTooLongIsPassedOnAtOnce(t *testing.T) {
 	}
 }
 
-func TestBusy_DateFarAwayIsNoReasonToHurry(t *testing.T) {
+func TestBusy_DistantRetryAfterDateCausesNoRetry(t *testing.T) {
 	var refused atomic.Int32
 	archive := func(w http.ResponseWriter, _ *http.Request) {
 		if refused.Add(1) < 10 {
@@ -95,17 +95,17 @@ func TestBusy_DateFarAwayIsNoReasonToHurry(t *testing.T) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}
-	inBubble(t, archive, 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, archive, 0, func(t *testing.T, r *proxyFixture) {
 		resp, _ := r.get("/pacs/studies")
-		want(t, "status", resp.StatusCode, http.StatusServiceUnavailable)
-		want(t, "requests", refused.Load(), 1)
+		wantEqual(t, "status", resp.StatusCode, http.StatusServiceUnavailable)
+		wantEqual(t, "requests", refused.Load(), 1)
 	})
 }
 
 // Who waits for another transfer, and then for a third one, has waited for both.
-func TestBusy_WaitingForOthersCounts(t *testing.T) {
+func TestBusy_TimeInTheQueueCountsTowardsTheLimit(t *testing.T) {
 	var end atomic.Int64
-	inBubble(t, busyUntil(&end, "", new(atomic.Int32)), 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, busyUntil(&end, "", new(atomic.Int32)), 0, func(t *testing.T, r *proxyFixture) {
 		end.Store(time.Now().Add(time.Hour).UnixNano())
 		var all sync.WaitGroup
 		for range 20 {
@@ -122,7 +122,7 @@ func TestBusy_WaitingForOthersCounts(t *testing.T) {
 	})
 }
 
-func TestBusy_RefusalOfALargeUploadIsPassedOnWhole(t *testing.T) {
+func TestBusy_RefusalOfALargeUploadIsForwardedCompletely(t *testing.T) {
 	archive := func(w http.ResponseWriter, req *http.Request) {
 		http.NewResponseController(w).EnableFullDuplex()
 		io.CopyN(io.Discard, req.Body, 10<<20)
@@ -132,14 +132,14 @@ func TestBusy_RefusalOfALargeUploadIsPassedOnWhole(t *testing.T) {
 		time.Sleep(time.Second)
 		io.WriteString(w, "busy")
 	}
-	inBubble(t, archive, 0, func(t *testing.T, r *rig) {
-		resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(20<<20))))
-		want(t, "status", resp.StatusCode, http.StatusServiceUnavailable)
-		want(t, "answer", body, "busy")
+	inVirtualTime(t, archive, 0, func(t *testing.T, r *proxyFixture) {
+		resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(20<<20))))
+		wantEqual(t, "status", resp.StatusCode, http.StatusServiceUnavailable)
+		wantEqual(t, "answer", body, "busy")
 	})
 }
 
-func TestBusy_AnswerThatStopsAfterARepetitionEnds(t *testing.T) {
+func TestBusy_StalledResponseAfterARetryTimesOut(t *testing.T) {
 	var times atomic.Int32
 	archive := func(w http.ResponseWriter, req *http.Request) {
 		io.Copy(io.Discard, req.Body)
@@ -150,11 +150,11 @@ func TestBusy_AnswerThatStopsAfterARepetitionEnds(t *testing.T) {
 		http.NewResponseController(w).Flush()
 		<-req.Context().Done()
 	}
-	inBubble(t, archive, time.Minute, func(t *testing.T, r *rig) {
+	inVirtualTime(t, archive, time.Minute, func(t *testing.T, r *proxyFixture) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		begin := time.Now()
-		resp, err := r.front.Client().Transport.RoundTrip(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1000))).WithContext(ctx))
+		resp, err := r.front.Client().Transport.RoundTrip(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(1000))).WithContext(ctx))
 		if err == nil {
 			io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()
@@ -166,24 +166,24 @@ func TestBusy_AnswerThatStopsAfterARepetitionEnds(t *testing.T) {
 }
 
 // An archive that takes the upload of the one that tries is well enough for the others.
-func TestBusy_NobodyWaitsForALongTransfer(t *testing.T) {
+func TestBusy_QueryDoesNotWaitForALongUpload(t *testing.T) {
 	var times atomic.Int32
 	archive := func(_ http.ResponseWriter, req *http.Request) {
 		if io.Copy(io.Discard, req.Body); req.Method == http.MethodPost {
 			time.Sleep(5 * time.Minute)
 		}
 	}
-	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+	inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 		if times.Add(1) == 1 {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}
 		archive(w, req)
-	}, time.Hour, func(t *testing.T, r *rig) {
+	}, time.Hour, func(t *testing.T, r *proxyFixture) {
 		var upload sync.WaitGroup
 		upload.Go(func() {
-			resp, _ := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1000))))
-			want(t, "status of the upload", resp.StatusCode, http.StatusOK)
+			resp, _ := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(1000))))
+			wantEqual(t, "status of the upload", resp.StatusCode, http.StatusOK)
 		})
 		time.Sleep(time.Second)
 		begin := time.Now()
@@ -196,28 +196,28 @@ func TestBusy_NobodyWaitsForALongTransfer(t *testing.T) {
 }
 
 // An archive may be full, and answer queries.
-func TestBusy_ArchiveThatTakesNoUploadsCountsAsClosedForThem(t *testing.T) {
-	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+func TestBusy_SuccessfulQueriesDoNotEndAnUploadOutage(t *testing.T) {
+	inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 		if req.Method == http.MethodPost {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
-	}, 0, func(t *testing.T, r *rig) {
+	}, 0, func(t *testing.T, r *proxyFixture) {
 		var took time.Duration
 		for range 2 {
 			begin := time.Now()
-			r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1000))))
+			r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(1000))))
 			took = time.Since(begin)
 			r.get("/pacs/studies")
 		}
 		if took > time.Second {
 			t.Errorf("after a minute an upload still waits for %v", took)
 		}
-		want(t, "lines about it", strings.Count(r.log.String(), "archive is busy"), 1)
+		wantEqual(t, "lines about it", strings.Count(r.log.String(), "archive is busy"), 1)
 	})
 }
 
-// instantly is the limit for a request that must not wait. It allows for the simulated network.
-const instantly = 500 * time.Millisecond
+// noWaitLimit is the limit for a request that must not wait. It allows for the simulated network.
+const noWaitLimit = 500 * time.Millisecond
 
 // switchableArchive reads each request completely, as nginx does. It then answers 503 while it is
 // down, and always to requests about study 666.
@@ -244,35 +244,35 @@ func (a *switchableArchive) goDownFor(d time.Duration) {
 
 func TestBusy_OutageEndsWithASuccessOrAfterFiveQuietMinutes(t *testing.T) {
 	for name, c := range map[string]struct {
-		meanwhile func(r *rig, archive *switchableArchive)
+		meanwhile func(r *proxyFixture, archive *switchableArchive)
 		status    int
 	}{
-		"four quiet minutes": {func(*rig, *switchableArchive) { time.Sleep(4 * time.Minute) }, http.StatusServiceUnavailable},
-		"five quiet minutes": {func(*rig, *switchableArchive) { time.Sleep(5 * time.Minute) }, http.StatusOK},
-		"a refusal every four minutes": {func(r *rig, _ *switchableArchive) {
+		"four quiet minutes": {func(*proxyFixture, *switchableArchive) { time.Sleep(4 * time.Minute) }, http.StatusServiceUnavailable},
+		"five quiet minutes": {func(*proxyFixture, *switchableArchive) { time.Sleep(5 * time.Minute) }, http.StatusOK},
+		"a refusal every four minutes": {func(r *proxyFixture, _ *switchableArchive) {
 			for range 3 {
 				time.Sleep(4 * time.Minute)
 				r.upload("/pacs/studies", 1000)
 			}
 		}, http.StatusServiceUnavailable},
-		"a successful upload": {func(r *rig, archive *switchableArchive) {
+		"a successful upload": {func(r *proxyFixture, archive *switchableArchive) {
 			archive.down.Store(false)
 			r.upload("/pacs/studies", 1000)
 		}, http.StatusOK},
-		"a successful query": {func(r *rig, archive *switchableArchive) {
+		"a successful query": {func(r *proxyFixture, archive *switchableArchive) {
 			archive.down.Store(false)
 			r.query("/pacs/studies")
 		}, http.StatusServiceUnavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
 			archive := new(switchableArchive)
-			inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+			inVirtualTime(t, archive.ServeHTTP, 0, func(t *testing.T, r *proxyFixture) {
 				archive.down.Store(true)
 				r.upload("/pacs/studies", 1000).expect(t, "first upload", http.StatusServiceUnavailable, time.Minute)
-				r.upload("/pacs/studies", 1000).expect(t, "upload in the outage", http.StatusServiceUnavailable, instantly)
+				r.upload("/pacs/studies", 1000).expect(t, "upload in the outage", http.StatusServiceUnavailable, noWaitLimit)
 				c.meanwhile(r, archive)
 				archive.goDownFor(20 * time.Second)
-				want(t, "status of an upload during 20 s of refusals", r.upload("/pacs/studies", 1000).status, c.status)
+				wantEqual(t, "status of an upload during 20 s of refusals", r.upload("/pacs/studies", 1000).status, c.status)
 			})
 		})
 	}
@@ -280,7 +280,7 @@ func TestBusy_OutageEndsWithASuccessOrAfterFiveQuietMinutes(t *testing.T) {
 
 func TestBusy_IsolatedRefusalsAreNoOutage(t *testing.T) {
 	archive := new(switchableArchive)
-	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, archive.ServeHTTP, 0, func(t *testing.T, r *proxyFixture) {
 		r.upload("/pacs/studies/666", 9<<20).expect(t, "upload that is too large to repeat", http.StatusServiceUnavailable, time.Minute)
 		time.Sleep(2 * time.Minute)
 		archive.goDownFor(20 * time.Second)
@@ -290,7 +290,7 @@ func TestBusy_IsolatedRefusalsAreNoOutage(t *testing.T) {
 
 func TestBusy_RefusedRequestsDoNotDelayOthers(t *testing.T) {
 	archive := new(switchableArchive)
-	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, archive.ServeHTTP, 0, func(t *testing.T, r *proxyFixture) {
 		var refused sync.WaitGroup
 		for range 3 {
 			refused.Go(func() { r.query("/pacs/studies/666") })
@@ -298,8 +298,8 @@ func TestBusy_RefusedRequestsDoNotDelayOthers(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		for range 500 {
-			r.query("/pacs/studies/1").expect(t, "query", http.StatusOK, instantly)
-			r.upload("/pacs/studies/1", 1000).expect(t, "upload", http.StatusOK, instantly)
+			r.query("/pacs/studies/1").expect(t, "query", http.StatusOK, noWaitLimit)
+			r.upload("/pacs/studies/1", 1000).expect(t, "upload", http.StatusOK, noWaitLimit)
 			time.Sleep(10 * time.Millisecond)
 		}
 		r.upload("/pacs/studies/1", 9<<20).expect(t, "upload that cannot be repeated", http.StatusOK, 5*time.Second)
@@ -312,7 +312,7 @@ func TestBusy_RefusedRequestsDoNotDelayOthers(t *testing.T) {
 
 func TestBusy_UnrepeatableUploadIsHeldBackFromAnArchiveThatReadsBeforeRefusing(t *testing.T) {
 	archive := new(switchableArchive)
-	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, archive.ServeHTTP, 0, func(t *testing.T, r *proxyFixture) {
 		archive.goDownFor(20 * time.Second)
 		var all sync.WaitGroup
 		for _, size := range []int64{7 << 20, 12 << 20, 7 << 20, 12 << 20} {
@@ -323,7 +323,7 @@ func TestBusy_UnrepeatableUploadIsHeldBackFromAnArchiveThatReadsBeforeRefusing(t
 		}
 		all.Wait()
 		synctest.Wait()
-		want(t, "replay memory in use", r.replayBytesInUse(), 0)
+		wantEqual(t, "replay memory in use", r.replayBytesInUse(), 0)
 	})
 }
 
@@ -331,11 +331,11 @@ func TestBusy_UnrepeatableUploadIsHeldBackFromAnArchiveThatReadsBeforeRefusing(t
 func TestBusy_AThousandUploadsSurviveTwentySecondsOfRefusals(t *testing.T) {
 	archive := new(switchableArchive)
 	var requests atomic.Int64
-	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+	inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 		archive.ServeHTTP(w, req)
 		// Responses at the same instant would overflow the accept queue of the simulated network.
 		time.Sleep(time.Duration(requests.Add(1)))
-	}, 0, func(t *testing.T, r *rig) {
+	}, 0, func(t *testing.T, r *proxyFixture) {
 		archive.goDownFor(20 * time.Second)
 		var all sync.WaitGroup
 		for range 1000 {
@@ -351,7 +351,7 @@ func TestBusy_BacklogKeepsAnArchiveWithAConcurrencyLimitBusy(t *testing.T) {
 	for _, retryAfter := range []string{"", "1"} {
 		t.Run("Retry-After="+retryAfter, func(t *testing.T) {
 			var active atomic.Int32
-			inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+			inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 				io.Copy(io.Discard, req.Body)
 				defer active.Add(-1)
 				if active.Add(1) <= concurrency {
@@ -360,7 +360,7 @@ func TestBusy_BacklogKeepsAnArchiveWithAConcurrencyLimitBusy(t *testing.T) {
 				}
 				w.Header().Set("Retry-After", retryAfter)
 				w.WriteHeader(http.StatusTooManyRequests)
-			}, 0, func(t *testing.T, r *rig) {
+			}, 0, func(t *testing.T, r *proxyFixture) {
 				var all sync.WaitGroup
 				for range uploads {
 					all.Go(func() {
@@ -369,7 +369,7 @@ func TestBusy_BacklogKeepsAnArchiveWithAConcurrencyLimitBusy(t *testing.T) {
 					time.Sleep(time.Microsecond)
 				}
 				all.Wait()
-				want(t, "warnings", strings.Count(r.log.String(), "archive is busy"), 1)
+				wantEqual(t, "warnings", strings.Count(r.log.String(), "archive is busy"), 1)
 			})
 		})
 	}
@@ -377,13 +377,13 @@ func TestBusy_BacklogKeepsAnArchiveWithAConcurrencyLimitBusy(t *testing.T) {
 
 func TestBusy_RefusalIsRetriedWhileOtherUploadsSucceed(t *testing.T) {
 	var seen sync.Map
-	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+	inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 		io.Copy(io.Discard, req.Body)
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second))) // All responses leave together.
 		if _, again := seen.LoadOrStore(req.URL.Path, true); !again && strings.HasSuffix(req.URL.Path, ".1") {
 			w.WriteHeader(http.StatusTooManyRequests)
 		}
-	}, 0, func(t *testing.T, r *rig) {
+	}, 0, func(t *testing.T, r *proxyFixture) {
 		var all sync.WaitGroup
 		for i := range 100 {
 			all.Go(func() {
@@ -396,19 +396,19 @@ func TestBusy_RefusalIsRetriedWhileOtherUploadsSucceed(t *testing.T) {
 
 func TestBusy_RetryAfterIsObeyedDespiteOtherSuccesses(t *testing.T) {
 	var attempts atomic.Int32
-	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+	inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 		if strings.HasSuffix(req.URL.Path, "/666") && attempts.Add(1) == 1 {
 			w.Header().Set("Retry-After", "30")
 			w.WriteHeader(http.StatusTooManyRequests)
 		}
-	}, 0, func(t *testing.T, r *rig) {
+	}, 0, func(t *testing.T, r *proxyFixture) {
 		var refused sync.WaitGroup
 		refused.Go(func() { r.query("/pacs/studies/666").expect(t, "refused query", http.StatusOK, 31*time.Second) })
 		for range 29 {
 			time.Sleep(time.Second)
 			r.query("/pacs/studies/1")
 		}
-		want(t, "attempts within the pause", attempts.Load(), 1)
+		wantEqual(t, "attempts within the pause", attempts.Load(), 1)
 		refused.Wait()
 	})
 }
@@ -416,30 +416,30 @@ func TestBusy_RetryAfterIsObeyedDespiteOtherSuccesses(t *testing.T) {
 func TestBusy_QueueDoesNotWaitForTheEndOfSlowUploads(t *testing.T) {
 	var down atomic.Bool
 	var begun atomic.Int32
-	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+	inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 		if io.Copy(io.Discard, req.Body); down.Load() {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}
 		begun.Add(1)
 		time.Sleep(4 * time.Minute)
-	}, 0, func(t *testing.T, r *rig) {
+	}, 0, func(t *testing.T, r *proxyFixture) {
 		down.Store(true)
 		var all sync.WaitGroup
 		for range 16 {
 			all.Go(func() { r.upload("/pacs/studies", 1000) })
 		}
-		time.Sleep(instantly)
+		time.Sleep(noWaitLimit)
 		down.Store(false)
 		time.Sleep(20 * time.Second)
-		want(t, "uploads that the archive works on", begun.Load(), 16)
+		wantEqual(t, "uploads that the archive works on", begun.Load(), 16)
 		all.Wait()
 	})
 }
 
 func TestBusy_CallerWithAShortTimeoutGetsTheArchivesResponse(t *testing.T) {
 	archive := new(switchableArchive)
-	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, archive.ServeHTTP, 0, func(t *testing.T, r *proxyFixture) {
 		(*r.proxy.upstreams.Load())["pacs"].Timeout = 10 * time.Second
 		r.query("/pacs/studies/666").expect(t, "query", http.StatusServiceUnavailable, 10*time.Second)
 	})
@@ -447,7 +447,7 @@ func TestBusy_CallerWithAShortTimeoutGetsTheArchivesResponse(t *testing.T) {
 
 func TestBusy_OnlyProbesAreLostIfNoUploadCanBeRepeated(t *testing.T) {
 	archive := new(switchableArchive)
-	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, archive.ServeHTTP, 0, func(t *testing.T, r *proxyFixture) {
 		archive.goDownFor(20 * time.Second)
 		lost := 0
 		for range 30 { // One of Orthanc's job workers sends the next study when the previous one has failed.
@@ -464,23 +464,23 @@ func TestBusy_OnlyProbesAreLostIfNoUploadCanBeRepeated(t *testing.T) {
 func TestBusy_TransfersThatHaveWaitedUseTheCurrentToken(t *testing.T) {
 	archive := new(switchableArchive)
 	var replaced atomic.Bool
-	inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+	inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 		if req.Method == http.MethodGet {
-			gate("token-2", 0, size)(w, req)
+			acceptOnlyToken("token-2", 0, echoSizeAndChecksum)(w, req)
 			return
 		}
 		if token := req.Header.Get("Authorization"); replaced.Load() && token != "Bearer token-2" {
 			t.Errorf("an upload carried %q after its replacement", token)
 		}
 		archive.ServeHTTP(w, req)
-	}, 0, func(t *testing.T, r *rig) {
+	}, 0, func(t *testing.T, r *proxyFixture) {
 		archive.goDownFor(20 * time.Second)
 		var all sync.WaitGroup
 		for _, size := range []int64{500, 2000} { // The second upload is held back.
 			all.Go(func() { r.upload("/pacs/studies", size).expect(t, "upload", http.StatusOK, time.Minute) })
 			time.Sleep(time.Second)
 		}
-		r.query("/pacs/studies").expect(t, "query that replaces the token", http.StatusOK, instantly)
+		r.query("/pacs/studies").expect(t, "query that replaces the token", http.StatusOK, noWaitLimit)
 		replaced.Store(true)
 		all.Wait()
 	}, func(c *Config, _ *TransportConfig) { c.ReplayBytes = 1000 })

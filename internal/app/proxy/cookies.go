@@ -8,23 +8,23 @@ import (
 	"strings"
 )
 
-// cookies are those of one archive. Browsers keep them by the name of a host, whatever
+// cookieNamespace are those of one archive. Browsers keep them by the name of a host, whatever
 // listens there: so the archive's own, by which a balancer finds the same machine again,
 // have a beginning here that tells them from all others, and only those go out.
-type cookies struct{ beginning string }
+type cookieNamespace struct{ prefix string }
 
-func cookiesOf(u *Upstream) cookies {
+func newCookieNamespace(u *Upstream) cookieNamespace {
 	sum := sha256.Sum256([]byte(u.Name + "\n" + u.URL.String()))
-	return cookies{"orthanc-oauth-archive-" + hex.EncodeToString(sum[:6]) + "-"}
+	return cookieNamespace{"orthanc-oauth-archive-" + hex.EncodeToString(sum[:6]) + "-"}
 }
 
-// outward adds to a request's header those of the caller's cookies that the archive has
+// addToRequest adds to a request's header those of the caller's cookies that the archive has
 // set, after the configured ones.
-func (c cookies) outward(h, from http.Header) {
+func (c cookieNamespace) addToRequest(h, from http.Header) {
 	all := slices.Clip(h["Cookie"])
 	for _, line := range from["Cookie"] {
 		for pair := range strings.SplitSeq(line, ";") {
-			if own, ok := strings.CutPrefix(strings.TrimSpace(pair), c.beginning); ok {
+			if own, ok := strings.CutPrefix(strings.TrimSpace(pair), c.prefix); ok {
 				all = append(all, own)
 			}
 		}
@@ -34,15 +34,15 @@ func (c cookies) outward(h, from http.Header) {
 	}
 }
 
-// homeward returns the archive's Set-Cookie headers as the caller gets them. Its paths and
+// rewriteSetCookie returns the archive's Set-Cookie headers as the caller gets them. Its paths and
 // domains are not those of this host.
-func (c cookies) homeward(set []string, secure bool) (renamed []string) {
+func (c cookieNamespace) rewriteSetCookie(set []string, secure bool) (renamed []string) {
 	for _, line := range set {
 		parts := strings.Split(line, ";")
 		if name, _, ok := strings.Cut(parts[0], "="); !ok || strings.TrimSpace(name) == "" {
 			continue
 		}
-		own := []string{c.beginning + strings.TrimSpace(parts[0])}
+		own := []string{c.prefix + strings.TrimSpace(parts[0])}
 		for _, attribute := range parts[1:] {
 			switch name, _, _ := strings.Cut(strings.TrimSpace(attribute), "="); strings.ToLower(name) {
 			case "expires", "max-age":

@@ -8,21 +8,21 @@ type Day struct {
 	Failed [24]int `json:"failed"`
 }
 
-// day is a Day that goes on.
-type day struct {
+// uploadWindow is a Day that goes on.
+type uploadWindow struct {
 	Day
-	hour int64 // the last one, since 1970
+	lastHour int64 // the last one, since 1970
 }
 
-// hours returns the counts, without what is too old by now.
-func (d *day) hours(now time.Time) *Day {
+// advanceTo returns the counts, without what is too old by now.
+func (d *uploadWindow) advanceTo(now time.Time) *Day {
 	hour := now.Unix() / 3600
-	if over := min(hour-d.hour, int64(len(d.Sent))); over > 0 {
+	if elapsed := min(hour-d.lastHour, int64(len(d.Sent))); elapsed > 0 {
 		for _, counts := range []*[24]int{&d.Sent, &d.Failed} {
-			copy(counts[:], counts[over:])
-			clear(counts[int64(len(counts))-over:])
+			copy(counts[:], counts[elapsed:])
+			clear(counts[int64(len(counts))-elapsed:])
 		}
-		d.hour = hour
+		d.lastHour = hour
 	}
 	return &d.Day
 }

@@ -45,10 +45,10 @@ func (u *upstream) droppedHeaders(r *http.Request) []string {
 	var identities, others []string
 	for name := range r.Header {
 		switch {
-		case u.configures(name), name == "Cookie" && u.ownsAllCookies(r):
-		case !cfg.isOrthancs(r) && cfg.identifies(name):
+		case u.setsHeader(name), name == "Cookie" && u.ownsAllCookies(r):
+		case !cfg.isFromOrthancClient(r) && cfg.isIdentityHeader(name):
 			identities = append(identities, name)
-		case misleads(name):
+		case isOverrideHeader(name):
 			others = append(others, name)
 		}
 	}
@@ -57,8 +57,8 @@ func (u *upstream) droppedHeaders(r *http.Request) []string {
 	return append(identities, others...)
 }
 
-// configures reports whether the server's HttpHeaders set a header.
-func (u *upstream) configures(header string) bool {
+// setsHeader reports whether the server's HttpHeaders set a header.
+func (u *upstream) setsHeader(header string) bool {
 	for name := range u.Headers {
 		if strings.EqualFold(name, header) {
 			return true
@@ -70,5 +70,5 @@ func (u *upstream) configures(header string) bool {
 // ownsAllCookies reports whether the archive itself has set all cookies of a request. Those
 // are forwarded.
 func (u *upstream) ownsAllCookies(r *http.Request) bool {
-	return !slices.ContainsFunc(r.Cookies(), func(c *http.Cookie) bool { return !strings.HasPrefix(c.Name, u.cookies.beginning) })
+	return !slices.ContainsFunc(r.Cookies(), func(c *http.Cookie) bool { return !strings.HasPrefix(c.Name, u.cookies.prefix) })
 }

@@ -30,7 +30,7 @@ func TestDuplicates_CountAsStoredOnlyIfAnEarlierAttemptMayHaveStoredThem(t *test
 	} {
 		t.Run(name, func(t *testing.T) {
 			var attempts atomic.Int32
-			inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+			inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 				attempt := int(attempts.Add(1)) - 1
 				if attempt < len(c.refusals) && c.refusals[attempt] == atHeader {
 					w.WriteHeader(http.StatusServiceUnavailable)
@@ -44,16 +44,16 @@ func TestDuplicates_CountAsStoredOnlyIfAnEarlierAttemptMayHaveStoredThem(t *test
 				w.Header().Set("Content-Type", "application/dicom+json")
 				w.WriteHeader(http.StatusConflict)
 				io.WriteString(w, oneDuplicate)
-			}, 0, func(t *testing.T, r *rig) {
+			}, 0, func(t *testing.T, r *proxyFixture) {
 				wantStatus, wantBody := http.StatusConflict, oneDuplicate
 				if c.stored {
 					wantStatus, wantBody = http.StatusOK, bothStored
 				}
-				resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1000))))
-				want(t, "status", resp.StatusCode, wantStatus)
-				want(t, "body", body, wantBody)
-				r.counts(float64(min(len(c.refusals), 1)), "transfers_delayed_total", "pacs", "accepted")
-				want(t, "status of the next upload", r.upload("/pacs/studies", 1000).status, http.StatusConflict)
+				resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(1000))))
+				wantEqual(t, "status", resp.StatusCode, wantStatus)
+				wantEqual(t, "body", body, wantBody)
+				r.waitForMetric(float64(min(len(c.refusals), 1)), "transfers_delayed_total", "pacs", "accepted")
+				wantEqual(t, "status of the next upload", r.upload("/pacs/studies", 1000).status, http.StatusConflict)
 			})
 		})
 	}

@@ -8,31 +8,31 @@ import (
 	"time"
 )
 
-// large is more than is kept of an upload.
-const large = 39 << 20
+// largeUploadSize is more than is kept of an upload.
+const largeUploadSize = 39 << 20
 
-// stow sends an upload, of unknown length as Orthanc does or not, and returns how it
+// uploadLarge sends an upload, of unknown length as Orthanc does or not, and returns how it
 // was answered and after how long.
-func (r *rig) stow(known bool) (status int, took time.Duration) {
+func (r *proxyFixture) uploadLarge(known bool) (status int, took time.Duration) {
 	r.t.Helper()
-	body := newPattern(large)
-	req := r.request(http.MethodPost, "/pacs/studies", io.NopCloser(body))
+	body := newPatternReader(largeUploadSize)
+	req := r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(body))
 	if known {
-		req.ContentLength = large
+		req.ContentLength = largeUploadSize
 	}
 	start := time.Now()
 	resp, got := r.do(req)
 	took = time.Since(start)
 	if resp.StatusCode == http.StatusOK {
-		want(r.t, "size and sum", got, fmt.Sprintf("%d %x", large, body.sum.Sum32()))
+		wantEqual(r.t, "size and sum", got, fmt.Sprintf("%d %x", largeUploadSize, body.sum.Sum32()))
 	}
 	return resp.StatusCode, took
 }
 
-// guard is an Apache that lets one token through to the archive.
-func guard(r *rig, token string) (url string) {
+// startApacheGateway is an Apache that lets one token through to the archive.
+func startApacheGateway(r *proxyFixture, token string) (url string) {
 	r.t.Helper()
-	return "http://" + apache(r.t, `
+	return "http://" + startApache(r.t, `
 SetEnvIf Authorization "^Bearer `+token+`$" taken
 <Location />
 	AuthType Basic
@@ -43,36 +43,36 @@ SetEnvIf Authorization "^Bearer `+token+`$" taken
 		Require env taken
 		Require valid-user
 	</RequireAny>
-	ProxyPass `+r.remote.URL+`/
+	ProxyPass `+r.archive.URL+`/
 </Location>`, "setenvif", "authn_core", "authn_file", "auth_basic", "authz_user", "proxy", "proxy_http")
 }
 
 // Apache reads a whole body before it says 401, unless it is asked first.
-func TestExpect_ApacheRefusesBeforeTheFirstByte(t *testing.T) {
+func TestExpect_ApacheRejectsBeforeTheFirstByte(t *testing.T) {
 	for _, known := range []bool{true, false} {
-		r := newRig(t, size)
-		r.aim(guard(r, "token-2"), TransportConfig{})
-		r.manners().ask.Store(!known) // as the test below has it
-		status, _ := r.stow(known)
-		want(t, "status", status, http.StatusOK)
-		r.counts(1, "replays_total", "pacs", "accepted")
+		r := newFixture(t, echoSizeAndChecksum)
+		r.setUpstream(startApacheGateway(r, "token-2"), TransportConfig{})
+		r.quirks().needsExpect.Store(!known) // as the test below has it
+		status, _ := r.uploadLarge(known)
+		wantEqual(t, "status", status, http.StatusOK)
+		r.waitForMetric(1, "replays_total", "pacs", "accepted")
 	}
 }
 
-func TestExpect_UploadOfUnknownLengthShowsThatAServerDrains(t *testing.T) {
-	r := newRig(t, size)
-	r.aim(guard(r, "token-2"), TransportConfig{})
+func TestExpect_IsEnabledAfterAnUnrepeatableUploadWasRejected(t *testing.T) {
+	r := newFixture(t, echoSizeAndChecksum)
+	r.setUpstream(startApacheGateway(r, "token-2"), TransportConfig{})
 	for _, wanted := range []int{http.StatusBadGateway, http.StatusOK} {
-		status, _ := r.stow(false)
-		want(t, "status", status, wanted)
-		want(t, "known", r.manners().ask.Load(), true)
+		status, _ := r.uploadLarge(false)
+		wantEqual(t, "status", status, wanted)
+		wantEqual(t, "known", r.quirks().needsExpect.Load(), true)
 	}
 }
 
-func (r *rig) manners() *manners { return (*r.proxy.upstreams.Load())["pacs"].manners }
+func (r *proxyFixture) quirks() *upstreamQuirks { return (*r.proxy.upstreams.Load())["pacs"].quirks }
 
-// deaf stores uploads and never says a word before their end.
-func deaf(t *testing.T, asked *int) http.HandlerFunc {
+// ignoreExpect stores uploads and never says a word before their end.
+func ignoreExpect(t *testing.T, asked *int) http.HandlerFunc {
 	return func(w http.ResponseWriter, req *http.Request) {
 		if req.Header.Get("Expect") != "" {
 			*asked++
@@ -88,32 +88,32 @@ func deaf(t *testing.T, asked *int) http.HandlerFunc {
 	}
 }
 
-func TestExpect_ServerThatIgnoresItIsAskedEveryTenMinutes(t *testing.T) {
+func TestExpect_IsSuspendedForTenMinutesIfIgnored(t *testing.T) {
 	asked := 0
-	inBubble(t, deaf(t, &asked), 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, ignoreExpect(t, &asked), 0, func(t *testing.T, r *proxyFixture) {
 		for range 2 {
-			_, first := r.stow(true)
-			_, second := r.stow(true)
-			want(t, "the first waits no longer for it", first-second, expectWait)
-			time.Sleep(deafFor + time.Second)
+			_, first := r.uploadLarge(true)
+			_, second := r.uploadLarge(true)
+			wantEqual(t, "the first waits no longer for it", first-second, expectContinueTimeout)
+			time.Sleep(skipExpectPeriod + time.Second)
 		}
-		want(t, "asked", asked, 2)
+		wantEqual(t, "asked", asked, 2)
 	})
 }
 
-func TestExpect_ServerThatDoesNotTakeItGetsTheUpload(t *testing.T) {
+func TestExpect_417IsRetriedWithoutTheHeader(t *testing.T) {
 	asked := 0
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		if req.Header.Get("Expect") != "" {
 			asked++
 			w.WriteHeader(http.StatusExpectationFailed)
 			return
 		}
-		size(w, req)
+		echoSizeAndChecksum(w, req)
 	})
 	for range 2 {
-		status, _ := r.stow(true)
-		want(t, "status", status, http.StatusOK)
+		status, _ := r.uploadLarge(true)
+		wantEqual(t, "status", status, http.StatusOK)
 	}
-	want(t, "asked", asked, 1)
+	wantEqual(t, "asked", asked, 1)
 }

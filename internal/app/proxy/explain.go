@@ -7,77 +7,77 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
-func because(cause, do string) *problem.Trouble {
-	return &problem.Trouble{Half: problem.Archive, Cause: cause, Do: []string{do}}
+func archiveProblem(cause, advice string) *problem.Trouble {
+	return &problem.Trouble{Half: problem.Archive, Cause: cause, Do: []string{advice}}
 }
 
-// aboutImages is because for what the next study may not meet.
-func aboutImages(cause, do string) *problem.Trouble {
-	t := because(cause, do)
+// studyProblem is because for what the next study may not meet.
+func studyProblem(cause, advice string) *problem.Trouble {
+	t := archiveProblem(cause, advice)
 	t.OfImages = true
 	return t
 }
 
-// answers is a constant: what it means that an archive answers so, and what helps. Its
+// problemsByStatus is a constant: what it means that an archive answers so, and what helps. Its
 // answer has gone to the caller as it was.
-var answers = map[int]*problem.Trouble{
-	http.StatusAccepted: aboutImages(
+var problemsByStatus = map[int]*problem.Trouble{
+	http.StatusAccepted: studyProblem(
 		"the archive stored only some of the instances, or changed them",
 		"see its log for the instances and the reason",
 	),
-	http.StatusBadRequest: aboutImages(
+	http.StatusBadRequest: studyProblem(
 		"the archive rejects the request or the images as invalid",
 		"see its log for the reason; try to send a single instance",
 	),
-	http.StatusNotFound: because(
+	http.StatusNotFound: archiveProblem(
 		"the archive has nothing at this address",
 		"check that Url is the root of the DICOMweb service, the part before /studies; for a retrieval, check that the study exists",
 	),
-	http.StatusMethodNotAllowed: because(
+	http.StatusMethodNotAllowed: archiveProblem(
 		"the archive does not offer this service at this address",
 		"check that Url is the root of the DICOMweb service, and that the archive allows this operation",
 	),
-	http.StatusNotAcceptable: because(
+	http.StatusNotAcceptable: archiveProblem(
 		"the archive cannot deliver the requested format",
 		"set HasWadoRsUniversalTransferSyntax to false for this server",
 	),
-	http.StatusConflict: aboutImages(
+	http.StatusConflict: studyProblem(
 		"the archive has stored none of the instances",
 		"see its log for the reason: usually an unsupported SOP class, or a UID that another patient already has",
 	),
-	http.StatusLengthRequired: because(
+	http.StatusLengthRequired: archiveProblem(
 		"the archive requires the length of an upload in advance",
 		"set ChunkedTransfers to false for this server",
 	),
-	http.StatusRequestEntityTooLarge: aboutImages(
+	http.StatusRequestEntityTooLarge: studyProblem(
 		"the upload is larger than the archive, or a proxy in front of it, accepts",
 		"raise the limit there (nginx: client_max_body_size), or send the study series by series: each of Orthanc's jobs is one request",
 	),
-	http.StatusUnsupportedMediaType: aboutImages(
+	http.StatusUnsupportedMediaType: studyProblem(
 		"the archive does not take this format or transfer syntax",
 		"have Orthanc transcode before it sends, or allow the syntax at the archive",
 	),
-	http.StatusRequestHeaderFieldsTooLarge: because(
+	http.StatusRequestHeaderFieldsTooLarge: archiveProblem(
 		"the archive, or a proxy in front of it, takes no request header of this size, which is mostly the token's",
 		"raise the limit there, or have the identity provider put less into the token (groups, roles)",
 	),
-	http.StatusTooManyRequests: because(
+	http.StatusTooManyRequests: archiveProblem(
 		"the archive's quota of requests is used up",
 		"send again later and less at a time, or raise the quota there",
 	),
-	http.StatusBadGateway: because(
+	http.StatusBadGateway: archiveProblem(
 		"a gateway in front of the archive cannot reach it",
 		"check that the archive itself is running",
 	),
-	http.StatusServiceUnavailable: because(
+	http.StatusServiceUnavailable: archiveProblem(
 		"the archive is overloaded, or closed for maintenance",
 		"send again later; see its log or status page",
 	),
-	http.StatusGatewayTimeout: because(
+	http.StatusGatewayTimeout: archiveProblem(
 		"a gateway in front of the archive got no answer from it in time",
 		"raise the gateway's timeout, or find out why the archive is slow",
 	),
-	http.StatusInsufficientStorage: because(
+	http.StatusInsufficientStorage: archiveProblem(
 		"the archive's storage is full",
 		"free some space there",
 	),
@@ -85,52 +85,52 @@ var answers = map[int]*problem.Trouble{
 
 const hintDuplicate = "see its log for the instance; if the archive has the right one, nothing is missing"
 
-// refusals is a constant: why an archive has not stored an instance, by the first and the
+// problemsByFailureReason is a constant: why an archive has not stored an instance, by the first and the
 // last number that say so (PS3.18, I.2.2; PS3.4, B.2.3; PS3.7, annex C).
-var refusals = []struct {
+var problemsByFailureReason = []struct {
 	from, to int
 	*problem.Trouble
 }{
-	{0xA700, 0xA7FF, because("it is out of resources", "free some space there, and send the study again")},
-	{0xA900, 0xA9FF, aboutImages("the content does not fit the SOP class", "have whoever made the instance correct it; the archive's log names it")},
-	{0xC122, 0xC122, aboutImages("it does not take the transfer syntax", "have Orthanc transcode before it sends, or allow the syntax at the archive")},
-	{0xC000, 0xCFFF, aboutImages("it cannot read the instance, which may be corrupt", "get the instance from the modality again; the archive's log names it")},
-	{0x0110, 0x0110, aboutImages("it failed to process the instance", "see its log for the reason")},
-	{duplicate, duplicate, aboutImages("it has an instance with this UID already", hintDuplicate)},
-	{duplicateAzure, duplicateAzure, aboutImages("it has an instance with this UID already", hintDuplicate)},
-	{0x0122, 0x0122, aboutImages("it does not support the SOP class", "allow the SOP class at the archive, or do not send such instances")},
-	{0x0124, 0x0124, because("the client may not store it", "give the client the permission at the archive")},
+	{0xA700, 0xA7FF, archiveProblem("it is out of resources", "free some space there, and send the study again")},
+	{0xA900, 0xA9FF, studyProblem("the content does not fit the SOP class", "have whoever made the instance correct it; the archive's log names it")},
+	{0xC122, 0xC122, studyProblem("it does not take the transfer syntax", "have Orthanc transcode before it sends, or allow the syntax at the archive")},
+	{0xC000, 0xCFFF, studyProblem("it cannot read the instance, which may be corrupt", "get the instance from the modality again; the archive's log names it")},
+	{0x0110, 0x0110, studyProblem("it failed to process the instance", "see its log for the reason")},
+	{ReasonDuplicate, ReasonDuplicate, studyProblem("it has an instance with this UID already", hintDuplicate)},
+	{ReasonDuplicateAzure, ReasonDuplicateAzure, studyProblem("it has an instance with this UID already", hintDuplicate)},
+	{0x0122, 0x0122, studyProblem("it does not support the SOP class", "allow the SOP class at the archive, or do not send such instances")},
+	{0x0124, 0x0124, archiveProblem("the client may not store it", "give the client the permission at the archive")},
 }
 
-// storedMeans returns what the archive's word about the instances of an upload means, and the
+// explainStoreResult returns what the archive's word about the instances of an upload means, and the
 // phrase beside it, if there is one.
-func storedMeans(v *verdict, phrase *problem.Trouble) *problem.Trouble {
-	sent := v.stored + v.failed + v.silent
-	if v.failed == 0 {
+func explainStoreResult(v *StoreResult, detail *problem.Trouble) *problem.Trouble {
+	sent := v.Stored + v.Failed + v.Unconfirmed
+	if v.Failed == 0 {
 		confirmed := "none"
-		if v.stored > 0 {
-			confirmed = fmt.Sprintf("only %d", v.stored)
+		if v.Stored > 0 {
+			confirmed = fmt.Sprintf("only %d", v.Stored)
 		}
-		return aboutImages(
+		return studyProblem(
 			fmt.Sprintf("the archive confirms %s of the %d instances of an upload, and does not say what became of the rest", confirmed, sent),
 			"see its log for the reason, and send the study again",
 		)
 	}
-	t := *answers[http.StatusConflict]
-	if v.stored > 0 {
-		t = *answers[http.StatusAccepted]
-		t.Cause = fmt.Sprintf("the archive has stored only %d of the %d instances of an upload", v.stored, sent)
+	t := *problemsByStatus[http.StatusConflict]
+	if v.Stored > 0 {
+		t = *problemsByStatus[http.StatusAccepted]
+		t.Cause = fmt.Sprintf("the archive has stored only %d of the %d instances of an upload", v.Stored, sent)
 	}
-	for _, r := range refusals {
-		if phrase == nil && r.from <= v.reason && v.reason <= r.to {
-			phrase = r.Trouble
+	for _, r := range problemsByFailureReason {
+		if detail == nil && r.from <= v.Reason && v.Reason <= r.to {
+			detail = r.Trouble
 		}
 	}
-	if phrase == nil {
+	if detail == nil {
 		return &t
 	}
-	what := t.Cause
-	t = *phrase
-	t.Cause = what + ": " + phrase.Cause
+	summary := t.Cause
+	t = *detail
+	t.Cause = summary + ": " + detail.Cause
 	return &t
 }

@@ -16,28 +16,28 @@ import (
 
 // Causes with which a transfer's context is cancelled.
 var (
-	errClosing = errors.New("the proxy is shutting down")
-	errIdle    = errors.New("no byte moved for too long")
-	errStuck   = errors.New("the server moved no byte for too long")
-	errMute    = errors.New("the server did not begin to answer")
-	errLate    = errors.New("the server's Timeout is over")
-	errSlow    = errors.New("no answer within 10 s") // of a Probe
+	errClosing        = errors.New("the proxy is shutting down")
+	errCallerStalled  = errors.New("no byte moved for too long")
+	errArchiveStalled = errors.New("the server moved no byte for too long")
+	errNoResponse     = errors.New("the server did not begin to answer")
+	errServerTimeout  = errors.New("the server's Timeout is over")
+	errProbeTimeout   = errors.New("no answer within 10 s") // of a Probe
 )
 
-// tokenFailure is what an error of package tokens means for a request.
-func tokenFailure(ctx context.Context, server string, err error) *problem.Trouble {
-	if f := cancelled(ctx); f != nil {
+// tokenProblem is what an error of package tokens means for a request.
+func tokenProblem(ctx context.Context, server string, err error) *problem.Trouble {
+	if f := cancellationProblem(ctx); f != nil {
 		return f
 	}
 	return problem.NoToken(server, err)
 }
 
-// sendFailure is what an error on the way to the remote means.
-func sendFailure(ctx context.Context, err error) *problem.Trouble {
-	if f := cancelled(ctx); f != nil {
+// sendProblem is what an error on the way to the remote means.
+func sendProblem(ctx context.Context, err error) *problem.Trouble {
+	if f := cancellationProblem(ctx); f != nil {
 		return f
 	}
-	f := networkFailure(err)
+	f := networkProblem(err)
 	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](err); ok && !slices.Contains(f.Do, ambiguous.Hint) {
 		explained := *f // Other requests may share f.
 		explained.Do = append([]string{ambiguous.Hint}, f.Advice()...)
@@ -46,8 +46,8 @@ func sendFailure(ctx context.Context, err error) *problem.Trouble {
 	return f
 }
 
-// networkFailure classifies an error of the transport.
-func networkFailure(err error) *problem.Trouble {
+// networkProblem classifies an error of the transport.
+func networkProblem(err error) *problem.Trouble {
 	if given, ok := errors.AsType[*problem.Trouble](err); ok {
 		return given
 	}
@@ -55,10 +55,10 @@ func networkFailure(err error) *problem.Trouble {
 	op, _ := errors.AsType[*net.OpError](err)
 	switch {
 	case op != nil && op.Op == "proxyconnect" && !netutil.IsTLS(err):
-		f.Message, f.Err = "the HTTP proxy could not be reached, or gave no way to the archive", unanswered(err)
+		f.Message, f.Err = "the HTTP proxy could not be reached, or gave no way to the archive", redactTransportError(err)
 		f.Do = []string{"check Orthanc's HttpProxy, or http_proxy and https_proxy where it is not set"}
 	case netutil.IsTimeout(err):
-		f = timeout("the DICOMweb server did not answer in time", err)
+		f = timeoutProblem("the DICOMweb server did not answer in time", err)
 		if strings.Contains(err.Error(), "TLS handshake") {
 			f.Do = []string{"TCP connects and TLS does not: a packet size (MTU) on the way is too small, or a firewall drops a long first message, which LegacyTLS makes shorter"}
 		}
@@ -66,82 +66,82 @@ func networkFailure(err error) *problem.Trouble {
 		f.Code, f.Message = problem.CodeTLS, "TLS with the DICOMweb server failed"
 		f.Because("no TLS with the archive: " + tlsHint(err))
 	case !netutil.IsDial(err):
-		f.Message, f.Err = "the DICOMweb server did not answer completely", unanswered(err)
+		f.Message, f.Err = "the DICOMweb server did not answer completely", redactTransportError(err)
 		f.Do = []string{"check the scheme and the port of Url", "check the log of the server, and of any proxy or firewall in between"}
 	case errors.Is(err, syscall.ECONNREFUSED):
 		f.Cause = "the archive is down, or Url has a wrong port: the connection was refused"
 	}
-	if name, do := netutil.Trouble(err, "Url"); name != "" && len(f.Do) == 0 { // else it is the proxy's name
-		f.Cause, f.Do = name, []string{do}
+	if cause, advice := netutil.Trouble(err, "Url"); cause != "" && len(f.Do) == 0 { // else it is the proxy's name
+		f.Cause, f.Do = cause, []string{advice}
 	}
 	return f
 }
 
-func timeout(message string, err error) *problem.Trouble {
+func timeoutProblem(message string, err error) *problem.Trouble {
 	return &problem.Trouble{Code: problem.CodeTimeout, Half: problem.Archive, Message: message, Err: err, Result: "timeout"}
 }
 
-const noHTTP = "the answer is not HTTP, or breaks its rules"
+const textInvalidHTTP = "the answer is not HTTP, or breaks its rules"
 
-// answerFailure is what an error means after which there is no whole answer. An archive whose
+// incompleteResponseProblem is what an error means after which there is no whole answer. An archive whose
 // answer cannot be read may have done what it was asked.
-func (t *transfer) answerFailure(ctx context.Context, err error) *problem.Trouble {
-	f := sendFailure(ctx, err)
-	if u, ok := errors.AsType[*untold](f.Err); ok && u.text == noHTTP && t.upload != nil && t.upload.ended() {
+func (t *transfer) incompleteResponseProblem(ctx context.Context, err error) *problem.Trouble {
+	f := sendProblem(ctx, err)
+	if u, ok := errors.AsType[*redactedError](f.Err); ok && u.text == textInvalidHTTP && t.upload != nil && t.upload.sourceExhausted() {
 		f.Cause = "the archive's answer breaks HTTP, so the images may have been stored"
 		f.Do = []string{"look for the study in the archive before you send it again", "have the archive, or the proxy in front of it, corrected"}
 	}
 	return f
 }
 
-// untold is a cause behind a text that may be shown.
-type untold struct {
+// redactedError is a cause behind a text that may be shown.
+type redactedError struct {
 	text  string
 	cause error
 }
 
 // Error implements error.
-func (u *untold) Error() string { return u.text }
+func (u *redactedError) Error() string { return u.text }
 
 // Unwrap returns the cause, to be compared and not to be shown.
-func (u *untold) Unwrap() error { return u.cause }
+func (u *redactedError) Unwrap() error { return u.cause }
 
-// unanswered says why a connection gave no answer. net/http quotes what is no HTTP,
+// redactTransportError says why a connection gave no answer. net/http quotes what is no HTTP,
 // and that may be the token, or a patient. Of an upload it reports that it wrote into a
 // connection which it had closed itself, for whatever the server did.
-func unanswered(err error) error {
+func redactTransportError(err error) error {
 	switch text := err.Error(); {
 	case strings.Contains(text, `"`), strings.Contains(text, "malformed"), strings.Contains(text, "chunk"):
-		return &untold{text: noHTTP, cause: err}
+		return &redactedError{text: textInvalidHTTP, cause: err}
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, net.ErrClosed), errors.Is(err, syscall.EPIPE), errors.Is(err, syscall.ECONNRESET):
-		return &untold{text: "the connection was interrupted", cause: err}
+		return &redactedError{text: "the connection was interrupted", cause: err}
 	}
 	return err
 }
 
-// cancelled says why ctx ended, or nil while it has not.
-func cancelled(ctx context.Context) *problem.Trouble {
+// cancellationProblem says why ctx ended, or nil while it has not.
+func cancellationProblem(ctx context.Context) *problem.Trouble {
 	cause := context.Cause(ctx)
 	if cause == nil {
 		return nil
 	}
-	late, stalled := timeout("the DICOMweb server did not answer in time", cause), timeout("the transfer stalled", cause)
+	late, stalled := timeoutProblem("the DICOMweb server did not answer in time", cause), timeoutProblem("the transfer stalled", cause)
 	switch {
 	case errors.Is(cause, errClosing):
 		return &problem.Trouble{Code: problem.CodeInternal, Message: cause.Error(), Status: http.StatusServiceUnavailable, Result: "closing"}
-	case errors.Is(cause, errSlow):
+	case errors.Is(cause, errProbeTimeout):
 		return late
-	case errors.Is(cause, errMute):
+	case errors.Is(cause, errNoResponse):
 		late.Do = []string{"find out why the archive is slow; if it needs more time, raise Proxy.TimeoutSeconds, or the server's Timeout"}
 		return late
-	case errors.Is(cause, errLate):
+	case errors.Is(cause, errServerTimeout):
 		late.Say("the archive had not answered completely when the server's Timeout was over",
 			"find out why the archive is slow; if large studies need more time, raise the server's Timeout, or Proxy.TimeoutSeconds for all servers")
 		return late
-	case errors.Is(cause, errStuck):
+	case errors.Is(cause, errArchiveStalled):
 		stalled.Say("the archive stopped in the middle of the transfer", "see whether the archive hangs, or a firewall or proxy in between drops long transfers")
 		return stalled
-	case errors.Is(cause, errIdle):
+	case errors.Is(cause, errCallerStalled):
 		stalled.Half = "" // it may be the caller
 		return stalled
 	default:

@@ -25,131 +25,131 @@ func TestTokenErrors_MapToTheirStatus(t *testing.T) {
 		"NET-001": 504, "NET-002": 502, "NET-003": 502, "AUTH-001": 502, "AUTH-002": 502, "AUTH-003": 503,
 		"TOK-001": 502, "TOK-005": 502, "XYZ-999": 500,
 	} {
-		r := newRig(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
-		r.idp.fail(&idp.Error{Code: code, RetryAfter: 90 * time.Second, Err: errors.New("cause")})
+		r := newFixture(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
+		r.idp.failWith(&idp.Error{Code: code, RetryAfter: 90 * time.Second, Err: errors.New("cause")})
 		_, _, err := r.source.Invalidate(t.Context())
 		resp, body := r.get("/pacs/studies")
-		want(t, string(code), resp.StatusCode, status)
-		want(t, "Retry-After", resp.Header.Get("Retry-After"), "90")
-		r.counts(1, "transfers_total", "pacs", "no_token")
-		if f := failureIn(t, body); code != "XYZ-999" && f.ErrorCode != string(code) || !strings.Contains(fmt.Sprint(f.Details["cause"]), "cause") {
+		wantEqual(t, string(code), resp.StatusCode, status)
+		wantEqual(t, "Retry-After", resp.Header.Get("Retry-After"), "90")
+		r.waitForMetric(1, "transfers_total", "pacs", "no_token")
+		if f := parseErrorBody(t, body); code != "XYZ-999" && f.ErrorCode != string(code) || !strings.Contains(fmt.Sprint(f.Details["cause"]), "cause") {
 			t.Errorf("%s: %s (%v)", code, body, err)
 		}
 	}
 }
 
-func TestTokenErrors_AfterARefusalTheCauseIsTold(t *testing.T) {
-	r := newRig(t, status(401))
-	r.idp.fail(&idp.Error{Code: "AUTH-003", RetryAfter: time.Minute, Err: errors.New("maintenance")})
+func TestTokenErrors_AreReportedIfTheReplacementFails(t *testing.T) {
+	r := newFixture(t, respondWith(401))
+	r.idp.failWith(&idp.Error{Code: "AUTH-003", RetryAfter: time.Minute, Err: errors.New("maintenance")})
 	resp, body := r.get("/pacs/studies")
-	want(t, "status", resp.StatusCode, 503)
-	want(t, "Retry-After", resp.Header.Get("Retry-After"), "60")
-	want(t, "code", failureIn(t, body).ErrorCode, "AUTH-003")
-	r.counts(1, "remote_responses_total", "pacs", "401")
+	wantEqual(t, "status", resp.StatusCode, 503)
+	wantEqual(t, "Retry-After", resp.Header.Get("Retry-After"), "60")
+	wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "AUTH-003")
+	r.waitForMetric(1, "remote_responses_total", "pacs", "401")
 }
 
-func TestRemote_407NeverPasses(t *testing.T) {
-	r := newRig(t, status(http.StatusProxyAuthRequired))
+func TestArchive_407Becomes502(t *testing.T) {
+	r := newFixture(t, respondWith(http.StatusProxyAuthRequired))
 	resp, body := r.get("/pacs/studies")
-	want(t, "status", resp.StatusCode, http.StatusBadGateway)
-	want[any](t, "true status", failureIn(t, body).Details["remote_status"], 407.0)
+	wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
+	wantEqual[any](t, "true status", parseErrorBody(t, body).Details["remote_status"], 407.0)
 }
 
-func TestRemote_OtherErrorsPassUnchanged(t *testing.T) {
+func TestArchive_OtherErrorsAreForwardedUnchanged(t *testing.T) {
 	for _, code := range []int{400, 404, 409, 429, 500, 503} {
-		r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+		r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Retry-After", "3600") // for which nobody waits
 			http.Error(w, "the remote's own words", code)
 		})
 		resp, body := r.get("/pacs/studies")
-		want(t, "status", resp.StatusCode, code)
-		want(t, "body", body, "the remote's own words\n")
-		want(t, "Retry-After", resp.Header.Get("Retry-After"), "3600")
-		r.counts(1, "transfers_total", "pacs", "remote_error")
+		wantEqual(t, "status", resp.StatusCode, code)
+		wantEqual(t, "body", body, "the remote's own words\n")
+		wantEqual(t, "Retry-After", resp.Header.Get("Retry-After"), "3600")
+		r.waitForMetric(1, "transfers_total", "pacs", "remote_error")
 	}
 }
 
-func TestRemote_ThatIsNotThereIsNET002(t *testing.T) {
-	r := newRig(t, status(200))
-	r.remote.Close()
+func TestArchive_UnreachableIsNET002(t *testing.T) {
+	r := newFixture(t, respondWith(200))
+	r.archive.Close()
 	resp, body := r.get("/pacs/studies")
-	want(t, "status", resp.StatusCode, http.StatusBadGateway)
-	want(t, "code", failureIn(t, body).ErrorCode, "NET-002")
-	r.counts(1, "transfers_total", "pacs", "unreachable")
+	wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
+	wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "NET-002")
+	r.waitForMetric(1, "transfers_total", "pacs", "unreachable")
 }
 
-func TestRemote_SilentAfterTheRequestIsNET001(t *testing.T) {
-	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) {
+func TestArchive_NoResponseIsNET001(t *testing.T) {
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) {
 		io.Copy(io.Discard, req.Body)
 		<-req.Context().Done()
 	}, func(c *Config, _ *TransportConfig) { c.IdleTimeout = 50 * time.Millisecond })
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
-		resp, body := r.do(r.request(method, "/pacs/studies", strings.NewReader("x")))
-		want(t, method, resp.StatusCode, http.StatusGatewayTimeout)
-		want(t, "code", failureIn(t, body).ErrorCode, "NET-001")
+		resp, body := r.do(r.newRequest(method, "/pacs/studies", strings.NewReader("x")))
+		wantEqual(t, method, resp.StatusCode, http.StatusGatewayTimeout)
+		wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "NET-001")
 	}
 }
 
-func TestIdle_UploadTheRemoteStopsReadingIsNET001(t *testing.T) {
-	deaf := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * time.Minute) } // of the bubble's time
-	inBubble(t, deaf, time.Minute, func(t *testing.T, r *rig) {
-		resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(64<<20))))
-		want(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
-		want(t, "code", failureIn(t, body).ErrorCode, "NET-001")
-		r.counts(1, "transfers_total", "pacs", "timeout")
-		r.blames("archive", "the archive stopped in the middle of the transfer")
+func TestIdle_ArchiveThatStopsReadingIsNET001(t *testing.T) {
+	neverReads := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * time.Minute) } // of the bubble's time
+	inVirtualTime(t, neverReads, time.Minute, func(t *testing.T, r *proxyFixture) {
+		resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(64<<20))))
+		wantEqual(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
+		wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "NET-001")
+		r.waitForMetric(1, "transfers_total", "pacs", "timeout")
+		r.wantLastFailure("archive", "the archive stopped in the middle of the transfer")
 	})
 }
 
-// blames checks the newest failure.
-func (r *rig) blames(half, cause string) {
+// wantLastFailure checks the newest failure.
+func (r *proxyFixture) wantLastFailure(side, cause string) {
 	r.t.Helper()
 	f := r.proxy.Record("pacs").Last
-	if f == nil || f.Half != half || !strings.HasPrefix(f.Cause, cause) {
-		r.t.Errorf("%+v, want %q: %s", f, half, cause)
+	if f == nil || f.Half != side || !strings.HasPrefix(f.Cause, cause) {
+		r.t.Errorf("%+v, want %q: %s", f, side, cause)
 	}
 }
 
 func TestIdle_CallerThatStopsSendingIsNotTheArchivesFault(t *testing.T) {
-	inBubble(t, size, time.Minute, func(t *testing.T, r *rig) {
+	inVirtualTime(t, echoSizeAndChecksum, time.Minute, func(t *testing.T, r *proxyFixture) {
 		body, caller := io.Pipe()
 		defer caller.Close()
 		go caller.Write([]byte("begin"))
-		resp, _ := r.do(r.request(http.MethodPost, "/pacs/studies", body))
-		want(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
-		r.counts(1, "transfers_total", "pacs", "timeout")
-		r.blames("", "the transfer stalled")
+		resp, _ := r.do(r.newRequest(http.MethodPost, "/pacs/studies", body))
+		wantEqual(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
+		r.waitForMetric(1, "transfers_total", "pacs", "timeout")
+		r.wantLastFailure("", "the transfer stalled")
 	})
 }
 
 // Orthanc says nothing but "Timeout was reached", and while an upload stands still nobody
 // notices that it has gone.
-func TestTimeout_IsToldBeforeTheCallerGivesUp(t *testing.T) {
-	deaf := func(http.ResponseWriter, *http.Request) { time.Sleep(time.Minute) }
+func TestTimeout_IsReportedBeforeTheCallerGivesUp(t *testing.T) {
+	neverReads := func(http.ResponseWriter, *http.Request) { time.Sleep(time.Minute) }
 	for _, size := range []int64{10, 64 << 20} {
-		inBubble(t, deaf, time.Hour, func(t *testing.T, r *rig) {
+		inVirtualTime(t, neverReads, time.Hour, func(t *testing.T, r *proxyFixture) {
 			(*r.proxy.upstreams.Load())["pacs"].Timeout = 8 * time.Second
 			begin := time.Now()
-			resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(size))))
+			resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(size))))
 			if took := time.Since(begin); took >= 8*time.Second || took < 7*time.Second {
 				t.Errorf("answered after %v", took)
 			}
-			want(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
-			want(t, "code", failureIn(t, body).ErrorCode, "NET-001")
-			r.counts(1, "transfers_total", "pacs", "timeout")
-			r.blames("archive", "the archive had not answered completely when the server's Timeout was over")
+			wantEqual(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
+			wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "NET-001")
+			r.waitForMetric(1, "transfers_total", "pacs", "timeout")
+			r.wantLastFailure("archive", "the archive had not answered completely when the server's Timeout was over")
 		})
 	}
 }
 
-func TestIdle_AnswerThatStandsStillIsCutOff(t *testing.T) {
+func TestIdle_StalledResponseIsCutOff(t *testing.T) {
 	begins := func(w http.ResponseWriter, req *http.Request) {
 		w.Write([]byte("begin"))
 		http.NewResponseController(w).Flush()
 		<-req.Context().Done()
 	}
-	inBubble(t, begins, time.Minute, func(t *testing.T, r *rig) {
-		resp, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies/1", nil))
+	inVirtualTime(t, begins, time.Minute, func(t *testing.T, r *proxyFixture) {
+		resp, err := r.front.Client().Do(r.newRequest(http.MethodGet, "/pacs/studies/1", nil))
 		must(t, err)
 		defer resp.Body.Close()
 		if _, err := io.ReadAll(resp.Body); err == nil {
@@ -161,27 +161,27 @@ func TestIdle_AnswerThatStandsStillIsCutOff(t *testing.T) {
 // An archive may index what it has got, or ask a tape robot, for as long as the operator's
 // Timeout allows.
 func TestIdle_TheOperatorsTimeoutIsTheOnlyLimit(t *testing.T) {
-	thinks := func(w http.ResponseWriter, req *http.Request) {
+	slowArchive := func(w http.ResponseWriter, req *http.Request) {
 		n, _ := io.Copy(io.Discard, req.Body)
 		time.Sleep(30 * time.Minute)
 		fmt.Fprint(w, n)
 	}
-	inBubble(t, thinks, time.Minute, func(t *testing.T, r *rig) {
+	inVirtualTime(t, slowArchive, time.Minute, func(t *testing.T, r *proxyFixture) {
 		patient := (*r.proxy.upstreams.Load())["pacs"].Upstream
 		patient.Silence = time.Hour
 		must(t, r.proxy.SetUpstreams([]Upstream{patient}))
-		resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1<<20))))
-		want(t, "status", resp.StatusCode, 200)
-		want(t, "body", body, fmt.Sprint(1<<20))
+		resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(1<<20))))
+		wantEqual(t, "status", resp.StatusCode, 200)
+		wantEqual(t, "body", body, fmt.Sprint(1<<20))
 	})
 }
 
 func TestUpload_ThatBreaksOffIsTheCallersFault(t *testing.T) {
-	r := newRig(t, size)
+	r := newFixture(t, echoSizeAndChecksum)
 	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", strings.TrimPrefix(r.front.URL, "http://"))
 	must(t, err)
 	defer conn.Close()
-	req := r.request(http.MethodPost, "/pacs/studies", nil)
+	req := r.newRequest(http.MethodPost, "/pacs/studies", nil)
 	fmt.Fprintf(conn, "POST /pacs/studies HTTP/1.1\r\nHost: x\r\nAuthorization: %s\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\nnonsense\r\n", req.Header.Get("Authorization"))
 	answer := make([]byte, 32)
 	_, err = io.ReadFull(conn, answer)
@@ -189,30 +189,30 @@ func TestUpload_ThatBreaksOffIsTheCallersFault(t *testing.T) {
 	if !strings.HasPrefix(string(answer), "HTTP/1.1 400") {
 		t.Errorf("got %q, want 400", answer)
 	}
-	want(t, "granted", r.idp.granted(), 1) // nobody complained
+	wantEqual(t, "granted", r.idp.grantCount(), 1) // nobody complained
 }
 
 // net/http would not write an answer while the caller's next bytes are awaited.
-func TestUpload_StalledCallerGetsAnEarlyAnswerAndHoldsNothingUp(t *testing.T) {
-	r := newRig(t, status(http.StatusNotFound))
+func TestUpload_StalledCallerGetsAnEarlyResponseAndDoesNotBlockClose(t *testing.T) {
+	r := newFixture(t, respondWith(http.StatusNotFound))
 	in, out := io.Pipe()
 	defer out.Close()
-	go io.Copy(out, newPattern(1<<20)) // and never the end
-	resp, _ := r.do(r.request(http.MethodPost, "/pacs/studies", in))
-	want(t, "status", resp.StatusCode, http.StatusNotFound)
+	go io.Copy(out, newPatternReader(1<<20)) // and never the end
+	resp, _ := r.do(r.newRequest(http.MethodPost, "/pacs/studies", in))
+	wantEqual(t, "status", resp.StatusCode, http.StatusNotFound)
 	must(t, r.proxy.Close(t.Context()))
 }
 
-func tlsRemote(t *testing.T) (*httptest.Server, string) {
+func newTLSArchive(t *testing.T) (*httptest.Server, string) {
 	t.Helper()
-	s := httptest.NewTLSServer(status(200))
+	s := httptest.NewTLSServer(respondWith(200))
 	t.Cleanup(s.Close)
 	file := filepath.Join(t.TempDir(), "ca.pem")
 	must(t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}), 0o600))
 	return s, file
 }
 
-func (r *rig) aim(raw string, tc TransportConfig) {
+func (r *proxyFixture) setUpstream(raw string, tc TransportConfig) {
 	r.t.Helper()
 	u, err := url.Parse(raw)
 	must(r.t, err)
@@ -221,10 +221,10 @@ func (r *rig) aim(raw string, tc TransportConfig) {
 	must(r.t, r.proxy.SetUpstreams([]Upstream{{Name: "pacs", URL: u, Source: r.source, Transport: transport}}))
 }
 
-func TestTransport_VerifiesUnlessTold(t *testing.T) {
-	remote, ca := tlsRemote(t)
-	r := newRig(t, status(200))
-	r.remote.Close()
+func TestTransport_VerifiesCertificatesByDefault(t *testing.T) {
+	remote, ca := newTLSArchive(t)
+	r := newFixture(t, respondWith(200))
+	r.archive.Close()
 	for name, c := range map[string]struct {
 		cfg    TransportConfig
 		status int
@@ -233,26 +233,26 @@ func TestTransport_VerifiesUnlessTold(t *testing.T) {
 		"CA file":      {TransportConfig{CAFile: ca}, 200},
 		"skip":         {TransportConfig{SkipVerify: true}, 200},
 	} {
-		r.aim(remote.URL, c.cfg)
+		r.setUpstream(remote.URL, c.cfg)
 		resp, body := r.get("/pacs/studies")
-		want(t, name, resp.StatusCode, c.status)
+		wantEqual(t, name, resp.StatusCode, c.status)
 		if c.status != 200 {
-			f := failureIn(t, body)
-			want(t, name, f.ErrorCode, "NET-003")
-			want[any](t, "documented status", f.Details["http_status"], 495.0)
+			f := parseErrorBody(t, body)
+			wantEqual(t, name, f.ErrorCode, "NET-003")
+			wantEqual[any](t, "documented status", f.Details["http_status"], 495.0)
 		}
 	}
 }
 
-func TestTransport_GivesUpDeadPaths(t *testing.T) {
-	remote := httptest.NewServer(status(200))
+func TestTransport_WatchesForDeadPaths(t *testing.T) {
+	remote := httptest.NewServer(respondWith(200))
 	defer remote.Close()
 	transport, err := NewPlainTransport(TransportConfig{})
 	must(t, err)
 	conn, err := transport.DialContext(t.Context(), "tcp", remote.Listener.Addr().String())
 	must(t, err)
 	defer conn.Close()
-	if _, watched := conn.(*lingerer).Conn.(*tcpwatch.Conn); !watched {
+	if _, watched := conn.(*lingeringConn).Conn.(*tcpwatch.Conn); !watched {
 		t.Errorf("%T is not watched", conn)
 	}
 }
@@ -317,13 +317,13 @@ func TestTransport_UsesOrthancsProxyAndSparesLoopback(t *testing.T) {
 		if u != nil {
 			got = u.String()
 		}
-		want(t, target, got, proxied)
+		wantEqual(t, target, got, proxied)
 	}
 }
 
 // A server that closes with unread bytes makes writes fail while its 401 is
 // already there to be read.
-func TestTransport_EarlyAnswerBeforeACutConnectionIsSeen(t *testing.T) {
+func TestTransport_ResponseBeforeAConnectionResetIsRead(t *testing.T) {
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(t, err)
@@ -339,21 +339,21 @@ func TestTransport_EarlyAnswerBeforeACutConnectionIsSeen(t *testing.T) {
 			c.Close() // with bytes unread: a reset follows
 		}
 	}()
-	r := newRig(t, status(200))
-	r.aim("http://"+l.Addr().String(), TransportConfig{})
+	r := newFixture(t, respondWith(200))
+	r.setUpstream("http://"+l.Addr().String(), TransportConfig{})
 	for range 20 {
-		resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(4<<20))))
-		want(t, "status", resp.StatusCode, http.StatusBadGateway)
-		want(t, "code", failureIn(t, body).ErrorCode, "AUTH-001")
+		resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(4<<20))))
+		wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
+		wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "AUTH-001")
 	}
 }
 
-func TestLogsAndAnswers_HoldNoSecret(t *testing.T) {
-	r := newRig(t, status(401))
+func TestLogsAndResponses_ContainNoSecret(t *testing.T) {
+	r := newFixture(t, respondWith(401))
 	_, a := r.get("/pacs/studies?PatientName=canary-patient")
-	r.remote.Close()
+	r.archive.Close()
 	_, b := r.get("/pacs/studies/canary-patient")
-	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 	req.Header.Set("Authorization", "Bearer canary-caller")
 	_, c := r.do(req)
 	all := a + b + c + r.log.String()
@@ -364,23 +364,23 @@ func TestLogsAndAnswers_HoldNoSecret(t *testing.T) {
 	}
 }
 
-func TestCancelled_TellsWhoEndedIt(t *testing.T) {
-	if f := cancelled(t.Context()); f != nil {
+func TestCancellationProblem_MapsTheCauseToAStatus(t *testing.T) {
+	if f := cancellationProblem(t.Context()); f != nil {
 		t.Errorf("a live context: %v", f)
 	}
-	for cause, status := range map[error]int{errClosing: 503, errIdle: 504, context.Canceled: 499} {
-		want(t, cause.Error(), cancelledBy(cause).StatusCode(), status)
+	for cause, status := range map[error]int{errClosing: 503, errCallerStalled: 504, context.Canceled: 499} {
+		wantEqual(t, cause.Error(), problemForCancelCause(cause).StatusCode(), status)
 	}
 }
 
-func TestAnswer_ThatBreaksOffIsLoggedWithItsServer(t *testing.T) {
-	r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+func TestResponse_TruncationIsLogged(t *testing.T) {
+	r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "1000000")
-		io.CopyN(w, newPattern(1<<20), 500_000)
+		io.CopyN(w, newPatternReader(1<<20), 500_000)
 		http.NewResponseController(w).Flush()
 		panic(http.ErrAbortHandler)
 	})
-	resp, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies/1.2.3?PatientID=canary", nil))
+	resp, err := r.front.Client().Do(r.newRequest(http.MethodGet, "/pacs/studies/1.2.3?PatientID=canary", nil))
 	must(t, err)
 	defer resp.Body.Close()
 	if _, err := io.ReadAll(resp.Body); err == nil {
@@ -395,8 +395,8 @@ func TestAnswer_ThatBreaksOffIsLoggedWithItsServer(t *testing.T) {
 	})
 }
 
-func TestAnswer_WithoutATypeStaysWithoutOne(t *testing.T) {
-	r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+func TestResponse_MissingContentTypeIsNotGuessed(t *testing.T) {
+	r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header()["Content-Type"] = nil
 		io.WriteString(w, "<html>that is what a sniffer would think</html>")
 	})
@@ -407,7 +407,7 @@ func TestAnswer_WithoutATypeStaysWithoutOne(t *testing.T) {
 }
 
 // Nobody gets these answers, and nobody would wait for the rest of them.
-func TestStall_OfAnAnswerThatIsNotPassedOnHoldsNobody(t *testing.T) {
+func TestResponse_DiscardedBodyThatStallsDoesNotBlock(t *testing.T) {
 	for _, code := range []int{http.StatusTemporaryRedirect, http.StatusUnauthorized} {
 		for _, method := range []string{http.MethodGet, http.MethodDelete} { // of either transport
 			stalls := func(w http.ResponseWriter, req *http.Request) {
@@ -420,10 +420,10 @@ func TestStall_OfAnAnswerThatIsNotPassedOnHoldsNobody(t *testing.T) {
 				must(t, http.NewResponseController(w).Flush())
 				<-req.Context().Done()
 			}
-			inBubble(t, stalls, time.Minute, func(t *testing.T, r *rig) {
+			inVirtualTime(t, stalls, time.Minute, func(t *testing.T, r *proxyFixture) {
 				start := time.Now()
-				resp, _ := r.do(r.request(method, "/pacs/studies", nil))
-				want(t, "status", resp.StatusCode, http.StatusOK)
+				resp, _ := r.do(r.newRequest(method, "/pacs/studies", nil))
+				wantEqual(t, "status", resp.StatusCode, http.StatusOK)
 				if took := time.Since(start); took > 5*time.Second {
 					t.Errorf("%s, %d: answered after %v", method, code, took)
 				}

@@ -13,13 +13,13 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
-// maxFailures is how many failures of a server are remembered: those of a routing
+// MaxFailures is how many failures of a server are remembered: those of a routing
 // rule's last burst, in 64 KiB at most.
-const maxFailures = 64
+const MaxFailures = 64
 
-// maxDetail bounds a text of a remembered failure, in bytes. What is said for a log is
+// maxTextBytes bounds a text of a remembered failure, in bytes. What is said for a log is
 // shorter, but for the names in it.
-const maxDetail = 600
+const maxTextBytes = 600
 
 // Failure is a transfer that did not succeed, as an operator sees it later. It names no
 // patient: neither path nor query is kept, nor any UID.
@@ -49,50 +49,50 @@ type Failure struct {
 	Millis   int64 `json:"duration_ms"`
 }
 
-// failures are the last ones of one server. They outlive a changed configuration.
-type failures struct {
-	mu    sync.Mutex
-	last  []Failure // a ring once it is full; the oldest is at total % maxFailures
-	total int64
-	day   day
+// failureLog are the last ones of one server. They outlive a changed configuration.
+type failureLog struct {
+	mu      sync.Mutex
+	ring    []Failure // a ring once it is full; the oldest is at total % MaxFailures
+	total   int64
+	uploads uploadWindow
 }
 
-func (f *failures) add(one Failure) {
+func (f *failureLog) add(failure Failure) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.last) < maxFailures {
-		f.last = append(f.last, one)
+	if len(f.ring) < MaxFailures {
+		f.ring = append(f.ring, failure)
 	} else {
-		f.last[f.total%maxFailures] = one
+		f.ring[f.total%MaxFailures] = failure
 	}
 	f.total++
-	if one.Operation == opStore && one.Half != problem.Caller {
-		f.day.hours(one.Time).Failed[23]++
+	if failure.Operation == OpStore && failure.Half != problem.Caller {
+		f.uploads.advanceTo(failure.Time).Failed[23]++
 	}
 }
 
-// stored notes that an upload has succeeded.
-func (f *failures) stored() {
+// countStoredUpload notes that an upload has succeeded.
+func (f *failureLog) countStoredUpload() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.day.hours(time.Now()).Sent[23]++
+	f.uploads.advanceTo(time.Now()).Sent[23]++
 }
 
-// belongs adds the job to a failure that is still remembered.
-func (f *failures) belongs(one Failure, job string) {
+// setJob adds the job to a failure that is still remembered.
+func (f *failureLog) setJob(failure Failure, job string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for i := range f.last {
-		if f.last[i].Request == one.Request && f.last[i].Time.Equal(one.Time) {
-			f.last[i].Job = job
+	for i := range f.ring {
+		if f.ring[i].Request == failure.Request && f.ring[i].Time.Equal(failure.Time) {
+			f.ring[i].Job = job
 		}
 	}
 }
 
-func (f *failures) list() ([]Failure, int64) {
+func (f *failureLog) list() ([]Failure, int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Clone(f.last), f.total
+	return slices.Clone(f.ring), f.total
 }
 
 // Record is what the requests to a server have come to.
@@ -116,9 +116,9 @@ func (p *Proxy) Record(name string) (r Record) {
 	defer h.mu.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r = Record{Archive: h.status(), NoToken: h.noToken, Served: h.served, Sent: h.sent, Day: *f.day.hours(time.Now())}
+	r = Record{Archive: h.statusLocked(), NoToken: h.noToken, Served: h.lastSuccessAt, Sent: h.lastUploadAt, Day: *f.uploads.advanceTo(time.Now())}
 	if f.total > 0 {
-		last := f.last[(f.total-1)%maxFailures]
+		last := f.ring[(f.total-1)%MaxFailures]
 		r.Last = &last
 	}
 	return r
@@ -131,8 +131,8 @@ func (p *Proxy) Failures(server string) (last []Failure, total map[string]int64,
 	total = map[string]int64{}
 	for name, up := range *p.upstreams.Load() {
 		if server == "" || server == name {
-			some, n := up.failures.list()
-			last, total[name] = append(last, some...), n
+			ofServer, n := up.failures.list()
+			last, total[name] = append(last, ofServer...), n
 		}
 	}
 	slices.SortFunc(last, func(a, b Failure) int {
@@ -146,14 +146,14 @@ func (p *Proxy) Failures(server string) (last []Failure, total map[string]int64,
 // request is served.
 func (p *Proxy) FindJobs(find func(Failure) (id string)) { p.findJob = find }
 
-// addJob looks for the job of a failure.
-func (p *Proxy) addJob(up *upstream, one Failure) {
+// findJobInBackground looks for the job of a failure.
+func (p *Proxy) findJobInBackground(up *upstream, failure Failure) {
 	if p.findJob == nil {
 		return
 	}
-	p.life.Go("job of a failure", func(context.Context) {
-		if id := p.findJob(one); id != "" {
-			up.failures.belongs(one, shorten(id))
+	p.requests.Go("job of a failure", func(context.Context) {
+		if id := p.findJob(failure); id != "" {
+			up.failures.setJob(failure, truncateText(id))
 		}
 	})
 }
@@ -167,83 +167,83 @@ func (p *Proxy) Failed() (total int64) {
 	return total
 }
 
-// remember keeps a transfer that did not succeed.
-func (t *transfer) remember(r *http.Request, status int, took time.Duration) (one Failure, failed bool) {
-	f := cmp.Or(t.failure, t.cut)
-	t.said = t.said.end()
-	if sent, known := t.instances(); known && t.said != nil && t.result == "ok" {
-		t.said.over(sent)
+// recordOutcome keeps a transfer that did not succeed.
+func (t *transfer) recordOutcome(r *http.Request, status int, took time.Duration) (failure Failure, failed bool) {
+	f := cmp.Or(t.failure, t.bodyFailure)
+	t.storeResult = t.storeResult.Finish()
+	if sent, known := t.instancesSent(); known && t.storeResult != nil && t.result == "ok" {
+		t.storeResult.Reconcile(sent)
 	}
 	if f == nil {
-		if status < http.StatusBadRequest && !t.said.isFailure(status) {
-			t.up.health.succeeded(t.said != nil)
-			return one, false // as nearly all of them
+		if status < http.StatusBadRequest && !t.storeResult.IsFailure(status) {
+			t.up.health.recordSuccess(t.storeResult != nil)
+			return failure, false // as nearly all of them
 		}
-		f = t.answerMeans(r, status)
+		f = t.explainErrorResponse(r, status)
 	}
 	// The archive's own answer to a query says nothing about uploads. Nor does a permission
 	// that is missing, of a client that may store.
-	if upload := t.operation == opStore; upload || f.Code != "" && (f.Code != problem.CodeScope || !t.up.health.stores()) {
-		t.up.health.met(f, upload)
+	if upload := t.operation == OpStore; upload || f.Code != "" && (f.Code != problem.CodeScope || !t.up.health.hasStored()) {
+		t.up.health.recordFailure(f, upload)
 	}
-	one = Failure{
+	failure = Failure{
 		Time: time.Now().UTC(), Server: t.server, Operation: t.operation, Request: t.id.String(),
-		Cause: shorten(f.Reason()), Do: shorten(f.Help()), Half: f.Half, OfImages: f.OfImages,
-		ErrorCode: f.Code, HTTPStatus: status, RemoteStatus: t.remote, Millis: took.Milliseconds(),
-		Size: max(0, r.ContentLength), Sent: t.sent.Load(), Received: t.got.Load(),
+		Cause: truncateText(f.Reason()), Do: truncateText(f.Help()), Half: f.Half, OfImages: f.OfImages,
+		ErrorCode: f.Code, HTTPStatus: status, RemoteStatus: t.remoteStatus, Millis: took.Milliseconds(),
+		Size: max(0, r.ContentLength), Sent: t.bytesSent.Load(), Received: t.bytesReceived.Load(),
 	}
 	if f.Code != "" {
-		one.Detail = shorten(f.Error())
-		t.remark = &remark{[]string{f.Words.Description}, []byte(f.Words.Body)}
+		failure.Detail = truncateText(f.Error())
+		t.errorText = &ErrorText{[]string{f.Words.Description}, []byte(f.Words.Body)}
 	}
 	if t.up.proxy.cfg.Private && f.Half == problem.Archive {
-		one.Said = t.remark.words(append(named(t.target), t.up.secrets()...))
+		failure.Said = t.errorText.Redacted(append(identifiersIn(t.target), t.up.headerSecrets()...))
 	}
-	t.up.failures.add(one)
-	return one, true
+	t.up.failures.add(failure)
+	return failure, true
 }
 
-// answerMeans returns what an answer of the archive's own means, which has gone to the caller
+// explainErrorResponse returns what an answer of the archive's own means, which has gone to the caller
 // as it was.
-func (t *transfer) answerMeans(r *http.Request, status int) *problem.Trouble {
-	f := t.meaning(status)
+func (t *transfer) explainErrorResponse(r *http.Request, status int) *problem.Trouble {
+	f := t.explainStatus(status)
 	f.Cause += fmt.Sprintf(" (it answered %s with %d", t.operation, status)
-	if t.said != nil && t.said.reason != 0 {
-		f.Cause += fmt.Sprintf(", reason %04X", t.said.reason)
+	if t.storeResult != nil && t.storeResult.Reason != 0 {
+		f.Cause += fmt.Sprintf(", reason %04X", t.storeResult.Reason)
 	}
 	f.Cause += ")"
-	f.Because(t.limit(r))
+	f.Because(t.exceededLimit(r))
 	if status >= http.StatusBadRequest {
 		t.up.nameDroppedHeaders(f, r)
 	}
 	return f
 }
 
-// meaning returns what the archive says by a status and the words beside it.
-func (t *transfer) meaning(status int) *problem.Trouble {
-	known, phrase := answers[status], t.remark.known()
-	vague := slices.Contains([]int{http.StatusBadRequest, http.StatusConflict, http.StatusUnprocessableEntity, http.StatusInternalServerError}, status)
+// explainStatus returns what the archive says by a status and the words beside it.
+func (t *transfer) explainStatus(status int) *problem.Trouble {
+	explanation, fromText := problemsByStatus[status], t.errorText.explanation()
+	isVagueStatus := slices.Contains([]int{http.StatusBadRequest, http.StatusConflict, http.StatusUnprocessableEntity, http.StatusInternalServerError}, status)
 	switch {
-	case t.said != nil && t.said.failed+t.said.silent > 0:
-		known = storedMeans(t.said, phrase)
-	case phrase != nil && vague:
-		known = phrase
-	case known != nil:
+	case t.storeResult != nil && t.storeResult.Failed+t.storeResult.Unconfirmed > 0:
+		explanation = explainStoreResult(t.storeResult, fromText)
+	case fromText != nil && isVagueStatus:
+		explanation = fromText
+	case explanation != nil:
 	case status == http.StatusUnprocessableEntity:
-		known = answers[http.StatusBadRequest]
+		explanation = problemsByStatus[http.StatusBadRequest]
 	case status >= http.StatusInternalServerError:
-		known = because("the archive has an internal error", "see its log for the reason; send again once that is fixed")
+		explanation = archiveProblem("the archive has an internal error", "see its log for the reason; send again once that is fixed")
 	default:
-		known = because("the archive refuses the request", "see its log for the reason")
+		explanation = archiveProblem("the archive refuses the request", "see its log for the reason")
 	}
-	f := *known
+	f := *explanation
 	f.Remote = status
 	return &f
 }
 
-func shorten(text string) string {
-	if len(text) <= maxDetail {
+func truncateText(text string) string {
+	if len(text) <= maxTextBytes {
 		return text
 	}
-	return strings.ToValidUTF8(text[:maxDetail], "") + "..." // a copy: the whole text is let go
+	return strings.ToValidUTF8(text[:maxTextBytes], "") + "..." // a copy: the whole text is let go
 }

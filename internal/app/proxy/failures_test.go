@@ -15,20 +15,20 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
-func TestFailures_OldestGoesAndAllAreCounted(t *testing.T) {
-	r := newRig(t, status(http.StatusInternalServerError))
-	for range maxFailures + 3 {
+func TestFailures_OldestAreDroppedButStillCounted(t *testing.T) {
+	r := newFixture(t, respondWith(http.StatusInternalServerError))
+	for range MaxFailures + 3 {
 		r.get("/pacs/studies")
 	}
-	r.counts(maxFailures+3, "transfers_total", "pacs", "remote_error")
+	r.waitForMetric(MaxFailures+3, "transfers_total", "pacs", "remote_error")
 	r.get("/pacs/studies/1.2.3")
 	eventually(t, func() error { // an answer arrives before it is noted
 		last, total, ok := r.proxy.Failures("pacs")
-		if !ok || total["pacs"] != maxFailures+4 {
+		if !ok || total["pacs"] != MaxFailures+4 {
 			return fmt.Errorf("%v counted", total)
 		}
-		want(t, "remembered", len(last), maxFailures)
-		want(t, "newest", last[0].Operation, "WADO")
+		wantEqual(t, "remembered", len(last), MaxFailures)
+		wantEqual(t, "newest", last[0].Operation, "WADO")
 		for i := 1; i < len(last); i++ {
 			if last[i].Time.After(last[i-1].Time) {
 				t.Errorf("%d is newer than the one before", i)
@@ -44,7 +44,7 @@ func TestFailures_OldestGoesAndAllAreCounted(t *testing.T) {
 // What a server never does is why it refuses: as its answer, and as a refusal of the token.
 func TestFailures_NameTheLimitOfTheServer(t *testing.T) {
 	for answer, wants := range map[int]bool{404: true, 403: true, 413: true, 401: false, 503: false} {
-		r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+		r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Retry-After", "3600") // for which nobody waits
 			w.WriteHeader(answer)
 		})
@@ -56,7 +56,7 @@ func TestFailures_NameTheLimitOfTheServer(t *testing.T) {
 			return "it takes no studies; send instances"
 		}
 		must(t, r.proxy.SetUpstreams([]Upstream{up}))
-		r.do(r.request(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
+		r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
 		eventually(t, func() error { // an answer arrives before it is noted
 			last, _, _ := r.proxy.Failures("pacs")
 			if len(last) != 1 || (last[0].Cause == "it takes no studies" && strings.HasPrefix(last[0].Do, "send instances")) != wants {
@@ -67,16 +67,16 @@ func TestFailures_NameTheLimitOfTheServer(t *testing.T) {
 	}
 }
 
-func TestUploads_OnlyAnUploadMakesUpForAnother(t *testing.T) {
+func TestHealth_OnlyAStoredUploadClearsAFailedUpload(t *testing.T) {
 	var full atomic.Bool
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		if full.Load() && req.Method == http.MethodPost {
 			w.WriteHeader(http.StatusInsufficientStorage)
 		}
 	})
 	upload := func(isFull bool) {
 		full.Store(isFull)
-		r.do(r.request(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
+		r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
 		r.get("/pacs/studies")
 		eventually(t, func() error { // an answer arrives before it is noted
 			if done := r.proxy.Record("pacs"); done.Archive.Fails() != isFull || done.Sent.IsZero() != isFull {
@@ -91,7 +91,7 @@ func TestUploads_OnlyAnUploadMakesUpForAnother(t *testing.T) {
 
 // Whoever waits for the answer does not wait for the job.
 func TestFailures_GetTheirJobLater(t *testing.T) {
-	r := newRig(t, status(http.StatusInternalServerError))
+	r := newFixture(t, respondWith(http.StatusInternalServerError))
 	answered := make(chan struct{})
 	r.proxy.FindJobs(func(f Failure) string {
 		<-answered
@@ -111,15 +111,15 @@ func TestFailures_GetTheirJobLater(t *testing.T) {
 
 // A routing rule that meets a dead archive fails thousands of times a second, and a
 // hostile one says whatever it likes.
-func TestFailures_CostLittleWhateverIsSaid(t *testing.T) {
-	x := &transfer{server: "pacs", up: &upstream{proxy: new(Proxy), health: new(health), failures: new(failures)}, failure: &problem.Trouble{
+func TestFailures_UseBoundedMemory(t *testing.T) {
+	x := &transfer{server: "pacs", up: &upstream{proxy: new(Proxy), health: new(archiveHealth), failures: new(failureLog)}, failure: &problem.Trouble{
 		Code: problem.CodeConnection, Message: strings.Repeat("é", 1<<20), Do: []string{strings.Repeat("x", 1<<20)}, Result: "unreachable",
 	}}
 	req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/pacs/studies", nil)
-	x.remember(req, http.StatusBadGateway, time.Second)
+	x.recordOutcome(req, http.StatusBadGateway, time.Second)
 	last, _ := x.up.failures.list()
 	for _, text := range []string{last[0].Cause, last[0].Do, last[0].Detail} {
-		if len(text) > maxDetail+3 || strings.ContainsRune(text, '\uFFFD') {
+		if len(text) > maxTextBytes+3 || strings.ContainsRune(text, '\uFFFD') {
 			t.Errorf("%d bytes kept", len(text))
 		}
 	}
@@ -128,24 +128,24 @@ func TestFailures_CostLittleWhateverIsSaid(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	const many = 10_000
 	for range many {
-		x.remember(req, http.StatusBadGateway, time.Second)
+		x.recordOutcome(req, http.StatusBadGateway, time.Second)
 	}
 	runtime.ReadMemStats(&after)
 	if each := (after.TotalAlloc - before.TotalAlloc) / many; each > 2<<10 {
 		t.Errorf("%d bytes for each", each)
 	}
-	if last, total := x.up.failures.list(); len(last) != maxFailures || cap(x.up.failures.last) > 2*maxFailures || total != many+1 {
+	if last, total := x.up.failures.list(); len(last) != MaxFailures || cap(x.up.failures.ring) > 2*MaxFailures || total != many+1 {
 		t.Errorf("%d kept of %d", len(last), total)
 	}
 }
 
-func TestFailures_HaveTheArchivesWordsOnlyIfTheyArePrivate(t *testing.T) {
+func TestFailures_IncludeTheArchivesTextOnlyIfPrivate(t *testing.T) {
 	const patient = "no study 1.2.840.7 of Erika Mustermann here"
 	for name, answer := range map[string]http.HandlerFunc{
-		"an error page": refuse(500, "", "text/html", "<html><p>"+patient+"</p></html>"),
-		"JSON":          refuse(409, "", "application/json", `{"detail": "`+patient+`"}`),
-		"a refusal":     refuse(403, "", "text/plain", patient),
-		"a challenge":   refuse(401, `Bearer error_description="`+patient+`"`, "text/plain", ""),
+		"an error page": respondWithError(500, "", "text/html", "<html><p>"+patient+"</p></html>"),
+		"JSON":          respondWithError(409, "", "application/json", `{"detail": "`+patient+`"}`),
+		"a refusal":     respondWithError(403, "", "text/plain", patient),
+		"a challenge":   respondWithError(401, `Bearer error_description="`+patient+`"`, "text/plain", ""),
 		"a warning": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Warning", `299 pacs "`+patient+`"`)
 			w.WriteHeader(http.StatusBadRequest)
@@ -153,8 +153,8 @@ func TestFailures_HaveTheArchivesWordsOnlyIfTheyArePrivate(t *testing.T) {
 	} {
 		for private, said := range map[bool]string{true: "no study (UID) of Erika Mustermann here", false: ""} {
 			t.Run(fmt.Sprint(name, ", ", private), func(t *testing.T) {
-				r := newRig(t, answer, func(c *Config, _ *TransportConfig) { c.Private = private })
-				r.do(r.request(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
+				r := newFixture(t, answer, func(c *Config, _ *TransportConfig) { c.Private = private })
+				r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
 				eventually(t, func() error { // an answer arrives before it is noted
 					if !strings.Contains(r.log.String(), "request failed") {
 						return errors.New("not logged")
@@ -162,7 +162,7 @@ func TestFailures_HaveTheArchivesWordsOnlyIfTheyArePrivate(t *testing.T) {
 					return nil
 				})
 				record := r.proxy.Record("pacs")
-				want(t, "said", record.Last.Said, said)
+				wantEqual(t, "said", record.Last.Said, said)
 				record.Last.Said = ""
 				if rest := fmt.Sprint(*record.Last, record.Archive, r.log.String()); strings.Contains(rest, "Mustermann") {
 					t.Error(rest)

@@ -69,7 +69,7 @@ func withProxyVariables(t *testing.T, variables []string, test func(*testing.T, 
 	})
 }
 
-func (n *proxiedNetwork) prepare(addr string, handler http.HandlerFunc) *httptest.Server {
+func (n *proxiedNetwork) newServer(addr string, handler http.HandlerFunc) *httptest.Server {
 	at := netip.MustParseAddrPort(addr)
 	listener, err := n.hosts[at.Addr()].Listen(n.t.Context(), at)
 	must(n.t, err)
@@ -80,7 +80,7 @@ func (n *proxiedNetwork) prepare(addr string, handler http.HandlerFunc) *httptes
 	return server
 }
 
-func (n *proxiedNetwork) recording(addr string, status int) http.HandlerFunc {
+func (n *proxiedNetwork) recordingHandler(addr string, status int) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		n.mu.Lock()
@@ -92,7 +92,7 @@ func (n *proxiedNetwork) recording(addr string, status int) http.HandlerFunc {
 
 // serve starts an archive, or a proxy that answers by itself.
 func (n *proxiedNetwork) serve(addr string, status int) *httptest.Server {
-	server := n.prepare(addr, n.recording(addr, status))
+	server := n.newServer(addr, n.recordingHandler(addr, status))
 	server.Start()
 	return server
 }
@@ -163,9 +163,9 @@ func TestProxyFallback_NoneOnceTheCurrentRouteHasConnected(t *testing.T) {
 				n.upload("http://"+archiveAt, "first")
 				current.Close()
 				_, err := n.upload("http://"+archiveAt, "second")
-				want(t, "the second upload fails", err != nil, true)
+				wantEqual(t, "the second upload fails", err != nil, true)
 				n.wantArrived(c.current + " first")
-				want(t, "log", n.log.String(), "")
+				wantEqual(t, "log", n.log.String(), "")
 			})
 		}
 	}
@@ -192,7 +192,7 @@ func TestProxyFallback_NoneIfHttpProxyIsSet(t *testing.T) {
 		n.serve(archiveAt, http.StatusOK)
 		n.serve(proxyAt, http.StatusOK)
 		_, err := n.upload("http://"+archiveAt, "image")
-		want(t, "the upload fails", err != nil, true)
+		wantEqual(t, "the upload fails", err != nil, true)
 		n.wantArrived()
 	})
 }
@@ -215,7 +215,7 @@ func TestProxyFallback_AFirewallThatDropsPacketsDelaysOnlyTheFirstUpload(t *test
 		for _, limit := range []time.Duration{7 * time.Second, time.Second} {
 			start := time.Now()
 			n.upload("http://"+archiveAt, "image")
-			want(t, fmt.Sprint("took less than ", limit), time.Since(start) < limit, true)
+			wantEqual(t, fmt.Sprint("took less than ", limit), time.Since(start) < limit, true)
 		}
 		n.wantArrived(proxyAt+" image", proxyAt+" image")
 	})
@@ -242,7 +242,7 @@ func TestProxyFallback_ImpatientCallersFindTheOlderRouteToo(t *testing.T) {
 
 func TestProxyFallback_ABlockPageIsNotRemembered(t *testing.T) {
 	withProxyVariables(t, []string{"HTTP_PROXY=" + proxyAt}, func(_ *testing.T, n *proxiedNetwork) {
-		n.prepare(proxyAt, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "<html>blocked</html>") }).Start()
+		n.newServer(proxyAt, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "<html>blocked</html>") }).Start()
 		n.upload("http://"+archiveAt, "first")
 		n.serve(archiveAt, http.StatusOK)
 		n.upload("http://"+archiveAt, "second")
@@ -267,10 +267,10 @@ func TestProxyFallback_AnOlderRouteThatNoLongerConnectsIsForgotten(t *testing.T)
 func TestProxyFallback_CoversTLS(t *testing.T) {
 	for _, variable := range []string{"ALL_PROXY=socks5://10.0.0.3:9", "ALL_PROXY=socks://10.0.0.3:9", "HTTPS_PROXY=10.0.0.3"} {
 		withProxyVariables(t, []string{variable}, func(t *testing.T, n *proxiedNetwork) {
-			n.prepare(archiveAt, n.recording(archiveAt, http.StatusOK)).StartTLS()
+			n.newServer(archiveAt, n.recordingHandler(archiveAt, http.StatusOK)).StartTLS()
 			if strings.HasPrefix(variable, "HTTPS_PROXY") {
 				n.net.Cut("10.0.0.1", "10.0.0.2")
-				n.prepare("10.0.0.3:80", n.tunnel).Start()
+				n.newServer("10.0.0.3:80", n.serveConnect).Start()
 			}
 			_, err := n.upload("https://"+archiveAt, "image")
 			must(t, err)
@@ -279,8 +279,8 @@ func TestProxyFallback_CoversTLS(t *testing.T) {
 	}
 }
 
-// tunnel answers CONNECT on the proxy's host.
-func (n *proxiedNetwork) tunnel(w http.ResponseWriter, r *http.Request) {
+// serveConnect answers CONNECT on the proxy's host.
+func (n *proxiedNetwork) serveConnect(w http.ResponseWriter, r *http.Request) {
 	archive, err := n.hosts[netip.MustParseAddr("10.0.0.3")].Dial(r.Context(), netip.MustParseAddrPort(r.Host))
 	if err != nil {
 		w.WriteHeader(http.StatusBadGateway)
@@ -298,7 +298,7 @@ func TestProxyFallback_TheFailureNamesTheVariableIfNoRouteWorks(t *testing.T) {
 	for _, c := range ambiguousVariables {
 		withProxyVariables(t, []string{c.variable}, func(t *testing.T, n *proxiedNetwork) {
 			_, err := n.upload("http://"+archiveAt, "image")
-			help := sendFailure(t.Context(), sendFailure(t.Context(), err)).Help() // The data path classifies twice.
+			help := sendProblem(t.Context(), sendProblem(t.Context(), err)).Help() // The data path classifies twice.
 			if name, _, _ := strings.Cut(c.variable, "="); strings.Count(help, name+" is ambiguous") != 1 || strings.Contains(help, "canary") {
 				t.Errorf("%s: %s", name, help)
 			}

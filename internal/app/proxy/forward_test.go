@@ -21,12 +21,12 @@ import (
 
 func TestForward_SendsTokenToTheServersBase(t *testing.T) {
 	var got *http.Request
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		got = req.Clone(context.Background())
 		w.Header().Set("Content-Type", "application/dicom+json")
 		io.WriteString(w, "[]")
 	})
-	req := r.request(http.MethodGet, "/pacs/studies%2Fx/1.2;v=1?PatientName=%zz&a;b=%2e%2e&c=+&&", nil)
+	req := r.newRequest(http.MethodGet, "/pacs/studies%2Fx/1.2;v=1?PatientName=%zz&a;b=%2e%2e&c=+&&", nil)
 	for k, v := range map[string]string{
 		"X-Forwarded-For": "10.1.1.1", "X-Forwarded-Host": "evil", "Forwarded": "for=1", "Accept": "application/dicom+json",
 		"Proxy-Authorization": "Basic x", "Expect": "100-continue", "Connection": "Upgrade", "Upgrade": "websocket",
@@ -34,25 +34,25 @@ func TestForward_SendsTokenToTheServersBase(t *testing.T) {
 		req.Header.Set(k, v)
 	}
 	resp, body := r.do(req)
-	want(t, "status", resp.StatusCode, 200)
-	want(t, "body", body, "[]")
-	want(t, "request line", got.RequestURI, "/dicom-web/studies%2Fx/1.2;v=1?PatientName=%zz&a;b=%2e%2e&c=+&&")
-	want(t, "host", got.Host, strings.TrimPrefix(r.remote.URL, "http://"))
-	want(t, "authorization", strings.Join(got.Header.Values("Authorization"), "|"), "Bearer token-1")
-	want(t, "accept", got.Header.Get("Accept"), "application/dicom+json")
+	wantEqual(t, "status", resp.StatusCode, 200)
+	wantEqual(t, "body", body, "[]")
+	wantEqual(t, "request line", got.RequestURI, "/dicom-web/studies%2Fx/1.2;v=1?PatientName=%zz&a;b=%2e%2e&c=+&&")
+	wantEqual(t, "host", got.Host, strings.TrimPrefix(r.archive.URL, "http://"))
+	wantEqual(t, "authorization", strings.Join(got.Header.Values("Authorization"), "|"), "Bearer token-1")
+	wantEqual(t, "accept", got.Header.Get("Accept"), "application/dicom+json")
 	for _, h := range []string{"X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "Forwarded", "Accept-Encoding", "Proxy-Authorization", "Expect", "Upgrade", "Via"} {
 		if v, ok := got.Header[h]; ok {
 			t.Errorf("%s reached the Remote: %q", h, v)
 		}
 	}
-	r.counts(1, "transfers_total", "pacs", "ok")
-	r.counts(1, "http_requests_total", "GET", "dicomweb", "200")
+	r.waitForMetric(1, "transfers_total", "pacs", "ok")
+	r.waitForMetric(1, "http_requests_total", "GET", "dicomweb", "200")
 }
 
 func TestForward_DropsHeadersThatNameAnotherPathOrMethod(t *testing.T) {
 	var got http.Header
-	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header })
-	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header })
+	req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 	for _, name := range []string{
 		"X-Original-URL", "X-Original-Uri", "X-Rewrite-URL", "X-Override-URL", "x_original_url", "X-Original_Url", "X-Envoy-Original-Path", "X-Original-Host",
 		"X-HTTP-Method-Override", "X-HTTP-Method", "X-Method-Override", "X_HTTP_METHOD_OVERRIDE",
@@ -67,28 +67,28 @@ func TestForward_DropsHeadersThatNameAnotherPathOrMethod(t *testing.T) {
 			t.Errorf("%s reached the remote", name)
 		}
 	}
-	want(t, "another header", got.Get("X-Request-Id"), "7")
+	wantEqual(t, "another header", got.Get("X-Request-Id"), "7")
 }
 
-func TestForward_TrailersOfACallerEndHere(t *testing.T) {
+func TestForward_DropsRequestTrailers(t *testing.T) {
 	var got http.Header
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
-		size(w, req)
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
+		echoSizeAndChecksum(w, req)
 		got = req.Trailer
 	})
-	req := r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(9)))
+	req := r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(9)))
 	req.Trailer = http.Header{"X-Original-Url": {"/admin"}}
 	_, body := r.do(req)
-	want(t, "size", body[:2], "9 ")
+	wantEqual(t, "size", body[:2], "9 ")
 	if len(got) > 0 {
 		t.Errorf("%v reached the remote", got)
 	}
 }
 
 // What is about one connection does not pass (RFC 9110, 7.6.1), and all else does.
-func TestForward_HeadersOfOneConnectionEndThere(t *testing.T) {
+func TestForward_DropsHopByHopHeaders(t *testing.T) {
 	var got http.Header
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		got = req.Header
 		w.Header().Set("Link", "</early>")
 		w.WriteHeader(http.StatusEarlyHints)
@@ -107,26 +107,26 @@ func TestForward_HeadersOfOneConnectionEndThere(t *testing.T) {
 	}})
 	for _, method := range []string{http.MethodGet, http.MethodPost} { // each has a way of its own
 		early = nil
-		req := r.request(method, "/pacs/studies", nil).WithContext(ctx)
+		req := r.newRequest(method, "/pacs/studies", nil).WithContext(ctx)
 		for name, value := range map[string]string{"Connection": "close, x-ours", "X-Ours": "1", "Te": "trailers", "Keep-Alive": "9", "X-Kept": "2"} {
 			req.Header.Set(name, value)
 		}
 		resp, body := r.do(req)
-		want(t, "body", body, "[]")
-		want(t, "early", strings.Join(early, " "), "103 [</early>]")
-		want(t, "trailer", resp.Trailer.Get("X-Sum"), "3")
+		wantEqual(t, "body", body, "[]")
+		wantEqual(t, "early", strings.Join(early, " "), "103 [</early>]")
+		wantEqual(t, "trailer", resp.Trailer.Get("X-Sum"), "3")
 		for side, h := range map[string]http.Header{"server": got, "caller": resp.Header} {
-			want(t, "kept for the "+side, h.Get("X-Kept"), "2")
+			wantEqual(t, "kept for the "+side, h.Get("X-Kept"), "2")
 			for _, name := range []string{"X-Ours", "X-Theirs", "Keep-Alive", "Te", "Proxy-Authenticate"} {
-				want(t, name+" for the "+side, h.Get(name), "")
+				wantEqual(t, name+" for the "+side, h.Get(name), "")
 			}
 		}
 	}
 }
 
 // Others would take it for the answer, or get it in the middle of another one.
-func TestForward_InterimAnswerGoesOnlyToWhomItCanBeSent(t *testing.T) {
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+func TestForward_RelaysInterimResponsesOnlyIfTheCallerSupportsThem(t *testing.T) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		w.WriteHeader(http.StatusProcessing)
 		io.Copy(io.Discard, req.Body)
 	})
@@ -152,13 +152,13 @@ func TestForward_InterimAnswerGoesOnlyToWhomItCanBeSent(t *testing.T) {
 		for _, line := range regexp.MustCompile(`HTTP/1\.. ([0-9]+ )`).FindAllStringSubmatch(string(answer), -1) {
 			got += line[1]
 		}
-		want(t, request, got, interim+"200 ")
+		wantEqual(t, request, got, interim+"200 ")
 	}
 }
 
-func TestForward_PiecesArriveAsTheyCome(t *testing.T) {
+func TestForward_FlushesEachPieceOfAStreamedResponse(t *testing.T) {
 	read := make(chan struct{})
-	r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+	r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
 		http.NewResponseController(w).Flush() // the header alone
 		<-read
 		for range 3 {
@@ -167,7 +167,7 @@ func TestForward_PiecesArriveAsTheyCome(t *testing.T) {
 			<-read
 		}
 	})
-	req := r.request(http.MethodGet, "/pacs/studies/1", nil)
+	req := r.newRequest(http.MethodGet, "/pacs/studies/1", nil)
 	ctx, cancel := context.WithTimeout(req.Context(), time.Minute)
 	defer cancel()
 	resp, err := r.front.Client().Do(req.WithContext(ctx))
@@ -184,88 +184,88 @@ func TestForward_PiecesArriveAsTheyCome(t *testing.T) {
 	}
 }
 
-func TestForward_StatusThatIsNoneIsExplained(t *testing.T) {
-	r := newRig(t, status(200))
-	r.aim("http://"+speaks(t, func(conn net.Conn) {
+func TestForward_InvalidStatusIsExplained(t *testing.T) {
+	r := newFixture(t, respondWith(200))
+	r.setUpstream("http://"+startRawServer(t, func(conn net.Conn) {
 		conn.Read(make([]byte, 4096))
 		io.WriteString(conn, "HTTP/1.1 000 what\r\nContent-Length: 0\r\n\r\n")
 	}), TransportConfig{})
-	r.failsWith("status 000", "NET-002", "no status of HTTP", "")
+	r.wantNetworkFailure("status 000", "NET-002", "no status of HTTP", "")
 }
 
 func TestForward_StreamsBodiesBothWays(t *testing.T) {
-	r := newRig(t, size)
+	r := newFixture(t, echoSizeAndChecksum)
 	const n = 5 << 20
-	body := newPattern(n)
-	resp, got := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(body)))
-	want(t, "status", resp.StatusCode, 200)
-	want(t, "size and sum", got, fmt.Sprintf("%d %x", n, body.sum.Sum32()))
+	body := newPatternReader(n)
+	resp, got := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(body)))
+	wantEqual(t, "status", resp.StatusCode, 200)
+	wantEqual(t, "size and sum", got, fmt.Sprintf("%d %x", n, body.sum.Sum32()))
 
-	r = newRig(t, func(w http.ResponseWriter, _ *http.Request) { io.Copy(w, newPattern(n)) })
+	r = newFixture(t, func(w http.ResponseWriter, _ *http.Request) { io.Copy(w, newPatternReader(n)) })
 	resp, got = r.get("/pacs/studies/1")
 	sum := newChecksum()
 	io.WriteString(sum, got)
-	want(t, "status", resp.StatusCode, 200)
-	want(t, "sum", sum.Sum32(), body.sum.Sum32())
+	wantEqual(t, "status", resp.StatusCode, 200)
+	wantEqual(t, "sum", sum.Sum32(), body.sum.Sum32())
 }
 
 func TestForward_RefusesDotSegmentsBeforeAnythingIsSent(t *testing.T) {
-	r := newRig(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
+	r := newFixture(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
 	for _, path := range []string{"/pacs/../admin", "/pacs/%2e%2e/admin", "/pacs/a/..%5c..%5cadmin", "/pacs/%252e%252e/x"} {
 		resp, body := r.get(path)
-		want(t, path, resp.StatusCode, http.StatusBadRequest)
-		want(t, "code", failureIn(t, body).ErrorCode, "REQ-001")
+		wantEqual(t, path, resp.StatusCode, http.StatusBadRequest)
+		wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "REQ-001")
 	}
 }
 
 func TestForward_RefusesTraceAndUnknownServers(t *testing.T) {
-	r := newRig(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
-	resp, _ := r.do(r.request(http.MethodTrace, "/pacs/studies", nil))
-	want(t, "TRACE", resp.StatusCode, http.StatusMethodNotAllowed)
+	r := newFixture(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
+	resp, _ := r.do(r.newRequest(http.MethodTrace, "/pacs/studies", nil))
+	wantEqual(t, "TRACE", resp.StatusCode, http.StatusMethodNotAllowed)
 	resp, body := r.get("/other/studies")
-	want(t, "unknown", resp.StatusCode, http.StatusNotFound)
-	f := failureIn(t, body)
-	want(t, "code", f.ErrorCode, "REQ-001")
-	want[any](t, "status inside", f.Details["http_status"], 404.0)
+	wantEqual(t, "unknown", resp.StatusCode, http.StatusNotFound)
+	f := parseErrorBody(t, body)
+	wantEqual(t, "code", f.ErrorCode, "REQ-001")
+	wantEqual[any](t, "status inside", f.Details["http_status"], 404.0)
 }
 
 func TestAuthorize_ForeignAuthorizationIsExplained(t *testing.T) {
-	r := newRig(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
+	r := newFixture(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
 	for name, set := range map[string]func(*http.Request){
 		"bearer":         func(q *http.Request) { q.Header.Set("Authorization", "Bearer abc") },
 		"wrong password": func(q *http.Request) { q.SetBasicAuth(testUser, "x") },
 		"wrong user":     func(q *http.Request) { q.SetBasicAuth("x", testPassword) },
 		"two":            func(q *http.Request) { q.Header.Add("Authorization", "Bearer abc") },
 	} {
-		req := r.request(http.MethodGet, "/pacs/studies", nil)
+		req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 		set(req)
 		resp, body := r.do(req)
-		want(t, name, resp.StatusCode, http.StatusForbidden)
-		if f := failureIn(t, body); !strings.Contains(strings.Join(f.Troubleshooting, " "), "HttpHeaders.Authorization") {
+		wantEqual(t, name, resp.StatusCode, http.StatusForbidden)
+		if f := parseErrorBody(t, body); !strings.Contains(strings.Join(f.Troubleshooting, " "), "HttpHeaders.Authorization") {
 			t.Errorf("%s: no word about HttpHeaders.Authorization: %s", name, body)
 		}
 	}
-	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 	req.Header.Del("Authorization")
 	resp, _ := r.do(req)
-	want(t, "none", resp.StatusCode, http.StatusForbidden)
-	want(t, "challenge", resp.Header.Get("WWW-Authenticate"), "")
+	wantEqual(t, "none", resp.StatusCode, http.StatusForbidden)
+	wantEqual(t, "challenge", resp.Header.Get("WWW-Authenticate"), "")
 }
 
 func TestAuthorize_SidecarChallengesItsOwnUsers(t *testing.T) {
-	r := newRig(t, status(200), func(c *Config, _ *TransportConfig) { c.Realm = "orthanc-oauth" })
+	r := newFixture(t, respondWith(200), func(c *Config, _ *TransportConfig) { c.Realm = "orthanc-oauth" })
 	for says, set := range map[string]func(*http.Request){
 		"credentials are required": func(q *http.Request) { q.Header.Del("Authorization") },
 		"name and password":        func(q *http.Request) { q.SetBasicAuth(testUser, "wrong") },
 		"HTTP Basic":               func(q *http.Request) { q.Header.Set("Authorization", "Bearer x") },
 	} {
-		req := r.request(http.MethodGet, "/pacs/studies", nil)
+		req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 		set(req)
 		resp, body := r.do(req)
-		want(t, says, resp.StatusCode, http.StatusUnauthorized)
-		want(t, "challenge", resp.Header.Get("WWW-Authenticate"), `Basic realm="orthanc-oauth", charset="UTF-8"`)
-		f := failureIn(t, body)
-		want[any](t, "status inside", f.Details["http_status"], 401.0)
+		wantEqual(t, says, resp.StatusCode, http.StatusUnauthorized)
+		wantEqual(t, "challenge", resp.Header.Get("WWW-Authenticate"), `Basic realm="orthanc-oauth", charset="UTF-8"`)
+		f := parseErrorBody(t, body)
+		wantEqual[any](t, "status inside", f.Details["http_status"], 401.0)
 		if !strings.Contains(f.Message, says) || strings.Contains(body, "Orthanc that") || strings.Contains(body, "HttpHeaders") {
 			t.Errorf("want %q, got %s", says, body)
 		}
@@ -273,21 +273,21 @@ func TestAuthorize_SidecarChallengesItsOwnUsers(t *testing.T) {
 }
 
 func TestAuthorize_BusyIsAnsweredWithRetryAfter(t *testing.T) {
-	r := newRig(t, status(200), func(c *Config, _ *TransportConfig) {
+	r := newFixture(t, respondWith(200), func(c *Config, _ *TransportConfig) {
 		c.Authorize = func(*http.Request) error { return httpauth.ErrBusy }
 	})
 	resp, body := r.get("/pacs/studies")
-	want(t, "status", resp.StatusCode, http.StatusServiceUnavailable)
-	want(t, "retry after", resp.Header.Get("Retry-After"), "1")
-	want(t, "challenge", resp.Header.Get("WWW-Authenticate"), "")
-	f := failureIn(t, body)
-	want(t, "code", f.ErrorCode, "REQ-001")
-	want[any](t, "status inside", f.Details["http_status"], 503.0)
+	wantEqual(t, "status", resp.StatusCode, http.StatusServiceUnavailable)
+	wantEqual(t, "retry after", resp.Header.Get("Retry-After"), "1")
+	wantEqual(t, "challenge", resp.Header.Get("WWW-Authenticate"), "")
+	f := parseErrorBody(t, body)
+	wantEqual(t, "code", f.ErrorCode, "REQ-001")
+	wantEqual[any](t, "status inside", f.Details["http_status"], 503.0)
 }
 
-func TestForward_ClientGoneCancelsTheRemote(t *testing.T) {
+func TestForward_DisconnectCancelsTheUpstreamRequest(t *testing.T) {
 	gone, arrived := make(chan struct{}), make(chan struct{})
-	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) {
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) {
 		close(arrived)
 		<-req.Context().Done()
 		close(gone)
@@ -297,23 +297,23 @@ func TestForward_ClientGoneCancelsTheRemote(t *testing.T) {
 		<-arrived
 		cancel()
 	}()
-	_, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies", nil).WithContext(ctx))
+	_, err := r.front.Client().Do(r.newRequest(http.MethodGet, "/pacs/studies", nil).WithContext(ctx))
 	if !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
 	<-gone
-	r.counts(1, "transfers_total", "pacs", "client_gone")
+	r.waitForMetric(1, "transfers_total", "pacs", "client_gone")
 }
 
-func TestClose_CancelsWhatHangsAndRefusesWhatFollows(t *testing.T) {
+func TestClose_CancelsRunningRequestsAndRefusesNewOnes(t *testing.T) {
 	arrived := make(chan struct{})
-	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) {
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) {
 		close(arrived)
 		<-req.Context().Done()
 	})
 	got := make(chan int, 1)
 	go func() {
-		resp, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies", nil))
+		resp, err := r.front.Client().Do(r.newRequest(http.MethodGet, "/pacs/studies", nil))
 		if err != nil {
 			got <- 0
 			return
@@ -327,19 +327,19 @@ func TestClose_CancelsWhatHangsAndRefusesWhatFollows(t *testing.T) {
 	if took := time.Since(start); took > testenv.Slack {
 		t.Errorf("Close took %v", took)
 	}
-	want(t, "hanging", <-got, http.StatusServiceUnavailable)
+	wantEqual(t, "hanging", <-got, http.StatusServiceUnavailable)
 	resp, _ := r.get("/pacs/studies")
-	want(t, "later", resp.StatusCode, http.StatusServiceUnavailable)
+	wantEqual(t, "later", resp.StatusCode, http.StatusServiceUnavailable)
 	must(t, r.proxy.Close(t.Context())) // idempotent
 }
 
-func TestForward_BrokenAnswerIsNotTakenForAWholeOne(t *testing.T) {
-	r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+func TestForward_TruncatedResponseDoesNotLookComplete(t *testing.T) {
+	r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "1000000")
 		w.Write(make([]byte, 100_000)) // beyond net/http's buffers
 		panic(http.ErrAbortHandler)
 	})
-	resp, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies/1", nil))
+	resp, err := r.front.Client().Do(r.newRequest(http.MethodGet, "/pacs/studies/1", nil))
 	if err == nil {
 		_, err = io.Copy(io.Discard, resp.Body)
 		resp.Body.Close()
@@ -347,27 +347,27 @@ func TestForward_BrokenAnswerIsNotTakenForAWholeOne(t *testing.T) {
 	if err == nil {
 		t.Fatal("the broken answer arrived as if it were whole")
 	}
-	r.counts(1, "transfers_total", "pacs", "aborted")
+	r.waitForMetric(1, "transfers_total", "pacs", "aborted")
 }
 
-type panics struct{}
+type panickingTransport struct{}
 
-func (panics) RoundTrip(*http.Request) (*http.Response, error) { panic("planted") }
+func (panickingTransport) RoundTrip(*http.Request) (*http.Response, error) { panic("planted") }
 
 func TestForward_PanicBecomesAnError(t *testing.T) {
-	r := newRig(t, status(200))
+	r := newFixture(t, respondWith(200))
 	old := (*r.proxy.upstreams.Load())["pacs"]
-	must(t, r.proxy.SetUpstreams([]Upstream{{Name: "pacs", URL: old.URL, Source: old.Source, Transport: panics{}}}))
+	must(t, r.proxy.SetUpstreams([]Upstream{{Name: "pacs", URL: old.URL, Source: old.Source, Transport: panickingTransport{}}}))
 	resp, body := r.get("/pacs/studies")
-	want(t, "status", resp.StatusCode, http.StatusInternalServerError)
-	want(t, "code", failureIn(t, body).ErrorCode, "INT-001")
+	wantEqual(t, "status", resp.StatusCode, http.StatusInternalServerError)
+	wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "INT-001")
 	if strings.Contains(body, "planted") || !strings.Contains(r.log.String(), "planted") {
 		t.Error("the panic belongs in the log, not in the answer")
 	}
 }
 
-func TestSetUpstreams_RefusesUnusableOnes(t *testing.T) {
-	r := newRig(t, status(200))
+func TestSetUpstreams_RefusesInvalidServers(t *testing.T) {
+	r := newFixture(t, respondWith(200))
 	good := (*r.proxy.upstreams.Load())["pacs"].Upstream
 	for name, change := range map[string]func(u *Upstream){
 		"name":      func(u *Upstream) { u.Name = "" },
@@ -387,7 +387,7 @@ func TestSetUpstreams_RefusesUnusableOnes(t *testing.T) {
 		t.Error("two servers of one name: accepted")
 	}
 	resp, _ := r.get("/pacs/studies")
-	want(t, "still there", resp.StatusCode, 200)
+	wantEqual(t, "still there", resp.StatusCode, 200)
 	if _, err := New(Config{}); err == nil {
 		t.Error("a proxy that lends tokens to everybody was made")
 	}

@@ -10,12 +10,12 @@ import (
 
 var gatewayKeys = []string{"api-key", "CF-Access-Client-Id", "CF-Access-Client-Secret", "Remote-AET"}
 
-func asSidecar(tokenNames ...string) option {
+func asSidecar(tokenNames ...string) fixtureOption {
 	return func(c *Config, _ *TransportConfig) { c.Realm, c.TokenNames = "sidecar", tokenNames }
 }
 
-func requestWith(r *rig, headers ...string) *http.Request {
-	req := r.request(http.MethodGet, "/pacs/studies", nil)
+func requestWith(r *proxyFixture, headers ...string) *http.Request {
+	req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 	for _, name := range headers {
 		req.Header.Set(name, "canary")
 	}
@@ -24,14 +24,14 @@ func requestWith(r *rig, headers ...string) *http.Request {
 
 func TestGatewayHeaders_PassThroughASidecar(t *testing.T) {
 	var got http.Header
-	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header }, asSidecar())
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header }, asSidecar())
 	similar := []string{"Cf-Access-Jwt-Assertion", "Remote-User", "Remote-Aet-User"}
 	r.do(requestWith(r, append(similar, gatewayKeys...)...))
 	for _, name := range gatewayKeys {
-		want(t, name, got.Get(name), "canary")
+		wantEqual(t, name, got.Get(name), "canary")
 	}
 	for _, name := range similar {
-		want(t, name, got.Get(name), "")
+		wantEqual(t, name, got.Get(name), "")
 	}
 }
 
@@ -39,11 +39,11 @@ func TestGatewayHeaders_AreDroppedIfTheyAreUsersTokens(t *testing.T) {
 	for _, token := range append([]string{"API_KEY"}, gatewayKeys...) {
 		t.Run(token, func(t *testing.T) {
 			var got http.Header
-			r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header }, asSidecar(token))
+			r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header }, asSidecar(token))
 			r.do(requestWith(r, gatewayKeys...))
 			for _, name := range gatewayKeys {
 				isToken := strings.EqualFold(name, strings.ReplaceAll(token, "_", "-"))
-				want(t, name+" is dropped", got.Get(name) == "", isToken)
+				wantEqual(t, name+" is dropped", got.Get(name) == "", isToken)
 			}
 		})
 	}
@@ -52,27 +52,27 @@ func TestGatewayHeaders_AreDroppedIfTheyAreUsersTokens(t *testing.T) {
 // Requests from Orthanc's REST port reach the handler without an http.Server.
 func TestGatewayHeaders_AreDroppedOnOrthancsRESTPort(t *testing.T) {
 	var got http.Header
-	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header })
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header })
 	answer := httptest.NewRecorder()
 	r.proxy.ServeHTTP(answer, requestWith(r, gatewayKeys...))
-	want(t, "status", answer.Code, http.StatusOK)
+	wantEqual(t, "status", answer.Code, http.StatusOK)
 	for _, name := range gatewayKeys {
-		want(t, name, got.Get(name), "")
+		wantEqual(t, name, got.Get(name), "")
 	}
 }
 
 func TestDroppedHeaders_AreNamedIfTheArchiveRejectsTheRequest(t *testing.T) {
 	for name, archive := range map[string]http.HandlerFunc{
-		"401": status(http.StatusUnauthorized),
-		"403": status(http.StatusForbidden),
+		"401": respondWith(http.StatusUnauthorized),
+		"403": respondWith(http.StatusForbidden),
 		"login page": func(w http.ResponseWriter, req *http.Request) {
 			http.Redirect(w, req, "https://login.invalid/", http.StatusFound)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, archive, 0, func(t *testing.T, r *rig) {
+			inVirtualTime(t, archive, 0, func(t *testing.T, r *proxyFixture) {
 				r.proxy.cfg.Realm, r.proxy.cfg.TokenNames = "sidecar", []string{"api-key"}
-				r.configure(map[string]string{"x-user": "configured"})
+				r.setHeaders(map[string]string{"x-user": "configured"})
 				_, body := r.do(requestWith(r, "api-key", "X-Remote-User", "X-Forwarded-User", "X-User", "Remote-AET"))
 				const named = "not forwarded: Api-Key, X-Remote-User, X-Forwarded-User;"
 				eventually(t, func() error {
@@ -81,22 +81,22 @@ func TestDroppedHeaders_AreNamedIfTheArchiveRejectsTheRequest(t *testing.T) {
 					}
 					return nil
 				})
-				want(t, "a value is shown", strings.Contains(body+r.log.String(), "canary"), false)
+				wantEqual(t, "a value is shown", strings.Contains(body+r.log.String(), "canary"), false)
 			})
 		})
 	}
 }
 
 func TestDroppedHeaders_NoneAreNamedIfAllWereForwarded(t *testing.T) {
-	r := newRig(t, status(http.StatusForbidden), asSidecar())
+	r := newFixture(t, respondWith(http.StatusForbidden), asSidecar())
 	req := requestWith(r, gatewayKeys...)
-	req.Header.Set("Cookie", (*r.proxy.upstreams.Load())["pacs"].cookies.beginning+"route=1")
+	req.Header.Set("Cookie", (*r.proxy.upstreams.Load())["pacs"].cookies.prefix+"route=1")
 	_, body := r.do(req)
-	want(t, body, strings.Contains(body, "not forwarded"), false)
+	wantEqual(t, body, strings.Contains(body, "not forwarded"), false)
 }
 
 func TestDroppedHeaders_TheListIsBounded(t *testing.T) {
-	r := newRig(t, status(http.StatusForbidden), asSidecar())
+	r := newFixture(t, respondWith(http.StatusForbidden), asSidecar())
 	var names []string
 	for i := range 100 {
 		names = append(names, fmt.Sprintf("Remote-%d-%s", i, strings.Repeat("x", 100)))
@@ -110,7 +110,7 @@ func TestDroppedHeaders_TheListIsBounded(t *testing.T) {
 func TestDroppedHeaders_AreNamedInTheLogIfTheArchivesOwnErrorIsPassedOn(t *testing.T) {
 	for code, named := range map[int]bool{http.StatusBadRequest: true, http.StatusInternalServerError: false} {
 		t.Run(http.StatusText(code), func(t *testing.T) {
-			r := newRig(t, status(code), asSidecar())
+			r := newFixture(t, respondWith(code), asSidecar())
 			r.do(requestWith(r, "X-Remote-User"))
 			eventually(t, func() error {
 				if log := r.log.String(); !strings.Contains(log, "request failed") || strings.Contains(log, "not forwarded: X-Remote-User;") != named {

@@ -33,18 +33,18 @@ import (
 	idp "orthanc-oauth/tokens/provider"
 )
 
-// grantor grants token-1, token-2 and so on, unless a test has it fail.
-type grantor struct {
-	mu    sync.Mutex
-	asked int
-	fails error
-	same  bool          // it repeats the last token
-	delay time.Duration // before each answer
+// fakeProvider grants token-1, token-2 and so on, unless a test has it fail.
+type fakeProvider struct {
+	mu           sync.Mutex
+	grants       int
+	err          error
+	repeatsToken bool          // it repeats the last token
+	delay        time.Duration // before each answer
 
 	prefix string // of tokens, "token-" when empty
 }
 
-func (p *grantor) Fetch(ctx context.Context) (idp.Response, error) {
+func (p *fakeProvider) Fetch(ctx context.Context) (idp.Response, error) {
 	p.mu.Lock()
 	delay := p.delay
 	p.mu.Unlock()
@@ -53,41 +53,41 @@ func (p *grantor) Fetch(ctx context.Context) (idp.Response, error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.fails != nil {
-		return idp.Response{}, p.fails
+	if p.err != nil {
+		return idp.Response{}, p.err
 	}
-	if p.asked == 0 || !p.same {
-		p.asked++
+	if p.grants == 0 || !p.repeatsToken {
+		p.grants++
 	}
-	return idp.Response{AccessToken: idp.NewSecret(cmp.Or(p.prefix, "token-") + strconv.Itoa(p.asked)), Scheme: "Bearer", Lifetime: time.Hour}, nil
+	return idp.Response{AccessToken: idp.NewSecret(cmp.Or(p.prefix, "token-") + strconv.Itoa(p.grants)), Scheme: "Bearer", Lifetime: time.Hour}, nil
 }
 
 // Probe implements tokens.Provider.
-func (p *grantor) Probe(context.Context) error { return nil }
+func (p *fakeProvider) Probe(context.Context) error { return nil }
 
-func (p *grantor) granted() int {
+func (p *fakeProvider) grantCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.asked
+	return p.grants
 }
 
-// answerAfter makes the provider slow from now on.
-func (p *grantor) answerAfter(delay time.Duration) {
+// setDelay makes the provider slow from now on.
+func (p *fakeProvider) setDelay(delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.delay = delay
 }
 
-// fail has the provider refuse from now on.
-func (p *grantor) fail(err error) {
+// failWith has the provider refuse from now on.
+func (p *fakeProvider) failWith(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.fails = err
+	p.err = err
 }
 
 // newSource returns the token source of a server, which holds a token that is not
 // just granted: what a server refuses of those may be the fault of its clock.
-func newSource(p *grantor, baseURL string) (s *tokens.Source, closeAll func(context.Context) error, err error) {
+func newSource(p *fakeProvider, baseURL string) (s *tokens.Source, closeAll func(context.Context) error, err error) {
 	clock := backend.NewClock(nil)
 	b := backend.NewMemory(clock)
 	m, err := tokens.New(tokens.Config{Backend: b, Clock: clock})
@@ -108,17 +108,17 @@ func newSource(p *grantor, baseURL string) (s *tokens.Source, closeAll func(cont
 
 const testUser, testPassword = "orthanc", "loopback-password-canary"
 
-// rig is a proxy in front of one remote, "pacs", on real sockets unless its test is
+// proxyFixture is a proxy in front of one remote, "pacs", on real sockets unless its test is
 // about time.
-type rig struct {
-	t      *testing.T
-	proxy  *Proxy
-	front  *httptest.Server
-	remote *httptest.Server
-	idp    *grantor
-	source *tokens.Source
-	reg    *prometheus.Registry
-	log    *syncBuffer
+type proxyFixture struct {
+	t       *testing.T
+	proxy   *Proxy
+	front   *httptest.Server
+	archive *httptest.Server
+	idp     *fakeProvider
+	source  *tokens.Source
+	reg     *prometheus.Registry
+	log     *syncBuffer
 }
 
 type syncBuffer struct {
@@ -138,29 +138,29 @@ func (b *syncBuffer) String() string {
 	return b.b.String()
 }
 
-type option func(*Config, *TransportConfig)
+type fixtureOption func(*Config, *TransportConfig)
 
-func newRig(t *testing.T, remote http.HandlerFunc, opts ...option) *rig {
+func newFixture(t *testing.T, remote http.HandlerFunc, opts ...fixtureOption) *proxyFixture {
 	t.Helper()
-	return newRigOn(t, place{}, remote, opts)
+	return newFixtureOn(t, fixtureEnv{}, remote, opts)
 }
 
-// inBubble runs f with a rig in a bubble of virtual time.
-func inBubble(t *testing.T, remote http.HandlerFunc, idle time.Duration, f func(t *testing.T, r *rig), opts ...option) {
+// inVirtualTime runs f with a rig in a bubble of virtual time.
+func inVirtualTime(t *testing.T, remote http.HandlerFunc, idle time.Duration, f func(t *testing.T, r *proxyFixture), opts ...fixtureOption) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		on := place{host: memnet.New(1).Host("10.0.0.1")}
-		f(t, newRigOn(t, on, remote, append(opts, func(c *Config, _ *TransportConfig) { c.IdleTimeout = idle })))
+		env := fixtureEnv{host: memnet.New(1).Host("10.0.0.1")}
+		f(t, newFixtureOn(t, env, remote, append(opts, func(c *Config, _ *TransportConfig) { c.IdleTimeout = idle })))
 	})
 }
 
-// place is where a rig's servers are: on this machine, or on a host in memory.
-type place struct {
-	host   *memnet.Host
-	tokens string // how tokens begin; "token-" when empty
+// fixtureEnv is where a rig's servers are: on this machine, or on a host in memory.
+type fixtureEnv struct {
+	host        *memnet.Host
+	tokenPrefix string // how tokens begin; "token-" when empty
 }
 
-func (p place) dial(ctx context.Context, _, addr string) (net.Conn, error) {
+func (p fixtureEnv) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return nil, err
@@ -168,7 +168,7 @@ func (p place) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	return p.host.Dial(ctx, to)
 }
 
-func (p place) serve(t *testing.T, h http.Handler) *httptest.Server {
+func (p fixtureEnv) serve(t *testing.T, h http.Handler) *httptest.Server {
 	t.Helper()
 	if p.host == nil {
 		return httptest.NewServer(h)
@@ -183,11 +183,11 @@ func (p place) serve(t *testing.T, h http.Handler) *httptest.Server {
 	return s
 }
 
-func newRigOn(t *testing.T, on place, remote http.HandlerFunc, opts []option) *rig {
+func newFixtureOn(t *testing.T, env fixtureEnv, remote http.HandlerFunc, opts []fixtureOption) *proxyFixture {
 	t.Helper()
 	ignore := goleak.IgnoreCurrent()
 	t.Cleanup(func() { goleak.VerifyNone(t, ignore) })
-	r := &rig{t: t, idp: &grantor{prefix: on.tokens}, reg: prometheus.NewRegistry(), log: &syncBuffer{}}
+	r := &proxyFixture{t: t, idp: &fakeProvider{prefix: env.tokenPrefix}, reg: prometheus.NewRegistry(), log: &syncBuffer{}}
 	metrics, err := NewMetrics(r.reg)
 	must(t, err)
 	cfg := Config{
@@ -200,14 +200,14 @@ func newRigOn(t *testing.T, on place, remote http.HandlerFunc, opts []option) *r
 	}
 	r.proxy, err = New(cfg)
 	must(t, err)
-	if on.host != nil {
-		tc.dial = on.dial
+	if env.host != nil {
+		tc.dial = env.dial
 	}
 	transport, err := NewTransport(tc)
 	must(t, err)
-	r.remote, r.front = on.serve(t, remote), on.serve(t, r.proxy)
+	r.archive, r.front = env.serve(t, remote), env.serve(t, r.proxy)
 	r.front.Client().Transport.(*http.Transport).DisableCompression = true // as libcurl
-	base, err := url.Parse(r.remote.URL + "/dicom-web/")
+	base, err := url.Parse(r.archive.URL + "/dicom-web/")
 	must(t, err)
 	source, closeSource, err := newSource(r.idp, base.String())
 	must(t, err)
@@ -218,12 +218,12 @@ func newRigOn(t *testing.T, on place, remote http.HandlerFunc, opts []option) *r
 		must(t, r.proxy.Close(context.WithoutCancel(t.Context())))
 		r.front.Client().CloseIdleConnections()
 		r.front.Close()
-		r.remote.Close()
+		r.archive.Close()
 	})
 	return r
 }
 
-func (r *rig) request(method, path string, body io.Reader) *http.Request {
+func (r *proxyFixture) newRequest(method, path string, body io.Reader) *http.Request {
 	r.t.Helper()
 	req, err := http.NewRequestWithContext(r.t.Context(), method, r.front.URL+path, body)
 	must(r.t, err)
@@ -232,7 +232,7 @@ func (r *rig) request(method, path string, body io.Reader) *http.Request {
 }
 
 // do sends a request without following redirects and reads the whole answer.
-func (r *rig) do(req *http.Request) (*http.Response, string) {
+func (r *proxyFixture) do(req *http.Request) (*http.Response, string) {
 	r.t.Helper()
 	resp, err := r.front.Client().Transport.RoundTrip(req)
 	must(r.t, err)
@@ -242,14 +242,14 @@ func (r *rig) do(req *http.Request) (*http.Response, string) {
 	return resp, string(body)
 }
 
-func (r *rig) get(path string) (*http.Response, string) {
+func (r *proxyFixture) get(path string) (*http.Response, string) {
 	r.t.Helper()
-	return r.do(r.request(http.MethodGet, path, nil))
+	return r.do(r.newRequest(http.MethodGet, path, nil))
 }
 
-// count returns the value of the counter or gauge dicomweb_oauth_name, or
+// metricValue returns the value of the counter or gauge dicomweb_oauth_name, or
 // orthanc_oauth_name, that has these label values.
-func (r *rig) count(name string, labels ...string) float64 {
+func (r *proxyFixture) metricValue(name string, labels ...string) float64 {
 	r.t.Helper()
 	families, err := r.reg.Gather()
 	must(r.t, err)
@@ -270,18 +270,18 @@ func (r *rig) count(name string, labels ...string) float64 {
 	return 0
 }
 
-// counts waits for a counter: answers arrive before they are counted.
-func (r *rig) counts(n float64, name string, labels ...string) {
+// waitForMetric waits for a counter: answers arrive before they are counted.
+func (r *proxyFixture) waitForMetric(n float64, name string, labels ...string) {
 	r.t.Helper()
 	eventually(r.t, func() error {
-		if got := r.count(name, labels...); got != n {
+		if got := r.metricValue(name, labels...); got != n {
 			return fmt.Errorf("%s %v is %v, want %v", name, labels, got, n)
 		}
 		return nil
 	})
 }
 
-func failureIn(t *testing.T, body string) reply.ErrorBody {
+func parseErrorBody(t *testing.T, body string) reply.ErrorBody {
 	t.Helper()
 	var e struct {
 		PluginVersion string          `json:"plugin_version"`
@@ -305,7 +305,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func want[T comparable](t testing.TB, what string, got, wanted T) {
+func wantEqual[T comparable](t testing.TB, what string, got, wanted T) {
 	t.Helper()
 	if got != wanted {
 		t.Errorf("%s: got %v, want %v", what, got, wanted)
@@ -331,12 +331,12 @@ func eventually(t testing.TB, check func() error) {
 	}
 }
 
-func status(code int) http.HandlerFunc {
+func respondWith(code int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
 }
 
-// gate accepts only one token, and reads drain bytes of a body before it says no.
-func gate(token string, drain int64, next http.HandlerFunc) http.HandlerFunc {
+// acceptOnlyToken accepts only one token, and reads drain bytes of a body before it says no.
+func acceptOnlyToken(token string, drain int64, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") == "Bearer "+token {
 			next(w, r)
@@ -347,8 +347,8 @@ func gate(token string, drain int64, next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// size answers with the length of the body and its checksum.
-func size(w http.ResponseWriter, r *http.Request) {
+// echoSizeAndChecksum answers with the length of the body and its checksum.
+func echoSizeAndChecksum(w http.ResponseWriter, r *http.Request) {
 	sum := newChecksum()
 	n, err := io.Copy(sum, r.Body)
 	if err != nil {
@@ -358,18 +358,18 @@ func size(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "%d %x", n, sum.Sum32())
 }
 
-// configure has headers sent with every request.
-func (r *rig) configure(headers map[string]string) {
+// setHeaders has headers sent with every request.
+func (r *proxyFixture) setHeaders(headers map[string]string) {
 	r.t.Helper()
 	up := (*r.proxy.upstreams.Load())["pacs"].Upstream
 	up.Headers = headers
 	must(r.t, r.proxy.SetUpstreams([]Upstream{up}))
 }
 
-func (r *rig) remoteURL() *url.URL { return (*r.proxy.upstreams.Load())["pacs"].URL }
+func (r *proxyFixture) archiveURL() *url.URL { return (*r.proxy.upstreams.Load())["pacs"].URL }
 
 // addServer configures one more server, which the same remote serves below /NAME/.
-func (r *rig) addServer(name string) {
+func (r *proxyFixture) addServer(name string) {
 	r.t.Helper()
 	added := (*r.proxy.upstreams.Load())["pacs"].Upstream
 	added.Name, added.URL = name, added.URL.JoinPath("..", name)
@@ -386,7 +386,7 @@ type timedResult struct {
 	took   time.Duration
 }
 
-func (r *rig) timed(req *http.Request) timedResult {
+func (r *proxyFixture) doTimed(req *http.Request) timedResult {
 	r.t.Helper()
 	begin := time.Now()
 	resp, _ := r.do(req)
@@ -394,15 +394,15 @@ func (r *rig) timed(req *http.Request) timedResult {
 }
 
 // query sends a GET request.
-func (r *rig) query(path string) timedResult {
+func (r *proxyFixture) query(path string) timedResult {
 	r.t.Helper()
-	return r.timed(r.request(http.MethodGet, path, nil))
+	return r.doTimed(r.newRequest(http.MethodGet, path, nil))
 }
 
 // upload posts a body without announcing its size, as Orthanc does.
-func (r *rig) upload(path string, size int64) timedResult {
+func (r *proxyFixture) upload(path string, size int64) timedResult {
 	r.t.Helper()
-	return r.timed(r.request(http.MethodPost, path, io.NopCloser(newPattern(size))))
+	return r.doTimed(r.newRequest(http.MethodPost, path, io.NopCloser(newPatternReader(size))))
 }
 
 // expect checks the status, and that the response took no longer than limit.
@@ -413,7 +413,7 @@ func (got timedResult) expect(t *testing.T, what string, status int, limit time.
 	}
 }
 
-func (r *rig) replayBytesInUse() int64 {
+func (r *proxyFixture) replayBytesInUse() int64 {
 	r.proxy.budget.mu.Lock()
 	defer r.proxy.budget.mu.Unlock()
 	return r.proxy.budget.used

@@ -36,55 +36,55 @@ func (s ArchiveStatus) Fails() bool {
 	return s.State == ArchiveRefuses || s.State == ArchiveUnreachable
 }
 
-// doubts is how many uploads in a row must fail before that is more than the fault of their
+// failedUploadsThreshold is how many uploads in a row must fail before that is more than the fault of their
 // images.
-const doubts = 3
+const failedUploadsThreshold = 3
 
-// health is what the last requests to one address say about the next upload. It outlives a
+// archiveHealth is what the last requests to one address say about the next upload. It outlives a
 // changed configuration of the way to it.
-type health struct {
-	mu      sync.Mutex
-	all     spell            // of every request; an answer ends it
-	uploads spell            // of uploads, while queries may be answered; a stored one ends it
-	refused int              // uploads in a row that were not stored
-	noToken *problem.Trouble // of the last request, if it had none that the archive takes
+type archiveHealth struct {
+	mu            sync.Mutex
+	requestStreak failureStreak    // of every request; an answer ends it
+	uploadStreak  failureStreak    // of uploads, while queries may be answered; a stored one ends it
+	failedUploads int              // uploads in a row that were not stored
+	noToken       *problem.Trouble // of the last request, if it had none that the archive takes
 
-	answers bool      // the archive has done so once
-	served  time.Time // when a transfer last succeeded; zero: never
-	sent    time.Time // and that was an upload
+	hasResponded  bool      // the archive has done so once
+	lastSuccessAt time.Time // when a transfer last succeeded; zero: never
+	lastUploadAt  time.Time // and that was an upload
 }
 
-// spell is failures in a row.
-type spell struct {
+// failureStreak is failures in a row.
+type failureStreak struct {
 	last  *problem.Trouble // nil for none
 	count int
 	since time.Time
 }
 
-func (s *spell) add(f *problem.Trouble) {
+func (s *failureStreak) add(f *problem.Trouble) {
 	if s.last, s.count = f, s.count+1; s.count == 1 {
 		s.since = time.Now()
 	}
 }
 
-// answered notes an answer that is neither a refusal of the token nor a fault of the archive.
-func (h *health) answered() {
+// recordResponse notes an answer that is neither a refusal of the token nor a fault of the archive.
+func (h *archiveHealth) recordResponse() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.all, h.noToken, h.answers = spell{}, nil, true
+	h.requestStreak, h.noToken, h.hasResponded = failureStreak{}, nil, true
 }
 
-// succeeded notes a transfer that did.
-func (h *health) succeeded(upload bool) {
+// recordSuccess notes a transfer that did.
+func (h *archiveHealth) recordSuccess(upload bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.served = time.Now(); upload {
-		h.uploads, h.refused, h.sent = spell{}, 0, h.served
+	if h.lastSuccessAt = time.Now(); upload {
+		h.uploadStreak, h.failedUploads, h.lastUploadAt = failureStreak{}, 0, h.lastSuccessAt
 	}
 }
 
-// met notes a failure that an upload has met, or would have.
-func (h *health) met(f *problem.Trouble, upload bool) {
+// recordFailure notes a failure that an upload has met, or would have.
+func (h *archiveHealth) recordFailure(f *problem.Trouble, upload bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if f.Half == problem.Token {
@@ -94,40 +94,40 @@ func (h *health) met(f *problem.Trouble, upload bool) {
 		return
 	}
 	if h.noToken = nil; upload {
-		h.refused++
+		h.failedUploads++
 	}
-	passing := f.Passing && f.Remote >= http.StatusBadRequest // a login page comes for the next token, too
+	transient := f.Passing && f.Remote >= http.StatusBadRequest // a login page comes for the next token, too
 	switch {
-	case (f.OfImages || passing) && (!upload || h.refused < doubts):
+	case (f.OfImages || transient) && (!upload || h.failedUploads < failedUploadsThreshold):
 	case upload && (f.Code == "" || f.Code == problem.CodeScope || f.Code == problem.CodeTimeout):
 		// It is full, takes no such images, lets this client read only, or hangs over an upload.
-		h.all = spell{}
-		h.uploads.add(f)
+		h.requestStreak = failureStreak{}
+		h.uploadStreak.add(f)
 	default:
-		h.all.add(f)
+		h.requestStreak.add(f)
 	}
 }
 
-// stores reports whether the archive has stored an upload.
-func (h *health) stores() bool {
+// hasStored reports whether the archive has stored an upload.
+func (h *archiveHealth) hasStored() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return !h.sent.IsZero()
+	return !h.lastUploadAt.IsZero()
 }
 
-// status is what an operator sees of it. The lock is held.
-func (h *health) status() ArchiveStatus {
-	now := cmp.Or(h.all, h.uploads)
-	f := now.last
+// statusLocked is what an operator sees of it. The lock is held.
+func (h *archiveHealth) statusLocked() ArchiveStatus {
+	streak := cmp.Or(h.requestStreak, h.uploadStreak)
+	f := streak.last
 	switch {
-	case f == nil && h.answers && h.noToken == nil:
+	case f == nil && h.hasResponded && h.noToken == nil:
 		return ArchiveStatus{State: ArchiveOK}
 	case f == nil:
 		return ArchiveStatus{State: ArchiveUnknown}
 	}
 	s := ArchiveStatus{
 		State: ArchiveRefuses, ErrorCode: f.Code, RemoteStatus: f.Remote, Cause: f.Reason(), Do: f.Help(), Hint: f.Help(),
-		Failures: now.count, Since: now.since.UTC().Format(time.RFC3339),
+		Failures: streak.count, Since: streak.since.UTC().Format(time.RFC3339),
 	}
 	if f.Code != "" {
 		s.Reason = f.Error()
@@ -135,7 +135,7 @@ func (h *health) status() ArchiveStatus {
 	if f.Remote == 0 {
 		s.State = ArchiveUnreachable
 	}
-	if h.all.last == nil {
+	if h.requestStreak.last == nil {
 		s.Do += "; then send a study: only that clears this message"
 	}
 	return s

@@ -16,8 +16,8 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// archiveIs waits for a state: a request is noted after its answer has gone out.
-func archiveIs(r *rig, state string) ArchiveStatus {
+// waitForArchiveState waits for a state: a request is noted after its answer has gone out.
+func waitForArchiveState(r *proxyFixture, state string) ArchiveStatus {
 	r.t.Helper()
 	var s ArchiveStatus
 	eventually(r.t, func() error {
@@ -30,7 +30,7 @@ func archiveIs(r *rig, state string) ArchiveStatus {
 	return s
 }
 
-func TestHealth_FollowsTheServersLastAnswers(t *testing.T) {
+func TestHealth_FollowsTheLatestResponses(t *testing.T) {
 	login := func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", "https://login.example/start")
 		w.WriteHeader(http.StatusFound)
@@ -41,75 +41,75 @@ func TestHealth_FollowsTheServersLastAnswers(t *testing.T) {
 		code   string
 		reason string
 	}{
-		"401":          {refuse(401, `Bearer error="invalid_token"`, "text/plain", ""), ArchiveRefuses, "AUTH-001", "401"},
-		"403":          {refuse(403, "", "text/plain", ""), ArchiveRefuses, "AUTH-002", "403"},
-		"407":          {refuse(407, "", "text/plain", ""), ArchiveRefuses, "NET-002", "407"},
-		"login page":   {refuse(200, "", "text/html", "<html>"), ArchiveRefuses, "AUTH-001", "login page"},
+		"401":          {respondWithError(401, `Bearer error="invalid_token"`, "text/plain", ""), ArchiveRefuses, "AUTH-001", "401"},
+		"403":          {respondWithError(403, "", "text/plain", ""), ArchiveRefuses, "AUTH-002", "403"},
+		"407":          {respondWithError(407, "", "text/plain", ""), ArchiveRefuses, "NET-002", "407"},
+		"login page":   {respondWithError(200, "", "text/html", "<html>"), ArchiveRefuses, "AUTH-001", "login page"},
 		"way to login": {login, ArchiveRefuses, "AUTH-001", "login.example"},
 		"cut":          {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, ArchiveUnreachable, "NET-002", "was interrupted"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var well atomic.Bool
-			r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
-				if !well.Load() {
+			var healthy atomic.Bool
+			r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
+				if !healthy.Load() {
 					c.answer(w, req)
 				}
 			})
-			want(t, "before", r.proxy.Record("pacs").Archive.State, ArchiveUnknown)
+			wantEqual(t, "before", r.proxy.Record("pacs").Archive.State, ArchiveUnknown)
 			r.get("/pacs/studies")
-			r.counts(1, "transfer_failures_total", "pacs", "archive")
-			s := archiveIs(r, c.state)
+			r.waitForMetric(1, "transfer_failures_total", "pacs", "archive")
+			s := waitForArchiveState(r, c.state)
 			if s.ErrorCode != c.code || s.Failures != 1 || !strings.Contains(s.Reason, c.reason) || s.Hint == "" || s.Since == "" {
 				t.Errorf("%+v", s)
 			}
-			well.Store(true)
+			healthy.Store(true)
 			r.get("/pacs/studies")
-			archiveIs(r, ArchiveOK)
-			well.Store(false)
+			waitForArchiveState(r, ArchiveOK)
+			healthy.Store(false)
 			r.get("/pacs/studies")
-			want(t, "failures in a row", archiveIs(r, c.state).Failures, 1)
+			wantEqual(t, "failures in a row", waitForArchiveState(r, c.state).Failures, 1)
 		})
 	}
 }
 
-func TestHealth_WhatIsNoFaultOfTheServersDoesNotCount(t *testing.T) {
-	r := newRig(t, gate("token-2", 1<<40, size))
-	r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(12<<20)))) // the next one works
-	r.counts(1, "transfer_failures_total", "pacs", "archive")
-	want(t, "an upload that could not be sent again", r.proxy.Record("pacs").Archive.State, ArchiveUnknown)
+func TestHealth_IgnoresFailuresThatAreNotTheArchivesFault(t *testing.T) {
+	r := newFixture(t, acceptOnlyToken("token-2", 1<<40, echoSizeAndChecksum))
+	r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(12<<20)))) // the next one works
+	r.waitForMetric(1, "transfer_failures_total", "pacs", "archive")
+	wantEqual(t, "an upload that could not be sent again", r.proxy.Record("pacs").Archive.State, ArchiveUnknown)
 
-	r = newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+	r = newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Retry-After", "3600") // for which nobody waits
 		w.WriteHeader(http.StatusServiceUnavailable)
 	})
-	for range doubts {
+	for range failedUploadsThreshold {
 		r.get("/pacs/studies")
 	}
-	r.counts(doubts, "transfers_total", "pacs", "remote_error")
-	want(t, "a fault that the caller sees", r.proxy.Record("pacs").Archive.State, ArchiveUnknown)
+	r.waitForMetric(failedUploadsThreshold, "transfers_total", "pacs", "remote_error")
+	wantEqual(t, "a fault that the caller sees", r.proxy.Record("pacs").Archive.State, ArchiveUnknown)
 
-	for _, f := range []*problem.Trouble{problem.ClientGone(context.Canceled), cancelledBy(errClosing), cancelledBy(errIdle), rejected(400, "x", "y"), {Code: "AUTH-003", Half: problem.Token}} {
-		var h health
-		for range doubts {
-			h.met(f, true)
+	for _, f := range []*problem.Trouble{problem.ClientGone(context.Canceled), problemForCancelCause(errClosing), problemForCancelCause(errCallerStalled), invalidRequestProblem(400, "x", "y"), {Code: "AUTH-003", Half: problem.Token}} {
+		var h archiveHealth
+		for range failedUploadsThreshold {
+			h.recordFailure(f, true)
 		}
-		if h.status().Fails() {
+		if h.statusLocked().Fails() {
 			t.Errorf("%v counts", f)
 		}
 	}
 }
 
-func TestHealth_WhatEndsAFailureOfUploads(t *testing.T) {
-	fails := func(f problem.Trouble, upload bool) func(*health) {
+func TestHealth_ReportsTheCauseThatStillApplies(t *testing.T) {
+	fails := func(f problem.Trouble, upload bool) func(*archiveHealth) {
 		f.Half = problem.Archive
-		return func(h *health) { h.met(&f, upload) }
+		return func(h *archiveHealth) { h.recordFailure(&f, upload) }
 	}
 	full, down := fails(problem.Trouble{Cause: "full"}, true), fails(problem.Trouble{Code: problem.CodeConnection, Cause: "down"}, true)
 	hangs, bad := fails(problem.Trouble{Code: problem.CodeTimeout, Cause: "hangs"}, true), fails(problem.Trouble{OfImages: true, Cause: "bad"}, true)
 	slow := fails(problem.Trouble{Code: problem.CodeTimeout, Cause: "slow"}, false)
 	late := fails(problem.Trouble{Code: problem.CodeCredentials, Remote: 401, Passing: true, Cause: "late"}, true)
-	query, stored := (*health).answered, func(h *health) { h.answered(); h.succeeded(true) }
-	type story = []func(*health)
+	query, stored := (*archiveHealth).recordResponse, func(h *archiveHealth) { h.recordResponse(); h.recordSuccess(true) }
+	type story = []func(*archiveHealth)
 	for name, c := range map[string]struct {
 		story story
 		cause string
@@ -126,27 +126,27 @@ func TestHealth_WhatEndsAFailureOfUploads(t *testing.T) {
 		"only bad ones":                 {story{bad, bad, bad}, "bad"},
 		"no upload can be repeated":     {story{late, late, late}, "late"},
 	} {
-		var h health
+		var h archiveHealth
 		for _, step := range c.story {
 			step(&h)
 		}
-		want(t, name, h.status().Cause, c.cause)
+		wantEqual(t, name, h.statusLocked().Cause, c.cause)
 	}
 }
 
-func TestHealth_OutlivesANewWayToTheServer(t *testing.T) {
-	r := newRig(t, status(401))
+func TestHealth_SurvivesAReloadUnlessTheURLChanges(t *testing.T) {
+	r := newFixture(t, respondWith(401))
 	r.get("/pacs/studies")
-	archiveIs(r, ArchiveRefuses)
-	r.aim(r.remote.URL+"/dicom-web/", TransportConfig{})
-	want(t, "state", r.proxy.Record("pacs").Archive.State, ArchiveRefuses)
-	r.aim(r.remote.URL, TransportConfig{})
-	want(t, "state of a server that has moved", r.proxy.Record("pacs").Archive.State, ArchiveUnknown)
+	waitForArchiveState(r, ArchiveRefuses)
+	r.setUpstream(r.archive.URL+"/dicom-web/", TransportConfig{})
+	wantEqual(t, "state", r.proxy.Record("pacs").Archive.State, ArchiveRefuses)
+	r.setUpstream(r.archive.URL, TransportConfig{})
+	wantEqual(t, "state of a server that has moved", r.proxy.Record("pacs").Archive.State, ArchiveUnknown)
 }
 
-func TestProbe_AsksForNobody(t *testing.T) {
+func TestProbe_QueriesANonexistentStudy(t *testing.T) {
 	var asked *http.Request
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		asked = req.Clone(context.Background())
 		w.Header().Set("Content-Type", "application/dicom+json")
 		io.WriteString(w, `["canary patient"]`)
@@ -155,9 +155,9 @@ func TestProbe_AsksForNobody(t *testing.T) {
 	if !got.Accepted || got.HTTPStatus != 200 || got.Message != "" {
 		t.Errorf("%+v", got)
 	}
-	want(t, "request", asked.Method+" "+asked.RequestURI, "GET /dicom-web/studies?StudyInstanceUID=2.25.0&limit=1")
-	want(t, "token", asked.Header.Get("Authorization"), "Bearer token-1")
-	want(t, "state", r.proxy.Record("pacs").Archive.State, ArchiveOK)
+	wantEqual(t, "request", asked.Method+" "+asked.RequestURI, "GET /dicom-web/studies?StudyInstanceUID=2.25.0&limit=1")
+	wantEqual(t, "token", asked.Header.Get("Authorization"), "Bearer token-1")
+	wantEqual(t, "state", r.proxy.Record("pacs").Archive.State, ArchiveOK)
 	text, err := json.Marshal(got)
 	must(t, err)
 	if strings.Contains(string(text), "canary") {
@@ -165,59 +165,59 @@ func TestProbe_AsksForNobody(t *testing.T) {
 	}
 }
 
-func TestProbe_SaysWhyNot(t *testing.T) {
+func TestProbe_ExplainsFailures(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer   http.HandlerFunc
 		accepted bool
 		status   int
-		says     string
+		phrase   string
 	}{
-		"401": {refuse(401, `Bearer error_description="wrong audience"`, "text/plain", "the body"), false, 502, "wrong audience"},
-		"403": {refuse(403, "", "text/plain", ""), false, 502, "403"},
-		"404": {status(404), false, 502, "nothing at this address"},
-		"400": {refuse(400, "", "text/html", "<title>400 Request Header Or Cookie Too Large</title>"), false, 502, "request header"},
-		"406": {status(406), true, 200, "did not refuse"},
-		"503": {status(503), false, 502, "an error of the archive"},
+		"401": {respondWithError(401, `Bearer error_description="wrong audience"`, "text/plain", "the body"), false, 502, "wrong audience"},
+		"403": {respondWithError(403, "", "text/plain", ""), false, 502, "403"},
+		"404": {respondWith(404), false, 502, "nothing at this address"},
+		"400": {respondWithError(400, "", "text/html", "<title>400 Request Header Or Cookie Too Large</title>"), false, 502, "request header"},
+		"406": {respondWith(406), true, 200, "did not refuse"},
+		"503": {respondWith(503), false, 502, "an error of the archive"},
 	} {
-		r := newRig(t, c.answer)
+		r := newFixture(t, c.answer)
 		got := r.proxy.Probe(t.Context(), "pacs")
-		want(t, name+": accepted", got.Accepted, c.accepted)
+		wantEqual(t, name+": accepted", got.Accepted, c.accepted)
 		if !got.Accepted {
-			want(t, name+": our status", got.Status, c.status)
+			wantEqual(t, name+": our status", got.Status, c.status)
 		}
-		if !strings.Contains(got.Message, c.says) {
+		if !strings.Contains(got.Message, c.phrase) {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}
 }
 
-func TestProbe_OfAServerThatThinksTooLong(t *testing.T) {
+func TestProbe_TimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		on := place{host: memnet.New(1).Host("10.0.0.1")}
-		r := newRigOn(t, on, func(_ http.ResponseWriter, req *http.Request) { <-req.Context().Done() }, nil)
+		env := fixtureEnv{host: memnet.New(1).Host("10.0.0.1")}
+		r := newFixtureOn(t, env, func(_ http.ResponseWriter, req *http.Request) { <-req.Context().Done() }, nil)
 		began := time.Now()
 		got := r.proxy.Probe(t.Context(), "pacs")
-		want(t, "took", time.Since(began), probeTime)
-		want(t, "code", got.ErrorCode, "NET-001")
-		want(t, "our status", got.Status, 504)
+		wantEqual(t, "took", time.Since(began), probeTimeout)
+		wantEqual(t, "code", got.ErrorCode, "NET-001")
+		wantEqual(t, "our status", got.Status, 504)
 	})
 }
 
-func TestHealth_SaysNothingOfAnotherAddress(t *testing.T) {
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+func TestHealth_OfTheOldURLDoesNotAffectTheNewURL(t *testing.T) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		if !strings.HasPrefix(req.URL.Path, "/dicom-web/") {
 			w.WriteHeader(http.StatusNotFound)
 		}
 	})
 	upload := func(state string) {
-		r.do(r.request(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
-		archiveIs(r, state)
+		r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
+		waitForArchiveState(r, state)
 	}
 	upload(ArchiveOK)
-	r.aim(r.remote.URL+"/wrong/", TransportConfig{})
-	want(t, "a test of the wrong Url passes", r.proxy.Probe(t.Context(), "pacs").Accepted, false)
+	r.setUpstream(r.archive.URL+"/wrong/", TransportConfig{})
+	wantEqual(t, "a test of the wrong Url passes", r.proxy.Probe(t.Context(), "pacs").Accepted, false)
 	upload(ArchiveRefuses)
-	r.aim(r.remote.URL+"/dicom-web/", TransportConfig{})
-	want(t, "a test of the right one passes", r.proxy.Probe(t.Context(), "pacs").Accepted, true)
-	archiveIs(r, ArchiveOK)
+	r.setUpstream(r.archive.URL+"/dicom-web/", TransportConfig{})
+	wantEqual(t, "a test of the right one passes", r.proxy.Probe(t.Context(), "pacs").Accepted, true)
+	waitForArchiveState(r, ArchiveOK)
 }

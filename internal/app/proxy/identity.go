@@ -7,36 +7,36 @@ import (
 	"strings"
 )
 
-// isOrthancs reports whether Orthanc's own client sends a request, by the port that only it
+// isFromOrthancClient reports whether Orthanc's own client sends a request, by the port that only it
 // knows. Its headers are those that a job names for the archive, and no caller's.
-func (c *Config) isOrthancs(r *http.Request) bool {
+func (c *Config) isFromOrthancClient(r *http.Request) bool {
 	return c.Realm == "" && r.Context().Value(http.ServerContextKey) != nil
 }
 
-// identifies reports whether a header says who the caller is, to Orthanc or to a proxy in
+// isIdentityHeader reports whether a header says who the caller is, to Orthanc or to a proxy in
 // front of this one. That ends here: the archive knows this client by its token, and whoever
 // runs the archive could go by another one's. A key for a gateway in front of the archive is
 // none of them, and goes out.
-func (c *Config) identifies(header string) bool {
+func (c *Config) isIdentityHeader(header string) bool {
 	if c.isGatewayHeader(header) {
 		return false
 	}
 	name := normalizeHeader(header)
-	begins := func(known string) bool { return strings.HasPrefix(name, known) }
-	return slices.Contains(identities[:], name) || slices.ContainsFunc(families[:], begins) || c.isTokenName(header)
+	hasPrefix := func(known string) bool { return strings.HasPrefix(name, known) }
+	return slices.Contains(identityHeaders[:], name) || slices.ContainsFunc(identityHeaderPrefixes[:], hasPrefix) || c.isTokenName(header)
 }
 
-// identities are headers, and families the beginnings of some, by which Orthanc's
+// identityHeaders are headers, and families the beginnings of some, by which Orthanc's
 // authorization plugin, reverse proxies and single sign-on name a caller.
 var (
-	identities = [...]string{
+	identityHeaders = [...]string{
 		"cookie", "cookie2", "from", "referer", // an address may hold a token
 		"token", "auth-token", "api-key", "user-token-key", // of Orthanc's authorization plugin, as its documents set it up
 		"x-user", "x-username", "x-email", "x-groups", "x-userinfo", "x-id-token", "x-access-token", "x-upn",
 		"x-real-ip", "x-client-ip", "true-client-ip", "cf-connecting-ip",
 		"client-cert", "x-client-cert", "x-client-dn", "x-arr-clientcert",
 	}
-	families = [...]string{
+	identityHeaderPrefixes = [...]string{
 		"remote-", "x-remote-", "x-authenticated-", "x-webauth-", "x-auth-request-", "x-authentik-", "x-vouch-", "x-consumer-", "x-credential-",
 		"x-ms-client-principal", "x-ms-token-", "x-amzn-oidc-", "x-goog-iap-", "x-goog-authenticated-", "cf-access-", "iv-", "sm-",
 		"ssl-client", "x-ssl-client",
@@ -79,10 +79,10 @@ func (c *Config) isTokenName(name string) bool {
 	return slices.ContainsFunc(c.tokenNames(), func(known string) bool { return strings.EqualFold(known, name) })
 }
 
-// withoutTokens takes the arguments out of a query that TokenNames has, and leaves the rest
+// queryWithoutTokens takes the arguments out of a query that TokenNames has, and leaves the rest
 // as it is.
-func (c *Config) withoutTokens(r *http.Request) string {
-	if len(c.tokenNames()) == 0 || c.isOrthancs(r) {
+func (c *Config) queryWithoutTokens(r *http.Request) string {
+	if len(c.tokenNames()) == 0 || c.isFromOrthancClient(r) {
 		return r.URL.RawQuery
 	}
 	return strings.Join(slices.DeleteFunc(strings.Split(r.URL.RawQuery, "&"), func(argument string) bool {

@@ -7,14 +7,14 @@ import (
 	"testing"
 )
 
-// passing are headers that archives go by, or that help to find a request again.
-var passing = []string{
+// forwardedHeaders are headers that archives go by, or that help to find a request again.
+var forwardedHeaders = []string{
 	"Accept", "Accept-Language", "Cache-Control", "Content-Type", "Idempotency-Key", "If-None-Match", "Ocp-Apim-Subscription-Key", "Origin", "Prefer",
 	"Range", "Traceparent", "User-Agent", "X-Api-Key", "X-Csrf-Token", "X-Goog-User-Project", "X-Ms-Client-Request-Id", "X-Study-Group", "X-Request-Id", "X-Requested-With", "X-Correlation-Id",
 }
 
-// ending are what Orthanc, its plugins and reverse proxies know a caller by.
-var ending = []string{
+// strippedHeaders are what Orthanc, its plugins and reverse proxies know a caller by.
+var strippedHeaders = []string{
 	"Token", "Auth-Token", "User-Token-Key", "Api-Key", "X-Hospital-Ticket", // the last two by configuration
 	"Remote-User", "Remote-Groups", "Remote-Name", "X-Remote-User", "REMOTE_USER", "X_remote_user", "X-Forwarded-User", "X-Authenticated-User", "X-User",
 	"X-Webauth-User", "X-Auth-Request-Email", "X-Auth-Request-Access-Token", "X-Authentik-Username", "X-Authentik-Groups", "X-Userinfo", "X-Vouch-Idp-Claims-Name",
@@ -22,23 +22,23 @@ var ending = []string{
 	"Iv-Creds", "X-Upn", "Client-Cert", "X-Ssl-Client-S-Dn", "X-Arr-Clientcert", "X-Real-Ip", "True-Client-Ip", "Cf-Connecting-Ip", "Referer", "From", "Cookie2",
 }
 
-func TestIdentity_OfACallerEndsHere(t *testing.T) {
+func TestIdentity_HeadersAndQueryTokensAreStripped(t *testing.T) {
 	var got *http.Request
-	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req }, func(c *Config, _ *TransportConfig) {
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req }, func(c *Config, _ *TransportConfig) {
 		c.TokenNames, c.Realm = []string{"x-hospital-ticket", "token", "api-key"}, "sidecar"
 	})
-	r.configure(map[string]string{"X-Remote-User": "orthanc", "Api-Key": "of the archive"})
-	req := r.request(http.MethodGet, "/pacs/studies?a=%zz&token=canary&Token=canary&tok%65n=canary&&tokens=1&PatientName=x", nil)
-	for _, name := range append(passing, ending...) {
+	r.setHeaders(map[string]string{"X-Remote-User": "orthanc", "Api-Key": "of the archive"})
+	req := r.newRequest(http.MethodGet, "/pacs/studies?a=%zz&token=canary&Token=canary&tok%65n=canary&&tokens=1&PatientName=x", nil)
+	for _, name := range append(forwardedHeaders, strippedHeaders...) {
 		req.Header[name] = []string{"canary"}
 	}
 	r.do(req)
-	for _, name := range passing {
-		want(t, name, got.Header.Get(name), "canary")
+	for _, name := range forwardedHeaders {
+		wantEqual(t, name, got.Header.Get(name), "canary")
 	}
-	want(t, "configured", got.Header.Get("X-Remote-User")+", "+got.Header.Get("Api-Key"), "orthanc, of the archive")
-	want(t, "query", got.URL.RawQuery, "a=%zz&&tokens=1&PatientName=x")
-	for _, name := range ending {
+	wantEqual(t, "configured", got.Header.Get("X-Remote-User")+", "+got.Header.Get("Api-Key"), "orthanc, of the archive")
+	wantEqual(t, "query", got.URL.RawQuery, "a=%zz&&tokens=1&PatientName=x")
+	for _, name := range strippedHeaders {
 		if strings.Contains(strings.Join(got.Header[name], ""), "canary") {
 			t.Errorf("%s reached the archive", name)
 		}
@@ -47,55 +47,55 @@ func TestIdentity_OfACallerEndsHere(t *testing.T) {
 
 // Orthanc alone sends whatever a job's HttpHeaders name. On its REST port requests are its
 // callers', and come without a server of ours.
-func TestIdentity_WhatOrthancsOwnClientSendsIsForTheArchive(t *testing.T) {
+func TestIdentity_HeadersOfOrthancsOwnClientAreForwarded(t *testing.T) {
 	var got *http.Request
-	r := newRig(t, func(_ http.ResponseWriter, req *http.Request) { got = req }, func(c *Config, _ *TransportConfig) {
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req }, func(c *Config, _ *TransportConfig) {
 		c.TokenNames = []string{"token"}
 	})
-	req := r.request(http.MethodGet, "/pacs/studies?token=canary", nil)
+	req := r.newRequest(http.MethodGet, "/pacs/studies?token=canary", nil)
 	names := []string{"Api-Key", "Token", "Cookie", "X-Remote-User"}
 	for _, name := range names {
 		req.Header.Set(name, "canary")
 	}
 	r.do(req)
 	for _, name := range names {
-		want(t, name, got.Header.Get(name), "canary")
+		wantEqual(t, name, got.Header.Get(name), "canary")
 	}
-	want(t, "query", got.URL.RawQuery, "token=canary")
+	wantEqual(t, "query", got.URL.RawQuery, "token=canary")
 	relayed := req.Clone(t.Context())
 	relayed.URL.Host, relayed.RequestURI = "", ""
 	r.proxy.ServeHTTP(httptest.NewRecorder(), relayed)
 	for _, name := range names {
-		want(t, "relayed "+name, got.Header.Get(name), "")
+		wantEqual(t, "relayed "+name, got.Header.Get(name), "")
 	}
-	want(t, "relayed query", got.URL.RawQuery, "")
+	wantEqual(t, "relayed query", got.URL.RawQuery, "")
 }
 
-func TestCookies_OnlyTheArchivesOwnGoOut(t *testing.T) {
+func TestCookies_OnlyTheArchivesOwnAreForwarded(t *testing.T) {
 	var got []string
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		got = req.Header["Cookie"]
 		w.Header().Set("Clear-Site-Data", `"cookies"`)
 		w.Header()["Set-Cookie"] = []string{`route="a.1"; Path=/dicom-web; Domain=archive.example; Secure; SameSite=None; Max-Age=60`, "orthanc-oauth=x", "nonsense", "=y"}
 	}, func(c *Config, _ *TransportConfig) { c.Realm = "sidecar" })
-	r.configure(map[string]string{"Cookie": "configured=1"})
-	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	r.setHeaders(map[string]string{"Cookie": "configured=1"})
+	req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 	req.Header.Set("X-Forwarded-Proto", "https")
 	resp, _ := r.do(req)
-	want(t, "a first request", strings.Join(got, "|"), "configured=1")
-	want(t, "Clear-Site-Data", resp.Header.Get("Clear-Site-Data"), "")
+	wantEqual(t, "a first request", strings.Join(got, "|"), "configured=1")
+	wantEqual(t, "Clear-Site-Data", resp.Header.Get("Clear-Site-Data"), "")
 	set := resp.Header["Set-Cookie"]
-	want(t, "cookies", len(set), 2)
+	wantEqual(t, "cookies", len(set), 2)
 	name, rest, _ := strings.Cut(set[0], "route=")
-	want(t, "attributes", rest, `"a.1"; Max-Age=60; Path=/; HttpOnly; SameSite=Lax; Secure`)
+	wantEqual(t, "attributes", rest, `"a.1"; Max-Age=60; Path=/; HttpOnly; SameSite=Lax; Secure`)
 	if !strings.HasPrefix(name, "orthanc-oauth-archive-") || !strings.HasPrefix(set[1], name+"orthanc-oauth=x;") {
 		t.Fatalf("not renamed: %q", set)
 	}
-	other := cookiesOf(&Upstream{Name: "other", URL: r.remoteURL()}).beginning
-	req = r.request(http.MethodGet, "/pacs/studies", nil)
+	other := newCookieNamespace(&Upstream{Name: "other", URL: r.archiveURL()}).prefix
+	req = r.newRequest(http.MethodGet, "/pacs/studies", nil)
 	req.Header["Cookie"] = []string{"PORTAL=canary; " + name + `route="a.1"; route=canary`, other + "route=canary; " + name + "b=c=d"}
 	resp, _ = r.do(req)
-	want(t, "the next request", strings.Join(got, "|"), `configured=1; route="a.1"; b=c=d`)
+	wantEqual(t, "the next request", strings.Join(got, "|"), `configured=1; route="a.1"; b=c=d`)
 	if strings.Contains(resp.Header.Get("Set-Cookie"), "Secure") {
 		t.Error("a browser would drop a secure cookie that came by plain HTTP")
 	}

@@ -20,13 +20,13 @@ import (
 	"orthanc-oauth/internal/util/gctune"
 )
 
-// childRemote makes this test binary a process that holds a proxy and nothing
+// childArchiveEnv makes this test binary a process that holds a proxy and nothing
 // else, so that what is measured is the proxy's memory.
-const childRemote = "PROXY_TEST_CHILD_REMOTE"
+const childArchiveEnv = "PROXY_TEST_CHILD_REMOTE"
 
 func TestMain(m *testing.M) {
-	if remote := os.Getenv(childRemote); remote != "" {
-		if err := child(remote); err != nil {
+	if remote := os.Getenv(childArchiveEnv); remote != "" {
+		if err := runChildProxy(remote); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -35,9 +35,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// child serves a proxy to remote, and what its Go runtime has taken from the system,
+// runChildProxy serves a proxy to remote, and what its Go runtime has taken from the system,
 // until stdin ends.
-func child(remote string) error {
+func runChildProxy(remote string) error {
 	gctune.Limit()
 	base, err := url.Parse(remote)
 	if err != nil {
@@ -51,7 +51,7 @@ func child(remote string) error {
 	if err != nil {
 		return err
 	}
-	source, _, err := newSource(&grantor{}, base.String())
+	source, _, err := newSource(&fakeProvider{}, base.String())
 	if err != nil {
 		return err
 	}
@@ -69,12 +69,12 @@ func child(remote string) error {
 	return err
 }
 
-type childProxy struct{ front, figures string }
+type childProxy struct{ proxyURL, statsURL string }
 
 func startChild(t *testing.T, remote string) childProxy {
 	t.Helper()
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), os.Args[0])
-	cmd.Env = append(os.Environ(), childRemote+"="+remote)
+	cmd.Env = append(os.Environ(), childArchiveEnv+"="+remote)
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	must(t, err)
@@ -88,12 +88,12 @@ func startChild(t *testing.T, remote string) childProxy {
 	line, err := bufio.NewReader(stdout).ReadString('\n')
 	must(t, err)
 	front, figures, _ := strings.Cut(strings.TrimSpace(line), " ")
-	return childProxy{front: front, figures: figures}
+	return childProxy{proxyURL: front, statsURL: figures}
 }
 
-func (c childProxy) system(t *testing.T) (taken uint64) {
+func (c childProxy) systemMemory(t *testing.T) (taken uint64) {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, c.figures, nil)
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, c.statsURL, nil)
 	must(t, err)
 	resp, err := http.DefaultClient.Do(req)
 	must(t, err)
@@ -105,8 +105,8 @@ func (c childProxy) system(t *testing.T) (taken uint64) {
 
 // upload sends n bytes without a declared length, as Orthanc's STOW does.
 func (c childProxy) upload(t *testing.T, n int64) error {
-	body := io.LimitReader(zeros{}, n)
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, c.front+"/pacs/studies", io.NopCloser(body))
+	body := io.LimitReader(zeroReader{}, n)
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, c.proxyURL+"/pacs/studies", io.NopCloser(body))
 	if err != nil {
 		return err
 	}
@@ -123,11 +123,11 @@ func (c childProxy) upload(t *testing.T, n int64) error {
 	return err
 }
 
-type zeros struct{}
+type zeroReader struct{}
 
-func (zeros) Read(p []byte) (int, error) { return len(p), nil }
+func (zeroReader) Read(p []byte) (int, error) { return len(p), nil }
 
-func discarding(t *testing.T) *httptest.Server {
+func newDiscardingArchive(t *testing.T) *httptest.Server {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		n, _ := io.Copy(io.Discard, r.Body)
 		fmt.Fprint(w, n)
@@ -139,7 +139,7 @@ func discarding(t *testing.T) *httptest.Server {
 	return s
 }
 
-func (c childProxy) uploads(t *testing.T, parallel int, n int64) {
+func (c childProxy) uploadInParallel(t *testing.T, parallel int, n int64) {
 	t.Helper()
 	var wg sync.WaitGroup
 	for range parallel {
@@ -155,20 +155,20 @@ func (c childProxy) uploads(t *testing.T, parallel int, n int64) {
 const maxSys = 32 << 20
 
 func TestMemory_StaysFlatForLargeUploads(t *testing.T) {
-	remote := discarding(t)
+	remote := newDiscardingArchive(t)
 	for _, c := range []struct {
 		parallel int
 		each     int64
 	}{{1, 128 << 20}, {4, 32 << 20}} {
 		p := startChild(t, remote.URL)
-		before, start := p.system(t), time.Now()
-		p.uploads(t, c.parallel, c.each)
-		after := p.system(t)
-		t.Logf("%d x %d MiB in %v: Sys %.1f -> %.1f MiB", c.parallel, c.each>>20, time.Since(start).Round(time.Millisecond), mib(before), mib(after))
+		before, start := p.systemMemory(t), time.Now()
+		p.uploadInParallel(t, c.parallel, c.each)
+		after := p.systemMemory(t)
+		t.Logf("%d x %d MiB in %v: Sys %.1f -> %.1f MiB", c.parallel, c.each>>20, time.Since(start).Round(time.Millisecond), toMiB(before), toMiB(after))
 		if after > maxSys {
-			t.Errorf("%d x %d MiB took Sys to %.1f MiB, more than %d", c.parallel, c.each>>20, mib(after), maxSys>>20)
+			t.Errorf("%d x %d MiB took Sys to %.1f MiB, more than %d", c.parallel, c.each>>20, toMiB(after), maxSys>>20)
 		}
 	}
 }
 
-func mib(n uint64) float64 { return float64(n) / (1 << 20) }
+func toMiB(n uint64) float64 { return float64(n) / (1 << 20) }

@@ -10,13 +10,13 @@ import (
 type Metrics struct {
 	Replies *reply.Metrics // of this package and of the admin routes
 
-	transfers *prometheus.CounterVec
-	remote    *prometheus.CounterVec
-	bytes     *prometheus.CounterVec
-	replays   *prometheus.CounterVec
-	delayed   *prometheus.CounterVec
-	active    prometheus.Gauge
-	failures  *prometheus.CounterVec
+	transfers       *prometheus.CounterVec
+	remoteResponses *prometheus.CounterVec
+	bytes           *prometheus.CounterVec
+	replays         *prometheus.CounterVec
+	delayed         *prometheus.CounterVec
+	active          prometheus.Gauge
+	failures        *prometheus.CounterVec
 }
 
 // NewMetrics registers the metrics; a nil Registerer keeps them to oneself.
@@ -29,19 +29,19 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 	}
 	m := &Metrics{
-		Replies:   replies,
-		transfers: counter("dicomweb_oauth_transfers_total", "Requests to DICOMweb servers by how they ended.", "server", "result"),
-		remote:    counter("dicomweb_oauth_remote_responses_total", "Last answers of DICOMweb servers, by their true status.", "server", "status"),
-		bytes:     counter("dicomweb_oauth_transfer_bytes_total", "Bytes of bodies, sent to and received from DICOMweb servers.", "server", "direction"),
-		replays:   counter("dicomweb_oauth_replays_total", "Requests whose token was refused, by what sending them again came to.", "server", "result"),
-		delayed:   counter("orthanc_oauth_transfers_delayed_total", "Requests that a busy DICOMweb server refused (429, 503), by what it did in the end: accepted or refused.", "server", "result"),
-		active:    prometheus.NewGauge(prometheus.GaugeOpts{Name: "dicomweb_oauth_transfers_active", Help: "Requests to DICOMweb servers under way."}),
-		failures:  counter("orthanc_oauth_transfer_failures_total", "Requests without an answer that could be passed on, by the half that failed: token or archive.", "server", "half"),
+		Replies:         replies,
+		transfers:       counter("dicomweb_oauth_transfers_total", "Requests to DICOMweb servers by how they ended.", "server", "result"),
+		remoteResponses: counter("dicomweb_oauth_remote_responses_total", "Last answers of DICOMweb servers, by their true status.", "server", "status"),
+		bytes:           counter("dicomweb_oauth_transfer_bytes_total", "Bytes of bodies, sent to and received from DICOMweb servers.", "server", "direction"),
+		replays:         counter("dicomweb_oauth_replays_total", "Requests whose token was refused, by what sending them again came to.", "server", "result"),
+		delayed:         counter("orthanc_oauth_transfers_delayed_total", "Requests that a busy DICOMweb server refused (429, 503), by what it did in the end: accepted or refused.", "server", "result"),
+		active:          prometheus.NewGauge(prometheus.GaugeOpts{Name: "dicomweb_oauth_transfers_active", Help: "Requests to DICOMweb servers under way."}),
+		failures:        counter("orthanc_oauth_transfer_failures_total", "Requests without an answer that could be passed on, by the half that failed: token or archive.", "server", "half"),
 	}
 	if reg == nil {
 		return m, nil
 	}
-	for _, c := range []prometheus.Collector{m.transfers, m.remote, m.bytes, m.replays, m.delayed, m.active, m.failures} {
+	for _, c := range []prometheus.Collector{m.transfers, m.remoteResponses, m.bytes, m.replays, m.delayed, m.active, m.failures} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}
@@ -49,11 +49,11 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	return m, nil
 }
 
-// forget takes away what is shown of a server. Of transfers that are still under way the
+// deleteServer takes away what is shown of a server. Of transfers that are still under way the
 // end is counted anew.
-func (m *Metrics) forget(server string) {
-	of := prometheus.Labels{"server": server}
-	for _, c := range []*prometheus.CounterVec{m.transfers, m.remote, m.bytes, m.replays, m.delayed, m.failures} {
-		c.DeletePartialMatch(of)
+func (m *Metrics) deleteServer(server string) {
+	labels := prometheus.Labels{"server": server}
+	for _, c := range []*prometheus.CounterVec{m.transfers, m.remoteResponses, m.bytes, m.replays, m.delayed, m.failures} {
+		c.DeletePartialMatch(labels)
 	}
 }

@@ -8,35 +8,35 @@ import (
 
 // The operations, by the names of their DICOM services (PS3.18, 10 and 11).
 const (
-	opStore    = "STOW"
-	opQuery    = "QIDO"
-	opRetrieve = "WADO"
-	opDelete   = "DELETE"
-	opWorklist = "UPS"
-	opOther    = "other"
+	OpStore    = "STOW"
+	OpQuery    = "QIDO"
+	OpRetrieve = "WADO"
+	OpDelete   = "DELETE"
+	OpWorklist = "UPS"
+	OpOther    = "other"
 )
 
-// classifyOperation names the operation of a request whose target lies below the archive's base
+// ClassifyOperation names the operation of a request whose target lies below the archive's base
 // URL. Target is nil if the request's path was invalid.
-func classifyOperation(r *http.Request, base, target *url.URL) string {
+func ClassifyOperation(r *http.Request, base, target *url.URL) string {
 	segments := []string{""}
 	if target != nil {
-		segments = strings.Split(strings.Trim(below(base, target), "/"), "/")
+		segments = strings.Split(strings.Trim(relativePath(base, target), "/"), "/")
 	}
 	last := segments[len(segments)-1]
 	switch {
 	case segments[0] == "workitems":
-		return opWorklist
+		return OpWorklist
 	case r.Method == http.MethodDelete:
-		return opDelete
+		return OpDelete
 	case r.Method == http.MethodPost && isStorePath(segments) && carriesInstances(r):
-		return opStore
+		return OpStore
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
-		return opOther
+		return OpOther
 	case last == "studies" || last == "series" || last == "instances":
-		return opQuery
+		return OpQuery
 	}
-	return opRetrieve
+	return OpRetrieve
 }
 
 // isStorePath reports whether a path is /studies or /studies/{UID}, the two targets of STOW-RS.
@@ -60,6 +60,6 @@ func carriesInstances(r *http.Request) bool {
 	return mediaType == "application/dicom" || strings.HasPrefix(mediaType, "multipart/")
 }
 
-func below(base, target *url.URL) string {
+func relativePath(base, target *url.URL) string {
 	return strings.TrimPrefix(target.EscapedPath(), strings.TrimRight(base.EscapedPath(), "/"))
 }

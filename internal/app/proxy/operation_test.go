@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestOperation_IsThatOfDICOM(t *testing.T) {
+func TestClassifyOperation_UsesDICOMServiceNames(t *testing.T) {
 	base, err := url.Parse("http://archive/dicom-web/")
 	must(t, err)
 	for _, c := range []struct{ method, path, want string }{
@@ -30,9 +30,9 @@ func TestOperation_IsThatOfDICOM(t *testing.T) {
 		target, err := joinURL(base, c.path, "")
 		must(t, err)
 		req := &http.Request{Method: c.method, ContentLength: -1}
-		want(t, c.method+" "+c.path, classifyOperation(req, base, target), c.want)
+		wantEqual(t, c.method+" "+c.path, ClassifyOperation(req, base, target), c.want)
 	}
-	want(t, "without a target", classifyOperation(&http.Request{Method: "GET"}, base, nil), "WADO")
+	wantEqual(t, "without a target", ClassifyOperation(&http.Request{Method: "GET"}, base, nil), "WADO")
 }
 
 func TestOperation_OnlyQueriesRetrievalsAndStoresAreRepeated(t *testing.T) {
@@ -61,18 +61,18 @@ func TestOperation_OnlyQueriesRetrievalsAndStoresAreRepeated(t *testing.T) {
 	} {
 		t.Run(c.method+" "+c.path+" "+c.contentType, func(t *testing.T) {
 			var attempts atomic.Int32
-			inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+			inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 				if io.Copy(io.Discard, req.Body); attempts.Add(1) == 1 {
 					w.WriteHeader(http.StatusServiceUnavailable)
 				}
-			}, 0, func(t *testing.T, r *rig) {
-				req := r.request(c.method, "/pacs/"+c.path, nil)
+			}, 0, func(t *testing.T, r *proxyFixture) {
+				req := r.newRequest(c.method, "/pacs/"+c.path, nil)
 				if c.contentType != "" {
-					req = r.request(c.method, "/pacs/"+c.path, strings.NewReader("content"))
+					req = r.newRequest(c.method, "/pacs/"+c.path, strings.NewReader("content"))
 					req.Header.Set("Content-Type", c.contentType)
 				}
 				r.do(req)
-				want(t, "repeated", attempts.Load() > 1, c.repeated)
+				wantEqual(t, "repeated", attempts.Load() > 1, c.repeated)
 			})
 		})
 	}

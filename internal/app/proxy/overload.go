@@ -28,10 +28,10 @@ const (
 type overloadWatch struct {
 	limiter *waitLimiter
 
-	mu     sync.Mutex
-	timer  *time.Timer
-	due    time.Time
-	giveUp func() // nil while stopped
+	mu         sync.Mutex
+	timer      *time.Timer
+	graceUntil time.Time
+	giveUp     func() // nil while stopped
 }
 
 func newOverloadWatch(limiter *waitLimiter) *overloadWatch {
@@ -49,7 +49,7 @@ func (w *overloadWatch) watch(grace time.Duration, giveUp func()) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.due, w.giveUp = time.Now().Add(grace), giveUp
+	w.graceUntil, w.giveUp = time.Now().Add(grace), giveUp
 	if w.timer == nil {
 		w.timer = time.AfterFunc(grace, w.poll)
 	} else {
@@ -76,7 +76,7 @@ func (w *overloadWatch) poll() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case w.giveUp == nil || time.Now().Before(w.due): // The watch was stopped or replaced meanwhile.
+	case w.giveUp == nil || time.Now().Before(w.graceUntil): // The watch was stopped or replaced meanwhile.
 	case overloaded:
 		w.giveUp()
 		w.giveUp = nil
@@ -87,7 +87,7 @@ func (w *overloadWatch) poll() {
 
 // watchTokenWait covers the time between attempts, in which an exchange waits for its first
 // token or for the replacement of a rejected token.
-func (x *exchange) watchTokenWait() {
+func (x *upstreamRequest) watchTokenWait() {
 	if x.overload == nil {
 		return
 	}
@@ -107,12 +107,12 @@ func (x *exchange) watchTokenWait() {
 
 // watchResponseWait covers one attempt, until the header of the response arrives. Only queries
 // and retrievals are ended: an archive may need many minutes to store a large study.
-func (x *exchange) watchResponseWait() {
-	if x.overload == nil || x.xfer.operation != opQuery && x.xfer.operation != opRetrieve {
+func (x *upstreamRequest) watchResponseWait() {
+	if x.overload == nil || x.transfer.operation != OpQuery && x.transfer.operation != OpRetrieve {
 		x.overload.stop()
 		return
 	}
 	x.overload.watch(responseGrace, func() {
-		x.abort(timeout("the DICOMweb server did not answer within a minute, and Orthanc is running out of HTTP threads", nil))
+		x.abort(timeoutProblem("the DICOMweb server did not answer within a minute, and Orthanc is running out of HTTP threads", nil))
 	})
 }

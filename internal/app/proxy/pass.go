@@ -10,27 +10,27 @@ import (
 	"time"
 )
 
-// onward returns what of a caller's header its server may see. The values are shared:
+// forwardedHeader returns what of a caller's header its server may see. The values are shared:
 // nobody changes them in place.
-func (c *Config) onward(r *http.Request) http.Header {
-	from, isOrthancs := r.Header, c.isOrthancs(r)
+func (c *Config) forwardedHeader(r *http.Request) http.Header {
+	from, fromOrthanc := r.Header, c.isFromOrthancClient(r)
 	h := make(http.Header, len(from)+2) // with Authorization and X-Request-Id
 	for name, values := range from {
-		if !staysHere(name) && !misleads(name) && (isOrthancs || !c.identifies(name)) {
+		if !isHopLocalHeader(name) && !isOverrideHeader(name) && (fromOrthanc || !c.isIdentityHeader(name)) {
 			h[name] = values
 		}
 	}
-	dropNamed(h, from)
+	dropConnectionHeaders(h, from)
 	if _, given := h["User-Agent"]; !given {
 		h["User-Agent"] = nil // or net/http names itself
 	}
 	return h
 }
 
-// staysHere reports whether a header is about one connection (RFC 9110, 7.6.1), or for
+// isHopLocalHeader reports whether a header is about one connection (RFC 9110, 7.6.1), or for
 // this proxy alone, or tells a browser how to treat all that listens on a host: the
 // archive's is another one. No protocol is ever switched.
-func staysHere(name string) bool {
+func isHopLocalHeader(name string) bool {
 	switch name {
 	case "Set-Cookie", "Set-Cookie2", "Clear-Site-Data", "Strict-Transport-Security", "Alt-Svc":
 		return true // see cookies
@@ -41,8 +41,8 @@ func staysHere(name string) bool {
 	return false
 }
 
-// dropNamed drops the headers that Connection names: they are about that one, too.
-func dropNamed(h, from http.Header) {
+// dropConnectionHeaders drops the headers that Connection names: they are about that one, too.
+func dropConnectionHeaders(h, from http.Header) {
 	for _, value := range from["Connection"] {
 		for name := range strings.SplitSeq(value, ",") {
 			h.Del(textproto.TrimString(name))
@@ -50,9 +50,9 @@ func dropNamed(h, from http.Header) {
 	}
 }
 
-// misleads reports whether some server or gateway takes a header's word for the
+// isOverrideHeader reports whether some server or gateway takes a header's word for the
 // request's path, host or method, over those that were checked here.
-func misleads(header string) bool {
+func isOverrideHeader(header string) bool {
 	if header == "" || header[0]|0x20 != 'x' {
 		return false
 	}
@@ -66,67 +66,67 @@ func misleads(header string) bool {
 	}
 }
 
-// passOn hands an answer to the caller, with a buffer of pool's. An error says that it broke
+// copyResponse hands an answer to the caller, with a buffer of pool's. An error says that it broke
 // off after its header.
-func passOn(w http.ResponseWriter, resp *http.Response, pool *bufferPool) error {
+func copyResponse(w http.ResponseWriter, resp *http.Response, pool *bufferPool) error {
 	h := w.Header()
 	for name, values := range resp.Header {
-		if !staysHere(name) {
+		if !isHopLocalHeader(name) {
 			h[name] = values
 		}
 	}
-	dropNamed(h, resp.Header)
+	dropConnectionHeaders(h, resp.Header)
 	w.WriteHeader(resp.StatusCode)
 	to := io.Writer(w)
 	if resp.ContentLength < 0 {
-		by := prompt{w, http.NewResponseController(w)}
-		if err := by.control.Flush(); err != nil { // the first byte may take the server a minute
+		flusher := flushingWriter{w, http.NewResponseController(w)}
+		if err := flusher.control.Flush(); err != nil { // the first byte may take the server a minute
 			return err
 		}
-		to = by
+		to = flusher
 	}
 	buf := pool.Get()
 	defer pool.Put(buf)
 	from := io.Reader(resp.Body)
 	if resp.ContentLength > bufferSize {
-		from = filling{from}
+		from = batchingReader{from}
 	}
 	if _, err := io.CopyBuffer(to, from, buf); err != nil {
 		return err
 	}
 	for name, values := range resp.Trailer { // which are there only now
-		if !staysHere(name) {
+		if !isHopLocalHeader(name) {
 			h[http.TrailerPrefix+name] = values
 		}
 	}
 	return nil
 }
 
-// filling fills a buffer before it returns, while the server keeps up: TLS gives a record at a
+// batchingReader fills a buffer before it returns, while the server keeps up: TLS gives a record at a
 // time, and a write to the caller costs as much for eight. A trickle is passed on as it comes,
 // since callers give up on silence.
-type filling struct{ io.Reader }
+type batchingReader struct{ io.Reader }
 
-// tlsRecord is the most that one holds (RFC 8446, 5.1).
-const tlsRecord = 16 << 10
+// maxTLSRecordSize is the most that one holds (RFC 8446, 5.1).
+const maxTLSRecordSize = 16 << 10
 
 // Read implements io.Reader.
-func (f filling) Read(p []byte) (n int, err error) {
-	for more := tlsRecord; n < len(p) && err == nil && more >= tlsRecord; {
+func (f batchingReader) Read(p []byte) (n int, err error) {
+	for more := maxTLSRecordSize; n < len(p) && err == nil && more >= maxTLSRecordSize; {
 		more, err = f.Reader.Read(p[n:])
 		n += more
 	}
 	return n, err
 }
 
-// prompt writes what a server sends piece by piece as it comes.
-type prompt struct {
+// flushingWriter writes what a server sends piece by piece as it comes.
+type flushingWriter struct {
 	io.Writer
 	control *http.ResponseController
 }
 
 // Write implements io.Writer.
-func (p prompt) Write(b []byte) (int, error) {
+func (p flushingWriter) Write(b []byte) (int, error) {
 	n, err := p.Writer.Write(b)
 	if err == nil {
 		err = p.control.Flush()
@@ -134,26 +134,26 @@ func (p prompt) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// interim passes on the interim answers of a server (RFC 9110, 15.2), except for the one
+// interimRelay passes on the interim answers of a server (RFC 9110, 15.2), except for the one
 // that this proxy itself asks for. http.Transport may still tell of one when the request
 // is over.
-type interim struct {
+type interimRelay struct {
 	mu sync.Mutex
 	to http.ResponseWriter // nil when it is, and where nothing is passed on
 }
 
-// newInterim returns what passes on the interim answers to a caller that can be sent them.
+// newInterimRelay returns what passes on the interim answers to a caller that can be sent them.
 // HTTP/1.0 has none. And to a caller that waits for a 100, net/http writes one when its
 // upload is first read, which may be at the same time: it has no lock for that, and the
 // two would come mixed up.
-func newInterim(w http.ResponseWriter, r *http.Request) *interim {
+func newInterimRelay(w http.ResponseWriter, r *http.Request) *interimRelay {
 	if !r.ProtoAtLeast(1, 1) || r.Header.Get("Expect") != "" {
-		return &interim{}
+		return &interimRelay{}
 	}
-	return &interim{to: w}
+	return &interimRelay{to: w}
 }
 
-func (i *interim) pass(status int, header textproto.MIMEHeader) error {
+func (i *interimRelay) relay(status int, header textproto.MIMEHeader) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.to == nil || status == http.StatusContinue {
@@ -161,29 +161,29 @@ func (i *interim) pass(status int, header textproto.MIMEHeader) error {
 	}
 	h := i.to.Header()
 	maps.Copy(h, http.Header(header))
-	maps.DeleteFunc(h, func(name string, _ []string) bool { return staysHere(name) })
+	maps.DeleteFunc(h, func(name string, _ []string) bool { return isHopLocalHeader(name) })
 	i.to.WriteHeader(status)
 	clear(h)
 	return nil
 }
 
-func (i *interim) over() {
+func (i *interimRelay) stop() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.to = nil
 }
 
-// maxDiscard is what is read of an answer nobody wants, to keep its connection:
+// maxDiscardBytes is what is read of an answer nobody wants, to keep its connection:
 // an error text, and cheaper than a new TLS handshake.
-const maxDiscard = 16 << 10
+const maxDiscardBytes = 16 << 10
 
-// discard ends an answer that the caller does not get. One of unknown length is
+// discardResponse ends an answer that the caller does not get. One of unknown length is
 // cut off, and so is one that takes its time: it could drip for ever.
-func discard(resp *http.Response) {
-	if 0 <= resp.ContentLength && resp.ContentLength <= maxDiscard {
-		enough := time.AfterFunc(hearTime, func() { resp.Body.Close() })
-		defer enough.Stop()
-		io.CopyN(io.Discard, resp.Body, maxDiscard) //nolint:errcheck // only to keep the connection
+func discardResponse(resp *http.Response) {
+	if 0 <= resp.ContentLength && resp.ContentLength <= maxDiscardBytes {
+		cutoff := time.AfterFunc(errorBodyTimeout, func() { resp.Body.Close() })
+		defer cutoff.Stop()
+		io.CopyN(io.Discard, resp.Body, maxDiscardBytes) //nolint:errcheck // only to keep the connection
 	}
 	resp.Body.Close()
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // A slow archive's first bytes reach a caller that waits for no more than a minute at a time.
-func TestPass_ATrickleIsNotHeldBack(t *testing.T) {
+func TestCopyResponse_SlowResponseIsNotBuffered(t *testing.T) {
 	const size, piece = 200_000, 1000
 	trickles := func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "200000")
@@ -19,8 +19,8 @@ func TestPass_ATrickleIsNotHeldBack(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		}
 	}
-	inBubble(t, trickles, 0, func(t *testing.T, r *rig) {
-		resp, err := r.front.Client().Do(r.request(http.MethodGet, "/pacs/studies/1", nil))
+	inVirtualTime(t, trickles, 0, func(t *testing.T, r *proxyFixture) {
+		resp, err := r.front.Client().Do(r.newRequest(http.MethodGet, "/pacs/studies/1", nil))
 		must(t, err)
 		defer resp.Body.Close()
 		last, longest := time.Now(), time.Duration(0)

@@ -11,10 +11,10 @@ import (
 )
 
 var (
-	errNoServer = errors.New("the path names no server: it begins with /{server}/")
-	errClimbs   = errors.New("dot segments are not allowed in the path")
-	errEscaped  = errors.New("the path is escaped too many times")
-	errControl  = errors.New("control characters and invalid UTF-8 are not allowed in the path")
+	errNoServer         = errors.New("the path names no server: it begins with /{server}/")
+	errDotSegment       = errors.New("dot segments are not allowed in the path")
+	errTooManyEscapes   = errors.New("the path is escaped too many times")
+	errControlCharacter = errors.New("control characters and invalid UTF-8 are not allowed in the path")
 )
 
 // splitPath cuts an escaped request path, /{server}/rest, into the server's name
@@ -31,36 +31,36 @@ func splitPath(escaped string) (name, rest string, err error) {
 		return "", "", errNoServer
 	}
 	rest = strings.TrimLeft(rest, "/")
-	return name, rest, checkRest(rest)
+	return name, rest, checkStaysBelowBase(rest)
 }
 
-// checkRest refuses what some server behind the base URL could read as a way out
+// checkStaysBelowBase refuses what some server behind the base URL could read as a way out
 // of it. Servers and the gateways in front of them unescape once or more, and
 // some fold characters, so rest is looked at after every such step until nothing
 // changes.
-func checkRest(rest string) error {
+func checkStaysBelowBase(rest string) error {
 	for range maxEscapes {
-		if err := checkPlain(rest); err != nil {
+		if err := checkSegments(rest); err != nil {
 			return err
 		}
-		next := unescape(fold(rest))
+		next := unescapeOnce(foldLookalikes(rest))
 		if next == rest {
 			return nil
 		}
 		rest = next
 	}
-	return errEscaped
+	return errTooManyEscapes
 }
 
 // maxEscapes is how often a path may be escaped: more often than any chain of
 // gateways unescapes it, and little work for the longest path.
 const maxEscapes = 8
 
-// fold returns what a server may make of characters that only look like those of
+// foldLookalikes returns what a server may make of characters that only look like those of
 // a path: compatible ones (a full-width dot, a two-dot leader) by normalisation,
 // slashes and backslashes by the mapping to a code page, and nothing of what is
 // not seen.
-func fold(s string) string {
+func foldLookalikes(s string) string {
 	if !strings.ContainsFunc(s, func(r rune) bool { return r >= utf8.RuneSelf }) {
 		return s // plain ASCII looks like nothing else
 	}
@@ -73,15 +73,15 @@ var lookalikes = strings.NewReplacer(
 	"\u00ad", "", "\u200b", "", "\u200c", "", "\u200d", "", "\u200e", "", "\u200f", "", "\u2060", "", "\ufeff", "",
 )
 
-// unescape undoes one level of escaping, as a server does that leaves a stray
+// unescapeOnce undoes one level of escaping, as a server does that leaves a stray
 // percent sign in its place: %XX, and IIS's %uXXXX.
-func unescape(s string) string {
+func unescapeOnce(s string) string {
 	if !strings.Contains(s, "%") {
 		return s
 	}
 	var b strings.Builder
 	for len(s) > 0 {
-		if n, size := escaped(s); size > 0 {
+		if n, size := parseEscape(s); size > 0 {
 			if size == len("%uXXXX") {
 				b.WriteRune(rune(n))
 			} else {
@@ -96,9 +96,9 @@ func unescape(s string) string {
 	return b.String()
 }
 
-// escaped returns what is escaped at the beginning of s, and how many bytes that
+// parseEscape returns what is escaped at the beginning of s, and how many bytes that
 // takes; none if nothing is.
-func escaped(s string) (n uint64, size int) {
+func parseEscape(s string) (n uint64, size int) {
 	digits, size := 1, len("%XX")
 	if strings.HasPrefix(s, "%u") || strings.HasPrefix(s, "%U") {
 		digits, size = 2, len("%uXXXX")
@@ -113,16 +113,16 @@ func escaped(s string) (n uint64, size int) {
 	return n, size
 }
 
-func checkPlain(s string) error {
+func checkSegments(s string) error {
 	if !utf8.ValidString(s) { // overlong encodings of a dot or slash
-		return errControl
+		return errControlCharacter
 	}
 	if strings.ContainsFunc(s, func(r rune) bool { return r < 0x20 || r == 0x7f }) {
-		return errControl
+		return errControlCharacter
 	}
 	for segment := range strings.FieldsFuncSeq(s, isSeparator) {
-		if isDots(segment) {
-			return errClimbs
+		if isDotSegment(segment) {
+			return errDotSegment
 		}
 	}
 	return nil
@@ -131,11 +131,11 @@ func checkPlain(s string) error {
 // isSeparator takes backslashes for slashes, as Windows servers do.
 func isSeparator(r rune) bool { return r == '/' || r == '\\' }
 
-// isDots reports whether some server takes the segment for "." or "..": what
+// isDotSegment reports whether some server takes the segment for "." or "..": what
 // ends a segment for some counts for nothing (path parameters, "..;x", Tomcat; a
 // query or fragment, where it is unescaped before it is cut off), and neither do
 // blanks around it (Windows).
-func isDots(segment string) bool {
+func isDotSegment(segment string) bool {
 	if end := strings.IndexAny(segment, ";?#"); end >= 0 {
 		segment = segment[:end]
 	}

@@ -31,7 +31,7 @@ func TestSplitPath_CutsServerAndRest(t *testing.T) {
 	}
 }
 
-func TestSplitPath_RefusesToClimb(t *testing.T) {
+func TestSplitPath_RefusesPathTraversal(t *testing.T) {
 	for _, rest := range []string{
 		"..", "../x", "a/..", "a/../b", "./a", "a/.", "%2e%2e", "%2E%2e/x", ".%2e", "a/%2e/b",
 		"..%2fx", "..%2Fx", "a%2f..%2fb", "..%5cx", `..\x`, "a%5c..%5cb", "%2e%2e%5cx",
@@ -47,18 +47,18 @@ func TestSplitPath_RefusesToClimb(t *testing.T) {
 		// A stray percent sign keeps some servers from unescaping, and not all.
 		"%252e%252e/%25zz", "%252e%252e/100%25", "%25%32e%25%32e/x", "%25u002e%25u002e/x", "..%25u2215x", "%25u002E%25uff0e",
 	} {
-		if _, _, err := splitPath("/pacs/" + rest); !errors.Is(err, errClimbs) {
-			t.Errorf("%s: got %v, want %v", rest, err, errClimbs)
+		if _, _, err := splitPath("/pacs/" + rest); !errors.Is(err, errDotSegment) {
+			t.Errorf("%s: got %v, want %v", rest, err, errDotSegment)
 		}
 	}
 	for _, rest := range []string{"%00", "a%0d%0aX-Evil:%201", "%2500", "%c0%ae%c0%ae/x", "..%00"} {
-		if _, _, err := splitPath("/pacs/" + rest); !errors.Is(err, errControl) {
-			t.Errorf("%s: got %v, want %v", rest, err, errControl)
+		if _, _, err := splitPath("/pacs/" + rest); !errors.Is(err, errControlCharacter) {
+			t.Errorf("%s: got %v, want %v", rest, err, errControlCharacter)
 		}
 	}
 	for _, rest := range []string{"%" + strings.Repeat("25", 8000) + "2e", "%25252525252525252e"} {
-		if _, _, err := splitPath("/pacs/" + rest); !errors.Is(err, errEscaped) {
-			t.Errorf("%.40s: got %v, want %v", rest, err, errEscaped)
+		if _, _, err := splitPath("/pacs/" + rest); !errors.Is(err, errTooManyEscapes) {
+			t.Errorf("%.40s: got %v, want %v", rest, err, errTooManyEscapes)
 		}
 	}
 	for _, path := range []string{"", "/", "*", "//studies", "/%zz/studies"} {
@@ -68,9 +68,9 @@ func TestSplitPath_RefusesToClimb(t *testing.T) {
 	}
 }
 
-// readings returns what servers may take a path for at one step of unescaping it:
+// pathInterpretations returns what servers may take a path for at one step of unescaping it:
 // with a query or fragment cut off, with backslashes for slashes, folded.
-func readings(path string) (all []string) {
+func pathInterpretations(path string) (all []string) {
 	for _, p := range []string{path, norm.NFKC.String(path)} {
 		p = strings.ReplaceAll(p, `\`, "/")
 		all = append(all, p)
@@ -113,11 +113,11 @@ func FuzzPath(f *testing.F) {
 		if _, err := url.ParseRequestURI(out.RequestURI()); err != nil {
 			t.Fatalf("%q became %q, which no server can read: %v", raw, out, err)
 		}
-		want(t, "host", out.Host, "remote.example")
-		want(t, "query", out.RawQuery, in.RawQuery)
+		wantEqual(t, "host", out.Host, "remote.example")
+		wantEqual(t, "query", out.RawQuery, in.RawQuery)
 		path := strings.TrimSuffix(out.RequestURI(), "?"+out.RawQuery)
 		for range 5 {
-			for _, p := range readings(path) {
+			for _, p := range pathInterpretations(path) {
 				if clean := pathpkg.Clean(p); !strings.HasPrefix(clean, "/base/dicom-web") {
 					t.Fatalf("%q climbed to %q", raw, clean)
 				}

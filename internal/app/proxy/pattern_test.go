@@ -8,21 +8,23 @@ import (
 
 func newChecksum() hash.Hash32 { return crc32.New(crc32.MakeTable(crc32.Castagnoli)) }
 
-// pattern is a body of n bytes that does not repeat within a buffer, and knows
+// patternReader is a body of n bytes that does not repeat within a buffer, and knows
 // the checksum of what has been read.
-type pattern struct {
-	left int64
-	x    uint64
-	sum  hash.Hash32
+type patternReader struct {
+	remaining int64
+	x         uint64
+	sum       hash.Hash32
 }
 
-func newPattern(n int64) *pattern { return &pattern{left: n, x: 88172645463325252, sum: newChecksum()} }
+func newPatternReader(n int64) *patternReader {
+	return &patternReader{remaining: n, x: 88172645463325252, sum: newChecksum()}
+}
 
-func (p *pattern) Read(b []byte) (int, error) {
-	if p.left == 0 {
+func (p *patternReader) Read(b []byte) (int, error) {
+	if p.remaining == 0 {
 		return 0, io.EOF
 	}
-	b = b[:min(int64(len(b)), p.left)]
+	b = b[:min(int64(len(b)), p.remaining)]
 	for i := range b {
 		if i%8 == 0 { // xorshift
 			p.x ^= p.x << 13
@@ -31,7 +33,7 @@ func (p *pattern) Read(b []byte) (int, error) {
 		}
 		b[i] = byte(p.x >> (8 * (i % 8)))
 	}
-	p.left -= int64(len(b))
+	p.remaining -= int64(len(b))
 	p.sum.Write(b)
 	return len(b), nil
 }

@@ -28,76 +28,76 @@ type ArchiveResult struct {
 func (p *Proxy) Probe(ctx context.Context, name string) ArchiveResult {
 	up := (*p.upstreams.Load())[name]
 	if up == nil {
-		return refusedProbe(&problem.Trouble{Code: problem.CodeRequest, Message: "no server of this name is configured"})
+		return failedProbeResult(&problem.Trouble{Code: problem.CodeRequest, Message: "no server of this name is configured"})
 	}
-	leave, ok := p.life.Enter("probe")
+	leave, ok := p.requests.Enter("probe")
 	if !ok {
-		return refusedProbe(cancelledBy(errClosing))
+		return failedProbeResult(problemForCancelCause(errClosing))
 	}
 	defer leave()
-	ctx, cancel := context.WithTimeoutCause(ctx, probeTime, errSlow)
+	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, errProbeTimeout)
 	defer cancel()
-	t := &transfer{server: up.Name, up: up, base: up.URL, operation: opQuery, metrics: p.cfg.Metrics, dog: newWatchdog(p.cfg.IdleTimeout, func() {}), until: time.Now()}
-	defer t.free()
-	r, f := up.ask(ctx, t)
+	t := &transfer{server: up.Name, up: up, base: up.URL, operation: OpQuery, metrics: p.cfg.Metrics, watchdog: newIdleWatchdog(p.cfg.IdleTimeout, func() {}), callerDeadline: time.Now()}
+	defer t.release()
+	r, f := up.sendProbe(ctx, t)
 	t.failure = f
-	t.noteHealth()
+	t.recordReachability()
 	if f != nil {
-		up.health.met(f, false)
-		return refusedProbe(f)
+		up.health.recordFailure(f, false)
+		return failedProbeResult(f)
 	}
 	return r
 }
 
 const (
-	// probeTime bounds a Probe: an operator waits for it.
-	probeTime = 10 * time.Second
+	// probeTimeout bounds a Probe: an operator waits for it.
+	probeTimeout = 10 * time.Second
 	// probeQuery finds nothing: the UID is nobody's (PS3.5, B.2, a UUID of zero).
 	probeQuery = "StudyInstanceUID=2.25.0&limit=1"
 )
 
-func (u *upstream) ask(ctx context.Context, t *transfer) (ArchiveResult, *problem.Trouble) {
+func (u *upstream) sendProbe(ctx context.Context, t *transfer) (ArchiveResult, *problem.Trouble) {
 	t.target, _ = joinURL(u.URL, "studies", probeQuery) // only a caller's path can be badly escaped
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, t.target.String(), nil)
 	if err != nil {
 		return ArchiveResult{}, &problem.Trouble{Code: problem.CodeInternal, Err: err}
 	}
 	req.Header.Set("Accept", "application/dicom+json")
-	resp, err := u.send(ctx, req, t, &interim{})
+	resp, err := u.send(ctx, req, t, &interimRelay{})
 	if err != nil {
-		return ArchiveResult{}, sendFailure(ctx, err)
+		return ArchiveResult{}, sendProblem(ctx, err)
 	}
-	errorBody(resp) // which its remark hears
-	return t.queryMeans(resp.StatusCode)
+	readErrorBody(resp) // which its remark hears
+	return t.explainProbeResponse(resp.StatusCode)
 }
 
-// queryMeans returns what the archive's own answer to a Probe says about uploads. Some archives
+// explainProbeResponse returns what the archive's own answer to a Probe says about uploads. Some archives
 // only store.
-func (t *transfer) queryMeans(status int) (r ArchiveResult, f *problem.Trouble) {
+func (t *transfer) explainProbeResponse(status int) (r ArchiveResult, f *problem.Trouble) {
 	r = ArchiveResult{Accepted: true, HTTPStatus: status}
 	if status < http.StatusBadRequest {
 		return r, nil
 	}
-	said, stores := fmt.Sprintf("answered %d (%s)", status, http.StatusText(status)), t.up.health.stores()
-	r.Message, f = said+" to a query, and did not refuse the token", t.meaning(status)
+	responded, hasStored := fmt.Sprintf("answered %d (%s)", status, http.StatusText(status)), t.up.health.hasStored()
+	r.Message, f = responded+" to a query, and did not refuse the token", t.explainStatus(status)
 	f.Status, f.Passing = http.StatusBadGateway, status == http.StatusTooManyRequests // an upload would wait
 	switch {
-	case status == http.StatusNotImplemented && stores:
+	case status == http.StatusNotImplemented && hasStored:
 		return r, nil
 	case status >= http.StatusInternalServerError, f.Passing:
-		f.Message = said + ": an error of the archive, the token is fine"
-	case f.Cause == answers[http.StatusRequestHeaderFieldsTooLarge].Cause:
-		f.Message = said + ": the request header is too large"
-	case !stores && (status == http.StatusBadRequest || status == http.StatusNotFound || status == http.StatusGone):
-		f = because("", "correct Url: it is the part before /studies")
-		f.Code, f.Remote, f.Message = problem.CodeRequest, status, answers[http.StatusNotFound].Cause+": it "+said
+		f.Message = responded + ": an error of the archive, the token is fine"
+	case f.Cause == problemsByStatus[http.StatusRequestHeaderFieldsTooLarge].Cause:
+		f.Message = responded + ": the request header is too large"
+	case !hasStored && (status == http.StatusBadRequest || status == http.StatusNotFound || status == http.StatusGone):
+		f = archiveProblem("", "correct Url: it is the part before /studies")
+		f.Code, f.Remote, f.Message = problem.CodeRequest, status, problemsByStatus[http.StatusNotFound].Cause+": it "+responded
 	default:
 		return r, nil
 	}
 	return r, f
 }
 
-func refusedProbe(f *problem.Trouble) ArchiveResult {
+func failedProbeResult(f *problem.Trouble) ArchiveResult {
 	r := ArchiveResult{
 		HTTPStatus: f.Remote, ErrorCode: f.Code, Message: f.Told(), Troubleshooting: f.CallersAdvice(), Status: f.StatusCode(), Failure: f,
 	}

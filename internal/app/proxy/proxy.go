@@ -71,21 +71,21 @@ type Proxy struct {
 	budget    *replayBudget
 	waits     *waitLimiter
 	findJob   func(Failure) (id string) // nil outside of Orthanc
-	refused   httpauth.Refusals
+	denials   httpauth.Refusals
 
-	life *taskgroup.Group // requests
+	requests *taskgroup.Group // requests
 }
 
 type upstream struct {
 	Upstream
 	proxy   *Proxy
-	cookies cookies
-	health  *health
-	manners *manners
+	cookies cookieNamespace
+	health  *archiveHealth
+	quirks  *upstreamQuirks
 
-	failures *failures
-	replay   *replayAccount
-	renewed  atomic.Int64 // when its connections last were, Unix time in ns
+	failures        *failureLog
+	replay          *replayAccount
+	connsRecycledAt atomic.Int64 // when its connections last were, Unix time in ns
 
 	slowTokenUntil atomic.Int64 // Unix time in ns; see slowTokenMemory
 }
@@ -105,7 +105,7 @@ func New(cfg Config) (*Proxy, error) {
 	}
 	cfg.extendedTokenNames = new(atomic.Pointer[[]string])
 	cfg.IdleTimeout = orDefault(cfg.IdleTimeout, 5*time.Minute)
-	p := &Proxy{cfg: cfg, pool: newBufferPool(), budget: newReplayBudget(cfg.ReplayTotalBytes), life: taskgroup.New(cfg.Log)}
+	p := &Proxy{cfg: cfg, pool: newBufferPool(), budget: newReplayBudget(cfg.ReplayTotalBytes), requests: taskgroup.New(cfg.Log)}
 	p.waits = &waitLimiter{WaitLimits: cfg.WaitLimits, log: cfg.Log}
 	p.upstreams.Store(&map[string]*upstream{})
 	return p, nil
@@ -122,38 +122,38 @@ func (p *Proxy) SetUpstreams(list []Upstream) error {
 		if next[u.Name] != nil {
 			return fmt.Errorf("server %q: two servers of this name", u.Name)
 		}
-		next[u.Name] = &upstream{Upstream: u, proxy: p, cookies: cookiesOf(&u)}
+		next[u.Name] = &upstream{Upstream: u, proxy: p, cookies: newCookieNamespace(&u)}
 	}
 	for name, up := range next {
-		up.inherit((*p.upstreams.Load())[name])
+		up.inheritState((*p.upstreams.Load())[name])
 	}
 	p.budget.setArchiveCount(len(next))
 	old := *p.upstreams.Swap(&next)
 	for name, u := range old {
-		now := next[name]
-		if now == nil || now.Transport != u.Transport {
-			closeIdle(u.Transport)
+		replacement := next[name]
+		if replacement == nil || replacement.Transport != u.Transport {
+			closeIdleConns(u.Transport)
 		}
-		if now == nil {
-			p.cfg.Metrics.forget(name)
+		if replacement == nil {
+			p.cfg.Metrics.deleteServer(name)
 		}
 	}
 	return nil
 }
 
-// inherit takes over what is known of a server: of one that has moved, only what it did
+// inheritState takes over what is known of a server: of one that has moved, only what it did
 // to transfers.
-func (u *upstream) inherit(before *upstream) {
-	if before != nil {
-		u.failures, u.replay = before.failures, before.replay
-		if *before.URL == *u.URL {
-			u.health, u.manners = before.health, before.manners
+func (u *upstream) inheritState(previous *upstream) {
+	if previous != nil {
+		u.failures, u.replay = previous.failures, previous.replay
+		if *previous.URL == *u.URL {
+			u.health, u.quirks = previous.health, previous.quirks
 			return
 		}
 	} else {
-		u.failures, u.replay = new(failures), &replayAccount{budget: u.proxy.budget}
+		u.failures, u.replay = new(failureLog), &replayAccount{budget: u.proxy.budget}
 	}
-	u.health, u.manners = new(health), newManners(u.proxy.cfg.Log)
+	u.health, u.quirks = new(archiveHealth), newUpstreamQuirks(u.proxy.cfg.Log)
 }
 
 func (u *Upstream) validate() error {
@@ -170,7 +170,7 @@ func (u *Upstream) validate() error {
 	return nil
 }
 
-func closeIdle(rt http.RoundTripper) {
+func closeIdleConns(rt http.RoundTripper) {
 	if c, ok := rt.(interface{ CloseIdleConnections() }); ok {
 		c.CloseIdleConnections()
 	}
@@ -179,9 +179,9 @@ func closeIdle(rt http.RoundTripper) {
 // Close cancels every request under way, waits for them no longer than ctx
 // allows, and closes idle connections. Later requests are answered with 503.
 func (p *Proxy) Close(ctx context.Context) error {
-	err := p.life.Close(ctx)
+	err := p.requests.Close(ctx)
 	for _, u := range *p.upstreams.Load() {
-		closeIdle(u.Transport)
+		closeIdleConns(u.Transport)
 	}
 	if err != nil {
 		return fmt.Errorf("close proxy: %w", err)

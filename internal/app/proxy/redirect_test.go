@@ -23,10 +23,10 @@ func redirectTo(status int, target string) http.HandlerFunc {
 
 func TestRedirect_SameOriginIsFollowedHere(t *testing.T) {
 	for code, method := range map[int]string{301: "DELETE", 302: "DELETE", 303: "GET", 307: "DELETE", 308: "DELETE"} {
-		r := newRig(t, redirectTo(code, "/dicom-web/elsewhere/moved?x=1"))
-		resp, body := r.do(r.request(http.MethodDelete, "/pacs/studies", nil))
-		want(t, "status", resp.StatusCode, 200)
-		want(t, "what arrived", body, method+" x=1 Bearer token-1")
+		r := newFixture(t, redirectTo(code, "/dicom-web/elsewhere/moved?x=1"))
+		resp, body := r.do(r.newRequest(http.MethodDelete, "/pacs/studies", nil))
+		wantEqual(t, "status", resp.StatusCode, 200)
+		wantEqual(t, "what arrived", body, method+" x=1 Bearer token-1")
 	}
 }
 
@@ -35,13 +35,13 @@ func TestRedirect_NeverTakesTheTokenToAnotherOrigin(t *testing.T) {
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { visits.Add(1) }))
 	defer other.Close()
 	for _, target := range []string{other.URL + "/moved", strings.Replace(other.URL, "http:", "https:", 1), "//" + strings.TrimPrefix(other.URL, "http://") + "/moved"} {
-		r := newRig(t, redirectTo(302, target))
+		r := newFixture(t, redirectTo(302, target))
 		resp, body := r.get("/pacs/studies")
-		want(t, "status", resp.StatusCode, http.StatusBadGateway)
-		want(t, "location", resp.Header.Get("Location"), "")
-		want[any](t, "true status", failureIn(t, body).Details["remote_status"], 302.0)
+		wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
+		wantEqual(t, "location", resp.Header.Get("Location"), "")
+		wantEqual[any](t, "true status", parseErrorBody(t, body).Details["remote_status"], 302.0)
 	}
-	want(t, "visits at the other origin", visits.Load(), 0)
+	wantEqual(t, "visits at the other origin", visits.Load(), 0)
 }
 
 func TestRedirect_NeverTakesTheTokenOutOfTheBasePath(t *testing.T) {
@@ -50,7 +50,7 @@ func TestRedirect_NeverTakesTheTokenOutOfTheBasePath(t *testing.T) {
 		"/elsewhere/moved", "/", "/dicom-web", "/dicom-webs/moved", "/dicom-web/../admin/moved", "../../admin/moved",
 		"/dicom-web/%2e%2e/moved", "/dicom-web/..%2fmoved", "/dicom-web/..;/moved", "/dicom-web/..%3f/moved", "/dicom-web/%252e%252e/moved", "//dicom-web/moved", "/DICOM-WEB/moved", "/dicom%2dweb/../moved",
 	} {
-		r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+		r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 			if req.URL.Path != "/dicom-web/studies" {
 				stray.Add(1)
 				return
@@ -59,74 +59,74 @@ func TestRedirect_NeverTakesTheTokenOutOfTheBasePath(t *testing.T) {
 			w.WriteHeader(http.StatusFound)
 		})
 		resp, _ := r.get("/pacs/studies")
-		want(t, target, resp.StatusCode, http.StatusBadGateway)
+		wantEqual(t, target, resp.StatusCode, http.StatusBadGateway)
 	}
-	want(t, "requests with the token beside the base path", stray.Load(), 0)
+	wantEqual(t, "requests with the token beside the base path", stray.Load(), 0)
 }
 
-func TestRedirect_UploadsLoopsAndOddOnesBecome502(t *testing.T) {
+func TestRedirect_UnfollowableRedirectsBecome502(t *testing.T) {
 	for _, code := range []int{301, 302, 303} {
-		r := newRig(t, redirectTo(code, "/dicom-web/moved"))
-		resp, _ := r.do(r.request(http.MethodPost, "/pacs/studies", strings.NewReader("x")))
-		want(t, "upload", resp.StatusCode, http.StatusBadGateway)
+		r := newFixture(t, redirectTo(code, "/dicom-web/moved"))
+		resp, _ := r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("x")))
+		wantEqual(t, "upload", resp.StatusCode, http.StatusBadGateway)
 	}
 
 	var hops atomic.Int32
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		hops.Add(1)
 		w.Header().Set("Location", req.URL.Path)
 		w.WriteHeader(302)
 	})
 	resp, _ := r.get("/pacs/studies")
-	want(t, "loop", resp.StatusCode, http.StatusBadGateway)
-	want(t, "hops", hops.Load(), maxRedirects+1)
+	wantEqual(t, "loop", resp.StatusCode, http.StatusBadGateway)
+	wantEqual(t, "hops", hops.Load(), maxRedirects+1)
 
 	for _, code := range []int{300, 305, 306, 302} {
-		r = newRig(t, status(code))
+		r = newFixture(t, respondWith(code))
 		resp, _ = r.get("/pacs/studies")
-		want(t, "no location", resp.StatusCode, http.StatusBadGateway)
+		wantEqual(t, "no location", resp.StatusCode, http.StatusBadGateway)
 	}
-	r = newRig(t, status(http.StatusNotModified))
+	r = newFixture(t, respondWith(http.StatusNotModified))
 	resp, _ = r.get("/pacs/studies")
-	want(t, "not modified", resp.StatusCode, http.StatusNotModified)
+	wantEqual(t, "not modified", resp.StatusCode, http.StatusNotModified)
 }
 
-func TestRedirect_UploadThatIsStillHeldFollowsA307(t *testing.T) {
+func TestRedirect_BufferedUploadFollowsA307(t *testing.T) {
 	for _, code := range []int{307, 308} {
-		r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+		r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 			if strings.HasSuffix(req.URL.Path, "/studies") {
 				w.Header().Set("Location", "/dicom-web/moved/")
 				w.WriteHeader(code)
 				return
 			}
-			gate("token-2", 1<<20, size)(w, req) // refused behind it, too
+			acceptOnlyToken("token-2", 1<<20, echoSizeAndChecksum)(w, req) // refused behind it, too
 		})
 		const n = 1<<20 + 17
-		body := newPattern(n)
-		resp, got := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(body)))
-		want(t, "status", resp.StatusCode, 200)
-		want(t, "size and sum", got, fmt.Sprintf("%d %x", n, body.sum.Sum32()))
+		body := newPatternReader(n)
+		resp, got := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(body)))
+		wantEqual(t, "status", resp.StatusCode, 200)
+		wantEqual(t, "size and sum", got, fmt.Sprintf("%d %x", n, body.sum.Sum32()))
 	}
 }
 
-func TestRedirect_UploadThatIsNotHeldIsNotFollowed(t *testing.T) {
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+func TestRedirect_UnbufferedUploadDoesNotFollow(t *testing.T) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		io.Copy(io.Discard, req.Body)
 		w.Header().Set("Location", "/dicom-web/moved/")
 		w.WriteHeader(308)
 	})
-	resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(12<<20))))
-	want(t, "status", resp.StatusCode, http.StatusBadGateway)
-	if f := failureIn(t, body); !strings.Contains(f.Message, "too large to be sent twice") {
+	resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(12<<20))))
+	wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
+	if f := parseErrorBody(t, body); !strings.Contains(f.Message, "too large to be sent twice") {
 		t.Errorf("message: %s", f.Message)
 	}
 }
 
 // An operator has to learn where the server is now, and a log must not learn of
 // which patient somebody asked.
-func TestRedirect_NamesWhereItLeads(t *testing.T) {
+func TestRedirect_ErrorNamesTheTarget(t *testing.T) {
 	for name, c := range map[string]struct {
-		target, says, hint string
+		target, phrase, hint string
 	}{
 		"out of the base":     {"/v2/dicom-web/studies/1.2.3", "leads to http://", "/v2/dicom-web/"},
 		"another page there":  {"/signin?state=opaque", "login page", "set Url"},
@@ -135,17 +135,17 @@ func TestRedirect_NamesWhereItLeads(t *testing.T) {
 		"a server that moved": {"https://new.example/dicom-web/studies/1.2.3", "https://new.example", "set Url to https://new.example/dicom-web/"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, redirectTo(302, c.target))
+			r := newFixture(t, redirectTo(302, c.target))
 			_, body := r.get("/pacs/studies/1.2.3?PatientID=4711-canary")
-			f := failureIn(t, body)
-			if !strings.Contains(f.Message, c.says) || !strings.Contains(strings.Join(f.Troubleshooting, " "), c.hint) {
+			f := parseErrorBody(t, body)
+			if !strings.Contains(f.Message, c.phrase) || !strings.Contains(strings.Join(f.Troubleshooting, " "), c.hint) {
 				t.Errorf("says %q, hints %q", f.Message, f.Troubleshooting)
 			}
 			to, _, _ := strings.Cut(c.target, "?")
 			if shown, _ := f.Details["redirect_target"].(string); !strings.HasSuffix(shown, to) {
 				t.Errorf("target %q, want %s without its query", shown, to)
 			}
-			if log := r.log.String(); strings.Contains(log, "1.2.3") || strings.Contains(log, "canary") || !strings.Contains(log, c.says) {
+			if log := r.log.String(); strings.Contains(log, "1.2.3") || strings.Contains(log, "canary") || !strings.Contains(log, c.phrase) {
 				t.Errorf("log: %s", log)
 			} else if !strings.Contains(c.hint, "/") && !strings.Contains(log, c.hint) {
 				t.Errorf("log without a hint: %s", log)
@@ -154,14 +154,14 @@ func TestRedirect_NamesWhereItLeads(t *testing.T) {
 	}
 }
 
-func TestRedirect_401BehindItIsReplayedFromTheStart(t *testing.T) {
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+func TestRedirect_401AtTheTargetIsReplayedFromTheStart(t *testing.T) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		if strings.HasSuffix(req.URL.Path, "/studies") {
 			http.Redirect(w, req, "/dicom-web/moved", http.StatusFound)
 			return
 		}
-		gate("token-2", 0, status(204))(w, req)
+		acceptOnlyToken("token-2", 0, respondWith(204))(w, req)
 	})
 	resp, _ := r.get("/pacs/studies")
-	want(t, "status", resp.StatusCode, 204)
+	wantEqual(t, "status", resp.StatusCode, 204)
 }

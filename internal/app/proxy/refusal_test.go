@@ -20,8 +20,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// refuse answers with a status, a challenge, and a body of a type.
-func refuse(code int, challenge, kind, body string) http.HandlerFunc {
+// respondWithError answers with a status, a challenge, and a body of a type.
+func respondWithError(code int, challenge, kind, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		if challenge != "" {
 			w.Header().Set("WWW-Authenticate", challenge)
@@ -32,12 +32,12 @@ func refuse(code int, challenge, kind, body string) http.HandlerFunc {
 	}
 }
 
-func wordsIn(f reply.ErrorBody) map[string]any {
+func remoteErrorIn(f reply.ErrorBody) map[string]any {
 	words, _ := f.Details["words"].(map[string]any)
 	return words
 }
 
-func TestRefusal_SaysWhyInTheServersWords(t *testing.T) {
+func TestRejection_IncludesTheArchivesErrorText(t *testing.T) {
 	const azure = `{"statusCode":401,"message":"Access denied due to missing subscription key. Make sure to include subscription key when making requests to an API."}`
 	for name, c := range map[string]struct {
 		answer              http.HandlerFunc
@@ -45,63 +45,63 @@ func TestRefusal_SaysWhyInTheServersWords(t *testing.T) {
 		words               map[string]string
 	}{
 		"expired token": {
-			refuse(401, `Bearer error="invalid_token", error_description="The token expired at 12:00"`, "text/plain", ""),
+			respondWithError(401, `Bearer error="invalid_token", error_description="The token expired at 12:00"`, "text/plain", ""),
 			"AUTH-001", "invalid_token: The token expired at 12:00", "trusts this identity provider",
 			map[string]string{"error": "invalid_token", "error_description": "The token expired at 12:00"},
 		},
 		"scope at 401": {
-			refuse(401, `Bearer realm="x", error="insufficient_scope", error_description="dicom.read is missing", scope="dicom.read"`, "text/plain", ""),
+			respondWithError(401, `Bearer realm="x", error="insufficient_scope", error_description="dicom.read is missing", scope="dicom.read"`, "text/plain", ""),
 			"AUTH-002", "insufficient_scope: dicom.read is missing", "Scope",
 			map[string]string{"error": "insufficient_scope"},
 		},
 		"subscription key, by its body": {
-			refuse(401, "", "application/json", azure),
+			respondWithError(401, "", "application/json", azure),
 			"AUTH-001", "subscription key", "HttpHeaders",
 			map[string]string{"error_description": "Access denied due to missing subscription key"},
 		},
 		"subscription key, by its challenge": {
-			refuse(401, `AzureApiManagementKey realm="https://x.azure-api.net",name="Ocp-Apim-Subscription-Key",type="header"`, "text/plain", ""),
+			respondWithError(401, `AzureApiManagementKey realm="https://x.azure-api.net",name="Ocp-Apim-Subscription-Key",type="header"`, "text/plain", ""),
 			"AUTH-001", "subscription key", "Ocp-Apim-Subscription-Key", nil,
 		},
 		"permission": {
-			refuse(403, "", "application/json", `{"error":{"message":"caller lacks healthcare.dicomStores.dicomWebRead","status":"PERMISSION_DENIED"}}`),
+			respondWithError(403, "", "application/json", `{"error":{"message":"caller lacks healthcare.dicomStores.dicomWebRead","status":"PERMISSION_DENIED"}}`),
 			"AUTH-002", "403 (Forbidden)", "lacks a permission",
 			map[string]string{"error": "PERMISSION_DENIED", "error_description": "caller lacks healthcare.dicomStores.dicomWebRead"},
 		},
 		"Google, a VM without the scope": {
-			refuse(403, `Bearer realm="https://accounts.google.com/", error="insufficient_scope"`, "application/json", `{"error":{"code":403,"message":"Request had insufficient authentication scopes.","status":"PERMISSION_DENIED"}}`),
+			respondWithError(403, `Bearer realm="https://accounts.google.com/", error="insufficient_scope"`, "application/json", `{"error":{"code":403,"message":"Request had insufficient authentication scopes.","status":"PERMISSION_DENIED"}}`),
 			"AUTH-002", "scopes leave out the Healthcare API", "cloud-healthcare", nil,
 		},
 		"Google, no API": {
-			refuse(403, "", "application/json", `{"error":{"code":403,"message":"Cloud Healthcare API has not been used in project 1 before or it is disabled.","status":"PERMISSION_DENIED"}}`),
+			respondWithError(403, "", "application/json", `{"error":{"code":403,"message":"Cloud Healthcare API has not been used in project 1 before or it is disabled.","status":"PERMISSION_DENIED"}}`),
 			"AUTH-002", "not enabled in the project", "enable it", nil,
 		},
 		"AWS, no policy": {
-			refuse(403, "", "application/json", `{"Message":"User: arn:aws:sts::123456789012:assumed-role/orthanc/i-0 is not authorized to perform: medical-imaging:SearchDICOMStudies"}`),
+			respondWithError(403, "", "application/json", `{"Message":"User: arn:aws:sts::123456789012:assumed-role/orthanc/i-0 is not authorized to perform: medical-imaging:SearchDICOMStudies"}`),
 			"AUTH-002", "no policy allows this", "StoreDICOM", nil,
 		},
 		"AWS, wrong secret": {
-			refuse(403, "", "application/json", `{"message":"The request signature we calculated does not match the signature you provided. Check your AWS Secret Access Key and signing method."}`),
+			respondWithError(403, "", "application/json", `{"message":"The request signature we calculated does not match the signature you provided. Check your AWS Secret Access Key and signing method."}`),
 			"AUTH-001", "does not belong to the access key", "SecretAccessKey", nil,
 		},
-		"proxy": {refuse(407, "", "text/plain", "who are you?"), "NET-002", "407", "HttpProxy", map[string]string{"body": "who are you?"}},
+		"proxy": {respondWithError(407, "", "text/plain", "who are you?"), "NET-002", "407", "HttpProxy", map[string]string{"body": "who are you?"}},
 		"login page": {
-			refuse(200, "", "text/html; charset=utf-8", "<title>Log in</title>"),
+			respondWithError(200, "", "text/html; charset=utf-8", "<title>Log in</title>"),
 			"AUTH-001", "login page", "bearer tokens", nil,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, c.answer)
+			r := newFixture(t, c.answer)
 			resp, body := r.get("/pacs/studies")
-			f := failureIn(t, body)
-			want(t, "status", resp.StatusCode, http.StatusBadGateway)
-			want(t, "code", f.ErrorCode, c.code)
+			f := parseErrorBody(t, body)
+			wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
+			wantEqual(t, "code", f.ErrorCode, c.code)
 			hints := strings.Join(f.Troubleshooting, " ")
 			if !strings.Contains(f.Message+hints, c.message) || !strings.Contains(hints, c.hint) {
 				t.Errorf("message %q, hints %q", f.Message, f.Troubleshooting)
 			}
 			for field, text := range c.words {
-				if got, _ := wordsIn(f)[field].(string); !strings.Contains(got, text) {
+				if got, _ := remoteErrorIn(f)[field].(string); !strings.Contains(got, text) {
 					t.Errorf("%s: %q in %v", field, text, f.Details)
 				}
 			}
@@ -114,30 +114,30 @@ func TestRefusal_SaysWhyInTheServersWords(t *testing.T) {
 }
 
 // Several web frameworks type an answer as HTML that they are told nothing about.
-func TestRefusal_AnswerTypedAsAPageIsDelivered(t *testing.T) {
+func TestRejection_DICOMResponseMislabelledAsHTMLIsDelivered(t *testing.T) {
 	for _, c := range []struct {
 		status       int
 		method, body string
 	}{
-		{http.StatusOK, http.MethodPost, listed(kept, "")},
+		{http.StatusOK, http.MethodPost, stowResponse(storedItem, "")},
 		{http.StatusOK, http.MethodGet, "[]"},
 		{http.StatusOK, http.MethodDelete, ""},
 		{http.StatusNoContent, http.MethodGet, ""},
 	} {
-		r := newRig(t, refuse(c.status, "", "text/html; charset=utf-8", c.body))
-		req := r.request(c.method, "/pacs/studies", strings.NewReader("a study"))
+		r := newFixture(t, respondWithError(c.status, "", "text/html; charset=utf-8", c.body))
+		req := r.newRequest(c.method, "/pacs/studies", strings.NewReader("a study"))
 		req.Header.Set("Accept", "application/dicom+json")
 		resp, body := r.do(req)
 		if resp.StatusCode != c.status || body != c.body || resp.Header.Get("Content-Type") != "text/html; charset=utf-8" {
 			t.Errorf("%s: %d %v %q", c.method, resp.StatusCode, resp.Header, body)
 		}
-		r.counts(1, "transfers_total", "pacs", "ok")
-		want(t, "tokens", r.idp.granted(), 1)
+		r.waitForMetric(1, "transfers_total", "pacs", "ok")
+		wantEqual(t, "tokens", r.idp.grantCount(), 1)
 	}
 }
 
-func TestRefusal_PageIsNoSuccessWhateverIsAccepted(t *testing.T) {
-	r := newRig(t, refuse(200, "", "text/html", "<html>Log in</html>"))
+func TestRejection_LoginPageFailsUnlessHTMLIsExpected(t *testing.T) {
+	r := newFixture(t, respondWithError(200, "", "text/html", "<html>Log in</html>"))
 	for _, c := range []struct {
 		method, path, accept string
 		status               int
@@ -151,15 +151,15 @@ func TestRefusal_PageIsNoSuccessWhateverIsAccepted(t *testing.T) {
 		{http.MethodGet, "/pacs/studies/1.2", "text/html", 200},
 		{http.MethodGet, "/pacs/index.html", "*/*", 200},
 	} {
-		req := r.request(c.method, c.path, nil)
+		req := r.newRequest(c.method, c.path, nil)
 		req.Header.Set("Accept", c.accept)
 		resp, _ := r.do(req)
-		want(t, c.method+" "+c.path+" "+c.accept, resp.StatusCode, c.status)
+		wantEqual(t, c.method+" "+c.path+" "+c.accept, resp.StatusCode, c.status)
 	}
 }
 
-// echoes are the encodings in which a server may send back what it was sent.
-var echoes = map[string]func(string) string{
+// echoEncodings are the encodings in which a server may send back what it was sent.
+var echoEncodings = map[string]func(string) string{
 	"plain":   func(s string) string { return s },
 	"upper":   strings.ToUpper,
 	"percent": url.QueryEscape,
@@ -174,7 +174,7 @@ var echoes = map[string]func(string) string{
 // showsSecret reports whether a secret can be read in a text, in whatever encoding.
 func showsSecret(text, secret string) bool {
 	text, secret = strings.ToLower(text), strings.ToLower(secret)
-	for _, encode := range echoes {
+	for _, encode := range echoEncodings {
 		if strings.Contains(text, strings.ToLower(encode(secret))) {
 			return true
 		}
@@ -182,11 +182,11 @@ func showsSecret(text, secret string) bool {
 	return false
 }
 
-func TestCanary_NothingThatWasSentComesBackInTheServersWords(t *testing.T) {
-	for name, encode := range echoes {
+func TestCanary_EchoedTokenIsRedacted(t *testing.T) {
+	for name, encode := range echoEncodings {
 		for _, code := range []int{200, 302, 401, 403, 407} {
 			var sent []string
-			r := newRigOn(t, place{tokens: "a-long-canary-of-a-token-"}, func(w http.ResponseWriter, req *http.Request) {
+			r := newFixtureOn(t, fixtureEnv{tokenPrefix: "a-long-canary-of-a-token-"}, func(w http.ResponseWriter, req *http.Request) {
 				token := strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")
 				sent = append(sent, token)
 				said := encode(token)
@@ -205,7 +205,7 @@ func TestCanary_NothingThatWasSentComesBackInTheServersWords(t *testing.T) {
 				fmt.Fprintf(w, `{"error":"x","message":"token %s is bad","error_codes":["%s"]}`, said, said)
 			}, nil)
 			_, body := r.get("/pacs/studies")
-			failureIn(t, body)
+			parseErrorBody(t, body)
 			if len(sent) == 0 {
 				t.Fatal("the remote was not asked")
 			}
@@ -220,7 +220,7 @@ func TestCanary_NothingThatWasSentComesBackInTheServersWords(t *testing.T) {
 
 func TestHeaders_AreSentAndNeverShown(t *testing.T) {
 	var got http.Header
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		got = req.Header
 		w.Header().Set("Content-Type", "text/plain")
 		w.WriteHeader(http.StatusForbidden)
@@ -229,26 +229,26 @@ func TestHeaders_AreSentAndNeverShown(t *testing.T) {
 	up := (*r.proxy.upstreams.Load())["pacs"].Upstream
 	up.Headers = map[string]string{"Ocp-Apim-Subscription-Key": "canary-key-of-the-api", "X-Tenant": "a", "Accept": "application/json"}
 	must(t, r.proxy.SetUpstreams([]Upstream{up}))
-	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 	req.Header.Set("Ocp-Apim-Subscription-Key", "the caller's")
 	_, body := r.do(req)
-	want(t, "key", strings.Join(got.Values("Ocp-Apim-Subscription-Key"), "|"), "canary-key-of-the-api")
-	want(t, "tenant", got.Get("X-Tenant"), "a")
-	want(t, "token", got.Get("Authorization"), "Bearer token-2") // a 403 of a token never taken
+	wantEqual(t, "key", strings.Join(got.Values("Ocp-Apim-Subscription-Key"), "|"), "canary-key-of-the-api")
+	wantEqual(t, "tenant", got.Get("X-Tenant"), "a")
+	wantEqual(t, "token", got.Get("Authorization"), "Bearer token-2") // a 403 of a token never taken
 	if !strings.Contains(body, "the key [redacted] is not subscribed to a product") || showsSecret(body+r.log.String(), "canary-key-of-the-api") {
 		t.Errorf("%s\n%s", body, r.log)
 	}
 }
 
 // A server may name a patient whom no header of the request names: an upload's body does.
-func TestRefusal_OnlyTheCallerIsToldWhatMayNameAPatient(t *testing.T) {
+func TestRejection_OnlyTheCallerSeesTextThatMayNameAPatient(t *testing.T) {
 	const patient = "DOE-JANE"
 	for name, answer := range map[string]http.HandlerFunc{
-		"challenge":            refuse(401, `Bearer error="invalid_token", error_description="no images of `+patient+`"`, "text/plain", ""),
-		"a code of its own":    refuse(403, `Bearer error="`+patient+`"`, "text/plain", ""),
-		"realm":                refuse(403, `Basic realm="`+patient+`"`, "text/plain", ""),
-		"body":                 refuse(403, "", "application/json", `{"error":"`+patient+`","message":"`+patient+`"}`),
-		"answer that is given": refuse(409, "", "text/plain", patient),
+		"challenge":            respondWithError(401, `Bearer error="invalid_token", error_description="no images of `+patient+`"`, "text/plain", ""),
+		"a code of its own":    respondWithError(403, `Bearer error="`+patient+`"`, "text/plain", ""),
+		"realm":                respondWithError(403, `Basic realm="`+patient+`"`, "text/plain", ""),
+		"body":                 respondWithError(403, "", "application/json", `{"error":"`+patient+`","message":"`+patient+`"}`),
+		"answer that is given": respondWithError(409, "", "text/plain", patient),
 		"login page": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Location", "https://login.example/"+patient+"?of="+patient)
 			w.WriteHeader(http.StatusFound)
@@ -258,12 +258,12 @@ func TestRefusal_OnlyTheCallerIsToldWhatMayNameAPatient(t *testing.T) {
 			w.WriteHeader(http.StatusTemporaryRedirect)
 		},
 	} {
-		r := newRig(t, answer)
-		_, body := r.do(r.request(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
+		r := newFixture(t, answer)
+		_, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
 		if !strings.Contains(body, patient) {
 			t.Errorf("%s: the caller is not told: %s", name, body)
 		}
-		r.counts(1, "http_requests_total", "POST", "dicomweb")
+		r.waitForMetric(1, "http_requests_total", "POST", "dicomweb")
 		last, _, _ := r.proxy.Failures("pacs")
 		if all := fmt.Sprintf("%s %+v %+v", r.log, last, r.proxy.Record("pacs").Archive); strings.Contains(all, "DOE") {
 			t.Errorf("%s: others are told: %s", name, all)
@@ -271,8 +271,8 @@ func TestRefusal_OnlyTheCallerIsToldWhatMayNameAPatient(t *testing.T) {
 	}
 }
 
-func TestRefusal_LogHoldsNothingThatTheRequestNames(t *testing.T) {
-	r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+func TestRejection_LogContainsNoIdentifiersOfTheRequest(t *testing.T) {
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		name := req.URL.Query().Get("PatientName")
 		w.Header().Set("WWW-Authenticate", `Bearer error="invalid_token", error_description="no `+name+` of `+req.URL.Path+` for you, Canary"`)
 		w.Header().Set("Content-Type", "text/plain")
@@ -294,9 +294,9 @@ func TestRefusal_LogHoldsNothingThatTheRequestNames(t *testing.T) {
 	}
 }
 
-func TestRefusal_WordsAreBounded(t *testing.T) {
+func TestRejection_ErrorTextIsBounded(t *testing.T) {
 	long := strings.Repeat("why \x1b[2J\u202e ", 9<<10)
-	r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+	r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("WWW-Authenticate", `Bearer error_description="`+strings.Repeat("because ", 12<<10)+`"`)
 		w.Header().Set("Content-Type", "text/plain")
 		w.WriteHeader(401)
@@ -307,11 +307,11 @@ func TestRefusal_WordsAreBounded(t *testing.T) {
 		}
 	})
 	_, body := r.get("/pacs/studies")
-	words := wordsIn(failureIn(t, body))
-	for field, most := range map[string]int{"body": 2 << 10, "error_description": 1 << 10, "challenge": 1 << 10} {
+	words := remoteErrorIn(parseErrorBody(t, body))
+	for field, limit := range map[string]int{"body": 2 << 10, "error_description": 1 << 10, "challenge": 1 << 10} {
 		got, _ := words[field].(string)
-		if n := len([]rune(got)); n == 0 || n > most || strings.ContainsAny(got, "\x1b\u202e") {
-			t.Errorf("%s: %d characters, want 1 to %d that can be seen", field, n, most)
+		if n := len([]rune(got)); n == 0 || n > limit || strings.ContainsAny(got, "\x1b\u202e") {
+			t.Errorf("%s: %d characters, want 1 to %d that can be seen", field, n, limit)
 		}
 	}
 	for line := range strings.Lines(r.log.String()) {
@@ -321,10 +321,10 @@ func TestRefusal_WordsAreBounded(t *testing.T) {
 	}
 }
 
-func TestRefusal_BodyThatDripsIsNotWaitedFor(t *testing.T) {
+func TestRejection_SlowErrorBodyIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		on := place{host: memnet.New(1).Host("10.0.0.1")}
-		r := newRigOn(t, on, func(w http.ResponseWriter, req *http.Request) {
+		env := fixtureEnv{host: memnet.New(1).Host("10.0.0.1")}
+		r := newFixtureOn(t, env, func(w http.ResponseWriter, req *http.Request) {
 			w.Header().Set("Content-Type", "text/plain")
 			w.WriteHeader(403)
 			for req.Context().Err() == nil {
@@ -335,30 +335,30 @@ func TestRefusal_BodyThatDripsIsNotWaitedFor(t *testing.T) {
 		}, nil)
 		began := time.Now()
 		resp, body := r.get("/pacs/studies")
-		want(t, "status", resp.StatusCode, http.StatusBadGateway)
-		if took := time.Since(began); took > hearTime+2*time.Second {
+		wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
+		if took := time.Since(began); took > errorBodyTimeout+2*time.Second {
 			t.Errorf("took %v", took)
 		}
-		if got, _ := wordsIn(failureIn(t, body))["body"].(string); !strings.HasPrefix(got, "drip") {
+		if got, _ := remoteErrorIn(parseErrorBody(t, body))["body"].(string); !strings.HasPrefix(got, "drip") {
 			t.Errorf("heard %q", got)
 		}
 	})
 }
 
-func TestTokenErrors_CarryTheProvidersWordsAndHint(t *testing.T) {
-	r := newRig(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
-	r.idp.fail(&provider.Error{
+func TestTokenErrors_IncludeTheProvidersErrorAndHint(t *testing.T) {
+	r := newFixture(t, func(http.ResponseWriter, *http.Request) { t.Error("the remote was asked") })
+	r.idp.failWith(&provider.Error{
 		Code: provider.CodeCredentials, Status: 401, OAuthError: "invalid_client", Hint: "the client secret has expired; renew it",
 		Words: provider.Words{Code: "invalid_client", Description: "AADSTS7000222: expired", TraceID: "t-1", Codes: []string{"7000222"}, Body: "for the caller"},
 	})
 	_, _, err := r.source.Invalidate(t.Context())
 	_, body := r.get("/pacs/studies")
-	f := failureIn(t, body)
-	words := wordsIn(f)
-	want[any](t, "description", words["error_description"], "AADSTS7000222: expired")
-	want[any](t, "trace", words["trace_id"], "t-1")
-	want[any](t, "body", words["body"], "for the caller")
-	want(t, "hints", strings.Join(f.Troubleshooting, "|"), "the client secret has expired; renew it")
+	f := parseErrorBody(t, body)
+	words := remoteErrorIn(f)
+	wantEqual[any](t, "description", words["error_description"], "AADSTS7000222: expired")
+	wantEqual[any](t, "trace", words["trace_id"], "t-1")
+	wantEqual[any](t, "body", words["body"], "for the caller")
+	wantEqual(t, "hints", strings.Join(f.Troubleshooting, "|"), "the client secret has expired; renew it")
 	log := r.log.String()
 	if !strings.Contains(log, "AADSTS7000222: expired") || strings.Contains(log, "for the caller") {
 		t.Errorf("log: %s (%v)", log, err)
@@ -366,7 +366,7 @@ func TestTokenErrors_CarryTheProvidersWordsAndHint(t *testing.T) {
 }
 
 // What is no HTTP is quoted by net/http, and may be what was sent.
-func TestCanary_AnswerThatIsNoHTTPIsNotQuoted(t *testing.T) {
+func TestCanary_MalformedResponseIsNotQuoted(t *testing.T) {
 	const canary = "a-long-canary-of-a-token-"
 	for name, answer := range map[string]func(line string) string{
 		"first line": func(line string) string { return line + "\r\n\r\n" },
@@ -393,16 +393,16 @@ func TestCanary_AnswerThatIsNoHTTPIsNotQuoted(t *testing.T) {
 				c.Close()
 			}
 		}()
-		r := newRigOn(t, place{tokens: canary}, status(200), nil)
-		r.aim("http://"+l.Addr().String(), TransportConfig{})
-		resp, err := r.front.Client().Transport.RoundTrip(r.request(http.MethodGet, "/pacs/studies/1.2.840.99?PatientName=CANARY", nil))
+		r := newFixtureOn(t, fixtureEnv{tokenPrefix: canary}, respondWith(200), nil)
+		r.setUpstream("http://"+l.Addr().String(), TransportConfig{})
+		resp, err := r.front.Client().Transport.RoundTrip(r.newRequest(http.MethodGet, "/pacs/studies/1.2.840.99?PatientName=CANARY", nil))
 		body := ""
 		if err == nil {
 			text, _ := io.ReadAll(resp.Body)
 			resp.Body.Close()
 			body = string(text)
 		}
-		r.counts(1, "http_requests_total", "GET", "dicomweb")
+		r.waitForMetric(1, "http_requests_total", "GET", "dicomweb")
 		if text := body + r.log.String(); !strings.Contains(text, "NET-002") || strings.Contains(text, "canary") || strings.Contains(r.log.String(), "1.2.840") {
 			t.Errorf("%s: %s", name, text)
 		}
@@ -419,13 +419,13 @@ func TestCanary_ProxyThatRefusesIsNotQuoted(t *testing.T) {
 		}
 	}))
 	t.Cleanup(refusing.Close)
-	r := newRig(t, status(200))
-	r.aim("https://archive.example/dicom-web/", TransportConfig{Proxy: strings.Replace(refusing.URL, "//", "//user:canary-of-a-password@", 1)})
+	r := newFixture(t, respondWith(200))
+	r.setUpstream("https://archive.example/dicom-web/", TransportConfig{Proxy: strings.Replace(refusing.URL, "//", "//user:canary-of-a-password@", 1)})
 	_, body := r.get("/pacs/studies")
-	f := failureIn(t, body)
-	want(t, "code", f.ErrorCode, "NET-002")
-	want(t, "message", f.Message, "the HTTP proxy answered CONNECT with status 407")
-	want(t, "hint", strings.Contains(f.Troubleshooting[0], "password"), true)
+	f := parseErrorBody(t, body)
+	wantEqual(t, "code", f.ErrorCode, "NET-002")
+	wantEqual(t, "message", f.Message, "the HTTP proxy answered CONNECT with status 407")
+	wantEqual(t, "hint", strings.Contains(f.Troubleshooting[0], "password"), true)
 	if text := body + r.log.String(); strings.Contains(text, "canary") || showsSecret(text, "user:canary-of-a-password") {
 		t.Errorf("%s", text)
 	}

@@ -11,108 +11,108 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// remark is what an archive says beside a status: its Warning fields, and how its text begins.
+// ErrorText is what an archive says beside a status: its Warning fields, and how its text begins.
 // The text may name a patient.
-type remark struct {
+type ErrorText struct {
 	warnings []string
-	text     []byte
+	body     []byte
 }
 
-// maxRemark is more than the reason of a failure takes. Of an answer that lists thousands of
+// maxErrorTextBytes is more than the reason of a failure takes. Of an answer that lists thousands of
 // instances only the first ones are listened to.
-const maxRemark = 8 << 10
+const maxErrorTextBytes = 8 << 10
 
-// remarkIn returns a remark for an answer, nil where it is not written in plain text.
-func remarkIn(h http.Header) *remark {
+// NewErrorText returns a remark for an answer, nil where it is not written in plain text.
+func NewErrorText(h http.Header) *ErrorText {
 	if coding := h.Get("Content-Encoding"); coding != "" && coding != "identity" {
 		return nil
 	}
-	return &remark{warnings: h.Values("Warning")}
+	return &ErrorText{warnings: h.Values("Warning")}
 }
 
-func (r *remark) hear(piece []byte) {
+func (r *ErrorText) Feed(piece []byte) {
 	if r != nil {
-		r.text = append(r.text, piece[:min(len(piece), maxRemark-len(r.text))]...)
+		r.body = append(r.body, piece[:min(len(piece), maxErrorTextBytes-len(r.body))]...)
 	}
 }
 
 var (
-	markup    = regexp.MustCompile(`(?s)<(?:style|script|!--).*?(?:</style>|</script>|-->)|<[^>]*>`)
-	quoted    = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
-	uid       = regexp.MustCompile(`[0-9]+(?:\.[0-9]+){3,}`)
-	warnCode  = regexp.MustCompile(`^[0-9]{3} \S+ ?`)
-	spaces    = regexp.MustCompile(`\s+`)
-	maxSpoken = 300
+	markupPattern        = regexp.MustCompile(`(?s)<(?:style|script|!--).*?(?:</style>|</script>|-->)|<[^>]*>`)
+	jsonStringPattern    = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	uidPattern           = regexp.MustCompile(`[0-9]+(?:\.[0-9]+){3,}`)
+	warningPrefixPattern = regexp.MustCompile(`^[0-9]{3} \S+ ?`)
+	whitespacePattern    = regexp.MustCompile(`\s+`)
+	maxRedactedLength    = 300
 )
 
-// sentences returns the texts that people wrote: of more words than one, as numbers, tags and
+// extractSentences returns the texts that people wrote: of more words than one, as numbers, tags and
 // identifiers are not.
-func (r *remark) sentences() string {
+func (r *ErrorText) extractSentences() string {
 	if r == nil {
 		return ""
 	}
-	var said []string
+	var candidates []string
 	for _, warning := range r.warnings {
-		said = append(said, warnCode.ReplaceAllString(warning, ""))
+		candidates = append(candidates, warningPrefixPattern.ReplaceAllString(warning, ""))
 	}
-	text := strings.TrimSpace(string(r.text))
+	text := strings.TrimSpace(string(r.body))
 	if strings.HasPrefix(text, "{") || strings.HasPrefix(text, "[") {
-		for _, value := range quoted.FindAllString(text, -1) {
+		for _, value := range jsonStringPattern.FindAllString(text, -1) {
 			var plain string
 			_ = json.Unmarshal([]byte(value), &plain)
-			said = append(said, plain)
+			candidates = append(candidates, plain)
 		}
 	} else {
-		said = append(said, strings.Split(markup.ReplaceAllString(text, "\n"), "\n")...)
+		candidates = append(candidates, strings.Split(markupPattern.ReplaceAllString(text, "\n"), "\n")...)
 	}
-	var whole []string
-	for _, one := range said {
-		one = strings.Trim(spaces.ReplaceAllString(one, " "), ` "`)
-		if strings.Contains(one, " ") && !slices.Contains(whole, one) {
-			whole = append(whole, one)
+	var sentences []string
+	for _, candidate := range candidates {
+		candidate = strings.Trim(whitespacePattern.ReplaceAllString(candidate, " "), ` "`)
+		if strings.Contains(candidate, " ") && !slices.Contains(sentences, candidate) {
+			sentences = append(sentences, candidate)
 		}
 	}
-	return strings.Join(whole, "; ")
+	return strings.Join(sentences, "; ")
 }
 
-// words returns the sentences for people who may see patients: without UIDs, and without what
+// Redacted returns the sentences for people who may see patients: without UIDs, and without what
 // was sent.
-func (r *remark) words(secrets []string) string {
-	return provider.NewScrubber(secrets...).Clean(uid.ReplaceAllString(r.sentences(), "(UID)"), maxSpoken)
+func (r *ErrorText) Redacted(secrets []string) string {
+	return provider.NewScrubber(secrets...).Clean(uidPattern.ReplaceAllString(r.extractSentences(), "(UID)"), maxRedactedLength)
 }
 
-// phrases is a constant: what archives, and proxies in front of them, write in lower case, and
+// knownPhrases is a constant: what archives, and proxies in front of them, write in lower case, and
 // what it means. Only this is for everybody.
-var phrases = []struct {
-	says string
+var knownPhrases = []struct {
+	phrase string
 	*problem.Trouble
 }{
-	{"header or cookie too large", answers[http.StatusRequestHeaderFieldsTooLarge]},
-	{"header field exceeds", answers[http.StatusRequestHeaderFieldsTooLarge]},
-	{"already exists", aboutImages("an instance already exists in the archive", hintDuplicate)},
-	{"quota", because("a quota of the archive is exceeded", "free some space there, or raise the quota")},
-	{"no space left", answers[http.StatusInsufficientStorage]},
-	{"disk full", answers[http.StatusInsufficientStorage]},
+	{"header or cookie too large", problemsByStatus[http.StatusRequestHeaderFieldsTooLarge]},
+	{"header field exceeds", problemsByStatus[http.StatusRequestHeaderFieldsTooLarge]},
+	{"already exists", studyProblem("an instance already exists in the archive", hintDuplicate)},
+	{"quota", archiveProblem("a quota of the archive is exceeded", "free some space there, or raise the quota")},
+	{"no space left", problemsByStatus[http.StatusInsufficientStorage]},
+	{"disk full", problemsByStatus[http.StatusInsufficientStorage]},
 }
 
-// known returns what a phrase means, nil where there is none.
-func (r *remark) known() *problem.Trouble {
-	text := strings.ToLower(r.sentences())
-	for _, p := range phrases {
-		if strings.Contains(text, p.says) {
+// explanation returns what a phrase means, nil where there is none.
+func (r *ErrorText) explanation() *problem.Trouble {
+	text := strings.ToLower(r.extractSentences())
+	for _, p := range knownPhrases {
+		if strings.Contains(text, p.phrase) {
 			return p.Trouble
 		}
 	}
 	return nil
 }
 
-// minSecret is the length from which a configured header's value is taken for a
+// minSecretLength is the length from which a configured header's value is taken for a
 // secret. Shorter ones are in every text.
-const minSecret = 4
+const minSecretLength = 4
 
-func (u *upstream) secrets() (values []string) {
+func (u *upstream) headerSecrets() (values []string) {
 	for _, v := range u.Headers {
-		if len(v) >= minSecret {
+		if len(v) >= minSecretLength {
 			values = append(values, v)
 		}
 	}

@@ -66,15 +66,15 @@ type replayAccount struct {
 	readAhead int64 // the part of used that was taken forReadAhead
 }
 
-// take returns a block, or nil if the budget does not allow another.
-func (a *replayAccount) take(use blockUse) *replayBlock {
-	if !a.reserve(use) {
+// takeBlock returns a block, or nil if the budget does not allow another.
+func (a *replayAccount) takeBlock(use blockUse) *replayBlock {
+	if !a.reserveBlock(use) {
 		return nil
 	}
 	return a.budget.blocks.Get().(*replayBlock)
 }
 
-func (a *replayAccount) reserve(use blockUse) bool {
+func (a *replayAccount) reserveBlock(use blockUse) bool {
 	b := a.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -95,8 +95,8 @@ func (a *replayAccount) reserve(use blockUse) bool {
 	return true
 }
 
-// giveBack returns blocks, of which readAhead were taken forReadAhead.
-func (a *replayAccount) giveBack(blocks []*replayBlock, readAhead int) {
+// returnBlocks returns blocks, of which readAhead were taken forReadAhead.
+func (a *replayAccount) returnBlocks(blocks []*replayBlock, readAhead int) {
 	b := a.budget
 	for _, block := range blocks {
 		b.blocks.Put(block)

@@ -14,8 +14,8 @@ import (
 func TestReplayBudget_OneArchiveLeavesMemoryToTheOthers(t *testing.T) {
 	for _, waiting := range []int{5, 40} {
 		t.Run(fmt.Sprint(waiting, " uploads wait"), func(t *testing.T) {
-			rejectsFirstToken := gate("token-2", 1<<40, size)
-			inBubble(t, func(w http.ResponseWriter, req *http.Request) {
+			rejectsFirstToken := acceptOnlyToken("token-2", 1<<40, echoSizeAndChecksum)
+			inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 				if !strings.HasPrefix(req.URL.Path, "/busy/") {
 					rejectsFirstToken(w, req)
 					return
@@ -23,7 +23,7 @@ func TestReplayBudget_OneArchiveLeavesMemoryToTheOthers(t *testing.T) {
 				io.Copy(io.Discard, req.Body)
 				time.Sleep(5 * time.Second)
 				w.WriteHeader(http.StatusServiceUnavailable)
-			}, 0, func(t *testing.T, r *rig) {
+			}, 0, func(t *testing.T, r *proxyFixture) {
 				r.addServer("busy")
 				var all sync.WaitGroup
 				for range waiting {
@@ -31,7 +31,7 @@ func TestReplayBudget_OneArchiveLeavesMemoryToTheOthers(t *testing.T) {
 					time.Sleep(100 * time.Millisecond)
 				}
 				time.Sleep(10 * time.Second)
-				want(t, "status at the healthy archive", r.upload("/pacs/studies", 8<<20).status, http.StatusOK)
+				wantEqual(t, "status at the healthy archive", r.upload("/pacs/studies", 8<<20).status, http.StatusOK)
 				all.Wait()
 			})
 		})
@@ -57,11 +57,11 @@ func TestReplayBudget_Limits(t *testing.T) {
 			account := &replayAccount{budget: budget}
 			for _, round := range []string{"at first", "after all were given back"} {
 				var blocks []*replayBlock
-				for block := account.take(c.use); block != nil; block = account.take(c.use) {
+				for block := account.takeBlock(c.use); block != nil; block = account.takeBlock(c.use) {
 					blocks = append(blocks, block)
 				}
-				want(t, "blocks "+round, len(blocks), c.blocks)
-				account.giveBack(blocks, int(account.readAhead/replayBlockSize))
+				wantEqual(t, "blocks "+round, len(blocks), c.blocks)
+				account.returnBlocks(blocks, int(account.readAhead/replayBlockSize))
 			}
 		})
 	}
@@ -70,16 +70,16 @@ func TestReplayBudget_Limits(t *testing.T) {
 func TestReadAhead_UploadArrivesUnchanged(t *testing.T) {
 	const limit = 3*replayBlockSize + 100
 	for _, length := range []int64{0, 1, replayBlockSize, limit - 1, limit + 1, 10 * replayBlockSize} {
-		source := newPattern(length)
-		body := &tee{source: source, limit: limit, account: &replayAccount{budget: newReplayBudget(1 << 20)}, moved: func(int) {}}
-		want(t, fmt.Sprint("end of ", length, " bytes was reached"), body.readAhead(), length < limit)
+		source := newPatternReader(length)
+		body := &replayBuffer{source: source, limit: limit, account: &replayAccount{budget: newReplayBudget(1 << 20)}, onRead: func(int) {}}
+		wantEqual(t, fmt.Sprint("end of ", length, " bytes was reached"), body.readAhead(), length < limit)
 		attempt, _ := body.rewind()
 		received := newChecksum()
 		n, err := io.Copy(received, attempt)
 		must(t, err)
-		want(t, "length", n, length)
-		want(t, "checksum", received.Sum32(), source.sum.Sum32())
+		wantEqual(t, "length", n, length)
+		wantEqual(t, "checksum", received.Sum32(), source.sum.Sum32())
 		body.close()
-		want(t, "account after the upload", *body.account, replayAccount{budget: body.account.budget})
+		wantEqual(t, "account after the upload", *body.account, replayAccount{budget: body.account.budget})
 	}
 }

@@ -6,31 +6,31 @@ import (
 	"testing"
 )
 
-func TestRequestID_OfTheCallerIsInTheAnswerTheLogAndTheFailure(t *testing.T) {
+func TestRequestID_AppearsInResponseLogAndFailure(t *testing.T) {
 	const given = "4bf92f3577b34da6a3ce929d0e0e4736"
-	r := newRig(t, status(http.StatusForbidden))
-	req := r.request(http.MethodGet, "/pacs/studies", nil)
+	r := newFixture(t, respondWith(http.StatusForbidden))
+	req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 	req.Header.Set("X-Request-Id", given)
 	_, body := r.do(req)
-	want[any](t, "in the answer", failureIn(t, body).Details["request_id"], given)
-	r.counts(1, "transfers_total", "pacs", "refused")
+	wantEqual[any](t, "in the answer", parseErrorBody(t, body).Details["request_id"], given)
+	r.waitForMetric(1, "transfers_total", "pacs", "refused")
 	if log := r.log.String(); !strings.Contains(log, "request="+given) {
 		t.Errorf("log: %s", log)
 	}
 	last, _, _ := r.proxy.Failures("")
-	want(t, "remembered", last[0].Request, given)
+	wantEqual(t, "remembered", last[0].Request, given)
 
 	req.Header.Set("X-Request-Id", "DOE^JOHN")
 	_, body = r.do(req)
-	if made, _ := failureIn(t, body).Details["request_id"].(string); len(made) != 16 || strings.Contains(r.log.String(), "DOE") {
+	if made, _ := parseErrorBody(t, body).Details["request_id"].(string); len(made) != 16 || strings.Contains(r.log.String(), "DOE") {
 		t.Errorf("made %q, log %s", made, r.log)
 	}
 }
 
-func TestRequestID_GoesToTheArchiveWhereItIsWanted(t *testing.T) {
+func TestRequestID_IsSentToTheArchiveIfConfigured(t *testing.T) {
 	for _, send := range []bool{false, true} {
 		seen := make(chan string, 2)
-		r := newRig(t, func(w http.ResponseWriter, req *http.Request) {
+		r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 			seen <- req.Header.Get("X-Request-Id")
 			w.WriteHeader(http.StatusInternalServerError)
 		})
@@ -38,12 +38,12 @@ func TestRequestID_GoesToTheArchiveWhereItIsWanted(t *testing.T) {
 		up.SendRequestID = send
 		must(t, r.proxy.SetUpstreams([]Upstream{up}))
 		r.get("/pacs/studies")
-		r.counts(1, "transfers_total", "pacs", "remote_error")
+		r.waitForMetric(1, "transfers_total", "pacs", "remote_error")
 		last, _, _ := r.proxy.Failures("pacs")
 		wanted := ""
 		if send {
 			wanted = last[0].Request
 		}
-		want(t, "at the archive", <-seen, wanted)
+		wantEqual(t, "at the archive", <-seen, wanted)
 	}
 }

@@ -24,11 +24,11 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	t := &transfer{id: requestid.Of(r.Header.Get(requestid.Header)), endpoint: "rejected", metrics: p.cfg.Metrics}
 	start := time.Now()
 	defer func() {
-		t.free()
+		t.release()
 		if v := recover(); v != nil {
-			p.recovered(rec, t, v)
+			p.handlePanic(rec, t, v)
 		}
-		p.note(rec, r, t, time.Since(start))
+		p.report(rec, r, t, time.Since(start))
 		if t.result == "aborted" {
 			// The header is out and the body broke off: only a cut connection
 			// tells the caller so. net/http takes this panic for just that.
@@ -38,32 +38,32 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.serve(rec, r, t)
 }
 
-// recovered keeps a panic from the host.
-func (p *Proxy) recovered(rec *reply.Recorder, t *transfer, v any) {
+// handlePanic keeps a panic from the host.
+func (p *Proxy) handlePanic(rec *reply.Recorder, t *transfer, v any) {
 	p.cfg.Log.Error("panic on the data path", "request", t.id.String(), "server", t.server, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 	if rec.Status != 0 {
 		t.result = "aborted"
 		return
 	}
-	p.reject(rec, t, &problem.Trouble{Code: problem.CodeInternal, Result: "panic"})
+	p.respondWithProblem(rec, t, &problem.Trouble{Code: problem.CodeInternal, Result: "panic"})
 }
 
 func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 	if f := p.authorize(w, r); f != nil {
 		if r.Header.Get("Authorization") != "" { // else it asks which ones are wanted
-			p.refused.Note(p.cfg.Log, r, f.Text())
+			p.denials.Note(p.cfg.Log, r, f.Text())
 		}
-		p.reject(w, t, f)
+		p.respondWithProblem(w, t, f)
 		return
 	}
-	leave, ok := p.life.Enter("request")
+	leave, ok := p.requests.Enter("request")
 	if !ok {
-		p.reject(w, t, cancelledBy(errClosing))
+		p.respondWithProblem(w, t, problemForCancelCause(errClosing))
 		return
 	}
 	defer leave()
-	if f := p.route(r, t); f != nil {
-		p.reject(w, t, f)
+	if f := p.resolveTarget(r, t); f != nil {
+		p.respondWithProblem(w, t, f)
 		return
 	}
 	p.cfg.Metrics.active.Inc()
@@ -71,58 +71,58 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 
 	ctx, cancel := context.WithCancelCause(requestid.With(r.Context(), &t.id))
 	defer cancel(nil)
-	defer context.AfterFunc(p.life.Context(), func() { cancel(errClosing) })()
-	settle := func() {}
+	defer context.AfterFunc(p.requests.Context(), func() { cancel(errClosing) })()
+	stopWatchingCancel := func() {}
 	if r.ContentLength != 0 {
 		// Else net/http reads on before it writes, and an answer that comes early
 		// waits for a caller that is not sending.
 		http.NewResponseController(w).EnableFullDuplex() //nolint:errcheck // other hosts have none
 		stopped := make(chan struct{})
-		goOn := context.AfterFunc(ctx, func() {
+		unregister := context.AfterFunc(ctx, func() {
 			defer close(stopped)
-			p.stopReading(w)
+			p.interruptBodyRead(w)
 		})
-		defer goOn()
-		settle = func() {
-			if !goOn() {
+		defer unregister()
+		stopWatchingCancel = func() {
+			if !unregister() {
 				<-stopped // or it would cut linger short
 			}
 		}
 	}
-	t.dog = newWatchdog(cmp.Or(t.up.Silence, p.cfg.IdleTimeout), func() { cancel(t.stalled()) })
+	t.watchdog = newIdleWatchdog(cmp.Or(t.up.Silence, p.cfg.IdleTimeout), func() { cancel(t.stallCause()) })
 	if limit := t.up.Timeout; limit > 0 {
 		// A little before the caller gives up, who would be told nothing: and while the
 		// archive takes no more of an upload, nobody here notices that the caller has gone.
 		limit -= min(limit/20, time.Second)
-		t.until = time.Now().Add(limit)
-		defer time.AfterFunc(limit, func() { cancel(errLate) }).Stop()
+		t.callerDeadline = time.Now().Add(limit)
+		defer time.AfterFunc(limit, func() { cancel(errServerTimeout) }).Stop()
 	}
 	p.forward(ctx, w, r, t)
-	settle()
-	t.linger(w, r.Body)
+	stopWatchingCancel()
+	t.drainUpload(w, r.Body)
 }
 
-// stopReading ends a read of the caller's body that is under way: http.Transport waits for
+// interruptBodyRead ends a read of the caller's body that is under way: http.Transport waits for
 // it, also after its request was cancelled, and a caller may never send the rest.
-func (p *Proxy) stopReading(w http.ResponseWriter) {
+func (p *Proxy) interruptBodyRead(w http.ResponseWriter) {
 	defer taskgroup.Recover(p.cfg.Log, "end of an upload")
 	http.NewResponseController(w).SetReadDeadline(time.Now()) //nolint:errcheck // other hosts have none
 }
 
 // forward sends a request to its server, and passes on what comes back.
 func (p *Proxy) forward(ctx context.Context, w http.ResponseWriter, r *http.Request, t *transfer) {
-	early := newInterim(w, r)
-	resp, err := t.up.send(ctx, r, t, early)
-	early.over()
+	interim := newInterimRelay(w, r)
+	resp, err := t.up.send(ctx, r, t, interim)
+	interim.stop()
 	if err != nil {
-		p.reject(w, t, sendFailure(ctx, err))
+		p.respondWithProblem(w, t, sendProblem(ctx, err))
 		return
 	}
 	defer resp.Body.Close()
-	if set := t.up.cookies.homeward(resp.Header["Set-Cookie"], httpauth.IsSecure(r)); len(set) > 0 {
+	if set := t.up.cookies.rewriteSetCookie(resp.Header["Set-Cookie"], httpauth.IsSecure(r)); len(set) > 0 {
 		w.Header()["Set-Cookie"] = set
 	}
-	if err := passOn(w, resp, p.pool); err != nil {
+	if err := copyResponse(w, resp, p.pool); err != nil {
 		t.result = "aborted" // the answer ended before it was whole
 	}
 }
@@ -139,7 +139,7 @@ func (p *Proxy) authorize(w http.ResponseWriter, r *http.Request) *problem.Troub
 		f.RetryAfter, f.Result = time.Second, "busy"
 		return f
 	case p.cfg.Realm != "":
-		return p.challenge(w, r)
+		return p.requestBasicAuth(w, r)
 	}
 	f := problem.Own(http.StatusForbidden, problem.CodeCredentials, "this address serves only the Orthanc that it belongs to", "send requests to Orthanc's own DICOMweb routes")
 	f.Result = "forbidden"
@@ -153,8 +153,8 @@ func (p *Proxy) authorize(w http.ResponseWriter, r *http.Request) *problem.Troub
 	return f
 }
 
-// challenge asks the sidecar's own users for their password.
-func (p *Proxy) challenge(w http.ResponseWriter, r *http.Request) *problem.Trouble {
+// requestBasicAuth asks the sidecar's own users for their password.
+func (p *Proxy) requestBasicAuth(w http.ResponseWriter, r *http.Request) *problem.Trouble {
 	w.Header().Set("WWW-Authenticate", "Basic realm="+strconv.Quote(p.cfg.Realm)+`, charset="UTF-8"`)
 	f := problem.Own(http.StatusUnauthorized, problem.CodeCredentials, "credentials are required", "send HTTP Basic credentials of a user in UsersFile")
 	f.Result = "forbidden"
@@ -168,56 +168,56 @@ func (p *Proxy) challenge(w http.ResponseWriter, r *http.Request) *problem.Troub
 	return f
 }
 
-// route finds the server and what the request becomes there.
-func (p *Proxy) route(r *http.Request, t *transfer) *problem.Trouble {
+// resolveTarget finds the server and what the request becomes there.
+func (p *Proxy) resolveTarget(r *http.Request, t *transfer) *problem.Trouble {
 	if r.Method == http.MethodTrace || r.Method == http.MethodConnect {
 		// TRACE would echo the token to the caller.
-		return rejected(http.StatusMethodNotAllowed, "method "+r.Method+" is not allowed", "DICOMweb needs neither TRACE nor CONNECT")
+		return invalidRequestProblem(http.StatusMethodNotAllowed, "method "+r.Method+" is not allowed", "DICOMweb needs neither TRACE nor CONNECT")
 	}
 	name, rest, err := splitPath(r.URL.EscapedPath())
 	if err != nil {
-		return rejected(http.StatusBadRequest, err.Error(), "check the path of the request")
+		return invalidRequestProblem(http.StatusBadRequest, err.Error(), "check the path of the request")
 	}
 	up := (*p.upstreams.Load())[name]
 	if up == nil {
-		return rejected(http.StatusNotFound, "no server of this name is configured", "check the name against Servers; one with \"Enabled\": false counts as absent")
+		return invalidRequestProblem(http.StatusNotFound, "no server of this name is configured", "check the name against Servers; one with \"Enabled\": false counts as absent")
 	}
 	t.server, t.up, t.base = up.Name, up, up.URL
-	t.target, err = joinURL(up.URL, rest, p.cfg.withoutTokens(r))
-	t.operation = classifyOperation(r, t.base, t.target)
+	t.target, err = joinURL(up.URL, rest, p.cfg.queryWithoutTokens(r))
+	t.operation = ClassifyOperation(r, t.base, t.target)
 	if err != nil {
-		return rejected(http.StatusBadRequest, "the path is not properly escaped", "check the path of the request")
+		return invalidRequestProblem(http.StatusBadRequest, "the path is not properly escaped", "check the path of the request")
 	}
 	return nil
 }
 
-func rejected(status int, message, hint string) *problem.Trouble {
-	f := problem.Own(status, problem.CodeRequest, message, hint)
+func invalidRequestProblem(status int, message, advice string) *problem.Trouble {
+	f := problem.Own(status, problem.CodeRequest, message, advice)
 	f.Result = "rejected"
 	return f
 }
 
-func cancelledBy(cause error) *problem.Trouble {
+func problemForCancelCause(cause error) *problem.Trouble {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	cancel(cause)
-	return cancelled(ctx)
+	return cancellationProblem(ctx)
 }
 
-// reject answers with a failure and notes it.
-func (p *Proxy) reject(w http.ResponseWriter, t *transfer, f *problem.Trouble) {
+// respondWithProblem answers with a failure and notes it.
+func (p *Proxy) respondWithProblem(w http.ResponseWriter, t *transfer, f *problem.Trouble) {
 	t.result, t.failure = f.Result, f
 	if t.upload != nil {
 		w.Header().Set("Connection", "close") // the rest of the upload is not wanted
 	}
-	named := *f // f may be another's as well
-	named.Request = t.id.String()
-	reply.Fail(w, p.cfg.Version, t.server, &named)
-	if p.life.Closed() { // the connection is cut as soon as this request has ended
+	withID := *f // f may be another's as well
+	withID.Request = t.id.String()
+	reply.Fail(w, p.cfg.Version, t.server, &withID)
+	if p.requests.Closed() { // the connection is cut as soon as this request has ended
 		http.NewResponseController(w).Flush() //nolint:errcheck // other hosts have none
 	}
 }
 
-func (p *Proxy) note(rec *reply.Recorder, r *http.Request, t *transfer, took time.Duration) {
+func (p *Proxy) report(rec *reply.Recorder, r *http.Request, t *transfer, took time.Duration) {
 	m := p.cfg.Metrics
 	m.Replies.Count(r.Method, t.endpoint, rec.Status, took)
 	if t.server == "" {
@@ -229,27 +229,27 @@ func (p *Proxy) note(rec *reply.Recorder, r *http.Request, t *transfer, took tim
 			t.result = "remote_error"
 		}
 	}
-	t.noteHealth()
-	if one, failed := t.remember(r, rec.Status, took); failed {
+	t.recordReachability()
+	if failure, failed := t.recordOutcome(r, rec.Status, took); failed {
 		if t.result == "ok" {
 			t.result = "remote_error" // instances are missing, whatever the status says
 		}
 		// Neither path nor query: they name patients.
-		said := []any{"server", t.server}
-		if one.ErrorCode != "" {
-			said = append(said, "code", one.ErrorCode)
+		attrs := []any{"server", t.server}
+		if failure.ErrorCode != "" {
+			attrs = append(attrs, "code", failure.ErrorCode)
 		}
-		said = append(said, "cause", one.Cause, "request", one.Request, "result", t.result, "status", rec.Status, "remote_status", t.remote)
-		if one.Detail != "" {
-			said = append(said, "error", one.Detail)
+		attrs = append(attrs, "cause", failure.Cause, "request", failure.Request, "result", t.result, "status", rec.Status, "remote_status", t.remoteStatus)
+		if failure.Detail != "" {
+			attrs = append(attrs, "error", failure.Detail)
 		}
-		p.cfg.Log.Warn("request failed", append(said, "hint", one.Do)...)
-		p.addJob(t.up, one)
-	} else if t.said != nil {
-		t.up.failures.stored()
+		p.cfg.Log.Warn("request failed", append(attrs, "hint", failure.Do)...)
+		p.findJobInBackground(t.up, failure)
+	} else if t.storeResult != nil {
+		t.up.failures.countStoredUpload()
 	}
 	m.transfers.WithLabelValues(t.server, t.result).Inc()
-	if t.remote != 0 {
-		m.remote.WithLabelValues(t.server, strconv.Itoa(t.remote)).Inc()
+	if t.remoteStatus != 0 {
+		m.remoteResponses.WithLabelValues(t.server, strconv.Itoa(t.remoteStatus)).Inc()
 	}
 }

@@ -7,10 +7,10 @@ import (
 	"sync"
 )
 
-// errDetached ends an attempt that another one has replaced.
-var errDetached = errors.New("this attempt has been given up")
+// errAttemptAbandoned ends an attempt that another one has replaced.
+var errAttemptAbandoned = errors.New("this attempt has been given up")
 
-// tee hands a request's body to one attempt after the other. It keeps what has
+// replayBuffer hands a request's body to one attempt after the other. It keeps what has
 // been read for as long as that is little; once more has gone by, it forgets all
 // and there is no further attempt.
 //
@@ -20,127 +20,127 @@ var errDetached = errors.New("this attempt has been given up")
 //  3. attempt 2 replays what is held and then waits for attempt 1's turn to end;
 //  4. the bytes arrive at attempt 1. It keeps them, whatever the limit: they are
 //     lost to attempt 2 otherwise.
-type tee struct {
+type replayBuffer struct {
 	source  io.Reader
 	limit   int64 // of what is held
 	account *replayAccount
-	moved   func(n int) // bytes came from the source
+	onRead  func(n int) // bytes came from the source
 
-	turn sync.Mutex // held while reading from source; taken before mu
+	readMu sync.Mutex // held while reading from source; taken before mu
 
 	mu              sync.Mutex // guards what follows; never held over a read
 	attempt         int
-	begun           bool  // it has read something
+	started         bool  // it has read something
 	sent            int64 // bytes that it has read
 	blocks          []*replayBlock
 	readAheadBlocks int // of blocks
-	held            int64
-	lost            bool  // more has gone by than is held
-	end             error // how the source ended, io.EOF included
+	buffered        int64
+	dropped         bool  // more has gone by than is held
+	sourceErr       error // how the source ended, io.EOF included
 }
 
 // rewind begins an attempt at the body's start, or reports false where that has
 // been forgotten. Readers of earlier attempts fail from now on.
-func (t *tee) rewind() (io.ReadCloser, bool) {
+func (t *replayBuffer) rewind() (io.ReadCloser, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.attempt++ // in any case: nobody may go on reading for an attempt given up
-	t.begun, t.sent = false, 0
-	if t.lost {
+	t.started, t.sent = false, 0
+	if t.dropped {
 		return nil, false
 	}
-	return &attemptBody{tee: t, attempt: t.attempt}, true
+	return &attemptBody{buffer: t, attempt: t.attempt}, true
 }
 
-// waiting reports whether nothing has been read for the attempt under way.
-func (t *tee) waiting() bool {
+// attemptNotStarted reports whether nothing has been read for the attempt under way.
+func (t *replayBuffer) attemptNotStarted() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return !t.begun
+	return !t.started
 }
 
-// whole reports whether there could be another attempt. The one under way goes on.
-func (t *tee) whole() bool {
+// canRewind reports whether there could be another attempt. The one under way goes on.
+func (t *replayBuffer) canRewind() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return !t.lost
+	return !t.dropped
 }
 
 // close ends the attempts, frees what is held, and reports whether the source
 // has been read to its end.
-func (t *tee) close() (done bool) {
+func (t *replayBuffer) close() (done bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.attempt++
-	t.forget()
-	return t.end != nil
+	t.dropBuffer()
+	return t.sourceErr != nil
 }
 
-// ended reports whether the caller has sent all of its body.
-func (t *tee) ended() bool {
+// sourceExhausted reports whether the caller has sent all of its body.
+func (t *replayBuffer) sourceExhausted() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return errors.Is(t.end, io.EOF)
+	return errors.Is(t.sourceErr, io.EOF)
 }
 
 // fullySent reports whether the current attempt has read the whole body from the buffer or the
 // source, and the buffer still holds all of it.
-func (t *tee) fullySent() bool {
+func (t *replayBuffer) fullySent() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return errors.Is(t.end, io.EOF) && !t.lost && t.sent == t.held
+	return errors.Is(t.sourceErr, io.EOF) && !t.dropped && t.sent == t.buffered
 }
 
-// failed returns the error with which the caller's body broke off, if it did.
-func (t *tee) failed() error {
+// sourceError returns the error with which the caller's body broke off, if it did.
+func (t *replayBuffer) sourceError() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.end == nil || errors.Is(t.end, io.EOF) {
+	if t.sourceErr == nil || errors.Is(t.sourceErr, io.EOF) {
 		return nil
 	}
-	return t.end
+	return t.sourceErr
 }
 
-func (t *tee) forget() {
-	t.lost = true
-	t.account.giveBack(t.blocks, t.readAheadBlocks)
-	t.blocks, t.readAheadBlocks, t.held = nil, 0, 0
+func (t *replayBuffer) dropBuffer() {
+	t.dropped = true
+	t.account.returnBlocks(t.blocks, t.readAheadBlocks)
+	t.blocks, t.readAheadBlocks, t.buffered = nil, 0, 0
 }
 
-// keep adds p to what is held. Orphans, the bytes of an attempt given up, are
+// appendBytes adds p to what is held. Orphans, the bytes of an attempt given up, are
 // kept beyond the limits: at most one read of the transport's (32 KiB).
-func (t *tee) keep(p []byte, orphans bool) {
-	if t.lost {
+func (t *replayBuffer) appendBytes(p []byte, abandoned bool) {
+	if t.dropped {
 		return
 	}
-	if !orphans && t.held+int64(len(p)) > t.limit {
-		t.forget()
+	if !abandoned && t.buffered+int64(len(p)) > t.limit {
+		t.dropBuffer()
 		return
 	}
 	for len(p) > 0 {
 		use := forEarlyBytes
 		switch {
-		case orphans:
+		case abandoned:
 			use = forBytesInFlight
-		case t.held >= earlyBytes:
+		case t.buffered >= earlyBytes:
 			use = forLateBytes
 		}
 		space := t.freeSpace(use)
 		if space == nil {
-			t.forget()
+			t.dropBuffer()
 			return
 		}
 		n := copy(space, p)
 		p = p[n:]
-		t.held += int64(n)
+		t.buffered += int64(n)
 	}
 }
 
 // freeSpace returns the unused end of the last block, and adds a block if that one is full. It
 // returns nil if the budget allows no further block.
-func (t *tee) freeSpace(use blockUse) []byte {
-	if t.held == int64(len(t.blocks))*replayBlockSize {
-		block := t.account.take(use)
+func (t *replayBuffer) freeSpace(use blockUse) []byte {
+	if t.buffered == int64(len(t.blocks))*replayBlockSize {
+		block := t.account.takeBlock(use)
 		if block == nil {
 			return nil
 		}
@@ -149,63 +149,63 @@ func (t *tee) freeSpace(use blockUse) []byte {
 			t.readAheadBlocks++
 		}
 	}
-	return t.blocks[len(t.blocks)-1][t.held%replayBlockSize:]
+	return t.blocks[len(t.blocks)-1][t.buffered%replayBlockSize:]
 }
 
 // readAhead fills the buffer from the source as far as the limits allow, and reports whether the
 // source has ended. It must be called before the first attempt, while no transport is reading.
-func (t *tee) readAhead() (ended bool) {
+func (t *replayBuffer) readAhead() (ended bool) {
 	for {
 		space, ended := t.readAheadSpace()
 		if len(space) == 0 {
 			return ended
 		}
 		n, err := t.source.Read(space)
-		t.moved(n)
+		t.onRead(n)
 		t.mu.Lock()
-		t.held, t.end = t.held+int64(n), err
+		t.buffered, t.sourceErr = t.buffered+int64(n), err
 		t.mu.Unlock()
 	}
 }
 
-func (t *tee) readAheadSpace() (space []byte, ended bool) {
+func (t *replayBuffer) readAheadSpace() (space []byte, ended bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.end != nil || t.held >= t.limit {
-		return nil, t.end != nil
+	if t.sourceErr != nil || t.buffered >= t.limit {
+		return nil, t.sourceErr != nil
 	}
 	space = t.freeSpace(forReadAhead)
-	return space[:min(int64(len(space)), t.limit-t.held)], false
+	return space[:min(int64(len(space)), t.limit-t.buffered)], false
 }
 
-// replay copies held bytes from off; done says that there are none and the
+// readBuffered copies held bytes from off; done says that there are none and the
 // attempt has to read on from the source, or ends with err.
-func (t *tee) replay(attempt int, off int64, p []byte) (n int, done bool, err error) {
+func (t *replayBuffer) readBuffered(attempt int, off int64, p []byte) (n int, needsSource bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if attempt != t.attempt {
-		return 0, false, errDetached
+		return 0, false, errAttemptAbandoned
 	}
-	t.begun = true
+	t.started = true
 	switch {
-	case off < t.held && !t.lost:
-		n = copy(p, t.block(off))
+	case off < t.buffered && !t.dropped:
+		n = copy(p, t.bytesAt(off))
 		t.sent += int64(n)
 		return n, false, nil
-	case t.end != nil:
-		return 0, false, t.end
+	case t.sourceErr != nil:
+		return 0, false, t.sourceErr
 	}
 	return 0, true, nil
 }
 
-// block returns the held bytes from off to the end of their block.
-func (t *tee) block(off int64) []byte {
+// bytesAt returns the held bytes from off to the end of their block.
+func (t *replayBuffer) bytesAt(off int64) []byte {
 	start := off / replayBlockSize * replayBlockSize
-	return t.blocks[off/replayBlockSize][off-start : min(t.held-start, replayBlockSize)]
+	return t.blocks[off/replayBlockSize][off-start : min(t.buffered-start, replayBlockSize)]
 }
 
-// read takes the next bytes from the source for an attempt.
-func (t *tee) read(attempt int, p []byte) (n int, err error) {
+// readSource takes the next bytes from the source for an attempt.
+func (t *replayBuffer) readSource(attempt int, p []byte) (n int, err error) {
 	// This runs on the transport's goroutine, where a panic of the host's
 	// request body would end the process.
 	defer func() {
@@ -214,16 +214,16 @@ func (t *tee) read(attempt int, p []byte) (n int, err error) {
 		}
 	}()
 	n, err = t.source.Read(p)
-	t.moved(n)
+	t.onRead(n)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err != nil {
-		t.end = err
+		t.sourceErr = err
 	}
-	orphans := attempt != t.attempt
-	t.keep(p[:n], orphans)
-	if orphans {
-		return 0, errDetached
+	abandoned := attempt != t.attempt
+	t.appendBytes(p[:n], abandoned)
+	if abandoned {
+		return 0, errAttemptAbandoned
 	}
 	t.sent += int64(n)
 	return n, err
@@ -231,30 +231,30 @@ func (t *tee) read(attempt int, p []byte) (n int, err error) {
 
 // attemptBody is the body of one attempt.
 type attemptBody struct {
-	tee     *tee
+	buffer  *replayBuffer
 	attempt int
 	off     int64
 }
 
 // Read implements io.Reader.
 func (b *attemptBody) Read(p []byte) (int, error) {
-	n, dry, err := b.tee.replay(b.attempt, b.off, p)
-	if dry {
-		n, err = b.readOn(p)
+	n, needsSource, err := b.buffer.readBuffered(b.attempt, b.off, p)
+	if needsSource {
+		n, err = b.readFromSource(p)
 	}
 	b.off += int64(n)
 	return n, err
 }
 
-func (b *attemptBody) readOn(p []byte) (int, error) {
-	b.tee.turn.Lock()
-	defer b.tee.turn.Unlock()
+func (b *attemptBody) readFromSource(p []byte) (int, error) {
+	b.buffer.readMu.Lock()
+	defer b.buffer.readMu.Unlock()
 	// While this attempt waited for its turn, the one before may have added
 	// bytes, or have met the end.
-	if n, dry, err := b.tee.replay(b.attempt, b.off, p); !dry {
+	if n, needsSource, err := b.buffer.readBuffered(b.attempt, b.off, p); !needsSource {
 		return n, err
 	}
-	return b.tee.read(b.attempt, p)
+	return b.buffer.readSource(b.attempt, p)
 }
 
 // Close implements io.Closer. The source is closed by whoever opened it.

@@ -15,7 +15,7 @@ import (
 // maxPEM bounds a PEM file; the system's whole bundle has 230 KiB.
 const maxPEM = 4 << 20
 
-func clientTLS(cfg TransportConfig) (*tls.Config, error) {
+func newClientTLSConfig(cfg TransportConfig) (*tls.Config, error) {
 	c := &tls.Config{
 		MinVersion:         tls.VersionTLS12,
 		NextProtos:         []string{"http/1.1"},
@@ -23,10 +23,10 @@ func clientTLS(cfg TransportConfig) (*tls.Config, error) {
 		InsecureSkipVerify: cfg.SkipVerify,                  //nolint:gosec // the operator's VerifySSL false, warned about by config
 	}
 	if cfg.Legacy {
-		makeLegacy(c)
+		enableLegacyTLS(c)
 	}
 	if cfg.CertFile != "" {
-		pair, err := clientCertificate(cfg)
+		pair, err := loadClientCertificate(cfg)
 		if err != nil {
 			return nil, err
 		}
@@ -37,9 +37,9 @@ func clientTLS(cfg TransportConfig) (*tls.Config, error) {
 	if cfg.SkipVerify {
 		return c, nil
 	}
-	if why := cfg.Unverifiable; why != nil {
+	if reason := cfg.Unverifiable; reason != nil {
 		c.InsecureSkipVerify = true // and refused here, with a reason that says more
-		c.VerifyConnection = func(tls.ConnectionState) error { return &tls.CertificateVerificationError{Err: why} }
+		c.VerifyConnection = func(tls.ConnectionState) error { return &tls.CertificateVerificationError{Err: reason} }
 		return c, nil
 	}
 	if cfg.CAFile == "" {
@@ -64,8 +64,8 @@ func ReadCA(files *safefile.Steady, file string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// clientCertificate reads what a server that demands a certificate is shown.
-func clientCertificate(cfg TransportConfig) (tls.Certificate, error) {
+// loadClientCertificate reads what a server that demands a certificate is shown.
+func loadClientCertificate(cfg TransportConfig) (tls.Certificate, error) {
 	certificate, err := cfg.Files.Read(cfg.CertFile, maxPEM)
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("read CertificateFile: %w", err)
@@ -83,10 +83,10 @@ func clientCertificate(cfg TransportConfig) (tls.Certificate, error) {
 	return pair, nil
 }
 
-// makeLegacy lets a client reach what was built before 2015: RSA key exchange
+// enableLegacyTLS lets a client reach what was built before 2015: RSA key exchange
 // (without forward secrecy), the classic curves alone (a ClientHello of one packet),
 // and one renegotiation, as IIS and Azure API Management ask for a certificate.
-func makeLegacy(c *tls.Config) {
+func enableLegacyTLS(c *tls.Config) {
 	for _, s := range tls.CipherSuites() {
 		c.CipherSuites = append(c.CipherSuites, s.ID)
 	}
@@ -97,13 +97,13 @@ func makeLegacy(c *tls.Config) {
 	c.Renegotiation = tls.RenegotiateOnceAsClient
 }
 
-// alertOf returns why a TLS connection failed, where err only says that it did. With
+// underlyingTLSError returns why a TLS connection failed, where err only says that it did. With
 // TLS 1.3 a server that refuses our certificate says so when for us the handshake is
 // over and an upload has begun: net/http then reports the write that failed, and the
 // connection remembers the alert. It also remembers that its path was dead (package
 // deadpath), where net/http has closed it under an upload.
-func alertOf(conn net.Conn, err error) error {
-	if t, ok := conn.(*tolerant); ok {
+func underlyingTLSError(conn net.Conn, err error) error {
+	if t, ok := conn.(*lenientConn); ok {
 		conn = t.Conn
 	}
 	c, secure := conn.(*tls.Conn)
@@ -111,19 +111,19 @@ func alertOf(conn net.Conn, err error) error {
 		return err
 	}
 	c.NetConn().Close() //nolint:errcheck // it has failed, and nothing is waited for
-	if _, why := c.Read(make([]byte, 1)); why != nil && (netutil.IsTLS(why) || netutil.IsTimeout(why)) {
-		return why
+	if _, readErr := c.Read(make([]byte, 1)); readErr != nil && (netutil.IsTLS(readErr) || netutil.IsTimeout(readErr)) {
+		return readErr
 	}
 	return err
 }
 
 // The alerts that have a hint of their own (RFC 8446, 6.2; 100: RFC 5246, 7.2.2).
 var (
-	noCommonGround  = []tls.AlertError{40, 71}
-	otherVersion    = []tls.AlertError{70}
-	noRenegotiation = []tls.AlertError{100}
-	otherName       = []tls.AlertError{112}
-	otherProtocol   = []tls.AlertError{120}
+	alertsHandshakeFailure      = []tls.AlertError{40, 71}
+	alertsProtocolVersion       = []tls.AlertError{70}
+	alertsNoRenegotiation       = []tls.AlertError{100}
+	alertsUnrecognizedName      = []tls.AlertError{112}
+	alertsNoApplicationProtocol = []tls.AlertError{120}
 )
 
 // tlsHint is what an operator does about TLS that failed with a DICOMweb server.
@@ -134,15 +134,15 @@ func tlsHint(err error) string {
 	switch {
 	case netutil.SaysAlert(err, netutil.RefusedCertificate):
 		return "the server demands a client certificate, or does not take this one: CertificateFile and CertificateKeyFile"
-	case netutil.SaysAlert(err, noRenegotiation):
+	case netutil.SaysAlert(err, alertsNoRenegotiation):
 		return "the server demands a client certificate after the handshake: set LegacyTLS, CertificateFile and CertificateKeyFile, or let it ask earlier"
-	case netutil.SaysAlert(err, otherProtocol):
+	case netutil.SaysAlert(err, alertsNoApplicationProtocol):
 		return "the server speaks HTTP/2 only; this proxy speaks HTTP/1.1, so let it offer that as well"
-	case netutil.SaysAlert(err, otherVersion), strings.Contains(err.Error(), "unsupported protocol version"):
+	case netutil.SaysAlert(err, alertsProtocolVersion), strings.Contains(err.Error(), "unsupported protocol version"):
 		return "the server speaks no version of TLS from 1.2 on; it has to be brought up to date"
-	case netutil.SaysAlert(err, otherName):
+	case netutil.SaysAlert(err, alertsUnrecognizedName):
 		return "the server knows no such host name; check the host in Url"
-	case netutil.SaysAlert(err, noCommonGround):
+	case netutil.SaysAlert(err, alertsHandshakeFailure):
 		return "no cipher in common, or a client certificate is demanded: CertificateFile and CertificateKeyFile; for a server from before 2015 set LegacyTLS, which helps unless it has DHE ciphers only"
 	}
 	return "check the server's certificate, its name and its dates; for a private CA set VerifySSL to the CA's file"

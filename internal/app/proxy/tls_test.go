@@ -28,7 +28,7 @@ func tlsServer(t *testing.T, h http.Handler, change func(*tls.Config)) *httptest
 	return s
 }
 
-func TestTLS_AlertsOfTheRemoteAreNET003WithAHintThatFits(t *testing.T) {
+func TestTLS_AlertsAreNET003WithAMatchingHint(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*tls.Config)
 		hint   string
@@ -38,24 +38,24 @@ func TestTLS_AlertsOfTheRemoteAreNET003WithAHintThatFits(t *testing.T) {
 		"old version":                 {func(c *tls.Config) { c.MinVersion, c.MaxVersion = tls.VersionTLS10, tls.VersionTLS11 }, "version"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			remote := tlsServer(t, status(200), c.change)
-			between := tunnel(t, remote.Listener.Addr().String())
-			r := newRig(t, status(200))
-			for way, aim := range map[string]func(){
-				"directly":        func() { r.aim(remote.URL, TransportConfig{SkipVerify: true}) },
-				"through a proxy": func() { r.aim("https://pacs.invalid", TransportConfig{SkipVerify: true, Proxy: between}) },
+			remote := tlsServer(t, respondWith(200), c.change)
+			between := startConnectProxy(t, remote.Listener.Addr().String())
+			r := newFixture(t, respondWith(200))
+			for variant, aim := range map[string]func(){
+				"directly":        func() { r.setUpstream(remote.URL, TransportConfig{SkipVerify: true}) },
+				"through a proxy": func() { r.setUpstream("https://pacs.invalid", TransportConfig{SkipVerify: true, Proxy: between}) },
 			} {
 				aim()
 				for _, method := range []string{http.MethodGet, http.MethodPost} {
 					var body io.Reader
 					if method == http.MethodPost {
-						body = io.NopCloser(newPattern(4 << 20))
+						body = io.NopCloser(newPatternReader(4 << 20))
 					}
-					resp, text := r.do(r.request(method, "/pacs/studies", body))
-					what := method + " " + way
-					want(t, what, resp.StatusCode, http.StatusBadGateway)
-					f := failureIn(t, text)
-					want(t, what, f.ErrorCode, "NET-003")
+					resp, text := r.do(r.newRequest(method, "/pacs/studies", body))
+					what := method + " " + variant
+					wantEqual(t, what, resp.StatusCode, http.StatusBadGateway)
+					f := parseErrorBody(t, text)
+					wantEqual(t, what, f.ErrorCode, "NET-003")
 					if hints := strings.Join(f.Troubleshooting, " "); !strings.Contains(hints, c.hint) {
 						t.Errorf("%s: no %q in %q; %v", what, c.hint, hints, f.Details["cause"])
 					}
@@ -65,8 +65,8 @@ func TestTLS_AlertsOfTheRemoteAreNET003WithAHintThatFits(t *testing.T) {
 	}
 }
 
-// tunnel returns an HTTP proxy whose tunnels all lead to one address.
-func tunnel(t *testing.T, to string) (proxy string) {
+// startConnectProxy returns an HTTP proxy whose tunnels all lead to one address.
+func startConnectProxy(t *testing.T, to string) (proxy string) {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		far, err := new(net.Dialer).DialContext(req.Context(), "tcp", to)
@@ -91,8 +91,8 @@ func tunnel(t *testing.T, to string) (proxy string) {
 	return s.URL
 }
 
-func TestTLS_ServerOfHTTP2Alone(t *testing.T) {
-	remote := tlsServer(t, status(200), func(*tls.Config) {})
+func TestTLS_HTTP2OnlyServerIsExplained(t *testing.T) {
+	remote := tlsServer(t, respondWith(200), func(*tls.Config) {})
 	only := remote.TLS.Clone()
 	only.NextProtos = []string{"h3"} // with "h2" Go would take HTTP/1.1 for granted
 	l, err := tls.Listen("tcp", "127.0.0.1:0", only)
@@ -108,25 +108,25 @@ func TestTLS_ServerOfHTTP2Alone(t *testing.T) {
 			c.Close()
 		}
 	}()
-	r := newRig(t, status(200))
-	r.aim("https://"+l.Addr().String(), TransportConfig{SkipVerify: true})
+	r := newFixture(t, respondWith(200))
+	r.setUpstream("https://"+l.Addr().String(), TransportConfig{SkipVerify: true})
 	_, text := r.get("/pacs/studies")
-	f := failureIn(t, text)
-	want(t, "code", f.ErrorCode, "NET-003")
-	want(t, "hint", strings.Contains(f.Troubleshooting[0], "HTTP/2 only"), true)
+	f := parseErrorBody(t, text)
+	wantEqual(t, "code", f.ErrorCode, "NET-003")
+	wantEqual(t, "hint", strings.Contains(f.Troubleshooting[0], "HTTP/2 only"), true)
 }
 
 // certificateFiles returns a certificate, and its key in the clear and encrypted.
 func certificateFiles(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	openssl(t, dir,
+	runOpenSSL(t, dir,
 		"req -x509 -newkey rsa:2048 -nodes -keyout plain.key -out cert.pem -days 2 -subj /CN=client",
 		"pkcs8 -topk8 -v2 aes-256-cbc -in plain.key -out pkcs8.key -passout pass:canary-word")
 	return dir
 }
 
-func openssl(t *testing.T, dir string, commands ...string) {
+func runOpenSSL(t *testing.T, dir string, commands ...string) {
 	t.Helper()
 	testenv.Command(t, "openssl")
 	for _, args := range commands {
@@ -145,11 +145,11 @@ func TestTLS_ClientCertificateIsPresented(t *testing.T) {
 	}), func(c *tls.Config) { c.ClientAuth = tls.RequireAnyClientCert })
 	for _, key := range []string{"plain.key", "pkcs8.key"} {
 		cfg := TransportConfig{SkipVerify: true, CertFile: filepath.Join(dir, "cert.pem"), KeyFile: filepath.Join(dir, key), KeyPassword: "canary-word"}
-		r := newRig(t, status(200))
-		r.aim(remote.URL, cfg)
+		r := newFixture(t, respondWith(200))
+		r.setUpstream(remote.URL, cfg)
 		resp, body := r.get("/pacs/studies")
-		want(t, key, resp.StatusCode, 200)
-		want(t, key, body, "client")
+		wantEqual(t, key, resp.StatusCode, 200)
+		wantEqual(t, key, body, "client")
 	}
 }
 
@@ -168,16 +168,16 @@ func TestTLS_UnusableCertificatesSayWhy(t *testing.T) {
 	}
 }
 
-func TestTLS_LegacyReachesWhatHasNoForwardSecrecy(t *testing.T) {
-	remote := tlsServer(t, status(200), func(c *tls.Config) {
+func TestTLS_LegacyAllowsRSAKeyExchange(t *testing.T) {
+	remote := tlsServer(t, respondWith(200), func(c *tls.Config) {
 		c.MaxVersion, c.CipherSuites = tls.VersionTLS12, []uint16{tls.TLS_RSA_WITH_AES_256_CBC_SHA}
 	})
 	for legacy, code := range map[bool]int{false: 502, true: 200} {
-		r := newRig(t, status(200))
-		r.aim(remote.URL, TransportConfig{SkipVerify: true, Legacy: legacy})
+		r := newFixture(t, respondWith(200))
+		r.setUpstream(remote.URL, TransportConfig{SkipVerify: true, Legacy: legacy})
 		resp, body := r.get("/pacs/studies")
-		want(t, fmt.Sprint(legacy), resp.StatusCode, code)
-		if !legacy && !strings.Contains(failureIn(t, body).Troubleshooting[0], "LegacyTLS") {
+		wantEqual(t, fmt.Sprint(legacy), resp.StatusCode, code)
+		if !legacy && !strings.Contains(parseErrorBody(t, body).Troubleshooting[0], "LegacyTLS") {
 			t.Errorf("hints: %s", body)
 		}
 	}
@@ -187,9 +187,9 @@ func TestTLS_LegacyReachesWhatHasNoForwardSecrecy(t *testing.T) {
 // do. Of what it was sent before it keeps 128 KiB.
 func TestTLS_LegacyGivesItsCertificateByRenegotiation(t *testing.T) {
 	dir := certificateFiles(t)
-	archive := newRig(t, size)
+	archive := newFixture(t, echoSizeAndChecksum)
 	at := func(name string) string { return filepath.Join(dir, name) }
-	where := "https://" + apache(t, fmt.Sprintf(`
+	where := "https://" + startApache(t, fmt.Sprintf(`
 SSLEngine on
 SSLProtocol TLSv1.2
 SSLCertificateFile %[1]s
@@ -198,28 +198,28 @@ SSLCACertificateFile %[1]s
 <Location />
 	SSLVerifyClient require
 	ProxyPass %[3]s/
-</Location>`, at("cert.pem"), at("plain.key"), archive.remote.URL), "ssl", "proxy", "proxy_http")
-	for _, n := range []int64{0, 100_000, 1 << 20, large} {
-		r := newRig(t, status(500)) // which knows nothing of the server yet
+</Location>`, at("cert.pem"), at("plain.key"), archive.archive.URL), "ssl", "proxy", "proxy_http")
+	for _, n := range []int64{0, 100_000, 1 << 20, largeUploadSize} {
+		r := newFixture(t, respondWith(500)) // which knows nothing of the server yet
 		cfg := TransportConfig{SkipVerify: true, CertFile: at("cert.pem"), KeyFile: at("plain.key")}
-		r.aim(where, cfg)
+		r.setUpstream(where, cfg)
 		_, text := r.get("/pacs/studies")
-		f := failureIn(t, text)
-		want(t, "code", f.ErrorCode, "NET-003")
-		want(t, "hint", strings.Contains(f.Troubleshooting[0], "LegacyTLS"), true)
+		f := parseErrorBody(t, text)
+		wantEqual(t, "code", f.ErrorCode, "NET-003")
+		wantEqual(t, "hint", strings.Contains(f.Troubleshooting[0], "LegacyTLS"), true)
 		cfg.Legacy = true
-		r.aim(where, cfg)
-		body := newPattern(n)
-		resp, got := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(body)))
-		want(t, fmt.Sprint(n), resp.StatusCode, http.StatusOK)
-		want(t, "size and sum", got, fmt.Sprintf("%d %x", n, body.sum.Sum32()))
+		r.setUpstream(where, cfg)
+		body := newPatternReader(n)
+		resp, got := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(body)))
+		wantEqual(t, fmt.Sprint(n), resp.StatusCode, http.StatusOK)
+		wantEqual(t, "size and sum", got, fmt.Sprintf("%d %x", n, body.sum.Sum32()))
 	}
 }
 
 // A middlebox drops a ClientHello that does not fit into one packet.
 func TestTLS_LegacyHelloFitsIntoOnePacket(t *testing.T) {
 	for _, legacy := range []bool{false, true} {
-		c, err := clientTLS(TransportConfig{SkipVerify: true, Legacy: legacy})
+		c, err := newClientTLSConfig(TransportConfig{SkipVerify: true, Legacy: legacy})
 		must(t, err)
 		c.ServerName = "archive.hospital.example.org"
 		ours, theirs := net.Pipe()

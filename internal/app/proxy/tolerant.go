@@ -11,85 +11,85 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// maxHeader bounds the header of an answer.
-const maxHeader = 256 << 10
+// maxHeaderBytes bounds the header of an answer.
+const maxHeaderBytes = 256 << 10
 
-// tolerant is a connection to an archive as http.Transport gets it, above TLS. It hands the
+// lenientConn is a connection to an archive as http.Transport gets it, above TLS. It hands the
 // headers of answers on as libcurl understands them: net/http refuses an answer that has
 // stored a study because of a field that says nothing, or says the same thing twice. Only
 // what takes no guessing is fixed, and a fixed answer ends its connection, so that it
 // cannot touch another request.
-type tolerant struct {
+type lenientConn struct {
 	net.Conn
-	pool *bufferPool
-	due  atomic.Bool // the next byte begins an answer
+	pool          *bufferPool
+	expectsHeader atomic.Bool // the next byte begins an answer
 
-	held   []byte // of a header that is not whole
-	ready  []byte // to be read before anything else
-	broken error  // comes after that
+	partial []byte // of a header that is not whole
+	ready   []byte // to be read before anything else
+	readErr error  // comes after that
 }
 
-func newTolerant(conn net.Conn, pool *bufferPool) *tolerant {
-	w := &tolerant{Conn: conn, pool: pool}
-	w.due.Store(true)
-	return w
+func newLenientConn(conn net.Conn, pool *bufferPool) *lenientConn {
+	c := &lenientConn{Conn: conn, pool: pool}
+	c.expectsHeader.Store(true)
+	return c
 }
 
 // NetConn returns the connection below, as that of tls.Conn does.
-func (w *tolerant) NetConn() net.Conn { return w.Conn }
+func (c *lenientConn) NetConn() net.Conn { return c.Conn }
 
 // Read implements net.Conn.
-func (w *tolerant) Read(p []byte) (int, error) {
-	if len(w.ready) > 0 || w.broken != nil {
-		n := copy(p, w.ready)
-		if w.ready = w.ready[n:]; n > 0 {
+func (c *lenientConn) Read(p []byte) (int, error) {
+	if len(c.ready) > 0 || c.readErr != nil {
+		n := copy(p, c.ready)
+		if c.ready = c.ready[n:]; n > 0 {
 			return n, nil
 		}
-		return 0, w.broken
+		return 0, c.readErr
 	}
-	n, err := w.Conn.Read(p)
+	n, err := c.Conn.Read(p)
 	// http.Transport reads a kept connection before its next request: so due is of
 	// interest only now.
-	if n == 0 || !w.due.Load() {
+	if n == 0 || !c.expectsHeader.Load() {
 		return n, err
 	}
-	if end := headerEnd(p[:n]); end > 0 && !isInterim(p[:end]) && isSound(p[:end]) {
-		w.due.Store(false)
+	if end := headerEnd(p[:n]); end > 0 && !isInterim(p[:end]) && isValidHeader(p[:end]) {
+		c.expectsHeader.Store(false)
 		return n, err
 	}
-	w.held = append(w.held[:0], p[:n]...)
-	for err == nil && !w.settle() && len(w.held) <= maxHeader {
-		n, err = w.Conn.Read(p)
-		w.held = append(w.held, p[:n]...)
+	c.partial = append(c.partial[:0], p[:n]...)
+	for err == nil && !c.processHeaders() && len(c.partial) <= maxHeaderBytes {
+		n, err = c.Conn.Read(p)
+		c.partial = append(c.partial, p[:n]...)
 	}
-	w.ready, w.held, w.broken = append(w.ready, w.held...), nil, err
-	return w.Read(p)
+	c.ready, c.partial, c.readErr = append(c.ready, c.partial...), nil, err
+	return c.Read(p)
 }
 
-// settle moves whole headers from held to ready, and reports whether the rest is to be read
+// processHeaders moves whole headers from held to ready, and reports whether the rest is to be read
 // as it is. After an interim answer (RFC 9110, 15.2) comes another header.
-func (w *tolerant) settle() bool {
-	for len(w.held) > 0 {
-		end := headerEnd(w.held)
+func (c *lenientConn) processHeaders() bool {
+	for len(c.partial) > 0 {
+		end := headerEnd(c.partial)
 		switch {
-		case !bytes.HasPrefix(w.held, protocol[:min(len(protocol), len(w.held))]):
-			w.due.Store(false) // net/http says what it is not
+		case !bytes.HasPrefix(c.partial, statusLinePrefix[:min(len(statusLinePrefix), len(c.partial))]):
+			c.expectsHeader.Store(false) // net/http says what it is not
 			return true
 		case end < 0:
 			return false
 		}
-		header := w.held[:end]
-		w.ready = append(w.ready, fixed(header)...)
-		w.held = w.held[end:]
+		header := c.partial[:end]
+		c.ready = append(c.ready, repairHeader(header)...)
+		c.partial = c.partial[end:]
 		if !isInterim(header) {
-			w.due.Store(false)
+			c.expectsHeader.Store(false)
 			return true
 		}
 	}
 	return true
 }
 
-var protocol = []byte("HTTP/")
+var statusLinePrefix = []byte("HTTP/")
 
 // headerEnd returns where the body begins, or -1.
 func headerEnd(b []byte) int {
@@ -113,8 +113,8 @@ func isInterim(header []byte) bool {
 	return bytes.HasPrefix(status, []byte("1")) && !bytes.HasPrefix(status, []byte("101"))
 }
 
-// isSound reports whether net/http takes a header.
-func isSound(header []byte) bool {
+// isValidHeader reports whether net/http takes a header.
+func isValidHeader(header []byte) bool {
 	var lengths, codings int
 	_, rest, _ := bytes.Cut(header, []byte("\n"))
 	for first := true; len(rest) > 0; first = false {
@@ -126,7 +126,7 @@ func isSound(header []byte) bool {
 		name, value, _ := bytes.Cut(line, []byte(":"))
 		switch {
 		case isFolded(line) && !first:
-		case !isField(line):
+		case !isValidField(line):
 			return false
 		case len(name) == len(lengthField) && bytes.EqualFold(name, lengthField):
 			lengths++
@@ -152,8 +152,8 @@ func isFolded(line []byte) bool {
 
 func isControl(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }
 
-// isField reports whether a line is a field that can be passed on.
-func isField(line []byte) bool {
+// isValidField reports whether a line is a field that can be passed on.
+func isValidField(line []byte) bool {
 	colon := bytes.IndexByte(line, ':')
 	for i, b := range line {
 		if i < colon && !httpguts.IsTokenRune(rune(b)) || isControl(rune(b)) {
@@ -163,29 +163,29 @@ func isField(line []byte) bool {
 	return colon > 0
 }
 
-// fixed returns a header without what net/http refuses, or the same one if there is nothing
+// repairHeader returns a header without what net/http refuses, or the same one if there is nothing
 // to fix, or if that would take guessing: lengths that differ, a length beside a coding.
-func fixed(header []byte) []byte {
-	if isSound(header) {
+func repairHeader(header []byte) []byte {
+	if isValidHeader(header) {
 		return header
 	}
 	status, rest, _ := bytes.Cut(header, []byte("\n"))
 	kept := append(bytes.Clone(status), '\n')
 	var lengths, codings []string
-	var keeps bool
+	var keptPrevious bool
 	for line := range bytes.Lines(rest) {
 		line = bytes.TrimRight(line, "\r\n")
 		name, value, _ := strings.Cut(string(line), ":")
 		switch {
 		case len(line) == 0:
 		case strings.EqualFold(name, "Content-Length"):
-			lengths, keeps = append(lengths, commaSeparated(value)...), false
+			lengths, keptPrevious = append(lengths, commaSeparated(value)...), false
 		case strings.EqualFold(name, "Transfer-Encoding"):
-			codings, keeps = append(codings, commaSeparated(value)...), false
-		case isFolded(line) && keeps, isField(line):
-			kept, keeps = append(append(kept, line...), "\r\n"...), true
+			codings, keptPrevious = append(codings, commaSeparated(value)...), false
+		case isFolded(line) && keptPrevious, isValidField(line):
+			kept, keptPrevious = append(append(kept, line...), "\r\n"...), true
 		default:
-			keeps = false
+			keptPrevious = false
 		}
 	}
 	codings = slices.DeleteFunc(codings, func(c string) bool { return strings.EqualFold(c, "identity") })
@@ -202,16 +202,16 @@ func fixed(header []byte) []byte {
 }
 
 func commaSeparated(value string) (all []string) {
-	for one := range strings.SplitSeq(value, ",") {
-		all = append(all, strings.TrimSpace(one))
+	for item := range strings.SplitSeq(value, ",") {
+		all = append(all, strings.TrimSpace(item))
 	}
 	return all
 }
 
 // ReadFrom implements io.ReaderFrom, for uploads: io.Copy has a buffer of a quarter of
 // this size.
-func (w *tolerant) ReadFrom(r io.Reader) (int64, error) {
-	buf := w.pool.Get()
-	defer w.pool.Put(buf)
-	return io.CopyBuffer(struct{ io.Writer }{w.Conn}, struct{ io.Reader }{r}, buf)
+func (c *lenientConn) ReadFrom(r io.Reader) (int64, error) {
+	buf := c.pool.Get()
+	defer c.pool.Put(buf)
+	return io.CopyBuffer(struct{ io.Writer }{c.Conn}, struct{ io.Reader }{r}, buf)
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Answers that libcurl takes, and net/http does not.
-func TestTolerant_AnswerThatIsClearEnoughArrives(t *testing.T) {
+func TestLenientConn_RepairsUnambiguousHeaders(t *testing.T) {
 	const (
 		chunks  = "4\r\nbody\r\n0\r\n\r\n"
 		endless = "Transfer-Encoding: identity\r\n\r\nbody"
@@ -35,7 +35,7 @@ func TestTolerant_AnswerThatIsClearEnoughArrives(t *testing.T) {
 		"200 KiB of fields":         strings.Repeat("X[0]: "+strings.Repeat("y", 1000)+"\r\n", 200) + "Content-Length: 4\r\n\r\nbody",
 	} {
 		for _, interim := range []string{"", "HTTP/1.1 103 Early Hints\r\nX[0]: y\r\n\r\n"} {
-			at := speaks(t, func(conn net.Conn) {
+			at := startRawServer(t, func(conn net.Conn) {
 				requests := bufio.NewReader(conn)
 				for more := true; more; more = answer != endless { // as long as the connection is kept
 					req, err := http.ReadRequest(requests)
@@ -46,10 +46,10 @@ func TestTolerant_AnswerThatIsClearEnoughArrives(t *testing.T) {
 					io.WriteString(conn, interim+"HTTP/1.1 200 OK\r\nY: kept\r\n"+answer)
 				}
 			})
-			r := newRig(t, status(500))
-			r.aim("http://"+at, TransportConfig{})
+			r := newFixture(t, respondWith(500))
+			r.setUpstream("http://"+at, TransportConfig{})
 			for range 3 {
-				resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1000))))
+				resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(1000))))
 				if resp.StatusCode != http.StatusOK || body != "body" || resp.Header.Get("Y") != "kept" {
 					t.Errorf("%s: %d %q %v", name, resp.StatusCode, body, resp.Header)
 				}
@@ -59,7 +59,7 @@ func TestTolerant_AnswerThatIsClearEnoughArrives(t *testing.T) {
 }
 
 // What two readers may understand differently is left to net/http, which refuses it.
-func TestTolerant_NothingIsGuessed(t *testing.T) {
+func TestLenientConn_LeavesAmbiguousHeadersUnchanged(t *testing.T) {
 	for _, fields := range []string{
 		"X[0]: y\r\nContent-Length: 4\r\nContent-Length: 5\r\n",
 		"X[0]: y\r\nContent-Length: 4, 5\r\n",
@@ -67,25 +67,25 @@ func TestTolerant_NothingIsGuessed(t *testing.T) {
 		"X[0]: y\r\nTransfer-Encoding: gzip, chunked\r\n",
 	} {
 		header := []byte("HTTP/1.1 200 OK\r\n" + fields + "\r\n")
-		if got := fixed(header); !bytes.Equal(got, header) {
+		if got := repairHeader(header); !bytes.Equal(got, header) {
 			t.Errorf("%q became %q", header, got)
 		}
 	}
 }
 
-// crumbs is a connection that gives a byte at a time.
-type crumbs struct {
+// oneByteConn is a connection that gives a byte at a time.
+type oneByteConn struct {
 	net.Conn
 	text io.Reader
 }
 
-func (c crumbs) Read(p []byte) (int, error) { return iotest.OneByteReader(c.text).Read(p) }
+func (c oneByteConn) Read(p []byte) (int, error) { return iotest.OneByteReader(c.text).Read(p) }
 
-func TestTolerant_ReadsInPieces(t *testing.T) {
+func TestLenientConn_ReadsByteByByte(t *testing.T) {
 	const answer = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nA: b\r\n\r\nX[0]: y\r\n\r\n"
 	for _, text := range []string{answer, "220 mail.example ESMTP\r\n", "HT", ""} {
-		got, err := io.ReadAll(newTolerant(crumbs{text: strings.NewReader(text)}, newBufferPool()))
+		got, err := io.ReadAll(newLenientConn(oneByteConn{text: strings.NewReader(text)}, newBufferPool()))
 		must(t, err)
-		want(t, "read", string(got), text)
+		wantEqual(t, "read", string(got), text)
 	}
 }

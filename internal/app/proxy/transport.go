@@ -58,28 +58,28 @@ func NewTransport(cfg TransportConfig) (*http.Transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &way{reach: t.DialContext, choose: t.Proxy, tls: t.TLSClientConfig, limit: t.TLSHandshakeTimeout, pool: newBufferPool()}
-	t.DialContext, t.DialTLSContext, t.Proxy = w.plain, w.secure, w.forwarder
+	dialer := &archiveDialer{dialTCP: t.DialContext, selectProxy: t.Proxy, tls: t.TLSClientConfig, handshakeTimeout: t.TLSHandshakeTimeout, pool: newBufferPool()}
+	t.DialContext, t.DialTLSContext, t.Proxy = dialer.dialPlain, dialer.dialTLS, dialer.forwardingProxy
 	return t, nil
 }
 
 // NewPlainTransport returns net/http's own, for an identity provider, or a look at an archive.
 func NewPlainTransport(cfg TransportConfig) (*http.Transport, error) {
-	tlsConfig, err := clientTLS(cfg)
+	tlsConfig, err := newClientTLSConfig(cfg)
 	if err != nil {
 		return nil, err
 	}
-	connect := orDefault(cfg.ConnectTimeout, dnscache.LookupTime)
-	reach := cfg.dial
-	if reach == nil {
-		reach = tcpwatch.Dialer(connect)
+	connectTimeout := orDefault(cfg.ConnectTimeout, dnscache.LookupTime)
+	dialTCP := cfg.dial
+	if dialTCP == nil {
+		dialTCP = tcpwatch.Dialer(connectTimeout)
 	}
 	log := cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	selector := &netutil.ProxySelector{
 		Configured: cfg.Proxy, History: cmp.Or(cfg.ProxyHistory, new(netutil.ProxyHistory)), Log: log,
 		Go: taskgroup.New(log).Go, // Probes end by themselves within seconds, so nothing closes this group.
 		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			return reach(ctx, network, asciiAddress(addr))
+			return dialTCP(ctx, network, asciiAddress(addr))
 		},
 	}
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -87,23 +87,23 @@ func NewPlainTransport(cfg TransportConfig) (*http.Transport, error) {
 		if err != nil {
 			return nil, err
 		}
-		return newLingerer(conn), nil
+		return newLingeringConn(conn), nil
 	}
 	return &http.Transport{
 		Proxy:                  proxyFunc(selector),
 		DialContext:            dial,
-		OnProxyConnectResponse: connected,
+		OnProxyConnectResponse: checkConnectResponse,
 		TLSClientConfig:        tlsConfig,
 		TLSNextProto:           map[string]func(string, *tls.Conn) http.RoundTripper{},
-		TLSHandshakeTimeout:    connect,
-		ExpectContinueTimeout:  expectWait,
+		TLSHandshakeTimeout:    connectTimeout,
+		ExpectContinueTimeout:  expectContinueTimeout,
 		ResponseHeaderTimeout:  cfg.HeaderTimeout,
 		// Orthanc has 50 HTTP threads by default; one that finds no idle
 		// connection pays a TLS handshake.
 		MaxIdleConnsPerHost:    64,
-		IdleConnTimeout:        keepFor,
+		IdleConnTimeout:        idleConnTimeout,
 		DisableCompression:     true, // pixel data does not shrink, and lengths must survive
-		MaxResponseHeaderBytes: maxHeader,
+		MaxResponseHeaderBytes: maxHeaderBytes,
 	}, nil
 }
 
@@ -120,11 +120,11 @@ func asciiAddress(addr string) string {
 	return addr
 }
 
-func orDefault[T int64 | time.Duration](n, otherwise T) T {
+func orDefault[T int64 | time.Duration](n, fallback T) T {
 	if n > 0 {
 		return n
 	}
-	return otherwise
+	return fallback
 }
 
 // proxyFunc says which proxy leads to a server. One that cannot be read fails each request

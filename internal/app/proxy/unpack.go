@@ -9,36 +9,36 @@ import (
 	"iter"
 )
 
-// maxUnpacked is what is read of a packed answer, in bytes: a list of 40,000 instances.
+// maxDecompressedBytes is what is read of a packed answer, in bytes: a list of 40,000 instances.
 // A few packed bytes may stand for any number of others.
-const maxUnpacked = 16 << 20
+const maxDecompressedBytes = 16 << 20
 
-// unpacker unpacks a text that comes in pieces, and keeps none of them. It runs only while
+// streamDecompressor unpacks a text that comes in pieces, and keeps none of them. It runs only while
 // it is given one.
-type unpacker struct {
-	piece []byte // is still to be read
-	next  func() (struct{}, bool)
-	stop  func()
-	wait  func(struct{}) bool // for the next piece; false: there is none
-	whole bool
+type streamDecompressor struct {
+	pending  []byte // is still to be read
+	resume   func() (struct{}, bool)
+	stop     func()
+	yield    func(struct{}) bool // for the next piece; false: there is none
+	complete bool
 }
 
-// unpack returns an unpacker that writes to a reader of the text.
-func unpack(to io.Writer) *unpacker {
-	u := new(unpacker)
-	u.next, u.stop = iter.Pull(func(yield func(struct{}) bool) {
-		u.wait = yield
-		if text, err := unpacked(u); err == nil {
-			n, err := io.Copy(to, io.LimitReader(text, maxUnpacked))
-			u.whole = err == nil && n < maxUnpacked
+// newStreamDecompressor returns an unpacker that writes to a reader of the text.
+func newStreamDecompressor(to io.Writer) *streamDecompressor {
+	u := new(streamDecompressor)
+	u.resume, u.stop = iter.Pull(func(yield func(struct{}) bool) {
+		u.yield = yield
+		if text, err := newDecompressingReader(u); err == nil {
+			n, err := io.Copy(to, io.LimitReader(text, maxDecompressedBytes))
+			u.complete = err == nil && n < maxDecompressedBytes
 		}
 	})
 	return u
 }
 
-// unpacked reads gzip, and deflate with its header or, as some servers send it, without one
+// newDecompressingReader reads gzip, and deflate with its header or, as some servers send it, without one
 // (RFC 9110, 8.4.1.2).
-func unpacked(r io.Reader) (io.Reader, error) {
+func newDecompressingReader(r io.Reader) (io.Reader, error) {
 	b := bufio.NewReader(r)
 	head, err := b.Peek(2)
 	switch {
@@ -53,27 +53,27 @@ func unpacked(r io.Reader) (io.Reader, error) {
 }
 
 // Read implements io.Reader for what unpacks.
-func (u *unpacker) Read(p []byte) (int, error) {
-	for len(u.piece) == 0 {
-		if !u.wait(struct{}{}) {
+func (u *streamDecompressor) Read(p []byte) (int, error) {
+	for len(u.pending) == 0 {
+		if !u.yield(struct{}{}) {
 			return 0, io.EOF
 		}
 	}
-	n := copy(p, u.piece)
-	u.piece = u.piece[n:]
+	n := copy(p, u.pending)
+	u.pending = u.pending[n:]
 	return n, nil
 }
 
-// pass takes the next piece.
-func (u *unpacker) pass(piece []byte) {
+// feed takes the next piece.
+func (u *streamDecompressor) feed(piece []byte) {
 	if len(piece) > 0 {
-		u.piece = piece
-		u.next()
+		u.pending = piece
+		u.resume()
 	}
 }
 
-// end reports whether the text was whole, or nothing came.
-func (u *unpacker) end() bool {
+// finish reports whether the text was whole, or nothing came.
+func (u *streamDecompressor) finish() bool {
 	u.stop()
-	return u.whole || u.wait == nil
+	return u.complete || u.yield == nil
 }

@@ -15,19 +15,19 @@ import (
 )
 
 const (
-	kept      = `{"00081150":{"vr":"UI","Value":["1.2.840.10008.5.1.4.1.1.2"]},"00081155":{"vr":"UI","Value":["1.2.3"]}}`
-	notKept   = `{"00081155":{"vr":"UI","Value":["1.2.4"]},"00081197":{"vr":"US","Value":[42752]}}`
-	asXML     = `<NativeDicomModel><DicomAttribute tag="00081198" vr="SQ"><Item number="1"><DicomAttribute tag="00081155" vr="UI"><Value number="1">1.2.4</Value></DicomAttribute><DicomAttribute tag="00081197" vr="US" keyword="FailureReason"><Value number="1">290</Value></DicomAttribute></Item></DicomAttribute></NativeDicomModel>`
-	multipart = "multipart/related; type=\"application/dicom\"; boundary=edge"
+	storedItem        = `{"00081150":{"vr":"UI","Value":["1.2.840.10008.5.1.4.1.1.2"]},"00081155":{"vr":"UI","Value":["1.2.3"]}}`
+	failedItem        = `{"00081155":{"vr":"UI","Value":["1.2.4"]},"00081197":{"vr":"US","Value":[42752]}}`
+	failedXMLResponse = `<NativeDicomModel><DicomAttribute tag="00081198" vr="SQ"><Item number="1"><DicomAttribute tag="00081155" vr="UI"><Value number="1">1.2.4</Value></DicomAttribute><DicomAttribute tag="00081197" vr="US" keyword="FailureReason"><Value number="1">290</Value></DicomAttribute></Item></DicomAttribute></NativeDicomModel>`
+	multipartType     = "multipart/related; type=\"application/dicom\"; boundary=edge"
 )
 
-// listed is what an archive says to an upload.
-func listed(stored, failed string) string {
+// stowResponse is what an archive says to an upload.
+func stowResponse(stored, failed string) string {
 	return `{"00081190":{"vr":"UR","Value":["http://x/\\"00081197\\""]},"00081199":{"vr":"SQ","Value":[` + stored + `]},"00081198":{"vr":"SQ","Value":[` + failed + `]}}`
 }
 
-// listings are what archives say to an upload, each with its source.
-var listings = map[string]struct {
+// sampleResponses are what archives say to an upload, each with its source.
+var sampleResponses = map[string]struct {
 	text                   string
 	stored, failed, reason int
 	hadAll                 bool
@@ -62,7 +62,7 @@ var listings = map[string]struct {
 	// The same page, Store failure reason codes: 45070.
 	"Azure, has it already": {
 		text:   `{"00081198":{"vr":"SQ","Value":[{"00081155":{"vr":"UI","Value":["22"]},"00081197":{"vr":"US","Value":[45070]}}]}}`,
-		failed: 1, reason: duplicateAzure, hadAll: true,
+		failed: 1, reason: ReasonDuplicateAzure, hadAll: true,
 	},
 	// cloud.google.com/healthcare-api/docs/how-tos/dicomweb, Store DICOM data.
 	"Google": {
@@ -72,49 +72,49 @@ var listings = map[string]struct {
 	},
 	// github.com/dcm4che/dcm4chee-arc-light, StowRS.java: a part that is no DICOM has no UID.
 	"dcm4chee, a failure without a UID": {
-		text:   `{"00000902":{"vr":"LO","Value":["Not a DICOM Stream"]},"00081198":{"vr":"SQ","Value":[{"00081197":{"vr":"US","Value":[49152]}}]},"00081199":{"vr":"SQ","Value":[` + kept + "," + kept + `]}}`,
+		text:   `{"00000902":{"vr":"LO","Value":["Not a DICOM Stream"]},"00081198":{"vr":"SQ","Value":[{"00081197":{"vr":"US","Value":[49152]}}]},"00081199":{"vr":"SQ","Value":[` + storedItem + "," + storedItem + `]}}`,
 		stored: 2, failed: 1, reason: 0xC000,
 	},
 	// github.com/OsiriX-Foundation/KheopsAuthorization, AuthorizationManager.java.
 	"Kheops, other failures": {
-		text:   `{"00081199":{"vr":"SQ","Value":[` + kept + "," + kept + `]},"0008119A":{"vr":"SQ","Value":[{"00041500":{"vr":"CS","Value":["A"]},"00081197":{"vr":"US","Value":[272]}}]}}`,
+		text:   `{"00081199":{"vr":"SQ","Value":[` + storedItem + "," + storedItem + `]},"0008119A":{"vr":"SQ","Value":[{"00041500":{"vr":"CS","Value":["A"]},"00081197":{"vr":"US","Value":[272]}}]}}`,
 		stored: 2, failed: 1, reason: 0x0110,
 	},
 	// github.com/DICOMcloud/DICOMcloud, issue 43: the list has another tag.
 	"DICOMcloud": {
-		text:   `{"0008114A":{"vr":"SQ","Value":[` + kept + `]}}`,
+		text:   `{"0008114A":{"vr":"SQ","Value":[` + storedItem + `]}}`,
 		stored: 1,
 	},
 	// PS3.18, I.1: what was changed may hold references, too.
 	"original attributes": {
-		text: `{"00081199":{"vr":"SQ","Value":[{"04000561":{"vr":"SQ","Value":[{"04000550":{"vr":"SQ","Value":[` + notKept + `]}}]},"00081155":{"vr":"UI","Value":["1.2"]}}]}}`, stored: 1,
+		text: `{"00081199":{"vr":"SQ","Value":[{"04000561":{"vr":"SQ","Value":[{"04000550":{"vr":"SQ","Value":[` + failedItem + `]}}]},"00081155":{"vr":"UI","Value":["1.2"]}}]}}`, stored: 1,
 	},
 	// XML 1.0, 2.3 and 2.5; Python's quoteattr, for one, writes such values.
 	"XML with single quotes": {
 		text: `<!-- it's "here" --><NativeDicomModel><DicomAttribute tag='00081198' vr='SQ'><Item number='1'><DicomAttribute vr='US' tag='00081197'><Value number='1'>
 			273 </Value></DicomAttribute></Item></DicomAttribute><DicomAttribute tag='00081199' vr='SQ'><Item number='1'><DicomAttribute tag='00081155' vr='UI'/></Item></DicomAttribute></NativeDicomModel>`,
-		stored: 1, failed: 1, reason: duplicate, hadAll: true,
+		stored: 1, failed: 1, reason: ReasonDuplicate, hadAll: true,
 	},
 	"a list in an array, and reasons of two kinds": {
-		text:   "[" + listed(kept, strings.ReplaceAll(notKept, "42752", "273")+","+notKept+","+strings.ReplaceAll(notKept, "42752", "290")) + "]",
+		text:   "[" + stowResponse(storedItem, strings.ReplaceAll(failedItem, "42752", "273")+","+failedItem+","+strings.ReplaceAll(failedItem, "42752", "290")) + "]",
 		stored: 1, failed: 3, reason: 0xA700,
 	},
-	"failures without a reason": {text: listed("", kept), failed: 1},
+	"failures without a reason": {text: stowResponse("", storedItem), failed: 1},
 	"lists that are empty":      {text: `{"00081199":{"vr":"SQ","Value":[]},"0008119A":{"vr":"SQ","Value":[{}]}}`},
 	"a text":                    {text: "stored"},
 }
 
-// codings are what an answer may be packed in (RFC 9110, 8.4.1), and how.
-var codings = map[string]struct {
-	name string
-	pack func(io.Writer) io.WriteCloser
+// contentEncodings are what an answer may be packed in (RFC 9110, 8.4.1), and how.
+var contentEncodings = map[string]struct {
+	name     string
+	compress func(io.Writer) io.WriteCloser
 }{
 	"gzip":             {"gzip", func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) }},
 	"zlib":             {"deflate", func(w io.Writer) io.WriteCloser { return zlib.NewWriter(w) }},
 	"deflate, no more": {"Deflate", func(w io.Writer) io.WriteCloser { z, _ := flate.NewWriter(w, 6); return z }},
 }
 
-func packedBy(pack func(io.Writer) io.WriteCloser, text string) string {
+func compressWith(pack func(io.Writer) io.WriteCloser, text string) string {
 	var b strings.Builder
 	w := pack(&b)
 	_, _ = io.WriteString(w, text)
@@ -122,70 +122,70 @@ func packedBy(pack func(io.Writer) io.WriteCloser, text string) string {
 	return b.String()
 }
 
-// heardIn returns what an answer says that comes in pieces of a size.
-func heardIn(coding, text string, size int) *verdict {
-	v := verdictIn(coding)
+// parseInPieces returns what an answer says that comes in pieces of a size.
+func parseInPieces(coding, text string, size int) *StoreResult {
+	v := NewStoreResult(coding)
 	for piece := range slices.Chunk([]byte(text), size) {
-		v.hear(piece)
+		v.Feed(piece)
 		clear(piece) // whoever passes it on may use it again
 	}
-	return v.end()
+	return v.Finish()
 }
 
-func TestVerdict_CountsWhatArchivesSay(t *testing.T) {
-	for name, c := range listings {
-		check := func(way string, v *verdict) {
-			if v == nil || v.stored != c.stored || v.failed != c.failed || v.reason != c.reason || v.hadAll() != c.hadAll {
-				t.Errorf("%s, %s: %+v", name, way, v)
+func TestStoreResult_CountsInstancesInRealResponses(t *testing.T) {
+	for name, c := range sampleResponses {
+		check := func(variant string, v *StoreResult) {
+			if v == nil || v.Stored != c.stored || v.Failed != c.failed || v.Reason != c.reason || v.onlyDuplicatesFailed() != c.hadAll {
+				t.Errorf("%s, %s: %+v", name, variant, v)
 			}
 		}
 		for _, size := range []int{1, 2, 3, 7, 64, 4096} {
-			check(fmt.Sprintf("in pieces of %d", size), heardIn("", c.text, size))
-			for way, coding := range codings {
-				check(fmt.Sprintf("%s in pieces of %d", way, size), heardIn(coding.name, packedBy(coding.pack, c.text), size))
+			check(fmt.Sprintf("in pieces of %d", size), parseInPieces("", c.text, size))
+			for variant, coding := range contentEncodings {
+				check(fmt.Sprintf("%s in pieces of %d", variant, size), parseInPieces(coding.name, compressWith(coding.compress, c.text), size))
 			}
 		}
 	}
 }
 
-func TestVerdict_SaysNothingOfWhatCannotBeRead(t *testing.T) {
-	whole := packedBy(codings["gzip"].pack, listed(kept, ""))
+func TestStoreResult_IsNilForAnUnreadableResponse(t *testing.T) {
+	whole := compressWith(contentEncodings["gzip"].compress, stowResponse(storedItem, ""))
 	for name, c := range map[string]struct{ coding, text string }{
 		"an unknown coding": {"br", "x"},
 		"two codings":       {"gzip, gzip", whole},
-		"not packed":        {"gzip", listed(kept, "")},
+		"not packed":        {"gzip", stowResponse(storedItem, "")},
 		"cut off":           {"gzip", whole[:len(whole)-5]},
-		"without an end":    {"gzip", packedBy(codings["gzip"].pack, strings.Repeat(" ", maxUnpacked+1))},
+		"without an end":    {"gzip", compressWith(contentEncodings["gzip"].compress, strings.Repeat(" ", maxDecompressedBytes+1))},
 	} {
-		if v := verdictIn(c.coding); v != nil {
-			if v = heardIn(c.coding, c.text, 512); v != nil {
+		if v := NewStoreResult(c.coding); v != nil {
+			if v = parseInPieces(c.coding, c.text, 512); v != nil {
 				t.Errorf("%s: %+v", name, v)
 			}
 		}
 	}
-	if v := heardIn("gzip", "", 1); v == nil || v.stored != 0 {
+	if v := parseInPieces("gzip", "", 1); v == nil || v.Stored != 0 {
 		t.Errorf("nothing at all: %+v", v)
 	}
 }
 
 // One failure may be told in two lists, or by several reasons.
-func TestVerdict_NamesNoMoreThanWasSent(t *testing.T) {
-	v := heardIn("", listed(kept+","+kept, notKept+","+notKept), 64)
-	if v.over(3); v.stored != 2 || v.failed != 1 || v.silent != 0 {
+func TestStoreResult_CountsNoMoreInstancesThanWereSent(t *testing.T) {
+	v := parseInPieces("", stowResponse(storedItem+","+storedItem, failedItem+","+failedItem), 64)
+	if v.Reconcile(3); v.Stored != 2 || v.Failed != 1 || v.Unconfirmed != 0 {
 		t.Errorf("%+v", v)
 	}
-	if v.over(4); v.silent != 1 || v.hadAll() {
+	if v.Reconcile(4); v.Unconfirmed != 1 || v.onlyDuplicatesFailed() {
 		t.Errorf("%+v", v)
 	}
 }
 
 // An archive may send anything. What it lists twice counts twice, and whatever comes, memory stays.
-func TestVerdict_TakesWhateverComes(t *testing.T) {
+func TestStoreResult_SurvivesMalformedInput(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // replayable
-	names := slices.Sorted(maps.Keys(listings))
+	names := slices.Sorted(maps.Keys(sampleResponses))
 	var size int
 	for range 3000 {
-		text := []byte(listings[names[rng.IntN(len(names))]].text)
+		text := []byte(sampleResponses[names[rng.IntN(len(names))]].text)
 		for range rng.IntN(8) {
 			switch at := rng.IntN(len(text)); rng.IntN(4) {
 			case 0:
@@ -198,58 +198,58 @@ func TestVerdict_TakesWhateverComes(t *testing.T) {
 				text = text[:at+1]
 			}
 		}
-		once, pieces := heardIn("", string(text), len(text)), heardIn("", string(text), 1+rng.IntN(9))
-		if *once != *pieces || once.stored < 0 || once.failed < once.other || once.reason > 10<<16 {
+		once, pieces := parseInPieces("", string(text), len(text)), parseInPieces("", string(text), 1+rng.IntN(9))
+		if *once != *pieces || once.Stored < 0 || once.Failed < once.nonDuplicates || once.Reason > 10<<16 {
 			t.Fatalf("%s\n%+v\n%+v", text, once, pieces)
 		}
-		for _, coding := range codings {
-			heardIn(coding.name, string(text), 1+rng.IntN(99))
+		for _, coding := range contentEncodings {
+			parseInPieces(coding.name, string(text), 1+rng.IntN(99))
 		}
 		size += len(text)
 	}
-	long := []byte(strings.Repeat(kept+notKept, 100))
-	v := verdictIn("")
-	if n := testing.AllocsPerRun(10, func() { v.hear(long) }); n > 0 {
+	long := []byte(strings.Repeat(storedItem+failedItem, 100))
+	v := NewStoreResult("")
+	if n := testing.AllocsPerRun(10, func() { v.Feed(long) }); n > 0 {
 		t.Errorf("%v allocations for 200 instances", n)
 	}
 }
 
-func TestStow_WhatWasNotStoredIsAFailureWhateverTheStatus(t *testing.T) {
+func TestStow_FailedInstancesAreAFailureRegardlessOfStatus(t *testing.T) {
 	for name, c := range map[string]struct {
 		status int
 		answer string
 		cause  string // "" for a success
 	}{
-		"all":                         {200, listed(kept+","+kept, ""), ""},
-		"all, and something changed":  {202, listed(kept, ""), ""},
-		"some":                        {202, listed(kept+","+kept, notKept), "the archive has stored only 2 of the 3 instances of an upload: it is out of resources (it answered STOW with 202, reason A700)"},
-		"some, and a happy status":    {200, listed(kept, notKept+","+notKept), "the archive has stored only 1 of the 3 instances of an upload: it is out of resources (it answered STOW with 200, reason A700)"},
-		"none, and a happy status":    {200, listed("", notKept), "the archive has stored none of the instances: it is out of resources (it answered STOW with 200, reason A700)"},
-		"none":                        {409, asXML, "the archive has stored none of the instances: it does not support the SOP class (it answered STOW with 409, reason 0122)"},
-		"none, for an unknown reason": {409, listed("", strings.ReplaceAll(notKept, "42752", "7")), "the archive has stored none of the instances (it answered STOW with 409, reason 0007)"},
+		"all":                         {200, stowResponse(storedItem+","+storedItem, ""), ""},
+		"all, and something changed":  {202, stowResponse(storedItem, ""), ""},
+		"some":                        {202, stowResponse(storedItem+","+storedItem, failedItem), "the archive has stored only 2 of the 3 instances of an upload: it is out of resources (it answered STOW with 202, reason A700)"},
+		"some, and a happy status":    {200, stowResponse(storedItem, failedItem+","+failedItem), "the archive has stored only 1 of the 3 instances of an upload: it is out of resources (it answered STOW with 200, reason A700)"},
+		"none, and a happy status":    {200, stowResponse("", failedItem), "the archive has stored none of the instances: it is out of resources (it answered STOW with 200, reason A700)"},
+		"none":                        {409, failedXMLResponse, "the archive has stored none of the instances: it does not support the SOP class (it answered STOW with 409, reason 0122)"},
+		"none, for an unknown reason": {409, stowResponse("", strings.ReplaceAll(failedItem, "42752", "7")), "the archive has stored none of the instances (it answered STOW with 409, reason 0007)"},
 		"a status and no word":        {202, "", "the archive stored only some of the instances, or changed them (it answered STOW with 202)"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, func(w http.ResponseWriter, _ *http.Request) {
+			r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
 				w.WriteHeader(c.status)
 				for _, b := range []byte(c.answer) { // in the smallest pieces
 					_, _ = w.Write([]byte{b})
 					_ = http.NewResponseController(w).Flush()
 				}
 			})
-			resp, body := r.do(r.request(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
+			resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
 			if resp.StatusCode != c.status || body != c.answer {
 				t.Errorf("%d %s", resp.StatusCode, body)
 			}
 			if c.cause == "" {
-				r.counts(1, "transfers_total", "pacs", "ok")
+				r.waitForMetric(1, "transfers_total", "pacs", "ok")
 				if f := r.proxy.Record("pacs").Last; f != nil {
 					t.Errorf("%+v", f)
 				}
 				return
 			}
-			r.counts(1, "transfers_total", "pacs", "remote_error")
-			r.blames("archive", c.cause)
+			r.waitForMetric(1, "transfers_total", "pacs", "remote_error")
+			r.wantLastFailure("archive", c.cause)
 			if log := r.log.String(); !strings.Contains(log, fmt.Sprintf("cause=%q", c.cause)) || strings.Contains(log, "1.2.") {
 				t.Errorf("the log has other words, or a UID: %s", log)
 			}
@@ -258,19 +258,19 @@ func TestStow_WhatWasNotStoredIsAFailureWhateverTheStatus(t *testing.T) {
 }
 
 // Orthanc sends nothing when a job that failed is retried, and takes any 200 for a success.
-func TestStow_WithoutAnInstanceIsNoSuccess(t *testing.T) {
-	r := newRig(t, func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
+func TestStow_EmptyUploadFails(t *testing.T) {
+	r := newFixture(t, func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
 	for body, want := range map[string]int{
 		"--edge--":                       http.StatusBadRequest,
 		"\r\n--edge--\r\n":               http.StatusBadRequest,
 		"--edge\r\n\r\nDICM\r\n--edge--": http.StatusOK,
 	} {
-		req := r.request(http.MethodPost, "/pacs/studies", strings.NewReader(body))
-		req.Header.Set("Content-Type", multipart)
+		req := r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader(body))
+		req.Header.Set("Content-Type", multipartType)
 		if resp, text := r.do(req); resp.StatusCode != want {
 			t.Errorf("%q: %d %s", body, resp.StatusCode, text)
 		}
 	}
-	r.counts(2, "transfers_total", "pacs", "rejected")
-	r.blames("caller", "the upload holds no instance")
+	r.waitForMetric(2, "transfers_total", "pacs", "rejected")
+	r.wantLastFailure("caller", "the upload holds no instance")
 }

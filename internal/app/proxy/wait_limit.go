@@ -55,15 +55,15 @@ type waitSlot struct {
 func (l *waitLimiter) acquire(ctx context.Context, priority waitPriority) *waitSlot {
 	slot := &waitSlot{priority: priority}
 	slot.ctx, slot.revoke = context.WithCancel(ctx)
-	if !l.admit(slot) {
+	if !l.tryAdmit(slot) {
 		slot.revoke()
-		l.warn("too many transfers are waiting")
+		l.warnRateLimited("too many transfers are waiting")
 		return nil
 	}
 	return slot
 }
 
-func (l *waitLimiter) admit(slot *waitSlot) bool {
+func (l *waitLimiter) tryAdmit(slot *waitSlot) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.MaxWaiters > 0 && l.uploads+len(l.queries) >= l.MaxWaiters {
@@ -100,12 +100,12 @@ func (l *waitLimiter) hostOverloaded() bool {
 	if l.Overloaded == nil || !l.Overloaded() {
 		return false
 	}
-	l.warn("Orthanc is running out of HTTP threads")
+	l.warnRateLimited("Orthanc is running out of HTTP threads")
 	return true
 }
 
-// warn logs, at most once in busyLogInterval, why transfers fail without waiting.
-func (l *waitLimiter) warn(reason string) {
+// warnRateLimited logs, at most once in busyLogInterval, why transfers fail without waiting.
+func (l *waitLimiter) warnRateLimited(reason string) {
 	l.mu.Lock()
 	due := time.Since(l.loggedAt) >= busyLogInterval
 	if due {

@@ -12,13 +12,13 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
-func withWaitLimits(limits WaitLimits) option {
+func withWaitLimits(limits WaitLimits) fixtureOption {
 	return func(c *Config, _ *TransportConfig) { c.WaitLimits = limits }
 }
 
 func TestWaitLimit_CoversAllArchivesAndPrefersUploads(t *testing.T) {
 	archive := new(switchableArchive)
-	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, archive.ServeHTTP, 0, func(t *testing.T, r *proxyFixture) {
 		r.addServer("other")
 		for range 2 { // The second round shows that all slots were freed.
 			archive.goDownFor(20 * time.Second)
@@ -33,28 +33,28 @@ func TestWaitLimit_CoversAllArchivesAndPrefersUploads(t *testing.T) {
 			start(func() {
 				r.query("/other/studies").expect(t, "second query", http.StatusServiceUnavailable, 4*time.Second)
 			})
-			start(func() { r.query("/other/studies").expect(t, "third query", http.StatusServiceUnavailable, instantly) })
+			start(func() { r.query("/other/studies").expect(t, "third query", http.StatusServiceUnavailable, noWaitLimit) })
 			start(func() { r.upload("/pacs/studies", 1000).expect(t, "first upload", http.StatusOK, 25*time.Second) })
 			start(func() { r.upload("/other/studies", 1000).expect(t, "second upload", http.StatusOK, 25*time.Second) })
-			r.upload("/other/studies", 1000).expect(t, "third upload", http.StatusServiceUnavailable, instantly)
+			r.upload("/other/studies", 1000).expect(t, "third upload", http.StatusServiceUnavailable, noWaitLimit)
 			all.Wait()
 			r.query("/pacs/studies")
 			r.query("/other/studies")
 		}
-		want(t, "warnings", strings.Count(r.log.String(), "too many transfers are waiting"), 1)
+		wantEqual(t, "warnings", strings.Count(r.log.String(), "too many transfers are waiting"), 1)
 	}, withWaitLimits(WaitLimits{MaxWaiters: 2}), asSidecar())
 }
 
 func TestWaitLimit_NeverTurnsAwayTheUploadOfAJob(t *testing.T) {
 	archive := new(switchableArchive)
-	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, archive.ServeHTTP, 0, func(t *testing.T, r *proxyFixture) {
 		archive.goDownFor(20 * time.Second)
 		var all sync.WaitGroup
 		for range 5 {
 			all.Go(func() { r.upload("/pacs/studies", 1000).expect(t, "upload", http.StatusOK, 26*time.Second) })
 		}
 		time.Sleep(time.Second)
-		r.query("/pacs/studies").expect(t, "query", http.StatusServiceUnavailable, instantly)
+		r.query("/pacs/studies").expect(t, "query", http.StatusServiceUnavailable, noWaitLimit)
 		all.Wait()
 	}, withWaitLimits(WaitLimits{MaxWaiters: 2}))
 }
@@ -62,15 +62,15 @@ func TestWaitLimit_NeverTurnsAwayTheUploadOfAJob(t *testing.T) {
 func TestOverload_EndsTheWaitForABusyArchive(t *testing.T) {
 	var overloaded atomic.Bool
 	archive := new(switchableArchive)
-	inBubble(t, archive.ServeHTTP, 0, func(t *testing.T, r *rig) {
+	inVirtualTime(t, archive.ServeHTTP, 0, func(t *testing.T, r *proxyFixture) {
 		archive.goDownFor(20 * time.Second)
 		time.AfterFunc(5*time.Second, func() { overloaded.Store(true) })
-		r.upload("/pacs/studies", 1000).expect(t, "upload that was waiting", http.StatusServiceUnavailable, 5*time.Second+instantly)
-		r.upload("/pacs/studies", 1000).expect(t, "upload during the overload", http.StatusServiceUnavailable, instantly)
+		r.upload("/pacs/studies", 1000).expect(t, "upload that was waiting", http.StatusServiceUnavailable, 5*time.Second+noWaitLimit)
+		r.upload("/pacs/studies", 1000).expect(t, "upload during the overload", http.StatusServiceUnavailable, noWaitLimit)
 		overloaded.Store(false)
-		r.upload("/pacs/studies", 1000).expect(t, "upload while the backlog drains", http.StatusServiceUnavailable, instantly)
+		r.upload("/pacs/studies", 1000).expect(t, "upload while the backlog drains", http.StatusServiceUnavailable, noWaitLimit)
 		time.Sleep(20 * time.Second)
-		r.upload("/pacs/studies", 1000).expect(t, "upload after the recovery", http.StatusOK, instantly)
+		r.upload("/pacs/studies", 1000).expect(t, "upload after the recovery", http.StatusOK, noWaitLimit)
 		archive.goDownFor(20 * time.Second)
 		r.upload("/pacs/studies", 1000).expect(t, "upload during the next refusals", http.StatusOK, 26*time.Second)
 	}, withWaitLimits(WaitLimits{Overloaded: overloaded.Load}))
@@ -88,20 +88,20 @@ func TestOverload_EndsTheWaitForASlowProvider(t *testing.T) {
 		"slow provider, overloaded host": {true, 8 * time.Second, http.StatusServiceUnavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, gate("token-2", 1<<40, size), 0, func(t *testing.T, r *rig) {
-				r.idp.answerAfter(c.provider)
+			inVirtualTime(t, acceptOnlyToken("token-2", 1<<40, echoSizeAndChecksum), 0, func(t *testing.T, r *proxyFixture) {
+				r.idp.setDelay(c.provider)
 				if c.status == http.StatusOK {
-					r.upload("/pacs/studies", 1000).expect(t, "upload", c.status, c.provider+instantly)
+					r.upload("/pacs/studies", 1000).expect(t, "upload", c.status, c.provider+noWaitLimit)
 					return
 				}
-				r.upload("/pacs/studies", 1000).expect(t, "first upload", c.status, tokenGrace+instantly)
-				r.query("/pacs/studies").expect(t, "next request", c.status, instantly)
+				r.upload("/pacs/studies", 1000).expect(t, "first upload", c.status, tokenGrace+noWaitLimit)
+				r.query("/pacs/studies").expect(t, "next request", c.status, noWaitLimit)
 				failure := r.proxy.Record("pacs").Last
-				want(t, "side that failed", failure.Half, problem.Token)
-				want(t, "the cause names the threads", strings.Contains(failure.Cause, "HTTP threads"), true)
+				wantEqual(t, "side that failed", failure.Half, problem.Token)
+				wantEqual(t, "the cause names the threads", strings.Contains(failure.Cause, "HTTP threads"), true)
 				time.Sleep(c.provider)
-				r.query("/pacs/studies").expect(t, "request after the token has arrived", http.StatusOK, instantly)
-				want(t, "tokens", r.idp.granted(), 2)
+				r.query("/pacs/studies").expect(t, "request after the token has arrived", http.StatusOK, noWaitLimit)
+				wantEqual(t, "tokens", r.idp.grantCount(), 2)
 			}, withWaitLimits(WaitLimits{Overloaded: func() bool { return c.overloaded }}))
 		})
 	}
@@ -109,18 +109,18 @@ func TestOverload_EndsTheWaitForASlowProvider(t *testing.T) {
 
 func TestOverload_EndsOnlyQueriesToASlowArchive(t *testing.T) {
 	var overloaded atomic.Bool
-	inBubble(t, func(_ http.ResponseWriter, req *http.Request) {
+	inVirtualTime(t, func(_ http.ResponseWriter, req *http.Request) {
 		io.Copy(io.Discard, req.Body)
 		select {
 		case <-time.After(3 * time.Minute):
 		case <-req.Context().Done():
 		}
-	}, 0, func(t *testing.T, r *rig) {
-		want(t, "query with enough threads", r.query("/pacs/studies").status, http.StatusOK)
+	}, 0, func(t *testing.T, r *proxyFixture) {
+		wantEqual(t, "query with enough threads", r.query("/pacs/studies").status, http.StatusOK)
 		overloaded.Store(true)
 		query := r.query("/pacs/studies")
-		query.expect(t, "query on an overloaded host", http.StatusGatewayTimeout, time.Minute+instantly)
-		want(t, "it had a full minute", query.took >= time.Minute, true)
-		want(t, "upload on an overloaded host", r.upload("/pacs/studies", 1000).status, http.StatusOK)
+		query.expect(t, "query on an overloaded host", http.StatusGatewayTimeout, time.Minute+noWaitLimit)
+		wantEqual(t, "it had a full minute", query.took >= time.Minute, true)
+		wantEqual(t, "upload on an overloaded host", r.upload("/pacs/studies", 1000).status, http.StatusOK)
 	}, withWaitLimits(WaitLimits{Overloaded: overloaded.Load}))
 }

@@ -2,22 +2,22 @@ package proxy
 
 import "time"
 
-// watchdog ends a transfer on which no byte has moved for too long, in whichever
+// idleWatchdog ends a transfer on which no byte has moved for too long, in whichever
 // direction one is due. Only while the caller is to take bytes is it off.
-type watchdog struct {
-	timer *time.Timer
-	limit time.Duration
+type idleWatchdog struct {
+	timer   *time.Timer
+	timeout time.Duration
 }
 
-// newWatchdog returns a watchdog that is off. Bite is called at most once per kick.
-func newWatchdog(limit time.Duration, bite func()) *watchdog {
-	t := time.AfterFunc(limit, bite)
+// newIdleWatchdog returns a watchdog that is off. Bite is called at most once per kick.
+func newIdleWatchdog(timeout time.Duration, onTimeout func()) *idleWatchdog {
+	t := time.AfterFunc(timeout, onTimeout)
 	t.Stop()
-	return &watchdog{timer: t, limit: limit}
+	return &idleWatchdog{timer: t, timeout: timeout}
 }
 
-// kick says that a byte moved and another one is due.
-func (w *watchdog) kick() { w.timer.Reset(w.limit) }
+// reset says that a byte moved and another one is due.
+func (w *idleWatchdog) reset() { w.timer.Reset(w.timeout) }
 
-// off says that none is due.
-func (w *watchdog) off() { w.timer.Stop() }
+// stop says that none is due.
+func (w *idleWatchdog) stop() { w.timer.Stop() }

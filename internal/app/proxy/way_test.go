@@ -18,8 +18,8 @@ import (
 	"orthanc-oauth/internal/testkit/freeport"
 )
 
-// speaks returns the address of a server that does f with each connection and ends it.
-func speaks(t *testing.T, f func(conn net.Conn)) string {
+// startRawServer returns the address of a server that does f with each connection and ends it.
+func startRawServer(t *testing.T, f func(conn net.Conn)) string {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(t, err)
@@ -39,17 +39,17 @@ func speaks(t *testing.T, f func(conn net.Conn)) string {
 	return l.Addr().String()
 }
 
-// failsWith has a query and an upload fail, and wants the code, and these words in the
+// wantNetworkFailure has a query and an upload fail, and wants the code, and these words in the
 // message with its cause and in the first hint.
-func (r *rig) failsWith(name, code, says, hint string) {
+func (r *proxyFixture) wantNetworkFailure(name, code, says, hint string) {
 	r.t.Helper()
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		var body io.Reader
 		if method == http.MethodPost {
-			body = io.NopCloser(newPattern(16 << 20)) // more than sockets hold
+			body = io.NopCloser(newPatternReader(16 << 20)) // more than sockets hold
 		}
-		_, text := r.do(r.request(method, "/pacs/studies", body))
-		f := failureIn(r.t, text)
+		_, text := r.do(r.newRequest(method, "/pacs/studies", body))
+		f := parseErrorBody(r.t, text)
 		cause, _ := f.Details["cause"].(string)
 		if said := f.Message + ": " + cause; f.ErrorCode != code || !strings.Contains(said, says) || !strings.Contains(f.Troubleshooting[0], hint) {
 			r.t.Errorf("%s, %s: %s %s\n%q", name, method, f.ErrorCode, said, f.Troubleshooting)
@@ -57,85 +57,85 @@ func (r *rig) failsWith(name, code, says, hint string) {
 	}
 }
 
-// oldHello is a ServerHello of TLS 1.0 (RFC 2246, 7.4.1.3).
-var oldHello = "\x16\x03\x01\x00\x2a\x02\x00\x00\x26\x03\x01" + strings.Repeat("r", 32) + "\x00\xc0\x13\x00"
+// tls10ServerHello is a ServerHello of TLS 1.0 (RFC 2246, 7.4.1.3).
+var tls10ServerHello = "\x16\x03\x01\x00\x2a\x02\x00\x00\x26\x03\x01" + strings.Repeat("r", 32) + "\x00\xc0\x13\x00"
 
-func TestWay_FailureSaysWhatToDo(t *testing.T) {
+func TestDial_FailureIncludesAdvice(t *testing.T) {
 	t.Setenv("http_proxy", "")
-	at := func(said string) string {
-		return speaks(t, func(conn net.Conn) {
+	respondingWith := func(response string) string {
+		return startRawServer(t, func(conn net.Conn) {
 			conn.Read(make([]byte, 4096))
-			if io.WriteString(conn, said); said != "" {
+			if io.WriteString(conn, response); response != "" {
 				io.Copy(io.Discard, conn)
 			}
 		})
 	}
-	silent := speaks(t, func(conn net.Conn) { io.Copy(io.Discard, conn) })
-	endless := speaks(t, func(conn net.Conn) {
+	silent := startRawServer(t, func(conn net.Conn) { io.Copy(io.Discard, conn) })
+	endless := startRawServer(t, func(conn net.Conn) {
 		for _, err := io.WriteString(conn, "HTTP/1.1 200 OK\r\n"); err == nil; {
 			_, err = io.WriteString(conn, "X: "+strings.Repeat("y", 1000)+"\r\n")
 		}
 	})
-	mail := speaks(t, func(conn net.Conn) { // reads no further: an upload that it had whole might be stored
+	mail := startRawServer(t, func(conn net.Conn) { // reads no further: an upload that it had whole might be stored
 		conn.Read(make([]byte, 4096))
 		io.WriteString(conn, "220 mail.example ESMTP\r\n")
 		<-t.Context().Done()
 	})
 	gone := freeport.Gone().Listener
-	r := newRig(t, status(200))
+	r := newFixture(t, respondWith(200))
 	for name, c := range map[string]struct {
-		url, proxy       string
-		code, says, hint string
+		url, proxy         string
+		code, phrase, hint string
 	}{
 		"no HTTP":                  {"http://" + mail, "", "NET-002", "did not answer completely", "port of Url"},
-		"the connection ends":      {"http://" + at(""), "", "NET-002", "was interrupted", "port of Url"},
-		"TLS ends":                 {"https://" + at(""), "", "NET-002", "was interrupted", "port of Url"},
-		"TLS 1.0":                  {"https://" + at(oldHello), "", "NET-003", "version", "brought up to date"},
+		"the connection ends":      {"http://" + respondingWith(""), "", "NET-002", "was interrupted", "port of Url"},
+		"TLS ends":                 {"https://" + respondingWith(""), "", "NET-002", "was interrupted", "port of Url"},
+		"TLS 1.0":                  {"https://" + respondingWith(tls10ServerHello), "", "NET-003", "version", "brought up to date"},
 		"a long hello is dropped":  {"https://" + silent, "", "NET-001", "in time", "LegacyTLS"},
 		"nobody listens":           {"http://" + gone.Addr().String(), "", "NET-002", "could not be reached", "check the URL"},
 		"the proxy is away":        {"https://pacs.invalid", gone.Addr().String(), "NET-002", "proxy could not be reached", "HttpProxy"},
 		"the proxy is unreadable":  {"https://pacs.invalid", "http://user@", "NET-002", "proxy cannot be used", "HttpProxy"},
-		"the proxy wants a word":   {"https://pacs.invalid", at("HTTP/1.1 407 No\r\n\r\n"), "NET-002", "status 407", "password"},
-		"the proxy hangs up":       {"https://pacs.invalid", at(""), "NET-002", "proxy could not be reached", "HttpProxy"},
+		"the proxy wants a word":   {"https://pacs.invalid", respondingWith("HTTP/1.1 407 No\r\n\r\n"), "NET-002", "status 407", "password"},
+		"the proxy hangs up":       {"https://pacs.invalid", respondingWith(""), "NET-002", "proxy could not be reached", "HttpProxy"},
 		"the proxy is silent":      {"https://pacs.invalid", silent, "NET-002", "proxy could not be reached", "HttpProxy"},
 		"a SOCKS proxy is silent":  {"http://pacs.invalid", "socks5h://" + silent, "NET-002", "proxy could not be reached", "HttpProxy"},
 		"the proxy does not end":   {"https://pacs.invalid", endless, "NET-002", "proxy could not be reached", "HttpProxy"},
-		"the proxy does not allow": {"https://pacs.invalid", at("HTTP/1.1 403 No\r\n\r\n"), "NET-002", "status 403", "no_proxy"},
+		"the proxy does not allow": {"https://pacs.invalid", respondingWith("HTTP/1.1 403 No\r\n\r\n"), "NET-002", "status 403", "no_proxy"},
 	} {
 		cfg := TransportConfig{SkipVerify: true, Proxy: c.proxy}
 		if strings.HasSuffix(c.url+c.proxy, silent) {
 			cfg.ConnectTimeout = 100 * time.Millisecond
 		}
-		r.aim(c.url, cfg)
-		r.failsWith(name, c.code, c.says, c.hint)
+		r.setUpstream(c.url, cfg)
+		r.wantNetworkFailure(name, c.code, c.phrase, c.hint)
 	}
 }
 
 // Tunnels as libcurl opens them.
-func TestWay_ProxyThatIsClearEnoughConnects(t *testing.T) {
-	archive := httptest.NewTLSServer(status(http.StatusNoContent))
+func TestDial_TunnelsThroughHTTPAndSOCKSProxies(t *testing.T) {
+	archive := httptest.NewTLSServer(respondWith(http.StatusNoContent))
 	defer archive.Close()
-	behind := func(answers ...string) string {
-		return speaks(t, func(conn net.Conn) {
+	startTunnelProxy := func(answers ...string) string {
+		return startRawServer(t, func(conn net.Conn) {
 			for _, answer := range answers {
 				conn.Read(make([]byte, 4096))
 				io.WriteString(conn, answer)
 			}
-			there, err := new(net.Dialer).DialContext(t.Context(), "tcp", archive.Listener.Addr().String())
+			archiveConn, err := new(net.Dialer).DialContext(t.Context(), "tcp", archive.Listener.Addr().String())
 			if err == nil {
-				defer there.Close()
-				go io.Copy(there, conn)
-				io.Copy(conn, there)
+				defer archiveConn.Close()
+				go io.Copy(archiveConn, conn)
+				io.Copy(conn, archiveConn)
 			}
 		})
 	}
-	r := newRig(t, status(500))
+	r := newFixture(t, respondWith(500))
 	for _, proxy := range []string{
-		behind("HTTP/1.1 200 Connection established\r\n\r\n"),
-		behind("HTTP/1.0 201 Yes\r\nX[0]: y\r\n\r\n"),
-		"socks5://" + behind("\x05\x00", "\x05\x00\x00\x01\x7f\x00\x00\x01\x00\x50"),
+		startTunnelProxy("HTTP/1.1 200 Connection established\r\n\r\n"),
+		startTunnelProxy("HTTP/1.0 201 Yes\r\nX[0]: y\r\n\r\n"),
+		"socks5://" + startTunnelProxy("\x05\x00", "\x05\x00\x00\x01\x7f\x00\x00\x01\x00\x50"),
 	} {
-		r.aim("https://pacs.invalid", TransportConfig{SkipVerify: true, Proxy: proxy})
+		r.setUpstream("https://pacs.invalid", TransportConfig{SkipVerify: true, Proxy: proxy})
 		resp, body := r.get("/pacs/studies")
 		if resp.StatusCode != http.StatusNoContent {
 			t.Errorf("%s: %d %s", proxy, resp.StatusCode, body)
@@ -144,31 +144,31 @@ func TestWay_ProxyThatIsClearEnoughConnects(t *testing.T) {
 }
 
 // Certificates as an old archive has them, from openssl and of one authority.
-func TestWay_CertificateThatIsRefusedSaysWhy(t *testing.T) {
+func TestDial_InvalidCertificateIsExplained(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
-	openssl(t, dir, "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ca.key -out ca.pem -days 2 -subj /CN=authority")
-	r := newRig(t, status(200))
+	runOpenSSL(t, dir, "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ca.key -out ca.pem -days 2 -subj /CN=authority")
+	r := newFixture(t, respondWith(200))
 	for _, c := range []struct{ request, signed, hint string }{
 		{"", "-set_serial 7", "subjectAltName"},
 		{" -addext subjectAltName=IP:127.0.0.1", "-set_serial -7", "RFC 5280"},
 		{" -addext subjectAltName=IP:127.0.0.1", "-set_serial 7 -sha1", "SHA-1"},
 	} {
-		openssl(t, dir,
+		runOpenSSL(t, dir,
 			"req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out csr -subj /CN=127.0.0.1"+c.request,
 			"x509 -req -in csr -CA ca.pem -CAkey ca.key -days 2 -copy_extensions copy -out cert.pem "+c.signed)
 		own := serverCertificate(t, at("cert.pem"), at("key"))
-		remote := speaks(t, func(conn net.Conn) {
+		remote := startRawServer(t, func(conn net.Conn) {
 			secure := tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{own}, MinVersion: tls.VersionTLS12})
 			secure.Read(make([]byte, 4096))
 			io.WriteString(secure, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 		})
-		r.aim("https://"+remote, TransportConfig{CAFile: at("ca.pem")})
-		r.failsWith(c.signed, "NET-003", "certificate", c.hint)
+		r.setUpstream("https://"+remote, TransportConfig{CAFile: at("ca.pem")})
+		r.wantNetworkFailure(c.signed, "NET-003", "certificate", c.hint)
 		if c.hint == "SHA-1" { // which names another way out
-			r.aim("https://"+remote, TransportConfig{CAFile: at("cert.pem")})
+			r.setUpstream("https://"+remote, TransportConfig{CAFile: at("cert.pem")})
 			resp, _ := r.get("/pacs/studies")
-			want(t, "this very certificate", resp.StatusCode, http.StatusOK)
+			wantEqual(t, "this very certificate", resp.StatusCode, http.StatusOK)
 		}
 	}
 }
@@ -188,13 +188,13 @@ func serverCertificate(t *testing.T, certificate, key string) tls.Certificate {
 }
 
 // The watchdog may end an upload before any byte of it is wanted.
-func TestWay_UploadEndsWhileNoConnectionComesAbout(t *testing.T) {
-	inBubble(t, status(200), time.Second, func(t *testing.T, r *rig) {
-		r.aim("http://10.0.0.9", TransportConfig{dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+func TestDial_UploadTimesOutWhileConnecting(t *testing.T) {
+	inVirtualTime(t, respondWith(200), time.Second, func(t *testing.T, r *proxyFixture) {
+		r.setUpstream("http://10.0.0.9", TransportConfig{dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}})
-		resp, _ := r.do(r.request(http.MethodPost, "/pacs/studies", io.NopCloser(newPattern(1000))))
-		want(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
+		resp, _ := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(1000))))
+		wantEqual(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
 	})
 }
