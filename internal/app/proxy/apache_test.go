@@ -23,7 +23,7 @@ func startApache(t *testing.T, directives string, modules ...string) (addr strin
 	dir := t.TempDir()
 	conf := []string{
 		"ServerRoot " + dir, "PidFile pid", "ErrorLog /dev/stderr", "Listen " + addr, "ServerName archive.example",
-		"User nobody", "Group nogroup", // of what root starts
+		"User nobody", "Group nogroup", // used only if root starts Apache
 	}
 	for _, m := range append(modules, "mpm_event", "authz_core") {
 		conf = append(conf, fmt.Sprintf("LoadModule %s_module /usr/lib/apache2/modules/mod_%[1]s.so", m))

@@ -11,24 +11,26 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// upstreamRequest is one request of a caller's and its attempts at the remote.
+// upstreamRequest is the state of one caller's request across all attempts to send it to the
+// archive.
 type upstreamRequest struct {
 	up       *upstream
-	req      *http.Request // the caller's, as it goes to the server but for its header; its body belongs to tee
+	req      *http.Request // the caller's request with the archive's URL; newAttempt replaces its header and body
 	body     *replayBuffer // nil for a request without a body
 	transfer *transfer
 
-	attempts int           // attempts since the last wait for a busy archive
-	secrets  []string      // sent so far, tokens and configured headers: to be cut out of what comes back
-	nextBody io.ReadCloser // body of the next attempt
-	conn     net.Conn      // of the attempt under way; nil before there is one
+	attempts int           // made since the last wait for a busy archive
+	secrets  []string      // tokens and configured header values, to be redacted from error responses
+	nextBody io.ReadCloser // the body for the next attempt
+	conn     net.Conn      // the connection of the current attempt; nil until it has one
 
-	// respondedEarly says that the archive answered the current attempt without asking for its body.
+	// respondedEarly says that the archive responded to the current attempt without asking for its
+	// body.
 	respondedEarly atomic.Bool
 
 	retry    busyRetry
 	overload *overloadWatch
-	abort    context.CancelCauseFunc // nil if overload is nil; its cause is a *trouble.Trouble
+	abort    context.CancelCauseFunc // nil if overload is nil; its cause is a *problem.Problem
 }
 
 // Repeatable implements tokens.Attempts.
@@ -36,8 +38,8 @@ func (x *upstreamRequest) Repeatable() bool {
 	return x.body == nil || 0 <= x.req.ContentLength && x.req.ContentLength <= x.body.limit
 }
 
-// Rewind implements tokens.Attempts: a body that has been consumed too far is not
-// sent again.
+// Rewind implements tokens.Attempts. It fails if more of the body has been sent than the replay
+// buffer holds. Later uploads then use "Expect: 100-continue".
 func (x *upstreamRequest) Rewind() (ok bool) {
 	if x.body == nil {
 		return true
@@ -48,8 +50,8 @@ func (x *upstreamRequest) Rewind() (ok bool) {
 	return ok
 }
 
-// newAttempt returns the request as it is sent with a token. Its header is its own: what is
-// left of the attempt before may still be reading that one's.
+// newAttempt builds the request for one attempt. Each attempt gets its own header map, because a
+// goroutine of the previous attempt may still be reading the previous map.
 func (x *upstreamRequest) newAttempt(token tokens.Token, body io.ReadCloser) *http.Request {
 	own := *x.req
 	req := &own
@@ -66,14 +68,14 @@ func (x *upstreamRequest) newAttempt(token tokens.Token, body io.ReadCloser) *ht
 	return req
 }
 
-// attachBody gives a request the body of an attempt.
+// attachBody sets the body of an attempt. The body may be nil.
 func (x *upstreamRequest) attachBody(req *http.Request, body io.ReadCloser) {
 	req.Body, req.GetBody = nil, nil
 	if body != nil {
 		req.Body = body
 		x.setExpectHeader(req)
-		// A kept connection that the server closed meanwhile: net/http then sends
-		// the request on another one, if it can have the body again.
+		// If the archive has closed a reused connection, net/http resends the request on another
+		// connection, but only if GetBody is set.
 		req.GetBody = func() (io.ReadCloser, error) {
 			again, ok := x.body.rewind()
 			if !ok {

@@ -2,12 +2,12 @@ package proxy
 
 import "sync"
 
-// bufferSize is that of every pooled buffer: large enough that system calls do
-// not count (a 512 MiB study is 4,096 of them), small enough to hold one for
-// each of Orthanc's 50 HTTP threads.
+// bufferSize is the size of every pooled buffer. It is large enough to make the cost of system
+// calls negligible (a 512 MiB study needs 4,096), and small enough that each of Orthanc's 50 HTTP
+// threads can hold a buffer.
 const bufferSize = 128 << 10
 
-// bufferPool lends the buffers with which responses are copied.
+// bufferPool provides the buffers with which bodies are copied.
 type bufferPool struct{ pool sync.Pool }
 
 func newBufferPool() *bufferPool {
@@ -17,5 +17,5 @@ func newBufferPool() *bufferPool {
 // Get returns a buffer.
 func (b *bufferPool) Get() []byte { return b.pool.Get().(*[bufferSize]byte)[:] }
 
-// Put takes it back.
+// Put returns a buffer to the pool.
 func (b *bufferPool) Put(buf []byte) { b.pool.Put((*[bufferSize]byte)(buf[:bufferSize])) }

@@ -181,8 +181,8 @@ func (s *busyState) releaseLocked(n int) {
 	s.queue = slices.Delete(s.queue, 0, n)
 }
 
-// releaseProbes releases a waiter to find out whether the archive has recovered. If earlier probes have
-// not been refused, the archive is working on them, which can take an hour. Their number then
+// releaseProbes releases a waiter to find out whether the archive has recovered. If earlier probes
+// have not been refused, the archive is working on them, which can take an hour. Their number then
 // doubles, so that the queue does not wait for their end.
 func (s *busyState) releaseProbes() {
 	defer taskgroup.Recover(s.log, "probe of a busy archive")

@@ -19,7 +19,7 @@ const (
 	timeoutMargin = time.Second
 )
 
-// busyRetry is the part of an exchange that deals with 429 and 503 responses.
+// busyRetry is the part of an upstreamRequest that deals with 429 and 503 responses.
 type busyRetry struct {
 	state       *busyState // nil for a request that must not be repeated
 	slot        *waitSlot  // nil until the transfer waits for the first time
@@ -138,9 +138,9 @@ func (x *upstreamRequest) waitPriority() waitPriority {
 	return forUpload
 }
 
-// waitForRetry sleeps for the time that the archive has requested, and then queues until it is released.
-// It returns early at the deadline, or if the transfer loses its slot. The transfer then makes a
-// last attempt, which gets the caller a current response from the archive.
+// waitForRetry sleeps for the time that the archive has requested, and then queues until it is
+// released. It returns early at the deadline, or if the transfer loses its slot. The transfer then
+// makes a last attempt, which gets the caller a current response from the archive.
 func (x *upstreamRequest) waitForRetry(w *queuedTransfer, requested time.Duration, deadline time.Time) {
 	x.transfer.watchdog.stop()
 	defer x.transfer.watchdog.reset()
@@ -163,7 +163,7 @@ func (x *upstreamRequest) waitForRetry(w *queuedTransfer, requested time.Duratio
 	}
 }
 
-// endRetries frees what the transfer held while it waited, and counts it if it was refused.
+// endRetries frees the transfer's wait slot, and counts the transfer as delayed if it was refused.
 // Accepted says whether the archive processed the last attempt.
 func (x *upstreamRequest) endRetries(accepted bool) {
 	r := &x.retry

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// busyUntil is an archive that says for a while that it is busy, at the header of an upload.
+// busyUntil is an archive that responds with 503, without reading the body, until the time in end.
 func busyUntil(end *atomic.Int64, retryAfter string, refused *atomic.Int32) http.HandlerFunc {
 	return func(w http.ResponseWriter, req *http.Request) {
 		if time.Now().UnixNano() < end.Load() {
@@ -37,7 +37,7 @@ func TestBusy_AStreamOfStudiesLosesNone(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range int64(40) {
 			size := int64(1 << 20)
-			if i%10 == 9 { // more than is kept: from now on the archive is asked first
+			if i%10 == 9 { // This exceeds the replay buffer, so it depends on Expect.
 				size = 20 << 20
 			}
 			all.Go(func() {
@@ -102,7 +102,7 @@ func TestBusy_DistantRetryAfterDateCausesNoRetry(t *testing.T) {
 	})
 }
 
-// Who waits for another transfer, and then for a third one, has waited for both.
+// The time that a transfer spends queued behind others counts towards its limit of one minute.
 func TestBusy_TimeInTheQueueCountsTowardsTheLimit(t *testing.T) {
 	var end atomic.Int64
 	inVirtualTime(t, busyUntil(&end, "", new(atomic.Int32)), 0, func(t *testing.T, r *proxyFixture) {
@@ -165,7 +165,7 @@ func TestBusy_StalledResponseAfterARetryTimesOut(t *testing.T) {
 	})
 }
 
-// An archive that takes the upload of the one that tries is well enough for the others.
+// A retried upload that the archive takes minutes to store must not delay a query.
 func TestBusy_QueryDoesNotWaitForALongUpload(t *testing.T) {
 	var times atomic.Int32
 	archive := func(_ http.ResponseWriter, req *http.Request) {
@@ -195,7 +195,7 @@ func TestBusy_QueryDoesNotWaitForALongUpload(t *testing.T) {
 	})
 }
 
-// An archive may be full, and answer queries.
+// An archive that is full may still respond to queries.
 func TestBusy_SuccessfulQueriesDoNotEndAnUploadOutage(t *testing.T) {
 	inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
 		if req.Method == http.MethodPost {
@@ -216,7 +216,8 @@ func TestBusy_SuccessfulQueriesDoNotEndAnUploadOutage(t *testing.T) {
 	})
 }
 
-// noWaitLimit is the limit for a request that must not wait. It allows for the simulated network.
+// noWaitLimit is the time limit for a request that must not wait. It allows for the simulated
+// network.
 const noWaitLimit = 500 * time.Millisecond
 
 // switchableArchive reads each request completely, as nginx does. It then answers 503 while it is

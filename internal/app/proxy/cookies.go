@@ -8,9 +8,10 @@ import (
 	"strings"
 )
 
-// cookieNamespace are those of one archive. Browsers keep them by the name of a host, whatever
-// listens there: so the archive's own, by which a balancer finds the same machine again,
-// have a beginning here that tells them from all others, and only those go out.
+// cookieNamespace separates one archive's cookies from all others. A browser stores cookies by host
+// name, and so sends the proxy the cookies of every service on its host. The archive's cookies,
+// which a load balancer may need for sticky sessions, therefore get a prefix, and only cookies with
+// that prefix are forwarded.
 type cookieNamespace struct{ prefix string }
 
 func newCookieNamespace(u *Upstream) cookieNamespace {
@@ -18,8 +19,8 @@ func newCookieNamespace(u *Upstream) cookieNamespace {
 	return cookieNamespace{"orthanc-oauth-archive-" + hex.EncodeToString(sum[:6]) + "-"}
 }
 
-// addToRequest adds to a request's header those of the caller's cookies that the archive has
-// set, after the configured ones.
+// addToRequest appends the archive's cookies in the caller's header from to the outgoing header h,
+// without their prefix and after any configured cookies.
 func (c cookieNamespace) addToRequest(h, from http.Header) {
 	all := slices.Clip(h["Cookie"])
 	for _, line := range from["Cookie"] {
@@ -34,8 +35,8 @@ func (c cookieNamespace) addToRequest(h, from http.Header) {
 	}
 }
 
-// rewriteSetCookie returns the archive's Set-Cookie headers as the caller gets them. Its paths and
-// domains are not those of this host.
+// rewriteSetCookie returns the archive's Set-Cookie values as the caller gets them: with the
+// prefix, and without the archive's path and domain, which do not apply to this host.
 func (c cookieNamespace) rewriteSetCookie(set []string, secure bool) (renamed []string) {
 	for _, line := range set {
 		parts := strings.Split(line, ";")

@@ -2,19 +2,20 @@ package proxy
 
 import "time"
 
-// Day is what became of a server's uploads in the last 24 hours, by hour, this one last.
+// UploadsByHour counts a server's successful and failed uploads in each of the last 24 hours. The
+// current hour is last.
 type Day struct {
 	Sent   [24]int `json:"sent"`
 	Failed [24]int `json:"failed"`
 }
 
-// uploadWindow is a Day that goes on.
+// uploadWindow is a sliding window of hourly upload counts.
 type uploadWindow struct {
 	Day
-	lastHour int64 // the last one, since 1970
+	lastHour int64 // the hour of the last bucket, in hours since 1970
 }
 
-// advanceTo returns the counts, without what is too old by now.
+// advanceTo shifts the window so that its last bucket contains now, and returns the counts.
 func (d *uploadWindow) advanceTo(now time.Time) *Day {
 	hour := now.Unix() / 3600
 	if elapsed := min(hour-d.lastHour, int64(len(d.Sent))); elapsed > 0 {

@@ -1,14 +1,18 @@
-// Package proxy is the data path: a streaming reverse proxy that puts an access token
-// on DICOMweb requests.
+// Package proxy is the data path: a streaming reverse proxy that adds an access token to DICOMweb
+// requests.
 //
-// It forwards /{server}/rest to the server's base URL plus rest. It streams both ways
-// in constant memory, replays a request when the remote refuses the token, and holds
-// three lines: no caller leaves the server's base path with our token, the token goes
-// to that server's origin and nowhere else, and the caller's own credentials stop
-// here. What its servers answer says how they are doing: Proxy.Archive.
+// It forwards /{server}/rest to that server's base URL plus rest, streams both bodies in constant
+// memory, and replays a request if the archive rejects the token or is busy. It makes three
+// guarantees:
+//   - A caller cannot use the token outside the server's base path.
+//   - The token is sent only to that server's origin.
+//   - The caller's own credentials are not forwarded.
 //
-// It is a plain http.Handler. A refused token is the business of
-// tokens.Source.Exchange; what is the proxy's own is the body that can be sent again,
-// redirects, and what a caller may see of a refusal. It knows nothing of backends or
-// clusters: internal/app/node fills the fields.
+// Proxy is a plain http.Handler. tokens.Source.Exchange decides which token to try after a
+// rejection. This package provides the replayable body, follows redirects, and decides what a
+// caller may see of a rejection. It reports the outcome of each request to package transfers, and
+// knows nothing of backends or clusters: internal/app/node supplies the configuration.
+//
+// To follow a request, read serve.go, upstream_request.go, attempt.go and passthrough.go, and then
+// report.go.
 package proxy

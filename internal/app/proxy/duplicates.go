@@ -13,11 +13,11 @@ import (
 const maxRewrittenResponse = 8 << 20
 
 // CountDuplicatesAsStored rewrites the response to an upload that an earlier attempt may have
-// stored. If the archive reports only duplicates as failures, they are listed as stored
-// instead, because Orthanc would consider them lost. It returns the part of the new response
-// body that it has read.
+// stored. If the archive reports only duplicates as failures, they are listed as stored instead,
+// because Orthanc would consider them lost. It returns the part of the new response body that it
+// has read.
 func CountDuplicatesAsStored(resp *http.Response) []byte {
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxRewrittenResponse)) // the error comes again
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxRewrittenResponse)) // The next read of the body returns the error again.
 	result := new(StoreResult)
 	result.Feed(body)
 	var dataset map[string]map[string]json.RawMessage // the DICOM JSON model (PS3.18, F.2)

@@ -18,19 +18,19 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// slowReadConn is a connection whose reader gets its turn late, as on a busy machine.
+// slowReadConn is a connection whose reader is scheduled late, as on a busy machine.
 type slowReadConn struct{ net.Conn }
 
 func (s slowReadConn) Read(p []byte) (int, error) {
 	n, err := s.Conn.Read(p)
 	if n > 0 {
-		time.Sleep(time.Second) // of the bubble's time
+		time.Sleep(time.Second) // virtual time
 	}
 	return n, err
 }
 
-// respondEarlyAndClose answers at the header and closes the connection with most of the upload unread,
-// so that writing fails. It takes uploads with the second token.
+// respondEarlyAndClose responds after the request header and closes the connection with most of the
+// upload unread, so that the proxy's writes fail. It accepts uploads with the second token.
 func respondEarlyAndClose(t *testing.T, answer string) http.HandlerFunc {
 	return func(w http.ResponseWriter, req *http.Request) {
 		if req.Header.Get("Authorization") == "Bearer token-2" {
@@ -45,13 +45,14 @@ func respondEarlyAndClose(t *testing.T, answer string) http.HandlerFunc {
 	}
 }
 
-// withEarlyClosingArchive runs f with a proxy that is starved, and a hasty archive.
+// withEarlyClosingArchive runs f in virtual time, with a proxy that reads through slowReadConn and
+// an archive that uses respondEarlyAndClose.
 func withEarlyClosingArchive(t *testing.T, secure bool, answer string, f func(t *testing.T, r *proxyFixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		env := fixtureEnv{host: memnet.New(1).Host("10.0.0.1")}
 		r := newFixtureOn(t, env, respondWith(http.StatusTeapot), nil)
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // readers end late as well
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // The slow readers also finish late.
 		archive := httptest.NewUnstartedServer(respondEarlyAndClose(t, answer))
 		must(t, archive.Listener.Close())
 		var err error
@@ -75,7 +76,7 @@ func withEarlyClosingArchive(t *testing.T, secure bool, answer string, f func(t 
 	})
 }
 
-// testing.md, 33c.
+// The 401 must win over the write error, however late it is read (testing.md, 33c).
 func TestEarlyResponse_RejectionIsReadLateAndTheUploadIsReplayed(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		withEarlyClosingArchive(t, secure, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n", func(t *testing.T, r *proxyFixture) {
@@ -103,11 +104,11 @@ func TestEarlyResponse_ArrivesComplete(t *testing.T) {
 	}
 }
 
-// A first 413 may be about a question that was not asked; see exchange.otherwise. Too much
-// of this upload has gone by to ask it.
+// A first 413 can cause a retry with Expect; see shouldRetryWithOtherExpect. This upload is too far
+// along for a retry, so the 413 is forwarded.
 func TestEarlyResponse_ArrivesCompleteWhileTheUploadContinues(t *testing.T) {
 	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
-		io.CopyN(io.Discard, req.Body, 12<<20) // the answer tells
+		io.CopyN(io.Discard, req.Body, 12<<20) // The response reveals a failed read.
 		control := http.NewResponseController(w)
 		must(t, control.EnableFullDuplex())
 		w.WriteHeader(http.StatusRequestEntityTooLarge)
@@ -121,7 +122,8 @@ func TestEarlyResponse_ArrivesCompleteWhileTheUploadContinues(t *testing.T) {
 	wantEqual(t, "text", text, "too much")
 }
 
-// Nobody reads any more when TLS says farewell, and net/http holds locks.
+// When TLS sends close_notify, no response is read any more and net/http holds locks, so a failed
+// write must return at once.
 func TestEarlyResponse_FailedTLSCloseNotifyDoesNotLinger(t *testing.T) {
 	archive, _ := newTLSArchive(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// send sends a caller's request with a token, and again with a newer one where the remote
-// refuses it. What the caller must not see (3xx, 401, 403, 407) is an error. Early gets the
-// interim answers.
+// send sends a caller's request to the archive with a token, and retries with another token if the
+// archive rejects it. Responses that the caller must not see (3xx, 401, 403, 407) are returned as
+// errors. Interim (1xx) responses go to interim.
 func (u *upstream) send(ctx context.Context, r *http.Request, t *transfer, interim *interimRelay) (*http.Response, error) {
 	u.recycleConnections()
 	x := &upstreamRequest{up: u, transfer: t, secrets: u.headerSecrets(), overload: newOverloadWatch(u.proxy.waits)}
@@ -25,8 +25,8 @@ func (u *upstream) send(ctx context.Context, r *http.Request, t *transfer, inter
 	trace := &httptrace.ClientTrace{GotConn: x.gotConn, Got1xxResponse: interim.relay}
 	x.req = r.WithContext(httptrace.WithClientTrace(ctx, trace))
 	x.req.URL, x.req.Host, x.req.Close = t.target, u.URL.Host, false
-	// A caller's trailers end here. net/http adds to them while the body is read, which an
-	// earlier attempt may still be doing; and some servers take them for headers.
+	// The caller's trailers are dropped. net/http modifies them while the body is read, which an
+	// earlier attempt may still be doing, and some servers treat them as headers.
 	x.req.Trailer = nil
 	x.transfer.endpoint = "dicomweb"
 	if r.ContentLength != 0 && r.Body != nil {
@@ -36,7 +36,7 @@ func (u *upstream) send(ctx context.Context, r *http.Request, t *transfer, inter
 		x.body = u.proxy.newReplayBuffer(r.Body, x.transfer)
 		x.transfer.upload = x.body
 	}
-	x.transfer.watchdog.reset() // only now: it looks at the upload
+	x.transfer.watchdog.reset() // Start it only now, because its callback reads t.upload.
 	resp, err := x.run(ctx)
 	if err != nil {
 		return nil, x.explainSendError(err)
@@ -60,12 +60,12 @@ func (u *upstream) send(ctx context.Context, r *http.Request, t *transfer, inter
 	return resp, nil
 }
 
-// watchedBody is a response body. Only waiting for the remote counts: a caller that
-// reads slowly has all the time it wants.
+// watchedBody wraps the archive's response body to count and inspect its bytes. The idle watchdog
+// runs only during a read from the archive, so a caller that reads slowly is never timed out.
 type watchedBody struct {
 	io.ReadCloser
 	transfer *transfer
-	ctx      context.Context //nolint:containedctx // of the request, whose end explains an error
+	ctx      context.Context //nolint:containedctx // its cancellation cause explains a read error
 }
 
 // Read implements io.Reader.
@@ -79,11 +79,13 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 		b.transfer.storeResult.Feed(p[:n])
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		b.transfer.bodyFailure = b.transfer.incompleteResponseProblem(b.ctx, err) // it ended too early
+		b.transfer.bodyFailure = b.transfer.incompleteResponseProblem(b.ctx, err) // The body was cut off.
 	}
 	return n, err
 }
 
+// run sends the request with all its retries, counts the result of a replay, and returns the final
+// response.
 func (x *upstreamRequest) run(ctx context.Context) (*http.Response, error) {
 	resp, out, err := x.sendUntilNotBusy(ctx)
 	switch {
@@ -125,8 +127,8 @@ func (x *upstreamRequest) sendUntilNotBusy(ctx context.Context) (*http.Response,
 	}
 }
 
-// handleRejection ends an answer that refuses the token and could not be helped, and
-// explains it. The request gets the cause where that is the identity provider's.
+// handleRejection consumes a response that rejects the token for good, and explains it. If no other
+// token could be obtained from the identity provider, it returns that problem instead.
 func (x *upstreamRequest) handleRejection(ctx context.Context, resp *http.Response, out tokens.Outcome) *problem.Trouble {
 	f := x.rejectionProblem(resp)
 	switch {
@@ -152,7 +154,7 @@ func (x *upstreamRequest) Send(token tokens.Token) (*http.Response, error) {
 	return x.sendAttempt(token, x.nextBody)
 }
 
-// sendAttempt sends one attempt and follows redirects where that can be done.
+// sendAttempt sends the request with one token, and follows redirects if that is safe.
 func (x *upstreamRequest) sendAttempt(token tokens.Token, body io.ReadCloser) (*http.Response, error) {
 	req := x.newAttempt(token, body)
 	for hop := 1; ; hop++ {
@@ -179,7 +181,8 @@ func (x *upstreamRequest) sendAttempt(token tokens.Token, body io.ReadCloser) (*
 	}
 }
 
-// checkFinalResponse hands a final answer to the caller, or the error that stands for it.
+// checkFinalResponse returns resp if it may be forwarded to the caller. Otherwise it closes resp
+// and returns the error that replaces it.
 func (x *upstreamRequest) checkFinalResponse(resp *http.Response) (*http.Response, error) {
 	instances, known := x.transfer.instancesSent()
 	switch status := resp.StatusCode; {
@@ -200,12 +203,13 @@ func (x *upstreamRequest) checkFinalResponse(resp *http.Response) (*http.Respons
 	return resp, nil
 }
 
-// hintEmptyUpload is about orthanc-dicomweb 1.7: a job that failed, and is resubmitted, goes on
-// after its last instance. Archives answer 200 to that, and Orthanc calls it a success.
+// hintEmptyUpload covers a bug in orthanc-dicomweb 1.7: a failed job that is resubmitted resumes
+// after its last instance, and so sends none. Archives respond with 200, and Orthanc reports a
+// success.
 const hintEmptyUpload = "send the study again instead of retrying Orthanc's job: a job that is retried sends nothing"
 
-// explainSendError tells a broken upload of the caller's from a broken Remote: the
-// transport reports both in the same way.
+// explainSendError converts an error of run into a problem. It distinguishes a caller that broke
+// off its upload from a failure of the archive, because the transport reports both in the same way.
 func (x *upstreamRequest) explainSendError(err error) *problem.Trouble {
 	ctx := x.req.Context()
 	if aborted, ok := errors.AsType[*problem.Trouble](context.Cause(ctx)); ok {

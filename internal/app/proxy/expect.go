@@ -9,18 +9,20 @@ import (
 )
 
 const (
-	// expectContinueTimeout is how long an upload waits for its server to say that it wants it.
+	// expectContinueTimeout is how long an upload waits for "100 Continue" before it is sent
+	// anyway.
 	expectContinueTimeout = 300 * time.Millisecond
-	// skipExpectPeriod is for how long a server that has let one wait is not asked again. That is
-	// short, as a guard that first asks the provider about a new token does so too.
+	// skipExpectPeriod is how long Expect is omitted after an archive has ignored it. The period is
+	// short, because a gateway that first validates a new token with the identity provider also
+	// misses the timeout.
 	skipExpectPeriod = 10 * time.Minute
 )
 
-// upstreamQuirks is what is known of how a server treats requests. It outlives a changed
-// configuration of the way to it.
+// upstreamQuirks holds the observed behaviour of an archive. It survives a reload
+// unless the URL changes.
 type upstreamQuirks struct {
-	needsExpect     atomic.Bool  // it has refused an upload in a way that asking first would have spared
-	skipExpectUntil atomic.Int64 // until then it is not asked: Unix time in ns
+	needsExpect     atomic.Bool  // the archive has refused an upload in a way that Expect would have made harmless
+	skipExpectUntil atomic.Int64 // Unix time in ns; see skipExpectPeriod
 
 	uploads, queries busyState
 }
@@ -33,10 +35,10 @@ func (quirks *upstreamQuirks) suspendExpect() {
 	quirks.skipExpectUntil.Store(time.Now().Add(skipExpectPeriod).UnixNano())
 }
 
-// setExpectHeader lets the server say that it wants an upload before it gets a byte of it
-// (RFC 9110, 10.1.1), where one that it refuses later could not be sent again. That
-// takes a round trip. An upload of unknown length is small as a rule, so it takes it
-// only where that has been missed.
+// setExpectHeader adds "Expect: 100-continue" (RFC 9110, 10.1.1) to an upload that is too large for
+// the replay buffer, so that the archive can reject it before any of it is sent. This costs a round
+// trip. Uploads of unknown length are usually small, so they get the header only once needsExpect
+// is set.
 func (x *upstreamRequest) setExpectHeader(req *http.Request) {
 	quirks := x.up.quirks
 	req.Header.Del("Expect")
@@ -45,7 +47,8 @@ func (x *upstreamRequest) setExpectHeader(req *http.Request) {
 	}
 }
 
-// traceExpectResponse returns a request whose server's first word is heard, if it is asked first.
+// traceExpectResponse adds a trace that observes the archive's reaction to Expect, if req has that
+// header.
 func (x *upstreamRequest) traceExpectResponse(req *http.Request) *http.Request {
 	x.respondedEarly.Store(false)
 	if !hasExpectHeader(req) {
@@ -59,8 +62,8 @@ func (x *upstreamRequest) traceExpectResponse(req *http.Request) *http.Request {
 
 func hasExpectHeader(req *http.Request) bool { return req.Header.Get("Expect") != "" }
 
-// onFirstResponseByte notes whether the first word of a server that was asked came before the upload
-// began.
+// onFirstResponseByte records whether the archive reacted to Expect before the upload began. If it
+// did not, Expect is suspended.
 func (x *upstreamRequest) onFirstResponseByte() {
 	if x.body.attemptNotStarted() {
 		x.respondedEarly.Store(true)
@@ -70,10 +73,10 @@ func (x *upstreamRequest) onFirstResponseByte() {
 	x.up.quirks.suspendExpect()
 }
 
-// shouldRetryWithOtherExpect reports whether an upload is to be sent once more, because the server
-// does not take the question, or wants it. A server that asks for a certificate by
-// renegotiation has to keep what it was sent before, and takes no more than 128 KiB
-// of that (Apache's SSLRenegBufferSize).
+// shouldRetryWithOtherExpect reports whether an upload should be resent with the Expect header
+// removed or added. A 417 means that the archive does not support the header. A first 413 may mean
+// that it needs the header: a server that requests a client certificate by renegotiation must
+// buffer the body, and accepts at most 128 KiB (Apache's SSLRenegBufferSize).
 func (x *upstreamRequest) shouldRetryWithOtherExpect(req *http.Request, resp *http.Response) bool {
 	quirks := x.up.quirks
 	switch {

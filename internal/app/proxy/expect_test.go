@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// largeUploadSize is more than is kept of an upload.
+// largeUploadSize exceeds the replay buffer.
 const largeUploadSize = 39 << 20
 
-// uploadLarge sends an upload, of unknown length as Orthanc does or not, and returns how it
-// was answered and after how long.
+// uploadLarge sends a large upload, and returns the status and the duration. Unless known is set,
+// the upload has no Content-Length, like Orthanc's.
 func (r *proxyFixture) uploadLarge(known bool) (status int, took time.Duration) {
 	r.t.Helper()
 	body := newPatternReader(largeUploadSize)
@@ -29,7 +29,7 @@ func (r *proxyFixture) uploadLarge(known bool) (status int, took time.Duration) 
 	return resp.StatusCode, took
 }
 
-// startApacheGateway is an Apache that lets one token through to the archive.
+// startApacheGateway starts an Apache that forwards only requests with this token to the archive.
 func startApacheGateway(r *proxyFixture, token string) (url string) {
 	r.t.Helper()
 	return "http://" + startApache(r.t, `
@@ -47,12 +47,12 @@ SetEnvIf Authorization "^Bearer `+token+`$" taken
 </Location>`, "setenvif", "authn_core", "authn_file", "auth_basic", "authz_user", "proxy", "proxy_http")
 }
 
-// Apache reads a whole body before it says 401, unless it is asked first.
+// Apache reads the whole body before it responds with 401, unless the request has an Expect header.
 func TestExpect_ApacheRejectsBeforeTheFirstByte(t *testing.T) {
 	for _, known := range []bool{true, false} {
 		r := newFixture(t, echoSizeAndChecksum)
 		r.setUpstream(startApacheGateway(r, "token-2"), TransportConfig{})
-		r.quirks().needsExpect.Store(!known) // as the test below has it
+		r.quirks().needsExpect.Store(!known) // The next test shows how the proxy learns this.
 		status, _ := r.uploadLarge(known)
 		wantEqual(t, "status", status, http.StatusOK)
 		r.waitForMetric(1, "replays_total", "pacs", "accepted")
@@ -71,13 +71,14 @@ func TestExpect_IsEnabledAfterAnUnrepeatableUploadWasRejected(t *testing.T) {
 
 func (r *proxyFixture) quirks() *upstreamQuirks { return (*r.proxy.upstreams.Load())["pacs"].quirks }
 
-// ignoreExpect stores uploads and never says a word before their end.
+// ignoreExpect stores uploads without sending "100 Continue". It counts the requests with Expect in
+// asked.
 func ignoreExpect(t *testing.T, asked *int) http.HandlerFunc {
 	return func(w http.ResponseWriter, req *http.Request) {
 		if req.Header.Get("Expect") != "" {
 			*asked++
 		}
-		conn, buf, err := http.NewResponseController(w).Hijack() // net/http would say 100 for it
+		conn, buf, err := http.NewResponseController(w).Hijack() // Otherwise net/http would send the 100.
 		must(t, err)
 		defer conn.Close()
 		sum := newChecksum()

@@ -7,19 +7,20 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
+// archiveProblem returns a problem that is attributed to the archive.
 func archiveProblem(cause, advice string) *problem.Trouble {
 	return &problem.Trouble{Half: problem.Archive, Cause: cause, Do: []string{advice}}
 }
 
-// studyProblem is because for what the next study may not meet.
+// studyProblem is like archiveProblem, for a problem that the next study may not have.
 func studyProblem(cause, advice string) *problem.Trouble {
 	t := archiveProblem(cause, advice)
 	t.OfImages = true
 	return t
 }
 
-// problemsByStatus is a constant: what it means that an archive answers so, and what helps. Its
-// answer has gone to the caller as it was.
+// problemsByStatus explains the statuses of responses that are forwarded to the caller unchanged.
+// The table is read-only.
 var problemsByStatus = map[int]*problem.Trouble{
 	http.StatusAccepted: studyProblem(
 		"the archive stored only some of the instances, or changed them",
@@ -85,8 +86,8 @@ var problemsByStatus = map[int]*problem.Trouble{
 
 const hintDuplicate = "see its log for the instance; if the archive has the right one, nothing is missing"
 
-// problemsByFailureReason is a constant: why an archive has not stored an instance, by the first and the
-// last number that say so (PS3.18, I.2.2; PS3.4, B.2.3; PS3.7, annex C).
+// problemsByFailureReason explains why an archive has not stored an instance, by inclusive ranges
+// of DICOM failure reasons (PS3.18, I.2.2; PS3.4, B.2.3; PS3.7, annex C). The table is read-only.
 var problemsByFailureReason = []struct {
 	from, to int
 	*problem.Trouble
@@ -102,8 +103,8 @@ var problemsByFailureReason = []struct {
 	{0x0124, 0x0124, archiveProblem("the client may not store it", "give the client the permission at the archive")},
 }
 
-// explainStoreResult returns what the archive's word about the instances of an upload means, and the
-// phrase beside it, if there is one.
+// explainStoreResult explains a STOW response with failed or unconfirmed instances. If detail is
+// not nil, it is used instead of the explanation of the failure reason.
 func explainStoreResult(v *StoreResult, detail *problem.Trouble) *problem.Trouble {
 	sent := v.Stored + v.Failed + v.Unconfirmed
 	if v.Failed == 0 {

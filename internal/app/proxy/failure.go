@@ -14,17 +14,18 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// Causes with which a transfer's context is cancelled.
+// The causes with which a transfer's context is cancelled.
 var (
 	errClosing        = errors.New("the proxy is shutting down")
 	errCallerStalled  = errors.New("no byte moved for too long")
 	errArchiveStalled = errors.New("the server moved no byte for too long")
 	errNoResponse     = errors.New("the server did not begin to answer")
 	errServerTimeout  = errors.New("the server's Timeout is over")
-	errProbeTimeout   = errors.New("no answer within 10 s") // of a Probe
+	errProbeTimeout   = errors.New("no answer within 10 s") // see probeTimeout
 )
 
-// tokenProblem is what an error of package tokens means for a request.
+// tokenProblem converts an error of package tokens into a problem. A cancellation of ctx takes
+// precedence.
 func tokenProblem(ctx context.Context, server string, err error) *problem.Trouble {
 	if f := cancellationProblem(ctx); f != nil {
 		return f
@@ -32,7 +33,8 @@ func tokenProblem(ctx context.Context, server string, err error) *problem.Troubl
 	return problem.NoToken(server, err)
 }
 
-// sendProblem is what an error on the way to the remote means.
+// sendProblem converts an error from sending a request into a problem. A cancellation of ctx takes
+// precedence.
 func sendProblem(ctx context.Context, err error) *problem.Trouble {
 	if f := cancellationProblem(ctx); f != nil {
 		return f
@@ -71,7 +73,7 @@ func networkProblem(err error) *problem.Trouble {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		f.Cause = "the archive is down, or Url has a wrong port: the connection was refused"
 	}
-	if cause, advice := netutil.Trouble(err, "Url"); cause != "" && len(f.Do) == 0 { // else it is the proxy's name
+	if cause, advice := netutil.Trouble(err, "Url"); cause != "" && len(f.Do) == 0 { // If advice exists already, the name that failed is the HTTP proxy's.
 		f.Cause, f.Do = cause, []string{advice}
 	}
 	return f
@@ -83,8 +85,9 @@ func timeoutProblem(message string, err error) *problem.Trouble {
 
 const textInvalidHTTP = "the answer is not HTTP, or breaks its rules"
 
-// incompleteResponseProblem is what an error means after which there is no whole answer. An archive whose
-// answer cannot be read may have done what it was asked.
+// incompleteResponseProblem is like sendProblem, for an error that left the transfer without a
+// complete response. If the response to a complete upload is malformed, the problem warns that the
+// archive may have stored the images.
 func (t *transfer) incompleteResponseProblem(ctx context.Context, err error) *problem.Trouble {
 	f := sendProblem(ctx, err)
 	if u, ok := errors.AsType[*redactedError](f.Err); ok && u.text == textInvalidHTTP && t.upload != nil && t.upload.sourceExhausted() {
@@ -94,7 +97,7 @@ func (t *transfer) incompleteResponseProblem(ctx context.Context, err error) *pr
 	return f
 }
 
-// redactedError is a cause behind a text that may be shown.
+// redactedError replaces the text of an error with a text that is safe to show.
 type redactedError struct {
 	text  string
 	cause error
@@ -103,12 +106,13 @@ type redactedError struct {
 // Error implements error.
 func (u *redactedError) Error() string { return u.text }
 
-// Unwrap returns the cause, to be compared and not to be shown.
+// Unwrap returns the original error, for errors.Is. It must not be shown.
 func (u *redactedError) Unwrap() error { return u.cause }
 
-// redactTransportError says why a connection gave no answer. net/http quotes what is no HTTP,
-// and that may be the token, or a patient. Of an upload it reports that it wrote into a
-// connection which it had closed itself, for whatever the server did.
+// redactTransportError replaces two kinds of errors from net/http. The error for a malformed
+// response quotes that response, which may contain the token or patient data. The error for an
+// interrupted upload often reports a write to a connection that net/http itself has closed, which
+// hides what the server did.
 func redactTransportError(err error) error {
 	switch text := err.Error(); {
 	case strings.Contains(text, `"`), strings.Contains(text, "malformed"), strings.Contains(text, "chunk"):
@@ -119,7 +123,7 @@ func redactTransportError(err error) error {
 	return err
 }
 
-// cancellationProblem says why ctx ended, or nil while it has not.
+// cancellationProblem explains why ctx was cancelled. It returns nil if ctx is still active.
 func cancellationProblem(ctx context.Context) *problem.Trouble {
 	cause := context.Cause(ctx)
 	if cause == nil {
@@ -142,7 +146,7 @@ func cancellationProblem(ctx context.Context) *problem.Trouble {
 		stalled.Say("the archive stopped in the middle of the transfer", "see whether the archive hangs, or a firewall or proxy in between drops long transfers")
 		return stalled
 	case errors.Is(cause, errCallerStalled):
-		stalled.Half = "" // it may be the caller
+		stalled.Half = "" // The archive is not at fault if the caller has stalled.
 		return stalled
 	default:
 		return problem.ClientGone(cause)

@@ -58,7 +58,7 @@ func TestArchive_407Becomes502(t *testing.T) {
 func TestArchive_OtherErrorsAreForwardedUnchanged(t *testing.T) {
 	for _, code := range []int{400, 404, 409, 429, 500, 503} {
 		r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Retry-After", "3600") // for which nobody waits
+			w.Header().Set("Retry-After", "3600") // too long to wait for
 			http.Error(w, "the remote's own words", code)
 		})
 		resp, body := r.get("/pacs/studies")
@@ -91,7 +91,7 @@ func TestArchive_NoResponseIsNET001(t *testing.T) {
 }
 
 func TestIdle_ArchiveThatStopsReadingIsNET001(t *testing.T) {
-	neverReads := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * time.Minute) } // of the bubble's time
+	neverReads := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * time.Minute) } // virtual time
 	inVirtualTime(t, neverReads, time.Minute, func(t *testing.T, r *proxyFixture) {
 		resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(64<<20))))
 		wantEqual(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
@@ -101,7 +101,8 @@ func TestIdle_ArchiveThatStopsReadingIsNET001(t *testing.T) {
 	})
 }
 
-// wantLastFailure checks the newest failure.
+// wantLastFailure checks the failing side and the beginning of the cause of the most recent
+// failure.
 func (r *proxyFixture) wantLastFailure(side, cause string) {
 	r.t.Helper()
 	f := r.proxy.Record("pacs").Last
@@ -122,8 +123,8 @@ func TestIdle_CallerThatStopsSendingIsNotTheArchivesFault(t *testing.T) {
 	})
 }
 
-// Orthanc says nothing but "Timeout was reached", and while an upload stands still nobody
-// notices that it has gone.
+// Orthanc itself reports only "Timeout was reached", and during a stalled upload the proxy cannot
+// notice that Orthanc has disconnected.
 func TestTimeout_IsReportedBeforeTheCallerGivesUp(t *testing.T) {
 	neverReads := func(http.ResponseWriter, *http.Request) { time.Sleep(time.Minute) }
 	for _, size := range []int64{10, 64 << 20} {
@@ -158,8 +159,8 @@ func TestIdle_StalledResponseIsCutOff(t *testing.T) {
 	})
 }
 
-// An archive may index what it has got, or ask a tape robot, for as long as the operator's
-// Timeout allows.
+// An archive may index an upload, or wait for a tape robot, for as long as the configured Timeout
+// allows.
 func TestIdle_TheOperatorsTimeoutIsTheOnlyLimit(t *testing.T) {
 	slowArchive := func(w http.ResponseWriter, req *http.Request) {
 		n, _ := io.Copy(io.Discard, req.Body)
@@ -189,15 +190,15 @@ func TestUpload_ThatBreaksOffIsTheCallersFault(t *testing.T) {
 	if !strings.HasPrefix(string(answer), "HTTP/1.1 400") {
 		t.Errorf("got %q, want 400", answer)
 	}
-	wantEqual(t, "granted", r.idp.grantCount(), 1) // nobody complained
+	wantEqual(t, "granted", r.idp.grantCount(), 1) // No replacement was requested.
 }
 
-// net/http would not write an answer while the caller's next bytes are awaited.
+// By default, net/http would not write a response while it waits for the caller's next bytes.
 func TestUpload_StalledCallerGetsAnEarlyResponseAndDoesNotBlockClose(t *testing.T) {
 	r := newFixture(t, respondWith(http.StatusNotFound))
 	in, out := io.Pipe()
 	defer out.Close()
-	go io.Copy(out, newPatternReader(1<<20)) // and never the end
+	go io.Copy(out, newPatternReader(1<<20)) // The body never ends.
 	resp, _ := r.do(r.newRequest(http.MethodPost, "/pacs/studies", in))
 	wantEqual(t, "status", resp.StatusCode, http.StatusNotFound)
 	must(t, r.proxy.Close(t.Context()))
@@ -212,6 +213,7 @@ func newTLSArchive(t *testing.T) (*httptest.Server, string) {
 	return s, file
 }
 
+// setUpstream points the server "pacs" at another URL, with a new transport.
 func (r *proxyFixture) setUpstream(raw string, tc TransportConfig) {
 	r.t.Helper()
 	u, err := url.Parse(raw)
@@ -269,7 +271,8 @@ func TestTransport_RefusesUnusableFiles(t *testing.T) {
 	}
 }
 
-// What libcurl takes works, and what it cannot read fails each request only.
+// Proxy settings that libcurl accepts must work. An invalid setting fails each request, but not
+// NewTransport.
 func TestTransport_ReadsTheProxyAsLibcurl(t *testing.T) {
 	t.Setenv("http_proxy", "")
 	for proxy, want := range map[string]string{`DOMAIN\svc:100%@`: `DOMAIN\svc:100%`, "http://svc:p@ss%40:%@": "svc:p@ss@:%"} {
@@ -321,8 +324,8 @@ func TestTransport_UsesOrthancsProxyAndSparesLoopback(t *testing.T) {
 	}
 }
 
-// A server that closes with unread bytes makes writes fail while its 401 is
-// already there to be read.
+// A server that closes a connection with unread bytes makes the proxy's writes fail, although its
+// 401 can already be read.
 func TestTransport_ResponseBeforeAConnectionResetIsRead(t *testing.T) {
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -336,7 +339,7 @@ func TestTransport_ResponseBeforeAConnectionResetIsRead(t *testing.T) {
 			}
 			io.ReadFull(c, make([]byte, 4096))
 			io.WriteString(c, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n")
-			c.Close() // with bytes unread: a reset follows
+			c.Close() // The unread bytes cause a TCP reset.
 		}
 	}()
 	r := newFixture(t, respondWith(200))
@@ -406,10 +409,10 @@ func TestResponse_MissingContentTypeIsNotGuessed(t *testing.T) {
 	}
 }
 
-// Nobody gets these answers, and nobody would wait for the rest of them.
+// These responses are not forwarded, so the proxy must not wait for the rest of their bodies.
 func TestResponse_DiscardedBodyThatStallsDoesNotBlock(t *testing.T) {
 	for _, code := range []int{http.StatusTemporaryRedirect, http.StatusUnauthorized} {
-		for _, method := range []string{http.MethodGet, http.MethodDelete} { // of either transport
+		for _, method := range []string{http.MethodGet, http.MethodDelete} {
 			stalls := func(w http.ResponseWriter, req *http.Request) {
 				if req.URL.Path == "/dicom-web/moved" || req.Header.Get("Authorization") == "Bearer token-2" {
 					return

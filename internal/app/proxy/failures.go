@@ -13,46 +13,47 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
-// MaxFailures is how many failures of a server are remembered: those of a routing
-// rule's last burst, in 64 KiB at most.
+// MaxFailures is how many failures are kept for each server. That covers the last burst of a
+// routing rule, in at most 64 KiB.
 const MaxFailures = 64
 
-// maxTextBytes bounds a text of a remembered failure, in bytes. What is said for a log is
-// shorter, but for the names in it.
+// maxTextBytes limits each text of a stored failure. The product's own messages are shorter, unless
+// they contain very long names.
 const maxTextBytes = 600
 
-// Failure is a transfer that did not succeed, as an operator sees it later. It names no
-// patient: neither path nor query is kept, nor any UID.
+// Failure describes a failed transfer for operators. It identifies no patient: the path, the query
+// and UIDs are not stored. The only exception is ArchiveText.
 type Failure struct {
-	Time      time.Time `json:"time"` // of its end
+	Time      time.Time `json:"time"` // when the transfer ended
 	Server    string    `json:"server"`
 	Operation string    `json:"operation"`        // "STOW", "QIDO", "WADO", "DELETE", "UPS" or "other"
-	Request   string    `json:"request_id"`       // as in the log
-	Job       string    `json:"job_id,omitempty"` // Orthanc's, where it is known; a moment after the failure
-	Unsent    bool      `json:"unsent,omitempty"` // and what that was to send has not arrived since
+	Request   string    `json:"request_id"`       // the same ID as in the log
+	Job       string    `json:"job_id,omitempty"` // Orthanc's job, if known; set shortly after the failure
+	Unsent    bool      `json:"unsent,omitempty"` // the job's studies have not been delivered since
 
-	Cause  string `json:"cause"`            // in one sentence
-	Do     string `json:"do,omitempty"`     // about it
-	Half   string `json:"half,omitempty"`   // that failed: "token", "archive" or "caller"; "" for a fault of ours
-	Detail string `json:"detail,omitempty"` // what the log has, with the words of the provider
-	Said   string `json:"said,omitempty"`   // by the archive, which may name a patient; see Config.Private
+	Cause  string `json:"cause"`            // the cause, in one sentence
+	Do     string `json:"do,omitempty"`     // advice for the operator
+	Half   string `json:"half,omitempty"`   // the failing side: "token", "archive" or "caller"; "" for an internal error
+	Detail string `json:"detail,omitempty"` // the logged error, including the identity provider's message
+	Said   string `json:"said,omitempty"`   // the archive's text, which may name a patient; see proxy.Config.Private
 
-	OfImages bool `json:"-"` // it is about what was sent: the next study may well arrive
+	OfImages bool `json:"-"` // the images caused the failure, so the next study may succeed
 
-	ErrorCode    string `json:"error_code,omitempty"`    // absent where the archive's own answer was passed on
-	HTTPStatus   int    `json:"http_status"`             // that the caller got
-	RemoteStatus int    `json:"remote_status,omitempty"` // the archive's own
+	ErrorCode    string `json:"error_code,omitempty"`    // empty if the archive's own response was forwarded
+	HTTPStatus   int    `json:"http_status"`             // the status that the caller received
+	RemoteStatus int    `json:"remote_status,omitempty"` // the status that the archive sent
 
-	Size     int64 `json:"size_bytes,omitempty"` // of the upload, where the caller said it
-	Sent     int64 `json:"sent_bytes"`           // of it, when it failed
-	Received int64 `json:"received_bytes"`       // of the answer
+	Size     int64 `json:"size_bytes,omitempty"` // the upload's Content-Length, if it had one
+	Sent     int64 `json:"sent_bytes"`           // bytes uploaded before the failure
+	Received int64 `json:"received_bytes"`       // bytes of the response
 	Millis   int64 `json:"duration_ms"`
 }
 
-// failureLog are the last ones of one server. They outlive a changed configuration.
+// failureLog holds the most recent failures and the upload statistics of one server. It survives a
+// reload.
 type failureLog struct {
 	mu      sync.Mutex
-	ring    []Failure // a ring once it is full; the oldest is at total % MaxFailures
+	ring    []Failure // once it is full, the oldest entry is at total % MaxFailures
 	total   int64
 	uploads uploadWindow
 }
@@ -71,14 +72,14 @@ func (f *failureLog) add(failure Failure) {
 	}
 }
 
-// countStoredUpload notes that an upload has succeeded.
+// countStoredUpload counts a successful upload.
 func (f *failureLog) countStoredUpload() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.uploads.advanceTo(time.Now()).Sent[23]++
 }
 
-// setJob adds the job to a failure that is still remembered.
+// setJob sets the job ID of a failure, if the failure is still in the log.
 func (f *failureLog) setJob(failure Failure, job string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -89,23 +90,25 @@ func (f *failureLog) setJob(failure Failure, job string) {
 	}
 }
 
+// list returns a copy of the stored failures, in no particular order, and the number of all
+// failures.
 func (f *failureLog) list() ([]Failure, int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.ring), f.total
 }
 
-// Record is what the requests to a server have come to.
+// Record is a snapshot of the outcomes of the requests to one server.
 type Record struct {
 	Archive ArchiveStatus
-	NoToken *problem.Trouble // why the last request had no token that the archive takes
-	Served  time.Time        // when a transfer last succeeded; zero for never
-	Sent    time.Time        // and that was an upload
-	Last    *Failure         // the newest
+	NoToken *problem.Trouble // set if the last request failed for lack of a usable token
+	Served  time.Time        // when a transfer last succeeded; zero if none has
+	Sent    time.Time        // when an upload last succeeded; zero if none has
+	Last    *Failure         // the most recent failure, or nil
 	Day     Day
 }
 
-// Record returns that of a server: nothing where it is not configured.
+// Record returns the current record of a server. For an unknown server, the record is empty.
 func (p *Proxy) Record(name string) (r Record) {
 	up := (*p.upstreams.Load())[name]
 	if up == nil {
@@ -124,9 +127,9 @@ func (p *Proxy) Record(name string) (r Record) {
 	return r
 }
 
-// Failures returns the remembered failures of a server, or of all where the name is "",
-// newest first, and how many there have been since the start, by server. It returns
-// false where no such server is configured.
+// Failures returns the stored failures of a server, newest first, and the number of failures since
+// the start by server name. An empty name selects all servers. The last result is false if the
+// server is not configured.
 func (p *Proxy) Failures(server string) (last []Failure, total map[string]int64, ok bool) {
 	total = map[string]int64{}
 	for name, up := range *p.upstreams.Load() {
@@ -141,12 +144,12 @@ func (p *Proxy) Failures(server string) (last []Failure, total map[string]int64,
 	return last, total, server == "" || len(total) > 0
 }
 
-// FindJobs has find say to which of Orthanc's jobs a failed transfer belongs, "" where
-// that is not known. It may block: no transfer waits for it. It is called before any
-// request is served.
+// FindJobs sets the function that returns the ID of the Orthanc job behind a failed transfer, or ""
+// if it is unknown. The function runs in the background and may block. FindJobs must be called
+// before the first request is served.
 func (p *Proxy) FindJobs(find func(Failure) (id string)) { p.findJob = find }
 
-// findJobInBackground looks for the job of a failure.
+// findJobInBackground looks up the Orthanc job of a failure and adds it to the failure log.
 func (p *Proxy) findJobInBackground(up *upstream, failure Failure) {
 	if p.findJob == nil {
 		return
@@ -167,7 +170,8 @@ func (p *Proxy) Failed() (total int64) {
 	return total
 }
 
-// recordOutcome keeps a transfer that did not succeed.
+// recordOutcome updates the archive's health and statistics with a finished transfer. If the
+// transfer failed, it also adds the failure to the failure log and returns it.
 func (t *transfer) recordOutcome(r *http.Request, status int, took time.Duration) (failure Failure, failed bool) {
 	f := cmp.Or(t.failure, t.bodyFailure)
 	t.storeResult = t.storeResult.Finish()
@@ -177,12 +181,12 @@ func (t *transfer) recordOutcome(r *http.Request, status int, took time.Duration
 	if f == nil {
 		if status < http.StatusBadRequest && !t.storeResult.IsFailure(status) {
 			t.up.health.recordSuccess(t.storeResult != nil)
-			return failure, false // as nearly all of them
+			return failure, false
 		}
 		f = t.explainErrorResponse(r, status)
 	}
-	// The archive's own answer to a query says nothing about uploads. Nor does a permission
-	// that is missing, of a client that may store.
+	// An error that the archive returns for a query says nothing about uploads. Neither does a
+	// missing permission for a query, if the client has been able to store.
 	if upload := t.operation == OpStore; upload || f.Code != "" && (f.Code != problem.CodeScope || !t.up.health.hasStored()) {
 		t.up.health.recordFailure(f, upload)
 	}
@@ -203,8 +207,7 @@ func (t *transfer) recordOutcome(r *http.Request, status int, took time.Duration
 	return failure, true
 }
 
-// explainErrorResponse returns what an answer of the archive's own means, which has gone to the caller
-// as it was.
+// explainErrorResponse explains a failure whose response was forwarded to the caller unchanged.
 func (t *transfer) explainErrorResponse(r *http.Request, status int) *problem.Trouble {
 	f := t.explainStatus(status)
 	f.Cause += fmt.Sprintf(" (it answered %s with %d", t.operation, status)
@@ -219,7 +222,8 @@ func (t *transfer) explainErrorResponse(r *http.Request, status int) *problem.Tr
 	return f
 }
 
-// explainStatus returns what the archive says by a status and the words beside it.
+// explainStatus returns the most specific explanation of a response: from its STOW result, from a
+// known phrase in its error text, or from its status.
 func (t *transfer) explainStatus(status int) *problem.Trouble {
 	explanation, fromText := problemsByStatus[status], t.errorText.explanation()
 	isVagueStatus := slices.Contains([]int{http.StatusBadRequest, http.StatusConflict, http.StatusUnprocessableEntity, http.StatusInternalServerError}, status)
@@ -245,5 +249,5 @@ func truncateText(text string) string {
 	if len(text) <= maxTextBytes {
 		return text
 	}
-	return strings.ToValidUTF8(text[:maxTextBytes], "") + "..." // a copy: the whole text is let go
+	return strings.ToValidUTF8(text[:maxTextBytes], "") + "..." // The copy lets the long original be garbage collected.
 }

@@ -22,7 +22,7 @@ func TestFailures_OldestAreDroppedButStillCounted(t *testing.T) {
 	}
 	r.waitForMetric(MaxFailures+3, "transfers_total", "pacs", "remote_error")
 	r.get("/pacs/studies/1.2.3")
-	eventually(t, func() error { // an answer arrives before it is noted
+	eventually(t, func() error { // A response arrives before it is recorded.
 		last, total, ok := r.proxy.Failures("pacs")
 		if !ok || total["pacs"] != MaxFailures+4 {
 			return fmt.Errorf("%v counted", total)
@@ -41,11 +41,12 @@ func TestFailures_OldestAreDroppedButStillCounted(t *testing.T) {
 	}
 }
 
-// What a server never does is why it refuses: as its answer, and as a refusal of the token.
+// A known limit of the archive explains both a forwarded error response and a 403, but neither a
+// 401 nor a 503.
 func TestFailures_NameTheLimitOfTheServer(t *testing.T) {
 	for answer, wants := range map[int]bool{404: true, 403: true, 413: true, 401: false, 503: false} {
 		r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Retry-After", "3600") // for which nobody waits
+			w.Header().Set("Retry-After", "3600") // too long to wait for
 			w.WriteHeader(answer)
 		})
 		up := (*r.proxy.upstreams.Load())["pacs"].Upstream
@@ -57,7 +58,7 @@ func TestFailures_NameTheLimitOfTheServer(t *testing.T) {
 		}
 		must(t, r.proxy.SetUpstreams([]Upstream{up}))
 		r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
-		eventually(t, func() error { // an answer arrives before it is noted
+		eventually(t, func() error { // A response arrives before it is recorded.
 			last, _, _ := r.proxy.Failures("pacs")
 			if len(last) != 1 || (last[0].Cause == "it takes no studies" && strings.HasPrefix(last[0].Do, "send instances")) != wants {
 				return fmt.Errorf("%d: %+v", answer, last)
@@ -78,7 +79,7 @@ func TestHealth_OnlyAStoredUploadClearsAFailedUpload(t *testing.T) {
 		full.Store(isFull)
 		r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
 		r.get("/pacs/studies")
-		eventually(t, func() error { // an answer arrives before it is noted
+		eventually(t, func() error { // A response arrives before it is recorded.
 			if done := r.proxy.Record("pacs"); done.Archive.Fails() != isFull || done.Sent.IsZero() != isFull {
 				return fmt.Errorf("%+v", done)
 			}
@@ -89,7 +90,7 @@ func TestHealth_OnlyAStoredUploadClearsAFailedUpload(t *testing.T) {
 	upload(false)
 }
 
-// Whoever waits for the answer does not wait for the job.
+// The caller's response does not wait for the job lookup.
 func TestFailures_GetTheirJobLater(t *testing.T) {
 	r := newFixture(t, respondWith(http.StatusInternalServerError))
 	answered := make(chan struct{})
@@ -109,8 +110,8 @@ func TestFailures_GetTheirJobLater(t *testing.T) {
 	})
 }
 
-// A routing rule that meets a dead archive fails thousands of times a second, and a
-// hostile one says whatever it likes.
+// A routing rule with an unreachable archive fails thousands of times a second, and a hostile
+// archive can send texts of any length.
 func TestFailures_UseBoundedMemory(t *testing.T) {
 	x := &transfer{server: "pacs", up: &upstream{proxy: new(Proxy), health: new(archiveHealth), failures: new(failureLog)}, failure: &problem.Trouble{
 		Code: problem.CodeConnection, Message: strings.Repeat("é", 1<<20), Do: []string{strings.Repeat("x", 1<<20)}, Result: "unreachable",
@@ -155,7 +156,7 @@ func TestFailures_IncludeTheArchivesTextOnlyIfPrivate(t *testing.T) {
 			t.Run(fmt.Sprint(name, ", ", private), func(t *testing.T) {
 				r := newFixture(t, answer, func(c *Config, _ *TransportConfig) { c.Private = private })
 				r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
-				eventually(t, func() error { // an answer arrives before it is noted
+				eventually(t, func() error { // A response arrives before it is recorded.
 					if !strings.Contains(r.log.String(), "request failed") {
 						return errors.New("not logged")
 					}

@@ -279,7 +279,7 @@ func TestProxyFallback_CoversTLS(t *testing.T) {
 	}
 }
 
-// serveConnect answers CONNECT on the proxy's host.
+// serveConnect handles CONNECT on the proxy's host.
 func (n *proxiedNetwork) serveConnect(w http.ResponseWriter, r *http.Request) {
 	archive, err := n.hosts[netip.MustParseAddr("10.0.0.3")].Dial(r.Context(), netip.MustParseAddrPort(r.Host))
 	if err != nil {

@@ -85,7 +85,7 @@ func TestForward_DropsRequestTrailers(t *testing.T) {
 	}
 }
 
-// What is about one connection does not pass (RFC 9110, 7.6.1), and all else does.
+// Hop-by-hop headers are dropped (RFC 9110, 7.6.1), and all other headers are forwarded.
 func TestForward_DropsHopByHopHeaders(t *testing.T) {
 	var got http.Header
 	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
@@ -105,7 +105,7 @@ func TestForward_DropsHopByHopHeaders(t *testing.T) {
 		early = append(early, fmt.Sprint(status, h["Link"]))
 		return nil
 	}})
-	for _, method := range []string{http.MethodGet, http.MethodPost} { // each has a way of its own
+	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		early = nil
 		req := r.newRequest(method, "/pacs/studies", nil).WithContext(ctx)
 		for name, value := range map[string]string{"Connection": "close, x-ours", "X-Ours": "1", "Te": "trailers", "Keep-Alive": "9", "X-Kept": "2"} {
@@ -124,7 +124,8 @@ func TestForward_DropsHopByHopHeaders(t *testing.T) {
 	}
 }
 
-// Others would take it for the answer, or get it in the middle of another one.
+// An HTTP/1.0 caller would take an interim response for the final one. A caller that sent Expect
+// could get it in the middle of the 100.
 func TestForward_RelaysInterimResponsesOnlyIfTheCallerSupportsThem(t *testing.T) {
 	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		w.WriteHeader(http.StatusProcessing)
@@ -159,7 +160,7 @@ func TestForward_RelaysInterimResponsesOnlyIfTheCallerSupportsThem(t *testing.T)
 func TestForward_FlushesEachPieceOfAStreamedResponse(t *testing.T) {
 	read := make(chan struct{})
 	r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
-		http.NewResponseController(w).Flush() // the header alone
+		http.NewResponseController(w).Flush() // only the header
 		<-read
 		for range 3 {
 			io.WriteString(w, "piece")

@@ -33,15 +33,16 @@ import (
 	idp "orthanc-oauth/tokens/provider"
 )
 
-// fakeProvider grants token-1, token-2 and so on, unless a test has it fail.
+// fakeProvider is an identity provider that grants token-1, token-2 and so on, unless a test makes
+// it fail.
 type fakeProvider struct {
 	mu           sync.Mutex
 	grants       int
 	err          error
-	repeatsToken bool          // it repeats the last token
-	delay        time.Duration // before each answer
+	repeatsToken bool          // it keeps returning the last token
+	delay        time.Duration // before each response
 
-	prefix string // of tokens, "token-" when empty
+	prefix string // the prefix of its tokens; "token-" if empty
 }
 
 func (p *fakeProvider) Fetch(ctx context.Context) (idp.Response, error) {
@@ -78,15 +79,15 @@ func (p *fakeProvider) setDelay(delay time.Duration) {
 	p.delay = delay
 }
 
-// failWith has the provider refuse from now on.
+// failWith makes the provider refuse all further token requests.
 func (p *fakeProvider) failWith(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.err = err
 }
 
-// newSource returns the token source of a server, which holds a token that is not
-// just granted: what a server refuses of those may be the fault of its clock.
+// newSource returns a token source that already holds a token. The token is aged by 10 s, because
+// the rejection of a brand-new token is first attributed to the archive's clock.
 func newSource(p *fakeProvider, baseURL string) (s *tokens.Source, closeAll func(context.Context) error, err error) {
 	clock := backend.NewClock(nil)
 	b := backend.NewMemory(clock)
@@ -108,8 +109,8 @@ func newSource(p *fakeProvider, baseURL string) (s *tokens.Source, closeAll func
 
 const testUser, testPassword = "orthanc", "loopback-password-canary"
 
-// proxyFixture is a proxy in front of one remote, "pacs", on real sockets unless its test is
-// about time.
+// proxyFixture is a proxy in front of one archive named "pacs". It uses real sockets, except in
+// tests with virtual time.
 type proxyFixture struct {
 	t       *testing.T
 	proxy   *Proxy
@@ -145,7 +146,8 @@ func newFixture(t *testing.T, remote http.HandlerFunc, opts ...fixtureOption) *p
 	return newFixtureOn(t, fixtureEnv{}, remote, opts)
 }
 
-// inVirtualTime runs f with a rig in a bubble of virtual time.
+// inVirtualTime runs f in a synctest bubble, with a fixture on a simulated network. Idle is the
+// proxy's IdleTimeout.
 func inVirtualTime(t *testing.T, remote http.HandlerFunc, idle time.Duration, f func(t *testing.T, r *proxyFixture), opts ...fixtureOption) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -154,10 +156,10 @@ func inVirtualTime(t *testing.T, remote http.HandlerFunc, idle time.Duration, f 
 	})
 }
 
-// fixtureEnv is where a rig's servers are: on this machine, or on a host in memory.
+// fixtureEnv says where a fixture's servers run, and which tokens its provider grants.
 type fixtureEnv struct {
-	host        *memnet.Host
-	tokenPrefix string // how tokens begin; "token-" when empty
+	host        *memnet.Host // a simulated host; nil for real sockets
+	tokenPrefix string       // "token-" if empty
 }
 
 func (p fixtureEnv) dial(ctx context.Context, _, addr string) (net.Conn, error) {
@@ -206,7 +208,7 @@ func newFixtureOn(t *testing.T, env fixtureEnv, remote http.HandlerFunc, opts []
 	transport, err := NewTransport(tc)
 	must(t, err)
 	r.archive, r.front = env.serve(t, remote), env.serve(t, r.proxy)
-	r.front.Client().Transport.(*http.Transport).DisableCompression = true // as libcurl
+	r.front.Client().Transport.(*http.Transport).DisableCompression = true // like libcurl
 	base, err := url.Parse(r.archive.URL + "/dicom-web/")
 	must(t, err)
 	source, closeSource, err := newSource(r.idp, base.String())
@@ -231,7 +233,7 @@ func (r *proxyFixture) newRequest(method, path string, body io.Reader) *http.Req
 	return req
 }
 
-// do sends a request without following redirects and reads the whole answer.
+// do sends a request without following redirects, and reads the whole response.
 func (r *proxyFixture) do(req *http.Request) (*http.Response, string) {
 	r.t.Helper()
 	resp, err := r.front.Client().Transport.RoundTrip(req)
@@ -247,8 +249,8 @@ func (r *proxyFixture) get(path string) (*http.Response, string) {
 	return r.do(r.newRequest(http.MethodGet, path, nil))
 }
 
-// metricValue returns the value of the counter or gauge dicomweb_oauth_name, or
-// orthanc_oauth_name, that has these label values.
+// metricValue returns the value of the counter or gauge dicomweb_oauth_name, or orthanc_oauth_name,
+// that has these label values.
 func (r *proxyFixture) metricValue(name string, labels ...string) float64 {
 	r.t.Helper()
 	families, err := r.reg.Gather()
@@ -270,7 +272,7 @@ func (r *proxyFixture) metricValue(name string, labels ...string) float64 {
 	return 0
 }
 
-// waitForMetric waits for a counter: answers arrive before they are counted.
+// waitForMetric waits until a metric has the value n. A response arrives before it is counted.
 func (r *proxyFixture) waitForMetric(n float64, name string, labels ...string) {
 	r.t.Helper()
 	eventually(r.t, func() error {
@@ -312,7 +314,7 @@ func wantEqual[T comparable](t testing.TB, what string, got, wanted T) {
 	}
 }
 
-// eventually waits for a condition of real sockets.
+// eventually polls until check returns nil, and fails the test after 10 s.
 func eventually(t testing.TB, check func() error) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -335,19 +337,20 @@ func respondWith(code int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
 }
 
-// acceptOnlyToken accepts only one token, and reads drain bytes of a body before it says no.
+// acceptOnlyToken passes requests with this token to next. For any other token, it reads up to
+// drain bytes of the body and responds with 401.
 func acceptOnlyToken(token string, drain int64, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") == "Bearer "+token {
 			next(w, r)
 			return
 		}
-		io.CopyN(io.Discard, r.Body, drain) // the end may come earlier
+		io.CopyN(io.Discard, r.Body, drain) // The body may be shorter.
 		w.WriteHeader(http.StatusUnauthorized)
 	}
 }
 
-// echoSizeAndChecksum answers with the length of the body and its checksum.
+// echoSizeAndChecksum responds with the length and the checksum of the request body.
 func echoSizeAndChecksum(w http.ResponseWriter, r *http.Request) {
 	sum := newChecksum()
 	n, err := io.Copy(sum, r.Body)
@@ -358,7 +361,7 @@ func echoSizeAndChecksum(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "%d %x", n, sum.Sum32())
 }
 
-// setHeaders has headers sent with every request.
+// setHeaders configures the headers that are added to every request.
 func (r *proxyFixture) setHeaders(headers map[string]string) {
 	r.t.Helper()
 	up := (*r.proxy.upstreams.Load())["pacs"].Upstream
@@ -368,7 +371,7 @@ func (r *proxyFixture) setHeaders(headers map[string]string) {
 
 func (r *proxyFixture) archiveURL() *url.URL { return (*r.proxy.upstreams.Load())["pacs"].URL }
 
-// addServer configures one more server, which the same remote serves below /NAME/.
+// addServer configures one more server, which the same archive serves below /NAME/.
 func (r *proxyFixture) addServer(name string) {
 	r.t.Helper()
 	added := (*r.proxy.upstreams.Load())["pacs"].Upstream

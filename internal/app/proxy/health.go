@@ -9,54 +9,54 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
-// The states of an archive, by its last answers.
+// The states of an archive, derived from its latest responses.
 const (
-	ArchiveUnknown     = "unknown" // it has not answered yet, or there is no token to ask it with
+	ArchiveUnknown     = "unknown" // it has not responded yet, or no token is available for it
 	ArchiveOK          = "ok"
 	ArchiveRefuses     = "refuses"
 	ArchiveUnreachable = "unreachable"
 )
 
-// ArchiveStatus is the other half of a server: what it says to requests that carry
-// its token.
+// ArchiveStatus describes how an archive responds to requests that carry a token. It complements
+// the status of the token.
 type ArchiveStatus struct {
 	State        string `json:"state"`
 	ErrorCode    string `json:"error_code,omitempty"`
 	RemoteStatus int    `json:"remote_status,omitempty"`
 	Reason       string `json:"reason,omitempty"`
 	Hint         string `json:"hint,omitempty"`
-	Cause        string `json:"cause,omitempty"`    // in one sentence
-	Do           string `json:"do,omitempty"`       // about it
-	Failures     int    `json:"failures,omitempty"` // in a row
-	Since        string `json:"since,omitempty"`    // RFC 3339, the first of them
+	Cause        string `json:"cause,omitempty"`    // the cause, in one sentence
+	Do           string `json:"do,omitempty"`       // advice for the operator
+	Failures     int    `json:"failures,omitempty"` // the number of consecutive failures
+	Since        string `json:"since,omitempty"`    // the time of the first of these failures, in RFC 3339
 }
 
-// Fails reports whether the last answers were no use.
+// Fails reports whether the archive is unreachable or refuses requests.
 func (s ArchiveStatus) Fails() bool {
 	return s.State == ArchiveRefuses || s.State == ArchiveUnreachable
 }
 
-// failedUploadsThreshold is how many uploads in a row must fail before that is more than the fault of their
-// images.
+// failedUploadsThreshold is how many consecutive uploads must fail before the archive counts as
+// failing, if each failure could also be caused by the images or be transient.
 const failedUploadsThreshold = 3
 
-// archiveHealth is what the last requests to one address say about the next upload. It outlives a
-// changed configuration of the way to it.
+// archiveHealth predicts from the latest requests to one URL whether the next upload will succeed.
+// It survives a reload unless the URL changes.
 type archiveHealth struct {
 	mu            sync.Mutex
-	requestStreak failureStreak    // of every request; an answer ends it
-	uploadStreak  failureStreak    // of uploads, while queries may be answered; a stored one ends it
-	failedUploads int              // uploads in a row that were not stored
-	noToken       *problem.Trouble // of the last request, if it had none that the archive takes
+	requestStreak failureStreak    // failures that affect all requests; any normal response ends the streak
+	uploadStreak  failureStreak    // failures that affect only uploads; only a stored upload ends the streak
+	failedUploads int              // consecutive uploads that were not stored
+	noToken       *problem.Trouble // set if the last request failed for lack of a usable token
 
-	hasResponded  bool      // the archive has done so once
-	lastSuccessAt time.Time // when a transfer last succeeded; zero: never
-	lastUploadAt  time.Time // and that was an upload
+	hasResponded  bool      // the archive has responded normally at least once
+	lastSuccessAt time.Time // zero if no transfer has succeeded
+	lastUploadAt  time.Time // zero if no upload has succeeded
 }
 
-// failureStreak is failures in a row.
+// failureStreak is a series of consecutive failures.
 type failureStreak struct {
-	last  *problem.Trouble // nil for none
+	last  *problem.Trouble // nil if the streak is empty
 	count int
 	since time.Time
 }
@@ -67,14 +67,14 @@ func (s *failureStreak) add(f *problem.Trouble) {
 	}
 }
 
-// recordResponse notes an answer that is neither a refusal of the token nor a fault of the archive.
+// recordResponse records a response that is neither a rejection of the token nor a server error.
 func (h *archiveHealth) recordResponse() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.requestStreak, h.noToken, h.hasResponded = failureStreak{}, nil, true
 }
 
-// recordSuccess notes a transfer that did.
+// recordSuccess records a successful transfer.
 func (h *archiveHealth) recordSuccess(upload bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -83,7 +83,8 @@ func (h *archiveHealth) recordSuccess(upload bool) {
 	}
 }
 
-// recordFailure notes a failure that an upload has met, or would have.
+// recordFailure records the failure of an upload, or of another request whose problem would also
+// affect an upload.
 func (h *archiveHealth) recordFailure(f *problem.Trouble, upload bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -96,11 +97,12 @@ func (h *archiveHealth) recordFailure(f *problem.Trouble, upload bool) {
 	if h.noToken = nil; upload {
 		h.failedUploads++
 	}
-	transient := f.Passing && f.Remote >= http.StatusBadRequest // a login page comes for the next token, too
+	transient := f.Passing && f.Remote >= http.StatusBadRequest // A login page is not transient: the next token gets it too.
 	switch {
 	case (f.OfImages || transient) && (!upload || h.failedUploads < failedUploadsThreshold):
 	case upload && (f.Code == "" || f.Code == problem.CodeScope || f.Code == problem.CodeTimeout):
-		// It is full, takes no such images, lets this client read only, or hangs over an upload.
+		// The archive is full, does not accept such images, grants only read access, or hangs
+		// during uploads. Queries may still work.
 		h.requestStreak = failureStreak{}
 		h.uploadStreak.add(f)
 	default:
@@ -108,14 +110,14 @@ func (h *archiveHealth) recordFailure(f *problem.Trouble, upload bool) {
 	}
 }
 
-// hasStored reports whether the archive has stored an upload.
+// hasStored reports whether the archive has stored at least one upload.
 func (h *archiveHealth) hasStored() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return !h.lastUploadAt.IsZero()
 }
 
-// statusLocked is what an operator sees of it. The lock is held.
+// statusLocked returns the status that operators see. The caller must hold h.mu.
 func (h *archiveHealth) statusLocked() ArchiveStatus {
 	streak := cmp.Or(h.requestStreak, h.uploadStreak)
 	f := streak.last

@@ -16,7 +16,8 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// waitForArchiveState waits for a state: a request is noted after its answer has gone out.
+// waitForArchiveState waits for a state, because a request is recorded after its response has been
+// sent.
 func waitForArchiveState(r *proxyFixture, state string) ArchiveStatus {
 	r.t.Helper()
 	var s ArchiveStatus
@@ -74,12 +75,12 @@ func TestHealth_FollowsTheLatestResponses(t *testing.T) {
 
 func TestHealth_IgnoresFailuresThatAreNotTheArchivesFault(t *testing.T) {
 	r := newFixture(t, acceptOnlyToken("token-2", 1<<40, echoSizeAndChecksum))
-	r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(12<<20)))) // the next one works
+	r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(12<<20)))) // The next upload would succeed.
 	r.waitForMetric(1, "transfer_failures_total", "pacs", "archive")
 	wantEqual(t, "an upload that could not be sent again", r.proxy.Record("pacs").Archive.State, ArchiveUnknown)
 
 	r = newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Retry-After", "3600") // for which nobody waits
+		w.Header().Set("Retry-After", "3600") // too long to wait for
 		w.WriteHeader(http.StatusServiceUnavailable)
 	})
 	for range failedUploadsThreshold {

@@ -7,16 +7,17 @@ import (
 	"strings"
 )
 
-// isFromOrthancClient reports whether Orthanc's own client sends a request, by the port that only it
-// knows. Its headers are those that a job names for the archive, and no caller's.
+// isFromOrthancClient reports whether a request comes from Orthanc's own HTTP client, through the
+// plugin's private loopback port. Its headers were set by a job for the archive, and do not come
+// from a user.
 func (c *Config) isFromOrthancClient(r *http.Request) bool {
 	return c.Realm == "" && r.Context().Value(http.ServerContextKey) != nil
 }
 
-// isIdentityHeader reports whether a header says who the caller is, to Orthanc or to a proxy in
-// front of this one. That ends here: the archive knows this client by its token, and whoever
-// runs the archive could go by another one's. A key for a gateway in front of the archive is
-// none of them, and goes out.
+// isIdentityHeader reports whether a header identifies the caller to Orthanc or to a reverse proxy
+// in front of this proxy. Such headers are stripped: the archive needs only the token, and the
+// archive's operator could use them to impersonate the caller. A key for a gateway in front of the
+// archive is not an identity, and is forwarded.
 func (c *Config) isIdentityHeader(header string) bool {
 	if c.isGatewayHeader(header) {
 		return false
@@ -26,12 +27,12 @@ func (c *Config) isIdentityHeader(header string) bool {
 	return slices.Contains(identityHeaders[:], name) || slices.ContainsFunc(identityHeaderPrefixes[:], hasPrefix) || c.isTokenName(header)
 }
 
-// identityHeaders are headers, and families the beginnings of some, by which Orthanc's
-// authorization plugin, reverse proxies and single sign-on name a caller.
+// The names and name prefixes of the headers with which Orthanc's authorization plugin, reverse
+// proxies and single sign-on systems identify a caller.
 var (
 	identityHeaders = [...]string{
-		"cookie", "cookie2", "from", "referer", // an address may hold a token
-		"token", "auth-token", "api-key", "user-token-key", // of Orthanc's authorization plugin, as its documents set it up
+		"cookie", "cookie2", "from", "referer", // A referring URL may contain a token.
+		"token", "auth-token", "api-key", "user-token-key", // as in the manual of Orthanc's authorization plugin
 		"x-user", "x-username", "x-email", "x-groups", "x-userinfo", "x-id-token", "x-access-token", "x-upn",
 		"x-real-ip", "x-client-ip", "true-client-ip", "cf-connecting-ip",
 		"client-cert", "x-client-cert", "x-client-dn", "x-arr-clientcert",
@@ -79,8 +80,8 @@ func (c *Config) isTokenName(name string) bool {
 	return slices.ContainsFunc(c.tokenNames(), func(known string) bool { return strings.EqualFold(known, name) })
 }
 
-// queryWithoutTokens takes the arguments out of a query that TokenNames has, and leaves the rest
-// as it is.
+// queryWithoutTokens returns the raw query of a request without the parameters that TokenNames
+// lists. The rest is left byte for byte.
 func (c *Config) queryWithoutTokens(r *http.Request) string {
 	if len(c.tokenNames()) == 0 || c.isFromOrthancClient(r) {
 		return r.URL.RawQuery

@@ -7,13 +7,13 @@ import (
 	"testing"
 )
 
-// forwardedHeaders are headers that archives go by, or that help to find a request again.
+// forwardedHeaders are headers that archives evaluate, or that help to trace a request.
 var forwardedHeaders = []string{
 	"Accept", "Accept-Language", "Cache-Control", "Content-Type", "Idempotency-Key", "If-None-Match", "Ocp-Apim-Subscription-Key", "Origin", "Prefer",
 	"Range", "Traceparent", "User-Agent", "X-Api-Key", "X-Csrf-Token", "X-Goog-User-Project", "X-Ms-Client-Request-Id", "X-Study-Group", "X-Request-Id", "X-Requested-With", "X-Correlation-Id",
 }
 
-// strippedHeaders are what Orthanc, its plugins and reverse proxies know a caller by.
+// strippedHeaders identify a caller to Orthanc, its plugins or reverse proxies.
 var strippedHeaders = []string{
 	"Token", "Auth-Token", "User-Token-Key", "Api-Key", "X-Hospital-Ticket", // the last two by configuration
 	"Remote-User", "Remote-Groups", "Remote-Name", "X-Remote-User", "REMOTE_USER", "X_remote_user", "X-Forwarded-User", "X-Authenticated-User", "X-User",
@@ -45,8 +45,8 @@ func TestIdentity_HeadersAndQueryTokensAreStripped(t *testing.T) {
 	}
 }
 
-// Orthanc alone sends whatever a job's HttpHeaders name. On its REST port requests are its
-// callers', and come without a server of ours.
+// Orthanc's own client sends the headers in a job's HttpHeaders, which are meant for the archive.
+// Requests on Orthanc's REST port come from users, and reach the handler without an http.Server.
 func TestIdentity_HeadersOfOrthancsOwnClientAreForwarded(t *testing.T) {
 	var got *http.Request
 	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req }, func(c *Config, _ *TransportConfig) {

@@ -18,15 +18,15 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// movingArchive is an archive whose name leads to one of two hosts.
+// movingArchive is an archive whose name resolves to one of two hosts.
 type movingArchive struct {
 	*proxyFixture
-	currentHost atomic.Int32 // which host the name leads to
+	currentHost atomic.Int32 // the index of the host that the name resolves to
 	addrs       [2]netip.Addr
-	served      [2]atomic.Int32 // requests
+	served      [2]atomic.Int32 // the number of requests for each host
 	dialled     atomic.Int32
-	header      http.Header // of each answer
-	size        int64       // of each upload; 0: queries, which have connections of their own
+	header      http.Header // added to each response
+	size        int64       // the size of each upload; 0 to send queries instead
 }
 
 func withMovingArchive(t *testing.T, header http.Header, test func(t *testing.T, m *movingArchive)) {
@@ -69,7 +69,7 @@ func (m *movingArchive) run(t *testing.T, test func(t *testing.T, m *movingArchi
 	})
 }
 
-// sendRequestsFor sends a request each second, for so long.
+// sendRequestsFor sends three requests a second for the duration d.
 func (m *movingArchive) sendRequestsFor(d time.Duration) {
 	m.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(idleConnTimeout / 3) {
@@ -89,7 +89,8 @@ func (m *movingArchive) sendRequest() {
 	wantEqual(m.t, "size and sum", got, fmt.Sprintf("%d %x", m.size, body.sum.Sum32()))
 }
 
-// A busy server's name is followed, and whoever asks seldom finds no old connection.
+// Under constant load, the proxy follows a change in DNS. After a pause, it does not reuse an old
+// connection.
 func TestConnections_AreRecycledAndExpireWhenIdle(t *testing.T) {
 	withMovingArchive(t, nil, func(t *testing.T, m *movingArchive) {
 		m.sendRequestsFor(30 * time.Second)

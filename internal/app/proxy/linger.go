@@ -11,24 +11,23 @@ import (
 )
 
 const (
-	// lingerTimeout is how long an answer may take to be read once writing has failed.
+	// lingerTimeout is how long a write error is held back, so that the response can be read first.
 	lingerTimeout = 250 * time.Millisecond
-	// uploadLingerTimeout is that time for an upload. It hardly ever passes, since whoever reads
-	// the answer then closes the connection. A busy machine may take seconds to get to
-	// that, and the upload would be lost. The bound is for a reader that waits for the
-	// writer, as TLS may.
+	// uploadLingerTimeout replaces lingerTimeout for uploads. It rarely elapses, because the
+	// goroutine that reads the response then closes the connection. On a busy machine that can take
+	// seconds, and a shorter timeout would lose the upload. The limit exists for a reader that
+	// waits for the writer, as TLS may.
 	uploadLingerTimeout = time.Minute
 )
 
-// lingeringConn is a connection that reports a failed write a little later. A server
-// that refuses an upload at its header answers and closes; net/http prefers the
-// write error that follows to the 401 that is already in the receive buffer, and
-// there would be nothing to replay for.
+// lingeringConn is a connection that delays write errors. A server that rejects an upload at its
+// header responds and closes the connection. net/http would report the resulting write error
+// instead of the 401 that is already in the receive buffer, and the upload would not be replayed.
 type lingeringConn struct {
 	net.Conn
 	closed   context.Context
 	close    context.CancelFunc
-	isUpload atomic.Bool // the request has a body: somebody reads while it is written
+	isUpload atomic.Bool // the request has a body, so another goroutine reads while it is written
 }
 
 func newLingeringConn(conn net.Conn) *lingeringConn {
@@ -59,15 +58,15 @@ func (l *lingeringConn) waitForClose() {
 	}
 }
 
-// SetWriteDeadline implements net.Conn. Only TLS calls it, before the farewell with which
-// it closes. Nobody reads any more then, and net/http holds a lock that other requests
+// SetWriteDeadline implements net.Conn, and ends the lingering. Only TLS calls it, before it sends
+// close_notify. No response is read after that, and net/http then holds a lock that other requests
 // wait for.
 func (l *lingeringConn) SetWriteDeadline(t time.Time) error {
 	l.close()
 	return l.Conn.SetWriteDeadline(t)
 }
 
-// NetConn returns the connection below, as that of tls.Conn does.
+// NetConn returns the wrapped connection, like tls.Conn.NetConn.
 func (l *lingeringConn) NetConn() net.Conn { return l.Conn }
 
 // Close implements net.Conn.

@@ -20,8 +20,8 @@ import (
 	"orthanc-oauth/internal/util/gctune"
 )
 
-// childArchiveEnv makes this test binary a process that holds a proxy and nothing
-// else, so that what is measured is the proxy's memory.
+// childArchiveEnv names the variable that turns this test binary into a process that runs only a
+// proxy, so that the proxy's memory can be measured in isolation.
 const childArchiveEnv = "PROXY_TEST_CHILD_REMOTE"
 
 func TestMain(m *testing.M) {
@@ -35,8 +35,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// runChildProxy serves a proxy to remote, and what its Go runtime has taken from the system,
-// until stdin ends.
+// runChildProxy serves a proxy for the archive at remote until stdin is closed. A second server
+// reports how much memory the Go runtime has obtained from the system.
 func runChildProxy(remote string) error {
 	gctune.Limit()
 	base, err := url.Parse(remote)
@@ -62,7 +62,7 @@ func runChildProxy(remote string) error {
 	figures := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
-		fmt.Fprint(w, m.Sys) // it never gives back, so this is the peak
+		fmt.Fprint(w, m.Sys) // Sys never shrinks, so this is the peak.
 	}))
 	fmt.Println(front.URL, figures.URL)
 	_, err = io.Copy(io.Discard, os.Stdin)

@@ -6,9 +6,9 @@ import (
 	"orthanc-oauth/internal/app/reply"
 )
 
-// Metrics counts what the data path does. Make one per Registerer.
+// Metrics holds the Prometheus metrics of the data path. Create only one for each Registerer.
 type Metrics struct {
-	Replies *reply.Metrics // of this package and of the admin routes
+	Replies *reply.Metrics // shared with the admin routes
 
 	transfers       *prometheus.CounterVec
 	remoteResponses *prometheus.CounterVec
@@ -19,7 +19,7 @@ type Metrics struct {
 	failures        *prometheus.CounterVec
 }
 
-// NewMetrics registers the metrics; a nil Registerer keeps them to oneself.
+// NewMetrics creates the metrics and registers them with reg, unless reg is nil.
 func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	replies, err := reply.NewMetrics(reg)
 	if err != nil {
@@ -49,8 +49,8 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	return m, nil
 }
 
-// deleteServer takes away what is shown of a server. Of transfers that are still under way the
-// end is counted anew.
+// deleteServer removes all series of a server. A transfer that is still running creates its series
+// again when it ends.
 func (m *Metrics) deleteServer(server string) {
 	labels := prometheus.Labels{"server": server}
 	for _, c := range []*prometheus.CounterVec{m.transfers, m.remoteResponses, m.bytes, m.replays, m.delayed, m.failures} {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// The operations, by the names of their DICOM services (PS3.18, 10 and 11).
+// The operations, named after their DICOM services (PS3.18, 10 and 11).
 const (
 	OpStore    = "STOW"
 	OpQuery    = "QIDO"
@@ -16,7 +16,7 @@ const (
 	OpOther    = "other"
 )
 
-// ClassifyOperation names the operation of a request whose target lies below the archive's base
+// ClassifyOperation returns the operation of a request whose target lies below the archive's base
 // URL. Target is nil if the request's path was invalid.
 func ClassifyOperation(r *http.Request, base, target *url.URL) string {
 	segments := []string{""}

@@ -85,8 +85,8 @@ func (w *overloadWatch) poll() {
 	}
 }
 
-// watchTokenWait covers the time between attempts, in which an exchange waits for its first
-// token or for the replacement of a rejected token.
+// watchTokenWait covers the time between attempts, in which a request waits for its first token or
+// for the replacement of a rejected token.
 func (x *upstreamRequest) watchTokenWait() {
 	if x.overload == nil {
 		return

@@ -7,25 +7,26 @@ import (
 	"strings"
 )
 
-// InstanceCounter counts the instances of an upload while it passes by. The header of each says how
-// long it is, as Orthanc writes it, so that nothing else is looked at. Where one does not,
-// nothing is known of that upload.
+// InstanceCounter counts the DICOM instances in a multipart upload while it is streamed. It relies
+// on the Content-Length that Orthanc writes into each part's header, so it never scans the content.
+// If a part has no length, the count is unknown.
 type InstanceCounter struct {
-	delimiter string // before each of them, and with two more dashes after the last (RFC 2046, 5.1.1)
+	delimiter string // precedes each part; followed by "--" after the last part (RFC 2046, 5.1.1)
 	count     int
-	closed    bool // the last one is over
-	gaveUp    bool // this cannot be followed
+	closed    bool // the closing delimiter has been seen
+	gaveUp    bool // the body cannot be parsed, so the count is unknown
 
-	line       []byte
-	inHeader   bool  // the line belongs to the header of an instance
-	partLength int64 // which that header tells; -1: not yet
-	remaining  int64 // bytes of an instance that are still to pass
+	line       []byte // the current line so far
+	inHeader   bool   // the current line belongs to a part's header
+	partLength int64  // the part's Content-Length; -1 until it is seen
+	remaining  int64  // bytes of the part's content that are still to be skipped
 }
 
-// maxLineLength is more than any delimiter (70 characters) or line of a header needs.
+// maxLineLength is enough for any delimiter (70 characters) or header line of a part.
 const maxLineLength = 256
 
-// NewInstanceCounter returns nil for what is no multipart body.
+// NewInstanceCounter returns a counter for a body of this content type, or nil if the type is not
+// multipart.
 func NewInstanceCounter(contentType string) *InstanceCounter {
 	kind, params, err := mime.ParseMediaType(contentType)
 	if err != nil || !strings.HasPrefix(kind, "multipart/") || params["boundary"] == "" {
@@ -34,7 +35,7 @@ func NewInstanceCounter(contentType string) *InstanceCounter {
 	return &InstanceCounter{delimiter: "--" + params["boundary"]}
 }
 
-// Feed takes the next piece of the upload.
+// Feed parses the next piece of the upload.
 func (p *InstanceCounter) Feed(piece []byte) {
 	for len(piece) > 0 && !p.gaveUp && !p.closed {
 		if n := min(p.remaining, int64(len(piece))); n > 0 {
@@ -48,7 +49,7 @@ func (p *InstanceCounter) Feed(piece []byte) {
 		}
 		p.line = append(p.line, text...)
 		line := strings.TrimSuffix(string(p.line), "\r")
-		p.closed = !p.inHeader && line == p.delimiter+"--" // no line need end it
+		p.closed = !p.inHeader && line == p.delimiter+"--" // The closing delimiter needs no line break.
 		if complete {
 			p.parseLine(line)
 			p.line = p.line[:0]
@@ -56,7 +57,8 @@ func (p *InstanceCounter) Feed(piece []byte) {
 	}
 }
 
-// parseLine takes a line between two instances.
+// parseLine handles a complete line outside of the parts' content: a delimiter, a header line or an
+// empty line.
 func (p *InstanceCounter) parseLine(line string) {
 	switch {
 	case p.closed, !p.inHeader && line == "":
@@ -72,14 +74,16 @@ func (p *InstanceCounter) parseLine(line string) {
 			n, err := strconv.ParseInt(value, 10, 64)
 			p.partLength, p.gaveUp = n, err != nil || n < 0
 		case "content-type":
-			// Metadata and bulk data come in parts of their own (PS3.18, 10.5), as many as there are.
+			// Metadata and bulk data are sent as separate parts (PS3.18, 10.5), so the number of
+			// parts would not be the number of instances.
 			kind, _, _ := strings.Cut(value, ";")
 			p.gaveUp = !strings.EqualFold(strings.TrimSpace(kind), "application/dicom")
 		}
 	}
 }
 
-// Count returns how many instances a whole upload had, and false where that is not known.
+// Count returns the number of instances in the upload. It returns false if p is nil, or if the
+// upload is incomplete or could not be parsed.
 func (p *InstanceCounter) Count() (n int, ok bool) {
 	if p == nil || p.gaveUp || !p.closed {
 		return 0, false

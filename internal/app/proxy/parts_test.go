@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// multipartUpload is an upload as Orthanc's DICOMweb plugin sends it.
+// multipartUpload returns an upload in the format of Orthanc's DICOMweb plugin.
 func multipartUpload(instances ...string) string {
 	var b strings.Builder
 	for _, one := range instances {
@@ -20,7 +20,7 @@ func multipartUpload(instances ...string) string {
 func TestInstanceCounter_WorksForEveryPieceSize(t *testing.T) {
 	for name, c := range map[string]struct {
 		body  string
-		count int // -1: not known
+		count int // -1 if the count is unknown
 	}{
 		"none":                      {multipartUpload(), 0},
 		"one":                       {multipartUpload("DICM"), 1},
@@ -51,8 +51,8 @@ func TestInstanceCounter_WorksForEveryPieceSize(t *testing.T) {
 	}
 }
 
-// An Orthanc 1.10 as the archive can lose the rest of an upload while
-// another client sends the same study. It answers 200, and names what it has.
+// Orthanc 1.10 as an archive can lose the rest of an upload while another client sends the same
+// study. It responds with 200 and lists only the instances that it has.
 func TestStow_UnconfirmedInstancesAreAFailure(t *testing.T) {
 	three := multipartUpload("DICM", "DICM", "DICM")
 	for name, c := range map[string]struct {
@@ -71,7 +71,7 @@ func TestStow_UnconfirmedInstancesAreAFailure(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t, func(w http.ResponseWriter, r *http.Request) {
-				_, _ = io.Copy(io.Discard, r.Body) // before the end, nobody knows how many there are
+				_, _ = io.Copy(io.Discard, r.Body) // The number of instances is known only at the end of the upload.
 				if c.coding != "" {
 					w.Header().Set("Content-Encoding", c.coding)
 				}

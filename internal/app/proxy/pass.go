@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// forwardedHeader returns what of a caller's header its server may see. The values are shared:
-// nobody changes them in place.
+// forwardedHeader returns the caller's header fields that the archive may see. The value slices are
+// shared with r and must not be modified.
 func (c *Config) forwardedHeader(r *http.Request) http.Header {
 	from, fromOrthanc := r.Header, c.isFromOrthancClient(r)
-	h := make(http.Header, len(from)+2) // with Authorization and X-Request-Id
+	h := make(http.Header, len(from)+2) // with room for Authorization and X-Request-Id
 	for name, values := range from {
 		if !isHopLocalHeader(name) && !isOverrideHeader(name) && (fromOrthanc || !c.isIdentityHeader(name)) {
 			h[name] = values
@@ -22,18 +22,19 @@ func (c *Config) forwardedHeader(r *http.Request) http.Header {
 	}
 	dropConnectionHeaders(h, from)
 	if _, given := h["User-Agent"]; !given {
-		h["User-Agent"] = nil // or net/http names itself
+		h["User-Agent"] = nil // This suppresses the default of net/http.
 	}
 	return h
 }
 
-// isHopLocalHeader reports whether a header is about one connection (RFC 9110, 7.6.1), or for
-// this proxy alone, or tells a browser how to treat all that listens on a host: the
-// archive's is another one. No protocol is ever switched.
+// isHopLocalHeader reports whether a header must not cross the proxy in either direction. That
+// applies to hop-by-hop headers (RFC 9110, 7.6.1), to headers that are meant for this proxy, and to
+// headers that a browser would apply to the proxy's whole host instead of the archive's. Upgrade is
+// included, so the protocol is never switched.
 func isHopLocalHeader(name string) bool {
 	switch name {
 	case "Set-Cookie", "Set-Cookie2", "Clear-Site-Data", "Strict-Transport-Security", "Alt-Svc":
-		return true // see cookies
+		return true // For cookies, see cookieNamespace.
 	case "Connection", "Proxy-Connection", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade",
 		"Proxy-Authenticate", "Proxy-Authorization", "Authorization", "Expect", "Forwarded":
 		return true
@@ -41,7 +42,8 @@ func isHopLocalHeader(name string) bool {
 	return false
 }
 
-// dropConnectionHeaders drops the headers that Connection names: they are about that one, too.
+// dropConnectionHeaders removes from h the fields that the Connection header of from lists as
+// hop-by-hop.
 func dropConnectionHeaders(h, from http.Header) {
 	for _, value := range from["Connection"] {
 		for name := range strings.SplitSeq(value, ",") {
@@ -50,8 +52,8 @@ func dropConnectionHeaders(h, from http.Header) {
 	}
 }
 
-// isOverrideHeader reports whether some server or gateway takes a header's word for the
-// request's path, host or method, over those that were checked here.
+// isOverrideHeader reports whether some servers or gateways let this header override the path, host
+// or method of a request, which would bypass the proxy's checks.
 func isOverrideHeader(header string) bool {
 	if header == "" || header[0]|0x20 != 'x' {
 		return false
@@ -66,8 +68,8 @@ func isOverrideHeader(header string) bool {
 	}
 }
 
-// copyResponse hands an answer to the caller, with a buffer of pool's. An error says that it broke
-// off after its header.
+// copyResponse streams a response to the caller. An error means that the response was cut off after
+// its header.
 func copyResponse(w http.ResponseWriter, resp *http.Response, pool *bufferPool) error {
 	h := w.Header()
 	for name, values := range resp.Header {
@@ -80,7 +82,7 @@ func copyResponse(w http.ResponseWriter, resp *http.Response, pool *bufferPool) 
 	to := io.Writer(w)
 	if resp.ContentLength < 0 {
 		flusher := flushingWriter{w, http.NewResponseController(w)}
-		if err := flusher.control.Flush(); err != nil { // the first byte may take the server a minute
+		if err := flusher.control.Flush(); err != nil { // The archive may need a minute for the first byte.
 			return err
 		}
 		to = flusher
@@ -94,7 +96,7 @@ func copyResponse(w http.ResponseWriter, resp *http.Response, pool *bufferPool) 
 	if _, err := io.CopyBuffer(to, from, buf); err != nil {
 		return err
 	}
-	for name, values := range resp.Trailer { // which are there only now
+	for name, values := range resp.Trailer { // Trailers are available only after the body.
 		if !isHopLocalHeader(name) {
 			h[http.TrailerPrefix+name] = values
 		}
@@ -102,12 +104,13 @@ func copyResponse(w http.ResponseWriter, resp *http.Response, pool *bufferPool) 
 	return nil
 }
 
-// batchingReader fills a buffer before it returns, while the server keeps up: TLS gives a record at a
-// time, and a write to the caller costs as much for eight. A trickle is passed on as it comes,
-// since callers give up on silence.
+// batchingReader fills the buffer before it returns, as long as the archive sends full TLS records.
+// TLS returns one record for each read, but writing eight records to the caller costs as much as
+// writing one. A shorter read is returned at once, because callers time out if they receive
+// nothing.
 type batchingReader struct{ io.Reader }
 
-// maxTLSRecordSize is the most that one holds (RFC 8446, 5.1).
+// maxTLSRecordSize is the largest payload of a TLS record (RFC 8446, 5.1).
 const maxTLSRecordSize = 16 << 10
 
 // Read implements io.Reader.
@@ -119,7 +122,8 @@ func (f batchingReader) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// flushingWriter writes what a server sends piece by piece as it comes.
+// flushingWriter flushes after each write, so that a streamed response reaches the caller without
+// delay.
 type flushingWriter struct {
 	io.Writer
 	control *http.ResponseController
@@ -134,18 +138,18 @@ func (p flushingWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// interimRelay passes on the interim answers of a server (RFC 9110, 15.2), except for the one
-// that this proxy itself asks for. http.Transport may still tell of one when the request
-// is over.
+// interimRelay forwards the archive's interim responses (RFC 9110, 15.2), except for 100 Continue,
+// which the proxy requests for itself. It needs a lock because http.Transport may report an interim
+// response after the request has ended.
 type interimRelay struct {
 	mu sync.Mutex
-	to http.ResponseWriter // nil when it is, and where nothing is passed on
+	to http.ResponseWriter // nil after stop, or if the caller cannot receive interim responses
 }
 
-// newInterimRelay returns what passes on the interim answers to a caller that can be sent them.
-// HTTP/1.0 has none. And to a caller that waits for a 100, net/http writes one when its
-// upload is first read, which may be at the same time: it has no lock for that, and the
-// two would come mixed up.
+// newInterimRelay returns a relay for one request. The relay forwards nothing to an HTTP/1.0
+// caller, which has no interim responses, or to a caller that sent Expect. For the latter, net/http
+// writes a 100 without a lock when the body is first read, and a concurrent write would garble both
+// responses.
 func newInterimRelay(w http.ResponseWriter, r *http.Request) *interimRelay {
 	if !r.ProtoAtLeast(1, 1) || r.Header.Get("Expect") != "" {
 		return &interimRelay{}
@@ -173,12 +177,12 @@ func (i *interimRelay) stop() {
 	i.to = nil
 }
 
-// maxDiscardBytes is what is read of an answer nobody wants, to keep its connection:
-// an error text, and cheaper than a new TLS handshake.
+// maxDiscardBytes is how much of an unwanted response is read so that its connection can be reused.
+// It covers an error text, and costs less than a new TLS handshake.
 const maxDiscardBytes = 16 << 10
 
-// discardResponse ends an answer that the caller does not get. One of unknown length is
-// cut off, and so is one that takes its time: it could drip for ever.
+// discardResponse closes a response that is not forwarded. It drains only a short body of known
+// length, and only for errorBodyTimeout, because a body could trickle in forever.
 func discardResponse(resp *http.Response) {
 	if 0 <= resp.ContentLength && resp.ContentLength <= maxDiscardBytes {
 		cutoff := time.AfterFunc(errorBodyTimeout, func() { resp.Body.Close() })

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A slow archive's first bytes reach a caller that waits for no more than a minute at a time.
+// The bytes of a slow archive must reach a caller that gives up after a minute of silence.
 func TestCopyResponse_SlowResponseIsNotBuffered(t *testing.T) {
 	const size, piece = 200_000, 1000
 	trickles := func(w http.ResponseWriter, _ *http.Request) {

@@ -17,9 +17,9 @@ var (
 	errControlCharacter = errors.New("control characters and invalid UTF-8 are not allowed in the path")
 )
 
-// splitPath cuts an escaped request path, /{server}/rest, into the server's name
-// (unescaped) and rest (still escaped, without leading slashes, so that an empty
-// base path cannot turn //host into an authority).
+// splitPath splits an escaped request path, /{server}/rest, into the unescaped server name and the
+// still escaped rest. Leading slashes are removed from rest, so that //host cannot become an
+// authority if the base path is empty.
 func splitPath(escaped string) (name, rest string, err error) {
 	trimmed, ok := strings.CutPrefix(escaped, "/")
 	if !ok {
@@ -34,10 +34,9 @@ func splitPath(escaped string) (name, rest string, err error) {
 	return name, rest, checkStaysBelowBase(rest)
 }
 
-// checkStaysBelowBase refuses what some server behind the base URL could read as a way out
-// of it. Servers and the gateways in front of them unescape once or more, and
-// some fold characters, so rest is looked at after every such step until nothing
-// changes.
+// checkStaysBelowBase returns an error if some server could interpret rest as a path outside of the
+// base URL. Servers and gateways unescape a path once or several times, and some normalize Unicode,
+// so rest is checked after each such step until it no longer changes.
 func checkStaysBelowBase(rest string) error {
 	for range maxEscapes {
 		if err := checkSegments(rest); err != nil {
@@ -52,17 +51,16 @@ func checkStaysBelowBase(rest string) error {
 	return errTooManyEscapes
 }
 
-// maxEscapes is how often a path may be escaped: more often than any chain of
-// gateways unescapes it, and little work for the longest path.
+// maxEscapes limits how many levels of escaping a path may have. It is more than any chain of
+// gateways removes, and keeps the check cheap for the longest path.
 const maxEscapes = 8
 
-// foldLookalikes returns what a server may make of characters that only look like those of
-// a path: compatible ones (a full-width dot, a two-dot leader) by normalisation,
-// slashes and backslashes by the mapping to a code page, and nothing of what is
-// not seen.
+// foldLookalikes replaces characters that a server may treat as path syntax. Compatibility
+// characters, such as a full-width dot or a two-dot leader, are normalized. Characters that code
+// pages map to a slash or a backslash are replaced by it, and invisible characters are removed.
 func foldLookalikes(s string) string {
 	if !strings.ContainsFunc(s, func(r rune) bool { return r >= utf8.RuneSelf }) {
-		return s // plain ASCII looks like nothing else
+		return s // ASCII has no lookalikes.
 	}
 	return lookalikes.Replace(norm.NFKC.String(s))
 }
@@ -73,8 +71,8 @@ var lookalikes = strings.NewReplacer(
 	"\u00ad", "", "\u200b", "", "\u200c", "", "\u200d", "", "\u200e", "", "\u200f", "", "\u2060", "", "\ufeff", "",
 )
 
-// unescapeOnce undoes one level of escaping, as a server does that leaves a stray
-// percent sign in its place: %XX, and IIS's %uXXXX.
+// unescapeOnce removes one level of escaping, both %XX and the %uXXXX of IIS. Like a lenient
+// server, it leaves a stray percent sign in place.
 func unescapeOnce(s string) string {
 	if !strings.Contains(s, "%") {
 		return s
@@ -96,8 +94,8 @@ func unescapeOnce(s string) string {
 	return b.String()
 }
 
-// parseEscape returns what is escaped at the beginning of s, and how many bytes that
-// takes; none if nothing is.
+// parseEscape returns the value and the length of the escape sequence at the beginning of s. The
+// length is 0 if there is none.
 func parseEscape(s string) (n uint64, size int) {
 	digits, size := 1, len("%XX")
 	if strings.HasPrefix(s, "%u") || strings.HasPrefix(s, "%U") {
@@ -113,8 +111,9 @@ func parseEscape(s string) (n uint64, size int) {
 	return n, size
 }
 
+// checkSegments returns an error if s contains a dot segment, a control character or invalid UTF-8.
 func checkSegments(s string) error {
-	if !utf8.ValidString(s) { // overlong encodings of a dot or slash
+	if !utf8.ValidString(s) { // It could be an overlong encoding of a dot or a slash.
 		return errControlCharacter
 	}
 	if strings.ContainsFunc(s, func(r rune) bool { return r < 0x20 || r == 0x7f }) {
@@ -128,13 +127,12 @@ func checkSegments(s string) error {
 	return nil
 }
 
-// isSeparator takes backslashes for slashes, as Windows servers do.
+// isSeparator also accepts backslashes, as Windows servers do.
 func isSeparator(r rune) bool { return r == '/' || r == '\\' }
 
-// isDotSegment reports whether some server takes the segment for "." or "..": what
-// ends a segment for some counts for nothing (path parameters, "..;x", Tomcat; a
-// query or fragment, where it is unescaped before it is cut off), and neither do
-// blanks around it (Windows).
+// isDotSegment reports whether some server would treat the segment as "." or "..". It ignores path
+// parameters ("..;x" in Tomcat), a query or fragment (for servers that unescape before they split),
+// and surrounding spaces (Windows).
 func isDotSegment(segment string) bool {
 	if end := strings.IndexAny(segment, ";?#"); end >= 0 {
 		segment = segment[:end]

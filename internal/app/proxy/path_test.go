@@ -37,14 +37,14 @@ func TestSplitPath_RefusesPathTraversal(t *testing.T) {
 		"..%2fx", "..%2Fx", "a%2f..%2fb", "..%5cx", `..\x`, "a%5c..%5cb", "%2e%2e%5cx",
 		"%252e%252e", "%25252e%25252e/x", "..%252fx", "%252e%252e%255cx",
 		"..;/x", "..;jsessionid=1/x", "%2e%2e%3b/x", "..%20", "%20../x",
-		// What a server takes for a query or fragment once it has unescaped it.
+		// Some servers unescape first, and then treat these as a query or a fragment.
 		"..%3f", "..%3Fx", "..%23", "..%23x/y", "a/..%3f/b", "%2e%2e%253f", "..%3b%3f", ".%3fx", "..%20%3f",
-		// What a server that folds compatible characters, or maps them to its code
-		// page, takes for a dot, a slash or a percent sign.
+		// Servers that normalize Unicode, or map it to a code page, treat these as a dot, a slash
+		// or a percent sign.
 		"%ef%bc%8e%ef%bc%8e/x", "a%ef%bc%8f..%ef%bc%8fb", "..%ef%bc%bcx", "%e2%80%a5/x", "%e2%80%a4%e2%80%a4/x", "%ef%b9%92%ef%b9%92/x",
 		"..%e2%88%95x", "..%e2%81%84x", "..%c2%a5x", "%ef%bc%852e%ef%bc%852e/x", "..%ef%bc%9bx/y", "..%ef%bc%9fx", "..%ef%bc%83x", "..%e3%80%80/x", "..%c2%a0/x",
 		".%e2%80%8c./x", "..%ef%bb%bf/x", "%ef%b8%b0/x", "..%e2%81%87", "..%cd%be/x",
-		// A stray percent sign keeps some servers from unescaping, and not all.
+		// A stray percent sign stops some servers from unescaping, but not all.
 		"%252e%252e/%25zz", "%252e%252e/100%25", "%25%32e%25%32e/x", "%25u002e%25u002e/x", "..%25u2215x", "%25u002E%25uff0e",
 	} {
 		if _, _, err := splitPath("/pacs/" + rest); !errors.Is(err, errDotSegment) {
@@ -68,8 +68,9 @@ func TestSplitPath_RefusesPathTraversal(t *testing.T) {
 	}
 }
 
-// pathInterpretations returns what servers may take a path for at one step of unescaping it:
-// with a query or fragment cut off, with backslashes for slashes, folded.
+// pathInterpretations returns the ways in which servers may read a path at one level of escaping:
+// normalized or not, with backslashes as slashes, and with a query, a fragment or parameters cut
+// off.
 func pathInterpretations(path string) (all []string) {
 	for _, p := range []string{path, norm.NFKC.String(path)} {
 		p = strings.ReplaceAll(p, `\`, "/")
@@ -82,8 +83,8 @@ func pathInterpretations(path string) (all []string) {
 	return all
 }
 
-// FuzzPath: whatever a caller names, the request stays below the base path, at
-// the base's host, however often a server unescapes it.
+// FuzzPath checks that every accepted path stays on the base URL's host and below its path, however
+// often a server unescapes it.
 func FuzzPath(f *testing.F) {
 	for _, s := range []string{
 		"/pacs/studies", "/pacs/../../admin", "/pacs/%2e%2e/x", "/pacs/..%5c", "/pacs/%252e%252e/",

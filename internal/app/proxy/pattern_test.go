@@ -8,8 +8,8 @@ import (
 
 func newChecksum() hash.Hash32 { return crc32.New(crc32.MakeTable(crc32.Castagnoli)) }
 
-// patternReader is a body of n bytes that does not repeat within a buffer, and knows
-// the checksum of what has been read.
+// patternReader generates a body of pseudo-random bytes, and computes the checksum of the bytes
+// that have been read.
 type patternReader struct {
 	remaining int64
 	x         uint64

@@ -10,21 +10,21 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// ArchiveResult is what a server answered to one harmless request.
+// ArchiveResult is the result of Proxy.Probe.
 type ArchiveResult struct {
-	Accepted        bool            `json:"accepted"`              // it took the token
-	HTTPStatus      int             `json:"http_status,omitempty"` // its own
+	Accepted        bool            `json:"accepted"`              // the archive accepted the token
+	HTTPStatus      int             `json:"http_status,omitempty"` // the archive's status
 	ErrorCode       string          `json:"error_code,omitempty"`
 	Message         string          `json:"message,omitempty"`
 	Troubleshooting []string        `json:"troubleshooting,omitempty"`
-	Words           *provider.Words `json:"words,omitempty"` // the server's own
+	Words           *provider.Words `json:"words,omitempty"` // the archive's own error message
 
-	Status  int              `json:"-"` // of our answer
-	Failure *problem.Trouble `json:"-"` // nil where the server answered as it should
+	Status  int              `json:"-"` // the status for the admin route's response
+	Failure *problem.Trouble `json:"-"` // nil if the probe succeeded
 }
 
-// Probe asks a server one harmless question with its token: for a study that does
-// not exist. What comes back is not shown.
+// Probe tests a server by sending a query for a study that does not exist, with the server's token.
+// The body of a successful response is discarded.
 func (p *Proxy) Probe(ctx context.Context, name string) ArchiveResult {
 	up := (*p.upstreams.Load())[name]
 	if up == nil {
@@ -50,14 +50,14 @@ func (p *Proxy) Probe(ctx context.Context, name string) ArchiveResult {
 }
 
 const (
-	// probeTimeout bounds a Probe: an operator waits for it.
+	// probeTimeout limits a Probe, because an operator is waiting for it.
 	probeTimeout = 10 * time.Second
-	// probeQuery finds nothing: the UID is nobody's (PS3.5, B.2, a UUID of zero).
+	// probeQuery matches no study: the UID is derived from the nil UUID (PS3.5, B.2).
 	probeQuery = "StudyInstanceUID=2.25.0&limit=1"
 )
 
 func (u *upstream) sendProbe(ctx context.Context, t *transfer) (ArchiveResult, *problem.Trouble) {
-	t.target, _ = joinURL(u.URL, "studies", probeQuery) // only a caller's path can be badly escaped
+	t.target, _ = joinURL(u.URL, "studies", probeQuery) // Only a caller's path can be badly escaped.
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, t.target.String(), nil)
 	if err != nil {
 		return ArchiveResult{}, &problem.Trouble{Code: problem.CodeInternal, Err: err}
@@ -67,12 +67,12 @@ func (u *upstream) sendProbe(ctx context.Context, t *transfer) (ArchiveResult, *
 	if err != nil {
 		return ArchiveResult{}, sendProblem(ctx, err)
 	}
-	readErrorBody(resp) // which its remark hears
+	readErrorBody(resp) // Reading the body fills t.errorText.
 	return t.explainProbeResponse(resp.StatusCode)
 }
 
-// explainProbeResponse returns what the archive's own answer to a Probe says about uploads. Some archives
-// only store.
+// explainProbeResponse decides what the response to a probe query means for uploads. Not every
+// error is a problem, because some archives support only storing.
 func (t *transfer) explainProbeResponse(status int) (r ArchiveResult, f *problem.Trouble) {
 	r = ArchiveResult{Accepted: true, HTTPStatus: status}
 	if status < http.StatusBadRequest {
@@ -80,7 +80,7 @@ func (t *transfer) explainProbeResponse(status int) (r ArchiveResult, f *problem
 	}
 	responded, hasStored := fmt.Sprintf("answered %d (%s)", status, http.StatusText(status)), t.up.health.hasStored()
 	r.Message, f = responded+" to a query, and did not refuse the token", t.explainStatus(status)
-	f.Status, f.Passing = http.StatusBadGateway, status == http.StatusTooManyRequests // an upload would wait
+	f.Status, f.Passing = http.StatusBadGateway, status == http.StatusTooManyRequests // An upload would wait and retry.
 	switch {
 	case status == http.StatusNotImplemented && hasStored:
 		return r, nil

@@ -18,48 +18,48 @@ import (
 // Config configures a Proxy. Zero values mean the defaults; only Authorize is
 // required.
 type Config struct {
-	// Authorize checks a caller's credentials: nil, or httpauth.ErrBusy,
-	// or any other error where they are not right.
+	// Authorize checks a caller's credentials. It returns nil if they are valid, httpauth.ErrBusy
+	// if they cannot be checked now, and any other error if they are wrong.
 	Authorize func(*http.Request) error
-	// Realm, if not empty, lets a request without credentials be answered with 401
-	// and a Basic challenge, as people's own HTTP clients expect of the sidecar.
-	// Orthanc must never see one.
+	// Realm, if not empty, makes the proxy respond to missing or wrong credentials with 401 and a
+	// Basic challenge, which the HTTP clients of a sidecar's users expect. It must be empty in the
+	// plugin, because Orthanc must never see such a challenge.
 	Realm string
-	// TokenNames are headers and arguments of a query by which the host of this process
-	// knows a caller, beside those that everybody knows.
+	// TokenNames lists additional headers and query parameters that carry a user's token for the
+	// host of this process. They are stripped like the well-known identity headers.
 	TokenNames []string
 
-	// Private says that only people who may see patients get the failures: then they have the
-	// archive's own words.
+	// Private says that only people who may see patient data can read the failure log. Failures
+	// then include the archive's own error text.
 	Private bool
 
-	ReplayBytes      int64         // kept of each upload for a second attempt
-	ReplayTotalBytes int64         // kept of all together; see replayBudget
-	IdleTimeout      time.Duration // a transfer on which no byte moves, unless Upstream.Silence says more; 5 min
+	ReplayBytes      int64         // how much of one upload is buffered for a retry
+	ReplayTotalBytes int64         // the limit for all replay buffers together; see replayBudget
+	IdleTimeout      time.Duration // how long a transfer may stall, unless Upstream.IdleTimeout is set; default 5 min
 
 	WaitLimits WaitLimits
 
-	Version string // for the envelope of error bodies
+	Version string // shown in the envelope of error responses
 	Metrics *Metrics
 	Log     *slog.Logger
 
 	extendedTokenNames *atomic.Pointer[[]string] // see AddTokenNames
 }
 
-// Upstream is one DICOMweb server.
+// Upstream is the configuration of one archive, that is, of one DICOMweb server.
 type Upstream struct {
 	Name      string
-	URL       *url.URL // the base of what callers may reach
+	URL       *url.URL // the base URL; callers can reach only paths below it
 	Source    *tokens.Source
 	Transport http.RoundTripper // see NewTransport
-	Headers   map[string]string // of every request; their values may be secret
+	Headers   map[string]string // added to every request; the values may be secret
 
-	Timeout       time.Duration // after which callers give up; 0: not known
-	Silence       time.Duration // for so long no byte need move; 0: as Config says
-	SendRequestID bool          // in X-Request-Id
+	Timeout       time.Duration // the time after which callers give up; 0 if unknown
+	Silence       time.Duration // how long a transfer may stall; 0 means Config.IdleTimeout
+	SendRequestID bool          // whether to send X-Request-Id to the archive
 
-	// LimitOf returns what the server never does that a request asks for, "" for nothing. It
-	// explains refusals. It may be nil.
+	// ExplainLimit, if not nil, describes a known limit of the archive that a request exceeds, or
+	// returns "". It is used only to explain error responses.
 	LimitOf func(method string, target *url.URL, length int64) string
 }
 
@@ -73,9 +73,10 @@ type Proxy struct {
 	findJob   func(Failure) (id string) // nil outside of Orthanc
 	denials   httpauth.Refusals
 
-	requests *taskgroup.Group // requests
+	requests *taskgroup.Group // tracks running requests, so that Close can cancel them
 }
 
+// upstream is an Upstream together with its runtime state.
 type upstream struct {
 	Upstream
 	proxy   *Proxy
@@ -85,7 +86,7 @@ type upstream struct {
 
 	failures        *failureLog
 	replay          *replayAccount
-	connsRecycledAt atomic.Int64 // when its connections last were, Unix time in ns
+	connsRecycledAt atomic.Int64 // Unix time in ns; see recycleConnections
 
 	slowTokenUntil atomic.Int64 // Unix time in ns; see slowTokenMemory
 }
@@ -111,8 +112,8 @@ func New(cfg Config) (*Proxy, error) {
 	return p, nil
 }
 
-// SetUpstreams replaces the servers. Requests under way go on as they began. On
-// an error nothing changes.
+// SetUpstreams replaces the servers. Running requests continue with their old settings. If it
+// returns an error, nothing has changed.
 func (p *Proxy) SetUpstreams(list []Upstream) error {
 	next := make(map[string]*upstream, len(list))
 	for _, u := range list {
@@ -141,8 +142,9 @@ func (p *Proxy) SetUpstreams(list []Upstream) error {
 	return nil
 }
 
-// inheritState takes over what is known of a server: of one that has moved, only what it did
-// to transfers.
+// inheritState takes over the state of the previous configuration of the same server, which may be
+// nil. If the URL has changed, the health and the quirks are reset, because they describe the old
+// address.
 func (u *upstream) inheritState(previous *upstream) {
 	if previous != nil {
 		u.failures, u.replay = previous.failures, previous.replay
@@ -176,8 +178,8 @@ func closeIdleConns(rt http.RoundTripper) {
 	}
 }
 
-// Close cancels every request under way, waits for them no longer than ctx
-// allows, and closes idle connections. Later requests are answered with 503.
+// Close cancels all running requests, waits for them until ctx ends, and closes idle connections.
+// Later requests get a 503.
 func (p *Proxy) Close(ctx context.Context) error {
 	err := p.requests.Close(ctx)
 	for _, u := range *p.upstreams.Load() {

@@ -8,11 +8,12 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// maxRedirects is enough for a moved service behind a slash-adding framework.
+// maxRedirects is enough for a service that has moved and whose framework also appends a slash.
 const maxRedirects = 5
 
-// isForeignRedirect reports whether a redirect goes where the token must not, and to no new
-// place of the whole server: to a login page, as a rule. So it is the answer.
+// isForeignRedirect reports whether a redirect leads to another origin, or out of the base path
+// without moving the whole service. Its target is usually a login page, so the response is treated
+// as a rejection of the token.
 func (x *upstreamRequest) isForeignRedirect(req *http.Request, resp *http.Response) bool {
 	target, err := resp.Location()
 	if !isFollowableRedirect(resp.StatusCode) || err != nil {
@@ -21,15 +22,16 @@ func (x *upstreamRequest) isForeignRedirect(req *http.Request, resp *http.Respon
 	return !netutil.SameOrigin(req.URL, target) || !isBelowBase(x.transfer.base, target) && x.movedBaseURL(target) == nil
 }
 
-// Strays implements tokens.Attempts. Send gives back no other redirect.
+// Strays implements tokens.Attempts. Send returns only foreign redirects, so the status is enough
+// to recognize one.
 func (x *upstreamRequest) Strays(resp *http.Response) bool {
 	return isFollowableRedirect(resp.StatusCode)
 }
 
-// newRedirectRequest returns the request that follows a redirect: only below the server's
-// base URL (the token goes nowhere else: another path of the origin may be another
-// tenant's), and with a body only where the redirect asks for the same request
-// again and the body is still held.
+// newRedirectRequest returns the request that follows a redirect, or the problem that prevents it.
+// The target must be below the base URL, because another path of the same origin may belong to
+// another tenant, which must not get the token. An upload follows only a 307 or 308, and only if
+// its body is still buffered.
 func (x *upstreamRequest) newRedirectRequest(req *http.Request, resp *http.Response, hop int) (*http.Request, error) {
 	target, err := resp.Location()
 	switch {
@@ -60,8 +62,8 @@ func preservesBody(status int) bool {
 	return status == http.StatusTemporaryRedirect || status == http.StatusPermanentRedirect
 }
 
-// isBelowBase reports whether a target of the same origin is below the base, however
-// a server reads it.
+// isBelowBase reports whether a target on the same origin is below the base URL, however a server
+// interprets its path.
 func isBelowBase(base, target *url.URL) bool {
 	rest, ok := strings.CutPrefix(target.EscapedPath(), strings.TrimRight(base.EscapedPath(), "/")+"/")
 	return ok && checkStaysBelowBase(rest) == nil

@@ -99,7 +99,7 @@ func TestRedirect_BufferedUploadFollowsA307(t *testing.T) {
 				w.WriteHeader(code)
 				return
 			}
-			acceptOnlyToken("token-2", 1<<20, echoSizeAndChecksum)(w, req) // refused behind it, too
+			acceptOnlyToken("token-2", 1<<20, echoSizeAndChecksum)(w, req) // The redirect's target also rejects the first token.
 		})
 		const n = 1<<20 + 17
 		body := newPatternReader(n)
@@ -122,8 +122,8 @@ func TestRedirect_UnbufferedUploadDoesNotFollow(t *testing.T) {
 	}
 }
 
-// An operator has to learn where the server is now, and a log must not learn of
-// which patient somebody asked.
+// The operator must learn the archive's new address, but the log must not reveal which patient was
+// requested.
 func TestRedirect_ErrorNamesTheTarget(t *testing.T) {
 	for name, c := range map[string]struct {
 		target, phrase, hint string

@@ -14,26 +14,28 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// What is listened to of a refusal: more than any reason takes, and no longer than
-// a caller notices. A body may drip, or never end.
+// The limits for reading the body of an error response, which may be slow or endless. The size is
+// enough for any error message, and the time is too short for a caller to notice.
 const (
 	maxErrorBodyBytes = 64 << 10
 	errorBodyTimeout  = 2 * time.Second
 )
 
-// readErrorResponse ends an answer that the caller does not get, and returns what it says, without
-// anything that was sent.
+// readErrorResponse consumes a response that is not forwarded, and returns its parsed error with
+// tokens and configured header values redacted.
 func (x *upstreamRequest) readErrorResponse(resp *http.Response) provider.Words {
 	return provider.WordsOf(resp.Header, readErrorBody(resp), provider.NewScrubber(x.secrets...))
 }
 
-// The codes of a refusal (RFC 6750, 3.1), and what a server may complain of in a token.
+// The error codes for bearer tokens (RFC 6750, 3.1), and keywords for what an archive may find
+// wrong with a token.
 var (
 	bearerErrorCodes   = []string{"invalid_token", "insufficient_scope", "invalid_request"}
 	tokenErrorKeywords = []string{"expired", "not yet valid", "audience", "issuer", "signature", "scope", "role"}
 )
 
-// safeSummary returns what is known in advance of a server's words.
+// safeSummary summarizes an archive's error using only the codes and keywords above. The result
+// cannot contain patient data, so it may be logged.
 func safeSummary(w provider.Words) string {
 	summary, text := "", strings.ToLower(w.Description)
 	for _, code := range bearerErrorCodes {
@@ -48,6 +50,8 @@ func safeSummary(w provider.Words) string {
 	return summary + ", about: " + strings.Join(keywords, ", ")
 }
 
+// readErrorBody reads the beginning of a response body and closes it. It returns nil for a
+// compressed body.
 func readErrorBody(resp *http.Response) []byte {
 	defer resp.Body.Close()
 	if e := resp.Header.Get("Content-Encoding"); e != "" && e != "identity" {
@@ -55,16 +59,15 @@ func readErrorBody(resp *http.Response) []byte {
 	}
 	cutoff := time.AfterFunc(errorBodyTimeout, func() { resp.Body.Close() })
 	defer cutoff.Stop()
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodyBytes)) // what came is what is heard
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodyBytes)) // A partial body is still useful.
 	return body
 }
 
-// minIdentifierLength is the length from which a part of a request is cut out of a log.
-// Shorter ones are in every word.
+// minIdentifierLength is the length from which a part of a URL is redacted from logs. Shorter
+// strings would match by chance in any word.
 const minIdentifierLength = 3
 
-// identifiersIn returns what a request names: the segments of its path and the values of
-// its query, which may be a patient's.
+// identifiersIn returns the path segments and query values of a URL that may identify a patient.
 func identifiersIn(target *url.URL) (parts []string) {
 	add := func(text string) {
 		if plain, err := url.QueryUnescape(text); err == nil {
@@ -78,7 +81,7 @@ func identifiersIn(target *url.URL) (parts []string) {
 		}
 	}
 	for segment := range strings.SplitSeq(target.EscapedPath(), "/") {
-		if strings.Trim(segment, "abcdefghijklmnopqrstuvwxyz-") != "" { // "studies" is nobody
+		if strings.Trim(segment, "abcdefghijklmnopqrstuvwxyz-") != "" { // Skip resource names such as "studies".
 			add(segment)
 		}
 	}
@@ -89,17 +92,18 @@ func identifiersIn(target *url.URL) (parts []string) {
 	return parts
 }
 
-// The hints that several refusals share.
+// Advice that several kinds of rejection share.
 const (
 	hintTrust      = "check that the server trusts this identity provider, and that Scope, Audience and Resource are what it expects of a token"
 	hintLoginProxy = "let the login proxy in front of the archive accept bearer tokens (oauth2-proxy: --skip-jwt-bearer-tokens), or set Url to the DICOMweb service behind it"
 )
 
-// causeLogin is about a guard that expects people with browsers.
+// causeLogin is the cause if a login proxy, which expects people with browsers, intercepts the
+// request.
 const causeLogin = "a login page came in place of DICOM: a proxy in front of the archive does not accept the token"
 
-// cloudRejections is a constant: what clouds say, in lower case, where a refusal has another cause
-// than its status stands for.
+// cloudRejections maps lower-case phrases in the errors of cloud archives to their real cause, for
+// cases in which the status is misleading. The table is read-only.
 var cloudRejections = []struct {
 	phrase, code string
 	*problem.Trouble
@@ -119,15 +123,16 @@ var cloudRejections = []struct {
 	)},
 }
 
-// rejectionProblem is a final answer of the remote's that refuses the request. Orthanc must
-// not see it as such: it would ask its own user for a password.
+// rejectionProblem consumes a final response that rejects the request, and returns the problem that
+// replaces it. Orthanc must not see the original status, because it would ask its own user for a
+// password.
 func (x *upstreamRequest) rejectionProblem(resp *http.Response) *problem.Trouble {
 	f := x.explainRejection(resp)
 	x.up.nameDroppedHeaders(f, x.req)
 	return f
 }
 
-// explainRejection derives the cause of a refusal from its status and its body.
+// explainRejection derives the cause of a rejection from its status and its body.
 func (x *upstreamRequest) explainRejection(resp *http.Response) *problem.Trouble {
 	remoteErr := x.readErrorResponse(resp)
 	f := &problem.Trouble{
@@ -169,15 +174,16 @@ func (x *upstreamRequest) explainRejection(resp *http.Response) *problem.Trouble
 	return f
 }
 
-// lacksSubscriptionKey knows the 401 of Azure API Management's own, which is not about
-// the token.
+// lacksSubscriptionKey recognizes the 401 that Azure API Management sends for a missing or wrong
+// subscription key. That error has nothing to do with the token.
 func lacksSubscriptionKey(w provider.Words) bool {
 	return strings.Contains(strings.ToLower(w.Description), "subscription key") ||
 		strings.HasPrefix(w.Challenge, "AzureApiManagementKey ")
 }
 
-// explainForeignRedirect is a redirect to where the token must not go, as a guard sends to its
-// login page.
+// explainForeignRedirect explains a redirect to a place where the token must not be sent, usually a
+// login page. It completes f, or returns another problem if the server seems to have changed only
+// its scheme or port.
 func (x *upstreamRequest) explainForeignRedirect(resp *http.Response, f *problem.Trouble) *problem.Trouble {
 	to, err := resp.Location()
 	if err != nil {
@@ -197,7 +203,7 @@ func (x *upstreamRequest) explainForeignRedirect(resp *http.Response, f *problem
 	return f
 }
 
-// unfollowedRedirectProblem is a redirect to where the token may not go, or the body cannot.
+// unfollowedRedirectProblem describes a redirect that was not followed for the given reason.
 func (x *upstreamRequest) unfollowedRedirectProblem(resp *http.Response, reason string) *problem.Trouble {
 	f := &problem.Trouble{
 		Code: problem.CodeConnection, Half: problem.Archive, Do: []string{"set Url to the server's actual address"},
@@ -216,8 +222,8 @@ func (x *upstreamRequest) unfollowedRedirectProblem(resp *http.Response, reason 
 	return f
 }
 
-// adviseNewURL tells where a service is now. Of a path that is not the configured one only the
-// caller is told: it may name a patient.
+// adviseNewURL sets advice that names the archive's new base URL. If the new path differs from the
+// configured path, only the caller sees it, because it may identify a patient.
 func (x *upstreamRequest) adviseNewURL(f *problem.Trouble, prefix string, base *url.URL, more ...string) {
 	if hint := prefix + x.targetForCaller(base); base.Path == strings.TrimRight(x.up.URL.EscapedPath(), "/")+"/" {
 		f.Do = append([]string{hint}, more...)
@@ -226,23 +232,24 @@ func (x *upstreamRequest) adviseNewURL(f *problem.Trouble, prefix string, base *
 	}
 }
 
-// maxTargetLength bounds what is shown of a redirect's target, in characters.
+// maxTargetLength limits a redirect target in messages, in characters.
 const maxTargetLength = 300
 
-// originForLog is what a log may hold of a target: its path may name a patient.
+// originForLog returns the redacted origin of a redirect target. The path is left out because it
+// may identify a patient.
 func (x *upstreamRequest) originForLog(to *url.URL) string {
 	return provider.NewScrubber(append(identifiersIn(x.transfer.target), x.secrets...)...).Clean(netutil.Origin(to), maxTargetLength)
 }
 
-// targetForCaller is what the caller sees of a target: not its query, which is a state
-// of the guard's.
+// targetForCaller returns a redirect target without secrets and without its query, which holds the
+// state of a login proxy.
 func (x *upstreamRequest) targetForCaller(to *url.URL) string {
 	shown := url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path}
 	return provider.NewScrubber(x.secrets...).Clean(shown.String(), maxTargetLength)
 }
 
-// movedBaseURL returns the Url that a redirect of a whole service tells: the target with
-// what was asked for below Url taken off its end. It is nil for any other redirect.
+// movedBaseURL returns the new base URL if a redirect moves the whole service, that is, if its
+// target ends with the path that was requested below the old base URL. Otherwise it returns nil.
 func (x *upstreamRequest) movedBaseURL(to *url.URL) *url.URL {
 	rest := strings.TrimPrefix(x.transfer.target.EscapedPath(), strings.TrimRight(x.transfer.base.EscapedPath(), "/")+"/")
 	base, ok := strings.CutSuffix(to.EscapedPath(), "/"+rest)
@@ -252,9 +259,9 @@ func (x *upstreamRequest) movedBaseURL(to *url.URL) *url.URL {
 	return &url.URL{Scheme: to.Scheme, Host: to.Host, Path: base + "/"}
 }
 
-// isRedirect reports whether libcurl could follow the answer. It would do so
-// without our token, and cannot rewind a STOW, so none of these passes. 304
-// carries no Location and answers a condition of the caller's own.
+// isRedirect reports whether libcurl might follow a response with this status. It would do so
+// without the token, and it cannot rewind an upload, so such responses are never forwarded. A 304
+// is not a redirect: it has no Location, and responds to the caller's own conditional request.
 func isRedirect(status int) bool {
 	return status >= 300 && status < 400 && status != http.StatusNotModified
 }

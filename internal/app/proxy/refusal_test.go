@@ -20,7 +20,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// respondWithError answers with a status, a challenge, and a body of a type.
+// respondWithError responds with the status, the WWW-Authenticate challenge, the content type and
+// the body.
 func respondWithError(code int, challenge, kind, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		if challenge != "" {
@@ -113,7 +114,7 @@ func TestRejection_IncludesTheArchivesErrorText(t *testing.T) {
 	}
 }
 
-// Several web frameworks type an answer as HTML that they are told nothing about.
+// Several web frameworks label a response as HTML unless the application sets a content type.
 func TestRejection_DICOMResponseMislabelledAsHTMLIsDelivered(t *testing.T) {
 	for _, c := range []struct {
 		status       int
@@ -158,7 +159,7 @@ func TestRejection_LoginPageFailsUnlessHTMLIsExpected(t *testing.T) {
 	}
 }
 
-// echoEncodings are the encodings in which a server may send back what it was sent.
+// echoEncodings are the encodings in which a server may echo a value from the request.
 var echoEncodings = map[string]func(string) string{
 	"plain":   func(s string) string { return s },
 	"upper":   strings.ToUpper,
@@ -171,7 +172,7 @@ var echoEncodings = map[string]func(string) string{
 	"spaced":  func(s string) string { return s[:4] + "\x01" + s[4:] },
 }
 
-// showsSecret reports whether a secret can be read in a text, in whatever encoding.
+// showsSecret reports whether a text contains a secret in any of echoEncodings.
 func showsSecret(text, secret string) bool {
 	text, secret = strings.ToLower(text), strings.ToLower(secret)
 	for _, encode := range echoEncodings {
@@ -234,13 +235,14 @@ func TestHeaders_AreSentAndNeverShown(t *testing.T) {
 	_, body := r.do(req)
 	wantEqual(t, "key", strings.Join(got.Values("Ocp-Apim-Subscription-Key"), "|"), "canary-key-of-the-api")
 	wantEqual(t, "tenant", got.Get("X-Tenant"), "a")
-	wantEqual(t, "token", got.Get("Authorization"), "Bearer token-2") // a 403 of a token never taken
+	wantEqual(t, "token", got.Get("Authorization"), "Bearer token-2") // A 403 replaces a token that has never been accepted.
 	if !strings.Contains(body, "the key [redacted] is not subscribed to a product") || showsSecret(body+r.log.String(), "canary-key-of-the-api") {
 		t.Errorf("%s\n%s", body, r.log)
 	}
 }
 
-// A server may name a patient whom no header of the request names: an upload's body does.
+// An archive's error may name a patient from the body of an upload. The proxy does not know that
+// name, so it cannot redact it.
 func TestRejection_OnlyTheCallerSeesTextThatMayNameAPatient(t *testing.T) {
 	const patient = "DOE-JANE"
 	for name, answer := range map[string]http.HandlerFunc{
@@ -302,7 +304,7 @@ func TestRejection_ErrorTextIsBounded(t *testing.T) {
 		w.WriteHeader(401)
 		for {
 			if _, err := io.WriteString(w, long); err != nil {
-				return // it would never end
+				return // The body is endless until the proxy closes the connection.
 			}
 		}
 	})
@@ -365,7 +367,7 @@ func TestTokenErrors_IncludeTheProvidersErrorAndHint(t *testing.T) {
 	}
 }
 
-// What is no HTTP is quoted by net/http, and may be what was sent.
+// net/http quotes a malformed response in its error, and the response may echo the request.
 func TestCanary_MalformedResponseIsNotQuoted(t *testing.T) {
 	const canary = "a-long-canary-of-a-token-"
 	for name, answer := range map[string]func(line string) string{

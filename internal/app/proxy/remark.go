@@ -11,18 +11,19 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// ErrorText is what an archive says beside a status: its Warning fields, and how its text begins.
-// The text may name a patient.
+// ErrorText captures an archive's own explanation of a response: the Warning headers and the
+// beginning of the body. The text may name a patient. A nil ErrorText is empty.
 type ErrorText struct {
 	warnings []string
 	body     []byte
 }
 
-// maxErrorTextBytes is more than the reason of a failure takes. Of an answer that lists thousands of
-// instances only the first ones are listened to.
+// maxErrorTextBytes limits the captured body. It is enough for any error message, but covers only
+// the first instances of a long STOW response.
 const maxErrorTextBytes = 8 << 10
 
-// NewErrorText returns a remark for an answer, nil where it is not written in plain text.
+// NewErrorText starts capturing the text of a response with this header. It returns nil if the body
+// is compressed.
 func NewErrorText(h http.Header) *ErrorText {
 	if coding := h.Get("Content-Encoding"); coding != "" && coding != "identity" {
 		return nil
@@ -30,6 +31,7 @@ func NewErrorText(h http.Header) *ErrorText {
 	return &ErrorText{warnings: h.Values("Warning")}
 }
 
+// Feed captures the next piece of the response body.
 func (r *ErrorText) Feed(piece []byte) {
 	if r != nil {
 		r.body = append(r.body, piece[:min(len(piece), maxErrorTextBytes-len(r.body))]...)
@@ -45,8 +47,8 @@ var (
 	maxRedactedLength    = 300
 )
 
-// extractSentences returns the texts that people wrote: of more words than one, as numbers, tags and
-// identifiers are not.
+// extractSentences returns the human-readable messages in the text, joined by "; ". A message has
+// at least two words, which excludes numbers, tags and identifiers.
 func (r *ErrorText) extractSentences() string {
 	if r == nil {
 		return ""
@@ -75,14 +77,14 @@ func (r *ErrorText) extractSentences() string {
 	return strings.Join(sentences, "; ")
 }
 
-// Redacted returns the sentences for people who may see patients: without UIDs, and without what
-// was sent.
+// Redacted returns the messages without UIDs and without the given secrets. The result may still
+// name a patient.
 func (r *ErrorText) Redacted(secrets []string) string {
 	return provider.NewScrubber(secrets...).Clean(uidPattern.ReplaceAllString(r.extractSentences(), "(UID)"), maxRedactedLength)
 }
 
-// knownPhrases is a constant: what archives, and proxies in front of them, write in lower case, and
-// what it means. Only this is for everybody.
+// knownPhrases maps lower-case phrases that archives and their proxies write to explanations.
+// Unlike the text itself, an explanation is safe to show to everybody. The table is read-only.
 var knownPhrases = []struct {
 	phrase string
 	*problem.Trouble
@@ -95,7 +97,8 @@ var knownPhrases = []struct {
 	{"disk full", problemsByStatus[http.StatusInsufficientStorage]},
 }
 
-// explanation returns what a phrase means, nil where there is none.
+// matchKnownPhrase returns the explanation of the first of knownPhrases that the text contains, or
+// nil.
 func (r *ErrorText) explanation() *problem.Trouble {
 	text := strings.ToLower(r.extractSentences())
 	for _, p := range knownPhrases {
@@ -106,10 +109,12 @@ func (r *ErrorText) explanation() *problem.Trouble {
 	return nil
 }
 
-// minSecretLength is the length from which a configured header's value is taken for a
-// secret. Shorter ones are in every text.
+// minSecretLength is the length from which a configured header value is treated as a secret.
+// Shorter values would match by chance in any text.
 const minSecretLength = 4
 
+// headerSecrets returns the configured header values that must be redacted from the archive's error
+// texts.
 func (u *upstream) headerSecrets() (values []string) {
 	for _, v := range u.Headers {
 		if len(v) >= minSecretLength {

@@ -95,7 +95,8 @@ func (a *replayAccount) reserveBlock(use blockUse) bool {
 	return true
 }
 
-// returnBlocks returns blocks, of which readAhead were taken forReadAhead.
+// returnBlocks gives blocks back to the budget. readAhead is how many of them were taken
+// forReadAhead.
 func (a *replayAccount) returnBlocks(blocks []*replayBlock, readAhead int) {
 	b := a.budget
 	for _, block := range blocks {

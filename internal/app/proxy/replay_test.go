@@ -27,7 +27,7 @@ func TestReplay_FinalRejectionBecomes502(t *testing.T) {
 	})
 	resp, body := r.get("/pacs/studies")
 	wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
-	wantEqual(t, "attempts", asked, 2) // the second token was acquired for this request
+	wantEqual(t, "attempts", asked, 2) // The second token was acquired for this request.
 	r.waitForMetric(1, "replays_total", "pacs", "refused")
 	wantEqual(t, "challenge", resp.Header.Get("WWW-Authenticate"), "")
 	f := parseErrorBody(t, body)
@@ -60,12 +60,12 @@ func TestReplay_403ReplacesAnUnprovenTokenButNotAnAcceptedOne(t *testing.T) {
 	}
 	deny.Store(true)
 	denied(2)
-	denied(2) // paced
+	denied(2) // The cooldown prevents another replacement.
 	deny.Store(false)
 	resp, _ := r.get("/pacs/studies")
 	wantEqual(t, "allowed", resp.StatusCode, 200)
 	deny.Store(true)
-	denied(2) // the server has just taken it
+	denied(2) // The archive has just accepted this token.
 	denied(2)
 	r.waitForMetric(3, "replays_total", "pacs", "kept")
 }
@@ -82,7 +82,7 @@ func TestReplay_NoRetryDuringTheCooldown(t *testing.T) {
 	r.waitForMetric(2, "replays_total", "pacs", "kept")
 }
 
-// A guard that shows people its login page instead of a 401.
+// A login proxy shows its login page instead of sending a 401.
 func TestReplay_LoginPageCountsAsRejection(t *testing.T) {
 	for name, refuses := range map[string]http.HandlerFunc{
 		"redirect": func(w http.ResponseWriter, _ *http.Request) {
@@ -117,10 +117,10 @@ func TestReplay_LoginPageCountsAsRejection(t *testing.T) {
 				return resp
 			}
 			wantEqual(t, "status", ask().StatusCode, 200)
-			taken.Store("Bearer token-2") // the guard has taken the first, and no longer does
+			taken.Store("Bearer token-2") // The login proxy no longer accepts the first token.
 			wantEqual(t, "status", ask().StatusCode, 200)
 			wantEqual(t, "granted", r.idp.grantCount(), 2)
-			r.source.Invalidate(t.Context()) // token-3, which the guard does not know
+			r.source.Invalidate(t.Context()) // This yields token-3, which the login proxy does not accept.
 			wantEqual(t, "never called success", ask().StatusCode, http.StatusBadGateway)
 		})
 	}
@@ -183,15 +183,15 @@ func TestReplay_BudgetLimitsBuffersAndIsReleased(t *testing.T) {
 	})
 }
 
-// The remote's 401 comes while the caller's next bytes are still to be waited
-// for: they reach the first attempt, and must end up in the second.
+// The 401 arrives while the first attempt is blocked on the caller's next bytes. Those bytes reach
+// the first attempt, and must end up in the second.
 func TestReplay_BytesInFlightAtTheRejectionAreNotLost(t *testing.T) {
 	refused := make(chan struct{})
 	var once sync.Once
 	accept := acceptOnlyToken("token-2", 0, echoSizeAndChecksum)
 	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		if req.Header.Get("Authorization") == "Bearer token-1" {
-			io.ReadFull(req.Body, make([]byte, 4)) // the checksum tells
+			io.ReadFull(req.Body, make([]byte, 4)) // The checksum reveals a failed read.
 			once.Do(func() { close(refused) })
 		}
 		accept(w, req)
@@ -211,9 +211,9 @@ func TestReplay_BytesInFlightAtTheRejectionAreNotLost(t *testing.T) {
 	wantEqual(t, "body", got, fmt.Sprintf("12 %x", sum.Sum32()))
 }
 
-// The first earlyBytes of each body may use the whole budget. What lies beyond
-// shares a sixth of it, so a longer body could be replayed only by luck: on a busy
-// machine all of it is on its way before the 401 is seen.
+// The first earlyBytes of each body may use the whole budget. Later bytes share a sixth of it, so a
+// longer body could be replayed only by luck: on a busy machine, the whole body is sent before the
+// 401 is seen.
 func TestReplay_ManyUploadsAtOnce(t *testing.T) {
 	r := newFixture(t, acceptOnlyToken("token-2", 100_000, echoSizeAndChecksum))
 	var wg sync.WaitGroup

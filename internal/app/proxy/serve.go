@@ -30,15 +30,16 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		p.report(rec, r, t, time.Since(start))
 		if t.result == "aborted" {
-			// The header is out and the body broke off: only a cut connection
-			// tells the caller so. net/http takes this panic for just that.
+			// The header has been sent, so only a closed connection can tell the caller that the
+			// body is incomplete. This panic makes net/http close it.
 			panic(http.ErrAbortHandler)
 		}
 	}()
 	p.serve(rec, r, t)
 }
 
-// handlePanic keeps a panic from the host.
+// handlePanic logs a recovered panic and fails the request, so that the panic does not reach the
+// host process.
 func (p *Proxy) handlePanic(rec *reply.Recorder, t *transfer, v any) {
 	p.cfg.Log.Error("panic on the data path", "request", t.id.String(), "server", t.server, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 	if rec.Status != 0 {
@@ -50,7 +51,7 @@ func (p *Proxy) handlePanic(rec *reply.Recorder, t *transfer, v any) {
 
 func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 	if f := p.authorize(w, r); f != nil {
-		if r.Header.Get("Authorization") != "" { // else it asks which ones are wanted
+		if r.Header.Get("Authorization") != "" { // A request without credentials only asks for the challenge.
 			p.denials.Note(p.cfg.Log, r, f.Text())
 		}
 		p.respondWithProblem(w, t, f)
@@ -74,9 +75,9 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 	defer context.AfterFunc(p.requests.Context(), func() { cancel(errClosing) })()
 	stopWatchingCancel := func() {}
 	if r.ContentLength != 0 {
-		// Else net/http reads on before it writes, and an answer that comes early
-		// waits for a caller that is not sending.
-		http.NewResponseController(w).EnableFullDuplex() //nolint:errcheck // other hosts have none
+		// Without full duplex, net/http reads the rest of the body before it writes, so an early
+		// response would wait for a caller that has stopped sending.
+		http.NewResponseController(w).EnableFullDuplex() //nolint:errcheck // only net/http supports it
 		stopped := make(chan struct{})
 		unregister := context.AfterFunc(ctx, func() {
 			defer close(stopped)
@@ -85,14 +86,15 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 		defer unregister()
 		stopWatchingCancel = func() {
 			if !unregister() {
-				<-stopped // or it would cut linger short
+				<-stopped // Otherwise its read deadline could cut drainUpload short.
 			}
 		}
 	}
 	t.watchdog = newIdleWatchdog(cmp.Or(t.up.Silence, p.cfg.IdleTimeout), func() { cancel(t.stallCause()) })
 	if limit := t.up.Timeout; limit > 0 {
-		// A little before the caller gives up, who would be told nothing: and while the
-		// archive takes no more of an upload, nobody here notices that the caller has gone.
+		// Fail shortly before the caller's own timeout, which would give the caller no explanation.
+		// Also, while the archive is not reading an upload, the proxy cannot notice that the caller
+		// has disconnected.
 		limit -= min(limit/20, time.Second)
 		t.callerDeadline = time.Now().Add(limit)
 		defer time.AfterFunc(limit, func() { cancel(errServerTimeout) }).Stop()
@@ -102,14 +104,14 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 	t.drainUpload(w, r.Body)
 }
 
-// interruptBodyRead ends a read of the caller's body that is under way: http.Transport waits for
-// it, also after its request was cancelled, and a caller may never send the rest.
+// interruptBodyRead ends a blocked read of the caller's body. http.Transport waits for that read
+// even after its request was cancelled, and the caller may never send the rest.
 func (p *Proxy) interruptBodyRead(w http.ResponseWriter) {
 	defer taskgroup.Recover(p.cfg.Log, "end of an upload")
-	http.NewResponseController(w).SetReadDeadline(time.Now()) //nolint:errcheck // other hosts have none
+	http.NewResponseController(w).SetReadDeadline(time.Now()) //nolint:errcheck // only net/http supports it
 }
 
-// forward sends a request to its server, and passes on what comes back.
+// forward sends a request to its archive and copies the response to the caller.
 func (p *Proxy) forward(ctx context.Context, w http.ResponseWriter, r *http.Request, t *transfer) {
 	interim := newInterimRelay(w, r)
 	resp, err := t.up.send(ctx, r, t, interim)
@@ -123,11 +125,11 @@ func (p *Proxy) forward(ctx context.Context, w http.ResponseWriter, r *http.Requ
 		w.Header()["Set-Cookie"] = set
 	}
 	if err := copyResponse(w, resp, p.pool); err != nil {
-		t.result = "aborted" // the answer ended before it was whole
+		t.result = "aborted" // The response was cut off after its header.
 	}
 }
 
-// authorize checks the caller's credentials, which end here.
+// authorize checks the caller's credentials. It returns nil if they are valid.
 func (p *Proxy) authorize(w http.ResponseWriter, r *http.Request) *problem.Trouble {
 	err := p.cfg.Authorize(r)
 	switch {
@@ -153,7 +155,8 @@ func (p *Proxy) authorize(w http.ResponseWriter, r *http.Request) *problem.Troub
 	return f
 }
 
-// requestBasicAuth asks the sidecar's own users for their password.
+// requestBasicAuth sets the challenge that asks a user of the sidecar for a password, and returns
+// the problem for the 401 response.
 func (p *Proxy) requestBasicAuth(w http.ResponseWriter, r *http.Request) *problem.Trouble {
 	w.Header().Set("WWW-Authenticate", "Basic realm="+strconv.Quote(p.cfg.Realm)+`, charset="UTF-8"`)
 	f := problem.Own(http.StatusUnauthorized, problem.CodeCredentials, "credentials are required", "send HTTP Basic credentials of a user in UsersFile")
@@ -168,7 +171,8 @@ func (p *Proxy) requestBasicAuth(w http.ResponseWriter, r *http.Request) *proble
 	return f
 }
 
-// resolveTarget finds the server and what the request becomes there.
+// resolveTarget validates the method and the path, and stores the archive, the target URL and the
+// operation in t.
 func (p *Proxy) resolveTarget(r *http.Request, t *transfer) *problem.Trouble {
 	if r.Method == http.MethodTrace || r.Method == http.MethodConnect {
 		// TRACE would echo the token to the caller.
@@ -203,20 +207,22 @@ func problemForCancelCause(cause error) *problem.Trouble {
 	return cancellationProblem(ctx)
 }
 
-// respondWithProblem answers with a failure and notes it.
+// respondWithProblem sends an error response and stores the problem in t for the report.
 func (p *Proxy) respondWithProblem(w http.ResponseWriter, t *transfer, f *problem.Trouble) {
 	t.result, t.failure = f.Result, f
 	if t.upload != nil {
-		w.Header().Set("Connection", "close") // the rest of the upload is not wanted
+		w.Header().Set("Connection", "close") // The rest of the upload is not needed.
 	}
-	withID := *f // f may be another's as well
+	withID := *f // Other requests may share f.
 	withID.Request = t.id.String()
 	reply.Fail(w, p.cfg.Version, t.server, &withID)
-	if p.requests.Closed() { // the connection is cut as soon as this request has ended
-		http.NewResponseController(w).Flush() //nolint:errcheck // other hosts have none
+	if p.requests.Closed() { // The connection is closed as soon as this request has ended.
+		http.NewResponseController(w).Flush() //nolint:errcheck // only net/http supports it
 	}
 }
 
+// report records a finished request in the metrics, the archive's health and, if it failed, the
+// logs.
 func (p *Proxy) report(rec *reply.Recorder, r *http.Request, t *transfer, took time.Duration) {
 	m := p.cfg.Metrics
 	m.Replies.Count(r.Method, t.endpoint, rec.Status, took)
@@ -232,9 +238,9 @@ func (p *Proxy) report(rec *reply.Recorder, r *http.Request, t *transfer, took t
 	t.recordReachability()
 	if failure, failed := t.recordOutcome(r, rec.Status, took); failed {
 		if t.result == "ok" {
-			t.result = "remote_error" // instances are missing, whatever the status says
+			t.result = "remote_error" // Instances are missing despite the successful status.
 		}
-		// Neither path nor query: they name patients.
+		// The path and the query are not logged, because they identify patients.
 		attrs := []any{"server", t.server}
 		if failure.ErrorCode != "" {
 			attrs = append(attrs, "code", failure.ErrorCode)

@@ -21,24 +21,25 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// cuttablePath is the path to an archive over real TCP connections. Those that exist can
-// be cut, so that no packet arrives at either end any more, as if a router had
-// forgotten them; new ones work.
+// cuttablePath is the network path to an archive, over real TCP connections. The existing
+// connections can be cut, so that no packet arrives at either end, as if a router had forgotten
+// them. New connections still work.
 type cuttablePath struct {
 	t       *testing.T
 	archive *httptest.Server
 
 	mu              sync.Mutex
-	from            net.Addr       // that the proxy dials from; nil: any
-	proxyConns      []*net.TCPConn // of the proxy
-	archiveConns    []*net.TCPConn // of the archive
-	closedAtArchive atomic.Int64   // of far
+	from            net.Addr // the proxy's local address; nil for any
+	proxyConns      []*net.TCPConn
+	archiveConns    []*net.TCPConn
+	closedAtArchive atomic.Int64 // how many of archiveConns have been closed
 }
 
-// deadPathTimeout stands in for the patience of package deadpath.
+// deadPathTimeout replaces the much longer timeout of package tcpwatch.
 const deadPathTimeout = time.Second
 
-// newCuttablePath puts an archive behind r. Its connections are given up after deadPathTimeout.
+// newCuttablePath puts an archive behind r. The proxy gives up a silent connection after
+// deadPathTimeout.
 func newCuttablePath(r *proxyFixture, secure bool, archive http.HandlerFunc) *cuttablePath {
 	r.t.Helper()
 	w := &cuttablePath{t: r.t, archive: httptest.NewUnstartedServer(archive)}
@@ -81,7 +82,7 @@ func (w *cuttablePath) dial(ctx context.Context, network, addr string) (net.Conn
 	return tcpwatch.Watch(conn.(*net.TCPConn), deadPathTimeout), nil
 }
 
-// cut lets both ends of all connections drop what arrives, before TCP sees it.
+// cut makes both ends of all connections drop incoming packets before TCP sees them.
 func (w *cuttablePath) cut() {
 	w.t.Helper()
 	drop := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: 0}
@@ -99,8 +100,8 @@ func (w *cuttablePath) restore() {
 	w.forEachSocket(w.archiveConns, func(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) })
 }
 
-// waitForAcks waits until all that the archive has sent is acknowledged. What is not, it would
-// send again, ever more seldom, and ask nobody meanwhile whether he is left.
+// waitForAcks waits until all data from the archive has been acknowledged. Otherwise the archive's
+// kernel would retransmit with a growing backoff, and send no keep-alive probes meanwhile.
 func (w *cuttablePath) waitForAcks() {
 	w.t.Helper()
 	eventually(w.t, func() error {
@@ -149,7 +150,7 @@ func TestDeadPath_QueryIsRetriedOnANewConnection(t *testing.T) {
 	}
 }
 
-// Whether the archive has received it nobody knows.
+// The upload is not retried, because the proxy cannot know whether the archive has received it.
 func TestDeadPath_UploadIsNET001AndNeverArrives(t *testing.T) {
 	testenv.SocketFilter(t)
 	r := newFixture(t, respondWith(http.StatusTeapot))
@@ -159,7 +160,7 @@ func TestDeadPath_UploadIsNET001AndNeverArrives(t *testing.T) {
 			stored.Add(1)
 		}
 	})
-	r.do(r.newRequest(http.MethodDelete, "/pacs/studies/1", nil)) // a GET has connections of its own
+	r.do(r.newRequest(http.MethodDelete, "/pacs/studies/1", nil)) // This opens the connection that the upload reuses.
 	w.waitForAcks()
 	w.cut()
 	resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(1000))))
@@ -168,8 +169,8 @@ func TestDeadPath_UploadIsNET001AndNeverArrives(t *testing.T) {
 	r.waitForMetric(1, "transfers_total", "pacs", "timeout")
 	wantEqual(t, "connections", w.dialCount(), 1)
 
-	// The archive asks whether anybody is left. A kernel that went on sending
-	// would deliver the study instead.
+	// The archive now sends keep-alive probes, which must find the connection closed. If the
+	// proxy's kernel were still retransmitting, the study would arrive instead.
 	must(t, w.archiveConns[0].SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 100}))
 	w.restore()
 	eventually(t, func() error {
@@ -181,7 +182,7 @@ func TestDeadPath_UploadIsNET001AndNeverArrives(t *testing.T) {
 	wantEqual(t, "stored", stored.Load(), 0)
 }
 
-// Writing and reading fail at once here, and either may be reported.
+// The write and the read fail at the same time, and net/http may report either error.
 func TestDeadPath_InterruptedUploadIsNET001(t *testing.T) {
 	testenv.SocketFilter(t)
 	for _, secure := range []bool{false, true} {
@@ -202,7 +203,7 @@ func TestDeadPath_InterruptedUploadIsNET001(t *testing.T) {
 	}
 }
 
-// timedOutConn is a connection that was given up.
+// timedOutConn is a connection that was given up as dead.
 type timedOutConn struct{ net.Conn }
 
 func (timedOutConn) Close() error                { return nil }
@@ -216,8 +217,8 @@ func TestDeadPath_TimeoutIsReportedInsteadOfTheFailedWrite(t *testing.T) {
 	}
 }
 
-// A throttled archive says "not now" to every probe of the kernel's, and the
-// kernel asks ever more rarely.
+// An archive that has stopped reading responds to each of the kernel's window probes with a zero
+// window, and the probes become ever rarer. The silence between them is no dead path.
 func TestDeadPath_ArchiveThatStopsReadingIsNotDead(t *testing.T) {
 	r := newFixture(t, respondWith(http.StatusTeapot))
 	busy := make(chan struct{})
@@ -228,7 +229,7 @@ func TestDeadPath_ArchiveThatStopsReadingIsNotDead(t *testing.T) {
 	})
 	var upload sync.WaitGroup
 	defer upload.Wait()
-	defer release() // before that
+	defer release() // This runs before upload.Wait.
 	upload.Go(func() {
 		const n = 32 << 20
 		body := newPatternReader(n)
@@ -261,11 +262,11 @@ func (w *cuttablePath) checkSilentFor(d time.Duration) error {
 	return nil
 }
 
-// removableAddr is an address that a test in a namespace takes away.
+// removableAddr is an address that a test removes inside its own network namespace.
 var removableAddr = &net.TCPAddr{IP: net.IPv4(198, 18, 0, 2)}
 
-// A kept connection is not even written to, so that the request goes over
-// another one at once, and an upload too.
+// Nothing is written to such a connection, so even an upload can switch to a new connection at
+// once.
 func TestDeadPath_IdleConnectionWithARemovedAddressIsNotUsed(t *testing.T) {
 	if !testenv.OwnNetwork(t) {
 		return
@@ -282,7 +283,7 @@ func TestDeadPath_IdleConnectionWithARemovedAddressIsNotUsed(t *testing.T) {
 	}
 	ask()
 	testenv.IP(t, "address delete 198.18.0.2/32 dev lo")
-	time.Sleep(10 * time.Millisecond) // for so long the answer proves that the address is there
+	time.Sleep(10 * time.Millisecond) // For this long, the last response counts as proof that the address exists.
 	w.from = nil
 	ask()
 	wantEqual(t, "connections", w.dialCount(), 2)

@@ -7,44 +7,46 @@ import (
 	"sync"
 )
 
-// errAttemptAbandoned ends an attempt that another one has replaced.
+// errAttemptAbandoned is returned by the body of an attempt after the next attempt has started.
 var errAttemptAbandoned = errors.New("this attempt has been given up")
 
-// replayBuffer hands a request's body to one attempt after the other. It keeps what has
-// been read for as long as that is little; once more has gone by, it forgets all
-// and there is no further attempt.
+// replayBuffer lets successive attempts read the same request body. It buffers the bytes that it
+// reads from the caller, up to a limit. Beyond the limit it drops the whole buffer, and no further
+// attempt is possible.
 //
-// A transport goes on reading a body after it returned an early answer. So:
-//  1. attempt 1 waits in source.Read for the caller's next bytes;
-//  2. the remote's 401 arrives, rewind makes attempt 1 a thing of the past;
-//  3. attempt 2 replays what is held and then waits for attempt 1's turn to end;
-//  4. the bytes arrive at attempt 1. It keeps them, whatever the limit: they are
-//     lost to attempt 2 otherwise.
+// http.Transport keeps reading a body after it has returned an early response, so two attempts can
+// overlap:
+//
+//  1. Attempt 1 is blocked in source.Read, waiting for the caller.
+//  2. The archive's 401 arrives, and rewind abandons attempt 1.
+//  3. Attempt 2 replays the buffer, and then waits for readMu.
+//  4. The caller's bytes arrive in attempt 1, which buffers them even beyond
+//     the limit, because attempt 2 would otherwise miss them.
 type replayBuffer struct {
 	source  io.Reader
-	limit   int64 // of what is held
+	limit   int64 // the maximum number of buffered bytes
 	account *replayAccount
-	onRead  func(n int) // bytes came from the source
+	onRead  func(n int) // called after each read from source
 
-	readMu sync.Mutex // held while reading from source; taken before mu
+	readMu sync.Mutex // held while reading from source; locked before mu
 
-	mu              sync.Mutex // guards what follows; never held over a read
-	attempt         int
-	started         bool  // it has read something
-	sent            int64 // bytes that it has read
+	mu              sync.Mutex // guards the fields below; never held during a read
+	attempt         int        // the number of the current attempt
+	started         bool       // the current attempt has started reading
+	sent            int64      // bytes that the current attempt has read
 	blocks          []*replayBlock
-	readAheadBlocks int // of blocks
+	readAheadBlocks int // how many of the blocks were taken forReadAhead
 	buffered        int64
-	dropped         bool  // more has gone by than is held
-	sourceErr       error // how the source ended, io.EOF included
+	dropped         bool  // the buffer has been given up, so rewind fails
+	sourceErr       error // the error that ended source, including io.EOF
 }
 
-// rewind begins an attempt at the body's start, or reports false where that has
-// been forgotten. Readers of earlier attempts fail from now on.
+// rewind starts a new attempt at the beginning of the body. It returns false if the buffer has been
+// dropped. In both cases, the bodies of earlier attempts fail from now on.
 func (t *replayBuffer) rewind() (io.ReadCloser, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.attempt++ // in any case: nobody may go on reading for an attempt given up
+	t.attempt++ // This abandons the current attempt, even if no other can follow.
 	t.started, t.sent = false, 0
 	if t.dropped {
 		return nil, false
@@ -52,22 +54,22 @@ func (t *replayBuffer) rewind() (io.ReadCloser, bool) {
 	return &attemptBody{buffer: t, attempt: t.attempt}, true
 }
 
-// attemptNotStarted reports whether nothing has been read for the attempt under way.
+// attemptNotStarted reports whether the current attempt has not read from the body yet.
 func (t *replayBuffer) attemptNotStarted() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return !t.started
 }
 
-// canRewind reports whether there could be another attempt. The one under way goes on.
+// canRewind reports whether rewind would succeed, without abandoning the current attempt.
 func (t *replayBuffer) canRewind() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return !t.dropped
 }
 
-// close ends the attempts, frees what is held, and reports whether the source
-// has been read to its end.
+// close abandons the current attempt and frees the buffer. It reports whether the source has ended,
+// with io.EOF or with an error.
 func (t *replayBuffer) close() (done bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,7 +78,7 @@ func (t *replayBuffer) close() (done bool) {
 	return t.sourceErr != nil
 }
 
-// sourceExhausted reports whether the caller has sent all of its body.
+// sourceExhausted reports whether the caller has sent its whole body.
 func (t *replayBuffer) sourceExhausted() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -91,7 +93,7 @@ func (t *replayBuffer) fullySent() bool {
 	return errors.Is(t.sourceErr, io.EOF) && !t.dropped && t.sent == t.buffered
 }
 
-// sourceError returns the error with which the caller's body broke off, if it did.
+// sourceError returns the error with which the caller's body broke off, or nil.
 func (t *replayBuffer) sourceError() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -101,14 +103,16 @@ func (t *replayBuffer) sourceError() error {
 	return t.sourceErr
 }
 
+// dropBuffer returns all blocks to the budget. The caller must hold t.mu.
 func (t *replayBuffer) dropBuffer() {
 	t.dropped = true
 	t.account.returnBlocks(t.blocks, t.readAheadBlocks)
 	t.blocks, t.readAheadBlocks, t.buffered = nil, 0, 0
 }
 
-// appendBytes adds p to what is held. Orphans, the bytes of an attempt given up, are
-// kept beyond the limits: at most one read of the transport's (32 KiB).
+// appendBytes adds p to the buffer, or drops the buffer if a limit is exceeded. Bytes that were
+// read for an abandoned attempt are kept beyond the limits; they are at most one read of the
+// transport (32 KiB). The caller must hold t.mu.
 func (t *replayBuffer) appendBytes(p []byte, abandoned bool) {
 	if t.dropped {
 		return
@@ -178,8 +182,8 @@ func (t *replayBuffer) readAheadSpace() (space []byte, ended bool) {
 	return space[:min(int64(len(space)), t.limit-t.buffered)], false
 }
 
-// readBuffered copies held bytes from off; done says that there are none and the
-// attempt has to read on from the source, or ends with err.
+// readBuffered copies buffered bytes from offset off. If there are none and the source has not
+// ended, it returns needsSource, and the attempt must read from the source.
 func (t *replayBuffer) readBuffered(attempt int, off int64, p []byte) (n int, needsSource bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -198,16 +202,16 @@ func (t *replayBuffer) readBuffered(attempt int, off int64, p []byte) (n int, ne
 	return 0, true, nil
 }
 
-// bytesAt returns the held bytes from off to the end of their block.
+// bytesAt returns the buffered bytes from offset off to the end of their block.
 func (t *replayBuffer) bytesAt(off int64) []byte {
 	start := off / replayBlockSize * replayBlockSize
 	return t.blocks[off/replayBlockSize][off-start : min(t.buffered-start, replayBlockSize)]
 }
 
-// readSource takes the next bytes from the source for an attempt.
+// readSource reads the next bytes from the source for an attempt, and buffers them.
 func (t *replayBuffer) readSource(attempt int, p []byte) (n int, err error) {
-	// This runs on the transport's goroutine, where a panic of the host's
-	// request body would end the process.
+	// This runs on the transport's goroutine, on which a panic in the host's request body would end
+	// the process.
 	defer func() {
 		if v := recover(); v != nil {
 			n, err = 0, fmt.Errorf("reading the request body: panic: %v", v)
@@ -249,13 +253,13 @@ func (b *attemptBody) Read(p []byte) (int, error) {
 func (b *attemptBody) readFromSource(p []byte) (int, error) {
 	b.buffer.readMu.Lock()
 	defer b.buffer.readMu.Unlock()
-	// While this attempt waited for its turn, the one before may have added
-	// bytes, or have met the end.
+	// While this attempt waited for the lock, the previous attempt may have buffered more bytes or
+	// reached the end.
 	if n, needsSource, err := b.buffer.readBuffered(b.attempt, b.off, p); !needsSource {
 		return n, err
 	}
 	return b.buffer.readSource(b.attempt, p)
 }
 
-// Close implements io.Closer. The source is closed by whoever opened it.
+// Close implements io.Closer. It does nothing, because the HTTP server closes the source.
 func (b *attemptBody) Close() error { return nil }

@@ -12,15 +12,15 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// maxPEM bounds a PEM file; the system's whole bundle has 230 KiB.
+// maxPEM limits the size of a PEM file. The system's whole CA bundle has 230 KiB.
 const maxPEM = 4 << 20
 
 func newClientTLSConfig(cfg TransportConfig) (*tls.Config, error) {
 	c := &tls.Config{
 		MinVersion:         tls.VersionTLS12,
 		NextProtos:         []string{"http/1.1"},
-		ClientSessionCache: tls.NewLRUClientSessionCache(0), // connections are short
-		InsecureSkipVerify: cfg.SkipVerify,                  //nolint:gosec // the operator's VerifySSL false, warned about by config
+		ClientSessionCache: tls.NewLRUClientSessionCache(0), // Connections are short-lived, so resumption pays off.
+		InsecureSkipVerify: cfg.SkipVerify,                  //nolint:gosec // the operator's VerifySSL false; package config warns about it
 	}
 	if cfg.Legacy {
 		enableLegacyTLS(c)
@@ -30,15 +30,15 @@ func newClientTLSConfig(cfg TransportConfig) (*tls.Config, error) {
 		if err != nil {
 			return nil, err
 		}
-		// Also to a server that names other authorities: libcurl does so, and some name
-		// none that fits.
+		// Send the certificate even if the server lists other CAs. libcurl does so too, and some
+		// servers list no CA that matches.
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	}
 	if cfg.SkipVerify {
 		return c, nil
 	}
 	if reason := cfg.Unverifiable; reason != nil {
-		c.InsecureSkipVerify = true // and refused here, with a reason that says more
+		c.InsecureSkipVerify = true // VerifyConnection rejects the certificate instead, with a more helpful error.
 		c.VerifyConnection = func(tls.ConnectionState) error { return &tls.CertificateVerificationError{Err: reason} }
 		return c, nil
 	}
@@ -64,7 +64,7 @@ func ReadCA(files *safefile.Steady, file string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// loadClientCertificate reads what a server that demands a certificate is shown.
+// loadClientCertificate reads the client certificate and its key.
 func loadClientCertificate(cfg TransportConfig) (tls.Certificate, error) {
 	certificate, err := cfg.Files.Read(cfg.CertFile, maxPEM)
 	if err != nil {
@@ -83,9 +83,10 @@ func loadClientCertificate(cfg TransportConfig) (tls.Certificate, error) {
 	return pair, nil
 }
 
-// enableLegacyTLS lets a client reach what was built before 2015: RSA key exchange
-// (without forward secrecy), the classic curves alone (a ClientHello of one packet),
-// and one renegotiation, as IIS and Azure API Management ask for a certificate.
+// enableLegacyTLS lets a client reach servers from before 2015. It allows RSA key exchange, which
+// has no forward secrecy. It offers only the classic curves, so that the ClientHello fits into one
+// packet. It also allows one renegotiation, which IIS and Azure API Management use to request a
+// client certificate.
 func enableLegacyTLS(c *tls.Config) {
 	for _, s := range tls.CipherSuites() {
 		c.CipherSuites = append(c.CipherSuites, s.ID)
@@ -97,11 +98,11 @@ func enableLegacyTLS(c *tls.Config) {
 	c.Renegotiation = tls.RenegotiateOnceAsClient
 }
 
-// underlyingTLSError returns why a TLS connection failed, where err only says that it did. With
-// TLS 1.3 a server that refuses our certificate says so when for us the handshake is
-// over and an upload has begun: net/http then reports the write that failed, and the
-// connection remembers the alert. It also remembers that its path was dead (package
-// deadpath), where net/http has closed it under an upload.
+// underlyingTLSError returns the real reason for the failure of a TLS connection, or err if it
+// finds none. With TLS 1.3, a server rejects a client certificate after the client has finished its
+// handshake and begun the upload. net/http then reports only the failed write, but a read from the
+// connection still returns the alert. In the same way, a read returns the timeout of a dead network
+// path (see package tcpwatch) after net/http has closed the connection during an upload.
 func underlyingTLSError(conn net.Conn, err error) error {
 	if t, ok := conn.(*lenientConn); ok {
 		conn = t.Conn
@@ -110,7 +111,7 @@ func underlyingTLSError(conn net.Conn, err error) error {
 	if !secure || netutil.IsTLS(err) {
 		return err
 	}
-	c.NetConn().Close() //nolint:errcheck // it has failed, and nothing is waited for
+	c.NetConn().Close() //nolint:errcheck // closed so that the read below cannot block
 	if _, readErr := c.Read(make([]byte, 1)); readErr != nil && (netutil.IsTLS(readErr) || netutil.IsTimeout(readErr)) {
 		return readErr
 	}
@@ -126,7 +127,7 @@ var (
 	alertsNoApplicationProtocol = []tls.AlertError{120}
 )
 
-// tlsHint is what an operator does about TLS that failed with a DICOMweb server.
+// tlsHint returns advice for a failed TLS connection to an archive.
 func tlsHint(err error) string {
 	if hint := netutil.Hint(err, "server", "Url", "VerifySSL"); hint != "" {
 		return hint

@@ -16,7 +16,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// tlsServer is a server of ours whose TLS is changed.
+// tlsServer starts a server whose TLS configuration has been modified by change.
 func tlsServer(t *testing.T, h http.Handler, change func(*tls.Config)) *httptest.Server {
 	t.Helper()
 	s := httptest.NewUnstartedServer(h)
@@ -65,7 +65,8 @@ func TestTLS_AlertsAreNET003WithAMatchingHint(t *testing.T) {
 	}
 }
 
-// startConnectProxy returns an HTTP proxy whose tunnels all lead to one address.
+// startConnectProxy starts an HTTP proxy whose tunnels all lead to one address, and returns its
+// URL.
 func startConnectProxy(t *testing.T, to string) (proxy string) {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -94,7 +95,7 @@ func startConnectProxy(t *testing.T, to string) (proxy string) {
 func TestTLS_HTTP2OnlyServerIsExplained(t *testing.T) {
 	remote := tlsServer(t, respondWith(200), func(*tls.Config) {})
 	only := remote.TLS.Clone()
-	only.NextProtos = []string{"h3"} // with "h2" Go would take HTTP/1.1 for granted
+	only.NextProtos = []string{"h3"} // With "h2", Go's server would also accept HTTP/1.1.
 	l, err := tls.Listen("tcp", "127.0.0.1:0", only)
 	must(t, err)
 	t.Cleanup(func() { l.Close() })
@@ -116,7 +117,8 @@ func TestTLS_HTTP2OnlyServerIsExplained(t *testing.T) {
 	wantEqual(t, "hint", strings.Contains(f.Troubleshooting[0], "HTTP/2 only"), true)
 }
 
-// certificateFiles returns a certificate, and its key in the clear and encrypted.
+// certificateFiles creates cert.pem, plain.key and the encrypted pkcs8.key, and returns their
+// directory.
 func certificateFiles(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -183,8 +185,8 @@ func TestTLS_LegacyAllowsRSAKeyExchange(t *testing.T) {
 	}
 }
 
-// Apache asks for a certificate when it knows the path, as IIS and Azure API Management
-// do. Of what it was sent before it keeps 128 KiB.
+// Apache requests a client certificate by renegotiation once it knows the path, as IIS and Azure
+// API Management do. It buffers at most 128 KiB of the body until then.
 func TestTLS_LegacyGivesItsCertificateByRenegotiation(t *testing.T) {
 	dir := certificateFiles(t)
 	archive := newFixture(t, echoSizeAndChecksum)
@@ -200,7 +202,7 @@ SSLCACertificateFile %[1]s
 	ProxyPass %[3]s/
 </Location>`, at("cert.pem"), at("plain.key"), archive.archive.URL), "ssl", "proxy", "proxy_http")
 	for _, n := range []int64{0, 100_000, 1 << 20, largeUploadSize} {
-		r := newFixture(t, respondWith(500)) // which knows nothing of the server yet
+		r := newFixture(t, respondWith(500)) // A new fixture has not learned the archive's quirks yet.
 		cfg := TransportConfig{SkipVerify: true, CertFile: at("cert.pem"), KeyFile: at("plain.key")}
 		r.setUpstream(where, cfg)
 		_, text := r.get("/pacs/studies")
@@ -216,7 +218,7 @@ SSLCACertificateFile %[1]s
 	}
 }
 
-// A middlebox drops a ClientHello that does not fit into one packet.
+// Some middleboxes drop a ClientHello that does not fit into one packet.
 func TestTLS_LegacyHelloFitsIntoOnePacket(t *testing.T) {
 	for _, legacy := range []bool{false, true} {
 		c, err := newClientTLSConfig(TransportConfig{SkipVerify: true, Legacy: legacy})

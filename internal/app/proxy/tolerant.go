@@ -11,22 +11,21 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// maxHeaderBytes bounds the header of an answer.
+// maxHeaderBytes limits the header of a response.
 const maxHeaderBytes = 256 << 10
 
-// lenientConn is a connection to an archive as http.Transport gets it, above TLS. It hands the
-// headers of answers on as libcurl understands them: net/http refuses an answer that has
-// stored a study because of a field that says nothing, or says the same thing twice. Only
-// what takes no guessing is fixed, and a fixed answer ends its connection, so that it
-// cannot touch another request.
+// lenientConn wraps a connection to an archive, above TLS, and repairs response headers that
+// libcurl accepts but net/http does not. Without it, an upload that was stored would fail because
+// of a malformed or repeated header field. Only unambiguous defects are repaired. A repaired
+// response closes its connection, so that it cannot affect another request.
 type lenientConn struct {
 	net.Conn
 	pool          *bufferPool
-	expectsHeader atomic.Bool // the next byte begins an answer
+	expectsHeader atomic.Bool // the next byte starts a response
 
-	partial []byte // of a header that is not whole
-	ready   []byte // to be read before anything else
-	readErr error  // comes after that
+	partial []byte // the beginning of an incomplete header
+	ready   []byte // processed bytes that Read returns first
+	readErr error  // returned after ready is used up
 }
 
 func newLenientConn(conn net.Conn, pool *bufferPool) *lenientConn {
@@ -35,7 +34,7 @@ func newLenientConn(conn net.Conn, pool *bufferPool) *lenientConn {
 	return c
 }
 
-// NetConn returns the connection below, as that of tls.Conn does.
+// NetConn returns the wrapped connection, like tls.Conn.NetConn.
 func (c *lenientConn) NetConn() net.Conn { return c.Conn }
 
 // Read implements net.Conn.
@@ -48,8 +47,8 @@ func (c *lenientConn) Read(p []byte) (int, error) {
 		return 0, c.readErr
 	}
 	n, err := c.Conn.Read(p)
-	// http.Transport reads a kept connection before its next request: so due is of
-	// interest only now.
+	// http.Transport starts reading an idle connection before it sends the next request, so
+	// expectsHeader must be checked after the read.
 	if n == 0 || !c.expectsHeader.Load() {
 		return n, err
 	}
@@ -66,14 +65,15 @@ func (c *lenientConn) Read(p []byte) (int, error) {
 	return c.Read(p)
 }
 
-// processHeaders moves whole headers from held to ready, and reports whether the rest is to be read
-// as it is. After an interim answer (RFC 9110, 15.2) comes another header.
+// processHeaders repairs the complete headers in partial and moves them to ready. It returns false
+// if it needs more bytes to complete a header. An interim response (RFC 9110, 15.2) is followed by
+// another header.
 func (c *lenientConn) processHeaders() bool {
 	for len(c.partial) > 0 {
 		end := headerEnd(c.partial)
 		switch {
 		case !bytes.HasPrefix(c.partial, statusLinePrefix[:min(len(statusLinePrefix), len(c.partial))]):
-			c.expectsHeader.Store(false) // net/http says what it is not
+			c.expectsHeader.Store(false) // This is not HTTP, which net/http will report.
 			return true
 		case end < 0:
 			return false
@@ -91,7 +91,7 @@ func (c *lenientConn) processHeaders() bool {
 
 var statusLinePrefix = []byte("HTTP/")
 
-// headerEnd returns where the body begins, or -1.
+// headerEnd returns the offset at which the body begins, or -1 if the header is incomplete.
 func headerEnd(b []byte) int {
 	for from := 0; ; {
 		line := bytes.IndexByte(b[from:], '\n')
@@ -107,13 +107,14 @@ func headerEnd(b []byte) int {
 	}
 }
 
-// isInterim knows the status of an answer that another one follows. A 101 is the last.
+// isInterim reports whether a header has a 1xx status other than 101, so that another response
+// follows.
 func isInterim(header []byte) bool {
 	_, status, _ := bytes.Cut(header, []byte(" "))
 	return bytes.HasPrefix(status, []byte("1")) && !bytes.HasPrefix(status, []byte("101"))
 }
 
-// isValidHeader reports whether net/http takes a header.
+// isValidHeader reports whether net/http accepts a response header as it is.
 func isValidHeader(header []byte) bool {
 	var lengths, codings int
 	_, rest, _ := bytes.Cut(header, []byte("\n"))
@@ -145,14 +146,14 @@ func isValidHeader(header []byte) bool {
 
 var lengthField, codingField = []byte("Content-Length"), []byte("Transfer-Encoding")
 
-// isFolded reports whether a line goes on with the field above it (RFC 9112, 5.2).
+// isFolded reports whether a line continues the previous field (RFC 9112, 5.2).
 func isFolded(line []byte) bool {
 	return (line[0] == ' ' || line[0] == '\t') && !bytes.ContainsFunc(line, isControl)
 }
 
 func isControl(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }
 
-// isValidField reports whether a line is a field that can be passed on.
+// isValidField reports whether a line is a well-formed header field.
 func isValidField(line []byte) bool {
 	colon := bytes.IndexByte(line, ':')
 	for i, b := range line {
@@ -163,8 +164,9 @@ func isValidField(line []byte) bool {
 	return colon > 0
 }
 
-// repairHeader returns a header without what net/http refuses, or the same one if there is nothing
-// to fix, or if that would take guessing: lengths that differ, a length beside a coding.
+// repairHeader removes malformed fields and merges repeated framing fields. It returns the header
+// unchanged if it is valid, or if the framing is ambiguous, as with different lengths or with both
+// a length and a transfer coding.
 func repairHeader(header []byte) []byte {
 	if isValidHeader(header) {
 		return header
@@ -208,8 +210,8 @@ func commaSeparated(value string) (all []string) {
 	return all
 }
 
-// ReadFrom implements io.ReaderFrom, for uploads: io.Copy has a buffer of a quarter of
-// this size.
+// ReadFrom implements io.ReaderFrom, so that uploads use a pooled buffer, which is four times as
+// large as that of io.Copy.
 func (c *lenientConn) ReadFrom(r io.Reader) (int64, error) {
 	buf := c.pool.Get()
 	defer c.pool.Put(buf)

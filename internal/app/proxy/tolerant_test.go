@@ -11,7 +11,7 @@ import (
 	"testing/iotest"
 )
 
-// Answers that libcurl takes, and net/http does not.
+// libcurl accepts these responses, and net/http does not.
 func TestLenientConn_RepairsUnambiguousHeaders(t *testing.T) {
 	const (
 		chunks  = "4\r\nbody\r\n0\r\n\r\n"
@@ -37,7 +37,7 @@ func TestLenientConn_RepairsUnambiguousHeaders(t *testing.T) {
 		for _, interim := range []string{"", "HTTP/1.1 103 Early Hints\r\nX[0]: y\r\n\r\n"} {
 			at := startRawServer(t, func(conn net.Conn) {
 				requests := bufio.NewReader(conn)
-				for more := true; more; more = answer != endless { // as long as the connection is kept
+				for more := true; more; more = answer != endless { // until a response needs the connection to be closed
 					req, err := http.ReadRequest(requests)
 					if err != nil {
 						return
@@ -58,7 +58,7 @@ func TestLenientConn_RepairsUnambiguousHeaders(t *testing.T) {
 	}
 }
 
-// What two readers may understand differently is left to net/http, which refuses it.
+// A header that two parsers could understand differently is left for net/http to reject.
 func TestLenientConn_LeavesAmbiguousHeadersUnchanged(t *testing.T) {
 	for _, fields := range []string{
 		"X[0]: y\r\nContent-Length: 4\r\nContent-Length: 5\r\n",
@@ -73,7 +73,7 @@ func TestLenientConn_LeavesAmbiguousHeadersUnchanged(t *testing.T) {
 	}
 }
 
-// oneByteConn is a connection that gives a byte at a time.
+// oneByteConn is a connection that returns one byte for each read.
 type oneByteConn struct {
 	net.Conn
 	text io.Reader

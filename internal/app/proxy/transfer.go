@@ -11,37 +11,39 @@ import (
 	"orthanc-oauth/internal/util/requestid"
 )
 
-// transfer is what is noted about one request while it is under way. Its fields
-// belong to the request's own goroutine; the methods are safe on any.
+// transfer collects the facts about one running request, for its timeouts and its final report. The
+// plain fields are written only by the request's own goroutine. The atomic fields are also updated
+// by the transport's goroutines.
 type transfer struct {
 	id              requestid.ID
-	server          string // empty until known to be one of ours
+	server          string // empty until the path has matched a configured server
 	up              *upstream
-	failure         *problem.Trouble // why the caller got no answer of the remote's
-	bodyFailure     *problem.Trouble // why the body of the answer ended too early
-	endpoint        string
-	operation       string   // see ClassifyOperation
-	base            *url.URL // of what may be reached there
+	failure         *problem.Trouble // the problem that the caller got instead of the archive's response
+	bodyFailure     *problem.Trouble // why the response body was cut off
+	endpoint        string           // the "endpoint" label in metrics
+	operation       string           // see dicomweb.ClassifyOperation
+	base            *url.URL         // the archive's base URL
 	target          *url.URL
-	remoteStatus    int              // the last status the remote answered, or 0
-	result          string           // how it ended, if not well
-	upload          *replayBuffer    // nil without a body
-	instanceCounter *InstanceCounter // nil but for a STOW
-	storeResult     *StoreResult     // nil but for the answer to a STOW
-	errorText       *ErrorText       // nil but for that, and for an error of the remote's
+	remoteStatus    int              // the archive's last status, or 0
+	result          string           // the "result" label in metrics; empty until the transfer fails or is reported
+	upload          *replayBuffer    // nil for a request without a body
+	instanceCounter *InstanceCounter // set only for a multipart STOW request
+	storeResult     *StoreResult     // set only for the response to a STOW request
+	errorText       *ErrorText       // set only for a STOW response or an error response
 	watchdog        *idleWatchdog
-	callerDeadline  time.Time // when the caller gives up; zero: not known
+	callerDeadline  time.Time // when the caller gives up; zero if unknown
 	metrics         *Metrics
 
-	waitingForCaller         atomic.Bool  // it waits for the caller's next bytes
-	bytesSent, bytesReceived atomic.Int64 // bytes of bodies: the caller's that went on, the remote's that came
+	waitingForCaller         atomic.Bool  // a read of the caller's body is blocked
+	bytesSent, bytesReceived atomic.Int64 // body bytes to and from the archive
 }
 
 func (t *transfer) countReplay(result string) {
 	t.metrics.replays.WithLabelValues(t.server, result).Inc()
 }
 
-// exceededLimit returns the limit of the server that a refused request ran into, "" for none.
+// exceededLimit describes the known limit of the archive that explains an error response, or
+// returns "".
 func (t *transfer) exceededLimit(r *http.Request) string {
 	isThrottle := t.remoteStatus == http.StatusTooManyRequests || t.remoteStatus >= http.StatusInternalServerError
 	if t.up.LimitOf == nil || t.remoteStatus < http.StatusBadRequest || t.remoteStatus == http.StatusUnauthorized || isThrottle {
@@ -55,7 +57,8 @@ func (t *transfer) countReceived(n int) {
 	t.metrics.bytes.WithLabelValues(t.server, "received").Add(float64(n))
 }
 
-// newReplayBuffer returns the tee of an upload, which feeds the watchdog as well.
+// newReplayBuffer wraps the body of an upload. Each read from the caller is counted and resets the
+// idle watchdog.
 func (p *Proxy) newReplayBuffer(body io.Reader, t *transfer) *replayBuffer {
 	sent := t.metrics.bytes.WithLabelValues(t.server, "sent")
 	return &replayBuffer{
@@ -70,7 +73,8 @@ func (p *Proxy) newReplayBuffer(body io.Reader, t *transfer) *replayBuffer {
 	}
 }
 
-// callerBody notes while a caller is being waited for, and what comes.
+// callerBody wraps the caller's request body. It records whether a read is blocked, so that a stall
+// is attributed to the right side, and feeds the instance counter.
 type callerBody struct {
 	io.Reader
 	transfer *transfer
@@ -87,8 +91,8 @@ func (h *callerBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// instancesSent returns how many instances the caller has sent, and false where that is not
-// known: while it is still sending, for one.
+// instancesSent returns how many DICOM instances the caller has sent. It returns false if the
+// number is unknown, for example while the upload is still running.
 func (t *transfer) instancesSent() (n int, ok bool) {
 	if t.upload == nil || !t.upload.sourceExhausted() {
 		return 0, false
@@ -96,7 +100,8 @@ func (t *transfer) instancesSent() (n int, ok bool) {
 	return t.instanceCounter.Count()
 }
 
-// stallCause says who let a transfer come to rest.
+// stallCause returns the cancellation cause for an idle timeout, depending on which side has
+// stalled.
 func (t *transfer) stallCause() error {
 	switch {
 	case t.waitingForCaller.Load():
@@ -107,27 +112,27 @@ func (t *transfer) stallCause() error {
 	return errArchiveStalled
 }
 
-// drainTimeout is how long a caller whose upload was answered early is listened
-// to, so that it reads the answer before its connection is cut: libcurl stops
-// sending when it sees an error.
+// drainTimeout is how long the proxy keeps reading an upload after an early response, so that the
+// caller can read the response before its connection is closed. libcurl stops sending once it sees
+// an error status.
 const drainTimeout = time.Second
 
-// drainUpload reads on after an early answer. Without it the caller's next write may
-// meet a reset that discards the answer it has not read yet; without the
-// deadline, a caller that stalls would hold up the connection, and the
-// transport's read of its body, for ever.
+// drainUpload discards the rest of an upload after an early response. Otherwise the caller's next
+// write could cause a TCP reset, which discards the response that the caller has not read yet. The
+// deadline keeps a stalled caller from blocking the connection, and the transport's read of the
+// body, forever.
 func (t *transfer) drainUpload(w http.ResponseWriter, body io.Reader) {
 	if t.upload == nil || t.upload.close() {
 		return
 	}
 	control := http.NewResponseController(w)
 	if control.SetReadDeadline(time.Now().Add(drainTimeout)) != nil || control.Flush() != nil {
-		return // a host other than net/http, which has no connection to keep
+		return // The host is not net/http, so there is no connection to protect.
 	}
-	io.Copy(io.Discard, body) //nolint:errcheck // until the caller has had enough
+	io.Copy(io.Discard, body) //nolint:errcheck // ends with EOF or the deadline
 }
 
-// release ends what the transfer holds.
+// release frees the replay buffer and stops the watchdog.
 func (t *transfer) release() {
 	if t.upload != nil {
 		t.upload.close()
@@ -137,7 +142,8 @@ func (t *transfer) release() {
 	}
 }
 
-// recordReachability counts a request without an answer, and tells the server's health of one with.
+// recordReachability counts a request that failed because of the token or the archive. If the
+// archive has responded normally instead, it records that in the archive's health.
 func (t *transfer) recordReachability() {
 	switch f := t.failure; {
 	case f != nil:

@@ -26,33 +26,33 @@ import (
 type TransportConfig struct {
 	SkipVerify bool   // VerifySSL false, or Orthanc's HttpsVerifyPeers false
 	CAFile     string // PEM; VerifySSL's file, else Orthanc's HttpsCACertificates; empty: the system's
-	CertFile   string // PEM, for a server that demands a client certificate; empty: none
-	KeyFile    string // its key; empty: in CertFile
-	Legacy     bool   // the server is old: LegacyTLS
+	CertFile   string // PEM client certificate, for a server that requires one; may be empty
+	KeyFile    string // the certificate's private key; empty if it is in CertFile
+	Legacy     bool   // LegacyTLS: allow the ciphers and the renegotiation that old servers need
 
-	Files *safefile.Steady // reads them; nil: once, as they are
+	Files *safefile.Steady // reads the files above once they have stopped changing; if nil, they are read immediately
 
-	KeyPassword string // of KeyFile, where it is encrypted
+	KeyPassword string // decrypts KeyFile, if it is encrypted
 	Proxy       string // Orthanc's HttpProxy, as libcurl reads it; empty: http_proxy, https_proxy and no_proxy of the environment
 
 	ProxyHistory *netutil.ProxyHistory // which routes have worked; nil: the transport has its own
 	Log          *slog.Logger          // gets the warning about a fallback; nil: none
 
-	SystemCAs *x509.CertPool // where CAFile is empty; nil: as crypto/x509 has read them
+	SystemCAs *x509.CertPool // used if CAFile is empty; nil means the pool of crypto/x509
 
-	// Unverifiable says why there is no CA to verify with: every certificate is
-	// refused for that reason. CAFile is not read.
+	// Unverifiable, if not nil, says why no CA is available. Every certificate is then rejected
+	// with this error, and CAFile is not read.
 	Unverifiable error
 
-	ConnectTimeout time.Duration // DNS and TCP; a tunnel through a proxy; TLS: each; 30 s
-	HeaderTimeout  time.Duration // of a provider: from the end of the request to the answer's header
+	ConnectTimeout time.Duration // applies separately to DNS plus TCP, to a proxy tunnel and to TLS; default 30 s
+	HeaderTimeout  time.Duration // for identity providers: from the end of the request to the response header
 
-	dial func(ctx context.Context, network, addr string) (net.Conn, error) // by TCP; nil: see package deadpath
+	dial func(ctx context.Context, network, addr string) (net.Conn, error) // replaces the TCP dialer of package tcpwatch in tests
 }
 
-// NewTransport returns a transport for one DICOMweb server. It speaks HTTP/1.1:
-// one stream of a study a connection is faster than HTTP/2's windows and holds
-// less memory. Wrap it in a netutil.FallbackTransport to allow for ambiguous proxy variables.
+// NewTransport returns a transport for one DICOMweb server. It uses HTTP/1.1, because one study for
+// each connection is faster than HTTP/2's flow control and needs less memory. Wrap it in a
+// netutil.FallbackTransport to allow for ambiguous proxy variables.
 func NewTransport(cfg TransportConfig) (*http.Transport, error) {
 	t, err := NewPlainTransport(cfg)
 	if err != nil {
@@ -63,7 +63,8 @@ func NewTransport(cfg TransportConfig) (*http.Transport, error) {
 	return t, nil
 }
 
-// NewPlainTransport returns net/http's own, for an identity provider, or a look at an archive.
+// NewPlainTransport is like NewTransport, but leaves tunnels, TLS and response parsing to net/http.
+// It is used for identity providers and for connectivity checks.
 func NewPlainTransport(cfg TransportConfig) (*http.Transport, error) {
 	tlsConfig, err := newClientTLSConfig(cfg)
 	if err != nil {
@@ -98,11 +99,11 @@ func NewPlainTransport(cfg TransportConfig) (*http.Transport, error) {
 		TLSHandshakeTimeout:    connectTimeout,
 		ExpectContinueTimeout:  expectContinueTimeout,
 		ResponseHeaderTimeout:  cfg.HeaderTimeout,
-		// Orthanc has 50 HTTP threads by default; one that finds no idle
-		// connection pays a TLS handshake.
+		// Orthanc has 50 HTTP threads by default, and each thread that finds no idle connection
+		// pays for a TLS handshake.
 		MaxIdleConnsPerHost:    64,
 		IdleConnTimeout:        idleConnTimeout,
-		DisableCompression:     true, // pixel data does not shrink, and lengths must survive
+		DisableCompression:     true, // Pixel data does not shrink, and Content-Length must be preserved.
 		MaxResponseHeaderBytes: maxHeaderBytes,
 	}, nil
 }
@@ -127,8 +128,8 @@ func orDefault[T int64 | time.Duration](n, fallback T) T {
 	return fallback
 }
 
-// proxyFunc says which proxy leads to a server. One that cannot be read fails each request
-// and nothing else, as it does with libcurl.
+// proxyFunc returns the function that selects the HTTP proxy for a request. As with libcurl, an
+// invalid proxy setting fails each request instead of the start-up.
 func proxyFunc(selector *netutil.ProxySelector) func(*http.Request) (*url.URL, error) {
 	return func(req *http.Request) (*url.URL, error) {
 		proxy, err := selector.Proxy(req)

@@ -9,21 +9,22 @@ import (
 	"iter"
 )
 
-// maxDecompressedBytes is what is read of a packed answer, in bytes: a list of 40,000 instances.
-// A few packed bytes may stand for any number of others.
+// maxDecompressedBytes limits the decompressed size of a response, because a few compressed bytes
+// can expand to any size. It is enough for a list of 40,000 instances.
 const maxDecompressedBytes = 16 << 20
 
-// streamDecompressor unpacks a text that comes in pieces, and keeps none of them. It runs only while
-// it is given one.
+// streamDecompressor decompresses data that is pushed to it in pieces, without keeping them. The
+// standard decompressors pull from an io.Reader, so they run in a coroutine (iter.Pull) that is
+// resumed for each piece.
 type streamDecompressor struct {
-	pending  []byte // is still to be read
+	pending  []byte // the unread rest of the current piece
 	resume   func() (struct{}, bool)
 	stop     func()
-	yield    func(struct{}) bool // for the next piece; false: there is none
-	complete bool
+	yield    func(struct{}) bool // waits for the next piece, and returns false if there is none
+	complete bool                // the stream ended properly and within the limit
 }
 
-// newStreamDecompressor returns an unpacker that writes to a reader of the text.
+// newStreamDecompressor returns a decompressor that writes its output to the given writer.
 func newStreamDecompressor(to io.Writer) *streamDecompressor {
 	u := new(streamDecompressor)
 	u.resume, u.stop = iter.Pull(func(yield func(struct{}) bool) {
@@ -36,8 +37,8 @@ func newStreamDecompressor(to io.Writer) *streamDecompressor {
 	return u
 }
 
-// newDecompressingReader reads gzip, and deflate with its header or, as some servers send it, without one
-// (RFC 9110, 8.4.1.2).
+// newDecompressingReader detects and reads gzip, zlib, and the raw deflate that some servers send
+// instead of zlib (RFC 9110, 8.4.1.2).
 func newDecompressingReader(r io.Reader) (io.Reader, error) {
 	b := bufio.NewReader(r)
 	head, err := b.Peek(2)
@@ -52,7 +53,7 @@ func newDecompressingReader(r io.Reader) (io.Reader, error) {
 	return flate.NewReader(b), nil
 }
 
-// Read implements io.Reader for what unpacks.
+// Read implements io.Reader. It supplies the compressed bytes to the coroutine.
 func (u *streamDecompressor) Read(p []byte) (int, error) {
 	for len(u.pending) == 0 {
 		if !u.yield(struct{}{}) {
@@ -64,7 +65,7 @@ func (u *streamDecompressor) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// feed takes the next piece.
+// feed decompresses the next piece.
 func (u *streamDecompressor) feed(piece []byte) {
 	if len(piece) > 0 {
 		u.pending = piece
@@ -72,7 +73,7 @@ func (u *streamDecompressor) feed(piece []byte) {
 	}
 }
 
-// finish reports whether the text was whole, or nothing came.
+// finish stops the coroutine, and reports whether the stream was complete or empty.
 func (u *streamDecompressor) finish() bool {
 	u.stop()
 	return u.complete || u.yield == nil

@@ -5,56 +5,57 @@ import (
 	"strings"
 )
 
-// StoreResult is what an archive says about the instances of an upload, counted while its
-// answer passes by. The status alone does not tell: many answer 200 whatever they have
-// stored, and 202 also if they have stored everything and changed something. The answer
-// may list thousands of instances, and names them by their UIDs: none of that is kept.
+// StoreResult is a streaming parser that counts the stored and failed instances in a STOW-RS
+// response. The HTTP status is not enough: many archives respond with 200 regardless of what they
+// stored, and 202 can also mean that everything was stored but modified. A response may list
+// thousands of instances by UID, and the parser keeps none of them.
 type StoreResult struct {
 	Stored        int
-	Failed        int // instances, or failures that the archive names no instance for
-	nonDuplicates int // of these, for another reason than that the archive has the instance already
-	Reason        int // of the first of the others, as in table I.2-2 of PS3.18; 0: none was given
-	Unconfirmed   int // instances that were sent, and of which it says nothing
+	Failed        int // failed instances, plus failures that name no instance
+	nonDuplicates int // the part of Failed that is not due to a duplicate
+	Reason        int // the first reason that is not "duplicate", if there is one (PS3.18, table I.2-2); 0 if none was given
+	Unconfirmed   int // instances that were sent but not listed; set by Reconcile
 
-	decompressor  *streamDecompressor // nil for an answer in plain text
-	inFailureList bool                // the list is one of failures
-	itemHasUID    bool                // the instance of the current item has a UID
-	itemReason    int                 // it failed
-	expectsReason bool                // the next number is that reason
+	decompressor  *streamDecompressor // nil for an uncompressed response
+	inFailureList bool                // the current sequence lists failures
+	itemHasUID    bool                // the current item names an instance
+	itemReason    int                 // the failure reason of the current item
+	expectsReason bool                // the next number is the failure reason
 
-	// The answer is JSON or XML (PS3.18, F.2.2; PS3.19, A.1). Both nest in the same way: 1 is
-	// the whole, 2 an attribute such as a list, 3 an item of that, and 4 its attributes. An
-	// attribute's tag is quoted one level above it.
+	// The response is JSON or XML (PS3.18, F.2.2; PS3.19, A.1). Both nest in the same way: depth 1
+	// is the dataset, 2 an attribute such as a sequence, 3 an item of that sequence, and 4 an
+	// attribute of the item. An attribute's tag appears as a quoted string one level above the
+	// attribute.
 	depth      int
-	quote      byte // that ends the quoted text; 0: this is none
-	escaped    bool // after a backslash there
+	quote      byte // the closing quote of the current string; 0 outside of strings
+	escaped    bool // the previous byte of the string was a backslash
 	text       [tagLength]byte
-	textLength int  // of the quoted text so far, also of one that is longer
-	isXML      bool // else JSON
-	markup     byte // the first character between < and >; 0: this is outside
-	previous   byte // the one before this, there
+	textLength int // the length of the current string so far, which may exceed len(text)
+	isXML      bool
+	markup     byte // the first byte after "<"; 0 outside of XML tags
+	previous   byte // the previous byte of the current XML tag
 }
 
-// tagLength is that of a tag, such as "00081197".
+// tagLength is the length of a DICOM tag, such as "00081197".
 const tagLength = 8
 
-// The tags that matter (PS3.18, I.1).
+// The tags of a STOW-RS response that the parser needs (PS3.18, I.1).
 const (
 	tagReferencedInstance = "00081155"
 	tagFailureReason      = "00081197"
 	tagFailedInstances    = "00081198"
 	tagStoredInstances    = "00081199"
-	tagOtherFailures      = "0008119A" // which have no UID, as that of a part which is no DICOM
+	tagOtherFailures      = "0008119A" // failures without a UID, such as a part that is not DICOM
 )
 
-// The reasons of an archive that has the instance already.
+// The failure reasons that mean that the archive already has the instance.
 const (
 	ReasonDuplicate      = 0x0111 // PS3.7, annex C
 	ReasonDuplicateAzure = 0xB00E // Azure's conformance statement: 45070
 )
 
-// NewStoreResult returns a verdict for an answer with a Content-Encoding, nil for one that
-// cannot be read.
+// NewStoreResult returns a parser for a response with the given Content-Encoding. It returns nil if
+// the encoding is not supported.
 func NewStoreResult(contentEncoding string) *StoreResult {
 	v := new(StoreResult)
 	switch strings.ToLower(contentEncoding) {
@@ -67,7 +68,7 @@ func NewStoreResult(contentEncoding string) *StoreResult {
 	return v
 }
 
-// Feed takes the next piece of the answer.
+// Feed parses the next piece of the response body, as it was received.
 func (v *StoreResult) Feed(piece []byte) {
 	if v.decompressor != nil {
 		v.decompressor.feed(piece)
@@ -76,7 +77,7 @@ func (v *StoreResult) Feed(piece []byte) {
 	_, _ = v.Write(piece)
 }
 
-// Write implements io.Writer for what is not packed, or no longer.
+// Write implements io.Writer. It parses uncompressed text.
 func (v *StoreResult) Write(piece []byte) (int, error) {
 	for _, b := range piece {
 		switch {
@@ -99,9 +100,9 @@ func (v *StoreResult) Write(piece []byte) (int, error) {
 	return len(piece), nil
 }
 
-// scanMarkup takes what is between < and >, without the values that are quoted there.
+// scanMarkup handles a byte between "<" and ">" that is not part of a quoted value.
 func (v *StoreResult) scanMarkup(b byte) {
-	isDeclaration := v.markup == '?' || v.markup == '!' // a comment may have an apostrophe
+	isDeclaration := v.markup == '?' || v.markup == '!' // An apostrophe in a comment starts no string.
 	switch {
 	case v.markup == '<':
 		v.markup = b
@@ -119,6 +120,7 @@ func (v *StoreResult) scanMarkup(b byte) {
 	v.previous = b
 }
 
+// scanQuoted handles a byte of a quoted string. Any string of tagLength bytes may be a tag.
 func (v *StoreResult) scanQuoted(b byte) {
 	if b == v.quote && !v.escaped {
 		v.quote = 0
@@ -153,8 +155,8 @@ func (v *StoreResult) scanReasonDigit(b byte) {
 	}
 }
 
-// closeLevel ends an object or an element. The attributes of one may hold lists of their own:
-// only what ends at the level of an item is one.
+// closeLevel handles the end of a JSON object or an XML element. Only depth 3 counts as an item,
+// because the attributes of an item may contain nested sequences.
 func (v *StoreResult) closeLevel() {
 	if v.depth == 3 {
 		v.countItem()
@@ -165,7 +167,7 @@ func (v *StoreResult) closeLevel() {
 
 func (v *StoreResult) countItem() {
 	switch {
-	case !v.itemHasUID && v.itemReason == 0: // nothing: Orthanc adds an empty element to each item in XML
+	case !v.itemHasUID && v.itemReason == 0: // An empty item; in XML, Orthanc adds one after each real item.
 	case !v.inFailureList && v.itemReason == 0:
 		v.Stored++
 	default:
@@ -179,7 +181,8 @@ func (v *StoreResult) countItem() {
 	}
 }
 
-// Finish returns what the whole answer says, nil if it could not be read.
+// Finish ends the parsing. It returns v, or nil if v is nil or the response could not be
+// decompressed completely.
 func (v *StoreResult) Finish() *StoreResult {
 	if v != nil && v.decompressor != nil && !v.decompressor.finish() {
 		return nil
@@ -187,20 +190,20 @@ func (v *StoreResult) Finish() *StoreResult {
 	return v
 }
 
-// Reconcile compares what was sent with what the archive has named in the end.
+// Reconcile compares the counts with the number of instances that were sent, and sets Unconfirmed.
 func (v *StoreResult) Reconcile(sent int) {
-	v.Failed = min(v.Failed, max(0, sent-v.Stored)) // of one instance it may say several things
+	v.Failed = min(v.Failed, max(0, sent-v.Stored)) // An archive may list one instance several times.
 	v.Unconfirmed = max(0, sent-v.Stored-v.Failed)
 }
 
-// onlyDuplicatesFailed reports whether the archive has every instance that it did not store, since it had
-// them before. After a repetition of the upload they are stored: by the attempt before.
+// onlyDuplicatesFailed reports whether there are failures, and all of them are instances that the
+// archive already had.
 func (v *StoreResult) onlyDuplicatesFailed() bool {
 	return v != nil && v.Failed > 0 && v.nonDuplicates == 0 && v.Unconfirmed == 0
 }
 
-// IsFailure reports whether an answer that is no error says that instances are missing, or
-// does not say that they are there. Orthanc takes that for a failure, too.
+// IsFailure reports whether a response with a successful status lists failures or does not confirm
+// all instances. Orthanc also treats that as a failure. A nil StoreResult is no failure.
 func (v *StoreResult) IsFailure(status int) bool {
 	return v != nil && (v.Failed > 0 || v.Unconfirmed > 0 || v.Stored == 0 && status == http.StatusAccepted)
 }

@@ -21,18 +21,20 @@ const (
 	multipartType     = "multipart/related; type=\"application/dicom\"; boundary=edge"
 )
 
-// stowResponse is what an archive says to an upload.
+// stowResponse returns a STOW-RS response in JSON with the given stored and failed items.
 func stowResponse(stored, failed string) string {
 	return `{"00081190":{"vr":"UR","Value":["http://x/\\"00081197\\""]},"00081199":{"vr":"SQ","Value":[` + stored + `]},"00081198":{"vr":"SQ","Value":[` + failed + `]}}`
 }
 
-// sampleResponses are what archives say to an upload, each with its source.
+// sampleResponses are STOW-RS responses of real archives, each with its source, and some edge
+// cases.
 var sampleResponses = map[string]struct {
 	text                   string
 	stored, failed, reason int
 	hadAll                 bool
 }{
-	// Orthanc 1.10.1 with orthanc-dicomweb 1.7, asked for two instances; it has them already or not.
+	// Orthanc 1.10.1 with orthanc-dicomweb 1.7, for two instances. The response is the same for
+	// duplicates.
 	"Orthanc, JSON": {
 		text: `{ "00080005" : { "Value" : [ "ISO_IR 100" ], "vr" : "CS" }, "00081190" : { "Value" : [ "http://x/dicom-web/studies/1.2.9" ], "vr" : "UR" },
 			"00081198" : { "vr" : "SQ" }, "00081199" : { "Value" : [
@@ -85,11 +87,11 @@ var sampleResponses = map[string]struct {
 		text:   `{"0008114A":{"vr":"SQ","Value":[` + storedItem + `]}}`,
 		stored: 1,
 	},
-	// PS3.18, I.1: what was changed may hold references, too.
+	// PS3.18, I.1: the original attributes of a modified instance may also contain references.
 	"original attributes": {
 		text: `{"00081199":{"vr":"SQ","Value":[{"04000561":{"vr":"SQ","Value":[{"04000550":{"vr":"SQ","Value":[` + failedItem + `]}}]},"00081155":{"vr":"UI","Value":["1.2"]}}]}}`, stored: 1,
 	},
-	// XML 1.0, 2.3 and 2.5; Python's quoteattr, for one, writes such values.
+	// XML 1.0, 2.3 and 2.5. Python's quoteattr, for example, writes such values.
 	"XML with single quotes": {
 		text: `<!-- it's "here" --><NativeDicomModel><DicomAttribute tag='00081198' vr='SQ'><Item number='1'><DicomAttribute vr='US' tag='00081197'><Value number='1'>
 			273 </Value></DicomAttribute></Item></DicomAttribute><DicomAttribute tag='00081199' vr='SQ'><Item number='1'><DicomAttribute tag='00081155' vr='UI'/></Item></DicomAttribute></NativeDicomModel>`,
@@ -104,7 +106,8 @@ var sampleResponses = map[string]struct {
 	"a text":                    {text: "stored"},
 }
 
-// contentEncodings are what an answer may be packed in (RFC 9110, 8.4.1), and how.
+// contentEncodings are the supported encodings of a response (RFC 9110, 8.4.1), with their
+// compressors.
 var contentEncodings = map[string]struct {
 	name     string
 	compress func(io.Writer) io.WriteCloser
@@ -122,12 +125,12 @@ func compressWith(pack func(io.Writer) io.WriteCloser, text string) string {
 	return b.String()
 }
 
-// parseInPieces returns what an answer says that comes in pieces of a size.
+// parseInPieces feeds a response to a StoreResult in pieces of the given size.
 func parseInPieces(coding, text string, size int) *StoreResult {
 	v := NewStoreResult(coding)
 	for piece := range slices.Chunk([]byte(text), size) {
 		v.Feed(piece)
-		clear(piece) // whoever passes it on may use it again
+		clear(piece) // The caller may reuse its buffer.
 	}
 	return v.Finish()
 }
@@ -168,7 +171,7 @@ func TestStoreResult_IsNilForAnUnreadableResponse(t *testing.T) {
 	}
 }
 
-// One failure may be told in two lists, or by several reasons.
+// An archive may report one failure in two lists, or with several reasons.
 func TestStoreResult_CountsNoMoreInstancesThanWereSent(t *testing.T) {
 	v := parseInPieces("", stowResponse(storedItem+","+storedItem, failedItem+","+failedItem), 64)
 	if v.Reconcile(3); v.Stored != 2 || v.Failed != 1 || v.Unconfirmed != 0 {
@@ -179,9 +182,9 @@ func TestStoreResult_CountsNoMoreInstancesThanWereSent(t *testing.T) {
 	}
 }
 
-// An archive may send anything. What it lists twice counts twice, and whatever comes, memory stays.
+// The parser must handle any input, give the same result for any piece size, and allocate nothing.
 func TestStoreResult_SurvivesMalformedInput(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // replayable
+	rng := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // a fixed seed makes the test reproducible
 	names := slices.Sorted(maps.Keys(sampleResponses))
 	var size int
 	for range 3000 {
@@ -232,7 +235,7 @@ func TestStow_FailedInstancesAreAFailureRegardlessOfStatus(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
 				w.WriteHeader(c.status)
-				for _, b := range []byte(c.answer) { // in the smallest pieces
+				for _, b := range []byte(c.answer) { // one byte at a time
 					_, _ = w.Write([]byte{b})
 					_ = http.NewResponseController(w).Flush()
 				}
@@ -257,7 +260,7 @@ func TestStow_FailedInstancesAreAFailureRegardlessOfStatus(t *testing.T) {
 	}
 }
 
-// Orthanc sends nothing when a job that failed is retried, and takes any 200 for a success.
+// Orthanc sends no instances when a failed job is retried, and treats any 200 as a success.
 func TestStow_EmptyUploadFails(t *testing.T) {
 	r := newFixture(t, func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
 	for body, want := range map[string]int{

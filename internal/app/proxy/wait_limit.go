@@ -63,6 +63,8 @@ func (l *waitLimiter) acquire(ctx context.Context, priority waitPriority) *waitS
 	return slot
 }
 
+// tryAdmit counts a slot if the limit allows it. For an upload, it may revoke the slot of the
+// oldest query.
 func (l *waitLimiter) tryAdmit(slot *waitSlot) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,7 +106,7 @@ func (l *waitLimiter) hostOverloaded() bool {
 	return true
 }
 
-// warnRateLimited logs, at most once in busyLogInterval, why transfers fail without waiting.
+// warnRateLimited logs why transfers fail without waiting, at most once in busyLogInterval.
 func (l *waitLimiter) warnRateLimited(reason string) {
 	l.mu.Lock()
 	due := time.Since(l.loggedAt) >= busyLogInterval

@@ -2,22 +2,22 @@ package proxy
 
 import "time"
 
-// idleWatchdog ends a transfer on which no byte has moved for too long, in whichever
-// direction one is due. Only while the caller is to take bytes is it off.
+// idleWatchdog cancels a transfer that has moved no byte in either direction for too long. It is
+// stopped while the proxy waits for the caller to read the response.
 type idleWatchdog struct {
 	timer   *time.Timer
 	timeout time.Duration
 }
 
-// newIdleWatchdog returns a watchdog that is off. Bite is called at most once per kick.
+// newIdleWatchdog returns a stopped watchdog. It calls onTimeout at most once for each reset.
 func newIdleWatchdog(timeout time.Duration, onTimeout func()) *idleWatchdog {
 	t := time.AfterFunc(timeout, onTimeout)
 	t.Stop()
 	return &idleWatchdog{timer: t, timeout: timeout}
 }
 
-// reset says that a byte moved and another one is due.
+// reset starts or restarts the timeout.
 func (w *idleWatchdog) reset() { w.timer.Reset(w.timeout) }
 
-// stop says that none is due.
+// stop suspends the timeout until the next reset.
 func (w *idleWatchdog) stop() { w.timer.Stop() }

@@ -19,26 +19,28 @@ import (
 )
 
 const (
-	// idleConnTimeout is how long a connection waits for the next request of a burst. That is less
-	// than any server's patience, and a dead path, or an old address, has no time to matter.
+	// idleConnTimeout is how long an idle connection is kept for the next request of a burst. It is
+	// shorter than any server's keep-alive timeout, and too short for a dead network path or an
+	// outdated address to matter.
 	idleConnTimeout = time.Second
-	// connRecycleInterval is how often the connections of a busy server are made anew: its name may
-	// lead elsewhere.
+	// connRecycleInterval is how often the idle connections to a heavily used archive are closed,
+	// so that a change in DNS takes effect.
 	connRecycleInterval = 15 * time.Second
 )
 
-// archiveDialer makes the connections to one archive. net/http would speak with proxies and TLS
-// itself, but then nothing can stand between TLS and its parser of answers: see tolerant.
+// archiveDialer opens the connections to one archive. It handles proxy tunnels and TLS itself,
+// because otherwise lenientConn could not sit between TLS and the response parser of net/http.
 type archiveDialer struct {
-	dialTCP          func(ctx context.Context, network, addr string) (net.Conn, error) // by TCP
+	dialTCP          func(ctx context.Context, network, addr string) (net.Conn, error)
 	selectProxy      func(*http.Request) (*url.URL, error)
 	tls              *tls.Config
-	handshakeTimeout time.Duration // of a tunnel through a proxy, and of TLS
+	handshakeTimeout time.Duration // the limit for opening a tunnel, and for each TLS handshake
 	pool             *bufferPool
 }
 
-// forwardingProxy returns the proxy that is sent whole requests: an HTTP proxy, for what goes to
-// the archive in the clear. To all others there are tunnels.
+// forwardingProxy is the Proxy function of the transport. It returns a proxy only if that proxy
+// forwards whole requests, as an HTTP proxy does for an http URL. In all other cases the dialer
+// opens a tunnel.
 func (w *archiveDialer) forwardingProxy(req *http.Request) (*url.URL, error) {
 	p, err := w.selectProxy(req)
 	if p == nil || err != nil || req.URL.Scheme == "http" && !isSOCKS(p) {
@@ -49,7 +51,7 @@ func (w *archiveDialer) forwardingProxy(req *http.Request) (*url.URL, error) {
 
 func isSOCKS(p *url.URL) bool { return p.Scheme == "socks5" || p.Scheme == "socks5h" }
 
-// dialPlain connects to an archive, or to a proxy that forwards requests to it.
+// dialPlain connects without TLS to an archive, or to a proxy that forwards requests to it.
 func (w *archiveDialer) dialPlain(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := w.dialDirectOrTunnel(ctx, "http", network, addr)
 	if err != nil {
@@ -58,7 +60,7 @@ func (w *archiveDialer) dialPlain(ctx context.Context, network, addr string) (ne
 	return newLenientConn(conn, w.pool), nil
 }
 
-// dialTLS does so with TLS.
+// dialTLS is like dialPlain, but adds TLS.
 func (w *archiveDialer) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := w.dialDirectOrTunnel(ctx, "https", network, addr)
 	if err != nil {
@@ -70,7 +72,7 @@ func (w *archiveDialer) dialTLS(ctx context.Context, network, addr string) (net.
 	return newLenientConn(conn, w.pool), nil
 }
 
-// dialDirectOrTunnel connects to addr, through a proxy if one is to be used that does not forward.
+// dialDirectOrTunnel connects to addr, through a tunnel if the selected proxy needs one.
 func (w *archiveDialer) dialDirectOrTunnel(ctx context.Context, scheme, network, addr string) (net.Conn, error) {
 	// The context carries the route that was chosen for the request.
 	p, err := w.selectProxy((&http.Request{URL: &url.URL{Scheme: scheme, Host: addr}}).WithContext(ctx))
@@ -93,11 +95,11 @@ func (w *archiveDialer) dialDirectOrTunnel(ctx context.Context, scheme, network,
 	return conn, nil
 }
 
-// openTunnel has a proxy connect to addr. It closes a connection on which that fails.
+// openTunnel asks the proxy on conn to connect to addr. It closes conn if that fails.
 func (w *archiveDialer) openTunnel(ctx context.Context, conn net.Conn, p *url.URL, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, w.handshakeTimeout)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { conn.Close() })() //nolint:errcheck // nobody could do more
+	defer context.AfterFunc(ctx, func() { conn.Close() })() //nolint:errcheck // only interrupts the handshake
 	open := w.openHTTPTunnel
 	if isSOCKS(p) {
 		open = w.openSOCKSTunnel
@@ -107,12 +109,12 @@ func (w *archiveDialer) openTunnel(ctx context.Context, conn net.Conn, p *url.UR
 		err = ctx.Err()
 	}
 	if err != nil {
-		conn.Close() //nolint:errcheck // it is of no use
+		conn.Close() //nolint:errcheck // the connection has already failed
 	}
 	return err
 }
 
-// openSOCKSTunnel asks a SOCKS proxy (RFC 1928), which looks the name up.
+// openSOCKSTunnel performs the SOCKS5 handshake (RFC 1928). The proxy resolves the host name.
 func (*archiveDialer) openSOCKSTunnel(ctx context.Context, conn net.Conn, p *url.URL, addr string) error {
 	var auth *proxy.Auth
 	if p.User != nil {
@@ -128,7 +130,7 @@ func (*archiveDialer) openSOCKSTunnel(ctx context.Context, conn net.Conn, p *url
 	return err
 }
 
-// openHTTPTunnel asks an HTTP proxy (RFC 9110, 9.3.6).
+// openHTTPTunnel sends CONNECT to an HTTP proxy (RFC 9110, 9.3.6).
 func (w *archiveDialer) openHTTPTunnel(ctx context.Context, conn net.Conn, p *url.URL, addr string) error {
 	req := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: addr}, Host: addr, Header: http.Header{}}
 	if p.User != nil {
@@ -138,17 +140,18 @@ func (w *archiveDialer) openHTTPTunnel(ctx context.Context, conn net.Conn, p *ur
 	if err := req.Write(conn); err != nil {
 		return err
 	}
-	// The archive says nothing before it is spoken to, so nothing of it is in the buffer.
+	// The archive sends nothing before the client does, so this buffer cannot swallow any of its
+	// bytes.
 	reader := bufio.NewReader(io.LimitReader(newLenientConn(conn, w.pool), maxHeaderBytes))
-	resp, err := http.ReadResponse(reader, req) //nolint:bodyclose // a tunnel's answer has none
+	resp, err := http.ReadResponse(reader, req) //nolint:bodyclose // the response to CONNECT has no body
 	if err != nil || resp.StatusCode/100 == 2 {
 		return err
 	}
 	return checkConnectResponse(ctx, p, req, resp)
 }
 
-// checkConnectResponse refuses what a proxy refuses, in words of ours: net/http shows the
-// proxy's, which may repeat its password.
+// checkConnectResponse returns a problem unless the proxy has responded to CONNECT with 200. The
+// error of net/http would quote the proxy's reason phrase, which may repeat the proxy password.
 func checkConnectResponse(_ context.Context, _ *url.URL, _ *http.Request, resp *http.Response) error {
 	f := &problem.Trouble{Code: problem.CodeConnection, Half: problem.Archive, Result: "unreachable", Message: fmt.Sprintf("the HTTP proxy answered CONNECT with status %d", resp.StatusCode)}
 	switch resp.StatusCode {
@@ -162,7 +165,8 @@ func checkConnectResponse(_ context.Context, _ *url.URL, _ *http.Request, resp *
 	return f
 }
 
-// handshakeTLS begins TLS with the host of addr.
+// handshakeTLS starts TLS on conn with the host of addr as server name. It closes conn if that
+// fails.
 func (w *archiveDialer) handshakeTLS(ctx context.Context, conn net.Conn, addr string) (net.Conn, error) {
 	settings := w.tls.Clone()
 	settings.ServerName, _, _ = net.SplitHostPort(addr)
@@ -170,7 +174,7 @@ func (w *archiveDialer) handshakeTLS(ctx context.Context, conn net.Conn, addr st
 	ctx, cancel := context.WithTimeout(ctx, w.handshakeTimeout)
 	defer cancel()
 	if err := secure.HandshakeContext(ctx); err != nil {
-		conn.Close() //nolint:errcheck // it is of no use
+		conn.Close() //nolint:errcheck // the connection has already failed
 		if ctx.Err() != nil {
 			err = fmt.Errorf("TLS handshake: %w", ctx.Err())
 		}
@@ -179,7 +183,7 @@ func (w *archiveDialer) handshakeTLS(ctx context.Context, conn net.Conn, addr st
 	return secure, nil
 }
 
-// recycleConnections ends the kept connections of a busy server now and then.
+// recycleConnections closes the archive's idle connections, at most once in connRecycleInterval.
 func (u *upstream) recycleConnections() {
 	last, now := u.connsRecycledAt.Load(), time.Now().UnixNano()
 	if now-last >= int64(connRecycleInterval) && u.connsRecycledAt.CompareAndSwap(last, now) {
@@ -187,7 +191,8 @@ func (u *upstream) recycleConnections() {
 	}
 }
 
-// gotConn notes which connection an attempt gets.
+// gotConn records the connection of an attempt, and prepares the connection's wrappers for the new
+// request.
 func (x *upstreamRequest) gotConn(info httptrace.GotConnInfo) {
 	x.conn = info.Conn
 	for conn := info.Conn; conn != nil; {

@@ -18,7 +18,8 @@ import (
 	"orthanc-oauth/internal/testkit/freeport"
 )
 
-// startRawServer returns the address of a server that does f with each connection and ends it.
+// startRawServer starts a TCP server that calls f for each connection and then closes it. It
+// returns the server's address.
 func startRawServer(t *testing.T, f func(conn net.Conn)) string {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -39,14 +40,14 @@ func startRawServer(t *testing.T, f func(conn net.Conn)) string {
 	return l.Addr().String()
 }
 
-// wantNetworkFailure has a query and an upload fail, and wants the code, and these words in the
-// message with its cause and in the first hint.
+// wantNetworkFailure sends a query and an upload. Both must fail with the code, with says in the
+// message or its cause, and with hint in the first piece of advice.
 func (r *proxyFixture) wantNetworkFailure(name, code, says, hint string) {
 	r.t.Helper()
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		var body io.Reader
 		if method == http.MethodPost {
-			body = io.NopCloser(newPatternReader(16 << 20)) // more than sockets hold
+			body = io.NopCloser(newPatternReader(16 << 20)) // more than the socket buffers hold
 		}
 		_, text := r.do(r.newRequest(method, "/pacs/studies", body))
 		f := parseErrorBody(r.t, text)
@@ -76,7 +77,7 @@ func TestDial_FailureIncludesAdvice(t *testing.T) {
 			_, err = io.WriteString(conn, "X: "+strings.Repeat("y", 1000)+"\r\n")
 		}
 	})
-	mail := startRawServer(t, func(conn net.Conn) { // reads no further: an upload that it had whole might be stored
+	mail := startRawServer(t, func(conn net.Conn) { // It stops reading, because a complete upload would be reported as possibly stored.
 		conn.Read(make([]byte, 4096))
 		io.WriteString(conn, "220 mail.example ESMTP\r\n")
 		<-t.Context().Done()
@@ -111,7 +112,7 @@ func TestDial_FailureIncludesAdvice(t *testing.T) {
 	}
 }
 
-// Tunnels as libcurl opens them.
+// The proxy accepts the same tunnel responses as libcurl.
 func TestDial_TunnelsThroughHTTPAndSOCKSProxies(t *testing.T) {
 	archive := httptest.NewTLSServer(respondWith(http.StatusNoContent))
 	defer archive.Close()
@@ -143,7 +144,8 @@ func TestDial_TunnelsThroughHTTPAndSOCKSProxies(t *testing.T) {
 	}
 }
 
-// Certificates as an old archive has them, from openssl and of one authority.
+// The certificates have the defects that are typical of old archives. openssl signs them with one
+// CA.
 func TestDial_InvalidCertificateIsExplained(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
@@ -165,7 +167,7 @@ func TestDial_InvalidCertificateIsExplained(t *testing.T) {
 		})
 		r.setUpstream("https://"+remote, TransportConfig{CAFile: at("ca.pem")})
 		r.wantNetworkFailure(c.signed, "NET-003", "certificate", c.hint)
-		if c.hint == "SHA-1" { // which names another way out
+		if c.hint == "SHA-1" { // This hint also suggests trusting the certificate itself.
 			r.setUpstream("https://"+remote, TransportConfig{CAFile: at("cert.pem")})
 			resp, _ := r.get("/pacs/studies")
 			wantEqual(t, "this very certificate", resp.StatusCode, http.StatusOK)
@@ -173,7 +175,7 @@ func TestDial_InvalidCertificateIsExplained(t *testing.T) {
 	}
 }
 
-// serverCertificate reads what Go itself would not take for a certificate.
+// serverCertificate loads a certificate without parsing it, because crypto/tls would reject it.
 func serverCertificate(t *testing.T, certificate, key string) tls.Certificate {
 	t.Helper()
 	read := func(file string) []byte {
@@ -187,7 +189,7 @@ func serverCertificate(t *testing.T, certificate, key string) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{read(certificate)}, PrivateKey: private}
 }
 
-// The watchdog may end an upload before any byte of it is wanted.
+// The watchdog can end an upload before any of its bytes have been read.
 func TestDial_UploadTimesOutWhileConnecting(t *testing.T) {
 	inVirtualTime(t, respondWith(200), time.Second, func(t *testing.T, r *proxyFixture) {
 		r.setUpstream("http://10.0.0.9", TransportConfig{dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
