@@ -73,10 +73,10 @@ func (r *proxyFixture) quirks() *upstreamQuirks { return (*r.proxy.upstreams.Loa
 
 // ignoreExpect stores uploads without sending "100 Continue". It counts the requests with Expect in
 // asked.
-func ignoreExpect(t *testing.T, asked *int) http.HandlerFunc {
+func ignoreExpect(t *testing.T, withExpect *int) http.HandlerFunc {
 	return func(w http.ResponseWriter, req *http.Request) {
 		if req.Header.Get("Expect") != "" {
-			*asked++
+			*withExpect++
 		}
 		conn, buf, err := http.NewResponseController(w).Hijack() // Otherwise net/http would send the 100.
 		must(t, err)
@@ -90,23 +90,23 @@ func ignoreExpect(t *testing.T, asked *int) http.HandlerFunc {
 }
 
 func TestExpect_IsSuspendedForTenMinutesIfIgnored(t *testing.T) {
-	asked := 0
-	inVirtualTime(t, ignoreExpect(t, &asked), 0, func(t *testing.T, r *proxyFixture) {
+	withExpect := 0
+	inVirtualTime(t, ignoreExpect(t, &withExpect), 0, func(t *testing.T, r *proxyFixture) {
 		for range 2 {
 			_, first := r.uploadLarge(true)
 			_, second := r.uploadLarge(true)
 			wantEqual(t, "the first waits no longer for it", first-second, expectContinueTimeout)
 			time.Sleep(skipExpectPeriod + time.Second)
 		}
-		wantEqual(t, "asked", asked, 2)
+		wantEqual(t, "asked", withExpect, 2)
 	})
 }
 
 func TestExpect_417IsRetriedWithoutTheHeader(t *testing.T) {
-	asked := 0
+	withExpect := 0
 	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
 		if req.Header.Get("Expect") != "" {
-			asked++
+			withExpect++
 			w.WriteHeader(http.StatusExpectationFailed)
 			return
 		}
@@ -116,5 +116,5 @@ func TestExpect_417IsRetriedWithoutTheHeader(t *testing.T) {
 		status, _ := r.uploadLarge(true)
 		wantEqual(t, "status", status, http.StatusOK)
 	}
-	wantEqual(t, "asked", asked, 1)
+	wantEqual(t, "asked", withExpect, 1)
 }

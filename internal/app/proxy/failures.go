@@ -225,7 +225,7 @@ func (t *transfer) explainErrorResponse(r *http.Request, status int) *problem.Tr
 // explainStatus returns the most specific explanation of a response: from its STOW result, from a
 // known phrase in its error text, or from its status.
 func (t *transfer) explainStatus(status int) *problem.Trouble {
-	explanation, fromText := problemsByStatus[status], t.errorText.explanation()
+	explanation, fromText := problemsByStatus[status], t.errorText.matchKnownPhrase()
 	isVagueStatus := slices.Contains([]int{http.StatusBadRequest, http.StatusConflict, http.StatusUnprocessableEntity, http.StatusInternalServerError}, status)
 	switch {
 	case t.storeResult != nil && t.storeResult.Failed+t.storeResult.Unconfirmed > 0:

@@ -152,7 +152,7 @@ func TestFailures_IncludeTheArchivesTextOnlyIfPrivate(t *testing.T) {
 			w.WriteHeader(http.StatusBadRequest)
 		},
 	} {
-		for private, said := range map[bool]string{true: "no study (UID) of Erika Mustermann here", false: ""} {
+		for private, wantText := range map[bool]string{true: "no study (UID) of Erika Mustermann here", false: ""} {
 			t.Run(fmt.Sprint(name, ", ", private), func(t *testing.T) {
 				r := newFixture(t, answer, func(c *Config, _ *TransportConfig) { c.Private = private })
 				r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
@@ -163,7 +163,7 @@ func TestFailures_IncludeTheArchivesTextOnlyIfPrivate(t *testing.T) {
 					return nil
 				})
 				record := r.proxy.Record("pacs")
-				wantEqual(t, "said", record.Last.Said, said)
+				wantEqual(t, "said", record.Last.Said, wantText)
 				record.Last.Said = ""
 				if rest := fmt.Sprint(*record.Last, record.Archive, r.log.String()); strings.Contains(rest, "Mustermann") {
 					t.Error(rest)

@@ -255,7 +255,7 @@ func TestAuthorize_ForeignAuthorizationIsExplained(t *testing.T) {
 
 func TestAuthorize_SidecarChallengesItsOwnUsers(t *testing.T) {
 	r := newFixture(t, respondWith(200), func(c *Config, _ *TransportConfig) { c.Realm = "orthanc-oauth" })
-	for says, set := range map[string]func(*http.Request){
+	for wantText, set := range map[string]func(*http.Request){
 		"credentials are required": func(q *http.Request) { q.Header.Del("Authorization") },
 		"name and password":        func(q *http.Request) { q.SetBasicAuth(testUser, "wrong") },
 		"HTTP Basic":               func(q *http.Request) { q.Header.Set("Authorization", "Bearer x") },
@@ -263,12 +263,12 @@ func TestAuthorize_SidecarChallengesItsOwnUsers(t *testing.T) {
 		req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 		set(req)
 		resp, body := r.do(req)
-		wantEqual(t, says, resp.StatusCode, http.StatusUnauthorized)
+		wantEqual(t, wantText, resp.StatusCode, http.StatusUnauthorized)
 		wantEqual(t, "challenge", resp.Header.Get("WWW-Authenticate"), `Basic realm="orthanc-oauth", charset="UTF-8"`)
 		f := parseErrorBody(t, body)
 		wantEqual[any](t, "status inside", f.Details["http_status"], 401.0)
-		if !strings.Contains(f.Message, says) || strings.Contains(body, "Orthanc that") || strings.Contains(body, "HttpHeaders") {
-			t.Errorf("want %q, got %s", says, body)
+		if !strings.Contains(f.Message, wantText) || strings.Contains(body, "Orthanc that") || strings.Contains(body, "HttpHeaders") {
+			t.Errorf("want %q, got %s", wantText, body)
 		}
 	}
 }

@@ -146,9 +146,9 @@ func TestHealth_SurvivesAReloadUnlessTheURLChanges(t *testing.T) {
 }
 
 func TestProbe_QueriesANonexistentStudy(t *testing.T) {
-	var asked *http.Request
+	var received *http.Request
 	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
-		asked = req.Clone(context.Background())
+		received = req.Clone(context.Background())
 		w.Header().Set("Content-Type", "application/dicom+json")
 		io.WriteString(w, `["canary patient"]`)
 	})
@@ -156,8 +156,8 @@ func TestProbe_QueriesANonexistentStudy(t *testing.T) {
 	if !got.Accepted || got.HTTPStatus != 200 || got.Message != "" {
 		t.Errorf("%+v", got)
 	}
-	wantEqual(t, "request", asked.Method+" "+asked.RequestURI, "GET /dicom-web/studies?StudyInstanceUID=2.25.0&limit=1")
-	wantEqual(t, "token", asked.Header.Get("Authorization"), "Bearer token-1")
+	wantEqual(t, "request", received.Method+" "+received.RequestURI, "GET /dicom-web/studies?StudyInstanceUID=2.25.0&limit=1")
+	wantEqual(t, "token", received.Header.Get("Authorization"), "Bearer token-1")
 	wantEqual(t, "state", r.proxy.Record("pacs").Archive.State, ArchiveOK)
 	text, err := json.Marshal(got)
 	must(t, err)

@@ -142,8 +142,8 @@ func TestRedirect_ErrorNamesTheTarget(t *testing.T) {
 				t.Errorf("says %q, hints %q", f.Message, f.Troubleshooting)
 			}
 			to, _, _ := strings.Cut(c.target, "?")
-			if shown, _ := f.Details["redirect_target"].(string); !strings.HasSuffix(shown, to) {
-				t.Errorf("target %q, want %s without its query", shown, to)
+			if target, _ := f.Details["redirect_target"].(string); !strings.HasSuffix(target, to) {
+				t.Errorf("target %q, want %s without its query", target, to)
 			}
 			if log := r.log.String(); strings.Contains(log, "1.2.3") || strings.Contains(log, "canary") || !strings.Contains(log, c.phrase) {
 				t.Errorf("log: %s", log)

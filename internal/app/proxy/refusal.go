@@ -244,8 +244,8 @@ func (x *upstreamRequest) originForLog(to *url.URL) string {
 // targetForCaller returns a redirect target without secrets and without its query, which holds the
 // state of a login proxy.
 func (x *upstreamRequest) targetForCaller(to *url.URL) string {
-	shown := url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path}
-	return provider.NewScrubber(x.secrets...).Clean(shown.String(), maxTargetLength)
+	target := url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path}
+	return provider.NewScrubber(x.secrets...).Clean(target.String(), maxTargetLength)
 }
 
 // movedBaseURL returns the new base URL if a redirect moves the whole service, that is, if its

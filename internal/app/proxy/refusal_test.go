@@ -190,11 +190,11 @@ func TestCanary_EchoedTokenIsRedacted(t *testing.T) {
 			r := newFixtureOn(t, fixtureEnv{tokenPrefix: "a-long-canary-of-a-token-"}, func(w http.ResponseWriter, req *http.Request) {
 				token := strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")
 				sent = append(sent, token)
-				said := encode(token)
-				header := strings.Map(func(r rune) rune { return max(r, ' ') }, said)
+				echoed := encode(token)
+				header := strings.Map(func(r rune) rune { return max(r, ' ') }, echoed)
 				w.Header().Set("WWW-Authenticate", `Bearer realm="`+header+`", error="`+header+`", error_description="token `+header+` is bad"`)
 				w.Header().Set("X-Request-Id", header)
-				w.Header().Set("Location", "https://login.example/"+url.PathEscape(said))
+				w.Header().Set("Location", "https://login.example/"+url.PathEscape(echoed))
 				w.Header().Set("Content-Type", "application/json")
 				if code == 200 {
 					w.Header().Set("Content-Type", "text/html")
@@ -203,7 +203,7 @@ func TestCanary_EchoedTokenIsRedacted(t *testing.T) {
 				if code == 200 {
 					io.WriteString(w, "<html>")
 				}
-				fmt.Fprintf(w, `{"error":"x","message":"token %s is bad","error_codes":["%s"]}`, said, said)
+				fmt.Fprintf(w, `{"error":"x","message":"token %s is bad","error_codes":["%s"]}`, echoed, echoed)
 			}, nil)
 			_, body := r.get("/pacs/studies")
 			parseErrorBody(t, body)

@@ -99,7 +99,7 @@ var knownPhrases = []struct {
 
 // matchKnownPhrase returns the explanation of the first of knownPhrases that the text contains, or
 // nil.
-func (r *ErrorText) explanation() *problem.Trouble {
+func (r *ErrorText) matchKnownPhrase() *problem.Trouble {
 	text := strings.ToLower(r.extractSentences())
 	for _, p := range knownPhrases {
 		if strings.Contains(text, p.phrase) {

@@ -19,15 +19,15 @@ func TestReplay_RequestWithoutBodyIsRetriedWithANewToken(t *testing.T) {
 }
 
 func TestReplay_FinalRejectionBecomes502(t *testing.T) {
-	var asked int
+	var attempts int
 	r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
-		asked++
+		attempts++
 		w.Header().Set("WWW-Authenticate", "Bearer")
 		w.WriteHeader(http.StatusUnauthorized)
 	})
 	resp, body := r.get("/pacs/studies")
 	wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
-	wantEqual(t, "attempts", asked, 2) // The second token was acquired for this request.
+	wantEqual(t, "attempts", attempts, 2) // The second token was acquired for this request.
 	r.waitForMetric(1, "replays_total", "pacs", "refused")
 	wantEqual(t, "challenge", resp.Header.Get("WWW-Authenticate"), "")
 	f := parseErrorBody(t, body)
@@ -71,14 +71,14 @@ func TestReplay_403ReplacesAnUnprovenTokenButNotAnAcceptedOne(t *testing.T) {
 }
 
 func TestReplay_NoRetryDuringTheCooldown(t *testing.T) {
-	var asked atomic.Int32
-	r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) { asked.Add(1); w.WriteHeader(401) })
+	var attempts atomic.Int32
+	r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) { attempts.Add(1); w.WriteHeader(401) })
 	r.idp.repeatsToken = true
 	for range 2 {
 		resp, _ := r.get("/pacs/studies")
 		wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
 	}
-	wantEqual(t, "attempts", asked.Load(), 2)
+	wantEqual(t, "attempts", attempts.Load(), 2)
 	r.waitForMetric(2, "replays_total", "pacs", "kept")
 }
 
@@ -110,18 +110,18 @@ func TestReplay_LoginPageCountsAsRejection(t *testing.T) {
 					refuses(w, req)
 				}
 			})
-			ask := func() *http.Response {
+			sendQuery := func() *http.Response {
 				req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
 				req.Header.Set("Accept", "application/dicom+json")
 				resp, _ := r.do(req)
 				return resp
 			}
-			wantEqual(t, "status", ask().StatusCode, 200)
+			wantEqual(t, "status", sendQuery().StatusCode, 200)
 			taken.Store("Bearer token-2") // The login proxy no longer accepts the first token.
-			wantEqual(t, "status", ask().StatusCode, 200)
+			wantEqual(t, "status", sendQuery().StatusCode, 200)
 			wantEqual(t, "granted", r.idp.grantCount(), 2)
 			r.source.Invalidate(t.Context()) // This yields token-3, which the login proxy does not accept.
-			wantEqual(t, "never called success", ask().StatusCode, http.StatusBadGateway)
+			wantEqual(t, "never called success", sendQuery().StatusCode, http.StatusBadGateway)
 		})
 	}
 }

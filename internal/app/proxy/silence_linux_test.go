@@ -274,17 +274,17 @@ func TestDeadPath_IdleConnectionWithARemovedAddressIsNotUsed(t *testing.T) {
 	r := newFixture(t, respondWith(http.StatusTeapot))
 	w := newCuttablePath(r, false, func(_ http.ResponseWriter, req *http.Request) { io.Copy(io.Discard, req.Body) })
 	w.from = removableAddr
-	ask := func() {
+	sendBoth := func() {
 		r.t.Helper()
 		for method, body := range map[string]io.Reader{http.MethodGet: nil, http.MethodPost: io.NopCloser(newPatternReader(1000))} {
 			resp, _ := r.do(r.newRequest(method, "/pacs/studies", body))
 			wantEqual(t, method, resp.StatusCode, 200)
 		}
 	}
-	ask()
+	sendBoth()
 	testenv.IP(t, "address delete 198.18.0.2/32 dev lo")
 	time.Sleep(10 * time.Millisecond) // For this long, the last response counts as proof that the address exists.
 	w.from = nil
-	ask()
+	sendBoth()
 	wantEqual(t, "connections", w.dialCount(), 2)
 }

@@ -158,14 +158,14 @@ func TestTLS_ClientCertificateIsPresented(t *testing.T) {
 func TestTLS_UnusableCertificatesSayWhy(t *testing.T) {
 	dir := certificateFiles(t)
 	at := func(name string) string { return filepath.Join(dir, name) }
-	for says, cfg := range map[string]TransportConfig{
+	for wantText, cfg := range map[string]TransportConfig{
 		"read CertificateFile":              {CertFile: at("none.pem"), KeyFile: at("plain.key")},
 		"read CertificateKeyFile":           {CertFile: at("cert.pem"), KeyFile: at("none.key")},
 		"CertificateKeyPassword is missing": {CertFile: at("cert.pem"), KeyFile: at("pkcs8.key")},
 	} {
 		_, err := NewTransport(cfg)
-		if err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("got %v, want %s", err, says)
+		if err == nil || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("got %v, want %s", err, wantText)
 		}
 	}
 }

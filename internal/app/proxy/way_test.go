@@ -40,9 +40,9 @@ func startRawServer(t *testing.T, f func(conn net.Conn)) string {
 	return l.Addr().String()
 }
 
-// wantNetworkFailure sends a query and an upload. Both must fail with the code, with says in the
+// wantNetworkFailure sends a query and an upload. Both must fail with the code, with wantText in the
 // message or its cause, and with hint in the first piece of advice.
-func (r *proxyFixture) wantNetworkFailure(name, code, says, hint string) {
+func (r *proxyFixture) wantNetworkFailure(name, code, wantText, hint string) {
 	r.t.Helper()
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		var body io.Reader
@@ -52,8 +52,8 @@ func (r *proxyFixture) wantNetworkFailure(name, code, says, hint string) {
 		_, text := r.do(r.newRequest(method, "/pacs/studies", body))
 		f := parseErrorBody(r.t, text)
 		cause, _ := f.Details["cause"].(string)
-		if said := f.Message + ": " + cause; f.ErrorCode != code || !strings.Contains(said, says) || !strings.Contains(f.Troubleshooting[0], hint) {
-			r.t.Errorf("%s, %s: %s %s\n%q", name, method, f.ErrorCode, said, f.Troubleshooting)
+		if message := f.Message + ": " + cause; f.ErrorCode != code || !strings.Contains(message, wantText) || !strings.Contains(f.Troubleshooting[0], hint) {
+			r.t.Errorf("%s, %s: %s %s\n%q", name, method, f.ErrorCode, message, f.Troubleshooting)
 		}
 	}
 }
