@@ -3,63 +3,9 @@ package proxy
 import (
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 )
-
-var gatewayKeys = []string{"api-key", "CF-Access-Client-Id", "CF-Access-Client-Secret", "Remote-AET"}
-
-func asSidecar(tokenNames ...string) fixtureOption {
-	return func(c *Config, _ *TransportConfig) { c.Realm, c.TokenNames = "sidecar", tokenNames }
-}
-
-func requestWith(r *proxyFixture, headers ...string) *http.Request {
-	req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
-	for _, name := range headers {
-		req.Header.Set(name, "canary")
-	}
-	return req
-}
-
-func TestGatewayHeaders_PassThroughASidecar(t *testing.T) {
-	var got http.Header
-	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header }, asSidecar())
-	similar := []string{"Cf-Access-Jwt-Assertion", "Remote-User", "Remote-Aet-User"}
-	r.do(requestWith(r, append(similar, gatewayKeys...)...))
-	for _, name := range gatewayKeys {
-		wantEqual(t, name, got.Get(name), "canary")
-	}
-	for _, name := range similar {
-		wantEqual(t, name, got.Get(name), "")
-	}
-}
-
-func TestGatewayHeaders_AreDroppedIfTheyAreUsersTokens(t *testing.T) {
-	for _, token := range append([]string{"API_KEY"}, gatewayKeys...) {
-		t.Run(token, func(t *testing.T) {
-			var got http.Header
-			r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header }, asSidecar(token))
-			r.do(requestWith(r, gatewayKeys...))
-			for _, name := range gatewayKeys {
-				isToken := strings.EqualFold(name, strings.ReplaceAll(token, "_", "-"))
-				wantEqual(t, name+" is dropped", got.Get(name) == "", isToken)
-			}
-		})
-	}
-}
-
-// Requests from Orthanc's REST port reach the handler without an http.Server.
-func TestGatewayHeaders_AreDroppedOnOrthancsRESTPort(t *testing.T) {
-	var got http.Header
-	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header })
-	answer := httptest.NewRecorder()
-	r.proxy.ServeHTTP(answer, requestWith(r, gatewayKeys...))
-	wantEqual(t, "status", answer.Code, http.StatusOK)
-	for _, name := range gatewayKeys {
-		wantEqual(t, name, got.Get(name), "")
-	}
-}
 
 func TestDroppedHeaders_AreNamedIfTheArchiveRejectsTheRequest(t *testing.T) {
 	for name, archive := range map[string]http.HandlerFunc{

@@ -152,3 +152,15 @@ func cancellationProblem(ctx context.Context) *problem.Trouble {
 		return problem.ClientGone(cause)
 	}
 }
+
+func invalidRequestProblem(status int, message, advice string) *problem.Trouble {
+	f := problem.Own(status, problem.CodeRequest, message, advice)
+	f.Result = "rejected"
+	return f
+}
+
+func problemForCancelCause(cause error) *problem.Trouble {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	cancel(cause)
+	return cancellationProblem(ctx)
+}

@@ -16,6 +16,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -420,4 +421,24 @@ func (r *proxyFixture) replayBytesInUse() int64 {
 	r.proxy.budget.mu.Lock()
 	defer r.proxy.budget.mu.Unlock()
 	return r.proxy.budget.used
+}
+
+// setUpstream points the server "pacs" at another URL, with a new transport.
+func (r *proxyFixture) setUpstream(raw string, tc TransportConfig) {
+	r.t.Helper()
+	u, err := url.Parse(raw)
+	must(r.t, err)
+	transport, err := NewTransport(tc)
+	must(r.t, err)
+	must(r.t, r.proxy.SetUpstreams([]Upstream{{Name: "pacs", URL: u, Source: r.source, Transport: transport}}))
+}
+
+// wantLastFailure checks the failing side and the beginning of the cause of the most recent
+// failure.
+func (r *proxyFixture) wantLastFailure(side, cause string) {
+	r.t.Helper()
+	f := r.proxy.Record("pacs").Last
+	if f == nil || f.Half != side || !strings.HasPrefix(f.Cause, cause) {
+		r.t.Errorf("%+v, want %q: %s", f, side, cause)
+	}
 }

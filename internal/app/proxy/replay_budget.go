@@ -1,8 +1,6 @@
 package proxy
 
-import (
-	"sync"
-)
+import "sync"
 
 // replayBlockSize is the unit in which replay buffers grow. It is small, so that thousands of
 // small uploads fit into the budget while they wait for a busy archive.

@@ -195,18 +195,6 @@ func (p *Proxy) resolveTarget(r *http.Request, t *transfer) *problem.Trouble {
 	return nil
 }
 
-func invalidRequestProblem(status int, message, advice string) *problem.Trouble {
-	f := problem.Own(status, problem.CodeRequest, message, advice)
-	f.Result = "rejected"
-	return f
-}
-
-func problemForCancelCause(cause error) *problem.Trouble {
-	ctx, cancel := context.WithCancelCause(context.Background())
-	cancel(cause)
-	return cancellationProblem(ctx)
-}
-
 // respondWithProblem sends an error response and stores the problem in t for the report.
 func (p *Proxy) respondWithProblem(w http.ResponseWriter, t *transfer, f *problem.Trouble) {
 	t.result, t.failure = f.Result, f

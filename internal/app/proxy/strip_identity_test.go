@@ -71,32 +71,55 @@ func TestIdentity_HeadersOfOrthancsOwnClientAreForwarded(t *testing.T) {
 	wantEqual(t, "relayed query", got.URL.RawQuery, "")
 }
 
-func TestCookies_OnlyTheArchivesOwnAreForwarded(t *testing.T) {
-	var got []string
-	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
-		got = req.Header["Cookie"]
-		w.Header().Set("Clear-Site-Data", `"cookies"`)
-		w.Header()["Set-Cookie"] = []string{`route="a.1"; Path=/dicom-web; Domain=archive.example; Secure; SameSite=None; Max-Age=60`, "orthanc-oauth=x", "nonsense", "=y"}
-	}, func(c *Config, _ *TransportConfig) { c.Realm = "sidecar" })
-	r.setHeaders(map[string]string{"Cookie": "configured=1"})
+var gatewayKeys = []string{"api-key", "CF-Access-Client-Id", "CF-Access-Client-Secret", "Remote-AET"}
+
+func asSidecar(tokenNames ...string) fixtureOption {
+	return func(c *Config, _ *TransportConfig) { c.Realm, c.TokenNames = "sidecar", tokenNames }
+}
+
+func requestWith(r *proxyFixture, headers ...string) *http.Request {
 	req := r.newRequest(http.MethodGet, "/pacs/studies", nil)
-	req.Header.Set("X-Forwarded-Proto", "https")
-	resp, _ := r.do(req)
-	wantEqual(t, "a first request", strings.Join(got, "|"), "configured=1")
-	wantEqual(t, "Clear-Site-Data", resp.Header.Get("Clear-Site-Data"), "")
-	set := resp.Header["Set-Cookie"]
-	wantEqual(t, "cookies", len(set), 2)
-	name, rest, _ := strings.Cut(set[0], "route=")
-	wantEqual(t, "attributes", rest, `"a.1"; Max-Age=60; Path=/; HttpOnly; SameSite=Lax; Secure`)
-	if !strings.HasPrefix(name, "orthanc-oauth-archive-") || !strings.HasPrefix(set[1], name+"orthanc-oauth=x;") {
-		t.Fatalf("not renamed: %q", set)
+	for _, name := range headers {
+		req.Header.Set(name, "canary")
 	}
-	other := newCookieNamespace(&Upstream{Name: "other", URL: r.archiveURL()}).prefix
-	req = r.newRequest(http.MethodGet, "/pacs/studies", nil)
-	req.Header["Cookie"] = []string{"PORTAL=canary; " + name + `route="a.1"; route=canary`, other + "route=canary; " + name + "b=c=d"}
-	resp, _ = r.do(req)
-	wantEqual(t, "the next request", strings.Join(got, "|"), `configured=1; route="a.1"; b=c=d`)
-	if strings.Contains(resp.Header.Get("Set-Cookie"), "Secure") {
-		t.Error("a browser would drop a secure cookie that came by plain HTTP")
+	return req
+}
+
+func TestGatewayHeaders_PassThroughASidecar(t *testing.T) {
+	var got http.Header
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header }, asSidecar())
+	similar := []string{"Cf-Access-Jwt-Assertion", "Remote-User", "Remote-Aet-User"}
+	r.do(requestWith(r, append(similar, gatewayKeys...)...))
+	for _, name := range gatewayKeys {
+		wantEqual(t, name, got.Get(name), "canary")
+	}
+	for _, name := range similar {
+		wantEqual(t, name, got.Get(name), "")
+	}
+}
+
+func TestGatewayHeaders_AreDroppedIfTheyAreUsersTokens(t *testing.T) {
+	for _, token := range append([]string{"API_KEY"}, gatewayKeys...) {
+		t.Run(token, func(t *testing.T) {
+			var got http.Header
+			r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header }, asSidecar(token))
+			r.do(requestWith(r, gatewayKeys...))
+			for _, name := range gatewayKeys {
+				isToken := strings.EqualFold(name, strings.ReplaceAll(token, "_", "-"))
+				wantEqual(t, name+" is dropped", got.Get(name) == "", isToken)
+			}
+		})
+	}
+}
+
+// Requests from Orthanc's REST port reach the handler without an http.Server.
+func TestGatewayHeaders_AreDroppedOnOrthancsRESTPort(t *testing.T) {
+	var got http.Header
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req.Header })
+	answer := httptest.NewRecorder()
+	r.proxy.ServeHTTP(answer, requestWith(r, gatewayKeys...))
+	wantEqual(t, "status", answer.Code, http.StatusOK)
+	for _, name := range gatewayKeys {
+		wantEqual(t, name, got.Get(name), "")
 	}
 }

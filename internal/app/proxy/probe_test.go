@@ -1,0 +1,73 @@
+package proxy
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/internal/testkit/memnet"
+)
+
+func TestProbe_QueriesANonexistentStudy(t *testing.T) {
+	var received *http.Request
+	r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
+		received = req.Clone(context.Background())
+		w.Header().Set("Content-Type", "application/dicom+json")
+		io.WriteString(w, `["canary patient"]`)
+	})
+	got := r.proxy.Probe(t.Context(), "pacs")
+	if !got.Accepted || got.HTTPStatus != 200 || got.Message != "" {
+		t.Errorf("%+v", got)
+	}
+	wantEqual(t, "request", received.Method+" "+received.RequestURI, "GET /dicom-web/studies?StudyInstanceUID=2.25.0&limit=1")
+	wantEqual(t, "token", received.Header.Get("Authorization"), "Bearer token-1")
+	wantEqual(t, "state", r.proxy.Record("pacs").Archive.State, ArchiveOK)
+	text, err := json.Marshal(got)
+	must(t, err)
+	if strings.Contains(string(text), "canary") {
+		t.Errorf("shows what the archive answered: %s", text)
+	}
+}
+
+func TestProbe_ExplainsFailures(t *testing.T) {
+	for name, c := range map[string]struct {
+		answer   http.HandlerFunc
+		accepted bool
+		status   int
+		phrase   string
+	}{
+		"401": {respondWithError(401, `Bearer error_description="wrong audience"`, "text/plain", "the body"), false, 502, "wrong audience"},
+		"403": {respondWithError(403, "", "text/plain", ""), false, 502, "403"},
+		"404": {respondWith(404), false, 502, "nothing at this address"},
+		"400": {respondWithError(400, "", "text/html", "<title>400 Request Header Or Cookie Too Large</title>"), false, 502, "request header"},
+		"406": {respondWith(406), true, 200, "did not refuse"},
+		"503": {respondWith(503), false, 502, "an error of the archive"},
+	} {
+		r := newFixture(t, c.answer)
+		got := r.proxy.Probe(t.Context(), "pacs")
+		wantEqual(t, name+": accepted", got.Accepted, c.accepted)
+		if !got.Accepted {
+			wantEqual(t, name+": our status", got.Status, c.status)
+		}
+		if !strings.Contains(got.Message, c.phrase) {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}
+
+func TestProbe_TimesOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		env := fixtureEnv{host: memnet.New(1).Host("10.0.0.1")}
+		r := newFixtureOn(t, env, func(_ http.ResponseWriter, req *http.Request) { <-req.Context().Done() }, nil)
+		began := time.Now()
+		got := r.proxy.Probe(t.Context(), "pacs")
+		wantEqual(t, "took", time.Since(began), probeTimeout)
+		wantEqual(t, "code", got.ErrorCode, "NET-001")
+		wantEqual(t, "our status", got.Status, 504)
+	})
+}
