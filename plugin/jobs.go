@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -101,7 +101,7 @@ const restShare = 9
 
 // Of returns the id of the only job that the transfer can belong to, "" where there is
 // none, or more than one.
-func (j *jobs) Of(f proxy.Failure) (id string) {
+func (j *jobs) Of(f transfers.Failure) (id string) {
 	if f.Operation != "STOW" || !j.mu.TryLock() {
 		return ""
 	}

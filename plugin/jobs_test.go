@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 )
 
 // asJob is a job as Orthanc lists it, with what is not to be read.
@@ -37,7 +37,7 @@ func TestJobs_OnlyTheOneThatItMustBe(t *testing.T) {
 	} {
 		o := newFakeOrthanc()
 		o.jobs = "[" + strings.Join(c.list, ",") + "]"
-		if got := (&jobs{rest: o}).Of(proxy.Failure{Server: "pacs", Operation: c.operation, Time: failed}); got != c.want {
+		if got := (&jobs{rest: o}).Of(transfers.Failure{Server: "pacs", Operation: c.operation, Time: failed}); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
@@ -50,7 +50,7 @@ func TestJobs_LeaveOrthancAlone(t *testing.T) {
 		o.jobs = "[" + asJob("ours", "DicomWebStowClient", "Running", "pacs", "") + "]"
 		o.hang = make(chan struct{})
 		j := &jobs{rest: o}
-		find := func() string { return j.Of(proxy.Failure{Server: "pacs", Operation: "STOW"}) }
+		find := func() string { return j.Of(transfers.Failure{Server: "pacs", Operation: "STOW"}) }
 		first := make(chan string)
 		go func() { first <- find() }()
 		synctest.Wait()

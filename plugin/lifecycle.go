@@ -16,7 +16,7 @@ import (
 
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/node"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/netx/httpserver"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/safefile"
@@ -44,7 +44,7 @@ type appNode interface {
 	Data() http.Handler
 	Servers() []config.Server
 	Gauges() map[string]float64
-	FindJobs(find func(proxy.Failure) (id string)) // must be called before Data is served
+	FindJobs(find func(transfers.Failure) (id string)) // must be called before Data is served
 	Refuses(server string, since time.Time) bool
 	Close(ctx context.Context) error
 }

@@ -15,7 +15,7 @@ import (
 
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/node"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
@@ -81,7 +81,7 @@ func (n *fakeNode) Servers() []config.Server {
 
 func (n *fakeNode) Refuses(string, time.Time) bool { return false }
 
-func (n *fakeNode) FindJobs(func(proxy.Failure) string) {}
+func (n *fakeNode) FindJobs(func(transfers.Failure) string) {}
 
 func (n *fakeNode) Gauges() map[string]float64 { return map[string]float64{"orthanc_oauth_members": 3} }
 

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/tokens/provider"
 )
@@ -180,7 +180,7 @@ func TestGist_LeavesOutWhatAProviderWrites(t *testing.T) {
 
 func TestBundle_LeavesTheArchivesWordsOut(t *testing.T) {
 	t.Parallel()
-	listed := encoded(admin.Failures{Failures: []proxy.Failure{{Cause: "the archive's storage is full", Said: "no room for Erika Mustermann"}}})
+	listed := encoded(admin.Failures{Failures: []transfers.Failure{{Cause: "the archive's storage is full", Said: "no room for Erika Mustermann"}}})
 	if got := string(forStranger(listed)); strings.Contains(got, "Mustermann") || !strings.Contains(got, "storage is full") {
 		t.Error(got)
 	}

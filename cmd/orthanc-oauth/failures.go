@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 )
 
 func newFailuresCommand() *cobra.Command {
@@ -63,7 +63,7 @@ func printFailures(w io.Writer, instances []failed) error {
 }
 
 // progress says how far an upload got.
-func progress(f proxy.Failure) string {
+func progress(f transfers.Failure) string {
 	switch {
 	case f.Operation != "STOW":
 		return ""

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -128,7 +128,7 @@ func monthState(a admin.TokensAsked) string {
 	return text
 }
 
-func archiveState(a proxy.ArchiveStatus) string {
+func archiveState(a transfers.ArchiveStatus) string {
 	if !a.Fails() {
 		return a.State
 	}

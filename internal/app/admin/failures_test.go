@@ -5,14 +5,14 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 )
 
 func failuresOf(server string) (Failures, error) {
 	if server != "" && server != "my pacs" {
 		return Failures{}, ErrUnknownServer
 	}
-	return Failures{Failures: []proxy.Failure{{Server: "my pacs", Cause: "the archive is down"}}, Total: map[string]int64{"my pacs": 1}}, nil
+	return Failures{Failures: []transfers.Failure{{Server: "my pacs", Cause: "the archive is down"}}, Total: map[string]int64{"my pacs": 1}}, nil
 }
 
 func TestFailures_BadRequestsAreToldWhatIsWrong(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 )
 
 func TestPage_IsFoundBehindAnyPath(t *testing.T) {
@@ -45,7 +45,7 @@ func TestStatus_QuietIsFor200(t *testing.T) {
 
 func TestFailures_LastLimits(t *testing.T) {
 	h := testAdmin(t, func(c *Config) {
-		c.Failures = func(string) (Failures, error) { return Failures{Failures: make([]proxy.Failure, 3)}, nil }
+		c.Failures = func(string) (Failures, error) { return Failures{Failures: make([]transfers.Failure, 3)}, nil }
 	})
 	for query, n := range map[string]int{"": 3, "?last=2": 2, "?last=9": 3, "?last=0": 0} {
 		list, _ := dataOf(t, ask(t, h, http.MethodGet, "/dicomweb-oauth/failures"+query, ""))["failures"].([]any)

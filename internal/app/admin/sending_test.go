@@ -4,11 +4,11 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 )
 
 func working(name string) ServerStatus {
-	return ServerStatus{Name: name, TokenValid: true, Archive: proxy.ArchiveStatus{State: proxy.ArchiveOK}, LastSent: "2026-12-19T12:00:00Z"}
+	return ServerStatus{Name: name, TokenValid: true, Archive: transfers.ArchiveStatus{State: transfers.ArchiveOK}, LastSent: "2026-12-19T12:00:00Z"}
 }
 
 func with(s ServerStatus, change func(*ServerStatus)) ServerStatus {
@@ -25,7 +25,7 @@ func expired(name string, valid bool) ServerStatus {
 
 func down(name string) ServerStatus {
 	return with(working(name), func(s *ServerStatus) {
-		s.Archive = proxy.ArchiveStatus{State: proxy.ArchiveUnreachable, Cause: "the archive is down", Do: "start it", Reason: "NET-002: refused"}
+		s.Archive = transfers.ArchiveStatus{State: transfers.ArchiveUnreachable, Cause: "the archive is down", Do: "start it", Reason: "NET-002: refused"}
 	})
 }
 
@@ -38,7 +38,7 @@ func waited(name string, valid bool) ServerStatus {
 
 func TestSending_OneSentence(t *testing.T) {
 	const secret = "Entra ID: the client secret has expired."
-	idle := ServerStatus{Name: "idle", Archive: proxy.ArchiveStatus{State: proxy.ArchiveUnknown}}
+	idle := ServerStatus{Name: "idle", Archive: transfers.ArchiveStatus{State: transfers.ArchiveUnknown}}
 	for name, c := range map[string]struct {
 		servers []ServerStatus
 		want    Sending

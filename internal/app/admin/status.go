@@ -10,6 +10,7 @@ import (
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 )
 
 // The data of the admin routes. No field may hold a token or a secret.
@@ -71,16 +72,16 @@ type ServerStatus struct {
 	TokenAcquisition int64  `json:"token_acquisitions"`            // by this node
 	Registered       *bool  `json:"registered,omitempty"`          // with Orthanc's DICOMweb plugin
 
-	Claims      *doctor.Claims      `json:"claims,omitempty"` // of the held token, where it is a JWT
-	TokensAsked TokensAsked         `json:"tokens_asked"`
-	Archive     proxy.ArchiveStatus `json:"archive"`
+	Claims      *doctor.Claims          `json:"claims,omitempty"` // of the held token, where it is a JWT
+	TokensAsked TokensAsked             `json:"tokens_asked"`
+	Archive     transfers.ArchiveStatus `json:"archive"`
 
-	LastSuccess string           `json:"last_success,omitempty"` // RFC 3339: a transfer that succeeded
-	LastSent    string           `json:"last_sent,omitempty"`    // RFC 3339: an upload that the archive stored
-	LastFailure *proxy.Failure   `json:"last_failure,omitempty"` // of a transfer
-	LastDay     proxy.Day        `json:"uploads_last_day"`
-	NoToken     *problem.Trouble `json:"-"`                 // for the last request
-	Trouble     *Trouble         `json:"trouble,omitempty"` // nil where images go out
+	LastSuccess string             `json:"last_success,omitempty"` // RFC 3339: a transfer that succeeded
+	LastSent    string             `json:"last_sent,omitempty"`    // RFC 3339: an upload that the archive stored
+	LastFailure *transfers.Failure `json:"last_failure,omitempty"` // of a transfer
+	LastDay     transfers.Day      `json:"uploads_last_day"`
+	NoToken     *problem.Trouble   `json:"-"`                 // for the last request
+	Trouble     *Trouble           `json:"trouble,omitempty"` // nil where images go out
 }
 
 // TokensAsked is what all instances that share have asked the provider for, as far as
@@ -213,8 +214,8 @@ func (r Reloaded) String() string {
 
 // Failures is the data of GET /dicomweb-oauth/failures.
 type Failures struct {
-	Failures []proxy.Failure  `json:"failures"` // newest first, at most 64 a server
-	Total    map[string]int64 `json:"total"`    // since the start, by server
+	Failures []transfers.Failure `json:"failures"` // newest first, at most 64 a server
+	Total    map[string]int64    `json:"total"`    // since the start, by server
 }
 
 // ClusterStatus is the data of GET /dicomweb-oauth/cluster.

@@ -20,6 +20,7 @@ import (
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/gctune"
 	"orthanc-oauth/internal/util/safefile"
@@ -212,7 +213,7 @@ func (n *Node) Admin() http.Handler { return n.admin }
 
 // FindJobs sets the function that maps a failed transfer to the ID of its Orthanc job, or to "" if
 // the job is unknown. FindJobs must be called before Data serves requests.
-func (n *Node) FindJobs(find func(proxy.Failure) (id string)) { n.proxy.FindJobs(find) }
+func (n *Node) FindJobs(find func(transfers.Failure) (id string)) { n.proxy.FindJobs(find) }
 
 // Servers returns the DICOMweb servers as they are configured.
 func (n *Node) Servers() []config.Server { return slices.Clone(n.currentState().conf.Servers) }

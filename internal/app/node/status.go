@@ -10,7 +10,7 @@ import (
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/tokens"
 )
 
@@ -182,7 +182,7 @@ func (n *Node) listFailures(server string) (admin.Failures, error) {
 	for i := range recent {
 		recent[i].Unsent = slices.Contains(jobs, recent[i].Job)
 	}
-	return admin.Failures{Failures: append([]proxy.Failure{}, recent...), Total: total}, nil
+	return admin.Failures{Failures: append([]transfers.Failure{}, recent...), Total: total}, nil
 }
 
 func (n *Node) resendJobs(server, job string) (int, error) {
@@ -197,8 +197,8 @@ func (n *Node) resendJobs(server, job string) (int, error) {
 // failures must agree, because they cannot be matched to individual jobs.
 func (n *Node) Refuses(server string, since time.Time) bool {
 	recent, _, _ := n.proxy.Failures(server)
-	recent = slices.DeleteFunc(recent, func(f proxy.Failure) bool { return f.Operation != "STOW" || f.Time.Before(since) })
-	return len(recent) > 0 && !slices.ContainsFunc(recent, func(f proxy.Failure) bool { return !f.OfImages })
+	recent = slices.DeleteFunc(recent, func(f transfers.Failure) bool { return f.Operation != "STOW" || f.Time.Before(since) })
+	return len(recent) > 0 && !slices.ContainsFunc(recent, func(f transfers.Failure) bool { return !f.OfImages })
 }
 
 func (n *Node) findServer(name string) (*serverState, error) {

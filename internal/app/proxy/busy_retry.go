@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -33,9 +34,9 @@ type busyRetry struct {
 // safely receive the request twice, because it changes nothing or stores the same instances.
 func (u *upstream) busyStateFor(operation string) *busyState {
 	switch operation {
-	case OpStore:
+	case dicomweb.OpStore:
 		return &u.quirks.uploads
-	case OpQuery, OpRetrieve:
+	case dicomweb.OpQuery, dicomweb.OpRetrieve:
 		return &u.quirks.queries
 	}
 	return nil
@@ -44,7 +45,7 @@ func (u *upstream) busyStateFor(operation string) *busyState {
 // holdBackIfUnrepeatable delays the first attempt of an upload that a busy archive would read
 // and then refuse, unless the whole upload fits into the replay buffer.
 func (x *upstreamRequest) holdBackIfUnrepeatable(ctx context.Context) {
-	if x.body == nil || x.transfer.operation != OpStore {
+	if x.body == nil || x.transfer.operation != dicomweb.OpStore {
 		return
 	}
 	outageAt, endangered := x.retry.state.endangersUploads()
@@ -130,7 +131,7 @@ func (x *upstreamRequest) acquireWaitSlot(ctx context.Context) bool {
 
 func (x *upstreamRequest) waitPriority() waitPriority {
 	switch {
-	case x.transfer.operation != OpStore:
+	case x.transfer.operation != dicomweb.OpStore:
 		return forQuery
 	case x.up.proxy.cfg.isFromOrthancClient(x.req):
 		return forJobUpload

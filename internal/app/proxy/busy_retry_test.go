@@ -486,3 +486,46 @@ func TestBusy_TransfersThatHaveWaitedUseTheCurrentToken(t *testing.T) {
 		all.Wait()
 	}, func(c *Config, _ *TransportConfig) { c.ReplayBytes = 1000 })
 }
+
+func TestBusy_OnlyQueriesRetrievalsAndStoresAreRepeated(t *testing.T) {
+	const instances = `multipart/related; type=application/dicom; boundary=B`
+	for _, c := range []struct {
+		method, path, contentType string
+		repeated                  bool
+	}{
+		{"GET", "studies", "", true},
+		{"HEAD", "studies/1.2", "", true},
+		{"GET", "studies/1.2/series/3/rendered", "", true},
+		{"POST", "studies", instances, true},
+		{"POST", "studies/", "Multipart/Related;boundary=B", true},
+		{"POST", "studies/1.2", instances, true},
+		{"POST", "studies/1.2", "application/dicom", true},
+		{"POST", "studies", "", false},
+		{"POST", "studies", "application/x-www-form-urlencoded", false},
+		{"POST", "studies/1.2", "application/dicom+json", false},
+		{"POST", "studies/$bulkUpdate", "application/json", false},
+		{"POST", "studies/import", instances, false},
+		{"POST", "studies/1.2/export/CD", "", false},
+		{"POST", "studies/1.2/copy", instances, false},
+		{"POST", "workitems", "application/dicom+json", false},
+		{"PUT", "studies/1.2", "application/json", false},
+		{"DELETE", "studies/1.2", "", false},
+	} {
+		t.Run(c.method+" "+c.path+" "+c.contentType, func(t *testing.T) {
+			var attempts atomic.Int32
+			inVirtualTime(t, func(w http.ResponseWriter, req *http.Request) {
+				if io.Copy(io.Discard, req.Body); attempts.Add(1) == 1 {
+					w.WriteHeader(http.StatusServiceUnavailable)
+				}
+			}, 0, func(t *testing.T, r *proxyFixture) {
+				req := r.newRequest(c.method, "/pacs/"+c.path, nil)
+				if c.contentType != "" {
+					req = r.newRequest(c.method, "/pacs/"+c.path, strings.NewReader("content"))
+					req.Header.Set("Content-Type", c.contentType)
+				}
+				r.do(req)
+				wantEqual(t, "repeated", attempts.Load() > 1, c.repeated)
+			})
+		})
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/util/taskgroup"
 )
@@ -108,7 +109,7 @@ func (x *upstreamRequest) watchTokenWait() {
 // watchResponseWait covers one attempt, until the header of the response arrives. Only queries
 // and retrievals are ended: an archive may need many minutes to store a large study.
 func (x *upstreamRequest) watchResponseWait() {
-	if x.overload == nil || x.transfer.operation != OpQuery && x.transfer.operation != OpRetrieve {
+	if x.overload == nil || x.transfer.operation != dicomweb.OpQuery && x.transfer.operation != dicomweb.OpRetrieve {
 		x.overload.stop()
 		return
 	}

@@ -2,11 +2,12 @@ package proxy
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"time"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -37,13 +38,13 @@ func (p *Proxy) Probe(ctx context.Context, name string) ArchiveResult {
 	defer leave()
 	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, errProbeTimeout)
 	defer cancel()
-	t := &transfer{server: up.Name, up: up, base: up.URL, operation: OpQuery, metrics: p.cfg.Metrics, watchdog: newIdleWatchdog(p.cfg.IdleTimeout, func() {}), callerDeadline: time.Now()}
+	t := &transfer{server: up.Name, up: up, base: up.URL, operation: dicomweb.OpQuery, metrics: p.cfg.Metrics, watchdog: newIdleWatchdog(p.cfg.IdleTimeout, func() {}), callerDeadline: time.Now()}
 	defer t.release()
 	r, f := up.sendProbe(ctx, t)
 	t.failure = f
 	t.recordReachability()
 	if f != nil {
-		up.health.recordFailure(f, false)
+		up.tracker.RecordProbeFailure(f)
 		return failedProbeResult(f)
 	}
 	return r
@@ -56,6 +57,7 @@ const (
 	probeQuery = "StudyInstanceUID=2.25.0&limit=1"
 )
 
+// sendProbe sends the probe query. The result is valid only if the problem is nil.
 func (u *upstream) sendProbe(ctx context.Context, t *transfer) (ArchiveResult, *problem.Trouble) {
 	t.target, _ = joinURL(u.URL, "studies", probeQuery) // Only a caller's path can be badly escaped.
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, t.target.String(), nil)
@@ -68,33 +70,8 @@ func (u *upstream) sendProbe(ctx context.Context, t *transfer) (ArchiveResult, *
 		return ArchiveResult{}, sendProblem(ctx, err)
 	}
 	readErrorBody(resp) // Reading the body fills t.errorText.
-	return t.explainProbeResponse(resp.StatusCode)
-}
-
-// explainProbeResponse decides what the response to a probe query means for uploads. Not every
-// error is a problem, because some archives support only storing.
-func (t *transfer) explainProbeResponse(status int) (r ArchiveResult, f *problem.Trouble) {
-	r = ArchiveResult{Accepted: true, HTTPStatus: status}
-	if status < http.StatusBadRequest {
-		return r, nil
-	}
-	responded, hasStored := fmt.Sprintf("answered %d (%s)", status, http.StatusText(status)), t.up.health.hasStored()
-	r.Message, f = responded+" to a query, and did not refuse the token", t.explainStatus(status)
-	f.Status, f.Passing = http.StatusBadGateway, status == http.StatusTooManyRequests // An upload would wait and retry.
-	switch {
-	case status == http.StatusNotImplemented && hasStored:
-		return r, nil
-	case status >= http.StatusInternalServerError, f.Passing:
-		f.Message = responded + ": an error of the archive, the token is fine"
-	case f.Cause == problemsByStatus[http.StatusRequestHeaderFieldsTooLarge].Cause:
-		f.Message = responded + ": the request header is too large"
-	case !hasStored && (status == http.StatusBadRequest || status == http.StatusNotFound || status == http.StatusGone):
-		f = archiveProblem("", "correct Url: it is the part before /studies")
-		f.Code, f.Remote, f.Message = problem.CodeRequest, status, problemsByStatus[http.StatusNotFound].Cause+": it "+responded
-	default:
-		return r, nil
-	}
-	return r, f
+	note, f := transfers.Response{Status: resp.StatusCode, Text: t.errorText}.ExplainProbe(u.tracker.HasStored())
+	return ArchiveResult{Accepted: true, HTTPStatus: resp.StatusCode, Message: note}, f
 }
 
 func failedProbeResult(f *problem.Trouble) ArchiveResult {

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
@@ -26,7 +27,7 @@ func TestProbe_QueriesANonexistentStudy(t *testing.T) {
 	}
 	wantEqual(t, "request", received.Method+" "+received.RequestURI, "GET /dicom-web/studies?StudyInstanceUID=2.25.0&limit=1")
 	wantEqual(t, "token", received.Header.Get("Authorization"), "Bearer token-1")
-	wantEqual(t, "state", r.proxy.Record("pacs").Archive.State, ArchiveOK)
+	wantEqual(t, "state", r.proxy.Record("pacs").Archive.State, transfers.ArchiveOK)
 	text, err := json.Marshal(got)
 	must(t, err)
 	if strings.Contains(string(text), "canary") {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/netx/httpauth"
 	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/tokens"
@@ -70,7 +71,7 @@ type Proxy struct {
 	pool      *bufferPool
 	budget    *replayBudget
 	waits     *waitLimiter
-	findJob   func(Failure) (id string) // nil outside of Orthanc
+	findJob   func(transfers.Failure) (id string) // nil outside of Orthanc
 	denials   httpauth.Refusals
 
 	requests *taskgroup.Group // tracks running requests, so that Close can cancel them
@@ -81,10 +82,9 @@ type upstream struct {
 	Upstream
 	proxy   *Proxy
 	cookies cookieNamespace
-	health  *archiveHealth
+	tracker *transfers.Tracker
 	quirks  *upstreamQuirks
 
-	failures        *failureLog
 	replay          *replayAccount
 	connsRecycledAt atomic.Int64 // Unix time in ns; see recycleConnections
 
@@ -146,16 +146,15 @@ func (p *Proxy) SetUpstreams(list []Upstream) error {
 // nil. If the URL has changed, the health and the quirks are reset, because they describe the old
 // address.
 func (u *upstream) inheritState(previous *upstream) {
-	if previous != nil {
-		u.failures, u.replay = previous.failures, previous.replay
-		if *previous.URL == *u.URL {
-			u.health, u.quirks = previous.health, previous.quirks
-			return
-		}
-	} else {
-		u.failures, u.replay = new(failureLog), &replayAccount{budget: u.proxy.budget}
+	switch {
+	case previous == nil:
+		u.tracker, u.quirks = transfers.NewTracker(), newUpstreamQuirks(u.proxy.cfg.Log)
+		u.replay = &replayAccount{budget: u.proxy.budget}
+	case *previous.URL == *u.URL:
+		u.tracker, u.quirks, u.replay = previous.tracker, previous.quirks, previous.replay
+	default:
+		u.tracker, u.quirks, u.replay = previous.tracker.ForNewURL(), newUpstreamQuirks(u.proxy.cfg.Log), previous.replay
 	}
-	u.health, u.quirks = new(archiveHealth), newUpstreamQuirks(u.proxy.cfg.Log)
 }
 
 func (u *Upstream) validate() error {

@@ -105,22 +105,26 @@ const causeLogin = "a login page came in place of DICOM: a proxy in front of the
 // cloudRejections maps lower-case phrases in the errors of cloud archives to their real cause, for
 // cases in which the status is misleading. The table is read-only.
 var cloudRejections = []struct {
-	phrase, code string
-	*problem.Trouble
+	phrase, code  string
+	cause, advice string
 }{
-	{"insufficient authentication scopes", problem.CodeScope, archiveProblem(
+	{
+		"insufficient authentication scopes", problem.CodeScope,
 		"Google: the token's scopes leave out the Healthcare API",
 		"correct Scope, or leave it out. A VM, or a node pool of GKE, needs the access scope cloud-platform or cloud-healthcare; a VM has to be stopped for it",
-	)},
-	{"has not been used in project", problem.CodeScope, archiveProblem(
+	},
+	{
+		"has not been used in project", problem.CodeScope,
 		"Google: the Cloud Healthcare API is not enabled in the project", "enable it, and wait some minutes",
-	)},
-	{"not authorized to perform: medical-imaging", problem.CodeScope, archiveProblem(
+	},
+	{
+		"not authorized to perform: medical-imaging", problem.CodeScope,
 		"AWS: no policy allows this to the role or user", "allow it on the data store: medical-imaging:SearchDICOM*, GetDICOM* and StoreDICOM*",
-	)},
-	{"signature we calculated does not match", problem.CodeCredentials, archiveProblem(
+	},
+	{
+		"signature we calculated does not match", problem.CodeCredentials,
 		"AWS: the secret does not belong to the access key", "correct SecretAccessKey, or the profile",
-	)},
+	},
 }
 
 // rejectionProblem consumes a final response that rejects the request, and returns the problem that
@@ -167,7 +171,7 @@ func (x *upstreamRequest) explainRejection(resp *http.Response) *problem.Trouble
 	for _, r := range cloudRejections {
 		if strings.Contains(text, r.phrase) {
 			f.Code = r.code
-			f.Say(r.Cause, r.Do...)
+			f.Say(r.cause, r.advice)
 			break
 		}
 	}
@@ -264,4 +268,19 @@ func (x *upstreamRequest) movedBaseURL(to *url.URL) *url.URL {
 // is not a redirect: it has no Location, and responds to the caller's own conditional request.
 func isRedirect(status int) bool {
 	return status >= 300 && status < 400 && status != http.StatusNotModified
+}
+
+// minSecretLength is the length from which a configured header value is treated as a secret.
+// Shorter values would match by chance in any text.
+const minSecretLength = 4
+
+// headerSecrets returns the configured header values that must be redacted from the archive's error
+// texts.
+func (u *upstream) headerSecrets() (values []string) {
+	for _, v := range u.Headers {
+		if len(v) >= minSecretLength {
+			values = append(values, v)
+		}
+	}
+	return values
 }

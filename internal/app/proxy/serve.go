@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/reply"
 	"orthanc-oauth/internal/netx/httpauth"
@@ -188,7 +189,7 @@ func (p *Proxy) resolveTarget(r *http.Request, t *transfer) *problem.Trouble {
 	}
 	t.server, t.up, t.base = up.Name, up, up.URL
 	t.target, err = joinURL(up.URL, rest, p.cfg.queryWithoutTokens(r))
-	t.operation = ClassifyOperation(r, t.base, t.target)
+	t.operation = dicomweb.ClassifyOperation(r, t.base, t.target)
 	if err != nil {
 		return invalidRequestProblem(http.StatusBadRequest, "the path is not properly escaped", "check the path of the request")
 	}
@@ -206,44 +207,5 @@ func (p *Proxy) respondWithProblem(w http.ResponseWriter, t *transfer, f *proble
 	reply.Fail(w, p.cfg.Version, t.server, &withID)
 	if p.requests.Closed() { // The connection is closed as soon as this request has ended.
 		http.NewResponseController(w).Flush() //nolint:errcheck // only net/http supports it
-	}
-}
-
-// report records a finished request in the metrics, the archive's health and, if it failed, the
-// logs.
-func (p *Proxy) report(rec *reply.Recorder, r *http.Request, t *transfer, took time.Duration) {
-	m := p.cfg.Metrics
-	m.Replies.Count(r.Method, t.endpoint, rec.Status, took)
-	if t.server == "" {
-		return
-	}
-	if t.result == "" {
-		t.result = "ok"
-		if rec.Status >= http.StatusBadRequest {
-			t.result = "remote_error"
-		}
-	}
-	t.recordReachability()
-	if failure, failed := t.recordOutcome(r, rec.Status, took); failed {
-		if t.result == "ok" {
-			t.result = "remote_error" // Instances are missing despite the successful status.
-		}
-		// The path and the query are not logged, because they identify patients.
-		attrs := []any{"server", t.server}
-		if failure.ErrorCode != "" {
-			attrs = append(attrs, "code", failure.ErrorCode)
-		}
-		attrs = append(attrs, "cause", failure.Cause, "request", failure.Request, "result", t.result, "status", rec.Status, "remote_status", t.remoteStatus)
-		if failure.Detail != "" {
-			attrs = append(attrs, "error", failure.Detail)
-		}
-		p.cfg.Log.Warn("request failed", append(attrs, "hint", failure.Do)...)
-		p.findJobInBackground(t.up, failure)
-	} else if t.storeResult != nil {
-		t.up.failures.countStoredUpload()
-	}
-	m.transfers.WithLabelValues(t.server, t.result).Inc()
-	if t.remoteStatus != 0 {
-		m.remoteResponses.WithLabelValues(t.server, strconv.Itoa(t.remoteStatus)).Inc()
 	}
 }

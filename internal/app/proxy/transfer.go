@@ -7,7 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/util/requestid"
 )
 
@@ -24,12 +26,12 @@ type transfer struct {
 	operation       string           // see dicomweb.ClassifyOperation
 	base            *url.URL         // the archive's base URL
 	target          *url.URL
-	remoteStatus    int              // the archive's last status, or 0
-	result          string           // the "result" label in metrics; empty until the transfer fails or is reported
-	upload          *replayBuffer    // nil for a request without a body
-	instanceCounter *InstanceCounter // set only for a multipart STOW request
-	storeResult     *StoreResult     // set only for the response to a STOW request
-	errorText       *ErrorText       // set only for a STOW response or an error response
+	remoteStatus    int                       // the archive's last status, or 0
+	result          string                    // the "result" label in metrics; empty until the transfer fails or is reported
+	upload          *replayBuffer             // nil for a request without a body
+	instanceCounter *dicomweb.InstanceCounter // set only for a multipart STOW request
+	storeResult     *dicomweb.StoreResult     // set only for the response to a STOW request
+	errorText       *transfers.ErrorText      // set only for a STOW response or an error response
 	watchdog        *idleWatchdog
 	callerDeadline  time.Time // when the caller gives up; zero if unknown
 	metrics         *Metrics
@@ -40,16 +42,6 @@ type transfer struct {
 
 func (t *transfer) countReplay(result string) {
 	t.metrics.replays.WithLabelValues(t.server, result).Inc()
-}
-
-// exceededLimit describes the known limit of the archive that explains an error response, or
-// returns "".
-func (t *transfer) exceededLimit(r *http.Request) string {
-	isThrottle := t.remoteStatus == http.StatusTooManyRequests || t.remoteStatus >= http.StatusInternalServerError
-	if t.up.LimitOf == nil || t.remoteStatus < http.StatusBadRequest || t.remoteStatus == http.StatusUnauthorized || isThrottle {
-		return ""
-	}
-	return t.up.LimitOf(r.Method, t.target, max(r.ContentLength, t.bytesSent.Load()))
 }
 
 func (t *transfer) countReceived(n int) {
@@ -139,18 +131,5 @@ func (t *transfer) release() {
 	}
 	if t.watchdog != nil {
 		t.watchdog.stop()
-	}
-}
-
-// recordReachability counts a request that failed because of the token or the archive. If the
-// archive has responded normally instead, it records that in the archive's health.
-func (t *transfer) recordReachability() {
-	switch f := t.failure; {
-	case f != nil:
-		if f.Half == problem.Token || f.Half == problem.Archive {
-			t.metrics.failures.WithLabelValues(t.server, f.Half).Inc()
-		}
-	case t.remoteStatus != 0 && t.remoteStatus < http.StatusInternalServerError && t.remoteStatus != http.StatusTooManyRequests:
-		t.up.health.recordResponse()
 	}
 }

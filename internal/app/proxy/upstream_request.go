@@ -8,7 +8,9 @@ import (
 	"net/http"
 	"net/http/httptrace"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/tokens"
 )
 
@@ -30,8 +32,8 @@ func (u *upstream) send(ctx context.Context, r *http.Request, t *transfer, inter
 	x.req.Trailer = nil
 	x.transfer.endpoint = "dicomweb"
 	if r.ContentLength != 0 && r.Body != nil {
-		if t.operation == OpStore {
-			t.instanceCounter = NewInstanceCounter(r.Header.Get("Content-Type"))
+		if t.operation == dicomweb.OpStore {
+			t.instanceCounter = dicomweb.NewInstanceCounter(r.Header.Get("Content-Type"))
 		}
 		x.body = u.proxy.newReplayBuffer(r.Body, x.transfer)
 		x.transfer.upload = x.body
@@ -43,17 +45,17 @@ func (u *upstream) send(ctx context.Context, r *http.Request, t *transfer, inter
 	}
 	x.transfer.watchdog.stop()
 	resp.Body = &watchedBody{ReadCloser: resp.Body, transfer: x.transfer, ctx: ctx}
-	isUpload := x.body != nil && t.operation == OpStore
+	isUpload := x.body != nil && t.operation == dicomweb.OpStore
 	if isUpload || resp.StatusCode >= http.StatusBadRequest {
-		t.errorText = NewErrorText(resp.Header)
+		t.errorText = transfers.NewErrorText(resp.Header)
 	}
 	if isUpload {
 		var prefix []byte
 		if x.retry.mayBeStored {
-			prefix = CountDuplicatesAsStored(resp)
+			prefix = dicomweb.CountDuplicatesAsStored(resp)
 			t.errorText.Feed(prefix)
 		}
-		if t.storeResult = NewStoreResult(resp.Header.Get("Content-Encoding")); t.storeResult != nil {
+		if t.storeResult = dicomweb.NewStoreResult(resp.Header.Get("Content-Encoding")); t.storeResult != nil {
 			t.storeResult.Feed(prefix)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 )
 
 var (
@@ -35,7 +35,7 @@ func (b *browser) fits() {
 func TestPage_SaysWhetherImagesGoOut(t *testing.T) {
 	refusing := healthy()
 	for i := range refusing.servers {
-		refusing.servers[i].Archive = proxy.ArchiveStatus{State: proxy.ArchiveRefuses, Cause: "the archive does not accept the token", Do: "check Scope and Audience", Reason: "AUTH-001: 401"}
+		refusing.servers[i].Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Cause: "the archive does not accept the token", Do: "check Scope and Audience", Reason: "AUTH-001: 401"}
 	}
 	for name, c := range map[string]struct {
 		scene     *scene

@@ -12,6 +12,7 @@ import (
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/transfers"
 )
 
 // scene is a node that says what it is told to.
@@ -19,7 +20,7 @@ type scene struct {
 	status   admin.Status
 	servers  []admin.ServerStatus
 	cluster  admin.ClusterStatus
-	failures []proxy.Failure
+	failures []transfers.Failure
 
 	tested, invalidated atomic.Pointer[string]
 	resent              atomic.Pointer[string] // a job
@@ -44,7 +45,7 @@ func (s *scene) config() admin.Config {
 		Servers: func(context.Context) []admin.ServerStatus { return s.judged() },
 		Cluster: func(context.Context) admin.ClusterStatus { return s.cluster },
 		Failures: func(string) (admin.Failures, error) {
-			return admin.Failures{Failures: append([]proxy.Failure{}, s.failures...)}, nil
+			return admin.Failures{Failures: append([]transfers.Failure{}, s.failures...)}, nil
 		},
 		Resend: func(_, job string) (int, error) {
 			s.resent.Store(&job)
@@ -70,7 +71,7 @@ func ago(d time.Duration) string { return time.Now().Add(-d).UTC().Format(time.R
 const sharing = "shared with every instance that has this client secret"
 
 func server(name, url string, left time.Duration) admin.ServerStatus {
-	var day proxy.Day
+	var day transfers.Day
 	for hour := 7; hour < 24; hour++ {
 		day.Sent[hour] = 3 + hour%5
 	}
@@ -79,7 +80,7 @@ func server(name, url string, left time.Duration) admin.ServerStatus {
 		Name:    name, URL: url, HasCachedToken: true, TokenValid: true, ExpiresIn: int64(left.Seconds()), Lifetime: 3540,
 		Source: "peer", KeyPrefix: name, Shared: true, Sharing: sharing, LastSuccess: ago(left / 20), LastSent: ago(left / 20),
 		TokensAsked: admin.TokensAsked{Month: 431, WithoutSharing: 1293},
-		Archive:     proxy.ArchiveStatus{State: proxy.ArchiveOK},
+		Archive:     transfers.ArchiveStatus{State: transfers.ArchiveOK},
 	}
 }
 
@@ -96,7 +97,7 @@ func healthy() *scene {
 	}
 	s.servers[0].Source, s.servers[0].TokensAsked.PerMonth = "idp", 1000
 	s.cluster = fleetOf(3)
-	s.failures = []proxy.Failure{{
+	s.failures = []transfers.Failure{{
 		Time: time.Now().Add(-26 * time.Hour), Server: "research", Operation: "STOW", Request: "5e90b7c2214fd8ab", Half: "archive",
 		Cause: "the upload is larger than the archive, or a proxy in front of it, accepts (it answered STOW with 413)",
 		Do:    "raise the limit there (nginx: client_max_body_size), or send the study series by series",
@@ -138,13 +139,13 @@ func refused() *scene {
 	azure.LastError = "invalid_client: AADSTS7000222: The provided client secret keys for app '5a1c' are expired. Trace ID: 6f1e"
 	azure.Hint = "Entra ID: the client secret has expired; add one under Certificates & secrets and write its Value to ClientSecretFile"
 	azure.LastSent, azure.LastDay.Failed[23] = ago(26*time.Minute), 8
-	night.Archive = proxy.ArchiveStatus{
-		State: proxy.ArchiveUnreachable, ErrorCode: "NET-002", Failures: 4, Reason: "NET-002: no connection: connection refused",
+	night.Archive = transfers.ArchiveStatus{
+		State: transfers.ArchiveUnreachable, ErrorCode: "NET-002", Failures: 4, Reason: "NET-002: no connection: connection refused",
 		Cause: "the archive is down, or Url has a wrong port", Do: "see whether it runs, and whether Url is right",
 	}
 	night.LastSent, night.LastDay.Failed = ago(3*time.Hour), [24]int{21: 2, 22: 1, 23: 4}
 	clear(night.LastDay.Sent[21:])
-	s.failures = append([]proxy.Failure{
+	s.failures = append([]transfers.Failure{
 		{
 			Time: time.Now().Add(-40 * time.Second), Server: "azure", Operation: "STOW", Request: "a3c1f09be2d47715", Half: "token", ErrorCode: "AUTH-001",
 			Cause: "Entra ID: the client secret has expired", Do: "add one under Certificates & secrets and write its Value to ClientSecretFile", Size: 3_000_000,
@@ -194,7 +195,7 @@ func crowd() *scene {
 	for i := range 200 {
 		one := server(fmt.Sprintf("clinic-%03d", i+1), fmt.Sprintf("https://clinic-%03d.example/dicom-web/", i+1), time.Duration(i%59+1)*time.Minute)
 		if i%30 == 5 {
-			one.Archive = proxy.ArchiveStatus{State: proxy.ArchiveRefuses, Cause: "the archive does not accept the token", Do: "check Scope and Audience", Reason: "AUTH-001: 401"}
+			one.Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Cause: "the archive does not accept the token", Do: "check Scope and Audience", Reason: "AUTH-001: 401"}
 		}
 		s.servers = append(s.servers, one)
 	}

@@ -1,4 +1,4 @@
-package proxy
+package transfers
 
 import (
 	"encoding/json"
@@ -29,6 +29,11 @@ func NewErrorText(h http.Header) *ErrorText {
 		return nil
 	}
 	return &ErrorText{warnings: h.Values("Warning")}
+}
+
+// ErrorTextOf returns the text of a response that has already been read and parsed.
+func ErrorTextOf(parsed provider.Words) *ErrorText {
+	return &ErrorText{warnings: []string{parsed.Description}, body: []byte(parsed.Body)}
 }
 
 // Feed captures the next piece of the response body.
@@ -107,19 +112,4 @@ func (r *ErrorText) matchKnownPhrase() *problem.Trouble {
 		}
 	}
 	return nil
-}
-
-// minSecretLength is the length from which a configured header value is treated as a secret.
-// Shorter values would match by chance in any text.
-const minSecretLength = 4
-
-// headerSecrets returns the configured header values that must be redacted from the archive's error
-// texts.
-func (u *upstream) headerSecrets() (values []string) {
-	for _, v := range u.Headers {
-		if len(v) >= minSecretLength {
-			values = append(values, v)
-		}
-	}
-	return values
 }

@@ -1,4 +1,4 @@
-package proxy
+package transfers
 
 import (
 	"cmp"
@@ -36,9 +36,9 @@ func (s ArchiveStatus) Fails() bool {
 	return s.State == ArchiveRefuses || s.State == ArchiveUnreachable
 }
 
-// failedUploadsThreshold is how many consecutive uploads must fail before the archive counts as
+// FailedUploadsThreshold is how many consecutive uploads must fail before the archive counts as
 // failing, if each failure could also be caused by the images or be transient.
-const failedUploadsThreshold = 3
+const FailedUploadsThreshold = 3
 
 // archiveHealth predicts from the latest requests to one URL whether the next upload will succeed.
 // It survives a reload unless the URL changes.
@@ -99,7 +99,7 @@ func (h *archiveHealth) recordFailure(f *problem.Trouble, upload bool) {
 	}
 	transient := f.Passing && f.Remote >= http.StatusBadRequest // A login page is not transient: the next token gets it too.
 	switch {
-	case (f.OfImages || transient) && (!upload || h.failedUploads < failedUploadsThreshold):
+	case (f.OfImages || transient) && (!upload || h.failedUploads < FailedUploadsThreshold):
 	case upload && (f.Code == "" || f.Code == problem.CodeScope || f.Code == problem.CodeTimeout):
 		// The archive is full, does not accept such images, grants only read access, or hangs
 		// during uploads. Queries may still work.

@@ -1,9 +1,9 @@
-package proxy
+package transfers
 
 import (
-	"fmt"
 	"net/http"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
 )
 
@@ -97,41 +97,8 @@ var problemsByFailureReason = []struct {
 	{0xC122, 0xC122, studyProblem("it does not take the transfer syntax", "have Orthanc transcode before it sends, or allow the syntax at the archive")},
 	{0xC000, 0xCFFF, studyProblem("it cannot read the instance, which may be corrupt", "get the instance from the modality again; the archive's log names it")},
 	{0x0110, 0x0110, studyProblem("it failed to process the instance", "see its log for the reason")},
-	{ReasonDuplicate, ReasonDuplicate, studyProblem("it has an instance with this UID already", hintDuplicate)},
-	{ReasonDuplicateAzure, ReasonDuplicateAzure, studyProblem("it has an instance with this UID already", hintDuplicate)},
+	{dicomweb.ReasonDuplicate, dicomweb.ReasonDuplicate, studyProblem("it has an instance with this UID already", hintDuplicate)},
+	{dicomweb.ReasonDuplicateAzure, dicomweb.ReasonDuplicateAzure, studyProblem("it has an instance with this UID already", hintDuplicate)},
 	{0x0122, 0x0122, studyProblem("it does not support the SOP class", "allow the SOP class at the archive, or do not send such instances")},
 	{0x0124, 0x0124, archiveProblem("the client may not store it", "give the client the permission at the archive")},
-}
-
-// explainStoreResult explains a STOW response with failed or unconfirmed instances. If detail is
-// not nil, it is used instead of the explanation of the failure reason.
-func explainStoreResult(v *StoreResult, detail *problem.Trouble) *problem.Trouble {
-	sent := v.Stored + v.Failed + v.Unconfirmed
-	if v.Failed == 0 {
-		confirmed := "none"
-		if v.Stored > 0 {
-			confirmed = fmt.Sprintf("only %d", v.Stored)
-		}
-		return studyProblem(
-			fmt.Sprintf("the archive confirms %s of the %d instances of an upload, and does not say what became of the rest", confirmed, sent),
-			"see its log for the reason, and send the study again",
-		)
-	}
-	t := *problemsByStatus[http.StatusConflict]
-	if v.Stored > 0 {
-		t = *problemsByStatus[http.StatusAccepted]
-		t.Cause = fmt.Sprintf("the archive has stored only %d of the %d instances of an upload", v.Stored, sent)
-	}
-	for _, r := range problemsByFailureReason {
-		if detail == nil && r.from <= v.Reason && v.Reason <= r.to {
-			detail = r.Trouble
-		}
-	}
-	if detail == nil {
-		return &t
-	}
-	summary := t.Cause
-	t = *detail
-	t.Cause = summary + ": " + detail.Cause
-	return &t
 }

@@ -1,4 +1,4 @@
-package proxy
+package dicomweb
 
 import (
 	"net/http"

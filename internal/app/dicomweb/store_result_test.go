@@ -1,4 +1,4 @@
-package proxy
+package dicomweb
 
 import (
 	"compress/flate"
@@ -8,17 +8,15 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
 )
 
 const (
-	storedItem        = `{"00081150":{"vr":"UI","Value":["1.2.840.10008.5.1.4.1.1.2"]},"00081155":{"vr":"UI","Value":["1.2.3"]}}`
-	failedItem        = `{"00081155":{"vr":"UI","Value":["1.2.4"]},"00081197":{"vr":"US","Value":[42752]}}`
-	failedXMLResponse = `<NativeDicomModel><DicomAttribute tag="00081198" vr="SQ"><Item number="1"><DicomAttribute tag="00081155" vr="UI"><Value number="1">1.2.4</Value></DicomAttribute><DicomAttribute tag="00081197" vr="US" keyword="FailureReason"><Value number="1">290</Value></DicomAttribute></Item></DicomAttribute></NativeDicomModel>`
-	multipartType     = "multipart/related; type=\"application/dicom\"; boundary=edge"
+	storedItem    = `{"00081150":{"vr":"UI","Value":["1.2.840.10008.5.1.4.1.1.2"]},"00081155":{"vr":"UI","Value":["1.2.3"]}}`
+	failedItem    = `{"00081155":{"vr":"UI","Value":["1.2.4"]},"00081197":{"vr":"US","Value":[42752]}}`
+	multipartType = "multipart/related; type=\"application/dicom\"; boundary=edge"
 )
 
 // stowResponse returns a STOW-RS response in JSON with the given stored and failed items.
@@ -215,65 +213,4 @@ func TestStoreResult_SurvivesMalformedInput(t *testing.T) {
 	if n := testing.AllocsPerRun(10, func() { v.Feed(long) }); n > 0 {
 		t.Errorf("%v allocations for 200 instances", n)
 	}
-}
-
-func TestStow_FailedInstancesAreAFailureRegardlessOfStatus(t *testing.T) {
-	for name, c := range map[string]struct {
-		status int
-		answer string
-		cause  string // "" for a success
-	}{
-		"all":                         {200, stowResponse(storedItem+","+storedItem, ""), ""},
-		"all, and something changed":  {202, stowResponse(storedItem, ""), ""},
-		"some":                        {202, stowResponse(storedItem+","+storedItem, failedItem), "the archive has stored only 2 of the 3 instances of an upload: it is out of resources (it answered STOW with 202, reason A700)"},
-		"some, and a happy status":    {200, stowResponse(storedItem, failedItem+","+failedItem), "the archive has stored only 1 of the 3 instances of an upload: it is out of resources (it answered STOW with 200, reason A700)"},
-		"none, and a happy status":    {200, stowResponse("", failedItem), "the archive has stored none of the instances: it is out of resources (it answered STOW with 200, reason A700)"},
-		"none":                        {409, failedXMLResponse, "the archive has stored none of the instances: it does not support the SOP class (it answered STOW with 409, reason 0122)"},
-		"none, for an unknown reason": {409, stowResponse("", strings.ReplaceAll(failedItem, "42752", "7")), "the archive has stored none of the instances (it answered STOW with 409, reason 0007)"},
-		"a status and no word":        {202, "", "the archive stored only some of the instances, or changed them (it answered STOW with 202)"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
-				w.WriteHeader(c.status)
-				for _, b := range []byte(c.answer) { // one byte at a time
-					_, _ = w.Write([]byte{b})
-					_ = http.NewResponseController(w).Flush()
-				}
-			})
-			resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
-			if resp.StatusCode != c.status || body != c.answer {
-				t.Errorf("%d %s", resp.StatusCode, body)
-			}
-			if c.cause == "" {
-				r.waitForMetric(1, "transfers_total", "pacs", "ok")
-				if f := r.proxy.Record("pacs").Last; f != nil {
-					t.Errorf("%+v", f)
-				}
-				return
-			}
-			r.waitForMetric(1, "transfers_total", "pacs", "remote_error")
-			r.wantLastFailure("archive", c.cause)
-			if log := r.log.String(); !strings.Contains(log, fmt.Sprintf("cause=%q", c.cause)) || strings.Contains(log, "1.2.") {
-				t.Errorf("the log has other words, or a UID: %s", log)
-			}
-		})
-	}
-}
-
-// Orthanc sends no instances when a failed job is retried, and treats any 200 as a success.
-func TestStow_EmptyUploadFails(t *testing.T) {
-	r := newFixture(t, func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
-	for body, want := range map[string]int{
-		"--edge--":                       http.StatusBadRequest,
-		"\r\n--edge--\r\n":               http.StatusBadRequest,
-		"--edge\r\n\r\nDICM\r\n--edge--": http.StatusOK,
-	} {
-		req := r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader(body))
-		req.Header.Set("Content-Type", multipartType)
-		if resp, text := r.do(req); resp.StatusCode != want {
-			t.Errorf("%q: %d %s", body, resp.StatusCode, text)
-		}
-	}
-	r.waitForMetric(2, "transfers_total", "pacs", "rejected")
-	r.wantLastFailure("caller", "the upload holds no instance")
 }

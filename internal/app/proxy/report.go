@@ -1,0 +1,167 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/reply"
+	"orthanc-oauth/internal/app/transfers"
+)
+
+// report records a finished request in the metrics, the archive's health and, if it failed, the
+// logs.
+func (p *Proxy) report(rec *reply.Recorder, r *http.Request, t *transfer, took time.Duration) {
+	m := p.cfg.Metrics
+	m.Replies.Count(r.Method, t.endpoint, rec.Status, took)
+	if t.server == "" {
+		return
+	}
+	if t.result == "" {
+		t.result = "ok"
+		if rec.Status >= http.StatusBadRequest {
+			t.result = "remote_error"
+		}
+	}
+	t.recordReachability()
+	if failure, failed := t.recordOutcome(r, rec.Status, took); failed {
+		if t.result == "ok" {
+			t.result = "remote_error" // Instances are missing despite the successful status.
+		}
+		// The path and the query are not logged, because they identify patients.
+		attrs := []any{"server", t.server}
+		if failure.ErrorCode != "" {
+			attrs = append(attrs, "code", failure.ErrorCode)
+		}
+		attrs = append(attrs, "cause", failure.Cause, "request", failure.Request, "result", t.result, "status", rec.Status, "remote_status", t.remoteStatus)
+		if failure.Detail != "" {
+			attrs = append(attrs, "error", failure.Detail)
+		}
+		p.cfg.Log.Warn("request failed", append(attrs, "hint", failure.Do)...)
+		p.findJobInBackground(t.up, failure)
+	}
+	m.transfers.WithLabelValues(t.server, t.result).Inc()
+	if t.remoteStatus != 0 {
+		m.remoteResponses.WithLabelValues(t.server, strconv.Itoa(t.remoteStatus)).Inc()
+	}
+}
+
+// recordReachability counts a request that failed because of the token or the archive. If the
+// archive has responded normally instead, it records that in the archive's health.
+func (t *transfer) recordReachability() {
+	switch f := t.failure; {
+	case f != nil:
+		if f.Half == problem.Token || f.Half == problem.Archive {
+			t.metrics.failures.WithLabelValues(t.server, f.Half).Inc()
+		}
+	case t.remoteStatus != 0 && t.remoteStatus < http.StatusInternalServerError && t.remoteStatus != http.StatusTooManyRequests:
+		t.up.tracker.RecordResponse()
+	}
+}
+
+// recordOutcome passes a finished transfer to the server's tracker. If the transfer failed, it
+// returns the new entry of the failure log.
+func (t *transfer) recordOutcome(r *http.Request, status int, took time.Duration) (failure transfers.Failure, failed bool) {
+	f := cmp.Or(t.failure, t.bodyFailure)
+	t.storeResult = t.storeResult.Finish()
+	if sent, known := t.instancesSent(); known && t.storeResult != nil && t.result == "ok" {
+		t.storeResult.Reconcile(sent)
+	}
+	if f == nil {
+		if status < http.StatusBadRequest && !t.storeResult.IsFailure(status) {
+			t.up.tracker.RecordSuccess(t.storeResult != nil)
+			return failure, false
+		}
+		f = t.explainErrorResponse(r, status)
+	}
+	failure = transfers.Failure{
+		Server: t.server, Operation: t.operation, Request: t.id.String(),
+		HTTPStatus: status, RemoteStatus: t.remoteStatus, Millis: took.Milliseconds(),
+		Size: max(0, r.ContentLength), Sent: t.bytesSent.Load(), Received: t.bytesReceived.Load(),
+	}
+	if t.up.proxy.cfg.Private && f.Half == problem.Archive {
+		text := t.errorText
+		if f.Code != "" { // The response was not forwarded, so its text is in the problem.
+			text = transfers.ErrorTextOf(f.Words)
+		}
+		failure.Said = text.Redacted(append(identifiersIn(t.target), t.up.headerSecrets()...))
+	}
+	return t.up.tracker.RecordFailure(failure, f), true
+}
+
+// explainErrorResponse explains a failure whose response was forwarded to the caller unchanged.
+func (t *transfer) explainErrorResponse(r *http.Request, status int) *problem.Trouble {
+	f := transfers.Response{Status: status, Text: t.errorText, StoreResult: t.storeResult}.Explain(t.operation)
+	f.Because(t.exceededLimit(r))
+	if status >= http.StatusBadRequest {
+		t.up.nameDroppedHeaders(f, r)
+	}
+	return f
+}
+
+// exceededLimit describes the known limit of the archive that explains an error response, or
+// returns "".
+func (t *transfer) exceededLimit(r *http.Request) string {
+	isThrottle := t.remoteStatus == http.StatusTooManyRequests || t.remoteStatus >= http.StatusInternalServerError
+	if t.up.LimitOf == nil || t.remoteStatus < http.StatusBadRequest || t.remoteStatus == http.StatusUnauthorized || isThrottle {
+		return ""
+	}
+	return t.up.LimitOf(r.Method, t.target, max(r.ContentLength, t.bytesSent.Load()))
+}
+
+// findJobInBackground looks up the Orthanc job of a failure and adds it to the failure log.
+func (p *Proxy) findJobInBackground(up *upstream, failure transfers.Failure) {
+	if p.findJob == nil {
+		return
+	}
+	p.requests.Go("job of a failure", func(context.Context) {
+		if id := p.findJob(failure); id != "" {
+			up.tracker.SetJob(failure, id)
+		}
+	})
+}
+
+// FindJobs sets the function that returns the ID of the Orthanc job behind a failed transfer, or ""
+// if it is unknown. The function runs in the background and may block. FindJobs must be called
+// before the first request is served.
+func (p *Proxy) FindJobs(find func(transfers.Failure) (id string)) { p.findJob = find }
+
+// Record returns the current record of a server. For an unknown server, the record is empty.
+func (p *Proxy) Record(name string) transfers.Record {
+	up := (*p.upstreams.Load())[name]
+	if up == nil {
+		return transfers.Record{Archive: transfers.ArchiveStatus{State: transfers.ArchiveUnknown}}
+	}
+	return up.tracker.Record()
+}
+
+// Failures returns the stored failures of a server, newest first, and the number of failures since
+// the start by server name. An empty name selects all servers. The last result is false if the
+// server is not configured.
+func (p *Proxy) Failures(server string) (last []transfers.Failure, total map[string]int64, ok bool) {
+	total = map[string]int64{}
+	for name, up := range *p.upstreams.Load() {
+		if server == "" || server == name {
+			ofServer, n := up.tracker.Failures()
+			last, total[name] = append(last, ofServer...), n
+		}
+	}
+	slices.SortFunc(last, func(a, b transfers.Failure) int {
+		return cmp.Or(b.Time.Compare(a.Time), strings.Compare(a.Server, b.Server))
+	})
+	return last, total, server == "" || len(total) > 0
+}
+
+// Failed returns how many transfers have failed since the start.
+func (p *Proxy) Failed() (total int64) {
+	for _, up := range *p.upstreams.Load() {
+		_, n := up.tracker.Failures()
+		total += n
+	}
+	return total
+}

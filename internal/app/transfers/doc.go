@@ -1,0 +1,6 @@
+// Package transfers reports what became of the requests that the proxy forwarded.
+//
+// A Tracker holds the history of one server: the archive's health, its most recent failures and
+// its uploads by hour. Response and ErrorText turn an archive's error response into an explanation
+// for operators. The package sends no requests, and keeps everything in bounded memory.
+package transfers

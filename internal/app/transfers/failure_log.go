@@ -1,0 +1,103 @@
+package transfers
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"orthanc-oauth/internal/app/dicomweb"
+	"orthanc-oauth/internal/app/problem"
+)
+
+// MaxFailures is how many failures are kept for each server. That covers the last burst of a
+// routing rule, in at most 64 KiB.
+const MaxFailures = 64
+
+// maxTextBytes limits each text of a stored failure. The product's own messages are shorter, unless
+// they contain very long names.
+const maxTextBytes = 600
+
+// Failure describes a failed transfer for operators. It identifies no patient: the path, the query
+// and UIDs are not stored. The only exception is ArchiveText.
+type Failure struct {
+	Time      time.Time `json:"time"` // when the transfer ended
+	Server    string    `json:"server"`
+	Operation string    `json:"operation"`        // "STOW", "QIDO", "WADO", "DELETE", "UPS" or "other"
+	Request   string    `json:"request_id"`       // the same ID as in the log
+	Job       string    `json:"job_id,omitempty"` // Orthanc's job, if known; set shortly after the failure
+	Unsent    bool      `json:"unsent,omitempty"` // the job's studies have not been delivered since
+
+	Cause  string `json:"cause"`            // the cause, in one sentence
+	Do     string `json:"do,omitempty"`     // advice for the operator
+	Half   string `json:"half,omitempty"`   // the failing side: "token", "archive" or "caller"; "" for an internal error
+	Detail string `json:"detail,omitempty"` // the logged error, including the identity provider's message
+	Said   string `json:"said,omitempty"`   // the archive's text, which may name a patient; see proxy.Config.Private
+
+	OfImages bool `json:"-"` // the images caused the failure, so the next study may succeed
+
+	ErrorCode    string `json:"error_code,omitempty"`    // empty if the archive's own response was forwarded
+	HTTPStatus   int    `json:"http_status"`             // the status that the caller received
+	RemoteStatus int    `json:"remote_status,omitempty"` // the status that the archive sent
+
+	Size     int64 `json:"size_bytes,omitempty"` // the upload's Content-Length, if it had one
+	Sent     int64 `json:"sent_bytes"`           // bytes uploaded before the failure
+	Received int64 `json:"received_bytes"`       // bytes of the response
+	Millis   int64 `json:"duration_ms"`
+}
+
+// failureLog holds the most recent failures and the upload statistics of one server. It survives a
+// reload.
+type failureLog struct {
+	mu      sync.Mutex
+	ring    []Failure // once it is full, the oldest entry is at total % MaxFailures
+	total   int64
+	uploads uploadWindow
+}
+
+func (f *failureLog) add(failure Failure) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.ring) < MaxFailures {
+		f.ring = append(f.ring, failure)
+	} else {
+		f.ring[f.total%MaxFailures] = failure
+	}
+	f.total++
+	if failure.Operation == dicomweb.OpStore && failure.Half != problem.Caller {
+		f.uploads.advanceTo(failure.Time).Failed[23]++
+	}
+}
+
+// countStoredUpload counts a successful upload.
+func (f *failureLog) countStoredUpload() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.uploads.advanceTo(time.Now()).Sent[23]++
+}
+
+// setJob sets the job ID of a failure, if the failure is still in the log.
+func (f *failureLog) setJob(failure Failure, job string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i := range f.ring {
+		if f.ring[i].Request == failure.Request && f.ring[i].Time.Equal(failure.Time) {
+			f.ring[i].Job = job
+		}
+	}
+}
+
+// list returns a copy of the stored failures, in no particular order, and the number of all
+// failures.
+func (f *failureLog) list() ([]Failure, int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.ring), f.total
+}
+
+func truncateText(text string) string {
+	if len(text) <= maxTextBytes {
+		return text
+	}
+	return strings.ToValidUTF8(text[:maxTextBytes], "") + "..." // The copy lets the long original be garbage collected.
+}

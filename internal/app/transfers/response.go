@@ -1,0 +1,113 @@
+package transfers
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+
+	"orthanc-oauth/internal/app/dicomweb"
+	"orthanc-oauth/internal/app/problem"
+)
+
+// Response describes an archive's response that needs an explanation.
+type Response struct {
+	Status      int
+	Text        *ErrorText            // may be nil
+	StoreResult *dicomweb.StoreResult // nil unless it is a readable response to a STOW request
+}
+
+// Explain returns the problem behind a response to the given operation that is an error, or that
+// does not confirm all instances.
+func (r Response) Explain(operation string) *problem.Trouble {
+	f := r.bestExplanation()
+	f.Cause += fmt.Sprintf(" (it answered %s with %d", operation, r.Status)
+	if r.StoreResult != nil && r.StoreResult.Reason != 0 {
+		f.Cause += fmt.Sprintf(", reason %04X", r.StoreResult.Reason)
+	}
+	f.Cause += ")"
+	return f
+}
+
+// ExplainProbe decides what the response to a probe query means for uploads. Not every error is a
+// problem, because some archives support only storing; such an error yields only a note. HasStored
+// says whether the archive has already stored an upload.
+func (r Response) ExplainProbe(hasStored bool) (note string, f *problem.Trouble) {
+	status := r.Status
+	if status < http.StatusBadRequest {
+		return "", nil
+	}
+	responded := fmt.Sprintf("answered %d (%s)", status, http.StatusText(status))
+	note, f = responded+" to a query, and did not refuse the token", r.bestExplanation()
+	f.Status, f.Passing = http.StatusBadGateway, status == http.StatusTooManyRequests // An upload would wait and retry.
+	switch {
+	case status == http.StatusNotImplemented && hasStored:
+		return note, nil
+	case status >= http.StatusInternalServerError, f.Passing:
+		f.Message = responded + ": an error of the archive, the token is fine"
+	case f.Cause == problemsByStatus[http.StatusRequestHeaderFieldsTooLarge].Cause:
+		f.Message = responded + ": the request header is too large"
+	case !hasStored && (status == http.StatusBadRequest || status == http.StatusNotFound || status == http.StatusGone):
+		f = archiveProblem("", "correct Url: it is the part before /studies")
+		f.Code, f.Remote, f.Message = problem.CodeRequest, status, problemsByStatus[http.StatusNotFound].Cause+": it "+responded
+	default:
+		return note, nil
+	}
+	return "", f
+}
+
+// bestExplanation returns the most specific explanation of a response: from its STOW result, from a
+// known phrase in its error text, or from its status.
+func (r Response) bestExplanation() *problem.Trouble {
+	status := r.Status
+	explanation, fromText := problemsByStatus[status], r.Text.matchKnownPhrase()
+	isVagueStatus := slices.Contains([]int{http.StatusBadRequest, http.StatusConflict, http.StatusUnprocessableEntity, http.StatusInternalServerError}, status)
+	switch {
+	case r.StoreResult != nil && r.StoreResult.Failed+r.StoreResult.Unconfirmed > 0:
+		explanation = explainStoreResult(r.StoreResult, fromText)
+	case fromText != nil && isVagueStatus:
+		explanation = fromText
+	case explanation != nil:
+	case status == http.StatusUnprocessableEntity:
+		explanation = problemsByStatus[http.StatusBadRequest]
+	case status >= http.StatusInternalServerError:
+		explanation = archiveProblem("the archive has an internal error", "see its log for the reason; send again once that is fixed")
+	default:
+		explanation = archiveProblem("the archive refuses the request", "see its log for the reason")
+	}
+	f := *explanation
+	f.Remote = status
+	return &f
+}
+
+// explainStoreResult explains a STOW response with failed or unconfirmed instances. If detail is
+// not nil, it is used instead of the explanation of the failure reason.
+func explainStoreResult(v *dicomweb.StoreResult, detail *problem.Trouble) *problem.Trouble {
+	sent := v.Stored + v.Failed + v.Unconfirmed
+	if v.Failed == 0 {
+		confirmed := "none"
+		if v.Stored > 0 {
+			confirmed = fmt.Sprintf("only %d", v.Stored)
+		}
+		return studyProblem(
+			fmt.Sprintf("the archive confirms %s of the %d instances of an upload, and does not say what became of the rest", confirmed, sent),
+			"see its log for the reason, and send the study again",
+		)
+	}
+	t := *problemsByStatus[http.StatusConflict]
+	if v.Stored > 0 {
+		t = *problemsByStatus[http.StatusAccepted]
+		t.Cause = fmt.Sprintf("the archive has stored only %d of the %d instances of an upload", v.Stored, sent)
+	}
+	for _, r := range problemsByFailureReason {
+		if detail == nil && r.from <= v.Reason && v.Reason <= r.to {
+			detail = r.Trouble
+		}
+	}
+	if detail == nil {
+		return &t
+	}
+	summary := t.Cause
+	t = *detail
+	t.Cause = summary + ": " + detail.Cause
+	return &t
+}

@@ -1,0 +1,92 @@
+package transfers
+
+import (
+	"time"
+
+	"orthanc-oauth/internal/app/dicomweb"
+	"orthanc-oauth/internal/app/problem"
+)
+
+// Tracker records the outcomes of the transfers to one server. It is safe for concurrent use.
+type Tracker struct {
+	health   *archiveHealth
+	failures *failureLog
+}
+
+// Record is a snapshot of the outcomes of the requests to one server.
+type Record struct {
+	Archive ArchiveStatus
+	NoToken *problem.Trouble // set if the last request failed for lack of a usable token
+	Served  time.Time        // when a transfer last succeeded; zero if none has
+	Sent    time.Time        // when an upload last succeeded; zero if none has
+	Last    *Failure         // the most recent failure, or nil
+	Day     Day
+}
+
+// NewTracker returns a Tracker without any history.
+func NewTracker() *Tracker {
+	return &Tracker{health: new(archiveHealth), failures: new(failureLog)}
+}
+
+// ForNewURL returns the Tracker for the same server at another URL. It shares the failures and
+// the statistics with t, but not the health, which describes the old address.
+func (t *Tracker) ForNewURL() *Tracker {
+	return &Tracker{health: new(archiveHealth), failures: t.failures}
+}
+
+// RecordResponse records that the archive has responded with neither a rejection of the token nor
+// a server error. It is called before the transfer's success or failure is recorded.
+func (t *Tracker) RecordResponse() { t.health.recordResponse() }
+
+// RecordSuccess records a successful transfer. Upload says whether it stored instances.
+func (t *Tracker) RecordSuccess(upload bool) {
+	t.health.recordSuccess(upload)
+	if upload {
+		t.failures.countStoredUpload()
+	}
+}
+
+// RecordFailure records a transfer that failed because of p. It completes the failure with the
+// current time and with the texts of p, and returns it as it was stored.
+func (t *Tracker) RecordFailure(failure Failure, p *problem.Trouble) Failure {
+	// An error that the archive returns for a query says nothing about uploads. Neither does a
+	// missing permission for a query, if the client has been able to store.
+	if upload := failure.Operation == dicomweb.OpStore; upload || p.Code != "" && (p.Code != problem.CodeScope || !t.health.hasStored()) {
+		t.health.recordFailure(p, upload)
+	}
+	failure.Time = time.Now().UTC()
+	failure.Cause, failure.Do = truncateText(p.Reason()), truncateText(p.Help())
+	failure.ErrorCode, failure.Half, failure.OfImages = p.Code, p.Half, p.OfImages
+	if p.Code != "" {
+		failure.Detail = truncateText(p.Error())
+	}
+	t.failures.add(failure)
+	return failure
+}
+
+// RecordProbeFailure records a failed probe. It affects the health, but is not a failed transfer.
+func (t *Tracker) RecordProbeFailure(p *problem.Trouble) { t.health.recordFailure(p, false) }
+
+// SetJob sets the Orthanc job of a failure that RecordFailure has returned.
+func (t *Tracker) SetJob(failure Failure, id string) { t.failures.setJob(failure, truncateText(id)) }
+
+// HasStored reports whether the archive has stored at least one upload at its current URL.
+func (t *Tracker) HasStored() bool { return t.health.hasStored() }
+
+// Failures returns the stored failures, in no particular order, and the number of all failures.
+func (t *Tracker) Failures() (recent []Failure, total int64) { return t.failures.list() }
+
+// Record returns a snapshot of the server's history.
+func (t *Tracker) Record() Record {
+	h, f := t.health, t.failures
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	r := Record{Archive: h.statusLocked(), NoToken: h.noToken, Served: h.lastSuccessAt, Sent: h.lastUploadAt, Day: *f.uploads.advanceTo(time.Now())}
+	if f.total > 0 {
+		last := f.ring[(f.total-1)%MaxFailures]
+		r.Last = &last
+	}
+	return r
+}
