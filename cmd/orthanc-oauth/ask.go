@@ -31,39 +31,39 @@ const defaultInstance = "http://127.0.0.1:8042"
 // defaultTimeout is how long an instance may take.
 const defaultTimeout = 5 * time.Second
 
-// askOptions say how running instances are asked.
-type askOptions struct {
+// clientOptions say how running instances are asked.
+type clientOptions struct {
 	user, passwordFile, tokenFile, caFile string
 	timeout                               time.Duration
 	json                                  bool
 }
 
-// everyAnswer is the exit code of commands that only show something.
-const everyAnswer = "0 if every instance answers, else 1."
+// exitCodeHelpDefault is the exit code of commands that only show something.
+const exitCodeHelpDefault = "0 if every instance answers, else 1."
 
-// command completes one that prints what instances answer: with how they are named and
+// configureCommand completes one that prints what instances answer: with how they are named and
 // reached, how long they may take, and what its exit code says.
-func (o *askOptions) command(cmd *cobra.Command, wait time.Duration, code string) *cobra.Command {
+func (o *clientOptions) configureCommand(cmd *cobra.Command, timeout time.Duration, exitCodeHelp string) *cobra.Command {
 	cmd.Long += "\n\nA URL is an Orthanc's own address, or a sidecar's AdminListen; without one,\n" +
-		defaultInstance + ".\n\nExit code: " + code
-	o.access(cmd)
+		defaultInstance + ".\n\nExit code: " + exitCodeHelp
+	o.addConnectionFlags(cmd)
 	cmd.Flags().BoolVar(&o.json, "json", false, "print one JSON array")
-	cmd.Flag("timeout").DefValue, o.timeout = wait.String(), wait
+	cmd.Flag("timeout").DefValue, o.timeout = timeout.String(), timeout
 	return cmd
 }
 
-// view makes a command of what instances are asked, and how a table shows their answers.
-func view[T answer](cmd *cobra.Command, wait time.Duration, code string, ask question[T], print func(io.Writer, []T) error) *cobra.Command {
-	var opts askOptions
-	cmd.RunE = func(cmd *cobra.Command, urls []string) error { return tell(cmd, opts, urls, ask, print) }
-	return opts.command(cmd, wait, code)
+// newReportCommand makes a command of what instances are asked, and how a table shows their answers.
+func newReportCommand[T instanceResult](cmd *cobra.Command, timeout time.Duration, exitCodeHelp string, request instanceRequest[T], print func(io.Writer, []T) error) *cobra.Command {
+	var opts clientOptions
+	cmd.RunE = func(cmd *cobra.Command, urls []string) error { return requestAndPrint(cmd, opts, urls, request, print) }
+	return opts.configureCommand(cmd, timeout, exitCodeHelp)
 }
 
-// question is what one instance is asked.
-type question[T any] = func(c *instanceClient, ctx context.Context, url string) T
+// instanceRequest is what one instance is asked.
+type instanceRequest[T any] = func(c *instanceClient, ctx context.Context, url string) T
 
-// access are the flags that say how an instance is reached.
-func (o *askOptions) access(cmd *cobra.Command) {
+// addConnectionFlags are the flags that say how an instance is reached.
+func (o *clientOptions) addConnectionFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&o.user, "user", "", "name of an Orthanc user")
 	f.StringVar(&o.passwordFile, "password-file", "", "file with that user's password")
@@ -74,33 +74,33 @@ func (o *askOptions) access(cmd *cobra.Command) {
 	cmd.MarkFlagsMutuallyExclusive("user", "token-file")
 }
 
-// askAll asks all instances at once, the one of this machine where none is named.
-func askAll[T any](ctx context.Context, o askOptions, urls []string, ask question[T]) ([]T, error) {
-	client, err := o.client()
+// requestAll asks all instances at once, the one of this machine where none is named.
+func requestAll[T any](ctx context.Context, o clientOptions, urls []string, request instanceRequest[T]) ([]T, error) {
+	client, err := o.newClient()
 	if err != nil {
 		return nil, err
 	}
 	if len(urls) == 0 {
 		urls = []string{defaultInstance}
 	}
-	at := make([]string, len(urls))
+	instances := make([]string, len(urls))
 	for i, url := range urls {
-		if at[i], err = instanceAt(url); err != nil {
+		if instances[i], err = parseInstanceURL(url); err != nil {
 			return nil, err
 		}
 	}
-	answers := make([]T, len(urls))
-	var all sync.WaitGroup
-	for i, url := range at {
-		all.Go(func() { answers[i] = ask(client, ctx, url) })
+	results := make([]T, len(urls))
+	var wg sync.WaitGroup
+	for i, url := range instances {
+		wg.Go(func() { results[i] = request(client, ctx, url) })
 	}
-	all.Wait()
-	return answers, nil
+	wg.Wait()
+	return results, nil
 }
 
-// instanceAt returns the URL that somebody means by an address, http unless it says
+// parseInstanceURL returns the URL that somebody means by an address, http unless it says
 // otherwise. One with a password in it would show that in every table.
-func instanceAt(address string) (string, error) {
+func parseInstanceURL(address string) (string, error) {
 	if !strings.Contains(address, "://") {
 		address = "http://" + address
 	}
@@ -114,36 +114,36 @@ func instanceAt(address string) (string, error) {
 	return strings.TrimRight(address, "/"), nil
 }
 
-// answer is what one instance said.
-type answer interface {
+// instanceResult is what one instance said.
+type instanceResult interface {
 	ok() bool // false: the exit code is to say so
 }
 
-// asked is what answers begin with: who was asked, and why there is none.
-type asked struct {
+// resultHeader is what answers begin with: who was asked, and why there is none.
+type resultHeader struct {
 	URL   string `json:"url"`
 	Error string `json:"error,omitempty"`
 }
 
-func (a asked) ok() bool { return a.Error == "" }
+func (a resultHeader) ok() bool { return a.Error == "" }
 
-// tell asks all instances and prints their answers.
-func tell[T answer](cmd *cobra.Command, o askOptions, urls []string, ask question[T], print func(io.Writer, []T) error) error {
-	answers, err := askAll(cmd.Context(), o, urls, ask)
+// requestAndPrint asks all instances and prints their answers.
+func requestAndPrint[T instanceResult](cmd *cobra.Command, o clientOptions, urls []string, request instanceRequest[T], print func(io.Writer, []T) error) error {
+	results, err := requestAll(cmd.Context(), o, urls, request)
 	if err != nil {
 		return err
 	}
-	return show(cmd, o, answers, print)
+	return printResults(cmd, o, results, print)
 }
 
-// show prints answers. Its error may be that one of them is no good.
-func show[T answer](cmd *cobra.Command, o askOptions, answers []T, print func(io.Writer, []T) error) (err error) {
+// printResults prints answers. Its error may be that one of them is no good.
+func printResults[T instanceResult](cmd *cobra.Command, o clientOptions, results []T, print func(io.Writer, []T) error) (err error) {
 	if o.json {
-		err = writeJSON(cmd.OutOrStdout(), answers)
+		err = writeJSON(cmd.OutOrStdout(), results)
 	} else {
-		err = print(cmd.OutOrStdout(), answers)
+		err = print(cmd.OutOrStdout(), results)
 	}
-	if err == nil && slices.ContainsFunc(answers, func(a T) bool { return !a.ok() }) {
+	if err == nil && slices.ContainsFunc(results, func(a T) bool { return !a.ok() }) {
 		err = errReported
 	}
 	return err
@@ -151,18 +151,18 @@ func show[T answer](cmd *cobra.Command, o askOptions, answers []T, print func(io
 
 // instanceClient asks with the operator's credentials.
 type instanceClient struct {
-	http      *http.Client
-	authorize func(*http.Request)
-	refused   string // what a refusal means
+	http            *http.Client
+	authorize       func(*http.Request)
+	authFailureText string // what a refusal means
 }
 
-func (o askOptions) client() (*instanceClient, error) {
+func (o clientOptions) newClient() (*instanceClient, error) {
 	transport := newInstanceTransport()
 	c := &instanceClient{http: &http.Client{
 		Transport: transport, Timeout: o.timeout,
 		// No instance redirects; what does would be sent the credentials.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}, authorize: func(*http.Request) {}, refused: "the instance requires credentials: --user with --password-file, or --token-file"}
+	}, authorize: func(*http.Request) {}, authFailureText: "the instance requires credentials: --user with --password-file, or --token-file"}
 	if o.caFile != "" {
 		pem, err := os.ReadFile(o.caFile)
 		if err != nil {
@@ -186,40 +186,40 @@ func (o askOptions) client() (*instanceClient, error) {
 		return nil, fmt.Errorf("read credentials: %s holds more than one line", name)
 	}
 	c.authorize = func(r *http.Request) { r.SetBasicAuth(o.user, secret) }
-	c.refused = "the instance refuses this user, or the password in " + name
+	c.authFailureText = "the instance refuses this user, or the password in " + name
 	if o.tokenFile != "" {
 		c.authorize = func(r *http.Request) { r.Header.Set("Authorization", "Bearer "+secret) }
-		c.refused = "the instance refuses the token in " + name + "; a sidecar accepts the one in its AdminTokenFile, at AdminListen; Orthanc needs --user and --password-file"
+		c.authFailureText = "the instance refuses the token in " + name + "; a sidecar accepts the one in its AdminTokenFile, at AdminListen; Orthanc needs --user and --password-file"
 	}
 	return c, nil
 }
 
-// maxAnswer bounds what an instance may say.
-const maxAnswer = 1 << 20
+// maxResponseBytes bounds what an instance may say.
+const maxResponseBytes = 1 << 20
 
 // get asks an instance for what stands at a route.
-func (c *instanceClient) get(ctx context.Context, instance, route string, into any) asked {
-	if err := c.ask(ctx, http.MethodGet, instance+"/dicomweb-oauth/"+route, into); err != nil {
-		return asked{instance, err.Error()}
+func (c *instanceClient) get(ctx context.Context, instance, route string, into any) resultHeader {
+	if err := c.requestJSON(ctx, http.MethodGet, instance+"/dicomweb-oauth/"+route, into); err != nil {
+		return resultHeader{instance, err.Error()}
 	}
-	return asked{URL: instance}
+	return resultHeader{URL: instance}
 }
 
-func (c *instanceClient) ask(ctx context.Context, method, url string, into any) error {
-	body, err := c.read(ctx, method, url)
+func (c *instanceClient) requestJSON(ctx context.Context, method, url string, into any) error {
+	body, err := c.requestBody(ctx, method, url)
 	if err != nil {
-		return through(url, err)
+		return withProxyHint(url, err)
 	}
 	envelope := struct{ Data any }{into}
 	if err := json.Unmarshal(body, &envelope); err != nil {
-		return through(url, fmt.Errorf("the answer is not the status of an orthanc-oauth: %w", err))
+		return withProxyHint(url, fmt.Errorf("the answer is not the status of an orthanc-oauth: %w", err))
 	}
 	return nil
 }
 
-// through adds to an error that a proxy was asked, which may be whose fault it is.
-func through(at string, err error) error {
-	u, _ := url.Parse(at) // instanceAt has done so
+// withProxyHint adds to an error that a proxy was asked, which may be whose fault it is.
+func withProxyHint(rawURL string, err error) error {
+	u, _ := url.Parse(rawURL) // parseInstanceURL has done so
 	if ambiguity := netutil.FindProxyAmbiguity(u, "", os.Getenv); ambiguity != nil {
 		return fmt.Errorf("%w; %s", err, ambiguity)
 	}
@@ -229,8 +229,8 @@ func through(at string, err error) error {
 	return err
 }
 
-// read returns an answer as it is.
-func (c *instanceClient) read(ctx context.Context, method, url string) ([]byte, error) {
+// requestBody returns an answer as it is.
+func (c *instanceClient) requestBody(ctx context.Context, method, url string) ([]byte, error) {
 	res, err := c.send(ctx, method, url)
 	if err != nil {
 		return nil, err
@@ -238,12 +238,12 @@ func (c *instanceClient) read(ctx context.Context, method, url string) ([]byte, 
 	defer res.Body.Close()
 	switch res.StatusCode {
 	case http.StatusOK:
-		return io.ReadAll(io.LimitReader(res.Body, maxAnswer))
+		return io.ReadAll(io.LimitReader(res.Body, maxResponseBytes))
 	case http.StatusServiceUnavailable: // An unhealthy instance sends its status, a busy one an error.
-		body, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
-		var answer struct{ Data reply.ErrorBody }
-		if json.Unmarshal(body, &answer) == nil && answer.Data.ErrorCode != "" {
-			return nil, errorWithAdvice(answer.Data)
+		body, err := io.ReadAll(io.LimitReader(res.Body, maxResponseBytes))
+		var response struct{ Data reply.ErrorBody }
+		if json.Unmarshal(body, &response) == nil && response.Data.ErrorCode != "" {
+			return nil, errorWithAdvice(response.Data)
 		}
 		return body, err
 	case http.StatusBadRequest: // as Go's servers say it
@@ -252,27 +252,27 @@ func (c *instanceClient) read(ctx context.Context, method, url string) ([]byte, 
 	return nil, fmt.Errorf("the instance answered %s", res.Status)
 }
 
-// refusedError says that an instance does not take the operator's credentials.
-type refusedError string
+// authError says that an instance does not take the operator's credentials.
+type authError string
 
-func (e refusedError) Error() string { return string(e) }
+func (e authError) Error() string { return string(e) }
 
 // send returns an answer of whatever status but those that say that nobody was asked.
-func (c *instanceClient) send(ctx context.Context, method, at string) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, at, nil)
+func (c *instanceClient) send(ctx context.Context, method, url string) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
 		return nil, err
 	}
 	c.authorize(req)
 	res, err := c.http.Do(req)
 	if err != nil {
-		return nil, c.explain(err)
+		return nil, c.explainTransportError(err)
 	}
 	switch res.StatusCode {
 	case http.StatusUnauthorized, http.StatusForbidden:
-		err = c.refusal(req.URL.Hostname())
+		err = c.newAuthError(req.URL.Hostname())
 	case http.StatusNotFound:
-		err = notFound(res.Body)
+		err = notFoundError(res.Body)
 	default:
 		return res, nil
 	}
@@ -280,17 +280,17 @@ func (c *instanceClient) send(ctx context.Context, method, at string) (*http.Res
 	return nil, err
 }
 
-// refusal says what a 401 or 403 means. Orthanc gives the first to right credentials as
+// newAuthError says what a 401 or 403 means. Orthanc gives the first to right credentials as
 // well, from another machine and with Debian's configuration.
-func (c *instanceClient) refusal(host string) error {
+func (c *instanceClient) newAuthError(host string) error {
 	if netutil.IsLoopback(host) {
-		return refusedError(c.refused)
+		return authError(c.authFailureText)
 	}
-	return refusedError(c.refused + "; an Orthanc refuses all other machines unless RemoteAccessAllowed is true")
+	return authError(c.authFailureText + "; an Orthanc refuses all other machines unless RemoteAccessAllowed is true")
 }
 
-// explain says why there is no answer, without the address, which stands beside it.
-func (c *instanceClient) explain(err error) error {
+// explainTransportError says why there is no answer, without the address, which stands beside it.
+func (c *instanceClient) explainTransportError(err error) error {
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err
 	}
@@ -309,16 +309,16 @@ func (c *instanceClient) explain(err error) error {
 	return fmt.Errorf("%w; %s", err, hint)
 }
 
-// notFound tells an instance that lacks what was asked for from somebody else.
-func notFound(body io.Reader) error {
-	var answer struct{ Data reply.ErrorBody }
-	if json.NewDecoder(io.LimitReader(body, maxAnswer)).Decode(&answer) != nil || answer.Data.ErrorCode == "" {
+// notFoundError tells an instance that lacks what was asked for from somebody else.
+func notFoundError(body io.Reader) error {
+	var response struct{ Data reply.ErrorBody }
+	if json.NewDecoder(io.LimitReader(body, maxResponseBytes)).Decode(&response) != nil || response.Data.ErrorCode == "" {
 		return errors.New("there is no orthanc-oauth at this address")
 	}
-	if answer.Data.Message == admin.NoRoute {
+	if response.Data.Message == admin.NoRoute {
 		return errors.New("the instance does not know this: it is a sidecar, or older than this command")
 	}
-	return errorWithAdvice(answer.Data)
+	return errorWithAdvice(response.Data)
 }
 
 func errorWithAdvice(e reply.ErrorBody) error {

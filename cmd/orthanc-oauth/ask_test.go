@@ -23,12 +23,12 @@ import (
 	"orthanc-oauth/internal/testkit/freeport"
 )
 
-// liar answers every route with what a terminal must not get to see.
-func liar(t *testing.T) string {
-	trouble := map[string]any{"cause": "down" + escapes, "do": escapes}
+// startMaliciousInstance answers every route with what a terminal must not get to see.
+func startMaliciousInstance(t *testing.T) string {
+	problem := map[string]any{"cause": "down" + escapes, "do": escapes}
 	server := map[string]any{
 		"name": "pacs", "url": escapes, "key_prefix": escapes, "source": escapes, "last_success": escapes, "has_cached_token": true, "token_valid": true, "lifetime": 60,
-		"claims": map[string]any{"issuer": escapes, "audience": []string{escapes}, "scopes": []string{escapes}, "roles": []string{escapes}}, "trouble": trouble,
+		"claims": map[string]any{"issuer": escapes, "audience": []string{escapes}, "scopes": []string{escapes}, "roles": []string{escapes}}, "trouble": problem,
 	}
 	member := map[string]any{"name": "orthanc-1", "address": escapes, "version": escapes, "key_fingerprints": []string{escapes}}
 	data := map[string]any{
@@ -36,34 +36,34 @@ func liar(t *testing.T) string {
 		"servers": []any{server}, "enabled": true, "last_join_error": escapes, "members": []any{member},
 		"leaders": []any{map[string]any{"server": "pacs", "leader": "orthanc-1" + escapes}, map[string]any{"server": escapes, "leader": "orthanc-1"}},
 	}
-	return hostile(t, func(w http.ResponseWriter, r *http.Request) {
-		answer := data
+	return startFakeServer(t, func(w http.ResponseWriter, r *http.Request) {
+		response := data
 		if strings.HasSuffix(r.URL.Path, "/status") {
-			answer = map[string]any{"status": escapes, "sending": data["sending"], "members": 1}
+			response = map[string]any{"status": escapes, "sending": data["sending"], "members": 1}
 		}
-		_ = json.NewEncoder(w).Encode(map[string]any{"data": answer})
+		_ = json.NewEncoder(w).Encode(map[string]any{"data": response})
 	})
 }
 
-func TestAsk_PrintsNothingThatATerminalObeys(t *testing.T) {
+func TestReports_PrintNoControlCharacters(t *testing.T) {
 	t.Parallel()
-	instance := liar(t)
+	instance := startMaliciousInstance(t)
 	for _, args := range [][]string{{"members"}, {"servers"}, {"keys"}, {"token", "pacs"}} {
 		for _, more := range [][]string{nil, {"--json"}} {
-			got := command(t, "", append(append(args, instance), more...)...)
-			obeysNothing(t, got.out+got.errOut)
+			got := runCommand(t, "", append(append(args, instance), more...)...)
+			wantNoControlCharacters(t, got.out+got.errOut)
 			if got.code != exitOK || !strings.Contains(got.out, instance) {
 				t.Errorf("%v %v: %+v", args, more, got)
 			}
 		}
 	}
-	opts := askOptions{timeout: defaultTimeout}
+	opts := clientOptions{timeout: defaultTimeout}
 	ctx, stop := context.WithCancel(t.Context())
-	seen := &syncBuffer{}
-	must(t, opts.watch(ctx, writerFunc(func(p []byte) (int, error) { stop(); return seen.Write(p) }), time.Minute, []string{instance}))
-	obeysNothing(t, seen.String())
-	if !strings.Contains(seen.String(), "down") {
-		t.Error(seen)
+	output := &syncBuffer{}
+	must(t, opts.watchInstances(ctx, writerFunc(func(p []byte) (int, error) { stop(); return output.Write(p) }), time.Minute, []string{instance}))
+	wantNoControlCharacters(t, output.String())
+	if !strings.Contains(output.String(), "down") {
+		t.Error(output)
 	}
 }
 
@@ -71,7 +71,7 @@ type writerFunc func(p []byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-func obeysNothing(t *testing.T, text string) {
+func wantNoControlCharacters(t *testing.T, text string) {
 	t.Helper()
 	for _, r := range text {
 		if r != '\n' && (unicode.IsControl(r) || unicode.In(r, unicode.Cf, unicode.Zl, unicode.Zp)) {
@@ -81,14 +81,14 @@ func obeysNothing(t *testing.T, text string) {
 }
 
 // An operator looks at a running sidecar, before and after its first request.
-func TestAsk_OfASidecar(t *testing.T) {
+func TestReports_OfARunningSidecar(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, map[string]any{"CacheBackend": "gossip", "AllowInsecure": true, "Gossip": map[string]any{
 		"BindAddr": "127.0.0.1", "BindPort": 0, "SecretKey": strings.Repeat("A", 43) + "=", "Peers": []string{"127.0.0.1:1"},
 	}})
-	ask := func(wanted int, args ...string) string {
+	runAsOperator := func(wanted int, args ...string) string {
 		t.Helper()
-		got := command(t, "", append(args, "--token-file", p.dir+"/admin.token", "http://"+p.admin)...)
+		got := runCommand(t, "", append(args, "--token-file", p.dir+"/admin.token", "http://"+p.admin)...)
 		if got.code != wanted {
 			t.Errorf("%v: %+v", args, got)
 		}
@@ -97,7 +97,7 @@ func TestAsk_OfASidecar(t *testing.T) {
 		}
 		return got.out
 	}
-	has := func(text string, words ...string) {
+	wantContains := func(text string, words ...string) {
 		t.Helper()
 		for _, w := range words {
 			if !strings.Contains(text, w) {
@@ -105,23 +105,23 @@ func TestAsk_OfASidecar(t *testing.T) {
 			}
 		}
 	}
-	has(ask(exitFailed, "token", "pacs"), "not asked for yet")
-	has(ask(exitOK, "servers"), "nothing sent yet")
+	wantContains(runAsOperator(exitFailed, "token", "pacs"), "not asked for yet")
+	wantContains(runAsOperator(exitOK, "servers"), "nothing sent yet")
 	must(t, p.get(t.Context()))
-	has(ask(exitOK, "servers"), "nothing sent yet") // a query is no upload
-	must(t, p.call(t.Context(), http.MethodPost, strings.NewReader("a study")))
+	wantContains(runAsOperator(exitOK, "servers"), "nothing sent yet") // a query is no upload
+	must(t, p.requestStudies(t.Context(), http.MethodPost, strings.NewReader("a study")))
 	eventually(t, func() error { // an answer arrives before it is noted
-		if text := ask(exitOK, "servers"); !strings.Contains(text, "  sending ") {
+		if text := runAsOperator(exitOK, "servers"); !strings.Contains(text, "  sending ") {
 			return errors.New(text)
 		}
 		return nil
 	})
-	has(ask(exitOK, "servers"), "/dicom-web/")
-	has(ask(exitOK, "members"), "itself", "pacs", "no other instance has answered yet")
-	has(ask(exitOK, "keys"), "pacs", "valid for", "idp")
-	has(ask(exitOK, "token", "pacs"), "valid for", "idp")
-	has(ask(exitFailed, "token", "pasc"), "no server of this name")
-	if got := command(t, "", "members", "http://"+p.admin); got.code != exitFailed || !strings.Contains(got.out, "requires credentials") {
+	wantContains(runAsOperator(exitOK, "servers"), "/dicom-web/")
+	wantContains(runAsOperator(exitOK, "members"), "itself", "pacs", "no other instance has answered yet")
+	wantContains(runAsOperator(exitOK, "keys"), "pacs", "valid for", "idp")
+	wantContains(runAsOperator(exitOK, "token", "pacs"), "valid for", "idp")
+	wantContains(runAsOperator(exitFailed, "token", "pasc"), "no server of this name")
+	if got := runCommand(t, "", "members", "http://"+p.admin); got.code != exitFailed || !strings.Contains(got.out, "requires credentials") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -132,39 +132,39 @@ func TestWatch_AtATerminal(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
 	must(t, p.get(t.Context()))
-	ours, theirs := terminal(t)
-	cmd := program(t, "watch", "--every", "100ms", "--token-file", p.dir+"/admin.token", "http://"+p.admin)
+	ours, theirs := openPTY(t)
+	cmd := programCommand(t, "watch", "--every", "100ms", "--token-file", p.dir+"/admin.token", "http://"+p.admin)
 	cmd.Stdout = theirs
-	shown := &syncBuffer{}
-	go func() { _, _ = io.Copy(shown, ours) }()
+	output := &syncBuffer{}
+	go func() { _, _ = io.Copy(output, ours) }()
 	must(t, cmd.Start())
-	shows := func(text string) {
+	waitForOutput := func(text string) {
 		t.Helper()
 		eventually(t, func() error {
-			if !strings.Contains(shown.String(), text) {
-				return fmt.Errorf("no %q in %q", text, shown)
+			if !strings.Contains(output.String(), text) {
+				return fmt.Errorf("no %q in %q", text, output)
 			}
 			return nil
 		})
 	}
-	shows("1 of 1")
+	waitForOutput("1 of 1")
 	p.stop()
-	shows("no answer since ")
+	waitForOutput("no answer since ")
 	must(t, cmd.Process.Signal(syscall.SIGINT))
 	if err := cmd.Wait(); err != nil {
 		t.Error(err)
 	}
-	shows(leaveScreen)
-	_, after, _ := strings.Cut(shown.String(), leaveScreen)
-	if strings.Count(shown.String(), enterScreen) != 1 || strings.Contains(after, "\x1b") {
-		t.Errorf("%q", shown)
+	waitForOutput(leaveAltScreen)
+	_, after, _ := strings.Cut(output.String(), leaveAltScreen)
+	if strings.Count(output.String(), enterAltScreen) != 1 || strings.Contains(after, "\x1b") {
+		t.Errorf("%q", output)
 	}
 }
 
-func TestFrame_FitsTheWindow(t *testing.T) {
+func TestFitToTerminal_WrapsAndTruncates(t *testing.T) {
 	t.Parallel()
-	got := frame("head\n"+strings.Repeat("x", 30)+"\n  one two three four\n1\n2\n3\n", 13, 5)
-	want := home + strings.Join([]string{"head", strings.Repeat("x", 12), "  one two", "  three four", "... and more"}, restOfLine+"\r\n") + restOfLine + restBelow
+	got := fitToTerminal("head\n"+strings.Repeat("x", 30)+"\n  one two three four\n1\n2\n3\n", 13, 5)
+	want := cursorHome + strings.Join([]string{"head", strings.Repeat("x", 12), "  one two", "  three four", "... and more"}, clearToLineEnd+"\r\n") + clearToLineEnd + clearToScreenEnd
 	if got != want {
 		t.Errorf("got  %q\nwant %q", got, want)
 	}
@@ -175,7 +175,7 @@ func TestToken_IsRevealedAtATerminalOnly(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
 	reveal := func(more ...string) *exec.Cmd {
-		cmd := program(t, append([]string{"token", "pacs", "--reveal", "sidecar.json"}, more...)...)
+		cmd := programCommand(t, append([]string{"token", "pacs", "--reveal", "sidecar.json"}, more...)...)
 		cmd.Dir = p.dir
 		return cmd
 	}
@@ -183,49 +183,49 @@ func TestToken_IsRevealedAtATerminalOnly(t *testing.T) {
 	if err == nil || !strings.Contains(string(out), "at a terminal only") || strings.Contains(string(out), "idptest-") {
 		t.Errorf("into a pipe: %v %s", err, out)
 	}
-	ours, theirs := terminal(t)
-	shown, errOut := &syncBuffer{}, &syncBuffer{}
-	go func() { _, _ = io.Copy(shown, ours) }()
+	ours, theirs := openPTY(t)
+	output, errOut := &syncBuffer{}, &syncBuffer{}
+	go func() { _, _ = io.Copy(output, ours) }()
 	cmd := reveal()
 	cmd.Stdout, cmd.Stderr = theirs, errOut
 	if err := cmd.Run(); err != nil || !strings.Contains(errOut.String(), "Valid for") {
 		t.Errorf("at a terminal: %v %s", err, errOut)
 	}
 	eventually(t, func() error {
-		if !strings.HasPrefix(shown.String(), "idptest-") {
-			return fmt.Errorf("shown %q", shown)
+		if !strings.HasPrefix(output.String(), "idptest-") {
+			return fmt.Errorf("shown %q", output)
 		}
 		return nil
 	})
 }
 
-func TestInstanceAt_TakesWhatSomebodyWouldWrite(t *testing.T) {
+func TestParseInstanceURL_AcceptsCommonForms(t *testing.T) {
 	t.Parallel()
 	for address, want := range map[string]string{
 		"orthanc-1:8042": "http://orthanc-1:8042", "10.0.0.1": "http://10.0.0.1", "https://host/orthanc/": "https://host/orthanc",
 		"": "", ":8042": "", "ftp://host": "", "http://admin:canary@host": "", "host name": "",
 	} {
-		got, err := instanceAt(address)
+		got, err := parseInstanceURL(address)
 		if got != want || (err == nil) != (want != "") || err != nil && strings.Contains(err.Error(), "canary") {
 			t.Errorf("%q: %q, %v", address, got, err)
 		}
 	}
 }
 
-func TestAsk_SaysWhyThereIsNoAnswer(t *testing.T) {
+func TestInstanceClient_ExplainsFailedRequests(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	file := func(name, content string) string {
 		must(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600))
 		return filepath.Join(dir, name)
 	}
-	guarded := hostile(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
-	silent := hostile(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	guarded := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
+	silent := startFakeServer(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	secure := httptest.NewUnstartedServer(nil)
 	secure.Config.ErrorLog = log.New(io.Discard, "", 0) // it complains of who asks without TLS
 	secure.StartTLS()
 	t.Cleanup(secure.Close)
-	rude := hostile(t, func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
+	rude := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
 	gone := freeport.Gone()
 	idle := httptest.NewServer(admin.NewIdle("1.2.3", "no section"))
 	t.Cleanup(idle.Close)
@@ -244,11 +244,11 @@ func TestAsk_SaysWhyThereIsNoAnswer(t *testing.T) {
 		{[]string{guarded, "--token-file", file("two", "a\nb\n")}, "more than one line"},
 		{[]string{idle.URL}, "the plugin is idle: no section; restart Orthanc"},
 	} {
-		if got := command(t, "", append([]string{"servers"}, c.args...)...); got.code != exitFailed || !strings.Contains(got.out+got.errOut, c.want) {
+		if got := runCommand(t, "", append([]string{"servers"}, c.args...)...); got.code != exitFailed || !strings.Contains(got.out+got.errOut, c.want) {
 			t.Errorf("%v: want %q, got %+v", c.args, c.want, got)
 		}
 	}
-	if got := (look{heard: map[string]time.Time{}}).text([]instance{{asked: asked{URL: "a"}, Status: &admin.Status{Status: admin.Idle, Reasons: []string{"no section"}}}}); !strings.Contains(got, "\na:\n  no section\n") {
+	if got := (watchView{lastResponseAt: map[string]time.Time{}}).render([]statusResult{{resultHeader: resultHeader{URL: "a"}, Status: &admin.Status{Status: admin.Idle, Reasons: []string{"no section"}}}}); !strings.Contains(got, "\na:\n  no section\n") {
 		t.Errorf("watch shows of an idle instance\n%s", got)
 	}
 }
@@ -259,7 +259,7 @@ func TestServe_NamesTheKeyOfAnAddressInUse(t *testing.T) {
 	must(t, err)
 	defer taken.Close()
 	p := newProcess(t, map[string]any{"AdminListen": taken.Addr().String()})
-	cmd := program(t, "serve", "sidecar.json")
+	cmd := programCommand(t, "serve", "sidecar.json")
 	cmd.Dir = p.dir
 	out, err := cmd.CombinedOutput()
 	want := "error: AdminListen: " + taken.Addr().String() + " is in use"
@@ -269,14 +269,14 @@ func TestServe_NamesTheKeyOfAnAddressInUse(t *testing.T) {
 }
 
 // In a hospital a proxy is often set for all programs, and answers in an instance's place.
-func TestAsk_NamesTheProxyThatWasAsked(t *testing.T) {
+func TestInstanceClient_NamesTheProxyThatItUsed(t *testing.T) {
 	t.Parallel()
-	proxy := hostile(t, func(w http.ResponseWriter, _ *http.Request) {
+	proxy := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		_, _ = io.WriteString(w, "<html>")
 	})
 	for _, args := range [][]string{{"status"}, {"test", "pacs"}} {
-		cmd := program(t, append(args, "http://orthanc-1.example:8042")...)
+		cmd := programCommand(t, append(args, "http://orthanc-1.example:8042")...)
 		cmd.Env = append(cmd.Env, "http_proxy="+proxy, "HTTP_PROXY="+proxy)
 		want := "asked through the proxy " + strings.TrimPrefix(proxy, "http://") + "; NO_PROXY=orthanc-1.example"
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
@@ -286,11 +286,11 @@ func TestAsk_NamesTheProxyThatWasAsked(t *testing.T) {
 }
 
 // Orthanc refuses right credentials from elsewhere unless it is told otherwise.
-func TestAsk_NamesRemoteAccessWhereItMayBeTheReason(t *testing.T) {
+func TestInstanceClient_MentionsRemoteAccessOnlyForRemoteHosts(t *testing.T) {
 	t.Parallel()
 	for host, names := range map[string]bool{"127.0.0.1": false, "localhost": false, "orthanc-1": true, "10.0.0.1": true} {
-		c := &instanceClient{refused: "refused"}
-		if got := c.refusal(host).Error(); strings.Contains(got, "RemoteAccessAllowed") != names || !strings.HasPrefix(got, "refused") {
+		c := &instanceClient{authFailureText: "refused"}
+		if got := c.newAuthError(host).Error(); strings.Contains(got, "RemoteAccessAllowed") != names || !strings.HasPrefix(got, "refused") {
 			t.Errorf("%s: %s", host, got)
 		}
 	}

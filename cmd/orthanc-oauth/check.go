@@ -59,17 +59,17 @@ func newCheckCommand() *cobra.Command {
 
   # In a pipeline
   orthanc-oauth check --json orthanc.json | jq -r '.errors[].text'`,
-		Args: demands,
+		Args: requireArgsFromUsage,
 		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 			return []string{"json"}, cobra.ShellCompDirectiveFilterFileExt
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			conf, problems, err := examineInput(cmd, sidecar, args...)
+			conf, problems, err := loadAndValidate(cmd, sidecar, args...)
 			if err != nil {
 				return err
 			}
 			if len(problems) == 0 && conf.Idle == "" && conf.Backend == config.BackendGossip {
-				warnSharing(cmd.Context(), conf)
+				addGossipWarnings(cmd.Context(), conf)
 			}
 			if asJSON {
 				err = writeJSON(cmd.OutOrStdout(), newCheckReport(strings.Join(args, " "), conf, problems))
@@ -87,29 +87,29 @@ func newCheckCommand() *cobra.Command {
 	return cmd
 }
 
-// maxInput is more than any configuration that is accepted, and keeps an endless
+// maxInputBytes is more than any configuration that is accepted, and keeps an endless
 // pipe from filling the memory.
-const maxInput = 16 << 20
+const maxInputBytes = 16 << 20
 
-// examineInput is examine for files and folders, or for standard input.
-func examineInput(cmd *cobra.Command, sidecar bool, names ...string) (*config.Config, config.Errors, error) {
+// loadAndValidate is examine for files and folders, or for standard input.
+func loadAndValidate(cmd *cobra.Command, sidecar bool, names ...string) (*config.Config, config.Errors, error) {
 	var files []config.File
 	var err error
 	if names[0] == "-" {
 		files = make([]config.File, 1)
-		files[0].Text, err = io.ReadAll(io.LimitReader(cmd.InOrStdin(), maxInput))
+		files[0].Text, err = io.ReadAll(io.LimitReader(cmd.InOrStdin(), maxInputBytes))
 	} else {
 		files, err = config.Read(names...)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("read configuration: %w", err)
 	}
-	return examine(files, sidecar, names...)
+	return validateConfig(files, sidecar, names...)
 }
 
-// examine reads a configuration, which is from files and folders, and returns all that is
+// validateConfig reads a configuration, which is from files and folders, and returns all that is
 // wrong with it.
-func examine(files []config.File, sidecar bool, from ...string) (*config.Config, config.Errors, error) {
+func validateConfig(files []config.File, sidecar bool, from ...string) (*config.Config, config.Errors, error) {
 	conf, err := config.ParseFiles(files, config.Options{Sidecar: sidecar, Expand: true, From: from, Elsewhere: !sidecar && from[0] != "-"})
 	problems, isAboutFile := errors.AsType[config.Errors](err)
 	if err != nil && !isAboutFile {
@@ -128,18 +128,18 @@ func examine(files []config.File, sidecar bool, from ...string) (*config.Config,
 
 // checkReport is what check --json prints.
 type checkReport struct {
-	File          string    `json:"file"`
-	OK            bool      `json:"ok"`
-	Idle          string    `json:"idle,omitempty"` // why the plugin does nothing
-	Errors        []finding `json:"errors"`
-	Warnings      []finding `json:"warnings"`
-	Notes         []finding `json:"notes,omitempty"`         // what a server never does
-	Configuration any       `json:"configuration,omitempty"` // absent if there are errors
+	File          string         `json:"file"`
+	OK            bool           `json:"ok"`
+	Idle          string         `json:"idle,omitempty"` // why the plugin does nothing
+	Errors        []checkMessage `json:"errors"`
+	Warnings      []checkMessage `json:"warnings"`
+	Notes         []checkMessage `json:"notes,omitempty"`         // what a server never does
+	Configuration any            `json:"configuration,omitempty"` // absent if there are errors
 }
 
-// finding is an error or a warning, in parts and as the line that an operator
+// checkMessage is an error or a warning, in parts and as the line that an operator
 // reads.
-type finding struct {
+type checkMessage struct {
 	Code config.Code `json:"code,omitempty"`
 	config.Warning
 	Text string `json:"text"`
@@ -148,22 +148,22 @@ type finding struct {
 func newCheckReport(name string, conf *config.Config, problems config.Errors) checkReport {
 	r := checkReport{
 		File: name, OK: len(problems) == 0, Idle: conf.Idle, Configuration: conf.Redacted(),
-		Errors: []finding{}, Warnings: []finding{},
+		Errors: []checkMessage{}, Warnings: []checkMessage{},
 	}
 	for _, p := range problems {
-		r.Errors = append(r.Errors, finding{p.Code, p.Warning, p.String()})
+		r.Errors = append(r.Errors, checkMessage{p.Code, p.Warning, p.String()})
 	}
 	for _, w := range conf.Warnings {
-		r.Warnings = append(r.Warnings, finding{"", w, w.String()})
+		r.Warnings = append(r.Warnings, checkMessage{"", w, w.String()})
 	}
-	for _, w := range notesOn(conf) {
-		r.Notes = append(r.Notes, finding{"", w, w.String()})
+	for _, w := range serviceLimitNotes(conf) {
+		r.Notes = append(r.Notes, checkMessage{"", w, w.String()})
 	}
 	return r
 }
 
-// notesOn says what the services of a configuration never do.
-func notesOn(conf *config.Config) (notes []config.Warning) {
+// serviceLimitNotes says what the services of a configuration never do.
+func serviceLimitNotes(conf *config.Config) (notes []config.Warning) {
 	for _, s := range conf.Servers {
 		if s.IsHealthImaging() {
 			for _, limit := range aws.Limits() {
@@ -178,12 +178,12 @@ func printCheck(cmd *cobra.Command, name string, conf *config.Config, problems c
 	for _, w := range conf.Warnings {
 		cmd.PrintErrf("warning: %s\n", sanitize.Line(w.String()))
 	}
-	for _, n := range notesOn(conf) {
+	for _, n := range serviceLimitNotes(conf) {
 		cmd.PrintErrf("note: %s\n", sanitize.Line(n.String()))
 	}
 	if len(problems) > 0 {
 		printErrors(cmd, problems)
-		cmd.PrintErrf("%s: %s\n", name, count(len(problems), "error"))
+		cmd.PrintErrf("%s: %s\n", name, pluralize(len(problems), "error"))
 		return nil
 	}
 	if err := writeJSON(cmd.OutOrStdout(), conf.Redacted()); err != nil {
@@ -193,15 +193,15 @@ func printCheck(cmd *cobra.Command, name string, conf *config.Config, problems c
 		cmd.PrintErrf("%s: ok, the plugin stays idle: %s\n", name, sanitize.Line(conf.Idle))
 		return nil
 	}
-	cmd.PrintErrf("%s: ok, %s, %s\n", name, count(len(conf.Servers), "server"), count(len(conf.Warnings), "warning"))
+	cmd.PrintErrf("%s: ok, %s, %s\n", name, pluralize(len(conf.Servers), "server"), pluralize(len(conf.Warnings), "warning"))
 	return nil
 }
 
-func count(n int, what string) string {
+func pluralize(n int, noun string) string {
 	if n == 1 {
-		return "1 " + what
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // writeJSON writes a value for people and programs alike.
@@ -240,17 +240,17 @@ func printErrors(cmd *cobra.Command, err error) {
 	}
 }
 
-// warnSharing tells of a gossip port that an instance on this machine would have to wait
+// addGossipWarnings tells of a gossip port that an instance on this machine would have to wait
 // for, and of peers that are only this instance. Nothing is sent, and no name resolved: the
 // port is bound and closed again.
-func warnSharing(ctx context.Context, conf *config.Config) {
+func addGossipWarnings(ctx context.Context, conf *config.Config) {
 	warn := func(path, text string) {
 		conf.Warnings = append(conf.Warnings, config.Warning{Path: path, Message: text})
 	}
 	g := conf.Gossip
-	switch err := tryPort(ctx, g); {
+	switch err := tryBindPort(ctx, g); {
 	case errors.Is(err, syscall.EADDRINUSE):
-		warn("Gossip", "port "+strconv.Itoa(g.BindPort)+" is in use on this machine, "+portUser(g.BindPort))
+		warn("Gossip", "port "+strconv.Itoa(g.BindPort)+" is in use on this machine, "+portInUseHint(g.BindPort))
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		warn("Gossip", "this machine does not have the address "+g.BindAddr+" now; until it has, an instance shares no tokens")
 	}
@@ -263,23 +263,23 @@ func warnSharing(ctx context.Context, conf *config.Config) {
 // It resolves no name.
 func otherHosts(g config.Gossip) (hosts []string) {
 	local, _ := net.InterfaceAddrs() // without them only loopback is its own
-	own := strconv.Itoa(g.BindPort)
+	ownPort := strconv.Itoa(g.BindPort)
 	for _, peer := range g.Peers {
 		host, port, err := net.SplitHostPort(peer)
 		if err != nil {
-			host, port = strings.Trim(peer, "[]"), own
+			host, port = strings.Trim(peer, "[]"), ownPort
 		}
 		ip := net.ParseIP(host)
-		isIt := func(a net.Addr) bool { return strings.HasPrefix(a.String(), ip.String()+"/") }
-		if port != own || !ip.IsLoopback() && !slices.ContainsFunc(local, isIt) {
+		matchesIP := func(a net.Addr) bool { return strings.HasPrefix(a.String(), ip.String()+"/") }
+		if port != ownPort || !ip.IsLoopback() && !slices.ContainsFunc(local, matchesIP) {
 			hosts = append(hosts, host)
 		}
 	}
 	return hosts
 }
 
-// portUser says who may have a port.
-func portUser(port int) string {
+// portInUseHint says who may have a port.
+func portInUseHint(port int) string {
 	others := "another program"
 	if port == 7946 {
 		others += " (Docker Swarm uses it as well)"
@@ -287,7 +287,7 @@ func portUser(port int) string {
 	return "by a running instance or " + others + "; until it is free, an instance shares no tokens"
 }
 
-func tryPort(ctx context.Context, g config.Gossip) error {
+func tryBindPort(ctx context.Context, g config.Gossip) error {
 	addr := net.JoinHostPort(g.BindAddr, strconv.Itoa(g.BindPort))
 	stream, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
 	if err != nil {

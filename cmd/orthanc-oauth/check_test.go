@@ -9,7 +9,7 @@ import (
 	"orthanc-oauth/internal/app/config"
 )
 
-func TestCheck_WarnsOfAPortThatIsTakenAndOfAnAddressThatIsNotHere(t *testing.T) {
+func TestCheck_WarnsOfAPortInUseAndANonLocalAddress(t *testing.T) {
 	t.Parallel()
 	taken, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", "127.0.0.1:0")
 	if err != nil {
@@ -19,12 +19,12 @@ func TestCheck_WarnsOfAPortThatIsTakenAndOfAnAddressThatIsNotHere(t *testing.T) 
 	port := taken.LocalAddr().(*net.UDPAddr).Port
 	for addr, want := range map[string]string{"127.0.0.1": fmt.Sprintf("port %d is in use", port), "192.0.2.77": "does not have the address 192.0.2.77", "127.0.0.2": ""} {
 		conf := &config.Config{Backend: config.BackendGossip, Gossip: config.Gossip{BindAddr: addr, BindPort: port}}
-		warnSharing(t.Context(), conf)
+		addGossipWarnings(t.Context(), conf)
 		if got := fmt.Sprint(conf.Warnings); !strings.Contains(got, want) || (want == "") != (len(conf.Warnings) == 0) {
 			t.Errorf("%s: %s, want %q", addr, got, want)
 		}
 	}
-	if got := portUser(7946); !strings.Contains(got, "Docker Swarm") {
+	if got := portInUseHint(7946); !strings.Contains(got, "Docker Swarm") {
 		t.Errorf("7946 is used %s", got)
 	}
 }
@@ -39,7 +39,7 @@ func TestCheck_WarnsOfPeersThatAreThisInstanceOnly(t *testing.T) {
 		if peers != "" {
 			conf.Gossip.Peers = strings.Split(peers, ",")
 		}
-		warnSharing(t.Context(), conf)
+		addGossipWarnings(t.Context(), conf)
 		if got := strings.Contains(fmt.Sprint(conf.Warnings), "own instance only"); got != warned {
 			t.Errorf("%s: %v", peers, conf.Warnings)
 		}

@@ -19,8 +19,8 @@ import (
 // stands in for such programs: nobody has an account here. It checks arguments as they do.
 type cloudTool struct {
 	options map[string]string // by name, the pattern of a value; ! means required, "" is a positional one
-	// does returns what the program prints, and what it grants.
-	does func(given map[string]string) (printed, granted string, err error)
+	// run returns what the program prints, and what it grants.
+	run func(given map[string]string) (printed, granted string, err error)
 }
 
 // Environment variables of a stand-in.
@@ -30,10 +30,10 @@ const (
 )
 
 const (
-	guid         = `[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
+	guidPattern  = `[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
 	subscription = "/subscriptions/99999999-0000-0000-0000-000000000000"
 	dicomService = subscription + "/resourceGroups/radiology/providers/Microsoft.HealthcareApis/workspaces/Hospital/dicomservices/PACS"
-	mail         = `[^@\s]+@[^@\s]+\.[^@\s]+`
+	emailPattern = `[^@\s]+@[^@\s]+\.[^@\s]+`
 	policyName   = `[\w+=,.@-]{1,128}`
 )
 
@@ -51,7 +51,7 @@ var cloudTools = map[string]cloudTool{
 	// role/_params.py, "role assignment create"; role/custom.py: create_role_assignment wants one
 	// assignee, _build_role_scope takes an empty scope for the subscription
 	"az role assignment create": {
-		map[string]string{"!--role": "DICOM Data Owner", "--scope": ".*", "!--assignee": guid},
+		map[string]string{"!--role": "DICOM Data Owner", "--scope": ".*", "!--assignee": guidPattern},
 		func(given map[string]string) (string, string, error) {
 			if given["--scope"] == "" {
 				return "", subscription, nil
@@ -62,7 +62,7 @@ var cloudTools = map[string]cloudTool{
 	// role/_params.py, "ad app credential reset": the public half only; without --append the
 	// others are removed, without a certificate a password is made
 	"az ad app credential reset": {
-		map[string]string{"!--id": guid, "!--cert": "@.+", "!--append": ""},
+		map[string]string{"!--id": guidPattern, "!--cert": "@.+", "!--append": ""},
 		func(given map[string]string) (string, string, error) {
 			text, err := os.ReadFile(given["--cert"][1:])
 			if err != nil {
@@ -78,7 +78,7 @@ var cloudTools = map[string]cloudTool{
 	},
 	// role/_params.py, "ad app federated-credential"; Microsoft Graph, federatedIdentityCredential
 	"az ad app federated-credential create": {
-		map[string]string{"!--id": guid, "!--parameters": `\{.*\}`},
+		map[string]string{"!--id": guidPattern, "!--parameters": `\{.*\}`},
 		func(given map[string]string) (string, string, error) {
 			var p struct {
 				Name, Issuer, Subject string
@@ -96,7 +96,7 @@ var cloudTools = map[string]cloudTool{
 	// google-cloud-sdk 528, lib/surface/healthcare/dicom_stores/add_iam_policy_binding.yaml;
 	// lib/googlecloudsdk/command_lib/iam/iam_util.py, AddMemberFlag
 	"gcloud healthcare dicom-stores add-iam-policy-binding": {
-		map[string]string{"": `[\w.-]+`, "!--project": `[a-z][a-z0-9-]+`, "!--location": `[a-z0-9-]+`, "!--dataset": `[\w.-]+`, "!--role": `roles/healthcare\.dicomEditor`, "!--member": `(user|serviceAccount):` + mail},
+		map[string]string{"": `[\w.-]+`, "!--project": `[a-z][a-z0-9-]+`, "!--location": `[a-z0-9-]+`, "!--dataset": `[\w.-]+`, "!--role": `roles/healthcare\.dicomEditor`, "!--member": `(user|serviceAccount):` + emailPattern},
 		func(given map[string]string) (string, string, error) {
 			return "", fmt.Sprintf("projects/%s/locations/%s/datasets/%s/dicomStores/%s", given["--project"], given["--location"], given["--dataset"], given[""]), nil
 		},
@@ -104,14 +104,14 @@ var cloudTools = map[string]cloudTool{
 	// lib/surface/iam/service_accounts/add_iam_policy_binding.yaml; a member is one identity of
 	// the pool, while a principalSet is many (cloud.google.com/iam/docs/principal-identifiers)
 	"gcloud iam service-accounts add-iam-policy-binding": {
-		options: map[string]string{"": mail, "!--role": `roles/iam\.workloadIdentityUser`, "!--member": `principal://iam\.googleapis\.com/projects/\d+/locations/global/workloadIdentityPools/[a-z0-9-]+/subject/.+`},
+		options: map[string]string{"": emailPattern, "!--role": `roles/iam\.workloadIdentityUser`, "!--member": `principal://iam\.googleapis\.com/projects/\d+/locations/global/workloadIdentityPools/[a-z0-9-]+/subject/.+`},
 	},
 	// lib/surface/compute/instances/describe.py
 	"gcloud compute instances describe": {options: map[string]string{"": `[a-z][a-z0-9-]*`, "--project": `[a-z][a-z0-9-]+`, "--zone": `[a-z0-9-]+`, "--format": `value\([\w.\[\]]+\)`}},
 
 	// botocore 1.43, data/iam/2010-05-08/service-2.json
-	"aws iam put-role-policy": {map[string]string{"!--role-name": `[\w+=,.@-]{1,64}`, "!--policy-name": policyName, "!--policy-document": `.+`}, allowed},
-	"aws iam put-user-policy": {map[string]string{"!--user-name": `[\w+=,.@-]{1,128}`, "!--policy-name": policyName, "!--policy-document": `.+`}, allowed},
+	"aws iam put-role-policy": {map[string]string{"!--role-name": `[\w+=,.@-]{1,64}`, "!--policy-name": policyName, "!--policy-document": `.+`}, policyResources},
+	"aws iam put-user-policy": {map[string]string{"!--user-name": `[\w+=,.@-]{1,128}`, "!--policy-name": policyName, "!--policy-document": `.+`}, policyResources},
 	// data/medical-imaging/2023-07-19/service-2.json
 	"aws medical-imaging get-datastore": {options: map[string]string{"!--datastore-id": `[0-9a-z]{32}`, "--region": `[a-z]+-[a-z]+-\d`, "--query": `datastoreProperties\.lambdaAuthorizerArn`}},
 
@@ -122,8 +122,8 @@ var cloudTools = map[string]cloudTool{
 	"harm": {}, // what a name of somebody else's could run
 }
 
-// allowed grants what a policy of AWS allows.
-func allowed(given map[string]string) (string, string, error) {
+// policyResources grants what a policy of AWS allows.
+func policyResources(given map[string]string) (string, string, error) {
 	var policy struct {
 		Statement []struct{ Resource []string }
 	}
@@ -134,13 +134,13 @@ func allowed(given map[string]string) (string, string, error) {
 	return "", strings.Join(policy.Statement[0].Resource, "\n"), nil
 }
 
-// standIn runs a tool, and notes what it refuses and grants. It reports whether it was meant.
-func standIn(args []string, stdout io.Writer) bool {
+// runFakeCloudTool runs a tool, and notes what it refuses and grants. It reports whether it was meant.
+func runFakeCloudTool(args []string, stdout io.Writer) bool {
 	args = append([]string{filepath.Base(args[0])}, args[1:]...)
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(cloudTools)), func(name string) bool { return strings.Fields(name)[0] == args[0] }) {
 		return false
 	}
-	printed, granted, err := use(args)
+	printed, granted, err := runCloudCommand(args)
 	notes := "refused " + fmt.Sprint(err) + "\n"
 	if err == nil {
 		fmt.Fprintln(stdout, printed)
@@ -162,8 +162,8 @@ func standIn(args []string, stdout io.Writer) bool {
 	return true
 }
 
-// use checks a command line.
-func use(args []string) (printed, granted string, err error) {
+// runCloudCommand checks a command line.
+func runCloudCommand(args []string) (printed, granted string, err error) {
 	words := len(args)
 	for words > 0 && cloudTools[strings.Join(args[:words], " ")].options == nil {
 		words--
@@ -200,8 +200,8 @@ func use(args []string) (printed, granted string, err error) {
 			return "", "", fmt.Errorf("%s is missing in %q", name, args)
 		}
 	}
-	if tool.does == nil {
+	if tool.run == nil {
 		return "", "", nil
 	}
-	return tool.does(given)
+	return tool.run(given)
 }

@@ -31,11 +31,11 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// doctorTime is what an instance gets: its doctor takes 15 s at most.
-const doctorTime = 20 * time.Second
+// doctorTimeout is what an instance gets: its doctor takes 15 s at most.
+const doctorTimeout = 20 * time.Second
 
 type doctorOptions struct {
-	askOptions
+	clientOptions
 	pre, bundle string
 }
 
@@ -69,136 +69,138 @@ names or patient data.`,
   orthanc-oauth doctor --bundle orthanc-oauth.tar.gz`,
 		RunE: func(cmd *cobra.Command, urls []string) error { return opts.run(cmd, urls) },
 	}
-	opts.command(cmd, doctorTime, "0 if nothing is wrong; 1 if something is, or if an instance does not answer.")
+	opts.configureCommand(cmd, doctorTimeout, "0 if nothing is wrong; 1 if something is, or if an instance does not answer.")
 	cmd.Flags().StringVar(&opts.pre, "pre", "", "check this configuration (file or folder) instead of a running instance")
 	cmd.Flags().StringVar(&opts.bundle, "bundle", "", "write a support bundle (.tar.gz) to this new file")
 	return cmd
 }
 
 func (o doctorOptions) run(cmd *cobra.Command, urls []string) error {
-	found, err := o.examine(cmd, urls)
+	results, err := o.collectReports(cmd, urls)
 	if err != nil {
 		return err
 	}
-	err = show(cmd, o.askOptions, found, func(w io.Writer, found []examined) error { return printDoctor(w, found, ticksOf(os.Getenv)) })
+	err = printResults(cmd, o.clientOptions, results, func(w io.Writer, results []doctorResult) error {
+		return printDoctor(w, results, marksForLocale(os.Getenv))
+	})
 	if o.bundle != "" && (err == nil || errors.Is(err, errReported)) {
-		err = cmp.Or(writeBundle(cmd, o.bundle, found), err)
+		err = cmp.Or(writeBundle(cmd, o.bundle, results), err)
 	}
 	return err
 }
 
-func (o doctorOptions) examine(cmd *cobra.Command, urls []string) ([]examined, error) {
+func (o doctorOptions) collectReports(cmd *cobra.Command, urls []string) ([]doctorResult, error) {
 	if o.pre == "" {
-		return askAll(cmd.Context(), o.askOptions, urls, func(c *instanceClient, ctx context.Context, url string) examined {
-			return o.ask(ctx, c, url)
+		return requestAll(cmd.Context(), o.clientOptions, urls, func(c *instanceClient, ctx context.Context, url string) doctorResult {
+			return o.fetchReport(ctx, c, url)
 		})
 	}
 	if len(urls) > 0 {
 		return nil, errors.New("--pre examines a configuration: leave the URL out")
 	}
-	e, err := o.foresee(cmd)
-	return []examined{e}, err
+	e, err := o.diagnoseOffline(cmd)
+	return []doctorResult{e}, err
 }
 
-// examined is what one instance has found.
-type examined struct {
-	asked
+// doctorResult is what one instance has found.
+type doctorResult struct {
+	resultHeader
 	*doctor.Report
 
 	files map[string][]byte // of a bundle
 }
 
-func (e examined) ok() bool { return e.Error == "" && e.Right }
+func (e doctorResult) ok() bool { return e.Error == "" && e.Right }
 
-func (o doctorOptions) ask(ctx context.Context, c *instanceClient, url string) examined {
-	e := examined{Report: new(doctor.Report)}
-	if e.asked = c.get(ctx, url, "doctor", e.Report); e.Error != "" {
+func (o doctorOptions) fetchReport(ctx context.Context, c *instanceClient, url string) doctorResult {
+	e := doctorResult{Report: new(doctor.Report)}
+	if e.resultHeader = c.get(ctx, url, "doctor", e.Report); e.Error != "" {
 		e.Report = nil
 	}
 	if o.bundle != "" {
-		e.files = c.collect(ctx, url)
+		e.files = c.fetchBundleFiles(ctx, url)
 	}
 	return e
 }
 
-// foresee examines a configuration as an instance of it would.
-func (o doctorOptions) foresee(cmd *cobra.Command) (e examined, err error) {
-	conf, problems, err := examineInput(cmd, false, o.pre)
+// diagnoseOffline examines a configuration as an instance of it would.
+func (o doctorOptions) diagnoseOffline(cmd *cobra.Command) (e doctorResult, err error) {
+	conf, problems, err := loadAndValidate(cmd, false, o.pre)
 	if err != nil {
 		return e, err
 	}
-	e = examined{asked: asked{URL: o.pre}, Report: new(doctor.Report), files: map[string][]byte{"configuration.json": encoded(conf.Redacted())}}
+	e = doctorResult{resultHeader: resultHeader{URL: o.pre}, Report: new(doctor.Report), files: map[string][]byte{"configuration.json": indentedJSON(conf.Redacted())}}
 	if conf.Idle != "" {
 		problems = append(problems, &config.Error{Code: "configuration", Warning: config.Warning{Message: "the plugin would stay idle: " + conf.Idle}})
 	}
 	if len(problems) == 0 {
-		ctx, stop := signalled(cmd.Context())
+		ctx, stop := withStopSignals(cmd.Context())
 		defer stop()
 		*e.Report, err = node.Diagnose(ctx, conf, slog.New(slog.DiscardHandler))
 		return e, err
 	}
-	wrong := doctor.Group{Name: "configuration"}
+	failed := doctor.Group{Name: "configuration"}
 	for _, p := range problems {
-		wrong.Findings = append(wrong.Findings, doctor.Finding{Name: string(p.Code), State: doctor.StateFailed, Observed: p.String()})
+		failed.Findings = append(failed.Findings, doctor.Finding{Name: string(p.Code), State: doctor.StateFailed, Observed: p.String()})
 	}
-	e.Groups = []doctor.Group{wrong}
+	e.Groups = []doctor.Group{failed}
 	return e, nil
 }
 
-// plainTicks mark findings where no other sign can be shown.
-var plainTicks = map[doctor.State]string{doctor.StateOK: "ok", doctor.StateNote: "note", doctor.StateFailed: "WRONG"}
+// asciiMarks mark findings where no other sign can be shown.
+var asciiMarks = map[doctor.State]string{doctor.StateOK: "ok", doctor.StateNote: "note", doctor.StateFailed: "WRONG"}
 
-// ticksOf returns the marks that a terminal can show, by its locale.
-func ticksOf(getenv func(string) string) map[doctor.State]string {
+// marksForLocale returns the marks that a terminal can show, by its locale.
+func marksForLocale(getenv func(string) string) map[doctor.State]string {
 	locale := strings.ToLower(cmp.Or(getenv("LC_ALL"), getenv("LC_CTYPE"), getenv("LANG")))
 	if strings.Contains(locale, "utf-8") || strings.Contains(locale, "utf8") {
 		return map[doctor.State]string{doctor.StateOK: "✓", doctor.StateNote: "·", doctor.StateFailed: "✗"}
 	}
-	return plainTicks
+	return asciiMarks
 }
 
-func printDoctor(w io.Writer, found []examined, ticks map[doctor.State]string) error {
+func printDoctor(w io.Writer, results []doctorResult, marks map[doctor.State]string) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) // a line without a tab begins other columns
-	for _, e := range found {
+	for _, e := range results {
 		fmt.Fprintln(t, sanitize.Line(e.URL))
 		if e.Error != "" {
-			fmt.Fprintf(t, "  %s  no answer: %s\n", ticks[doctor.StateFailed], sanitize.Line(e.Error))
+			fmt.Fprintf(t, "  %s  no answer: %s\n", marks[doctor.StateFailed], sanitize.Line(e.Error))
 			continue
 		}
-		wrong := 0
+		failed := 0
 		for _, g := range e.Groups {
 			fmt.Fprintf(t, "\n%s\n", sanitize.Line(g.Name))
 			for _, f := range g.Findings {
-				fmt.Fprintf(t, "  %s\t%s\t%s\n", ticks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Observed))
+				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Observed))
 				if f.Fix != "" {
 					fmt.Fprintf(t, "  \t\tdo: %s\n", sanitize.Line(f.Fix))
 				}
 				if f.State == doctor.StateFailed {
-					wrong++
+					failed++
 				}
 			}
 		}
-		verdict := "Nothing is wrong."
-		if wrong > 0 {
-			verdict = count(wrong, "thing") + " to fix."
+		summary := "Nothing is wrong."
+		if failed > 0 {
+			summary = pluralize(failed, "thing") + " to fix."
 		}
-		if _, err := fmt.Fprintf(t, "\n%s\n", verdict); err != nil {
+		if _, err := fmt.Fprintf(t, "\n%s\n", summary); err != nil {
 			return err
 		}
 	}
 	return t.Flush()
 }
 
-// collected are files of a bundle, each named for the route whose answer it has.
-var collected = []string{"status.json", "servers.json", "cluster.json", "failures.json", "configuration.json", "metrics.txt"}
+// bundleFiles are files of a bundle, each named for the route whose answer it has.
+var bundleFiles = []string{"status.json", "servers.json", "cluster.json", "failures.json", "configuration.json", "metrics.txt"}
 
-// collect asks an instance for all that a bundle holds. What it does not answer is told
+// fetchBundleFiles asks an instance for all that a bundle holds. What it does not answer is told
 // in its place.
-func (c *instanceClient) collect(ctx context.Context, url string) map[string][]byte {
+func (c *instanceClient) fetchBundleFiles(ctx context.Context, url string) map[string][]byte {
 	files := make(map[string][]byte)
-	for _, name := range collected {
+	for _, name := range bundleFiles {
 		route, _, _ := strings.Cut(name, ".")
-		body, err := c.read(ctx, http.MethodGet, url+"/dicomweb-oauth/"+route)
+		body, err := c.requestBody(ctx, http.MethodGet, url+"/dicomweb-oauth/"+route)
 		if err != nil {
 			body = []byte("no answer: " + err.Error() + "\n")
 		}
@@ -207,85 +209,85 @@ func (c *instanceClient) collect(ctx context.Context, url string) map[string][]b
 	return files
 }
 
-// secrets are things that the routes do not say, and that a server's own words in them
+// secretPatterns are things that the routes do not say, and that a server's own words in them
 // could repeat. A stranger reads the bundle.
-var secrets = []struct {
-	what *regexp.Regexp
-	by   string
+var secretPatterns = []struct {
+	pattern     *regexp.Regexp
+	replacement string
 }{
 	{regexp.MustCompile(`://[^/\s"'@]*@`), "://[redacted]@"},
 	{regexp.MustCompile(`eyJ[\w-]{8,}\.[\w-]+(\.[\w-]*)?`), "[redacted]"},
 	{regexp.MustCompile(`(?i)\b(bearer|basic) +[\w.~+/=-]{12,}`), "$1 [redacted]"},
 }
 
-// userName is a setting or a parameter whose value names somebody.
-var userName = regexp.MustCompile(`(?i)(user(_?name)?|login_?hint)$`)
+// userNameKey is a setting or a parameter whose value names somebody.
+var userNameKey = regexp.MustCompile(`(?i)(user(_?name)?|login_?hint)$`)
 
-// forStranger returns what a file of a bundle may hold: no secret, and no name of a user or
+// redactBundleFile returns what a file of a bundle may hold: no secret, and no name of a user or
 // a patient, and so no word of an archive's.
-func forStranger(content []byte) []byte {
+func redactBundleFile(content []byte) []byte {
 	var value any
-	numbers := json.NewDecoder(bytes.NewReader(content))
-	numbers.UseNumber()
-	if json.Valid(content) && numbers.Decode(&value) == nil {
-		return []byte(sanitize.Lines(string(encoded(anonymous("", value)))))
+	decoder := json.NewDecoder(bytes.NewReader(content))
+	decoder.UseNumber()
+	if json.Valid(content) && decoder.Decode(&value) == nil {
+		return []byte(sanitize.Lines(string(indentedJSON(redactJSONValue("", value)))))
 	}
 	lines := strings.Split(string(content), "\n")
 	for i, line := range lines {
-		lines[i] = plainly("", line)
+		lines[i] = redactString("", line)
 	}
 	return []byte(sanitize.Lines(strings.Join(lines, "\n")))
 }
 
-// anonymous returns a value of JSON that stands under a name.
-func anonymous(name string, value any) any {
+// redactJSONValue returns a value of JSON that stands under a name.
+func redactJSONValue(name string, value any) any {
 	switch v := value.(type) {
 	case map[string]any:
-		for name, one := range v {
-			v[name] = anonymous(name, one)
+		for name, element := range v {
+			v[name] = redactJSONValue(name, element)
 		}
 	case []any:
-		for i, one := range v {
-			v[i] = anonymous(name, one)
+		for i, element := range v {
+			v[i] = redactJSONValue(name, element)
 		}
 	case string:
-		return plainly(name, v)
+		return redactString(name, v)
 	}
 	return value
 }
 
-func plainly(name, text string) string {
-	if userName.MatchString(name) && text != "" || name == "said" || name == "request_id" && !requestid.IsMachineMade(text) {
+func redactString(name, text string) string {
+	if userNameKey.MatchString(name) && text != "" || name == "said" || name == "request_id" && !requestid.IsMachineMade(text) {
 		return "[redacted]"
 	}
-	text = gist(text)
-	for _, s := range secrets {
-		text = s.what.ReplaceAllString(text, s.by)
+	text = stripProviderText(text)
+	for _, s := range secretPatterns {
+		text = s.pattern.ReplaceAllString(text, s.replacement)
 	}
 	return text
 }
 
 var (
-	// answered is an answer of a provider's as it stands in a text: up to the code that this
+	// providerResponsePattern is an answer of a provider's as it stands in a text: up to the code that this
 	// program gives it, or to the end where the text was cut.
-	answered = regexp.MustCompile(`(?s)(token endpoint: status [0-9]{3}): (?:(.*)( \([A-Z]+-[0-9]{3}\))|(.*)$)`)
+	providerResponsePattern = regexp.MustCompile(`(?s)(token endpoint: status [0-9]{3}): (?:(.*)( \([A-Z]+-[0-9]{3}\))|(.*)$)`)
 
-	// known are the words in it that can name nobody: OAuth's and Entra ID's codes, and what
+	// safePhrasePattern are the words in it that can name nobody: OAuth's and Entra ID's codes, and what
 	// this program says of an answer that grants nothing.
-	known = regexp.MustCompile(`\b(?:AADSTS[0-9]+|invalid_(?:client|scope|grant|request|target)|unauthorized_client|access_denied|unsupported_grant_type|` +
+	safePhrasePattern = regexp.MustCompile(`\b(?:AADSTS[0-9]+|invalid_(?:client|scope|grant|request|target)|unauthorized_client|access_denied|unsupported_grant_type|` +
 		`server_error|temporarily_unavailable|redirect not followed|body is not a JSON object|no access_token)\b`)
 )
 
-// gist returns a text without the words of providers, who may name their users.
-func gist(text string) string {
-	return answered.ReplaceAllStringFunc(text, func(whole string) string {
-		parts := answered.FindStringSubmatch(whole)
-		said := slices.Compact(known.FindAllString(parts[2]+parts[4], -1))
-		return strings.TrimSuffix(parts[1]+": "+strings.Join(said, ", "), ": ") + parts[3]
+// stripProviderText returns a text without the words of providers, who may name their users.
+func stripProviderText(text string) string {
+	return providerResponsePattern.ReplaceAllStringFunc(text, func(whole string) string {
+		parts := providerResponsePattern.FindStringSubmatch(whole)
+		phrases := slices.Compact(safePhrasePattern.FindAllString(parts[2]+parts[4], -1))
+		return strings.TrimSuffix(parts[1]+": "+strings.Join(phrases, ", "), ": ") + parts[3]
 	})
 }
 
-func encoded(value any) []byte {
+func indentedJSON(value any) []byte {
 	text, err := json.MarshalIndent(value, "", "  ")
 	if err != nil {
 		return []byte(err.Error())
@@ -294,23 +296,23 @@ func encoded(value any) []byte {
 }
 
 // writeBundle puts all that was found into one new file, or leaves none.
-func writeBundle(cmd *cobra.Command, name string, found []examined) error {
+func writeBundle(cmd *cobra.Command, name string, results []doctorResult) error {
 	var b bytes.Buffer
 	zipped := gzip.NewWriter(&b)
 	archive := tar.NewWriter(zipped)
-	err := addFile(archive, "versions.json", encoded(readBuildInfo()))
-	for i, e := range found {
+	err := addBundleFile(archive, "versions.json", indentedJSON(readBuildInfo()))
+	for i, e := range results {
 		var text bytes.Buffer
-		err = errors.Join(err, printDoctor(&text, []examined{e}, plainTicks))
-		e.files["doctor.json"], e.files["doctor.txt"] = encoded(e), text.Bytes()
+		err = errors.Join(err, printDoctor(&text, []doctorResult{e}, asciiMarks))
+		e.files["doctor.json"], e.files["doctor.txt"] = indentedJSON(e), text.Bytes()
 		for _, file := range slices.Sorted(maps.Keys(e.files)) {
-			err = errors.Join(err, addFile(archive, path.Join(fmt.Sprintf("instance-%d", i+1), file), e.files[file]))
+			err = errors.Join(err, addBundleFile(archive, path.Join(fmt.Sprintf("instance-%d", i+1), file), e.files[file]))
 		}
 	}
 	if err = errors.Join(err, archive.Close(), zipped.Close()); err != nil {
 		return fmt.Errorf("make the bundle: %w", err)
 	}
-	err = putFile(name, b.String(), secretMode, false)
+	err = writeFileDurably(name, b.String(), secretMode, false)
 	if failed, ok := errors.AsType[*fs.PathError](err); ok {
 		err = failed.Err // without the name, which is said already
 	}
@@ -324,8 +326,8 @@ func writeBundle(cmd *cobra.Command, name string, found []examined) error {
 	return nil
 }
 
-func addFile(archive *tar.Writer, name string, content []byte) error {
-	content = forStranger(content)
+func addBundleFile(archive *tar.Writer, name string, content []byte) error {
+	content = redactBundleFile(content)
 	header := &tar.Header{Name: "orthanc-oauth/" + name, Mode: int64(secretMode), Size: int64(len(content)), ModTime: time.Now()}
 	if err := archive.WriteHeader(header); err != nil {
 		return err

@@ -20,8 +20,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// unpacked returns the files of a bundle, less the folder that they are in.
-func unpacked(t *testing.T, name string) map[string]string {
+// readBundle returns the files of a bundle, less the folder that they are in.
+func readBundle(t *testing.T, name string) map[string]string {
 	t.Helper()
 	raw, err := os.ReadFile(name)
 	must(t, err)
@@ -40,20 +40,20 @@ func unpacked(t *testing.T, name string) map[string]string {
 	}
 }
 
-func TestDoctor_TellsOfASidecarAndPacksItForAStranger(t *testing.T) {
+func TestDoctor_ReportsOnASidecarAndWritesARedactedBundle(t *testing.T) {
 	t.Setenv("LC_ALL", "en_US.UTF-8")
 	p := startProcess(t, map[string]any{
 		"CacheBackend": "redis", "RedisUrl": "redis://canary-name:canary-redis@127.0.0.1:1/0", "AllowInsecure": true,
 	})
 	must(t, p.get(t.Context()))
 	token, bundle := filepath.Join(p.dir, "admin.token"), filepath.Join(t.TempDir(), "bundle.tar.gz")
-	got := command(t, "", "doctor", "--token-file", token, "--bundle", bundle, "http://"+p.admin)
+	got := runCommand(t, "", "doctor", "--token-file", token, "--bundle", bundle, "http://"+p.admin)
 	for _, want := range []string{"✓  token ", "✓  archive ", "✗  redis  cannot be used: unreachable", "do: is Redis running", "1 thing to fix."} {
 		if got.code != exitFailed || !strings.Contains(got.out, want) {
 			t.Errorf("code %d, want %q in\n%s%s", got.code, want, got.out, got.errOut)
 		}
 	}
-	files := unpacked(t, bundle)
+	files := readBundle(t, bundle)
 	for name, want := range map[string]string{
 		"versions.json": `"go"`, "instance-1/doctor.txt": "WRONG  redis", "instance-1/doctor.json": `"groups"`,
 		"instance-1/status.json": `"degraded"`, "instance-1/configuration.json": `"ClientSecretFile"`, "instance-1/metrics.txt": "orthanc_oauth_token_acquisitions_total",
@@ -65,13 +65,13 @@ func TestDoctor_TellsOfASidecarAndPacksItForAStranger(t *testing.T) {
 	if text := fmt.Sprint(files, got); strings.Contains(text, "canary") {
 		t.Errorf("a canary in\n%s", text)
 	}
-	if again := command(t, "", "doctor", "--token-file", token, "--bundle", bundle, "http://"+p.admin); !strings.Contains(again.errOut, "it already exists; name another file") {
+	if again := runCommand(t, "", "doctor", "--token-file", token, "--bundle", bundle, "http://"+p.admin); !strings.Contains(again.errOut, "it already exists; name another file") {
 		t.Errorf("%+v", again)
 	}
 }
 
 // What a server says could repeat anything, and so could a route of another version.
-func TestBundle_HidesWhatOnlyTheDoctorsPatientKnows(t *testing.T) {
+func TestBundle_RedactsSecretsAndNames(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		`proxyconnect http://canary:***@proxy:3128 failed`:       `proxyconnect http://[redacted]@proxy:3128 failed`,
@@ -82,29 +82,29 @@ func TestBundle_HidesWhatOnlyTheDoctorsPatientKnows(t *testing.T) {
 		`https://archive.example.com/a@b`:                        `https://archive.example.com/a@b`,
 		"token endpoint: status 400: canary\nnext":               "token endpoint: status 400\nnext",
 	} {
-		if got := string(forStranger([]byte(text))); got != want {
+		if got := string(redactBundleFile([]byte(text))); got != want {
 			t.Errorf("%s\nbecame %s", text, got)
 		}
 	}
 }
 
-// planned is a configuration of somebody who has installed nothing.
-func planned(n *newcomer, more string) string {
-	return n.file("orthanc.json", fmt.Sprintf(`{"HttpProxy": "http://canary-name:canary-word@127.0.0.1:1", "DicomWeb": {"OAuth": {%s "Servers": {"pacs":
+// writePlannedConfig is a configuration of somebody who has installed nothing.
+func writePlannedConfig(n *initEnv, more string) string {
+	return n.writeFile("orthanc.json", fmt.Sprintf(`{"HttpProxy": "http://canary-name:canary-word@127.0.0.1:1", "DicomWeb": {"OAuth": {%s "Servers": {"pacs":
 		{"Url": %q, "TokenEndpoint": %q, "ClientId": "orthanc", "HttpHeaders": {"X-Key": "canary-key"}, "ClientSecretFile": %q}}}}}`,
-		more, n.archive, n.token, n.file("secret", initSecret)))
+		more, n.archive, n.token, n.writeFile("secret", initSecret)))
 }
 
-func TestDoctor_ExaminesAConfigurationBeforeTheInstallation(t *testing.T) {
+func TestDoctor_ChecksAConfigurationBeforeInstallation(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
-	conf, bundle := planned(n, ""), filepath.Join(t.TempDir(), "bundle.tar.gz")
-	got := command(t, "", "doctor", "--pre", conf, "--json", "--bundle", bundle)
-	var answers []examined
-	if err := json.Unmarshal([]byte(got.out), &answers); err != nil || got.code != exitOK || len(answers) != 1 || !answers[0].Right {
+	n := newInitEnv(t)
+	conf, bundle := writePlannedConfig(n, ""), filepath.Join(t.TempDir(), "bundle.tar.gz")
+	got := runCommand(t, "", "doctor", "--pre", conf, "--json", "--bundle", bundle)
+	var results []doctorResult
+	if err := json.Unmarshal([]byte(got.out), &results); err != nil || got.code != exitOK || len(results) != 1 || !results[0].Right {
 		t.Errorf("code %d, %v\n%s%s", got.code, err, got.out, got.errOut)
 	}
-	text := fmt.Sprint(got, unpacked(t, bundle))
+	text := fmt.Sprint(got, readBundle(t, bundle))
 	for _, secret := range append(n.idp.Tokens(), initSecret, "canary") {
 		if strings.Contains(text, secret) {
 			t.Errorf("%s in\n%s", secret, text)
@@ -114,28 +114,28 @@ func TestDoctor_ExaminesAConfigurationBeforeTheInstallation(t *testing.T) {
 		`"CacheBackends": "gossip",`: `unknown key "CacheBackends", did you mean "CacheBackend"?`,
 		`"Enabled": false,`:          "the plugin would stay idle: DicomWeb.OAuth.Enabled is false",
 	} {
-		if got := command(t, "", "doctor", "--pre", planned(n, more)); got.code != exitFailed || !strings.Contains(got.out, want) {
+		if got := runCommand(t, "", "doctor", "--pre", writePlannedConfig(n, more)); got.code != exitFailed || !strings.Contains(got.out, want) {
 			t.Errorf("code %d, want %s in\n%s%s", got.code, want, got.out, got.errOut)
 		}
 	}
 }
 
-func TestDoctor_NamesWhoDoesNotAnswer(t *testing.T) {
+func TestDoctor_ReportsAnUnreachableInstance(t *testing.T) {
 	t.Setenv("LC_ALL", "C")
-	got := command(t, "", "doctor", "http://127.0.0.1:1")
+	got := runCommand(t, "", "doctor", "http://127.0.0.1:1")
 	if got.code != exitFailed || !strings.Contains(got.out, "WRONG") || strings.Contains(got.out, "✗") || !strings.Contains(got.out, "connection refused") {
 		t.Errorf("%+v", got)
 	}
-	if got := command(t, "", "doctor", "--pre", "x", "http://127.0.0.1:1"); got.code != exitFailed || !strings.Contains(got.errOut, "leave the URL out") {
+	if got := runCommand(t, "", "doctor", "--pre", "x", "http://127.0.0.1:1"); got.code != exitFailed || !strings.Contains(got.errOut, "leave the URL out") {
 		t.Errorf("%+v", got)
 	}
 }
 
-func TestDoctor_AFullDiskKeepsNoHalfOfABundle(t *testing.T) {
+func TestDoctor_LeavesNoPartialBundleOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	testenv.Namespace(t, "mount")
-	n, disk := newNewcomer(t), t.TempDir()
-	doctor := program(t, "doctor", "--pre", planned(n, ""), "--bundle", filepath.Join(disk, "bundle.tar.gz"))
+	n, disk := newInitEnv(t), t.TempDir()
+	doctor := programCommand(t, "doctor", "--pre", writePlannedConfig(n, ""), "--bundle", filepath.Join(disk, "bundle.tar.gz"))
 	const script = `disk=$1; shift; mount -t tmpfs -o size=4k full "$disk" && head -c 4096 /dev/zero >"$disk/other" && { "$@" >/dev/null; echo "code $?"; ls -A "$disk"; }`
 	cmd := exec.CommandContext(t.Context(), "unshare", append([]string{"--mount", "sh", "-c", script, "sh", disk}, doctor.Args...)...) //nolint:gosec // this test itself
 	cmd.Env, cmd.Dir, cmd.ExtraFiles = doctor.Env, doctor.Dir, doctor.ExtraFiles
@@ -146,7 +146,7 @@ func TestDoctor_AFullDiskKeepsNoHalfOfABundle(t *testing.T) {
 	}
 }
 
-func TestGist_LeavesOutWhatAProviderWrites(t *testing.T) {
+func TestStripProviderText_KeepsOnlyKnownCodes(t *testing.T) {
 	t.Parallel()
 	const name = "jane.doe@hospital.example"
 	for _, e := range []*provider.Error{
@@ -156,32 +156,32 @@ func TestGist_LeavesOutWhatAProviderWrites(t *testing.T) {
 		{Code: provider.CodeScope, Status: 403, Err: &provider.Error{Code: provider.CodeScope, Status: 403, Words: provider.Words{Challenge: name}}},
 	} {
 		text := fmt.Sprintf("server x: %v; do something", e)
-		got := gist(text)
+		got := stripProviderText(text)
 		if strings.Contains(got, "doe") || !strings.HasPrefix(got, fmt.Sprintf("server x: token endpoint: status %d", e.Status)) || !strings.HasSuffix(got, fmt.Sprintf(" (%s); do something", e.Code)) {
 			t.Errorf("%s\nbecomes\n%s", text, got)
 		}
-		if cut := gist(text[:60]); strings.Contains(cut, "doe") || strings.Contains(cut, "jane") {
+		if cut := stripProviderText(text[:60]); strings.Contains(cut, "doe") || strings.Contains(cut, "jane") {
 			t.Errorf("%s becomes %s", text[:60], cut)
 		}
 	}
 	const want = "token endpoint: status 400: invalid_client, AADSTS50034 (AUTH-001)"
-	if got := gist("token endpoint: status 400: invalid_client: AADSTS50034: no " + name + " (AUTH-001)"); got != want || gist(got) != want {
-		t.Errorf("%s, and then %s", got, gist(got))
+	if got := stripProviderText("token endpoint: status 400: invalid_client: AADSTS50034: no " + name + " (AUTH-001)"); got != want || stripProviderText(got) != want {
+		t.Errorf("%s, and then %s", got, stripProviderText(got))
 	}
-	if got := gist("token endpoint: status 200: (trace " + name + "): body is not a JSON object (TOK-005)"); got != "token endpoint: status 200: body is not a JSON object (TOK-005)" {
+	if got := stripProviderText("token endpoint: status 200: (trace " + name + "): body is not a JSON object (TOK-005)"); got != "token endpoint: status 200: body is not a JSON object (TOK-005)" {
 		t.Error(got)
 	}
 	for _, same := range []string{"token endpoint: dial tcp 192.0.2.1:443: connection refused (NET-002)", "token endpoint: status 503 (AUTH-003)", "any other text (of ours)"} {
-		if got := gist(same); got != same {
+		if got := stripProviderText(same); got != same {
 			t.Errorf("%s becomes %s", same, got)
 		}
 	}
 }
 
-func TestBundle_LeavesTheArchivesWordsOut(t *testing.T) {
+func TestBundle_OmitsTheArchivesErrorText(t *testing.T) {
 	t.Parallel()
-	listed := encoded(admin.Failures{Failures: []transfers.Failure{{Cause: "the archive's storage is full", Said: "no room for Erika Mustermann"}}})
-	if got := string(forStranger(listed)); strings.Contains(got, "Mustermann") || !strings.Contains(got, "storage is full") {
+	listed := indentedJSON(admin.Failures{Failures: []transfers.Failure{{Cause: "the archive's storage is full", Said: "no room for Erika Mustermann"}}})
+	if got := string(redactBundleFile(listed)); strings.Contains(got, "Mustermann") || !strings.Contains(got, "storage is full") {
 		t.Error(got)
 	}
 }

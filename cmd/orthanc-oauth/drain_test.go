@@ -15,19 +15,19 @@ import (
 	"time"
 )
 
-// upload is a transfer that ends when its rest is sent.
-type upload struct {
+// pendingUpload is a transfer that ends when its rest is sent.
+type pendingUpload struct {
 	rest *io.PipeWriter
 	end  chan error
 }
 
-// upload begins one, and returns when the archive has its beginning.
-func (p *process) upload(t *testing.T) upload {
+// beginUpload begins one, and returns when the archive has its beginning.
+func (p *sidecarProcess) beginUpload(t *testing.T) pendingUpload {
 	t.Helper()
 	before := p.arrived.Load()
 	body, rest := io.Pipe()
-	u := upload{rest: rest, end: make(chan error, 1)}
-	go func() { u.end <- p.call(t.Context(), http.MethodPost, body) }()
+	u := pendingUpload{rest: rest, end: make(chan error, 1)}
+	go func() { u.end <- p.requestStudies(t.Context(), http.MethodPost, body) }()
 	eventually(t, func() error {
 		if p.arrived.Load() == before {
 			return errors.New("the upload has not reached the archive")
@@ -38,13 +38,13 @@ func (p *process) upload(t *testing.T) upload {
 }
 
 // finish sends the rest, and returns what comes of it.
-func (u upload) finish() error {
+func (u pendingUpload) finish() error {
 	u.rest.Close()
 	return <-u.end
 }
 
 // terminate tells the process to stop, and returns once it takes no connections.
-func (p *process) terminate(t *testing.T) {
+func (p *sidecarProcess) terminate(t *testing.T) {
 	t.Helper()
 	must(t, p.cmd.Process.Signal(syscall.SIGTERM))
 	eventually(t, func() error {
@@ -61,10 +61,10 @@ func TestServe_FinishesItsTransfersBeforeItStops(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
 	p.client = &http.Client{Timeout: time.Minute, Transport: new(http.Transport)}
-	u := p.upload(t)
+	u := p.beginUpload(t)
 	must(t, p.get(t.Context())) // on a connection that is kept
 	p.terminate(t)
-	must(t, p.ask(t.Context(), "/dicomweb-oauth/live"))
+	must(t, p.getAdmin(t.Context(), "/dicomweb-oauth/live"))
 	p.idp.RevokeAll()
 	if err := p.get(t.Context()); err != nil {
 		t.Errorf("a kept connection, and a token that has to be renewed: %v", err)
@@ -80,29 +80,29 @@ func TestServe_FinishesItsTransfersBeforeItStops(t *testing.T) {
 
 func TestServe_CancelsTransfersBeforeItIsKilled(t *testing.T) {
 	t.Parallel()
-	for name, again := range map[string]bool{"its time is over": false, "a second signal": true} {
+	for name, secondSignal := range map[string]bool{"its time is over": false, "a second signal": true} {
 		t.Run(name, func(t *testing.T) {
 			section := map[string]any{"StopTimeoutSeconds": 4}
-			if again {
+			if secondSignal {
 				section = nil
 			}
 			p := startProcess(t, section)
-			u := p.upload(t)
+			u := p.beginUpload(t)
 			p.terminate(t)
-			if again {
+			if secondSignal {
 				must(t, p.cmd.Process.Signal(syscall.SIGTERM))
 			}
 			must(t, p.cmd.Wait())
 			if err := u.finish(); err == nil || !strings.Contains(err.Error(), "503") {
 				t.Errorf("the upload: %v, want 503", err)
 			}
-			must(t, p.saidOnce("transfers under way are cancelled")())
+			must(t, p.hasLogged("transfers under way are cancelled")())
 		})
 	}
 }
 
-// holding has systemd's socket passed to a process.
-func holding(t *testing.T, socket *os.File, address string) *process {
+// newSocketActivatedProcess has systemd's socket passed to a process.
+func newSocketActivatedProcess(t *testing.T, socket *os.File, address string) *sidecarProcess {
 	t.Helper()
 	p := newProcess(t, map[string]any{"Listen": address})
 	p.cmd.Args = append([]string{"sh", "-c", `LISTEN_PID=$$ exec "$0" "$@"`}, p.cmd.Args...)
@@ -121,7 +121,7 @@ func TestServe_LosesNoUploadInARestartBehindASocketUnit(t *testing.T) {
 	address := unit.Addr().String()
 	must(t, unit.Close()) // socket is another descriptor of it
 	defer socket.Close()
-	before, after := holding(t, socket, address), holding(t, socket, address)
+	before, after := newSocketActivatedProcess(t, socket, address), newSocketActivatedProcess(t, socket, address)
 	before.start()
 
 	var all sync.WaitGroup
@@ -130,11 +130,11 @@ func TestServe_LosesNoUploadInARestartBehindASocketUnit(t *testing.T) {
 			// Half of them keep their connections.
 			client := &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: n%2 == 0}}
 			defer client.CloseIdleConnections()
-			sender := &process{data: address, client: client}
+			sender := &sidecarProcess{data: address, client: client}
 			for after.arrived.Load() < 100 {
 				body, rest := io.Pipe()
 				time.AfterFunc(rand.N(time.Second), func() { rest.Close() })
-				if err := sender.call(t.Context(), http.MethodPost, body); err != nil {
+				if err := sender.requestStudies(t.Context(), http.MethodPost, body); err != nil {
 					t.Errorf("an upload is lost: %v", err)
 					return
 				}
@@ -163,9 +163,9 @@ func TestServe_RefusesASocketThatIsNotItsOwn(t *testing.T) {
 	socket, err := unit.(*net.TCPListener).File()
 	must(t, err)
 	defer socket.Close()
-	p := holding(t, socket, "127.0.0.1:0")
+	p := newSocketActivatedProcess(t, socket, "127.0.0.1:0")
 	if err := p.cmd.Run(); err == nil {
 		t.Error("it runs")
 	}
-	must(t, p.saidOnce("systemd holds "+unit.Addr().String())())
+	must(t, p.hasLogged("systemd holds "+unit.Addr().String())())
 }

@@ -14,8 +14,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// nobody is a user who owns nothing here.
-const nobody = 65534
+// nobodyUID is a user who owns nothing here.
+const nobodyUID = 65534
 
 // TestServe_LeavesNoCoreDump: its memory holds tokens and secrets. As a user of
 // its own it cannot be looked into by that user's other processes either, and
@@ -24,7 +24,7 @@ func TestServe_LeavesNoCoreDump(t *testing.T) {
 	t.Parallel()
 	testenv.Root(t, "to be another user")
 	p := newProcess(t, nil)
-	p.runAs(t, nobody)
+	p.runAs(t, nobodyUID)
 	p.start()
 	limits, err := os.ReadFile(fmt.Sprintf("/proc/%d/limits", p.cmd.Process.Pid))
 	must(t, err)
@@ -57,7 +57,7 @@ func TestServe_LeavesNoCoreDump(t *testing.T) {
 }
 
 // runAs lets the process be another user's.
-func (p *process) runAs(t *testing.T, uid int) {
+func (p *sidecarProcess) runAs(t *testing.T, uid int) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "orthanc-oauth-") //nolint:usetesting // of which others cannot reach what is inside
 	must(t, err)

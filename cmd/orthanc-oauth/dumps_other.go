@@ -2,4 +2,4 @@
 
 package main
 
-func forbidDumps() error { return nil }
+func disableCoreDumps() error { return nil }

@@ -12,18 +12,18 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// syscalls finds what was done. Where another thread has something to show before a call
+// syscallPattern finds what was done. Where another thread has something to show before a call
 // returns, strace writes the call as unfinished, and its end on a line of its own.
-var syscalls = regexp.MustCompile(`(?m)(?:^|\] )(fsync|fdatasync|renameat|rename|renameat2)\((.*?)(?:\) += 0| <unfinished \.\.\.>)$`)
+var syscallPattern = regexp.MustCompile(`(?m)(?:^|\] )(fsync|fdatasync|renameat|rename|renameat2)\((.*?)(?:\) += 0| <unfinished \.\.\.>)$`)
 
-// traced runs a command line and returns what it asked of the file system: sync
+// traceFileSyscalls runs a command line and returns what it asked of the file system: sync
 // of a file, sync of its folder, rename.
-func traced(t *testing.T, folder string, args ...string) (steps []string) {
+func traceFileSyscalls(t *testing.T, folder string, args ...string) (steps []string) {
 	t.Helper()
 	testenv.Command(t, "strace")
 	strace, err := exec.LookPath("strace")
 	must(t, err)
-	cmd := program(t, args...)
+	cmd := programCommand(t, args...)
 	out := filepath.Join(t.TempDir(), "trace")
 	cmd.Args = append([]string{strace, "-f", "-qq", "-y", "-e", "trace=fsync,fdatasync,rename,renameat,renameat2", "-o", out, cmd.Path}, args...)
 	cmd.Path = strace
@@ -32,7 +32,7 @@ func traced(t *testing.T, folder string, args ...string) (steps []string) {
 	}
 	trace, err := os.ReadFile(out)
 	must(t, err)
-	for _, call := range syscalls.FindAllStringSubmatch(regexp.MustCompile(`(?m)^[0-9]+ +`).ReplaceAllString(string(trace), ""), -1) {
+	for _, call := range syscallPattern.FindAllStringSubmatch(regexp.MustCompile(`(?m)^[0-9]+ +`).ReplaceAllString(string(trace), ""), -1) {
 		switch {
 		case strings.HasPrefix(call[1], "rename"):
 			steps = append(steps, "rename")
@@ -45,16 +45,16 @@ func traced(t *testing.T, folder string, args ...string) (steps []string) {
 	return steps
 }
 
-// TestKeyring_IsOnTheDiskBeforeItTakesTheOldOnesPlace: a machine that loses power
+// TestKeyring_SyncsTheNewFileBeforeRenamingIt: a machine that loses power
 // in between has the old file or the new one, and not an empty one.
-func TestKeyring_IsOnTheDiskBeforeItTakesTheOldOnesPlace(t *testing.T) {
+func TestKeyring_SyncsTheNewFileBeforeRenamingIt(t *testing.T) {
 	t.Parallel()
 	ring, fresh := keyFile(t), keyFile(t)
-	if got := traced(t, filepath.Dir(ring), "keyring", "add", ring, fresh); !slices.Equal(got, []string{"sync file", "rename", "sync folder"}) {
+	if got := traceFileSyscalls(t, filepath.Dir(ring), "keyring", "add", ring, fresh); !slices.Equal(got, []string{"sync file", "rename", "sync folder"}) {
 		t.Errorf("steps %v", got)
 	}
 	dir := t.TempDir()
-	if got := traced(t, dir, "keygen", "--output", filepath.Join(dir, "key")); !slices.Equal(got, []string{"sync file", "sync folder"}) {
+	if got := traceFileSyscalls(t, dir, "keygen", "--output", filepath.Join(dir, "key")); !slices.Equal(got, []string{"sync file", "sync folder"}) {
 		t.Errorf("steps of keygen %v", got)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 func newFailuresCommand() *cobra.Command {
 	var server string
-	cmd := view(&cobra.Command{
+	cmd := newReportCommand(&cobra.Command{
 		Use:   "failures [URL...]",
 		Short: "Show why sends, queries and retrieves failed",
 		Long: `Failures lists the last transfers that failed, with the cause and what to do. Orthanc
@@ -32,29 +32,29 @@ job, if it is known: see its route /jobs/JOB.`,
 		Example: `  orthanc-oauth failures
   orthanc-oauth failures --server archive --user admin --password-file pw http://orthanc-1:8042
   orthanc-oauth failures --token-file admin.token http://127.0.0.1:8044 --json`,
-	}, defaultTimeout, "0 if every instance answers, even if transfers have failed, else 1.", func(c *instanceClient, ctx context.Context, instance string) (f failed) {
-		f.asked = c.get(ctx, instance, "failures?server="+url.QueryEscape(server), &f.Failures)
+	}, defaultTimeout, "0 if every instance answers, even if transfers have failed, else 1.", func(c *instanceClient, ctx context.Context, instance string) (f failuresResult) {
+		f.resultHeader = c.get(ctx, instance, "failures?server="+url.QueryEscape(server), &f.Failures)
 		return f
 	}, printFailures)
 	cmd.Flags().StringVar(&server, "server", "", "show only failures of this server")
 	return cmd
 }
 
-// failed is what one instance answered.
-type failed struct {
-	asked
+// failuresResult is what one instance answered.
+type failuresResult struct {
+	resultHeader
 	admin.Failures
 }
 
-func printFailures(w io.Writer, instances []failed) error {
+func printFailures(w io.Writer, instances []failuresResult) error {
 	t := newTable(w, "INSTANCE", "TIME", "SERVER", "WHAT", "FAILED", "SENT", "REQUEST", "JOB", "WHY")
-	var todo advice
+	var todo adviceList
 	for _, i := range instances {
-		if t.hears(i.asked) && len(i.Failures.Failures) == 0 {
-			t.row(i.URL, "none", "", "", "", "", "", "", "no failures since the start")
+		if t.checkResponded(i.resultHeader) && len(i.Failures.Failures) == 0 {
+			t.addRow(i.URL, "none", "", "", "", "", "", "", "no failures since the start")
 		}
 		for _, f := range i.Failures.Failures {
-			t.row(i.URL, f.Time.Local().Format(time.DateTime), f.Server, f.Operation, f.Half, progress(f), f.Request, f.Job,
+			t.addRow(i.URL, f.Time.Local().Format(time.DateTime), f.Server, f.Operation, f.Half, uploadProgress(f), f.Request, f.Job,
 				strings.TrimSuffix(f.Cause+". It says: "+f.Said, ". It says: "))
 			todo.add(f.Cause, f.Do)
 		}
@@ -62,8 +62,8 @@ func printFailures(w io.Writer, instances []failed) error {
 	return t.print(todo)
 }
 
-// progress says how far an upload got.
-func progress(f transfers.Failure) string {
+// uploadProgress says how far an upload got.
+func uploadProgress(f transfers.Failure) string {
 	switch {
 	case f.Operation != "STOW":
 		return ""

@@ -17,11 +17,11 @@ const (
 	publicMode   fs.FileMode = 0o644
 )
 
-// putFile writes a file, or leaves nothing of it behind. Replace puts it in the place of one
+// writeFileDurably writes a file, or leaves nothing of it behind. Replace puts it in the place of one
 // that is there, whose owner and group it takes; without it such a file is an error. Nobody
 // ever reads half of what replaces another, and it is on the disk before it has its name: a
 // machine that loses power would have neither the old content nor the new one.
-func putFile(name, content string, mode fs.FileMode, replace bool) error {
+func writeFileDurably(name, content string, mode fs.FileMode, replace bool) error {
 	var f *os.File
 	var err error
 	if replace {
@@ -33,11 +33,11 @@ func putFile(name, content string, mode fs.FileMode, replace bool) error {
 		return err
 	}
 	_, err = f.WriteString(content)
-	give := f.Chmod(mode)
-	if old, missing := os.Stat(name); missing == nil && replace {
-		give = likeOld(f, old, mode)
+	modeErr := f.Chmod(mode)
+	if old, statErr := os.Stat(name); statErr == nil && replace {
+		modeErr = inheritOwnerAndMode(f, old, mode)
 	}
-	err = errors.Join(err, give, f.Sync(), f.Close())
+	err = errors.Join(err, modeErr, f.Sync(), f.Close())
 	if err == nil && replace {
 		err = os.Rename(f.Name(), name)
 	}
@@ -61,16 +61,16 @@ func syncFolder(file string) error {
 	return nil
 }
 
-// likeOld gives a file the owner of the one it will replace, and no more readers than that has.
-func likeOld(f *os.File, old os.FileInfo, mode fs.FileMode) error {
+// inheritOwnerAndMode gives a file the owner of the one it will replace, and no more readers than that has.
+func inheritOwnerAndMode(f *os.File, old os.FileInfo, mode fs.FileMode) error {
 	if owner, ok := old.Sys().(*syscall.Stat_t); ok {
 		if err := f.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
 			return err
 		}
 	}
-	most := publicMode
+	maxMode := publicMode
 	if mode == secretMode {
-		most = settingsMode
+		maxMode = settingsMode
 	}
-	return f.Chmod(old.Mode().Perm()&most | secretMode)
+	return f.Chmod(old.Mode().Perm()&maxMode | secretMode)
 }

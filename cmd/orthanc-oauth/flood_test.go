@@ -16,13 +16,13 @@ func TestServe_FloodCostsLittleAndTheDataPathIsServed(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, path string
-		addr       func(*process) string
+		addr       func(*sidecarProcess) string
 	}{
-		{"data path", "/pacs/studies", func(p *process) string { return p.data }},
-		{"admin routes", "/dicomweb-oauth/cache/clear", func(p *process) string { return p.admin }},
+		{"data path", "/pacs/studies", func(p *sidecarProcess) string { return p.data }},
+		{"admin routes", "/dicomweb-oauth/cache/clear", func(p *sidecarProcess) string { return p.admin }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			needsRoot(t)
+			requireRoot(t)
 			p := startProcess(t, nil)
 			must(t, p.get(t.Context()))
 			r, err := flood.Attack{
@@ -34,13 +34,13 @@ func TestServe_FloodCostsLittleAndTheDataPathIsServed(t *testing.T) {
 			if err := r.Check(); err != nil {
 				t.Error(err)
 			}
-			must(t, p.ask(t.Context(), "/dicomweb-oauth/status"))
+			must(t, p.getAdmin(t.Context(), "/dicomweb-oauth/status"))
 		})
 	}
 }
 
-// needsRoot: to others the kernel does not tell what a sidecar uses.
-func needsRoot(t *testing.T) {
+// requireRoot: to others the kernel does not tell what a sidecar uses.
+func requireRoot(t *testing.T) {
 	t.Helper()
 	testenv.Root(t, "to look into a process that forbids it")
 }
@@ -52,7 +52,7 @@ func TestServe_AdminCannotStarveTheDataPath(t *testing.T) {
 	t.Parallel()
 	for who, header := range map[string]string{"anybody": "", "operator": "Authorization: Bearer " + adminToken + "\r\n"} {
 		t.Run(who, func(t *testing.T) {
-			needsRoot(t)
+			requireRoot(t)
 			p := newProcess(t, nil)
 			p.cmd.Args = append([]string{"sh", "-c", `ulimit -n 256; exec "$0" "$@"`, p.cmd.Path}, p.cmd.Args[1:]...)
 			p.cmd.Path = "/bin/sh"

@@ -16,99 +16,99 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// pollConfiguration is how often the configuration is looked at. Two looks find a change,
+// configPollInterval is how often the configuration is looked at. Two looks find a change,
 // so that it is in use within 5 s, as changed secrets are.
-const pollConfiguration = 2 * time.Second
+const configPollInterval = 2 * time.Second
 
 // configFile is the file, or the folder of files, that a sidecar runs from.
 type configFile struct {
-	path    string
-	hangups <-chan os.Signal // each says that it has changed
-	level   *slog.LevelVar   // of the log, which goes by what the file says
-	tried   atomic.Value     // digest of what was read last, whatever came of it
+	path       string
+	hangups    <-chan os.Signal // each says that it has changed
+	level      *slog.LevelVar   // of the log, which goes by what the file says
+	lastDigest atomic.Value     // digest of what was read last, whatever came of it
 }
 
-func (f *configFile) parse(now []config.File, err error, files *safefile.Steady) (*config.Config, error) {
-	f.tried.Store(digest(now, err))
+func (f *configFile) parse(contents []config.File, err error, files *safefile.Steady) (*config.Config, error) {
+	f.lastDigest.Store(configDigest(contents, err))
 	if err != nil {
 		return nil, fmt.Errorf("read configuration: %w", err)
 	}
-	return config.ParseFiles(now, config.Options{Sidecar: true, Expand: true, From: []string{f.path}, Files: files})
+	return config.ParseFiles(contents, config.Options{Sidecar: true, Expand: true, From: []string{f.path}, Files: files})
 }
 
-// open reads the file for the first time.
-func (f *configFile) open() (*config.Config, error) {
-	now, err := config.Read(f.path)
-	conf, err := f.parse(now, err, nil)
+// load reads the file for the first time.
+func (f *configFile) load() (*config.Config, error) {
+	contents, err := config.Read(f.path)
+	conf, err := f.parse(contents, err, nil)
 	if err == nil {
-		f.take(conf)
+		f.applyLogLevel(conf)
 	}
 	return conf, err
 }
 
-// again reads it for a sidecar that runs.
-func (f *configFile) again(files *safefile.Steady) (*config.Config, error) {
-	now, err := config.ReadAgain(f.path)
-	return f.parse(now, err, files)
+// reload reads it for a sidecar that runs.
+func (f *configFile) reload(files *safefile.Steady) (*config.Config, error) {
+	contents, err := config.ReadAgain(f.path)
+	return f.parse(contents, err, files)
 }
 
-func (f *configFile) take(conf *config.Config) { f.level.Set(conf.LogLevel) }
+func (f *configFile) applyLogLevel(conf *config.Config) { f.level.Set(conf.LogLevel) }
 
-// digest is that of what the file holds, or of why it cannot be read.
-func digest(now []config.File, err error) [sha256.Size]byte {
-	return sha256.Sum256(fmt.Appendf(nil, "%s%v", now, err))
+// configDigest is that of what the file holds, or of why it cannot be read.
+func configDigest(contents []config.File, err error) [sha256.Size]byte {
+	return sha256.Sum256(fmt.Appendf(nil, "%s%v", contents, err))
 }
 
-// follow takes a changed configuration into use until ctx ends: at each hangup, and when
+// watchConfig takes a changed configuration into use until ctx ends: at each hangup, and when
 // two looks in a row have found the same change. One look may meet a file that is still
 // being written. What comes of it is the node's to tell.
-func (s *sidecar) follow(ctx context.Context) {
-	looks := time.NewTicker(pollConfiguration)
-	defer looks.Stop()
+func (s *sidecar) watchConfig(ctx context.Context) {
+	ticker := time.NewTicker(configPollInterval)
+	defer ticker.Stop()
 	if info, err := os.Stat(s.file.path); err == nil && !info.IsDir() && !info.Mode().IsRegular() {
-		looks.Stop() // a pipe, say: there is nothing to look at
+		ticker.Stop() // a pipe, say: there is nothing to look at
 	}
-	var before [sha256.Size]byte
+	var previous [sha256.Size]byte
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.file.hangups:
 			_, _ = s.node.Reload(ctx)
-		case <-looks.C:
-			now := digest(config.ReadAgain(s.file.path))
-			if s.file.tried.Load() != now && now == before {
+		case <-ticker.C:
+			current := configDigest(config.ReadAgain(s.file.path))
+			if s.file.lastDigest.Load() != current && current == previous {
 				_, _ = s.node.Reload(ctx)
 			}
-			before = now
+			previous = current
 		}
 	}
 }
 
-// certificate is that of ListenTLS, as its files last held one.
-type certificate struct {
+// listenerCertificate is that of ListenTLS, as its files last held one.
+type listenerCertificate struct {
 	conf  config.TLSFiles
 	files *safefile.Steady
 	pair  atomic.Pointer[tls.Certificate]
 }
 
 // loadCertificate returns nil where none is configured.
-func loadCertificate(conf config.TLSFiles, files *safefile.Steady) (*certificate, error) {
+func loadCertificate(conf config.TLSFiles, files *safefile.Steady) (*listenerCertificate, error) {
 	if !conf.IsSet() {
 		return nil, nil //nolint:nilnil // a listener without TLS
 	}
-	c := &certificate{conf: conf, files: files}
+	c := &listenerCertificate{conf: conf, files: files}
 	return c, c.load()
 }
 
-// maxPEM bounds both files; a chain of ten certificates has 20 KiB.
-const maxPEM = 4 << 20
+// maxPEMBytes bounds both files; a chain of ten certificates has 20 KiB.
+const maxPEMBytes = 4 << 20
 
 // load reads the files. Half of a renewal is an error, and changes nothing.
-func (c *certificate) load() error {
-	cert, noCert := c.files.Read(c.conf.CertFile, maxPEM)
-	key, noKey := c.files.Read(c.conf.KeyFile, maxPEM)
-	if err := cmp.Or(noCert, noKey); err != nil {
+func (c *listenerCertificate) load() error {
+	cert, certErr := c.files.Read(c.conf.CertFile, maxPEMBytes)
+	key, keyErr := c.files.Read(c.conf.KeyFile, maxPEMBytes)
+	if err := cmp.Or(certErr, keyErr); err != nil {
 		return fmt.Errorf("ListenTLS: %w", err)
 	}
 	pair, err := tls.X509KeyPair(cert, key)
@@ -120,9 +120,9 @@ func (c *certificate) load() error {
 	return nil
 }
 
-// server is the configuration of a listener. A connection gets the certificate
+// tlsConfig is the configuration of a listener. A connection gets the certificate
 // that is in use when it is made.
-func (c *certificate) server() *tls.Config {
+func (c *listenerCertificate) tlsConfig() *tls.Config {
 	if c == nil {
 		return nil
 	}
@@ -135,7 +135,7 @@ func (c *certificate) server() *tls.Config {
 	}
 }
 
-// names reports whether a name is one of the certificate's.
-func (c *certificate) names(name string) bool {
+// coversHost reports whether a name is one of the certificate's.
+func (c *listenerCertificate) coversHost(name string) bool {
 	return c != nil && c.pair.Load().Leaf.VerifyHostname(name) == nil
 }

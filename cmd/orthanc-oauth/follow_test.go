@@ -13,7 +13,7 @@ import (
 )
 
 // sectionWith returns the process's configuration, and a server in it under another name.
-func (p *process) sectionWith(another string) map[string]any {
+func (p *sidecarProcess) sectionWith(another string) map[string]any {
 	p.t.Helper()
 	text, err := os.ReadFile(filepath.Join(p.dir, "sidecar.json"))
 	must(p.t, err)
@@ -24,14 +24,14 @@ func (p *process) sectionWith(another string) map[string]any {
 	return section
 }
 
-func (p *process) save(section map[string]any) {
+func (p *sidecarProcess) saveConfig(section map[string]any) {
 	p.t.Helper()
 	text, err := json.Marshal(section)
 	must(p.t, err)
-	p.write("sidecar.json", string(text))
+	p.writeFile("sidecar.json", string(text))
 }
 
-func (p *process) query(ctx context.Context, server string) error {
+func (p *sidecarProcess) query(ctx context.Context, server string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.data+"/"+server+"/studies", nil)
 	if err != nil {
 		return err
@@ -40,22 +40,22 @@ func (p *process) query(ctx context.Context, server string) error {
 	return p.do(req)
 }
 
-func TestServe_TakesAChangedFileIntoUse(t *testing.T) {
+func TestServe_AppliesAChangedConfigurationFile(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
-	p.save(p.sectionWith("second"))
+	p.saveConfig(p.sectionWith("second"))
 	must(t, p.cmd.Process.Signal(syscall.SIGHUP))
 	eventually(t, func() error { return p.query(t.Context(), "second") })
 
 	// Without a signal, and with a file that is being written meanwhile.
 	section := p.sectionWith("third")
-	p.write("sidecar.json", `{"Listen": "127.0.0.1:0", "Serv`)
-	p.save(section)
+	p.writeFile("sidecar.json", `{"Listen": "127.0.0.1:0", "Serv`)
+	p.saveConfig(section)
 	eventually(t, func() error { return p.query(t.Context(), "third") })
 
 	section["Proxy"] = map[string]any{"ReplayBytes": 1 << 20}
 	delete(section["Servers"].(map[string]any), "third")
-	p.save(section)
+	p.saveConfig(section)
 	must(t, p.cmd.Process.Signal(syscall.SIGHUP))
 	eventually(t, func() error {
 		if !strings.Contains(p.logs.String(), "needs a restart: Proxy.ReplayBytes") {
@@ -66,25 +66,25 @@ func TestServe_TakesAChangedFileIntoUse(t *testing.T) {
 	must(t, p.query(t.Context(), "third"))
 }
 
-func TestReload_TellsWhatCameOfIt(t *testing.T) {
+func TestReload_PrintsTheOutcome(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
-	reload := func() result {
-		return command(t, "", "reload", "--token-file", filepath.Join(p.dir, "admin.token"), "http://"+p.admin)
+	reload := func() commandResult {
+		return runCommand(t, "", "reload", "--token-file", filepath.Join(p.dir, "admin.token"), "http://"+p.admin)
 	}
-	p.save(p.sectionWith("second"))
+	p.saveConfig(p.sectionWith("second"))
 	if got := reload(); got.code != exitOK || !strings.Contains(got.out, "done") || !strings.Contains(got.out, "added: second") {
 		t.Errorf("%+v", got)
 	}
 	must(t, p.query(t.Context(), "second"))
 	section := p.sectionWith("")
 	section["LogLevel"], section["Listen"] = "debug", "127.0.0.1:1"
-	p.save(section)
+	p.saveConfig(section)
 	if got := reload(); got.code != exitFailed || !strings.Contains(got.out, "Servers") || !strings.Contains(got.out, "do: correct") {
 		t.Errorf("a server without a name: %+v", got)
 	}
 	delete(section["Servers"].(map[string]any), "")
-	p.save(section)
+	p.saveConfig(section)
 	if got := reload(); got.code != exitFailed || !strings.Contains(got.out, "needs a restart: Listen") || !strings.Contains(got.out, "do: restart") {
 		t.Errorf("%+v", got)
 	}

@@ -17,59 +17,59 @@ import (
 // names, and what it promises is looked for.
 func TestIncidents_CommandsWork(t *testing.T) {
 	t.Parallel()
-	page := blocksOf(t, "incidents.md")
-	fleet := startSiblings(t, 3)
+	page := shellBlocksByHeading(t, "incidents.md")
+	fleet := startSidecarFleet(t, 3)
 	status := page["Incidents"][0]
-	fleet.says(t, status, "gossip   3  ")
+	fleet.waitForOutput(t, status, "gossip   3  ")
 	for _, p := range fleet {
 		must(t, p.get(t.Context()))
 	}
 
 	token := page["A token has leaked"]
-	before := fleet[0].granted()
-	if out := fleet.does(t, fleet[0], "", token[0]); strings.Count(out, "done    valid for") != len(fleet) {
+	before := fleet[0].grantedTokens()
+	if out := fleet.mustRunBlock(t, fleet[0], "", token[0]); strings.Count(out, "done    valid for") != len(fleet) {
 		t.Errorf("invalidate says\n%s", out)
 	}
-	if n := fleet[0].granted() - before; n != 1 {
+	if n := fleet[0].grantedTokens() - before; n != 1 {
 		t.Errorf("a leaked token costs %d token requests", n)
 	}
-	fleet.says(t, token[1], "gossip   3  ")
+	fleet.waitForOutput(t, token[1], "gossip   3  ")
 
 	renewClientSecret(t, fleet, page["A client secret has leaked"])
 	renewGossipSecret(t, fleet, page["The gossip secret has leaked"])
 
 	fleet[0].idp.Behave()
 	quota := page["The provider's quota is gone"]
-	fleet.says(t, quota[0], "THIS MONTH", "gossip   3  ")
-	fleet.does(t, fleet[0], "", quota[1])
+	fleet.waitForOutput(t, quota[0], "THIS MONTH", "gossip   3  ")
+	fleet.mustRunBlock(t, fleet[0], "", quota[1])
 
 	key, err := os.ReadFile(filepath.Join(fleet[2].dir, "gossip.key"))
 	must(t, err)
 	apart := page["The fleet has fallen apart"]
-	fleet[2].write("gossip.key", command(t, "", "keygen").out)
-	fleet.says(t, apart[0], "has another secret key")
-	fleet[2].write("gossip.key", string(key))
-	fleet.says(t, apart[1], "gossip   3  ")
+	fleet[2].writeFile("gossip.key", runCommand(t, "", "keygen").out)
+	fleet.waitForOutput(t, apart[0], "has another secret key")
+	fleet[2].writeFile("gossip.key", string(key))
+	fleet.waitForOutput(t, apart[1], "gossip   3  ")
 
 	must(t, fleet[2].cmd.Process.Kill())
-	fleet.says(t, page["A machine was broken into"][0], "no answer", "gossip   2  ")
+	fleet.waitForOutput(t, page["A machine was broken into"][0], "no answer", "gossip   2  ")
 }
 
-func renewClientSecret(t *testing.T, fleet siblings, blocks []string) {
+func renewClientSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 	t.Helper()
 	const old, next = "canary-client-word-of-length", "canary-second-word-of-length"
 	fleet[0].idp.SetSecrets("radiology", old, next)
-	before := fleet[0].granted() // the first instance that has the new secret may ask before it is told to
+	before := fleet[0].grantedTokens() // the first instance that has the new secret may ask before it is told to
 	for _, p := range fleet {
-		fleet.does(t, p, next+"\n", blocks[0])
+		fleet.mustRunBlock(t, p, next+"\n", blocks[0])
 	}
-	fleet.logged(t, `secret="credentials of pacs"`, 1)
-	fleet.does(t, fleet[0], "", blocks[1])
-	if n := fleet[0].granted() - before; n != 1 {
+	fleet.waitForLog(t, `secret="credentials of pacs"`, 1)
+	fleet.mustRunBlock(t, fleet[0], "", blocks[1])
+	if n := fleet[0].grantedTokens() - before; n != 1 {
 		t.Errorf("a new client secret costs %d token requests", n)
 	}
 	fleet[0].idp.SetSecrets("radiology", next)
-	fleet.does(t, fleet[0], "", blocks[2])
+	fleet.mustRunBlock(t, fleet[0], "", blocks[2])
 	if n := fleet[0].idp.Counts().ByAnswer["invalid_client"]; n != 0 {
 		t.Errorf("the provider refused %d requests", n)
 	}
@@ -77,22 +77,22 @@ func renewClientSecret(t *testing.T, fleet siblings, blocks []string) {
 
 // renewGossipSecret takes the three steps of docs/operations/README.md, each on all
 // instances before the next one.
-func renewGossipSecret(t *testing.T, fleet siblings, blocks []string) {
+func renewGossipSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 	t.Helper()
-	fleet.does(t, fleet[0], "", blocks[0])
+	fleet.mustRunBlock(t, fleet[0], "", blocks[0])
 	fresh := filepath.Join(fleet[0].dir, "new.key")
-	next := prints(t, command(t, "", "keyring", "show", fresh, "--json"))[0]
-	old := prints(t, command(t, "", "keyring", "show", filepath.Join(fleet[0].dir, "gossip.key"), "--json"))[0]
-	steps := blocksOf(t, "README.md")["Replace the gossip secret"][0]
+	next := parseFingerprints(t, runCommand(t, "", "keyring", "show", fresh, "--json"))[0]
+	old := parseFingerprints(t, runCommand(t, "", "keyring", "show", filepath.Join(fleet[0].dir, "gossip.key"), "--json"))[0]
+	steps := shellBlocksByHeading(t, "README.md")["Replace the gossip secret"][0]
 	names := strings.NewReplacer("new.key", fresh, "cc8aa8dc", next, "55b8fbdd", old)
 	for i, step := range regexp.MustCompile(`(?m)^orthanc-oauth keyring .*$`).FindAllString(steps, -1) {
 		for _, p := range fleet {
-			fleet.does(t, p, "", names.Replace(step))
+			fleet.mustRunBlock(t, p, "", names.Replace(step))
 		}
-		fleet.logged(t, "secret ring changed", i+1)
+		fleet.waitForLog(t, "secret ring changed", i+1)
 		must(t, fleet[0].get(t.Context()))
 	}
-	fleet.says(t, blocks[1], next+"  in use\nINSTANCE", "gossip   3  ")
+	fleet.waitForOutput(t, blocks[1], next+"  in use\nINSTANCE", "gossip   3  ")
 }
 
 // TestRecovery_CommandsWork keeps what docs/operations/README.md says, and has a new
@@ -100,20 +100,20 @@ func renewGossipSecret(t *testing.T, fleet siblings, blocks []string) {
 func TestRecovery_CommandsWork(t *testing.T) {
 	t.Parallel()
 	testenv.Command(t, "tar")
-	page := blocksOf(t, "README.md")
-	fleet := startSiblings(t, 1)
+	page := shellBlocksByHeading(t, "README.md")
+	fleet := startSidecarFleet(t, 1)
 	section := fleet[0].section()
 	section.Gossip["BindAddr"] = "127.0.0.2"
 	text, err := json.Marshal(map[string]any{"DicomWebOAuth": map[string]any{"CacheBackend": "gossip", "Gossip": section.Gossip, "Servers": section.Servers}})
 	must(t, err)
-	fleet[0].write("dicomweb-oauth.json", string(text))
-	fleet.does(t, fleet[0], "", page["Backup"][0])
+	fleet[0].writeFile("dicomweb-oauth.json", string(text))
+	fleet.mustRunBlock(t, fleet[0], "", page["Backup"][0])
 
-	fresh := &process{dir: t.TempDir()}
-	if out := fleet.does(t, fresh, "", page["Restore one instance"][0]); !strings.Contains(out, "Nothing is wrong.") {
+	fresh := &sidecarProcess{dir: t.TempDir()}
+	if out := fleet.mustRunBlock(t, fresh, "", page["Restore one instance"][0]); !strings.Contains(out, "Nothing is wrong.") {
 		t.Errorf("the new instance:\n%s", out)
 	}
-	fleet.does(t, fresh, "", page["If the gossip secret is lost"][0])
+	fleet.mustRunBlock(t, fresh, "", page["If the gossip secret is lost"][0])
 	if info, err := os.Stat(filepath.Join(fresh.dir, "gossip.key")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the new secret: %v, %v", info, err)
 	}
@@ -122,21 +122,21 @@ func TestRecovery_CommandsWork(t *testing.T) {
 // TestGuide_CommandsWork is about docs/operations/distributed-caching.md.
 func TestGuide_CommandsWork(t *testing.T) {
 	t.Parallel()
-	page := blocksOf(t, "distributed-caching.md")
-	fleet := startSiblings(t, 2)
-	fresh := &process{dir: t.TempDir()}
-	fleet.does(t, fresh, "", page["Gossip"][0])
+	page := shellBlocksByHeading(t, "distributed-caching.md")
+	fleet := startSidecarFleet(t, 2)
+	fresh := &sidecarProcess{dir: t.TempDir()}
+	fleet.mustRunBlock(t, fresh, "", page["Gossip"][0])
 	must(t, os.WriteFile(filepath.Join(fresh.dir, "orthanc.json"), []byte(goodFile), 0o600))
-	fleet.says(t, "orthanc-oauth status", "gossip   2  ")
+	fleet.waitForOutput(t, "orthanc-oauth status", "gossip   2  ")
 	// An instance joins before it has derived its keys. Until the other one has heard of them, the
 	// doctor there reports different settings.
 	eventually(t, func() error {
-		if out, _ := fleet.run(t, fresh.dir, "", "orthanc-oauth doctor"); strings.Count(out, "Nothing is wrong.") != len(fleet) {
+		if out, _ := fleet.runBlock(t, fresh.dir, "", "orthanc-oauth doctor"); strings.Count(out, "Nothing is wrong.") != len(fleet) {
 			return fmt.Errorf("the fleet has not settled:\n%s", out)
 		}
 		return nil
 	})
 	for _, heading := range []string{"Check it", "Troubleshooting"} {
-		fleet.does(t, fresh, "", page[heading][0])
+		fleet.mustRunBlock(t, fresh, "", page[heading][0])
 	}
 }

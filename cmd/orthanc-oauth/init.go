@@ -16,8 +16,8 @@ import (
 
 // initOptions are the flags that are not answers about a provider.
 type initOptions struct {
-	output, server, with string
-	force, dryRun, json  bool
+	output, server, methodName string
+	force, dryRun, json        bool
 }
 
 // orthancFolder is where Debian's Orthanc and the images read their configuration.
@@ -85,25 +85,25 @@ provider; 1 if something failed, and standard error says what.`,
 }
 
 func newInitProvider(p setup.Provider, opts *initOptions) *cobra.Command {
-	var names, ways, questions []string
-	for _, w := range p.Ways {
-		names, ways = append(names, w.Name), append(ways, w.String())
+	var names, methods, questions []string
+	for _, m := range p.Methods {
+		names, methods = append(names, m.Name), append(methods, m.String())
 	}
 	cmd := &cobra.Command{
 		Use:   p.Name,
 		Short: p.Title,
-		Long: "Ways to authenticate with " + p.Title + " (--with):\n\n" + strings.Join(ways, "\n") +
+		Long: "Ways to authenticate with " + p.Title + " (--with):\n\n" + strings.Join(methods, "\n") +
 			"\n\nWithout --with, the other flags decide; the default is the first way. See also: orthanc-oauth init --help",
-		Example: "  " + p.Example(),
+		Example: "  " + p.ExampleCommand(),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			isOpen := func(question string) bool { return !cmd.Flags().Changed(question) }
-			return opts.run(cmd, p, slices.DeleteFunc(questions, isOpen))
+			isUnset := func(question string) bool { return !cmd.Flags().Changed(question) }
+			return opts.run(cmd, p, slices.DeleteFunc(questions, isUnset))
 		},
 	}
-	cmd.Flags().StringVar(&opts.with, "with", "", "way to authenticate: "+strings.Join(names, ", "))
-	for _, w := range p.Ways {
-		for _, q := range w.Ask {
+	cmd.Flags().StringVar(&opts.methodName, "with", "", "way to authenticate: "+strings.Join(names, ", "))
+	for _, m := range p.Methods {
+		for _, q := range m.Questions {
 			if cmd.Flags().Lookup(q.Name) == nil { // else another way asks it, too
 				cmd.Flags().String(q.Name, "", q.Usage())
 				questions = append(questions, q.Name)
@@ -120,31 +120,31 @@ func (o initOptions) run(cmd *cobra.Command, p setup.Provider, given []string) e
 	if err != nil {
 		return err
 	}
-	if err := d.collect(given); err != nil {
+	if err := d.collectAnswers(given); err != nil {
 		return err
 	}
-	r := d.report()
+	r := d.newReport()
 	if o.dryRun {
-		if err := d.foresee(); err != nil {
+		if err := d.validateDryRun(); err != nil {
 			return err
 		}
 		return r.printDraft(cmd, o.json)
 	}
-	ctx, stop := signalled(cmd.Context()) // what is begun is written to its end
-	conf, err := d.write()
+	ctx, stop := withStopSignals(cmd.Context()) // what is begun is written to its end
+	conf, err := d.writeFiles()
 	stopped := ctx.Err() != nil
 	stop()
 	if err != nil {
 		return err
 	}
-	r.written(conf)
+	r.addNextSteps(conf)
 	if !o.json {
 		r.printWritten(cmd.OutOrStdout())
 	}
-	if !stopped && d.granted() {
-		ctx, stop := signalled(cmd.Context())
+	if !stopped && d.waitForGrant() {
+		ctx, stop := withStopSignals(cmd.Context())
 		defer stop()
-		if err := r.try(ctx, conf); err != nil {
+		if err := r.testArchive(ctx, conf); err != nil {
 			return err
 		}
 	}
@@ -152,7 +152,7 @@ func (o initOptions) run(cmd *cobra.Command, p setup.Provider, given []string) e
 }
 
 // newDraft refuses early what could not be written in the end.
-func (o initOptions) newDraft(cmd *cobra.Command, p setup.Provider) (*draft, error) {
+func (o initOptions) newDraft(cmd *cobra.Command, p setup.Provider) (*configDraft, error) {
 	if o.server == "" || strings.ContainsAny(o.server, `/\`) {
 		return nil, fmt.Errorf("--name %q: it becomes part of addresses and of file names; use letters, digits and -", o.server)
 	}
@@ -160,17 +160,17 @@ func (o initOptions) newDraft(cmd *cobra.Command, p setup.Provider) (*draft, err
 	if err != nil {
 		return nil, fmt.Errorf("--output: %w", err)
 	}
-	_, missing := os.Lstat(output)
-	vacant := missing == nil && config.SetsNothing(output) // as a package brings it
-	if missing == nil && !vacant && !o.force && !o.dryRun {
+	_, statErr := os.Lstat(output)
+	isPlaceholder := statErr == nil && config.SetsNothing(output) // as a package brings it
+	if statErr == nil && !isPlaceholder && !o.force && !o.dryRun {
 		return nil, fmt.Errorf("--output: %s already exists; name another file, or replace it with --force", output)
 	}
 	folder := filepath.Dir(output)
 	if err := unix.Access(folder, unix.W_OK); err != nil && !o.dryRun {
 		return nil, fmt.Errorf("--output: nothing can be written in %s: %w; run this as a user who may, or name a file elsewhere", folder, err)
 	}
-	return &draft{
-		initOptions: o, cmd: cmd, provider: p, output: output, replace: o.force || vacant,
+	return &configDraft{
+		initOptions: o, cmd: cmd, provider: p, output: output, replace: o.force || isPlaceholder,
 		answers: setup.Answers{"folder": folder, "name": o.server},
 	}, nil
 }

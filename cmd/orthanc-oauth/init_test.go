@@ -25,8 +25,8 @@ import (
 
 const initSecret = "canary/init+secret=of%length"
 
-// newcomer is somebody with a provider, an archive behind a gate, and an empty folder.
-type newcomer struct {
+// initEnv is somebody with a provider, an archive behind a gate, and an empty folder.
+type initEnv struct {
 	t       *testing.T
 	dir     string
 	idp     *idptest.IdP
@@ -35,18 +35,18 @@ type newcomer struct {
 	private []string // must be in no output
 }
 
-func newNewcomer(t *testing.T, keys ...crypto.PublicKey) *newcomer {
+func newInitEnv(t *testing.T, keys ...crypto.PublicKey) *initEnv {
 	t.Helper()
 	client := idptest.Client{ID: "orthanc", Secrets: []string{initSecret}, Keys: keys}
-	n := &newcomer{t: t, dir: t.TempDir(), private: []string{initSecret}}
+	n := &initEnv{t: t, dir: t.TempDir(), private: []string{initSecret}}
 	n.idp = idptest.New(idptest.Options{Clients: []idptest.Client{client}})
-	n.token = n.listen(n.idp) + "/token"
+	n.token = n.startServer(n.idp) + "/token"
 	gate := idptest.NewGate(idptest.GateConfig{State: n.idp.State, Handler: idptest.NewTarget(idptest.TargetConfig{})})
-	n.archive = n.listen(gate) + "/dicom-web/"
+	n.archive = n.startServer(gate) + "/dicom-web/"
 	return n
 }
 
-func (n *newcomer) listen(h http.Handler) string {
+func (n *initEnv) startServer(h http.Handler) string {
 	n.t.Helper()
 	s, err := idptest.Listen(h, idptest.ServerOptions{})
 	must(n.t, err)
@@ -54,20 +54,20 @@ func (n *newcomer) listen(h http.Handler) string {
 	return s.URL
 }
 
-func (n *newcomer) file(name, content string) string {
+func (n *initEnv) writeFile(name, content string) string {
 	n.t.Helper()
 	path := filepath.Join(n.dir, name)
 	must(n.t, os.WriteFile(path, []byte(content), 0o600))
 	return path
 }
 
-func (n *newcomer) output() string { return filepath.Join(n.dir, "oauth.json") }
+func (n *initEnv) outputPath() string { return filepath.Join(n.dir, "oauth.json") }
 
-// init runs the command, and finds no secret and no token in what it prints and writes.
-func (n *newcomer) init(stdin string, args ...string) result {
+// runInit runs the command, and finds no secret and no token in what it prints and writes.
+func (n *initEnv) runInit(stdin string, args ...string) commandResult {
 	n.t.Helper()
-	got := command(n.t, stdin, append([]string{"init", "--output", n.output()}, args...)...)
-	written, _ := os.ReadFile(n.output()) // it need not be there
+	got := runCommand(n.t, stdin, append([]string{"init", "--output", n.outputPath()}, args...)...)
+	written, _ := os.ReadFile(n.outputPath()) // it need not be there
 	for _, secret := range append(n.idp.Tokens(), n.private...) {
 		if strings.Contains(got.out+got.errOut+string(written), secret) {
 			n.t.Errorf("init %s shows %q:\n%s\n%s", strings.Join(args, " "), secret, got.out, got.errOut)
@@ -76,13 +76,13 @@ func (n *newcomer) init(stdin string, args ...string) result {
 	return got
 }
 
-// wantAnswer is what a newcomer wants to read.
-func (n *newcomer) wantAnswer(got result) {
+// wantSuccess is what a newcomer wants to read.
+func (n *initEnv) wantSuccess(got commandResult) {
 	n.t.Helper()
 	if got.code != exitOK || !strings.Contains(got.out, "Archive: accepts the token, and answered 20") || got.errOut != "" {
 		n.t.Errorf("code %d\n%s\n%s", got.code, got.out, got.errOut)
 	}
-	if check := command(n.t, "", "check", n.output()); check.code != exitOK {
+	if check := runCommand(n.t, "", "check", n.outputPath()); check.code != exitOK {
 		n.t.Errorf("check says %s", check.errOut)
 	}
 }
@@ -101,8 +101,8 @@ func signingKey(t *testing.T) (*rsa.PrivateKey, string) {
 	return key, string(append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})...))
 }
 
-// TestInit_FromNothingToTheFirstAnswer for clients at a token endpoint, in one command.
-func TestInit_FromNothingToTheFirstAnswer(t *testing.T) {
+// TestInit_CreatesAWorkingConfiguration for clients at a token endpoint, in one command.
+func TestInit_CreatesAWorkingConfiguration(t *testing.T) {
 	t.Parallel()
 	key, text := signingKey(t)
 	tests := map[string]struct {
@@ -125,15 +125,15 @@ func TestInit_FromNothingToTheFirstAnswer(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			n := newNewcomer(t, key.Public())
+			n := newInitEnv(t, key.Public())
 			n.idp.Publish(map[string]any{"token_endpoint": n.token, "token_endpoint_auth_signing_alg_values_supported": []string{"RS384"}})
 			base := strings.TrimSuffix(n.token, "/token")
-			line := strings.NewReplacer("KEY", n.file("own.key", text), "REALM", base+"/realms/hospital", "FHIR", base+"/fhir").Replace(tt.line)
+			line := strings.NewReplacer("KEY", n.writeFile("own.key", text), "REALM", base+"/realms/hospital", "FHIR", base+"/fhir").Replace(tt.line)
 			if !strings.Contains(line, base) {
 				line += " --token-endpoint " + n.token
 			}
-			n.wantAnswer(n.init(initSecret+"\n", strings.Fields(line+" --client-id orthanc --url "+n.archive)...))
-			written, err := os.ReadFile(n.output())
+			n.wantSuccess(n.runInit(initSecret+"\n", strings.Fields(line+" --client-id orthanc --url "+n.archive)...))
+			written, err := os.ReadFile(n.outputPath())
 			must(t, err)
 			for _, want := range tt.keys {
 				if !strings.Contains(string(written), `"`+want+`"`) {
@@ -149,14 +149,14 @@ func TestInit_WorkloadFederation(t *testing.T) {
 	t.Parallel()
 	key, text := signingKey(t)
 	for _, kind := range []string{"azure --tenant t", "generic"} {
-		n := newNewcomer(t, key.Public())
+		n := newInitEnv(t, key.Public())
 		signer, err := assertion.New(assertion.Config{ClientID: "orthanc", Key: []byte(text)})
 		must(t, err)
 		issued, err := signer.Assertion(n.token, time.Now())
 		must(t, err)
 		n.private = append(n.private, issued.Reveal())
-		file := n.file("workload.token", issued.Reveal())
-		n.wantAnswer(n.init("", strings.Fields(kind+" --assertion-file "+file+" --token-endpoint "+n.token+" --client-id orthanc --url "+n.archive)...))
+		file := n.writeFile("workload.token", issued.Reveal())
+		n.wantSuccess(n.runInit("", strings.Fields(kind+" --assertion-file "+file+" --token-endpoint "+n.token+" --client-id orthanc --url "+n.archive)...))
 	}
 }
 
@@ -168,13 +168,13 @@ func TestInit_MachinesAndAccounts(t *testing.T) {
 		Assigned: []string{"11-22"}, IdentityHeader: "canary-header", Refresh: "canary-refresh", Subject: "canary-subject",
 		Accounts: map[string]cloudtest.Account{email: {Key: &key.PublicKey, KeyID: "1"}},
 	}
-	n := newNewcomer(t)
+	n := newInitEnv(t)
 	n.private = append(n.private, "canary-", "token-1-of")
-	at := n.listen(cloud)
+	at := n.startServer(cloud)
 	t.Setenv("IDENTITY_ENDPOINT", at+"/msi/token")
 	t.Setenv("IDENTITY_HEADER", "canary-header")
 	t.Setenv("GCE_METADATA_HOST", strings.TrimPrefix(at, "http://"))
-	archive := n.listen(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	archive := n.startServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !cloud.Granted(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
@@ -184,18 +184,18 @@ func TestInit_MachinesAndAccounts(t *testing.T) {
 	user := fmt.Sprintf(`{"type": "authorized_user", "client_id": "c", "client_secret": "canary-user", "refresh_token": "canary-refresh", "token_uri": %q}`, at+"/token")
 	pool := fmt.Sprintf(`{"type": "external_account", "audience": "//iam.googleapis.com/projects/1/x", "subject_token_type": "urn:ietf:params:oauth:token-type:jwt",
 		"token_url": %q, "service_account_impersonation_url": %q, "credential_source": {"file": %q}}`,
-		at+"/v1/token", at+"/v1/projects/-/serviceAccounts/"+email+":generateAccessToken", n.file("subject", "canary-subject"))
+		at+"/v1/token", at+"/v1/projects/-/serviceAccounts/"+email+":generateAccessToken", n.writeFile("subject", "canary-subject"))
 	for line, grants := range map[string]string{
-		"azure --with managed-identity":                                       "az vm identity assign",
-		"azure --identity-client-id 11-22":                                    "DICOM Data Owner",
-		"google --service-account-file " + n.file("account", string(account)): "--member=serviceAccount:" + email,
-		"google --authorized-user-file " + n.file("user", user):               "--member=user:EMAIL",
-		"google --external-account-file " + n.file("pool", pool):              "--member=serviceAccount:" + email,
-		"google --with machine":                                               "--member=serviceAccount:EMAIL",
-		"google --service-account " + email:                                   "--member=serviceAccount:" + email,
+		"azure --with managed-identity":                                            "az vm identity assign",
+		"azure --identity-client-id 11-22":                                         "DICOM Data Owner",
+		"google --service-account-file " + n.writeFile("account", string(account)): "--member=serviceAccount:" + email,
+		"google --authorized-user-file " + n.writeFile("user", user):               "--member=user:EMAIL",
+		"google --external-account-file " + n.writeFile("pool", pool):              "--member=serviceAccount:" + email,
+		"google --with machine":                                                    "--member=serviceAccount:EMAIL",
+		"google --service-account " + email:                                        "--member=serviceAccount:" + email,
 	} {
-		got := n.init("", strings.Fields(line+" --force --url "+archive)...)
-		n.wantAnswer(got)
+		got := n.runInit("", strings.Fields(line+" --force --url "+archive)...)
+		n.wantSuccess(got)
 		if !strings.Contains(got.out, grants) {
 			t.Errorf("%s: no %q in\n%s", line, grants, got.out)
 		}
@@ -205,39 +205,39 @@ func TestInit_MachinesAndAccounts(t *testing.T) {
 // TestInit_AWS signs by what EC2, a profile and lasting keys give.
 func TestInit_AWS(t *testing.T) {
 	cloud := &awstest.Cloud{Role: "orthanc"}
-	n := newNewcomer(t)
-	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", n.listen(cloud))
-	archive := n.listen(&awstest.Archive{Cloud: cloud}) + "/datastore/0123456789abcdef0123456789abcdef/"
+	n := newInitEnv(t)
+	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", n.startServer(cloud))
+	archive := n.startServer(&awstest.Archive{Cloud: cloud}) + "/datastore/0123456789abcdef0123456789abcdef/"
 	const role = "arn:aws:iam::123456789012:role/orthanc"
-	got := n.init("", "aws", "--url", archive, "--region", "eu-west-1", "--role-arn", role)
-	n.wantAnswer(got)
+	got := n.runInit("", "aws", "--url", archive, "--region", "eu-west-1", "--role-arn", role)
+	n.wantSuccess(got)
 	if !strings.Contains(got.out, "aws iam put-role-policy --role-name orthanc ") {
 		t.Errorf("no policy in\n%s", got.out)
 	}
 
 	lent, _ := cloud.Known("ASIAEXAMPLE000000001")
 	n.private = append(n.private, lent.Secret, lent.Token)
-	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", n.file("credentials", fmt.Sprintf(
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", n.writeFile("credentials", fmt.Sprintf(
 		"[pacs]\naws_access_key_id = %s\naws_secret_access_key = %s\naws_session_token = %s\n", lent.AccessKey, lent.Secret, lent.Token)))
-	n.wantAnswer(n.init("", "aws", "--url", archive, "--region", "eu-west-1", "--profile", "pacs", "--force"))
+	n.wantSuccess(n.runInit("", "aws", "--url", archive, "--region", "eu-west-1", "--profile", "pacs", "--force"))
 
-	lasting := n.listen(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	lasting := n.startServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.Header.Get("Authorization"), "AWS4-HMAC-SHA256 Credential=AKIAIOSFODNN7EXAMPLE/") {
 			w.WriteHeader(http.StatusForbidden)
 		}
 	}))
-	n.wantAnswer(n.init(initSecret, "aws", "--url", lasting, "--region", "eu-west-1", "--access-key-id", "AKIAIOSFODNN7EXAMPLE", "--force"))
+	n.wantSuccess(n.runInit(initSecret, "aws", "--url", lasting, "--region", "eu-west-1", "--access-key-id", "AKIAIOSFODNN7EXAMPLE", "--force"))
 }
 
 // TestInit_MakesAKeyToRegister, and the command line that it prints tries it then.
 func TestInit_MakesAKeyToRegister(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
+	n := newInitEnv(t)
 	args := []string{"smart", "--json", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive}
-	got := n.init("", args...)
-	var said initReport
-	must(t, json.Unmarshal([]byte(got.out), &said))
-	if got.code != exitOK || said.OK || said.Test != nil || len(n.idp.Requests()) != 0 {
+	got := n.runInit("", args...)
+	var report initReport
+	must(t, json.Unmarshal([]byte(got.out), &report))
+	if got.code != exitOK || report.OK || report.Test != nil || len(n.idp.Requests()) != 0 {
 		t.Fatalf("a key that nobody knows was tried: code %d\n%s", got.code, got.out)
 	}
 	private, err := os.ReadFile(filepath.Join(n.dir, "archive.key"))
@@ -246,28 +246,28 @@ func TestInit_MakesAKeyToRegister(t *testing.T) {
 	var set struct {
 		Keys []struct{ Kty, Kid, D string }
 	}
-	must(t, json.Unmarshal(said.PublicKeys, &set))
+	must(t, json.Unmarshal(report.PublicKeys, &set))
 	if len(set.Keys) != 1 || set.Keys[0].Kty != "RSA" || set.Keys[0].Kid == "" || set.Keys[0].D != "" {
-		t.Errorf("to register: %s", said.PublicKeys)
+		t.Errorf("to register: %s", report.PublicKeys)
 	}
 	published, err := os.ReadFile(filepath.Join(n.dir, "archive.jwks")) // not .json, or Orthanc would read it
-	if err != nil || !strings.Contains(string(published), `"kid":"`+set.Keys[0].Kid+`"`) || !strings.Contains(said.Grant[0].Do, n.dir+"/archive.jwks") {
-		t.Errorf("to publish: %s, %v\n%+v", published, err, said.Grant)
+	if err != nil || !strings.Contains(string(published), `"kid":"`+set.Keys[0].Kid+`"`) || !strings.Contains(report.Grant[0].Instruction, n.dir+"/archive.jwks") {
+		t.Errorf("to publish: %s, %v\n%+v", published, err, report.Grant)
 	}
 	block, _ := pem.Decode(private)
 	key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	must(t, err)
 
-	registered := newNewcomer(t, key.(crypto.Signer).Public())
-	again := strings.NewReplacer(n.token, registered.token, n.archive, registered.archive).Replace(said.Next[0].Run)
-	n.wantAnswer(command(t, "", strings.Fields(again)[1:]...))
+	registered := newInitEnv(t, key.(crypto.Signer).Public())
+	again := strings.NewReplacer(n.token, registered.token, n.archive, registered.archive).Replace(report.Next[0].Command)
+	n.wantSuccess(runCommand(t, "", strings.Fields(again)[1:]...))
 }
 
-func TestInit_SaysWhoRefusedAndWhatToDo(t *testing.T) {
+func TestInit_ReportsWhichSideFailedAndWhatToDo(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
+	n := newInitEnv(t)
 	args := []string{"generic", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive}
-	got := n.init("canary-wrong", args...)
+	got := n.runInit("canary-wrong", args...)
 	for _, want := range []string{"error: no access token", "invalid_client", "client secret"} {
 		if got.code != exitFailed || !strings.Contains(got.errOut, want) || strings.Contains(got.errOut, "canary") {
 			t.Errorf("code %d, no %q in\n%s", got.code, want, got.errOut)
@@ -276,10 +276,10 @@ func TestInit_SaysWhoRefusedAndWhatToDo(t *testing.T) {
 	if !strings.Contains(got.out, "orthanc-oauth init generic --with secret ") {
 		t.Errorf("no way to try again in\n%s", got.out)
 	}
-	got = n.init(initSecret, append(args, "--force", "--json", "--url", n.listen(http.NotFoundHandler()))...)
-	var said initReport
-	must(t, json.Unmarshal([]byte(got.out), &said))
-	if got.code != exitFailed || said.OK || said.Refused == nil || said.Refused.What != "archive" || !strings.Contains(said.Refused.Why, "404") {
+	got = n.runInit(initSecret, append(args, "--force", "--json", "--url", n.startServer(http.NotFoundHandler()))...)
+	var report initReport
+	must(t, json.Unmarshal([]byte(got.out), &report))
+	if got.code != exitFailed || report.OK || report.Failure == nil || report.Failure.Stage != "archive" || !strings.Contains(report.Failure.Reason, "404") {
 		t.Errorf("code %d\n%s", got.code, got.out)
 	}
 }
@@ -287,7 +287,7 @@ func TestInit_SaysWhoRefusedAndWhatToDo(t *testing.T) {
 // TestInit_NamesTheFlagThatIsWrong, and leaves nothing behind.
 func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
+	n := newInitEnv(t)
 	good := []string{"--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive}
 	tests := map[string][]string{
 		"--url is missing: ":                                         append([]string{"generic"}, good[:4]...),
@@ -310,18 +310,18 @@ func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
 		if strings.Contains(want, "secret-file is missing") {
 			stdin = ""
 		}
-		got := n.init(stdin, args...)
+		got := n.runInit(stdin, args...)
 		if got.code != exitFailed || !strings.Contains(got.errOut, want) || strings.Count(got.errOut, "\n") != 1 || got.out != "" {
 			t.Errorf("%v: code %d\n%s%s\nwant %s", args, got.code, got.out, got.errOut, want)
 		}
 	}
-	all := n.init("", "generic")
+	all := n.runInit("", "generic")
 	for _, flag := range []string{"url", "token-endpoint", "client-id"} {
 		if strings.Count(all.errOut, "error: --"+flag+" is missing: ") != 1 || strings.Count(all.errOut, "\n") != 3 {
 			t.Errorf("no flag at all, and not said at once:\n%s", all.errOut)
 		}
 	}
-	two := n.init("secret-of-a-newcomer", append([]string{"generic", "--peers", "a:b,b:c"}, good...)...)
+	two := n.runInit("secret-of-a-newcomer", append([]string{"generic", "--peers", "a:b,b:c"}, good...)...)
 	if strings.Count(two.errOut, "error: --peers[") != 2 {
 		t.Errorf("each error has a line of its own:\n%s", two.errOut)
 	}
@@ -330,28 +330,28 @@ func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
 	}
 }
 
-func TestInit_KeepsAFileThatIsThere(t *testing.T) {
-	n := newNewcomer(t)
-	n.file("oauth.json", "mine")
+func TestInit_KeepsExistingFiles(t *testing.T) {
+	n := newInitEnv(t)
+	n.writeFile("oauth.json", "mine")
 	args := []string{"generic", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive}
-	got := n.init(initSecret, args...)
-	if text, err := os.ReadFile(n.output()); got.code != exitFailed || string(text) != "mine" || err != nil || !strings.Contains(got.errOut, "--force") {
+	got := n.runInit(initSecret, args...)
+	if text, err := os.ReadFile(n.outputPath()); got.code != exitFailed || string(text) != "mine" || err != nil || !strings.Contains(got.errOut, "--force") {
 		t.Errorf("code %d, %q, %v\n%s", got.code, text, err, got.errOut)
 	}
-	n.wantAnswer(n.init(initSecret, append(args, "--force")...))
-	must(t, os.Remove(n.output()))
-	if got = n.init("another-secret", args...); got.code != exitFailed || !strings.Contains(got.errOut, "archive.secret already exists") {
+	n.wantSuccess(n.runInit(initSecret, append(args, "--force")...))
+	must(t, os.Remove(n.outputPath()))
+	if got = n.runInit("another-secret", args...); got.code != exitFailed || !strings.Contains(got.errOut, "archive.secret already exists") {
 		t.Errorf("a secret was replaced: code %d\n%s", got.code, got.errOut)
 	}
-	n.wantAnswer(n.init("", args...)) // by the secret that is there
+	n.wantSuccess(n.runInit("", args...)) // by the secret that is there
 	must(t, os.Chmod(filepath.Join(n.dir, "archive.secret"), 0o644))
-	n.wantAnswer(n.init(initSecret, append(args, "--force")...))
+	n.wantSuccess(n.runInit(initSecret, append(args, "--force")...))
 	if info, err := os.Stat(filepath.Join(n.dir, "archive.secret")); err != nil || info.Mode().Perm() != 0o640 {
 		t.Errorf("a new secret in a file that every user can read: %v, %v", info.Mode(), err)
 	}
 	must(t, os.Chmod(filepath.Join(n.dir, "archive.secret"), 0o600))
 	t.Setenv("ORTHANC_OAUTH_TEST_SECRET", initSecret)
-	n.wantAnswer(n.init("", append(args, "--force", "--client-secret-env", "ORTHANC_OAUTH_TEST_SECRET")...))
+	n.wantSuccess(n.runInit("", append(args, "--force", "--client-secret-env", "ORTHANC_OAUTH_TEST_SECRET")...))
 	for name, mode := range map[string]os.FileMode{"oauth.json": 0o640, "archive.secret": 0o600} {
 		if info, err := os.Stat(filepath.Join(n.dir, name)); err != nil || info.Mode().Perm() != mode {
 			t.Errorf("%s: %v, %v", name, info.Mode(), err)
@@ -362,34 +362,34 @@ func TestInit_KeepsAFileThatIsThere(t *testing.T) {
 // TestInit_FillsThePackagesFile that is there after an installation and sets nothing.
 func TestInit_FillsThePackagesFile(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
+	n := newInitEnv(t)
 	example, err := os.ReadFile("../../deploy/debian/dicomweb-oauth.json")
 	must(t, err)
-	n.file("oauth.json", string(example))
-	n.wantAnswer(n.init(initSecret, "generic", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive))
+	n.writeFile("oauth.json", string(example))
+	n.wantSuccess(n.runInit(initSecret, "generic", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive))
 }
 
 // TestInit_SharesWithOtherInstances: the first one makes the gossip secret and says what to
 // copy; one that has the secret joins by it. Neither needs the other to test the archive.
 func TestInit_SharesWithOtherInstances(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
+	n := newInitEnv(t)
 	self, err := os.Hostname()
 	must(t, err)
 	args := []string{"generic", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive, "--peers", self + ".example.com, orthanc-2.example.com:7946"}
-	if got := n.init("", append(args, "--dry-run")...); got.code != exitOK || !strings.Contains(got.out, `"SecretKeyFile": "`+n.dir+`/gossip.key"`) {
+	if got := n.runInit("", append(args, "--dry-run")...); got.code != exitOK || !strings.Contains(got.out, `"SecretKeyFile": "`+n.dir+`/gossip.key"`) {
 		t.Errorf("code %d\n%s%s", got.code, got.out, got.errOut)
 	}
-	got := n.init(initSecret, args...)
-	n.wantAnswer(got)
+	got := n.runInit(initSecret, args...)
+	n.wantSuccess(got)
 	secret, err := os.ReadFile(filepath.Join(n.dir, "gossip.key"))
 	must(t, err)
 	files := " /etc/orthanc/oauth.json " + n.dir + "/archive.secret " + n.dir + "/gossip.key"
 	if want := "tar -cP" + files + " | ssh orthanc-2.example.com tar -xP\n"; strings.Count(got.out, " | ssh ") != 1 || !strings.Contains(got.out, want) {
 		t.Errorf("no %s in\n%s", want, got.out)
 	}
-	must(t, os.Remove(n.output()))
-	n.wantAnswer(n.init("", args...))
+	must(t, os.Remove(n.outputPath()))
+	n.wantSuccess(n.runInit("", args...))
 	if after, err := os.ReadFile(filepath.Join(n.dir, "gossip.key")); err != nil || string(after) != string(secret) || len(secret) != 45 {
 		t.Errorf("another gossip secret: %v", err)
 	}
@@ -397,9 +397,9 @@ func TestInit_SharesWithOtherInstances(t *testing.T) {
 
 func TestInit_DryRunWritesAndSendsNothing(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
+	n := newInitEnv(t)
 	for _, kind := range []string{"secret", "key"} {
-		got := n.init("", "generic", "--dry-run", "--with", kind, "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive)
+		got := n.runInit("", "generic", "--dry-run", "--with", kind, "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive)
 		if got.code != exitOK || !json.Valid([]byte(got.out)) || !strings.Contains(got.errOut, "Allow orthanc the grant") {
 			t.Errorf("%s: code %d\n%s\n%s", kind, got.code, got.out, got.errOut)
 		}
@@ -413,14 +413,14 @@ func TestInit_DryRunWritesAndSendsNothing(t *testing.T) {
 // whose address follows from the region. What is written for them is accepted.
 func TestInit_WithoutAService(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
+	n := newInitEnv(t)
 	_, text := signingKey(t)
-	file := n.file("client.pem", text)
+	file := n.writeFile("client.pem", text)
 	for line, want := range map[string]string{
 		"generic --client-id orthanc --token-endpoint " + n.token + " --certificate-file " + file:                    `"AuthStyle": "tls_client_auth"`,
 		"aws --region eu-west-1 --role-arn arn:aws:iam::123456789012:role/orthanc --web-identity-token-file " + file: `"WebIdentityTokenFile": "` + file,
 	} {
-		got := n.init("", strings.Fields(line+" --dry-run --url "+n.archive)...)
+		got := n.runInit("", strings.Fields(line+" --dry-run --url "+n.archive)...)
 		if got.code != exitOK || !strings.Contains(got.out, want) {
 			t.Errorf("code %d\n%s\n%s", got.code, got.out, got.errOut)
 		}
@@ -431,46 +431,46 @@ func TestInit_WithoutAService(t *testing.T) {
 func TestInit_AsksForTheScopeOfAnotherCloud(t *testing.T) {
 	t.Parallel()
 	args := []string{"init", "azure", "--dry-run", "--tenant", "t", "--client-id", "c", "--url", "https://hospital-pacs.dicom.azurehealthcareapis.us/v2/"}
-	if got := command(t, "", args...); got.code != exitFailed || !strings.Contains(got.errOut, "--scope is missing") {
+	if got := runCommand(t, "", args...); got.code != exitFailed || !strings.Contains(got.errOut, "--scope is missing") {
 		t.Errorf("code %d\n%s%s", got.code, got.out, got.errOut)
 	}
-	got := command(t, "", append(args, "--scope", "https://dicom.example.us/.default")...)
+	got := runCommand(t, "", append(args, "--scope", "https://dicom.example.us/.default")...)
 	if got.code != exitOK || !strings.Contains(got.out, `"https://login.microsoftonline.us/t/oauth2/v2.0/token"`) {
 		t.Errorf("code %d\n%s%s", got.code, got.out, got.errOut)
 	}
-	out, shown, err := converse(
-		t, program(t, "init", "azure", "--dry-run", "--with", "managed-identity"),
-		turn{"Service URL", args[len(args)-1] + "\n"}, turn{"Audience of the DICOM service", "https://dicom.example.us/.default\n"},
-		turn{"all instances that share", "\n"},
+	out, screen, err := runAtTerminal(
+		t, programCommand(t, "init", "azure", "--dry-run", "--with", "managed-identity"),
+		dialogTurn{"Service URL", args[len(args)-1] + "\n"}, dialogTurn{"Audience of the DICOM service", "https://dicom.example.us/.default\n"},
+		dialogTurn{"all instances that share", "\n"},
 	)
 	if err != nil || !strings.Contains(out, `"Scope": "https://dicom.example.us/.default"`) {
-		t.Errorf("%v\n%s\n%s", err, out, shown)
+		t.Errorf("%v\n%s\n%s", err, out, screen)
 	}
 }
 
 // TestInit_KeepsAKeySetWithItsKey: during a change of keys it has two.
 func TestInit_KeepsAKeySetWithItsKey(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
+	n := newInitEnv(t)
 	args := []string{"smart", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive}
-	n.init("", args...)
+	n.runInit("", args...)
 	file := filepath.Join(n.dir, "archive.jwks")
 	first, err := os.ReadFile(file)
 	must(t, err)
 	both := strings.Replace(string(first), "[", `[{"kty":"RSA","kid":"older"},`, 1)
 	must(t, os.WriteFile(file, []byte(both), 0o600))
-	n.init("", append(args, "--force")...)
+	n.runInit("", append(args, "--force")...)
 	if text, err := os.ReadFile(file); err != nil || string(text) != both {
 		t.Errorf("%s, %v", text, err)
 	}
 	must(t, os.Remove(filepath.Join(n.dir, "archive.key")))
-	must(t, os.Remove(n.output()))
-	if got := n.init("", args...); got.code != exitFailed || !strings.Contains(got.errOut, "archive.jwks already exists, with another key") || exists(n.output()) {
+	must(t, os.Remove(n.outputPath()))
+	if got := n.runInit("", args...); got.code != exitFailed || !strings.Contains(got.errOut, "archive.jwks already exists, with another key") || fileExists(n.outputPath()) {
 		t.Errorf("code %d\n%s%s", got.code, got.out, got.errOut)
 	}
 }
 
-func exists(name string) bool {
+func fileExists(name string) bool {
 	_, err := os.Lstat(name)
 	return err == nil
 }

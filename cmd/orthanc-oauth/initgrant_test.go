@@ -14,23 +14,23 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// administrator is somebody who pastes what init prints into a shell. The shell knows no other
+// adminShell is somebody who pastes what init prints into a shell. The shell knows no other
 // programs than the stand-ins, grep and openssl.
-type administrator struct {
+type adminShell struct {
 	t             *testing.T
 	dir, bin, log string
 	key           string // with its certificate
 }
 
-func newAdministrator(t *testing.T) *administrator {
+func newAdminShell(t *testing.T) *adminShell {
 	t.Helper()
-	a := &administrator{t: t, dir: t.TempDir(), bin: t.TempDir()}
+	a := &adminShell{t: t, dir: t.TempDir(), bin: t.TempDir()}
 	a.log = filepath.Join(a.dir, "log")
 	_, a.key = signingKey(t)
 	self, err := os.Executable()
 	must(t, err)
 	for name := range cloudTools {
-		if link := filepath.Join(a.bin, strings.Fields(name)[0]); !exists(link) {
+		if link := filepath.Join(a.bin, strings.Fields(name)[0]); !fileExists(link) {
 			must(t, os.Symlink(self, link))
 		}
 	}
@@ -43,13 +43,13 @@ func newAdministrator(t *testing.T) *administrator {
 	return a
 }
 
-// pastes runs the commands of steps, and returns what the tools have noted and what is shown.
-func (a *administrator) pastes(steps []setup.Step, env ...string) (notes, shown string) {
+// runSteps runs the commands of steps, and returns what the tools have noted and what is shown.
+func (a *adminShell) runSteps(steps []setup.Step, env ...string) (notes, output string) {
 	a.t.Helper()
 	must(a.t, os.WriteFile(a.log, nil, 0o600))
 	var lines strings.Builder
 	for _, s := range steps {
-		lines.WriteString(s.Run + "\n")
+		lines.WriteString(s.Command + "\n")
 	}
 	sh := exec.CommandContext(a.t.Context(), "/bin/sh")
 	sh.Dir, sh.Stdin, sh.Env = a.dir, strings.NewReader(lines.String()), append(env, "PATH="+a.bin, toolsLog+"="+a.log)
@@ -59,21 +59,21 @@ func (a *administrator) pastes(steps []setup.Step, env ...string) (notes, shown 
 	return string(text), string(out)
 }
 
-// asks returns what init tells to do, nothing if it refuses an answer.
-func (a *administrator) asks(args ...string) []setup.Step {
+// grantSteps returns what init tells to do, nothing if it refuses an answer.
+func (a *adminShell) grantSteps(args ...string) []setup.Step {
 	a.t.Helper()
-	got := command(a.t, "", append([]string{"init", "--dry-run", "--json", "--output", filepath.Join(a.dir, "x.json")}, args...)...)
+	got := runCommand(a.t, "", append([]string{"init", "--dry-run", "--json", "--output", filepath.Join(a.dir, "x.json")}, args...)...)
 	if got.code != exitOK {
 		a.t.Logf("%q: %s", args, got.errOut)
 		return nil
 	}
-	var said initReport
-	must(a.t, json.Unmarshal([]byte(got.out), &said))
-	return said.Grant
+	var report initReport
+	must(a.t, json.Unmarshal([]byte(got.out), &report))
+	return report.Grant
 }
 
-// answers returns a command line with the examples of all that has to be answered.
-func (a *administrator) answers(p setup.Provider, w setup.Way) []string {
+// exampleArgs returns a command line with the examples of all that has to be answered.
+func (a *adminShell) exampleArgs(p setup.Provider, m setup.AuthMethod) []string {
 	a.t.Helper()
 	const jwt = "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJ4In0.c2ln"
 	account, err := json.Marshal(map[string]string{"type": "service_account", "client_email": "orthanc@hospital.iam.gserviceaccount.com", "private_key": a.key, "token_uri": "https://oauth2.googleapis.com/token"})
@@ -85,9 +85,9 @@ func (a *administrator) answers(p setup.Provider, w setup.Way) []string {
 		"authorized-user-file": `{"type": "authorized_user", "client_id": "c", "client_secret": "s", "refresh_token": "r"}`,
 		"assertion-file":       jwt, "web-identity-token-file": jwt,
 	}
-	args := []string{p.Name, "--with", w.Name}
-	for _, q := range w.Ask {
-		answer := q.Such
+	args := []string{p.Name, "--with", m.Name}
+	for _, q := range m.Questions {
+		answer := q.Example
 		if q.Kind == setup.File || q.Kind == setup.Key {
 			answer = filepath.Join(a.dir, q.Name)
 			text := files[q.Name]
@@ -103,14 +103,14 @@ func (a *administrator) answers(p setup.Provider, w setup.Way) []string {
 	return args
 }
 
-// capitals are what init leaves to the reader.
-var capitals = strings.NewReplacer(
+// placeholderValues are what init leaves to the reader.
+var placeholderValues = strings.NewReplacer(
 	"GROUP", "radiology", "VM", "orthanc-1", "IDENTITY", "orthanc", "ASSIGNEE", "66666666-7777-8888-9999-000000000000", "ZONE", "europe-west3-a", "EMAIL", "a@hospital.example",
 	"NUMBER", "1", "POOL", "hospital", "SUBJECT", "orthanc", "ISSUER", "https://idp.example.com/", "USER", "orthanc", "--role-name ROLE", "--role-name orthanc",
 )
 
-// archives are what the examples' URLs name.
-var archives = map[string]string{
+// expectedGrants are what the examples' URLs name.
+var expectedGrants = map[string]string{
 	"azure":  `granted ` + regexp.QuoteMeta(dicomService),
 	"google": `granted projects/hospital/locations/europe-west3/datasets/images/dicomStores/pacs`,
 	"aws":    `granted arn:aws:medical-imaging:eu-west-1:\*:datastore/0123456789abcdef0123456789abcdef(/\*)?`,
@@ -119,22 +119,22 @@ var archives = map[string]string{
 // TestInitGrant_CommandsReachTheArchiveAndNothingElse, of every way, as they are printed.
 func TestInitGrant_CommandsReachTheArchiveAndNothingElse(t *testing.T) {
 	t.Parallel()
-	a := newAdministrator(t)
+	a := newAdminShell(t)
 	for _, p := range setup.Providers() {
-		for _, w := range p.Ways {
-			steps := a.asks(a.answers(p, w)...)
+		for _, m := range p.Methods {
+			steps := a.grantSteps(a.exampleArgs(p, m)...)
 			if len(steps) == 0 {
-				t.Fatalf("%s, %s: no steps", p.Name, w.Name)
+				t.Fatalf("%s, %s: no steps", p.Name, m.Name)
 			}
 			for i := range steps {
-				steps[i].Run = capitals.Replace(steps[i].Run)
+				steps[i].Command = placeholderValues.Replace(steps[i].Command)
 			}
-			notes, shown := a.pastes(steps)
-			if want := regexp.MustCompile(`^(?:` + archives[p.Name] + "\n)+$"); !want.MatchString(notes) && (archives[p.Name] != "" || notes != "") || strings.Contains(shown, "not found") || strings.Contains(shown, "rror") {
-				t.Errorf("%s, %s: %s%s\n%+v", p.Name, w.Name, notes, shown, steps)
+			notes, output := a.runSteps(steps)
+			if want := regexp.MustCompile(`^(?:` + expectedGrants[p.Name] + "\n)+$"); !want.MatchString(notes) && (expectedGrants[p.Name] != "" || notes != "") || strings.Contains(output, "not found") || strings.Contains(output, "rror") {
+				t.Errorf("%s, %s: %s%s\n%+v", p.Name, m.Name, notes, output, steps)
 			}
-			if notes, shown = a.pastes(steps, toolsEmpty+"=1"); p.Name == "azure" && (notes != "" || !strings.Contains(shown, "Nothing was granted")) {
-				t.Errorf("%s, %s: without an answer: %s%s", p.Name, w.Name, notes, shown)
+			if notes, output = a.runSteps(steps, toolsEmpty+"=1"); p.Name == "azure" && (notes != "" || !strings.Contains(output, "Nothing was granted")) {
+				t.Errorf("%s, %s: without an answer: %s%s", p.Name, m.Name, notes, output)
 			}
 		}
 	}
@@ -143,61 +143,61 @@ func TestInitGrant_CommandsReachTheArchiveAndNothingElse(t *testing.T) {
 // TestInitGrant_UnknownServiceHasNoCommand: an archive behind another name could be any.
 func TestInitGrant_UnknownServiceHasNoCommand(t *testing.T) {
 	t.Parallel()
-	a := newAdministrator(t)
+	a := newAdminShell(t)
 	for url, isKnown := range map[string]bool{
 		"https://hospital-pacs.dicom.azurehealthcareapis.com/v2": true, "https://Hospital-PACS.dicom.azurehealthcareapis.com/v2/": true,
 		"https://pacs.hospital.example/v2/": false, "https://hospital.azure-api.net/dicom/": false, "https://hospital-pacs.dicom.azurehealthcareapis.com.hospital.example/": false,
 	} {
-		steps := a.asks("azure", "--with", "managed-identity", "--url", url)
-		if said := steps[len(steps)-1]; !strings.Contains(said.Do, "DICOM Data Owner") || (said.Run != "") != isKnown {
-			t.Errorf("%s: %+v", url, said)
+		steps := a.grantSteps("azure", "--with", "managed-identity", "--url", url)
+		if step := steps[len(steps)-1]; !strings.Contains(step.Instruction, "DICOM Data Owner") || (step.Command != "") != isKnown {
+			t.Errorf("%s: %+v", url, step)
 		}
 	}
 }
 
-// TestInitGrant_TakesTheCertificate from the file that has it.
-func TestInitGrant_TakesTheCertificate(t *testing.T) {
+// TestInitGrant_UsesTheSeparateCertificateFile from the file that has it.
+func TestInitGrant_UsesTheSeparateCertificateFile(t *testing.T) {
 	t.Parallel()
-	a := newAdministrator(t)
+	a := newAdminShell(t)
 	key, certificate, _ := strings.Cut(a.key, "-----BEGIN CERTIFICATE-----")
 	files := []string{filepath.Join(a.dir, "entra.key"), filepath.Join(a.dir, "entra.crt")}
 	must(t, os.WriteFile(files[0], []byte(key), 0o600))
 	must(t, os.WriteFile(files[1], []byte("-----BEGIN CERTIFICATE-----"+certificate), 0o600))
-	steps := a.asks("azure", "--url", "https://hospital-pacs.dicom.azurehealthcareapis.com/v2/", "--tenant", "t", "--client-id", "66666666-7777-8888-9999-000000000000",
+	steps := a.grantSteps("azure", "--url", "https://hospital-pacs.dicom.azurehealthcareapis.com/v2/", "--tenant", "t", "--client-id", "66666666-7777-8888-9999-000000000000",
 		"--private-key-file", files[0], "--assertion-certificate-file", files[1])
-	if notes, shown := a.pastes(steps); !regexp.MustCompile(`^` + archives["azure"] + "\n$").MatchString(notes) {
-		t.Errorf("%s%s\n%+v", notes, shown, steps)
+	if notes, output := a.runSteps(steps); !regexp.MustCompile(`^` + expectedGrants["azure"] + "\n$").MatchString(notes) {
+		t.Errorf("%s%s\n%+v", notes, output, steps)
 	}
 }
 
 // TestInitGrant_AnswersNeverRun: what is no plain word is a placeholder, which the tools refuse.
 func TestInitGrant_AnswersNeverRun(t *testing.T) {
 	t.Parallel()
-	a := newAdministrator(t)
+	a := newAdminShell(t)
 	seen := make(map[string]bool)
 	for _, p := range setup.Providers() {
-		for _, w := range p.Ways {
-			args := a.answers(p, w)
+		for _, m := range p.Methods {
+			args := a.exampleArgs(p, m)
 			for i := 4; i < len(args); i += 2 {
 				for _, odd := range []string{`$(harm)'; harm; '"; harm; "`, "\nharm\n"} {
-					spoilt := slices.Clone(args)
-					if spoilt[i] += odd; exists(args[i]) {
-						must(t, os.Symlink(args[i], spoilt[i]))
+					injected := slices.Clone(args)
+					if injected[i] += odd; fileExists(args[i]) {
+						must(t, os.Symlink(args[i], injected[i]))
 					}
-					steps := a.asks(spoilt...)
-					if exists(args[i]) {
-						must(t, os.Remove(spoilt[i]))
+					steps := a.grantSteps(injected...)
+					if fileExists(args[i]) {
+						must(t, os.Remove(injected[i]))
 					}
 					var commands string
 					for _, s := range steps {
-						commands += s.Run + "\n"
+						commands += s.Command + "\n"
 					}
 					if seen[commands] {
 						continue
 					}
 					seen[commands] = true
-					if notes, _ := a.pastes(steps); strings.Contains(notes, "harm\n") || strings.Contains(notes, "granted "+subscription+"\n") {
-						t.Errorf("%q: %s", spoilt, notes)
+					if notes, _ := a.runSteps(steps); strings.Contains(notes, "harm\n") || strings.Contains(notes, "granted "+subscription+"\n") {
+						t.Errorf("%q: %s", injected, notes)
 					}
 				}
 			}

@@ -38,52 +38,52 @@ type initReport struct {
 	PublicKeys    json.RawMessage   `json:"jwks,omitempty"` // for the provider
 	Warnings      []string          `json:"warnings,omitempty"`
 	Test          *admin.TestResult `json:"test,omitempty"` // of token and archive
-	Refused       *refusal          `json:"refused,omitempty"`
+	Failure       *testFailure      `json:"refused,omitempty"`
 	Next          []setup.Step      `json:"next"`
 
-	server string
-	again  string   // the command line that tries once more
-	named  []string // files that the configuration names
+	server          string
+	retryCommand    string   // the command line that tries once more
+	referencedFiles []string // files that the configuration names
 }
 
-// refusal is why there is no token, or no answer of the archive's.
-type refusal struct {
-	What  string          `json:"what"` // "token" or "archive"
-	Code  string          `json:"code,omitempty"`
-	Why   string          `json:"why"`
-	Words *provider.Words `json:"words,omitempty"` // of whoever refused
-	Do    []string        `json:"do,omitempty"`
+// testFailure is why there is no token, or no answer of the archive's.
+type testFailure struct {
+	Stage       string          `json:"what"` // "token" or "archive"
+	Code        string          `json:"code,omitempty"`
+	Reason      string          `json:"why"`
+	RemoteError *provider.Words `json:"words,omitempty"` // of whoever refused
+	Advice      []string        `json:"do,omitempty"`
 }
 
-func (d *draft) report() *initReport {
+func (d *configDraft) newReport() *initReport {
 	r := &initReport{
-		File: d.output, Configuration: d.way.Section(d.server, d.answers), Provider: d.provider.Title,
-		Grant: d.answers.Steps(d.way.Grant), server: d.server, again: d.again(),
+		File: d.output, Configuration: d.method.Section(d.server, d.answers), Provider: d.provider.Title,
+		Grant: d.answers.ExpandSteps(d.method.GrantSteps), server: d.server, retryCommand: d.retryCommand(),
 	}
 	if keys := json.RawMessage(d.answers["jwks"]); json.Valid(keys) {
 		r.PublicKeys = keys
 	}
-	for _, q := range d.way.Ask {
+	for _, q := range d.method.Questions {
 		file := d.answers[q.Name]
 		if q.Kind >= setup.File && file != "" {
-			r.named = append(r.named, file)
+			r.referencedFiles = append(r.referencedFiles, file)
 		}
-		if q.Kind >= setup.Secret && file != "" && file == d.answers.Fill(q.Default) {
+		if q.Kind >= setup.Secret && file != "" && file == d.answers.Expand(q.Default) {
 			r.Secrets = append(r.Secrets, file)
 		}
 	}
 	if file := d.answers["gossip-key-file"]; file != "" {
-		r.named, r.Secrets = append(r.named, file), append(r.Secrets, file)
+		r.referencedFiles, r.Secrets = append(r.referencedFiles, file), append(r.Secrets, file)
 	}
 	return r
 }
 
-// again is the command line that does the same without questions.
-func (d *draft) again() string {
-	words := []string{"orthanc-oauth", "init", d.provider.Name, "--with", d.way.Name}
-	for _, q := range d.way.Ask {
+// retryCommand is the command line that does the same without questions.
+func (d *configDraft) retryCommand() string {
+	words := []string{"orthanc-oauth", "init", d.provider.Name, "--with", d.method.Name}
+	for _, q := range d.method.Questions {
 		answer := d.answers[q.Name]
-		if answer != "" && (q.Kind == setup.Secret || answer != d.answers.Fill(q.Default)) {
+		if answer != "" && (q.Kind == setup.Secret || answer != d.answers.Expand(q.Default)) {
 			words = append(words, "--"+q.Name, sanitize.Word(answer, q.Name))
 		}
 	}
@@ -116,55 +116,55 @@ func (r *initReport) printGrant(w io.Writer) {
 func printSteps(w io.Writer, title string, steps []setup.Step) {
 	fmt.Fprintf(w, "\n%s\n", title)
 	for _, s := range steps {
-		fmt.Fprintf(w, "- %s\n", sanitize.Line(admin.Capital(s.Do)))
-		if s.Run != "" {
-			fmt.Fprintf(w, "    %s\n", s.Run)
+		fmt.Fprintf(w, "- %s\n", sanitize.Line(admin.Capital(s.Instruction)))
+		if s.Command != "" {
+			fmt.Fprintf(w, "    %s\n", s.Command)
 		}
 	}
 }
 
-// written notes what check says of the file, and what comes after it.
-func (r *initReport) written(conf *config.Config) {
+// addNextSteps notes what check says of the file, and what comes after it.
+func (r *initReport) addNextSteps(conf *config.Config) {
 	for _, warning := range conf.Warnings {
 		r.Warnings = append(r.Warnings, warning.String())
 	}
-	next := func(do, run string) { r.Next = append(r.Next, setup.Step{Do: do, Run: run}) }
+	next := func(text, command string) { r.Next = append(r.Next, setup.Step{Instruction: text, Command: command}) }
 	file, each := filepath.Join(orthancFolder, filepath.Base(r.File)), ""
 	if r.File != file {
 		next("put the file where Orthanc reads its configuration; the files that it names stay where they are",
 			"cp -p "+sanitize.Word(r.File, "configuration-file")+" "+orthancFolder+"/")
 	}
-	if !giveToOrthanc(append([]string{r.File}, r.Secrets...)) {
-		next("let the user that runs Orthanc read it, and every file that it names", "chown orthanc: "+words(file, r.Secrets))
+	if !chownToOrthanc(append([]string{r.File}, r.Secrets...)) {
+		next("let the user that runs Orthanc read it, and every file that it names", "chown orthanc: "+shellWords(file, r.Secrets))
 	}
 	if conf.Backend == config.BackendGossip {
 		each = "on each instance, "
 		next(fmt.Sprintf("open port %d, TCP and UDP, between the instances", conf.Gossip.BindPort), "")
 	}
-	for _, host := range slices.DeleteFunc(otherHosts(conf.Gossip), isNoTarget) {
+	for _, host := range slices.DeleteFunc(otherHosts(conf.Gossip), isSelfOrService) {
 		next("install the packages on "+host+", and copy the files there",
-			"tar -cP "+words(file, r.named)+" | ssh "+sanitize.Word(host, "host")+" tar -xP")
+			"tar -cP "+shellWords(file, r.referencedFiles)+" | ssh "+sanitize.Word(host, "host")+" tar -xP")
 	}
 	next(each+"check the whole configuration as Orthanc's user", "runuser -u orthanc -- orthanc-oauth check "+orthancFolder+" > /dev/null")
 	next(each+"restart Orthanc", "service orthanc restart")
 	next("check that it is healthy", "orthanc-oauth status")
 }
 
-// giveToOrthanc makes its user the owner of files. It reports whether it could: only root can,
+// chownToOrthanc makes its user the owner of files. It reports whether it could: only root can,
 // and not every machine has that user.
-func giveToOrthanc(files []string) bool {
-	to, err := accounts.Lookup("orthanc")
+func chownToOrthanc(files []string) bool {
+	owner, err := accounts.Lookup("orthanc")
 	if err != nil {
 		return false
 	}
-	uid, noUser := strconv.Atoi(to.Uid)
-	gid, noGroup := strconv.Atoi(to.Gid)
-	isRefused := func(file string) bool { return os.Lchown(file, uid, gid) != nil }
-	return noUser == nil && noGroup == nil && !slices.ContainsFunc(files, isRefused)
+	uid, uidErr := strconv.Atoi(owner.Uid)
+	gid, gidErr := strconv.Atoi(owner.Gid)
+	chownFails := func(file string) bool { return os.Lchown(file, uid, gid) != nil }
+	return uidErr == nil && gidErr == nil && !slices.ContainsFunc(files, chownFails)
 }
 
-// words writes files as a command has them.
-func words(first string, others []string) string {
+// shellWords writes files as a command has them.
+func shellWords(first string, others []string) string {
 	line := []string{sanitize.Word(first, "file")}
 	for _, file := range others {
 		line = append(line, sanitize.Word(file, "file"))
@@ -172,9 +172,9 @@ func words(first string, others []string) string {
 	return strings.Join(line, " ")
 }
 
-// isNoTarget reports whether files cannot be copied to a host: it is this one, by its name, or
+// isSelfOrService reports whether files cannot be copied to a host: it is this one, by its name, or
 // stands for many.
-func isNoTarget(host string) bool {
+func isSelfOrService(host string) bool {
 	self, _ := os.Hostname() // without it this host is listed
 	self, _, _ = strings.Cut(self, ".")
 	name, _, _ := strings.Cut(host, ".")
@@ -193,50 +193,50 @@ func (r *initReport) printWritten(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-// tryTime bounds the whole try: somebody waits for it. A token takes up to 10 s, and the
+// tokenTestTimeout bounds the whole try: somebody waits for it. A token takes up to 10 s, and the
 // archive as long.
-const tryTime = 30 * time.Second
+const tokenTestTimeout = 30 * time.Second
 
-// try obtains a token as Orthanc will, and shows it to the archive.
-func (r *initReport) try(ctx context.Context, conf *config.Config) error {
-	ctx, cancel := context.WithTimeout(ctx, tryTime)
+// testArchive obtains a token as Orthanc will, and shows it to the archive.
+func (r *initReport) testArchive(ctx context.Context, conf *config.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, tokenTestTimeout)
 	defer cancel()
-	alone := *conf // an instance on this machine may have the fleet's port
-	alone.Backend = config.BackendMemory
-	return node.WithStandalone(ctx, &alone, slog.New(slog.DiscardHandler), func(n *node.Node) error {
+	standalone := *conf // an instance on this machine may have the fleet's port
+	standalone.Backend = config.BackendMemory
+	return node.WithStandalone(ctx, &standalone, slog.New(slog.DiscardHandler), func(n *node.Node) error {
 		result, err := n.Test(ctx, r.server)
 		switch a := result.Archive; {
 		case errors.Is(ctx.Err(), context.Canceled): // by a signal: it is still to be tried
 		case err != nil:
-			r.Refused = noToken(r.server, err)
+			r.Failure = tokenFailure(r.server, err)
 		case a.Accepted && a.HTTPStatus < 400:
 			r.Test, r.OK = &result, true
 		default:
-			r.Test, r.Refused = &result, &refusal{What: "archive", Code: a.ErrorCode, Why: a.Message, Words: a.Words, Do: a.Troubleshooting}
+			r.Test, r.Failure = &result, &testFailure{Stage: "archive", Code: a.ErrorCode, Reason: a.Message, RemoteError: a.Words, Advice: a.Troubleshooting}
 			if a.ErrorCode == "" {
-				r.Refused.Why = "the archive " + a.Message
+				r.Failure.Reason = "the archive " + a.Message
 			}
 		}
 		return nil
 	})
 }
 
-func noToken(server string, err error) *refusal {
+func tokenFailure(server string, err error) *testFailure {
 	t := problem.NoToken(server, err)
-	refused := &refusal{What: "token", Code: t.Code, Why: strings.TrimPrefix(t.Error(), t.Code+": "), Do: t.CallersAdvice()}
+	failure := &testFailure{Stage: "token", Code: t.Code, Reason: strings.TrimPrefix(t.Error(), t.Code+": "), Advice: t.CallersAdvice()}
 	if !t.Words.IsZero() {
-		refused.Words = &t.Words
+		failure.RemoteError = &t.Words
 	}
-	return refused
+	return failure
 }
 
 // finish says what came back, and what to do next.
 func (r *initReport) finish(cmd *cobra.Command, asJSON bool) error {
 	switch {
-	case r.Refused != nil:
-		r.Next = []setup.Step{{Do: "fix what was refused, then try again; correct a wrong secret in its file, and for a private CA add --ca-file", Run: r.again}}
+	case r.Failure != nil:
+		r.Next = []setup.Step{{Instruction: "fix what was refused, then try again; correct a wrong secret in its file, and for a private CA add --ca-file", Command: r.retryCommand}}
 	case !r.OK:
-		r.Next = append([]setup.Step{{Do: "try it once that is done", Run: r.again}}, r.Next...)
+		r.Next = append([]setup.Step{{Instruction: "try it once that is done", Command: r.retryCommand}}, r.Next...)
 	}
 	var err error
 	if asJSON {
@@ -244,7 +244,7 @@ func (r *initReport) finish(cmd *cobra.Command, asJSON bool) error {
 	} else {
 		r.printResult(cmd)
 	}
-	if err == nil && r.Refused != nil {
+	if err == nil && r.Failure != nil {
 		err = errReported
 	}
 	return err
@@ -258,12 +258,12 @@ func (r *initReport) printResult(cmd *cobra.Command) {
 	switch {
 	case r.OK:
 		fmt.Fprintf(out, "Archive: accepts the token, and answered %d\n", r.Test.Archive.HTTPStatus)
-	case r.Refused == nil:
+	case r.Failure == nil:
 		fmt.Fprintln(out, "Not tried yet.")
 	default:
-		cmd.PrintErrf("error: %s\n", sanitize.Line(r.Refused.Why))
-		for _, do := range r.Refused.Do {
-			cmd.PrintErrf("  %s\n", sanitize.Line(do))
+		cmd.PrintErrf("error: %s\n", sanitize.Line(r.Failure.Reason))
+		for _, text := range r.Failure.Advice {
+			cmd.PrintErrf("  %s\n", sanitize.Line(text))
 		}
 	}
 	printSteps(out, "What is left to do:", r.Next)

@@ -11,20 +11,20 @@ import (
 // and waits for what has to be granted.
 func TestInit_AsksAtATerminal(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
-	out, shown, err := converse(
-		t, program(t, "init", "generic", "--output", n.output()),
-		turn{"One of these", "\n"}, turn{"DICOMweb service, such as", "archive\n"},
-		turn{"--url is not a valid URL", n.archive + "\n"}, turn{"token endpoint", n.token + "\n"}, turn{"Client id", "orthanc\n"},
-		turn{"Scopes", "\n"}, turn{"Audience", "\n"},
-		turn{"Client secret (not shown): ", initSecret + "\n"},
-		turn{"all instances that share", "\n"}, turn{"Press Enter", "\n"},
+	n := newInitEnv(t)
+	out, screen, err := runAtTerminal(
+		t, programCommand(t, "init", "generic", "--output", n.outputPath()),
+		dialogTurn{"One of these", "\n"}, dialogTurn{"DICOMweb service, such as", "archive\n"},
+		dialogTurn{"--url is not a valid URL", n.archive + "\n"}, dialogTurn{"token endpoint", n.token + "\n"}, dialogTurn{"Client id", "orthanc\n"},
+		dialogTurn{"Scopes", "\n"}, dialogTurn{"Audience", "\n"},
+		dialogTurn{"Client secret (not shown): ", initSecret + "\n"},
+		dialogTurn{"all instances that share", "\n"}, dialogTurn{"Press Enter", "\n"},
 	)
 	if err != nil || !strings.Contains(out, "Archive: accepts the token") {
-		t.Errorf("%v\n%s\n%s", err, out, shown)
+		t.Errorf("%v\n%s\n%s", err, out, screen)
 	}
 	for _, secret := range append(n.idp.Tokens(), initSecret) {
-		if strings.Contains(out+shown, secret) {
+		if strings.Contains(out+screen, secret) {
 			t.Errorf("shows %q", secret)
 		}
 	}
@@ -36,11 +36,11 @@ func TestInit_AsksAtATerminal(t *testing.T) {
 // TestInit_CtrlCLeavesNothing of what was being asked for.
 func TestInit_CtrlCLeavesNothing(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
-	args := []string{"init", "generic", "--output", n.output(), "--url", n.archive, "--token-endpoint", n.token, "--client-id", "orthanc"}
-	_, shown, err := converse(t, program(t, args...), turn{"Client secret (not shown): ", "half\x03"})
-	if err == nil || !strings.Contains(shown, "nothing was written") {
-		t.Errorf("%v\n%s", err, shown)
+	n := newInitEnv(t)
+	args := []string{"init", "generic", "--output", n.outputPath(), "--url", n.archive, "--token-endpoint", n.token, "--client-id", "orthanc"}
+	_, screen, err := runAtTerminal(t, programCommand(t, args...), dialogTurn{"Client secret (not shown): ", "half\x03"})
+	if err == nil || !strings.Contains(screen, "nothing was written") {
+		t.Errorf("%v\n%s", err, screen)
 	}
 	if left, err := os.ReadDir(n.dir); err != nil || len(left) != 0 {
 		t.Errorf("left behind: %v, %v", left, err)
@@ -50,13 +50,13 @@ func TestInit_CtrlCLeavesNothing(t *testing.T) {
 // TestInit_CtrlCLeavesTheGrantForLater: the file is whole, and nothing was sent.
 func TestInit_CtrlCLeavesTheGrantForLater(t *testing.T) {
 	t.Parallel()
-	n := newNewcomer(t)
-	args := []string{"init", "generic", "--with", "key", "--output", n.output(), "--url", n.archive, "--token-endpoint", n.token, "--client-id", "orthanc"}
-	out, shown, err := converse(t, program(t, args...), turn{"Press Enter", "\x03"})
+	n := newInitEnv(t)
+	args := []string{"init", "generic", "--with", "key", "--output", n.outputPath(), "--url", n.archive, "--token-endpoint", n.token, "--client-id", "orthanc"}
+	out, screen, err := runAtTerminal(t, programCommand(t, args...), dialogTurn{"Press Enter", "\x03"})
 	if err != nil || !strings.Contains(out, "Not tried yet") || !strings.Contains(out, `{"keys":[{"use":"sig"`) || len(n.idp.Requests()) != 0 {
-		t.Errorf("%v\n%s\n%s", err, out, shown)
+		t.Errorf("%v\n%s\n%s", err, out, screen)
 	}
-	if got := command(t, "", "check", n.output()); got.code != exitOK {
+	if got := runCommand(t, "", "check", n.outputPath()); got.code != exitOK {
 		t.Errorf("check says %s", got.errOut)
 	}
 }

@@ -51,7 +51,7 @@ To replace a gossip secret without a failed request, see "orthanc-oauth keyring"
 			case output != "":
 				file = sanitize.Word(output, file)
 				// One that is there may be a running fleet's, which would lose this instance.
-				err = putFile(output, key+"\n", secretMode, false)
+				err = writeFileDurably(output, key+"\n", secretMode, false)
 			default:
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), key)
 			}
@@ -74,8 +74,8 @@ func newKey() string {
 	return base64.StdEncoding.EncodeToString(key)
 }
 
-// maxRing is how many secrets a cluster accepts at once.
-const maxRing = 3
+// maxRingKeys is how many secrets a cluster accepts at once.
+const maxRingKeys = 3
 
 func newKeyringCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -96,22 +96,22 @@ SECRETS for every member.`,
 	}
 	cmd.PersistentFlags().String("cluster-name", "default", "Gossip.ClusterName, which the fingerprints depend on")
 	cmd.AddCommand(
-		keyringStep("show FILE", "Print the fingerprints of the ring, the one in use first", func(r *ring, _ []string) error { return nil }),
-		keyringStep("add FILE NEWKEYFILE", "Accept another secret", (*ring).add),
-		keyringStep("use FILE FINGERPRINT", "Use this secret for sending", (*ring).use),
-		keyringStep("remove FILE FINGERPRINT", "Accept a secret no longer", (*ring).remove),
+		newKeyringSubcommand("show FILE", "Print the fingerprints of the ring, the one in use first", func(r *keyRing, _ []string) error { return nil }),
+		newKeyringSubcommand("add FILE NEWKEYFILE", "Accept another secret", (*keyRing).add),
+		newKeyringSubcommand("use FILE FINGERPRINT", "Use this secret for sending", (*keyRing).use),
+		newKeyringSubcommand("remove FILE FINGERPRINT", "Accept a secret no longer", (*keyRing).remove),
 	)
 	return cmd
 }
 
-// keyringStep returns a command that changes a ring and prints what became of it.
-func keyringStep(use, short string, change func(r *ring, args []string) error) *cobra.Command {
+// newKeyringSubcommand returns a command that changes a ring and prints what became of it.
+func newKeyringSubcommand(use, short string, change func(r *keyRing, args []string) error) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:     use,
 		Short:   short,
 		Example: "  orthanc-oauth keyring " + strings.NewReplacer("NEWKEYFILE", "new.key", "FINGERPRINT", "5f0c3a1e", "FILE", "gossip.key").Replace(use),
-		Args:    demands,
+		Args:    requireArgsFromUsage,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r, err := readRing(args[0], cmd.Flag("cluster-name").Value.String())
 			if err != nil {
@@ -131,26 +131,26 @@ func keyringStep(use, short string, change func(r *ring, args []string) error) *
 	return cmd
 }
 
-// ring is the content of a SecretKeyFile.
-type ring struct {
-	cluster string
-	lines   []string          // keys in base64, the one in use first
-	prints  map[string]string // the fingerprint of each line
+// keyRing is the content of a SecretKeyFile.
+type keyRing struct {
+	cluster      string
+	lines        []string          // keys in base64, the one in use first
+	fingerprints map[string]string // the fingerprint of each line
 }
 
-func readRing(file, clusterName string) (*ring, error) {
+func readRing(file, clusterName string) (*keyRing, error) {
 	content, err := os.ReadFile(file)
 	if err != nil {
 		return nil, fmt.Errorf("read key ring: %w", err)
 	}
-	r := &ring{cluster: clusterName, prints: map[string]string{}}
+	r := &keyRing{cluster: clusterName, fingerprints: map[string]string{}}
 	for line := range strings.Lines(string(content)) {
 		if line = strings.TrimSpace(line); line != "" {
 			r.lines = append(r.lines, line)
 		}
 	}
-	if len(r.lines) == 0 || len(r.lines) > maxRing {
-		return nil, fmt.Errorf("%s holds %d keys; allowed: 1 to %d", file, len(r.lines), maxRing)
+	if len(r.lines) == 0 || len(r.lines) > maxRingKeys {
+		return nil, fmt.Errorf("%s holds %d keys; allowed: 1 to %d", file, len(r.lines), maxRingKeys)
 	}
 	for i, line := range r.lines {
 		key, err := secret.Key(line)
@@ -161,46 +161,46 @@ func readRing(file, clusterName string) (*ring, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s, key %d: %w", file, i+1, err)
 		}
-		r.prints[line] = f.String()
+		r.fingerprints[line] = f.String()
 	}
 	return r, nil
 }
 
-// find returns the place of the key with a fingerprint.
-func (r *ring) find(fingerprint string) (int, error) {
-	i := slices.IndexFunc(r.lines, func(line string) bool { return r.prints[line] == fingerprint })
+// indexOf returns the place of the key with a fingerprint.
+func (r *keyRing) indexOf(fingerprint string) (int, error) {
+	i := slices.IndexFunc(r.lines, func(line string) bool { return r.fingerprints[line] == fingerprint })
 	if i < 0 {
 		return i, fmt.Errorf("no key with the fingerprint %q in the ring; see: orthanc-oauth keyring show", fingerprint)
 	}
 	return i, nil
 }
 
-func (r *ring) add(args []string) error {
+func (r *keyRing) add(args []string) error {
 	other, err := readRing(args[0], r.cluster)
 	if err != nil {
 		return err
 	}
 	for _, line := range other.lines {
-		if _, err := r.find(other.prints[line]); err != nil { // else the step was done here before
-			r.lines, r.prints[line] = append(r.lines, line), other.prints[line]
+		if _, err := r.indexOf(other.fingerprints[line]); err != nil { // else the step was done here before
+			r.lines, r.fingerprints[line] = append(r.lines, line), other.fingerprints[line]
 		}
 	}
-	if len(r.lines) > maxRing {
-		return fmt.Errorf("the ring would hold %d keys; allowed: at most %d: remove one first", len(r.lines), maxRing)
+	if len(r.lines) > maxRingKeys {
+		return fmt.Errorf("the ring would hold %d keys; allowed: at most %d: remove one first", len(r.lines), maxRingKeys)
 	}
 	return nil
 }
 
-func (r *ring) use(args []string) error {
-	i, err := r.find(args[0])
+func (r *keyRing) use(args []string) error {
+	i, err := r.indexOf(args[0])
 	if err == nil {
 		r.lines = slices.Concat(r.lines[i:i+1], r.lines[:i], r.lines[i+1:])
 	}
 	return err
 }
 
-func (r *ring) remove(args []string) error {
-	i, err := r.find(args[0])
+func (r *keyRing) remove(args []string) error {
+	i, err := r.indexOf(args[0])
 	switch {
 	case err != nil:
 		return err
@@ -213,10 +213,10 @@ func (r *ring) remove(args []string) error {
 
 // write replaces the file, which keeps its owner and group: the service that reads it is
 // rarely root.
-func (r *ring) write(cmd *cobra.Command, file string) error {
+func (r *keyRing) write(cmd *cobra.Command, file string) error {
 	old, err := os.Stat(file)
 	if err == nil {
-		err = putFile(file, strings.Join(r.lines, "\n")+"\n", secretMode, true)
+		err = writeFileDurably(file, strings.Join(r.lines, "\n")+"\n", secretMode, true)
 	}
 	if err != nil {
 		return fmt.Errorf("write key ring: %w", err)
@@ -227,15 +227,15 @@ func (r *ring) write(cmd *cobra.Command, file string) error {
 	return nil
 }
 
-func (r *ring) print(w io.Writer, asJSON bool) error {
-	var prints, table []string
+func (r *keyRing) print(w io.Writer, asJSON bool) error {
+	var fingerprints, table []string
 	use := "in use"
 	for _, line := range r.lines {
-		prints, table = append(prints, r.prints[line]), append(table, r.prints[line]+"  "+use)
+		fingerprints, table = append(fingerprints, r.fingerprints[line]), append(table, r.fingerprints[line]+"  "+use)
 		use = "trusted"
 	}
 	if asJSON {
-		return writeJSON(w, prints)
+		return writeJSON(w, fingerprints)
 	}
 	_, err := fmt.Fprintln(w, strings.Join(table, "\n"))
 	return err

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func prints(t *testing.T, r result) []string {
+func parseFingerprints(t *testing.T, r commandResult) []string {
 	t.Helper()
 	if r.code != exitOK {
 		t.Fatalf("code %d: %s", r.code, r.errOut)
@@ -23,7 +23,7 @@ func prints(t *testing.T, r result) []string {
 func keyFile(t *testing.T) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "gossip.key")
-	if got := command(t, "", "keygen", "--output", name); got.code != exitOK {
+	if got := runCommand(t, "", "keygen", "--output", name); got.code != exitOK {
 		t.Fatal(got.errOut)
 	}
 	return name
@@ -32,21 +32,21 @@ func keyFile(t *testing.T) string {
 func TestKeyring_ReplacesAKeyInThreeSteps(t *testing.T) {
 	t.Parallel()
 	ring, fresh := keyFile(t), keyFile(t)
-	old := prints(t, command(t, "", "keyring", "show", ring, "--json"))
+	old := parseFingerprints(t, runCommand(t, "", "keyring", "show", ring, "--json"))
 	for range 2 { // a step done twice changes nothing
-		both := prints(t, command(t, "", "keyring", "add", ring, fresh, "--json"))
+		both := parseFingerprints(t, runCommand(t, "", "keyring", "add", ring, fresh, "--json"))
 		if len(both) != 2 || both[0] != old[0] {
 			t.Fatalf("after add: %v, want %s still in use", both, old[0])
 		}
 	}
-	added := prints(t, command(t, "", "keyring", "show", ring, "--json"))[1]
-	if got := command(t, "", "keyring", "remove", ring, old[0]); got.code != exitFailed || !strings.Contains(got.errOut, "in use") {
+	added := parseFingerprints(t, runCommand(t, "", "keyring", "show", ring, "--json"))[1]
+	if got := runCommand(t, "", "keyring", "remove", ring, old[0]); got.code != exitFailed || !strings.Contains(got.errOut, "in use") {
 		t.Errorf("removing the key in use: code %d, %s", got.code, got.errOut)
 	}
-	if got := prints(t, command(t, "", "keyring", "use", ring, added, "--json")); got[0] != added || len(got) != 2 {
+	if got := parseFingerprints(t, runCommand(t, "", "keyring", "use", ring, added, "--json")); got[0] != added || len(got) != 2 {
 		t.Fatalf("after use: %v", got)
 	}
-	expect(t, command(t, "", "keyring", "remove", ring, old[0]), result{exitOK, added + "  in use\n", ""})
+	wantResult(t, runCommand(t, "", "keyring", "remove", ring, old[0]), commandResult{exitOK, added + "  in use\n", ""})
 	if info, err := os.Stat(ring); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
@@ -56,13 +56,13 @@ func TestKeyring_ReplacesAKeyInThreeSteps(t *testing.T) {
 	}
 }
 
-// TestKeyring_ClosesARingThatEveryUserCouldRead, and says so: a service may have read it as
+// TestKeyring_RestrictsAWorldReadableFile, and says so: a service may have read it as
 // one of them.
-func TestKeyring_ClosesARingThatEveryUserCouldRead(t *testing.T) {
+func TestKeyring_RestrictsAWorldReadableFile(t *testing.T) {
 	t.Parallel()
 	ring := keyFile(t)
 	must(t, os.Chmod(ring, 0o664))
-	if got := command(t, "", "keyring", "add", ring, keyFile(t)); got.code != exitOK || !strings.Contains(got.errOut, "chown orthanc: "+ring) {
+	if got := runCommand(t, "", "keyring", "add", ring, keyFile(t)); got.code != exitOK || !strings.Contains(got.errOut, "chown orthanc: "+ring) {
 		t.Errorf("code %d, %q", got.code, got.errOut)
 	}
 	if info, err := os.Stat(ring); err != nil || info.Mode().Perm() != 0o640 {
@@ -86,7 +86,7 @@ func TestKeyring_SaysWhatIsWrong(t *testing.T) {
 		{[]string{"use", ring, "00000000"}, "no key with the fingerprint"},
 		{[]string{"show", ring + ".missing"}, "no such file"},
 	} {
-		got := command(t, "", append([]string{"keyring"}, c.args...)...)
+		got := runCommand(t, "", append([]string{"keyring"}, c.args...)...)
 		if got.code != exitFailed || !strings.Contains(got.errOut, c.want) || strings.Contains(got.errOut, "canary") {
 			t.Errorf("%v: code %d, %s", c.args, got.code, got.errOut)
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 func newKeysCommand() *cobra.Command {
-	return view(&cobra.Command{
+	return newReportCommand(&cobra.Command{
 		Use:   "keys [URL...]",
 		Short: "List the cached tokens, and who shares them",
 		Long: `Keys lists the keys in the token cache of instances (plugins and sidecars). Each key names
@@ -26,12 +26,12 @@ itself), peer, redis or local. LEADER is the member that requests the next one, 
 		Example: `  orthanc-oauth keys
   orthanc-oauth keys --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth keys --token-file admin.token http://127.0.0.1:8044 --json`,
-	}, defaultTimeout, everyAnswer, (*instanceClient).keys, printKeys)
+	}, defaultTimeout, exitCodeHelpDefault, (*instanceClient).fetchKeys, printKeys)
 }
 
-// cached is what one instance holds.
-type cached struct {
-	asked
+// keysResult is what one instance holds.
+type keysResult struct {
+	resultHeader
 	Keys []cachedKey `json:"keys"`
 }
 
@@ -48,20 +48,20 @@ type cachedKey struct {
 	state string
 }
 
-func (c *instanceClient) keys(ctx context.Context, url string) cached {
-	servers := c.servers(ctx, url)
+func (c *instanceClient) fetchKeys(ctx context.Context, url string) keysResult {
+	servers := c.fetchServers(ctx, url)
 	if !servers.ok() {
-		return cached{asked: servers.asked}
+		return keysResult{resultHeader: servers.resultHeader}
 	}
-	fleet := c.members(ctx, url)
+	fleet := c.fetchMembers(ctx, url)
 	if !fleet.ok() {
-		return cached{asked: fleet.asked}
+		return keysResult{resultHeader: fleet.resultHeader}
 	}
-	return cached{fleet.asked, keysOf(servers.Servers, fleet.Leaders)}
+	return keysResult{fleet.resultHeader, groupByKey(servers.Servers, fleet.Leaders)}
 }
 
-// keysOf groups servers by the token that they have in common.
-func keysOf(servers []admin.ServerStatus, leaders []admin.LeaderStatus) []cachedKey {
+// groupByKey groups servers by the token that they have in common.
+func groupByKey(servers []admin.ServerStatus, leaders []admin.LeaderStatus) []cachedKey {
 	keys := []cachedKey{}
 	for _, s := range servers {
 		i := slices.IndexFunc(keys, func(k cachedKey) bool { return k.Key == s.KeyPrefix })
@@ -83,18 +83,18 @@ func keysOf(servers []admin.ServerStatus, leaders []admin.LeaderStatus) []cached
 	return keys
 }
 
-func printKeys(w io.Writer, instances []cached) error {
+func printKeys(w io.Writer, instances []keysResult) error {
 	t := newTable(w, "INSTANCE", "KEY", "SERVERS", "TOKEN", "GENERATION", "AGE", "SOURCE", "LEADER")
 	for _, i := range instances {
-		if t.hears(i.asked) && len(i.Keys) == 0 {
-			t.row(i.URL, "none")
+		if t.checkResponded(i.resultHeader) && len(i.Keys) == 0 {
+			t.addRow(i.URL, "none")
 		}
 		for _, k := range i.Keys {
 			generation, age := "", ""
 			if k.Generation > 0 {
 				generation, age = strconv.FormatUint(k.Generation, 10), (time.Duration(k.Age) * time.Second).String()
 			}
-			t.row(i.URL, k.Key, admin.Few(k.Servers), k.state, generation, age, k.Source, k.Leader)
+			t.addRow(i.URL, k.Key, admin.Few(k.Servers), k.state, generation, age, k.Source, k.Leader)
 		}
 	}
 	return t.print(nil)

@@ -32,9 +32,9 @@ func newCertificate(t *testing.T, serial int64, names ...string) (cert, key []by
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})
 }
 
-// over makes a caller's request with a Host, and returns the answer's status and
+// requestOverTLS makes a caller's request with a Host, and returns the answer's status and
 // the serial number of the certificate.
-func (p *process) over(ctx context.Context, addr, host string) (status int, serial int64, err error) {
+func (p *sidecarProcess) requestOverTLS(ctx context.Context, addr, host string) (status int, serial int64, err error) {
 	path, header := "/pacs/studies", "Basic bW9kYWxpdHk6Y2FuYXJ5LXVzZXItd29yZA=="
 	if addr == p.admin {
 		path, header = "/dicomweb-oauth/status", "Bearer "+adminToken
@@ -55,8 +55,8 @@ func (p *process) over(ctx context.Context, addr, host string) (status int, seri
 	return resp.StatusCode, resp.TLS.PeerCertificates[0].SerialNumber.Int64(), nil
 }
 
-// secure is a process with a certificate for names.
-func secure(t *testing.T, more map[string]any, names ...string) *process {
+// startTLSProcess is a process with a certificate for names.
+func startTLSProcess(t *testing.T, more map[string]any, names ...string) *sidecarProcess {
 	t.Helper()
 	section := map[string]any{"ListenTLS": map[string]any{"CertFile": "cert.pem", "KeyFile": "key.pem"}}
 	maps.Copy(section, more)
@@ -66,7 +66,7 @@ func secure(t *testing.T, more map[string]any, names ...string) *process {
 	return p
 }
 
-func (p *process) replaceCertificate(t *testing.T, serial int64, names ...string) {
+func (p *sidecarProcess) replaceCertificate(t *testing.T, serial int64, names ...string) {
 	t.Helper()
 	cert, key := newCertificate(t, serial, names...)
 	for name, content := range map[string][]byte{"cert.pem": cert, "key.pem": key} {
@@ -77,38 +77,38 @@ func (p *process) replaceCertificate(t *testing.T, serial int64, names ...string
 
 func TestServe_AnswersToTheNamesOfItsCertificateAndToHosts(t *testing.T) {
 	t.Parallel()
-	p := secure(t, map[string]any{"Hosts": []string{"Alias.example.org"}}, "sidecar.example.com", "*.radiology.example.com")
+	p := startTLSProcess(t, map[string]any{"Hosts": []string{"Alias.example.org"}}, "sidecar.example.com", "*.radiology.example.com")
 	for host, want := range map[string]int{
 		"sidecar.example.com": 200, "SIDECAR.example.com.:8443": 200, "ct.radiology.example.com": 200, "alias.example.org": 200, "alias.example.org:1": 200,
 		"127.0.0.1": 200, "localhost": 200,
 		"evil.example": 421, "x.sidecar.example.com": 421, "a.b.radiology.example.com": 421, "radiology.example.com": 421, "alias.example.org.evil.example": 421,
 	} {
 		for _, addr := range []string{p.data, p.admin} {
-			if status, _, err := p.over(t.Context(), addr, host); err != nil || status != want {
+			if status, _, err := p.requestOverTLS(t.Context(), addr, host); err != nil || status != want {
 				t.Errorf("%s: %d %v, want %d", host, status, err, want)
 			}
 		}
 	}
 }
 
-func TestServe_TakesARenewedCertificateIntoUse(t *testing.T) {
+func TestServe_AppliesARenewedCertificate(t *testing.T) {
 	t.Parallel()
-	p := secure(t, nil, "old.example.com")
+	p := startTLSProcess(t, nil, "old.example.com")
 	must(t, os.WriteFile(filepath.Join(p.dir, "cert.pem"), []byte("half a file"), 0o600))
-	eventually(t, p.saidOnce("cannot be used; the old secret stays in use"))
-	if status, serial, err := p.over(t.Context(), p.data, "old.example.com"); err != nil || status != 200 || serial != 1 {
+	eventually(t, p.hasLogged("cannot be used; the old secret stays in use"))
+	if status, serial, err := p.requestOverTLS(t.Context(), p.data, "old.example.com"); err != nil || status != 200 || serial != 1 {
 		t.Errorf("after half a file: status %d, certificate %d, %v", status, serial, err)
 	}
 	p.replaceCertificate(t, 2, "new.example.com")
 	for _, addr := range []string{p.data, p.admin} {
 		eventually(t, func() error {
-			status, serial, err := p.over(t.Context(), addr, "new.example.com")
+			status, serial, err := p.requestOverTLS(t.Context(), addr, "new.example.com")
 			if err == nil && (status != 200 || serial != 2) {
 				err = fmt.Errorf("status %d, certificate %d", status, serial)
 			}
 			return err
 		})
-		if status, _, _ := p.over(t.Context(), addr, "old.example.com"); status != 421 {
+		if status, _, _ := p.requestOverTLS(t.Context(), addr, "old.example.com"); status != 421 {
 			t.Errorf("the old name: %d", status)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 func newLiveCommand() *cobra.Command {
-	var opts askOptions
+	var opts clientOptions
 	cmd := &cobra.Command{
 		Use:   "live [URL...]",
 		Short: "Check that instances are running, for the liveness probe of a container",
@@ -27,24 +27,24 @@ Exit code: 0 if every instance answers, else 1.`,
   orthanc-oauth live --user probe --password-file /run/oauth/probe.password
   orthanc-oauth live http://127.0.0.1:8044`,
 		RunE: func(cmd *cobra.Command, urls []string) error {
-			answers, err := askAll(cmd.Context(), opts, urls, (*instanceClient).live)
+			errs, err := requestAll(cmd.Context(), opts, urls, (*instanceClient).checkLive)
 			if err != nil {
 				return err
 			}
-			return errors.Join(answers...)
+			return errors.Join(errs...)
 		},
 	}
-	opts.access(cmd)
+	opts.addConnectionFlags(cmd)
 	return cmd
 }
 
-func (c *instanceClient) live(ctx context.Context, url string) error {
-	var answer struct{ Status string }
-	err := c.ask(ctx, http.MethodGet, url+"/dicomweb-oauth/live", &answer)
-	if _, refused := errors.AsType[refusedError](err); refused {
+func (c *instanceClient) checkLive(ctx context.Context, url string) error {
+	var response struct{ Status string }
+	err := c.requestJSON(ctx, http.MethodGet, url+"/dicomweb-oauth/live", &response)
+	if _, refused := errors.AsType[authError](err); refused {
 		return nil
 	}
-	if err == nil && answer.Status == "" {
+	if err == nil && response.Status == "" {
 		err = errors.New("the answer is not that of an orthanc-oauth")
 	}
 	if err != nil {

@@ -45,7 +45,7 @@ var errReported = errors.New("reported")
 // uses the process's own streams.
 func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	root, started := newRootCommand()
-	refuseUnknownTopics(root)
+	rejectUnknownHelpTopics(root)
 	root.SetArgs(append([]string{}, args...)) // cobra takes nil for os.Args
 	root.SetIn(stdin)
 	root.SetOut(sanitize.Writer{To: stdout})
@@ -109,13 +109,13 @@ Exit codes: 0 success, 1 failure, 2 invalid command line.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.SetVersionTemplate("{{.Version}}\n")
-	root.AddCommand(commands()...)
+	root.AddCommand(subcommands()...)
 	return root, started
 }
 
-// refuseUnknownTopics has "help" refuse what is no command. Left alone, it complains, prints all of
+// rejectUnknownHelpTopics has "help" refuse what is no command. Left alone, it complains, prints all of
 // the help below that, and succeeds.
-func refuseUnknownTopics(root *cobra.Command) {
+func rejectUnknownHelpTopics(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	if help, _, err := root.Find([]string{"help"}); err == nil {
 		help.Args = func(_ *cobra.Command, args []string) error {
@@ -125,8 +125,8 @@ func refuseUnknownTopics(root *cobra.Command) {
 	}
 }
 
-// commands returns the commands in the order of a new operator's day.
-func commands() []*cobra.Command {
+// subcommands returns the commands in the order of a new operator's day.
+func subcommands() []*cobra.Command {
 	return []*cobra.Command{
 		newInitCommand(),
 		newCheckCommand(),

@@ -16,20 +16,20 @@ import (
 	"orthanc-oauth/internal/app/admin"
 )
 
-// result is what one command line did.
-type result struct {
+// commandResult is what one command line did.
+type commandResult struct {
 	code        int
 	out, errOut string
 }
 
-func command(t *testing.T, stdin string, args ...string) result {
+func runCommand(t *testing.T, stdin string, args ...string) commandResult {
 	t.Helper()
 	var out, errOut bytes.Buffer
 	code := run(args, strings.NewReader(stdin), &out, &errOut)
-	return result{code, out.String(), errOut.String()}
+	return commandResult{code, out.String(), errOut.String()}
 }
 
-func expect(t *testing.T, got, want result) {
+func wantResult(t *testing.T, got, want commandResult) {
 	t.Helper()
 	if got != want {
 		t.Errorf("got code %d\nout:\n%s\nerr:\n%s\nwant code %d\nout:\n%s\nerr:\n%s",
@@ -43,12 +43,12 @@ const goodFile = `{"DicomWebOAuth": {"Servers": {"pacs": {
 
 func TestCheck_PrintsWhatIsInEffect(t *testing.T) {
 	t.Parallel()
-	got := command(t, goodFile, "check", "-")
+	got := runCommand(t, goodFile, "check", "-")
 	const want = "-: ok, 1 server, 0 warnings\n"
 	if got.code != exitOK || got.errOut != want {
 		t.Errorf("code %d, standard error\n%s\nwant\n%s", got.code, got.errOut, want)
 	}
-	again := command(t, got.out, "check", "-")
+	again := runCommand(t, got.out, "check", "-")
 	if again.code != exitOK || again.out != got.out || again.errOut != want {
 		t.Errorf("the output is no configuration: code %d\n%s\n%s", again.code, again.errOut, again.out)
 	}
@@ -61,15 +61,15 @@ func TestCheck_SaysEverythingThatIsWrong(t *testing.T) {
 	if err := os.WriteFile(path, []byte(strings.Replace(text, "DicomWebOAuth\": {", "DicomWebOAuth\": {\"Proxy\": 5, ", 1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	expect(t, command(t, "", "check", path), result{exitFailed, "", `error: DicomWebOAuth.Proxy: found 5; allowed: an object
+	wantResult(t, runCommand(t, "", "check", path), commandResult{exitFailed, "", `error: DicomWebOAuth.Proxy: found 5; allowed: an object
 error: DicomWebOAuth.Servers "pacs": unknown key "ClientIdd", did you mean "ClientId"?
 ` + path + ": 2 errors\n"})
 }
 
 func TestCheck_JSONHasThePartsOfEachMessage(t *testing.T) {
 	t.Parallel()
-	got := command(t, `{"Servers": {"pacs": {"Url": true, "TokenEndpoint": "https://idp.example.com/token", "ClientId": "c", "ClientSecret": "0123456789012345678901234"}}}`, "check", "--json", "-")
-	expect(t, got, result{exitFailed, `{
+	got := runCommand(t, `{"Servers": {"pacs": {"Url": true, "TokenEndpoint": "https://idp.example.com/token", "ClientId": "c", "ClientSecret": "0123456789012345678901234"}}}`, "check", "--json", "-")
+	wantResult(t, got, commandResult{exitFailed, `{
   "file": "-",
   "ok": false,
   "errors": [
@@ -87,7 +87,7 @@ func TestCheck_JSONHasThePartsOfEachMessage(t *testing.T) {
 `, ""})
 
 	var report checkReport
-	if err := json.Unmarshal([]byte(command(t, goodFile, "check", "--json", "-").out), &report); err != nil || !report.OK || report.Configuration == nil {
+	if err := json.Unmarshal([]byte(runCommand(t, goodFile, "check", "--json", "-").out), &report); err != nil || !report.OK || report.Configuration == nil {
 		t.Errorf("%+v, %v", report, err)
 	}
 }
@@ -97,12 +97,12 @@ func TestCheck_NamesTheLimitsOfHealthImaging(t *testing.T) {
 	const conf = `{"DicomWebOAuth": {"Servers": {"aws": {
 		"Url": "https://dicom-medical-imaging.eu-west-1.amazonaws.com/datastore/0123456789abcdef0123456789abcdef/",
 		"TokenEndpoint": "https://idp.example/token", "ClientId": "id", "ClientSecret": "a-secret-of-more-than-20-characters"}}}}`
-	got := command(t, conf, "check", "-")
+	got := runCommand(t, conf, "check", "-")
 	if got.code != 0 || !strings.Contains(got.errOut, `note: DicomWebOAuth.Servers "aws": AWS HealthImaging takes at most 1 GB`) || !strings.Contains(got.errOut, "ok, 1 server, 0 warnings") {
 		t.Errorf("%+v", got)
 	}
 	var report checkReport
-	if err := json.Unmarshal([]byte(command(t, conf, "check", "--json", "-").out), &report); err != nil || len(report.Notes) != 2 || len(report.Warnings) != 0 {
+	if err := json.Unmarshal([]byte(runCommand(t, conf, "check", "--json", "-").out), &report); err != nil || len(report.Notes) != 2 || len(report.Warnings) != 0 {
 		t.Errorf("%+v, %v", report, err)
 	}
 }
@@ -113,7 +113,7 @@ func TestCheck_SaysThatThePluginStaysIdle(t *testing.T) {
 		`{"Plugins": ["p.so"], "DicomWeb": {"Enable": true}}`: `no section "DicomWeb.OAuth" or "DicomWebOAuth"; orthanc-oauth init makes one`,
 		`{"DicomWebOAuth": {"Enable": false}}`:                `DicomWebOAuth.Enabled is false`,
 	} {
-		got := command(t, text, "check", "-")
+		got := runCommand(t, text, "check", "-")
 		if got.code != exitOK || got.errOut != "-: ok, the plugin stays idle: "+reason+"\n" {
 			t.Errorf("%s: code %d\n%s", text, got.code, got.errOut)
 		}
@@ -121,10 +121,10 @@ func TestCheck_SaysThatThePluginStaysIdle(t *testing.T) {
 			t.Errorf("%s: not a configuration: %s", text, got.out)
 		}
 		var report checkReport
-		if err := json.Unmarshal([]byte(command(t, text, "check", "--json", "-").out), &report); err != nil || !report.OK || report.Idle != reason {
+		if err := json.Unmarshal([]byte(runCommand(t, text, "check", "--json", "-").out), &report); err != nil || !report.OK || report.Idle != reason {
 			t.Errorf("%s: %+v, %v", text, report, err)
 		}
-		if got := command(t, text, "check", "--sidecar", "-"); got.code != exitFailed {
+		if got := runCommand(t, text, "check", "--sidecar", "-"); got.code != exitFailed {
 			t.Errorf("%s: nothing to serve, and code %d\n%s", text, got.code, got.errOut)
 		}
 	}
@@ -132,8 +132,8 @@ func TestCheck_SaysThatThePluginStaysIdle(t *testing.T) {
 
 func TestCheck_AnIdlePluginsErrorsAreWarnings(t *testing.T) {
 	t.Parallel()
-	got := command(t, `{"DicomWebOAuth": {"Enabled": false, "Proxy": 5}}`, "check", "-")
-	expect(t, result{got.code, "", got.errOut}, result{
+	got := runCommand(t, `{"DicomWebOAuth": {"Enabled": false, "Proxy": 5}}`, "check", "-")
+	wantResult(t, commandResult{got.code, "", got.errOut}, commandResult{
 		exitOK, "",
 		`warning: DicomWebOAuth.Proxy: found 5; allowed: an object (Enabled is false, so this is only a warning)
 -: ok, the plugin stays idle: DicomWebOAuth.Enabled is false
@@ -145,7 +145,7 @@ func TestStatus_ShowsAnIdleInstance(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(admin.NewIdle("1.2.3", "DicomWeb.OAuth.Enabled is false"))
 	t.Cleanup(s.Close)
-	expect(t, command(t, "", "status", s.URL), result{exitOK, fmt.Sprintf(`INSTANCE%[1]s  STATUS  BACKEND  MEMBERS  SERVER  TOKEN  SOURCE  ARCHIVE  THIS MONTH
+	wantResult(t, runCommand(t, "", "status", s.URL), commandResult{exitOK, fmt.Sprintf(`INSTANCE%[1]s  STATUS  BACKEND  MEMBERS  SERVER  TOKEN  SOURCE  ARCHIVE  THIS MONTH
 %[2]s  idle             0                                        
 %[2]s: DicomWeb.OAuth.Enabled is false
 `, strings.Repeat(" ", len(s.URL)-len("INSTANCE")), s.URL), ""})
@@ -153,7 +153,7 @@ func TestStatus_ShowsAnIdleInstance(t *testing.T) {
 
 func TestCheck_SidecarDemandsCredentials(t *testing.T) {
 	t.Parallel()
-	got := command(t, goodFile, "check", "--sidecar", "-")
+	got := runCommand(t, goodFile, "check", "--sidecar", "-")
 	if got.code != exitFailed || !strings.Contains(got.errOut, "UsersFile: is missing") || !strings.Contains(got.errOut, "AdminTokenFile: is missing") {
 		t.Errorf("code %d\n%s", got.code, got.errOut)
 	}
@@ -166,11 +166,11 @@ func TestCheck_SidecarReadsItsCredentials(t *testing.T) {
 	} {
 		p := newProcess(t, nil)
 		t.Chdir(p.dir)
-		if got := command(t, "", "check", "--sidecar", "sidecar.json"); got.code != exitOK {
+		if got := runCommand(t, "", "check", "--sidecar", "sidecar.json"); got.code != exitOK {
 			t.Fatalf("%+v", got)
 		}
-		p.write(file, "x:y")
-		if got := command(t, "", "check", "--sidecar", "sidecar.json"); got.code != exitFailed || !strings.HasPrefix(got.errOut, want) {
+		p.writeFile(file, "x:y")
+		if got := runCommand(t, "", "check", "--sidecar", "sidecar.json"); got.code != exitFailed || !strings.HasPrefix(got.errOut, want) {
 			t.Errorf("%s: %+v", file, got)
 		}
 	}
@@ -179,7 +179,7 @@ func TestCheck_SidecarReadsItsCredentials(t *testing.T) {
 func TestCheck_NamesVariablesThatAreNotSet(t *testing.T) {
 	t.Setenv("ORTHANC_OAUTH_TEST_ID", "id")
 	text := strings.Replace(goodFile, "canary-0123456789-canary", "${ORTHANC_OAUTH_TEST_UNSET}", 1)
-	got := command(t, strings.Replace(text, `"orthanc"`, `"${ORTHANC_OAUTH_TEST_ID}"`, 1), "check", "-")
+	got := runCommand(t, strings.Replace(text, `"orthanc"`, `"${ORTHANC_OAUTH_TEST_ID}"`, 1), "check", "-")
 	for _, want := range []string{
 		`warning: DicomWebOAuth.Servers "pacs": ClientSecret: environment variable "ORTHANC_OAUTH_TEST_UNSET" is not set; set it, or write ${ORTHANC_OAUTH_TEST_UNSET:-default}`,
 		`error: DicomWebOAuth.Servers "pacs": ClientSecret: is empty`,
@@ -192,13 +192,13 @@ func TestCheck_NamesVariablesThatAreNotSet(t *testing.T) {
 
 func TestCheck_FileThatIsNotThere(t *testing.T) {
 	t.Parallel()
-	expect(t, command(t, "", "check", "/nowhere/orthanc.json"),
-		result{exitFailed, "", "error: read configuration: \"/nowhere/orthanc.json\": no such file or directory\n"})
+	wantResult(t, runCommand(t, "", "check", "/nowhere/orthanc.json"),
+		commandResult{exitFailed, "", "error: read configuration: \"/nowhere/orthanc.json\": no such file or directory\n"})
 }
 
 func TestKeygen_MakesKeysThatCheckAccepts(t *testing.T) {
 	t.Parallel()
-	first, second := command(t, "", "keygen"), command(t, "", "keygen")
+	first, second := runCommand(t, "", "keygen"), runCommand(t, "", "keygen")
 	if first.code != exitOK || first.out == second.out {
 		t.Fatalf("%+v, then %+v", first, second)
 	}
@@ -207,7 +207,7 @@ func TestKeygen_MakesKeysThatCheckAccepts(t *testing.T) {
 		t.Errorf("%q: %v", key, err)
 	}
 	gossip := `"CacheBackend": "gossip", "Gossip": {"Peers": ["a"], "SecretKey": "` + key + `"}, "Servers"`
-	if got := command(t, strings.Replace(goodFile, `"Servers"`, gossip, 1), "check", "-"); got.code != exitOK || strings.Contains(got.out, key) {
+	if got := runCommand(t, strings.Replace(goodFile, `"Servers"`, gossip, 1), "check", "-"); got.code != exitOK || strings.Contains(got.out, key) {
 		t.Errorf("code %d\n%s\n%s", got.code, got.out, got.errOut)
 	}
 }
@@ -215,7 +215,7 @@ func TestKeygen_MakesKeysThatCheckAccepts(t *testing.T) {
 func TestKeygen_NeverOverwritesAFile(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "key")
-	if got := command(t, "", "keygen", "--output", path); got.code != exitOK || got.out != "" || !strings.Contains(got.errOut, "chown orthanc: "+path) {
+	if got := runCommand(t, "", "keygen", "--output", path); got.code != exitOK || got.out != "" || !strings.Contains(got.errOut, "chown orthanc: "+path) {
 		t.Errorf("%+v", got)
 	}
 	before, err := os.ReadFile(path)
@@ -225,7 +225,7 @@ func TestKeygen_NeverOverwritesAFile(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
-	expect(t, command(t, "", "keygen", "-o", path), result{exitFailed, "", "error: write key: open " + path + ": file exists\n"})
+	wantResult(t, runCommand(t, "", "keygen", "-o", path), commandResult{exitFailed, "", "error: write key: open " + path + ": file exists\n"})
 	if after, err := os.ReadFile(path); err != nil || !bytes.Equal(before, after) {
 		t.Errorf("the key changed: %v", err)
 	}
@@ -234,22 +234,22 @@ func TestKeygen_NeverOverwritesAFile(t *testing.T) {
 func TestKeygen_JSON(t *testing.T) {
 	t.Parallel()
 	var got struct{ Key string }
-	if err := json.Unmarshal([]byte(command(t, "", "keygen", "--json").out), &got); err != nil || len(got.Key) != 44 {
+	if err := json.Unmarshal([]byte(runCommand(t, "", "keygen", "--json").out), &got); err != nil || len(got.Key) != 44 {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
 
 func TestVersion(t *testing.T) {
 	t.Parallel()
-	got := command(t, "", "version")
+	got := runCommand(t, "", "version")
 	if got.code != exitOK || !strings.HasPrefix(got.out, "orthanc-oauth dev") {
 		t.Errorf("%+v", got)
 	}
 	for _, flag := range []string{"--version", "-v"} {
-		expect(t, command(t, "", flag), got)
+		wantResult(t, runCommand(t, "", flag), got)
 	}
 	var info buildInfo
-	if err := json.Unmarshal([]byte(command(t, "", "version", "--json").out), &info); err != nil || info.Version == "" || info.Go == "" {
+	if err := json.Unmarshal([]byte(runCommand(t, "", "version", "--json").out), &info); err != nil || info.Version == "" || info.Go == "" {
 		t.Errorf("%+v, %v", info, err)
 	}
 }
@@ -257,7 +257,7 @@ func TestVersion(t *testing.T) {
 func TestSchema_IsJSON(t *testing.T) {
 	t.Parallel()
 	var schema map[string]any
-	if err := json.Unmarshal([]byte(command(t, "", "schema").out), &schema); err != nil || schema["$schema"] != "https://json-schema.org/draft/2020-12/schema" {
+	if err := json.Unmarshal([]byte(runCommand(t, "", "schema").out), &schema); err != nil || schema["$schema"] != "https://json-schema.org/draft/2020-12/schema" {
 		t.Errorf("%v, %v", schema["$schema"], err)
 	}
 }
@@ -279,13 +279,13 @@ func TestRun_UsageErrorsNameTheHelp(t *testing.T) {
 		{[]string{"keygen", "--jsn"}, "error: unknown flag: --jsn\nSee: orthanc-oauth keygen --help\n"},
 	}
 	for _, tt := range tests {
-		expect(t, command(t, "", tt.args...), result{exitUsage, "", tt.want})
+		wantResult(t, runCommand(t, "", tt.args...), commandResult{exitUsage, "", tt.want})
 	}
 }
 
 func TestRun_WithoutArgumentsHelps(t *testing.T) {
 	t.Parallel()
-	got := command(t, "")
+	got := runCommand(t, "")
 	if got.code != exitOK || !strings.Contains(got.out, "Examples:") || !strings.Contains(got.out, "check") {
 		t.Errorf("%+v", got)
 	}
@@ -294,11 +294,11 @@ func TestRun_WithoutArgumentsHelps(t *testing.T) {
 func TestCompletion_WorksForEveryShell(t *testing.T) {
 	t.Parallel()
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {
-		if got := command(t, "", "completion", shell); got.code != exitOK || !strings.Contains(got.out, "orthanc-oauth") {
+		if got := runCommand(t, "", "completion", shell); got.code != exitOK || !strings.Contains(got.out, "orthanc-oauth") {
 			t.Errorf("%s: code %d, %s", shell, got.code, got.errOut)
 		}
 	}
-	if got := command(t, "", "__complete", "check", ""); !strings.HasPrefix(got.out, "json\n:8") {
+	if got := runCommand(t, "", "__complete", "check", ""); !strings.HasPrefix(got.out, "json\n:8") {
 		t.Errorf("check completes %q", got.out)
 	}
 }
@@ -306,8 +306,8 @@ func TestCompletion_WorksForEveryShell(t *testing.T) {
 // TestHelp_ListsCommandsInTheOrderOfTheirUse holds the help to the order of commands().
 func TestHelp_ListsCommandsInTheOrderOfTheirUse(t *testing.T) {
 	t.Parallel()
-	help := command(t, "").out
-	for _, cmd := range commands() {
+	help := runCommand(t, "").out
+	for _, cmd := range subcommands() {
 		_, after, found := strings.Cut(help, "\n  "+cmd.Name()+" ")
 		if !found {
 			t.Errorf("%s stands before the one above it, or nowhere", cmd.Name())

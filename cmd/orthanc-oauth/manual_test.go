@@ -50,7 +50,7 @@ func TestManual_HasAPageForEveryCommand(t *testing.T) {
 	first, err := os.ReadFile(filepath.Join(dir, "orthanc-oauth.1"))
 	must(t, err)
 	_, listed, _ := strings.Cut(string(first), "\n.SH COMMANDS\n")
-	for _, cmd := range commands() {
+	for _, cmd := range subcommands() {
 		if !strings.Contains(listed, cmd.Short) {
 			t.Errorf("orthanc-oauth(1) does not say what %s does", cmd.Name())
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 func newMembersCommand() *cobra.Command {
-	return view(&cobra.Command{
+	return newReportCommand(&cobra.Command{
 		Use:   "members [URL...]",
 		Short: "List the instances of the fleet, as each one sees it",
 		Long: `Members lists the instances (plugins and sidecars) that share tokens by gossip, as each one
@@ -26,51 +26,51 @@ which it requests the tokens.`,
 		Example: `  orthanc-oauth members
   orthanc-oauth members --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth members --token-file admin.token http://127.0.0.1:8044 --json`,
-	}, defaultTimeout, everyAnswer, (*instanceClient).members, printMembers)
+	}, defaultTimeout, exitCodeHelpDefault, (*instanceClient).fetchMembers, printMembers)
 }
 
-// fleet is what one instance knows of the others.
-type fleet struct {
-	asked
+// membersResult is what one instance knows of the others.
+type membersResult struct {
+	resultHeader
 	*admin.ClusterStatus
 }
 
-func (c *instanceClient) members(ctx context.Context, url string) fleet {
-	f := fleet{ClusterStatus: new(admin.ClusterStatus)}
-	if f.asked = c.get(ctx, url, "cluster", f.ClusterStatus); !f.ok() {
+func (c *instanceClient) fetchMembers(ctx context.Context, url string) membersResult {
+	f := membersResult{ClusterStatus: new(admin.ClusterStatus)}
+	if f.resultHeader = c.get(ctx, url, "cluster", f.ClusterStatus); !f.ok() {
 		f.ClusterStatus = nil
 	}
 	return f
 }
 
-func printMembers(w io.Writer, instances []fleet) error {
+func printMembers(w io.Writer, instances []membersResult) error {
 	t := newTable(w, "INSTANCE", "MEMBER", "ADDRESS", "VERSION", "IMAGES", "ROUND TRIP", "SECRETS", "LEADS")
 	for _, f := range instances {
 		switch {
-		case !t.hears(f.asked):
+		case !t.checkResponded(f.resultHeader):
 			continue
 		case !f.Enabled:
-			t.row(f.URL, "none")
-			t.note(f.URL + ": knows no other instance: CacheBackend is not gossip")
+			t.addRow(f.URL, "none")
+			t.addNote(f.URL + ": knows no other instance: CacheBackend is not gossip")
 		case !f.Joined:
-			t.note(f.URL + ": " + strings.TrimSuffix("no other instance has answered yet; "+f.LastJoinError, "; "))
+			t.addNote(f.URL + ": " + strings.TrimSuffix("no other instance has answered yet; "+f.LastJoinError, "; "))
 		}
 		for _, m := range f.Members {
-			t.row(f.URL, m.Name, m.Address, m.Version, string(m.Sending), roundTrip(m), strings.Join(m.KeyFingerprints, " "), leads(f.Leaders, m))
+			t.addRow(f.URL, m.Name, m.Address, m.Version, string(m.Sending), formatRoundTrip(m), strings.Join(m.KeyFingerprints, " "), serversLedBy(f.Leaders, m))
 		}
 	}
 	return t.print(nil)
 }
 
-func roundTrip(m admin.MemberStatus) string {
+func formatRoundTrip(m admin.MemberStatus) string {
 	if m.Self {
 		return "itself"
 	}
 	return fmt.Sprintf("%.1f ms", m.RTTMillis)
 }
 
-// leads names the servers whose tokens a member asks for.
-func leads(leaders []admin.LeaderStatus, member admin.MemberStatus) string {
+// serversLedBy names the servers whose tokens a member asks for.
+func serversLedBy(leaders []admin.LeaderStatus, member admin.MemberStatus) string {
 	var servers []string
 	for _, l := range leaders {
 		if l.ID == member.ID || l.ID == "" && l.Leader == member.Name { // older instances tell no id

@@ -14,7 +14,7 @@ func TestOperations_ListEveryCommand(t *testing.T) {
 	_, table, _ := strings.Cut(string(page), "\n## Commands\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	want := "| `orthanc-oauth` | what it does |\n|---|---|"
-	for _, cmd := range commands() {
+	for _, cmd := range subcommands() {
 		want += "\n| `" + cmd.Name() + "` | " + cmd.Short + " |"
 	}
 	if table != want {

@@ -23,7 +23,7 @@ shell's history.`,
 		Example: `  umask 077
   openssl rand -hex 16 > orthanc.password
   orthanc-oauth hash-password orthanc < orthanc.password >> users`,
-		Args: demands,
+		Args: requireArgsFromUsage,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "" || strings.Contains(args[0], ":") || sanitize.Line(args[0]) != args[0] {
 				return fmt.Errorf("name %q: it may hold no colon, and only characters that can be seen", args[0])
@@ -45,21 +45,21 @@ shell's history.`,
 // readPassword takes the first line of what is piped in. At a terminal it asks twice: what
 // is typed cannot be seen.
 func readPassword(cmd *cobra.Command) (string, error) {
-	if terminalOf(cmd) == nil {
-		text, err := firstLine(cmd.InOrStdin())
+	if inputTerminal(cmd) == nil {
+		text, err := readFirstLine(cmd.InOrStdin())
 		if strings.TrimSpace(text) == "" {
 			return "", errors.Join(errors.New("standard input holds no password"), err)
 		}
 		return text, nil
 	}
-	s, err := newScreen(cmd)
+	s, err := newTerminalPrompter(cmd)
 	if err != nil {
 		return "", err
 	}
-	defer s.leave()
+	defer s.restore()
 	var typed [2]string
 	for i, prompt := range []string{"Password: ", "Password again: "} {
-		if typed[i], err = s.typed(s.term.ReadPassword(prompt)); err != nil {
+		if typed[i], err = s.checkInput(s.term.ReadPassword(prompt)); err != nil {
 			return "", err
 		}
 	}

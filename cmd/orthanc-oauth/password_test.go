@@ -11,34 +11,34 @@ import (
 	"orthanc-oauth/internal/netx/httpauth"
 )
 
-// turn is what a terminal shows, and what somebody types then.
-type turn struct{ asked, typed string }
+// dialogTurn is what a terminal shows, and what somebody types then.
+type dialogTurn struct{ prompt, input string }
 
-// converse runs a program at a terminal, and returns what it printed and what the
+// runAtTerminal runs a program at a terminal, and returns what it printed and what the
 // terminal showed.
-func converse(t *testing.T, cmd *exec.Cmd, turns ...turn) (stdout, screen string, err error) {
+func runAtTerminal(t *testing.T, cmd *exec.Cmd, turns ...dialogTurn) (stdout, screen string, err error) {
 	t.Helper()
-	ours, theirs := terminal(t)
+	ours, theirs := openPTY(t)
 	var out strings.Builder
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = theirs, &out, theirs
 	must(t, cmd.Start())
-	var shown syncBuffer
+	var output syncBuffer
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
-		_, _ = io.Copy(&shown, ours) // ends with an error when the terminal is closed
+		_, _ = io.Copy(&output, ours) // ends with an error when the terminal is closed
 	}()
 	read := 0
 	for _, turn := range turns {
 		eventually(t, func() error {
-			at := strings.Index(shown.String()[read:], turn.asked)
+			at := strings.Index(output.String()[read:], turn.prompt)
 			if at < 0 {
-				return fmt.Errorf("not asked for %q: %q", turn.asked, shown.String())
+				return fmt.Errorf("not asked for %q: %q", turn.prompt, output.String())
 			}
-			read += at + len(turn.asked)
+			read += at + len(turn.prompt)
 			return nil
 		})
-		_, err := io.WriteString(ours, turn.typed)
+		_, err := io.WriteString(ours, turn.input)
 		must(t, err)
 	}
 	// Hashing takes seconds under the race detector, and longer beside other packages.
@@ -47,12 +47,12 @@ func converse(t *testing.T, cmd *exec.Cmd, turns ...turn) (stdout, screen string
 	err = cmd.Wait()
 	theirs.Close()
 	<-closed
-	return out.String(), shown.String(), err
+	return out.String(), output.String(), err
 }
 
 func TestHashPassword_DoesNotEchoAtATerminal(t *testing.T) {
 	t.Parallel()
-	out, screen, err := converse(t, program(t, "hash-password", "ann"), turn{"Password: ", "canary word\n"}, turn{"again: ", "canary word\n"})
+	out, screen, err := runAtTerminal(t, programCommand(t, "hash-password", "ann"), dialogTurn{"Password: ", "canary word\n"}, dialogTurn{"again: ", "canary word\n"})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, screen)
 	}
@@ -62,7 +62,7 @@ func TestHashPassword_DoesNotEchoAtATerminal(t *testing.T) {
 	if _, err := httpauth.NewUsers([]byte(out)); err != nil {
 		t.Errorf("%q is no users file: %v", out, err)
 	}
-	out, screen, err = converse(t, program(t, "hash-password", "ann"), turn{"Password: ", "canary word\n"}, turn{"again: ", "canary wodr\n"})
+	out, screen, err = runAtTerminal(t, programCommand(t, "hash-password", "ann"), dialogTurn{"Password: ", "canary word\n"}, dialogTurn{"again: ", "canary wodr\n"})
 	if err == nil || out != "" || !strings.Contains(screen, "differ") {
 		t.Errorf("two passwords: %v, printed %q, shown %q", err, out, screen)
 	}
@@ -70,12 +70,12 @@ func TestHashPassword_DoesNotEchoAtATerminal(t *testing.T) {
 
 func TestHashPassword_ReadsTheFirstLineOfAPipe(t *testing.T) {
 	t.Parallel()
-	got := command(t, "canary word\nanother line\n", "hash-password", "ann")
+	got := runCommand(t, "canary word\nanother line\n", "hash-password", "ann")
 	if got.code != exitOK || got.errOut != "" || !strings.HasPrefix(got.out, "ann:$2y$") {
 		t.Errorf("%+v", got)
 	}
 	for stdin, name := range map[string]string{"": "ann", "\n": "ann", "x": "a:b", "y": "a\nb"} {
-		if got := command(t, stdin, "hash-password", name); got.code != exitFailed || got.out != "" {
+		if got := runCommand(t, stdin, "hash-password", name); got.code != exitFailed || got.out != "" {
 			t.Errorf("%q %q: %+v", stdin, name, got)
 		}
 	}

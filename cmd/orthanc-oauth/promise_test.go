@@ -45,14 +45,14 @@ func TestPromise_CommandsAndFlags(t *testing.T) {
 	compattest.Hold(t, "flag", flags)
 }
 
-// offering is an instance whose every answer has all its fields.
-func offering(t *testing.T, health admin.Health) *httptest.Server {
+// startFilledInstance is an instance whose every answer has all its fields.
+func startFilledInstance(t *testing.T, health admin.Health) *httptest.Server {
 	t.Helper()
-	return saying(t, health, "x")
+	return startInstanceWithText(t, health, "x")
 }
 
-// saying is an instance that answers with a text in every field that can hold one.
-func saying(t *testing.T, health admin.Health, text string) *httptest.Server {
+// startInstanceWithText is an instance that answers with a text in every field that can hold one.
+func startInstanceWithText(t *testing.T, health admin.Health, text string) *httptest.Server {
 	t.Helper()
 	status, result := compattest.FilledWith[admin.Status](text), compattest.FilledWith[admin.TestResult](text)
 	status.Status = health
@@ -84,8 +84,8 @@ var adminRoutes = []string{
 	"POST servers/x/test", "POST servers/x/token", "POST servers/x/invalidate", "POST cache/clear", "POST reload", "POST nothing",
 }
 
-// askRoute returns what an instance answers to an administrator at one of its routes.
-func askRoute(t *testing.T, instance, route string) (method, path string, res *http.Response, body []byte) {
+// requestRoute returns what an instance answers to an administrator at one of its routes.
+func requestRoute(t *testing.T, instance, route string) (method, path string, res *http.Response, body []byte) {
 	t.Helper()
 	method, path, _ = strings.Cut(route, " ")
 	path = strings.TrimPrefix("/dicomweb-oauth/"+path, "/dicomweb-oauth/..")
@@ -101,10 +101,10 @@ func askRoute(t *testing.T, instance, route string) (method, path string, res *h
 }
 
 func TestPromise_RoutesAndTheirFields(t *testing.T) {
-	s := offering(t, admin.Healthy)
+	s := startFilledInstance(t, admin.Healthy)
 	var routes, fields []string
 	for _, route := range adminRoutes {
-		method, path, res, body := askRoute(t, s.URL, route)
+		method, path, res, body := requestRoute(t, s.URL, route)
 		kind, _, _ := strings.Cut(res.Header.Get("Content-Type"), ";")
 		routes = append(routes, fmt.Sprintf("%s %s = %d %s", method, path, res.StatusCode, kind))
 		if kind == "application/json" && !strings.Contains(path, "?") {
@@ -117,8 +117,8 @@ func TestPromise_RoutesAndTheirFields(t *testing.T) {
 	compattest.Hold(t, "field", fields)
 }
 
-// asking are the commands that ask instances and print JSON.
-var asking = [][]string{
+// instanceCommands are the commands that ask instances and print JSON.
+var instanceCommands = [][]string{
 	{"status"},
 	{"servers"},
 	{"members"},
@@ -134,28 +134,28 @@ var asking = [][]string{
 }
 
 func TestPromise_ExitCodesAndPrintedFields(t *testing.T) {
-	well, sick, silent := offering(t, admin.Healthy), offering(t, admin.Unhealthy), "http://127.0.0.1:1"
+	healthy, unhealthy, silent := startFilledInstance(t, admin.Healthy), startFilledInstance(t, admin.Unhealthy), "http://127.0.0.1:1"
 	var exits, fields []string
-	for _, args := range asking {
+	for _, args := range instanceCommands {
 		name := args[0]
-		exit := func(of string, more ...string) {
-			got := command(t, "", append(slices.Clone(args), more...)...)
-			exits = append(exits, fmt.Sprintf("%s, %s = %d", name, of, got.code))
+		exit := func(situation string, more ...string) {
+			got := runCommand(t, "", append(slices.Clone(args), more...)...)
+			exits = append(exits, fmt.Sprintf("%s, %s = %d", name, situation, got.code))
 		}
-		exit("healthy instance", well.URL)
-		exit("unhealthy instance", sick.URL)
+		exit("healthy instance", healthy.URL)
+		exit("unhealthy instance", unhealthy.URL)
 		exit("no answer", silent)
 		exit("unknown flag", "--no-such-flag")
-		if cmd, _, err := mustRoot().Find(args); err != nil || cmd.Flag("json") == nil {
+		if cmd, _, err := rootCommand().Find(args); err != nil || cmd.Flag("json") == nil {
 			continue
 		}
-		out := command(t, "", append(slices.Clone(args), "--json", well.URL, silent)...).out
+		out := runCommand(t, "", append(slices.Clone(args), "--json", healthy.URL, silent)...).out
 		for _, f := range compattest.Fields(t, []byte(out)) {
 			fields = append(fields, name+" "+f)
 		}
 	}
 	for _, args := range [][]string{{"check", "--json", "-"}, {"keygen", "--json"}, {"version", "--json"}} {
-		out := command(t, `{"Servers": {"x": {"Url": "http://x/", "TokenEndpoint": "https://x/", "ClientId": "x"}}, "LogLevel": "x"}`, args...).out
+		out := runCommand(t, `{"Servers": {"x": {"Url": "http://x/", "TokenEndpoint": "https://x/", "ClientId": "x"}}, "LogLevel": "x"}`, args...).out
 		for _, f := range compattest.Fields(t, []byte(out)) {
 			fields = append(fields, args[0]+" "+f)
 		}
@@ -165,7 +165,7 @@ func TestPromise_ExitCodesAndPrintedFields(t *testing.T) {
 	compattest.Hold(t, "printed", slices.Compact(fields))
 }
 
-func mustRoot() *cobra.Command {
+func rootCommand() *cobra.Command {
 	root, _ := newRootCommand()
 	return root
 }

@@ -10,8 +10,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// terminal returns both ends of a pseudo-terminal.
-func terminal(t *testing.T) (ours, theirs *os.File) {
+// openPTY returns both ends of a pseudo-terminal.
+func openPTY(t *testing.T) (ours, theirs *os.File) {
 	t.Helper()
 	ours, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {

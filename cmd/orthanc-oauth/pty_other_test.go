@@ -9,8 +9,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// terminal ends the test, because each system opens pseudo-terminals in its own way.
-func terminal(t *testing.T) (ours, theirs *os.File) {
+// openPTY ends the test, because each system opens pseudo-terminals in its own way.
+func openPTY(t *testing.T) (ours, theirs *os.File) {
 	t.Helper()
 	testenv.Missing(t, "needs the pseudo-terminals of Linux")
 	return nil, nil

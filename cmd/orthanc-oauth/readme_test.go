@@ -13,7 +13,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-func block(t *testing.T, text, language string) string {
+func firstCodeBlock(t *testing.T, text, language string) string {
 	t.Helper()
 	found := regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindStringSubmatch(text)
 	if found == nil {
@@ -31,7 +31,7 @@ func TestReadme_SidecarCommandsWork(t *testing.T) {
 	raw, err := os.ReadFile("../../docs/install.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(raw), "\n## Sidecar\n")
-	commands, _, found := strings.Cut(block(t, section, "sh"), "systemctl enable ")
+	commands, _, found := strings.Cut(firstCodeBlock(t, section, "sh"), "systemctl enable ")
 	if !found {
 		t.Fatal("the page starts no sidecar")
 	}
@@ -41,7 +41,7 @@ func TestReadme_SidecarCommandsWork(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(dir, "client.secret"), []byte("a-secret-of-more-than-20-characters\n"), 0o600))
 	commands = strings.NewReplacer("/etc/orthanc-oauth", dir, "/usr/share/doc/orthanc-oauth/examples", examples).Replace(commands)
 
-	out, err := shell(t, dir, "", commands)
+	out, err := runShell(t, dir, "", commands)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -63,13 +63,13 @@ func TestReadme_ShowsWhatInitWrites(t *testing.T) {
 	page, err := os.ReadFile("../../README.md")
 	must(t, err)
 	line := regexp.MustCompile(`orthanc-oauth (init .*)`).FindStringSubmatch(string(page))
-	got := command(t, "", append(strings.Fields(line[1]), "--dry-run", "--client-id", "radiology",
+	got := runCommand(t, "", append(strings.Fields(line[1]), "--dry-run", "--client-id", "radiology",
 		"--url", "https://dicom.example.com/dicom-web/", "--realm-url", "https://login.example.com/realms/hospital")...)
-	var written, shown any
+	var written, documented any
 	must(t, json.Unmarshal([]byte(got.out), &written))
-	must(t, json.Unmarshal([]byte(block(t, string(page), "json")), &shown))
-	if !reflect.DeepEqual(written, shown) {
-		t.Errorf("init writes\n%s\nthe README shows\n%v", got.out, shown)
+	must(t, json.Unmarshal([]byte(firstCodeBlock(t, string(page), "json")), &documented))
+	if !reflect.DeepEqual(written, documented) {
+		t.Errorf("init writes\n%s\nthe README shows\n%v", got.out, documented)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestReadme_InitLinesWork(t *testing.T) {
 	try := func(where, line string) {
 		args := strings.Fields(strings.ReplaceAll(line, "/etc/orthanc/", dir+"/"))
 		seen[args[2]] = true
-		if got := command(t, "", append(args[1:], "--dry-run")...); got.code != exitOK {
+		if got := runCommand(t, "", append(args[1:], "--dry-run")...); got.code != exitOK {
 			t.Errorf("%s: %s\n%s", where, line, got.errOut)
 		}
 	}
@@ -100,7 +100,7 @@ func TestReadme_InitLinesWork(t *testing.T) {
 		if !seen[p.Name] {
 			t.Errorf("providers.md has no line for %s", p.Name)
 		}
-		try("help of "+p.Name, p.Example())
+		try("help of "+p.Name, p.ExampleCommand())
 	}
 	_, help, _ := strings.Cut(newInitCommand().Example, "comes from a file\n")
 	help, _, _ = strings.Cut(help, " < secret")

@@ -42,7 +42,7 @@ func instanceWithoutSelection(t *testing.T) (url string, paths func() []string) 
 func TestResend_WithAServerNeverResendsEverything(t *testing.T) {
 	for _, name := range []string{"archive", "my pacs", "100%", "a?b#c", "Röntgen"} {
 		instance, paths := instanceWithoutSelection(t)
-		got := command(t, "", "resend", name, instance)
+		got := runCommand(t, "", "resend", name, instance)
 		if got.code != exitFailed || !strings.Contains(got.out, "older than this command") ||
 			!slices.Equal(paths(), []string{"/dicomweb-oauth/servers/" + name + "/resend"}) {
 			t.Errorf("resend %q requested %q: %+v", name, paths(), got)
@@ -52,7 +52,7 @@ func TestResend_WithAServerNeverResendsEverything(t *testing.T) {
 
 func TestResend_WithoutAServerResendsEverything(t *testing.T) {
 	instance, _ := instanceWithoutSelection(t)
-	if got := command(t, "", "resend", instance); got.code != exitOK || !strings.Contains(got.out, "everything was sent") {
+	if got := runCommand(t, "", "resend", instance); got.code != exitOK || !strings.Contains(got.out, "everything was sent") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -61,7 +61,7 @@ func TestServerCommands_RejectNamesThatWouldChangeTheRoute(t *testing.T) {
 	instance, paths := instanceWithoutSelection(t)
 	for _, act := range []string{"resend", "test", "invalidate"} {
 		for _, name := range []string{"", "..", "a/../..", `a\..\..`, "a/../pacs"} {
-			got := command(t, "", act, name, instance)
+			got := runCommand(t, "", act, name, instance)
 			if got.code != exitFailed || !strings.Contains(got.out, "no server of this name") || len(paths()) > 0 {
 				t.Fatalf("%s %q requested %q: %+v", act, name, paths(), got)
 			}
@@ -71,7 +71,7 @@ func TestServerCommands_RejectNamesThatWouldChangeTheRoute(t *testing.T) {
 
 func TestResend_RejectsANameThatOrthancWouldShorten(t *testing.T) {
 	instance, paths := instanceWithoutSelection(t)
-	if got := command(t, "", "resend", "archive.", instance); got.code != exitFailed || !strings.Contains(got.out, "drops a dot") || len(paths()) > 0 {
+	if got := runCommand(t, "", "resend", "archive.", instance); got.code != exitFailed || !strings.Contains(got.out, "drops a dot") || len(paths()) > 0 {
 		t.Errorf("requested %q: %+v", paths(), got)
 	}
 }
@@ -82,7 +82,7 @@ func TestDoctor_SaysThatTheInstanceIsBusy(t *testing.T) {
 		reply.Fail(w, "1.1.0", "", problem.Own(http.StatusServiceUnavailable, problem.CodeRequest, "too many callers", "try again"))
 	}))
 	defer busy.Close()
-	if got := command(t, "", "doctor", busy.URL); got.code != exitFailed || !strings.Contains(got.out, "too many callers; try again") {
+	if got := runCommand(t, "", "doctor", busy.URL); got.code != exitFailed || !strings.Contains(got.out, "too many callers; try again") {
 		t.Errorf("%+v", got)
 	}
 }

@@ -15,10 +15,10 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// TestServe_EndsWhateverHasBecomeOfASecretFile: each of them is replaced while
+// TestServe_StopsEvenIfASecretFileIsUnusable: each of them is replaced while
 // the process runs, and looked at by it; a request goes on with the old secret,
 // and SIGTERM ends the process in its time.
-func TestServe_EndsWhateverHasBecomeOfASecretFile(t *testing.T) {
+func TestServe_StopsEvenIfASecretFileIsUnusable(t *testing.T) {
 	t.Parallel()
 	become := map[string]func(t *testing.T, path string){
 		"a pipe": func(t *testing.T, path string) { must(t, syscall.Mkfifo(path, 0o600)) },
@@ -29,7 +29,7 @@ func TestServe_EndsWhateverHasBecomeOfASecretFile(t *testing.T) {
 		"64 KiB and 1":  func(t *testing.T, path string) { must(t, os.WriteFile(path, make([]byte, 64<<10+1), 0o600)) },
 		"2 MiB and 1":   func(t *testing.T, path string) { must(t, os.WriteFile(path, make([]byte, 2<<20+1), 0o600)) },
 		"nothing":       func(*testing.T, string) {},
-		"a hung mount":  hangs,
+		"a hung mount":  linkToHungMount,
 		"not permitted": func(t *testing.T, path string) { must(t, os.WriteFile(path, nil, 0)) },
 	}
 	for what, replace := range become {
@@ -43,12 +43,12 @@ func TestServe_EndsWhateverHasBecomeOfASecretFile(t *testing.T) {
 				replace(t, path)
 			}
 			if what == "a hung mount" {
-				eventually(t, p.hangs)
+				eventually(t, p.checkBlockedOnMount)
 			} else {
-				eventually(t, p.saidOnce("cannot be used; the old secret stays in use"))
+				eventually(t, p.hasLogged("cannot be used; the old secret stays in use"))
 			}
 			must(t, p.get(t.Context()))
-			must(t, p.ask(t.Context(), "/dicomweb-oauth/status"))
+			must(t, p.getAdmin(t.Context(), "/dicomweb-oauth/status"))
 			_, peak, err := flood.Memory(p.cmd.Process.Pid)
 			must(t, err)
 			took := p.stop()
@@ -64,8 +64,8 @@ func TestServe_EndsWhateverHasBecomeOfASecretFile(t *testing.T) {
 	}
 }
 
-// hangs puts a link to a file of a hung mount at path.
-func hangs(t *testing.T, path string) {
+// linkToHungMount puts a link to a file of a hung mount at path.
+func linkToHungMount(t *testing.T, path string) {
 	t.Helper()
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)
@@ -76,8 +76,8 @@ func hangs(t *testing.T, path string) {
 	must(t, os.Symlink(filepath.Join(dir, "secret"), path))
 }
 
-// saidOnce returns whether the process has logged something.
-func (p *process) saidOnce(text string) func() error {
+// hasLogged returns whether the process has logged something.
+func (p *sidecarProcess) hasLogged(text string) func() error {
 	return func() error {
 		if !strings.Contains(p.logs.String(), text) {
 			return fmt.Errorf("has not said %q", text)
@@ -86,8 +86,8 @@ func (p *process) saidOnce(text string) func() error {
 	}
 }
 
-// hangs returns nil once a thread of the process waits for a file system.
-func (p *process) hangs() error {
+// checkBlockedOnMount returns nil once a thread of the process waits for a file system.
+func (p *sidecarProcess) checkBlockedOnMount() error {
 	waits, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/wchan", p.cmd.Process.Pid))
 	if err != nil {
 		return err
@@ -100,15 +100,15 @@ func (p *process) hangs() error {
 	return errors.New("waits for no file system")
 }
 
-// TestServe_EndsWhileItStarts from a secret that does not answer.
-func TestServe_EndsWhileItStarts(t *testing.T) {
+// TestServe_StopsDuringAHangingStart from a secret that does not answer.
+func TestServe_StopsDuringAHangingStart(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
 	path := filepath.Join(p.dir, "users")
 	must(t, os.Remove(path))
-	hangs(t, path)
+	linkToHungMount(t, path)
 	must(t, p.cmd.Start())
-	eventually(t, p.hangs)
+	eventually(t, p.checkBlockedOnMount)
 	took := p.stop()
 	t.Logf("ended %v after %v", p.cmd.ProcessState, took.Round(time.Millisecond))
 	if took > 3*time.Second+testenv.Slack || !p.cmd.ProcessState.Success() {
@@ -123,7 +123,7 @@ func TestServe_RefusesToStartFromAHungMount(t *testing.T) {
 	for _, name := range []string{"users", "admin.token", "client.secret"} {
 		path := filepath.Join(p.dir, name)
 		must(t, os.Remove(path))
-		hangs(t, path)
+		linkToHungMount(t, path)
 	}
 	began := time.Now()
 	must(t, p.cmd.Start())

@@ -60,7 +60,7 @@ Logs go to standard error. It writes no core dump, and only root can read its me
 		Example: `  orthanc-oauth check --sidecar sidecar.json
   orthanc-oauth serve sidecar.json
   curl -u orthanc:PASSWORD 'http://127.0.0.1:8043/azure/studies?limit=1'`,
-		Args: demands,
+		Args: requireArgsFromUsage,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			signal.Ignore(syscall.SIGPIPE) // or the next line of the log ends it once the log's reader has gone
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
@@ -68,37 +68,37 @@ Logs go to standard error. It writes no core dump, and only root can read its me
 			hangups := make(chan os.Signal, 1)
 			signal.Notify(hangups, syscall.SIGHUP) // from now on: one that comes early must not end it
 			defer signal.Stop(hangups)
-			from := &configFile{path: args[0], hangups: hangups, level: new(slog.LevelVar)}
-			lines := audit.NewQueue(raw(cmd.ErrOrStderr()))
-			log, err := newLogger(lines, logFormat, from.level)
+			file := &configFile{path: args[0], hangups: hangups, level: new(slog.LevelVar)}
+			lines := audit.NewQueue(unwrapSanitizer(cmd.ErrOrStderr()))
+			log, err := newLogger(lines, logFormat, file.level)
 			if err != nil {
 				return err
 			}
 			lines.Start(func(error) {}, func(lost int) { log.Warn("log is read again", "lost", lost) })
 			defer lines.Close(context.Background()) //nolint:errcheck // there is nowhere to say so
-			return serve(ctx, from, log)
+			return serve(ctx, file, log)
 		},
 	}
 	cmd.Flags().StringVar(&logFormat, "log-format", "text", "text or json")
 	return cmd
 }
 
-// signalled returns a context that ends with SIGINT and SIGTERM, and with the
+// withStopSignals returns a context that ends with SIGINT and SIGTERM, and with the
 // terminal.
-func signalled(ctx context.Context) (context.Context, context.CancelFunc) {
+func withStopSignals(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 }
 
-// leaveTimeout bounds the stop once no transfer is to be waited for.
-const leaveTimeout = 3 * time.Second
+// shutdownTimeout bounds the stop once no transfer is to be waited for.
+const shutdownTimeout = 3 * time.Second
 
-func serve(ctx context.Context, from *configFile, log *slog.Logger) error {
+func serve(ctx context.Context, file *configFile, log *slog.Logger) error {
 	var s *sidecar
 	var err error
 	ready := make(chan struct{})
 	go func() { // whatever it waits for, a signal ends the process
 		defer close(ready)
-		s, err = prepare(from, log)
+		s, err = prepareSidecar(file, log)
 	}()
 	select {
 	case <-ctx.Done():
@@ -111,16 +111,16 @@ func serve(ctx context.Context, from *configFile, log *slog.Logger) error {
 	return s.run(ctx)
 }
 
-func prepare(from *configFile, log *slog.Logger) (*sidecar, error) {
-	undumpable := forbidDumps() // before there is a secret in memory
-	conf, err := from.open()
+func prepareSidecar(file *configFile, log *slog.Logger) (*sidecar, error) {
+	dumpErr := disableCoreDumps() // before there is a secret in memory
+	conf, err := file.load()
 	if err != nil {
 		return nil, err
 	}
-	if undumpable != nil {
-		log.Warn("cannot disable core dumps", "error", undumpable)
+	if dumpErr != nil {
+		log.Warn("cannot disable core dumps", "error", dumpErr)
 	}
-	return newSidecar(conf, log, from)
+	return newSidecar(conf, log, file)
 }
 
 func newLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, error) {
@@ -129,7 +129,7 @@ func newLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, er
 	case "text":
 		return slog.New(slog.NewTextHandler(w, opts)), nil
 	case "json":
-		opts.ReplaceAttr = audit.Plain // events look the same here as in a security log
+		opts.ReplaceAttr = audit.NormalizeAttr // events look the same here as in a security log
 		return slog.New(slog.NewJSONHandler(sanitize.Writer{To: w}, opts)), nil
 	}
 	return nil, fmt.Errorf("--log-format %q: allowed are text and json", format)
@@ -137,19 +137,19 @@ func newLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, er
 
 // sidecar is a node with its two listeners.
 type sidecar struct {
-	log     *slog.Logger
-	node    *node.Node
-	cert    *certificate         // nil: plain HTTP
-	servers []*httpserver.Server // that of Listen first
-	sockets []net.Listener
-	keys    []string         // that the addresses of sockets stand at
-	held    []net.Listener   // by systemd, and not in use yet
-	life    *taskgroup.Group // the serving of sockets
-	file    *configFile
-	stop    time.Duration // what the supervisor leaves for a stop
+	log              *slog.Logger
+	node             *node.Node
+	cert             *listenerCertificate // nil: plain HTTP
+	servers          []*httpserver.Server // that of Listen first
+	sockets          []net.Listener
+	socketSettings   []string         // that the addresses of sockets stand at
+	inheritedSockets []net.Listener   // by systemd, and not in use yet
+	tasks            *taskgroup.Group // the serving of sockets
+	file             *configFile
+	stopTimeout      time.Duration // what the supervisor leaves for a stop
 }
 
-func newSidecar(conf *config.Config, log *slog.Logger, from *configFile) (_ *sidecar, err error) {
+func newSidecar(conf *config.Config, log *slog.Logger, file *configFile) (_ *sidecar, err error) {
 	users, operators, err := readCredentials(conf.Sidecar)
 	if err != nil {
 		return nil, err
@@ -162,8 +162,8 @@ func newSidecar(conf *config.Config, log *slog.Logger, from *configFile) (_ *sid
 		Config: conf, Log: log, Realm: "orthanc-oauth",
 		Authorize: users.Authorize,
 		Operators: operators,
-		Reread:    from.again,
-		Changed:   from.take,
+		Reread:    file.reload,
+		Changed:   file.applyLogLevel,
 		// Transfers that wait for a busy archive leave an eighth of the connections to the others.
 		WaitLimits: proxy.WaitLimits{MaxWaiters: httpserver.DataLimits().Total * 7 / 8},
 	})
@@ -171,14 +171,14 @@ func newSidecar(conf *config.Config, log *slog.Logger, from *configFile) (_ *sid
 		return nil, err
 	}
 	log = n.Log()
-	s := &sidecar{log: log, node: n, cert: cert, life: taskgroup.New(log), file: from, held: heldSockets(), stop: conf.Sidecar.StopTimeout}
+	s := &sidecar{log: log, node: n, cert: cert, tasks: taskgroup.New(log), file: file, inheritedSockets: systemdSockets(), stopTimeout: conf.Sidecar.StopTimeout}
 	defer func() {
 		if err != nil {
 			s.close()
 		}
 	}()
-	n.Watch("users file", func() error { return load(conf.Sidecar.Users, users.Load) }, conf.Sidecar.Users.Path())
-	n.Watch("admin token", func() error { return load(conf.Sidecar.AdminToken, operators.Load) }, conf.Sidecar.AdminToken.Path())
+	n.Watch("users file", func() error { return loadSecretInto(conf.Sidecar.Users, users.Load) }, conf.Sidecar.Users.Path())
+	n.Watch("admin token", func() error { return loadSecretInto(conf.Sidecar.AdminToken, operators.Load) }, conf.Sidecar.AdminToken.Path())
 	if cert != nil {
 		n.Watch("certificate of the listeners", cert.load, conf.Sidecar.ListenTLS.CertFile, conf.Sidecar.ListenTLS.KeyFile)
 	}
@@ -190,38 +190,38 @@ func newSidecar(conf *config.Config, log *slog.Logger, from *configFile) (_ *sid
 	if err := s.listen(conf.Sidecar, "AdminListen", conf.Sidecar.AdminListen, routes); err != nil {
 		return nil, err
 	}
-	if len(s.held) > 0 { // whoever connects there would wait for ever
-		return nil, fmt.Errorf("systemd holds %s for this service, and neither Listen nor AdminListen is that address; change ListenStream in orthanc-oauth.socket", s.held[0].Addr())
+	if len(s.inheritedSockets) > 0 { // whoever connects there would wait for ever
+		return nil, fmt.Errorf("systemd holds %s for this service, and neither Listen nor AdminListen is that address; change ListenStream in orthanc-oauth.socket", s.inheritedSockets[0].Addr())
 	}
 	return s, nil
 }
 
 func readCredentials(conf config.Sidecar) (users *httpauth.Users, operators *admin.Operators, err error) {
-	err = load(conf.Users, func(file []byte) (err error) {
+	err = loadSecretInto(conf.Users, func(file []byte) (err error) {
 		users, err = httpauth.NewUsers(file)
 		return err
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	err = load(conf.AdminToken, func(file []byte) (err error) {
+	err = loadSecretInto(conf.AdminToken, func(file []byte) (err error) {
 		operators, err = admin.NewOperators(file)
 		return err
 	})
 	return users, operators, err
 }
 
-// load hands the content of a secret file to whom it is for.
-func load(ref config.SecretRef, take func(file []byte) error) error {
+// loadSecretInto hands the content of a secret file to whom it is for.
+func loadSecretInto(ref config.SecretRef, apply func(file []byte) error) error {
 	file, err := ref.Load()
 	if err != nil {
 		return err
 	}
-	return take([]byte(file.Reveal()))
+	return apply([]byte(file.Reveal()))
 }
 
 // listen binds the address of a key. Nothing is served before run.
-func (s *sidecar) listen(conf config.Sidecar, key, addr string, serve httpserver.Config) error {
+func (s *sidecar) listen(conf config.Sidecar, key, addr string, serverConfig httpserver.Config) error {
 	host, port, _ := net.SplitHostPort(addr)
 	socket, err := s.bind(addr)
 	if errors.Is(err, syscall.EADDRINUSE) {
@@ -231,13 +231,13 @@ func (s *sidecar) listen(conf config.Sidecar, key, addr string, serve httpserver
 		return fmt.Errorf("%s: %w", key, err)
 	}
 	known := append([]string{strings.ToLower(host)}, conf.Hosts...)
-	serve.Handler = admin.CheckHost(func(name string) bool {
-		return slices.Contains(known, name) || s.cert.names(name)
-	}, serve.Handler)
-	serve.TLS, serve.Log = s.cert.server(), s.log
-	s.keys = append(s.keys, key)
+	serverConfig.Handler = admin.CheckHost(func(name string) bool {
+		return slices.Contains(known, name) || s.cert.coversHost(name)
+	}, serverConfig.Handler)
+	serverConfig.TLS, serverConfig.Log = s.cert.tlsConfig(), s.log
+	s.socketSettings = append(s.socketSettings, key)
 	s.sockets = append(s.sockets, socket)
-	s.servers = append(s.servers, httpserver.New(serve))
+	s.servers = append(s.servers, httpserver.New(serverConfig))
 	return nil
 }
 
@@ -249,11 +249,11 @@ func (s *sidecar) run(ctx context.Context) error {
 	}
 	failed := make(chan error, len(s.servers))
 	for i, server := range s.servers {
-		s.life.Go("serve", func(context.Context) { failed <- server.Serve(s.sockets[i]) })
-		s.log.Info("listening", "address", s.sockets[i].Addr().String(), "setting", s.keys[i])
+		s.tasks.Go("serve", func(context.Context) { failed <- server.Serve(s.sockets[i]) })
+		s.log.Info("listening", "address", s.sockets[i].Addr().String(), "setting", s.socketSettings[i])
 	}
-	s.life.Go("follow the configuration", s.follow)
-	s.life.Go("report to systemd", s.report)
+	s.tasks.Go("follow the configuration", s.watchConfig)
+	s.tasks.Go("report to systemd", s.runWatchdog)
 	select {
 	case <-ctx.Done():
 		s.log.Info("stopping")
@@ -270,9 +270,9 @@ func (s *sidecar) run(ctx context.Context) error {
 func (s *sidecar) drain() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	ctx, cancel = context.WithTimeoutCause(ctx, s.stop-leaveTimeout, errors.New("StopTimeoutSeconds is nearly over"))
+	ctx, cancel = context.WithTimeoutCause(ctx, s.stopTimeout-shutdownTimeout, errors.New("StopTimeoutSeconds is nearly over"))
 	defer cancel()
-	s.notify(fmt.Sprintf("%s\nEXTEND_TIMEOUT_USEC=%d", daemon.SdNotifyStopping, s.stop.Microseconds()))
+	s.notifySystemd(fmt.Sprintf("%s\nEXTEND_TIMEOUT_USEC=%d", daemon.SdNotifyStopping, s.stopTimeout.Microseconds()))
 	s.sockets[0].Close()
 	if !s.servers[0].Drain(ctx) {
 		s.log.Warn("transfers under way are cancelled", "error", context.Cause(ctx))
@@ -280,69 +280,69 @@ func (s *sidecar) drain() {
 }
 
 func (s *sidecar) close() {
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
-	for _, socket := range append(s.sockets, s.held...) {
+	for _, socket := range append(s.sockets, s.inheritedSockets...) {
 		socket.Close()
 	}
 	err := s.node.Close(ctx)
 	for _, server := range s.servers {
 		server.Close()
 	}
-	if err = errors.Join(err, s.life.Close(ctx)); err != nil {
+	if err = errors.Join(err, s.tasks.Close(ctx)); err != nil {
 		s.log.Warn("shutdown timed out, some tasks still running", "error", err)
 	}
 }
 
-// heldSockets returns the ports that systemd holds for this service, so that whoever
+// systemdSockets returns the ports that systemd holds for this service, so that whoever
 // connects while it restarts waits.
-func heldSockets() []net.Listener {
+func systemdSockets() []net.Listener {
 	sockets, _ := activation.Listeners() // it never fails
 	return slices.DeleteFunc(sockets, func(s net.Listener) bool { return s == nil })
 }
 
 // bind returns the socket that systemd holds for an address, or else a new one.
 func (s *sidecar) bind(addr string) (net.Listener, error) {
-	at := slices.IndexFunc(s.held, func(socket net.Listener) bool { return isAt(socket.Addr(), addr) })
-	if at < 0 {
+	i := slices.IndexFunc(s.inheritedSockets, func(socket net.Listener) bool { return matchesAddress(socket.Addr(), addr) })
+	if i < 0 {
 		return httpserver.Listen(context.Background(), "tcp", addr)
 	}
-	socket := s.held[at]
-	s.held = slices.Delete(s.held, at, at+1)
+	socket := s.inheritedSockets[i]
+	s.inheritedSockets = slices.Delete(s.inheritedSockets, i, i+1)
 	return socket, nil
 }
 
-func isAt(held net.Addr, addr string) bool {
-	here, ok := held.(*net.TCPAddr)
+func matchesAddress(actual net.Addr, addr string) bool {
+	tcpAddr, ok := actual.(*net.TCPAddr)
 	wanted, err := net.ResolveTCPAddr("tcp", addr)
-	if !ok || err != nil || here.Port != wanted.Port {
+	if !ok || err != nil || tcpAddr.Port != wanted.Port {
 		return false
 	}
 	everywhere := wanted.IP == nil || wanted.IP.IsUnspecified() // of IPv4, IPv6 or both
-	return here.IP.Equal(wanted.IP) || everywhere && here.IP.IsUnspecified()
+	return tcpAddr.IP.Equal(wanted.IP) || everywhere && tcpAddr.IP.IsUnspecified()
 }
 
-// report tells systemd that the sidecar serves and then, as often as the unit's
+// runWatchdog tells systemd that the sidecar serves and then, as often as the unit's
 // WatchdogSec asks for, that it still works. It returns when ctx ends, and at once
 // where systemd has asked for nothing.
-func (s *sidecar) report(ctx context.Context) {
-	s.notify(daemon.SdNotifyReady)
-	within, err := daemon.SdWatchdogEnabled(false)
+func (s *sidecar) runWatchdog(ctx context.Context) {
+	s.notifySystemd(daemon.SdNotifyReady)
+	interval, err := daemon.SdWatchdogEnabled(false)
 	if err != nil {
 		s.log.Warn("cannot read the watchdog interval from systemd, sending no keep-alives", "error", err)
 		return
 	}
-	for within > 0 && taskgroup.Sleep(ctx, within/3) {
+	for interval > 0 && taskgroup.Sleep(ctx, interval/3) {
 		// This passes every lock that a request passes. Where one is never given
 		// back it does not return, systemd hears nothing, and restarts the service.
 		// Neither the identity provider nor a peer can hold it up.
 		s.node.Gauges()
-		s.notify(daemon.SdNotifyWatchdog)
+		s.notifySystemd(daemon.SdNotifyWatchdog)
 	}
 }
 
-// notify does nothing where the process was not started by systemd.
-func (s *sidecar) notify(state string) {
+// notifySystemd does nothing where the process was not started by systemd.
+func (s *sidecar) notifySystemd(state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		s.log.Warn("cannot notify systemd", "state", state, "error", err)
 	}

@@ -15,7 +15,7 @@ import (
 
 func newServersCommand() *cobra.Command {
 	var fail bool
-	cmd := view(&cobra.Command{
+	cmd := newReportCommand(&cobra.Command{
 		Use:   "servers [URL...]",
 		Short: "Show to which servers images are being sent, and if not, why",
 		Long: `Servers lists the DICOMweb servers of instances (plugins and sidecars). If images are not
@@ -28,8 +28,8 @@ transfer that succeeded, also a query.`,
   orthanc-oauth servers --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth servers --fail --token-file admin.token http://127.0.0.1:8044`,
 	}, defaultTimeout, `0 if every instance answers, else 1. With --fail also 1 if IMAGES is "not sending".`,
-		func(c *instanceClient, ctx context.Context, url string) serving {
-			s := c.servers(ctx, url)
+		func(c *instanceClient, ctx context.Context, url string) serversResult {
+			s := c.fetchServers(ctx, url)
 			s.failed = fail && slices.ContainsFunc(s.Servers, func(s admin.ServerStatus) bool { return s.Trouble != nil && !s.Trouble.Passing })
 			return s
 		}, printServers)
@@ -37,42 +37,42 @@ transfer that succeeded, also a query.`,
 	return cmd
 }
 
-// serving is what one instance says of its servers.
-type serving struct {
-	asked
+// serversResult is what one instance says of its servers.
+type serversResult struct {
+	resultHeader
 	Servers []admin.ServerStatus `json:"servers"`
 	failed  bool                 // for --fail
 }
 
-func (s serving) ok() bool { return s.asked.ok() && !s.failed }
+func (s serversResult) ok() bool { return s.resultHeader.ok() && !s.failed }
 
-func (c *instanceClient) servers(ctx context.Context, url string) serving {
+func (c *instanceClient) fetchServers(ctx context.Context, url string) serversResult {
 	var data struct{ Servers []admin.ServerStatus }
 	a := c.get(ctx, url, "servers", &data)
-	return serving{asked: a, Servers: data.Servers}
+	return serversResult{resultHeader: a, Servers: data.Servers}
 }
 
-func printServers(w io.Writer, instances []serving) error {
+func printServers(w io.Writer, instances []serversResult) error {
 	t := newTable(w, "INSTANCE", "SERVER", "URL", "IMAGES", "LAST SUCCESS", "WHY")
-	var todo advice
+	var todo adviceList
 	for _, i := range instances {
-		if t.hears(i.asked) && len(i.Servers) == 0 {
-			t.row(i.URL, "none", "", "", "", "no server is configured")
+		if t.checkResponded(i.resultHeader) && len(i.Servers) == 0 {
+			t.addRow(i.URL, "none", "", "", "", "no server is configured")
 		}
 		for _, s := range i.Servers {
-			why := s.Trouble
-			if why == nil {
-				why = new(admin.Trouble)
+			problem := s.Trouble
+			if problem == nil {
+				problem = new(admin.Trouble)
 			}
-			t.row(i.URL, s.Name, s.URL, images(s), localTime(s.LastSuccess), why.Cause)
-			todo.add(why.Cause, why.Do)
+			t.addRow(i.URL, s.Name, s.URL, transferState(s), formatLocalTime(s.LastSuccess), problem.Cause)
+			todo.add(problem.Cause, problem.Do)
 		}
 	}
 	return t.print(todo)
 }
 
-// images says in words whether they go out to a server.
-func images(s admin.ServerStatus) string {
+// transferState says in words whether they go out to a server.
+func transferState(s admin.ServerStatus) string {
 	switch {
 	case s.Trouble != nil && s.Trouble.Passing:
 		return "sending for now"
@@ -84,8 +84,8 @@ func images(s admin.ServerStatus) string {
 	return "nothing sent yet"
 }
 
-// localTime shows an instant as the clock on the wall does, and what is none as it is.
-func localTime(text string) string {
+// formatLocalTime shows an instant as the clock on the wall does, and what is none as it is.
+func formatLocalTime(text string) string {
 	at, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
 		return sanitize.Line(cmp.Or(text, "none"))

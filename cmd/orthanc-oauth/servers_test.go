@@ -6,27 +6,27 @@ import (
 	"testing"
 )
 
-func TestServers_FailsForAMonitorOnlyIfImagesDoNotGoOut(t *testing.T) {
+func TestServers_FailFlagFailsOnlyIfImagesCannotBeSent(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		trouble map[string]any
+		problem map[string]any
 		code    int
 	}{
 		"sending":         {nil, exitOK},
 		"sending for now": {map[string]any{"cause": "the client secret has expired", "still_works": true}, exitOK},
 		"not sending":     {map[string]any{"cause": "the archive is down"}, exitFailed},
 	} {
-		instance := hostile(t, func(w http.ResponseWriter, _ *http.Request) {
-			servers := []any{map[string]any{"name": "well"}, map[string]any{"name": "pacs", "last_sent": "2026-12-24T12:00:00Z", "trouble": c.trouble}}
+		instance := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) {
+			servers := []any{map[string]any{"name": "well"}, map[string]any{"name": "pacs", "last_sent": "2026-12-24T12:00:00Z", "trouble": c.problem}}
 			_ = json.NewEncoder(w).Encode(map[string]any{"data": map[string]any{"servers": servers}})
 		})
 		for flag, want := range map[string]int{"--json": exitOK, "--fail": c.code} {
-			if got := command(t, "", "servers", instance, flag); got.code != want {
+			if got := runCommand(t, "", "servers", instance, flag); got.code != want {
 				t.Errorf("%s, %s: %+v", name, flag, got)
 			}
 		}
 	}
-	if got := command(t, "", "servers", "--fail", "http://127.0.0.1:1"); got.code != exitFailed {
+	if got := runCommand(t, "", "servers", "--fail", "http://127.0.0.1:1"); got.code != exitFailed {
 		t.Errorf("no answer: %+v", got)
 	}
 }

@@ -31,7 +31,7 @@ import (
 const asProgram = "ORTHANC_OAUTH_TEST_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
-	if standIn(os.Args, os.Stdout) {
+	if runFakeCloudTool(os.Args, os.Stdout) {
 		return
 	}
 	if os.Getenv(asProgram) != "" {
@@ -47,8 +47,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// program returns a command line of this program, in a folder of its own.
-func program(t *testing.T, args ...string) *exec.Cmd {
+// programCommand returns a command line of this program, in a folder of its own.
+func programCommand(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
 	must(t, err)
@@ -71,8 +71,8 @@ const (
 	cheapHash = "$2y$05$abcdefghijklmnopqrstuu/QpCHZ.5TJRKXuo3787MnaCx2r2y6eu"
 )
 
-// process is orthanc-oauth serve, in front of an archive that answers 200.
-type process struct {
+// sidecarProcess is orthanc-oauth serve, in front of an archive that answers 200.
+type sidecarProcess struct {
 	t           *testing.T
 	cmd         *exec.Cmd
 	dir         string
@@ -100,17 +100,17 @@ func (s *syncBuffer) String() string {
 	return s.b.String()
 }
 
-var listening = regexp.MustCompile(`msg=listening address=(\S+)`)
+var listeningPattern = regexp.MustCompile(`msg=listening address=(\S+)`)
 
 // startProcess starts a sidecar whose section is changed by more.
-func startProcess(t *testing.T, more map[string]any) *process {
+func startProcess(t *testing.T, more map[string]any) *sidecarProcess {
 	t.Helper()
 	p := newProcess(t, more)
 	p.start()
 	return p
 }
 
-func newProcess(t *testing.T, more map[string]any) *process {
+func newProcess(t *testing.T, more map[string]any) *sidecarProcess {
 	t.Helper()
 	client := idptest.Client{ID: "radiology", Secrets: []string{"canary-client-word-of-length"}}
 	idp := idptest.New(idptest.Options{Clients: []idptest.Client{client}})
@@ -118,7 +118,7 @@ func newProcess(t *testing.T, more map[string]any) *process {
 	must(t, err)
 	t.Cleanup(issuer.Close)
 	// A password takes seconds under the race detector, and longer beside other packages.
-	p := &process{t: t, idp: idp, logs: &syncBuffer{}, client: &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}}
+	p := &sidecarProcess{t: t, idp: idp, logs: &syncBuffer{}, client: &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}}
 	ok := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		p.arrived.Add(1)
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -126,11 +126,11 @@ func newProcess(t *testing.T, more map[string]any) *process {
 	archive, err := idptest.Listen(idptest.NewGate(idptest.GateConfig{State: idp.State, Handler: ok}), idptest.ServerOptions{})
 	must(t, err)
 	t.Cleanup(archive.Close)
-	p.cmd = program(t, "serve", "sidecar.json")
+	p.cmd = programCommand(t, "serve", "sidecar.json")
 	p.dir, p.cmd.Stderr = p.cmd.Dir, p.logs
-	p.write("users", user+":"+cheapHash)
-	p.write("admin.token", adminToken)
-	p.write("client.secret", client.Secrets[0])
+	p.writeFile("users", user+":"+cheapHash)
+	p.writeFile("admin.token", adminToken)
+	p.writeFile("client.secret", client.Secrets[0])
 	section := map[string]any{
 		"Listen": "127.0.0.1:0", "AdminListen": "127.0.0.1:0", "UsersFile": "users", "AdminTokenFile": "admin.token",
 		"Servers": map[string]any{"pacs": map[string]any{
@@ -140,22 +140,22 @@ func newProcess(t *testing.T, more map[string]any) *process {
 	maps.Copy(section, more)
 	text, err := json.Marshal(section)
 	must(t, err)
-	p.write("sidecar.json", string(text))
+	p.writeFile("sidecar.json", string(text))
 	return p
 }
 
-func (p *process) write(name, content string) {
+func (p *sidecarProcess) writeFile(name, content string) {
 	p.t.Helper()
 	must(p.t, os.WriteFile(filepath.Join(p.dir, name), []byte(content), 0o600))
 }
 
 // start runs the process and waits until it listens.
-func (p *process) start() {
+func (p *sidecarProcess) start() {
 	p.t.Helper()
 	must(p.t, p.cmd.Start())
 	p.t.Cleanup(func() { p.stop() })
 	eventually(p.t, func() error {
-		found := listening.FindAllStringSubmatch(p.logs.String(), -1)
+		found := listeningPattern.FindAllStringSubmatch(p.logs.String(), -1)
 		if len(found) != 2 {
 			return fmt.Errorf("not listening:\n%s", p.logs)
 		}
@@ -166,7 +166,7 @@ func (p *process) start() {
 
 // stop ends the process as a service manager would, and returns how long that
 // took.
-func (p *process) stop() time.Duration {
+func (p *sidecarProcess) stop() time.Duration {
 	began := time.Now()
 	_ = p.cmd.Process.Signal(syscall.SIGTERM) // it may have ended
 	timer := time.AfterFunc(15*time.Second, func() { _ = p.cmd.Process.Kill() })
@@ -176,9 +176,11 @@ func (p *process) stop() time.Duration {
 }
 
 // get makes a caller's request to the data path.
-func (p *process) get(ctx context.Context) error { return p.call(ctx, http.MethodGet, http.NoBody) }
+func (p *sidecarProcess) get(ctx context.Context) error {
+	return p.requestStudies(ctx, http.MethodGet, http.NoBody)
+}
 
-func (p *process) call(ctx context.Context, method string, body io.Reader) error {
+func (p *sidecarProcess) requestStudies(ctx context.Context, method string, body io.Reader) error {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+p.data+"/pacs/studies", body)
 	if err != nil {
 		return err
@@ -187,8 +189,8 @@ func (p *process) call(ctx context.Context, method string, body io.Reader) error
 	return p.do(req)
 }
 
-// ask makes an operator's request.
-func (p *process) ask(ctx context.Context, path string) error {
+// getAdmin makes an operator's request.
+func (p *sidecarProcess) getAdmin(ctx context.Context, path string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.admin+path, nil)
 	if err != nil {
 		return err
@@ -197,7 +199,7 @@ func (p *process) ask(ctx context.Context, path string) error {
 	return p.do(req)
 }
 
-func (p *process) do(req *http.Request) error {
+func (p *sidecarProcess) do(req *http.Request) error {
 	resp, err := p.client.Do(req)
 	if err != nil {
 		return err
@@ -296,19 +298,19 @@ func TestServe_OutlivesTheReaderOfItsLog(t *testing.T) {
 	p.cmd.Stdout = writer
 	p.start()
 	must(t, writer.Close())
-	eventually(t, p.saidOnce("security log cannot be written"))
+	eventually(t, p.hasLogged("security log cannot be written"))
 	must(t, p.get(t.Context()))
 }
 
 // A log collector that hangs holds up no transfer, and has missed nothing when it goes on.
-func TestServe_WaitsForNoReaderOfItsLog(t *testing.T) {
+func TestServe_DoesNotBlockOnAStalledLogReader(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
 	section := p.sectionWith("down")
 	down := maps.Clone(section["Servers"].(map[string]any)["pacs"].(map[string]any))
 	down["Url"] = "http://127.0.0.1:1/"
 	section["Servers"].(map[string]any)["down"] = down
-	p.save(section)
+	p.saveConfig(section)
 	reader, writer, err := os.Pipe()
 	must(t, err)
 	defer reader.Close()

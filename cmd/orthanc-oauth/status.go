@@ -17,7 +17,7 @@ import (
 )
 
 func newStatusCommand() *cobra.Command {
-	return view(&cobra.Command{
+	return newReportCommand(&cobra.Command{
 		Use:   "status [URL...]",
 		Short: "Show the health of running instances",
 		Long: `Status shows the health, members and tokens of instances (plugins and sidecars).
@@ -33,46 +33,46 @@ began after the first of the month.`,
 		Example: `  orthanc-oauth status
   orthanc-oauth status --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth status --token-file admin.token http://127.0.0.1:8044 --json`,
-	}, defaultTimeout, "0 if every instance is healthy, degraded or idle, else 1.", (*instanceClient).status, printInstances)
+	}, defaultTimeout, "0 if every instance is healthy, degraded or idle, else 1.", (*instanceClient).fetchStatus, printStatus)
 }
 
-// instance is what one instance answered.
-type instance struct {
-	asked
+// statusResult is what one instance answered.
+type statusResult struct {
+	resultHeader
 	Status  *admin.Status        `json:"status,omitempty"`
 	Servers []admin.ServerStatus `json:"servers,omitempty"`
 }
 
-func (i instance) ok() bool { return i.Error == "" && i.Status.Status != admin.Unhealthy }
+func (i statusResult) ok() bool { return i.Error == "" && i.Status.Status != admin.Unhealthy }
 
-func (c *instanceClient) status(ctx context.Context, url string) instance {
+func (c *instanceClient) fetchStatus(ctx context.Context, url string) statusResult {
 	status := new(admin.Status)
-	s := serving{asked: c.get(ctx, url, "status", status)}
+	s := serversResult{resultHeader: c.get(ctx, url, "status", status)}
 	if s.ok() && status.Status != admin.Idle { // which has no further routes
-		s = c.servers(ctx, url)
+		s = c.fetchServers(ctx, url)
 	}
 	if !s.ok() {
-		return instance{asked: s.asked}
+		return statusResult{resultHeader: s.resultHeader}
 	}
-	return instance{s.asked, status, s.Servers}
+	return statusResult{s.resultHeader, status, s.Servers}
 }
 
-func printInstances(w io.Writer, instances []instance) error {
+func printStatus(w io.Writer, instances []statusResult) error {
 	t := newTable(w, "INSTANCE", "STATUS", "BACKEND", "MEMBERS", "SERVER", "TOKEN", "SOURCE", "ARCHIVE", "THIS MONTH")
 	for _, i := range instances {
-		if !t.hears(i.asked) {
+		if !t.checkResponded(i.resultHeader) {
 			continue
 		}
 		for _, reason := range i.Status.Reasons {
-			t.note(i.URL + ": " + reason)
+			t.addNote(i.URL + ": " + reason)
 		}
 		head := []string{i.URL, string(i.Status.Status), i.Status.Backend.Name, strconv.Itoa(i.Status.Members)}
 		for _, s := range i.Servers {
-			t.row(append(head, s.Name, tokenState(s), s.Source, archiveState(s.Archive), monthState(s.TokensAsked))...)
+			t.addRow(append(head, s.Name, tokenState(s), s.Source, archiveState(s.Archive), monthlyUsage(s.TokensAsked))...)
 			head = make([]string, len(head))
 		}
 		if len(i.Servers) == 0 {
-			t.row(head...)
+			t.addRow(head...)
 		}
 	}
 	t.notes = append(t.notes, sharingNotes(instances)...)
@@ -81,25 +81,25 @@ func printInstances(w io.Writer, instances []instance) error {
 
 // sharingNotes says who shares tokens, and where instances differ, which one says so.
 // Where one stands alone there is nothing to say.
-func sharingNotes(instances []instance) (notes []string) {
-	var said []admin.Alike
-	fleet := 0
+func sharingNotes(instances []statusResult) (notes []string) {
+	var groups []admin.Alike
+	sharingCount := 0
 	for _, i := range instances {
 		if len(i.Servers) == 0 || i.Status.Backend.Name == "memory" || i.Status.Backend.State != "ok" {
 			continue
 		}
-		fleet++
+		sharingCount++
 		for _, group := range admin.SharedAlike(i.Servers) {
 			if group.Text != "" { // else an older instance
-				said = admin.Join(said, i.URL, sanitize.Line(admin.Few(group.Names)+": "+group.Text))
+				groups = admin.Join(groups, i.URL, sanitize.Line(admin.Few(group.Names)+": "+group.Text))
 			}
 		}
 	}
-	for _, by := range said {
-		if len(by.Names) < fleet {
-			by.Text = strings.Join(by.Names, ", ") + ": " + by.Text
+	for _, group := range groups {
+		if len(group.Names) < sharingCount {
+			group.Text = strings.Join(group.Names, ", ") + ": " + group.Text
 		}
-		notes = append(notes, by.Text)
+		notes = append(notes, group.Text)
 	}
 	return notes
 }
@@ -114,7 +114,7 @@ func tokenState(s admin.ServerStatus) string {
 	return "not asked for yet"
 }
 
-func monthState(a admin.TokensAsked) string {
+func monthlyUsage(a admin.TokensAsked) string {
 	text := strconv.Itoa(a.Month)
 	if a.PerMonth > 0 {
 		text += fmt.Sprintf(" of %d", a.PerMonth)

@@ -17,14 +17,14 @@ import (
 // around.
 const escapes = "a\x1b[2J\x1b]0;title\x07\x1b]52;c;eA==\x07\u009b2J\u0085\x7f\r\n\t\x00\u202eb\u2028c\ufeff"
 
-func hostile(t *testing.T, answer http.HandlerFunc) string {
+func startFakeServer(t *testing.T, handler http.HandlerFunc) string {
 	t.Helper()
-	s := httptest.NewServer(answer)
+	s := httptest.NewServer(handler)
 	t.Cleanup(s.Close)
 	return s.URL
 }
 
-func TestStatus_PrintsNothingThatATerminalObeys(t *testing.T) {
+func TestStatus_PrintsNoControlCharacters(t *testing.T) {
 	t.Parallel()
 	data := map[string]any{
 		"status": "healthy" + escapes, "reasons": []string{escapes}, "backend": map[string]any{"name": escapes, "reason": escapes}, "members": 1,
@@ -33,22 +33,22 @@ func TestStatus_PrintsNothingThatATerminalObeys(t *testing.T) {
 			{"name": "plain", "source": "idp", "token_valid": true, "expires_in": 60, "archive": map[string]any{"state": "refuses", "error_code": escapes}},
 		},
 	}
-	instance := hostile(t, func(w http.ResponseWriter, _ *http.Request) {
+	instance := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(map[string]any{"data": data})
 	})
-	refusing := hostile(t, func(w http.ResponseWriter, _ *http.Request) {
+	refusing := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, err := http.NewResponseController(w).Hijack()
 		if err == nil {
 			_, _ = io.WriteString(conn, "HTTP/1.1 418 "+strings.NewReplacer("\r", "", "\n", "").Replace(escapes)+"\r\nContent-Length: 0\r\n\r\n")
 			conn.Close()
 		}
 	})
-	moved := hostile(t, func(w http.ResponseWriter, _ *http.Request) {
+	moved := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", "http://127.0.0.1:1/%1b[2J\u009b")
 		w.WriteHeader(http.StatusFound)
 	})
 	for _, args := range [][]string{{"status"}, {"status", "--json"}} {
-		got := command(t, "", append(args, instance, refusing, moved)...)
+		got := runCommand(t, "", append(args, instance, refusing, moved)...)
 		for _, text := range []string{got.out, got.errOut} {
 			for _, r := range text {
 				if r != '\n' && (unicode.IsControl(r) || unicode.In(r, unicode.Cf, unicode.Zl, unicode.Zp)) {
@@ -60,21 +60,21 @@ func TestStatus_PrintsNothingThatATerminalObeys(t *testing.T) {
 			t.Errorf("%v: %+v", args, got)
 		}
 	}
-	if table := command(t, "", "status", instance).out; strings.Count(table, "\n") != 4 {
+	if table := runCommand(t, "", "status", instance).out; strings.Count(table, "\n") != 4 {
 		t.Errorf("a name broke the table:\n%s", table)
 	}
 }
 
-func TestStatus_ClaimsNoSharingOfOneThatIsAlone(t *testing.T) {
+func TestStatus_ReportsNoSharingForAnIsolatedInstance(t *testing.T) {
 	t.Parallel()
 	servers := []admin.ServerStatus{{Name: "pacs", Sharing: "shared with all"}}
-	at := func(url, state string) instance {
-		return instance{asked: asked{URL: url}, Status: &admin.Status{Backend: admin.BackendStatus{Name: "gossip", State: state}}, Servers: servers}
+	at := func(url, state string) statusResult {
+		return statusResult{resultHeader: resultHeader{URL: url}, Status: &admin.Status{Backend: admin.BackendStatus{Name: "gossip", State: state}}, Servers: servers}
 	}
-	if notes := sharingNotes([]instance{at("a", "alone"), at("b", "alone")}); len(notes) != 0 {
+	if notes := sharingNotes([]statusResult{at("a", "alone"), at("b", "alone")}); len(notes) != 0 {
 		t.Errorf("two that are alone: %q", notes)
 	}
-	if notes := sharingNotes([]instance{at("a", "ok"), at("b", "ok"), at("c", "alone")}); len(notes) != 1 {
+	if notes := sharingNotes([]statusResult{at("a", "ok"), at("b", "ok"), at("c", "alone")}); len(notes) != 1 {
 		t.Errorf("two that share: %q", notes)
 	}
 }

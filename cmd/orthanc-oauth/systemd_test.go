@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// TestServe_TellsSystemd that it serves, that it still works, and that it stops.
-func TestServe_TellsSystemd(t *testing.T) {
+// TestServe_NotifiesSystemd that it serves, that it still works, and that it stops.
+func TestServe_NotifiesSystemd(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
 	name := filepath.Join(p.dir, "notify")
 	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: name, Net: "unixgram"})
 	must(t, err)
 	t.Cleanup(func() { socket.Close() })
-	told := func(want string) error {
+	expectNotification := func(want string) error {
 		must(t, socket.SetReadDeadline(time.Now().Add(10*time.Second)))
 		state := make([]byte, 64)
 		n, err := socket.Read(state)
@@ -28,8 +28,8 @@ func TestServe_TellsSystemd(t *testing.T) {
 	p.cmd.Env = append(p.cmd.Env, "NOTIFY_SOCKET="+name, "WATCHDOG_USEC=300000")
 	p.start()
 	for _, want := range []string{"READY=1", "WATCHDOG=1", "WATCHDOG=1"} {
-		must(t, told(want))
+		must(t, expectNotification(want))
 	}
 	p.stop()
-	eventually(t, func() error { return told("STOPPING=1\nEXTEND_TIMEOUT_USEC=90000000") }) // behind what the watchdog was told
+	eventually(t, func() error { return expectNotification("STOPPING=1\nEXTEND_TIMEOUT_USEC=90000000") }) // behind what the watchdog was told
 }

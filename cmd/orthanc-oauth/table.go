@@ -10,23 +10,23 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// table is what instances said: a line or more for each, and below them what has no
+// resultTable is what instances said: a line or more for each, and below them what has no
 // column. All of it is shown as text.
-type table struct {
+type resultTable struct {
 	out     io.Writer
 	lines   *tabwriter.Writer
 	columns int
 	notes   []string
 }
 
-func newTable(out io.Writer, heads ...string) *table {
-	t := &table{out: out, lines: tabwriter.NewWriter(out, 0, 0, 2, ' ', 0), columns: len(heads)}
-	t.row(heads...)
+func newTable(out io.Writer, headings ...string) *resultTable {
+	t := &resultTable{out: out, lines: tabwriter.NewWriter(out, 0, 0, 2, ' ', 0), columns: len(headings)}
+	t.addRow(headings...)
 	return t
 }
 
-// row adds a line. What it lacks at its end stays empty.
-func (t *table) row(cells ...string) {
+// addRow adds a line. What it lacks at its end stays empty.
+func (t *resultTable) addRow(cells ...string) {
 	line := make([]string, t.columns)
 	for i, cell := range cells {
 		line[i] = sanitize.Line(cell)
@@ -34,20 +34,20 @@ func (t *table) row(cells ...string) {
 	fmt.Fprintln(t.lines, strings.Join(line, "\t"))
 }
 
-// note adds a line below the table.
-func (t *table) note(text string) { t.notes = append(t.notes, sanitize.Line(text)) }
+// addNote adds a line below the table.
+func (t *resultTable) addNote(text string) { t.notes = append(t.notes, sanitize.Line(text)) }
 
-// hears reports whether an instance has answered, and shows it if not.
-func (t *table) hears(a asked) bool {
+// checkResponded reports whether an instance has answered, and shows it if not.
+func (t *resultTable) checkResponded(a resultHeader) bool {
 	if a.Error != "" {
-		t.row(a.URL, "no answer")
-		t.note(a.URL + ": " + a.Error)
+		t.addRow(a.URL, "no answer")
+		t.addNote(a.URL + ": " + a.Error)
 	}
 	return a.Error == ""
 }
 
 // print ends the table. Advice, if there is any, comes last.
-func (t *table) print(todo advice) error {
+func (t *resultTable) print(todo adviceList) error {
 	if len(todo) > 0 {
 		t.notes = append(t.notes, "\nWhat to do:\n"+strings.Join(todo, "\n"))
 	}
@@ -58,12 +58,12 @@ func (t *table) print(todo advice) error {
 	return err
 }
 
-// advice says what to do about each cause, once.
-type advice []string
+// adviceList says what to do about each cause, once.
+type adviceList []string
 
-func (a *advice) add(cause, do string) {
-	text := sanitize.Line(cause) + ":\n  " + sanitize.Line(do)
-	if do != "" && !slices.Contains(*a, text) {
+func (a *adviceList) add(cause, fix string) {
+	text := sanitize.Line(cause) + ":\n  " + sanitize.Line(fix)
+	if fix != "" && !slices.Contains(*a, text) {
 		*a = append(*a, text)
 	}
 }

@@ -22,7 +22,7 @@ import (
 )
 
 func newTokenCommand() *cobra.Command {
-	var opts askOptions
+	var opts clientOptions
 	var reveal string
 	cmd := &cobra.Command{
 		Use:   "token SERVER [URL...]",
@@ -40,25 +40,25 @@ SERVER is a name in Servers.`,
 		Example: `  orthanc-oauth token archive
   orthanc-oauth token archive --token-file admin.token http://127.0.0.1:8044 --json
   orthanc-oauth token archive --reveal /etc/orthanc`,
-		Args: needsServer,
+		Args: requireServerArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if reveal != "" {
 				return revealToken(cmd, reveal, args)
 			}
-			return tell(cmd, opts, args[1:], func(c *instanceClient, ctx context.Context, url string) held {
-				return c.token(ctx, url, args[0])
+			return requestAndPrint(cmd, opts, args[1:], func(c *instanceClient, ctx context.Context, url string) tokenResult {
+				return c.fetchTokenInfo(ctx, url, args[0])
 			}, printTokens)
 		},
 	}
-	opts.command(cmd, defaultTimeout, "0 if every instance holds a valid token, else 1.")
+	opts.configureCommand(cmd, defaultTimeout, "0 if every instance holds a valid token, else 1.")
 	cmd.Flags().StringVar(&reveal, "reveal", "", "show another token, obtained with this configuration, a file or a folder")
 	cmd.MarkFlagsMutuallyExclusive("reveal", "json")
 	return cmd
 }
 
-// held is the token of one server at one instance.
-type held struct {
-	asked
+// tokenResult is the token of one server at one instance.
+type tokenResult struct {
+	resultHeader
 	Valid      bool           `json:"valid"`
 	ExpiresIn  int64          `json:"expires_in"`         // seconds
 	Lifetime   int64          `json:"lifetime,omitempty"` // seconds, of which ExpiresIn are left
@@ -71,17 +71,17 @@ type held struct {
 	state string
 }
 
-func (h held) ok() bool { return h.Valid }
+func (h tokenResult) ok() bool { return h.Valid }
 
-func (c *instanceClient) token(ctx context.Context, url, server string) held {
-	all := c.servers(ctx, url)
+func (c *instanceClient) fetchTokenInfo(ctx context.Context, url, server string) tokenResult {
+	all := c.fetchServers(ctx, url)
 	i := slices.IndexFunc(all.Servers, func(s admin.ServerStatus) bool { return s.Name == server })
 	if i < 0 {
-		return held{asked: asked{url, cmp.Or(all.Error, "no server of this name is configured; orthanc-oauth servers lists them")}}
+		return tokenResult{resultHeader: resultHeader{url, cmp.Or(all.Error, "no server of this name is configured; orthanc-oauth servers lists them")}}
 	}
 	s := all.Servers[i]
-	h := held{
-		asked: all.asked, Valid: s.TokenValid, ExpiresIn: s.ExpiresIn, Lifetime: s.Lifetime, Source: s.Source,
+	h := tokenResult{
+		resultHeader: all.resultHeader, Valid: s.TokenValid, ExpiresIn: s.ExpiresIn, Lifetime: s.Lifetime, Source: s.Source,
 		Key: s.KeyPrefix, Generation: s.Generation, Claims: s.Claims, state: tokenState(s),
 	}
 	if s.Trouble != nil && s.Trouble.Half == "token" {
@@ -90,16 +90,16 @@ func (c *instanceClient) token(ctx context.Context, url, server string) held {
 	return h
 }
 
-func printTokens(w io.Writer, instances []held) error {
+func printTokens(w io.Writer, instances []tokenResult) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, h := range instances {
 		fmt.Fprintln(t, h.URL) // without a tab: other columns begin
-		h.describe(func(name, text string) { fmt.Fprintf(t, "  %s\t%s\n", name, sanitize.Line(cmp.Or(text, "none"))) })
+		h.emitFields(func(name, text string) { fmt.Fprintf(t, "  %s\t%s\n", name, sanitize.Line(cmp.Or(text, "none"))) })
 	}
 	return t.Flush()
 }
 
-func (h held) describe(line func(name, text string)) {
+func (h tokenResult) emitFields(line func(name, text string)) {
 	if h.Error != "" {
 		line("error", h.Error)
 		return
@@ -131,14 +131,14 @@ func (h held) describe(line func(name, text string)) {
 // read the configuration could ask the provider as well; a running instance gives a token
 // to its archive and to nobody else.
 func revealToken(cmd *cobra.Command, name string, args []string) error {
-	out, ok := raw(cmd.OutOrStdout()).(*os.File)
+	out, ok := unwrapSanitizer(cmd.OutOrStdout()).(*os.File)
 	switch {
 	case len(args) > 1:
 		return errors.New("--reveal asks the provider and no instance: leave the URL out")
 	case !ok || !term.IsTerminal(int(out.Fd())):
 		return errors.New("a token is shown at a terminal only: in a file or a log it would outlast its use")
 	}
-	conf, problems, err := examineInput(cmd, false, name)
+	conf, problems, err := loadAndValidate(cmd, false, name)
 	switch {
 	case err != nil:
 		return err
@@ -147,17 +147,17 @@ func revealToken(cmd *cobra.Command, name string, args []string) error {
 	case conf.Idle != "":
 		return errors.New("there is no server to ask for: " + conf.Idle)
 	}
-	ctx, stop := signalled(cmd.Context())
+	ctx, stop := withStopSignals(cmd.Context())
 	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, tryTime)
+	ctx, cancel := context.WithTimeout(ctx, tokenTestTimeout)
 	defer cancel()
 	t, err := node.AcquireToken(ctx, conf, args[0])
 	switch {
 	case errors.Is(err, admin.ErrUnknownServer):
 		return errors.New("no server of this name is configured there")
 	case err != nil:
-		refused := noToken(args[0], err)
-		return errors.New(strings.Join(append([]string{refused.Why}, refused.Do...), "; "))
+		failure := tokenFailure(args[0], err)
+		return errors.New(strings.Join(append([]string{failure.Reason}, failure.Advice...), "; "))
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "Valid for %v, for whoever has it:\n", time.Until(t.Expiry()).Round(time.Second))
 	_, err = fmt.Fprintln(out, sanitize.Line(t.Reveal()))

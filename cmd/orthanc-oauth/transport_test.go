@@ -11,15 +11,15 @@ import (
 )
 
 // The instance's address is not loopback, so the proxy variables apply, and nothing listens there.
-func TestAsk_FallsBackToHTTPProxyInCapitals(t *testing.T) {
-	proxy := hostile(t, func(w http.ResponseWriter, _ *http.Request) {
+func TestInstanceClient_FallsBackToUppercaseHTTPProxy(t *testing.T) {
+	proxy := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"data": {"status": "behind-the-proxy"}}`)
 	})
 	port, err := freeport.Take()
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := program(t, "status", "--json", fmt.Sprintf("http://0.0.0.0:%d", port))
+	cmd := programCommand(t, "status", "--json", fmt.Sprintf("http://0.0.0.0:%d", port))
 	cmd.Env = append(cmd.Env, "HTTP_PROXY="+proxy, "http_proxy=", "all_proxy=", "ALL_PROXY=", "no_proxy=", "NO_PROXY=")
 	out, _ := cmd.CombinedOutput()
 	if !strings.Contains(string(out), "behind-the-proxy") || !strings.Contains(string(out), "HTTP_PROXY is ambiguous") {

@@ -10,7 +10,7 @@ import (
 )
 
 func newUICommand() *cobra.Command {
-	var opts askOptions
+	var opts clientOptions
 	cmd := &cobra.Command{
 		Use:   "ui [URL]",
 		Short: "Print the address of an instance's page",
@@ -26,21 +26,21 @@ A URL is an Orthanc's own address, or a sidecar's AdminListen; without one,
   orthanc-oauth ui --token-file admin.token http://127.0.0.1:8044`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, urls []string) error {
-			at, err := instanceAt(append(urls, defaultInstance)[0])
+			instance, err := parseInstanceURL(append(urls, defaultInstance)[0])
 			if err != nil {
 				return err
 			}
-			var answer struct{ Link string } // relative to the page
+			var response struct{ Link string } // relative to the page
 			if opts.tokenFile != "" {
-				client, err := opts.client()
+				client, err := opts.newClient()
 				if err != nil {
 					return err
 				}
-				if err := client.ask(cmd.Context(), http.MethodPost, at+"/dicomweb-oauth/ui/link", &answer); err != nil {
+				if err := client.requestJSON(cmd.Context(), http.MethodPost, instance+"/dicomweb-oauth/ui/link", &response); err != nil {
 					return err
 				}
 			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), sanitize.Line(at+"/dicomweb-oauth/ui/"+answer.Link))
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), sanitize.Line(instance+"/dicomweb-oauth/ui/"+response.Link))
 			return err
 		},
 	}

@@ -10,26 +10,26 @@ import (
 	"testing"
 )
 
-// TestUI_ALinkLetsOneBrowserIn to a sidecar, whose token it could not send.
-func TestUI_ALinkLetsOneBrowserIn(t *testing.T) {
+// TestUI_ALinkLogsInOneBrowser to a sidecar, whose token it could not send.
+func TestUI_ALinkLogsInOneBrowser(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
-	var out, complaints bytes.Buffer
-	if code := run([]string{"ui", "--token-file", filepath.Join(p.dir, "admin.token"), "http://" + p.admin + "/"}, nil, &out, &complaints); code != exitOK {
-		t.Fatalf("%d %s", code, complaints.String())
+	var out, errOut bytes.Buffer
+	if code := run([]string{"ui", "--token-file", filepath.Join(p.dir, "admin.token"), "http://" + p.admin + "/"}, nil, &out, &errOut); code != exitOK {
+		t.Fatalf("%d %s", code, errOut.String())
 	}
 	link := strings.TrimSpace(out.String())
 	jar, err := cookiejar.New(nil)
 	must(t, err)
-	operator, stranger := &http.Client{Jar: jar}, http.DefaultClient
-	ask := func(who *http.Client, method, url string, header ...string) (int, string) {
+	operator, anonymous := &http.Client{Jar: jar}, http.DefaultClient
+	request := func(client *http.Client, method, url string, header ...string) (int, string) {
 		t.Helper()
 		req, err := http.NewRequestWithContext(t.Context(), method, url, nil)
 		must(t, err)
 		for i := 0; i < len(header); i += 2 {
 			req.Header.Set(header[i], header[i+1])
 		}
-		resp, err := who.Do(req)
+		resp, err := client.Do(req)
 		must(t, err)
 		defer resp.Body.Close()
 		body, err := io.ReadAll(resp.Body)
@@ -37,7 +37,7 @@ func TestUI_ALinkLetsOneBrowserIn(t *testing.T) {
 		return resp.StatusCode, string(body)
 	}
 	root := "http://" + p.admin + "/dicomweb-oauth/"
-	if code, body := ask(operator, http.MethodGet, link); code != http.StatusOK || !strings.Contains(body, "page.js") {
+	if code, body := request(operator, http.MethodGet, link); code != http.StatusOK || !strings.Contains(body, "page.js") {
 		t.Fatalf("%s: %d %s", link, code, body)
 	}
 	for _, c := range []struct {
@@ -51,11 +51,11 @@ func TestUI_ALinkLetsOneBrowserIn(t *testing.T) {
 		{"the operator tests", operator, "POST", root + "servers/pacs/test", nil, 200},
 		{"another page tests", operator, "POST", root + "servers/pacs/test", []string{"Sec-Fetch-Site", "same-site"}, 403},
 		{"a session makes a link", operator, "POST", root + "ui/link", nil, 401},
-		{"the link again", stranger, "GET", link, nil, 401},
-		{"a stranger looks", stranger, "GET", root + "ui/", nil, 401},
-		{"a stranger makes a link", stranger, "POST", root + "ui/link", nil, 401},
+		{"the link again", anonymous, "GET", link, nil, 401},
+		{"a stranger looks", anonymous, "GET", root + "ui/", nil, 401},
+		{"a stranger makes a link", anonymous, "POST", root + "ui/link", nil, 401},
 	} {
-		if code, body := ask(c.who, c.method, c.url, c.header...); code != c.want {
+		if code, body := request(c.who, c.method, c.url, c.header...); code != c.want {
 			t.Errorf("%s: %d %s", c.what, code, body)
 		}
 	}

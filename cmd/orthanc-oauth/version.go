@@ -63,12 +63,12 @@ func readBuildInfo() buildInfo {
 }
 
 func (b buildInfo) String() string {
-	what := "orthanc-oauth " + b.Version
+	text := "orthanc-oauth " + b.Version
 	if b.Revision != "" {
-		what += " " + b.Revision[:min(12, len(b.Revision))]
+		text += " " + b.Revision[:min(12, len(b.Revision))]
 		if b.Modified {
-			what += " with changes"
+			text += " with changes"
 		}
 	}
-	return fmt.Sprintf("%s (%s, %s)", what, b.Go, b.Platform)
+	return fmt.Sprintf("%s (%s, %s)", text, b.Go, b.Platform)
 }

@@ -42,14 +42,14 @@ func New(cfg Config) *Log {
 	case Inline, "":
 		return &Log{cfg: cfg, logger: cfg.Log, queue: newQueue(nil)}
 	case Stdout:
-		return start(cfg, NewQueue(os.Stdout))
+		return startLog(cfg, NewQueue(os.Stdout))
 	}
-	return start(cfg, newQueue(file(cfg.To).append))
+	return startLog(cfg, newQueue(logFile(cfg.To).appendLines))
 }
 
-func start(cfg Config, queue *Queue) *Log {
-	l := &Log{cfg: cfg, logger: slog.New(newHandler(cfg, queue)), queue: queue}
-	queue.Start(l.failed, l.restored)
+func startLog(cfg Config, queue *Queue) *Log {
+	l := &Log{cfg: cfg, logger: slog.New(newTeeHandler(cfg, queue)), queue: queue}
+	queue.Start(l.logFailure, l.logRecovery)
 	return l
 }
 
@@ -57,18 +57,18 @@ func start(cfg Config, queue *Queue) *Log {
 // log as before, and events to the security log too, whatever level the ordinary one has.
 func (l *Log) Logger() *slog.Logger { return l.logger }
 
-// Trouble returns why events cannot be written, or nil.
-func (l *Log) Trouble() error { return l.queue.Trouble() }
+// Err returns why events cannot be written, or nil.
+func (l *Log) Err() error { return l.queue.Err() }
 
 // Close writes what waits, and takes no longer than ctx allows. What is logged later is
 // in the ordinary log only.
 func (l *Log) Close(ctx context.Context) error { return l.queue.Close(ctx) }
 
-func (l *Log) failed(err error) {
+func (l *Log) logFailure(err error) {
 	l.cfg.Log.Error("security log cannot be written; up to 1 MiB of events waits in memory, and transfers go on",
 		"security_log", l.cfg.To, "error", err)
 }
 
-func (l *Log) restored(lost int) {
+func (l *Log) logRecovery(lost int) {
 	l.logger.Warn("security log is written again", Key, "log_restored", "lost", lost)
 }

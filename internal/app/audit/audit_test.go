@@ -19,28 +19,28 @@ import (
 	"time"
 )
 
-// buffer keeps what goroutines log.
-type buffer struct {
+// syncBuffer keeps what goroutines log.
+type syncBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (b *buffer) Write(p []byte) (int, error) {
+func (b *syncBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.Write(p)
 }
 
-func (b *buffer) String() string {
+func (b *syncBuffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.String()
 }
 
-// open returns a security log and the ordinary one, which takes warnings and worse only.
-func open(t *testing.T, to string) (*Log, *buffer) {
+// openLog returns a security log and the ordinary one, which takes warnings and worse only.
+func openLog(t *testing.T, to string) (*Log, *syncBuffer) {
 	t.Helper()
-	ordinary := new(buffer)
+	ordinary := new(syncBuffer)
 	l := New(Config{To: to, Instance: "orthanc-1", Log: slog.New(slog.NewTextHandler(ordinary, &slog.HandlerOptions{Level: slog.LevelWarn}))})
 	t.Cleanup(func() { _ = l.Close(context.Background()) })
 	return l, ordinary
@@ -63,8 +63,8 @@ func eventually(t *testing.T, check func() error) {
 	}
 }
 
-// holds waits until a file holds text.
-func holds(t *testing.T, path, text string) {
+// waitForContent waits until a file holds text.
+func waitForContent(t *testing.T, path, text string) {
 	t.Helper()
 	eventually(t, func() error {
 		content, err := os.ReadFile(path)
@@ -77,7 +77,7 @@ func holds(t *testing.T, path, text string) {
 
 func TestLog_WritesEventsAsJSONWhateverTheLevel(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "security.log")
-	l, ordinary := open(t, path)
+	l, ordinary := openLog(t, path)
 	log := l.Logger().With("request", "0123")
 	log.Info("no event")
 	log.Info("token acquired", Key, "token_acquired", "expires_in", 90*time.Second, "err", errors.New("two\nlines\u009b2J\u202e"))
@@ -121,15 +121,15 @@ func TestLog_InlineIsTheOrdinaryLog(t *testing.T) {
 }
 
 // Both ways of logrotate: rename and create, copy and truncate.
-func TestLog_GoesOnAfterARotation(t *testing.T) {
+func TestLog_ContinuesAfterARotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "security.log")
-	synctest.Test(t, func(t *testing.T) { rotate(t, path) }) // in which createAfter is as long as the test needs
+	synctest.Test(t, func(t *testing.T) { checkRotation(t, path) }) // in which createDelay is as long as the test needs
 }
 
-func rotate(t *testing.T, path string) {
-	l, ordinary := open(t, path)
+func checkRotation(t *testing.T, path string) {
+	l, ordinary := openLog(t, path)
 	l.Logger().Info("1", Key, "first")
-	holds(t, path, "first")
+	waitForContent(t, path, "first")
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
@@ -142,7 +142,7 @@ func rotate(t *testing.T, path string) {
 	} else {
 		f.Close()
 	}
-	holds(t, path, "second")
+	waitForContent(t, path, "second")
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o640 {
 		t.Errorf("the operator's mode has become %v, %v", info.Mode(), err)
 	}
@@ -150,12 +150,12 @@ func rotate(t *testing.T, path string) {
 		t.Fatal(err)
 	}
 	l.Logger().Info("3", Key, "third")
-	holds(t, path, "third")
+	waitForContent(t, path, "third")
 	content, _ := os.ReadFile(path)
 	if content[0] != '{' {
 		t.Errorf("a hole before the line: %q", content[:10])
 	}
-	holds(t, path+".1", "first")
+	waitForContent(t, path+".1", "first")
 	if ordinary.String() != "" {
 		t.Errorf("the ordinary log:\n%s", ordinary)
 	}
@@ -163,19 +163,19 @@ func rotate(t *testing.T, path string) {
 
 // A full disk cuts a line. Whoever rotates the file to make room must not find the line's
 // end at the head of the next one: no program could read either half.
-func TestLog_WritesACutLineAnewAfterARotation(t *testing.T) {
+func TestLog_RewritesAPartialLineAfterARotation(t *testing.T) {
 	for name, rotated := range map[string]bool{"the same file": false, "a new file": true} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "security.log")
 			synctest.Test(t, func(t *testing.T) {
 				var room atomic.Int64
 				room.Store(30)
-				l := start(Config{To: path, Log: slog.New(slog.DiscardHandler)}, newQueue(func(lines []byte, begun int) (int, error) {
-					most := room.Load()
-					if most == 0 {
-						return file(path).append(lines, begun)
+				l := startLog(Config{To: path, Log: slog.New(slog.DiscardHandler)}, newQueue(func(lines []byte, offset int) (int, error) {
+					limit := room.Load()
+					if limit == 0 {
+						return logFile(path).appendLines(lines, offset)
 					}
-					n, err := file(path).append(lines[:most], begun)
+					n, err := logFile(path).appendLines(lines[:limit], offset)
 					return n, errors.Join(err, syscall.ENOSPC)
 				}))
 				l.Logger().Info("1", Key, "cut")
@@ -187,7 +187,7 @@ func TestLog_WritesACutLineAnewAfterARotation(t *testing.T) {
 					}
 				}
 				room.Store(0)
-				time.Sleep(2 * retryEvery)
+				time.Sleep(2 * retryInterval)
 				_ = l.Close(t.Context())
 			})
 			content, err := os.ReadFile(path)
@@ -202,7 +202,7 @@ func TestLog_WritesACutLineAnewAfterARotation(t *testing.T) {
 	}
 }
 
-func TestLog_SaysOnceWhyItCannotBeWritten(t *testing.T) {
+func TestLog_ReportsAWriteFailureOnce(t *testing.T) {
 	dir := t.TempDir()
 	pipe := filepath.Join(dir, "pipe")
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
@@ -211,12 +211,12 @@ func TestLog_SaysOnceWhyItCannotBeWritten(t *testing.T) {
 	for path, want := range map[string]string{
 		"/dev/full": "no space left", filepath.Join(dir, "none", "log"): "no such file", pipe: "is not a file", dir: "is not a file",
 	} {
-		l, ordinary := open(t, path)
+		l, ordinary := openLog(t, path)
 		for range 100 {
 			l.Logger().Info("x", Key, "x")
 		}
 		eventually(t, func() error {
-			if err := l.Trouble(); err == nil || !strings.Contains(err.Error(), want) {
+			if err := l.Err(); err == nil || !strings.Contains(err.Error(), want) {
 				return fmt.Errorf("%s: trouble %w, want %q", path, err, want)
 			}
 			return nil
@@ -230,42 +230,42 @@ func TestLog_SaysOnceWhyItCannotBeWritten(t *testing.T) {
 	}
 }
 
-func TestLog_WritesWhatWaitedOnceTheFolderIsThere(t *testing.T) {
+func TestLog_WritesQueuedEventsOnceTheFolderExists(t *testing.T) {
 	folder := filepath.Join(t.TempDir(), "later")
 	path := filepath.Join(folder, "log")
 	synctest.Test(t, func(t *testing.T) {
-		l, _ := open(t, path)
+		l, _ := openLog(t, path)
 		l.Logger().Info("1", Key, "early")
 		time.Sleep(time.Minute)
-		if l.Trouble() == nil {
+		if l.Err() == nil {
 			t.Error("no trouble without the folder")
 		}
 		if err := os.Mkdir(folder, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(retryEvery + time.Second)
-		if err := l.Trouble(); err != nil {
+		time.Sleep(retryInterval + time.Second)
+		if err := l.Err(); err != nil {
 			t.Error(err)
 		}
 		_ = l.Close(t.Context())
 	})
-	holds(t, path, `"early"`)
-	holds(t, path, `"event":"log_restored","lost":0`)
+	waitForContent(t, path, `"early"`)
+	waitForContent(t, path, `"event":"log_restored","lost":0`)
 }
 
 // A disk that hangs, or a reader of standard output that has stopped to read.
-func TestLog_HoldsNobodyUpAndCountsWhatIsLost(t *testing.T) {
+func TestLog_NeverBlocksAndCountsDroppedEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		goOn, written := make(chan struct{}), new(buffer)
-		ordinary := new(buffer)
-		l := start(Config{To: Stdout, Log: slog.New(slog.NewTextHandler(ordinary, nil))}, newQueue(func(lines []byte, begun int) (int, error) {
-			<-goOn
-			if most := begun + 100_000; len(lines) > most {
-				n, _ := written.Write(lines[begun:most])
-				return begun + n, io.ErrShortWrite
+		resume, written := make(chan struct{}), new(syncBuffer)
+		ordinary := new(syncBuffer)
+		l := startLog(Config{To: Stdout, Log: slog.New(slog.NewTextHandler(ordinary, nil))}, newQueue(func(lines []byte, offset int) (int, error) {
+			<-resume
+			if limit := offset + 100_000; len(lines) > limit {
+				n, _ := written.Write(lines[offset:limit])
+				return offset + n, io.ErrShortWrite
 			}
-			n, err := written.Write(lines[begun:])
-			return begun + n, err
+			n, err := written.Write(lines[offset:])
+			return offset + n, err
 		}))
 		const all = 10_000
 		began := time.Now()
@@ -275,10 +275,10 @@ func TestLog_HoldsNobodyUpAndCountsWhatIsLost(t *testing.T) {
 		if took := time.Since(began); took != 0 {
 			t.Errorf("held up for %v", took)
 		}
-		if l.Trouble() == nil {
+		if l.Err() == nil {
 			t.Error("no trouble though events are lost")
 		}
-		close(goOn)
+		close(resume)
 		time.Sleep(time.Minute * 5)
 		_ = l.Close(t.Context())
 		var lost int
@@ -299,18 +299,18 @@ func TestLog_HoldsNobodyUpAndCountsWhatIsLost(t *testing.T) {
 	})
 }
 
-// pieces is a stream, each of whose writes is kept for itself.
-type pieces struct{ all []string }
+// writeRecorder is a stream, each of whose writes is kept for itself.
+type writeRecorder struct{ writes []string }
 
-func (p *pieces) Write(b []byte) (int, error) {
-	p.all = append(p.all, string(b))
+func (p *writeRecorder) Write(b []byte) (int, error) {
+	p.writes = append(p.writes, string(b))
 	return len(b), nil
 }
 
 // A pipe takes 4 KiB whole or not at all: so nobody else's line gets into the middle of
 // ours, and the end of the process cuts none.
-func TestQueue_GivesAStreamWholeLines(t *testing.T) {
-	stream, want := new(pieces), new(strings.Builder)
+func TestQueue_WritesOnlyWholeLinesToAStream(t *testing.T) {
+	stream, want := new(writeRecorder), new(strings.Builder)
 	q := NewQueue(stream)
 	for n := range 200 {
 		line := fmt.Sprintln(n, strings.Repeat("x", n*n%6000))
@@ -321,12 +321,12 @@ func TestQueue_GivesAStreamWholeLines(t *testing.T) {
 	if err := q.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	for _, piece := range stream.all {
+	for _, piece := range stream.writes {
 		if !strings.HasSuffix(piece, "\n") || len(piece) > 4096 && strings.Count(piece, "\n") > 1 {
 			t.Errorf("a write of %d bytes that ends in %q", len(piece), piece[len(piece)-1:])
 		}
 	}
-	if got := strings.Join(stream.all, ""); got != want.String() {
-		t.Errorf("%d bytes in %d pieces, want %d in order", len(got), len(stream.all), want.Len())
+	if got := strings.Join(stream.writes, ""); got != want.String() {
+		t.Errorf("%d bytes in %d pieces, want %d in order", len(got), len(stream.writes), want.Len())
 	}
 }

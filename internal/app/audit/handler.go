@@ -9,22 +9,22 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// handler writes every record to the ordinary log, and events as JSON too.
-type handler struct {
+// teeHandler writes every record to the ordinary log, and events as JSON too.
+type teeHandler struct {
 	ordinary, events slog.Handler
 }
 
-func newHandler(cfg Config, to io.Writer) handler {
-	events := slog.Handler(slog.NewJSONHandler(sanitize.Writer{To: to}, &slog.HandlerOptions{ReplaceAttr: Plain}))
+func newTeeHandler(cfg Config, to io.Writer) teeHandler {
+	events := slog.Handler(slog.NewJSONHandler(sanitize.Writer{To: to}, &slog.HandlerOptions{ReplaceAttr: NormalizeAttr}))
 	if cfg.Instance != "" {
 		events = events.WithAttrs([]slog.Attr{slog.String("instance", cfg.Instance)})
 	}
-	return handler{ordinary: cfg.Log.Handler(), events: events}
+	return teeHandler{ordinary: cfg.Log.Handler(), events: events}
 }
 
-// Plain makes a field of a JSON log what a program that reads it expects: times in UTC,
+// NormalizeAttr makes a field of a JSON log what a program that reads it expects: times in UTC,
 // durations in seconds, and one name for an error. It is a slog.HandlerOptions.ReplaceAttr.
-func Plain(groups []string, a slog.Attr) slog.Attr {
+func NormalizeAttr(groups []string, a slog.Attr) slog.Attr {
 	switch {
 	case len(groups) == 0 && a.Key == slog.TimeKey:
 		a.Value = slog.TimeValue(a.Value.Time().UTC())
@@ -37,12 +37,12 @@ func Plain(groups []string, a slog.Attr) slog.Attr {
 }
 
 // Enabled implements slog.Handler: events are written whatever the ordinary log's level.
-func (h handler) Enabled(ctx context.Context, level slog.Level) bool {
+func (h teeHandler) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelInfo || h.ordinary.Enabled(ctx, level)
 }
 
 // Handle implements slog.Handler.
-func (h handler) Handle(ctx context.Context, r slog.Record) (err error) {
+func (h teeHandler) Handle(ctx context.Context, r slog.Record) (err error) {
 	r.Attrs(func(a slog.Attr) bool {
 		if a.Key == Key {
 			err = h.events.Handle(ctx, r)
@@ -56,11 +56,11 @@ func (h handler) Handle(ctx context.Context, r slog.Record) (err error) {
 }
 
 // WithAttrs implements slog.Handler.
-func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return handler{h.ordinary.WithAttrs(attrs), h.events.WithAttrs(attrs)}
+func (h teeHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return teeHandler{h.ordinary.WithAttrs(attrs), h.events.WithAttrs(attrs)}
 }
 
 // WithGroup implements slog.Handler.
-func (h handler) WithGroup(name string) slog.Handler {
-	return handler{h.ordinary.WithGroup(name), h.events.WithGroup(name)}
+func (h teeHandler) WithGroup(name string) slog.Handler {
+	return teeHandler{h.ordinary.WithGroup(name), h.events.WithGroup(name)}
 }

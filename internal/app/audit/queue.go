@@ -15,49 +15,49 @@ import (
 // does: lines wait in memory, and one goroutine writes them. Those for which there is no
 // room are dropped and counted.
 type Queue struct {
-	write    func(lines []byte, begun int) (int, error) // of which that many bytes are written already
-	failed   func(error)
-	restored func(lost int)
-	life     *taskgroup.Group
-	more     chan struct{} // holds a value when something was queued
+	write      func(lines []byte, written int) (int, error) // of which that many bytes are written already
+	onFailure  func(error)
+	onRecovery func(lost int)
+	tasks      *taskgroup.Group
+	wake       chan struct{} // holds a value when something was queued
 
 	mu      sync.Mutex
 	lines   []byte // whole lines that wait
-	begun   int    // bytes of the first that a write which fell short has written
+	written int    // bytes of the first that a write which fell short has written
 	lost    int    // lines, since trouble began
-	trouble error
+	err     error
 }
 
-// maxQueued bounds what waits for a disk that is full, or for a reader that does not
+// maxQueuedBytes bounds what waits for a disk that is full, or for a reader that does not
 // read: some 4,000 lines.
-const maxQueued = 1 << 20
+const maxQueuedBytes = 1 << 20
 
-// retryEvery is how often a log that cannot be written is tried again.
-const retryEvery = 5 * time.Second
+// retryInterval is how often a log that cannot be written is tried again.
+const retryInterval = 5 * time.Second
 
 // NewQueue returns a queue for a stream, such as standard error. Start follows.
 func NewQueue(stream io.Writer) *Queue {
-	return newQueue(func(lines []byte, begun int) (int, error) {
-		n, err := stream.Write(lines[begun:piece(lines)])
-		return begun + n, err
+	return newQueue(func(lines []byte, written int) (int, error) {
+		n, err := stream.Write(lines[written:atomicWriteLength(lines)])
+		return written + n, err
 	})
 }
 
-func newQueue(write func(lines []byte, begun int) (int, error)) *Queue {
-	return &Queue{write: write, life: taskgroup.New(nil), more: make(chan struct{}, 1)}
+func newQueue(write func(lines []byte, written int) (int, error)) *Queue {
+	return &Queue{write: write, tasks: taskgroup.New(nil), wake: make(chan struct{}, 1)}
 }
 
-// maxPiece is what every pipe takes whole or not at all (PIPE_BUF of Linux).
-const maxPiece = 4096
+// maxAtomicWrite is what every pipe takes whole or not at all (PIPE_BUF of Linux).
+const maxAtomicWrite = 4096
 
-// piece returns the length of the lines to write at once. As many as a pipe takes whole:
+// atomicWriteLength returns the length of the lines to write at once. As many as a pipe takes whole:
 // then nobody else's line comes into the middle of one, and the end of this process, with
 // a reader that is behind, cuts none.
-func piece(lines []byte) int {
-	if len(lines) <= maxPiece {
+func atomicWriteLength(lines []byte) int {
+	if len(lines) <= maxAtomicWrite {
 		return len(lines)
 	}
-	if end := bytes.LastIndexByte(lines[:maxPiece], '\n') + 1; end > 0 {
+	if end := bytes.LastIndexByte(lines[:maxAtomicWrite], '\n') + 1; end > 0 {
 		return end
 	}
 	return bytes.IndexByte(lines, '\n') + 1
@@ -65,16 +65,16 @@ func piece(lines []byte) int {
 
 // Start begins to write. It calls failed when that does not work, or lines are dropped,
 // and restored once all that waited since is written.
-func (q *Queue) Start(failed func(error), restored func(lost int)) {
-	q.failed, q.restored = failed, restored
-	q.life.Go("log", q.run)
+func (q *Queue) Start(onFailure func(error), onRecovery func(lost int)) {
+	q.onFailure, q.onRecovery = onFailure, onRecovery
+	q.tasks.Go("log", q.run)
 }
 
-// Trouble returns why lines cannot be written, or nil.
-func (q *Queue) Trouble() error {
+// Err returns why lines cannot be written, or nil.
+func (q *Queue) Err() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.trouble
+	return q.err
 }
 
 // closeTimeout is how long the end waits for a disk or a reader: for one that is busy, and
@@ -86,15 +86,15 @@ const closeTimeout = 500 * time.Millisecond
 func (q *Queue) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
-	return q.life.Close(ctx)
+	return q.tasks.Close(ctx)
 }
 
-var errBehind = errors.New("it takes lines more slowly than they come, or not at all")
+var errQueueFull = errors.New("it takes lines more slowly than they come, or not at all")
 
 // Write implements io.Writer: it queues one line, or counts it as lost.
 func (q *Queue) Write(line []byte) (int, error) {
 	q.mu.Lock()
-	full := len(q.lines)+len(line) > maxQueued
+	full := len(q.lines)+len(line) > maxQueuedBytes
 	if full {
 		q.lost++
 	} else {
@@ -102,10 +102,10 @@ func (q *Queue) Write(line []byte) (int, error) {
 	}
 	q.mu.Unlock()
 	if full {
-		q.fails(errBehind)
+		q.recordFailure(errQueueFull)
 	}
 	select {
-	case q.more <- struct{}{}:
+	case q.wake <- struct{}{}:
 	default:
 	}
 	return len(line), nil
@@ -115,27 +115,27 @@ func (q *Queue) Write(line []byte) (int, error) {
 func (q *Queue) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := q.flush(); err != nil {
-			q.fails(err)
-			taskgroup.Sleep(ctx, retryEvery)
+			q.recordFailure(err)
+			taskgroup.Sleep(ctx, retryInterval)
 			continue
 		}
-		if !q.works() {
+		if !q.markDrained() {
 			continue
 		}
 		select {
-		case <-q.more:
+		case <-q.wake:
 		case <-ctx.Done():
 		}
 	}
-	for q.waits() {
+	for q.hasPending() {
 		if err := q.flush(); err != nil {
-			q.fails(err)
+			q.recordFailure(err)
 			return
 		}
 	}
 }
 
-func (q *Queue) waits() bool {
+func (q *Queue) hasPending() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.lines) > 0
@@ -145,48 +145,48 @@ func (q *Queue) waits() bool {
 // whole: its rest is written next, or all of it where its beginning has been rotated away.
 func (q *Queue) flush() error {
 	q.mu.Lock()
-	lines, begun := q.lines, q.begun // what is queued meanwhile is appended behind its end
+	lines, written := q.lines, q.written // what is queued meanwhile is appended behind its end
 	q.mu.Unlock()
 	if len(lines) == 0 {
 		return nil
 	}
-	n, err := q.write(lines, begun)
-	whole := bytes.LastIndexByte(lines[:n], '\n') + 1
+	n, err := q.write(lines, written)
+	completeBytes := bytes.LastIndexByte(lines[:n], '\n') + 1
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.begun = n - whole
-	if q.lines = q.lines[whole:]; len(q.lines) == 0 {
+	q.written = n - completeBytes
+	if q.lines = q.lines[completeBytes:]; len(q.lines) == 0 {
 		q.lines = nil
 	}
 	return err
 }
 
-// fails notes why lines cannot be written, and says so when that is news.
-func (q *Queue) fails(err error) {
+// recordFailure notes why lines cannot be written, and says so when that is news.
+func (q *Queue) recordFailure(err error) {
 	q.mu.Lock()
-	news := q.trouble == nil
-	if news || !errors.Is(err, errBehind) {
-		q.trouble = err
+	isFirst := q.err == nil
+	if isFirst || !errors.Is(err, errQueueFull) {
+		q.err = err
 	}
 	q.mu.Unlock()
-	if news {
-		q.failed(err)
+	if isFirst {
+		q.onFailure(err)
 	}
 }
 
-// works notes that all lines are written, and says after a trouble how many were not. It
+// markDrained notes that all lines are written, and says after a trouble how many were not. It
 // reports false where more have come meanwhile.
-func (q *Queue) works() bool {
+func (q *Queue) markDrained() bool {
 	q.mu.Lock()
 	if len(q.lines) > 0 {
 		q.mu.Unlock()
 		return false
 	}
-	lost, mended := q.lost, q.trouble != nil
-	q.lost, q.trouble = 0, nil
+	lost, recovered := q.lost, q.err != nil
+	q.lost, q.err = 0, nil
 	q.mu.Unlock()
-	if mended {
-		q.restored(lost)
+	if recovered {
+		q.onRecovery(lost)
 	}
 	return true
 }

@@ -65,7 +65,7 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 	if s.Backend.State != "ok" {
 		degrade(admin.Degraded, strings.TrimSuffix(state.conf.Backend+": "+s.Backend.State+"; "+s.Backend.Reason, "; "))
 	}
-	if err := n.audit.Trouble(); err != nil {
+	if err := n.audit.Err(); err != nil {
 		degrade(admin.Degraded, "security log: cannot be written; "+err.Error())
 	}
 	for _, s := range state.servers {

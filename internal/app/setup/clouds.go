@@ -8,221 +8,221 @@ import (
 
 // Clouds with their own archive, and identities for machines.
 
-// dicomRole grants the role on one DICOM service. Without an id az would grant it on the whole
+// azureRoleCommand grants the role on one DICOM service. Without an id az would grant it on the whole
 // subscription, so everything is one command. Names differ in case from those in the URL.
-const dicomRole = `if id=$(az resource list --resource-type Microsoft.HealthcareApis/workspaces/dicomservices --query "[].id" --output tsv | ` +
+const azureRoleCommand = `if id=$(az resource list --resource-type Microsoft.HealthcareApis/workspaces/dicomservices --query "[].id" --output tsv | ` +
 	`grep -i '/workspaces/{workspace}/dicomservices/{service}$'); then az role assignment create --role "DICOM Data Owner" --scope "$id" --assignee {assignee}; ` +
 	`else echo "Nothing was granted: the DICOM service is not in this subscription. Select another with az account set." >&2; false; fi`
 
 var (
-	azureArchive = questions{
+	azureArchiveQuestions = questionList{
 		{
-			Name: "url", Kind: URL, Ask: "service URL of the DICOM service, with its version", Such: "https://hospital-pacs.dicom.azurehealthcareapis.com/v2/",
-			Finds: regexp.MustCompile(`(?i)^https://(?P<workspace>[a-z0-9]+)-(?P<service>[a-z0-9-]+)\.dicom\.azurehealthcareapis\.(?:com|us)(?:[:/]|$)`),
-			Tells: azureCloud,
+			Name: "url", Kind: URL, Prompt: "service URL of the DICOM service, with its version", Example: "https://hospital-pacs.dicom.azurehealthcareapis.com/v2/",
+			Pattern: regexp.MustCompile(`(?i)^https://(?P<workspace>[a-z0-9]+)-(?P<service>[a-z0-9-]+)\.dicom\.azurehealthcareapis\.(?:com|us)(?:[:/]|$)`),
+			Derive:  azureCloudAnswers,
 		},
-		authority,
-		{Name: "scope", Quiet: true, Ask: "audience of the DICOM service, with /.default", Such: publicScope, Default: "{public-scope}"},
+		caFileQuestion,
+		{Name: "scope", FlagOnly: true, Prompt: "audience of the DICOM service, with /.default", Example: azurePublicScope, Default: "{public-scope}"},
 	}
-	entra = ask(azureArchive, questions{
-		{Name: "tenant", Ask: "directory (tenant) id", Such: "11111111-2222-3333-4444-555555555555", Instead: "token-endpoint"},
-		{Name: "client-id", Ask: "application (client) id of the app registration", Such: "66666666-7777-8888-9999-000000000000", Tells: as("assignee")},
-		endpoint("{login}/{tenant}/oauth2/v2.0/token"),
+	entraQuestions = joinQuestions(azureArchiveQuestions, questionList{
+		{Name: "tenant", Prompt: "directory (tenant) id", Example: "11111111-2222-3333-4444-555555555555", Alternative: "token-endpoint"},
+		{Name: "client-id", Prompt: "application (client) id of the app registration", Example: "66666666-7777-8888-9999-000000000000", Derive: aliasAnswer("assignee")},
+		tokenEndpointQuestion("{login}/{tenant}/oauth2/v2.0/token"),
 	})
-	azureMachine = with(server, keys{"ProviderType": "azuremanagedidentity", "Scope": "{scope}"})
-	dicomAccess  = Step{
-		Do:  "at the DICOM service, under Access control (IAM), give this identity the role DICOM Data Owner, or DICOM Data Reader if Orthanc only reads",
-		Run: dicomRole, If: "service",
+	managedIdentitySettings = mergeSettings(serverSettings, settingsMap{"ProviderType": "azuremanagedidentity", "Scope": "{scope}"})
+	azureRoleStep           = Step{
+		Instruction: "at the DICOM service, under Access control (IAM), give this identity the role DICOM Data Owner, or DICOM Data Reader if Orthanc only reads",
+		Command:     azureRoleCommand, CommandNeeds: "service",
 	}
 
-	azure = Provider{Name: "azure", Title: "Azure Health Data Services", Ways: []Way{
+	azure = Provider{Name: "azure", Title: "Azure Health Data Services", Methods: []AuthMethod{
 		{
 			Name: "secret", Title: "a client secret of an app registration (its Value, not its ID)",
-			Ask: ask(entra, secretAsked), Server: with(client, secretKeys),
-			Grant: []Step{{Do: "create the secret under App registrations, {client-id}, Certificates & secrets"}, dicomAccess},
+			Questions: joinQuestions(entraQuestions, secretQuestions), Settings: mergeSettings(clientSettings, secretSettings),
+			GrantSteps: []Step{{Instruction: "create the secret under App registrations, {client-id}, Certificates & secrets"}, azureRoleStep},
 		},
 		{
 			Name: "certificate", Title: "a certificate of an app registration",
-			Ask: ask(entra, questions{
-				{Name: "private-key-file", Kind: File, Ask: "private key with its certificate (PEM or PFX)", Such: "/etc/orthanc/entra.pem", Tells: as("certificate")},
-				{Name: "assertion-certificate-file", Kind: File, Optional: true, Quiet: true, Ask: "its certificate, if it is in a separate file", Such: "/etc/orthanc/entra.crt", Tells: as("certificate")},
-				keyPassword,
+			Questions: joinQuestions(entraQuestions, questionList{
+				{Name: "private-key-file", Kind: File, Prompt: "private key with its certificate (PEM or PFX)", Example: "/etc/orthanc/entra.pem", Derive: aliasAnswer("certificate")},
+				{Name: "assertion-certificate-file", Kind: File, Optional: true, FlagOnly: true, Prompt: "its certificate, if it is in a separate file", Example: "/etc/orthanc/entra.crt", Derive: aliasAnswer("certificate")},
+				keyPasswordQuestion,
 			}),
-			Server: with(client, keys{
+			Settings: mergeSettings(clientSettings, settingsMap{
 				"PrivateKeyFile": "{private-key-file}", "PrivateKeyPasswordFile": "{private-key-password-file}", "AssertionCertificateFile": "{assertion-certificate-file}",
 			}),
-			Grant: []Step{
-				{Do: "upload the certificate, without its key, to the app registration", Run: "openssl x509 -in {certificate} -out orthanc.crt && az ad app credential reset --id {client-id} --cert @orthanc.crt --append"},
-				dicomAccess,
+			GrantSteps: []Step{
+				{Instruction: "upload the certificate, without its key, to the app registration", Command: "openssl x509 -in {certificate} -out orthanc.crt && az ad app credential reset --id {client-id} --cert @orthanc.crt --append"},
+				azureRoleStep,
 			},
 		},
 		{
 			Name: "federation", Title: "a token that another provider writes to a file, such as Kubernetes",
-			Ask:    ask(entra, questions{{Name: "assertion-file", Kind: File, Ask: "file with the workload's token", Such: "/var/run/secrets/azure/tokens/azure-identity-token"}}),
-			Server: with(client, keys{"AssertionFile": "{assertion-file}"}),
-			Grant: []Step{
-				{Do: "let the app registration trust that token; ISSUER and SUBJECT are its claims iss and sub", Run: `az ad app federated-credential create --id {client-id} --parameters '{"name": "orthanc", "issuer": "ISSUER", "subject": "SUBJECT", "audiences": ["api://AzureADTokenExchange"]}'`},
-				dicomAccess,
+			Questions: joinQuestions(entraQuestions, questionList{{Name: "assertion-file", Kind: File, Prompt: "file with the workload's token", Example: "/var/run/secrets/azure/tokens/azure-identity-token"}}),
+			Settings:  mergeSettings(clientSettings, settingsMap{"AssertionFile": "{assertion-file}"}),
+			GrantSteps: []Step{
+				{Instruction: "let the app registration trust that token; ISSUER and SUBJECT are its claims iss and sub", Command: `az ad app federated-credential create --id {client-id} --parameters '{"name": "orthanc", "issuer": "ISSUER", "subject": "SUBJECT", "audiences": ["api://AzureADTokenExchange"]}'`},
+				azureRoleStep,
 			},
 		},
 		{
 			Name: "managed-identity", Title: "the identity that Azure gives to this machine",
-			Ask: azureArchive, Server: azureMachine,
-			Grant: []Step{
+			Questions: azureArchiveQuestions, Settings: managedIdentitySettings,
+			GrantSteps: []Step{
 				{
-					Do:  "switch the machine's identity on (for an app: az webapp identity assign, az containerapp identity assign); the command prints the identity's id, which is the ASSIGNEE of the role",
-					Run: "az vm identity assign --resource-group GROUP --name VM",
+					Instruction: "switch the machine's identity on (for an app: az webapp identity assign, az containerapp identity assign); the command prints the identity's id, which is the ASSIGNEE of the role",
+					Command:     "az vm identity assign --resource-group GROUP --name VM",
 				},
-				dicomAccess,
+				azureRoleStep,
 			},
 		},
 		{
 			Name: "user-assigned-identity", Title: "a user-assigned identity of this machine",
-			Ask: ask(azureArchive, questions{
-				{Name: "identity-client-id", Ask: "client id of the identity", Such: "66666666-7777-8888-9999-000000000000", Tells: as("assignee")},
+			Questions: joinQuestions(azureArchiveQuestions, questionList{
+				{Name: "identity-client-id", Prompt: "client id of the identity", Example: "66666666-7777-8888-9999-000000000000", Derive: aliasAnswer("assignee")},
 			}),
-			Server: with(azureMachine, keys{"ManagedIdentity": keys{"ClientId": "{identity-client-id}"}}),
-			Grant: []Step{
-				{Do: "assign the identity to the machine", Run: "az vm identity assign --resource-group GROUP --name VM --identities IDENTITY"},
-				dicomAccess,
+			Settings: mergeSettings(managedIdentitySettings, settingsMap{"ManagedIdentity": settingsMap{"ClientId": "{identity-client-id}"}}),
+			GrantSteps: []Step{
+				{Instruction: "assign the identity to the machine", Command: "az vm identity assign --resource-group GROUP --name VM --identities IDENTITY"},
+				azureRoleStep,
 			},
 		},
 	}}
 )
 
-const publicScope = "https://dicom.healthcareapis.azure.com/.default"
+const azurePublicScope = "https://dicom.healthcareapis.azure.com/.default"
 
-// azureCloud returns the login host for an archive, and the scope if Microsoft documents it. For
+// azureCloudAnswers returns the login host for an archive, and the scope if Microsoft documents it. For
 // Azure Government it does not.
-func azureCloud(archive string) Answers {
+func azureCloudAnswers(archive string) Answers {
 	if u, err := url.Parse(archive); err == nil && strings.HasSuffix(strings.ToLower(u.Hostname()), ".azurehealthcareapis.us") {
 		return Answers{"login": "https://login.microsoftonline.us"}
 	}
-	return Answers{"login": "https://login.microsoftonline.com", "public-scope": publicScope}
+	return Answers{"login": "https://login.microsoftonline.com", "public-scope": azurePublicScope}
 }
 
 var (
-	googleArchive = questions{{
-		Name: "url", Kind: URL, Ask: "URL of the DICOM store, with dicomWeb at its end",
-		Such:  "https://healthcare.googleapis.com/v1/projects/hospital/locations/europe-west3/datasets/images/dicomStores/pacs/dicomWeb/",
-		Finds: regexp.MustCompile(`/projects/(?P<project>[^/]+)/locations/(?P<location>[^/]+)/datasets/(?P<dataset>[^/]+)/dicomStores/(?P<store>[^/]+)/dicomWeb`),
-	}, authority}
-	googleServer = with(server, keys{"ProviderType": "google"})
-	storeRole    = "gcloud healthcare dicom-stores add-iam-policy-binding {store} --project={project} --location={location} --dataset={dataset} --role=roles/healthcare.dicomEditor --member="
-	accountRole  = Step{Do: "let the service account use the DICOM store; roles/healthcare.dicomViewer is enough if Orthanc only reads", Run: storeRole + "serviceAccount:{email}"}
+	googleArchiveQuestions = questionList{{
+		Name: "url", Kind: URL, Prompt: "URL of the DICOM store, with dicomWeb at its end",
+		Example: "https://healthcare.googleapis.com/v1/projects/hospital/locations/europe-west3/datasets/images/dicomStores/pacs/dicomWeb/",
+		Pattern: regexp.MustCompile(`/projects/(?P<project>[^/]+)/locations/(?P<location>[^/]+)/datasets/(?P<dataset>[^/]+)/dicomStores/(?P<store>[^/]+)/dicomWeb`),
+	}, caFileQuestion}
+	googleSettings        = mergeSettings(serverSettings, settingsMap{"ProviderType": "google"})
+	googleRoleCommand     = "gcloud healthcare dicom-stores add-iam-policy-binding {store} --project={project} --location={location} --dataset={dataset} --role=roles/healthcare.dicomEditor --member="
+	googleAccountRoleStep = Step{Instruction: "let the service account use the DICOM store; roles/healthcare.dicomViewer is enough if Orthanc only reads", Command: googleRoleCommand + "serviceAccount:{email}"}
 
-	google = Provider{Name: "google", Title: "Google Cloud Healthcare", Ways: []Way{
+	google = Provider{Name: "google", Title: "Google Cloud Healthcare", Methods: []AuthMethod{
 		{
 			Name: "service-account", Title: "the key of a service account",
-			Ask: ask(googleArchive, questions{{
-				Name: "service-account-file", Kind: File, Ask: "key of the service account, as the console writes it", Such: "/etc/orthanc/google.key",
-				Finds: regexp.MustCompile(`"client_email":\s*"(?P<email>[^"\s]+)"`), Strict: true,
+			Questions: joinQuestions(googleArchiveQuestions, questionList{{
+				Name: "service-account-file", Kind: File, Prompt: "key of the service account, as the console writes it", Example: "/etc/orthanc/google.key",
+				Pattern: regexp.MustCompile(`"client_email":\s*"(?P<email>[^"\s]+)"`), Strict: true,
 			}}),
-			Server: with(googleServer, keys{"ServiceAccountFile": "{service-account-file}"}), Grant: []Step{accountRole},
+			Settings: mergeSettings(googleSettings, settingsMap{"ServiceAccountFile": "{service-account-file}"}), GrantSteps: []Step{googleAccountRoleStep},
 		},
 		{
 			Name: "machine", Title: "the account that Google gives to this machine",
-			Ask: googleArchive, Server: googleServer,
-			Grant: []Step{
-				{Do: "a virtual machine needs the access scope cloud-platform or cloud-healthcare"},
-				{Do: "find the e-mail address of the machine's service account", Run: "gcloud compute instances describe VM --project={project} --zone=ZONE --format='value(serviceAccounts[].email)'"},
-				{Do: "let that account use the DICOM store", Run: storeRole + "serviceAccount:EMAIL"},
+			Questions: googleArchiveQuestions, Settings: googleSettings,
+			GrantSteps: []Step{
+				{Instruction: "a virtual machine needs the access scope cloud-platform or cloud-healthcare"},
+				{Instruction: "find the e-mail address of the machine's service account", Command: "gcloud compute instances describe VM --project={project} --zone=ZONE --format='value(serviceAccounts[].email)'"},
+				{Instruction: "let that account use the DICOM store", Command: googleRoleCommand + "serviceAccount:EMAIL"},
 			},
 		},
 		{
 			Name: "machine-account", Title: "one of several accounts of this machine",
-			Ask:    ask(googleArchive, questions{{Name: "service-account", Ask: "e-mail address of the account", Such: "orthanc@hospital.iam.gserviceaccount.com", Finds: regexp.MustCompile(`^(?P<email>\S+@\S+)$`), Strict: true}}),
-			Server: with(googleServer, keys{"ServiceAccount": "{service-account}"}), Grant: []Step{accountRole},
+			Questions: joinQuestions(googleArchiveQuestions, questionList{{Name: "service-account", Prompt: "e-mail address of the account", Example: "orthanc@hospital.iam.gserviceaccount.com", Pattern: regexp.MustCompile(`^(?P<email>\S+@\S+)$`), Strict: true}}),
+			Settings:  mergeSettings(googleSettings, settingsMap{"ServiceAccount": "{service-account}"}), GrantSteps: []Step{googleAccountRoleStep},
 		},
 		{
 			Name: "external-account", Title: "a workload identity pool, for a machine elsewhere",
-			Ask: ask(googleArchive, questions{{
-				Name: "external-account-file", Kind: File, Ask: "configuration of the pool, as gcloud writes it", Such: "/etc/orthanc/google.pool",
-				Finds: regexp.MustCompile(`/serviceAccounts/(?P<email>[^:"\s]+):generateAccessToken`),
+			Questions: joinQuestions(googleArchiveQuestions, questionList{{
+				Name: "external-account-file", Kind: File, Prompt: "configuration of the pool, as gcloud writes it", Example: "/etc/orthanc/google.pool",
+				Pattern: regexp.MustCompile(`/serviceAccounts/(?P<email>[^:"\s]+):generateAccessToken`),
 			}}),
-			Server: with(googleServer, keys{"ExternalAccountFile": "{external-account-file}"}),
-			Grant: []Step{
+			Settings: mergeSettings(googleSettings, settingsMap{"ExternalAccountFile": "{external-account-file}"}),
+			GrantSteps: []Step{
 				{
-					Do:  "let this workload use the service account; SUBJECT is what the pool maps to google.subject",
-					Run: "gcloud iam service-accounts add-iam-policy-binding {email} --role=roles/iam.workloadIdentityUser --member=principal://iam.googleapis.com/projects/NUMBER/locations/global/workloadIdentityPools/POOL/subject/SUBJECT",
+					Instruction: "let this workload use the service account; SUBJECT is what the pool maps to google.subject",
+					Command:     "gcloud iam service-accounts add-iam-policy-binding {email} --role=roles/iam.workloadIdentityUser --member=principal://iam.googleapis.com/projects/NUMBER/locations/global/workloadIdentityPools/POOL/subject/SUBJECT",
 				},
-				accountRole,
+				googleAccountRoleStep,
 			},
 		},
 		{
 			Name: "authorized-user", Title: "a signed-in user, for tests only",
-			Ask: ask(googleArchive, questions{{
-				Name: "authorized-user-file", Kind: File, Ask: "credentials that gcloud auth application-default login has written", Such: "/etc/orthanc/google.user",
+			Questions: joinQuestions(googleArchiveQuestions, questionList{{
+				Name: "authorized-user-file", Kind: File, Prompt: "credentials that gcloud auth application-default login has written", Example: "/etc/orthanc/google.user",
 			}}),
-			Server: with(googleServer, keys{"AuthorizedUserFile": "{authorized-user-file}"}),
-			Grant:  []Step{{Do: "let that user use the DICOM store", Run: storeRole + "user:EMAIL"}},
+			Settings:   mergeSettings(googleSettings, settingsMap{"AuthorizedUserFile": "{authorized-user-file}"}),
+			GrantSteps: []Step{{Instruction: "let that user use the DICOM store", Command: googleRoleCommand + "user:EMAIL"}},
 		},
 	}}
 )
 
-// storePolicy allows what Orthanc does, on one data store. Each store has its own policy, so that
+// awsPolicyArgs allows what Orthanc does, on one data store. Each store has its own policy, so that
 // a second command does not replace the first policy.
-const storePolicy = `--policy-name orthanc-{datastore} --policy-document '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", ` +
+const awsPolicyArgs = `--policy-name orthanc-{datastore} --policy-document '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", ` +
 	`"Action": ["medical-imaging:StoreDICOM", "medical-imaging:StoreDICOMStudy", "medical-imaging:SearchDICOM*", "medical-imaging:GetDICOM*"], ` +
 	`"Resource": ["arn:aws:medical-imaging:{region}:*:datastore/{datastore}", "arn:aws:medical-imaging:{region}:*:datastore/{datastore}/*"]}]}'`
 
 var (
-	dataStore = questions{{
-		Name: "url", Kind: URL, Ask: "URL of the data store", Such: "https://dicom-medical-imaging.eu-west-1.amazonaws.com/datastore/0123456789abcdef0123456789abcdef/",
-		Finds: regexp.MustCompile(`//dicom-medical-imaging\.(?P<region>[a-z0-9-]+)\.amazonaws\.com/datastore/(?P<datastore>[0-9a-z]{32})(?:/|$)`),
-	}, authority}
-	awsArchive = ask(dataStore, questions{
-		{Name: "region", Ask: "region of the data store (us-east-1, us-west-2, ap-southeast-2, eu-west-1 or eu-west-2)", Such: "eu-west-1"},
+	dataStoreQuestions = questionList{{
+		Name: "url", Kind: URL, Prompt: "URL of the data store", Example: "https://dicom-medical-imaging.eu-west-1.amazonaws.com/datastore/0123456789abcdef0123456789abcdef/",
+		Pattern: regexp.MustCompile(`//dicom-medical-imaging\.(?P<region>[a-z0-9-]+)\.amazonaws\.com/datastore/(?P<datastore>[0-9a-z]{32})(?:/|$)`),
+	}, caFileQuestion}
+	awsArchiveQuestions = joinQuestions(dataStoreQuestions, questionList{
+		{Name: "region", Prompt: "region of the data store (us-east-1, us-west-2, ap-southeast-2, eu-west-1 or eu-west-2)", Example: "eu-west-1"},
 	})
-	awsServer = with(server, keys{"ProviderType": "aws", "Region": "{region}"})
-	roleARN   = Question{
-		Name: "role-arn", Ask: "ARN of the role", Such: "arn:aws:iam::123456789012:role/orthanc",
-		Finds: regexp.MustCompile(`^arn:[a-z-]+:iam::[0-9]{12}:role/(?:.*/)?(?P<role>[^/]+)$`), Strict: true,
+	awsSettings     = mergeSettings(serverSettings, settingsMap{"ProviderType": "aws", "Region": "{region}"})
+	roleARNQuestion = Question{
+		Name: "role-arn", Prompt: "ARN of the role", Example: "arn:aws:iam::123456789012:role/orthanc",
+		Pattern: regexp.MustCompile(`^arn:[a-z-]+:iam::[0-9]{12}:role/(?:.*/)?(?P<role>[^/]+)$`), Strict: true,
 	}
-	namedRole = func(q Question) Question {
-		q.Optional, q.Ask = true, "ARN of that role, so that instances with the same one share its sessions"
+	optionalRoleQuestion = func(q Question) Question {
+		q.Optional, q.Prompt = true, "ARN of that role, so that instances with the same one share its sessions"
 		return q
-	}(roleARN)
-	rolePolicy = Step{Do: "let the role use the data store", Run: "aws iam put-role-policy --role-name {role} " + storePolicy}
-	userPolicy = Step{Do: "let the user to whom the keys belong use the data store", Run: "aws iam put-user-policy --user-name USER " + storePolicy}
+	}(roleARNQuestion)
+	awsRolePolicyStep = Step{Instruction: "let the role use the data store", Command: "aws iam put-role-policy --role-name {role} " + awsPolicyArgs}
+	awsUserPolicyStep = Step{Instruction: "let the user to whom the keys belong use the data store", Command: "aws iam put-user-policy --user-name USER " + awsPolicyArgs}
 
-	aws = Provider{Name: "aws", Title: "AWS HealthImaging", Ways: []Way{
+	aws = Provider{Name: "aws", Title: "AWS HealthImaging", Methods: []AuthMethod{
 		{
 			Name: "instance-profile", Title: "the role that EC2, ECS or EKS gives to what runs there",
-			Ask: ask(awsArchive, questions{namedRole}), Server: with(awsServer, keys{"UseInstanceProfile": true, "RoleArn": "{role-arn}"}),
-			Grant: []Step{{Do: "give the machine a role: an instance profile (EC2), a task role (ECS), a pod identity (EKS)"}, rolePolicy},
+			Questions: joinQuestions(awsArchiveQuestions, questionList{optionalRoleQuestion}), Settings: mergeSettings(awsSettings, settingsMap{"UseInstanceProfile": true, "RoleArn": "{role-arn}"}),
+			GrantSteps: []Step{{Instruction: "give the machine a role: an instance profile (EC2), a task role (ECS), a pod identity (EKS)"}, awsRolePolicyStep},
 		},
 		{
 			Name: "keys", Title: "a long-term access key",
-			Ask: ask(awsArchive, questions{
-				{Name: "access-key-id", Ask: "access key id", Such: "AKIAIOSFODNN7EXAMPLE"},
-				{Name: "secret-access-key-file", Kind: Secret, Ask: "secret access key", Such: "/etc/orthanc/archive.secret", Default: "{folder}/{name}.secret"},
+			Questions: joinQuestions(awsArchiveQuestions, questionList{
+				{Name: "access-key-id", Prompt: "access key id", Example: "AKIAIOSFODNN7EXAMPLE"},
+				{Name: "secret-access-key-file", Kind: Secret, Prompt: "secret access key", Example: "/etc/orthanc/archive.secret", Default: "{folder}/{name}.secret"},
 			}),
-			Server: with(awsServer, keys{"AccessKeyId": "{access-key-id}", "SecretAccessKeyFile": "{secret-access-key-file}"}), Grant: []Step{userPolicy},
+			Settings: mergeSettings(awsSettings, settingsMap{"AccessKeyId": "{access-key-id}", "SecretAccessKeyFile": "{secret-access-key-file}"}), GrantSteps: []Step{awsUserPolicyStep},
 		},
 		{
 			Name: "profile", Title: "a profile of the file that AWS's tools use",
-			Ask:    ask(awsArchive, questions{{Name: "profile", Ask: "name of the profile, as the user that runs Orthanc has it", Such: "orthanc"}}),
-			Server: with(awsServer, keys{"Profile": "{profile}"}), Grant: []Step{userPolicy},
+			Questions: joinQuestions(awsArchiveQuestions, questionList{{Name: "profile", Prompt: "name of the profile, as the user that runs Orthanc has it", Example: "orthanc"}}),
+			Settings:  mergeSettings(awsSettings, settingsMap{"Profile": "{profile}"}), GrantSteps: []Step{awsUserPolicyStep},
 		},
 		{
 			Name: "web-identity", Title: "a role, for a token that another provider writes to a file",
-			Ask: ask(awsArchive, questions{
-				{Name: "web-identity-token-file", Kind: File, Ask: "file with that token", Such: "/var/run/secrets/tokens/aws"}, roleARN,
+			Questions: joinQuestions(awsArchiveQuestions, questionList{
+				{Name: "web-identity-token-file", Kind: File, Prompt: "file with that token", Example: "/var/run/secrets/tokens/aws"}, roleARNQuestion,
 			}),
-			Server: with(awsServer, keys{"WebIdentityTokenFile": "{web-identity-token-file}", "RoleArn": "{role-arn}"}),
-			Grant:  []Step{{Do: "the role's trust policy must allow sts:AssumeRoleWithWebIdentity to the token's issuer, audience and subject (iss, aud, sub)"}, rolePolicy},
+			Settings:   mergeSettings(awsSettings, settingsMap{"WebIdentityTokenFile": "{web-identity-token-file}", "RoleArn": "{role-arn}"}),
+			GrantSteps: []Step{{Instruction: "the role's trust policy must allow sts:AssumeRoleWithWebIdentity to the token's issuer, audience and subject (iss, aud, sub)"}, awsRolePolicyStep},
 		},
 		{
 			Name: "oidc", Title: "a client of your own identity provider (OIDC), without AWS keys",
-			Ask: ask(dataStore, anyToken, secretAsked), Server: with(client, secretKeys),
-			Grant: []Step{
+			Questions: joinQuestions(dataStoreQuestions, tokenQuestions, secretQuestions), Settings: mergeSettings(clientSettings, secretSettings),
+			GrantSteps: []Step{
 				{
-					Do:  "check that the data store has a Lambda authorizer for the provider's tokens. It is set when the data store is created (--lambda-authorizer-arn), later only by AWS Support",
-					Run: "aws medical-imaging get-datastore --region {region} --datastore-id {datastore} --query datastoreProperties.lambdaAuthorizerArn",
+					Instruction: "check that the data store has a Lambda authorizer for the provider's tokens. It is set when the data store is created (--lambda-authorizer-arn), later only by AWS Support",
+					Command:     "aws medical-imaging get-datastore --region {region} --datastore-id {datastore} --query datastoreProperties.lambdaAuthorizerArn",
 				},
-				{Do: "let the role that the authorizer returns use the data store", Run: "aws iam put-role-policy --role-name ROLE " + storePolicy},
-				{Do: "let the provider issue JWTs with the claims exp and iat. HealthImaging accepts them for at most 12 hours"},
+				{Instruction: "let the role that the authorizer returns use the data store", Command: "aws iam put-role-policy --role-name ROLE " + awsPolicyArgs},
+				{Instruction: "let the provider issue JWTs with the claims exp and iat. HealthImaging accepts them for at most 12 hours"},
 			},
 		},
 	}}

@@ -30,13 +30,13 @@ func NewKey() (secret.Text, error) {
 	return secret.New(string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))), nil
 }
 
-// Publish answers {jwks}, the key set that the provider has to know, and returns the key's name
+// AddPublicKey answers {jwks}, the key set that the provider has to know, and returns the key's name
 // in it. Requests have that name only if isOurs or SMART demands it: the provider may know an
 // older key by another one.
-func (w Way) Publish(a Answers, key []byte, isOurs bool) (name string, err error) {
+func (m AuthMethod) AddPublicKey(a Answers, key []byte, generatedByInit bool) (name string, err error) {
 	cfg := assertion.Config{ClientID: a["client-id"], Key: key, KeyID: a["key-id"], Algorithm: a["algorithm"]}
 	if file := a["private-key-password-file"]; file != "" {
-		content, err := new(safefile.Reader).Read(file, maxFile)
+		content, err := new(safefile.Reader).Read(file, maxFileBytes)
 		if err != nil {
 			return "", err
 		}
@@ -46,13 +46,13 @@ func (w Way) Publish(a Answers, key []byte, isOurs bool) (name string, err error
 		}
 		cfg.Password = secret.New(password)
 	}
-	_, isSMART := w.Server["Algorithm"]
+	_, isSMART := m.Settings["Algorithm"]
 	if isSMART {
 		cfg.Supported = []string{"RS384", "ES384", "ES256"}
 	}
 	signer, err := assertion.New(cfg)
 	if err != nil {
-		return "", errors.New(w.InFlags(err.Error()))
+		return "", errors.New(m.ReplaceKeysWithFlags(err.Error()))
 	}
 	set := signer.KeySet()
 	text, err := json.Marshal(set)
@@ -64,7 +64,7 @@ func (w Way) Publish(a Answers, key []byte, isOurs bool) (name string, err error
 	if cfg.KeyID == "" {
 		a["own-key-id"] = public.KeyID // the next run finds it again, so no command has to repeat it
 	}
-	if isOurs || isSMART {
+	if generatedByInit || isSMART {
 		a["key-id"], a["algorithm"] = public.KeyID, public.Algorithm
 	}
 	return public.KeyID, nil

@@ -6,9 +6,9 @@ import "slices"
 func Providers() []Provider {
 	all := []Provider{azure, google, aws, keycloak, auth0, okta, smart, generic}
 	for i, p := range all {
-		all[i].Ways = slices.Clone(p.Ways)
-		for j, w := range p.Ways {
-			all[i].Ways[j].Ask = ask(w.Ask, questions{peers})
+		all[i].Methods = slices.Clone(p.Methods)
+		for j, m := range p.Methods {
+			all[i].Methods[j].Questions = joinQuestions(m.Questions, questionList{peersQuestion})
 		}
 	}
 	return all

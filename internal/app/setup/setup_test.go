@@ -10,60 +10,60 @@ import (
 	"testing"
 )
 
-// TestProviders_NameOnlyWhatIsAsked: what a template names is a question of its way, or
+// TestProviders_TemplatesUseOnlyKnownAnswers: what a template names is a question of its way, or
 // found in an answer, so that nothing is left out of a file by a misspelt name.
-func TestProviders_NameOnlyWhatIsAsked(t *testing.T) {
+func TestProviders_TemplatesUseOnlyKnownAnswers(t *testing.T) {
 	for _, p := range Providers() {
-		for _, w := range p.Ways {
+		for _, m := range p.Methods {
 			known := []string{"folder", "name", "jwks", "jwks-file", "own-key-id"}
-			for i, q := range w.Ask {
-				if slices.ContainsFunc(w.Ask[:i], func(other Question) bool { return other.Name == q.Name }) {
-					t.Errorf("%s, %s asks twice for --%s", p.Name, w.Name, q.Name)
+			for i, q := range m.Questions {
+				if slices.ContainsFunc(m.Questions[:i], func(other Question) bool { return other.Name == q.Name }) {
+					t.Errorf("%s, %s asks twice for --%s", p.Name, m.Name, q.Name)
 				}
-				if known = append(known, q.Name); q.Finds != nil {
-					known = append(known, q.Finds.SubexpNames()...)
+				if known = append(known, q.Name); q.Pattern != nil {
+					known = append(known, q.Pattern.SubexpNames()...)
 				}
-				if q.Tells != nil {
-					known = slices.AppendSeq(known, maps.Keys(q.Tells(q.Such)))
+				if q.Derive != nil {
+					known = slices.AppendSeq(known, maps.Keys(q.Derive(q.Example)))
 				}
-				if q.Ask == "" || q.Such == "" {
-					t.Errorf("%s, %s: --%s does not explain itself", p.Name, w.Name, q.Name)
+				if q.Prompt == "" || q.Example == "" {
+					t.Errorf("%s, %s: --%s does not explain itself", p.Name, m.Name, q.Name)
 				}
-				if q.Finds != nil && q.Kind <= URL && !q.Finds.MatchString(q.Such) {
-					t.Errorf("%s, %s: the example of --%s is none", p.Name, w.Name, q.Name)
+				if q.Pattern != nil && q.Kind <= URL && !q.Pattern.MatchString(q.Example) {
+					t.Errorf("%s, %s: the example of --%s is none", p.Name, m.Name, q.Name)
 				}
-				if strings.HasSuffix(q.Such, ".json") {
-					t.Errorf("%s, %s: Orthanc would read the file of --%s as configuration", p.Name, w.Name, q.Name)
+				if strings.HasSuffix(q.Example, ".json") {
+					t.Errorf("%s, %s: Orthanc would read the file of --%s as configuration", p.Name, m.Name, q.Name)
 				}
-				if q.Instead != "" && !w.asks(q.Instead) {
-					t.Errorf("%s, %s: nobody asks for --%s", p.Name, w.Name, q.Instead)
+				if q.Alternative != "" && !m.hasQuestion(q.Alternative) {
+					t.Errorf("%s, %s: nobody asks for --%s", p.Name, m.Name, q.Alternative)
 				}
 			}
-			used := fmt.Sprint(w.Ask, w.Server, w.Grant)
-			for _, name := range braces.FindAllString(used, -1) {
+			used := fmt.Sprint(m.Questions, m.Settings, m.GrantSteps)
+			for _, name := range placeholder.FindAllString(used, -1) {
 				// An endpoint, a scope and an audience are not everybody's.
 				if name = strings.Trim(name, "{}"); !slices.Contains(append(known, "scope", "audience", "token-endpoint", "algorithm", "assignee"), name) {
-					t.Errorf("%s, %s: {%s} is not asked for", p.Name, w.Name, name)
+					t.Errorf("%s, %s: {%s} is not asked for", p.Name, m.Name, name)
 				}
 			}
-			if len(w.Grant) == 0 || w.Title == "" {
-				t.Errorf("%s, %s: nothing to grant, or no title", p.Name, w.Name)
+			if len(m.GrantSteps) == 0 || m.Title == "" {
+				t.Errorf("%s, %s: nothing to grant, or no title", p.Name, m.Name)
 			}
 		}
 	}
 }
 
-func TestAnswers_StepsShowWhatIsNotKnown(t *testing.T) {
+func TestExpandSteps_UsesPlaceholdersForUnknownOrUnsafeAnswers(t *testing.T) {
 	a := Answers{"role": "orthanc", "client-id": "x; reboot"}
-	got := a.Steps([]Step{{Do: "use {role} in {region} for {client-id}", Run: `put {"a": {"b": 1}} {role} {client-id}`}})
-	if want := (Step{Do: "use orthanc in REGION for x; reboot", Run: `put {"a": {"b": 1}} orthanc CLIENT-ID`}); got[0] != want {
+	got := a.ExpandSteps([]Step{{Instruction: "use {role} in {region} for {client-id}", Command: `put {"a": {"b": 1}} {role} {client-id}`}})
+	if want := (Step{Instruction: "use orthanc in REGION for x; reboot", Command: `put {"a": {"b": 1}} orthanc CLIENT-ID`}); got[0] != want {
 		t.Errorf("%+v, want %+v", got[0], want)
 	}
 }
 
-// TestPublish_NamesTheKey that init has made, and what SMART demands, RS384 and a name. Another
+// TestAddPublicKey_SetsTheKeyIDOnlyIfNeeded that init has made, and what SMART demands, RS384 and a name. Another
 // provider may know an older key by another name than its thumbprint.
-func TestPublish_NamesTheKey(t *testing.T) {
+func TestAddPublicKey_SetsTheKeyIDOnlyIfNeeded(t *testing.T) {
 	private, err := NewKey()
 	if err != nil {
 		t.Fatal(err)
@@ -74,12 +74,12 @@ func TestPublish_NamesTheKey(t *testing.T) {
 		algorithm string // which requests are signed with
 		isNamed   bool
 	}{{smart, false, "RS384", true}, {smart, true, "RS384", true}, {keycloak, true, "RS256", true}, {keycloak, false, "", false}} {
-		way, err := tt.provider.Find("", []string{"private-key-file"})
+		method, err := tt.provider.FindMethod("", []string{"private-key-file"})
 		if err != nil {
 			t.Fatal(err)
 		}
 		a := Answers{"client-id": "orthanc"}
-		name, err := way.Publish(a, []byte(private.Reveal()), tt.isOurs)
+		name, err := method.AddPublicKey(a, []byte(private.Reveal()), tt.isOurs)
 		if err != nil || !strings.Contains(a["jwks"], `"kid":"`+name+`"`) || strings.Contains(a["jwks"], `"d":`) {
 			t.Errorf("%s: %s, %q, %v", tt.provider.Name, a["jwks"], name, err)
 		}
@@ -91,18 +91,18 @@ func TestPublish_NamesTheKey(t *testing.T) {
 
 // The command that tries again repeats each answer that is not its default, and a thumbprint that
 // begins with a dash would become a placeholder there. Only a name that was given has to be repeated.
-func TestPublish_NameOfTheKeyIsADefault(t *testing.T) {
+func TestAddPublicKey_GeneratedKeyIDIsADefault(t *testing.T) {
 	private, err := NewKey()
 	if err != nil {
 		t.Fatal(err)
 	}
-	way := smart.Ways[0]
-	question := way.Ask[slices.IndexFunc(way.Ask, func(q Question) bool { return q.Name == "key-id" })]
+	method := smart.Methods[0]
+	question := method.Questions[slices.IndexFunc(method.Questions, func(q Question) bool { return q.Name == "key-id" })]
 	for given, isDefault := range map[string]bool{"": true, "orthanc-1": false} {
 		a := Answers{"client-id": "orthanc", "key-id": given}
-		name, err := way.Publish(a, []byte(private.Reveal()), true)
-		if err != nil || a["key-id"] != name || (a.Fill(question.Default) == name) != isDefault {
-			t.Errorf("given %q: named %q, by default %q, %v", given, a["key-id"], a.Fill(question.Default), err)
+		name, err := method.AddPublicKey(a, []byte(private.Reveal()), true)
+		if err != nil || a["key-id"] != name || (a.Expand(question.Default) == name) != isDefault {
+			t.Errorf("given %q: named %q, by default %q, %v", given, a["key-id"], a.Expand(question.Default), err)
 		}
 	}
 }
@@ -113,7 +113,7 @@ func TestExamples_AreInRegionsWithHealthImaging(t *testing.T) {
 		t.Fatal(err)
 	}
 	regions := []string{"us-east-1", "us-west-2", "ap-southeast-2", "eu-west-1", "eu-west-2"}
-	hosts := regexp.MustCompile(`medical-imaging\.([a-z0-9-]+)\.amazonaws`).FindAllStringSubmatch(string(page)+aws.Example(), -1)
+	hosts := regexp.MustCompile(`medical-imaging\.([a-z0-9-]+)\.amazonaws`).FindAllStringSubmatch(string(page)+aws.ExampleCommand(), -1)
 	for _, host := range hosts {
 		if !slices.Contains(regions, host[1]) {
 			t.Errorf("HealthImaging is not in %s", host[1])
