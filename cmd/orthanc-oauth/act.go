@@ -18,7 +18,8 @@ import (
 	"orthanc-oauth/internal/app/reply"
 )
 
-// actionTimeout is what an instance gets that asks for a token, 10 s, and then the archive, 10 s.
+// actionTimeout allows an instance 10 s for the token request and 10 s for the archive, plus a
+// margin.
 const actionTimeout = 25 * time.Second
 
 func newTestCommand() *cobra.Command {
@@ -32,7 +33,7 @@ the first one does so for all. The old token itself stays valid until it expires
 sooner, revoke it at the identity provider.`, "Replace the token of one server", "0 if every instance has a new token, else 1.")
 }
 
-// requireServerArg checks the arguments of a command about one server.
+// requireServerArg validates the arguments of a command that needs a server name.
 func requireServerArg(_ *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return errors.New("name a server; orthanc-oauth servers lists them")
@@ -40,7 +41,7 @@ func requireServerArg(_ *cobra.Command, args []string) error {
 	return nil
 }
 
-// newServerActionCommand returns a command that has instances do something with one server.
+// newServerActionCommand returns a command that makes instances perform an action on one server.
 func newServerActionCommand(action, long, short, exitCodeHelp string) *cobra.Command {
 	var opts clientOptions
 	return opts.configureCommand(&cobra.Command{
@@ -103,7 +104,7 @@ does not know what Orthanc sends.`,
 	}, actionTimeout, "0 if every instance has begun, or has nothing to send, else 1.")
 }
 
-// serverActionRequest returns the request that has an instance act on one server.
+// serverActionRequest returns the request that makes an instance perform an action on one server.
 //
 // Orthanc decodes a path and then resolves its dot segments, so escaping does not keep a name in
 // its place: "servers/../resend" would resend everything. No server can have such a name, so it is
@@ -134,16 +135,17 @@ func postRequest(route string) instanceRequest[actionResult] {
 	}
 }
 
-// expiryTolerance covers what whole seconds, and an answer on its way, take off the rest of a
-// token's life.
+// expiryTolerance is the error allowed when comparing expiry times. They are reported in whole
+// seconds, and responses take time to arrive.
 const expiryTolerance = 2 * time.Second
 
-// invalidateRequest replaces the token of one server at many instances, one after another.
-// Where they share it, the first does so for all. If each replaced what the one before
-// had just obtained, the fleet would use up its token requests, and sends would fail.
+// invalidateRequest returns a request that replaces a server's token on one instance at a time. It
+// skips an instance whose token is already as new as the last replacement, so a shared token is
+// replaced only once. If every instance replaced the token that the previous one had just acquired,
+// the fleet would use up its token requests and uploads would fail.
 func invalidateRequest(serverRoute string) instanceRequest[actionResult] {
 	var mu sync.Mutex
-	var newestExpiry time.Time // when the newest token so far ends
+	var newestExpiry time.Time // expiry of the latest replacement token
 	return func(c *instanceClient, ctx context.Context, instance string) actionResult {
 		mu.Lock()
 		defer mu.Unlock()
@@ -160,7 +162,8 @@ func invalidateRequest(serverRoute string) instanceRequest[actionResult] {
 	}
 }
 
-// tokenExpiresAt is when the token that the instance named ends.
+// tokenExpiresAt returns when the reported token expires, or the zero time if the result has no
+// token.
 func (a actionResult) tokenExpiresAt() time.Time {
 	if a.Result == nil {
 		return time.Time{}
@@ -168,20 +171,20 @@ func (a actionResult) tokenExpiresAt() time.Time {
 	return time.Now().Add(time.Duration(a.Result.ExpiresIn) * time.Second)
 }
 
-// actionResult is what came of it at one instance.
+// actionResult is the outcome of an action on one instance.
 type actionResult struct {
 	URL     string            `json:"url"`
 	OK      bool              `json:"ok"`
-	Summary string            `json:"summary,omitempty"` // where it is about no server
+	Summary string            `json:"summary,omitempty"` // set if the action is not about one server
 	Error   string            `json:"error,omitempty"`
-	Advice  []string          `json:"do,omitempty"`     // about Error
-	Result  *admin.TestResult `json:"result,omitempty"` // where it is about a server
+	Advice  []string          `json:"do,omitempty"`     // how to fix Error
+	Result  *admin.TestResult `json:"result,omitempty"` // set if the action is about one server
 }
 
 func (a actionResult) ok() bool { return a.OK }
 
-// postAction sends a POST. Its answer is a result, of whatever status, or an error with its
-// cause and what to do.
+// postAction sends a POST request to an admin route. Whatever its status code, the response holds
+// either a result or an error with its cause and advice.
 func (c *instanceClient) postAction(ctx context.Context, instance, route string) actionResult {
 	a := actionResult{URL: instance}
 	res, err := c.send(ctx, http.MethodPost, instance+"/dicomweb-oauth/"+route)

@@ -25,24 +25,24 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// defaultInstance is where an Orthanc listens unless told otherwise.
+// defaultInstance is Orthanc's default HTTP address.
 const defaultInstance = "http://127.0.0.1:8042"
 
-// defaultTimeout is how long an instance may take.
+// defaultTimeout is how long a command waits for an instance by default.
 const defaultTimeout = 5 * time.Second
 
-// clientOptions say how running instances are asked.
+// clientOptions holds the flags of commands that call the admin API of running instances.
 type clientOptions struct {
 	user, passwordFile, tokenFile, caFile string
 	timeout                               time.Duration
 	json                                  bool
 }
 
-// exitCodeHelpDefault is the exit code of commands that only show something.
+// exitCodeHelpDefault describes the exit code of commands that only display information.
 const exitCodeHelpDefault = "0 if every instance answers, else 1."
 
-// configureCommand completes one that prints what instances answer: with how they are named and
-// reached, how long they may take, and what its exit code says.
+// configureCommand adds the connection flags and --json to cmd and sets its default timeout. It
+// also extends the help with an explanation of URLs and of the exit code.
 func (o *clientOptions) configureCommand(cmd *cobra.Command, timeout time.Duration, exitCodeHelp string) *cobra.Command {
 	cmd.Long += "\n\nA URL is an Orthanc's own address, or a sidecar's AdminListen; without one,\n" +
 		defaultInstance + ".\n\nExit code: " + exitCodeHelp
@@ -52,17 +52,18 @@ func (o *clientOptions) configureCommand(cmd *cobra.Command, timeout time.Durati
 	return cmd
 }
 
-// newReportCommand makes a command of what instances are asked, and how a table shows their answers.
+// newReportCommand completes cmd so that it sends request to every instance named in its arguments
+// and prints the results with print.
 func newReportCommand[T instanceResult](cmd *cobra.Command, timeout time.Duration, exitCodeHelp string, request instanceRequest[T], print func(io.Writer, []T) error) *cobra.Command {
 	var opts clientOptions
 	cmd.RunE = func(cmd *cobra.Command, urls []string) error { return requestAndPrint(cmd, opts, urls, request, print) }
 	return opts.configureCommand(cmd, timeout, exitCodeHelp)
 }
 
-// instanceRequest is what one instance is asked.
+// instanceRequest calls the instance at url and returns the result.
 type instanceRequest[T any] = func(c *instanceClient, ctx context.Context, url string) T
 
-// addConnectionFlags are the flags that say how an instance is reached.
+// addConnectionFlags adds the flags for credentials, CA file and timeout.
 func (o *clientOptions) addConnectionFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&o.user, "user", "", "name of an Orthanc user")
@@ -74,7 +75,8 @@ func (o *clientOptions) addConnectionFlags(cmd *cobra.Command) {
 	cmd.MarkFlagsMutuallyExclusive("user", "token-file")
 }
 
-// requestAll asks all instances at once, the one of this machine where none is named.
+// requestAll sends request to all instances concurrently, and returns the results in the order of
+// urls. Without urls, it uses defaultInstance.
 func requestAll[T any](ctx context.Context, o clientOptions, urls []string, request instanceRequest[T]) ([]T, error) {
 	client, err := o.newClient()
 	if err != nil {
@@ -98,8 +100,8 @@ func requestAll[T any](ctx context.Context, o clientOptions, urls []string, requ
 	return results, nil
 }
 
-// parseInstanceURL returns the URL that somebody means by an address, http unless it says
-// otherwise. One with a password in it would show that in every table.
+// parseInstanceURL normalizes an address from the command line. The scheme defaults to http.
+// Credentials in the address are rejected, because every table would show them.
 func parseInstanceURL(address string) (string, error) {
 	if !strings.Contains(address, "://") {
 		address = "http://" + address
@@ -114,12 +116,13 @@ func parseInstanceURL(address string) (string, error) {
 	return strings.TrimRight(address, "/"), nil
 }
 
-// instanceResult is what one instance said.
+// instanceResult is the result of a request to one instance.
 type instanceResult interface {
-	ok() bool // false: the exit code is to say so
+	ok() bool // false makes the command exit with a failure
 }
 
-// resultHeader is what answers begin with: who was asked, and why there is none.
+// resultHeader is embedded in results. It names the instance, and holds the error if the request
+// failed.
 type resultHeader struct {
 	URL   string `json:"url"`
 	Error string `json:"error,omitempty"`
@@ -127,7 +130,7 @@ type resultHeader struct {
 
 func (a resultHeader) ok() bool { return a.Error == "" }
 
-// requestAndPrint asks all instances and prints their answers.
+// requestAndPrint sends request to all instances and prints the results.
 func requestAndPrint[T instanceResult](cmd *cobra.Command, o clientOptions, urls []string, request instanceRequest[T], print func(io.Writer, []T) error) error {
 	results, err := requestAll(cmd.Context(), o, urls, request)
 	if err != nil {
@@ -136,7 +139,8 @@ func requestAndPrint[T instanceResult](cmd *cobra.Command, o clientOptions, urls
 	return printResults(cmd, o, results, print)
 }
 
-// printResults prints answers. Its error may be that one of them is no good.
+// printResults prints results as JSON or with print. It returns errReported if any result is not
+// ok.
 func printResults[T instanceResult](cmd *cobra.Command, o clientOptions, results []T, print func(io.Writer, []T) error) (err error) {
 	if o.json {
 		err = writeJSON(cmd.OutOrStdout(), results)
@@ -149,18 +153,18 @@ func printResults[T instanceResult](cmd *cobra.Command, o clientOptions, results
 	return err
 }
 
-// instanceClient asks with the operator's credentials.
+// instanceClient calls the admin API of instances with the operator's credentials.
 type instanceClient struct {
 	http            *http.Client
 	authorize       func(*http.Request)
-	authFailureText string // what a refusal means
+	authFailureText string // explains a 401 or 403 for the credentials in use
 }
 
 func (o clientOptions) newClient() (*instanceClient, error) {
 	transport := newInstanceTransport()
 	c := &instanceClient{http: &http.Client{
 		Transport: transport, Timeout: o.timeout,
-		// No instance redirects; what does would be sent the credentials.
+		// Instances never redirect, and following a redirect could leak the credentials.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}, authorize: func(*http.Request) {}, authFailureText: "the instance requires credentials: --user with --password-file, or --token-file"}
 	if o.caFile != "" {
@@ -194,10 +198,10 @@ func (o clientOptions) newClient() (*instanceClient, error) {
 	return c, nil
 }
 
-// maxResponseBytes bounds what an instance may say.
+// maxResponseBytes limits the size of an instance's response.
 const maxResponseBytes = 1 << 20
 
-// get asks an instance for what stands at a route.
+// get fetches an admin route and decodes the "data" field of the response.
 func (c *instanceClient) get(ctx context.Context, instance, route string, into any) resultHeader {
 	if err := c.requestJSON(ctx, http.MethodGet, instance+"/dicomweb-oauth/"+route, into); err != nil {
 		return resultHeader{instance, err.Error()}
@@ -217,9 +221,10 @@ func (c *instanceClient) requestJSON(ctx context.Context, method, url string, in
 	return nil
 }
 
-// withProxyHint adds to an error that a proxy was asked, which may be whose fault it is.
+// withProxyHint adds to err that the request went through an HTTP proxy, if it did, because the
+// proxy may have caused the error.
 func withProxyHint(rawURL string, err error) error {
-	u, _ := url.Parse(rawURL) // parseInstanceURL has done so
+	u, _ := url.Parse(rawURL) // parseInstanceURL has validated it
 	if ambiguity := netutil.FindProxyAmbiguity(u, "", os.Getenv); ambiguity != nil {
 		return fmt.Errorf("%w; %s", err, ambiguity)
 	}
@@ -229,7 +234,7 @@ func withProxyHint(rawURL string, err error) error {
 	return err
 }
 
-// requestBody returns an answer as it is.
+// requestBody sends a request and returns the undecoded response body.
 func (c *instanceClient) requestBody(ctx context.Context, method, url string) ([]byte, error) {
 	res, err := c.send(ctx, method, url)
 	if err != nil {
@@ -246,18 +251,19 @@ func (c *instanceClient) requestBody(ctx context.Context, method, url string) ([
 			return nil, errorWithAdvice(response.Data)
 		}
 		return body, err
-	case http.StatusBadRequest: // as Go's servers say it
+	case http.StatusBadRequest: // how Go's HTTPS servers respond to plain HTTP
 		return nil, fmt.Errorf("the instance answered %s; does it require https?", res.Status)
 	}
 	return nil, fmt.Errorf("the instance answered %s", res.Status)
 }
 
-// authError says that an instance does not take the operator's credentials.
+// authError reports that an instance rejected the operator's credentials.
 type authError string
 
 func (e authError) Error() string { return string(e) }
 
-// send returns an answer of whatever status but those that say that nobody was asked.
+// send sends an authenticated request. It converts the statuses 401, 403 and 404, which mean that
+// the route was not reached, into errors, and returns any other response.
 func (c *instanceClient) send(ctx context.Context, method, url string) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
@@ -280,8 +286,8 @@ func (c *instanceClient) send(ctx context.Context, method, url string) (*http.Re
 	return nil, err
 }
 
-// newAuthError says what a 401 or 403 means. Orthanc gives the first to right credentials as
-// well, from another machine and with Debian's configuration.
+// newAuthError explains a 401 or 403. With Debian's default configuration, Orthanc responds to
+// other machines with 401 even if the credentials are correct.
 func (c *instanceClient) newAuthError(host string) error {
 	if netutil.IsLoopback(host) {
 		return authError(c.authFailureText)
@@ -289,7 +295,8 @@ func (c *instanceClient) newAuthError(host string) error {
 	return authError(c.authFailureText + "; an Orthanc refuses all other machines unless RemoteAccessAllowed is true")
 }
 
-// explainTransportError says why there is no answer, without the address, which stands beside it.
+// explainTransportError adds a hint to the error of a failed request. It removes the URL, which the
+// output shows anyway.
 func (c *instanceClient) explainTransportError(err error) error {
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err
@@ -309,7 +316,8 @@ func (c *instanceClient) explainTransportError(err error) error {
 	return fmt.Errorf("%w; %s", err, hint)
 }
 
-// notFoundError tells an instance that lacks what was asked for from somebody else.
+// notFoundError explains a 404. It distinguishes an instance that lacks the route or server from a
+// program that is not an instance.
 func notFoundError(body io.Reader) error {
 	var response struct{ Data reply.ErrorBody }
 	if json.NewDecoder(io.LimitReader(body, maxResponseBytes)).Decode(&response) != nil || response.Data.ErrorCode == "" {

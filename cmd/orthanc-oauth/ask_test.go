@@ -23,7 +23,8 @@ import (
 	"orthanc-oauth/internal/testkit/freeport"
 )
 
-// startMaliciousInstance answers every route with what a terminal must not get to see.
+// startMaliciousInstance starts a fake instance that puts terminal control sequences into the
+// response of every route.
 func startMaliciousInstance(t *testing.T) string {
 	problem := map[string]any{"cause": "down" + escapes, "do": escapes}
 	server := map[string]any{
@@ -80,7 +81,7 @@ func wantNoControlCharacters(t *testing.T, text string) {
 	}
 }
 
-// An operator looks at a running sidecar, before and after its first request.
+// The reporting commands describe a running sidecar before and after its first request.
 func TestReports_OfARunningSidecar(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, map[string]any{"CacheBackend": "gossip", "AllowInsecure": true, "Gossip": map[string]any{
@@ -108,9 +109,9 @@ func TestReports_OfARunningSidecar(t *testing.T) {
 	wantContains(runAsOperator(exitFailed, "token", "pacs"), "not asked for yet")
 	wantContains(runAsOperator(exitOK, "servers"), "nothing sent yet")
 	must(t, p.get(t.Context()))
-	wantContains(runAsOperator(exitOK, "servers"), "nothing sent yet") // a query is no upload
+	wantContains(runAsOperator(exitOK, "servers"), "nothing sent yet") // a query does not count as an upload
 	must(t, p.requestStudies(t.Context(), http.MethodPost, strings.NewReader("a study")))
-	eventually(t, func() error { // an answer arrives before it is noted
+	eventually(t, func() error { // a response arrives before it is recorded
 		if text := runAsOperator(exitOK, "servers"); !strings.Contains(text, "  sending ") {
 			return errors.New(text)
 		}
@@ -126,8 +127,8 @@ func TestReports_OfARunningSidecar(t *testing.T) {
 	}
 }
 
-// TestWatch_AtATerminal shows one table, says when an instance goes silent, and gives the
-// terminal back with the last table on it.
+// At a terminal, watch shows one table, reports when an instance stops responding, and leaves the
+// last table on the restored screen.
 func TestWatch_AtATerminal(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
@@ -170,7 +171,7 @@ func TestFitToTerminal_WrapsAndTruncates(t *testing.T) {
 	}
 }
 
-// A token is shown to somebody who looks, and not to what a command is piped into.
+// A token is shown on a terminal, but never written to a pipe.
 func TestToken_IsRevealedAtATerminalOnly(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
@@ -222,7 +223,7 @@ func TestInstanceClient_ExplainsFailedRequests(t *testing.T) {
 	guarded := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
 	silent := startFakeServer(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	secure := httptest.NewUnstartedServer(nil)
-	secure.Config.ErrorLog = log.New(io.Discard, "", 0) // it complains of who asks without TLS
+	secure.Config.ErrorLog = log.New(io.Discard, "", 0) // it would log the requests without TLS
 	secure.StartTLS()
 	t.Cleanup(secure.Close)
 	rude := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
@@ -268,7 +269,7 @@ func TestServe_NamesTheKeyOfAnAddressInUse(t *testing.T) {
 	}
 }
 
-// In a hospital a proxy is often set for all programs, and answers in an instance's place.
+// Hospitals often set an HTTP proxy for all programs, which then responds instead of the instance.
 func TestInstanceClient_NamesTheProxyThatItUsed(t *testing.T) {
 	t.Parallel()
 	proxy := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -285,7 +286,7 @@ func TestInstanceClient_NamesTheProxyThatItUsed(t *testing.T) {
 	}
 }
 
-// Orthanc refuses right credentials from elsewhere unless it is told otherwise.
+// Unless RemoteAccessAllowed is set, Orthanc rejects even correct credentials from other machines.
 func TestInstanceClient_MentionsRemoteAccessOnlyForRemoteHosts(t *testing.T) {
 	t.Parallel()
 	for host, names := range map[string]bool{"127.0.0.1": false, "localhost": false, "orthanc-1": true, "10.0.0.1": true} {

@@ -87,11 +87,12 @@ func newCheckCommand() *cobra.Command {
 	return cmd
 }
 
-// maxInputBytes is more than any configuration that is accepted, and keeps an endless
-// pipe from filling the memory.
+// maxInputBytes is larger than any acceptable configuration. It keeps an endless pipe from filling
+// the memory.
 const maxInputBytes = 16 << 20
 
-// loadAndValidate is examine for files and folders, or for standard input.
+// loadAndValidate reads the named files and folders, or standard input for "-", and passes them to
+// validateConfig.
 func loadAndValidate(cmd *cobra.Command, sidecar bool, names ...string) (*config.Config, config.Errors, error) {
 	var files []config.File
 	var err error
@@ -107,8 +108,8 @@ func loadAndValidate(cmd *cobra.Command, sidecar bool, names ...string) (*config
 	return validateConfig(files, sidecar, names...)
 }
 
-// validateConfig reads a configuration, which is from files and folders, and returns all that is
-// wrong with it.
+// validateConfig parses files, which were read from the paths in from. It returns the configuration
+// and all of its errors. The last result is for failures that are not about the content.
 func validateConfig(files []config.File, sidecar bool, from ...string) (*config.Config, config.Errors, error) {
 	conf, err := config.ParseFiles(files, config.Options{Sidecar: sidecar, Expand: true, From: from, Elsewhere: !sidecar && from[0] != "-"})
 	problems, isAboutFile := errors.AsType[config.Errors](err)
@@ -126,19 +127,18 @@ func validateConfig(files []config.File, sidecar bool, from ...string) (*config.
 	return conf, problems, nil
 }
 
-// checkReport is what check --json prints.
+// checkReport is the output of check --json.
 type checkReport struct {
 	File          string         `json:"file"`
 	OK            bool           `json:"ok"`
 	Idle          string         `json:"idle,omitempty"` // why the plugin does nothing
 	Errors        []checkMessage `json:"errors"`
 	Warnings      []checkMessage `json:"warnings"`
-	Notes         []checkMessage `json:"notes,omitempty"`         // what a server never does
+	Notes         []checkMessage `json:"notes,omitempty"`         // limits of the configured services
 	Configuration any            `json:"configuration,omitempty"` // absent if there are errors
 }
 
-// checkMessage is an error or a warning, in parts and as the line that an operator
-// reads.
+// checkMessage is an error or a warning, both as fields and as the line that an operator reads.
 type checkMessage struct {
 	Code config.Code `json:"code,omitempty"`
 	config.Warning
@@ -162,7 +162,7 @@ func newCheckReport(name string, conf *config.Config, problems config.Errors) ch
 	return r
 }
 
-// serviceLimitNotes says what the services of a configuration never do.
+// serviceLimitNotes lists the known limits of the configured archive services.
 func serviceLimitNotes(conf *config.Config) (notes []config.Warning) {
 	for _, s := range conf.Servers {
 		if s.IsHealthImaging() {
@@ -204,7 +204,7 @@ func pluralize(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// writeJSON writes a value for people and programs alike.
+// writeJSON writes value as indented JSON that is safe to show on a terminal.
 func writeJSON(w io.Writer, value any) error {
 	enc := json.NewEncoder(sanitize.Writer{To: w})
 	enc.SetIndent("", "  ")
@@ -228,7 +228,7 @@ editors that complete and check as you type. It contains only the current keys;
 	}
 }
 
-// printErrors writes one line for each of joined errors.
+// printErrors prints err, with one line for each error that it joins.
 func printErrors(cmd *cobra.Command, err error) {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
@@ -240,9 +240,9 @@ func printErrors(cmd *cobra.Command, err error) {
 	}
 }
 
-// addGossipWarnings tells of a gossip port that an instance on this machine would have to wait
-// for, and of peers that are only this instance. Nothing is sent, and no name resolved: the
-// port is bound and closed again.
+// addGossipWarnings adds warnings to conf if the gossip port cannot be bound, or if Peers names
+// only this instance. It sends nothing and resolves no name; it only binds the port and closes it
+// again.
 func addGossipWarnings(ctx context.Context, conf *config.Config) {
 	warn := func(path, text string) {
 		conf.Warnings = append(conf.Warnings, config.Warning{Path: path, Message: text})
@@ -262,7 +262,7 @@ func addGossipWarnings(ctx context.Context, conf *config.Config) {
 // otherHosts returns the hosts in Peers, without the addresses of this machine's own instance.
 // It resolves no name.
 func otherHosts(g config.Gossip) (hosts []string) {
-	local, _ := net.InterfaceAddrs() // without them only loopback is its own
+	local, _ := net.InterfaceAddrs() // on error, only loopback counts as local
 	ownPort := strconv.Itoa(g.BindPort)
 	for _, peer := range g.Peers {
 		host, port, err := net.SplitHostPort(peer)
@@ -278,7 +278,7 @@ func otherHosts(g config.Gossip) (hosts []string) {
 	return hosts
 }
 
-// portInUseHint says who may have a port.
+// portInUseHint suggests which program may be using a port.
 func portInUseHint(port int) string {
 	others := "another program"
 	if port == 7946 {

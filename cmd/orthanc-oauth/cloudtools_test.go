@@ -15,18 +15,18 @@ import (
 	"strings"
 )
 
-// cloudTool is a command of a program that administers a cloud. In these tests the test binary
-// stands in for such programs: nobody has an account here. It checks arguments as they do.
+// cloudTool is a fake command of a cloud provider's CLI. The tests have no cloud accounts, so the
+// test binary plays these programs and validates arguments as the real ones do.
 type cloudTool struct {
-	options map[string]string // by name, the pattern of a value; ! means required, "" is a positional one
-	// run returns what the program prints, and what it grants.
+	options map[string]string // value patterns by option name; a leading ! means required, "" is the positional argument
+	// run returns the command's output and the resources to which it grants access.
 	run func(given map[string]string) (printed, granted string, err error)
 }
 
-// Environment variables of a stand-in.
+// These environment variables control the fake tools.
 const (
 	toolsLog   = "ORTHANC_OAUTH_TEST_TOOLS_LOG"
-	toolsEmpty = "ORTHANC_OAUTH_TEST_TOOLS_EMPTY" // queries find nothing
+	toolsEmpty = "ORTHANC_OAUTH_TEST_TOOLS_EMPTY" // if set, queries find nothing
 )
 
 const (
@@ -42,14 +42,14 @@ var cloudTools = map[string]cloudTool{
 	"az resource list": {
 		map[string]string{"--resource-type": `[\w.]+(/\w+)+`, "--query": `\[.*\]\.id`, "--output": "tsv"},
 		func(given map[string]string) (string, string, error) {
-			if os.Getenv(toolsEmpty) != "" || given["--query"] != "[].id" { // a filter compares the case
+			if os.Getenv(toolsEmpty) != "" || given["--query"] != "[].id" { // a filter is case-sensitive
 				return "", "", nil
 			}
 			return strings.Join([]string{dicomService + "2", dicomService, strings.ReplaceAll(dicomService, "Hospital", "Hospital2")}, "\n"), "", nil
 		},
 	},
-	// role/_params.py, "role assignment create"; role/custom.py: create_role_assignment wants one
-	// assignee, _build_role_scope takes an empty scope for the subscription
+	// role/_params.py, "role assignment create". In role/custom.py, create_role_assignment requires
+	// one assignee, and _build_role_scope treats an empty scope as the whole subscription.
 	"az role assignment create": {
 		map[string]string{"!--role": "DICOM Data Owner", "--scope": ".*", "!--assignee": guidPattern},
 		func(given map[string]string) (string, string, error) {
@@ -59,8 +59,9 @@ var cloudTools = map[string]cloudTool{
 			return "", given["--scope"], nil
 		},
 	},
-	// role/_params.py, "ad app credential reset": the public half only; without --append the
-	// others are removed, without a certificate a password is made
+	// role/_params.py, "ad app credential reset". It must get only the certificate, not the key.
+	// Without --append it removes the other credentials, and without a certificate it creates a
+	// password.
 	"az ad app credential reset": {
 		map[string]string{"!--id": guidPattern, "!--cert": "@.+", "!--append": ""},
 		func(given map[string]string) (string, string, error) {
@@ -119,10 +120,10 @@ var cloudTools = map[string]cloudTool{
 	// org/keycloak/representations/idm/ClientRepresentation.java
 	"kcadm.sh create clients": {options: map[string]string{"!-r": `[\w.-]+`, "!-s": `(clientId=[\w.-]+|(publicClient|standardFlowEnabled|serviceAccountsEnabled)=(true|false)|clientAuthenticatorType=client-(secret|jwt))`}},
 
-	"harm": {}, // what a name of somebody else's could run
+	"harm": {}, // the command that injected input tries to run
 }
 
-// policyResources grants what a policy of AWS allows.
+// policyResources returns the resources to which an AWS policy grants access.
 func policyResources(given map[string]string) (string, string, error) {
 	var policy struct {
 		Statement []struct{ Resource []string }
@@ -134,7 +135,8 @@ func policyResources(given map[string]string) (string, string, error) {
 	return "", strings.Join(policy.Statement[0].Resource, "\n"), nil
 }
 
-// runFakeCloudTool runs a tool, and notes what it refuses and grants. It reports whether it was meant.
+// runFakeCloudTool runs the fake tool named by args[0] and logs what it rejects or grants. It
+// returns false if args[0] is not a fake tool.
 func runFakeCloudTool(args []string, stdout io.Writer) bool {
 	args = append([]string{filepath.Base(args[0])}, args[1:]...)
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(cloudTools)), func(name string) bool { return strings.Fields(name)[0] == args[0] }) {
@@ -162,7 +164,7 @@ func runFakeCloudTool(args []string, stdout io.Writer) bool {
 	return true
 }
 
-// runCloudCommand checks a command line.
+// runCloudCommand validates a command line against cloudTools and runs it.
 func runCloudCommand(args []string) (printed, granted string, err error) {
 	words := len(args)
 	for words > 0 && cloudTools[strings.Join(args[:words], " ")].options == nil {

@@ -31,7 +31,7 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// doctorTimeout is what an instance gets: its doctor takes 15 s at most.
+// doctorTimeout is how long to wait for an instance, whose checks take at most 15 s.
 const doctorTimeout = 20 * time.Second
 
 type doctorOptions struct {
@@ -102,12 +102,12 @@ func (o doctorOptions) collectReports(cmd *cobra.Command, urls []string) ([]doct
 	return []doctorResult{e}, err
 }
 
-// doctorResult is what one instance has found.
+// doctorResult holds the doctor's report of one instance.
 type doctorResult struct {
 	resultHeader
 	*doctor.Report
 
-	files map[string][]byte // of a bundle
+	files map[string][]byte // contents of the support bundle, by file name
 }
 
 func (e doctorResult) ok() bool { return e.Error == "" && e.Right }
@@ -123,7 +123,7 @@ func (o doctorOptions) fetchReport(ctx context.Context, c *instanceClient, url s
 	return e
 }
 
-// diagnoseOffline examines a configuration as an instance of it would.
+// diagnoseOffline runs the doctor on the configuration named by --pre, without a running instance.
 func (o doctorOptions) diagnoseOffline(cmd *cobra.Command) (e doctorResult, err error) {
 	conf, problems, err := loadAndValidate(cmd, false, o.pre)
 	if err != nil {
@@ -147,10 +147,10 @@ func (o doctorOptions) diagnoseOffline(cmd *cobra.Command) (e doctorResult, err 
 	return e, nil
 }
 
-// asciiMarks mark findings where no other sign can be shown.
+// asciiMarks mark the findings if the terminal cannot show Unicode.
 var asciiMarks = map[doctor.State]string{doctor.StateOK: "ok", doctor.StateNote: "note", doctor.StateFailed: "WRONG"}
 
-// marksForLocale returns the marks that a terminal can show, by its locale.
+// marksForLocale returns Unicode marks for a UTF-8 locale, and asciiMarks otherwise.
 func marksForLocale(getenv func(string) string) map[doctor.State]string {
 	locale := strings.ToLower(cmp.Or(getenv("LC_ALL"), getenv("LC_CTYPE"), getenv("LANG")))
 	if strings.Contains(locale, "utf-8") || strings.Contains(locale, "utf8") {
@@ -160,7 +160,7 @@ func marksForLocale(getenv func(string) string) map[doctor.State]string {
 }
 
 func printDoctor(w io.Writer, results []doctorResult, marks map[doctor.State]string) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) // a line without a tab begins other columns
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) // a line without a tab resets the column widths
 	for _, e := range results {
 		fmt.Fprintln(t, sanitize.Line(e.URL))
 		if e.Error != "" {
@@ -191,11 +191,12 @@ func printDoctor(w io.Writer, results []doctorResult, marks map[doctor.State]str
 	return t.Flush()
 }
 
-// bundleFiles are files of a bundle, each named for the route whose answer it has.
+// bundleFiles are the files of a support bundle. Each is named after the admin route whose response
+// it holds.
 var bundleFiles = []string{"status.json", "servers.json", "cluster.json", "failures.json", "configuration.json", "metrics.txt"}
 
-// fetchBundleFiles asks an instance for all that a bundle holds. What it does not answer is told
-// in its place.
+// fetchBundleFiles fetches the contents of bundleFiles from an instance. If a request fails, its
+// file holds the error instead.
 func (c *instanceClient) fetchBundleFiles(ctx context.Context, url string) map[string][]byte {
 	files := make(map[string][]byte)
 	for _, name := range bundleFiles {
@@ -209,8 +210,8 @@ func (c *instanceClient) fetchBundleFiles(ctx context.Context, url string) map[s
 	return files
 }
 
-// secretPatterns are things that the routes do not say, and that a server's own words in them
-// could repeat. A stranger reads the bundle.
+// secretPatterns match credentials. The admin routes do not return any, but error text from a
+// remote server could repeat them, and a bundle is read by outsiders.
 var secretPatterns = []struct {
 	pattern     *regexp.Regexp
 	replacement string
@@ -220,11 +221,11 @@ var secretPatterns = []struct {
 	{regexp.MustCompile(`(?i)\b(bearer|basic) +[\w.~+/=-]{12,}`), "$1 [redacted]"},
 }
 
-// userNameKey is a setting or a parameter whose value names somebody.
+// userNameKey matches the settings and parameters whose value identifies a person.
 var userNameKey = regexp.MustCompile(`(?i)(user(_?name)?|login_?hint)$`)
 
-// redactBundleFile returns what a file of a bundle may hold: no secret, and no name of a user or
-// a patient, and so no word of an archive's.
+// redactBundleFile removes secrets and the names of users and patients from a file of the bundle.
+// That includes all error text written by an archive.
 func redactBundleFile(content []byte) []byte {
 	var value any
 	decoder := json.NewDecoder(bytes.NewReader(content))
@@ -239,7 +240,7 @@ func redactBundleFile(content []byte) []byte {
 	return []byte(sanitize.Lines(strings.Join(lines, "\n")))
 }
 
-// redactJSONValue returns a value of JSON that stands under a name.
+// redactJSONValue redacts a decoded JSON value recursively. The value was found under the key name.
 func redactJSONValue(name string, value any) any {
 	switch v := value.(type) {
 	case map[string]any:
@@ -256,6 +257,7 @@ func redactJSONValue(name string, value any) any {
 	return value
 }
 
+// redactString redacts a string that was found under the JSON key name, or under "" outside JSON.
 func redactString(name, text string) string {
 	if userNameKey.MatchString(name) && text != "" || name == "said" || name == "request_id" && !requestid.IsMachineMade(text) {
 		return "[redacted]"
@@ -268,17 +270,18 @@ func redactString(name, text string) string {
 }
 
 var (
-	// providerResponsePattern is an answer of a provider's as it stands in a text: up to the code that this
-	// program gives it, or to the end where the text was cut.
+	// providerResponsePattern matches a provider's response inside an error message. The match ends
+	// at this program's error code, or at the end of a truncated message.
 	providerResponsePattern = regexp.MustCompile(`(?s)(token endpoint: status [0-9]{3}): (?:(.*)( \([A-Z]+-[0-9]{3}\))|(.*)$)`)
 
-	// safePhrasePattern are the words in it that can name nobody: OAuth's and Entra ID's codes, and what
-	// this program says of an answer that grants nothing.
+	// safePhrasePattern matches the parts of a response that cannot identify anyone: the error
+	// codes of OAuth and Entra ID, and this program's own descriptions of an unusable response.
 	safePhrasePattern = regexp.MustCompile(`\b(?:AADSTS[0-9]+|invalid_(?:client|scope|grant|request|target)|unauthorized_client|access_denied|unsupported_grant_type|` +
 		`server_error|temporarily_unavailable|redirect not followed|body is not a JSON object|no access_token)\b`)
 )
 
-// stripProviderText returns a text without the words of providers, who may name their users.
+// stripProviderText removes the provider's free text from the error messages in text, because
+// providers may name their users.
 func stripProviderText(text string) string {
 	return providerResponsePattern.ReplaceAllStringFunc(text, func(whole string) string {
 		parts := providerResponsePattern.FindStringSubmatch(whole)
@@ -295,7 +298,7 @@ func indentedJSON(value any) []byte {
 	return append(text, '\n')
 }
 
-// writeBundle puts all that was found into one new file, or leaves none.
+// writeBundle writes the support bundle to a new file. On failure, it leaves no file behind.
 func writeBundle(cmd *cobra.Command, name string, results []doctorResult) error {
 	var b bytes.Buffer
 	zipped := gzip.NewWriter(&b)
@@ -314,7 +317,7 @@ func writeBundle(cmd *cobra.Command, name string, results []doctorResult) error 
 	}
 	err = writeFileDurably(name, b.String(), secretMode, false)
 	if failed, ok := errors.AsType[*fs.PathError](err); ok {
-		err = failed.Err // without the name, which is said already
+		err = failed.Err // drop the path, which the message below includes
 	}
 	if errors.Is(err, fs.ErrExist) {
 		err = errors.New("it already exists; name another file")

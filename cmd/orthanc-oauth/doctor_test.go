@@ -20,7 +20,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// readBundle returns the files of a bundle, less the folder that they are in.
+// readBundle returns the files of a support bundle by name, without the top-level folder.
 func readBundle(t *testing.T, name string) map[string]string {
 	t.Helper()
 	raw, err := os.ReadFile(name)
@@ -70,7 +70,8 @@ func TestDoctor_ReportsOnASidecarAndWritesARedactedBundle(t *testing.T) {
 	}
 }
 
-// What a server says could repeat anything, and so could a route of another version.
+// A remote server's error text could contain anything, and so could the response of another
+// version's route.
 func TestBundle_RedactsSecretsAndNames(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -88,7 +89,8 @@ func TestBundle_RedactsSecretsAndNames(t *testing.T) {
 	}
 }
 
-// writePlannedConfig is a configuration of somebody who has installed nothing.
+// writePlannedConfig writes an orthanc.json for a site that has not installed anything yet, and
+// returns its path.
 func writePlannedConfig(n *initEnv, more string) string {
 	return n.writeFile("orthanc.json", fmt.Sprintf(`{"HttpProxy": "http://canary-name:canary-word@127.0.0.1:1", "DicomWeb": {"OAuth": {%s "Servers": {"pacs":
 		{"Url": %q, "TokenEndpoint": %q, "ClientId": "orthanc", "HttpHeaders": {"X-Key": "canary-key"}, "ClientSecretFile": %q}}}}}`,
@@ -137,7 +139,7 @@ func TestDoctor_LeavesNoPartialBundleOnAFullDisk(t *testing.T) {
 	n, disk := newInitEnv(t), t.TempDir()
 	doctor := programCommand(t, "doctor", "--pre", writePlannedConfig(n, ""), "--bundle", filepath.Join(disk, "bundle.tar.gz"))
 	const script = `disk=$1; shift; mount -t tmpfs -o size=4k full "$disk" && head -c 4096 /dev/zero >"$disk/other" && { "$@" >/dev/null; echo "code $?"; ls -A "$disk"; }`
-	cmd := exec.CommandContext(t.Context(), "unshare", append([]string{"--mount", "sh", "-c", script, "sh", disk}, doctor.Args...)...) //nolint:gosec // this test itself
+	cmd := exec.CommandContext(t.Context(), "unshare", append([]string{"--mount", "sh", "-c", script, "sh", disk}, doctor.Args...)...) //nolint:gosec // runs this test binary
 	cmd.Env, cmd.Dir, cmd.ExtraFiles = doctor.Env, doctor.Dir, doctor.ExtraFiles
 	out, err := cmd.CombinedOutput()
 	want := "error: write " + disk + "/bundle.tar.gz: no space left on device; nothing of it was kept\ncode 1\nother\n"

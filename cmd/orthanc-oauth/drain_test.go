@@ -15,13 +15,13 @@ import (
 	"time"
 )
 
-// pendingUpload is a transfer that ends when its rest is sent.
+// pendingUpload is an upload that stays open until finish is called.
 type pendingUpload struct {
 	rest *io.PipeWriter
 	end  chan error
 }
 
-// beginUpload begins one, and returns when the archive has its beginning.
+// beginUpload starts an upload and returns once it has reached the archive.
 func (p *sidecarProcess) beginUpload(t *testing.T) pendingUpload {
 	t.Helper()
 	before := p.arrived.Load()
@@ -37,13 +37,13 @@ func (p *sidecarProcess) beginUpload(t *testing.T) pendingUpload {
 	return u
 }
 
-// finish sends the rest, and returns what comes of it.
+// finish ends the request body and returns the upload's result.
 func (u pendingUpload) finish() error {
 	u.rest.Close()
 	return <-u.end
 }
 
-// terminate tells the process to stop, and returns once it takes no connections.
+// terminate sends SIGTERM and returns once the process no longer accepts connections.
 func (p *sidecarProcess) terminate(t *testing.T) {
 	t.Helper()
 	must(t, p.cmd.Process.Signal(syscall.SIGTERM))
@@ -62,7 +62,7 @@ func TestServe_FinishesItsTransfersBeforeItStops(t *testing.T) {
 	p := startProcess(t, nil)
 	p.client = &http.Client{Timeout: time.Minute, Transport: new(http.Transport)}
 	u := p.beginUpload(t)
-	must(t, p.get(t.Context())) // on a connection that is kept
+	must(t, p.get(t.Context())) // on a keep-alive connection
 	p.terminate(t)
 	must(t, p.getAdmin(t.Context(), "/dicomweb-oauth/live"))
 	p.idp.RevokeAll()
@@ -101,7 +101,7 @@ func TestServe_CancelsTransfersBeforeItIsKilled(t *testing.T) {
 	}
 }
 
-// newSocketActivatedProcess has systemd's socket passed to a process.
+// newSocketActivatedProcess returns a sidecar that inherits socket as it would from systemd.
 func newSocketActivatedProcess(t *testing.T, socket *os.File, address string) *sidecarProcess {
 	t.Helper()
 	p := newProcess(t, map[string]any{"Listen": address})
@@ -119,7 +119,7 @@ func TestServe_LosesNoUploadInARestartBehindASocketUnit(t *testing.T) {
 	socket, err := unit.(*net.TCPListener).File()
 	must(t, err)
 	address := unit.Addr().String()
-	must(t, unit.Close()) // socket is another descriptor of it
+	must(t, unit.Close()) // socket is a duplicate, so the port stays open
 	defer socket.Close()
 	before, after := newSocketActivatedProcess(t, socket, address), newSocketActivatedProcess(t, socket, address)
 	before.start()
@@ -153,8 +153,8 @@ func TestServe_LosesNoUploadInARestartBehindASocketUnit(t *testing.T) {
 	t.Logf("%d uploads before the restart and %d after it", before.arrived.Load(), after.arrived.Load())
 }
 
-// A socket unit that has another port than the configuration would take connections that
-// nobody answers.
+// If the socket unit's port differs from the configuration, it would accept connections that are
+// never served.
 func TestServe_RefusesASocketThatIsNotItsOwn(t *testing.T) {
 	t.Parallel()
 	unit, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")

@@ -6,10 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// disableCoreDumps keeps the memory of this process, which holds tokens and secrets,
-// out of core dumps, and out of the reach of its user's other processes. The
-// limit alone would not do: the kernel does not ask it where a program takes the
-// dumps (systemd-coredump).
+// disableCoreDumps keeps this process's memory, which holds tokens and secrets, out of core dumps
+// and out of reach of the same user's other processes. Setting RLIMIT_CORE is not enough, because
+// the kernel ignores it if dumps are piped to a program such as systemd-coredump.
 func disableCoreDumps() error {
 	return errors.Join(
 		unix.Setrlimit(unix.RLIMIT_CORE, &unix.Rlimit{}),

@@ -14,12 +14,12 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// nobodyUID is a user who owns nothing here.
+// nobodyUID is a user that owns no files.
 const nobodyUID = 65534
 
-// TestServe_LeavesNoCoreDump: its memory holds tokens and secrets. As a user of
-// its own it cannot be looked into by that user's other processes either, and
-// still counts its own descriptors.
+// The sidecar's memory holds tokens and secrets, so it must not be dumped, and other processes of
+// the same user must not be able to read it. The sidecar must still be able to count its own file
+// descriptors.
 func TestServe_LeavesNoCoreDump(t *testing.T) {
 	t.Parallel()
 	testenv.Root(t, "to be another user")
@@ -56,13 +56,13 @@ func TestServe_LeavesNoCoreDump(t *testing.T) {
 	}
 }
 
-// runAs lets the process be another user's.
+// runAs makes the process run as another user.
 func (p *sidecarProcess) runAs(t *testing.T, uid int) {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "orthanc-oauth-") //nolint:usetesting // of which others cannot reach what is inside
+	dir, err := os.MkdirTemp("", "orthanc-oauth-") //nolint:usetesting // other users cannot enter t.TempDir
 	must(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	must(t, os.Chmod(dir, 0o755)) //nolint:gosec // the other user is to reach it
+	must(t, os.Chmod(dir, 0o755)) //nolint:gosec // the other user needs access
 	self, err := os.ReadFile(p.cmd.Path)
 	must(t, err)
 	p.cmd.Path = filepath.Join(dir, "program")
@@ -79,5 +79,5 @@ func (p *sidecarProcess) runAs(t *testing.T, uid int) {
 	must(t, os.Chown(filepath.Join(dir, "etc"), uid, uid))
 	p.cmd.Dir = filepath.Join(dir, "etc")
 	p.cmd.Env = append(p.cmd.Env, "GOTRACEBACK=crash")
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(uid)}} //nolint:gosec // small
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(uid)}} //nolint:gosec // the uid is small
 }

@@ -12,12 +12,12 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// syscallPattern finds what was done. Where another thread has something to show before a call
-// returns, strace writes the call as unfinished, and its end on a line of its own.
+// syscallPattern matches the sync and rename calls in strace's output. If another thread interrupts
+// a call, strace marks the call as unfinished and prints its end on a separate line.
 var syscallPattern = regexp.MustCompile(`(?m)(?:^|\] )(fsync|fdatasync|renameat|rename|renameat2)\((.*?)(?:\) += 0| <unfinished \.\.\.>)$`)
 
-// traceFileSyscalls runs a command line and returns what it asked of the file system: sync
-// of a file, sync of its folder, rename.
+// traceFileSyscalls runs a command line under strace and returns its steps: "sync file", "sync
+// folder" and "rename".
 func traceFileSyscalls(t *testing.T, folder string, args ...string) (steps []string) {
 	t.Helper()
 	testenv.Command(t, "strace")
@@ -45,8 +45,8 @@ func traceFileSyscalls(t *testing.T, folder string, args ...string) (steps []str
 	return steps
 }
 
-// TestKeyring_SyncsTheNewFileBeforeRenamingIt: a machine that loses power
-// in between has the old file or the new one, and not an empty one.
+// After a power loss, the machine must have either the old file or the new one, never an empty
+// file.
 func TestKeyring_SyncsTheNewFileBeforeRenamingIt(t *testing.T) {
 	t.Parallel()
 	ring, fresh := keyFile(t), keyFile(t)

@@ -40,7 +40,7 @@ job, if it is known: see its route /jobs/JOB.`,
 	return cmd
 }
 
-// failuresResult is what one instance answered.
+// failuresResult holds the recent failures of one instance.
 type failuresResult struct {
 	resultHeader
 	admin.Failures
@@ -62,7 +62,7 @@ func printFailures(w io.Writer, instances []failuresResult) error {
 	return t.print(todo)
 }
 
-// uploadProgress says how far an upload got.
+// uploadProgress formats how much of a failed upload was sent.
 func uploadProgress(f transfers.Failure) string {
 	switch {
 	case f.Operation != "STOW":

@@ -29,12 +29,12 @@ func TestFailures_PrintsNoControlCharacters(t *testing.T) {
 			t.Errorf("%v: %+v", args, got)
 		}
 	}
-	if table := runCommand(t, "", "failures", instance).out; strings.Count(table, "\n") != 7 { // with what to do, once
+	if table := runCommand(t, "", "failures", instance).out; strings.Count(table, "\n") != 7 { // includes the advice, once
 		t.Errorf("a name broke the table:\n%s", table)
 	}
 }
 
-// An operator asks a running sidecar.
+// The failures command works against a running sidecar.
 func TestFailures_OfASidecar(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)

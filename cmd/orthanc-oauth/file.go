@@ -9,18 +9,18 @@ import (
 	"syscall"
 )
 
-// What is written is for its owner, and for the group that a service reads it by. Others
-// may read what has no secret in it, if somebody has allowed that.
+// These are the modes of written files. Secrets and settings are for the owner and at most the
+// group through which a service reads them. Only files without secrets may be readable by others.
 const (
 	secretMode   fs.FileMode = 0o600
 	settingsMode fs.FileMode = 0o640
 	publicMode   fs.FileMode = 0o644
 )
 
-// writeFileDurably writes a file, or leaves nothing of it behind. Replace puts it in the place of one
-// that is there, whose owner and group it takes; without it such a file is an error. Nobody
-// ever reads half of what replaces another, and it is on the disk before it has its name: a
-// machine that loses power would have neither the old content nor the new one.
+// writeFileDurably writes and syncs a file, and removes it again on failure. If replace is false,
+// an existing file is an error. If replace is true, an existing file is replaced atomically and
+// keeps its owner and group. The new content is synced before the rename, because otherwise a power
+// loss could destroy both the old and the new content.
 func writeFileDurably(name, content string, mode fs.FileMode, replace bool) error {
 	var f *os.File
 	var err error
@@ -47,12 +47,12 @@ func writeFileDurably(name, content string, mode fs.FileMode, replace bool) erro
 	return syncFolder(name)
 }
 
-// syncFolder brings a file's name to the disk. Some file systems know no such
-// thing, and the file is written all the same.
+// syncFolder syncs the folder of file, which makes the file's name durable. It is not an error if
+// the file system cannot sync folders.
 func syncFolder(file string) error {
 	folder, err := os.Open(filepath.Dir(file))
 	if err == nil {
-		defer folder.Close() //nolint:errcheck // only read
+		defer folder.Close() //nolint:errcheck // opened read-only
 		err = folder.Sync()
 	}
 	if err != nil && !errors.Is(err, syscall.EINVAL) {
@@ -61,7 +61,8 @@ func syncFolder(file string) error {
 	return nil
 }
 
-// inheritOwnerAndMode gives a file the owner of the one it will replace, and no more readers than that has.
+// inheritOwnerAndMode gives f the owner and group of the file that it will replace, and no more
+// readers than that file has. A secret never stays readable by all users.
 func inheritOwnerAndMode(f *os.File, old os.FileInfo, mode fs.FileMode) error {
 	if owner, ok := old.Sys().(*syscall.Stat_t); ok {
 		if err := f.Chown(int(owner.Uid), int(owner.Gid)); err != nil {

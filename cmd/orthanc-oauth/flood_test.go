@@ -9,9 +9,9 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// TestServe_FloodCostsLittleAndTheDataPathIsServed floods one listener after the
-// other. With the build tag chaos the flood is that of docs/security.md, without
-// a tenth of it.
+// TestServe_FloodCostsLittleAndTheDataPathIsServed floods each listener in turn. With the chaos
+// build tag, the flood has the size given in docs/security.md; without the tag, a tenth of that
+// size.
 func TestServe_FloodCostsLittleAndTheDataPathIsServed(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -39,15 +39,14 @@ func TestServe_FloodCostsLittleAndTheDataPathIsServed(t *testing.T) {
 	}
 }
 
-// requireRoot: to others the kernel does not tell what a sidecar uses.
+// requireRoot is needed because only root can read the resource usage of a sidecar.
 func requireRoot(t *testing.T) {
 	t.Helper()
 	testenv.Root(t, "to look into a process that forbids it")
 }
 
-// TestServe_AdminCannotStarveTheDataPath where a process may open few files: 400
-// connections are kept after a good answer, as a client without credentials and
-// as an operator's.
+// The process may open only a few files. A client, with or without credentials, keeps 400 admin
+// connections open after a successful response, and the data path must still work.
 func TestServe_AdminCannotStarveTheDataPath(t *testing.T) {
 	t.Parallel()
 	for who, header := range map[string]string{"anybody": "", "operator": "Authorization: Bearer " + adminToken + "\r\n"} {

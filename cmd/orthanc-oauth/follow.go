@@ -16,16 +16,16 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// configPollInterval is how often the configuration is looked at. Two looks find a change,
-// so that it is in use within 5 s, as changed secrets are.
+// configPollInterval is how often the configuration is polled. A change must be seen by two polls,
+// so it applies within 5 s, like a changed secret.
 const configPollInterval = 2 * time.Second
 
-// configFile is the file, or the folder of files, that a sidecar runs from.
+// configFile is the file or folder from which a sidecar reads its configuration.
 type configFile struct {
 	path       string
-	hangups    <-chan os.Signal // each says that it has changed
-	level      *slog.LevelVar   // of the log, which goes by what the file says
-	lastDigest atomic.Value     // digest of what was read last, whatever came of it
+	hangups    <-chan os.Signal // SIGHUP, which requests a reload
+	level      *slog.LevelVar   // follows the configured LogLevel
+	lastDigest atomic.Value     // configDigest of the last read, even if it failed
 }
 
 func (f *configFile) parse(contents []config.File, err error, files *safefile.Steady) (*config.Config, error) {
@@ -36,7 +36,7 @@ func (f *configFile) parse(contents []config.File, err error, files *safefile.St
 	return config.ParseFiles(contents, config.Options{Sidecar: true, Expand: true, From: []string{f.path}, Files: files})
 }
 
-// load reads the file for the first time.
+// load reads the configuration at startup.
 func (f *configFile) load() (*config.Config, error) {
 	contents, err := config.Read(f.path)
 	conf, err := f.parse(contents, err, nil)
@@ -46,7 +46,7 @@ func (f *configFile) load() (*config.Config, error) {
 	return conf, err
 }
 
-// reload reads it for a sidecar that runs.
+// reload reads the configuration again for a running sidecar.
 func (f *configFile) reload(files *safefile.Steady) (*config.Config, error) {
 	contents, err := config.ReadAgain(f.path)
 	return f.parse(contents, err, files)
@@ -54,19 +54,19 @@ func (f *configFile) reload(files *safefile.Steady) (*config.Config, error) {
 
 func (f *configFile) applyLogLevel(conf *config.Config) { f.level.Set(conf.LogLevel) }
 
-// configDigest is that of what the file holds, or of why it cannot be read.
+// configDigest hashes the contents of the configuration files, or the error from reading them.
 func configDigest(contents []config.File, err error) [sha256.Size]byte {
 	return sha256.Sum256(fmt.Appendf(nil, "%s%v", contents, err))
 }
 
-// watchConfig takes a changed configuration into use until ctx ends: at each hangup, and when
-// two looks in a row have found the same change. One look may meet a file that is still
-// being written. What comes of it is the node's to tell.
+// watchConfig reloads the configuration until ctx is done: on every SIGHUP, and when two
+// consecutive polls see the same change. A single poll could see a file that is still being
+// written. The node logs the outcome of each reload.
 func (s *sidecar) watchConfig(ctx context.Context) {
 	ticker := time.NewTicker(configPollInterval)
 	defer ticker.Stop()
 	if info, err := os.Stat(s.file.path); err == nil && !info.IsDir() && !info.Mode().IsRegular() {
-		ticker.Stop() // a pipe, say: there is nothing to look at
+		ticker.Stop() // a pipe, for example, cannot be polled
 	}
 	var previous [sha256.Size]byte
 	for {
@@ -85,14 +85,14 @@ func (s *sidecar) watchConfig(ctx context.Context) {
 	}
 }
 
-// listenerCertificate is that of ListenTLS, as its files last held one.
+// listenerCertificate holds the last valid certificate from the ListenTLS files.
 type listenerCertificate struct {
 	conf  config.TLSFiles
 	files *safefile.Steady
 	pair  atomic.Pointer[tls.Certificate]
 }
 
-// loadCertificate returns nil where none is configured.
+// loadCertificate loads the ListenTLS certificate. It returns nil if none is configured.
 func loadCertificate(conf config.TLSFiles, files *safefile.Steady) (*listenerCertificate, error) {
 	if !conf.IsSet() {
 		return nil, nil //nolint:nilnil // a listener without TLS
@@ -101,10 +101,11 @@ func loadCertificate(conf config.TLSFiles, files *safefile.Steady) (*listenerCer
 	return c, c.load()
 }
 
-// maxPEMBytes bounds both files; a chain of ten certificates has 20 KiB.
+// maxPEMBytes limits the certificate and key files. A chain of ten certificates has 20 KiB.
 const maxPEMBytes = 4 << 20
 
-// load reads the files. Half of a renewal is an error, and changes nothing.
+// load reads the certificate and its key. If only one of them has been renewed so far, it returns
+// an error and keeps the old pair.
 func (c *listenerCertificate) load() error {
 	cert, certErr := c.files.Read(c.conf.CertFile, maxPEMBytes)
 	key, keyErr := c.files.Read(c.conf.KeyFile, maxPEMBytes)
@@ -113,15 +114,15 @@ func (c *listenerCertificate) load() error {
 	}
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
-		// The library's error is not shown: it is about the content of a key file.
+		// The library's error is not shown, because it describes the content of a key file.
 		return errors.New("ListenTLS: the files are not a PEM certificate and its key")
 	}
 	c.pair.Store(&pair)
 	return nil
 }
 
-// tlsConfig is the configuration of a listener. A connection gets the certificate
-// that is in use when it is made.
+// tlsConfig returns the TLS configuration of a listener, or nil if c is nil. Each new connection
+// gets the current certificate.
 func (c *listenerCertificate) tlsConfig() *tls.Config {
 	if c == nil {
 		return nil
@@ -135,7 +136,7 @@ func (c *listenerCertificate) tlsConfig() *tls.Config {
 	}
 }
 
-// coversHost reports whether a name is one of the certificate's.
+// coversHost reports whether the certificate is valid for a host name.
 func (c *listenerCertificate) coversHost(name string) bool {
 	return c != nil && c.pair.Load().Leaf.VerifyHostname(name) == nil
 }

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// sectionWith returns the process's configuration, and a server in it under another name.
+// sectionWith returns the process's configuration with a copy of its server under another name.
 func (p *sidecarProcess) sectionWith(another string) map[string]any {
 	p.t.Helper()
 	text, err := os.ReadFile(filepath.Join(p.dir, "sidecar.json"))
@@ -47,7 +47,7 @@ func TestServe_AppliesAChangedConfigurationFile(t *testing.T) {
 	must(t, p.cmd.Process.Signal(syscall.SIGHUP))
 	eventually(t, func() error { return p.query(t.Context(), "second") })
 
-	// Without a signal, and with a file that is being written meanwhile.
+	// This change is applied without a signal, although the file is incomplete for a moment.
 	section := p.sectionWith("third")
 	p.writeFile("sidecar.json", `{"Listen": "127.0.0.1:0", "Serv`)
 	p.saveConfig(section)

@@ -12,9 +12,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// TestIncidents_CommandsWork goes through docs/operations/incidents.md with three
-// sidecars: what the page has an operator type is typed here, on those instances that it
-// names, and what it promises is looked for.
+// TestIncidents_CommandsWork follows docs/operations/incidents.md with three sidecars. It runs each
+// command on the instances that the page names, and checks the promised result.
 func TestIncidents_CommandsWork(t *testing.T) {
 	t.Parallel()
 	page := shellBlocksByHeading(t, "incidents.md")
@@ -59,7 +58,7 @@ func renewClientSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 	t.Helper()
 	const old, next = "canary-client-word-of-length", "canary-second-word-of-length"
 	fleet[0].idp.SetSecrets("radiology", old, next)
-	before := fleet[0].grantedTokens() // the first instance that has the new secret may ask before it is told to
+	before := fleet[0].grantedTokens() // the first instance with the new secret may request a token on its own
 	for _, p := range fleet {
 		fleet.mustRunBlock(t, p, next+"\n", blocks[0])
 	}
@@ -75,8 +74,8 @@ func renewClientSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 	}
 }
 
-// renewGossipSecret takes the three steps of docs/operations/README.md, each on all
-// instances before the next one.
+// renewGossipSecret performs the three steps in docs/operations/README.md, each on all instances
+// before the next.
 func renewGossipSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 	t.Helper()
 	fleet.mustRunBlock(t, fleet[0], "", blocks[0])
@@ -95,8 +94,8 @@ func renewGossipSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 	fleet.waitForOutput(t, blocks[1], next+"  in use\nINSTANCE", "gossip   3  ")
 }
 
-// TestRecovery_CommandsWork keeps what docs/operations/README.md says, and has a new
-// instance made of it.
+// TestRecovery_CommandsWork makes a backup as docs/operations/README.md describes, and restores a
+// new instance from it.
 func TestRecovery_CommandsWork(t *testing.T) {
 	t.Parallel()
 	testenv.Command(t, "tar")
@@ -119,7 +118,7 @@ func TestRecovery_CommandsWork(t *testing.T) {
 	}
 }
 
-// TestGuide_CommandsWork is about docs/operations/distributed-caching.md.
+// TestGuide_CommandsWork runs the commands in docs/operations/distributed-caching.md.
 func TestGuide_CommandsWork(t *testing.T) {
 	t.Parallel()
 	page := shellBlocksByHeading(t, "distributed-caching.md")
@@ -128,8 +127,8 @@ func TestGuide_CommandsWork(t *testing.T) {
 	fleet.mustRunBlock(t, fresh, "", page["Gossip"][0])
 	must(t, os.WriteFile(filepath.Join(fresh.dir, "orthanc.json"), []byte(goodFile), 0o600))
 	fleet.waitForOutput(t, "orthanc-oauth status", "gossip   2  ")
-	// An instance joins before it has derived its keys. Until the other one has heard of them, the
-	// doctor there reports different settings.
+	// An instance joins before it has derived its keys. Until the other instance has learned about
+	// them, its doctor reports different settings.
 	eventually(t, func() error {
 		if out, _ := fleet.runBlock(t, fresh.dir, "", "orthanc-oauth doctor"); strings.Count(out, "Nothing is wrong.") != len(fleet) {
 			return fmt.Errorf("the fleet has not settled:\n%s", out)

@@ -20,11 +20,12 @@ import (
 	"orthanc-oauth/internal/app/setup"
 )
 
-// maliciousText is what a name can be that somebody else has chosen: HTML, commands of a terminal and
-// of a shell, a formula, a line of its own, marks that turn a line around or have no width.
+// maliciousText is a name chosen by an attacker. It contains HTML, terminal and shell commands, a
+// spreadsheet formula, line breaks, a right-to-left override and zero-width characters.
 const maliciousText = "=1+1<img src=x onerror=harm()>$(harm);`harm`\x1b[2J\x1b]0;harm\x07\u009b2J\x7f\r\nharm\n    harm\t\u202e\u200b\u00ad\ufeff\U000e0001"
 
-// wantPlainText finds what of a text is more than text where it is shown.
+// wantPlainText fails the test if text contains invalid UTF-8, unprintable characters or an
+// injected line.
 func wantPlainText(t *testing.T, where, text string) {
 	t.Helper()
 	if !utf8.ValidString(text) {
@@ -44,7 +45,7 @@ func wantPlainText(t *testing.T, where, text string) {
 	}
 }
 
-// wantValuePreserved finds out whether a program that reads JSON gets what was said.
+// wantValuePreserved checks that decoding the JSON in text yields maliciousText unchanged.
 func wantValuePreserved(t *testing.T, where, text string) {
 	t.Helper()
 	var value any
@@ -53,7 +54,7 @@ func wantValuePreserved(t *testing.T, where, text string) {
 	}
 }
 
-// TestHostileText_OfAnInstanceStaysText in every route and every command.
+// Malicious text from an instance stays harmless in every route and every command.
 func TestHostileText_OfAnInstanceStaysText(t *testing.T) {
 	t.Parallel()
 	instance := startInstanceWithText(t, admin.Healthy, maliciousText).URL
@@ -80,8 +81,8 @@ func TestHostileText_OfAnInstanceStaysText(t *testing.T) {
 		"hash-password": {{maliciousText}, {"=harm\u202e"}},
 		"ui":            {{"--token-file", odd, link}, {"--token-file", odd + "2", link}, {maliciousText}},
 		"doctor":        {{"--bundle", bundle, instance}, {"--pre", odd}},
-		"init":          {{maliciousText}}, // and below
-		"watch":         {{maliciousText}}, // and below
+		"init":          {{maliciousText}}, // also tested below
+		"watch":         {{maliciousText}}, // also tested below
 		"resend":        {{instance}, {maliciousText, instance}, {"--json", instance}},
 	}
 	for _, args := range instanceCommands {
@@ -119,7 +120,7 @@ func TestHostileText_OfAnInstanceStaysText(t *testing.T) {
 	wantPlainText(t, "watch", output.String())
 }
 
-// TestHostileText_InInitAnswersNeverReachesPrintedCommands that init prints, whoever it asks for.
+// For every provider and method, a malicious answer never appears in a command that init prints.
 func TestHostileText_InInitAnswersNeverReachesPrintedCommands(t *testing.T) {
 	t.Parallel()
 	const injection = ";harm$IFS$(harm)\u202e"
@@ -136,7 +137,7 @@ func TestHostileText_InInitAnswersNeverReachesPrintedCommands(t *testing.T) {
 					must(t, os.WriteFile(answer, []byte(`"client_email": "a@b`+injection+`"`), 0o600))
 				}
 				one := append(slices.Clone(args), "--"+q.Name, answer)
-				for _, other := range m.Questions { // alone: another one may be refused first
+				for _, other := range m.Questions { // spoil only one answer, because another one could be rejected first
 					if other.Name != q.Name && other.Kind <= setup.URL {
 						one = append(one, "--"+other.Name, other.Example)
 					}
@@ -154,7 +155,8 @@ func TestHostileText_InInitAnswersNeverReachesPrintedCommands(t *testing.T) {
 	}
 }
 
-// wantNoInjectedCommand finds a name of somebody else's in the commands that are to be copied.
+// wantNoInjectedCommand fails the test if malicious text appears in the indented commands that the
+// user is meant to copy.
 func wantNoInjectedCommand(t *testing.T, where, text string) {
 	t.Helper()
 	wantPlainText(t, where, text)
@@ -165,12 +167,13 @@ func wantNoInjectedCommand(t *testing.T, where, text string) {
 	}
 }
 
-// TestHostileText_FromProvidersAndArchivesLeaksNoNames: a caller is told who is meant, and the
-// log, the lists and a stranger are not.
+// An error from a provider or archive may name a person. The caller receives that text, but no
+// patient's name may reach the log or the admin routes, and no name at all may reach the support
+// bundle.
 func TestHostileText_FromProvidersAndArchivesLeaksNoNames(t *testing.T) {
 	t.Parallel()
 	const patient, person = "DOE-JANE", "jane.roe@hospital.example"
-	const byCaller = "ROE-RICHARD-1970-01-01" // whose own id is in the log, and goes no further
+	const byCaller = "ROE-RICHARD-1970-01-01" // the caller's request ID, which may appear in the log but not in the bundle
 	startRejecting := func(status int, who string) string {
 		text, err := json.Marshal(map[string]string{"error": "invalid_request", "error_description": who + maliciousText, "message": who + maliciousText})
 		must(t, err)

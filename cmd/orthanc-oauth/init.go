@@ -14,13 +14,13 @@ import (
 	"orthanc-oauth/internal/app/setup"
 )
 
-// initOptions are the flags that are not answers about a provider.
+// initOptions holds the flags of init that are not answers to a provider's questions.
 type initOptions struct {
 	output, server, methodName string
 	force, dryRun, json        bool
 }
 
-// orthancFolder is where Debian's Orthanc and the images read their configuration.
+// orthancFolder is the configuration folder of Debian's Orthanc and of the container images.
 const orthancFolder = "/etc/orthanc"
 
 func newInitCommand() *cobra.Command {
@@ -71,7 +71,7 @@ provider; 1 if something failed, and standard error says what.`,
 
   # Only print the file and the permissions to grant
   orthanc-oauth init aws --dry-run`,
-		Args: cobra.NoArgs, // else a misspelt provider would succeed
+		Args: cobra.NoArgs, // otherwise a misspelled provider would succeed
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	f := cmd.PersistentFlags()
@@ -104,7 +104,7 @@ func newInitProvider(p setup.Provider, opts *initOptions) *cobra.Command {
 	cmd.Flags().StringVar(&opts.methodName, "with", "", "way to authenticate: "+strings.Join(names, ", "))
 	for _, m := range p.Methods {
 		for _, q := range m.Questions {
-			if cmd.Flags().Lookup(q.Name) == nil { // else another way asks it, too
+			if cmd.Flags().Lookup(q.Name) == nil { // several methods can have the same question
 				cmd.Flags().String(q.Name, "", q.Usage())
 				questions = append(questions, q.Name)
 			}
@@ -113,8 +113,8 @@ func newInitProvider(p setup.Provider, opts *initOptions) *cobra.Command {
 	return cmd
 }
 
-// run goes from the questions to the archive's answer. Given are the questions that flags
-// have answered.
+// run collects the answers, writes the files and tests the archive. The names in given are the
+// questions that were answered by flags.
 func (o initOptions) run(cmd *cobra.Command, p setup.Provider, given []string) error {
 	d, err := o.newDraft(cmd, p)
 	if err != nil {
@@ -130,7 +130,7 @@ func (o initOptions) run(cmd *cobra.Command, p setup.Provider, given []string) e
 		}
 		return r.printDraft(cmd, o.json)
 	}
-	ctx, stop := withStopSignals(cmd.Context()) // what is begun is written to its end
+	ctx, stop := withStopSignals(cmd.Context()) // a signal must not interrupt the writing
 	conf, err := d.writeFiles()
 	stopped := ctx.Err() != nil
 	stop()
@@ -151,7 +151,8 @@ func (o initOptions) run(cmd *cobra.Command, p setup.Provider, given []string) e
 	return r.finish(cmd, o.json)
 }
 
-// newDraft refuses early what could not be written in the end.
+// newDraft returns an empty draft. It fails before any question is asked if the output file could
+// not be written.
 func (o initOptions) newDraft(cmd *cobra.Command, p setup.Provider) (*configDraft, error) {
 	if o.server == "" || strings.ContainsAny(o.server, `/\`) {
 		return nil, fmt.Errorf("--name %q: it becomes part of addresses and of file names; use letters, digits and -", o.server)
@@ -161,7 +162,7 @@ func (o initOptions) newDraft(cmd *cobra.Command, p setup.Provider) (*configDraf
 		return nil, fmt.Errorf("--output: %w", err)
 	}
 	_, statErr := os.Lstat(output)
-	isPlaceholder := statErr == nil && config.SetsNothing(output) // as a package brings it
+	isPlaceholder := statErr == nil && config.SetsNothing(output) // such as the example from the package
 	if statErr == nil && !isPlaceholder && !o.force && !o.dryRun {
 		return nil, fmt.Errorf("--output: %s already exists; name another file, or replace it with --force", output)
 	}

@@ -25,14 +25,15 @@ import (
 
 const initSecret = "canary/init+secret=of%length"
 
-// initEnv is somebody with a provider, an archive behind a gate, and an empty folder.
+// initEnv is a new user's environment: a provider, an archive that requires its tokens, and an
+// empty folder.
 type initEnv struct {
 	t       *testing.T
 	dir     string
 	idp     *idptest.IdP
-	token   string // endpoint
+	token   string // URL of the token endpoint
 	archive string
-	private []string // must be in no output
+	private []string // secrets that must not appear in any output
 }
 
 func newInitEnv(t *testing.T, keys ...crypto.PublicKey) *initEnv {
@@ -63,11 +64,12 @@ func (n *initEnv) writeFile(name, content string) string {
 
 func (n *initEnv) outputPath() string { return filepath.Join(n.dir, "oauth.json") }
 
-// runInit runs the command, and finds no secret and no token in what it prints and writes.
+// runInit runs the init command, and checks that neither its output nor the configuration contains
+// a secret or token.
 func (n *initEnv) runInit(stdin string, args ...string) commandResult {
 	n.t.Helper()
 	got := runCommand(n.t, stdin, append([]string{"init", "--output", n.outputPath()}, args...)...)
-	written, _ := os.ReadFile(n.outputPath()) // it need not be there
+	written, _ := os.ReadFile(n.outputPath()) // the file may not exist
 	for _, secret := range append(n.idp.Tokens(), n.private...) {
 		if strings.Contains(got.out+got.errOut+string(written), secret) {
 			n.t.Errorf("init %s shows %q:\n%s\n%s", strings.Join(args, " "), secret, got.out, got.errOut)
@@ -76,7 +78,7 @@ func (n *initEnv) runInit(stdin string, args ...string) commandResult {
 	return got
 }
 
-// wantSuccess is what a newcomer wants to read.
+// wantSuccess checks that init reached the archive and wrote a valid configuration.
 func (n *initEnv) wantSuccess(got commandResult) {
 	n.t.Helper()
 	if got.code != exitOK || !strings.Contains(got.out, "Archive: accepts the token, and answered 20") || got.errOut != "" {
@@ -101,7 +103,8 @@ func signingKey(t *testing.T) (*rsa.PrivateKey, string) {
 	return key, string(append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})...))
 }
 
-// TestInit_CreatesAWorkingConfiguration for clients at a token endpoint, in one command.
+// For each kind of OAuth client, one init command leads from an empty folder to a response from the
+// archive.
 func TestInit_CreatesAWorkingConfiguration(t *testing.T) {
 	t.Parallel()
 	key, text := signingKey(t)
@@ -144,7 +147,8 @@ func TestInit_CreatesAWorkingConfiguration(t *testing.T) {
 	}
 }
 
-// TestInit_WorkloadFederation sends what another provider has written.
+// TestInit_WorkloadFederation authenticates with a token that another provider has written to a
+// file.
 func TestInit_WorkloadFederation(t *testing.T) {
 	t.Parallel()
 	key, text := signingKey(t)
@@ -160,7 +164,7 @@ func TestInit_WorkloadFederation(t *testing.T) {
 	}
 }
 
-// TestInit_MachinesAndAccounts of Azure and Google.
+// TestInit_MachinesAndAccounts covers the machine identities and accounts of Azure and Google.
 func TestInit_MachinesAndAccounts(t *testing.T) {
 	key, text := signingKey(t)
 	const email = "orthanc@hospital.iam.gserviceaccount.com"
@@ -202,7 +206,7 @@ func TestInit_MachinesAndAccounts(t *testing.T) {
 	}
 }
 
-// TestInit_AWS signs by what EC2, a profile and lasting keys give.
+// TestInit_AWS signs requests with credentials from EC2, a profile and a long-term access key.
 func TestInit_AWS(t *testing.T) {
 	cloud := &awstest.Cloud{Role: "orthanc"}
 	n := newInitEnv(t)
@@ -229,7 +233,8 @@ func TestInit_AWS(t *testing.T) {
 	n.wantSuccess(n.runInit(initSecret, "aws", "--url", lasting, "--region", "eu-west-1", "--access-key-id", "AKIAIOSFODNN7EXAMPLE", "--force"))
 }
 
-// TestInit_MakesAKeyToRegister, and the command line that it prints tries it then.
+// Init generates a key without testing it. Once the key is registered, the printed command line
+// tests it.
 func TestInit_MakesAKeyToRegister(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)
@@ -284,7 +289,7 @@ func TestInit_ReportsWhichSideFailedAndWhatToDo(t *testing.T) {
 	}
 }
 
-// TestInit_NamesTheFlagThatIsWrong, and leaves nothing behind.
+// An error names the flag at fault, and init leaves no files behind.
 func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)
@@ -343,7 +348,7 @@ func TestInit_KeepsExistingFiles(t *testing.T) {
 	if got = n.runInit("another-secret", args...); got.code != exitFailed || !strings.Contains(got.errOut, "archive.secret already exists") {
 		t.Errorf("a secret was replaced: code %d\n%s", got.code, got.errOut)
 	}
-	n.wantSuccess(n.runInit("", args...)) // by the secret that is there
+	n.wantSuccess(n.runInit("", args...)) // reuses the existing secret
 	must(t, os.Chmod(filepath.Join(n.dir, "archive.secret"), 0o644))
 	n.wantSuccess(n.runInit(initSecret, append(args, "--force")...))
 	if info, err := os.Stat(filepath.Join(n.dir, "archive.secret")); err != nil || info.Mode().Perm() != 0o640 {
@@ -359,7 +364,7 @@ func TestInit_KeepsExistingFiles(t *testing.T) {
 	}
 }
 
-// TestInit_FillsThePackagesFile that is there after an installation and sets nothing.
+// The package installs an example file that sets nothing. Init replaces it without --force.
 func TestInit_FillsThePackagesFile(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)
@@ -369,8 +374,8 @@ func TestInit_FillsThePackagesFile(t *testing.T) {
 	n.wantSuccess(n.runInit(initSecret, "generic", "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive))
 }
 
-// TestInit_SharesWithOtherInstances: the first one makes the gossip secret and says what to
-// copy; one that has the secret joins by it. Neither needs the other to test the archive.
+// The first instance generates the gossip secret and lists the files to copy. An instance that
+// already has the secret keeps it. Neither needs the other to test the archive.
 func TestInit_SharesWithOtherInstances(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)
@@ -409,8 +414,8 @@ func TestInit_DryRunWritesAndSendsNothing(t *testing.T) {
 	}
 }
 
-// TestInit_WithoutAService to try it on: a provider that demands certificates, and STS,
-// whose address follows from the region. What is written for them is accepted.
+// There is no test service for a provider that requires client certificates, or for STS, whose
+// address follows from the region. This test only checks that the configuration for them is valid.
 func TestInit_WithoutAService(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)
@@ -427,7 +432,7 @@ func TestInit_WithoutAService(t *testing.T) {
 	}
 }
 
-// TestInit_AsksForTheScopeOfAnotherCloud, whose tokens come from another address too.
+// Azure Government needs an explicit scope, and its tokens come from a different login host.
 func TestInit_AsksForTheScopeOfAnotherCloud(t *testing.T) {
 	t.Parallel()
 	args := []string{"init", "azure", "--dry-run", "--tenant", "t", "--client-id", "c", "--url", "https://hospital-pacs.dicom.azurehealthcareapis.us/v2/"}
@@ -448,7 +453,8 @@ func TestInit_AsksForTheScopeOfAnotherCloud(t *testing.T) {
 	}
 }
 
-// TestInit_KeepsAKeySetWithItsKey: during a change of keys it has two.
+// During a key rotation, the JWKS file holds two keys. Init keeps the file as long as it contains
+// the current key.
 func TestInit_KeepsAKeySetWithItsKey(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)

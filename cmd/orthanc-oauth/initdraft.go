@@ -17,23 +17,23 @@ import (
 	"orthanc-oauth/internal/app/setup"
 )
 
-// configDraft is a configuration that is being made.
+// configDraft is the configuration that init is building.
 type configDraft struct {
 	initOptions
 	cmd         *cobra.Command
 	provider    setup.Provider
-	output      string // absolute
-	replace     bool   // the file that is there
+	output      string // absolute path
+	replace     bool   // an existing output file may be replaced
 	method      setup.AuthMethod
 	answers     setup.Answers
-	prompter    *terminalPrompter // nil where nobody can be asked
-	askOptional bool              // what may stay empty is asked for as well
+	prompter    *terminalPrompter // nil without a terminal
+	askOptional bool              // also ask questions that are optional or have a default
 	newFiles    []pendingFile
-	newKey      bool             // which the provider does not know yet
-	missing     []setup.Question // files that --dry-run does not make
+	newKey      bool             // a key was generated, which the provider does not know yet
+	missing     []setup.Question // questions whose files --dry-run does not create
 }
 
-// pendingFile is to be written beside the configuration.
+// pendingFile is a secret or key file that will be written next to the configuration.
 type pendingFile struct {
 	name    string
 	content config.Secret
@@ -41,7 +41,7 @@ type pendingFile struct {
 	mode    fs.FileMode
 }
 
-// collectAnswers takes the answers from the flags, and asks for the rest.
+// collectAnswers takes the answers from the flags, and prompts for the rest if there is a terminal.
 func (d *configDraft) collectAnswers(given []string) (err error) {
 	if d.method, err = d.provider.FindMethod(d.methodName, given); err != nil {
 		return err
@@ -53,7 +53,7 @@ func (d *configDraft) collectAnswers(given []string) (err error) {
 			}
 		}
 	}
-	var missingErrs []error // answers for which nothing can stand in
+	var missingErrs []error // required answers without a default
 	for _, q := range d.method.Questions {
 		if !q.Optional && q.Default == "" && !d.isAnswered(q) {
 			missingErrs = append(missingErrs, d.answers.Add(q, ""))
@@ -88,7 +88,7 @@ func (d *configDraft) isAnswered(q setup.Question) bool {
 	return d.answers[q.Name] != "" || d.answers[q.Alternative] != ""
 }
 
-// chooseMethod asks how Orthanc proves who it is, where the flags leave that open.
+// chooseMethod prompts for the authentication method if the flags do not determine it.
 func (d *configDraft) chooseMethod(given []string) error {
 	matching := d.provider.MatchingMethods(given)
 	if !d.askOptional || d.methodName != "" || len(matching) < 2 {
@@ -110,7 +110,7 @@ func (d *configDraft) chooseMethod(given []string) error {
 	}
 }
 
-// resolveAnswer gets one answer that no flag has given.
+// resolveAnswer gets an answer that no flag has given, from a prompt or from the default.
 func (d *configDraft) resolveAnswer(q setup.Question) error {
 	defaultAnswer := d.answers.Expand(q.Default)
 	switch {
@@ -138,8 +138,8 @@ func (d *configDraft) resolveAnswer(q setup.Question) error {
 	}
 }
 
-// resolveSecret gets a secret, which goes to a file of its own. Where nobody types or pipes one
-// in, that of an earlier run is used.
+// resolveSecret reads a secret from the terminal or standard input, to be written to its own file.
+// If none is entered, it keeps the file of an earlier run.
 func (d *configDraft) resolveSecret(q setup.Question, file string) (err error) {
 	d.answers[q.Name] = file
 	_, statErr := os.Lstat(file)
@@ -169,7 +169,7 @@ func (d *configDraft) resolveSecret(q setup.Question, file string) (err error) {
 	return nil
 }
 
-// resolvePrivateKey uses the key that an earlier run has made, or makes one.
+// resolvePrivateKey uses the key file of an earlier run, or generates a key.
 func (d *configDraft) resolvePrivateKey(q setup.Question, file string) error {
 	d.answers[q.Name] = file
 	if _, err := os.Lstat(file); !errors.Is(err, os.ErrNotExist) {
@@ -184,10 +184,11 @@ func (d *configDraft) resolvePrivateKey(q setup.Question, file string) error {
 	return err
 }
 
-// preparePublicKey puts what the provider has to know of the client's key into a file.
+// preparePublicKey prepares the JWKS file with the client's public key, which must be registered at
+// the provider.
 func (d *configDraft) preparePublicKey(q setup.Question) error {
 	private := d.answers[q.Name]
-	// Not .json: Orthanc would read it as a part of its configuration.
+	// The name must not end in .json, or Orthanc would read the file as configuration.
 	public := filepath.Join(d.answers["folder"], d.server+".jwks")
 	d.answers["jwks-file"] = public
 	key, err := os.ReadFile(private)
@@ -206,7 +207,7 @@ func (d *configDraft) preparePublicKey(q setup.Question) error {
 	}
 	old, readErr := os.ReadFile(public)
 	switch {
-	case d.dryRun || readErr == nil && strings.Contains(string(old), id): // perhaps with others, during a change of keys
+	case d.dryRun || readErr == nil && strings.Contains(string(old), id): // the file may also hold other keys, during a rotation
 	case readErr == nil && !d.force:
 		return fmt.Errorf("%s already exists, with another key; remove it, or replace it with --force", public)
 	default:
@@ -215,8 +216,8 @@ func (d *configDraft) preparePublicKey(q setup.Question) error {
 	return nil
 }
 
-// prepareGossipSecret uses the gossip secret that is there, so that an instance can join a fleet, or makes
-// one.
+// prepareGossipSecret generates a gossip secret if peers are configured. It keeps an existing
+// secret, so that the instance can join an existing fleet.
 func (d *configDraft) prepareGossipSecret() {
 	if d.answers["peers"] == "" {
 		return
@@ -228,8 +229,8 @@ func (d *configDraft) prepareGossipSecret() {
 	}
 }
 
-// writeFiles checks the configuration and puts it with its secrets in their places: all of
-// it, or nothing.
+// writeFiles writes the secrets, validates the configuration and writes it. On failure, it removes
+// the files that it has created.
 func (d *configDraft) writeFiles() (conf *config.Config, err error) {
 	for _, f := range d.newFiles {
 		if err := writeFileDurably(f.name, f.content.Reveal(), f.mode, !f.isNew); err != nil {
@@ -251,8 +252,8 @@ func (d *configDraft) writeFiles() (conf *config.Config, err error) {
 	return conf, nil
 }
 
-// waitForGrant waits until somebody has done at the provider what was printed. It reports
-// whether a try makes sense now.
+// waitForGrant waits at a terminal until the user has completed the printed steps at the provider.
+// It reports whether testing the archive makes sense now.
 func (d *configDraft) waitForGrant() bool {
 	if d.json || d.prompter == nil || !d.askOptional && !d.newKey {
 		return !d.newKey
@@ -265,7 +266,8 @@ func (d *configDraft) waitForGrant() bool {
 	return err == nil
 }
 
-// renderAndValidate returns the text of a file for Orthanc, and what check reads in it.
+// renderAndValidate returns the text of the configuration file and the parsed configuration. It
+// validates the text as the check command does.
 func (d *configDraft) renderAndValidate(section map[string]any) (string, *config.Config, error) {
 	var text strings.Builder
 	if err := writeJSON(&text, section); err != nil {
@@ -278,7 +280,8 @@ func (d *configDraft) renderAndValidate(section map[string]any) (string, *config
 	return text.String(), conf, err
 }
 
-// errorsWithFlagNames says what is wrong in the words of whoever has given the answers.
+// errorsWithFlagNames rewrites configuration errors to name the flags of init instead of the
+// configuration keys.
 func (d *configDraft) errorsWithFlagNames(problems config.Errors) error {
 	errs := make([]error, len(problems))
 	for i, p := range problems {
@@ -291,14 +294,14 @@ func (d *configDraft) errorsWithFlagNames(problems config.Errors) error {
 	return errors.Join(errs...)
 }
 
-// validateDryRun returns what would be wrong, without a file. Of a key that is not made nothing
-// can be said.
+// validateDryRun validates the draft without writing any file. It skips the validation if a private
+// key would first have to be generated.
 func (d *configDraft) validateDryRun() error {
 	if slices.ContainsFunc(d.missing, func(q setup.Question) bool { return q.Kind == setup.Key }) {
 		return nil
 	}
 	answers := maps.Clone(d.answers)
-	if answers["peers"] != "" && len(d.newFiles) > 0 { // dry runs make no other file
+	if answers["peers"] != "" && len(d.newFiles) > 0 { // in a dry run, the only pending file is the gossip secret
 		answers["gossip-key"], answers["gossip-key-file"] = newKey(), ""
 	}
 	_, _, err := d.renderAndValidate(d.method.PreviewSection(d.server, answers, d.missing))

@@ -14,12 +14,12 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// adminShell is somebody who pastes what init prints into a shell. The shell knows no other
-// programs than the stand-ins, grep and openssl.
+// adminShell is a shell into which an administrator pastes the commands that init prints. It has no
+// programs other than the fake cloud tools, grep and openssl.
 type adminShell struct {
 	t             *testing.T
 	dir, bin, log string
-	key           string // with its certificate
+	key           string // PEM key with its certificate
 }
 
 func newAdminShell(t *testing.T) *adminShell {
@@ -43,7 +43,8 @@ func newAdminShell(t *testing.T) *adminShell {
 	return a
 }
 
-// runSteps runs the commands of steps, and returns what the tools have noted and what is shown.
+// runSteps runs the commands of steps, and returns the log of the fake tools and the shell's
+// output.
 func (a *adminShell) runSteps(steps []setup.Step, env ...string) (notes, output string) {
 	a.t.Helper()
 	must(a.t, os.WriteFile(a.log, nil, 0o600))
@@ -53,13 +54,13 @@ func (a *adminShell) runSteps(steps []setup.Step, env ...string) (notes, output 
 	}
 	sh := exec.CommandContext(a.t.Context(), "/bin/sh")
 	sh.Dir, sh.Stdin, sh.Env = a.dir, strings.NewReader(lines.String()), append(env, "PATH="+a.bin, toolsLog+"="+a.log)
-	out, _ := sh.CombinedOutput() // the status is only that of the last one
+	out, _ := sh.CombinedOutput() // the status reflects only the last command
 	text, err := os.ReadFile(a.log)
 	must(a.t, err)
 	return string(text), string(out)
 }
 
-// grantSteps returns what init tells to do, nothing if it refuses an answer.
+// grantSteps returns the steps at the provider that init prints, or nil if init rejects an answer.
 func (a *adminShell) grantSteps(args ...string) []setup.Step {
 	a.t.Helper()
 	got := runCommand(a.t, "", append([]string{"init", "--dry-run", "--json", "--output", filepath.Join(a.dir, "x.json")}, args...)...)
@@ -72,7 +73,7 @@ func (a *adminShell) grantSteps(args ...string) []setup.Step {
 	return report.Grant
 }
 
-// exampleArgs returns a command line with the examples of all that has to be answered.
+// exampleArgs returns arguments for init that answer every required question with its example.
 func (a *adminShell) exampleArgs(p setup.Provider, m setup.AuthMethod) []string {
 	a.t.Helper()
 	const jwt = "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJ4In0.c2ln"
@@ -103,20 +104,20 @@ func (a *adminShell) exampleArgs(p setup.Provider, m setup.AuthMethod) []string 
 	return args
 }
 
-// placeholderValues are what init leaves to the reader.
+// placeholderValues fills in the capitalized placeholders that init leaves to the user.
 var placeholderValues = strings.NewReplacer(
 	"GROUP", "radiology", "VM", "orthanc-1", "IDENTITY", "orthanc", "ASSIGNEE", "66666666-7777-8888-9999-000000000000", "ZONE", "europe-west3-a", "EMAIL", "a@hospital.example",
 	"NUMBER", "1", "POOL", "hospital", "SUBJECT", "orthanc", "ISSUER", "https://idp.example.com/", "USER", "orthanc", "--role-name ROLE", "--role-name orthanc",
 )
 
-// expectedGrants are what the examples' URLs name.
+// expectedGrants matches, for each provider, the archive named by the example URL.
 var expectedGrants = map[string]string{
 	"azure":  `granted ` + regexp.QuoteMeta(dicomService),
 	"google": `granted projects/hospital/locations/europe-west3/datasets/images/dicomStores/pacs`,
 	"aws":    `granted arn:aws:medical-imaging:eu-west-1:\*:datastore/0123456789abcdef0123456789abcdef(/\*)?`,
 }
 
-// TestInitGrant_CommandsReachTheArchiveAndNothingElse, of every way, as they are printed.
+// For every method, the printed commands grant access to the archive and to nothing else.
 func TestInitGrant_CommandsReachTheArchiveAndNothingElse(t *testing.T) {
 	t.Parallel()
 	a := newAdminShell(t)
@@ -140,7 +141,8 @@ func TestInitGrant_CommandsReachTheArchiveAndNothingElse(t *testing.T) {
 	}
 }
 
-// TestInitGrant_UnknownServiceHasNoCommand: an archive behind another name could be any.
+// An archive behind a custom host name could be any DICOM service, so init prints no command for
+// it.
 func TestInitGrant_UnknownServiceHasNoCommand(t *testing.T) {
 	t.Parallel()
 	a := newAdminShell(t)
@@ -155,7 +157,7 @@ func TestInitGrant_UnknownServiceHasNoCommand(t *testing.T) {
 	}
 }
 
-// TestInitGrant_UsesTheSeparateCertificateFile from the file that has it.
+// If the certificate is in a separate file, the printed command uses that file.
 func TestInitGrant_UsesTheSeparateCertificateFile(t *testing.T) {
 	t.Parallel()
 	a := newAdminShell(t)
@@ -170,7 +172,7 @@ func TestInitGrant_UsesTheSeparateCertificateFile(t *testing.T) {
 	}
 }
 
-// TestInitGrant_AnswersNeverRun: what is no plain word is a placeholder, which the tools refuse.
+// An answer that is not a plain shell word becomes a placeholder, which the tools reject.
 func TestInitGrant_AnswersNeverRun(t *testing.T) {
 	t.Parallel()
 	a := newAdminShell(t)

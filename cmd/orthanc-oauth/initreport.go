@@ -27,31 +27,31 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// initReport is what init has done, and what init --json prints.
+// initReport describes the outcome of init. It is the output of init --json.
 type initReport struct {
 	File          string            `json:"file"`
 	OK            bool              `json:"ok"`
-	Secrets       []string          `json:"secrets,omitempty"` // files that init has made, now or before
+	Secrets       []string          `json:"secrets,omitempty"` // files that init created in this run or an earlier one
 	Configuration any               `json:"configuration"`
 	Provider      string            `json:"provider"`
-	Grant         []setup.Step      `json:"grant"`          // over there
-	PublicKeys    json.RawMessage   `json:"jwks,omitempty"` // for the provider
+	Grant         []setup.Step      `json:"grant"`          // steps to take at the provider
+	PublicKeys    json.RawMessage   `json:"jwks,omitempty"` // to register at the provider
 	Warnings      []string          `json:"warnings,omitempty"`
-	Test          *admin.TestResult `json:"test,omitempty"` // of token and archive
+	Test          *admin.TestResult `json:"test,omitempty"` // result of testing the token and the archive
 	Failure       *testFailure      `json:"refused,omitempty"`
 	Next          []setup.Step      `json:"next"`
 
 	server          string
-	retryCommand    string   // the command line that tries once more
-	referencedFiles []string // files that the configuration names
+	retryCommand    string   // command line that repeats this run
+	referencedFiles []string // files that the configuration refers to
 }
 
-// testFailure is why there is no token, or no answer of the archive's.
+// testFailure explains why the token request or the query to the archive failed.
 type testFailure struct {
 	Stage       string          `json:"what"` // "token" or "archive"
 	Code        string          `json:"code,omitempty"`
 	Reason      string          `json:"why"`
-	RemoteError *provider.Words `json:"words,omitempty"` // of whoever refused
+	RemoteError *provider.Words `json:"words,omitempty"` // the provider's or archive's own error text
 	Advice      []string        `json:"do,omitempty"`
 }
 
@@ -78,7 +78,7 @@ func (d *configDraft) newReport() *initReport {
 	return r
 }
 
-// retryCommand is the command line that does the same without questions.
+// retryCommand returns a command line that repeats this run without prompts.
 func (d *configDraft) retryCommand() string {
 	words := []string{"orthanc-oauth", "init", d.provider.Name, "--with", d.method.Name}
 	for _, q := range d.method.Questions {
@@ -95,7 +95,7 @@ func (d *configDraft) retryCommand() string {
 	return strings.Join(append(words, "--force"), " ")
 }
 
-// printDraft is all that --dry-run does.
+// printDraft prints the output of --dry-run.
 func (r *initReport) printDraft(cmd *cobra.Command, asJSON bool) error {
 	if asJSON {
 		r.OK = true
@@ -123,7 +123,8 @@ func printSteps(w io.Writer, title string, steps []setup.Step) {
 	}
 }
 
-// addNextSteps notes what check says of the file, and what comes after it.
+// addNextSteps records the warnings about the written configuration and the steps that remain. It
+// also tries to make Orthanc's user the owner of the files.
 func (r *initReport) addNextSteps(conf *config.Config) {
 	for _, warning := range conf.Warnings {
 		r.Warnings = append(r.Warnings, warning.String())
@@ -150,8 +151,8 @@ func (r *initReport) addNextSteps(conf *config.Config) {
 	next("check that it is healthy", "orthanc-oauth status")
 }
 
-// chownToOrthanc makes its user the owner of files. It reports whether it could: only root can,
-// and not every machine has that user.
+// chownToOrthanc makes the user "orthanc" the owner of files, and reports whether that succeeded.
+// Only root can do this, and not every machine has that user.
 func chownToOrthanc(files []string) bool {
 	owner, err := accounts.Lookup("orthanc")
 	if err != nil {
@@ -163,7 +164,7 @@ func chownToOrthanc(files []string) bool {
 	return uidErr == nil && gidErr == nil && !slices.ContainsFunc(files, chownFails)
 }
 
-// shellWords writes files as a command has them.
+// shellWords joins file names for use in a printed shell command.
 func shellWords(first string, others []string) string {
 	line := []string{sanitize.Word(first, "file")}
 	for _, file := range others {
@@ -172,10 +173,10 @@ func shellWords(first string, others []string) string {
 	return strings.Join(line, " ")
 }
 
-// isSelfOrService reports whether files cannot be copied to a host: it is this one, by its name, or
-// stands for many.
+// isSelfOrService reports whether host is this machine's name or a service name for many hosts.
+// Files cannot be copied to either.
 func isSelfOrService(host string) bool {
-	self, _ := os.Hostname() // without it this host is listed
+	self, _ := os.Hostname() // on error, this host is listed too
 	self, _, _ = strings.Cut(self, ".")
 	name, _, _ := strings.Cut(host, ".")
 	return strings.EqualFold(name, self) || netutil.IsService(host)
@@ -193,20 +194,21 @@ func (r *initReport) printWritten(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-// tokenTestTimeout bounds the whole try: somebody waits for it. A token takes up to 10 s, and the
-// archive as long.
+// tokenTestTimeout limits the whole test, because a user is waiting. The token request and the
+// query can take up to 10 s each.
 const tokenTestTimeout = 30 * time.Second
 
-// testArchive obtains a token as Orthanc will, and shows it to the archive.
+// testArchive acquires a token as Orthanc will, tries it on the archive, and records the outcome in
+// r.
 func (r *initReport) testArchive(ctx context.Context, conf *config.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, tokenTestTimeout)
 	defer cancel()
-	standalone := *conf // an instance on this machine may have the fleet's port
+	standalone := *conf // a running instance on this machine may have the gossip port
 	standalone.Backend = config.BackendMemory
 	return node.WithStandalone(ctx, &standalone, slog.New(slog.DiscardHandler), func(n *node.Node) error {
 		result, err := n.Test(ctx, r.server)
 		switch a := result.Archive; {
-		case errors.Is(ctx.Err(), context.Canceled): // by a signal: it is still to be tried
+		case errors.Is(ctx.Err(), context.Canceled): // interrupted by a signal; reported as not tried
 		case err != nil:
 			r.Failure = tokenFailure(r.server, err)
 		case a.Accepted && a.HTTPStatus < 400:
@@ -230,7 +232,7 @@ func tokenFailure(server string, err error) *testFailure {
 	return failure
 }
 
-// finish says what came back, and what to do next.
+// finish prints the test result and the remaining steps. It returns errReported if the test failed.
 func (r *initReport) finish(cmd *cobra.Command, asJSON bool) error {
 	switch {
 	case r.Failure != nil:

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestInit_AsksAtATerminal for what no flag has said, again where an answer cannot be,
-// and waits for what has to be granted.
+// At a terminal, init prompts for everything that no flag has set, prompts again after an invalid
+// answer, and waits for the steps at the provider.
 func TestInit_AsksAtATerminal(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)
@@ -33,7 +33,7 @@ func TestInit_AsksAtATerminal(t *testing.T) {
 	}
 }
 
-// TestInit_CtrlCLeavesNothing of what was being asked for.
+// Ctrl-C at a question leaves no files behind.
 func TestInit_CtrlCLeavesNothing(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)
@@ -47,7 +47,7 @@ func TestInit_CtrlCLeavesNothing(t *testing.T) {
 	}
 }
 
-// TestInit_CtrlCLeavesTheGrantForLater: the file is whole, and nothing was sent.
+// After Ctrl-C at the last prompt, the configuration is complete and no request has been sent.
 func TestInit_CtrlCLeavesTheGrantForLater(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)

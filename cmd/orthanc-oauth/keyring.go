@@ -17,7 +17,7 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// keyBytes is what SecretKey and EncryptionKey need: as much as AES-256.
+// keyBytes is the length of a SecretKey or EncryptionKey, which is that of an AES-256 key.
 const keyBytes = 32
 
 const keygenNext = `For a fleet, put the same file on every instance, name it in Gossip.SecretKeyFile,
@@ -50,7 +50,8 @@ To replace a gossip secret without a failed request, see "orthanc-oauth keyring"
 				return writeJSON(cmd.OutOrStdout(), map[string]string{"key": key})
 			case output != "":
 				file = sanitize.Word(output, file)
-				// One that is there may be a running fleet's, which would lose this instance.
+				// Never replace a file: it may hold a running fleet's key, and this instance would
+				// drop out of the fleet.
 				err = writeFileDurably(output, key+"\n", secretMode, false)
 			default:
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), key)
@@ -58,7 +59,7 @@ To replace a gossip secret without a failed request, see "orthanc-oauth keyring"
 			if err != nil {
 				return fmt.Errorf("write key: %w", err)
 			}
-			cmd.PrintErrf(keygenNext, file) // not to standard output, which scripts keep
+			cmd.PrintErrf(keygenNext, file) // not on standard output, which scripts capture
 			return nil
 		},
 	}
@@ -91,7 +92,7 @@ SECRETS for every member.`,
   orthanc-oauth keyring add gossip.key new.key      # everywhere
   orthanc-oauth keyring use gossip.key 5f0c3a1e     # everywhere
   orthanc-oauth keyring remove gossip.key 90b1d2c4  # everywhere`,
-		Args: cobra.NoArgs, // else a misspelt step would succeed
+		Args: cobra.NoArgs, // otherwise a misspelled subcommand would succeed
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.PersistentFlags().String("cluster-name", "default", "Gossip.ClusterName, which the fingerprints depend on")
@@ -104,7 +105,8 @@ SECRETS for every member.`,
 	return cmd
 }
 
-// newKeyringSubcommand returns a command that changes a ring and prints what became of it.
+// newKeyringSubcommand returns a command that applies change to a key ring file and prints the
+// resulting ring.
 func newKeyringSubcommand(use, short string, change func(r *keyRing, args []string) error) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
@@ -134,7 +136,7 @@ func newKeyringSubcommand(use, short string, change func(r *keyRing, args []stri
 // keyRing is the content of a SecretKeyFile.
 type keyRing struct {
 	cluster      string
-	lines        []string          // keys in base64, the one in use first
+	lines        []string          // keys in base64; the first is used for sending
 	fingerprints map[string]string // the fingerprint of each line
 }
 
@@ -166,7 +168,7 @@ func readRing(file, clusterName string) (*keyRing, error) {
 	return r, nil
 }
 
-// indexOf returns the place of the key with a fingerprint.
+// indexOf returns the position of the key with the given fingerprint.
 func (r *keyRing) indexOf(fingerprint string) (int, error) {
 	i := slices.IndexFunc(r.lines, func(line string) bool { return r.fingerprints[line] == fingerprint })
 	if i < 0 {
@@ -181,7 +183,7 @@ func (r *keyRing) add(args []string) error {
 		return err
 	}
 	for _, line := range other.lines {
-		if _, err := r.indexOf(other.fingerprints[line]); err != nil { // else the step was done here before
+		if _, err := r.indexOf(other.fingerprints[line]); err != nil { // skip keys that were already added
 			r.lines, r.fingerprints[line] = append(r.lines, line), other.fingerprints[line]
 		}
 	}
@@ -211,8 +213,8 @@ func (r *keyRing) remove(args []string) error {
 	return nil
 }
 
-// write replaces the file, which keeps its owner and group: the service that reads it is
-// rarely root.
+// write replaces the file but keeps its owner and group, because the service that reads it rarely
+// runs as root.
 func (r *keyRing) write(cmd *cobra.Command, file string) error {
 	old, err := os.Stat(file)
 	if err == nil {

@@ -56,8 +56,8 @@ func TestKeyring_ReplacesAKeyInThreeSteps(t *testing.T) {
 	}
 }
 
-// TestKeyring_RestrictsAWorldReadableFile, and says so: a service may have read it as
-// one of them.
+// The command removes read access for other users and says so, because the service may have relied
+// on that access.
 func TestKeyring_RestrictsAWorldReadableFile(t *testing.T) {
 	t.Parallel()
 	ring := keyFile(t)

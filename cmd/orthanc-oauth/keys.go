@@ -29,21 +29,21 @@ itself), peer, redis or local. LEADER is the member that requests the next one, 
 	}, defaultTimeout, exitCodeHelpDefault, (*instanceClient).fetchKeys, printKeys)
 }
 
-// keysResult is what one instance holds.
+// keysResult lists the cached tokens of one instance.
 type keysResult struct {
 	resultHeader
 	Keys []cachedKey `json:"keys"`
 }
 
 type cachedKey struct {
-	Key        string   `json:"key"` // its first 8 digits
+	Key        string   `json:"key"` // first 8 digits only
 	Servers    []string `json:"servers"`
 	Generation uint64   `json:"generation,omitempty"`
 	Age        int64    `json:"age_seconds"`
 	ExpiresIn  int64    `json:"expires_in"` // seconds
 	Source     string   `json:"source,omitempty"`
 	Leader     string   `json:"leader,omitempty"`
-	Order      []string `json:"order,omitempty"` // who follows, the leader first
+	Order      []string `json:"order,omitempty"` // members in the order in which they lead the key
 
 	state string
 }
@@ -60,7 +60,7 @@ func (c *instanceClient) fetchKeys(ctx context.Context, url string) keysResult {
 	return keysResult{fleet.resultHeader, groupByKey(servers.Servers, fleet.Leaders)}
 }
 
-// groupByKey groups servers by the token that they have in common.
+// groupByKey groups the servers that use the same token.
 func groupByKey(servers []admin.ServerStatus, leaders []admin.LeaderStatus) []cachedKey {
 	keys := []cachedKey{}
 	for _, s := range servers {

@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// newCertificate makes a certificate that signs itself, for names.
+// newCertificate returns a self-signed certificate for names, and its key.
 func newCertificate(t *testing.T, serial int64, names ...string) (cert, key []byte) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -32,8 +32,8 @@ func newCertificate(t *testing.T, serial int64, names ...string) (cert, key []by
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})
 }
 
-// requestOverTLS makes a caller's request with a Host, and returns the answer's status and
-// the serial number of the certificate.
+// requestOverTLS sends an authenticated request with the given Host header. It returns the response
+// status and the serial number of the server's certificate.
 func (p *sidecarProcess) requestOverTLS(ctx context.Context, addr, host string) (status int, serial int64, err error) {
 	path, header := "/pacs/studies", "Basic bW9kYWxpdHk6Y2FuYXJ5LXVzZXItd29yZA=="
 	if addr == p.admin {
@@ -45,7 +45,7 @@ func (p *sidecarProcess) requestOverTLS(ctx context.Context, addr, host string) 
 	}
 	req.Host = host
 	req.Header.Set("Authorization", header)
-	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // what is asked is which one is shown
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // the test only checks which certificate is presented
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return 0, 0, err
@@ -55,7 +55,7 @@ func (p *sidecarProcess) requestOverTLS(ctx context.Context, addr, host string) 
 	return resp.StatusCode, resp.TLS.PeerCertificates[0].SerialNumber.Int64(), nil
 }
 
-// startTLSProcess is a process with a certificate for names.
+// startTLSProcess starts a sidecar with a certificate for names.
 func startTLSProcess(t *testing.T, more map[string]any, names ...string) *sidecarProcess {
 	t.Helper()
 	section := map[string]any{"ListenTLS": map[string]any{"CertFile": "cert.pem", "KeyFile": "key.pem"}}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestLive_SucceedsWhileTheProcessWorks although its provider does not know the client,
-// and needs no credentials of a sidecar.
+// The live command succeeds even if the provider refuses the client, and it needs no credentials
+// for a sidecar.
 func TestLive_SucceedsWhileTheProcessWorks(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
@@ -23,8 +23,8 @@ func TestLive_SucceedsWhileTheProcessWorks(t *testing.T) {
 	}
 }
 
-// TestLive_SucceedsIfThePasswordIsRejected: a Secret's new one reaches a probe within a minute, and
-// Orthanc at its next start. Every pod of a fleet would be ended at once.
+// A new password in a Kubernetes Secret reaches the probe within a minute, but Orthanc only at its
+// next start. If the probe failed, every pod of the fleet would be restarted at once.
 func TestLive_SucceedsIfThePasswordIsRejected(t *testing.T) {
 	t.Parallel()
 	guarded := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })

@@ -1,6 +1,6 @@
-// Command orthanc-oauth is the operator's side of the product: the sidecar for
-// sites that load no plugin, and the commands that check a configuration, make keys
-// and ask running instances how they are.
+// Command orthanc-oauth is the command-line tool for operators. It creates and checks
+// configurations, generates keys, and queries and controls running instances. It also runs the
+// sidecar, for sites that cannot load the plugin.
 package main
 
 import (
@@ -18,15 +18,16 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// The main goroutine keeps the process's first thread, and only waits there: the kernel may
-// give a signal to that thread alone, and one that waits for a hung mount takes none.
+// The main goroutine is locked to the process's first thread and only waits there. The kernel may
+// deliver a signal to only that thread, and a thread that is blocked on a hung mount handles no
+// signals.
 func init() { runtime.LockOSThread() }
 
 func init() { cobra.EnableCommandSorting = false } // the help lists commands in our order
 
 func main() {
 	if build, ok := debug.ReadBuildInfo(); ok && node.Version == "dev" && build.Main.Replace != nil && build.Main.Replace.Version != "" {
-		node.Version = strings.TrimPrefix(build.Main.Replace.Version, "v") // built by address, without the linker's flags
+		node.Version = strings.TrimPrefix(build.Main.Replace.Version, "v") // installed by module path, without the linker flags
 	}
 	os.Exit(run(os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 }
@@ -34,19 +35,20 @@ func main() {
 // The exit codes.
 const (
 	exitOK     = 0
-	exitFailed = 1 // what was asked for did not succeed; standard error says why
+	exitFailed = 1 // the command failed; standard error says why
 	exitUsage  = 2 // the command line is not understood
 )
 
-// errReported ends a command that has said everything itself.
+// errReported makes a command fail without a further message, because it has already printed the
+// reason.
 var errReported = errors.New("reported")
 
-// run carries out one command line and returns the exit code. Nothing below it
-// uses the process's own streams.
+// run executes one command line and returns the exit code. Commands use the given streams instead
+// of the process's own.
 func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	root, started := newRootCommand()
 	rejectUnknownHelpTopics(root)
-	root.SetArgs(append([]string{}, args...)) // cobra takes nil for os.Args
+	root.SetArgs(append([]string{}, args...)) // cobra would replace nil with os.Args
 	root.SetIn(stdin)
 	root.SetOut(sanitize.Writer{To: stdout})
 	root.SetErr(sanitize.Writer{To: stderr})
@@ -64,8 +66,8 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	return exitFailed
 }
 
-// newRootCommand returns the command tree, and whether a command was started:
-// an error before that is about the command line.
+// newRootCommand returns the command tree, and a flag that is set once a command starts to run. An
+// error before that point is a usage error.
 func newRootCommand() (root *cobra.Command, started *bool) {
 	started = new(bool)
 	root = &cobra.Command{
@@ -113,8 +115,8 @@ Exit codes: 0 success, 1 failure, 2 invalid command line.`,
 	return root, started
 }
 
-// rejectUnknownHelpTopics has "help" refuse what is no command. Left alone, it complains, prints all of
-// the help below that, and succeeds.
+// rejectUnknownHelpTopics makes "help" fail for an unknown command. By default, cobra prints an
+// error followed by the whole help, and then succeeds.
 func rejectUnknownHelpTopics(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	if help, _, err := root.Find([]string{"help"}); err == nil {
@@ -125,7 +127,7 @@ func rejectUnknownHelpTopics(root *cobra.Command) {
 	}
 }
 
-// subcommands returns the commands in the order of a new operator's day.
+// subcommands returns the commands in the order in which a new operator needs them.
 func subcommands() []*cobra.Command {
 	return []*cobra.Command{
 		newInitCommand(),

@@ -16,7 +16,7 @@ import (
 	"orthanc-oauth/internal/app/admin"
 )
 
-// commandResult is what one command line did.
+// commandResult is the exit code and output of one command line.
 type commandResult struct {
 	code        int
 	out, errOut string
@@ -159,7 +159,7 @@ func TestCheck_SidecarDemandsCredentials(t *testing.T) {
 	}
 }
 
-// What "serve" would refuse, "check --sidecar" refuses.
+// "check --sidecar" rejects the same credential files as "serve".
 func TestCheck_SidecarReadsItsCredentials(t *testing.T) {
 	for file, want := range map[string]string{
 		"admin.token": "error: admin token: expected one line of 16", "users": "error: users file, line 1: ",
@@ -303,7 +303,7 @@ func TestCompletion_WorksForEveryShell(t *testing.T) {
 	}
 }
 
-// TestHelp_ListsCommandsInTheOrderOfTheirUse holds the help to the order of commands().
+// TestHelp_ListsCommandsInTheOrderOfTheirUse checks that the help follows the order of subcommands.
 func TestHelp_ListsCommandsInTheOrderOfTheirUse(t *testing.T) {
 	t.Parallel()
 	help := runCommand(t, "").out
@@ -317,7 +317,7 @@ func TestHelp_ListsCommandsInTheOrderOfTheirUse(t *testing.T) {
 	}
 }
 
-// TestHelp_TeachesByExample holds every command to an example and a sentence.
+// TestHelp_TeachesByExample checks that every command has a summary and an example.
 func TestHelp_TeachesByExample(t *testing.T) {
 	t.Parallel()
 	root, _ := newRootCommand()

@@ -14,8 +14,8 @@ import (
 	"orthanc-oauth/internal/app/node"
 )
 
-// The packages take their manual pages from here: what formats them gets into no
-// program that anybody runs.
+// The release packages get their manual pages from this test, which keeps the formatting library
+// out of the shipped program.
 var manual = flag.String("manual", "", "a folder to which the manual pages are written")
 
 func TestManual_HasAPageForEveryCommand(t *testing.T) {

@@ -29,7 +29,7 @@ which it requests the tokens.`,
 	}, defaultTimeout, exitCodeHelpDefault, (*instanceClient).fetchMembers, printMembers)
 }
 
-// membersResult is what one instance knows of the others.
+// membersResult is one instance's view of the cluster.
 type membersResult struct {
 	resultHeader
 	*admin.ClusterStatus
@@ -69,11 +69,11 @@ func formatRoundTrip(m admin.MemberStatus) string {
 	return fmt.Sprintf("%.1f ms", m.RTTMillis)
 }
 
-// serversLedBy names the servers whose tokens a member asks for.
+// serversLedBy lists the servers whose tokens member requests on behalf of the fleet.
 func serversLedBy(leaders []admin.LeaderStatus, member admin.MemberStatus) string {
 	var servers []string
 	for _, l := range leaders {
-		if l.ID == member.ID || l.ID == "" && l.Leader == member.Name { // older instances tell no id
+		if l.ID == member.ID || l.ID == "" && l.Leader == member.Name { // older instances report no ID
 			servers = append(servers, l.Server)
 		}
 	}

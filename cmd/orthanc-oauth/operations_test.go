@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestOperations_ListEveryCommand holds the table of commands to what they say themselves.
+// TestOperations_ListEveryCommand checks that the documented table of commands matches their own
+// summaries.
 func TestOperations_ListEveryCommand(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/operations/README.md")

@@ -20,8 +20,8 @@ var (
 	localCommand    = regexp.MustCompile(`(?m)^orthanc-oauth (?:status|doctor)(?: --bundle \S+)?$`)
 )
 
-// shellBlocksByHeading returns the blocks of shell commands of a page of docs/operations, by the
-// heading that they stand under.
+// shellBlocksByHeading returns the shell code blocks of a page in docs/operations, grouped by
+// heading.
 func shellBlocksByHeading(t *testing.T, page string) map[string][]string {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/operations/" + page)
@@ -36,8 +36,8 @@ func shellBlocksByHeading(t *testing.T, page string) map[string][]string {
 	return blocks
 }
 
-// runShell runs commands in a folder as an operator would, with this program as
-// orthanc-oauth, and returns what they print.
+// runShell runs commands in dir, with the test binary on the PATH as orthanc-oauth, and returns
+// their output.
 func runShell(t *testing.T, dir, stdin, commands string) (string, error) {
 	t.Helper()
 	self, err := os.Executable()
@@ -51,8 +51,8 @@ func runShell(t *testing.T, dir, stdin, commands string) (string, error) {
 	return string(out), err
 }
 
-// sidecarFleet are sidecars that share tokens by gossip. Each has the files of a page's
-// /etc/orthanc in a folder of its own.
+// sidecarFleet is a set of sidecars that share tokens by gossip. Each has its own folder in place
+// of the documented /etc/orthanc.
 type sidecarFleet []*sidecarProcess
 
 func startSidecarFleet(t *testing.T, n int) (all sidecarFleet) {
@@ -73,7 +73,8 @@ func startSidecarFleet(t *testing.T, n int) (all sidecarFleet) {
 	return all
 }
 
-// gossipSettings gives instance i a loopback address of its own, as the port is everybody's.
+// gossipSettings gives instance i its own loopback address, because all instances use the same
+// port.
 func gossipSettings(i, port int) map[string]any {
 	return map[string]any{
 		"BindAddr": fmt.Sprintf("127.0.0.%d", i+1), "BindPort": port, "SecretKeyFile": "gossip.key",
@@ -81,7 +82,7 @@ func gossipSettings(i, port int) map[string]any {
 	}
 }
 
-// section returns what the instance was started with.
+// section returns the configuration with which the instance was started.
 func (p *sidecarProcess) section() (section struct{ Gossip, Servers map[string]any }) {
 	p.t.Helper()
 	text, err := os.ReadFile(filepath.Join(p.dir, "sidecar.json"))
@@ -90,11 +91,11 @@ func (p *sidecarProcess) section() (section struct{ Gossip, Servers map[string]a
 	return section
 }
 
-// grantedTokens is how many tokens the provider has given out.
+// grantedTokens returns how many tokens the provider has issued.
 func (p *sidecarProcess) grantedTokens() int { return p.idp.Counts().ByAnswer["granted"] }
 
-// runBlock carries out a block as it stands on its page, but for names, with /etc/orthanc at
-// dir.
+// runBlock runs a documented code block, with dir in place of /etc/orthanc and the test's own names
+// and addresses.
 func (s sidecarFleet) runBlock(t *testing.T, dir, stdin, block string) (string, error) {
 	t.Helper()
 	fleet := "--token-file " + filepath.Join(s[0].dir, "admin.token")
@@ -106,11 +107,11 @@ func (s sidecarFleet) runBlock(t *testing.T, dir, stdin, block string) (string, 
 	return runShell(t, dir, stdin, "fleet='"+fleet+"'\n"+block)
 }
 
-// waitForOutput runs a block that changes nothing until it prints what is wanted.
+// waitForOutput repeats a read-only block until its output contains all of want.
 func (s sidecarFleet) waitForOutput(t *testing.T, block string, want ...string) {
 	t.Helper()
 	eventually(t, func() error {
-		out, _ := s.runBlock(t, s[0].dir, "", block) // its exit code is of what it has found
+		out, _ := s.runBlock(t, s[0].dir, "", block) // the exit code reflects the fleet's state
 		for _, text := range want {
 			if !strings.Contains(out, text) {
 				return fmt.Errorf("want %q, got\n%s", text, out)
@@ -120,7 +121,7 @@ func (s sidecarFleet) waitForOutput(t *testing.T, block string, want ...string) 
 	})
 }
 
-// mustRunBlock runs a block that has to succeed.
+// mustRunBlock runs a block that must succeed without printing a secret.
 func (s sidecarFleet) mustRunBlock(t *testing.T, p *sidecarProcess, stdin, block string) string {
 	t.Helper()
 	out, err := s.runBlock(t, p.dir, stdin, block)
@@ -130,7 +131,7 @@ func (s sidecarFleet) mustRunBlock(t *testing.T, p *sidecarProcess, stdin, block
 	return out
 }
 
-// waitForLog waits until every instance has written a line so often.
+// waitForLog waits until every instance has logged line at least the given number of times.
 func (s sidecarFleet) waitForLog(t *testing.T, line string, times int) {
 	t.Helper()
 	eventually(t, func() error {
@@ -143,8 +144,8 @@ func (s sidecarFleet) waitForLog(t *testing.T, line string, times int) {
 	})
 }
 
-// TestDocs_CommandLinesAreUnderstood parses every line of a document that calls this
-// program: its command, its flags and how many arguments it has.
+// TestDocs_CommandLinesAreUnderstood parses every documented command line of this program, and
+// validates its command, flags and number of arguments.
 func TestDocs_CommandLinesAreUnderstood(t *testing.T) {
 	t.Parallel()
 	checked := 0

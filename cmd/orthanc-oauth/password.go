@@ -42,8 +42,8 @@ shell's history.`,
 	}
 }
 
-// readPassword takes the first line of what is piped in. At a terminal it asks twice: what
-// is typed cannot be seen.
+// readPassword reads the first line of standard input. At a terminal it prompts twice instead,
+// because the input is hidden.
 func readPassword(cmd *cobra.Command) (string, error) {
 	if inputTerminal(cmd) == nil {
 		text, err := readFirstLine(cmd.InOrStdin())

@@ -11,11 +11,11 @@ import (
 	"orthanc-oauth/internal/netx/httpauth"
 )
 
-// dialogTurn is what a terminal shows, and what somebody types then.
+// dialogTurn is an expected prompt and the input to type in response.
 type dialogTurn struct{ prompt, input string }
 
-// runAtTerminal runs a program at a terminal, and returns what it printed and what the
-// terminal showed.
+// runAtTerminal runs a program on a pseudo-terminal and plays the given turns. It returns the
+// program's standard output and the text on the terminal.
 func runAtTerminal(t *testing.T, cmd *exec.Cmd, turns ...dialogTurn) (stdout, screen string, err error) {
 	t.Helper()
 	ours, theirs := openPTY(t)
@@ -41,7 +41,7 @@ func runAtTerminal(t *testing.T, cmd *exec.Cmd, turns ...dialogTurn) (stdout, sc
 		_, err := io.WriteString(ours, turn.input)
 		must(t, err)
 	}
-	// Hashing takes seconds under the race detector, and longer beside other packages.
+	// Hashing takes seconds under the race detector, and longer on a busy machine.
 	timer := time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() })
 	defer timer.Stop()
 	err = cmd.Wait()

@@ -45,13 +45,14 @@ func TestPromise_CommandsAndFlags(t *testing.T) {
 	compattest.Hold(t, "flag", flags)
 }
 
-// startFilledInstance is an instance whose every answer has all its fields.
+// startFilledInstance starts a fake instance whose responses have every field set.
 func startFilledInstance(t *testing.T, health admin.Health) *httptest.Server {
 	t.Helper()
 	return startInstanceWithText(t, health, "x")
 }
 
-// startInstanceWithText is an instance that answers with a text in every field that can hold one.
+// startInstanceWithText starts a fake instance that puts text into every string field of its
+// responses.
 func startInstanceWithText(t *testing.T, health admin.Health, text string) *httptest.Server {
 	t.Helper()
 	status, result := compattest.FilledWith[admin.Status](text), compattest.FilledWith[admin.TestResult](text)
@@ -77,14 +78,14 @@ func startInstanceWithText(t *testing.T, health admin.Health, text string) *http
 	return s
 }
 
-// adminRoutes are all that an instance has.
+// adminRoutes lists all admin routes of an instance.
 var adminRoutes = []string{
 	"GET live", "GET status", "GET servers", "GET cluster", "GET failures", "GET failures?server=x", "GET failures?last=1", "GET doctor",
 	"GET configuration", "GET metrics", "GET ui/", "GET ../plugins/oauth/status", "GET ../plugins/oauth/metrics",
 	"POST servers/x/test", "POST servers/x/token", "POST servers/x/invalidate", "POST cache/clear", "POST reload", "POST nothing",
 }
 
-// requestRoute returns what an instance answers to an administrator at one of its routes.
+// requestRoute calls one of adminRoutes with the admin token and returns the response.
 func requestRoute(t *testing.T, instance, route string) (method, path string, res *http.Response, body []byte) {
 	t.Helper()
 	method, path, _ = strings.Cut(route, " ")
@@ -117,7 +118,7 @@ func TestPromise_RoutesAndTheirFields(t *testing.T) {
 	compattest.Hold(t, "field", fields)
 }
 
-// instanceCommands are the commands that ask instances and print JSON.
+// instanceCommands are the commands that call running instances, with their required arguments.
 var instanceCommands = [][]string{
 	{"status"},
 	{"servers"},

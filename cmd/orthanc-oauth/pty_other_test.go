@@ -9,7 +9,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// openPTY ends the test, because each system opens pseudo-terminals in its own way.
+// openPTY ends the test, because opening a pseudo-terminal is implemented only for Linux.
 func openPTY(t *testing.T) (ours, theirs *os.File) {
 	t.Helper()
 	testenv.Missing(t, "needs the pseudo-terminals of Linux")

@@ -22,9 +22,9 @@ func firstCodeBlock(t *testing.T, text, language string) string {
 	return found[1]
 }
 
-// TestReadme_SidecarCommandsWork runs the commands of docs/install.md for a sidecar as
-// they are there, up to the start of the service: with a umask like everybody's, the files
-// that they make are their owner's alone, and check says nothing.
+// TestReadme_SidecarCommandsWork runs the sidecar commands of docs/install.md, up to the start of
+// the service. With the usual umask, the files that they create must be readable only by their
+// owner, and check must report no warnings.
 func TestReadme_SidecarCommandsWork(t *testing.T) {
 	t.Parallel()
 	testenv.Command(t, "openssl")
@@ -57,7 +57,8 @@ func TestReadme_SidecarCommandsWork(t *testing.T) {
 	}
 }
 
-// TestReadme_ShowsWhatInitWrites for the command beside it and the README's own addresses.
+// The README's example configuration is exactly the output of its init command with the README's
+// addresses.
 func TestReadme_ShowsWhatInitWrites(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../README.md")
@@ -73,8 +74,8 @@ func TestReadme_ShowsWhatInitWrites(t *testing.T) {
 	}
 }
 
-// TestReadme_InitLinesWork runs every command line of init that a page has, without
-// writing or sending. Each kind of provider has one, as its help does.
+// TestReadme_InitLinesWork runs every documented init command line as a dry run. Each provider must
+// have one in providers.md and one in its help.
 func TestReadme_InitLinesWork(t *testing.T) {
 	t.Parallel()
 	seen := make(map[string]bool)

@@ -15,9 +15,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// TestServe_StopsEvenIfASecretFileIsUnusable: each of them is replaced while
-// the process runs, and looked at by it; a request goes on with the old secret,
-// and SIGTERM ends the process in its time.
+// Each secret file is replaced while the process runs, and the process polls it. Requests must
+// continue with the old secret, and SIGTERM must still stop the process in time.
 func TestServe_StopsEvenIfASecretFileIsUnusable(t *testing.T) {
 	t.Parallel()
 	become := map[string]func(t *testing.T, path string){
@@ -64,7 +63,7 @@ func TestServe_StopsEvenIfASecretFileIsUnusable(t *testing.T) {
 	}
 }
 
-// linkToHungMount puts a link to a file of a hung mount at path.
+// linkToHungMount creates a symlink at path to a file on a hung mount.
 func linkToHungMount(t *testing.T, path string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -76,7 +75,7 @@ func linkToHungMount(t *testing.T, path string) {
 	must(t, os.Symlink(filepath.Join(dir, "secret"), path))
 }
 
-// hasLogged returns whether the process has logged something.
+// hasLogged returns a check for eventually that passes once the process has logged text.
 func (p *sidecarProcess) hasLogged(text string) func() error {
 	return func() error {
 		if !strings.Contains(p.logs.String(), text) {
@@ -86,21 +85,21 @@ func (p *sidecarProcess) hasLogged(text string) func() error {
 	}
 }
 
-// checkBlockedOnMount returns nil once a thread of the process waits for a file system.
+// checkBlockedOnMount returns nil if a thread of the process is blocked on a FUSE file system.
 func (p *sidecarProcess) checkBlockedOnMount() error {
 	waits, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/wchan", p.cmd.Process.Pid))
 	if err != nil {
 		return err
 	}
 	for _, file := range waits {
-		if at, _ := os.ReadFile(file); strings.Contains(string(at), "fuse") { // a thread that is gone waits for nothing
+		if at, _ := os.ReadFile(file); strings.Contains(string(at), "fuse") { // the thread may have exited
 			return nil
 		}
 	}
 	return errors.New("waits for no file system")
 }
 
-// TestServe_StopsDuringAHangingStart from a secret that does not answer.
+// SIGTERM stops the process even while its startup is blocked on reading a secret.
 func TestServe_StopsDuringAHangingStart(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
@@ -116,7 +115,7 @@ func TestServe_StopsDuringAHangingStart(t *testing.T) {
 	}
 }
 
-// TestServe_RefusesToStartFromAHungMount in a bounded time, and says why.
+// If the secrets are on a hung mount, the start fails within a bounded time and reports why.
 func TestServe_RefusesToStartFromAHungMount(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)

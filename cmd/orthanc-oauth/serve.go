@@ -62,11 +62,11 @@ Logs go to standard error. It writes no core dump, and only root can read its me
   curl -u orthanc:PASSWORD 'http://127.0.0.1:8043/azure/studies?limit=1'`,
 		Args: requireArgsFromUsage,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			signal.Ignore(syscall.SIGPIPE) // or the next line of the log ends it once the log's reader has gone
+			signal.Ignore(syscall.SIGPIPE) // otherwise logging kills the process once the log's reader has exited
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			hangups := make(chan os.Signal, 1)
-			signal.Notify(hangups, syscall.SIGHUP) // from now on: one that comes early must not end it
+			signal.Notify(hangups, syscall.SIGHUP) // register early, or a SIGHUP during startup kills the process
 			defer signal.Stop(hangups)
 			file := &configFile{path: args[0], hangups: hangups, level: new(slog.LevelVar)}
 			lines := audit.NewQueue(unwrapSanitizer(cmd.ErrOrStderr()))
@@ -75,7 +75,7 @@ Logs go to standard error. It writes no core dump, and only root can read its me
 				return err
 			}
 			lines.Start(func(error) {}, func(lost int) { log.Warn("log is read again", "lost", lost) })
-			defer lines.Close(context.Background()) //nolint:errcheck // there is nowhere to say so
+			defer lines.Close(context.Background()) //nolint:errcheck // there is no log left to report it to
 			return serve(ctx, file, log)
 		},
 	}
@@ -83,20 +83,20 @@ Logs go to standard error. It writes no core dump, and only root can read its me
 	return cmd
 }
 
-// withStopSignals returns a context that ends with SIGINT and SIGTERM, and with the
-// terminal.
+// withStopSignals returns a context that is canceled by SIGINT, SIGTERM or SIGHUP (the terminal
+// closing).
 func withStopSignals(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 }
 
-// shutdownTimeout bounds the stop once no transfer is to be waited for.
+// shutdownTimeout limits the shutdown after transfers have been drained.
 const shutdownTimeout = 3 * time.Second
 
 func serve(ctx context.Context, file *configFile, log *slog.Logger) error {
 	var s *sidecar
 	var err error
 	ready := make(chan struct{})
-	go func() { // whatever it waits for, a signal ends the process
+	go func() { // in the background, so that a signal stops even a blocked startup
 		defer close(ready)
 		s, err = prepareSidecar(file, log)
 	}()
@@ -112,7 +112,7 @@ func serve(ctx context.Context, file *configFile, log *slog.Logger) error {
 }
 
 func prepareSidecar(file *configFile, log *slog.Logger) (*sidecar, error) {
-	dumpErr := disableCoreDumps() // before there is a secret in memory
+	dumpErr := disableCoreDumps() // before any secret is in memory
 	conf, err := file.load()
 	if err != nil {
 		return nil, err
@@ -129,7 +129,7 @@ func newLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, er
 	case "text":
 		return slog.New(slog.NewTextHandler(w, opts)), nil
 	case "json":
-		opts.ReplaceAttr = audit.NormalizeAttr // events look the same here as in a security log
+		opts.ReplaceAttr = audit.NormalizeAttr // format events as the security log does
 		return slog.New(slog.NewJSONHandler(sanitize.Writer{To: w}, opts)), nil
 	}
 	return nil, fmt.Errorf("--log-format %q: allowed are text and json", format)
@@ -139,14 +139,14 @@ func newLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, er
 type sidecar struct {
 	log              *slog.Logger
 	node             *node.Node
-	cert             *listenerCertificate // nil: plain HTTP
-	servers          []*httpserver.Server // that of Listen first
+	cert             *listenerCertificate // nil for plain HTTP
+	servers          []*httpserver.Server // the server for Listen comes first
 	sockets          []net.Listener
-	socketSettings   []string         // that the addresses of sockets stand at
-	inheritedSockets []net.Listener   // by systemd, and not in use yet
-	tasks            *taskgroup.Group // the serving of sockets
+	socketSettings   []string         // name of the setting with each socket's address
+	inheritedSockets []net.Listener   // passed by systemd and not yet in use
+	tasks            *taskgroup.Group // serves the sockets and runs background tasks
 	file             *configFile
-	stopTimeout      time.Duration // what the supervisor leaves for a stop
+	stopTimeout      time.Duration // time that the supervisor allows for a stop
 }
 
 func newSidecar(conf *config.Config, log *slog.Logger, file *configFile) (_ *sidecar, err error) {
@@ -190,7 +190,7 @@ func newSidecar(conf *config.Config, log *slog.Logger, file *configFile) (_ *sid
 	if err := s.listen(conf.Sidecar, "AdminListen", conf.Sidecar.AdminListen, routes); err != nil {
 		return nil, err
 	}
-	if len(s.inheritedSockets) > 0 { // whoever connects there would wait for ever
+	if len(s.inheritedSockets) > 0 { // clients of an unserved socket would wait forever
 		return nil, fmt.Errorf("systemd holds %s for this service, and neither Listen nor AdminListen is that address; change ListenStream in orthanc-oauth.socket", s.inheritedSockets[0].Addr())
 	}
 	return s, nil
@@ -211,7 +211,7 @@ func readCredentials(conf config.Sidecar) (users *httpauth.Users, operators *adm
 	return users, operators, err
 }
 
-// loadSecretInto hands the content of a secret file to whom it is for.
+// loadSecretInto reads a secret file and passes its content to apply.
 func loadSecretInto(ref config.SecretRef, apply func(file []byte) error) error {
 	file, err := ref.Load()
 	if err != nil {
@@ -220,7 +220,8 @@ func loadSecretInto(ref config.SecretRef, apply func(file []byte) error) error {
 	return apply([]byte(file.Reveal()))
 }
 
-// listen binds the address of a key. Nothing is served before run.
+// listen binds addr, which is the value of the setting named key. Nothing is served until run is
+// called.
 func (s *sidecar) listen(conf config.Sidecar, key, addr string, serverConfig httpserver.Config) error {
 	host, port, _ := net.SplitHostPort(addr)
 	socket, err := s.bind(addr)
@@ -264,8 +265,8 @@ func (s *sidecar) run(ctx context.Context) error {
 	}
 }
 
-// drain takes no new transfers and waits for those under way, until the supervisor's
-// patience is nearly over or there is another signal. All else goes on meanwhile: they may
+// drain stops accepting transfers and waits for the running ones, until the stop timeout is nearly
+// over or a second signal arrives. The node keeps running meanwhile, because those transfers may
 // need a token.
 func (s *sidecar) drain() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -294,14 +295,14 @@ func (s *sidecar) close() {
 	}
 }
 
-// systemdSockets returns the ports that systemd holds for this service, so that whoever
-// connects while it restarts waits.
+// systemdSockets returns the listeners passed by systemd's socket activation. With them, clients
+// that connect during a restart wait instead of being refused.
 func systemdSockets() []net.Listener {
 	sockets, _ := activation.Listeners() // it never fails
 	return slices.DeleteFunc(sockets, func(s net.Listener) bool { return s == nil })
 }
 
-// bind returns the socket that systemd holds for an address, or else a new one.
+// bind returns systemd's socket for addr if there is one, and otherwise opens a new socket.
 func (s *sidecar) bind(addr string) (net.Listener, error) {
 	i := slices.IndexFunc(s.inheritedSockets, func(socket net.Listener) bool { return matchesAddress(socket.Addr(), addr) })
 	if i < 0 {
@@ -318,13 +319,12 @@ func matchesAddress(actual net.Addr, addr string) bool {
 	if !ok || err != nil || tcpAddr.Port != wanted.Port {
 		return false
 	}
-	everywhere := wanted.IP == nil || wanted.IP.IsUnspecified() // of IPv4, IPv6 or both
+	everywhere := wanted.IP == nil || wanted.IP.IsUnspecified() // a wildcard address of IPv4, IPv6 or both
 	return tcpAddr.IP.Equal(wanted.IP) || everywhere && tcpAddr.IP.IsUnspecified()
 }
 
-// runWatchdog tells systemd that the sidecar serves and then, as often as the unit's
-// WatchdogSec asks for, that it still works. It returns when ctx ends, and at once
-// where systemd has asked for nothing.
+// runWatchdog tells systemd that the sidecar is ready, and then sends keep-alives as often as the
+// unit's WatchdogSec requires. It returns when ctx is done, or immediately if the watchdog is off.
 func (s *sidecar) runWatchdog(ctx context.Context) {
 	s.notifySystemd(daemon.SdNotifyReady)
 	interval, err := daemon.SdWatchdogEnabled(false)
@@ -333,15 +333,15 @@ func (s *sidecar) runWatchdog(ctx context.Context) {
 		return
 	}
 	for interval > 0 && taskgroup.Sleep(ctx, interval/3) {
-		// This passes every lock that a request passes. Where one is never given
-		// back it does not return, systemd hears nothing, and restarts the service.
-		// Neither the identity provider nor a peer can hold it up.
+		// Gauges takes every lock that a request takes. After a deadlock it does not return, so
+		// systemd gets no keep-alive and restarts the service. Neither the identity provider nor a
+		// peer can block it.
 		s.node.Gauges()
 		s.notifySystemd(daemon.SdNotifyWatchdog)
 	}
 }
 
-// notifySystemd does nothing where the process was not started by systemd.
+// notifySystemd sends a state to systemd. It does nothing if systemd did not start the process.
 func (s *sidecar) notifySystemd(state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		s.log.Warn("cannot notify systemd", "state", state, "error", err)

@@ -37,7 +37,7 @@ transfer that succeeded, also a query.`,
 	return cmd
 }
 
-// serversResult is what one instance says of its servers.
+// serversResult holds the status of one instance's servers.
 type serversResult struct {
 	resultHeader
 	Servers []admin.ServerStatus `json:"servers"`
@@ -71,7 +71,7 @@ func printServers(w io.Writer, instances []serversResult) error {
 	return t.print(todo)
 }
 
-// transferState says in words whether they go out to a server.
+// transferState describes whether images are being sent to a server.
 func transferState(s admin.ServerStatus) string {
 	switch {
 	case s.Trouble != nil && s.Trouble.Passing:
@@ -84,7 +84,8 @@ func transferState(s admin.ServerStatus) string {
 	return "nothing sent yet"
 }
 
-// formatLocalTime shows an instant as the clock on the wall does, and what is none as it is.
+// formatLocalTime converts an RFC 3339 timestamp to local time. Other text is shown unchanged, and
+// an empty string as "none".
 func formatLocalTime(text string) string {
 	at, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {

@@ -26,8 +26,8 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// asProgram makes the test binary the program itself: some things can only be
-// seen of a process.
+// asProgram is the environment variable that makes the test binary act as orthanc-oauth. Some
+// behavior can only be observed in a separate process.
 const asProgram = "ORTHANC_OAUTH_TEST_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
@@ -36,8 +36,8 @@ func TestMain(m *testing.M) {
 	}
 	if os.Getenv(asProgram) != "" {
 		if os.Getenv(asProgram) == "of parent" {
-			go func() { // ends with whoever started it
-				held, _ := strconv.Atoi(os.Getenv("LISTEN_FDS")) // stand before it
+			go func() { // exit when the parent closes the pipe
+				held, _ := strconv.Atoi(os.Getenv("LISTEN_FDS")) // systemd's sockets come before the pipe
 				_, _ = io.Copy(io.Discard, os.NewFile(uintptr(3+held), "parent"))
 				os.Exit(exitFailed)
 			}()
@@ -47,7 +47,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// programCommand returns a command line of this program, in a folder of its own.
+// programCommand returns a command that runs orthanc-oauth as a subprocess in its own temporary
+// folder.
 func programCommand(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
@@ -55,23 +56,23 @@ func programCommand(t *testing.T, args ...string) *exec.Cmd {
 	theirs, ours, err := os.Pipe()
 	must(t, err)
 	t.Cleanup(func() { ours.Close(); theirs.Close() })
-	cmd := exec.Command(self, args...) //nolint:noctx // it ends with the pipe
+	cmd := exec.Command(self, args...) //nolint:noctx // it exits when the pipe closes
 	cmd.Env = append(os.Environ(), asProgram+"=of parent")
 	cmd.Dir = t.TempDir()
 	cmd.ExtraFiles = []*os.File{theirs}
 	return cmd
 }
 
-// The credentials of a process's two addresses.
+// These are the credentials for a sidecar's two listeners.
 const (
 	user, password = "modality", "canary-user-word"
 	adminToken     = "canary-admin-word"
 
-	// cheapHash is the password's, of the least cost that is allowed.
+	// cheapHash is the bcrypt hash of password, with the lowest allowed cost.
 	cheapHash = "$2y$05$abcdefghijklmnopqrstuu/QpCHZ.5TJRKXuo3787MnaCx2r2y6eu"
 )
 
-// sidecarProcess is orthanc-oauth serve, in front of an archive that answers 200.
+// sidecarProcess is an "orthanc-oauth serve" process in front of an archive that responds with 200.
 type sidecarProcess struct {
 	t           *testing.T
 	cmd         *exec.Cmd
@@ -80,7 +81,7 @@ type sidecarProcess struct {
 	logs        *syncBuffer
 	client      *http.Client
 	idp         *idptest.IdP
-	arrived     atomic.Int64 // requests at the archive
+	arrived     atomic.Int64 // number of requests that reached the archive
 }
 
 type syncBuffer struct {
@@ -102,7 +103,7 @@ func (s *syncBuffer) String() string {
 
 var listeningPattern = regexp.MustCompile(`msg=listening address=(\S+)`)
 
-// startProcess starts a sidecar whose section is changed by more.
+// startProcess starts a sidecar whose default settings are overridden by more.
 func startProcess(t *testing.T, more map[string]any) *sidecarProcess {
 	t.Helper()
 	p := newProcess(t, more)
@@ -117,7 +118,7 @@ func newProcess(t *testing.T, more map[string]any) *sidecarProcess {
 	issuer, err := idptest.Listen(idp, idptest.ServerOptions{})
 	must(t, err)
 	t.Cleanup(issuer.Close)
-	// A password takes seconds under the race detector, and longer beside other packages.
+	// Checking a password takes seconds under the race detector, and longer on a busy machine.
 	p := &sidecarProcess{t: t, idp: idp, logs: &syncBuffer{}, client: &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}}
 	ok := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		p.arrived.Add(1)
@@ -164,18 +165,17 @@ func (p *sidecarProcess) start() {
 	})
 }
 
-// stop ends the process as a service manager would, and returns how long that
-// took.
+// stop stops the process as a service manager would, and returns how long that took.
 func (p *sidecarProcess) stop() time.Duration {
 	began := time.Now()
-	_ = p.cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+	_ = p.cmd.Process.Signal(syscall.SIGTERM) // it may have exited already
 	timer := time.AfterFunc(15*time.Second, func() { _ = p.cmd.Process.Kill() })
 	defer timer.Stop()
 	_ = p.cmd.Wait() // its state is in ProcessState
 	return time.Since(began)
 }
 
-// get makes a caller's request to the data path.
+// get sends an authenticated query to the data path.
 func (p *sidecarProcess) get(ctx context.Context) error {
 	return p.requestStudies(ctx, http.MethodGet, http.NoBody)
 }
@@ -189,7 +189,7 @@ func (p *sidecarProcess) requestStudies(ctx context.Context, method string, body
 	return p.do(req)
 }
 
-// getAdmin makes an operator's request.
+// getAdmin sends an authenticated GET request to an admin route.
 func (p *sidecarProcess) getAdmin(ctx context.Context, path string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.admin+path, nil)
 	if err != nil {
@@ -219,11 +219,11 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// eventually waits for a condition of real processes.
+// eventually retries check until it succeeds, and fails the test after a minute.
 func eventually(t *testing.T, check func() error) {
 	t.Helper()
-	// A node that is itself short of time gives others up to eight times as long before it
-	// takes them for dead (memberlist's AwarenessMaxMultiplier).
+	// An overloaded node waits up to eight times as long before it declares a peer dead
+	// (memberlist's AwarenessMaxMultiplier).
 	const limit = time.Minute
 	var err error
 	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
@@ -234,8 +234,8 @@ func eventually(t *testing.T, check func() error) {
 	t.Fatal(err)
 }
 
-// TestServe_StalledBodyHoldsNothing: on both listeners, with and without
-// credentials, where the path is right and where it is not.
+// A request whose body stalls gets a response and its connection is closed. This holds on both
+// listeners, with and without credentials, and for valid and invalid paths.
 func TestServe_StalledBodyHoldsNothing(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
@@ -254,7 +254,7 @@ func TestServe_StalledBodyHoldsNothing(t *testing.T) {
 			for who, header := range map[string]string{"stranger": "", "caller": right[addr], "wrong": "Authorization: Basic eDp5\r\n", "other host": "Host: evil.example\r\n"} {
 				for method := range map[string]bool{"POST": true, "GET": true, "TRACE": true} {
 					if addr == p.data && who == "caller" && path == "/pacs/studies" && method != "TRACE" {
-						continue // an upload, which has its two minutes
+						continue // a real upload may stall for two minutes
 					}
 					c, err := new(net.Dialer).DialContext(t.Context(), "tcp", addr)
 					must(t, err)
@@ -269,7 +269,7 @@ func TestServe_StalledBodyHoldsNothing(t *testing.T) {
 			}
 		}
 	}
-	deadline := time.Now().Add(13 * time.Second) // an admin request has 10 s in all
+	deadline := time.Now().Add(13 * time.Second) // an admin request has 10 s in total
 	held, mute := 0, 0
 	for _, o := range all {
 		must(t, o.conn.SetReadDeadline(deadline))
@@ -288,7 +288,7 @@ func TestServe_StalledBodyHoldsNothing(t *testing.T) {
 	must(t, p.get(t.Context()))
 }
 
-// A log collector that has crashed takes no image transfer with it.
+// Transfers keep working after the log collector has crashed.
 func TestServe_OutlivesTheReaderOfItsLog(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, map[string]any{"SecurityLog": "stdout"})
@@ -302,7 +302,7 @@ func TestServe_OutlivesTheReaderOfItsLog(t *testing.T) {
 	must(t, p.get(t.Context()))
 }
 
-// A log collector that hangs holds up no transfer, and has missed nothing when it goes on.
+// A hanging log collector blocks no transfer, and receives all lines when it resumes.
 func TestServe_DoesNotBlockOnAStalledLogReader(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
@@ -346,7 +346,7 @@ func TestServe_DoesNotBlockOnAStalledLogReader(t *testing.T) {
 	}
 }
 
-// Who reads events in the ordinary log finds seconds there too, and not nanoseconds.
+// The ordinary JSON log also writes durations in seconds rather than nanoseconds.
 func TestNewLogger_WritesJSONAsTheSecurityLogDoes(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer

@@ -36,7 +36,7 @@ began after the first of the month.`,
 	}, defaultTimeout, "0 if every instance is healthy, degraded or idle, else 1.", (*instanceClient).fetchStatus, printStatus)
 }
 
-// statusResult is what one instance answered.
+// statusResult holds the status of one instance and of its servers.
 type statusResult struct {
 	resultHeader
 	Status  *admin.Status        `json:"status,omitempty"`
@@ -48,7 +48,7 @@ func (i statusResult) ok() bool { return i.Error == "" && i.Status.Status != adm
 func (c *instanceClient) fetchStatus(ctx context.Context, url string) statusResult {
 	status := new(admin.Status)
 	s := serversResult{resultHeader: c.get(ctx, url, "status", status)}
-	if s.ok() && status.Status != admin.Idle { // which has no further routes
+	if s.ok() && status.Status != admin.Idle { // an idle instance has no other routes
 		s = c.fetchServers(ctx, url)
 	}
 	if !s.ok() {
@@ -79,8 +79,8 @@ func printStatus(w io.Writer, instances []statusResult) error {
 	return t.print(nil)
 }
 
-// sharingNotes says who shares tokens, and where instances differ, which one says so.
-// Where one stands alone there is nothing to say.
+// sharingNotes describes how each server's tokens are shared. If instances disagree, a note names
+// the instances to which it applies. Instances that cannot share are skipped.
 func sharingNotes(instances []statusResult) (notes []string) {
 	var groups []admin.Alike
 	sharingCount := 0
@@ -90,7 +90,7 @@ func sharingNotes(instances []statusResult) (notes []string) {
 		}
 		sharingCount++
 		for _, group := range admin.SharedAlike(i.Servers) {
-			if group.Text != "" { // else an older instance
+			if group.Text != "" { // older instances do not report sharing
 				groups = admin.Join(groups, i.URL, sanitize.Line(admin.Few(group.Names)+": "+group.Text))
 			}
 		}

@@ -12,9 +12,8 @@ import (
 	"orthanc-oauth/internal/app/admin"
 )
 
-// escapes are what a hostile instance puts into everything that it answers: to
-// clear the screen, set the title, write to the clipboard, and turn the line
-// around.
+// escapes holds the control sequences that a malicious instance puts into its responses. They clear
+// the screen, set the title, write to the clipboard and reverse the text direction.
 const escapes = "a\x1b[2J\x1b]0;title\x07\x1b]52;c;eA==\x07\u009b2J\u0085\x7f\r\n\t\x00\u202eb\u2028c\ufeff"
 
 func startFakeServer(t *testing.T, handler http.HandlerFunc) string {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestServe_NotifiesSystemd that it serves, that it still works, and that it stops.
+// The sidecar sends systemd its ready, watchdog and stopping notifications.
 func TestServe_NotifiesSystemd(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
@@ -31,5 +31,5 @@ func TestServe_NotifiesSystemd(t *testing.T) {
 		must(t, expectNotification(want))
 	}
 	p.stop()
-	eventually(t, func() error { return expectNotification("STOPPING=1\nEXTEND_TIMEOUT_USEC=90000000") }) // behind what the watchdog was told
+	eventually(t, func() error { return expectNotification("STOPPING=1\nEXTEND_TIMEOUT_USEC=90000000") }) // skip queued watchdog messages
 }

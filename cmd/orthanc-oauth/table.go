@@ -10,8 +10,8 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// resultTable is what instances said: a line or more for each, and below them what has no
-// column. All of it is shown as text.
+// resultTable prints the results of instances as aligned rows, followed by notes. It escapes all
+// text, so that an instance cannot send control sequences to the terminal.
 type resultTable struct {
 	out     io.Writer
 	lines   *tabwriter.Writer
@@ -25,7 +25,7 @@ func newTable(out io.Writer, headings ...string) *resultTable {
 	return t
 }
 
-// addRow adds a line. What it lacks at its end stays empty.
+// addRow adds a row. Missing cells at the end stay empty.
 func (t *resultTable) addRow(cells ...string) {
 	line := make([]string, t.columns)
 	for i, cell := range cells {
@@ -37,7 +37,8 @@ func (t *resultTable) addRow(cells ...string) {
 // addNote adds a line below the table.
 func (t *resultTable) addNote(text string) { t.notes = append(t.notes, sanitize.Line(text)) }
 
-// checkResponded reports whether an instance has answered, and shows it if not.
+// checkResponded reports whether the instance responded. If it did not, checkResponded adds a row
+// and a note with the error.
 func (t *resultTable) checkResponded(a resultHeader) bool {
 	if a.Error != "" {
 		t.addRow(a.URL, "no answer")
@@ -46,7 +47,7 @@ func (t *resultTable) checkResponded(a resultHeader) bool {
 	return a.Error == ""
 }
 
-// print ends the table. Advice, if there is any, comes last.
+// print writes the table, then the notes, then any advice.
 func (t *resultTable) print(todo adviceList) error {
 	if len(todo) > 0 {
 		t.notes = append(t.notes, "\nWhat to do:\n"+strings.Join(todo, "\n"))
@@ -58,7 +59,7 @@ func (t *resultTable) print(todo adviceList) error {
 	return err
 }
 
-// adviceList says what to do about each cause, once.
+// adviceList collects advice for each cause of a problem, without duplicates.
 type adviceList []string
 
 func (a *adviceList) add(cause, fix string) {

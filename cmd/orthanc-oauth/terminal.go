@@ -17,8 +17,8 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// requireArgsFromUsage checks the arguments of a command that wants exactly those in capitals which
-// its Use names.
+// requireArgsFromUsage checks that args match the placeholders in cmd.Use, such as FILE. A trailing
+// "..." allows more arguments.
 func requireArgsFromUsage(cmd *cobra.Command, args []string) error {
 	uses, several := strings.CutSuffix(cmd.Use, "...")
 	wanted := strings.Fields(uses)[1:]
@@ -31,7 +31,7 @@ func requireArgsFromUsage(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// inputTerminal returns the terminal at which somebody can be asked, or nil.
+// inputTerminal returns the command's standard input if it is a terminal, and nil otherwise.
 func inputTerminal(cmd *cobra.Command) *os.File {
 	if in, ok := cmd.InOrStdin().(*os.File); ok && term.IsTerminal(int(in.Fd())) {
 		return in
@@ -39,8 +39,8 @@ func inputTerminal(cmd *cobra.Command) *os.File {
 	return nil
 }
 
-// unwrapSanitizer returns the stream behind what a command prints to: for a terminal that is told
-// where to write, and for lines that are escaped already.
+// unwrapSanitizer returns the stream behind a sanitize.Writer. Use it only for terminal control
+// sequences and for text that is already escaped.
 func unwrapSanitizer(out io.Writer) io.Writer {
 	if w, ok := out.(sanitize.Writer); ok {
 		return w.To
@@ -48,24 +48,24 @@ func unwrapSanitizer(out io.Writer) io.Writer {
 	return out
 }
 
-// readFirstLine is what somebody pipes in.
+// readFirstLine returns the first line of piped input.
 func readFirstLine(in io.Reader) (string, error) {
 	lines := bufio.NewScanner(in)
 	lines.Scan()
 	return lines.Text(), lines.Err()
 }
 
-// terminalPrompter asks somebody at a terminal.
+// terminalPrompter prompts a user at a terminal.
 type terminalPrompter struct {
 	term    *term.Terminal
-	restore func() // gives the terminal back
+	restore func() // restores the terminal's previous mode
 }
 
-// errPromptAborted is Ctrl-C or Ctrl-D at a question.
+// errPromptAborted is returned if the user presses Ctrl-C or Ctrl-D at a prompt.
 var errPromptAborted = errors.New("stopped; nothing was written")
 
-// newTerminalPrompter takes a command's terminal over, until leave is called. A prompt comes when the
-// terminal has stopped showing what is typed, for some type as soon as they are asked.
+// newTerminalPrompter puts the command's terminal into raw mode until restore is called. Echo is
+// therefore off before the first prompt appears, which matters if a secret is typed immediately.
 func newTerminalPrompter(cmd *cobra.Command) (*terminalPrompter, error) {
 	terminal := inputTerminal(cmd)
 	before, err := term.MakeRaw(int(terminal.Fd()))
@@ -77,14 +77,14 @@ func newTerminalPrompter(cmd *cobra.Command) (*terminalPrompter, error) {
 		io.Writer
 	}{terminal, unwrapSanitizer(cmd.ErrOrStderr())}, "")
 	if width, height, err := term.GetSize(int(terminal.Fd())); err == nil && width > 0 {
-		_ = t.SetSize(width, height) // it then wraps at 80 columns
+		_ = t.SetSize(width, height) // on error, lines wrap at 80 columns
 	}
-	return &terminalPrompter{t, func() { _ = term.Restore(int(terminal.Fd()), before) }}, nil // nobody could do more
+	return &terminalPrompter{t, func() { _ = term.Restore(int(terminal.Fd()), before) }}, nil // a failed restore cannot be handled
 }
 
 func (s *terminalPrompter) printLine(text string) { fmt.Fprintln(s.term, sanitize.Lines(text)) }
 
-// promptLine asks for a line. An empty one is the usual answer.
+// promptLine prompts for a line. Empty input selects defaultAnswer.
 func (s *terminalPrompter) promptLine(prompt, defaultAnswer string) (string, error) {
 	s.printLine(prompt)
 	s.term.SetPrompt("> ")
@@ -95,7 +95,8 @@ func (s *terminalPrompter) promptLine(prompt, defaultAnswer string) (string, err
 	return cmp.Or(strings.TrimSpace(text), defaultAnswer), err
 }
 
-// promptSecret asks for a secret without showing it. It may be empty where one is there.
+// promptSecret prompts for a secret without echoing it. It accepts empty input only if the secret's
+// file already exists.
 func (s *terminalPrompter) promptSecret(q setup.Question, file string, fileExists bool) (string, error) {
 	prompt := admin.Capital(q.Prompt) + " (not shown): "
 	if fileExists {
@@ -110,7 +111,8 @@ func (s *terminalPrompter) promptSecret(q setup.Question, file string, fileExist
 	}
 }
 
-// checkInput makes of an answer what it means.
+// checkInput interprets the result of a terminal read. It converts EOF to errPromptAborted and
+// accepts pasted text.
 func (s *terminalPrompter) checkInput(text string, err error) (string, error) {
 	switch {
 	case errors.Is(err, io.EOF):

@@ -56,17 +56,17 @@ SERVER is a name in Servers.`,
 	return cmd
 }
 
-// tokenResult is the token of one server at one instance.
+// tokenResult describes the token of one server on one instance.
 type tokenResult struct {
 	resultHeader
 	Valid      bool           `json:"valid"`
 	ExpiresIn  int64          `json:"expires_in"`         // seconds
-	Lifetime   int64          `json:"lifetime,omitempty"` // seconds, of which ExpiresIn are left
+	Lifetime   int64          `json:"lifetime,omitempty"` // total lifetime in seconds
 	Source     string         `json:"source,omitempty"`
-	Key        string         `json:"key,omitempty"` // its first 8 digits
+	Key        string         `json:"key,omitempty"` // first 8 digits only
 	Generation uint64         `json:"generation,omitempty"`
-	Claims     *doctor.Claims `json:"claims,omitempty"`  // absent where the token is no JWT
-	Trouble    *admin.Trouble `json:"trouble,omitempty"` // of getting one
+	Claims     *doctor.Claims `json:"claims,omitempty"`  // absent if the token is not a JWT
+	Trouble    *admin.Trouble `json:"trouble,omitempty"` // why no token can be acquired
 
 	state string
 }
@@ -93,7 +93,7 @@ func (c *instanceClient) fetchTokenInfo(ctx context.Context, url, server string)
 func printTokens(w io.Writer, instances []tokenResult) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, h := range instances {
-		fmt.Fprintln(t, h.URL) // without a tab: other columns begin
+		fmt.Fprintln(t, h.URL) // a line without a tab resets the column widths
 		h.emitFields(func(name, text string) { fmt.Fprintf(t, "  %s\t%s\n", name, sanitize.Line(cmp.Or(text, "none"))) })
 	}
 	return t.Flush()
@@ -127,9 +127,9 @@ func (h tokenResult) emitFields(line func(name, text string)) {
 	line("roles", strings.Join(h.Claims.Roles, ", "))
 }
 
-// revealToken obtains a token with a configuration and shows it at a terminal. Whoever can
-// read the configuration could ask the provider as well; a running instance gives a token
-// to its archive and to nobody else.
+// revealToken acquires a new token with a configuration and shows it on a terminal. This discloses
+// nothing new, because anyone who can read the configuration could request a token from the
+// provider. A running instance never reveals its token except to the archive.
 func revealToken(cmd *cobra.Command, name string, args []string) error {
 	out, ok := unwrapSanitizer(cmd.OutOrStdout()).(*os.File)
 	switch {

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestUI_ALinkLogsInOneBrowser to a sidecar, whose token it could not send.
+// A browser cannot send a sidecar's admin token, so it logs in with a single-use link.
 func TestUI_ALinkLogsInOneBrowser(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)

@@ -11,12 +11,12 @@ import (
 	"orthanc-oauth/internal/app/node"
 )
 
-// revision is the commit, with "-dirty" behind it where the tree differed, set by the
-// linker. What go build notes by itself depends on where the repository lies, and a
-// release has to be the same bytes everywhere.
+// revision is the commit, followed by "-dirty" if the tree had changes. The linker sets it, because
+// the VCS information that go build records depends on the location of the repository, and a
+// release must be reproducible everywhere.
 var revision string
 
-// buildInfo is what version --json prints.
+// buildInfo is the output of version --json.
 type buildInfo struct {
 	Version  string `json:"version"`
 	Revision string `json:"revision,omitempty"` // the commit; absent in a build without a repository

@@ -19,7 +19,7 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// watchTimeout is what an instance gets here: one that hangs holds up the others' news.
+// watchTimeout is short, because one hanging instance delays the update of all the others.
 const watchTimeout = 2 * time.Second
 
 func newWatchCommand() *cobra.Command {
@@ -50,7 +50,7 @@ If standard output is not a terminal, each new table is printed below the last o
 	return opts.configureCommand(cmd, watchTimeout, "0 after Ctrl-C.")
 }
 
-// watchInstances looks until ctx ends.
+// watchInstances polls the instances and displays their status until ctx is done.
 func (o clientOptions) watchInstances(ctx context.Context, out io.Writer, interval time.Duration, urls []string) error {
 	show := func(instances []statusResult) error { return writeJSON(out, instances) }
 	if !o.json {
@@ -63,7 +63,7 @@ func (o clientOptions) watchInstances(ctx context.Context, out io.Writer, interv
 	}
 	for {
 		instances, err := requestAll(ctx, o, urls, (*instanceClient).fetchStatus)
-		if err == nil && ctx.Err() == nil { // else the answers are those of a question that was broken off
+		if err == nil && ctx.Err() == nil { // do not show the errors of canceled requests
 			err = show(instances)
 		}
 		if err != nil || !taskgroup.Sleep(ctx, interval) {
@@ -72,11 +72,11 @@ func (o clientOptions) watchInstances(ctx context.Context, out io.Writer, interv
 	}
 }
 
-// watchView is one look at the fleet.
+// watchView renders the result of one poll of the fleet.
 type watchView struct {
 	now            time.Time
 	interval       time.Duration
-	lastResponseAt map[string]time.Time // when each instance answered last
+	lastResponseAt map[string]time.Time // by instance URL; kept across polls
 }
 
 func (v watchView) render(instances []statusResult) string {
@@ -95,14 +95,14 @@ func (v watchView) render(instances []statusResult) string {
 			t.addRow(i.URL, "no answer")
 		}
 	}
-	_ = t.print(nil) // to a buffer
+	_ = t.print(nil) // writing to a buffer cannot fail
 	for _, problem := range groupProblems(instances) {
 		fmt.Fprintf(&b, "\n%s:\n  %s\n", admin.Few(problem.Names), sanitize.Line(problem.Text))
 	}
 	return b.String()
 }
 
-// summaryColumns are the last five columns.
+// summaryColumns returns the last five columns of an instance's row.
 func (v watchView) summaryColumns(i statusResult) []string {
 	valid, nextExpiry := 0, time.Duration(0)
 	var success, failure time.Time
@@ -119,7 +119,7 @@ func (v watchView) summaryColumns(i statusResult) []string {
 		}
 	}
 	sends, next := "", ""
-	if i.Status.Sending != nil { // else it is idle
+	if i.Status.Sending != nil { // nil if the instance is idle
 		sends = string(i.Status.Sending.State)
 	}
 	if valid > 0 {
@@ -132,7 +132,7 @@ func (v watchView) formatAge(at time.Time) string {
 	if at.IsZero() {
 		return "none"
 	}
-	age := max(0, v.now.Sub(at)) // their clock may be ahead of ours
+	age := max(0, v.now.Sub(at)) // the instance's clock may be ahead of ours
 	unit := time.Second
 	if age > time.Hour {
 		unit = time.Minute
@@ -140,7 +140,7 @@ func (v watchView) formatAge(at time.Time) string {
 	return age.Truncate(unit).String() + " ago"
 }
 
-// groupProblems says what is wrong, and at which instances.
+// groupProblems returns each distinct problem with the instances that have it.
 func groupProblems(instances []statusResult) (all []admin.Alike) {
 	for _, i := range instances {
 		text := i.Error
@@ -158,18 +158,19 @@ func groupProblems(instances []statusResult) (all []admin.Alike) {
 	return all
 }
 
-// What a terminal is told. All of them know these.
+// These escape sequences are supported by all terminals.
 const (
-	enterAltScreen   = "\x1b[?1049h\x1b[?25l" // another screen than the shell's, without a cursor
+	enterAltScreen   = "\x1b[?1049h\x1b[?25l" // switch to the alternate screen and hide the cursor
 	leaveAltScreen   = "\x1b[?25h\x1b[?1049l"
 	cursorHome       = "\x1b[H"
-	clearToLineEnd   = "\x1b[K" // is cleared
+	clearToLineEnd   = "\x1b[K"
 	clearToScreenEnd = "\x1b[J"
 )
 
-// newLiveDisplay returns what shows one text after the other, on a terminal in the same place:
-// written over the one before, as a screen that is cleared first flickers. Leave leaves
-// the last one in the shell.
+// newLiveDisplay returns a function that shows successive texts, and a function that ends the
+// display. On a terminal, each text overwrites the previous one, because clearing the screen first
+// would flicker, and the last text stays visible in the shell afterwards. On other output, the
+// texts are appended.
 func newLiveDisplay(out io.Writer) (show func(text string) error, closeDisplay func()) {
 	terminal, ok := unwrapSanitizer(out).(*os.File)
 	if !ok || !term.IsTerminal(int(terminal.Fd())) {
@@ -179,7 +180,7 @@ func newLiveDisplay(out io.Writer) (show func(text string) error, closeDisplay f
 		}, func() {}
 	}
 	last := ""
-	_, _ = io.WriteString(terminal, enterAltScreen) // the first text meets the same error
+	_, _ = io.WriteString(terminal, enterAltScreen) // the first call of show reports the same error
 	return func(text string) error {
 			last = sanitize.Lines(text)
 			width, height, err := term.GetSize(int(terminal.Fd()))
@@ -193,10 +194,10 @@ func newLiveDisplay(out io.Writer) (show func(text string) error, closeDisplay f
 		}
 }
 
-// fitToTerminal fits a text into a terminal. A table's lines are cut at the edge, sentences go on
-// in the next line.
+// fitToTerminal fits text into a terminal window. It truncates table rows and wraps indented
+// sentences.
 func fitToTerminal(text string, width, height int) string {
-	width-- // where a line is full, clearing the rest of it takes its last letter
+	width-- // on a full line, clearToLineEnd would erase the last character
 	var lines []string
 	for line := range strings.Lines(text) {
 		lines = append(lines, wrapLine(strings.TrimRight(line, "\n"), width)...)
@@ -207,7 +208,7 @@ func fitToTerminal(text string, width, height int) string {
 	return cursorHome + strings.Join(lines, clearToLineEnd+"\r\n") + clearToLineEnd + clearToScreenEnd
 }
 
-// wrapLine breaks an indented line between words, and cuts every other one.
+// wrapLine wraps an indented line between words, and truncates any other line.
 func wrapLine(line string, width int) (lines []string) {
 	const indent = "  "
 	if !strings.HasPrefix(line, indent) {

@@ -1,9 +1,9 @@
-// Package audit keeps the security log: one JSON line for each event that a security
-// office asks about, in a file or on standard output.
+// Package audit writes the security log: one JSON line for each security-relevant event, to a file
+// or to standard output.
 //
-// An event is a line of the ordinary log that names itself by the attribute [Key]. So
-// whoever has something to tell logs it as always, needs nothing of this package, and
-// says it once. docs/operations/security-log.md lists the events and their fields.
+// An event is an ordinary log record with the attribute [Key], whose value is the event's name.
+// Other packages therefore log an event once, in the usual way, and need not import this package.
+// docs/operations/security-log.md lists the events and their fields.
 package audit
 
 import (
@@ -12,31 +12,32 @@ import (
 	"os"
 )
 
-// Key is the attribute that makes a line of the log a security event, by the event's name.
+// Key is the attribute that marks a log record as a security event. Its value is the name of the
+// event.
 const Key = "event"
 
-// What Config.To is beside a path.
+// These values of Config.To are not file paths.
 const (
-	Inline = "inline" // the ordinary log, and nothing else
+	Inline = "inline" // write events only to the ordinary log
 	Stdout = "stdout"
 )
 
-// Config says what is written where.
+// Config configures a security log.
 type Config struct {
 	To       string       // Inline, Stdout, or the path of a file
-	Instance string       // stands in every line; none where it is empty
-	Log      *slog.Logger // the ordinary log, which has the events as well
+	Instance string       // added to every event, unless it is empty
+	Log      *slog.Logger // the ordinary log, which also receives the events
 }
 
-// Log is a security log. Whoever logs an event waits for no disk: see Queue.
+// Log is a security log. Logging an event never waits for the disk; see [Queue].
 type Log struct {
 	cfg    Config
 	logger *slog.Logger
 	queue  *Queue
 }
 
-// New returns a log that is ready. It touches no disk itself: what is wrong there is
-// logged, shown by Trouble, and keeps nothing else from working.
+// New returns a running security log. It does no I/O itself. A later write error is logged and
+// returned by [Log.Err], and affects nothing else.
 func New(cfg Config) *Log {
 	switch cfg.To {
 	case Inline, "":
@@ -53,15 +54,15 @@ func startLog(cfg Config, queue *Queue) *Log {
 	return l
 }
 
-// Logger returns the logger that everything is to be logged by: it writes the ordinary
-// log as before, and events to the security log too, whatever level the ordinary one has.
+// Logger returns the logger that the whole instance should use. It passes records on to the
+// ordinary log, and also writes events to the security log, regardless of the ordinary log's level.
 func (l *Log) Logger() *slog.Logger { return l.logger }
 
-// Err returns why events cannot be written, or nil.
+// Err returns the reason why events cannot be written, or nil.
 func (l *Log) Err() error { return l.queue.Err() }
 
-// Close writes what waits, and takes no longer than ctx allows. What is logged later is
-// in the ordinary log only.
+// Close writes the queued events, and waits at most until ctx is done. Later events reach only the
+// ordinary log.
 func (l *Log) Close(ctx context.Context) error { return l.queue.Close(ctx) }
 
 func (l *Log) logFailure(err error) {

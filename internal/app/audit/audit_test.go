@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// syncBuffer keeps what goroutines log.
+// syncBuffer collects log output. It is safe for concurrent use.
 type syncBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -37,7 +37,7 @@ func (b *syncBuffer) String() string {
 	return b.text.String()
 }
 
-// openLog returns a security log and the ordinary one, which takes warnings and worse only.
+// openLog returns a security log and the output of the ordinary log, whose level is Warn.
 func openLog(t *testing.T, to string) (*Log, *syncBuffer) {
 	t.Helper()
 	ordinary := new(syncBuffer)
@@ -63,7 +63,7 @@ func eventually(t *testing.T, check func() error) {
 	}
 }
 
-// waitForContent waits until a file holds text.
+// waitForContent waits until the file at path contains text.
 func waitForContent(t *testing.T, path, text string) {
 	t.Helper()
 	eventually(t, func() error {
@@ -120,10 +120,10 @@ func TestLog_InlineIsTheOrdinaryLog(t *testing.T) {
 	}
 }
 
-// Both ways of logrotate: rename and create, copy and truncate.
+// This test covers both modes of logrotate: rename and create, and copy and truncate.
 func TestLog_ContinuesAfterARotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "security.log")
-	synctest.Test(t, func(t *testing.T) { checkRotation(t, path) }) // in which createDelay is as long as the test needs
+	synctest.Test(t, func(t *testing.T) { checkRotation(t, path) }) // with virtual time, createDelay cannot expire too early
 }
 
 func checkRotation(t *testing.T, path string) {
@@ -136,7 +136,7 @@ func checkRotation(t *testing.T, path string) {
 	if err := os.Rename(path, path+".1"); err != nil {
 		t.Fatal(err)
 	}
-	l.Logger().Info("2", Key, "second") // it may come before logrotate has made the next one
+	l.Logger().Info("2", Key, "second") // may be logged before logrotate has created the new file
 	if f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL, 0o640); err != nil {
 		t.Errorf("the file was made before logrotate could: %v", err)
 	} else {
@@ -161,8 +161,8 @@ func checkRotation(t *testing.T, path string) {
 	}
 }
 
-// A full disk cuts a line. Whoever rotates the file to make room must not find the line's
-// end at the head of the next one: no program could read either half.
+// A full disk leaves a partial line. If the operator then rotates the file to make room, the new
+// file must not begin with the rest of that line, because neither half could be parsed.
 func TestLog_RewritesAPartialLineAfterARotation(t *testing.T) {
 	for name, rotated := range map[string]bool{"the same file": false, "a new file": true} {
 		t.Run(name, func(t *testing.T) {
@@ -253,7 +253,7 @@ func TestLog_WritesQueuedEventsOnceTheFolderExists(t *testing.T) {
 	waitForContent(t, path, `"event":"log_restored","lost":0`)
 }
 
-// A disk that hangs, or a reader of standard output that has stopped to read.
+// The writer blocks, like a hanging disk or a stalled reader of standard output.
 func TestLog_NeverBlocksAndCountsDroppedEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		resume, written := make(chan struct{}), new(syncBuffer)
@@ -299,7 +299,7 @@ func TestLog_NeverBlocksAndCountsDroppedEvents(t *testing.T) {
 	})
 }
 
-// writeRecorder is a stream, each of whose writes is kept for itself.
+// writeRecorder records each write separately.
 type writeRecorder struct{ writes []string }
 
 func (p *writeRecorder) Write(b []byte) (int, error) {
@@ -307,8 +307,8 @@ func (p *writeRecorder) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// A pipe takes 4 KiB whole or not at all: so nobody else's line gets into the middle of
-// ours, and the end of the process cuts none.
+// Pipe writes of up to 4 KiB are atomic. Staying within that limit keeps other writers' output out
+// of our lines, and leaves no partial line when the process exits.
 func TestQueue_WritesOnlyWholeLinesToAStream(t *testing.T) {
 	stream, want := new(writeRecorder), new(strings.Builder)
 	q := NewQueue(stream)

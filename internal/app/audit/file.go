@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// logFile is the path of a security log. It is opened for each burst of lines: so a file
-// that was renamed, removed or truncated meanwhile needs no signal, and a folder that was
-// not there at the start can be mounted later.
+// logFile is the path of a security log. The file is reopened for every batch of lines. It can
+// therefore be renamed, removed or truncated without a signal to the process, and its folder can be
+// mounted after the start.
 type logFile string
 
-// createDelay is how long a missing file may take to appear. logrotate renames the old one
-// and then creates the next, with the owner and mode that it is told: ours would be in the
-// way.
+// createDelay is how long to wait before creating a missing file. logrotate renames the old file
+// and then creates the new one with the configured owner and mode, and a file created here would
+// get in its way.
 const createDelay = 100 * time.Millisecond
 
-// appendLines writes lines to the end of the file, where the first begun bytes stand already,
-// and returns how many do then. A file that is made here is its owner's alone; the mode of
-// one that is there stays.
+// appendLines appends lines to the file, skipping the first written bytes, which an earlier call
+// has written. It returns how many bytes of lines have been written in total. A new file gets mode
+// 0600; an existing file keeps its mode.
 func (f logFile) appendLines(lines []byte, written int) (int, error) {
 	if info, err := os.Stat(string(f)); err == nil && !info.Mode().IsRegular() && info.Mode()&fs.ModeCharDevice == 0 {
-		return written, fmt.Errorf("%q is not a file; for standard output write %q", f, Stdout) // a pipe would wait for its reader
+		return written, fmt.Errorf("%q is not a file; for standard output write %q", f, Stdout) // opening a pipe would block until it has a reader
 	}
 	w, err := os.OpenFile(string(f), os.O_WRONLY|os.O_APPEND, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -34,7 +34,7 @@ func (f logFile) appendLines(lines []byte, written int) (int, error) {
 		return written, err
 	}
 	if info, err := w.Stat(); err == nil && info.Size() == 0 {
-		written = 0 // the file is a new one, and the line's beginning stands in the old one
+		written = 0 // the file was rotated, so write the partial line again in full
 	}
 	n, err := w.Write(lines[written:])
 	return written + n, errors.Join(err, w.Close())

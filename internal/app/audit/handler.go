@@ -9,7 +9,7 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// teeHandler writes every record to the ordinary log, and events as JSON too.
+// teeHandler passes every record to the ordinary log, and also writes events as JSON.
 type teeHandler struct {
 	ordinary, events slog.Handler
 }
@@ -22,8 +22,8 @@ func newTeeHandler(cfg Config, to io.Writer) teeHandler {
 	return teeHandler{ordinary: cfg.Log.Handler(), events: events}
 }
 
-// NormalizeAttr makes a field of a JSON log what a program that reads it expects: times in UTC,
-// durations in seconds, and one name for an error. It is a slog.HandlerOptions.ReplaceAttr.
+// NormalizeAttr makes a JSON log easy to parse: it writes the timestamp in UTC and durations in
+// seconds, and renames "err" to "error". Use it as slog.HandlerOptions.ReplaceAttr.
 func NormalizeAttr(groups []string, a slog.Attr) slog.Attr {
 	switch {
 	case len(groups) == 0 && a.Key == slog.TimeKey:
@@ -36,7 +36,7 @@ func NormalizeAttr(groups []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// Enabled implements slog.Handler: events are written whatever the ordinary log's level.
+// Enabled implements slog.Handler. Events are written regardless of the ordinary log's level.
 func (h teeHandler) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelInfo || h.ordinary.Enabled(ctx, level)
 }

@@ -11,31 +11,31 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// Queue is a log that holds up nobody who writes to it, whatever its disk or its reader
-// does: lines wait in memory, and one goroutine writes them. Those for which there is no
-// room are dropped and counted.
+// Queue is a log writer that never blocks its callers, even if the disk or the reader stalls. Lines
+// wait in memory until one goroutine writes them. If the queue is full, new lines are dropped and
+// counted.
 type Queue struct {
-	write      func(lines []byte, written int) (int, error) // of which that many bytes are written already
+	write      func(lines []byte, written int) (int, error) // resumes after written bytes, and returns the new total
 	onFailure  func(error)
 	onRecovery func(lost int)
 	tasks      *taskgroup.Group
-	wake       chan struct{} // holds a value when something was queued
+	wake       chan struct{} // signaled when a line is queued
 
 	mu      sync.Mutex
-	lines   []byte // whole lines that wait
-	written int    // bytes of the first that a write which fell short has written
-	lost    int    // lines, since trouble began
+	lines   []byte // complete lines that are waiting to be written
+	written int    // bytes of the first line that a short write has already written
+	lost    int    // lines dropped since the failure began
 	err     error
 }
 
-// maxQueuedBytes bounds what waits for a disk that is full, or for a reader that does not
-// read: some 4,000 lines.
+// maxQueuedBytes limits the memory used while the disk is full or the reader stalls. It holds about
+// 4,000 lines.
 const maxQueuedBytes = 1 << 20
 
-// retryInterval is how often a log that cannot be written is tried again.
+// retryInterval is the pause before a failed write is tried again.
 const retryInterval = 5 * time.Second
 
-// NewQueue returns a queue for a stream, such as standard error. Start follows.
+// NewQueue returns a queue that writes to a stream, such as standard error, once Start is called.
 func NewQueue(stream io.Writer) *Queue {
 	return newQueue(func(lines []byte, written int) (int, error) {
 		n, err := stream.Write(lines[written:atomicWriteLength(lines)])
@@ -47,12 +47,12 @@ func newQueue(write func(lines []byte, written int) (int, error)) *Queue {
 	return &Queue{write: write, tasks: taskgroup.New(nil), wake: make(chan struct{}, 1)}
 }
 
-// maxAtomicWrite is what every pipe takes whole or not at all (PIPE_BUF of Linux).
+// maxAtomicWrite is the largest write to a pipe that is atomic (PIPE_BUF on Linux).
 const maxAtomicWrite = 4096
 
-// atomicWriteLength returns the length of the lines to write at once. As many as a pipe takes whole:
-// then nobody else's line comes into the middle of one, and the end of this process, with
-// a reader that is behind, cuts none.
+// atomicWriteLength returns the length of the complete lines that fit into one atomic write, or of
+// the first line if that is longer. With atomic writes, another writer's output cannot land in the
+// middle of a line, and exiting while the reader is behind leaves no partial line.
 func atomicWriteLength(lines []byte) int {
 	if len(lines) <= maxAtomicWrite {
 		return len(lines)
@@ -63,26 +63,26 @@ func atomicWriteLength(lines []byte) int {
 	return bytes.IndexByte(lines, '\n') + 1
 }
 
-// Start begins to write. It calls failed when that does not work, or lines are dropped,
-// and restored once all that waited since is written.
+// Start starts the writing goroutine. It calls onFailure when writing begins to fail or lines begin
+// to be dropped, and onRecovery once the queue has been emptied again.
 func (q *Queue) Start(onFailure func(error), onRecovery func(lost int)) {
 	q.onFailure, q.onRecovery = onFailure, onRecovery
 	q.tasks.Go("log", q.run)
 }
 
-// Err returns why lines cannot be written, or nil.
+// Err returns the reason why lines cannot be written, or nil.
 func (q *Queue) Err() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.err
 }
 
-// closeTimeout is how long the end waits for a disk or a reader: for one that is busy, and
-// not for one that hangs.
+// closeTimeout limits how long Close waits. It is long enough for a busy disk or reader, but one
+// that hangs cannot block shutdown.
 const closeTimeout = 500 * time.Millisecond
 
-// Close writes what waits, and takes no longer than ctx allows. What comes later is not
-// written.
+// Close writes the queued lines, and waits at most until ctx is done or closeTimeout has passed.
+// Later lines are not written.
 func (q *Queue) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
@@ -111,7 +111,7 @@ func (q *Queue) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// run writes what is queued, until ctx ends.
+// run writes queued lines until ctx is done, and then tries to write the remainder.
 func (q *Queue) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := q.flush(); err != nil {
@@ -141,11 +141,11 @@ func (q *Queue) hasPending() bool {
 	return len(q.lines) > 0
 }
 
-// flush writes what waits, or a piece of it. A line that a write has cut goes on waiting
-// whole: its rest is written next, or all of it where its beginning has been rotated away.
+// flush writes some or all of the queued lines. A partly written line stays in the queue in full,
+// so that the next write can either complete it or, after a rotation, repeat it.
 func (q *Queue) flush() error {
 	q.mu.Lock()
-	lines, written := q.lines, q.written // what is queued meanwhile is appended behind its end
+	lines, written := q.lines, q.written // concurrent writes only append past the end of this slice
 	q.mu.Unlock()
 	if len(lines) == 0 {
 		return nil
@@ -161,7 +161,8 @@ func (q *Queue) flush() error {
 	return err
 }
 
-// recordFailure notes why lines cannot be written, and says so when that is news.
+// recordFailure stores the reason why lines cannot be written. It calls onFailure only for the
+// first error of an outage.
 func (q *Queue) recordFailure(err error) {
 	q.mu.Lock()
 	isFirst := q.err == nil
@@ -174,8 +175,8 @@ func (q *Queue) recordFailure(err error) {
 	}
 }
 
-// markDrained notes that all lines are written, and says after a trouble how many were not. It
-// reports false where more have come meanwhile.
+// markDrained reports whether the queue is empty. If it is, any outage has ended, and markDrained
+// calls onRecovery with the number of dropped lines.
 func (q *Queue) markDrained() bool {
 	q.mu.Lock()
 	if len(q.lines) > 0 {

@@ -2,7 +2,8 @@ package setup
 
 import "regexp"
 
-// Providers whose clients are registered by hand. Each knows a secret and a key.
+// This file defines the providers at which an administrator registers an OAuth client. Their
+// clients authenticate with a client secret or a private key.
 
 var (
 	archiveQuestions = questionList{archiveQuestion, caFileQuestion}
@@ -43,7 +44,7 @@ var (
 )
 
 var (
-	// domainPattern is taken with or without https://.
+	// domainPattern accepts a domain with or without https://.
 	domainPattern = regexp.MustCompile(`^(?:https://)?(?P<host>[^/\s]+)/?$`)
 
 	auth0Questions = joinQuestions(archiveQuestions, questionList{

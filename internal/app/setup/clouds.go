@@ -6,10 +6,12 @@ import (
 	"strings"
 )
 
-// Clouds with their own archive, and identities for machines.
+// This file defines the cloud providers, which have their own archive service and machine
+// identities.
 
-// azureRoleCommand grants the role on one DICOM service. Without an id az would grant it on the whole
-// subscription, so everything is one command. Names differ in case from those in the URL.
+// azureRoleCommand grants the role on one DICOM service. The lookup and the grant are one command,
+// because with an empty ID az would grant the role on the whole subscription. The lookup ignores
+// case, because resource names can differ in case from those in the URL.
 const azureRoleCommand = `if id=$(az resource list --resource-type Microsoft.HealthcareApis/workspaces/dicomservices --query "[].id" --output tsv | ` +
 	`grep -i '/workspaces/{workspace}/dicomservices/{service}$'); then az role assignment create --role "DICOM Data Owner" --scope "$id" --assignee {assignee}; ` +
 	`else echo "Nothing was granted: the DICOM service is not in this subscription. Select another with az account set." >&2; false; fi`
@@ -92,8 +94,8 @@ var (
 
 const azurePublicScope = "https://dicom.healthcareapis.azure.com/.default"
 
-// azureCloudAnswers returns the login host for an archive, and the scope if Microsoft documents it. For
-// Azure Government it does not.
+// azureCloudAnswers returns the login host for an archive, and the scope if Microsoft documents it.
+// For Azure Government it does not.
 func azureCloudAnswers(archive string) Answers {
 	if u, err := url.Parse(archive); err == nil && strings.HasSuffix(strings.ToLower(u.Hostname()), ".azurehealthcareapis.us") {
 		return Answers{"login": "https://login.microsoftonline.us"}
@@ -160,8 +162,9 @@ var (
 	}}
 )
 
-// awsPolicyArgs allows what Orthanc does, on one data store. Each store has its own policy, so that
-// a second command does not replace the first policy.
+// awsPolicyArgs defines a policy that allows Orthanc's requests on one data store. Each data store
+// has its own policy name, so that the command for a second store does not replace the first
+// policy.
 const awsPolicyArgs = `--policy-name orthanc-{datastore} --policy-document '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", ` +
 	`"Action": ["medical-imaging:StoreDICOM", "medical-imaging:StoreDICOMStudy", "medical-imaging:SearchDICOM*", "medical-imaging:GetDICOM*"], ` +
 	`"Resource": ["arn:aws:medical-imaging:{region}:*:datastore/{datastore}", "arn:aws:medical-imaging:{region}:*:datastore/{datastore}/*"]}]}'`

@@ -14,10 +14,10 @@ import (
 	"orthanc-oauth/tokens/provider/assertion"
 )
 
-// keyBits is RSA's size for 128 bits of security (NIST SP 800-57, part 1, table 2).
+// keyBits is the RSA key size for 128 bits of security (NIST SP 800-57, part 1, table 2).
 const keyBits = 3072
 
-// NewKey makes a private key in PEM. It is RSA's, which every provider takes.
+// NewKey generates a private key in PEM format. It uses RSA, which every provider accepts.
 func NewKey() (secret.Text, error) {
 	key, err := rsa.GenerateKey(rand.Reader, keyBits)
 	if err != nil {
@@ -30,9 +30,10 @@ func NewKey() (secret.Text, error) {
 	return secret.New(string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))), nil
 }
 
-// AddPublicKey answers {jwks}, the key set that the provider has to know, and returns the key's name
-// in it. Requests have that name only if isOurs or SMART demands it: the provider may know an
-// older key by another one.
+// AddPublicKey sets the answer "jwks" to the public key set that must be registered at the
+// provider, and returns the key's ID in that set. It makes token requests carry that ID only if
+// generatedByInit is true or SMART requires it, because the provider may know an existing key under
+// another ID.
 func (m AuthMethod) AddPublicKey(a Answers, key []byte, generatedByInit bool) (name string, err error) {
 	cfg := assertion.Config{ClientID: a["client-id"], Key: key, KeyID: a["key-id"], Algorithm: a["algorithm"]}
 	if file := a["private-key-password-file"]; file != "" {
@@ -62,7 +63,7 @@ func (m AuthMethod) AddPublicKey(a Answers, key []byte, generatedByInit bool) (n
 	public := set.Keys[0]
 	a["jwks"] = string(text)
 	if cfg.KeyID == "" {
-		a["own-key-id"] = public.KeyID // the next run finds it again, so no command has to repeat it
+		a["own-key-id"] = public.KeyID // the next run derives the same ID, so the retry command can omit it
 	}
 	if generatedByInit || isSMART {
 		a["key-id"], a["algorithm"] = public.KeyID, public.Algorithm

@@ -2,7 +2,8 @@ package setup
 
 import "slices"
 
-// Providers returns the table, in the order in which people are likely to look.
+// Providers returns all providers, the most common ones first. It adds the question about peers to
+// every method.
 func Providers() []Provider {
 	all := []Provider{azure, google, aws, keycloak, auth0, okta, smart, generic}
 	for i, p := range all {

@@ -20,7 +20,7 @@ func mergeSettings(parts ...settingsMap) settingsMap {
 	return all
 }
 
-// What every server has.
+// These questions and settings apply to every kind of server.
 var (
 	archiveQuestion = Question{
 		Name: "url", Kind: URL, Prompt: "root of the archive's DICOMweb service", Example: "https://archive.example.com/dicom-web/",
@@ -38,7 +38,7 @@ var (
 	gossipSettings = settingsMap{"SecretKey": "{gossip-key}", "SecretKeyFile": "{gossip-key-file}"}
 )
 
-// What a client is known by, and how it proves that it is the one.
+// These questions and settings identify and authenticate an OAuth client.
 var (
 	clientIDQuestion = Question{Name: "client-id", Prompt: "client id at the provider", Example: "orthanc"}
 	clientSettings   = mergeSettings(serverSettings, settingsMap{"TokenEndpoint": "{token-endpoint}", "ClientId": "{client-id}", "Scope": "{scope}", "Audience": "{audience}"})
@@ -61,7 +61,8 @@ var (
 	keySettings = settingsMap{"PrivateKeyFile": "{private-key-file}", "KeyId": "{key-id}", "PrivateKeyPasswordFile": "{private-key-password-file}"}
 )
 
-// tokenEndpointQuestion is asked only where it does not follow from other answers.
+// tokenEndpointQuestion returns the question for the token endpoint. If urlTemplate is not empty,
+// the endpoint is derived from other answers and the user is not prompted.
 func tokenEndpointQuestion(urlTemplate string) Question {
 	return Question{
 		Name: "token-endpoint", Kind: URL, FlagOnly: urlTemplate != "", Default: urlTemplate,
@@ -69,7 +70,7 @@ func tokenEndpointQuestion(urlTemplate string) Question {
 	}
 }
 
-// aliasAnswer keeps an answer under another name too.
+// aliasAnswer returns a Question.Derive function that also stores the answer under name.
 func aliasAnswer(name string) func(string) Answers {
 	return func(answer string) Answers { return Answers{name: answer} }
 }

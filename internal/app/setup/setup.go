@@ -1,7 +1,10 @@
-// Package setup knows how a DICOMweb server gets its first configuration: what has to be
-// asked for each kind of identity provider, which keys the answers become, and what an
-// administrator has to grant over there. All of that is a table, in clouds.go and
-// clients.go; the package asks nobody, writes nothing and sends nothing.
+// Package setup holds the knowledge behind "orthanc-oauth init". For each kind of identity
+// provider, it defines the questions to ask, the settings that the answers produce, and the
+// permissions that an administrator must grant at the provider.
+//
+// The definitions are tables in clouds.go and oauth_providers.go. Their strings are templates in
+// which a placeholder such as {client-id} is replaced by the answer of that name. The package does
+// not prompt, write files or send requests.
 package setup
 
 import (
@@ -20,61 +23,62 @@ import (
 
 // Provider is one kind of identity provider.
 type Provider struct {
-	Name    string // on the command line
+	Name    string // name on the command line
 	Title   string
-	Methods []AuthMethod // the usual one first
+	Methods []AuthMethod // the most common method comes first
 }
 
-// AuthMethod is one way in which Orthanc proves there who it is.
+// AuthMethod is one way for Orthanc to authenticate to a provider.
 type AuthMethod struct {
 	Name       string
 	Title      string
 	Questions  []Question
-	Settings   map[string]any // the server's keys; what is in braces is replaced by answers
-	GrantSteps []Step         // over there; likewise
+	Settings   map[string]any // template of the server's settings
+	GrantSteps []Step         // templates of the steps to take at the provider
 }
 
-// Question is asked at a terminal, or answered by the flag of its name.
+// Question is answered at a terminal, or by the flag of the same name.
 type Question struct {
 	Name        string
-	Prompt      string // what is wanted, in a few words
-	Example     string // an example
-	Default     string // in braces: other answers
+	Prompt      string // a few words that describe the answer
+	Example     string
+	Default     string // may contain placeholders for other answers
 	Kind        Kind
 	Optional    bool
-	FlagOnly    bool   // only a flag: nobody is asked
-	Alternative string // the question whose answer makes this one needless
-	// Pattern has named groups, which are answers as well: of the answer's text, or of what
-	// is in the file that it names.
+	FlagOnly    bool   // normally not asked at a terminal
+	Alternative string // a question whose answer makes this one unnecessary
+	// Pattern is matched against the answer, or against the content of the file that the answer
+	// names. Its named groups become further answers.
 	Pattern *regexp.Regexp
-	Strict  bool // and what Finds does not match is refused
-	// Derive returns answers that follow from this one.
+	Strict  bool // reject an answer that Pattern does not match
+	// Derive, if not nil, returns further answers that follow from this one.
 	Derive func(answer string) Answers
 }
 
-// Kind says what an answer has to be.
+// Kind is the type of an answer.
 type Kind int
 
 // The kinds of answers.
 const (
 	Text   Kind = iota
 	URL         // http or https
-	File        // one that is there
-	Secret      // a file that holds one; made from what is typed unless it is named
-	Key         // a file with a private key; made unless it is named
+	File        // an existing file
+	Secret      // a file with a secret; created from the input unless a flag names one
+	Key         // a file with a private key; generated unless a flag names one
 )
 
-// Step is something to do: a sentence, and the command for it if there is one.
+// Step is an instruction for the user, with an optional shell command.
 type Step struct {
 	Instruction  string `json:"do"`
 	Command      string `json:"run,omitempty"`
-	CommandNeeds string `json:"-"` // the answer without which there is no command
+	CommandNeeds string `json:"-"` // omit Command unless this answer is known
 }
 
-// Answers are known by the names of questions and of groups in Finds.
+// Answers maps names to answers. A name is that of a question, of a group in Question.Pattern, or
+// of a derived answer.
 type Answers map[string]string
 
-// MatchingMethods returns the ways to which all given questions belong.
+// MatchingMethods returns the methods that have all of the given questions.
 func (p Provider) MatchingMethods(given []string) (methods []AuthMethod) {
 	for _, m := range p.Methods {
 		if m.firstUnknownQuestion(given) == "" {
@@ -84,7 +88,8 @@ func (p Provider) MatchingMethods(given []string) (methods []AuthMethod) {
 	return methods
 }
 
-// FindMethod returns the way of a name, or without one the first that fits.
+// FindMethod returns the method with the given name, or the first matching method if name is empty.
+// It fails if one of the given questions does not belong to the method.
 func (p Provider) FindMethod(name string, given []string) (AuthMethod, error) {
 	names := make([]string, len(p.Methods))
 	for i, m := range p.Methods {
@@ -104,7 +109,8 @@ func (p Provider) FindMethod(name string, given []string) (AuthMethod, error) {
 	return AuthMethod{}, fmt.Errorf("--%s do not belong together; choose one way by --with: %s", strings.Join(given, " and --"), strings.Join(names, ", "))
 }
 
-// firstUnknownQuestion returns the first of the given questions that is none of the way's.
+// firstUnknownQuestion returns the first of the given questions that the method does not have, or
+// "".
 func (m AuthMethod) firstUnknownQuestion(given []string) string {
 	for _, name := range given {
 		if !m.hasQuestion(name) {
@@ -114,14 +120,15 @@ func (m AuthMethod) firstUnknownQuestion(given []string) string {
 	return ""
 }
 
-// String returns name and title, as a line of a list.
+// String formats the name and title as one line of a list.
 func (m AuthMethod) String() string { return fmt.Sprintf("  %-24s%s", m.Name, m.Title) }
 
 func (m AuthMethod) hasQuestion(name string) bool {
 	return slices.ContainsFunc(m.Questions, func(q Question) bool { return q.Name == name })
 }
 
-// ExampleCommand is a command line that answers what has to be answered for the usual way.
+// ExampleCommand returns a command line that answers the required questions of the provider's first
+// method.
 func (p Provider) ExampleCommand() string {
 	words := []string{"orthanc-oauth", "init", p.Name}
 	for _, q := range p.Methods[0].Questions {
@@ -132,7 +139,7 @@ func (p Provider) ExampleCommand() string {
 	return strings.Join(words, " ")
 }
 
-// Usage says what the flag of a question takes.
+// Usage returns the help text of the question's flag.
 func (q Question) Usage() string {
 	description := q.Prompt
 	if q.Kind == Secret || q.Kind == Key {
@@ -141,10 +148,11 @@ func (q Question) Usage() string {
 	return description + ", such as " + q.Example
 }
 
-// maxFileBytes bounds what is read of a file that an answer names: credentials are smaller.
+// maxFileBytes limits a file that an answer names. Real credentials are smaller.
 const maxFileBytes = 64 << 10
 
-// Add checks an answer and keeps it with what it tells. Its errors name the flag.
+// Add validates an answer and stores it, together with the answers that follow from it. Its errors
+// name the flag.
 func (a Answers) Add(q Question, answer string) error {
 	answer = strings.TrimSpace(answer)
 	if answer == "" {
@@ -181,7 +189,8 @@ func (a Answers) Add(q Question, answer string) error {
 	return nil
 }
 
-// addSubmatches keeps what the groups of a pattern find, and reports whether it matches.
+// addSubmatches stores the named groups of pattern as answers, unless those answers are already
+// set. It reports whether text matches; a nil pattern matches everything.
 func (a Answers) addSubmatches(pattern *regexp.Regexp, text string) bool {
 	if pattern == nil {
 		return true
@@ -195,10 +204,11 @@ func (a Answers) addSubmatches(pattern *regexp.Regexp, text string) bool {
 	return found != nil
 }
 
-// placeholder are where an answer goes. JSON in a command has none like these.
+// placeholder matches a reference to an answer, such as {client-id}. It does not match the braces
+// of JSON in a command.
 var placeholder = regexp.MustCompile(`\{[a-z][a-z-]*\}`)
 
-// Expand replaces the braces of a text by answers, or returns "" where one is not known.
+// Expand replaces the placeholders in text with answers. It returns "" if any of them is unknown.
 func (a Answers) Expand(text string) string {
 	known := true
 	filled := placeholder.ReplaceAllStringFunc(text, func(name string) string {
@@ -212,8 +222,8 @@ func (a Answers) Expand(text string) string {
 	return filled
 }
 
-// ExpandSteps fills in a list. Capitals stand for what is not known, and in a command also for
-// what a shell could read.
+// ExpandSteps replaces the placeholders in steps. An unknown answer becomes its name in capitals.
+// In a command, so does an answer that contains shell metacharacters.
 func (a Answers) ExpandSteps(steps []Step) []Step {
 	fill := func(text string, format func(answer, name string) string) string {
 		return placeholder.ReplaceAllStringFunc(text, func(name string) string {
@@ -232,7 +242,7 @@ func (a Answers) ExpandSteps(steps []Step) []Step {
 	return filled
 }
 
-// Section returns the content of a file for Orthanc that holds one server.
+// Section returns the content of an Orthanc configuration file with one server.
 func (m AuthMethod) Section(server string, a Answers) map[string]any {
 	section := settingsMap{"Servers": settingsMap{server: a.expandObject(m.Settings)}}
 	isSeparator := func(r rune) bool { return r == ',' || r == ' ' }
@@ -242,8 +252,9 @@ func (m AuthMethod) Section(server string, a Answers) map[string]any {
 	return settingsMap{"DicomWebOAuth": section}
 }
 
-// PreviewSection is Section where the file of a secret is still to be made: what check says of it
-// is what it would say then. It is not to be written or shown.
+// PreviewSection is like Section, but uses dummy values for the secret files in missing, which do
+// not exist yet. Validating the result gives the same errors as the real section would. The result
+// must not be written or shown.
 func (m AuthMethod) PreviewSection(server string, a Answers, missing []Question) map[string]any {
 	preview := maps.Clone(m.Settings)
 	for key, value := range m.Settings {
@@ -258,7 +269,8 @@ func (m AuthMethod) PreviewSection(server string, a Answers, missing []Question)
 	return m.Section(server, a)
 }
 
-// expandObject fills in an object. Keys whose answer is not known are left out.
+// expandObject expands the placeholders in a settings template. It omits settings whose answer is
+// unknown.
 func (a Answers) expandObject(template map[string]any) map[string]any {
 	filled := make(map[string]any, len(template))
 	for key, value := range template {
@@ -276,8 +288,7 @@ func (a Answers) expandObject(template map[string]any) map[string]any {
 	return filled
 }
 
-// ReplaceKeysWithFlags returns a text about a configuration with the flags in place of the keys that
-// they became.
+// ReplaceKeysWithFlags replaces the configuration keys in a message with the flags that set them.
 func (m AuthMethod) ReplaceKeysWithFlags(text string) string {
 	flags := map[string]string{"Peers": "--" + peersQuestion.Name}
 	for key, value := range m.Settings {

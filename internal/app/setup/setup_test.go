@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestProviders_TemplatesUseOnlyKnownAnswers: what a template names is a question of its way, or
-// found in an answer, so that nothing is left out of a file by a misspelt name.
+// Every placeholder must name a question of its method or a derived answer. A misspelled
+// placeholder would silently drop a setting from the file.
 func TestProviders_TemplatesUseOnlyKnownAnswers(t *testing.T) {
 	for _, p := range Providers() {
 		for _, m := range p.Methods {
@@ -41,7 +41,7 @@ func TestProviders_TemplatesUseOnlyKnownAnswers(t *testing.T) {
 			}
 			used := fmt.Sprint(m.Questions, m.Settings, m.GrantSteps)
 			for _, name := range placeholder.FindAllString(used, -1) {
-				// An endpoint, a scope and an audience are not everybody's.
+				// Not every provider has an endpoint, a scope and an audience.
 				if name = strings.Trim(name, "{}"); !slices.Contains(append(known, "scope", "audience", "token-endpoint", "algorithm", "assignee"), name) {
 					t.Errorf("%s, %s: {%s} is not asked for", p.Name, m.Name, name)
 				}
@@ -61,8 +61,8 @@ func TestExpandSteps_UsesPlaceholdersForUnknownOrUnsafeAnswers(t *testing.T) {
 	}
 }
 
-// TestAddPublicKey_SetsTheKeyIDOnlyIfNeeded that init has made, and what SMART demands, RS384 and a name. Another
-// provider may know an older key by another name than its thumbprint.
+// Requests carry a key ID if init generated the key, or for SMART, which requires an ID and RS384.
+// Other providers may know an existing key under an ID other than its thumbprint.
 func TestAddPublicKey_SetsTheKeyIDOnlyIfNeeded(t *testing.T) {
 	private, err := NewKey()
 	if err != nil {
@@ -71,7 +71,7 @@ func TestAddPublicKey_SetsTheKeyIDOnlyIfNeeded(t *testing.T) {
 	for _, tt := range []struct {
 		provider  Provider
 		isOurs    bool
-		algorithm string // which requests are signed with
+		algorithm string // expected signing algorithm
 		isNamed   bool
 	}{{smart, false, "RS384", true}, {smart, true, "RS384", true}, {keycloak, true, "RS256", true}, {keycloak, false, "", false}} {
 		method, err := tt.provider.FindMethod("", []string{"private-key-file"})
@@ -89,8 +89,9 @@ func TestAddPublicKey_SetsTheKeyIDOnlyIfNeeded(t *testing.T) {
 	}
 }
 
-// The command that tries again repeats each answer that is not its default, and a thumbprint that
-// begins with a dash would become a placeholder there. Only a name that was given has to be repeated.
+// The retry command repeats every answer that differs from its default, and a thumbprint that
+// begins with a dash would become a placeholder there. Only a key ID that the user gave needs to be
+// repeated.
 func TestAddPublicKey_GeneratedKeyIDIsADefault(t *testing.T) {
 	private, err := NewKey()
 	if err != nil {
