@@ -1,11 +1,8 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
-	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -83,60 +80,4 @@ func (s *sidecar) watchConfig(ctx context.Context) {
 			previous = current
 		}
 	}
-}
-
-// listenerCertificate holds the last valid certificate from the ListenTLS files.
-type listenerCertificate struct {
-	conf  config.TLSFiles
-	files *safefile.Steady
-	pair  atomic.Pointer[tls.Certificate]
-}
-
-// loadCertificate loads the ListenTLS certificate. It returns nil if none is configured.
-func loadCertificate(conf config.TLSFiles, files *safefile.Steady) (*listenerCertificate, error) {
-	if !conf.IsSet() {
-		return nil, nil //nolint:nilnil // a listener without TLS
-	}
-	c := &listenerCertificate{conf: conf, files: files}
-	return c, c.load()
-}
-
-// maxPEMBytes limits the certificate and key files. A chain of ten certificates has 20 KiB.
-const maxPEMBytes = 4 << 20
-
-// load reads the certificate and its key. If only one of them has been renewed so far, it returns
-// an error and keeps the old pair.
-func (c *listenerCertificate) load() error {
-	cert, certErr := c.files.Read(c.conf.CertFile, maxPEMBytes)
-	key, keyErr := c.files.Read(c.conf.KeyFile, maxPEMBytes)
-	if err := cmp.Or(certErr, keyErr); err != nil {
-		return fmt.Errorf("ListenTLS: %w", err)
-	}
-	pair, err := tls.X509KeyPair(cert, key)
-	if err != nil {
-		// The library's error is not shown, because it describes the content of a key file.
-		return errors.New("ListenTLS: the files are not a PEM certificate and its key")
-	}
-	c.pair.Store(&pair)
-	return nil
-}
-
-// tlsConfig returns the TLS configuration of a listener, or nil if c is nil. Each new connection
-// gets the current certificate.
-func (c *listenerCertificate) tlsConfig() *tls.Config {
-	if c == nil {
-		return nil
-	}
-	return &tls.Config{
-		MinVersion: tls.VersionTLS12,
-		NextProtos: []string{"http/1.1"},
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			return c.pair.Load(), nil
-		},
-	}
-}
-
-// coversHost reports whether the certificate is valid for a host name.
-func (c *listenerCertificate) coversHost(name string) bool {
-	return c != nil && c.pair.Load().Leaf.VerifyHostname(name) == nil
 }
