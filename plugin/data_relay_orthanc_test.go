@@ -24,6 +24,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // receivedRequest is one request as the archive received it.
@@ -309,7 +310,7 @@ func (r *relayFixture) testLua(t *testing.T) {
 
 // testPython calls from a REST callback, which runs on a thread of Orthanc's HTTP server.
 func (r *relayFixture) testPython(t *testing.T) {
-	skipWithoutPython(t)
+	requirePythonPlugin(t)
 	python := func(method, path, body string) string {
 		return r.mustCall(t, http.MethodPost, "/call", string(encodeJSON(map[string]string{"method": method, "uri": relayRoot + path, "body": body})))
 	}
@@ -419,7 +420,7 @@ func (r *relayFixture) testUnreadableInstance(t *testing.T) {
 		}
 	}
 	if r.evalLua(t, "RestApiGet('/instances/"+bad+"/file') == nil") != "true" {
-		t.Skip("this Orthanc has the file in a cache that cannot be switched off")
+		testenv.NeedsNewerOrthanc(t, "the file cache of this one cannot be switched off")
 	}
 	a, err := r.send(t, "POST", "pacs/stow", "", strings.NewReader(`{"Resources": ["`+good+`", "`+bad+`"]}`))
 	if err != nil || a.status != http.StatusInternalServerError || !strings.Contains(a.body, "instance 2 of 2") {

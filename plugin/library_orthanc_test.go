@@ -19,6 +19,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 func testExports(t *testing.T, path string) {
@@ -372,7 +373,7 @@ func (p *orthancProcess) skipUnlessJobsListResources(t *testing.T, minMinorVersi
 		t.Fatalf("%s, %v", a.body, err)
 	}
 	if minor, _ := strconv.Atoi(strings.TrimPrefix(web.Version, "1.")); minor < minMinorVersion {
-		t.Skipf("the jobs of version %s of the DICOMweb plugin do not say what they send", web.Version)
+		testenv.NeedsNewerOrthanc(t, "the jobs of DICOMweb plugin "+web.Version+" do not list what they send")
 	}
 }
 

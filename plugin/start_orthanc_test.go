@@ -19,6 +19,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 var startsPerOrder = flag.Int("starts", 1, "how often TestLibraryStart starts Orthanc in each load order")
@@ -176,10 +177,10 @@ func writeScript(t *testing.T, name, text string) string {
 	return path
 }
 
-func skipWithoutPython(t *testing.T) {
+func requirePythonPlugin(t *testing.T) {
 	t.Helper()
 	if _, err := os.Stat(pythonPlugin); err != nil {
-		t.Skip("not installed, as make orthanc-versions does:", pythonPlugin)
+		testenv.Missing(t, "needs %s; make deps installs it", pythonPlugin)
 	}
 }
 
@@ -225,7 +226,7 @@ func testLuaAtReset(t *testing.T, library string, plugins []string) {
 // testPython sends from Python's handlers. Its start handler has a thread of its own, and only
 // a job can be resubmitted, so a synchronous send needs the documented load order.
 func testPython(t *testing.T, library, synchronous string, plugins []string) {
-	skipWithoutPython(t)
+	requirePythonPlugin(t)
 	// With ServersInDatabase, Orthanc 1.10 deadlocks on a job that is submitted before the DICOMweb
 	// plugin has started, also without our plugin.
 	s := newPersistentOrthanc(t, library, plugins[0] == proctest.Find().DicomWeb)

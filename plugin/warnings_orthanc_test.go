@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // warningAboutPlugin matches warnings and errors that the plugin logs, and those in which Orthanc
@@ -53,7 +54,7 @@ func testWithOtherPlugins(t *testing.T, library string) {
 	for _, name := range []string{"Gdcm", "PostgreSQLIndex", "PostgreSQLStorage", "Python"} {
 		path := "/usr/share/orthanc/plugins/libOrthanc" + name + ".so"
 		if _, err := os.Stat(path); err != nil {
-			t.Skip("not installed, as make orthanc-versions does:", path)
+			testenv.Missing(t, "needs %s; make deps installs it", path)
 		}
 		plugins = append(plugins, path)
 	}

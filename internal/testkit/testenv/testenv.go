@@ -26,6 +26,16 @@ func Missing(t testing.TB, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
+// NeedsNewerOrthanc skips a test that the installed Orthanc is too old for. It fails the test if
+// ORTHANC_OAUTH_NEWEST_ORTHANC is set, so that no test is skipped in every version.
+func NeedsNewerOrthanc(t testing.TB, reason string) {
+	t.Helper()
+	if os.Getenv("ORTHANC_OAUTH_NEWEST_ORTHANC") != "" {
+		t.Fatal("cannot run even in the newest Orthanc:", reason)
+	}
+	t.Skip("needs a newer Orthanc:", reason)
+}
+
 // RequireCommand calls SkipOrFail if a program is not installed.
 func Command(t testing.TB, name string) {
 	t.Helper()
