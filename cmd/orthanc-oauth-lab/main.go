@@ -65,7 +65,7 @@ variable ` + proctest.OrthancVar + ` names.`,
 			opts.Plugin, opts.Out = plugin, cmd.OutOrStdout()
 			if opts.Binary == "" && !opts.Orthanc {
 				var remove func()
-				if opts.Binary, remove, err = product(cmd.Context()); err != nil {
+				if opts.Binary, remove, err = findOrBuildSidecar(cmd.Context()); err != nil {
 					return err
 				}
 				defer remove()
@@ -83,9 +83,9 @@ variable ` + proctest.OrthancVar + ` names.`,
 	return cmd
 }
 
-// product returns the path of the orthanc-oauth beside this program. Where there is
+// findOrBuildSidecar returns the path of the orthanc-oauth beside this program. Where there is
 // none, as with "go run", it builds one, which remove deletes.
-func product(ctx context.Context) (path string, remove func(), err error) {
+func findOrBuildSidecar(ctx context.Context) (path string, remove func(), err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return "", nil, err

@@ -25,11 +25,11 @@ func TestServers_AcceptOrthancDICOMwebServerKeys(t *testing.T) {
 	if s.Headers.Values()["Ocp-Apim-Subscription-Key"] != "canary-key-of-the-api" {
 		t.Error("the header is lost")
 	}
-	shown, err := json.Marshal(cfg.Redacted())
+	redacted, err := json.Marshal(cfg.Redacted())
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := string(shown) + fmt.Sprintf("%+v %#v %s", cfg, s.Headers, warningsOf(cfg))
+	all := string(redacted) + fmt.Sprintf("%+v %#v %s", cfg, s.Headers, warningsOf(cfg))
 	if strings.Contains(all, "canary-key") {
 		t.Errorf("a header's value is shown: %s", all)
 	}

@@ -97,12 +97,12 @@ func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 // TestParse_RefusesUnsupportedFeatures enables each feature that this product lacks. None may be
 // silently ignored.
 func TestParse_RefusesUnsupportedFeatures(t *testing.T) {
-	asking := map[string]string{
+	enablingValues := map[string]string{
 		"Mode": `"direct"`, "Pkcs11": `true`, "JWTPublicKey": `"/k.pem"`, "JWTAudience": `["a"]`,
 		"JWTIssuer": `"i"`, "JWTAlgorithms": `["RS256"]`, "JWTEnforce": `true`, "DisableJWTValidation": `false`,
 	}
 	for _, k := range append([]legacyKey{{scope: inServer, key: "Mode", refuseReason: noDirectModeReason}}, legacyKeys...) {
-		pair := `"` + k.key + `": ` + asking[k.key] + `, `
+		pair := `"` + k.key + `": ` + enablingValues[k.key] + `, `
 		if k.refuseReason != "" && k.scope&inSection != 0 {
 			wantParseError(t, withServer(``, pair), "DicomWeb.OAuth."+k.key+": ", k.refuseReason)
 		}

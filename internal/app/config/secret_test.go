@@ -66,9 +66,9 @@ func TestSecrets_AppearNowhere(t *testing.T) {
 func TestRedacted_HidesTheQueryOfATokenEndpoint(t *testing.T) {
 	text := strings.Replace(withServer("", ""), "https://idp.example.com/token", "https://idp.example.com/token?api-key="+canary, 1)
 	cfg := mustParse(t, text, Options{})
-	shown := marshal(t, cfg.Redacted())
-	if strings.Contains(shown, canary) || !strings.Contains(shown, `"https://idp.example.com/token?..."`) {
-		t.Errorf("shown: %s", shown)
+	redacted := marshal(t, cfg.Redacted())
+	if strings.Contains(redacted, canary) || !strings.Contains(redacted, `"https://idp.example.com/token?..."`) {
+		t.Errorf("shown: %s", redacted)
 	}
 	if !strings.HasSuffix(cfg.Servers[0].TokenEndpoint, canary) {
 		t.Errorf("in use: %s", cfg.Servers[0].TokenEndpoint)

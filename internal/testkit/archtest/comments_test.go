@@ -27,11 +27,11 @@ import (
 // rows. A word in lower case is the comment's own again. A number without the
 // comma, or an anchor, is a mistake. An address on the web is no page of ours.
 
-// pages are the pages by their path from the top.
-type pages map[string]page
+// pageIndex are the pages by their path from the top.
+type pageIndex map[string]docPage
 
-// page is what comments can point at on a page.
-type page struct {
+// docPage is what comments can point at on a page.
+type docPage struct {
 	headings []heading
 	rows     []string // numbers of the fault matrix, on its page only
 }
@@ -42,8 +42,8 @@ type heading struct {
 	steps []string // numbers of the numbered list under it
 }
 
-// matrix is the page whose tables have numbered rows.
-const matrix = "docs/testing.md"
+// faultMatrixPage is the page whose tables have numbered rows.
+const faultMatrixPage = "docs/testing.md"
 
 var (
 	headingLine = regexp.MustCompile(`^(#{1,6}) +(.+?) *$`)
@@ -51,42 +51,42 @@ var (
 	rowLine     = regexp.MustCompile(`^\| ([0-9]+[a-z]?(?:-[0-9]+)?) \|`)
 )
 
-func readPage(name, text string) (p page) {
-	for line := range strings.Lines(fences.ReplaceAllString(text, "")) {
+func readPage(name, text string) (p docPage) {
+	for line := range strings.Lines(fencedBlock.ReplaceAllString(text, "")) {
 		line = strings.TrimRight(line, "\n")
 		if m := headingLine.FindStringSubmatch(line); m != nil {
 			p.headings = append(p.headings, heading{level: len(m[1]), title: strings.ReplaceAll(m[2], "`", "")})
 		} else if m := stepLine.FindStringSubmatch(line); m != nil && len(p.headings) > 0 {
 			last := &p.headings[len(p.headings)-1]
 			last.steps = append(last.steps, m[1])
-		} else if m := rowLine.FindStringSubmatch(line); m != nil && name == matrix {
+		} else if m := rowLine.FindStringSubmatch(line); m != nil && name == faultMatrixPage {
 			p.rows = append(p.rows, m[1])
 		}
 	}
 	return p
 }
 
-func (p pages) find(name string) (page, bool) {
+func (p pageIndex) find(name string) (docPage, bool) {
 	for _, path := range []string{name, "docs/" + name} {
 		if found, ok := p[path]; ok {
 			return found, true
 		}
 	}
-	return page{}, false
+	return docPage{}, false
 }
 
 var (
-	mention   = regexp.MustCompile(`(?:[a-z]+://)?[\w./-]*\w\.md\b`)
-	beginning = regexp.MustCompile(`^, ([A-Z0-9].*)`)
-	unjoined  = regexp.MustCompile(`^(?: [0-9]|#)`)
-	ending    = regexp.MustCompile(`^(?:$|[,.;:](?: |$)|[)"'])`)
-	number    = regexp.MustCompile(`^[0-9]+[a-z]?(?:-[0-9]+[a-z]?)?`)
+	pageMention   = regexp.MustCompile(`(?:[a-z]+://)?[\w./-]*\w\.md\b`)
+	locationStart = regexp.MustCompile(`^, ([A-Z0-9].*)`)
+	missingComma  = regexp.MustCompile(`^(?: [0-9]|#)`)
+	locationEnd   = regexp.MustCompile(`^(?:$|[,.;:](?: |$)|[)"'])`)
+	leadingNumber = regexp.MustCompile(`^[0-9]+[a-z]?(?:-[0-9]+[a-z]?)?`)
 )
 
-// broken returns what is wrong with the pointers of a comment, and how many
+// checkPointers returns what is wrong with the pointers of a comment, and how many
 // places they name.
-func (p pages) broken(comment string) (wrong []string, places int) {
-	for _, at := range mention.FindAllStringIndex(comment, -1) {
+func (p pageIndex) checkPointers(comment string) (wrong []string, locations int) {
+	for _, at := range pageMention.FindAllStringIndex(comment, -1) {
 		name := comment[at[0]:at[1]]
 		if strings.Contains(name, "://") {
 			continue
@@ -96,80 +96,80 @@ func (p pages) broken(comment string) (wrong []string, places int) {
 			wrong = append(wrong, fmt.Sprintf("there is no page %s", name))
 			continue
 		}
-		n, why := on.follow(comment[at[1]:])
-		if places += n; why != "" {
-			wrong = append(wrong, name+why)
+		n, description := on.checkLocations(comment[at[1]:])
+		if locations += n; description != "" {
+			wrong = append(wrong, name+description)
 		}
 	}
-	return wrong, places
+	return wrong, locations
 }
 
-// follow goes from place to place of what stands behind a page's name.
-func (p page) follow(rest string) (places int, wrong string) {
-	if unjoined.MatchString(rest) {
+// checkLocations goes from place to place of what stands behind a page's name.
+func (p docPage) checkLocations(rest string) (locations int, wrong string) {
+	if missingComma.MatchString(rest) {
 		return 0, " wants a comma before the place that follows it"
 	}
 	under := -1 // the heading reached; none yet
 	for {
-		m := beginning.FindStringSubmatch(rest)
+		m := locationStart.FindStringSubmatch(rest)
 		if m == nil {
-			return places, ""
+			return locations, ""
 		}
-		length, next := p.place(m[1], under)
+		length, next := p.matchLocation(m[1], under)
 		if length == 0 {
-			return places, fmt.Sprintf(" has no such place here: %q", m[1][:min(len(m[1]), 40)])
+			return locations, fmt.Sprintf(" has no such place here: %q", m[1][:min(len(m[1]), 40)])
 		}
-		places, under, rest = places+1, next, m[1][length:]
+		locations, under, rest = locations+1, next, m[1][length:]
 	}
 }
 
-// place returns the length of the place that text begins with, 0 for none, and
+// matchLocation returns the length of the place that text begins with, 0 for none, and
 // the heading that further places are under.
-func (p page) place(text string, under int) (length, next int) {
+func (p docPage) matchLocation(text string, under int) (length, next int) {
 	next = under
 	for i := under + 1; i < len(p.headings); i++ {
 		if under >= 0 && p.headings[i].level <= p.headings[under].level {
 			break
 		}
 		title := p.headings[i].title
-		if strings.HasPrefix(text, title) && ending.MatchString(text[len(title):]) && len(title) > length {
+		if strings.HasPrefix(text, title) && locationEnd.MatchString(text[len(title):]) && len(title) > length {
 			length, next = len(title), i
 		}
 	}
 	if length > 0 {
 		return length, next
 	}
-	n := number.FindString(text)
+	n := leadingNumber.FindString(text)
 	step := under >= 0 && slices.Contains(p.headings[under].steps, n)
-	if n == "" || !ending.MatchString(text[len(n):]) || !step && !p.hasRows(n) {
+	if n == "" || !locationEnd.MatchString(text[len(n):]) || !step && !p.hasRows(n) {
 		return 0, under
 	}
 	return len(n), under
 }
 
 // hasRows reports whether the matrix has a row, or both ends of a range.
-func (p page) hasRows(n string) bool {
+func (p docPage) hasRows(n string) bool {
 	if from, to, isRange := strings.Cut(n, "-"); isRange && !slices.Contains(p.rows, n) {
 		return p.hasRows(from) && p.hasRows(to)
 	}
-	return slices.ContainsFunc(p.rows, func(row string) bool { return row == n || spans(row, n) })
+	return slices.ContainsFunc(p.rows, func(row string) bool { return row == n || rangeContains(row, n) })
 }
 
-// spans reports whether a row for several numbers is for this one as well.
-func spans(row, n string) bool {
+// rangeContains reports whether a row for several numbers is for this one as well.
+func rangeContains(row, n string) bool {
 	from, to, isRange := strings.Cut(row, "-")
 	if !isRange {
 		return false
 	}
-	least, errLeast := strconv.Atoi(from)
-	most, errMost := strconv.Atoi(to)
+	low, errLeast := strconv.Atoi(from)
+	high, errMost := strconv.Atoi(to)
 	is, errIs := strconv.Atoi(n)
-	return errLeast == nil && errMost == nil && errIs == nil && least <= is && is <= most
+	return errLeast == nil && errMost == nil && errIs == nil && low <= is && is <= high
 }
 
-// prose returns the text of a comment in one line, so that a pointer may be
+// commentText returns the text of a comment in one line, so that a pointer may be
 // broken over two.
-func prose(group *ast.CommentGroup) string {
+func commentText(group *ast.CommentGroup) string {
 	var words []string
 	for _, c := range group.List {
 		text := strings.TrimSuffix(strings.TrimLeft(c.Text, "/*"), "*/")
@@ -179,38 +179,38 @@ func prose(group *ast.CommentGroup) string {
 }
 
 func TestComments_PointAtPagesAndHeadingsThatExist(t *testing.T) {
-	all := make(pages)
-	walk(t, ".md", func(name string, text []byte) {
+	all := make(pageIndex)
+	walkFiles(t, ".md", func(name string, text []byte) {
 		if strings.HasPrefix(name, "docs/") || name == "README.md" {
 			all[name] = readPage(name, string(text))
 		}
 	})
-	files, places := token.NewFileSet(), 0
-	walk(t, ".go", func(name string, text []byte) {
+	files, locations := token.NewFileSet(), 0
+	walkFiles(t, ".go", func(name string, text []byte) {
 		file, err := parser.ParseFile(files, name, text, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			t.Logf("%v; the compiler will say more", err)
 			return
 		}
 		for _, group := range file.Comments {
-			wrong, n := all.broken(prose(group))
-			places += n
-			for _, why := range wrong {
-				t.Errorf("%s: %s", files.Position(group.Pos()), why)
+			wrong, n := all.checkPointers(commentText(group))
+			locations += n
+			for _, description := range wrong {
+				t.Errorf("%s: %s", files.Position(group.Pos()), description)
 			}
 		}
 	})
-	if places == 0 {
+	if locations == 0 {
 		t.Error("no comment names a heading or a row; the test has gone blind")
 	}
 }
 
-func TestComments_APlantedPointerToNowhereIsCaught(t *testing.T) {
-	planted := pages{
+func TestComments_BrokenPointersAreDetected(t *testing.T) {
+	planted := pageIndex{
 		"docs/protocol.md": readPage("docs/protocol.md", "# Protocol\n## Get\n## Lead\n1. look\n2. ask\n## Backoff, budget\n"+
 			"## 401\n## Bounds\n| 7 |\n### `Gossip.TLS`\n```\n# Herd\n```\n## Redis\n"),
 		"docs/operations/redis.md": {},
-		matrix:                     readPage(matrix, "# Faults\n### Available\n| 7 | leave |\n| 21a | way |\n| 28-31 | lives |\n"),
+		faultMatrixPage:            readPage(faultMatrixPage, "# Faults\n### Available\n| 7 | leave |\n| 21a | way |\n| 28-31 | lives |\n"),
 		"README.md":                {},
 	}
 	for _, c := range []struct {
@@ -251,7 +251,7 @@ func TestComments_APlantedPointerToNowhereIsCaught(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			wrong, _ := planted.broken(prose(file.Comments[0]))
+			wrong, _ := planted.checkPointers(commentText(file.Comments[0]))
 			if (len(wrong) > 0) != c.wrong {
 				t.Errorf("%s: found %q", c.comment, wrong)
 			}

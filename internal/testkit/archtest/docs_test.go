@@ -14,32 +14,32 @@ import (
 	"testing"
 )
 
-// link is a relative link of a document.
-type link struct{ from, target string }
+// docLink is a relative link of a document.
+type docLink struct{ from, target string }
 
 var (
-	fences     = regexp.MustCompile("(?ms)^ {0,3}(```|~~~).*?^ {0,3}(```|~~~)[ \t]*$")
-	codeSpans  = regexp.MustCompile("`+[^`\n]*`+")
-	inline     = regexp.MustCompile(`\]\(\s*<?([^)\s>]+)>?(?:\s+"[^"]*")?\s*\)`)
-	references = regexp.MustCompile(`(?m)^ {0,3}\[[^\]]+\]:\s*<?([^\s>]+)>?`)
+	fencedBlock   = regexp.MustCompile("(?ms)^ {0,3}(```|~~~).*?^ {0,3}(```|~~~)[ \t]*$")
+	codeSpans     = regexp.MustCompile("`+[^`\n]*`+")
+	inlineLink    = regexp.MustCompile(`\]\(\s*<?([^)\s>]+)>?(?:\s+"[^"]*")?\s*\)`)
+	referenceLink = regexp.MustCompile(`(?m)^ {0,3}\[[^\]]+\]:\s*<?([^\s>]+)>?`)
 )
 
-// links returns the relative links of a Markdown text: inline ones, images, and
+// relativeLinks returns the relative links of a Markdown text: inline ones, images, and
 // reference definitions, without what stands in code.
-func links(from, text string) (out []link) {
-	text = codeSpans.ReplaceAllString(fences.ReplaceAllString(text, ""), "")
-	for _, pattern := range []*regexp.Regexp{inline, references} {
+func relativeLinks(from, text string) (out []docLink) {
+	text = codeSpans.ReplaceAllString(fencedBlock.ReplaceAllString(text, ""), "")
+	for _, pattern := range []*regexp.Regexp{inlineLink, referenceLink} {
 		for _, m := range pattern.FindAllStringSubmatch(text, -1) {
 			if u, err := url.Parse(m[1]); err != nil || (u.Scheme == "" && u.Host == "" && u.Path != "") {
-				out = append(out, link{from: from, target: m[1]})
+				out = append(out, docLink{from: from, target: m[1]})
 			}
 		}
 	}
 	return out
 }
 
-// leadsTo returns the file that a link names, as a path from the top.
-func (l link) leadsTo() (string, bool) {
+// targetFile returns the file that a link names, as a path from the top.
+func (l docLink) targetFile() (string, bool) {
 	u, err := url.Parse(l.target)
 	if err != nil || strings.HasPrefix(u.Path, "/") {
 		return "", false
@@ -49,12 +49,12 @@ func (l link) leadsTo() (string, bool) {
 }
 
 func TestDocs_EveryRelativeLinkLeadsToAFile(t *testing.T) {
-	top := root(t)
+	top := moduleRoot(t)
 	seen := 0
-	walk(t, ".md", func(name string, text []byte) {
-		for _, l := range links(name, string(text)) {
+	walkFiles(t, ".md", func(name string, text []byte) {
+		for _, l := range relativeLinks(name, string(text)) {
 			seen++
-			file, ok := l.leadsTo()
+			file, ok := l.targetFile()
 			if ok {
 				_, err := os.Stat(filepath.Join(top, filepath.FromSlash(file)))
 				ok = err == nil
@@ -73,9 +73,9 @@ func TestDocs_EveryRelativeLinkLeadsToAFile(t *testing.T) {
 var functionName = regexp.MustCompile("`(?:([A-Za-z]\\w*)\\.)?([A-Za-z]\\w*)\\(\\)`")
 
 func TestDocs_FunctionsNamedInTheArchitectureExist(t *testing.T) {
-	declared := declaredFunctions(parse(t, token.NewFileSet()))
+	declared := declaredFunctions(parseModule(t, token.NewFileSet()))
 	named := 0
-	walk(t, ".md", func(name string, text []byte) {
+	walkFiles(t, ".md", func(name string, text []byte) {
 		if name != "docs/architecture.md" {
 			return
 		}
@@ -93,13 +93,13 @@ func TestDocs_FunctionsNamedInTheArchitectureExist(t *testing.T) {
 
 // declaredFunctions returns what documents may name: methods as Type.Name,
 // functions as .Name and package.Name, an interface's methods as Type.Name.
-func declaredFunctions(sources []source) map[string]bool {
+func declaredFunctions(sources []sourceFile) map[string]bool {
 	declared := make(map[string]bool)
 	for _, s := range sources {
 		for node := range ast.Preorder(s.file) {
 			switch n := node.(type) {
 			case *ast.FuncDecl:
-				for _, owner := range owners(s.file.Name.Name, n) {
+				for _, owner := range qualifiersOf(s.file.Name.Name, n) {
 					declared[owner+"."+n.Name.Name] = true
 				}
 			case *ast.TypeSpec:
@@ -116,7 +116,7 @@ func declaredFunctions(sources []source) map[string]bool {
 	return declared
 }
 
-func owners(pkg string, f *ast.FuncDecl) []string {
+func qualifiersOf(pkg string, f *ast.FuncDecl) []string {
 	if f.Recv == nil {
 		return []string{"", pkg}
 	}
@@ -136,7 +136,7 @@ func TestDeclaredFunctions_KnowsFunctionsAndMethods(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := declaredFunctions([]source{{file: file}})
+	got := declaredFunctions([]sourceFile{{file: file}})
 	for _, want := range []string{".F", "p.F", "T.M", "T.N", "I.O"} {
 		if !got[want] {
 			t.Errorf("%s is not known", want)
@@ -153,8 +153,8 @@ func TestLinks_FindsWhatAReaderCanFollow(t *testing.T) {
 		"```\n[i](fenced.md)\n```\n" +
 		"[ref]: ../four.md\n"
 	var got []string
-	for _, l := range links("docs/x.md", text) {
-		file, _ := l.leadsTo()
+	for _, l := range relativeLinks("docs/x.md", text) {
+		file, _ := l.targetFile()
 		got = append(got, file)
 	}
 	want := []string{"docs/one.md", "docs/img/two.png", "docs/three.md", "four.md"}
@@ -162,7 +162,7 @@ func TestLinks_FindsWhatAReaderCanFollow(t *testing.T) {
 		t.Errorf("links = %v, want %v", got, want)
 	}
 	for _, target := range []string{"/etc/passwd", "../../outside.md"} {
-		if file, ok := (link{from: "docs/x.md", target: target}).leadsTo(); ok {
+		if file, ok := (docLink{from: "docs/x.md", target: target}).targetFile(); ok {
 			t.Errorf("%s leads to %s, want nowhere: it is outside", target, file)
 		}
 	}

@@ -11,17 +11,17 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// block is a piece of code of a document, with its language.
-var block = regexp.MustCompile("(?ms)^```([a-z]+)\n(.*?)^```$")
+// codeBlock is a piece of code of a document, with its language.
+var codeBlock = regexp.MustCompile("(?ms)^```([a-z]+)\n(.*?)^```$")
 
-// blocks returns all that a page of docs has of a language.
-func blocks(t *testing.T, page, language string) (all string) {
+// codeBlocks returns all that a page of docs has of a language.
+func codeBlocks(t *testing.T, page, language string) (all string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root(t), "docs", page))
+	text, err := os.ReadFile(filepath.Join(moduleRoot(t), "docs", page))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range block.FindAllStringSubmatch(string(text), -1) {
+	for _, m := range codeBlock.FindAllStringSubmatch(string(text), -1) {
 		if m[1] == language {
 			all += m[2]
 		}
@@ -33,12 +33,12 @@ func blocks(t *testing.T, page, language string) (all string) {
 }
 
 // The example runs, and its output is looked at.
-func TestEmbedding_CodeIsThatOfTheExample(t *testing.T) {
-	example, err := os.ReadFile(filepath.Join(root(t), "backend", "gossip", "example_test.go"))
+func TestEmbedding_CodeMatchesTheExample(t *testing.T) {
+	example, err := os.ReadFile(filepath.Join(moduleRoot(t), "backend", "gossip", "example_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, code, _ := strings.Cut(blocks(t, "embedding.md", "go"), "\nfunc search(")
+	_, code, _ := strings.Cut(codeBlocks(t, "embedding.md", "go"), "\nfunc search(")
 	if code == "" || !strings.Contains(string(example), "\nfunc search("+code) {
 		t.Error("docs/embedding.md shows something else than what backend/gossip/example_test.go runs")
 	}
@@ -50,7 +50,7 @@ func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 	t.Parallel()
 	testenv.Command(t, "git")
 	top, dir := t.TempDir(), t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(blocks(t, "embedding.md", "go")), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(codeBlocks(t, "embedding.md", "go")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	shell := func(env []string, line string) string {
@@ -65,7 +65,7 @@ func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 	}
 	shell([]string{ // dated, so that the same content is the same version, which is compiled once
 		"GIT_AUTHOR_DATE=2026-01-01T00:00:00Z", "GIT_COMMITTER_DATE=2026-01-01T00:00:00Z",
-		"GIT_DIR=" + top + "/orthanc-oauth.git", "GIT_WORK_TREE=" + root(t), "GIT_CONFIG_GLOBAL=/dev/null",
+		"GIT_DIR=" + top + "/orthanc-oauth.git", "GIT_WORK_TREE=" + moduleRoot(t), "GIT_CONFIG_GLOBAL=/dev/null",
 		"GIT_AUTHOR_NAME=a", "GIT_AUTHOR_EMAIL=a@example.org", "GIT_COMMITTER_NAME=a", "GIT_COMMITTER_EMAIL=a@example.org",
 	}, `git init -q -b main; cd "$GIT_WORK_TREE"; git add -A; git commit -q -m all`)
 
@@ -78,7 +78,7 @@ func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 		"GIT_CONFIG_GLOBAL=/dev/null", "GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://" + top + "/.insteadOf", "GIT_CONFIG_VALUE_0=https://example.org/",
 	}
 	shell(env, "go mod init example.org/program")
-	shell(env, strings.ReplaceAll(blocks(t, "embedding.md", "sh"), "ADDRESS", "example.org/orthanc-oauth.git"))
+	shell(env, strings.ReplaceAll(codeBlocks(t, "embedding.md", "sh"), "ADDRESS", "example.org/orthanc-oauth.git"))
 	shell(env, "go build -o ./ . orthanc-oauth/cmd/orthanc-oauth") // go tool builds with cgo: twice the work
 	if version := shell(env, "./orthanc-oauth version"); !strings.HasPrefix(version, "orthanc-oauth 0.0.0-") {
 		t.Errorf("the version is %s", version)

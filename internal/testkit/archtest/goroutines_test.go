@@ -8,27 +8,27 @@ import (
 	"testing"
 )
 
-// inHost are the packages that run inside Orthanc, where a panic in any
+// packagesInOrthanc are the packages that run inside Orthanc, where a panic in any
 // goroutine ends the imaging server.
-var inHost = []string{
+var packagesInOrthanc = []string{
 	"./plugin/...", "./internal/app/...", "./internal/netx/...", "./internal/util/...", "./internal/secret",
 	"./tokens/...", "./backend", "./backend/gossip/...", "./backend/redis", "./cluster",
 }
 
-// harmless are calls that end a wait or are one, and cannot panic by mistake of
+// harmlessCalls are calls that end a wait or are one, and cannot panic by mistake of
 // ours.
-var harmless = []string{"close", "Close", "NetConn", "Wait", "wait", "cancel"}
+var harmlessCalls = []string{"close", "Close", "NetConn", "Wait", "wait", "cancel"}
 
-// unguarded returns where the files of one package start a goroutine that does
+// findUnguardedGoroutines returns where the files of one package start a goroutine that does
 // not recover: by go, by a Go method, or by AfterFunc.
-func unguarded(files []*ast.File) (found []token.Pos) {
-	g := guards{}
-	g.learn(files, isRecover)
-	g.learn(files, func(call *ast.CallExpr) bool { return g.helpers[callee(call.Fun)] })
+func findUnguardedGoroutines(files []*ast.File) (found []token.Pos) {
+	g := recoveryIndex{}
+	g.addFunctions(files, isRecover)
+	g.addFunctions(files, func(call *ast.CallExpr) bool { return g.helpers[calleeName(call.Fun)] })
 	for _, f := range files {
 		for node := range ast.Preorder(f) {
-			for _, body := range started(node) {
-				if !g.guarded(body) {
+			for _, body := range goroutineBodies(node) {
+				if !g.recovers(body) {
 					found = append(found, node.Pos())
 				}
 			}
@@ -37,18 +37,18 @@ func unguarded(files []*ast.File) (found []token.Pos) {
 	return found
 }
 
-// started returns what a node runs in a goroutine of its own, less what
+// goroutineBodies returns what a node runs in a goroutine of its own, less what
 // life.Group's Go runs: a task with a name, which that recovers itself.
-func started(node ast.Node) []ast.Expr {
+func goroutineBodies(node ast.Node) []ast.Expr {
 	switch n := node.(type) {
 	case *ast.GoStmt:
 		return []ast.Expr{n.Call.Fun}
 	case *ast.CallExpr:
-		if _, method := n.Fun.(*ast.SelectorExpr); !method || len(n.Args) == 0 || inLife(n) {
+		if _, method := n.Fun.(*ast.SelectorExpr); !method || len(n.Args) == 0 || isTaskGroupGo(n) {
 			return nil
 		}
 		last := n.Args[len(n.Args)-1:]
-		switch callee(n.Fun) {
+		switch calleeName(n.Fun) {
 		case "Go":
 			return last
 		case "AfterFunc":
@@ -62,20 +62,22 @@ func started(node ast.Node) []ast.Expr {
 	return nil
 }
 
-// inLife reports whether a call is Group.Go of internal/util/taskgroup: a Go of two
+// isTaskGroupGo reports whether a call is Group.Go of internal/util/taskgroup: a Go of two
 // arguments, where those of WaitGroup and errgroup have one.
-func inLife(call *ast.CallExpr) bool { return callee(call.Fun) == "Go" && len(call.Args) == 2 }
+func isTaskGroupGo(call *ast.CallExpr) bool {
+	return calleeName(call.Fun) == "Go" && len(call.Args) == 2
+}
 
-// guards is what is known of a package's functions, by name alone: without types
+// recoveryIndex is what is known of a package's functions, by name alone: without types
 // two methods of one name are taken for one, which only makes this less strict.
-type guards struct {
+type recoveryIndex struct {
 	helpers map[string]bool // call recover, and are deferred
 	safe    map[string]bool // recover what happens in them
 }
 
-// learn notes the functions that defer what recovers accepts as safe, and those
+// addFunctions notes the functions that defer what recovers accepts as safe, and those
 // that call recover themselves as helpers.
-func (g *guards) learn(files []*ast.File, recovers func(*ast.CallExpr) bool) {
+func (g *recoveryIndex) addFunctions(files []*ast.File, recovers func(*ast.CallExpr) bool) {
 	if g.helpers == nil {
 		g.helpers, g.safe = map[string]bool{"Recover": true}, make(map[string]bool) // life.Recover
 	}
@@ -88,41 +90,41 @@ func (g *guards) learn(files []*ast.File, recovers func(*ast.CallExpr) bool) {
 			if callsDirectly(fn.Body, isRecover) {
 				g.helpers[fn.Name.Name] = true
 			}
-			if defers(fn.Body, recovers) {
+			if defersRecovery(fn.Body, recovers) {
 				g.safe[fn.Name.Name] = true
 			}
 		}
 	}
 }
 
-func isRecover(call *ast.CallExpr) bool { return callee(call.Fun) == "recover" }
+func isRecover(call *ast.CallExpr) bool { return calleeName(call.Fun) == "recover" }
 
-// guarded reports whether what runs in a goroutine recovers.
-func (g *guards) guarded(body ast.Expr) bool {
+// recovers reports whether what runs in a goroutine recovers.
+func (g *recoveryIndex) recovers(body ast.Expr) bool {
 	lit, ok := body.(*ast.FuncLit)
 	if !ok {
-		return g.passes(callee(body))
+		return g.isSafeCall(calleeName(body))
 	}
-	recovers := func(call *ast.CallExpr) bool { return isRecover(call) || g.helpers[callee(call.Fun)] }
-	return defers(lit.Body, recovers) || g.onlySafeCalls(lit.Body)
+	recovers := func(call *ast.CallExpr) bool { return isRecover(call) || g.helpers[calleeName(call.Fun)] }
+	return defersRecovery(lit.Body, recovers) || g.onlySafeCalls(lit.Body)
 }
 
-func (g *guards) passes(name string) bool {
-	return g.safe[name] || slices.Contains(harmless, name)
+func (g *recoveryIndex) isSafeCall(name string) bool {
+	return g.safe[name] || slices.Contains(harmlessCalls, name)
 }
 
-func (g *guards) onlySafeCalls(body *ast.BlockStmt) bool {
+func (g *recoveryIndex) onlySafeCalls(body *ast.BlockStmt) bool {
 	for node := range ast.Preorder(body) {
-		if call, ok := node.(*ast.CallExpr); ok && !g.passes(callee(call.Fun)) {
+		if call, ok := node.(*ast.CallExpr); ok && !g.isSafeCall(calleeName(call.Fun)) {
 			return false
 		}
 	}
 	return true
 }
 
-// defers reports whether a body defers a recovery: a helper, or a literal that
+// defersRecovery reports whether a body defers a recovery: a helper, or a literal that
 // calls recover.
-func defers(body *ast.BlockStmt, recovers func(*ast.CallExpr) bool) bool {
+func defersRecovery(body *ast.BlockStmt, recovers func(*ast.CallExpr) bool) bool {
 	for _, stmt := range body.List {
 		d, ok := stmt.(*ast.DeferStmt)
 		if !ok {
@@ -149,8 +151,8 @@ func callsDirectly(body *ast.BlockStmt, match func(*ast.CallExpr) bool) bool {
 	return found
 }
 
-// callee is the last name of what is called.
-func callee(e ast.Expr) string {
+// calleeName is the last name of what is called.
+func calleeName(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.Ident:
 		return e.Name
@@ -163,19 +165,19 @@ func callee(e ast.Expr) string {
 func TestGoroutines_InsideOrthancEachRecovers(t *testing.T) {
 	files := token.NewFileSet()
 	packages := make(map[string][]*ast.File)
-	for _, s := range parse(t, files) {
-		if matchesAny(inHost, s.pkg) {
+	for _, s := range parseModule(t, files) {
+		if matchesAny(packagesInOrthanc, s.pkg) {
 			packages[s.pkg] = append(packages[s.pkg], s.file)
 		}
 	}
 	for _, pkg := range packages {
-		for _, pos := range unguarded(pkg) {
+		for _, pos := range findUnguardedGoroutines(pkg) {
 			t.Errorf("%s: a panic in this goroutine ends Orthanc", files.Position(pos))
 		}
 	}
 }
 
-func TestUnguarded_TellsGoroutinesThatRecoverFromThoseThatDoNot(t *testing.T) {
+func TestFindUnguardedGoroutines_DetectsMissingRecovery(t *testing.T) {
 	const head = `package p
 		func helper() { if v := recover(); v != nil { println(v) } }
 		func safe() { defer helper(); work() }
@@ -207,7 +209,7 @@ func TestUnguarded_TellsGoroutinesThatRecoverFromThoseThatDoNot(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := unguarded([]*ast.File{file}); len(got) != c.want {
+			if got := findUnguardedGoroutines([]*ast.File{file}); len(got) != c.want {
 				t.Errorf("found %d, want %d", len(got), c.want)
 			}
 		})

@@ -10,7 +10,7 @@ import (
 
 // Readers of the Python plugin's guide, "Distributed Caching for Multi-Instance
 // Deployments", look for what they knew. What they look up has its successor.
-func TestGuide_HeadingsOfTheOldOneHaveSuccessors(t *testing.T) {
+func TestGuide_CoversTheHeadingsOfThePythonPluginsGuide(t *testing.T) {
 	const guide = "docs/operations/distributed-caching.md"
 	all := allPages(t)
 	for _, h := range []struct{ old, now string }{
@@ -40,9 +40,9 @@ func TestGuide_HeadingsOfTheOldOneHaveSuccessors(t *testing.T) {
 
 func TestDocs_EveryAnchorIsAHeading(t *testing.T) {
 	all, seen := allPages(t), 0
-	walk(t, ".md", func(name string, text []byte) {
-		for _, l := range links(name, strings.ReplaceAll(string(text), "](#", "]("+path.Base(name)+"#")) {
-			file, ok := l.leadsTo()
+	walkFiles(t, ".md", func(name string, text []byte) {
+		for _, l := range relativeLinks(name, strings.ReplaceAll(string(text), "](#", "]("+path.Base(name)+"#")) {
+			file, ok := l.targetFile()
 			_, anchor, found := strings.Cut(l.target, "#")
 			if on, isPage := all[file]; ok && found && isPage {
 				seen++
@@ -59,7 +59,7 @@ func TestDocs_EveryAnchorIsAHeading(t *testing.T) {
 
 // anchors returns the headings of a page as links name them: in lower case, without
 // marks, with hyphens for blanks.
-func (p page) anchors() (anchors []string) {
+func (p docPage) anchors() (anchors []string) {
 	for _, h := range p.headings {
 		anchors = append(anchors, strings.Map(func(r rune) rune {
 			switch {
@@ -74,9 +74,9 @@ func (p page) anchors() (anchors []string) {
 	return anchors
 }
 
-func allPages(t *testing.T) pages {
+func allPages(t *testing.T) pageIndex {
 	t.Helper()
-	all := make(pages)
-	walk(t, ".md", func(name string, text []byte) { all[name] = readPage(name, string(text)) })
+	all := make(pageIndex)
+	walkFiles(t, ".md", func(name string, text []byte) { all[name] = readPage(name, string(text)) })
 	return all
 }

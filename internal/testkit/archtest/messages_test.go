@@ -16,20 +16,20 @@ import (
 
 const messagesPage = "../../../docs/operations/messages.md"
 
-// advised is a row of a table: messages, and what an operator does about each.
-var advised = regexp.MustCompile("(?m)^\\| (`.*`) \\| (.+) \\|$")
+// adviceRow is a row of a table: messages, and what an operator does about each.
+var adviceRow = regexp.MustCompile("(?m)^\\| (`.*`) \\| (.+) \\|$")
 
-// TestDocs_WarningsAndErrorsAreThoseOfTheCode has a place for each line that the product
+// TestDocs_WarningsAndErrorsMatchTheCode has a place for each line that the product
 // logs as a warning or an error. What to do is written on the page and kept there.
-func TestDocs_WarningsAndErrorsAreThoseOfTheCode(t *testing.T) {
+func TestDocs_WarningsAndErrorsMatchTheCode(t *testing.T) {
 	logged := map[string][]string{}
-	for _, s := range parse(t, token.NewFileSet()) {
-		if matchesAny(lab, s.pkg) {
+	for _, s := range parseModule(t, token.NewFileSet()) {
+		if matchesAny(testSupportPackages, s.pkg) {
 			continue
 		}
 		for node := range ast.Preorder(s.file) {
 			if call, isCall := node.(*ast.CallExpr); isCall {
-				if level, message := warning(call); message != "" {
+				if level, message := loggedMessage(call); message != "" {
 					logged[level] = append(logged[level], message)
 				}
 			}
@@ -39,15 +39,15 @@ func TestDocs_WarningsAndErrorsAreThoseOfTheCode(t *testing.T) {
 		if len(logged[level]) < 10 {
 			t.Fatalf("%d %s found; the test has gone blind", len(logged[level]), level)
 		}
-		doctest.Hold(t, messagesPage, level, advice(t, level, logged[level]))
+		doctest.Hold(t, messagesPage, level, adviceTable(t, level, logged[level]))
 	}
 }
 
-// advice returns the table of some messages. Those with the same advice share a row.
-func advice(t *testing.T, part string, messages []string) string {
+// adviceTable returns the table of some messages. Those with the same advice share a row.
+func adviceTable(t *testing.T, part string, messages []string) string {
 	t.Helper()
 	known := map[string]string{}
-	for _, row := range advised.FindAllStringSubmatch(doctest.Part(t, messagesPage, part), -1) {
+	for _, row := range adviceRow.FindAllStringSubmatch(doctest.Part(t, messagesPage, part), -1) {
 		for message := range strings.SplitSeq(row[1], "<br>") {
 			known[strings.Trim(message, "`")] = row[2]
 		}
@@ -55,28 +55,28 @@ func advice(t *testing.T, part string, messages []string) string {
 	slices.SortFunc(messages, func(a, b string) int { return strings.Compare(strings.ToLower(a), strings.ToLower(b)) })
 	rows, order := map[string]string{}, []string(nil)
 	for _, message := range slices.Compact(messages) {
-		do := known[message]
-		if do == "" {
+		action := known[message]
+		if action == "" {
 			t.Errorf("messages.md does not say what to do about %q", message)
-			do = "?"
+			action = "?"
 		}
-		if rows[do] == "" {
-			order = append(order, do)
+		if rows[action] == "" {
+			order = append(order, action)
 		} else {
-			rows[do] += "<br>"
+			rows[action] += "<br>"
 		}
-		rows[do] += "`" + message + "`"
+		rows[action] += "`" + message + "`"
 	}
 	table := "| line | what to do |\n|---|---|\n"
-	for _, do := range order {
-		table += fmt.Sprintf("| %s | %s |\n", rows[do], do)
+	for _, action := range order {
+		table += fmt.Sprintf("| %s | %s |\n", rows[action], action)
 	}
 	return table
 }
 
-// warning returns the level and the constant message of a call that logs a warning or an
+// loggedMessage returns the level and the constant message of a call that logs a warning or an
 // error, and none of any other call. A throttle has the kind of warning before the message.
-func warning(call *ast.CallExpr) (level, message string) {
+func loggedMessage(call *ast.CallExpr) (level, message string) {
 	f, isMethod := call.Fun.(*ast.SelectorExpr)
 	if !isMethod {
 		return "", ""
@@ -96,7 +96,7 @@ func warning(call *ast.CallExpr) (level, message string) {
 		return "", ""
 	}
 	literal, isLiteral := call.Args[at].(*ast.BasicLit)
-	if !isLiteral || literal.Kind != token.STRING || at == 1 && !isText(call.Args[0]) {
+	if !isLiteral || literal.Kind != token.STRING || at == 1 && !isStringLiteral(call.Args[0]) {
 		return "", ""
 	}
 	message, err := strconv.Unquote(literal.Value)
@@ -106,8 +106,8 @@ func warning(call *ast.CallExpr) (level, message string) {
 	return level, message
 }
 
-// isText reports whether an expression is a literal text, or a sum that begins with one.
-func isText(e ast.Expr) bool {
+// isStringLiteral reports whether an expression is a literal text, or a sum that begins with one.
+func isStringLiteral(e ast.Expr) bool {
 	if sum, isSum := e.(*ast.BinaryExpr); isSum {
 		e = sum.X
 	}
@@ -115,7 +115,7 @@ func isText(e ast.Expr) bool {
 	return isLiteral && literal.Kind == token.STRING
 }
 
-func TestDocs_ReasonsOfRedisAreThoseOfTheCode(t *testing.T) {
+func TestDocs_RedisReasonsMatchTheCode(t *testing.T) {
 	var table strings.Builder
 	table.WriteString("| reason | what to do |\n|---|---|\n")
 	for _, reason := range redis.Reasons() {

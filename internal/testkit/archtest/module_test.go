@@ -11,12 +11,12 @@ import (
 // module is this module's path. In patterns "./x" stands for its package x.
 const module = "orthanc-oauth"
 
-// lab lists the packages that support tests and are not part of the product.
-var lab = []string{"./internal/testkit/...", "./cmd/orthanc-oauth-lab/...", "./chaos/..."}
+// testSupportPackages lists the packages that support tests and are not part of the product.
+var testSupportPackages = []string{"./internal/testkit/...", "./cmd/orthanc-oauth-lab/...", "./chaos/..."}
 
-// matches reports whether a pattern names an import path: exactly, or with /...
+// matchesPattern reports whether a pattern names an import path: exactly, or with /...
 // at its end the whole tree.
-func matches(pattern, path string) bool {
+func matchesPattern(pattern, path string) bool {
 	pattern = fullPath(pattern)
 	if tree, ok := strings.CutSuffix(pattern, "/..."); ok {
 		return path == tree || strings.HasPrefix(path, tree+"/")
@@ -33,11 +33,11 @@ func fullPath(pattern string) string {
 }
 
 func matchesAny(patterns []string, path string) bool {
-	return slices.ContainsFunc(patterns, func(p string) bool { return matches(p, path) })
+	return slices.ContainsFunc(patterns, func(p string) bool { return matchesPattern(p, path) })
 }
 
-// root is the module's folder: the nearest one above with a go.mod.
-func root(t *testing.T) string {
+// moduleRoot is the module's folder: the nearest one above with a go.mod.
+func moduleRoot(t *testing.T) string {
 	t.Helper()
 	dir, err := os.Getwd()
 	if err != nil {

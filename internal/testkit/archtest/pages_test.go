@@ -6,13 +6,13 @@ import "testing"
 func TestDocs_READMELinksToEveryPage(t *testing.T) {
 	linked := map[string]bool{"README.md": true}
 	var pages []string
-	walk(t, ".md", func(name string, text []byte) {
+	walkFiles(t, ".md", func(name string, text []byte) {
 		pages = append(pages, name)
 		if name != "README.md" {
 			return
 		}
-		for _, l := range links(name, string(text)) {
-			file, _ := l.leadsTo()
+		for _, l := range relativeLinks(name, string(text)) {
+			file, _ := l.targetFile()
 			linked[file] = true
 		}
 	})

@@ -15,115 +15,115 @@ import (
 	"testing"
 )
 
-// habit is a rule about what stands in files that are not tests.
-type habit struct {
-	why    string
-	except []string // packages that may
-	finds  func(f source) []token.Pos
+// sourceRule is a rule about what stands in files that are not tests.
+type sourceRule struct {
+	description string
+	except      []string // packages that may
+	finds       func(f sourceFile) []token.Pos
 
 	// planted is a file that breaks the rule, of the package it is told to be in.
 	planted   string
 	plantedIn string
 }
 
-// source is one parsed file and the package whose folder it lies in.
-type source struct {
+// sourceFile is one parsed file and the package whose folder it lies in.
+type sourceFile struct {
 	pkg  string
 	file *ast.File
 }
 
-var habits = []habit{
+var sourceRules = []sourceRule{
 	{
-		why:       "only cmd ends the process",
-		except:    []string{"./cmd/..."},
-		finds:     uses("os", "Exit"),
-		planted:   "package node\nimport \"os\"\nfunc f() { os.Exit(1) }",
-		plantedIn: "./internal/app/node",
+		description: "only cmd ends the process",
+		except:      []string{"./cmd/..."},
+		finds:       findUses("os", "Exit"),
+		planted:     "package node\nimport \"os\"\nfunc f() { os.Exit(1) }",
+		plantedIn:   "./internal/app/node",
 	},
 	{
-		why:       "log.Fatal ends the process as well",
-		finds:     uses("log", "Fatal", "Fatalf", "Fatalln"),
-		planted:   "package node\nimport stdlog \"log\"\nfunc f() { stdlog.Fatalf(\"no\") }",
-		plantedIn: "./internal/app/node",
+		description: "log.Fatal ends the process as well",
+		finds:       findUses("log", "Fatal", "Fatalf", "Fatalln"),
+		planted:     "package node\nimport stdlog \"log\"\nfunc f() { stdlog.Fatalf(\"no\") }",
+		plantedIn:   "./internal/app/node",
 	},
 	{
-		why:       "only the plugin needs cgo, under whatever build tag",
-		except:    []string{"./plugin/..."},
-		finds:     imports("C"),
-		planted:   "//go:build someday\n\npackage cluster\nimport \"C\"",
-		plantedIn: "./cluster",
+		description: "only the plugin needs cgo, under whatever build tag",
+		except:      []string{"./plugin/..."},
+		finds:       findImport("C"),
+		planted:     "//go:build someday\n\npackage cluster\nimport \"C\"",
+		plantedIn:   "./cluster",
 	},
 	{
-		why:       "no init: a reset of Orthanc begins anew in the same process",
-		except:    []string{"./cmd/..."},
-		finds:     functions("init"),
-		planted:   "package tokens\nfunc init() {}",
-		plantedIn: "./tokens",
+		description: "no init: a reset of Orthanc begins anew in the same process",
+		except:      []string{"./cmd/..."},
+		finds:       findFunctions("init"),
+		planted:     "package tokens\nfunc init() {}",
+		plantedIn:   "./tokens",
 	},
 	{
-		why:       "programs are in plugin and cmd",
-		except:    []string{"./plugin", "./cmd/..."},
-		finds:     functions("main"),
-		planted:   "package main\nfunc main() {}",
-		plantedIn: "./internal/testkit/proctest",
+		description: "programs are in plugin and cmd",
+		except:      []string{"./plugin", "./cmd/..."},
+		finds:       findFunctions("main"),
+		planted:     "package main\nfunc main() {}",
+		plantedIn:   "./internal/testkit/proctest",
 	},
 	{
-		why:       "no package-level Once: it would hold for the first life of the plugin only",
-		finds:     packageVars("sync", "Once"),
-		planted:   "package proxy\nimport \"sync\"\nvar once sync.Once",
-		plantedIn: "./internal/app/proxy",
+		description: "no package-level Once: it would hold for the first life of the plugin only",
+		finds:       findPackageVars("sync", "Once"),
+		planted:     "package proxy\nimport \"sync\"\nvar once sync.Once",
+		plantedIn:   "./internal/app/proxy",
 	},
 	{
-		why:       "metrics are built on a Registerer that is passed in",
-		finds:     uses("github.com/prometheus/client_golang/prometheus", "DefaultRegisterer", "DefaultGatherer", "Register", "MustRegister"),
-		planted:   "package proxy\nimport p \"github.com/prometheus/client_golang/prometheus\"\nfunc f() { p.MustRegister(nil) }",
-		plantedIn: "./internal/app/proxy",
+		description: "metrics are built on a Registerer that is passed in",
+		finds:       findUses("github.com/prometheus/client_golang/prometheus", "DefaultRegisterer", "DefaultGatherer", "Register", "MustRegister"),
+		planted:     "package proxy\nimport p \"github.com/prometheus/client_golang/prometheus\"\nfunc f() { p.MustRegister(nil) }",
+		plantedIn:   "./internal/app/proxy",
 	},
 	{
-		why:       "the logger is passed in",
-		finds:     uses("log/slog", "Default", "SetDefault"),
-		planted:   "package tokens\nimport \"log/slog\"\nvar _ = slog.Default",
-		plantedIn: "./tokens",
+		description: "the logger is passed in",
+		finds:       findUses("log/slog", "Default", "SetDefault"),
+		planted:     "package tokens\nimport \"log/slog\"\nvar _ = slog.Default",
+		plantedIn:   "./tokens",
 	},
 	{
-		why:       "goroutines of the product start in internal/util/taskgroup, which recovers, refuses and waits",
-		except:    slices.Concat([]string{"./internal/util/taskgroup"}, startsAlone),
-		finds:     goroutines,
-		planted:   "package gossip\nfunc f() { g.tasks.Go(func() { defer g.recovered(); work() }) }",
-		plantedIn: "./backend/gossip",
+		description: "goroutines of the product start in internal/util/taskgroup, which recovers, refuses and waits",
+		except:      slices.Concat([]string{"./internal/util/taskgroup"}, mayStartBareGoroutines),
+		finds:       findBareGoroutines,
+		planted:     "package gossip\nfunc f() { g.tasks.Go(func() { defer g.recovered(); work() }) }",
+		plantedIn:   "./backend/gossip",
 	},
 	{
-		why:       "a package is one idea; these names are none",
-		finds:     vagueNames,
-		planted:   "package util",
-		plantedIn: "./internal/util",
+		description: "a package is one idea; these names are none",
+		finds:       findVaguePackageName,
+		planted:     "package util",
+		plantedIn:   "./internal/util",
 	},
 }
 
-// startsAlone are packages whose goroutines may start anyhow: a panic ends what
+// mayStartBareGoroutines are packages whose goroutines may start anyhow: a panic ends what
 // only serves a test, or one command of an operator, and should.
-var startsAlone = []string{
+var mayStartBareGoroutines = []string{
 	"./cmd/...", "./chaos/...", "./internal/testkit/idptest/...", "./internal/testkit/proctest/...",
 	"./internal/testkit/memnet/...", "./backend/backendtest/...", "./internal/testkit/redistest/...",
 }
 
-// goroutines finds where one starts: by go, or by the Go of a WaitGroup or an
+// findBareGoroutines finds where one starts: by go, or by the Go of a WaitGroup or an
 // errgroup, which has one argument where that of life.Group has two. A timer's
 // callback is left to TestGoroutines.
-func goroutines(s source) (found []token.Pos) {
+func findBareGoroutines(s sourceFile) (found []token.Pos) {
 	for node := range ast.Preorder(s.file) {
 		call, isCall := node.(*ast.CallExpr)
 		_, bare := node.(*ast.GoStmt)
-		if bare || isCall && callee(call.Fun) == "Go" && !inLife(call) {
+		if bare || isCall && calleeName(call.Fun) == "Go" && !isTaskGroupGo(call) {
 			found = append(found, node.Pos())
 		}
 	}
 	return found
 }
 
-// imports finds the import of a path.
-func imports(path string) func(source) []token.Pos {
-	return func(s source) (found []token.Pos) {
+// findImport finds the import of a path.
+func findImport(path string) func(sourceFile) []token.Pos {
+	return func(s sourceFile) (found []token.Pos) {
 		for _, spec := range s.file.Imports {
 			if spec.Path.Value == strconv.Quote(path) {
 				found = append(found, spec.Pos())
@@ -133,9 +133,9 @@ func imports(path string) func(source) []token.Pos {
 	}
 }
 
-// uses finds selectors of an imported package, under whatever name it has here.
-func uses(path string, names ...string) func(source) []token.Pos {
-	return func(s source) (found []token.Pos) {
+// findUses finds selectors of an imported package, under whatever name it has here.
+func findUses(path string, names ...string) func(sourceFile) []token.Pos {
+	return func(s sourceFile) (found []token.Pos) {
 		for node := range ast.Preorder(s.file) {
 			if sel, ok := node.(*ast.SelectorExpr); ok && isSelector(s.file, sel, path, names...) {
 				found = append(found, sel.Pos())
@@ -166,9 +166,9 @@ func localName(f *ast.File, imported string) string {
 	return ""
 }
 
-// functions finds functions, not methods, of a name.
-func functions(name string) func(source) []token.Pos {
-	return func(s source) (found []token.Pos) {
+// findFunctions finds functions, not methods, of a name.
+func findFunctions(name string) func(sourceFile) []token.Pos {
+	return func(s sourceFile) (found []token.Pos) {
 		for _, decl := range s.file.Decls {
 			if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil && f.Name.Name == name {
 				found = append(found, f.Pos())
@@ -178,9 +178,9 @@ func functions(name string) func(source) []token.Pos {
 	}
 }
 
-// packageVars finds package-level variables declared to be of a type.
-func packageVars(path, name string) func(source) []token.Pos {
-	return func(s source) (found []token.Pos) {
+// findPackageVars finds package-level variables declared to be of a type.
+func findPackageVars(path, name string) func(sourceFile) []token.Pos {
+	return func(s sourceFile) (found []token.Pos) {
 		for _, decl := range s.file.Decls {
 			d, ok := decl.(*ast.GenDecl)
 			if !ok || d.Tok != token.VAR {
@@ -196,7 +196,7 @@ func packageVars(path, name string) func(source) []token.Pos {
 	}
 }
 
-func vagueNames(s source) []token.Pos {
+func findVaguePackageName(s sourceFile) []token.Pos {
 	vague := []string{"util", "utils", "common", "types", "helpers", "misc", "shared"}
 	if slices.Contains(vague, path.Base(s.pkg)) || slices.Contains(vague, s.file.Name.Name) {
 		return []token.Pos{s.file.Name.Pos()}
@@ -204,11 +204,11 @@ func vagueNames(s source) []token.Pos {
 	return nil
 }
 
-func TestSource_KeepsTheHabits(t *testing.T) {
+func TestSource_FollowsTheRules(t *testing.T) {
 	files := token.NewFileSet()
-	sources := parse(t, files)
-	for _, h := range habits {
-		t.Run(h.why, func(t *testing.T) {
+	sources := parseModule(t, files)
+	for _, h := range sourceRules {
+		t.Run(h.description, func(t *testing.T) {
 			for _, s := range sources {
 				if matchesAny(h.except, s.pkg) {
 					continue
@@ -222,13 +222,13 @@ func TestSource_KeepsTheHabits(t *testing.T) {
 }
 
 func TestSource_EveryRuleCatchesAPlantedFile(t *testing.T) {
-	for _, h := range habits {
-		t.Run(h.why, func(t *testing.T) {
+	for _, h := range sourceRules {
+		t.Run(h.description, func(t *testing.T) {
 			file, err := parser.ParseFile(token.NewFileSet(), "planted.go", h.planted, parser.SkipObjectResolution)
 			if err != nil {
 				t.Fatal(err)
 			}
-			s := source{pkg: fullPath(h.plantedIn), file: file}
+			s := sourceFile{pkg: fullPath(h.plantedIn), file: file}
 			if matchesAny(h.except, s.pkg) || len(h.finds(s)) == 0 {
 				t.Error("not caught")
 			}
@@ -240,7 +240,7 @@ func TestSource_EveryRuleCatchesAPlantedFile(t *testing.T) {
 var metricName = regexp.MustCompile(`^"(orthanc|dicomweb)_oauth_[a-z_]+"$`)
 
 // metricOwners returns which packages write each metric's name.
-func metricOwners(sources []source) map[string][]string {
+func metricOwners(sources []sourceFile) map[string][]string {
 	owners := make(map[string][]string)
 	for _, s := range sources {
 		for node := range ast.Preorder(s.file) {
@@ -257,9 +257,9 @@ func metricOwners(sources []source) map[string][]string {
 // cannot live in one process: the second registration fails, and with it the
 // start of the node.
 func TestSource_EachMetricBelongsToOnePackage(t *testing.T) {
-	var inNode []source
-	for _, s := range parse(t, token.NewFileSet()) {
-		if matchesAny(inHost, s.pkg) {
+	var inNode []sourceFile
+	for _, s := range parseModule(t, token.NewFileSet()) {
+		if matchesAny(packagesInOrthanc, s.pkg) {
 			inNode = append(inNode, s)
 		}
 	}
@@ -271,14 +271,14 @@ func TestSource_EachMetricBelongsToOnePackage(t *testing.T) {
 }
 
 func TestMetricOwners_FindsTwoPackagesWithOneName(t *testing.T) {
-	var sources []source
+	var sources []sourceFile
 	for _, pkg := range []string{"a", "b"} {
 		text := "package " + pkg + "\nconst name, prefix = \"orthanc_oauth_hits_total\", \"orthanc_oauth\""
 		file, err := parser.ParseFile(token.NewFileSet(), pkg+".go", text, parser.SkipObjectResolution)
 		if err != nil {
 			t.Fatal(err)
 		}
-		sources = append(sources, source{pkg: pkg, file: file})
+		sources = append(sources, sourceFile{pkg: pkg, file: file})
 	}
 	got := metricOwners(sources)
 	if len(got) != 1 || len(got[`"orthanc_oauth_hits_total"`]) != 2 {
@@ -286,13 +286,13 @@ func TestMetricOwners_FindsTwoPackagesWithOneName(t *testing.T) {
 	}
 }
 
-// parse reads every file of the module that is not a test, whatever its build
+// parseModule reads every file of the module that is not a test, whatever its build
 // tags. Reading them through this process also tells the test cache that the
 // outcome depends on them.
-func parse(t *testing.T, files *token.FileSet) []source {
+func parseModule(t *testing.T, files *token.FileSet) []sourceFile {
 	t.Helper()
-	var out []source
-	walk(t, ".go", func(name string, text []byte) {
+	var out []sourceFile
+	walkFiles(t, ".go", func(name string, text []byte) {
 		if strings.HasSuffix(name, "_test.go") {
 			return
 		}
@@ -301,17 +301,17 @@ func parse(t *testing.T, files *token.FileSet) []source {
 			t.Logf("%v; the compiler will say more", err)
 			return
 		}
-		out = append(out, source{pkg: path.Join(module, path.Dir(name)), file: file})
+		out = append(out, sourceFile{pkg: path.Join(module, path.Dir(name)), file: file})
 	})
 	return out
 }
 
-// walk calls f with every file of the module of one kind: its path from the
+// walkFiles calls f with every file of the module of one kind: its path from the
 // module's folder, with slashes, and its content. Folders that the go command
 // passes over are passed over.
-func walk(t *testing.T, ext string, f func(name string, text []byte)) {
+func walkFiles(t *testing.T, ext string, f func(name string, text []byte)) {
 	t.Helper()
-	top := root(t)
+	top := moduleRoot(t)
 	err := filepath.WalkDir(top, func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err

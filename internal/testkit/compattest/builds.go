@@ -34,9 +34,9 @@ func Releases(t *testing.T) []Build {
 	t.Helper()
 	var builds []Build
 	for _, commit := range Commits() {
-		dir := filepath.Join(Top(t), "build", "before", commit)
+		dir := filepath.Join(ModuleRoot(t), "build", "before", commit)
 		build := Build{Name: commit, Binary: filepath.Join(dir, binaryFile), Plugin: filepath.Join(dir, pluginFile)}
-		if !exists(build.Binary) || !exists(build.Plugin) {
+		if !fileExists(build.Binary) || !fileExists(build.Plugin) {
 			testenv.Missing(t, "the released build %s is missing: make before builds it", commit)
 		}
 		builds = append(builds, build)
@@ -50,15 +50,15 @@ func Current(t *testing.T) Build {
 	t.Helper()
 	binary := os.Getenv("ORTHANC_OAUTH_BINARY")
 	plugin := cmp.Or(os.Getenv("ORTHANC_OAUTH_PLUGIN"), filepath.Join(filepath.Dir(binary), pluginFile))
-	if !exists(binary) || !exists(plugin) {
+	if !fileExists(binary) || !fileExists(plugin) {
 		testenv.Missing(t, "ORTHANC_OAUTH_BINARY and ORTHANC_OAUTH_PLUGIN do not name a build: make promise sets them")
 	}
 	return Build{Name: "current", Binary: binary, Plugin: plugin}
 }
 
-// exists reports whether a file exists. The call also tells go test that a cached result is
+// fileExists reports whether a file exists. The call also tells go test that a cached result is
 // out of date once the file changes.
-func exists(path string) bool {
+func fileExists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
 }

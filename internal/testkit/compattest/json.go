@@ -16,15 +16,15 @@ func Filled[T any]() T { return FilledWith[T]("x") }
 // FilledWith is Filled with a text of the caller's in each string.
 func FilledWith[T any](text string) T {
 	var v T
-	fill(reflect.ValueOf(&v).Elem(), text, 0)
+	fillValue(reflect.ValueOf(&v).Elem(), text, 0)
 	return v
 }
 
-// deepest ends types that contain themselves.
-const deepest = 8
+// maxFillDepth ends types that contain themselves.
+const maxFillDepth = 8
 
-func fill(v reflect.Value, text string, depth int) {
-	if depth > deepest || !v.CanSet() {
+func fillValue(v reflect.Value, text string, depth int) {
+	if depth > maxFillDepth || !v.CanSet() {
 		return
 	}
 	if v.Type() == reflect.TypeFor[time.Time]() {
@@ -44,19 +44,19 @@ func fill(v reflect.Value, text string, depth int) {
 		v.SetString(text)
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		fill(v.Elem(), text, depth+1)
+		fillValue(v.Elem(), text, depth+1)
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
-		fill(v.Index(0), text, depth+1)
+		fillValue(v.Index(0), text, depth+1)
 	case reflect.Map:
 		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
-		fill(key, text, depth+1)
-		fill(value, text, depth+1)
+		fillValue(key, text, depth+1)
+		fillValue(value, text, depth+1)
 		v.Set(reflect.MakeMap(v.Type()))
 		v.SetMapIndex(key, value)
 	case reflect.Struct:
 		for _, field := range v.Fields() {
-			fill(field, text, depth+1)
+			fillValue(field, text, depth+1)
 		}
 	}
 }

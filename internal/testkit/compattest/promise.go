@@ -19,21 +19,21 @@ import (
 )
 
 const (
-	list = "internal/testkit/compattest/offered.txt"
+	offeredFile = "internal/testkit/compattest/offered.txt"
 
-	// exception begins a line about something offered that is gone or has changed:
+	// exceptionPrefix begins a line about something offered that is gone or has changed:
 	// "except KIND ENTRY | REASON".
-	exception = "except "
+	exceptionPrefix = "except "
 
-	// update is the environment variable with which new lines are added.
-	update = "PROMISE_UPDATE"
+	// updateVariable is the environment variable with which new lines are added.
+	updateVariable = "PROMISE_UPDATE"
 )
 
 // Hold fails the test for each line of a kind in the list that the build does not have, and
 // for each that it has and the list lacks. Lines must be the same in every run.
 func Hold(t *testing.T, kind string, have []string) {
 	t.Helper()
-	path := filepath.Join(Top(t), list)
+	path := filepath.Join(ModuleRoot(t), offeredFile)
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -41,10 +41,10 @@ func Hold(t *testing.T, kind string, have []string) {
 	if len(have) == 0 {
 		t.Errorf("%s: nothing was collected", kind)
 	}
-	offered, excepted := parse(string(text), kind)
+	offered, excepted := parseOffered(string(text), kind)
 	for _, line := range offered {
 		if !slices.Contains(have, line) && !slices.Contains(excepted, line) {
-			t.Errorf("offered since the release and gone or changed: %s %s\n\tbring it back, or add %q with a reason to %s", kind, line, exception+kind+" "+line+" | ", list)
+			t.Errorf("offered since the release and gone or changed: %s %s\n\tbring it back, or add %q with a reason to %s", kind, line, exceptionPrefix+kind+" "+line+" | ", offeredFile)
 		}
 	}
 	var added []string
@@ -55,20 +55,20 @@ func Hold(t *testing.T, kind string, have []string) {
 	}
 	switch {
 	case len(added) == 0:
-	case os.Getenv(update) == "":
-		t.Errorf("new, and not in %s yet; \"make promise UPDATE=1\" adds it:\n\t%s", list, strings.Join(added, "\n\t"))
+	case os.Getenv(updateVariable) == "":
+		t.Errorf("new, and not in %s yet; \"make promise UPDATE=1\" adds it:\n\t%s", offeredFile, strings.Join(added, "\n\t"))
 	default:
-		if err := os.WriteFile(path, add(text, added), 0o644); err != nil { //nolint:gosec // a document
+		if err := os.WriteFile(path, addLines(text, added), 0o644); err != nil { //nolint:gosec // a document
 			t.Fatal(err)
 		}
 	}
 }
 
-// parse returns the lines of a kind, and those of them that are excepted.
-func parse(text, kind string) (offered, excepted []string) {
+// parseOffered returns the lines of a kind, and those of them that are excepted.
+func parseOffered(text, kind string) (offered, excepted []string) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
-		if rest, ok := strings.CutPrefix(line, exception+kind+" "); ok {
+		if rest, ok := strings.CutPrefix(line, exceptionPrefix+kind+" "); ok {
 			if entry, reason, _ := strings.Cut(rest, " | "); reason != "" {
 				excepted = append(excepted, entry)
 			}
@@ -79,8 +79,8 @@ func parse(text, kind string) (offered, excepted []string) {
 	return offered, excepted
 }
 
-// add returns the list with more lines, sorted behind its heading and exceptions.
-func add(text []byte, more []string) []byte {
+// addLines returns the list with more lines, sorted behind its heading and exceptions.
+func addLines(text []byte, more []string) []byte {
 	head, body, _ := bytes.Cut(text, []byte("\n\n"))
 	lines := append(strings.Split(strings.TrimSpace(string(body)), "\n"), more...)
 	slices.Sort(lines)
@@ -88,8 +88,8 @@ func add(text []byte, more []string) []byte {
 	return []byte(string(head) + "\n\n" + strings.Join(lines, "\n") + "\n")
 }
 
-// Top returns the folder of go.mod.
-func Top(t *testing.T) string {
+// ModuleRoot returns the folder of go.mod.
+func ModuleRoot(t *testing.T) string {
 	t.Helper()
 	dir, err := os.Getwd()
 	for err == nil {

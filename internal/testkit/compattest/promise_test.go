@@ -23,11 +23,11 @@ import (
 )
 
 // The values of constants are free, and so is what only our own tests use.
-var free = regexp.MustCompile(`: value changed from |^\./(backend/backendtest|chaos|cmd|internal|plugin)\b`)
+var exemptChange = regexp.MustCompile(`: value changed from |^\./(backend/backendtest|chaos|cmd|internal|plugin)\b`)
 
 func TestPromise_GoAPI(t *testing.T) {
 	t.Parallel()
-	top, releases := Top(t), Releases(t)
+	top, releases := ModuleRoot(t), Releases(t)
 	tools, _ := filepath.Glob(filepath.Join(top, ".cache", "bin", "apidiff-*"))
 	if len(tools) == 0 {
 		testenv.Missing(t, "apidiff is missing: make before builds it")
@@ -37,19 +37,19 @@ func TestPromise_GoAPI(t *testing.T) {
 		cmd.Dir = top
 		// With these settings, apidiff reuses the packages that were compiled for the binary.
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
-		var complaints strings.Builder
-		cmd.Stderr = &complaints
+		var stderr strings.Builder
+		cmd.Stderr = &stderr
 		out, err := cmd.Output()
 		if err != nil {
-			t.Fatalf("apidiff %v: %v\n%s", args, err, complaints.String())
+			t.Fatalf("apidiff %v: %v\n%s", args, err, stderr.String())
 		}
 		return string(out)
 	}
-	text, err := os.ReadFile(filepath.Join(top, list))
+	text, err := os.ReadFile(filepath.Join(top, offeredFile))
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, excepted := parse(string(text), "api")
+	_, excepted := parseOffered(string(text), "api")
 	current := filepath.Join(t.TempDir(), "api")
 	apidiff("-m", "-w", current, "orthanc-oauth")
 	for _, release := range releases {
@@ -59,7 +59,7 @@ func TestPromise_GoAPI(t *testing.T) {
 		}
 		for line := range strings.Lines(apidiff("-m", "-incompatible", api, current)) {
 			line = strings.TrimPrefix(strings.TrimSpace(line), "- ")
-			if !free.MatchString(line) && !slices.Contains(excepted, line) {
+			if !exemptChange.MatchString(line) && !slices.Contains(excepted, line) {
 				t.Errorf("programs written for %s no longer compile: %s", release.Name, line)
 			}
 		}
@@ -95,10 +95,10 @@ func TestPromise_Programs(t *testing.T) {
 			}
 			idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "radiology", Secrets: []string{"a client secret of more than 20 characters"}}}})
 			ok := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
-			endpoint := serve(t, idp) + "/token"
-			archive := serve(t, idptest.NewGate(idptest.GateConfig{State: idp.State, Handler: ok}))
+			endpoint := startServer(t, idp) + "/token"
+			archive := startServer(t, idptest.NewGate(idptest.GateConfig{State: idp.State, Handler: ok}))
 			for _, args := range program.args {
-				start(t, binary, append([]string{endpoint, archive}, args...)...)
+				startProgram(t, binary, append([]string{endpoint, archive}, args...)...)
 			}
 			if n := idp.Counts().Total; n != program.requests {
 				t.Errorf("the provider got %d token requests, want %d", n, program.requests)
@@ -107,7 +107,7 @@ func TestPromise_Programs(t *testing.T) {
 	}
 }
 
-func serve(t *testing.T, h http.Handler) string {
+func startServer(t *testing.T, h http.Handler) string {
 	t.Helper()
 	s, err := idptest.Listen(h, idptest.ServerOptions{})
 	if err != nil {
@@ -134,12 +134,12 @@ func startRedis(t *testing.T) (address string, stop func()) {
 	return server.Addr(), f.Close
 }
 
-// start starts a program, waits until its request has succeeded, and ends it with the test.
-func start(t *testing.T, binary string, args ...string) {
+// startProgram starts a program, waits until its request has succeeded, and ends it with the test.
+func startProgram(t *testing.T, binary string, args ...string) {
 	t.Helper()
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), binary, args...) // it ends after the test's context has
-	var complaints strings.Builder
-	cmd.Stderr = &complaints
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
 	in, errIn := cmd.StdinPipe()
 	out, errOut := cmd.StdoutPipe()
 	if err := cmd.Start(); err != nil || errIn != nil || errOut != nil {
@@ -149,7 +149,7 @@ func start(t *testing.T, binary string, args ...string) {
 	t.Cleanup(func() {
 		in.Close()
 		if err := cmd.Wait(); err != nil || line != "200 OK\n" {
-			t.Errorf("%q, then %v\n%s", line, err, complaints.String())
+			t.Errorf("%q, then %v\n%s", line, err, stderr.String())
 		}
 	})
 }
@@ -161,7 +161,7 @@ func TestPromise_EventsAndVariables(t *testing.T) {
 	variable := regexp.MustCompile(`(?i)(?:getenv|lookupenv)\("(\w+)"\)`)
 	var events, variables []string
 	for _, folder := range []string{"backend", "cluster", "cmd/orthanc-oauth", "internal", "plugin", "tokens"} {
-		err := filepath.WalkDir(filepath.Join(Top(t), folder), func(path string, d fs.DirEntry, err error) error {
+		err := filepath.WalkDir(filepath.Join(ModuleRoot(t), folder), func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() && d.Name() == "testkit" {
 				return cmp.Or(err, filepath.SkipDir)
 			}
@@ -191,7 +191,7 @@ func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
 	const releasedList = "internal/lab/promise/offered.txt" // The path of the list in the released commits.
 	git := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), "git", args...)
-		cmd.Dir = Top(t)
+		cmd.Dir = ModuleRoot(t)
 		out, err := cmd.Output()
 		if err != nil {
 			testenv.Missing(t, "git %v: %v", args, err)
@@ -202,7 +202,7 @@ func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
 	if len(added) == 0 {
 		t.Fatal("no commit has added the list")
 	}
-	now, err := os.ReadFile(filepath.Join(Top(t), list))
+	now, err := os.ReadFile(filepath.Join(ModuleRoot(t), offeredFile))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,15 +211,15 @@ func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
 		for line := range strings.Lines(git("show", commit+":"+releasedList)) {
 			line = strings.TrimSuffix(line, "\n")
 			// An exception may go, because the name that it excuses can come back.
-			if !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, exception) && !slices.Contains(lines, line) {
+			if !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, exceptionPrefix) && !slices.Contains(lines, line) {
 				t.Errorf("removed from the list since %s: %s", commit, line)
 			}
 		}
 	}
 }
 
-func TestHold_NamesWhatIsGone(t *testing.T) {
-	offered, excepted := parse("# flag\n\nflag a\nflag b = 1\nkey c\nexcept flag b = 1 | it was wrong\nexcept flag a | \n", "flag")
+func TestParseOffered_SeparatesEntriesAndExceptions(t *testing.T) {
+	offered, excepted := parseOffered("# flag\n\nflag a\nflag b = 1\nkey c\nexcept flag b = 1 | it was wrong\nexcept flag a | \n", "flag")
 	if fmt.Sprint(offered, excepted) != "[a b = 1] [b = 1]" {
 		t.Errorf("%q %q", offered, excepted)
 	}

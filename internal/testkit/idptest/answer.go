@@ -58,8 +58,8 @@ type Answer struct {
 	Repeat      bool            `json:"repeat,omitempty"`       // the last token of this client again while it lives, even if revoked
 }
 
-// pause waits for d and reports whether ctx is still alive.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleepContext waits for d and reports whether ctx is still alive.
+func sleepContext(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return true
 	}
@@ -73,41 +73,41 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-func (i *IdP) misbehave(w http.ResponseWriter, r *http.Request, a Answer) {
+func (i *IdP) writeFault(w http.ResponseWriter, r *http.Request, a Answer) {
 	for name, value := range a.Header {
 		w.Header().Set(name, value)
 	}
 	switch a.Kind {
 	case Refuse:
-		refuse(w, a)
+		writeRefusal(w, a)
 	case Throttle:
-		i.throttle(w, a)
+		i.writeThrottled(w, a)
 	case Raw:
-		write(w, or(a.Status, http.StatusOK), "", a.Body)
+		writeResponse(w, statusOr(a.Status, http.StatusOK), "", a.Body)
 	case HTML:
-		write(w, or(a.Status, http.StatusOK), "text/html; charset=utf-8", loginPage)
+		writeResponse(w, statusOr(a.Status, http.StatusOK), "text/html; charset=utf-8", loginPage)
 	case Empty:
-		write(w, or(a.Status, http.StatusOK), "", "")
+		writeResponse(w, statusOr(a.Status, http.StatusOK), "", "")
 	case Malformed:
-		write(w, http.StatusOK, "application/json", `{"access_token":"half-a-token","expires_`)
+		writeResponse(w, http.StatusOK, "application/json", `{"access_token":"half-a-token","expires_`)
 	case Truncated:
 		w.Header().Set("Content-Length", "4096")
-		write(w, http.StatusOK, "application/json", `{"access_token":"half-a-token",`)
+		writeResponse(w, http.StatusOK, "application/json", `{"access_token":"half-a-token",`)
 		_ = http.NewResponseController(w).Flush()
 		panic(http.ErrAbortHandler)
 	case Endless:
-		pour(w, r, `{"access_token":"`, strings.Repeat("A", 32<<10), -1, "")
+		streamFiller(w, r, `{"access_token":"`, strings.Repeat("A", 32<<10), -1, "")
 	case Huge:
-		pour(w, r, "", strings.Repeat(" ", 32<<10), 1<<30, grantBody("huge", time.Hour, a))
+		streamFiller(w, r, "", strings.Repeat(" ", 32<<10), 1<<30, grantBody("huge", time.Hour, a))
 	case Drip:
-		drip(w, r, a)
+		writeSlowly(w, r, a)
 	case Hang:
 		<-r.Context().Done()
 	case Reset:
-		reset(w)
+		resetConnection(w)
 	case Redirect:
 		w.Header().Set("Location", a.Location)
-		write(w, or(a.Status, http.StatusTemporaryRedirect), "", "")
+		writeResponse(w, statusOr(a.Status, http.StatusTemporaryRedirect), "", "")
 	default:
 		http.Error(w, "unknown kind of answer "+strconv.Quote(string(a.Kind)), http.StatusNotImplemented)
 	}
@@ -115,14 +115,14 @@ func (i *IdP) misbehave(w http.ResponseWriter, r *http.Request, a Answer) {
 
 const loginPage = "<!doctype html><title>Sign in</title><form><input name=user><input name=password type=password></form>"
 
-func or(status, otherwise int) int {
+func statusOr(status, otherwise int) int {
 	if status != 0 {
 		return status
 	}
 	return otherwise
 }
 
-func write(w http.ResponseWriter, status int, contentType, body string) {
+func writeResponse(w http.ResponseWriter, status int, contentType, body string) {
 	if contentType != "" && w.Header().Get("Content-Type") == "" {
 		w.Header().Set("Content-Type", contentType)
 	}
@@ -130,8 +130,8 @@ func write(w http.ResponseWriter, status int, contentType, body string) {
 	_, _ = io.WriteString(w, body) // the client may be gone, which is its affair
 }
 
-func refuse(w http.ResponseWriter, a Answer) {
-	status := or(a.Status, http.StatusBadRequest)
+func writeRefusal(w http.ResponseWriter, a Answer) {
+	status := statusOr(a.Status, http.StatusBadRequest)
 	if status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Basic realm="idptest"`)
 	}
@@ -142,17 +142,17 @@ func refuse(w http.ResponseWriter, a Answer) {
 	if code == "" {
 		code = "invalid_request"
 	}
-	writeJSON(w, status, map[string]string{"error": code, "error_description": orText(a.Body, "scripted refusal")})
+	writeJSON(w, status, map[string]string{"error": code, "error_description": stringOr(a.Body, "scripted refusal")})
 }
 
-func (i *IdP) throttle(w http.ResponseWriter, a Answer) {
+func (i *IdP) writeThrottled(w http.ResponseWriter, a Answer) {
 	switch {
 	case a.RetryAfterDate != 0:
 		w.Header().Set("Retry-After", i.now().Add(a.RetryAfterDate).UTC().Format(http.TimeFormat))
 	case a.RetryAfter != "":
 		w.Header().Set("Retry-After", a.RetryAfter)
 	}
-	writeJSON(w, or(a.Status, http.StatusTooManyRequests), map[string]string{"error": "temporarily_unavailable"})
+	writeJSON(w, statusOr(a.Status, http.StatusTooManyRequests), map[string]string{"error": "temporarily_unavailable"})
 }
 
 func writeJSON(w http.ResponseWriter, status int, v any) {
@@ -161,12 +161,12 @@ func writeJSON(w http.ResponseWriter, status int, v any) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	write(w, status, "application/json", string(body))
+	writeResponse(w, status, "application/json", string(body))
 }
 
-// pour sends head, then chunk until total bytes are out (for ever if negative),
+// streamFiller sends head, then chunk until total bytes are out (for ever if negative),
 // then tail, or stops when the client goes away.
-func pour(w http.ResponseWriter, r *http.Request, head, chunk string, total int, tail string) {
+func streamFiller(w http.ResponseWriter, r *http.Request, head, chunk string, total int, tail string) {
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = io.WriteString(w, head)
 	for sent := 0; total < 0 || sent < total; sent += len(chunk) {
@@ -180,10 +180,10 @@ func pour(w http.ResponseWriter, r *http.Request, head, chunk string, total int,
 	_, _ = io.WriteString(w, tail)
 }
 
-func drip(w http.ResponseWriter, r *http.Request, a Answer) {
+func writeSlowly(w http.ResponseWriter, r *http.Request, a Answer) {
 	w.Header().Set("Content-Type", "application/json")
 	for _, b := range []byte(grantBody("dripping", time.Hour, a)) {
-		if !pause(r.Context(), time.Second) {
+		if !sleepContext(r.Context(), time.Second) {
 			return
 		}
 		if _, err := w.Write([]byte{b}); err != nil {
@@ -193,20 +193,20 @@ func drip(w http.ResponseWriter, r *http.Request, a Answer) {
 	}
 }
 
-// reset ends the connection with RST where there is one, and in any case
+// resetConnection ends the connection with RST where there is one, and in any case
 // without an answer.
-func reset(w http.ResponseWriter) {
+func resetConnection(w http.ResponseWriter) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		panic(http.ErrAbortHandler)
 	}
-	if tcp, ok := underlying(conn).(*net.TCPConn); ok {
+	if tcp, ok := unwrapTLS(conn).(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // close sends RST instead of FIN
 	}
 	_ = conn.Close()
 }
 
-func underlying(conn net.Conn) net.Conn {
+func unwrapTLS(conn net.Conn) net.Conn {
 	if t, ok := conn.(interface{ NetConn() net.Conn }); ok {
 		return t.NetConn()
 	}

@@ -44,8 +44,8 @@ type assertionHeader struct {
 	Alg, Kid, Typ, X5t string
 }
 
-// refuses returns what such a provider has against a header, or "".
-func (d Demands) refuses(h assertionHeader) string {
+// checkHeader returns what such a provider has against a header, or "".
+func (d Demands) checkHeader(h assertionHeader) string {
 	switch {
 	case d == SMART && (h.Kid == "" || h.Typ != "JWT" || h.Alg != "RS384" && h.Alg != "ES384"),
 		d == ByIssuer && h.Typ != "client-authentication+jwt",
@@ -66,66 +66,66 @@ type assertionClaims struct {
 	Expires   int64  `json:"exp"`
 }
 
-// urlOf is the address that a request was sent to, as an assertion has to name it.
-func urlOf(r *http.Request) string {
-	scheme := orText(r.URL.Scheme, "http")
+// requestURL is the address that a request was sent to, as an assertion has to name it.
+func requestURL(r *http.Request) string {
+	scheme := stringOr(r.URL.Scheme, "http")
 	if r.TLS != nil {
 		scheme = "https"
 	}
 	return scheme + "://" + r.Host + r.URL.Path
 }
 
-// verify returns why an assertion of client c is not taken, or "". It is as strict as
+// verifyAssertion returns why an assertion of client c is not taken, or "". It is as strict as
 // the strictest provider. The caller holds mu.
-func (i *IdP) verify(c *Client, q request) string {
+func (i *IdP) verifyAssertion(c *Client, q tokenRequest) string {
 	parts := strings.Split(q.assertion, ".")
 	if q.form.Get("client_assertion_type") != jwtBearer || len(parts) != 3 {
 		return "no JWT assertion"
 	}
 	var head assertionHeader
-	var say assertionClaims
+	var claims assertionClaims
 	signature, err := base64.RawURLEncoding.DecodeString(parts[2])
-	if err != nil || !decode(parts[0], &head) || !decode(parts[1], &say) {
+	if err != nil || !decodeSegment(parts[0], &head) || !decodeSegment(parts[1], &claims) {
 		return "the assertion is malformed"
 	}
-	if why := i.opts.Demands.refuses(head); why != "" {
-		return why
+	if reason := i.opts.Demands.checkHeader(head); reason != "" {
+		return reason
 	}
-	if !c.signed(head, parts[0]+"."+parts[1], signature) {
+	if !c.verifySignature(head, parts[0]+"."+parts[1], signature) {
 		return "the signature does not verify"
 	}
 	audience := q.url
 	if i.opts.Demands == ByIssuer {
 		audience, _ = i.document["issuer"].(string)
 	}
-	now, seen := i.now().Unix(), i.assertions[say.ID]
-	i.assertions[say.ID] = true
+	now, replayed := i.now().Unix(), i.assertions[claims.ID]
+	i.assertions[claims.ID] = true
 	switch {
-	case say.Issuer != c.ID || say.Subject != c.ID:
+	case claims.Issuer != c.ID || claims.Subject != c.ID:
 		return "iss and sub are not the client"
-	case say.Audience != audience:
-		return "aud is " + say.Audience + " and not " + audience
-	case say.ID == "" || seen:
+	case claims.Audience != audience:
+		return "aud is " + claims.Audience + " and not " + audience
+	case claims.ID == "" || replayed:
 		return "jti has been seen"
-	case say.IssuedAt > now || say.NotBefore > now:
+	case claims.IssuedAt > now || claims.NotBefore > now:
 		return "the assertion is of the future"
-	case say.Expires <= now:
+	case claims.Expires <= now:
 		return "the assertion has expired"
-	case say.Expires-min(now, say.IssuedAt) > int64(maxAssertionLife/time.Second):
+	case claims.Expires-min(now, claims.IssuedAt) > int64(maxAssertionLife/time.Second):
 		return "the assertion lives for too long"
 	}
 	return ""
 }
 
-func decode(part string, into any) bool {
+func decodeSegment(part string, into any) bool {
 	raw, err := base64.RawURLEncoding.DecodeString(part)
 	return err == nil && json.Unmarshal(raw, into) == nil
 }
 
-// signed checks a signature (RFC 7518, 3) with each of the client's keys. Of keys with
+// verifySignature checks a signature (RFC 7518, 3) with each of the client's keys. Of keys with
 // names only the one that is named counts, as Keycloak has it
 // (PublicKeysWrapper.getKeyByKidAndAlg).
-func (c *Client) signed(head assertionHeader, text string, signature []byte) bool {
+func (c *Client) verifySignature(head assertionHeader, text string, signature []byte) bool {
 	alg := head.Alg
 	hash := map[string]crypto.Hash{"256": crypto.SHA256, "384": crypto.SHA384}[strings.TrimLeft(alg, "ERSPH")]
 	if hash == 0 {
@@ -173,16 +173,16 @@ func (i *IdP) Publish(document map[string]any) {
 func (i *IdP) Looks() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.looks
+	return i.discoveryRequests
 }
 
-func isConfiguration(path string) bool {
+func isDiscoveryPath(path string) bool {
 	return strings.HasSuffix(path, "/.well-known/openid-configuration") || strings.HasSuffix(path, "/.well-known/smart-configuration")
 }
 
-func (i *IdP) describe(w http.ResponseWriter) {
+func (i *IdP) serveDiscovery(w http.ResponseWriter) {
 	i.mu.Lock()
-	i.looks++
+	i.discoveryRequests++
 	document := i.document
 	i.mu.Unlock()
 	if document == nil {

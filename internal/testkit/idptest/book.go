@@ -32,59 +32,59 @@ type Request struct {
 // maxRequests bounds the list of requests; the counts go on beyond it.
 const maxRequests = 1 << 16
 
-type book struct {
+type requestLedger struct {
 	counts   Counts
 	requests []*Request // by pointer: an open request is written to after Forget, too
 }
 
-func newBook() book {
-	return book{counts: Counts{ByClient: map[string]int{}, ByKey: map[string]int{}, ByAnswer: map[string]int{}}}
+func newRequestLedger() requestLedger {
+	return requestLedger{counts: Counts{ByClient: map[string]int{}, ByKey: map[string]int{}, ByAnswer: map[string]int{}}}
 }
 
-func (i *IdP) arrived(from string, q request) *Request {
+func (i *IdP) recordArrival(from string, q tokenRequest) *Request {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	c := &i.book.counts
+	c := &i.ledger.counts
 	c.Total++
 	c.Open++
 	c.MostOpen = max(c.MostOpen, c.Open)
 	c.ByClient[q.id]++
-	c.ByKey[q.key()]++
-	seen := &Request{Seq: c.Total, At: time.Now(), From: from, Client: q.id, Key: q.key(), Style: q.style}
-	if len(i.book.requests) < maxRequests {
-		i.book.requests = append(i.book.requests, seen)
+	c.ByKey[q.cacheKey()]++
+	entry := &Request{Seq: c.Total, At: time.Now(), From: from, Client: q.id, Key: q.cacheKey(), Style: q.style}
+	if len(i.ledger.requests) < maxRequests {
+		i.ledger.requests = append(i.ledger.requests, entry)
 	}
-	return seen
+	return entry
 }
 
-func (i *IdP) note(seen *Request, answer string) {
+func (i *IdP) recordOutcome(entry *Request, outcome string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.book.counts.ByAnswer[answer]++
-	if answer == "granted" {
-		i.book.counts.Granted++
+	i.ledger.counts.ByAnswer[outcome]++
+	if outcome == "granted" {
+		i.ledger.counts.Granted++
 	}
-	seen.Answer = answer
+	entry.Answer = outcome
 }
 
-func (i *IdP) granted(seen *Request, token string) {
+func (i *IdP) recordToken(entry *Request, token string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	seen.Token = Fingerprint(token)
+	entry.Token = Fingerprint(token)
 }
 
-func (i *IdP) left(seen *Request) {
+func (i *IdP) recordEnd(entry *Request) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.book.counts.Open--
-	seen.Took = time.Since(seen.At)
+	i.ledger.counts.Open--
+	entry.Took = time.Since(entry.At)
 }
 
 // Counts returns what the provider has seen so far.
 func (i *IdP) Counts() Counts {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	c := i.book.counts
+	c := i.ledger.counts
 	c.ByClient, c.ByKey, c.ByAnswer = maps.Clone(c.ByClient), maps.Clone(c.ByKey), maps.Clone(c.ByAnswer)
 	return c
 }
@@ -93,18 +93,18 @@ func (i *IdP) Counts() Counts {
 func (i *IdP) Requests() []Request {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	out := make([]Request, len(i.book.requests))
-	for n, r := range i.book.requests {
+	out := make([]Request, len(i.ledger.requests))
+	for n, r := range i.ledger.requests {
 		out[n] = *r
 	}
 	return out
 }
 
-// Forget sets all counts to zero, but for the requests that are open.
-func (i *IdP) Forget() {
+// ResetCounts sets all counts to zero, but for the requests that are open.
+func (i *IdP) ResetCounts() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	open := i.book.counts.Open
-	i.book = newBook()
-	i.book.counts.Open, i.book.counts.MostOpen = open, open
+	open := i.ledger.counts.Open
+	i.ledger = newRequestLedger()
+	i.ledger.counts.Open, i.ledger.counts.MostOpen = open, open
 }

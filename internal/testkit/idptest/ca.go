@@ -35,14 +35,14 @@ func NewCA() (*CA, error) {
 		BasicConstraintsValid: true,
 		IsCA:                  true,
 	}
-	cert, err := sign(template, template, pub, key)
+	cert, err := signCertificate(template, template, pub, key)
 	if err != nil {
 		return nil, err
 	}
 	return &CA{cert: cert, key: key}, nil
 }
 
-func sign(template, parent *x509.Certificate, pub ed25519.PublicKey, key ed25519.PrivateKey) (*x509.Certificate, error) {
+func signCertificate(template, parent *x509.Certificate, pub ed25519.PublicKey, key ed25519.PrivateKey) (*x509.Certificate, error) {
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, pub, key)
 	if err != nil {
 		return nil, fmt.Errorf("sign certificate: %w", err)
@@ -119,7 +119,7 @@ func (c *CA) ServerUntil(notAfter time.Time, hosts ...string) (*tls.Config, erro
 			template.DNSNames = append(template.DNSNames, h)
 		}
 	}
-	cert, err := sign(template, c.cert, pub, c.key)
+	cert, err := signCertificate(template, c.cert, pub, c.key)
 	if err != nil {
 		return nil, err
 	}

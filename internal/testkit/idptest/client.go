@@ -40,11 +40,11 @@ func (i *IdP) SetSecrets(client string, secrets ...string) {
 	i.clients[client] = &Client{ID: client, Secrets: slices.Clone(secrets)}
 }
 
-// maxForm bounds a token request: far above any real one.
-const maxForm = 64 << 10
+// maxFormBytes bounds a token request: far above any real one.
+const maxFormBytes = 64 << 10
 
-// request is what a token request says, before anything is believed.
-type request struct {
+// tokenRequest is what a token request says, before anything is believed.
+type tokenRequest struct {
 	method, contentType string
 	form                url.Values
 	formErr             error
@@ -56,21 +56,21 @@ type request struct {
 	malformedBasic      bool
 }
 
-func readRequest(w http.ResponseWriter, r *http.Request) request {
-	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
-	req := request{
+func readTokenRequest(w http.ResponseWriter, r *http.Request) tokenRequest {
+	r.Body = http.MaxBytesReader(w, r.Body, maxFormBytes)
+	req := tokenRequest{
 		method:      r.Method,
 		contentType: r.Header.Get("Content-Type"),
 		inURL:       r.URL.RawQuery != "",
 		formErr:     r.ParseForm(),
 		form:        r.PostForm,
-		url:         urlOf(r),
+		url:         requestURL(r),
 	}
-	req.authentication(r.Header.Get("Authorization"))
+	req.parseCredentials(r.Header.Get("Authorization"))
 	return req
 }
 
-func (q *request) authentication(header string) {
+func (q *tokenRequest) parseCredentials(header string) {
 	posted := q.form.Get("client_secret") != ""
 	q.assertion = q.form.Get("client_assertion")
 	switch {
@@ -102,7 +102,7 @@ func parseBasic(header string) (id, secret string, malformed bool) {
 		return "", "", true
 	}
 	user, pass, ok := strings.Cut(string(raw), ":")
-	if !ok || !formEncoded(user) || !formEncoded(pass) {
+	if !ok || !isFormEncoded(user) || !isFormEncoded(pass) {
 		return user, "", true
 	}
 	id, err = url.QueryUnescape(user)
@@ -113,7 +113,7 @@ func parseBasic(header string) (id, secret string, malformed bool) {
 	return id, secret, err != nil
 }
 
-func formEncoded(s string) bool {
+func isFormEncoded(s string) bool {
 	for _, c := range []byte(s) {
 		letter := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
 		if !letter && !strings.ContainsRune("-._~*+%", rune(c)) {
@@ -123,28 +123,28 @@ func formEncoded(s string) bool {
 	return true
 }
 
-// key names what is asked for: requests of one key could have shared one token.
-func (q *request) key() string {
+// cacheKey names what is asked for: requests of one key could have shared one token.
+func (q *tokenRequest) cacheKey() string {
 	return strings.Join([]string{q.id, q.form.Get("scope"), q.form.Get("audience"), q.form.Get("resource")}, "|")
 }
 
-// check returns why the request is refused, or nil.
-func (i *IdP) check(q request) *Answer {
-	if why := q.shape(); why != "" {
-		return &Answer{Status: http.StatusBadRequest, Error: why}
+// validateRequest returns why the request is refused, or nil.
+func (i *IdP) validateRequest(q tokenRequest) *Answer {
+	if reason := q.validateForm(); reason != "" {
+		return &Answer{Status: http.StatusBadRequest, Error: reason}
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	c := i.clients[q.id]
-	if c == nil || !c.accepts(q) {
+	if c == nil || !c.authenticates(q) {
 		return &Answer{Status: http.StatusUnauthorized, Error: "invalid_client"}
 	}
 	if q.style == "assertion" {
-		if why := i.verify(c, q); why != "" {
-			return &Answer{Status: http.StatusUnauthorized, Error: "invalid_client", Body: why}
+		if reason := i.verifyAssertion(c, q); reason != "" {
+			return &Answer{Status: http.StatusUnauthorized, Error: "invalid_client", Body: reason}
 		}
 	}
-	if !c.allows(q.form.Get("scope")) {
+	if !c.allowsScope(q.form.Get("scope")) {
 		return &Answer{Status: http.StatusBadRequest, Error: "invalid_scope"}
 	}
 	if c.Audience != "" && c.Audience != q.form.Get("audience") {
@@ -153,8 +153,8 @@ func (i *IdP) check(q request) *Answer {
 	return nil
 }
 
-// shape returns the OAuth error code of a request that is wrong whoever sends it.
-func (q *request) shape() string {
+// validateForm returns the OAuth error code of a request that is wrong whoever sends it.
+func (q *tokenRequest) validateForm() string {
 	form, _, _ := strings.Cut(q.contentType, ";")
 	switch {
 	case q.method != http.MethodPost, q.formErr != nil, q.inURL, q.style == "both":
@@ -172,7 +172,7 @@ func (q *request) shape() string {
 	return ""
 }
 
-func (c *Client) accepts(q request) bool {
+func (c *Client) authenticates(q tokenRequest) bool {
 	if q.malformedBasic || q.style == "none" || len(c.Styles) > 0 && !slices.Contains(c.Styles, q.style) {
 		return false
 	}
@@ -184,7 +184,7 @@ func (c *Client) accepts(q request) bool {
 	})
 }
 
-func (c *Client) allows(scope string) bool {
+func (c *Client) allowsScope(scope string) bool {
 	if len(c.Scopes) == 0 {
 		return true
 	}

@@ -24,8 +24,8 @@ type Ready struct {
 	Open    string `json:"open,omitempty"`  // base of the way past the gate
 }
 
-// settings are the flags of Command.
-type settings struct {
+// commandFlags are the flags of Command.
+type commandFlags struct {
 	idp, gate, control string
 	open, other        string
 	upstream           string
@@ -42,7 +42,7 @@ type settings struct {
 // Command runs a provider, a bearer gate and, unless -upstream names a DICOMweb
 // server, a Target as one process until ctx ends. It prints Ready to stdout.
 func Command(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	s, err := parseSettings(args, stderr)
+	s, err := parseFlags(args, stderr)
 	if errors.Is(err, flag.ErrHelp) {
 		return nil
 	}
@@ -50,9 +50,9 @@ func Command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 		return err
 	}
 	if s.probe != "" {
-		return probe(ctx, s.probe)
+		return probeURL(ctx, s.probe)
 	}
-	world, err := s.world()
+	world, err := s.newWorld()
 	if err != nil {
 		return err
 	}
@@ -68,8 +68,8 @@ func Command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	return nil
 }
 
-func parseSettings(args []string, stderr io.Writer) (settings, error) {
-	var s settings
+func parseFlags(args []string, stderr io.Writer) (commandFlags, error) {
+	var s commandFlags
 	f := flag.NewFlagSet("idp", flag.ContinueOnError)
 	f.SetOutput(stderr)
 	f.StringVar(&s.idp, "listen", "127.0.0.1:0", "address of the token endpoint")
@@ -114,7 +114,7 @@ func parseSettings(args []string, stderr io.Writer) (settings, error) {
 	return s, nil
 }
 
-func (s settings) world() (World, error) {
+func (s commandFlags) newWorld() (World, error) {
 	w := World{Marks: &Marks{}, IdP: New(Options{Clients: s.clients, Lifetime: s.lifetime, JWT: s.jwt})}
 	gate := GateConfig{State: w.IdP.State}
 	if s.upstream == "" {
@@ -135,12 +135,12 @@ func (s settings) world() (World, error) {
 	return w, nil
 }
 
-// certificates returns a valid and an expired configuration, or none without TLS.
-func (s settings) certificates() (valid, expired *tls.Config, err error) {
+// tlsConfigs returns a valid and an expired configuration, or none without TLS.
+func (s commandFlags) tlsConfigs() (valid, expired *tls.Config, err error) {
 	if !s.tls {
 		return nil, nil, nil
 	}
-	ca, err := s.authority()
+	ca, err := s.loadOrCreateCA()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -155,9 +155,9 @@ func (s settings) certificates() (valid, expired *tls.Config, err error) {
 	return valid, expired, err
 }
 
-// authority returns the one that the files hold, or a new one, which is written
+// loadOrCreateCA returns the one that the files hold, or a new one, which is written
 // to them.
-func (s settings) authority() (*CA, error) {
+func (s commandFlags) loadOrCreateCA() (*CA, error) {
 	if s.caKeyFile != "" {
 		if ca, err := LoadCA(s.caFile, s.caKeyFile); err == nil || !errors.Is(err, os.ErrNotExist) {
 			return ca, err
@@ -176,17 +176,17 @@ func (s settings) authority() (*CA, error) {
 	return ca, nil
 }
 
-// probe gets a URL.
-func probe(ctx context.Context, url string) error {
+// probeURL gets a URL.
+func probeURL(ctx context.Context, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	var answer json.RawMessage
-	return call(ctx, http.DefaultClient, url, "", "", &answer)
+	var body json.RawMessage
+	return callJSON(ctx, http.DefaultClient, url, "", "", &body)
 }
 
 // listen opens the ports; stop closes those that are open.
-func (w World) listen(s settings) (ready Ready, stop func(), err error) {
-	valid, expired, err := s.certificates()
+func (w World) listen(s commandFlags) (ready Ready, stop func(), err error) {
+	valid, expired, err := s.tlsConfigs()
 	if err != nil {
 		return Ready{}, nil, err
 	}

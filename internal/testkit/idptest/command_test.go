@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// start runs Command until the test ends.
-func start(t *testing.T, args ...string) Ready {
+// startCommand runs Command until the test ends.
+func startCommand(t *testing.T, args ...string) Ready {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	out, in := io.Pipe()
@@ -37,7 +37,7 @@ func start(t *testing.T, args ...string) Ready {
 }
 
 func TestCommand_IsControlledFromOutside(t *testing.T) {
-	ready := start(t, "-client", clientID+":"+secret)
+	ready := startCommand(t, "-client", clientID+":"+secret)
 	rt := &http.Transport{DisableKeepAlives: true}
 	remote := Remote{URL: ready.Control, Client: &http.Client{Transport: rt}}
 	base := strings.TrimSuffix(ready.Token, "/token")
@@ -45,12 +45,12 @@ func TestCommand_IsControlledFromOutside(t *testing.T) {
 	if err != nil || first.IdP.Total != 0 {
 		t.Fatal(first, err)
 	}
-	throttled, err1 := ask(t.Context(), rt, base, nil, basic(clientID, secret))
-	granted, err2 := ask(t.Context(), rt, base, nil, basic(clientID, secret))
+	throttled, err1 := requestToken(t.Context(), rt, base, nil, basicAuth(clientID, secret))
+	granted, err2 := requestToken(t.Context(), rt, base, nil, basicAuth(clientID, secret))
 	if err1 != nil || err2 != nil || throttled.status != 429 || granted.status != 200 {
 		t.Fatal(throttled.status, granted.status, err1, err2)
 	}
-	if status, err := stow(t.Context(), rt, ready.Gate, granted.token(), instance(1)); status != 200 || err != nil {
+	if status, err := stow(t.Context(), rt, ready.Gate, granted.token(), testInstance(1)); status != 200 || err != nil {
 		t.Fatal(status, err)
 	}
 	if state := Introspect(base, remote.Client)(granted.token()); state != Live {
@@ -62,7 +62,7 @@ func TestCommand_IsControlledFromOutside(t *testing.T) {
 	if state := Introspect(base, remote.Client)(granted.token()); state != Revoked {
 		t.Fatalf("introspected as %s", state)
 	}
-	if status, err := stow(t.Context(), rt, ready.Gate, granted.token(), instance(2)); status != 401 || err != nil {
+	if status, err := stow(t.Context(), rt, ready.Gate, granted.token(), testInstance(2)); status != 401 || err != nil {
 		t.Fatal(status, err)
 	}
 	report, err := remote.Report(t.Context())
@@ -78,16 +78,16 @@ func TestCommand_IsControlledFromOutside(t *testing.T) {
 	}
 }
 
-func TestCommand_TwoGatesHaveScriptsOfTheirOwn(t *testing.T) {
-	ready := start(t, "-client", clientID+":"+secret, "-other", "127.0.0.1:0", "-single")
+func TestCommand_EachGateHasItsOwnScript(t *testing.T) {
+	ready := startCommand(t, "-client", clientID+":"+secret, "-other", "127.0.0.1:0", "-single")
 	rt := &http.Transport{DisableKeepAlives: true}
 	remote := Remote{URL: ready.Control, Client: &http.Client{Transport: rt}}
 	base := strings.TrimSuffix(ready.Token, "/token")
 	if _, err := remote.Do(t.Context(), Order{Other: &GateScript{Refuse: 403}}); err != nil {
 		t.Fatal(err)
 	}
-	ended, err1 := ask(t.Context(), rt, base, nil, basic(clientID, secret))
-	granted, err2 := ask(t.Context(), rt, base, nil, basic(clientID, secret))
+	ended, err1 := requestToken(t.Context(), rt, base, nil, basicAuth(clientID, secret))
+	granted, err2 := requestToken(t.Context(), rt, base, nil, basicAuth(clientID, secret))
 	if err1 != nil || err2 != nil {
 		t.Fatal(err1, err2)
 	}
@@ -95,20 +95,20 @@ func TestCommand_TwoGatesHaveScriptsOfTheirOwn(t *testing.T) {
 		gate, token string
 		want        int
 	}{{ready.Gate, granted.token(), 200}, {ready.Other, granted.token(), 403}, {ready.Gate, ended.token(), 401}} {
-		if status, err := stow(t.Context(), rt, c.gate, c.token, instance(1)); status != c.want || err != nil {
+		if status, err := stow(t.Context(), rt, c.gate, c.token, testInstance(1)); status != c.want || err != nil {
 			t.Errorf("%s: got %d %v, want %d", c.gate, status, err, c.want)
 		}
 	}
 	off := false
 	report, err := remote.Do(t.Context(), Order{Single: &off, Other: &GateScript{}})
-	if err != nil || report.Gate.Accepted != 1 || report.Gate.Revoked != 1 || report.Other.Willful != 1 {
+	if err != nil || report.Gate.Accepted != 1 || report.Gate.Revoked != 1 || report.Other.RejectedLive != 1 {
 		t.Fatalf("%+v, %v", report, err)
 	}
 }
 
 func TestCommand_ServesTLSUnderItsOwnAuthority(t *testing.T) {
 	ca := filepath.Join(t.TempDir(), "ca.pem")
-	ready := start(t, "-tls", "-ca-file", ca)
+	ready := startCommand(t, "-tls", "-ca-file", ca)
 	if !strings.HasPrefix(ready.Token, "https://") {
 		t.Fatal(ready.Token)
 	}
@@ -125,8 +125,8 @@ func TestCommand_RefusesWrongFlags(t *testing.T) {
 	}
 }
 
-func TestCommand_NotesNamedRequestsAtTheGateAndPastIt(t *testing.T) {
-	ready := start(t, "-client", clientID+":"+secret, "-open", "127.0.0.1:0")
+func TestCommand_RecordsMarkedRequestsWithAndWithoutTheGate(t *testing.T) {
+	ready := startCommand(t, "-client", clientID+":"+secret, "-open", "127.0.0.1:0")
 	remote := Remote{URL: ready.Control, Client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
 	for _, c := range []struct {
 		base, mark string

@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// maxControl bounds what a control request or its answer may hold: a list of
+// maxControlBytes bounds what a control request or its answer may hold: a list of
 // maxRequests requests, with room.
-const maxControl = 64 << 20
+const maxControlBytes = 64 << 20
 
 // World is one provider with what stands behind it. Gate, Other, Target and Marks
 // may be nil.
@@ -57,7 +57,7 @@ func (w World) Do(o Order) error {
 		w.IdP.Behave()
 	}
 	if o.Forget {
-		w.IdP.Forget()
+		w.IdP.ResetCounts()
 	}
 	w.IdP.Script(o.Script...)
 	if o.Always != nil {
@@ -81,11 +81,11 @@ func (w World) Do(o Order) error {
 	if o.Other != nil && w.Other != nil {
 		w.Other.Script(*o.Other)
 	}
-	return w.door(o)
+	return w.applyToEndpoint(o)
 }
 
-// door opens and closes the provider's endpoint.
-func (w World) door(o Order) error {
+// applyToEndpoint opens and closes the provider's endpoint.
+func (w World) applyToEndpoint(o Order) error {
 	if w.Endpoint == nil {
 		return nil
 	}
@@ -126,11 +126,11 @@ func (w World) Control() http.Handler {
 	mux.HandleFunc("GET /report", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.Report()) })
 	mux.HandleFunc("GET /requests", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.IdP.Requests()) })
 	mux.HandleFunc("GET /tokens", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.IdP.Tokens()) })
-	mux.HandleFunc("GET /uses", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.uses()) })
-	mux.HandleFunc("GET /marks", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.marks()) })
+	mux.HandleFunc("GET /uses", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.tokenUses()) })
+	mux.HandleFunc("GET /marks", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.markedRequests()) })
 	mux.HandleFunc("POST /order", func(rw http.ResponseWriter, r *http.Request) {
 		var o Order
-		in := json.NewDecoder(http.MaxBytesReader(rw, r.Body, maxControl))
+		in := json.NewDecoder(http.MaxBytesReader(rw, r.Body, maxControlBytes))
 		in.DisallowUnknownFields()
 		if err := in.Decode(&o); err != nil {
 			http.Error(rw, "decode order: "+err.Error(), http.StatusBadRequest)
@@ -145,14 +145,14 @@ func (w World) Control() http.Handler {
 	return mux
 }
 
-func (w World) uses() []Use {
+func (w World) tokenUses() []TokenUse {
 	if w.Gate == nil {
 		return nil
 	}
 	return w.Gate.Uses()
 }
 
-func (w World) marks() []Marked {
+func (w World) markedRequests() []MarkedRequest {
 	if w.Marks == nil {
 		return nil
 	}
@@ -172,47 +172,47 @@ func (r Remote) Do(ctx context.Context, o Order) (Report, error) {
 		return Report{}, fmt.Errorf("encode order: %w", err)
 	}
 	var report Report
-	err = call(ctx, r.client(), r.URL+"/order", "application/json", string(raw), &report)
+	err = callJSON(ctx, r.httpClient(), r.URL+"/order", "application/json", string(raw), &report)
 	return report, err
 }
 
 // Report returns what has been counted so far.
 func (r Remote) Report(ctx context.Context) (Report, error) {
 	var report Report
-	err := call(ctx, r.client(), r.URL+"/report", "", "", &report)
+	err := callJSON(ctx, r.httpClient(), r.URL+"/report", "", "", &report)
 	return report, err
 }
 
 // Requests returns the token requests so far.
 func (r Remote) Requests(ctx context.Context) ([]Request, error) {
 	var out []Request
-	err := call(ctx, r.client(), r.URL+"/requests", "", "", &out)
+	err := callJSON(ctx, r.httpClient(), r.URL+"/requests", "", "", &out)
 	return out, err
 }
 
 // Uses returns who has come to the gate with which token.
-func (r Remote) Uses(ctx context.Context) ([]Use, error) {
-	var out []Use
-	err := call(ctx, r.client(), r.URL+"/uses", "", "", &out)
+func (r Remote) Uses(ctx context.Context) ([]TokenUse, error) {
+	var out []TokenUse
+	err := callJSON(ctx, r.httpClient(), r.URL+"/uses", "", "", &out)
 	return out, err
 }
 
 // Tokens returns every token issued so far.
 func (r Remote) Tokens(ctx context.Context) ([]string, error) {
 	var out []string
-	err := call(ctx, r.client(), r.URL+"/tokens", "", "", &out)
+	err := callJSON(ctx, r.httpClient(), r.URL+"/tokens", "", "", &out)
 	return out, err
 }
 
-func (r Remote) client() *http.Client {
+func (r Remote) httpClient() *http.Client {
 	if r.Client != nil {
 		return r.Client
 	}
 	return http.DefaultClient
 }
 
-// call posts body (or gets, with an empty contentType) and decodes the answer.
-func call(ctx context.Context, client *http.Client, url, contentType, body string, into any) error {
+// callJSON posts body (or gets, with an empty contentType) and decodes the answer.
+func callJSON(ctx context.Context, client *http.Client, url, contentType, body string, into any) error {
 	method := http.MethodGet
 	if contentType != "" {
 		method = http.MethodPost
@@ -229,7 +229,7 @@ func call(ctx context.Context, client *http.Client, url, contentType, body strin
 		return err
 	}
 	defer resp.Body.Close()
-	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxControl))
+	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxControlBytes))
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", method, url, err)
 	}

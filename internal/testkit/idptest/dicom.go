@@ -43,14 +43,14 @@ const (
 	tagSequenceEnd    = 0xfffe_e0dd
 
 	undefinedLength = 0xffff_ffff
-	headerAt        = 132 // preamble and "DICM"
+	preambleBytes   = 132 // preamble and "DICM"
 	maxNesting      = 16
 )
 
 var errShort = errors.New("ends in the middle of an element")
 
-// field returns where the value of a tag is kept, or nil.
-func (d *Instance) field(tag uint32) *string {
+// fieldForTag returns where the value of a tag is kept, or nil.
+func (d *Instance) fieldForTag(tag uint32) *string {
 	switch tag {
 	case tagTransferSyntax:
 		return &d.TransferSyntax
@@ -78,11 +78,11 @@ func (d *Instance) field(tag uint32) *string {
 // part, up to the series instance UID, is enough.
 func ParseInstance(raw []byte) (Instance, error) {
 	d := Instance{Raw: raw}
-	if len(raw) < headerAt || string(raw[headerAt-4:headerAt]) != "DICM" {
+	if len(raw) < preambleBytes || string(raw[preambleBytes-4:preambleBytes]) != "DICM" {
 		return d, errors.New("no DICOM file: DICM is missing")
 	}
-	s := scanner{data: raw[headerAt:]}
-	if err := s.collect(&d, 0x0002_ffff); err != nil {
+	s := elementScanner{data: raw[preambleBytes:]}
+	if err := s.readUpTo(&d, 0x0002_ffff); err != nil {
 		return d, fmt.Errorf("file meta information: %w", err)
 	}
 	switch d.TransferSyntax {
@@ -91,7 +91,7 @@ func ParseInstance(raw []byte) (Instance, error) {
 	case ImplicitLittleEndian:
 		s.implicit = true
 	}
-	if err := s.collect(&d, tagSeries); err != nil {
+	if err := s.readUpTo(&d, tagSeries); err != nil {
 		return d, fmt.Errorf("data set: %w", err)
 	}
 	if d.Study == "" || d.Series == "" || d.SOP == "" {
@@ -100,16 +100,16 @@ func ParseInstance(raw []byte) (Instance, error) {
 	return d, nil
 }
 
-// scanner walks the elements of a little-endian data set.
-type scanner struct {
+// elementScanner walks the elements of a little-endian data set.
+type elementScanner struct {
 	data     []byte
 	implicit bool
 }
 
-// collect takes the elements up to and including the tag last.
-func (s *scanner) collect(d *Instance, last uint32) error {
+// readUpTo takes the elements up to and including the tag last.
+func (s *elementScanner) readUpTo(d *Instance, last uint32) error {
 	for len(s.data) > 0 {
-		tag, length, header, err := s.peek()
+		tag, length, header, err := s.peekHeader()
 		if err != nil {
 			return err
 		}
@@ -126,7 +126,7 @@ func (s *scanner) collect(d *Instance, last uint32) error {
 		if uint64(length) > uint64(len(s.data)) {
 			return errShort
 		}
-		if f := d.field(tag); f != nil {
+		if f := d.fieldForTag(tag); f != nil {
 			*f = strings.TrimRight(string(s.data[:length]), " \x00")
 		}
 		s.data = s.data[length:]
@@ -134,8 +134,8 @@ func (s *scanner) collect(d *Instance, last uint32) error {
 	return nil
 }
 
-// peek reads the header of the next element.
-func (s *scanner) peek() (tag, length uint32, header int, err error) {
+// peekHeader reads the header of the next element.
+func (s *elementScanner) peekHeader() (tag, length uint32, header int, err error) {
 	if len(s.data) < 8 {
 		return 0, 0, 0, errShort
 	}
@@ -144,7 +144,7 @@ func (s *scanner) peek() (tag, length uint32, header int, err error) {
 	switch {
 	case s.implicit || tag>>16 == 0xfffe:
 		return tag, le.Uint32(s.data[4:]), 8, nil
-	case !longVR(string(s.data[4:6])):
+	case !hasLongLength(string(s.data[4:6])):
 		return tag, uint32(le.Uint16(s.data[6:])), 8, nil
 	case len(s.data) < 12:
 		return 0, 0, 0, errShort
@@ -152,18 +152,18 @@ func (s *scanner) peek() (tag, length uint32, header int, err error) {
 	return tag, le.Uint32(s.data[8:]), 12, nil
 }
 
-// longVR reports whether a value representation has a length of 32 bits.
-func longVR(vr string) bool {
+// hasLongLength reports whether a value representation has a length of 32 bits.
+func hasLongLength(vr string) bool {
 	return strings.Contains("OB OD OF OL OV OW SQ SV UC UN UR UT UV", vr)
 }
 
 // skipItems skips a sequence of undefined length, its delimiter included.
-func (s *scanner) skipItems(depth int) error {
+func (s *elementScanner) skipItems(depth int) error {
 	if depth == 0 {
 		return errors.New("sequences nested too deeply")
 	}
 	for {
-		tag, length, header, err := s.peek()
+		tag, length, header, err := s.peekHeader()
 		if err != nil {
 			return err
 		}
@@ -188,31 +188,31 @@ func (s *scanner) skipItems(depth int) error {
 // a pixel value of the given size.
 func (d Instance) Encode(pixels int) []byte {
 	var meta, body bytes.Buffer
-	element(&meta, 0x0002_0002, "UI", d.Class)
-	element(&meta, 0x0002_0003, "UI", d.SOP)
-	element(&meta, tagTransferSyntax, "UI", ExplicitLittleEndian)
-	element(&body, tagClass, "UI", d.Class)
-	element(&body, tagSOP, "UI", d.SOP)
-	element(&body, tagStudyDate, "DA", d.StudyDate)
-	element(&body, tagModality, "CS", d.Modality)
-	element(&body, tagPatientName, "PN", d.PatientName)
-	element(&body, tagPatientID, "LO", d.PatientID)
-	element(&body, tagStudy, "UI", d.Study)
-	element(&body, tagSeries, "UI", d.Series)
-	element(&body, 0x7fe0_0010, "OB", strings.Repeat("\x00", pixels))
+	writeElement(&meta, 0x0002_0002, "UI", d.Class)
+	writeElement(&meta, 0x0002_0003, "UI", d.SOP)
+	writeElement(&meta, tagTransferSyntax, "UI", ExplicitLittleEndian)
+	writeElement(&body, tagClass, "UI", d.Class)
+	writeElement(&body, tagSOP, "UI", d.SOP)
+	writeElement(&body, tagStudyDate, "DA", d.StudyDate)
+	writeElement(&body, tagModality, "CS", d.Modality)
+	writeElement(&body, tagPatientName, "PN", d.PatientName)
+	writeElement(&body, tagPatientID, "LO", d.PatientID)
+	writeElement(&body, tagStudy, "UI", d.Study)
+	writeElement(&body, tagSeries, "UI", d.Series)
+	writeElement(&body, 0x7fe0_0010, "OB", strings.Repeat("\x00", pixels))
 
 	var out bytes.Buffer
-	out.Write(make([]byte, headerAt-4))
+	out.Write(make([]byte, preambleBytes-4))
 	out.WriteString("DICM")
 	length := binary.LittleEndian.AppendUint32(nil, uint32(meta.Len()))
-	element(&out, 0x0002_0000, "UL", string(length))
+	writeElement(&out, 0x0002_0000, "UL", string(length))
 	out.Write(meta.Bytes())
 	out.Write(body.Bytes())
 	return out.Bytes()
 }
 
-// element writes one element, its value padded to an even length.
-func element(out *bytes.Buffer, tag uint32, vr, value string) {
+// writeElement writes one element, its value padded to an even length.
+func writeElement(out *bytes.Buffer, tag uint32, vr, value string) {
 	if len(value)%2 == 1 {
 		pad := " "
 		if vr == "UI" || vr == "OB" {
@@ -224,7 +224,7 @@ func element(out *bytes.Buffer, tag uint32, vr, value string) {
 	header := le.AppendUint16(nil, uint16(tag>>16))
 	header = le.AppendUint16(header, uint16(tag&0xffff))
 	header = append(header, vr...)
-	if longVR(vr) {
+	if hasLongLength(vr) {
 		header = le.AppendUint32(append(header, 0, 0), uint32(len(value)))
 	} else {
 		header = le.AppendUint16(header, uint16(len(value)))

@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-func TestCommand_ShowsAnExpiredCertificateAndGoesDownAsOrdered(t *testing.T) {
+func TestCommand_ExpiresItsCertificateAndGoesDownOnRequest(t *testing.T) {
 	caFile := filepath.Join(t.TempDir(), "ca.pem")
-	ready := start(t, "-tls", "-ca-file", caFile, "-ca-key-file", caFile+".key", "-client", clientID+":"+secret)
+	ready := startCommand(t, "-tls", "-ca-file", caFile, "-ca-key-file", caFile+".key", "-client", clientID+":"+secret)
 	remote := Remote{URL: ready.Control, Client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
 	ca, err := LoadCA(caFile, caFile+".key")
 	if err != nil {
@@ -59,11 +59,11 @@ func TestCommand_ShowsAnExpiredCertificateAndGoesDownAsOrdered(t *testing.T) {
 	}
 }
 
-func TestCommand_GoesOnWithItsAuthority(t *testing.T) {
+func TestCommand_KeepsItsCAAcrossRestarts(t *testing.T) {
 	caFile := filepath.Join(t.TempDir(), "ca.pem")
-	s := settings{caFile: caFile, caKeyFile: caFile + ".key"}
-	first, err1 := s.authority()
-	second, err2 := s.authority()
+	s := commandFlags{caFile: caFile, caKeyFile: caFile + ".key"}
+	first, err1 := s.loadOrCreateCA()
+	second, err2 := s.loadOrCreateCA()
 	if err1 != nil || err2 != nil {
 		t.Fatal(err1, err2)
 	}
@@ -73,7 +73,7 @@ func TestCommand_GoesOnWithItsAuthority(t *testing.T) {
 }
 
 func TestCommand_Probes(t *testing.T) {
-	ready := start(t)
+	ready := startCommand(t)
 	probe := func(url string) error {
 		return Command(context.WithoutCancel(t.Context()), []string{"-probe", url}, t.Output(), t.Output())
 	}
@@ -85,16 +85,16 @@ func TestCommand_Probes(t *testing.T) {
 	}
 }
 
-func TestBooks_NameWhoAcquiredAndWhoUsedAToken(t *testing.T) {
-	ready := start(t, "-client", clientID+":"+secret)
+func TestLedgers_RecordWhoRequestedAndWhoUsedAToken(t *testing.T) {
+	ready := startCommand(t, "-client", clientID+":"+secret)
 	rt := &http.Transport{DisableKeepAlives: true}
 	remote := Remote{URL: ready.Control, Client: &http.Client{Transport: rt}}
-	granted, err := ask(t.Context(), rt, ready.Token[:len(ready.Token)-len("/token")], nil, basic(clientID, secret))
+	granted, err := requestToken(t.Context(), rt, ready.Token[:len(ready.Token)-len("/token")], nil, basicAuth(clientID, secret))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, token := range []string{granted.token(), granted.token(), "nobody's"} {
-		if _, err := stow(t.Context(), rt, ready.Gate, token, instance(1)); err != nil {
+		if _, err := stow(t.Context(), rt, ready.Gate, token, testInstance(1)); err != nil {
 			t.Fatal(err)
 		}
 	}

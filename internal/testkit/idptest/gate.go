@@ -32,9 +32,9 @@ type GateScript struct {
 	Drain bool `json:"drain,omitempty"`
 	// RefuseNext requests get a 401 whatever their token.
 	RefuseNext int `json:"refuse_next,omitempty"`
-	// RefusePath makes every request whose path contains it get a 401 whatever
+	// RejectPath makes every request whose path contains it get a 401 whatever
 	// its token.
-	RefusePath string `json:"refuse_path,omitempty"`
+	RejectPath string `json:"refuse_path,omitempty"`
 	// Forbid answers 403 to everybody.
 	Forbid bool `json:"forbid,omitempty"`
 	// Refuse turns down tokens that the provider stands by, with this status: 401,
@@ -53,40 +53,40 @@ type GateScript struct {
 
 // GateCounts is what a Gate has seen.
 type GateCounts struct {
-	Accepted  int `json:"accepted"`
-	Missing   int `json:"missing"` // no bearer token at all
-	Unknown   int `json:"unknown"`
-	Expired   int `json:"expired"`
-	Revoked   int `json:"revoked"`
-	Scripted  int `json:"scripted"` // refused by RefuseNext or RefusePath
-	Willful   int `json:"willful"`  // refused by Refuse
-	Forbidden int `json:"forbidden"`
+	Accepted     int `json:"accepted"`
+	Missing      int `json:"missing"` // no bearer token at all
+	Unknown      int `json:"unknown"`
+	Expired      int `json:"expired"`
+	Revoked      int `json:"revoked"`
+	Scripted     int `json:"scripted"` // refused by RefuseNext or RejectPath
+	RejectedLive int `json:"willful"`  // refused by Refuse
+	Forbidden    int `json:"forbidden"`
 	// Tokens is how many different live tokens were accepted.
 	Tokens int `json:"tokens"`
 }
 
 // Refused is how many requests got no further than the gate.
 func (c GateCounts) Refused() int {
-	return c.Missing + c.Unknown + c.Expired + c.Revoked + c.Scripted + c.Willful + c.Forbidden
+	return c.Missing + c.Unknown + c.Expired + c.Revoked + c.Scripted + c.RejectedLive + c.Forbidden
 }
 
 // Gate is a streaming reverse proxy that lets only live bearer tokens through.
 type Gate struct {
-	state func(string) TokenState
-	next  http.Handler
-	idle  func() // closes idle connections to the server behind
+	state     func(string) TokenState
+	next      http.Handler
+	closeIdle func() // closes idle connections to the server behind
 
-	mu      sync.Mutex
-	script  GateScript
-	counts  GateCounts
-	seen    map[string]bool
-	refused map[string]bool // by RefuseSeen
-	journal journal
+	mu             sync.Mutex
+	script         GateScript
+	counts         GateCounts
+	acceptedTokens map[string]bool
+	rejectedTokens map[string]bool // by RefuseSeen
+	useLog         tokenUseLog
 }
 
 // NewGate returns a Gate that only checks tokens.
 func NewGate(cfg GateConfig) *Gate {
-	g := &Gate{state: cfg.State, next: cfg.Handler, idle: func() {}, seen: make(map[string]bool)}
+	g := &Gate{state: cfg.State, next: cfg.Handler, closeIdle: func() {}, acceptedTokens: make(map[string]bool)}
 	if cfg.Upstream == nil {
 		return g
 	}
@@ -95,7 +95,7 @@ func NewGate(cfg GateConfig) *Gate {
 		// An Orthanc from 1.12 on closes a connection that is idle for a second, and an
 		// upload that meets that end is lost.
 		own := &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Second / 2, DisableCompression: true}
-		transport, g.idle = own, own.CloseIdleConnections
+		transport, g.closeIdle = own, own.CloseIdleConnections
 	}
 	g.next = reverseProxy(cfg.Upstream, transport)
 	return g
@@ -114,20 +114,20 @@ func reverseProxy(target *url.URL, transport http.RoundTripper) http.Handler {
 			}
 		},
 		Transport:  transport,
-		BufferPool: &buffers{},
+		BufferPool: &bufferPool{},
 		ErrorLog:   log.New(io.Discard, "", 0),
 	}
 }
 
 // Close lets go of idle connections to the server behind the gate.
-func (g *Gate) Close() { g.idle() }
+func (g *Gate) Close() { g.closeIdle() }
 
-// buffers lends copy buffers of 128 KiB, so that big studies stream at the speed
+// bufferPool lends copy buffers of 128 KiB, so that big studies stream at the speed
 // of the machine rather than of 32 KiB reads.
-type buffers struct{ pool sync.Pool }
+type bufferPool struct{ pool sync.Pool }
 
 // Get implements httputil.BufferPool.
-func (b *buffers) Get() []byte {
+func (b *bufferPool) Get() []byte {
 	if p, ok := b.pool.Get().(*[]byte); ok {
 		return *p
 	}
@@ -135,15 +135,15 @@ func (b *buffers) Get() []byte {
 }
 
 // Put implements httputil.BufferPool.
-func (b *buffers) Put(p []byte) { b.pool.Put(&p) }
+func (b *bufferPool) Put(p []byte) { b.pool.Put(&p) }
 
 // Script replaces how the gate misbehaves.
 func (g *Gate) Script(s GateScript) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.script, g.refused = s, nil
+	g.script, g.rejectedTokens = s, nil
 	if s.RefuseSeen {
-		g.refused = maps.Clone(g.seen)
+		g.rejectedTokens = maps.Clone(g.acceptedTokens)
 	}
 }
 
@@ -152,17 +152,17 @@ func (g *Gate) Counts() GateCounts {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	c := g.counts
-	c.Tokens = len(g.seen)
+	c.Tokens = len(g.acceptedTokens)
 	return c
 }
 
 // ServeHTTP implements http.Handler.
 func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	status, s := g.judge(r)
-	if !pause(r.Context(), s.Delay) {
+	status, s := g.authorize(r)
+	if !sleepContext(r.Context(), s.Delay) {
 		return
 	}
-	if status == accepted {
+	if status == statusAccepted {
 		// The token is the gate's business, not that of the server behind it.
 		r.Header.Del("Authorization")
 		g.next.ServeHTTP(w, r)
@@ -173,35 +173,35 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	switch status {
 	case http.StatusOK:
-		write(w, status, "text/html; charset=utf-8", loginPage)
+		writeResponse(w, status, "text/html; charset=utf-8", loginPage)
 		return
 	case http.StatusFound:
-		w.Header().Set("Location", orText(s.Login, "https://login.invalid/"))
+		w.Header().Set("Location", stringOr(s.Login, "https://login.invalid/"))
 	case http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", `Bearer realm="dicomweb", error="invalid_token"`)
 	}
 	http.Error(w, "the bearer gate refused this request", status)
 }
 
-// accepted is the status of a decision to let a request through.
-const accepted = 0
+// statusAccepted is the status of a decision to let a request through.
+const statusAccepted = 0
 
-// judge decides on a request and counts the decision.
-func (g *Gate) judge(r *http.Request) (status int, s GateScript) {
-	token, hasToken := bearer(r)
+// authorize decides on a request and counts the decision.
+func (g *Gate) authorize(r *http.Request) (status int, s GateScript) {
+	token, hasToken := bearerToken(r)
 	state := Unknown
 	if hasToken {
 		state = g.state(token) // may be a request: not under the lock
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.journal.note(r, token, state)
-	return g.decide(r, token, state, hasToken), g.script
+	g.useLog.record(r, token, state)
+	return g.decideLocked(r, token, state, hasToken), g.script
 }
 
-func (g *Gate) decide(r *http.Request, token string, state TokenState, hasToken bool) int {
+func (g *Gate) decideLocked(r *http.Request, token string, state TokenState, hasToken bool) int {
 	s, c := &g.script, &g.counts
-	dead := or(s.DeadStatus, http.StatusUnauthorized)
+	dead := statusOr(s.DeadStatus, http.StatusUnauthorized)
 	switch {
 	case !hasToken:
 		c.Missing++
@@ -213,7 +213,7 @@ func (g *Gate) decide(r *http.Request, token string, state TokenState, hasToken 
 		s.RefuseNext--
 		c.Scripted++
 		return http.StatusUnauthorized
-	case s.RefusePath != "" && strings.Contains(r.URL.Path, s.RefusePath):
+	case s.RejectPath != "" && strings.Contains(r.URL.Path, s.RejectPath):
 		c.Scripted++
 		return http.StatusUnauthorized
 	case state == Unknown:
@@ -225,20 +225,20 @@ func (g *Gate) decide(r *http.Request, token string, state TokenState, hasToken 
 	case state == Revoked:
 		c.Revoked++
 		return dead
-	case s.Refuse != 0 && (g.refused == nil || g.refused[token]):
-		c.Willful++
+	case s.Refuse != 0 && (g.rejectedTokens == nil || g.rejectedTokens[token]):
+		c.RejectedLive++
 		return s.Refuse
 	}
 	c.Accepted++
-	if len(g.seen) < maxTokens {
-		g.seen[token] = true
+	if len(g.acceptedTokens) < maxTokens {
+		g.acceptedTokens[token] = true
 	}
-	return accepted
+	return statusAccepted
 }
 
-// bearer returns the bearer token of a request. It wants the scheme spelled
+// bearerToken returns the bearer token of a request. It wants the scheme spelled
 // "Bearer", as the strictest guards do.
-func bearer(r *http.Request) (string, bool) {
+func bearerToken(r *http.Request) (string, bool) {
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	return token, ok && token != ""
 }

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-func instance(n int) Instance {
+func testInstance(n int) Instance {
 	d := Instance{
 		Class: "1.2.840.10008.5.1.4.1.1.7", SOP: fmt.Sprintf("1.2.3.4.%d", n),
 		StudyDate: "20240102", Modality: "OT", PatientName: "Doe^Jane", PatientID: "P1",
@@ -58,12 +58,12 @@ func stow(ctx context.Context, rt http.RoundTripper, base, token string, instanc
 func TestGate_LetsOnlyLiveTokensThrough(t *testing.T) {
 	i := newIdP()
 	i.Script(Answer{}, Answer{Lifetime: time.Nanosecond}, Answer{})
-	live, expired, revoked := mustAsk(t, i).token(), mustAsk(t, i).token(), mustAsk(t, i).token()
+	live, expired, revoked := mustRequestToken(t, i).token(), mustRequestToken(t, i).token(), mustRequestToken(t, i).token()
 	i.Revoke(revoked)
 	target := NewTarget(TargetConfig{})
 	g := NewGate(GateConfig{State: i.State, Handler: target})
 	for token, want := range map[string]int{live: 200, expired: 401, revoked: 401, "foreign": 401, "": 401} {
-		if got, err := stow(t.Context(), InMemory(g), "http://gate", token, instance(1)); got != want || err != nil {
+		if got, err := stow(t.Context(), InMemory(g), "http://gate", token, testInstance(1)); got != want || err != nil {
 			t.Errorf("token %q: got %d %v, want %d", token, got, err, want)
 		}
 	}
@@ -78,14 +78,14 @@ func TestGate_LetsOnlyLiveTokensThrough(t *testing.T) {
 
 func TestGate_FollowsItsScript(t *testing.T) {
 	i := newIdP()
-	token := mustAsk(t, i).token()
+	token := mustRequestToken(t, i).token()
 	for name, c := range map[string]struct {
 		script GateScript
 		want   []int
 	}{
 		"refuses the next two": {GateScript{RefuseNext: 2}, []int{401, 401, 200}},
-		"refuses a path":       {GateScript{RefusePath: "/stud"}, []int{401, 401, 401}},
-		"refuses another path": {GateScript{RefusePath: "/series"}, []int{200, 200, 200}},
+		"refuses a path":       {GateScript{RejectPath: "/stud"}, []int{401, 401, 401}},
+		"refuses another path": {GateScript{RejectPath: "/series"}, []int{200, 200, 200}},
 		"forbids":              {GateScript{Forbid: true}, []int{403, 403, 403}},
 		"refuses after a read": {GateScript{RefuseNext: 1, Drain: true}, []int{401, 200, 200}},
 		"refuses by itself":    {GateScript{Refuse: 401}, []int{401, 401, 401}},
@@ -96,7 +96,7 @@ func TestGate_FollowsItsScript(t *testing.T) {
 			g := NewGate(GateConfig{State: i.State, Handler: NewTarget(TargetConfig{})})
 			g.Script(c.script)
 			for n, want := range c.want {
-				if got, err := stow(t.Context(), InMemory(g), "http://gate", token, instance(n)); got != want || err != nil {
+				if got, err := stow(t.Context(), InMemory(g), "http://gate", token, testInstance(n)); got != want || err != nil {
 					t.Fatalf("request %d: got %d %v, want %d", n, got, err, want)
 				}
 			}
@@ -104,13 +104,13 @@ func TestGate_FollowsItsScript(t *testing.T) {
 	}
 }
 
-func TestGate_RefusesWhatItHadAccepted(t *testing.T) {
+func TestGate_RejectsPreviouslyAcceptedTokens(t *testing.T) {
 	i := newIdP()
 	g := NewGate(GateConfig{State: i.State, Handler: NewTarget(TargetConfig{})})
-	old, other := mustAsk(t, i).token(), mustAsk(t, i).token()
+	old, other := mustRequestToken(t, i).token(), mustRequestToken(t, i).token()
 	sends := func(token string, want int) {
 		t.Helper()
-		if got, err := stow(t.Context(), InMemory(g), "http://gate", token, instance(1)); got != want || err != nil {
+		if got, err := stow(t.Context(), InMemory(g), "http://gate", token, testInstance(1)); got != want || err != nil {
 			t.Fatalf("got %d %v, want %d", got, err, want)
 		}
 	}
@@ -121,14 +121,14 @@ func TestGate_RefusesWhatItHadAccepted(t *testing.T) {
 	sends(other, 200)
 	g.Script(GateScript{})
 	sends(old, 200)
-	if c := g.Counts(); c.Willful != 1 || c.Accepted != 4 || c.Refused() != 1 {
+	if c := g.Counts(); c.RejectedLive != 1 || c.Accepted != 4 || c.Refused() != 1 {
 		t.Errorf("counts %+v", c)
 	}
 }
 
-func TestGate_ALoginPageIsNoAnswer(t *testing.T) {
+func TestGate_CanRejectWithALoginPageOrRedirect(t *testing.T) {
 	i := newIdP()
-	token := mustAsk(t, i).token()
+	token := mustRequestToken(t, i).token()
 	i.Revoke(token)
 	for status, want := range map[int]string{http.StatusOK: "text/html; charset=utf-8", http.StatusFound: "https://login.invalid/"} {
 		g := NewGate(GateConfig{State: i.State, Handler: NewTarget(TargetConfig{})})
@@ -143,7 +143,7 @@ func TestGate_ALoginPageIsNoAnswer(t *testing.T) {
 			t.Fatal(err)
 		}
 		resp.Body.Close()
-		if got := orText(resp.Header.Get("Location"), resp.Header.Get("Content-Type")); resp.StatusCode != status || got != want {
+		if got := stringOr(resp.Header.Get("Location"), resp.Header.Get("Content-Type")); resp.StatusCode != status || got != want {
 			t.Errorf("got %d %q, want %d %q", resp.StatusCode, got, status, want)
 		}
 	}
@@ -165,7 +165,7 @@ func (b *countedBody) Read(p []byte) (int, error) {
 	return int(n), nil
 }
 
-func TestGate_RefusesBeforeOrAfterTheBody(t *testing.T) {
+func TestGate_RejectsBeforeOrAfterTheBody(t *testing.T) {
 	const size = 16 << 20
 	for name, c := range map[string]struct {
 		drain bool
@@ -177,7 +177,7 @@ func TestGate_RefusesBeforeOrAfterTheBody(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			g := NewGate(GateConfig{State: newIdP().State, Handler: http.NotFoundHandler()})
 			g.Script(GateScript{Drain: c.drain})
-			s := listen(t, g, ServerOptions{})
+			s := startServer(t, g, ServerOptions{})
 			body := &countedBody{size: size}
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.URL+"/studies", body)
 			if err != nil {
@@ -195,9 +195,9 @@ func TestGate_RefusesBeforeOrAfterTheBody(t *testing.T) {
 	}
 }
 
-func TestGate_HandsOnWhatWasAskedButNotTheToken(t *testing.T) {
+func TestGate_ForwardsTheRequestWithoutTheToken(t *testing.T) {
 	var got *http.Request
-	behind := listen(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.Clone(context.Background()) }), ServerOptions{})
+	behind := startServer(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.Clone(context.Background()) }), ServerOptions{})
 	u, err := url.Parse(behind.URL + "/dicom-web")
 	if err != nil {
 		t.Fatal(err)
@@ -206,12 +206,12 @@ func TestGate_HandsOnWhatWasAskedButNotTheToken(t *testing.T) {
 	i := newIdP()
 	g := NewGate(GateConfig{State: i.State, Upstream: u})
 	t.Cleanup(g.Close)
-	front := listen(t, g, ServerOptions{})
+	front := startServer(t, g, ServerOptions{})
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, front.URL+"/studies?a=1;b=%zz", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	req.Header.Set("Authorization", "Bearer "+mustAsk(t, i).token())
+	req.Header.Set("Authorization", "Bearer "+mustRequestToken(t, i).token())
 	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
 		t.Fatal(err)
@@ -223,10 +223,10 @@ func TestGate_HandsOnWhatWasAskedButNotTheToken(t *testing.T) {
 	}
 }
 
-func TestTarget_StoresFindsAndGivesBack(t *testing.T) {
+func TestTarget_StoresFindsAndRetrieves(t *testing.T) {
 	target := NewTarget(TargetConfig{})
 	rt := InMemory(target)
-	if status, err := stow(t.Context(), rt, "http://t", "", instance(1), instance(2), instance(1)); status != 200 || err != nil {
+	if status, err := stow(t.Context(), rt, "http://t", "", testInstance(1), testInstance(2), testInstance(1)); status != 200 || err != nil {
 		t.Fatal(status, err)
 	}
 	for path, want := range map[string]int{
@@ -234,7 +234,7 @@ func TestTarget_StoresFindsAndGivesBack(t *testing.T) {
 		"/studies/1.2.3/series": 1, "/studies/1.2.3/instances": 2, "/instances": 2, "/studies/9/instances": 0,
 	} {
 		_, _, body := fetch(t, rt, path)
-		var found []attributes
+		var found []dicomAttributes
 		if err := json.Unmarshal(body, &found); err != nil || len(found) != want {
 			t.Errorf("%s: %d found, want %d (%v)", path, len(found), want, err)
 		}
@@ -281,28 +281,28 @@ func countParts(t *testing.T, contentType string, body []byte) (n int) {
 			return n
 		}
 		raw, _ := io.ReadAll(part)
-		if _, err := ParseInstance(raw); err != nil || len(raw) != len(instance(1).Raw) {
+		if _, err := ParseInstance(raw); err != nil || len(raw) != len(testInstance(1).Raw) {
 			t.Errorf("part of %d bytes: %v", len(raw), err)
 		}
 	}
 }
 
 func TestTarget_IsBounded(t *testing.T) {
-	size := int64(len(instance(1).Raw))
+	size := int64(len(testInstance(1).Raw))
 	target := NewTarget(TargetConfig{MaxBytes: 2*size + 10})
-	if status, err := stow(t.Context(), InMemory(target), "http://t", "", instance(1), instance(2), instance(3)); status != http.StatusAccepted || err != nil {
+	if status, err := stow(t.Context(), InMemory(target), "http://t", "", testInstance(1), testInstance(2), testInstance(3)); status != http.StatusAccepted || err != nil {
 		t.Fatal(status, err)
 	}
 	if c := target.Counts(); c.Stored != 2 || c.Failed != 1 || c.Bytes != 3*size {
 		t.Fatalf("counts %+v", c)
 	}
-	if status, err := stow(t.Context(), InMemory(target), "http://t", "", instance(4)); status != http.StatusConflict || err != nil {
+	if status, err := stow(t.Context(), InMemory(target), "http://t", "", testInstance(4)); status != http.StatusConflict || err != nil {
 		t.Fatal(status, err)
 	}
 }
 
-func TestTarget_DiscardTakesStudiesOfAnySize(t *testing.T) {
-	d := instance(1)
+func TestTarget_DiscardAcceptsStudiesOfAnySize(t *testing.T) {
+	d := testInstance(1)
 	d.Raw = d.Encode(1 << 20)
 	target := NewTarget(TargetConfig{Discard: true, MaxBytes: 1})
 	if status, err := stow(t.Context(), InMemory(target), "http://t", "", d); status != 200 || err != nil {
@@ -314,7 +314,7 @@ func TestTarget_DiscardTakesStudiesOfAnySize(t *testing.T) {
 }
 
 func TestTarget_RefusesARequestThatBreaksOff(t *testing.T) {
-	body := "--b\r\nContent-Type: application/dicom\r\n\r\n" + string(instance(1).Raw) + "\r\n--b\r\nContent-Ty"
+	body := "--b\r\nContent-Type: application/dicom\r\n\r\n" + string(testInstance(1).Raw) + "\r\n--b\r\nContent-Ty"
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://t/studies", strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
@@ -330,7 +330,7 @@ func TestTarget_RefusesARequestThatBreaksOff(t *testing.T) {
 	}
 }
 
-func TestTarget_RefusesWhatIsNoInstance(t *testing.T) {
+func TestTarget_RefusesNonDICOMParts(t *testing.T) {
 	junk := Instance{Raw: []byte(strings.Repeat("x", 500))}
 	if status, err := stow(t.Context(), InMemory(NewTarget(TargetConfig{})), "http://t", "", junk); status != http.StatusConflict || err != nil {
 		t.Fatal(status, err)
@@ -338,7 +338,7 @@ func TestTarget_RefusesWhatIsNoInstance(t *testing.T) {
 }
 
 func FuzzParseInstance(f *testing.F) {
-	whole := instance(1).Raw
+	whole := testInstance(1).Raw
 	f.Add(whole)
 	f.Add(whole[:200])
 	f.Fuzz(func(t *testing.T, raw []byte) {

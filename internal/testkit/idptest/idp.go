@@ -33,14 +33,14 @@ type IdP struct {
 	clients map[string]*Client
 	queue   []Answer
 	always  Answer
-	tokens  map[string]*issued
+	tokens  map[string]*issuedToken
 	last    map[string]string // client id -> the token issued last, for Answer.Repeat
 	single  bool
-	book    book
+	ledger  requestLedger
 
-	assertions map[string]bool // ids that have been seen
-	document   map[string]any  // see Publish
-	looks      int
+	assertions        map[string]bool // ids that have been seen
+	document          map[string]any  // see Publish
+	discoveryRequests int
 }
 
 // New returns an IdP that grants every valid request.
@@ -51,9 +51,9 @@ func New(opts Options) *IdP {
 	i := &IdP{
 		opts:    opts,
 		clients: make(map[string]*Client),
-		tokens:  make(map[string]*issued),
+		tokens:  make(map[string]*issuedToken),
 		last:    make(map[string]string),
-		book:    newBook(),
+		ledger:  newRequestLedger(),
 
 		assertions: make(map[string]bool),
 	}
@@ -64,10 +64,10 @@ func New(opts Options) *IdP {
 }
 
 // Script queues answers: each of the next requests takes one.
-func (i *IdP) Script(answers ...Answer) {
+func (i *IdP) Script(responses ...Answer) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.queue = append(i.queue, answers...)
+	i.queue = append(i.queue, responses...)
 }
 
 // Always sets the answer of every request for which none is queued. The zero
@@ -94,7 +94,7 @@ func (i *IdP) Behave() {
 	i.queue, i.always = nil, Answer{}
 }
 
-func (i *IdP) next() Answer {
+func (i *IdP) nextResponse() Answer {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if len(i.queue) == 0 {
@@ -111,30 +111,30 @@ func (i *IdP) now() time.Time { return time.Now().Add(i.opts.Skew) }
 // ServeHTTP implements http.Handler.
 func (i *IdP) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/introspect" {
-		i.introspect(w, r)
+		i.serveIntrospection(w, r)
 		return
 	}
-	if isConfiguration(r.URL.Path) {
-		i.describe(w)
+	if isDiscoveryPath(r.URL.Path) {
+		i.serveDiscovery(w)
 		return
 	}
-	req := readRequest(w, r)
-	seen := i.arrived(host(r), req)
-	defer i.left(seen)
+	req := readTokenRequest(w, r)
+	entry := i.recordArrival(remoteHost(r), req)
+	defer i.recordEnd(entry)
 	w.Header().Set("Date", i.now().UTC().Format(http.TimeFormat))
-	a := i.next()
-	if !pause(r.Context(), a.Delay) {
+	a := i.nextResponse()
+	if !sleepContext(r.Context(), a.Delay) {
 		return
 	}
 	if a.Kind != Grant {
-		i.note(seen, string(a.Kind))
-		i.misbehave(w, r, a)
+		i.recordOutcome(entry, string(a.Kind))
+		i.writeFault(w, r, a)
 		return
 	}
-	if refusal := i.check(req); refusal != nil {
-		i.note(seen, refusal.Error)
-		refuse(w, *refusal)
+	if refusal := i.validateRequest(req); refusal != nil {
+		i.recordOutcome(entry, refusal.Error)
+		writeRefusal(w, *refusal)
 		return
 	}
-	i.grant(w, seen, req, a)
+	i.writeGrant(w, entry, req, a)
 }

@@ -29,23 +29,23 @@ func newIdP() *IdP {
 	return New(Options{Clients: []Client{{ID: clientID, Secrets: []string{secret}, Scopes: []string{"dicom", "read"}}}})
 }
 
-type outcome struct {
+type tokenResponse struct {
 	status int
 	header http.Header
 	body   map[string]any
 	raw    string
 }
 
-func (o outcome) token() string { s, _ := o.body["access_token"].(string); return s }
+func (o tokenResponse) token() string { s, _ := o.body["access_token"].(string); return s }
 
-// ask sends a token request through rt, with credentials added by auth.
-func ask(ctx context.Context, rt http.RoundTripper, base string, form url.Values, auth func(*http.Request)) (outcome, error) {
+// requestToken sends a token request through rt, with credentials added by auth.
+func requestToken(ctx context.Context, rt http.RoundTripper, base string, form url.Values, auth func(*http.Request)) (tokenResponse, error) {
 	if form == nil {
 		form = url.Values{"grant_type": {"client_credentials"}}
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, base+"/token", strings.NewReader(form.Encode()))
 	if err != nil {
-		return outcome{}, err
+		return tokenResponse{}, err
 	}
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	if auth != nil {
@@ -53,25 +53,25 @@ func ask(ctx context.Context, rt http.RoundTripper, base string, form url.Values
 	}
 	resp, err := rt.RoundTrip(req)
 	if err != nil {
-		return outcome{}, err
+		return tokenResponse{}, err
 	}
 	defer resp.Body.Close()
 	raw, err := io.ReadAll(io.LimitReader(resp.Body, 4<<20))
-	o := outcome{status: resp.StatusCode, header: resp.Header, raw: string(raw)}
+	o := tokenResponse{status: resp.StatusCode, header: resp.Header, raw: string(raw)}
 	_ = json.Unmarshal(raw, &o.body)
 	return o, err
 }
 
-func basic(id, pass string) func(*http.Request) {
+func basicAuth(id, pass string) func(*http.Request) {
 	return func(r *http.Request) {
 		plain := url.QueryEscape(id) + ":" + url.QueryEscape(pass)
 		r.Header.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(plain)))
 	}
 }
 
-func mustAsk(t *testing.T, i *IdP) outcome {
+func mustRequestToken(t *testing.T, i *IdP) tokenResponse {
 	t.Helper()
-	o, err := ask(t.Context(), InMemory(i), "http://idp", nil, basic(clientID, secret))
+	o, err := requestToken(t.Context(), InMemory(i), "http://idp", nil, basicAuth(clientID, secret))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,23 +88,26 @@ func TestToken_AuthenticatesStrictly(t *testing.T) {
 		want int
 		why  string
 	}{
-		"basic":                  {auth: basic(clientID, secret), want: 200},
-		"basic, wrong secret":    {auth: basic(clientID, "no"), want: 401, why: "invalid_client"},
-		"basic, unknown client":  {auth: basic("who", secret), want: 401, why: "invalid_client"},
-		"basic, not urlencoded":  {auth: func(r *http.Request) { r.SetBasicAuth(clientID, secret) }, want: 401, why: "invalid_client"},
-		"no credentials":         {want: 401, why: "invalid_client"},
-		"post":                   {form: post(clientID, secret, "dicom"), want: 200},
-		"post, wrong secret":     {form: post(clientID, "no", ""), want: 401, why: "invalid_client"},
-		"both":                   {form: post(clientID, secret, ""), auth: basic(clientID, secret), want: 400, why: "invalid_request"},
-		"scope not allowed":      {form: post(clientID, secret, "dicom admin"), want: 400, why: "invalid_scope"},
-		"other grant":            {form: url.Values{"grant_type": {"password"}}, auth: basic(clientID, secret), want: 400, why: "unsupported_grant_type"},
-		"a parameter twice":      {form: url.Values{"grant_type": {"client_credentials"}, "scope": {"dicom", "read"}}, auth: basic(clientID, secret), want: 400, why: "invalid_request"},
-		"parameters in the URL":  {auth: func(r *http.Request) { basic(clientID, secret)(r); r.URL.RawQuery = "scope=dicom" }, want: 400, why: "invalid_request"},
-		"a body of another type": {auth: func(r *http.Request) { basic(clientID, secret)(r); r.Header.Set("Content-Type", "application/json") }, want: 400, why: "invalid_request"},
+		"basic":                 {auth: basicAuth(clientID, secret), want: 200},
+		"basic, wrong secret":   {auth: basicAuth(clientID, "no"), want: 401, why: "invalid_client"},
+		"basic, unknown client": {auth: basicAuth("who", secret), want: 401, why: "invalid_client"},
+		"basic, not urlencoded": {auth: func(r *http.Request) { r.SetBasicAuth(clientID, secret) }, want: 401, why: "invalid_client"},
+		"no credentials":        {want: 401, why: "invalid_client"},
+		"post":                  {form: post(clientID, secret, "dicom"), want: 200},
+		"post, wrong secret":    {form: post(clientID, "no", ""), want: 401, why: "invalid_client"},
+		"both":                  {form: post(clientID, secret, ""), auth: basicAuth(clientID, secret), want: 400, why: "invalid_request"},
+		"scope not allowed":     {form: post(clientID, secret, "dicom admin"), want: 400, why: "invalid_scope"},
+		"other grant":           {form: url.Values{"grant_type": {"password"}}, auth: basicAuth(clientID, secret), want: 400, why: "unsupported_grant_type"},
+		"a parameter twice":     {form: url.Values{"grant_type": {"client_credentials"}, "scope": {"dicom", "read"}}, auth: basicAuth(clientID, secret), want: 400, why: "invalid_request"},
+		"parameters in the URL": {auth: func(r *http.Request) { basicAuth(clientID, secret)(r); r.URL.RawQuery = "scope=dicom" }, want: 400, why: "invalid_request"},
+		"a body of another type": {auth: func(r *http.Request) {
+			basicAuth(clientID, secret)(r)
+			r.Header.Set("Content-Type", "application/json")
+		}, want: 400, why: "invalid_request"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			i := newIdP()
-			o, err := ask(t.Context(), InMemory(i), "http://idp", c.form, c.auth)
+			o, err := requestToken(t.Context(), InMemory(i), "http://idp", c.form, c.auth)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -130,7 +133,7 @@ func TestToken_SecretsOverlapWhileTheyRotate(t *testing.T) {
 	} {
 		i.SetSecrets(clientID, step.accepted...)
 		for pass, want := range map[string]int{secret: step.old, "new": step.next} {
-			o, err := ask(t.Context(), InMemory(i), "http://idp", nil, basic(clientID, pass))
+			o, err := requestToken(t.Context(), InMemory(i), "http://idp", nil, basicAuth(clientID, pass))
 			if err != nil || o.status != want {
 				t.Fatalf("accepted %d secrets: got %d %v, want %d", len(step.accepted), o.status, err, want)
 			}
@@ -142,7 +145,7 @@ func TestToken_LivesUntilItExpiresOrIsRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		i := newIdP()
 		i.Script(Answer{Lifetime: 10 * time.Second})
-		short, long := mustAsk(t, i).token(), mustAsk(t, i).token()
+		short, long := mustRequestToken(t, i).token(), mustRequestToken(t, i).token()
 		if got := i.State(short); got != Live {
 			t.Fatalf("fresh token is %s", got)
 		}
@@ -162,13 +165,13 @@ func TestToken_LivesUntilItExpiresOrIsRevoked(t *testing.T) {
 	})
 }
 
-func TestToken_SingleEndsTheOnesBefore(t *testing.T) {
+func TestToken_SingleTokenModeRevokesEarlierTokens(t *testing.T) {
 	i := newIdP()
-	before := mustAsk(t, i).token()
+	before := mustRequestToken(t, i).token()
 	i.Single(true)
-	first, second := mustAsk(t, i).token(), mustAsk(t, i).token()
+	first, second := mustRequestToken(t, i).token(), mustRequestToken(t, i).token()
 	i.Single(false)
-	third := mustAsk(t, i).token()
+	third := mustRequestToken(t, i).token()
 	for token, want := range map[string]TokenState{before: Revoked, first: Revoked, second: Live, third: Live} {
 		if got := i.State(token); got != want {
 			t.Errorf("%s, want %s", got, want)
@@ -176,20 +179,20 @@ func TestToken_SingleEndsTheOnesBefore(t *testing.T) {
 	}
 }
 
-func TestToken_RepeatGivesTheSameBytesWithWhatIsLeft(t *testing.T) {
+func TestToken_RepeatReturnsTheSameTokenWithItsRemainingLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		i := newIdP()
-		first := mustAsk(t, i)
+		first := mustRequestToken(t, i)
 		time.Sleep(100 * time.Second)
 		i.Script(Answer{Repeat: true})
-		again := mustAsk(t, i)
+		again := mustRequestToken(t, i)
 		if again.token() != first.token() || again.body["expires_in"] != 3500.0 {
 			t.Fatalf("got %v", again.raw)
 		}
 	})
 }
 
-func TestAnswer_ShapesTheGrant(t *testing.T) {
+func TestResponse_ShapesTheGrant(t *testing.T) {
 	raw := func(s string) json.RawMessage { return json.RawMessage(s) }
 	for name, c := range map[string]struct {
 		answer Answer
@@ -206,35 +209,39 @@ func TestAnswer_ShapesTheGrant(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			i := newIdP()
 			i.Script(c.answer)
-			if got := mustAsk(t, i).raw; got != c.want {
+			if got := mustRequestToken(t, i).raw; got != c.want {
 				t.Fatalf("got  %s\nwant %s", got, c.want)
 			}
 		})
 	}
 }
 
-func TestAnswer_Misbehaves(t *testing.T) {
+func TestResponse_Faults(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer Answer
-		check  func(o outcome, err error) bool
+		check  func(o tokenResponse, err error) bool
 	}{
-		"refuse":    {Answer{Kind: Refuse, Status: 401, Error: "invalid_client"}, func(o outcome, _ error) bool { return o.status == 401 && o.body["error"] == "invalid_client" }},
-		"throttle":  {Answer{Kind: Throttle, RetryAfter: "60"}, func(o outcome, _ error) bool { return o.status == 429 && o.header.Get("Retry-After") == "60" }},
-		"raw":       {Answer{Kind: Raw, Status: 503, Body: "x", Header: map[string]string{"X-A": "b"}}, func(o outcome, _ error) bool { return o.status == 503 && o.raw == "x" && o.header.Get("X-A") == "b" }},
-		"html":      {Answer{Kind: HTML}, func(o outcome, _ error) bool { return o.status == 200 && strings.HasPrefix(o.raw, "<!doctype") }},
-		"empty":     {Answer{Kind: Empty}, func(o outcome, err error) bool { return o.status == 200 && o.raw == "" && err == nil }},
-		"malformed": {Answer{Kind: Malformed}, func(o outcome, _ error) bool { return o.status == 200 && o.body == nil && o.raw != "" }},
-		"truncated": {Answer{Kind: Truncated}, func(_ outcome, err error) bool { return errors.Is(err, io.ErrUnexpectedEOF) }},
-		"endless":   {Answer{Kind: Endless}, func(o outcome, err error) bool { return len(o.raw) == 4<<20 && err == nil }},
-		"huge":      {Answer{Kind: Huge}, func(o outcome, err error) bool { return len(o.raw) == 4<<20 && err == nil }},
-		"reset":     {Answer{Kind: Reset}, func(_ outcome, err error) bool { return errors.Is(err, syscall.ECONNRESET) }},
-		"redirect":  {Answer{Kind: Redirect, Location: "/elsewhere"}, func(o outcome, _ error) bool { return o.status == 307 && o.header.Get("Location") == "/elsewhere" }},
+		"refuse":   {Answer{Kind: Refuse, Status: 401, Error: "invalid_client"}, func(o tokenResponse, _ error) bool { return o.status == 401 && o.body["error"] == "invalid_client" }},
+		"throttle": {Answer{Kind: Throttle, RetryAfter: "60"}, func(o tokenResponse, _ error) bool { return o.status == 429 && o.header.Get("Retry-After") == "60" }},
+		"raw": {Answer{Kind: Raw, Status: 503, Body: "x", Header: map[string]string{"X-A": "b"}}, func(o tokenResponse, _ error) bool {
+			return o.status == 503 && o.raw == "x" && o.header.Get("X-A") == "b"
+		}},
+		"html":      {Answer{Kind: HTML}, func(o tokenResponse, _ error) bool { return o.status == 200 && strings.HasPrefix(o.raw, "<!doctype") }},
+		"empty":     {Answer{Kind: Empty}, func(o tokenResponse, err error) bool { return o.status == 200 && o.raw == "" && err == nil }},
+		"malformed": {Answer{Kind: Malformed}, func(o tokenResponse, _ error) bool { return o.status == 200 && o.body == nil && o.raw != "" }},
+		"truncated": {Answer{Kind: Truncated}, func(_ tokenResponse, err error) bool { return errors.Is(err, io.ErrUnexpectedEOF) }},
+		"endless":   {Answer{Kind: Endless}, func(o tokenResponse, err error) bool { return len(o.raw) == 4<<20 && err == nil }},
+		"huge":      {Answer{Kind: Huge}, func(o tokenResponse, err error) bool { return len(o.raw) == 4<<20 && err == nil }},
+		"reset":     {Answer{Kind: Reset}, func(_ tokenResponse, err error) bool { return errors.Is(err, syscall.ECONNRESET) }},
+		"redirect": {Answer{Kind: Redirect, Location: "/elsewhere"}, func(o tokenResponse, _ error) bool {
+			return o.status == 307 && o.header.Get("Location") == "/elsewhere"
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			i := newIdP()
 			i.Script(c.answer)
-			s := listen(t, i, ServerOptions{})
-			o, err := ask(t.Context(), &http.Transport{DisableKeepAlives: true}, s.URL, nil, basic(clientID, secret))
+			s := startServer(t, i, ServerOptions{})
+			o, err := requestToken(t.Context(), &http.Transport{DisableKeepAlives: true}, s.URL, nil, basicAuth(clientID, secret))
 			if !c.check(o, err) {
 				t.Fatalf("got %d %v %.80q, %v", o.status, o.header, o.raw, err)
 			}
@@ -245,7 +252,7 @@ func TestAnswer_Misbehaves(t *testing.T) {
 	}
 }
 
-func TestAnswer_SlowOnes(t *testing.T) {
+func TestResponse_SlowResponses(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer  Answer
 		timeout time.Duration
@@ -263,7 +270,7 @@ func TestAnswer_SlowOnes(t *testing.T) {
 				i.Script(c.answer)
 				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
 				defer cancel()
-				o, err := ask(ctx, InMemory(i), "http://idp", nil, basic(clientID, secret))
+				o, err := requestToken(ctx, InMemory(i), "http://idp", nil, basicAuth(clientID, secret))
 				if ok := err == nil && o.token() != ""; ok != c.ok {
 					t.Fatalf("got %q, %v", o.raw, err)
 				}
@@ -276,10 +283,10 @@ func TestAnswer_SlowOnes(t *testing.T) {
 	}
 }
 
-func TestAnswer_RetryAfterDateIsOnTheProvidersOwnClock(t *testing.T) {
+func TestResponse_RetryAfterDateUsesTheProvidersClock(t *testing.T) {
 	i := New(Options{Skew: 10 * time.Minute})
 	i.Script(Answer{Kind: Throttle, RetryAfterDate: time.Minute})
-	h := mustAsk(t, i).header
+	h := mustRequestToken(t, i).header
 	at, err1 := http.ParseTime(h.Get("Retry-After"))
 	date, err2 := http.ParseTime(h.Get("Date"))
 	if left := at.Sub(date); err1 != nil || err2 != nil || left < 59*time.Second || left > 61*time.Second {
@@ -293,7 +300,7 @@ func TestCounts_SeeConcurrentRequests(t *testing.T) {
 		i.Always(Answer{Delay: time.Second})
 		var wg sync.WaitGroup
 		for range 5 {
-			wg.Go(func() { mustAsk(t, i) })
+			wg.Go(func() { mustRequestToken(t, i) })
 		}
 		time.Sleep(500 * time.Millisecond)
 		if c := i.Counts(); c.Open != 5 || c.Total != 5 || c.Granted != 0 {
@@ -314,7 +321,7 @@ func TestCounts_SeeConcurrentRequests(t *testing.T) {
 
 func TestJWT_CarriesItsTimes(t *testing.T) {
 	i := New(Options{Clients: []Client{{ID: clientID, Secrets: []string{secret}}}, JWT: true, Lifetime: time.Minute})
-	parts := strings.Split(mustAsk(t, i).token(), ".")
+	parts := strings.Split(mustRequestToken(t, i).token(), ".")
 	if len(parts) != 3 {
 		t.Fatalf("%d segments", len(parts))
 	}
@@ -325,7 +332,7 @@ func TestJWT_CarriesItsTimes(t *testing.T) {
 	}
 }
 
-func listen(t *testing.T, h http.Handler, opts ServerOptions) *Server {
+func startServer(t *testing.T, h http.Handler, opts ServerOptions) *Server {
 	t.Helper()
 	s, err := Listen(h, opts)
 	if err != nil {
@@ -347,10 +354,10 @@ func TestServer_TLSIsTrustedOnlyWhileItIsValid(t *testing.T) {
 	}
 	client := ca.Client()
 	i := newIdP()
-	if o, err := ask(t.Context(), client.Transport, listen(t, i, ServerOptions{TLS: good}).URL, nil, basic(clientID, secret)); err != nil || o.status != 200 {
+	if o, err := requestToken(t.Context(), client.Transport, startServer(t, i, ServerOptions{TLS: good}).URL, nil, basicAuth(clientID, secret)); err != nil || o.status != 200 {
 		t.Fatalf("got %d, %v", o.status, err)
 	}
-	_, err = ask(t.Context(), client.Transport, listen(t, i, ServerOptions{TLS: old}).URL, nil, basic(clientID, secret))
+	_, err = requestToken(t.Context(), client.Transport, startServer(t, i, ServerOptions{TLS: old}).URL, nil, basicAuth(clientID, secret))
 	if err == nil || !strings.Contains(err.Error(), "expired") {
 		t.Fatalf("an expired certificate: %v", err)
 	}
@@ -360,16 +367,16 @@ func TestServer_TLSIsTrustedOnlyWhileItIsValid(t *testing.T) {
 }
 
 func TestServer_ComesUpAgainOnTheSamePort(t *testing.T) {
-	s := listen(t, newIdP(), ServerOptions{})
+	s := startServer(t, newIdP(), ServerOptions{})
 	rt := &http.Transport{DisableKeepAlives: true}
 	s.Down()
-	if _, err := ask(t.Context(), rt, s.URL, nil, nil); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := requestToken(t.Context(), rt, s.URL, nil, nil); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Fatalf("while down: %v", err)
 	}
 	if err := s.Up(); err != nil {
 		t.Fatal(err)
 	}
-	if o, err := ask(t.Context(), rt, s.URL, nil, basic(clientID, secret)); err != nil || o.status != 200 {
+	if o, err := requestToken(t.Context(), rt, s.URL, nil, basicAuth(clientID, secret)); err != nil || o.status != 200 {
 		t.Fatalf("up again: %d, %v", o.status, err)
 	}
 }

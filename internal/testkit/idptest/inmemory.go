@@ -11,23 +11,23 @@ import (
 // InMemory returns a RoundTripper that calls handler without any socket, in a
 // goroutine of its own, streaming both bodies: what a synctest bubble needs. A
 // handler that aborts makes the request fail as a broken connection would.
-func InMemory(handler http.Handler) http.RoundTripper { return inMemory{handler} }
+func InMemory(handler http.Handler) http.RoundTripper { return inMemoryTransport{handler} }
 
-type inMemory struct{ handler http.Handler }
+type inMemoryTransport struct{ handler http.Handler }
 
 // RoundTrip implements http.RoundTripper.
-func (m inMemory) RoundTrip(req *http.Request) (*http.Response, error) {
+func (m inMemoryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(req.Context())
 	out := req.Clone(ctx)
 	out.RequestURI = req.URL.RequestURI()
-	out.Host = orText(req.Host, req.URL.Host)
+	out.Host = stringOr(req.Host, req.URL.Host)
 	out.RemoteAddr = "127.0.0.1:1"
 	if out.Body == nil {
 		out.Body = http.NoBody
 	}
 	pr, pw := io.Pipe()
 	w := &pipeWriter{header: make(http.Header), body: pw, ready: make(chan struct{})}
-	go m.run(w, out, cancel)
+	go m.runHandler(w, out, cancel)
 	select {
 	case <-w.ready:
 	case <-req.Context().Done():
@@ -38,12 +38,12 @@ func (m inMemory) RoundTrip(req *http.Request) (*http.Response, error) {
 	if w.aborted {
 		return nil, errReset
 	}
-	return w.response(req, &pipeBody{PipeReader: pr, cancel: cancel}), nil
+	return w.newResponse(req, &pipeBody{PipeReader: pr, cancel: cancel}), nil
 }
 
 var errReset = errors.New("connection reset by the scripted server")
 
-func (m inMemory) run(w *pipeWriter, req *http.Request, cancel context.CancelFunc) {
+func (m inMemoryTransport) runHandler(w *pipeWriter, req *http.Request, cancel context.CancelFunc) {
 	defer cancel()
 	defer func() {
 		_ = req.Body.Close()
@@ -101,7 +101,7 @@ func (w *pipeWriter) abort() {
 	_ = w.body.CloseWithError(io.ErrUnexpectedEOF)
 }
 
-func (w *pipeWriter) response(req *http.Request, body io.ReadCloser) *http.Response {
+func (w *pipeWriter) newResponse(req *http.Request, body io.ReadCloser) *http.Response {
 	length := int64(-1)
 	if n := w.sent.Get("Content-Length"); n != "" {
 		_, _ = fmt.Sscan(n, &length)

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Use is a moment at which a client came to the gate with a token: with another
+// TokenUse is a moment at which a client came to the gate with a token: with another
 // one than before, or after a second in which it was not noted.
-type Use struct {
+type TokenUse struct {
 	At    time.Time  `json:"at"`
 	From  string     `json:"from"`  // address, without the port
 	Token string     `json:"token"` // Fingerprint
@@ -26,20 +26,20 @@ func Fingerprint(token string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// journal is who used which token when.
-type journal struct {
-	uses []Use
-	last map[string]Use // by client
+// tokenUseLog is who used which token when.
+type tokenUseLog struct {
+	uses []TokenUse
+	last map[string]TokenUse // by client
 }
 
 // maxUses bounds the journal: hours of a chaos run.
 const maxUses = 1 << 16
 
-func (j *journal) note(r *http.Request, token string, state TokenState) {
+func (j *tokenUseLog) record(r *http.Request, token string, state TokenState) {
 	if j.last == nil {
-		j.last = map[string]Use{}
+		j.last = map[string]TokenUse{}
 	}
-	u := Use{At: time.Now(), From: host(r), Token: Fingerprint(token), State: state}
+	u := TokenUse{At: time.Now(), From: remoteHost(r), Token: Fingerprint(token), State: state}
 	if last := j.last[u.From]; last.Token == u.Token && last.State == u.State && u.At.Sub(last.At) < time.Second || len(j.uses) >= maxUses {
 		return
 	}
@@ -47,8 +47,8 @@ func (j *journal) note(r *http.Request, token string, state TokenState) {
 	j.uses = append(j.uses, u)
 }
 
-// host returns the address that a request came from, without the port.
-func host(r *http.Request) string {
+// remoteHost returns the address that a request came from, without the port.
+func remoteHost(r *http.Request) string {
 	h, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {
 		return r.RemoteAddr
@@ -57,8 +57,8 @@ func host(r *http.Request) string {
 }
 
 // Uses returns who came to the gate with which token, in order.
-func (g *Gate) Uses() []Use {
+func (g *Gate) Uses() []TokenUse {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return append([]Use{}, g.journal.uses...)
+	return append([]TokenUse{}, g.useLog.uses...)
 }

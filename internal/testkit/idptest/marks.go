@@ -10,8 +10,8 @@ import (
 // MarkHeader names a request, so that who sent it can find it in the book.
 const MarkHeader = "Oauth-Test-Mark"
 
-// Marked is a named request that came to the archive's door.
-type Marked struct {
+// MarkedRequest is a named request that came to the archive's door.
+type MarkedRequest struct {
 	Mark    string    `json:"mark"`
 	Arrived time.Time `json:"arrived"`
 	Over    time.Time `json:"over"` // when its answer was sent
@@ -20,7 +20,7 @@ type Marked struct {
 // Marks is the book of named requests. It is safe for concurrent use.
 type Marks struct {
 	mu   sync.Mutex
-	seen []Marked
+	seen []MarkedRequest
 }
 
 // Watch notes the named requests that pass through next.
@@ -31,21 +31,21 @@ func (m *Marks) Watch(next http.Handler) http.Handler {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if mark != "" && len(m.seen) < maxUses {
-			m.seen = append(m.seen, Marked{mark, arrived, time.Now()})
+			m.seen = append(m.seen, MarkedRequest{mark, arrived, time.Now()})
 		}
 	})
 }
 
 // All returns the named requests whose answers were sent, in that order.
-func (m *Marks) All() []Marked {
+func (m *Marks) All() []MarkedRequest {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return append([]Marked{}, m.seen...)
+	return append([]MarkedRequest{}, m.seen...)
 }
 
 // Marks returns the named requests that came to the archive so far.
-func (r Remote) Marks(ctx context.Context) ([]Marked, error) {
-	var out []Marked
-	err := call(ctx, r.client(), r.URL+"/marks", "", "", &out)
+func (r Remote) Marks(ctx context.Context) ([]MarkedRequest, error) {
+	var out []MarkedRequest
+	err := callJSON(ctx, r.httpClient(), r.URL+"/marks", "", "", &out)
 	return out, err
 }

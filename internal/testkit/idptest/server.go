@@ -34,7 +34,7 @@ type ServerOptions struct {
 
 // Listen serves handler until Close.
 func Listen(handler http.Handler, opts ServerOptions) (*Server, error) {
-	s := &Server{handler: handler, tls: opts.TLS, addr: orText(opts.Addr, "127.0.0.1:0")}
+	s := &Server{handler: handler, tls: opts.TLS, addr: stringOr(opts.Addr, "127.0.0.1:0")}
 	if err := s.Up(); err != nil {
 		return nil, err
 	}

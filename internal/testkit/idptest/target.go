@@ -58,16 +58,16 @@ func (t *Target) Counts() TargetCounts {
 	return t.counts
 }
 
-// resource is what a path names: UIDs from the outside in, and the level asked for.
-type resource struct {
+// dicomResource is what a path names: UIDs from the outside in, and the level asked for.
+type dicomResource struct {
 	study, series, sop string
 	level              string // studies, series or instances when it is a search
 }
 
 // parseResource reads /studies/{}/series/{}/instances/{} wherever it starts in
 // the path, so that a target can stand behind any base path.
-func parseResource(path string) (resource, bool) {
-	var r resource
+func parseResource(path string) (dicomResource, bool) {
+	var r dicomResource
 	parts := strings.Split(strings.Trim(path, "/"), "/")
 	for len(parts) > 0 && parts[0] != "studies" && parts[0] != "series" && parts[0] != "instances" {
 		parts = parts[1:]
@@ -104,19 +104,19 @@ func (t *Target) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !ok:
 		http.NotFound(w, r)
 	case r.Method == http.MethodPost && (res.level == "studies" || res.level == "" && res.series == ""):
-		t.store(w, r)
+		t.serveStow(w, r)
 	case r.Method != http.MethodGet:
 		w.Header().Set("Allow", "GET, POST")
 		http.Error(w, "method not allowed", http.StatusMethodNotAllowed)
 	case res.level != "":
-		t.search(w, r, res)
+		t.serveQido(w, r, res)
 	default:
-		t.retrieve(w, res)
+		t.serveWado(w, res)
 	}
 }
 
-// store answers STOW-RS.
-func (t *Target) store(w http.ResponseWriter, r *http.Request) {
+// serveStow answers STOW-RS.
+func (t *Target) serveStow(w http.ResponseWriter, r *http.Request) {
 	kind, params, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	if err != nil || kind != "multipart/related" || params["boundary"] == "" {
 		http.Error(w, "want multipart/related with a boundary", http.StatusUnsupportedMediaType)
@@ -133,7 +133,7 @@ func (t *Target) store(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "read part: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		d, reason, err := t.take(part)
+		d, reason, err := t.readInstance(part)
 		if err != nil {
 			http.Error(w, "read instance: "+err.Error(), http.StatusBadRequest)
 			return
@@ -153,10 +153,10 @@ const (
 // identifying elements come first.
 const headBytes = 256 << 10
 
-// take reads one part. A reason other than 0 says why the instance is not kept;
+// readInstance reads one part. A reason other than 0 says why the instance is not kept;
 // an error, that the request broke off.
-func (t *Target) take(part io.Reader) (Instance, int, error) {
-	limit := t.room()
+func (t *Target) readInstance(part io.Reader) (Instance, int, error) {
+	limit := t.freeBytes()
 	if t.cfg.Discard {
 		limit = headBytes
 	}
@@ -169,27 +169,27 @@ func (t *Target) take(part io.Reader) (Instance, int, error) {
 		return Instance{}, 0, err
 	}
 	d, err := ParseInstance(raw)
-	return t.keep(d, int64(len(raw))+rest, rest > 0, err)
+	return t.storeInstance(d, int64(len(raw))+rest, rest > 0, err)
 }
 
-func (t *Target) room() int64 {
+func (t *Target) freeBytes() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return max(t.cfg.MaxBytes-t.bytes, 0)
 }
 
-func (t *Target) keep(d Instance, size int64, cut bool, bad error) (Instance, int, error) {
+func (t *Target) storeInstance(d Instance, size int64, truncated bool, parseErr error) (Instance, int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.counts.Bytes += size
 	switch {
-	case t.cfg.Discard && bad == nil:
+	case t.cfg.Discard && parseErr == nil:
 		t.counts.Stored++
 		return d, 0, nil
-	case cut || t.bytes+size > t.cfg.MaxBytes:
+	case truncated || t.bytes+size > t.cfg.MaxBytes:
 		t.counts.Failed++
 		return d, outOfResources, nil
-	case bad != nil:
+	case parseErr != nil:
 		t.counts.Failed++
 		return d, cannotUnderstand, nil
 	}
@@ -206,16 +206,16 @@ func (t *Target) keep(d Instance, size int64, cut bool, bad error) (Instance, in
 	return d, 0, nil
 }
 
-// attributes is a DICOM JSON object (DICOM PS3.18, annex F).
-type attributes map[string]attribute
+// dicomAttributes is a DICOM JSON object (DICOM PS3.18, annex F).
+type dicomAttributes map[string]dicomAttribute
 
-type attribute struct {
+type dicomAttribute struct {
 	VR    string `json:"vr"`
 	Value []any  `json:"Value,omitempty"`
 }
 
-func (a attributes) set(tag uint32, vr, value string) {
-	attr := attribute{VR: vr}
+func (a dicomAttributes) set(tag uint32, vr, value string) {
+	attr := dicomAttribute{VR: vr}
 	if value != "" && vr == "PN" {
 		attr.Value = []any{map[string]string{"Alphabetic": value}}
 	} else if value != "" {
@@ -228,24 +228,24 @@ func (a attributes) set(tag uint32, vr, value string) {
 type stowOutcome struct{ stored, failed []any }
 
 func (o *stowOutcome) add(d Instance, reason int) {
-	a := attributes{}
+	a := dicomAttributes{}
 	a.set(0x0008_1150, "UI", d.Class)
 	a.set(0x0008_1155, "UI", d.SOP)
 	if reason == 0 {
 		o.stored = append(o.stored, a)
 		return
 	}
-	a["00081197"] = attribute{VR: "US", Value: []any{reason}}
+	a["00081197"] = dicomAttribute{VR: "US", Value: []any{reason}}
 	o.failed = append(o.failed, a)
 }
 
 func (o *stowOutcome) write(w http.ResponseWriter) {
-	answer := attributes{}
+	body := dicomAttributes{}
 	if len(o.stored) > 0 {
-		answer["00081199"] = attribute{VR: "SQ", Value: o.stored}
+		body["00081199"] = dicomAttribute{VR: "SQ", Value: o.stored}
 	}
 	if len(o.failed) > 0 {
-		answer["00081198"] = attribute{VR: "SQ", Value: o.failed}
+		body["00081198"] = dicomAttribute{VR: "SQ", Value: o.failed}
 	}
 	status := http.StatusOK
 	switch {
@@ -255,10 +255,10 @@ func (o *stowOutcome) write(w http.ResponseWriter) {
 		status = http.StatusAccepted
 	}
 	w.Header().Set("Content-Type", "application/dicom+json")
-	writeJSON(w, status, answer)
+	writeJSON(w, status, body)
 }
 
-func (t *Target) match(res resource) (out []Instance) {
+func (t *Target) findInstances(res dicomResource) (out []Instance) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, d := range t.instances {
@@ -269,28 +269,28 @@ func (t *Target) match(res resource) (out []Instance) {
 	return out
 }
 
-// search answers QIDO-RS with one object for each study, series or instance.
-func (t *Target) search(w http.ResponseWriter, r *http.Request, res resource) {
+// serveQido answers QIDO-RS with one object for each study, series or instance.
+func (t *Target) serveQido(w http.ResponseWriter, r *http.Request, res dicomResource) {
 	t.mu.Lock()
 	t.counts.Queries++
 	t.mu.Unlock()
 	query := r.URL.Query()
-	answer := []attributes{}
+	body := []dicomAttributes{}
 	seen := map[string]bool{}
-	for _, d := range t.match(res) {
+	for _, d := range t.findInstances(res) {
 		uid := map[string]string{"studies": d.Study, "series": d.Series, "instances": d.SOP}[res.level]
-		if seen[uid] || !wanted(d, query) {
+		if seen[uid] || !matchesQuery(d, query) {
 			continue
 		}
 		seen[uid] = true
-		answer = append(answer, d.describe(res.level))
+		body = append(body, d.qidoAttributes(res.level))
 	}
 	w.Header().Set("Content-Type", "application/dicom+json")
-	writeJSON(w, http.StatusOK, answer)
+	writeJSON(w, http.StatusOK, body)
 }
 
-// wanted applies the few search keys that matter here, by keyword and by tag.
-func wanted(d Instance, query url.Values) bool {
+// matchesQuery applies the few search keys that matter here, by keyword and by tag.
+func matchesQuery(d Instance, query url.Values) bool {
 	for name, value := range map[string]string{
 		"StudyInstanceUID": d.Study, "0020000D": d.Study,
 		"SeriesInstanceUID": d.Series, "0020000E": d.Series,
@@ -298,15 +298,15 @@ func wanted(d Instance, query url.Values) bool {
 		"PatientID": d.PatientID, "00100020": d.PatientID,
 		"PatientName": d.PatientName, "00100010": d.PatientName,
 	} {
-		if asked := query.Get(name); asked != "" && asked != "*" && asked != value {
+		if want := query.Get(name); want != "" && want != "*" && want != value {
 			return false
 		}
 	}
 	return true
 }
 
-func (d Instance) describe(level string) attributes {
-	a := attributes{}
+func (d Instance) qidoAttributes(level string) dicomAttributes {
+	a := dicomAttributes{}
 	a.set(tagStudyDate, "DA", d.StudyDate)
 	a.set(tagPatientName, "PN", d.PatientName)
 	a.set(tagPatientID, "LO", d.PatientID)
@@ -322,12 +322,12 @@ func (d Instance) describe(level string) attributes {
 	return a
 }
 
-// retrieve answers WADO-RS with whole instances.
-func (t *Target) retrieve(w http.ResponseWriter, res resource) {
+// serveWado answers WADO-RS with whole instances.
+func (t *Target) serveWado(w http.ResponseWriter, res dicomResource) {
 	t.mu.Lock()
 	t.counts.Retrieve++
 	t.mu.Unlock()
-	found := t.match(res)
+	found := t.findInstances(res)
 	if len(found) == 0 {
 		http.Error(w, "no such instances", http.StatusNotFound)
 		return

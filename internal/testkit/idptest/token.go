@@ -24,7 +24,7 @@ const (
 	Unknown TokenState = "unknown"
 )
 
-type issued struct {
+type issuedToken struct {
 	client  string
 	expires time.Time // with a monotonic reading: a jump of the wall clock kills no token
 	revoked bool
@@ -33,32 +33,32 @@ type issued struct {
 // maxTokens bounds the memory of tokens; the chaos runs issue some thousands.
 const maxTokens = 1 << 17
 
-func (i *IdP) grant(w http.ResponseWriter, seen *Request, q request, a Answer) {
-	token, left := i.issue(q.id, a)
-	i.note(seen, "granted")
-	i.granted(seen, token)
+func (i *IdP) writeGrant(w http.ResponseWriter, entry *Request, q tokenRequest, a Answer) {
+	token, remaining := i.issueToken(q.id, a)
+	i.recordOutcome(entry, "granted")
+	i.recordToken(entry, token)
 	for name, value := range a.Header {
 		w.Header().Set(name, value)
 	}
 	w.Header().Set("Cache-Control", "no-store")
-	write(w, or(a.Status, http.StatusOK), "application/json", grantBody(token, left, a))
+	writeResponse(w, statusOr(a.Status, http.StatusOK), "application/json", grantBody(token, remaining, a))
 }
 
-// issue returns the token that the answer wants and how long it still lives.
-func (i *IdP) issue(client string, a Answer) (string, time.Duration) {
+// issueToken returns the token that the answer wants and how long it still lives.
+func (i *IdP) issueToken(client string, a Answer) (string, time.Duration) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	last := i.last[client]
 	if t := i.tokens[last]; a.Repeat && t != nil && time.Now().Before(t.expires) {
 		return last, time.Until(t.expires)
 	}
-	life := a.Lifetime
-	if life == 0 {
-		life = i.opts.Lifetime
+	lifetime := a.Lifetime
+	if lifetime == 0 {
+		lifetime = i.opts.Lifetime
 	}
 	token := a.AccessToken
 	if token == "" {
-		token = i.mint(client, life)
+		token = i.newToken(client, lifetime)
 	}
 	for _, t := range i.tokens {
 		t.revoked = t.revoked || i.single && t.client == client
@@ -66,24 +66,24 @@ func (i *IdP) issue(client string, a Answer) (string, time.Duration) {
 	if len(i.tokens) >= maxTokens {
 		clear(i.tokens) // a run of that length has long stopped using the first ones
 	}
-	i.tokens[token] = &issued{client: client, expires: time.Now().Add(life)}
+	i.tokens[token] = &issuedToken{client: client, expires: time.Now().Add(lifetime)}
 	i.last[client] = token
-	return token, life
+	return token, lifetime
 }
 
-// mint returns new token bytes of the configured shape.
-func (i *IdP) mint(client string, life time.Duration) string {
+// newToken returns new token bytes of the configured shape.
+func (i *IdP) newToken(client string, lifetime time.Duration) string {
 	var id [16]byte
 	rand.Read(id[:])
 	if !i.opts.JWT {
 		return "idptest-" + hex.EncodeToString(id[:])
 	}
 	now := i.now()
-	claims := map[string]any{"sub": client, "jti": hex.EncodeToString(id[:]), "iat": now.Unix(), "exp": now.Add(life).Unix()}
-	return segment(map[string]any{"alg": "none", "typ": "JWT"}) + "." + segment(claims) + "."
+	claims := map[string]any{"sub": client, "jti": hex.EncodeToString(id[:]), "iat": now.Unix(), "exp": now.Add(lifetime).Unix()}
+	return encodeSegment(map[string]any{"alg": "none", "typ": "JWT"}) + "." + encodeSegment(claims) + "."
 }
 
-func segment(v map[string]any) string {
+func encodeSegment(v map[string]any) string {
 	raw, err := json.Marshal(v)
 	if err != nil {
 		panic(err) // strings and numbers only
@@ -92,20 +92,20 @@ func segment(v map[string]any) string {
 }
 
 // grantBody is the JSON of a grant.
-func grantBody(token string, left time.Duration, a Answer) string {
-	fields := map[string]json.RawMessage{"access_token": quote(token)}
+func grantBody(token string, remaining time.Duration, a Answer) string {
+	fields := map[string]json.RawMessage{"access_token": jsonString(token)}
 	switch {
 	case a.NoExpiresIn:
 	case a.ExpiresIn != nil:
 		fields["expires_in"] = a.ExpiresIn
 	default:
-		fields["expires_in"] = fmt.Appendf(nil, "%d", int64(left.Seconds()))
+		fields["expires_in"] = fmt.Appendf(nil, "%d", int64(remaining.Seconds()))
 	}
 	if !a.NoTokenType {
-		fields["token_type"] = quote(orText(a.TokenType, "Bearer"))
+		fields["token_type"] = jsonString(stringOr(a.TokenType, "Bearer"))
 	}
 	if a.Scope != "" {
-		fields["scope"] = quote(a.Scope)
+		fields["scope"] = jsonString(a.Scope)
 	}
 	// By hand, so that ExpiresIn may be something that is no JSON at all.
 	parts := make([]string, 0, len(fields))
@@ -117,7 +117,7 @@ func grantBody(token string, left time.Duration, a Answer) string {
 	return "{" + strings.Join(parts, ",") + "}"
 }
 
-func quote(s string) json.RawMessage {
+func jsonString(s string) json.RawMessage {
 	raw, err := json.Marshal(s)
 	if err != nil {
 		panic(err) // a string always marshals
@@ -125,7 +125,7 @@ func quote(s string) json.RawMessage {
 	return raw
 }
 
-func orText(s, otherwise string) string {
+func stringOr(s, otherwise string) string {
 	if s != "" {
 		return s
 	}
@@ -186,8 +186,8 @@ func (i *IdP) Tokens() []string {
 	return out
 }
 
-// introspect answers RFC 7662, with the state beside it.
-func (i *IdP) introspect(w http.ResponseWriter, r *http.Request) {
+// serveIntrospection answers RFC 7662, with the state beside it.
+func (i *IdP) serveIntrospection(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, 1<<20)
 	if r.Method != http.MethodPost || r.ParseForm() != nil {
 		http.Error(w, "POST token=...", http.StatusBadRequest)
@@ -203,13 +203,13 @@ func Introspect(base string, client *http.Client) func(token string) TokenState 
 	return func(token string) TokenState {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		var answer struct {
+		var body struct {
 			State TokenState `json:"state"`
 		}
 		form := url.Values{"token": {token}}.Encode()
-		if err := call(ctx, client, base+"/introspect", "application/x-www-form-urlencoded", form, &answer); err != nil {
+		if err := callJSON(ctx, client, base+"/introspect", "application/x-www-form-urlencoded", form, &body); err != nil {
 			return Unknown // a gate that cannot ask lets nobody in
 		}
-		return answer.State
+		return body.State
 	}
 }

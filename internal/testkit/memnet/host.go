@@ -12,8 +12,8 @@ import (
 
 // Bounds of a host's queues, of the size Linux uses.
 const (
-	backlog = 128  // streams not yet accepted
-	inbox   = 1024 // packets not yet read
+	acceptBacklog  = 128  // streams not yet accepted
+	packetQueueLen = 1024 // packets not yet read
 )
 
 // Host is one machine. Its methods are those a transport needs of a network
@@ -26,9 +26,9 @@ type Host struct {
 	paused    bool
 	dead      bool // its own operations fail
 	silent    bool // it does not even refuse
-	listeners map[uint16]*listener
+	listeners map[uint16]*streamListener
 	sockets   map[uint16]*packetConn
-	conns     map[*conn]struct{}
+	conns     map[*streamConn]struct{}
 }
 
 // Addr returns the host's address.
@@ -86,7 +86,7 @@ func (h *Host) LocalAddrs() ([]netip.Addr, error) {
 func (h *Host) Source(_ context.Context, to netip.AddrPort) (netip.Addr, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	if h.ours(to.Addr()) {
+	if h.isOwnBridge(to.Addr()) {
 		return to.Addr(), nil
 	}
 	if h.net.hosts[to.Addr()] == nil {
@@ -98,12 +98,12 @@ func (h *Host) Source(_ context.Context, to netip.AddrPort) (netip.Addr, error) 
 	return h.addr, nil
 }
 
-// ours reports whether an address is one of the host's own bridges.
-func (h *Host) ours(addr netip.Addr) bool { return slices.Contains(h.bridges, addr) }
+// isOwnBridge reports whether an address is one of the host's own bridges.
+func (h *Host) isOwnBridge(addr netip.Addr) bool { return slices.Contains(h.bridges, addr) }
 
-// find returns the host that this one reaches by an address, or nil.
-func (h *Host) find(addr netip.Addr) *Host {
-	if h.ours(addr) {
+// hostAt returns the host that this one reaches by an address, or nil.
+func (h *Host) hostAt(addr netip.Addr) *Host {
+	if h.isOwnBridge(addr) {
 		return h
 	}
 	return h.net.hosts[addr]
@@ -139,9 +139,9 @@ func (h *Host) Listen(_ context.Context, addr netip.AddrPort) (net.Listener, err
 		port = h.net.nextPort()
 	}
 	if h.dead || h.listeners[port] != nil {
-		return nil, opError("listen", "tcp", h.at(port), syscall.EADDRINUSE)
+		return nil, opError("listen", "tcp", h.tcpAddr(port), syscall.EADDRINUSE)
 	}
-	l := &listener{host: h, addr: addr.Addr(), port: port, queue: make(chan *conn, backlog), done: make(chan struct{})}
+	l := &streamListener{host: h, addr: addr.Addr(), port: port, queue: make(chan *streamConn, acceptBacklog), done: make(chan struct{})}
 	h.listeners[port] = l
 	return l, nil
 }
@@ -156,7 +156,7 @@ func (h *Host) ListenPacket(_ context.Context, addr netip.AddrPort) (net.PacketC
 		port = h.net.nextPort()
 	}
 	if h.dead || h.sockets[port] != nil {
-		return nil, opError("listen", "udp", h.at(port), syscall.EADDRINUSE)
+		return nil, opError("listen", "udp", h.tcpAddr(port), syscall.EADDRINUSE)
 	}
 	p := newPacketConn(h, port)
 	h.sockets[port] = p
@@ -167,7 +167,7 @@ func (h *Host) ListenPacket(_ context.Context, addr netip.AddrPort) (net.PacketC
 // fails at once where nobody listens, and takes one round trip.
 func (h *Host) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 	remote := &net.TCPAddr{IP: addr.Addr().AsSlice(), Port: int(addr.Port())}
-	if err := h.reach(ctx, addr.Addr()); err != nil {
+	if err := h.awaitHandshake(ctx, addr.Addr()); err != nil {
 		return nil, opError("dial", "tcp", remote, err)
 	}
 	h.net.mu.Lock()
@@ -175,7 +175,7 @@ func (h *Host) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) 
 	if h.dead {
 		return nil, opError("dial", "tcp", remote, syscall.ENETDOWN)
 	}
-	peer := h.find(addr.Addr())
+	peer := h.hostAt(addr.Addr())
 	l := peer.listeners[addr.Port()]
 	if l == nil {
 		return nil, opError("dial", "tcp", remote, syscall.ECONNREFUSED)
@@ -192,15 +192,15 @@ func (h *Host) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) 
 	}
 }
 
-// reach waits one round trip, or for as long as a direction is cut. Like TCP it
+// awaitHandshake waits one round trip, or for as long as a direction is cut. Like TCP it
 // tries again after one second, so healing is noticed late.
-func (h *Host) reach(ctx context.Context, to netip.Addr) error {
+func (h *Host) awaitHandshake(ctx context.Context, to netip.Addr) error {
 	for {
 		h.net.mu.Lock()
-		there, back := h.net.link(pair{h.addr, to}), h.net.link(pair{to, h.addr})
-		peer := h.find(to)
-		lost := peer == nil || peer.silent || h.net.blocked(h.addr, to) || h.net.blocked(to, h.addr) ||
-			h.net.lose(there) || h.net.lose(back)
+		there, back := h.net.linkFor(direction{h.addr, to}), h.net.linkFor(direction{to, h.addr})
+		peer := h.hostAt(to)
+		lost := peer == nil || peer.silent || h.net.isBlocked(h.addr, to) || h.net.isBlocked(to, h.addr) ||
+			h.net.drawLoss(there) || h.net.drawLoss(back)
 		h.net.mu.Unlock()
 		wait := there.delay + back.delay
 		if lost {
@@ -269,7 +269,7 @@ func (h *Host) stop(reset bool) {
 	clear(h.conns)
 }
 
-func (h *Host) at(port uint16) *net.TCPAddr {
+func (h *Host) tcpAddr(port uint16) *net.TCPAddr {
 	return &net.TCPAddr{IP: h.addr.AsSlice(), Port: int(port)}
 }
 

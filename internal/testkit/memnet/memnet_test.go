@@ -17,7 +17,7 @@ import (
 
 const port = 7946
 
-func stream(t *testing.T, a, b *memnet.Host) (ours, theirs net.Conn) {
+func connectHosts(t *testing.T, a, b *memnet.Host) (ours, theirs net.Conn) {
 	t.Helper()
 	l, err := b.Listen(t.Context(), netip.AddrPortFrom(b.Addr(), port))
 	if err != nil {
@@ -50,7 +50,7 @@ func receive(t *testing.T, c net.Conn, want string) {
 func TestStream_CutHoldsBytesUntilHealed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
-		a, b := stream(t, n.Host("10.0.0.1"), n.Host("10.0.0.2"))
+		a, b := connectHosts(t, n.Host("10.0.0.1"), n.Host("10.0.0.2"))
 		n.Cut("10.0.0.1", "10.0.0.2")
 		send(t, a, "there")
 		send(t, b, "back")
@@ -75,7 +75,7 @@ func TestStream_DelayKeepsOrderAndEnd(t *testing.T) {
 		n := memnet.New(1)
 		n.SetDelay("10.0.0.1", "10.0.0.2", 100*time.Millisecond)
 		n.SetLoss("10.0.0.1", "10.0.0.2", 0.3)
-		a, b := stream(t, n.Host("10.0.0.1"), n.Host("10.0.0.2"))
+		a, b := connectHosts(t, n.Host("10.0.0.1"), n.Host("10.0.0.2"))
 		start := time.Now()
 		for _, s := range []string{"one", "two", "three"} {
 			send(t, a, s)
@@ -102,7 +102,7 @@ func TestDial_CutWaitsRefusedFailsKilledResets(t *testing.T) {
 		if _, err := a.Dial(t.Context(), to); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Fatalf("dial of a closed port: %v", err)
 		}
-		ours, theirs := stream(t, a, b)
+		ours, theirs := connectHosts(t, a, b)
 		_ = theirs
 		n.Partition([]string{"10.0.0.1"}, []string{"10.0.0.2"})
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

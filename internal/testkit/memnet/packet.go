@@ -17,12 +17,12 @@ type packet struct {
 // packetConn is a packet socket: sends never block, what does not fit into the
 // receiver's inbox is lost.
 type packetConn struct {
-	host   *Host
-	port   uint16
-	cond   *sync.Cond
-	queue  []packet
-	readBy time.Time
-	closed bool
+	host         *Host
+	port         uint16
+	cond         *sync.Cond
+	queue        []packet
+	readDeadline time.Time
+	closed       bool
 }
 
 func newPacketConn(h *Host, port uint16) *packetConn {
@@ -35,23 +35,23 @@ func (p *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	defer p.host.net.mu.Unlock()
 	for {
 		if p.closed {
-			return 0, nil, opError("read", "udp", p.at(), net.ErrClosed)
+			return 0, nil, opError("read", "udp", p.udpAddr(), net.ErrClosed)
 		}
 		if len(p.queue) > 0 {
 			next := p.queue[0]
 			p.queue = p.queue[1:]
 			return copy(b, next.data), next.from, nil
 		}
-		if expired(p.readBy) {
-			return 0, nil, opError("read", "udp", p.at(), os.ErrDeadlineExceeded)
+		if deadlinePassed(p.readDeadline) {
+			return 0, nil, opError("read", "udp", p.udpAddr(), os.ErrDeadlineExceeded)
 		}
 		p.wait()
 	}
 }
 
 func (p *packetConn) wait() {
-	if !p.readBy.IsZero() {
-		t := time.AfterFunc(time.Until(p.readBy), p.cond.Broadcast)
+	if !p.readDeadline.IsZero() {
+		t := time.AfterFunc(time.Until(p.readDeadline), p.cond.Broadcast)
 		defer t.Stop()
 	}
 	p.cond.Wait()
@@ -71,28 +71,28 @@ func (p *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 		return 0, opError("write", "udp", addr, net.ErrClosed)
 	}
 	ip := dst.Addr().Unmap()
-	l := n.link(pair{p.host.addr, ip})
-	if n.blocked(p.host.addr, ip) || n.lose(l) {
+	l := n.linkFor(direction{p.host.addr, ip})
+	if n.isBlocked(p.host.addr, ip) || n.drawLoss(l) {
 		return len(b), nil
 	}
-	pkt := packet{append([]byte(nil), b...), p.at()}
+	pkt := packet{append([]byte(nil), b...), p.udpAddr()}
 	if l.delay <= 0 {
-		n.deliver(p.host.find(ip), dst.Port(), pkt)
+		n.deliverPacket(p.host.hostAt(ip), dst.Port(), pkt)
 		return len(b), nil
 	}
 	time.AfterFunc(l.delay, func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		n.deliver(p.host.find(ip), dst.Port(), pkt)
+		n.deliverPacket(p.host.hostAt(ip), dst.Port(), pkt)
 	})
 	return len(b), nil
 }
 
-func (n *Net) deliver(h *Host, port uint16, pkt packet) {
+func (n *Net) deliverPacket(h *Host, port uint16, pkt packet) {
 	if h == nil || h.paused {
 		return
 	}
-	if s := h.sockets[port]; s != nil && len(s.queue) < inbox {
+	if s := h.sockets[port]; s != nil && len(s.queue) < packetQueueLen {
 		s.queue = append(s.queue, pkt)
 		s.cond.Broadcast()
 	}
@@ -118,10 +118,10 @@ func (p *packetConn) close() {
 func (p *packetConn) LocalAddr() net.Addr {
 	p.host.net.mu.Lock()
 	defer p.host.net.mu.Unlock()
-	return p.at()
+	return p.udpAddr()
 }
 
-func (p *packetConn) at() *net.UDPAddr {
+func (p *packetConn) udpAddr() *net.UDPAddr {
 	return &net.UDPAddr{IP: p.host.addr.AsSlice(), Port: int(p.port)}
 }
 
@@ -132,7 +132,7 @@ func (p *packetConn) SetDeadline(t time.Time) error { return p.SetReadDeadline(t
 func (p *packetConn) SetReadDeadline(t time.Time) error {
 	p.host.net.mu.Lock()
 	defer p.host.net.mu.Unlock()
-	p.readBy = t
+	p.readDeadline = t
 	p.cond.Broadcast()
 	return nil
 }

@@ -10,252 +10,254 @@ import (
 	"time"
 )
 
-// window is how many bytes a direction of a stream holds before Write blocks.
-const window = 256 << 10
+// windowBytes is how many bytes a direction of a stream holds before Write blocks.
+const windowBytes = 256 << 10
 
-// half is one direction of a stream: what one end wrote and the other has not
+// streamBuffer is one direction of a stream: what one end wrote and the other has not
 // read. All fields are guarded by the network's mutex.
-type half struct {
-	net      *Net
-	link     pair
-	cond     *sync.Cond
-	segments []segment
-	size     int
-	last     time.Time // when the latest segment arrives: streams stay in order
-	fin      bool      // the writer has closed; what is queued is still read
-	gone     bool      // the reader has closed; the writer learns it if the link passes
-	err      error     // reset: nothing passes any more
+type streamBuffer struct {
+	net           *Net
+	link          direction
+	cond          *sync.Cond
+	segments      []segment
+	size          int
+	lastArrivalAt time.Time // when the latest segment arrives: streams stay in order
+	writerClosed  bool      // the writer has closed; what is queued is still read
+	readerClosed  bool      // the reader has closed; the writer learns it if the link passes
+	err           error     // reset: nothing passes any more
 }
 
 // segment is what one Write sent, and when it arrives.
 type segment struct {
-	data []byte
-	at   time.Time
+	data      []byte
+	arrivesAt time.Time
 }
 
-// conn is one end of a stream.
-type conn struct {
+// streamConn is one end of a stream.
+type streamConn struct {
 	host          *Host
-	in, out       *half
+	in, out       *streamBuffer
 	local, remote *net.TCPAddr
-	readBy        time.Time
-	writeBy       time.Time
+	readDeadline  time.Time
+	writeDeadline time.Time
 	closed        bool
 }
 
-func newStream(a, b *Host, aPort, bPort uint16) (ours, theirs *conn) {
-	there, back := newHalf(a, b), newHalf(b, a)
-	ours = &conn{host: a, in: back, out: there, local: a.at(aPort), remote: b.at(bPort)}
-	theirs = &conn{host: b, in: there, out: back, local: b.at(bPort), remote: a.at(aPort)}
+func newStream(a, b *Host, aPort, bPort uint16) (ours, theirs *streamConn) {
+	there, back := newStreamBuffer(a, b), newStreamBuffer(b, a)
+	ours = &streamConn{host: a, in: back, out: there, local: a.tcpAddr(aPort), remote: b.tcpAddr(bPort)}
+	theirs = &streamConn{host: b, in: there, out: back, local: b.tcpAddr(bPort), remote: a.tcpAddr(aPort)}
 	a.conns[ours] = struct{}{}
 	b.conns[theirs] = struct{}{}
 	return ours, theirs
 }
 
-func newHalf(from, to *Host) *half {
-	h := &half{net: from.net, link: pair{from.addr, to.addr}}
-	h.cond = sync.NewCond(&h.net.mu)
-	h.net.halves[h] = struct{}{}
-	return h
+func newStreamBuffer(from, to *Host) *streamBuffer {
+	buf := &streamBuffer{net: from.net, link: direction{from.addr, to.addr}}
+	buf.cond = sync.NewCond(&buf.net.mu)
+	buf.net.buffers[buf] = struct{}{}
+	return buf
 }
 
 // Read implements net.Conn.
-func (c *conn) Read(b []byte) (int, error) {
+func (c *streamConn) Read(b []byte) (int, error) {
 	c.host.net.mu.Lock()
 	defer c.host.net.mu.Unlock()
 	for {
 		if c.closed {
-			return 0, c.failed("read", net.ErrClosed)
+			return 0, c.wrapError("read", net.ErrClosed)
 		}
-		if expired(c.readBy) {
-			return 0, c.failed("read", os.ErrDeadlineExceeded)
+		if deadlinePassed(c.readDeadline) {
+			return 0, c.wrapError("read", os.ErrDeadlineExceeded)
 		}
-		if n, ok, err := c.in.take(b); ok {
+		if n, ok, err := c.in.readArrived(b); ok {
 			if err != nil && err != io.EOF { //nolint:errorlint // take returns it bare
-				err = c.failed("read", err)
+				err = c.wrapError("read", err)
 			}
 			return n, err
 		}
-		c.in.wait(c.readBy)
+		c.in.wait(c.readDeadline)
 	}
 }
 
-// take moves what has arrived into b; ok is false if the reader has to wait.
-func (h *half) take(b []byte) (n int, ok bool, err error) {
-	if h.err != nil {
-		return 0, true, h.err
+// readArrived moves what has arrived into b; ok is false if the reader has to wait.
+func (buf *streamBuffer) readArrived(b []byte) (n int, ok bool, err error) {
+	if buf.err != nil {
+		return 0, true, buf.err
 	}
-	if h.net.blocked(h.link.from, h.link.to) {
+	if buf.net.isBlocked(buf.link.from, buf.link.to) {
 		return 0, false, nil
 	}
 	now := time.Now()
-	for n < len(b) && len(h.segments) > 0 && !h.segments[0].at.After(now) {
-		m := copy(b[n:], h.segments[0].data)
+	for n < len(b) && len(buf.segments) > 0 && !buf.segments[0].arrivesAt.After(now) {
+		m := copy(b[n:], buf.segments[0].data)
 		n += m
-		if h.segments[0].data = h.segments[0].data[m:]; len(h.segments[0].data) == 0 {
-			h.segments = h.segments[1:]
+		if buf.segments[0].data = buf.segments[0].data[m:]; len(buf.segments[0].data) == 0 {
+			buf.segments = buf.segments[1:]
 		}
 	}
 	if n > 0 || len(b) == 0 {
-		h.size -= n
-		h.cond.Broadcast()
+		buf.size -= n
+		buf.cond.Broadcast()
 		return n, true, nil
 	}
-	if h.fin && len(h.segments) == 0 && !h.last.After(now) {
+	if buf.writerClosed && len(buf.segments) == 0 && !buf.lastArrivalAt.After(now) {
 		return 0, true, io.EOF
 	}
 	return 0, false, nil
 }
 
 // wait sleeps until something changes, the next segment arrives or by passes.
-func (h *half) wait(by time.Time) {
-	next := by
-	if h.last.After(time.Now()) {
-		at := h.last // also the arrival of the end of the stream
-		if len(h.segments) > 0 && h.segments[0].at.After(time.Now()) {
-			at = h.segments[0].at
+func (buf *streamBuffer) wait(deadline time.Time) {
+	next := deadline
+	if buf.lastArrivalAt.After(time.Now()) {
+		at := buf.lastArrivalAt // also the arrival of the end of the stream
+		if len(buf.segments) > 0 && buf.segments[0].arrivesAt.After(time.Now()) {
+			at = buf.segments[0].arrivesAt
 		}
 		if next.IsZero() || at.Before(next) {
 			next = at
 		}
 	}
 	if !next.IsZero() {
-		t := time.AfterFunc(time.Until(next), h.cond.Broadcast)
+		t := time.AfterFunc(time.Until(next), buf.cond.Broadcast)
 		defer t.Stop()
 	}
-	h.cond.Wait()
+	buf.cond.Wait()
 }
 
 // Write implements net.Conn. It blocks only while the window is full.
-func (c *conn) Write(b []byte) (int, error) {
+func (c *streamConn) Write(b []byte) (int, error) {
 	c.host.net.mu.Lock()
 	defer c.host.net.mu.Unlock()
 	written := 0
 	for {
 		if c.closed {
-			return written, c.failed("write", net.ErrClosed)
+			return written, c.wrapError("write", net.ErrClosed)
 		}
-		if err := c.out.broken(); err != nil {
-			return written, c.failed("write", err)
+		if err := c.out.writeError(); err != nil {
+			return written, c.wrapError("write", err)
 		}
-		if expired(c.writeBy) {
-			return written, c.failed("write", os.ErrDeadlineExceeded)
+		if deadlinePassed(c.writeDeadline) {
+			return written, c.wrapError("write", os.ErrDeadlineExceeded)
 		}
-		if n := min(window-c.out.size, len(b)-written); n > 0 {
-			c.out.put(b[written : written+n])
+		if n := min(windowBytes-c.out.size, len(b)-written); n > 0 {
+			c.out.enqueue(b[written : written+n])
 			written += n
 		}
 		if written == len(b) {
 			return written, nil
 		}
-		c.out.wait(c.writeBy)
+		c.out.wait(c.writeDeadline)
 	}
 }
 
-// broken tells the writer why nothing it sends will be read.
-func (h *half) broken() error {
-	if h.err == nil && h.gone && !h.net.blocked(h.link.from, h.link.to) {
+// writeError tells the writer why nothing it sends will be read.
+func (buf *streamBuffer) writeError() error {
+	if buf.err == nil && buf.readerClosed && !buf.net.isBlocked(buf.link.from, buf.link.to) {
 		return syscall.EPIPE
 	}
-	return h.err
+	return buf.err
 }
 
-func (h *half) put(b []byte) {
-	h.last = h.arrival()
-	h.segments = append(h.segments, segment{append([]byte(nil), b...), h.last})
-	h.size += len(b)
-	h.cond.Broadcast()
+func (buf *streamBuffer) enqueue(b []byte) {
+	buf.lastArrivalAt = buf.nextArrival()
+	buf.segments = append(buf.segments, segment{append([]byte(nil), b...), buf.lastArrivalAt})
+	buf.size += len(b)
+	buf.cond.Broadcast()
 }
 
-// arrival returns when something sent now is there, after all that was sent before.
-func (h *half) arrival() time.Time {
-	l := h.net.link(h.link)
+// nextArrival returns when something sent now is there, after all that was sent before.
+func (buf *streamBuffer) nextArrival() time.Time {
+	l := buf.net.linkFor(buf.link)
 	at := time.Now().Add(l.delay)
-	for h.net.lose(l) {
-		at = at.Add(retransmit)
+	for buf.net.drawLoss(l) {
+		at = at.Add(retransmitTimeout)
 	}
-	if at.Before(h.last) {
-		at = h.last
+	if at.Before(buf.lastArrivalAt) {
+		at = buf.lastArrivalAt
 	}
 	return at
 }
 
 // Close implements net.Conn. What was written still arrives.
-func (c *conn) Close() error {
+func (c *streamConn) Close() error {
 	c.host.net.mu.Lock()
 	defer c.host.net.mu.Unlock()
 	if c.closed {
-		return c.failed("close", net.ErrClosed)
+		return c.wrapError("close", net.ErrClosed)
 	}
 	c.closed = true
-	c.out.fin, c.out.last = true, c.out.arrival()
-	c.in.gone = true
+	c.out.writerClosed, c.out.lastArrivalAt = true, c.out.nextArrival()
+	c.in.readerClosed = true
 	delete(c.host.conns, c)
-	c.wake()
+	c.wakeWaiters()
 	return nil
 }
 
 // abort ends a stream at its host's death: with a reset the peer learns of it.
-func (c *conn) abort(reset bool) {
+func (c *streamConn) abort(reset bool) {
 	c.closed = true
 	if reset {
 		c.out.err, c.in.err = syscall.ECONNRESET, syscall.ECONNRESET
 	}
-	c.wake()
+	c.wakeWaiters()
 }
 
-// wake lets all who wait on this end or the other look again, and forgets
+// wakeWaiters lets all who wait on this end or the other look again, and forgets
 // halves that nobody reads any more.
-func (c *conn) wake() {
-	for _, h := range []*half{c.in, c.out} {
-		if h.cond.Broadcast(); h.err != nil || (h.fin && h.gone) {
-			delete(h.net.halves, h)
+func (c *streamConn) wakeWaiters() {
+	for _, buf := range []*streamBuffer{c.in, c.out} {
+		if buf.cond.Broadcast(); buf.err != nil || (buf.writerClosed && buf.readerClosed) {
+			delete(buf.net.buffers, buf)
 		}
 	}
 }
 
 // LocalAddr implements net.Conn.
-func (c *conn) LocalAddr() net.Addr { return c.local }
+func (c *streamConn) LocalAddr() net.Addr { return c.local }
 
 // RemoteAddr implements net.Conn.
-func (c *conn) RemoteAddr() net.Addr { return c.remote }
+func (c *streamConn) RemoteAddr() net.Addr { return c.remote }
 
 // SetDeadline implements net.Conn.
-func (c *conn) SetDeadline(t time.Time) error { return c.deadline(t, &c.readBy, &c.writeBy) }
+func (c *streamConn) SetDeadline(t time.Time) error {
+	return c.setDeadlines(t, &c.readDeadline, &c.writeDeadline)
+}
 
 // SetReadDeadline implements net.Conn.
-func (c *conn) SetReadDeadline(t time.Time) error { return c.deadline(t, &c.readBy) }
+func (c *streamConn) SetReadDeadline(t time.Time) error { return c.setDeadlines(t, &c.readDeadline) }
 
 // SetWriteDeadline implements net.Conn.
-func (c *conn) SetWriteDeadline(t time.Time) error { return c.deadline(t, &c.writeBy) }
+func (c *streamConn) SetWriteDeadline(t time.Time) error { return c.setDeadlines(t, &c.writeDeadline) }
 
-func (c *conn) deadline(t time.Time, which ...*time.Time) error {
+func (c *streamConn) setDeadlines(t time.Time, which ...*time.Time) error {
 	c.host.net.mu.Lock()
 	defer c.host.net.mu.Unlock()
 	for _, d := range which {
 		*d = t
 	}
-	c.wake()
+	c.wakeWaiters()
 	return nil
 }
 
-func (c *conn) failed(op string, err error) error {
+func (c *streamConn) wrapError(op string, err error) error {
 	return &net.OpError{Op: op, Net: "tcp", Source: c.local, Addr: c.remote, Err: err}
 }
 
-func expired(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
+func deadlinePassed(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
 
-// listener hands out the streams dialled to one port.
-type listener struct {
+// streamListener hands out the streams dialled to one port.
+type streamListener struct {
 	host  *Host
 	addr  netip.Addr // as asked for: any address of the host is listened on
 	port  uint16
-	queue chan *conn
+	queue chan *streamConn
 	done  chan struct{}
 }
 
 // Accept implements net.Listener.
-func (l *listener) Accept() (net.Conn, error) {
+func (l *streamListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.queue:
 		return c, nil
@@ -265,14 +267,14 @@ func (l *listener) Accept() (net.Conn, error) {
 }
 
 // Close implements net.Listener.
-func (l *listener) Close() error {
+func (l *streamListener) Close() error {
 	l.host.net.mu.Lock()
 	defer l.host.net.mu.Unlock()
 	l.close()
 	return nil
 }
 
-func (l *listener) close() {
+func (l *streamListener) close() {
 	if l.host.listeners[l.port] == l {
 		delete(l.host.listeners, l.port)
 		close(l.done)
@@ -280,6 +282,6 @@ func (l *listener) close() {
 }
 
 // Addr implements net.Listener.
-func (l *listener) Addr() net.Addr {
+func (l *streamListener) Addr() net.Addr {
 	return &net.TCPAddr{IP: l.addr.AsSlice(), Port: int(l.port)}
 }

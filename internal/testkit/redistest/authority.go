@@ -33,13 +33,13 @@ func NewAuthority(t testing.TB) Authority {
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 	a := Authority{CA: filepath.Join(dir, "ca"), Cert: filepath.Join(dir, "cert"), Key: filepath.Join(dir, "key")}
-	write(t, a.CA, certPEM(t, ca, ca, &caKey.PublicKey, caKey))
-	write(t, a.Cert, certPEM(t, leaf, ca, &leafKey.PublicKey, caKey))
+	writeFile(t, a.CA, certPEM(t, ca, ca, &caKey.PublicKey, caKey))
+	writeFile(t, a.Cert, certPEM(t, leaf, ca, &leafKey.PublicKey, caKey))
 	der, err := x509.MarshalPKCS8PrivateKey(leafKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	write(t, a.Key, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})))
+	writeFile(t, a.Key, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})))
 	return a
 }
 
@@ -61,7 +61,7 @@ func certPEM(t testing.TB, cert, parent *x509.Certificate, public *ecdsa.PublicK
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-func write(t testing.TB, path, text string) {
+func writeFile(t testing.TB, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

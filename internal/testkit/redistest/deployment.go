@@ -37,16 +37,16 @@ func StartCluster(t testing.TB, masters, replicas int, directives ...string) []*
 		}
 	}
 	for _, n := range nodes {
-		n.await("cluster_known_nodes:"+strconv.Itoa(len(nodes))+"\r", "CLUSTER", "INFO")
+		n.awaitReply("cluster_known_nodes:"+strconv.Itoa(len(nodes))+"\r", "CLUSTER", "INFO")
 	}
 	for i, n := range nodes[masters:] {
 		n.Do("CLUSTER", "REPLICATE", nodes[i%masters].Do("CLUSTER", "MYID"))
 	}
 	for i, n := range nodes {
-		n.await("cluster_state:ok", "CLUSTER", "INFO")
-		n.await("cluster_size:"+strconv.Itoa(masters), "CLUSTER", "INFO")
+		n.awaitReply("cluster_state:ok", "CLUSTER", "INFO")
+		n.awaitReply("cluster_size:"+strconv.Itoa(masters), "CLUSTER", "INFO")
 		if i >= masters {
-			n.await("master_link_status:up", "INFO", "replication")
+			n.awaitReply("master_link_status:up", "INFO", "replication")
 		}
 	}
 	return nodes
@@ -76,21 +76,21 @@ func StartSentinels(t testing.TB, name, password, sentinelPassword string) (mast
 		addrs = append(addrs, s.Addr)
 	}
 	for _, s := range sentinels {
-		s.await("slaves=2,sentinels=3", "INFO", "sentinel")
+		s.awaitReply("slaves=2,sentinels=3", "INFO", "sentinel")
 	}
 	return master, addrs
 }
 
-// await waits until the answer to a command holds a text.
-func (s *Server) await(text string, command ...string) {
+// awaitReply waits until the answer to a command holds a text.
+func (s *Server) awaitReply(text string, command ...string) {
 	s.t.Helper()
 	for deadline := time.Now().Add(15 * time.Second); ; {
-		answer := s.Do(command...)
-		if strings.Contains(answer, text) {
+		reply := s.Do(command...)
+		if strings.Contains(reply, text) {
 			return
 		}
 		if time.Now().After(deadline) {
-			s.t.Fatalf("%s does not say %q: %s", strings.Join(command, " "), text, answer)
+			s.t.Fatalf("%s does not say %q: %s", strings.Join(command, " "), text, reply)
 		}
 		<-time.After(20 * time.Millisecond)
 	}

@@ -18,11 +18,11 @@ type Proxy struct {
 	listener net.Listener
 	wg       sync.WaitGroup
 
-	mu    sync.Mutex
-	delay time.Duration
-	mute  bool
-	cut   bool
-	conns map[net.Conn]bool
+	mu            sync.Mutex
+	delay         time.Duration
+	dropResponses bool
+	cut           bool
+	conns         map[net.Conn]bool
 }
 
 // StartProxy starts a proxy before a server at host:port. It ends with its test.
@@ -33,7 +33,7 @@ func StartProxy(t testing.TB, target string) *Proxy {
 		t.Fatal(err)
 	}
 	p := &Proxy{Addr: l.Addr().String(), target: target, listener: l, conns: make(map[net.Conn]bool)}
-	p.wg.Go(p.accept)
+	p.wg.Go(p.acceptLoop)
 	t.Cleanup(func() {
 		_ = l.Close()
 		p.Cut()
@@ -54,7 +54,7 @@ func (p *Proxy) Delay(d time.Duration) {
 func (p *Proxy) Swallow(on bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mute = on
+	p.dropResponses = on
 }
 
 // Cut breaks every connection, and every new one as soon as it is there.
@@ -78,8 +78,8 @@ func (p *Proxy) breakAll() {
 	}
 }
 
-// keep notes a connection, or closes it when there must be none.
-func (p *Proxy) keep(c net.Conn) bool {
+// trackConn notes a connection, or closes it when there must be none.
+func (p *Proxy) trackConn(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cut {
@@ -90,29 +90,29 @@ func (p *Proxy) keep(c net.Conn) bool {
 	return true
 }
 
-func (p *Proxy) drop(c net.Conn) {
+func (p *Proxy) closeConn(c net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.conns, c)
 	_ = c.Close()
 }
 
-func (p *Proxy) accept() {
+func (p *Proxy) acceptLoop() {
 	for {
 		c, err := p.listener.Accept()
 		if err != nil {
 			return
 		}
-		if p.keep(c) {
+		if p.trackConn(c) {
 			p.wg.Go(func() { p.relay(c) })
 		}
 	}
 }
 
 func (p *Proxy) relay(client net.Conn) {
-	defer p.drop(client)
+	defer p.closeConn(client)
 	server, err := new(net.Dialer).DialContext(context.Background(), "tcp", p.target)
-	if err != nil || !p.keep(server) {
+	if err != nil || !p.trackConn(server) {
 		return
 	}
 	var up sync.WaitGroup
@@ -120,14 +120,14 @@ func (p *Proxy) relay(client net.Conn) {
 		_, _ = io.Copy(server, client)
 		_ = server.Close()
 	})
-	p.answer(client, server)
+	p.forwardResponses(client, server)
 	_ = client.Close()
-	p.drop(server)
+	p.closeConn(server)
 	up.Wait()
 }
 
-// answer hands on what the server says, as spoilt as it is to be.
-func (p *Proxy) answer(client io.Writer, server io.Reader) {
+// forwardResponses hands on what the server says, as spoilt as it is to be.
+func (p *Proxy) forwardResponses(client io.Writer, server io.Reader) {
 	chunk := make([]byte, 64<<10)
 	for {
 		n, err := server.Read(chunk)
@@ -135,7 +135,7 @@ func (p *Proxy) answer(client io.Writer, server io.Reader) {
 			return
 		}
 		p.mu.Lock()
-		delay, mute := p.delay, p.mute
+		delay, mute := p.delay, p.dropResponses
 		p.mu.Unlock()
 		if mute {
 			continue

@@ -24,8 +24,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// patience is how long a busy machine may take to start a server.
-const patience = time.Minute
+// startTimeout is how long a busy machine may take to start a server.
+const startTimeout = time.Minute
 
 // Server is one redis-server process. It ends with its test.
 type Server struct {
@@ -66,7 +66,7 @@ func Prepare(t testing.TB, directives ...string) *Server {
 	s := &Server{t: t, binary: binary, dir: dir, Addr: freeAddr(t), Socket: filepath.Join(dir, "s")}
 	_, port, _ := net.SplitHostPort(s.Addr)
 	s.args = []string{"--port", port, "--bind", "127.0.0.1", "--unixsocket", s.Socket, "--dir", dir, "--save", "", "--daemonize", "no"}
-	s.args = append(s.args, arguments(directives)...)
+	s.args = append(s.args, directivesToArgs(directives)...)
 	if s.Directive("cluster-enabled") == "yes" && s.Directive("cluster-port") == "" {
 		// The default is the port plus 10000, which another test or an outgoing connection may have.
 		s.args = append(s.args, "--cluster-port", FreePort(t))
@@ -79,8 +79,8 @@ func Prepare(t testing.TB, directives ...string) *Server {
 	return s
 }
 
-// arguments turns directives into a command line.
-func arguments(directives []string) (args []string) {
+// directivesToArgs turns directives into a command line.
+func directivesToArgs(directives []string) (args []string) {
 	for _, d := range directives {
 		name, value, _ := strings.Cut(d, " ")
 		args = append(args, "--"+name)
@@ -134,12 +134,12 @@ func freeAddr(t testing.TB) string {
 // say otherwise.
 func (s *Server) Run() {
 	s.t.Helper()
-	s.launch()
-	deadline := time.Now().Add(patience)
-	for answer := ""; !strings.HasPrefix(answer, "+") && !strings.HasPrefix(answer, "-NOAUTH"); answer = s.ping() {
+	s.startProcess()
+	deadline := time.Now().Add(startTimeout)
+	for reply := ""; !strings.HasPrefix(reply, "+") && !strings.HasPrefix(reply, "-NOAUTH"); reply = s.ping() {
 		if time.Now().After(deadline) {
 			s.Kill()
-			s.t.Fatalf("redis-server does not answer (%q): %s", answer, s.out.String())
+			s.t.Fatalf("redis-server does not answer (%q): %s", reply, s.out.String())
 		}
 		<-time.After(10 * time.Millisecond)
 	}
@@ -149,17 +149,17 @@ func (s *Server) Run() {
 // says so.
 func (s *Server) RunLoading(directives ...string) {
 	s.t.Helper()
-	s.args = append(s.args, arguments(directives)...)
-	s.launch()
-	for deadline := time.Now().Add(patience); !strings.HasPrefix(s.ping(), "-LOADING"); {
+	s.args = append(s.args, directivesToArgs(directives)...)
+	s.startProcess()
+	for deadline := time.Now().Add(startTimeout); !strings.HasPrefix(s.ping(), "-LOADING"); {
 		if time.Now().After(deadline) {
 			s.t.Fatalf("redis-server does not load: %s", s.out.String())
 		}
 	}
 }
 
-// launch starts the process.
-func (s *Server) launch() {
+// startProcess starts the process.
+func (s *Server) startProcess() {
 	s.t.Helper()
 	cmd := exec.CommandContext(context.Background(), s.binary, s.args...) // ended by Kill
 	cmd.Stdout, cmd.Stderr = &s.out, &s.out
@@ -247,21 +247,21 @@ func (s *Server) Monitor() (stop func() string) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	for _, args := range s.authenticated([]string{"MONITOR"}) {
-		if _, err := ask(conn, args); err != nil {
+	for _, args := range s.withAuth([]string{"MONITOR"}) {
+		if _, err := roundTrip(conn, args); err != nil {
 			s.t.Fatal(err)
 		}
 	}
-	var seen bytes.Buffer
+	var recorded bytes.Buffer
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_, _ = io.Copy(&seen, conn) // ends with the connection
+		_, _ = io.Copy(&recorded, conn) // ends with the connection
 	}()
 	return func() string {
 		_ = conn.Close()
 		<-done
-		return seen.String()
+		return recorded.String()
 	}
 }
 
@@ -274,7 +274,7 @@ func (s *Server) FailSnapshots() {
 		s.t.Fatal(err)
 	}
 	s.Do("BGSAVE")
-	s.await("rdb_last_bgsave_status:err", "INFO", "persistence")
+	s.awaitReply("rdb_last_bgsave_status:err", "INFO", "persistence")
 }
 
 // Occupy makes the server accept n connections at most, and holds those until
@@ -284,12 +284,12 @@ func (s *Server) Occupy(n int) {
 	s.Do("CONFIG", "SET", "maxclients", strconv.Itoa(n))
 	// The connection of that command counts until the server has noticed its end,
 	// and one of these is turned away instead, so that a place would stay free.
-	for deadline := time.Now().Add(patience); len(s.occupied) < n; {
+	for deadline := time.Now().Add(startTimeout); len(s.occupied) < n; {
 		conn, err := new(net.Dialer).DialContext(s.t.Context(), "unix", s.Socket)
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		if answer, err := ask(conn, []string{"PING"}); err == nil && answer == "PONG" {
+		if reply, err := roundTrip(conn, []string{"PING"}); err == nil && reply == "PONG" {
 			s.occupied = append(s.occupied, conn)
 			continue
 		}
@@ -306,7 +306,7 @@ func (s *Server) Vacate() {
 	for _, c := range s.occupied {
 		_ = c.Close()
 	}
-	for deadline := time.Now().Add(patience); s.ping() != "+PONG\r\n"; {
+	for deadline := time.Now().Add(startTimeout); s.ping() != "+PONG\r\n"; {
 		if time.Now().After(deadline) {
 			s.t.Fatal("connections do not end")
 		}
@@ -320,23 +320,23 @@ func (s *Server) Vacate() {
 // what the library does cannot hide anything.
 func (s *Server) Do(args ...string) string {
 	s.t.Helper()
-	out, err := s.do(s.t.Context(), s.authenticated(args)...)
+	out, err := s.sendCommands(s.t.Context(), s.withAuth(args)...)
 	if err != nil {
 		s.t.Fatalf("redis %s: %v", args[0], err)
 	}
 	return out
 }
 
-// authenticated puts before a command what it needs.
-func (s *Server) authenticated(command []string) [][]string {
+// withAuth puts before a command what it needs.
+func (s *Server) withAuth(command []string) [][]string {
 	if s.password == "" {
 		return [][]string{command}
 	}
 	return [][]string{{"AUTH", s.password}, command}
 }
 
-// do sends commands and returns the answer to the last.
-func (s *Server) do(ctx context.Context, commands ...[]string) (answer string, err error) {
+// sendCommands sends commands and returns the answer to the last.
+func (s *Server) sendCommands(ctx context.Context, commands ...[]string) (reply string, err error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", s.Socket)
 	if err != nil {
@@ -347,21 +347,21 @@ func (s *Server) do(ctx context.Context, commands ...[]string) (answer string, e
 		return "", err
 	}
 	for _, args := range commands {
-		if answer, err = ask(conn, args); err != nil {
+		if reply, err = roundTrip(conn, args); err != nil {
 			return "", err
 		}
 	}
-	return answer, nil
+	return reply, nil
 }
 
-func ask(conn net.Conn, args []string) (string, error) {
-	if _, err := conn.Write(command(args)); err != nil {
+func roundTrip(conn net.Conn, args []string) (string, error) {
+	if _, err := conn.Write(encodeCommand(args)); err != nil {
 		return "", err
 	}
-	return reply(conn)
+	return readReply(conn)
 }
 
-func command(args []string) []byte {
+func encodeCommand(args []string) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "*%d\r\n", len(args))
 	for _, a := range args {
@@ -370,8 +370,8 @@ func command(args []string) []byte {
 	return b.Bytes()
 }
 
-// reply reads a simple answer: a status, an error, an integer or a string.
-func reply(conn net.Conn) (string, error) {
+// readReply reads a simple answer: a status, an error, an integer or a string.
+func readReply(conn net.Conn) (string, error) {
 	var b bytes.Buffer
 	chunk := make([]byte, 64<<10)
 	for {

@@ -23,13 +23,13 @@ const (
 // archive is the name that every instance gives to the remote server.
 const archive = "archive"
 
-// cast is who plays the story.
-type cast interface {
-	// noun is what an instance is called, names how they are.
-	noun() string
-	names() []string
-	// remote starts the DICOMweb server and tells a gate how to reach it.
-	remote(ctx context.Context) (idptest.GateConfig, error)
+// deployment is who plays the story.
+type deployment interface {
+	// instanceKind is what an instance is called, names how they are.
+	instanceKind() string
+	instanceNames() []string
+	// startArchive starts the DICOMweb server and tells a gate how to reach it.
+	startArchive(ctx context.Context) (idptest.GateConfig, error)
 	// start starts an instance with an OAuth section.
 	start(ctx context.Context, name string, section map[string]any) (instance, error)
 	// studies are what is sent, at least one for each name.
@@ -50,18 +50,18 @@ type instance interface {
 	query(ctx context.Context, study proctest.Study) (int, error)
 }
 
-// member is an instance and what the story knows of it.
-type member struct {
+// fleetMember is an instance and what the story knows of it.
+type fleetMember struct {
 	instance
-	name  string
-	study proctest.Study
-	sends atomic.Int64
-	last  counters // as of its last look; all that is left of one that was killed
-	lost  bool
+	name         string
+	study        proctest.Study
+	sends        atomic.Int64
+	lastCounters tokenCounters // as of its last look; all that is left of one that was killed
+	killed       bool
 }
 
-// transmit sends the member's study and counts it.
-func (m *member) transmit(ctx context.Context) error {
+// sendStudy sends the member's study and counts it.
+func (m *fleetMember) sendStudy(ctx context.Context) error {
 	if err := m.send(ctx, m.study); err != nil {
 		return fmt.Errorf("%s sends: %w", m.name, err)
 	}
@@ -69,25 +69,25 @@ func (m *member) transmit(ctx context.Context) error {
 	return nil
 }
 
-// fixture is what all sections have in common.
-type fixture struct {
-	backend      string
-	token, url   string // token endpoint, and the remote's URL
-	client       idptest.Client
-	secretFile   string
-	gossipSecret string
-	ports        map[string]int
-	redis        *proctest.Redis
+// sharedSettings is what all sections have in common.
+type sharedSettings struct {
+	backend                   string
+	tokenEndpoint, archiveURL string // token endpoint, and the remote's URL
+	client                    idptest.Client
+	secretFile                string
+	gossipSecret              string
+	ports                     map[string]int
+	redis                     *proctest.Redis
 }
 
-// section is the OAuth section of an instance. It is all that the operator
+// oauthSection is the OAuth section of an instance. It is all that the operator
 // writes.
-func (x fixture) section(name string) map[string]any {
+func (x sharedSettings) oauthSection(name string) map[string]any {
 	section := map[string]any{
 		"CacheBackend": x.backend,
 		"Servers": map[string]any{archive: map[string]any{
-			"Url":              x.url,
-			"TokenEndpoint":    x.token,
+			"Url":              x.archiveURL,
+			"TokenEndpoint":    x.tokenEndpoint,
 			"ClientId":         x.client.ID,
 			"ClientSecretFile": x.secretFile,
 			"Scope":            "dicom",
@@ -95,14 +95,14 @@ func (x fixture) section(name string) map[string]any {
 	}
 	switch x.backend {
 	case gossipBackend:
-		section["Gossip"] = x.gossip(name)
+		section["Gossip"] = x.gossipSection(name)
 	case redisBackend:
 		section["Redis"] = map[string]any{"Host": x.redis.Host, "Port": x.redis.Port}
 	}
 	return section
 }
 
-func (x fixture) gossip(name string) map[string]any {
+func (x sharedSettings) gossipSection(name string) map[string]any {
 	peers := make([]string, 0, len(x.ports))
 	for _, port := range x.ports {
 		peers = append(peers, "127.0.0.1:"+strconv.Itoa(port))

@@ -10,32 +10,32 @@ import (
 	"strings"
 )
 
-// counters is what an instance says of itself.
-type counters struct {
+// tokenCounters is what an instance says of itself.
+type tokenCounters struct {
 	Local        int `json:"local_hits"`
 	Peer         int `json:"peer_hits"`
 	Redis        int `json:"redis_hits"`
 	Acquisitions int `json:"acquisitions"`
 }
 
-// look reads the member's metrics.
-func (m *member) look(ctx context.Context) (counters, error) {
+// readCounters reads the member's metrics.
+func (m *fleetMember) readCounters(ctx context.Context) (tokenCounters, error) {
 	raw, err := m.admin().Do(ctx, http.MethodGet, "/dicomweb-oauth/metrics", "", nil)
 	if err != nil {
-		return counters{}, fmt.Errorf("metrics of %s: %w", m.name, err)
+		return tokenCounters{}, fmt.Errorf("metrics of %s: %w", m.name, err)
 	}
-	m.last = counters{
-		Local:        sum(raw, "orthanc_oauth_cache_hits_total", `source="local"`),
-		Peer:         sum(raw, "orthanc_oauth_cache_hits_total", `source="peer"`),
-		Redis:        sum(raw, "orthanc_oauth_cache_hits_total", `source="redis"`),
-		Acquisitions: sum(raw, "orthanc_oauth_token_acquisitions_total", ""),
+	m.lastCounters = tokenCounters{
+		Local:        sumSamples(raw, "orthanc_oauth_cache_hits_total", `source="local"`),
+		Peer:         sumSamples(raw, "orthanc_oauth_cache_hits_total", `source="peer"`),
+		Redis:        sumSamples(raw, "orthanc_oauth_cache_hits_total", `source="redis"`),
+		Acquisitions: sumSamples(raw, "orthanc_oauth_token_acquisitions_total", ""),
 	}
-	return m.last, nil
+	return m.lastCounters, nil
 }
 
-// sum adds up the samples of a counter that carry a label, in Prometheus' text
+// sumSamples adds up the samples of a counter that carry a label, in Prometheus' text
 // format.
-func sum(exposition []byte, name, label string) int {
+func sumSamples(exposition []byte, name, label string) int {
 	total := 0.0
 	lines := bufio.NewScanner(bytes.NewReader(exposition))
 	for lines.Scan() {

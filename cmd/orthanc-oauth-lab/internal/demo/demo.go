@@ -33,8 +33,8 @@ type Options struct {
 	Log  *slog.Logger // of the launcher; nil: none
 }
 
-// budget bounds the whole story, so that a hang is a failure with a reason.
-const budget = 90 * time.Second
+// demoTimeout bounds the whole story, so that a hang is a failure with a reason.
+const demoTimeout = 90 * time.Second
 
 // Run tells the story. It returns nil only if everything it shows was true, and
 // leaves no process, port or file behind, whatever happens.
@@ -43,30 +43,30 @@ func Run(ctx context.Context, opts Options) (err error) {
 		opts.Backend = gossipBackend
 	}
 	tools := proctest.Find()
-	if err := opts.check(tools); err != nil {
+	if err := opts.validate(tools); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, budget, fmt.Errorf("the story took longer than %v", budget))
+	ctx, cancel := context.WithTimeoutCause(ctx, demoTimeout, fmt.Errorf("the story took longer than %v", demoTimeout))
 	defer cancel()
 	f, err := proctest.New(ctx, proctest.Options{Log: opts.Log, Keep: opts.Keep})
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	s := &story{opts: opts, fleet: f, narrator: newNarrator(opts.Out, opts.JSON), close: func() {}}
+	s := &demoRun{opts: opts, fleet: f, progressPrinter: newProgressPrinter(opts.Out, opts.JSON), close: func() {}}
 	defer func() { s.close() }() // as prepare leaves it
 	if err := s.prepare(ctx, tools); err != nil {
-		return reason(ctx, err)
+		return explainFailure(ctx, err)
 	}
-	if err := s.play(ctx); err != nil {
-		s.autopsy(ctx, err)
-		return reason(ctx, err)
+	if err := s.runSteps(ctx); err != nil {
+		s.printLogTails(ctx, err)
+		return explainFailure(ctx, err)
 	}
-	return s.end()
+	return s.tearDown()
 }
 
-// check refuses before anything is started what cannot work.
-func (o Options) check(tools proctest.Tools) error {
+// validate refuses before anything is started what cannot work.
+func (o Options) validate(tools proctest.Tools) error {
 	switch o.Backend {
 	case gossipBackend, memoryBackend:
 	case redisBackend:
@@ -88,8 +88,8 @@ func (o Options) check(tools proctest.Tools) error {
 	return nil
 }
 
-// reason prefers why the context ended to what that broke.
-func reason(ctx context.Context, err error) error {
+// explainFailure prefers why the context ended to what that broke.
+func explainFailure(ctx context.Context, err error) error {
 	switch cause := context.Cause(ctx); {
 	case errors.Is(cause, context.Canceled):
 		return errors.New("interrupted; everything that was started has been ended")
@@ -99,44 +99,44 @@ func reason(ctx context.Context, err error) error {
 	return err
 }
 
-// story is one telling.
-type story struct {
-	*narrator
-	opts    Options
-	fleet   *proctest.Fleet
-	cast    cast
-	fixture fixture
-	idp     *idptest.IdP
-	gate    *idptest.Gate
-	close   func() // of what prepare opened in this process
+// demoRun is one telling.
+type demoRun struct {
+	*progressPrinter
+	opts       Options
+	fleet      *proctest.Fleet
+	deployment deployment
+	settings   sharedSettings
+	idp        *idptest.IdP
+	gate       *idptest.Gate
+	close      func() // of what prepare opened in this process
 
-	members  []*member // in the order of their names
-	expected int       // token requests the provider must have counted by now
+	members          []*fleetMember // in the order of their names
+	expectedRequests int            // token requests the provider must have counted by now
 }
 
-// play runs the steps, each of which asserts what it shows.
-func (s *story) play(ctx context.Context) error {
+// runSteps runs the steps, each of which asserts what it shows.
+func (s *demoRun) runSteps(ctx context.Context) error {
 	for _, step := range []struct {
 		title string
-		tell  func(context.Context) error
+		run   func(context.Context) error
 	}{
-		{s.joinTitle(), s.join},
-		{"A study goes out, comes back and is found, on each", s.exchange},
-		{s.lossTitle(), s.lose},
+		{s.startFleetTitle(), s.startFleet},
+		{"A study goes out, comes back and is found, on each", s.exchangeStudies},
+		{s.killAndReplaceTitle(), s.killAndReplace},
 		{"The token rolls over in the background while sends go on", s.rollOver},
-		{"The remote revokes the token; the send after that succeeds", s.revoke},
-		{"The books", s.books},
+		{"The remote revokes the token; the send after that succeeds", s.revokeTokens},
+		{"The books", s.summarize},
 	} {
-		s.step(step.title)
-		if err := step.tell(ctx); err != nil {
+		s.beginStep(step.title)
+		if err := step.run(ctx); err != nil {
 			return fmt.Errorf("%s: %w", strings.ToLower(step.title), err)
 		}
 	}
 	return nil
 }
 
-// end takes everything down and looks whether anything is left.
-func (s *story) end() error {
+// tearDown takes everything down and looks whether anything is left.
+func (s *demoRun) tearDown() error {
 	s.close()
 	processes := s.fleet.Processes()
 	s.fleet.Close()
@@ -149,21 +149,21 @@ func (s *story) end() error {
 		return fmt.Errorf("the folder %s is left behind", s.fleet.Dir())
 	}
 	if s.opts.Keep {
-		s.say("", "logs and configurations are kept in %s", s.fleet.Dir())
+		s.printf("", "logs and configurations are kept in %s", s.fleet.Dir())
 	}
-	s.say("", "%d processes ended, nothing left behind", len(processes))
+	s.printf("", "%d processes ended, nothing left behind", len(processes))
 	return nil
 }
 
-// autopsy shows the last words of every process after a failure, unless
+// printLogTails shows the last words of every process after a failure, unless
 // somebody pressed Ctrl-C or the error holds them already.
-func (s *story) autopsy(ctx context.Context, err error) {
+func (s *demoRun) printLogTails(ctx context.Context, err error) {
 	_, ended := errors.AsType[*proctest.EndedError](err)
 	if ended || errors.Is(ctx.Err(), context.Canceled) {
 		return
 	}
 	for _, p := range s.fleet.Processes() {
-		s.say(p.Name, "last lines of its log:\n%s", indent(lastLines(p.Log(4<<10), 12)))
+		s.printf(p.Name, "last lines of its log:\n%s", indent(lastLines(p.Log(4<<10), 12)))
 	}
 }
 

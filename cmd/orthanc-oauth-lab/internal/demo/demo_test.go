@@ -18,70 +18,70 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// troupe is a cast that plays inside a synctest bubble: instances without
+// fakeDeployment is a cast that plays inside a synctest bubble: instances without
 // processes that share a token as a backend would, or spoil it as a test wants.
-type troupe struct {
-	story  *story
+type fakeDeployment struct {
+	run    *demoRun
 	target *idptest.Target
-	spoil  spoil
+	faults injectedFaults
 
 	mu        sync.Mutex
 	acquiring chan struct{} // a lock: held while somebody asks the provider
-	shared    map[string]*grant
+	shared    map[string]*cachedToken
 	alive     []string
 }
 
-// spoil is what goes wrong.
-type spoil struct {
-	extraRequest bool // two acquisitions for a cold fleet
-	noReplay     bool // a 401 reaches the caller
-	lostInstance bool // one instance less comes back than went out
-	falseBooks   bool // the instances' counters are not the provider's
-	disagree     bool // each instance names itself as the leader
+// injectedFaults is what goes wrong.
+type injectedFaults struct {
+	extraRequest  bool // two acquisitions for a cold fleet
+	noReplay      bool // a 401 reaches the caller
+	lostInstance  bool // one instance less comes back than went out
+	wrongCounters bool // the instances' counters are not the provider's
+	disagree      bool // each instance names itself as the leader
 }
 
-// grant is a token and when it is renewed and given up.
-type grant struct {
-	token      string
-	soft, hard time.Time
+// cachedToken is a token and when it is renewed and given up.
+type cachedToken struct {
+	token                  string
+	refreshAt, usableUntil time.Time
 }
 
-func (t *troupe) noun() string    { return "fake" }
-func (t *troupe) names() []string { return []string{"a", "b", "c", "d"} }
+func (t *fakeDeployment) instanceKind() string    { return "fake" }
+func (t *fakeDeployment) instanceNames() []string { return []string{"a", "b", "c", "d"} }
 
-func (t *troupe) studies() []proctest.Study { return newSidecars(nil, "").made }
+func (t *fakeDeployment) studies() []proctest.Study { return newSidecarDeployment(nil, "").made }
 
-func (t *troupe) remote(context.Context) (idptest.GateConfig, error) {
+func (t *fakeDeployment) startArchive(context.Context) (idptest.GateConfig, error) {
 	return idptest.GateConfig{}, nil
 }
 
-func (t *troupe) start(_ context.Context, name string, section map[string]any) (instance, error) {
+func (t *fakeDeployment) start(_ context.Context, name string, section map[string]any) (instance, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.alive = append(t.alive, name)
-	return &actor{troupe: t, name: name, backend: section["CacheBackend"].(string)}, nil
+	return &fakeInstance{deployment: t, name: name, backend: section["CacheBackend"].(string)}, nil
 }
 
-// actor is one instance.
-type actor struct {
-	troupe        *troupe
+// fakeInstance is one instance.
+type fakeInstance struct {
+	deployment    *fakeDeployment
 	name, backend string
 	mu            sync.Mutex
-	near          *grant
-	metrics       counters
+	cached        *cachedToken
+	metrics       tokenCounters
 }
 
-func (a *actor) pid() int                    { return 1 }
-func (a *actor) ready(context.Context) error { return nil }
+func (a *fakeInstance) pid() int                    { return 1 }
+func (a *fakeInstance) ready(context.Context) error { return nil }
 
-func (a *actor) kill() {
-	a.troupe.mu.Lock()
-	defer a.troupe.mu.Unlock()
-	a.troupe.alive = a.troupe.alive[1:] // the leader is the first
+func (a *fakeInstance) kill() {
+	a.deployment.mu.Lock()
+	defer a.deployment.mu.Unlock()
+	a.deployment.alive = a.deployment.alive[1:] // the leader is the first
 }
 
-// store is where this actor's tokens are shared.
-func (a *actor) store() string {
+// storeKey is where this actor's tokens are shared.
+func (a *fakeInstance) storeKey() string {
 	if a.backend == memoryBackend {
 		return a.name
 	}
@@ -90,18 +90,18 @@ func (a *actor) store() string {
 
 // token returns a token other than stale, and acquires one only if no instance
 // has it.
-func (a *actor) token(ctx context.Context, stale string) (string, error) {
+func (a *fakeInstance) token(ctx context.Context, stale string) (string, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if g := a.near; g != nil && g.token != stale && time.Now().Before(g.soft) {
+	if g := a.cached; g != nil && g.token != stale && time.Now().Before(g.refreshAt) {
 		a.metrics.Local++
 		return g.token, nil
 	}
-	a.troupe.acquiring <- struct{}{}
-	defer func() { <-a.troupe.acquiring }()
-	g := a.troupe.shared[a.store()]
-	if g != nil && g.token != stale && time.Now().Before(g.soft) {
-		a.near = g
+	a.deployment.acquiring <- struct{}{}
+	defer func() { <-a.deployment.acquiring }()
+	g := a.deployment.shared[a.storeKey()]
+	if g != nil && g.token != stale && time.Now().Before(g.refreshAt) {
+		a.cached = g
 		if a.backend == redisBackend {
 			a.metrics.Redis++
 		} else {
@@ -109,48 +109,48 @@ func (a *actor) token(ctx context.Context, stale string) (string, error) {
 		}
 		return g.token, nil
 	}
-	asked := 1
-	if a.troupe.spoil.extraRequest && g == nil {
-		asked = 2
+	requests := 1
+	if a.deployment.faults.extraRequest && g == nil {
+		requests = 2
 	}
-	for range asked {
+	for range requests {
 		var err error
 		if g, err = a.acquire(ctx); err != nil {
 			return "", err
 		}
 	}
-	a.near, a.troupe.shared[a.store()] = g, g
+	a.cached, a.deployment.shared[a.storeKey()] = g, g
 	return g.token, nil
 }
 
-func (a *actor) acquire(ctx context.Context) (*grant, error) {
-	s := a.troupe.story
-	form := url.Values{"grant_type": {"client_credentials"}, "client_id": {s.fixture.client.ID}, "client_secret": {s.fixture.client.Secrets[0]}}
+func (a *fakeInstance) acquire(ctx context.Context) (*cachedToken, error) {
+	s := a.deployment.run
+	form := url.Values{"grant_type": {"client_credentials"}, "client_id": {s.settings.client.ID}, "client_secret": {s.settings.client.Secrets[0]}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://idp/token", strings.NewReader(form.Encode()))
 	if err != nil {
 		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	begin := time.Now()
-	raw, err := do(idptest.InMemory(s.idp), req)
+	raw, err := readOKResponse(idptest.InMemory(s.idp), req)
 	if err != nil {
 		return nil, err
 	}
-	var answer struct {
+	var response struct {
 		AccessToken string `json:"access_token"`
 		ExpiresIn   int    `json:"expires_in"`
 	}
-	if err := json.Unmarshal(raw, &answer); err != nil {
+	if err := json.Unmarshal(raw, &response); err != nil {
 		return nil, err
 	}
-	if !a.troupe.spoil.falseBooks {
+	if !a.deployment.faults.wrongCounters {
 		a.metrics.Acquisitions++
 	}
-	life := time.Duration(answer.ExpiresIn) * time.Second
-	return &grant{token: answer.AccessToken, soft: begin.Add(life * 2 / 3), hard: begin.Add(life)}, nil
+	life := time.Duration(response.ExpiresIn) * time.Second
+	return &cachedToken{token: response.AccessToken, refreshAt: begin.Add(life * 2 / 3), usableUntil: begin.Add(life)}, nil
 }
 
-func do(rt http.RoundTripper, req *http.Request) ([]byte, error) {
+func readOKResponse(rt http.RoundTripper, req *http.Request) ([]byte, error) {
 	resp, err := rt.RoundTrip(req)
 	if err != nil {
 		return nil, err
@@ -163,8 +163,8 @@ func do(rt http.RoundTripper, req *http.Request) ([]byte, error) {
 	return raw, err
 }
 
-// data is the data path: the gate with a token, replayed once after a 401.
-func (a *actor) data() proctest.Client {
+// dataClient is the data path: the gate with a token, replayed once after a 401.
+func (a *fakeInstance) dataClient() proctest.Client {
 	return proctest.Client{Base: "http://gate", HTTP: &http.Client{Transport: roundTrip(func(req *http.Request) (*http.Response, error) {
 		body, _ := io.ReadAll(orEmpty(req.Body))
 		stale := ""
@@ -177,8 +177,8 @@ func (a *actor) data() proctest.Client {
 			out.Body = io.NopCloser(bytes.NewReader(body))
 			out.URL.Path = strings.TrimPrefix(out.URL.Path, "/"+archive)
 			out.Header.Set("Authorization", "Bearer "+token)
-			resp, err := idptest.InMemory(a.troupe.story.gate).RoundTrip(out)
-			if err != nil || resp.StatusCode != http.StatusUnauthorized || stale != "" || a.troupe.spoil.noReplay {
+			resp, err := idptest.InMemory(a.deployment.run.gate).RoundTrip(out)
+			if err != nil || resp.StatusCode != http.StatusUnauthorized || stale != "" || a.deployment.faults.noReplay {
 				return resp, err
 			}
 			_ = resp.Body.Close()
@@ -199,34 +199,34 @@ type roundTrip func(*http.Request) (*http.Response, error)
 // RoundTrip implements http.RoundTripper.
 func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-func (a *actor) send(ctx context.Context, study proctest.Study) error {
-	return (&sidecar{&proctest.Sidecar{Data: a.data()}}).send(ctx, study)
+func (a *fakeInstance) send(ctx context.Context, study proctest.Study) error {
+	return (&sidecarInstance{&proctest.Sidecar{Data: a.dataClient()}}).send(ctx, study)
 }
 
-func (a *actor) query(ctx context.Context, study proctest.Study) (int, error) {
-	return (&sidecar{&proctest.Sidecar{Data: a.data()}}).query(ctx, study)
+func (a *fakeInstance) query(ctx context.Context, study proctest.Study) (int, error) {
+	return (&sidecarInstance{&proctest.Sidecar{Data: a.dataClient()}}).query(ctx, study)
 }
 
-func (a *actor) retrieve(ctx context.Context, study proctest.Study) (int, error) {
-	n, err := (&sidecar{&proctest.Sidecar{Data: a.data()}}).retrieve(ctx, study)
-	if a.troupe.spoil.lostInstance {
+func (a *fakeInstance) retrieve(ctx context.Context, study proctest.Study) (int, error) {
+	n, err := (&sidecarInstance{&proctest.Sidecar{Data: a.dataClient()}}).retrieve(ctx, study)
+	if a.deployment.faults.lostInstance {
 		n--
 	}
 	return n, err
 }
 
 // admin answers the cluster and the metrics route.
-func (a *actor) admin() proctest.Client {
+func (a *fakeInstance) admin() proctest.Client {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/dicomweb-oauth/cluster", func(w http.ResponseWriter, _ *http.Request) {
-		a.troupe.mu.Lock()
-		defer a.troupe.mu.Unlock()
-		leader := a.troupe.alive[0]
-		if a.troupe.spoil.disagree {
+		a.deployment.mu.Lock()
+		defer a.deployment.mu.Unlock()
+		leader := a.deployment.alive[0]
+		if a.deployment.faults.disagree {
 			leader = a.name
 		}
-		var c cluster
-		for _, name := range a.troupe.alive {
+		var c clusterStatus
+		for _, name := range a.deployment.alive {
 			c.Data.Members = append(c.Data.Members, struct{ Name, State string }{name, "alive"})
 		}
 		c.Data.Leaders = append(c.Data.Leaders, struct{ Server, Leader string }{archive, leader})
@@ -243,8 +243,8 @@ func (a *actor) admin() proctest.Client {
 	return proctest.Client{Base: "http://admin", HTTP: &http.Client{Transport: idptest.InMemory(mux)}}
 }
 
-// tellStory plays the story with fakes and returns what was told.
-func tellStory(t *testing.T, backend string, asJSON bool, sp spoil) (told string, err error) {
+// runFakeDemo plays the story with fakes and returns what was told.
+func runFakeDemo(t *testing.T, backend string, asJSON bool, faults injectedFaults) (output string, err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f, ferr := proctest.New(t.Context(), proctest.Options{})
@@ -254,70 +254,70 @@ func tellStory(t *testing.T, backend string, asJSON bool, sp spoil) (told string
 		defer f.Close()
 		var out bytes.Buffer
 		client := idptest.Client{ID: "c", Secrets: []string{newSecret()}}
-		s := &story{opts: Options{Backend: backend}, fleet: f, narrator: newNarrator(&out, asJSON), close: func() {}}
-		s.fixture = fixture{backend: backend, client: client, gossipSecret: newSecret(), redis: &proctest.Redis{}}
+		s := &demoRun{opts: Options{Backend: backend}, fleet: f, progressPrinter: newProgressPrinter(&out, asJSON), close: func() {}}
+		s.settings = sharedSettings{backend: backend, client: client, gossipSecret: newSecret(), redis: &proctest.Redis{}}
 		s.idp = idptest.New(idptest.Options{Clients: []idptest.Client{client}})
 		target := idptest.NewTarget(idptest.TargetConfig{})
 		s.gate = idptest.NewGate(idptest.GateConfig{State: s.idp.State, Handler: target})
-		s.cast = &troupe{story: s, target: target, spoil: sp, acquiring: make(chan struct{}, 1), shared: map[string]*grant{}}
-		ctx, cancel := context.WithTimeout(t.Context(), budget)
+		s.deployment = &fakeDeployment{run: s, target: target, faults: faults, acquiring: make(chan struct{}, 1), shared: map[string]*cachedToken{}}
+		ctx, cancel := context.WithTimeout(t.Context(), demoTimeout)
 		defer cancel()
-		err = s.play(ctx)
-		told = out.String()
+		err = s.runSteps(ctx)
+		output = out.String()
 	})
-	return told, err
+	return output, err
 }
 
-func TestStory_IsTrueForEveryBackend(t *testing.T) {
+func TestDemo_SucceedsWithEveryBackend(t *testing.T) {
 	for backend, total := range map[string]int{
 		gossipBackend: 1 + 1 + 1,         // cold, roll-over, revocation
 		redisBackend:  1 + 1 + 1,         // the same
 		memoryBackend: 3 + 1 + 3 + 3 + 0, // each for itself, the fourth as well
 	} {
 		t.Run(backend, func(t *testing.T) {
-			told, err := tellStory(t, backend, false, spoil{})
+			output, err := runFakeDemo(t, backend, false, injectedFaults{})
 			if err != nil {
-				t.Fatalf("%v\n%s", err, told)
+				t.Fatalf("%v\n%s", err, output)
 			}
 			for _, want := range []string{"1. Three instances", "6. The books", fmt.Sprintf("token requests so far: %d\n", total), "acquisitions", "killed"} {
-				if !strings.Contains(told, want) {
-					t.Errorf("%q was not told:\n%s", want, told)
+				if !strings.Contains(output, want) {
+					t.Errorf("%q was not told:\n%s", want, output)
 				}
 			}
 		})
 	}
 }
 
-func TestStory_FailsWhereSomethingIsUntrue(t *testing.T) {
+func TestDemo_FailsOnInjectedFaults(t *testing.T) {
 	for name, c := range map[string]struct {
-		spoil spoil
-		want  string
+		faults injectedFaults
+		want   string
 	}{
-		"an acquisition too many":   {spoil{extraRequest: true}, "counted 2 token requests, expected 1"},
-		"a 401 reaches the caller":  {spoil{noReplay: true}, "the remote revokes the token"},
-		"an instance does not come": {spoil{lostInstance: true}, "instances back"},
-		"counters that do not add":  {spoil{falseBooks: true}, "the instances say that they asked 0 times"},
-		"leaders that differ":       {spoil{disagree: true}, "leads, another said"},
+		"an acquisition too many":   {injectedFaults{extraRequest: true}, "counted 2 token requests, expected 1"},
+		"a 401 reaches the caller":  {injectedFaults{noReplay: true}, "the remote revokes the token"},
+		"an instance does not come": {injectedFaults{lostInstance: true}, "instances back"},
+		"counters that do not add":  {injectedFaults{wrongCounters: true}, "the instances say that they asked 0 times"},
+		"leaders that differ":       {injectedFaults{disagree: true}, "leads, another said"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			told, err := tellStory(t, gossipBackend, false, c.spoil)
+			output, err := runFakeDemo(t, gossipBackend, false, c.faults)
 			if err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("got %v, want %q\n%s", err, c.want, told)
+				t.Errorf("got %v, want %q\n%s", err, c.want, output)
 			}
 		})
 	}
 }
 
-func TestStory_AsEvents(t *testing.T) {
-	told, err := tellStory(t, gossipBackend, true, spoil{})
+func TestDemo_PrintsJSONEvents(t *testing.T) {
+	output, err := runFakeDemo(t, gossipBackend, true, injectedFaults{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var last event
-	lines := strings.Split(strings.TrimSpace(told), "\n")
+	var last progressEvent
+	lines := strings.Split(strings.TrimSpace(output), "\n")
 	steps, tables := map[int]string{}, 0
 	for _, line := range lines {
-		var e event
+		var e progressEvent
 		if err := json.Unmarshal([]byte(line), &e); err != nil {
 			t.Fatalf("%v in %q", err, line)
 		}
@@ -334,11 +334,11 @@ func TestStory_AsEvents(t *testing.T) {
 	}
 }
 
-func TestLifetime_FollowsTheMachine(t *testing.T) {
+func TestTokenLifetime_GrowsOnASlowMachine(t *testing.T) {
 	for took, want := range map[time.Duration]time.Duration{
 		100 * time.Millisecond: minLifetime, 3 * time.Second: 33 * time.Second, time.Minute: maxLifetime,
 	} {
-		if got := lifetime(took); got != want {
+		if got := tokenLifetime(took); got != want {
 			t.Errorf("after %v: %v, want %v", took, got, want)
 		}
 	}
@@ -369,7 +369,7 @@ func TestRun_ReportsAnInstanceThatDoesNotStart(t *testing.T) {
 	}
 }
 
-func TestSum_AddsTheSamplesOfOneLabel(t *testing.T) {
+func TestSumSamples_AddsTheSamplesOfOneLabel(t *testing.T) {
 	const exposition = `# HELP hits_total x
 hits_total{server="a",source="local"} 3
 hits_total{server="b",source="local"} 4e+00
@@ -381,7 +381,7 @@ plain 7
 		name, label string
 		want        int
 	}{{"hits_total", `source="local"`, 7}, {"hits_total", `source="peer"`, 5}, {"hits_total", "", 12}, {"plain", "", 7}, {"none", "", 0}} {
-		if got := sum([]byte(exposition), c.name, c.label); got != c.want {
+		if got := sumSamples([]byte(exposition), c.name, c.label); got != c.want {
 			t.Errorf("%s %s: %d, want %d", c.name, c.label, got, c.want)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// narrator writes what happens, when it happens.
-type narrator struct {
+// progressPrinter writes what happens, when it happens.
+type progressPrinter struct {
 	out     io.Writer
 	asJSON  bool
 	started time.Time
@@ -19,8 +19,8 @@ type narrator struct {
 	title  string
 }
 
-// event is one line with --json.
-type event struct {
+// progressEvent is one line with --json.
+type progressEvent struct {
 	Seconds float64 `json:"seconds"`
 	Step    int     `json:"step"`
 	Title   string  `json:"title,omitempty"`
@@ -29,50 +29,50 @@ type event struct {
 	Data    any     `json:"data,omitempty"`
 }
 
-func newNarrator(out io.Writer, asJSON bool) *narrator {
-	return &narrator{out: out, asJSON: asJSON, started: time.Now()}
+func newProgressPrinter(out io.Writer, asJSON bool) *progressPrinter {
+	return &progressPrinter{out: out, asJSON: asJSON, started: time.Now()}
 }
 
-// step begins the next step of the story.
-func (n *narrator) step(title string) {
+// beginStep begins the next step of the story.
+func (n *progressPrinter) beginStep(title string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.number++
 	n.title = title
 	if n.asJSON {
-		n.write(event{})
+		n.writeJSON(progressEvent{})
 		return
 	}
 	_, _ = fmt.Fprintf(n.out, "\n%d. %s\n", n.number, title)
 }
 
-// say tells one thing that has happened to somebody.
-func (n *narrator) say(who, format string, args ...any) {
-	n.tell(event{Who: who, Text: fmt.Sprintf(format, args...)})
+// printf tells one thing that has happened to somebody.
+func (n *progressPrinter) printf(who, format string, args ...any) {
+	n.printEvent(progressEvent{Who: who, Text: fmt.Sprintf(format, args...)})
 }
 
-// tell is say with data for a program beside the text.
-func (n *narrator) tell(e event) {
+// printEvent is say with data for a program beside the text.
+func (n *progressPrinter) printEvent(e progressEvent) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.asJSON {
-		n.write(e)
+		n.writeJSON(e)
 		return
 	}
 	if e.Data != nil { // a table needs its lines to itself
 		_, _ = fmt.Fprintf(n.out, "\n%s\n", e.Text)
 		return
 	}
-	_, _ = fmt.Fprintf(n.out, "  %5.2f s  %-10s %s\n", n.now(), e.Who, e.Text)
+	_, _ = fmt.Fprintf(n.out, "  %5.2f s  %-10s %s\n", n.elapsedSeconds(), e.Who, e.Text)
 }
 
-// write writes one event; the lock is held. Who reads the story may be gone,
+// writeJSON writes one event; the lock is held. Who reads the story may be gone,
 // which is no reason to stop it half-way.
-func (n *narrator) write(e event) {
-	e.Seconds, e.Step, e.Title = n.now(), n.number, n.title
+func (n *progressPrinter) writeJSON(e progressEvent) {
+	e.Seconds, e.Step, e.Title = n.elapsedSeconds(), n.number, n.title
 	_ = json.NewEncoder(n.out).Encode(e)
 }
 
-func (n *narrator) now() float64 {
+func (n *progressPrinter) elapsedSeconds() float64 {
 	return float64(time.Since(n.started).Milliseconds()) / 1000
 }

@@ -23,28 +23,28 @@ const (
 	maxLifetime = 60 * time.Second
 )
 
-func lifetime(firstStep time.Duration) time.Duration {
+func tokenLifetime(firstStep time.Duration) time.Duration {
 	return min(max(24*time.Second+3*firstStep, minLifetime), maxLifetime).Round(time.Second)
 }
 
 // prepare starts the outside world: the remote, its gate, the identity provider,
 // and Redis where it is asked for.
-func (s *story) prepare(ctx context.Context, tools proctest.Tools) error {
-	cast, err := s.pick(tools)
+func (s *demoRun) prepare(ctx context.Context, tools proctest.Tools) error {
+	d, err := s.newDeployment(tools)
 	if err != nil {
 		return err
 	}
-	s.cast = cast
-	s.say("", "orthanc-oauth demo: backend %s, %s processes on loopback, logs in %s", s.opts.Backend, cast.noun(), s.fleet.Dir())
+	s.deployment = d
+	s.printf("", "orthanc-oauth demo: backend %s, %s processes on loopback, logs in %s", s.opts.Backend, d.instanceKind(), s.fleet.Dir())
 	client := idptest.Client{ID: "radiology", Secrets: []string{newSecret()}, Scopes: []string{"dicom"}}
-	x := fixture{backend: s.opts.Backend, client: client, gossipSecret: newSecret(), ports: make(map[string]int)}
-	if x.token, x.url, err = s.openWorld(ctx, client); err != nil {
+	x := sharedSettings{backend: s.opts.Backend, client: client, gossipSecret: newSecret(), ports: make(map[string]int)}
+	if x.tokenEndpoint, x.archiveURL, err = s.startArchiveAndProvider(ctx, client); err != nil {
 		return err
 	}
 	if x.secretFile, err = s.fleet.WriteFile("client-secret", []byte(client.Secrets[0])); err != nil {
 		return err
 	}
-	for _, name := range cast.names() {
+	for _, name := range d.instanceNames() {
 		if x.ports[name], err = freeport.Take(); err != nil {
 			return err
 		}
@@ -53,15 +53,15 @@ func (s *story) prepare(ctx context.Context, tools proctest.Tools) error {
 		if x.redis, err = s.fleet.Redis(ctx, tools, "redis"); err != nil {
 			return err
 		}
-		s.say("redis", "up, pid %d", x.redis.Pid)
+		s.printf("redis", "up, pid %d", x.redis.Pid)
 	}
-	s.fixture = x
+	s.settings = x
 	return nil
 }
 
-func (s *story) pick(tools proctest.Tools) (cast, error) {
+func (s *demoRun) newDeployment(tools proctest.Tools) (deployment, error) {
 	if s.opts.Orthanc {
-		return newOrthancs(s.fleet, tools, s.opts.Plugin)
+		return newOrthancDeployment(s.fleet, tools, s.opts.Plugin)
 	}
 	binary := s.opts.Binary
 	if binary == "" {
@@ -71,13 +71,13 @@ func (s *story) pick(tools proctest.Tools) (cast, error) {
 		}
 		binary = self
 	}
-	return newSidecars(s.fleet, binary), nil
+	return newSidecarDeployment(s.fleet, binary), nil
 }
 
-// openWorld starts the remote behind its gate, and the identity provider. It
+// startArchiveAndProvider starts the remote behind its gate, and the identity provider. It
 // returns the token endpoint and the URL of the remote.
-func (s *story) openWorld(ctx context.Context, client idptest.Client) (token, remote string, err error) {
-	gate, err := s.cast.remote(ctx)
+func (s *demoRun) startArchiveAndProvider(ctx context.Context, client idptest.Client) (token, remote string, err error) {
+	gate, err := s.deployment.startArchive(ctx)
 	if err != nil {
 		return "", "", err
 	}
@@ -95,11 +95,11 @@ func (s *story) openWorld(ctx context.Context, client idptest.Client) (token, re
 		return "", "", err
 	}
 	s.close = func() { issuer.Close(); front.Close(); s.gate.Close() }
-	s.say("remote", "a DICOMweb server behind a gate that wants a live bearer token")
-	s.say("idp", "issues tokens to client %q, takes %v, and counts", client.ID, idpLatency)
+	s.printf("remote", "a DICOMweb server behind a gate that wants a live bearer token")
+	s.printf("idp", "issues tokens to client %q, takes %v, and counts", client.ID, idpLatency)
 	return issuer.URL + "/token", front.URL + "/dicom-web/", nil
 }
 
-func (s *story) setLifetime(life time.Duration) {
+func (s *demoRun) setLifetime(life time.Duration) {
 	s.idp.Always(idptest.Answer{Delay: idpLatency, Lifetime: life})
 }

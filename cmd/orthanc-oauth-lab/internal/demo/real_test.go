@@ -8,10 +8,10 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// installed returns the tools of the real cast. A machine without Orthanc runs
+// requireTools returns the tools of the real cast. A machine without Orthanc runs
 // the pure-Go part only; where the real thing is required (make test-real), its
 // absence fails.
-func installed(t *testing.T) proctest.Tools {
+func requireTools(t *testing.T) proctest.Tools {
 	t.Helper()
 	tools := proctest.Find()
 	missing := tools.Missing(true)
@@ -25,20 +25,20 @@ func installed(t *testing.T) proctest.Tools {
 	return tools
 }
 
-// TestOrthanc_SendsFindsAndGetsBack is about what the cast asks of Orthanc, so
+// TestOrthanc_SendsFindsAndRetrieves is about what the cast asks of Orthanc, so
 // the remote is registered by hand and no plugin of ours takes part.
-func TestOrthanc_SendsFindsAndGetsBack(t *testing.T) {
-	tools := installed(t)
+func TestOrthanc_SendsFindsAndRetrieves(t *testing.T) {
+	tools := requireTools(t)
 	f, err := proctest.New(t.Context(), proctest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(f.Close)
-	c, err := newOrthancs(f, tools, "")
+	c, err := newOrthancDeployment(f, tools, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	gate, err := c.remote(t.Context())
+	gate, err := c.startArchive(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestOrthanc_SendsFindsAndGetsBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o, study := &orthanc{node}, c.studies()[0]
+	o, study := &orthancInstance{node}, c.studies()[0]
 	if err := o.ready(t.Context()); err != nil {
 		t.Fatal(err)
 	}

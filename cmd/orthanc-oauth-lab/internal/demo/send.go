@@ -13,23 +13,23 @@ import (
 // the traffic of a modality, not a benchmark.
 const sendPause = 200 * time.Millisecond
 
-// afterwards is how long sends go on once the token has rolled over, so that a
+// sendAfterRollOver is how long sends go on once the token has rolled over, so that a
 // late second request would be seen.
-const afterwards = time.Second
+const sendAfterRollOver = time.Second
 
-// slowest remembers the longest of many durations.
-type slowest struct {
+// maxDuration remembers the longest of many durations.
+type maxDuration struct {
 	mu  sync.Mutex
 	max time.Duration
 }
 
-func (s *slowest) add(d time.Duration) {
+func (s *maxDuration) add(d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.max = max(s.max, d)
 }
 
-func (s *slowest) get() time.Duration {
+func (s *maxDuration) get() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.max
@@ -37,33 +37,33 @@ func (s *slowest) get() time.Duration {
 
 // sendUntil sends from every live instance until done says so, and a little
 // longer. It tells whenever the identity provider is asked.
-func (s *story) sendUntil(ctx context.Context, slow *slowest, done func() bool) error {
+func (s *demoRun) sendUntil(ctx context.Context, slow *maxDuration, done func() bool) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	g, gctx := errgroup.WithContext(ctx)
-	over := make(chan struct{}) // closed when sends should end
-	for _, m := range s.alive() {
-		g.Go(func() error { return m.sendOn(gctx, over, slow) })
+	stopSending := make(chan struct{}) // closed when sends should end
+	for _, m := range s.liveMembers() {
+		g.Go(func() error { return m.sendRepeatedly(gctx, stopSending, slow) })
 	}
 	g.Go(func() error {
-		defer close(over)
-		return s.watch(gctx, done)
+		defer close(stopSending)
+		return s.awaitRollOver(gctx, done)
 	})
 	return g.Wait()
 }
 
-// sendOn sends until over is closed.
-func (m *member) sendOn(ctx context.Context, over <-chan struct{}, slow *slowest) error {
+// sendRepeatedly sends until over is closed.
+func (m *fleetMember) sendRepeatedly(ctx context.Context, stopSending <-chan struct{}, slow *maxDuration) error {
 	pause := time.NewTicker(sendPause)
 	defer pause.Stop()
 	for {
 		begin := time.Now()
-		if err := m.transmit(ctx); err != nil {
+		if err := m.sendStudy(ctx); err != nil {
 			return err
 		}
 		slow.add(time.Since(begin))
 		select {
-		case <-over:
+		case <-stopSending:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -72,27 +72,27 @@ func (m *member) sendOn(ctx context.Context, over <-chan struct{}, slow *slowest
 	}
 }
 
-// watch returns some time after done has become true.
-func (s *story) watch(ctx context.Context, done func() bool) error {
+// awaitRollOver returns some time after done has become true.
+func (s *demoRun) awaitRollOver(ctx context.Context, done func() bool) error {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	told := s.idp.Counts().Total
+	reported := s.idp.Counts().Total
 	heartbeat := time.Now()
 	var since time.Time
 	for {
-		if n := s.idp.Counts().Total; n > told {
-			told = n
-			s.say("idp", "token request %d", n)
+		if n := s.idp.Counts().Total; n > reported {
+			reported = n
+			s.printf("idp", "token request %d", n)
 		}
 		if time.Since(heartbeat) > 5*time.Second {
 			heartbeat = time.Now()
-			s.say("", "%d sends so far", s.sends())
+			s.printf("", "%d sends so far", s.totalSends())
 		}
 		if since.IsZero() && done() {
 			since = time.Now()
-			s.say("", "rolled over")
+			s.printf("", "rolled over")
 		}
-		if !since.IsZero() && time.Since(since) > afterwards {
+		if !since.IsZero() && time.Since(since) > sendAfterRollOver {
 			return nil
 		}
 		select {
@@ -103,8 +103,8 @@ func (s *story) watch(ctx context.Context, done func() bool) error {
 	}
 }
 
-// sends is how many sends have succeeded, of all members.
-func (s *story) sends() (n int64) {
+// totalSends is how many sends have succeeded, of all members.
+func (s *demoRun) totalSends() (n int64) {
 	for _, m := range s.members {
 		n += m.sends.Load()
 	}

@@ -9,9 +9,9 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// sidecars is the cast of machines without Orthanc: the standalone binary as
+// sidecarDeployment is the cast of machines without Orthanc: the standalone binary as
 // real processes, and a small DICOMweb-shaped server as the remote.
-type sidecars struct {
+type sidecarDeployment struct {
 	fleet  *proctest.Fleet
 	binary string
 	target *idptest.Target
@@ -21,9 +21,9 @@ type sidecars struct {
 	user, password, users string
 }
 
-func newSidecars(f *proctest.Fleet, binary string) *sidecars {
-	c := &sidecars{fleet: f, binary: binary, target: idptest.NewTarget(idptest.TargetConfig{})}
-	for n := range c.names() {
+func newSidecarDeployment(f *proctest.Fleet, binary string) *sidecarDeployment {
+	c := &sidecarDeployment{fleet: f, binary: binary, target: idptest.NewTarget(idptest.TargetConfig{})}
+	for n := range c.instanceNames() {
 		c.made = append(c.made, makeStudy(n+1, 3+n))
 	}
 	return c
@@ -50,11 +50,13 @@ func makeStudy(number, instances int) proctest.Study {
 	return s
 }
 
-func (c *sidecars) noun() string              { return "sidecar" }
-func (c *sidecars) names() []string           { return []string{"node-a", "node-b", "node-c", "node-d"} }
-func (c *sidecars) studies() []proctest.Study { return c.made }
+func (c *sidecarDeployment) instanceKind() string { return "sidecar" }
+func (c *sidecarDeployment) instanceNames() []string {
+	return []string{"node-a", "node-b", "node-c", "node-d"}
+}
+func (c *sidecarDeployment) studies() []proctest.Study { return c.made }
 
-func (c *sidecars) remote(context.Context) (idptest.GateConfig, error) {
+func (c *sidecarDeployment) startArchive(context.Context) (idptest.GateConfig, error) {
 	c.user, c.password = "modality", newPassword()
 	hash, err := httpauth.HashPassword(c.password)
 	if err != nil {
@@ -64,7 +66,7 @@ func (c *sidecars) remote(context.Context) (idptest.GateConfig, error) {
 	return idptest.GateConfig{Handler: c.target}, nil
 }
 
-func (c *sidecars) start(ctx context.Context, name string, section map[string]any) (instance, error) {
+func (c *sidecarDeployment) start(ctx context.Context, name string, section map[string]any) (instance, error) {
 	s, err := c.fleet.Sidecar(ctx, proctest.SidecarConfig{
 		Binary: c.binary, Name: name, Section: section,
 		Users: c.users, User: c.user, Password: c.password, Token: newSecret(),
@@ -72,25 +74,25 @@ func (c *sidecars) start(ctx context.Context, name string, section map[string]an
 	if err != nil {
 		return nil, err
 	}
-	return &sidecar{s}, nil
+	return &sidecarInstance{s}, nil
 }
 
-// sidecar is one node, used through its data path.
-type sidecar struct{ *proctest.Sidecar }
+// sidecarInstance is one node, used through its data path.
+type sidecarInstance struct{ *proctest.Sidecar }
 
-func (s *sidecar) pid() int                    { return s.Pid }
-func (s *sidecar) kill()                       { s.Kill() }
-func (s *sidecar) admin() proctest.Client      { return s.Client }
-func (s *sidecar) ready(context.Context) error { return nil } // it was live when it was returned
+func (s *sidecarInstance) pid() int                    { return s.Pid }
+func (s *sidecarInstance) kill()                       { s.Kill() }
+func (s *sidecarInstance) admin() proctest.Client      { return s.Client }
+func (s *sidecarInstance) ready(context.Context) error { return nil } // it was live when it was returned
 
-func (s *sidecar) send(ctx context.Context, study proctest.Study) error {
+func (s *sidecarInstance) send(ctx context.Context, study proctest.Study) error {
 	return s.Stow(ctx, archive, study)
 }
 
-func (s *sidecar) retrieve(ctx context.Context, study proctest.Study) (int, error) {
+func (s *sidecarInstance) retrieve(ctx context.Context, study proctest.Study) (int, error) {
 	return s.Retrieve(ctx, archive, study)
 }
 
-func (s *sidecar) query(ctx context.Context, study proctest.Study) (int, error) {
+func (s *sidecarInstance) query(ctx context.Context, study proctest.Study) (int, error) {
 	return s.Query(ctx, archive, study)
 }

@@ -12,50 +12,50 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// crew is how many instances there are at first; one more comes later.
-const crew = 3
+// initialInstances is how many instances there are at first; one more comes later.
+const initialInstances = 3
 
-// patience is how long a condition may take to become true.
-const patience = 30 * time.Second
+// waitTimeout is how long a condition may take to become true.
+const waitTimeout = 30 * time.Second
 
-// alive returns the members that have not been lost.
-func (s *story) alive() []*member {
-	return slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return m.lost })
+// liveMembers returns the members that have not been lost.
+func (s *demoRun) liveMembers() []*fleetMember {
+	return slices.DeleteFunc(slices.Clone(s.members), func(m *fleetMember) bool { return m.killed })
 }
 
-// owe raises what the identity provider should count: one request for n
+// expectTokenRequests raises what the identity provider should count: one request for n
 // instances that share a token, or one for each where they do not.
-func (s *story) owe(n int) {
+func (s *demoRun) expectTokenRequests(n int) {
 	if s.opts.Backend != memoryBackend {
 		n = min(n, 1)
 	}
-	s.expected += n
+	s.expectedRequests += n
 }
 
-// settle asserts that the identity provider counted what is owed, no more and
+// checkTokenRequests asserts that the identity provider counted what is owed, no more and
 // no less.
-func (s *story) settle() error {
-	if got := s.idp.Counts().Total; got != s.expected {
-		return fmt.Errorf("the identity provider counted %d token requests, expected %d", got, s.expected)
+func (s *demoRun) checkTokenRequests() error {
+	if got := s.idp.Counts().Total; got != s.expectedRequests {
+		return fmt.Errorf("the identity provider counted %d token requests, expected %d", got, s.expectedRequests)
 	}
 	return nil
 }
 
-func (s *story) joinTitle() string {
+func (s *demoRun) startFleetTitle() string {
 	if s.opts.Backend == gossipBackend {
 		return "Three instances join"
 	}
 	return "Three instances start"
 }
 
-func (s *story) join(ctx context.Context) error {
+func (s *demoRun) startFleet(ctx context.Context) error {
 	begin := time.Now()
-	names := s.cast.names()[:crew]
-	s.members = make([]*member, crew)
+	names := s.deployment.instanceNames()[:initialInstances]
+	s.members = make([]*fleetMember, initialInstances)
 	g, gctx := errgroup.WithContext(ctx)
 	for n, name := range names {
 		g.Go(func() (err error) {
-			s.members[n], err = s.enter(gctx, name, s.cast.studies()[n])
+			s.members[n], err = s.startMember(gctx, name, s.deployment.studies()[n])
 			return err
 		})
 	}
@@ -63,46 +63,46 @@ func (s *story) join(ctx context.Context) error {
 		return err
 	}
 	if s.opts.Backend == gossipBackend {
-		if err := s.seeEachOther(ctx); err != nil {
+		if err := s.awaitConvergence(ctx); err != nil {
 			return err
 		}
 	}
-	life := lifetime(time.Since(begin))
+	life := tokenLifetime(time.Since(begin))
 	s.setLifetime(life)
-	s.say("idp", "tokens live %v in this story; token requests so far: %d", life, s.idp.Counts().Total)
-	return s.settle()
+	s.printf("idp", "tokens live %v in this story; token requests so far: %d", life, s.idp.Counts().Total)
+	return s.checkTokenRequests()
 }
 
-// enter starts an instance and waits until it can send.
-func (s *story) enter(ctx context.Context, name string, study proctest.Study) (*member, error) {
-	i, err := s.cast.start(ctx, name, s.fixture.section(name))
+// startMember starts an instance and waits until it can send.
+func (s *demoRun) startMember(ctx context.Context, name string, study proctest.Study) (*fleetMember, error) {
+	i, err := s.deployment.start(ctx, name, s.settings.oauthSection(name))
 	if err != nil {
 		return nil, err
 	}
-	s.say(name, "up, pid %d", i.pid())
-	if err := proctest.Eventually(ctx, patience, i.ready); err != nil {
+	s.printf(name, "up, pid %d", i.pid())
+	if err := proctest.Eventually(ctx, waitTimeout, i.ready); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	if s.opts.Orthanc {
-		s.say(name, "the plugin has registered %q: nothing stands under DicomWeb.Servers", archive)
+		s.printf(name, "the plugin has registered %q: nothing stands under DicomWeb.Servers", archive)
 	}
-	return &member{instance: i, name: name, study: study}, nil
+	return &fleetMember{instance: i, name: name, study: study}, nil
 }
 
-// cluster is the part of GET /dicomweb-oauth/cluster that the story needs.
-type cluster struct {
+// clusterStatus is the part of GET /dicomweb-oauth/cluster that the story needs.
+type clusterStatus struct {
 	Data struct {
 		Members []struct{ Name, State string }
 		Leaders []struct{ Server, Leader string }
 	}
 }
 
-func (m *member) cluster(ctx context.Context) (c cluster, err error) {
+func (m *fleetMember) fetchCluster(ctx context.Context) (c clusterStatus, err error) {
 	err = m.admin().Get(ctx, "/dicomweb-oauth/cluster", &c)
 	return c, err
 }
 
-func (c cluster) alive() (names []string) {
+func (c clusterStatus) aliveNames() (names []string) {
 	for _, m := range c.Data.Members {
 		if m.State == "alive" {
 			names = append(names, m.Name)
@@ -112,7 +112,7 @@ func (c cluster) alive() (names []string) {
 	return names
 }
 
-func (c cluster) leader() string {
+func (c clusterStatus) leader() string {
 	for _, l := range c.Data.Leaders {
 		if l.Server == archive {
 			return l.Leader
@@ -121,55 +121,55 @@ func (c cluster) leader() string {
 	return ""
 }
 
-// sees returns an error that names a live member which m does not see.
-func (s *story) sees(m *member, c cluster) error {
-	for _, other := range s.alive() {
-		if !slices.Contains(c.alive(), other.name) {
+// checkSeesAll returns an error that names a live member which m does not see.
+func (s *demoRun) checkSeesAll(m *fleetMember, c clusterStatus) error {
+	for _, other := range s.liveMembers() {
+		if !slices.Contains(c.aliveNames(), other.name) {
 			return fmt.Errorf("%s does not see %s", m.name, other.name)
 		}
 	}
 	return nil
 }
 
-// joined waits until a newcomer sees the others. What they think of the one that
+// awaitJoin waits until a newcomer sees the others. What they think of the one that
 // was killed does not matter: gossip takes some seconds to notice.
-func (s *story) joined(ctx context.Context, m *member) error {
-	err := proctest.Eventually(ctx, patience, func(ctx context.Context) error {
-		c, err := m.cluster(ctx)
+func (s *demoRun) awaitJoin(ctx context.Context, m *fleetMember) error {
+	err := proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) error {
+		c, err := m.fetchCluster(ctx)
 		if err != nil {
 			return err
 		}
-		return s.sees(m, c)
+		return s.checkSeesAll(m, c)
 	})
 	if err == nil {
-		s.say(m.name, "has joined")
+		s.printf(m.name, "has joined")
 	}
 	return err
 }
 
-// seeEachOther waits until every live member sees all of them, and all name the
+// awaitConvergence waits until every live member sees all of them, and all name the
 // same leader.
-func (s *story) seeEachOther(ctx context.Context) error {
+func (s *demoRun) awaitConvergence(ctx context.Context) error {
 	var leader string
-	err := proctest.Eventually(ctx, patience, func(ctx context.Context) (err error) {
-		leader, err = s.agreed(ctx)
+	err := proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) (err error) {
+		leader, err = s.agreedLeader(ctx)
 		return err
 	})
 	if err == nil {
-		s.say("", "all %d see each other; all name %s as the leader for %q", len(s.alive()), leader, archive)
+		s.printf("", "all %d see each other; all name %s as the leader for %q", len(s.liveMembers()), leader, archive)
 	}
 	return err
 }
 
-// agreed asks every live member, each time anew: one that sees another may not have its
+// agreedLeader asks every live member, each time anew: one that sees another may not have its
 // proof yet that it is configured for the server, and names the next until then.
-func (s *story) agreed(ctx context.Context) (leader string, err error) {
-	for i, m := range s.alive() {
-		c, err := m.cluster(ctx)
+func (s *demoRun) agreedLeader(ctx context.Context) (leader string, err error) {
+	for i, m := range s.liveMembers() {
+		c, err := m.fetchCluster(ctx)
 		if err != nil {
 			return "", err
 		}
-		if err := s.sees(m, c); err != nil {
+		if err := s.checkSeesAll(m, c); err != nil {
 			return "", err
 		}
 		if i == 0 {
@@ -182,24 +182,24 @@ func (s *story) agreed(ctx context.Context) (leader string, err error) {
 	return leader, nil
 }
 
-// exchange sends, retrieves and finds one study on each instance, all at once:
+// exchangeStudies sends, retrieves and finds one study on each instance, all at once:
 // a cold fleet.
-func (s *story) exchange(ctx context.Context) error {
-	s.owe(crew)
+func (s *demoRun) exchangeStudies(ctx context.Context) error {
+	s.expectTokenRequests(initialInstances)
 	g, gctx := errgroup.WithContext(ctx)
-	for _, m := range s.alive() {
-		g.Go(func() error { return s.outAndBack(gctx, m) })
+	for _, m := range s.liveMembers() {
+		g.Go(func() error { return s.roundTripStudy(gctx, m) })
 	}
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	s.say("idp", "token requests so far: %d", s.idp.Counts().Total)
-	return s.settle()
+	s.printf("idp", "token requests so far: %d", s.idp.Counts().Total)
+	return s.checkTokenRequests()
 }
 
-func (s *story) outAndBack(ctx context.Context, m *member) error {
+func (s *demoRun) roundTripStudy(ctx context.Context, m *fleetMember) error {
 	begin := time.Now()
-	if err := m.transmit(ctx); err != nil {
+	if err := m.sendStudy(ctx); err != nil {
 		return err
 	}
 	sent := time.Since(begin)
@@ -215,13 +215,13 @@ func (s *story) outAndBack(ctx context.Context, m *member) error {
 	if found != 1 || back != n {
 		return fmt.Errorf("%s found %d studies, want 1, and got %d instances back, want %d", m.name, found, back, n)
 	}
-	s.say(m.name, "%s, %d %s instances: sent in %s, found, %d back", patient(m.study), n, m.study.Modality, millis(sent), back)
+	s.printf(m.name, "%s, %d %s instances: sent in %s, found, %d back", patientName(m.study), n, m.study.Modality, formatMillis(sent), back)
 	return nil
 }
 
-func millis(d time.Duration) string { return fmt.Sprintf("%d ms", d.Milliseconds()) }
+func formatMillis(d time.Duration) string { return fmt.Sprintf("%d ms", d.Milliseconds()) }
 
-func (s *story) lossTitle() string {
+func (s *demoRun) killAndReplaceTitle() string {
 	who := "The leader"
 	if s.opts.Backend != gossipBackend {
 		who = "An instance"
@@ -229,56 +229,56 @@ func (s *story) lossTitle() string {
 	return who + " is killed; a fourth starts after that"
 }
 
-func (s *story) lose(ctx context.Context) error {
-	victim, err := s.victim(ctx)
+func (s *demoRun) killAndReplace(ctx context.Context) error {
+	victim, err := s.pickVictim(ctx)
 	if err != nil {
 		return err
 	}
-	if _, err := victim.look(ctx); err != nil { // its last words, for the books
+	if _, err := victim.readCounters(ctx); err != nil { // its last words, for the books
 		return err
 	}
 	victim.kill()
-	victim.lost = true
-	s.say(victim.name, "killed with SIGKILL")
+	victim.killed = true
+	s.printf(victim.name, "killed with SIGKILL")
 
-	fourth, err := s.enter(ctx, s.cast.names()[crew], s.cast.studies()[crew])
+	fourth, err := s.startMember(ctx, s.deployment.instanceNames()[initialInstances], s.deployment.studies()[initialInstances])
 	if err != nil {
 		return err
 	}
 	s.members = append(s.members, fourth)
 	if s.opts.Backend == gossipBackend {
-		if err := s.joined(ctx, fourth); err != nil {
+		if err := s.awaitJoin(ctx, fourth); err != nil {
 			return err
 		}
 	}
 	if s.opts.Backend == memoryBackend {
-		s.owe(1)
+		s.expectTokenRequests(1)
 	}
-	if err := s.outAndBack(ctx, fourth); err != nil {
+	if err := s.roundTripStudy(ctx, fourth); err != nil {
 		return err
 	}
-	if err := s.provenance(ctx, fourth); err != nil {
+	if err := s.checkTokenSource(ctx, fourth); err != nil {
 		return err
 	}
 	g, gctx := errgroup.WithContext(ctx)
-	for _, m := range s.alive() {
-		g.Go(func() error { return m.transmit(gctx) })
+	for _, m := range s.liveMembers() {
+		g.Go(func() error { return m.sendStudy(gctx) })
 	}
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	s.say("", "all %d have sent; nobody waited for the dead one", len(s.alive()))
-	s.say("idp", "token requests so far: %d", s.idp.Counts().Total)
-	return s.settle()
+	s.printf("", "all %d have sent; nobody waited for the dead one", len(s.liveMembers()))
+	s.printf("idp", "token requests so far: %d", s.idp.Counts().Total)
+	return s.checkTokenRequests()
 }
 
-// victim is the leader where there is one, else the first instance.
-func (s *story) victim(ctx context.Context) (*member, error) {
+// pickVictim is the leader where there is one, else the first instance.
+func (s *demoRun) pickVictim(ctx context.Context) (*fleetMember, error) {
 	first := s.members[0]
 	if s.opts.Backend != gossipBackend {
 		return first, nil
 	}
-	c, err := first.cluster(ctx)
+	c, err := first.fetchCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -290,13 +290,13 @@ func (s *story) victim(ctx context.Context) (*member, error) {
 	return nil, fmt.Errorf("the leader %q is none of the instances", c.leader())
 }
 
-// provenance asserts where the newcomer says that its token came from.
-func (s *story) provenance(ctx context.Context, m *member) error {
-	c, err := m.look(ctx)
+// checkTokenSource asserts where the newcomer says that its token came from.
+func (s *demoRun) checkTokenSource(ctx context.Context, m *fleetMember) error {
+	c, err := m.readCounters(ctx)
 	if err != nil {
 		return err
 	}
-	want := map[string]counters{
+	want := map[string]tokenCounters{
 		gossipBackend: {Peer: 1},
 		redisBackend:  {Redis: 1},
 		memoryBackend: {Acquisitions: 1},
@@ -311,22 +311,22 @@ func (s *story) provenance(ctx context.Context, m *member) error {
 		redisBackend:  `its token came from Redis (source="redis" in its metrics)`,
 		memoryBackend: "it asked for a token of its own: memory is not shared",
 	}[s.opts.Backend]
-	s.say(m.name, "%s", source)
+	s.printf(m.name, "%s", source)
 	return nil
 }
 
 // rollOver goes on sending from every instance until the token has been renewed
 // behind their backs, and asserts that no send noticed.
-func (s *story) rollOver(ctx context.Context) error {
+func (s *demoRun) rollOver(ctx context.Context) error {
 	before, gateBefore := s.idp.Counts().Total, s.gate.Counts()
-	if err := s.settle(); err != nil {
+	if err := s.checkTokenRequests(); err != nil {
 		return err
 	}
-	s.owe(len(s.alive()))
-	s.say("", "sending from %d instances until it happens", len(s.alive()))
-	var slowest slowest
+	s.expectTokenRequests(len(s.liveMembers()))
+	s.printf("", "sending from %d instances until it happens", len(s.liveMembers()))
+	var slowest maxDuration
 	err := s.sendUntil(ctx, &slowest, func() bool {
-		return s.idp.Counts().Granted >= s.expected && s.gate.Counts().Tokens >= gateBefore.Tokens+s.expected-before
+		return s.idp.Counts().Granted >= s.expectedRequests && s.gate.Counts().Tokens >= gateBefore.Tokens+s.expectedRequests-before
 	})
 	if err != nil {
 		return err
@@ -335,32 +335,32 @@ func (s *story) rollOver(ctx context.Context) error {
 	if refused := after.Refused() - gateBefore.Refused(); refused > 0 {
 		return fmt.Errorf("the remote refused %d requests with an outdated token", refused)
 	}
-	s.say("", "%d requests accepted meanwhile, 0 refused, slowest send %s", after.Accepted-gateBefore.Accepted, millis(slowest.get()))
-	s.say("idp", "token requests so far: %d", s.idp.Counts().Total)
-	return s.settle()
+	s.printf("", "%d requests accepted meanwhile, 0 refused, slowest send %s", after.Accepted-gateBefore.Accepted, formatMillis(slowest.get()))
+	s.printf("idp", "token requests so far: %d", s.idp.Counts().Total)
+	return s.checkTokenRequests()
 }
 
-// revoke kills every token at the provider; the gate knows at once.
-func (s *story) revoke(ctx context.Context) error {
+// revokeTokens kills every token at the provider; the gate knows at once.
+func (s *demoRun) revokeTokens(ctx context.Context) error {
 	before := s.gate.Counts()
 	live := s.idp.RevokeAll()
 	if live == 0 {
 		return errors.New("there was no live token to revoke")
 	}
-	s.say("remote", "refuses every token issued so far")
-	s.owe(len(s.alive()))
-	for _, m := range s.alive() {
+	s.printf("remote", "refuses every token issued so far")
+	s.expectTokenRequests(len(s.liveMembers()))
+	for _, m := range s.liveMembers() {
 		begin := time.Now()
-		if err := m.transmit(ctx); err != nil {
+		if err := m.sendStudy(ctx); err != nil {
 			return err
 		}
 		refused := s.gate.Counts().Revoked - before.Revoked
-		s.say(m.name, "send succeeded in %s; refused with 401 and replayed so far: %d", millis(time.Since(begin)), refused)
+		s.printf(m.name, "send succeeded in %s; refused with 401 and replayed so far: %d", formatMillis(time.Since(begin)), refused)
 	}
 	refused := s.gate.Counts().Revoked - before.Revoked
-	if refused == 0 || refused > len(s.alive()) {
+	if refused == 0 || refused > len(s.liveMembers()) {
 		return fmt.Errorf("the remote refused %d requests, expected at least 1 and at most one for each instance", refused)
 	}
-	s.say("idp", "token requests so far: %d", s.idp.Counts().Total)
-	return s.settle()
+	s.printf("idp", "token requests so far: %d", s.idp.Counts().Total)
+	return s.checkTokenRequests()
 }

@@ -4,23 +4,23 @@ package behaviour
 var commandScenarios = []scenario{
 	{
 		name:  "the settings in effect keep their defaults",
-		steps: []step{admin("GET configuration", "DicomWeb")},
+		steps: []step{adminCall("GET configuration", "DicomWeb")},
 		want:  []string{succeeds, "ReplayBytes = 8388608"},
 		never: []string{clientSecret},
 	},
 	{
 		name:  "commands exit with 0 on a working sidecar, and so does the sidecar",
-		steps: []step{ask("test pacs"), ask("status"), ask("servers"), ask("live"), ask("failures"), ask("members"), ask("doctor"), stop},
+		steps: []step{instanceCommand("test pacs"), instanceCommand("status"), instanceCommand("servers"), instanceCommand("live"), instanceCommand("failures"), instanceCommand("members"), instanceCommand("doctor"), stop},
 		want:  []string{"step 1: exit code 0", "step 2: exit code 0", "step 7: exit code 0", "step 8: exit code 0"},
 	},
 	{
 		name:  "invalidate and clear cause new tokens",
-		steps: []step{query, ask("invalidate pacs"), query, ask("clear"), query, ask("invalidate other")},
+		steps: []step{query, instanceCommand("invalidate pacs"), query, instanceCommand("clear"), query, instanceCommand("invalidate other")},
 		want:  []string{"step 3: archive header Authorization: Bearer token-2", "step 5: archive header Authorization: Bearer token-3", "step 6: exit code 1"},
 	},
 	{
 		name:  "reload applies a changed URL and keeps the token",
-		steps: []step{query, edit("config.json", "/dicom-web/", "/v2/"), ask("reload"), query},
+		steps: []step{query, editFile("config.json", "/dicom-web/", "/v2/"), instanceCommand("reload"), query},
 		want:  []string{"step 3: exit code 0", "step 4: archive received GET /v2/studies", "tokens granted: 1."},
 	},
 	{
@@ -47,7 +47,7 @@ var commandScenarios = []scenario{
 		name:  "check tells a good file from a bad one and from a missing one",
 		host:  commandsOnly,
 		files: map[string]string{"bad.json": `{"DicomWebOAuth": {"CacheBackend": "paper"}}`},
-		steps: []step{command("check config.json"), command("check bad.json"), command("check missing.json"), command("check --no-such-flag")},
+		steps: []step{runCommand("check config.json"), runCommand("check bad.json"), runCommand("check missing.json"), runCommand("check --no-such-flag")},
 		want:  []string{"step 1: exit code 0", "step 2: exit code 1"},
 		never: []string{clientSecret},
 	},

@@ -37,8 +37,8 @@ func (tr *transcript) String() string {
 	return strings.Join(slices.Concat(tr.facts, tr.notes), "\n") + "\n"
 }
 
-// unmet returns the expectations that the transcript does not meet.
-func (tr *transcript) unmet(want, never []string) (problems []string) {
+// unmetExpectations returns the expectations that the transcript does not meet.
+func (tr *transcript) unmetExpectations(want, never []string) (problems []string) {
 	text := tr.String()
 	for _, part := range want {
 		if !strings.Contains(text, part) {
@@ -53,10 +53,10 @@ func (tr *transcript) unmet(want, never []string) (problems []string) {
 	return problems
 }
 
-// breaks returns how the current build falls short of a released build on which the
+// regressions returns how the current build falls short of a released build on which the
 // scenario succeeds.
-func (s scenario) breaks(released, current *transcript) []string {
-	problems := current.unmet(s.want, s.never)
+func (s scenario) regressions(released, current *transcript) []string {
+	problems := current.unmetExpectations(s.want, s.never)
 	if s.timed {
 		return problems
 	}
@@ -68,43 +68,43 @@ func (s scenario) breaks(released, current *transcript) []string {
 	return problems
 }
 
-// judge returns what is wrong with the current build, or with the scenario itself. The
+// evaluate returns what is wrong with the current build, or with the scenario itself. The
 // transcripts of the released builds come oldest first.
-func (s scenario) judge(released []*transcript, current *transcript) (problems []string) {
+func (s scenario) evaluate(released []*transcript, current *transcript) (problems []string) {
 	if len(s.want) == 0 {
 		return []string{"it wants nothing, so it cannot fail"}
 	}
-	succeeded := slices.DeleteFunc(slices.Clone(released), func(tr *transcript) bool { return len(tr.unmet(s.want, s.never)) > 0 })
+	succeeded := slices.DeleteFunc(slices.Clone(released), func(tr *transcript) bool { return len(tr.unmetExpectations(s.want, s.never)) > 0 })
 	if len(succeeded) == 0 {
 		return []string{"it succeeds on no released build, so it protects nothing"}
 	}
 	// If the released builds differ, the newest one decides.
 	reference := succeeded[len(succeeded)-1]
 	if s.except != nil {
-		return s.judgeException(reference, current)
+		return s.evaluateException(reference, current)
 	}
-	for _, problem := range s.breaks(reference, current) {
+	for _, problem := range s.regressions(reference, current) {
 		problems = append(problems, fmt.Sprintf("unlike %s, the current build %s", reference.build, problem))
 	}
 	return problems
 }
 
-func (s scenario) judgeException(reference, current *transcript) (problems []string) {
+func (s scenario) evaluateException(reference, current *transcript) (problems []string) {
 	switch e := s.except; {
 	case e.reason == "" || len(e.now) == 0:
 		return []string{"its exception needs a reason, and the result that is right now"}
 	case e.release != reference.build:
 		return []string{fmt.Sprintf("its exception names %s, but the newest released build on which it succeeds is %s", e.release, reference.build)}
-	case len(s.breaks(reference, current)) == 0:
+	case len(s.regressions(reference, current)) == 0:
 		return []string{fmt.Sprintf("the current build behaves like %s, although its exception says: %s", e.release, e.reason)}
 	}
-	for _, problem := range current.unmet(s.except.now, nil) {
+	for _, problem := range current.unmetExpectations(s.except.now, nil) {
 		problems = append(problems, "contrary to its exception, the current build "+problem)
 	}
 	return problems
 }
 
-func TestJudge(t *testing.T) {
+func TestEvaluate(t *testing.T) {
 	corrected := &exception{release: "old", reason: "it was wrong", now: []string{"403"}}
 	for _, c := range []struct {
 		name              string
@@ -125,9 +125,9 @@ func TestJudge(t *testing.T) {
 		{"excepted for the wrong release", "200", "200", "403", corrected, "succeeds is new"},
 		{"excepted without a reason", "200", "403", "403", &exception{release: "old", now: []string{"403"}}, "needs a reason"},
 	} {
-		of := func(build, facts string) *transcript { return &transcript{build: build, facts: strings.Fields(facts)} }
+		newTranscript := func(build, facts string) *transcript { return &transcript{build: build, facts: strings.Fields(facts)} }
 		s := scenario{want: []string{"200"}, never: []string{"leak"}, except: c.except}
-		got := strings.Join(s.judge([]*transcript{of("old", c.old), of("new", c.new)}, of("current", c.current)), "\n")
+		got := strings.Join(s.evaluate([]*transcript{newTranscript("old", c.old), newTranscript("new", c.new)}, newTranscript("current", c.current)), "\n")
 		if (got == "") != (c.problem == "") || !strings.Contains(got, c.problem) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.problem)
 		}

@@ -115,14 +115,14 @@ var cloudScenarios = []scenario{
 		name:   "Azure: a managed identity asks for the DICOM service by default",
 		server: withoutClient + `, "ProviderType": "azuremanagedidentity"`,
 		env:    []string{"IDENTITY_ENDPOINT=http://{provider}/msi/token", "IDENTITY_HEADER=of-app-service"},
-		setUp:  func(w *world) { w.provider = &cloudtest.Cloud{IdentityHeader: "of-app-service"} },
+		setUp:  func(w *testEnv) { w.provider = &cloudtest.Cloud{IdentityHeader: "of-app-service"} },
 		steps:  []step{query},
 		want:   []string{succeeds, "dicom.healthcareapis.azure.com"},
 	},
 	{
 		name: "Azure: init grants the role only on the DICOM service",
 		host: commandsOnly,
-		steps: []step{command("init azure --dry-run --url https://hospital-pacs.dicom.azurehealthcareapis.com/v2/ " +
+		steps: []step{runCommand("init azure --dry-run --url https://hospital-pacs.dicom.azurehealthcareapis.com/v2/ " +
 			"--tenant 11111111-2222-3333-4444-555555555555 --client-id 66666666-7777-8888-9999-000000000000 --client-secret-file {dir}/client-secret")},
 		want:  []string{"step 1: exit code 0", "az role assignment create", `--scope "$id"`},
 		never: []string{`--scope "$(`},
@@ -163,7 +163,7 @@ var cloudScenarios = []scenario{
 		section: gossipSection,
 		env:     []string{"AWS_CONTAINER_CREDENTIALS_FULL_URI=http://{provider}/v1/credentials"},
 		setUp:   providerIsAWS,
-		steps:   []step{query, admin("GET servers", "servers.0.shared")},
+		steps:   []step{query, adminCall("GET servers", "servers.0.shared")},
 		want:    []string{succeeds, "shared = false"},
 	},
 	{
@@ -183,11 +183,11 @@ func gcloudLogin(person string) string {
 		"refresh_token": "refresh-token-of-` + person + `", "token_uri": "http://{provider}/token"}`
 }
 
-func providerGrantsByRefreshToken(w *world) {
+func providerGrantsByRefreshToken(w *testEnv) {
 	w.provider = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		grant := fmt.Sprintf(`{"access_token": "for-%s", "token_type": "Bearer", "expires_in": 3600}`, r.FormValue("refresh_token"))
 		respond(http.StatusOK, grant, "Content-Type: application/json")(rw, r)
 	})
 }
 
-func providerIsAWS(w *world) { w.provider = &awstest.Cloud{Role: "orthanc"} }
+func providerIsAWS(w *testEnv) { w.provider = &awstest.Cloud{Role: "orthanc"} }

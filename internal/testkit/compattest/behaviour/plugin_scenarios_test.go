@@ -11,7 +11,7 @@ var pluginScenarios = []scenario{
 		host: plugin,
 		steps: []step{
 			sendStudy, request("POST /dicom-web/servers/pacs/qido", `{"Uri": "/studies", "Arguments": {"PatientID": "TEST"}}`), retrieveStudy,
-			admin("GET status", "status", "sending.state"), admin("GET servers", "servers.0.registered"), ask("test pacs"), stop,
+			adminCall("GET status", "status", "sending.state"), adminCall("GET servers", "servers.0.registered"), instanceCommand("test pacs"), stop,
 		},
 		want:  []string{jobSucceeds, "step 2: status 200", "images retrieved: 1.", "tokens granted: 1.", "step 7: exit code 0"},
 		never: []string{clientSecret, "archive header Authorization: Basic"},
@@ -25,7 +25,7 @@ var pluginScenarios = []scenario{
 	{
 		name:  "Orthanc's study is sent again to a busy archive",
 		host:  plugin,
-		setUp: archiveAnswersFirst(http.StatusServiceUnavailable, "Retry-After: 1"),
+		setUp: archiveRespondsFirst(http.StatusServiceUnavailable, "Retry-After: 1"),
 		steps: []step{sendStudy},
 		want:  []string{jobSucceeds, "archive requests: 2."},
 	},
@@ -33,7 +33,7 @@ var pluginScenarios = []scenario{
 		name:  "Orthanc's job fails if the archive refuses the study",
 		host:  plugin,
 		setUp: archiveRefusesUploads(http.StatusForbidden),
-		steps: []step{sendStudy, admin("GET status", "status", "sending.state")},
+		steps: []step{sendStudy, adminCall("GET status", "status", "sending.state")},
 		want:  []string{"step 1: job succeeded: false", `sending.state = "no"`},
 	},
 	{
@@ -60,7 +60,7 @@ var pluginScenarios = []scenario{
 	{
 		name:  "the address of the Python plugin passes on the archive's headers",
 		host:  plugin,
-		setUp: archiveAnswers(http.StatusOK, "[]", `Warning: 299 pacs "more results"`, `ETag: "1"`, "X-Total-Count: 7"),
+		setUp: archiveResponds(http.StatusOK, "[]", `Warning: 299 pacs "more results"`, `ETag: "1"`, "X-Total-Count: 7"),
 		steps: []step{request("GET /oauth-dicom-web/servers/pacs/studies", "")},
 		want:  []string{succeeds, "answer header Warning: 299"},
 	},
@@ -95,7 +95,7 @@ var pluginScenarios = []scenario{
 		name:  "without a section the plugin is idle",
 		host:  plugin,
 		root:  `"DicomWebOAuth": null`,
-		steps: []step{admin("GET status", "status"), admin("GET live")},
+		steps: []step{adminCall("GET status", "status"), adminCall("GET live")},
 		want:  []string{`field status = "idle"`, "step 2: status 200"},
 	},
 	{

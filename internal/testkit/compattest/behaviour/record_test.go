@@ -19,13 +19,13 @@ import (
 	"unicode/utf8"
 )
 
-// variable matches what differs from run to run, or from version to version. The groups
+// variablePart matches what differs from run to run, or from version to version. The groups
 // are kept.
-var variable = regexp.MustCompile(`(?i)(boundary=|header (?:X-Request-Id|X-Amz-Date|Retry-After|Content-Length): |Signature=)[^;\n]*|(Credential=\w+/)\d+`)
+var variablePart = regexp.MustCompile(`(?i)(boundary=|header (?:X-Request-Id|X-Amz-Date|Retry-After|Content-Length): |Signature=)[^;\n]*|(Credential=\w+/)\d+`)
 
-// fact adds a line to the transcript, with placeholders for all that differs between runs.
-func (w *world) fact(format string, args ...any) {
-	text := variable.ReplaceAllString(fmt.Sprintf(format, args...), "$1$2*")
+// recordFact adds a line to the transcript, with placeholders for all that differs between runs.
+func (w *testEnv) recordFact(format string, args ...any) {
+	text := variablePart.ReplaceAllString(fmt.Sprintf(format, args...), "$1$2*")
 	// The longest value comes first, because one port can be the beginning of another.
 	for _, placeholder := range slices.SortedFunc(maps.Keys(w.placeholders), func(a, b string) int { return len(w.placeholders[b]) - len(w.placeholders[a]) }) {
 		text = strings.ReplaceAll(text, w.placeholders[placeholder], placeholder)
@@ -38,25 +38,25 @@ func (w *world) fact(format string, args ...any) {
 	w.transcript.addFact(text)
 }
 
-// stepFact adds a line about the running step.
-func (w *world) stepFact(format string, args ...any) {
-	w.fact("step %d: %s", w.step.Load(), fmt.Sprintf(format, args...))
+// recordStepFact adds a line about the running step.
+func (w *testEnv) recordStepFact(format string, args ...any) {
+	w.recordFact("step %d: %s", w.step.Load(), fmt.Sprintf(format, args...))
 }
 
 // serveArchive records a request, and passes it to the archive unless its token is revoked.
-func (w *world) serveArchive(rw http.ResponseWriter, r *http.Request) {
+func (w *testEnv) serveArchive(rw http.ResponseWriter, r *http.Request) {
 	body, err := readBody(r)
 	if err != nil {
-		w.stepFact("archive received a broken request")
+		w.recordStepFact("archive received a broken request")
 		return
 	}
-	w.stepFact("archive received %s %s", r.Method, r.URL.RequestURI())
-	w.stepFact("archive header Host: %s", r.Host)
+	w.recordStepFact("archive received %s %s", r.Method, r.URL.RequestURI())
+	w.recordStepFact("archive header Host: %s", r.Host)
 	if len(r.TransferEncoding) > 0 {
-		w.stepFact("archive header Transfer-Encoding: %s", r.TransferEncoding[0])
+		w.recordStepFact("archive header Transfer-Encoding: %s", r.TransferEncoding[0])
 	}
-	for _, line := range describe(r.Header, body) {
-		w.stepFact("archive %s", line)
+	for _, line := range describeMessage(r.Header, body) {
+		w.recordStepFact("archive %s", line)
 	}
 	w.mu.Lock()
 	w.archiveRequests++
@@ -71,47 +71,47 @@ func (w *world) serveArchive(rw http.ResponseWriter, r *http.Request) {
 }
 
 // serveProvider records a request to the provider, and the token that the provider grants.
-func (w *world) serveProvider(rw http.ResponseWriter, r *http.Request) {
+func (w *testEnv) serveProvider(rw http.ResponseWriter, r *http.Request) {
 	body, err := readBody(r)
 	if err != nil {
 		return
 	}
-	w.fact("provider received %s %s", r.Method, r.URL.RequestURI())
-	for _, line := range describe(r.Header, nil) {
-		w.fact("provider %s", line)
+	w.recordFact("provider received %s %s", r.Method, r.URL.RequestURI())
+	for _, line := range describeMessage(r.Header, nil) {
+		w.recordFact("provider %s", line)
 	}
 	form, _ := url.ParseQuery(string(body))
 	for _, name := range slices.Sorted(maps.Keys(form)) {
 		if header, claims, isJWT := decodeJWT(form.Get(name)); isJWT {
 			w.recordAssertion(header, claims)
 		} else {
-			w.fact("provider form %s=%s", name, strings.Join(form[name], ","))
+			w.recordFact("provider form %s=%s", name, strings.Join(form[name], ","))
 		}
 	}
-	answer := httptest.NewRecorder()
-	w.provider.ServeHTTP(answer, r)
+	response := httptest.NewRecorder()
+	w.provider.ServeHTTP(response, r)
 	var granted struct {
 		Token string `json:"access_token"`
 	}
-	if json.Unmarshal(answer.Body.Bytes(), &granted) == nil && granted.Token != "" {
+	if json.Unmarshal(response.Body.Bytes(), &granted) == nil && granted.Token != "" {
 		w.mu.Lock()
 		w.tokens = append(w.tokens, granted.Token)
 		w.mu.Unlock()
 	}
-	maps.Copy(rw.Header(), answer.Header())
-	rw.WriteHeader(answer.Code)
-	rw.Write(answer.Body.Bytes())
+	maps.Copy(rw.Header(), response.Header())
+	rw.WriteHeader(response.Code)
+	rw.Write(response.Body.Bytes())
 }
 
-func (w *world) recordAssertion(header, claims map[string]any) {
+func (w *testEnv) recordAssertion(header, claims map[string]any) {
 	for _, name := range slices.Sorted(maps.Keys(header)) {
-		w.fact("provider assertion header %s=%v", name, header[name])
+		w.recordFact("provider assertion header %s=%v", name, header[name])
 	}
 	for _, name := range slices.Sorted(maps.Keys(claims)) {
 		if slices.Contains([]string{"jti", "iat", "nbf", "exp"}, name) {
 			claims[name] = "*"
 		}
-		w.fact("provider assertion claim %s=%v", name, claims[name])
+		w.recordFact("provider assertion claim %s=%v", name, claims[name])
 	}
 }
 
@@ -132,8 +132,8 @@ func readBody(r *http.Request) ([]byte, error) {
 	return body, err
 }
 
-// describe returns a line for each header field, and for the body or each of its parts.
-func describe(header http.Header, body []byte) (lines []string) {
+// describeMessage returns a line for each header field, and for the body or each of its parts.
+func describeMessage(header http.Header, body []byte) (lines []string) {
 	for _, name := range slices.Sorted(maps.Keys(header)) {
 		lines = append(lines, fmt.Sprintf("header %s: %s", name, strings.Join(header[name], ", ")))
 	}

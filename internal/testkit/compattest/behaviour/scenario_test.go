@@ -10,12 +10,12 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// host is what runs during a scenario.
-type host int
+// hostKind is what runs during a scenario.
+type hostKind int
 
 const (
-	sidecar host = iota
-	plugin       // in a real Orthanc
+	sidecar hostKind = iota
+	plugin           // in a real Orthanc
 	commandsOnly
 )
 
@@ -23,7 +23,7 @@ const (
 // of [world.expand].
 type scenario struct {
 	name string
-	host host
+	host hostKind
 
 	// These three are members of a JSON object, without the braces. They are merged into the
 	// default configuration, and null removes a key.
@@ -33,7 +33,7 @@ type scenario struct {
 
 	env   []string
 	files map[string]string // by name, in {dir}
-	setUp func(*world)      // changes the archive or the provider
+	setUp func(*testEnv)    // changes the archive or the provider
 	steps []step
 
 	// The scenario succeeds if its transcript contains each text of want and none of never.
@@ -56,9 +56,9 @@ type exception struct {
 // of them run than t.Parallel would allow on a small machine.
 const concurrentScenarios = 4
 
-// shownProblems limits the errors of one scenario. The first ones name the cause, and the
+// maxReportedProblems limits the errors of one scenario. The first ones name the cause, and the
 // transcripts show the rest.
-const shownProblems = 3
+const maxReportedProblems = 3
 
 func TestPromise_Behaviour(t *testing.T) {
 	t.Parallel()
@@ -107,12 +107,12 @@ func (s scenario) compare(t *testing.T, builds []compattest.Build) {
 	}
 	running.Wait()
 	last := len(builds) - 1
-	problems := s.judge(transcripts[:last], transcripts[last])
-	for _, problem := range problems[:min(len(problems), shownProblems)] {
+	problems := s.evaluate(transcripts[:last], transcripts[last])
+	for _, problem := range problems[:min(len(problems), maxReportedProblems)] {
 		t.Errorf("scenario %q: %s", s.name, problem)
 	}
 	for _, tr := range transcripts {
-		t.Logf("transcript of %s, unmet %q:\n%s", tr.build, tr.unmet(s.want, s.never), tr)
+		t.Logf("transcript of %s, unmet %q:\n%s", tr.build, tr.unmetExpectations(s.want, s.never), tr)
 	}
 }
 
@@ -120,13 +120,13 @@ func (s scenario) compare(t *testing.T, builds []compattest.Build) {
 // that it cannot pass for a released build on which the scenario does not succeed.
 func (s scenario) run(t *testing.T, build compattest.Build) *transcript {
 	tr := &transcript{build: build.Name}
-	w, err := newWorld(t.Context(), s, build, tr)
+	w, err := newTestEnv(t.Context(), s, build, tr)
 	if err != nil {
 		t.Errorf("scenario %q: set-up for %s: %v", s.name, build.Name, err)
 		return tr
 	}
 	defer w.close()
-	if err := w.play(t.Context(), s); err != nil {
+	if err := w.runSteps(t.Context(), s); err != nil {
 		t.Errorf("scenario %q: run on %s: %v", s.name, build.Name, err)
 	}
 	return tr

@@ -62,35 +62,35 @@ func respond(status int, body string, headers ...string) http.HandlerFunc {
 	}
 }
 
-// archiveAnswers gives every request the same answer.
-func archiveAnswers(status int, body string, headers ...string) func(*world) {
-	return archiveAnswersIf(func(*http.Request) bool { return true }, respond(status, body, headers...))
+// archiveResponds gives every request the same answer.
+func archiveResponds(status int, body string, headers ...string) func(*testEnv) {
+	return archiveRespondsIf(func(*http.Request) bool { return true }, respond(status, body, headers...))
 }
 
-// archiveAnswersFirst gives the first request this answer. Later ones are served normally.
-func archiveAnswersFirst(status int, headers ...string) func(*world) {
-	return func(w *world) {
-		var asked atomic.Bool
-		archiveAnswersIf(func(*http.Request) bool { return !asked.Swap(true) }, respond(status, "", headers...))(w)
+// archiveRespondsFirst gives the first request this answer. Later ones are served normally.
+func archiveRespondsFirst(status int, headers ...string) func(*testEnv) {
+	return func(w *testEnv) {
+		var responded atomic.Bool
+		archiveRespondsIf(func(*http.Request) bool { return !responded.Swap(true) }, respond(status, "", headers...))(w)
 	}
 }
 
 // archiveRefusesUploads answers queries, and gives uploads this status.
-func archiveRefusesUploads(status int) func(*world) {
-	return archiveAnswersIf(func(r *http.Request) bool { return r.Method == http.MethodPost }, respond(status, ""))
+func archiveRefusesUploads(status int) func(*testEnv) {
+	return archiveRespondsIf(func(r *http.Request) bool { return r.Method == http.MethodPost }, respond(status, ""))
 }
 
-// archiveDemands answers 403 to requests without this header, as a gateway does.
-func archiveDemands(header string) func(*world) {
-	return archiveAnswersIf(func(r *http.Request) bool { return r.Header.Get(header) == "" }, respond(http.StatusForbidden, ""))
+// archiveRequiresHeader answers 403 to requests without this header, as a gateway does.
+func archiveRequiresHeader(header string) func(*testEnv) {
+	return archiveRespondsIf(func(r *http.Request) bool { return r.Header.Get(header) == "" }, respond(http.StatusForbidden, ""))
 }
 
-func archiveAnswersIf(matches func(*http.Request) bool, answer http.Handler) func(*world) {
-	return func(w *world) {
+func archiveRespondsIf(matches func(*http.Request) bool, response http.Handler) func(*testEnv) {
+	return func(w *testEnv) {
 		normal := w.archive
 		w.archive = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 			if matches(r) {
-				answer.ServeHTTP(rw, r)
+				response.ServeHTTP(rw, r)
 			} else {
 				normal.ServeHTTP(rw, r)
 			}
@@ -99,8 +99,8 @@ func archiveAnswersIf(matches func(*http.Request) bool, answer http.Handler) fun
 }
 
 // archiveIsSilent delays every answer.
-func archiveIsSilent(delay time.Duration) func(*world) {
-	return func(w *world) {
+func archiveIsSilent(delay time.Duration) func(*testEnv) {
+	return func(w *testEnv) {
 		normal := w.archive
 		w.archive = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 			select {
@@ -113,9 +113,9 @@ func archiveIsSilent(delay time.Duration) func(*world) {
 }
 
 // archiveTrickles sends a byte of its answer ten times a second, for so long.
-func archiveTrickles(total time.Duration) func(*world) {
+func archiveTrickles(total time.Duration) func(*testEnv) {
 	const pause = 100 * time.Millisecond
-	return func(w *world) {
+	return func(w *testEnv) {
 		w.archive = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 			respond(http.StatusOK, "["+strings.Repeat(" ", 8<<10))(rw, r)
 			for range total / pause {
@@ -129,26 +129,26 @@ func archiveTrickles(total time.Duration) func(*world) {
 }
 
 // archiveUsesTLS gives the archive a certificate from the authority in caFiles.
-func archiveUsesTLS(w *world) {
+func archiveUsesTLS(w *testEnv) {
 	w.archiveServer.Listener = tls.NewListener(w.archiveServer.Listener, must(authority.Server()))
 	w.archiveServer.Config.ErrorLog = log.New(io.Discard, "", 0) // Some scenarios refuse the handshake.
 }
 
-// providerAnswers scripts the provider's first answers.
-func providerAnswers(answers ...idptest.Answer) func(*world) {
-	return func(w *world) { w.idp.Script(answers...) }
+// providerResponds scripts the provider's first answers.
+func providerResponds(responses ...idptest.Answer) func(*testEnv) {
+	return func(w *testEnv) { w.idp.Script(responses...) }
 }
 
 // providerKnowsKey registers the key of keyFiles, and publishes the provider's configuration.
-func providerKnowsKey(demands idptest.Demands, keyIDs ...string) func(*world) {
-	return func(w *world) {
-		w.useProvider(idptest.Options{Demands: demands}, idptest.Client{Keys: []crypto.PublicKey{privateKey.Public()}, KeyIDs: keyIDs})
+func providerKnowsKey(profile idptest.Demands, keyIDs ...string) func(*testEnv) {
+	return func(w *testEnv) {
+		w.useProvider(idptest.Options{Demands: profile}, idptest.Client{Keys: []crypto.PublicKey{privateKey.Public()}, KeyIDs: keyIDs})
 		providerPublishes(w)
 	}
 }
 
 // providerPublishes lets clients discover the token endpoint.
-func providerPublishes(w *world) {
+func providerPublishes(w *testEnv) {
 	w.idp.Publish(map[string]any{
 		"issuer": w.expand("http://{provider}"), "token_endpoint": w.expand("http://{provider}/token"),
 		"grant_types_supported":                            []string{"client_credentials"},
@@ -165,12 +165,12 @@ var proxyHosts atomic.Uint32
 
 // archiveBehindProxy starts a forward proxy on this port of {proxy}. Only the proxy reaches
 // the archive, whose address is {remote}.
-func archiveBehindProxy(port string) func(*world) {
-	return func(w *world) {
+func archiveBehindProxy(port string) func(*testEnv) {
+	return func(w *testEnv) {
 		number := proxyHosts.Add(1)
 		host := net.IPv4(127, 1, byte(number/100), byte(100+number%100)).String()
 		proxy := w.newServer("{proxy}", func(rw http.ResponseWriter, r *http.Request) {
-			w.stepFact("proxy received %s %s", r.Method, r.URL)
+			w.recordStepFact("proxy received %s %s", r.Method, r.URL)
 			w.serveArchive(rw, r)
 		})
 		proxy.Listener.Close()
@@ -181,7 +181,7 @@ func archiveBehindProxy(port string) func(*world) {
 }
 
 // archiveIsRemote makes the archive reachable, without a proxy, at {remote}.
-func archiveIsRemote(w *world) {
+func archiveIsRemote(w *testEnv) {
 	remote := w.newServer("{remote}", w.serveArchive)
 	remote.Listener.Close()
 	remote.Listener = must(new(net.ListenConfig).Listen(context.Background(), "tcp", net.JoinHostPort(remoteHost, "0")))

@@ -19,7 +19,7 @@ import (
 )
 
 // A step does one thing, and adds its result to the transcript.
-type step func(ctx context.Context, w *world) error
+type step func(ctx context.Context, w *testEnv) error
 
 const studyUID = "1.2.826.0.1.3680043.10.1337.1"
 
@@ -29,8 +29,8 @@ var query = request("GET /pacs/studies", "")
 // request sends a request, such as "GET /pacs/studies", to the sidecar's DICOMweb port or to
 // Orthanc. Headers are written as "Name: value".
 func request(line, body string, headers ...string) step {
-	return func(ctx context.Context, w *world) error {
-		res, answer, err := w.send(ctx, w.data, line, w.expand(body), headers)
+	return func(ctx context.Context, w *testEnv) error {
+		res, response, err := w.send(ctx, w.data, line, w.expand(body), headers)
 		if err != nil {
 			return err
 		}
@@ -40,18 +40,18 @@ func request(line, body string, headers ...string) step {
 				Code string `json:"error_code"`
 			}
 		}
-		_ = json.Unmarshal(answer, &failure) // Any other answer leaves the codes empty.
+		_ = json.Unmarshal(response, &failure) // Any other answer leaves the codes empty.
 		if code := failure.Code + failure.Data.Code; code != "" {
-			w.stepFact("error code %s", code)
-			w.transcript.addNote("answer: " + string(answer))
-			answer = nil // The wording of an error may change.
+			w.recordStepFact("error code %s", code)
+			w.transcript.addNote("answer: " + string(response))
+			response = nil // The wording of an error may change.
 		}
 		// Orthanc sends these or not, depending on its version and on the answer's size.
 		for _, name := range []string{"Date", "Connection", "Keep-Alive"} {
 			res.Header.Del(name)
 		}
-		for _, line := range describe(res.Header, answer) {
-			w.stepFact("answer %s", line)
+		for _, line := range describeMessage(res.Header, response) {
+			w.recordStepFact("answer %s", line)
 		}
 		return nil
 	}
@@ -63,14 +63,14 @@ func upload(pixels int, headers ...string) step {
 }
 
 func uploadTo(path string, pixels int, headers ...string) step {
-	return func(ctx context.Context, w *world) error {
-		body := "--B\r\nContent-Type: application/dicom\r\n\r\n" + string(image(1, pixels).Raw) + "\r\n--B--\r\n"
+	return func(ctx context.Context, w *testEnv) error {
+		body := "--B\r\nContent-Type: application/dicom\r\n\r\n" + string(testImage(1, pixels).Raw) + "\r\n--B--\r\n"
 		kind := []string{`Content-Type: multipart/related; type="application/dicom"; boundary=B`, "Accept: application/dicom+json"}
 		return request("POST "+path, body, append(kind, headers...)...)(ctx, w)
 	}
 }
 
-func image(number, pixels int) idptest.Instance {
+func testImage(number, pixels int) idptest.Instance {
 	d := idptest.Instance{
 		Class: "1.2.840.10008.5.1.4.1.1.7", SOP: fmt.Sprintf("%s.1.%d", studyUID, number), Series: studyUID + ".1", Study: studyUID,
 		StudyDate: "20240229", Modality: "OT", PatientName: "Test", PatientID: "TEST",
@@ -79,22 +79,22 @@ func image(number, pixels int) idptest.Instance {
 	return d
 }
 
-// admin calls an admin route, such as "GET status", and records the named fields of its data.
+// adminCall calls an admin route, such as "GET status", and records the named fields of its data.
 // A field is a path such as "servers.0.name", and includes all that is below it.
-func admin(route string, fields ...string) step {
-	return func(ctx context.Context, w *world) error {
-		_, answer, err := w.send(ctx, w.admin, strings.Replace(route, " ", " /dicomweb-oauth/", 1), "", nil)
+func adminCall(route string, fields ...string) step {
+	return func(ctx context.Context, w *testEnv) error {
+		_, response, err := w.send(ctx, w.admin, strings.Replace(route, " ", " /dicomweb-oauth/", 1), "", nil)
 		if err != nil || len(fields) == 0 {
 			return err
 		}
 		var envelope struct{ Data any }
-		err = json.Unmarshal(answer, &envelope)
+		err = json.Unmarshal(response, &envelope)
 		w.recordFields("", envelope.Data, fields)
 		return err
 	}
 }
 
-func (w *world) recordFields(path string, value any, fields []string) {
+func (w *testEnv) recordFields(path string, value any, fields []string) {
 	switch value := value.(type) {
 	case map[string]any:
 		for _, name := range slices.Sorted(maps.Keys(value)) {
@@ -107,18 +107,18 @@ func (w *world) recordFields(path string, value any, fields []string) {
 	default:
 		if slices.ContainsFunc(fields, func(field string) bool { return strings.HasPrefix(path, field+".") }) {
 			text, _ := json.Marshal(value)
-			w.stepFact("field %s = %s", strings.TrimSuffix(path, "."), text)
+			w.recordStepFact("field %s = %s", strings.TrimSuffix(path, "."), text)
 		}
 	}
 }
 
 // metrics records the samples of the named metrics.
 func metrics(names ...string) step {
-	return func(ctx context.Context, w *world) error {
-		_, answer, err := w.send(ctx, w.admin, "GET /dicomweb-oauth/metrics", "", nil)
-		for line := range strings.Lines(string(answer)) {
+	return func(ctx context.Context, w *testEnv) error {
+		_, response, err := w.send(ctx, w.admin, "GET /dicomweb-oauth/metrics", "", nil)
+		for line := range strings.Lines(string(response)) {
 			if end := strings.IndexAny(line, "{ "); end > 0 && slices.Contains(names, line[:end]) {
-				w.stepFact("metric %s", strings.TrimSpace(line))
+				w.recordStepFact("metric %s", strings.TrimSpace(line))
 			}
 		}
 		return err
@@ -126,7 +126,7 @@ func metrics(names ...string) step {
 }
 
 // send makes a request and records its status.
-func (w *world) send(ctx context.Context, to proctest.Client, line, body string, headers []string) (*http.Response, []byte, error) {
+func (w *testEnv) send(ctx context.Context, to proctest.Client, line, body string, headers []string) (*http.Response, []byte, error) {
 	method, path, _ := strings.Cut(line, " ")
 	req, err := http.NewRequestWithContext(ctx, method, to.Base+path, strings.NewReader(body))
 	if err != nil {
@@ -149,17 +149,17 @@ func (w *world) send(ctx context.Context, to proctest.Client, line, body string,
 		return nil, nil, err
 	}
 	defer res.Body.Close()
-	answer, err := io.ReadAll(res.Body)
+	response, err := io.ReadAll(res.Body)
 	if err != nil {
 		return nil, nil, err
 	}
-	w.stepFact("status %d", res.StatusCode)
-	return res, answer, nil
+	w.recordStepFact("status %d", res.StatusCode)
+	return res, response, nil
 }
 
-// command runs the build's own binary, and records its exit code.
-func command(line string) step {
-	return func(ctx context.Context, w *world) error {
+// runCommand runs the build's own binary, and records its exit code.
+func runCommand(line string) step {
+	return func(ctx context.Context, w *testEnv) error {
 		name := fmt.Sprintf("step-%d", w.step.Load())
 		p, err := w.fleet.Start(proctest.Spec{Name: name, Path: w.build.Binary, Args: strings.Fields(w.expand(line)), Env: w.env})
 		if err != nil {
@@ -170,26 +170,26 @@ func command(line string) step {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		w.stepFact("exit code %d", p.ExitCode())
+		w.recordStepFact("exit code %d", p.ExitCode())
 		w.transcript.addNote("output: " + p.Log(16<<10))
 		return nil
 	}
 }
 
-// ask runs a command, such as "status", against the running instance.
-func ask(line string) step {
-	return func(ctx context.Context, w *world) error {
+// instanceCommand runs a command, such as "status", against the running instance.
+func instanceCommand(line string) step {
+	return func(ctx context.Context, w *testEnv) error {
 		login := " --token-file {dir}/admin-token "
 		if w.orthanc != nil {
 			login = " --user " + user + " --password-file {dir}/password "
 		}
-		return command(line+" --timeout "+patience.String()+login+w.admin.Base)(ctx, w)
+		return runCommand(line+" --timeout "+waitTimeout.String()+login+w.admin.Base)(ctx, w)
 	}
 }
 
-// edit replaces a text in a file of the scenario.
-func edit(name, old, replacement string) step {
-	return func(_ context.Context, w *world) error {
+// editFile replaces a text in a file of the scenario.
+func editFile(name, old, replacement string) step {
+	return func(_ context.Context, w *testEnv) error {
 		text, err := os.ReadFile(w.expand("{dir}/" + name))
 		if err == nil {
 			_, err = w.fleet.WriteFile(name, bytes.ReplaceAll(text, []byte(old), []byte(replacement)))
@@ -199,7 +199,7 @@ func edit(name, old, replacement string) step {
 }
 
 // revoke makes the archive reject all tokens granted so far.
-func revoke(_ context.Context, w *world) error {
+func revoke(_ context.Context, w *testEnv) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.revoked = len(w.tokens)
@@ -207,13 +207,13 @@ func revoke(_ context.Context, w *world) error {
 }
 
 // stop sends SIGTERM to the instance and records its exit code.
-func stop(ctx context.Context, w *world) error {
+func stop(ctx context.Context, w *testEnv) error {
 	if err := w.process.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}
 	select {
 	case <-w.process.Done():
-		w.stepFact("exit code %d", w.process.ExitCode())
+		w.recordStepFact("exit code %d", w.process.ExitCode())
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -221,18 +221,18 @@ func stop(ctx context.Context, w *world) error {
 }
 
 // study has one image, because Orthanc sends several in no fixed order.
-var study = proctest.Study{UID: studyUID, Instances: []idptest.Instance{image(1, 512)}}
+var study = proctest.Study{UID: studyUID, Instances: []idptest.Instance{testImage(1, 512)}}
 
 // sendStudy has Orthanc send a study to the archive, as a job.
-func sendStudy(ctx context.Context, w *world) error {
+func sendStudy(ctx context.Context, w *testEnv) error {
 	err := w.orthanc.Stow(ctx, "pacs", study)
-	w.stepFact("job succeeded: %t", err == nil)
+	w.recordStepFact("job succeeded: %t", err == nil)
 	return err
 }
 
 // retrieveStudy has Orthanc delete its study and fetch it from the archive.
-func retrieveStudy(ctx context.Context, w *world) error {
+func retrieveStudy(ctx context.Context, w *testEnv) error {
 	images, err := w.orthanc.Retrieve(ctx, "pacs", study)
-	w.stepFact("images retrieved: %d.", images)
+	w.recordStepFact("images retrieved: %d.", images)
 	return err
 }

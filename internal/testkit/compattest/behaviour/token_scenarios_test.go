@@ -16,13 +16,13 @@ var tokenScenarios = []scenario{
 		server: `"Scope": "dicom.read dicom.write", "Audience": "pacs", "Resource": "urn:pacs", "EndpointParams": {"site": "north"}`,
 		steps: []step{
 			query, query,
-			admin("GET servers", "servers.0.name", "servers.0.provider", "servers.0.token_valid", "servers.0.source", "servers.0.shared", "servers.0.token_acquisitions"),
+			adminCall("GET servers", "servers.0.name", "servers.0.provider", "servers.0.token_valid", "servers.0.source", "servers.0.shared", "servers.0.token_acquisitions"),
 		},
 		want: []string{"step 2: status 200", "provider form scope=dicom.read dicom.write", "tokens granted: 1."},
 	},
 	{
 		name: "by default the secret moves to the form if the provider refuses Basic",
-		setUp: func(w *world) {
+		setUp: func(w *testEnv) {
 			w.useProvider(idptest.Options{}, idptest.Client{Secrets: []string{clientSecret}, Styles: []string{"post"}})
 		},
 		steps: []step{query},
@@ -69,7 +69,7 @@ var tokenScenarios = []scenario{
 	},
 	{
 		name:  "a token without expires_in is cached",
-		setUp: providerAnswers(idptest.Answer{NoExpiresIn: true, NoTokenType: true}),
+		setUp: providerResponds(idptest.Answer{NoExpiresIn: true, NoTokenType: true}),
 		steps: []step{query, query},
 		want:  []string{"step 2: status 200", "tokens granted: 1."},
 	},
@@ -80,14 +80,14 @@ var tokenScenarios = []scenario{
 	},
 	{
 		name:  "a provider that is unavailable causes 503",
-		setUp: providerAnswers(idptest.Answer{Kind: idptest.Empty, Status: http.StatusServiceUnavailable}),
+		setUp: providerResponds(idptest.Answer{Kind: idptest.Empty, Status: http.StatusServiceUnavailable}),
 		steps: []step{query},
 		want:  []string{"step 1: status 503", "answer header Retry-After"},
 	},
 	{
 		name:  "a wrong secret makes the instance unhealthy, but it stays live",
 		files: map[string]string{"client-secret": "a wrong secret of more than 20 characters"},
-		steps: []step{query, admin("GET status", "status", "sending.state"), admin("GET live"), ask("status")},
+		steps: []step{query, adminCall("GET status", "status", "sending.state"), adminCall("GET live"), instanceCommand("status")},
 		want:  []string{`field status = "unhealthy"`, "step 3: status 200", "step 4: exit code 1", "archive requests: 0."},
 	},
 }

@@ -69,7 +69,7 @@ var upgradeScenarios = []scenario{
 	},
 	{
 		name:  "an archive relies on the caller's X-Remote-User",
-		setUp: archiveDemands("X-Remote-User"),
+		setUp: archiveRequiresHeader("X-Remote-User"),
 		steps: []step{request("GET /pacs/studies", "", "X-Remote-User: alice")},
 		want:  []string{succeeds},
 		except: &exception{
@@ -138,13 +138,13 @@ var upgradeScenarios = []scenario{
 	{
 		name:  "doctor, test and status report failing uploads although queries work",
 		setUp: archiveRefusesUploads(http.StatusInsufficientStorage),
-		steps: []step{upload(512), query, admin("GET status", "status", "sending.state"), ask("test pacs"), ask("doctor"), ask("servers --fail")},
+		steps: []step{upload(512), query, adminCall("GET status", "status", "sending.state"), instanceCommand("test pacs"), instanceCommand("doctor"), instanceCommand("servers --fail")},
 		want:  []string{`sending.state = "no"`, "step 4: exit code 1", "step 5: exit code 1", "step 6: exit code 1"},
 	},
 	{
 		name:  "test succeeds although uploads fail",
 		setUp: archiveRefusesUploads(http.StatusInsufficientStorage),
-		steps: []step{upload(512), ask("test pacs")},
+		steps: []step{upload(512), instanceCommand("test pacs")},
 		want:  []string{"step 2: exit code 0"},
 		except: &exception{
 			release: "1078049", now: []string{"step 2: exit code 1"},
@@ -154,20 +154,20 @@ var upgradeScenarios = []scenario{
 	{
 		name:  "uploads that are rejected for their content change the status only after three in a row",
 		setUp: archiveRefusesUploads(http.StatusConflict),
-		steps: []step{upload(512), admin("GET status", "status", "sending.state"), upload(512), upload(512), admin("GET status", "status", "sending.state")},
+		steps: []step{upload(512), adminCall("GET status", "status", "sending.state"), upload(512), upload(512), adminCall("GET status", "status", "sending.state")},
 		want:  []string{`step 2: field status = "healthy"`, `step 5: field status = "degraded"`, `step 5: field sending.state = "no"`},
 		never: []string{`step 2: field sending.state = "no"`},
 	},
 	{
 		name:  "an archive that rejects every token makes the instance degraded",
-		setUp: archiveAnswers(http.StatusUnauthorized, ""),
-		steps: []step{query, admin("GET status", "status", "sending.state")},
+		setUp: archiveResponds(http.StatusUnauthorized, ""),
+		steps: []step{query, adminCall("GET status", "status", "sending.state")},
 		want:  []string{"step 1: status 502", `field status = "degraded"`, `sending.state = "no"`},
 		timed: true,
 	},
 	{
 		name:  "a POST that is no upload is repeated for a busy archive",
-		setUp: archiveAnswersFirst(http.StatusServiceUnavailable, "Retry-After: 1"),
+		setUp: archiveRespondsFirst(http.StatusServiceUnavailable, "Retry-After: 1"),
 		steps: []step{request("POST /pacs/studies/1.2/export", "{}", "Content-Type: application/json")},
 		want:  []string{"archive requests: 2."},
 		except: &exception{
@@ -179,7 +179,7 @@ var upgradeScenarios = []scenario{
 		name:   "a sidecar and check --sidecar accept a quote in a variable",
 		server: `"EndpointParams": {"site": "${SITE}"}`,
 		env:    []string{`SITE=St. "Mary"`},
-		steps:  []step{query, command("check --sidecar config.json")},
+		steps:  []step{query, runCommand("check --sidecar config.json")},
 		want:   []string{succeeds, `provider form site=St. "Mary"`, "step 2: exit code 0"},
 	},
 	{
@@ -187,7 +187,7 @@ var upgradeScenarios = []scenario{
 		host:   commandsOnly,
 		server: `"EndpointParams": {"site": "${SITE}"}`,
 		env:    []string{`SITE=St. "Mary"`},
-		steps:  []step{command("check config.json")},
+		steps:  []step{runCommand("check config.json")},
 		want:   []string{"step 1: exit code 0"},
 		except: &exception{
 			release: "1078049", now: []string{"step 1: exit code 1", "SITE", "--sidecar"},
@@ -200,7 +200,7 @@ var upgradeScenarios = []scenario{
 func gatewayHeader(name string) scenario {
 	return scenario{
 		name:  "the gateway header " + name + " passes through a sidecar",
-		setUp: archiveDemands(name),
+		setUp: archiveRequiresHeader(name),
 		steps: []step{request("GET /pacs/studies", "", name+": for the gateway")},
 		want:  []string{succeeds},
 	}

@@ -32,15 +32,15 @@ const (
 	// clientSecret has characters that must be encoded in a form and in Basic authentication.
 	clientSecret = "client+secret/0123456789=abcdefghijklmnop"
 
-	// patience bounds each wait. It is far longer than any step takes on a busy machine.
-	patience = time.Minute
+	// waitTimeout bounds each wait. It is far longer than any step takes on a busy machine.
+	waitTimeout = time.Minute
 )
 
 // plainClient sends Accept-Encoding only if a scenario says so, and uses no proxy.
 var plainClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DisableCompression: true}}
 
 // A world is everything around one build during one scenario.
-type world struct {
+type testEnv struct {
 	// A scenario's setUp may replace these handlers, or change the servers before they start.
 	archive, provider             http.Handler
 	archiveServer, providerServer *httptest.Server
@@ -65,12 +65,12 @@ type world struct {
 	archiveRequests int
 }
 
-func newWorld(ctx context.Context, s scenario, build compattest.Build, tr *transcript) (*world, error) {
+func newTestEnv(ctx context.Context, s scenario, build compattest.Build, tr *transcript) (*testEnv, error) {
 	f, err := proctest.New(ctx, proctest.Options{})
 	if err != nil {
 		return nil, err
 	}
-	w := &world{build: build, fleet: f, transcript: tr, placeholders: map[string]string{"{dir}": f.Dir()}}
+	w := &testEnv{build: build, fleet: f, transcript: tr, placeholders: map[string]string{"{dir}": f.Dir()}}
 	w.archive = idptest.NewTarget(idptest.TargetConfig{})
 	w.useProvider(idptest.Options{}, idptest.Client{Secrets: []string{clientSecret}})
 	w.archiveServer = w.newServer("{archive}", w.serveArchive)
@@ -90,7 +90,7 @@ func newWorld(ctx context.Context, s scenario, build compattest.Build, tr *trans
 
 // newServer returns a loopback server that the world starts and closes. The placeholder
 // stands for its host and port.
-func (w *world) newServer(placeholder string, handler http.HandlerFunc) *httptest.Server {
+func (w *testEnv) newServer(placeholder string, handler http.HandlerFunc) *httptest.Server {
 	server := httptest.NewUnstartedServer(handler)
 	w.placeholders[placeholder] = server.Listener.Addr().String()
 	w.servers = append(w.servers, server)
@@ -98,7 +98,7 @@ func (w *world) newServer(placeholder string, handler http.HandlerFunc) *httptes
 }
 
 // useProvider replaces the provider by one that knows the client in this way.
-func (w *world) useProvider(opts idptest.Options, client idptest.Client) {
+func (w *testEnv) useProvider(opts idptest.Options, client idptest.Client) {
 	client.ID = clientID
 	opts.Clients = []idptest.Client{client}
 	w.idp = idptest.New(opts)
@@ -106,7 +106,7 @@ func (w *world) useProvider(opts idptest.Options, client idptest.Client) {
 }
 
 // prepare chooses the instance's ports, and writes its files and its environment.
-func (w *world) prepare(s scenario) error {
+func (w *testEnv) prepare(s scenario) error {
 	for _, name := range []string{"{data}", "{admin}", "{closed}"} {
 		port, err := freeport.Take()
 		if err != nil {
@@ -172,16 +172,16 @@ func (s scenario) configuration() (string, error) {
 //	{data}, {admin}        host and port of the instance's listeners
 //	{closed}               host and port at which nothing listens
 //	{dir}                  the folder with config.json and the scenario's files
-func (w *world) expand(text string) string {
+func (w *testEnv) expand(text string) string {
 	for placeholder, value := range w.placeholders {
 		text = strings.ReplaceAll(text, placeholder, value)
 	}
 	return text
 }
 
-// play starts the instance and runs the steps. If the instance refuses to start, that is a
+// runSteps starts the instance and runs the steps. If the instance refuses to start, that is a
 // result and not an error.
-func (w *world) play(ctx context.Context, s scenario) error {
+func (w *testEnv) runSteps(ctx context.Context, s scenario) error {
 	var err error
 	switch s.host {
 	case sidecar:
@@ -190,14 +190,14 @@ func (w *world) play(ctx context.Context, s scenario) error {
 		err = w.startOrthanc(ctx)
 	}
 	if _, ended := errors.AsType[*proctest.EndedError](err); ended {
-		w.fact("start refused with exit code %d", w.process.ExitCode())
+		w.recordFact("start refused with exit code %d", w.process.ExitCode())
 		return nil
 	} else if err != nil {
 		return err
 	}
 	for _, run := range s.steps {
 		number := w.step.Add(1)
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 		err := run(ctx, w)
 		cancel()
 		if err != nil {
@@ -210,18 +210,18 @@ func (w *world) play(ctx context.Context, s scenario) error {
 	w.mu.Unlock()
 	// How often a rejected token is tried again depends on its age, so this count is only a note.
 	w.transcript.addNote(fmt.Sprintf("archive requests: %d.", requests))
-	w.fact("tokens granted: %d.", tokens)
+	w.recordFact("tokens granted: %d.", tokens)
 	return nil
 }
 
-func (w *world) startSidecar(ctx context.Context) (err error) {
+func (w *testEnv) startSidecar(ctx context.Context) (err error) {
 	w.data = proctest.Client{Base: w.expand("http://{data}"), User: user, Password: password, HTTP: plainClient}
 	w.admin = proctest.Client{Base: w.expand("http://{admin}"), Token: adminToken, HTTP: plainClient}
 	w.process, err = w.fleet.Start(proctest.Spec{Name: "sidecar", Path: w.build.Binary, Args: []string{"serve", w.expand("{dir}/config.json")}, Env: w.env})
 	if err != nil {
 		return err
 	}
-	return proctest.Eventually(ctx, patience, func(ctx context.Context) error {
+	return proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) error {
 		if !w.process.Running() {
 			return proctest.Final(&proctest.EndedError{Name: w.process.Name, State: w.process.State()})
 		}
@@ -231,7 +231,7 @@ func (w *world) startSidecar(ctx context.Context) (err error) {
 
 // ready returns an error until the instance has prepared the keys of its servers, which
 // takes long on a busy machine.
-func (w *world) ready(ctx context.Context) error {
+func (w *testEnv) ready(ctx context.Context) error {
 	var status struct {
 		Data struct {
 			Pending int `json:"keys_pending"`
@@ -246,7 +246,7 @@ func (w *world) ready(ctx context.Context) error {
 	return nil
 }
 
-func (w *world) startOrthanc(ctx context.Context) (err error) {
+func (w *testEnv) startOrthanc(ctx context.Context) (err error) {
 	tools := proctest.Find()
 	w.orthanc, err = w.fleet.Orthanc(ctx, proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, w.build.Plugin},
@@ -260,7 +260,7 @@ func (w *world) startOrthanc(ctx context.Context) (err error) {
 	}
 	w.orthanc.HTTP = plainClient
 	w.data, w.admin = w.orthanc.Client, w.orthanc.Client
-	return proctest.Eventually(ctx, patience, func(ctx context.Context) error {
+	return proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) error {
 		if w.settings["DicomWebOAuth"] == nil && w.settings["DicomWeb"] == nil {
 			return w.ready(ctx) // The plugin is idle and registers no server.
 		}
@@ -268,7 +268,7 @@ func (w *world) startOrthanc(ctx context.Context) (err error) {
 	})
 }
 
-func (w *world) close() {
+func (w *testEnv) close() {
 	if w.process != nil {
 		w.process.Kill() // An orderly stop takes longer, and has its own step.
 		w.transcript.addNote("log:\n" + w.process.Log(8<<10))
