@@ -1,5 +1,5 @@
-// Command orthanc-oauth-lab is what tests and demonstrations run and no hospital
-// installs: a fleet to watch, and an identity provider that does as it is told.
+// Command orthanc-oauth-lab runs the demo and the scripted identity provider that tests use. It is
+// a development tool and is not installed in hospitals.
 package main
 
 import (
@@ -20,7 +20,7 @@ import (
 )
 
 func main() {
-	// With the terminal as well, so that nothing is left behind then either.
+	// SIGHUP is included so that closing the terminal also cleans up.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	root := &cobra.Command{
@@ -58,7 +58,7 @@ variable ` + proctest.OrthancVar + ` names.`,
   make demo ORTHANC=trixie`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			plugin, err := filepath.Abs(opts.Plugin) // the Orthancs run in folders of their own
+			plugin, err := filepath.Abs(opts.Plugin) // each Orthanc has a different working directory
 			if err != nil {
 				return err
 			}
@@ -83,8 +83,8 @@ variable ` + proctest.OrthancVar + ` names.`,
 	return cmd
 }
 
-// findOrBuildSidecar returns the path of the orthanc-oauth beside this program. Where there is
-// none, as with "go run", it builds one, which remove deletes.
+// findOrBuildSidecar returns the path of the orthanc-oauth binary in this program's folder. If
+// there is none, as with "go run", it builds a temporary binary, which remove deletes.
 func findOrBuildSidecar(ctx context.Context) (path string, remove func(), err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -98,7 +98,7 @@ func findOrBuildSidecar(ctx context.Context) (path string, remove func(), err er
 	if err != nil {
 		return "", nil, err
 	}
-	remove = func() { _ = os.RemoveAll(dir) } // a temporary folder
+	remove = func() { _ = os.RemoveAll(dir) } // a leftover temporary folder is harmless
 	path = filepath.Join(dir, "orthanc-oauth")
 	build := exec.CommandContext(ctx, "go", "build", "-o", path, "orthanc-oauth/cmd/orthanc-oauth")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -108,8 +108,8 @@ func findOrBuildSidecar(ctx context.Context) (path string, remove func(), err er
 	return path, remove, nil
 }
 
-// newIdPCommand returns the scripted identity provider as a process. It hands out
-// tokens to whoever knows its test secret.
+// newIdPCommand returns the command that runs the scripted identity provider. It issues tokens to
+// any client that knows its test secret.
 func newIdPCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:                "idp",

@@ -12,34 +12,34 @@ import (
 	"testing"
 )
 
-// A comment points at a page by its file's name, from docs or from the top, as
-// in protocol.md, operations/metrics.md, docs/figures.md. What stands behind a comma
-// and begins with a capital letter or a digit is the place on that page:
+// A comment can point to a documentation page by its path, relative to docs or to the repository
+// root, as in protocol.md, operations/metrics.md, docs/figures.md. If a comma and then a capital
+// letter or a digit follow, they begin a location on that page:
 //
 //	protocol.md, Time: a heading
-//	protocol.md, Membership, Packets: a heading, and one below it
+//	protocol.md, Membership, Packets: a heading, and a heading below it
 //	protocol.md, Lead, 3: a step of the numbered list under a heading
-//	testing.md, 21a: a row of the matrix; 30 is in the row 28-31
-//	testing.md, 52-55: the rows from one to another
+//	testing.md, 21a: a row of the fault matrix; 30 is in the row 28-31
+//	testing.md, 52-55: a range of rows
 //
-// A place ends with the comment, or where a mark follows it: one of , . ; : ) or
-// a quote. Behind a comma another place may follow: testing.md, 3, 7, are two
-// rows. A word in lower case is the comment's own again. A number without the
-// comma, or an anchor, is a mistake. An address on the web is no page of ours.
+// A location ends at the end of the comment, at a quote, or at one of the characters , . ; : ).
+// After a comma, another location may follow: testing.md, 3, 7, are two rows. A lower-case word
+// resumes the comment's own text. A number without the comma is an error, and so is an anchor. Web
+// addresses are ignored.
 
-// pageIndex are the pages by their path from the top.
+// pageIndex holds the documentation pages by their path from the repository root.
 type pageIndex map[string]docPage
 
-// docPage is what comments can point at on a page.
+// docPage holds the locations on a page that comments can point to.
 type docPage struct {
 	headings []heading
-	rows     []string // numbers of the fault matrix, on its page only
+	rows     []string // the row numbers of the fault matrix; empty on other pages
 }
 
 type heading struct {
 	level int
-	title string   // without the marks of code
-	steps []string // numbers of the numbered list under it
+	title string   // without backticks
+	steps []string // the numbers of the list items under the heading
 }
 
 // faultMatrixPage is the page whose tables have numbered rows.
@@ -83,8 +83,8 @@ var (
 	leadingNumber = regexp.MustCompile(`^[0-9]+[a-z]?(?:-[0-9]+[a-z]?)?`)
 )
 
-// checkPointers returns what is wrong with the pointers of a comment, and how many
-// places they name.
+// checkPointers returns the problems with the pointers in a comment, and how many locations the
+// pointers name.
 func (p pageIndex) checkPointers(comment string) (wrong []string, locations int) {
 	for _, at := range pageMention.FindAllStringIndex(comment, -1) {
 		name := comment[at[0]:at[1]]
@@ -104,12 +104,13 @@ func (p pageIndex) checkPointers(comment string) (wrong []string, locations int)
 	return wrong, locations
 }
 
-// checkLocations goes from place to place of what stands behind a page's name.
+// checkLocations checks the chain of locations in rest, which is the text after a page's name. It
+// returns how many it found, and the first problem.
 func (p docPage) checkLocations(rest string) (locations int, wrong string) {
 	if missingComma.MatchString(rest) {
 		return 0, " wants a comma before the place that follows it"
 	}
-	under := -1 // the heading reached; none yet
+	under := -1 // the index of the current heading; -1 for none
 	for {
 		m := locationStart.FindStringSubmatch(rest)
 		if m == nil {
@@ -123,8 +124,8 @@ func (p docPage) checkLocations(rest string) (locations int, wrong string) {
 	}
 }
 
-// matchLocation returns the length of the place that text begins with, 0 for none, and
-// the heading that further places are under.
+// matchLocation returns the length of the location at the start of text, or 0 if there is none. It
+// also returns the heading under which further locations are looked up.
 func (p docPage) matchLocation(text string, under int) (length, next int) {
 	next = under
 	for i := under + 1; i < len(p.headings); i++ {
@@ -147,7 +148,8 @@ func (p docPage) matchLocation(text string, under int) (length, next int) {
 	return len(n), under
 }
 
-// hasRows reports whether the matrix has a row, or both ends of a range.
+// hasRows reports whether the fault matrix has row n or, if n is a range, the rows at both of its
+// ends.
 func (p docPage) hasRows(n string) bool {
 	if from, to, isRange := strings.Cut(n, "-"); isRange && !slices.Contains(p.rows, n) {
 		return p.hasRows(from) && p.hasRows(to)
@@ -155,7 +157,7 @@ func (p docPage) hasRows(n string) bool {
 	return slices.ContainsFunc(p.rows, func(row string) bool { return row == n || rangeContains(row, n) })
 }
 
-// rangeContains reports whether a row for several numbers is for this one as well.
+// rangeContains reports whether row is a range, such as 28-31, that includes n.
 func rangeContains(row, n string) bool {
 	from, to, isRange := strings.Cut(row, "-")
 	if !isRange {
@@ -167,8 +169,7 @@ func rangeContains(row, n string) bool {
 	return errLeast == nil && errMost == nil && errIs == nil && low <= is && is <= high
 }
 
-// commentText returns the text of a comment in one line, so that a pointer may be
-// broken over two.
+// commentText returns the text of a comment on one line, so that a pointer may span a line break.
 func commentText(group *ast.CommentGroup) string {
 	var words []string
 	for _, c := range group.List {

@@ -1,6 +1,7 @@
 // Package archtest tests properties of the whole repository that neither the compiler nor a linter
 // checks: links in documents and comments have a target, generated tables and examples match the
-// code, goroutines inside Orthanc recover from panics, and libraries leave process-wide state alone.
+// code, goroutines inside Orthanc recover from panics, and libraries do not change process-wide
+// state.
 //
-// The package contains only tests. The import rules are depguard's, in .golangci.yml.
+// The package contains only tests. The import rules are enforced by depguard; see .golangci.yml.
 package archtest

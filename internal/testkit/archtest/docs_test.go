@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// docLink is a relative link of a document.
+// docLink is a relative link in a document.
 type docLink struct{ from, target string }
 
 var (
@@ -24,8 +24,8 @@ var (
 	referenceLink = regexp.MustCompile(`(?m)^ {0,3}\[[^\]]+\]:\s*<?([^\s>]+)>?`)
 )
 
-// relativeLinks returns the relative links of a Markdown text: inline ones, images, and
-// reference definitions, without what stands in code.
+// relativeLinks returns the relative links in a Markdown text: inline links, images, and reference
+// definitions. It ignores code blocks and code spans.
 func relativeLinks(from, text string) (out []docLink) {
 	text = codeSpans.ReplaceAllString(fencedBlock.ReplaceAllString(text, ""), "")
 	for _, pattern := range []*regexp.Regexp{inlineLink, referenceLink} {
@@ -38,7 +38,8 @@ func relativeLinks(from, text string) (out []docLink) {
 	return out
 }
 
-// targetFile returns the file that a link names, as a path from the top.
+// targetFile returns the path of a link's target from the repository root, and reports whether the
+// target is inside the repository.
 func (l docLink) targetFile() (string, bool) {
 	u, err := url.Parse(l.target)
 	if err != nil || strings.HasPrefix(u.Path, "/") {
@@ -69,7 +70,8 @@ func TestDocs_EveryRelativeLinkLeadsToAFile(t *testing.T) {
 	}
 }
 
-// functionName is how documents name a function or method: with "()" behind it.
+// functionName matches a function or method that a document names, which is marked by a trailing
+// "()".
 var functionName = regexp.MustCompile("`(?:([A-Za-z]\\w*)\\.)?([A-Za-z]\\w*)\\(\\)`")
 
 func TestDocs_FunctionsNamedInTheArchitectureExist(t *testing.T) {
@@ -91,8 +93,8 @@ func TestDocs_FunctionsNamedInTheArchitectureExist(t *testing.T) {
 	}
 }
 
-// declaredFunctions returns what documents may name: methods as Type.Name,
-// functions as .Name and package.Name, an interface's methods as Type.Name.
+// declaredFunctions returns the names that documents may use: Type.Name for methods of types and
+// interfaces, and both .Name and package.Name for functions.
 func declaredFunctions(sources []sourceFile) map[string]bool {
 	declared := make(map[string]bool)
 	for _, s := range sources {
@@ -127,7 +129,7 @@ func qualifiersOf(pkg string, f *ast.FuncDecl) []string {
 	if id, ok := recv.(*ast.Ident); ok {
 		return []string{id.Name}
 	}
-	return nil // generic: nothing here is
+	return nil // methods of generic types are not supported
 }
 
 func TestDeclaredFunctions_KnowsFunctionsAndMethods(t *testing.T) {

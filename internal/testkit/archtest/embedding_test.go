@@ -11,10 +11,10 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// codeBlock is a piece of code of a document, with its language.
+// codeBlock matches a fenced code block and captures its language and its content.
 var codeBlock = regexp.MustCompile("(?ms)^```([a-z]+)\n(.*?)^```$")
 
-// codeBlocks returns all that a page of docs has of a language.
+// codeBlocks returns the concatenated code blocks of one language on a page in docs.
 func codeBlocks(t *testing.T, page, language string) (all string) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(moduleRoot(t), "docs", page))
@@ -32,7 +32,8 @@ func codeBlocks(t *testing.T, page, language string) (all string) {
 	return all
 }
 
-// The example runs, and its output is looked at.
+// The code in docs/embedding.md must equal the Go example, which go test runs and whose output it
+// checks.
 func TestEmbedding_CodeMatchesTheExample(t *testing.T) {
 	example, err := os.ReadFile(filepath.Join(moduleRoot(t), "backend", "gossip", "example_test.go"))
 	if err != nil {
@@ -44,8 +45,8 @@ func TestEmbedding_CodeMatchesTheExample(t *testing.T) {
 	}
 }
 
-// Another module gets this one by its address, as docs/embedding.md says. The address leads
-// to a repository of what is in this folder now.
+// Another module fetches this module by its repository address, as docs/embedding.md describes. The
+// address leads to a temporary repository with the current working tree.
 func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 	t.Parallel()
 	testenv.Command(t, "git")
@@ -63,14 +64,14 @@ func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 		}
 		return string(out)
 	}
-	shell([]string{ // dated, so that the same content is the same version, which is compiled once
+	shell([]string{ // fixed dates give the same content the same version, so it is compiled only once
 		"GIT_AUTHOR_DATE=2026-01-01T00:00:00Z", "GIT_COMMITTER_DATE=2026-01-01T00:00:00Z",
 		"GIT_DIR=" + top + "/orthanc-oauth.git", "GIT_WORK_TREE=" + moduleRoot(t), "GIT_CONFIG_GLOBAL=/dev/null",
 		"GIT_AUTHOR_NAME=a", "GIT_AUTHOR_EMAIL=a@example.org", "GIT_COMMITTER_NAME=a", "GIT_COMMITTER_EMAIL=a@example.org",
 	}, `git init -q -b main; cd "$GIT_WORK_TREE"; git add -A; git commit -q -m all`)
 
-	// The machine's cache of modules is read like a proxy and not written to. With -trimpath
-	// what has been compiled does not depend on where the modules are.
+	// The machine's module cache serves as a read-only proxy. With -trimpath, cached build results
+	// do not depend on where the modules are.
 	cache := strings.TrimSpace(shell(nil, "go env GOMODCACHE"))
 	env := []string{
 		"GOMODCACHE=" + top + "/mod", "GOPROXY=file://" + cache + "/cache/download," + strings.TrimSpace(shell(nil, "go env GOPROXY")),
@@ -79,7 +80,7 @@ func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 	}
 	shell(env, "go mod init example.org/program")
 	shell(env, strings.ReplaceAll(codeBlocks(t, "embedding.md", "sh"), "ADDRESS", "example.org/orthanc-oauth.git"))
-	shell(env, "go build -o ./ . orthanc-oauth/cmd/orthanc-oauth") // go tool builds with cgo: twice the work
+	shell(env, "go build -o ./ . orthanc-oauth/cmd/orthanc-oauth") // go tool would build with cgo, which doubles the work
 	if version := shell(env, "./orthanc-oauth version"); !strings.HasPrefix(version, "orthanc-oauth 0.0.0-") {
 		t.Errorf("the version is %s", version)
 	}

@@ -8,19 +8,19 @@ import (
 	"testing"
 )
 
-// packagesInOrthanc are the packages that run inside Orthanc, where a panic in any
-// goroutine ends the imaging server.
+// packagesInOrthanc are the packages that run inside Orthanc, where a panic in any goroutine would
+// crash the imaging server.
 var packagesInOrthanc = []string{
 	"./plugin/...", "./internal/app/...", "./internal/netx/...", "./internal/util/...", "./internal/secret",
 	"./tokens/...", "./backend", "./backend/gossip/...", "./backend/redis", "./cluster",
 }
 
-// harmlessCalls are calls that end a wait or are one, and cannot panic by mistake of
-// ours.
+// harmlessCalls are the names of calls that only wait or end a wait. A bug in this project cannot
+// make them panic.
 var harmlessCalls = []string{"close", "Close", "NetConn", "Wait", "wait", "cancel"}
 
-// findUnguardedGoroutines returns where the files of one package start a goroutine that does
-// not recover: by go, by a Go method, or by AfterFunc.
+// findUnguardedGoroutines returns the positions at which the files of one package start a goroutine
+// that does not recover from panics. It considers go statements, Go methods and AfterFunc.
 func findUnguardedGoroutines(files []*ast.File) (found []token.Pos) {
 	g := recoveryIndex{}
 	g.addFunctions(files, isRecover)
@@ -37,8 +37,8 @@ func findUnguardedGoroutines(files []*ast.File) (found []token.Pos) {
 	return found
 }
 
-// goroutineBodies returns what a node runs in a goroutine of its own, less what
-// life.Group's Go runs: a task with a name, which that recovers itself.
+// goroutineBodies returns the function that a node runs in a new goroutine, if any. It skips
+// taskgroup.Group.Go, which recovers by itself.
 func goroutineBodies(node ast.Node) []ast.Expr {
 	switch n := node.(type) {
 	case *ast.GoStmt:
@@ -52,8 +52,8 @@ func goroutineBodies(node ast.Node) []ast.Expr {
 		case "Go":
 			return last
 		case "AfterFunc":
-			// A callback passed by name is mostly a cancel handed in, and cannot
-			// be judged from here.
+			// A callback that is passed by name is usually a cancel function from the caller, and
+			// cannot be analysed here.
 			if _, literal := last[0].(*ast.FuncLit); literal {
 				return last
 			}
@@ -62,24 +62,24 @@ func goroutineBodies(node ast.Node) []ast.Expr {
 	return nil
 }
 
-// isTaskGroupGo reports whether a call is Group.Go of internal/util/taskgroup: a Go of two
-// arguments, where those of WaitGroup and errgroup have one.
+// isTaskGroupGo reports whether a call is taskgroup.Group.Go. That method has two arguments,
+// whereas the Go methods of WaitGroup and errgroup have one.
 func isTaskGroupGo(call *ast.CallExpr) bool {
 	return calleeName(call.Fun) == "Go" && len(call.Args) == 2
 }
 
-// recoveryIndex is what is known of a package's functions, by name alone: without types
-// two methods of one name are taken for one, which only makes this less strict.
+// recoveryIndex records which functions of a package recover from panics. It goes by name only, so
+// two methods with the same name count as one, which merely makes the check less strict.
 type recoveryIndex struct {
-	helpers map[string]bool // call recover, and are deferred
-	safe    map[string]bool // recover what happens in them
+	helpers map[string]bool // functions that call recover and are meant to be deferred
+	safe    map[string]bool // functions that recover from their own panics
 }
 
-// addFunctions notes the functions that defer what recovers accepts as safe, and those
-// that call recover themselves as helpers.
+// addFunctions records as helpers the functions that call recover, and as safe the functions that
+// defer a call for which recovers is true.
 func (g *recoveryIndex) addFunctions(files []*ast.File, recovers func(*ast.CallExpr) bool) {
 	if g.helpers == nil {
-		g.helpers, g.safe = map[string]bool{"Recover": true}, make(map[string]bool) // life.Recover
+		g.helpers, g.safe = map[string]bool{"Recover": true}, make(map[string]bool) // taskgroup.Recover
 	}
 	for _, f := range files {
 		for _, decl := range f.Decls {
@@ -99,7 +99,8 @@ func (g *recoveryIndex) addFunctions(files []*ast.File, recovers func(*ast.CallE
 
 func isRecover(call *ast.CallExpr) bool { return calleeName(call.Fun) == "recover" }
 
-// recovers reports whether what runs in a goroutine recovers.
+// recovers reports whether the function that a goroutine runs recovers from panics, or cannot
+// panic.
 func (g *recoveryIndex) recovers(body ast.Expr) bool {
 	lit, ok := body.(*ast.FuncLit)
 	if !ok {
@@ -122,8 +123,8 @@ func (g *recoveryIndex) onlySafeCalls(body *ast.BlockStmt) bool {
 	return true
 }
 
-// defersRecovery reports whether a body defers a recovery: a helper, or a literal that
-// calls recover.
+// defersRecovery reports whether a body defers a recovery helper, or a function literal that calls
+// recover.
 func defersRecovery(body *ast.BlockStmt, recovers func(*ast.CallExpr) bool) bool {
 	for _, stmt := range body.List {
 		d, ok := stmt.(*ast.DeferStmt)
@@ -137,8 +138,8 @@ func defersRecovery(body *ast.BlockStmt, recovers func(*ast.CallExpr) bool) bool
 	return false
 }
 
-// callsDirectly reports whether a body, literals inside it left out, makes a
-// call that match accepts.
+// callsDirectly reports whether a body makes a call that match accepts, not counting calls in
+// nested function literals.
 func callsDirectly(body *ast.BlockStmt, match func(*ast.CallExpr) bool) bool {
 	found := false
 	ast.Inspect(body, func(node ast.Node) bool {
@@ -151,7 +152,7 @@ func callsDirectly(body *ast.BlockStmt, match func(*ast.CallExpr) bool) bool {
 	return found
 }
 
-// calleeName is the last name of what is called.
+// calleeName returns the last identifier of a called expression, such as Go for wg.Go.
 func calleeName(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.Ident:

@@ -8,8 +8,8 @@ import (
 	"unicode"
 )
 
-// Readers of the Python plugin's guide, "Distributed Caching for Multi-Instance
-// Deployments", look for what they knew. What they look up has its successor.
+// Readers who know the Python plugin's guide, "Distributed Caching for Multi-Instance Deployments",
+// will look for its topics. Each of its main headings must have a counterpart in the current guide.
 func TestGuide_CoversTheHeadingsOfThePythonPluginsGuide(t *testing.T) {
 	const guide = "docs/operations/distributed-caching.md"
 	all := allPages(t)
@@ -57,8 +57,8 @@ func TestDocs_EveryAnchorIsAHeading(t *testing.T) {
 	}
 }
 
-// anchors returns the headings of a page as links name them: in lower case, without
-// marks, with hyphens for blanks.
+// anchors returns the link anchors of a page's headings: in lower case, without punctuation, and
+// with hyphens for spaces.
 func (p docPage) anchors() (anchors []string) {
 	for _, h := range p.headings {
 		anchors = append(anchors, strings.Map(func(r rune) rune {

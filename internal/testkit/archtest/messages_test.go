@@ -16,11 +16,11 @@ import (
 
 const messagesPage = "../../../docs/operations/messages.md"
 
-// adviceRow is a row of a table: messages, and what an operator does about each.
+// adviceRow matches a table row with log messages and the action that an operator should take.
 var adviceRow = regexp.MustCompile("(?m)^\\| (`.*`) \\| (.+) \\|$")
 
-// TestDocs_WarningsAndErrorsMatchTheCode has a place for each line that the product
-// logs as a warning or an error. What to do is written on the page and kept there.
+// TestDocs_WarningsAndErrorsMatchTheCode checks that the page has a row for every message that the
+// product logs as a warning or an error. The advice in each row is maintained on the page itself.
 func TestDocs_WarningsAndErrorsMatchTheCode(t *testing.T) {
 	logged := map[string][]string{}
 	for _, s := range parseModule(t, token.NewFileSet()) {
@@ -43,7 +43,7 @@ func TestDocs_WarningsAndErrorsMatchTheCode(t *testing.T) {
 	}
 }
 
-// adviceTable returns the table of some messages. Those with the same advice share a row.
+// adviceTable returns the table for the given messages. Messages with the same advice share a row.
 func adviceTable(t *testing.T, part string, messages []string) string {
 	t.Helper()
 	known := map[string]string{}
@@ -75,7 +75,8 @@ func adviceTable(t *testing.T, part string, messages []string) string {
 }
 
 // loggedMessage returns the level and the constant message of a call that logs a warning or an
-// error, and none of any other call. A throttle has the kind of warning before the message.
+// error, and empty strings for any other call. A throttled logger's warn method has the message as
+// its second argument, after the kind of warning.
 func loggedMessage(call *ast.CallExpr) (level, message string) {
 	f, isMethod := call.Fun.(*ast.SelectorExpr)
 	if !isMethod {
@@ -106,7 +107,8 @@ func loggedMessage(call *ast.CallExpr) (level, message string) {
 	return level, message
 }
 
-// isStringLiteral reports whether an expression is a literal text, or a sum that begins with one.
+// isStringLiteral reports whether an expression is a string literal, or a concatenation that begins
+// with one.
 func isStringLiteral(e ast.Expr) bool {
 	if sum, isSum := e.(*ast.BinaryExpr); isSum {
 		e = sum.X

@@ -8,14 +8,14 @@ import (
 	"testing"
 )
 
-// module is this module's path. In patterns "./x" stands for its package x.
+// module is this module's path. In patterns, "./x" means its package x.
 const module = "orthanc-oauth"
 
 // testSupportPackages lists the packages that support tests and are not part of the product.
 var testSupportPackages = []string{"./internal/testkit/...", "./cmd/orthanc-oauth-lab/...", "./chaos/..."}
 
-// matchesPattern reports whether a pattern names an import path: exactly, or with /...
-// at its end the whole tree.
+// matchesPattern reports whether an import path matches a pattern. A pattern that ends in /...
+// matches a whole tree; any other must match exactly.
 func matchesPattern(pattern, path string) bool {
 	pattern = fullPath(pattern)
 	if tree, ok := strings.CutSuffix(pattern, "/..."); ok {
@@ -36,7 +36,7 @@ func matchesAny(patterns []string, path string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return matchesPattern(p, path) })
 }
 
-// moduleRoot is the module's folder: the nearest one above with a go.mod.
+// moduleRoot returns the nearest enclosing folder that has a go.mod.
 func moduleRoot(t *testing.T) string {
 	t.Helper()
 	dir, err := os.Getwd()

@@ -15,18 +15,18 @@ import (
 	"testing"
 )
 
-// sourceRule is a rule about what stands in files that are not tests.
+// sourceRule is a rule for the module's non-test source files.
 type sourceRule struct {
 	description string
-	except      []string // packages that may
+	except      []string // the packages that are exempt
 	finds       func(f sourceFile) []token.Pos
 
-	// planted is a file that breaks the rule, of the package it is told to be in.
+	// planted is a sample file that breaks the rule if it is in the package plantedIn.
 	planted   string
 	plantedIn string
 }
 
-// sourceFile is one parsed file and the package whose folder it lies in.
+// sourceFile is one parsed file and the import path of its package.
 type sourceFile struct {
 	pkg  string
 	file *ast.File
@@ -100,16 +100,15 @@ var sourceRules = []sourceRule{
 	},
 }
 
-// mayStartBareGoroutines are packages whose goroutines may start anyhow: a panic ends what
-// only serves a test, or one command of an operator, and should.
+// mayStartBareGoroutines lists the packages that need not use package taskgroup. They serve only a
+// test or a single command, which a panic should end.
 var mayStartBareGoroutines = []string{
 	"./cmd/...", "./chaos/...", "./internal/testkit/idptest/...", "./internal/testkit/proctest/...",
 	"./internal/testkit/memnet/...", "./backend/backendtest/...", "./internal/testkit/redistest/...",
 }
 
-// findBareGoroutines finds where one starts: by go, or by the Go of a WaitGroup or an
-// errgroup, which has one argument where that of life.Group has two. A timer's
-// callback is left to TestGoroutines.
+// findBareGoroutines finds go statements and calls of the Go method of a WaitGroup or an errgroup.
+// Timer callbacks are checked in goroutines_test.go.
 func findBareGoroutines(s sourceFile) (found []token.Pos) {
 	for node := range ast.Preorder(s.file) {
 		call, isCall := node.(*ast.CallExpr)
@@ -121,7 +120,7 @@ func findBareGoroutines(s sourceFile) (found []token.Pos) {
 	return found
 }
 
-// findImport finds the import of a path.
+// findImport returns a function that finds the imports of a path.
 func findImport(path string) func(sourceFile) []token.Pos {
 	return func(s sourceFile) (found []token.Pos) {
 		for _, spec := range s.file.Imports {
@@ -133,7 +132,8 @@ func findImport(path string) func(sourceFile) []token.Pos {
 	}
 }
 
-// findUses finds selectors of an imported package, under whatever name it has here.
+// findUses returns a function that finds uses of the given names from a package, even if the
+// package is imported under an alias.
 func findUses(path string, names ...string) func(sourceFile) []token.Pos {
 	return func(s sourceFile) (found []token.Pos) {
 		for node := range ast.Preorder(s.file) {
@@ -151,7 +151,7 @@ func isSelector(f *ast.File, sel *ast.SelectorExpr, path string, names ...string
 	return ok && local != "" && x.Name == local && slices.Contains(names, sel.Sel.Name)
 }
 
-// localName is what a file calls an imported package, "" when it does not
+// localName returns the name under which a file imports a package, or "" if the file does not
 // import it.
 func localName(f *ast.File, imported string) string {
 	for _, spec := range f.Imports {
@@ -166,7 +166,8 @@ func localName(f *ast.File, imported string) string {
 	return ""
 }
 
-// findFunctions finds functions, not methods, of a name.
+// findFunctions returns a function that finds top-level functions with the given name. It ignores
+// methods.
 func findFunctions(name string) func(sourceFile) []token.Pos {
 	return func(s sourceFile) (found []token.Pos) {
 		for _, decl := range s.file.Decls {
@@ -178,7 +179,8 @@ func findFunctions(name string) func(sourceFile) []token.Pos {
 	}
 }
 
-// findPackageVars finds package-level variables declared to be of a type.
+// findPackageVars returns a function that finds package-level variables that are declared with the
+// given type.
 func findPackageVars(path, name string) func(sourceFile) []token.Pos {
 	return func(s sourceFile) (found []token.Pos) {
 		for _, decl := range s.file.Decls {
@@ -236,10 +238,10 @@ func TestSource_EveryRuleCatchesAPlantedFile(t *testing.T) {
 	}
 }
 
-// metricName is how a metric of ours is written where it is made.
+// metricName matches the string literal with which one of the product's metrics is defined.
 var metricName = regexp.MustCompile(`^"(orthanc|dicomweb)_oauth_[a-z_]+"$`)
 
-// metricOwners returns which packages write each metric's name.
+// metricOwners returns, for each metric name, the packages that contain it as a literal.
 func metricOwners(sources []sourceFile) map[string][]string {
 	owners := make(map[string][]string)
 	for _, s := range sources {
@@ -253,9 +255,8 @@ func metricOwners(sources []sourceFile) map[string][]string {
 	return owners
 }
 
-// Two packages that register one name with other labels or another help text
-// cannot live in one process: the second registration fails, and with it the
-// start of the node.
+// Two packages cannot register the same metric with different labels or help texts in one process.
+// The second registration would fail, and the instance would not start.
 func TestSource_EachMetricBelongsToOnePackage(t *testing.T) {
 	var inNode []sourceFile
 	for _, s := range parseModule(t, token.NewFileSet()) {
@@ -286,9 +287,8 @@ func TestMetricOwners_FindsTwoPackagesWithOneName(t *testing.T) {
 	}
 }
 
-// parseModule reads every file of the module that is not a test, whatever its build
-// tags. Reading them through this process also tells the test cache that the
-// outcome depends on them.
+// parseModule parses every non-test file of the module, regardless of build tags. Reading the files
+// in this process also tells the test cache that the result depends on them.
 func parseModule(t *testing.T, files *token.FileSet) []sourceFile {
 	t.Helper()
 	var out []sourceFile
@@ -306,9 +306,9 @@ func parseModule(t *testing.T, files *token.FileSet) []sourceFile {
 	return out
 }
 
-// walkFiles calls f with every file of the module of one kind: its path from the
-// module's folder, with slashes, and its content. Folders that the go command
-// passes over are passed over.
+// walkFiles calls f for every file in the module with the extension ext, with the file's
+// slash-separated path from the module root and its content. It skips the folders that the go
+// command skips.
 func walkFiles(t *testing.T, ext string, f func(name string, text []byte)) {
 	t.Helper()
 	top := moduleRoot(t)

@@ -9,18 +9,18 @@ import (
 	"time"
 )
 
-// Filled returns a value of a type in which nothing is empty: one element in each slice and
-// map, a pointer to something filled. What encodes it shows all its fields.
+// Filled returns a value of type T in which nothing is empty: every slice and map has one element,
+// and every pointer points to a filled value. Encoding the result therefore shows all fields of T.
 func Filled[T any]() T { return FilledWith[T]("x") }
 
-// FilledWith is Filled with a text of the caller's in each string.
+// FilledWith is like Filled, and puts text into every string.
 func FilledWith[T any](text string) T {
 	var v T
 	fillValue(reflect.ValueOf(&v).Elem(), text, 0)
 	return v
 }
 
-// maxFillDepth ends types that contain themselves.
+// maxFillDepth stops the recursion for types that contain themselves.
 const maxFillDepth = 8
 
 func fillValue(v reflect.Value, text string, depth int) {
@@ -61,8 +61,8 @@ func fillValue(v reflect.Value, text string, depth int) {
 	}
 }
 
-// Fields returns the fields of a JSON text with their types, as "members[].name string". A
-// member that filled maps name "x" counts as any name: "total.* number".
+// Fields returns the fields of a JSON text with their types, such as "members[].name string". The
+// key "x", which Filled uses in maps, is reported as a wildcard: "total.* number".
 func Fields(t *testing.T, text []byte) (all []string) {
 	t.Helper()
 	var v any
@@ -83,7 +83,7 @@ func Fields(t *testing.T, text []byte) (all []string) {
 			for _, member := range v {
 				walk(at+"[]", member)
 			}
-		case nil: // of which type it would be, another answer tells
+		case nil: // null has no type; another response has to reveal it
 		default:
 			kind := map[reflect.Kind]string{reflect.Bool: "boolean", reflect.Float64: "number", reflect.String: "string"}
 			all = append(all, fmt.Sprintf("%s %s", at, kind[reflect.TypeOf(v).Kind()]))

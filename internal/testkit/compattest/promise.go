@@ -1,12 +1,13 @@
-// Package compattest holds the product to what it has offered since its release: commands,
-// flags, exit codes, configuration keys, variables, routes, JSON fields, metrics, alerts,
-// error codes and security events. They stand in offered.txt, a line each.
+// Package compattest checks that the product still offers everything that its releases offered:
+// commands, flags, exit codes, configuration keys, variables, routes, JSON fields, metrics, alerts,
+// error codes and security events. offered.txt lists these, one per line.
 //
-// The tests that know a kind collect it from the build and hand it to [Hold]. The Go API
-// is compared with each released commit itself, by this package's own tests.
+// For each kind of entry, a test in the responsible package collects the entries from the current
+// build and passes them to [CheckOffered]. This package's own tests compare the Go API directly
+// with each released commit.
 //
-// released.txt lists the released commits, and [Releases] finds their builds. The package
-// behaviour compares what these builds do with what the current one does.
+// released.txt lists the released commits, and [Releases] finds their builds. Package behaviour
+// compares what these builds do with what the current build does.
 package compattest
 
 import (
@@ -21,16 +22,18 @@ import (
 const (
 	offeredFile = "internal/testkit/compattest/offered.txt"
 
-	// exceptionPrefix begins a line about something offered that is gone or has changed:
-	// "except KIND ENTRY | REASON".
+	// exceptionPrefix begins a line that excuses an entry that was removed or changed: "except KIND
+	// ENTRY | REASON".
 	exceptionPrefix = "except "
 
-	// updateVariable is the environment variable with which new lines are added.
+	// updateVariable is the environment variable that makes CheckOffered add new entries to the
+	// file.
 	updateVariable = "PROMISE_UPDATE"
 )
 
-// Hold fails the test for each line of a kind in the list that the build does not have, and
-// for each that it has and the list lacks. Lines must be the same in every run.
+// CheckOffered compares have, the current build's entries of one kind, with offered.txt. It fails
+// the test for each listed entry that the build lacks, and for each entry of the build that is not
+// listed. Entries must be the same in every run.
 func Hold(t *testing.T, kind string, have []string) {
 	t.Helper()
 	path := filepath.Join(ModuleRoot(t), offeredFile)
@@ -64,7 +67,8 @@ func Hold(t *testing.T, kind string, have []string) {
 	}
 }
 
-// parseOffered returns the lines of a kind, and those of them that are excepted.
+// parseOffered returns the entries of one kind in offered.txt, and the entries that have an
+// exception.
 func parseOffered(text, kind string) (offered, excepted []string) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
@@ -79,7 +83,7 @@ func parseOffered(text, kind string) (offered, excepted []string) {
 	return offered, excepted
 }
 
-// addLines returns the list with more lines, sorted behind its heading and exceptions.
+// addLines returns the text of offered.txt with more lines. Everything after the header is sorted.
 func addLines(text []byte, more []string) []byte {
 	head, body, _ := bytes.Cut(text, []byte("\n\n"))
 	lines := append(strings.Split(strings.TrimSpace(string(body)), "\n"), more...)
@@ -88,7 +92,7 @@ func addLines(text []byte, more []string) []byte {
 	return []byte(string(head) + "\n\n" + strings.Join(lines, "\n") + "\n")
 }
 
-// ModuleRoot returns the folder of go.mod.
+// ModuleRoot returns the folder that contains go.mod.
 func ModuleRoot(t *testing.T) string {
 	t.Helper()
 	dir, err := os.Getwd()

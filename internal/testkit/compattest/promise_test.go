@@ -22,7 +22,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// The values of constants are free, and so is what only our own tests use.
+// exemptChange matches the API changes that are allowed: new values of constants, and changes in
+// packages that only this project uses.
 var exemptChange = regexp.MustCompile(`: value changed from |^\./(backend/backendtest|chaos|cmd|internal|plugin)\b`)
 
 func TestPromise_GoAPI(t *testing.T) {
@@ -66,8 +67,8 @@ func TestPromise_GoAPI(t *testing.T) {
 	}
 }
 
-// TestPromise_Programs runs two processes of each program that was written against the
-// released build. By gossip and by Redis they share what one of them has asked for.
+// TestPromise_Programs runs two processes of each program that was written against the released
+// API. With gossip and with Redis, the two must share one token.
 func TestPromise_Programs(t *testing.T) {
 	server, stop := startRedis(t)
 	defer stop()
@@ -134,10 +135,11 @@ func startRedis(t *testing.T) (address string, stop func()) {
 	return server.Addr(), f.Close
 }
 
-// startProgram starts a program, waits until its request has succeeded, and ends it with the test.
+// startProgram starts a program and waits until it reports the result of its request. When the test
+// ends, it stops the program and checks that result.
 func startProgram(t *testing.T, binary string, args ...string) {
 	t.Helper()
-	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), binary, args...) // it ends after the test's context has
+	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), binary, args...) // the program exits in the cleanup, after the test's context has ended
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	in, errIn := cmd.StdinPipe()
@@ -154,8 +156,8 @@ func startProgram(t *testing.T, binary string, args ...string) {
 	})
 }
 
-// What the code names in a fixed way: the events of the security log, and variables of the
-// environment.
+// The names of security events and environment variables are string literals, so they are collected
+// from the source code.
 func TestPromise_EventsAndVariables(t *testing.T) {
 	event := regexp.MustCompile(`(?:"event"|audit\.Key|\bKey), "([a-z_]+)"`)
 	variable := regexp.MustCompile(`(?i)(?:getenv|lookupenv)\("(\w+)"\)`)
@@ -210,7 +212,7 @@ func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
 	for _, commit := range append(Commits()[1:], added[len(added)-1]) {
 		for line := range strings.Lines(git("show", commit+":"+releasedList)) {
 			line = strings.TrimSuffix(line, "\n")
-			// An exception may go, because the name that it excuses can come back.
+			// An exception may be removed, because the entry that it excuses can come back.
 			if !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, exceptionPrefix) && !slices.Contains(lines, line) {
 				t.Errorf("removed from the list since %s: %s", commit, line)
 			}

@@ -11,54 +11,54 @@ import (
 	"time"
 )
 
-// Kind is what sort of answer a request gets.
+// Kind selects how the provider responds to a token request.
 type Kind string
 
-// The kinds of answers. Grant is the only one that looks at the credentials.
+// The kinds of responses. Only Grant checks the client's credentials.
 const (
-	Grant     Kind = ""          // a token, as the other fields of Answer say
+	Grant     Kind = ""          // a token, shaped by the other fields of Response
 	Refuse    Kind = "refuse"    // an OAuth error: Status (default 400) and Error
 	Throttle  Kind = "throttle"  // 429 with RetryAfter
-	Raw       Kind = "raw"       // Status, Header and Body as they are
+	Raw       Kind = "raw"       // Status, Header and Body, unmodified
 	HTML      Kind = "html"      // a login page with Status (default 200)
 	Empty     Kind = "empty"     // Status (default 200) without a body
-	Malformed Kind = "malformed" // a 200 whose JSON ends in the middle
-	Truncated Kind = "truncated" // a 200 whose connection ends before its Content-Length
+	Malformed Kind = "malformed" // a 200 whose JSON is cut off
+	Truncated Kind = "truncated" // a 200 whose connection closes before Content-Length bytes are sent
 	Endless   Kind = "endless"   // a JSON string that never ends, as fast as it is read
-	Huge      Kind = "huge"      // a valid grant behind 1 GB of white space
-	Drip      Kind = "drip"      // a valid body at one byte a second
-	Hang      Kind = "hang"      // nothing, until the client gives up
+	Huge      Kind = "huge"      // a valid grant after 1 GB of white space
+	Drip      Kind = "drip"      // a valid body, at one byte per second
+	Hang      Kind = "hang"      // no response until the client gives up
 	Reset     Kind = "reset"     // the connection is reset
 	Redirect  Kind = "redirect"  // Status (default 307) to Location
 )
 
-// Answer is one scripted answer. The zero Answer is a plain grant.
+// Response is one scripted response to a token request. The zero Response is a normal grant.
 type Answer struct {
 	Kind  Kind          `json:"kind,omitempty"`
-	Delay time.Duration `json:"delay,omitempty"` // before anything is answered; nanoseconds in JSON
+	Delay time.Duration `json:"delay,omitempty"` // the wait before responding; nanoseconds in JSON
 
 	Status     int               `json:"status,omitempty"`
 	Header     map[string]string `json:"header,omitempty"`
 	Body       string            `json:"body,omitempty"`
 	Error      string            `json:"error,omitempty"`
 	Location   string            `json:"location,omitempty"`
-	RetryAfter string            `json:"retry_after,omitempty"` // as it stands; see RetryAfterDate
+	RetryAfter string            `json:"retry_after,omitempty"` // sent verbatim; see also RetryAfterDate
 
-	// RetryAfterDate makes Throttle send Retry-After as a date so far from now
-	// on this provider's own clock.
+	// RetryAfterDate makes Throttle send Retry-After as a date, this far in the future on the
+	// provider's own clock.
 	RetryAfterDate time.Duration `json:"retry_after_date,omitempty"`
 
-	Lifetime    time.Duration   `json:"lifetime,omitempty"`      // how long the token really lives; default Options.Lifetime
+	Lifetime    time.Duration   `json:"lifetime,omitempty"`      // how long the token is really valid; default Options.Lifetime
 	ExpiresIn   json.RawMessage `json:"expires_in,omitempty"`    // any JSON; default the lifetime in seconds
 	NoExpiresIn bool            `json:"no_expires_in,omitempty"` // leave expires_in out
 	TokenType   string          `json:"token_type,omitempty"`    // default "Bearer"
 	NoTokenType bool            `json:"no_token_type,omitempty"`
-	Scope       string          `json:"scope,omitempty"`        // what the answer says was granted
-	AccessToken string          `json:"access_token,omitempty"` // these bytes instead of new ones
-	Repeat      bool            `json:"repeat,omitempty"`       // the last token of this client again while it lives, even if revoked
+	Scope       string          `json:"scope,omitempty"`        // the granted scope that the response reports
+	AccessToken string          `json:"access_token,omitempty"` // issue this token instead of a new one
+	Repeat      bool            `json:"repeat,omitempty"`       // return the client's last token again until it expires, even if it is revoked
 }
 
-// sleepContext waits for d and reports whether ctx is still alive.
+// sleepContext waits for d, and returns false if ctx ends first.
 func sleepContext(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return true
@@ -73,6 +73,7 @@ func sleepContext(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// writeFault sends a response of any kind other than Grant.
 func (i *IdP) writeFault(w http.ResponseWriter, r *http.Request, a Answer) {
 	for name, value := range a.Header {
 		w.Header().Set(name, value)
@@ -127,7 +128,7 @@ func writeResponse(w http.ResponseWriter, status int, contentType, body string) 
 		w.Header().Set("Content-Type", contentType)
 	}
 	w.WriteHeader(status)
-	_, _ = io.WriteString(w, body) // the client may be gone, which is its affair
+	_, _ = io.WriteString(w, body) // the client may have disconnected
 }
 
 func writeRefusal(w http.ResponseWriter, a Answer) {
@@ -164,8 +165,8 @@ func writeJSON(w http.ResponseWriter, status int, v any) {
 	writeResponse(w, status, "application/json", string(body))
 }
 
-// streamFiller sends head, then chunk until total bytes are out (for ever if negative),
-// then tail, or stops when the client goes away.
+// streamFiller sends head, then repeats chunk until total bytes are sent (forever if total is
+// negative), and then sends tail. It stops if the client disconnects.
 func streamFiller(w http.ResponseWriter, r *http.Request, head, chunk string, total int, tail string) {
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = io.WriteString(w, head)
@@ -193,8 +194,7 @@ func writeSlowly(w http.ResponseWriter, r *http.Request, a Answer) {
 	}
 }
 
-// resetConnection ends the connection with RST where there is one, and in any case
-// without an answer.
+// resetConnection closes the connection without a response. On TCP it sends an RST.
 func resetConnection(w http.ResponseWriter) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {

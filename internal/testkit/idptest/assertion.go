@@ -16,35 +16,38 @@ import (
 	"time"
 )
 
-// jwtBearer is the one kind of assertion that is taken (RFC 7523, 2.2).
+// jwtBearer is the only assertion type that the provider accepts (RFC 7523, 2.2).
 const jwtBearer = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
 
-// maxAssertionLife is SMART's, the strictest there is.
+// maxAssertionLife is SMART's limit on an assertion's lifetime, the strictest of any provider.
 const maxAssertionLife = 5 * time.Minute
 
-// Demands are those of a kind of provider that is particular about assertions.
+// AssertionProfile selects the extra rules for client assertions that one kind of provider
+// enforces.
 type Demands int
 
-// The particular kinds of providers.
+// The assertion profiles. The zero value has no extra rules.
 const (
 	_ Demands = iota
-	// SMART follows HL7's SMART App Launch 2.2, "Client Authentication: Asymmetric": kid and
-	// the type JWT are required, and RS384 or ES384 is all that a server must verify.
+	// SMART follows HL7's SMART App Launch 2.2, "Client Authentication: Asymmetric". It requires
+	// kid and the type JWT, and accepts only RS384 and ES384, which are all that a server must
+	// support.
 	SMART
-	// ByIssuer follows RFC 10070, 4: the published issuer is the only audience. It demands
-	// the type as Duende IdentityServer does (StrictClientAssertionAudienceValidation).
+	// ByIssuer follows RFC 10070, 4: the only valid audience is the published issuer. It also
+	// requires the JWT type that Duende IdentityServer requires
+	// (StrictClientAssertionAudienceValidation).
 	ByIssuer
-	// ADFS takes what MSAL for Go 1.10 sends there, and not to Entra ID: RS256 and x5t
+	// ADFS requires RS256 and x5t, which MSAL for Go 1.10 sends to AD FS but not to Entra ID
 	// (accesstokens.Credential.JWT).
 	ADFS
 )
 
-// assertionHeader has what leads to the key.
+// assertionHeader holds the JOSE header fields that identify the algorithm, the type and the key.
 type assertionHeader struct {
 	Alg, Kid, Typ, X5t string
 }
 
-// checkHeader returns what such a provider has against a header, or "".
+// checkHeader returns the reason why the profile refuses a header, or "" if it accepts it.
 func (d Demands) checkHeader(h assertionHeader) string {
 	switch {
 	case d == SMART && (h.Kid == "" || h.Typ != "JWT" || h.Alg != "RS384" && h.Alg != "ES384"),
@@ -55,7 +58,7 @@ func (d Demands) checkHeader(h assertionHeader) string {
 	return ""
 }
 
-// assertionClaims are those that have to be right.
+// assertionClaims are the claims that the provider validates.
 type assertionClaims struct {
 	Issuer    string `json:"iss"`
 	Subject   string `json:"sub"`
@@ -66,7 +69,8 @@ type assertionClaims struct {
 	Expires   int64  `json:"exp"`
 }
 
-// requestURL is the address that a request was sent to, as an assertion has to name it.
+// requestURL returns the URL that a request was sent to, in the form that an assertion's audience
+// must have.
 func requestURL(r *http.Request) string {
 	scheme := stringOr(r.URL.Scheme, "http")
 	if r.TLS != nil {
@@ -75,8 +79,8 @@ func requestURL(r *http.Request) string {
 	return scheme + "://" + r.Host + r.URL.Path
 }
 
-// verifyAssertion returns why an assertion of client c is not taken, or "". It is as strict as
-// the strictest provider. The caller holds mu.
+// verifyAssertion returns the reason why client c's assertion is refused, or "" if it is valid. It
+// is as strict as the strictest real provider. The caller must hold mu.
 func (i *IdP) verifyAssertion(c *Client, q tokenRequest) string {
 	parts := strings.Split(q.assertion, ".")
 	if q.form.Get("client_assertion_type") != jwtBearer || len(parts) != 3 {
@@ -122,8 +126,8 @@ func decodeSegment(part string, into any) bool {
 	return err == nil && json.Unmarshal(raw, into) == nil
 }
 
-// verifySignature checks a signature (RFC 7518, 3) with each of the client's keys. Of keys with
-// names only the one that is named counts, as Keycloak has it
+// verifySignature reports whether one of the client's keys or secrets verifies a signature (RFC
+// 7518, 3). If the keys have ids and the header names one, only that key is tried, as in Keycloak
 // (PublicKeysWrapper.getKeyByKidAndAlg).
 func (c *Client) verifySignature(head assertionHeader, text string, signature []byte) bool {
 	alg := head.Alg
@@ -161,15 +165,15 @@ func (c *Client) verifySignature(head assertionHeader, text string, signature []
 	return false
 }
 
-// Publish sets what the provider says of itself to whoever asks for its OpenID or SMART
-// configuration. Before, and after nil, there is none.
+// Publish sets the document that the provider serves as its OpenID and SMART configuration. If the
+// document is nil, which is the default, these paths return 404.
 func (i *IdP) Publish(document map[string]any) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.document = document
 }
 
-// Looks returns how often that was asked for.
+// DiscoveryRequests returns how often the OpenID or SMART configuration has been requested.
 func (i *IdP) Looks() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()

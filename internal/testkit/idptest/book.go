@@ -5,36 +5,38 @@ import (
 	"time"
 )
 
-// Counts is what the provider has seen. Every request counts once, on arrival.
+// Counts summarizes the token requests that the provider has received. Each request is counted
+// once, on arrival.
 type Counts struct {
 	Total    int            `json:"total"`
 	Granted  int            `json:"granted"`
-	Open     int            `json:"open"`      // being answered now
-	MostOpen int            `json:"most_open"` // the most that were open at once
+	Open     int            `json:"open"`      // requests in progress
+	MostOpen int            `json:"most_open"` // the highest value that Open has reached
 	ByClient map[string]int `json:"by_client"`
 	ByKey    map[string]int `json:"by_key"`    // client|scope|audience|resource
-	ByAnswer map[string]int `json:"by_answer"` // granted, an OAuth error code, or a Kind
+	ByAnswer map[string]int `json:"by_answer"` // by outcome: "granted", an OAuth error code, or a Kind
 }
 
-// Request is one token request as the provider saw it. It holds no secret.
+// Request is the record of one token request. It contains no secret.
 type Request struct {
 	Seq    int           `json:"seq"` // from 1, in order of arrival
 	At     time.Time     `json:"at"`
-	Took   time.Duration `json:"took,omitempty"` // 0 while open; nanoseconds in JSON
+	Took   time.Duration `json:"took,omitempty"` // 0 while in progress; nanoseconds in JSON
 	From   string        `json:"from"`           // address, without the port
 	Client string        `json:"client"`
 	Key    string        `json:"key"`
 	Style  string        `json:"style"` // basic, post, both, none
 	Answer string        `json:"answer,omitempty"`
-	Token  string        `json:"token,omitempty"` // Fingerprint of what was granted
+	Token  string        `json:"token,omitempty"` // the Fingerprint of the granted token
 }
 
-// maxRequests bounds the list of requests; the counts go on beyond it.
+// maxRequests limits the list of recorded requests. Counting continues beyond it.
 const maxRequests = 1 << 16
 
+// requestLedger records the token requests that an IdP receives.
 type requestLedger struct {
 	counts   Counts
-	requests []*Request // by pointer: an open request is written to after Forget, too
+	requests []*Request // pointers, because a request in progress is still updated after ResetCounts
 }
 
 func newRequestLedger() requestLedger {
@@ -80,7 +82,7 @@ func (i *IdP) recordEnd(entry *Request) {
 	entry.Took = time.Since(entry.At)
 }
 
-// Counts returns what the provider has seen so far.
+// Counts returns the counts of token requests so far.
 func (i *IdP) Counts() Counts {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -100,7 +102,8 @@ func (i *IdP) Requests() []Request {
 	return out
 }
 
-// ResetCounts sets all counts to zero, but for the requests that are open.
+// ResetCounts discards the recorded requests and sets all counts to zero, except that of requests
+// in progress.
 func (i *IdP) ResetCounts() {
 	i.mu.Lock()
 	defer i.mu.Unlock()

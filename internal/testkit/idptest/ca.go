@@ -50,7 +50,7 @@ func signCertificate(template, parent *x509.Certificate, pub ed25519.PublicKey, 
 	return x509.ParseCertificate(der)
 }
 
-// LoadCA reads the authority that files hold.
+// LoadCA reads an authority from its certificate and key files.
 func LoadCA(certFile, keyFile string) (*CA, error) {
 	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
 	if err != nil {
@@ -84,18 +84,18 @@ func (c *CA) Pool() *x509.CertPool {
 	return pool
 }
 
-// Server returns a TLS configuration with a certificate for hosts (loopback if
-// none are given) that is valid for the next hours.
+// Server returns a TLS configuration with a certificate for hosts, or for loopback if none are
+// given. The certificate is valid for the next 12 hours.
 func (c *CA) Server(hosts ...string) (*tls.Config, error) {
 	return c.ServerUntil(time.Now().Add(12*time.Hour), hosts...)
 }
 
-// ExpiredServer is Server with a certificate that expired an hour ago.
+// ExpiredServer is like Server, with a certificate that expired an hour ago.
 func (c *CA) ExpiredServer(hosts ...string) (*tls.Config, error) {
 	return c.ServerUntil(time.Now().Add(-time.Hour), hosts...)
 }
 
-// ServerUntil is Server with a certificate that ends then, a day after it began.
+// ServerUntil is like Server, with a certificate that is valid for the 24 hours before notAfter.
 func (c *CA) ServerUntil(notAfter time.Time, hosts ...string) (*tls.Config, error) {
 	pub, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -127,8 +127,7 @@ func (c *CA) ServerUntil(notAfter time.Time, hosts ...string) (*tls.Config, erro
 	return &tls.Config{Certificates: []tls.Certificate{leaf}, MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}}, nil
 }
 
-// Client returns an HTTP client that trusts this authority only and keeps no
-// connection behind.
+// Client returns an HTTP client that trusts only this authority and keeps no idle connections.
 func (c *CA) Client() *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		TLSClientConfig:   &tls.Config{RootCAs: c.Pool(), MinVersion: tls.VersionTLS12},

@@ -13,23 +13,23 @@ import (
 // Client is one registered client.
 type Client struct {
 	ID string `json:"id"`
-	// Secrets that are accepted now; two while a rotation overlaps.
+	// Secrets are the secrets that are currently accepted. There are two during a rotation.
 	Secrets []string `json:"secrets"`
-	// Keys verify the client's assertions. Those that are signed with a secret need none.
+	// Keys verify the client's assertions. Assertions that are signed with a secret need no key.
 	Keys []crypto.PublicKey `json:"-"`
-	// KeyIDs name the Keys, if the client has registered them with names.
+	// KeyIDs are the ids of Keys, if the client has registered its keys with ids.
 	KeyIDs []string `json:"-"`
-	// Styles are the authentication styles accepted ("basic", "post", "assertion");
-	// none means all.
+	// Styles are the accepted authentication styles: "basic", "post" or "assertion". If it is
+	// empty, all are accepted.
 	Styles []string `json:"styles,omitempty"`
-	// Scopes allowed; none means any.
+	// Scopes are the allowed scopes. If it is empty, any scope is allowed.
 	Scopes []string `json:"scopes,omitempty"`
-	// Audience that must be asked for, if any.
+	// Audience, if set, is the audience that the client must request.
 	Audience string `json:"audience,omitempty"`
 }
 
-// SetSecrets replaces the secrets that a client may use: old and new together
-// while a rotation overlaps, then the new one alone.
+// SetSecrets replaces the secrets that a client may use, and registers the client if it is unknown.
+// To simulate a rotation, pass the old and the new secret first, and later only the new secret.
 func (i *IdP) SetSecrets(client string, secrets ...string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -40,19 +40,19 @@ func (i *IdP) SetSecrets(client string, secrets ...string) {
 	i.clients[client] = &Client{ID: client, Secrets: slices.Clone(secrets)}
 }
 
-// maxFormBytes bounds a token request: far above any real one.
+// maxFormBytes limits the size of a token request. Real requests are far smaller.
 const maxFormBytes = 64 << 10
 
-// tokenRequest is what a token request says, before anything is believed.
+// tokenRequest is a parsed token request that has not been validated yet.
 type tokenRequest struct {
 	method, contentType string
 	form                url.Values
 	formErr             error
-	inURL               bool // parameters in the URL, where they end up in logs
+	inURL               bool // the URL has parameters, which would end up in logs
 	style               string
 	id, secret          string
 	assertion           string
-	url                 string // where it was sent
+	url                 string // the URL that the request was sent to
 	malformedBasic      bool
 }
 
@@ -92,9 +92,9 @@ func (q *tokenRequest) parseCredentials(header string) {
 	}
 }
 
-// parseBasic reads client credentials as RFC 6749, 2.3.1 wants them: both parts
-// form-urlencoded before they are joined. Strictly, as half of the real
-// providers are: a byte that encoding would have changed is malformed.
+// parseBasic parses client credentials according to RFC 6749, 2.3.1: both parts are form-urlencoded
+// before they are joined. Like half of the real providers it is strict, and treats a byte that
+// should have been encoded as malformed.
 func parseBasic(header string) (id, secret string, malformed bool) {
 	scheme, encoded, _ := strings.Cut(header, " ")
 	raw, err := base64.StdEncoding.DecodeString(encoded)
@@ -123,12 +123,13 @@ func isFormEncoded(s string) bool {
 	return true
 }
 
-// cacheKey names what is asked for: requests of one key could have shared one token.
+// cacheKey identifies the token that is requested. Requests with the same key could have shared one
+// token.
 func (q *tokenRequest) cacheKey() string {
 	return strings.Join([]string{q.id, q.form.Get("scope"), q.form.Get("audience"), q.form.Get("resource")}, "|")
 }
 
-// validateRequest returns why the request is refused, or nil.
+// validateRequest returns the refusal for an invalid request, or nil.
 func (i *IdP) validateRequest(q tokenRequest) *Answer {
 	if reason := q.validateForm(); reason != "" {
 		return &Answer{Status: http.StatusBadRequest, Error: reason}
@@ -153,7 +154,8 @@ func (i *IdP) validateRequest(q tokenRequest) *Answer {
 	return nil
 }
 
-// validateForm returns the OAuth error code of a request that is wrong whoever sends it.
+// validateForm returns the OAuth error code for a request that is malformed regardless of its
+// client, or "".
 func (q *tokenRequest) validateForm() string {
 	form, _, _ := strings.Cut(q.contentType, ";")
 	switch {
@@ -172,12 +174,14 @@ func (q *tokenRequest) validateForm() string {
 	return ""
 }
 
+// authenticates reports whether a request uses a style that the client allows and one of its
+// secrets.
 func (c *Client) authenticates(q tokenRequest) bool {
 	if q.malformedBasic || q.style == "none" || len(c.Styles) > 0 && !slices.Contains(c.Styles, q.style) {
 		return false
 	}
 	if q.style == "assertion" {
-		return true // as far as this one is concerned; see verify
+		return true // verifyAssertion checks the assertion itself
 	}
 	return slices.ContainsFunc(c.Secrets, func(s string) bool {
 		return subtle.ConstantTimeCompare([]byte(s), []byte(q.secret)) == 1

@@ -15,16 +15,16 @@ import (
 	"time"
 )
 
-// Ready is what Command prints, as one line of JSON, once everything listens.
+// Ready holds the URLs that Command prints, as one line of JSON, once all servers are listening.
 type Ready struct {
 	Token   string `json:"token"`           // the token endpoint
-	Control string `json:"control"`         // base of the control route
-	Gate    string `json:"gate"`            // base of the gate
-	Other   string `json:"other,omitempty"` // base of the other gate
-	Open    string `json:"open,omitempty"`  // base of the way past the gate
+	Control string `json:"control"`         // base URL of the control routes
+	Gate    string `json:"gate"`            // base URL of the gate
+	Other   string `json:"other,omitempty"` // base URL of the second gate
+	Open    string `json:"open,omitempty"`  // base URL at which the archive is reachable without a token
 }
 
-// commandFlags are the flags of Command.
+// commandFlags holds the flags of Command.
 type commandFlags struct {
 	idp, gate, control string
 	open, other        string
@@ -39,8 +39,8 @@ type commandFlags struct {
 	discard            bool
 }
 
-// Command runs a provider, a bearer gate and, unless -upstream names a DICOMweb
-// server, a Target as one process until ctx ends. It prints Ready to stdout.
+// Command runs a provider and a bearer gate until ctx ends. It also runs a Target, unless -upstream
+// names a DICOMweb server. It prints Ready to stdout.
 func Command(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	s, err := parseFlags(args, stderr)
 	if errors.Is(err, flag.ErrHelp) {
@@ -123,7 +123,7 @@ func (s commandFlags) newWorld() (World, error) {
 	} else {
 		u, err := url.Parse(s.upstream)
 		if err != nil || u.Host == "" {
-			return w, errors.New("-upstream is not a valid URL") // without its text: it may hold a password
+			return w, errors.New("-upstream is not a valid URL") // the URL is not shown, because it may hold a password
 		}
 		gate.Upstream = u
 	}
@@ -135,7 +135,8 @@ func (s commandFlags) newWorld() (World, error) {
 	return w, nil
 }
 
-// tlsConfigs returns a valid and an expired configuration, or none without TLS.
+// tlsConfigs returns TLS configurations with a valid and an expired certificate. Both are nil
+// without -tls.
 func (s commandFlags) tlsConfigs() (valid, expired *tls.Config, err error) {
 	if !s.tls {
 		return nil, nil, nil
@@ -155,8 +156,8 @@ func (s commandFlags) tlsConfigs() (valid, expired *tls.Config, err error) {
 	return valid, expired, err
 }
 
-// loadOrCreateCA returns the one that the files hold, or a new one, which is written
-// to them.
+// loadOrCreateCA returns the authority in the configured files. If they do not exist, it creates an
+// authority and writes them.
 func (s commandFlags) loadOrCreateCA() (*CA, error) {
 	if s.caKeyFile != "" {
 		if ca, err := LoadCA(s.caFile, s.caKeyFile); err == nil || !errors.Is(err, os.ErrNotExist) {
@@ -176,7 +177,7 @@ func (s commandFlags) loadOrCreateCA() (*CA, error) {
 	return ca, nil
 }
 
-// probeURL gets a URL.
+// probeURL returns an error unless a GET of url succeeds with a JSON body.
 func probeURL(ctx context.Context, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -184,7 +185,7 @@ func probeURL(ctx context.Context, url string) error {
 	return callJSON(ctx, http.DefaultClient, url, "", "", &body)
 }
 
-// listen opens the ports; stop closes those that are open.
+// listen starts all servers. The function stop closes them.
 func (w World) listen(s commandFlags) (ready Ready, stop func(), err error) {
 	valid, expired, err := s.tlsConfigs()
 	if err != nil {

@@ -9,23 +9,24 @@ import (
 	"strings"
 )
 
-// maxControlBytes bounds what a control request or its answer may hold: a list of
-// maxRequests requests, with room.
+// maxControlBytes limits the size of a control request or response. It is ample for a list of
+// maxRequests requests.
 const maxControlBytes = 64 << 20
 
-// World is one provider with what stands behind it. Gate, Other, Target and Marks
-// may be nil.
+// World is one provider together with the archives that accept its tokens. Gate, Other, Target and
+// Marks may be nil.
 type World struct {
 	IdP    *IdP
 	Gate   *Gate
-	Other  *Gate // another server's, for the same tokens
+	Other  *Gate // the gate of a second archive that accepts the same tokens
 	Target *Target
 	Marks  *Marks
-	// Endpoint is where the provider listens, if an Order may take it down.
+	// Endpoint is the provider's listener. It is needed only if a ControlRequest is to take it down
+	// or expire its certificate.
 	Endpoint *Endpoint
 }
 
-// Report is everything that a World has counted.
+// Report holds all counts of a World.
 type Report struct {
 	IdP    Counts       `json:"idp"`
 	Gate   GateCounts   `json:"gate"`
@@ -33,25 +34,24 @@ type Report struct {
 	Target TargetCounts `json:"target"`
 }
 
-// Order is one control request: every member that is set is carried out, in the
-// order of the fields.
+// ControlRequest changes how a World behaves. Every field that is set is applied, in the order of
+// the fields.
 type Order struct {
-	Behave    bool                `json:"behave,omitempty"` // see IdP.Behave
-	Forget    bool                `json:"forget,omitempty"` // see IdP.Forget
+	Behave    bool                `json:"behave,omitempty"` // see IdP.ClearScript
+	Forget    bool                `json:"forget,omitempty"` // see IdP.ResetCounts
 	Script    []Answer            `json:"script,omitempty"`
 	Always    *Answer             `json:"always,omitempty"`
 	Secrets   map[string][]string `json:"secrets,omitempty"` // by client
 	Revoke    []string            `json:"revoke,omitempty"`
 	RevokeAll bool                `json:"revoke_all,omitempty"`
-	Single    *bool               `json:"single,omitempty"` // see IdP.Single
+	Single    *bool               `json:"single,omitempty"` // see IdP.SetSingleToken
 	Gate      *GateScript         `json:"gate,omitempty"`
 	Other     *GateScript         `json:"other,omitempty"`
 	Expired   *bool               `json:"expired,omitempty"` // see Endpoint.Expire
-	Down      *bool               `json:"down,omitempty"`    // the endpoint does not listen
+	Down      *bool               `json:"down,omitempty"`    // whether the endpoint stops listening
 }
 
-// Do carries out an order. The error is that of an endpoint that could not come
-// up again.
+// Do applies a control request. It fails only if the endpoint cannot listen again.
 func (w World) Do(o Order) error {
 	if o.Behave {
 		w.IdP.Behave()
@@ -84,7 +84,7 @@ func (w World) Do(o Order) error {
 	return w.applyToEndpoint(o)
 }
 
-// applyToEndpoint opens and closes the provider's endpoint.
+// applyToEndpoint applies the fields Expired and Down to the provider's endpoint.
 func (w World) applyToEndpoint(o Order) error {
 	if w.Endpoint == nil {
 		return nil
@@ -104,7 +104,7 @@ func (w World) applyToEndpoint(o Order) error {
 	return w.Endpoint.Up()
 }
 
-// Report returns what has been counted so far.
+// Report returns the counts so far.
 func (w World) Report() Report {
 	r := Report{IdP: w.IdP.Counts()}
 	if w.Gate != nil {
@@ -119,8 +119,8 @@ func (w World) Report() Report {
 	return r
 }
 
-// Control returns the handler of the control route: GET /report, GET /requests,
-// GET /tokens, GET /uses, GET /marks and POST /order. It belongs on a loopback port of its own.
+// Control returns the handler for the control routes: GET /report, GET /requests, GET /tokens, GET
+// /uses, GET /marks and POST /order. Serve it on a separate loopback port.
 func (w World) Control() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /report", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.Report()) })
@@ -161,11 +161,11 @@ func (w World) markedRequests() []MarkedRequest {
 
 // Remote controls a World in another process.
 type Remote struct {
-	URL    string // of the control route, without a slash at its end
+	URL    string // base URL of the control routes, without a trailing slash
 	Client *http.Client
 }
 
-// Do carries out an order and returns the counts after it.
+// Do applies a control request and returns the counts after it.
 func (r Remote) Do(ctx context.Context, o Order) (Report, error) {
 	raw, err := json.Marshal(o)
 	if err != nil {
@@ -176,7 +176,7 @@ func (r Remote) Do(ctx context.Context, o Order) (Report, error) {
 	return report, err
 }
 
-// Report returns what has been counted so far.
+// Report returns the counts so far.
 func (r Remote) Report(ctx context.Context) (Report, error) {
 	var report Report
 	err := callJSON(ctx, r.httpClient(), r.URL+"/report", "", "", &report)
@@ -190,7 +190,7 @@ func (r Remote) Requests(ctx context.Context) ([]Request, error) {
 	return out, err
 }
 
-// Uses returns who has come to the gate with which token.
+// Uses returns which clients have presented which tokens to the gate.
 func (r Remote) Uses(ctx context.Context) ([]TokenUse, error) {
 	var out []TokenUse
 	err := callJSON(ctx, r.httpClient(), r.URL+"/uses", "", "", &out)
@@ -211,7 +211,8 @@ func (r Remote) httpClient() *http.Client {
 	return http.DefaultClient
 }
 
-// callJSON posts body (or gets, with an empty contentType) and decodes the answer.
+// callJSON posts body to url, or sends a GET if contentType is empty, and decodes the JSON
+// response.
 func callJSON(ctx context.Context, client *http.Client, url, contentType, body string, into any) error {
 	method := http.MethodGet
 	if contentType != "" {

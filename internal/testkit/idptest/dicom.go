@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Instance is the little that this package knows of a DICOM instance.
+// Instance holds a DICOM instance and the few attributes of it that this package uses.
 type Instance struct {
 	TransferSyntax string
 	Class, SOP     string // SOP class and instance UID
@@ -20,7 +20,7 @@ type Instance struct {
 	Raw            []byte // the whole file (DICOM PS3.10)
 }
 
-// Transfer syntaxes that matter here (DICOM PS3.5, annex A).
+// The transfer syntaxes that this package recognizes (DICOM PS3.5, annex A).
 const (
 	ImplicitLittleEndian = "1.2.840.10008.1.2"
 	ExplicitLittleEndian = "1.2.840.10008.1.2.1"
@@ -49,7 +49,7 @@ const (
 
 var errShort = errors.New("ends in the middle of an element")
 
-// fieldForTag returns where the value of a tag is kept, or nil.
+// fieldForTag returns the field that holds a tag's value, or nil.
 func (d *Instance) fieldForTag(tag uint32) *string {
 	switch tag {
 	case tagTransferSyntax:
@@ -74,8 +74,8 @@ func (d *Instance) fieldForTag(tag uint32) *string {
 	return nil
 }
 
-// ParseInstance reads the identifying elements of a file, of which the first
-// part, up to the series instance UID, is enough.
+// ParseInstance reads the identifying elements of a DICOM file. raw may be truncated after the
+// series instance UID.
 func ParseInstance(raw []byte) (Instance, error) {
 	d := Instance{Raw: raw}
 	if len(raw) < preambleBytes || string(raw[preambleBytes-4:preambleBytes]) != "DICM" {
@@ -100,13 +100,13 @@ func ParseInstance(raw []byte) (Instance, error) {
 	return d, nil
 }
 
-// elementScanner walks the elements of a little-endian data set.
+// elementScanner iterates over the elements of a little-endian data set.
 type elementScanner struct {
 	data     []byte
 	implicit bool
 }
 
-// readUpTo takes the elements up to and including the tag last.
+// readUpTo reads elements into d, up to and including the tag last.
 func (s *elementScanner) readUpTo(d *Instance, last uint32) error {
 	for len(s.data) > 0 {
 		tag, length, header, err := s.peekHeader()
@@ -152,7 +152,7 @@ func (s *elementScanner) peekHeader() (tag, length uint32, header int, err error
 	return tag, le.Uint32(s.data[8:]), 12, nil
 }
 
-// hasLongLength reports whether a value representation has a length of 32 bits.
+// hasLongLength reports whether a value representation has a 32-bit length field.
 func hasLongLength(vr string) bool {
 	return strings.Contains("OB OD OF OL OV OW SQ SV UC UN UR UT UV", vr)
 }
@@ -184,8 +184,8 @@ func (s *elementScanner) skipItems(depth int) error {
 	}
 }
 
-// Encode returns a file of Explicit VR Little Endian with the elements of d and
-// a pixel value of the given size.
+// Encode returns a DICOM file in Explicit VR Little Endian, with the attributes of d and pixel data
+// of the given size.
 func (d Instance) Encode(pixels int) []byte {
 	var meta, body bytes.Buffer
 	writeElement(&meta, 0x0002_0002, "UI", d.Class)

@@ -6,15 +6,15 @@ import (
 	"sync/atomic"
 )
 
-// Endpoint is a provider's listener that can go down, or show a certificate that
-// has expired, and recover.
+// Endpoint is a provider's listener that can go down or present an expired certificate, and later
+// recover.
 type Endpoint struct {
 	*Server
 	expired atomic.Bool
 }
 
-// ListenEndpoint serves handler with the certificate of valid, and with that of
-// expired while Expire says so. Without valid it speaks plain HTTP.
+// ListenEndpoint serves handler with the TLS configuration valid, or with expired after
+// Expire(true). If valid is nil, it serves plain HTTP.
 func ListenEndpoint(handler http.Handler, addr string, valid, expired *tls.Config) (*Endpoint, error) {
 	e := &Endpoint{}
 	opts := ServerOptions{Addr: addr}
@@ -24,7 +24,7 @@ func ListenEndpoint(handler http.Handler, addr string, valid, expired *tls.Confi
 			if e.expired.Load() {
 				return expired, nil
 			}
-			return nil, nil // valid
+			return nil, nil // nil keeps the valid configuration
 		}
 	}
 	var err error
@@ -32,8 +32,8 @@ func ListenEndpoint(handler http.Handler, addr string, valid, expired *tls.Confi
 	return e, err
 }
 
-// Expire switches to the expired certificate, or back. Connections are cut: what
-// was shaken hands on before says nothing of it.
+// Expire switches to the expired certificate, or back. It closes all connections, because an
+// established connection would not notice the change.
 func (e *Endpoint) Expire(expired bool) error {
 	e.expired.Store(expired)
 	e.Down()

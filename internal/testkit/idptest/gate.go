@@ -14,58 +14,60 @@ import (
 
 // GateConfig configures a Gate.
 type GateConfig struct {
-	// State says what a token is worth: IdP.State, or Introspect for a provider
-	// in another process.
+	// State returns the state of a token. Use IdP.State, or Introspect for a provider in another
+	// process.
 	State func(token string) TokenState
-	// Upstream is the DICOMweb server behind the gate; its user information, if
-	// any, becomes Basic credentials. Handler is used instead where it is nil.
+	// Upstream is the DICOMweb server behind the gate. Its user information, if any, is sent as
+	// Basic credentials. If Upstream is nil, Handler serves the requests instead.
 	Upstream *url.URL
 	Handler  http.Handler
-	// Transport reaches Upstream; nil: one of its own, without proxies.
+	// Transport connects to Upstream. If it is nil, the gate creates a transport that uses no
+	// proxy.
 	Transport http.RoundTripper
 }
 
-// GateScript is how a Gate misbehaves. The zero GateScript only checks tokens.
+// GateScript describes how a Gate misbehaves. With the zero GateScript, the gate only checks
+// tokens.
 type GateScript struct {
-	// Drain makes the gate read a request's whole body before it refuses it;
-	// otherwise it refuses at once, as most do.
+	// Drain makes the gate read a request's whole body before it rejects the request. Otherwise it
+	// rejects at once, as most real gateways do.
 	Drain bool `json:"drain,omitempty"`
-	// RefuseNext requests get a 401 whatever their token.
+	// RejectNext is the number of upcoming requests that get a 401, whatever their token.
 	RefuseNext int `json:"refuse_next,omitempty"`
-	// RejectPath makes every request whose path contains it get a 401 whatever
-	// its token.
+	// RejectPath makes every request whose path contains this string get a 401, whatever its token.
 	RejectPath string `json:"refuse_path,omitempty"`
-	// Forbid answers 403 to everybody.
+	// Forbid makes every request with a token get a 403.
 	Forbid bool `json:"forbid,omitempty"`
-	// Refuse turns down tokens that the provider stands by, with this status: 401,
-	// 403, 302 (to Login) or 200 (a login page).
+	// RejectStatus, if set, makes the gate reject live tokens with this status: 401, 403, 302 (a
+	// redirect to Login) or 200 (a login page).
 	Refuse int `json:"refuse,omitempty"`
-	// RefuseSeen limits Refuse to the tokens that the gate has accepted before it
-	// was told so: another token is let through.
+	// RejectSeen limits RejectStatus to the tokens that the gate accepted before it got this
+	// script. Other tokens are accepted.
 	RefuseSeen bool `json:"refuse_seen,omitempty"`
-	// DeadStatus replaces the 401 of a dead token; some guards answer as Refuse can.
+	// DeadStatus replaces the 401 for an unknown, expired or revoked token. Some real gateways use
+	// the other statuses of RejectStatus for these.
 	DeadStatus int `json:"dead_status,omitempty"`
-	// Login is where a 302 leads; default a host that is not there.
+	// Login is the target of a 302. The default is a host that does not exist.
 	Login string `json:"login,omitempty"`
-	// Delay comes before every answer; nanoseconds in JSON.
+	// Delay is the wait before every response; nanoseconds in JSON.
 	Delay time.Duration `json:"delay,omitempty"`
 }
 
-// GateCounts is what a Gate has seen.
+// GateCounts counts the requests to a Gate by their outcome.
 type GateCounts struct {
 	Accepted     int `json:"accepted"`
 	Missing      int `json:"missing"` // no bearer token at all
 	Unknown      int `json:"unknown"`
 	Expired      int `json:"expired"`
 	Revoked      int `json:"revoked"`
-	Scripted     int `json:"scripted"` // refused by RefuseNext or RejectPath
-	RejectedLive int `json:"willful"`  // refused by Refuse
+	Scripted     int `json:"scripted"` // rejected because of RejectNext or RejectPath
+	RejectedLive int `json:"willful"`  // rejected because of RejectStatus
 	Forbidden    int `json:"forbidden"`
 	// Tokens is how many different live tokens were accepted.
 	Tokens int `json:"tokens"`
 }
 
-// Refused is how many requests got no further than the gate.
+// Rejected returns how many requests the gate did not forward.
 func (c GateCounts) Refused() int {
 	return c.Missing + c.Unknown + c.Expired + c.Revoked + c.Scripted + c.RejectedLive + c.Forbidden
 }
@@ -74,13 +76,13 @@ func (c GateCounts) Refused() int {
 type Gate struct {
 	state     func(string) TokenState
 	next      http.Handler
-	closeIdle func() // closes idle connections to the server behind
+	closeIdle func() // closes idle connections to the upstream server
 
 	mu             sync.Mutex
 	script         GateScript
 	counts         GateCounts
 	acceptedTokens map[string]bool
-	rejectedTokens map[string]bool // by RefuseSeen
+	rejectedTokens map[string]bool // the tokens that RejectSeen applies to
 	useLog         tokenUseLog
 }
 
@@ -92,8 +94,8 @@ func NewGate(cfg GateConfig) *Gate {
 	}
 	transport := cfg.Transport
 	if transport == nil {
-		// An Orthanc from 1.12 on closes a connection that is idle for a second, and an
-		// upload that meets that end is lost.
+		// Orthanc 1.12 and later close a connection that has been idle for a second. An upload that
+		// starts on it at that moment would be lost.
 		own := &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Second / 2, DisableCompression: true}
 		transport, g.closeIdle = own, own.CloseIdleConnections
 	}
@@ -119,11 +121,11 @@ func reverseProxy(target *url.URL, transport http.RoundTripper) http.Handler {
 	}
 }
 
-// Close lets go of idle connections to the server behind the gate.
+// Close closes idle connections to the upstream server.
 func (g *Gate) Close() { g.closeIdle() }
 
-// bufferPool lends copy buffers of 128 KiB, so that big studies stream at the speed
-// of the machine rather than of 32 KiB reads.
+// bufferPool provides copy buffers of 128 KiB. With the default of 32 KiB, the size of the reads
+// would limit how fast large studies stream.
 type bufferPool struct{ pool sync.Pool }
 
 // Get implements httputil.BufferPool.
@@ -137,7 +139,7 @@ func (b *bufferPool) Get() []byte {
 // Put implements httputil.BufferPool.
 func (b *bufferPool) Put(p []byte) { b.pool.Put(&p) }
 
-// Script replaces how the gate misbehaves.
+// Script replaces the gate's script.
 func (g *Gate) Script(s GateScript) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -147,7 +149,7 @@ func (g *Gate) Script(s GateScript) {
 	}
 }
 
-// Counts returns what the gate has seen.
+// Counts returns the counts of requests so far.
 func (g *Gate) Counts() GateCounts {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -163,7 +165,7 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if status == statusAccepted {
-		// The token is the gate's business, not that of the server behind it.
+		// The token is meant for the gate, not for the upstream server.
 		r.Header.Del("Authorization")
 		g.next.ServeHTTP(w, r)
 		return
@@ -183,15 +185,16 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.Error(w, "the bearer gate refused this request", status)
 }
 
-// statusAccepted is the status of a decision to let a request through.
+// statusAccepted is the status with which authorize lets a request through.
 const statusAccepted = 0
 
-// authorize decides on a request and counts the decision.
+// authorize returns the status with which to reject a request, or statusAccepted, and the current
+// script. It counts the decision.
 func (g *Gate) authorize(r *http.Request) (status int, s GateScript) {
 	token, hasToken := bearerToken(r)
 	state := Unknown
 	if hasToken {
-		state = g.state(token) // may be a request: not under the lock
+		state = g.state(token) // this may send a request, so the lock must not be held
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -236,8 +239,8 @@ func (g *Gate) decideLocked(r *http.Request, token string, state TokenState, has
 	return statusAccepted
 }
 
-// bearerToken returns the bearer token of a request. It wants the scheme spelled
-// "Bearer", as the strictest guards do.
+// bearerToken returns the bearer token of a request. Like the strictest real gateways, it requires
+// the scheme to be spelled exactly "Bearer".
 func bearerToken(r *http.Request) (string, bool) {
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	return token, ok && token != ""

@@ -149,8 +149,8 @@ func TestGate_CanRejectWithALoginPageOrRedirect(t *testing.T) {
 	}
 }
 
-// countedBody is a body of size bytes that counts what is read from it; the
-// transport may read on while the answer is looked at.
+// countedBody is a body of size bytes that counts how much of it is read. The count is atomic,
+// because the transport may keep reading while the test inspects the response.
 type countedBody struct {
 	size int64
 	read atomic.Int64
@@ -267,7 +267,7 @@ func fetch(t *testing.T, rt http.RoundTripper, path string) (status int, content
 	return resp.StatusCode, resp.Header.Get("Content-Type"), body
 }
 
-// countParts checks that every part of an answer is a whole instance.
+// countParts returns the number of parts in a response, and checks that each is a whole instance.
 func countParts(t *testing.T, contentType string, body []byte) (n int) {
 	t.Helper()
 	_, params, err := mime.ParseMediaType(contentType)

@@ -8,24 +8,23 @@ import (
 
 // Options configures an IdP.
 type Options struct {
-	// Clients that may ask for tokens.
+	// Clients are the clients that may request tokens.
 	Clients []Client
-	// Lifetime of a token where an Answer names no other; default an hour.
+	// Lifetime is the lifetime of a token unless a Response overrides it. The default is an hour.
 	Lifetime time.Duration
 	// JWT makes tokens look like JWTs (with iat, exp and jti, unsigned) instead
 	// of opaque strings.
 	JWT bool
-	// Demands of assertions, beside those that all providers have.
+	// Profile adds rules for client assertions to those that all providers have.
 	Demands Demands
-	// Skew is how far this provider's wall clock is ahead: it shows in Date,
-	// Retry-After dates and the claims of a JWT.
+	// Skew is how far this provider's wall clock is ahead. It affects the Date header, Retry-After
+	// dates and the claims of a JWT.
 	Skew time.Duration
 }
 
-// IdP is a scripted identity provider. It answers POST /token (and every other
-// path that is not /introspect, so that tests may name endpoints as real
-// providers do) with the client credentials grant, POST /introspect, and GET of what it
-// publishes.
+// IdP is a scripted identity provider. It serves POST /introspect and the discovery documents set
+// with Publish. Every other path is a token endpoint for the client credentials grant, so that
+// tests can use the paths of real providers.
 type IdP struct {
 	opts Options
 
@@ -34,11 +33,11 @@ type IdP struct {
 	queue   []Answer
 	always  Answer
 	tokens  map[string]*issuedToken
-	last    map[string]string // client id -> the token issued last, for Answer.Repeat
+	last    map[string]string // by client id: the token issued last, for Response.Repeat
 	single  bool
 	ledger  requestLedger
 
-	assertions        map[string]bool // ids that have been seen
+	assertions        map[string]bool // the ids (jti) of the assertions received so far
 	document          map[string]any  // see Publish
 	discoveryRequests int
 }
@@ -63,31 +62,30 @@ func New(opts Options) *IdP {
 	return i
 }
 
-// Script queues answers: each of the next requests takes one.
+// Script queues responses. Each of the next token requests consumes one.
 func (i *IdP) Script(responses ...Answer) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.queue = append(i.queue, responses...)
 }
 
-// Always sets the answer of every request for which none is queued. The zero
-// Answer grants.
+// Always sets the response to use while the queue is empty. The zero Response grants a token.
 func (i *IdP) Always(a Answer) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.always = a
 }
 
-// Single lets the provider keep one live token of each client, as some do: a grant
-// ends those before.
+// SetSingleToken makes the provider keep only one live token per client, as some real providers do:
+// each grant revokes the client's earlier tokens.
 func (i *IdP) Single(on bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.single = on
 }
 
-// Behave drops every queued answer and grants from now on. Tokens, secrets and
-// counts stay.
+// ClearScript drops the responses set with Script and Always, so that the provider grants again.
+// Tokens, secrets and counts are kept.
 func (i *IdP) Behave() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -105,7 +103,7 @@ func (i *IdP) nextResponse() Answer {
 	return a
 }
 
-// now is this provider's wall clock.
+// now returns the time on this provider's wall clock.
 func (i *IdP) now() time.Time { return time.Now().Add(i.opts.Skew) }
 
 // ServeHTTP implements http.Handler.

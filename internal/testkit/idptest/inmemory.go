@@ -8,9 +8,9 @@ import (
 	"net/http"
 )
 
-// InMemory returns a RoundTripper that calls handler without any socket, in a
-// goroutine of its own, streaming both bodies: what a synctest bubble needs. A
-// handler that aborts makes the request fail as a broken connection would.
+// InMemory returns a RoundTripper that calls handler in a new goroutine, without a socket, and
+// streams both bodies. This makes it usable in a synctest bubble. If the handler aborts, the
+// request fails as it would on a broken connection.
 func InMemory(handler http.Handler) http.RoundTripper { return inMemoryTransport{handler} }
 
 type inMemoryTransport struct{ handler http.Handler }
@@ -47,7 +47,7 @@ func (m inMemoryTransport) runHandler(w *pipeWriter, req *http.Request, cancel c
 	defer cancel()
 	defer func() {
 		_ = req.Body.Close()
-		if recover() != nil { // a handler's abort is the script, not a defect
+		if recover() != nil { // handlers panic on purpose to abort a response
 			w.abort()
 			return
 		}
@@ -124,7 +124,7 @@ type pipeBody struct {
 	cancel context.CancelFunc
 }
 
-// Close tells the handler that its client is gone.
+// Close cancels the handler's context, as a disconnecting client would.
 func (b *pipeBody) Close() error {
 	b.cancel()
 	return b.PipeReader.Close()

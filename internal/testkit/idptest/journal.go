@@ -8,16 +8,17 @@ import (
 	"time"
 )
 
-// TokenUse is a moment at which a client came to the gate with a token: with another
-// one than before, or after a second in which it was not noted.
+// TokenUse records that a client presented a token to the gate. A use is recorded if the token or
+// its state differs from the client's last record, or if that record is at least a second old.
 type TokenUse struct {
 	At    time.Time  `json:"at"`
 	From  string     `json:"from"`  // address, without the port
-	Token string     `json:"token"` // Fingerprint
+	Token string     `json:"token"` // the token's Fingerprint
 	State TokenState `json:"state"`
 }
 
-// Fingerprint names a token in the books, which hold none.
+// Fingerprint returns a short hash that identifies a token, so that records need not contain the
+// token itself.
 func Fingerprint(token string) string {
 	if token == "" {
 		return ""
@@ -26,13 +27,13 @@ func Fingerprint(token string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// tokenUseLog is who used which token when.
+// tokenUseLog records which client used which token, and when.
 type tokenUseLog struct {
 	uses []TokenUse
-	last map[string]TokenUse // by client
+	last map[string]TokenUse // by client address
 }
 
-// maxUses bounds the journal: hours of a chaos run.
+// maxUses limits the number of records. It is enough for hours of a chaos run.
 const maxUses = 1 << 16
 
 func (j *tokenUseLog) record(r *http.Request, token string, state TokenState) {
@@ -56,7 +57,7 @@ func remoteHost(r *http.Request) string {
 	return h
 }
 
-// Uses returns who came to the gate with which token, in order.
+// Uses returns the recorded uses of tokens, oldest first.
 func (g *Gate) Uses() []TokenUse {
 	g.mu.Lock()
 	defer g.mu.Unlock()

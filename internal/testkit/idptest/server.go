@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// Server is a handler on a loopback port.
+// Server serves a handler on a loopback port.
 type Server struct {
-	// URL is the base, without a slash at its end.
+	// URL is the base URL, without a trailing slash.
 	URL string
 
 	handler http.Handler
@@ -61,7 +61,7 @@ func (s *Server) Up() error {
 	if s.tls != nil {
 		l = tls.NewListener(l, s.tls)
 	}
-	// HTTP/2 off: a scripted reset needs the connection to itself.
+	// HTTP/2 is not enabled, because a scripted reset must affect only one request.
 	srv := &http.Server{
 		Handler:           s.handler,
 		ReadHeaderTimeout: 30 * time.Second,
@@ -71,12 +71,12 @@ func (s *Server) Up() error {
 	s.http, s.done = srv, done
 	go func() {
 		defer close(done)
-		_ = srv.Serve(l) // ends with Down, the only reason it can
+		_ = srv.Serve(l) // Serve returns only when Down closes the server
 	}()
 	return nil
 }
 
-// Down stops listening and cuts every connection: a server that has crashed.
+// Down stops listening and closes every connection, as if the server had crashed.
 func (s *Server) Down() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,5 +88,5 @@ func (s *Server) Down() {
 	s.http = nil
 }
 
-// Close is Down.
+// Close is the same as Down.
 func (s *Server) Close() { s.Down() }

@@ -14,19 +14,19 @@ import (
 
 // TargetConfig configures a Target.
 type TargetConfig struct {
-	// MaxBytes bounds the instances that are kept; default 256 MiB. One that does
-	// not fit is reported as failed (out of resources).
+	// MaxBytes limits the total size of the stored instances. The default is 256 MiB. An instance
+	// that does not fit is reported as failed (out of resources).
 	MaxBytes int64
-	// Discard makes the target read instances, answer as if it had kept them, and
-	// keep nothing: a sink for studies of any size, at constant memory.
+	// Discard makes the target read instances and report them as stored without keeping them. It
+	// can then receive studies of any size with constant memory.
 	Discard bool
 }
 
-// TargetCounts is what a Target has seen.
+// TargetCounts counts what a Target has received.
 type TargetCounts struct {
 	Stored   int   `json:"stored"` // instances accepted
 	Failed   int   `json:"failed"` // instances refused
-	Bytes    int64 `json:"bytes"`  // of instances received
+	Bytes    int64 `json:"bytes"`  // total size of the instances received
 	Queries  int   `json:"queries"`
 	Retrieve int   `json:"retrieves"`
 }
@@ -51,21 +51,21 @@ func NewTarget(cfg TargetConfig) *Target {
 	return &Target{cfg: cfg}
 }
 
-// Counts returns what the target has seen.
+// Counts returns the counts so far.
 func (t *Target) Counts() TargetCounts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.counts
 }
 
-// dicomResource is what a path names: UIDs from the outside in, and the level asked for.
+// dicomResource is a parsed DICOMweb path: its UIDs and, for a search, the level that is searched.
 type dicomResource struct {
 	study, series, sop string
-	level              string // studies, series or instances when it is a search
+	level              string // "studies", "series" or "instances" for a search; "" otherwise
 }
 
-// parseResource reads /studies/{}/series/{}/instances/{} wherever it starts in
-// the path, so that a target can stand behind any base path.
+// parseResource parses /studies/{}/series/{}/instances/{} wherever it starts in the path, so that a
+// target works under any base path.
 func parseResource(path string) (dicomResource, bool) {
 	var r dicomResource
 	parts := strings.Split(strings.Trim(path, "/"), "/")
@@ -115,7 +115,7 @@ func (t *Target) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveStow answers STOW-RS.
+// serveStow handles STOW-RS requests.
 func (t *Target) serveStow(w http.ResponseWriter, r *http.Request) {
 	kind, params, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	if err != nil || kind != "multipart/related" || params["boundary"] == "" {
@@ -149,12 +149,12 @@ const (
 	cannotUnderstand = 0xC000
 )
 
-// headBytes is how much of an instance is looked at where it is not kept: the
+// headBytes is how much of an instance is parsed with Discard. That is enough, because the
 // identifying elements come first.
 const headBytes = 256 << 10
 
-// readInstance reads one part. A reason other than 0 says why the instance is not kept;
-// an error, that the request broke off.
+// readInstance reads and stores one part of a STOW-RS request. It returns the instance and a
+// failure reason, which is 0 if the instance was stored. An error means that the request broke off.
 func (t *Target) readInstance(part io.Reader) (Instance, int, error) {
 	limit := t.freeBytes()
 	if t.cfg.Discard {
@@ -195,7 +195,7 @@ func (t *Target) storeInstance(d Instance, size int64, truncated bool, parseErr 
 	}
 	t.counts.Stored++
 	for n := range t.instances {
-		if t.instances[n].SOP == d.SOP { // sent again: the newer one stays
+		if t.instances[n].SOP == d.SOP { // a duplicate replaces the earlier copy
 			t.bytes += size - int64(len(t.instances[n].Raw))
 			t.instances[n] = d
 			return d, 0, nil
@@ -224,7 +224,7 @@ func (a dicomAttributes) set(tag uint32, vr, value string) {
 	a[fmt.Sprintf("%08X", tag)] = attr
 }
 
-// stowOutcome is the body of a STOW-RS answer.
+// stowOutcome collects the body of a STOW-RS response.
 type stowOutcome struct{ stored, failed []any }
 
 func (o *stowOutcome) add(d Instance, reason int) {
@@ -269,7 +269,7 @@ func (t *Target) findInstances(res dicomResource) (out []Instance) {
 	return out
 }
 
-// serveQido answers QIDO-RS with one object for each study, series or instance.
+// serveQido handles QIDO-RS requests. It returns one object for each study, series or instance.
 func (t *Target) serveQido(w http.ResponseWriter, r *http.Request, res dicomResource) {
 	t.mu.Lock()
 	t.counts.Queries++
@@ -289,7 +289,8 @@ func (t *Target) serveQido(w http.ResponseWriter, r *http.Request, res dicomReso
 	writeJSON(w, http.StatusOK, body)
 }
 
-// matchesQuery applies the few search keys that matter here, by keyword and by tag.
+// matchesQuery reports whether an instance matches a query. It supports only a few search keys, by
+// keyword and by tag.
 func matchesQuery(d Instance, query url.Values) bool {
 	for name, value := range map[string]string{
 		"StudyInstanceUID": d.Study, "0020000D": d.Study,
@@ -322,7 +323,7 @@ func (d Instance) qidoAttributes(level string) dicomAttributes {
 	return a
 }
 
-// serveWado answers WADO-RS with whole instances.
+// serveWado handles WADO-RS requests for whole instances.
 func (t *Target) serveWado(w http.ResponseWriter, res dicomResource) {
 	t.mu.Lock()
 	t.counts.Retrieve++

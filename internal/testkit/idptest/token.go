@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// TokenState is what the provider knows about a token.
+// TokenState is the state of a token according to the provider.
 type TokenState string
 
 // The states of a token.
@@ -26,11 +26,11 @@ const (
 
 type issuedToken struct {
 	client  string
-	expires time.Time // with a monotonic reading: a jump of the wall clock kills no token
+	expires time.Time // has a monotonic reading, so a jump of the wall clock expires no token
 	revoked bool
 }
 
-// maxTokens bounds the memory of tokens; the chaos runs issue some thousands.
+// maxTokens limits how many tokens are remembered. The chaos runs issue a few thousand.
 const maxTokens = 1 << 17
 
 func (i *IdP) writeGrant(w http.ResponseWriter, entry *Request, q tokenRequest, a Answer) {
@@ -44,7 +44,7 @@ func (i *IdP) writeGrant(w http.ResponseWriter, entry *Request, q tokenRequest, 
 	writeResponse(w, statusOr(a.Status, http.StatusOK), "application/json", grantBody(token, remaining, a))
 }
 
-// issueToken returns the token that the answer wants and how long it still lives.
+// issueToken returns the token for a scripted response, and its remaining lifetime.
 func (i *IdP) issueToken(client string, a Answer) (string, time.Duration) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -64,14 +64,14 @@ func (i *IdP) issueToken(client string, a Answer) (string, time.Duration) {
 		t.revoked = t.revoked || i.single && t.client == client
 	}
 	if len(i.tokens) >= maxTokens {
-		clear(i.tokens) // a run of that length has long stopped using the first ones
+		clear(i.tokens) // a run this long no longer uses its early tokens
 	}
 	i.tokens[token] = &issuedToken{client: client, expires: time.Now().Add(lifetime)}
 	i.last[client] = token
 	return token, lifetime
 }
 
-// newToken returns new token bytes of the configured shape.
+// newToken returns a new random token, either opaque or in the form of a JWT.
 func (i *IdP) newToken(client string, lifetime time.Duration) string {
 	var id [16]byte
 	rand.Read(id[:])
@@ -86,12 +86,12 @@ func (i *IdP) newToken(client string, lifetime time.Duration) string {
 func encodeSegment(v map[string]any) string {
 	raw, err := json.Marshal(v)
 	if err != nil {
-		panic(err) // strings and numbers only
+		panic(err) // the map holds only strings and numbers
 	}
 	return base64.RawURLEncoding.EncodeToString(raw)
 }
 
-// grantBody is the JSON of a grant.
+// grantBody returns the JSON body of a successful token response.
 func grantBody(token string, remaining time.Duration, a Answer) string {
 	fields := map[string]json.RawMessage{"access_token": jsonString(token)}
 	switch {
@@ -107,7 +107,7 @@ func grantBody(token string, remaining time.Duration, a Answer) string {
 	if a.Scope != "" {
 		fields["scope"] = jsonString(a.Scope)
 	}
-	// By hand, so that ExpiresIn may be something that is no JSON at all.
+	// The JSON is assembled by hand, so that ExpiresIn can be invalid JSON.
 	parts := make([]string, 0, len(fields))
 	for _, name := range []string{"access_token", "token_type", "expires_in", "scope"} {
 		if v, ok := fields[name]; ok {
@@ -132,7 +132,7 @@ func stringOr(s, otherwise string) string {
 	return otherwise
 }
 
-// State tells what the provider knows about a token.
+// State returns the current state of a token.
 func (i *IdP) State(token string) TokenState {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -148,7 +148,7 @@ func (i *IdP) State(token string) TokenState {
 	return Live
 }
 
-// Revoke kills one token and reports whether it was known.
+// Revoke revokes one token and reports whether it was known.
 func (i *IdP) Revoke(token string) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -159,7 +159,7 @@ func (i *IdP) Revoke(token string) bool {
 	return t != nil
 }
 
-// RevokeAll kills every token issued so far and returns how many were live.
+// RevokeAll revokes every token issued so far and returns how many were live.
 func (i *IdP) RevokeAll() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -174,8 +174,8 @@ func (i *IdP) RevokeAll() int {
 	return n
 }
 
-// Tokens returns every token issued so far, in no order: the canaries that must
-// show up in no log.
+// Tokens returns every token issued so far, in no particular order. Tests use them as canaries that
+// must not appear in any log.
 func (i *IdP) Tokens() []string {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -186,7 +186,7 @@ func (i *IdP) Tokens() []string {
 	return out
 }
 
-// serveIntrospection answers RFC 7662, with the state beside it.
+// serveIntrospection implements RFC 7662, with the token's state as an extra field.
 func (i *IdP) serveIntrospection(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, 1<<20)
 	if r.Method != http.MethodPost || r.ParseForm() != nil {
@@ -197,8 +197,8 @@ func (i *IdP) serveIntrospection(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, map[string]any{"active": state == Live, "state": state})
 }
 
-// Introspect returns a function that asks the provider at base (its URL without
-// a path) for the state of a token: for a Gate in another process.
+// Introspect returns a function that requests a token's state from the provider at base, which is
+// its URL without a path. It is for a Gate that runs in another process.
 func Introspect(base string, client *http.Client) func(token string) TokenState {
 	return func(token string) TokenState {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -208,7 +208,7 @@ func Introspect(base string, client *http.Client) func(token string) TokenState 
 		}
 		form := url.Values{"token": {token}}.Encode()
 		if err := callJSON(ctx, client, base+"/introspect", "application/x-www-form-urlencoded", form, &body); err != nil {
-			return Unknown // a gate that cannot ask lets nobody in
+			return Unknown // a gate that cannot reach the provider accepts no token
 		}
 		return body.State
 	}

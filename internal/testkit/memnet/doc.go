@@ -1,9 +1,8 @@
-// Package memnet is a network in memory for tests of distributed code in
-// testing/synctest bubbles: hosts with addresses, streams that buffer like
-// TCP, packets that get lost like UDP, names, and setters for the faults in
-// between (cuts in one or both directions, loss, delay, pauses, crashes).
+// Package memnet is an in-memory network for testing distributed code in testing/synctest bubbles.
+// It has hosts with IP addresses, streams that buffer like TCP, packets that can be lost like UDP,
+// and DNS names. Tests can inject faults: cuts in one or both directions, loss, delay, pauses and
+// crashes.
 //
-// It blocks on nothing but sync.Cond and channels made inside it, so virtual
-// time advances while its users wait. A Net belongs to the bubble it was made
-// in.
+// It blocks only on sync.Cond and on channels that it creates itself, so virtual time advances
+// while its users wait. A Net may be used only in the bubble in which it was created.
 package memnet

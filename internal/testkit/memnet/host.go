@@ -10,22 +10,22 @@ import (
 	"time"
 )
 
-// Bounds of a host's queues, of the size Linux uses.
+// The sizes of a host's queues, similar to those of Linux.
 const (
 	acceptBacklog  = 128  // streams not yet accepted
 	packetQueueLen = 1024 // packets not yet read
 )
 
-// Host is one machine. Its methods are those a transport needs of a network
-// (cluster.Network), and the faults of a machine.
+// Host is one machine. It implements cluster.Network, and has methods that inject the faults of a
+// machine.
 type Host struct {
 	net       *Net
 	addr      netip.Addr
-	bridges   []netip.Addr // that nobody else reaches, before the address
-	tunnel    netip.Addr   // by which it reaches others, if valid, and they it
+	bridges   []netip.Addr // addresses that only this host reaches; listed before addr
+	tunnel    netip.Addr   // if valid, a second reachable address, used as the source address
 	paused    bool
-	dead      bool // its own operations fail
-	silent    bool // it does not even refuse
+	dead      bool // the host's own operations fail
+	silent    bool // the host does not respond at all, not even by refusing connections
 	listeners map[uint16]*streamListener
 	sockets   map[uint16]*packetConn
 	conns     map[*streamConn]struct{}
@@ -38,8 +38,8 @@ func (h *Host) Addr() netip.Addr {
 	return h.addr
 }
 
-// Move gives the host another address. Its sockets stay open; its streams are
-// of the old address and stay silent.
+// Move changes the host's address. Its listeners and packet sockets stay open. Its streams belong
+// to the old address and go silent.
 func (h *Host) Move(ip string) {
 	to := netip.MustParseAddr(ip)
 	h.net.mu.Lock()
@@ -53,17 +53,17 @@ func (h *Host) Move(ip string) {
 	h.net.hosts[to] = h
 }
 
-// Bridge gives the host an interface of its own, as for containers, in front of
-// the one that others reach. Any number of hosts may have the same address there;
-// each reaches itself by it.
+// Bridge adds a host-local interface, like a container bridge, which is listed before the host's
+// reachable address. Any number of hosts may have the same bridge address, and on each it leads to
+// that host itself.
 func (h *Host) Bridge(ip string) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	h.bridges = append(h.bridges, netip.MustParseAddr(ip))
 }
 
-// Tunnel gives the host a second address that others reach, and that packets to
-// them leave from.
+// Tunnel gives the host a second address that other hosts can reach. Source then reports it as the
+// source address of packets to them.
 func (h *Host) Tunnel(ip string) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -82,7 +82,7 @@ func (h *Host) LocalAddrs() ([]netip.Addr, error) {
 	return addrs, nil
 }
 
-// Source returns the address that packets to another host leave from.
+// Source returns the source address of packets to the given address.
 func (h *Host) Source(_ context.Context, to netip.AddrPort) (netip.Addr, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -101,7 +101,7 @@ func (h *Host) Source(_ context.Context, to netip.AddrPort) (netip.Addr, error) 
 // isOwnBridge reports whether an address is one of the host's own bridges.
 func (h *Host) isOwnBridge(addr netip.Addr) bool { return slices.Contains(h.bridges, addr) }
 
-// hostAt returns the host that this one reaches by an address, or nil.
+// hostAt returns the host that h reaches at an address, or nil.
 func (h *Host) hostAt(addr netip.Addr) *Host {
 	if h.isOwnBridge(addr) {
 		return h
@@ -109,7 +109,7 @@ func (h *Host) hostAt(addr netip.Addr) *Host {
 	return h.net.hosts[addr]
 }
 
-// LookupNetIP resolves a name set by SetDNS, or an address.
+// LookupNetIP resolves a name that was set with SetDNS, or parses an IP address.
 func (h *Host) LookupNetIP(ctx context.Context, host string) ([]netip.Addr, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -125,7 +125,7 @@ func (h *Host) LookupNetIP(ctx context.Context, host string) ([]netip.Addr, erro
 	return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
 }
 
-// LookupSRV finds no service: nothing here has records of any.
+// LookupSRV always fails, because this network has no SRV records.
 func (h *Host) LookupSRV(_ context.Context, service string) ([]*net.SRV, error) {
 	return nil, &net.DNSError{Err: "no such host", Name: service, IsNotFound: true}
 }
@@ -163,8 +163,8 @@ func (h *Host) ListenPacket(_ context.Context, addr netip.AddrPort) (net.PacketC
 	return p, nil
 }
 
-// Dial opens a stream. It waits for ctx while the other host cannot be reached,
-// fails at once where nobody listens, and takes one round trip.
+// Dial opens a stream, which takes one round trip. While the other host is unreachable, it waits
+// until ctx ends. If nothing listens on the port, it fails without retrying.
 func (h *Host) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 	remote := &net.TCPAddr{IP: addr.Addr().AsSlice(), Port: int(addr.Port())}
 	if err := h.awaitHandshake(ctx, addr.Addr()); err != nil {
@@ -192,8 +192,8 @@ func (h *Host) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) 
 	}
 }
 
-// awaitHandshake waits one round trip, or for as long as a direction is cut. Like TCP it
-// tries again after one second, so healing is noticed late.
+// awaitHandshake waits for one successful round trip to an address. Like TCP, it retries a lost
+// attempt after one second, so it notices a repaired link with a delay.
 func (h *Host) awaitHandshake(ctx context.Context, to netip.Addr) error {
 	for {
 		h.net.mu.Lock()
@@ -229,9 +229,8 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Pause stops everything to and from the host, like SIGSTOP seen from outside:
-// streams stay open and their bytes wait, packets are lost. The host's own
-// goroutines run on.
+// Pause stops all traffic to and from the host, which looks like SIGSTOP from the outside: streams
+// stay open and their bytes wait, and packets are lost. The host's own goroutines keep running.
 func (h *Host) Pause() { h.setPaused(true) }
 
 // Resume undoes Pause.
@@ -244,13 +243,13 @@ func (h *Host) setPaused(v bool) {
 	h.net.wakeAll()
 }
 
-// Crash is kill -9 with the power: the host answers nothing any more, not even
-// with a refusal, its streams stay silent, and its own operations fail. Reset
-// peers' streams with Kill instead.
+// Crash simulates a power failure. The host no longer responds, not even by refusing connections;
+// its streams go silent, and its own operations fail. Use Kill to reset its peers' streams instead.
 func (h *Host) Crash() { h.stop(false) }
 
-// Kill is kill -9 of the only process: its streams are reset, its ports refuse.
-// What is left of the process in this test fails in all it tries.
+// Kill simulates kill -9 of the host's only process: its streams are reset, and its ports refuse
+// connections. The goroutines of that process keep running in the test, but all their network
+// operations fail.
 func (h *Host) Kill() { h.stop(true) }
 
 func (h *Host) stop(reset bool) {
@@ -274,7 +273,7 @@ func (h *Host) tcpAddr(port uint16) *net.TCPAddr {
 }
 
 func opError(op, network string, addr net.Addr, err error) error {
-	if sys, ok := err.(syscall.Errno); ok { //nolint:errorlint // made here, never wrapped
+	if sys, ok := err.(syscall.Errno); ok { //nolint:errorlint // callers pass the errno unwrapped
 		err = fmt.Errorf("memnet: %w", sys)
 	}
 	return &net.OpError{Op: op, Net: network, Addr: addr, Err: err}

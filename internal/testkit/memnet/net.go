@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// retransmitTimeout is what one lost segment costs a stream: the least retransmission
-// timeout of Linux. Streams never lose bytes, they get late.
+// retransmitTimeout is the delay that one lost segment causes in a stream. It is the minimum
+// retransmission timeout of Linux. Streams never lose bytes; the bytes only arrive later.
 const retransmitTimeout = 200 * time.Millisecond
 
 // Net is a set of hosts and the links between them.
@@ -17,26 +17,26 @@ type Net struct {
 	rng     *rand.Rand
 	hosts   map[netip.Addr]*Host
 	links   map[direction]linkState
-	delay   time.Duration // of every link, beside its own
+	delay   time.Duration // added to the delay of every link
 	names   map[string][]netip.Addr
-	buffers map[*streamBuffer]struct{} // open streams, to be woken when a link changes
+	buffers map[*streamBuffer]struct{} // the buffers of open streams, which are woken when a link changes
 	port    uint16
 }
 
-// direction is a direction of a link.
+// direction identifies one direction of a link.
 type direction struct{ from, to netip.Addr }
 
-// linkState is the state of one direction.
+// linkState holds the faults of one direction of a link.
 type linkState struct {
 	cut   bool
 	loss  float64
 	delay time.Duration
 }
 
-// New returns an empty network whose losses follow seed.
+// New returns an empty network. The seed determines which packets are lost.
 func New(seed uint64) *Net {
 	return &Net{
-		rng:     rand.New(rand.NewPCG(seed, seed)), //nolint:gosec // a test network, and replayable
+		rng:     rand.New(rand.NewPCG(seed, seed)), //nolint:gosec // a seeded generator makes test runs repeatable
 		hosts:   make(map[netip.Addr]*Host),
 		links:   make(map[direction]linkState),
 		names:   make(map[string][]netip.Addr),
@@ -45,8 +45,8 @@ func New(seed uint64) *Net {
 	}
 }
 
-// Host returns a new host at an IP address, e.g. "10.0.0.1". A host that was
-// there before is crashed first, so that calling it again is a reboot.
+// Host returns a new host at an IP address, such as "10.0.0.1". An existing host at that address is
+// crashed first, so calling Host again simulates a reboot.
 func (n *Net) Host(ip string) *Host {
 	addr := netip.MustParseAddr(ip)
 	n.mu.Lock()
@@ -68,7 +68,7 @@ func (n *Net) Host(ip string) *Host {
 	return h
 }
 
-// SetDNS makes a name resolve to addresses; with none, to an error.
+// SetDNS makes a name resolve to the given addresses. Without addresses, lookups of the name fail.
 func (n *Net) SetDNS(name string, ips ...string) {
 	addrs := make([]netip.Addr, len(ips))
 	for i, ip := range ips {
@@ -79,8 +79,8 @@ func (n *Net) SetDNS(name string, ips ...string) {
 	n.names[name] = addrs
 }
 
-// Cut drops everything that from sends to to: packets are lost, stream bytes
-// wait. The other direction is left alone.
+// Cut blocks traffic in one direction: packets are lost, and stream bytes wait. The other direction
+// is not affected.
 func (n *Net) Cut(from, to string) { n.updateLink(from, to, func(l *linkState) { l.cut = true }) }
 
 // Join undoes Cut.
@@ -101,25 +101,26 @@ func (n *Net) forEachDirection(a, b []string, set func(from, to string)) {
 	}
 }
 
-// SetLoss makes a share of what from sends to to be lost: packets for good, a
-// stream's segments for one retransmission.
+// SetLoss sets the share of traffic that is lost in one direction. A lost packet is gone, and a
+// lost stream segment is delayed by one retransmission.
 func (n *Net) SetLoss(from, to string, share float64) {
 	n.updateLink(from, to, func(l *linkState) { l.loss = share })
 }
 
-// SetDelay makes everything that from sends to to arrive that much later.
+// SetDelay sets the delay of all traffic in one direction.
 func (n *Net) SetDelay(from, to string, d time.Duration) {
 	n.updateLink(from, to, func(l *linkState) { l.delay = d })
 }
 
-// SetLatency makes everything on every link arrive that much later.
+// SetLatency sets a delay that is added to every link.
 func (n *Net) SetLatency(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.delay = d
 }
 
-// linkFor returns the state of a direction. The caller holds mu.
+// linkFor returns the state of a direction, including the network's latency. The caller must hold
+// mu.
 func (n *Net) linkFor(p direction) linkState {
 	l := n.links[p]
 	l.delay += n.delay
@@ -136,14 +137,14 @@ func (n *Net) updateLink(from, to string, set func(*linkState)) {
 	n.wakeAll()
 }
 
-// wakeAll lets every waiting reader look at its link again.
+// wakeAll makes every blocked reader and writer check its link again.
 func (n *Net) wakeAll() {
 	for h := range n.buffers {
 		h.cond.Broadcast()
 	}
 }
 
-// isBlocked reports whether nothing passes from one address to another now.
+// isBlocked reports whether traffic from one address to another is currently cut or paused.
 func (n *Net) isBlocked(from, to netip.Addr) bool {
 	if n.links[direction{from, to}].cut {
 		return true
@@ -156,10 +157,11 @@ func (n *Net) isPaused(addr netip.Addr) bool {
 	return h != nil && h.paused
 }
 
-// drawLoss draws whether the next segment of a link is lost.
+// drawLoss decides at random whether the next packet or segment on a link is lost.
 func (n *Net) drawLoss(l linkState) bool { return l.loss > 0 && n.rng.Float64() < l.loss }
 
-// nextPort returns an ephemeral port no socket of this network has used yet.
+// nextPort returns the next ephemeral port. Ports are not reused within the network until the range
+// wraps around.
 func (n *Net) nextPort() uint16 {
 	n.port++
 	if n.port == 0 {

@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// packet is a datagram on its way.
+// packet is a datagram in transit.
 type packet struct {
 	data []byte
 	from *net.UDPAddr
 }
 
-// packetConn is a packet socket: sends never block, what does not fit into the
-// receiver's inbox is lost.
+// packetConn is a packet socket. Sends never block, and a packet that does not fit into the
+// receiver's queue is lost.
 type packetConn struct {
 	host         *Host
 	port         uint16

@@ -10,24 +10,24 @@ import (
 	"time"
 )
 
-// windowBytes is how many bytes a direction of a stream holds before Write blocks.
+// windowBytes is how many bytes one direction of a stream buffers before Write blocks.
 const windowBytes = 256 << 10
 
-// streamBuffer is one direction of a stream: what one end wrote and the other has not
-// read. All fields are guarded by the network's mutex.
+// streamBuffer is one direction of a stream. It holds the bytes that one end has written and the
+// other end has not read. All fields are guarded by the network's mutex.
 type streamBuffer struct {
 	net           *Net
 	link          direction
 	cond          *sync.Cond
 	segments      []segment
 	size          int
-	lastArrivalAt time.Time // when the latest segment arrives: streams stay in order
-	writerClosed  bool      // the writer has closed; what is queued is still read
-	readerClosed  bool      // the reader has closed; the writer learns it if the link passes
-	err           error     // reset: nothing passes any more
+	lastArrivalAt time.Time // when the latest segment arrives; later segments never overtake it
+	writerClosed  bool      // queued segments can still be read
+	readerClosed  bool      // the writer gets an error, unless the link is blocked
+	err           error     // set by a reset; nothing is delivered afterwards
 }
 
-// segment is what one Write sent, and when it arrives.
+// segment holds the bytes of one Write and their arrival time.
 type segment struct {
 	data      []byte
 	arrivesAt time.Time
@@ -71,7 +71,7 @@ func (c *streamConn) Read(b []byte) (int, error) {
 			return 0, c.wrapError("read", os.ErrDeadlineExceeded)
 		}
 		if n, ok, err := c.in.readArrived(b); ok {
-			if err != nil && err != io.EOF { //nolint:errorlint // take returns it bare
+			if err != nil && err != io.EOF { //nolint:errorlint // readArrived returns io.EOF unwrapped
 				err = c.wrapError("read", err)
 			}
 			return n, err
@@ -80,7 +80,7 @@ func (c *streamConn) Read(b []byte) (int, error) {
 	}
 }
 
-// readArrived moves what has arrived into b; ok is false if the reader has to wait.
+// readArrived moves the bytes that have arrived into b. ok is false if the reader has to wait.
 func (buf *streamBuffer) readArrived(b []byte) (n int, ok bool, err error) {
 	if buf.err != nil {
 		return 0, true, buf.err
@@ -107,11 +107,11 @@ func (buf *streamBuffer) readArrived(b []byte) (n int, ok bool, err error) {
 	return 0, false, nil
 }
 
-// wait sleeps until something changes, the next segment arrives or by passes.
+// wait blocks until the buffer's state changes, the next segment arrives, or the deadline passes.
 func (buf *streamBuffer) wait(deadline time.Time) {
 	next := deadline
 	if buf.lastArrivalAt.After(time.Now()) {
-		at := buf.lastArrivalAt // also the arrival of the end of the stream
+		at := buf.lastArrivalAt // this is also when the end of the stream arrives
 		if len(buf.segments) > 0 && buf.segments[0].arrivesAt.After(time.Now()) {
 			at = buf.segments[0].arrivesAt
 		}
@@ -152,7 +152,7 @@ func (c *streamConn) Write(b []byte) (int, error) {
 	}
 }
 
-// writeError tells the writer why nothing it sends will be read.
+// writeError returns the error that a write gets because its bytes would never be read, or nil.
 func (buf *streamBuffer) writeError() error {
 	if buf.err == nil && buf.readerClosed && !buf.net.isBlocked(buf.link.from, buf.link.to) {
 		return syscall.EPIPE
@@ -167,7 +167,8 @@ func (buf *streamBuffer) enqueue(b []byte) {
 	buf.cond.Broadcast()
 }
 
-// nextArrival returns when something sent now is there, after all that was sent before.
+// nextArrival returns when a segment that is sent now arrives, which is never before an earlier
+// segment.
 func (buf *streamBuffer) nextArrival() time.Time {
 	l := buf.net.linkFor(buf.link)
 	at := time.Now().Add(l.delay)
@@ -180,7 +181,7 @@ func (buf *streamBuffer) nextArrival() time.Time {
 	return at
 }
 
-// Close implements net.Conn. What was written still arrives.
+// Close implements net.Conn. Bytes that were already written are still delivered.
 func (c *streamConn) Close() error {
 	c.host.net.mu.Lock()
 	defer c.host.net.mu.Unlock()
@@ -195,7 +196,7 @@ func (c *streamConn) Close() error {
 	return nil
 }
 
-// abort ends a stream at its host's death: with a reset the peer learns of it.
+// abort ends a stream because its host has died or moved. The peer notices only if reset is true.
 func (c *streamConn) abort(reset bool) {
 	c.closed = true
 	if reset {
@@ -204,8 +205,8 @@ func (c *streamConn) abort(reset bool) {
 	c.wakeWaiters()
 }
 
-// wakeWaiters lets all who wait on this end or the other look again, and forgets
-// halves that nobody reads any more.
+// wakeWaiters wakes the goroutines that are blocked on either end of the stream, and unregisters
+// buffers that are no longer in use.
 func (c *streamConn) wakeWaiters() {
 	for _, buf := range []*streamBuffer{c.in, c.out} {
 		if buf.cond.Broadcast(); buf.err != nil || (buf.writerClosed && buf.readerClosed) {
@@ -247,10 +248,10 @@ func (c *streamConn) wrapError(op string, err error) error {
 
 func deadlinePassed(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
 
-// streamListener hands out the streams dialled to one port.
+// streamListener accepts the streams that are dialled to one port.
 type streamListener struct {
 	host  *Host
-	addr  netip.Addr // as asked for: any address of the host is listened on
+	addr  netip.Addr // only reported by Addr; the listener accepts on every address of the host
 	port  uint16
 	queue chan *streamConn
 	done  chan struct{}

@@ -14,11 +14,11 @@ import (
 	"time"
 )
 
-// Authority is a private CA with one certificate for "redis.test", for servers and
-// clients, as PEM files.
+// Authority holds the PEM files of a private CA and of one certificate for "redis.test", which both
+// servers and clients can use.
 type Authority struct{ CA, Cert, Key string }
 
-// NewAuthority makes one that lives as long as its test.
+// NewAuthority creates an Authority whose files are removed when the test ends.
 func NewAuthority(t testing.TB) Authority {
 	t.Helper()
 	dir := t.TempDir()

@@ -9,15 +9,16 @@ import (
 	"time"
 )
 
-// StartCluster starts a cluster: the masters first, then their replicas, which
-// follow them in turn. It returns once all agree and the replicas have caught up.
-// With "tls-cluster yes" among the directives each node has a TLS port too.
+// StartCluster starts a Redis Cluster with the given number of masters and of replicas per master.
+// In the result the masters come first, and the replicas are assigned to them round-robin. It
+// returns once all nodes agree and the replicas are in sync. If directives include "tls-cluster
+// yes", each node also has a TLS port.
 func StartCluster(t testing.TB, masters, replicas int, directives ...string) []*Server {
 	t.Helper()
 	directives = append([]string{"cluster-enabled yes", "cluster-node-timeout 1000", "cluster-replica-validity-factor 0"}, directives...)
 	var nodes []*Server
 	for range masters + masters*replicas {
-		// The bus listens on port+10000 by default, which may not exist.
+		// By default the cluster bus listens on port+10000, which may be out of range.
 		own := []string{"cluster-port " + FreePort(t)}
 		if slices.Contains(directives, "tls-cluster yes") {
 			own = append(own, "tls-port "+FreePort(t))
@@ -52,8 +53,9 @@ func StartCluster(t testing.TB, masters, replicas int, directives ...string) []*
 	return nodes
 }
 
-// StartSentinels starts a master with a password, two replicas, and three
-// Sentinels with another, which know each other and watch the master by name.
+// StartSentinels starts a master with two replicas, which use password, and three Sentinels, which
+// use sentinelPassword. It returns once the Sentinels know each other and monitor the master under
+// name.
 func StartSentinels(t testing.TB, name, password, sentinelPassword string) (master *Server, addrs []string) {
 	t.Helper()
 	auth := []string{"requirepass " + password, "masterauth " + password}
@@ -81,7 +83,7 @@ func StartSentinels(t testing.TB, name, password, sentinelPassword string) (mast
 	return master, addrs
 }
 
-// awaitReply waits until the answer to a command holds a text.
+// awaitReply repeats a command until its reply contains text.
 func (s *Server) awaitReply(text string, command ...string) {
 	s.t.Helper()
 	for deadline := time.Now().Add(15 * time.Second); ; {

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Proxy is a way to a server that a test can spoil: what a network does and
-// signals to a process cannot. It is all that the tests would use of toxiproxy.
+// Proxy is a TCP proxy that injects network faults, which signals to the server's process cannot
+// simulate. It replaces the few features of toxiproxy that the tests would need.
 type Proxy struct {
 	Addr string // host:port
 
@@ -25,7 +25,8 @@ type Proxy struct {
 	conns         map[net.Conn]bool
 }
 
-// StartProxy starts a proxy before a server at host:port. It ends with its test.
+// StartProxy starts a proxy in front of the server at target, which is host:port. The proxy stops
+// when the test ends.
 func StartProxy(t testing.TB, target string) *Proxy {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -42,22 +43,22 @@ func StartProxy(t testing.TB, target string) *Proxy {
 	return p
 }
 
-// Delay makes every answer late.
+// Delay delays every response from the server by d.
 func (p *Proxy) Delay(d time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.delay = d
 }
 
-// Swallow loses every answer while on, as a firewall that drops packets does:
-// connections stay open.
+// DropResponses discards all responses from the server while on is true. Connections stay open, as
+// they do behind a firewall that drops packets.
 func (p *Proxy) Swallow(on bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.dropResponses = on
 }
 
-// Cut breaks every connection, and every new one as soon as it is there.
+// Cut closes all connections, and from then on closes every new connection immediately.
 func (p *Proxy) Cut() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -65,7 +66,7 @@ func (p *Proxy) Cut() {
 	p.breakAll()
 }
 
-// Break breaks the connections that there are.
+// Break closes the current connections. New connections work normally.
 func (p *Proxy) Break() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -78,7 +79,8 @@ func (p *Proxy) breakAll() {
 	}
 }
 
-// trackConn notes a connection, or closes it when there must be none.
+// trackConn registers a connection and returns true. After Cut, it closes the connection and
+// returns false.
 func (p *Proxy) trackConn(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,7 +128,7 @@ func (p *Proxy) relay(client net.Conn) {
 	up.Wait()
 }
 
-// forwardResponses hands on what the server says, as spoilt as it is to be.
+// forwardResponses copies from the server to the client, and applies the configured faults.
 func (p *Proxy) forwardResponses(client io.Writer, server io.Reader) {
 	chunk := make([]byte, 64<<10)
 	for {

@@ -1,5 +1,5 @@
-// Package redistest runs real redis-server processes for tests, on loopback or a
-// unix socket, each in a folder of its own.
+// Package redistest runs real redis-server processes for tests. Each listens on loopback and on a
+// Unix socket, and has its own folder.
 package redistest
 
 import (
@@ -24,16 +24,17 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// startTimeout is how long a busy machine may take to start a server.
+// startTimeout limits each wait for a server to start or change its state. It allows for a busy
+// machine.
 const startTimeout = time.Minute
 
-// Server is one redis-server process. It ends with its test.
+// Server is one redis-server process. It is killed when its test ends.
 type Server struct {
 	Addr   string // host:port
 	Socket string // path of its unix socket
 
 	t        testing.TB
-	password string // what Do needs
+	password string // the password with which Do authenticates
 	occupied []net.Conn
 	binary   string
 	dir      string
@@ -43,8 +44,8 @@ type Server struct {
 	out      bytes.Buffer
 }
 
-// Start runs a redis-server with the given configuration directives, e.g.
-// "requirepass secret", and returns once it answers.
+// Start runs a redis-server with the given configuration directives, such as "requirepass secret",
+// and returns once the server responds.
 func Start(t testing.TB, directives ...string) *Server {
 	t.Helper()
 	s := Prepare(t, directives...)
@@ -52,14 +53,15 @@ func Start(t testing.TB, directives ...string) *Server {
 	return s
 }
 
-// Prepare is Start without starting: Addr and Socket are known, nobody listens.
+// Prepare is like Start, but does not start the process. Addr and Socket are set, and nothing
+// listens on them until Run is called.
 func Prepare(t testing.TB, directives ...string) *Server {
 	t.Helper()
 	binary, err := exec.LookPath("redis-server")
 	if err != nil {
 		testenv.Missing(t, "needs redis-server")
 	}
-	dir, err := os.MkdirTemp("", "redis") //nolint:usetesting // a socket's path has 108 bytes, t.TempDir's is too long
+	dir, err := os.MkdirTemp("", "redis") //nolint:usetesting // t.TempDir's path can exceed the 108 bytes allowed for a socket
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,8 +91,8 @@ func directivesToArgs(directives []string) (args []string) {
 	return args
 }
 
-// StartSentinel is Start for a redis-sentinel. Directives are lines of its
-// configuration file, which it rewrites.
+// StartSentinel is like Start for a Redis Sentinel. lines are written to its configuration file,
+// which the Sentinel rewrites.
 func StartSentinel(t testing.TB, lines ...string) *Server {
 	t.Helper()
 	s := Prepare(t)
@@ -104,14 +106,14 @@ func StartSentinel(t testing.TB, lines ...string) *Server {
 	return s
 }
 
-// FreePort returns a loopback port that nobody listens on.
+// FreePort returns an unused loopback port.
 func FreePort(t testing.TB) string {
 	t.Helper()
 	_, port, _ := net.SplitHostPort(freeAddr(t))
 	return port
 }
 
-// Directive returns what a directive was set to at Start.
+// Directive returns the value that a directive had at Start, or "".
 func (s *Server) Directive(name string) string {
 	if i := slices.Index(s.args, "--"+name); i >= 0 {
 		return s.args[i+1]
@@ -119,7 +121,7 @@ func (s *Server) Directive(name string) string {
 	return ""
 }
 
-// freeAddr returns a loopback address that nobody listens on.
+// freeAddr returns an unused loopback address.
 func freeAddr(t testing.TB) string {
 	t.Helper()
 	port, err := freeport.Take()
@@ -129,9 +131,8 @@ func freeAddr(t testing.TB) string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 }
 
-// Run starts the process, for the first time or again on the same address, and
-// waits until it answers. What it held before is gone, unless directives or SAVE
-// say otherwise.
+// Run starts or restarts the process on the same address, and waits until it responds. Earlier data
+// is lost, unless directives or SAVE have persisted it.
 func (s *Server) Run() {
 	s.t.Helper()
 	s.startProcess()
@@ -145,8 +146,8 @@ func (s *Server) Run() {
 	}
 }
 
-// RunLoading is Run for a server that has much to load, and returns as soon as it
-// says so.
+// RunLoading is like Run for a server that has a lot of data to load. It returns as soon as the
+// server replies with LOADING.
 func (s *Server) RunLoading(directives ...string) {
 	s.t.Helper()
 	s.args = append(s.args, directivesToArgs(directives)...)
@@ -158,7 +159,7 @@ func (s *Server) RunLoading(directives ...string) {
 	}
 }
 
-// startProcess starts the process.
+// startProcess starts the process without waiting for it to respond.
 func (s *Server) startProcess() {
 	s.t.Helper()
 	cmd := exec.CommandContext(context.Background(), s.binary, s.args...) // ended by Kill
@@ -172,7 +173,7 @@ func (s *Server) startProcess() {
 	s.mu.Unlock()
 }
 
-// ping returns what the server answers to a PING, or nothing.
+// ping returns the server's raw reply to PING, or "" if there is none.
 func (s *Server) ping() string {
 	d := net.Dialer{Timeout: time.Second}
 	conn, err := d.DialContext(s.t.Context(), "unix", s.Socket)
@@ -202,10 +203,10 @@ func (s *Server) Kill() {
 	_ = cmd.Wait()
 }
 
-// Hang stops the process without ending it; Resume lets it go on.
+// Hang suspends the process until Resume is called.
 func (s *Server) Hang() { s.signal(syscall.SIGSTOP) }
 
-// Resume ends a Hang.
+// Resume continues a process that Hang has suspended.
 func (s *Server) Resume() { s.signal(syscall.SIGCONT) }
 
 func (s *Server) signal(sig syscall.Signal) {
@@ -220,8 +221,8 @@ func (s *Server) signal(sig syscall.Signal) {
 	}
 }
 
-// Stored returns everything that the server has written to its folder: RDB and
-// AOF.
+// Stored returns the contents of all files that the server has written to its folder, such as RDB
+// and AOF files.
 func (s *Server) Stored() []byte {
 	s.t.Helper()
 	var all []byte
@@ -239,8 +240,8 @@ func (s *Server) Stored() []byte {
 	return all
 }
 
-// Monitor records every command that the server carries out until stop, which
-// returns them.
+// Monitor records every command that the server executes until stop is called. stop returns the
+// commands.
 func (s *Server) Monitor() (stop func() string) {
 	s.t.Helper()
 	conn, err := new(net.Dialer).DialContext(s.t.Context(), "unix", s.Socket)
@@ -270,20 +271,19 @@ func (s *Server) Monitor() (stop func() string) {
 func (s *Server) FailSnapshots() {
 	s.t.Helper()
 	s.Do("CONFIG", "SET", "save", "3600 1")
-	if err := os.Mkdir(filepath.Join(s.dir, "dump.rdb"), 0o700); err != nil { // no file can take its place
+	if err := os.Mkdir(filepath.Join(s.dir, "dump.rdb"), 0o700); err != nil { // a snapshot file cannot replace a directory
 		s.t.Fatal(err)
 	}
 	s.Do("BGSAVE")
 	s.awaitReply("rdb_last_bgsave_status:err", "INFO", "persistence")
 }
 
-// Occupy makes the server accept n connections at most, and holds those until
-// Vacate.
+// Occupy limits the server to n connections, and holds all of them until Vacate is called.
 func (s *Server) Occupy(n int) {
 	s.t.Helper()
 	s.Do("CONFIG", "SET", "maxclients", strconv.Itoa(n))
-	// The connection of that command counts until the server has noticed its end,
-	// and one of these is turned away instead, so that a place would stay free.
+	// The connection of that command still counts until the server notices that it has closed. One
+	// of the new connections may be refused because of it, so retry, or a slot would stay free.
 	for deadline := time.Now().Add(startTimeout); len(s.occupied) < n; {
 		conn, err := new(net.Dialer).DialContext(s.t.Context(), "unix", s.Socket)
 		if err != nil {
@@ -300,7 +300,7 @@ func (s *Server) Occupy(n int) {
 	}
 }
 
-// Vacate ends an Occupy.
+// Vacate undoes Occupy.
 func (s *Server) Vacate() {
 	s.t.Helper()
 	for _, c := range s.occupied {
@@ -315,9 +315,9 @@ func (s *Server) Vacate() {
 	s.Do("CONFIG", "SET", "maxclients", "1000")
 }
 
-// Do sends one command over a connection of its own and returns the first line
-// of the answer, or the string it holds. It needs no client library, so that
-// what the library does cannot hide anything.
+// Do sends one command over a new connection, and returns the first line of the reply or, for a
+// bulk string, its content. It uses no client library, so that the library's behaviour cannot hide
+// a fault.
 func (s *Server) Do(args ...string) string {
 	s.t.Helper()
 	out, err := s.sendCommands(s.t.Context(), s.withAuth(args)...)
@@ -327,7 +327,7 @@ func (s *Server) Do(args ...string) string {
 	return out
 }
 
-// withAuth puts before a command what it needs.
+// withAuth returns the command, preceded by AUTH if the server has a password.
 func (s *Server) withAuth(command []string) [][]string {
 	if s.password == "" {
 		return [][]string{command}
@@ -335,7 +335,7 @@ func (s *Server) withAuth(command []string) [][]string {
 	return [][]string{{"AUTH", s.password}, command}
 }
 
-// sendCommands sends commands and returns the answer to the last.
+// sendCommands sends commands over a new connection and returns the reply to the last command.
 func (s *Server) sendCommands(ctx context.Context, commands ...[]string) (reply string, err error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", s.Socket)
@@ -370,7 +370,7 @@ func encodeCommand(args []string) []byte {
 	return b.Bytes()
 }
 
-// readReply reads a simple answer: a status, an error, an integer or a string.
+// readReply reads a simple reply: a status, an error, an integer or a bulk string.
 func readReply(conn net.Conn) (string, error) {
 	var b bytes.Buffer
 	chunk := make([]byte, 64<<10)

@@ -19,8 +19,8 @@ type summaryRow struct {
 	Killed bool `json:"killed,omitempty"`
 }
 
-// summarize draws the final table and asserts that what the instances say adds up to
-// what the identity provider counted, and that no secret is in any log.
+// summarize prints the final table. It checks that the instances' counts of token requests add up
+// to the identity provider's count, and that no log contains a secret.
 func (s *demoRun) summarize(ctx context.Context) error {
 	rows := make([]summaryRow, 0, len(s.members))
 	acquisitions := 0
@@ -44,7 +44,7 @@ func (s *demoRun) summarize(ctx context.Context) error {
 	return s.searchLogs()
 }
 
-// formatTable is the final table as text.
+// formatTable formats the final table as text.
 func (s *demoRun) formatTable(rows []summaryRow, total int) string {
 	var out bytes.Buffer
 	w := tabwriter.NewWriter(&out, 0, 0, 3, ' ', tabwriter.AlignRight)
@@ -61,11 +61,12 @@ func (s *demoRun) formatTable(rows []summaryRow, total int) string {
 		_, _ = fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%s\n", r.Instance, r.Sends, r.Local, hits(r.tokenCounters), r.Acquisitions, note)
 	}
 	_, _ = fmt.Fprintf(w, "identity provider\t\t\t\t%d\t\n", total)
-	_ = w.Flush() // to memory
+	_ = w.Flush() // writing to a buffer cannot fail
 	return out.String()
 }
 
-// searchLogs looks for every token and secret of the story in every log.
+// searchLogs returns an error if the log of any process contains one of the demo's tokens or
+// secrets.
 func (s *demoRun) searchLogs() error {
 	secrets := append(s.idp.Tokens(), s.settings.gossipSecret)
 	secrets = append(secrets, s.settings.client.Secrets...)
@@ -86,7 +87,8 @@ func (s *demoRun) searchLogs() error {
 	return nil
 }
 
-// scanForSecrets returns how many lines were read.
+// scanForSecrets returns an error if a log contains one of the secrets. It also returns how many
+// lines it read.
 func scanForSecrets(log *os.File, secrets []string) (lines int, err error) {
 	in := bufio.NewScanner(log)
 	in.Buffer(nil, 1<<20)

@@ -23,44 +23,46 @@ const (
 // archive is the name that every instance gives to the remote server.
 const archive = "archive"
 
-// deployment is who plays the story.
+// deployment starts the demo's processes: either real Orthancs with the plugin, or sidecars.
 type deployment interface {
-	// instanceKind is what an instance is called, names how they are.
+	// instanceKind returns the word for an instance in the output, and instanceNames the names of
+	// the instances.
 	instanceKind() string
 	instanceNames() []string
-	// startArchive starts the DICOMweb server and tells a gate how to reach it.
+	// startArchive starts the DICOMweb server and returns the configuration with which a gate
+	// reaches it.
 	startArchive(ctx context.Context) (idptest.GateConfig, error)
 	// start starts an instance with an OAuth section.
 	start(ctx context.Context, name string, section map[string]any) (instance, error)
-	// studies are what is sent, at least one for each name.
+	// studies returns the studies to send, at least one for each instance.
 	studies() []proctest.Study
 }
 
-// instance is one running node and the three things it does with the remote.
+// instance is a running plugin or sidecar that can send, retrieve and query studies.
 type instance interface {
 	pid() int
-	kill() // SIGKILL, and wait for the end
+	kill() // sends SIGKILL and waits for the process to exit
 	admin() proctest.Client
 	// ready returns an error until requests can be sent.
 	ready(ctx context.Context) error
 	send(ctx context.Context, study proctest.Study) error
-	// retrieve gets a study and returns how many of its instances came.
+	// retrieve fetches a study and returns how many of its DICOM instances arrived.
 	retrieve(ctx context.Context, study proctest.Study) (int, error)
-	// query returns how many studies of this UID the remote knows.
+	// query returns how many studies with this UID the archive has.
 	query(ctx context.Context, study proctest.Study) (int, error)
 }
 
-// fleetMember is an instance and what the story knows of it.
+// fleetMember is an instance together with the state that the demo keeps about it.
 type fleetMember struct {
 	instance
 	name         string
 	study        proctest.Study
 	sends        atomic.Int64
-	lastCounters tokenCounters // as of its last look; all that is left of one that was killed
+	lastCounters tokenCounters // from the last readCounters; still needed after the instance is killed
 	killed       bool
 }
 
-// sendStudy sends the member's study and counts it.
+// sendStudy sends the member's study and counts the send.
 func (m *fleetMember) sendStudy(ctx context.Context) error {
 	if err := m.send(ctx, m.study); err != nil {
 		return fmt.Errorf("%s sends: %w", m.name, err)
@@ -69,10 +71,10 @@ func (m *fleetMember) sendStudy(ctx context.Context) error {
 	return nil
 }
 
-// sharedSettings is what all sections have in common.
+// sharedSettings holds the values from which every instance's OAuth section is built.
 type sharedSettings struct {
 	backend                   string
-	tokenEndpoint, archiveURL string // token endpoint, and the remote's URL
+	tokenEndpoint, archiveURL string
 	client                    idptest.Client
 	secretFile                string
 	gossipSecret              string
@@ -80,8 +82,8 @@ type sharedSettings struct {
 	redis                     *proctest.Redis
 }
 
-// oauthSection is the OAuth section of an instance. It is all that the operator
-// writes.
+// oauthSection returns the OAuth section of an instance. It is all the configuration that an
+// operator has to write.
 func (x sharedSettings) oauthSection(name string) map[string]any {
 	section := map[string]any{
 		"CacheBackend": x.backend,
@@ -111,7 +113,7 @@ func (x sharedSettings) gossipSection(name string) map[string]any {
 		"Name":      name,
 		"BindAddr":  "127.0.0.1",
 		"BindPort":  x.ports[name],
-		"Peers":     peers, // the same list on every instance, itself included
+		"Peers":     peers, // every instance has the same list, which includes the instance itself
 		"SecretKey": x.gossipSecret,
 	}
 }
@@ -123,7 +125,7 @@ func newSecret() string {
 	return base64.StdEncoding.EncodeToString(b[:])
 }
 
-// newPassword returns a random word for one telling.
+// newPassword returns a random password for one run of the demo.
 func newPassword() string {
 	var b [12]byte
 	rand.Read(b[:])

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// tokenCounters is what an instance says of itself.
+// tokenCounters holds an instance's metrics on where its tokens came from.
 type tokenCounters struct {
 	Local        int `json:"local_hits"`
 	Peer         int `json:"peer_hits"`
@@ -18,7 +18,7 @@ type tokenCounters struct {
 	Acquisitions int `json:"acquisitions"`
 }
 
-// readCounters reads the member's metrics.
+// readCounters reads the member's metrics and stores them in lastCounters.
 func (m *fleetMember) readCounters(ctx context.Context) (tokenCounters, error) {
 	raw, err := m.admin().Do(ctx, http.MethodGet, "/dicomweb-oauth/metrics", "", nil)
 	if err != nil {
@@ -33,8 +33,8 @@ func (m *fleetMember) readCounters(ctx context.Context) (tokenCounters, error) {
 	return m.lastCounters, nil
 }
 
-// sumSamples adds up the samples of a counter that carry a label, in Prometheus' text
-// format.
+// sumSamples adds up the samples of a counter that have the given label. exposition is in the
+// Prometheus text format.
 func sumSamples(exposition []byte, name, label string) int {
 	total := 0.0
 	lines := bufio.NewScanner(bytes.NewReader(exposition))

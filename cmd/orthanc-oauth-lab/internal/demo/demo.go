@@ -14,30 +14,30 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// Options says which story is told, and to whom.
+// Options configures the demo and its output.
 type Options struct {
-	// Orthanc picks the cast of real Orthancs; Plugin is then the path of
+	// Orthanc runs the demo with real Orthancs. Plugin is then the path of
 	// libOrthancDicomWebOAuth.so.
 	Orthanc bool
 	Plugin  string
-	// Binary is the orthanc-oauth that runs as sidecars in the other cast;
-	// default this program.
+	// Binary is the orthanc-oauth binary that runs as the sidecars if Orthanc is false. The default
+	// is this program.
 	Binary string
 	// Backend is gossip (the default), redis or memory.
 	Backend string
-	// JSON writes one event a line instead of text.
+	// JSON writes one JSON event per line instead of text.
 	JSON bool
-	// Keep leaves the folder with logs and configurations behind.
+	// Keep keeps the folder with logs and configurations after the demo.
 	Keep bool
 	Out  io.Writer
-	Log  *slog.Logger // of the launcher; nil: none
+	Log  *slog.Logger // for the process launcher; may be nil
 }
 
-// demoTimeout bounds the whole story, so that a hang is a failure with a reason.
+// demoTimeout limits the whole demo, so that a hang becomes a failure with a reason.
 const demoTimeout = 90 * time.Second
 
-// Run tells the story. It returns nil only if everything it shows was true, and
-// leaves no process, port or file behind, whatever happens.
+// Run runs the demo. It returns nil only if every check has passed. Whatever happens, it leaves no
+// process or open port behind, and no file unless opts.Keep is set.
 func Run(ctx context.Context, opts Options) (err error) {
 	if opts.Backend == "" {
 		opts.Backend = gossipBackend
@@ -54,7 +54,7 @@ func Run(ctx context.Context, opts Options) (err error) {
 	}
 	defer f.Close()
 	s := &demoRun{opts: opts, fleet: f, progressPrinter: newProgressPrinter(opts.Out, opts.JSON), close: func() {}}
-	defer func() { s.close() }() // as prepare leaves it
+	defer func() { s.close() }() // a closure, because prepare replaces s.close
 	if err := s.prepare(ctx, tools); err != nil {
 		return explainFailure(ctx, err)
 	}
@@ -65,7 +65,7 @@ func Run(ctx context.Context, opts Options) (err error) {
 	return s.tearDown()
 }
 
-// validate refuses before anything is started what cannot work.
+// validate refuses options that cannot work, before anything is started.
 func (o Options) validate(tools proctest.Tools) error {
 	switch o.Backend {
 	case gossipBackend, memoryBackend:
@@ -88,7 +88,8 @@ func (o Options) validate(tools proctest.Tools) error {
 	return nil
 }
 
-// explainFailure prefers why the context ended to what that broke.
+// explainFailure returns the error to report. If the context has ended, its cause comes first,
+// because err is then only a consequence.
 func explainFailure(ctx context.Context, err error) error {
 	switch cause := context.Cause(ctx); {
 	case errors.Is(cause, context.Canceled):
@@ -99,7 +100,7 @@ func explainFailure(ctx context.Context, err error) error {
 	return err
 }
 
-// demoRun is one telling.
+// demoRun is the state of one run of the demo.
 type demoRun struct {
 	*progressPrinter
 	opts       Options
@@ -108,13 +109,13 @@ type demoRun struct {
 	settings   sharedSettings
 	idp        *idptest.IdP
 	gate       *idptest.Gate
-	close      func() // of what prepare opened in this process
+	close      func() // closes the servers that prepare started in this process
 
 	members          []*fleetMember // in the order of their names
-	expectedRequests int            // token requests the provider must have counted by now
+	expectedRequests int            // how many token requests the provider must have counted by now
 }
 
-// runSteps runs the steps, each of which asserts what it shows.
+// runSteps runs the steps of the demo. Each step checks the behaviour that it shows.
 func (s *demoRun) runSteps(ctx context.Context) error {
 	for _, step := range []struct {
 		title string
@@ -135,7 +136,7 @@ func (s *demoRun) runSteps(ctx context.Context) error {
 	return nil
 }
 
-// tearDown takes everything down and looks whether anything is left.
+// tearDown stops everything and checks that no process or file is left.
 func (s *demoRun) tearDown() error {
 	s.close()
 	processes := s.fleet.Processes()
@@ -155,8 +156,8 @@ func (s *demoRun) tearDown() error {
 	return nil
 }
 
-// printLogTails shows the last words of every process after a failure, unless
-// somebody pressed Ctrl-C or the error holds them already.
+// printLogTails prints the end of every process's log after a failure. It does nothing if the user
+// pressed Ctrl-C, or if the error already includes the log.
 func (s *demoRun) printLogTails(ctx context.Context, err error) {
 	_, ended := errors.AsType[*proctest.EndedError](err)
 	if ended || errors.Is(ctx.Err(), context.Canceled) {

@@ -18,29 +18,29 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// fakeDeployment is a cast that plays inside a synctest bubble: instances without
-// processes that share a token as a backend would, or spoil it as a test wants.
+// fakeDeployment is a deployment without processes, for a synctest bubble. Its instances share a
+// token as a real backend would, unless the test injects faults.
 type fakeDeployment struct {
 	run    *demoRun
 	target *idptest.Target
 	faults injectedFaults
 
 	mu        sync.Mutex
-	acquiring chan struct{} // a lock: held while somebody asks the provider
+	acquiring chan struct{} // a mutex, held while an instance requests a token
 	shared    map[string]*cachedToken
 	alive     []string
 }
 
-// injectedFaults is what goes wrong.
+// injectedFaults selects what goes wrong in a fakeDeployment.
 type injectedFaults struct {
-	extraRequest  bool // two acquisitions for a cold fleet
+	extraRequest  bool // a cold start causes two token requests
 	noReplay      bool // a 401 reaches the caller
-	lostInstance  bool // one instance less comes back than went out
-	wrongCounters bool // the instances' counters are not the provider's
+	lostInstance  bool // one DICOM instance fewer is retrieved than was sent
+	wrongCounters bool // the instances' counters disagree with the provider's
 	disagree      bool // each instance names itself as the leader
 }
 
-// cachedToken is a token and when it is renewed and given up.
+// cachedToken is a token with the times at which it is renewed and expires.
 type cachedToken struct {
 	token                  string
 	refreshAt, usableUntil time.Time
@@ -62,7 +62,7 @@ func (t *fakeDeployment) start(_ context.Context, name string, section map[strin
 	return &fakeInstance{deployment: t, name: name, backend: section["CacheBackend"].(string)}, nil
 }
 
-// fakeInstance is one instance.
+// fakeInstance is one instance of a fakeDeployment.
 type fakeInstance struct {
 	deployment    *fakeDeployment
 	name, backend string
@@ -77,10 +77,10 @@ func (a *fakeInstance) ready(context.Context) error { return nil }
 func (a *fakeInstance) kill() {
 	a.deployment.mu.Lock()
 	defer a.deployment.mu.Unlock()
-	a.deployment.alive = a.deployment.alive[1:] // the leader is the first
+	a.deployment.alive = a.deployment.alive[1:] // the demo kills the leader, which is the first
 }
 
-// storeKey is where this actor's tokens are shared.
+// storeKey returns the key of this instance's token in the deployment's shared map.
 func (a *fakeInstance) storeKey() string {
 	if a.backend == memoryBackend {
 		return a.name
@@ -88,8 +88,8 @@ func (a *fakeInstance) storeKey() string {
 	return "all"
 }
 
-// token returns a token other than stale, and acquires one only if no instance
-// has it.
+// token returns a token other than stale. It requests one from the provider only if no usable token
+// is cached or shared.
 func (a *fakeInstance) token(ctx context.Context, stale string) (string, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -163,7 +163,8 @@ func readOKResponse(rt http.RoundTripper, req *http.Request) ([]byte, error) {
 	return raw, err
 }
 
-// dataClient is the data path: the gate with a token, replayed once after a 401.
+// dataClient returns a client that imitates the data path: it sends requests to the gate with a
+// token, and retries once after a 401.
 func (a *fakeInstance) dataClient() proctest.Client {
 	return proctest.Client{Base: "http://gate", HTTP: &http.Client{Transport: roundTrip(func(req *http.Request) (*http.Response, error) {
 		body, _ := io.ReadAll(orEmpty(req.Body))
@@ -215,7 +216,7 @@ func (a *fakeInstance) retrieve(ctx context.Context, study proctest.Study) (int,
 	return n, err
 }
 
-// admin answers the cluster and the metrics route.
+// admin returns a client for fake cluster and metrics routes.
 func (a *fakeInstance) admin() proctest.Client {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/dicomweb-oauth/cluster", func(w http.ResponseWriter, _ *http.Request) {
@@ -243,7 +244,7 @@ func (a *fakeInstance) admin() proctest.Client {
 	return proctest.Client{Base: "http://admin", HTTP: &http.Client{Transport: idptest.InMemory(mux)}}
 }
 
-// runFakeDemo plays the story with fakes and returns what was told.
+// runFakeDemo runs the demo with a fakeDeployment and returns its output.
 func runFakeDemo(t *testing.T, backend string, asJSON bool, faults injectedFaults) (output string, err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -270,9 +271,9 @@ func runFakeDemo(t *testing.T, backend string, asJSON bool, faults injectedFault
 
 func TestDemo_SucceedsWithEveryBackend(t *testing.T) {
 	for backend, total := range map[string]int{
-		gossipBackend: 1 + 1 + 1,         // cold, roll-over, revocation
+		gossipBackend: 1 + 1 + 1,         // cold start, roll-over, revocation
 		redisBackend:  1 + 1 + 1,         // the same
-		memoryBackend: 3 + 1 + 3 + 3 + 0, // each for itself, the fourth as well
+		memoryBackend: 3 + 1 + 3 + 3 + 0, // every instance requests its own tokens, including the fourth
 	} {
 		t.Run(backend, func(t *testing.T) {
 			output, err := runFakeDemo(t, backend, false, injectedFaults{})

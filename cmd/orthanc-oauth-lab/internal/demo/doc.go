@@ -1,9 +1,9 @@
-// Package demo tells the story of the product with real processes on loopback:
-// instances find each other, one asks the identity provider, the others get the
-// token from it; the leader dies, a newcomer joins, the token rolls over, the
-// remote revokes it, and every send succeeds. It is told by one of two casts:
-// real Orthancs with the plugin, or the standalone binary beside a small
-// DICOMweb-shaped server where no Orthanc is installed.
+// Package demo demonstrates the product with real processes on loopback. Instances find each other,
+// one of them requests a token from the identity provider, and the others get the token from it.
+// Then the leader is killed, a new instance joins, the token rolls over (is renewed), and the token
+// is revoked; every send still succeeds.
 //
-// Every step asserts what it shows; the counts are the identity provider's own.
+// The demo runs either real Orthancs with the plugin or, if Orthanc is not installed, sidecars and
+// a small DICOMweb server. Every step checks the behaviour that it shows, and the numbers of token
+// requests are those that the identity provider has counted.
 package demo

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// progressPrinter writes what happens, when it happens.
+// progressPrinter prints the demo's progress as it happens, as text or as JSON.
 type progressPrinter struct {
 	out     io.Writer
 	asJSON  bool
@@ -19,7 +19,7 @@ type progressPrinter struct {
 	title  string
 }
 
-// progressEvent is one line with --json.
+// progressEvent is one line of output with --json.
 type progressEvent struct {
 	Seconds float64 `json:"seconds"`
 	Step    int     `json:"step"`
@@ -33,7 +33,7 @@ func newProgressPrinter(out io.Writer, asJSON bool) *progressPrinter {
 	return &progressPrinter{out: out, asJSON: asJSON, started: time.Now()}
 }
 
-// beginStep begins the next step of the story.
+// beginStep prints the heading of the next step.
 func (n *progressPrinter) beginStep(title string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -46,12 +46,13 @@ func (n *progressPrinter) beginStep(title string) {
 	_, _ = fmt.Fprintf(n.out, "\n%d. %s\n", n.number, title)
 }
 
-// printf tells one thing that has happened to somebody.
+// printf prints one line of progress. who names the process that the line is about, and may be
+// empty.
 func (n *progressPrinter) printf(who, format string, args ...any) {
 	n.printEvent(progressEvent{Who: who, Text: fmt.Sprintf(format, args...)})
 }
 
-// printEvent is say with data for a program beside the text.
+// printEvent is like printf, for an event that may also carry data for the JSON output.
 func (n *progressPrinter) printEvent(e progressEvent) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -59,15 +60,15 @@ func (n *progressPrinter) printEvent(e progressEvent) {
 		n.writeJSON(e)
 		return
 	}
-	if e.Data != nil { // a table needs its lines to itself
+	if e.Data != nil { // a table is printed without the time and name columns
 		_, _ = fmt.Fprintf(n.out, "\n%s\n", e.Text)
 		return
 	}
 	_, _ = fmt.Fprintf(n.out, "  %5.2f s  %-10s %s\n", n.elapsedSeconds(), e.Who, e.Text)
 }
 
-// writeJSON writes one event; the lock is held. Who reads the story may be gone,
-// which is no reason to stop it half-way.
+// writeJSON writes one event. The caller must hold mu. Write errors are ignored, because a reader
+// that has gone away is no reason to abort the demo.
 func (n *progressPrinter) writeJSON(e progressEvent) {
 	e.Seconds, e.Step, e.Title = n.elapsedSeconds(), n.number, n.title
 	_ = json.NewEncoder(n.out).Encode(e)

@@ -9,7 +9,7 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// orthancDeployment is the cast of real Orthancs, each with the DICOMweb plugin and ours.
+// orthancDeployment runs real Orthancs, each with the DICOMweb plugin and the OAuth plugin.
 type orthancDeployment struct {
 	fleet  *proctest.Fleet
 	tools  proctest.Tools
@@ -24,7 +24,7 @@ func newOrthancDeployment(f *proctest.Fleet, tools proctest.Tools, plugin string
 	}
 	c := &orthancDeployment{fleet: f, tools: tools, plugin: plugin}
 	for _, s := range all {
-		if n := len(s.Instances); n >= 2 && n <= 20 { // studies to look at, not to wait for
+		if n := len(s.Instances); n >= 2 && n <= 20 { // small enough to keep the demo fast
 			c.chosen = append(c.chosen, s)
 		}
 	}
@@ -40,7 +40,7 @@ func (c *orthancDeployment) instanceNames() []string {
 }
 func (c *orthancDeployment) studies() []proctest.Study { return c.chosen }
 
-// startArchive is a further Orthanc, with a password that only the gate knows.
+// startArchive starts another Orthanc as the archive, with a password that only the gate knows.
 func (c *orthancDeployment) startArchive(ctx context.Context) (idptest.GateConfig, error) {
 	base, err := c.fleet.Archive(ctx, c.tools, newPassword())
 	return idptest.GateConfig{Upstream: base}, err
@@ -63,7 +63,8 @@ func (c *orthancDeployment) start(ctx context.Context, name string, section map[
 	return &orthancInstance{o}, nil
 }
 
-// orthancInstance is one Orthanc, used through its own DICOMweb routes only.
+// orthancInstance is one Orthanc. The demo transfers studies only through Orthanc's own DICOMweb
+// routes.
 type orthancInstance struct{ *proctest.Orthanc }
 
 func (o *orthancInstance) pid() int               { return o.Pid }
@@ -84,7 +85,7 @@ func (o *orthancInstance) query(ctx context.Context, study proctest.Study) (int,
 	return o.Query(ctx, archive, study)
 }
 
-// patientName is a name to show, without DICOM's separators.
+// patientName returns a study's patient name for display, without DICOM's separators.
 func patientName(s proctest.Study) string {
 	return strings.TrimSpace(strings.ReplaceAll(s.Patient, "^", " "))
 }

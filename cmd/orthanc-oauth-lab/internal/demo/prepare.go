@@ -11,24 +11,25 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// idpLatency is how long the identity provider takes: what real ones take, so
-// that a send that had to wait for it would show.
+// idpLatency is the identity provider's response time. It is realistic, so that a send that has to
+// wait for a token is noticeably slower.
 const idpLatency = 150 * time.Millisecond
 
-// Tokens live as short as the story's pace allows: renewed after about two
-// thirds of that, they must not roll over before the step that shows it. How
-// long the first step took tells how fast this machine is.
+// The bounds of the token lifetime, which is as short as the demo allows. Tokens are renewed after
+// about two thirds of their lifetime, and that must not happen before the step that shows it.
 const (
 	minLifetime = 30 * time.Second
 	maxLifetime = 60 * time.Second
 )
 
+// tokenLifetime chooses the token lifetime. The duration of the first step shows how fast this
+// machine is.
 func tokenLifetime(firstStep time.Duration) time.Duration {
 	return min(max(24*time.Second+3*firstStep, minLifetime), maxLifetime).Round(time.Second)
 }
 
-// prepare starts the outside world: the remote, its gate, the identity provider,
-// and Redis where it is asked for.
+// prepare starts the external services: the archive, its gate, the identity provider, and Redis if
+// that is the backend.
 func (s *demoRun) prepare(ctx context.Context, tools proctest.Tools) error {
 	d, err := s.newDeployment(tools)
 	if err != nil {
@@ -74,8 +75,8 @@ func (s *demoRun) newDeployment(tools proctest.Tools) (deployment, error) {
 	return newSidecarDeployment(s.fleet, binary), nil
 }
 
-// startArchiveAndProvider starts the remote behind its gate, and the identity provider. It
-// returns the token endpoint and the URL of the remote.
+// startArchiveAndProvider starts the archive behind its gate, and the identity provider. It returns
+// the token endpoint and the archive's URL.
 func (s *demoRun) startArchiveAndProvider(ctx context.Context, client idptest.Client) (token, remote string, err error) {
 	gate, err := s.deployment.startArchive(ctx)
 	if err != nil {

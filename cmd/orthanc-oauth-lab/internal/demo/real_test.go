@@ -8,9 +8,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// requireTools returns the tools of the real cast. A machine without Orthanc runs
-// the pure-Go part only; where the real thing is required (make test-real), its
-// absence fails.
+// requireTools returns the programs that an orthancDeployment needs. If one is missing, the test is
+// skipped, or fails if real programs are required (make test-real).
 func requireTools(t *testing.T) proctest.Tools {
 	t.Helper()
 	tools := proctest.Find()
@@ -25,8 +24,8 @@ func requireTools(t *testing.T) proctest.Tools {
 	return tools
 }
 
-// TestOrthanc_SendsFindsAndRetrieves is about what the cast asks of Orthanc, so
-// the remote is registered by hand and no plugin of ours takes part.
+// This test covers only the Orthanc routes that the demo uses. The archive is therefore registered
+// by hand, and the OAuth plugin is not loaded.
 func TestOrthanc_SendsFindsAndRetrieves(t *testing.T) {
 	tools := requireTools(t)
 	f, err := proctest.New(t.Context(), proctest.Options{})

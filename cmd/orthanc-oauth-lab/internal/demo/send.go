@@ -9,15 +9,15 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// sendPause is the pause between two sends of an instance during the roll-over:
-// the traffic of a modality, not a benchmark.
+// sendPause is the interval between two sends of an instance during the roll-over. It imitates a
+// modality's traffic, not a benchmark.
 const sendPause = 200 * time.Millisecond
 
-// sendAfterRollOver is how long sends go on once the token has rolled over, so that a
-// late second request would be seen.
+// sendAfterRollOver is how long sends continue after the token has rolled over, so that a late
+// second token request would be noticed.
 const sendAfterRollOver = time.Second
 
-// maxDuration remembers the longest of many durations.
+// maxDuration records the longest of many durations. It is safe for concurrent use.
 type maxDuration struct {
 	mu  sync.Mutex
 	max time.Duration
@@ -35,8 +35,8 @@ func (s *maxDuration) get() time.Duration {
 	return s.max
 }
 
-// sendUntil sends from every live instance until done says so, and a little
-// longer. It tells whenever the identity provider is asked.
+// sendUntil sends from every live instance until done returns true, and then for sendAfterRollOver.
+// It prints each token request that the identity provider receives.
 func (s *demoRun) sendUntil(ctx context.Context, slow *maxDuration, done func() bool) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -52,7 +52,7 @@ func (s *demoRun) sendUntil(ctx context.Context, slow *maxDuration, done func() 
 	return g.Wait()
 }
 
-// sendRepeatedly sends until over is closed.
+// sendRepeatedly sends the member's study until stopSending is closed.
 func (m *fleetMember) sendRepeatedly(ctx context.Context, stopSending <-chan struct{}, slow *maxDuration) error {
 	pause := time.NewTicker(sendPause)
 	defer pause.Stop()
@@ -72,7 +72,7 @@ func (m *fleetMember) sendRepeatedly(ctx context.Context, stopSending <-chan str
 	}
 }
 
-// awaitRollOver returns some time after done has become true.
+// awaitRollOver prints progress until done has been true for sendAfterRollOver.
 func (s *demoRun) awaitRollOver(ctx context.Context, done func() bool) error {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -103,7 +103,7 @@ func (s *demoRun) awaitRollOver(ctx context.Context, done func() bool) error {
 	}
 }
 
-// totalSends is how many sends have succeeded, of all members.
+// totalSends returns the number of successful sends of all members.
 func (s *demoRun) totalSends() (n int64) {
 	for _, m := range s.members {
 		n += m.sends.Load()

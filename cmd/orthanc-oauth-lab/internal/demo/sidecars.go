@@ -9,15 +9,15 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// sidecarDeployment is the cast of machines without Orthanc: the standalone binary as
-// real processes, and a small DICOMweb-shaped server as the remote.
+// sidecarDeployment is for machines without Orthanc. It runs sidecars as real processes, and a
+// small DICOMweb server as the archive.
 type sidecarDeployment struct {
 	fleet  *proctest.Fleet
 	binary string
 	target *idptest.Target
 	made   []proctest.Study
 
-	// One user for all nodes: a password hash takes its time by design.
+	// All sidecars share one user, because hashing a password is deliberately slow.
 	user, password, users string
 }
 
@@ -29,9 +29,9 @@ func newSidecarDeployment(f *proctest.Fleet, binary string) *sidecarDeployment {
 	return c
 }
 
-// makeStudy makes up a study of secondary captures.
+// makeStudy generates a study of secondary capture images.
 func makeStudy(number, instances int) proctest.Study {
-	const root = "1.2.826.0.1.3680043.10.1337" // of UIDs that mean nothing elsewhere
+	const root = "1.2.826.0.1.3680043.10.1337" // a UID prefix that means nothing outside the demo
 	s := proctest.Study{UID: fmt.Sprintf("%s.%d", root, number), Patient: fmt.Sprintf("Demo^Patient %d", number), Modality: "OT"}
 	for n := range instances {
 		d := idptest.Instance{
@@ -77,13 +77,13 @@ func (c *sidecarDeployment) start(ctx context.Context, name string, section map[
 	return &sidecarInstance{s}, nil
 }
 
-// sidecarInstance is one node, used through its data path.
+// sidecarInstance is one sidecar. The demo transfers studies through its data path.
 type sidecarInstance struct{ *proctest.Sidecar }
 
 func (s *sidecarInstance) pid() int                    { return s.Pid }
 func (s *sidecarInstance) kill()                       { s.Kill() }
 func (s *sidecarInstance) admin() proctest.Client      { return s.Client }
-func (s *sidecarInstance) ready(context.Context) error { return nil } // it was live when it was returned
+func (s *sidecarInstance) ready(context.Context) error { return nil } // start has already waited for it
 
 func (s *sidecarInstance) send(ctx context.Context, study proctest.Study) error {
 	return s.Stow(ctx, archive, study)

@@ -12,19 +12,19 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// initialInstances is how many instances there are at first; one more comes later.
+// initialInstances is how many instances start at first. One more joins later.
 const initialInstances = 3
 
 // waitTimeout is how long a condition may take to become true.
 const waitTimeout = 30 * time.Second
 
-// liveMembers returns the members that have not been lost.
+// liveMembers returns the members that have not been killed.
 func (s *demoRun) liveMembers() []*fleetMember {
 	return slices.DeleteFunc(slices.Clone(s.members), func(m *fleetMember) bool { return m.killed })
 }
 
-// expectTokenRequests raises what the identity provider should count: one request for n
-// instances that share a token, or one for each where they do not.
+// expectTokenRequests records that n instances need a new token. That should cause one token
+// request if they share tokens, and n requests otherwise.
 func (s *demoRun) expectTokenRequests(n int) {
 	if s.opts.Backend != memoryBackend {
 		n = min(n, 1)
@@ -32,8 +32,8 @@ func (s *demoRun) expectTokenRequests(n int) {
 	s.expectedRequests += n
 }
 
-// checkTokenRequests asserts that the identity provider counted what is owed, no more and
-// no less.
+// checkTokenRequests checks that the identity provider has counted exactly the expected number of
+// requests.
 func (s *demoRun) checkTokenRequests() error {
 	if got := s.idp.Counts().Total; got != s.expectedRequests {
 		return fmt.Errorf("the identity provider counted %d token requests, expected %d", got, s.expectedRequests)
@@ -89,7 +89,7 @@ func (s *demoRun) startMember(ctx context.Context, name string, study proctest.S
 	return &fleetMember{instance: i, name: name, study: study}, nil
 }
 
-// clusterStatus is the part of GET /dicomweb-oauth/cluster that the story needs.
+// clusterStatus is the part of the response to GET /dicomweb-oauth/cluster that the demo needs.
 type clusterStatus struct {
 	Data struct {
 		Members []struct{ Name, State string }
@@ -121,7 +121,7 @@ func (c clusterStatus) leader() string {
 	return ""
 }
 
-// checkSeesAll returns an error that names a live member which m does not see.
+// checkSeesAll returns an error if c, the cluster status of m, lacks a live member.
 func (s *demoRun) checkSeesAll(m *fleetMember, c clusterStatus) error {
 	for _, other := range s.liveMembers() {
 		if !slices.Contains(c.aliveNames(), other.name) {
@@ -131,8 +131,8 @@ func (s *demoRun) checkSeesAll(m *fleetMember, c clusterStatus) error {
 	return nil
 }
 
-// awaitJoin waits until a newcomer sees the others. What they think of the one that
-// was killed does not matter: gossip takes some seconds to notice.
+// awaitJoin waits until a new member sees all live members. It ignores the state of the killed
+// member, because gossip takes some seconds to notice its death.
 func (s *demoRun) awaitJoin(ctx context.Context, m *fleetMember) error {
 	err := proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) error {
 		c, err := m.fetchCluster(ctx)
@@ -147,8 +147,7 @@ func (s *demoRun) awaitJoin(ctx context.Context, m *fleetMember) error {
 	return err
 }
 
-// awaitConvergence waits until every live member sees all of them, and all name the
-// same leader.
+// awaitConvergence waits until every live member sees all the others, and all name the same leader.
 func (s *demoRun) awaitConvergence(ctx context.Context) error {
 	var leader string
 	err := proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) (err error) {
@@ -161,8 +160,9 @@ func (s *demoRun) awaitConvergence(ctx context.Context) error {
 	return err
 }
 
-// agreedLeader asks every live member, each time anew: one that sees another may not have its
-// proof yet that it is configured for the server, and names the next until then.
+// agreedLeader queries every live member, and returns the leader if all agree. Seeing each other is
+// not enough: until a member has received a peer's credential proof for the server, it skips that
+// peer and names the next one as the leader.
 func (s *demoRun) agreedLeader(ctx context.Context) (leader string, err error) {
 	for i, m := range s.liveMembers() {
 		c, err := m.fetchCluster(ctx)
@@ -182,8 +182,8 @@ func (s *demoRun) agreedLeader(ctx context.Context) (leader string, err error) {
 	return leader, nil
 }
 
-// exchangeStudies sends, retrieves and finds one study on each instance, all at once:
-// a cold fleet.
+// exchangeStudies sends, queries and retrieves one study on each instance. All instances do so at
+// once, while none has a token yet.
 func (s *demoRun) exchangeStudies(ctx context.Context) error {
 	s.expectTokenRequests(initialInstances)
 	g, gctx := errgroup.WithContext(ctx)
@@ -234,7 +234,7 @@ func (s *demoRun) killAndReplace(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := victim.readCounters(ctx); err != nil { // its last words, for the books
+	if _, err := victim.readCounters(ctx); err != nil { // the final table needs its last counters
 		return err
 	}
 	victim.kill()
@@ -272,7 +272,7 @@ func (s *demoRun) killAndReplace(ctx context.Context) error {
 	return s.checkTokenRequests()
 }
 
-// pickVictim is the leader where there is one, else the first instance.
+// pickVictim returns the member to kill: the leader with gossip, and otherwise the first instance.
 func (s *demoRun) pickVictim(ctx context.Context) (*fleetMember, error) {
 	first := s.members[0]
 	if s.opts.Backend != gossipBackend {
@@ -290,7 +290,8 @@ func (s *demoRun) pickVictim(ctx context.Context) (*fleetMember, error) {
 	return nil, fmt.Errorf("the leader %q is none of the instances", c.leader())
 }
 
-// checkTokenSource asserts where the newcomer says that its token came from.
+// checkTokenSource checks that a new member's metrics report the source of its token that the
+// backend implies.
 func (s *demoRun) checkTokenSource(ctx context.Context, m *fleetMember) error {
 	c, err := m.readCounters(ctx)
 	if err != nil {
@@ -315,8 +316,8 @@ func (s *demoRun) checkTokenSource(ctx context.Context, m *fleetMember) error {
 	return nil
 }
 
-// rollOver goes on sending from every instance until the token has been renewed
-// behind their backs, and asserts that no send noticed.
+// rollOver keeps sending from every instance until the token has been renewed in the background,
+// and checks that no send was rejected.
 func (s *demoRun) rollOver(ctx context.Context) error {
 	before, gateBefore := s.idp.Counts().Total, s.gate.Counts()
 	if err := s.checkTokenRequests(); err != nil {
@@ -340,7 +341,8 @@ func (s *demoRun) rollOver(ctx context.Context) error {
 	return s.checkTokenRequests()
 }
 
-// revokeTokens kills every token at the provider; the gate knows at once.
+// revokeTokens revokes every token at the provider, which the gate notices at once. It checks that
+// the next send of each instance still succeeds.
 func (s *demoRun) revokeTokens(ctx context.Context) error {
 	before := s.gate.Counts()
 	live := s.idp.RevokeAll()

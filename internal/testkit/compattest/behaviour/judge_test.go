@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-// A transcript is what one run of a scenario has shown. It is safe for concurrent use.
+// A transcript records the results of one run of a scenario. It is safe for concurrent use.
 type transcript struct {
 	build string
 
 	mu    sync.Mutex
-	facts []string // are compared between builds
-	notes []string // wording and logs, which may change; only want and never look at them
+	facts []string // compared between builds
+	notes []string // wording and logs, which may change; checked only against want and never
 }
 
 func (tr *transcript) addFact(fact string) {
@@ -53,8 +53,8 @@ func (tr *transcript) unmetExpectations(want, never []string) (problems []string
 	return problems
 }
 
-// regressions returns how the current build falls short of a released build on which the
-// scenario succeeds.
+// regressions returns the ways in which the current build falls short of a released build on which
+// the scenario succeeds.
 func (s scenario) regressions(released, current *transcript) []string {
 	problems := current.unmetExpectations(s.want, s.never)
 	if s.timed {
@@ -68,7 +68,7 @@ func (s scenario) regressions(released, current *transcript) []string {
 	return problems
 }
 
-// evaluate returns what is wrong with the current build, or with the scenario itself. The
+// evaluate returns the problems with the current build, or with the scenario itself. The
 // transcripts of the released builds come oldest first.
 func (s scenario) evaluate(released []*transcript, current *transcript) (problems []string) {
 	if len(s.want) == 0 {

@@ -19,11 +19,12 @@ import (
 	"unicode/utf8"
 )
 
-// variablePart matches what differs from run to run, or from version to version. The groups
-// are kept.
+// variablePart matches the values that differ between runs or between versions. Its groups capture
+// the text that is kept.
 var variablePart = regexp.MustCompile(`(?i)(boundary=|header (?:X-Request-Id|X-Amz-Date|Retry-After|Content-Length): |Signature=)[^;\n]*|(Credential=\w+/)\d+`)
 
-// recordFact adds a line to the transcript, with placeholders for all that differs between runs.
+// recordFact adds a line to the transcript, with placeholders for the values that differ between
+// runs.
 func (w *testEnv) recordFact(format string, args ...any) {
 	text := variablePart.ReplaceAllString(fmt.Sprintf(format, args...), "$1$2*")
 	// The longest value comes first, because one port can be the beginning of another.

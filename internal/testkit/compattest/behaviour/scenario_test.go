@@ -10,7 +10,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// hostKind is what runs during a scenario.
+// hostKind selects which program runs during a scenario.
 type hostKind int
 
 const (
@@ -19,17 +19,17 @@ const (
 	commandsOnly
 )
 
-// A scenario is a set-up, and what a user does with it. Its texts may contain the placeholders
-// of [world.expand].
+// A scenario is a set-up and the steps that a user performs with it. Its texts may contain the
+// placeholders of [testEnv.expand].
 type scenario struct {
 	name string
 	host hostKind
 
 	// These three are members of a JSON object, without the braces. They are merged into the
 	// default configuration, and null removes a key.
-	server  string // of the archive "pacs"
-	section string // of the OAuth section
-	root    string // of the file
+	server  string // merged into the archive "pacs"
+	section string // merged into the OAuth section
+	root    string // merged into the root of the file
 
 	env   []string
 	files map[string]string // by name, in {dir}
@@ -38,7 +38,7 @@ type scenario struct {
 
 	// The scenario succeeds if its transcript contains each text of want and none of never.
 	want, never []string
-	// timed says that the other facts depend on the machine's speed, so they are not compared.
+	// timed means that the other facts depend on the machine's speed, so they are not compared.
 	timed bool
 
 	except *exception
@@ -56,8 +56,8 @@ type exception struct {
 // of them run than t.Parallel would allow on a small machine.
 const concurrentScenarios = 4
 
-// maxReportedProblems limits the errors of one scenario. The first ones name the cause, and the
-// transcripts show the rest.
+// maxReportedProblems limits the errors reported for one scenario. The first errors name the cause,
+// and the transcripts show the rest.
 const maxReportedProblems = 3
 
 func TestPromise_Behaviour(t *testing.T) {
@@ -116,8 +116,8 @@ func (s scenario) compare(t *testing.T, builds []compattest.Build) {
 	}
 }
 
-// run plays the scenario on one build. A fault of the test's own set-up fails the test, so
-// that it cannot pass for a released build on which the scenario does not succeed.
+// run runs the scenario on one build. An error in the test's own set-up fails the test, so that it
+// is not mistaken for a released build on which the scenario does not succeed.
 func (s scenario) run(t *testing.T, build compattest.Build) *transcript {
 	tr := &transcript{build: build.Name}
 	w, err := newTestEnv(t.Context(), s, build, tr)

@@ -49,7 +49,7 @@ func encodePEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// respond returns a handler with a fixed answer. Headers are written as "Name: value".
+// respond returns a handler with a fixed response. Headers are written as "Name: value".
 func respond(status int, body string, headers ...string) http.HandlerFunc {
 	return func(rw http.ResponseWriter, _ *http.Request) {
 		rw.Header().Set("Content-Type", "application/dicom+json")
@@ -62,12 +62,12 @@ func respond(status int, body string, headers ...string) http.HandlerFunc {
 	}
 }
 
-// archiveResponds gives every request the same answer.
+// archiveResponds gives every request the same response.
 func archiveResponds(status int, body string, headers ...string) func(*testEnv) {
 	return archiveRespondsIf(func(*http.Request) bool { return true }, respond(status, body, headers...))
 }
 
-// archiveRespondsFirst gives the first request this answer. Later ones are served normally.
+// archiveRespondsFirst gives the first request this response. Later requests are served normally.
 func archiveRespondsFirst(status int, headers ...string) func(*testEnv) {
 	return func(w *testEnv) {
 		var responded atomic.Bool
@@ -75,12 +75,12 @@ func archiveRespondsFirst(status int, headers ...string) func(*testEnv) {
 	}
 }
 
-// archiveRefusesUploads answers queries, and gives uploads this status.
+// archiveRefusesUploads serves queries normally, and responds to uploads with this status.
 func archiveRefusesUploads(status int) func(*testEnv) {
 	return archiveRespondsIf(func(r *http.Request) bool { return r.Method == http.MethodPost }, respond(status, ""))
 }
 
-// archiveRequiresHeader answers 403 to requests without this header, as a gateway does.
+// archiveRequiresHeader responds with 403 to requests without this header, as a gateway does.
 func archiveRequiresHeader(header string) func(*testEnv) {
 	return archiveRespondsIf(func(r *http.Request) bool { return r.Header.Get(header) == "" }, respond(http.StatusForbidden, ""))
 }
@@ -98,7 +98,7 @@ func archiveRespondsIf(matches func(*http.Request) bool, response http.Handler) 
 	}
 }
 
-// archiveIsSilent delays every answer.
+// archiveIsSilent delays every response.
 func archiveIsSilent(delay time.Duration) func(*testEnv) {
 	return func(w *testEnv) {
 		normal := w.archive
@@ -112,7 +112,7 @@ func archiveIsSilent(delay time.Duration) func(*testEnv) {
 	}
 }
 
-// archiveTrickles sends a byte of its answer ten times a second, for so long.
+// archiveTrickles sends one byte of its response ten times a second, for the given time.
 func archiveTrickles(total time.Duration) func(*testEnv) {
 	const pause = 100 * time.Millisecond
 	return func(w *testEnv) {
@@ -134,7 +134,7 @@ func archiveUsesTLS(w *testEnv) {
 	w.archiveServer.Config.ErrorLog = log.New(io.Discard, "", 0) // Some scenarios refuse the handshake.
 }
 
-// providerResponds scripts the provider's first answers.
+// providerResponds scripts the provider's first responses.
 func providerResponds(responses ...idptest.Answer) func(*testEnv) {
 	return func(w *testEnv) { w.idp.Script(responses...) }
 }

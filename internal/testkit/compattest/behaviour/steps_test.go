@@ -23,7 +23,7 @@ type step func(ctx context.Context, w *testEnv) error
 
 const studyUID = "1.2.826.0.1.3680043.10.1337.1"
 
-// query is the plainest use of a sidecar.
+// query is the simplest request to a sidecar.
 var query = request("GET /pacs/studies", "")
 
 // request sends a request, such as "GET /pacs/studies", to the sidecar's DICOMweb port or to
@@ -40,13 +40,13 @@ func request(line, body string, headers ...string) step {
 				Code string `json:"error_code"`
 			}
 		}
-		_ = json.Unmarshal(response, &failure) // Any other answer leaves the codes empty.
+		_ = json.Unmarshal(response, &failure) // Any other response leaves the codes empty.
 		if code := failure.Code + failure.Data.Code; code != "" {
 			w.recordStepFact("error code %s", code)
 			w.transcript.addNote("answer: " + string(response))
 			response = nil // The wording of an error may change.
 		}
-		// Orthanc sends these or not, depending on its version and on the answer's size.
+		// Whether Orthanc sends these headers depends on its version and on the response's size.
 		for _, name := range []string{"Date", "Connection", "Keep-Alive"} {
 			res.Header.Del(name)
 		}
@@ -57,7 +57,7 @@ func request(line, body string, headers ...string) step {
 	}
 }
 
-// upload sends one image with so many bytes of pixels through a sidecar.
+// upload sends one image with the given number of pixel bytes through a sidecar.
 func upload(pixels int, headers ...string) step {
 	return uploadTo("/pacs/studies", pixels, headers...)
 }

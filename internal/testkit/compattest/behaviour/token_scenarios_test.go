@@ -9,7 +9,7 @@ import (
 // withKey is the part of a server's settings that replaces its secret by a private key.
 const withKey = `"ClientSecretFile": null, "PrivateKeyFile": "{dir}/key.pem"`
 
-// tokenScenarios are about what the identity provider receives, and what becomes of its answers.
+// tokenScenarios are about what the identity provider receives, and how its responses are handled.
 var tokenScenarios = []scenario{
 	{
 		name:   "one token request with all parameters serves several transfers",

@@ -39,7 +39,7 @@ const (
 // plainClient sends Accept-Encoding only if a scenario says so, and uses no proxy.
 var plainClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DisableCompression: true}}
 
-// A world is everything around one build during one scenario.
+// A testEnv holds the servers, files and processes for running one scenario on one build.
 type testEnv struct {
 	// A scenario's setUp may replace these handlers, or change the servers before they start.
 	archive, provider             http.Handler
@@ -60,8 +60,8 @@ type testEnv struct {
 	step        atomic.Int32 // number of the running step
 
 	mu              sync.Mutex
-	tokens          []string // as granted
-	revoked         int      // the archive rejects the first so many of them
+	tokens          []string // in the order in which they were granted
+	revoked         int      // how many of the first tokens the archive rejects
 	archiveRequests int
 }
 
@@ -88,8 +88,8 @@ func newTestEnv(ctx context.Context, s scenario, build compattest.Build, tr *tra
 	return w, nil
 }
 
-// newServer returns a loopback server that the world starts and closes. The placeholder
-// stands for its host and port.
+// newServer returns a loopback server that the testEnv starts and closes. The placeholder expands
+// to its host and port.
 func (w *testEnv) newServer(placeholder string, handler http.HandlerFunc) *httptest.Server {
 	server := httptest.NewUnstartedServer(handler)
 	w.placeholders[placeholder] = server.Listener.Addr().String()
@@ -97,7 +97,7 @@ func (w *testEnv) newServer(placeholder string, handler http.HandlerFunc) *httpt
 	return server
 }
 
-// useProvider replaces the provider by one that knows the client in this way.
+// useProvider replaces the provider by a new one with these options and this client.
 func (w *testEnv) useProvider(opts idptest.Options, client idptest.Client) {
 	client.ID = clientID
 	opts.Clients = []idptest.Client{client}

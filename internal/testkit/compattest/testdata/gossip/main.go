@@ -1,6 +1,8 @@
-// Gossip is a program that somebody wrote against the released build; it is never adapted.
-// Usage: gossip TOKEN-ENDPOINT ARCHIVE PORT PEER. It sends a request, says what the archive
-// answered, and ends with its standard input.
+// Gossip represents a third-party program written against the released API, so its code must never
+// be adapted. It sends a request, prints the archive's status, and exits when its standard input is
+// closed.
+//
+// Usage: gossip TOKEN-ENDPOINT ARCHIVE PORT PEER.
 package main
 
 import (
