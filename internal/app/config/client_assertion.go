@@ -88,7 +88,8 @@ func (s *Server) checkClientAssertion(c *checker, at keyPath) {
 	if err == nil && asserter != nil {
 		_, err = asserter.Assertion(s.TokenEndpoint, time.Now())
 	}
-	if _, isSecretError := errors.AsType[*Error](err); err != nil && !isSecretError { // errors from loading a secret were reported when it was read
+	// Errors from loading a secret were reported when it was read.
+	if _, isSecretError := errors.AsType[*Error](err); err != nil && !isSecretError {
 		c.addError(at, InvalidValue, "%v", err)
 	}
 	if signer, ok := asserter.(*assertion.Signer); ok && err == nil {

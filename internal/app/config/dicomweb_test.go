@@ -34,7 +34,7 @@ func TestServers_AcceptOrthancDICOMwebServerKeys(t *testing.T) {
 		t.Errorf("a header's value is shown: %s", all)
 	}
 	if !strings.Contains(warningsOf(cfg), "LegacyTLS: is true: ") {
-		t.Errorf("no word about LegacyTLS: %s", warningsOf(cfg))
+		t.Errorf("no warning about LegacyTLS: %s", warningsOf(cfg))
 	}
 }
 

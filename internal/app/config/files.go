@@ -101,8 +101,8 @@ func unwrapPathError(err error) error {
 }
 
 // mergeFiles parses files and merges their top-level keys as Orthanc does: each key may appear in
-// only one file. If there are several files, mistakes that Orthanc's parser tolerates are not
-// reported.
+// only one file. Mistakes that Orthanc's parser tolerates are reported only if the configuration
+// was given as a single file.
 func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 	if len(files) == 1 && files[0].Name == "" {
 		return readJSON(files[0].Text, opts)

@@ -51,7 +51,8 @@ func describeKeyLocation(p *schemaProperty, key string) string {
 		return "into a server"
 	}
 	for _, name := range slices.Sorted(maps.Keys(sectionSchema.Properties)) {
-		if _, ok := sectionSchema.Properties[name].Properties[key]; ok && p != serverSchema { // Password in a server is not a misplaced Redis key
+		// Password in a server is not a misplaced Redis key.
+		if _, ok := sectionSchema.Properties[name].Properties[key]; ok && p != serverSchema {
 			return "into " + name
 		}
 	}

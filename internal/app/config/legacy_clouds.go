@@ -122,7 +122,8 @@ func readGoogleAccount(c *checker, account jsonObject, base string) map[string]a
 			strings.TrimRight(base, "/"), name("Project"), name("Location"), name("Dataset"), name("DicomStore")),
 		"Name": account.path.server, "ProviderType": GoogleAccounts, "HasDelete": true,
 	}
-	for _, keySet := range [][]string{{"ServiceAccountFile"}, {"AuthorizedUserFile"}, authorizedUserKeys} { // the first complete set wins, as in that plugin
+	// The first complete set of keys wins, as in the Google Cloud plugin.
+	for _, keySet := range [][]string{{"ServiceAccountFile"}, {"AuthorizedUserFile"}, authorizedUserKeys} {
 		if !slices.ContainsFunc(keySet, func(key string) bool { return account.values[key] == nil }) {
 			for _, key := range keySet {
 				server[key] = account.values[key]

@@ -109,7 +109,8 @@ func readSection(c *checker, cfg *Config, doc *configDocument) {
 	newerRedis := newerRedisKey(objectAt(section.values, "Redis"))
 	_, cfg.Proxy.TimeoutIsSet = objectAt(section.values, "Proxy")["TimeoutSeconds"]
 	fillDefaults(doc, c.opts.Sidecar)
-	cfg.effective, cfg.settings = doc.redactedSection(), doc.snapshotSettings() // this must come first, because reading removes keys from the section
+	// This must come first, because reading removes keys from the section.
+	cfg.effective, cfg.settings = doc.redactedSection(), doc.snapshotSettings()
 	cfg.LogLevel = parseLogLevel(valueOr(section.take("LogLevel"), ""))
 	section.decode(cfg)
 	section.decode(&cfg.RateLimit)

@@ -176,7 +176,7 @@ func TestParse_ServerKeys(t *testing.T) {
 		t.Errorf("parameters %v, want %v", got, want)
 	}
 	if r := s.Resilience; !r.CircuitBreakerEnabled || r.RetryMaxAttempts != 2 || r.RetryInitialDelay != 2500*time.Millisecond {
-		t.Errorf("the server's resilience does not stand over the section's: %+v", r)
+		t.Errorf("the server's resilience does not override the section's: %+v", r)
 	}
 }
 

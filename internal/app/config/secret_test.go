@@ -208,7 +208,7 @@ func TestParse_WarnsOfAWeakSecret(t *testing.T) {
 		return strings.Replace(withServer(``, section), "a-secret-of-more-than-20-characters", "short", 1)
 	}
 	if got := warningsOf(mustParse(t, weak(``), Options{})); got != "" {
-		t.Errorf("nobody else reads this process's memory, and yet: %s", got)
+		t.Errorf("unexpected warning with the memory backend: %s", got)
 	}
 	cfg := mustParse(t, weak(`"CacheBackend": "redis", `), Options{})
 	const want = `DicomWeb.OAuth.Servers[0] "pacs": ClientSecret: the client secret has fewer than 20 characters; whoever reads the shared cache could guess it`

@@ -72,7 +72,8 @@ func (c *checker) readSecretRef(e jsonObject, key string) SecretRef {
 		c.addError(e.path, InvalidValue, "found both %q and %q; keep one", key, key+"File")
 	case isFile:
 		ref := c.secretFileRef(e.path.child(key+"File"), file, maxSecretBytes)
-		if key == "ClientSecret" || key == "Password" { // whitespace is harmless in base64 keys, which are trimmed, and a key ring has several lines
+		// Whe other secrets are base64 keys, which are trimmed, and a key ring has several lines.
+		if key == "ClientSecret" || key == "Password" {
 			c.warnHiddenWhitespace(ref)
 		}
 		return ref

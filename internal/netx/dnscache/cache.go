@@ -56,8 +56,8 @@ type pendingLookup struct {
 }
 
 // Resolve returns the addresses of a name. It starts a lookup or joins the one that is running. If
-// the lookup is too slow or fails, Resolve returns the cached addresses. They are forgotten once
-// DNS reports that the name does not exist.
+// the lookup is too slow, Resolve returns the cached addresses; if the lookup fails, it returns
+// them together with the error. They are forgotten once DNS reports that the name does not exist.
 func (c *Book) Find(ctx context.Context, name string) ([]netip.AddrPort, error) {
 	pending, last := c.joinOrStartLookup(name)
 	maxWait := c.Patience

@@ -62,12 +62,12 @@ func TestCache_DoesNotWaitForASlowServerAndKeepsItsResult(t *testing.T) {
 			return err
 		}
 		if problem, _ := netutil.Trouble(find(nil, cache.Patience), "Host"); problem != netutil.SlowDNS {
-			t.Errorf("says %q", problem)
+			t.Errorf("got hint %q", problem)
 		}
 		_ = find(nil, 0) // the wait counts from the start of the lookup, so it is already over
 		advanceTime(5 * time.Second)
 		if late != 1 {
-			t.Errorf("told %d times of a late answer", late)
+			t.Errorf("%d notifications of a late result, want 1", late)
 		}
 		dns.found = after
 		_ = find(before, maxWaitIfCached)

@@ -62,7 +62,7 @@ func TestUsers_RightPasswordIsHashedOnce(t *testing.T) {
 	must(t, err)
 	must(t, users.Load([]byte("ann:"+changed)))
 	if check("ann", "s3cret:with colon") || !check("ann", "new") {
-		t.Error("the file was changed, and the old password goes on")
+		t.Error("the file was changed, but the old password still works")
 	}
 }
 
@@ -86,7 +86,7 @@ func TestUsers_WhatWasVerifiedSurvivesAReload(t *testing.T) {
 	wantHashCount(t, "a user whose line has changed", users, hashes+1)
 	must(t, users.Load([]byte("bob:"+again)))
 	if users.Authorize(basicAuthRequest(t, "ann", "ann's", local)) == nil {
-		t.Error("a user who was taken out goes on")
+		t.Error("a removed user is still accepted")
 	}
 }
 
@@ -121,7 +121,7 @@ func TestUsers_WrongPasswordsDoNotDelayRightOnes(t *testing.T) {
 	select {
 	case <-gotBusy:
 	case <-time.After(10 * time.Second):
-		t.Fatal("nobody is told to come again")
+		t.Fatal("no request got ErrBusy")
 	}
 	since := time.Now()
 	must(t, users.Authorize(basicAuthRequest(t, "ann", "right", local)))
@@ -131,12 +131,12 @@ func TestUsers_WrongPasswordsDoNotDelayRightOnes(t *testing.T) {
 	unknown := time.Since(since)
 	all.Wait()
 	took := time.Since(began)
-	t.Logf("a known user waited %v, one who came the first time %v; 100 guesses took %v, %d were told to come again", known, unknown, took, busy.Load())
+	t.Logf("a known user waited %v, a new user %v; 100 guesses took %v, %d got ErrBusy", known, unknown, took, busy.Load())
 	if known > testenv.Slack {
 		t.Errorf("a known user waited for %v", known)
 	}
 	if took > 10*one+testenv.Slack || busy.Load() < 90 {
-		t.Errorf("100 guesses took %v, %d were told to come again", took, busy.Load())
+		t.Errorf("100 guesses took %v, %d got ErrBusy", took, busy.Load())
 	}
 }
 

@@ -61,7 +61,7 @@ func withTestServer(t *testing.T, cfg Config, f func(t *testing.T, w *testServer
 			}
 			synctest.Wait()
 			if n := w.openConns(); n != 0 {
-				t.Errorf("%d connections in the book of a closed server", n)
+				t.Errorf("a closed server still tracks %d connections", n)
 			}
 		})
 		f(t, w)
@@ -194,7 +194,7 @@ func TestServer_StalledBodyDoesNotHoldTheConnection(t *testing.T) {
 	}
 	for _, path := range []string{"/", "/large", "/silent", "/panic", "/aborted", "/early"} {
 		for name, body := range bodies {
-			for who, header := range map[string]string{"caller": authHeader, "stranger": ""} {
+			for who, header := range map[string]string{"authenticated": authHeader, "unauthenticated": ""} {
 				t.Run(path[1:]+" "+name+" "+who, func(t *testing.T) {
 					withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
 						c := w.dial(hostA, rawRequest("POST", path, header+body)+"1")
@@ -239,11 +239,11 @@ func TestServer_OnlyAuthenticatedConnectionsAreKeptAlive(t *testing.T) {
 	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
 		c := w.dial(hostA, rawRequest("GET", "/", ""))
 		if status, kept := readResponse(t, c); status != 401 || kept {
-			t.Errorf("a stranger: status %d, kept %v", status, kept)
+			t.Errorf("unauthenticated: status %d, kept %v", status, kept)
 		}
 		c = w.dial(hostA, rawRequest("GET", "/", authHeader))
 		if status, kept := readResponse(t, c); status != 200 || !kept {
-			t.Errorf("a caller: status %d, kept %v", status, kept)
+			t.Errorf("authenticated: status %d, kept %v", status, kept)
 		}
 	})
 }
@@ -257,7 +257,7 @@ func TestServer_HalfHeadersAndIdleConnectionsAreBounded(t *testing.T) {
 				}
 				status, _ := readResponse(t, w.dial(hostA, rawRequest("GET", "/", authHeader)))
 				if status != 200 {
-					t.Errorf("a caller at the strangers' address: %d", status)
+					t.Errorf("an authenticated request from the flooding address: status %d", status)
 				}
 				if n := w.openConns(); n > testLimits.Unauthenticated+1 {
 					t.Errorf("%d connections", n)
@@ -453,7 +453,7 @@ func TestServer_DrainEndsWithItsContext(t *testing.T) {
 func TestLimits_LeaveRoomWhereFewDescriptorsAreAllowed(t *testing.T) {
 	for _, l := range []Limits{DataLimits(), AdminLimits()} {
 		if l.Unauthenticated > l.Total/2 || l.SlowUnauthenticated >= l.Unauthenticated || l.SlowUnauthenticated < 1 || l.Idle > l.Total {
-			t.Errorf("%+v: callers have no places of their own", l)
+			t.Errorf("%+v: no slots are reserved for authenticated clients", l)
 		}
 	}
 }
@@ -547,7 +547,7 @@ func TestServer_TLSIsBoundedInTheSameWay(t *testing.T) {
 		text, err := io.ReadAll(plain)
 		must(t, err)
 		if !strings.Contains(string(text), "HTTPS server") {
-			t.Errorf("plain HTTP is told %q", text)
+			t.Errorf("plain HTTP got %q", text)
 		}
 	})
 }

@@ -202,7 +202,7 @@ func TestComments_PointAtPagesAndHeadingsThatExist(t *testing.T) {
 		}
 	})
 	if locations == 0 {
-		t.Error("no comment names a heading or a row; the test has gone blind")
+		t.Error("no comment names a heading or a row; the test no longer checks anything")
 	}
 }
 

@@ -66,7 +66,7 @@ func TestDocs_EveryRelativeLinkLeadsToAFile(t *testing.T) {
 		}
 	})
 	if seen == 0 {
-		t.Error("no link found in any document; the test has gone blind")
+		t.Error("no link found in any document; the test no longer checks anything")
 	}
 }
 
@@ -89,7 +89,7 @@ func TestDocs_FunctionsNamedInTheArchitectureExist(t *testing.T) {
 		}
 	})
 	if named == 0 {
-		t.Error("docs/architecture.md names no function; the test has gone blind")
+		t.Error("docs/architecture.md names no function; the test no longer checks anything")
 	}
 }
 

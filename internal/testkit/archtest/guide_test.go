@@ -53,7 +53,7 @@ func TestDocs_EveryAnchorIsAHeading(t *testing.T) {
 		}
 	})
 	if seen == 0 {
-		t.Error("no link leads to a heading; the test has gone blind")
+		t.Error("no link leads to a heading; the test no longer checks anything")
 	}
 }
 

@@ -37,7 +37,7 @@ func TestDocs_WarningsAndErrorsMatchTheCode(t *testing.T) {
 	}
 	for _, level := range []string{"errors", "warnings"} {
 		if len(logged[level]) < 10 {
-			t.Fatalf("%d %s found; the test has gone blind", len(logged[level]), level)
+			t.Fatalf("%d %s found; the test no longer checks anything", len(logged[level]), level)
 		}
 		doctest.Hold(t, messagesPage, level, adviceTable(t, level, logged[level]))
 	}

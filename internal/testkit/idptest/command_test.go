@@ -147,6 +147,6 @@ func TestCommand_RecordsMarkedRequestsWithAndWithoutTheGate(t *testing.T) {
 	}
 	seen, err := remote.Marks(t.Context())
 	if err != nil || len(seen) != 2 || seen[0].Mark != "at the gate" || seen[1].Mark != "past it" || seen[0].Over.Before(seen[0].Arrived) {
-		t.Errorf("the book holds %+v, %v", seen, err)
+		t.Errorf("recorded marks: %+v, %v", seen, err)
 	}
 }

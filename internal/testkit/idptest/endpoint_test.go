@@ -41,7 +41,7 @@ func TestCommand_ExpiresItsCertificateAndGoesDownOnRequest(t *testing.T) {
 	}
 	order(Order{Expired: &yes})
 	if invalid, ok := errors.AsType[*tls.CertificateVerificationError](get()); !ok {
-		t.Error("no complaint about the certificate")
+		t.Error("no certificate error")
 	} else if why, ok := errors.AsType[x509.CertificateInvalidError](invalid.Err); !ok || why.Reason != x509.Expired {
 		t.Errorf("the certificate is not expired: %v", invalid.Err)
 	}
@@ -81,7 +81,7 @@ func TestCommand_Probes(t *testing.T) {
 		t.Error(err)
 	}
 	if err := probe(ready.Control + "/nowhere"); err == nil {
-		t.Error("a failure passed for health")
+		t.Error("the probe of a missing route succeeded")
 	}
 }
 

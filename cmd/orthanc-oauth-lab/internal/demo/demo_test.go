@@ -282,7 +282,7 @@ func TestDemo_SucceedsWithEveryBackend(t *testing.T) {
 			}
 			for _, want := range []string{"1. Three instances", "6. The books", fmt.Sprintf("token requests so far: %d\n", total), "acquisitions", "killed"} {
 				if !strings.Contains(output, want) {
-					t.Errorf("%q was not told:\n%s", want, output)
+					t.Errorf("the output lacks %q:\n%s", want, output)
 				}
 			}
 		})
