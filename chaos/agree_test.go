@@ -18,34 +18,34 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// told is a folder of configuration files beside Orthanc's own settings.
-type told struct {
+// configCase is a folder of configuration files beside Orthanc's own settings.
+type configCase struct {
 	name  string
 	files map[string]string // by name; for a folder in it the name ends with a slash
-	right bool              // Orthanc starts with it
+	valid bool              // Orthanc starts with it
 }
 
-const aServer = `"Servers": {"pacs": {"Url": "https://pacs.example/dw", "TokenEndpoint": "https://idp.example/t", "ClientId": "c", "ClientSecret": "0123456789012345678901234"}}`
+const serversJSON = `"Servers": {"pacs": {"Url": "https://pacs.example/dw", "TokenEndpoint": "https://idp.example/t", "ClientId": "c", "ClientSecret": "0123456789012345678901234"}}`
 
-// whole is a configuration with a section that holds more.
-func whole(more string) string { return `{"DicomWebOAuth": {` + more + aServer + `}}` }
+// configWith is a configuration with a section that holds more.
+func configWith(more string) string { return `{"DicomWebOAuth": {` + more + serversJSON + `}}` }
 
-// given is a server with other keys than the usual.
-func given(keys string) string {
+// configWithServer is a server with other keys than the usual.
+func configWithServer(keys string) string {
 	return `{"DicomWebOAuth": {"Servers": {"pacs": {` + keys + `}}}}`
 }
 
-func one(name, text string, right bool) told {
-	return told{name, map[string]string{"oauth.json": text}, right}
+func singleFileCase(name, text string, valid bool) configCase {
+	return configCase{name, map[string]string{"oauth.json": text}, valid}
 }
 
-// gossips is a configuration of gossip with more keys.
-func gossips(more string) string {
-	return whole(`"CacheBackend": "gossip", "Gossip": {` + more + `"Peers": ["192.0.2.7"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}, `)
+// gossipConfigWith is a configuration of gossip with more keys.
+func gossipConfigWith(more string) string {
+	return configWith(`"CacheBackend": "gossip", "Gossip": {` + more + `"Peers": ["192.0.2.7"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}, `)
 }
 
-// configurations are what operators write, rightly and wrongly.
-func configurations(t *testing.T) []told {
+// configCases are what operators write, rightly and wrongly.
+func configCases(t *testing.T) []configCase {
 	t.Helper()
 	dir := t.TempDir()
 	file := func(name, content string) string {
@@ -60,142 +60,142 @@ func configurations(t *testing.T) []told {
 	must(t, err)
 	t.Cleanup(func() { _ = busy.Close() })
 	port := busy.LocalAddr().(*net.UDPAddr).Port
-	return append([]told{
-		one("plain", whole(``), true),
-		one("inside of DicomWeb", `{"DicomWeb": {"OAuth": {`+aServer+`}}}`, true),
-		one("no section", `{"DicomWeb": {"Enable": true}}`, true),
-		one("nothing", `{}`, true),
-		one("off", `{"DicomWebOAuth": {"Enable": false}}`, true),
-		one("off and wrong", `{"DicomWebOAuth": {"Enable": false, "Servers": 5}}`, true),
-		one("both places", `{"DicomWebOAuth": {`+aServer+`}, "DicomWeb": {"OAuth": {`+aServer+`}}}`, false),
-		one("another case", `{"dicomweboauth": {`+aServer+`}}`, true),
-		one("two sections that differ in case", `{"dicomweboauth": {`+aServer+`}, "DicomWebOAuth": {`+aServer+`}}`, false),
-		one("section that is an array", `{"DicomWebOAuth": []}`, false),
-		one("section that is null", `{"DicomWebOAuth": null}`, false),
+	return append([]configCase{
+		singleFileCase("plain", configWith(``), true),
+		singleFileCase("inside of DicomWeb", `{"DicomWeb": {"OAuth": {`+serversJSON+`}}}`, true),
+		singleFileCase("no section", `{"DicomWeb": {"Enable": true}}`, true),
+		singleFileCase("nothing", `{}`, true),
+		singleFileCase("off", `{"DicomWebOAuth": {"Enable": false}}`, true),
+		singleFileCase("off and wrong", `{"DicomWebOAuth": {"Enable": false, "Servers": 5}}`, true),
+		singleFileCase("both places", `{"DicomWebOAuth": {`+serversJSON+`}, "DicomWeb": {"OAuth": {`+serversJSON+`}}}`, false),
+		singleFileCase("another case", `{"dicomweboauth": {`+serversJSON+`}}`, true),
+		singleFileCase("two sections that differ in case", `{"dicomweboauth": {`+serversJSON+`}, "DicomWebOAuth": {`+serversJSON+`}}`, false),
+		singleFileCase("section that is an array", `{"DicomWebOAuth": []}`, false),
+		singleFileCase("section that is null", `{"DicomWebOAuth": null}`, false),
 
-		one("comment to the end of the line", "// a \"comment\" {\n"+whole(``)+"// more", true),
-		one("comment between", `/* { */ `+whole(`/* "x": */`), true),
-		one("comma after the last", whole(`"CacheBackend": "memory", "RateLimitRequests": 5,`), true),
-		one("comma at the end of the object", strings.TrimSuffix(whole(``), "}}")+",},}", true),
-		one("byte order mark", bom+whole(``), true),
-		one("variable for a number", whole(`"AssumedLifetimeSeconds": ${CHAOS_SIXTY}, `), true),
-		one("default for a number", whole(`"AssumedLifetimeSeconds": ${CHAOS_UNSET:-60}, `), true),
-		one("variable for a number elsewhere", `{"HttpTimeout": ${CHAOS_SIXTY}, `+whole(``)[1:], true),
-		one("variable for true", whole(`"EnableMetrics": ${CHAOS_TRUE}, `), true),
-		one("variable for an object", `{"DicomWebOAuth": ${CHAOS_OBJECT}}`, true),
-		one("variable with a quote", whole(`"SecurityLog": "${CHAOS_QUOTE}", `), true),
-		one("unset variable for a number", whole(`"AssumedLifetimeSeconds": ${CHAOS_UNSET}, `), false),
-		one("unset variable in a key that may be empty", given(url+endpoint+id+key+`, "Scope": "${CHAOS_UNSET}"`), true),
-		one("unset variable for a secret", given(url+endpoint+id+`"ClientSecret": "${CHAOS_UNSET}"`), false),
-		one("variable for a secret", given(url+endpoint+id+`"ClientSecret": "${CHAOS_SECRET}"`), true),
-		one("variable with a backslash", given(url+endpoint+id+`"ClientSecret": "${CHAOS_BACKSLASH}"`), true),
-		one("variable with half an escape", given(url+endpoint+id+`"ClientSecret": "${CHAOS_ESCAPE}"`), false),
-		one("variable that ends the string", given(url+endpoint+id+`"ClientSecret": "${CHAOS_MORE}"`), true),
-		one("variable without a name", given(url+endpoint+id+key+`, "Scope": "${}"`), false),
-		one("variable that does not end", given(url+endpoint+id+key+`, "Scope": "${CHAOS_SECRET"`), false),
-		one("variable for a key", `{"${CHAOS_KEY}": {`+aServer+`}}`, true),
-		one("variable for a port", whole(`"CacheBackend": "redis", "Redis": {"Host": "127.0.0.1", "Port": "${CHAOS_SIXTY}"}, `), true),
-		one("default in quotation marks", given(url+endpoint+id+`"ClientSecret": "${CHAOS_UNSET:-"0123456789}0123456789"}"`), true),
-		one("default in single ones", given(url+endpoint+id+`"ClientSecret": "${CHAOS_UNSET:-'0123456789}0123456789'}"`), true),
-		one("default in escaped ones", given(url+endpoint+id+`"ClientSecret": "${CHAOS_UNSET:-\"0123456789}0123456789\"}"`), true),
-		one("default with a quotation mark", given(url+endpoint+id+key+`, "Scope": "${CHAOS_UNSET:-a"b}"`), false),
+		singleFileCase("comment to the end of the line", "// a \"comment\" {\n"+configWith(``)+"// more", true),
+		singleFileCase("comment between", `/* { */ `+configWith(`/* "x": */`), true),
+		singleFileCase("comma after the last", configWith(`"CacheBackend": "memory", "RateLimitRequests": 5,`), true),
+		singleFileCase("comma at the end of the object", strings.TrimSuffix(configWith(``), "}}")+",},}", true),
+		singleFileCase("byte order mark", bom+configWith(``), true),
+		singleFileCase("variable for a number", configWith(`"AssumedLifetimeSeconds": ${CHAOS_SIXTY}, `), true),
+		singleFileCase("default for a number", configWith(`"AssumedLifetimeSeconds": ${CHAOS_UNSET:-60}, `), true),
+		singleFileCase("variable for a number elsewhere", `{"HttpTimeout": ${CHAOS_SIXTY}, `+configWith(``)[1:], true),
+		singleFileCase("variable for true", configWith(`"EnableMetrics": ${CHAOS_TRUE}, `), true),
+		singleFileCase("variable for an object", `{"DicomWebOAuth": ${CHAOS_OBJECT}}`, true),
+		singleFileCase("variable with a quote", configWith(`"SecurityLog": "${CHAOS_QUOTE}", `), true),
+		singleFileCase("unset variable for a number", configWith(`"AssumedLifetimeSeconds": ${CHAOS_UNSET}, `), false),
+		singleFileCase("unset variable in a key that may be empty", configWithServer(url+endpoint+id+key+`, "Scope": "${CHAOS_UNSET}"`), true),
+		singleFileCase("unset variable for a secret", configWithServer(url+endpoint+id+`"ClientSecret": "${CHAOS_UNSET}"`), false),
+		singleFileCase("variable for a secret", configWithServer(url+endpoint+id+`"ClientSecret": "${CHAOS_SECRET}"`), true),
+		singleFileCase("variable with a backslash", configWithServer(url+endpoint+id+`"ClientSecret": "${CHAOS_BACKSLASH}"`), true),
+		singleFileCase("variable with half an escape", configWithServer(url+endpoint+id+`"ClientSecret": "${CHAOS_ESCAPE}"`), false),
+		singleFileCase("variable that ends the string", configWithServer(url+endpoint+id+`"ClientSecret": "${CHAOS_MORE}"`), true),
+		singleFileCase("variable without a name", configWithServer(url+endpoint+id+key+`, "Scope": "${}"`), false),
+		singleFileCase("variable that does not end", configWithServer(url+endpoint+id+key+`, "Scope": "${CHAOS_SECRET"`), false),
+		singleFileCase("variable for a key", `{"${CHAOS_KEY}": {`+serversJSON+`}}`, true),
+		singleFileCase("variable for a port", configWith(`"CacheBackend": "redis", "Redis": {"Host": "127.0.0.1", "Port": "${CHAOS_SIXTY}"}, `), true),
+		singleFileCase("default in quotation marks", configWithServer(url+endpoint+id+`"ClientSecret": "${CHAOS_UNSET:-"0123456789}0123456789"}"`), true),
+		singleFileCase("default in single ones", configWithServer(url+endpoint+id+`"ClientSecret": "${CHAOS_UNSET:-'0123456789}0123456789'}"`), true),
+		singleFileCase("default in escaped ones", configWithServer(url+endpoint+id+`"ClientSecret": "${CHAOS_UNSET:-\"0123456789}0123456789\"}"`), true),
+		singleFileCase("default with a quotation mark", configWithServer(url+endpoint+id+key+`, "Scope": "${CHAOS_UNSET:-a"b}"`), false),
 
-		one("Latin-1 elsewhere", "{\"Name\": \"Universit\xe4t\", "+whole(``)[1:], true),
-		one("Latin-1 in a client id", given(url+endpoint+"\"ClientId\": \"Universit\xe4t\", "+key), true),
-		one("Latin-1 in a comment", "// f\xfcr\n"+whole(``), true),
-		one("tab in a client id", given(url+endpoint+"\"ClientId\": \"a\tb\", "+key), false),
-		one("zero in front", whole(`"AssumedLifetimeSeconds": 060, `), true),
-		one("minus and zeros in front", `{"Whatever": -007, `+whole(``)[1:], true),
-		one("point at the end", whole(`"AssumedLifetimeSeconds": 60., `), true),
-		one("exponent", whole(`"AssumedLifetimeSeconds": 6e1, `), true),
-		one("number as a string", whole(`"AssumedLifetimeSeconds": "60", `), true),
-		one("switch as a string", whole(`"EnableMetrics": "False", `), true),
-		one("comment after the end that does not end", whole(``)+"\n/* more", true),
-		one("plus in front", whole(`"AssumedLifetimeSeconds": +60, `), true),
-		one("point in the middle of nothing", whole(`"AssumedLifetimeSeconds": 60.0, `), true),
-		one("minus alone", `{"Whatever": -, `+whole(``)[1:], true),
-		one("plus alone", `{"Whatever": +, `+whole(``)[1:], false),
-		one("two signs", `{"Whatever": --5, `+whole(``)[1:], false),
-		one("two points", `{"Whatever": 1.2.3, `+whole(``)[1:], false),
-		one("exponent that ends", `{"Whatever": 1e, `+whole(``)[1:], false),
-		one("beyond any number", `{"Whatever": 1e999, `+whole(``)[1:], false),
-		one("larger than 64 bits", `{"Whatever": 99999999999999999999999, `+whole(``)[1:], true),
-		one("nested 200 deep", `{"Whatever": `+strings.Repeat("[", 200)+strings.Repeat("]", 200)+`, `+whole(``)[1:], true),
-		one("nested 1,100 deep", `{"Whatever": `+strings.Repeat("[", 1100)+strings.Repeat("]", 1100)+`, `+whole(``)[1:], false),
-		one("comma first", `{,`+whole(``)[1:], false),
-		one("two commas", whole(`"EnableMetrics": true,, `), false),
-		one("hexadecimal", whole(`"AssumedLifetimeSeconds": 0x3c, `), false),
-		one("point in front", whole(`"AssumedLifetimeSeconds": .5, `), false),
-		one("number that is no number", whole(`"AssumedLifetimeSeconds": NaN, `), false),
-		one("single quotes", `{'DicomWebOAuth': {`+aServer+`}}`, false),
-		one("key without quotes", `{DicomWebOAuth: {`+aServer+`}}`, false),
-		one("brace missing", `{"DicomWebOAuth": {`+aServer, false),
-		one("brace too many", whole(``)+"}", true),
-		one("comma missing", whole(`"EnableMetrics": true `), false),
-		one("words after the end", whole(``)+" and more", true),
-		one("key twice", whole(`"EnableMetrics": true, "EnableMetrics": false, `), true),
-		one("empty file", ``, false),
-		one("array", `[]`, false),
-		one("bad escape", `{"Name": "C:\Orthanc", `+whole(``)[1:], false),
+		singleFileCase("Latin-1 elsewhere", "{\"Name\": \"Universit\xe4t\", "+configWith(``)[1:], true),
+		singleFileCase("Latin-1 in a client id", configWithServer(url+endpoint+"\"ClientId\": \"Universit\xe4t\", "+key), true),
+		singleFileCase("Latin-1 in a comment", "// f\xfcr\n"+configWith(``), true),
+		singleFileCase("tab in a client id", configWithServer(url+endpoint+"\"ClientId\": \"a\tb\", "+key), false),
+		singleFileCase("zero in front", configWith(`"AssumedLifetimeSeconds": 060, `), true),
+		singleFileCase("minus and zeros in front", `{"Whatever": -007, `+configWith(``)[1:], true),
+		singleFileCase("point at the end", configWith(`"AssumedLifetimeSeconds": 60., `), true),
+		singleFileCase("exponent", configWith(`"AssumedLifetimeSeconds": 6e1, `), true),
+		singleFileCase("number as a string", configWith(`"AssumedLifetimeSeconds": "60", `), true),
+		singleFileCase("switch as a string", configWith(`"EnableMetrics": "False", `), true),
+		singleFileCase("comment after the end that does not end", configWith(``)+"\n/* more", true),
+		singleFileCase("plus in front", configWith(`"AssumedLifetimeSeconds": +60, `), true),
+		singleFileCase("point in the middle of nothing", configWith(`"AssumedLifetimeSeconds": 60.0, `), true),
+		singleFileCase("minus alone", `{"Whatever": -, `+configWith(``)[1:], true),
+		singleFileCase("plus alone", `{"Whatever": +, `+configWith(``)[1:], false),
+		singleFileCase("two signs", `{"Whatever": --5, `+configWith(``)[1:], false),
+		singleFileCase("two points", `{"Whatever": 1.2.3, `+configWith(``)[1:], false),
+		singleFileCase("exponent that ends", `{"Whatever": 1e, `+configWith(``)[1:], false),
+		singleFileCase("beyond any number", `{"Whatever": 1e999, `+configWith(``)[1:], false),
+		singleFileCase("larger than 64 bits", `{"Whatever": 99999999999999999999999, `+configWith(``)[1:], true),
+		singleFileCase("nested 200 deep", `{"Whatever": `+strings.Repeat("[", 200)+strings.Repeat("]", 200)+`, `+configWith(``)[1:], true),
+		singleFileCase("nested 1,100 deep", `{"Whatever": `+strings.Repeat("[", 1100)+strings.Repeat("]", 1100)+`, `+configWith(``)[1:], false),
+		singleFileCase("comma first", `{,`+configWith(``)[1:], false),
+		singleFileCase("two commas", configWith(`"EnableMetrics": true,, `), false),
+		singleFileCase("hexadecimal", configWith(`"AssumedLifetimeSeconds": 0x3c, `), false),
+		singleFileCase("point in front", configWith(`"AssumedLifetimeSeconds": .5, `), false),
+		singleFileCase("number that is no number", configWith(`"AssumedLifetimeSeconds": NaN, `), false),
+		singleFileCase("single quotes", `{'DicomWebOAuth': {`+serversJSON+`}}`, false),
+		singleFileCase("key without quotes", `{DicomWebOAuth: {`+serversJSON+`}}`, false),
+		singleFileCase("brace missing", `{"DicomWebOAuth": {`+serversJSON, false),
+		singleFileCase("brace too many", configWith(``)+"}", true),
+		singleFileCase("comma missing", configWith(`"EnableMetrics": true `), false),
+		singleFileCase("words after the end", configWith(``)+" and more", true),
+		singleFileCase("key twice", configWith(`"EnableMetrics": true, "EnableMetrics": false, `), true),
+		singleFileCase("empty file", ``, false),
+		singleFileCase("array", `[]`, false),
+		singleFileCase("bad escape", `{"Name": "C:\Orthanc", `+configWith(``)[1:], false),
 
-		one("unknown key", whole(`"CacheBackends": "memory", `), false),
-		one("two keys that differ in case", whole(`"enablemetrics": true, "EnableMetrics": true, `), false),
-		one("client id of digits", given(url+endpoint+key+`, "ClientId": 18446744073709551615`), true),
-		one("client id of more digits", given(url+endpoint+key+`, "ClientId": 18446744073709551616`), false),
-		one("client id with a point", given(url+endpoint+key+`, "ClientId": 0.1`), false),
-		one("wrong type", whole(`"EnableMetrics": "yes", `), false),
-		one("no endpoint", given(url+id+key), false),
-		one("endpoint in the clear", given(url+id+key+`, "TokenEndpoint": "http://idp.example/t"`), false),
-		one("no URL", given(endpoint+id+key), false),
-		one("URL that is none", given(`"Url": "pacs.example", `+endpoint+id+key), false),
-		one("no secret", given(url+endpoint+`"ClientId": "c"`), false),
-		one("two secrets", given(url+endpoint+id+key+`, "ClientSecretFile": "`+secret+`"`), false),
-		one("secret in a file", given(url+endpoint+id+`"ClientSecretFile": "`+secret+`"`), true),
-		one("secret file missing", given(url+endpoint+id+`"ClientSecretFile": "`+secret+`.no"`), false),
-		one("secret file empty", given(url+endpoint+id+`"ClientSecretFile": "`+empty+`"`), false),
-		one("secret file that is a folder", given(url+endpoint+id+`"ClientSecretFile": "`+dir+`"`), false),
-		one("secret by the name of a variable", given(url+endpoint+id+`"ClientSecretEnv": "CHAOS_SECRET"`), true),
-		one("secret by the name of none", given(url+endpoint+id+`"ClientSecretEnv": "CHAOS_UNSET"`), false),
-		one("CA file missing", given(url+endpoint+id+key+`, "VerifySSL": "`+dir+`/no.pem"`), false),
-		one("CA file of Orthanc missing", `{"HttpsCACertificates": "`+dir+`/no.pem", `+whole(``)[1:], true),
-		one("CA file of Orthanc that is a folder", `{"HttpsCACertificates": "`+dir+`", `+whole(``)[1:], true),
-		one("CA file of Orthanc without a certificate", `{"HttpsCACertificates": "`+secret+`", `+whole(``)[1:], true),
-		one("proxy of a domain user", `{"HttpProxy": "DOMAIN\\svc:plain@127.0.0.1:3128", `+whole(``)[1:], true),
-		one("proxy with a percent sign", `{"HttpProxy": "http://svc:100%@127.0.0.1:3128", `+whole(``)[1:], true),
-		one("proxy that is none", `{"HttpProxy": "http://", `+whole(``)[1:], true),
-		one("proxy of 64 KiB", `{"HttpProxy": "http://svc:`+strings.Repeat("x", 64<<10)+`@127.0.0.1:3128", `+whole(``)[1:], true),
-		one("gossip", gossips(`"BindAddr": "127.0.0.1", "BindPort": 0, `), true),
-		one("gossip, UDP port taken", gossips(fmt.Sprintf(`"BindAddr": "127.0.0.1", "BindPort": %d, `, port)), true),
-		one("gossip, address not here", gossips(`"BindAddr": "192.0.2.1", `), true),
-		one("gossip, address that is none", gossips(`"BindAddr": "eth0", `), false),
-		one("gossip, port beyond", gossips(`"BindPort": 70000, `), false),
-		one("gossip, peer that is none", whole(`"CacheBackend": "gossip", "Gossip": {"BindPort": 0, "Peers": ["a:b:c"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}, `), false),
-		one("gossip, no key", whole(`"CacheBackend": "gossip", "Gossip": {"Peers": ["192.0.2.7"]}, `), false),
-		one("gossip, short key", whole(`"CacheBackend": "gossip", "Gossip": {"Peers": ["192.0.2.7"], "SecretKey": "c2hvcnQ="}, `), false),
-		one("gossip, peers that are one's own", whole(`"CacheBackend": "gossip", "Gossip": {"BindAddr": "127.0.0.1", "BindPort": 0, "Peers": ["127.0.0.1"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}, `), true),
-		one("redis away", whole(`"CacheBackend": "redis", "Redis": {"Host": "127.0.0.1", "Port": 1}, `), true),
-		one("redis that cannot be", whole(`"CacheBackend": "redis", "Redis": {"Mode": "sentinel"}, `), false),
-		one("backend that is none", whole(`"CacheBackend": "memcached", `), false),
-		one("short encryption key", whole(`"EncryptionKey": "c2hvcnQ=", `), false),
-		one("replay larger than all", whole(`"Proxy": {"ReplayBytes": 1048576, "ReplayTotalBytes": 1024}, `), false),
-	}, folders()...)
+		singleFileCase("unknown key", configWith(`"CacheBackends": "memory", `), false),
+		singleFileCase("two keys that differ in case", configWith(`"enablemetrics": true, "EnableMetrics": true, `), false),
+		singleFileCase("client id of digits", configWithServer(url+endpoint+key+`, "ClientId": 18446744073709551615`), true),
+		singleFileCase("client id of more digits", configWithServer(url+endpoint+key+`, "ClientId": 18446744073709551616`), false),
+		singleFileCase("client id with a point", configWithServer(url+endpoint+key+`, "ClientId": 0.1`), false),
+		singleFileCase("wrong type", configWith(`"EnableMetrics": "yes", `), false),
+		singleFileCase("no endpoint", configWithServer(url+id+key), false),
+		singleFileCase("endpoint in the clear", configWithServer(url+id+key+`, "TokenEndpoint": "http://idp.example/t"`), false),
+		singleFileCase("no URL", configWithServer(endpoint+id+key), false),
+		singleFileCase("URL that is none", configWithServer(`"Url": "pacs.example", `+endpoint+id+key), false),
+		singleFileCase("no secret", configWithServer(url+endpoint+`"ClientId": "c"`), false),
+		singleFileCase("two secrets", configWithServer(url+endpoint+id+key+`, "ClientSecretFile": "`+secret+`"`), false),
+		singleFileCase("secret in a file", configWithServer(url+endpoint+id+`"ClientSecretFile": "`+secret+`"`), true),
+		singleFileCase("secret file missing", configWithServer(url+endpoint+id+`"ClientSecretFile": "`+secret+`.no"`), false),
+		singleFileCase("secret file empty", configWithServer(url+endpoint+id+`"ClientSecretFile": "`+empty+`"`), false),
+		singleFileCase("secret file that is a folder", configWithServer(url+endpoint+id+`"ClientSecretFile": "`+dir+`"`), false),
+		singleFileCase("secret by the name of a variable", configWithServer(url+endpoint+id+`"ClientSecretEnv": "CHAOS_SECRET"`), true),
+		singleFileCase("secret by the name of none", configWithServer(url+endpoint+id+`"ClientSecretEnv": "CHAOS_UNSET"`), false),
+		singleFileCase("CA file missing", configWithServer(url+endpoint+id+key+`, "VerifySSL": "`+dir+`/no.pem"`), false),
+		singleFileCase("CA file of Orthanc missing", `{"HttpsCACertificates": "`+dir+`/no.pem", `+configWith(``)[1:], true),
+		singleFileCase("CA file of Orthanc that is a folder", `{"HttpsCACertificates": "`+dir+`", `+configWith(``)[1:], true),
+		singleFileCase("CA file of Orthanc without a certificate", `{"HttpsCACertificates": "`+secret+`", `+configWith(``)[1:], true),
+		singleFileCase("proxy of a domain user", `{"HttpProxy": "DOMAIN\\svc:plain@127.0.0.1:3128", `+configWith(``)[1:], true),
+		singleFileCase("proxy with a percent sign", `{"HttpProxy": "http://svc:100%@127.0.0.1:3128", `+configWith(``)[1:], true),
+		singleFileCase("proxy that is none", `{"HttpProxy": "http://", `+configWith(``)[1:], true),
+		singleFileCase("proxy of 64 KiB", `{"HttpProxy": "http://svc:`+strings.Repeat("x", 64<<10)+`@127.0.0.1:3128", `+configWith(``)[1:], true),
+		singleFileCase("gossip", gossipConfigWith(`"BindAddr": "127.0.0.1", "BindPort": 0, `), true),
+		singleFileCase("gossip, UDP port taken", gossipConfigWith(fmt.Sprintf(`"BindAddr": "127.0.0.1", "BindPort": %d, `, port)), true),
+		singleFileCase("gossip, address not here", gossipConfigWith(`"BindAddr": "192.0.2.1", `), true),
+		singleFileCase("gossip, address that is none", gossipConfigWith(`"BindAddr": "eth0", `), false),
+		singleFileCase("gossip, port beyond", gossipConfigWith(`"BindPort": 70000, `), false),
+		singleFileCase("gossip, peer that is none", configWith(`"CacheBackend": "gossip", "Gossip": {"BindPort": 0, "Peers": ["a:b:c"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}, `), false),
+		singleFileCase("gossip, no key", configWith(`"CacheBackend": "gossip", "Gossip": {"Peers": ["192.0.2.7"]}, `), false),
+		singleFileCase("gossip, short key", configWith(`"CacheBackend": "gossip", "Gossip": {"Peers": ["192.0.2.7"], "SecretKey": "c2hvcnQ="}, `), false),
+		singleFileCase("gossip, peers that are one's own", configWith(`"CacheBackend": "gossip", "Gossip": {"BindAddr": "127.0.0.1", "BindPort": 0, "Peers": ["127.0.0.1"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}, `), true),
+		singleFileCase("redis away", configWith(`"CacheBackend": "redis", "Redis": {"Host": "127.0.0.1", "Port": 1}, `), true),
+		singleFileCase("redis that cannot be", configWith(`"CacheBackend": "redis", "Redis": {"Mode": "sentinel"}, `), false),
+		singleFileCase("backend that is none", configWith(`"CacheBackend": "memcached", `), false),
+		singleFileCase("short encryption key", configWith(`"EncryptionKey": "c2hvcnQ=", `), false),
+		singleFileCase("replay larger than all", configWith(`"Proxy": {"ReplayBytes": 1048576, "ReplayTotalBytes": 1024}, `), false),
+	}, multiFileCases()...)
 }
 
-// folders are of more files than one.
-func folders() []told {
-	return []told{
-		{"secret beside", map[string]string{"a.json": given(`"Url": "https://pacs.example/dw", "TokenEndpoint": "https://idp.example/t", "ClientId": "c", "ClientSecretFile": "archive.secret"`), "archive.secret": "0123456789012345678901234"}, true},
-		{"CA file beside", map[string]string{"a.json": `{"HttpsCACertificates": "ca.pem", ` + whole(``)[1:], "ca.pem": "none"}, true},
-		{"file in capitals", map[string]string{"ORTHANC.JSON": whole(``)}, true},
-		{"wrong file in capitals", map[string]string{"ORTHANC.JSON": whole(`"CacheBackends": "memory", `)}, false},
-		{"another ending", map[string]string{"oauth.json": whole(``), "notes.txt": "{", "oauth.json.bak": "{"}, true},
-		{"one key in two files", map[string]string{"a.json": whole(``), "b.json": `{"DicomWebOAuth": {}}`}, false},
-		{"sections in two files", map[string]string{"a.json": whole(``), "b.json": `{"DicomWeb": {"Root": "/dw/"}}`}, true},
-		{"broken file beside", map[string]string{"a.json": whole(``), "b.json": `{`}, false},
-		{"array beside", map[string]string{"a.json": whole(``), "b.json": `[]`}, false},
-		{"folder with the ending", map[string]string{"a.json": whole(``), "b.json/": ""}, true},
-		{"unset variable in another file", map[string]string{"a.json": whole(``), "b.json": `{"Name": "${CHAOS_UNSET}"}`}, true},
-		{"variable for a number in another file", map[string]string{"a.json": whole(``), "b.json": `{"HttpTimeout": ${CHAOS_SIXTY}}`}, true},
+// multiFileCases are of more files than one.
+func multiFileCases() []configCase {
+	return []configCase{
+		{"secret beside", map[string]string{"a.json": configWithServer(`"Url": "https://pacs.example/dw", "TokenEndpoint": "https://idp.example/t", "ClientId": "c", "ClientSecretFile": "archive.secret"`), "archive.secret": "0123456789012345678901234"}, true},
+		{"CA file beside", map[string]string{"a.json": `{"HttpsCACertificates": "ca.pem", ` + configWith(``)[1:], "ca.pem": "none"}, true},
+		{"file in capitals", map[string]string{"ORTHANC.JSON": configWith(``)}, true},
+		{"wrong file in capitals", map[string]string{"ORTHANC.JSON": configWith(`"CacheBackends": "memory", `)}, false},
+		{"another ending", map[string]string{"oauth.json": configWith(``), "notes.txt": "{", "oauth.json.bak": "{"}, true},
+		{"one key in two files", map[string]string{"a.json": configWith(``), "b.json": `{"DicomWebOAuth": {}}`}, false},
+		{"sections in two files", map[string]string{"a.json": configWith(``), "b.json": `{"DicomWeb": {"Root": "/dw/"}}`}, true},
+		{"broken file beside", map[string]string{"a.json": configWith(``), "b.json": `{`}, false},
+		{"array beside", map[string]string{"a.json": configWith(``), "b.json": `[]`}, false},
+		{"folder with the ending", map[string]string{"a.json": configWith(``), "b.json/": ""}, true},
+		{"unset variable in another file", map[string]string{"a.json": configWith(``), "b.json": `{"Name": "${CHAOS_UNSET}"}`}, true},
+		{"variable for a number in another file", map[string]string{"a.json": configWith(``), "b.json": `{"HttpTimeout": ${CHAOS_SIXTY}}`}, true},
 	}
 }
 
@@ -204,11 +204,11 @@ func TestAgree_CheckAndOrthanc(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)
 	env := []string{
-		"CHAOS_SIXTY=60", "CHAOS_TRUE=true", "CHAOS_OBJECT={" + aServer + "}", "CHAOS_QUOTE=stdout",
+		"CHAOS_SIXTY=60", "CHAOS_TRUE=true", "CHAOS_OBJECT={" + serversJSON + "}", "CHAOS_QUOTE=stdout",
 		"CHAOS_SECRET=0123456789012345678901234", `CHAOS_BACKSLASH=0123456789\\0123456789`, `CHAOS_ESCAPE=0123456789\q0123456789`,
 		`CHAOS_MORE=01234567890123456789", "Scope": "more`, "CHAOS_KEY=DicomWebOAuth",
 	}
-	all := configurations(t)
+	all := configCases(t)
 	f := newFleet(t)
 	var mu sync.Mutex
 	differ := 0
@@ -216,24 +216,24 @@ func TestAgree_CheckAndOrthanc(t *testing.T) {
 	for i, c := range all {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			dir, port := c.lay(t, f, tools)
-			started, log := starts(t, f, tools, fmt.Sprintf("agree-%d", i), dir, port, env)
-			said, code := commandIn(t, env, "check", dir)
+			dir, port := c.writeFolder(t, f, tools)
+			started, log := tryStartOrthanc(t, f, tools, fmt.Sprintf("agree-%d", i), dir, port, env)
+			output, code := runCommandWithEnv(t, env, "check", dir)
 			if started != (code == 0) {
 				mu.Lock()
 				differ++
 				mu.Unlock()
-				t.Errorf("Orthanc started: %v, check: exit code %d: %s\n%s", started, code, said, log)
+				t.Errorf("Orthanc started: %v, check: exit code %d: %s\n%s", started, code, output, log)
 			}
-			if started != c.right {
-				t.Errorf("Orthanc started: %v, want %v:\n%s", started, c.right, log)
+			if started != c.valid {
+				t.Errorf("Orthanc started: %v, want %v:\n%s", started, c.valid, log)
 			}
 		})
 	}
 }
 
-// lay writes a folder with what keeps an Orthanc on loopback beside it.
-func (c told) lay(t *testing.T, f *proctest.Fleet, tools proctest.Tools) (dir string, port int) {
+// writeFolder writes a folder with what keeps an Orthanc on loopback beside it.
+func (c configCase) writeFolder(t *testing.T, f *proctest.Fleet, tools proctest.Tools) (dir string, port int) {
 	t.Helper()
 	dir = t.TempDir()
 	port, err := freeport.Take()
@@ -252,14 +252,14 @@ func (c told) lay(t *testing.T, f *proctest.Fleet, tools proctest.Tools) (dir st
 	return dir, port
 }
 
-// starts reports whether an Orthanc serves with a folder of files, or ends.
-func starts(t *testing.T, f *proctest.Fleet, tools proctest.Tools, name, dir string, port int, env []string) (bool, string) {
+// tryStartOrthanc reports whether an Orthanc serves with a folder of files, or ends.
+func tryStartOrthanc(t *testing.T, f *proctest.Fleet, tools proctest.Tools, name, dir string, port int, env []string) (bool, string) {
 	t.Helper()
 	p, err := f.Start(proctest.Spec{Name: name, Path: tools.Orthanc, Args: []string{dir}, Env: env})
 	must(t, err)
 	defer p.Kill()
 	ended := errors.New("it has ended")
-	err = proctest.Eventually(t.Context(), patience, func(ctx context.Context) error {
+	err = proctest.Eventually(t.Context(), waitTimeout, func(ctx context.Context) error {
 		if !p.Running() {
 			return proctest.Final(ended)
 		}
@@ -274,7 +274,7 @@ func starts(t *testing.T, f *proctest.Fleet, tools proctest.Tools, name, dir str
 		if err := resp.Body.Close(); err != nil {
 			return err
 		}
-		return unchanged(ctx, port)
+		return checkReloadChangesNothing(ctx, port)
 	})
 	if err != nil && !errors.Is(err, ended) {
 		t.Fatal(err)
@@ -282,9 +282,9 @@ func starts(t *testing.T, f *proctest.Fleet, tools proctest.Tools, name, dir str
 	return err == nil, p.Log(2 << 10)
 }
 
-// unchanged has an instance read its files again. Whatever it took otherwise than Orthanc
+// checkReloadChangesNothing has an instance read its files again. Whatever it took otherwise than Orthanc
 // did would be a change.
-func unchanged(ctx context.Context, port int) error {
+func checkReloadChangesNothing(ctx context.Context, port int) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("http://127.0.0.1:%d/dicomweb-oauth/reload", port), nil)
 	if err != nil {
 		return err
@@ -294,13 +294,13 @@ func unchanged(ctx context.Context, port int) error {
 		return err
 	}
 	defer resp.Body.Close()
-	said, err := io.ReadAll(resp.Body)
+	output, err := io.ReadAll(resp.Body)
 	switch {
 	case err != nil:
 		return err
-	case bytes.Contains(said, []byte("the plugin is idle")):
-	case resp.StatusCode != http.StatusOK, !bytes.Contains(said, []byte("no server has changed")):
-		return proctest.Final(fmt.Errorf("reload: %s: %s", resp.Status, said))
+	case bytes.Contains(output, []byte("the plugin is idle")):
+	case resp.StatusCode != http.StatusOK, !bytes.Contains(output, []byte("no server has changed")):
+		return proctest.Final(fmt.Errorf("reload: %s: %s", resp.Status, output))
 	}
 	return nil
 }

@@ -20,19 +20,21 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// canaries and sinks are those of package canary, with assertions.
+// canarySecrets and sinks are those of package canary, with assertions.
 type (
-	canaries map[string]string
-	sinks    map[string][]byte
+	canarySecrets map[string]string
+	outputSinks   map[string][]byte
 )
 
-func (s sinks) leaks(c canaries) []string { return canary.Sinks(s).Leaks(canary.Secrets(c)) }
+func (s outputSinks) findLeaks(c canarySecrets) []string {
+	return canary.Sinks(s).Leaks(canary.Secrets(c))
+}
 
-// clean asserts that the sinks hold no canary, that each of them holds something
+// assertNoLeaks asserts that the sinks hold no canary, that each of them holds something
 // at all, and that one planted there would have been found.
-func (s sinks) clean(t *testing.T, c canaries) {
+func (s outputSinks) assertNoLeaks(t *testing.T, c canarySecrets) {
 	t.Helper()
-	for _, leak := range s.leaks(c) {
+	for _, leak := range s.findLeaks(c) {
 		t.Errorf("leaked: %s", leak)
 	}
 	for where, content := range s {
@@ -43,15 +45,15 @@ func (s sinks) clean(t *testing.T, c canaries) {
 			if secret == "" {
 				t.Fatalf("no canary for %s", what)
 			}
-			planted := sinks{where: slices.Concat(content, []byte("="), []byte(secret), content[:min(9, len(content))])}
-			if len(planted.leaks(canaries{what: secret})) == 0 {
+			planted := outputSinks{where: slices.Concat(content, []byte("="), []byte(secret), content[:min(9, len(content))])}
+			if len(planted.findLeaks(canarySecrets{what: secret})) == 0 {
 				t.Errorf("a planted %s in %s was not found", what, where)
 			}
 		}
 	}
 }
 
-func TestCanaries_AreFoundInEveryDisguise(t *testing.T) {
+func TestCanaries_AreFoundInEveryEncoding(t *testing.T) {
 	t.Parallel()
 	secret, key := "canary-client-øé/+&x", randomKey()
 	for name, text := range map[string]string{
@@ -63,24 +65,24 @@ func TestCanaries_AreFoundInEveryDisguise(t *testing.T) {
 		"hex":       fmt.Sprintf("%x", secret),
 		"upper hex": fmt.Sprintf("%X", secret),
 	} {
-		if len(sinks{name: []byte(text)}.leaks(canaries{"secret": secret})) != 1 {
+		if len(outputSinks{name: []byte(text)}.findLeaks(canarySecrets{"secret": secret})) != 1 {
 			t.Errorf("not found as %s: %s", name, text)
 		}
 	}
 	raw, err := base64.StdEncoding.DecodeString(key)
 	must(t, err)
 	for _, text := range [][]byte{[]byte(key), raw, []byte(hex.EncodeToString(raw))} {
-		if len(sinks{"x": slices.Concat([]byte("key "), text)}.leaks(canaries{"key": key})) != 1 {
+		if len(outputSinks{"x": slices.Concat([]byte("key "), text)}.findLeaks(canarySecrets{"key": key})) != 1 {
 			t.Errorf("a key is not found as %q", text)
 		}
 	}
-	if found := (sinks{"x": []byte("nothing here")}).leaks(canaries{"secret": secret, "key": key}); len(found) > 0 {
+	if found := (outputSinks{"x": []byte("nothing here")}).findLeaks(canarySecrets{"secret": secret, "key": key}); len(found) > 0 {
 		t.Errorf("found where nothing is: %v", found)
 	}
 }
 
-// routes are what every node answers, on the way to an answer or an error.
-var routes = []struct{ method, path string }{
+// adminRoutes are what every node answers, on the way to an answer or an error.
+var adminRoutes = []struct{ method, path string }{
 	{http.MethodGet, "/dicomweb-oauth/live"},
 	{http.MethodGet, "/dicomweb-oauth/status"},
 	{http.MethodGet, "/dicomweb-oauth/servers"},
@@ -104,11 +106,11 @@ var orthancRoutes = []struct{ method, path string }{
 	{http.MethodGet, "/jobs?expand"},
 }
 
-// askAll adds the answers of routes to the sinks.
-func (s sinks) askAll(t *testing.T, when, node string, admin proctest.Client, more ...struct{ method, path string }) {
+// addResponses adds the answers of routes to the sinks.
+func (s outputSinks) addResponses(t *testing.T, when, node string, admin proctest.Client, more ...struct{ method, path string }) {
 	t.Helper()
-	for _, r := range append(slices.Clone(routes), more...) {
-		a, err := ask(t.Context(), admin, r.method, r.path)
+	for _, r := range append(slices.Clone(adminRoutes), more...) {
+		a, err := doRequest(t.Context(), admin, r.method, r.path)
 		must(t, err)
 		name := fmt.Sprintf("%s %s of %s %s", r.method, r.path, node, when)
 		s[name] = fmt.Appendf(nil, "%d %v %s", a.status, a.header, a.body)
@@ -116,14 +118,14 @@ func (s sinks) askAll(t *testing.T, when, node string, admin proctest.Client, mo
 }
 
 // addLogs adds what processes have written.
-func (s sinks) addLogs(processes []*proctest.Process) {
+func (s outputSinks) addLogs(processes []*proctest.Process) {
 	for _, p := range processes {
 		s["log of "+p.Name] = []byte(p.Log(8 << 20))
 	}
 }
 
 // addFiles adds every file under a folder.
-func (s sinks) addFiles(t *testing.T, what, dir string) {
+func (s outputSinks) addFiles(t *testing.T, what, dir string) {
 	t.Helper()
 	must(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
@@ -135,35 +137,35 @@ func (s sinks) addFiles(t *testing.T, what, dir string) {
 	}))
 }
 
-// temp makes a folder for temporary files and returns the variable that names it.
-func (w *world) temp(t *testing.T) (dir, env string) {
+// makeTempDir makes a folder for temporary files and returns the variable that names it.
+func (w *testWorld) makeTempDir(t *testing.T) (dir, env string) {
 	t.Helper()
-	dir = filepath.Dir(w.write(t, "temporary/witness", "so that the folder is not empty"))
+	dir = filepath.Dir(w.writeFile(t, "temporary/witness", "so that the folder is not empty"))
 	return dir, "TMPDIR=" + dir
 }
 
 // addTokens adds every token of the provider to the canaries.
-func (c canaries) addTokens(idp *idptest.IdP) {
+func (c canarySecrets) addTokens(idp *idptest.IdP) {
 	for i, token := range idp.Tokens() {
 		c[fmt.Sprintf("token %d", i+1)] = token
 	}
 }
 
-// misfortunes has everything go wrong that puts details into errors, and looks
+// provokeErrors has everything go wrong that puts details into errors, and looks
 // at the answers each time.
-func (w *world) misfortunes(t *testing.T, look func(when string), send func()) {
+func (w *testWorld) provokeErrors(t *testing.T, collect func(when string), send func()) {
 	t.Helper()
-	look("at rest")
+	collect("at rest")
 	w.idp.RevokeAll() // 401 and a replay
 	send()
 	w.gate.Script(idptest.GateScript{Forbid: true})
 	send()
-	look("when the remote forbids")
+	collect("when the remote forbids")
 	w.gate.Script(idptest.GateScript{RefuseNext: 8})
 	send()
 	w.gate.Script(idptest.GateScript{})
 	w.idp.Always(idptest.Answer{Kind: idptest.Raw, Status: 401, Body: "planted-body " + w.client.Secrets[0]})
-	look("when the provider refuses, and echoes the secret")
+	collect("when the provider refuses, and echoes the secret")
 	send()
 	w.idp.Behave()
 }
@@ -172,54 +174,54 @@ func TestCanaries_OrthancsThatGossip(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)
 	w := newWorld(t, worldOptions{})
-	temp, env := w.temp(t)
+	temp, env := w.makeTempDir(t)
 	w.env = append(w.env, env)
-	bound := []int{w.port(t), w.port(t)}
-	wires := []int{w.port(t), w.port(t)}
+	bound := []int{w.freePort(t), w.freePort(t)}
+	wires := []int{w.freePort(t), w.freePort(t)}
 	nodes := make([]*proctest.Orthanc, len(bound))
-	relays := make([]*relay, len(bound))
+	relays := make([]*recordingRelay, len(bound))
 	for i, name := range []string{"a", "b"} {
-		relays[i] = newRelay(t, wires[i], bound[i])
-		gossip := w.gossip(name, bound[i], wires...)
+		relays[i] = newRecordingRelay(t, wires[i], bound[i])
+		gossip := w.gossipSection(name, bound[i], wires...)
 		gossip["AdvertiseAddr"], gossip["AdvertisePort"] = "127.0.0.1", wires[i]
-		section := w.section("gossip", map[string]any{"Gossip": gossip, "LogLevel": "debug"})
-		nodes[i] = w.orthanc(t, tools, name, section, map[string]any{"DicomWeb": map[string]any{
+		section := w.oauthSection("gossip", map[string]any{"Gossip": gossip, "LogLevel": "debug"})
+		nodes[i] = w.startOrthanc(t, tools, name, section, map[string]any{"DicomWeb": map[string]any{
 			"Enable": true, "Root": "/dicom-web/", "ServersInDatabase": true, "OAuth": section,
 		}})
 		_, err := nodes[i].Do(t.Context(), http.MethodPut, "/tools/log-level", "text/plain", strings.NewReader("verbose"))
 		must(t, err)
 	}
-	together(t, nodes[0].Client, nodes[1].Client)
-	all := sinks{}
+	waitUntilJoined(t, nodes[0].Client, nodes[1].Client)
+	all := outputSinks{}
 	for _, n := range nodes {
-		must(t, n.Stow(t.Context(), archive, study(1, 2)))
+		must(t, n.Stow(t.Context(), archive, makeStudy(1, 2)))
 	}
-	w.counted(t, 1) // so the token went over the wire
-	secrets := canaries{
-		"client secret": w.client.Secrets[0], "SecretKey": w.key, "password of Orthanc's user": w.password,
+	w.assertTokenRequests(t, 1) // so the token went over the wire
+	secrets := canarySecrets{
+		"client secret": w.client.Secrets[0], "SecretKey": w.gossipKey, "password of Orthanc's user": w.password,
 	}
-	w.misfortunes(t, func(when string) {
+	w.provokeErrors(t, func(when string) {
 		for _, n := range nodes {
-			all.askAll(t, when, n.Name, n.Client, orthancRoutes...)
+			all.addResponses(t, when, n.Name, n.Client, orthancRoutes...)
 		}
 	}, func() {
 		for _, n := range nodes {
-			_, err := n.Query(t.Context(), archive, study(1, 2))
+			_, err := n.Query(t.Context(), archive, makeStudy(1, 2))
 			all["error of "+n.Name] = fmt.Appendf(all["error of "+n.Name], "query: %v\n", err)
 		}
 	})
 	for _, n := range nodes {
 		secrets["data path password of "+n.Name] = dataPathPassword(t, filepath.Join(w.fleet.Dir(), n.Name))
-		terminate(t, n)
+		terminateOrthanc(t, n)
 	}
 	for i, r := range relays {
-		streams, packets := r.seen()
+		streams, packets := r.recordedBytes()
 		all["gossip streams of "+nodes[i].Name], all["gossip packets of "+nodes[i].Name] = streams, packets
 	}
 	secrets.addTokens(w.idp)
 	all.addLogs(w.fleet.Processes())
 	all.addFiles(t, "temporary file", temp)
-	all.clean(t, secrets)
+	all.assertNoLeaks(t, secrets)
 }
 
 var passwordInDatabase = regexp.MustCompile(`"Password"\s*:\s*"([^"]+)"`)
@@ -249,48 +251,48 @@ func TestCanaries_SidecarsOnRedis(t *testing.T) {
 	t.Parallel()
 	tools := needRedis(t)
 	w := newWorld(t, worldOptions{})
-	temp, env := w.temp(t)
+	temp, env := w.makeTempDir(t)
 	password := "canary-redis-" + randomWord()
 	redis, err := w.fleet.Redis(t.Context(), tools, "redis", "--requirepass", password)
 	must(t, err)
-	monitor := newMonitor(t, redis, password)
-	section := w.section("redis", map[string]any{
-		"Redis":    map[string]any{"Host": redis.Host, "Port": redis.Port, "PasswordFile": w.write(t, "redis-password", password)},
-		"LogLevel": "debug", "EncryptionKeyFile": w.write(t, "encryption.key", w.key),
+	monitor := newRedisMonitor(t, redis, password)
+	section := w.oauthSection("redis", map[string]any{
+		"Redis":    map[string]any{"Host": redis.Host, "Port": redis.Port, "PasswordFile": w.writeFile(t, "redis-password", password)},
+		"LogLevel": "debug", "EncryptionKeyFile": w.writeFile(t, "encryption.key", w.gossipKey),
 	})
-	nodes := []*proctest.Sidecar{w.sidecar(t, "a", section, env), w.sidecar(t, "b", section, env)}
-	all := sinks{}
+	nodes := []*proctest.Sidecar{w.startSidecar(t, "a", section, env), w.startSidecar(t, "b", section, env)}
+	all := outputSinks{}
 	for _, n := range nodes {
-		must(t, n.Stow(t.Context(), archive, study(1, 2)))
+		must(t, n.Stow(t.Context(), archive, makeStudy(1, 2)))
 	}
-	w.counted(t, 1)
-	all["dump of Redis"] = monitor.dump(t, filepath.Join(w.fleet.Dir(), "redis", "dump.rdb"))
-	w.misfortunes(t, func(when string) {
+	w.assertTokenRequests(t, 1)
+	all["dump of Redis"] = monitor.saveDump(t, filepath.Join(w.fleet.Dir(), "redis", "dump.rdb"))
+	w.provokeErrors(t, func(when string) {
 		for _, n := range nodes {
-			all.askAll(t, when, n.Name, n.Client)
+			all.addResponses(t, when, n.Name, n.Client)
 		}
 	}, func() {
 		for _, n := range nodes {
-			a, err := query(t.Context(), n, archive)
+			a, err := queryStudies(t.Context(), n, archive)
 			must(t, err)
 			all["answer of "+n.Name] = fmt.Appendf(all["answer of "+n.Name], "%d %v %s", a.status, a.header, a.body)
-			stranger := n.Data
-			stranger.Password = "wrong"
-			a, err = ask(t.Context(), stranger, http.MethodGet, "/"+archive+"/studies")
+			unauthorized := n.Data
+			unauthorized.Password = "wrong"
+			a, err = doRequest(t.Context(), unauthorized, http.MethodGet, "/"+archive+"/studies")
 			must(t, err)
 			all["refusal of "+n.Name] = fmt.Appendf(nil, "%d %v %s", a.status, a.header, a.body)
 		}
 	})
-	secrets := canaries{
-		"client secret": w.client.Secrets[0], "EncryptionKey": w.key, "Redis password": password,
-		"data path password": user().password, "admin token": nodes[0].Token,
+	secrets := canarySecrets{
+		"client secret": w.client.Secrets[0], "EncryptionKey": w.gossipKey, "Redis password": password,
+		"data path password": dataPathUser().password, "admin token": nodes[0].Token,
 	}
 	for _, n := range nodes {
 		n.Stop()
 	}
-	all["monitor of Redis"] = monitor.seen()
+	all["monitor of Redis"] = monitor.commandLog()
 	secrets.addTokens(w.idp)
 	all.addLogs(w.fleet.Processes())
 	all.addFiles(t, "temporary file", temp)
-	all.clean(t, secrets)
+	all.assertNoLeaks(t, secrets)
 }

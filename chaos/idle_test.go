@@ -20,7 +20,7 @@ func TestIdle_CheckAndOrthancAgree(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		settings map[string]any
-		says     string
+		wantText string
 		refused  bool
 	}{
 		{"no-section", map[string]any{"DicomWeb": map[string]any{"Enable": true}}, `no section "DicomWeb.OAuth" or "DicomWebOAuth"`, false},
@@ -39,13 +39,13 @@ func TestIdle_CheckAndOrthancAgree(t *testing.T) {
 			if _, ended := errors.AsType[*proctest.EndedError](err); ended != c.refused || err != nil && !ended {
 				t.Fatalf("refused %v, want %v: %v", ended, c.refused, err)
 			}
-			said, code := command(t, "check", filepath.Join(f.Dir(), c.name+".json"))
-			if (code != 0) != c.refused || !strings.Contains(said, c.says) {
-				t.Errorf("check: %d, %s", code, said)
+			output, code := runCommand(t, "check", filepath.Join(f.Dir(), c.name+".json"))
+			if (code != 0) != c.refused || !strings.Contains(output, c.wantText) {
+				t.Errorf("check: %d, %s", code, output)
 			}
 			log := strings.ReplaceAll(o.Log(64<<10), `\"`, `"`)
-			if strings.Count(log, orthancPrefix) != 1 || !strings.Contains(log, c.says) {
-				t.Errorf("Orthanc's log, want one line of ours that says %s:\n%s", c.says, log)
+			if strings.Count(log, orthancPrefix) != 1 || !strings.Contains(log, c.wantText) {
+				t.Errorf("Orthanc's log, want one line of ours that says %s:\n%s", c.wantText, log)
 			}
 			o.Stop()
 		})

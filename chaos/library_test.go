@@ -12,20 +12,20 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// unloadable has Orthanc load the library as it is for another processor, and as it is
+// provokeUnloadableLibrary has Orthanc load the library as it is for another processor, and as it is
 // for a system newer than any.
-func unloadable(t *testing.T, w *world, tools proctest.Tools) string {
+func provokeUnloadableLibrary(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	library, err := os.ReadFile(os.Getenv(pluginVar))
 	must(t, err)
 	other := bytes.Clone(library)
 	const machine = 18 // where an ELF file names its processor
 	binary.LittleEndian.PutUint16(other[machine:], uint16(elf.EM_S390))
-	return w.loads(t, tools, "processor", other) + w.loads(t, tools, "glibc", newer(t, library))
+	return w.logOfFailedLoad(t, tools, "processor", other) + w.logOfFailedLoad(t, tools, "glibc", requireFutureGlibc(t, library))
 }
 
-// newer returns a library that wants a glibc that there is not yet, in place of the one
+// requireFutureGlibc returns a library that wants a glibc that there is not yet, in place of the one
 // whose version it names.
-func newer(t *testing.T, library []byte) []byte {
+func requireFutureGlibc(t *testing.T, library []byte) []byte {
 	t.Helper()
 	const old, future = "GLIBC_2.34", "GLIBC_2.99"
 	if !bytes.Contains(library, []byte(old+"\x00")) {
@@ -45,32 +45,32 @@ func elfHash(name string) (h uint32) {
 	return h
 }
 
-// loads returns the log of an Orthanc that cannot load a library.
-func (w *world) loads(t *testing.T, tools proctest.Tools, name string, library []byte) string {
+// logOfFailedLoad returns the log of an Orthanc that cannot load a library.
+func (w *testWorld) logOfFailedLoad(t *testing.T, tools proctest.Tools, name string, library []byte) string {
 	t.Helper()
-	o, err := w.launch(t, tools, name, w.section("memory"), map[string]any{"Plugins": []string{copied(t, library)}})
+	o, err := w.launchOrthanc(t, tools, name, w.oauthSection("memory"), map[string]any{"Plugins": []string{writeLibraryCopy(t, library)}})
 	if err == nil {
 		t.Error("Orthanc starts")
 	}
 	return o.Log(1 << 20)
 }
 
-// copied puts a library where somebody has copied it by hand.
-func copied(t *testing.T, library []byte) string {
+// writeLibraryCopy puts a library where somebody has copied it by hand.
+func writeLibraryCopy(t *testing.T, library []byte) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "libOrthancDicomWebOAuth.so")
 	must(t, os.WriteFile(path, library, 0o600))
 	return path
 }
 
-// twoCopies has the library come by a package, beside one that was copied by hand.
-func twoCopies(t *testing.T, w *world, tools proctest.Tools) string {
+// provokeTwoCopies has the library come by a package, beside one that was copied by hand.
+func provokeTwoCopies(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	packaged := os.Getenv(pluginVar)
 	library, err := os.ReadFile(packaged)
 	must(t, err)
-	byHand := copied(t, library)
-	o := w.orthanc(t, tools, "orthanc", w.section("memory"), map[string]any{"Plugins": []string{tools.DicomWeb, byHand, packaged}})
-	must(t, search(t.Context(), o))
+	byHand := writeLibraryCopy(t, library)
+	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), map[string]any{"Plugins": []string{tools.DicomWeb, byHand, packaged}})
+	must(t, searchStudies(t.Context(), o))
 	return strings.NewReplacer(byHand, "/usr/local/lib/libOrthancDicomWebOAuth.so",
 		packaged, "/usr/share/orthanc/plugins/libOrthancDicomWebOAuth.so").Replace(o.Log(1 << 20))
 }

@@ -43,7 +43,7 @@ const orthancHeader = "/usr/include/orthanc/OrthancCPlugin.h"
 // buildProduct builds what the environment does not name, and names it there.
 func buildProduct(dir string) error {
 	if os.Getenv(binaryVar) == "" {
-		if err := build(binaryVar, filepath.Join(dir, "orthanc-oauth"), "0", "orthanc-oauth/cmd/orthanc-oauth"); err != nil {
+		if err := goBuild(binaryVar, filepath.Join(dir, "orthanc-oauth"), "0", "orthanc-oauth/cmd/orthanc-oauth"); err != nil {
 			return err
 		}
 	}
@@ -51,7 +51,7 @@ func buildProduct(dir string) error {
 	if os.Getenv(pluginVar) != "" || noHeader != nil || !hasCCompiler() {
 		return nil
 	}
-	return build(pluginVar, filepath.Join(dir, "libOrthancDicomWebOAuth.so"), "1", "-tags", "orthanc", "-buildmode=c-shared", "orthanc-oauth/plugin")
+	return goBuild(pluginVar, filepath.Join(dir, "libOrthancDicomWebOAuth.so"), "1", "-tags", "orthanc", "-buildmode=c-shared", "orthanc-oauth/plugin")
 }
 
 func hasCCompiler() bool {
@@ -59,8 +59,8 @@ func hasCCompiler() bool {
 	return err == nil
 }
 
-// build runs go build with CGO_ENABLED set to cgo, and names the result in an environment variable.
-func build(variable, path, cgo string, args ...string) error {
+// goBuild runs go build with CGO_ENABLED set to cgo, and names the result in an environment variable.
+func goBuild(variable, path, cgo string, args ...string) error {
 	cmd := exec.CommandContext(context.Background(), "go", append([]string{"build", "-trimpath", "-o", path}, args...)...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED="+cgo)
 	out, err := cmd.CombinedOutput()
@@ -78,7 +78,7 @@ func needOrthanc(t *testing.T) proctest.Tools {
 	if os.Getenv(pluginVar) == "" {
 		missing = append(missing, "orthanc-dev", "gcc")
 	}
-	need(t, missing)
+	requirePackages(t, missing)
 	return tools
 }
 
@@ -87,12 +87,12 @@ func needRedis(t *testing.T) proctest.Tools {
 	t.Helper()
 	tools := proctest.Find()
 	if tools.Redis == "" {
-		need(t, []string{"redis-server"})
+		requirePackages(t, []string{"redis-server"})
 	}
 	return tools
 }
 
-func need(t *testing.T, missing []string) {
+func requirePackages(t *testing.T, missing []string) {
 	t.Helper()
 	switch {
 	case len(missing) == 0:

@@ -13,8 +13,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// monitor sees every command that a Redis carries out.
-type monitor struct {
+// redisMonitor sees every command that a Redis carries out.
+type redisMonitor struct {
 	redis    *proctest.Redis
 	password string
 
@@ -22,12 +22,12 @@ type monitor struct {
 	log []byte
 }
 
-// newMonitor watches until the test ends. Redis itself hides passwords in AUTH.
-func newMonitor(t *testing.T, redis *proctest.Redis, password string) *monitor {
+// newRedisMonitor watches until the test ends. Redis itself hides passwords in AUTH.
+func newRedisMonitor(t *testing.T, redis *proctest.Redis, password string) *redisMonitor {
 	t.Helper()
-	m := &monitor{redis: redis, password: password}
+	m := &redisMonitor{redis: redis, password: password}
 	conn, in := m.dial(t)
-	tell(t, conn, in, "MONITOR")
+	sendRedisCommand(t, conn, in, "MONITOR")
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -45,17 +45,17 @@ func newMonitor(t *testing.T, redis *proctest.Redis, password string) *monitor {
 	return m
 }
 
-func (m *monitor) dial(t *testing.T) (net.Conn, *bufio.Reader) {
+func (m *redisMonitor) dial(t *testing.T) (net.Conn, *bufio.Reader) {
 	t.Helper()
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", m.redis.Addr())
 	must(t, err)
 	in := bufio.NewReader(conn)
-	tell(t, conn, in, "AUTH "+m.password)
+	sendRedisCommand(t, conn, in, "AUTH "+m.password)
 	return conn, in
 }
 
-// tell sends one inline command that is answered by one line.
-func tell(t *testing.T, conn net.Conn, in *bufio.Reader, command string) {
+// sendRedisCommand sends one inline command that is answered by one line.
+func sendRedisCommand(t *testing.T, conn net.Conn, in *bufio.Reader, command string) {
 	t.Helper()
 	_, err := fmt.Fprintf(conn, "%s\r\n", command)
 	must(t, err)
@@ -66,21 +66,21 @@ func tell(t *testing.T, conn net.Conn, in *bufio.Reader, command string) {
 	}
 }
 
-// seen returns the commands so far.
-func (m *monitor) seen() []byte {
+// commandLog returns the commands so far.
+func (m *redisMonitor) commandLog() []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return append([]byte(nil), m.log...)
 }
 
-// dump has Redis write its data to a file and returns that, without the
+// saveDump has Redis write its data to a file and returns that, without the
 // compression that would hide a canary. An entry of ours must be in it.
-func (m *monitor) dump(t *testing.T, file string) (raw []byte) {
+func (m *redisMonitor) saveDump(t *testing.T, file string) (raw []byte) {
 	t.Helper()
 	conn, in := m.dial(t)
 	defer func() { _ = conn.Close() }()
-	tell(t, conn, in, "CONFIG SET rdbcompression no")
-	tell(t, conn, in, "SAVE")
+	sendRedisCommand(t, conn, in, "CONFIG SET rdbcompression no")
+	sendRedisCommand(t, conn, in, "SAVE")
 	eventually(t, func(context.Context) (err error) {
 		if raw, err = os.ReadFile(file); err == nil && !strings.Contains(string(raw), "orthanc:oauth:") {
 			err = fmt.Errorf("no entry of ours in %d bytes", len(raw))

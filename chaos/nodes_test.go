@@ -20,9 +20,9 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// user is who may use the data path of sidecars. The hash has a low cost, because each of about a
+// dataPathUser is who may use the data path of sidecars. The hash has a low cost, because each of about a
 // hundred sidecars checks it, and at the usual cost that takes longer than the tests themselves.
-var user = sync.OnceValue(func() (u struct{ name, password, line string }) {
+var dataPathUser = sync.OnceValue(func() (u struct{ name, password, line string }) {
 	u.name, u.password = "modality", "canary-user-"+randomWord()
 	hash, err := bcrypt.GenerateFromPassword([]byte(u.password), 5)
 	if err != nil {
@@ -32,10 +32,10 @@ var user = sync.OnceValue(func() (u struct{ name, password, line string }) {
 	return u
 })
 
-// sidecar starts orthanc-oauth serve and waits until it is live.
-func (w *world) sidecar(t *testing.T, name string, section map[string]any, env ...string) *proctest.Sidecar {
+// startSidecar starts orthanc-oauth serve and waits until it is live.
+func (w *testWorld) startSidecar(t *testing.T, name string, section map[string]any, env ...string) *proctest.Sidecar {
 	t.Helper()
-	u := user()
+	u := dataPathUser()
 	s, err := w.fleet.Sidecar(t.Context(), proctest.SidecarConfig{
 		Binary: os.Getenv(binaryVar), Name: name, Section: section,
 		Users: u.line, User: u.name, Password: u.password, Token: "canary-admin-" + randomWord(), Env: env,
@@ -44,34 +44,34 @@ func (w *world) sidecar(t *testing.T, name string, section map[string]any, env .
 	return s
 }
 
-// sidecars starts a gossip fleet and waits until all see all. Names of nodes are
+// startGossipFleet starts a gossip fleet and waits until all see all. Names of nodes are
 // a, b, c, ...
-func (w *world) sidecars(t *testing.T, n int, changes func(name string, gossip map[string]any)) []*proctest.Sidecar {
+func (w *testWorld) startGossipFleet(t *testing.T, n int, changes func(name string, gossip map[string]any)) []*proctest.Sidecar {
 	t.Helper()
-	return w.configured(t, n, func(name string, section map[string]any) {
+	return w.startConfiguredFleet(t, n, func(name string, section map[string]any) {
 		if changes != nil {
 			changes(name, section["Gossip"].(map[string]any))
 		}
 	})
 }
 
-// configured is sidecars with changes to each node's whole section.
-func (w *world) configured(t *testing.T, n int, changes func(name string, section map[string]any)) []*proctest.Sidecar {
+// startConfiguredFleet is sidecars with changes to each node's whole section.
+func (w *testWorld) startConfiguredFleet(t *testing.T, n int, changes func(name string, section map[string]any)) []*proctest.Sidecar {
 	t.Helper()
 	ports := make([]int, n)
 	for i := range ports {
-		ports[i] = w.port(t)
+		ports[i] = w.freePort(t)
 	}
 	nodes := make([]*proctest.Sidecar, n)
 	admins := make([]proctest.Client, n)
 	for i := range nodes {
 		name := string(rune('a' + i))
-		section := w.section("gossip", map[string]any{"Gossip": w.gossip(name, ports[i], ports...)})
+		section := w.oauthSection("gossip", map[string]any{"Gossip": w.gossipSection(name, ports[i], ports...)})
 		changes(name, section)
-		nodes[i] = w.sidecar(t, name, section)
+		nodes[i] = w.startSidecar(t, name, section)
 		admins[i] = nodes[i].Client
 	}
-	together(t, admins...)
+	waitUntilJoined(t, admins...)
 	return nodes
 }
 
@@ -89,8 +89,8 @@ type clusterView struct {
 	Leaders []struct{ Server, Leader string }
 }
 
-// alive returns the names of the members alive, sorted.
-func (v clusterView) alive() (names []string) {
+// aliveMembers returns the names of the members alive, sorted.
+func (v clusterView) aliveMembers() (names []string) {
 	for _, m := range v.Members {
 		if m.State == "alive" {
 			names = append(names, m.Name)
@@ -100,25 +100,25 @@ func (v clusterView) alive() (names []string) {
 	return names
 }
 
-func cluster(ctx context.Context, admin proctest.Client) (clusterView, error) {
+func getCluster(ctx context.Context, admin proctest.Client) (clusterView, error) {
 	var v struct{ Data clusterView }
 	err := admin.Get(ctx, "/dicomweb-oauth/cluster", &v)
 	return v.Data, err
 }
 
-// together waits until every node sees as many members as there are nodes.
-func together(t *testing.T, admins ...proctest.Client) {
+// waitUntilJoined waits until every node sees as many members as there are nodes.
+func waitUntilJoined(t *testing.T, admins ...proctest.Client) {
 	t.Helper()
-	eventually(t, func(ctx context.Context) error { return allSee(ctx, len(admins), admins...) })
+	eventually(t, func(ctx context.Context) error { return checkMemberCount(ctx, len(admins), admins...) })
 }
 
-func allSee(ctx context.Context, n int, admins ...proctest.Client) error {
+func checkMemberCount(ctx context.Context, n int, admins ...proctest.Client) error {
 	for _, admin := range admins {
-		v, err := cluster(ctx, admin)
+		v, err := getCluster(ctx, admin)
 		if err != nil {
 			return err
 		}
-		if alive := v.alive(); len(alive) != n {
+		if alive := v.aliveMembers(); len(alive) != n {
 			return fmt.Errorf("%s sees %v, want %d members", v.Self, alive, n)
 		}
 	}
@@ -133,8 +133,8 @@ type statusView struct {
 	Backend struct{ Name, State, Reason string }
 }
 
-func status(ctx context.Context, admin proctest.Client) (statusView, error) {
-	a, err := ask(ctx, admin, http.MethodGet, "/dicomweb-oauth/status")
+func getStatus(ctx context.Context, admin proctest.Client) (statusView, error) {
+	a, err := doRequest(ctx, admin, http.MethodGet, "/dicomweb-oauth/status")
 	if err != nil {
 		return statusView{}, err
 	}
@@ -144,11 +144,11 @@ func status(ctx context.Context, admin proctest.Client) (statusView, error) {
 	return v.Data, err
 }
 
-// becomes waits until a node's status is as wanted and a reason holds text.
-func becomes(t *testing.T, admin proctest.Client, want, text string) {
+// waitForStatus waits until a node's status is as wanted and a reason holds text.
+func waitForStatus(t *testing.T, admin proctest.Client, want, text string) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {
-		s, err := status(ctx, admin)
+		s, err := getStatus(ctx, admin)
 		if err != nil {
 			return err
 		}
@@ -159,8 +159,8 @@ func becomes(t *testing.T, admin proctest.Client, want, text string) {
 	})
 }
 
-// alive asserts that the liveness route answers 200.
-func alive(t *testing.T, admin proctest.Client) {
+// assertLive asserts that the liveness route answers 200.
+func assertLive(t *testing.T, admin proctest.Client) {
 	t.Helper()
 	if _, err := admin.Do(t.Context(), http.MethodGet, "/dicomweb-oauth/live", "", nil); err != nil {
 		t.Errorf("liveness: %v", err)
@@ -177,7 +177,7 @@ type serverView struct {
 	Acquisitions int64  `json:"token_acquisitions"`
 }
 
-func servers(ctx context.Context, admin proctest.Client) (map[string]serverView, error) {
+func getServers(ctx context.Context, admin proctest.Client) (map[string]serverView, error) {
 	var v struct {
 		Data struct{ Servers []serverView }
 	}
@@ -189,36 +189,36 @@ func servers(ctx context.Context, admin proctest.Client) (map[string]serverView,
 	return byName, err
 }
 
-// answer is any answer, success or not.
-type answer struct {
+// httpResponse is any answer, success or not.
+type httpResponse struct {
 	status int
 	header http.Header
 	body   []byte
 }
 
-// failure is what an error envelope says.
-type failure struct {
+// errorEnvelope is what an error envelope says.
+type errorEnvelope struct {
 	Code    string `json:"error_code"`
 	Message string
 	Details map[string]any
 }
 
-func (a answer) failure() (f failure) {
-	var v struct{ Data *failure }
+func (a httpResponse) parseError() (f errorEnvelope) {
+	var v struct{ Data *errorEnvelope }
 	v.Data = &f
 	_ = json.Unmarshal(a.body, &v) // no envelope: an empty failure, which no test wants
 	return f
 }
 
-func (a answer) String() string {
+func (a httpResponse) String() string {
 	return fmt.Sprintf("%d %.300s", a.status, bytes.TrimSpace(a.body))
 }
 
-// ask makes a request and returns the answer, whatever its status.
-func ask(ctx context.Context, c proctest.Client, method, path string) (answer, error) {
+// doRequest makes a request and returns the answer, whatever its status.
+func doRequest(ctx context.Context, c proctest.Client, method, path string) (httpResponse, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.Base+path, http.NoBody)
 	if err != nil {
-		return answer{}, err
+		return httpResponse{}, err
 	}
 	if c.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.Token)
@@ -227,36 +227,36 @@ func ask(ctx context.Context, c proctest.Client, method, path string) (answer, e
 	}
 	resp, err := c.HTTP.Do(req)
 	if err != nil {
-		return answer{}, err
+		return httpResponse{}, err
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, 1<<20))
-	return answer{resp.StatusCode, resp.Header, body}, err
+	return httpResponse{resp.StatusCode, resp.Header, body}, err
 }
 
-// query searches a server through a sidecar: the smallest request that needs a
+// queryStudies searches a server through a sidecar: the smallest request that needs a
 // token.
-func query(ctx context.Context, s *proctest.Sidecar, server string) (answer, error) {
-	return ask(ctx, s.Data, http.MethodGet, "/"+server+"/studies?limit=1")
+func queryStudies(ctx context.Context, s *proctest.Sidecar, server string) (httpResponse, error) {
+	return doRequest(ctx, s.Data, http.MethodGet, "/"+server+"/studies?limit=1")
 }
 
-// works returns an error unless a request through a sidecar succeeds.
-func works(ctx context.Context, s *proctest.Sidecar, server string) error {
-	a, err := query(ctx, s, server)
+// checkQuery returns an error unless a request through a sidecar succeeds.
+func checkQuery(ctx context.Context, s *proctest.Sidecar, server string) error {
+	a, err := queryStudies(ctx, s, server)
 	if err == nil && a.status != http.StatusOK {
 		err = fmt.Errorf("%s: %v", s.Name, a)
 	}
 	return err
 }
 
-// metric adds up the samples of a counter whose labels hold all the texts given.
-func metric(ctx context.Context, admin proctest.Client, name string, labels ...string) (float64, error) {
+// getMetric adds up the samples of a counter whose labels hold all the texts given.
+func getMetric(ctx context.Context, admin proctest.Client, name string, labels ...string) (float64, error) {
 	return admin.Metric(ctx, name, labels...)
 }
 
-// traffic sends through nodes without a pause until stop, and remembers what
+// backgroundTraffic sends through nodes without a pause until stop, and remembers what
 // failed.
-type traffic struct {
+type backgroundTraffic struct {
 	stop func() // ends the sends and waits for them
 
 	mu     sync.Mutex
@@ -264,23 +264,23 @@ type traffic struct {
 	failed []error
 }
 
-// sendPause is the pace of a node's traffic: often enough to hit every moment of
+// sendInterval is the pace of a node's traffic: often enough to hit every moment of
 // a change, rare enough for a machine of two cores.
-const sendPause = 20 * time.Millisecond
+const sendInterval = 20 * time.Millisecond
 
 // keepSending starts to send from every node, each request as soon as the one
 // before is answered and the pace allows.
-func keepSending(t *testing.T, nodes ...*proctest.Sidecar) *traffic {
+func keepSending(t *testing.T, nodes ...*proctest.Sidecar) *backgroundTraffic {
 	t.Helper()
 	return keepSendingTo(t, archive, nodes...)
 }
 
 // keepSendingTo is keepSending to another server.
-func keepSendingTo(t *testing.T, server string, nodes ...*proctest.Sidecar) *traffic {
+func keepSendingTo(t *testing.T, server string, nodes ...*proctest.Sidecar) *backgroundTraffic {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	var senders sync.WaitGroup
-	tr := &traffic{stop: func() { cancel(); senders.Wait() }}
+	tr := &backgroundTraffic{stop: func() { cancel(); senders.Wait() }}
 	t.Cleanup(tr.stop)
 	for _, n := range nodes {
 		senders.Go(func() { tr.run(ctx, n, server) })
@@ -288,11 +288,11 @@ func keepSendingTo(t *testing.T, server string, nodes ...*proctest.Sidecar) *tra
 	return tr
 }
 
-func (tr *traffic) run(ctx context.Context, n *proctest.Sidecar, server string) {
-	pace := time.NewTicker(sendPause)
-	defer pace.Stop()
+func (tr *backgroundTraffic) run(ctx context.Context, n *proctest.Sidecar, server string) {
+	ticker := time.NewTicker(sendInterval)
+	defer ticker.Stop()
 	for ctx.Err() == nil {
-		err := works(ctx, n, server)
+		err := checkQuery(ctx, n, server)
 		if errors.Is(err, context.Canceled) {
 			return
 		}
@@ -304,20 +304,20 @@ func (tr *traffic) run(ctx context.Context, n *proctest.Sidecar, server string) 
 		tr.mu.Unlock()
 		select {
 		case <-ctx.Done():
-		case <-pace.C:
+		case <-ticker.C:
 		}
 	}
 }
 
 // count is how many requests have been answered.
-func (tr *traffic) count() int {
+func (tr *backgroundTraffic) count() int {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	return tr.sends
 }
 
-// ended stops the sends and asserts that there were some and none failed.
-func (tr *traffic) ended(t *testing.T) {
+// stopAndAssertSuccess stops the sends and asserts that there were some and none failed.
+func (tr *backgroundTraffic) stopAndAssertSuccess(t *testing.T) {
 	t.Helper()
 	tr.stop()
 	if tr.sends == 0 || len(tr.failed) > 0 {

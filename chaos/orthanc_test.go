@@ -13,19 +13,19 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// archiveOrthanc starts a real Orthanc as the remote and returns its address
+// startArchiveOrthanc starts a real Orthanc as the remote and returns its address
 // with the credentials that only the gate knows.
-func archiveOrthanc(t *testing.T, f *proctest.Fleet, tools proctest.Tools) *url.URL {
+func startArchiveOrthanc(t *testing.T, f *proctest.Fleet, tools proctest.Tools) *url.URL {
 	t.Helper()
 	u, err := f.Archive(t.Context(), tools, "canary-remote-"+randomWord())
 	must(t, err)
 	return u
 }
 
-// orthanc starts an Orthanc with the plugin and waits until it is registered.
-func (w *world) orthanc(t *testing.T, tools proctest.Tools, name string, section, settings map[string]any) *proctest.Orthanc {
+// startOrthanc starts an Orthanc with the plugin and waits until it is registered.
+func (w *testWorld) startOrthanc(t *testing.T, tools proctest.Tools, name string, section, settings map[string]any) *proctest.Orthanc {
 	t.Helper()
-	o, err := w.launch(t, tools, name, section, settings)
+	o, err := w.launchOrthanc(t, tools, name, section, settings)
 	must(t, err)
 	eventually(t, func(ctx context.Context) error { return o.Knows(ctx, archive) })
 	return o
@@ -34,9 +34,9 @@ func (w *world) orthanc(t *testing.T, tools proctest.Tools, name string, section
 // orthancUser may use the Orthancs of these tests.
 const orthancUser = "alice"
 
-// launch starts an Orthanc with the plugin. Settings are added to its
+// launchOrthanc starts an Orthanc with the plugin. Settings are added to its
 // configuration.
-func (w *world) launch(t *testing.T, tools proctest.Tools, name string, section, settings map[string]any) (*proctest.Orthanc, error) {
+func (w *testWorld) launchOrthanc(t *testing.T, tools proctest.Tools, name string, section, settings map[string]any) (*proctest.Orthanc, error) {
 	t.Helper()
 	all := map[string]any{"DicomWeb": map[string]any{"Enable": true, "Root": "/dicom-web/", "OAuth": section}}
 	maps.Copy(all, settings)
@@ -46,8 +46,8 @@ func (w *world) launch(t *testing.T, tools proctest.Tools, name string, section,
 	})
 }
 
-// studies returns real studies that Orthanc gives back whole.
-func studies(t *testing.T, tools proctest.Tools, n int) []proctest.Study {
+// sampleStudies returns real studies that Orthanc gives back whole.
+func sampleStudies(t *testing.T, tools proctest.Tools, n int) []proctest.Study {
 	t.Helper()
 	all, err := proctest.Studies(tools.Dicom)
 	must(t, err)
@@ -63,8 +63,8 @@ func studies(t *testing.T, tools proctest.Tools, n int) []proctest.Study {
 	return chosen
 }
 
-// outAndBack sends, finds and retrieves a study.
-func outAndBack(ctx context.Context, o *proctest.Orthanc, study proctest.Study) error {
+// roundTripStudy sends, finds and retrieves a study.
+func roundTripStudy(ctx context.Context, o *proctest.Orthanc, study proctest.Study) error {
 	if err := o.Stow(ctx, archive, study); err != nil {
 		return fmt.Errorf("%s sends: %w", o.Name, err)
 	}
@@ -79,44 +79,44 @@ func outAndBack(ctx context.Context, o *proctest.Orthanc, study proctest.Study) 
 	return nil
 }
 
-// exchange has every node of a cold fleet do everything at once.
-func exchange(t *testing.T, nodes []*proctest.Orthanc, studies []proctest.Study) {
+// roundTripOnAllNodes has every node of a cold fleet do everything at once.
+func roundTripOnAllNodes(t *testing.T, nodes []*proctest.Orthanc, studies []proctest.Study) {
 	t.Helper()
 	g, ctx := errgroup.WithContext(t.Context())
 	for i, o := range nodes {
-		g.Go(func() error { return outAndBack(ctx, o, studies[i]) })
+		g.Go(func() error { return roundTripStudy(ctx, o, studies[i]) })
 	}
 	must(t, g.Wait())
 }
 
 // The same fleet three times, with nothing but CacheBackend changed.
-func TestOrthanc_ThreeInstancesAskOnceAndEachForItselfInMemory(t *testing.T) {
+func TestOrthanc_ThreeInstancesShareOneTokenExceptWithMemory(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)
 	needRedis(t)
 	for backend, want := range map[string]int{"gossip": 1, "redis": 1, "memory": 3} {
 		t.Run(backend, func(t *testing.T) {
 			f := newFleet(t)
-			w := newWorld(t, worldOptions{fleet: f, upstream: archiveOrthanc(t, f, tools)})
+			w := newWorld(t, worldOptions{fleet: f, upstream: startArchiveOrthanc(t, f, tools)})
 			redis, err := f.Redis(t.Context(), tools, "redis")
 			must(t, err)
-			ports := []int{w.port(t), w.port(t), w.port(t)}
+			ports := []int{w.freePort(t), w.freePort(t), w.freePort(t)}
 			nodes := make([]*proctest.Orthanc, len(ports))
 			admins := make([]proctest.Client, len(ports))
 			for i, port := range ports {
 				name := string(rune('a' + i))
-				nodes[i] = w.orthanc(t, tools, name, w.section(backend, map[string]any{
-					"Gossip": w.gossip(name, port, ports...),
+				nodes[i] = w.startOrthanc(t, tools, name, w.oauthSection(backend, map[string]any{
+					"Gossip": w.gossipSection(name, port, ports...),
 					"Redis":  map[string]any{"Host": redis.Host, "Port": redis.Port},
 				}), nil)
 				admins[i] = nodes[i].Client
 			}
 			if backend == "gossip" {
-				together(t, admins...)
+				waitUntilJoined(t, admins...)
 			}
-			w.counted(t, 0)
-			exchange(t, nodes, studies(t, tools, len(nodes)))
-			w.counted(t, want)
+			w.assertTokenRequests(t, 0)
+			roundTripOnAllNodes(t, nodes, sampleStudies(t, tools, len(nodes)))
+			w.assertTokenRequests(t, want)
 			if c := w.gate.Counts(); c.Refused() > 0 || c.Tokens != want {
 				t.Errorf("the gate saw %+v, want %d tokens and nothing refused", c, want)
 			}

@@ -8,27 +8,27 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// TestSidecar_LeadsToAnOrthancPeer as docs/install.md has it: the server's Url is the root
+// TestSidecar_ForwardsToAnOrthancPeer as docs/install.md has it: the server's Url is the root
 // of the other Orthanc, and the peer's is the sidecar's.
-func TestSidecar_LeadsToAnOrthancPeer(t *testing.T) {
+func TestSidecar_ForwardsToAnOrthancPeer(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)
 	f := newFleet(t)
-	w := newWorld(t, worldOptions{fleet: f, upstream: archiveOrthanc(t, f, tools)})
+	w := newWorld(t, worldOptions{fleet: f, upstream: startArchiveOrthanc(t, f, tools)})
 	page, err := os.ReadFile("../docs/install.md")
 	must(t, err)
-	said := regexp.MustCompile("`OrthancPeers`, set `Url` to `http://127.0.0.1:8043(/archive/)`").FindSubmatch(page)
-	if said == nil {
+	output := regexp.MustCompile("`OrthancPeers`, set `Url` to `http://127.0.0.1:8043(/archive/)`").FindSubmatch(page)
+	if output == nil {
 		t.Fatal("the page does not say where a peer leads")
 	}
-	server := w.server()
-	server["Url"] = w.front.URL + "/"
-	s := w.sidecar(t, "sidecar", w.section("memory", map[string]any{"Servers": map[string]any{archive: server}}))
+	server := w.serverConfig()
+	server["Url"] = w.gateServer.URL + "/"
+	s := w.startSidecar(t, "sidecar", w.oauthSection("memory", map[string]any{"Servers": map[string]any{archive: server}}))
 	o, err := f.Orthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: "sender", Settings: map[string]any{
-		"OrthancPeers": map[string]any{"other": map[string]string{"Url": s.Data.Base + string(said[1]), "Username": s.Data.User, "Password": s.Data.Password}},
+		"OrthancPeers": map[string]any{"other": map[string]string{"Url": s.Data.Base + string(output[1]), "Username": s.Data.User, "Password": s.Data.Password}},
 	}})
 	must(t, err)
-	sent := study(1, 3)
+	sent := makeStudy(1, 3)
 	id, err := o.Load(t.Context(), sent)
 	must(t, err)
 	must(t, o.Post(t.Context(), "/peers/other/store", []string{id}, nil))
@@ -38,5 +38,5 @@ func TestSidecar_LeadsToAnOrthancPeer(t *testing.T) {
 	if len(arrived) != len(sent.Instances) {
 		t.Errorf("%d of %d instances have arrived", len(arrived), len(sent.Instances))
 	}
-	w.counted(t, 1)
+	w.assertTokenRequests(t, 1)
 }

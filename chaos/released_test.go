@@ -40,7 +40,7 @@ func outputOf(t *testing.T, build compattest.Build, stdin string, args ...string
 
 // mixedFleet is a fleet of sidecars that run different builds.
 type mixedFleet struct {
-	*world
+	*testWorld
 	backend  string
 	users    string // content of the users file
 	password string
@@ -54,7 +54,7 @@ func newMixedFleet(t *testing.T, backend string) *mixedFleet {
 	const password, lowestAcceptedCost = "password-of-the-modality", 5
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), lowestAcceptedCost)
 	must(t, err)
-	return &mixedFleet{world: newWorld(t, worldOptions{}), backend: backend, users: "modality:" + string(hash), password: password}
+	return &mixedFleet{testWorld: newWorld(t, worldOptions{}), backend: backend, users: "modality:" + string(hash), password: password}
 }
 
 // useFilesOf lets a build write the fleet's users file and key ring.
@@ -73,10 +73,10 @@ func (m *mixedFleet) start(t *testing.T, builds ...compattest.Build) {
 	t.Helper()
 	ports := make([]int, len(builds))
 	for i := range ports {
-		ports[i] = m.port(t)
+		ports[i] = m.freePort(t)
 	}
 	if m.backend == "redis" {
-		m.redisAt(t, needRedis(t), "redis", ports[0])
+		m.startRedisAt(t, needRedis(t), "redis", ports[0])
 	}
 	for i, build := range builds {
 		name := fmt.Sprintf("node-%d", i+1)
@@ -94,14 +94,14 @@ func (m *mixedFleet) sectionOf(name string, port int, ports []int) map[string]an
 	if m.backend == "redis" {
 		// After a timeout a node requests its own token, so a busy machine must not cause one.
 		redis := map[string]any{"Host": "127.0.0.1", "Port": ports[0], "DialTimeoutMs": 10_000, "ReadTimeoutMs": 10_000}
-		return m.section("redis", map[string]any{"Redis": redis})
+		return m.oauthSection("redis", map[string]any{"Redis": redis})
 	}
-	gossip := m.gossip(name, port, ports...)
+	gossip := m.gossipSection(name, port, ports...)
 	if m.keyRing != "" {
 		delete(gossip, "SecretKey")
 		gossip["SecretKeyFile"] = m.keyRing
 	}
-	return m.section("gossip", map[string]any{"Gossip": gossip})
+	return m.oauthSection("gossip", map[string]any{"Gossip": gossip})
 }
 
 func (m *mixedFleet) waitUntilJoined(t *testing.T) {
@@ -111,7 +111,7 @@ func (m *mixedFleet) waitUntilJoined(t *testing.T) {
 		for _, node := range m.nodes {
 			admins = append(admins, node.Client)
 		}
-		together(t, admins...)
+		waitUntilJoined(t, admins...)
 	}
 }
 
@@ -130,7 +130,7 @@ func (m *mixedFleet) restart(t *testing.T, node *proctest.Sidecar, build compatt
 		t.Fatalf("%s should run %s, but reports version %q", node.Name, build.Name, live.Version)
 	}
 	// The first request does not wait for the node to join, and must succeed.
-	must(t, works(t.Context(), node, archive))
+	must(t, checkQuery(t.Context(), node, archive))
 	m.waitUntilJoined(t)
 }
 
@@ -138,16 +138,16 @@ func (m *mixedFleet) restart(t *testing.T, node *proctest.Sidecar, build compatt
 func (m *mixedFleet) checkSharing(t *testing.T) {
 	t.Helper()
 	for turn, first := range m.nodes {
-		must(t, works(t.Context(), first, archive))
+		must(t, checkQuery(t.Context(), first, archive))
 		for _, node := range m.nodes {
-			must(t, works(t.Context(), node, archive))
+			must(t, checkQuery(t.Context(), node, archive))
 		}
-		m.counted(t, turn+1)
+		m.assertTokenRequests(t, turn+1)
 		_, err := first.Do(t.Context(), http.MethodPost, "/dicomweb-oauth/cache/clear", "", nil)
 		must(t, err)
 		for _, node := range m.nodes {
 			eventually(t, func(ctx context.Context) error {
-				held, err := servers(ctx, node.Client)
+				held, err := getServers(ctx, node.Client)
 				if err == nil && held[archive].TokenValid {
 					err = fmt.Errorf("%s still has the token that %s deleted", node.Name, first.Name)
 				}
@@ -190,12 +190,12 @@ func TestReleased_MixedFleetRequestsOneTokenPerLifetime(t *testing.T) {
 			m.start(t, builds...)
 			sends := keepSending(t, m.nodes...)
 			eventually(t, func(context.Context) error {
-				if n := m.requests(); n < tokens {
+				if n := m.tokenRequests(); n < tokens {
 					return fmt.Errorf("only %d token requests so far", n)
 				}
 				return nil
 			})
-			sends.ended(t)
+			sends.stopAndAssertSuccess(t)
 			// A token is renewed in the last part of its life, so an earlier request is a duplicate.
 			requests := m.idp.Requests()
 			for i := 1; i < len(requests); i++ {
@@ -221,7 +221,7 @@ func TestReleased_RollingUpgradeAndRollback(t *testing.T) {
 				m.start(t, released, released, released)
 				m.rollTo(t, current)
 				m.rollTo(t, released)
-				m.counted(t, 1)
+				m.assertTokenRequests(t, 1)
 			})
 		}
 	}
@@ -233,7 +233,7 @@ func (m *mixedFleet) rollTo(t *testing.T, build compattest.Build) {
 		others := slices.Delete(slices.Clone(m.nodes), i, i+1)
 		sends := keepSending(t, others...)
 		for _, other := range others {
-			must(t, works(t.Context(), other, archive))
+			must(t, checkQuery(t.Context(), other, archive))
 		}
 		m.restart(t, node, build)
 		eventually(t, func(context.Context) error {
@@ -242,6 +242,6 @@ func (m *mixedFleet) rollTo(t *testing.T, build compattest.Build) {
 			}
 			return nil
 		})
-		sends.ended(t)
+		sends.stopAndAssertSuccess(t)
 	}
 }

@@ -33,7 +33,7 @@ func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 	oldest, withList, current := builds[0], builds[1:len(builds)-1], builds[len(builds)-1]
 	w := newWorld(t, worldOptions{})
 	w.gate.Script(idptest.GateScript{Forbid: true, Drain: true})
-	unsent := []proctest.Study{study(1, 2), study(2, 1)}
+	unsent := []proctest.Study{makeStudy(1, 2), makeStudy(2, 1)}
 	w.leaveUnsent(t, tools, withList[0], unsent)
 
 	for _, released := range withList {
@@ -71,11 +71,11 @@ func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 }
 
 // orthancWith starts an Orthanc with the plugin of a build. All of them use one database.
-func (w *world) orthancWith(t *testing.T, tools proctest.Tools, build compattest.Build) *proctest.Orthanc {
+func (w *testWorld) orthancWith(t *testing.T, tools proctest.Tools, build compattest.Build) *proctest.Orthanc {
 	t.Helper()
 	o, err := w.fleet.Orthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, build.Plugin},
-		Settings: map[string]any{"DicomWebOAuth": w.section("memory")}, User: orthancUser, Password: w.password,
+		Settings: map[string]any{"DicomWebOAuth": w.oauthSection("memory")}, User: orthancUser, Password: w.password,
 	})
 	must(t, err)
 	eventually(t, func(ctx context.Context) error { return o.Knows(ctx, archive) })
@@ -85,7 +85,7 @@ func (w *world) orthancWith(t *testing.T, tools proctest.Tools, build compattest
 // leaveUnsent leaves a stopped Orthanc whose database lists two studies as unsent. Before
 // version 1.18 the DICOMweb plugin does not say what a job sends, so no build can list a
 // failed job. The recorded list is then written into the database.
-func (w *world) leaveUnsent(t *testing.T, tools proctest.Tools, build compattest.Build, studies []proctest.Study) {
+func (w *testWorld) leaveUnsent(t *testing.T, tools proctest.Tools, build compattest.Build, studies []proctest.Study) {
 	t.Helper()
 	o := w.orthancWith(t, tools, build)
 	var ids []any

@@ -20,39 +20,39 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// resources is what a process holds.
-type resources struct{ descriptors, threads int }
+// processResources is what a process holds.
+type processResources struct{ descriptors, threads int }
 
-func (r resources) String() string {
+func (r processResources) String() string {
 	return fmt.Sprintf("%d descriptors, %d threads", r.descriptors, r.threads)
 }
 
-func resourcesOf(t *testing.T, p *proctest.Process) resources {
+func resourcesOf(t *testing.T, p *proctest.Process) processResources {
 	t.Helper()
 	proc := "/proc/" + strconv.Itoa(p.Pid)
 	descriptors, err := os.ReadDir(proc + "/fd")
 	must(t, err)
 	threads, err := os.ReadDir(proc + "/task")
 	must(t, err)
-	return resources{len(descriptors), len(threads)}
+	return processResources{len(descriptors), len(threads)}
 }
 
-// restarts are the two ways to unload and load plugins within one process.
-var restarts = []struct {
+// restartMethods are the two ways to unload and load plugins within one process.
+var restartMethods = []struct {
 	name string
-	do   func(ctx context.Context, w *world, o *proctest.Orthanc) error
+	do   func(ctx context.Context, w *testWorld, o *proctest.Orthanc) error
 }{
-	{"reset", func(ctx context.Context, _ *world, o *proctest.Orthanc) error {
+	{"reset", func(ctx context.Context, _ *testWorld, o *proctest.Orthanc) error {
 		_, err := o.Do(ctx, http.MethodPost, "/tools/reset", "", nil)
 		return err
 	}},
-	{"hangup", func(ctx context.Context, w *world, o *proctest.Orthanc) error {
-		if err := w.rename(o); err != nil {
+	{"hangup", func(ctx context.Context, w *testWorld, o *proctest.Orthanc) error {
+		if err := w.changeOrthancName(o); err != nil {
 			return err
 		}
 		// After a restart Orthanc serves before it minds signals again; until then this
 		// one would end it.
-		err := proctest.Eventually(ctx, patience, func(context.Context) error { return proctest.Catches(o.Pid, syscall.SIGHUP) })
+		err := proctest.Eventually(ctx, waitTimeout, func(context.Context) error { return proctest.Catches(o.Pid, syscall.SIGHUP) })
 		if err != nil {
 			return err
 		}
@@ -60,9 +60,9 @@ var restarts = []struct {
 	}},
 }
 
-// rename changes an Orthanc's configuration, which it compares with the old one
+// changeOrthancName changes an Orthanc's configuration, which it compares with the old one
 // before it takes notice of SIGHUP.
-func (w *world) rename(o *proctest.Orthanc) error {
+func (w *testWorld) changeOrthancName(o *proctest.Orthanc) error {
 	name := o.Name + ".json"
 	raw, err := os.ReadFile(filepath.Join(w.fleet.Dir(), name))
 	if err != nil {
@@ -90,51 +90,51 @@ func TestRestart_InOneProcessWorksEveryTimeAndLeaksNothing(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)
 	w := newWorld(t, worldOptions{})
-	ports := []int{w.port(t), w.port(t)}
-	peer := w.sidecar(t, "peer", w.section("gossip", map[string]any{"Gossip": w.gossip("peer", ports[0], ports...)}))
-	o := w.orthanc(t, tools, "orthanc", w.section("gossip", map[string]any{"Gossip": w.gossip("orthanc", ports[1], ports...)}), nil)
-	together(t, peer.Client, o.Client)
-	must(t, works(t.Context(), peer, archive))
+	ports := []int{w.freePort(t), w.freePort(t)}
+	peer := w.startSidecar(t, "peer", w.oauthSection("gossip", map[string]any{"Gossip": w.gossipSection("peer", ports[0], ports...)}))
+	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("gossip", map[string]any{"Gossip": w.gossipSection("orthanc", ports[1], ports...)}), nil)
+	waitUntilJoined(t, peer.Client, o.Client)
+	must(t, checkQuery(t.Context(), peer, archive))
 
-	var settled, most resources
+	var settled, latest processResources
 	for round := range restartsEach {
-		for _, r := range restarts {
-			w.restart(t, o, r.do)
-			eventually(t, func(ctx context.Context) error { return allSee(ctx, 2, peer.Client, o.Client) })
-			if _, err := o.Query(t.Context(), archive, study(1, 1)); err != nil {
+		for _, r := range restartMethods {
+			w.restartInProcess(t, o, r.do)
+			eventually(t, func(ctx context.Context) error { return checkMemberCount(ctx, 2, peer.Client, o.Client) })
+			if _, err := o.Query(t.Context(), archive, makeStudy(1, 1)); err != nil {
 				t.Fatalf("after %s %d: %v", r.name, round+1, err)
 			}
 			now := resourcesOf(t, o.Process)
 			if round == 0 {
-				settled = resources{max(settled.descriptors, now.descriptors), max(settled.threads, now.threads)}
+				settled = processResources{max(settled.descriptors, now.descriptors), max(settled.threads, now.threads)}
 			}
-			most = now
+			latest = now
 			t.Logf("after %s %d: %v", r.name, round+1, now)
 		}
 	}
 	// A leak would show once in each of the 8 restarts since.
-	if most.descriptors >= settled.descriptors+4 || most.threads >= settled.threads+4 {
-		t.Errorf("after %d restarts: %v, after the first two %v", 2*restartsEach, most, settled)
+	if latest.descriptors >= settled.descriptors+4 || latest.threads >= settled.threads+4 {
+		t.Errorf("after %d restarts: %v, after the first two %v", 2*restartsEach, latest, settled)
 	}
 	// The peer had the token all the time.
-	w.counted(t, 1)
+	w.assertTokenRequests(t, 1)
 }
 
-// lostAfter is for a request whose connection came while Orthanc stopped: it may
+// restartRequestTimeout is for a request whose connection came while Orthanc stopped: it may
 // stay open and never be answered.
-const lostAfter = 2 * time.Second
+const restartRequestTimeout = 2 * time.Second
 
-// restart restarts Orthanc within its process and waits for the plugin's new
+// restartInProcess restarts Orthanc within its process and waits for the plugin's new
 // life, which registers another loopback port.
-func (w *world) restart(t *testing.T, o *proctest.Orthanc, do func(context.Context, *world, *proctest.Orthanc) error) {
+func (w *testWorld) restartInProcess(t *testing.T, o *proctest.Orthanc, do func(context.Context, *testWorld, *proctest.Orthanc) error) {
 	t.Helper()
-	before, err := registration(t.Context(), o)
+	before, err := getRegisteredServers(t.Context(), o)
 	must(t, err)
 	must(t, do(t.Context(), w, o))
 	eventually(t, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, lostAfter)
+		ctx, cancel := context.WithTimeout(ctx, restartRequestTimeout)
 		defer cancel()
-		after, err := registration(ctx, o)
+		after, err := getRegisteredServers(ctx, o)
 		if err != nil {
 			return err
 		}
@@ -145,18 +145,18 @@ func (w *world) restart(t *testing.T, o *proctest.Orthanc, do func(context.Conte
 	})
 }
 
-func registration(ctx context.Context, o *proctest.Orthanc) ([]byte, error) {
+func getRegisteredServers(ctx context.Context, o *proctest.Orthanc) ([]byte, error) {
 	return o.Do(ctx, http.MethodGet, "/dicom-web/servers?expand", "", nil)
 }
 
-// terminate sends SIGTERM and returns how long the process takes to end.
-func terminate(t *testing.T, o *proctest.Orthanc) time.Duration {
+// terminateOrthanc sends SIGTERM and returns how long the process takes to end.
+func terminateOrthanc(t *testing.T, o *proctest.Orthanc) time.Duration {
 	t.Helper()
 	begin := time.Now()
 	must(t, o.Signal(syscall.SIGTERM))
 	select {
 	case <-o.Done():
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatalf("%s does not end", o.Name)
 	}
 	if code := o.ExitCode(); code != 0 {
@@ -165,26 +165,26 @@ func terminate(t *testing.T, o *proctest.Orthanc) time.Duration {
 	return time.Since(begin)
 }
 
-// endsLater is how much longer than Orthanc alone the end may take.
-const endsLater = time.Second + testenv.Slack
+// maxExtraShutdownTime is how much longer than Orthanc alone the end may take.
+const maxExtraShutdownTime = time.Second + testenv.Slack
 
-func TestRestart_AHungRemoteDoesNotHoldUpTheEnd(t *testing.T) {
+func TestRestart_AHungArchiveDoesNotDelayShutdown(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)
 	w := newWorld(t, worldOptions{})
-	alone := make([]time.Duration, 3)
-	for i := range alone {
+	withoutPlugin := make([]time.Duration, 3)
+	for i := range withoutPlugin {
 		o, err := w.fleet.Orthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: fmt.Sprintf("alone-%d", i), Plugins: []string{tools.DicomWeb}})
 		must(t, err)
-		alone[i] = terminate(t, o)
+		withoutPlugin[i] = terminateOrthanc(t, o)
 	}
-	own := slices.Max(alone)
+	baseline := slices.Max(withoutPlugin)
 
-	o := w.orthanc(t, tools, "orthanc", w.section("memory"), nil)
+	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
 	w.gate.Script(idptest.GateScript{Delay: time.Hour})
 	hung := make(chan error, 1)
 	go func() {
-		_, err := o.Query(context.WithoutCancel(t.Context()), archive, study(1, 1))
+		_, err := o.Query(context.WithoutCancel(t.Context()), archive, makeStudy(1, 1))
 		hung <- err
 	}()
 	eventually(t, func(context.Context) error {
@@ -193,12 +193,12 @@ func TestRestart_AHungRemoteDoesNotHoldUpTheEnd(t *testing.T) {
 		}
 		return nil
 	})
-	took := terminate(t, o)
+	took := terminateOrthanc(t, o)
 	if err := <-hung; err == nil {
 		t.Error("the request that hung was answered")
 	}
-	t.Logf("Orthanc alone needs up to %v, with the plugin and a hung remote %v", own, took)
-	if took > own+endsLater {
-		t.Errorf("the end took %v, Orthanc alone needs %v", took, own)
+	t.Logf("Orthanc alone needs up to %v, with the plugin and a hung remote %v", baseline, took)
+	if took > baseline+maxExtraShutdownTime {
+		t.Errorf("the end took %v, Orthanc alone needs %v", took, baseline)
 	}
 }

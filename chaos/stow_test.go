@@ -21,26 +21,26 @@ var stowMiB = flag.Int("chaos.stow", 64, "MiB of the study that is sent through 
 
 const (
 	instanceMiB = 8
-	// maxSys is what the Go runtime inside Orthanc may have taken from the
+	// maxRuntimeMemory is what the Go runtime inside Orthanc may have taken from the
 	// system, however much passes through: 25 MiB, and what piles up while other programs
 	// keep its garbage collector from running.
-	maxSys = 40 << 20
-	// stowPatience is for the biggest study on a busy machine.
-	stowPatience = 5 * time.Minute
+	maxRuntimeMemory = 40 << 20
+	// stowTimeout is for the biggest study on a busy machine.
+	stowTimeout = 5 * time.Minute
 )
 
 func TestPlugin_MemoryStaysFlatWhileStudiesPassThrough(t *testing.T) {
 	tools := needOrthanc(t)
 	w := newWorld(t, worldOptions{sink: true})
-	o := w.orthanc(t, tools, "orthanc", w.section("memory"), nil)
-	id := loadBig(t, o, *stowMiB/instanceMiB)
+	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
+	id := loadLargeStudy(t, o, *stowMiB/instanceMiB)
 	for _, n := range []int{1, 4} {
 		began := time.Now()
-		peak := w.stowing(t, o, id, n)
+		peak := w.measureStowMemory(t, o, id, n)
 		rate := float64(n**stowMiB) / time.Since(began).Seconds()
 		t.Logf("%d x %d MiB: %.0f MiB/s, at most %.1f MiB taken from the system", n, *stowMiB, rate, peak/(1<<20))
-		if peak > maxSys {
-			t.Errorf("%d at once: %.1f MiB, want at most %d", n, peak/(1<<20), maxSys>>20)
+		if peak > maxRuntimeMemory {
+			t.Errorf("%d at once: %.1f MiB, want at most %d", n, peak/(1<<20), maxRuntimeMemory>>20)
 		}
 	}
 	if got := len(w.idp.Requests()); got != 1 {
@@ -48,8 +48,8 @@ func TestPlugin_MemoryStaysFlatWhileStudiesPassThrough(t *testing.T) {
 	}
 }
 
-// loadBig puts a study of n instances into an Orthanc and returns its id there.
-func loadBig(t *testing.T, o *proctest.Orthanc, n int) string {
+// loadLargeStudy puts a study of n instances into an Orthanc and returns its id there.
+func loadLargeStudy(t *testing.T, o *proctest.Orthanc, n int) string {
 	t.Helper()
 	var study struct{ ParentStudy string }
 	for i := range n {
@@ -64,22 +64,22 @@ func loadBig(t *testing.T, o *proctest.Orthanc, n int) string {
 	return study.ParentStudy
 }
 
-// stowing sends a study n times at once and returns the most memory that the
+// measureStowMemory sends a study n times at once and returns the most memory that the
 // plugin's Go runtime had meanwhile.
-func (w *world) stowing(t *testing.T, o *proctest.Orthanc, id string, n int) (peak float64) {
+func (w *testWorld) measureStowMemory(t *testing.T, o *proctest.Orthanc, id string, n int) (peak float64) {
 	t.Helper()
 	ctx, done := context.WithCancel(t.Context())
 	defer done()
 	var sends errgroup.Group
 	for range n {
-		sends.Go(func() error { return bigStow(ctx, o, id) })
+		sends.Go(func() error { return stowAndWait(ctx, o, id) })
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- sends.Wait() }()
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		sys, err := metric(ctx, o.Client, "go_memstats_sys_bytes")
+		sys, err := getMetric(ctx, o.Client, "go_memstats_sys_bytes")
 		must(t, err)
 		peak = max(peak, sys)
 		select {
@@ -91,13 +91,13 @@ func (w *world) stowing(t *testing.T, o *proctest.Orthanc, id string, n int) (pe
 	}
 }
 
-func bigStow(ctx context.Context, o *proctest.Orthanc, id string) error {
+func stowAndWait(ctx context.Context, o *proctest.Orthanc, id string) error {
 	var job struct{ ID string }
 	body := map[string]any{"Resources": []string{id}, "Synchronous": false}
 	if err := o.Post(ctx, "/dicom-web/servers/"+archive+"/stow", body, &job); err != nil {
 		return err
 	}
-	return proctest.Eventually(ctx, stowPatience, func(ctx context.Context) error {
+	return proctest.Eventually(ctx, stowTimeout, func(ctx context.Context) error {
 		var state struct{ State, ErrorDescription string }
 		if err := o.Get(ctx, "/jobs/"+job.ID, &state); err != nil {
 			return err

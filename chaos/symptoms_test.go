@@ -27,9 +27,9 @@ import (
 // on real Orthancs and look for each quoted line in what was printed.
 const symptomsPage = "../docs/operations/troubleshooting.md"
 
-// quotes returns the lines of an entry's blocks of text, by its heading. "..." stands
+// quotedLines returns the lines of an entry's blocks of text, by its heading. "..." stands
 // for whatever is left out.
-func quotes(t *testing.T) map[string][]string {
+func quotedLines(t *testing.T) map[string][]string {
 	t.Helper()
 	raw, err := os.ReadFile(symptomsPage)
 	must(t, err)
@@ -43,47 +43,47 @@ func quotes(t *testing.T) map[string][]string {
 	return found
 }
 
-// holds compares what an entry quotes with what was seen.
-func holds(t *testing.T, quoted []string, seen string) {
+// assertQuotesMatch compares what an entry quotes with what was seen.
+func assertQuotesMatch(t *testing.T, quoted []string, printed string) {
 	t.Helper()
 	if len(quoted) == 0 {
-		t.Errorf("the page quotes nothing for this. What was printed:\n%s", seen)
+		t.Errorf("the page quotes nothing for this. What was printed:\n%s", printed)
 	}
 	for _, line := range quoted {
 		parts := strings.Split(line, "...")
 		for i, part := range parts {
 			parts[i] = regexp.QuoteMeta(part)
 		}
-		if !regexp.MustCompile(strings.Join(parts, ".*")).MatchString(seen) {
-			t.Errorf("the page quotes\n%s\nand this was printed:\n%s", line, seen)
+		if !regexp.MustCompile(strings.Join(parts, ".*")).MatchString(printed) {
+			t.Errorf("the page quotes\n%s\nand this was printed:\n%s", line, printed)
 		}
 	}
 }
 
-// spoiled are the servers that a send fails with, by the entry that explains it: what is
+// failingServers are the servers that a send fails with, by the entry that explains it: what is
 // other than with a server that works.
-func (w *world) spoiled(t *testing.T) map[string]map[string]any {
+func (w *testWorld) failingServers(t *testing.T) map[string]map[string]any {
 	t.Helper()
 	ca, err := idptest.NewCA()
 	must(t, err)
 	valid, err := ca.Server()
 	must(t, err)
 	gate := func(s idptest.GateScript, conf *tls.Config) map[string]any {
-		g := idptest.NewGate(idptest.GateConfig{State: w.state, Handler: idptest.NewTarget(idptest.TargetConfig{})})
+		g := idptest.NewGate(idptest.GateConfig{State: w.tokenState, Handler: idptest.NewTarget(idptest.TargetConfig{})})
 		t.Cleanup(g.Close)
 		g.Script(s)
-		return map[string]any{"Url": listen(t, g, idptest.ServerOptions{TLS: conf}).URL + "/dicom-web/"}
+		return map[string]any{"Url": startServer(t, g, idptest.ServerOptions{TLS: conf}).URL + "/dicom-web/"}
 	}
 	answers := func(status int) map[string]any {
 		h := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
-		return map[string]any{"Url": listen(t, h, idptest.ServerOptions{}).URL}
+		return map[string]any{"Url": startServer(t, h, idptest.ServerOptions{}).URL}
 	}
 	busy := answers(http.StatusServiceUnavailable)
 	busy["Timeout"] = 5 // or the transfer waits for a minute
 	issuer := func(a idptest.Answer) map[string]any {
 		i := idptest.New(idptest.Options{Clients: []idptest.Client{w.client}})
 		i.Always(a)
-		return map[string]any{"TokenEndpoint": listen(t, i, idptest.ServerOptions{}).URL + "/token"}
+		return map[string]any{"TokenEndpoint": startServer(t, i, idptest.ServerOptions{}).URL + "/token"}
 	}
 	closed := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Retry-After", "3600")
@@ -101,46 +101,46 @@ func (w *world) spoiled(t *testing.T) map[string]map[string]any {
 			`"00081198":{"vr":"SQ","Value":[{"00081155":{"vr":"UI","Value":["1.2.3"]},"00081197":{"vr":"US","Value":[49152]}}]}}`)
 	})
 	return map[string]map[string]any{
-		"The provider rejects the client":          {"ClientSecretFile": w.write(t, "wrong-secret", "not-the-secret-of-this-client")},
+		"The provider rejects the client":          {"ClientSecretFile": w.writeFile(t, "wrong-secret", "not-the-secret-of-this-client")},
 		"The provider limits requests: 429":        issuer(idptest.Answer{Kind: idptest.Throttle, RetryAfter: "60"}),
-		"The provider is down: 503":                {"TokenEndpoint": listen(t, closed, idptest.ServerOptions{}).URL + "/token"},
+		"The provider is down: 503":                {"TokenEndpoint": startServer(t, closed, idptest.ServerOptions{}).URL + "/token"},
 		"A web page arrives instead of a token":    issuer(idptest.Answer{Kind: idptest.HTML}),
 		"The archive answers 401":                  gate(idptest.GateScript{Refuse: http.StatusUnauthorized}, nil),
 		"The archive answers 403":                  gate(idptest.GateScript{Refuse: http.StatusForbidden}, nil),
 		"A login page arrives instead of DICOM":    gate(idptest.GateScript{Refuse: http.StatusFound}, nil),
 		"A certificate is not accepted":            gate(idptest.GateScript{}, valid),
-		"No connection to the archive":             {"Url": fmt.Sprintf("http://127.0.0.1:%d/", w.port(t))},
-		"The archive is too slow":                  {"Url": listen(t, hangs, idptest.ServerOptions{}).URL, "Timeout": 2},
+		"No connection to the archive":             {"Url": fmt.Sprintf("http://127.0.0.1:%d/", w.freePort(t))},
+		"The archive is too slow":                  {"Url": startServer(t, hangs, idptest.ServerOptions{}).URL, "Timeout": 2},
 		"The archive answers 404":                  answers(http.StatusNotFound),
 		"The archive answers 413":                  answers(http.StatusRequestEntityTooLarge),
 		"The archive answers 429, 500, 503 or 507": busy,
-		"Only some of the images are stored":       {"Url": listen(t, partly, idptest.ServerOptions{}).URL},
+		"Only some of the images are stored":       {"Url": startServer(t, partly, idptest.ServerOptions{}).URL},
 	}
 }
 
 // A send that fails looks the same in Orthanc, whatever the reason.
-const everyFailure = "The cause of a failed send"
+const commonFailureEntry = "The cause of a failed send"
 
 func TestSymptoms_FailedSends(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)
 	w := newWorld(t, worldOptions{})
-	servers, entries := map[string]any{archive: w.server()}, make(map[string]string)
-	for entry, changes := range w.spoiled(t) {
+	servers, entries := map[string]any{archive: w.serverConfig()}, make(map[string]string)
+	for entry, changes := range w.failingServers(t) {
 		name := fmt.Sprintf("spoiled-%d", len(entries))
-		server := maps.Clone(w.server())
+		server := maps.Clone(w.serverConfig())
 		maps.Copy(server, changes)
 		servers[name], entries[entry] = server, name
 	}
-	o := w.orthanc(t, tools, "orthanc", w.section("memory", map[string]any{"Servers": servers}), nil)
-	id, err := o.Load(t.Context(), studies(t, tools, 1)[0])
+	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"Servers": servers}), nil)
+	id, err := o.Load(t.Context(), sampleStudies(t, tools, 1)[0])
 	must(t, err)
-	quoted := quotes(t)
+	quoted := quotedLines(t)
 	for _, entry := range slices.Sorted(maps.Keys(entries)) {
 		t.Run(entry, func(t *testing.T) {
-			seen := strings.ReplaceAll(failedSend(t, o, entries[entry], id), entries[entry], archive)
-			holds(t, quoted[entry], seen)
-			holds(t, quoted[everyFailure], seen)
+			printed := strings.ReplaceAll(failedSend(t, o, entries[entry], id), entries[entry], archive)
+			assertQuotesMatch(t, quoted[entry], printed)
+			assertQuotesMatch(t, quoted[commonFailureEntry], printed)
 		})
 	}
 }
@@ -160,9 +160,9 @@ func failedSend(t *testing.T, o *proctest.Orthanc, server, id string) string {
 		}
 		return err
 	})
-	tested, err := ask(t.Context(), o.Client, http.MethodPost, "/dicomweb-oauth/servers/"+server+"/test")
+	tested, err := doRequest(t.Context(), o.Client, http.MethodPost, "/dicomweb-oauth/servers/"+server+"/test")
 	must(t, err)
-	remembered, err := ask(t.Context(), o.Client, http.MethodGet, "/dicomweb-oauth/failures?server="+server)
+	remembered, err := doRequest(t.Context(), o.Client, http.MethodGet, "/dicomweb-oauth/failures?server="+server)
 	must(t, err)
 	if !strings.Contains(string(remembered.body), `"operation":"STOW"`) || !strings.Contains(string(remembered.body), `"cause":"`) {
 		t.Errorf("not remembered: %s", remembered.body)
@@ -170,10 +170,10 @@ func failedSend(t *testing.T, o *proctest.Orthanc, server, id string) string {
 	return string(ended) + "\n" + string(tested.body) + "\n" + o.Log(1 << 20)[before:]
 }
 
-// table is what the status command prints of instances.
-func (w *world) table(t *testing.T, nodes ...*proctest.Orthanc) string {
+// statusTable is what the status command prints of instances.
+func (w *testWorld) statusTable(t *testing.T, nodes ...*proctest.Orthanc) string {
 	t.Helper()
-	args := []string{"status", "--user", orthancUser, "--password-file", w.write(t, "password", w.password)}
+	args := []string{"status", "--user", orthancUser, "--password-file", w.writeFile(t, "password", w.password)}
 	for _, o := range nodes {
 		args = append(args, o.Base)
 	}
@@ -184,221 +184,221 @@ func (w *world) table(t *testing.T, nodes ...*proctest.Orthanc) string {
 	return string(out)
 }
 
-// provoked are the other entries of the page, and what brings about what each quotes.
-func provoked() map[string]func(t *testing.T, w *world, tools proctest.Tools) string {
-	return map[string]func(t *testing.T, w *world, tools proctest.Tools) string{
-		"The HTTP proxy refuses":                   behindProxy,
-		"No request arrives":                       nothingIsSent,
-		"A retried job sends nothing":              retriedJob,
-		"The server is unknown":                    unknownServer,
-		"The plugin is idle":                       idlePlugin,
-		"The DICOMweb plugin is missing":           withoutDICOMweb,
-		"The backend is `memory`":                  inMemory,
-		"No other instance answers":                aloneInGossip,
-		"The instances have different secrets":     otherSecret,
-		"The instances are configured differently": otherScope,
-		"Redis does not answer":                    withoutRedis,
-		"Tokens are refused before their end":      rivals,
-		"The provider's quota is nearly used up":   nearlyUsedUp,
-		"Orthanc does not start":                   refusedConfiguration,
-		"Orthanc starts slowly":                    slowStart,
-		"Orthanc cannot load the plugin":           unloadable,
-		"The plugin is installed twice":            twoCopies,
+// symptomProvokers are the other entries of the page, and what brings about what each quotes.
+func symptomProvokers() map[string]func(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	return map[string]func(t *testing.T, w *testWorld, tools proctest.Tools) string{
+		"The HTTP proxy refuses":                   provokeProxyRefusal,
+		"No request arrives":                       provokeNoRequests,
+		"A retried job sends nothing":              provokeEmptyRetry,
+		"The server is unknown":                    provokeUnknownServer,
+		"The plugin is idle":                       provokeIdlePlugin,
+		"The DICOMweb plugin is missing":           provokeMissingDICOMweb,
+		"The backend is `memory`":                  provokeMemoryBackend,
+		"No other instance answers":                provokeNoPeers,
+		"The instances have different secrets":     provokeDifferentSecrets,
+		"The instances are configured differently": provokeDifferentScopes,
+		"Redis does not answer":                    provokeRedisDown,
+		"Tokens are refused before their end":      provokeEarlyRevocation,
+		"The provider's quota is nearly used up":   provokeQuotaWarning,
+		"Orthanc does not start":                   provokeInvalidConfiguration,
+		"Orthanc starts slowly":                    provokeSlowStart,
+		"Orthanc cannot load the plugin":           provokeUnloadableLibrary,
+		"The plugin is installed twice":            provokeTwoCopies,
 	}
 }
 
 func TestSymptoms_OtherThanFailedSends(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)
-	quoted := quotes(t)
-	for entry, provoke := range provoked() {
+	quoted := quotedLines(t)
+	for entry, provoke := range symptomProvokers() {
 		t.Run(entry, func(t *testing.T) {
 			t.Parallel()
-			holds(t, quoted[entry], provoke(t, newWorld(t, worldOptions{}), tools))
+			assertQuotesMatch(t, quoted[entry], provoke(t, newWorld(t, worldOptions{}), tools))
 		})
 	}
 }
 
 func TestSymptoms_EveryEntryIsProvoked(t *testing.T) {
 	t.Parallel()
-	spoiled, others := newWorld(t, worldOptions{}).spoiled(t), provoked()
-	for entry := range quotes(t) {
-		if spoiled[entry] == nil && others[entry] == nil && entry != everyFailure {
+	failing, others := newWorld(t, worldOptions{}).failingServers(t), symptomProvokers()
+	for entry := range quotedLines(t) {
+		if failing[entry] == nil && others[entry] == nil && entry != commonFailureEntry {
 			t.Errorf("no test provokes %q", entry)
 		}
 	}
 }
 
-// search looks for a study through an Orthanc, which needs a token.
-func search(ctx context.Context, o *proctest.Orthanc) error {
+// searchStudies looks for a study through an Orthanc, which needs a token.
+func searchStudies(ctx context.Context, o *proctest.Orthanc) error {
 	var found any
 	return o.Post(ctx, "/dicom-web/servers/"+archive+"/qido", map[string]any{"Uri": "/studies"}, &found)
 }
 
-func behindProxy(t *testing.T, w *world, tools proctest.Tools) string {
+func provokeProxyRefusal(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	refuses := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusProxyAuthRequired) })
-	server := w.server()
+	server := w.serverConfig()
 	server["Url"] = "https://archive.example/dicom-web/"
-	o := w.orthanc(t, tools, "orthanc", w.section("memory", map[string]any{"Servers": map[string]any{archive: server}}),
-		map[string]any{"HttpProxy": strings.TrimPrefix(listen(t, refuses, idptest.ServerOptions{}).URL, "http://")})
-	if err := search(t.Context(), o); err == nil {
+	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"Servers": map[string]any{archive: server}}),
+		map[string]any{"HttpProxy": strings.TrimPrefix(startServer(t, refuses, idptest.ServerOptions{}).URL, "http://")})
+	if err := searchStudies(t.Context(), o); err == nil {
 		t.Error("works")
 	}
 	return o.Log(1 << 20)
 }
 
-func nothingIsSent(t *testing.T, w *world, tools proctest.Tools) string {
-	return w.table(t, w.orthanc(t, tools, "orthanc", w.section("memory"), nil))
+func provokeNoRequests(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	return w.statusTable(t, w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil))
 }
 
-// retriedJob has a job fail, and the archive work when it is retried.
-func retriedJob(t *testing.T, w *world, tools proctest.Tools) string {
-	var mended atomic.Bool
-	server := w.server()
-	server["Url"] = listen(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if !mended.Load() {
+// provokeEmptyRetry has a job fail, and the archive work when it is retried.
+func provokeEmptyRetry(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	var repaired atomic.Bool
+	server := w.serverConfig()
+	server["Url"] = startServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if !repaired.Load() {
 			w.WriteHeader(http.StatusInsufficientStorage)
 		}
 	}), idptest.ServerOptions{}).URL
-	o := w.orthanc(t, tools, "orthanc", w.section("memory", map[string]any{"Servers": map[string]any{archive: server}}), nil)
-	id, err := o.Load(t.Context(), studies(t, tools, 1)[0])
+	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"Servers": map[string]any{archive: server}}), nil)
+	id, err := o.Load(t.Context(), sampleStudies(t, tools, 1)[0])
 	must(t, err)
 	failedSend(t, o, archive, id)
-	mended.Store(true)
+	repaired.Store(true)
 	var jobs []string
 	must(t, o.Get(t.Context(), "/jobs", &jobs))
 	for _, job := range jobs {
 		must(t, o.Post(t.Context(), "/jobs/"+job+"/resubmit", map[string]any{}, nil))
 	}
-	return w.says(t, o, "holds no instance")
+	return w.wantText(t, o, "holds no instance")
 }
 
-func unknownServer(t *testing.T, w *world, tools proctest.Tools) string {
-	o := w.orthanc(t, tools, "orthanc", w.section("memory"), nil)
-	id, err := o.Load(t.Context(), studies(t, tools, 1)[0])
+func provokeUnknownServer(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
+	id, err := o.Load(t.Context(), sampleStudies(t, tools, 1)[0])
 	must(t, err)
 	must(t, o.Post(t.Context(), "/dicom-web/servers/archiv/stow", map[string]any{"Resources": []string{id}, "Synchronous": false}, nil))
-	return w.says(t, o, "Inexistent")
+	return w.wantText(t, o, "Inexistent")
 }
 
-func idlePlugin(t *testing.T, w *world, tools proctest.Tools) string {
-	o, err := w.launch(t, tools, "orthanc", nil, map[string]any{"DicomWeb": map[string]any{"Enable": true}})
+func provokeIdlePlugin(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	o, err := w.launchOrthanc(t, tools, "orthanc", nil, map[string]any{"DicomWeb": map[string]any{"Enable": true}})
 	must(t, err)
-	return o.Log(1<<20) + w.table(t, o)
+	return o.Log(1<<20) + w.statusTable(t, o)
 }
 
-func withoutDICOMweb(t *testing.T, w *world, tools proctest.Tools) string {
+func provokeMissingDICOMweb(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	tools.DicomWeb = ""
-	o, err := w.launch(t, tools, "orthanc", w.section("memory"), nil)
+	o, err := w.launchOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
 	must(t, err)
-	return w.says(t, o, "cannot register")
+	return w.wantText(t, o, "cannot register")
 }
 
-func inMemory(t *testing.T, w *world, tools proctest.Tools) string {
-	nodes := []*proctest.Orthanc{w.orthanc(t, tools, "a", w.section("memory"), nil), w.orthanc(t, tools, "b", w.section("memory"), nil)}
+func provokeMemoryBackend(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	nodes := []*proctest.Orthanc{w.startOrthanc(t, tools, "a", w.oauthSection("memory"), nil), w.startOrthanc(t, tools, "b", w.oauthSection("memory"), nil)}
 	for _, o := range nodes {
-		must(t, search(t.Context(), o))
+		must(t, searchStudies(t.Context(), o))
 	}
-	return w.table(t, nodes...)
+	return w.statusTable(t, nodes...)
 }
 
-// pair starts two Orthancs that name each other as peers, the second with changes.
-func (w *world) pair(t *testing.T, tools proctest.Tools, change func(section map[string]any)) (a, b *proctest.Orthanc) {
+// startOrthancPair starts two Orthancs that name each other as peers, the second with changes.
+func (w *testWorld) startOrthancPair(t *testing.T, tools proctest.Tools, change func(section map[string]any)) (a, b *proctest.Orthanc) {
 	t.Helper()
-	ports := []int{w.port(t), w.port(t)}
-	second := w.section("gossip", map[string]any{"Gossip": w.gossip("b", ports[1], ports...)})
+	ports := []int{w.freePort(t), w.freePort(t)}
+	second := w.oauthSection("gossip", map[string]any{"Gossip": w.gossipSection("b", ports[1], ports...)})
 	change(second)
-	return w.orthanc(t, tools, "a", w.section("gossip", map[string]any{"Gossip": w.gossip("a", ports[0], ports...)}), nil),
-		w.orthanc(t, tools, "b", second, nil)
+	return w.startOrthanc(t, tools, "a", w.oauthSection("gossip", map[string]any{"Gossip": w.gossipSection("a", ports[0], ports...)}), nil),
+		w.startOrthanc(t, tools, "b", second, nil)
 }
 
-func aloneInGossip(t *testing.T, w *world, tools proctest.Tools) string {
-	o := w.orthanc(t, tools, "a", w.section("gossip", map[string]any{"Gossip": w.gossip("a", w.port(t), w.port(t))}), nil)
-	return w.says(t, o, "running alone") + w.table(t, o)
+func provokeNoPeers(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	o := w.startOrthanc(t, tools, "a", w.oauthSection("gossip", map[string]any{"Gossip": w.gossipSection("a", w.freePort(t), w.freePort(t))}), nil)
+	return w.wantText(t, o, "running alone") + w.statusTable(t, o)
 }
 
-func otherSecret(t *testing.T, w *world, tools proctest.Tools) string {
-	a, b := w.pair(t, tools, func(section map[string]any) { section["Gossip"].(map[string]any)["SecretKey"] = randomKey() })
-	return w.says(t, a, "peer rejected") + w.says(t, b, "peer rejected")
+func provokeDifferentSecrets(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	a, b := w.startOrthancPair(t, tools, func(section map[string]any) { section["Gossip"].(map[string]any)["SecretKey"] = randomKey() })
+	return w.wantText(t, a, "peer rejected") + w.wantText(t, b, "peer rejected")
 }
 
-func otherScope(t *testing.T, w *world, tools proctest.Tools) string {
-	a, b := w.pair(t, tools, func(section map[string]any) {
-		server := w.server()
+func provokeDifferentScopes(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	a, b := w.startOrthancPair(t, tools, func(section map[string]any) {
+		server := w.serverConfig()
 		server["Scope"] = "dicom archive"
 		section["Servers"] = map[string]any{archive: server}
 	})
-	together(t, a.Client, b.Client)
-	seen := ""
+	waitUntilJoined(t, a.Client, b.Client)
+	printed := ""
 	for _, o := range []*proctest.Orthanc{a, b} {
-		must(t, search(t.Context(), o))
-		servers, err := ask(t.Context(), o.Client, http.MethodGet, "/dicomweb-oauth/servers")
+		must(t, searchStudies(t.Context(), o))
+		servers, err := doRequest(t.Context(), o.Client, http.MethodGet, "/dicomweb-oauth/servers")
 		must(t, err)
-		seen += string(servers.body) + "\n"
+		printed += string(servers.body) + "\n"
 	}
-	return seen + w.table(t, a, b)
+	return printed + w.statusTable(t, a, b)
 }
 
-func withoutRedis(t *testing.T, w *world, tools proctest.Tools) string {
-	section := w.section("redis", map[string]any{"Redis": map[string]any{"Host": "127.0.0.1", "Port": w.port(t)}})
-	o := w.orthanc(t, tools, "orthanc", section, nil)
-	return w.says(t, o, "redis unavailable") + w.table(t, o)
+func provokeRedisDown(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	section := w.oauthSection("redis", map[string]any{"Redis": map[string]any{"Host": "127.0.0.1", "Port": w.freePort(t)}})
+	o := w.startOrthanc(t, tools, "orthanc", section, nil)
+	return w.wantText(t, o, "redis unavailable") + w.statusTable(t, o)
 }
 
-// rivals has the provider keep one live token, and somebody else ask for tokens.
-func rivals(t *testing.T, w *world, tools proctest.Tools) string {
+// provokeEarlyRevocation has the provider keep one live token, and somebody else ask for tokens.
+func provokeEarlyRevocation(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	w.idp.Single(true)
-	o := w.orthanc(t, tools, "orthanc", w.section("memory"), nil)
-	const said = "repeatedly refused"
-	must(t, proctest.Eventually(t.Context(), 2*patience, func(ctx context.Context) error {
-		w.idp.RevokeAll()  // as a grant to another instance does
-		_ = search(ctx, o) // refused now and then
-		if !strings.Contains(o.Log(1<<20), said) {
-			return fmt.Errorf("has not said %q", said)
+	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
+	const output = "repeatedly refused"
+	must(t, proctest.Eventually(t.Context(), 2*waitTimeout, func(ctx context.Context) error {
+		w.idp.RevokeAll()         // as a grant to another instance does
+		_ = searchStudies(ctx, o) // refused now and then
+		if !strings.Contains(o.Log(1<<20), output) {
+			return fmt.Errorf("has not said %q", output)
 		}
 		return nil
 	}))
-	return o.Log(1<<20) + w.table(t, o)
+	return o.Log(1<<20) + w.statusTable(t, o)
 }
 
-// nearlyUsedUp has a budget of one token, and uses it.
-func nearlyUsedUp(t *testing.T, w *world, tools proctest.Tools) string {
-	o := w.orthanc(t, tools, "orthanc", w.section("memory", map[string]any{"TokenBudget": map[string]any{"PerMonth": 1}}), nil)
-	must(t, search(t.Context(), o))
-	return w.table(t, o)
+// provokeQuotaWarning has a budget of one token, and uses it.
+func provokeQuotaWarning(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"TokenBudget": map[string]any{"PerMonth": 1}}), nil)
+	must(t, searchStudies(t.Context(), o))
+	return w.statusTable(t, o)
 }
 
-func refusedConfiguration(t *testing.T, w *world, tools proctest.Tools) string {
-	o, err := w.launch(t, tools, "orthanc", w.section("memory", map[string]any{"CacheBackends": "memory"}), nil)
+func provokeInvalidConfiguration(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	o, err := w.launchOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"CacheBackends": "memory"}), nil)
 	if err == nil {
 		t.Error("Orthanc starts")
 	}
-	twice := told{files: map[string]string{"dicomweb.json": `{"DicomWeb": {"Enable": true}}`, "oauth.json": `{"DicomWeb": {"OAuth": {` + aServer + `}}}`}}
-	dir, port := twice.lay(t, w.fleet, tools)
-	_, log := starts(t, w.fleet, tools, "twice", dir, port, nil)
-	said, _ := command(t, "check", dir)
-	return o.Log(1<<20) + log + said
+	twice := configCase{files: map[string]string{"dicomweb.json": `{"DicomWeb": {"Enable": true}}`, "oauth.json": `{"DicomWeb": {"OAuth": {` + serversJSON + `}}}`}}
+	dir, port := twice.writeFolder(t, w.fleet, tools)
+	_, log := tryStartOrthanc(t, w.fleet, tools, "twice", dir, port, nil)
+	output, _ := runCommand(t, "check", dir)
+	return o.Log(1<<20) + log + output
 }
 
-// slowStart has a secret on a mount whose server is gone.
-func slowStart(t *testing.T, w *world, tools proctest.Tools) string {
+// provokeSlowStart has a secret on a mount whose server is gone.
+func provokeSlowStart(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)
 	if err != nil {
 		testenv.Missing(t, "no file system that hangs can be made here: %v", err)
 	}
 	t.Cleanup(end)
-	server := w.server()
+	server := w.serverConfig()
 	server["ClientSecretFile"] = dir + "/archive.secret"
-	o, err := w.launch(t, tools, "orthanc", w.section("memory", map[string]any{"Servers": map[string]any{archive: server}}), nil)
+	o, err := w.launchOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"Servers": map[string]any{archive: server}}), nil)
 	if err == nil {
 		t.Error("Orthanc starts")
 	}
 	return strings.ReplaceAll(o.Log(1<<20), dir, "/etc/orthanc")
 }
 
-// says waits until an Orthanc has logged something, and returns its log.
-func (w *world) says(t *testing.T, o *proctest.Orthanc, text string) string {
+// wantText waits until an Orthanc has logged something, and returns its log.
+func (w *testWorld) wantText(t *testing.T, o *proctest.Orthanc, text string) string {
 	t.Helper()
 	eventually(t, func(context.Context) error {
 		if !strings.Contains(o.Log(1<<20), text) {

@@ -22,21 +22,21 @@ import (
 // archive is the name that every node gives to the remote server.
 const archive = "archive"
 
-// patience is how long a condition may take to become true on a busy machine.
-const patience = 40 * time.Second
+// waitTimeout is how long a condition may take to become true on a busy machine.
+const waitTimeout = 40 * time.Second
 
-// world is the outside of a fleet: a scripted provider, a DICOMweb server behind
+// testWorld is the outside of a fleet: a scripted provider, a DICOMweb server behind
 // a gate that wants the provider's tokens, and a folder for processes.
-type world struct {
-	fleet  *proctest.Fleet
-	idp    *idptest.IdP
-	others []*idptest.IdP  // whose tokens the gate takes as well
-	issuer *idptest.Server // the provider's address
-	gate   *idptest.Gate
-	front  *idptest.Server // the gate's address
-	client idptest.Client
-	secret string // file of the client secret
-	key    string // of gossip
+type testWorld struct {
+	fleet          *proctest.Fleet
+	idp            *idptest.IdP
+	otherProviders []*idptest.IdP  // whose tokens the gate takes as well
+	idpServer      *idptest.Server // the provider's address
+	gate           *idptest.Gate
+	gateServer     *idptest.Server // the gate's address
+	client         idptest.Client
+	secretFile     string // file of the client secret
+	gossipKey      string // of gossip
 
 	password string   // of the user of real Orthancs
 	env      []string // of real Orthancs
@@ -50,22 +50,22 @@ type worldOptions struct {
 	sink     bool            // the small one keeps nothing: studies of any size
 }
 
-func newWorld(t *testing.T, opts worldOptions) *world {
+func newWorld(t *testing.T, opts worldOptions) *testWorld {
 	t.Helper()
-	w := &world{fleet: opts.fleet, key: randomKey(), password: "canary-orthanc-" + randomWord(), client: idptest.Client{ID: "radiology", Secrets: []string{"canary-client-" + randomWord()}}}
+	w := &testWorld{fleet: opts.fleet, gossipKey: randomKey(), password: "canary-orthanc-" + randomWord(), client: idptest.Client{ID: "radiology", Secrets: []string{"canary-client-" + randomWord()}}}
 	if w.fleet == nil {
 		w.fleet = newFleet(t)
 	}
 	w.idp = idptest.New(idptest.Options{Clients: []idptest.Client{w.client}})
-	gate := idptest.GateConfig{State: w.state, Upstream: opts.upstream}
+	gate := idptest.GateConfig{State: w.tokenState, Upstream: opts.upstream}
 	if opts.upstream == nil {
 		gate.Handler = idptest.NewTarget(idptest.TargetConfig{Discard: opts.sink})
 	}
 	w.gate = idptest.NewGate(gate)
 	t.Cleanup(w.gate.Close)
-	w.issuer = listen(t, w.idp, idptest.ServerOptions{TLS: opts.tls})
-	w.front = listen(t, w.gate, idptest.ServerOptions{TLS: opts.tls})
-	w.secret = w.write(t, "client-secret", w.client.Secrets[0])
+	w.idpServer = startServer(t, w.idp, idptest.ServerOptions{TLS: opts.tls})
+	w.gateServer = startServer(t, w.gate, idptest.ServerOptions{TLS: opts.tls})
+	w.secretFile = w.writeFile(t, "client-secret", w.client.Secrets[0])
 	return w
 }
 
@@ -86,52 +86,52 @@ func newFleet(t *testing.T) *proctest.Fleet {
 	return f
 }
 
-func (w *world) write(t *testing.T, name, content string) string {
+func (w *testWorld) writeFile(t *testing.T, name, content string) string {
 	t.Helper()
 	path, err := w.fleet.WriteFile(name, []byte(content))
 	must(t, err)
 	return path
 }
 
-func (w *world) port(t *testing.T) int {
+func (w *testWorld) freePort(t *testing.T) int {
 	t.Helper()
 	port, err := freeport.Take()
 	must(t, err)
 	return port
 }
 
-// server is one entry of Servers.
-func (w *world) server() map[string]any {
+// serverConfig is one entry of Servers.
+func (w *testWorld) serverConfig() map[string]any {
 	return map[string]any{
-		"Url":              w.front.URL + "/dicom-web/",
-		"TokenEndpoint":    w.issuer.URL + "/token",
+		"Url":              w.gateServer.URL + "/dicom-web/",
+		"TokenEndpoint":    w.idpServer.URL + "/token",
 		"ClientId":         w.client.ID,
-		"ClientSecretFile": w.secret,
+		"ClientSecretFile": w.secretFile,
 		"Scope":            "dicom",
 	}
 }
 
-// section is all that an operator writes: changes are merged into it.
-func (w *world) section(backend string, changes ...map[string]any) map[string]any {
-	section := map[string]any{"CacheBackend": backend, "Servers": map[string]any{archive: w.server()}}
+// oauthSection is all that an operator writes: changes are merged into it.
+func (w *testWorld) oauthSection(backend string, changes ...map[string]any) map[string]any {
+	section := map[string]any{"CacheBackend": backend, "Servers": map[string]any{archive: w.serverConfig()}}
 	for _, change := range changes {
 		maps.Copy(section, change)
 	}
 	return section
 }
 
-// gossip is the Gossip section of a node that binds port and knows the peers'.
-func (w *world) gossip(name string, port int, peers ...int) map[string]any {
+// gossipSection is the Gossip section of a node that binds port and knows the peers'.
+func (w *testWorld) gossipSection(name string, port int, peers ...int) map[string]any {
 	addrs := make([]string, len(peers))
 	for i, p := range peers {
 		addrs[i] = "127.0.0.1:" + strconv.Itoa(p)
 	}
-	return map[string]any{"Name": name, "BindAddr": "127.0.0.1", "BindPort": port, "Peers": addrs, "SecretKey": w.key}
+	return map[string]any{"Name": name, "BindAddr": "127.0.0.1", "BindPort": port, "Peers": addrs, "SecretKey": w.gossipKey}
 }
 
-// state asks every provider about a token.
-func (w *world) state(token string) idptest.TokenState {
-	for _, idp := range append([]*idptest.IdP{w.idp}, w.others...) {
+// tokenState asks every provider about a token.
+func (w *testWorld) tokenState(token string) idptest.TokenState {
+	for _, idp := range append([]*idptest.IdP{w.idp}, w.otherProviders...) {
 		if state := idp.State(token); state != idptest.Unknown {
 			return state
 		}
@@ -139,19 +139,19 @@ func (w *world) state(token string) idptest.TokenState {
 	return idptest.Unknown
 }
 
-// requests is how many token requests the provider has counted.
-func (w *world) requests() int { return w.idp.Counts().Total }
+// tokenRequests is how many token requests the provider has counted.
+func (w *testWorld) tokenRequests() int { return w.idp.Counts().Total }
 
-// counted asserts the provider's count.
-func (w *world) counted(t *testing.T, want int) {
+// assertTokenRequests asserts the provider's count.
+func (w *testWorld) assertTokenRequests(t *testing.T, want int) {
 	t.Helper()
 	if c := w.idp.Counts(); c.Total != want {
 		t.Errorf("the provider counted %d token requests (%v), want %d", c.Total, c.ByAnswer, want)
 	}
 }
 
-// study makes up a small study.
-func study(number, instances int) proctest.Study {
+// makeStudy makes up a small study.
+func makeStudy(number, instances int) proctest.Study {
 	s := proctest.Study{UID: fmt.Sprintf("1.2.826.0.1.3680043.10.1337.%d", number), Patient: "Chaos", Modality: "OT"}
 	for n := range instances {
 		d := idptest.Instance{
@@ -164,7 +164,7 @@ func study(number, instances int) proctest.Study {
 	return s
 }
 
-func listen(t *testing.T, h http.Handler, opts idptest.ServerOptions) *idptest.Server {
+func startServer(t *testing.T, h http.Handler, opts idptest.ServerOptions) *idptest.Server {
 	t.Helper()
 	s, err := idptest.Listen(h, opts)
 	must(t, err)
@@ -182,7 +182,7 @@ func must(t *testing.T, err error) {
 // eventually waits until check returns nil.
 func eventually(t *testing.T, check func(ctx context.Context) error) {
 	t.Helper()
-	must(t, proctest.Eventually(t.Context(), patience, check))
+	must(t, proctest.Eventually(t.Context(), waitTimeout, check))
 }
 
 // randomKey returns 32 random bytes in base64, as keygen does.
