@@ -18,19 +18,19 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// configCase is a folder of configuration files beside Orthanc's own settings.
+// configCase is a set of configuration files. The test adds Orthanc's own settings to their folder.
 type configCase struct {
 	name  string
-	files map[string]string // by name; for a folder in it the name ends with a slash
-	valid bool              // Orthanc starts with it
+	files map[string]string // content by name; a name that ends with a slash is a subfolder
+	valid bool              // Orthanc must start with these files
 }
 
 const serversJSON = `"Servers": {"pacs": {"Url": "https://pacs.example/dw", "TokenEndpoint": "https://idp.example/t", "ClientId": "c", "ClientSecret": "0123456789012345678901234"}}`
 
-// configWith is a configuration with a section that holds more.
+// configWith returns a valid configuration with additional keys in its OAuth section.
 func configWith(more string) string { return `{"DicomWebOAuth": {` + more + serversJSON + `}}` }
 
-// configWithServer is a server with other keys than the usual.
+// configWithServer returns a configuration whose only server has exactly the given keys.
 func configWithServer(keys string) string {
 	return `{"DicomWebOAuth": {"Servers": {"pacs": {` + keys + `}}}}`
 }
@@ -39,12 +39,12 @@ func singleFileCase(name, text string, valid bool) configCase {
 	return configCase{name, map[string]string{"oauth.json": text}, valid}
 }
 
-// gossipConfigWith is a configuration of gossip with more keys.
+// gossipConfigWith returns a gossip configuration with additional keys in its Gossip section.
 func gossipConfigWith(more string) string {
 	return configWith(`"CacheBackend": "gossip", "Gossip": {` + more + `"Peers": ["192.0.2.7"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}, `)
 }
 
-// configCases are what operators write, rightly and wrongly.
+// configCases returns valid and invalid configurations that operators might write.
 func configCases(t *testing.T) []configCase {
 	t.Helper()
 	dir := t.TempDir()
@@ -181,7 +181,7 @@ func configCases(t *testing.T) []configCase {
 	}, multiFileCases()...)
 }
 
-// multiFileCases are of more files than one.
+// multiFileCases returns the cases about file names and about folders with several files.
 func multiFileCases() []configCase {
 	return []configCase{
 		{"secret beside", map[string]string{"a.json": configWithServer(`"Url": "https://pacs.example/dw", "TokenEndpoint": "https://idp.example/t", "ClientId": "c", "ClientSecretFile": "archive.secret"`), "archive.secret": "0123456789012345678901234"}, true},
@@ -199,7 +199,8 @@ func multiFileCases() []configCase {
 	}
 }
 
-// What check accepts, Orthanc starts with, and nothing else; and a reload finds nothing new.
+// Orthanc must start with exactly those configurations that the check command accepts, and a reload
+// right after the start must find no change.
 func TestAgree_CheckAndOrthanc(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)
@@ -232,7 +233,8 @@ func TestAgree_CheckAndOrthanc(t *testing.T) {
 	}
 }
 
-// writeFolder writes a folder with what keeps an Orthanc on loopback beside it.
+// writeFolder writes the case's files to a new folder, together with settings that keep Orthanc on
+// loopback.
 func (c configCase) writeFolder(t *testing.T, f *proctest.Fleet, tools proctest.Tools) (dir string, port int) {
 	t.Helper()
 	dir = t.TempDir()
@@ -252,7 +254,8 @@ func (c configCase) writeFolder(t *testing.T, f *proctest.Fleet, tools proctest.
 	return dir, port
 }
 
-// tryStartOrthanc reports whether an Orthanc serves with a folder of files, or ends.
+// tryStartOrthanc reports whether Orthanc serves with the configuration in dir or exits. It also
+// returns the end of the log.
 func tryStartOrthanc(t *testing.T, f *proctest.Fleet, tools proctest.Tools, name, dir string, port int, env []string) (bool, string) {
 	t.Helper()
 	p, err := f.Start(proctest.Spec{Name: name, Path: tools.Orthanc, Args: []string{dir}, Env: env})
@@ -282,8 +285,8 @@ func tryStartOrthanc(t *testing.T, f *proctest.Fleet, tools proctest.Tools, name
 	return err == nil, p.Log(2 << 10)
 }
 
-// checkReloadChangesNothing has an instance read its files again. Whatever it took otherwise than Orthanc
-// did would be a change.
+// checkReloadChangesNothing makes the plugin reload its files. Any value that the plugin parses
+// differently from Orthanc would show as a change.
 func checkReloadChangesNothing(ctx context.Context, port int) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("http://127.0.0.1:%d/dicomweb-oauth/reload", port), nil)
 	if err != nil {

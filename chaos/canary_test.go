@@ -20,7 +20,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// canarySecrets and sinks are those of package canary, with assertions.
+// canarySecrets and outputSinks mirror the types of package canary, so that test helpers can be
+// their methods.
 type (
 	canarySecrets map[string]string
 	outputSinks   map[string][]byte
@@ -30,8 +31,8 @@ func (s outputSinks) findLeaks(c canarySecrets) []string {
 	return canary.Sinks(s).Leaks(canary.Secrets(c))
 }
 
-// assertNoLeaks asserts that the sinks hold no canary, that each of them holds something
-// at all, and that one planted there would have been found.
+// assertNoLeaks asserts that no sink contains a secret. To show that the search can fail, it also
+// asserts that no sink is empty and that a secret planted in each would be found.
 func (s outputSinks) assertNoLeaks(t *testing.T, c canarySecrets) {
 	t.Helper()
 	for _, leak := range s.findLeaks(c) {
@@ -81,7 +82,7 @@ func TestCanaries_AreFoundInEveryEncoding(t *testing.T) {
 	}
 }
 
-// adminRoutes are what every node answers, on the way to an answer or an error.
+// adminRoutes are requests that every node serves. Some succeed and some fail.
 var adminRoutes = []struct{ method, path string }{
 	{http.MethodGet, "/dicomweb-oauth/live"},
 	{http.MethodGet, "/dicomweb-oauth/status"},
@@ -97,7 +98,7 @@ var adminRoutes = []struct{ method, path string }{
 	{http.MethodPost, "/dicomweb-oauth/cache/clear"},
 }
 
-// orthancRoutes are Orthanc's own, where our plugin leaves something.
+// orthancRoutes are Orthanc's own routes that show data from the plugin.
 var orthancRoutes = []struct{ method, path string }{
 	{http.MethodGet, "/tools/metrics-prometheus"},
 	{http.MethodGet, "/dicom-web/servers?expand"},
@@ -106,7 +107,7 @@ var orthancRoutes = []struct{ method, path string }{
 	{http.MethodGet, "/jobs?expand"},
 }
 
-// addResponses adds the answers of routes to the sinks.
+// addResponses adds a node's responses to adminRoutes, and to any further routes, to the sinks.
 func (s outputSinks) addResponses(t *testing.T, when, node string, admin proctest.Client, more ...struct{ method, path string }) {
 	t.Helper()
 	for _, r := range append(slices.Clone(adminRoutes), more...) {
@@ -117,14 +118,14 @@ func (s outputSinks) addResponses(t *testing.T, when, node string, admin proctes
 	}
 }
 
-// addLogs adds what processes have written.
+// addLogs adds the output of the processes to the sinks.
 func (s outputSinks) addLogs(processes []*proctest.Process) {
 	for _, p := range processes {
 		s["log of "+p.Name] = []byte(p.Log(8 << 20))
 	}
 }
 
-// addFiles adds every file under a folder.
+// addFiles adds every file below dir to the sinks.
 func (s outputSinks) addFiles(t *testing.T, what, dir string) {
 	t.Helper()
 	must(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -137,7 +138,7 @@ func (s outputSinks) addFiles(t *testing.T, what, dir string) {
 	}))
 }
 
-// makeTempDir makes a folder for temporary files and returns the variable that names it.
+// makeTempDir creates a folder for temporary files and returns it with the matching TMPDIR setting.
 func (w *testWorld) makeTempDir(t *testing.T) (dir, env string) {
 	t.Helper()
 	dir = filepath.Dir(w.writeFile(t, "temporary/witness", "so that the folder is not empty"))
@@ -151,12 +152,12 @@ func (c canarySecrets) addTokens(idp *idptest.IdP) {
 	}
 }
 
-// provokeErrors has everything go wrong that puts details into errors, and looks
-// at the answers each time.
+// provokeErrors causes the failures that put details into error messages. It calls send to make
+// requests and collect to gather the nodes' responses.
 func (w *testWorld) provokeErrors(t *testing.T, collect func(when string), send func()) {
 	t.Helper()
 	collect("at rest")
-	w.idp.RevokeAll() // 401 and a replay
+	w.idp.RevokeAll() // causes a 401 and a retry
 	send()
 	w.gate.Script(idptest.GateScript{Forbid: true})
 	send()
@@ -196,7 +197,7 @@ func TestCanaries_OrthancsThatGossip(t *testing.T) {
 	for _, n := range nodes {
 		must(t, n.Stow(t.Context(), archive, makeStudy(1, 2)))
 	}
-	w.assertTokenRequests(t, 1) // so the token went over the wire
+	w.assertTokenRequests(t, 1) // one request proves that the token was sent between the nodes
 	secrets := canarySecrets{
 		"client secret": w.client.Secrets[0], "SecretKey": w.gossipKey, "password of Orthanc's user": w.password,
 	}
@@ -226,9 +227,9 @@ func TestCanaries_OrthancsThatGossip(t *testing.T) {
 
 var passwordInDatabase = regexp.MustCompile(`"Password"\s*:\s*"([^"]+)"`)
 
-// dataPathPassword digs the password of the loopback proxy out of Orthanc's
-// database: the one place where it may stand, and only because ServersInDatabase
-// says so (configuration.md, Settings of Orthanc).
+// dataPathPassword extracts the password of the loopback proxy from Orthanc's database. That is the
+// only place where it may be stored, and only because ServersInDatabase is set (configuration.md,
+// Settings of Orthanc).
 func dataPathPassword(t *testing.T, dir string) (password string) {
 	t.Helper()
 	eventually(t, func(context.Context) error {

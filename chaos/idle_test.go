@@ -10,8 +10,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// What says whether there is anything to do, right and wrong. check and Orthanc
-// read the same file.
+// The cases are valid and invalid ways to leave the plugin idle. The check command and Orthanc read
+// the same file and must agree.
 func TestIdle_CheckAndOrthancAgree(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)

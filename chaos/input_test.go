@@ -14,15 +14,15 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// configMistake is a wrong configuration, and the one line that says so.
+// configMistake is an invalid configuration with the error line that it must cause.
 type configMistake struct {
 	name        string
 	change      func(t *testing.T, w *testWorld, section map[string]any)
-	wantText    []string // all of these, in one line
-	withOrthanc bool     // tried with a real Orthanc as well
+	wantText    []string // all of these must appear in the one line
+	withOrthanc bool     // also tried with a real Orthanc
 }
 
-// server returns the only server of a section.
+// serverOf returns the only server of a section.
 func serverOf(section map[string]any) map[string]any {
 	return section["Servers"].(map[string]any)[archive].(map[string]any)
 }
@@ -129,7 +129,8 @@ func withGossipChange(change func(gossip map[string]any)) func(*testing.T, *test
 	}
 }
 
-// The prefixes of a line: what comes after is the same in all three.
+// These prefixes start an error line. The text after them is the same for serve, check and the
+// plugin.
 const (
 	commandPrefix = "error: "
 	orthancPrefix = "dicomweb-oauth: "
@@ -148,8 +149,8 @@ func TestInput_EveryMistakeIsOneLineAndNothingStarts(t *testing.T) {
 	w.assertTokenRequests(t, 0)
 }
 
-// checkCommands asserts what serve and check say of a section, and that they
-// say the same.
+// checkCommands asserts that serve and check both fail on a section, with the same expected error
+// line.
 func (m configMistake) checkCommands(t *testing.T, w *testWorld, section map[string]any) {
 	maps.Copy(section, w.sidecarKeys(t))
 	raw, err := json.Marshal(map[string]any{"DicomWeb": map[string]any{"OAuth": section}})
@@ -170,7 +171,7 @@ func (m configMistake) checkCommands(t *testing.T, w *testWorld, section map[str
 	}
 }
 
-// sidecarKeys are the keys that serve demands.
+// sidecarKeys returns the settings that serve requires.
 func (w *testWorld) sidecarKeys(t *testing.T) map[string]any {
 	t.Helper()
 	return map[string]any{
@@ -181,7 +182,8 @@ func (w *testWorld) sidecarKeys(t *testing.T) map[string]any {
 	}
 }
 
-// assertOneErrorLine asserts that a program said exactly one thing of ours, and what.
+// assertOneErrorLine asserts that output has exactly one line with the prefix, that this line has
+// the expected texts, and that no secret appears.
 func (m configMistake) assertOneErrorLine(t *testing.T, output, prefix string) {
 	t.Helper()
 	lines := linesAfterPrefix(output, prefix)
@@ -198,7 +200,7 @@ func (m configMistake) assertOneErrorLine(t *testing.T, output, prefix string) {
 	}
 }
 
-// linesAfterPrefix returns what follows prefix in the lines that have it.
+// linesAfterPrefix returns the text after prefix from each line that contains it.
 func linesAfterPrefix(output, prefix string) (lines []string) {
 	for line := range strings.Lines(output) {
 		if _, text, found := strings.Cut(line, prefix); found {
@@ -208,13 +210,13 @@ func linesAfterPrefix(output, prefix string) (lines []string) {
 	return lines
 }
 
-// runCommand runs the binary to its end.
+// runCommand runs the binary and returns its standard error output and exit code.
 func runCommand(t *testing.T, args ...string) (output string, code int) {
 	t.Helper()
 	return runCommandWithEnv(t, nil, args...)
 }
 
-// runCommandWithEnv is command with more variables.
+// runCommandWithEnv is like runCommand with additional environment variables.
 func runCommandWithEnv(t *testing.T, env []string, args ...string) (output string, code int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)

@@ -12,19 +12,19 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// provokeUnloadableLibrary has Orthanc load the library as it is for another processor, and as it is
-// for a system newer than any.
+// provokeUnloadableLibrary makes Orthanc load two patched copies of the plugin, one for another
+// processor and one for a future glibc, and returns both logs.
 func provokeUnloadableLibrary(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	library, err := os.ReadFile(os.Getenv(pluginVar))
 	must(t, err)
 	other := bytes.Clone(library)
-	const machine = 18 // where an ELF file names its processor
+	const machine = 18 // offset of e_machine in the ELF header
 	binary.LittleEndian.PutUint16(other[machine:], uint16(elf.EM_S390))
 	return w.logOfFailedLoad(t, tools, "processor", other) + w.logOfFailedLoad(t, tools, "glibc", requireFutureGlibc(t, library))
 }
 
-// requireFutureGlibc returns a library that wants a glibc that there is not yet, in place of the one
-// whose version it names.
+// requireFutureGlibc returns a copy of the library that requires a glibc version that does not
+// exist yet.
 func requireFutureGlibc(t *testing.T, library []byte) []byte {
 	t.Helper()
 	const old, future = "GLIBC_2.34", "GLIBC_2.99"
@@ -36,7 +36,8 @@ func requireFutureGlibc(t *testing.T, library []byte) []byte {
 	return bytes.ReplaceAll(library, hash(old), hash(future))
 }
 
-// elfHash is the hash that stands beside the name of a version (System V ABI).
+// elfHash returns the hash that an ELF file stores with the name of a symbol version (System V
+// ABI).
 func elfHash(name string) (h uint32) {
 	for _, c := range []byte(name) {
 		h = h<<4 + uint32(c)
@@ -45,7 +46,7 @@ func elfHash(name string) (h uint32) {
 	return h
 }
 
-// logOfFailedLoad returns the log of an Orthanc that cannot load a library.
+// logOfFailedLoad returns the log of an Orthanc that cannot load the given library.
 func (w *testWorld) logOfFailedLoad(t *testing.T, tools proctest.Tools, name string, library []byte) string {
 	t.Helper()
 	o, err := w.launchOrthanc(t, tools, name, w.oauthSection("memory"), map[string]any{"Plugins": []string{writeLibraryCopy(t, library)}})
@@ -55,7 +56,8 @@ func (w *testWorld) logOfFailedLoad(t *testing.T, tools proctest.Tools, name str
 	return o.Log(1 << 20)
 }
 
-// writeLibraryCopy puts a library where somebody has copied it by hand.
+// writeLibraryCopy writes a library to a temporary folder, like a manually installed copy, and
+// returns its path.
 func writeLibraryCopy(t *testing.T, library []byte) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "libOrthancDicomWebOAuth.so")
@@ -63,7 +65,7 @@ func writeLibraryCopy(t *testing.T, library []byte) string {
 	return path
 }
 
-// provokeTwoCopies has the library come by a package, beside one that was copied by hand.
+// provokeTwoCopies makes Orthanc load both a manually installed and a packaged copy of the plugin.
 func provokeTwoCopies(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	packaged := os.Getenv(pluginVar)
 	library, err := os.ReadFile(packaged)

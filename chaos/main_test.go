@@ -15,7 +15,7 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// The variables that name what is tested.
+// These environment variables select the files under test and whether missing programs fail a test.
 const (
 	pluginVar  = "ORTHANC_OAUTH_PLUGIN"
 	binaryVar  = "ORTHANC_OAUTH_BINARY"
@@ -37,10 +37,11 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-// orthancHeader is what the plugin is built against.
+// orthancHeader is the SDK header that the plugin needs to build.
 const orthancHeader = "/usr/include/orthanc/OrthancCPlugin.h"
 
-// buildProduct builds what the environment does not name, and names it there.
+// buildProduct builds the binary and the plugin unless the environment names them, and sets the
+// variables to the results.
 func buildProduct(dir string) error {
 	if os.Getenv(binaryVar) == "" {
 		if err := goBuild(binaryVar, filepath.Join(dir, "orthanc-oauth"), "0", "orthanc-oauth/cmd/orthanc-oauth"); err != nil {
@@ -59,7 +60,8 @@ func hasCCompiler() bool {
 	return err == nil
 }
 
-// goBuild runs go build with CGO_ENABLED set to cgo, and names the result in an environment variable.
+// goBuild runs go build with CGO_ENABLED set to cgo and stores the path of the result in an
+// environment variable.
 func goBuild(variable, path, cgo string, args ...string) error {
 	cmd := exec.CommandContext(context.Background(), "go", append([]string{"build", "-trimpath", "-o", path}, args...)...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED="+cgo)
@@ -70,7 +72,7 @@ func goBuild(variable, path, cgo string, args ...string) error {
 	return os.Setenv(variable, path)
 }
 
-// needOrthanc returns what real Orthancs need, or skips.
+// needOrthanc returns the programs needed to run Orthanc, or skips the test.
 func needOrthanc(t *testing.T) proctest.Tools {
 	t.Helper()
 	tools := proctest.Find()
@@ -82,7 +84,7 @@ func needOrthanc(t *testing.T) proctest.Tools {
 	return tools
 }
 
-// needRedis returns what a real Redis needs, or skips.
+// needRedis returns the programs needed to run Redis, or skips the test.
 func needRedis(t *testing.T) proctest.Tools {
 	t.Helper()
 	tools := proctest.Find()

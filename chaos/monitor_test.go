@@ -13,7 +13,7 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// redisMonitor sees every command that a Redis carries out.
+// redisMonitor records every command that a Redis server executes.
 type redisMonitor struct {
 	redis    *proctest.Redis
 	password string
@@ -22,7 +22,7 @@ type redisMonitor struct {
 	log []byte
 }
 
-// newRedisMonitor watches until the test ends. Redis itself hides passwords in AUTH.
+// newRedisMonitor records commands until the test ends. Redis itself hides the password in AUTH.
 func newRedisMonitor(t *testing.T, redis *proctest.Redis, password string) *redisMonitor {
 	t.Helper()
 	m := &redisMonitor{redis: redis, password: password}
@@ -37,7 +37,7 @@ func newRedisMonitor(t *testing.T, redis *proctest.Redis, password string) *redi
 			m.log = append(m.log, line...)
 			m.mu.Unlock()
 			if err != nil {
-				return // closed below
+				return // the cleanup function has closed the connection
 			}
 		}
 	}()
@@ -54,7 +54,7 @@ func (m *redisMonitor) dial(t *testing.T) (net.Conn, *bufio.Reader) {
 	return conn, in
 }
 
-// sendRedisCommand sends one inline command that is answered by one line.
+// sendRedisCommand sends an inline command and expects the reply OK.
 func sendRedisCommand(t *testing.T, conn net.Conn, in *bufio.Reader, command string) {
 	t.Helper()
 	_, err := fmt.Fprintf(conn, "%s\r\n", command)
@@ -66,15 +66,15 @@ func sendRedisCommand(t *testing.T, conn net.Conn, in *bufio.Reader, command str
 	}
 }
 
-// commandLog returns the commands so far.
+// commandLog returns the commands recorded so far.
 func (m *redisMonitor) commandLog() []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return append([]byte(nil), m.log...)
 }
 
-// saveDump has Redis write its data to a file and returns that, without the
-// compression that would hide a canary. An entry of ours must be in it.
+// saveDump makes Redis save its data and returns the content of the file, which must contain an
+// entry of the product. Compression is turned off, because it would hide a secret.
 func (m *redisMonitor) saveDump(t *testing.T, file string) (raw []byte) {
 	t.Helper()
 	conn, in := m.dial(t)

@@ -20,8 +20,9 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// dataPathUser is who may use the data path of sidecars. The hash has a low cost, because each of about a
-// hundred sidecars checks it, and at the usual cost that takes longer than the tests themselves.
+// dataPathUser returns the account for the data path of all sidecars. Its hash has a low cost,
+// because about a hundred sidecars each verify it, which at the usual cost takes longer than the
+// tests themselves.
 var dataPathUser = sync.OnceValue(func() (u struct{ name, password, line string }) {
 	u.name, u.password = "modality", "canary-user-"+randomWord()
 	hash, err := bcrypt.GenerateFromPassword([]byte(u.password), 5)
@@ -44,8 +45,8 @@ func (w *testWorld) startSidecar(t *testing.T, name string, section map[string]a
 	return s
 }
 
-// startGossipFleet starts a gossip fleet and waits until all see all. Names of nodes are
-// a, b, c, ...
+// startGossipFleet starts n sidecars named a, b, c and so on, and waits until they all see each
+// other. If changes is not nil, it can modify each node's Gossip section.
 func (w *testWorld) startGossipFleet(t *testing.T, n int, changes func(name string, gossip map[string]any)) []*proctest.Sidecar {
 	t.Helper()
 	return w.startConfiguredFleet(t, n, func(name string, section map[string]any) {
@@ -55,7 +56,8 @@ func (w *testWorld) startGossipFleet(t *testing.T, n int, changes func(name stri
 	})
 }
 
-// startConfiguredFleet is sidecars with changes to each node's whole section.
+// startConfiguredFleet is like startGossipFleet, but changes receives each node's whole OAuth
+// section.
 func (w *testWorld) startConfiguredFleet(t *testing.T, n int, changes func(name string, section map[string]any)) []*proctest.Sidecar {
 	t.Helper()
 	ports := make([]int, n)
@@ -75,7 +77,7 @@ func (w *testWorld) startConfiguredFleet(t *testing.T, n int, changes func(name 
 	return nodes
 }
 
-// clusterView is the part of GET /dicomweb-oauth/cluster that tests look at.
+// clusterView is the part of GET /dicomweb-oauth/cluster that the tests check.
 type clusterView struct {
 	Self            string
 	Joined          bool
@@ -89,7 +91,7 @@ type clusterView struct {
 	Leaders []struct{ Server, Leader string }
 }
 
-// aliveMembers returns the names of the members alive, sorted.
+// aliveMembers returns the sorted names of the members that are alive.
 func (v clusterView) aliveMembers() (names []string) {
 	for _, m := range v.Members {
 		if m.State == "alive" {
@@ -144,7 +146,7 @@ func getStatus(ctx context.Context, admin proctest.Client) (statusView, error) {
 	return v.Data, err
 }
 
-// waitForStatus waits until a node's status is as wanted and a reason holds text.
+// waitForStatus waits until a node has the wanted status and its reasons contain text.
 func waitForStatus(t *testing.T, admin proctest.Client, want, text string) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {
@@ -189,14 +191,14 @@ func getServers(ctx context.Context, admin proctest.Client) (map[string]serverVi
 	return byName, err
 }
 
-// httpResponse is any answer, success or not.
+// httpResponse is a complete response with any status.
 type httpResponse struct {
 	status int
 	header http.Header
 	body   []byte
 }
 
-// errorEnvelope is what an error envelope says.
+// errorEnvelope is the content of an error response.
 type errorEnvelope struct {
 	Code    string `json:"error_code"`
 	Message string
@@ -206,7 +208,7 @@ type errorEnvelope struct {
 func (a httpResponse) parseError() (f errorEnvelope) {
 	var v struct{ Data *errorEnvelope }
 	v.Data = &f
-	_ = json.Unmarshal(a.body, &v) // no envelope: an empty failure, which no test wants
+	_ = json.Unmarshal(a.body, &v) // without an envelope the result is empty, which no test expects
 	return f
 }
 
@@ -214,7 +216,7 @@ func (a httpResponse) String() string {
 	return fmt.Sprintf("%d %.300s", a.status, bytes.TrimSpace(a.body))
 }
 
-// doRequest makes a request and returns the answer, whatever its status.
+// doRequest sends a request and returns the response, regardless of its status.
 func doRequest(ctx context.Context, c proctest.Client, method, path string) (httpResponse, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.Base+path, http.NoBody)
 	if err != nil {
@@ -234,13 +236,13 @@ func doRequest(ctx context.Context, c proctest.Client, method, path string) (htt
 	return httpResponse{resp.StatusCode, resp.Header, body}, err
 }
 
-// queryStudies searches a server through a sidecar: the smallest request that needs a
+// queryStudies searches a server through a sidecar. This is the smallest request that needs a
 // token.
 func queryStudies(ctx context.Context, s *proctest.Sidecar, server string) (httpResponse, error) {
 	return doRequest(ctx, s.Data, http.MethodGet, "/"+server+"/studies?limit=1")
 }
 
-// checkQuery returns an error unless a request through a sidecar succeeds.
+// checkQuery returns an error unless a query through a sidecar succeeds.
 func checkQuery(ctx context.Context, s *proctest.Sidecar, server string) error {
 	a, err := queryStudies(ctx, s, server)
 	if err == nil && a.status != http.StatusOK {
@@ -249,13 +251,12 @@ func checkQuery(ctx context.Context, s *proctest.Sidecar, server string) error {
 	return err
 }
 
-// getMetric adds up the samples of a counter whose labels hold all the texts given.
+// getMetric sums the samples of a metric whose labels contain all the given texts.
 func getMetric(ctx context.Context, admin proctest.Client, name string, labels ...string) (float64, error) {
 	return admin.Metric(ctx, name, labels...)
 }
 
-// backgroundTraffic sends through nodes without a pause until stop, and remembers what
-// failed.
+// backgroundTraffic sends requests through nodes until it is stopped, and records the failures.
 type backgroundTraffic struct {
 	stop func() // ends the sends and waits for them
 
@@ -264,18 +265,18 @@ type backgroundTraffic struct {
 	failed []error
 }
 
-// sendInterval is the pace of a node's traffic: often enough to hit every moment of
-// a change, rare enough for a machine of two cores.
+// sendInterval is the time between a node's requests. It is short enough to hit every phase of a
+// change and long enough for a machine with two cores.
 const sendInterval = 20 * time.Millisecond
 
-// keepSending starts to send from every node, each request as soon as the one
-// before is answered and the pace allows.
+// keepSending starts sending requests through every node, one at a time per node and at most one
+// per sendInterval.
 func keepSending(t *testing.T, nodes ...*proctest.Sidecar) *backgroundTraffic {
 	t.Helper()
 	return keepSendingTo(t, archive, nodes...)
 }
 
-// keepSendingTo is keepSending to another server.
+// keepSendingTo is like keepSending for the named server.
 func keepSendingTo(t *testing.T, server string, nodes ...*proctest.Sidecar) *backgroundTraffic {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -309,14 +310,14 @@ func (tr *backgroundTraffic) run(ctx context.Context, n *proctest.Sidecar, serve
 	}
 }
 
-// count is how many requests have been answered.
+// count returns how many requests have finished.
 func (tr *backgroundTraffic) count() int {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	return tr.sends
 }
 
-// stopAndAssertSuccess stops the sends and asserts that there were some and none failed.
+// stopAndAssertSuccess stops the traffic and asserts that requests were sent and none failed.
 func (tr *backgroundTraffic) stopAndAssertSuccess(t *testing.T) {
 	t.Helper()
 	tr.stop()

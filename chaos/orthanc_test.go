@@ -13,8 +13,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// startArchiveOrthanc starts a real Orthanc as the remote and returns its address
-// with the credentials that only the gate knows.
+// startArchiveOrthanc starts a real Orthanc as the archive. The returned URL includes credentials
+// that only the gate gets.
 func startArchiveOrthanc(t *testing.T, f *proctest.Fleet, tools proctest.Tools) *url.URL {
 	t.Helper()
 	u, err := f.Archive(t.Context(), tools, "canary-remote-"+randomWord())
@@ -22,7 +22,8 @@ func startArchiveOrthanc(t *testing.T, f *proctest.Fleet, tools proctest.Tools) 
 	return u
 }
 
-// startOrthanc starts an Orthanc with the plugin and waits until it is registered.
+// startOrthanc starts an Orthanc with the plugin and waits until the archive is registered as a
+// DICOMweb server.
 func (w *testWorld) startOrthanc(t *testing.T, tools proctest.Tools, name string, section, settings map[string]any) *proctest.Orthanc {
 	t.Helper()
 	o, err := w.launchOrthanc(t, tools, name, section, settings)
@@ -31,11 +32,11 @@ func (w *testWorld) startOrthanc(t *testing.T, tools proctest.Tools, name string
 	return o
 }
 
-// orthancUser may use the Orthancs of these tests.
+// orthancUser is the account on the Orthancs of these tests.
 const orthancUser = "alice"
 
-// launchOrthanc starts an Orthanc with the plugin. Settings are added to its
-// configuration.
+// launchOrthanc starts an Orthanc with the plugin and the additional settings. Unlike startOrthanc,
+// it returns a failure to start and does not wait for the registration.
 func (w *testWorld) launchOrthanc(t *testing.T, tools proctest.Tools, name string, section, settings map[string]any) (*proctest.Orthanc, error) {
 	t.Helper()
 	all := map[string]any{"DicomWeb": map[string]any{"Enable": true, "Root": "/dicom-web/", "OAuth": section}}
@@ -46,7 +47,7 @@ func (w *testWorld) launchOrthanc(t *testing.T, tools proctest.Tools, name strin
 	})
 }
 
-// sampleStudies returns real studies that Orthanc gives back whole.
+// sampleStudies returns n real studies that Orthanc can retrieve completely.
 func sampleStudies(t *testing.T, tools proctest.Tools, n int) []proctest.Study {
 	t.Helper()
 	all, err := proctest.Studies(tools.Dicom)
@@ -63,7 +64,7 @@ func sampleStudies(t *testing.T, tools proctest.Tools, n int) []proctest.Study {
 	return chosen
 }
 
-// roundTripStudy sends, finds and retrieves a study.
+// roundTripStudy sends a study to the archive, finds it there and retrieves it.
 func roundTripStudy(ctx context.Context, o *proctest.Orthanc, study proctest.Study) error {
 	if err := o.Stow(ctx, archive, study); err != nil {
 		return fmt.Errorf("%s sends: %w", o.Name, err)
@@ -79,7 +80,7 @@ func roundTripStudy(ctx context.Context, o *proctest.Orthanc, study proctest.Stu
 	return nil
 }
 
-// roundTripOnAllNodes has every node of a cold fleet do everything at once.
+// roundTripOnAllNodes runs roundTripStudy on all nodes of a cold fleet at once.
 func roundTripOnAllNodes(t *testing.T, nodes []*proctest.Orthanc, studies []proctest.Study) {
 	t.Helper()
 	g, ctx := errgroup.WithContext(t.Context())
@@ -89,7 +90,7 @@ func roundTripOnAllNodes(t *testing.T, nodes []*proctest.Orthanc, studies []proc
 	must(t, g.Wait())
 }
 
-// The same fleet three times, with nothing but CacheBackend changed.
+// The test runs the same fleet three times and changes only CacheBackend.
 func TestOrthanc_ThreeInstancesShareOneTokenExceptWithMemory(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)

@@ -8,8 +8,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// TestSidecar_ForwardsToAnOrthancPeer as docs/install.md has it: the server's Url is the root
-// of the other Orthanc, and the peer's is the sidecar's.
+// TestSidecar_ForwardsToAnOrthancPeer follows docs/install.md: the server's Url is the root of the
+// other Orthanc, and the peer's Url points to the sidecar.
 func TestSidecar_ForwardsToAnOrthancPeer(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)

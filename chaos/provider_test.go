@@ -16,20 +16,20 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// The tests of this file are of the fault matrix (testing.md, 22-32): one real
-// sidecar with a server, and a scripted provider, for each fault.
+// The tests in this file cover the provider faults (testing.md, 22-32). They run a real sidecar
+// that has one server, with its own scripted provider, for each fault.
 
-// providerFault is a provider that answers nonsense, and what a caller and the provider
-// then see.
+// providerFault is a bad response of the provider, with the effects that the caller and the
+// provider must see.
 type providerFault struct {
 	name          string
-	wantText      string // of leaked, what the caller may see
+	wantText      string // the one of plantedTexts that the caller must see, if any
 	answer        idptest.Answer
-	server        map[string]any // changes of the server's configuration
-	status        int            // of the data path
+	server        map[string]any // changes to the server's configuration
+	status        int            // expected status on the data path
 	code          string
-	maxRequests   int           // the most that the provider may count for one acquisition
-	minRetryAfter time.Duration // for at least how long the caller is told to wait
+	maxRequests   int           // most token requests allowed for one acquisition
+	minRetryAfter time.Duration // shortest Retry-After that the caller may get
 }
 
 const jsonContentType = "application/json"
@@ -40,7 +40,7 @@ func rawJSONAnswer(body string) idptest.Answer {
 
 func tokenAnswer(bytes string) idptest.Answer { return idptest.Answer{AccessToken: bytes} }
 
-// plantedTexts is what no log may repeat of a provider's answers.
+// plantedTexts are parts of the provider's responses that must never appear in a log.
 var plantedTexts = []string{"Sign in", "half-a-token", "X-Planted", "planted-body"}
 
 var providerFaults = []providerFault{
@@ -77,14 +77,14 @@ func refusalAnswer(status int, code string) idptest.Answer {
 
 func authStyle(s string) map[string]any { return map[string]any{"AuthStyle": s} }
 
-// scriptedProvider is a scripted provider of one server.
+// scriptedProvider is the identity provider of one server.
 type scriptedProvider struct {
 	*idptest.IdP
 	issuer *idptest.Server
 	server string
 }
 
-// addProvider adds a provider, and the server that uses it to a section.
+// addProvider starts a provider and adds a server that uses it to the section.
 func (w *testWorld) addProvider(t *testing.T, section map[string]any, server string, opts idptest.ServerOptions, changes map[string]any) *scriptedProvider {
 	t.Helper()
 	p := &scriptedProvider{IdP: idptest.New(idptest.Options{Clients: []idptest.Client{w.client}}), server: server}
@@ -123,7 +123,8 @@ func TestProvider_ABadResponseCausesATypedErrorAndABackoff(t *testing.T) {
 	}
 }
 
-// check asks once, and then again while the pause lasts.
+// check sends one request and then several more during the backoff, which must not reach the
+// provider.
 func (f providerFault) check(t *testing.T, node *proctest.Sidecar, p *scriptedProvider) {
 	first := f.assertFailedQuery(t, node)
 	if wait := retryAfter(first); wait < f.minRetryAfter {
@@ -141,7 +142,7 @@ func (f providerFault) check(t *testing.T, node *proctest.Sidecar, p *scriptedPr
 	}
 }
 
-// assertFailedQuery sends one request and asserts what the caller sees of the fault.
+// assertFailedQuery sends one request and asserts that the caller gets the expected error.
 func (f providerFault) assertFailedQuery(t *testing.T, node *proctest.Sidecar) httpResponse {
 	t.Helper()
 	a, err := queryStudies(t.Context(), node, f.name)
@@ -150,7 +151,8 @@ func (f providerFault) assertFailedQuery(t *testing.T, node *proctest.Sidecar) h
 		t.Fatalf("answer is %v, want %d with %s", a, f.status, f.code)
 	}
 	for _, text := range plantedTexts {
-		// The caller sees what a refusal says, and nothing of what may be a grant.
+		// The caller may see the text of a refusal, but nothing from a response that might be a
+		// grant.
 		if visible := strings.Contains(string(a.body), text); visible != (text == f.wantText) {
 			t.Errorf("the answer shows %q of the provider's: %v", text, visible)
 		}
@@ -159,15 +161,15 @@ func (f providerFault) assertFailedQuery(t *testing.T, node *proctest.Sidecar) h
 }
 
 func retryAfter(a httpResponse) time.Duration {
-	seconds, _ := strconv.Atoi(a.header.Get("Retry-After")) // 0 without one
+	seconds, _ := strconv.Atoi(a.header.Get("Retry-After")) // 0 if the header is missing
 	return time.Duration(seconds) * time.Second
 }
 
-// lifetimeCase is an expires_in and what becomes of it.
+// lifetimeCase is a value of expires_in with its expected interpretation.
 type lifetimeCase struct {
 	name   string
 	answer idptest.Answer
-	want   time.Duration // the life that the node believes in
+	want   time.Duration // the lifetime that the node must assume
 }
 
 func expiresInAnswer(value string) idptest.Answer {
@@ -190,7 +192,7 @@ var lifetimeCases = []lifetimeCase{
 	{"five-seconds", lifetimeAnswer(5 * time.Second), 5 * time.Second},
 }
 
-// Rows 28 to 31.
+// This test covers rows 28 to 31 of the fault tables.
 func TestProvider_TokensAreCachedWithAnyExpiresIn(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
@@ -225,32 +227,34 @@ func (l lifetimeCase) check(t *testing.T, node *proctest.Sidecar, p *scriptedPro
 	}
 }
 
-// usableLifetime is how long a token of this life serves (protocol.md, Time).
+// usableLifetime returns how long a token with the given lifetime is handed out (protocol.md,
+// Time).
 func usableLifetime(life time.Duration) time.Duration {
 	return life - min(max(life/50, time.Second), time.Minute, life/4)
 }
 
-// checkOneSecond sends for three lives: a token that lives a second is renewed
-// in every one of them, and still shared by the calls between.
+// checkOneSecond sends requests for three seconds with one-second tokens. The token must be renewed
+// every second and still be shared by the calls in between.
 func checkOneSecond(t *testing.T, node *proctest.Sidecar, p *scriptedProvider) {
 	begin, calls := time.Now(), 0
 	for ; time.Since(begin) < 3*time.Second; calls++ {
 		must(t, checkQuery(t.Context(), node, "one-second"))
 	}
-	// One request per half life, and the burst of three.
+	// Allow one request per half lifetime, plus the initial burst of three.
 	limit := int(time.Since(begin)/(500*time.Millisecond)) + 3
 	if n := p.Counts().Total; n < 3 || n > limit {
 		t.Errorf("%d calls in 3 lives cost %d requests, want 3 to %d", calls, n, limit)
 	}
 }
 
-// Rows 22 and 23, and what an orchestrator sees meanwhile.
+// This test covers rows 22 and 23 of the fault tables, and the status that an orchestrator sees
+// meanwhile.
 func TestProvider_AnOutageFailsRequestsOnlyAfterTheTokenExpires(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
 	w.idp.Always(lifetimeAnswer(10 * time.Second))
 	section := w.oauthSection("memory")
-	// Without retries an outage is known as soon as the renewal is due.
+	// Without retries, the node notices the outage as soon as the renewal is due.
 	once := w.serverConfig()
 	once["ResilienceConfig"] = map[string]any{"RetryMaxAttempts": 1}
 	section["Servers"] = map[string]any{archive: once}
@@ -259,7 +263,7 @@ func TestProvider_AnOutageFailsRequestsOnlyAfterTheTokenExpires(t *testing.T) {
 	granted := w.idp.Requests()[0].At
 	w.idpServer.Down()
 
-	// The token's hard end comes 1 s before its own.
+	// The node stops using the token 1 s before it expires.
 	sends := 0
 	for ; time.Since(granted) < 8500*time.Millisecond; sends++ {
 		if err := checkQuery(t.Context(), node, archive); err != nil {
@@ -286,7 +290,8 @@ func TestProvider_AnOutageFailsRequestsOnlyAfterTheTokenExpires(t *testing.T) {
 	waitForStatus(t, node.Client, "healthy", "")
 }
 
-// checkFailsFast returns an error unless a request fails at once, with its cause.
+// checkFailsFast returns an error unless a request fails immediately with the given status and
+// code.
 func checkFailsFast(ctx context.Context, node *proctest.Sidecar, status int, code string) error {
 	begin := time.Now()
 	a, err := queryStudies(ctx, node, archive)
@@ -299,7 +304,7 @@ func checkFailsFast(ctx context.Context, node *proctest.Sidecar, status int, cod
 	return nil
 }
 
-// Row 23.
+// This test covers row 23 of the fault tables.
 func TestProvider_ASlowProviderGetsOneRequestAndRenewalsDelayNoCaller(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
@@ -317,7 +322,7 @@ func TestProvider_ASlowProviderGetsOneRequestAndRenewalsDelayNoCaller(t *testing
 	}
 	w.assertTokenRequests(t, 1)
 
-	// From two thirds of its life on, the token is renewed behind the callers.
+	// After two thirds of its lifetime, the token is renewed in the background.
 	slowest := time.Duration(0)
 	eventually(t, func(ctx context.Context) error {
 		begin := time.Now()
@@ -339,7 +344,7 @@ func TestProvider_ASlowProviderGetsOneRequestAndRenewalsDelayNoCaller(t *testing
 	}
 }
 
-// Row 24.
+// This test covers row 24 of the fault tables.
 func TestProvider_TheWholeFleetObeysOneNodesRetryAfter(t *testing.T) {
 	t.Parallel()
 	const pause = 8 * time.Second
@@ -359,7 +364,7 @@ func TestProvider_TheWholeFleetObeysOneNodesRetryAfter(t *testing.T) {
 	}
 }
 
-// Row 25.
+// This test covers row 25 of the fault tables.
 func TestProvider_AnUntrustedCertificateIsNeverAccepted(t *testing.T) {
 	t.Parallel()
 	ca, err := idptest.NewCA()
@@ -372,7 +377,7 @@ func TestProvider_AnUntrustedCertificateIsNeverAccepted(t *testing.T) {
 	bundle := w.writeFile(t, "ca.pem", string(ca.PEM()))
 	section := w.oauthSection("memory")
 	untrusted := w.addProvider(t, section, "stranger", idptest.ServerOptions{TLS: wrong}, nil)
-	// The CA file is right for both; only the second certificate has expired.
+	// Both servers trust the right CA, but the certificate of the second has expired.
 	trusted := map[string]any{"VerifySSL": bundle}
 	known := w.addProvider(t, section, "known", idptest.ServerOptions{TLS: wrong}, trusted)
 	expired := w.addProvider(t, section, "expired", idptest.ServerOptions{TLS: old}, trusted)
@@ -390,7 +395,8 @@ func TestProvider_AnUntrustedCertificateIsNeverAccepted(t *testing.T) {
 	must(t, checkQuery(t.Context(), node, known.server))
 }
 
-// Row 26: what nobody sent may be told to nobody else.
+// This test covers row 26 of the fault tables. The client secret must go only to the configured
+// address.
 func TestProvider_ARedirectIsNotFollowed(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})

@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// startRedisAt starts a redis-server on a port that was one's before.
+// startRedisAt starts a redis-server on the given port, which an earlier one may have used.
 func (w *testWorld) startRedisAt(t *testing.T, tools proctest.Tools, name string, port int) *proctest.Process {
 	t.Helper()
 	p, err := w.fleet.Start(proctest.Spec{Name: name, Path: tools.Redis, Args: []string{
@@ -26,11 +26,11 @@ func (w *testWorld) redisSection(port int) map[string]any {
 	return w.oauthSection("redis", map[string]any{"Redis": map[string]any{"Host": "127.0.0.1", "Port": port}})
 }
 
-// maxCachedRequestTime is how long a request that needs no provider may take, whatever Redis
-// does (testing.md, Available).
+// maxCachedRequestTime is how long a request that needs no provider may take, regardless of the
+// state of Redis (testing.md, Available).
 const maxCachedRequestTime = 2*time.Second + testenv.Slack
 
-// assertPromptQueries returns an error unless a request succeeds, and in time.
+// assertPromptQueries asserts that a query through each node succeeds within maxCachedRequestTime.
 func assertPromptQueries(t *testing.T, nodes ...*proctest.Sidecar) {
 	t.Helper()
 	for _, n := range nodes {
@@ -44,8 +44,8 @@ func assertPromptQueries(t *testing.T, nodes ...*proctest.Sidecar) {
 	}
 }
 
-// invalidateToken deletes a node's token and obtains another: what needs Redis while
-// tokens live for an hour.
+// invalidateToken deletes a node's token and obtains another. Tokens live for an hour, so only this
+// makes a node use Redis again.
 func invalidateToken(t *testing.T, n *proctest.Sidecar) {
 	t.Helper()
 	_, err := n.Do(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/"+archive+"/invalidate", "", nil)
@@ -68,7 +68,7 @@ func TestRedis_AbsentAtStartCostsOneTokenPerNodeAndFailsNoRequest(t *testing.T) 
 	for _, n := range nodes {
 		waitForStatus(t, n.Client, "healthy", "")
 	}
-	// What is acquired from now on is shared: with them, and with a newcomer.
+	// Tokens acquired from now on are shared, with a new node too.
 	invalidateToken(t, nodes[0])
 	assertPromptQueries(t, nodes...)
 	before := w.tokenRequests()
@@ -92,7 +92,7 @@ func TestRedis_HungOrKilledMidRunFailsNoRequest(t *testing.T) {
 
 	must(t, redis.Signal(syscall.SIGSTOP))
 	newcomer := w.startSidecar(t, "c", w.redisSection(port))
-	assertPromptQueries(t, newcomer) // acquires for itself
+	assertPromptQueries(t, newcomer) // it acquires its own token
 	w.assertTokenRequests(t, 2)
 	waitForStatus(t, newcomer.Client, "degraded", "redis: timeout")
 	must(t, redis.Signal(syscall.SIGCONT))
@@ -100,7 +100,7 @@ func TestRedis_HungOrKilledMidRunFailsNoRequest(t *testing.T) {
 	newcomer.Stop()
 
 	redis.Kill()
-	// Every node has to revoke and to acquire, without Redis.
+	// Every node's token is rejected, and it has to acquire another without Redis.
 	w.idp.RevokeAll()
 	for _, n := range nodes {
 		waitForStatus(t, n.Client, "degraded", "redis: unreachable")
@@ -111,6 +111,6 @@ func TestRedis_HungOrKilledMidRunFailsNoRequest(t *testing.T) {
 		waitForStatus(t, n.Client, "healthy", "")
 	}
 	sends.stopAndAssertSuccess(t)
-	// The first token, the newcomer's, and one for each node without Redis.
+	// Expect the first token, the new node's, and one for each node while Redis was down.
 	w.assertTokenRequests(t, 2+len(nodes))
 }

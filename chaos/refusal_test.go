@@ -15,14 +15,15 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// The tests of this file are of testing.md, Unharmed, on real processes: two
-// archives take the tokens of one credential, and one of them refuses.
+// The tests in this file run real processes to check that a rejection harms no other archive
+// (testing.md, Unharmed). Two archives accept the tokens of one credential, and one of them starts
+// to reject them.
 
 // otherArchive is the name of the second archive.
 const otherArchive = "other"
 
-// addSecondArchive starts a second gate for the tokens of the world's provider, and
-// returns it with what an operator adds for it.
+// addSecondArchive starts a second gate that accepts the provider's tokens. It returns the gate and
+// a Servers setting with both archives.
 func (w *testWorld) addSecondArchive(t *testing.T) (second *idptest.Gate, servers map[string]any) {
 	t.Helper()
 	second = idptest.NewGate(idptest.GateConfig{State: w.tokenState, Handler: idptest.NewTarget(idptest.TargetConfig{})})
@@ -33,7 +34,8 @@ func (w *testWorld) addSecondArchive(t *testing.T) (second *idptest.Gate, server
 	return second, map[string]any{"Servers": map[string]any{archive: w.serverConfig(), otherArchive: also}}
 }
 
-// backends starts three sidecars on each backend in turn.
+// eachBackend runs f as a subtest for each backend, with a function that starts three sidecars on
+// that backend.
 func eachBackend(t *testing.T, f func(t *testing.T, start func(w *testWorld, section map[string]any) []*proctest.Sidecar)) {
 	t.Run("gossip", func(t *testing.T) {
 		t.Parallel()
@@ -67,8 +69,8 @@ func (w *testWorld) startThreeSidecars(t *testing.T, section, changes map[string
 	return nodes
 }
 
-// manySends is how many requests are sent to each archive while the first refuses:
-// some seconds' worth, beyond the first complaints and their pauses of a second.
+// manySends is how many requests go to each archive while the first rejects tokens. They take
+// several seconds, which outlasts the first rejection reports and their one-second delays.
 const manySends = 300
 
 func TestRejection_ByOneArchiveHarmsNoOther(t *testing.T) {
@@ -105,8 +107,8 @@ func TestRejection_ByOneArchiveHarmsNoOther(t *testing.T) {
 	}
 }
 
-// A provider that keeps one live token of each client: instances that share are
-// not harmed by each other, and nobody is told to do what they do.
+// The provider keeps one live token per client. Instances that share tokens must not harm each
+// other, and none may get the advice to share.
 func TestRejection_OneLiveTokenPerClientIsHarmlessWithSharing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
@@ -126,7 +128,7 @@ func TestRejection_OneLiveTokenPerClientIsHarmlessWithSharing(t *testing.T) {
 	tr.stopAndAssertSuccess(t)
 	took := time.Since(began)
 	t.Logf("%d of %d requests answered with %d token requests in %v", tr.sends-len(tr.failed), tr.sends, w.tokenRequests(), took)
-	// A token of 20 s is renewed after 12 s at the earliest.
+	// A 20 s token is renewed after 12 s at the earliest.
 	if limit := int(took/(12*time.Second)) + 1; w.tokenRequests() > limit {
 		t.Errorf("%d token requests in %v, want at most %d", w.tokenRequests(), took, limit)
 	}
@@ -135,15 +137,15 @@ func TestRejection_OneLiveTokenPerClientIsHarmlessWithSharing(t *testing.T) {
 	}
 }
 
-// With memory each ends the others' token, and nobody knows of the others. Each says
-// what helps, and the callers of failed requests are told as well.
+// With the memory backend, each instance revokes the others' token without knowing of them. Each
+// must report the remedy in its status and to the callers of failed requests.
 func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
 	w.idp.Single(true)
 	nodes := w.startThreeSidecars(t, w.oauthSection("memory"), nil)
 	tr := keepSending(t, nodes...)
-	// One whose new token is ended on the way to the archive is paced for 30 s.
+	// If a node's new token is revoked before it reaches the archive, the node has a 30 s cooldown.
 	must(t, proctest.Eventually(t.Context(), 3*waitTimeout, func(ctx context.Context) error {
 		for _, n := range nodes {
 			s, err := getStatus(ctx, n.Client)
@@ -153,7 +155,7 @@ func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) 
 		}
 		return nil
 	}))
-	// Whose turn it is to fail changes: budgets decide who has the live token.
+	// The failing node varies, because the rate limits decide which node has the live token.
 	eventually(t, func(ctx context.Context) error {
 		var all []error
 		for _, n := range nodes {
@@ -177,7 +179,8 @@ func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) 
 	t.Logf("%d of %d requests failed, with %d token requests", len(tr.failed), tr.sends, w.tokenRequests())
 }
 
-// checkSendCount returns an error until each traffic has sent as much.
+// checkSendCount returns an error until each traffic has finished at least the given number of
+// requests.
 func checkSendCount(sends int, all ...*backgroundTraffic) error {
 	for _, tr := range all {
 		if n := tr.count(); n < sends {

@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// recordingRelay passes TCP connections and UDP packets of one loopback port on to
-// another, and keeps every byte of both directions: what somebody on the wire
-// between two nodes sees.
+// recordingRelay forwards TCP connections and UDP packets from one loopback port to another and
+// records every byte in both directions. The record is what an eavesdropper between two nodes would
+// see.
 type recordingRelay struct {
 	target string
 	socket net.PacketConn
@@ -21,7 +21,7 @@ type recordingRelay struct {
 	mu        sync.Mutex
 	streams   []byte
 	packets   []byte
-	upstreams map[string]net.Conn // by source of packets
+	upstreams map[string]net.Conn // socket to the target, by source address of the packets
 	open      []io.Closer
 	closed    bool
 }
@@ -43,7 +43,8 @@ func newRecordingRelay(t *testing.T, port, target int) *recordingRelay {
 
 func loopbackAddr(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
 
-// trackCloser remembers what close has to close, and reports whether it still may.
+// trackCloser registers c to be closed with the relay. If the relay is already closed, it closes c
+// and returns false.
 func (r *recordingRelay) trackCloser(c io.Closer) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -65,7 +66,7 @@ func (r *recordingRelay) close() {
 	r.work.Wait()
 }
 
-// recordedBytes returns what went through so far.
+// recordedBytes returns the traffic that has passed so far.
 func (r *recordingRelay) recordedBytes() (streams, packets []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,7 +74,7 @@ func (r *recordingRelay) recordedBytes() (streams, packets []byte) {
 }
 
 func (r *recordingRelay) dial(network string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(context.Background(), network, r.target) // loopback: refused at once, or there
+	return new(net.Dialer).DialContext(context.Background(), network, r.target) // no timeout is needed on loopback
 }
 
 func (r *recordingRelay) acceptStreams(l net.Listener) {
@@ -95,10 +96,10 @@ func (r *recordingRelay) acceptStreams(l net.Listener) {
 	}
 }
 
-// copyStream copies one direction of a connection, and ends both with it.
+// copyStream copies one direction of a connection and then closes both sides.
 func (r *recordingRelay) copyStream(from, to net.Conn) {
 	defer func() { _ = from.Close(); _ = to.Close() }()
-	_, _ = io.Copy(to, io.TeeReader(from, relayRecorder{r, &r.streams})) // its end is the connection's
+	_, _ = io.Copy(to, io.TeeReader(from, relayRecorder{r, &r.streams})) // an error only means that the connection has ended
 }
 
 func (r *recordingRelay) forwardPackets() {
@@ -115,10 +116,10 @@ func (r *recordingRelay) forwardPackets() {
 	}
 }
 
-// upstreamFor returns the socket that packets of one source are sent from, so that
-// their answers find back.
+// upstreamFor returns the socket that forwards the packets of one source, so that replies can be
+// routed back to it.
 func (r *recordingRelay) upstreamFor(from net.Addr) net.Conn {
-	if out := r.upstreams[from.String()]; out != nil { // used by receive alone
+	if out := r.upstreams[from.String()]; out != nil { // only forwardPackets uses the map, so it needs no lock
 		return out
 	}
 	out, err := r.dial("udp")
@@ -138,7 +139,7 @@ func (r *recordingRelay) forwardReplies(out net.Conn, to net.Addr) {
 			return
 		}
 		if err != nil {
-			continue // the target is not there yet, or no more: ICMP said so
+			continue // ICMP reported that the target is not listening
 		}
 		_, _ = relayRecorder{r, &r.packets}.Write(buf[:n])
 		_, _ = r.socket.WriteTo(buf[:n], to)

@@ -20,7 +20,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// processResources is what a process holds.
+// processResources counts the file descriptors and threads of a process.
 type processResources struct{ descriptors, threads int }
 
 func (r processResources) String() string {
@@ -37,7 +37,7 @@ func resourcesOf(t *testing.T, p *proctest.Process) processResources {
 	return processResources{len(descriptors), len(threads)}
 }
 
-// restartMethods are the two ways to unload and load plugins within one process.
+// restartMethods are the two ways to make Orthanc unload and reload its plugins within one process.
 var restartMethods = []struct {
 	name string
 	do   func(ctx context.Context, w *testWorld, o *proctest.Orthanc) error
@@ -50,8 +50,8 @@ var restartMethods = []struct {
 		if err := w.changeOrthancName(o); err != nil {
 			return err
 		}
-		// After a restart Orthanc serves before it minds signals again; until then this
-		// one would end it.
+		// After a restart, Orthanc serves requests before it handles signals again. Until then
+		// SIGHUP would kill it.
 		err := proctest.Eventually(ctx, waitTimeout, func(context.Context) error { return proctest.Catches(o.Pid, syscall.SIGHUP) })
 		if err != nil {
 			return err
@@ -60,8 +60,8 @@ var restartMethods = []struct {
 	}},
 }
 
-// changeOrthancName changes an Orthanc's configuration, which it compares with the old one
-// before it takes notice of SIGHUP.
+// changeOrthancName modifies an Orthanc's configuration file, because Orthanc ignores SIGHUP if the
+// configuration is unchanged.
 func (w *testWorld) changeOrthancName(o *proctest.Orthanc) error {
 	name := o.Name + ".json"
 	raw, err := os.ReadFile(filepath.Join(w.fleet.Dir(), name))
@@ -80,12 +80,12 @@ func (w *testWorld) changeOrthancName(o *proctest.Orthanc) error {
 	return err
 }
 
-// restartsEach is how often each way is taken. The first round fills what is
-// kept for good (threads of the Go runtime, which never end); growth after that
-// is a leak.
+// restartsEach is how often each method is used. The first round allocates permanent resources,
+// such as the Go runtime's threads, which never exit. Growth after that is a leak.
 const restartsEach = 5
 
-// Row 57, in a real process and with a cluster to leave and to join again.
+// This test covers row 57 of the fault tables, in a real process that has to leave and rejoin a
+// cluster.
 func TestRestart_InOneProcessWorksEveryTimeAndLeaksNothing(t *testing.T) {
 	t.Parallel()
 	tools := needOrthanc(t)
@@ -112,7 +112,7 @@ func TestRestart_InOneProcessWorksEveryTimeAndLeaksNothing(t *testing.T) {
 			t.Logf("after %s %d: %v", r.name, round+1, now)
 		}
 	}
-	// A leak would show once in each of the 8 restarts since.
+	// A leak would occur in each of the 8 restarts since the first round.
 	if latest.descriptors >= settled.descriptors+4 || latest.threads >= settled.threads+4 {
 		t.Errorf("after %d restarts: %v, after the first two %v", 2*restartsEach, latest, settled)
 	}
@@ -120,12 +120,12 @@ func TestRestart_InOneProcessWorksEveryTimeAndLeaksNothing(t *testing.T) {
 	w.assertTokenRequests(t, 1)
 }
 
-// restartRequestTimeout is for a request whose connection came while Orthanc stopped: it may
-// stay open and never be answered.
+// restartRequestTimeout limits a request during a restart. If Orthanc accepted the connection while
+// it was stopping, the connection may stay open and never get a response.
 const restartRequestTimeout = 2 * time.Second
 
-// restartInProcess restarts Orthanc within its process and waits for the plugin's new
-// life, which registers another loopback port.
+// restartInProcess restarts Orthanc within its process and waits until the reloaded plugin has
+// registered another loopback port.
 func (w *testWorld) restartInProcess(t *testing.T, o *proctest.Orthanc, do func(context.Context, *testWorld, *proctest.Orthanc) error) {
 	t.Helper()
 	before, err := getRegisteredServers(t.Context(), o)
@@ -149,7 +149,7 @@ func getRegisteredServers(ctx context.Context, o *proctest.Orthanc) ([]byte, err
 	return o.Do(ctx, http.MethodGet, "/dicom-web/servers?expand", "", nil)
 }
 
-// terminateOrthanc sends SIGTERM and returns how long the process takes to end.
+// terminateOrthanc sends SIGTERM and returns how long the process takes to exit.
 func terminateOrthanc(t *testing.T, o *proctest.Orthanc) time.Duration {
 	t.Helper()
 	begin := time.Now()
@@ -165,7 +165,7 @@ func terminateOrthanc(t *testing.T, o *proctest.Orthanc) time.Duration {
 	return time.Since(begin)
 }
 
-// maxExtraShutdownTime is how much longer than Orthanc alone the end may take.
+// maxExtraShutdownTime is how much longer Orthanc may take to exit with the plugin than without it.
 const maxExtraShutdownTime = time.Second + testenv.Slack
 
 func TestRestart_AHungArchiveDoesNotDelayShutdown(t *testing.T) {

@@ -13,11 +13,12 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// replaceFile changes a secret file as an operator's tools do: the new content
-// appears at once. Nodes look at their files every 5 s.
+// replaceFile changes a secret file atomically, as an operator's tools do. Nodes poll their files
+// every 5 s.
 func (w *testWorld) replaceFile(t *testing.T, name, content string) { w.writeFile(t, name, content) }
 
-// Row 36: node by node, each with a file of its own.
+// This test covers row 36 of the fault tables. Each node has its own secret file, and they are
+// changed one after the other.
 func TestRotation_AClientSecretIsReadAgainAndCostsOneTokenForTheFleet(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
@@ -30,13 +31,13 @@ func TestRotation_AClientSecretIsReadAgainAndCostsOneTokenForTheFleet(t *testing
 	old := waitForSharedKey(t, nodes, "")
 	w.assertTokenRequests(t, 1)
 
-	// The provider takes both for a while, as it must for any rotation.
+	// The provider accepts both secrets for a while, as any rotation requires.
 	next := "canary-client-next-" + randomWord()
 	w.idp.SetSecrets(w.client.ID, w.client.Secrets[0], next)
 	for i, n := range nodes {
 		w.replaceFile(t, n.Name+".secret", next)
 		waitForSharedKey(t, nodes[:i+1], old)
-		eventually(t, func(context.Context) error { // asked behind the callers
+		eventually(t, func(context.Context) error { // the token is requested in the background
 			if n := w.tokenRequests(); n < 2 {
 				return fmt.Errorf("%d token requests", n)
 			}
@@ -58,8 +59,8 @@ func TestRotation_AClientSecretIsReadAgainAndCostsOneTokenForTheFleet(t *testing
 	}
 }
 
-// waitForSharedKey waits until all nodes hold a valid token under one key that is not
-// old, and returns its prefix.
+// waitForSharedKey waits until all nodes hold a valid token under one key other than old, and
+// returns the key's prefix.
 func waitForSharedKey(t *testing.T, nodes []*proctest.Sidecar, old string) (key string) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {
@@ -81,11 +82,12 @@ func waitForSharedKey(t *testing.T, nodes []*proctest.Sidecar, old string) (key 
 	return key
 }
 
-// Row 18: add everywhere, use everywhere, remove everywhere.
+// This test covers row 18 of the fault tables. The new key is added on all nodes, then made
+// primary, and then the old key is removed.
 func TestRotation_TheClustersKeyChangesInThreeStepsUnderLoad(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
-	// Tokens that are renewed all the time, so that nodes have to talk.
+	// Short-lived tokens force the nodes to communicate throughout.
 	const life = 12 * time.Second
 	w.idp.Always(lifetimeAnswer(life))
 	next := randomKey()
@@ -109,15 +111,15 @@ func TestRotation_TheClustersKeyChangesInThreeStepsUnderLoad(t *testing.T) {
 		must(t, checkMemberCount(t.Context(), len(nodes), nodes[0].Client, nodes[1].Client, nodes[2].Client))
 	}
 	sends.stopAndAssertSuccess(t)
-	// Had a node been cut off, it would have asked for itself: two requests close
-	// together instead of one for each two thirds of a life.
+	// A node that was cut off would have requested its own token. That would show as two requests
+	// close together, instead of one per two thirds of a lifetime.
 	requests := w.idp.Requests()
 	for i := 1; i < len(requests); i++ {
 		if gap := requests[i].At.Sub(requests[i-1].At); gap < life/2 {
 			t.Errorf("requests %d and %d are %v apart, although one token serves all", i, i+1, gap)
 		}
 	}
-	// The new ring is in use, and the old key opens nothing.
+	// The new ring is in use, and a node with the old key cannot join.
 	outsider := w.gossipSection("stranger", w.freePort(t))
 	outsider["Peers"] = memberAddresses(t, nodes)
 	assertRunsAlone(t, w.startSidecar(t, "stranger", w.oauthSection("gossip", map[string]any{"Gossip": outsider})))
@@ -133,8 +135,8 @@ func keyFingerprints(t *testing.T, n *proctest.Sidecar) []string {
 	return v.KeyFingerprints
 }
 
-// waitForKeyRing waits until a node's ring has so many keys and signs with the old one,
-// or with another.
+// waitForKeyRing waits until a node's ring has the given number of keys. The key old must be the
+// signing key if and only if oldSigns is set.
 func waitForKeyRing(t *testing.T, n *proctest.Sidecar, keys int, old string, oldSigns bool) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {
@@ -149,7 +151,7 @@ func waitForKeyRing(t *testing.T, n *proctest.Sidecar, keys int, old string, old
 	})
 }
 
-// memberAddresses returns where nodes take part in the cluster.
+// memberAddresses returns the cluster addresses of the nodes.
 func memberAddresses(t *testing.T, nodes []*proctest.Sidecar) []string {
 	t.Helper()
 	var v struct {
@@ -178,15 +180,14 @@ func TestRotation_ACAFileIsReadAgain(t *testing.T) {
 	node := w.startSidecar(t, "node", section)
 	must(t, checkQuery(t.Context(), node, archive))
 
-	// Both servers get certificates of another authority before anybody has told
-	// the node.
+	// Both servers get certificates from another CA before the node's CA file is updated.
 	w.idpServer = restartWithCA(t, w.idp, w.idpServer, second)
 	w.gateServer = restartWithCA(t, w.gate, w.gateServer, second)
 	must(t, checkFailsFast(t.Context(), node, http.StatusBadGateway, "NET-003"))
 	w.replaceFile(t, "ca.pem", string(second.PEM()))
 	eventually(t, func(ctx context.Context) error { return checkQuery(ctx, node, archive) })
 	w.assertTokenRequests(t, 1)
-	eventually(t, func(ctx context.Context) error { // the provider's way reads the file as well
+	eventually(t, func(ctx context.Context) error { // the provider's client must reread the file too
 		_, err := node.Do(ctx, http.MethodPost, "/dicomweb-oauth/servers/"+archive+"/invalidate", "", nil)
 		return err
 	})
@@ -201,8 +202,8 @@ func newCA(t *testing.T) *idptest.CA {
 	return ca
 }
 
-// restartWithCA serves handler at the address of a server that is taken down, with a
-// certificate of another authority.
+// restartWithCA stops the server old and serves handler at the same address with a certificate from
+// ca.
 func restartWithCA(t *testing.T, handler http.Handler, old *idptest.Server, ca *idptest.CA) *idptest.Server {
 	t.Helper()
 	conf, err := ca.Server()

@@ -15,17 +15,17 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// stowMiB is the size of a study. The figures of docs/figures.md are of 512 MiB;
-// whether memory is flat shows with less.
+// stowMiB is the size of the study. The figures in docs/figures.md use 512 MiB, but less is enough
+// to show whether memory stays flat.
 var stowMiB = flag.Int("chaos.stow", 64, "MiB of the study that is sent through the plugin")
 
 const (
 	instanceMiB = 8
-	// maxRuntimeMemory is what the Go runtime inside Orthanc may have taken from the
-	// system, however much passes through: 25 MiB, and what piles up while other programs
-	// keep its garbage collector from running.
+	// maxRuntimeMemory limits the memory that the Go runtime inside Orthanc obtains from the
+	// system, regardless of how much data passes through. It allows 25 MiB plus the garbage that
+	// accumulates while other programs keep the collector from running.
 	maxRuntimeMemory = 40 << 20
-	// stowTimeout is for the biggest study on a busy machine.
+	// stowTimeout allows for the largest study on a busy machine.
 	stowTimeout = 5 * time.Minute
 )
 
@@ -48,7 +48,7 @@ func TestPlugin_MemoryStaysFlatWhileStudiesPassThrough(t *testing.T) {
 	}
 }
 
-// loadLargeStudy puts a study of n instances into an Orthanc and returns its id there.
+// loadLargeStudy stores a study of n instances in an Orthanc and returns its Orthanc ID.
 func loadLargeStudy(t *testing.T, o *proctest.Orthanc, n int) string {
 	t.Helper()
 	var study struct{ ParentStudy string }
@@ -64,8 +64,8 @@ func loadLargeStudy(t *testing.T, o *proctest.Orthanc, n int) string {
 	return study.ParentStudy
 }
 
-// measureStowMemory sends a study n times at once and returns the most memory that the
-// plugin's Go runtime had meanwhile.
+// measureStowMemory sends a study n times concurrently and returns the peak memory of the plugin's
+// Go runtime, in bytes.
 func (w *testWorld) measureStowMemory(t *testing.T, o *proctest.Orthanc, id string, n int) (peak float64) {
 	t.Helper()
 	ctx, done := context.WithCancel(t.Context())

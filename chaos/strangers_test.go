@@ -14,8 +14,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// refusedConnections is how many strangers a node says that it has refused, by its metrics
-// and by its cluster route.
+// refusedConnections returns how many unauthenticated connections a node has refused, according to
+// its metrics and to its cluster route.
 func refusedConnections(ctx context.Context, n *proctest.Sidecar) (metrics, route float64, err error) {
 	refused, err := getMetric(ctx, n.Client, "orthanc_oauth_cluster_refused_connections_total")
 	if err != nil {
@@ -25,7 +25,7 @@ func refusedConnections(ctx context.Context, n *proctest.Sidecar) (metrics, rout
 	return refused, float64(v.Refused), err
 }
 
-// Rows 17 and 54, against a fleet at work.
+// This test covers rows 17 and 54 of the fault tables, with a fleet under load.
 func TestUnauthenticatedNodes_AreRefusedAndCountedWithoutDisturbingTheFleet(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
@@ -60,7 +60,7 @@ func TestUnauthenticatedNodes_AreRefusedAndCountedWithoutDisturbingTheFleet(t *t
 	}
 	must(t, errors.Join(checkMemberCount(t.Context(), 3, nodes[0].Client, nodes[1].Client, nodes[2].Client)))
 	sends.stopAndAssertSuccess(t)
-	// One for the fleet, one for each of the three strangers.
+	// Expect one token for the fleet and one for each of the three outsiders.
 	w.assertTokenRequests(t, 4)
 	for _, n := range nodes {
 		if warnings := strings.Count(n.Log(1<<20), "level=WARN"); warnings > 6 {
@@ -69,12 +69,13 @@ func TestUnauthenticatedNodes_AreRefusedAndCountedWithoutDisturbingTheFleet(t *t
 	}
 }
 
-// assertRunsAlone asserts that a stranger serves with a token of its own, sees nobody,
-// and says so.
+// assertRunsAlone asserts that a node outside the fleet serves with its own token, sees no peer,
+// and reports that in its status.
 func assertRunsAlone(t *testing.T, outsider *proctest.Sidecar) {
 	t.Helper()
 	must(t, checkQuery(t.Context(), outsider, archive))
-	// Not the provider's count: the fleet may be renewing its token meanwhile.
+	// Use the node's count, not the provider's, because the fleet may be renewing its token
+	// meanwhile.
 	if all, err := getServers(t.Context(), outsider.Client); err != nil || all[archive].Source != "idp" || all[archive].Acquisitions != 1 {
 		t.Errorf("the stranger has %+v, %v; want a token that it has requested, once", all[archive], err)
 	}
@@ -85,7 +86,7 @@ func assertRunsAlone(t *testing.T, outsider *proctest.Sidecar) {
 	}
 }
 
-// waitForRefusedConnection waits until a node has counted more strangers than before.
+// waitForRefusedConnection waits until a node has counted more refused connections than before.
 func waitForRefusedConnection(t *testing.T, n *proctest.Sidecar, before float64) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {
@@ -100,7 +101,7 @@ func waitForRefusedConnection(t *testing.T, n *proctest.Sidecar, before float64)
 	})
 }
 
-// Row 54, without any node of ours on the other side.
+// This test covers row 54 of the fault tables, with a plain TLS client instead of another node.
 func TestUnauthenticatedClients_LearnNothingFromTheGossipPort(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
@@ -113,7 +114,7 @@ func TestUnauthenticatedClients_LearnNothingFromTheGossipPort(t *testing.T) {
 	must(t, checkQuery(t.Context(), nodes[0], archive))
 	addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 	for _, protocol := range []string{"http/1.1", "orthanc-oauth-gossip/1", ""} {
-		conf := &tls.Config{InsecureSkipVerify: true} // a stranger does not care whom it robs
+		conf := &tls.Config{InsecureSkipVerify: true} // an attacker would not verify the certificate
 		if protocol != "" {
 			conf.NextProtos = []string{protocol}
 		}

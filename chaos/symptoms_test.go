@@ -23,12 +23,12 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// symptomsPage quotes what an operator sees. The tests of this file provoke every entry
-// on real Orthancs and look for each quoted line in what was printed.
+// symptomsPage quotes the output that an operator sees. The tests in this file provoke every entry
+// on real Orthancs and search the output for each quoted line.
 const symptomsPage = "../docs/operations/troubleshooting.md"
 
-// quotedLines returns the lines of an entry's blocks of text, by its heading. "..." stands
-// for whatever is left out.
+// quotedLines returns the lines of each entry's text blocks, by heading. In a line, "..." marks
+// omitted text.
 func quotedLines(t *testing.T) map[string][]string {
 	t.Helper()
 	raw, err := os.ReadFile(symptomsPage)
@@ -43,7 +43,7 @@ func quotedLines(t *testing.T) map[string][]string {
 	return found
 }
 
-// assertQuotesMatch compares what an entry quotes with what was seen.
+// assertQuotesMatch asserts that every quoted line occurs in the printed output.
 func assertQuotesMatch(t *testing.T, quoted []string, printed string) {
 	t.Helper()
 	if len(quoted) == 0 {
@@ -60,8 +60,8 @@ func assertQuotesMatch(t *testing.T, quoted []string, printed string) {
 	}
 }
 
-// failingServers are the servers that a send fails with, by the entry that explains it: what is
-// other than with a server that works.
+// failingServers returns, by the heading of the entry that explains the failure, the settings that
+// turn a working server into one whose sends fail.
 func (w *testWorld) failingServers(t *testing.T) map[string]map[string]any {
 	t.Helper()
 	ca, err := idptest.NewCA()
@@ -79,7 +79,7 @@ func (w *testWorld) failingServers(t *testing.T) map[string]map[string]any {
 		return map[string]any{"Url": startServer(t, h, idptest.ServerOptions{}).URL}
 	}
 	busy := answers(http.StatusServiceUnavailable)
-	busy["Timeout"] = 5 // or the transfer waits for a minute
+	busy["Timeout"] = 5 // otherwise the transfer waits for a minute
 	issuer := func(a idptest.Answer) map[string]any {
 		i := idptest.New(idptest.Options{Clients: []idptest.Client{w.client}})
 		i.Always(a)
@@ -90,7 +90,7 @@ func (w *testWorld) failingServers(t *testing.T) map[string]map[string]any {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	})
 	hangs := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body) // net/http notices a caller that leaves only then
+		_, _ = io.Copy(io.Discard, r.Body) // net/http notices a disconnect only after the body has been read
 		<-r.Context().Done()
 	})
 	partly := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -118,7 +118,8 @@ func (w *testWorld) failingServers(t *testing.T) map[string]map[string]any {
 	}
 }
 
-// A send that fails looks the same in Orthanc, whatever the reason.
+// commonFailureEntry is the entry that applies to every failed send, because Orthanc shows them all
+// alike.
 const commonFailureEntry = "The cause of a failed send"
 
 func TestSymptoms_FailedSends(t *testing.T) {
@@ -145,8 +146,8 @@ func TestSymptoms_FailedSends(t *testing.T) {
 	}
 }
 
-// failedSend sends a study and returns all that an operator sees of its failure: the
-// job, what the test route answers, and the log.
+// failedSend sends a study and returns everything that an operator sees of its failure: the job,
+// the response of the test route, and the log.
 func failedSend(t *testing.T, o *proctest.Orthanc, server, id string) string {
 	t.Helper()
 	before := len(o.Log(1 << 20))
@@ -170,7 +171,7 @@ func failedSend(t *testing.T, o *proctest.Orthanc, server, id string) string {
 	return string(ended) + "\n" + string(tested.body) + "\n" + o.Log(1 << 20)[before:]
 }
 
-// statusTable is what the status command prints of instances.
+// statusTable returns the output of the status command for the given instances.
 func (w *testWorld) statusTable(t *testing.T, nodes ...*proctest.Orthanc) string {
 	t.Helper()
 	args := []string{"status", "--user", orthancUser, "--password-file", w.writeFile(t, "password", w.password)}
@@ -184,7 +185,8 @@ func (w *testWorld) statusTable(t *testing.T, nodes ...*proctest.Orthanc) string
 	return string(out)
 }
 
-// symptomProvokers are the other entries of the page, and what brings about what each quotes.
+// symptomProvokers returns, for each remaining entry of the page, a function that causes the
+// problem and returns the output that an operator would see.
 func symptomProvokers() map[string]func(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	return map[string]func(t *testing.T, w *testWorld, tools proctest.Tools) string{
 		"The HTTP proxy refuses":                   provokeProxyRefusal,
@@ -229,7 +231,7 @@ func TestSymptoms_EveryEntryIsProvoked(t *testing.T) {
 	}
 }
 
-// searchStudies looks for a study through an Orthanc, which needs a token.
+// searchStudies queries the archive through an Orthanc, which needs a token.
 func searchStudies(ctx context.Context, o *proctest.Orthanc) error {
 	var found any
 	return o.Post(ctx, "/dicom-web/servers/"+archive+"/qido", map[string]any{"Uri": "/studies"}, &found)
@@ -251,7 +253,7 @@ func provokeNoRequests(t *testing.T, w *testWorld, tools proctest.Tools) string 
 	return w.statusTable(t, w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil))
 }
 
-// provokeEmptyRetry has a job fail, and the archive work when it is retried.
+// provokeEmptyRetry makes a job fail and resubmits it once the archive works again.
 func provokeEmptyRetry(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	var repaired atomic.Bool
 	server := w.serverConfig()
@@ -302,7 +304,8 @@ func provokeMemoryBackend(t *testing.T, w *testWorld, tools proctest.Tools) stri
 	return w.statusTable(t, nodes...)
 }
 
-// startOrthancPair starts two Orthancs that name each other as peers, the second with changes.
+// startOrthancPair starts two Orthancs that list each other as peers. It applies change to the
+// section of the second.
 func (w *testWorld) startOrthancPair(t *testing.T, tools proctest.Tools, change func(section map[string]any)) (a, b *proctest.Orthanc) {
 	t.Helper()
 	ports := []int{w.freePort(t), w.freePort(t)}
@@ -345,14 +348,15 @@ func provokeRedisDown(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	return w.wantText(t, o, "redis unavailable") + w.statusTable(t, o)
 }
 
-// provokeEarlyRevocation has the provider keep one live token, and somebody else ask for tokens.
+// provokeEarlyRevocation simulates a provider that keeps one live token per client while another
+// instance keeps requesting tokens.
 func provokeEarlyRevocation(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	w.idp.Single(true)
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
 	const output = "repeatedly refused"
 	must(t, proctest.Eventually(t.Context(), 2*waitTimeout, func(ctx context.Context) error {
-		w.idp.RevokeAll()         // as a grant to another instance does
-		_ = searchStudies(ctx, o) // refused now and then
+		w.idp.RevokeAll()         // as a grant to another instance would
+		_ = searchStudies(ctx, o) // some of these fail
 		if !strings.Contains(o.Log(1<<20), output) {
 			return fmt.Errorf("has not said %q", output)
 		}
@@ -361,7 +365,7 @@ func provokeEarlyRevocation(t *testing.T, w *testWorld, tools proctest.Tools) st
 	return o.Log(1<<20) + w.statusTable(t, o)
 }
 
-// provokeQuotaWarning has a budget of one token, and uses it.
+// provokeQuotaWarning configures a budget of one token and uses it.
 func provokeQuotaWarning(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"TokenBudget": map[string]any{"PerMonth": 1}}), nil)
 	must(t, searchStudies(t.Context(), o))
@@ -380,7 +384,7 @@ func provokeInvalidConfiguration(t *testing.T, w *testWorld, tools proctest.Tool
 	return o.Log(1<<20) + log + output
 }
 
-// provokeSlowStart has a secret on a mount whose server is gone.
+// provokeSlowStart puts the secret file on a mount that does not respond.
 func provokeSlowStart(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)
@@ -397,7 +401,7 @@ func provokeSlowStart(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	return strings.ReplaceAll(o.Log(1<<20), dir, "/etc/orthanc")
 }
 
-// wantText waits until an Orthanc has logged something, and returns its log.
+// waitForLog waits until an Orthanc has logged text and returns its log.
 func (w *testWorld) wantText(t *testing.T, o *proctest.Orthanc, text string) string {
 	t.Helper()
 	eventually(t, func(context.Context) error {

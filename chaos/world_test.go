@@ -25,29 +25,29 @@ const archive = "archive"
 // waitTimeout is how long a condition may take to become true on a busy machine.
 const waitTimeout = 40 * time.Second
 
-// testWorld is the outside of a fleet: a scripted provider, a DICOMweb server behind
-// a gate that wants the provider's tokens, and a folder for processes.
+// testWorld is the environment of a fleet: a scripted provider, a DICOMweb server behind a gate
+// that requires the provider's tokens, and a folder for processes.
 type testWorld struct {
 	fleet          *proctest.Fleet
 	idp            *idptest.IdP
-	otherProviders []*idptest.IdP  // whose tokens the gate takes as well
-	idpServer      *idptest.Server // the provider's address
+	otherProviders []*idptest.IdP  // the gate accepts their tokens too
+	idpServer      *idptest.Server // serves idp
 	gate           *idptest.Gate
-	gateServer     *idptest.Server // the gate's address
+	gateServer     *idptest.Server // serves gate
 	client         idptest.Client
-	secretFile     string // file of the client secret
-	gossipKey      string // of gossip
+	secretFile     string // contains the client secret
+	gossipKey      string // the SecretKey of the cluster
 
-	password string   // of the user of real Orthancs
-	env      []string // of real Orthancs
+	password string   // password of orthancUser
+	env      []string // environment of the Orthancs
 }
 
-// worldOptions change a world.
+// worldOptions customizes a testWorld.
 type worldOptions struct {
-	fleet    *proctest.Fleet // nil: one of its own
-	upstream *url.URL        // a real DICOMweb server; nil: a small one in this process
-	tls      *tls.Config     // of provider and gate
-	sink     bool            // the small one keeps nothing: studies of any size
+	fleet    *proctest.Fleet // if nil, a new fleet is created
+	upstream *url.URL        // a real DICOMweb server; if nil, a small in-process one is used
+	tls      *tls.Config     // TLS configuration of the provider and the gate
+	sink     bool            // the in-process server discards uploads, which allows studies of any size
 }
 
 func newWorld(t *testing.T, opts worldOptions) *testWorld {
@@ -69,8 +69,8 @@ func newWorld(t *testing.T, opts worldOptions) *testWorld {
 	return w
 }
 
-// newFleet makes a fleet that shows the last words of its processes if the test
-// fails. It outlives the test's context, which ends before clean-up begins.
+// newFleet creates a fleet that logs the last output of its processes if the test fails. It
+// outlives the test's context, which is canceled before cleanup begins.
 func newFleet(t *testing.T) *proctest.Fleet {
 	t.Helper()
 	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
@@ -100,7 +100,7 @@ func (w *testWorld) freePort(t *testing.T) int {
 	return port
 }
 
-// serverConfig is one entry of Servers.
+// serverConfig returns an entry for the Servers setting.
 func (w *testWorld) serverConfig() map[string]any {
 	return map[string]any{
 		"Url":              w.gateServer.URL + "/dicom-web/",
@@ -111,7 +111,7 @@ func (w *testWorld) serverConfig() map[string]any {
 	}
 }
 
-// oauthSection is all that an operator writes: changes are merged into it.
+// oauthSection returns a minimal OAuth section with the changes merged into it.
 func (w *testWorld) oauthSection(backend string, changes ...map[string]any) map[string]any {
 	section := map[string]any{"CacheBackend": backend, "Servers": map[string]any{archive: w.serverConfig()}}
 	for _, change := range changes {
@@ -120,7 +120,8 @@ func (w *testWorld) oauthSection(backend string, changes ...map[string]any) map[
 	return section
 }
 
-// gossipSection is the Gossip section of a node that binds port and knows the peers'.
+// gossipSection returns the Gossip section of a node that binds port and lists the given ports as
+// peers.
 func (w *testWorld) gossipSection(name string, port int, peers ...int) map[string]any {
 	addrs := make([]string, len(peers))
 	for i, p := range peers {
@@ -129,7 +130,7 @@ func (w *testWorld) gossipSection(name string, port int, peers ...int) map[strin
 	return map[string]any{"Name": name, "BindAddr": "127.0.0.1", "BindPort": port, "Peers": addrs, "SecretKey": w.gossipKey}
 }
 
-// tokenState asks every provider about a token.
+// tokenState returns the state of a token at the provider that knows it.
 func (w *testWorld) tokenState(token string) idptest.TokenState {
 	for _, idp := range append([]*idptest.IdP{w.idp}, w.otherProviders...) {
 		if state := idp.State(token); state != idptest.Unknown {
@@ -139,10 +140,10 @@ func (w *testWorld) tokenState(token string) idptest.TokenState {
 	return idptest.Unknown
 }
 
-// tokenRequests is how many token requests the provider has counted.
+// tokenRequests returns how many token requests the provider has received.
 func (w *testWorld) tokenRequests() int { return w.idp.Counts().Total }
 
-// assertTokenRequests asserts the provider's count.
+// assertTokenRequests asserts how many token requests the provider has received.
 func (w *testWorld) assertTokenRequests(t *testing.T, want int) {
 	t.Helper()
 	if c := w.idp.Counts(); c.Total != want {
@@ -150,7 +151,7 @@ func (w *testWorld) assertTokenRequests(t *testing.T, want int) {
 	}
 }
 
-// makeStudy makes up a small study.
+// makeStudy generates a small study.
 func makeStudy(number, instances int) proctest.Study {
 	s := proctest.Study{UID: fmt.Sprintf("1.2.826.0.1.3680043.10.1337.%d", number), Patient: "Chaos", Modality: "OT"}
 	for n := range instances {
