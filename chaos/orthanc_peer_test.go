@@ -17,15 +17,15 @@ func TestSidecar_ForwardsToAnOrthancPeer(t *testing.T) {
 	w := newWorld(t, worldOptions{fleet: f, upstream: startArchiveOrthanc(t, f, tools)})
 	page, err := os.ReadFile("../docs/install.md")
 	must(t, err)
-	output := regexp.MustCompile("`OrthancPeers`, set `Url` to `http://127.0.0.1:8043(/archive/)`").FindSubmatch(page)
-	if output == nil {
+	match := regexp.MustCompile("`OrthancPeers`, set `Url` to `http://127.0.0.1:8043(/archive/)`").FindSubmatch(page)
+	if match == nil {
 		t.Fatal("the page does not say where a peer leads")
 	}
 	server := w.serverConfig()
 	server["Url"] = w.gateServer.URL + "/"
 	s := w.startSidecar(t, "sidecar", w.oauthSection("memory", map[string]any{"Servers": map[string]any{archive: server}}))
 	o, err := f.Orthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: "sender", Settings: map[string]any{
-		"OrthancPeers": map[string]any{"other": map[string]string{"Url": s.Data.Base + string(output[1]), "Username": s.Data.User, "Password": s.Data.Password}},
+		"OrthancPeers": map[string]any{"other": map[string]string{"Url": s.Data.Base + string(match[1]), "Username": s.Data.User, "Password": s.Data.Password}},
 	}})
 	must(t, err)
 	sent := makeStudy(1, 3)

@@ -172,8 +172,8 @@ func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) 
 	})
 	tr.stop()
 	for _, n := range nodes {
-		if output := strings.Count(n.Log(1<<20), "tokens are repeatedly refused before they expire"); output != 1 {
-			t.Errorf("%s says it %d times in its log", n.Name, output)
+		if count := strings.Count(n.Log(1<<20), "tokens are repeatedly refused before they expire"); count != 1 {
+			t.Errorf("%s says it %d times in its log", n.Name, count)
 		}
 	}
 	t.Logf("%d of %d requests failed, with %d token requests", len(tr.failed), tr.sends, w.tokenRequests())

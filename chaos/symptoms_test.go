@@ -272,7 +272,7 @@ func provokeEmptyRetry(t *testing.T, w *testWorld, tools proctest.Tools) string 
 	for _, job := range jobs {
 		must(t, o.Post(t.Context(), "/jobs/"+job+"/resubmit", map[string]any{}, nil))
 	}
-	return w.wantText(t, o, "holds no instance")
+	return w.waitForLog(t, o, "holds no instance")
 }
 
 func provokeUnknownServer(t *testing.T, w *testWorld, tools proctest.Tools) string {
@@ -280,7 +280,7 @@ func provokeUnknownServer(t *testing.T, w *testWorld, tools proctest.Tools) stri
 	id, err := o.Load(t.Context(), sampleStudies(t, tools, 1)[0])
 	must(t, err)
 	must(t, o.Post(t.Context(), "/dicom-web/servers/archiv/stow", map[string]any{"Resources": []string{id}, "Synchronous": false}, nil))
-	return w.wantText(t, o, "Inexistent")
+	return w.waitForLog(t, o, "Inexistent")
 }
 
 func provokeIdlePlugin(t *testing.T, w *testWorld, tools proctest.Tools) string {
@@ -293,7 +293,7 @@ func provokeMissingDICOMweb(t *testing.T, w *testWorld, tools proctest.Tools) st
 	tools.DicomWeb = ""
 	o, err := w.launchOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
 	must(t, err)
-	return w.wantText(t, o, "cannot register")
+	return w.waitForLog(t, o, "cannot register")
 }
 
 func provokeMemoryBackend(t *testing.T, w *testWorld, tools proctest.Tools) string {
@@ -317,12 +317,12 @@ func (w *testWorld) startOrthancPair(t *testing.T, tools proctest.Tools, change 
 
 func provokeNoPeers(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	o := w.startOrthanc(t, tools, "a", w.oauthSection("gossip", map[string]any{"Gossip": w.gossipSection("a", w.freePort(t), w.freePort(t))}), nil)
-	return w.wantText(t, o, "running alone") + w.statusTable(t, o)
+	return w.waitForLog(t, o, "running alone") + w.statusTable(t, o)
 }
 
 func provokeDifferentSecrets(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	a, b := w.startOrthancPair(t, tools, func(section map[string]any) { section["Gossip"].(map[string]any)["SecretKey"] = randomKey() })
-	return w.wantText(t, a, "peer rejected") + w.wantText(t, b, "peer rejected")
+	return w.waitForLog(t, a, "peer rejected") + w.waitForLog(t, b, "peer rejected")
 }
 
 func provokeDifferentScopes(t *testing.T, w *testWorld, tools proctest.Tools) string {
@@ -345,7 +345,7 @@ func provokeDifferentScopes(t *testing.T, w *testWorld, tools proctest.Tools) st
 func provokeRedisDown(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	section := w.oauthSection("redis", map[string]any{"Redis": map[string]any{"Host": "127.0.0.1", "Port": w.freePort(t)}})
 	o := w.startOrthanc(t, tools, "orthanc", section, nil)
-	return w.wantText(t, o, "redis unavailable") + w.statusTable(t, o)
+	return w.waitForLog(t, o, "redis unavailable") + w.statusTable(t, o)
 }
 
 // provokeEarlyRevocation simulates a provider that keeps one live token per client while another
@@ -353,12 +353,12 @@ func provokeRedisDown(t *testing.T, w *testWorld, tools proctest.Tools) string {
 func provokeEarlyRevocation(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	w.idp.Single(true)
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
-	const output = "repeatedly refused"
+	const warning = "repeatedly refused"
 	must(t, proctest.Eventually(t.Context(), 2*waitTimeout, func(ctx context.Context) error {
 		w.idp.RevokeAll()         // as a grant to another instance would
 		_ = searchStudies(ctx, o) // some of these fail
-		if !strings.Contains(o.Log(1<<20), output) {
-			return fmt.Errorf("has not said %q", output)
+		if !strings.Contains(o.Log(1<<20), warning) {
+			return fmt.Errorf("has not said %q", warning)
 		}
 		return nil
 	}))
@@ -402,7 +402,7 @@ func provokeSlowStart(t *testing.T, w *testWorld, tools proctest.Tools) string {
 }
 
 // waitForLog waits until an Orthanc has logged text and returns its log.
-func (w *testWorld) wantText(t *testing.T, o *proctest.Orthanc, text string) string {
+func (w *testWorld) waitForLog(t *testing.T, o *proctest.Orthanc, text string) string {
 	t.Helper()
 	eventually(t, func(context.Context) error {
 		if !strings.Contains(o.Log(1<<20), text) {
