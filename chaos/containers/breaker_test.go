@@ -24,18 +24,18 @@ const (
 	stormFaults = 22
 )
 
-// breaker breaks the fleet and what stands around it.
-type breaker struct {
+// faultInjector breaks the fleet and what stands around it.
+type faultInjector struct {
 	*storm.Storm
-	w                  *world
-	redis, fleet, ring sync.Mutex // held by a fault of these
-	lives              int        // of Redis
-	lastRevoked        time.Duration
-	rotations          int // of the client's secret
+	w                        *testWorld
+	redisMu, fleetMu, ringMu sync.Mutex // held by a fault of these
+	redisRestarts            int        // of Redis
+	lastRevokedAt            time.Duration
+	rotations                int // of the client's secret
 }
 
-// steps makes a schedule of plans.
-func (s *breaker) steps(plans []plan) []storm.Step {
+// stormSteps makes a schedule of plans.
+func (s *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
 	steps := make([]storm.Step, len(plans))
 	for i, p := range plans {
 		steps[i] = storm.Step{
@@ -46,34 +46,34 @@ func (s *breaker) steps(plans []plan) []storm.Step {
 	return steps
 }
 
-// target is the node that a fault is for: the leader if it shall be, by what a
+// targetNode is the node that a fault is for: the leader if it shall be, by what a
 // node says of it, which may be wrong.
-func (s *breaker) target(ctx context.Context, p plan) int {
+func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 	if !p.leader {
 		return p.node
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	v, err := s.w.nodes[p.node].view(ctx)
+	v, err := s.w.nodes[p.node].getClusterView(ctx)
 	if err != nil || len(v.Leaders) == 0 {
 		return p.node
 	}
 	name := v.Leaders[0].Leader
-	if n, bad := strconv.Atoi(name[max(len(name)-1, 0):]); bad == nil && n >= 1 && n <= orthancs {
+	if n, bad := strconv.Atoi(name[max(len(name)-1, 0):]); bad == nil && n >= 1 && n <= orthancCount {
 		return n - 1
 	}
 	return p.node
 }
 
-// held does something to a node that nothing else is being done to.
-func (s *breaker) held(ctx context.Context, p plan, f func(n *node) error) error {
-	return s.Hold(s.target(ctx, p), len(s.w.nodes), func(i int) error { return f(s.w.nodes[i]) })
+// withReservedNode does something to a node that nothing else is being done to.
+func (s *faultInjector) withReservedNode(ctx context.Context, p faultPlan, f func(n *orthancNode) error) error {
+	return s.Hold(s.targetNode(ctx, p), len(s.w.nodes), func(i int) error { return f(s.w.nodes[i]) })
 }
 
-func (s *breaker) kill(ctx context.Context, p plan) error {
-	return s.held(ctx, p, func(n *node) error {
-		n.gone()
-		if err := n.do(ctx, "kill"); err != nil {
+func (s *faultInjector) killNode(ctx context.Context, p faultPlan) error {
+	return s.withReservedNode(ctx, p, func(n *orthancNode) error {
+		n.markDown()
+		if err := n.runDocker(ctx, "kill"); err != nil {
 			return err
 		}
 		storm.Pause(ctx, p.duration)
@@ -81,21 +81,21 @@ func (s *breaker) kill(ctx context.Context, p plan) error {
 	})
 }
 
-func (s *breaker) freeze(ctx context.Context, p plan) error {
-	return s.held(ctx, p, func(n *node) error {
-		n.gone()
-		if err := n.do(ctx, "pause"); err != nil {
+func (s *faultInjector) freezeNode(ctx context.Context, p faultPlan) error {
+	return s.withReservedNode(ctx, p, func(n *orthancNode) error {
+		n.markDown()
+		if err := n.runDocker(ctx, "pause"); err != nil {
 			return err
 		}
 		storm.Pause(ctx, p.duration)
-		err := n.do(ctx, "unpause")
-		s.w.time.Change(func(m *history.Moment) { m.Life[n.number] = n.lives })
+		err := n.runDocker(ctx, "unpause")
+		s.w.timeline.Change(func(m *history.Moment) { m.Life[n.number] = n.incarnations })
 		return err
 	})
 }
 
-func (s *breaker) restart(ctx context.Context, p plan) error {
-	return s.held(ctx, p, func(n *node) error {
+func (s *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
+	return s.withReservedNode(ctx, p, func(n *orthancNode) error {
 		if err := n.stop(ctx); err != nil {
 			return err
 		}
@@ -104,24 +104,24 @@ func (s *breaker) restart(ctx context.Context, p plan) error {
 	})
 }
 
-// upgrade takes the fleet back to the version before this one and up again, as
+// rollBackAndUpgrade takes the fleet back to the version before this one and up again, as
 // `docker compose up` with another tag does: one container after the other, so
 // that both versions are at work beside each other. The volume with the studies
 // stays.
-func (s *breaker) upgrade(ctx context.Context, _ plan) error {
-	if !s.fleet.TryLock() {
+func (s *faultInjector) rollBackAndUpgrade(ctx context.Context, _ faultPlan) error {
+	if !s.fleetMu.TryLock() {
 		return storm.ErrBusy
 	}
-	defer s.fleet.Unlock()
-	return errors.Join(s.roll(ctx, before), s.roll(ctx, this))
+	defer s.fleetMu.Unlock()
+	return errors.Join(s.rollTo(ctx, previousTag), s.rollTo(ctx, currentTag))
 }
 
-// roll replaces one container after the other by one of another tag.
-func (s *breaker) roll(ctx context.Context, tag string) error {
+// rollTo replaces one container after the other by one of another tag.
+func (s *faultInjector) rollTo(ctx context.Context, tag string) error {
 	for _, n := range s.w.nodes {
-		free, err := s.takeOnly(ctx, n)
+		free, err := s.reserveExactly(ctx, n)
 		if err == nil {
-			err = s.replace(ctx, n, tag)
+			err = s.replaceContainer(ctx, n, tag)
 			free()
 		}
 		if err != nil {
@@ -131,9 +131,9 @@ func (s *breaker) roll(ctx context.Context, tag string) error {
 	return nil
 }
 
-// takeOnly holds this node and no other, once whatever is done to it is over.
-func (s *breaker) takeOnly(ctx context.Context, n *node) (free func(), err error) {
-	err = proctest.Eventually(ctx, commandPatience, func(context.Context) error {
+// reserveExactly holds this node and no other, once whatever is done to it is over.
+func (s *faultInjector) reserveExactly(ctx context.Context, n *orthancNode) (free func(), err error) {
+	err = proctest.Eventually(ctx, commandTimeout, func(context.Context) error {
 		i, release, ok := s.Take(n.number, len(s.w.nodes))
 		switch {
 		case ok && i == n.number:
@@ -147,26 +147,26 @@ func (s *breaker) takeOnly(ctx context.Context, n *node) (free func(), err error
 	return free, err
 }
 
-func (s *breaker) replace(ctx context.Context, n *node, tag string) error {
+func (s *faultInjector) replaceContainer(ctx context.Context, n *orthancNode, tag string) error {
 	if err := n.stop(ctx); err != nil {
 		return err
 	}
-	if err := s.w.keepLog(ctx, n.service, n.id); err != nil {
+	if err := s.w.saveLog(ctx, n.service, n.id); err != nil {
 		return err
 	}
-	if _, err := s.w.engine.with("ORTHANC_TAG="+tag).composed(ctx, "up", "-d", "--no-deps", "--no-build", "--force-recreate", "-t", "10", n.service); err != nil {
+	if _, err := s.w.engine.withEnv("ORTHANC_TAG="+tag).runCompose(ctx, "up", "-d", "--no-deps", "--no-build", "--force-recreate", "-t", "10", n.service); err != nil {
 		return err
 	}
-	return n.ready(ctx)
+	return n.awaitReady(ctx)
 }
 
 // restartAll ends every node before it starts the first again.
-func (s *breaker) restartAll(ctx context.Context, p plan) error {
-	if !s.fleet.TryLock() {
+func (s *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
+	if !s.fleetMu.TryLock() {
 		return storm.ErrBusy
 	}
-	defer s.fleet.Unlock()
-	taken := map[*node]bool{}
+	defer s.fleetMu.Unlock()
+	taken := map[*orthancNode]bool{}
 	for range s.w.nodes {
 		i, free, ok := s.Take(p.node, len(s.w.nodes))
 		if !ok {
@@ -178,139 +178,139 @@ func (s *breaker) restartAll(ctx context.Context, p plan) error {
 	if len(taken) == 0 {
 		return storm.ErrBusy
 	}
-	each := func(f func(n *node) error) error {
-		return s.w.each(func(n *node) error {
+	each := func(f func(n *orthancNode) error) error {
+		return s.w.forEachNode(func(n *orthancNode) error {
 			if !taken[n] {
 				return nil
 			}
 			return f(n)
 		})
 	}
-	if err := each(func(n *node) error { return n.stop(ctx) }); err != nil {
+	if err := each(func(n *orthancNode) error { return n.stop(ctx) }); err != nil {
 		return err
 	}
-	return each(func(n *node) error { return n.start(ctx) })
+	return each(func(n *orthancNode) error { return n.start(ctx) })
 }
 
-// disconnect takes a node off its network. It comes back with whatever address
+// disconnectNode takes a node off its network. It comes back with whatever address
 // is free then.
-func (s *breaker) disconnect(ctx context.Context, p plan) error {
-	return s.held(ctx, p, func(n *node) error {
+func (s *faultInjector) disconnectNode(ctx context.Context, p faultPlan) error {
+	return s.withReservedNode(ctx, p, func(n *orthancNode) error {
 		network := s.w.engine.project + "_fleet"
 		off := func() error {
-			_, err := s.w.engine.do(ctx, "network", "disconnect", network, n.id)
+			_, err := s.w.engine.runDocker(ctx, "network", "disconnect", network, n.id)
 			return err
 		}
 		on := func() error {
-			if _, err := s.w.engine.do(ctx, "network", "connect", "--alias", "orthanc", "--alias", n.host(), network, n.id); err != nil {
+			if _, err := s.w.engine.runDocker(ctx, "network", "connect", "--alias", "orthanc", "--alias", n.hostname(), network, n.id); err != nil {
 				return err
 			}
 			if err := n.refresh(ctx); err != nil {
 				return err
 			}
-			s.w.moved(n)
+			s.w.recordAddress(n)
 			return s.w.links.Apply(ctx)
 		}
 		return s.w.links.Cut(ctx, p.duration, n.number, off, on)
 	})
 }
 
-// order returns what gives the provider an order.
-func (s *breaker) order(ctx context.Context, o idptest.Order) func() error {
-	return func() error { _, err := s.w.provider().Do(ctx, o); return err }
+// providerCommand returns what gives the provider an order.
+func (s *faultInjector) providerCommand(ctx context.Context, o idptest.Order) func() error {
+	return func() error { _, err := s.w.providerControl().Do(ctx, o); return err }
 }
 
-// answers returns a fault in which the provider answers everybody alike.
-func answers(a idptest.Answer) func(s *breaker, ctx context.Context, p plan) error {
-	return func(s *breaker, ctx context.Context, p plan) error {
-		return s.Provider(ctx, p.duration, s.order(ctx, idptest.Order{Always: &a}), s.order(ctx, idptest.Order{Behave: true}))
+// providerAnswers returns a fault in which the provider answers everybody alike.
+func providerAnswers(a idptest.Answer) func(s *faultInjector, ctx context.Context, p faultPlan) error {
+	return func(s *faultInjector, ctx context.Context, p faultPlan) error {
+		return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.Order{Always: &a}), s.providerCommand(ctx, idptest.Order{Behave: true}))
 	}
 }
 
-func (s *breaker) down(ctx context.Context, p plan) error {
+func (s *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
 	yes, no := true, false
-	return s.Provider(ctx, p.duration, s.order(ctx, idptest.Order{Down: &yes}), s.order(ctx, idptest.Order{Down: &no}))
+	return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.Order{Down: &yes}), s.providerCommand(ctx, idptest.Order{Down: &no}))
 }
 
-func (s *breaker) expire(ctx context.Context, p plan) error {
+func (s *faultInjector) expireCertificate(ctx context.Context, p faultPlan) error {
 	yes, no := true, false
-	return s.Provider(ctx, p.duration, s.order(ctx, idptest.Order{Expired: &yes}), s.order(ctx, idptest.Order{Expired: &no}))
+	return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.Order{Expired: &yes}), s.providerCommand(ctx, idptest.Order{Expired: &no}))
 }
 
-// silence drops what is sent to the provider's port: nobody answers.
-func (s *breaker) silence(ctx context.Context, p plan) error {
-	_, pid := s.w.idp.at()
+// dropProviderTraffic drops what is sent to the provider's port: nobody answers.
+func (s *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) error {
+	_, pid := s.w.idp.addrAndPID()
 	rules := func(lines ...string) func() error {
-		return func() error { return s.w.engine.filter(ctx, pid, lines) }
+		return func() error { return s.w.engine.setFilter(ctx, pid, lines) }
 	}
 	return s.Provider(ctx, p.duration, rules("-A INPUT -p tcp --dport 8443 -j DROP"), rules())
 }
 
-// revokePause is the least time between two revocations: sooner, the fleet holds
+// minRevokeInterval is the least time between two revocations: sooner, the fleet holds
 // the second back, as it must (docs/protocol.md).
-const revokePause = 45 * time.Second
+const minRevokeInterval = 45 * time.Second
 
-func (s *breaker) revoke(ctx context.Context, _ plan) error {
+func (s *faultInjector) revokeTokens(ctx context.Context, _ faultPlan) error {
 	s.w.mu.Lock()
 	defer s.w.mu.Unlock()
-	now := s.w.time.Now()
-	if s.lastRevoked != 0 && now-s.lastRevoked < revokePause {
+	now := s.w.timeline.Now()
+	if s.lastRevokedAt != 0 && now-s.lastRevokedAt < minRevokeInterval {
 		return storm.ErrBusy
 	}
-	s.lastRevoked = now
+	s.lastRevokedAt = now
 	s.w.revoked = append(s.w.revoked, now)
-	return s.order(ctx, idptest.Order{RevokeAll: true})()
+	return s.providerCommand(ctx, idptest.Order{RevokeAll: true})()
 }
 
-// secrets is where the containers share what is secret.
-const secrets = "/run/oauth/"
+// secretsDir is where the containers share what is secret.
+const secretsDir = "/run/oauth/"
 
-// rotateClient replaces the client's secret, node by node, while the provider
+// rotateClientSecret replaces the client's secret, node by node, while the provider
 // takes both. Who has the new one asks under another key: a node that starts anew
 // just then can use nothing that the others hold, and needs the provider.
-func (s *breaker) rotateClient(ctx context.Context, _ plan) error {
+func (s *faultInjector) rotateClientSecret(ctx context.Context, _ faultPlan) error {
 	return s.Whole(func() error {
-		s.w.time.Change(func(m *history.Moment) { m.Secrets++ })
-		defer s.w.time.Change(func(m *history.Moment) { m.Secrets-- })
-		return s.rotateSecrets(ctx)
+		s.w.timeline.Change(func(m *history.Moment) { m.Secrets++ })
+		defer s.w.timeline.Change(func(m *history.Moment) { m.Secrets-- })
+		return s.distributeClientSecret(ctx)
 	})
 }
 
-func (s *breaker) rotateSecrets(ctx context.Context) error {
+func (s *faultInjector) distributeClientSecret(ctx context.Context) error {
 	name := s.w.clientSecret
-	old, fresh := s.w.secret(name), rand.Text()
+	old, fresh := s.w.getSecret(name), rand.Text()
 	s.rotations++
 	s.w.clientSecret = fmt.Sprintf("client.secret, %d", s.rotations)
-	s.w.keep(s.w.clientSecret, fresh)
-	accepts := func(words ...string) error {
-		_, err := s.w.provider().Do(ctx, idptest.Order{Secrets: map[string][]string{clientID: words}})
+	s.w.recordSecret(s.w.clientSecret, fresh)
+	accepts := func(secrets ...string) error {
+		_, err := s.w.providerControl().Do(ctx, idptest.Order{Secrets: map[string][]string{clientID: secrets}})
 		return err
 	}
 	if err := accepts(old, fresh); err != nil {
 		return err
 	}
-	before, _ := s.keys(ctx) // a node that is down reads the new secret at its start
+	before, _ := s.cacheKeys(ctx) // a node that is down reads the new secret at its start
 	for _, n := range s.w.nodes {
-		if err := s.w.idp.write(secrets+n.host()+".secret", fresh); err != nil {
+		if err := s.w.idp.writeFile(secretsDir+n.hostname()+".secret", fresh); err != nil {
 			return err
 		}
-		storm.Pause(ctx, stagger)
+		storm.Pause(ctx, rotationStepDelay)
 	}
-	if err := s.renewed(ctx, before); err != nil {
+	if err := s.awaitNewKeys(ctx, before); err != nil {
 		return err
 	}
 	return accepts(fresh)
 }
 
-// stagger is what an operator takes from one node to the next.
-const stagger = 2 * time.Second
+// rotationStepDelay is what an operator takes from one node to the next.
+const rotationStepDelay = 2 * time.Second
 
-// keys returns the key that each node uses, of those that answer.
-func (s *breaker) keys(ctx context.Context) (map[*node]string, error) {
+// cacheKeys returns the key that each node uses, of those that answer.
+func (s *faultInjector) cacheKeys(ctx context.Context) (map[*orthancNode]string, error) {
 	var mu sync.Mutex
-	keys := map[*node]string{}
-	err := s.w.each(func(n *node) error {
-		v, err := n.server(ctx)
+	keys := map[*orthancNode]string{}
+	err := s.w.forEachNode(func(n *orthancNode) error {
+		v, err := n.getServerView(ctx)
 		mu.Lock()
 		defer mu.Unlock()
 		keys[n] = v.Key
@@ -319,16 +319,16 @@ func (s *breaker) keys(ctx context.Context) (map[*node]string, error) {
 	return keys, err
 }
 
-// renewed waits until each node has another key than before, and all share it if they
+// awaitNewKeys waits until each node has another key than before, and all share it if they
 // share tokens.
-func (s *breaker) renewed(ctx context.Context, before map[*node]string) error {
-	return proctest.Eventually(ctx, ringPatience, func(ctx context.Context) error {
-		now, err := s.keys(ctx)
+func (s *faultInjector) awaitNewKeys(ctx context.Context, before map[*orthancNode]string) error {
+	return proctest.Eventually(ctx, rotationTimeout, func(ctx context.Context) error {
+		now, err := s.cacheKeys(ctx)
 		all := map[string]bool{}
 		for n, key := range now {
 			all[key] = true
 			if err == nil && key == before[n] {
-				err = fmt.Errorf("%s still has the key %q", n.host(), key)
+				err = fmt.Errorf("%s still has the key %q", n.hostname(), key)
 			}
 		}
 		if err == nil && len(all) > 1 && s.w.backend != "memory" {
@@ -338,56 +338,56 @@ func (s *breaker) renewed(ctx context.Context, before map[*node]string) error {
 	})
 }
 
-// rotate replaces the fleet's secret in the three steps of the handbook. The
+// rotateGossipKey replaces the fleet's secret in the three steps of the handbook. The
 // containers share the file.
-func (s *breaker) rotate(ctx context.Context, _ plan) error {
-	if !s.ring.TryLock() {
+func (s *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error {
+	if !s.ringMu.TryLock() {
 		return storm.ErrBusy
 	}
-	defer s.ring.Unlock()
-	const file, fresh = secrets + "gossip.key", secrets + "next.key"
-	ours := func(args ...string) error {
+	defer s.ringMu.Unlock()
+	const file, fresh = secretsDir + "gossip.key", secretsDir + "next.key"
+	runCLI := func(args ...string) error {
 		_, err := s.w.idp.exec(ctx, append([]string{"/orthanc-oauth"}, args...)...)
 		return err
 	}
-	v, err := s.w.nodes[0].view(ctx)
+	v, err := s.w.nodes[0].getClusterView(ctx)
 	if err != nil || len(v.Fingerprints) != 1 {
 		return storm.ErrBusy // the node that would be asked is down just now
 	}
 	before := v.Fingerprints[0]
-	if err := errors.Join(ours("keygen", "--output", fresh), ours("keyring", "add", file, fresh)); err != nil {
+	if err := errors.Join(runCLI("keygen", "--output", fresh), runCLI("keyring", "add", file, fresh)); err != nil {
 		return err
 	}
-	ring, err := s.ringOf(ctx, 2, before)
+	ring, err := s.awaitKeyRing(ctx, 2, before)
 	if err != nil {
 		return err
 	}
-	next, err := s.w.idp.take(fresh)
-	s.w.keep(fmt.Sprintf("gossip.key, %s", ring[1]), next)
+	next, err := s.w.idp.readAndRemove(fresh)
+	s.w.recordSecret(fmt.Sprintf("gossip.key, %s", ring[1]), next)
 	after := ring[1]
-	if err := errors.Join(err, ours("keyring", "use", file, after)); err != nil {
+	if err := errors.Join(err, runCLI("keyring", "use", file, after)); err != nil {
 		return err
 	}
-	if _, err := s.ringOf(ctx, 2, after); err != nil {
+	if _, err := s.awaitKeyRing(ctx, 2, after); err != nil {
 		return err
 	}
-	if err := ours("keyring", "remove", file, before); err != nil {
+	if err := runCLI("keyring", "remove", file, before); err != nil {
 		return err
 	}
-	_, err = s.ringOf(ctx, 1, after)
+	_, err = s.awaitKeyRing(ctx, 1, after)
 	return err
 }
 
-// ringPatience is how long a step of a rotation waits for nodes that other faults
+// rotationTimeout is how long a step of a rotation waits for nodes that other faults
 // hold.
-const ringPatience = 90 * time.Second
+const rotationTimeout = 90 * time.Second
 
-// ringOf waits until all nodes have a ring of that many keys with this one first.
-func (s *breaker) ringOf(ctx context.Context, keys int, first string) (ring []string, err error) {
+// awaitKeyRing waits until all nodes have a ring of that many keys with this one first.
+func (s *faultInjector) awaitKeyRing(ctx context.Context, keys int, first string) (ring []string, err error) {
 	var mu sync.Mutex
-	err = proctest.Eventually(ctx, ringPatience, func(ctx context.Context) error {
-		return s.w.each(func(n *node) error {
-			v, err := n.view(ctx)
+	err = proctest.Eventually(ctx, rotationTimeout, func(ctx context.Context) error {
+		return s.w.forEachNode(func(n *orthancNode) error {
+			v, err := n.getClusterView(ctx)
 			if err == nil && (len(v.Fingerprints) != keys || v.Fingerprints[0] != first) {
 				err = fmt.Errorf("%s has the ring %v", n.service, v.Fingerprints)
 			}
@@ -400,30 +400,30 @@ func (s *breaker) ringOf(ctx context.Context, keys int, first string) (ring []st
 	return ring, err
 }
 
-// stranger starts somebody else's sidecar on the same network, with another key
+// startOutsider starts somebody else's sidecar on the same network, with another key
 // and our names for peers. It must be nobody's member.
-func (s *breaker) stranger(ctx context.Context, p plan) error {
-	if !s.ring.TryLock() {
+func (s *faultInjector) startOutsider(ctx context.Context, p faultPlan) error {
+	if !s.ringMu.TryLock() {
 		return storm.ErrBusy
 	}
-	defer s.ring.Unlock()
-	if _, err := s.w.engine.composed(ctx, "up", "-d", "--no-deps", "--no-build", "stranger"); err != nil {
+	defer s.ringMu.Unlock()
+	if _, err := s.w.engine.runCompose(ctx, "up", "-d", "--no-deps", "--no-build", "stranger"); err != nil {
 		return err
 	}
 	storm.Pause(ctx, p.duration)
-	err := s.w.each(func(n *node) error {
-		v, _ := n.view(ctx) // a node that is down just now has let nobody in
+	err := s.w.forEachNode(func(n *orthancNode) error {
+		v, _ := n.getClusterView(ctx) // a node that is down just now has let nobody in
 		for _, m := range v.Members {
-			if !s.w.ours(m.Name) { // two of one name are a node's last life and its present one
+			if !s.w.isNodeName(m.Name) { // two of one name are a node's last life and its present one
 				return fmt.Errorf("%s has let %s in: %+v", n.service, m.Name, v.Members)
 			}
 		}
 		return nil
 	})
-	id, bad := s.w.engine.container(ctx, "stranger")
+	id, bad := s.w.engine.containerID(ctx, "stranger")
 	if bad == nil {
-		bad = s.w.keepLog(ctx, "stranger", id)
+		bad = s.w.saveLog(ctx, "stranger", id)
 	}
-	_, gone := s.w.engine.composed(ctx, "rm", "-s", "-f", "stranger")
+	_, gone := s.w.engine.runCompose(ctx, "rm", "-s", "-f", "stranger")
 	return errors.Join(err, bad, gone)
 }

@@ -26,11 +26,11 @@ func TestTopology_IsValidByTheSchemaOfComposeV2(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := schema.Validate(document(t, raw)); err != nil {
+	if err := schema.Validate(yamlAsJSON(t, raw)); err != nil {
 		t.Error(err)
 	}
 	planted := strings.Replace(string(raw), "restart: \"no\"", "restarts: \"no\"", 1)
-	if err := schema.Validate(document(t, []byte(planted))); err == nil {
+	if err := schema.Validate(yamlAsJSON(t, []byte(planted))); err == nil {
 		t.Error("a misspelt key was not found")
 	}
 }
@@ -72,8 +72,8 @@ func composeSchema(t *testing.T) *jsonschema.Schema {
 	return schema
 }
 
-// document returns a YAML file as the schema sees it: as JSON.
-func document(t *testing.T, raw []byte) any {
+// yamlAsJSON returns a YAML file as the schema sees it: as JSON.
+func yamlAsJSON(t *testing.T, raw []byte) any {
 	t.Helper()
 	var parsed any
 	if err := yaml.Unmarshal(raw, &parsed); err != nil {

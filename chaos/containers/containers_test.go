@@ -19,57 +19,57 @@ import (
 // faults, and after each a calm in which the fleet must become one again.
 func TestContainers_KeepTheirPromisesUnderFaults(t *testing.T) {
 	ctx := context.WithoutCancel(t.Context())
-	w, why := newWorld(ctx, *backendFlag)
-	if why != nil {
+	w, reason := newWorld(ctx, *backendFlag)
+	if reason != nil {
 		if requireReal() {
-			t.Fatalf("no containers: %v", why)
+			t.Fatalf("no containers: %v", reason)
 		}
-		t.Skipf("SKIPPED, nothing was run: %v", why)
+		t.Skipf("SKIPPED, nothing was run: %v", reason)
 	}
 	seed := *seedFlag
 	if seed == 0 {
 		seed = rand.Uint64N(1 << 32)
 	}
 	t.Logf("backend %s; replay these faults with -chaos.seed %d", *backendFlag, seed)
-	r := &runner{t: t, w: w, seed: seed, began: time.Now(), breaker: &breaker{Storm: storm.New(w.time), w: w}}
+	r := &suiteRunner{t: t, w: w, seed: seed, began: time.Now(), injector: &faultInjector{Storm: storm.New(w.timeline), w: w}}
 	r.rng = rand.New(rand.NewPCG(seed, 0))
 	r.deck = newDeck(r.rng, *backendFlag)
 	t.Cleanup(func() {
-		if err := w.engine.down(ctx); err != nil {
+		if err := w.engine.removeProject(ctx); err != nil {
 			t.Error(err)
 		}
 	})
-	r.begin(ctx)
+	r.startFleet(ctx)
 	t.Cleanup(r.load.stop)
-	r.quiet(ctx)
-	for r.goesOn() {
-		plans := schedule(r.rng, r.deck, r.next())
-		r.breaker.Rage(ctx, r.breaker.steps(plans))
-		r.again(plans)
-		r.calm(ctx)
+	r.measureQuietPeriod(ctx)
+	for r.wantsAnotherStorm() {
+		plans := drawSchedule(r.rng, r.deck, r.nextStormSize())
+		r.injector.Rage(ctx, r.injector.stormSteps(plans))
+		r.requeueSkippedKinds(plans)
+		r.awaitConvergence(ctx)
 	}
 	r.load.stop()
-	r.judge(ctx)
+	r.evaluateRun(ctx)
 }
 
-// runner is one run.
-type runner struct {
-	t       *testing.T
-	w       *world
-	seed    uint64
-	began   time.Time
-	breaker *breaker
-	load    *load
-	rng     *rand.Rand
-	deck    *storm.Deck[kind]
-	waits   []time.Duration // until the fleet was one again, after each storm
-	reasons []string        // why the test fails
+// suiteRunner is one run.
+type suiteRunner struct {
+	t                *testing.T
+	w                *testWorld
+	seed             uint64
+	began            time.Time
+	injector         *faultInjector
+	load             *loadGenerator
+	rng              *rand.Rand
+	deck             *storm.Deck[faultKind]
+	convergenceTimes []time.Duration // until the fleet was one again, after each storm
+	failures         []string        // why the test fails
 
 	quietFrom, quietTo time.Duration
 }
 
-// begin brings everything up and starts the clients.
-func (r *runner) begin(ctx context.Context) {
+// startFleet brings everything up and starts the clients.
+func (r *suiteRunner) startFleet(ctx context.Context) {
 	r.t.Helper()
 	tools := proctest.Find()
 	if tools.Dicom == "" {
@@ -87,71 +87,71 @@ func (r *runner) begin(ctx context.Context) {
 		r.t.Fatalf("only %d suitable studies in %s", len(chosen), tools.Dicom)
 	}
 	sent, kept := chosen[:2], chosen[2:4]
-	r.must(r.w.images(ctx))
+	r.must(r.w.buildImages(ctx))
 	r.t.Logf("%v: the images are there", time.Since(r.began).Round(time.Second))
-	r.must(r.w.up(ctx))
-	r.must(r.w.load(ctx, sent, kept))
+	r.must(r.w.startServices(ctx))
+	r.must(r.w.loadStudies(ctx, sent, kept))
 	ids := map[string]string{}
-	o := proctest.Orthanc{Client: r.w.nodes[0].client("8042")}
+	o := proctest.Orthanc{Client: r.w.nodes[0].directClient("8042")}
 	for _, s := range sent {
 		ids[s.UID], err = o.Load(ctx, s)
 		r.must(err)
 	}
-	r.load = newLoad(ctx, r.w, sent, kept, ids)
+	r.load = newLoadGenerator(ctx, r.w, sent, kept, ids)
 	r.t.Logf("%v: the fleet is up", time.Since(r.began).Round(time.Second))
 }
 
-// broken notes why the test fails. It is said after all figures, where whoever
+// addFailure notes why the test fails. It is said after all figures, where whoever
 // sees only the end of the output finds it.
-func (r *runner) broken(format string, args ...any) {
-	r.reasons = append(r.reasons, fmt.Sprintf(format, args...))
+func (r *suiteRunner) addFailure(format string, args ...any) {
+	r.failures = append(r.failures, fmt.Sprintf(format, args...))
 }
 
-func (r *runner) must(err error) {
+func (r *suiteRunner) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-// quiet waits until the fleet is one, and then does nothing, to see what it costs.
-func (r *runner) quiet(ctx context.Context) {
+// measureQuietPeriod waits until the fleet is one, and then does nothing, to see what it costs.
+func (r *suiteRunner) measureQuietPeriod(ctx context.Context) {
 	r.t.Helper()
-	r.must(proctest.Eventually(ctx, startPatience, r.w.converged))
+	r.must(proctest.Eventually(ctx, startTimeout, r.w.checkConverged))
 	syscall.Sync() // what the images and the start have written would hold up the archive half a minute later
-	r.quietFrom = r.w.time.Now()
+	r.quietFrom = r.w.timeline.Now()
 	storm.Pause(ctx, *quietFlag)
-	r.quietTo = r.w.time.Now()
-	r.must(proctest.Eventually(ctx, bookPatience, r.w.counted))
+	r.quietTo = r.w.timeline.Now()
+	r.must(proctest.Eventually(ctx, countTimeout, r.w.checkAcquisitionMetrics))
 }
 
-// bookPatience is for a request that is under way just then.
-const bookPatience = 10 * time.Second
+// countTimeout is for a request that is under way just then.
+const countTimeout = 10 * time.Second
 
-// goesOn reports whether there shall be another storm.
-func (r *runner) goesOn() bool {
+// wantsAnotherStorm reports whether there shall be another storm.
+func (r *suiteRunner) wantsAnotherStorm() bool {
 	switch {
-	case r.breaker.Err() != nil:
+	case r.injector.Err() != nil:
 		return false
 	case *faultsFlag > 0:
-		return len(r.breaker.Faults()) < *faultsFlag
+		return len(r.injector.Faults()) < *faultsFlag
 	}
-	return r.w.time.Now()-r.quietTo < *durationFlag
+	return r.w.timeline.Now()-r.quietTo < *durationFlag
 }
 
-// next is how many faults the next storm tries.
-func (r *runner) next() int {
+// nextStormSize is how many faults the next storm tries.
+func (r *suiteRunner) nextStormSize() int {
 	if *faultsFlag == 0 {
 		return stormFaults
 	}
-	return min(stormFaults, *faultsFlag-len(r.breaker.Faults())+2)
+	return min(stormFaults, *faultsFlag-len(r.injector.Faults())+2)
 }
 
-// again puts back the kinds that found their targets taken and have not happened
+// requeueSkippedKinds puts back the kinds that found their targets taken and have not happened
 // yet, so that each kind does.
-func (r *runner) again(plans []plan) {
+func (r *suiteRunner) requeueSkippedKinds(plans []faultPlan) {
 	done := map[string]bool{}
-	for _, f := range r.breaker.Faults() {
+	for _, f := range r.injector.Faults() {
 		done[f.Kind] = true
 	}
 	for _, p := range plans {
@@ -162,20 +162,20 @@ func (r *runner) again(plans []plan) {
 	}
 }
 
-// settle is how long nothing is done after the faults' tails, to see that nothing
+// idleTime is how long nothing is done after the faults' tails, to see that nothing
 // happens.
-const settle = 5 * time.Second
+const idleTime = 5 * time.Second
 
-// calm waits until the fleet is one, and then until the faults are forgotten.
-func (r *runner) calm(ctx context.Context) {
+// awaitConvergence waits until the fleet is one, and then until the faults are forgotten.
+func (r *suiteRunner) awaitConvergence(ctx context.Context) {
 	r.t.Helper()
-	began := r.breaker.Last()
-	err := proctest.Eventually(ctx, 2*history.ConvergeBound, r.w.converged)
-	took := r.w.time.Now() - began
+	began := r.injector.Last()
+	err := proctest.Eventually(ctx, 2*history.ConvergeBound, r.w.checkConverged)
+	took := r.w.timeline.Now() - began
 	if err != nil || took > history.ConvergeBound {
-		r.broken("%v after the last fault of a storm (at %v) the fleet is not one: %v", took.Round(time.Millisecond), began.Round(time.Millisecond), err)
+		r.addFailure("%v after the last fault of a storm (at %v) the fleet is not one: %v", took.Round(time.Millisecond), began.Round(time.Millisecond), err)
 	}
-	r.waits = append(r.waits, took)
-	r.t.Logf("%v: %d faults so far, one fleet again after %v", r.w.time.Now().Round(time.Second), len(r.breaker.Faults()), took.Round(time.Millisecond))
-	storm.Pause(ctx, max(history.FaultTail-took, 0)+settle)
+	r.convergenceTimes = append(r.convergenceTimes, took)
+	r.t.Logf("%v: %d faults so far, one fleet again after %v", r.w.timeline.Now().Round(time.Second), len(r.injector.Faults()), took.Round(time.Millisecond))
+	storm.Pause(ctx, max(history.FaultTail-took, 0)+idleTime)
 }

@@ -21,78 +21,78 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// op is one request of a client through the load balancer, or of a token only
+// clientOp is one request of a client through the load balancer, or of a token only
 // directly from a node.
-type op struct {
+type clientOp struct {
 	history.Op
-	kind     string
-	server   string        // that it went to: archive or control
-	mark     string        // that it carries to the archive
-	answered time.Duration // when the archive had answered its last request; 0: not known
-	tried    int           // nodes that the balancer tried before one answered, that one included
+	kind       string
+	server     string        // that it went to: archive or control
+	mark       string        // that it carries to the archive
+	answeredAt time.Duration // when the archive had answered its last request; 0: not known
+	tried      int           // nodes that the balancer tried before one answered, that one included
 }
 
-// transfer reports whether studies were moved or searched for with a token.
-func (o op) transfer() bool { return o.kind != token && o.server == archive }
+// isTransfer reports whether studies were moved or searched for with a token.
+func (o clientOp) isTransfer() bool { return o.kind != tokenOnly && o.server == archive }
 
-// wait is how long the client waited for the archive's answer. Orthanc tells of
+// waitTime is how long the client waited for the archive's answer. Orthanc tells of
 // the end of a job up to half a second later, with OAuth or without.
-func (o op) wait() time.Duration {
-	if o.answered > 0 {
-		return o.answered - o.Begun
+func (o clientOp) waitTime() time.Duration {
+	if o.answeredAt > 0 {
+		return o.answeredAt - o.Begun
 	}
 	return o.Took()
 }
 
 // The kinds of requests.
 const (
-	stow     = "stow"
-	qido     = "qido"
-	retrieve = "retrieve"
-	token    = "token" // no transfer: POST .../test at each node
+	stow      = "stow"
+	qido      = "qido"
+	retrieve  = "retrieve"
+	tokenOnly = "token" // no transfer: POST .../test at each node
 )
 
-// patience is when a client gives up.
-const patience = 15 * time.Second
+// requestTimeout is when a client gives up.
+const requestTimeout = 15 * time.Second
 
-// load is the clients: each asks one thing after the other.
-type load struct {
-	w          *world
+// loadGenerator is the clients: each asks one thing after the other.
+type loadGenerator struct {
+	w          *testWorld
 	sent, kept []proctest.Study
 	ids        map[string]string // Orthanc's ids, by study UID
 	marks      atomic.Int64      // given out
 	http       *http.Client
-	end        context.CancelFunc
-	wait       sync.WaitGroup
+	cancel     context.CancelFunc
+	clients    sync.WaitGroup
 
 	mu  sync.Mutex
-	ops []op
+	ops []clientOp
 }
 
-// newLoad starts the clients of each kind of transfer, and one for each node that
+// newLoadGenerator starts the clients of each kind of transfer, and one for each node that
 // only wants a token. After each transfer a client makes the same one past the
 // gate, which needs no token: what both suffer is not ours.
-func newLoad(ctx context.Context, w *world, sent, kept []proctest.Study, ids map[string]string) *load {
+func newLoadGenerator(ctx context.Context, w *testWorld, sent, kept []proctest.Study, ids map[string]string) *loadGenerator {
 	ctx, end := context.WithCancel(ctx)
-	l := &load{w: w, sent: sent, kept: kept, ids: ids, end: end, http: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
+	l := &loadGenerator{w: w, sent: sent, kept: kept, ids: ids, cancel: end, http: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
 	for _, kind := range []string{stow, qido, qido, retrieve} {
-		l.wait.Go(func() {
-			l.run(ctx, func(i int) op { return l.transfer(ctx, kind, i/2, []string{archive, control}[i%2]) })
+		l.clients.Go(func() {
+			l.runClient(ctx, func(i int) clientOp { return l.runTransfer(ctx, kind, i/2, []string{archive, control}[i%2]) })
 		})
 	}
 	for _, n := range w.nodes {
-		l.wait.Go(func() { l.run(ctx, func(int) op { return l.token(ctx, n) }) })
+		l.clients.Go(func() { l.runClient(ctx, func(int) clientOp { return l.requestToken(ctx, n) }) })
 	}
 	return l
 }
 
-func (l *load) stop() {
-	l.end()
-	l.wait.Wait()
+func (l *loadGenerator) stop() {
+	l.cancel()
+	l.clients.Wait()
 	l.http.CloseIdleConnections()
 }
 
-func (l *load) run(ctx context.Context, once func(i int) op) {
+func (l *loadGenerator) runClient(ctx context.Context, once func(i int) clientOp) {
 	for i := 0; ctx.Err() == nil; i++ {
 		if o := once(i); ctx.Err() == nil && o.kind != "" {
 			l.mu.Lock()
@@ -103,29 +103,29 @@ func (l *load) run(ctx context.Context, once func(i int) op) {
 	}
 }
 
-// token asks a node for a token, unless it is known to be down.
-func (l *load) token(ctx context.Context, n *node) (o op) {
-	if l.w.time.Current().Life[n.number] == 0 {
+// requestToken asks a node for a token, unless it is known to be down.
+func (l *loadGenerator) requestToken(ctx context.Context, n *orthancNode) (o clientOp) {
+	if l.w.timeline.Current().Life[n.number] == 0 {
 		return o
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	o = op{kind: token, server: archive, tried: 1, Op: history.Op{Node: n.number, Key: archive, Data: true, Proof: true, Begun: l.w.time.Now()}}
-	err := n.client("8042").Post(ctx, "/dicomweb-oauth/servers/"+archive+"/token", struct{}{}, nil)
-	o.Over = l.w.time.Now()
+	o = clientOp{kind: tokenOnly, server: archive, tried: 1, Op: history.Op{Node: n.number, Key: archive, Data: true, Proof: true, Begun: l.w.timeline.Now()}}
+	err := n.directClient("8042").Post(ctx, "/dicomweb-oauth/servers/"+archive+"/token", struct{}{}, nil)
+	o.Over = l.w.timeline.Now()
 	if err != nil {
 		o.Failed = err.Error()
 	}
 	return o
 }
 
-// transfer makes one transfer through the load balancer.
-func (l *load) transfer(ctx context.Context, kind string, i int, server string) op {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// runTransfer makes one transfer through the load balancer.
+func (l *loadGenerator) runTransfer(ctx context.Context, kind string, i int, server string) clientOp {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	o := op{
+	o := clientOp{
 		kind: kind, server: server, mark: strconv.FormatInt(l.marks.Add(1), 10),
-		Op: history.Op{Node: -1, Key: archive, Data: true, Begun: l.w.time.Now()},
+		Op: history.Op{Node: -1, Key: archive, Data: true, Begun: l.w.timeline.Now()},
 	}
 	sent, kept := l.sent[i%len(l.sent)], l.kept[i%len(l.kept)]
 	body := map[string]map[string]any{
@@ -136,16 +136,16 @@ func (l *load) transfer(ctx context.Context, kind string, i int, server string) 
 	body["HttpHeaders"] = map[string]string{idptest.MarkHeader: o.mark}
 	raw, tried, err := l.post(ctx, "/dicom-web/servers/"+server+"/"+kind, body)
 	if o.tried = len(tried); o.tried > 0 { // the last one answered
-		o.Node = l.w.nodeAt(tried[o.tried-1], l.w.time.Now())
+		o.Node = l.w.nodeAt(tried[o.tried-1], l.w.timeline.Now())
 	}
 	switch {
 	case err != nil:
 	case kind == qido:
-		err = foundOne(raw)
+		err = checkOneStudyFound(raw)
 	default:
-		err = l.job(ctx, o.Node, raw)
+		err = l.awaitJob(ctx, o.Node, raw)
 	}
-	o.Over = l.w.time.Now()
+	o.Over = l.w.timeline.Now()
 	if err != nil {
 		o.Failed = err.Error()
 	}
@@ -153,7 +153,7 @@ func (l *load) transfer(ctx context.Context, kind string, i int, server string) 
 }
 
 // post returns the answer and the addresses that the balancer tried.
-func (l *load) post(ctx context.Context, path string, body any) (raw []byte, tried []string, err error) {
+func (l *loadGenerator) post(ctx context.Context, path string, body any) (raw []byte, tried []string, err error) {
 	text, err := json.Marshal(body)
 	if err != nil {
 		return nil, nil, err
@@ -162,7 +162,7 @@ func (l *load) post(ctx context.Context, path string, body any) (raw []byte, tri
 	if err != nil {
 		return nil, nil, err
 	}
-	req.SetBasicAuth(demoUser, demoWord)
+	req.SetBasicAuth(demoUser, demoPassword)
 	resp, err := l.http.Do(req)
 	if err != nil {
 		return nil, nil, err
@@ -179,8 +179,8 @@ func (l *load) post(ctx context.Context, path string, body any) (raw []byte, tri
 	return raw, tried, err
 }
 
-// foundOne returns an error unless exactly one study was found.
-func foundOne(raw []byte) error {
+// checkOneStudyFound returns an error unless exactly one study was found.
+func checkOneStudyFound(raw []byte) error {
 	var found []json.RawMessage
 	if err := json.Unmarshal(raw, &found); err != nil {
 		return fmt.Errorf("answer of a query: %w", err)
@@ -191,19 +191,19 @@ func foundOne(raw []byte) error {
 	return nil
 }
 
-// job waits for the end of a job, asking the node that has it: the balancer
+// awaitJob waits for the end of a job, asking the node that has it: the balancer
 // would ask another.
-func (l *load) job(ctx context.Context, node int, raw []byte) error {
+func (l *loadGenerator) awaitJob(ctx context.Context, node int, raw []byte) error {
 	var submitted struct{ ID string }
 	if err := json.Unmarshal(raw, &submitted); err != nil || node < 0 {
 		return fmt.Errorf("a job of nobody: %.200s", raw)
 	}
-	err := proctest.Eventually(ctx, patience, func(ctx context.Context) error {
+	err := proctest.Eventually(ctx, requestTimeout, func(ctx context.Context) error {
 		var job struct {
 			State, ErrorDescription string
 			Content                 struct{ FunctionErrorDetails string }
 		}
-		if err := l.w.nodes[node].client("8042").Get(ctx, "/jobs/"+submitted.ID, &job); err != nil {
+		if err := l.w.nodes[node].directClient("8042").Get(ctx, "/jobs/"+submitted.ID, &job); err != nil {
 			return err
 		}
 		switch job.State {

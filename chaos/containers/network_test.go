@@ -9,39 +9,39 @@ import (
 	"orthanc-oauth/chaos/storm"
 )
 
-// away is what a loss means that lets nothing through: a cable out.
-const away = 1000
+// totalLoss is what a loss means that lets nothing through: a cable out.
+const totalLoss = 1000
 
-// filters gives every node the packet filter that the present faults want.
-func (w *world) filters(ctx context.Context, wanted storm.Wanted) error {
-	if w.unborn {
+// applyFilters gives every node the packet filter that the present faults want.
+func (w *testWorld) applyFilters(ctx context.Context, wanted storm.Wanted) error {
+	if w.starting {
 		return nil
 	}
-	return w.each(func(n *node) error {
-		_, pid := n.at()
-		err := w.engine.filter(ctx, pid, w.rulesOf(n, wanted))
-		if err != nil && w.time.Current().Life[n.number] == 0 {
+	return w.forEachNode(func(n *orthancNode) error {
+		_, pid := n.addrAndPID()
+		err := w.engine.setFilter(ctx, pid, w.filterRules(n, wanted))
+		if err != nil && w.timeline.Current().Life[n.number] == 0 {
 			return nil // it has just been killed; ready gives it its rules
 		}
 		return err
 	})
 }
 
-func (w *world) rulesOf(n *node, wanted storm.Wanted) (rules []string) {
+func (w *testWorld) filterRules(n *orthancNode, wanted storm.Wanted) (rules []string) {
 	for pair := range wanted.Blocked {
 		switch {
-		case pair[1] == n.number && pair[0] < orthancs:
-			addr, _ := w.nodes[pair[0]].at()
+		case pair[1] == n.number && pair[0] < orthancCount:
+			addr, _ := w.nodes[pair[0]].addrAndPID()
 			rules = append(rules, dropFrom(addr)...)
-		case pair[0] == n.number && pair[1] == store:
+		case pair[0] == n.number && pair[1] == redisNode:
 			for _, c := range w.redis {
-				addr, _ := c.at()
+				addr, _ := c.addrAndPID()
 				rules = append(rules, dropFrom(addr)...)
 			}
 		}
 	}
 	switch percent := wanted.Lost[n.number]; {
-	case percent >= away:
+	case percent >= totalLoss:
 		rules = append(rules, "-A INPUT ! -i lo -j DROP", "-A OUTPUT ! -o lo -j DROP")
 	case percent > 0:
 		chance := fmt.Sprintf(" -m statistic --mode random --probability %.2f -j DROP", float64(min(percent, 60))/100)
@@ -59,32 +59,32 @@ func dropFrom(addr string) []string {
 	return []string{"-A INPUT -s " + addr + " -j DROP"}
 }
 
-// partition parts one node from the two others; they all still reach the rest of
+// partitionFleet parts one node from the two others; they all still reach the rest of
 // the world.
-func (s *breaker) partition(ctx context.Context, p plan) error {
+func (s *faultInjector) partitionFleet(ctx context.Context, p faultPlan) error {
 	var pairs [][2]int
-	for n := range orthancs {
-		if n != p.alone {
-			pairs = append(pairs, [2]int{n, p.alone}, [2]int{p.alone, n})
+	for n := range orthancCount {
+		if n != p.isolated {
+			pairs = append(pairs, [2]int{n, p.isolated}, [2]int{p.isolated, n})
 		}
 	}
 	return s.w.links.Drop(ctx, p.duration, pairs...)
 }
 
-func (s *breaker) oneWay(ctx context.Context, p plan) error {
-	return s.w.links.Drop(ctx, p.duration, [2]int{p.node, (p.node + 1 + p.percent%(orthancs-1)) % orthancs})
+func (s *faultInjector) dropOneDirection(ctx context.Context, p faultPlan) error {
+	return s.w.links.Drop(ctx, p.duration, [2]int{p.node, (p.node + 1 + p.percent%(orthancCount-1)) % orthancCount})
 }
 
-// withoutRedis parts one node from Redis.
-func (s *breaker) withoutRedis(ctx context.Context, p plan) error {
-	return s.w.links.Drop(ctx, p.duration, [2]int{p.node, store})
+// cutOffFromRedis parts one node from Redis.
+func (s *faultInjector) cutOffFromRedis(ctx context.Context, p faultPlan) error {
+	return s.w.links.Drop(ctx, p.duration, [2]int{p.node, redisNode})
 }
 
-func (s *breaker) loss(ctx context.Context, p plan) error {
+func (s *faultInjector) losePackets(ctx context.Context, p faultPlan) error {
 	return s.w.links.Loss(ctx, p.duration, p.node, p.percent)
 }
 
-func (s *breaker) flap(ctx context.Context, p plan) error {
-	set := func(by int) func() error { return func() error { return s.w.links.Lose(ctx, p.node, by) } }
-	return s.w.links.Flap(ctx, p.duration, p.node, set(away), set(-away))
+func (s *faultInjector) flapLink(ctx context.Context, p faultPlan) error {
+	set := func(delta int) func() error { return func() error { return s.w.links.Lose(ctx, p.node, delta) } }
+	return s.w.links.Flap(ctx, p.duration, p.node, set(totalLoss), set(-totalLoss))
 }

@@ -28,15 +28,15 @@ const (
 
 // The demo's credentials, of config/.
 const (
-	demoUser, demoWord = "demo", "demo-value-only"
-	clientID           = "radiology"
-	gateUser           = "gate"
+	demoUser, demoPassword = "demo", "demo-value-only"
+	clientID               = "radiology"
+	gateUser               = "gate"
 )
 
-// container is one that things are done to.
-type container struct {
+// serviceContainer is one that things are done to.
+type serviceContainer struct {
 	service string
-	engine  *engine
+	engine  *containerEngine
 
 	mu      sync.Mutex
 	id, pid string
@@ -44,12 +44,12 @@ type container struct {
 }
 
 // refresh reads what a start may have changed.
-func (c *container) refresh(ctx context.Context) error {
-	id, err := c.engine.container(ctx, c.service)
+func (c *serviceContainer) refresh(ctx context.Context) error {
+	id, err := c.engine.containerID(ctx, c.service)
 	if err != nil {
 		return err
 	}
-	out, err := c.engine.do(ctx, "inspect", "-f", "{{.State.Pid}} {{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", id)
+	out, err := c.engine.runDocker(ctx, "inspect", "-f", "{{.State.Pid}} {{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", id)
 	if err != nil {
 		return err
 	}
@@ -60,66 +60,66 @@ func (c *container) refresh(ctx context.Context) error {
 	return nil
 }
 
-// at returns the container's address and the process of its first program.
-func (c *container) at() (addr, pid string) {
+// addrAndPID returns the container's address and the process of its first program.
+func (c *serviceContainer) addrAndPID() (addr, pid string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.addr, c.pid
 }
 
-func (c *container) do(ctx context.Context, verb string, args ...string) error {
+func (c *serviceContainer) runDocker(ctx context.Context, verb string, args ...string) error {
 	c.mu.Lock()
 	id := c.id
 	c.mu.Unlock()
-	_, err := c.engine.do(ctx, slices.Concat([]string{verb}, args, []string{id})...)
+	_, err := c.engine.runDocker(ctx, slices.Concat([]string{verb}, args, []string{id})...)
 	return err
 }
 
-// client returns one that asks the container directly, past the load balancer.
-func (c *container) client(port string) proctest.Client {
-	addr, _ := c.at()
-	return proctest.Client{Base: "http://" + addr + ":" + port, HTTP: direct, User: demoUser, Password: demoWord}
+// directClient returns one that asks the container directly, past the load balancer.
+func (c *serviceContainer) directClient(port string) proctest.Client {
+	addr, _ := c.addrAndPID()
+	return proctest.Client{Base: "http://" + addr + ":" + port, HTTP: directHTTP, User: demoUser, Password: demoPassword}
 }
 
-// direct keeps no connection: an address may be another container's by then.
-var direct = &http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+// directHTTP keeps no connection: an address may be another container's by then.
+var directHTTP = &http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// node is an Orthanc with the plugin.
-type node struct {
-	container
-	number int
-	world  *world
-	lives  int
+// orthancNode is an Orthanc with the plugin.
+type orthancNode struct {
+	serviceContainer
+	number       int
+	world        *testWorld
+	incarnations int
 }
 
-// startPatience is how long an Orthanc may take to register the archive on a
+// startTimeout is how long an Orthanc may take to register the archive on a
 // busy machine.
-const startPatience = 60 * time.Second
+const startTimeout = 60 * time.Second
 
-// ready waits until a node that was started lends tokens, and notes its life.
-func (n *node) ready(ctx context.Context) error {
+// awaitReady waits until a node that was started lends tokens, and notes its life.
+func (n *orthancNode) awaitReady(ctx context.Context) error {
 	if err := n.refresh(ctx); err != nil {
 		return err
 	}
-	n.lives++
-	n.world.moved(n)
+	n.incarnations++
+	n.world.recordAddress(n)
 	if err := n.world.links.Apply(ctx); err != nil { // a new namespace has none
 		return err
 	}
-	err := proctest.Eventually(ctx, startPatience, func(ctx context.Context) error {
-		o := proctest.Orthanc{Client: n.client("8042")}
-		return errors.Join(o.Knows(ctx, archive), n.stoppable())
+	err := proctest.Eventually(ctx, startTimeout, func(ctx context.Context) error {
+		o := proctest.Orthanc{Client: n.directClient("8042")}
+		return errors.Join(o.Knows(ctx, archive), n.checkHandlesSIGTERM())
 	})
 	if err != nil {
 		return fmt.Errorf("%s: %w", n.service, err)
 	}
-	n.world.time.Change(func(m *history.Moment) { m.Life[n.number] = n.lives })
+	n.world.timeline.Change(func(m *history.Moment) { m.Life[n.number] = n.incarnations })
 	return nil
 }
 
-// stoppable returns an error while Orthanc does not mind SIGTERM yet.
-func (n *node) stoppable() error {
-	_, first := n.at()
+// checkHandlesSIGTERM returns an error while Orthanc does not mind SIGTERM yet.
+func (n *orthancNode) checkHandlesSIGTERM() error {
+	_, first := n.addrAndPID()
 	pid, err := strconv.Atoi(first)
 	if err != nil {
 		return fmt.Errorf("%s has no process: %w", n.service, err)
@@ -127,34 +127,36 @@ func (n *node) stoppable() error {
 	return proctest.Catches(pid, syscall.SIGTERM)
 }
 
-// host is the node's name among the others.
-func (n *node) host() string { return fmt.Sprintf("orthanc-%d", n.number+1) }
+// hostname is the node's name among the others.
+func (n *orthancNode) hostname() string { return fmt.Sprintf("orthanc-%d", n.number+1) }
 
-// ours reports whether a name is that of a node.
-func (w *world) ours(name string) bool {
-	return slices.ContainsFunc(w.nodes, func(n *node) bool { return n.host() == name })
+// isNodeName reports whether a name is that of a node.
+func (w *testWorld) isNodeName(name string) bool {
+	return slices.ContainsFunc(w.nodes, func(n *orthancNode) bool { return n.hostname() == name })
 }
 
-// gone notes that the node lives no more, before anything is done to it.
-func (n *node) gone() { n.world.time.Change(func(m *history.Moment) { m.Life[n.number] = 0 }) }
+// markDown notes that the node lives no more, before anything is done to it.
+func (n *orthancNode) markDown() {
+	n.world.timeline.Change(func(m *history.Moment) { m.Life[n.number] = 0 })
+}
 
-func (n *node) start(ctx context.Context) error {
-	if err := n.do(ctx, "start"); err != nil {
+func (n *orthancNode) start(ctx context.Context) error {
+	if err := n.runDocker(ctx, "start"); err != nil {
 		return err
 	}
-	return n.ready(ctx)
+	return n.awaitReady(ctx)
 }
 
-func (n *node) stop(ctx context.Context) error {
-	n.gone()
-	if err := n.do(ctx, "stop", "-t", "10"); err != nil {
+func (n *orthancNode) stop(ctx context.Context) error {
+	n.markDown()
+	if err := n.runDocker(ctx, "stop", "-t", "10"); err != nil {
 		return err
 	}
-	return n.world.ended(ctx, n)
+	return n.world.checkExit(ctx, n)
 }
 
-// view is what a node says of the fleet.
-type view struct {
+// clusterView is what a node says of the fleet.
+type clusterView struct {
 	Members []struct{ Name, State string }
 	Leaders []struct {
 		Server, Leader string
@@ -163,16 +165,16 @@ type view struct {
 	Fingerprints []string `json:"key_fingerprints"`
 }
 
-func (n *node) view(ctx context.Context) (view, error) {
-	var v struct{ Data view }
-	err := n.client("8042").Get(ctx, "/dicomweb-oauth/cluster", &v)
+func (n *orthancNode) getClusterView(ctx context.Context) (clusterView, error) {
+	var v struct{ Data clusterView }
+	err := n.directClient("8042").Get(ctx, "/dicomweb-oauth/cluster", &v)
 	return v.Data, err
 }
 
-// sees returns an error unless the node sees all nodes alive, and the order that
+// checkMembers returns an error unless the node sees all nodes alive, and the order that
 // it sees.
-func (n *node) sees(ctx context.Context, all int) (string, error) {
-	v, err := n.view(ctx)
+func (n *orthancNode) checkMembers(ctx context.Context, all int) (string, error) {
+	v, err := n.getClusterView(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -188,33 +190,35 @@ func (n *node) sees(ctx context.Context, all int) (string, error) {
 	return strings.Join(v.Leaders[0].Order, " "), nil
 }
 
-// server is what a node says of the archive.
-type server struct {
+// serverView is what a node says of the archive.
+type serverView struct {
 	Valid bool   `json:"token_valid"`
 	Key   string `json:"key_prefix"`
 }
 
-func (n *node) server(ctx context.Context) (server, error) {
-	var v struct{ Data struct{ Servers []server } }
-	err := n.client("8042").Get(ctx, "/dicomweb-oauth/servers", &v)
+func (n *orthancNode) getServerView(ctx context.Context) (serverView, error) {
+	var v struct {
+		Data struct{ Servers []serverView }
+	}
+	err := n.directClient("8042").Get(ctx, "/dicomweb-oauth/servers", &v)
 	if err != nil || len(v.Data.Servers) != 1 {
-		return server{}, errors.Join(err, fmt.Errorf("%s has %d servers, want one", n.service, len(v.Data.Servers)))
+		return serverView{}, errors.Join(err, fmt.Errorf("%s has %d servers, want one", n.service, len(v.Data.Servers)))
 	}
 	return v.Data.Servers[0], nil
 }
 
-// healthy returns an error unless the node holds a token that is valid.
-func (n *node) healthy(ctx context.Context) error {
-	v, err := n.server(ctx)
+// checkHasToken returns an error unless the node holds a token that is valid.
+func (n *orthancNode) checkHasToken(ctx context.Context) error {
+	v, err := n.getServerView(ctx)
 	if err == nil && !v.Valid {
 		err = errors.New(n.service + " holds no valid token")
 	}
 	return err
 }
 
-// version is what the node says of its plugin.
-func (n *node) version(ctx context.Context) (string, error) {
-	raw, err := n.client("8042").Do(ctx, http.MethodGet, "/dicomweb-oauth/status", "", nil)
+// pluginVersion is what the node says of its plugin.
+func (n *orthancNode) pluginVersion(ctx context.Context) (string, error) {
+	raw, err := n.directClient("8042").Do(ctx, http.MethodGet, "/dicomweb-oauth/status", "", nil)
 	var v struct {
 		Version string `json:"plugin_version"`
 	}

@@ -18,54 +18,54 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// storeFault holds Redis for one fault at a time. The nodes count as parted from
+// withRedisFault holds Redis for one fault at a time. The nodes count as parted from
 // it until a primary answers again.
-func (s *breaker) storeFault(ctx context.Context, f func(primary *container) error) error {
-	if !s.redis.TryLock() {
+func (s *faultInjector) withRedisFault(ctx context.Context, f func(primary *serviceContainer) error) error {
+	if !s.redisMu.TryLock() {
 		return storm.ErrBusy
 	}
-	defer s.redis.Unlock()
-	var primary *container
-	err := proctest.Eventually(ctx, redisPatience, func(ctx context.Context) (err error) {
-		primary, err = s.w.primary(ctx)
+	defer s.redisMu.Unlock()
+	var primary *serviceContainer
+	err := proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) (err error) {
+		primary, err = s.w.findPrimary(ctx)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	s.w.time.Change(func(m *history.Moment) { m.Life[store] = 0 })
+	s.w.timeline.Change(func(m *history.Moment) { m.Life[redisNode] = 0 })
 	if err := f(primary); err != nil {
 		return err
 	}
-	err = proctest.Eventually(ctx, redisPatience, func(ctx context.Context) error {
-		_, err := s.w.primary(ctx)
+	err = proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
+		_, err := s.w.findPrimary(ctx)
 		return err
 	})
-	s.lives++
-	s.w.time.Change(func(m *history.Moment) { m.Life[store] = 1 + s.lives })
+	s.redisRestarts++
+	s.w.timeline.Change(func(m *history.Moment) { m.Life[redisNode] = 1 + s.redisRestarts })
 	return err
 }
 
-// redisPatience is how long three Sentinels may take to agree on a primary: the
+// redisTimeout is how long three Sentinels may take to agree on a primary: the
 // failover itself, and its timeout if the first try came to nothing.
-const redisPatience = 60 * time.Second
+const redisTimeout = 60 * time.Second
 
-// primary returns the Redis that the Sentinels name, if it has that role and the
+// findPrimary returns the Redis that the Sentinels name, if it has that role and the
 // other one follows it.
-func (w *world) primary(ctx context.Context) (*container, error) {
+func (w *testWorld) findPrimary(ctx context.Context) (*serviceContainer, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	sentinel := w.sentinel.sentinel()
+	sentinel := w.sentinel.sentinelClient()
 	defer func() { _ = sentinel.Close() }()
 	named, err := sentinel.GetMasterAddrByName(ctx, "tokens").Result()
 	if err != nil || len(named) == 0 {
 		return nil, fmt.Errorf("the Sentinels name %v: %w", named, err)
 	}
-	var primary *container
+	var primary *serviceContainer
 	for _, c := range w.redis {
-		addr, _ := c.at()
+		addr, _ := c.addrAndPID()
 		is := named[0] == c.service || named[0] == addr
-		if err := w.plays(ctx, c, is); err != nil {
+		if err := w.checkRole(ctx, c, is); err != nil {
 			return nil, err
 		}
 		if is {
@@ -78,22 +78,22 @@ func (w *world) primary(ctx context.Context) (*container, error) {
 	return primary, nil
 }
 
-// plays returns an error unless a Redis is the primary, or a replica that has
+// checkRole returns an error unless a Redis is the primary, or a replica that has
 // caught up.
-func (w *world) plays(ctx context.Context, c *container, primary bool) error {
-	role, err := w.tell(ctx, c, "role")
+func (w *testWorld) checkRole(ctx context.Context, c *serviceContainer, primary bool) error {
+	role, err := w.redisCommand(ctx, c, "role")
 	if err != nil {
 		return err
 	}
-	said, _ := role.([]any)
-	if primary && len(said) > 0 && said[0] == "master" || !primary && len(said) > 3 && said[0] == "slave" && said[3] == "connected" {
+	reply, _ := role.([]any)
+	if primary && len(reply) > 0 && reply[0] == "master" || !primary && len(reply) > 3 && reply[0] == "slave" && reply[3] == "connected" {
 		return nil
 	}
-	return fmt.Errorf("%s says of its role: %v", c.service, said)
+	return fmt.Errorf("%s says of its role: %v", c.service, reply)
 }
 
-// tell gives a Redis one command.
-func (w *world) tell(ctx context.Context, c *container, args ...any) (any, error) {
+// redisCommand gives a Redis one command.
+func (w *testWorld) redisCommand(ctx context.Context, c *serviceContainer, args ...any) (any, error) {
 	client := w.redisClient(c)
 	defer func() { _ = client.Close() }()
 	out, err := client.Do(ctx, args...).Result()
@@ -103,67 +103,67 @@ func (w *world) tell(ctx context.Context, c *container, args ...any) (any, error
 	return out, err
 }
 
-func (w *world) redisClient(c *container) *goredis.Client {
-	addr, _ := c.at()
-	return goredis.NewClient(&goredis.Options{Addr: addr + ":6379", Password: w.secret("redis.password"), MaxRetries: -1})
+func (w *testWorld) redisClient(c *serviceContainer) *goredis.Client {
+	addr, _ := c.addrAndPID()
+	return goredis.NewClient(&goredis.Options{Addr: addr + ":6379", Password: w.getSecret("redis.password"), MaxRetries: -1})
 }
 
-// sentinel asks the container as a Sentinel.
-func (c *container) sentinel() *goredis.SentinelClient {
-	addr, _ := c.at()
+// sentinelClient asks the container as a Sentinel.
+func (c *serviceContainer) sentinelClient() *goredis.SentinelClient {
+	addr, _ := c.addrAndPID()
 	return goredis.NewSentinelClient(&goredis.Options{Addr: addr + ":26379", MaxRetries: -1})
 }
 
-func (s *breaker) revive(ctx context.Context, c *container) error {
-	return errors.Join(c.do(ctx, "start"), c.refresh(ctx), s.w.links.Apply(ctx))
+func (s *faultInjector) restartRedis(ctx context.Context, c *serviceContainer) error {
+	return errors.Join(c.runDocker(ctx, "start"), c.refresh(ctx), s.w.links.Apply(ctx))
 }
 
-func (s *breaker) killRedis(ctx context.Context, p plan) error {
-	return s.storeFault(ctx, func(primary *container) error {
-		if err := primary.do(ctx, "kill"); err != nil {
+func (s *faultInjector) killRedis(ctx context.Context, p faultPlan) error {
+	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
+		if err := primary.runDocker(ctx, "kill"); err != nil {
 			return err
 		}
 		storm.Pause(ctx, p.duration)
-		return s.revive(ctx, primary)
+		return s.restartRedis(ctx, primary)
 	})
 }
 
-func (s *breaker) killAllRedis(ctx context.Context, p plan) error {
-	return s.storeFault(ctx, func(*container) error {
+func (s *faultInjector) killAllRedis(ctx context.Context, p faultPlan) error {
+	return s.withRedisFault(ctx, func(*serviceContainer) error {
 		for _, c := range s.w.redis {
-			if err := c.do(ctx, "kill"); err != nil {
+			if err := c.runDocker(ctx, "kill"); err != nil {
 				return err
 			}
 		}
 		storm.Pause(ctx, p.duration)
-		return errors.Join(s.revive(ctx, s.w.redis[0]), s.revive(ctx, s.w.redis[1]))
+		return errors.Join(s.restartRedis(ctx, s.w.redis[0]), s.restartRedis(ctx, s.w.redis[1]))
 	})
 }
 
-func (s *breaker) pauseRedis(ctx context.Context, p plan) error {
-	return s.storeFault(ctx, func(primary *container) error {
-		if err := primary.do(ctx, "pause"); err != nil {
+func (s *faultInjector) pauseRedis(ctx context.Context, p faultPlan) error {
+	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
+		if err := primary.runDocker(ctx, "pause"); err != nil {
 			return err
 		}
 		storm.Pause(ctx, p.duration)
-		return primary.do(ctx, "unpause")
+		return primary.runDocker(ctx, "unpause")
 	})
 }
 
-func (s *breaker) failover(ctx context.Context, _ plan) error {
-	return s.storeFault(ctx, func(before *container) error {
+func (s *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
+	return s.withRedisFault(ctx, func(before *serviceContainer) error {
 		// Refused while the last failover is not long past; asked once more then, and
 		// never again after a yes, which would turn it back.
-		err := proctest.Eventually(ctx, redisPatience, func(ctx context.Context) error {
-			sentinel := s.w.sentinel.sentinel()
+		err := proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
+			sentinel := s.w.sentinel.sentinelClient()
 			defer func() { _ = sentinel.Close() }()
 			return sentinel.Failover(ctx, "tokens").Err()
 		})
 		if err != nil {
 			return err
 		}
-		return proctest.Eventually(ctx, redisPatience, func(ctx context.Context) error {
-			now, err := s.w.primary(ctx)
+		return proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
+			now, err := s.w.findPrimary(ctx)
 			if err == nil && now == before {
 				err = errors.New("the Sentinels have not changed the primary yet")
 			}
@@ -172,10 +172,10 @@ func (s *breaker) failover(ctx context.Context, _ plan) error {
 	})
 }
 
-// changed is a fault in which the primary is told something, and told otherwise
+// withRedisChange is a fault in which the primary is told something, and told otherwise
 // at the end.
-func (s *breaker) changed(ctx context.Context, p plan, begin, end func(primary *container) error) error {
-	return s.storeFault(ctx, func(primary *container) error {
+func (s *faultInjector) withRedisChange(ctx context.Context, p faultPlan, begin, end func(primary *serviceContainer) error) error {
+	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
 		if err := begin(primary); err != nil {
 			return err
 		}
@@ -184,48 +184,50 @@ func (s *breaker) changed(ctx context.Context, p plan, begin, end func(primary *
 	})
 }
 
-// tells returns what gives a Redis commands.
-func (s *breaker) tells(ctx context.Context, commands ...[]any) func(c *container) error {
-	return func(c *container) (err error) {
+// redisCommands returns what gives a Redis commands.
+func (s *faultInjector) redisCommands(ctx context.Context, commands ...[]any) func(c *serviceContainer) error {
+	return func(c *serviceContainer) (err error) {
 		for _, args := range commands {
 			if err == nil {
-				_, err = s.w.tell(ctx, c, args...)
+				_, err = s.w.redisCommand(ctx, c, args...)
 			}
 		}
 		return err
 	}
 }
 
-// settings returns a fault in which the primary has another setting.
-func settings(name, bad, good string) func(s *breaker, ctx context.Context, p plan) error {
-	return func(s *breaker, ctx context.Context, p plan) error {
-		set := func(value string) func(c *container) error { return s.tells(ctx, []any{"config", "set", name, value}) }
-		return s.changed(ctx, p, set(bad), set(good))
+// redisSettingFault returns a fault in which the primary has another setting.
+func redisSettingFault(name, bad, good string) func(s *faultInjector, ctx context.Context, p faultPlan) error {
+	return func(s *faultInjector, ctx context.Context, p faultPlan) error {
+		set := func(value string) func(c *serviceContainer) error {
+			return s.redisCommands(ctx, []any{"config", "set", name, value})
+		}
+		return s.withRedisChange(ctx, p, set(bad), set(good))
 	}
 }
 
-// evict lets Redis drop all that it holds, for want of memory.
-func (s *breaker) evict(ctx context.Context, p plan) error {
+// evictAllKeys lets Redis drop all that it holds, for want of memory.
+func (s *faultInjector) evictAllKeys(ctx context.Context, p faultPlan) error {
 	config := func(name, value string) []any { return []any{"config", "set", name, value} }
-	return s.changed(ctx, p, func(c *container) error {
-		if err := s.tells(ctx, config("maxmemory-policy", "allkeys-random"), config("maxmemory", "1"))(c); err != nil {
+	return s.withRedisChange(ctx, p, func(c *serviceContainer) error {
+		if err := s.redisCommands(ctx, config("maxmemory-policy", "allkeys-random"), config("maxmemory", "1"))(c); err != nil {
 			return err
 		}
-		return proctest.Eventually(ctx, redisPatience, func(ctx context.Context) error {
-			left, err := s.w.tell(ctx, c, "dbsize")
+		return proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
+			left, err := s.w.redisCommand(ctx, c, "dbsize")
 			if err == nil && left != int64(0) {
 				err = fmt.Errorf("%v keys are left", left)
 			}
 			return err
 		})
-	}, s.tells(ctx, config("maxmemory", "0"), config("maxmemory-policy", "noeviction")))
+	}, s.redisCommands(ctx, config("maxmemory", "0"), config("maxmemory-policy", "noeviction")))
 }
 
-// shutOut lets Redis want a password that no node has, and ends the nodes'
+// changeRedisPassword lets Redis want a password that no node has, and ends the nodes'
 // connections, which would live on. The Sentinels keep theirs.
-func (s *breaker) shutOut(ctx context.Context, p plan) error {
+func (s *faultInjector) changeRedisPassword(ctx context.Context, p faultPlan) error {
 	password := func(word string) []any { return []any{"acl", "setuser", "default", "resetpass", ">" + word} }
-	return s.storeFault(ctx, func(primary *container) error {
+	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
 		keeper := s.w.redisClient(primary)
 		defer func() { _ = keeper.Close() }()
 		conn := keeper.Conn() // it stays when the password changes
@@ -233,18 +235,18 @@ func (s *breaker) shutOut(ctx context.Context, p plan) error {
 		if err := conn.Do(ctx, password(rand.Text())...).Err(); err != nil {
 			return fmt.Errorf("change the password: %w", err)
 		}
-		err := s.hangUp(ctx, conn)
+		err := s.killNodeConnections(ctx, conn)
 		storm.Pause(ctx, p.duration)
-		return errors.Join(err, conn.Do(ctx, password(s.w.secret("redis.password"))...).Err())
+		return errors.Join(err, conn.Do(ctx, password(s.w.getSecret("redis.password"))...).Err())
 	})
 }
 
-// hangUp ends the connections of all nodes.
-func (s *breaker) hangUp(ctx context.Context, conn *goredis.Conn) error {
+// killNodeConnections ends the connections of all nodes.
+func (s *faultInjector) killNodeConnections(ctx context.Context, conn *goredis.Conn) error {
 	list, err := conn.Do(ctx, "client", "list").Text()
 	for _, addr := range regexp.MustCompile(` addr=(\S+)`).FindAllStringSubmatch(list, -1) {
 		host, _, _ := strings.Cut(addr[1], ":")
-		if err == nil && s.w.nodeAt(host, s.w.time.Now()) >= 0 {
+		if err == nil && s.w.nodeAt(host, s.w.timeline.Now()) >= 0 {
 			err = conn.Do(ctx, "client", "kill", "addr", addr[1]).Err()
 			if goredis.HasErrorPrefix(err, "ERR No such client") {
 				err = nil
@@ -257,21 +259,21 @@ func (s *breaker) hangUp(ctx context.Context, conn *goredis.Conn) error {
 	return nil
 }
 
-// deny takes from Redis's users what the nodes need.
-func (s *breaker) deny(ctx context.Context, p plan) error {
-	return s.changed(ctx, p,
-		s.tells(ctx, []any{"acl", "setuser", "default", "-eval", "-evalsha", "-get", "-getrange", "-set"}),
-		s.tells(ctx, []any{"acl", "setuser", "default", "+@all"}))
+// denyRedisCommands takes from Redis's users what the nodes need.
+func (s *faultInjector) denyRedisCommands(ctx context.Context, p faultPlan) error {
+	return s.withRedisChange(ctx, p,
+		s.redisCommands(ctx, []any{"acl", "setuser", "default", "-eval", "-evalsha", "-get", "-getrange", "-set"}),
+		s.redisCommands(ctx, []any{"acl", "setuser", "default", "+@all"}))
 }
 
-// swap shows the nodes another, empty database, and later the old one again.
-func (s *breaker) swap(ctx context.Context, p plan) error {
-	swap := s.tells(ctx, []any{"swapdb", "0", "1"})
-	return s.changed(ctx, p, swap, func(c *container) error {
+// swapDatabase shows the nodes another, empty database, and later the old one again.
+func (s *faultInjector) swapDatabase(ctx context.Context, p faultPlan) error {
+	swap := s.redisCommands(ctx, []any{"swapdb", "0", "1"})
+	return s.withRedisChange(ctx, p, swap, func(c *serviceContainer) error {
 		if err := swap(c); err != nil {
 			return err
 		}
-		_, err := s.w.tell(ctx, c, "flushdb")
+		_, err := s.w.redisCommand(ctx, c, "flushdb")
 		return err
 	})
 }

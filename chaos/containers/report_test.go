@@ -16,140 +16,140 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// shown bounds how many of each complaint are printed.
-const shown = 20
+// maxPrinted bounds how many of each complaint are printed.
+const maxPrinted = 20
 
-// lost is for a failure of which nobody knows whose it was: no node answered.
-const lost history.Verdict = "excused: no node answered the balancer"
+// verdictNoNode is for a failure of which nobody knows whose it was: no node answered.
+const verdictNoNode history.Verdict = "excused: no node answered the balancer"
 
-// judged is a request with what the judge says of it.
-type judged struct {
-	op
+// judgedOp is a request with what the judge says of it.
+type judgedOp struct {
+	clientOp
 	verdict history.Verdict
 	stall   time.Duration // beyond the median in quiet, if a token was in reach all along and the balancer lost no time
 }
 
-// ours reports whether it failed by our fault.
-func (o judged) ours() bool {
+// isProductFailure reports whether it failed by our fault.
+func (o judgedOp) isProductFailure() bool {
 	return o.verdict == history.Broken && o.Failed != "" && o.server == archive
 }
 
-// judge judges the run, says so, and writes the documents.
-func (r *runner) judge(ctx context.Context) {
+// evaluateRun judges the run, says so, and writes the documents.
+func (r *suiteRunner) evaluateRun(ctx context.Context) {
 	r.t.Helper()
-	if err := r.breaker.Err(); err != nil {
-		r.broken("%v", err)
+	if err := r.injector.Err(); err != nil {
+		r.addFailure("%v", err)
 	}
-	book, requests, err := r.w.book(ctx)
+	ledger, requests, err := r.w.buildLedger(ctx)
 	r.must(err)
-	counts, err := r.w.provider().Report(ctx)
+	counts, err := r.w.providerControl().Report(ctx)
 	r.must(err)
-	j := &history.Judge{Time: r.w.time, Book: book, Faults: r.breaker.Faults()}
+	j := &history.Judge{Time: r.w.timeline, Book: ledger, Faults: r.injector.Faults()}
 	extras := j.Extras()
-	r.must(r.answered(ctx))
+	r.must(r.recordAnswerTimes(ctx))
 	all := r.judgeAll(j)
 	run := report.Run{
-		Backend: r.w.backend, Seed: r.seed, Started: r.began, Lifetime: lifetime.Seconds(),
-		Faults: len(r.breaker.Faults()), Requests: requests, Acquisitions: len(book.Grants), Extra: len(extras),
+		Backend: r.w.backend, Seed: r.seed, Started: r.began, Lifetime: tokenLifetime.Seconds(),
+		Faults: len(r.injector.Faults()), Requests: requests, Acquisitions: len(ledger.Grants), Extra: len(extras),
 		Transfers: map[string]report.Tally{}, Controls: map[string]report.Tally{}, Excused: map[string]int{},
 	}
 	for _, kind := range []string{stow, qido, retrieve} {
-		run.Transfers[kind] = r.tally(all, kind, archive)
-		run.Controls[kind] = r.tally(all, kind, control)
+		run.Transfers[kind] = r.summarizeOps(all, kind, archive)
+		run.Controls[kind] = r.summarizeOps(all, kind, control)
 	}
-	run.Tokens = r.tally(all, token, archive)
+	run.Tokens = r.summarizeOps(all, tokenOnly, archive)
 	for _, o := range all {
-		if o.transfer() && o.Failed != "" && !o.ours() {
+		if o.isTransfer() && o.Failed != "" && !o.isProductFailure() {
 			run.Excused[string(o.verdict)]++
 		}
 	}
-	run.Quiet = r.inQuiet(book, extras)
-	for _, f := range r.breaker.Faults() {
+	run.Quiet = r.summarizeQuietPeriod(ledger, extras)
+	for _, f := range r.injector.Faults() {
 		for _, n := range f.Extras {
 			run.MostExtra = max(run.MostExtra, n)
 		}
 	}
-	for _, wait := range r.waits {
+	for _, wait := range r.convergenceTimes {
 		run.Converged = max(run.Converged, wait.Seconds())
 	}
-	run.Kinds = r.kinds(all, book)
-	r.promises(run, book, counts.Gate, extras)
-	r.scraped(ctx)
-	r.searched(ctx, &run)
-	run.Versions, run.Aborts = r.versions(ctx), &r.w.aborts
+	run.Kinds = r.summarizeKinds(all, ledger)
+	r.checkPromises(run, ledger, counts.Gate, extras)
+	r.checkPrometheus(ctx)
+	r.checkForLeaks(ctx, &run)
+	run.Versions, run.Aborts = r.collectVersions(ctx), &r.w.aborts
 	run.Duration = time.Since(r.began).Seconds()
-	r.tell(run)
-	r.write(run)
-	for _, why := range r.reasons {
-		r.t.Error(why)
+	r.logSummary(run)
+	r.writeReport(run)
+	for _, reason := range r.failures {
+		r.t.Error(reason)
 	}
 }
 
 // judgeAll judges every request.
-func (r *runner) judgeAll(j *history.Judge) []judged {
+func (r *suiteRunner) judgeAll(j *history.Judge) []judgedOp {
 	r.t.Helper()
 	usual := map[string]time.Duration{}
-	for _, kind := range []string{stow, qido, retrieve, token} {
+	for _, kind := range []string{stow, qido, retrieve, tokenOnly} {
 		for _, server := range []string{archive, control} {
-			usual[kind+server] = r.median(kind, server)
+			usual[kind+server] = r.quietMedian(kind, server)
 		}
 	}
-	all, complaints := make([]judged, 0, len(r.load.ops)), 0
+	all, printed := make([]judgedOp, 0, len(r.load.ops)), 0
 	for _, o := range r.load.ops {
-		v := judged{op: o, verdict: r.verdict(j, o)}
-		if longer := v.wait() - usual[o.kind+o.server]; v.Failed == "" && v.Node >= 0 && v.tried == 1 && j.Lent(o.Op) {
+		v := judgedOp{clientOp: o, verdict: r.verdictFor(j, o)}
+		if longer := v.waitTime() - usual[o.kind+o.server]; v.Failed == "" && v.Node >= 0 && v.tried == 1 && j.Lent(o.Op) {
 			v.stall = max(longer, 0)
 		}
-		if bad := v.ours() || v.verdict == history.Slow && o.server == archive && o.tried == 1; bad && complaints < shown {
-			complaints++
-			r.t.Logf("%s: %s of node %d from %v to %v: %s%s%s", v.verdict, v.kind, v.Node+1, v.Begun, v.Over, v.Failed, r.within(j, v), r.during(v.Begun, v.Over))
+		if bad := v.isProductFailure() || v.verdict == history.Slow && o.server == archive && o.tried == 1; bad && printed < maxPrinted {
+			printed++
+			r.t.Logf("%s: %s of node %d from %v to %v: %s%s%s", v.verdict, v.kind, v.Node+1, v.Begun, v.Over, v.Failed, r.describeReachableTokens(j, v), r.describeFaultsDuring(v.Begun, v.Over))
 		}
 		all = append(all, v)
 	}
 	return all
 }
 
-func (r *runner) verdict(j *history.Judge, o op) history.Verdict {
+func (r *suiteRunner) verdictFor(j *history.Judge, o clientOp) history.Verdict {
 	if o.Node >= 0 {
 		return j.Get(o.Op)
 	}
 	// Nobody's: fine if every node was up and whole all the time.
 	for _, m := range j.Time.During(o.Begun-history.Pace, o.Over) {
-		for n := range orthancs {
+		for n := range orthancCount {
 			if m.Life[n] == 0 || m.Disturbed(n) {
-				return lost
+				return verdictNoNode
 			}
 		}
 	}
 	return history.Broken
 }
 
-func (r *runner) within(j *history.Judge, o judged) string {
+func (r *suiteRunner) describeReachableTokens(j *history.Judge, o judgedOp) string {
 	if o.Node < 0 {
 		return ""
 	}
 	return j.Within(o.Op)
 }
 
-// answered notes when the archive had answered each transfer.
-func (r *runner) answered(ctx context.Context) error {
-	marks, err := r.w.provider().Marks(ctx)
+// recordAnswerTimes notes when the archive had answered each transfer.
+func (r *suiteRunner) recordAnswerTimes(ctx context.Context) error {
+	marks, err := r.w.providerControl().Marks(ctx)
 	when := map[string]time.Duration{}
 	for _, m := range marks {
-		when[m.Mark] = max(when[m.Mark], r.w.time.When(m.Over))
+		when[m.Mark] = max(when[m.Mark], r.w.timeline.When(m.Over))
 	}
 	for i := range r.load.ops {
-		r.load.ops[i].answered = when[r.load.ops[i].mark]
+		r.load.ops[i].answeredAt = when[r.load.ops[i].mark]
 	}
 	return err
 }
 
-// median is how long a kind of request takes in quiet.
-func (r *runner) median(kind, server string) time.Duration {
+// quietMedian is how long a kind of request takes in quiet.
+func (r *suiteRunner) quietMedian(kind, server string) time.Duration {
 	var took []time.Duration
 	for _, o := range r.load.ops {
 		if o.kind == kind && o.server == server && o.Failed == "" && o.Begun >= r.quietFrom && o.Over <= r.quietTo {
-			took = append(took, o.wait())
+			took = append(took, o.waitTime())
 		}
 	}
 	if len(took) == 0 {
@@ -159,10 +159,10 @@ func (r *runner) median(kind, server string) time.Duration {
 	return took[len(took)/2]
 }
 
-// during names the faults of a span of time.
-func (r *runner) during(from, to time.Duration) string {
+// describeFaultsDuring names the faults of a span of time.
+func (r *suiteRunner) describeFaultsDuring(from, to time.Duration) string {
 	var out strings.Builder
-	for _, f := range r.breaker.Faults() {
+	for _, f := range r.injector.Faults() {
 		if f.Begun <= to && from <= f.End {
 			fmt.Fprintf(&out, "\n\t%s: %v to %v", f.What, f.Begun.Round(time.Millisecond), f.End.Round(time.Millisecond))
 		}
@@ -170,8 +170,8 @@ func (r *runner) during(from, to time.Duration) string {
 	return out.String()
 }
 
-func (r *runner) tally(all []judged, kind, server string) (t report.Tally) {
-	t.Median = r.median(kind, server).Seconds()
+func (r *suiteRunner) summarizeOps(all []judgedOp, kind, server string) (t report.Tally) {
+	t.Median = r.quietMedian(kind, server).Seconds()
 	for _, o := range all {
 		if o.kind != kind || o.server != server {
 			continue
@@ -180,22 +180,22 @@ func (r *runner) tally(all []judged, kind, server string) (t report.Tally) {
 		if o.Failed != "" {
 			t.Failed++
 		}
-		if o.ours() {
+		if o.isProductFailure() {
 			t.Ours++
 		}
 		if s := o.stall.Seconds(); s > t.Stall.Seconds {
-			during := strings.ReplaceAll(strings.TrimSpace(r.during(o.Begun, o.Over)), "\n\t", "; ")
+			during := strings.ReplaceAll(strings.TrimSpace(r.describeFaultsDuring(o.Begun, o.Over)), "\n\t", "; ")
 			t.Stall = report.Stall{Seconds: s, At: o.Begun.Seconds(), During: cmp.Or(during, "nothing")}
 		}
 	}
 	return t
 }
 
-// inQuiet is what the fleet cost while nothing was done to it. A node or a fleet
+// summarizeQuietPeriod is what the fleet cost while nothing was done to it. A node or a fleet
 // that renews when it must does so once in each renewal.
-func (r *runner) inQuiet(book *history.Book, extras []history.Extra) (q report.Quiet) {
+func (r *suiteRunner) summarizeQuietPeriod(ledger *history.Book, extras []history.Extra) (q report.Quiet) {
 	q.Seconds = (r.quietTo - r.quietFrom).Seconds()
-	for _, g := range book.Grants {
+	for _, g := range ledger.Grants {
 		if g.Arrived >= r.quietFrom && g.Arrived < r.quietTo {
 			q.Acquisitions++
 		}
@@ -205,16 +205,16 @@ func (r *runner) inQuiet(book *history.Book, extras []history.Extra) (q report.Q
 			q.Extra++
 		}
 	}
-	q.PerPeriod = float64(q.Acquisitions) * renewal.Seconds() / q.Seconds
+	q.PerPeriod = float64(q.Acquisitions) * renewalAge.Seconds() / q.Seconds
 	return q
 }
 
-// kinds is what each kind of fault has cost.
-func (r *runner) kinds(all []judged, book *history.Book) (out []report.Kind) {
-	for _, k := range kinds() {
+// summarizeKinds is what each kind of fault has cost.
+func (r *suiteRunner) summarizeKinds(all []judgedOp, ledger *history.Book) (out []report.Kind) {
+	for _, k := range faultKinds() {
 		row := report.Kind{Name: k.name, Rows: k.rows}
 		var spans []*history.Fault
-		for _, f := range r.breaker.Faults() {
+		for _, f := range r.injector.Faults() {
 			if f.Kind == k.name {
 				row.Count++
 				spans = append(spans, f)
@@ -224,19 +224,19 @@ func (r *runner) kinds(all []judged, book *history.Book) (out []report.Kind) {
 			}
 		}
 		for _, o := range all {
-			if !o.transfer() || !covered(spans, o.Begun, o.Over, 0) {
+			if !o.isTransfer() || !overlapsFault(spans, o.Begun, o.Over, 0) {
 				continue
 			}
 			row.Stall = max(row.Stall, o.stall.Seconds())
 			switch {
-			case o.ours():
+			case o.isProductFailure():
 				row.Ours++
 			case o.Failed != "":
 				row.Failed++
 			}
 		}
-		for _, g := range book.Grants {
-			if covered(spans, g.Arrived, g.Served, history.FaultTail) {
+		for _, g := range ledger.Grants {
+			if overlapsFault(spans, g.Arrived, g.Served, history.FaultTail) {
 				row.Acquisitions++
 			}
 		}
@@ -247,8 +247,8 @@ func (r *runner) kinds(all []judged, book *history.Book) (out []report.Kind) {
 	return out
 }
 
-// covered reports whether a span of time touches one of the faults.
-func covered(faults []*history.Fault, from, to, tail time.Duration) bool {
+// overlapsFault reports whether a span of time touches one of the faults.
+func overlapsFault(faults []*history.Fault, from, to, tail time.Duration) bool {
 	return slices.ContainsFunc(faults, func(f *history.Fault) bool { return f.Begun <= to && from <= f.End+tail })
 }
 
@@ -258,95 +258,95 @@ var (
 	meanBounds  = map[string]float64{"gossip": history.MeanExtra}
 )
 
-// promises notes what was broken. How long an Orthanc of a busy machine takes for
+// checkPromises notes what was broken. How long an Orthanc of a busy machine takes for
 // a transfer is measured and reported; what is held to the bound is the token that
 // it waits for.
-func (r *runner) promises(run report.Run, book *history.Book, gate idptest.GateCounts, extras []history.Extra) {
+func (r *suiteRunner) checkPromises(run report.Run, ledger *history.Book, gate idptest.GateCounts, extras []history.Extra) {
 	r.t.Helper()
 	for _, e := range extras {
-		r.t.Logf("extra: %v%s", e, r.during(e.Grant.Arrived-history.FaultTail, e.Grant.Arrived))
+		r.t.Logf("extra: %v%s", e, r.describeFaultsDuring(e.Grant.Arrived-history.FaultTail, e.Grant.Arrived))
 	}
 	if n := run.Ours() + run.Tokens.Ours; n > 0 {
-		r.broken("%d requests failed by our fault", n)
+		r.addFailure("%d requests failed by our fault", n)
 	}
 	if run.Quiet.Extra > 0 {
-		r.broken("%d extra acquisitions in quiet", run.Quiet.Extra)
+		r.addFailure("%d extra acquisitions in quiet", run.Quiet.Extra)
 	}
-	if most, ok := meanBounds[run.Backend]; ok && run.MeanExtra() > most {
-		r.broken("%.2f extra acquisitions per fault, at most %.2f are allowed", run.MeanExtra(), most)
+	if limit, ok := meanBounds[run.Backend]; ok && run.MeanExtra() > limit {
+		r.addFailure("%.2f extra acquisitions per fault, at most %.2f are allowed", run.MeanExtra(), limit)
 	}
-	if most, ok := stallBounds[run.Backend]; ok && run.Tokens.Stall.Seconds > most.Seconds() {
-		r.broken("a token took %.2f s longer than usual although one was in reach, at most %v is allowed (at %.1f s, during %s)",
-			run.Tokens.Stall.Seconds, most, run.Tokens.Stall.At, run.Tokens.Stall.During)
+	if limit, ok := stallBounds[run.Backend]; ok && run.Tokens.Stall.Seconds > limit.Seconds() {
+		r.addFailure("a token took %.2f s longer than usual although one was in reach, at most %v is allowed (at %.1f s, during %s)",
+			run.Tokens.Stall.Seconds, limit, run.Tokens.Stall.At, run.Tokens.Stall.During)
 	}
-	for _, what := range slices.Concat(book.Regressed, book.Expired, r.w.crashes) {
-		r.broken("%s", what)
+	for _, what := range slices.Concat(ledger.Regressed, ledger.Expired, r.w.crashes) {
+		r.addFailure("%s", what)
 	}
 	if gate.Unknown > 0 || gate.Missing > 0 {
-		r.broken("the archive saw %d unknown and %d missing tokens", gate.Unknown, gate.Missing)
+		r.addFailure("the archive saw %d unknown and %d missing tokens", gate.Unknown, gate.Missing)
 	}
 }
 
-// scraped asserts that Prometheus reaches every node, and that no node says of
+// checkPrometheus asserts that Prometheus reaches every node, and that no node says of
 // itself that it acquired more than the provider has counted.
-func (r *runner) scraped(ctx context.Context) {
+func (r *suiteRunner) checkPrometheus(ctx context.Context) {
 	r.t.Helper()
 	var up struct {
 		Data struct {
 			Result []struct{ Value [2]any }
 		}
 	}
-	c := r.w.nodes[0].client("")
+	c := r.w.nodes[0].directClient("")
 	c.Base, c.User = "http://127.0.0.1:"+r.w.metrics, ""
 	err := c.Get(ctx, "/api/v1/query?query=sum(up)", &up)
-	if err != nil || len(up.Data.Result) != 1 || up.Data.Result[0].Value[1] != fmt.Sprint(orthancs) {
-		r.broken("Prometheus scrapes %+v, want %d nodes up: %v", up.Data.Result, orthancs, err)
+	if err != nil || len(up.Data.Result) != 1 || up.Data.Result[0].Value[1] != fmt.Sprint(orthancCount) {
+		r.addFailure("Prometheus scrapes %+v, want %d nodes up: %v", up.Data.Result, orthancCount, err)
 	}
 }
 
-// searched looks for the planted secrets everywhere.
-func (r *runner) searched(ctx context.Context, run *report.Run) {
+// checkForLeaks looks for the planted secrets everywhere.
+func (r *suiteRunner) checkForLeaks(ctx context.Context, run *report.Run) {
 	r.t.Helper()
-	found, searched, err := r.w.leaks(ctx)
+	found, searched, err := r.w.findLeaks(ctx)
 	if err != nil {
-		r.broken("%v", err)
+		r.addFailure("%v", err)
 	}
 	for _, leak := range found {
-		r.broken("leaked: %s", leak)
+		r.addFailure("leaked: %s", leak)
 	}
 	run.Leaks, run.Searched = len(found), searched
 }
 
-// versions says what has run.
-func (r *runner) versions(ctx context.Context) map[string]string {
+// collectVersions says what has run.
+func (r *suiteRunner) collectVersions(ctx context.Context) map[string]string {
 	v := map[string]string{}
-	ask := func(name string, args ...string) {
-		if out, err := r.w.engine.do(ctx, args...); err == nil {
+	record := func(name string, args ...string) {
+		if out, err := r.w.engine.runDocker(ctx, args...); err == nil {
 			v[name], _, _ = strings.Cut(out, "\n")
 		}
 	}
-	ask("container engine", "version", "--format", "{{.Server.Version}}")
-	ask("kernel", "info", "--format", "{{.KernelVersion}}")
-	ask("processors", "info", "--format", "{{.NCPU}}")
+	record("container engine", "version", "--format", "{{.Server.Version}}")
+	record("kernel", "info", "--format", "{{.KernelVersion}}")
+	record("processors", "info", "--format", "{{.NCPU}}")
 	packages := func(id string, names ...string) {
 		for _, name := range names {
-			ask(name, "exec", id, "dpkg-query", "-W", "-f", "${Version}", name)
+			record(name, "exec", id, "dpkg-query", "-W", "-f", "${Version}", name)
 		}
 	}
 	packages(r.w.nodes[0].id, "orthanc", "orthanc-dicomweb")
 	for service, name := range map[string]string{"balancer": "nginx-light", "prometheus": "prometheus", "redis-primary": "redis-server"} {
-		if id, err := r.w.engine.container(ctx, service); err == nil {
+		if id, err := r.w.engine.containerID(ctx, service); err == nil {
 			packages(id, name)
 		}
 	}
-	if version, err := r.w.nodes[0].version(ctx); err == nil {
+	if version, err := r.w.nodes[0].pluginVersion(ctx); err == nil {
 		v["orthanc-oauth"] = version
 		v["orthanc-oauth, upgraded from"] = cmp.Or(r.w.previous, version)
 	}
 	return v
 }
 
-func (r *runner) tell(run report.Run) {
+func (r *suiteRunner) logSummary(run report.Run) {
 	r.t.Helper()
 	all, failed := run.Total()
 	r.t.Logf("%s: %d faults, %d transfers, %d failed (%d by us): %v", run.Backend, run.Faults, all, failed, run.Ours(), run.Excused)
@@ -361,8 +361,8 @@ func (r *runner) tell(run report.Run) {
 	r.t.Logf("%d bytes of logs and answers searched, %d secrets found; took %.0f s", run.Searched, run.Leaks, run.Duration)
 }
 
-// write puts the run into the documents.
-func (r *runner) write(run report.Run) {
+// writeReport puts the run into the documents.
+func (r *suiteRunner) writeReport(run report.Run) {
 	r.t.Helper()
 	if *docsFlag == "" {
 		return

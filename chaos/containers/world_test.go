@@ -26,33 +26,33 @@ import (
 )
 
 const (
-	orthancs = 3
-	// lifetime of a token: renewed every half minute, so that many faults meet a
+	orthancCount = 3
+	// tokenLifetime of a token: renewed every half minute, so that many faults meet a
 	// renewal.
-	lifetime = 45 * time.Second
-	// renewal is the age at which a token of that life is renewed: a third before
+	tokenLifetime = 45 * time.Second
+	// renewalAge is the age at which a token of that life is renewed: a third before
 	// its end, or up to a twentieth sooner.
-	renewal = lifetime * 2 / 3
+	renewalAge = tokenLifetime * 2 / 3
 )
 
-// store is the number that Redis has among the nodes.
-const store = orthancs
+// redisNode is the number that Redis has among the nodes.
+const redisNode = orthancCount
 
-// world is the fleet, what stands around it, and the truth about both.
-type world struct {
+// testWorld is the fleet, what stands around it, and the truth about both.
+type testWorld struct {
 	backend  string
-	engine   *engine
-	time     *history.Timeline
-	nodes    []*node
-	idp      *container
-	remote   *container
-	redis    []*container
-	sentinel *container
+	engine   *containerEngine
+	timeline *history.Timeline
+	nodes    []*orthancNode
+	idp      *serviceContainer
+	remote   *serviceContainer
+	redis    []*serviceContainer
+	sentinel *serviceContainer
 	port     string // of the load balancer
 	metrics  string // of Prometheus
 
 	mu        sync.Mutex
-	addresses []address
+	addresses []nodeAddress
 	secrets   canary.Secrets
 	previous  string       // version that upgrades come from; empty: this one
 	logs      canary.Sinks // of containers that are gone
@@ -61,39 +61,39 @@ type world struct {
 	aborts    int      // of Orthanc
 
 	links        *storm.Links
-	unborn       bool   // the nodes have no filters yet
+	starting     bool   // the nodes have no filters yet
 	clientSecret string // name of the present one among the secrets
 }
 
-// address is one that a node has from an instant on.
-type address struct {
+// nodeAddress is one that a node has from an instant on.
+type nodeAddress struct {
 	at   time.Duration
 	addr string
 	node int
 }
 
-// shares says who can be one component, by backend.
-func shares(backend string) func(a, b int) bool {
+// sharingRule says who can be one component, by backend.
+func sharingRule(backend string) func(a, b int) bool {
 	switch backend {
 	case "redis":
-		return func(a, b int) bool { return a == store || b == store }
+		return func(a, b int) bool { return a == redisNode || b == redisNode }
 	case "memory":
 		return func(int, int) bool { return false }
 	}
 	return nil
 }
 
-func newWorld(ctx context.Context, backend string) (*world, error) {
-	w := &world{
+func newWorld(ctx context.Context, backend string) (*testWorld, error) {
+	w := &testWorld{
 		backend: backend, secrets: canary.Secrets{}, logs: canary.Sinks{},
-		unborn: true, clientSecret: "client.secret",
+		starting: true, clientSecret: "client.secret",
 	}
-	count := orthancs
+	count := orthancCount
 	if backend == "redis" {
 		count++
 	}
-	w.time = history.NewTimeline(count, shares(backend))
-	w.links = storm.NewLinks(w.time, w.filters)
+	w.timeline = history.NewTimeline(count, sharingRule(backend))
+	w.links = storm.NewLinks(w.timeline, w.applyFilters)
 	for _, port := range []*string{&w.port, &w.metrics} { // the balancer's and Prometheus'
 		n, err := freeport.Take()
 		if err != nil {
@@ -102,123 +102,123 @@ func newWorld(ctx context.Context, backend string) (*world, error) {
 		*port = strconv.Itoa(n)
 	}
 	var err error
-	w.engine, err = newEngine(ctx, fmt.Sprintf("oauth-chaos-%d", os.Getpid()), []string{
-		"COMPOSE_PROFILES=" + backend, "TOKEN_LIFETIME=" + lifetime.String(), "PORT=" + w.port, "PROMETHEUS_PORT=" + w.metrics,
-		"ORTHANC_TAG=" + this, "HEALTH_INTERVAL=1m", "DOCKER_BUILDKIT=0", "COMPOSE_DOCKER_CLI_BUILD=0", "COMPOSE_PARALLEL_LIMIT=16",
+	w.engine, err = newContainerEngine(ctx, fmt.Sprintf("oauth-chaos-%d", os.Getpid()), []string{
+		"COMPOSE_PROFILES=" + backend, "TOKEN_LIFETIME=" + tokenLifetime.String(), "PORT=" + w.port, "PROMETHEUS_PORT=" + w.metrics,
+		"ORTHANC_TAG=" + currentTag, "HEALTH_INTERVAL=1m", "DOCKER_BUILDKIT=0", "COMPOSE_DOCKER_CLI_BUILD=0", "COMPOSE_PARALLEL_LIMIT=16",
 	})
 	return w, err
 }
 
-// images are built from what `make build` has left, and cached by the engine.
-func (w *world) images(ctx context.Context) error {
+// buildImages are built from what `make build` has left, and cached by the engine.
+func (w *testWorld) buildImages(ctx context.Context) error {
 	for _, file := range []string{"orthanc-oauth", "libOrthancDicomWebOAuth.so"} {
 		if _, err := os.Stat(filepath.Join("..", "..", "build", file)); err != nil {
 			return fmt.Errorf("run `make build` first: %w", err)
 		}
 	}
-	if _, err := w.engine.do(ctx, "image", "inspect", "debian:bookworm-slim"); err != nil {
-		if _, err := w.engine.do(ctx, "pull", "-q", "debian:bookworm-slim"); err != nil {
+	if _, err := w.engine.runDocker(ctx, "image", "inspect", "debian:bookworm-slim"); err != nil {
+		if _, err := w.engine.runDocker(ctx, "pull", "-q", "debian:bookworm-slim"); err != nil {
 			return fmt.Errorf("no registry gives debian:bookworm-slim: run `make chaos-base` first: %w", err)
 		}
 	}
-	if _, err := w.engine.composed(ctx, "--profile", "sidecar", "--profile", "stranger", "build"); err != nil {
+	if _, err := w.engine.runCompose(ctx, "--profile", "sidecar", "--profile", "stranger", "build"); err != nil {
 		return err
 	}
-	return w.imageBefore(ctx)
+	return w.buildPreviousImage(ctx)
 }
 
 // Tags of the images of Orthanc: with this build of the plugin, and with the
 // released one.
-const this, before = "dev", "before"
+const currentTag, previousTag = "dev", "before"
 
-// imageBefore builds the image that upgrades come from, of what `make before`
+// buildPreviousImage builds the image that upgrades come from, of what `make before`
 // has left.
-func (w *world) imageBefore(ctx context.Context) error {
+func (w *testWorld) buildPreviousImage(ctx context.Context) error {
 	version, err := os.ReadFile(filepath.Join("..", "..", "build", "before", "version"))
 	if err != nil {
 		return fmt.Errorf("run make before: %w", err)
 	}
 	w.previous = strings.TrimSpace(string(version))
-	_, err = w.engine.with("ORTHANC_TAG="+before, "ORTHANC_BUILD=build/before").composed(ctx, "build", w.backend+"-1")
+	_, err = w.engine.withEnv("ORTHANC_TAG="+previousTag, "ORTHANC_BUILD=build/before").runCompose(ctx, "build", w.backend+"-1")
 	return err
 }
 
-// up starts everything and waits until all nodes lend tokens.
-func (w *world) up(ctx context.Context) error {
-	if _, err := w.engine.composed(ctx, "up", "-d"); err != nil {
+// startServices starts everything and waits until all nodes lend tokens.
+func (w *testWorld) startServices(ctx context.Context) error {
+	if _, err := w.engine.runCompose(ctx, "up", "-d"); err != nil {
 		return err
 	}
-	others := map[string]**container{"idp": &w.idp, "remote": &w.remote}
+	others := map[string]**serviceContainer{"idp": &w.idp, "remote": &w.remote}
 	for service, at := range others {
-		*at = &container{service: service, engine: w.engine}
+		*at = &serviceContainer{service: service, engine: w.engine}
 		if err := (*at).refresh(ctx); err != nil {
 			return err
 		}
 	}
-	for i := range orthancs {
-		n := &node{number: i, world: w, container: container{service: fmt.Sprintf("%s-%d", w.backend, i+1), engine: w.engine}}
+	for i := range orthancCount {
+		n := &orthancNode{number: i, world: w, serviceContainer: serviceContainer{service: fmt.Sprintf("%s-%d", w.backend, i+1), engine: w.engine}}
 		w.nodes = append(w.nodes, n)
 	}
 	if w.backend == "redis" {
-		w.redis = []*container{{service: "redis-primary", engine: w.engine}, {service: "redis-replica", engine: w.engine}}
-		w.sentinel = &container{service: "sentinel-1", engine: w.engine}
+		w.redis = []*serviceContainer{{service: "redis-primary", engine: w.engine}, {service: "redis-replica", engine: w.engine}}
+		w.sentinel = &serviceContainer{service: "sentinel-1", engine: w.engine}
 		for _, c := range append(slices.Clone(w.redis), w.sentinel) {
 			if err := c.refresh(ctx); err != nil {
 				return err
 			}
 		}
-		w.time.Change(func(m *history.Moment) { m.Life[store] = 1 })
+		w.timeline.Change(func(m *history.Moment) { m.Life[redisNode] = 1 })
 	}
-	if err := w.each(func(n *node) error { return n.refresh(ctx) }); err != nil {
+	if err := w.forEachNode(func(n *orthancNode) error { return n.refresh(ctx) }); err != nil {
 		return err
 	}
-	w.unborn = false
-	if err := w.each(func(n *node) error { return n.ready(ctx) }); err != nil {
+	w.starting = false
+	if err := w.forEachNode(func(n *orthancNode) error { return n.awaitReady(ctx) }); err != nil {
 		return err
 	}
-	return w.learn(ctx)
+	return w.readSecrets(ctx)
 }
 
-// learn reads the secrets that were made at the start.
-func (w *world) learn(ctx context.Context) error {
+// readSecrets reads the secrets that were made at the start.
+func (w *testWorld) readSecrets(ctx context.Context) error {
 	for _, name := range []string{"gossip.key", "stranger.key", "client.secret", "redis.password", "admin.token", "user.password"} {
-		secret, err := w.nodes[0].exec(ctx, "cat", secrets+name)
+		secret, err := w.nodes[0].exec(ctx, "cat", secretsDir+name)
 		if err != nil {
 			return err
 		}
-		w.keep(name, secret)
+		w.recordSecret(name, secret)
 	}
 	return nil
 }
 
-// keep notes a secret that must stand nowhere.
-func (w *world) keep(name, secret string) {
+// recordSecret notes a secret that must stand nowhere.
+func (w *testWorld) recordSecret(name, secret string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.secrets[name] = secret
 }
 
-func (w *world) secret(name string) string {
+func (w *testWorld) getSecret(name string) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.secrets[name]
 }
 
-func (c *container) exec(ctx context.Context, args ...string) (string, error) {
+func (c *serviceContainer) exec(ctx context.Context, args ...string) (string, error) {
 	c.mu.Lock()
 	id := c.id
 	c.mu.Unlock()
-	return c.engine.do(ctx, append([]string{"exec", id}, args...)...)
+	return c.engine.runDocker(ctx, append([]string{"exec", id}, args...)...)
 }
 
-// write replaces a file of a container that has no shell, for the account that
+// writeFile replaces a file of a container that has no shell, for the account that
 // all images use.
-func (c *container) write(name, text string) error {
-	_, pid := c.at()
+func (c *serviceContainer) writeFile(name, text string) error {
+	_, pid := c.addrAndPID()
 	path := filepath.Join("/proc", pid, "root", name)
 	err := os.WriteFile(path+".next", []byte(text+"\n"), 0o600)
 	if err == nil {
-		err = os.Chown(path+".next", account, account)
+		err = os.Chown(path+".next", containerUID, containerUID)
 	}
 	if err == nil {
 		err = os.Rename(path+".next", path)
@@ -226,27 +226,27 @@ func (c *container) write(name, text string) error {
 	return err
 }
 
-// take reads a file of a container that has no shell, and removes it.
-func (c *container) take(name string) (string, error) {
-	_, pid := c.at()
+// readAndRemove reads a file of a container that has no shell, and removes it.
+func (c *serviceContainer) readAndRemove(name string) (string, error) {
+	_, pid := c.addrAndPID()
 	path := filepath.Join("/proc", pid, "root", name)
 	raw, err := os.ReadFile(path)
 	return strings.TrimSpace(string(raw)), errors.Join(err, os.Remove(path))
 }
 
-// account is the one that the images run as.
-const account = 10001
+// containerUID is the one that the images run as.
+const containerUID = 10001
 
-// moved notes a node's present address.
-func (w *world) moved(n *node) {
-	addr, _ := n.at()
+// recordAddress notes a node's present address.
+func (w *testWorld) recordAddress(n *orthancNode) {
+	addr, _ := n.addrAndPID()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.addresses = append(w.addresses, address{w.time.Now(), addr, n.number})
+	w.addresses = append(w.addresses, nodeAddress{w.timeline.Now(), addr, n.number})
 }
 
 // nodeAt tells nodes by their addresses; -1 where it is no node's.
-func (w *world) nodeAt(addr string, when time.Duration) int {
+func (w *testWorld) nodeAt(addr string, when time.Duration) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	found := -1
@@ -258,18 +258,18 @@ func (w *world) nodeAt(addr string, when time.Duration) int {
 	return found
 }
 
-// provider controls the provider and the gate.
-func (w *world) provider() idptest.Remote {
-	addr, _ := w.idp.at()
-	return idptest.Remote{URL: "http://" + addr + ":9001", Client: direct}
+// providerControl controls the provider and the gate.
+func (w *testWorld) providerControl() idptest.Remote {
+	addr, _ := w.idp.addrAndPID()
+	return idptest.Remote{URL: "http://" + addr + ":9001", Client: directHTTP}
 }
 
-// load puts the studies that will be sent into each node, and those that will
+// loadStudies puts the studies that will be sent into each node, and those that will
 // be retrieved into the archive.
-func (w *world) load(ctx context.Context, sent, kept []proctest.Study) error {
-	err := w.each(func(n *node) error {
+func (w *testWorld) loadStudies(ctx context.Context, sent, kept []proctest.Study) error {
+	err := w.forEachNode(func(n *orthancNode) error {
 		for _, s := range sent {
-			if err := put(ctx, n.client("8042"), s); err != nil {
+			if err := uploadStudy(ctx, n.directClient("8042"), s); err != nil {
 				return err
 			}
 		}
@@ -277,15 +277,15 @@ func (w *world) load(ctx context.Context, sent, kept []proctest.Study) error {
 	})
 	for _, s := range kept {
 		if err == nil {
-			c := w.remote.client("8042")
+			c := w.remote.directClient("8042")
 			c.User = gateUser
-			err = put(ctx, c, s)
+			err = uploadStudy(ctx, c, s)
 		}
 	}
 	return err
 }
 
-func put(ctx context.Context, c proctest.Client, s proctest.Study) error {
+func uploadStudy(ctx context.Context, c proctest.Client, s proctest.Study) error {
 	for _, d := range s.Instances {
 		if _, err := c.Do(ctx, http.MethodPost, "/instances", "application/dicom", bytes.NewReader(d.Raw)); err != nil {
 			return err
@@ -294,20 +294,20 @@ func put(ctx context.Context, c proctest.Client, s proctest.Study) error {
 	return nil
 }
 
-// converged returns an error unless all nodes hold valid tokens and, with gossip,
+// checkConverged returns an error unless all nodes hold valid tokens and, with gossip,
 // see one ring.
-func (w *world) converged(ctx context.Context) error {
+func (w *testWorld) checkConverged(ctx context.Context) error {
 	if w.backend != "gossip" {
-		return w.each(func(n *node) error { return n.healthy(ctx) })
+		return w.forEachNode(func(n *orthancNode) error { return n.checkHasToken(ctx) })
 	}
 	var mu sync.Mutex
 	orders := map[string]int{}
-	err := w.each(func(n *node) error {
-		order, err := n.sees(ctx, len(w.nodes))
+	err := w.forEachNode(func(n *orthancNode) error {
+		order, err := n.checkMembers(ctx, len(w.nodes))
 		mu.Lock()
 		defer mu.Unlock()
 		orders[order]++
-		return errors.Join(err, n.healthy(ctx))
+		return errors.Join(err, n.checkHasToken(ctx))
 	})
 	if err == nil && len(orders) != 1 {
 		err = fmt.Errorf("the ring has %d shapes: %v", len(orders), orders)
@@ -315,26 +315,26 @@ func (w *world) converged(ctx context.Context) error {
 	return err
 }
 
-// counted returns an error unless the nodes' metrics add up to what the provider
+// checkAcquisitionMetrics returns an error unless the nodes' metrics add up to what the provider
 // has counted, as they must until the first of them starts anew.
-func (w *world) counted(ctx context.Context) error {
+func (w *testWorld) checkAcquisitionMetrics(ctx context.Context) error {
 	sum := 0
 	for _, n := range w.nodes {
 		// A node that has not asked yet has no such metric.
-		asked, err := n.client("8042").Metric(ctx, "orthanc_oauth_token_acquisitions_total")
+		acquisitions, err := n.directClient("8042").Metric(ctx, "orthanc_oauth_token_acquisitions_total")
 		if err == nil {
-			sum += int(asked)
+			sum += int(acquisitions)
 		}
 	}
-	report, err := w.provider().Report(ctx)
+	report, err := w.providerControl().Report(ctx)
 	if err == nil && report.IdP.Total != sum {
 		err = fmt.Errorf("the nodes say that they have asked %d times, the provider counted %d", sum, report.IdP.Total)
 	}
 	return err
 }
 
-// each calls f for all nodes at once.
-func (w *world) each(f func(n *node) error) error {
+// forEachNode calls f for all nodes at once.
+func (w *testWorld) forEachNode(f func(n *orthancNode) error) error {
 	errs := make([]error, len(w.nodes))
 	var all sync.WaitGroup
 	for i, n := range w.nodes {
@@ -344,22 +344,22 @@ func (w *world) each(f func(n *node) error) error {
 	return errors.Join(errs...)
 }
 
-// killed is the exit code of a process that did not end by itself: 128 and SIGKILL.
-const killed = "137"
+// killedExitCode is the exit code of a process that did not end by itself: 128 and SIGKILL.
+const killedExitCode = "137"
 
-// ended returns an error if a node that was told to stop did not, and notes a
+// checkExit returns an error if a node that was told to stop did not, and notes a
 // crash: no host must ever crash by us. Orthanc 1.10.1 with dicom-web 1.7 often
 // does so by itself where jobs of DICOMweb are under way ("SingleFunctionJob must
 // explicitly call Finalize()"), without our plugin as well: that is counted. A
 // crash of ours leaves a trace of goroutines.
-func (w *world) ended(ctx context.Context, n *node) error {
-	code, err := w.engine.do(ctx, "inspect", "-f", "{{.State.ExitCode}}", n.id)
+func (w *testWorld) checkExit(ctx context.Context, n *orthancNode) error {
+	code, err := w.engine.runDocker(ctx, "inspect", "-f", "{{.State.ExitCode}}", n.id)
 	if err != nil || code == "0" {
 		return err
 	}
-	text, err := w.engine.logs(ctx, n.id, "--tail", "200")
-	if code == killed {
-		return errors.Join(err, fmt.Errorf("%s was told to stop and had to be killed at %v:\n%s", n.service, w.time.Now().Round(time.Millisecond), text))
+	text, err := w.engine.readLogs(ctx, n.id, "--tail", "200")
+	if code == killedExitCode {
+		return errors.Join(err, fmt.Errorf("%s was told to stop and had to be killed at %v:\n%s", n.service, w.timeline.Now().Round(time.Millisecond), text))
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -367,55 +367,55 @@ func (w *world) ended(ctx context.Context, n *node) error {
 		w.aborts++
 		return err
 	}
-	w.crashes = append(w.crashes, fmt.Sprintf("%s ended with code %s at %v:\n%s", n.service, code, w.time.Now().Round(time.Millisecond), text))
+	w.crashes = append(w.crashes, fmt.Sprintf("%s ended with code %s at %v:\n%s", n.service, code, w.timeline.Now().Round(time.Millisecond), text))
 	return err
 }
 
-// keepLog takes the log of a container that is about to be replaced.
-func (w *world) keepLog(ctx context.Context, name, id string) error {
-	text, err := w.engine.logs(ctx, id)
+// saveLog takes the log of a container that is about to be replaced.
+func (w *testWorld) saveLog(ctx context.Context, name, id string) error {
+	text, err := w.engine.readLogs(ctx, id)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.logs[fmt.Sprintf("the log of %s, %d", name, len(w.logs))] = text
 	return err
 }
 
-// book reads the provider's and the gate's books, once the run is over.
-func (w *world) book(ctx context.Context) (*history.Book, int, error) {
-	requests, err := w.provider().Requests(ctx)
+// buildLedger reads the provider's and the gate's books, once the run is over.
+func (w *testWorld) buildLedger(ctx context.Context) (*history.Book, int, error) {
+	requests, err := w.providerControl().Requests(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
-	uses, err := w.provider().Uses(ctx)
+	uses, err := w.providerControl().Uses(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
-	book := history.NewBook(w.time)
+	ledger := history.NewBook(w.timeline)
 	for _, r := range requests {
-		arrived := w.time.When(r.At)
+		arrived := w.timeline.When(r.At)
 		if r.Token == "" {
-			book.Refusals = append(book.Refusals, arrived+r.Took)
+			ledger.Refusals = append(ledger.Refusals, arrived+r.Took)
 			continue
 		}
-		book.Granted(&history.Grant{
-			Key: archive, Token: r.Token, Node: w.nodeAt(r.From, arrived), Life: lifetime, Arrived: arrived, Served: arrived + r.Took,
+		ledger.Granted(&history.Grant{
+			Key: archive, Token: r.Token, Node: w.nodeAt(r.From, arrived), Life: tokenLifetime, Arrived: arrived, Served: arrived + r.Took,
 		})
 	}
 	for _, at := range w.revoked {
-		book.Revoke(archive, at)
+		ledger.Revoke(archive, at)
 	}
 	for _, u := range uses {
-		if at := w.time.When(u.At); w.nodeAt(u.From, at) >= 0 {
-			book.Presented(w.nodeAt(u.From, at), archive, u.Token, at)
+		if at := w.timeline.When(u.At); w.nodeAt(u.From, at) >= 0 {
+			ledger.Presented(w.nodeAt(u.From, at), archive, u.Token, at)
 		}
 	}
-	return book, len(requests), nil
+	return ledger, len(requests), nil
 }
 
-// leaks returns what planted secrets stand in any container's log or any node's
+// findLeaks returns what planted secrets stand in any container's log or any node's
 // answers, and how many bytes were searched.
-func (w *world) leaks(ctx context.Context) (found []string, searched int, err error) {
-	tokens, err := w.provider().Tokens(ctx)
+func (w *testWorld) findLeaks(ctx context.Context) (found []string, searched int, err error) {
+	tokens, err := w.providerControl().Tokens(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -424,17 +424,17 @@ func (w *world) leaks(ctx context.Context) (found []string, searched int, err er
 	for i, t := range tokens {
 		planted["token "+strconv.Itoa(i)] = t
 	}
-	ids, err := w.engine.all(ctx)
+	ids, err := w.engine.allContainerIDs(ctx)
 	for _, id := range ids {
 		if err == nil {
 			var name string
-			name, err = w.engine.do(ctx, "inspect", "-f", "{{.Name}}", id)
-			err = errors.Join(err, w.keepLog(ctx, strings.TrimPrefix(name, "/"), id))
+			name, err = w.engine.runDocker(ctx, "inspect", "-f", "{{.Name}}", id)
+			err = errors.Join(err, w.saveLog(ctx, strings.TrimPrefix(name, "/"), id))
 		}
 	}
 	for _, n := range w.nodes {
 		for _, route := range []string{"metrics", "servers", "cluster", "status"} {
-			if raw, bad := n.client("8042").Do(ctx, http.MethodGet, "/dicomweb-oauth/"+route, "", nil); bad == nil {
+			if raw, bad := n.directClient("8042").Do(ctx, http.MethodGet, "/dicomweb-oauth/"+route, "", nil); bad == nil {
 				w.logs[route+" of "+n.service] = raw
 			}
 		}

@@ -14,9 +14,9 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// plan is one fault of a schedule.
-type plan struct {
-	kind     kind
+// faultPlan is one fault of a schedule.
+type faultPlan struct {
+	kind     faultKind
 	after    time.Duration // since the storm began
 	duration time.Duration
 	node     int    // what it is done to
@@ -26,57 +26,57 @@ type plan struct {
 	percent  int    // of loss
 }
 
-// kind is a kind of fault.
-type kind struct {
-	name     string
-	weight   int
-	least    time.Duration
-	most     time.Duration
-	needsNet bool
-	inject   func(s *breaker, ctx context.Context, p plan) error
+// faultKind is a kind of fault.
+type faultKind struct {
+	name        string
+	weight      int
+	minDuration time.Duration
+	maxDuration time.Duration
+	needsNet    bool
+	inject      func(s *faultInjector, ctx context.Context, p faultPlan) error
 }
 
-// kinds is what can happen. The weights make ordinary faults ordinary.
-func kinds() []kind {
+// faultKinds is what can happen. The weights make ordinary faults ordinary.
+func faultKinds() []faultKind {
 	const s = time.Second
-	return []kind{
-		{"kill -9", 6, s / 2, 5 * s, false, (*breaker).kill},
-		{"stop and continue", 6, s, 15 * s, false, (*breaker).freeze},
-		{"graceful restart", 4, 0, 2 * s, false, (*breaker).restart},
-		{"rolling restart", 1, 0, 0, false, (*breaker).rolling},
-		{"restart of all at once", 1, 0, 0, false, (*breaker).restartAll},
-		{"cable pulled", 4, s, 10 * s, true, (*breaker).unplug},
-		{"interface down", 3, s, 10 * s, true, (*breaker).ifdown},
-		{"link flapping 2 s / 2 s", 2, 8 * s, 12 * s, true, (*breaker).flap},
-		{"partition", 4, 3 * s, 15 * s, true, (*breaker).partition},
-		{"one-way drop", 4, 2 * s, 12 * s, true, (*breaker).oneWay},
-		{"packet loss 1-30%", 4, 3 * s, 12 * s, true, (*breaker).loss},
-		{"way to the provider swallows", 4, 3 * s, 15 * s, true, (*breaker).swallow},
-		{"way to the provider resets", 4, 3 * s, 15 * s, true, (*breaker).resets},
-		{"provider slow", 3, 3 * s, 8 * s, false, (*breaker).slow},
-		{"provider 429", 2, 2 * s, 5 * s, false, (*breaker).throttle},
-		{"provider 503", 2, 2 * s, 5 * s, false, (*breaker).unavailable},
-		{"provider resets", 2, 2 * s, 5 * s, false, (*breaker).reset},
-		{"provider down", 2, 2 * s, 6 * s, false, (*breaker).down},
-		{"token revoked", 5, 0, 0, false, (*breaker).revoke},
+	return []faultKind{
+		{"kill -9", 6, s / 2, 5 * s, false, (*faultInjector).killNode},
+		{"stop and continue", 6, s, 15 * s, false, (*faultInjector).freezeNode},
+		{"graceful restart", 4, 0, 2 * s, false, (*faultInjector).restartNode},
+		{"rolling restart", 1, 0, 0, false, (*faultInjector).rollingRestart},
+		{"restart of all at once", 1, 0, 0, false, (*faultInjector).restartAll},
+		{"cable pulled", 4, s, 10 * s, true, (*faultInjector).unplugCable},
+		{"interface down", 3, s, 10 * s, true, (*faultInjector).disableInterface},
+		{"link flapping 2 s / 2 s", 2, 8 * s, 12 * s, true, (*faultInjector).flapLink},
+		{"partition", 4, 3 * s, 15 * s, true, (*faultInjector).partitionFleet},
+		{"one-way drop", 4, 2 * s, 12 * s, true, (*faultInjector).dropOneDirection},
+		{"packet loss 1-30%", 4, 3 * s, 12 * s, true, (*faultInjector).losePackets},
+		{"way to the provider swallows", 4, 3 * s, 15 * s, true, (*faultInjector).dropProviderTraffic},
+		{"way to the provider resets", 4, 3 * s, 15 * s, true, (*faultInjector).resetProviderTraffic},
+		{"provider slow", 3, 3 * s, 8 * s, false, (*faultInjector).providerSlow},
+		{"provider 429", 2, 2 * s, 5 * s, false, (*faultInjector).providerThrottles},
+		{"provider 503", 2, 2 * s, 5 * s, false, (*faultInjector).providerUnavailable},
+		{"provider resets", 2, 2 * s, 5 * s, false, (*faultInjector).providerResets},
+		{"provider down", 2, 2 * s, 6 * s, false, (*faultInjector).providerDown},
+		{"token revoked", 5, 0, 0, false, (*faultInjector).revokeTokens},
 	}
 }
 
 // newDeck returns the kinds of faults that can be had here.
-func newDeck(rng *rand.Rand, real bool) *storm.Deck[kind] {
-	all := slices.Concat(kinds(), refusals())
-	all = slices.DeleteFunc(all, func(k kind) bool { return k.needsNet && !real })
-	return storm.NewDeck(rng, all, func(k kind) int { return k.weight })
+func newDeck(rng *rand.Rand, real bool) *storm.Deck[faultKind] {
+	all := slices.Concat(faultKinds(), rejectionFaultKinds())
+	all = slices.DeleteFunc(all, func(k faultKind) bool { return k.needsNet && !real })
+	return storm.NewDeck(rng, all, func(k faultKind) int { return k.weight })
 }
 
-// schedule draws the faults of one storm.
-func schedule(rng *rand.Rand, d *storm.Deck[kind], n, nodes int, keys []string) []plan {
-	plans := make([]plan, n)
+// drawSchedule draws the faults of one storm.
+func drawSchedule(rng *rand.Rand, d *storm.Deck[faultKind], n, nodes int, keys []string) []faultPlan {
+	plans := make([]faultPlan, n)
 	for i := range plans {
 		k := d.Deal()
-		p := plan{
+		p := faultPlan{
 			kind: k, node: rng.IntN(nodes), leader: rng.IntN(2) == 0, key: keys[rng.IntN(len(keys))],
-			after: storm.Between(rng, 0, stormLength), duration: storm.Between(rng, k.least, k.most),
+			after: storm.Between(rng, 0, stormLength), duration: storm.Between(rng, k.minDuration, k.maxDuration),
 			percent: 1 + rng.IntN(30), side: make([]bool, nodes),
 		}
 		for n := range p.side {
@@ -89,7 +89,7 @@ func schedule(rng *rand.Rand, d *storm.Deck[kind], n, nodes int, keys []string) 
 }
 
 // String implements fmt.Stringer.
-func (p plan) String() string {
+func (p faultPlan) String() string {
 	who := "node " + strconv.Itoa(p.node)
 	if p.leader {
 		who = "the leader of " + p.key
@@ -97,15 +97,15 @@ func (p plan) String() string {
 	return fmt.Sprintf("%s (%s, %v)", p.kind.name, who, p.duration.Round(time.Millisecond))
 }
 
-// target is the node that a fault is for: the leader if it shall be, by what a
+// targetNode is the node that a fault is for: the leader if it shall be, by what a
 // node says of it, which may be wrong.
-func (s *breaker) target(ctx context.Context, p plan) int {
+func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 	if !p.leader {
 		return p.node
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	v, err := s.w.nodes[p.node].view(ctx)
+	v, err := s.w.nodes[p.node].getClusterView(ctx)
 	for _, l := range v.Leaders {
 		if n, bad := strconv.Atoi(l.Leader[min(1, len(l.Leader)):]); err == nil && bad == nil && l.Server == p.key {
 			return n
@@ -114,21 +114,21 @@ func (s *breaker) target(ctx context.Context, p plan) int {
 	return p.node
 }
 
-// held does something to a process that nothing else is being done to.
-func (s *breaker) held(ctx context.Context, p plan, f func(n *node) error) error {
-	return s.Hold(s.target(ctx, p), len(s.w.nodes), func(i int) error { return f(s.w.nodes[i]) })
+// withReservedNode does something to a process that nothing else is being done to.
+func (s *faultInjector) withReservedNode(ctx context.Context, p faultPlan, f func(n *nodeProcess) error) error {
+	return s.Hold(s.targetNode(ctx, p), len(s.w.nodes), func(i int) error { return f(s.w.nodes[i]) })
 }
 
-func (s *breaker) kill(ctx context.Context, p plan) error {
-	return s.held(ctx, p, func(n *node) error {
+func (s *faultInjector) killNode(ctx context.Context, p faultPlan) error {
+	return s.withReservedNode(ctx, p, func(n *nodeProcess) error {
 		n.kill()
 		storm.Pause(ctx, p.duration)
 		return n.start(s.w.ctx)
 	})
 }
 
-func (s *breaker) freeze(ctx context.Context, p plan) error {
-	return s.held(ctx, p, func(n *node) error {
+func (s *faultInjector) freezeNode(ctx context.Context, p faultPlan) error {
+	return s.withReservedNode(ctx, p, func(n *nodeProcess) error {
 		if err := n.freeze(); err != nil {
 			return err
 		}
@@ -137,9 +137,9 @@ func (s *breaker) freeze(ctx context.Context, p plan) error {
 	})
 }
 
-func (s *breaker) restart(ctx context.Context, p plan) error {
-	return s.held(ctx, p, func(n *node) error {
-		if err := n.leave(); err != nil {
+func (s *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
+	return s.withReservedNode(ctx, p, func(n *nodeProcess) error {
+		if err := n.stopGracefully(); err != nil {
 			return err
 		}
 		storm.Pause(ctx, p.duration)
@@ -147,15 +147,15 @@ func (s *breaker) restart(ctx context.Context, p plan) error {
 	})
 }
 
-// rolling restarts every node that nothing else is being done to, one by one.
-func (s *breaker) rolling(ctx context.Context, p plan) error {
+// rollingRestart restarts every node that nothing else is being done to, one by one.
+func (s *faultInjector) rollingRestart(ctx context.Context, p faultPlan) error {
 	p.leader = false
 	for i := range s.w.nodes {
 		p.node = i
-		if s.w.time.Current().Running[i] {
+		if s.w.timeline.Current().Running[i] {
 			continue
 		}
-		if err := s.restart(ctx, p); err != nil {
+		if err := s.restartNode(ctx, p); err != nil {
 			return err
 		}
 	}
@@ -163,8 +163,8 @@ func (s *breaker) rolling(ctx context.Context, p plan) error {
 }
 
 // restartAll ends every node before it starts the first again.
-func (s *breaker) restartAll(_ context.Context, p plan) error {
-	var taken []*node
+func (s *faultInjector) restartAll(_ context.Context, p faultPlan) error {
+	var taken []*nodeProcess
 	for range s.w.nodes {
 		i, free, ok := s.Take(p.node, len(s.w.nodes))
 		if !ok {
@@ -176,47 +176,47 @@ func (s *breaker) restartAll(_ context.Context, p plan) error {
 	if len(taken) == 0 {
 		return storm.ErrBusy
 	}
-	if err := each(taken, func(n *node) error { return n.leave() }); err != nil {
+	if err := forEachNode(taken, func(n *nodeProcess) error { return n.stopGracefully() }); err != nil {
 		return err
 	}
-	return each(taken, func(n *node) error { return n.start(s.w.ctx) })
+	return forEachNode(taken, func(n *nodeProcess) error { return n.start(s.w.ctx) })
 }
 
-// link takes a port or an interface down, or up again once no fault wants it
+// adjustLink takes a port or an interface down, or up again once no fault wants it
 // down.
-func (s *breaker) link(at place, device string, by int) error {
-	s.cables.Lock()
-	defer s.cables.Unlock()
+func (s *faultInjector) adjustLink(at netLocation, device string, delta int) error {
+	s.linkMu.Lock()
+	defer s.linkMu.Unlock()
 	id := at.name + device
-	if s.downs[id] += by; s.downs[id] > 0 {
-		return at.batch("link set " + device + " down")
+	if s.downCounts[id] += delta; s.downCounts[id] > 0 {
+		return at.runIP("link set " + device + " down")
 	}
-	return at.batch("link set " + device + " up")
+	return at.runIP("link set " + device + " up")
 }
 
-// switched returns what takes a port or an interface down, or lets it go up.
-func (s *breaker) switched(at place, device string, by int) func() error {
-	return func() error { return s.link(at, device, by) }
+// linkAdjuster returns what takes a port or an interface down, or lets it go up.
+func (s *faultInjector) linkAdjuster(at netLocation, device string, delta int) func() error {
+	return func() error { return s.adjustLink(at, device, delta) }
 }
 
-func (s *breaker) unplug(ctx context.Context, p plan) error {
+func (s *faultInjector) unplugCable(ctx context.Context, p faultPlan) error {
 	hub, port := s.w.net.hub, s.w.nodes[p.node].place.port
-	return s.links.Cut(ctx, p.duration, p.node, s.switched(hub, port, 1), s.switched(hub, port, -1))
+	return s.links.Cut(ctx, p.duration, p.node, s.linkAdjuster(hub, port, 1), s.linkAdjuster(hub, port, -1))
 }
 
-func (s *breaker) ifdown(ctx context.Context, p plan) error {
+func (s *faultInjector) disableInterface(ctx context.Context, p faultPlan) error {
 	at := s.w.nodes[p.node].place
-	return s.links.Cut(ctx, p.duration, p.node, s.switched(at, "eth0", 1), s.switched(at, "eth0", -1))
+	return s.links.Cut(ctx, p.duration, p.node, s.linkAdjuster(at, "eth0", 1), s.linkAdjuster(at, "eth0", -1))
 }
 
-func (s *breaker) flap(ctx context.Context, p plan) error {
+func (s *faultInjector) flapLink(ctx context.Context, p faultPlan) error {
 	hub, port := s.w.net.hub, s.w.nodes[p.node].place.port
-	return s.links.Flap(ctx, p.duration, p.node, s.switched(hub, port, 1), s.switched(hub, port, -1))
+	return s.links.Flap(ctx, p.duration, p.node, s.linkAdjuster(hub, port, 1), s.linkAdjuster(hub, port, -1))
 }
 
-// filters gives every node the packet filter that the present faults want.
-func (w *world) filters(_ context.Context, wanted storm.Wanted) error {
-	return each(w.nodes, func(n *node) error {
+// applyFilters gives every node the packet filter that the present faults want.
+func (w *testWorld) applyFilters(_ context.Context, wanted storm.Wanted) error {
+	return forEachNode(w.nodes, func(n *nodeProcess) error {
 		var rules []string
 		for pair := range wanted.Blocked {
 			if pair[1] == n.number {
@@ -227,19 +227,19 @@ func (w *world) filters(_ context.Context, wanted storm.Wanted) error {
 			chance := fmt.Sprintf(" -m statistic --mode random --probability %.2f -j DROP", float64(min(percent, 100))/100)
 			rules = append(rules, "-A INPUT -i eth0"+chance, "-A OUTPUT -o eth0"+chance)
 		}
-		to := "-A OUTPUT -p tcp -d " + w.out.issuer.where.addr + " --dport " + w.out.issuer.port
+		to := "-A OUTPUT -p tcp -d " + w.services.issuer.location.addr + " --dport " + w.services.issuer.port
 		switch wanted.NoWay[n.number] {
 		case storm.Swallow:
 			rules = append(rules, to+" -j DROP")
 		case storm.Reset: // a packet with data: the connection has begun
 			rules = append(rules, to+" --tcp-flags PSH PSH -j REJECT --reject-with tcp-reset")
 		}
-		return n.place.filter(rules)
+		return n.place.setFilter(rules)
 	})
 }
 
-// pairs returns those of nodes that something is true of.
-func (s *breaker) pairs(blocked func(from, to int) bool) (pairs [][2]int) {
+// nodePairs returns those of nodes that something is true of.
+func (s *faultInjector) nodePairs(blocked func(from, to int) bool) (pairs [][2]int) {
 	for from := range s.w.nodes {
 		for to := range s.w.nodes {
 			if from != to && blocked(from, to) {
@@ -250,65 +250,65 @@ func (s *breaker) pairs(blocked func(from, to int) bool) (pairs [][2]int) {
 	return pairs
 }
 
-func (s *breaker) partition(ctx context.Context, p plan) error {
-	return s.links.Drop(ctx, p.duration, s.pairs(func(from, to int) bool { return p.side[from] != p.side[to] })...)
+func (s *faultInjector) partitionFleet(ctx context.Context, p faultPlan) error {
+	return s.links.Drop(ctx, p.duration, s.nodePairs(func(from, to int) bool { return p.side[from] != p.side[to] })...)
 }
 
-func (s *breaker) oneWay(ctx context.Context, p plan) error {
+func (s *faultInjector) dropOneDirection(ctx context.Context, p faultPlan) error {
 	to := (p.node + 1 + p.percent%(len(s.w.nodes)-1)) % len(s.w.nodes)
 	return s.links.Drop(ctx, p.duration, [2]int{p.node, to})
 }
 
-func (s *breaker) loss(ctx context.Context, p plan) error {
+func (s *faultInjector) losePackets(ctx context.Context, p faultPlan) error {
 	return s.links.Loss(ctx, p.duration, p.node, p.percent)
 }
 
-func (s *breaker) swallow(ctx context.Context, p plan) error {
-	return s.links.Spoil(ctx, p.duration, s.target(ctx, p), storm.Swallow)
+func (s *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) error {
+	return s.links.Spoil(ctx, p.duration, s.targetNode(ctx, p), storm.Swallow)
 }
 
-func (s *breaker) resets(ctx context.Context, p plan) error {
-	return s.links.Spoil(ctx, p.duration, s.target(ctx, p), storm.Reset)
+func (s *faultInjector) resetProviderTraffic(ctx context.Context, p faultPlan) error {
+	return s.links.Spoil(ctx, p.duration, s.targetNode(ctx, p), storm.Reset)
 }
 
-func (s *breaker) misbehave(ctx context.Context, p plan, a idptest.Answer) error {
+func (s *faultInjector) scriptProvider(ctx context.Context, p faultPlan, a idptest.Answer) error {
 	set := func(a idptest.Answer) func() error {
-		return func() error { s.w.out.behave(a); return nil }
+		return func() error { s.w.services.setProviderAnswer(a); return nil }
 	}
 	return s.Provider(ctx, p.duration, set(a), set(idptest.Answer{}))
 }
 
-func (s *breaker) slow(ctx context.Context, p plan) error {
-	return s.misbehave(ctx, p, idptest.Answer{Delay: p.duration / 2})
+func (s *faultInjector) providerSlow(ctx context.Context, p faultPlan) error {
+	return s.scriptProvider(ctx, p, idptest.Answer{Delay: p.duration / 2})
 }
 
-func (s *breaker) throttle(ctx context.Context, p plan) error {
-	return s.misbehave(ctx, p, idptest.Answer{Kind: idptest.Throttle, RetryAfter: "3"})
+func (s *faultInjector) providerThrottles(ctx context.Context, p faultPlan) error {
+	return s.scriptProvider(ctx, p, idptest.Answer{Kind: idptest.Throttle, RetryAfter: "3"})
 }
 
-func (s *breaker) unavailable(ctx context.Context, p plan) error {
-	return s.misbehave(ctx, p, idptest.Answer{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})
+func (s *faultInjector) providerUnavailable(ctx context.Context, p faultPlan) error {
+	return s.scriptProvider(ctx, p, idptest.Answer{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})
 }
 
-func (s *breaker) reset(ctx context.Context, p plan) error {
-	return s.misbehave(ctx, p, idptest.Answer{Kind: idptest.Reset})
+func (s *faultInjector) providerResets(ctx context.Context, p faultPlan) error {
+	return s.scriptProvider(ctx, p, idptest.Answer{Kind: idptest.Reset})
 }
 
-func (s *breaker) down(ctx context.Context, p plan) error {
-	return s.Provider(ctx, p.duration, func() error { s.w.out.issuer.down(); return nil }, func() error { return s.w.out.issuer.up(s.w.ctx) })
+func (s *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
+	return s.Provider(ctx, p.duration, func() error { s.w.services.issuer.stop(); return nil }, func() error { return s.w.services.issuer.start(s.w.ctx) })
 }
 
-// revokePause is the least time between two revocations of a key: sooner, the
+// minRevokeInterval is the least time between two revocations of a key: sooner, the
 // fleet holds the second back, as it must (protocol.md, 401).
-const revokePause = 45 * time.Second
+const minRevokeInterval = 45 * time.Second
 
-func (s *breaker) revoke(_ context.Context, p plan) error {
-	s.idpBook.Lock()
-	defer s.idpBook.Unlock()
-	if at, before := s.revoked[p.key]; before && s.w.time.Now()-at < revokePause {
+func (s *faultInjector) revokeTokens(_ context.Context, p faultPlan) error {
+	s.revokeMu.Lock()
+	defer s.revokeMu.Unlock()
+	if at, before := s.revokedAt[p.key]; before && s.w.timeline.Now()-at < minRevokeInterval {
 		return storm.ErrBusy
 	}
-	s.revoked[p.key] = s.w.time.Now()
-	s.w.out.revoke(p.key)
+	s.revokedAt[p.key] = s.w.timeline.Now()
+	s.w.services.revokeKey(p.key)
 	return nil
 }

@@ -14,56 +14,56 @@ import (
 	"orthanc-oauth/chaos/storm"
 )
 
-// notable is how long a success may take without being looked at again.
-const notable = 500 * time.Millisecond
+// notableLatency is how long a success may take without being looked at again.
+const notableLatency = 500 * time.Millisecond
 
-// load is the clients of all nodes: each asks one thing after the other.
-type load struct {
-	time  *history.Timeline
-	pulse *pulse
-	end   context.CancelFunc
-	wait  sync.WaitGroup
+// loadGenerator is the clients of all nodes: each asks one thing after the other.
+type loadGenerator struct {
+	timeline *history.Timeline
+	probe    *stallProbe
+	cancel   context.CancelFunc
+	clients  sync.WaitGroup
 
-	mu   sync.Mutex
-	gets int
-	odd  []history.Op // failures, and successes that took long
+	mu         sync.Mutex
+	total      int
+	notableOps []history.Op // failures, and successes that took long
 }
 
 const (
-	// patience is when a client gives up.
-	patience = 15 * time.Second
+	// requestTimeout is when a client gives up.
+	requestTimeout = 15 * time.Second
 )
 
-// newLoad starts three clients for each node and key: one sends to each archive,
+// newLoadGenerator starts three clients for each node and key: one sends to each archive,
 // one only wants a token.
-func newLoad(ctx context.Context, w *world) *load {
+func newLoadGenerator(ctx context.Context, w *testWorld) *loadGenerator {
 	ctx, end := context.WithCancel(ctx)
-	l := &load{time: w.time, pulse: newPulse(w), end: end}
-	l.wait.Go(func() { l.pulse.run(ctx) })
+	l := &loadGenerator{timeline: w.timeline, probe: newStallProbe(w), cancel: end}
+	l.clients.Go(func() { l.probe.run(ctx) })
 	for _, n := range w.nodes {
-		for _, key := range w.out.keys {
-			for _, suffix := range others {
-				l.wait.Go(func() { l.run(ctx, n, history.Op{Node: n.number, Key: key, Server: key + suffix, Data: true}) })
+		for _, key := range w.services.keys {
+			for _, suffix := range archiveSuffixes {
+				l.clients.Go(func() { l.runClient(ctx, n, history.Op{Node: n.number, Key: key, Server: key + suffix, Data: true}) })
 			}
-			l.wait.Go(func() { l.run(ctx, n, history.Op{Node: n.number, Key: key, Server: key}) })
+			l.clients.Go(func() { l.runClient(ctx, n, history.Op{Node: n.number, Key: key, Server: key}) })
 		}
 	}
 	return l
 }
 
-func (l *load) stop() {
-	l.end()
-	l.wait.Wait()
+func (l *loadGenerator) stop() {
+	l.cancel()
+	l.clients.Wait()
 }
 
-func (l *load) run(ctx context.Context, n *node, o history.Op) {
+func (l *loadGenerator) runClient(ctx context.Context, n *nodeProcess, o history.Op) {
 	method, url := http.MethodPost, n.admin+"/dicomweb-oauth/servers/"+o.Server+"/token"
 	if o.Data {
 		method, url = http.MethodGet, n.data+"/"+o.Server+"/studies?limit=1"
 	}
 	for ctx.Err() == nil {
-		if l.time.Current().Life[o.Node] != 0 { // nobody asks a node that is known to be down
-			l.once(ctx, n, o, method, url)
+		if l.timeline.Current().Life[o.Node] != 0 { // nobody asks a node that is known to be down
+			l.sendRequest(ctx, n, o, method, url)
 		}
 		storm.Pause(ctx, history.Pace)
 		if o.Server != o.Key {
@@ -72,37 +72,37 @@ func (l *load) run(ctx context.Context, n *node, o history.Op) {
 	}
 }
 
-func (l *load) once(ctx context.Context, n *node, o history.Op, method, url string) {
-	asking, cancel := context.WithTimeout(ctx, patience)
+func (l *loadGenerator) sendRequest(ctx context.Context, n *nodeProcess, o history.Op, method, url string) {
+	requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if o.Begun = l.time.Now(); o.Data {
+	if o.Begun = l.timeline.Now(); o.Data {
 		url += "&begun=" + o.Begun.String()
 	}
-	a, err := n.ask(asking, method, url)
+	a, err := n.doRequest(requestCtx, method, url)
 	if ctx.Err() != nil {
 		return
 	}
-	o.Over = l.time.Now()
+	o.Over = l.timeline.Now()
 	switch {
 	case err != nil:
 		o.Failed = err.Error()
 	case a.status != http.StatusOK:
-		o.Failed, o.Code = fmt.Sprintf("%d %.400s", a.status, a.body), codeOf(a.body)
+		o.Failed, o.Code = fmt.Sprintf("%d %.400s", a.status, a.body), errorCode(a.body)
 	}
-	l.note(o)
+	l.recordOp(o)
 }
 
-func (l *load) note(o history.Op) {
+func (l *loadGenerator) recordOp(o history.Op) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.gets++
-	if o.Failed != "" || o.Took() > notable {
-		l.odd = append(l.odd, o)
+	l.total++
+	if o.Failed != "" || o.Took() > notableLatency {
+		l.notableOps = append(l.notableOps, o)
 	}
 }
 
-// codeOf returns the code of an error envelope.
-func codeOf(body []byte) string {
+// errorCode returns the code of an error envelope.
+func errorCode(body []byte) string {
 	var v struct {
 		Data struct {
 			Code    string `json:"error_code"`

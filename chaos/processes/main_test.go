@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	dir, err := os.MkdirTemp("", "orthanc-oauth-processes-")
 	if err == nil && os.Getenv(binaryVar) == "" {
-		err = build(filepath.Join(dir, "orthanc-oauth"))
+		err = buildBinary(filepath.Join(dir, "orthanc-oauth"))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-func build(path string) error {
+func buildBinary(path string) error {
 	out, err := exec.CommandContext(context.Background(), "go", "build", "-trimpath", "-o", path, "orthanc-oauth/cmd/orthanc-oauth").CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("build %s: %w\n%s", path, err, out)

@@ -29,31 +29,31 @@ import (
 )
 
 const (
-	userName  = "modality"
-	userWord  = "canary-user-word"
-	adminWord = "canary-admin-word"
+	userName     = "modality"
+	userPassword = "canary-user-word"
+	adminToken   = "canary-admin-word"
 )
 
-// node is a process that is started again and again in one place.
-type node struct {
-	number  int
-	place   place
-	binary  string
-	file    string // its configuration
-	data    string // base URLs
-	admin   string
-	client  *http.Client
-	fleet   *proctest.Fleet
-	time    *history.Timeline
-	mu      sync.Mutex
-	process *proctest.Process
-	lives   int
+// nodeProcess is a process that is started again and again in one place.
+type nodeProcess struct {
+	number       int
+	place        netLocation
+	binary       string
+	file         string // its configuration
+	data         string // base URLs
+	admin        string
+	client       *http.Client
+	fleet        *proctest.Fleet
+	timeline     *history.Timeline
+	mu           sync.Mutex
+	process      *proctest.Process
+	incarnations int
 }
 
 // nodePorts are the same for all nodes: each has an address of its own.
 type nodePorts struct{ gossip, data, admin int }
 
-func (p nodePorts) of(place place) (gossip, data, admin string) {
+func (p nodePorts) addressesAt(place netLocation) (gossip, data, admin string) {
 	host := place.addr
 	api := host // on loopback each node has an address; in a namespace loopback is its own
 	if place.name != "" {
@@ -64,19 +64,19 @@ func (p nodePorts) of(place place) (gossip, data, admin string) {
 }
 
 // newNode writes the configuration of a node.
-func newNode(n int, w *world) (*node, error) {
+func newNode(n int, w *testWorld) (*nodeProcess, error) {
 	where := w.net.nodes[n]
-	_, data, admin := w.ports.of(where)
+	_, data, admin := w.ports.addressesAt(where)
 	peers := make([]string, len(w.net.nodes))
 	for i, p := range w.net.nodes {
-		peers[i], _, _ = w.ports.of(p)
+		peers[i], _, _ = w.ports.addressesAt(p)
 	}
 	servers := map[string]any{}
-	for _, key := range w.out.keys {
-		for i, archive := range w.out.archive {
-			servers[w.out.gates[key][i].name] = map[string]any{
+	for _, key := range w.services.keys {
+		for i, archive := range w.services.archive {
+			servers[w.services.gates[key][i].name] = map[string]any{
 				"Url":              archive.url(fmt.Sprintf("/%d/%s/", n, key)),
-				"TokenEndpoint":    w.out.issuer.url("/token/" + key),
+				"TokenEndpoint":    w.services.issuer.url("/token/" + key),
 				"ClientId":         w.client.ID,
 				"ClientSecretFile": w.secretFile,
 				"VerifySSL":        w.caFile,
@@ -86,7 +86,7 @@ func newNode(n int, w *world) (*node, error) {
 	section := map[string]any{
 		"CacheBackend": "gossip", "Servers": servers, "UsersFile": w.usersFile, "AdminTokenFile": w.tokenFile,
 		"Listen": data, "AdminListen": admin,
-		"StopTimeoutSeconds": 3, // requests that hang are not waited for: see stopBound
+		"StopTimeoutSeconds": 3, // requests that hang are not waited for: see maxStopTime
 		"Gossip": map[string]any{
 			"Name": "n" + strconv.Itoa(n), "BindAddr": where.addr, "BindPort": w.ports.gossip, "Peers": peers, "SecretKey": w.gossipKey,
 		},
@@ -97,144 +97,144 @@ func newNode(n int, w *world) (*node, error) {
 	}
 	file, err := w.fleet.WriteFile(fmt.Sprintf("n%d.json", n), raw)
 	transport := &http.Transport{DialContext: where.dial, MaxIdleConnsPerHost: 8}
-	return &node{
-		number: n, place: where, binary: os.Getenv(binaryVar), file: file, fleet: w.fleet, time: w.time,
+	return &nodeProcess{
+		number: n, place: where, binary: os.Getenv(binaryVar), file: file, fleet: w.fleet, timeline: w.timeline,
 		data: "http://" + data, admin: "http://" + admin, client: &http.Client{Transport: transport},
 	}, err
 }
 
 // usersLine is a line of a users file with the least work that is allowed.
 func usersLine() (string, error) {
-	const least = 10_000
+	const minIterations = 10_000
 	salt := make([]byte, 16)
 	rand.Read(salt)
-	sum, err := pbkdf2.Key(sha256.New, userWord, salt, least, sha256.Size)
+	sum, err := pbkdf2.Key(sha256.New, userPassword, salt, minIterations, sha256.Size)
 	code := func(b []byte) string {
 		return strings.ReplaceAll(base64.RawStdEncoding.EncodeToString(b), "+", ".")
 	}
-	return fmt.Sprintf("%s:$pbkdf2-sha256$%d$%s$%s\n", userName, least, code(salt), code(sum)), err
+	return fmt.Sprintf("%s:$pbkdf2-sha256$%d$%s$%s\n", userName, minIterations, code(salt), code(sum)), err
 }
 
-// startPatience is how long a node may take to answer on a busy machine.
-const startPatience = 30 * time.Second
+// startTimeout is how long a node may take to answer on a busy machine.
+const startTimeout = 30 * time.Second
 
 // start starts the process, waits until it is live, and notes its new life.
-func (n *node) start(ctx context.Context) error {
+func (n *nodeProcess) start(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.lives++
-	line := n.place.command(n.binary, "serve", n.file)
-	p, err := n.fleet.Start(proctest.Spec{Name: fmt.Sprintf("n%d-%d", n.number, n.lives), Path: line[0], Args: line[1:]})
+	n.incarnations++
+	line := n.place.wrapCommand(n.binary, "serve", n.file)
+	p, err := n.fleet.Start(proctest.Spec{Name: fmt.Sprintf("n%d-%d", n.number, n.incarnations), Path: line[0], Args: line[1:]})
 	if err != nil {
 		return err
 	}
 	n.process = p
-	err = proctest.Eventually(ctx, startPatience, func(ctx context.Context) error {
+	err = proctest.Eventually(ctx, startTimeout, func(ctx context.Context) error {
 		if !p.Running() {
 			return proctest.Final(errors.New("has ended: " + p.Log(2<<10)))
 		}
-		_, err := n.ask(ctx, http.MethodGet, n.admin+"/dicomweb-oauth/live")
+		_, err := n.doRequest(ctx, http.MethodGet, n.admin+"/dicomweb-oauth/live")
 		return err
 	})
 	if err != nil {
 		return fmt.Errorf("node %d: %w", n.number, err)
 	}
-	n.time.Change(func(m *history.Moment) { m.Life[n.number] = n.lives })
+	n.timeline.Change(func(m *history.Moment) { m.Life[n.number] = n.incarnations })
 	return nil
 }
 
-// gone notes that the node lives no more, before anything is done to it.
-func (n *node) gone() { n.time.Change(func(m *history.Moment) { m.Life[n.number] = 0 }) }
+// markDown notes that the node lives no more, before anything is done to it.
+func (n *nodeProcess) markDown() { n.timeline.Change(func(m *history.Moment) { m.Life[n.number] = 0 }) }
 
-func (n *node) kill() {
-	n.gone()
+func (n *nodeProcess) kill() {
+	n.markDown()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.process.Kill()
 	n.client.CloseIdleConnections()
 }
 
-// stopBound is what a graceful stop may take (testing.md, 7), and some for a
+// maxStopTime is what a graceful stop may take (testing.md, 7), and some for a
 // machine whose two cores run a whole fleet.
-const stopBound = 5 * time.Second
+const maxStopTime = 5 * time.Second
 
-// leave ends the process with SIGTERM.
-func (n *node) leave() error {
-	n.gone()
+// stopGracefully ends the process with SIGTERM.
+func (n *nodeProcess) stopGracefully() error {
+	n.markDown()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	began := time.Now()
 	n.process.Stop()
 	n.client.CloseIdleConnections()
-	if took := time.Since(began); took > stopBound || n.process.ExitCode() != 0 {
+	if took := time.Since(began); took > maxStopTime || n.process.ExitCode() != 0 {
 		return fmt.Errorf("node %d: stop took %v, exit code %d: %s", n.number, took, n.process.ExitCode(), n.process.Log(1<<10))
 	}
 	return nil
 }
 
 // freeze and thaw are SIGSTOP and SIGCONT.
-func (n *node) freeze() error {
-	n.gone()
+func (n *nodeProcess) freeze() error {
+	n.markDown()
 	return n.process.Signal(syscall.SIGSTOP)
 }
 
-func (n *node) thaw() error {
+func (n *nodeProcess) thaw() error {
 	err := n.process.Signal(syscall.SIGCONT)
-	n.time.Change(func(m *history.Moment) { m.Life[n.number] = n.lives })
+	n.timeline.Change(func(m *history.Moment) { m.Life[n.number] = n.incarnations })
 	return err
 }
 
-// answer is any answer, success or not.
-type answer struct {
+// httpResponse is any answer, success or not.
+type httpResponse struct {
 	status int
 	body   []byte
 }
 
-func (n *node) ask(ctx context.Context, method, url string) (answer, error) {
+func (n *nodeProcess) doRequest(ctx context.Context, method, url string) (httpResponse, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, http.NoBody)
 	if err != nil {
-		return answer{}, err
+		return httpResponse{}, err
 	}
 	if strings.HasPrefix(url, n.admin) {
-		req.Header.Set("Authorization", "Bearer "+adminWord)
+		req.Header.Set("Authorization", "Bearer "+adminToken)
 	} else {
-		req.SetBasicAuth(userName, userWord)
+		req.SetBasicAuth(userName, userPassword)
 	}
 	resp, err := n.client.Do(req)
 	if err != nil {
-		return answer{}, err
+		return httpResponse{}, err
 	}
 	defer func() { _ = resp.Body.Close() }()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, 1<<20))
-	return answer{resp.StatusCode, body}, err
+	return httpResponse{resp.StatusCode, body}, err
 }
 
-// view is what a node thinks of the fleet.
-type view struct {
+// clusterView is what a node thinks of the fleet.
+type clusterView struct {
 	Joined  bool
-	Members []viewed
+	Members []memberView
 	Leaders []struct {
 		Server, Leader string
 		Order          []string
 	}
 }
 
-// viewed is a member as a node sees it.
-type viewed struct{ Name, ID, Address, State string }
+// memberView is a member as a node sees it.
+type memberView struct{ Name, ID, Address, State string }
 
-func (n *node) view(ctx context.Context) (view, error) {
-	a, err := n.ask(ctx, http.MethodGet, n.admin+"/dicomweb-oauth/cluster")
+func (n *nodeProcess) getClusterView(ctx context.Context) (clusterView, error) {
+	a, err := n.doRequest(ctx, http.MethodGet, n.admin+"/dicomweb-oauth/cluster")
 	if err != nil {
-		return view{}, err
+		return clusterView{}, err
 	}
-	var v struct{ Data view }
+	var v struct{ Data clusterView }
 	err = json.Unmarshal(a.body, &v)
 	return v.Data, err
 }
 
-// sees returns an error unless n sees all nodes alive, and the orders it sees.
-func (n *node) sees(ctx context.Context, all int) (orders string, err error) {
-	v, err := n.view(ctx)
+// checkMembers returns an error unless n sees all nodes alive, and the orders it sees.
+func (n *nodeProcess) checkMembers(ctx context.Context, all int) (orders string, err error) {
+	v, err := n.getClusterView(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -251,11 +251,11 @@ func (n *node) sees(ctx context.Context, all int) (orders string, err error) {
 	return fmt.Sprint(v.Leaders), nil
 }
 
-// usage is what a process holds.
-type usage struct{ goroutines, descriptors, memory float64 }
+// resourceUsage is what a process holds.
+type resourceUsage struct{ goroutines, descriptors, memory float64 }
 
-func (n *node) usage(ctx context.Context) (u usage, err error) {
-	a, err := n.ask(ctx, http.MethodGet, n.admin+"/dicomweb-oauth/metrics")
+func (n *nodeProcess) getResourceUsage(ctx context.Context) (u resourceUsage, err error) {
+	a, err := n.doRequest(ctx, http.MethodGet, n.admin+"/dicomweb-oauth/metrics")
 	if err != nil {
 		return u, err
 	}

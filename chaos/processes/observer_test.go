@@ -22,44 +22,44 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// observer asks nodes what they hold, as a peer would. It has the secret and the
+// peerObserver asks nodes what they hold, as a peer would. It has the secret and the
 // credentials, but is no member: a member would join what a partition has split.
-type observer struct {
+type peerObserver struct {
 	cluster *cluster.Cluster
 	manager *tokens.Manager
 	keys    map[string]string // of the store, by server
 }
 
-func newObserver(w *world) (*observer, error) {
-	manager, keys, err := credentials(w)
+func newPeerObserver(w *testWorld) (*peerObserver, error) {
+	manager, keys, err := deriveKeys(w)
 	if err != nil {
 		return nil, err
 	}
 	c, err := cluster.New(cluster.Config{
-		Name: "observer", BindAddr: w.net.hub.addr, Secrets: [][]byte{w.secret}, Network: sockets{w.net.hub},
+		Name: "observer", BindAddr: w.net.hub.addr, Secrets: [][]byte{w.secret}, Network: namespaceNetwork{w.net.hub},
 		MAC: func(string, ...string) []byte { return nil }, // it is no member
 	})
-	return &observer{cluster: c, manager: manager, keys: keys}, err
+	return &peerObserver{cluster: c, manager: manager, keys: keys}, err
 }
 
-func (o *observer) close() {
+func (o *peerObserver) shutdown() {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	_ = o.cluster.Close(ctx) // it was never started
 	_ = o.manager.Close(ctx) // it has done nothing
 }
 
-// credentials derives the keys as the nodes do.
-func credentials(w *world) (m *tokens.Manager, keys map[string]string, err error) {
+// deriveKeys derives the keys as the nodes do.
+func deriveKeys(w *testWorld) (m *tokens.Manager, keys map[string]string, err error) {
 	clock := backend.NewClock(nil)
 	m, err = tokens.New(tokens.Config{Backend: backend.NewMemory(clock), BackendName: "memory", Clock: clock})
 	if err != nil {
 		return nil, nil, err
 	}
 	keys = map[string]string{}
-	for _, name := range w.out.keys {
-		endpoint := w.out.issuer.url("/token/" + name)
-		s, err := m.Set(tokens.SourceConfig{Name: name, Provider: nobody{}, Credential: tokens.Credential{
+	for _, name := range w.services.keys {
+		endpoint := w.services.issuer.url("/token/" + name)
+		s, err := m.Set(tokens.SourceConfig{Name: name, Provider: unusedProvider{}, Credential: tokens.Credential{
 			TokenEndpoint: endpoint, ClientID: w.client.ID, Grant: "client_credentials", AuthStyle: "auto",
 			Root: tokens.Root([]byte(w.client.Secrets[0]), endpoint, w.client.ID),
 		}})
@@ -71,30 +71,30 @@ func credentials(w *world) (m *tokens.Manager, keys map[string]string, err error
 	return m, keys, nil
 }
 
-type nobody struct{}
+type unusedProvider struct{}
 
 // Fetch implements tokens.Provider.
-func (nobody) Fetch(context.Context) (provider.Response, error) {
+func (unusedProvider) Fetch(context.Context) (provider.Response, error) {
 	return provider.Response{}, context.Canceled
 }
 
 // Probe implements tokens.Provider.
-func (nobody) Probe(context.Context) error { return nil }
+func (unusedProvider) Probe(context.Context) error { return nil }
 
-// stamp returns which entry a node holds, "" for none.
-func (o *observer) stamp(ctx context.Context, to cluster.Member, server string) (string, error) {
+// peekStamp returns which entry a node holds, "" for none.
+func (o *peerObserver) peekStamp(ctx context.Context, to cluster.Member, server string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "/peek", http.NoBody)
 	if err != nil {
 		return "", err
 	}
-	key, nonce, nothing := o.keys[server], rand.Text(), sha256.Sum256(nil)
+	key, nonce, emptyBodyHash := o.keys[server], rand.Text(), sha256.Sum256(nil)
 	req.Header.Set("Oauth-Version", "1")
 	req.Header.Set("Oauth-Key", key)
 	req.Header.Set("Oauth-Nonce", nonce)
 	req.Header.Set("Oauth-Mac", hex.EncodeToString(o.manager.MAC(key, // as protocol.md says it
-		"request", "/peek", o.cluster.Self().ID, to.ID, nonce, "Oauth-Key", key, "Oauth-Version", "1", string(nothing[:]))))
+		"request", "/peek", o.cluster.Self().ID, to.ID, nonce, "Oauth-Key", key, "Oauth-Version", "1", string(emptyBodyHash[:]))))
 	resp, err := o.cluster.Do(req, to)
 	if err != nil {
 		return "", err
@@ -109,13 +109,13 @@ func (o *observer) stamp(ctx context.Context, to cluster.Member, server string) 
 	}
 }
 
-// agreed returns an error unless all members that hold an entry of a key hold
+// checkAgreement returns an error unless all members that hold an entry of a key hold
 // the same one.
-func (o *observer) agreed(ctx context.Context, members []cluster.Member) error {
+func (o *peerObserver) checkAgreement(ctx context.Context, members []cluster.Member) error {
 	for server := range o.keys {
 		held := map[string][]string{}
 		for _, m := range members {
-			stamp, err := o.stamp(ctx, m, server)
+			stamp, err := o.peekStamp(ctx, m, server)
 			if err != nil {
 				return err
 			}
@@ -124,29 +124,29 @@ func (o *observer) agreed(ctx context.Context, members []cluster.Member) error {
 			}
 		}
 		if len(held) > 1 {
-			return fmt.Errorf("%d different entries of %q are held: by %v", len(held), server, values(held))
+			return fmt.Errorf("%d different entries of %q are held: by %v", len(held), server, mapValues(held))
 		}
 	}
 	return nil
 }
 
-// member reads a member from the cluster view of a node.
-func (m viewed) member() (cluster.Member, error) {
+// clusterMember reads a member from the cluster view of a node.
+func (m memberView) clusterMember() (cluster.Member, error) {
 	addr, err := netip.ParseAddrPort(m.Address)
 	return cluster.Member{ID: m.ID, Name: m.Name, Addr: addr}, err
 }
 
-// sockets is a cluster.Network in one place.
-type sockets struct{ place place }
+// namespaceNetwork is a cluster.Network in one place.
+type namespaceNetwork struct{ place netLocation }
 
 // Listen implements cluster.Network.
-func (s sockets) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
+func (s namespaceNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
 	return s.place.listen(ctx, addr.String())
 }
 
 // ListenPacket implements cluster.Network.
-func (s sockets) ListenPacket(ctx context.Context, addr netip.AddrPort) (p net.PacketConn, err error) {
-	err = s.place.within(func() error {
+func (s namespaceNetwork) ListenPacket(ctx context.Context, addr netip.AddrPort) (p net.PacketConn, err error) {
+	err = s.place.runInside(func() error {
 		p, err = new(net.ListenConfig).ListenPacket(ctx, "udp", addr.String())
 		return err
 	})
@@ -154,27 +154,27 @@ func (s sockets) ListenPacket(ctx context.Context, addr netip.AddrPort) (p net.P
 }
 
 // Dial implements cluster.Network.
-func (s sockets) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
+func (s namespaceNetwork) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 	return s.place.dial(ctx, "tcp", addr.String())
 }
 
 // LookupNetIP implements cluster.Network.
-func (s sockets) LookupNetIP(_ context.Context, host string) ([]netip.Addr, error) {
+func (s namespaceNetwork) LookupNetIP(_ context.Context, host string) ([]netip.Addr, error) {
 	return nil, fmt.Errorf("no names here: %s", strings.ToLower(host))
 }
 
 // LookupSRV implements cluster.Network.
-func (s sockets) LookupSRV(_ context.Context, service string) ([]*net.SRV, error) {
+func (s namespaceNetwork) LookupSRV(_ context.Context, service string) ([]*net.SRV, error) {
 	return nil, fmt.Errorf("no names here: %s", service)
 }
 
 // Source implements cluster.Network.
-func (s sockets) Source(context.Context, netip.AddrPort) (netip.Addr, error) {
+func (s namespaceNetwork) Source(context.Context, netip.AddrPort) (netip.Addr, error) {
 	return netip.Addr{}, errors.New("there is but one")
 }
 
 // LocalAddrs implements cluster.Network.
-func (s sockets) LocalAddrs() ([]netip.Addr, error) {
+func (s namespaceNetwork) LocalAddrs() ([]netip.Addr, error) {
 	addr, err := netip.ParseAddr(s.place.addr)
 	return []netip.Addr{addr}, err
 }

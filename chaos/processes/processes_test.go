@@ -17,12 +17,12 @@ import (
 // TestFleet_KeepsItsPromisesUnderFaults is the run: storms of overlapping
 // faults, and after each a calm in which the fleet must become one again.
 func TestFleet_KeepsItsPromisesUnderFaults(t *testing.T) {
-	network, why := newNetwork(*nodesFlag)
-	if why != nil {
+	network, namespaceErr := newNetwork(*nodesFlag)
+	if namespaceErr != nil {
 		if requireReal() {
-			t.Fatalf("no namespaces: %v", why)
+			t.Fatalf("no namespaces: %v", namespaceErr)
 		}
-		t.Logf("no namespaces, so no fault of the network is injected: %v", why)
+		t.Logf("no namespaces, so no fault of the network is injected: %v", namespaceErr)
 	}
 	seed := *seedFlag
 	if seed == 0 {
@@ -35,82 +35,82 @@ func TestFleet_KeepsItsPromisesUnderFaults(t *testing.T) {
 			w.close()
 		}
 		network.close()
-		if remains := left(); len(remains) > 0 {
+		if remains := leftoverNamespaces(); len(remains) > 0 {
 			t.Errorf("namespaces left behind: %v", remains)
 		}
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &runner{t: t, w: w, breaker: newBreaker(w), rng: rand.New(rand.NewPCG(seed, 0))}
-	r.deck = newDeck(r.rng, network.real)
-	r.load = newLoad(t.Context(), w)
+	r := &suiteRunner{t: t, w: w, injector: newFaultInjector(w), rng: rand.New(rand.NewPCG(seed, 0))}
+	r.deck = newDeck(r.rng, network.namespaces)
+	r.load = newLoadGenerator(t.Context(), w)
 	t.Cleanup(r.load.stop)
-	r.calm("start")
-	before := r.usages()
-	for r.goesOn() {
-		plans := schedule(r.rng, r.deck, stormFaults, len(w.nodes), w.out.keys)
-		r.breaker.Rage(t.Context(), r.breaker.steps(plans))
-		r.calm("storm")
+	r.awaitConvergence("start")
+	before := r.resourceUsages()
+	for r.wantsAnotherStorm() {
+		plans := drawSchedule(r.rng, r.deck, stormFaults, len(w.nodes), w.services.keys)
+		r.injector.Rage(t.Context(), r.injector.stormSteps(plans))
+		r.awaitConvergence("storm")
 	}
-	r.leakless(before, r.usages())
+	r.assertNoGrowth(before, r.resourceUsages())
 	r.load.stop()
-	r.ended()
-	r.report()
+	r.stopFleet()
+	r.reportResults()
 }
 
-// runner is one run.
-type runner struct {
-	t       *testing.T
-	w       *world
-	breaker *breaker
-	load    *load
-	rng     *rand.Rand
-	deck    *storm.Deck[kind]
-	waits   []time.Duration // until the fleet was one again, after each storm
+// suiteRunner is one run.
+type suiteRunner struct {
+	t                *testing.T
+	w                *testWorld
+	injector         *faultInjector
+	load             *loadGenerator
+	rng              *rand.Rand
+	deck             *storm.Deck[faultKind]
+	convergenceTimes []time.Duration // until the fleet was one again, after each storm
 }
 
-// goesOn reports whether there shall be another storm.
-func (r *runner) goesOn() bool {
+// wantsAnotherStorm reports whether there shall be another storm.
+func (r *suiteRunner) wantsAnotherStorm() bool {
 	switch {
-	case r.t.Context().Err() != nil || r.breaker.Err() != nil:
+	case r.t.Context().Err() != nil || r.injector.Err() != nil:
 		return false
 	case *faultsFlag > 0:
-		return len(r.breaker.Faults()) < *faultsFlag
+		return len(r.injector.Faults()) < *faultsFlag
 	}
-	return r.w.time.Now() < *durationFlag
+	return r.w.timeline.Now() < *durationFlag
 }
 
-// calm waits until the fleet is one, and then until the faults are forgotten.
-func (r *runner) calm(after string) {
+// awaitConvergence waits until the fleet is one, and then until the faults are forgotten.
+func (r *suiteRunner) awaitConvergence(after string) {
 	r.t.Helper()
-	began := r.breaker.Last()
+	began := r.injector.Last()
 	var last error
 	err := proctest.Eventually(r.t.Context(), 2*history.ConvergeBound, func(ctx context.Context) error {
-		last = r.w.converged(ctx)
+		last = r.w.checkConverged(ctx)
 		return last
 	})
-	took := r.w.time.Now() - began
+	took := r.w.timeline.Now() - began
 	if err != nil || took > history.ConvergeBound {
 		r.t.Errorf("%v after the last fault of a %s (at %v) the fleet is not one: %v", took.Round(time.Millisecond), after, began.Round(time.Millisecond), err)
 	}
 	if after == "storm" {
-		r.waits = append(r.waits, took)
-		r.t.Logf("%v: %d faults so far, one ring and one entry again after %v", r.w.time.Now().Round(time.Second), len(r.breaker.Faults()), took.Round(time.Millisecond))
+		r.convergenceTimes = append(r.convergenceTimes, took)
+		r.t.Logf("%v: %d faults so far, one ring and one entry again after %v", r.w.timeline.Now().Round(time.Second), len(r.injector.Faults()), took.Round(time.Millisecond))
 	}
-	storm.Pause(r.t.Context(), max(history.FaultTail-took, 0)+quiet)
+	storm.Pause(r.t.Context(), max(history.FaultTail-took, 0)+idleTime)
 }
 
-// quiet is how long nothing is done after the faults' tails, to see that nothing
+// idleTime is how long nothing is done after the faults' tails, to see that nothing
 // happens.
-const quiet = 6 * time.Second
+const idleTime = 6 * time.Second
 
-// usages returns what the processes hold.
-func (r *runner) usages() []usage {
+// resourceUsages returns what the processes hold.
+func (r *suiteRunner) resourceUsages() []resourceUsage {
 	r.t.Helper()
-	all := make([]usage, len(r.w.nodes))
-	err := each(r.w.nodes, func(n *node) (err error) {
-		all[n.number], err = n.usage(r.t.Context())
+	all := make([]resourceUsage, len(r.w.nodes))
+	err := forEachNode(r.w.nodes, func(n *nodeProcess) (err error) {
+		all[n.number], err = n.getResourceUsage(r.t.Context())
 		return err
 	})
 	if err != nil {
@@ -119,34 +119,34 @@ func (r *runner) usages() []usage {
 	return all
 }
 
-// leakless compares the largest of before and after: processes have been
+// assertNoGrowth compares the largest of before and after: processes have been
 // replaced meanwhile.
-func (r *runner) leakless(before, after []usage) {
+func (r *suiteRunner) assertNoGrowth(before, after []resourceUsage) {
 	r.t.Helper()
 	for _, what := range []struct {
 		name  string
-		of    func(u usage) float64
+		of    func(u resourceUsage) float64
 		slack float64
 	}{
-		{"goroutines", func(u usage) float64 { return u.goroutines }, 40},
-		{"descriptors", func(u usage) float64 { return u.descriptors }, 20},
-		{"bytes of memory", func(u usage) float64 { return u.memory }, 32 << 20},
+		{"goroutines", func(u resourceUsage) float64 { return u.goroutines }, 40},
+		{"descriptors", func(u resourceUsage) float64 { return u.descriptors }, 20},
+		{"bytes of memory", func(u resourceUsage) float64 { return u.memory }, 32 << 20},
 	} {
-		most := func(all []usage) float64 {
-			least := func(a, b usage) int { return int(what.of(a) - what.of(b)) }
-			return what.of(slices.MaxFunc(all, least))
+		largest := func(all []resourceUsage) float64 {
+			compare := func(a, b resourceUsage) int { return int(what.of(a) - what.of(b)) }
+			return what.of(slices.MaxFunc(all, compare))
 		}
-		r.t.Logf("most %s of a node: %.0f before, %.0f after", what.name, most(before), most(after))
-		if most(after) > most(before)+what.slack {
-			r.t.Errorf("%s grew from %.0f to %.0f", what.name, most(before), most(after))
+		r.t.Logf("most %s of a node: %.0f before, %.0f after", what.name, largest(before), largest(after))
+		if largest(after) > largest(before)+what.slack {
+			r.t.Errorf("%s grew from %.0f to %.0f", what.name, largest(before), largest(after))
 		}
 	}
 }
 
-// ended ends the fleet and asserts that every process is gone.
-func (r *runner) ended() {
+// stopFleet ends the fleet and asserts that every process is gone.
+func (r *suiteRunner) stopFleet() {
 	r.t.Helper()
-	if err := each(r.w.nodes, func(n *node) error { return n.leave() }); err != nil {
+	if err := forEachNode(r.w.nodes, func(n *nodeProcess) error { return n.stopGracefully() }); err != nil {
 		r.t.Error(err)
 	}
 	for _, p := range r.w.fleet.Processes() {

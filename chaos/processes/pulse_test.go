@@ -13,23 +13,23 @@ import (
 	"orthanc-oauth/chaos/storm"
 )
 
-// pulse asks an archive again and again without the product between them. Where that
+// stallProbe asks an archive again and again without the product between them. Where that
 // takes long the machine is busy with something else, and no promise is broken.
-type pulse struct {
-	time *history.Timeline
-	ask  func(ctx context.Context) error
+type stallProbe struct {
+	timeline *history.Timeline
+	request  func(ctx context.Context) error
 
 	mu   sync.Mutex
 	slow []history.Op
 }
 
-// pulseEvery is the pause between two requests.
-const pulseEvery = 100 * time.Millisecond
+// probeInterval is the pause between two requests.
+const probeInterval = 100 * time.Millisecond
 
-func newPulse(w *world) *pulse {
+func newStallProbe(w *testWorld) *stallProbe {
 	client := &http.Client{Transport: &http.Transport{DialContext: w.net.hub.dial, TLSClientConfig: &tls.Config{RootCAs: w.ca.Pool(), MinVersion: tls.VersionTLS12}}}
-	url := w.out.archive[0].url("/pulse")
-	return &pulse{time: w.time, ask: func(ctx context.Context) error {
+	url := w.services.archive[0].url("/pulse")
+	return &stallProbe{timeline: w.timeline, request: func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 		if err != nil {
 			return err
@@ -43,21 +43,21 @@ func newPulse(w *world) *pulse {
 	}}
 }
 
-func (p *pulse) run(ctx context.Context) {
+func (p *stallProbe) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		o := history.Op{Begun: p.time.Now()}
-		_ = p.ask(ctx) // that of a stopped world is of no interest
-		if o.Over = p.time.Now(); o.Took() > notable/2 {
+		o := history.Op{Begun: p.timeline.Now()}
+		_ = p.request(ctx) // that of a stopped world is of no interest
+		if o.Over = p.timeline.Now(); o.Took() > notableLatency/2 {
 			p.mu.Lock()
 			p.slow = append(p.slow, o)
 			p.mu.Unlock()
 		}
-		storm.Pause(ctx, pulseEvery)
+		storm.Pause(ctx, probeInterval)
 	}
 }
 
-// stood returns for how long of a request the archive alone was as slow.
-func (p *pulse) stood(o history.Op) (all time.Duration) {
+// stallDuring returns for how long of a request the archive alone was as slow.
+func (p *stallProbe) stallDuring(o history.Op) (all time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range p.slow {

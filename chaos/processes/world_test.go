@@ -20,28 +20,28 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// world is a network with a fleet of nodes and what lies outside of it.
-type world struct {
-	ctx    context.Context //nolint:containedctx // the run's: nodes outlive the fault that started them
-	net    *network
-	time   *history.Timeline
-	fleet  *proctest.Fleet
-	out    *outside
-	nodes  []*node
-	ports  nodePorts
-	client idptest.Client
-	ca     *idptest.CA
+// testWorld is a network with a fleet of nodes and what lies outside of it.
+type testWorld struct {
+	ctx      context.Context //nolint:containedctx // the run's: nodes outlive the fault that started them
+	net      *testNetwork
+	timeline *history.Timeline
+	fleet    *proctest.Fleet
+	services *externalServices
+	nodes    []*nodeProcess
+	ports    nodePorts
+	client   idptest.Client
+	ca       *idptest.CA
 
-	observer *observer
+	observer *peerObserver
 
 	secret                                   []byte // of gossip
 	gossipKey                                string // the same in base64
 	secretFile, caFile, usersFile, tokenFile string
 }
 
-func newWorld(ctx context.Context, network *network, keep bool) (w *world, err error) {
-	w = &world{
-		ctx: ctx, net: network, time: history.NewTimeline(len(network.nodes), nil), secret: randomKey(),
+func newWorld(ctx context.Context, network *testNetwork, keep bool) (w *testWorld, err error) {
+	w = &testWorld{
+		ctx: ctx, net: network, timeline: history.NewTimeline(len(network.nodes), nil), secret: randomKey(),
 		client: idptest.Client{ID: "radiology", Secrets: []string{"canary-client-" + rand.Text()}},
 		ports:  nodePorts{gossip: 7946, data: 8043, admin: 8044},
 	}
@@ -49,7 +49,7 @@ func newWorld(ctx context.Context, network *network, keep bool) (w *world, err e
 	if w.fleet, err = proctest.New(ctx, proctest.Options{Keep: keep}); err != nil {
 		return nil, err
 	}
-	if !network.real {
+	if !network.namespaces {
 		for _, port := range []*int{&w.ports.gossip, &w.ports.data, &w.ports.admin} {
 			if *port, err = freeport.Take(); err != nil {
 				return w, err
@@ -65,13 +65,13 @@ func newWorld(ctx context.Context, network *network, keep bool) (w *world, err e
 	if err != nil {
 		return w, err
 	}
-	if w.out, err = newOutside(ctx, w.time, network.hub, conf, w.client); err != nil {
+	if w.services, err = newExternalServices(ctx, w.timeline, network.hub, conf, w.client); err != nil {
 		return w, err
 	}
-	if err := w.files(ca); err != nil {
+	if err := w.writeFiles(ca); err != nil {
 		return w, err
 	}
-	if w.observer, err = newObserver(w); err != nil {
+	if w.observer, err = newPeerObserver(w); err != nil {
 		return w, err
 	}
 	for i := range network.nodes {
@@ -81,10 +81,10 @@ func newWorld(ctx context.Context, network *network, keep bool) (w *world, err e
 		}
 		w.nodes = append(w.nodes, n)
 	}
-	return w, each(w.nodes, func(n *node) error { return n.start(ctx) })
+	return w, forEachNode(w.nodes, func(n *nodeProcess) error { return n.start(ctx) })
 }
 
-func (w *world) files(ca *idptest.CA) error {
+func (w *testWorld) writeFiles(ca *idptest.CA) error {
 	users, err := usersLine()
 	for _, f := range []struct {
 		path    *string
@@ -94,7 +94,7 @@ func (w *world) files(ca *idptest.CA) error {
 		{&w.secretFile, "client-secret", w.client.Secrets[0]},
 		{&w.caFile, "ca.pem", string(ca.PEM())},
 		{&w.usersFile, "users", users},
-		{&w.tokenFile, "admin-token", adminWord + "\n"},
+		{&w.tokenFile, "admin-token", adminToken + "\n"},
 	} {
 		if err == nil {
 			*f.path, err = w.fleet.WriteFile(f.name, []byte(f.content))
@@ -103,29 +103,29 @@ func (w *world) files(ca *idptest.CA) error {
 	return err
 }
 
-func (w *world) close() {
+func (w *testWorld) close() {
 	for _, n := range w.nodes {
 		n.client.CloseIdleConnections()
 	}
 	if w.observer != nil && w.observer.cluster != nil {
-		w.observer.close()
+		w.observer.shutdown()
 	}
 	if w.fleet != nil {
 		w.fleet.Close()
 	}
-	if w.out != nil {
-		w.out.close()
+	if w.services != nil {
+		w.services.close()
 	}
 }
 
-// converged returns an error unless all nodes see one ring and hold one entry of
+// checkConverged returns an error unless all nodes see one ring and hold one entry of
 // each key. A node may still lend the token it has at hand, which is as good as
 // the others' until it is due.
-func (w *world) converged(ctx context.Context) error {
+func (w *testWorld) checkConverged(ctx context.Context) error {
 	var mu sync.Mutex
 	orders := map[string][]int{}
-	err := each(w.nodes, func(n *node) error {
-		order, err := n.sees(ctx, len(w.nodes))
+	err := forEachNode(w.nodes, func(n *nodeProcess) error {
+		order, err := n.checkMembers(ctx, len(w.nodes))
 		mu.Lock()
 		defer mu.Unlock()
 		orders[order] = append(orders[order], n.number)
@@ -137,28 +137,28 @@ func (w *world) converged(ctx context.Context) error {
 	case len(orders) != 1:
 		return fmt.Errorf("the ring has %d shapes: %v", len(orders), orders)
 	}
-	members, err := w.members(ctx)
+	members, err := w.listMembers(ctx)
 	if err != nil {
 		return err
 	}
-	return w.observer.agreed(ctx, members)
+	return w.observer.checkAgreement(ctx, members)
 }
 
-// members returns all nodes as the first one sees them.
-func (w *world) members(ctx context.Context) (all []cluster.Member, err error) {
-	v, err := w.nodes[0].view(ctx)
+// listMembers returns all nodes as the first one sees them.
+func (w *testWorld) listMembers(ctx context.Context) (all []cluster.Member, err error) {
+	v, err := w.nodes[0].getClusterView(ctx)
 	for _, m := range v.Members {
 		if err == nil {
 			var member cluster.Member
-			member, err = m.member()
+			member, err = m.clusterMember()
 			all = append(all, member)
 		}
 	}
 	return all, err
 }
 
-// each calls f for all nodes at once.
-func each(nodes []*node, f func(n *node) error) error {
+// forEachNode calls f for all nodes at once.
+func forEachNode(nodes []*nodeProcess, f func(n *nodeProcess) error) error {
 	errs := make([]error, len(nodes))
 	var all sync.WaitGroup
 	for i, n := range nodes {
@@ -176,28 +176,28 @@ const (
 	stormFaults = 24
 )
 
-// breaker breaks the fleet and what stands around it.
-type breaker struct {
+// faultInjector breaks the fleet and what stands around it.
+type faultInjector struct {
 	*storm.Storm
-	w     *world
+	w     *testWorld
 	links *storm.Links
 
-	cables sync.Mutex
-	downs  map[string]int // faults that want a port or an interface down
+	linkMu     sync.Mutex
+	downCounts map[string]int // faults that want a port or an interface down
 
-	idpBook sync.Mutex
-	revoked map[string]time.Duration
+	revokeMu  sync.Mutex
+	revokedAt map[string]time.Duration
 }
 
-func newBreaker(w *world) *breaker {
-	return &breaker{
-		Storm: storm.New(w.time), w: w, links: storm.NewLinks(w.time, w.filters),
-		downs: map[string]int{}, revoked: map[string]time.Duration{},
+func newFaultInjector(w *testWorld) *faultInjector {
+	return &faultInjector{
+		Storm: storm.New(w.timeline), w: w, links: storm.NewLinks(w.timeline, w.applyFilters),
+		downCounts: map[string]int{}, revokedAt: map[string]time.Duration{},
 	}
 }
 
-// steps makes a schedule of plans.
-func (s *breaker) steps(plans []plan) []storm.Step {
+// stormSteps makes a schedule of plans.
+func (s *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
 	steps := make([]storm.Step, len(plans))
 	for i, p := range plans {
 		steps[i] = storm.Step{
