@@ -18,23 +18,24 @@ import (
 )
 
 const (
-	// stormLength is when the last fault of a storm begins.
+	// stormLength is the latest time at which a fault of a storm begins.
 	stormLength = 40 * time.Second
-	// stormFaults is how many are tried in one; some find their target taken.
+	// stormFaults is how many faults a storm attempts. Some find their target reserved and are
+	// skipped.
 	stormFaults = 22
 )
 
-// faultInjector breaks the fleet and what stands around it.
+// faultInjector injects faults into the nodes, the network, the provider and Redis.
 type faultInjector struct {
 	*storm.Storm
 	w                        *testWorld
-	redisMu, fleetMu, ringMu sync.Mutex // held by a fault of these
-	redisRestarts            int        // of Redis
+	redisMu, fleetMu, ringMu sync.Mutex // each is held during a fault of Redis, the whole fleet or the key ring
+	redisRestarts            int        // number of Redis faults so far, each of which counts as a restart
 	lastRevokedAt            time.Duration
-	rotations                int // of the client's secret
+	rotations                int // number of client secret rotations so far
 }
 
-// stormSteps makes a schedule of plans.
+// stormSteps converts plans to the steps of a storm.
 func (s *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
 	steps := make([]storm.Step, len(plans))
 	for i, p := range plans {
@@ -46,8 +47,8 @@ func (s *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
 	return steps
 }
 
-// targetNode is the node that a fault is for: the leader if it shall be, by what a
-// node says of it, which may be wrong.
+// targetNode returns the node that a fault applies to. If the plan targets the leader, it relies on
+// one node's view, which may be wrong.
 func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 	if !p.leader {
 		return p.node
@@ -65,7 +66,7 @@ func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 	return p.node
 }
 
-// withReservedNode does something to a node that nothing else is being done to.
+// withReservedNode calls f with a node that no other fault is using.
 func (s *faultInjector) withReservedNode(ctx context.Context, p faultPlan, f func(n *orthancNode) error) error {
 	return s.Hold(s.targetNode(ctx, p), len(s.w.nodes), func(i int) error { return f(s.w.nodes[i]) })
 }
@@ -104,10 +105,9 @@ func (s *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
 	})
 }
 
-// rollBackAndUpgrade takes the fleet back to the version before this one and up again, as
-// `docker compose up` with another tag does: one container after the other, so
-// that both versions are at work beside each other. The volume with the studies
-// stays.
+// rollBackAndUpgrade takes the fleet to the previous version and back, as `docker compose up` with
+// another tag does. Containers are replaced one by one, so both versions run side by side. The
+// volume with the studies is kept.
 func (s *faultInjector) rollBackAndUpgrade(ctx context.Context, _ faultPlan) error {
 	if !s.fleetMu.TryLock() {
 		return storm.ErrBusy
@@ -116,7 +116,7 @@ func (s *faultInjector) rollBackAndUpgrade(ctx context.Context, _ faultPlan) err
 	return errors.Join(s.rollTo(ctx, previousTag), s.rollTo(ctx, currentTag))
 }
 
-// rollTo replaces one container after the other by one of another tag.
+// rollTo replaces the containers one by one with the image of the given tag.
 func (s *faultInjector) rollTo(ctx context.Context, tag string) error {
 	for _, n := range s.w.nodes {
 		free, err := s.reserveExactly(ctx, n)
@@ -131,7 +131,7 @@ func (s *faultInjector) rollTo(ctx context.Context, tag string) error {
 	return nil
 }
 
-// reserveExactly holds this node and no other, once whatever is done to it is over.
+// reserveExactly reserves the node n, waiting until no other fault is using it.
 func (s *faultInjector) reserveExactly(ctx context.Context, n *orthancNode) (free func(), err error) {
 	err = proctest.Eventually(ctx, commandTimeout, func(context.Context) error {
 		i, release, ok := s.Take(n.number, len(s.w.nodes))
@@ -160,7 +160,7 @@ func (s *faultInjector) replaceContainer(ctx context.Context, n *orthancNode, ta
 	return n.awaitReady(ctx)
 }
 
-// restartAll ends every node before it starts the first again.
+// restartAll stops every free node before it starts any of them again.
 func (s *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
 	if !s.fleetMu.TryLock() {
 		return storm.ErrBusy
@@ -192,7 +192,7 @@ func (s *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
 	return each(func(n *orthancNode) error { return n.start(ctx) })
 }
 
-// disconnectNode takes a node off its network. It comes back with whatever address
+// disconnectNode detaches a node from its network. When it is reconnected, it gets any address that
 // is free then.
 func (s *faultInjector) disconnectNode(ctx context.Context, p faultPlan) error {
 	return s.withReservedNode(ctx, p, func(n *orthancNode) error {
@@ -215,12 +215,12 @@ func (s *faultInjector) disconnectNode(ctx context.Context, p faultPlan) error {
 	})
 }
 
-// providerCommand returns what gives the provider an order.
+// providerCommand returns a function that sends a control command to the provider.
 func (s *faultInjector) providerCommand(ctx context.Context, o idptest.Order) func() error {
 	return func() error { _, err := s.w.providerControl().Do(ctx, o); return err }
 }
 
-// providerAnswers returns a fault in which the provider answers everybody alike.
+// providerAnswers returns a fault in which the provider gives the response a to every request.
 func providerAnswers(a idptest.Answer) func(s *faultInjector, ctx context.Context, p faultPlan) error {
 	return func(s *faultInjector, ctx context.Context, p faultPlan) error {
 		return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.Order{Always: &a}), s.providerCommand(ctx, idptest.Order{Behave: true}))
@@ -237,7 +237,7 @@ func (s *faultInjector) expireCertificate(ctx context.Context, p faultPlan) erro
 	return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.Order{Expired: &yes}), s.providerCommand(ctx, idptest.Order{Expired: &no}))
 }
 
-// dropProviderTraffic drops what is sent to the provider's port: nobody answers.
+// dropProviderTraffic drops all packets to the provider's port, so requests get no response.
 func (s *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) error {
 	_, pid := s.w.idp.addrAndPID()
 	rules := func(lines ...string) func() error {
@@ -246,8 +246,8 @@ func (s *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) er
 	return s.Provider(ctx, p.duration, rules("-A INPUT -p tcp --dport 8443 -j DROP"), rules())
 }
 
-// minRevokeInterval is the least time between two revocations: sooner, the fleet holds
-// the second back, as it must (docs/protocol.md).
+// minRevokeInterval is the shortest time between two revocations. After a shorter time, the fleet
+// would correctly delay the second replacement (docs/protocol.md).
 const minRevokeInterval = 45 * time.Second
 
 func (s *faultInjector) revokeTokens(ctx context.Context, _ faultPlan) error {
@@ -262,12 +262,12 @@ func (s *faultInjector) revokeTokens(ctx context.Context, _ faultPlan) error {
 	return s.providerCommand(ctx, idptest.Order{RevokeAll: true})()
 }
 
-// secretsDir is where the containers share what is secret.
+// secretsDir is the folder in which the containers share secrets.
 const secretsDir = "/run/oauth/"
 
-// rotateClientSecret replaces the client's secret, node by node, while the provider
-// takes both. Who has the new one asks under another key: a node that starts anew
-// just then can use nothing that the others hold, and needs the provider.
+// rotateClientSecret replaces the client secret node by node while the provider accepts both. The
+// new secret yields a different cache key, so a node that restarts just then cannot use its peers'
+// tokens and needs a working provider.
 func (s *faultInjector) rotateClientSecret(ctx context.Context, _ faultPlan) error {
 	return s.Whole(func() error {
 		s.w.timeline.Change(func(m *history.Moment) { m.Secrets++ })
@@ -302,10 +302,11 @@ func (s *faultInjector) distributeClientSecret(ctx context.Context) error {
 	return accepts(fresh)
 }
 
-// rotationStepDelay is what an operator takes from one node to the next.
+// rotationStepDelay is the time that an operator takes to get from one node to the next.
 const rotationStepDelay = 2 * time.Second
 
-// cacheKeys returns the key that each node uses, of those that answer.
+// cacheKeys returns the key prefix that each node uses. It is empty for a node that does not
+// respond.
 func (s *faultInjector) cacheKeys(ctx context.Context) (map[*orthancNode]string, error) {
 	var mu sync.Mutex
 	keys := map[*orthancNode]string{}
@@ -319,8 +320,8 @@ func (s *faultInjector) cacheKeys(ctx context.Context) (map[*orthancNode]string,
 	return keys, err
 }
 
-// awaitNewKeys waits until each node has another key than before, and all share it if they
-// share tokens.
+// awaitNewKeys waits until each node's key differs from the one in before and, if the backend
+// shares tokens, all nodes have the same key.
 func (s *faultInjector) awaitNewKeys(ctx context.Context, before map[*orthancNode]string) error {
 	return proctest.Eventually(ctx, rotationTimeout, func(ctx context.Context) error {
 		now, err := s.cacheKeys(ctx)
@@ -338,8 +339,8 @@ func (s *faultInjector) awaitNewKeys(ctx context.Context, before map[*orthancNod
 	})
 }
 
-// rotateGossipKey replaces the fleet's secret in the three steps of the handbook. The
-// containers share the file.
+// rotateGossipKey replaces the cluster secret in the three steps that the manual describes. The
+// containers share the key file.
 func (s *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error {
 	if !s.ringMu.TryLock() {
 		return storm.ErrBusy
@@ -352,7 +353,7 @@ func (s *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error 
 	}
 	v, err := s.w.nodes[0].getClusterView(ctx)
 	if err != nil || len(v.Fingerprints) != 1 {
-		return storm.ErrBusy // the node that would be asked is down just now
+		return storm.ErrBusy // the first node, which is queried, is down right now
 	}
 	before := v.Fingerprints[0]
 	if err := errors.Join(runCLI("keygen", "--output", fresh), runCLI("keyring", "add", file, fresh)); err != nil {
@@ -378,11 +379,12 @@ func (s *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error 
 	return err
 }
 
-// rotationTimeout is how long a step of a rotation waits for nodes that other faults
-// hold.
+// rotationTimeout is how long a step of a rotation waits for nodes that are affected by other
+// faults.
 const rotationTimeout = 90 * time.Second
 
-// awaitKeyRing waits until all nodes have a ring of that many keys with this one first.
+// awaitKeyRing waits until every node's ring has the given number of keys and starts with the
+// fingerprint first.
 func (s *faultInjector) awaitKeyRing(ctx context.Context, keys int, first string) (ring []string, err error) {
 	var mu sync.Mutex
 	err = proctest.Eventually(ctx, rotationTimeout, func(ctx context.Context) error {
@@ -400,8 +402,8 @@ func (s *faultInjector) awaitKeyRing(ctx context.Context, keys int, first string
 	return ring, err
 }
 
-// startOutsider starts somebody else's sidecar on the same network, with another key
-// and our names for peers. It must be nobody's member.
+// startOutsider starts an unrelated sidecar on the same network, with another cluster secret and
+// the fleet's nodes as its peers. No node may accept it as a member.
 func (s *faultInjector) startOutsider(ctx context.Context, p faultPlan) error {
 	if !s.ringMu.TryLock() {
 		return storm.ErrBusy
@@ -412,9 +414,9 @@ func (s *faultInjector) startOutsider(ctx context.Context, p faultPlan) error {
 	}
 	storm.Pause(ctx, p.duration)
 	err := s.w.forEachNode(func(n *orthancNode) error {
-		v, _ := n.getClusterView(ctx) // a node that is down just now has let nobody in
+		v, _ := n.getClusterView(ctx) // a node that is down has accepted no member
 		for _, m := range v.Members {
-			if !s.w.isNodeName(m.Name) { // two of one name are a node's last life and its present one
+			if !s.w.isNodeName(m.Name) { // a name may appear twice, for a node's previous and current incarnation
 				return fmt.Errorf("%s has let %s in: %+v", n.service, m.Name, v.Members)
 			}
 		}

@@ -14,12 +14,12 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// composeGo is the module that holds the schema of Compose v2. It is fetched by
-// Go's own client and not imported: only the schema is wanted.
+// composeGo is the module that contains the schema of Compose v2. The test downloads it with the go
+// command instead of importing it, because it needs only the schema.
 const composeGo = "github.com/compose-spec/compose-go/v2@v2.16.2"
 
-// TestTopology_IsValidByTheSchemaOfComposeV2 is for the compose that the machine
-// does not have: here the file runs with docker-compose 1.29.
+// TestTopology_IsValidByTheSchemaOfComposeV2 checks the file against Compose v2, because the suite
+// itself may run it only with docker-compose 1.29.
 func TestTopology_IsValidByTheSchemaOfComposeV2(t *testing.T) {
 	schema := composeSchema(t)
 	raw, err := os.ReadFile(composeFile)
@@ -38,7 +38,7 @@ func TestTopology_IsValidByTheSchemaOfComposeV2(t *testing.T) {
 func composeSchema(t *testing.T) *jsonschema.Schema {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", "mod", "download", "-json", composeGo)
-	cmd.Dir = t.TempDir() // outside of this module, whose go.mod has no need of it
+	cmd.Dir = t.TempDir() // outside this module, whose go.mod must not list it
 	if err := os.WriteFile(filepath.Join(cmd.Dir, "go.mod"), []byte("module schema\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func composeSchema(t *testing.T) *jsonschema.Schema {
 	return schema
 }
 
-// yamlAsJSON returns a YAML file as the schema sees it: as JSON.
+// yamlAsJSON converts a YAML file to the JSON value that the schema validates.
 func yamlAsJSON(t *testing.T, raw []byte) any {
 	t.Helper()
 	var parsed any

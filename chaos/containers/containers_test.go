@@ -15,8 +15,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// TestContainers_KeepTheirPromisesUnderFaults is the run: storms of overlapping
-// faults, and after each a calm in which the fleet must become one again.
+// TestContainers_KeepTheirPromisesUnderFaults injects storms of overlapping faults. After each
+// storm, the fleet must converge.
 func TestContainers_KeepTheirPromisesUnderFaults(t *testing.T) {
 	ctx := context.WithoutCancel(t.Context())
 	w, reason := newWorld(ctx, *backendFlag)
@@ -52,7 +52,7 @@ func TestContainers_KeepTheirPromisesUnderFaults(t *testing.T) {
 	r.evaluateRun(ctx)
 }
 
-// suiteRunner is one run.
+// suiteRunner holds the state of one run.
 type suiteRunner struct {
 	t                *testing.T
 	w                *testWorld
@@ -62,13 +62,13 @@ type suiteRunner struct {
 	load             *loadGenerator
 	rng              *rand.Rand
 	deck             *storm.Deck[faultKind]
-	convergenceTimes []time.Duration // until the fleet was one again, after each storm
-	failures         []string        // why the test fails
+	convergenceTimes []time.Duration // how long the fleet took to converge after each storm
+	failures         []string        // reasons why the test fails
 
 	quietFrom, quietTo time.Duration
 }
 
-// startFleet brings everything up and starts the clients.
+// startFleet builds the images, starts all containers, loads the studies and starts the clients.
 func (r *suiteRunner) startFleet(ctx context.Context) {
 	r.t.Helper()
 	tools := proctest.Find()
@@ -79,7 +79,7 @@ func (r *suiteRunner) startFleet(ctx context.Context) {
 	r.must(err)
 	var chosen []proctest.Study
 	for _, s := range studies {
-		if n := len(s.Instances); n >= 2 && n <= 8 { // transfers that take less than a fault
+		if n := len(s.Instances); n >= 2 && n <= 8 { // their transfers are shorter than a fault
 			chosen = append(chosen, s)
 		}
 	}
@@ -101,8 +101,8 @@ func (r *suiteRunner) startFleet(ctx context.Context) {
 	r.t.Logf("%v: the fleet is up", time.Since(r.began).Round(time.Second))
 }
 
-// addFailure notes why the test fails. It is said after all figures, where whoever
-// sees only the end of the output finds it.
+// addFailure records a reason for the test to fail. Failures are reported after all figures, so
+// that they are visible at the end of the output.
 func (r *suiteRunner) addFailure(format string, args ...any) {
 	r.failures = append(r.failures, fmt.Sprintf(format, args...))
 }
@@ -114,21 +114,23 @@ func (r *suiteRunner) must(err error) {
 	}
 }
 
-// measureQuietPeriod waits until the fleet is one, and then does nothing, to see what it costs.
+// measureQuietPeriod waits until the fleet has converged and then lets it run without faults, as a
+// baseline.
 func (r *suiteRunner) measureQuietPeriod(ctx context.Context) {
 	r.t.Helper()
 	r.must(proctest.Eventually(ctx, startTimeout, r.w.checkConverged))
-	syscall.Sync() // what the images and the start have written would hold up the archive half a minute later
+	syscall.Sync() // otherwise the writeback from the build and the start stalls the archive half a minute later
 	r.quietFrom = r.w.timeline.Now()
 	storm.Pause(ctx, *quietFlag)
 	r.quietTo = r.w.timeline.Now()
 	r.must(proctest.Eventually(ctx, countTimeout, r.w.checkAcquisitionMetrics))
 }
 
-// countTimeout is for a request that is under way just then.
+// countTimeout allows a pending token request to finish before the counts are compared.
 const countTimeout = 10 * time.Second
 
-// wantsAnotherStorm reports whether there shall be another storm.
+// wantsAnotherStorm reports whether the run has not yet reached its number of faults or its
+// duration.
 func (r *suiteRunner) wantsAnotherStorm() bool {
 	switch {
 	case r.injector.Err() != nil:
@@ -139,7 +141,7 @@ func (r *suiteRunner) wantsAnotherStorm() bool {
 	return r.w.timeline.Now()-r.quietTo < *durationFlag
 }
 
-// nextStormSize is how many faults the next storm tries.
+// nextStormSize returns how many faults the next storm attempts.
 func (r *suiteRunner) nextStormSize() int {
 	if *faultsFlag == 0 {
 		return stormFaults
@@ -147,8 +149,8 @@ func (r *suiteRunner) nextStormSize() int {
 	return min(stormFaults, *faultsFlag-len(r.injector.Faults())+2)
 }
 
-// requeueSkippedKinds puts back the kinds that found their targets taken and have not happened
-// yet, so that each kind does.
+// requeueSkippedKinds deals again the kinds that found their target reserved and have not been
+// injected yet, so that every kind occurs.
 func (r *suiteRunner) requeueSkippedKinds(plans []faultPlan) {
 	done := map[string]bool{}
 	for _, f := range r.injector.Faults() {
@@ -162,11 +164,12 @@ func (r *suiteRunner) requeueSkippedKinds(plans []faultPlan) {
 	}
 }
 
-// idleTime is how long nothing is done after the faults' tails, to see that nothing
-// happens.
+// idleTime is how long the fleet runs without faults after they have ceased to count, to show that
+// it then makes no extra acquisition.
 const idleTime = 5 * time.Second
 
-// awaitConvergence waits until the fleet is one, and then until the faults are forgotten.
+// awaitConvergence waits until the fleet has converged, and then until the last fault no longer
+// counts.
 func (r *suiteRunner) awaitConvergence(ctx context.Context) {
 	r.t.Helper()
 	began := r.injector.Last()

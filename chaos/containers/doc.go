@@ -1,19 +1,22 @@
-// Package containers breaks the fleet of ../docker-compose.yml as its operators
-// could find it broken, and counts: real Orthancs with the plugin behind a load
-// balancer, a guarded archive, and gossip, Redis or memory as the backend.
+// Package containers injects realistic faults into the fleet of ../docker-compose.yml and checks
+// the promises in docs/testing.md. The fleet consists of real Orthancs with the plugin behind a
+// load balancer, an archive behind a gate that checks tokens, and gossip, Redis or memory as the
+// backend.
 //
-//	make chaos                                         all three, 64 faults each, and docs/figures.md
-//	go test -tags chaos ./chaos/containers             a slice of gossip, about four minutes
+// "make chaos" runs all three backends with 64 faults each and updates docs/figures.md. For a
+// four-minute run with gossip, or to repeat a seed:
+//
+//	go test -tags chaos ./chaos/containers
 //	go test -tags chaos ./chaos/containers -chaos.backend redis -chaos.seed 42
 //
-// It is a test and not a command: it asserts, it is built only by who runs it,
-// and it shares flags, seeds and the judge with chaos/processes. It needs root
-// for iptables in the containers' network namespaces, and an engine that
-// listens; scripts/with-docker brings one where Debian's packages can.
+// The suite is a test rather than a command because it makes assertions, is built only when it is
+// run, and shares its flags, seeds and judge with chaos/processes. It needs root, for iptables in
+// the containers' network namespaces, and a running container engine; scripts/with-docker starts
+// one from Debian's packages if it can.
 //
-// Transfers go through the load balancer and are judged by what their client
-// got; which node served one is in the balancer's answer. What was acquired is
-// the provider's count, and who used which token the gate's. After each transfer
-// comes the same one past the gate, without OAuth: what both suffer, the machine
-// does. Upgrades come from the version that `make before` has built.
+// Transfers go through the load balancer, whose response names the node that served them, and are
+// judged by the result that the client got. The provider records the acquisitions, and the gate
+// records which node used which token. Each transfer is followed by a control transfer that
+// bypasses the gate and needs no OAuth; a delay that affects both is caused by the machine.
+// Upgrades start from the version that `make before` has built.
 package containers

@@ -15,23 +15,22 @@ import (
 	"time"
 )
 
-// containerEngine is Docker and docker-compose, as the machine has them, and one project.
+// containerEngine runs the machine's docker and compose commands for one project.
 type containerEngine struct {
 	docker    string
 	compose   []string
 	project   string
 	env       []string
-	composeMu *sync.Mutex // of compose commands
+	composeMu *sync.Mutex // serializes compose commands
 }
 
-// composeFile is where the topology stands, from this package's folder.
+// composeFile defines the topology. The path is relative to this package.
 const composeFile = "../docker-compose.yml"
 
-// commandTimeout bounds one command: a restart of everything on a busy machine.
+// commandTimeout limits one command. It allows for restarting everything on a busy machine.
 const commandTimeout = 6 * time.Minute
 
-// newContainerEngine looks for an engine that answers and for a compose of either
-// generation.
+// newContainerEngine finds a running engine and either version of compose.
 func newContainerEngine(ctx context.Context, project string, env []string) (*containerEngine, error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("iptables in the namespaces of containers needs root")
@@ -40,7 +39,7 @@ func newContainerEngine(ctx context.Context, project string, env []string) (*con
 		return nil, fmt.Errorf("install iptables: %w", err)
 	}
 	e := &containerEngine{project: project, env: append(os.Environ(), env...), composeMu: new(sync.Mutex)}
-	for _, docker := range []string{"docker", "/usr/bin/docker"} { // the second where something shadows Debian's
+	for _, docker := range []string{"docker", "/usr/bin/docker"} { // the second path helps if another program shadows Debian's
 		if _, err := runCommand(ctx, e.env, docker, "version", "--format", "{{.Server.Version}}"); err == nil {
 			e.docker = docker
 			break
@@ -58,15 +57,15 @@ func newContainerEngine(ctx context.Context, project string, env []string) (*con
 	return nil, errors.New("no docker-compose: install Debian's docker-compose, or the compose plugin")
 }
 
-// withEnv returns the engine with more in its environment.
+// withEnv returns a copy of the engine with additional environment variables.
 func (e *containerEngine) withEnv(env ...string) *containerEngine {
 	more := *e
 	more.env = append(slices.Clip(e.env), env...)
 	return &more
 }
 
-// runCompose runs a compose command on the project, one at a time: each lists all containers
-// first, and fails if another command removes one of them.
+// runCompose runs a compose command on the project. Commands run one at a time, because each first
+// lists all containers and fails if another command removes one of them.
 func (e *containerEngine) runCompose(ctx context.Context, args ...string) (string, error) {
 	e.composeMu.Lock()
 	defer e.composeMu.Unlock()
@@ -95,7 +94,8 @@ func (e *containerEngine) allContainerIDs(ctx context.Context) ([]string, error)
 	return strings.Fields(out), err
 }
 
-// removeProject removes everything that the project has made, and says what is left.
+// removeProject removes everything that the project has created. It returns an error if anything is
+// left.
 func (e *containerEngine) removeProject(ctx context.Context) error {
 	_, err := e.runCompose(ctx, "--profile", "stranger", "--profile", "sidecar", "down", "-v", "-t", "3", "--remove-orphans")
 	for _, what := range [][]string{{"ps", "-aq"}, {"network", "ls", "-q"}, {"volume", "ls", "-q"}} {
@@ -124,8 +124,8 @@ func (e *containerEngine) setFilter(ctx context.Context, pid string, rules []str
 	return nil
 }
 
-// runCommand runs a command, behind the fleet in the queue for a processor: compose
-// takes a second of one.
+// runCommand runs a command at a lower priority than the fleet, because compose uses a second of
+// processor time.
 func runCommand(ctx context.Context, env []string, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -140,8 +140,8 @@ func runCommand(ctx context.Context, env []string, name string, args ...string) 
 	return strings.TrimSpace(string(out)), err
 }
 
-// readLogs returns what a container has written: to both of its outputs, and
-// everything unless args say less.
+// readLogs returns a container's standard output and standard error. The args are passed to docker
+// logs.
 func (e *containerEngine) readLogs(ctx context.Context, id string, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()

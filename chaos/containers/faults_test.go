@@ -13,15 +13,15 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// faultPlan is one fault of a schedule.
+// faultPlan is one scheduled fault.
 type faultPlan struct {
 	kind     faultKind
-	after    time.Duration // since the storm began
+	after    time.Duration // start time, counted from the start of the storm
 	duration time.Duration
-	node     int  // what it is done to
-	leader   bool // to the leader instead, whoever that is then
-	isolated int  // the side of a partition that has one node
-	percent  int  // of loss
+	node     int  // the target node
+	leader   bool // target the current leader instead of node
+	isolated int  // the node that a partition separates from the others
+	percent  int  // packet loss rate; a one-way drop uses it to pick the second node
 }
 
 // String implements fmt.Stringer.
@@ -33,19 +33,19 @@ func (p faultPlan) String() string {
 	return fmt.Sprintf("%s (%s, %v)", p.kind.name, who, p.duration.Round(time.Millisecond))
 }
 
-// faultKind is a kind of fault.
+// faultKind describes a kind of fault and how to inject it.
 type faultKind struct {
 	name        string
-	rows        string // of testing.md
+	rows        string // row numbers in the fault tables of docs/testing.md
 	weight      int
 	minDuration time.Duration
 	maxDuration time.Duration
-	backends    []string // none: all
+	backends    []string // the backends that it applies to; empty means all
 	inject      func(s *faultInjector, ctx context.Context, p faultPlan) error
 }
 
-// faultKinds is what can happen. The weights make ordinary faults ordinary; each kind
-// is dealt until it has happened once.
+// faultKinds returns all kinds of faults. The weights make common faults frequent, and each kind is
+// dealt until it has been injected once.
 func faultKinds() []faultKind {
 	const s = time.Second
 	gossip, redis := []string{"gossip"}, []string{"redis"}
@@ -86,13 +86,13 @@ func faultKinds() []faultKind {
 	}
 }
 
-// newDeck returns the kinds of faults that a backend can meet.
+// newDeck returns a deck of the fault kinds that apply to a backend.
 func newDeck(rng *rand.Rand, backend string) *storm.Deck[faultKind] {
 	all := slices.DeleteFunc(faultKinds(), func(k faultKind) bool { return len(k.backends) > 0 && !slices.Contains(k.backends, backend) })
 	return storm.NewDeck(rng, all, func(k faultKind) int { return k.weight })
 }
 
-// drawSchedule draws the faults of one storm.
+// drawSchedule draws the n faults of one storm.
 func drawSchedule(rng *rand.Rand, d *storm.Deck[faultKind], n int) []faultPlan {
 	plans := make([]faultPlan, n)
 	for i := range plans {

@@ -21,22 +21,22 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// clientOp is one request of a client through the load balancer, or of a token only
-// directly from a node.
+// clientOp is a transfer through the load balancer, or a request for a token sent directly to a
+// node.
 type clientOp struct {
 	history.Op
 	kind       string
-	server     string        // that it went to: archive or control
-	mark       string        // that it carries to the archive
-	answeredAt time.Duration // when the archive had answered its last request; 0: not known
-	tried      int           // nodes that the balancer tried before one answered, that one included
+	server     string        // the target: archive or control
+	mark       string        // identifies its requests at the archive
+	answeredAt time.Duration // when the archive answered its last request, or 0 if unknown
+	tried      int           // number of nodes that the balancer tried, including the one that responded
 }
 
-// isTransfer reports whether studies were moved or searched for with a token.
+// isTransfer reports whether the operation sent, retrieved or searched studies using a token.
 func (o clientOp) isTransfer() bool { return o.kind != tokenOnly && o.server == archive }
 
-// waitTime is how long the client waited for the archive's answer. Orthanc tells of
-// the end of a job up to half a second later, with OAuth or without.
+// waitTime returns how long the client waited for the archive's response. It prefers the archive's
+// record, because Orthanc reports the end of a job up to half a second late, with or without OAuth.
 func (o clientOp) waitTime() time.Duration {
 	if o.answeredAt > 0 {
 		return o.answeredAt - o.Begun
@@ -44,23 +44,23 @@ func (o clientOp) waitTime() time.Duration {
 	return o.Took()
 }
 
-// The kinds of requests.
+// These are the kinds of requests.
 const (
 	stow      = "stow"
 	qido      = "qido"
 	retrieve  = "retrieve"
-	tokenOnly = "token" // no transfer: POST .../test at each node
+	tokenOnly = "token" // not a transfer: a request for a token at each node
 )
 
-// requestTimeout is when a client gives up.
+// requestTimeout is how long a client waits for a result.
 const requestTimeout = 15 * time.Second
 
-// loadGenerator is the clients: each asks one thing after the other.
+// loadGenerator runs the clients. Each client sends one request at a time.
 type loadGenerator struct {
 	w          *testWorld
 	sent, kept []proctest.Study
 	ids        map[string]string // Orthanc's ids, by study UID
-	marks      atomic.Int64      // given out
+	marks      atomic.Int64      // the last mark that was assigned
 	http       *http.Client
 	cancel     context.CancelFunc
 	clients    sync.WaitGroup
@@ -69,9 +69,9 @@ type loadGenerator struct {
 	ops []clientOp
 }
 
-// newLoadGenerator starts the clients of each kind of transfer, and one for each node that
-// only wants a token. After each transfer a client makes the same one past the
-// gate, which needs no token: what both suffer is not ours.
+// newLoadGenerator starts clients for each kind of transfer, and one client per node that only
+// requests a token. After each transfer, a client repeats it against the control server, which
+// needs no token. A delay that affects both is not caused by the product.
 func newLoadGenerator(ctx context.Context, w *testWorld, sent, kept []proctest.Study, ids map[string]string) *loadGenerator {
 	ctx, end := context.WithCancel(ctx)
 	l := &loadGenerator{w: w, sent: sent, kept: kept, ids: ids, cancel: end, http: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
@@ -103,7 +103,7 @@ func (l *loadGenerator) runClient(ctx context.Context, once func(i int) clientOp
 	}
 }
 
-// requestToken asks a node for a token, unless it is known to be down.
+// requestToken requests a token from a node, unless the node is known to be down.
 func (l *loadGenerator) requestToken(ctx context.Context, n *orthancNode) (o clientOp) {
 	if l.w.timeline.Current().Life[n.number] == 0 {
 		return o
@@ -135,7 +135,7 @@ func (l *loadGenerator) runTransfer(ctx context.Context, kind string, i int, ser
 	}[kind]
 	body["HttpHeaders"] = map[string]string{idptest.MarkHeader: o.mark}
 	raw, tried, err := l.post(ctx, "/dicom-web/servers/"+server+"/"+kind, body)
-	if o.tried = len(tried); o.tried > 0 { // the last one answered
+	if o.tried = len(tried); o.tried > 0 { // the last node tried is the one that responded
 		o.Node = l.w.nodeAt(tried[o.tried-1], l.w.timeline.Now())
 	}
 	switch {
@@ -152,7 +152,8 @@ func (l *loadGenerator) runTransfer(ctx context.Context, kind string, i int, ser
 	return o
 }
 
-// post returns the answer and the addresses that the balancer tried.
+// post sends a request to the load balancer. It returns the response body and the addresses that
+// the balancer tried.
 func (l *loadGenerator) post(ctx context.Context, path string, body any) (raw []byte, tried []string, err error) {
 	text, err := json.Marshal(body)
 	if err != nil {
@@ -191,8 +192,8 @@ func checkOneStudyFound(raw []byte) error {
 	return nil
 }
 
-// awaitJob waits for the end of a job, asking the node that has it: the balancer
-// would ask another.
+// awaitJob waits for the end of a job. It polls the job's node directly, because the balancer might
+// pick another.
 func (l *loadGenerator) awaitJob(ctx context.Context, node int, raw []byte) error {
 	var submitted struct{ ID string }
 	if err := json.Unmarshal(raw, &submitted); err != nil || node < 0 {

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// requireVar makes a failure of what would be skipped.
+// requireVar names the environment variable that turns a skip into a failure.
 const requireVar = "ORTHANC_OAUTH_REQUIRE_REAL"
 
-// The size of a run.
+// These flags configure a run.
 var (
 	backendFlag  = flag.String("chaos.backend", "gossip", "gossip, redis or memory")
 	faultsFlag   = flag.Int("chaos.faults", 0, "inject at least this many faults; 0: as many as fit into chaos.duration")

@@ -9,10 +9,10 @@ import (
 	"orthanc-oauth/chaos/storm"
 )
 
-// totalLoss is what a loss means that lets nothing through: a cable out.
+// totalLoss is a loss percentage that stands for a pulled cable: no packet passes.
 const totalLoss = 1000
 
-// applyFilters gives every node the packet filter that the present faults want.
+// applyFilters sets every node's packet filter for the active faults.
 func (w *testWorld) applyFilters(ctx context.Context, wanted storm.Wanted) error {
 	if w.starting {
 		return nil
@@ -21,7 +21,7 @@ func (w *testWorld) applyFilters(ctx context.Context, wanted storm.Wanted) error
 		_, pid := n.addrAndPID()
 		err := w.engine.setFilter(ctx, pid, w.filterRules(n, wanted))
 		if err != nil && w.timeline.Current().Life[n.number] == 0 {
-			return nil // it has just been killed; ready gives it its rules
+			return nil // the node has just been killed; awaitReady sets its rules after the restart
 		}
 		return err
 	})
@@ -50,8 +50,8 @@ func (w *testWorld) filterRules(n *orthancNode, wanted storm.Wanted) (rules []st
 	return rules
 }
 
-// dropFrom drops what an address sends. An address that is not known, as that of
-// a container which does not run, sends nothing.
+// dropFrom returns the rule that drops packets from addr. A stopped container has no address and
+// needs no rule.
 func dropFrom(addr string) []string {
 	if addr == "" {
 		return nil
@@ -59,8 +59,7 @@ func dropFrom(addr string) []string {
 	return []string{"-A INPUT -s " + addr + " -j DROP"}
 }
 
-// partitionFleet parts one node from the two others; they all still reach the rest of
-// the world.
+// partitionFleet separates one node from the other two. All of them still reach the other services.
 func (s *faultInjector) partitionFleet(ctx context.Context, p faultPlan) error {
 	var pairs [][2]int
 	for n := range orthancCount {
@@ -75,7 +74,7 @@ func (s *faultInjector) dropOneDirection(ctx context.Context, p faultPlan) error
 	return s.w.links.Drop(ctx, p.duration, [2]int{p.node, (p.node + 1 + p.percent%(orthancCount-1)) % orthancCount})
 }
 
-// cutOffFromRedis parts one node from Redis.
+// cutOffFromRedis separates one node from Redis.
 func (s *faultInjector) cutOffFromRedis(ctx context.Context, p faultPlan) error {
 	return s.w.links.Drop(ctx, p.duration, [2]int{p.node, redisNode})
 }

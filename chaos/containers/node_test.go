@@ -19,21 +19,21 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// Servers of every orthanc.json: the archive behind the gate, and the same past
-// it, without OAuth.
+// Every orthanc.json defines these servers: the archive behind the gate, and the same archive
+// without the gate and without OAuth.
 const (
 	archive = "archive"
 	control = "control"
 )
 
-// The demo's credentials, of config/.
+// These are the demo credentials from config/.
 const (
 	demoUser, demoPassword = "demo", "demo-value-only"
 	clientID               = "radiology"
 	gateUser               = "gate"
 )
 
-// serviceContainer is one that things are done to.
+// serviceContainer is the container of one compose service.
 type serviceContainer struct {
 	service string
 	engine  *containerEngine
@@ -43,7 +43,7 @@ type serviceContainer struct {
 	addr    string
 }
 
-// refresh reads what a start may have changed.
+// refresh rereads the container's id, pid and address, which a start may have changed.
 func (c *serviceContainer) refresh(ctx context.Context) error {
 	id, err := c.engine.containerID(ctx, c.service)
 	if err != nil {
@@ -60,7 +60,7 @@ func (c *serviceContainer) refresh(ctx context.Context) error {
 	return nil
 }
 
-// addrAndPID returns the container's address and the process of its first program.
+// addrAndPID returns the container's address and the pid of its main process.
 func (c *serviceContainer) addrAndPID() (addr, pid string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,13 +75,14 @@ func (c *serviceContainer) runDocker(ctx context.Context, verb string, args ...s
 	return err
 }
 
-// directClient returns one that asks the container directly, past the load balancer.
+// directClient returns a client that connects to the container directly, bypassing the load
+// balancer.
 func (c *serviceContainer) directClient(port string) proctest.Client {
 	addr, _ := c.addrAndPID()
 	return proctest.Client{Base: "http://" + addr + ":" + port, HTTP: directHTTP, User: demoUser, Password: demoPassword}
 }
 
-// directHTTP keeps no connection: an address may be another container's by then.
+// directHTTP keeps no connections alive, because an address may later belong to another container.
 var directHTTP = &http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 
 // orthancNode is an Orthanc with the plugin.
@@ -92,18 +93,18 @@ type orthancNode struct {
 	incarnations int
 }
 
-// startTimeout is how long an Orthanc may take to register the archive on a
-// busy machine.
+// startTimeout is how long an Orthanc may take to register the archive on a busy machine.
 const startTimeout = 60 * time.Second
 
-// awaitReady waits until a node that was started lends tokens, and notes its life.
+// awaitReady waits until a started node has registered the archive, and records its new
+// incarnation.
 func (n *orthancNode) awaitReady(ctx context.Context) error {
 	if err := n.refresh(ctx); err != nil {
 		return err
 	}
 	n.incarnations++
 	n.world.recordAddress(n)
-	if err := n.world.links.Apply(ctx); err != nil { // a new namespace has none
+	if err := n.world.links.Apply(ctx); err != nil { // a new namespace has no filter rules
 		return err
 	}
 	err := proctest.Eventually(ctx, startTimeout, func(ctx context.Context) error {
@@ -117,7 +118,7 @@ func (n *orthancNode) awaitReady(ctx context.Context) error {
 	return nil
 }
 
-// checkHandlesSIGTERM returns an error while Orthanc does not mind SIGTERM yet.
+// checkHandlesSIGTERM returns an error until Orthanc has installed its handler for SIGTERM.
 func (n *orthancNode) checkHandlesSIGTERM() error {
 	_, first := n.addrAndPID()
 	pid, err := strconv.Atoi(first)
@@ -127,15 +128,15 @@ func (n *orthancNode) checkHandlesSIGTERM() error {
 	return proctest.Catches(pid, syscall.SIGTERM)
 }
 
-// hostname is the node's name among the others.
+// hostname returns the name by which the other nodes know this node.
 func (n *orthancNode) hostname() string { return fmt.Sprintf("orthanc-%d", n.number+1) }
 
-// isNodeName reports whether a name is that of a node.
+// isNodeName reports whether name is the hostname of a node.
 func (w *testWorld) isNodeName(name string) bool {
 	return slices.ContainsFunc(w.nodes, func(n *orthancNode) bool { return n.hostname() == name })
 }
 
-// markDown notes that the node lives no more, before anything is done to it.
+// markDown records in the timeline that the node is down. Call it before the node is stopped.
 func (n *orthancNode) markDown() {
 	n.world.timeline.Change(func(m *history.Moment) { m.Life[n.number] = 0 })
 }
@@ -155,7 +156,7 @@ func (n *orthancNode) stop(ctx context.Context) error {
 	return n.world.checkExit(ctx, n)
 }
 
-// clusterView is what a node says of the fleet.
+// clusterView is a node's view of the fleet.
 type clusterView struct {
 	Members []struct{ Name, State string }
 	Leaders []struct {
@@ -171,8 +172,8 @@ func (n *orthancNode) getClusterView(ctx context.Context) (clusterView, error) {
 	return v.Data, err
 }
 
-// checkMembers returns an error unless the node sees all nodes alive, and the order that
-// it sees.
+// checkMembers returns an error unless the node sees the given number of live members. It also
+// returns the leader order that the node sees.
 func (n *orthancNode) checkMembers(ctx context.Context, all int) (string, error) {
 	v, err := n.getClusterView(ctx)
 	if err != nil {
@@ -190,7 +191,7 @@ func (n *orthancNode) checkMembers(ctx context.Context, all int) (string, error)
 	return strings.Join(v.Leaders[0].Order, " "), nil
 }
 
-// serverView is what a node says of the archive.
+// serverView is a node's token state for the archive.
 type serverView struct {
 	Valid bool   `json:"token_valid"`
 	Key   string `json:"key_prefix"`
@@ -207,7 +208,7 @@ func (n *orthancNode) getServerView(ctx context.Context) (serverView, error) {
 	return v.Data.Servers[0], nil
 }
 
-// checkHasToken returns an error unless the node holds a token that is valid.
+// checkHasToken returns an error unless the node holds a valid token.
 func (n *orthancNode) checkHasToken(ctx context.Context) error {
 	v, err := n.getServerView(ctx)
 	if err == nil && !v.Valid {
@@ -216,7 +217,7 @@ func (n *orthancNode) checkHasToken(ctx context.Context) error {
 	return err
 }
 
-// pluginVersion is what the node says of its plugin.
+// pluginVersion returns the version that the node's plugin reports.
 func (n *orthancNode) pluginVersion(ctx context.Context) (string, error) {
 	raw, err := n.directClient("8042").Do(ctx, http.MethodGet, "/dicomweb-oauth/status", "", nil)
 	var v struct {

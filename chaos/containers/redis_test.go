@@ -18,8 +18,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// withRedisFault holds Redis for one fault at a time. The nodes count as parted from
-// it until a primary answers again.
+// withRedisFault reserves Redis and calls f with the primary. In the timeline, Redis is down from
+// then until a primary responds again.
 func (s *faultInjector) withRedisFault(ctx context.Context, f func(primary *serviceContainer) error) error {
 	if !s.redisMu.TryLock() {
 		return storm.ErrBusy
@@ -46,12 +46,12 @@ func (s *faultInjector) withRedisFault(ctx context.Context, f func(primary *serv
 	return err
 }
 
-// redisTimeout is how long three Sentinels may take to agree on a primary: the
-// failover itself, and its timeout if the first try came to nothing.
+// redisTimeout is how long three Sentinels may take to agree on a primary. It covers the failover
+// itself and the timeout of a failed first attempt.
 const redisTimeout = 60 * time.Second
 
-// findPrimary returns the Redis that the Sentinels name, if it has that role and the
-// other one follows it.
+// findPrimary returns the Redis that the Sentinels name as primary. It returns an error unless that
+// Redis has this role and the other one replicates it.
 func (w *testWorld) findPrimary(ctx context.Context) (*serviceContainer, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -78,8 +78,8 @@ func (w *testWorld) findPrimary(ctx context.Context) (*serviceContainer, error) 
 	return primary, nil
 }
 
-// checkRole returns an error unless a Redis is the primary, or a replica that has
-// caught up.
+// checkRole returns an error unless a Redis is the primary or, if primary is false, a replica that
+// has caught up.
 func (w *testWorld) checkRole(ctx context.Context, c *serviceContainer, primary bool) error {
 	role, err := w.redisCommand(ctx, c, "role")
 	if err != nil {
@@ -92,7 +92,7 @@ func (w *testWorld) checkRole(ctx context.Context, c *serviceContainer, primary 
 	return fmt.Errorf("%s says of its role: %v", c.service, reply)
 }
 
-// redisCommand gives a Redis one command.
+// redisCommand sends one command to a Redis.
 func (w *testWorld) redisCommand(ctx context.Context, c *serviceContainer, args ...any) (any, error) {
 	client := w.redisClient(c)
 	defer func() { _ = client.Close() }()
@@ -108,7 +108,7 @@ func (w *testWorld) redisClient(c *serviceContainer) *goredis.Client {
 	return goredis.NewClient(&goredis.Options{Addr: addr + ":6379", Password: w.getSecret("redis.password"), MaxRetries: -1})
 }
 
-// sentinelClient asks the container as a Sentinel.
+// sentinelClient returns a client for the Sentinel in the container.
 func (c *serviceContainer) sentinelClient() *goredis.SentinelClient {
 	addr, _ := c.addrAndPID()
 	return goredis.NewSentinelClient(&goredis.Options{Addr: addr + ":26379", MaxRetries: -1})
@@ -152,8 +152,8 @@ func (s *faultInjector) pauseRedis(ctx context.Context, p faultPlan) error {
 
 func (s *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
 	return s.withRedisFault(ctx, func(before *serviceContainer) error {
-		// Refused while the last failover is not long past; asked once more then, and
-		// never again after a yes, which would turn it back.
+		// Sentinel refuses a failover shortly after the previous one, so retry. Stop after the
+		// first success, because a second failover would undo it.
 		err := proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
 			sentinel := s.w.sentinel.sentinelClient()
 			defer func() { _ = sentinel.Close() }()
@@ -172,8 +172,7 @@ func (s *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
 	})
 }
 
-// withRedisChange is a fault in which the primary is told something, and told otherwise
-// at the end.
+// withRedisChange calls begin on the primary, waits for the duration of the fault, and calls end.
 func (s *faultInjector) withRedisChange(ctx context.Context, p faultPlan, begin, end func(primary *serviceContainer) error) error {
 	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
 		if err := begin(primary); err != nil {
@@ -184,7 +183,7 @@ func (s *faultInjector) withRedisChange(ctx context.Context, p faultPlan, begin,
 	})
 }
 
-// redisCommands returns what gives a Redis commands.
+// redisCommands returns a function that sends the commands to a Redis.
 func (s *faultInjector) redisCommands(ctx context.Context, commands ...[]any) func(c *serviceContainer) error {
 	return func(c *serviceContainer) (err error) {
 		for _, args := range commands {
@@ -196,7 +195,8 @@ func (s *faultInjector) redisCommands(ctx context.Context, commands ...[]any) fu
 	}
 }
 
-// redisSettingFault returns a fault in which the primary has another setting.
+// redisSettingFault returns a fault that sets a parameter of the primary to bad and then back to
+// good.
 func redisSettingFault(name, bad, good string) func(s *faultInjector, ctx context.Context, p faultPlan) error {
 	return func(s *faultInjector, ctx context.Context, p faultPlan) error {
 		set := func(value string) func(c *serviceContainer) error {
@@ -206,7 +206,7 @@ func redisSettingFault(name, bad, good string) func(s *faultInjector, ctx contex
 	}
 }
 
-// evictAllKeys lets Redis drop all that it holds, for want of memory.
+// evictAllKeys makes Redis evict all its keys for lack of memory.
 func (s *faultInjector) evictAllKeys(ctx context.Context, p faultPlan) error {
 	config := func(name, value string) []any { return []any{"config", "set", name, value} }
 	return s.withRedisChange(ctx, p, func(c *serviceContainer) error {
@@ -223,14 +223,14 @@ func (s *faultInjector) evictAllKeys(ctx context.Context, p faultPlan) error {
 	}, s.redisCommands(ctx, config("maxmemory", "0"), config("maxmemory-policy", "noeviction")))
 }
 
-// changeRedisPassword lets Redis want a password that no node has, and ends the nodes'
-// connections, which would live on. The Sentinels keep theirs.
+// changeRedisPassword makes Redis require a password that no node has. It also closes the nodes'
+// connections, which would otherwise stay authenticated. The Sentinels keep theirs.
 func (s *faultInjector) changeRedisPassword(ctx context.Context, p faultPlan) error {
 	password := func(word string) []any { return []any{"acl", "setuser", "default", "resetpass", ">" + word} }
 	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
 		keeper := s.w.redisClient(primary)
 		defer func() { _ = keeper.Close() }()
-		conn := keeper.Conn() // it stays when the password changes
+		conn := keeper.Conn() // this connection survives the password change
 		defer func() { _ = conn.Close() }()
 		if err := conn.Do(ctx, password(rand.Text())...).Err(); err != nil {
 			return fmt.Errorf("change the password: %w", err)
@@ -241,7 +241,7 @@ func (s *faultInjector) changeRedisPassword(ctx context.Context, p faultPlan) er
 	})
 }
 
-// killNodeConnections ends the connections of all nodes.
+// killNodeConnections closes the Redis connections of all nodes.
 func (s *faultInjector) killNodeConnections(ctx context.Context, conn *goredis.Conn) error {
 	list, err := conn.Do(ctx, "client", "list").Text()
 	for _, addr := range regexp.MustCompile(` addr=(\S+)`).FindAllStringSubmatch(list, -1) {
@@ -259,14 +259,14 @@ func (s *faultInjector) killNodeConnections(ctx context.Context, conn *goredis.C
 	return nil
 }
 
-// denyRedisCommands takes from Redis's users what the nodes need.
+// denyRedisCommands revokes the permission for the commands that the nodes need.
 func (s *faultInjector) denyRedisCommands(ctx context.Context, p faultPlan) error {
 	return s.withRedisChange(ctx, p,
 		s.redisCommands(ctx, []any{"acl", "setuser", "default", "-eval", "-evalsha", "-get", "-getrange", "-set"}),
 		s.redisCommands(ctx, []any{"acl", "setuser", "default", "+@all"}))
 }
 
-// swapDatabase shows the nodes another, empty database, and later the old one again.
+// swapDatabase replaces the nodes' database with an empty one, and later restores it.
 func (s *faultInjector) swapDatabase(ctx context.Context, p faultPlan) error {
 	swap := s.redisCommands(ctx, []any{"swapdb", "0", "1"})
 	return s.withRedisChange(ctx, p, swap, func(c *serviceContainer) error {

@@ -16,25 +16,26 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// maxPrinted bounds how many of each complaint are printed.
+// maxPrinted limits how many failed or slow requests are printed.
 const maxPrinted = 20
 
-// verdictNoNode is for a failure of which nobody knows whose it was: no node answered.
+// verdictNoNode excuses a failure that cannot be attributed to a node, because none responded to
+// the balancer.
 const verdictNoNode history.Verdict = "excused: no node answered the balancer"
 
-// judgedOp is a request with what the judge says of it.
+// judgedOp is a request with its verdict.
 type judgedOp struct {
 	clientOp
 	verdict history.Verdict
-	stall   time.Duration // beyond the median in quiet, if a token was in reach all along and the balancer lost no time
+	stall   time.Duration // time beyond the fault-free median; set only if a token was available throughout and the balancer tried one node
 }
 
-// isProductFailure reports whether it failed by our fault.
+// isProductFailure reports whether the request failed because of the product.
 func (o judgedOp) isProductFailure() bool {
 	return o.verdict == history.Broken && o.Failed != "" && o.server == archive
 }
 
-// evaluateRun judges the run, says so, and writes the documents.
+// evaluateRun judges the run, logs the results and writes the report.
 func (r *suiteRunner) evaluateRun(ctx context.Context) {
 	r.t.Helper()
 	if err := r.injector.Err(); err != nil {
@@ -113,7 +114,7 @@ func (r *suiteRunner) verdictFor(j *history.Judge, o clientOp) history.Verdict {
 	if o.Node >= 0 {
 		return j.Get(o.Op)
 	}
-	// Nobody's: fine if every node was up and whole all the time.
+	// No node responded. That is excused only if a node was down or disturbed during the request.
 	for _, m := range j.Time.During(o.Begun-history.Pace, o.Over) {
 		for n := range orthancCount {
 			if m.Life[n] == 0 || m.Disturbed(n) {
@@ -131,7 +132,7 @@ func (r *suiteRunner) describeReachableTokens(j *history.Judge, o judgedOp) stri
 	return j.Within(o.Op)
 }
 
-// recordAnswerTimes notes when the archive had answered each transfer.
+// recordAnswerTimes fills in when the archive answered each transfer.
 func (r *suiteRunner) recordAnswerTimes(ctx context.Context) error {
 	marks, err := r.w.providerControl().Marks(ctx)
 	when := map[string]time.Duration{}
@@ -144,7 +145,7 @@ func (r *suiteRunner) recordAnswerTimes(ctx context.Context) error {
 	return err
 }
 
-// quietMedian is how long a kind of request takes in quiet.
+// quietMedian returns the median duration of a kind of request in the fault-free period.
 func (r *suiteRunner) quietMedian(kind, server string) time.Duration {
 	var took []time.Duration
 	for _, o := range r.load.ops {
@@ -159,7 +160,7 @@ func (r *suiteRunner) quietMedian(kind, server string) time.Duration {
 	return took[len(took)/2]
 }
 
-// describeFaultsDuring names the faults of a span of time.
+// describeFaultsDuring lists the faults that overlap a span of time.
 func (r *suiteRunner) describeFaultsDuring(from, to time.Duration) string {
 	var out strings.Builder
 	for _, f := range r.injector.Faults() {
@@ -191,8 +192,8 @@ func (r *suiteRunner) summarizeOps(all []judgedOp, kind, server string) (t repor
 	return t
 }
 
-// summarizeQuietPeriod is what the fleet cost while nothing was done to it. A node or a fleet
-// that renews when it must does so once in each renewal.
+// summarizeQuietPeriod counts the acquisitions of the fault-free period. A node or fleet that
+// renews only when necessary acquires once per renewalAge.
 func (r *suiteRunner) summarizeQuietPeriod(ledger *history.Book, extras []history.Extra) (q report.Quiet) {
 	q.Seconds = (r.quietTo - r.quietFrom).Seconds()
 	for _, g := range ledger.Grants {
@@ -209,7 +210,7 @@ func (r *suiteRunner) summarizeQuietPeriod(ledger *history.Book, extras []histor
 	return q
 }
 
-// summarizeKinds is what each kind of fault has cost.
+// summarizeKinds returns the effects of each kind of fault.
 func (r *suiteRunner) summarizeKinds(all []judgedOp, ledger *history.Book) (out []report.Kind) {
 	for _, k := range faultKinds() {
 		row := report.Kind{Name: k.name, Rows: k.rows}
@@ -247,20 +248,19 @@ func (r *suiteRunner) summarizeKinds(all []judgedOp, ledger *history.Book) (out 
 	return out
 }
 
-// overlapsFault reports whether a span of time touches one of the faults.
+// overlapsFault reports whether a span of time overlaps one of the faults, extended by tail.
 func overlapsFault(faults []*history.Fault, from, to, tail time.Duration) bool {
 	return slices.ContainsFunc(faults, func(f *history.Fault) bool { return f.Begun <= to && from <= f.End+tail })
 }
 
-// The figures to reach.
+// These are the limits by backend.
 var (
 	stallBounds = map[string]time.Duration{"gossip": 2 * time.Second, "redis": 500 * time.Millisecond}
 	meanBounds  = map[string]float64{"gossip": history.MeanExtra}
 )
 
-// checkPromises notes what was broken. How long an Orthanc of a busy machine takes for
-// a transfer is measured and reported; what is held to the bound is the token that
-// it waits for.
+// checkPromises records the promises that were broken. The duration of a transfer on a busy machine
+// is only reported; the limit applies to the wait for a token.
 func (r *suiteRunner) checkPromises(run report.Run, ledger *history.Book, gate idptest.GateCounts, extras []history.Extra) {
 	r.t.Helper()
 	for _, e := range extras {
@@ -287,8 +287,7 @@ func (r *suiteRunner) checkPromises(run report.Run, ledger *history.Book, gate i
 	}
 }
 
-// checkPrometheus asserts that Prometheus reaches every node, and that no node says of
-// itself that it acquired more than the provider has counted.
+// checkPrometheus checks that Prometheus scrapes every node.
 func (r *suiteRunner) checkPrometheus(ctx context.Context) {
 	r.t.Helper()
 	var up struct {
@@ -304,7 +303,7 @@ func (r *suiteRunner) checkPrometheus(ctx context.Context) {
 	}
 }
 
-// checkForLeaks looks for the planted secrets everywhere.
+// checkForLeaks searches all logs and responses for the planted secrets.
 func (r *suiteRunner) checkForLeaks(ctx context.Context, run *report.Run) {
 	r.t.Helper()
 	found, searched, err := r.w.findLeaks(ctx)
@@ -317,7 +316,7 @@ func (r *suiteRunner) checkForLeaks(ctx context.Context, run *report.Run) {
 	run.Leaks, run.Searched = len(found), searched
 }
 
-// collectVersions says what has run.
+// collectVersions returns the versions of the software that took part in the run.
 func (r *suiteRunner) collectVersions(ctx context.Context) map[string]string {
 	v := map[string]string{}
 	record := func(name string, args ...string) {
@@ -361,7 +360,7 @@ func (r *suiteRunner) logSummary(run report.Run) {
 	r.t.Logf("%d bytes of logs and answers searched, %d secrets found; took %.0f s", run.Searched, run.Leaks, run.Duration)
 }
 
-// writeReport puts the run into the documents.
+// writeReport adds the run to the report in the documentation folder, if one was given.
 func (r *suiteRunner) writeReport(run report.Run) {
 	r.t.Helper()
 	if *docsFlag == "" {

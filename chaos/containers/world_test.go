@@ -27,18 +27,18 @@ import (
 
 const (
 	orthancCount = 3
-	// tokenLifetime of a token: renewed every half minute, so that many faults meet a
+	// tokenLifetime makes tokens renew every half minute, so that many faults coincide with a
 	// renewal.
 	tokenLifetime = 45 * time.Second
-	// renewalAge is the age at which a token of that life is renewed: a third before
-	// its end, or up to a twentieth sooner.
+	// renewalAge is the age at which such a token is renewed: when a third of its lifetime is left,
+	// or up to a twentieth earlier.
 	renewalAge = tokenLifetime * 2 / 3
 )
 
-// redisNode is the number that Redis has among the nodes.
+// redisNode is the node number of Redis in the timeline.
 const redisNode = orthancCount
 
-// testWorld is the fleet, what stands around it, and the truth about both.
+// testWorld is the fleet and the services around it, with the record of what happened to them.
 type testWorld struct {
 	backend  string
 	engine   *containerEngine
@@ -48,31 +48,32 @@ type testWorld struct {
 	remote   *serviceContainer
 	redis    []*serviceContainer
 	sentinel *serviceContainer
-	port     string // of the load balancer
-	metrics  string // of Prometheus
+	port     string // host port of the load balancer
+	metrics  string // host port of Prometheus
 
 	mu        sync.Mutex
 	addresses []nodeAddress
 	secrets   canary.Secrets
-	previous  string       // version that upgrades come from; empty: this one
-	logs      canary.Sinks // of containers that are gone
+	previous  string       // the version that upgrades start from; empty means the current one
+	logs      canary.Sinks // logs of removed containers, to be searched for secrets
 	revoked   []time.Duration
-	crashes   []string // of ours
-	aborts    int      // of Orthanc
+	crashes   []string // crashes caused by the plugin
+	aborts    int      // number of times Orthanc aborted by itself
 
 	links        *storm.Links
-	starting     bool   // the nodes have no filters yet
-	clientSecret string // name of the present one among the secrets
+	starting     bool   // the nodes are not running yet, so they get no filters
+	clientSecret string // name of the current client secret in secrets
 }
 
-// nodeAddress is one that a node has from an instant on.
+// nodeAddress records that a node has had an address since a given time.
 type nodeAddress struct {
 	at   time.Duration
 	addr string
 	node int
 }
 
-// sharingRule says who can be one component, by backend.
+// sharingRule returns which nodes can share tokens with the given backend. It returns nil if all
+// can.
 func sharingRule(backend string) func(a, b int) bool {
 	switch backend {
 	case "redis":
@@ -109,7 +110,7 @@ func newWorld(ctx context.Context, backend string) (*testWorld, error) {
 	return w, err
 }
 
-// buildImages are built from what `make build` has left, and cached by the engine.
+// buildImages builds the images from the output of `make build`. The engine caches them.
 func (w *testWorld) buildImages(ctx context.Context) error {
 	for _, file := range []string{"orthanc-oauth", "libOrthancDicomWebOAuth.so"} {
 		if _, err := os.Stat(filepath.Join("..", "..", "build", file)); err != nil {
@@ -127,12 +128,10 @@ func (w *testWorld) buildImages(ctx context.Context) error {
 	return w.buildPreviousImage(ctx)
 }
 
-// Tags of the images of Orthanc: with this build of the plugin, and with the
-// released one.
+// These are the tags of the Orthanc images with the current and with the released plugin.
 const currentTag, previousTag = "dev", "before"
 
-// buildPreviousImage builds the image that upgrades come from, of what `make before`
-// has left.
+// buildPreviousImage builds the image that upgrades start from, using the output of `make before`.
 func (w *testWorld) buildPreviousImage(ctx context.Context) error {
 	version, err := os.ReadFile(filepath.Join("..", "..", "build", "before", "version"))
 	if err != nil {
@@ -143,7 +142,7 @@ func (w *testWorld) buildPreviousImage(ctx context.Context) error {
 	return err
 }
 
-// startServices starts everything and waits until all nodes lend tokens.
+// startServices starts all containers and waits until every node is ready.
 func (w *testWorld) startServices(ctx context.Context) error {
 	if _, err := w.engine.runCompose(ctx, "up", "-d"); err != nil {
 		return err
@@ -179,7 +178,7 @@ func (w *testWorld) startServices(ctx context.Context) error {
 	return w.readSecrets(ctx)
 }
 
-// readSecrets reads the secrets that were made at the start.
+// readSecrets reads the secrets that were generated at the start.
 func (w *testWorld) readSecrets(ctx context.Context) error {
 	for _, name := range []string{"gossip.key", "stranger.key", "client.secret", "redis.password", "admin.token", "user.password"} {
 		secret, err := w.nodes[0].exec(ctx, "cat", secretsDir+name)
@@ -191,7 +190,7 @@ func (w *testWorld) readSecrets(ctx context.Context) error {
 	return nil
 }
 
-// recordSecret notes a secret that must stand nowhere.
+// recordSecret records a secret that must not appear in any output.
 func (w *testWorld) recordSecret(name, secret string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -211,8 +210,8 @@ func (c *serviceContainer) exec(ctx context.Context, args ...string) (string, er
 	return c.engine.runDocker(ctx, append([]string{"exec", id}, args...)...)
 }
 
-// writeFile replaces a file of a container that has no shell, for the account that
-// all images use.
+// writeFile atomically replaces a file in a container that has no shell. The file belongs to
+// containerUID.
 func (c *serviceContainer) writeFile(name, text string) error {
 	_, pid := c.addrAndPID()
 	path := filepath.Join("/proc", pid, "root", name)
@@ -226,7 +225,7 @@ func (c *serviceContainer) writeFile(name, text string) error {
 	return err
 }
 
-// readAndRemove reads a file of a container that has no shell, and removes it.
+// readAndRemove reads and removes a file in a container that has no shell.
 func (c *serviceContainer) readAndRemove(name string) (string, error) {
 	_, pid := c.addrAndPID()
 	path := filepath.Join("/proc", pid, "root", name)
@@ -234,10 +233,10 @@ func (c *serviceContainer) readAndRemove(name string) (string, error) {
 	return strings.TrimSpace(string(raw)), errors.Join(err, os.Remove(path))
 }
 
-// containerUID is the one that the images run as.
+// containerUID is the user that all images run as.
 const containerUID = 10001
 
-// recordAddress notes a node's present address.
+// recordAddress records a node's current address.
 func (w *testWorld) recordAddress(n *orthancNode) {
 	addr, _ := n.addrAndPID()
 	w.mu.Lock()
@@ -245,7 +244,7 @@ func (w *testWorld) recordAddress(n *orthancNode) {
 	w.addresses = append(w.addresses, nodeAddress{w.timeline.Now(), addr, n.number})
 }
 
-// nodeAt tells nodes by their addresses; -1 where it is no node's.
+// nodeAt returns the node that had addr at the given time, or -1 if it is not a node's address.
 func (w *testWorld) nodeAt(addr string, when time.Duration) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -258,14 +257,14 @@ func (w *testWorld) nodeAt(addr string, when time.Duration) int {
 	return found
 }
 
-// providerControl controls the provider and the gate.
+// providerControl returns the remote control of the provider and the gate.
 func (w *testWorld) providerControl() idptest.Remote {
 	addr, _ := w.idp.addrAndPID()
 	return idptest.Remote{URL: "http://" + addr + ":9001", Client: directHTTP}
 }
 
-// loadStudies puts the studies that will be sent into each node, and those that will
-// be retrieved into the archive.
+// loadStudies stores the studies to be sent in each node, and the studies to be retrieved in the
+// archive.
 func (w *testWorld) loadStudies(ctx context.Context, sent, kept []proctest.Study) error {
 	err := w.forEachNode(func(n *orthancNode) error {
 		for _, s := range sent {
@@ -294,8 +293,8 @@ func uploadStudy(ctx context.Context, c proctest.Client, s proctest.Study) error
 	return nil
 }
 
-// checkConverged returns an error unless all nodes hold valid tokens and, with gossip,
-// see one ring.
+// checkConverged returns an error unless all nodes hold valid tokens and, with gossip, see the same
+// hash ring.
 func (w *testWorld) checkConverged(ctx context.Context) error {
 	if w.backend != "gossip" {
 		return w.forEachNode(func(n *orthancNode) error { return n.checkHasToken(ctx) })
@@ -315,12 +314,12 @@ func (w *testWorld) checkConverged(ctx context.Context) error {
 	return err
 }
 
-// checkAcquisitionMetrics returns an error unless the nodes' metrics add up to what the provider
-// has counted, as they must until the first of them starts anew.
+// checkAcquisitionMetrics returns an error unless the nodes' metrics add up to the provider's
+// count. That holds only until the first node restarts.
 func (w *testWorld) checkAcquisitionMetrics(ctx context.Context) error {
 	sum := 0
 	for _, n := range w.nodes {
-		// A node that has not asked yet has no such metric.
+		// A node that has not requested a token yet lacks this metric.
 		acquisitions, err := n.directClient("8042").Metric(ctx, "orthanc_oauth_token_acquisitions_total")
 		if err == nil {
 			sum += int(acquisitions)
@@ -333,7 +332,7 @@ func (w *testWorld) checkAcquisitionMetrics(ctx context.Context) error {
 	return err
 }
 
-// forEachNode calls f for all nodes at once.
+// forEachNode calls f for all nodes concurrently and joins the errors.
 func (w *testWorld) forEachNode(f func(n *orthancNode) error) error {
 	errs := make([]error, len(w.nodes))
 	var all sync.WaitGroup
@@ -344,14 +343,15 @@ func (w *testWorld) forEachNode(f func(n *orthancNode) error) error {
 	return errors.Join(errs...)
 }
 
-// killedExitCode is the exit code of a process that did not end by itself: 128 and SIGKILL.
+// killedExitCode is the exit code of a process that had to be killed: 128 plus SIGKILL.
 const killedExitCode = "137"
 
-// checkExit returns an error if a node that was told to stop did not, and notes a
-// crash: no host must ever crash by us. Orthanc 1.10.1 with dicom-web 1.7 often
-// does so by itself where jobs of DICOMweb are under way ("SingleFunctionJob must
-// explicitly call Finalize()"), without our plugin as well: that is counted. A
-// crash of ours leaves a trace of goroutines.
+// checkExit returns an error if a node that was told to stop had to be killed, and records a crash,
+// because the plugin must never crash its host. Such a crash leaves a goroutine trace.
+//
+// Orthanc 1.10.1 with dicom-web 1.7 often aborts while DICOMweb jobs are running
+// ("SingleFunctionJob must explicitly call Finalize()"), even without the plugin. Those aborts are
+// only counted.
 func (w *testWorld) checkExit(ctx context.Context, n *orthancNode) error {
 	code, err := w.engine.runDocker(ctx, "inspect", "-f", "{{.State.ExitCode}}", n.id)
 	if err != nil || code == "0" {
@@ -371,7 +371,7 @@ func (w *testWorld) checkExit(ctx context.Context, n *orthancNode) error {
 	return err
 }
 
-// saveLog takes the log of a container that is about to be replaced.
+// saveLog keeps the log of a container that is about to be removed.
 func (w *testWorld) saveLog(ctx context.Context, name, id string) error {
 	text, err := w.engine.readLogs(ctx, id)
 	w.mu.Lock()
@@ -380,7 +380,8 @@ func (w *testWorld) saveLog(ctx context.Context, name, id string) error {
 	return err
 }
 
-// buildLedger reads the provider's and the gate's books, once the run is over.
+// buildLedger builds the ledger from the records of the provider and the gate after the run. It
+// also returns the number of token requests.
 func (w *testWorld) buildLedger(ctx context.Context) (*history.Book, int, error) {
 	requests, err := w.providerControl().Requests(ctx)
 	if err != nil {
@@ -412,8 +413,8 @@ func (w *testWorld) buildLedger(ctx context.Context) (*history.Book, int, error)
 	return ledger, len(requests), nil
 }
 
-// findLeaks returns what planted secrets stand in any container's log or any node's
-// answers, and how many bytes were searched.
+// findLeaks returns the planted secrets that appear in any container's log or any node's responses,
+// and the number of bytes searched.
 func (w *testWorld) findLeaks(ctx context.Context) (found []string, searched int, err error) {
 	tokens, err := w.providerControl().Tokens(ctx)
 	if err != nil {

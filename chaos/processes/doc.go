@@ -1,23 +1,25 @@
-// Package processes breaks a fleet of real orthanc-oauth serve processes and
-// judges it by what its clients got and what the identity provider counted.
+// Package processes injects faults into a fleet of real orthanc-oauth serve processes and checks
+// the promises in docs/testing.md against the results of the clients and the counts of the identity
+// provider.
 //
-// Each node lives in a network namespace of its own, on a bridge in another
-// one: signals, pulled cables, one-way drops, loss, partitions, restarts and a
-// provider that is slow, throttles or is gone, many of them at once, from a
-// schedule that a seed replays. Without root, or without namespaces, the nodes
-// stand on loopback addresses and only the faults that need no network of their
-// own are injected; ORTHANC_OAUTH_REQUIRE_REAL makes that a failure.
+// Each node runs in its own network namespace, connected to a bridge in another namespace. The
+// faults are signals, pulled cables, one-way drops, packet loss, partitions, restarts, and a
+// provider that is slow, throttles or is down. They come in storms of many overlapping faults, on a
+// schedule that a seed reproduces. Without root or namespaces, the nodes use loopback addresses and
+// network faults are left out; ORTHANC_OAUTH_REQUIRE_REAL turns that into a failure.
 //
-//	go test ./chaos/processes                                  three minutes
-//	go test ./chaos/processes -chaos.faults 500 -timeout 45m   the long run
-//	go test ./chaos/processes -chaos.seed 42                   the same faults again
+// To run it for three minutes, to make the long run, and to repeat the faults of an earlier run:
 //
-// The table of networks (table_test.go) is beside it: machines as one meets them,
-// with bridges, tunnels, NAT and temporary addresses; which address each node must
-// tell its peers, and how often the provider is asked. Half a minute:
+//	go test -tags chaos ./chaos/processes
+//	go test -tags chaos ./chaos/processes -chaos.faults 500 -timeout 45m
+//	go test -tags chaos ./chaos/processes -chaos.seed 42
 //
-//	go test ./chaos/processes -run Networks -parallel 5
+// A seed reproduces faults, targets and pauses, but not the scheduler or the randomness of
+// memberlist and TLS.
 //
-// Seeded is not deterministic: the seed replays faults, targets and pauses, not
-// the scheduler, memberlist's own randomness or TLS.
+// A second test (topologies_test.go) builds realistic networks with bridges, tunnels, NAT and
+// temporary addresses. It checks which address each node advertises and how many tokens the fleet
+// requests, and takes half a minute:
+//
+//	go test -tags chaos ./chaos/processes -run Networks -parallel 5
 package processes

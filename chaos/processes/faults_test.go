@@ -14,19 +14,19 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// faultPlan is one fault of a schedule.
+// faultPlan is one scheduled fault.
 type faultPlan struct {
 	kind     faultKind
-	after    time.Duration // since the storm began
+	after    time.Duration // start time, counted from the start of the storm
 	duration time.Duration
-	node     int    // what it is done to
-	leader   bool   // to the leader of key instead, whoever that is then
-	key      string //
-	side     []bool // of a partition, by node
-	percent  int    // of loss
+	node     int    // the target node
+	leader   bool   // target the current leader of key instead of node
+	key      string // the key that the fault concerns
+	side     []bool // each node's side in a partition
+	percent  int    // packet loss rate; some faults also use it to pick a second target
 }
 
-// faultKind is a kind of fault.
+// faultKind describes a kind of fault and how to inject it.
 type faultKind struct {
 	name        string
 	weight      int
@@ -36,7 +36,8 @@ type faultKind struct {
 	inject      func(s *faultInjector, ctx context.Context, p faultPlan) error
 }
 
-// faultKinds is what can happen. The weights make ordinary faults ordinary.
+// faultKinds returns the faults of nodes, network and provider. The weights make common faults
+// frequent.
 func faultKinds() []faultKind {
 	const s = time.Second
 	return []faultKind{
@@ -62,14 +63,15 @@ func faultKinds() []faultKind {
 	}
 }
 
-// newDeck returns the kinds of faults that can be had here.
+// newDeck returns a deck of all fault kinds. Network faults are included only if real is set, which
+// means that namespaces are available.
 func newDeck(rng *rand.Rand, real bool) *storm.Deck[faultKind] {
 	all := slices.Concat(faultKinds(), rejectionFaultKinds())
 	all = slices.DeleteFunc(all, func(k faultKind) bool { return k.needsNet && !real })
 	return storm.NewDeck(rng, all, func(k faultKind) int { return k.weight })
 }
 
-// drawSchedule draws the faults of one storm.
+// drawSchedule draws the n faults of one storm.
 func drawSchedule(rng *rand.Rand, d *storm.Deck[faultKind], n, nodes int, keys []string) []faultPlan {
 	plans := make([]faultPlan, n)
 	for i := range plans {
@@ -97,8 +99,8 @@ func (p faultPlan) String() string {
 	return fmt.Sprintf("%s (%s, %v)", p.kind.name, who, p.duration.Round(time.Millisecond))
 }
 
-// targetNode is the node that a fault is for: the leader if it shall be, by what a
-// node says of it, which may be wrong.
+// targetNode returns the node that a fault applies to. If the plan targets the leader, it relies on
+// one node's view, which may be wrong.
 func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 	if !p.leader {
 		return p.node
@@ -114,7 +116,7 @@ func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 	return p.node
 }
 
-// withReservedNode does something to a process that nothing else is being done to.
+// withReservedNode calls f with a node that no other fault is using.
 func (s *faultInjector) withReservedNode(ctx context.Context, p faultPlan, f func(n *nodeProcess) error) error {
 	return s.Hold(s.targetNode(ctx, p), len(s.w.nodes), func(i int) error { return f(s.w.nodes[i]) })
 }
@@ -147,7 +149,7 @@ func (s *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
 	})
 }
 
-// rollingRestart restarts every node that nothing else is being done to, one by one.
+// rollingRestart restarts, one by one, every node that no other fault is using.
 func (s *faultInjector) rollingRestart(ctx context.Context, p faultPlan) error {
 	p.leader = false
 	for i := range s.w.nodes {
@@ -162,7 +164,7 @@ func (s *faultInjector) rollingRestart(ctx context.Context, p faultPlan) error {
 	return nil
 }
 
-// restartAll ends every node before it starts the first again.
+// restartAll stops every free node before it starts any of them again.
 func (s *faultInjector) restartAll(_ context.Context, p faultPlan) error {
 	var taken []*nodeProcess
 	for range s.w.nodes {
@@ -182,8 +184,8 @@ func (s *faultInjector) restartAll(_ context.Context, p faultPlan) error {
 	return forEachNode(taken, func(n *nodeProcess) error { return n.start(s.w.ctx) })
 }
 
-// adjustLink takes a port or an interface down, or up again once no fault wants it
-// down.
+// adjustLink adds delta to the number of faults that want a bridge port or an interface down. The
+// device is up only while that number is zero.
 func (s *faultInjector) adjustLink(at netLocation, device string, delta int) error {
 	s.linkMu.Lock()
 	defer s.linkMu.Unlock()
@@ -194,7 +196,7 @@ func (s *faultInjector) adjustLink(at netLocation, device string, delta int) err
 	return at.runIP("link set " + device + " up")
 }
 
-// linkAdjuster returns what takes a port or an interface down, or lets it go up.
+// linkAdjuster returns a function that calls adjustLink.
 func (s *faultInjector) linkAdjuster(at netLocation, device string, delta int) func() error {
 	return func() error { return s.adjustLink(at, device, delta) }
 }
@@ -214,7 +216,7 @@ func (s *faultInjector) flapLink(ctx context.Context, p faultPlan) error {
 	return s.links.Flap(ctx, p.duration, p.node, s.linkAdjuster(hub, port, 1), s.linkAdjuster(hub, port, -1))
 }
 
-// applyFilters gives every node the packet filter that the present faults want.
+// applyFilters sets every node's packet filter for the active faults.
 func (w *testWorld) applyFilters(_ context.Context, wanted storm.Wanted) error {
 	return forEachNode(w.nodes, func(n *nodeProcess) error {
 		var rules []string
@@ -231,14 +233,14 @@ func (w *testWorld) applyFilters(_ context.Context, wanted storm.Wanted) error {
 		switch wanted.NoWay[n.number] {
 		case storm.Swallow:
 			rules = append(rules, to+" -j DROP")
-		case storm.Reset: // a packet with data: the connection has begun
+		case storm.Reset: // PSH marks a packet with data, so the connection is already open
 			rules = append(rules, to+" --tcp-flags PSH PSH -j REJECT --reject-with tcp-reset")
 		}
 		return n.place.setFilter(rules)
 	})
 }
 
-// nodePairs returns those of nodes that something is true of.
+// nodePairs returns the ordered pairs of nodes for which blocked is true.
 func (s *faultInjector) nodePairs(blocked func(from, to int) bool) (pairs [][2]int) {
 	for from := range s.w.nodes {
 		for to := range s.w.nodes {
@@ -271,6 +273,7 @@ func (s *faultInjector) resetProviderTraffic(ctx context.Context, p faultPlan) e
 	return s.links.Spoil(ctx, p.duration, s.targetNode(ctx, p), storm.Reset)
 }
 
+// scriptProvider makes the provider give the response a for the duration of the fault.
 func (s *faultInjector) scriptProvider(ctx context.Context, p faultPlan, a idptest.Answer) error {
 	set := func(a idptest.Answer) func() error {
 		return func() error { s.w.services.setProviderAnswer(a); return nil }
@@ -298,8 +301,8 @@ func (s *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
 	return s.Provider(ctx, p.duration, func() error { s.w.services.issuer.stop(); return nil }, func() error { return s.w.services.issuer.start(s.w.ctx) })
 }
 
-// minRevokeInterval is the least time between two revocations of a key: sooner, the
-// fleet holds the second back, as it must (protocol.md, 401).
+// minRevokeInterval is the shortest time between two revocations of a key. After a shorter time,
+// the fleet would correctly delay the second replacement (protocol.md, 401).
 const minRevokeInterval = 45 * time.Second
 
 func (s *faultInjector) revokeTokens(_ context.Context, p faultPlan) error {

@@ -14,10 +14,10 @@ import (
 	"orthanc-oauth/chaos/storm"
 )
 
-// notableLatency is how long a success may take without being looked at again.
+// notableLatency is the duration above which a successful request is kept for the judge.
 const notableLatency = 500 * time.Millisecond
 
-// loadGenerator is the clients of all nodes: each asks one thing after the other.
+// loadGenerator runs the clients of all nodes. Each client sends one request at a time.
 type loadGenerator struct {
 	timeline *history.Timeline
 	probe    *stallProbe
@@ -26,16 +26,16 @@ type loadGenerator struct {
 
 	mu         sync.Mutex
 	total      int
-	notableOps []history.Op // failures, and successes that took long
+	notableOps []history.Op // failed and slow requests
 }
 
 const (
-	// requestTimeout is when a client gives up.
+	// requestTimeout is how long a client waits for a response.
 	requestTimeout = 15 * time.Second
 )
 
-// newLoadGenerator starts three clients for each node and key: one sends to each archive,
-// one only wants a token.
+// newLoadGenerator starts three clients per node and key: one for each of the two archives, and one
+// that only requests a token.
 func newLoadGenerator(ctx context.Context, w *testWorld) *loadGenerator {
 	ctx, end := context.WithCancel(ctx)
 	l := &loadGenerator{timeline: w.timeline, probe: newStallProbe(w), cancel: end}
@@ -62,12 +62,12 @@ func (l *loadGenerator) runClient(ctx context.Context, n *nodeProcess, o history
 		method, url = http.MethodGet, n.data+"/"+o.Server+"/studies?limit=1"
 	}
 	for ctx.Err() == nil {
-		if l.timeline.Current().Life[o.Node] != 0 { // nobody asks a node that is known to be down
+		if l.timeline.Current().Life[o.Node] != 0 { // skip a node that is known to be down
 			l.sendRequest(ctx, n, o, method, url)
 		}
 		storm.Pause(ctx, history.Pace)
 		if o.Server != o.Key {
-			storm.Pause(ctx, history.Pace) // the first archive's clients are the load; this one is for comparison
+			storm.Pause(ctx, history.Pace) // the second archive serves only for comparison and gets half the load
 		}
 	}
 }
@@ -109,6 +109,6 @@ func errorCode(body []byte) string {
 			Message string
 		}
 	}
-	_ = json.Unmarshal(body, &v) // no envelope: no code
+	_ = json.Unmarshal(body, &v) // without an envelope the code is empty
 	return v.Data.Code
 }

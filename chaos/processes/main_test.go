@@ -15,14 +15,13 @@ import (
 	"go.uber.org/goleak"
 )
 
-// The variables that name what is tested, and whether less than the real thing
-// will do.
+// These environment variables name the binary under test and make missing namespaces a failure.
 const (
 	binaryVar  = "ORTHANC_OAUTH_BINARY"
 	requireVar = "ORTHANC_OAUTH_REQUIRE_REAL"
 )
 
-// The size of a run.
+// These flags configure a run.
 var (
 	faultsFlag   = flag.Int("chaos.faults", 0, "inject this many faults; 0: as many as fit into chaos.duration")
 	durationFlag = flag.Duration("chaos.duration", 2*time.Minute, "begin no storm after this long, unless chaos.faults says how many faults there shall be")

@@ -19,32 +19,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// netLocation is where sockets and processes live: a network namespace, or the
-// machine itself with a loopback address of its own.
+// netLocation is where sockets and processes live: a network namespace, or the machine itself with
+// a dedicated loopback address.
 type netLocation struct {
-	name string // of the namespace; empty: the machine itself
-	addr string // where others reach this place
-	port string // on the bridge, of the cable to this place
+	name string // name of the namespace; empty for the machine itself
+	addr string // the address at which others reach it
+	port string // the bridge port of its cable
 }
 
-// subnet holds the addresses inside the namespaces; none of them exists outside.
+// subnet is the prefix of the addresses inside the namespaces. None of them exists outside.
 const subnet = "10.231.0."
 
-// netnsPrefix begins the names of all namespaces; the pid of their maker
-// follows, so that a later run knows what a crashed one left behind.
+// netnsPrefix starts the name of every namespace. The creator's pid follows, so that a later run
+// can identify the leftovers of a crashed one.
 const netnsPrefix = "oauth-chaos-"
 
 const netnsDir = "/run/netns"
 
-// testNetwork is a hub for the outside world and a place for every node.
+// testNetwork has a hub for the external services and a location for every node.
 type testNetwork struct {
-	namespaces bool // namespaces: cables can be pulled and packets dropped
+	namespaces bool // it uses namespaces, so cables can be pulled and packets dropped
 	hub        netLocation
 	nodes      []netLocation
 }
 
-// newNetwork makes namespaces where it can. Why it could not is in the error,
-// and the network then stands on loopback.
+// newNetwork creates a network of namespaces for n nodes. If that fails, it returns a network of
+// loopback addresses together with the error.
 func newNetwork(n int) (*testNetwork, error) {
 	removeStaleNamespaces()
 	w, err := newNamespaces(n)
@@ -82,7 +82,7 @@ func newNamespaces(n int) (*testNetwork, error) {
 	return w, err
 }
 
-// addNode makes a node's namespace and its cable to the bridge.
+// addNode creates a node's namespace and its cable to the bridge.
 func (w *testNetwork) addNode(prefix string, i int) error {
 	number := strconv.Itoa(i)
 	p := netLocation{name: prefix + number, addr: subnet + strconv.Itoa(10+i), port: "port" + number}
@@ -97,14 +97,14 @@ func (w *testNetwork) addNode(prefix string, i int) error {
 	if err := p.runIP("link set lo up", "addr add "+p.addr+"/24 dev eth0", "link set eth0 up"); err != nil {
 		return err
 	}
-	return p.setFilter(nil) // now rather than in the middle of a fault: the first use loads modules
+	return p.setFilter(nil) // the first use loads kernel modules, which must not happen during a fault
 }
 
-// close removes the namespaces, and with them cables and rules.
+// close removes the namespaces, and with them their cables and filter rules.
 func (w *testNetwork) close() {
 	for _, p := range append(w.nodes, w.hub) {
 		if p.name != "" {
-			_ = runCommand("ip", "netns", "del", p.name) // what is left is swept by the next run
+			_ = runCommand("ip", "netns", "del", p.name) // the next run removes any leftovers
 		}
 	}
 }
@@ -115,7 +115,7 @@ func leftoverNamespaces() []string {
 	return found
 }
 
-// removeStaleNamespaces removes the namespaces of runs whose process has ended.
+// removeStaleNamespaces removes the namespaces of runs whose process has exited.
 func removeStaleNamespaces() {
 	found, _ := filepath.Glob(filepath.Join(netnsDir, netnsPrefix+"*"))
 	for _, path := range found {
@@ -127,7 +127,7 @@ func removeStaleNamespaces() {
 	}
 }
 
-// wrapCommand returns the command line that runs args in this place.
+// wrapCommand returns a command line that runs args in this location.
 func (p netLocation) wrapCommand(args ...string) []string {
 	if p.name == "" {
 		return args
@@ -135,12 +135,12 @@ func (p netLocation) wrapCommand(args ...string) []string {
 	return append([]string{"nsenter", "--net=" + filepath.Join(netnsDir, p.name), "--"}, args...)
 }
 
-// runIP gives commands to ip in this place.
+// runIP runs a batch of ip commands in this location.
 func (p netLocation) runIP(lines ...string) error {
 	return runWithInput(strings.Join(lines, "\n")+"\n", "ip", "-n", p.name, "-batch", "-")
 }
 
-// setFilter replaces the rules of this place, all at once.
+// setFilter atomically replaces the packet filter rules of this location.
 func (p netLocation) setFilter(rules []string) error {
 	text := "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n"
 	for _, r := range rules {
@@ -152,7 +152,7 @@ func (p netLocation) setFilter(rules []string) error {
 
 func runCommand(name string, args ...string) error { return runWithInput("", name, args...) }
 
-// commandTimeout bounds one call of ip or iptables on a busy machine.
+// commandTimeout limits one call of ip or iptables on a busy machine.
 const commandTimeout = 20 * time.Second
 
 func runWithInput(stdin, name string, args ...string) error {
@@ -166,8 +166,8 @@ func runWithInput(stdin, name string, args ...string) error {
 	return nil
 }
 
-// runInside calls f on a thread inside this place. A socket stays in the namespace
-// it was made in, whoever uses it afterwards.
+// runInside calls f on a thread inside this location. A socket stays in the namespace in which it
+// was created, regardless of which thread uses it later.
 func (p netLocation) runInside(f func() error) error {
 	if p.name == "" {
 		return f()

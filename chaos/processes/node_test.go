@@ -34,13 +34,13 @@ const (
 	adminToken   = "canary-admin-word"
 )
 
-// nodeProcess is a process that is started again and again in one place.
+// nodeProcess is a sidecar that is restarted many times in one network location.
 type nodeProcess struct {
 	number       int
 	place        netLocation
 	binary       string
-	file         string // its configuration
-	data         string // base URLs
+	file         string // path of its configuration
+	data         string // base URLs of the data path and, below, of the admin routes
 	admin        string
 	client       *http.Client
 	fleet        *proctest.Fleet
@@ -50,12 +50,12 @@ type nodeProcess struct {
 	incarnations int
 }
 
-// nodePorts are the same for all nodes: each has an address of its own.
+// nodePorts are the same for all nodes, because each node has its own address.
 type nodePorts struct{ gossip, data, admin int }
 
 func (p nodePorts) addressesAt(place netLocation) (gossip, data, admin string) {
 	host := place.addr
-	api := host // on loopback each node has an address; in a namespace loopback is its own
+	api := host // without namespaces each node has its own loopback address; with them, its own 127.0.0.1
 	if place.name != "" {
 		api = "127.0.0.1"
 	}
@@ -63,7 +63,7 @@ func (p nodePorts) addressesAt(place netLocation) (gossip, data, admin string) {
 	return join(host, p.gossip), join(api, p.data), join(api, p.admin)
 }
 
-// newNode writes the configuration of a node.
+// newNode writes the configuration of node n and returns the node, which is not started yet.
 func newNode(n int, w *testWorld) (*nodeProcess, error) {
 	where := w.net.nodes[n]
 	_, data, admin := w.ports.addressesAt(where)
@@ -86,7 +86,7 @@ func newNode(n int, w *testWorld) (*nodeProcess, error) {
 	section := map[string]any{
 		"CacheBackend": "gossip", "Servers": servers, "UsersFile": w.usersFile, "AdminTokenFile": w.tokenFile,
 		"Listen": data, "AdminListen": admin,
-		"StopTimeoutSeconds": 3, // requests that hang are not waited for: see maxStopTime
+		"StopTimeoutSeconds": 3, // do not wait for hanging requests; see maxStopTime
 		"Gossip": map[string]any{
 			"Name": "n" + strconv.Itoa(n), "BindAddr": where.addr, "BindPort": w.ports.gossip, "Peers": peers, "SecretKey": w.gossipKey,
 		},
@@ -103,7 +103,7 @@ func newNode(n int, w *testWorld) (*nodeProcess, error) {
 	}, err
 }
 
-// usersLine is a line of a users file with the least work that is allowed.
+// usersLine returns a line for a users file, hashed with the lowest accepted number of iterations.
 func usersLine() (string, error) {
 	const minIterations = 10_000
 	salt := make([]byte, 16)
@@ -115,10 +115,10 @@ func usersLine() (string, error) {
 	return fmt.Sprintf("%s:$pbkdf2-sha256$%d$%s$%s\n", userName, minIterations, code(salt), code(sum)), err
 }
 
-// startTimeout is how long a node may take to answer on a busy machine.
+// startTimeout is how long a node may take to respond after its start on a busy machine.
 const startTimeout = 30 * time.Second
 
-// start starts the process, waits until it is live, and notes its new life.
+// start starts the process, waits until it is live, and records the new incarnation.
 func (n *nodeProcess) start(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -143,7 +143,7 @@ func (n *nodeProcess) start(ctx context.Context) error {
 	return nil
 }
 
-// markDown notes that the node lives no more, before anything is done to it.
+// markDown records in the timeline that the node is down. Call it before the node is stopped.
 func (n *nodeProcess) markDown() { n.timeline.Change(func(m *history.Moment) { m.Life[n.number] = 0 }) }
 
 func (n *nodeProcess) kill() {
@@ -154,11 +154,12 @@ func (n *nodeProcess) kill() {
 	n.client.CloseIdleConnections()
 }
 
-// maxStopTime is what a graceful stop may take (testing.md, 7), and some for a
-// machine whose two cores run a whole fleet.
+// maxStopTime is how long a graceful stop may take (testing.md, 7), plus a margin for a two-core
+// machine that runs a whole fleet.
 const maxStopTime = 5 * time.Second
 
-// stopGracefully ends the process with SIGTERM.
+// stopGracefully stops the process with SIGTERM. It returns an error if the stop is slow or the
+// exit code is not 0.
 func (n *nodeProcess) stopGracefully() error {
 	n.markDown()
 	n.mu.Lock()
@@ -172,7 +173,7 @@ func (n *nodeProcess) stopGracefully() error {
 	return nil
 }
 
-// freeze and thaw are SIGSTOP and SIGCONT.
+// freeze pauses the process with SIGSTOP until thaw sends SIGCONT.
 func (n *nodeProcess) freeze() error {
 	n.markDown()
 	return n.process.Signal(syscall.SIGSTOP)
@@ -184,7 +185,7 @@ func (n *nodeProcess) thaw() error {
 	return err
 }
 
-// httpResponse is any answer, success or not.
+// httpResponse is a response with any status.
 type httpResponse struct {
 	status int
 	body   []byte
@@ -209,7 +210,7 @@ func (n *nodeProcess) doRequest(ctx context.Context, method, url string) (httpRe
 	return httpResponse{resp.StatusCode, body}, err
 }
 
-// clusterView is what a node thinks of the fleet.
+// clusterView is a node's view of the fleet.
 type clusterView struct {
 	Joined  bool
 	Members []memberView
@@ -219,7 +220,7 @@ type clusterView struct {
 	}
 }
 
-// memberView is a member as a node sees it.
+// memberView is one member in a clusterView.
 type memberView struct{ Name, ID, Address, State string }
 
 func (n *nodeProcess) getClusterView(ctx context.Context) (clusterView, error) {
@@ -232,7 +233,8 @@ func (n *nodeProcess) getClusterView(ctx context.Context) (clusterView, error) {
 	return v.Data, err
 }
 
-// checkMembers returns an error unless n sees all nodes alive, and the orders it sees.
+// checkMembers returns an error unless n sees the given number of live members. It also returns the
+// leader order of each key, as n sees it.
 func (n *nodeProcess) checkMembers(ctx context.Context, all int) (orders string, err error) {
 	v, err := n.getClusterView(ctx)
 	if err != nil {
@@ -251,7 +253,7 @@ func (n *nodeProcess) checkMembers(ctx context.Context, all int) (orders string,
 	return fmt.Sprint(v.Leaders), nil
 }
 
-// resourceUsage is what a process holds.
+// resourceUsage is the goroutines, file descriptors and resident memory of a process.
 type resourceUsage struct{ goroutines, descriptors, memory float64 }
 
 func (n *nodeProcess) getResourceUsage(ctx context.Context) (u resourceUsage, err error) {

@@ -22,12 +22,12 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// peerObserver asks nodes what they hold, as a peer would. It has the secret and the
-// credentials, but is no member: a member would join what a partition has split.
+// peerObserver queries which tokens the nodes hold, as a peer would. It has the cluster secret and
+// the credentials but does not join, because as a member it would bridge partitions.
 type peerObserver struct {
 	cluster *cluster.Cluster
 	manager *tokens.Manager
-	keys    map[string]string // of the store, by server
+	keys    map[string]string // cache key by server name
 }
 
 func newPeerObserver(w *testWorld) (*peerObserver, error) {
@@ -37,7 +37,7 @@ func newPeerObserver(w *testWorld) (*peerObserver, error) {
 	}
 	c, err := cluster.New(cluster.Config{
 		Name: "observer", BindAddr: w.net.hub.addr, Secrets: [][]byte{w.secret}, Network: namespaceNetwork{w.net.hub},
-		MAC: func(string, ...string) []byte { return nil }, // it is no member
+		MAC: func(string, ...string) []byte { return nil }, // it is not a member
 	})
 	return &peerObserver{cluster: c, manager: manager, keys: keys}, err
 }
@@ -46,10 +46,10 @@ func (o *peerObserver) shutdown() {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	_ = o.cluster.Close(ctx) // it was never started
-	_ = o.manager.Close(ctx) // it has done nothing
+	_ = o.manager.Close(ctx) // it was only used to compute MACs
 }
 
-// deriveKeys derives the keys as the nodes do.
+// deriveKeys computes the cache keys in the same way as the nodes.
 func deriveKeys(w *testWorld) (m *tokens.Manager, keys map[string]string, err error) {
 	clock := backend.NewClock(nil)
 	m, err = tokens.New(tokens.Config{Backend: backend.NewMemory(clock), BackendName: "memory", Clock: clock})
@@ -81,7 +81,7 @@ func (unusedProvider) Fetch(context.Context) (provider.Response, error) {
 // Probe implements tokens.Provider.
 func (unusedProvider) Probe(context.Context) error { return nil }
 
-// peekStamp returns which entry a node holds, "" for none.
+// peekStamp returns the stamp (version) of the entry that a node holds, or "" if it holds none.
 func (o *peerObserver) peekStamp(ctx context.Context, to cluster.Member, server string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -93,14 +93,14 @@ func (o *peerObserver) peekStamp(ctx context.Context, to cluster.Member, server 
 	req.Header.Set("Oauth-Version", "1")
 	req.Header.Set("Oauth-Key", key)
 	req.Header.Set("Oauth-Nonce", nonce)
-	req.Header.Set("Oauth-Mac", hex.EncodeToString(o.manager.MAC(key, // as protocol.md says it
+	req.Header.Set("Oauth-Mac", hex.EncodeToString(o.manager.MAC(key, // as specified in protocol.md
 		"request", "/peek", o.cluster.Self().ID, to.ID, nonce, "Oauth-Key", key, "Oauth-Version", "1", string(emptyBodyHash[:]))))
 	resp, err := o.cluster.Do(req, to)
 	if err != nil {
 		return "", err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	_, _ = io.Copy(io.Discard, resp.Body) // so that the connection is kept
+	_, _ = io.Copy(io.Discard, resp.Body) // so that the connection is reused
 	switch answer := resp.Header.Get("Oauth-Answer"); answer {
 	case "token", "none":
 		return resp.Header.Get("Oauth-Stamp"), nil
@@ -109,8 +109,8 @@ func (o *peerObserver) peekStamp(ctx context.Context, to cluster.Member, server 
 	}
 }
 
-// checkAgreement returns an error unless all members that hold an entry of a key hold
-// the same one.
+// checkAgreement returns an error unless all members that hold an entry for a key hold the same
+// one.
 func (o *peerObserver) checkAgreement(ctx context.Context, members []cluster.Member) error {
 	for server := range o.keys {
 		held := map[string][]string{}
@@ -130,13 +130,13 @@ func (o *peerObserver) checkAgreement(ctx context.Context, members []cluster.Mem
 	return nil
 }
 
-// clusterMember reads a member from the cluster view of a node.
+// clusterMember converts m to a cluster.Member.
 func (m memberView) clusterMember() (cluster.Member, error) {
 	addr, err := netip.ParseAddrPort(m.Address)
 	return cluster.Member{ID: m.ID, Name: m.Name, Addr: addr}, err
 }
 
-// namespaceNetwork is a cluster.Network in one place.
+// namespaceNetwork is a cluster.Network whose sockets are in one network location.
 type namespaceNetwork struct{ place netLocation }
 
 // Listen implements cluster.Network.

@@ -22,8 +22,9 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// externalServices is the world beyond the fleet: a provider for each key and a guarded
-// archive, with a book of who asked for, got and presented which token when.
+// externalServices are the servers outside the fleet: for each key, a provider and archives behind
+// gates that check tokens. A ledger records which node acquired and presented which token at what
+// time.
 type externalServices struct {
 	timeline *history.Timeline
 	location netLocation
@@ -37,26 +38,25 @@ type externalServices struct {
 	mu            sync.Mutex
 	ledger        *history.Book
 	denials       []*history.Denial
-	tokenRequests int                              // token requests
+	tokenRequests int                              // number of token requests received
 	latest        map[history.Holder]time.Duration // when each client's last request began
 }
 
-// archivesPerKey is how many archives take the tokens of each key, each at an origin of its
-// own.
+// archivesPerKey is how many archives accept the tokens of each key. Each has its own origin.
 const archivesPerKey = 2
 
-// archiveGate is what guards one archive of a key.
+// archiveGate checks the tokens for one archive of a key.
 type archiveGate struct {
 	*idptest.Gate
-	name string     // of the server in the nodes' configuration
-	busy sync.Mutex // held by a fault of the door
+	name string     // the server's name in the nodes' configuration
+	busy sync.Mutex // held by a fault of this gate
 }
 
-// archiveSuffixes are the suffixes of the archives' names.
+// archiveSuffixes are appended to a key's name to form the names of its archives.
 var archiveSuffixes = [archivesPerKey]string{"", "-other"}
 
-// tokenLifetimes are the tokens' lifetimes: some that are renewed again and again during
-// a run, and one that hardly ever is.
+// tokenLifetimes gives each key its lifetime. Two keys are renewed many times during a run, and one
+// hardly ever.
 var tokenLifetimes = map[string]time.Duration{"brief": 20 * time.Second, "short": time.Minute, "long": 20 * time.Minute}
 
 func newExternalServices(ctx context.Context, t *history.Timeline, where netLocation, conf *tls.Config, client idptest.Client) (*externalServices, error) {
@@ -98,7 +98,8 @@ func (o *externalServices) close() {
 	}
 }
 
-// nodeOf tells nodes by their addresses, which only namespaces give them.
+// nodeOf identifies the requesting node by its address. That works only with namespaces; otherwise
+// it returns -1.
 func (o *externalServices) nodeOf(r *http.Request) int {
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
 	last, ok := strings.CutPrefix(host, subnet)
@@ -109,7 +110,7 @@ func (o *externalServices) nodeOf(r *http.Request) int {
 	return n - 10
 }
 
-// serveToken serves POST /token/{key} and writes the book.
+// serveToken serves POST /token/{key} and records the result in the ledger.
 func (o *externalServices) serveToken(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(r.URL.Path, "/token/")
 	idp := o.idps[key]
@@ -129,9 +130,9 @@ func (o *externalServices) serveToken(w http.ResponseWriter, r *http.Request) {
 func (o *externalServices) recordGrant(g *history.Grant, body []byte) {
 	var answer struct {
 		AccessToken string `json:"access_token"`
-		ExpiresIn   int    `json:"expires_in"` // what is left of a token that is repeated
+		ExpiresIn   int    `json:"expires_in"` // for a repeated token, its remaining lifetime
 	}
-	_ = json.Unmarshal(body, &answer) // a refusal has none
+	_ = json.Unmarshal(body, &answer) // a refusal has no token
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	g.Served, g.Token = o.timeline.Now(), answer.AccessToken
@@ -141,7 +142,7 @@ func (o *externalServices) recordGrant(g *history.Grant, body []byte) {
 	}
 	g.Life = time.Duration(answer.ExpiresIn) * time.Second
 	o.ledger.Granted(g)
-	for _, h := range o.ledger.Grants { // this one may have been revoked since, and have ended others
+	for _, h := range o.ledger.Grants { // this token may have been revoked meanwhile, and may have revoked others
 		if h.Revoked == 0 && o.idps[h.Key].State(h.Token) == idptest.Revoked {
 			h.Revoked = g.Served
 		}
@@ -162,7 +163,8 @@ func (t *teeWriter) Write(p []byte) (int, error) {
 // Unwrap lets http.ResponseController through, for scripted resets.
 func (t *teeWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
 
-// serveArchive serves /{node}/{key}/... of one archive and notes who presents what.
+// serveArchive serves /{node}/{key}/... for one archive and records which node presents which
+// token.
 func (o *externalServices) serveArchive(which int, w http.ResponseWriter, r *http.Request) {
 	parts := strings.SplitN(strings.TrimPrefix(r.URL.Path, "/"), "/", 3)
 	node, err := strconv.Atoi(parts[0])
@@ -179,7 +181,7 @@ func (o *externalServices) serveArchive(which int, w http.ResponseWriter, r *htt
 	o.recordResponse(which, node, key, token, answer.status == http.StatusOK)
 }
 
-// statusWriter remembers the status of an answer.
+// statusWriter records the status of a response.
 type statusWriter struct {
 	http.ResponseWriter
 	status int
@@ -191,13 +193,13 @@ func (s *statusWriter) WriteHeader(status int) {
 	s.ResponseWriter.WriteHeader(status)
 }
 
-// recordPresented notes a token, unless its client has gone on to a later request. The kernel
-// delivers what a process has written even after that has given up, or ended.
+// recordPresented records a token, unless its client has already sent a later request. That can
+// happen because the kernel delivers written data even after the process has given up or exited.
 func (o *externalServices) recordPresented(which, node int, key, token, begun string) (noted bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	client := history.Holder{Node: node, Key: key + archiveSuffixes[which]}
-	at, _ := time.ParseDuration(begun) // the load has written it
+	at, _ := time.ParseDuration(begun) // the load generator sets this parameter
 	if at < o.latest[client] {
 		return false
 	}
@@ -206,7 +208,8 @@ func (o *externalServices) recordPresented(which, node int, key, token, begun st
 	return true
 }
 
-// recordResponse notes a gate's answer, and whether it refused by itself what the provider stands by.
+// recordResponse records a gate's response, and whether the gate rejected a token that is valid at
+// the provider.
 func (o *externalServices) recordResponse(which, node int, key, token string, accepted bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -216,7 +219,7 @@ func (o *externalServices) recordResponse(which, node int, key, token string, ac
 	}
 }
 
-// startRejecting lets a gate refuse by itself, until undo is called.
+// startRejecting makes a gate reject valid tokens as scripted, until undo is called.
 func (o *externalServices) startRejecting(d *archiveGate, s idptest.GateScript) (undo func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -231,14 +234,14 @@ func (o *externalServices) startRejecting(d *archiveGate, s idptest.GateScript) 
 	}
 }
 
-// setSingleToken lets the provider keep one live token of its client, or no more.
+// setSingleToken sets whether the providers keep only one live token per client.
 func (o *externalServices) setSingleToken(on bool) {
 	for _, idp := range o.idps {
 		idp.Single(on)
 	}
 }
 
-// revokeKey kills a key's tokens and returns whether there was one alive.
+// revokeKey revokes the tokens of a key and reports whether any of them was live.
 func (o *externalServices) revokeKey(key string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -246,9 +249,9 @@ func (o *externalServices) revokeKey(key string) bool {
 	return o.idps[key].RevokeAll() > 0
 }
 
-// recordDelete notes a delete by hand, and returns what is called after its answer. The node first
-// asks the others what they hold, for up to a second. A token that was under way and came
-// in that time has been deleted too, if another one followed it before the answer.
+// recordDelete records an operator's delete and returns a function to call after the node has
+// responded. The node first queries its peers for up to a second. A pending token that arrives in
+// that time is deleted too, which shows if another grant follows it before the response.
 func (o *externalServices) recordDelete(key string) (answered func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -264,7 +267,7 @@ func (o *externalServices) recordDelete(key string) (answered func()) {
 	}
 }
 
-// setProviderAnswer changes how the provider answers for every key.
+// setProviderAnswer changes how the providers of all keys respond.
 func (o *externalServices) setProviderAnswer(a idptest.Answer) {
 	for _, idp := range o.idps {
 		idp.Always(a)
@@ -278,7 +281,8 @@ func mapValues[K comparable, V any](m map[K]V) (out []V) {
 	return out
 }
 
-// restartableServer is a handler in a place, which can go down and come up again.
+// restartableServer is an HTTPS server in a network location that can stop and start again on the
+// same port.
 type restartableServer struct {
 	location netLocation
 	tls      *tls.Config
@@ -306,12 +310,12 @@ func (s *restartableServer) start(ctx context.Context) error {
 	s.http, s.done = srv, done
 	go func() {
 		defer close(done)
-		_ = srv.Serve(tls.NewListener(l, s.tls)) // ends with down
+		_ = srv.Serve(tls.NewListener(l, s.tls)) // returns when stop is called
 	}()
 	return nil
 }
 
-// stop stops listening and cuts every connection.
+// stop closes the listener and every connection.
 func (s *restartableServer) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

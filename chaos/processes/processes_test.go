@@ -14,8 +14,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// TestFleet_KeepsItsPromisesUnderFaults is the run: storms of overlapping
-// faults, and after each a calm in which the fleet must become one again.
+// TestFleet_KeepsItsPromisesUnderFaults injects storms of overlapping faults. After each storm, the
+// fleet must converge.
 func TestFleet_KeepsItsPromisesUnderFaults(t *testing.T) {
 	network, namespaceErr := newNetwork(*nodesFlag)
 	if namespaceErr != nil {
@@ -59,7 +59,7 @@ func TestFleet_KeepsItsPromisesUnderFaults(t *testing.T) {
 	r.reportResults()
 }
 
-// suiteRunner is one run.
+// suiteRunner holds the state of one run.
 type suiteRunner struct {
 	t                *testing.T
 	w                *testWorld
@@ -67,10 +67,11 @@ type suiteRunner struct {
 	load             *loadGenerator
 	rng              *rand.Rand
 	deck             *storm.Deck[faultKind]
-	convergenceTimes []time.Duration // until the fleet was one again, after each storm
+	convergenceTimes []time.Duration // how long the fleet took to converge after each storm
 }
 
-// wantsAnotherStorm reports whether there shall be another storm.
+// wantsAnotherStorm reports whether the run has not yet reached its number of faults or its
+// duration.
 func (r *suiteRunner) wantsAnotherStorm() bool {
 	switch {
 	case r.t.Context().Err() != nil || r.injector.Err() != nil:
@@ -81,7 +82,8 @@ func (r *suiteRunner) wantsAnotherStorm() bool {
 	return r.w.timeline.Now() < *durationFlag
 }
 
-// awaitConvergence waits until the fleet is one, and then until the faults are forgotten.
+// awaitConvergence waits until the fleet has converged, and then until the last fault no longer
+// counts.
 func (r *suiteRunner) awaitConvergence(after string) {
 	r.t.Helper()
 	began := r.injector.Last()
@@ -101,11 +103,11 @@ func (r *suiteRunner) awaitConvergence(after string) {
 	storm.Pause(r.t.Context(), max(history.FaultTail-took, 0)+idleTime)
 }
 
-// idleTime is how long nothing is done after the faults' tails, to see that nothing
-// happens.
+// idleTime is how long the fleet runs without faults after they have ceased to count, to show that
+// it then makes no extra acquisition.
 const idleTime = 6 * time.Second
 
-// resourceUsages returns what the processes hold.
+// resourceUsages returns the resource usage of every node.
 func (r *suiteRunner) resourceUsages() []resourceUsage {
 	r.t.Helper()
 	all := make([]resourceUsage, len(r.w.nodes))
@@ -119,8 +121,8 @@ func (r *suiteRunner) resourceUsages() []resourceUsage {
 	return all
 }
 
-// assertNoGrowth compares the largest of before and after: processes have been
-// replaced meanwhile.
+// assertNoGrowth compares the largest usage of any node before and after the run. It cannot compare
+// node by node, because processes have been replaced meanwhile.
 func (r *suiteRunner) assertNoGrowth(before, after []resourceUsage) {
 	r.t.Helper()
 	for _, what := range []struct {
@@ -143,7 +145,7 @@ func (r *suiteRunner) assertNoGrowth(before, after []resourceUsage) {
 	}
 }
 
-// stopFleet ends the fleet and asserts that every process is gone.
+// stopFleet stops all nodes and asserts that every process has exited.
 func (r *suiteRunner) stopFleet() {
 	r.t.Helper()
 	if err := forEachNode(r.w.nodes, func(n *nodeProcess) error { return n.stopGracefully() }); err != nil {

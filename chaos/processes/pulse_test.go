@@ -13,8 +13,8 @@ import (
 	"orthanc-oauth/chaos/storm"
 )
 
-// stallProbe asks an archive again and again without the product between them. Where that
-// takes long the machine is busy with something else, and no promise is broken.
+// stallProbe repeatedly sends requests directly to an archive, bypassing the product. If they are
+// slow, the machine is busy with something else, and the product has broken no promise.
 type stallProbe struct {
 	timeline *history.Timeline
 	request  func(ctx context.Context) error
@@ -23,7 +23,7 @@ type stallProbe struct {
 	slow []history.Op
 }
 
-// probeInterval is the pause between two requests.
+// probeInterval is the pause between two probe requests.
 const probeInterval = 100 * time.Millisecond
 
 func newStallProbe(w *testWorld) *stallProbe {
@@ -38,7 +38,7 @@ func newStallProbe(w *testWorld) *stallProbe {
 		if err == nil {
 			err = resp.Body.Close()
 		}
-		client.CloseIdleConnections() // the next one shakes hands as a node may have to
+		client.CloseIdleConnections() // the next probe includes a handshake, as a node's request may
 		return err
 	}}
 }
@@ -46,7 +46,7 @@ func newStallProbe(w *testWorld) *stallProbe {
 func (p *stallProbe) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		o := history.Op{Begun: p.timeline.Now()}
-		_ = p.request(ctx) // that of a stopped world is of no interest
+		_ = p.request(ctx) // errors occur only at shutdown and do not matter
 		if o.Over = p.timeline.Now(); o.Took() > notableLatency/2 {
 			p.mu.Lock()
 			p.slow = append(p.slow, o)
@@ -56,7 +56,7 @@ func (p *stallProbe) run(ctx context.Context) {
 	}
 }
 
-// stallDuring returns for how long of a request the archive alone was as slow.
+// stallDuring returns for how much of a request's duration the direct probes were slow too.
 func (p *stallProbe) stallDuring(o history.Op) (all time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

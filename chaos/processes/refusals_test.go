@@ -11,8 +11,8 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// rejectionFaultKinds are the faults in which an archive refuses what the provider stands by,
-// or the provider ends what others use.
+// rejectionFaultKinds returns the faults in which an archive rejects valid tokens, or a token in
+// use is revoked or deleted.
 func rejectionFaultKinds() []faultKind {
 	const s = time.Second
 	down, slow, repeats := idptest.Answer{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"}, idptest.Answer{Delay: 5 * s}, idptest.Answer{Repeat: true}
@@ -29,8 +29,9 @@ func rejectionFaultKinds() []faultKind {
 	}
 }
 
-// rejectionFault lets one archive of a key refuse by itself while the provider answers in
-// some way (nil: as ever): every token, or those that it had accepted.
+// rejectionFault returns a fault in which one archive of a key rejects valid tokens with the given
+// status: all tokens or, if onlyAccepted is set, those that it has accepted before. If a is not
+// nil, the provider gives that response meanwhile.
 func rejectionFault(status int, onlyAccepted bool, a *idptest.Answer) func(s *faultInjector, ctx context.Context, p faultPlan) error {
 	return func(s *faultInjector, ctx context.Context, p faultPlan) error {
 		d := &s.w.services.gates[p.key][p.percent%archivesPerKey]

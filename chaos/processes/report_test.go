@@ -14,10 +14,10 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
-// maxPrinted bounds how many of each complaint are printed.
+// maxPrinted limits how many requests are printed for each verdict.
 const maxPrinted = 20
 
-// reportResults judges the run and prints the tables.
+// reportResults judges the run and logs the tables.
 func (r *suiteRunner) reportResults() {
 	r.t.Helper()
 	if err := r.injector.Err(); err != nil {
@@ -38,7 +38,7 @@ func (r *suiteRunner) logTable(rows func(w *tabwriter.Writer)) {
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	rows(w)
-	_ = w.Flush() // to memory
+	_ = w.Flush() // writing to memory cannot fail
 	r.t.Log("\n" + text.String())
 }
 
@@ -96,7 +96,7 @@ func (r *suiteRunner) reportRequests(j *history.Judge) {
 	})
 }
 
-// describeFaultsNear names the faults around a get.
+// describeFaultsNear lists the faults that counted during a request.
 func (r *suiteRunner) describeFaultsNear(o history.Op) string {
 	var out strings.Builder
 	for _, f := range r.injector.Faults() {
@@ -109,8 +109,8 @@ func (r *suiteRunner) describeFaultsNear(o history.Op) string {
 
 var requestLogPattern = regexp.MustCompile(`msg="request failed"|endpoint=token`)
 
-// nodeLogAround returns what a get's node logged from a while before it to its end, other
-// than its clients' requests.
+// nodeLogAround returns the log of a request's node from shortly before the request until its end,
+// without the lines about client requests.
 func (r *suiteRunner) nodeLogAround(o history.Op) string {
 	const before, maxLines = 15 * time.Second, 30
 	var lines []string
@@ -162,7 +162,8 @@ func (r *suiteRunner) reportAcquisitions(j *history.Judge) {
 	}
 }
 
-// reportTokens is Unexpired, Revoked and Secret.
+// reportTokens checks that no unknown, expired or replaced token was sent and that no secret was
+// logged.
 func (r *suiteRunner) reportTokens() {
 	r.t.Helper()
 	for _, doors := range r.w.services.gates {

@@ -25,45 +25,45 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// networkCase is a network of the table: what its hosts have, and what the nodes on them
-// must make of it.
+// networkCase is a network topology with the expected behaviour of the nodes in it.
 type networkCase struct {
 	name  string
 	hosts []hostConfig
 	peers []string
-	// extraGossip is what the section Gossip of one node has beside Peers.
+	// extraGossip returns the settings that the Gossip section of node i has in addition to Peers.
 	extraGossip func(i int) map[string]any
-	// nat puts a router before the last host.
+	// nat puts a NAT router in front of the last host.
 	nat bool
-	// change changes the network once all is as it should be, or says first.
+	// change modifies the network once the fleet is healthy or, if statusBeforeChange is set, once
+	// every node's status contains that text.
 	change             func(t *testing.T, f *networkFixture)
 	statusBeforeChange string
-	// grants is how many tokens the provider is asked for; 0: the fleet cannot be
-	// one, and says so.
+	// grants is the expected number of token requests. If it is 0, the nodes cannot form a fleet
+	// and must report why.
 	grants int
 }
 
-// hostConfig is a machine: cables by interface to the bridge at their other end, and
-// what ip is told of them.
+// hostConfig describes a machine. The map cables gives the bridge that each interface is connected
+// to, and ip lists the ip commands that configure the interfaces.
 type hostConfig struct {
 	cables      map[string]string
 	ip          []string
-	earlyIP     []string // before the cables are in
-	wantAddr    string   // address that the node on it must advertise; "": any
-	wantProblem string   // what is degraded there; "": nothing
-	port        int      // of gossip, where hosts are processes on one machine
+	earlyIP     []string // ip commands to run before the cables are connected
+	wantAddr    string   // the address that the node must advertise
+	wantProblem string   // the reason that the node's degraded status must give, if any
+	port        int      // gossip port, set only if the hosts are processes on one machine
 }
 
-// dockerBridge is what every machine with containers has.
+// dockerBridge creates the bridge that every machine with Docker has.
 var dockerBridge = []string{"link add docker0 type bridge", "addr add 172.17.0.1/16 dev docker0", "link set docker0 up"}
 
-// lanHost is a host with one cable.
+// lanHost returns a host with one interface on the LAN.
 func lanHost(address string) hostConfig {
 	addr, _, _ := strings.Cut(address, "/")
 	return hostConfig{cables: map[string]string{"eth0": "lan"}, ip: []string{"addr add " + address + " dev eth0"}, wantAddr: addr}
 }
 
-// threeHosts makes three hosts of a pattern with one %d.
+// threeHosts returns the hosts that make creates for the numbers 1 to 3.
 func threeHosts(make func(i int) hostConfig) []hostConfig {
 	return []hostConfig{make(1), make(2), make(3)}
 }
@@ -231,7 +231,7 @@ func withProblems(hosts []hostConfig, what ...string) []hostConfig {
 	return hosts
 }
 
-// TestNetworks_EachFleetSharesOneTokenOrSaysWhyNot is the table.
+// TestNetworks_EachFleetSharesOneTokenOrSaysWhyNot builds each network case and runs a fleet in it.
 func TestNetworks_EachFleetSharesOneTokenOrSaysWhyNot(t *testing.T) {
 	removeStaleNamespaces()
 	for i, r := range networkCases() {
@@ -255,11 +255,11 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// networkFixture is a row that has been built: a hub of bridges, a place for each host,
-// and a provider and an archive on the loopback of each, which are one provider.
+// networkFixture is a networkCase that has been built: a hub of bridges and a location for each
+// host. One provider and one archive are served on the loopback interface of every host.
 type networkFixture struct {
 	testCase networkCase
-	prefix   string // begins the names of its namespaces
+	prefix   string // starts the names of its namespaces
 	hub      netLocation
 	router   netLocation
 	places   []netLocation
@@ -270,7 +270,7 @@ type networkFixture struct {
 	nodes    []*nodeProcess
 }
 
-// buildNetwork makes the network.
+// buildNetwork creates the namespaces and cables.
 func (f *networkFixture) buildNetwork() error {
 	if os.Geteuid() != 0 {
 		return errors.New("network namespaces need root")
@@ -297,7 +297,7 @@ func (f *networkFixture) buildNetwork() error {
 	return nil
 }
 
-// addMachine makes a namespace with its interfaces.
+// addMachine creates a namespace with its interfaces.
 func (f *networkFixture) addMachine(p netLocation, i int, h hostConfig) error {
 	err := runCommand("ip", "netns", "add", p.name)
 	if err == nil {
@@ -314,7 +314,7 @@ func (f *networkFixture) addMachine(p netLocation, i int, h hostConfig) error {
 	return err
 }
 
-// addCable connects an interface of a place with a bridge of the hub.
+// addCable connects an interface of a location to a bridge of the hub.
 func (f *networkFixture) addCable(p netLocation, name, bridge, port string) error {
 	if !f.bridges[bridge] {
 		f.bridges[bridge] = true
@@ -335,8 +335,8 @@ func (f *networkFixture) addCable(p netLocation, name, bridge, port string) erro
 	return p.runIP("link set " + name + " up")
 }
 
-// addRouter makes the router of a row with NAT: what comes from inside leaves from its
-// own address outside, and the gossip port there leads inside.
+// addRouter creates the NAT router. It masquerades traffic from the inside and, if the case expects
+// a working fleet, forwards the gossip port to the inside.
 func (f *networkFixture) addRouter() error {
 	f.router = netLocation{name: f.prefix + "nat"}
 	err := f.addMachine(f.router, 9, hostConfig{
@@ -358,7 +358,7 @@ func (f *networkFixture) addRouter() error {
 	return runWithInput(rules+"COMMIT\n", args[0], args[1:]...)
 }
 
-// startNodes starts the provider and a node on each host.
+// startNodes starts the provider, the archive and a node on each host.
 func (f *networkFixture) startNodes(ctx context.Context) (err error) {
 	if f.fleet, err = proctest.New(context.WithoutCancel(ctx), proctest.Options{Keep: *keepFlag}); err != nil {
 		return err
@@ -416,11 +416,11 @@ func (f *networkFixture) startNodes(ctx context.Context) (err error) {
 	return forEachNode(f.nodes, func(n *nodeProcess) error { return n.start(ctx) })
 }
 
-// The provider and the archive have the same addresses on every host, as the
-// nodes would otherwise not share a key.
+// The provider and the archive have the same addresses on every host, because the nodes would
+// otherwise derive different keys.
 const issuerAddr, archiveAddr = "127.0.0.1:8001", "127.0.0.1:8002"
 
-// serve serves a handler on the loopback of a place.
+// serve serves a handler on the loopback interface of a location.
 func (f *networkFixture) serve(ctx context.Context, p netLocation, addr string, h http.Handler) error {
 	l, err := p.listen(ctx, addr)
 	if err != nil {
@@ -428,11 +428,11 @@ func (f *networkFixture) serve(ctx context.Context, p netLocation, addr string, 
 	}
 	s := &http.Server{Handler: h, ReadHeaderTimeout: 30 * time.Second}
 	f.servers = append(f.servers, s)
-	go func() { _ = s.Serve(l) }() // ends with close
+	go func() { _ = s.Serve(l) }() // returns when the fixture is closed
 	return nil
 }
 
-// verifyOutcome waits for what the row expects, and counts.
+// verifyOutcome waits for the state that the case expects and checks the number of token requests.
 func (f *networkFixture) verifyOutcome(t *testing.T) {
 	t.Helper()
 	began := time.Now()
@@ -473,8 +473,8 @@ func (f *networkFixture) waitUntil(t *testing.T, what func(ctx context.Context) 
 	}
 }
 
-// checkHealthy returns an error unless every node is where it should be, sees its fleet,
-// and is healthy.
+// checkHealthy returns an error unless every node advertises the expected address, sees its whole
+// fleet, and is healthy.
 func (f *networkFixture) checkHealthy(ctx context.Context) error {
 	return forEachNode(f.nodes, func(n *nodeProcess) error {
 		v, err := n.getClusterView(ctx)
@@ -502,14 +502,14 @@ func (f *networkFixture) checkAdvertised(n *nodeProcess, v clusterView) error {
 	return fmt.Errorf("node %d is not at %s: %v", n.number, want, v.Members)
 }
 
-// checkDegraded returns an error unless every node says what is wrong.
+// checkDegraded returns an error unless every node is degraded for the expected reason.
 func (f *networkFixture) checkDegraded(ctx context.Context) error {
 	return forEachNode(f.nodes, func(n *nodeProcess) error {
 		return errors.Join(n.checkStatusContains(ctx, `"status":"degraded"`), n.checkStatusContains(ctx, f.testCase.hosts[n.number].wantProblem))
 	})
 }
 
-// checkStatusContains returns an error unless the status of a node contains a text.
+// checkStatusContains returns an error unless the node's status contains text.
 func (n *nodeProcess) checkStatusContains(ctx context.Context, text string) error {
 	a, err := n.doRequest(ctx, http.MethodGet, n.admin+"/dicomweb-oauth/status")
 	if err != nil {
@@ -534,7 +534,7 @@ func (f *networkFixture) close() {
 	}
 	for _, p := range append(f.places, f.router, f.hub) {
 		if p.name != "" {
-			_ = runCommand("ip", "netns", "del", p.name) // twice where hosts share one
+			_ = runCommand("ip", "netns", "del", p.name) // fails harmlessly if hosts share a namespace
 		}
 	}
 }

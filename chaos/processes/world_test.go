@@ -20,7 +20,7 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// testWorld is a network with a fleet of nodes and what lies outside of it.
+// testWorld is a network with a fleet of nodes and the external services.
 type testWorld struct {
 	ctx      context.Context //nolint:containedctx // the run's: nodes outlive the fault that started them
 	net      *testNetwork
@@ -34,7 +34,7 @@ type testWorld struct {
 
 	observer *peerObserver
 
-	secret                                   []byte // of gossip
+	secret                                   []byte // the cluster secret
 	gossipKey                                string // the same in base64
 	secretFile, caFile, usersFile, tokenFile string
 }
@@ -118,9 +118,9 @@ func (w *testWorld) close() {
 	}
 }
 
-// checkConverged returns an error unless all nodes see one ring and hold one entry of
-// each key. A node may still lend the token it has at hand, which is as good as
-// the others' until it is due.
+// checkConverged returns an error unless all nodes see the same hash ring and store the same entry
+// for each key. A node may still hand out an older cached token, which is as good as the others'
+// until it is due for renewal.
 func (w *testWorld) checkConverged(ctx context.Context) error {
 	var mu sync.Mutex
 	orders := map[string][]int{}
@@ -144,7 +144,7 @@ func (w *testWorld) checkConverged(ctx context.Context) error {
 	return w.observer.checkAgreement(ctx, members)
 }
 
-// listMembers returns all nodes as the first one sees them.
+// listMembers returns all members as the first node sees them.
 func (w *testWorld) listMembers(ctx context.Context) (all []cluster.Member, err error) {
 	v, err := w.nodes[0].getClusterView(ctx)
 	for _, m := range v.Members {
@@ -157,7 +157,7 @@ func (w *testWorld) listMembers(ctx context.Context) (all []cluster.Member, err 
 	return all, err
 }
 
-// forEachNode calls f for all nodes at once.
+// forEachNode calls f for all nodes concurrently and joins the errors.
 func forEachNode(nodes []*nodeProcess, f func(n *nodeProcess) error) error {
 	errs := make([]error, len(nodes))
 	var all sync.WaitGroup
@@ -169,21 +169,21 @@ func forEachNode(nodes []*nodeProcess, f func(n *nodeProcess) error) error {
 }
 
 const (
-	// stormLength is when the last fault of a storm begins.
+	// stormLength is the latest time at which a fault of a storm begins.
 	stormLength = 30 * time.Second
-	// stormFaults is how many there are in one: with the calm after it more than
-	// twelve a minute.
+	// stormFaults is the number of faults in a storm. Including the pause after the storm, that is
+	// more than twelve per minute.
 	stormFaults = 24
 )
 
-// faultInjector breaks the fleet and what stands around it.
+// faultInjector injects faults into the nodes, the network and the external services.
 type faultInjector struct {
 	*storm.Storm
 	w     *testWorld
 	links *storm.Links
 
 	linkMu     sync.Mutex
-	downCounts map[string]int // faults that want a port or an interface down
+	downCounts map[string]int // by device: the number of faults that want it down
 
 	revokeMu  sync.Mutex
 	revokedAt map[string]time.Duration
@@ -196,7 +196,7 @@ func newFaultInjector(w *testWorld) *faultInjector {
 	}
 }
 
-// stormSteps makes a schedule of plans.
+// stormSteps converts plans to the steps of a storm.
 func (s *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
 	steps := make([]storm.Step, len(plans))
 	for i, p := range plans {
