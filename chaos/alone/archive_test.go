@@ -17,72 +17,72 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// behaviour is what an archive does with a request whose header has been read. It writes
+// archiveBehaviour is what an archive does with a request whose header has been read. It writes
 // its answer byte by byte as it is to be.
-type behaviour func(*exchange)
+type archiveBehaviour func(*rawExchange)
 
-type exchange struct {
+type rawExchange struct {
 	*http.Request
 	conn net.Conn
 	nth  int           // among the requests to this archive, from 1
 	idle time.Duration // how long the connection was unused before
 }
 
-// read reads the request's body to its end.
-func (x *exchange) read() {
+// drainBody reads the request's body to its end.
+func (x *rawExchange) drainBody() {
 	if x.Header.Get("Expect") != "" {
 		x.Header.Del("Expect")
-		x.say("HTTP/1.1 100 Continue\r\n\r\n")
+		x.write("HTTP/1.1 100 Continue\r\n\r\n")
 	}
 	_, _ = io.Copy(io.Discard, x.Body) // serve sees the error as well
 }
 
-func (x *exchange) say(text string) { _, _ = io.WriteString(x.conn, text) }
+func (x *rawExchange) write(text string) { _, _ = io.WriteString(x.conn, text) }
 
-func (x *exchange) close() { _ = x.conn.Close() }
+func (x *rawExchange) close() { _ = x.conn.Close() }
 
-// answers is an archive that reads each request and then says this.
-func answers(text string) behaviour {
-	return func(x *exchange) {
-		x.read()
-		x.say(text)
+// respondWith is an archive that reads each request and then says this.
+func respondWith(text string) archiveBehaviour {
+	return func(x *rawExchange) {
+		x.drainBody()
+		x.write(text)
 	}
 }
 
-// closes is answers, and the connection ends with the answer.
-func closes(text string) behaviour {
-	return func(x *exchange) {
-		answers(text)(x)
+// respondAndClose is answers, and the connection ends with the answer.
+func respondAndClose(text string) archiveBehaviour {
+	return func(x *rawExchange) {
+		respondWith(text)(x)
 		x.close()
 	}
 }
 
-// except is a good archive that says something else to some requests, without a wait for the
+// respondIf is a good archive that says something else to some requests, without a wait for the
 // bodies of those that ask first.
-func except(some func(*exchange) bool, text string) behaviour {
-	return func(x *exchange) {
-		if !some(x) {
-			good(x)
+func respondIf(matches func(*rawExchange) bool, text string) archiveBehaviour {
+	return func(x *rawExchange) {
+		if !matches(x) {
+			goodArchive(x)
 			return
 		}
 		if x.Header.Get("Expect") == "" {
-			x.read()
+			x.drainBody()
 		}
-		x.say(text)
+		x.write(text)
 	}
 }
 
-// tunnel is a proxy that wants this user and password. It answers CONNECT with this header
+// connectProxy is a proxy that wants this user and password. It answers CONNECT with this header
 // and leads to an address whatever it was asked for.
-func tunnel(login, header, to string) behaviour {
-	return func(x *exchange) {
+func connectProxy(login, header, to string) archiveBehaviour {
+	return func(x *rawExchange) {
 		raw, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(x.Header.Get("Proxy-Authorization"), "Basic "))
 		far, err := new(net.Dialer).DialContext(x.Context(), "tcp", to)
 		if string(raw) != login || err != nil {
-			x.say("HTTP/1.1 407 Proxy Authentication Required\r\nProxy-Authenticate: Basic realm=\"proxy\"\r\n" + empty)
+			x.write("HTTP/1.1 407 Proxy Authentication Required\r\nProxy-Authenticate: Basic realm=\"proxy\"\r\n" + emptyBody)
 			return
 		}
-		x.say("HTTP/1.1 200 Connection established\r\n" + header + "\r\n")
+		x.write("HTTP/1.1 200 Connection established\r\n" + header + "\r\n")
 		go func() {
 			_, _ = io.Copy(far, x.conn)
 			_ = far.Close()
@@ -92,8 +92,8 @@ func tunnel(login, header, to string) behaviour {
 	}
 }
 
-// listen starts an archive and returns its address, such as 127.0.0.1:1234.
-func listen(t *testing.T, host string, b behaviour, conf *tls.Config) string {
+// startArchive starts an archive and returns its address, such as 127.0.0.1:1234.
+func startArchive(t *testing.T, host string, b archiveBehaviour, conf *tls.Config) string {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(host, "0"))
 	must(t, err)
@@ -102,16 +102,16 @@ func listen(t *testing.T, host string, b behaviour, conf *tls.Config) string {
 	if conf != nil {
 		l = tls.NewListener(l, conf)
 	}
-	var seen atomic.Int64
+	var requestCount atomic.Int64
 	go func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
-			go serve(conn, &seen, b)
+			go serveConn(conn, &requestCount, b)
 		}
 	}()
 	return address
 }
 
-func serve(conn net.Conn, seen *atomic.Int64, b behaviour) {
+func serveConn(conn net.Conn, requestCount *atomic.Int64, b archiveBehaviour) {
 	defer func() { _ = conn.Close() }()
 	in := bufio.NewReader(conn)
 	for {
@@ -122,7 +122,7 @@ func serve(conn net.Conn, seen *atomic.Int64, b behaviour) {
 		if err != nil {
 			return
 		}
-		b(&exchange{Request: r, conn: conn, nth: int(seen.Add(1)), idle: idle})
+		b(&rawExchange{Request: r, conn: conn, nth: int(requestCount.Add(1)), idle: idle})
 		if _, err := io.Copy(io.Discard, r.Body); err != nil {
 			return
 		}
@@ -145,7 +145,7 @@ func serveDNS(t *testing.T) {
 				}
 				m.Response, m.RecursionAvailable, m.Additionals = true, true, nil
 				if q := m.Questions[0]; q.Type == dnsmessage.TypeA {
-					a := dnsmessage.AResource{A: [4]byte(net.ParseIP(remote).To4())}
+					a := dnsmessage.AResource{A: [4]byte(net.ParseIP(remoteAddr).To4())}
 					m.Answers = []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &a}}
 				}
 				raw, _ := m.Pack() // what was unpacked

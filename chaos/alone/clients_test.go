@@ -19,16 +19,16 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// result is what a client got.
-type result struct {
-	delivered bool
-	text      string // for the table
-	body      string // of an answer that reaches the client
-	words     string // the product's about its failures
+// clientResult is what a client got.
+type clientResult struct {
+	delivered   bool
+	text        string // for the table
+	body        string // of an answer that reaches the client
+	explanation string // the product's about its failures
 }
 
-// stand is what rows share.
-type stand struct {
+// testRig is what rows share.
+type testRig struct {
 	*proctest.Fleet
 	tools          proctest.Tools
 	binary, plugin string // of the product
@@ -42,15 +42,15 @@ type stand struct {
 
 const user, password, secret = "modality", "a-password-of-the-data-path", "a-client-secret-of-many-characters"
 
-func newStand(t *testing.T, tools proctest.Tools, binary, plugin string) *stand {
+func newTestRig(t *testing.T, tools proctest.Tools, binary, plugin string) *testRig {
 	t.Helper()
 	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
 	t.Cleanup(f.Close)
-	s := &stand{Fleet: f, tools: tools, binary: binary, plugin: plugin}
+	s := &testRig{Fleet: f, tools: tools, binary: binary, plugin: plugin}
 	s.ca, err = idptest.NewCA()
 	must(t, err)
-	s.caFile = s.write(t, "authority.pem", string(s.ca.PEM()))
+	s.caFile = s.writeFile(t, "authority.pem", string(s.ca.PEM()))
 	s.idp = idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{secret}}}})
 	provider, err := idptest.Listen(s.idp, idptest.ServerOptions{})
 	must(t, err)
@@ -64,16 +64,16 @@ func newStand(t *testing.T, tools proctest.Tools, binary, plugin string) *stand 
 	return s
 }
 
-func (s *stand) write(t *testing.T, name, text string) string {
+func (s *testRig) writeFile(t *testing.T, name, text string) string {
 	t.Helper()
 	path, err := s.WriteFile(name, []byte(text))
 	must(t, err)
 	return path
 }
 
-// section has servers of these names and addresses. Each asks for a scope of its own, so
+// oauthSection has servers of these names and addresses. Each asks for a scope of its own, so
 // that its tokens can be counted.
-func (s *stand) section(urls map[string]string, settings map[string]any) map[string]any {
+func (s *testRig) oauthSection(urls map[string]string, settings map[string]any) map[string]any {
 	servers := make(map[string]any)
 	for name, url := range urls {
 		server := map[string]any{"Url": url, "TokenEndpoint": s.issuer + "/token", "ClientId": "orthanc", "ClientSecret": secret, "Scope": name, "Timeout": 3600}
@@ -83,9 +83,9 @@ func (s *stand) section(urls map[string]string, settings map[string]any) map[str
 	return map[string]any{"Servers": servers}
 }
 
-// orthanc starts an Orthanc. It reaches some servers by itself, with a fixed header, and
+// startOrthanc starts an Orthanc. It reaches some servers by itself, with a fixed header, and
 // others through the plugin.
-func (s *stand) orthanc(t *testing.T, name string, own, plugin map[string]string, settings map[string]any) *proctest.Orthanc {
+func (s *testRig) startOrthanc(t *testing.T, name string, own, plugin map[string]string, settings map[string]any) *proctest.Orthanc {
 	t.Helper()
 	servers := make(map[string]any)
 	for server, url := range own {
@@ -93,20 +93,20 @@ func (s *stand) orthanc(t *testing.T, name string, own, plugin map[string]string
 	}
 	all := map[string]any{
 		"ConcurrentJobs": 100, "JobsHistorySize": 1000, "HttpThreadsCount": 100, "OverwriteInstances": false,
-		"DicomWeb": map[string]any{"Servers": servers, "OAuth": s.section(plugin, nil)},
+		"DicomWeb": map[string]any{"Servers": servers, "OAuth": s.oauthSection(plugin, nil)},
 	}
 	maps.Copy(all, settings)
 	o, err := s.Orthanc(t.Context(), proctest.OrthancConfig{Tools: s.tools, Name: name, Plugins: []string{s.tools.DicomWeb, s.plugin}, Settings: all})
 	must(t, err)
-	o.JobPatience = patience()
+	o.JobPatience = requestTimeout()
 	for server := range plugin {
 		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return o.Knows(ctx, server) }))
 	}
 	return o
 }
 
-// byOrthanc has Orthanc send the study to a server, or ask it for its studies.
-func (s *stand) byOrthanc(t *testing.T, o *proctest.Orthanc, server string, query bool) result {
+// requestByOrthanc has Orthanc send the study to a server, or ask it for its studies.
+func (s *testRig) requestByOrthanc(t *testing.T, o *proctest.Orthanc, server string, query bool) clientResult {
 	var body []byte
 	var err error
 	if query {
@@ -114,15 +114,15 @@ func (s *stand) byOrthanc(t *testing.T, o *proctest.Orthanc, server string, quer
 	} else {
 		err = o.Stow(t.Context(), server, s.study)
 	}
-	r := result{delivered: err == nil, text: "delivered", body: string(body), words: remembered(t, o.Client, server)}
+	r := clientResult{delivered: err == nil, text: "delivered", body: string(body), explanation: recordedFailures(t, o.Client, server)}
 	if err != nil {
 		r.text, r.body = "failed", err.Error()
 	}
 	return r
 }
 
-// sidecar starts a sidecar. Binary is the product's, or a script that runs it.
-func (s *stand) sidecar(t *testing.T, name, binary string, section map[string]any, env ...string) *proctest.Sidecar {
+// startSidecar starts a sidecar. Binary is the product's, or a script that runs it.
+func (s *testRig) startSidecar(t *testing.T, name, binary string, section map[string]any, env ...string) *proctest.Sidecar {
 	t.Helper()
 	node, err := s.Sidecar(t.Context(), proctest.SidecarConfig{
 		Binary: binary, Name: name, Section: section, Env: env,
@@ -132,9 +132,9 @@ func (s *stand) sidecar(t *testing.T, name, binary string, section map[string]an
 	return node
 }
 
-// curl sends the study to an address, or asks it for its studies.
-func (s *stand) curl(t *testing.T, base string, query bool, env ...string) result {
-	args := []string{"-sSL", "-m", fmt.Sprint(patience().Seconds()), "-w", "\n%{http_code}", "-H", "Accept: application/dicom+json", "-u", user + ":" + password}
+// requestByCurl sends the study to an address, or asks it for its studies.
+func (s *testRig) requestByCurl(t *testing.T, base string, query bool, env ...string) clientResult {
+	args := []string{"-sSL", "-m", fmt.Sprint(requestTimeout().Seconds()), "-w", "\n%{http_code}", "-H", "Accept: application/dicom+json", "-u", user + ":" + password}
 	var upload strings.Builder
 	if !query {
 		args = append(args, "-H", `Content-Type: multipart/related; type="application/dicom"; boundary=part`, "--data-binary", "@-")
@@ -149,31 +149,31 @@ func (s *stand) curl(t *testing.T, base string, query bool, env ...string) resul
 	out, err := cmd.CombinedOutput()
 	end := bytes.LastIndexByte(out, '\n') + 1
 	if err != nil {
-		return result{text: string(out[:end])}
+		return clientResult{text: string(out[:end])}
 	}
-	return result{delivered: out[end] == '2', text: string(out[end:]), body: string(out[:end])}
+	return clientResult{delivered: out[end] == '2', text: string(out[end:]), body: string(out[:end])}
 }
 
-// through is curl to a server of a sidecar.
-func (s *stand) through(t *testing.T, node *proctest.Sidecar, server string, query bool) result {
-	r := s.curl(t, node.Data.Base+"/"+server, query)
-	r.words = remembered(t, node.Client, server)
+// requestThroughSidecar is curl to a server of a sidecar.
+func (s *testRig) requestThroughSidecar(t *testing.T, node *proctest.Sidecar, server string, query bool) clientResult {
+	r := s.requestByCurl(t, node.Data.Base+"/"+server, query)
+	r.explanation = recordedFailures(t, node.Client, server)
 	if !r.delivered {
-		r.words += r.body
+		r.explanation += r.body
 	}
 	return r
 }
 
-// remembered returns what the product says of the failed transfers of a server; "" if there
+// recordedFailures returns what the product says of the failed transfers of a server; "" if there
 // are none, if it does not know the server, or if it has ended.
-func remembered(t *testing.T, c proctest.Client, server string) (words string) {
+func recordedFailures(t *testing.T, c proctest.Client, server string) (explanation string) {
 	var list struct {
 		Data struct{ Failures []map[string]any }
 	}
 	_ = c.Get(t.Context(), "/dicomweb-oauth/failures?server="+server, &list)
 	for _, f := range list.Data.Failures {
 		delete(f, "half") // is a word, not the product's words
-		words += fmt.Sprintf("%v; %v %v\n", f["cause"], f["do"], f)
+		explanation += fmt.Sprintf("%v; %v %v\n", f["cause"], f["do"], f)
 	}
-	return words
+	return explanation
 }

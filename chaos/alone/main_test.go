@@ -14,15 +14,15 @@ import (
 	"testing"
 )
 
-var slow = flag.Bool("alone.slow", false, "also the rows that take minutes")
+var slowFlag = flag.Bool("alone.slow", false, "also the rows that take minutes")
 
-// inside is set in the process that has a network of its own.
-const inside = "ORTHANC_OAUTH_ALONE"
+// insideVar is set in the process that has a network of its own.
+const insideVar = "ORTHANC_OAUTH_ALONE"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if os.Getenv(inside) == "" {
-		os.Exit(enter())
+	if os.Getenv(insideVar) == "" {
+		os.Exit(rerunInNamespace())
 	}
 	_ = flag.Set("test.parallel", "100") // rows mostly wait
 	os.Exit(m.Run())
@@ -30,20 +30,20 @@ func TestMain(m *testing.M) {
 
 // The network: an address that no proxy setting takes for this machine's own, and two name
 // servers, of which the first never answers.
-const remote, silentDNS, goodDNS = "198.18.0.1", "127.0.0.2", "127.0.0.1"
+const remoteAddr, silentDNS, goodDNS = "198.18.0.1", "127.0.0.2", "127.0.0.1"
 
-// enter runs this program again where no packet gets out, /etc/resolv.conf can be replaced,
+// rerunInNamespace runs this program again where no packet gets out, /etc/resolv.conf can be replaced,
 // and no variable names a proxy or certificates of this machine.
-func enter() int {
+func rerunInNamespace() int {
 	const prepare = `mount --make-rprivate / && mount -t tmpfs none /mnt &&
 		printf 'nameserver ` + silentDNS + `\nnameserver ` + goodDNS + `\n' >/mnt/names && mount --bind /mnt/names /etc/resolv.conf &&
-		ip link set lo up && ip address add ` + remote + `/32 dev lo && exec "$0" "$@"`
+		ip link set lo up && ip address add ` + remoteAddr + `/32 dev lo && exec "$0" "$@"`
 	args := append([]string{"--net", "--mount", "sh", "-c", prepare}, os.Args...)
 	if os.Geteuid() != 0 {
 		args = append([]string{"--map-root-user"}, args...)
 	}
 	cmd := exec.CommandContext(context.Background(), "unshare", args...)
-	cmd.Env = []string{inside + "=1", "PATH=" + os.Getenv("PATH")}
+	cmd.Env = []string{insideVar + "=1", "PATH=" + os.Getenv("PATH")}
 	for _, variable := range os.Environ() {
 		if strings.HasPrefix(variable, "ORTHANC_OAUTH_") {
 			cmd.Env = append(cmd.Env, variable)

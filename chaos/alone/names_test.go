@@ -16,29 +16,29 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// named gives an address at remote a name that the second of two DNS servers knows.
-func named(name, address string) string { return strings.Replace(address, remote, name, 1) }
+// withHostName gives an address at remote a name that the second of two DNS servers knows.
+func withHostName(name, address string) string { return strings.Replace(address, remoteAddr, name, 1) }
 
-func namedArchive(t *testing.T, s *stand) (alone, product result) {
-	return s.aside(t, "http://"+named("archive.test", listen(t, remote, good, nil)))
+func resolveArchive(t *testing.T, s *testRig) (alone, product clientResult) {
+	return s.compareWithOwnSidecar(t, "http://"+withHostName("archive.test", startArchive(t, remoteAddr, goodArchive, nil)))
 }
 
-// namedProvider compares with a curl to the archive under such a name: Orthanc alone asks no
+// resolveProvider compares with a curl to the archive under such a name: Orthanc alone asks no
 // provider.
-func namedProvider(t *testing.T, s *stand) (alone, product result) {
+func resolveProvider(t *testing.T, s *testRig) (alone, product clientResult) {
 	conf, err := s.ca.Server("login.test")
 	must(t, err)
-	provider, err := idptest.Listen(s.idp, idptest.ServerOptions{Addr: remote + ":0", TLS: conf})
+	provider, err := idptest.Listen(s.idp, idptest.ServerOptions{Addr: remoteAddr + ":0", TLS: conf})
 	must(t, err)
 	t.Cleanup(provider.Close)
-	address := listen(t, remote, good, nil)
-	node := s.sidecar(t, "provider", s.binary, s.section(map[string]string{"provider": "http://" + address}, map[string]any{
-		"TokenEndpoint": named("login.test", provider.URL) + "/token", "TokenVerifySSL": s.caFile,
+	address := startArchive(t, remoteAddr, goodArchive, nil)
+	node := s.startSidecar(t, "provider", s.binary, s.oauthSection(map[string]string{"provider": "http://" + address}, map[string]any{
+		"TokenEndpoint": withHostName("login.test", provider.URL) + "/token", "TokenVerifySSL": s.caFile,
 	}))
-	return s.curl(t, "http://"+named("archive.test", address), false), s.through(t, node, "provider", false)
+	return s.requestByCurl(t, "http://"+withHostName("archive.test", address), false), s.requestThroughSidecar(t, node, "provider", false)
 }
 
-func namedPeers(t *testing.T, s *stand) (alone, product result) {
+func resolvePeers(t *testing.T, s *testRig) (alone, product clientResult) {
 	var all []int
 	var peers []string
 	for range 2 {
@@ -46,33 +46,33 @@ func namedPeers(t *testing.T, s *stand) (alone, product result) {
 		must(t, err)
 		all, peers = append(all, port), append(peers, fmt.Sprintf("peer.test:%d", port))
 	}
-	return s.pair(t, "gossip", func(i int) map[string]any {
-		return map[string]any{"BindAddr": remote, "AllowedCIDRs": []string{remote + "/32"}, "BindPort": all[i], "Peers": peers, "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}
+	return s.sendFromTwoSidecars(t, "gossip", func(i int) map[string]any {
+		return map[string]any{"BindAddr": remoteAddr, "AllowedCIDRs": []string{remoteAddr + "/32"}, "BindPort": all[i], "Peers": peers, "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}
 	})
 }
 
-func namedRedis(t *testing.T, s *stand) (alone, product result) {
+func resolveRedis(t *testing.T, s *testRig) (alone, product clientResult) {
 	r, err := s.Redis(t.Context(), s.tools, "named-redis", "--bind", "0.0.0.0", "--protected-mode", "no")
 	must(t, err)
-	return s.pair(t, "redis", func(int) map[string]any { return map[string]any{"Host": "redis.test", "Port": r.Port} })
+	return s.sendFromTwoSidecars(t, "redis", func(int) map[string]any { return map[string]any{"Host": "redis.test", "Port": r.Port} })
 }
 
-// pair has two sidecars that share by a backend, which is to work soon. Both send, with one
+// sendFromTwoSidecars has two sidecars that share by a backend, which is to work soon. Both send, with one
 // token.
-func (s *stand) pair(t *testing.T, backend string, settings func(i int) map[string]any) (alone, product result) {
-	address := listen(t, remote, good, nil)
+func (s *testRig) sendFromTwoSidecars(t *testing.T, backend string, settings func(i int) map[string]any) (alone, product clientResult) {
+	address := startArchive(t, remoteAddr, goodArchive, nil)
 	nodes := make([]*proctest.Sidecar, 2)
 	for i := range nodes {
-		section := s.section(map[string]string{backend: "http://" + address}, nil)
+		section := s.oauthSection(map[string]string{backend: "http://" + address}, nil)
 		maps.Copy(section, map[string]any{"CacheBackend": backend, map[string]string{"gossip": "Gossip", "redis": "Redis"}[backend]: settings(i)})
-		nodes[i] = s.sidecar(t, fmt.Sprint(backend, i), s.binary, section)
+		nodes[i] = s.startSidecar(t, fmt.Sprint(backend, i), s.binary, section)
 	}
-	alone = s.curl(t, "http://"+named("archive.test", address), false) // until then they know how their backend is
+	alone = s.requestByCurl(t, "http://"+withHostName("archive.test", address), false) // until then they know how their backend is
 	for _, node := range nodes {
-		must(t, proctest.Eventually(t.Context(), 12*time.Second, func(ctx context.Context) error { return shares(ctx, node) }))
+		must(t, proctest.Eventually(t.Context(), 12*time.Second, func(ctx context.Context) error { return checkBackendOK(ctx, node) }))
 	}
 	for _, node := range nodes {
-		if product = s.through(t, node, backend, false); !product.delivered {
+		if product = s.requestThroughSidecar(t, node, backend, false); !product.delivered {
 			return alone, product
 		}
 	}
@@ -82,8 +82,8 @@ func (s *stand) pair(t *testing.T, backend string, settings func(i int) map[stri
 	return alone, product
 }
 
-// shares returns why an instance does not share, as it says itself.
-func shares(ctx context.Context, node *proctest.Sidecar) error {
+// checkBackendOK returns why an instance does not share, as it says itself.
+func checkBackendOK(ctx context.Context, node *proctest.Sidecar) error {
 	var status struct {
 		Data struct {
 			Backend struct{ State, Reason string }

@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// rounds is how many turns of each entrant count: six at least say where a median lies
+// roundCount is how many turns of each entrant count: six at least say where a median lies
 // with a confidence of 95%.
-func rounds() int {
-	if *slice {
+func roundCount() int {
+	if *sliceFlag {
 		return 1
 	}
 	return 6
@@ -20,28 +20,28 @@ func TestBench(t *testing.T) {
 	var text strings.Builder
 	for _, part := range []struct {
 		name string
-		run  func(t *testing.T) *section
+		run  func(t *testing.T) *reportSection
 		long bool // left out of the slice
 	}{
-		{"fresh", freshToken, false},
-		{"peer", peerToken, false},
-		{"small", smallRequests, false},
-		{"large", largeTransfers, false},
-		{"orthanc", throughOrthanc, false},
-		{"cold", coldFleet, true},
-		{"start", starts, true},
-		{"rest", atRest, true},
+		{"fresh", benchCachedToken, false},
+		{"peer", benchPeerToken, false},
+		{"small", benchSmallRequests, false},
+		{"large", benchLargeTransfers, false},
+		{"orthanc", benchThroughOrthanc, false},
+		{"cold", benchColdFleet, true},
+		{"start", benchStartup, true},
+		{"rest", benchIdle, true},
 	} {
 		t.Run(part.name, func(t *testing.T) {
-			if part.long && *slice {
+			if part.long && *sliceFlag {
 				t.Skip("no part of the slice: it judges times, or takes minutes")
 			}
 			s := part.run(t)
-			t.Log("\n" + s.write(t))
-			text.WriteString(s.brief())
+			t.Log("\n" + s.formatFull(t))
+			text.WriteString(s.formatBrief())
 		})
 	}
-	if *docs != "" && !t.Failed() {
-		must(t, publish(text.String()))
+	if *docsFlag != "" && !t.Failed() {
+		must(t, publishTables(text.String()))
 	}
 }

@@ -25,62 +25,62 @@ import (
 
 // The columns of a cold fleet.
 const (
-	toProvider = "requests to the provider"
-	beyond     = "last caller beyond its 100 ms, ms"
-	slowest    = "slowest round, ms"
-	inTime     = "rounds within 30 ms, %"
+	colProviderRequests = "requests to the provider"
+	colExtraLatency     = "last caller beyond its 100 ms, ms"
+	colSlowestRound     = "slowest round, ms"
+	colRoundsInTime     = "rounds within 30 ms, %"
 )
 
 // What a cold fleet by gossip is: so many processes and callers of each, and keys that
 // nobody has asked for, the first of which make the connections that a fleet keeps.
 const (
-	coldNodes   = 10
-	coldCallers = 200
-	coldKeys    = 60 // metadata names 64
-	coldWarm    = 10
+	coldNodes      = 10
+	coldCallers    = 200
+	coldKeys       = 60 // metadata names 64
+	coldWarmupKeys = 10
 
-	providerTakes = 100 * time.Millisecond
-	allowed       = 30 * time.Millisecond
+	providerLatency   = 100 * time.Millisecond
+	coldTargetLatency = 30 * time.Millisecond
 )
 
-// coldFleet has 2,000 callers ask ten processes for a token that nobody has.
-func coldFleet(t *testing.T) *section {
-	redis := newSuite(t, "backend/redis")
-	byRedis := func(benchmark string) func(*testing.T) figures {
-		return func(t *testing.T) figures {
+// benchColdFleet has 2,000 callers ask ten processes for a token that nobody has.
+func benchColdFleet(t *testing.T) *reportSection {
+	redis := buildGoBenchmarks(t, "backend/redis")
+	byRedis := func(benchmark string) func(*testing.T) measurements {
+		return func(t *testing.T) measurements {
 			f := redis.run(t, benchmark+"$", "-test.benchtime", "20x")[benchmark]
-			return figures{toProvider: f["idp-calls/op"], beyond: f["p50-ms-over-idp"], slowest: f["worst-ms-over-idp"], inTime: f["%-within-30-ms"]}
+			return measurements{colProviderRequests: f["idp-calls/op"], colExtraLatency: f["p50-ms-over-idp"], colSlowestRound: f["worst-ms-over-idp"], colRoundsInTime: f["%-within-30-ms"]}
 		}
 	}
-	out := &section{
-		title: "Ten instances that all need a token at once", columns: []string{toProvider, beyond, slowest, inTime}, details: []string{slowest, inTime}, why: coldWhy,
-		about: fmt.Sprintf("200 callers each; the provider needs 100 ms; %d rounds a turn with gossip, 20 with Redis. Without a lock, Redis is a plain cache.", coldKeys-coldWarm),
-		contests: []*contest{
-			{name: "gossip", entrants: []entrant{{product, newStage(t).coldGossip(t)}}},
-			{name: "Redis", entrants: []entrant{{product, byRedis("ColdFleet/up")}, {"without a lock", byRedis("ColdFleet/unlocked")}}},
+	out := &reportSection{
+		title: "Ten instances that all need a token at once", columns: []string{colProviderRequests, colExtraLatency, colSlowestRound, colRoundsInTime}, details: []string{colSlowestRound, colRoundsInTime}, missReason: coldMissReason,
+		about: fmt.Sprintf("200 callers each; the provider needs 100 ms; %d rounds a turn with gossip, 20 with Redis. Without a lock, Redis is a plain cache.", coldKeys-coldWarmupKeys),
+		comparisons: []*benchComparison{
+			{name: "gossip", candidates: []benchCandidate{{product, newBenchEnv(t).coldGossipRound(t)}}},
+			{name: "Redis", candidates: []benchCandidate{{product, byRedis("ColdFleet/up")}, {"without a lock", byRedis("ColdFleet/unlocked")}}},
 		},
 	}
-	for _, c := range out.contests {
-		c.afresh = true
-		c.goals = []goal{{entrant: product, column: toProvider, most: 1, hard: true}, {entrant: product, column: inTime, least: 99}}
-		c.hold(t, rounds())
+	for _, c := range out.comparisons {
+		c.noWarmup = true
+		c.goals = []benchGoal{{candidate: product, column: colProviderRequests, atMost: 1, hard: true}, {candidate: product, column: colRoundsInTime, atLeast: 99}}
+		c.runRounds(t, roundCount())
 	}
 	return out
 }
 
-// slowly is a provider that grants at its own pace.
-type slowly struct{ url string }
+// httpProvider is a provider that grants at its own pace.
+type httpProvider struct{ url string }
 
 // Fetch implements tokens.Provider.
-func (s slowly) Fetch(ctx context.Context) (provider.Response, error) {
-	token, err := get(ctx, s.url)
+func (s httpProvider) Fetch(ctx context.Context) (provider.Response, error) {
+	token, err := httpGet(ctx, s.url)
 	return provider.Response{AccessToken: provider.NewSecret(token), Scheme: "Bearer", Lifetime: time.Hour}, err
 }
 
 // Probe implements tokens.Provider.
-func (slowly) Probe(context.Context) error { return nil }
+func (httpProvider) Probe(context.Context) error { return nil }
 
-func get(ctx context.Context, url string) (string, error) {
+func httpGet(ctx context.Context, url string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return "", err
@@ -97,11 +97,11 @@ func get(ctx context.Context, url string) (string, error) {
 	return string(text), err
 }
 
-// serveCold is one node of a fleet: at /members it tells how many it sees, and at /N it
+// serveColdNode is one node of a fleet: at /members it tells how many it sees, and at /N it
 // lets all its callers ask for key N and tells how long the last of them waited.
-func serveCold(args []string) error {
+func serveColdNode(args []string) error {
 	at, first := args[1], args[2]
-	member, m, _, err := newMember("node-"+at, at, coldKeys, slowly{args[3]}, "127.0.0.1:"+first)
+	member, m, _, err := newMember("node-"+at, at, coldKeys, httpProvider{args[3]}, "127.0.0.1:"+first)
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func serveCold(args []string) error {
 		return err
 	}
 	return http.ListenAndServe("127.0.0.1:"+args[0], http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // nobody else talks to it
-		text, err := coldAnswer(member, m, strings.TrimPrefix(r.URL.Path, "/"))
+		text, err := handleColdRequest(member, m, strings.TrimPrefix(r.URL.Path, "/"))
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
@@ -118,7 +118,7 @@ func serveCold(args []string) error {
 	}))
 }
 
-func coldAnswer(member *gossip.Member, m *tokens.Manager, what string) (string, error) {
+func handleColdRequest(member *gossip.Member, m *tokens.Manager, what string) (string, error) {
 	if what == "members" {
 		return strconv.Itoa(len(member.Cluster.Members())), nil
 	}
@@ -135,26 +135,26 @@ func coldAnswer(member *gossip.Member, m *tokens.Manager, what string) (string, 
 	return time.Since(began).String(), err
 }
 
-// coldGossip returns a turn of a fleet of processes that has just started.
-func (s *stage) coldGossip(t *testing.T) func(*testing.T) figures {
+// coldGossipRound returns a turn of a fleet of processes that has just started.
+func (s *benchEnv) coldGossipRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
 	var calls atomic.Int64
 	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		n := calls.Add(1)
-		time.Sleep(providerTakes)
+		time.Sleep(providerLatency)
 		_, _ = fmt.Fprint(w, "token-", n)
 	}))
 	t.Cleanup(idp.Close)
-	return func(t *testing.T) figures {
+	return func(t *testing.T) measurements {
 		var nodes []string // where they are asked
 		var all []*proctest.Process
-		first := port(t)
+		first := freePort(t)
 		for i := range coldNodes {
-			control, at := port(t), first
+			control, at := freePort(t), first
 			if i > 0 {
-				at = port(t)
+				at = freePort(t)
 			}
-			all = append(all, s.child(t, "cold", control, at, first, idp.URL))
+			all = append(all, s.startChild(t, "cold", control, at, first, idp.URL))
 			nodes = append(nodes, "http://127.0.0.1:"+control+"/")
 		}
 		defer func() {
@@ -164,7 +164,7 @@ func (s *stage) coldGossip(t *testing.T) func(*testing.T) figures {
 		}()
 		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
 			for _, node := range nodes {
-				if n, err := get(ctx, node+"members"); err != nil || n != strconv.Itoa(coldNodes) {
+				if n, err := httpGet(ctx, node+"members"); err != nil || n != strconv.Itoa(coldNodes) {
 					return fmt.Errorf("%s members, %w", n, err)
 				}
 			}
@@ -172,24 +172,24 @@ func (s *stage) coldGossip(t *testing.T) func(*testing.T) figures {
 		}))
 		var took []time.Duration
 		for key := range coldKeys {
-			if key == coldWarm {
+			if key == coldWarmupKeys {
 				calls.Store(0)
 				took = nil
 			}
-			took = append(took, coldRound(t, nodes, key))
+			took = append(took, measureColdKey(t, nodes, key))
 		}
-		return coldFigures(took, float64(calls.Load()))
+		return summarizeColdStarts(took, float64(calls.Load()))
 	}
 }
 
-// coldRound returns how long the last of all callers waited beyond the provider's time.
-func coldRound(t *testing.T, nodes []string, key int) (last time.Duration) {
+// measureColdKey returns how long the last of all callers waited beyond the provider's time.
+func measureColdKey(t *testing.T, nodes []string, key int) (last time.Duration) {
 	t.Helper()
 	took := make([]time.Duration, len(nodes))
 	var all errgroup.Group
 	for i, node := range nodes {
 		all.Go(func() error {
-			text, err := get(t.Context(), node+strconv.Itoa(key))
+			text, err := httpGet(t.Context(), node+strconv.Itoa(key))
 			if err == nil {
 				took[i], err = time.ParseDuration(text)
 			}
@@ -197,18 +197,18 @@ func coldRound(t *testing.T, nodes []string, key int) (last time.Duration) {
 		})
 	}
 	must(t, all.Wait())
-	return slices.Max(took) - providerTakes
+	return slices.Max(took) - providerLatency
 }
 
-func coldFigures(took []time.Duration, calls float64) figures {
+func summarizeColdStarts(took []time.Duration, calls float64) measurements {
 	slices.Sort(took)
 	within := 0
 	for _, d := range took {
-		if d <= allowed {
+		if d <= coldTargetLatency {
 			within++
 		}
 	}
 	n := len(took)
 	ms := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
-	return figures{toProvider: calls / float64(n), beyond: ms(took[n/2]), slowest: ms(took[n-1]), inTime: 100 * float64(within) / float64(n)}
+	return measurements{colProviderRequests: calls / float64(n), colExtraLatency: ms(took[n/2]), colSlowestRound: ms(took[n-1]), colRoundsInTime: 100 * float64(within) / float64(n)}
 }

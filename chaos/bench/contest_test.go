@@ -16,62 +16,62 @@ import (
 	"golang.org/x/text/number"
 )
 
-// figures are what one turn of an entrant has measured, by the head of the column.
-type figures map[string]float64
+// measurements are what one turn of an entrant has measured, by the head of the column.
+type measurements map[string]float64
 
-// entrant is one way to do the work of a contest.
-type entrant struct {
-	name string
-	turn func(t *testing.T) figures
+// benchCandidate is one way to do the work of a contest.
+type benchCandidate struct {
+	name    string
+	measure func(t *testing.T) measurements
 }
 
-// contest is the same work, done by the product first and by what it is compared with. What it
+// benchComparison is the same work, done by the product first and by what it is compared with. What it
 // measured is in samples, turn by turn.
-type contest struct {
-	name     string
-	entrants []entrant
-	goals    []goal
-	afresh   bool                   // each turn starts everything anew, so the first one counts
-	compared string                 // the column that the ratio is of
-	missed   []string               // goals, in words
-	samples  []map[string][]float64 // of each entrant, by column
+type benchComparison struct {
+	name       string
+	candidates []benchCandidate
+	goals      []benchGoal
+	noWarmup   bool                   // each turn starts everything anew, so the first one counts
+	compared   string                 // the column that the ratio is of
+	missed     []string               // goals, in words
+	samples    []map[string][]float64 // of each entrant, by column
 }
 
-// goal is what was asked of a figure. A hard one is a count, which no other work on the
+// benchGoal is what was asked of a figure. A hard one is a count, which no other work on the
 // machine can change, and fails the test.
-type goal struct {
-	entrant string
-	column  string
-	most    float64 // or
-	least   float64
-	hard    bool
+type benchGoal struct {
+	candidate string
+	column    string
+	atMost    float64 // or
+	atLeast   float64
+	hard      bool
 }
 
 // product is the first entrant of a contest.
 const product = "orthanc-oauth"
 
-// ratio is the column that compares: the product divided by the entrant, in the first
+// colRatio is the column that compares: the product divided by the entrant, in the first
 // column.
-const ratio = "ratio"
+const colRatio = "ratio"
 
-// hold lets the entrants take turns. The first round does not count, as a rule:
+// runRounds lets the entrants take turns. The first round does not count, as a rule:
 // connections are made and caches filled.
-func (c *contest) hold(t *testing.T, rounds int) {
+func (c *benchComparison) runRounds(t *testing.T, rounds int) {
 	t.Helper()
-	c.samples = make([]map[string][]float64, len(c.entrants))
-	if !c.afresh {
+	c.samples = make([]map[string][]float64, len(c.candidates))
+	if !c.noWarmup {
 		rounds++
 	}
 	for round := range rounds {
-		for i, e := range c.entrants {
-			f := e.turn(t)
+		for i, e := range c.candidates {
+			f := e.measure(t)
 			if t.Failed() {
 				t.Fatalf("%s, %s: the turn does not count", c.name, e.name)
 			}
 			if round == 0 {
 				c.samples[i] = map[string][]float64{}
 			}
-			if round == 0 && !c.afresh {
+			if round == 0 && !c.noWarmup {
 				continue
 			}
 			for column, value := range f {
@@ -81,86 +81,86 @@ func (c *contest) hold(t *testing.T, rounds int) {
 	}
 }
 
-// add enters what was measured once, and not in turns.
-func (c *contest) add(name string, f figures) {
+// addResult enters what was measured once, and not in turns.
+func (c *benchComparison) addResult(name string, f measurements) {
 	sample := map[string][]float64{}
 	for column, value := range f {
 		sample[column] = []float64{value}
 	}
-	c.entrants, c.samples = append(c.entrants, entrant{name: name}), append(c.samples, sample)
+	c.candidates, c.samples = append(c.candidates, benchCandidate{name: name}), append(c.samples, sample)
 }
 
-// compare adds how ours did against each other entrant, turn by turn.
-func (c *contest) compare(column string) {
+// computeRatios adds how ours did against each other entrant, turn by turn.
+func (c *benchComparison) computeRatios(column string) {
 	c.compared = column
 	ours := c.samples[0][column]
 	for _, other := range c.samples[1:] {
 		for i, value := range other[column] {
-			other[ratio] = append(other[ratio], ours[i]/value)
+			other[colRatio] = append(other[colRatio], ours[i]/value)
 		}
 	}
 }
 
-// rows returns the lines of a table, and notes the goals that were missed.
-func (c *contest) rows(t *testing.T, columns []string) (text string) {
+// formatRows returns the lines of a table, and notes the goals that were missed.
+func (c *benchComparison) formatRows(t *testing.T, columns []string) (text string) {
 	t.Helper()
-	for i, e := range c.entrants {
+	for i, e := range c.candidates {
 		text += fmt.Sprintf("| %s | %s |", c.name, e.name)
 		for _, column := range columns {
-			text += " " + c.cell(t, i, column) + " |"
+			text += " " + c.formatCell(t, i, column) + " |"
 		}
 		text += "\n"
 	}
 	return text
 }
 
-// cell is a median, the interval in which the true one lies with a confidence of 95%,
+// formatCell is a median, the interval in which the true one lies with a confidence of 95%,
 // and what was asked of it.
-func (c *contest) cell(t *testing.T, i int, column string) (text string) {
+func (c *benchComparison) formatCell(t *testing.T, i int, column string) (text string) {
 	t.Helper()
 	values := c.samples[i][column]
 	if len(values) == 0 {
 		return ""
 	}
 	s := benchmath.AssumeNothing.Summary(benchmath.NewSample(values, &benchmath.DefaultThresholds), 0.95)
-	text = show(s.Center)
-	if lo, hi := show(s.Lo), show(s.Hi); lo != hi && !math.IsInf(s.Lo, 0) { // of few turns nothing is known
+	text = formatNumber(s.Center)
+	if lo, hi := formatNumber(s.Lo), formatNumber(s.Hi); lo != hi && !math.IsInf(s.Lo, 0) { // of few turns nothing is known
 		text += fmt.Sprintf(" (%s-%s)", lo, hi)
 	}
 	for _, g := range c.goals {
-		if g.entrant != c.entrants[i].name || g.column != column {
+		if g.candidate != c.candidates[i].name || g.column != column {
 			continue
 		}
-		verdict, short := g.judge(s.Center)
+		verdict, short := g.evaluate(s.Center)
 		if short && g.hard {
-			t.Errorf("%s, %s, %s: %v, %s", c.name, g.entrant, column, s.Center, verdict)
+			t.Errorf("%s, %s, %s: %v, %s", c.name, g.candidate, column, s.Center, verdict)
 		}
 		text += "; " + verdict
 		if short {
-			c.missed = append(c.missed, c.shortfall(g, s.Center))
+			c.missed = append(c.missed, c.describeMiss(g, s.Center))
 		}
 	}
 	return text
 }
 
-// shortfall says how far a goal was missed.
-func (c *contest) shortfall(g goal, value float64) string {
-	what := g.column + " of " + g.entrant
-	if column, isRatio := c.compared, g.column == ratio; isRatio {
-		what = column + " relative to " + g.entrant
+// describeMiss says how far a goal was missed.
+func (c *benchComparison) describeMiss(g benchGoal, value float64) string {
+	what := g.column + " of " + g.candidate
+	if column, isRatio := c.compared, g.column == colRatio; isRatio {
+		what = column + " relative to " + g.candidate
 	}
-	bound := "at least " + show(g.least)
-	if g.least == 0 {
-		bound = "at most " + show(g.most)
+	bound := "at least " + formatNumber(g.atLeast)
+	if g.atLeast == 0 {
+		bound = "at most " + formatNumber(g.atMost)
 	}
-	return fmt.Sprintf("%s, %s: %s, the goal is %s", c.name, what, show(value), bound)
+	return fmt.Sprintf("%s, %s: %s, the goal is %s", c.name, what, formatNumber(value), bound)
 }
 
-func (g goal) judge(value float64) (verdict string, missed bool) {
-	verdict = "asked at least " + show(g.least)
-	missed = value < g.least
-	if g.least == 0 {
-		verdict, missed = "asked at most "+show(g.most), value > g.most
+func (g benchGoal) evaluate(value float64) (verdict string, missed bool) {
+	verdict = "asked at least " + formatNumber(g.atLeast)
+	missed = value < g.atLeast
+	if g.atLeast == 0 {
+		verdict, missed = "asked at most "+formatNumber(g.atMost), value > g.atMost
 	}
 	if missed {
 		verdict = "**missed**, " + verdict
@@ -168,8 +168,8 @@ func (g goal) judge(value float64) (verdict string, missed bool) {
 	return verdict, missed
 }
 
-// show writes three significant digits, and thousands whole.
-func show(value float64) string {
+// formatNumber writes three significant digits, and thousands whole.
+func formatNumber(value float64) string {
 	if value >= 1000 {
 		return message.NewPrinter(language.English).Sprint(number.Decimal(value, number.MaxFractionDigits(0)))
 	}
@@ -178,57 +178,57 @@ func show(value float64) string {
 	return strconv.FormatFloat(rounded, 'f', -1, 64)
 }
 
-// section is a heading of the document with its table.
-type section struct {
-	title    string
-	about    string // what is done, and how to repeat it alone
-	why      string // a goal is missed, as far as that is known
-	columns  []string
-	details  []string // columns that only the command prints
-	wide     bool     // on the page, contests are columns and entrants are lines
-	contests []*contest
+// reportSection is a heading of the document with its table.
+type reportSection struct {
+	title       string
+	about       string // what is done, and how to repeat it alone
+	missReason  string // a goal is missed, as far as that is known
+	columns     []string
+	details     []string // columns that only the command prints
+	wide        bool     // on the page, contests are columns and entrants are lines
+	comparisons []*benchComparison
 }
 
-func (s *section) write(t *testing.T) string {
+func (s *reportSection) formatFull(t *testing.T) string {
 	t.Helper()
 	rule := strings.Repeat("|---", len(s.columns)+2) + "|\n"
 	text := fmt.Sprintf("### %s\n%s\n\n| | | %s |\n%s", s.title, s.about, strings.Join(s.columns, " | "), rule)
-	for _, c := range s.contests {
-		text += c.rows(t, s.columns)
+	for _, c := range s.comparisons {
+		text += c.formatRows(t, s.columns)
 	}
 	return text + "\n"
 }
 
-// brief is the section of the page: medians only, and no ratios. It comes after write, which
+// formatBrief is the section of the page: medians only, and no ratios. It comes after write, which
 // judges the goals.
-func (s *section) brief() string {
-	var contests, entrants, missed []string
-	for _, c := range s.contests {
-		contests = append(contests, c.name)
+func (s *reportSection) formatBrief() string {
+	var comparisons, candidates, missed []string
+	for _, c := range s.comparisons {
+		comparisons = append(comparisons, c.name)
 		missed = append(missed, c.missed...)
-		for _, e := range c.entrants {
-			if !slices.Contains(entrants, e.name) {
-				entrants = append(entrants, e.name)
+		for _, e := range c.candidates {
+			if !slices.Contains(candidates, e.name) {
+				candidates = append(candidates, e.name)
 			}
 		}
 	}
-	lines, columns := contests, entrants
+	lines, columns := comparisons, candidates
 	if s.wide {
-		lines, columns = entrants, contests
+		lines, columns = candidates, comparisons
 	}
 	text := fmt.Sprintf("### %s\n%s\n\n| | %s |\n|---%s|\n", s.title, s.about, strings.Join(columns, " | "), strings.Repeat("|---", len(columns)))
 	for _, line := range lines {
 		for _, measure := range s.columns {
-			if measure == ratio || slices.Contains(s.details, measure) {
+			if measure == colRatio || slices.Contains(s.details, measure) {
 				continue
 			}
 			row, found := "", false
 			for _, column := range columns {
-				contest, entrant := line, column
+				comparison, candidate := line, column
 				if s.wide {
-					contest, entrant = column, line
+					comparison, candidate = column, line
 				}
-				cell := s.median(contest, entrant, measure)
+				cell := s.formatMedian(comparison, candidate, measure)
 				row, found = row+cell+" |", found || cell != ""
 			}
 			if found {
@@ -237,17 +237,17 @@ func (s *section) brief() string {
 		}
 	}
 	if len(missed) > 0 {
-		text += "\n**Missed**: " + strings.Join(missed, "; ") + ". " + s.why + "\n"
+		text += "\n**Missed**: " + strings.Join(missed, "; ") + ". " + s.missReason + "\n"
 	}
 	return text + "\n"
 }
 
-// median is empty where there is no such figure.
-func (s *section) median(contest, entrant, measure string) string {
-	for _, c := range s.contests {
-		for i, e := range c.entrants {
-			if values := c.samples[i][measure]; c.name == contest && e.name == entrant && len(values) > 0 {
-				return " " + show(benchmath.AssumeNothing.Summary(benchmath.NewSample(values, &benchmath.DefaultThresholds), 0.95).Center)
+// formatMedian is empty where there is no such figure.
+func (s *reportSection) formatMedian(comparison, candidate, measure string) string {
+	for _, c := range s.comparisons {
+		for i, e := range c.candidates {
+			if values := c.samples[i][measure]; c.name == comparison && e.name == candidate && len(values) > 0 {
+				return " " + formatNumber(benchmath.AssumeNothing.Summary(benchmath.NewSample(values, &benchmath.DefaultThresholds), 0.95).Center)
 			}
 		}
 	}
@@ -255,12 +255,12 @@ func (s *section) median(contest, entrant, measure string) string {
 }
 
 func TestSection_BriefSaysWhatIsMissed(t *testing.T) {
-	c := &contest{name: "8 callers", goals: []goal{{entrant: "rival", column: ratio, least: 0.65}}}
-	c.add(product, figures{"requests/s": 11, "memory": 3})
-	c.add("rival", figures{"requests/s": 20})
-	c.compare("requests/s")
-	s := &section{title: "Queries", about: "Small ones.", why: "It is slow.", columns: []string{"requests/s", ratio, "memory"}, details: []string{"memory"}, contests: []*contest{c}}
-	s.write(t)
+	c := &benchComparison{name: "8 callers", goals: []benchGoal{{candidate: "rival", column: colRatio, atLeast: 0.65}}}
+	c.addResult(product, measurements{"requests/s": 11, "memory": 3})
+	c.addResult("rival", measurements{"requests/s": 20})
+	c.computeRatios("requests/s")
+	s := &reportSection{title: "Queries", about: "Small ones.", missReason: "It is slow.", columns: []string{"requests/s", colRatio, "memory"}, details: []string{"memory"}, comparisons: []*benchComparison{c}}
+	s.formatFull(t)
 	const want = `### Queries
 Small ones.
 
@@ -271,7 +271,7 @@ Small ones.
 **Missed**: 8 callers, requests/s relative to rival: 0.55, the goal is at least 0.65. It is slow.
 
 `
-	if got := s.brief(); got != want {
+	if got := s.formatBrief(); got != want {
 		t.Errorf("got\n%s", got)
 	}
 }

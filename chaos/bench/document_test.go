@@ -17,32 +17,32 @@ import (
 
 // What is known of why a goal is missed.
 const (
-	freshWhy   = "One atomic load and one reading of the clock remain."
-	peerWhy    = "Two thirds of the time is TLS with the proofs of both sides."
-	smallWhy   = "Most of the time goes to system calls and Go's HTTP server."
-	largeWhy   = "Go's TLS makes a system call for each record of 16 KiB."
-	orthancWhy = ""
-	coldWhy    = "Ten processes and their callers share the cores of one machine."
-	startWhy   = "Other work on the machine counts in full."
-	restWhy    = "Later it is less: new connections are included."
+	freshMissReason   = "One atomic load and one reading of the clock remain."
+	peerMissReason    = "Two thirds of the time is TLS with the proofs of both sides."
+	smallMissReason   = "Most of the time goes to system calls and Go's HTTP server."
+	largeMissReason   = "Go's TLS makes a system call for each record of 16 KiB."
+	orthancMissReason = ""
+	coldMissReason    = "Ten processes and their callers share the cores of one machine."
+	startMissReason   = "Other work on the machine counts in full."
+	idleMissReason    = "Later it is less: new connections are included."
 )
 
-// mostAllocated is what a small request may allocate, in objects.
-const mostAllocated = 110
+// maxAllocsPerRequest is what a small request may allocate, in objects.
+const maxAllocsPerRequest = 110
 
-// publish writes the tables into the document.
-func publish(tables string) error {
-	where, err := setting()
+// publishTables writes the tables into the document.
+func publishTables(tables string) error {
+	where, err := describeEnvironment()
 	if err != nil {
 		return err
 	}
-	return report.Section(*docs, "make bench", where+"\n"+tables)
+	return report.Section(*docsFlag, "make bench", where+"\n"+tables)
 }
 
-var version = regexp.MustCompile(`\d+\.[\d.]*\d`)
+var versionPattern = regexp.MustCompile(`\d+\.[\d.]*\d`)
 
-// setting says where and with what the run was.
-func setting() (string, error) {
+// describeEnvironment says where and with what the run was.
+func describeEnvironment() (string, error) {
 	fs, err := procfs.NewDefaultFS()
 	if err != nil {
 		return "", err
@@ -62,7 +62,7 @@ func setting() (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", command, err)
 		}
-		versions = append(versions, name+" "+version.FindString(string(out)))
+		versions = append(versions, name+" "+versionPattern.FindString(string(out)))
 	}
 	commit, err := exec.Command("git", "describe", "--always", "--exclude", "*").Output() //nolint:noctx // it ends at once
 	if err != nil {

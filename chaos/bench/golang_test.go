@@ -12,14 +12,14 @@ import (
 	"golang.org/x/perf/benchfmt"
 )
 
-// suite is the Go benchmarks of one package, built once.
-type suite struct{ binary, dir string }
+// goBenchmarks is the Go benchmarks of one package, built once.
+type goBenchmarks struct{ binary, dir string }
 
-func newSuite(t *testing.T, pkg string) suite {
+func buildGoBenchmarks(t *testing.T, pkg string) goBenchmarks {
 	t.Helper()
 	dir, err := filepath.Abs(filepath.Join("../..", pkg))
 	must(t, err)
-	s := suite{binary: filepath.Join(t.TempDir(), "bench.test"), dir: dir}
+	s := goBenchmarks{binary: filepath.Join(t.TempDir(), "bench.test"), dir: dir}
 	out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-o", s.binary, dir).CombinedOutput()
 	if err != nil {
 		t.Fatalf("build the benchmarks of %s: %v\n%s", pkg, err, out)
@@ -29,7 +29,7 @@ func newSuite(t *testing.T, pkg string) suite {
 
 // run returns what benchmarks report, by their name (without "Benchmark" and the number
 // of processors) and unit.
-func (s suite) run(t *testing.T, pattern string, args ...string) map[string]figures {
+func (s goBenchmarks) run(t *testing.T, pattern string, args ...string) map[string]measurements {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), s.binary, append([]string{"-test.run", "^$", "-test.benchmem", "-test.bench", pattern}, args...)...)
 	cmd.Dir = s.dir
@@ -37,13 +37,13 @@ func (s suite) run(t *testing.T, pattern string, args ...string) map[string]figu
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", pattern, err, out)
 	}
-	all := map[string]figures{}
+	all := map[string]measurements{}
 	for r := benchfmt.NewReader(bytes.NewReader(out), pattern); r.Scan(); {
 		result, ok := r.Result().(*benchfmt.Result)
 		if !ok {
 			continue
 		}
-		f := figures{}
+		f := measurements{}
 		for _, v := range result.Values {
 			f[v.Unit] = v.Value
 		}
@@ -53,35 +53,35 @@ func (s suite) run(t *testing.T, pattern string, args ...string) map[string]figu
 	return all
 }
 
-// freshToken asks for a token that is held and live, as each request does.
-func freshToken(t *testing.T) *section {
-	own := newSuite(t, "tokens")
+// benchCachedToken asks for a token that is held and live, as each request does.
+func benchCachedToken(t *testing.T) *reportSection {
+	own := buildGoBenchmarks(t, "tokens")
 	const took, allocs = "ns", "allocations"
-	out := &section{
-		title: "Read a token that is held", columns: []string{took, ratio, allocs}, details: []string{allocs}, why: freshWhy,
+	out := &reportSection{
+		title: "Read a token that is held", columns: []string{took, colRatio, allocs}, details: []string{allocs}, missReason: freshMissReason,
 		about: "`Source.Token`, and `ReuseTokenSource` of golang.org/x/oauth2.",
 	}
-	for _, way := range []struct {
+	for _, variant := range []struct {
 		name, pattern, processors string
-		asked                     float64
+		target                    float64
 	}{{"1 goroutine", "Fresh/serial", "1", 0.45}, {"2 goroutines", "Fresh/parallel", "2", 0.2}} {
-		var last map[string]figures // both run in one process, one after the other
-		turn := func(name string) func(*testing.T) figures {
-			return func(t *testing.T) figures {
+		var last map[string]measurements // both run in one process, one after the other
+		turn := func(name string) func(*testing.T) measurements {
+			return func(t *testing.T) measurements {
 				if name == "Source" {
-					last = own.run(t, way.pattern, "-test.cpu", way.processors, "-test.benchtime", "200ms")
+					last = own.run(t, variant.pattern, "-test.cpu", variant.processors, "-test.benchtime", "200ms")
 				}
-				f := last[way.pattern+"/"+name]
-				return figures{took: f["sec/op"] * 1e9, allocs: f["allocs/op"]}
+				f := last[variant.pattern+"/"+name]
+				return measurements{took: f["sec/op"] * 1e9, allocs: f["allocs/op"]}
 			}
 		}
-		c := &contest{name: way.name, entrants: []entrant{{product, turn("Source")}, {"x/oauth2", turn("ReuseTokenSource")}}, goals: []goal{
-			{entrant: "x/oauth2", column: ratio, most: way.asked},
-			{entrant: product, column: allocs, hard: true},
+		c := &benchComparison{name: variant.name, candidates: []benchCandidate{{product, turn("Source")}, {"x/oauth2", turn("ReuseTokenSource")}}, goals: []benchGoal{
+			{candidate: "x/oauth2", column: colRatio, atMost: variant.target},
+			{candidate: product, column: allocs, hard: true},
 		}}
-		c.hold(t, rounds())
-		c.compare(took)
-		out.contests = append(out.contests, c)
+		c.runRounds(t, roundCount())
+		c.computeRatios(took)
+		out.comparisons = append(out.comparisons, c)
 	}
 	return out
 }

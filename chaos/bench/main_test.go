@@ -13,9 +13,9 @@ import (
 )
 
 var (
-	docs   = flag.String("bench.docs", "", "write the tables into the figures.md of this folder")
-	before = flag.String("bench.before", "", "an earlier orthanc-oauth, which takes part in the small requests")
-	slice  = flag.Bool("bench.slice", false, "one short turn of each contest: counts and allocations only")
+	docsFlag   = flag.String("bench.docs", "", "write the tables into the figures.md of this folder")
+	beforeFlag = flag.String("bench.before", "", "an earlier orthanc-oauth, which takes part in the small requests")
+	sliceFlag  = flag.Bool("bench.slice", false, "one short turn of each contest: counts and allocations only")
 )
 
 // binaryVar and pluginVar name what is measured; a missing binary is built first.
@@ -30,7 +30,7 @@ const childVar = "BENCH_CHILD"
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if as := os.Getenv(childVar); as != "" {
-		if err := children[as](flag.Args()); err != nil {
+		if err := childRoles[as](flag.Args()); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 	}
 	dir, err := os.MkdirTemp("", "orthanc-oauth-bench-")
 	if err == nil && os.Getenv(binaryVar) == "" {
-		err = build(filepath.Join(dir, "orthanc-oauth"))
+		err = buildBinary(filepath.Join(dir, "orthanc-oauth"))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -49,7 +49,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func build(path string) error {
+func buildBinary(path string) error {
 	out, err := exec.CommandContext(context.Background(), "go", "build", "-trimpath", "-o", path, "orthanc-oauth/cmd/orthanc-oauth").CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("build %s: %w\n%s", path, err, out)

@@ -17,22 +17,22 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// throughOrthanc sends queries by Orthanc's own routes: once to a server that the plugin
+// benchThroughOrthanc sends queries by Orthanc's own routes: once to a server that the plugin
 // has registered, once to one that stands in Orthanc's configuration.
-func throughOrthanc(t *testing.T) *section {
+func benchThroughOrthanc(t *testing.T) *reportSection {
 	plugin := os.Getenv(pluginVar)
 	if plugin == "" {
 		t.Skip(pluginVar + " is not set: run make bench")
 	}
-	s, tools := newStage(t), proctest.Find()
-	archive := s.archive(t)
+	s, tools := newBenchEnv(t), proctest.Find()
+	archive := s.startArchive(t)
 	o, err := s.Orthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, plugin},
 		Settings: map[string]any{
 			"HttpsCACertificates": s.caFile,
 			"DicomWeb": map[string]any{
 				"Servers": map[string]any{"plain": map[string]any{"Url": archive + "/", "HttpHeaders": map[string]string{"Authorization": fixedToken}}},
-				"OAuth":   map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": s.server(archive + "/")}},
+				"OAuth":   map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": s.serverConfig(archive + "/")}},
 			},
 		},
 	})
@@ -40,33 +40,33 @@ func throughOrthanc(t *testing.T) *section {
 	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error { return o.Knows(ctx, "pacs") }))
 	o.HTTP = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 	t.Cleanup(o.HTTP.CloseIdleConnections)
-	out := &section{
-		title: "Query an archive through Orthanc", columns: []string{perSecond, ratio, processor}, details: []string{processor}, why: orthancWhy,
+	out := &reportSection{
+		title: "Query an archive through Orthanc", columns: []string{colRequestRate, colRatio, colCPUPerRequest}, details: []string{colCPUPerRequest}, missReason: orthancMissReason,
 		about: "`POST /dicom-web/servers/{name}/qido`; the archive uses https. Orthanc without the plugin sends a fixed header, on a new connection for each request.",
 	}
 	for _, callers := range []int{1, 8} {
-		if *slice && callers != 8 {
+		if *sliceFlag && callers != 8 {
 			continue // one is enough to see that it works
 		}
-		turn := func(server string) func(*testing.T) figures {
-			return func(t *testing.T) figures { return query(t, o, server, callers) }
+		turn := func(server string) func(*testing.T) measurements {
+			return func(t *testing.T) measurements { return measureOrthancQueries(t, o, server, callers) }
 		}
-		c := &contest{name: fmt.Sprintf("%d at a time", callers), goals: []goal{{entrant: "plain Orthanc", column: ratio, least: 8}}}
-		c.entrants = []entrant{{product, turn("pacs")}, {"plain Orthanc", turn("plain")}}
-		c.hold(t, rounds())
-		c.compare(perSecond)
-		out.contests = append(out.contests, c)
+		c := &benchComparison{name: fmt.Sprintf("%d at a time", callers), goals: []benchGoal{{candidate: "plain Orthanc", column: colRatio, atLeast: 8}}}
+		c.candidates = []benchCandidate{{product, turn("pacs")}, {"plain Orthanc", turn("plain")}}
+		c.runRounds(t, roundCount())
+		c.computeRatios(colRequestRate)
+		out.comparisons = append(out.comparisons, c)
 	}
 	return out
 }
 
-// query has so many callers send queries for a second.
-func query(t *testing.T, o *proctest.Orthanc, server string, callers int) figures {
+// measureOrthancQueries has so many callers send queries for a second.
+func measureOrthancQueries(t *testing.T, o *proctest.Orthanc, server string, callers int) measurements {
 	t.Helper()
 	const body = `{"Uri": "/studies", "Arguments": {"limit": "1"}}`
 	var all sync.WaitGroup
 	var answers atomic.Int64
-	before, _ := used(t, o.Process)
+	before, _ := processGroupUsage(t, o.Process)
 	began := time.Now()
 	for range callers {
 		all.Go(func() {
@@ -80,7 +80,7 @@ func query(t *testing.T, o *proctest.Orthanc, server string, callers int) figure
 	}
 	all.Wait()
 	took := time.Since(began)
-	after, _ := used(t, o.Process)
+	after, _ := processGroupUsage(t, o.Process)
 	n := float64(answers.Load())
-	return figures{perSecond: n / took.Seconds(), processor: float64((after - before).Microseconds()) / n}
+	return measurements{colRequestRate: n / took.Seconds(), colCPUPerRequest: float64((after - before).Microseconds()) / n}
 }

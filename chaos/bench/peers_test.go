@@ -28,54 +28,54 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// looks is how many tokens a turn gets, each of a key that has not been asked for here
+// lookupsPerRound is how many tokens a turn gets, each of a key that has not been asked for here
 // before: none of the entrants then has an answer of its own.
-const looks = 80
+const lookupsPerRound = 80
 
-// someToken is as long as those of the large providers are.
-var someToken = strings.Repeat("x", 2<<10)
+// sampleToken is as long as those of the large providers are.
+var sampleToken = strings.Repeat("x", 2<<10)
 
-// median returns the typical time that get takes.
-func median(t *testing.T, get func() error) figures {
+// measureMedian returns the typical time that get takes.
+func measureMedian(t *testing.T, get func() error) measurements {
 	t.Helper()
-	took := make([]time.Duration, looks)
+	took := make([]time.Duration, lookupsPerRound)
 	for i := range took {
 		began := time.Now()
 		must(t, get())
 		took[i] = time.Since(began)
 	}
 	slices.Sort(took)
-	return figures{each: float64(took[looks/2].Nanoseconds()) / 1000}
+	return measurements{colMedianLatency: float64(took[lookupsPerRound/2].Nanoseconds()) / 1000}
 }
 
-const each = "median, µs"
+const colMedianLatency = "median, µs"
 
-// peerToken gets tokens that another process has.
-func peerToken(t *testing.T) *section {
-	s := newStage(t)
-	c := &contest{name: "2 KiB", goals: []goal{{entrant: "groupcache, no TLS", column: ratio, most: 1}}, entrants: append([]entrant{
-		{product + ", mutual TLS", s.gossipPeer(t)},
-		{"groupcache, no TLS", s.groupcachePeer(t)},
-		{"`net/http` over TLS", s.plainPeer(t)},
-	}, s.redisPeers(t)...)}
-	c.hold(t, rounds())
-	c.compare(each)
-	return &section{
-		title: "Get a token from another process", columns: []string{each, ratio}, why: peerWhy, contests: []*contest{c},
+// benchPeerToken gets tokens that another process has.
+func benchPeerToken(t *testing.T) *reportSection {
+	s := newBenchEnv(t)
+	c := &benchComparison{name: "2 KiB", goals: []benchGoal{{candidate: "groupcache, no TLS", column: colRatio, atMost: 1}}, candidates: append([]benchCandidate{
+		{product + ", mutual TLS", s.gossipPeerRound(t)},
+		{"groupcache, no TLS", s.groupcachePeerRound(t)},
+		{"`net/http` over TLS", s.httpsPeerRound(t)},
+	}, s.redisCandidates(t)...)}
+	c.runRounds(t, roundCount())
+	c.computeRatios(colMedianLatency)
+	return &reportSection{
+		title: "Get a token from another process", columns: []string{colMedianLatency, colRatio}, missReason: peerMissReason, comparisons: []*benchComparison{c},
 		about: "2 KiB on one machine, one request at a time. Only orthanc-oauth checks that both sides have the client secret, and decrypts the token.",
 	}
 }
 
-// granted is a provider that has only one answer.
-type granted struct{}
+// staticProvider is a provider that has only one answer.
+type staticProvider struct{}
 
 // Fetch implements tokens.Provider.
-func (granted) Fetch(context.Context) (provider.Response, error) {
-	return provider.Response{AccessToken: provider.NewSecret(someToken), Scheme: "Bearer", Lifetime: time.Hour}, nil
+func (staticProvider) Fetch(context.Context) (provider.Response, error) {
+	return provider.Response{AccessToken: provider.NewSecret(sampleToken), Scheme: "Bearer", Lifetime: time.Hour}, nil
 }
 
 // Probe implements tokens.Provider.
-func (granted) Probe(context.Context) error { return nil }
+func (staticProvider) Probe(context.Context) error { return nil }
 
 // newMember returns a node that has a credential for each key, and its keys.
 func newMember(name, port string, keys int, from tokens.Provider, peers ...string) (*gossip.Member, *tokens.Manager, []string, error) {
@@ -112,7 +112,7 @@ func servePeer(args []string) error {
 	if err != nil {
 		return err
 	}
-	_, m, _, err := newMember("holder", args[0], keys, granted{})
+	_, m, _, err := newMember("holder", args[0], keys, staticProvider{})
 	if err != nil {
 		return err
 	}
@@ -128,13 +128,13 @@ func servePeer(args []string) error {
 	return http.ListenAndServe("127.0.0.1:"+args[1], http.NotFoundHandler()) //nolint:gosec // nobody talks to it
 }
 
-// gossipPeer returns a turn of a node that has joined and is configured for nothing yet:
+// gossipPeerRound returns a turn of a node that has joined and is configured for nothing yet:
 // it would be given a copy of each token otherwise, and would not have to ask.
-func (s *stage) gossipPeer(t *testing.T) func(*testing.T) figures {
+func (s *benchEnv) gossipPeerRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
-	keys := looks * (rounds() + 1) // one for each look, and for the turn that does not count
-	at, ready := port(t), port(t)
-	s.child(t, "peer", at, ready, strconv.Itoa(keys))
+	keys := lookupsPerRound * (roundCount() + 1) // one for each look, and for the turn that does not count
+	at, ready := freePort(t), freePort(t)
+	s.startChild(t, "peer", at, ready, strconv.Itoa(keys))
 	must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", "127.0.0.1:"+ready)
 		if err != nil {
@@ -142,7 +142,7 @@ func (s *stage) gossipPeer(t *testing.T) func(*testing.T) figures {
 		}
 		return conn.Close()
 	}))
-	member, m, all, err := newMember("asker", port(t), keys, granted{}, "127.0.0.1:"+at)
+	member, m, all, err := newMember("asker", freePort(t), keys, staticProvider{}, "127.0.0.1:"+at)
 	must(t, err)
 	must(t, member.Serve(nil, m))
 	t.Cleanup(func() { must(t, errors.Join(m.Close(context.Background()), member.Close(context.Background()))) })
@@ -152,8 +152,8 @@ func (s *stage) gossipPeer(t *testing.T) func(*testing.T) figures {
 		}
 		return nil
 	}))
-	return func(t *testing.T) figures {
-		return median(t, func() error {
+	return func(t *testing.T) measurements {
+		return measureMedian(t, func() error {
 			key := all[0]
 			all = all[1:]
 			_, err := member.Get(t.Context(), key)
@@ -166,23 +166,23 @@ func (s *stage) gossipPeer(t *testing.T) func(*testing.T) figures {
 func serveGroupcache(args []string) error {
 	pool := groupcache.NewHTTPPoolOpts("http://127.0.0.1:"+args[0], nil)
 	groupcache.NewGroup("tokens", 64<<20, groupcache.GetterFunc(func(_ context.Context, _ string, to groupcache.Sink) error {
-		return to.SetString(someToken)
+		return to.SetString(sampleToken)
 	}))
 	return http.ListenAndServe("127.0.0.1:"+args[0], pool) //nolint:gosec // nobody else talks to it
 }
 
-func (s *stage) groupcachePeer(t *testing.T) func(*testing.T) figures {
+func (s *benchEnv) groupcachePeerRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
-	at := port(t)
-	s.child(t, "groupcache", at)
+	at := freePort(t)
+	s.startChild(t, "groupcache", at)
 	pool := groupcache.NewHTTPPoolOpts("http://127.0.0.1:1", nil)
 	pool.Set("http://127.0.0.1:" + at)
 	group := groupcache.NewGroup("tokens", 64<<20, groupcache.GetterFunc(func(context.Context, string, groupcache.Sink) error {
 		return errors.New("the other process was not asked")
 	}))
 	next := 0
-	return func(t *testing.T) figures {
-		return median(t, func() error {
+	return func(t *testing.T) measurements {
+		return measureMedian(t, func() error {
 			var token string
 			next++
 			return group.Get(t.Context(), strconv.Itoa(next), groupcache.StringSink(&token))
@@ -194,18 +194,18 @@ func (s *stage) groupcachePeer(t *testing.T) func(*testing.T) figures {
 // TLS than net/http is without any work.
 func serveToken(args []string) error {
 	return http.ListenAndServeTLS("127.0.0.1:"+args[0], args[1], args[1], http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { //nolint:gosec // nobody else talks to it
-		_, _ = io.WriteString(w, someToken)
+		_, _ = io.WriteString(w, sampleToken)
 	}))
 }
 
-func (s *stage) plainPeer(t *testing.T) func(*testing.T) figures {
+func (s *benchEnv) httpsPeerRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
-	at := port(t)
-	s.child(t, "token", at, s.pair)
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: s.trust()}}}
+	at := freePort(t)
+	s.startChild(t, "token", at, s.keyPairFile)
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: s.certPool()}}}
 	t.Cleanup(client.CloseIdleConnections)
-	return func(t *testing.T) figures {
-		return median(t, func() error {
+	return func(t *testing.T) measurements {
+		return measureMedian(t, func() error {
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://127.0.0.1:"+at, nil)
 			if err != nil {
 				return err
@@ -221,33 +221,33 @@ func (s *stage) plainPeer(t *testing.T) func(*testing.T) figures {
 	}
 }
 
-// trust is what verifies the certificates of the stage.
-func (s *stage) trust() *x509.CertPool {
+// certPool is what verifies the certificates of the stage.
+func (s *benchEnv) certPool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(s.ca.PEM())
 	return pool
 }
 
-// redisPeers ask one Redis by each way that it has.
-func (s *stage) redisPeers(t *testing.T) (all []entrant) {
+// redisCandidates ask one Redis by each way that it has.
+func (s *benchEnv) redisCandidates(t *testing.T) (all []benchCandidate) {
 	t.Helper()
-	secure, socket := port(t), filepath.Join(s.Dir(), "redis.sock")
+	secure, socket := freePort(t), filepath.Join(s.Dir(), "redis.sock")
 	server, err := s.Redis(t.Context(), proctest.Find(), "redis", "--unixsocket", socket,
-		"--tls-port", secure, "--tls-cert-file", s.pair, "--tls-key-file", s.pair, "--tls-ca-cert-file", s.caFile, "--tls-auth-clients", "no")
+		"--tls-port", secure, "--tls-cert-file", s.keyPairFile, "--tls-key-file", s.keyPairFile, "--tls-ca-cert-file", s.caFile, "--tls-auth-clients", "no")
 	must(t, err)
-	for _, way := range []struct {
-		name string
-		by   goredis.Options
+	for _, variant := range []struct {
+		name    string
+		options goredis.Options
 	}{
 		{"Redis GET, TCP", goredis.Options{Addr: server.Addr()}},
 		{"Redis GET, Unix socket", goredis.Options{Network: "unix", Addr: socket}},
-		{"Redis GET, TLS", goredis.Options{Addr: "127.0.0.1:" + secure, TLSConfig: &tls.Config{RootCAs: s.trust()}}},
+		{"Redis GET, TLS", goredis.Options{Addr: "127.0.0.1:" + secure, TLSConfig: &tls.Config{RootCAs: s.certPool()}}},
 	} {
-		client := goredis.NewClient(&way.by)
+		client := goredis.NewClient(&variant.options)
 		t.Cleanup(func() { must(t, client.Close()) })
-		must(t, client.Set(t.Context(), "token", someToken, 0).Err())
-		all = append(all, entrant{way.name, func(t *testing.T) figures {
-			return median(t, func() error { return client.Get(t.Context(), "token").Err() })
+		must(t, client.Set(t.Context(), "token", sampleToken, 0).Err())
+		all = append(all, benchCandidate{variant.name, func(t *testing.T) measurements {
+			return measureMedian(t, func() error { return client.Get(t.Context(), "token").Err() })
 		}})
 	}
 	return all

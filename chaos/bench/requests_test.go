@@ -24,43 +24,43 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// rival is a proxy between callers and the archive.
-type rival struct {
+// proxyUnderTest is a proxy between callers and the archive.
+type proxyUnderTest struct {
 	name    string
 	process *proctest.Process
-	front   string                                // URL
+	baseURL string                                // URL
 	metrics func(context.Context) ([]byte, error) // nil where it is not Go's
 }
 
-// hashed is slow on purpose, so that it is done once.
-var hashed = sync.OnceValues(func() (string, error) { return httpauth.HashPassword(password) })
+// passwordHash is slow on purpose, so that it is done once.
+var passwordHash = sync.OnceValues(func() (string, error) { return httpauth.HashPassword(password) })
 
 func usersLine(t *testing.T) string {
 	t.Helper()
-	hash, err := hashed()
+	hash, err := passwordHash()
 	must(t, err)
 	return user + ":" + hash + "\n"
 }
 
-// ours starts orthanc-oauth with these servers, and an earlier one if that is wanted.
-func (s *stage) ours(t *testing.T, servers map[string]any) (all []rival) {
+// startProduct starts orthanc-oauth with these servers, and an earlier one if that is wanted.
+func (s *benchEnv) startProduct(t *testing.T, servers map[string]any) (all []proxyUnderTest) {
 	t.Helper()
-	for name, binary := range map[string]string{product: os.Getenv(binaryVar), product + ", before": *before} {
+	for name, binary := range map[string]string{product: os.Getenv(binaryVar), product + ", before": *beforeFlag} {
 		if binary == "" {
 			continue
 		}
-		n := s.sidecar(t, name, binary, servers)
-		all = append(all, rival{name: name, process: n.Process, front: n.Data.Base, metrics: func(ctx context.Context) ([]byte, error) {
+		n := s.startSidecar(t, name, binary, servers)
+		all = append(all, proxyUnderTest{name: name, process: n.Process, baseURL: n.Data.Base, metrics: func(ctx context.Context) ([]byte, error) {
 			return n.Do(ctx, http.MethodGet, "/dicomweb-oauth/metrics", "", nil)
 		}})
 	}
-	slices.SortFunc(all, func(a, b rival) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(all, func(a, b proxyUnderTest) int { return strings.Compare(a.name, b.name) })
 	return all
 }
 
 // goStats reads two figures of a Go process: objects allocated so far, and what its
 // runtime has taken from the system, which is its peak.
-func (r rival) goStats(t *testing.T) (objects, system float64) {
+func (r proxyUnderTest) goStats(t *testing.T) (objects, system float64) {
 	t.Helper()
 	raw, err := r.metrics(t.Context())
 	must(t, err)
@@ -72,74 +72,74 @@ func (r rival) goStats(t *testing.T) (objects, system float64) {
 
 // The columns of proxies.
 const (
-	perSecond = "requests/s"
-	processor = "processor time each, µs"
-	allocated = "allocations each"
-	memory    = "memory, MiB"
+	colRequestRate   = "requests/s"
+	colCPUPerRequest = "processor time each, µs"
+	colAllocations   = "allocations each"
+	colMemory        = "memory, MiB"
 )
 
 const mib = 1 << 20
 
-// smallRequests sends small queries to an https archive through proxies.
-func smallRequests(t *testing.T) *section {
-	s := newStage(t)
-	archive := s.archive(t)
-	rivals := s.ours(t, map[string]any{"pacs": s.server(archive)})
-	p, front := s.reverseNginx(t, "nginx", map[string]string{"pacs": archive}, "")
-	rivals = append(rivals, rival{name: "nginx", process: p, front: front})
-	p, front = s.reverseHAProxy(t, archive)
-	rivals = append(rivals, rival{name: "HAProxy", process: p, front: front})
-	others, note := s.reverseOAuth2Proxy(t, archive)
-	rivals = append(rivals, others...)
-	at := port(t)
+// benchSmallRequests sends small queries to an https archive through proxies.
+func benchSmallRequests(t *testing.T) *reportSection {
+	s := newBenchEnv(t)
+	archive := s.startArchive(t)
+	proxies := s.startProduct(t, map[string]any{"pacs": s.serverConfig(archive)})
+	p, front := s.startNginxProxy(t, "nginx", map[string]string{"pacs": archive}, "")
+	proxies = append(proxies, proxyUnderTest{name: "nginx", process: p, baseURL: front})
+	p, front = s.startHAProxy(t, archive)
+	proxies = append(proxies, proxyUnderTest{name: "HAProxy", process: p, baseURL: front})
+	others, note := s.startOAuth2Proxy(t, archive)
+	proxies = append(proxies, others...)
+	at := freePort(t)
 	bare := proctest.Client{Base: "http://127.0.0.1:" + at, HTTP: http.DefaultClient}
-	rivals = append(rivals, rival{
-		name: "`httputil.ReverseProxy`", process: s.child(t, "bare", at, archive, s.caFile), front: bare.Base,
+	proxies = append(proxies, proxyUnderTest{
+		name: "`httputil.ReverseProxy`", process: s.startChild(t, "bare", at, archive, s.caFile), baseURL: bare.Base,
 		metrics: func(ctx context.Context) ([]byte, error) { return bare.Do(ctx, http.MethodGet, "/metrics", "", nil) },
 	})
 
-	out := &section{
-		title: "Send small queries through a proxy", columns: []string{perSecond, ratio, processor, allocated, memory}, details: []string{allocated, memory},
-		about: "QIDO answers of 100 bytes from an https archive. orthanc-oauth adds the token and checks the caller's password; the others add a fixed header. " + note,
-		why:   smallWhy,
+	out := &reportSection{
+		title: "Send small queries through a proxy", columns: []string{colRequestRate, colRatio, colCPUPerRequest, colAllocations, colMemory}, details: []string{colAllocations, colMemory},
+		about:      "QIDO answers of 100 bytes from an https archive. orthanc-oauth adds the token and checks the caller's password; the others add a fixed header. " + note,
+		missReason: smallMissReason,
 	}
-	for _, way := range []struct {
+	for _, variant := range []struct {
 		callers int
-		asked   float64
+		target  float64
 	}{{8, 0.65}, {64, 0.5}} {
-		if *slice && way.callers != 8 {
+		if *sliceFlag && variant.callers != 8 {
 			continue // only the goals of 8 are hard
 		}
-		c := &contest{name: fmt.Sprint(way.callers, " callers"), goals: []goal{
-			{entrant: "nginx", column: ratio, least: way.asked},
-			{entrant: "`httputil.ReverseProxy`", column: ratio, least: 0.9},
-			{entrant: product, column: allocated, most: mostAllocated, hard: way.callers == 8}, // of 64, making the connections shows
-			{entrant: product, column: memory, most: 32},
+		c := &benchComparison{name: fmt.Sprint(variant.callers, " callers"), goals: []benchGoal{
+			{candidate: "nginx", column: colRatio, atLeast: variant.target},
+			{candidate: "`httputil.ReverseProxy`", column: colRatio, atLeast: 0.9},
+			{candidate: product, column: colAllocations, atMost: maxAllocsPerRequest, hard: variant.callers == 8}, // of 64, making the connections shows
+			{candidate: product, column: colMemory, atMost: 32},
 		}}
-		for _, r := range rivals {
-			c.entrants = append(c.entrants, entrant{r.name, func(t *testing.T) figures { return r.ask(t, way.callers) }})
+		for _, r := range proxies {
+			c.candidates = append(c.candidates, benchCandidate{r.name, func(t *testing.T) measurements { return r.measureQueries(t, variant.callers) }})
 		}
-		c.hold(t, rounds())
-		c.compare(perSecond)
-		out.contests = append(out.contests, c)
+		c.runRounds(t, roundCount())
+		c.computeRatios(colRequestRate)
+		out.comparisons = append(out.comparisons, c)
 	}
 	return out
 }
 
-// ask has so many callers send queries for a second.
-func (r rival) ask(t *testing.T, callers int) figures {
+// measureQueries has so many callers send queries for a second.
+func (r proxyUnderTest) measureQueries(t *testing.T, callers int) measurements {
 	t.Helper()
 	var objects float64
 	if r.metrics != nil {
 		objects, _ = r.goStats(t)
 	}
-	before, _ := used(t, r.process)
-	answers, rate := wrk(t, r.front+"/pacs/studies?limit=1", callers)
-	after, resident := used(t, r.process)
-	f := figures{perSecond: rate, processor: float64((after - before).Microseconds()) / answers, memory: float64(resident) / mib}
+	before, _ := processGroupUsage(t, r.process)
+	answers, rate := runWrk(t, r.baseURL+"/pacs/studies?limit=1", callers)
+	after, resident := processGroupUsage(t, r.process)
+	f := measurements{colRequestRate: rate, colCPUPerRequest: float64((after - before).Microseconds()) / answers, colMemory: float64(resident) / mib}
 	if r.metrics != nil {
 		now, system := r.goStats(t)
-		f[allocated], f[memory] = (now-objects)/answers, system/mib
+		f[colAllocations], f[colMemory] = (now-objects)/answers, system/mib
 	}
 	return f
 }
@@ -150,8 +150,8 @@ var (
 	wrkFailures = regexp.MustCompile(`Non-2xx|Socket errors`)
 )
 
-// wrk sends the same request over so many connections for a second.
-func wrk(t *testing.T, url string, callers int) (answers, rate float64) {
+// runWrk sends the same request over so many connections for a second.
+func runWrk(t *testing.T, url string, callers int) (answers, rate float64) {
 	t.Helper()
 	login := base64.StdEncoding.EncodeToString([]byte(user + ":" + password))
 	out, err := exec.CommandContext(t.Context(), "wrk", "-t1", "-c", strconv.Itoa(callers), "-d1s", "-H", "Authorization: Basic "+login, url).CombinedOutput()

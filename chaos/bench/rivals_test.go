@@ -26,11 +26,11 @@ import (
 
 const fixedToken = "Bearer canary-token-of-the-bench"
 
-// nginx starts one with these blocks in its http section. Connections are kept for good
+// startNginx starts one with these blocks in its http section. Connections are kept for good
 // and nothing goes by the disk, which is what a site does that sends studies through it.
-func (s *stage) nginx(t *testing.T, name, port, blocks string) *proctest.Process {
+func (s *benchEnv) startNginx(t *testing.T, name, port, blocks string) *proctest.Process {
 	t.Helper()
-	conf := s.file(t, name+".conf", fmt.Appendf(nil, `
+	conf := s.writeFile(t, name+".conf", fmt.Appendf(nil, `
 user root;
 daemon off;
 pid %s.pid;
@@ -47,23 +47,23 @@ http {
 	scgi_temp_path temp;
 	%s
 }`, name, blocks))
-	return s.start(t, port, proctest.Spec{Name: name, Path: "/usr/sbin/nginx", Args: []string{"-e", "stderr", "-p", s.Dir(), "-c", conf}})
+	return s.startListener(t, port, proctest.Spec{Name: name, Path: "/usr/sbin/nginx", Args: []string{"-e", "stderr", "-p", s.Dir(), "-c", conf}})
 }
 
 const oneStudy = `[{"0020000D":{"vr":"UI","Value":["1.2.276.0.7230010.3.1.2.8323329.5323.1517875166.543128"]}}]`
 
-// archive starts the cheapest https server there is, so that the time is the proxies',
+// startArchive starts the cheapest https server there is, so that the time is the proxies',
 // and returns its URL.
-func (s *stage) archive(t *testing.T) string {
+func (s *benchEnv) startArchive(t *testing.T) string {
 	t.Helper()
-	at := port(t)
-	s.nginx(t, "archive", at, fmt.Sprintf(`server {
+	at := freePort(t)
+	s.startNginx(t, "archive", at, fmt.Sprintf(`server {
 		listen 127.0.0.1:%s ssl;
 		ssl_certificate %s;
 		ssl_certificate_key %[2]s;
 		default_type application/dicom+json;
 		location / { return 200 '%s'; }
-	}`, at, s.pair, oneStudy))
+	}`, at, s.keyPairFile, oneStudy))
 	return "https://127.0.0.1:" + at
 }
 
@@ -74,10 +74,10 @@ const largeBuffers = `
 		proxy_buffer_size 128k;
 		proxy_busy_buffers_size 256k;`
 
-// reverseNginx starts nginx in our place: it adds a fixed header on the way to URLs.
-func (s *stage) reverseNginx(t *testing.T, name string, to map[string]string, more string) (p *proctest.Process, front string) {
+// startNginxProxy starts nginx in our place: it adds a fixed header on the way to URLs.
+func (s *benchEnv) startNginxProxy(t *testing.T, name string, to map[string]string, more string) (p *proctest.Process, front string) {
 	t.Helper()
-	at := port(t)
+	at := freePort(t)
 	var upstreams, locations string
 	for name, target := range to {
 		u, err := url.Parse(target)
@@ -85,7 +85,7 @@ func (s *stage) reverseNginx(t *testing.T, name string, to map[string]string, mo
 		upstreams += fmt.Sprintf("upstream %s { server %s; keepalive 64; keepalive_requests 1000000000; }\n", name, u.Host)
 		locations += fmt.Sprintf("location /%s/ { proxy_pass %s://%[1]s/; }\n", name, u.Scheme)
 	}
-	p = s.nginx(t, name, at, fmt.Sprintf(`%s
+	p = s.startNginx(t, name, at, fmt.Sprintf(`%s
 	server {
 		listen 127.0.0.1:%s;
 		proxy_http_version 1.1;
@@ -102,13 +102,13 @@ func (s *stage) reverseNginx(t *testing.T, name string, to map[string]string, mo
 	return p, "http://127.0.0.1:" + at
 }
 
-// reverseHAProxy starts HAProxy in our place.
-func (s *stage) reverseHAProxy(t *testing.T, archive string) (p *proctest.Process, front string) {
+// startHAProxy starts HAProxy in our place.
+func (s *benchEnv) startHAProxy(t *testing.T, archive string) (p *proctest.Process, front string) {
 	t.Helper()
 	u, err := url.Parse(archive)
 	must(t, err)
-	at := port(t)
-	conf := s.file(t, "haproxy.cfg", fmt.Appendf(nil, `
+	at := freePort(t)
+	conf := s.writeFile(t, "haproxy.cfg", fmt.Appendf(nil, `
 defaults
 	mode http
 	timeout connect 5s
@@ -122,7 +122,7 @@ backend archive
 	http-request set-header Authorization "%s"
 	server archive %s ssl verify required verifyhost localhost ca-file %s
 `, at, fixedToken, u.Host, s.caFile))
-	p = s.start(t, at, proctest.Spec{Name: "haproxy", Path: "/usr/sbin/haproxy", Args: []string{"-db", "-f", conf}})
+	p = s.startListener(t, at, proctest.Spec{Name: "haproxy", Path: "/usr/sbin/haproxy", Args: []string{"-db", "-f", conf}})
 	return p, "http://127.0.0.1:" + at
 }
 
@@ -130,18 +130,18 @@ backend archive
 // Debian has no package of it.
 const oauth2ProxyVar = "OAUTH2_PROXY"
 
-// reverseOAuth2Proxy starts oauth2-proxy in our place, if it is there, and says what it
+// startOAuth2Proxy starts oauth2-proxy in our place, if it is there, and says what it
 // does, or that it is missing.
-func (s *stage) reverseOAuth2Proxy(t *testing.T, archive string) (all []rival, note string) {
+func (s *benchEnv) startOAuth2Proxy(t *testing.T, archive string) (all []proxyUnderTest, note string) {
 	t.Helper()
 	path, err := exec.LookPath(cmp.Or(os.Getenv(oauth2ProxyVar), "oauth2-proxy"))
 	if err != nil {
 		return nil, "oauth2-proxy was not installed."
 	}
-	at, metrics := port(t), port(t)
+	at, metrics := freePort(t), freePort(t)
 	sum := sha1.Sum([]byte(password)) //nolint:gosec // the cheapest hash that it takes
-	users := s.file(t, "oauth2-proxy.users", []byte(user+":{SHA}"+base64.StdEncoding.EncodeToString(sum[:])+"\n"))
-	conf := s.file(t, "oauth2-proxy.cfg", fmt.Appendf(nil, `
+	users := s.writeFile(t, "oauth2-proxy.users", []byte(user+":{SHA}"+base64.StdEncoding.EncodeToString(sum[:])+"\n"))
+	conf := s.writeFile(t, "oauth2-proxy.cfg", fmt.Appendf(nil, `
 cookie_secret = "0123456789abcdef0123456789abcdef"
 email_domains = ["*"]
 htpasswd_file = "%s"
@@ -149,29 +149,29 @@ request_logging = false
 auth_logging = false
 `, users))
 	// Only the newer form of its configuration can send a header of one's own.
-	alpha := s.file(t, "oauth2-proxy.yaml", fmt.Appendf(nil, `
+	alpha := s.writeFile(t, "oauth2-proxy.yaml", fmt.Appendf(nil, `
 server: {bindAddress: "127.0.0.1:%s"}
 metricsServer: {bindAddress: "127.0.0.1:%s"}
 injectRequestHeaders: [{name: Authorization, values: [{secretSource: {fromFile: "%s"}}]}]
 upstreamConfig: {upstreams: [{id: pacs, path: /pacs/, uri: "%s"}]}
 providers: [{id: unused, provider: github, clientID: unused, clientSecret: unused}]
-`, at, metrics, s.file(t, "oauth2-proxy.token", []byte(fixedToken)), archive))
-	p := s.start(t, at, proctest.Spec{
+`, at, metrics, s.writeFile(t, "oauth2-proxy.token", []byte(fixedToken)), archive))
+	p := s.startListener(t, at, proctest.Spec{
 		Name: "oauth2-proxy", Path: path, Args: []string{"--config", conf, "--alpha-config", alpha}, Env: []string{"SSL_CERT_FILE=" + s.caFile},
 	})
-	release := version.FindString(filepath.Base(filepath.Dir(filepath.Dir(path)))) // it does not know its own
-	figures := proctest.Client{Base: "http://127.0.0.1:" + metrics, HTTP: http.DefaultClient}
-	return []rival{{name: "oauth2-proxy", process: p, front: "http://127.0.0.1:" + at, metrics: func(ctx context.Context) ([]byte, error) {
-		return figures.Do(ctx, http.MethodGet, "/metrics", "", nil)
+	release := versionPattern.FindString(filepath.Base(filepath.Dir(filepath.Dir(path)))) // it does not know its own
+	metricsClient := proctest.Client{Base: "http://127.0.0.1:" + metrics, HTTP: http.DefaultClient}
+	return []proxyUnderTest{{name: "oauth2-proxy", process: p, baseURL: "http://127.0.0.1:" + at, metrics: func(ctx context.Context) ([]byte, error) {
+		return metricsClient.Do(ctx, http.MethodGet, "/metrics", "", nil)
 	}}}, strings.TrimSpace("oauth2-proxy "+release) + " checks a password, too, and keeps only two idle connections."
 }
 
-// children are what this test binary can be instead; each has the port first.
-var children = map[string]func(args []string) error{"bare": bareProxy, "cold": serveCold, "groupcache": serveGroupcache, "peer": servePeer, "token": serveToken}
+// childRoles are what this test binary can be instead; each has the port first.
+var childRoles = map[string]func(args []string) error{"bare": serveBareProxy, "cold": serveColdNode, "groupcache": serveGroupcache, "peer": servePeer, "token": serveToken}
 
-// bareProxy is the standard library's proxy over our transport and under our rule for
+// serveBareProxy is the standard library's proxy over our transport and under our rule for
 // garbage: what is ours beside that is the difference.
-func bareProxy(args []string) error {
+func serveBareProxy(args []string) error {
 	gctune.Limit()
 	base, err := url.Parse(args[1])
 	if err != nil {

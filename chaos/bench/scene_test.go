@@ -24,8 +24,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// scene is processes that will be at rest, by what they are.
-type scene struct {
+// idleScenario is processes that will be at rest, by what they are.
+type idleScenario struct {
 	processes map[string][]*proctest.Process
 	wake      func() error // what callers do right before the measurement
 	check     func() error // whether it was what it says, afterwards
@@ -33,32 +33,32 @@ type scene struct {
 
 // What a process is.
 const (
-	sidecars = "sidecar"
-	orthancs = "Orthanc with the plugin"
-	alone    = "plain Orthanc"
+	kindSidecar      = "sidecar"
+	kindPlugin       = "Orthanc with the plugin"
+	kindPlainOrthanc = "plain Orthanc"
 )
 
-// sceneVar names the scene that this test binary is.
-const sceneVar = "BENCH_SCENE"
+// scenarioVar names the scene that this test binary is.
+const scenarioVar = "BENCH_SCENE"
 
-// stageHand is a process that sets one scene, in a network of its own: all bytes on the
+// scenarioRunner is a process that sets one scene, in a network of its own: all bytes on the
 // loopback interface there are the scene's.
-type stageHand struct {
+type scenarioRunner struct {
 	name    string
 	cmd     *exec.Cmd
 	measure io.WriteCloser // closing it says: now
-	answers *json.Decoder
+	results *json.Decoder
 	log     strings.Builder
 }
 
-func startScene(t *testing.T, name string) *stageHand {
+func startScenario(t *testing.T, name string) *scenarioRunner {
 	t.Helper()
 	out, in, err := os.Pipe()
 	must(t, err)
 	t.Cleanup(func() { _ = out.Close() })
-	h := &stageHand{name: name, answers: json.NewDecoder(out)}
+	h := &scenarioRunner{name: name, results: json.NewDecoder(out)}
 	h.cmd = exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestScene$", "-test.v")
-	h.cmd.Env = append(os.Environ(), sceneVar+"="+name)
+	h.cmd.Env = append(os.Environ(), scenarioVar+"="+name)
 	h.cmd.Stdout, h.cmd.Stderr, h.cmd.ExtraFiles = &h.log, &h.log, []*os.File{in}
 	h.cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	// It is not killed, since it has processes to end: it measures and is done. So it does
@@ -73,28 +73,28 @@ func startScene(t *testing.T, name string) *stageHand {
 	return h
 }
 
-// await returns once the scene is set.
-func (h *stageHand) await(t *testing.T) {
+// awaitReady returns once the scene is set.
+func (h *scenarioRunner) awaitReady(t *testing.T) {
 	t.Helper()
 	var set bool
-	if err := h.answers.Decode(&set); err != nil {
+	if err := h.results.Decode(&set); err != nil {
 		t.Fatalf("%s: %v, %v\n%s", h.name, err, h.cmd.Wait(), h.log.String())
 	}
 }
 
-// figures returns what was measured, by what the processes are.
-func (h *stageHand) figures(t *testing.T) (all map[string]figures) {
+// readMeasurements returns what was measured, by what the processes are.
+func (h *scenarioRunner) readMeasurements(t *testing.T) (all map[string]measurements) {
 	t.Helper()
-	err := h.answers.Decode(&all)
+	err := h.results.Decode(&all)
 	if err = errors.Join(err, h.cmd.Wait()); err != nil {
 		t.Fatalf("%s: %v\n%s", h.name, err, h.log.String())
 	}
 	return all
 }
 
-// TestScene is the process of a stageHand.
+// TestScene is the process of a scenarioRunner.
 func TestScene(t *testing.T) {
-	name := os.Getenv(sceneVar)
+	name := os.Getenv(scenarioVar)
 	if name == "" {
 		t.Skip("a part of TestBench/rest, which starts it in a network of its own")
 	}
@@ -102,71 +102,71 @@ func TestScene(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	answers := json.NewEncoder(os.NewFile(3, "answers"))
-	for _, s := range scenes {
+	for _, s := range idleScenarios {
 		if s.name != name {
 			continue
 		}
-		set := s.set(t, newStage(t))
-		set.calm(t)
+		set := s.set(t, newBenchEnv(t))
+		set.awaitIdle(t)
 		must(t, answers.Encode(true))
 		_, err := io.Copy(io.Discard, os.Stdin)
 		must(t, err)
-		must(t, answers.Encode(set.figures(t)))
+		must(t, answers.Encode(set.measure(t)))
 	}
 }
 
-// period is longer than any of the protocol.
-const period = 45 * time.Second
+// measurePeriod is longer than any of the protocol.
+const measurePeriod = 45 * time.Second
 
-// calm waits until what the start has set off is over, such as the keys that are
+// awaitIdle waits until what the start has set off is over, such as the keys that are
 // derived from each client's secret.
-func (s scene) calm(t *testing.T) {
+func (s idleScenario) awaitIdle(t *testing.T) {
 	t.Helper()
-	const moment, patience, each = 5 * time.Second, 5 * time.Minute, 10 * time.Millisecond // a second
+	const window, timeout, idleCPUPerSecond = 5 * time.Second, 5 * time.Minute, 10 * time.Millisecond // a second
 	for began := time.Now(); ; {
-		before, n := s.busy(t)
-		time.Sleep(moment)
-		after, _ := s.busy(t)
-		if after-before <= each*time.Duration(n)*time.Duration(moment/time.Second) {
+		before, n := s.totalCPU(t)
+		time.Sleep(window)
+		after, _ := s.totalCPU(t)
+		if after-before <= idleCPUPerSecond*time.Duration(n)*time.Duration(window/time.Second) {
 			return
 		}
-		if time.Since(began) > patience {
-			t.Fatalf("%d processes do not come to rest: %v in %v", n, after-before, moment)
+		if time.Since(began) > timeout {
+			t.Fatalf("%d processes do not come to rest: %v in %v", n, after-before, window)
 		}
 	}
 }
 
-func (s scene) busy(t *testing.T) (all time.Duration, n int) {
+func (s idleScenario) totalCPU(t *testing.T) (all time.Duration, n int) {
 	t.Helper()
 	for _, some := range s.processes {
-		busy, _ := cost(t, some)
+		busy, _ := preciseUsage(t, some)
 		all, n = all+busy, n+len(some)
 	}
 	return all, n
 }
 
-// figures are those of one process of each kind.
-func (s scene) figures(t *testing.T) map[string]figures {
+// measure are those of one process of each kind.
+func (s idleScenario) measure(t *testing.T) map[string]measurements {
 	t.Helper()
 	if s.wake != nil {
 		must(t, s.wake())
 	}
-	all, before, processes := map[string]figures{}, map[string]time.Duration{}, 0
+	all, before, processes := map[string]measurements{}, map[string]time.Duration{}, 0
 	for kind, some := range s.processes {
-		busy, resident := cost(t, some)
-		before[kind], all[kind] = busy, figures{memory: float64(resident) / mib / float64(len(some))}
+		busy, resident := preciseUsage(t, some)
+		before[kind], all[kind] = busy, measurements{colMemory: float64(resident) / mib / float64(len(some))}
 		processes += len(some)
 	}
-	bytes, began := payload(t), time.Now()
-	time.Sleep(period)
-	bytes = payload(t) - bytes
+	bytes, began := loopbackPayloadBytes(t), time.Now()
+	time.Sleep(measurePeriod)
+	bytes = loopbackPayloadBytes(t) - bytes
 	took := time.Since(began).Seconds()
 	for kind, some := range s.processes {
-		busy, _ := cost(t, some)
-		all[kind][idle] = (busy - before[kind]).Seconds() * 1000 / took / float64(len(some))
+		busy, _ := preciseUsage(t, some)
+		all[kind][colIdleCPU] = (busy - before[kind]).Seconds() * 1000 / took / float64(len(some))
 	}
-	if f := all[sidecars]; f != nil {
-		f[sent] = bytes / took / float64(processes)
+	if f := all[kindSidecar]; f != nil {
+		f[colBytesSent] = bytes / took / float64(processes)
 	}
 	if s.check != nil {
 		must(t, s.check())
@@ -174,9 +174,9 @@ func (s scene) figures(t *testing.T) map[string]figures {
 	return all
 }
 
-// cost is the processor time and the memory of processes without children. The time is
+// preciseUsage is the processor time and the memory of processes without children. The time is
 // the scheduler's: ticks are too coarse for what rests.
-func cost(t *testing.T, some []*proctest.Process) (busy time.Duration, resident int) {
+func preciseUsage(t *testing.T, some []*proctest.Process) (busy time.Duration, resident int) {
 	t.Helper()
 	for _, p := range some {
 		threads, err := procfs.AllThreads(p.Pid)
@@ -193,8 +193,8 @@ func cost(t *testing.T, some []*proctest.Process) (busy time.Duration, resident 
 	return busy, resident
 }
 
-// payload is how many bytes this network has carried so far, without headers.
-func payload(t *testing.T) float64 {
+// loopbackPayloadBytes is how many bytes this network has carried so far, without headers.
+func loopbackPayloadBytes(t *testing.T) float64 {
 	t.Helper()
 	self, err := procfs.Self()
 	must(t, err)
@@ -207,8 +207,8 @@ func payload(t *testing.T) float64 {
 	return float64(lo.TxBytes) - float64(lo.TxPackets)*ip - *counts.OutSegs*tcp - *counts.Udp.OutDatagrams*udp
 }
 
-// node starts a sidecar and sends one request to each of its servers.
-func (s *stage) node(ctx context.Context, name, users string, section map[string]any) (*proctest.Sidecar, error) {
+// startUsedSidecar starts a sidecar and sends one request to each of its servers.
+func (s *benchEnv) startUsedSidecar(ctx context.Context, name, users string, section map[string]any) (*proctest.Sidecar, error) {
 	n, err := s.Sidecar(ctx, proctest.SidecarConfig{
 		Binary: os.Getenv(binaryVar), Name: name, Section: section,
 		Users: users, User: user, Password: password, Token: "canary-admin-word",
@@ -224,8 +224,8 @@ func (s *stage) node(ctx context.Context, name, users string, section map[string
 	return n, nil
 }
 
-// orthanc starts an Orthanc with this OAuth section, or without the plugin.
-func (s *stage) orthanc(t *testing.T, name string, section map[string]any) *proctest.Process {
+// startUsedOrthanc starts an Orthanc with this OAuth section, or without the plugin.
+func (s *benchEnv) startUsedOrthanc(t *testing.T, name string, section map[string]any) *proctest.Process {
 	t.Helper()
 	tools := proctest.Find()
 	plugins, dicomWeb := []string{tools.DicomWeb}, map[string]any{}
@@ -243,40 +243,40 @@ func (s *stage) orthanc(t *testing.T, name string, section map[string]any) *proc
 	return o.Process
 }
 
-// servers is a node of no fleet, with so many servers.
-func servers(n int) func(*testing.T, *stage) scene {
-	return func(t *testing.T, s *stage) scene {
-		section := map[string]any{"CacheBackend": "memory", "Servers": s.clientsServers(t, s.archive(t), n)}
-		one, err := s.node(t.Context(), "sidecar", usersLine(t), section)
+// withServers is a node of no fleet, with so many servers.
+func withServers(n int) func(*testing.T, *benchEnv) idleScenario {
+	return func(t *testing.T, s *benchEnv) idleScenario {
+		section := map[string]any{"CacheBackend": "memory", "Servers": s.serversWithOwnClients(t, s.startArchive(t), n)}
+		one, err := s.startUsedSidecar(t.Context(), "sidecar", usersLine(t), section)
 		must(t, err)
-		all := map[string][]*proctest.Process{sidecars: {one.Process}, orthancs: {s.orthanc(t, "orthanc", section)}}
+		all := map[string][]*proctest.Process{kindSidecar: {one.Process}, kindPlugin: {s.startUsedOrthanc(t, "orthanc", section)}}
 		if n == 1 {
-			all[alone] = []*proctest.Process{s.orthanc(t, "orthanc-alone", nil)}
+			all[kindPlainOrthanc] = []*proctest.Process{s.startUsedOrthanc(t, "orthanc-alone", nil)}
 		}
-		return scene{processes: all}
+		return idleScenario{processes: all}
 	}
 }
 
-// members is a fleet.
-func members(n int) func(*testing.T, *stage) scene {
-	return func(t *testing.T, s *stage) scene {
-		first, users, archive := port(t), usersLine(t), s.archive(t)
+// withMembers is a fleet.
+func withMembers(n int) func(*testing.T, *benchEnv) idleScenario {
+	return func(t *testing.T, s *benchEnv) idleScenario {
+		first, users, archive := freePort(t), usersLine(t), s.startArchive(t)
 		section := func(name, port string) map[string]any {
-			return map[string]any{"CacheBackend": "gossip", "Servers": map[string]any{"pacs": s.server(archive)}, "Gossip": map[string]any{
+			return map[string]any{"CacheBackend": "gossip", "Servers": map[string]any{"pacs": s.serverConfig(archive)}, "Gossip": map[string]any{
 				"Name": name, "BindAddr": "127.0.0.1", "BindPort": json.Number(port), "Peers": []string{"127.0.0.1:" + first},
 				"SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=",
 			}}
 		}
 		nodes := make([]*proctest.Process, n-1)
-		seed, err := s.node(t.Context(), "node-0", users, section("node-0", first))
+		seed, err := s.startUsedSidecar(t.Context(), "node-0", users, section("node-0", first))
 		must(t, err)
 		nodes[0] = seed.Process
 		var starts errgroup.Group
 		starts.SetLimit(2) // more only wait for a processor
 		for i := 1; i < n-1; i++ {
-			name, at := fmt.Sprint("node-", i), port(t)
+			name, at := fmt.Sprint("node-", i), freePort(t)
 			starts.Go(func() error {
-				node, err := s.node(t.Context(), name, users, section(name, at))
+				node, err := s.startUsedSidecar(t.Context(), name, users, section(name, at))
 				if err == nil {
 					nodes[i] = node.Process
 				}
@@ -284,7 +284,7 @@ func members(n int) func(*testing.T, *stage) scene {
 			})
 		}
 		must(t, starts.Wait())
-		plugin := s.orthanc(t, "orthanc", section("orthanc", port(t)))
+		plugin := s.startUsedOrthanc(t, "orthanc", section("orthanc", freePort(t)))
 		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
 			var found struct{ Data struct{ Members []any } }
 			err := seed.Get(ctx, "/dicomweb-oauth/cluster", &found)
@@ -293,7 +293,7 @@ func members(n int) func(*testing.T, *stage) scene {
 			}
 			return err
 		}))
-		return scene{processes: map[string][]*proctest.Process{sidecars: nodes, orthancs: {plugin}}}
+		return idleScenario{processes: map[string][]*proctest.Process{kindSidecar: nodes, kindPlugin: {plugin}}}
 	}
 }
 
@@ -302,14 +302,14 @@ const keptIdle = 64
 
 // thousandCallers is a sidecar whose callers keep a thousand connections. It closes most
 // of them after 5 s, so they are made right before the measurement.
-func thousandCallers(t *testing.T, s *stage) scene {
-	n := s.sidecar(t, "sidecar", os.Getenv(binaryVar), map[string]any{"pacs": s.server(s.archive(t))})
+func thousandCallers(t *testing.T, s *benchEnv) idleScenario {
+	n := s.startSidecar(t, "sidecar", os.Getenv(binaryVar), map[string]any{"pacs": s.serverConfig(s.startArchive(t))})
 	all := make([]net.Conn, 1000)
 	wake := func() (err error) {
 		for i := range all {
 			all[i], err = new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(n.Data.Base, "http://"))
 			if err == nil {
-				err = ask(t.Context(), n, all[i])
+				err = queryOverConn(t.Context(), n, all[i])
 			}
 			if err != nil {
 				return err
@@ -320,7 +320,7 @@ func thousandCallers(t *testing.T, s *stage) scene {
 	check := func() error {
 		kept := 0
 		for _, conn := range all {
-			if ask(t.Context(), n, conn) == nil {
+			if queryOverConn(t.Context(), n, conn) == nil {
 				kept++
 			}
 			_ = conn.Close()
@@ -330,11 +330,11 @@ func thousandCallers(t *testing.T, s *stage) scene {
 		}
 		return nil
 	}
-	return scene{processes: map[string][]*proctest.Process{sidecars: {n.Process}}, wake: wake, check: check}
+	return idleScenario{processes: map[string][]*proctest.Process{kindSidecar: {n.Process}}, wake: wake, check: check}
 }
 
-// ask sends one request over a connection, and fails if that has ended.
-func ask(ctx context.Context, n *proctest.Sidecar, conn net.Conn) error {
+// queryOverConn sends one request over a connection, and fails if that has ended.
+func queryOverConn(ctx context.Context, n *proctest.Sidecar, conn net.Conn) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.Data.Base+"/pacs/studies", nil)
 	if err != nil {
 		return err

@@ -14,24 +14,24 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// large is how much a turn moves.
-func large() int64 {
-	if *slice {
+// transferSize is how much a turn moves.
+func transferSize() int64 {
+	if *sliceFlag {
 		return 64 << 20
 	}
 	return 1 << 30
 }
 
 const (
-	throughput = "MB/s"
-	busy       = "processor time, s"
+	colThroughput = "MB/s"
+	colCPUTime    = "processor time, s"
 )
 
-// studies is an archive that gives as much as it is asked for, and takes all.
-func studies(w http.ResponseWriter, r *http.Request) {
+// serveStudies is an archive that gives as much as it is asked for, and takes all.
+func serveStudies(w http.ResponseWriter, r *http.Request) {
 	buffer := make([]byte, 128<<10)
 	if r.Method == http.MethodPost {
-		n, err := discard(r.Body, buffer)
+		n, err := discardWithBuffer(r.Body, buffer)
 		if err != nil || n != r.ContentLength {
 			http.Error(w, fmt.Sprint(n, " bytes came: ", err), http.StatusBadRequest)
 		}
@@ -46,19 +46,19 @@ func studies(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// discard reads to the end by this buffer: io.Discard has a small one of its own.
-func discard(from io.Reader, buffer []byte) (int64, error) {
+// discardWithBuffer reads to the end by this buffer: io.Discard has a small one of its own.
+func discardWithBuffer(from io.Reader, buffer []byte) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{from}, buffer)
 }
 
-// archives starts one for each scheme.
-func (s *stage) archives(t *testing.T) map[string]string {
+// startStudyArchives starts one for each scheme.
+func (s *benchEnv) startStudyArchives(t *testing.T) map[string]string {
 	t.Helper()
 	secure, err := s.ca.Server()
 	must(t, err)
 	to := map[string]string{}
 	for scheme, opts := range map[string]idptest.ServerOptions{"http": {}, "https": {TLS: secure}} {
-		archive, err := idptest.Listen(http.HandlerFunc(studies), opts)
+		archive, err := idptest.Listen(http.HandlerFunc(serveStudies), opts)
 		must(t, err)
 		t.Cleanup(archive.Close)
 		to[scheme] = archive.URL
@@ -66,82 +66,82 @@ func (s *stage) archives(t *testing.T) map[string]string {
 	return to
 }
 
-// largeTransfers sends studies each way.
-func largeTransfers(t *testing.T) *section {
-	s := newStage(t)
-	to := s.archives(t)
+// benchLargeTransfers sends studies each way.
+func benchLargeTransfers(t *testing.T) *reportSection {
+	s := newBenchEnv(t)
+	to := s.startStudyArchives(t)
 	servers := map[string]any{}
 	for scheme, url := range to {
-		servers[scheme] = s.server(url)
+		servers[scheme] = s.serverConfig(url)
 	}
-	rivals := s.ours(t, servers)
-	p, front := s.reverseNginx(t, "nginx", to, "")
-	rivals = append(rivals, rival{name: "nginx", process: p, front: front})
-	p, front = s.reverseNginx(t, "nginx-large", to, largeBuffers)
-	rivals = append(rivals, rival{name: "nginx, buffers of 128 KiB", process: p, front: front})
-	out := &section{
-		title: "Transfer large studies", columns: []string{throughput, ratio, busy, memory}, details: []string{busy, memory}, why: largeWhy,
-		about: fmt.Sprintf("%d MiB each; client and archive run on the same machine. nginx streams uploads, too (`proxy_request_buffering off`).", large()>>20),
+	proxies := s.startProduct(t, servers)
+	p, front := s.startNginxProxy(t, "nginx", to, "")
+	proxies = append(proxies, proxyUnderTest{name: "nginx", process: p, baseURL: front})
+	p, front = s.startNginxProxy(t, "nginx-large", to, largeBuffers)
+	proxies = append(proxies, proxyUnderTest{name: "nginx, buffers of 128 KiB", process: p, baseURL: front})
+	out := &reportSection{
+		title: "Transfer large studies", columns: []string{colThroughput, colRatio, colCPUTime, colMemory}, details: []string{colCPUTime, colMemory}, missReason: largeMissReason,
+		about: fmt.Sprintf("%d MiB each; client and archive run on the same machine. nginx streams uploads, too (`proxy_request_buffering off`).", transferSize()>>20),
 	}
-	for _, way := range []struct {
+	for _, variant := range []struct {
 		method, scheme string
 		parallel       int
-		asked          float64
+		target         float64
 	}{{http.MethodGet, "https", 1, 1}, {http.MethodGet, "http", 1, 1.3}, {http.MethodPost, "https", 1, 1}, {http.MethodPost, "http", 1, 1.8}, {http.MethodPost, "http", 4, 0}} {
-		c := &contest{name: way.method + ", " + way.scheme, goals: []goal{{entrant: product, column: memory, most: 32}}}
-		if way.parallel > 1 {
-			c.name += fmt.Sprintf(", %d at once", way.parallel)
+		c := &benchComparison{name: variant.method + ", " + variant.scheme, goals: []benchGoal{{candidate: product, column: colMemory, atMost: 32}}}
+		if variant.parallel > 1 {
+			c.name += fmt.Sprintf(", %d at once", variant.parallel)
 		} else {
-			c.goals = append(c.goals, goal{entrant: "nginx", column: ratio, least: way.asked})
+			c.goals = append(c.goals, benchGoal{candidate: "nginx", column: colRatio, atLeast: variant.target})
 		}
-		if way.method == http.MethodGet {
-			c.goals = append(c.goals, goal{entrant: "nginx, buffers of 128 KiB", column: ratio, least: 0.9})
+		if variant.method == http.MethodGet {
+			c.goals = append(c.goals, benchGoal{candidate: "nginx, buffers of 128 KiB", column: colRatio, atLeast: 0.9})
 		}
-		for _, r := range rivals {
-			c.entrants = append(c.entrants, entrant{r.name, func(t *testing.T) figures {
-				return r.transfers(t, way.method, r.front+"/"+way.scheme, way.parallel)
+		for _, r := range proxies {
+			c.candidates = append(c.candidates, benchCandidate{r.name, func(t *testing.T) measurements {
+				return r.measureTransfers(t, variant.method, r.baseURL+"/"+variant.scheme, variant.parallel)
 			}})
 		}
-		c.hold(t, rounds())
-		c.compare(throughput)
-		out.contests = append(out.contests, c)
+		c.runRounds(t, roundCount())
+		c.computeRatios(colThroughput)
+		out.comparisons = append(out.comparisons, c)
 	}
 	return out
 }
 
-// transfers moves as much as a turn does, in so many parts at once.
-func (r rival) transfers(t *testing.T, method, url string, parallel int) figures {
+// measureTransfers moves as much as a turn does, in so many parts at once.
+func (r proxyUnderTest) measureTransfers(t *testing.T, method, url string, parallel int) measurements {
 	t.Helper()
-	before, _ := used(t, r.process)
+	before, _ := processGroupUsage(t, r.process)
 	began := time.Now()
 	var all sync.WaitGroup
 	for range parallel {
 		all.Go(func() {
-			if err := transfer(t, method, url, large()/int64(parallel)); err != nil {
+			if err := transferBody(t, method, url, transferSize()/int64(parallel)); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	all.Wait()
 	took := time.Since(began)
-	after, resident := used(t, r.process)
-	f := figures{throughput: float64(large()) / 1e6 / took.Seconds(), busy: (after - before).Seconds(), memory: float64(resident) / mib}
+	after, resident := processGroupUsage(t, r.process)
+	f := measurements{colThroughput: float64(transferSize()) / 1e6 / took.Seconds(), colCPUTime: (after - before).Seconds(), colMemory: float64(resident) / mib}
 	if r.metrics != nil {
 		_, system := r.goStats(t)
-		f[memory] = system / mib
+		f[colMemory] = system / mib
 	}
 	return f
 }
 
-type zeros struct{}
+type endlessReader struct{}
 
-func (zeros) Read(p []byte) (int, error) { return len(p), nil }
+func (endlessReader) Read(p []byte) (int, error) { return len(p), nil }
 
-// transfer gets or sends one body.
-func transfer(t *testing.T, method, url string, size int64) error {
+// transferBody gets or sends one body.
+func transferBody(t *testing.T, method, url string, size int64) error {
 	var body io.Reader
 	if method == http.MethodPost {
-		body = io.LimitReader(zeros{}, size)
+		body = io.LimitReader(endlessReader{}, size)
 	}
 	req, err := http.NewRequestWithContext(t.Context(), method, fmt.Sprint(url, "/studies?size=", size), body)
 	if err != nil {
@@ -156,7 +156,7 @@ func transfer(t *testing.T, method, url string, size int64) error {
 		return err
 	}
 	defer resp.Body.Close()
-	n, err := discard(resp.Body, make([]byte, 128<<10))
+	n, err := discardWithBuffer(resp.Body, make([]byte, 128<<10))
 	if err == nil && (resp.StatusCode != http.StatusOK || method == http.MethodGet && n != size) {
 		err = fmt.Errorf("%s %s: %s, %d bytes", method, url, resp.Status, n)
 	}

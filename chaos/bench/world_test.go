@@ -20,14 +20,14 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// stage holds the processes of one section, which end with it.
-type stage struct {
+// benchEnv holds the processes of one section, which end with it.
+type benchEnv struct {
 	*proctest.Fleet
-	ca       *idptest.CA
-	caFile   string
-	pair     string // certificate and key of every server here, one file
-	provider *idptest.Server
-	secret   string // file
+	ca          *idptest.CA
+	caFile      string
+	keyPairFile string // certificate and key of every server here, one file
+	provider    *idptest.Server
+	secretFile  string // file
 }
 
 const clientSecret = "canary-client-word-of-the-bench"
@@ -38,14 +38,14 @@ func clientID(i int) string { return fmt.Sprint("radiology-", i) }
 // maxClients is how many the provider has.
 const maxClients = 200
 
-func clients() (all []idptest.Client) {
+func providerClients() (all []idptest.Client) {
 	for i := range maxClients {
 		all = append(all, idptest.Client{ID: clientID(i), Secrets: []string{clientSecret}})
 	}
 	return all
 }
 
-func newStage(t *testing.T) *stage {
+func newBenchEnv(t *testing.T) *benchEnv {
 	t.Helper()
 	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
@@ -57,13 +57,13 @@ func newStage(t *testing.T) *stage {
 		}
 		f.Close()
 	})
-	s := &stage{Fleet: f}
+	s := &benchEnv{Fleet: f}
 	s.ca, err = idptest.NewCA()
 	must(t, err)
-	s.caFile = s.file(t, "ca.pem", s.ca.PEM())
-	s.pair = s.file(t, "server.pem", pairPEM(t, s.ca))
-	s.secret = s.file(t, "client-secret", []byte(clientSecret))
-	idp := idptest.New(idptest.Options{Clients: clients()})
+	s.caFile = s.writeFile(t, "ca.pem", s.ca.PEM())
+	s.keyPairFile = s.writeFile(t, "server.pem", pairPEM(t, s.ca))
+	s.secretFile = s.writeFile(t, "client-secret", []byte(clientSecret))
+	idp := idptest.New(idptest.Options{Clients: providerClients()})
 	s.provider, err = idptest.Listen(idp, idptest.ServerOptions{})
 	must(t, err)
 	t.Cleanup(s.provider.Close)
@@ -81,22 +81,22 @@ func pairPEM(t *testing.T, ca *idptest.CA) []byte {
 	return append(text, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...)
 }
 
-func (s *stage) file(t *testing.T, name string, content []byte) string {
+func (s *benchEnv) writeFile(t *testing.T, name string, content []byte) string {
 	t.Helper()
 	path, err := s.WriteFile(name, content)
 	must(t, err)
 	return path
 }
 
-func port(t *testing.T) string {
+func freePort(t *testing.T) string {
 	t.Helper()
 	p, err := freeport.Take()
 	must(t, err)
 	return strconv.Itoa(p)
 }
 
-// start starts a process and waits until it listens on a port.
-func (s *stage) start(t *testing.T, port string, spec proctest.Spec) *proctest.Process {
+// startListener starts a process and waits until it listens on a port.
+func (s *benchEnv) startListener(t *testing.T, port string, spec proctest.Spec) *proctest.Process {
 	t.Helper()
 	p, err := s.Start(spec)
 	must(t, err)
@@ -113,18 +113,18 @@ func (s *stage) start(t *testing.T, port string, spec proctest.Spec) *proctest.P
 	return p
 }
 
-// child starts this test binary as something else.
-func (s *stage) child(t *testing.T, as, port string, args ...string) *proctest.Process {
+// startChild starts this test binary as something else.
+func (s *benchEnv) startChild(t *testing.T, as, port string, args ...string) *proctest.Process {
 	t.Helper()
 	self, err := os.Executable()
 	must(t, err)
-	return s.start(t, port, proctest.Spec{Name: as, Path: self, Args: append([]string{port}, args...), Env: []string{childVar + "=" + as}})
+	return s.startListener(t, port, proctest.Spec{Name: as, Path: self, Args: append([]string{port}, args...), Env: []string{childVar + "=" + as}})
 }
 
 const user, password = "modality", "canary-user-word"
 
-// sidecar starts orthanc-oauth serve with these servers and no fleet.
-func (s *stage) sidecar(t *testing.T, name, binary string, servers map[string]any) *proctest.Sidecar {
+// startSidecar starts orthanc-oauth serve with these servers and no fleet.
+func (s *benchEnv) startSidecar(t *testing.T, name, binary string, servers map[string]any) *proctest.Sidecar {
 	t.Helper()
 	n, err := s.Sidecar(t.Context(), proctest.SidecarConfig{
 		Binary: binary, Name: name,
@@ -135,16 +135,16 @@ func (s *stage) sidecar(t *testing.T, name, binary string, servers map[string]an
 	return n
 }
 
-// server is an entry of Servers.
-func (s *stage) server(url string) map[string]any {
+// serverConfig is an entry of Servers.
+func (s *benchEnv) serverConfig(url string) map[string]any {
 	return map[string]any{
 		"Url": url, "VerifySSL": s.caFile, "TokenEndpoint": s.provider.URL + "/token",
-		"ClientId": clientID(0), "ClientSecretFile": s.secret,
+		"ClientId": clientID(0), "ClientSecretFile": s.secretFile,
 	}
 }
 
-// used is the processor time and the memory of a process and its children.
-func used(t *testing.T, p *proctest.Process) (processor time.Duration, resident int) {
+// processGroupUsage is the processor time and the memory of a process and its children.
+func processGroupUsage(t *testing.T, p *proctest.Process) (processor time.Duration, resident int) {
 	t.Helper()
 	all, err := procfs.AllProcs()
 	must(t, err)

@@ -12,69 +12,69 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// archive counts how often it has confirmed each instance.
-type archive struct {
+// countingArchive counts how often it has confirmed each instance.
+type countingArchive struct {
 	next http.Handler
 
 	mu        sync.Mutex
 	confirmed map[string]int // by SOP instance UID
-	last      time.Time      // when the last one was new
+	lastNewAt time.Time      // when the last one was new
 }
 
-func newArchive(tokens *idptest.IdP) *archive {
+func newCountingArchive(tokens *idptest.IdP) *countingArchive {
 	store := idptest.NewTarget(idptest.TargetConfig{Discard: true})
 	gate := idptest.NewGate(idptest.GateConfig{State: tokens.State, Handler: store})
-	return &archive{next: gate, confirmed: map[string]int{}}
+	return &countingArchive{next: gate, confirmed: map[string]int{}}
 }
 
 // ServeHTTP implements http.Handler.
-func (a *archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	heard := &answer{ResponseWriter: w}
-	a.next.ServeHTTP(heard, r)
-	if r.Method != http.MethodPost || heard.status != http.StatusOK {
+func (a *countingArchive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	recorded := &responseRecorder{ResponseWriter: w}
+	a.next.ServeHTTP(recorded, r)
+	if r.Method != http.MethodPost || recorded.status != http.StatusOK {
 		return
 	}
-	var said struct {
+	var response struct {
 		Stored struct {
 			Value []struct {
 				SOP struct{ Value []string } `json:"00081155"`
 			}
 		} `json:"00081199"`
 	}
-	_ = json.Unmarshal(heard.body, &said) // the counts show what it lacks
+	_ = json.Unmarshal(recorded.body, &response) // the counts show what it lacks
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, one := range said.Stored.Value {
+	for _, one := range response.Stored.Value {
 		for _, sop := range one.SOP.Value {
 			if a.confirmed[sop]++; a.confirmed[sop] == 1 {
-				a.last = time.Now()
+				a.lastNewAt = time.Now()
 			}
 		}
 	}
 }
 
-// answer remembers what is answered.
-type answer struct {
+// responseRecorder remembers what is answered.
+type responseRecorder struct {
 	http.ResponseWriter
 	status int
 	body   []byte
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (a *answer) WriteHeader(status int) {
+func (a *responseRecorder) WriteHeader(status int) {
 	a.status = status
 	a.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements http.ResponseWriter.
-func (a *answer) Write(p []byte) (int, error) {
+func (a *responseRecorder) Write(p []byte) (int, error) {
 	a.body = append(a.body, p...)
 	return a.ResponseWriter.Write(p)
 }
 
-// counts returns how many studies have arrived as a whole, and how many in part or as a whole
+// countStudies returns how many studies have arrived as a whole, and how many in part or as a whole
 // more than once.
-func (a *archive) counts(studies [][]string) (arrived, twice int) {
+func (a *countingArchive) countStudies(studies [][]string) (arrived, twice int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, sops := range studies {
@@ -88,8 +88,8 @@ func (a *archive) counts(studies [][]string) (arrived, twice int) {
 	return arrived, twice
 }
 
-func (a *archive) lastNew() time.Time {
+func (a *countingArchive) lastArrival() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.last
+	return a.lastNewAt
 }

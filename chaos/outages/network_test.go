@@ -19,13 +19,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inside is set in the process that has a network of its own.
-const inside = "ORTHANC_OAUTH_OUTAGES"
+// insideVar is set in the process that has a network of its own.
+const insideVar = "ORTHANC_OAUTH_OUTAGES"
 
 // TestMain runs this program again where no packet gets out.
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if os.Getenv(inside) != "" {
+	if os.Getenv(insideVar) != "" {
 		_ = flag.Set("test.parallel", "3") // they mostly wait
 		os.Exit(m.Run())
 	}
@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 		args = append([]string{"--map-root-user"}, args...)
 	}
 	cmd := exec.CommandContext(context.Background(), "unshare", args...)
-	cmd.Env = append(os.Environ(), inside+"=1")
+	cmd.Env = append(os.Environ(), insideVar+"=1")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	runtime.LockOSThread() // Pdeathsig comes when the thread ends that started the process
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -51,12 +51,12 @@ const (
 	farMAC   = "02:00:00:00:00:02"
 )
 
-// far is a network at the other end of a cable.
-type far struct{ tasks chan func() }
+// remoteNetwork is a network at the other end of a cable.
+type remoteNetwork struct{ tasks chan func() }
 
-func newFar(t *testing.T) *far {
+func newRemoteNetwork(t *testing.T) *remoteNetwork {
 	t.Helper()
-	f := &far{tasks: make(chan func())}
+	f := &remoteNetwork{tasks: make(chan func())}
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread ends with this goroutine
 		for task := range f.tasks {
@@ -65,18 +65,18 @@ func newFar(t *testing.T) *far {
 	}()
 	t.Cleanup(func() { close(f.tasks) })
 	var place string
-	err := f.do(func() error {
+	err := f.runInside(func() error {
 		place = fmt.Sprintf("/proc/%d/task/%d/ns/net", os.Getpid(), unix.Gettid())
 		return unix.Unshare(unix.CLONE_NEWNET)
 	})
 	if err == nil {
-		err = ip("link add near type veth peer name far address "+farMAC+" netns "+place,
+		err = runIP("link add near type veth peer name far address "+farMAC+" netns "+place,
 			"addr add "+nearAddr+"/30 dev near", "link set near up",
 			// Or the kernel would report after three seconds that nobody has the address.
 			"neigh replace "+farAddr+" lladdr "+farMAC+" dev near nud permanent")
 	}
 	if err == nil {
-		err = f.do(func() error { return ip("addr add "+farAddr+"/30 dev far", "link set far up") })
+		err = f.runInside(func() error { return runIP("addr add "+farAddr+"/30 dev far", "link set far up") })
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -84,16 +84,16 @@ func newFar(t *testing.T) *far {
 	return f
 }
 
-// do runs a task there. A socket stays in the network in which it was made.
-func (f *far) do(task func() error) error {
+// runInside runs a task there. A socket stays in the network in which it was made.
+func (f *remoteNetwork) runInside(task func() error) error {
 	done := make(chan error, 1)
 	f.tasks <- func() { done <- task() }
 	return <-done
 }
 
-// unplug pulls the cable out at the far end, and proves that packets vanish.
-func (f *far) unplug() error {
-	if err := f.do(func() error { return ip("link set far down") }); err != nil {
+// unplugCable pulls the cable out at the far end, and proves that packets vanish.
+func (f *remoteNetwork) unplugCable() error {
+	if err := f.runInside(func() error { return runIP("link set far down") }); err != nil {
 		return err
 	}
 	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(context.Background(), "tcp", farAddr+":1")
@@ -106,11 +106,11 @@ func (f *far) unplug() error {
 	return nil
 }
 
-func (f *far) plug() error {
-	return f.do(func() error { return ip("link set far up") })
+func (f *remoteNetwork) plugCable() error {
+	return f.runInside(func() error { return runIP("link set far up") })
 }
 
-func ip(lines ...string) error {
+func runIP(lines ...string) error {
 	cmd := exec.CommandContext(context.Background(), "ip", "-batch", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(lines, "\n") + "\n")
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -20,24 +20,24 @@ import (
 )
 
 var (
-	outageTime = flag.Duration("outages.time", time.Minute, "how long each outage lasts")
-	studies    = flag.Int("outages.studies", 200, "studies that are sent meanwhile, in all")
+	outageTime  = flag.Duration("outages.time", time.Minute, "how long each outage lasts")
+	studiesFlag = flag.Int("outages.studies", 200, "studies that are sent meanwhile, in all")
 )
 
 const pluginVar = "ORTHANC_OAUTH_PLUGIN"
 
 const (
-	patience  = 10 * time.Minute // from the end of the outage to the last study
-	tokenLife = 20 * time.Second // so that a provider that is away is missed
-	burst     = 12               // studies that are sent at once before the restart; Orthanc runs two jobs at a time
+	recoveryTimeout = 10 * time.Minute // from the end of the outage to the last study
+	tokenLifetime   = 20 * time.Second // so that a provider that is away is missed
+	burstSize       = 12               // studies that are sent at once before the restart; Orthanc runs two jobs at a time
 )
 
-// row is a line of the table.
-type row struct {
-	outage              string
-	told, late, arrived int // late: not there when the outage ended
-	last                time.Duration
-	twice               int
+// outageResult is a line of the table.
+type outageResult struct {
+	outage                   string
+	submitted, late, arrived int // late: not there when the outage ended
+	last                     time.Duration
+	twice                    int
 }
 
 func TestOutages_EachStudyArrivesOnceAfterTheEnd(t *testing.T) {
@@ -46,56 +46,56 @@ func TestOutages_EachStudyArrivesOnceAfterTheEnd(t *testing.T) {
 	}
 	outages := []struct {
 		name       string
-		away, back func(s *site) error
+		begin, end func(s *testSite) error
 	}{
-		{"archive", func(s *site) error { s.archive.Down(); return nil }, func(s *site) error { return s.archive.Up() }},
-		{"provider", func(s *site) error { s.provider.Down(); return nil }, func(s *site) error { return s.provider.Up() }},
-		{"network", func(s *site) error { return s.far.unplug() }, func(s *site) error { return s.far.plug() }},
+		{"archive", func(s *testSite) error { s.archive.Down(); return nil }, func(s *testSite) error { return s.archive.Up() }},
+		{"provider", func(s *testSite) error { s.provider.Down(); return nil }, func(s *testSite) error { return s.provider.Up() }},
+		{"network", func(s *testSite) error { return s.remote.unplugCable() }, func(s *testSite) error { return s.remote.plugCable() }},
 	}
-	rows := make([]row, len(outages))
+	rows := make([]outageResult, len(outages))
 	t.Run("away", func(t *testing.T) {
 		for i, o := range outages {
 			t.Run(o.name, func(t *testing.T) {
 				t.Parallel()
-				s := newSite(t, o.name)
-				rows[i] = s.endure(t, *studies*(i+1)/len(outages)-*studies*i/len(outages), o.away, o.back)
+				s := newTestSite(t, o.name)
+				rows[i] = s.runOutage(t, *studiesFlag*(i+1)/len(outages)-*studiesFlag*i/len(outages), o.begin, o.end)
 				rows[i].outage = o.name
 			})
 		}
 	})
-	total := row{outage: "all"}
+	total := outageResult{outage: "all"}
 	table := fmt.Sprintf("away for %v:\n| outage | told | late | arrived | minutes until the last | sent twice |\n|---|---|---|---|---|---|\n", *outageTime)
 	for i := range rows {
-		total.told, total.late, total.arrived = total.told+rows[i].told, total.late+rows[i].late, total.arrived+rows[i].arrived
+		total.submitted, total.late, total.arrived = total.submitted+rows[i].submitted, total.late+rows[i].late, total.arrived+rows[i].arrived
 		total.last, total.twice = max(total.last, rows[i].last), total.twice+rows[i].twice
 	}
 	for _, r := range append(rows, total) {
-		table += fmt.Sprintf("| %s | %d | %d | %d | %.1f | %d |\n", r.outage, r.told, r.late, r.arrived, r.last.Minutes(), r.twice)
+		table += fmt.Sprintf("| %s | %d | %d | %d | %.1f | %d |\n", r.outage, r.submitted, r.late, r.arrived, r.last.Minutes(), r.twice)
 	}
 	t.Log(table)
 }
 
-// site is an Orthanc with its archive and its provider.
-type site struct {
+// testSite is an Orthanc with its archive and its provider.
+type testSite struct {
 	fleet   *proctest.Fleet
 	orthanc *proctest.Orthanc
 	conf    proctest.OrthancConfig
 
-	far               *far // where both are, if not on this machine
+	remote            *remoteNetwork // where both are, if not on this machine
 	archive, provider *idptest.Server
-	stored            *archive
-	told              [][]string // the instances of each study
+	stored            *countingArchive
+	submitted         [][]string // the instances of each study
 	number            int        // of the last study
 }
 
-func newSite(t *testing.T, name string) *site {
+func newTestSite(t *testing.T, name string) *testSite {
 	t.Helper()
 	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
 	t.Cleanup(f.Close)
-	s := &site{fleet: f}
-	t.Cleanup(func() { s.keep(t) })
-	ca := s.serve(t, name == "network")
+	s := &testSite{fleet: f}
+	t.Cleanup(func() { s.saveArtifacts(t) })
+	ca := s.startServers(t, name == "network")
 	file, err := f.WriteFile("ca.pem", ca.PEM())
 	must(t, err)
 	tools := proctest.Find()
@@ -112,27 +112,27 @@ func newSite(t *testing.T, name string) *site {
 			}},
 		},
 	}
-	s.start(t)
+	s.startOrthanc(t)
 	return s
 }
 
-// serve starts the archive and the provider.
-func (s *site) serve(t *testing.T, away bool) *idptest.CA {
+// startServers starts the archive and the provider.
+func (s *testSite) startServers(t *testing.T, remote bool) *idptest.CA {
 	t.Helper()
 	here := func(task func() error) error { return task() }
 	addr := "127.0.0.1"
-	if away {
-		s.far = newFar(t)
-		here, addr = s.far.do, farAddr
+	if remote {
+		s.remote = newRemoteNetwork(t)
+		here, addr = s.remote.runInside, farAddr
 	}
 	ca, err := idptest.NewCA()
 	must(t, err)
 	conf, err := ca.Server(addr)
 	must(t, err)
 	tokens := idptest.New(idptest.Options{
-		Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{"secret-of-some-length"}}}, Lifetime: tokenLife,
+		Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{"secret-of-some-length"}}}, Lifetime: tokenLifetime,
 	})
-	s.stored = newArchive(tokens)
+	s.stored = newCountingArchive(tokens)
 	must(t, here(func() (err error) {
 		if s.archive, err = idptest.Listen(s.stored, idptest.ServerOptions{Addr: addr + ":0", TLS: conf}); err == nil {
 			s.provider, err = idptest.Listen(tokens, idptest.ServerOptions{Addr: addr + ":0", TLS: conf})
@@ -144,8 +144,8 @@ func (s *site) serve(t *testing.T, away bool) *idptest.CA {
 	return ca
 }
 
-// start starts Orthanc, or the next one with the same studies.
-func (s *site) start(t *testing.T) {
+// startOrthanc starts Orthanc, or the next one with the same studies.
+func (s *testSite) startOrthanc(t *testing.T) {
 	t.Helper()
 	conf := s.conf
 	conf.Name = fmt.Sprintf("%s-%d", conf.Name, len(s.fleet.Processes())+1)
@@ -155,8 +155,8 @@ func (s *site) start(t *testing.T) {
 	must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return s.orthanc.Knows(ctx, "pacs") }))
 }
 
-// keep leaves logs and configuration behind after a failure, where -artifacts says.
-func (s *site) keep(t *testing.T) {
+// saveArtifacts leaves logs and configuration behind after a failure, where -artifacts says.
+func (s *testSite) saveArtifacts(t *testing.T) {
 	if !t.Failed() {
 		return
 	}
@@ -167,46 +167,46 @@ func (s *site) keep(t *testing.T) {
 	t.Logf("its folder is kept in %s", kept)
 }
 
-// endure sends studies during an outage, and waits for them.
-func (s *site) endure(t *testing.T, n int, away, back func(*site) error) (r row) {
+// runOutage sends studies during an outage, and waits for them.
+func (s *testSite) runOutage(t *testing.T, n int, beginOutage, endOutage func(*testSite) error) (r outageResult) {
 	t.Helper()
-	s.tell(t) // so that there are a token and open connections
-	must(t, proctest.Eventually(t.Context(), time.Minute, s.complete))
-	s.told = nil
+	s.submitStudy(t) // so that there are a token and open connections
+	must(t, proctest.Eventually(t.Context(), time.Minute, s.checkAllArrived))
+	s.submitted = nil
 
-	must(t, away(s))
+	must(t, beginOutage(s))
 	began := time.Now()
 	for i := range n {
 		restart := n / 2
-		if i < restart || i >= restart+burst {
-			until(t, began.Add(*outageTime*time.Duration(i)/time.Duration(n)))
+		if i < restart || i >= restart+burstSize {
+			sleepUntil(t, began.Add(*outageTime*time.Duration(i)/time.Duration(n)))
 		}
-		s.tell(t)
-		if i == min(restart+burst, n)-1 {
-			s.restart(t)
+		s.submitStudy(t)
+		if i == min(restart+burstSize, n)-1 {
+			s.restartOrthanc(t)
 		}
 	}
-	until(t, began.Add(*outageTime))
-	arrived, _ := s.stored.counts(s.told)
-	r.told, r.late = len(s.told), len(s.told)-arrived
-	must(t, back(s))
+	sleepUntil(t, began.Add(*outageTime))
+	arrived, _ := s.stored.countStudies(s.submitted)
+	r.submitted, r.late = len(s.submitted), len(s.submitted)-arrived
+	must(t, endOutage(s))
 	ended := time.Now()
 	if r.late < n/2 {
 		t.Errorf("%d of %d studies were late: that was no outage", r.late, n)
 	}
-	if err := proctest.Eventually(t.Context(), patience, s.complete); err != nil {
+	if err := proctest.Eventually(t.Context(), recoveryTimeout, s.checkAllArrived); err != nil {
 		t.Error(err)
 	}
-	r.arrived, r.twice = s.stored.counts(s.told)
-	r.last = s.stored.lastNew().Sub(ended)
+	r.arrived, r.twice = s.stored.countStudies(s.submitted)
+	r.last = s.stored.lastArrival().Sub(ended)
 	if r.twice > 0 {
 		t.Errorf("%d studies were sent again after the archive had confirmed them", r.twice)
 	}
 	return r
 }
 
-// until waits for the time at which the next study is sent.
-func until(t *testing.T, at time.Time) {
+// sleepUntil waits for the time at which the next study is sent.
+func sleepUntil(t *testing.T, at time.Time) {
 	t.Helper()
 	select {
 	case <-time.After(time.Until(at)):
@@ -215,8 +215,8 @@ func until(t *testing.T, at time.Time) {
 	}
 }
 
-// tell has Orthanc send another study.
-func (s *site) tell(t *testing.T) {
+// submitStudy has Orthanc send another study.
+func (s *testSite) submitStudy(t *testing.T) {
 	t.Helper()
 	s.number++
 	number := strconv.Itoa(s.number)
@@ -233,13 +233,13 @@ func (s *site) tell(t *testing.T) {
 	id, err := s.orthanc.Load(t.Context(), study)
 	must(t, err)
 	must(t, s.orthanc.Post(t.Context(), "/dicom-web/servers/pacs/stow", map[string]any{"Resources": []string{id}, "Synchronous": false}, nil))
-	s.told = append(s.told, sops)
+	s.submitted = append(s.submitted, sops)
 }
 
-// restart ends Orthanc with jobs running and waiting, and starts it again.
-func (s *site) restart(t *testing.T) {
+// restartOrthanc ends Orthanc with jobs running and waiting, and starts it again.
+func (s *testSite) restartOrthanc(t *testing.T) {
 	t.Helper()
-	states, err := s.jobs(t.Context())
+	states, err := s.jobStates(t.Context())
 	must(t, err)
 	if !slices.Contains(states, "Running") || !slices.Contains(states, "Pending") {
 		t.Errorf("no job is running, or none is waiting, when Orthanc is restarted: %v", states)
@@ -248,11 +248,11 @@ func (s *site) restart(t *testing.T) {
 	if code := s.orthanc.ExitCode(); code != 0 {
 		t.Errorf("Orthanc ended by %s", s.orthanc.State())
 	}
-	s.start(t)
+	s.startOrthanc(t)
 }
 
-// jobs returns the states of Orthanc's jobs.
-func (s *site) jobs(ctx context.Context) (states []string, err error) {
+// jobStates returns the states of Orthanc's jobs.
+func (s *testSite) jobStates(ctx context.Context) (states []string, err error) {
 	var all []struct{ State string }
 	err = s.orthanc.Get(ctx, "/jobs?expand", &all)
 	for _, one := range all {
@@ -261,14 +261,14 @@ func (s *site) jobs(ctx context.Context) (states []string, err error) {
 	return states, err
 }
 
-// complete returns an error unless all studies have arrived and nothing is left to be sent.
-func (s *site) complete(ctx context.Context) error {
-	if arrived, _ := s.stored.counts(s.told); arrived < len(s.told) {
-		return fmt.Errorf("%d of %d studies have arrived", arrived, len(s.told))
+// checkAllArrived returns an error unless all studies have arrived and nothing is left to be sent.
+func (s *testSite) checkAllArrived(ctx context.Context) error {
+	if arrived, _ := s.stored.countStudies(s.submitted); arrived < len(s.submitted) {
+		return fmt.Errorf("%d of %d studies have arrived", arrived, len(s.submitted))
 	}
 	var status struct{ Data struct{ Unsent int } }
 	err := s.orthanc.Get(ctx, "/dicomweb-oauth/status", &status)
-	states, failed := s.jobs(ctx)
+	states, failed := s.jobStates(ctx)
 	if err = cmp.Or(err, failed); err != nil {
 		return err
 	}

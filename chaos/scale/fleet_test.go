@@ -22,27 +22,27 @@ import (
 
 // Of every link, of the provider, and of its tokens.
 const (
-	linkTime     = time.Millisecond
-	providerTime = 100 * time.Millisecond
-	tokenLife    = 10 * time.Minute
+	linkLatency     = time.Millisecond
+	providerLatency = 100 * time.Millisecond
+	tokenLifetime   = 10 * time.Minute
 )
 
-// fleet is nodes with the same keys, and what surrounds them.
-type fleet struct {
-	t     *testing.T
-	keys  int
-	net   *memnet.Net
-	asked atomic.Int64 // the provider
-	used  atomic.Int64 // tokens, and
-	late  atomic.Int64 // how many of these somebody had to wait for
-	sent  traffic
+// testFleet is nodes with the same keys, and what surrounds them.
+type testFleet struct {
+	t             *testing.T
+	keys          int
+	net           *memnet.Net
+	tokenRequests atomic.Int64 // the provider
+	tokenUses     atomic.Int64 // tokens, and
+	delayedUses   atomic.Int64 // how many of these somebody had to wait for
+	sent          trafficCounters
 
 	mu    sync.Mutex
-	nodes []*node // nil while one restarts
+	nodes []*fleetNode // nil while one restarts
 }
 
-// node is one of them.
-type node struct {
+// fleetNode is one of them.
+type fleetNode struct {
 	i       int
 	host    *memnet.Host
 	member  *gossip.Member
@@ -51,56 +51,56 @@ type node struct {
 }
 
 // Fetch is the provider of every key.
-func (f *fleet) Fetch(ctx context.Context) (provider.Response, error) {
-	n := f.asked.Add(1)
-	if err := sleep(ctx, providerTime); err != nil {
+func (f *testFleet) Fetch(ctx context.Context) (provider.Response, error) {
+	n := f.tokenRequests.Add(1)
+	if err := sleep(ctx, providerLatency); err != nil {
 		return provider.Response{}, err
 	}
-	return provider.Response{AccessToken: provider.NewSecret(fmt.Sprint("token-", n)), Scheme: "Bearer", Lifetime: tokenLife}, nil
+	return provider.Response{AccessToken: provider.NewSecret(fmt.Sprint("token-", n)), Scheme: "Bearer", Lifetime: tokenLifetime}, nil
 }
 
 // Probe implements tokens.Provider.
-func (f *fleet) Probe(context.Context) error { return nil }
+func (f *testFleet) Probe(context.Context) error { return nil }
 
-func newFleet(t *testing.T, nodes, keys int) *fleet {
-	f := &fleet{t: t, keys: keys, net: memnet.New(1), nodes: make([]*node, nodes)}
-	f.net.SetLatency(linkTime)
+func newTestFleet(t *testing.T, nodes, keys int) *testFleet {
+	f := &testFleet{t: t, keys: keys, net: memnet.New(1), nodes: make([]*fleetNode, nodes)}
+	f.net.SetLatency(linkLatency)
 	for i := range f.nodes {
-		f.nodes[i] = f.start(i)
+		f.nodes[i] = f.startNode(i)
 	}
 	return f
 }
 
-// at returns node i, or nil while it restarts.
-func (f *fleet) at(i int) *node {
+// nodeAt returns node i, or nil while it restarts.
+func (f *testFleet) nodeAt(i int) *fleetNode {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.nodes[i]
 }
 
-func (f *fleet) put(i int, n *node) {
+func (f *testFleet) setNode(i int, n *fleetNode) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.nodes[i] = n
 }
 
-// restart ends a node and starts another in its place.
-func (f *fleet) restart(i int) {
-	old := f.at(i)
-	f.put(i, nil)
+// restartNode ends a node and starts another in its place.
+func (f *testFleet) restartNode(i int) {
+	old := f.nodeAt(i)
+	f.setNode(i, nil)
 	old.stop()
-	f.put(i, f.start(i))
+	f.setNode(i, f.startNode(i))
 }
 
-func address(i int) string { return fmt.Sprintf("10.0.%d.%d", i/200, i%200+1) }
+func nodeAddress(i int) string { return fmt.Sprintf("10.0.%d.%d", i/200, i%200+1) }
 
-// start starts node i, whose peer list names the first three.
-func (f *fleet) start(i int) *node {
-	n := &node{i: i, host: f.net.Host(address(i))}
+// startNode starts node i, whose peer list names the first three.
+func (f *testFleet) startNode(i int) *fleetNode {
+	n := &fleetNode{i: i, host: f.net.Host(nodeAddress(i))}
 	var err error
 	n.member, err = gossip.NewMember(cluster.Config{
-		Name: fmt.Sprint("node-", i), BindAddr: address(i), BindPort: 7946, Peers: []string{address(0), address(1), address(2)},
-		Secrets: [][]byte{[]byte("0123456789abcdef0123456789abcdef")}, Network: metered{n.host, &f.sent},
+		Name: fmt.Sprint("node-", i), BindAddr: nodeAddress(i), BindPort: 7946, Peers: []string{nodeAddress(0), nodeAddress(1), nodeAddress(2)},
+		Secrets: [][]byte{[]byte("0123456789abcdef0123456789abcdef")}, Network: meteredHost{n.host, &f.sent},
 	})
 	if err != nil {
 		f.t.Fatal(err)
@@ -108,12 +108,12 @@ func (f *fleet) start(i int) *node {
 	if n.manager, err = tokens.New(tokens.Config{Backend: n.member, BackendName: "gossip"}); err != nil {
 		f.t.Fatal(err)
 	}
-	f.serve(n)
+	f.configureAndStart(n)
 	return n
 }
 
-// serve gives a node its tokens, and starts it.
-func (f *fleet) serve(n *node) {
+// configureAndStart gives a node its tokens, and starts it.
+func (f *testFleet) configureAndStart(n *fleetNode) {
 	for k := range f.keys {
 		s, err := n.manager.Set(tokens.SourceConfig{
 			Name: fmt.Sprint("server-", k), Provider: f,
@@ -133,7 +133,7 @@ func (f *fleet) serve(n *node) {
 }
 
 // stop ends a node as its host does.
-func (n *node) stop() {
+func (n *fleetNode) stop() {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	_ = n.manager.Close(ctx) // what it could not end in time ends with its host
@@ -142,7 +142,7 @@ func (n *node) stop() {
 
 // close stops all nodes, and waits for memberlist's goroutines, which outlive them. The
 // network goes first: each would otherwise look at the fleet anew as each other leaves.
-func (f *fleet) close() {
+func (f *testFleet) close() {
 	for _, n := range f.nodes {
 		n.host.Crash()
 	}
@@ -154,8 +154,8 @@ func (f *fleet) close() {
 	time.Sleep(15 * time.Second)
 }
 
-// together lets all nodes do something at the same moment, and returns how long the last took.
-func (f *fleet) together(do func(n *node)) time.Duration {
+// timeOnAllNodes lets all nodes do something at the same moment, and returns how long the last took.
+func (f *testFleet) timeOnAllNodes(do func(n *fleetNode)) time.Duration {
 	began := time.Now()
 	var all sync.WaitGroup
 	for _, n := range f.nodes {
@@ -165,45 +165,45 @@ func (f *fleet) together(do func(n *node)) time.Duration {
 	return time.Since(began)
 }
 
-// use has a node need all its tokens at once.
-func (f *fleet) use(n *node) {
+// useAllTokens has a node need all its tokens at once.
+func (f *testFleet) useAllTokens(n *fleetNode) {
 	var all sync.WaitGroup
 	for _, s := range n.sources {
 		all.Go(func() {
 			began := time.Now()
-			if _, err := s.Token(f.t.Context()); err != nil && f.at(n.i) == n {
+			if _, err := s.Token(f.t.Context()); err != nil && f.nodeAt(n.i) == n {
 				f.t.Errorf("node %d, %s: %v", n.i, s.Name(), err)
 			}
-			f.used.Add(1)
+			f.tokenUses.Add(1)
 			if time.Since(began) > 0 { // computing takes no time here
-				f.late.Add(1)
+				f.delayedUses.Add(1)
 			}
 		})
 	}
 	all.Wait()
 }
 
-// work has all nodes use their tokens about twice a minute, for a while, and meanwhile do
+// runWithLoad has all nodes use their tokens about twice a minute, for a while, and meanwhile do
 // what a story tells.
-func (f *fleet) work(d time.Duration, story func()) {
+func (f *testFleet) runWithLoad(d time.Duration, during func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	var all sync.WaitGroup
 	for i := range f.nodes {
 		all.Go(func() {
 			for sleep(ctx, time.Duration(rand.Int64N(int64(time.Minute)))) == nil { //nolint:gosec // spreads load
-				if n := f.at(i); n != nil {
-					f.use(n)
+				if n := f.nodeAt(i); n != nil {
+					f.useAllTokens(n)
 				}
 			}
 		})
 	}
-	story()
+	during()
 	all.Wait()
 }
 
-// until waits until something holds, and returns how long that took.
-func (f *fleet) until(what string, atMost time.Duration, holds func(n *node) bool) time.Duration {
+// waitUntilAll waits until something holds, and returns how long that took.
+func (f *testFleet) waitUntilAll(what string, atMost time.Duration, holds func(n *fleetNode) bool) time.Duration {
 	began := time.Now()
 	for _, n := range f.nodes {
 		for !holds(n) {
@@ -228,32 +228,32 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// traffic is what all nodes have sent, without the headers of IP, UDP and TCP.
-type traffic struct{ packets, packetBytes, streams, streamBytes atomic.Int64 }
+// trafficCounters is what all nodes have sent, without the headers of IP, UDP and TCP.
+type trafficCounters struct{ packets, packetBytes, streams, streamBytes atomic.Int64 }
 
-// bytes returns the sum.
-func (t *traffic) bytes() int64 { return t.packetBytes.Load() + t.streamBytes.Load() }
+// totalBytes returns the sum.
+func (t *trafficCounters) totalBytes() int64 { return t.packetBytes.Load() + t.streamBytes.Load() }
 
-// metered is a host that counts what it sends.
-type metered struct {
+// meteredHost is a host that counts what it sends.
+type meteredHost struct {
 	*memnet.Host
-	sent *traffic
+	sent *trafficCounters
 }
 
 // Listen implements cluster.Network.
-func (m metered) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
+func (m meteredHost) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
 	l, err := m.Host.Listen(ctx, addr)
 	return meteredListener{l, m.sent}, err
 }
 
 // ListenPacket implements cluster.Network.
-func (m metered) ListenPacket(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error) {
+func (m meteredHost) ListenPacket(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error) {
 	p, err := m.Host.ListenPacket(ctx, addr)
 	return meteredPackets{p, m.sent}, err
 }
 
 // Dial implements cluster.Network.
-func (m metered) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
+func (m meteredHost) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 	c, err := m.Host.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
@@ -264,7 +264,7 @@ func (m metered) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error
 
 type meteredListener struct {
 	net.Listener
-	sent *traffic
+	sent *trafficCounters
 }
 
 // Accept implements net.Listener.
@@ -278,7 +278,7 @@ func (l meteredListener) Accept() (net.Conn, error) {
 
 type meteredConn struct {
 	net.Conn
-	sent *traffic
+	sent *trafficCounters
 }
 
 // Write implements net.Conn.
@@ -289,7 +289,7 @@ func (c meteredConn) Write(b []byte) (int, error) {
 
 type meteredPackets struct {
 	net.PacketConn
-	sent *traffic
+	sent *trafficCounters
 }
 
 // WriteTo implements net.PacketConn.

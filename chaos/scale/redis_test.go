@@ -19,54 +19,54 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-var clients = flag.String("scale.redis", "10,100", "how many instances share one Redis")
+var redisFlag = flag.String("scale.redis", "10,100", "how many instances share one Redis")
 
 // TestRedis has ever more instances share one real Redis, in real time. They are whole but
 // for the process: all of them are in this one, and share its processors.
 func TestRedis(t *testing.T) {
-	byClients := &table{unit: "instances that share a Redis"}
-	for _, n := range numbers(t, *clients) {
-		t.Run(fmt.Sprint(n), func(t *testing.T) { byClients.add(n, share(t, n)) })
+	byClients := &resultTable{unit: "instances that share a Redis"}
+	for _, n := range parseNumbers(t, *redisFlag) {
+		t.Run(fmt.Sprint(n), func(t *testing.T) { byClients.add(n, measureRedisFleet(t, n)) })
 	}
 	t.Logf("\n%s", byClients)
-	if *docs != "" && !t.Failed() {
-		if err := report.Section(*docs, "make scale, Redis", byClients.brief()); err != nil {
+	if *docsFlag != "" && !t.Failed() {
+		if err := report.Section(*docsFlag, "make scale, Redis", byClients.formatBrief()); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// share measures instances with one Redis and one token.
-func share(t *testing.T, n int) []figure {
+// measureRedisFleet measures instances with one Redis and one token.
+func measureRedisFleet(t *testing.T, n int) []measuredFigure {
 	var files syscall.Rlimit // Redis inherits it
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		t.Fatal(err)
 	}
 	server := redistest.Start(t, fmt.Sprint("maxclients ", files.Cur-100), "tcp-backlog 4096")
-	f := &fleet{t: t, keys: 1}
-	s := &study{fleet: f}
-	before := memory()
+	f := &testFleet{t: t, keys: 1}
+	s := &fleetMeasurement{testFleet: f}
+	before := memoryInUse()
 	for i := range n {
-		f.nodes = append(f.nodes, f.join(i, server.Socket))
+		f.nodes = append(f.nodes, f.startRedisNode(i, server.Socket))
 	}
-	for number(t, server, "connected_clients") < float64(n) {
+	for redisInfoValue(t, server, "connected_clients") < float64(n) {
 		time.Sleep(100 * time.Millisecond)
 	}
-	took := f.together(f.use)
-	s.note("cold: last served after the provider's 100 ms, ms", float64((took - providerTime).Milliseconds()))
-	s.note("cold: acquisitions a token", float64(f.asked.Load()))
-	s.note("memory of an instance, KiB", (memory()-before)*1024/float64(n))
-	s.note("memory of Redis, MiB", number(t, server, "used_memory")/(1<<20))
-	used := processor(t)
+	took := f.timeOnAllNodes(f.useAllTokens)
+	s.record("cold: last served after the provider's 100 ms, ms", float64((took - providerLatency).Milliseconds()))
+	s.record("cold: acquisitions a token", float64(f.tokenRequests.Load()))
+	s.record("memory of an instance, KiB", (memoryInUse()-before)*1024/float64(n))
+	s.record("memory of Redis, MiB", redisInfoValue(t, server, "used_memory")/(1<<20))
+	used := processCPUTime(t)
 	time.Sleep(10 * time.Second)
-	s.note("at rest: processor time of an instance, ms/s", s.each(processor(t)-used)*1000/10)
-	s.note("connections of an instance", (number(t, server, "connected_clients")-1)/float64(n))
+	s.record("at rest: processor time of an instance, ms/s", s.secondsPerNode(processCPUTime(t)-used)*1000/10)
+	s.record("connections of an instance", (redisInfoValue(t, server, "connected_clients")-1)/float64(n))
 	if _, _, err := f.nodes[0].sources[0].Invalidate(t.Context()); err != nil {
 		t.Error(err)
 	}
 	fresh := f.nodes[0].sources[0].Held().ID()
-	took = s.until("hold the newer token", time.Minute, func(n *node) bool { return n.sources[0].Held().ID() == fresh })
-	s.note("a newer token: all have it after, ms", float64(took.Milliseconds()))
+	took = s.waitUntilAll("hold the newer token", time.Minute, func(n *fleetNode) bool { return n.sources[0].Held().ID() == fresh })
+	s.record("a newer token: all have it after, ms", float64(took.Milliseconds()))
 	var all sync.WaitGroup
 	for _, n := range f.nodes {
 		all.Go(func() { _ = n.manager.Close(context.Background()) })
@@ -75,22 +75,22 @@ func share(t *testing.T, n int) []figure {
 	return s.figures
 }
 
-// join starts an instance that uses a Redis.
-func (f *fleet) join(i int, socket string) *node {
+// startRedisNode starts an instance that uses a Redis.
+func (f *testFleet) startRedisNode(i int, socket string) *fleetNode {
 	shared, err := redis.New(redis.Config{Options: redis.Options{Addrs: []string{socket}, DialTimeout: 30 * time.Second, ReadTimeout: 30 * time.Second}})
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	n := &node{i: i}
+	n := &fleetNode{i: i}
 	if n.manager, err = tokens.New(tokens.Config{Backend: shared, BackendName: "redis"}); err != nil {
 		f.t.Fatal(err)
 	}
-	f.serve(n)
+	f.configureAndStart(n)
 	return n
 }
 
-// number returns one of the figures that Redis tells of itself.
-func number(t *testing.T, server *redistest.Server, name string) float64 {
+// redisInfoValue returns one of the figures that Redis tells of itself.
+func redisInfoValue(t *testing.T, server *redistest.Server, name string) float64 {
 	t.Helper()
 	for line := range strings.Lines(server.Do("INFO", "everything")) {
 		if text, found := strings.CutPrefix(strings.TrimSpace(line), name+":"); found {

@@ -10,15 +10,15 @@ import (
 	"strings"
 )
 
-// table has a line for each figure and a column for each size.
-type table struct {
+// resultTable has a line for each figure and a column for each size.
+type resultTable struct {
 	unit  string
 	sizes []int
 	names []string
 	cells [][]float64 // by name
 }
 
-func (t *table) add(size int, figures []figure) {
+func (t *resultTable) add(size int, figures []measuredFigure) {
 	t.sizes = append(t.sizes, size)
 	if t.names == nil {
 		t.cells = make([][]float64, len(figures))
@@ -33,7 +33,7 @@ func (t *table) add(size int, figures []figure) {
 
 // String returns the table in Markdown. Its last column is how a figure grows with the
 // size: 0 not at all, 1 in proportion, 2 with the square.
-func (t *table) String() string {
+func (t *resultTable) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| %s |", t.unit)
 	for _, n := range t.sizes {
@@ -43,23 +43,23 @@ func (t *table) String() string {
 	for i, name := range t.names {
 		fmt.Fprintf(&b, "| %s |", name)
 		for _, v := range t.cells[i] {
-			fmt.Fprintf(&b, " %s |", short(v))
+			fmt.Fprintf(&b, " %s |", formatNumber(v))
 		}
-		fmt.Fprintf(&b, " %s |\n", t.exponent(t.cells[i]))
+		fmt.Fprintf(&b, " %s |\n", t.growthExponent(t.cells[i]))
 	}
 	return b.String()
 }
 
-// short writes three digits, or a whole number.
-func short(v float64) string {
+// formatNumber writes three digits, or a whole number.
+func formatNumber(v float64) string {
 	if v >= 100 {
 		return strconv.FormatFloat(math.Round(v), 'f', 0, 64)
 	}
 	return strconv.FormatFloat(v, 'g', 3, 64)
 }
 
-// exponent is the slope of a line through the logarithms, by least squares.
-func (t *table) exponent(cells []float64) string {
+// growthExponent is the slope of a line through the logarithms, by least squares.
+func (t *resultTable) growthExponent(cells []float64) string {
 	var n, x, y, xx, xy float64
 	for i, v := range cells {
 		if v <= 0 {
@@ -74,8 +74,8 @@ func (t *table) exponent(cells []float64) string {
 	return strconv.FormatFloat((n*xy-x*y)/(n*xx-x*x), 'f', 1, 64)
 }
 
-// lines are what the page shows of a table: the largest of the figures whose names end so.
-var lines = []struct{ name, of string }{
+// briefRows are what the page shows of a table: the largest of the figures whose names end so.
+var briefRows = []struct{ name, suffix string }{
 	{"all see each other after, s", "start: until all see all, s"},
 	{"requests to the provider per token and lifetime", "acquisitions a token"},
 	{"uses that waited for a token", "uses that waited for a token"},
@@ -92,34 +92,34 @@ var lines = []struct{ name, of string }{
 	{"connections of each", "connections of an instance"},
 }
 
-// brief returns the table of the page, of these phases or of all.
-func (t *table) brief(phases ...string) string {
+// formatBrief returns the table of the page, of these phases or of all.
+func (t *resultTable) formatBrief(phases ...string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| %s |", t.unit)
 	for _, n := range t.sizes {
 		fmt.Fprintf(&b, " %d |", n)
 	}
 	b.WriteString("\n|---|" + strings.Repeat("---|", len(t.sizes)) + "\n")
-	for _, line := range lines {
-		var most []float64
+	for _, line := range briefRows {
+		var largest []float64
 		for i, name := range t.names {
 			phase, _, _ := strings.Cut(name, ":")
-			if !strings.HasSuffix(name, line.of) || len(phases) > 0 && !slices.Contains(phases, phase) {
+			if !strings.HasSuffix(name, line.suffix) || len(phases) > 0 && !slices.Contains(phases, phase) {
 				continue
 			}
-			if most == nil {
-				most = slices.Clone(t.cells[i])
+			if largest == nil {
+				largest = slices.Clone(t.cells[i])
 			}
 			for j, v := range t.cells[i] {
-				most[j] = max(most[j], v)
+				largest[j] = max(largest[j], v)
 			}
 		}
-		if most == nil {
+		if largest == nil {
 			continue
 		}
 		fmt.Fprintf(&b, "| %s |", line.name)
-		for _, v := range most {
-			fmt.Fprintf(&b, " %s |", short(v))
+		for _, v := range largest {
+			fmt.Fprintf(&b, " %s |", formatNumber(v))
 		}
 		b.WriteString("\n")
 	}
