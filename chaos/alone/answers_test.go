@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// storedResponse says that an archive has stored the study (DICOM PS3.18, 10.5.3). Queries get it
-// as well: it only has to arrive as it was sent.
+// storedResponse is the response of an archive that has stored the study (DICOM PS3.18, 10.5.3).
+// Queries get it too, because the test only checks that it arrives unchanged.
 const storedResponse = `{"00081199":{"vr":"SQ","Value":[{"00081155":{"vr":"UI","Value":["1.2.3"]}},{"00081155":{"vr":"UI","Value":["1.2.4"]}}]}}`
 
 const (
@@ -25,12 +25,12 @@ const (
 )
 
 var (
-	storedBody  = "Content-Length: " + strconv.Itoa(len(storedResponse)) + "\r\n\r\n" + storedResponse // of a usual answer
+	storedBody  = "Content-Length: " + strconv.Itoa(len(storedResponse)) + "\r\n\r\n" + storedResponse // the last header line and the body of a normal response
 	goodArchive = respondWith(statusOK + typeJSON + storedBody)
 	chunkedBody = fmt.Sprintf("\r\n%x\r\n%s\r\n0\r\n\r\n", len(storedResponse), storedResponse)
 )
 
-// unusualResponseRows are answers that libcurl takes.
+// unusualResponseRows are unusual responses that libcurl accepts.
 var unusualResponseRows = []comparisonRow{
 	{name: "plain", archive: goodArchive},
 	{name: "chunked twice", archive: respondWith(statusOK + typeJSON + chunked + chunked + chunkedBody)},               // spring-projects/spring-boot#37646
@@ -40,7 +40,7 @@ var unusualResponseRows = []comparisonRow{
 	{name: "header name in Latin-1", archive: respondWith(statusOK + typeJSON + "X-Gr\xf6\xdfe: 1\r\n" + storedBody)}, // bogdanfinn/tls-client#150
 	{name: "control character in a value", archive: respondWith(statusOK + typeJSON + "X-Note: a\x01b\r\n" + storedBody)},
 	{name: "chunks ended by LF", archive: respondWith(statusOK + typeJSON + chunked + strings.ReplaceAll(chunkedBody, "\r", "")), wantError: "breaks HTTP.*may have been stored"},
-	{name: "JSON typed as HTML", archive: respondWith(statusOK + typeHTML + storedBody)}, // Flask's and Django's type of a text
+	{name: "JSON typed as HTML", archive: respondWith(statusOK + typeHTML + storedBody)}, // Flask's and Django's default type for a string
 	{name: "empty 204 typed as HTML", archive: respondWith("HTTP/1.1 204 No Content\r\n" + typeHTML + "\r\n"), curl: true},
 	{name: "empty 200 typed as HTML", archive: respondWith(statusOK + typeHTML + emptyBody), curl: true},
 
@@ -79,12 +79,12 @@ func withoutSlash(x *rawExchange) bool { return !strings.HasSuffix(x.URL.Path, "
 func gzipString(text string) string {
 	var out strings.Builder
 	w := gzip.NewWriter(&out)
-	_, _ = w.Write([]byte(text)) // to memory
+	_, _ = w.Write([]byte(text)) // writing to memory cannot fail
 	_ = w.Close()
 	return out.String()
 }
 
-// timingRows are archives that are slow or busy, or answer before they have to.
+// timingRows are archives that are slow or busy, or that respond early.
 var timingRows = []comparisonRow{
 	{name: "archive answers 320 s after the upload", slow: true, archive: func(x *rawExchange) {
 		x.drainBody()
@@ -117,7 +117,7 @@ var timingRows = []comparisonRow{
 
 func isFirstRequest(x *rawExchange) bool { return x.nth == 1 }
 
-// errorMessageRows are requests that no client gets through: the product has to say why.
+// errorMessageRows are requests that fail with every client. The product must name the cause.
 var errorMessageRows = []comparisonRow{
 	{name: "token too long for Node.js", wantError: "header|token", archive: respondAndClose("HTTP/1.1 431 Request Header Fields Too Large\r\nConnection: close\r\n\r\n")},
 	{name: "study too large for nginx", wantError: "too large|larger", archive: nginxErrorPage("413 Request Entity Too Large", "")},
@@ -128,10 +128,10 @@ var errorMessageRows = []comparisonRow{
 		"<NativeDicomModel><DicomAttribute tag='00081198' vr='SQ'>" + xmlItem + "</DicomAttribute><DicomAttribute tag='00081199' vr='SQ'>" + xmlItem + "</DicomAttribute></NativeDicomModel>")},
 }
 
-// oneRejectedResponse says that an archive has stored one of two instances.
+// oneRejectedResponse is the response of an archive that has stored only one of two instances.
 const oneRejectedResponse = `{"00081198":{"vr":"SQ","Value":[{"00081197":{"vr":"US","Value":[272]}}]},"00081199":{"vr":"SQ","Value":[{"00081155":{"vr":"UI","Value":["1.2.3"]}}]}}`
 
-// nginxErrorPage answers with the page that it has for a fault.
+// nginxErrorPage responds with nginx's error page for the status.
 func nginxErrorPage(status, more string) archiveBehaviour {
 	return respondAndClose("HTTP/1.1 " + status + "\r\nServer: nginx\r\n" + typeHTML + "\r\n<html>\r\n<head><title>" + status + "</title></head>\r\n<body>\r\n" +
 		"<center><h1>" + status + "</h1></center>\r\n<center>" + more + "</center>\r\n<hr><center>nginx</center>\r\n</body>\r\n</html>\r\n")

@@ -17,31 +17,31 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// archiveBehaviour is what an archive does with a request whose header has been read. It writes
-// its answer byte by byte as it is to be.
+// archiveBehaviour handles a request whose header has been read. It writes raw bytes, so it
+// controls every detail of the response.
 type archiveBehaviour func(*rawExchange)
 
 type rawExchange struct {
 	*http.Request
 	conn net.Conn
-	nth  int           // among the requests to this archive, from 1
-	idle time.Duration // how long the connection was unused before
+	nth  int           // number of the request at this archive, starting at 1
+	idle time.Duration // how long the connection was idle before the request
 }
 
-// drainBody reads the request's body to its end.
+// drainBody reads the whole request body, first sending 100 Continue if the client expects it.
 func (x *rawExchange) drainBody() {
 	if x.Header.Get("Expect") != "" {
 		x.Header.Del("Expect")
 		x.write("HTTP/1.1 100 Continue\r\n\r\n")
 	}
-	_, _ = io.Copy(io.Discard, x.Body) // serve sees the error as well
+	_, _ = io.Copy(io.Discard, x.Body) // serveConn gets the same error
 }
 
 func (x *rawExchange) write(text string) { _, _ = io.WriteString(x.conn, text) }
 
 func (x *rawExchange) close() { _ = x.conn.Close() }
 
-// respondWith is an archive that reads each request and then says this.
+// respondWith returns an archive that reads each request and responds with text.
 func respondWith(text string) archiveBehaviour {
 	return func(x *rawExchange) {
 		x.drainBody()
@@ -49,7 +49,7 @@ func respondWith(text string) archiveBehaviour {
 	}
 }
 
-// respondAndClose is answers, and the connection ends with the answer.
+// respondAndClose is like respondWith but closes the connection after the response.
 func respondAndClose(text string) archiveBehaviour {
 	return func(x *rawExchange) {
 		respondWith(text)(x)
@@ -57,8 +57,8 @@ func respondAndClose(text string) archiveBehaviour {
 	}
 }
 
-// respondIf is a good archive that says something else to some requests, without a wait for the
-// bodies of those that ask first.
+// respondIf returns an archive that responds with text to the requests that match, and normally to
+// all others. It does not wait for the body of a matching request that has an Expect header.
 func respondIf(matches func(*rawExchange) bool, text string) archiveBehaviour {
 	return func(x *rawExchange) {
 		if !matches(x) {
@@ -72,8 +72,8 @@ func respondIf(matches func(*rawExchange) bool, text string) archiveBehaviour {
 	}
 }
 
-// connectProxy is a proxy that wants this user and password. It answers CONNECT with this header
-// and leads to an address whatever it was asked for.
+// connectProxy returns an HTTP proxy that requires login ("user:password"). It answers CONNECT with
+// the additional header and always connects to the address to, regardless of the requested target.
 func connectProxy(login, header, to string) archiveBehaviour {
 	return func(x *rawExchange) {
 		raw, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(x.Header.Get("Proxy-Authorization"), "Basic "))
@@ -116,7 +116,7 @@ func serveConn(conn net.Conn, requestCount *atomic.Int64, b archiveBehaviour) {
 	in := bufio.NewReader(conn)
 	for {
 		since := time.Now()
-		_, _ = in.Peek(1) // ReadRequest has the same error
+		_, _ = in.Peek(1) // ReadRequest gets the same error
 		idle := time.Since(since)
 		r, err := http.ReadRequest(in)
 		if err != nil {
@@ -129,7 +129,8 @@ func serveConn(conn net.Conn, requestCount *atomic.Int64, b archiveBehaviour) {
 	}
 }
 
-// serveDNS starts the name servers. The good one says that every name is remote's.
+// serveDNS starts two name servers. One never responds, and the other resolves every name to
+// remoteAddr.
 func serveDNS(t *testing.T) {
 	t.Helper()
 	for _, host := range []string{silentDNS, goodDNS} {
@@ -148,7 +149,7 @@ func serveDNS(t *testing.T) {
 					a := dnsmessage.AResource{A: [4]byte(net.ParseIP(remoteAddr).To4())}
 					m.Answers = []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &a}}
 				}
-				raw, _ := m.Pack() // what was unpacked
+				raw, _ := m.Pack() // the message has just been unpacked, so it is valid
 				_, _ = conn.WriteTo(raw, from)
 			}
 		}()

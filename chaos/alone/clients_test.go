@@ -19,24 +19,24 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// clientResult is what a client got.
+// clientResult is the outcome of a request, as its client saw it.
 type clientResult struct {
 	delivered   bool
-	text        string // for the table
-	body        string // of an answer that reaches the client
-	explanation string // the product's about its failures
+	text        string // short description for the table
+	body        string // the response body that reached the client
+	explanation string // what the product reported about its failures
 }
 
-// testRig is what rows share.
+// testRig holds the processes, files and test data that all rows share.
 type testRig struct {
 	*proctest.Fleet
 	tools          proctest.Tools
-	binary, plugin string // of the product
+	binary, plugin string // paths of the product's files
 	ca             *idptest.CA
 	caFile         string
 	idp            *idptest.IdP
 	issuer         string
-	hash           string // of password
+	hash           string // hash of the data path password
 	study          proctest.Study
 }
 
@@ -60,7 +60,7 @@ func newTestRig(t *testing.T, tools proctest.Tools, binary, plugin string) *test
 	must(t, err)
 	studies, err := proctest.Studies(tools.Dicom)
 	must(t, err)
-	s.study = studies[slices.IndexFunc(studies, func(s proctest.Study) bool { return len(s.Instances) == 2 })] // as in stored
+	s.study = studies[slices.IndexFunc(studies, func(s proctest.Study) bool { return len(s.Instances) == 2 })] // storedResponse lists two instances
 	return s
 }
 
@@ -71,8 +71,8 @@ func (s *testRig) writeFile(t *testing.T, name, text string) string {
 	return path
 }
 
-// oauthSection has servers of these names and addresses. Each asks for a scope of its own, so
-// that its tokens can be counted.
+// oauthSection returns a section with the given server names and URLs. Each server has its own
+// scope, so that its tokens can be counted.
 func (s *testRig) oauthSection(urls map[string]string, settings map[string]any) map[string]any {
 	servers := make(map[string]any)
 	for name, url := range urls {
@@ -83,8 +83,8 @@ func (s *testRig) oauthSection(urls map[string]string, settings map[string]any) 
 	return map[string]any{"Servers": servers}
 }
 
-// startOrthanc starts an Orthanc. It reaches some servers by itself, with a fixed header, and
-// others through the plugin.
+// startOrthanc starts an Orthanc. It reaches the servers in own directly, with a fixed
+// Authorization header, and those in plugin through the plugin.
 func (s *testRig) startOrthanc(t *testing.T, name string, own, plugin map[string]string, settings map[string]any) *proctest.Orthanc {
 	t.Helper()
 	servers := make(map[string]any)
@@ -105,7 +105,7 @@ func (s *testRig) startOrthanc(t *testing.T, name string, own, plugin map[string
 	return o
 }
 
-// requestByOrthanc has Orthanc send the study to a server, or ask it for its studies.
+// requestByOrthanc makes Orthanc send the study to a server or, if query is set, query it.
 func (s *testRig) requestByOrthanc(t *testing.T, o *proctest.Orthanc, server string, query bool) clientResult {
 	var body []byte
 	var err error
@@ -121,7 +121,7 @@ func (s *testRig) requestByOrthanc(t *testing.T, o *proctest.Orthanc, server str
 	return r
 }
 
-// startSidecar starts a sidecar. Binary is the product's, or a script that runs it.
+// startSidecar starts a sidecar. The binary is the product, or a script that runs it.
 func (s *testRig) startSidecar(t *testing.T, name, binary string, section map[string]any, env ...string) *proctest.Sidecar {
 	t.Helper()
 	node, err := s.Sidecar(t.Context(), proctest.SidecarConfig{
@@ -132,7 +132,7 @@ func (s *testRig) startSidecar(t *testing.T, name, binary string, section map[st
 	return node
 }
 
-// requestByCurl sends the study to an address, or asks it for its studies.
+// requestByCurl sends the study to a base URL or, if query is set, queries it.
 func (s *testRig) requestByCurl(t *testing.T, base string, query bool, env ...string) clientResult {
 	args := []string{"-sSL", "-m", fmt.Sprint(requestTimeout().Seconds()), "-w", "\n%{http_code}", "-H", "Accept: application/dicom+json", "-u", user + ":" + password}
 	var upload strings.Builder
@@ -154,7 +154,7 @@ func (s *testRig) requestByCurl(t *testing.T, base string, query bool, env ...st
 	return clientResult{delivered: out[end] == '2', text: string(out[end:]), body: string(out[:end])}
 }
 
-// requestThroughSidecar is curl to a server of a sidecar.
+// requestThroughSidecar is like requestByCurl for a server behind a sidecar.
 func (s *testRig) requestThroughSidecar(t *testing.T, node *proctest.Sidecar, server string, query bool) clientResult {
 	r := s.requestByCurl(t, node.Data.Base+"/"+server, query)
 	r.explanation = recordedFailures(t, node.Client, server)
@@ -164,15 +164,15 @@ func (s *testRig) requestThroughSidecar(t *testing.T, node *proctest.Sidecar, se
 	return r
 }
 
-// recordedFailures returns what the product says of the failed transfers of a server; "" if there
-// are none, if it does not know the server, or if it has ended.
+// recordedFailures returns the product's description of a server's failed transfers. It returns ""
+// if there are none, if the product does not know the server, or if it has exited.
 func recordedFailures(t *testing.T, c proctest.Client, server string) (explanation string) {
 	var list struct {
 		Data struct{ Failures []map[string]any }
 	}
 	_ = c.Get(t.Context(), "/dicomweb-oauth/failures?server="+server, &list)
 	for _, f := range list.Data.Failures {
-		delete(f, "half") // is a word, not the product's words
+		delete(f, "half") // this field is a fixed label, not part of the explanation
 		explanation += fmt.Sprintf("%v; %v %v\n", f["cause"], f["do"], f)
 	}
 	return explanation

@@ -21,10 +21,10 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// hostRows check the rest of Orthanc while callers keep using a server that is in trouble. A row
-// counts as delivered if Orthanc keeps answering, a healthy archive gets its study, and the
-// DICOMweb servers are unchanged. The short rows give Orthanc few threads, so that a fault uses
-// them up within seconds.
+// hostRows check the rest of Orthanc while callers keep using a failing server. A row counts as
+// delivered if Orthanc keeps responding, a healthy archive gets its study, and the DICOMweb servers
+// are unchanged. The short rows give Orthanc few threads, so that a fault uses them up within
+// seconds.
 var hostRows = []comparisonRow{
 	{name: "Orthanc keeps working: queries to an archive that answers 503", run: outageCase{archive: unavailableArchive, load: sendQuery, threads: 10}.run},
 	{name: "Orthanc keeps working: synchronous sends to an archive that answers 503", run: outageCase{archive: unavailableArchive, load: sendSynchronously, threads: 5, interval: time.Second}.run},
@@ -52,7 +52,7 @@ var unavailableArchive = respondWith("HTTP/1.1 503 Service Unavailable\r\n" + em
 // neverRespond reads a request and never answers it.
 func neverRespond(x *rawExchange) { _, _ = io.Copy(io.Discard, x.conn) }
 
-// A load is a request that callers repeat. Its failures are expected.
+// A loadRequest is a request that callers repeat. Its failures are expected.
 type loadRequest func(ctx context.Context, o *proctest.Orthanc, studyID string) error
 
 func sendQuery(ctx context.Context, o *proctest.Orthanc, _ string) error {
@@ -93,8 +93,8 @@ func (c outageCase) run(t *testing.T, s *testRig) (alone, product clientResult) 
 	return alone, product
 }
 
-// startOrthanc starts an Orthanc with the servers "troubled" and "healthy", and a server of the
-// operator's own. The troubled archive recovers when over is set.
+// startOrthanc starts an Orthanc with the servers "troubled" and "healthy", and one that the
+// operator has configured without the plugin. The failing archive recovers when over is set.
 func (c outageCase) startOrthanc(t *testing.T, s *testRig, withPlugin bool, over *atomic.Bool) *proctest.Orthanc {
 	t.Helper()
 	faulty := func(x *rawExchange) {
@@ -198,7 +198,7 @@ type latencyRecord struct {
 	err           error
 }
 
-// measure repeats an action until the end, with a pause before each time and a limit for each.
+// measure repeats an action until end, with a pause before each call and a time limit for each.
 func (s *latencyRecord) measure(ctx context.Context, end time.Time, pause, limit time.Duration, action func(context.Context) error) {
 	for time.Now().Before(end) && taskgroup.Sleep(ctx, pause) {
 		limited, cancel := context.WithTimeout(ctx, limit)

@@ -18,18 +18,18 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// comparisonRow is one condition.
+// comparisonRow is one condition under which the product is compared with a direct request.
 type comparisonRow struct {
 	name    string
-	archive archiveBehaviour // each side has an archive of its own
-	query   bool             // a GET of /studies, not an upload
-	curl    bool             // by curl and through a sidecar, not by Orthanc and its plugin
+	archive archiveBehaviour // each side of the comparison gets its own archive
+	query   bool             // send a GET of /studies instead of an upload
+	curl    bool             // compare curl with a sidecar, instead of Orthanc with the plugin
 	slow    bool             // takes minutes
 
-	onlyProductDelivers bool   // Orthanc alone does not deliver, and the product has to
-	wantError           string // regular expression: what the product has to say if it does not deliver
+	onlyProductDelivers bool   // the direct request must fail, and the product must deliver
+	wantError           string // regular expression for the product's explanation, if it may fail
 
-	run func(*testing.T, *testRig) (alone, product clientResult) // a condition of the machine, instead of the archive
+	run func(*testing.T, *testRig) (alone, product clientResult) // replaces archive for rows that set up their own environment
 }
 
 func TestAlone(t *testing.T) {
@@ -83,7 +83,8 @@ func TestAlone(t *testing.T) {
 	}
 }
 
-// builtFile returns the file that ORTHANC_OAUTH_ and a word name, else what make build has made.
+// builtFile returns the file that the variable ORTHANC_OAUTH_ plus suffix names, or else the named
+// output of make build. It returns "" if the file does not exist.
 func builtFile(suffix, name string) string {
 	path, _ := filepath.Abs(cmp.Or(os.Getenv("ORTHANC_OAUTH_"+suffix), filepath.Join("../../build", name)))
 	if _, err := os.Stat(path); err != nil {
@@ -92,16 +93,16 @@ func builtFile(suffix, name string) string {
 	return path
 }
 
-// startArchiveURL starts an archive and returns its Url.
+// startArchiveURL starts an archive and returns its DICOMweb URL.
 func startArchiveURL(t *testing.T, b archiveBehaviour) string {
 	t.Helper()
 	return "http://" + startArchive(t, "127.0.0.1", b, nil) + "/dicom-web"
 }
 
-// serverName is the server of a row.
+// serverName returns the name of the server of row i.
 func serverName(i int) string { return fmt.Sprintf("row-%d", i) }
 
-// requestTimeout is how long either side may take.
+// requestTimeout returns how long a request of either side may take.
 func requestTimeout() time.Duration {
 	if *slowFlag {
 		return 8 * time.Minute
@@ -109,7 +110,7 @@ func requestTimeout() time.Duration {
 	return time.Minute
 }
 
-// findFault returns what is wrong, "" if nothing is.
+// findFault returns why the row fails, or "" if it passes.
 func (r comparisonRow) findFault(alone, product clientResult) string {
 	switch {
 	case r.onlyProductDelivers && alone.delivered, !r.onlyProductDelivers && r.wantError == "" && !alone.delivered:
@@ -126,7 +127,7 @@ func (r comparisonRow) findFault(alone, product clientResult) string {
 	return ""
 }
 
-// formatRow is a row of the table that is printed.
+// formatRow returns a line of the printed table.
 func formatRow(name string, alone, product clientResult, fault string) string {
 	verdict := "ok"
 	if fault != "" {

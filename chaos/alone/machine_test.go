@@ -22,8 +22,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// machineRows are conditions of the machine that the product runs on, and of its way to the
-// archive.
+// machineRows are conditions of the machine that the product runs on, and of its network path to
+// the archive.
 var machineRows = []comparisonRow{
 	{name: "archive closes kept connections after 5 s", run: sendRepeatedly(4, 5*time.Second, closeIfIdle)},
 	{name: "archive closes each connection without a word", run: sendRepeatedly(30, time.Millisecond, respondAndClose(statusOK+typeJSON+storedBody))},
@@ -49,29 +49,30 @@ var machineRows = []comparisonRow{
 	{name: "proxy that gives a tunnel a length", run: throughProxy("HTTPS_PROXY=http://%s/", "", "Content-Length: 0\r\n")}, // ruby/webrick#87
 }
 
-// invalidProxyPattern is what there is to say of a proxy that curl does not understand either.
+// invalidProxyPattern matches the required explanation for a proxy setting that curl cannot parse
+// either.
 const invalidProxyPattern = "https_proxy.*(encode|%2|cannot be read|not an address|not a URL|invalid)"
 
-// singleServerSection is a section with one server, named archive.
+// singleServerSection returns a section with one server, named archive.
 func (s *testRig) singleServerSection(url string) map[string]any {
 	return s.oauthSection(map[string]string{"archive": url}, nil)
 }
 
-// compareWithOwnSidecar compares curl with a sidecar that the row has for itself, both with env.
+// compareWithOwnSidecar compares curl with a sidecar that is started for this row. Both get env.
 func (s *testRig) compareWithOwnSidecar(t *testing.T, url string, env ...string) (alone, product clientResult) {
 	node := s.startSidecar(t, filepath.Base(t.Name()), s.binary, s.singleServerSection(url), env...)
 	return s.requestByCurl(t, url, false, env...), s.requestThroughSidecar(t, node, "archive", false)
 }
 
-// withoutProxy has an archive that is reached without a proxy.
+// withoutProxy returns a row with an archive on host that must be reached without a proxy.
 func withoutProxy(host string, env ...string) func(*testing.T, *testRig) (alone, product clientResult) {
 	return func(t *testing.T, s *testRig) (alone, product clientResult) {
 		return s.compareWithOwnSidecar(t, "http://"+startArchive(t, host, goodArchive, nil), env...)
 	}
 }
 
-// throughProxy has an https archive that only a proxy reaches. Variable is how the machine names
-// the proxy.
+// throughProxy returns a row with an https archive that only a proxy reaches. The format string
+// variable is the environment setting that names the proxy.
 func throughProxy(variable, login, header string) func(*testing.T, *testRig) (alone, product clientResult) {
 	return func(t *testing.T, s *testRig) (alone, product clientResult) {
 		const elsewhere = "198.18.0.9"
@@ -82,7 +83,8 @@ func throughProxy(variable, login, header string) func(*testing.T, *testRig) (al
 	}
 }
 
-// sendRepeatedly sends the study several times, until the product does not deliver it.
+// sendRepeatedly returns a row that sends the study several times and stops at the product's first
+// failure.
 func sendRepeatedly(times int, pause time.Duration, b archiveBehaviour) func(*testing.T, *testRig) (alone, product clientResult) {
 	return func(t *testing.T, s *testRig) (alone, product clientResult) {
 		url := startArchiveURL(t, b)
@@ -97,8 +99,8 @@ func sendRepeatedly(times int, pause time.Duration, b archiveBehaviour) func(*te
 	}
 }
 
-// closeIfIdle closes a connection that was not used for 5 s, as Node.js does
-// (server.keepAliveTimeout). Here that always crosses the next request.
+// closeIfIdle closes a connection that has been idle for 5 s, as Node.js does
+// (server.keepAliveTimeout). Here the close always coincides with the next request.
 func closeIfIdle(x *rawExchange) {
 	if x.idle > 4500*time.Millisecond {
 		x.close()
@@ -107,15 +109,15 @@ func closeIfIdle(x *rawExchange) {
 	goodArchive(x)
 }
 
-// sendDuringRenewal sends the study again and again while a token of 20 s is renewed, to an archive that
-// takes a new token only after 5 s.
+// sendDuringRenewal keeps sending the study while a 20 s token is renewed. The archive accepts a
+// new token only after 5 s.
 func sendDuringRenewal(t *testing.T, s *testRig) (alone, product clientResult) {
 	idp := idptest.New(idptest.Options{Lifetime: 20 * time.Second, Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{secret}}}})
 	provider, err := idptest.Listen(idp, idptest.ServerOptions{})
 	must(t, err)
 	t.Cleanup(provider.Close)
 	var mu sync.Mutex
-	first := make(map[string]time.Time) // when each token came
+	first := make(map[string]time.Time) // when each token was first seen
 	url := startArchiveURL(t, respondIf(func(x *rawExchange) bool {
 		token, carries := strings.CutPrefix(x.Header.Get("Authorization"), "Bearer ")
 		mu.Lock()
@@ -139,7 +141,7 @@ func sendDuringRenewal(t *testing.T, s *testRig) (alone, product clientResult) {
 	return alone, product
 }
 
-// stopDuringUpload ends a sidecar while the archive needs 2 s more for an upload.
+// stopDuringUpload stops a sidecar while the archive needs another 2 s for an upload.
 func stopDuringUpload(t *testing.T, s *testRig) (alone, product clientResult) {
 	arrived := make(chan struct{}, 2)
 	url := startArchiveURL(t, func(x *rawExchange) {
@@ -173,18 +175,18 @@ func updateCABundle(t *testing.T, s *testRig) (alone, product clientResult) {
 	}
 	s.writeFile(t, "bundle.pem", string(old.PEM())+string(s.ca.PEM()))
 	alone = s.requestByCurl(t, url, false, bundle)
-	_ = proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error { // the judge sees the last result
+	_ = proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error { // the last result is checked by findFault
 		if product = s.requestThroughSidecar(t, node, "archive", false); !product.delivered {
 			return errors.New(product.text)
 		}
-		product.explanation = "" // about the failures before
+		product.explanation = "" // it describes the earlier failures
 		return nil
 	})
 	return alone, product
 }
 
-// useRelativeCAFile names the CA's file as Orthanc reads it: relative to the configuration,
-// which is in another folder than the process.
+// useRelativeCAFile names the CA file by a relative path. Orthanc resolves it against the
+// configuration's folder, which differs from the working directory.
 func useRelativeCAFile(t *testing.T, s *testRig) (alone, product clientResult) {
 	conf, err := s.ca.Server()
 	must(t, err)
@@ -194,9 +196,10 @@ func useRelativeCAFile(t *testing.T, s *testRig) (alone, product clientResult) {
 	return s.requestByOrthanc(t, o, "own-archive", false), s.requestByOrthanc(t, o, "archive", false)
 }
 
-// blockLogPipe has the sidecar write to a pipe that nobody reads, and log more than it holds.
+// blockLogPipe makes the sidecar log to a pipe that is never read, and makes it log more than the
+// pipe holds.
 func blockLogPipe(t *testing.T, s *testRig) (alone, product clientResult) {
-	const size = 4 << 10 // the least that Linux takes
+	const size = 4 << 10 // the smallest size that Linux allows
 	path := filepath.Join(s.Dir(), "unread")
 	must(t, syscall.Mkfifo(path, 0o600))
 	pipe, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -210,17 +213,18 @@ func blockLogPipe(t *testing.T, s *testRig) (alone, product clientResult) {
 	node := s.startSidecar(t, "unread", script, s.oauthSection(map[string]string{"archive": url, "gone": gone}, nil))
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 	defer cancel()
-	_ = exec.CommandContext(ctx, "curl", "-s", "-o", "/dev/null", "-u", user+":"+password, node.Data.Base+"/gone/studies?limit=[1-50]").Run() // each is logged
-	// 50 lines are more than fits. How full the pipe is says nothing: a short write waits until
-	// all of it has room.
+	_ = exec.CommandContext(ctx, "curl", "-s", "-o", "/dev/null", "-u", user+":"+password, node.Data.Base+"/gone/studies?limit=[1-50]").Run() // each request is logged
+	// The 50 lines exceed the pipe's size. Its fill level proves nothing, because a short write
+	// waits until all of it fits.
 	if held, err := unix.IoctlGetInt(int(pipe.Fd()), unix.TIOCINQ); err != nil || held == 0 {
 		return clientResult{text: "the log is empty"}, clientResult{}
 	}
 	return s.requestByCurl(t, url, false), s.requestThroughSidecar(t, node, "archive", false)
 }
 
-// recoverFromProvider503 has a load balancer answer the first token request. The provider is well by
-// then, and an operator who knows that has a test made.
+// recoverFromProvider503 lets a load balancer answer the first token request with a one-hour
+// Retry-After. The provider has recovered by then, and an operator who knows that calls the test
+// route.
 func recoverFromProvider503(t *testing.T, s *testRig) (alone, product clientResult) {
 	const grant = `{"access_token":"granted","token_type":"Bearer","expires_in":3600}`
 	provider := startArchive(t, "127.0.0.1", func(x *rawExchange) {

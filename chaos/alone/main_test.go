@@ -16,7 +16,7 @@ import (
 
 var slowFlag = flag.Bool("alone.slow", false, "also the rows that take minutes")
 
-// insideVar is set in the process that has a network of its own.
+// insideVar is set in the process that runs in its own network namespace.
 const insideVar = "ORTHANC_OAUTH_ALONE"
 
 func TestMain(m *testing.M) {
@@ -28,12 +28,13 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// The network: an address that no proxy setting takes for this machine's own, and two name
-// servers, of which the first never answers.
+// These are the addresses in the namespace: one that proxy settings do not treat as local, and two
+// name servers, the first of which never responds.
 const remoteAddr, silentDNS, goodDNS = "198.18.0.1", "127.0.0.2", "127.0.0.1"
 
-// rerunInNamespace runs this program again where no packet gets out, /etc/resolv.conf can be replaced,
-// and no variable names a proxy or certificates of this machine.
+// rerunInNamespace runs this program again in new namespaces, where no packet gets out and
+// /etc/resolv.conf can be replaced. It removes the environment variables that name this machine's
+// proxies or certificates.
 func rerunInNamespace() int {
 	const prepare = `mount --make-rprivate / && mount -t tmpfs none /mnt &&
 		printf 'nameserver ` + silentDNS + `\nnameserver ` + goodDNS + `\n' >/mnt/names && mount --bind /mnt/names /etc/resolv.conf &&
@@ -50,7 +51,7 @@ func rerunInNamespace() int {
 		}
 	}
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	runtime.LockOSThread() // Pdeathsig comes when the thread ends that started the process
+	runtime.LockOSThread() // Pdeathsig is sent when the thread that started the process exits
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Run(); err != nil {
 		fmt.Fprintln(os.Stderr, "in a network of its own:", err)

@@ -16,15 +16,16 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// withHostName gives an address at remote a name that the second of two DNS servers knows.
+// withHostName replaces remoteAddr in an address by a host name, which only the second DNS server
+// resolves.
 func withHostName(name, address string) string { return strings.Replace(address, remoteAddr, name, 1) }
 
 func resolveArchive(t *testing.T, s *testRig) (alone, product clientResult) {
 	return s.compareWithOwnSidecar(t, "http://"+withHostName("archive.test", startArchive(t, remoteAddr, goodArchive, nil)))
 }
 
-// resolveProvider compares with a curl to the archive under such a name: Orthanc alone asks no
-// provider.
+// resolveProvider gives the provider a host name. Orthanc on its own uses no provider, so the
+// comparison is with curl to an archive that has a host name.
 func resolveProvider(t *testing.T, s *testRig) (alone, product clientResult) {
 	conf, err := s.ca.Server("login.test")
 	must(t, err)
@@ -57,8 +58,8 @@ func resolveRedis(t *testing.T, s *testRig) (alone, product clientResult) {
 	return s.sendFromTwoSidecars(t, "redis", func(int) map[string]any { return map[string]any{"Host": "redis.test", "Port": r.Port} })
 }
 
-// sendFromTwoSidecars has two sidecars that share by a backend, which is to work soon. Both send, with one
-// token.
+// sendFromTwoSidecars starts two sidecars that share tokens through a backend, which must become
+// ready soon. Both then send, and must use the same token.
 func (s *testRig) sendFromTwoSidecars(t *testing.T, backend string, settings func(i int) map[string]any) (alone, product clientResult) {
 	address := startArchive(t, remoteAddr, goodArchive, nil)
 	nodes := make([]*proctest.Sidecar, 2)
@@ -67,7 +68,7 @@ func (s *testRig) sendFromTwoSidecars(t *testing.T, backend string, settings fun
 		maps.Copy(section, map[string]any{"CacheBackend": backend, map[string]string{"gossip": "Gossip", "redis": "Redis"}[backend]: settings(i)})
 		nodes[i] = s.startSidecar(t, fmt.Sprint(backend, i), s.binary, section)
 	}
-	alone = s.requestByCurl(t, "http://"+withHostName("archive.test", address), false) // until then they know how their backend is
+	alone = s.requestByCurl(t, "http://"+withHostName("archive.test", address), false) // meanwhile the sidecars find out the state of their backend
 	for _, node := range nodes {
 		must(t, proctest.Eventually(t.Context(), 12*time.Second, func(ctx context.Context) error { return checkBackendOK(ctx, node) }))
 	}
@@ -82,7 +83,7 @@ func (s *testRig) sendFromTwoSidecars(t *testing.T, backend string, settings fun
 	return alone, product
 }
 
-// checkBackendOK returns why an instance does not share, as it says itself.
+// checkBackendOK returns an error with the instance's own reason if its backend is not working.
 func checkBackendOK(ctx context.Context, node *proctest.Sidecar) error {
 	var status struct {
 		Data struct {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// roundCount is how many turns of each entrant count: six at least say where a median lies
-// with a confidence of 95%.
+// roundCount returns how many measured rounds each candidate runs. Six is the minimum for a 95%
+// confidence interval of the median.
 func roundCount() int {
 	if *sliceFlag {
 		return 1
@@ -21,7 +21,7 @@ func TestBench(t *testing.T) {
 	for _, part := range []struct {
 		name string
 		run  func(t *testing.T) *reportSection
-		long bool // left out of the slice
+		long bool // skipped with -bench.slice
 	}{
 		{"fresh", benchCachedToken, false},
 		{"peer", benchPeerToken, false},

@@ -23,7 +23,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// The columns of a cold fleet.
+// These are the columns of the cold start table.
 const (
 	colProviderRequests = "requests to the provider"
 	colExtraLatency     = "last caller beyond its 100 ms, ms"
@@ -31,19 +31,20 @@ const (
 	colRoundsInTime     = "rounds within 30 ms, %"
 )
 
-// What a cold fleet by gossip is: so many processes and callers of each, and keys that
-// nobody has asked for, the first of which make the connections that a fleet keeps.
+// These constants describe the cold gossip fleet: its processes, the callers of each, and its
+// unused keys. The first coldWarmupKeys keys are not measured, because they open the connections
+// that a fleet keeps.
 const (
 	coldNodes      = 10
 	coldCallers    = 200
-	coldKeys       = 60 // metadata names 64
+	coldKeys       = 60 // a node's metadata lists at most 64 keys
 	coldWarmupKeys = 10
 
 	providerLatency   = 100 * time.Millisecond
 	coldTargetLatency = 30 * time.Millisecond
 )
 
-// benchColdFleet has 2,000 callers ask ten processes for a token that nobody has.
+// benchColdFleet lets 2,000 callers in ten processes request a token that no node has.
 func benchColdFleet(t *testing.T) *reportSection {
 	redis := buildGoBenchmarks(t, "backend/redis")
 	byRedis := func(benchmark string) func(*testing.T) measurements {
@@ -68,7 +69,7 @@ func benchColdFleet(t *testing.T) *reportSection {
 	return out
 }
 
-// httpProvider is a provider that grants at its own pace.
+// httpProvider fetches tokens from the benchmark's slow HTTP server.
 type httpProvider struct{ url string }
 
 // Fetch implements tokens.Provider.
@@ -97,8 +98,8 @@ func httpGet(ctx context.Context, url string) (string, error) {
 	return string(text), err
 }
 
-// serveColdNode is one node of a fleet: at /members it tells how many it sees, and at /N it
-// lets all its callers ask for key N and tells how long the last of them waited.
+// serveColdNode runs one node of a fleet. The path /members returns how many members it sees. The
+// path /N makes all its callers request key N and returns how long the last of them waited.
 func serveColdNode(args []string) error {
 	at, first := args[1], args[2]
 	member, m, _, err := newMember("node-"+at, at, coldKeys, httpProvider{args[3]}, "127.0.0.1:"+first)
@@ -135,7 +136,7 @@ func handleColdRequest(member *gossip.Member, m *tokens.Manager, what string) (s
 	return time.Since(began).String(), err
 }
 
-// coldGossipRound returns a turn of a fleet of processes that has just started.
+// coldGossipRound returns a function that measures a newly started fleet of processes.
 func (s *benchEnv) coldGossipRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
 	var calls atomic.Int64
@@ -146,7 +147,7 @@ func (s *benchEnv) coldGossipRound(t *testing.T) func(*testing.T) measurements {
 	}))
 	t.Cleanup(idp.Close)
 	return func(t *testing.T) measurements {
-		var nodes []string // where they are asked
+		var nodes []string // the control URL of each node
 		var all []*proctest.Process
 		first := freePort(t)
 		for i := range coldNodes {
@@ -182,7 +183,8 @@ func (s *benchEnv) coldGossipRound(t *testing.T) func(*testing.T) measurements {
 	}
 }
 
-// measureColdKey returns how long the last of all callers waited beyond the provider's time.
+// measureColdKey returns how long the last of all callers waited for a key, minus the provider's
+// latency.
 func measureColdKey(t *testing.T, nodes []string, key int) (last time.Duration) {
 	t.Helper()
 	took := make([]time.Duration, len(nodes))

@@ -16,46 +16,45 @@ import (
 	"golang.org/x/text/number"
 )
 
-// measurements are what one turn of an entrant has measured, by the head of the column.
+// measurements are the results of one round of one candidate, by column heading.
 type measurements map[string]float64
 
-// benchCandidate is one way to do the work of a contest.
+// benchCandidate is one implementation that takes part in a comparison.
 type benchCandidate struct {
 	name    string
 	measure func(t *testing.T) measurements
 }
 
-// benchComparison is the same work, done by the product first and by what it is compared with. What it
-// measured is in samples, turn by turn.
+// benchComparison is one workload, run by the product and by its alternatives. The product is the
+// first candidate. The results of each round are appended to samples.
 type benchComparison struct {
 	name       string
 	candidates []benchCandidate
 	goals      []benchGoal
-	noWarmup   bool                   // each turn starts everything anew, so the first one counts
-	compared   string                 // the column that the ratio is of
-	missed     []string               // goals, in words
-	samples    []map[string][]float64 // of each entrant, by column
+	noWarmup   bool                   // each round starts everything anew, so the first round counts too
+	compared   string                 // the column from which the ratio is computed
+	missed     []string               // descriptions of the missed goals
+	samples    []map[string][]float64 // by candidate, then by column
 }
 
-// benchGoal is what was asked of a figure. A hard one is a count, which no other work on the
-// machine can change, and fails the test.
+// benchGoal is the target for a figure. Missing a hard goal fails the test; only counts, which
+// other load on the machine cannot change, have hard goals.
 type benchGoal struct {
 	candidate string
 	column    string
-	atMost    float64 // or
+	atMost    float64 // applies only if atLeast is 0
 	atLeast   float64
 	hard      bool
 }
 
-// product is the first entrant of a contest.
+// product is the name of the first candidate of a comparison.
 const product = "orthanc-oauth"
 
-// colRatio is the column that compares: the product divided by the entrant, in the first
-// column.
+// colRatio is the column with the product's result divided by the candidate's.
 const colRatio = "ratio"
 
-// runRounds lets the entrants take turns. The first round does not count, as a rule:
-// connections are made and caches filled.
+// runRounds runs the candidates in turn. Unless noWarmup is set, an additional first round opens
+// connections and fills caches, and does not count.
 func (c *benchComparison) runRounds(t *testing.T, rounds int) {
 	t.Helper()
 	c.samples = make([]map[string][]float64, len(c.candidates))
@@ -81,7 +80,7 @@ func (c *benchComparison) runRounds(t *testing.T, rounds int) {
 	}
 }
 
-// addResult enters what was measured once, and not in turns.
+// addResult adds a candidate that was measured only once.
 func (c *benchComparison) addResult(name string, f measurements) {
 	sample := map[string][]float64{}
 	for column, value := range f {
@@ -90,7 +89,8 @@ func (c *benchComparison) addResult(name string, f measurements) {
 	c.candidates, c.samples = append(c.candidates, benchCandidate{name: name}), append(c.samples, sample)
 }
 
-// computeRatios adds how ours did against each other entrant, turn by turn.
+// computeRatios divides the product's result in a column by that of each other candidate, round by
+// round.
 func (c *benchComparison) computeRatios(column string) {
 	c.compared = column
 	ours := c.samples[0][column]
@@ -101,7 +101,7 @@ func (c *benchComparison) computeRatios(column string) {
 	}
 }
 
-// formatRows returns the lines of a table, and notes the goals that were missed.
+// formatRows returns the table rows of the comparison and records the goals that were missed.
 func (c *benchComparison) formatRows(t *testing.T, columns []string) (text string) {
 	t.Helper()
 	for i, e := range c.candidates {
@@ -114,8 +114,7 @@ func (c *benchComparison) formatRows(t *testing.T, columns []string) (text strin
 	return text
 }
 
-// formatCell is a median, the interval in which the true one lies with a confidence of 95%,
-// and what was asked of it.
+// formatCell returns the median with its 95% confidence interval, followed by its goal, if any.
 func (c *benchComparison) formatCell(t *testing.T, i int, column string) (text string) {
 	t.Helper()
 	values := c.samples[i][column]
@@ -124,7 +123,7 @@ func (c *benchComparison) formatCell(t *testing.T, i int, column string) (text s
 	}
 	s := benchmath.AssumeNothing.Summary(benchmath.NewSample(values, &benchmath.DefaultThresholds), 0.95)
 	text = formatNumber(s.Center)
-	if lo, hi := formatNumber(s.Lo), formatNumber(s.Hi); lo != hi && !math.IsInf(s.Lo, 0) { // of few turns nothing is known
+	if lo, hi := formatNumber(s.Lo), formatNumber(s.Hi); lo != hi && !math.IsInf(s.Lo, 0) { // with too few rounds the interval is infinite
 		text += fmt.Sprintf(" (%s-%s)", lo, hi)
 	}
 	for _, g := range c.goals {
@@ -143,7 +142,7 @@ func (c *benchComparison) formatCell(t *testing.T, i int, column string) (text s
 	return text
 }
 
-// describeMiss says how far a goal was missed.
+// describeMiss describes a missed goal with its measured value.
 func (c *benchComparison) describeMiss(g benchGoal, value float64) string {
 	what := g.column + " of " + g.candidate
 	if column, isRatio := c.compared, g.column == colRatio; isRatio {
@@ -168,12 +167,12 @@ func (g benchGoal) evaluate(value float64) (verdict string, missed bool) {
 	return verdict, missed
 }
 
-// formatNumber writes three significant digits, and thousands whole.
+// formatNumber formats three significant digits, or a whole number from 1,000 on.
 func formatNumber(value float64) string {
 	if value >= 1000 {
 		return message.NewPrinter(language.English).Sprint(number.Decimal(value, number.MaxFractionDigits(0)))
 	}
-	// Not number.Precision, which makes 10 of 99.97.
+	// number.Precision cannot be used, because it turns 99.97 into 10.
 	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(value, 'e', 2, 64), 64)
 	return strconv.FormatFloat(rounded, 'f', -1, 64)
 }
@@ -181,11 +180,11 @@ func formatNumber(value float64) string {
 // reportSection is a heading of the document with its table.
 type reportSection struct {
 	title       string
-	about       string // what is done, and how to repeat it alone
-	missReason  string // a goal is missed, as far as that is known
+	about       string // describes the workload
+	missReason  string // the known reason why a goal may be missed
 	columns     []string
-	details     []string // columns that only the command prints
-	wide        bool     // on the page, contests are columns and entrants are lines
+	details     []string // columns that appear in the test output but not on the page
+	wide        bool     // on the page, comparisons are columns and candidates are rows
 	comparisons []*benchComparison
 }
 
@@ -199,8 +198,8 @@ func (s *reportSection) formatFull(t *testing.T) string {
 	return text + "\n"
 }
 
-// formatBrief is the section of the page: medians only, and no ratios. It comes after write, which
-// judges the goals.
+// formatBrief returns the section for the page, with only medians and no ratios. Call it after
+// formatFull, which evaluates the goals.
 func (s *reportSection) formatBrief() string {
 	var comparisons, candidates, missed []string
 	for _, c := range s.comparisons {
@@ -242,7 +241,7 @@ func (s *reportSection) formatBrief() string {
 	return text + "\n"
 }
 
-// formatMedian is empty where there is no such figure.
+// formatMedian returns the median of a figure, or "" if it was not measured.
 func (s *reportSection) formatMedian(comparison, candidate, measure string) string {
 	for _, c := range s.comparisons {
 		for i, e := range c.candidates {

@@ -1,8 +1,11 @@
-// Package bench compares orthanc-oauth with what people would use in its place:
-// x/oauth2, groupcache, Redis alone, nginx, HAProxy, oauth2-proxy, and Orthanc's own
-// DICOMweb client. All entrants of a contest do the same work in turns, so that whatever else
-// the machine does meets all of them, and what counts is the ratio within a turn.
+// Package bench compares the performance of orthanc-oauth with its alternatives: x/oauth2,
+// groupcache, plain Redis, nginx, HAProxy, oauth2-proxy, and Orthanc's own DICOMweb client. The
+// candidates of a comparison run the same workload in turn, so that other load on the machine
+// affects all of them. The result is the ratio within each round.
 //
-// make bench writes the tables into docs/figures.md. make bench-slice is one short
-// turn of most of them, which fails on counts and allocations and never on a time.
+// The first command below writes the tables to docs/figures.md. The second runs one short round of
+// most comparisons, and fails only on counts and allocations, never on a time.
+//
+//	make figures SUITE=bench
+//	make figures SUITE=bench SHORT=1
 package bench

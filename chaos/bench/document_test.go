@@ -15,7 +15,7 @@ import (
 	"orthanc-oauth/chaos/report"
 )
 
-// What is known of why a goal is missed.
+// These are the known reasons why the goals of each section may be missed.
 const (
 	freshMissReason   = "One atomic load and one reading of the clock remain."
 	peerMissReason    = "Two thirds of the time is TLS with the proofs of both sides."
@@ -27,10 +27,10 @@ const (
 	idleMissReason    = "Later it is less: new connections are included."
 )
 
-// maxAllocsPerRequest is what a small request may allocate, in objects.
+// maxAllocsPerRequest is how many objects a small request may allocate.
 const maxAllocsPerRequest = 110
 
-// publishTables writes the tables into the document.
+// publishTables writes the tables to the page of figures.
 func publishTables(tables string) error {
 	where, err := describeEnvironment()
 	if err != nil {
@@ -41,7 +41,8 @@ func publishTables(tables string) error {
 
 var versionPattern = regexp.MustCompile(`\d+\.[\d.]*\d`)
 
-// describeEnvironment says where and with what the run was.
+// describeEnvironment returns the revision, the hardware, the load and the software versions of the
+// run.
 func describeEnvironment() (string, error) {
 	fs, err := procfs.NewDefaultFS()
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/perf/benchfmt"
 )
 
-// goBenchmarks is the Go benchmarks of one package, built once.
+// goBenchmarks is the compiled test binary of one package.
 type goBenchmarks struct{ binary, dir string }
 
 func buildGoBenchmarks(t *testing.T, pkg string) goBenchmarks {
@@ -27,8 +27,8 @@ func buildGoBenchmarks(t *testing.T, pkg string) goBenchmarks {
 	return s
 }
 
-// run returns what benchmarks report, by their name (without "Benchmark" and the number
-// of processors) and unit.
+// run runs the matching benchmarks. It returns their results by name (without "Benchmark" and the
+// number of processors) and by unit.
 func (s goBenchmarks) run(t *testing.T, pattern string, args ...string) map[string]measurements {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), s.binary, append([]string{"-test.run", "^$", "-test.benchmem", "-test.bench", pattern}, args...)...)
@@ -53,7 +53,7 @@ func (s goBenchmarks) run(t *testing.T, pattern string, args ...string) map[stri
 	return all
 }
 
-// benchCachedToken asks for a token that is held and live, as each request does.
+// benchCachedToken measures reading a valid cached token, as every request does.
 func benchCachedToken(t *testing.T) *reportSection {
 	own := buildGoBenchmarks(t, "tokens")
 	const took, allocs = "ns", "allocations"

@@ -18,13 +18,13 @@ var (
 	sliceFlag  = flag.Bool("bench.slice", false, "one short turn of each contest: counts and allocations only")
 )
 
-// binaryVar and pluginVar name what is measured; a missing binary is built first.
+// binaryVar and pluginVar name the files to measure. If the binary is not named, it is built first.
 const (
 	binaryVar = "ORTHANC_OAUTH_BINARY"
 	pluginVar = "ORTHANC_OAUTH_PLUGIN"
 )
 
-// childVar makes this test binary one of the other processes of a contest.
+// childVar makes this test binary run as one of childRoles instead of running tests.
 const childVar = "BENCH_CHILD"
 
 func TestMain(m *testing.M) {

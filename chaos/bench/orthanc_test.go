@@ -17,8 +17,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// benchThroughOrthanc sends queries by Orthanc's own routes: once to a server that the plugin
-// has registered, once to one that stands in Orthanc's configuration.
+// benchThroughOrthanc sends queries through Orthanc's DICOMweb routes: to a server that the plugin
+// has registered, and to one from Orthanc's own configuration.
 func benchThroughOrthanc(t *testing.T) *reportSection {
 	plugin := os.Getenv(pluginVar)
 	if plugin == "" {
@@ -46,7 +46,7 @@ func benchThroughOrthanc(t *testing.T) *reportSection {
 	}
 	for _, callers := range []int{1, 8} {
 		if *sliceFlag && callers != 8 {
-			continue // one is enough to see that it works
+			continue // one variant is enough to show that it works
 		}
 		turn := func(server string) func(*testing.T) measurements {
 			return func(t *testing.T) measurements { return measureOrthancQueries(t, o, server, callers) }
@@ -60,7 +60,7 @@ func benchThroughOrthanc(t *testing.T) *reportSection {
 	return out
 }
 
-// measureOrthancQueries has so many callers send queries for a second.
+// measureOrthancQueries lets the given number of callers send queries for a second.
 func measureOrthancQueries(t *testing.T, o *proctest.Orthanc, server string, callers int) measurements {
 	t.Helper()
 	const body = `{"Uri": "/studies", "Arguments": {"limit": "1"}}`

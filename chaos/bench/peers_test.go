@@ -28,14 +28,14 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// lookupsPerRound is how many tokens a turn gets, each of a key that has not been asked for here
-// before: none of the entrants then has an answer of its own.
+// lookupsPerRound is how many tokens a round fetches. Each has a new key, so that no candidate can
+// answer from its local cache.
 const lookupsPerRound = 80
 
-// sampleToken is as long as those of the large providers are.
+// sampleToken is as long as the tokens of the large providers.
 var sampleToken = strings.Repeat("x", 2<<10)
 
-// measureMedian returns the typical time that get takes.
+// measureMedian returns the median duration of get.
 func measureMedian(t *testing.T, get func() error) measurements {
 	t.Helper()
 	took := make([]time.Duration, lookupsPerRound)
@@ -50,7 +50,7 @@ func measureMedian(t *testing.T, get func() error) measurements {
 
 const colMedianLatency = "median, µs"
 
-// benchPeerToken gets tokens that another process has.
+// benchPeerToken measures fetching tokens from another process.
 func benchPeerToken(t *testing.T) *reportSection {
 	s := newBenchEnv(t)
 	c := &benchComparison{name: "2 KiB", goals: []benchGoal{{candidate: "groupcache, no TLS", column: colRatio, atMost: 1}}, candidates: append([]benchCandidate{
@@ -66,7 +66,7 @@ func benchPeerToken(t *testing.T) *reportSection {
 	}
 }
 
-// staticProvider is a provider that has only one answer.
+// staticProvider always grants sampleToken.
 type staticProvider struct{}
 
 // Fetch implements tokens.Provider.
@@ -77,7 +77,7 @@ func (staticProvider) Fetch(context.Context) (provider.Response, error) {
 // Probe implements tokens.Provider.
 func (staticProvider) Probe(context.Context) error { return nil }
 
-// newMember returns a node that has a credential for each key, and its keys.
+// newMember returns a gossip node with the given number of credentials, and their cache keys.
 func newMember(name, port string, keys int, from tokens.Provider, peers ...string) (*gossip.Member, *tokens.Manager, []string, error) {
 	at, err := strconv.Atoi(port)
 	if err != nil {
@@ -105,8 +105,8 @@ func newMember(name, port string, keys int, from tokens.Provider, peers ...strin
 	return member, m, all, nil
 }
 
-// servePeer is the node that has so many tokens. It listens on another port once it has
-// all of them.
+// servePeer runs the node that holds the tokens. Once it has all of them, it listens on a second
+// port to signal that it is ready.
 func servePeer(args []string) error {
 	keys, err := strconv.Atoi(args[2])
 	if err != nil {
@@ -128,11 +128,12 @@ func servePeer(args []string) error {
 	return http.ListenAndServe("127.0.0.1:"+args[1], http.NotFoundHandler()) //nolint:gosec // nobody talks to it
 }
 
-// gossipPeerRound returns a turn of a node that has joined and is configured for nothing yet:
-// it would be given a copy of each token otherwise, and would not have to ask.
+// gossipPeerRound returns a function that measures lookups by a node that has joined but serves no
+// keys. A node that served them would receive a copy of each token and would not have to request
+// it.
 func (s *benchEnv) gossipPeerRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
-	keys := lookupsPerRound * (roundCount() + 1) // one for each look, and for the turn that does not count
+	keys := lookupsPerRound * (roundCount() + 1) // one key per lookup, including the warm-up round
 	at, ready := freePort(t), freePort(t)
 	s.startChild(t, "peer", at, ready, strconv.Itoa(keys))
 	must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
@@ -162,7 +163,7 @@ func (s *benchEnv) gossipPeerRound(t *testing.T) func(*testing.T) measurements {
 	}
 }
 
-// serveGroupcache is the process that groupcache's other one asks.
+// serveGroupcache runs the groupcache peer that owns all keys.
 func serveGroupcache(args []string) error {
 	pool := groupcache.NewHTTPPoolOpts("http://127.0.0.1:"+args[0], nil)
 	groupcache.NewGroup("tokens", 64<<20, groupcache.GetterFunc(func(_ context.Context, _ string, to groupcache.Sink) error {
@@ -190,8 +191,8 @@ func (s *benchEnv) groupcachePeerRound(t *testing.T) func(*testing.T) measuremen
 	}
 }
 
-// serveToken is a process that hands out one token: no other can be faster over HTTP and
-// TLS than net/http is without any work.
+// serveToken serves one fixed token. As net/http over TLS without any other work, it is the lower
+// bound for all HTTPS candidates.
 func serveToken(args []string) error {
 	return http.ListenAndServeTLS("127.0.0.1:"+args[0], args[1], args[1], http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { //nolint:gosec // nobody else talks to it
 		_, _ = io.WriteString(w, sampleToken)
@@ -221,14 +222,14 @@ func (s *benchEnv) httpsPeerRound(t *testing.T) func(*testing.T) measurements {
 	}
 }
 
-// certPool is what verifies the certificates of the stage.
+// certPool returns a pool with the CA of the benchmark's servers.
 func (s *benchEnv) certPool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(s.ca.PEM())
 	return pool
 }
 
-// redisCandidates ask one Redis by each way that it has.
+// redisCandidates returns a candidate for each transport of one Redis: TCP, Unix socket and TLS.
 func (s *benchEnv) redisCandidates(t *testing.T) (all []benchCandidate) {
 	t.Helper()
 	secure, socket := freePort(t), filepath.Join(s.Dir(), "redis.sock")

@@ -24,15 +24,15 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// proxyUnderTest is a proxy between callers and the archive.
+// proxyUnderTest is a proxy between the callers and the archive.
 type proxyUnderTest struct {
 	name    string
 	process *proctest.Process
-	baseURL string                                // URL
-	metrics func(context.Context) ([]byte, error) // nil where it is not Go's
+	baseURL string                                // the URL that callers use
+	metrics func(context.Context) ([]byte, error) // nil unless the proxy is a Go program
 }
 
-// passwordHash is slow on purpose, so that it is done once.
+// passwordHash computes the hash only once, because hashing is deliberately slow.
 var passwordHash = sync.OnceValues(func() (string, error) { return httpauth.HashPassword(password) })
 
 func usersLine(t *testing.T) string {
@@ -42,7 +42,8 @@ func usersLine(t *testing.T) string {
 	return user + ":" + hash + "\n"
 }
 
-// startProduct starts orthanc-oauth with these servers, and an earlier one if that is wanted.
+// startProduct starts orthanc-oauth with the given servers, and also the earlier build that
+// -bench.before names.
 func (s *benchEnv) startProduct(t *testing.T, servers map[string]any) (all []proxyUnderTest) {
 	t.Helper()
 	for name, binary := range map[string]string{product: os.Getenv(binaryVar), product + ", before": *beforeFlag} {
@@ -58,8 +59,8 @@ func (s *benchEnv) startProduct(t *testing.T, servers map[string]any) (all []pro
 	return all
 }
 
-// goStats reads two figures of a Go process: objects allocated so far, and what its
-// runtime has taken from the system, which is its peak.
+// goStats returns how many objects a Go process has allocated so far, and how much memory its
+// runtime has obtained from the system, which is its peak.
 func (r proxyUnderTest) goStats(t *testing.T) (objects, system float64) {
 	t.Helper()
 	raw, err := r.metrics(t.Context())
@@ -70,7 +71,7 @@ func (r proxyUnderTest) goStats(t *testing.T) (objects, system float64) {
 	return all["go_memstats_mallocs_total"].GetMetric()[0].GetCounter().GetValue(), all["go_memstats_sys_bytes"].GetMetric()[0].GetGauge().GetValue()
 }
 
-// The columns of proxies.
+// These are the columns of the proxy tables.
 const (
 	colRequestRate   = "requests/s"
 	colCPUPerRequest = "processor time each, µs"
@@ -80,7 +81,7 @@ const (
 
 const mib = 1 << 20
 
-// benchSmallRequests sends small queries to an https archive through proxies.
+// benchSmallRequests sends small queries through each proxy to an https archive.
 func benchSmallRequests(t *testing.T) *reportSection {
 	s := newBenchEnv(t)
 	archive := s.startArchive(t)
@@ -108,12 +109,12 @@ func benchSmallRequests(t *testing.T) *reportSection {
 		target  float64
 	}{{8, 0.65}, {64, 0.5}} {
 		if *sliceFlag && variant.callers != 8 {
-			continue // only the goals of 8 are hard
+			continue // only the variant with 8 callers has a hard goal
 		}
 		c := &benchComparison{name: fmt.Sprint(variant.callers, " callers"), goals: []benchGoal{
 			{candidate: "nginx", column: colRatio, atLeast: variant.target},
 			{candidate: "`httputil.ReverseProxy`", column: colRatio, atLeast: 0.9},
-			{candidate: product, column: colAllocations, atMost: maxAllocsPerRequest, hard: variant.callers == 8}, // of 64, making the connections shows
+			{candidate: product, column: colAllocations, atMost: maxAllocsPerRequest, hard: variant.callers == 8}, // with 64 callers, opening the connections adds allocations
 			{candidate: product, column: colMemory, atMost: 32},
 		}}
 		for _, r := range proxies {
@@ -126,7 +127,7 @@ func benchSmallRequests(t *testing.T) *reportSection {
 	return out
 }
 
-// measureQueries has so many callers send queries for a second.
+// measureQueries lets the given number of callers send queries for a second.
 func (r proxyUnderTest) measureQueries(t *testing.T, callers int) measurements {
 	t.Helper()
 	var objects float64
@@ -150,7 +151,7 @@ var (
 	wrkFailures = regexp.MustCompile(`Non-2xx|Socket errors`)
 )
 
-// runWrk sends the same request over so many connections for a second.
+// runWrk sends the same request for a second, over one connection per caller.
 func runWrk(t *testing.T, url string, callers int) (answers, rate float64) {
 	t.Helper()
 	login := base64.StdEncoding.EncodeToString([]byte(user + ":" + password))

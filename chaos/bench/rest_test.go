@@ -13,7 +13,7 @@ import (
 func benchStartup(t *testing.T) *reportSection {
 	const live = "until it answers, s"
 	s := newBenchEnv(t)
-	usersLine(t) // now: it is no part of a start
+	usersLine(t) // compute the hash now, so that it is not measured
 	out := &reportSection{
 		title: "Start a sidecar", columns: []string{live}, missReason: startMissReason,
 		about: "Each server has its own client at the provider.",
@@ -34,7 +34,7 @@ func benchStartup(t *testing.T) *reportSection {
 	return out
 }
 
-// serversWithOwnClients returns servers that have a client and a secret file each.
+// serversWithOwnClients returns n servers, each with its own client and secret file.
 func (s *benchEnv) serversWithOwnClients(t *testing.T, url string, n int) map[string]any {
 	t.Helper()
 	servers := map[string]any{}
@@ -47,7 +47,7 @@ func (s *benchEnv) serversWithOwnClients(t *testing.T, url string, n int) map[st
 	return servers
 }
 
-// idleScenarios are what benchIdle looks at, each in a process of its own.
+// idleScenarios are the set-ups that benchIdle measures, each in its own process.
 var idleScenarios = []struct {
 	name string
 	set  func(*testing.T, *benchEnv) idleScenario
@@ -62,18 +62,18 @@ var idleScenarios = []struct {
 	{"200 members", withMembers(200)},
 }
 
-// The columns of processes that nobody uses.
+// These are the columns of the table of idle processes.
 const (
 	colIdleCPU   = "processor time, ms a second"
 	colBytesSent = "bytes sent a second"
 )
 
-// settleTime is how long the scenes are left alone before they are measured: members go on
-// making the connections that they then keep.
+// settleTime is how long the scenarios run before they are measured. During that time, members are
+// still opening the connections that they then keep.
 const settleTime = 100 * time.Second
 
-// benchIdle looks at processes that nobody uses. They start one scene after the other and are
-// measured at the same time: what is at rest leaves the processor to the others.
+// benchIdle measures idle processes. The scenarios start one after the other but are measured at
+// the same time, because idle processes do not compete for the processor.
 func benchIdle(t *testing.T) *reportSection {
 	all := make([]*scenarioRunner, len(idleScenarios))
 	for i, s := range idleScenarios {

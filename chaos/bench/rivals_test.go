@@ -26,8 +26,8 @@ import (
 
 const fixedToken = "Bearer canary-token-of-the-bench"
 
-// startNginx starts one with these blocks in its http section. Connections are kept for good
-// and nothing goes by the disk, which is what a site does that sends studies through it.
+// startNginx starts nginx with the given blocks in its http section. It keeps connections open and
+// buffers nothing on disk, as a site that sends studies through it would configure it.
 func (s *benchEnv) startNginx(t *testing.T, name, port, blocks string) *proctest.Process {
 	t.Helper()
 	conf := s.writeFile(t, name+".conf", fmt.Appendf(nil, `
@@ -52,8 +52,8 @@ http {
 
 const oneStudy = `[{"0020000D":{"vr":"UI","Value":["1.2.276.0.7230010.3.1.2.8323329.5323.1517875166.543128"]}}]`
 
-// startArchive starts the cheapest https server there is, so that the time is the proxies',
-// and returns its URL.
+// startArchive starts an https archive and returns its URL. It is as cheap as possible, so that the
+// proxies dominate the measured time.
 func (s *benchEnv) startArchive(t *testing.T) string {
 	t.Helper()
 	at := freePort(t)
@@ -67,14 +67,15 @@ func (s *benchEnv) startArchive(t *testing.T) string {
 	return "https://127.0.0.1:" + at
 }
 
-// largeBuffers is what nginx needs to be at its best with studies.
+// largeBuffers are the settings with which nginx transfers studies fastest.
 const largeBuffers = `
 		client_body_buffer_size 128k;
 		proxy_buffers 8 128k;
 		proxy_buffer_size 128k;
 		proxy_busy_buffers_size 256k;`
 
-// startNginxProxy starts nginx in our place: it adds a fixed header on the way to URLs.
+// startNginxProxy starts nginx as an alternative to the product. It forwards requests to the URLs
+// in to and adds a fixed Authorization header.
 func (s *benchEnv) startNginxProxy(t *testing.T, name string, to map[string]string, more string) (p *proctest.Process, front string) {
 	t.Helper()
 	at := freePort(t)
@@ -102,7 +103,7 @@ func (s *benchEnv) startNginxProxy(t *testing.T, name string, to map[string]stri
 	return p, "http://127.0.0.1:" + at
 }
 
-// startHAProxy starts HAProxy in our place.
+// startHAProxy starts HAProxy as an alternative to the product.
 func (s *benchEnv) startHAProxy(t *testing.T, archive string) (p *proctest.Process, front string) {
 	t.Helper()
 	u, err := url.Parse(archive)
@@ -126,12 +127,12 @@ backend archive
 	return p, "http://127.0.0.1:" + at
 }
 
-// oauth2ProxyVar names the program. make installs it where micromamba is there, since
-// Debian has no package of it.
+// oauth2ProxyVar names the oauth2-proxy program. Debian has no package for it, so make installs it
+// if micromamba is available.
 const oauth2ProxyVar = "OAUTH2_PROXY"
 
-// startOAuth2Proxy starts oauth2-proxy in our place, if it is there, and says what it
-// does, or that it is missing.
+// startOAuth2Proxy starts oauth2-proxy as an alternative to the product, if it is installed. The
+// note for the report describes its set-up or says that it is missing.
 func (s *benchEnv) startOAuth2Proxy(t *testing.T, archive string) (all []proxyUnderTest, note string) {
 	t.Helper()
 	path, err := exec.LookPath(cmp.Or(os.Getenv(oauth2ProxyVar), "oauth2-proxy"))
@@ -148,7 +149,7 @@ htpasswd_file = "%s"
 request_logging = false
 auth_logging = false
 `, users))
-	// Only the newer form of its configuration can send a header of one's own.
+	// Only its newer configuration format can add a custom header.
 	alpha := s.writeFile(t, "oauth2-proxy.yaml", fmt.Appendf(nil, `
 server: {bindAddress: "127.0.0.1:%s"}
 metricsServer: {bindAddress: "127.0.0.1:%s"}
@@ -159,18 +160,20 @@ providers: [{id: unused, provider: github, clientID: unused, clientSecret: unuse
 	p := s.startListener(t, at, proctest.Spec{
 		Name: "oauth2-proxy", Path: path, Args: []string{"--config", conf, "--alpha-config", alpha}, Env: []string{"SSL_CERT_FILE=" + s.caFile},
 	})
-	release := versionPattern.FindString(filepath.Base(filepath.Dir(filepath.Dir(path)))) // it does not know its own
+	release := versionPattern.FindString(filepath.Base(filepath.Dir(filepath.Dir(path)))) // the program does not report its version, so take it from the path
 	metricsClient := proctest.Client{Base: "http://127.0.0.1:" + metrics, HTTP: http.DefaultClient}
 	return []proxyUnderTest{{name: "oauth2-proxy", process: p, baseURL: "http://127.0.0.1:" + at, metrics: func(ctx context.Context) ([]byte, error) {
 		return metricsClient.Do(ctx, http.MethodGet, "/metrics", "", nil)
 	}}}, strings.TrimSpace("oauth2-proxy "+release) + " checks a password, too, and keeps only two idle connections."
 }
 
-// childRoles are what this test binary can be instead; each has the port first.
+// childRoles are the servers that this test binary can run as. The first argument of each is its
+// port.
 var childRoles = map[string]func(args []string) error{"bare": serveBareProxy, "cold": serveColdNode, "groupcache": serveGroupcache, "peer": servePeer, "token": serveToken}
 
-// serveBareProxy is the standard library's proxy over our transport and under our rule for
-// garbage: what is ours beside that is the difference.
+// serveBareProxy runs the standard library's reverse proxy with the product's transport and garbage
+// collector settings. The difference from the product is therefore the cost of the product's own
+// code.
 func serveBareProxy(args []string) error {
 	gctune.Limit()
 	base, err := url.Parse(args[1])

@@ -24,29 +24,29 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// idleScenario is processes that will be at rest, by what they are.
+// idleScenario is a set of processes, grouped by kind, that are measured while idle.
 type idleScenario struct {
 	processes map[string][]*proctest.Process
-	wake      func() error // what callers do right before the measurement
-	check     func() error // whether it was what it says, afterwards
+	wake      func() error // optional activity right before the measurement
+	check     func() error // optional check, afterwards, that the scenario was as intended
 }
 
-// What a process is.
+// These are the kinds of processes.
 const (
 	kindSidecar      = "sidecar"
 	kindPlugin       = "Orthanc with the plugin"
 	kindPlainOrthanc = "plain Orthanc"
 )
 
-// scenarioVar names the scene that this test binary is.
+// scenarioVar names the scenario that this test binary runs.
 const scenarioVar = "BENCH_SCENE"
 
-// scenarioRunner is a process that sets one scene, in a network of its own: all bytes on the
-// loopback interface there are the scene's.
+// scenarioRunner is a process that runs one scenario in its own network namespace, so that all
+// traffic on its loopback interface belongs to the scenario.
 type scenarioRunner struct {
 	name    string
 	cmd     *exec.Cmd
-	measure io.WriteCloser // closing it says: now
+	measure io.WriteCloser // closing it starts the measurement
 	results *json.Decoder
 	log     strings.Builder
 }
@@ -61,8 +61,8 @@ func startScenario(t *testing.T, name string) *scenarioRunner {
 	h.cmd.Env = append(os.Environ(), scenarioVar+"="+name)
 	h.cmd.Stdout, h.cmd.Stderr, h.cmd.ExtraFiles = &h.log, &h.log, []*os.File{in}
 	h.cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
-	// It is not killed, since it has processes to end: it measures and is done. So it does
-	// when this process ends first.
+	// Do not kill the runner, because it has processes to stop. Closing its input makes it measure
+	// and exit, which also happens if this process exits first.
 	h.cmd.Cancel = func() error { return h.measure.Close() }
 	h.measure, err = h.cmd.StdinPipe()
 	must(t, err)
@@ -73,7 +73,7 @@ func startScenario(t *testing.T, name string) *scenarioRunner {
 	return h
 }
 
-// awaitReady returns once the scene is set.
+// awaitReady returns once the scenario has been set up.
 func (h *scenarioRunner) awaitReady(t *testing.T) {
 	t.Helper()
 	var set bool
@@ -82,7 +82,7 @@ func (h *scenarioRunner) awaitReady(t *testing.T) {
 	}
 }
 
-// readMeasurements returns what was measured, by what the processes are.
+// readMeasurements returns the results by kind of process.
 func (h *scenarioRunner) readMeasurements(t *testing.T) (all map[string]measurements) {
 	t.Helper()
 	err := h.results.Decode(&all)
@@ -92,7 +92,7 @@ func (h *scenarioRunner) readMeasurements(t *testing.T) (all map[string]measurem
 	return all
 }
 
-// TestScene is the process of a scenarioRunner.
+// TestScene is the main function of a scenarioRunner process.
 func TestScene(t *testing.T) {
 	name := os.Getenv(scenarioVar)
 	if name == "" {
@@ -115,14 +115,14 @@ func TestScene(t *testing.T) {
 	}
 }
 
-// measurePeriod is longer than any of the protocol.
+// measurePeriod is longer than any interval of the protocol.
 const measurePeriod = 45 * time.Second
 
-// awaitIdle waits until what the start has set off is over, such as the keys that are
-// derived from each client's secret.
+// awaitIdle waits until start-up work has finished, such as deriving keys from each client's
+// secret.
 func (s idleScenario) awaitIdle(t *testing.T) {
 	t.Helper()
-	const window, timeout, idleCPUPerSecond = 5 * time.Second, 5 * time.Minute, 10 * time.Millisecond // a second
+	const window, timeout, idleCPUPerSecond = 5 * time.Second, 5 * time.Minute, 10 * time.Millisecond
 	for began := time.Now(); ; {
 		before, n := s.totalCPU(t)
 		time.Sleep(window)
@@ -145,7 +145,7 @@ func (s idleScenario) totalCPU(t *testing.T) (all time.Duration, n int) {
 	return all, n
 }
 
-// measure are those of one process of each kind.
+// measure returns the mean usage of one process of each kind.
 func (s idleScenario) measure(t *testing.T) map[string]measurements {
 	t.Helper()
 	if s.wake != nil {
@@ -174,15 +174,15 @@ func (s idleScenario) measure(t *testing.T) map[string]measurements {
 	return all
 }
 
-// preciseUsage is the processor time and the memory of processes without children. The time is
-// the scheduler's: ticks are too coarse for what rests.
+// preciseUsage returns the processor time and the memory of the processes, without their children.
+// It uses the scheduler's statistics, because clock ticks are too coarse for idle processes.
 func preciseUsage(t *testing.T, some []*proctest.Process) (busy time.Duration, resident int) {
 	t.Helper()
 	for _, p := range some {
 		threads, err := procfs.AllThreads(p.Pid)
 		must(t, err)
 		for _, thread := range threads {
-			if s, err := thread.Schedstat(); err == nil { // else it has just ended
+			if s, err := thread.Schedstat(); err == nil { // an error means that the thread has just exited
 				busy += time.Duration(s.RunningNanoseconds) //nolint:gosec // not in 292 years
 			}
 		}
@@ -193,7 +193,8 @@ func preciseUsage(t *testing.T, some []*proctest.Process) (busy time.Duration, r
 	return busy, resident
 }
 
-// loopbackPayloadBytes is how many bytes this network has carried so far, without headers.
+// loopbackPayloadBytes returns how many bytes this network namespace has carried so far, without
+// headers.
 func loopbackPayloadBytes(t *testing.T) float64 {
 	t.Helper()
 	self, err := procfs.Self()
@@ -202,7 +203,7 @@ func loopbackPayloadBytes(t *testing.T) float64 {
 	must(t, err)
 	counts, err := self.Snmp()
 	must(t, err)
-	const ip, tcp, udp = 20, 32, 8 // TCP with its timestamps; the loopback interface counts no header of its own
+	const ip, tcp, udp = 20, 32, 8 // header sizes; TCP includes timestamps, and loopback counts no link header
 	lo := devices["lo"]
 	return float64(lo.TxBytes) - float64(lo.TxPackets)*ip - *counts.OutSegs*tcp - *counts.Udp.OutDatagrams*udp
 }
@@ -224,7 +225,8 @@ func (s *benchEnv) startUsedSidecar(ctx context.Context, name, users string, sec
 	return n, nil
 }
 
-// startUsedOrthanc starts an Orthanc with this OAuth section, or without the plugin.
+// startUsedOrthanc starts an Orthanc with the given OAuth section and queries each of its servers
+// once. If section is nil, the plugin is not loaded.
 func (s *benchEnv) startUsedOrthanc(t *testing.T, name string, section map[string]any) *proctest.Process {
 	t.Helper()
 	tools := proctest.Find()
@@ -243,7 +245,7 @@ func (s *benchEnv) startUsedOrthanc(t *testing.T, name string, section map[strin
 	return o.Process
 }
 
-// withServers is a node of no fleet, with so many servers.
+// withServers returns a scenario of standalone instances with n servers.
 func withServers(n int) func(*testing.T, *benchEnv) idleScenario {
 	return func(t *testing.T, s *benchEnv) idleScenario {
 		section := map[string]any{"CacheBackend": "memory", "Servers": s.serversWithOwnClients(t, s.startArchive(t), n)}
@@ -257,7 +259,7 @@ func withServers(n int) func(*testing.T, *benchEnv) idleScenario {
 	}
 }
 
-// withMembers is a fleet.
+// withMembers returns a scenario of a gossip fleet with n members.
 func withMembers(n int) func(*testing.T, *benchEnv) idleScenario {
 	return func(t *testing.T, s *benchEnv) idleScenario {
 		first, users, archive := freePort(t), usersLine(t), s.startArchive(t)
@@ -272,7 +274,7 @@ func withMembers(n int) func(*testing.T, *benchEnv) idleScenario {
 		must(t, err)
 		nodes[0] = seed.Process
 		var starts errgroup.Group
-		starts.SetLimit(2) // more only wait for a processor
+		starts.SetLimit(2) // more would only wait for a processor
 		for i := 1; i < n-1; i++ {
 			name, at := fmt.Sprint("node-", i), freePort(t)
 			starts.Go(func() error {
@@ -300,8 +302,8 @@ func withMembers(n int) func(*testing.T, *benchEnv) idleScenario {
 // keptIdle is how many idle connections a sidecar leaves open for longer than 5 s.
 const keptIdle = 64
 
-// thousandCallers is a sidecar whose callers keep a thousand connections. It closes most
-// of them after 5 s, so they are made right before the measurement.
+// thousandCallers returns a scenario of a sidecar whose callers keep a thousand connections open.
+// The sidecar closes most of them after 5 s, so they are opened right before the measurement.
 func thousandCallers(t *testing.T, s *benchEnv) idleScenario {
 	n := s.startSidecar(t, "sidecar", os.Getenv(binaryVar), map[string]any{"pacs": s.serverConfig(s.startArchive(t))})
 	all := make([]net.Conn, 1000)
@@ -333,7 +335,7 @@ func thousandCallers(t *testing.T, s *benchEnv) idleScenario {
 	return idleScenario{processes: map[string][]*proctest.Process{kindSidecar: {n.Process}}, wake: wake, check: check}
 }
 
-// queryOverConn sends one request over a connection, and fails if that has ended.
+// queryOverConn sends one request over conn. It fails if the connection has been closed.
 func queryOverConn(ctx context.Context, n *proctest.Sidecar, conn net.Conn) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.Data.Base+"/pacs/studies", nil)
 	if err != nil {

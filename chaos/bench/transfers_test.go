@@ -14,7 +14,7 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// transferSize is how much a turn moves.
+// transferSize returns how many bytes a round transfers.
 func transferSize() int64 {
 	if *sliceFlag {
 		return 64 << 20
@@ -27,7 +27,7 @@ const (
 	colCPUTime    = "processor time, s"
 )
 
-// serveStudies is an archive that gives as much as it is asked for, and takes all.
+// serveStudies is an archive that sends as many bytes as requested and accepts uploads of any size.
 func serveStudies(w http.ResponseWriter, r *http.Request) {
 	buffer := make([]byte, 128<<10)
 	if r.Method == http.MethodPost {
@@ -46,12 +46,13 @@ func serveStudies(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// discardWithBuffer reads to the end by this buffer: io.Discard has a small one of its own.
+// discardWithBuffer reads everything using the given buffer, because the buffer of io.Discard is
+// small.
 func discardWithBuffer(from io.Reader, buffer []byte) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{from}, buffer)
 }
 
-// startStudyArchives starts one for each scheme.
+// startStudyArchives starts an http and an https archive and returns their URLs by scheme.
 func (s *benchEnv) startStudyArchives(t *testing.T) map[string]string {
 	t.Helper()
 	secure, err := s.ca.Server()
@@ -66,7 +67,7 @@ func (s *benchEnv) startStudyArchives(t *testing.T) map[string]string {
 	return to
 }
 
-// benchLargeTransfers sends studies each way.
+// benchLargeTransfers measures large uploads and downloads.
 func benchLargeTransfers(t *testing.T) *reportSection {
 	s := newBenchEnv(t)
 	to := s.startStudyArchives(t)
@@ -109,7 +110,7 @@ func benchLargeTransfers(t *testing.T) *reportSection {
 	return out
 }
 
-// measureTransfers moves as much as a turn does, in so many parts at once.
+// measureTransfers transfers the bytes of one round in the given number of parallel parts.
 func (r proxyUnderTest) measureTransfers(t *testing.T, method, url string, parallel int) measurements {
 	t.Helper()
 	before, _ := processGroupUsage(t, r.process)
@@ -137,7 +138,7 @@ type endlessReader struct{}
 
 func (endlessReader) Read(p []byte) (int, error) { return len(p), nil }
 
-// transferBody gets or sends one body.
+// transferBody downloads or uploads one body.
 func transferBody(t *testing.T, method, url string, size int64) error {
 	var body io.Reader
 	if method == http.MethodPost {

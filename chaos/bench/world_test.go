@@ -20,14 +20,14 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// benchEnv holds the processes of one section, which end with it.
+// benchEnv holds the processes and files of one section. They are removed when its test ends.
 type benchEnv struct {
 	*proctest.Fleet
 	ca          *idptest.CA
 	caFile      string
-	keyPairFile string // certificate and key of every server here, one file
+	keyPairFile string // certificate and key of every server, in one file
 	provider    *idptest.Server
-	secretFile  string // file
+	secretFile  string // contains clientSecret
 }
 
 const clientSecret = "canary-client-word-of-the-bench"
@@ -35,7 +35,7 @@ const clientSecret = "canary-client-word-of-the-bench"
 // clientID names one of the provider's clients.
 func clientID(i int) string { return fmt.Sprint("radiology-", i) }
 
-// maxClients is how many the provider has.
+// maxClients is the number of clients at the provider.
 const maxClients = 200
 
 func providerClients() (all []idptest.Client) {
@@ -95,7 +95,7 @@ func freePort(t *testing.T) string {
 	return strconv.Itoa(p)
 }
 
-// startListener starts a process and waits until it listens on a port.
+// startListener starts a process and waits until it listens on port.
 func (s *benchEnv) startListener(t *testing.T, port string, spec proctest.Spec) *proctest.Process {
 	t.Helper()
 	p, err := s.Start(spec)
@@ -113,7 +113,7 @@ func (s *benchEnv) startListener(t *testing.T, port string, spec proctest.Spec) 
 	return p
 }
 
-// startChild starts this test binary as something else.
+// startChild starts this test binary in one of childRoles.
 func (s *benchEnv) startChild(t *testing.T, as, port string, args ...string) *proctest.Process {
 	t.Helper()
 	self, err := os.Executable()
@@ -123,7 +123,7 @@ func (s *benchEnv) startChild(t *testing.T, as, port string, args ...string) *pr
 
 const user, password = "modality", "canary-user-word"
 
-// startSidecar starts orthanc-oauth serve with these servers and no fleet.
+// startSidecar starts orthanc-oauth serve with the given servers and the memory backend.
 func (s *benchEnv) startSidecar(t *testing.T, name, binary string, servers map[string]any) *proctest.Sidecar {
 	t.Helper()
 	n, err := s.Sidecar(t.Context(), proctest.SidecarConfig{
@@ -135,7 +135,7 @@ func (s *benchEnv) startSidecar(t *testing.T, name, binary string, servers map[s
 	return n
 }
 
-// serverConfig is an entry of Servers.
+// serverConfig returns an entry for the Servers setting.
 func (s *benchEnv) serverConfig(url string) map[string]any {
 	return map[string]any{
 		"Url": url, "VerifySSL": s.caFile, "TokenEndpoint": s.provider.URL + "/token",
@@ -143,7 +143,7 @@ func (s *benchEnv) serverConfig(url string) map[string]any {
 	}
 }
 
-// processGroupUsage is the processor time and the memory of a process and its children.
+// processGroupUsage returns the processor time and the memory of a process and its children.
 func processGroupUsage(t *testing.T, p *proctest.Process) (processor time.Duration, resident int) {
 	t.Helper()
 	all, err := procfs.AllProcs()

@@ -12,13 +12,13 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// countingArchive counts how often it has confirmed each instance.
+// countingArchive is an archive that counts how often it has confirmed each DICOM instance.
 type countingArchive struct {
 	next http.Handler
 
 	mu        sync.Mutex
 	confirmed map[string]int // by SOP instance UID
-	lastNewAt time.Time      // when the last one was new
+	lastNewAt time.Time      // when an instance was last confirmed for the first time
 }
 
 func newCountingArchive(tokens *idptest.IdP) *countingArchive {
@@ -41,7 +41,7 @@ func (a *countingArchive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			}
 		} `json:"00081199"`
 	}
-	_ = json.Unmarshal(recorded.body, &response) // the counts show what it lacks
+	_ = json.Unmarshal(recorded.body, &response) // a malformed response shows as missing instances
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, one := range response.Stored.Value {
@@ -53,7 +53,7 @@ func (a *countingArchive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// responseRecorder remembers what is answered.
+// responseRecorder records the status and body of a response.
 type responseRecorder struct {
 	http.ResponseWriter
 	status int
@@ -72,8 +72,8 @@ func (a *responseRecorder) Write(p []byte) (int, error) {
 	return a.ResponseWriter.Write(p)
 }
 
-// countStudies returns how many studies have arrived as a whole, and how many in part or as a whole
-// more than once.
+// countStudies returns how many studies have arrived completely, and how many have at least one
+// instance that arrived more than once.
 func (a *countingArchive) countStudies(studies [][]string) (arrived, twice int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

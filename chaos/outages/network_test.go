@@ -19,14 +19,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// insideVar is set in the process that has a network of its own.
+// insideVar is set in the process that runs in its own network namespace.
 const insideVar = "ORTHANC_OAUTH_OUTAGES"
 
-// TestMain runs this program again where no packet gets out.
+// TestMain runs this program again in a network namespace from which no packet gets out.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if os.Getenv(insideVar) != "" {
-		_ = flag.Set("test.parallel", "3") // they mostly wait
+		_ = flag.Set("test.parallel", "3") // the tests mostly wait
 		os.Exit(m.Run())
 	}
 	args := append([]string{"--net", "sh", "-c", `ip link set lo up && exec "$0" "$@"`}, os.Args...)
@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 	cmd := exec.CommandContext(context.Background(), "unshare", args...)
 	cmd.Env = append(os.Environ(), insideVar+"=1")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	runtime.LockOSThread() // Pdeathsig comes when the thread ends that started the process
+	runtime.LockOSThread() // Pdeathsig is sent when the thread that started the process exits
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Run(); err != nil {
 		fmt.Fprintln(os.Stderr, "in a network of its own:", err)
@@ -44,14 +44,14 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// The two ends of the cable.
+// These are the addresses at the two ends of the virtual cable.
 const (
 	nearAddr = "198.18.0.1"
 	farAddr  = "198.18.0.2"
 	farMAC   = "02:00:00:00:00:02"
 )
 
-// remoteNetwork is a network at the other end of a cable.
+// remoteNetwork is a network namespace at the other end of a virtual cable.
 type remoteNetwork struct{ tasks chan func() }
 
 func newRemoteNetwork(t *testing.T) *remoteNetwork {
@@ -72,7 +72,8 @@ func newRemoteNetwork(t *testing.T) *remoteNetwork {
 	if err == nil {
 		err = runIP("link add near type veth peer name far address "+farMAC+" netns "+place,
 			"addr add "+nearAddr+"/30 dev near", "link set near up",
-			// Or the kernel would report after three seconds that nobody has the address.
+			// Without a permanent entry, the kernel would report the host as unreachable after
+			// three seconds.
 			"neigh replace "+farAddr+" lladdr "+farMAC+" dev near nud permanent")
 	}
 	if err == nil {
@@ -84,14 +85,16 @@ func newRemoteNetwork(t *testing.T) *remoteNetwork {
 	return f
 }
 
-// runInside runs a task there. A socket stays in the network in which it was made.
+// runInside runs a task in the remote network. A socket stays in the namespace in which it was
+// created.
 func (f *remoteNetwork) runInside(task func() error) error {
 	done := make(chan error, 1)
 	f.tasks <- func() { done <- task() }
 	return <-done
 }
 
-// unplugCable pulls the cable out at the far end, and proves that packets vanish.
+// unplugCable takes the remote end of the cable down and verifies that packets are dropped
+// silently.
 func (f *remoteNetwork) unplugCable() error {
 	if err := f.runInside(func() error { return runIP("link set far down") }); err != nil {
 		return err

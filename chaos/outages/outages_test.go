@@ -27,15 +27,15 @@ var (
 const pluginVar = "ORTHANC_OAUTH_PLUGIN"
 
 const (
-	recoveryTimeout = 10 * time.Minute // from the end of the outage to the last study
-	tokenLifetime   = 20 * time.Second // so that a provider that is away is missed
-	burstSize       = 12               // studies that are sent at once before the restart; Orthanc runs two jobs at a time
+	recoveryTimeout = 10 * time.Minute // from the end of the outage to the arrival of the last study
+	tokenLifetime   = 20 * time.Second // short, so that tokens expire during a provider outage
+	burstSize       = 12               // studies sent at once before the restart; Orthanc runs two jobs at a time
 )
 
-// outageResult is a line of the table.
+// outageResult is one row of the result table.
 type outageResult struct {
 	outage                   string
-	submitted, late, arrived int // late: not there when the outage ended
+	submitted, late, arrived int // late counts the studies that had not arrived when the outage ended
 	last                     time.Duration
 	twice                    int
 }
@@ -81,11 +81,11 @@ type testSite struct {
 	orthanc *proctest.Orthanc
 	conf    proctest.OrthancConfig
 
-	remote            *remoteNetwork // where both are, if not on this machine
+	remote            *remoteNetwork // the network of the archive and the provider, or nil if they are on loopback
 	archive, provider *idptest.Server
 	stored            *countingArchive
-	submitted         [][]string // the instances of each study
-	number            int        // of the last study
+	submitted         [][]string // the SOP instance UIDs of each submitted study
+	number            int        // number of the last study
 }
 
 func newTestSite(t *testing.T, name string) *testSite {
@@ -116,7 +116,7 @@ func newTestSite(t *testing.T, name string) *testSite {
 	return s
 }
 
-// startServers starts the archive and the provider.
+// startServers starts the archive and the provider, in a remote network if remote is set.
 func (s *testSite) startServers(t *testing.T, remote bool) *idptest.CA {
 	t.Helper()
 	here := func(task func() error) error { return task() }
@@ -144,7 +144,7 @@ func (s *testSite) startServers(t *testing.T, remote bool) *idptest.CA {
 	return ca
 }
 
-// startOrthanc starts Orthanc, or the next one with the same studies.
+// startOrthanc starts an Orthanc. Each one uses the database of the previous one.
 func (s *testSite) startOrthanc(t *testing.T) {
 	t.Helper()
 	conf := s.conf
@@ -155,7 +155,8 @@ func (s *testSite) startOrthanc(t *testing.T) {
 	must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return s.orthanc.Knows(ctx, "pacs") }))
 }
 
-// saveArtifacts leaves logs and configuration behind after a failure, where -artifacts says.
+// saveArtifacts copies logs and configuration to the test's artifact folder (see -artifacts) if the
+// test has failed.
 func (s *testSite) saveArtifacts(t *testing.T) {
 	if !t.Failed() {
 		return
@@ -167,10 +168,10 @@ func (s *testSite) saveArtifacts(t *testing.T) {
 	t.Logf("its folder is kept in %s", kept)
 }
 
-// runOutage sends studies during an outage, and waits for them.
+// runOutage submits n studies during an outage and waits until they have arrived.
 func (s *testSite) runOutage(t *testing.T, n int, beginOutage, endOutage func(*testSite) error) (r outageResult) {
 	t.Helper()
-	s.submitStudy(t) // so that there are a token and open connections
+	s.submitStudy(t) // obtain a token and open connections first
 	must(t, proctest.Eventually(t.Context(), time.Minute, s.checkAllArrived))
 	s.submitted = nil
 
@@ -205,7 +206,7 @@ func (s *testSite) runOutage(t *testing.T, n int, beginOutage, endOutage func(*t
 	return r
 }
 
-// sleepUntil waits for the time at which the next study is sent.
+// sleepUntil waits until the given time.
 func sleepUntil(t *testing.T, at time.Time) {
 	t.Helper()
 	select {
@@ -215,7 +216,7 @@ func sleepUntil(t *testing.T, at time.Time) {
 	}
 }
 
-// submitStudy has Orthanc send another study.
+// submitStudy stores a new study in Orthanc and starts a job that sends it.
 func (s *testSite) submitStudy(t *testing.T) {
 	t.Helper()
 	s.number++
@@ -236,7 +237,7 @@ func (s *testSite) submitStudy(t *testing.T) {
 	s.submitted = append(s.submitted, sops)
 }
 
-// restartOrthanc ends Orthanc with jobs running and waiting, and starts it again.
+// restartOrthanc stops Orthanc while jobs are running and waiting, and starts it again.
 func (s *testSite) restartOrthanc(t *testing.T) {
 	t.Helper()
 	states, err := s.jobStates(t.Context())
@@ -261,7 +262,7 @@ func (s *testSite) jobStates(ctx context.Context) (states []string, err error) {
 	return states, err
 }
 
-// checkAllArrived returns an error unless all studies have arrived and nothing is left to be sent.
+// checkAllArrived returns an error unless all studies have arrived and nothing is left to send.
 func (s *testSite) checkAllArrived(ctx context.Context) error {
 	if arrived, _ := s.stored.countStudies(s.submitted); arrived < len(s.submitted) {
 		return fmt.Errorf("%d of %d studies have arrived", arrived, len(s.submitted))

@@ -20,28 +20,28 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Of every link, of the provider, and of its tokens.
+// These are the latencies of the network and the provider, and the lifetime of its tokens.
 const (
 	linkLatency     = time.Millisecond
 	providerLatency = 100 * time.Millisecond
 	tokenLifetime   = 10 * time.Minute
 )
 
-// testFleet is nodes with the same keys, and what surrounds them.
+// testFleet is a set of nodes with the same keys, with their network and provider.
 type testFleet struct {
 	t             *testing.T
 	keys          int
 	net           *memnet.Net
-	tokenRequests atomic.Int64 // the provider
-	tokenUses     atomic.Int64 // tokens, and
-	delayedUses   atomic.Int64 // how many of these somebody had to wait for
+	tokenRequests atomic.Int64 // requests that the provider has received
+	tokenUses     atomic.Int64 // calls of Token
+	delayedUses   atomic.Int64 // calls of Token that had to wait
 	sent          trafficCounters
 
 	mu    sync.Mutex
-	nodes []*fleetNode // nil while one restarts
+	nodes []*fleetNode // an element is nil while its node restarts
 }
 
-// fleetNode is one of them.
+// fleetNode is one node of a testFleet.
 type fleetNode struct {
 	i       int
 	host    *memnet.Host
@@ -50,7 +50,7 @@ type fleetNode struct {
 	sources []*tokens.Source // by key
 }
 
-// Fetch is the provider of every key.
+// Fetch implements tokens.Provider for every key.
 func (f *testFleet) Fetch(ctx context.Context) (provider.Response, error) {
 	n := f.tokenRequests.Add(1)
 	if err := sleep(ctx, providerLatency); err != nil {
@@ -84,7 +84,7 @@ func (f *testFleet) setNode(i int, n *fleetNode) {
 	f.nodes[i] = n
 }
 
-// restartNode ends a node and starts another in its place.
+// restartNode stops node i and starts another in its place.
 func (f *testFleet) restartNode(i int) {
 	old := f.nodeAt(i)
 	f.setNode(i, nil)
@@ -94,7 +94,7 @@ func (f *testFleet) restartNode(i int) {
 
 func nodeAddress(i int) string { return fmt.Sprintf("10.0.%d.%d", i/200, i%200+1) }
 
-// startNode starts node i, whose peer list names the first three.
+// startNode starts node i, with the first three nodes as its peer list.
 func (f *testFleet) startNode(i int) *fleetNode {
 	n := &fleetNode{i: i, host: f.net.Host(nodeAddress(i))}
 	var err error
@@ -112,7 +112,7 @@ func (f *testFleet) startNode(i int) *fleetNode {
 	return n
 }
 
-// configureAndStart gives a node its tokens, and starts it.
+// configureAndStart adds a token source for each key to a node and starts it.
 func (f *testFleet) configureAndStart(n *fleetNode) {
 	for k := range f.keys {
 		s, err := n.manager.Set(tokens.SourceConfig{
@@ -132,16 +132,16 @@ func (f *testFleet) configureAndStart(n *fleetNode) {
 	}
 }
 
-// stop ends a node as its host does.
+// stop shuts the node down gracefully.
 func (n *fleetNode) stop() {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
-	_ = n.manager.Close(ctx) // what it could not end in time ends with its host
+	_ = n.manager.Close(ctx) // Kill ends anything that did not stop in time
 	n.host.Kill()
 }
 
-// close stops all nodes, and waits for memberlist's goroutines, which outlive them. The
-// network goes first: each would otherwise look at the fleet anew as each other leaves.
+// close stops all nodes and waits for memberlist's goroutines, which outlive them. It cuts the
+// network first, because every node would otherwise process the departure of every other.
 func (f *testFleet) close() {
 	for _, n := range f.nodes {
 		n.host.Crash()
@@ -154,7 +154,7 @@ func (f *testFleet) close() {
 	time.Sleep(15 * time.Second)
 }
 
-// timeOnAllNodes lets all nodes do something at the same moment, and returns how long the last took.
+// timeOnAllNodes calls do for all nodes concurrently and returns how long the slowest took.
 func (f *testFleet) timeOnAllNodes(do func(n *fleetNode)) time.Duration {
 	began := time.Now()
 	var all sync.WaitGroup
@@ -165,7 +165,7 @@ func (f *testFleet) timeOnAllNodes(do func(n *fleetNode)) time.Duration {
 	return time.Since(began)
 }
 
-// useAllTokens has a node need all its tokens at once.
+// useAllTokens makes a node request all its tokens at once.
 func (f *testFleet) useAllTokens(n *fleetNode) {
 	var all sync.WaitGroup
 	for _, s := range n.sources {
@@ -175,7 +175,7 @@ func (f *testFleet) useAllTokens(n *fleetNode) {
 				f.t.Errorf("node %d, %s: %v", n.i, s.Name(), err)
 			}
 			f.tokenUses.Add(1)
-			if time.Since(began) > 0 { // computing takes no time here
+			if time.Since(began) > 0 { // computation takes no virtual time
 				f.delayedUses.Add(1)
 			}
 		})
@@ -183,8 +183,8 @@ func (f *testFleet) useAllTokens(n *fleetNode) {
 	all.Wait()
 }
 
-// runWithLoad has all nodes use their tokens about twice a minute, for a while, and meanwhile do
-// what a story tells.
+// runWithLoad makes every node use its tokens about twice a minute for the duration d, and calls
+// during meanwhile.
 func (f *testFleet) runWithLoad(d time.Duration, during func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
@@ -202,7 +202,7 @@ func (f *testFleet) runWithLoad(d time.Duration, during func()) {
 	all.Wait()
 }
 
-// waitUntilAll waits until something holds, and returns how long that took.
+// waitUntilAll waits until holds is true for every node and returns how long that took.
 func (f *testFleet) waitUntilAll(what string, atMost time.Duration, holds func(n *fleetNode) bool) time.Duration {
 	began := time.Now()
 	for _, n := range f.nodes {
@@ -228,13 +228,13 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// trafficCounters is what all nodes have sent, without the headers of IP, UDP and TCP.
+// trafficCounters counts what all nodes have sent, without IP, UDP and TCP headers.
 type trafficCounters struct{ packets, packetBytes, streams, streamBytes atomic.Int64 }
 
-// totalBytes returns the sum.
+// totalBytes returns the bytes of all packets and streams.
 func (t *trafficCounters) totalBytes() int64 { return t.packetBytes.Load() + t.streamBytes.Load() }
 
-// meteredHost is a host that counts what it sends.
+// meteredHost is a host that counts its outgoing traffic.
 type meteredHost struct {
 	*memnet.Host
 	sent *trafficCounters

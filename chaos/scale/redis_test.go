@@ -21,8 +21,8 @@ import (
 
 var redisFlag = flag.String("scale.redis", "10,100", "how many instances share one Redis")
 
-// TestRedis has ever more instances share one real Redis, in real time. They are whole but
-// for the process: all of them are in this one, and share its processors.
+// TestRedis lets increasing numbers of instances share one real Redis, in real time. The instances
+// are complete, but all run in this process and share its processors.
 func TestRedis(t *testing.T) {
 	byClients := &resultTable{unit: "instances that share a Redis"}
 	for _, n := range parseNumbers(t, *redisFlag) {
@@ -36,9 +36,9 @@ func TestRedis(t *testing.T) {
 	}
 }
 
-// measureRedisFleet measures instances with one Redis and one token.
+// measureRedisFleet measures n instances that share one token through one Redis.
 func measureRedisFleet(t *testing.T, n int) []measuredFigure {
-	var files syscall.Rlimit // Redis inherits it
+	var files syscall.Rlimit // Redis inherits this limit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func measureRedisFleet(t *testing.T, n int) []measuredFigure {
 	return s.figures
 }
 
-// startRedisNode starts an instance that uses a Redis.
+// startRedisNode starts an instance that uses the Redis at socket.
 func (f *testFleet) startRedisNode(i int, socket string) *fleetNode {
 	shared, err := redis.New(redis.Config{Options: redis.Options{Addrs: []string{socket}, DialTimeout: 30 * time.Second, ReadTimeout: 30 * time.Second}})
 	if err != nil {
@@ -89,7 +89,7 @@ func (f *testFleet) startRedisNode(i int, socket string) *fleetNode {
 	return n
 }
 
-// redisInfoValue returns one of the figures that Redis tells of itself.
+// redisInfoValue returns a numeric field from the output of INFO.
 func redisInfoValue(t *testing.T, server *redistest.Server, name string) float64 {
 	t.Helper()
 	for line := range strings.Lines(server.Do("INFO", "everything")) {

@@ -24,7 +24,8 @@ var (
 	docsFlag  = flag.String("scale.docs", "", "the folder whose figures.md gets the tables")
 )
 
-// TestScale measures fleets that grow, and then ever more tokens in one of ten nodes.
+// TestScale measures fleets of increasing size, and then a fleet of ten nodes with increasing
+// numbers of tokens.
 func TestScale(t *testing.T) {
 	bySize := &resultTable{unit: "instances that need one token"}
 	for _, n := range parseNumbers(t, *nodesFlag) {
@@ -44,7 +45,8 @@ func TestScale(t *testing.T) {
 
 const memoryOfNode = "memory of a node, MiB"
 
-// isMemory is for fleets that come after larger ones, and live in what those have left.
+// isMemory reports whether f is the memory figure. That figure is meaningless for a fleet that runs
+// after a larger one, because it reuses the memory that the larger one left.
 func isMemory(f measuredFigure) bool { return f.name == memoryOfNode }
 
 func parseNumbers(t *testing.T, list string) (all []int) {
@@ -58,13 +60,13 @@ func parseNumbers(t *testing.T, list string) (all []int) {
 	return all
 }
 
-// measuredFigure is one thing measured.
+// measuredFigure is one named result.
 type measuredFigure struct {
 	name  string
 	value float64
 }
 
-// fleetMeasurement is a fleet that is looked at, and what it came to.
+// fleetMeasurement is a fleet with the figures measured on it.
 type fleetMeasurement struct {
 	*testFleet
 	figures []measuredFigure
@@ -75,10 +77,11 @@ func (s *fleetMeasurement) record(name string, value float64) {
 	s.t.Logf("%s: %.3g", name, value)
 }
 
-// measureGossipFleet tells the life of a fleet.
+// measureGossipFleet takes a fleet through its start, token renewals, an invalidation and restarts,
+// and returns the figures.
 func measureGossipFleet(t *testing.T, nodes, keys int) (figures []measuredFigure) {
 	synctest.Test(t, func(t *testing.T) {
-		used, before := processCPUTime(t), memoryInUse() // what an earlier fleet has left
+		used, before := processCPUTime(t), memoryInUse() // the baseline that earlier fleets have left
 		s := &fleetMeasurement{testFleet: newTestFleet(t, nodes, keys)}
 		s.record("start: until all see all, s", s.waitUntilAll("see all", 5*time.Minute, func(n *fleetNode) bool { return len(n.member.Cluster.Members()) == nodes }).Seconds())
 		time.Sleep(10 * time.Second)
@@ -95,7 +98,7 @@ func measureGossipFleet(t *testing.T, nodes, keys int) (figures []measuredFigure
 	return figures
 }
 
-// measureColdStart has all nodes ask at once for tokens that nobody has.
+// measureColdStart makes all nodes request, at the same moment, tokens that no node has.
 func (s *fleetMeasurement) measureColdStart() {
 	took := s.timeOnAllNodes(s.useAllTokens)
 	s.record("cold: last served after the provider's 100 ms, ms", float64((took - providerLatency).Milliseconds()))
@@ -106,10 +109,12 @@ func (s *fleetMeasurement) measureColdStart() {
 	s.record("cold: acquisitions a token", acquired)
 }
 
-// maxAcquisitionsPerLifetime is how often a lifetime may cost a request to the provider, restarts or not.
+// maxAcquisitionsPerLifetime limits the token requests per key and token lifetime, with or without
+// restarts.
 const maxAcquisitionsPerLifetime = 3
 
-// measureLifetime is one lifetime of the tokens, in which some nodes restart one after the other.
+// measureLifetime measures one token lifetime under load, during which the given number of nodes
+// restart one after the other.
 func (s *fleetMeasurement) measureLifetime(when string, restarts int) {
 	used, requests, sent, late := processCPUTime(s.t), s.tokenRequests.Load(), s.sent.totalBytes(), s.delayedUses.Load()
 	s.runWithLoad(tokenLifetime, func() {
@@ -128,7 +133,8 @@ func (s *fleetMeasurement) measureLifetime(when string, restarts int) {
 	s.record(when+": processor time of a node, ms/s", s.secondsPerNode(processCPUTime(s.t)-used)*1000/tokenLifetime.Seconds())
 }
 
-// measurePropagation measures how a newer token gets round, after an operator has ended the last.
+// measurePropagation measures how a new token spreads after an operator has invalidated the old
+// one.
 func (s *fleetMeasurement) measurePropagation() {
 	source := s.nodes[0].sources[0]
 	if _, _, err := source.Invalidate(s.t.Context()); err != nil {
@@ -147,12 +153,12 @@ func (s *fleetMeasurement) measurePropagation() {
 	s.record("a newer token: sent by a node, bytes", float64(s.sent.totalBytes()-sent)/float64(len(s.nodes)))
 }
 
-// secondsPerNode is a node's share, in seconds.
+// secondsPerNode divides d by the number of nodes.
 func (s *fleetMeasurement) secondsPerNode(d time.Duration) float64 {
 	return d.Seconds() / float64(len(s.nodes))
 }
 
-// processCPUTime is the processor time that this process has used.
+// processCPUTime returns the processor time that this process has used.
 func processCPUTime(t *testing.T) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -161,7 +167,7 @@ func processCPUTime(t *testing.T) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// memoryInUse is what this process has in use, in MiB.
+// memoryInUse returns the heap and stack memory of this process, in MiB.
 func memoryInUse() float64 {
 	var m runtime.MemStats
 	runtime.GC()

@@ -10,12 +10,12 @@ import (
 	"strings"
 )
 
-// resultTable has a line for each figure and a column for each size.
+// resultTable has a row for each figure and a column for each size.
 type resultTable struct {
 	unit  string
 	sizes []int
 	names []string
-	cells [][]float64 // by name
+	cells [][]float64 // one row for each name
 }
 
 func (t *resultTable) add(size int, figures []measuredFigure) {
@@ -31,8 +31,8 @@ func (t *resultTable) add(size int, figures []measuredFigure) {
 	}
 }
 
-// String returns the table in Markdown. Its last column is how a figure grows with the
-// size: 0 not at all, 1 in proportion, 2 with the square.
+// String returns the table in Markdown. The last column is the exponent with which a figure grows
+// with the size: 0 is constant, 1 linear and 2 quadratic.
 func (t *resultTable) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| %s |", t.unit)
@@ -50,7 +50,7 @@ func (t *resultTable) String() string {
 	return b.String()
 }
 
-// formatNumber writes three digits, or a whole number.
+// formatNumber formats three significant digits, or a whole number from 100 on.
 func formatNumber(v float64) string {
 	if v >= 100 {
 		return strconv.FormatFloat(math.Round(v), 'f', 0, 64)
@@ -58,7 +58,8 @@ func formatNumber(v float64) string {
 	return strconv.FormatFloat(v, 'g', 3, 64)
 }
 
-// growthExponent is the slope of a line through the logarithms, by least squares.
+// growthExponent returns the least-squares slope of the values against the sizes on a log-log
+// scale.
 func (t *resultTable) growthExponent(cells []float64) string {
 	var n, x, y, xx, xy float64
 	for i, v := range cells {
@@ -74,7 +75,8 @@ func (t *resultTable) growthExponent(cells []float64) string {
 	return strconv.FormatFloat((n*xy-x*y)/(n*xx-x*x), 'f', 1, 64)
 }
 
-// briefRows are what the page shows of a table: the largest of the figures whose names end so.
+// briefRows are the rows on the page. Each shows the largest of the figures whose names end with
+// its suffix.
 var briefRows = []struct{ name, suffix string }{
 	{"all see each other after, s", "start: until all see all, s"},
 	{"requests to the provider per token and lifetime", "acquisitions a token"},
@@ -92,7 +94,7 @@ var briefRows = []struct{ name, suffix string }{
 	{"connections of each", "connections of an instance"},
 }
 
-// formatBrief returns the table of the page, of these phases or of all.
+// formatBrief returns the table for the page, limited to the given phases, if any.
 func (t *resultTable) formatBrief(phases ...string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| %s |", t.unit)
