@@ -21,10 +21,10 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// TestIdentity_LibrariesTakeTheScriptedClouds has azidentity and x/oauth2/google obtain
+// TestIdentity_VendorLibrariesAcceptTheScriptedClouds has azidentity and x/oauth2/google obtain
 // tokens from the services that the product's own grants are tested with: what satisfies
 // those libraries is the real format.
-func TestIdentity_LibrariesTakeTheScriptedClouds(t *testing.T) {
+func TestIdentity_VendorLibrariesAcceptTheScriptedClouds(t *testing.T) {
 	if os.Getenv(foreignVar) == "" {
 		testenv.Missing(t, "%s is not set: make foreign sets it", foreignVar)
 	}
@@ -66,19 +66,19 @@ func TestIdentity_LibrariesTakeTheScriptedClouds(t *testing.T) {
 		{"azure Arc by client id", "c1", onArc, map[string]any{"Cloud": agent.Listener.Addr().String(), "ClientID": "c1"}},
 		{"azure Arc by resource id", resource, onArc, map[string]any{"Cloud": agent.Listener.Addr().String(), "ResourceID": resource}},
 		{"google VM", "default", []string{"GCE_METADATA_HOST=" + host}, nil},
-		{"google service account", account, nil, map[string]any{"Credentials": text(t, map[string]any{
+		{"google service account", account, nil, map[string]any{"Credentials": toJSON(t, map[string]any{
 			"type": "service_account", "client_email": account, "private_key_id": "k1", "token_uri": srv.URL + "/token",
 			"private_key": string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})),
 		})}},
-		{"google user", "user", nil, map[string]any{"Credentials": text(t, map[string]any{
+		{"google user", "user", nil, map[string]any{"Credentials": toJSON(t, map[string]any{
 			"type": "authorized_user", "client_id": "id", "client_secret": secret, "refresh_token": secret,
 		})}},
-		{"google impersonated", account, nil, map[string]any{"Credentials": text(t, map[string]any{
+		{"google impersonated", account, nil, map[string]any{"Credentials": toJSON(t, map[string]any{
 			"type": "impersonated_service_account", "delegates": []string{},
 			"source_credentials":                map[string]string{"type": "authorized_user", "client_id": "id", "client_secret": secret, "refresh_token": secret},
 			"service_account_impersonation_url": srv.URL + "/v1/projects/-/serviceAccounts/" + account + ":generateAccessToken",
 		})}},
-		{"google pool", account, nil, map[string]any{"Credentials": text(t, map[string]any{
+		{"google pool", account, nil, map[string]any{"Credentials": toJSON(t, map[string]any{
 			"type": "external_account", "audience": "//iam.googleapis.com/projects/1/x", "subject_token_type": "urn:ietf:params:oauth:token-type:jwt",
 			"token_url": srv.URL + "/v1/token", "credential_source": map[string]string{"file": subject},
 			"service_account_impersonation_url": srv.URL + "/v1/projects/-/serviceAccounts/" + account + ":generateAccessToken",
@@ -93,18 +93,18 @@ func TestIdentity_LibrariesTakeTheScriptedClouds(t *testing.T) {
 				cmd = exec.CommandContext(t.Context(), "unshare", "--mount", "sh", "-ec",
 					`mount -t tmpfs none /var/opt; mkdir -p "${1%/*}"; printf %s "$2" >"$1"; exec "$0" azure`, cmd.Path, arc.ArcFile, arc.ArcKey)
 			}
-			cmd.Env = append(c.env, "FOREIGN="+text(t, settings))
-			var complaints bytes.Buffer
-			cmd.Stderr = &complaints
+			cmd.Env = append(c.env, "FOREIGN="+toJSON(t, settings))
+			var stderr bytes.Buffer
+			cmd.Stderr = &stderr
 			token, err := cmd.Output()
 			if err != nil || !strings.HasSuffix(string(token), "-of-"+c.who) {
-				t.Errorf("%q, %v, want one of %s\n%s", token, err, c.who, complaints.String())
+				t.Errorf("%q, %v, want one of %s\n%s", token, err, c.who, stderr.String())
 			}
 		})
 	}
 }
 
-func text(t *testing.T, v any) string {
+func toJSON(t *testing.T, v any) string {
 	t.Helper()
 	b, err := json.Marshal(v)
 	must(t, err)

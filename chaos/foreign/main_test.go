@@ -36,23 +36,23 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // What every provider here is set up with.
 const (
-	scope    = "dicomweb"
-	audience = "https://archive.example/dicom-web"
-	secret   = "se+cr/et=%zz-of-a-client" // every character that encoding changes
-	asker    = "guard"                    // the client that resource servers ask as
-	askerKey = "plain-secret-of-the-guard"
+	scope               = "dicomweb"
+	audience            = "https://archive.example/dicom-web"
+	secret              = "se+cr/et=%zz-of-a-client" // every character that encoding changes
+	introspectionClient = "guard"                    // the client that resource servers ask as
+	introspectionSecret = "plain-secret-of-the-guard"
 )
 
-// startPatience is for the slowest to start, Django, on a busy machine.
-const startPatience = 30 * time.Second
+// startTimeout is for the slowest to start, Django, on a busy machine.
+const startTimeout = 30 * time.Second
 
-// world is a fleet of the product's processes and of others'.
-type world struct {
+// testWorld is a fleet of the product's processes and of others'.
+type testWorld struct {
 	*proctest.Fleet
-	foreign string
+	programDir string
 }
 
-func newWorld(t *testing.T) *world {
+func newWorld(t *testing.T) *testWorld {
 	t.Helper()
 	if os.Getenv(binaryVar) == "" || os.Getenv(foreignVar) == "" {
 		testenv.Missing(t, "%s and %s are not set: make foreign sets them", binaryVar, foreignVar)
@@ -69,17 +69,17 @@ func newWorld(t *testing.T) *world {
 		}
 		f.Close()
 	})
-	return &world{Fleet: f, foreign: os.Getenv(foreignVar)}
+	return &testWorld{Fleet: f, programDir: os.Getenv(foreignVar)}
 }
 
-// program is how a foreign server is started: with its settings in FOREIGN.
-type program struct {
+// serverProgram is how a foreign server is started: with its settings in FOREIGN.
+type serverProgram struct {
 	args     []string // @/ at the start of one stands for the folder of scripts/foreign
 	settings map[string]any
 }
 
-// run starts a program and waits until its port answers.
-func (w *world) run(t *testing.T, name string, port int, p program) *proctest.Process {
+// startProgram starts a program and waits until its port answers.
+func (w *testWorld) startProgram(t *testing.T, name string, port int, p serverProgram) *proctest.Process {
 	t.Helper()
 	settings := map[string]any{"port": port, "scope": scope, "audience": audience}
 	maps.Copy(settings, p.settings)
@@ -88,30 +88,30 @@ func (w *world) run(t *testing.T, name string, port int, p program) *proctest.Pr
 	args := make([]string, len(p.args))
 	for i, arg := range p.args {
 		if rest, ok := strings.CutPrefix(arg, "@/"); ok {
-			arg = filepath.Join(w.foreign, rest)
+			arg = filepath.Join(w.programDir, rest)
 		}
 		args[i] = arg
 	}
 	began := time.Now()
 	process, err := w.Start(proctest.Spec{Name: name, Path: args[0], Args: args[1:], Env: []string{"FOREIGN=" + string(raw)}})
 	must(t, err)
-	must(t, proctest.Eventually(t.Context(), startPatience, func(ctx context.Context) error {
+	must(t, proctest.Eventually(t.Context(), startTimeout, func(ctx context.Context) error {
 		if !process.Running() {
 			return proctest.Final(fmt.Errorf("%s has ended: %s", name, process.Log(2<<10)))
 		}
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, local(port), nil)
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, localURL(port), nil)
 		must(t, err)
-		_, _, err = send(req)
+		_, _, err = sendRequest(req)
 		return err
 	}))
 	t.Logf("%s answers after %v", name, time.Since(began).Round(time.Millisecond))
 	return process
 }
 
-func local(port int) string { return "http://127.0.0.1:" + strconv.Itoa(port) }
+func localURL(port int) string { return "http://127.0.0.1:" + strconv.Itoa(port) }
 
-// configure writes a file of the folder guards with its data filled in.
-func (w *world) configure(t *testing.T, file string, data map[string]any) string {
+// renderConfig writes a file of the folder guards with its data filled in.
+func (w *testWorld) renderConfig(t *testing.T, file string, data map[string]any) string {
 	t.Helper()
 	page, err := template.ParseFiles(filepath.Join("guards", file))
 	must(t, err)
@@ -128,8 +128,8 @@ const (
 	adminToken     = "canary-admin-word"
 )
 
-// sidecar starts the product with these servers.
-func (w *world) sidecar(t *testing.T, servers map[string]any) *proctest.Sidecar {
+// startSidecar starts the product with these servers.
+func (w *testWorld) startSidecar(t *testing.T, servers map[string]any) *proctest.Sidecar {
 	t.Helper()
 	hash, err := httpauth.HashPassword(password)
 	must(t, err)
@@ -141,8 +141,8 @@ func (w *world) sidecar(t *testing.T, servers map[string]any) *proctest.Sidecar 
 	return s
 }
 
-// send makes one request and returns its answer.
-func send(req *http.Request) (int, []byte, error) {
+// sendRequest makes one request and returns its answer.
+func sendRequest(req *http.Request) (int, []byte, error) {
 	resp, err := client.Do(req)
 	if err != nil {
 		return 0, nil, err
