@@ -24,9 +24,9 @@ import (
 	"orthanc-oauth/tokens/provider/assertion"
 )
 
-// clientKeyPair is a client that proves who it is by a key.
+// clientKeyPair is the key pair of a client that authenticates with signed assertions.
 type clientKeyPair struct {
-	private []byte // JWK
+	private []byte // both keys are JWKs
 	public  json.RawMessage
 }
 
@@ -41,7 +41,7 @@ func newClientKeyPair(t *testing.T, key crypto.Signer, algorithm string) clientK
 	return clientKeyPair{raw, publicJSON}
 }
 
-// keyPairsByAlgorithm are one client for each algorithm.
+// keyPairsByAlgorithm returns a key pair for each signature algorithm.
 func keyPairsByAlgorithm(t *testing.T) map[string]clientKeyPair {
 	t.Helper()
 	rsaKey, err := rsa.GenerateKey(rand.Reader, 2048)
@@ -58,7 +58,7 @@ func keyPairsByAlgorithm(t *testing.T) map[string]clientKeyPair {
 	return all
 }
 
-// newAssertionClient returns a client of a provider that signs.
+// newAssertionClient returns an OAuth client that authenticates with signed assertions.
 func newAssertionClient(t *testing.T, endpoint string, style oauth.AuthStyle, cfg assertion.Config) *oauth.ClientCredentials {
 	t.Helper()
 	signer, err := assertion.New(cfg)
@@ -68,7 +68,7 @@ func newAssertionClient(t *testing.T, endpoint string, style oauth.AuthStyle, cf
 	return c
 }
 
-// TestAssertions has providers that others wrote verify what this version signs.
+// TestAssertions checks that third-party providers verify the product's client assertions.
 func TestAssertions(t *testing.T) {
 	w := newWorld(t)
 	clients := keyPairsByAlgorithm(t)
@@ -83,7 +83,7 @@ func TestAssertions(t *testing.T) {
 		for id, c := range clients {
 			t.Run(name+" "+id, func(t *testing.T) {
 				client := newAssertionClient(t, localURL(port)+"/token", oauth.AuthPrivateKeyJWT, assertion.Config{ClientID: id, Key: c.private})
-				for range 2 { // an id that is sent twice is refused
+				for range 2 { // the provider refuses an assertion whose id is reused
 					_, err := client.Fetch(t.Context())
 					must(t, err)
 				}
@@ -111,8 +111,8 @@ func TestAssertions_SignedWithTheSecret(t *testing.T) {
 	must(t, err)
 }
 
-// TestAssertions_AreAcceptedByZitadelIntrospection: its library takes them where tokens are judged, and
-// wants the issuer as audience.
+// Zitadel's library accepts assertions only at its introspection endpoint, and requires the issuer
+// as their audience.
 func TestAssertions_AreAcceptedByZitadelIntrospection(t *testing.T) {
 	w := newWorld(t)
 	port, err := freeport.Take()
@@ -139,7 +139,7 @@ func TestAssertions_AreAcceptedByZitadelIntrospection(t *testing.T) {
 	}
 }
 
-// TestDiscovery reads what these publish.
+// TestDiscovery reads the metadata that third-party providers publish.
 func TestDiscovery(t *testing.T) {
 	w := newWorld(t)
 	for name, p := range map[string]struct {

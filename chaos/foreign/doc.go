@@ -1,7 +1,10 @@
-// Package foreign tries the product against identity providers and guards that
-// others wrote: the real ones, of Debian's packages, npm and the Go module proxy, in
-// processes of their own on loopback. The folders hold what starts each of them; the
-// tables of providers_test.go and guards_test.go say what is true of each.
+// Package foreign tests the product against third-party identity providers and guards (reverse
+// proxies that check tokens in front of an archive). These are the real programs from Debian, npm
+// and the Go module proxy, each in its own process on loopback. The subfolders contain their
+// launchers and configuration. The tables in providers_test.go and guards_test.go state the
+// expected behaviour of each.
 //
-// scripts/foreign installs and builds them, and make foreign runs it all.
+// This command installs and builds them with scripts/foreign and runs the tests:
+//
+//	make chaos SUITE=foreign
 package foreign

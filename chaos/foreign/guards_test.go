@@ -23,14 +23,15 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// resourceServer is a resource server that others wrote, before a DICOMweb server.
+// resourceServer is a third-party guard: a proxy that checks tokens in front of a DICOMweb server.
 type resourceServer struct {
 	name string
-	jwt  bool // judges a JWT by itself, and has to be given one
-	// late: it may read an upload to its end before it refuses it. One that it was not
-	// asked about, since its length is unknown, is then lost, and no other.
+	jwt  bool // it validates JWTs itself, so the token must be a JWT
+	// rejectsAfterBody means that it may read a whole upload before it rejects the token. An upload
+	// of unknown length, which is sent without Expect, is then lost. No other request may be.
 	rejectsAfterBody bool
-	// args returns the command that starts it; what it is told stands in the folder guards.
+	// args returns the command that starts it. Its configuration template, if any, is in the folder
+	// guards.
 	args func(t *testing.T, w *testWorld, params map[string]any) []string
 }
 
@@ -44,14 +45,16 @@ var resourceServers = []resourceServer{
 	{name: "zitadel-rs", args: func(*testing.T, *testWorld, map[string]any) []string { return []string{"@/go", "guard"} }},
 }
 
-// commandWithConfigFile is a program that takes a file of the folder guards.
+// commandWithConfigFile returns the args function of a program whose last argument is a file
+// rendered from the folder guards.
 func commandWithConfigFile(file string, command ...string) func(*testing.T, *testWorld, map[string]any) []string {
 	return func(t *testing.T, w *testWorld, params map[string]any) []string {
 		return append(slices.Clip(command), w.renderConfig(t, file, params))
 	}
 }
 
-// oauth2Proxy takes bearer tokens beside the logins that it is for.
+// oauth2Proxy returns the args function of oauth2-proxy, set up to accept bearer tokens in addition
+// to browser logins.
 func oauth2Proxy(more ...string) func(*testing.T, *testWorld, map[string]any) []string {
 	return func(_ *testing.T, _ *testWorld, params map[string]any) []string {
 		return append([]string{
@@ -62,14 +65,14 @@ func oauth2Proxy(more ...string) func(*testing.T, *testWorld, map[string]any) []
 	}
 }
 
-// guardedSite is a provider and the guards that believe it, each before the same target.
+// guardedSite is a provider and the guards that trust it, all in front of the same archive.
 type guardedSite struct {
 	*testWorld
 	issuerPort int            // the provider's port
-	ports      map[string]int // of the guards
+	ports      map[string]int // by name of the guard
 	clients    map[string]string
 	target     *idptest.Server
-	tls        *httptest.Server // the provider by https, which mod_auth_openidc insists on
+	tls        *httptest.Server // the provider over https, which mod_auth_openidc requires
 	started    []*proctest.Process
 }
 
@@ -94,7 +97,7 @@ func newGuardedSite(t *testing.T, w *testWorld) *guardedSite {
 	return s
 }
 
-// restartAll starts everything, or starts it anew: no token and no key is left of before.
+// restartAll starts or restarts the provider and all guards. No earlier token or key stays valid.
 func (s *guardedSite) restartAll(t *testing.T) {
 	t.Helper()
 	for _, p := range s.started {
@@ -118,7 +121,7 @@ func (s *guardedSite) restartAll(t *testing.T) {
 	}
 }
 
-// requestKind is a request that meets the end of its token.
+// requestKind is a kind of request that is sent with a token that has become invalid.
 type requestKind struct {
 	name    string
 	upload  bool
@@ -127,8 +130,8 @@ type requestKind struct {
 
 var requestKinds = []requestKind{{name: "QIDO"}, {name: "STOW", upload: true}, {name: "STOW-chunked", upload: true, chunked: true}}
 
-// serverName names a guard in the product's configuration: one for each kind of request,
-// with a credential and so a token of its own.
+// serverName returns the name of a guard in the product's configuration. Each kind of request has
+// its own server, with its own credential and therefore its own token.
 func (g resourceServer) serverName(k requestKind) string { return g.name + "-" + k.name }
 
 func (s *guardedSite) serverConfigs() map[string]any {
@@ -148,7 +151,7 @@ func (s *guardedSite) serverConfigs() map[string]any {
 	return servers
 }
 
-// studyBytes is more than the product keeps of a body for a second attempt.
+// studyBytes exceeds the size of the product's replay buffer.
 const studyBytes = 39 << 20
 
 func TestGuards_StaleTokenIsReplaced(t *testing.T) {
@@ -184,7 +187,7 @@ func TestGuards_StaleTokenIsReplaced(t *testing.T) {
 	}
 }
 
-// largeStudy is a STOW of one big instance.
+// largeStudy is the body of a STOW request with one large instance.
 type largeStudy struct {
 	body        []byte
 	contentType string
@@ -203,7 +206,8 @@ func newLargeStudy(t *testing.T) largeStudy {
 	return largeStudy{out.Bytes(), `multipart/related; type="application/dicom"; boundary=` + body.Boundary()}
 }
 
-// sendRequest makes one request through the product and returns what became of it.
+// sendRequest sends one request through the product and returns the status and body of the
+// response, or 0 and the error.
 func (s largeStudy) sendRequest(t *testing.T, node *proctest.Sidecar, server string, k requestKind) (int, string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -21,9 +21,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// TestIdentity_VendorLibrariesAcceptTheScriptedClouds has azidentity and x/oauth2/google obtain
-// tokens from the services that the product's own grants are tested with: what satisfies
-// those libraries is the real format.
+// This test lets azidentity and x/oauth2/google obtain tokens from the fake cloud services that the
+// product is tested with. If the vendors' libraries accept them, the fakes have the real format.
 func TestIdentity_VendorLibrariesAcceptTheScriptedClouds(t *testing.T) {
 	if os.Getenv(foreignVar) == "" {
 		testenv.Missing(t, "%s is not set: make foreign sets it", foreignVar)
@@ -89,7 +88,7 @@ func TestIdentity_VendorLibrariesAcceptTheScriptedClouds(t *testing.T) {
 			maps.Copy(settings, c.settings)
 			kind, _, _ := strings.Cut(c.name, " ")
 			cmd := exec.CommandContext(t.Context(), filepath.Join(os.Getenv(foreignVar), "identity"), kind)
-			if strings.HasPrefix(c.name, "azure Arc") { // its library insists on a folder of the system's, so it gets one of its own
+			if strings.HasPrefix(c.name, "azure Arc") { // the library reads a fixed system folder, so give it a private mount
 				cmd = exec.CommandContext(t.Context(), "unshare", "--mount", "sh", "-ec",
 					`mount -t tmpfs none /var/opt; mkdir -p "${1%/*}"; printf %s "$2" >"$1"; exec "$0" azure`, cmd.Path, arc.ArcFile, arc.ArcKey)
 			}

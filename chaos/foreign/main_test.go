@@ -25,8 +25,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// The variables that name what is tested, and the folder where scripts/foreign has
-// put what it is tested with.
+// These environment variables name the binary under test and the folder in which scripts/foreign
+// has installed the third-party programs.
 const (
 	binaryVar  = "ORTHANC_OAUTH_BINARY"
 	foreignVar = "ORTHANC_OAUTH_FOREIGN"
@@ -34,19 +34,19 @@ const (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// What every provider here is set up with.
+// Every provider is configured with these values.
 const (
 	scope               = "dicomweb"
 	audience            = "https://archive.example/dicom-web"
-	secret              = "se+cr/et=%zz-of-a-client" // every character that encoding changes
-	introspectionClient = "guard"                    // the client that resource servers ask as
+	secret              = "se+cr/et=%zz-of-a-client" // contains every character that URL encoding changes
+	introspectionClient = "guard"                    // the client as which resource servers introspect tokens
 	introspectionSecret = "plain-secret-of-the-guard"
 )
 
-// startTimeout is for the slowest to start, Django, on a busy machine.
+// startTimeout allows for the slowest program, Django, on a busy machine.
 const startTimeout = 30 * time.Second
 
-// testWorld is a fleet of the product's processes and of others'.
+// testWorld holds the processes of the product and of the third-party servers.
 type testWorld struct {
 	*proctest.Fleet
 	programDir string
@@ -72,13 +72,14 @@ func newWorld(t *testing.T) *testWorld {
 	return &testWorld{Fleet: f, programDir: os.Getenv(foreignVar)}
 }
 
-// serverProgram is how a foreign server is started: with its settings in FOREIGN.
+// serverProgram describes how to start a third-party server. Its settings are passed as JSON in the
+// variable FOREIGN.
 type serverProgram struct {
-	args     []string // @/ at the start of one stands for the folder of scripts/foreign
+	args     []string // a leading @/ stands for the folder of scripts/foreign
 	settings map[string]any
 }
 
-// startProgram starts a program and waits until its port answers.
+// startProgram starts a program and waits until it responds on its port.
 func (w *testWorld) startProgram(t *testing.T, name string, port int, p serverProgram) *proctest.Process {
 	t.Helper()
 	settings := map[string]any{"port": port, "scope": scope, "audience": audience}
@@ -110,7 +111,7 @@ func (w *testWorld) startProgram(t *testing.T, name string, port int, p serverPr
 
 func localURL(port int) string { return "http://127.0.0.1:" + strconv.Itoa(port) }
 
-// renderConfig writes a file of the folder guards with its data filled in.
+// renderConfig renders a template from the folder guards and returns the path of the result.
 func (w *testWorld) renderConfig(t *testing.T, file string, data map[string]any) string {
 	t.Helper()
 	page, err := template.ParseFiles(filepath.Join("guards", file))
@@ -122,13 +123,13 @@ func (w *testWorld) renderConfig(t *testing.T, file string, data map[string]any)
 	return path
 }
 
-// Who may ask the sidecar.
+// These are the credentials for the sidecar's data path and admin routes.
 const (
 	user, password = "modality", "canary-user-word"
 	adminToken     = "canary-admin-word"
 )
 
-// startSidecar starts the product with these servers.
+// startSidecar starts the product with the given servers.
 func (w *testWorld) startSidecar(t *testing.T, servers map[string]any) *proctest.Sidecar {
 	t.Helper()
 	hash, err := httpauth.HashPassword(password)
@@ -141,7 +142,7 @@ func (w *testWorld) startSidecar(t *testing.T, servers map[string]any) *proctest
 	return s
 }
 
-// sendRequest makes one request and returns its answer.
+// sendRequest sends one request and returns the status and body of the response.
 func sendRequest(req *http.Request) (int, []byte, error) {
 	resp, err := client.Do(req)
 	if err != nil {

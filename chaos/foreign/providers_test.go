@@ -21,15 +21,15 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// foreignProvider is an identity provider that others wrote.
+// foreignProvider is a third-party identity provider with its expected behaviour.
 type foreignProvider struct {
 	name, version  string
 	program        serverProgram
 	tokenPath      string // path of its token endpoint
-	introspectPath string // path where it judges tokens
-	authStyles     string // the values of AuthStyle with which it takes a secret of special characters
-	// wantErrors is our code and the provider's words, by the key that is wrong; a token is
-	// granted where there are none.
+	introspectPath string // path of its introspection endpoint
+	authStyles     string // the values of AuthStyle with which it accepts a secret with special characters
+	// wantErrors gives, for each wrong setting, the product's error code and the provider's
+	// message. If a setting has no entry, the provider grants a token anyway.
 	wantErrors map[string]string
 }
 
@@ -86,16 +86,16 @@ var foreignProviders = []foreignProvider{
 	},
 }
 
-// serverName names the provider in the product's configuration.
+// serverName returns the name of one of the provider's servers in the product's configuration.
 func (p foreignProvider) serverName(kind string) string {
 	return strings.NewReplacer("@", "", "/", "-").Replace(p.name) + " " + kind
 }
 
-// tokenLifetimeSeconds of a token: little enough for a renewal within the test, and more than the
-// 10 s below which tokens are not kept for long.
+// tokenLifetimeSeconds is short enough for a renewal during the test, and above the 10 s below
+// which tokens are cached only briefly.
 const tokenLifetimeSeconds = 12
 
-// gatedArchive is a guarded DICOMweb server that believes one provider.
+// gatedArchive is a DICOMweb server that accepts the tokens of one provider.
 type gatedArchive struct {
 	*idptest.Gate
 	url string
@@ -113,7 +113,7 @@ func newGatedArchive(t *testing.T, p foreignProvider, port int) gatedArchive {
 	return gatedArchive{Gate: gate, url: s.URL + "/dicom-web/"}
 }
 
-// tokenState asks the provider itself about a token (RFC 7662).
+// tokenState introspects a token at the provider (RFC 7662).
 func (p foreignProvider) tokenState(port int, token string) idptest.TokenState {
 	form := strings.NewReader(url.Values{"token": {token}}.Encode())
 	req, err := http.NewRequestWithContext(context.Background(), http.MethodPost, localURL(port)+p.introspectPath, form)
@@ -129,8 +129,8 @@ func (p foreignProvider) tokenState(port int, token string) idptest.TokenState {
 	return idptest.Live
 }
 
-// serverConfigs are the provider's entries in the product's configuration: one for each
-// AuthStyle, and one for each thing that can be wrong.
+// serverConfigs returns the provider's entries for the Servers setting: one for each AuthStyle, and
+// one for each wrong setting.
 func (p foreignProvider) serverConfigs(archive string, port int) map[string]any {
 	servers := map[string]any{}
 	add := func(kind, key, value string) {
@@ -152,7 +152,7 @@ func (p foreignProvider) serverConfigs(archive string, port int) map[string]any 
 
 var allAuthStyles = []string{"auto", "basic", "post", "basic_raw"}
 
-// wrongSettings is what can be wrong in a server's configuration, by its key.
+// wrongSettings gives a wrong value for each of several server settings.
 var wrongSettings = map[string]string{
 	"ClientSecret": "not the secret at all", "Scope": "nobody-has-this",
 	"Audience": "https://nobody.example", "Resource": "https://nobody.example",
@@ -183,7 +183,7 @@ func TestProviders(t *testing.T) {
 	})
 }
 
-// checkRenewal has a token used until another is in its place.
+// checkRenewal sends requests until the archive has seen a second token. None may be rejected.
 func (p foreignProvider) checkRenewal(t *testing.T, s *proctest.Sidecar, a gatedArchive) {
 	t.Helper()
 	began := time.Now()
@@ -202,7 +202,7 @@ func (p foreignProvider) checkRenewal(t *testing.T, s *proctest.Sidecar, a gated
 	t.Logf("renewed after %v and %d requests", time.Since(began).Round(time.Millisecond), a.Counts().Accepted)
 }
 
-// checkAuthStyles tries each AuthStyle.
+// checkAuthStyles checks which values of AuthStyle the provider accepts.
 func (p foreignProvider) checkAuthStyles(t *testing.T, s *proctest.Sidecar) {
 	t.Helper()
 	for _, style := range allAuthStyles {
@@ -214,7 +214,7 @@ func (p foreignProvider) checkAuthStyles(t *testing.T, s *proctest.Sidecar) {
 	}
 }
 
-// checkErrors tries what can be wrong.
+// checkErrors checks the error that each wrong setting causes.
 func (p foreignProvider) checkErrors(t *testing.T, s *proctest.Sidecar) {
 	t.Helper()
 	for key := range wrongSettings {
@@ -226,10 +226,11 @@ func (p foreignProvider) checkErrors(t *testing.T, s *proctest.Sidecar) {
 	}
 }
 
-// resultGranted is what obtain says of a token.
+// resultGranted is the result of requestToken if a token was granted.
 const resultGranted = "granted"
 
-// requestToken has the product get a token and returns what it says of that.
+// requestToken makes the product request a token. It returns resultGranted, or the error code with
+// the provider's message.
 func requestToken(ctx context.Context, s *proctest.Sidecar, server string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.Base+"/dicomweb-oauth/servers/"+url.PathEscape(server)+"/token", bytes.NewReader(nil))
 	if err != nil {
@@ -256,7 +257,8 @@ func requestToken(ctx context.Context, s *proctest.Sidecar, server string) (stri
 	return answer.Data.Code + " " + words.Error + ": " + words.Description, err
 }
 
-// TestDocs_NameEveryTestedProvider holds docs/providers.md to what is tried here.
+// TestDocs_NameEveryTestedProvider checks that docs/providers.md lists every provider and version
+// that is tested here.
 func TestDocs_NameEveryTestedProvider(t *testing.T) {
 	page, err := os.ReadFile("../../docs/providers.md")
 	must(t, err)
