@@ -12,7 +12,7 @@ import (
 )
 
 // newFosite is ory/fosite, the library under Ory Hydra.
-func newFosite(s settings) (http.Handler, error) {
+func newFosite(s programSettings) (http.Handler, error) {
 	store := storage.NewMemoryStore()
 	for id, secret := range s.Clients {
 		hash, err := bcrypt.GenerateFromPassword([]byte(secret), bcrypt.MinCost)
@@ -35,7 +35,7 @@ func newFosite(s settings) (http.Handler, error) {
 		}
 	}
 	config := &fosite.Config{
-		AccessTokenLifespan: s.life(), GlobalSecret: []byte("thirty-two bytes for tokens only"), TokenURL: s.issuer() + "/token",
+		AccessTokenLifespan: s.lifetime(), GlobalSecret: []byte("thirty-two bytes for tokens only"), TokenURL: s.issuer() + "/token",
 	}
 	provider := compose.Compose(config, store, compose.NewOAuth2HMACStrategy(config),
 		compose.OAuth2ClientCredentialsGrantFactory, compose.OAuth2TokenIntrospectionFactory)
@@ -51,20 +51,20 @@ func newFosite(s settings) (http.Handler, error) {
 		for _, scope := range request.GetRequestedScopes() {
 			request.GrantScope(scope) // which NewAccessRequest has found to be the client's
 		}
-		answer, err := provider.NewAccessResponse(ctx, request)
+		response, err := provider.NewAccessResponse(ctx, request)
 		if err != nil {
 			provider.WriteAccessError(ctx, w, request, err)
 			return
 		}
-		provider.WriteAccessResponse(ctx, w, request, answer)
+		provider.WriteAccessResponse(ctx, w, request, response)
 	})
 	mux.HandleFunc("POST /introspect", func(w http.ResponseWriter, r *http.Request) {
-		answer, err := provider.NewIntrospectionRequest(r.Context(), r, &fosite.DefaultSession{})
+		response, err := provider.NewIntrospectionRequest(r.Context(), r, &fosite.DefaultSession{})
 		if err != nil {
 			provider.WriteIntrospectionError(r.Context(), w, err)
 			return
 		}
-		provider.WriteIntrospectionResponse(r.Context(), w, answer)
+		provider.WriteIntrospectionResponse(r.Context(), w, response)
 	})
 	return mux, nil
 }

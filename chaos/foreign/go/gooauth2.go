@@ -12,7 +12,7 @@ import (
 )
 
 // newGoOAuth2 is go-oauth2/oauth2 as its own example sets it up.
-func newGoOAuth2(s settings) (http.Handler, error) {
+func newGoOAuth2(s programSettings) (http.Handler, error) {
 	clients := store.NewClientStore()
 	for id, secret := range s.Clients {
 		if err := clients.Set(id, &models.Client{ID: id, Secret: secret}); err != nil {
@@ -22,7 +22,7 @@ func newGoOAuth2(s settings) (http.Handler, error) {
 	manager := manage.NewDefaultManager()
 	manager.MustTokenStorage(store.NewMemoryTokenStore())
 	manager.MapClientStorage(clients)
-	manager.SetClientTokenCfg(&manage.Config{AccessTokenExp: s.life()})
+	manager.SetClientTokenCfg(&manage.Config{AccessTokenExp: s.lifetime()})
 	provider := server.NewDefaultServer(manager)
 	provider.SetClientScopeHandler(func(r *oauth2.TokenGenerateRequest) (bool, error) { return r.Scope == s.Scope, nil })
 

@@ -14,7 +14,7 @@ import (
 )
 
 // settings are what the tests give every program here, as JSON in FOREIGN.
-type settings struct {
+type programSettings struct {
 	Port    int
 	Clients map[string]string // secrets by id
 	// Keys are the public keys (JWK) of clients that sign assertions, by id.
@@ -26,9 +26,9 @@ type settings struct {
 	Issuer, Target string // of a guard: whom it asks, and what is behind it
 }
 
-func (s settings) life() time.Duration { return time.Duration(s.Life) * time.Second }
+func (s programSettings) lifetime() time.Duration { return time.Duration(s.Life) * time.Second }
 
-func (s settings) issuer() string { return "http://127.0.0.1:" + strconv.Itoa(s.Port) }
+func (s programSettings) issuer() string { return "http://127.0.0.1:" + strconv.Itoa(s.Port) }
 
 func main() {
 	fmt.Fprintln(os.Stderr, run())
@@ -39,17 +39,17 @@ func run() error {
 	if len(os.Args) != 2 {
 		return fmt.Errorf("usage: %s fosite|zitadel|go-oauth2|guard", os.Args[0])
 	}
-	var s settings
+	var s programSettings
 	if err := json.Unmarshal([]byte(os.Getenv("FOREIGN")), &s); err != nil {
 		return fmt.Errorf("FOREIGN: %w", err)
 	}
-	makers := map[string]func(settings) (http.Handler, error){
+	constructors := map[string]func(programSettings) (http.Handler, error){
 		"fosite": newFosite, "zitadel": newZitadel, "go-oauth2": newGoOAuth2, "guard": newGuard,
 	}
-	maker := makers[os.Args[1]]
-	if maker == nil {
+	newHandler := constructors[os.Args[1]]
+	if newHandler == nil {
 		return fmt.Errorf("no program %q", os.Args[1])
 	}
-	handler, err := maker(s)
+	handler, err := newHandler(s)
 	return cmp.Or(err, http.ListenAndServe("127.0.0.1:"+strconv.Itoa(s.Port), handler))
 }

@@ -21,11 +21,11 @@ import (
 // zitadelStore is the storage of zitadel/oidc's own example, with our clients.
 type zitadelStore struct {
 	*storage.Storage
-	s settings
+	s programSettings
 }
 
 // newZitadel is zitadel/oidc.
-func newZitadel(s settings) (http.Handler, error) {
+func newZitadel(s programSettings) (http.Handler, error) {
 	store := zitadelStore{Storage: storage.NewStorage(storage.NewUserStore(s.issuer())), s: s}
 	return op.NewProvider(&op.Config{AuthMethodPost: true}, store, op.StaticIssuer(s.issuer()), op.WithAllowInsecure())
 }
@@ -64,13 +64,13 @@ func (z zitadelStore) ClientCredentialsTokenRequest(_ context.Context, id string
 // CreateAccessToken implements op.Storage.
 func (z zitadelStore) CreateAccessToken(ctx context.Context, r op.TokenRequest) (string, time.Time, error) {
 	id, _, err := z.Storage.CreateAccessToken(ctx, r)
-	return id, time.Now().Add(z.s.life()), err
+	return id, time.Now().Add(z.s.lifetime()), err
 }
 
 // SetIntrospectionFromToken implements op.Storage. The example looks the subject up
 // among its users.
-func (z zitadelStore) SetIntrospectionFromToken(ctx context.Context, answer *oidc.IntrospectionResponse, token, _, client string) error {
-	return z.Storage.SetIntrospectionFromToken(ctx, answer, token, "id1", client)
+func (z zitadelStore) SetIntrospectionFromToken(ctx context.Context, response *oidc.IntrospectionResponse, token, _, client string) error {
+	return z.Storage.SetIntrospectionFromToken(ctx, response, token, "id1", client)
 }
 
 // guardClient is the client that resource servers ask as.
@@ -78,8 +78,8 @@ const guardClient = "guard"
 
 // newGuard is a resource server as zitadel/oidc makes one easy: a proxy that asks the
 // provider about each token.
-func newGuard(s settings) (http.Handler, error) {
-	asker, err := rs.NewResourceServerClientCredentials(context.Background(), s.Issuer, guardClient, s.Clients[guardClient])
+func newGuard(s programSettings) (http.Handler, error) {
+	introspector, err := rs.NewResourceServerClientCredentials(context.Background(), s.Issuer, guardClient, s.Clients[guardClient])
 	if err != nil {
 		return nil, err
 	}
@@ -90,8 +90,8 @@ func newGuard(s settings) (http.Handler, error) {
 	next := httputil.NewSingleHostReverseProxy(target)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token := strings.TrimPrefix(r.Header.Get("Authorization"), oidc.PrefixBearer)
-		answer, err := rs.Introspect[*oidc.IntrospectionResponse](r.Context(), asker, token)
-		if err != nil || !answer.Active {
+		response, err := rs.Introspect[*oidc.IntrospectionResponse](r.Context(), introspector, token)
+		if err != nil || !response.Active {
 			http.Error(w, "the token is not active", http.StatusUnauthorized)
 			return
 		}

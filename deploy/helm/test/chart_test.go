@@ -15,21 +15,21 @@ import (
 
 func TestChart_PassesLint(t *testing.T) {
 	for _, file := range valueFiles(t) {
-		if out, err := helm(t, "lint", "..", "--strict", "--values", file); err != nil {
+		if out, err := runHelm(t, "lint", "..", "--strict", "--values", file); err != nil {
 			t.Errorf("%s: %v\n%s", file, err, out)
 		}
 	}
 }
 
 func TestPods_FindEachOther(t *testing.T) {
-	everywhere(t, func(t *testing.T, o objects) {
-		fleet, rule := one[*core.Service](t, o, "Service orthanc-fleet"), one[*network.NetworkPolicy](t, o, "NetworkPolicy orthanc")
+	forEachRendering(t, func(t *testing.T, o renderedObjects) {
+		fleet, rule := mustGet[*core.Service](t, o, "Service orthanc-fleet"), mustGet[*network.NetworkPolicy](t, o, "NetworkPolicy orthanc")
 		if fleet.Spec.ClusterIP != core.ClusterIPNone || !fleet.Spec.PublishNotReadyAddresses {
 			t.Errorf("the name of the fleet does not lead to every instance: %+v", fleet.Spec)
 		}
-		for name, pod := range o.pods() {
+		for name, pod := range o.podTemplates() {
 			for what, selector := range map[string]map[string]string{"service": fleet.Spec.Selector, "policy": rule.Spec.PodSelector.MatchLabels} {
-				if !selects(selector, pod.Labels) {
+				if !selectorMatches(selector, pod.Labels) {
 					t.Errorf("%s selects %v, the pods of %s have %v", what, selector, name, pod.Labels)
 				}
 			}
@@ -44,27 +44,27 @@ func TestPods_FindEachOther(t *testing.T) {
 	})
 }
 
-func TestServices_LeadToTheirPodsAlone(t *testing.T) {
-	everywhere(t, func(t *testing.T, o objects) {
+func TestServices_SelectOnlyTheirOwnPods(t *testing.T) {
+	forEachRendering(t, func(t *testing.T, o renderedObjects) {
 		for name, object := range o {
 			service, ok := object.(*core.Service)
 			if !ok || name == "Service orthanc-fleet" {
 				continue
 			}
-			var led []string
-			for pods, template := range o.pods() {
-				if selects(service.Spec.Selector, template.Labels) {
-					led = append(led, strings.Fields(pods)[1])
+			var targets []string
+			for pods, template := range o.podTemplates() {
+				if selectorMatches(service.Spec.Selector, template.Labels) {
+					targets = append(targets, strings.Fields(pods)[1])
 				}
 			}
-			if len(led) != 1 || led[0] != service.Name {
-				t.Errorf("%s leads to %v", name, led)
+			if len(targets) != 1 || targets[0] != service.Name {
+				t.Errorf("%s leads to %v", name, targets)
 			}
 		}
 	})
 }
 
-func selects(selector, labels map[string]string) bool {
+func selectorMatches(selector, labels map[string]string) bool {
 	for key, value := range selector {
 		if labels[key] != value {
 			return false
@@ -73,9 +73,9 @@ func selects(selector, labels map[string]string) bool {
 	return len(selector) > 0 // an empty one selects everything
 }
 
-func TestSecrets_AreTheProcesssAlone(t *testing.T) {
-	everywhere(t, func(t *testing.T, o objects) {
-		for name, template := range o.pods() {
+func TestSecrets_AreReadableOnlyByTheProcess(t *testing.T) {
+	forEachRendering(t, func(t *testing.T, o renderedObjects) {
+		for name, template := range o.podTemplates() {
 			pod := template.Spec
 			if pod.SecurityContext.FSGroup == nil || *pod.SecurityContext.FSGroup != *pod.SecurityContext.RunAsGroup || !*pod.SecurityContext.RunAsNonRoot {
 				t.Errorf("the process of %s cannot read its files, or is root: %+v", name, pod.SecurityContext)
@@ -98,11 +98,11 @@ func TestSecrets_AreTheProcesssAlone(t *testing.T) {
 	})
 }
 
-// TestProbes_DependOnTheProcessAlone: one that asks for the status would restart or empty
+// TestProbes_DependOnlyOnTheProcess: one that asks for the status would restart or empty
 // a fleet whose provider is down.
-func TestProbes_DependOnTheProcessAlone(t *testing.T) {
-	everywhere(t, func(t *testing.T, o objects) {
-		for name, pod := range o.pods() {
+func TestProbes_DependOnlyOnTheProcess(t *testing.T) {
+	forEachRendering(t, func(t *testing.T, o renderedObjects) {
+		for name, pod := range o.podTemplates() {
 			c := pod.Spec.Containers[0]
 			if c.ReadinessProbe == nil || c.ReadinessProbe.TCPSocket == nil || c.StartupProbe != nil && c.StartupProbe.TCPSocket == nil {
 				t.Errorf("%s is ready when more than its port answers", name)
@@ -119,8 +119,8 @@ func TestProbes_DependOnTheProcessAlone(t *testing.T) {
 // TestPods_StayUntilNoRequestReachesThem: a cluster tells a pod to end before it leads
 // requests elsewhere. deploy/helm/test/fleet counts those that are lost.
 func TestPods_StayUntilNoRequestReachesThem(t *testing.T) {
-	everywhere(t, func(t *testing.T, o objects) {
-		for name, pod := range o.pods() {
+	forEachRendering(t, func(t *testing.T, o renderedObjects) {
+		for name, pod := range o.podTemplates() {
 			if c := pod.Spec.Containers[0]; c.Lifecycle == nil || c.Lifecycle.PreStop == nil {
 				t.Errorf("%s ends at once", name)
 			}
@@ -130,20 +130,20 @@ func TestPods_StayUntilNoRequestReachesThem(t *testing.T) {
 
 // TestMonitors_MakeOneJobOfAFleet, by which the alerts of deploy/prometheus count members.
 func TestMonitors_MakeOneJobOfAFleet(t *testing.T) {
-	o := decode(t, documents(t, "--values", "values/all.yaml"))
+	o := decodeObjects(t, renderChart(t, "--values", "values/all.yaml"))
 	for _, name := range []string{"orthanc", "orthanc-sidecar"} {
-		label := one[*monitoring.ServiceMonitor](t, o, "ServiceMonitor "+name).Spec.JobLabel
-		if job := one[*core.Service](t, o, "Service "+name).Labels[label]; job != "orthanc" {
+		label := mustGet[*monitoring.ServiceMonitor](t, o, "ServiceMonitor "+name).Spec.JobLabel
+		if job := mustGet[*core.Service](t, o, "Service "+name).Labels[label]; job != "orthanc" {
 			t.Errorf("the job of %s is %q", name, job)
 		}
 	}
 }
 
-// TestPods_GetNothingUnasked: neither variables for each service of the namespace, of which
+// TestPods_GetNoServiceLinksOrAccountToken: neither variables for each service of the namespace, of which
 // the image takes some for Orthanc's configuration, nor a token for the cluster.
-func TestPods_GetNothingUnasked(t *testing.T) {
-	everywhere(t, func(t *testing.T, o objects) {
-		for name, pod := range o.pods() {
+func TestPods_GetNoServiceLinksOrAccountToken(t *testing.T) {
+	forEachRendering(t, func(t *testing.T, o renderedObjects) {
+		for name, pod := range o.podTemplates() {
 			if links, token := pod.Spec.EnableServiceLinks, pod.Spec.AutomountServiceAccountToken; links == nil || *links || token == nil || *token {
 				t.Errorf("%s gets links to services or a token", name)
 			}
@@ -154,7 +154,7 @@ func TestPods_GetNothingUnasked(t *testing.T) {
 // TestOrthanc_StartsWithALargeArchive: neither its files nor the upgrade of its index, in
 // which it answers nobody, may keep it from that. 17 minutes have been seen.
 func TestOrthanc_StartsWithALargeArchive(t *testing.T) {
-	pod := one[*apps.StatefulSet](t, kustomized(t), "StatefulSet orthanc").Spec.Template.Spec
+	pod := mustGet[*apps.StatefulSet](t, renderKustomize(t), "StatefulSet orthanc").Spec.Template.Spec
 	if policy := pod.SecurityContext.FSGroupChangePolicy; policy == nil || *policy != core.FSGroupChangeOnRootMismatch {
 		t.Error("the owner of every file is changed at every start")
 	}
@@ -173,8 +173,8 @@ func TestPods_HaveTheIdentityOfTheirServiceAccount(t *testing.T) {
 		{set: annotations, account: "orthanc", made: "orthanc"},
 		{set: "serviceAccount.name=imaging," + annotations, account: "imaging", made: "imaging"},
 	} {
-		o := decode(t, documents(t, "--values", "values/sidecar.yaml", "--set", "orthanc.enabled=true", "--set", c.set))
-		for name, pod := range o.pods() {
+		o := decodeObjects(t, renderChart(t, "--values", "values/sidecar.yaml", "--set", "orthanc.enabled=true", "--set", c.set))
+		for name, pod := range o.podTemplates() {
 			if pod.Spec.ServiceAccountName != c.account {
 				t.Errorf("%s: %s runs as %q, want %q", c.set, name, pod.Spec.ServiceAccountName, c.account)
 			}
@@ -183,11 +183,11 @@ func TestPods_HaveTheIdentityOfTheirServiceAccount(t *testing.T) {
 			if _, ok := o["ServiceAccount "+c.account]; ok {
 				t.Errorf("%s: the chart makes an account that is there", c.set)
 			}
-		} else if a := one[*core.ServiceAccount](t, o, "ServiceAccount "+c.made); a.Annotations["eks.amazonaws.com/role-arn"] != "arn:aws:iam::1:role/orthanc" {
+		} else if a := mustGet[*core.ServiceAccount](t, o, "ServiceAccount "+c.made); a.Annotations["eks.amazonaws.com/role-arn"] != "arn:aws:iam::1:role/orthanc" {
 			t.Errorf("%s: annotations %v", c.set, a.Annotations)
 		}
 	}
-	for name, pod := range decode(t, documents(t, "--values", "values/all.yaml")).pods() {
+	for name, pod := range decodeObjects(t, renderChart(t, "--values", "values/all.yaml")).podTemplates() {
 		if pod.Labels["azure.workload.identity/use"] != "true" || pod.Annotations["example.com/team"] != "radiology" {
 			t.Errorf("%s lacks what was asked for: labels %v, annotations %v", name, pod.Labels, pod.Annotations)
 		}
@@ -206,7 +206,7 @@ func TestValues_ThatCannotWorkAreRefused(t *testing.T) {
 		"orthanc.config.HttpPort=80":                "8042",
 		"orthanc.config.SslEnabled=true":            "false",
 	} {
-		if out, err := helm(t, "template", "orthanc", "..", "--set", value); err == nil || !strings.Contains(err.Error(), want) {
+		if out, err := runHelm(t, "template", "orthanc", "..", "--set", value); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v\n%s", value, err, out)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 // TestConfigurations_AreAccepted by orthanc-oauth check, in folders that hold what the
 // volumes would.
 func TestConfigurations_AreAccepted(t *testing.T) {
-	everywhere(t, func(t *testing.T, o objects) {
-		mounts := mounted(t, o)
+	forEachRendering(t, func(t *testing.T, o renderedObjects) {
+		mounts := writeMountedSecrets(t, o)
 		for name, object := range o {
 			config, ok := object.(*core.Secret)
 			if !ok || !strings.Contains(name, "-configuration") {
@@ -28,13 +28,13 @@ func TestConfigurations_AreAccepted(t *testing.T) {
 				config.StringData = map[string]string{file: string(text)}
 			}
 			for file, text := range config.StringData {
-				write(t, folder, file, strings.ReplaceAll(text, "/run/", mounts+"/"))
+				writeFile(t, folder, file, strings.ReplaceAll(text, "/run/", mounts+"/"))
 			}
 			args := []string{"check", folder}
 			if config.StringData["sidecar.json"] != "" {
 				args = []string{"check", "--sidecar", filepath.Join(folder, "sidecar.json")}
 			}
-			out, err := exec.CommandContext(t.Context(), program(t, "ORTHANC_OAUTH_BINARY"), args...).CombinedOutput()
+			out, err := exec.CommandContext(t.Context(), programPath(t, "ORTHANC_OAUTH_BINARY"), args...).CombinedOutput()
 			if err != nil || !strings.Contains(string(out), "0 warnings") {
 				t.Errorf("%s: %v\n%s", name, err, out)
 			}
@@ -42,10 +42,10 @@ func TestConfigurations_AreAccepted(t *testing.T) {
 	})
 }
 
-// TestSidecar_TakesOrthancsWayOut: a hospital's proxy is everybody's.
-func TestSidecar_TakesOrthancsWayOut(t *testing.T) {
-	o := decode(t, documents(t, "--values", "values/all.yaml"))
-	if text := one[*core.Secret](t, o, "Secret orthanc-sidecar-configuration").StringData["sidecar.json"]; !strings.Contains(text, `"HttpProxy": "proxy.example.com:3128"`) {
+// TestSidecar_UsesOrthancsHTTPProxy: a hospital's proxy is everybody's.
+func TestSidecar_UsesOrthancsHTTPProxy(t *testing.T) {
+	o := decodeObjects(t, renderChart(t, "--values", "values/all.yaml"))
+	if text := mustGet[*core.Secret](t, o, "Secret orthanc-sidecar-configuration").StringData["sidecar.json"]; !strings.Contains(text, `"HttpProxy": "proxy.example.com:3128"`) {
 		t.Errorf("there is no proxy:\n%s", text)
 	}
 }
@@ -53,15 +53,15 @@ func TestSidecar_TakesOrthancsWayOut(t *testing.T) {
 // TestSidecar_StopsBeforeTheClusterKillsIt, which counts the 5 seconds of preStop as well.
 func TestSidecar_StopsBeforeTheClusterKillsIt(t *testing.T) {
 	for set, want := range map[string]string{"podAnnotations.x=y": "85", "podSpec.terminationGracePeriodSeconds=600": "595", "podSpec.terminationGracePeriodSeconds=null": "25"} {
-		o := decode(t, documents(t, "--values", "values/all.yaml", "--set", set))
-		if text := one[*core.Secret](t, o, "Secret orthanc-sidecar-configuration").StringData["sidecar.json"]; !strings.Contains(text, `"StopTimeoutSeconds": `+want) {
+		o := decodeObjects(t, renderChart(t, "--values", "values/all.yaml", "--set", set))
+		if text := mustGet[*core.Secret](t, o, "Secret orthanc-sidecar-configuration").StringData["sidecar.json"]; !strings.Contains(text, `"StopTimeoutSeconds": `+want) {
 			t.Errorf("%s: want %s\n%s", set, want, text)
 		}
 	}
 }
 
 // mounted returns a folder in the place of /run, with all secrets that are named.
-func mounted(t *testing.T, o objects) string {
+func writeMountedSecrets(t *testing.T, o renderedObjects) string {
 	t.Helper()
 	run := t.TempDir()
 	secrets := map[string]string{
@@ -72,7 +72,7 @@ func mounted(t *testing.T, o objects) string {
 	}
 	secrets["archive.secret"], secrets["redis.password"] = "value-of-a-client-secret", "value-of-a-password"
 	for name, text := range secrets {
-		write(t, filepath.Join(run, "oauth"), name, text)
+		writeFile(t, filepath.Join(run, "oauth"), name, text)
 	}
 	server := httptest.NewTLSServer(nil)
 	defer server.Close()
@@ -81,12 +81,12 @@ func mounted(t *testing.T, o objects) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	write(t, filepath.Join(run, "tls"), "tls.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Certificate[0]})))
-	write(t, filepath.Join(run, "tls"), "tls.key", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
+	writeFile(t, filepath.Join(run, "tls"), "tls.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Certificate[0]})))
+	writeFile(t, filepath.Join(run, "tls"), "tls.key", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	return run
 }
 
-func write(t *testing.T, folder, name, text string) {
+func writeFile(t *testing.T, folder, name, text string) {
 	t.Helper()
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 )
 
 // blocks returns what the chapter on Kubernetes of docs/install.md has in a language.
-func blocks(t *testing.T, language string) (found []string) {
+func installCodeBlocks(t *testing.T, language string) (found []string) {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/install.md")
 	if err != nil {
@@ -29,11 +29,11 @@ func blocks(t *testing.T, language string) (found []string) {
 	return found
 }
 
-// TestInstall_CommandsMakeTheSecretsThatPodsWant runs those of the page, with a kubectl
+// TestInstall_CommandsCreateTheSecretsThatPodsNeed runs those of the page, with a kubectl
 // that makes a folder of each Secret.
-func TestInstall_CommandsMakeTheSecretsThatPodsWant(t *testing.T) {
+func TestInstall_CommandsCreateTheSecretsThatPodsNeed(t *testing.T) {
 	folder := t.TempDir()
-	write(t, folder, "archive.secret", "value-of-a-client-secret")
+	writeFile(t, folder, "archive.secret", "value-of-a-client-secret")
 	sh := exec.CommandContext(t.Context(), "sh", "-ec", `
 		ln -s "$ORTHANC_OAUTH_BINARY" orthanc-oauth
 		PATH=$PWD:$PATH
@@ -43,13 +43,13 @@ func TestInstall_CommandsMakeTheSecretsThatPodsWant(t *testing.T) {
 			mkdir "$4"
 			for file in "$@"; do case "$file" in --from-file=*) cp "${file#*=}" "$4" ;; esac; done
 		}
-	`+strings.Join(blocks(t, "sh"), ""))
+	`+strings.Join(installCodeBlocks(t, "sh"), ""))
 	sh.Dir = folder
 	if out, err := sh.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	o := kustomized(t)
-	for name, pod := range o.pods() {
+	o := renderKustomize(t)
+	for name, pod := range o.podTemplates() {
 		for _, volume := range pod.Spec.Volumes {
 			if volume.Projected == nil {
 				continue

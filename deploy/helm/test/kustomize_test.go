@@ -12,20 +12,20 @@ import (
 )
 
 // example is the folder of the example for Kustomize.
-const example = "../../kustomize"
+const kustomizeDir = "../../kustomize"
 
 var update = flag.Bool("update", false, "write the example for Kustomize")
 
-// TestKustomize_IsWhatTheChartMakes of values/example.yaml: the configuration in a file of
+// TestKustomize_MatchesTheRenderedChart of values/example.yaml: the configuration in a file of
 // its own, which Kustomize puts into a Secret, and all else in another.
-func TestKustomize_IsWhatTheChartMakes(t *testing.T) {
+func TestKustomize_MatchesTheRenderedChart(t *testing.T) {
 	// Helm's remark where each document is from; what makes Helm restart pods for another
 	// configuration, as Kustomize does by the Secret's name.
 	noise := regexp.MustCompile(`(?m)^# Source: .*\n| *annotations:\n *checksum/config: .*\n`)
 	files := map[string]string{}
 	var rest []string
-	for _, text := range documents(t, "--values", "values/example.yaml") {
-		if config, ok := decode(t, []string{text})["Secret orthanc-configuration"].(*core.Secret); ok {
+	for _, text := range renderChart(t, "--values", "values/example.yaml") {
+		if config, ok := decodeObjects(t, []string{text})["Secret orthanc-configuration"].(*core.Secret); ok {
 			files["orthanc.json"] = strings.TrimSpace(config.StringData["orthanc.json"]) + "\n"
 			continue
 		}
@@ -33,7 +33,7 @@ func TestKustomize_IsWhatTheChartMakes(t *testing.T) {
 	}
 	files["fleet.yaml"] = "# Made from deploy/helm by: make kubernetes UPDATE=1\n" + strings.Join(rest, "---\n")
 	for name, want := range files {
-		name = filepath.Join(example, name)
+		name = filepath.Join(kustomizeDir, name)
 		if *update {
 			if err := os.WriteFile(name, []byte(want), 0o644); err != nil {
 				t.Fatal(err)

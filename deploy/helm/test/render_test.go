@@ -22,7 +22,7 @@ import (
 
 // kinds are the types of whatever is rendered: a key that does not exist there would be
 // refused by a cluster, or worse, dropped.
-var kinds = map[string]func() any{
+var typesByKind = map[string]func() any{
 	"Secret":              func() any { return new(core.Secret) },
 	"Service":             func() any { return new(core.Service) },
 	"ServiceAccount":      func() any { return new(core.ServiceAccount) },
@@ -34,9 +34,9 @@ var kinds = map[string]func() any{
 }
 
 // objects are those of one rendering, by kind and name: "Service orthanc".
-type objects map[string]any
+type renderedObjects map[string]any
 
-func (o objects) add(t *testing.T, text []byte) {
+func (o renderedObjects) add(t *testing.T, text []byte) {
 	t.Helper()
 	var head struct {
 		meta.TypeMeta   `json:",inline"`
@@ -45,7 +45,7 @@ func (o objects) add(t *testing.T, text []byte) {
 	if err := yaml.Unmarshal(text, &head); err != nil {
 		t.Fatalf("%v\n%s", err, text)
 	}
-	create, known := kinds[head.Kind]
+	create, known := typesByKind[head.Kind]
 	if !known {
 		t.Fatalf("no type for %q:\n%s", head.Kind, text)
 	}
@@ -57,7 +57,7 @@ func (o objects) add(t *testing.T, text []byte) {
 }
 
 // one returns an object that has to be there.
-func one[T any](t *testing.T, o objects, name string) T {
+func mustGet[T any](t *testing.T, o renderedObjects, name string) T {
 	t.Helper()
 	object, ok := o[name].(T)
 	if !ok {
@@ -67,7 +67,7 @@ func one[T any](t *testing.T, o objects, name string) T {
 }
 
 // pods are the templates of all pods, by the name of what makes them.
-func (o objects) pods() map[string]core.PodTemplateSpec {
+func (o renderedObjects) podTemplates() map[string]core.PodTemplateSpec {
 	found := make(map[string]core.PodTemplateSpec)
 	for name, object := range o {
 		switch object := object.(type) {
@@ -81,7 +81,7 @@ func (o objects) pods() map[string]core.PodTemplateSpec {
 }
 
 // program returns the one that a variable names.
-func program(t *testing.T, variable string) string {
+func programPath(t *testing.T, variable string) string {
 	t.Helper()
 	path := os.Getenv(variable)
 	if path == "" {
@@ -91,11 +91,11 @@ func program(t *testing.T, variable string) string {
 }
 
 // helm runs a command on the chart.
-func helm(t *testing.T, command string, args ...string) (string, error) {
+func runHelm(t *testing.T, command string, args ...string) (string, error) {
 	t.Helper()
 	// What go install builds takes itself for the Helm of an old Kubernetes.
 	args = append([]string{command, "--kube-version", "1.37.0"}, args...)
-	cmd := exec.CommandContext(t.Context(), program(t, "HELM"), args...)
+	cmd := exec.CommandContext(t.Context(), programPath(t, "HELM"), args...)
 	cmd.Env = append(os.Environ(), "HOME="+t.TempDir()) // nobody's repositories and plugins
 	out, err := cmd.Output()
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -105,31 +105,31 @@ func helm(t *testing.T, command string, args ...string) (string, error) {
 }
 
 // documents renders the chart as the release orthanc.
-func documents(t *testing.T, args ...string) []string {
+func renderChart(t *testing.T, args ...string) []string {
 	t.Helper()
-	out, err := helm(t, "template", append([]string{"orthanc", ".."}, args...)...)
+	out, err := runHelm(t, "template", append([]string{"orthanc", ".."}, args...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return strings.Split(strings.TrimPrefix(out, "---\n"), "\n---\n")
 }
 
-func decode(t *testing.T, documents []string) objects {
+func decodeObjects(t *testing.T, documents []string) renderedObjects {
 	t.Helper()
-	o := make(objects)
+	o := make(renderedObjects)
 	for _, text := range documents {
 		o.add(t, []byte(text))
 	}
 	return o
 }
 
-func kustomized(t *testing.T) objects {
+func renderKustomize(t *testing.T) renderedObjects {
 	t.Helper()
-	rendered, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), example)
+	rendered, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), kustomizeDir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := make(objects)
+	o := make(renderedObjects)
 	for _, r := range rendered.Resources() {
 		text, err := r.AsYAML()
 		if err != nil {
@@ -148,17 +148,17 @@ func valueFiles(t *testing.T) []string {
 		t.Fatal("no values", err)
 	}
 	folder := t.TempDir()
-	write(t, folder, "install.md", strings.Join(blocks(t, "yaml"), ""))
+	writeFile(t, folder, "install.md", strings.Join(installCodeBlocks(t, "yaml"), ""))
 	return append(files, filepath.Join(folder, "install.md"))
 }
 
 // everywhere runs a test for each file of values, and for the example of Kustomize.
-func everywhere(t *testing.T, test func(t *testing.T, o objects)) {
+func forEachRendering(t *testing.T, test func(t *testing.T, o renderedObjects)) {
 	t.Helper()
 	for _, file := range valueFiles(t) {
-		t.Run(filepath.Base(file), func(t *testing.T) { test(t, decode(t, documents(t, "--values", file))) })
+		t.Run(filepath.Base(file), func(t *testing.T) { test(t, decodeObjects(t, renderChart(t, "--values", file))) })
 	}
-	t.Run("kustomize", func(t *testing.T) { test(t, kustomized(t)) })
+	t.Run("kustomize", func(t *testing.T) { test(t, renderKustomize(t)) })
 }
 
 func toJSON(t *testing.T, v any) string {

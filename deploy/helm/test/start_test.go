@@ -15,8 +15,8 @@ import (
 )
 
 func TestPods_CannotChangeTheirImages(t *testing.T) {
-	everywhere(t, func(t *testing.T, o objects) {
-		for name, pod := range o.pods() {
+	forEachRendering(t, func(t *testing.T, o renderedObjects) {
+		for name, pod := range o.podTemplates() {
 			if readOnly := pod.Spec.Containers[0].SecurityContext.ReadOnlyRootFilesystem; readOnly == nil || !*readOnly {
 				t.Errorf("%s can", name)
 			}
@@ -28,11 +28,11 @@ func TestPods_CannotChangeTheirImages(t *testing.T) {
 // what is writable.
 func TestOrthanc_StartsFromItsVolumes(t *testing.T) {
 	const password = `pa$word$1`
-	o := decode(t, documents(t, "--values", "values/example.yaml", "--set",
+	o := decodeObjects(t, renderChart(t, "--values", "values/example.yaml", "--set",
 		"orthanc.config.PostgreSQL.Password="+password+",orthanc.config.DicomAet=$HOSTNAME,orthanc.config.Plugins={/usr/share/orthanc/plugins}"))
-	container := one[*apps.StatefulSet](t, o, "StatefulSet orthanc").Spec.Template.Spec.Containers[0]
+	container := mustGet[*apps.StatefulSet](t, o, "StatefulSet orthanc").Spec.Template.Spec.Containers[0]
 	root := t.TempDir()
-	put := func(name, text string) { write(t, filepath.Join(root, filepath.Dir(name)), filepath.Base(name), text) }
+	put := func(name, text string) { writeFile(t, filepath.Join(root, filepath.Dir(name)), filepath.Base(name), text) }
 	put("etc/hostid", "not-generated\n")
 	put("tmp/any", "")
 	put("usr/share/orthanc/plugins/any", "")
@@ -52,9 +52,9 @@ func TestOrthanc_StartsFromItsVolumes(t *testing.T) {
 			writable = append(writable, mount.MountPath+"/")
 		}
 	}
-	put("etc/orthanc/orthanc.json", one[*core.Secret](t, o, "Secret orthanc-configuration").StringData["orthanc.json"])
+	put("etc/orthanc/orthanc.json", mustGet[*core.Secret](t, o, "Secret orthanc-configuration").StringData["orthanc.json"])
 
-	before := files(t, root)
+	before := readTree(t, root)
 	cmd := exec.CommandContext(t.Context(), "python3", "image/start")
 	cmd.Env = []string{"ROOT=" + root, "PATH=" + root + "/bin:" + os.Getenv("PATH"), "HOSTNAME=orthanc-0"}
 	for _, v := range container.Env {
@@ -63,7 +63,7 @@ func TestOrthanc_StartsFromItsVolumes(t *testing.T) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	after := files(t, root)
+	after := readTree(t, root)
 	for name, text := range after {
 		if old, ok := before[name]; (!ok || old != text) && !slices.ContainsFunc(writable, func(folder string) bool { return strings.HasPrefix(name, folder) }) {
 			t.Errorf("the start writes %s, which is on no volume", name)
@@ -86,7 +86,7 @@ func TestOrthanc_StartsFromItsVolumes(t *testing.T) {
 }
 
 // files returns what is in a folder, by names that begin there.
-func files(t *testing.T, root string) map[string]string {
+func readTree(t *testing.T, root string) map[string]string {
 	t.Helper()
 	found := make(map[string]string)
 	err := filepath.WalkDir(root, func(name string, d fs.DirEntry, err error) error {

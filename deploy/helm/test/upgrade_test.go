@@ -33,11 +33,11 @@ func TestFleetSecret_IsMadeOnceAndKept(t *testing.T) {
 	}))
 	defer server.Close()
 	folder := t.TempDir()
-	write(t, folder, "kubeconfig", `{"apiVersion": "v1", "kind": "Config", "current-context": "c",
+	writeFile(t, folder, "kubeconfig", `{"apiVersion": "v1", "kind": "Config", "current-context": "c",
 		"clusters": [{"name": "c", "cluster": {"server": "`+server.URL+`"}}], "contexts": [{"name": "c", "context": {"cluster": "c"}}]}`)
 	render := func() *core.Secret {
-		o := decode(t, documents(t, "--values", "values/all.yaml", "--dry-run=server", "--kubeconfig", filepath.Join(folder, "kubeconfig")))
-		return one[*core.Secret](t, o, "Secret orthanc-fleet")
+		o := decodeObjects(t, renderChart(t, "--values", "values/all.yaml", "--dry-run=server", "--kubeconfig", filepath.Join(folder, "kubeconfig")))
+		return mustGet[*core.Secret](t, o, "Secret orthanc-fleet")
 	}
 
 	made, other := render(), render()

@@ -20,7 +20,7 @@ import (
 )
 
 // settings are what the test gives, as JSON in FOREIGN.
-type settings struct {
+type programSettings struct {
 	Cloud                          string // host and port that every address leads to
 	ClientID, ObjectID, ResourceID string // of Azure
 	Credentials                    string // of Google; the metadata server without
@@ -28,20 +28,20 @@ type settings struct {
 }
 
 func main() {
-	var s settings
+	var s programSettings
 	if err := json.Unmarshal([]byte(os.Getenv("FOREIGN")), &s); err != nil {
 		fail(err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	client := &http.Client{Transport: plain{&http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+	client := &http.Client{Transport: plainHTTPTransport{&http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, s.Cloud)
 	}}}}
-	by := azure
+	fetchToken := azureToken
 	if os.Args[1] == "google" {
-		by = googles
+		fetchToken = googleToken
 	}
-	token, err := by(ctx, client, s)
+	token, err := fetchToken(ctx, client, s)
 	if err != nil {
 		fail(err)
 	}
@@ -49,9 +49,9 @@ func main() {
 }
 
 // plain speaks http where a library insists on Google's own https address.
-type plain struct{ http.RoundTripper }
+type plainHTTPTransport struct{ http.RoundTripper }
 
-func (p plain) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p plainHTTPTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.URL.Scheme = "http"
 	return p.RoundTripper.RoundTrip(r)
@@ -62,7 +62,7 @@ func fail(err error) {
 	os.Exit(1)
 }
 
-func azure(ctx context.Context, client *http.Client, s settings) (string, error) {
+func azureToken(ctx context.Context, client *http.Client, s programSettings) (string, error) {
 	options := &azidentity.ManagedIdentityCredentialOptions{ClientOptions: azcore.ClientOptions{Transport: client}}
 	switch {
 	case s.ClientID != "":
@@ -80,7 +80,7 @@ func azure(ctx context.Context, client *http.Client, s settings) (string, error)
 	return t.Token, err
 }
 
-func googles(ctx context.Context, client *http.Client, s settings) (string, error) {
+func googleToken(ctx context.Context, client *http.Client, s programSettings) (string, error) {
 	ctx = context.WithValue(ctx, oauth2.HTTPClient, client)
 	source := google.ComputeTokenSource("", s.Scope) // reads GCE_METADATA_HOST
 	if s.Credentials != "" {
