@@ -11,7 +11,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-// newFosite is ory/fosite, the library under Ory Hydra.
+// newFosite returns a provider built on ory/fosite, the library behind Ory Hydra.
 func newFosite(s programSettings) (http.Handler, error) {
 	store := storage.NewMemoryStore()
 	for id, secret := range s.Clients {
@@ -49,7 +49,7 @@ func newFosite(s programSettings) (http.Handler, error) {
 			return
 		}
 		for _, scope := range request.GetRequestedScopes() {
-			request.GrantScope(scope) // which NewAccessRequest has found to be the client's
+			request.GrantScope(scope) // NewAccessRequest has checked that the client may have it
 		}
 		response, err := provider.NewAccessResponse(ctx, request)
 		if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/go-oauth2/oauth2/v4/store"
 )
 
-// newGoOAuth2 is go-oauth2/oauth2 as its own example sets it up.
+// newGoOAuth2 returns a provider built on go-oauth2/oauth2, set up as in that library's example.
 func newGoOAuth2(s programSettings) (http.Handler, error) {
 	clients := store.NewClientStore()
 	for id, secret := range s.Clients {

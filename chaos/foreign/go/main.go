@@ -1,6 +1,6 @@
-// Command go runs one of the identity providers and guards that others wrote in Go,
-// on loopback, for the tests in the folder above. It is a module of its own, so that
-// the product does not depend on them.
+// Command go runs a third-party identity provider or guard that is written in Go, on loopback, for
+// the tests in the parent folder ("make chaos SUITE=foreign"). It is a separate module, so that the
+// product does not depend on these libraries.
 package main
 
 import (
@@ -13,17 +13,17 @@ import (
 	"time"
 )
 
-// settings are what the tests give every program here, as JSON in FOREIGN.
+// programSettings are passed by the tests as JSON in the variable FOREIGN.
 type programSettings struct {
 	Port    int
 	Clients map[string]string // secrets by id
 	// Keys are the public keys (JWK) of clients that sign assertions, by id.
 	Keys     map[string]json.RawMessage
-	Scope    string // the one there is
-	Audience string // the one there is, where the provider knows audiences
-	Life     int    // of a token, in seconds
+	Scope    string // the only valid scope
+	Audience string // the only valid audience, if the provider supports audiences
+	Life     int    // token lifetime in seconds
 
-	Issuer, Target string // of a guard: whom it asks, and what is behind it
+	Issuer, Target string // for a guard: the URLs of its provider and of the server behind it
 }
 
 func (s programSettings) lifetime() time.Duration { return time.Duration(s.Life) * time.Second }

@@ -18,13 +18,13 @@ import (
 	"github.com/zitadel/oidc/v3/pkg/op"
 )
 
-// zitadelStore is the storage of zitadel/oidc's own example, with our clients.
+// zitadelStore is the storage from the example of zitadel/oidc, with the clients of the test.
 type zitadelStore struct {
 	*storage.Storage
 	s programSettings
 }
 
-// newZitadel is zitadel/oidc.
+// newZitadel returns a provider built on zitadel/oidc.
 func newZitadel(s programSettings) (http.Handler, error) {
 	store := zitadelStore{Storage: storage.NewStorage(storage.NewUserStore(s.issuer())), s: s}
 	return op.NewProvider(&op.Config{AuthMethodPost: true}, store, op.StaticIssuer(s.issuer()), op.WithAllowInsecure())
@@ -38,8 +38,8 @@ func (z zitadelStore) AuthorizeClientIDSecret(_ context.Context, id, secret stri
 	return nil
 }
 
-// GetKeyByIDAndClientID implements op.Storage, for introspection by an assertion. The
-// library takes none for client credentials.
+// GetKeyByIDAndClientID implements op.Storage, for introspection with a client assertion. The
+// library does not accept assertions for the client credentials grant.
 func (z zitadelStore) GetKeyByIDAndClientID(_ context.Context, _, client string) (*jose.JSONWebKey, error) {
 	var key jose.JSONWebKey
 	return &key, json.Unmarshal(z.s.Keys[client], &key)
@@ -73,11 +73,11 @@ func (z zitadelStore) SetIntrospectionFromToken(ctx context.Context, response *o
 	return z.Storage.SetIntrospectionFromToken(ctx, response, token, "id1", client)
 }
 
-// guardClient is the client that resource servers ask as.
+// guardClient is the client as which resource servers introspect tokens.
 const guardClient = "guard"
 
-// newGuard is a resource server as zitadel/oidc makes one easy: a proxy that asks the
-// provider about each token.
+// newGuard returns a resource server built on zitadel/oidc: a reverse proxy that introspects each
+// token at the provider.
 func newGuard(s programSettings) (http.Handler, error) {
 	introspector, err := rs.NewResourceServerClientCredentials(context.Background(), s.Issuer, guardClient, s.Clients[guardClient])
 	if err != nil {

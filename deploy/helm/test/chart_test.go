@@ -1,5 +1,8 @@
-// Package chart holds the Helm chart, and the example for Kustomize that is made from it,
-// to the types of Kubernetes' API, to orthanc-oauth check, and to what a fleet needs.
+// Package chart tests the Helm chart and the Kustomize example that is generated from it. It checks
+// them against the types of the Kubernetes API, against orthanc-oauth check, and for the properties
+// that a fleet needs. Run it with
+//
+//	make kubernetes
 package chart
 
 import (
@@ -70,7 +73,7 @@ func selectorMatches(selector, labels map[string]string) bool {
 			return false
 		}
 	}
-	return len(selector) > 0 // an empty one selects everything
+	return len(selector) > 0 // an empty selector would select everything, which is never intended
 }
 
 func TestSecrets_AreReadableOnlyByTheProcess(t *testing.T) {
@@ -98,8 +101,8 @@ func TestSecrets_AreReadableOnlyByTheProcess(t *testing.T) {
 	})
 }
 
-// TestProbes_DependOnlyOnTheProcess: one that asks for the status would restart or empty
-// a fleet whose provider is down.
+// A probe that checked the status would restart a fleet, or take it out of service, whenever its
+// provider is down.
 func TestProbes_DependOnlyOnTheProcess(t *testing.T) {
 	forEachRendering(t, func(t *testing.T, o renderedObjects) {
 		for name, pod := range o.podTemplates() {
@@ -116,8 +119,8 @@ func TestProbes_DependOnlyOnTheProcess(t *testing.T) {
 	})
 }
 
-// TestPods_StayUntilNoRequestReachesThem: a cluster tells a pod to end before it leads
-// requests elsewhere. deploy/helm/test/fleet counts those that are lost.
+// Kubernetes tells a pod to stop before it routes requests elsewhere, so each pod needs a preStop
+// hook. The script deploy/helm/test/fleet counts the requests that are lost.
 func TestPods_StayUntilNoRequestReachesThem(t *testing.T) {
 	forEachRendering(t, func(t *testing.T, o renderedObjects) {
 		for name, pod := range o.podTemplates() {
@@ -128,7 +131,8 @@ func TestPods_StayUntilNoRequestReachesThem(t *testing.T) {
 	})
 }
 
-// TestMonitors_MakeOneJobOfAFleet, by which the alerts of deploy/prometheus count members.
+// All members of a fleet must have one Prometheus job, because the alerts in deploy/prometheus
+// count members by job.
 func TestMonitors_MakeOneJobOfAFleet(t *testing.T) {
 	o := decodeObjects(t, renderChart(t, "--values", "values/all.yaml"))
 	for _, name := range []string{"orthanc", "orthanc-sidecar"} {
@@ -139,8 +143,8 @@ func TestMonitors_MakeOneJobOfAFleet(t *testing.T) {
 	}
 }
 
-// TestPods_GetNoServiceLinksOrAccountToken: neither variables for each service of the namespace, of which
-// the image takes some for Orthanc's configuration, nor a token for the cluster.
+// Pods must not get environment variables for the services of the namespace, because the image
+// reads some of them as Orthanc settings. They must not get a token for the Kubernetes API either.
 func TestPods_GetNoServiceLinksOrAccountToken(t *testing.T) {
 	forEachRendering(t, func(t *testing.T, o renderedObjects) {
 		for name, pod := range o.podTemplates() {
@@ -151,8 +155,8 @@ func TestPods_GetNoServiceLinksOrAccountToken(t *testing.T) {
 	})
 }
 
-// TestOrthanc_StartsWithALargeArchive: neither its files nor the upgrade of its index, in
-// which it answers nobody, may keep it from that. 17 minutes have been seen.
+// Neither the number of files nor an index upgrade, during which Orthanc does not respond, may
+// prevent the start. An upgrade of 17 minutes has been observed.
 func TestOrthanc_StartsWithALargeArchive(t *testing.T) {
 	pod := mustGet[*apps.StatefulSet](t, renderKustomize(t), "StatefulSet orthanc").Spec.Template.Spec
 	if policy := pod.SecurityContext.FSGroupChangePolicy; policy == nil || *policy != core.FSGroupChangeOnRootMismatch {
@@ -163,8 +167,8 @@ func TestOrthanc_StartsWithALargeArchive(t *testing.T) {
 	}
 }
 
-// TestPods_HaveTheIdentityOfTheirServiceAccount: a cloud gives one to pods by what is
-// written on the account, and on the pods.
+// Clouds assign an identity to pods through annotations and labels on the service account and on
+// the pods.
 func TestPods_HaveTheIdentityOfTheirServiceAccount(t *testing.T) {
 	const annotations = "serviceAccount.annotations.eks\\.amazonaws\\.com/role-arn=arn:aws:iam::1:role/orthanc"
 	for _, c := range []struct{ set, account, made string }{
@@ -194,7 +198,7 @@ func TestPods_HaveTheIdentityOfTheirServiceAccount(t *testing.T) {
 	}
 }
 
-// TestValues_ThatCannotWorkAreRefused with a sentence that says what to do.
+// Each invalid value must be refused with a message that says what to do.
 func TestValues_ThatCannotWorkAreRefused(t *testing.T) {
 	for value, want := range map[string]string{
 		"sidecar.enabled=true":                      "sidecar.tlsSecret: name a Secret",

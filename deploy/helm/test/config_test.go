@@ -13,8 +13,8 @@ import (
 	core "k8s.io/api/core/v1"
 )
 
-// TestConfigurations_AreAccepted by orthanc-oauth check, in folders that hold what the
-// volumes would.
+// TestConfigurations_AreAccepted runs orthanc-oauth check on each rendered configuration, with
+// folders that stand in for the volumes.
 func TestConfigurations_AreAccepted(t *testing.T) {
 	forEachRendering(t, func(t *testing.T, o renderedObjects) {
 		mounts := writeMountedSecrets(t, o)
@@ -24,7 +24,7 @@ func TestConfigurations_AreAccepted(t *testing.T) {
 				continue
 			}
 			folder := t.TempDir()
-			for file, text := range config.Data { // as Kustomize writes it
+			for file, text := range config.Data { // Kustomize fills Data instead of StringData
 				config.StringData = map[string]string{file: string(text)}
 			}
 			for file, text := range config.StringData {
@@ -42,7 +42,8 @@ func TestConfigurations_AreAccepted(t *testing.T) {
 	})
 }
 
-// TestSidecar_UsesOrthancsHTTPProxy: a hospital's proxy is everybody's.
+// A hospital's HTTP proxy applies to all programs, so the sidecar must inherit it from Orthanc's
+// settings.
 func TestSidecar_UsesOrthancsHTTPProxy(t *testing.T) {
 	o := decodeObjects(t, renderChart(t, "--values", "values/all.yaml"))
 	if text := mustGet[*core.Secret](t, o, "Secret orthanc-sidecar-configuration").StringData["sidecar.json"]; !strings.Contains(text, `"HttpProxy": "proxy.example.com:3128"`) {
@@ -50,7 +51,8 @@ func TestSidecar_UsesOrthancsHTTPProxy(t *testing.T) {
 	}
 }
 
-// TestSidecar_StopsBeforeTheClusterKillsIt, which counts the 5 seconds of preStop as well.
+// The sidecar's stop timeout must fit into the grace period, which also includes the 5 seconds of
+// preStop.
 func TestSidecar_StopsBeforeTheClusterKillsIt(t *testing.T) {
 	for set, want := range map[string]string{"podAnnotations.x=y": "85", "podSpec.terminationGracePeriodSeconds=600": "595", "podSpec.terminationGracePeriodSeconds=null": "25"} {
 		o := decodeObjects(t, renderChart(t, "--values", "values/all.yaml", "--set", set))
@@ -60,7 +62,8 @@ func TestSidecar_StopsBeforeTheClusterKillsIt(t *testing.T) {
 	}
 }
 
-// mounted returns a folder in the place of /run, with all secrets that are named.
+// writeMountedSecrets returns a folder that stands in for /run and contains every secret that the
+// configurations name.
 func writeMountedSecrets(t *testing.T, o renderedObjects) string {
 	t.Helper()
 	run := t.TempDir()

@@ -11,7 +11,8 @@ import (
 	core "k8s.io/api/core/v1"
 )
 
-// blocks returns what the chapter on Kubernetes of docs/install.md has in a language.
+// installCodeBlocks returns the code blocks of one language from the Kubernetes chapter of
+// docs/install.md.
 func installCodeBlocks(t *testing.T, language string) (found []string) {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/install.md")
@@ -29,8 +30,8 @@ func installCodeBlocks(t *testing.T, language string) (found []string) {
 	return found
 }
 
-// TestInstall_CommandsCreateTheSecretsThatPodsNeed runs those of the page, with a kubectl
-// that makes a folder of each Secret.
+// This test runs the commands from docs/install.md with a fake kubectl that creates a folder for
+// each Secret.
 func TestInstall_CommandsCreateTheSecretsThatPodsNeed(t *testing.T) {
 	folder := t.TempDir()
 	writeFile(t, folder, "archive.secret", "value-of-a-client-secret")
@@ -56,12 +57,12 @@ func TestInstall_CommandsCreateTheSecretsThatPodsNeed(t *testing.T) {
 			}
 			for _, source := range volume.Projected.Sources {
 				if source.Secret == nil {
-					continue // nothing to make
+					continue // not a Secret
 				}
 				if _, made := o["Secret "+source.Secret.Name]; made {
-					continue // of orthanc.json
+					continue // the Secret with orthanc.json is part of the example
 				}
-				for _, item := range append(source.Secret.Items, core.KeyToPath{}) { // the Secret itself as well
+				for _, item := range append(source.Secret.Items, core.KeyToPath{}) { // the empty item checks the Secret itself
 					if _, err := os.Stat(filepath.Join(folder, source.Secret.Name, item.Key)); err != nil {
 						t.Errorf("%s wants %v", name, err)
 					}

@@ -11,16 +11,16 @@ import (
 	core "k8s.io/api/core/v1"
 )
 
-// example is the folder of the example for Kustomize.
+// kustomizeDir is the folder of the Kustomize example.
 const kustomizeDir = "../../kustomize"
 
 var update = flag.Bool("update", false, "write the example for Kustomize")
 
-// TestKustomize_MatchesTheRenderedChart of values/example.yaml: the configuration in a file of
-// its own, which Kustomize puts into a Secret, and all else in another.
+// The example must equal the chart rendered with values/example.yaml, split in two files: the
+// configuration, which Kustomize puts into a Secret, and everything else.
 func TestKustomize_MatchesTheRenderedChart(t *testing.T) {
-	// Helm's remark where each document is from; what makes Helm restart pods for another
-	// configuration, as Kustomize does by the Secret's name.
+	// Remove Helm's source comments, and the checksum that makes Helm restart pods when the
+	// configuration changes. Kustomize achieves that through the Secret's name.
 	noise := regexp.MustCompile(`(?m)^# Source: .*\n| *annotations:\n *checksum/config: .*\n`)
 	files := map[string]string{}
 	var rest []string

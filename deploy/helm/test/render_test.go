@@ -20,8 +20,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// kinds are the types of whatever is rendered: a key that does not exist there would be
-// refused by a cluster, or worse, dropped.
+// typesByKind gives the API type of each rendered kind. Objects are decoded strictly, because a
+// cluster would refuse an unknown key or, worse, drop it.
 var typesByKind = map[string]func() any{
 	"Secret":              func() any { return new(core.Secret) },
 	"Service":             func() any { return new(core.Service) },
@@ -33,7 +33,7 @@ var typesByKind = map[string]func() any{
 	"ServiceMonitor":      func() any { return new(monitoring.ServiceMonitor) },
 }
 
-// objects are those of one rendering, by kind and name: "Service orthanc".
+// renderedObjects are the objects of one rendering, by kind and name, such as "Service orthanc".
 type renderedObjects map[string]any
 
 func (o renderedObjects) add(t *testing.T, text []byte) {
@@ -56,7 +56,7 @@ func (o renderedObjects) add(t *testing.T, text []byte) {
 	o[head.Kind+" "+head.Name] = object
 }
 
-// one returns an object that has to be there.
+// mustGet returns the named object, or fails the test if it is missing.
 func mustGet[T any](t *testing.T, o renderedObjects, name string) T {
 	t.Helper()
 	object, ok := o[name].(T)
@@ -66,7 +66,7 @@ func mustGet[T any](t *testing.T, o renderedObjects, name string) T {
 	return object
 }
 
-// pods are the templates of all pods, by the name of what makes them.
+// podTemplates returns the pod templates by the kind and name of their workload.
 func (o renderedObjects) podTemplates() map[string]core.PodTemplateSpec {
 	found := make(map[string]core.PodTemplateSpec)
 	for name, object := range o {
@@ -80,7 +80,7 @@ func (o renderedObjects) podTemplates() map[string]core.PodTemplateSpec {
 	return found
 }
 
-// program returns the one that a variable names.
+// programPath returns the program that an environment variable names.
 func programPath(t *testing.T, variable string) string {
 	t.Helper()
 	path := os.Getenv(variable)
@@ -90,13 +90,13 @@ func programPath(t *testing.T, variable string) string {
 	return path
 }
 
-// helm runs a command on the chart.
+// runHelm runs a Helm command and returns its output.
 func runHelm(t *testing.T, command string, args ...string) (string, error) {
 	t.Helper()
-	// What go install builds takes itself for the Helm of an old Kubernetes.
+	// A Helm that was built by go install assumes an old Kubernetes version.
 	args = append([]string{command, "--kube-version", "1.37.0"}, args...)
 	cmd := exec.CommandContext(t.Context(), programPath(t, "HELM"), args...)
-	cmd.Env = append(os.Environ(), "HOME="+t.TempDir()) // nobody's repositories and plugins
+	cmd.Env = append(os.Environ(), "HOME="+t.TempDir()) // ignore the user's repositories and plugins
 	out, err := cmd.Output()
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 		return string(out), errors.New(string(failed.Stderr) + string(out))
@@ -104,7 +104,7 @@ func runHelm(t *testing.T, command string, args ...string) (string, error) {
 	return string(out), err
 }
 
-// documents renders the chart as the release orthanc.
+// renderChart renders the chart as the release orthanc and returns its YAML documents.
 func renderChart(t *testing.T, args ...string) []string {
 	t.Helper()
 	out, err := runHelm(t, "template", append([]string{"orthanc", ".."}, args...)...)
@@ -140,7 +140,8 @@ func renderKustomize(t *testing.T) renderedObjects {
 	return o
 }
 
-// valueFiles are those of the folder values, and the one that docs/install.md shows.
+// valueFiles returns the files in the folder values, and a file with the values that
+// docs/install.md shows.
 func valueFiles(t *testing.T) []string {
 	t.Helper()
 	files, err := filepath.Glob("values/*.yaml")
@@ -152,7 +153,7 @@ func valueFiles(t *testing.T) []string {
 	return append(files, filepath.Join(folder, "install.md"))
 }
 
-// everywhere runs a test for each file of values, and for the example of Kustomize.
+// forEachRendering runs a subtest for each values file and for the Kustomize example.
 func forEachRendering(t *testing.T, test func(t *testing.T, o renderedObjects)) {
 	t.Helper()
 	for _, file := range valueFiles(t) {

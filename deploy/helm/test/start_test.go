@@ -24,15 +24,16 @@ func TestPods_CannotChangeTheirImages(t *testing.T) {
 	})
 }
 
-// TestOrthanc_StartsFromItsVolumes: the image's start changes no setting, and writes only to
-// what is writable.
+// The image's start script must preserve the settings and write only to writable volumes.
 func TestOrthanc_StartsFromItsVolumes(t *testing.T) {
 	const password = `pa$word$1`
 	o := decodeObjects(t, renderChart(t, "--values", "values/example.yaml", "--set",
 		"orthanc.config.PostgreSQL.Password="+password+",orthanc.config.DicomAet=$HOSTNAME,orthanc.config.Plugins={/usr/share/orthanc/plugins}"))
 	container := mustGet[*apps.StatefulSet](t, o, "StatefulSet orthanc").Spec.Template.Spec.Containers[0]
 	root := t.TempDir()
-	put := func(name, text string) { writeFile(t, filepath.Join(root, filepath.Dir(name)), filepath.Base(name), text) }
+	put := func(name, text string) {
+		writeFile(t, filepath.Join(root, filepath.Dir(name)), filepath.Base(name), text)
+	}
 	put("etc/hostid", "not-generated\n")
 	put("tmp/any", "")
 	put("usr/share/orthanc/plugins/any", "")
@@ -85,7 +86,8 @@ func TestOrthanc_StartsFromItsVolumes(t *testing.T) {
 	}
 }
 
-// files returns what is in a folder, by names that begin there.
+// readTree returns the content of every file below root, by its path relative to root, with a
+// leading slash.
 func readTree(t *testing.T, root string) map[string]string {
 	t.Helper()
 	found := make(map[string]string)

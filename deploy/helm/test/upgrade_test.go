@@ -12,8 +12,8 @@ import (
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestFleetSecret_IsMadeOnceAndKept over upgrades, against an API server that knows
-// nothing but this Secret.
+// The fleet's Secret must survive upgrades. The test uses a fake API server that knows only this
+// Secret.
 func TestFleetSecret_IsMadeOnceAndKept(t *testing.T) {
 	var stored *core.Secret
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -47,7 +47,7 @@ func TestFleetSecret_IsMadeOnceAndKept(t *testing.T) {
 		}
 	}
 	stored = made.DeepCopy()
-	stored.StringData, stored.Data = nil, make(map[string][]byte) // as a server keeps them
+	stored.StringData, stored.Data = nil, make(map[string][]byte) // an API server stores them in Data
 	for key, value := range made.StringData {
 		stored.Data[key] = []byte(value)
 	}

@@ -1,6 +1,6 @@
-// Command identity obtains one token by the libraries of Azure and Google, from the
-// scripted services of internal/testkit/cloudtest: what satisfies those libraries may be taken
-// for the real format.
+// Command identity uses the libraries of Azure or Google to obtain one token from the fake services
+// of internal/testkit/cloudtest. If those libraries accept the fakes, the fakes can be assumed to
+// have the real format. The tests in chaos/foreign run it.
 package main
 
 import (
@@ -19,11 +19,11 @@ import (
 	"golang.org/x/oauth2/google"
 )
 
-// settings are what the test gives, as JSON in FOREIGN.
+// programSettings are passed by the test as JSON in the variable FOREIGN.
 type programSettings struct {
-	Cloud                          string // host and port that every address leads to
-	ClientID, ObjectID, ResourceID string // of Azure
-	Credentials                    string // of Google; the metadata server without
+	Cloud                          string // host and port to which every connection is redirected
+	ClientID, ObjectID, ResourceID string // select an Azure managed identity
+	Credentials                    string // Google credentials as JSON; if empty, the metadata server is used
 	Scope                          string
 }
 
@@ -48,7 +48,8 @@ func main() {
 	fmt.Print(token)
 }
 
-// plain speaks http where a library insists on Google's own https address.
+// plainHTTPTransport switches requests to http, because a library insists on Google's own https
+// address.
 type plainHTTPTransport struct{ http.RoundTripper }
 
 func (p plainHTTPTransport) RoundTrip(r *http.Request) (*http.Response, error) {
