@@ -73,41 +73,41 @@ type Config struct {
 	Metrics *reply.Metrics
 	Log     *slog.Logger
 
-	idle string // why there is no more than live, status and reload; see NewIdle
+	idleReason string // why there is no more than live, status and reload; see NewIdle
 }
 
 // The two names the routes go by; the second is the predecessor's, for status
 // and metrics only.
 const (
-	root      = "/dicomweb-oauth/"
-	aliasRoot = "/plugins/oauth/"
+	routePrefix = "/dicomweb-oauth/"
+	aliasPrefix = "/plugins/oauth/"
 )
 
 // NoRoute is the message about a path that is none of the routes.
 const NoRoute = "no such route"
 
-type admin struct {
-	cfg     Config
-	routes  map[string]route // by path below root
-	over    rate.Sometimes   // says that RateLimitRequests is reached
-	unsaid  atomic.Int64     // times that it was, since a line said so
-	refused httpauth.Refusals
-	threads *threadBudget // It is nil if the host has no fixed pool of threads.
+type adminHandler struct {
+	cfg                 Config
+	routes              map[string]route // by path below root
+	rateLimitLog        rate.Sometimes   // says that RateLimitRequests is reached
+	unloggedRateLimited atomic.Int64     // times that it was, since a line said so
+	denials             httpauth.Refusals
+	threads             *threadBudget // It is nil if the host has no fixed pool of threads.
 }
 
 // route is what one path does.
 type route struct {
-	endpoint string        // the metrics label: bounded, without names
-	method   string        // GET (then HEAD too) or POST
-	open     bool          // without credentials
-	seats    chan struct{} // taken by callers who wait; nil if it only tells what is known
-	remote   bool          // The route waits for a provider or an archive.
-	serve    http.HandlerFunc
+	endpoint  string        // the metrics label: bounded, without names
+	method    string        // GET (then HEAD too) or POST
+	public    bool          // without credentials
+	waitSlots chan struct{} // taken by callers who wait; nil if it only tells what is known
+	remote    bool          // The route waits for a provider or an archive.
+	serve     http.HandlerFunc
 }
 
-// maxSeats is how many callers may wait for what one route does. A provider or an archive
+// maxWaitersPerRoute is how many callers may wait for what one route does. A provider or an archive
 // that hangs lets them wait for up to 15 s. In the plugin, threadBudget limits them further.
-const maxSeats = 8
+const maxWaitersPerRoute = 8
 
 // New returns the handler of the admin routes: /dicomweb-oauth/... and its
 // aliases. It answers 404 for every other path.
@@ -118,11 +118,11 @@ func New(cfg Config) http.Handler {
 	if cfg.Metrics == nil {
 		cfg.Metrics, _ = reply.NewMetrics(nil)
 	}
-	a := &admin{cfg: cfg, over: rate.Sometimes{Interval: time.Minute}}
+	a := &adminHandler{cfg: cfg, rateLimitLog: rate.Sometimes{Interval: time.Minute}}
 	if cfg.MaxWaiters > 0 {
 		a.threads = newThreadBudget(cfg.MaxWaiters)
 	}
-	a.routes = a.table()
+	a.routes = a.buildRoutes()
 	return a
 }
 
@@ -130,65 +130,65 @@ func New(cfg Config) http.Handler {
 // "POST /dicomweb-oauth/servers/{name}/test". Tests use it to find routes that they do not cover.
 func Routes(handler http.Handler) (all []string) {
 	placeholders := strings.NewReplacer("servers/*", "servers/{name}", "jobs/*", "jobs/{id}")
-	for path, r := range handler.(*admin).routes {
-		all = append(all, r.method+" "+root+placeholders.Replace(path))
+	for path, r := range handler.(*adminHandler).routes {
+		all = append(all, r.method+" "+routePrefix+placeholders.Replace(path))
 		if hasAlias(path) {
-			all = append(all, r.method+" "+aliasRoot+path)
+			all = append(all, r.method+" "+aliasPrefix+path)
 		}
 	}
 	slices.Sort(all)
 	return all
 }
 
-// hasAlias reports whether a route is also served below aliasRoot.
+// hasAlias reports whether a route is also served below aliasPrefix.
 func hasAlias(path string) bool { return path == "status" || path == "metrics" }
 
-// table returns the routes that the configuration has functions for.
-func (a *admin) table() map[string]route {
+// buildRoutes returns the routes that the configuration has functions for.
+func (a *adminHandler) buildRoutes() map[string]route {
 	all, cfg := map[string]route{}, a.cfg
-	add := func(have bool, path string, r route) {
-		if have {
+	add := func(enabled bool, path string, r route) {
+		if enabled {
 			all[path] = r
 		}
 	}
-	tells := func(endpoint string, serve http.HandlerFunc) route {
+	readOnly := func(endpoint string, serve http.HandlerFunc) route {
 		return route{endpoint: endpoint, method: http.MethodGet, serve: serve}
 	}
-	acts := func(method, endpoint string, serve http.HandlerFunc) route {
-		return route{endpoint: endpoint, method: method, seats: make(chan struct{}, maxSeats), serve: serve}
+	action := func(method, endpoint string, serve http.HandlerFunc) route {
+		return route{endpoint: endpoint, method: method, waitSlots: make(chan struct{}, maxWaitersPerRoute), serve: serve}
 	}
 	remote := func(r route) route {
 		r.remote = true
 		return r
 	}
-	add(true, "live", route{endpoint: "live", method: http.MethodGet, open: true, serve: a.live})
-	add(cfg.Status != nil, "status", tells("status", a.status))
-	add(cfg.Servers != nil, "servers", tells("servers", a.servers))
-	add(cfg.Cluster != nil, "cluster", tells("cluster", a.cluster))
-	add(cfg.Failures != nil, "failures", tells("failures", a.failures))
-	add(cfg.Redacted != nil, "configuration", tells("configuration", a.configuration))
-	add(cfg.Gatherer != nil, "metrics", tells("metrics", promhttp.HandlerFor(cfg.Gatherer, promhttp.HandlerOpts{
+	add(true, "live", route{endpoint: "live", method: http.MethodGet, public: true, serve: a.serveLive})
+	add(cfg.Status != nil, "status", readOnly("status", a.serveStatus))
+	add(cfg.Servers != nil, "servers", readOnly("servers", a.serveServers))
+	add(cfg.Cluster != nil, "cluster", readOnly("cluster", a.serveCluster))
+	add(cfg.Failures != nil, "failures", readOnly("failures", a.serveFailures))
+	add(cfg.Redacted != nil, "configuration", readOnly("configuration", a.serveConfiguration))
+	add(cfg.Gatherer != nil, "metrics", readOnly("metrics", promhttp.HandlerFor(cfg.Gatherer, promhttp.HandlerOpts{
 		DisableCompression: true, // Orthanc's callback answers are buffered anyway
 		ErrorHandling:      promhttp.ContinueOnError,
 	}).ServeHTTP))
-	add(cfg.Doctor != nil, "doctor", remote(acts(http.MethodGet, "doctor", a.doctor)))
-	add(cfg.ClearCache != nil, "cache/clear", acts(http.MethodPost, "clear", a.clear))
-	add(cfg.Reload != nil, "reload", acts(http.MethodPost, "reload", a.reload))
-	add(cfg.Resend != nil, "resend", acts(http.MethodPost, "resend", a.resend))
-	add(cfg.Resend != nil, "servers/*/resend", acts(http.MethodPost, "resend", a.resend))
-	add(cfg.Resend != nil, "jobs/*/resend", acts(http.MethodPost, "resend", a.resend))
-	add(cfg.Test != nil, "servers/*/test", remote(acts(http.MethodPost, "test", a.act(a.testBoth))))
-	add(cfg.Test != nil, "servers/*/token", remote(acts(http.MethodPost, "token", a.act(cfg.Test))))
-	add(cfg.Invalidate != nil, "servers/*/invalidate", remote(acts(http.MethodPost, "invalidate", a.act(cfg.Invalidate))))
-	add(cfg.Servers != nil, "ui", tells("ui", redirect("ui/index.html")))
-	add(cfg.Servers != nil, "ui/ui/index.html", tells("ui", redirect("../index.html")))
+	add(cfg.Doctor != nil, "doctor", remote(action(http.MethodGet, "doctor", a.serveDoctor)))
+	add(cfg.ClearCache != nil, "cache/clear", action(http.MethodPost, "clear", a.serveClearCache))
+	add(cfg.Reload != nil, "reload", action(http.MethodPost, "reload", a.serveReload))
+	add(cfg.Resend != nil, "resend", action(http.MethodPost, "resend", a.serveResend))
+	add(cfg.Resend != nil, "servers/*/resend", action(http.MethodPost, "resend", a.serveResend))
+	add(cfg.Resend != nil, "jobs/*/resend", action(http.MethodPost, "resend", a.serveResend))
+	add(cfg.Test != nil, "servers/*/test", remote(action(http.MethodPost, "test", a.tokenActionHandler(a.testTokenAndArchive))))
+	add(cfg.Test != nil, "servers/*/token", remote(action(http.MethodPost, "token", a.tokenActionHandler(cfg.Test))))
+	add(cfg.Invalidate != nil, "servers/*/invalidate", remote(action(http.MethodPost, "invalidate", a.tokenActionHandler(cfg.Invalidate))))
+	add(cfg.Servers != nil, "ui", readOnly("ui", relativeRedirect("ui/index.html")))
+	add(cfg.Servers != nil, "ui/ui/index.html", readOnly("ui", relativeRedirect("../index.html")))
 	for _, file := range webui.Files() {
-		add(cfg.Servers != nil, "ui/"+file, tells("ui", webui.Handler(file)))
+		add(cfg.Servers != nil, "ui/"+file, readOnly("ui", webui.Handler(file)))
 	}
 	// These let browsers in and out, if the host does not.
-	add(cfg.Operators != nil, "ui/link", acts(http.MethodPost, "link", a.link))
-	add(cfg.Operators != nil, "ui/enter", route{endpoint: "enter", method: http.MethodGet, open: true, serve: a.enter})
-	add(cfg.Operators != nil, "ui/leave", acts(http.MethodPost, "leave", a.leave))
+	add(cfg.Operators != nil, "ui/link", action(http.MethodPost, "link", a.serveLoginLink))
+	add(cfg.Operators != nil, "ui/enter", route{endpoint: "enter", method: http.MethodGet, public: true, serve: a.serveLogin})
+	add(cfg.Operators != nil, "ui/leave", action(http.MethodPost, "leave", a.serveLogout))
 	return all
 }
 
@@ -199,52 +199,52 @@ func NewIdle(version, reason string) http.Handler {
 		Version: version,
 		Status:  func(context.Context) Status { return Status{Status: Idle, Reasons: []string{reason}} },
 		Reload: func(context.Context) (Reloaded, error) {
-			return Reloaded{}, problem.Own(http.StatusConflict, problem.CodeRequest, "needs a restart: the plugin is idle, "+reason, restart)
+			return Reloaded{}, problem.Own(http.StatusConflict, problem.CodeRequest, "needs a restart: the plugin is idle, "+reason, hintRestart)
 		},
-		idle: reason,
+		idleReason: reason,
 	})
 }
 
-// restart is what there is to do about an idle plugin.
-const restart = "restart Orthanc once the configuration is right"
+// hintRestart is what there is to do about an idle plugin.
+const hintRestart = "restart Orthanc once the configuration is right"
 
-func (a *admin) noRoute() *problem.Trouble {
-	if a.cfg.idle != "" {
-		return problem.Own(http.StatusNotFound, problem.CodeRequest, "the plugin is idle: "+a.cfg.idle, restart)
+func (a *adminHandler) noRouteProblem() *problem.Trouble {
+	if a.cfg.idleReason != "" {
+		return problem.Own(http.StatusNotFound, problem.CodeRequest, "the plugin is idle: "+a.cfg.idleReason, hintRestart)
 	}
-	return problem.Own(http.StatusNotFound, problem.CodeRequest, NoRoute, "GET "+root+"status tells how this instance is")
+	return problem.Own(http.StatusNotFound, problem.CodeRequest, NoRoute, "GET "+routePrefix+"status tells how this instance is")
 }
 
 // ServeHTTP implements http.Handler.
-func (a *admin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (a *adminHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	rec := &reply.Recorder{ResponseWriter: w}
 	start, endpoint := time.Now(), "other"
 	defer func() {
 		if v := recover(); v != nil {
 			a.cfg.Log.Error("panic in an admin route", "endpoint", endpoint, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 			if rec.Status == 0 {
-				a.fail(rec, "", &problem.Trouble{Code: problem.CodeInternal})
+				a.respondWithProblem(rec, "", &problem.Trouble{Code: problem.CodeInternal})
 			}
 		}
 		a.cfg.Metrics.Count(r.Method, endpoint, rec.Status, time.Since(start))
 	}()
-	found, selected, ok := a.find(r.URL)
+	found, selected, ok := a.findRoute(r.URL)
 	if !ok {
-		a.fail(rec, "", a.noRoute())
+		a.respondWithProblem(rec, "", a.noRouteProblem())
 		return
 	}
 	endpoint = found.endpoint
-	if f := a.admit(rec, r, found); f != nil {
+	if f := a.checkRequest(rec, r, found); f != nil {
 		if status := f.StatusCode(); status == http.StatusUnauthorized || status == http.StatusForbidden {
-			a.turnAway(rec, r, f)
+			a.denyAccess(rec, r, f)
 		} else {
-			a.fail(rec, "", f)
+			a.respondWithProblem(rec, "", f)
 		}
 		return
 	}
-	if found.seats != nil {
+	if found.waitSlots != nil {
 		if !a.startWaiting(found) {
-			a.fail(rec, "", crowded())
+			a.respondWithProblem(rec, "", tooManyWaitersProblem())
 			return
 		}
 		defer a.stopWaiting(found)
@@ -252,12 +252,12 @@ func (a *admin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodPost {
 		id := requestid.Of(r.Header.Get(requestid.Header)) // in the log of all that follows from it
 		r = r.WithContext(requestid.With(r.Context(), &id))
-		defer func() { a.account(r, endpoint, selected.server, rec.Status) }()
+		defer func() { a.logRequest(r, endpoint, selected.server, rec.Status) }()
 	}
 	r.SetPathValue("server", selected.server)
 	r.SetPathValue("job", selected.job)
 	if r.Method == http.MethodHead {
-		found.serve(headOnly{rec}, r)
+		found.serve(headResponseWriter{rec}, r)
 		return
 	}
 	found.serve(rec, r)
@@ -265,40 +265,40 @@ func (a *admin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // startWaiting reports whether one more caller may wait for a route. If so, the caller must
 // call stopWaiting.
-func (a *admin) startWaiting(r route) bool {
+func (a *adminHandler) startWaiting(r route) bool {
 	select {
-	case r.seats <- struct{}{}:
+	case r.waitSlots <- struct{}{}:
 	default:
 		return false
 	}
 	if a.threads != nil && !a.threads.tryAcquire(!r.remote) {
-		<-r.seats
+		<-r.waitSlots
 		return false
 	}
 	return true
 }
 
-func (a *admin) stopWaiting(r route) {
+func (a *adminHandler) stopWaiting(r route) {
 	if a.threads != nil {
 		a.threads.release()
 	}
-	<-r.seats
+	<-r.waitSlots
 }
 
-// selection is the server or the job that a path names. A POST route must take its arguments
+// pathSelection is the server or the job that a path names. A POST route must take its arguments
 // from the path, because Orthanc drops the query string of every request except GET.
-type selection struct{ server, job string }
+type pathSelection struct{ server, job string }
 
-// find returns the route of a path and what the path selects.
-func (a *admin) find(u *url.URL) (found route, selected selection, ok bool) {
-	path, below := strings.CutPrefix(u.EscapedPath(), root)
-	if !below {
-		path, below = strings.CutPrefix(path, aliasRoot)
-		below = below && hasAlias(path)
+// findRoute returns the route of a path and what the path selects.
+func (a *adminHandler) findRoute(u *url.URL) (found route, selected pathSelection, ok bool) {
+	path, hasPrefix := strings.CutPrefix(u.EscapedPath(), routePrefix)
+	if !hasPrefix {
+		path, hasPrefix = strings.CutPrefix(path, aliasPrefix)
+		hasPrefix = hasPrefix && hasAlias(path)
 	}
 	if parts := strings.Split(path, "/"); len(parts) == 3 && (parts[0] == "servers" || parts[0] == "jobs") {
 		name, _ := url.PathUnescape(parts[1]) // "" if it cannot be read
-		path, below = parts[0]+"/*/"+parts[2], below && name != ""
+		path, hasPrefix = parts[0]+"/*/"+parts[2], hasPrefix && name != ""
 		if parts[0] == "servers" {
 			selected.server = name
 		} else {
@@ -306,11 +306,11 @@ func (a *admin) find(u *url.URL) (found route, selected selection, ok bool) {
 		}
 	}
 	found, ok = a.routes[path]
-	return found, selected, ok && below
+	return found, selected, ok && hasPrefix
 }
 
-// admit applies the rules every route shares.
-func (a *admin) admit(w http.ResponseWriter, r *http.Request, found route) *problem.Trouble {
+// checkRequest applies the rules every route shares.
+func (a *adminHandler) checkRequest(w http.ResponseWriter, r *http.Request, found route) *problem.Trouble {
 	allow := []string{found.method}
 	if found.method == http.MethodGet {
 		allow = append(allow, http.MethodHead)
@@ -319,8 +319,8 @@ func (a *admin) admit(w http.ResponseWriter, r *http.Request, found route) *prob
 		w.Header().Set("Allow", strings.Join(allow, ", "))
 		return problem.Own(http.StatusMethodNotAllowed, problem.CodeRequest, "this route answers "+strings.Join(allow, " and ")+" only", "send "+allow[0])
 	}
-	if !found.open && a.cfg.Operators != nil {
-		if !a.cfg.Operators.allow(r) {
+	if !found.public && a.cfg.Operators != nil {
+		if !a.cfg.Operators.isAuthenticated(r) {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="orthanc-oauth"`)
 			return problem.Own(http.StatusUnauthorized, problem.CodeCredentials, "the admin token is required", "send Authorization: Bearer with the token in AdminTokenFile; for a browser, orthanc-oauth ui prints a link")
 		}
@@ -331,25 +331,25 @@ func (a *admin) admit(w http.ResponseWriter, r *http.Request, found route) *prob
 		pause = a.cfg.Limit(r)
 	}
 	if pause > 0 {
-		a.unsaid.Add(1)
-		a.over.Do(func() {
-			a.cfg.Log.Warn("too many POST requests; RateLimitRequests is reached", "endpoint", found.endpoint, "refused", a.unsaid.Swap(0))
+		a.unloggedRateLimited.Add(1)
+		a.rateLimitLog.Do(func() {
+			a.cfg.Log.Warn("too many POST requests; RateLimitRequests is reached", "endpoint", found.endpoint, "refused", a.unloggedRateLimited.Swap(0))
 		})
 		f := problem.Own(http.StatusTooManyRequests, problem.CodeRequest, "too many requests", "RateLimitRequests is reached; wait, or raise it")
 		f.RetryAfter = pause
 		return f
 	}
-	if found.seats == nil {
+	if found.waitSlots == nil {
 		return nil
 	}
-	if f := checkPage(r); f != nil || found.method != http.MethodPost {
+	if f := checkCrossSite(r); f != nil || found.method != http.MethodPost {
 		return f
 	}
 	return checkBody(w, r)
 }
 
-// account logs who has had something done.
-func (a *admin) account(r *http.Request, endpoint, server string, status int) {
+// logRequest logs who has had something done.
+func (a *adminHandler) logRequest(r *http.Request, endpoint, server string, status int) {
 	if status == http.StatusNotFound {
 		server = "" // no name of ours, so it may be anything
 	}
@@ -357,17 +357,17 @@ func (a *admin) account(r *http.Request, endpoint, server string, status int) {
 		"server", server, "user", httpauth.User(r), "address", httpauth.Address(r), "status", status)
 }
 
-// live says that the process works, whatever the identity provider does: an
+// serveLive says that the process works, whatever the identity provider does: an
 // orchestrator that restarts the fleet over an outage makes it worse.
-func (a *admin) live(w http.ResponseWriter, _ *http.Request) {
+func (a *adminHandler) serveLive(w http.ResponseWriter, _ *http.Request) {
 	state := "alive"
-	if a.cfg.idle != "" {
+	if a.cfg.idleReason != "" {
 		state = string(Idle)
 	}
-	a.ok(w, map[string]string{"status": state})
+	a.respondOK(w, map[string]string{"status": state})
 }
 
-func (a *admin) status(w http.ResponseWriter, r *http.Request) {
+func (a *adminHandler) serveStatus(w http.ResponseWriter, r *http.Request) {
 	s := a.cfg.Status(r.Context())
 	s.Session = a.cfg.Operators != nil && a.cfg.Operators.inSession(r)
 	code := http.StatusOK
@@ -377,63 +377,63 @@ func (a *admin) status(w http.ResponseWriter, r *http.Request) {
 	reply.JSON(w, a.cfg.Version, code, s)
 }
 
-func (a *admin) servers(w http.ResponseWriter, r *http.Request) {
-	a.ok(w, map[string][]ServerStatus{"servers": append([]ServerStatus{}, a.cfg.Servers(r.Context())...)})
+func (a *adminHandler) serveServers(w http.ResponseWriter, r *http.Request) {
+	a.respondOK(w, map[string][]ServerStatus{"servers": append([]ServerStatus{}, a.cfg.Servers(r.Context())...)})
 }
 
-func (a *admin) cluster(w http.ResponseWriter, r *http.Request) {
-	a.ok(w, a.cfg.Cluster(r.Context()))
+func (a *adminHandler) serveCluster(w http.ResponseWriter, r *http.Request) {
+	a.respondOK(w, a.cfg.Cluster(r.Context()))
 }
 
-func (a *admin) failures(w http.ResponseWriter, r *http.Request) {
+func (a *adminHandler) serveFailures(w http.ResponseWriter, r *http.Request) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	server, last := query["server"], math.MaxInt
 	if query.Has("last") && err == nil {
 		last, err = strconv.Atoi(query.Get("last"))
 	}
 	if err != nil || len(server) > 1 || last < 0 {
-		a.fail(w, "", problem.Own(http.StatusBadRequest, problem.CodeRequest, "the query is malformed, or names two servers",
-			"GET "+root+"failures?server=NAME, or without it for all servers; &last=N for the newest N"))
+		a.respondWithProblem(w, "", problem.Own(http.StatusBadRequest, problem.CodeRequest, "the query is malformed, or names two servers",
+			"GET "+routePrefix+"failures?server=NAME, or without it for all servers; &last=N for the newest N"))
 		return
 	}
 	list, err := a.cfg.Failures(strings.Join(server, ""))
 	list.Failures = list.Failures[:min(last, len(list.Failures))]
-	a.answer(w, list, err)
+	a.respondWithResult(w, list, err)
 }
 
-// doctor answers 200 whatever is wrong: the answer is right.
-func (a *admin) doctor(w http.ResponseWriter, r *http.Request) {
+// serveDoctor answers 200 whatever is wrong: the answer is right.
+func (a *adminHandler) serveDoctor(w http.ResponseWriter, r *http.Request) {
 	report, err := a.cfg.Doctor(r.Context())
 	switch {
 	case r.Context().Err() != nil:
-		a.fail(w, "", problem.ClientGone(context.Cause(r.Context())))
+		a.respondWithProblem(w, "", problem.ClientGone(context.Cause(r.Context())))
 	case err != nil: // it is stopping
-		a.fail(w, "", &problem.Trouble{
+		a.respondWithProblem(w, "", &problem.Trouble{
 			Code: problem.CodeInternal, Message: err.Error(), Status: http.StatusServiceUnavailable,
 			Do: []string{"ask again when it has started"},
 		})
 	default:
-		a.ok(w, report)
+		a.respondOK(w, report)
 	}
 }
 
-func (a *admin) configuration(w http.ResponseWriter, _ *http.Request) {
-	a.ok(w, a.cfg.Redacted())
+func (a *adminHandler) serveConfiguration(w http.ResponseWriter, _ *http.Request) {
+	a.respondOK(w, a.cfg.Redacted())
 }
 
-func (a *admin) clear(w http.ResponseWriter, r *http.Request) {
+func (a *adminHandler) serveClearCache(w http.ResponseWriter, r *http.Request) {
 	if err := a.cfg.ClearCache(r.Context()); err != nil {
-		f := noToken(r.Context(), "", err)
+		f := tokenProblem(r.Context(), "", err)
 		f.Status = http.StatusServiceUnavailable
-		a.fail(w, "", f)
+		a.respondWithProblem(w, "", f)
 		return
 	}
-	a.ok(w, map[string]string{"status": "cleared"})
+	a.respondOK(w, map[string]string{"status": "cleared"})
 }
 
-// resend serves the routes for one server, for one job and for everything. If a host passes a
+// serveResend serves the routes for one server, for one job and for everything. If a host passes a
 // query string on, it narrows the selection too: ignoring it would send more than was asked for.
-func (a *admin) resend(w http.ResponseWriter, r *http.Request) {
+func (a *adminHandler) serveResend(w http.ResponseWriter, r *http.Request) {
 	argument := func(name string) string { return cmp.Or(r.PathValue(name), r.URL.Query().Get(name)) }
 	sent, err := a.cfg.Resend(argument("server"), argument("job"))
 	if errors.Is(err, ErrUnknownJob) {
@@ -442,43 +442,43 @@ func (a *admin) resend(w http.ResponseWriter, r *http.Request) {
 	} else if err != nil && !errors.Is(err, ErrUnknownServer) {
 		err = &problem.Trouble{Code: problem.CodeInternal, Message: err.Error(), Do: []string{"check that Orthanc's DICOMweb plugin runs, and repeat this"}}
 	}
-	a.answer(w, Resent{"resent", fmt.Sprintf("transfers that are sent again: %d", sent), sent}, err)
+	a.respondWithResult(w, Resent{"resent", fmt.Sprintf("transfers that are sent again: %d", sent), sent}, err)
 }
 
-func (a *admin) reload(w http.ResponseWriter, r *http.Request) {
-	done, err := a.cfg.Reload(r.Context())
-	done.Status, done.Summary = "reloaded", done.String()
-	a.answer(w, done, err)
+func (a *adminHandler) serveReload(w http.ResponseWriter, r *http.Request) {
+	result, err := a.cfg.Reload(r.Context())
+	result.Status, result.Summary = "reloaded", result.String()
+	a.respondWithResult(w, result, err)
 }
 
-// redirect leads to the page, which finds its files relative to its own address. It names
+// relativeRedirect leads to the page, which finds its files relative to its own address. It names
 // no path from the root on, as a proxy may have put another one before it. Orthanc hands a
 // plugin ".../ui/" as ".../ui", so that the first way may lead a folder too deep; from
 // there the second leads back.
-func redirect(to string) http.HandlerFunc {
+func relativeRedirect(to string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Location", strings.TrimSuffix(to+"?"+r.URL.RawQuery, "?"))
 		w.WriteHeader(http.StatusTemporaryRedirect)
 	}
 }
 
-// act serves what obtains a token for a server.
-func (a *admin) act(do func(context.Context, string) (TestResult, error)) http.HandlerFunc {
+// tokenActionHandler serves what obtains a token for a server.
+func (a *adminHandler) tokenActionHandler(action func(context.Context, string) (TestResult, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name := r.PathValue("server")
-		result, err := do(r.Context(), name)
+		result, err := action(r.Context(), name)
 		switch {
 		case errors.Is(err, ErrUnknownServer):
-			a.answer(w, nil, err)
+			a.respondWithResult(w, nil, err)
 		case err != nil:
-			a.fail(w, name, noToken(r.Context(), name, err))
+			a.respondWithProblem(w, name, tokenProblem(r.Context(), name, err))
 		default:
-			reply.JSON(w, a.cfg.Version, result.status(), result)
+			reply.JSON(w, a.cfg.Version, result.httpStatus(), result)
 		}
 	}
 }
 
-func noToken(ctx context.Context, server string, err error) *problem.Trouble {
+func tokenProblem(ctx context.Context, server string, err error) *problem.Trouble {
 	if cause := context.Cause(ctx); cause != nil {
 		return problem.ClientGone(cause)
 	}
@@ -489,8 +489,8 @@ func noToken(ctx context.Context, server string, err error) *problem.Trouble {
 	return f
 }
 
-// testBoth is Test and then Probe.
-func (a *admin) testBoth(ctx context.Context, name string) (TestResult, error) {
+// testTokenAndArchive is Test and then Probe.
+func (a *adminHandler) testTokenAndArchive(ctx context.Context, name string) (TestResult, error) {
 	result, err := a.cfg.Test(ctx, name)
 	if err != nil || a.cfg.Probe == nil {
 		return result, err
@@ -498,14 +498,14 @@ func (a *admin) testBoth(ctx context.Context, name string) (TestResult, error) {
 	result.Add(a.cfg.Probe(ctx, name))
 	for _, s := range a.cfg.Servers(ctx) {
 		if s.Name == name {
-			result.But(s.Trouble)
+			result.AddServerProblem(s.Trouble)
 		}
 	}
 	return result, nil
 }
 
-// headOnly drops the body where the host's server does not do so itself.
-type headOnly struct{ http.ResponseWriter }
+// headResponseWriter drops the body where the host's server does not do so itself.
+type headResponseWriter struct{ http.ResponseWriter }
 
 // Write implements io.Writer.
-func (h headOnly) Write(p []byte) (int, error) { return io.Discard.Write(p) }
+func (h headResponseWriter) Write(p []byte) (int, error) { return io.Discard.Write(p) }

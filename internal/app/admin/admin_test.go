@@ -21,7 +21,7 @@ import (
 	"orthanc-oauth/internal/app/reply"
 )
 
-func failureIn(t *testing.T, body string) reply.ErrorBody {
+func parseErrorBody(t *testing.T, body string) reply.ErrorBody {
 	t.Helper()
 	var e struct {
 		PluginVersion string          `json:"plugin_version"`
@@ -45,14 +45,14 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func want[T comparable](t *testing.T, what string, got, wanted T) {
+func wantEqual[T comparable](t *testing.T, what string, got, wanted T) {
 	t.Helper()
 	if got != wanted {
 		t.Errorf("%s: got %v, want %v", what, got, wanted)
 	}
 }
 
-func testAdmin(t *testing.T, change func(*Config)) http.Handler {
+func newTestHandler(t *testing.T, change func(*Config)) http.Handler {
 	t.Helper()
 	reg := prometheus.NewRegistry()
 	metrics, err := reply.NewMetrics(reg)
@@ -73,7 +73,7 @@ func testAdmin(t *testing.T, change func(*Config)) http.Handler {
 		Status:     func(context.Context) Status { return Status{Status: Healthy, TokenManagers: 1, ServersConfigured: 1} },
 		Servers:    func(context.Context) []ServerStatus { return nil },
 		Cluster:    func(context.Context) ClusterStatus { return ClusterStatus{} },
-		Failures:   failuresOf,
+		Failures:   fakeFailures,
 		Test:       act,
 		Invalidate: act,
 		ClearCache: func(context.Context) error { return nil },
@@ -88,14 +88,14 @@ func testAdmin(t *testing.T, change func(*Config)) http.Handler {
 
 const adminToken = "0123456789abcdef0123"
 
-func operators(t *testing.T) *Operators {
+func newTestAuthenticator(t *testing.T) *Operators {
 	t.Helper()
 	o, err := NewOperators([]byte(adminToken + "\n"))
 	must(t, err)
 	return o
 }
 
-func ask(t *testing.T, h http.Handler, method, target, body string, headers ...string) *httptest.ResponseRecorder {
+func serveRequest(t *testing.T, h http.Handler, method, target, body string, headers ...string) *httptest.ResponseRecorder {
 	t.Helper()
 	req := httptest.NewRequestWithContext(t.Context(), method, target, strings.NewReader(body))
 	for i := 0; i < len(headers); i += 2 {
@@ -120,65 +120,65 @@ func dataOf(t *testing.T, w *httptest.ResponseRecorder) map[string]any {
 	return e.Data
 }
 
-func TestAdmin_RoutesAnswerInTheEnvelope(t *testing.T) {
-	h := testAdmin(t, nil)
+func TestAdmin_RoutesRespondWithTheEnvelope(t *testing.T) {
+	h := newTestHandler(t, nil)
 	for target, key := range map[string]string{
 		"/dicomweb-oauth/live": "status", "/dicomweb-oauth/status": "servers_configured", "/plugins/oauth/status": "token_managers",
 		"/dicomweb-oauth/servers": "servers", "/dicomweb-oauth/cluster": "members",
 	} {
-		w := ask(t, h, http.MethodGet, target, "")
-		want(t, target, w.Code, 200)
-		want(t, target, w.Header().Get("Cache-Control"), "no-store")
+		w := serveRequest(t, h, http.MethodGet, target, "")
+		wantEqual(t, target, w.Code, 200)
+		wantEqual(t, target, w.Header().Get("Cache-Control"), "no-store")
 		if _, ok := dataOf(t, w)[key]; !ok {
 			t.Errorf("%s: no %q in %s", target, key, w.Body)
 		}
-		w = ask(t, h, http.MethodHead, target, "")
-		want(t, "HEAD "+target, w.Code, 200)
-		want(t, "HEAD "+target, w.Body.Len(), 0)
+		w = serveRequest(t, h, http.MethodHead, target, "")
+		wantEqual(t, "HEAD "+target, w.Code, 200)
+		wantEqual(t, "HEAD "+target, w.Body.Len(), 0)
 	}
 	for _, target := range []string{"/dicomweb-oauth/metrics", "/plugins/oauth/metrics"} {
-		w := ask(t, h, http.MethodGet, target, "")
+		w := serveRequest(t, h, http.MethodGet, target, "")
 		if w.Code != 200 || !strings.Contains(w.Body.String(), `dicomweb_oauth_http_requests_total{endpoint="live",method="GET",status="200"} 1`) {
 			t.Errorf("%s: %d %s", target, w.Code, w.Body)
 		}
 	}
 	for _, target := range []string{"/", "/dicomweb-oauth/", "/dicomweb-oauth/nope", "/plugins/oauth/servers", "/dicomweb-oauth/servers//test", "/dicomweb-oauth/servers/a/b/test", "/dicomweb-oauth/servers/a/nope"} {
-		w := ask(t, h, http.MethodGet, target, "")
-		want(t, target, w.Code, 404)
-		failureIn(t, w.Body.String())
+		w := serveRequest(t, h, http.MethodGet, target, "")
+		wantEqual(t, target, w.Code, 404)
+		parseErrorBody(t, w.Body.String())
 	}
 }
 
 func TestAdmin_UnhealthyIs503AndLiveStays200(t *testing.T) {
-	h := testAdmin(t, func(c *Config) { c.Status = func(context.Context) Status { return Status{Status: Unhealthy} } })
-	want(t, "status", ask(t, h, http.MethodGet, "/dicomweb-oauth/status", "").Code, 503)
-	want(t, "live", ask(t, h, http.MethodGet, "/dicomweb-oauth/live", "").Code, 200)
+	h := newTestHandler(t, func(c *Config) { c.Status = func(context.Context) Status { return Status{Status: Unhealthy} } })
+	wantEqual(t, "status", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/status", "").Code, 503)
+	wantEqual(t, "live", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/live", "").Code, 200)
 }
 
 func TestAdmin_TestAndInvalidate(t *testing.T) {
-	h := testAdmin(t, nil)
+	h := newTestHandler(t, nil)
 	for _, act := range []string{"test", "invalidate"} {
-		w := ask(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/"+act, "")
-		want(t, act, w.Code, 200)
-		want[any](t, act, dataOf(t, w)["expires_in"], 3600.0)
-		w = ask(t, h, http.MethodPost, "/dicomweb-oauth/servers/x/"+act, "")
-		want(t, "unknown", w.Code, 404)
-		f := failureIn(t, w.Body.String())
-		want(t, "unknown", f.ErrorCode, "REQ-001")
-		want[any](t, "status inside", f.Details["http_status"], 404.0)
-		w = ask(t, h, http.MethodPost, "/dicomweb-oauth/servers/refused/"+act, "")
-		want(t, "refused", w.Code, 502)
-		want(t, "Retry-After", w.Header().Get("Retry-After"), "30")
-		want(t, "code", failureIn(t, w.Body.String()).ErrorCode, "AUTH-001")
+		w := serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/"+act, "")
+		wantEqual(t, act, w.Code, 200)
+		wantEqual[any](t, act, dataOf(t, w)["expires_in"], 3600.0)
+		w = serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/x/"+act, "")
+		wantEqual(t, "unknown", w.Code, 404)
+		f := parseErrorBody(t, w.Body.String())
+		wantEqual(t, "unknown", f.ErrorCode, "REQ-001")
+		wantEqual[any](t, "status inside", f.Details["http_status"], 404.0)
+		w = serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/refused/"+act, "")
+		wantEqual(t, "refused", w.Code, 502)
+		wantEqual(t, "Retry-After", w.Header().Get("Retry-After"), "30")
+		wantEqual(t, "code", parseErrorBody(t, w.Body.String()).ErrorCode, "AUTH-001")
 	}
-	want(t, "clear", ask(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "").Code, 200)
-	w := ask(t, h, http.MethodPost, "/dicomweb-oauth/servers/panic/test", "")
-	want(t, "panic", w.Code, 500)
+	wantEqual(t, "clear", serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "").Code, 200)
+	w := serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/panic/test", "")
+	wantEqual(t, "panic", w.Code, 500)
 }
 
-// TestAdmin_TestShowsBothHalves: a token that was obtained is not yet one that the
+// TestAdmin_TestReportsTokenAndArchive: a token that was obtained is not yet one that the
 // archive takes.
-func TestAdmin_TestShowsBothHalves(t *testing.T) {
+func TestAdmin_TestReportsTokenAndArchive(t *testing.T) {
 	for name, c := range map[string]struct {
 		archive proxy.ArchiveResult
 		status  int
@@ -189,44 +189,44 @@ func TestAdmin_TestShowsBothHalves(t *testing.T) {
 		"refused":       {proxy.ArchiveResult{HTTPStatus: 403, Message: "refused", Status: 502}, 502, "token yes, archive no: refused"},
 		"does not come": {proxy.ArchiveResult{Message: "silent", Status: 504}, 504, "token yes, archive no: silent"},
 	} {
-		h := testAdmin(t, func(a *Config) {
+		h := newTestHandler(t, func(a *Config) {
 			a.Probe = func(context.Context, string) proxy.ArchiveResult { return c.archive }
 		})
-		w := ask(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/test", "")
-		want(t, name, w.Code, c.status)
+		w := serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/test", "")
+		wantEqual(t, name, w.Code, c.status)
 		data := dataOf(t, w)
-		want[any](t, name+": token", data["token_acquired"], true)
-		want[any](t, name+": summary", data["summary"], c.summary)
+		wantEqual[any](t, name+": token", data["token_acquired"], true)
+		wantEqual[any](t, name+": summary", data["summary"], c.summary)
 		archive, _ := data["archive"].(map[string]any)
-		want[any](t, name+": archive", archive["accepted"], c.archive.Accepted)
-		want(t, name, ask(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/token", "").Code, 200)
+		wantEqual[any](t, name+": archive", archive["accepted"], c.archive.Accepted)
+		wantEqual(t, name, serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/token", "").Code, 200)
 	}
 }
 
-func TestAdmin_DoctorOfAnInstanceThatStopsIsToBeAskedAgain(t *testing.T) {
-	h := testAdmin(t, func(c *Config) {
+func TestAdmin_DoctorIs503WhileStopping(t *testing.T) {
+	h := newTestHandler(t, func(c *Config) {
 		c.Doctor = func(context.Context) (doctor.Report, error) { return doctor.Report{}, doctor.ErrClosed }
 	})
-	w := ask(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "")
-	want(t, "status", w.Code, http.StatusServiceUnavailable)
-	want(t, "what to do", strings.Join(failureIn(t, w.Body.String()).Troubleshooting, "; "), "ask again when it has started")
+	w := serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "")
+	wantEqual(t, "status", w.Code, http.StatusServiceUnavailable)
+	wantEqual(t, "what to do", strings.Join(parseErrorBody(t, w.Body.String()).Troubleshooting, "; "), "ask again when it has started")
 }
 
 func TestAdmin_WrongMethodIs405WithAllow(t *testing.T) {
-	h := testAdmin(t, nil)
+	h := newTestHandler(t, nil)
 	for target, allow := range map[string]string{
 		"/dicomweb-oauth/status": "GET, HEAD", "/dicomweb-oauth/servers/a/test": "POST", "/dicomweb-oauth/cache/clear": "POST",
 	} {
-		w := ask(t, h, http.MethodPut, target, "")
-		want(t, target, w.Code, 405)
-		want(t, target, w.Header().Get("Allow"), allow)
+		w := serveRequest(t, h, http.MethodPut, target, "")
+		wantEqual(t, target, w.Code, 405)
+		wantEqual(t, target, w.Header().Get("Allow"), allow)
 	}
-	want(t, "GET test", ask(t, h, http.MethodGet, "/dicomweb-oauth/servers/my%20pacs/test", "").Code, 405)
+	wantEqual(t, "GET test", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/servers/my%20pacs/test", "").Code, 405)
 }
 
 // The Host of these requests is example.com.
-func TestAdmin_PostsOfForeignPagesAreRefused(t *testing.T) {
-	h := testAdmin(t, nil)
+func TestAdmin_CrossSitePostsAreRefused(t *testing.T) {
+	h := newTestHandler(t, nil)
 	jsonType := []string{"Content-Type", "application/json; charset=utf-8"}
 	for _, c := range []struct {
 		name    string
@@ -251,14 +251,14 @@ func TestAdmin_PostsOfForeignPagesAreRefused(t *testing.T) {
 		{"typed into the browser", 200, "", append(jsonType, "Sec-Fetch-Site", "none")},
 		{"large", 413, strings.Repeat("x", maxBody+1), jsonType},
 	} {
-		w := ask(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/test", c.body, c.headers...)
-		want(t, c.name, w.Code, c.status)
+		w := serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/test", c.body, c.headers...)
+		wantEqual(t, c.name, w.Code, c.status)
 	}
 }
 
 func TestAdmin_TokenGuardsAllButLive(t *testing.T) {
-	h := testAdmin(t, func(c *Config) { c.Operators = operators(t) })
-	want(t, "live", ask(t, h, http.MethodGet, "/dicomweb-oauth/live", "").Code, 200)
+	h := newTestHandler(t, func(c *Config) { c.Operators = newTestAuthenticator(t) })
+	wantEqual(t, "live", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/live", "").Code, 200)
 	for name, c := range map[string]struct {
 		status int
 		header []string
@@ -268,14 +268,14 @@ func TestAdmin_TokenGuardsAllButLive(t *testing.T) {
 		"twice": {401, []string{"Authorization", "Bearer 0123456789abcdef0123", "Authorization", "Bearer x"}},
 		"right": {200, []string{"Authorization", "bearer 0123456789abcdef0123"}},
 	} {
-		w := ask(t, h, http.MethodGet, "/dicomweb-oauth/status", "", c.header...)
-		want(t, name, w.Code, c.status)
+		w := serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/status", "", c.header...)
+		wantEqual(t, name, w.Code, c.status)
 	}
 }
 
 func TestAdmin_LimitIsForPostsAndPerAddress(t *testing.T) {
 	limit := NewLimit(2, time.Hour, true)
-	h := testAdmin(t, func(c *Config) { c.Limit = limit })
+	h := newTestHandler(t, func(c *Config) { c.Limit = limit })
 	post := func(addr string) int {
 		req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/test", nil)
 		req.RemoteAddr = addr
@@ -284,11 +284,11 @@ func TestAdmin_LimitIsForPostsAndPerAddress(t *testing.T) {
 		h.ServeHTTP(w, req)
 		return w.Code
 	}
-	want(t, "1", post("10.0.0.1:1"), 200)
-	want(t, "2", post("10.0.0.1:2"), 200)
-	want(t, "3", post("10.0.0.1:3"), 429)
-	want(t, "another address", post("10.0.0.2:1"), 200)
-	want(t, "GET", ask(t, h, http.MethodGet, "/dicomweb-oauth/status", "").Code, 200)
+	wantEqual(t, "1", post("10.0.0.1:1"), 200)
+	wantEqual(t, "2", post("10.0.0.1:2"), 200)
+	wantEqual(t, "3", post("10.0.0.1:3"), 429)
+	wantEqual(t, "another address", post("10.0.0.2:1"), 200)
+	wantEqual(t, "GET", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/status", "").Code, 200)
 	all := NewLimit(1, time.Hour, false)
 	req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
 	if all(req) != 0 || all(req) < 59*time.Minute {
@@ -300,22 +300,22 @@ func TestAdmin_LimitIsForPostsAndPerAddress(t *testing.T) {
 func TestAdmin_LimitIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		h := testAdmin(t, func(c *Config) {
+		h := newTestHandler(t, func(c *Config) {
 			c.Limit, c.Log = NewLimit(2, time.Minute, false), slog.New(slog.NewTextHandler(&log, nil))
 		})
 		refused := 0
 		for range 100 {
-			if ask(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "").Code == http.StatusTooManyRequests {
+			if serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "").Code == http.StatusTooManyRequests {
 				refused++
 			}
 		}
-		want(t, "refused", refused, 98)
-		want(t, "lines", strings.Count(log.String(), "too many POST requests"), 1)
+		wantEqual(t, "refused", refused, 98)
+		wantEqual(t, "lines", strings.Count(log.String(), "too many POST requests"), 1)
 		time.Sleep(time.Minute)
 		for range 5 {
-			ask(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "")
+			serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "")
 		}
-		want(t, "lines a minute later", strings.Count(log.String(), "too many POST requests"), 2)
+		wantEqual(t, "lines a minute later", strings.Count(log.String(), "too many POST requests"), 2)
 		if !strings.Contains(log.String(), "refused=98") {
 			t.Errorf("the count is missing: %s", log.String())
 		}
@@ -332,6 +332,6 @@ func TestCheckHost_RefusesReboundNames(t *testing.T) {
 		req.Host = host
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, req)
-		want(t, host, w.Code, code)
+		wantEqual(t, host, w.Code, code)
 	}
 }

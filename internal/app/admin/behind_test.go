@@ -23,11 +23,11 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// fronts are reverse proxies with their default settings: each serves an instance at /one/
+// reverseProxies are reverse proxies with their default settings: each serves an instance at /one/
 // and another at /two/, and listens on a port of [::1] and 127.0.0.1.
-var fronts = map[string]func(t *testing.T, port int, one, two string){
+var reverseProxies = map[string]func(t *testing.T, port int, one, two string){
 	"nginx": func(t *testing.T, port int, one, two string) {
-		process(t, "nginx", []string{"-e", "stderr", "-c"}, `
+		startProxyProcess(t, "nginx", []string{"-e", "stderr", "-c"}, `
 daemon off; pid nginx.pid; worker_processes 1; events {}
 http { access_log off; client_body_temp_path a; proxy_temp_path b; fastcgi_temp_path c; uwsgi_temp_path d; scgi_temp_path e;
 server { listen 127.0.0.1:%[1]d; listen [::1]:%[1]d;
@@ -39,7 +39,7 @@ location /two/ { proxy_pass %[3]s/; } } }`, port, one, two)
 		for _, m := range []string{"mpm_event", "authz_core", "proxy", "proxy_http"} {
 			modules += fmt.Sprintf("LoadModule %s_module /usr/lib/apache2/modules/mod_%[1]s.so\n", m)
 		}
-		process(t, "apache2", []string{"-X", "-f"}, modules+`
+		startProxyProcess(t, "apache2", []string{"-X", "-f"}, modules+`
 ServerRoot {dir}
 PidFile pid
 ErrorLog /dev/stderr
@@ -53,25 +53,25 @@ ProxyPass /two/ %[3]s/
 `, port, one, two)
 	},
 	"like nginx": func(t *testing.T, port int, one, two string) {
-		standIn(t, port, one, two, func(out *httputil.ProxyRequest) { out.Out.Host = "" })
+		startSimulatedProxy(t, port, one, two, func(out *httputil.ProxyRequest) { out.Out.Host = "" })
 	},
 	"like Apache": func(t *testing.T, port int, one, two string) {
-		standIn(t, port, one, two, func(out *httputil.ProxyRequest) {
+		startSimulatedProxy(t, port, one, two, func(out *httputil.ProxyRequest) {
 			out.SetXForwarded()
 			out.Out.Host = ""
 			out.Out.Header.Del("X-Forwarded-Proto")
 		})
 	},
 	"like Traefik": func(t *testing.T, port int, one, two string) {
-		standIn(t, port, one, two, func(out *httputil.ProxyRequest) {
+		startSimulatedProxy(t, port, one, two, func(out *httputil.ProxyRequest) {
 			out.SetXForwarded()
 			out.Out.Host = out.In.Host
 		})
 	},
 }
 
-// process runs a proxy with a file of its configuration.
-func process(t *testing.T, program string, args []string, text string, values ...any) {
+// startProxyProcess runs a proxy with a file of its configuration.
+func startProxyProcess(t *testing.T, program string, args []string, text string, values ...any) {
 	t.Helper()
 	testenv.Command(t, program)
 	dir := t.TempDir()
@@ -88,8 +88,8 @@ func process(t *testing.T, program string, args []string, text string, values ..
 	t.Cleanup(func() { _ = cmd.Wait() })
 }
 
-// standIn passes on what one of them does by default, after its documents.
-func standIn(t *testing.T, port int, one, two string, as func(*httputil.ProxyRequest)) {
+// startSimulatedProxy passes on what one of them does by default, after its documents.
+func startSimulatedProxy(t *testing.T, port int, one, two string, as func(*httputil.ProxyRequest)) {
 	t.Helper()
 	routes := http.NewServeMux()
 	for path, to := range map[string]string{"/one": one, "/two": two} {
@@ -111,11 +111,11 @@ func standIn(t *testing.T, port int, one, two string, as func(*httputil.ProxyReq
 	}
 }
 
-// instance is a sidecar's admin address.
-func instance(t *testing.T) (direct string, routes http.Handler) {
+// startInstance is a sidecar's admin address.
+func startInstance(t *testing.T) (direct string, routes http.Handler) {
 	t.Helper()
-	routes = testAdmin(t, func(c *Config) {
-		c.Operators = operators(t)
+	routes = newTestHandler(t, func(c *Config) {
+		c.Operators = newTestAuthenticator(t)
 		c.Doctor = func(context.Context) (doctor.Report, error) { return doctor.Report{Right: true}, nil }
 	})
 	s := httptest.NewServer(CheckHost(func(name string) bool { return name == "pacs.example" }, routes))
@@ -123,14 +123,14 @@ func instance(t *testing.T) (direct string, routes http.Handler) {
 	return s.URL, routes
 }
 
-// visitor is a browser at a proxy.
-type visitor struct {
+// fakeBrowser is a browser at a proxy.
+type fakeBrowser struct {
 	t      *testing.T
 	client *http.Client
 	site   string // scheme and host, as its address line shows them
 }
 
-func newVisitor(t *testing.T, site string, port int) *visitor {
+func newFakeBrowser(t *testing.T, site string, port int) *fakeBrowser {
 	t.Helper()
 	jar, err := cookiejar.New(nil)
 	must(t, err)
@@ -142,10 +142,10 @@ func newVisitor(t *testing.T, site string, port int) *visitor {
 	}
 	transport := &http.Transport{DialContext: dial}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &visitor{t, &http.Client{Jar: jar, Transport: transport, Timeout: time.Minute}, site}
+	return &fakeBrowser{t, &http.Client{Jar: jar, Transport: transport, Timeout: time.Minute}, site}
 }
 
-func (v *visitor) ask(method, path string, headers ...string) (status int, body string) {
+func (v *fakeBrowser) send(method, path string, headers ...string) (status int, body string) {
 	v.t.Helper()
 	req, err := http.NewRequestWithContext(v.t.Context(), method, v.site+path, nil)
 	must(v.t, err)
@@ -165,39 +165,39 @@ func (v *visitor) ask(method, path string, headers ...string) (status int, body 
 // TestBehind_RightfulUsersGetInAndTheirButtonsWork, and what other pages send does not,
 // behind each proxy as it is installed.
 func TestBehind_RightfulUsersGetInAndTheirButtonsWork(t *testing.T) {
-	for name, start := range fronts {
+	for name, start := range reverseProxies {
 		t.Run(name, func(t *testing.T) {
 			port, err := freeport.Take()
 			must(t, err)
-			one, routesOne := instance(t)
-			two, routesTwo := instance(t)
+			one, routesOne := startInstance(t)
+			two, routesTwo := startInstance(t)
 			start(t, port, one, two)
 			for _, host := range []string{"pacs.example", "[::1]"} {
 				site := fmt.Sprintf("http://%s:%d", host, port)
-				v := newVisitor(t, site, port)
+				v := newFakeBrowser(t, site, port)
 				for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-					if status, said := v.ask(http.MethodGet, "/one/dicomweb-oauth/live"); status == http.StatusOK {
+					if status, body := v.send(http.MethodGet, "/one/dicomweb-oauth/live"); status == http.StatusOK {
 						break
 					} else if time.Since(began) > 2*testenv.Slack {
-						t.Fatalf("%s: %d %s", name, status, said)
+						t.Fatalf("%s: %d %s", name, status, body)
 					}
 				}
 				for path, routes := range map[string]http.Handler{"/one": routesOne, "/two": routesTwo} {
-					status, page := v.ask(http.MethodGet, path+asked(t, routes))
+					status, page := v.send(http.MethodGet, path+requestLoginLink(t, routes))
 					if status != http.StatusOK || !strings.Contains(page, "page.js") {
 						t.Errorf("%s%s: the link leads to %d %s", site, path, status, page)
 					}
 				}
 				for _, path := range []string{"/one", "/two"} {
-					v.presses(path + "/dicomweb-oauth/")
+					v.checkCSRFCases(path + "/dicomweb-oauth/")
 				}
 			}
 		})
 	}
 }
 
-// presses has a browser send what the page sends, and then what others have it send.
-func (v *visitor) presses(root string) {
+// checkCSRFCases has a browser send what the page sends, and then what others have it send.
+func (v *fakeBrowser) checkCSRFCases(root string) {
 	v.t.Helper()
 	const json, page = "application/json", "1"
 	secure := strings.Replace(v.site, "http:", "https:", 1)
@@ -219,34 +219,34 @@ func (v *visitor) presses(root string) {
 		{"an image, by HTTP", "GET", "doctor", 403, []string{"Accept-Language", "de"}},
 		{"a frame, by HTTP", "GET", "doctor", 403, []string{"Accept-Language", "de", "Upgrade-Insecure-Requests", "1", "Referer", "http://evil.example/"}},
 	} {
-		if status, said := v.ask(c.method, root+c.path, c.headers...); status != c.status {
-			v.t.Errorf("%s%s: %s: %d, want %d: %s", v.site, root, c.what, status, c.status, said)
+		if status, body := v.send(c.method, root+c.path, c.headers...); status != c.status {
+			v.t.Errorf("%s%s: %s: %d, want %d: %s", v.site, root, c.what, status, c.status, body)
 		}
 	}
 }
 
-func TestSeats_FewWaitForARoute(t *testing.T) {
+func TestWaitingCallers_AreBoundedPerRoute(t *testing.T) {
 	hangs, free := make(chan struct{}), make(chan struct{})
-	h := testAdmin(t, func(c *Config) {
+	h := newTestHandler(t, func(c *Config) {
 		c.Doctor = func(context.Context) (doctor.Report, error) {
 			hangs <- struct{}{}
 			<-free
 			return doctor.Report{}, nil
 		}
 	})
-	answers := make(chan int)
-	for range maxSeats {
-		go func() { answers <- ask(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "").Code }()
+	statuses := make(chan int)
+	for range maxWaitersPerRoute {
+		go func() { statuses <- serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "").Code }()
 		<-hangs
 	}
-	w := ask(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "")
-	want(t, "one too many", w.Code, 503)
-	want(t, "Retry-After", w.Header().Get("Retry-After"), "5")
-	want(t, "another route", ask(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "").Code, 200)
+	w := serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "")
+	wantEqual(t, "one too many", w.Code, 503)
+	wantEqual(t, "Retry-After", w.Header().Get("Retry-After"), "5")
+	wantEqual(t, "another route", serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "").Code, 200)
 	close(free)
-	for range maxSeats {
-		want(t, "a caller who waited", <-answers, 200)
+	for range maxWaitersPerRoute {
+		wantEqual(t, "a caller who waited", <-statuses, 200)
 	}
 	go func() { <-hangs }()
-	want(t, "afterwards", ask(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "").Code, 200)
+	wantEqual(t, "afterwards", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "").Code, 200)
 }

@@ -8,15 +8,15 @@ import (
 	"orthanc-oauth/internal/app/transfers"
 )
 
-func failuresOf(server string) (Failures, error) {
+func fakeFailures(server string) (Failures, error) {
 	if server != "" && server != "my pacs" {
 		return Failures{}, ErrUnknownServer
 	}
 	return Failures{Failures: []transfers.Failure{{Server: "my pacs", Cause: "the archive is down"}}, Total: map[string]int64{"my pacs": 1}}, nil
 }
 
-func TestFailures_BadRequestsAreToldWhatIsWrong(t *testing.T) {
-	h := testAdmin(t, nil)
+func TestFailures_InvalidRequestsAreExplained(t *testing.T) {
+	h := newTestHandler(t, nil)
 	for _, c := range []struct {
 		method, query string
 		status        int
@@ -36,12 +36,12 @@ func TestFailures_BadRequestsAreToldWhatIsWrong(t *testing.T) {
 		{"BREW", "", 405, "answers GET and HEAD only"},
 		{"GET", "/x", 404, "no such route"},
 	} {
-		w := ask(t, h, c.method, "/dicomweb-oauth/failures"+c.query, "")
+		w := serveRequest(t, h, c.method, "/dicomweb-oauth/failures"+c.query, "")
 		if w.Code != c.status || !strings.Contains(w.Body.String(), c.says) {
 			t.Errorf("%s %.40s: %d %.300s", c.method, c.query, w.Code, w.Body)
 		}
 		if w.Code >= http.StatusBadRequest {
-			failureIn(t, w.Body.String())
+			parseErrorBody(t, w.Body.String())
 		}
 	}
 }

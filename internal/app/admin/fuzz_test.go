@@ -22,7 +22,7 @@ func FuzzAdmin(f *testing.F) {
 	f.Add("GET", "/dicomweb-oauth/failures?server=%zz", "", "", "", "Bearer "+adminToken, "")
 	f.Add("GET", "/dicomweb-oauth/ui/?token=%22%3E", "", "", "", "Bearer "+adminToken, "")
 	f.Add("GET", "/dicomweb-oauth/ui?x", "", "", "", "Bearer "+adminToken, "")
-	operators, err := NewOperators([]byte(adminToken))
+	auth, err := NewOperators([]byte(adminToken))
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -35,9 +35,9 @@ func FuzzAdmin(f *testing.F) {
 		act := func(context.Context, string) (TestResult, error) { acted = true; return TestResult{}, nil }
 		handler := New(Config{
 			Status: func(context.Context) Status { return Status{Status: Healthy} }, Servers: func(context.Context) []ServerStatus { return nil },
-			Cluster: func(context.Context) ClusterStatus { return ClusterStatus{} }, Test: act, Invalidate: act, Failures: failuresOf,
+			Cluster: func(context.Context) ClusterStatus { return ClusterStatus{} }, Test: act, Invalidate: act, Failures: fakeFailures,
 			ClearCache: func(context.Context) error { acted = true; return nil },
-			Operators:  operators,
+			Operators:  auth,
 		})
 		r := &http.Request{Method: method, URL: u, Host: "127.0.0.1", Body: io.NopCloser(strings.NewReader(body)), Header: http.Header{}}
 		for name, value := range map[string]string{"Origin": origin, "Sec-Fetch-Site": site, "Content-Type": contentType, "Authorization": authorization} {

@@ -11,10 +11,10 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
-func crowded() *problem.Trouble {
+func tooManyWaitersProblem() *problem.Trouble {
 	f := problem.Own(http.StatusServiceUnavailable, problem.CodeRequest,
 		"too many admin requests are already waiting for a result",
-		"try again in a few seconds; if a monitor polls this route, let it poll "+root+"status, which never waits")
+		"try again in a few seconds; if a monitor polls this route, let it poll "+routePrefix+"status, which never waits")
 	f.RetryAfter = 5 * time.Second
 	return f
 }
@@ -43,10 +43,10 @@ func NewLimit(requests int, window time.Duration, perAddress bool) func(*http.Re
 			}
 			buckets[host] = rate.NewLimiter(every, requests)
 		}
-		next := buckets[host].Reserve()
-		delay := next.Delay()
+		reservation := buckets[host].Reserve()
+		delay := reservation.Delay()
 		if delay > 0 {
-			next.Cancel() // who is turned away takes nobody's turn
+			reservation.Cancel() // who is turned away takes nobody's turn
 		}
 		return delay
 	}

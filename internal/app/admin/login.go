@@ -7,21 +7,21 @@ import (
 	"orthanc-oauth/internal/netx/httpauth"
 )
 
-func (a *admin) link(w http.ResponseWriter, r *http.Request) {
-	code, ok := a.cfg.Operators.link(r)
+func (a *adminHandler) serveLoginLink(w http.ResponseWriter, r *http.Request) {
+	code, ok := a.cfg.Operators.newLoginCode(r)
 	if !ok {
-		a.turnAway(w, r, noLink("the admin token is required"))
+		a.denyAccess(w, r, loginProblem("the admin token is required"))
 		return
 	}
-	a.ok(w, map[string]string{"link": "enter?code=" + code}) // relative to the page
+	a.respondOK(w, map[string]string{"link": "enter?code=" + code}) // relative to the page
 }
 
-func (a *admin) enter(w http.ResponseWriter, r *http.Request) {
+func (a *adminHandler) serveLogin(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead { // of a program that looks where links lead
 		return
 	}
-	if !a.cfg.Operators.enter(w, r) {
-		a.turnAway(w, r, noLink("this link has been used, or is older than a minute"))
+	if !a.cfg.Operators.logIn(w, r) {
+		a.denyAccess(w, r, loginProblem("this link has been used, or is older than a minute"))
 		return
 	}
 	a.cfg.Log.Info("browser let in by a link", "event", "session_began", "address", httpauth.Address(r))
@@ -30,11 +30,11 @@ func (a *admin) enter(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusSeeOther)
 }
 
-func (a *admin) leave(w http.ResponseWriter, r *http.Request) {
-	a.cfg.Operators.leave(w, r)
-	a.ok(w, map[string]string{"status": "logged out"})
+func (a *adminHandler) serveLogout(w http.ResponseWriter, r *http.Request) {
+	a.cfg.Operators.logOut(w, r)
+	a.respondOK(w, map[string]string{"status": "logged out"})
 }
 
-func noLink(why string) *problem.Trouble {
-	return problem.Own(http.StatusUnauthorized, problem.CodeCredentials, why, "orthanc-oauth ui --token-file FILE prints a link")
+func loginProblem(reason string) *problem.Trouble {
+	return problem.Own(http.StatusUnauthorized, problem.CodeCredentials, reason, "orthanc-oauth ui --token-file FILE prints a link")
 }

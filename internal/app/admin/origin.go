@@ -23,24 +23,24 @@ const maxBody = 64 << 10
 // us first, and we do not answer.
 const pageHeader = "Orthanc-Oauth-Page"
 
-// checkPage refuses what a foreign web page could have a browser send that Orthanc or we
+// checkCrossSite refuses what a foreign web page could have a browser send that Orthanc or we
 // know. What comes from no browser passes, as curl -X POST does.
-func checkPage(r *http.Request) *problem.Trouble {
-	if why := foreign(r); why != "" {
-		return refuse(http.StatusForbidden, why)
+func checkCrossSite(r *http.Request) *problem.Trouble {
+	if reason := crossSiteReason(r); reason != "" {
+		return csrfProblem(http.StatusForbidden, reason)
 	}
 	return nil
 }
 
-func refuse(status int, why string) *problem.Trouble {
-	return problem.Own(status, problem.CodeRequest, why, "send the request from the same origin, or without a browser")
+func csrfProblem(status int, reason string) *problem.Trouble {
+	return problem.Own(status, problem.CodeRequest, reason, "send the request from the same origin, or without a browser")
 }
 
-// foreign says why a request is another page's, or "". Browsers tell that themselves, but
+// crossSiteReason says why a request is another page's, or "". Browsers tell that themselves, but
 // not to plain HTTP addresses. There the page's own header counts, and then whatever else
 // a page cannot forge: the host in Origin need not be ours behind a proxy, but where it is
 // the request is our own.
-func foreign(r *http.Request) (why string) {
+func crossSiteReason(r *http.Request) (reason string) {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "same-origin":
 		return ""
@@ -56,16 +56,16 @@ func foreign(r *http.Request) (why string) {
 		return ""
 	case len(origins) > 0:
 		return "the request's Origin is not this host"
-	case referer != "" && isForeign(referer), isEmbedded(r):
+	case referer != "" && isForeign(referer), isSubresourceRequest(r):
 		return "requests from other pages are refused"
 	}
 	return ""
 }
 
-// isEmbedded reports whether a browser asks for a part of some page, such as an image, and
+// isSubresourceRequest reports whether a browser asks for a part of some page, such as an image, and
 // not because somebody has entered the address. Programs name no language, or any ("*"),
 // and a browser's POST has an Origin.
-func isEmbedded(r *http.Request) bool {
+func isSubresourceRequest(r *http.Request) bool {
 	language := r.Header.Get("Accept-Language")
 	return r.Method != http.MethodPost && language != "" && language != "*" &&
 		r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Upgrade-Insecure-Requests") == ""
@@ -82,12 +82,12 @@ func checkBody(w http.ResponseWriter, r *http.Request) *problem.Trouble {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return refuse(http.StatusRequestEntityTooLarge, "the body is too large; none is needed")
+		return csrfProblem(http.StatusRequestEntityTooLarge, "the body is too large; none is needed")
 	case err != nil:
-		return refuse(http.StatusBadRequest, "the body could not be read")
+		return csrfProblem(http.StatusBadRequest, "the body could not be read")
 	}
 	if (n > 0 || r.Header.Get("Origin") != "") && !isJSON(r.Header.Get("Content-Type")) {
-		return refuse(http.StatusUnsupportedMediaType, "Content-Type must be application/json")
+		return csrfProblem(http.StatusUnsupportedMediaType, "Content-Type must be application/json")
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ func sameHost(origin *url.URL, host string) bool {
 // at the end.
 func CheckHost(known func(name string) bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if name := hostName(r.Host); name != "localhost" && !isAddress(name) && !known(name) {
+		if name := hostName(r.Host); name != "localhost" && !isIPAddress(name) && !known(name) {
 			f := problem.Own(http.StatusMisdirectedRequest, problem.CodeRequest, "the Host of the request is not a name of this service",
 				"use the address, or a name of its certificate; or add the name to Hosts")
 			reply.Fail(w, "", "", f)
@@ -140,7 +140,7 @@ func hostName(hostport string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-func isAddress(host string) bool {
+func isIPAddress(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil
 }

@@ -23,10 +23,10 @@ const (
 
 // Sending says in one sentence whether images go out, and if not, why and what to do.
 type Sending struct {
-	State Sends  `json:"state"`
-	Text  string `json:"text"`
-	Do    string `json:"do,omitempty"`
-	Words string `json:"words,omitempty"` // the provider's own, or what is known of the archive's
+	State  Sends  `json:"state"`
+	Text   string `json:"text"`
+	Do     string `json:"do,omitempty"`
+	Detail string `json:"words,omitempty"` // the provider's own, or what is known of the archive's
 }
 
 // Trouble is why images do not go to a server, or will soon not.
@@ -34,7 +34,7 @@ type Trouble struct {
 	Half    string `json:"half,omitempty"` // that fails: "token" or "archive"
 	Cause   string `json:"cause"`          // in one sentence
 	Do      string `json:"do,omitempty"`   // about it
-	Words   string `json:"words,omitempty"`
+	Detail  string `json:"words,omitempty"`
 	Since   string `json:"since,omitempty"` // RFC 3339, where it is about the archive
 	Passing bool   `json:"still_works"`     // the token held is still valid
 }
@@ -49,8 +49,8 @@ func (t *Trouble) When() string {
 
 // String says all of it in one line.
 func (t *Trouble) String() string {
-	said := []string{"images " + t.When() + ": " + t.Cause, t.Do, t.Words, strings.TrimSuffix("since "+t.Since, "since ")}
-	return strings.Join(slices.DeleteFunc(said, func(part string) bool { return part == "" }), "; ")
+	parts := []string{"images " + t.When() + ": " + t.Cause, t.Do, t.Detail, strings.TrimSuffix("since "+t.Since, "since ")}
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 }
 
 // TroubleOf is the worst of TroublesOf, nil for none.
@@ -82,7 +82,7 @@ func TroublesOf(s *ServerStatus) (all []*Trouble) {
 
 // SendingOf sums up what the servers say, whose Trouble is known.
 func SendingOf(servers []ServerStatus) *Sending {
-	var stopped, threatened []ServerStatus
+	var stopped, atRisk []ServerStatus
 	idle := 0
 	for _, s := range servers {
 		switch {
@@ -90,7 +90,7 @@ func SendingOf(servers []ServerStatus) *Sending {
 			idle++
 		case s.Trouble == nil:
 		case s.Trouble.Passing:
-			threatened = append(threatened, s)
+			atRisk = append(atRisk, s)
 		default:
 			stopped = append(stopped, s)
 		}
@@ -99,32 +99,32 @@ func SendingOf(servers []ServerStatus) *Sending {
 	case len(servers) == 0:
 		return &Sending{State: SendsUnknown, Text: "No server is configured, so no images go out.", Do: "add one to Servers"}
 	case len(stopped) == len(servers)-idle && len(stopped) > 0:
-		return because(SendsNothing, "Images do not go out to ", stopped)
+		return summarizeFailing(SendsNothing, "Images do not go out to ", stopped)
 	case len(stopped) > 0:
-		return because(SendsPartly, "Images do not go out to ", stopped)
-	case len(threatened) > 0:
-		return because(SendsAtRisk, "Images go out, but soon not to ", threatened)
+		return summarizeFailing(SendsPartly, "Images do not go out to ", stopped)
+	case len(atRisk) > 0:
+		return summarizeFailing(SendsAtRisk, "Images go out, but soon not to ", atRisk)
 	case idle == len(servers):
 		return &Sending{State: SendsUnknown, Text: "Nothing has been sent since the start.", Do: "Test shows whether a server would take images"}
 	}
 	return &Sending{State: SendsAll, Text: "Images go out."}
 }
 
-// because names the servers that fail for the first one's reason.
-func because(state Sends, what string, servers []ServerStatus) *Sending {
+// summarizeFailing names the servers that fail for the first one's reason.
+func summarizeFailing(state Sends, prefix string, servers []ServerStatus) *Sending {
 	var causes []Alike
 	for _, s := range servers {
 		causes = Join(causes, s.Name, s.Trouble.Cause)
 	}
 	first, names := servers[0].Trouble, causes[0].Names
-	text := what + Few(names) + ". " + Capital(first.Cause) + "."
+	text := prefix + Few(names) + ". " + Capital(first.Cause) + "."
 	switch others := len(servers) - len(names); {
 	case others == 1:
 		text += " 1 more server fails for another reason."
 	case others > 1:
 		text += fmt.Sprintf(" %d more servers fail for other reasons.", others)
 	}
-	return &Sending{State: state, Text: text, Do: first.Do, Words: first.Words}
+	return &Sending{State: state, Text: text, Do: first.Do, Detail: first.Detail}
 }
 
 // Capital begins a sentence.

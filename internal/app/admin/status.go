@@ -96,13 +96,13 @@ type TokensAsked struct {
 	PerMonth       int    `json:"budget_per_month,omitempty"`
 }
 
-// maxNamed is how many servers are named in a line.
-const maxNamed = 5
+// maxNamesShown is how many servers are named in a line.
+const maxNamesShown = 5
 
 // Few names the first of many.
 func Few(names []string) string {
-	text := strings.Join(names[:min(len(names), maxNamed)], ", ")
-	if more := len(names) - maxNamed; more > 0 {
+	text := strings.Join(names[:min(len(names), maxNamesShown)], ", ")
+	if more := len(names) - maxNamesShown; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	return text
@@ -147,20 +147,20 @@ type TestResult struct {
 	Archive *proxy.ArchiveResult `json:"archive,omitempty"` // nil where it was not asked
 }
 
-func (t TestResult) status() int {
+func (t TestResult) httpStatus() int {
 	if t.Status == "failure" {
 		return cmp.Or(t.Archive.Status, http.StatusBadGateway)
 	}
 	return http.StatusOK
 }
 
-// But says that images do not go out, although the query that Add tells of was answered.
-func (t *TestResult) But(why *Trouble) {
-	if t.Status == "failure" || why == nil || why.Passing {
+// AddServerProblem says that images do not go out, although the query that Add tells of was answered.
+func (t *TestResult) AddServerProblem(worst *Trouble) {
+	if t.Status == "failure" || worst == nil || worst.Passing {
 		return
 	}
-	t.Status, t.Summary = "failure", t.Summary+", but the last images did not go out: "+why.Cause
-	t.Archive.Troubleshooting = append(t.Archive.Troubleshooting, why.Do)
+	t.Status, t.Summary = "failure", t.Summary+", but the last images did not go out: "+worst.Cause
+	t.Archive.Troubleshooting = append(t.Archive.Troubleshooting, worst.Do)
 }
 
 // Add adds the second half to a result.
@@ -197,19 +197,19 @@ type Reloaded struct {
 
 // String says what has changed, in one line.
 func (r Reloaded) String() string {
-	var said []string
+	var parts []string
 	for _, part := range []struct {
-		what  string
+		label string
 		names []string
 	}{{"added", r.Added}, {"changed", r.Changed}, {"removed", r.Removed}} {
 		if len(part.names) > 0 {
-			said = append(said, part.what+": "+Few(part.names))
+			parts = append(parts, part.label+": "+Few(part.names))
 		}
 	}
-	if len(said) == 0 {
+	if len(parts) == 0 {
 		return "no server has changed"
 	}
-	return strings.Join(said, "; ")
+	return strings.Join(parts, "; ")
 }
 
 // Failures is the data of GET /dicomweb-oauth/failures.

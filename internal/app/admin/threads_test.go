@@ -13,11 +13,11 @@ import (
 
 func TestWaitingCallers_AreBoundedAcrossRoutes(t *testing.T) {
 	for maxWaiters, limit := range map[int]struct{ remote, all int64 }{
-		0:   {4 * maxSeats, 7 * maxSeats}, // A sidecar has only the limit of each route.
+		0:   {4 * maxWaitersPerRoute, 7 * maxWaitersPerRoute}, // A sidecar has only the limit of each route.
 		1:   {1, 2},
 		10:  {8, 10},
 		20:  {16, 20},
-		200: {4 * maxSeats, 7 * maxSeats},
+		200: {4 * maxWaitersPerRoute, 7 * maxWaitersPerRoute},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var waiting atomic.Int64
@@ -27,7 +27,7 @@ func TestWaitingCallers_AreBoundedAcrossRoutes(t *testing.T) {
 				<-free
 				waiting.Add(-1)
 			}
-			h := testAdmin(t, func(c *Config) {
+			h := newTestHandler(t, func(c *Config) {
 				c.MaxWaiters = maxWaiters
 				c.Doctor = func(context.Context) (doctor.Report, error) { wait(); return doctor.Report{}, nil }
 				c.Test = func(context.Context, string) (TestResult, error) { wait(); return TestResult{}, nil }
@@ -39,8 +39,8 @@ func TestWaitingCallers_AreBoundedAcrossRoutes(t *testing.T) {
 			flood := func(routes ...string) int64 {
 				for _, route := range routes {
 					method, path, _ := strings.Cut(route, " ")
-					for range 2 * maxSeats {
-						go ask(t, h, method, root+path, "")
+					for range 2 * maxWaitersPerRoute {
+						go serveRequest(t, h, method, routePrefix+path, "")
 					}
 					synctest.Wait()
 				}
@@ -48,10 +48,10 @@ func TestWaitingCallers_AreBoundedAcrossRoutes(t *testing.T) {
 			}
 			for range 2 { // The second round shows that every thread was given back.
 				free = make(chan struct{})
-				want(t, "callers waiting for remote systems", flood("GET doctor", "POST servers/a/test", "POST servers/a/token", "POST servers/a/invalidate"), limit.remote)
-				want(t, "all waiting callers", flood("POST reload", "POST cache/clear", "POST resend"), limit.all)
-				want(t, "live", ask(t, h, http.MethodGet, root+"live", "").Code, http.StatusOK)
-				want(t, "status", ask(t, h, http.MethodGet, root+"status", "").Code, http.StatusOK)
+				wantEqual(t, "callers waiting for remote systems", flood("GET doctor", "POST servers/a/test", "POST servers/a/token", "POST servers/a/invalidate"), limit.remote)
+				wantEqual(t, "all waiting callers", flood("POST reload", "POST cache/clear", "POST resend"), limit.all)
+				wantEqual(t, "live", serveRequest(t, h, http.MethodGet, routePrefix+"live", "").Code, http.StatusOK)
+				wantEqual(t, "status", serveRequest(t, h, http.MethodGet, routePrefix+"status", "").Code, http.StatusOK)
 				close(free)
 				synctest.Wait()
 			}

@@ -9,8 +9,8 @@ import (
 
 // Debian has no package of Traefik. make chaos SUITE=foreign installs it and runs this case.
 func init() {
-	fronts["traefik"] = func(t *testing.T, port int, one, two string) {
-		process(t, "traefik", []string{"--global.checknewversion=false", "--global.sendanonymoususage=false", "--entrypoints.a.address=127.0.0.1:" + strconv.Itoa(port), "--entrypoints.b.address=[::1]:" + strconv.Itoa(port), "--providers.file.filename"}, `
+	reverseProxies["traefik"] = func(t *testing.T, port int, one, two string) {
+		startProxyProcess(t, "traefik", []string{"--global.checknewversion=false", "--global.sendanonymoususage=false", "--entrypoints.a.address=127.0.0.1:" + strconv.Itoa(port), "--entrypoints.b.address=[::1]:" + strconv.Itoa(port), "--providers.file.filename"}, `
 http:
   routers:
     one: {rule: "PathPrefix(%[4]s/one%[4]s)", middlewares: [strip], service: one}

@@ -11,12 +11,12 @@ import (
 )
 
 // Operators look up what an answer or the log names.
-func TestDocs_ErrorCodesAreThoseOfTheCode(t *testing.T) {
+func TestDocs_ErrorCodeTableIsCurrent(t *testing.T) {
 	var table strings.Builder
 	table.WriteString("| code | status | means | what to do |\n|---|---|---|---|\n")
-	for _, code := range slices.Sorted(maps.Keys(kinds)) {
-		k := kinds[code]
-		fmt.Fprintf(&table, "| %s | %d | %s | %s |\n", code, k.Status, k.Summary, strings.Join(k.Do, "; "))
+	for _, code := range slices.Sorted(maps.Keys(codeInfos)) {
+		info := codeInfos[code]
+		fmt.Fprintf(&table, "| %s | %d | %s | %s |\n", code, info.Status, info.Summary, strings.Join(info.Advice, "; "))
 	}
 	doctest.Hold(t, "../../../docs/operations/messages.md", "codes", table.String())
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // Own is about a request that goes nowhere, by no fault of anybody else's.
-func Own(status int, code, message, do string) *Trouble {
-	return &Trouble{Code: code, Half: Caller, Message: message, Do: []string{do}, Status: status}
+func Own(status int, code, message, advice string) *Trouble {
+	return &Trouble{Code: code, Half: Caller, Message: message, Do: []string{advice}, Status: status}
 }
 
 // statusClientGone is nginx's: nobody is left to read it.
@@ -26,18 +26,18 @@ func ClientGone(cause error) *Trouble {
 
 // NoToken is what an error of package tokens means for a request to a server.
 func NoToken(server string, err error) *Trouble {
-	t := new(Trouble)
+	p := new(Trouble)
 	if given, ok := errors.AsType[*Trouble](err); ok {
-		*t = *given // shared with the other waiters of a flight
+		*p = *given // shared with the other waiters of a flight
 	} else if e, ok := errors.AsType[*tokens.Error](err); ok {
-		*t = Trouble{Code: string(e.Code), RetryAfter: e.RetryAfter, Err: e.Err, Words: e.Words}
-		t.Because(e.Hint)
+		*p = Trouble{Code: string(e.Code), RetryAfter: e.RetryAfter, Err: e.Err, Words: e.Words}
+		p.Because(e.Hint)
 	} else {
-		*t = Trouble{Code: CodeAcquisition, Err: err}
+		*p = Trouble{Code: CodeAcquisition, Err: err}
 	}
-	t.Half, t.Result = Token, "no_token"
-	if t.Message == "" {
-		t.Message = fmt.Sprintf("no access token for server %q: %s", server, t.Kind().Summary)
+	p.Half, p.Result = Token, "no_token"
+	if p.Message == "" {
+		p.Message = fmt.Sprintf("no access token for server %q: %s", server, p.Kind().Summary)
 	}
-	return t
+	return p
 }

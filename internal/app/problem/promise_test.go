@@ -9,8 +9,8 @@ import (
 
 func TestPromise_ErrorCodes(t *testing.T) {
 	var lines []string
-	for code, k := range kinds {
-		lines = append(lines, fmt.Sprintf("%s = %d %s %s", code, k.Status, k.Category, k.Severity))
+	for code, info := range codeInfos {
+		lines = append(lines, fmt.Sprintf("%s = %d %s %s", code, info.Status, info.Category, info.Severity))
 	}
 	compattest.Hold(t, "code", lines)
 }

@@ -46,89 +46,89 @@ type Trouble struct {
 }
 
 // Say takes in what is wrong and what to do about it.
-func (t *Trouble) Say(cause string, do ...string) { t.Cause, t.Do = cause, do }
+func (p *Trouble) Say(cause string, advice ...string) { p.Cause, p.Do = cause, advice }
 
 // Because takes in a hint, as packages give it that know no Trouble: "the secret has expired;
 // make a new one". An empty one leaves it to the code.
-func (t *Trouble) Because(hint string) {
+func (p *Trouble) Because(hint string) {
 	if hint != "" {
-		cause, do, _ := strings.Cut(hint, "; ")
-		t.Say(cause, do)
+		cause, advice, _ := strings.Cut(hint, "; ")
+		p.Say(cause, advice)
 	}
 }
 
 // Error implements error.
-func (t *Trouble) Error() string {
-	text := t.Text()
-	if t.Code != "" {
-		text = t.Code + ": " + text
+func (p *Trouble) Error() string {
+	text := p.Text()
+	if p.Code != "" {
+		text = p.Code + ": " + text
 	}
-	if t.Err != nil {
-		text += ": " + t.Err.Error()
+	if p.Err != nil {
+		text += ": " + p.Err.Error()
 	}
 	return text
 }
 
 // Unwrap returns the cause.
-func (t *Trouble) Unwrap() error { return t.Err }
+func (p *Trouble) Unwrap() error { return p.Err }
 
 // Text says what happened.
-func (t *Trouble) Text() string { return behind(t.summary(), t.Gist) }
+func (p *Trouble) Text() string { return appendDetail(p.baseMessage(), p.Gist) }
 
 // Told is Text for the caller, in the words of the archive.
-func (t *Trouble) Told() string {
-	if t.Remote == 0 || t.Words.IsZero() {
-		return t.Text()
+func (p *Trouble) Told() string {
+	if p.Remote == 0 || p.Words.IsZero() {
+		return p.Text()
 	}
-	return behind(t.summary(), t.Words.WithCode())
+	return appendDetail(p.baseMessage(), p.Words.WithCode())
 }
 
-func (t *Trouble) summary() string { return cmp.Or(t.Message, t.Kind().Summary) }
+func (p *Trouble) baseMessage() string { return cmp.Or(p.Message, p.Kind().Summary) }
 
-func behind(text, more string) string { return strings.TrimSuffix(text+": "+more, ": ") }
+func appendDetail(text, detail string) string { return strings.TrimSuffix(text+": "+detail, ": ") }
 
 // Reason says what is wrong, in one sentence.
-func (t *Trouble) Reason() string { return cmp.Or(t.Cause, t.Text()) }
+func (p *Trouble) Reason() string { return cmp.Or(p.Cause, p.Text()) }
 
 // Advice says what to do about it.
-func (t *Trouble) Advice() []string {
-	if t.Do != nil {
-		return t.Do
+func (p *Trouble) Advice() []string {
+	if p.Do != nil {
+		return p.Do
 	}
-	return t.Kind().Do
+	return p.Kind().Advice
 }
 
 // Help is Advice in one line.
-func (t *Trouble) Help() string { return strings.Join(t.Advice(), "; ") }
+func (p *Trouble) Help() string { return strings.Join(p.Advice(), "; ") }
 
 // CallersAdvice is Advice for the caller, which begins with the cause.
-func (t *Trouble) CallersAdvice() []string {
-	all := slices.Clone(t.Advice())
-	if t.Aside != "" {
-		all = append([]string{t.Aside}, all...)
+func (p *Trouble) CallersAdvice() []string {
+	all := slices.Clone(p.Advice())
+	if p.Aside != "" {
+		all = append([]string{p.Aside}, all...)
 	}
-	if t.Cause != "" && len(all) > 0 {
-		all[0] = strings.TrimSuffix(t.Cause+"; "+all[0], "; ")
+	if p.Cause != "" && len(all) > 0 {
+		all[0] = strings.TrimSuffix(p.Cause+"; "+all[0], "; ")
 	}
 	return all
 }
 
 // Kind is what the documents say about its code.
-func (t *Trouble) Kind() Kind {
-	if k, ok := kinds[t.Code]; ok {
-		return k
+func (p *Trouble) Kind() CodeInfo {
+	if info, ok := codeInfos[p.Code]; ok {
+		return info
 	}
-	return kinds[CodeAcquisition]
+	return codeInfos[CodeAcquisition]
 }
 
 // StatusCode is the status Orthanc sees. It is never 401 or 407, which Orthanc
 // would show its own user as a demand for a password, and no other 4xx of the
 // identity provider's or of TLS (495) either: the caller's request was right.
-func (t *Trouble) StatusCode() int {
-	if t.Status != 0 {
-		return t.Status
+func (p *Trouble) StatusCode() int {
+	if p.Status != 0 {
+		return p.Status
 	}
-	switch documented := t.Kind().Status; documented {
+	switch documented := p.Kind().Status; documented {
 	case http.StatusInternalServerError, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return documented
 	default:

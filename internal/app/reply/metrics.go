@@ -60,7 +60,7 @@ type Recorder struct {
 // WriteHeader implements http.ResponseWriter.
 func (r *Recorder) WriteHeader(status int) {
 	if r.Status == 0 && status >= 200 { // 1xx may come first, and repeatedly
-		r.begin(status)
+		r.recordStatus(status)
 	}
 	r.ResponseWriter.WriteHeader(status)
 }
@@ -68,14 +68,14 @@ func (r *Recorder) WriteHeader(status int) {
 // Write implements io.Writer.
 func (r *Recorder) Write(p []byte) (int, error) {
 	if r.Status == 0 {
-		r.begin(http.StatusOK)
+		r.recordStatus(http.StatusOK)
 	}
 	return r.ResponseWriter.Write(p)
 }
 
-// begin notes the status. An answer without a type stays without one: net/http would
+// recordStatus notes the status. An answer without a type stays without one: net/http would
 // guess it from the first bytes, and take a part of a study for text.
-func (r *Recorder) begin(status int) {
+func (r *Recorder) recordStatus(status int) {
 	r.Status = status
 	if h := r.Header(); len(h["Content-Type"]) == 0 {
 		h["Content-Type"] = nil

@@ -60,33 +60,33 @@ func JSON(w http.ResponseWriter, version string, status int, data any) {
 }
 
 // Fail answers with what is wrong. Server may be empty.
-func Fail(w http.ResponseWriter, version, server string, t *problem.Trouble) {
-	k := t.Kind()
-	details := map[string]any{"http_status": k.Status}
-	if t.Half == problem.Caller {
-		details["http_status"] = t.StatusCode()
+func Fail(w http.ResponseWriter, version, server string, p *problem.Trouble) {
+	info := p.Kind()
+	details := map[string]any{"http_status": info.Status}
+	if p.Half == problem.Caller {
+		details["http_status"] = p.StatusCode()
 	}
-	if t.Remote != 0 {
-		details["remote_status"] = t.Remote
+	if p.Remote != 0 {
+		details["remote_status"] = p.Remote
 	}
-	if !t.Words.IsZero() {
-		details["words"] = t.Words
+	if !p.Words.IsZero() {
+		details["words"] = p.Words
 	}
-	if t.Err != nil {
-		details["cause"] = t.Err.Error()
+	if p.Err != nil {
+		details["cause"] = p.Err.Error()
 	}
-	for name, text := range map[string]string{"server": server, "request_id": t.Request, "redirect_target": t.Target} {
+	for name, text := range map[string]string{"server": server, "request_id": p.Request, "redirect_target": p.Target} {
 		if text != "" {
 			details[name] = text
 		}
 	}
-	if t.RetryAfter > 0 {
-		seconds := int64(math.Ceil(t.RetryAfter.Seconds()))
+	if p.RetryAfter > 0 {
+		seconds := int64(math.Ceil(p.RetryAfter.Seconds()))
 		details["retry_after_seconds"] = seconds
 		w.Header().Set("Retry-After", strconv.FormatInt(seconds, 10))
 	}
-	JSON(w, version, t.StatusCode(), ErrorBody{
-		Error: k.Summary, ErrorCode: t.Code, Category: k.Category, Severity: k.Severity,
-		Message: t.Told(), Details: details, Troubleshooting: t.CallersAdvice(),
+	JSON(w, version, p.StatusCode(), ErrorBody{
+		Error: info.Summary, ErrorCode: p.Code, Category: info.Category, Severity: info.Severity,
+		Message: p.Told(), Details: details, Troubleshooting: p.CallersAdvice(),
 	})
 }

@@ -91,8 +91,8 @@ func (r *ErrorText) Redacted(secrets []string) string {
 // knownPhrases maps lower-case phrases that archives and their proxies write to explanations.
 // Unlike the text itself, an explanation is safe to show to everybody. The table is read-only.
 var knownPhrases = []struct {
-	phrase string
-	*problem.Trouble
+	phrase      string
+	explanation *problem.Trouble
 }{
 	{"header or cookie too large", problemsByStatus[http.StatusRequestHeaderFieldsTooLarge]},
 	{"header field exceeds", problemsByStatus[http.StatusRequestHeaderFieldsTooLarge]},
@@ -108,7 +108,7 @@ func (r *ErrorText) matchKnownPhrase() *problem.Trouble {
 	text := strings.ToLower(r.extractSentences())
 	for _, p := range knownPhrases {
 		if strings.Contains(text, p.phrase) {
-			return p.Trouble
+			return p.explanation
 		}
 	}
 	return nil

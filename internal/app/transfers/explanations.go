@@ -89,8 +89,8 @@ const hintDuplicate = "see its log for the instance; if the archive has the righ
 // problemsByFailureReason explains why an archive has not stored an instance, by inclusive ranges
 // of DICOM failure reasons (PS3.18, I.2.2; PS3.4, B.2.3; PS3.7, annex C). The table is read-only.
 var problemsByFailureReason = []struct {
-	from, to int
-	*problem.Trouble
+	from, to    int
+	explanation *problem.Trouble
 }{
 	{0xA700, 0xA7FF, archiveProblem("it is out of resources", "free some space there, and send the study again")},
 	{0xA900, 0xA9FF, studyProblem("the content does not fit the SOP class", "have whoever made the instance correct it; the archive's log names it")},

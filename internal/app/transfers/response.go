@@ -100,7 +100,7 @@ func explainStoreResult(v *dicomweb.StoreResult, detail *problem.Trouble) *probl
 	}
 	for _, r := range problemsByFailureReason {
 		if detail == nil && r.from <= v.Reason && v.Reason <= r.to {
-			detail = r.Trouble
+			detail = r.explanation
 		}
 	}
 	if detail == nil {

@@ -23,19 +23,19 @@ import (
 // an address a browser does not say where a request comes from.
 func TestPage_WorksByPlainHTTPBehindAProxy(t *testing.T) {
 	const token = "0123456789abcdef0123"
-	operators, err := admin.NewOperators([]byte(token))
+	auth, err := admin.NewOperators([]byte(token))
 	must(t, err)
-	var told, examined atomic.Int32
-	conf := healthy().config()
-	conf.Doctor = func(context.Context) (doctor.Report, error) { examined.Add(1); return doctor.Report{}, nil }
+	var withFetchMetadata, doctorRuns atomic.Int32
+	conf := healthyScene().config()
+	conf.Doctor = func(context.Context) (doctor.Report, error) { doctorRuns.Add(1); return doctor.Report{}, nil }
 	plugin := http.StripPrefix("/plugin", admin.New(conf)) // which lets everybody in
-	conf.Operators = operators
+	conf.Operators = auth
 	sidecar := admin.New(conf)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Sec-Fetch-Site") != "" {
-			told.Add(1)
+			withFetchMetadata.Add(1)
 		}
-		at := port(r.Host)
+		at := portOf(r.Host)
 		r.Host = "127.0.0.1:8044"
 		switch {
 		case r.URL.Path == "/evil":
@@ -54,29 +54,29 @@ func TestPage_WorksByPlainHTTPBehindAProxy(t *testing.T) {
 	resp, err := server.Client().Do(req)
 	must(t, err)
 	defer resp.Body.Close()
-	var answer struct{ Data struct{ Link string } }
+	var response struct{ Data struct{ Link string } }
 	text, err := io.ReadAll(resp.Body)
 	must(t, err)
-	must(t, json.Unmarshal(text, &answer))
+	must(t, json.Unmarshal(text, &response))
 
-	b, at := open(t), "http://pacs.example:"+port(server.URL)
-	b.look(at+"/dicomweb-oauth/ui/"+answer.Data.Link, desk)
+	b, at := openTab(t), "http://pacs.example:"+portOf(server.URL)
+	b.loadPage(at+"/dicomweb-oauth/ui/"+response.Data.Link, desktop)
 	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('#servers button').click()"))
-	b.until("document.querySelector('[data-is=result]').textContent === 'Token yes, archive yes'")
-	b.clean(at)
+	b.waitUntil("document.querySelector('[data-is=result]').textContent === 'Token yes, archive yes'")
+	b.wantNoErrors(at)
 
-	run(b, chromedp.Navigate("http://evil.example:"+port(server.URL)+"/evil"))
-	b.until("done === 1")
-	if examined.Load() != 0 {
+	run(b, chromedp.Navigate("http://evil.example:"+portOf(server.URL)+"/evil"))
+	b.waitUntil("done === 1")
+	if doctorRuns.Load() != 0 {
 		t.Error("an image on another site had the doctor look")
 	}
 
-	b.look(at+"/dicomweb-oauth/ui/", desk)
+	b.loadPage(at+"/dicomweb-oauth/ui/", desktop)
 	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('#leave').click()"))
-	b.until("document.querySelector('#sentence').textContent === 'This instance requires a login.' && document.querySelector('#leave').hidden")
-	if told.Load() != 0 {
+	b.waitUntil("document.querySelector('#sentence').textContent === 'This instance requires a login.' && document.querySelector('#leave').hidden")
+	if withFetchMetadata.Load() != 0 {
 		t.Error("the browser has told more than it does to plain HTTP addresses")
 	}
 }
 
-func port(host string) string { return host[strings.LastIndex(host, ":")+1:] }
+func portOf(host string) string { return host[strings.LastIndex(host, ":")+1:] }

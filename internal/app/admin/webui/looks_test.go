@@ -20,44 +20,44 @@ import (
 )
 
 var (
-	phone = view{width: 390, height: 844, phone: true}
-	night = view{width: 1180, height: 860, dark: true}
+	phone       = viewport{width: 390, height: 844, phone: true}
+	darkDesktop = viewport{width: 1180, height: 860, dark: true}
 )
 
-// fits fails the test where something reaches out of the window.
-func (b *browser) fits() {
+// wantNoOverflow fails the test where something reaches out of the window.
+func (b *browserTab) wantNoOverflow() {
 	b.t.Helper()
 	if over := eval[float64](b, "document.documentElement.scrollWidth - innerWidth"); over > 0 {
 		b.t.Errorf("the page is %v pixels wider than the window", over)
 	}
 }
 
-func TestPage_SaysWhetherImagesGoOut(t *testing.T) {
-	refusing := healthy()
+func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
+	refusing := healthyScene()
 	for i := range refusing.servers {
 		refusing.servers[i].Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Cause: "the archive does not accept the token", Do: "check Scope and Audience", Reason: "AUTH-001: 401"}
 	}
 	for name, c := range map[string]struct {
-		scene     *scene
-		view      view
-		says, do  string
-		rows, bad int
+		scene                *nodeScene
+		view                 viewport
+		wantText, wantAdvice string
+		rows, bad            int
 	}{
-		"healthy":          {healthy(), desk, "Images go out.", "", 4, 0},
-		"provider refuses": {refused(), desk, "Images do not go out to azure. Entra ID: the client secret has expired. 1 more server fails", "Add one under Certificates", 4, 2},
-		"at night":         {refused(), night, "Images do not go out to azure.", "Add one under Certificates", 4, 2},
+		"healthy":          {healthyScene(), desktop, "Images go out.", "", 4, 0},
+		"provider refuses": {failingScene(), desktop, "Images do not go out to azure. Entra ID: the client secret has expired. 1 more server fails", "Add one under Certificates", 4, 2},
+		"at night":         {failingScene(), darkDesktop, "Images do not go out to azure.", "Add one under Certificates", 4, 2},
 		"archives refuse":  {refusing, phone, "Images do not go out to azure, teleradiology, research, second-opinion. The archive does not accept the token.", "Check Scope", 4, 4},
-		"200 servers":      {crowd(), desk, "Images do not go out to clinic-006, clinic-036, clinic-066, clinic-096, clinic-126 and 2 more.", "Check Scope", 200, 7},
-		"no server":        {&scene{}, phone, "No server is configured, so no images go out.", "Add one", 0, 0},
+		"200 servers":      {largeScene(), desktop, "Images do not go out to clinic-006, clinic-036, clinic-066, clinic-096, clinic-126 and 2 more.", "Check Scope", 200, 7},
+		"no server":        {&nodeScene{}, phone, "No server is configured, so no images go out.", "Add one", 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := open(t)
-			origin, at := serve(t, c.scene)
-			b.look(at, c.view)
-			if got := b.text("#sentence"); !strings.HasPrefix(got, c.says) {
+			b := openTab(t)
+			origin, at := serveScene(t, c.scene)
+			b.loadPage(at, c.view)
+			if got := b.text("#sentence"); !strings.HasPrefix(got, c.wantText) {
 				t.Errorf("says %q", got)
 			}
-			if got := b.text("#do"); !strings.HasPrefix(got, c.do) || (got == "") != (c.do == "") {
+			if got := b.text("#do"); !strings.HasPrefix(got, c.wantAdvice) || (got == "") != (c.wantAdvice == "") {
 				t.Errorf("to do: %q", got)
 			}
 			rows, bad := eval[int](b, "document.querySelectorAll('#servers tbody tr').length"), eval[int](b, "document.querySelectorAll('#servers tr[data-state=no]').length")
@@ -65,18 +65,18 @@ func TestPage_SaysWhetherImagesGoOut(t *testing.T) {
 			if rows != c.rows || bad != c.bad || members != len(c.scene.cluster.Members) {
 				t.Errorf("%d servers, %d of them bad, %d members", rows, bad, members)
 			}
-			b.fits()
-			b.clean(origin)
+			b.wantNoOverflow()
+			b.wantNoErrors(origin)
 		})
 	}
 }
 
 func TestPage_GivesEachAdviceOnce(t *testing.T) {
-	b, s := open(t), refused()
+	b, s := openTab(t), failingScene()
 	s.failures = append(s.failures, s.failures[2])
 	s.failures[3].Request = "another"
-	_, at := serve(t, s)
-	b.look(at, desk)
+	_, at := serveScene(t, s)
+	b.loadPage(at, desktop)
 	text := strings.ToLower(b.text("main"))
 	for _, f := range s.failures {
 		if n := strings.Count(text, strings.ToLower(f.Do)); n != 1 {
@@ -86,9 +86,9 @@ func TestPage_GivesEachAdviceOnce(t *testing.T) {
 }
 
 func TestPage_ShowsTheLastDay(t *testing.T) {
-	b := open(t)
-	origin, at := serve(t, refused())
-	b.look(at, desk)
+	b := openTab(t)
+	origin, at := serveScene(t, failingScene())
+	b.loadPage(at, desktop)
 	const row = "#servers tbody tr:nth-child(2)" // no image reaches it since two hours
 	if got := b.text(row + " [data-is=day]"); got != "Last 24 hours: 71 sent, 7 failed" {
 		t.Errorf("says %q", got)
@@ -97,14 +97,14 @@ func TestPage_ShowsTheLastDay(t *testing.T) {
 	if want := strings.Repeat("-", 7) + strings.Repeat("s", 14) + "fff"; hours != want {
 		t.Errorf("draws %q, want %q", hours, want)
 	}
-	b.clean(origin)
+	b.wantNoErrors(origin)
 }
 
-func TestPage_HostileWordsAreOnlyText(t *testing.T) {
-	b := open(t)
-	origin, at := serve(t, hostile())
-	for _, v := range []view{desk, phone} {
-		b.look(at, v)
+func TestPage_RendersHostileInputAsText(t *testing.T) {
+	b := openTab(t)
+	origin, at := serveScene(t, hostileScene())
+	for _, v := range []viewport{desktop, phone} {
+		b.loadPage(at, v)
 		if made := eval[int](b, "document.querySelectorAll('body img, body script, body a[href]:not([data-is=job]), body [onerror]').length"); made != 0 {
 			t.Errorf("%d elements were made of words", made)
 		}
@@ -114,17 +114,17 @@ func TestPage_HostileWordsAreOnlyText(t *testing.T) {
 		if text := b.text("main"); !strings.Contains(text, "<img src=x onerror=") || strings.ContainsAny(text, "\u202e\x1b\x00") {
 			t.Error("the words do not stand there as they are, or turn the text around")
 		}
-		b.fits()
+		b.wantNoOverflow()
 	}
-	b.clean(origin)
+	b.wantNoErrors(origin)
 }
 
-// TestPage_ShowsHowTheOtherInstancesAre, and leads to them. The one at this machine's address
+// TestPage_ShowsAndLinksOtherInstances, and leads to them. The one at this machine's address
 // goes by the name of this page.
-func TestPage_ShowsHowTheOtherInstancesAre(t *testing.T) {
-	b := open(t)
-	origin, at := serve(t, fiveOf())
-	b.look(at, phone)
+func TestPage_ShowsAndLinksOtherInstances(t *testing.T) {
+	b := openTab(t)
+	origin, at := serveScene(t, troubledFleetScene())
+	b.loadPage(at, phone)
 	if got := b.text("#warnings"); got != "Other instances in trouble: orthanc-3, orthanc-5" {
 		t.Errorf("warns %q", got)
 	}
@@ -136,42 +136,42 @@ orthanc-2||Nothing sent yet|http://10.20.0.12:8042/dicomweb-oauth/ui/
 orthanc-4||Does not say|`; got != want {
 		t.Errorf("shows\n%s\nwant\n%s", got, want)
 	}
-	b.fits()
-	b.clean(origin)
+	b.wantNoOverflow()
+	b.wantNoErrors(origin)
 }
 
-// TestPage_LeadsFromAFailureToOrthancsJob, under whatever path the page is.
-func TestPage_LeadsFromAFailureToOrthancsJob(t *testing.T) {
-	b, s := open(t), refused()
+// TestPage_LinksAFailureToOrthancsJob, under whatever path the page is.
+func TestPage_LinksAFailureToOrthancsJob(t *testing.T) {
+	b, s := openTab(t), failingScene()
 	s.failures[1].Job = "7f2d"
-	origin, at := serve(t, s)
-	b.look(at, desk)
+	origin, at := serveScene(t, s)
+	b.loadPage(at, desktop)
 	links := eval[string](b, "Array.from(document.querySelectorAll('#failures tbody a'), (a) => a.checkVisibility() ? a.href : '-').join(' ')")
 	orthanc, _, _ := strings.Cut(at, "/dicomweb-oauth")
 	if want := "- " + orthanc + "/jobs/7f2d -"; links != want {
 		t.Errorf("links %q, want %q", links, want)
 	}
-	b.clean(origin)
+	b.wantNoErrors(origin)
 }
 
 func TestPage_SendsAFailureAgain(t *testing.T) {
-	b, s := open(t), refused()
+	b, s := openTab(t), failingScene()
 	s.failures[1].Job, s.failures[1].Unsent = "7f/2d", true
-	origin, at := serve(t, s)
-	b.look(at, desk)
+	origin, at := serveScene(t, s)
+	b.loadPage(at, desktop)
 	if seen := eval[string](b, "Array.from(document.querySelectorAll('#failures button'), (b) => b.checkVisibility()).join(' ')"); seen != "false true false" {
 		t.Errorf("buttons seen: %s", seen)
 	}
 	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelectorAll('#failures button')[1].click()"))
-	b.until("document.querySelectorAll('#failures [data-is=result]')[1].textContent === 'Transfers that are sent again: 1'")
+	b.waitUntil("document.querySelectorAll('#failures [data-is=result]')[1].textContent === 'Transfers that are sent again: 1'")
 	if job := s.resent.Load(); job == nil || *job != s.failures[1].Job {
 		t.Errorf("sent again: %v", job)
 	}
-	b.clean(origin)
+	b.wantNoErrors(origin)
 }
 
-// pass lets time go by in the page, and not here.
-func (b *browser) pass(d time.Duration) {
+// advanceTime lets time go by in the page, and not here.
+func (b *browserTab) advanceTime(d time.Duration) {
 	b.t.Helper()
 	budget := float64(d.Milliseconds())
 	run(b, chromedp.WaitEvent(emulation.VirtualTimeBudgetExpired, nil, func(ctx context.Context, t *chromedp.Target) (chromedp.Void, error) {
@@ -182,57 +182,57 @@ func (b *browser) pass(d time.Duration) {
 	}))
 }
 
-func TestPage_LooksAgainWhileItIsSeen(t *testing.T) {
-	b, s := open(t), crowd()
-	origin, at := serve(t, s)
-	b.look(at, desk)
+func TestPage_PollsOnlyWhileVisible(t *testing.T) {
+	b, s := openTab(t), largeScene()
+	origin, at := serveScene(t, s)
+	b.loadPage(at, desktop)
 	run(b, chromedp.Evaluate[chromedp.Void]("var kept = document.querySelector('#servers tr[data-state=yes] button'); kept.focus(); var changes = 0;"+
 		"new MutationObserver(all => changes += all.length).observe(document.querySelector('#sending'), {subtree: true, childList: true, characterData: true})"))
-	before := s.looks.Load()
-	b.pass(12 * time.Second)
-	if n := s.looks.Load() - before; n < 2 || n > 3 {
+	before := s.statusRequests.Load()
+	b.advanceTime(12 * time.Second)
+	if n := s.statusRequests.Load() - before; n < 2 || n > 3 {
 		t.Errorf("looked %d times in 12 s", n)
 	}
 	if !eval[bool](b, "document.activeElement === kept && kept.isConnected && changes === 0") {
 		t.Error("the focus is lost, or the sentence is read out again")
 	}
 	run(b, chromedp.Evaluate[chromedp.Void]("Object.defineProperty(document, 'hidden', {value: true, configurable: true}); document.dispatchEvent(new Event('visibilitychange'))"))
-	before = s.looks.Load()
-	b.pass(time.Minute)
-	if n := s.looks.Load() - before; n != 0 {
+	before = s.statusRequests.Load()
+	b.advanceTime(time.Minute)
+	if n := s.statusRequests.Load() - before; n != 0 {
 		t.Errorf("looked %d times while hidden", n)
 	}
 	run(b, chromedp.Evaluate[chromedp.Void]("delete document.hidden; document.dispatchEvent(new Event('visibilitychange'))"))
-	b.pass(time.Second)
-	if s.looks.Load() == before {
+	b.advanceTime(time.Second)
+	if s.statusRequests.Load() == before {
 		t.Error("did not look when it was seen again")
 	}
-	b.clean(origin)
+	b.wantNoErrors(origin)
 }
 
 func TestPage_ButtonsWorkByKeyboard(t *testing.T) {
-	b, s := open(t), healthy()
+	b, s := openTab(t), healthyScene()
 	s.servers[0].Name = "a/b c?d%2F"
-	origin, at := serve(t, s)
-	b.look(at, desk)
-	for act, says := range map[string]string{"test": "Token yes, archive yes", "invalidate": "New token obtained"} {
+	origin, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	for act, wantText := range map[string]string{"test": "Token yes, archive yes", "invalidate": "New token obtained"} {
 		run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('button[data-act="+act+"]').focus()"))
 		run(b, chromedp.KeyEvent(" "))
-		b.until("document.querySelector('[data-is=result]').textContent === " + quoted(says))
+		b.waitUntil("document.querySelector('[data-is=result]').textContent === " + jsString(wantText))
 	}
 	for act, name := range map[string]*string{"test": s.tested.Load(), "invalidate": s.invalidated.Load()} {
 		if name == nil || *name != s.servers[0].Name {
 			t.Errorf("%s: %v", act, name)
 		}
 	}
-	b.clean(origin)
+	b.wantNoErrors(origin)
 }
 
-// TestPage_PassesTheTokenOn that Orthanc Explorer 2 gives its links, to a plugin that
+// TestPage_ForwardsTheAuthorizationToken that Orthanc Explorer 2 gives its links, to a plugin that
 // refuses what has none. It takes it from the query of a GET, or a header.
-func TestPage_PassesTheTokenOn(t *testing.T) {
+func TestPage_ForwardsTheAuthorizationToken(t *testing.T) {
 	const token = "a&b=c \"'<d>"
-	s := healthy()
+	s := healthyScene()
 	routes := admin.New(s.config())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet && r.URL.Query().Get("token") == token || r.Header.Get("Token") == token {
@@ -242,16 +242,16 @@ func TestPage_PassesTheTokenOn(t *testing.T) {
 		w.WriteHeader(http.StatusForbidden)
 	}))
 	t.Cleanup(server.Close)
-	b := open(t)
-	b.look(server.URL+"/dicomweb-oauth/ui?token=a%26b%3Dc%20%22%27%3Cd%3E", desk)
+	b := openTab(t)
+	b.loadPage(server.URL+"/dicomweb-oauth/ui?token=a%26b%3Dc%20%22%27%3Cd%3E", desktop)
 	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('#servers button').click()"))
-	b.until("document.querySelector('[data-is=result]').textContent === 'Token yes, archive yes'")
-	b.clean(server.URL)
+	b.waitUntil("document.querySelector('[data-is=result]').textContent === 'Token yes, archive yes'")
+	b.wantNoErrors(server.URL)
 }
 
 // TestPage_OpensWithAPasswordInItsAddress: fetch refuses such addresses.
 func TestPage_OpensWithAPasswordInItsAddress(t *testing.T) {
-	routes := admin.New(healthy().config())
+	routes := admin.New(healthyScene().config())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user != "pacs" || password != "word" {
 			w.Header().Set("WWW-Authenticate", `Basic realm="Orthanc"`)
@@ -261,17 +261,17 @@ func TestPage_OpensWithAPasswordInItsAddress(t *testing.T) {
 		routes.ServeHTTP(w, r)
 	}))
 	t.Cleanup(server.Close)
-	b := open(t)
-	b.look(strings.Replace(server.URL, "://", "://pacs:word@", 1)+"/dicomweb-oauth/ui/", desk)
+	b := openTab(t)
+	b.loadPage(strings.Replace(server.URL, "://", "://pacs:word@", 1)+"/dicomweb-oauth/ui/", desktop)
 	if got := b.text("#sentence"); got != "Images go out." {
 		t.Errorf("says %q", got)
 	}
 }
 
-func TestPage_SaysThatNobodyAnswers(t *testing.T) {
-	b := open(t)
+func TestPage_ReportsAnUnreachableInstance(t *testing.T) {
+	b := openTab(t)
 	var gone atomic.Bool
-	routes := admin.New(healthy().config())
+	routes := admin.New(healthyScene().config())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if gone.Load() {
 			panic(http.ErrAbortHandler)
@@ -279,15 +279,15 @@ func TestPage_SaysThatNobodyAnswers(t *testing.T) {
 		routes.ServeHTTP(w, r)
 	}))
 	t.Cleanup(server.Close)
-	b.look(server.URL+"/dicomweb-oauth/ui/", phone)
+	b.loadPage(server.URL+"/dicomweb-oauth/ui/", phone)
 	for _, c := range []struct {
-		gone  bool
-		says  string
-		stale bool
+		gone     bool
+		wantText string
+		stale    bool
 	}{{true, "This instance does not answer.", true}, {false, "Images go out.", false}} {
 		gone.Store(c.gone)
-		b.pass(6 * time.Second)
-		if got, stale := b.text("#sentence"), eval[bool](b, "document.body.matches('.stale')"); got != c.says || stale != c.stale {
+		b.advanceTime(6 * time.Second)
+		if got, stale := b.text("#sentence"), eval[bool](b, "document.body.matches('.stale')"); got != c.wantText || stale != c.stale {
 			t.Errorf("gone %v: says %q, stale %v", c.gone, got, stale)
 		}
 	}
@@ -295,8 +295,8 @@ func TestPage_SaysThatNobodyAnswers(t *testing.T) {
 
 // TestPage_Picture takes that of docs/operations, and keeps it with -page.docs.
 func TestPage_Picture(t *testing.T) {
-	b := open(t)
-	_, at := serve(t, refused())
-	b.look(at, view{width: 1180, height: 668})
-	b.picture("page")
+	b := openTab(t)
+	_, at := serveScene(t, failingScene())
+	b.loadPage(at, viewport{width: 1180, height: 668})
+	b.saveScreenshot("page")
 }

@@ -19,8 +19,8 @@ import (
 //go:embed index.html page.css page.js icon.svg
 var files embed.FS
 
-// types is a constant: the files of the page, and what they are.
-var types = map[string]string{
+// contentTypes is a constant: the files of the page, and what they are.
+var contentTypes = map[string]string{
 	"":           "text/html; charset=utf-8", // index.html, too
 	"index.html": "text/html; charset=utf-8",
 	"page.css":   "text/css; charset=utf-8",
@@ -28,14 +28,14 @@ var types = map[string]string{
 	"icon.svg":   "image/svg+xml",
 }
 
-// policy lets the page run its own files and reach its own origin, and nothing else.
+// contentSecurityPolicy lets the page run its own files and reach its own origin, and nothing else.
 // Trusted types make a browser refuse to read HTML from a string: what a server is called,
 // or an archive says, cannot become a part of the page.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 
 // Files names the files of the page.
-func Files() []string { return slices.Collect(maps.Keys(types)) }
+func Files() []string { return slices.Collect(maps.Keys(contentTypes)) }
 
 // Handler answers with one of them. If Orthanc's authorization plugin wants a token, links to
 // the page have it as ?token=, as those of Orthanc Explorer 2 do; the page's own links to its
@@ -48,9 +48,9 @@ func Handler(name string) http.HandlerFunc {
 			token = "?token=" + url.QueryEscape(token) // which leaves nothing that HTML minds
 		}
 		h := w.Header()
-		h.Set("Content-Type", types[name])
+		h.Set("Content-Type", contentTypes[name])
 		h.Set("Cache-Control", "no-store") // a new version shows at once, and a token in the address is not kept
-		h.Set("Content-Security-Policy", policy)
+		h.Set("Content-Security-Policy", contentSecurityPolicy)
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("X-Content-Type-Options", "nosniff")
 		w.Write(bytes.ReplaceAll(body, []byte("{token}"), []byte(token))) // an error means that the caller is gone

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-func get(t *testing.T, name, query string) *httptest.ResponseRecorder {
+func getFile(t *testing.T, name, query string) *httptest.ResponseRecorder {
 	t.Helper()
 	w := httptest.NewRecorder()
 	Handler(name)(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/any/where/"+name+query, nil))
@@ -22,11 +22,11 @@ func get(t *testing.T, name, query string) *httptest.ResponseRecorder {
 	return w
 }
 
-func TestHandler_EveryFileComesUnderTheRules(t *testing.T) {
-	for name, kind := range types {
-		h := get(t, name, "").Header()
+func TestHandler_SetsSecurityHeadersOnEveryFile(t *testing.T) {
+	for name, kind := range contentTypes {
+		h := getFile(t, name, "").Header()
 		for header, want := range map[string]string{
-			"Content-Type": kind, "Content-Security-Policy": policy, "Cache-Control": "no-store",
+			"Content-Type": kind, "Content-Security-Policy": contentSecurityPolicy, "Cache-Control": "no-store",
 			"Referrer-Policy": "no-referrer", "X-Content-Type-Options": "nosniff",
 		} {
 			if h.Get(header) != want {
@@ -34,12 +34,12 @@ func TestHandler_EveryFileComesUnderTheRules(t *testing.T) {
 			}
 		}
 	}
-	if strings.Contains(policy, "unsafe") || !strings.HasPrefix(policy, "default-src 'none';") {
-		t.Errorf("the rules let too much through: %s", policy)
+	if strings.Contains(contentSecurityPolicy, "unsafe") || !strings.HasPrefix(contentSecurityPolicy, "default-src 'none';") {
+		t.Errorf("the rules let too much through: %s", contentSecurityPolicy)
 	}
 }
 
-func TestFiles_AreWhatIsEmbedded(t *testing.T) {
+func TestFiles_MatchTheEmbeddedFiles(t *testing.T) {
 	_ = fs.WalkDir(files, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() && !slices.Contains(Files(), name) {
 			t.Errorf("%s is there and not served: %v", name, err)
@@ -79,15 +79,15 @@ func TestOperations_PermissionsLetThePageWork(t *testing.T) {
 }
 
 // What a browser would refuse under the rules, or would look for elsewhere.
-var forbidden = map[string]*regexp.Regexp{
+var forbiddenPatterns = map[string]*regexp.Regexp{
 	"index.html": regexp.MustCompile(`(?i)\son\w+=|\sstyle=|<style|<script[^>]*>[^<]|(href|src)="(/|[a-z]+:)|<form|<base`),
 	"page.css":   regexp.MustCompile(`(?i)url\(|@import|https?:`),
 	"page.js":    regexp.MustCompile(`innerHTML|outerHTML|insertAdjacentHTML|document\.write|eval\(|new Function|DOMParser|setTimeout\(['"]|https?:[/]{2}\w`),
 	"icon.svg":   regexp.MustCompile(`(?i)<script|\son\w+=|href`),
 }
 
-func TestFiles_NeedNothingFromElsewhereAndMakeTextOnly(t *testing.T) {
-	for name, wrong := range forbidden {
+func TestFiles_UseNoExternalResourcesAndNoHTMLInjection(t *testing.T) {
+	for name, wrong := range forbiddenPatterns {
 		text, err := files.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -98,11 +98,11 @@ func TestFiles_NeedNothingFromElsewhereAndMakeTextOnly(t *testing.T) {
 	}
 }
 
-func TestServe_ATokenReachesThePagesFilesAndNothingElse(t *testing.T) {
-	if text := get(t, "", "").Body.String(); strings.Contains(text, "token=") {
+func TestHandler_AddsTheEscapedTokenToFileLinks(t *testing.T) {
+	if text := getFile(t, "", "").Body.String(); strings.Contains(text, "token=") {
 		t.Error("links have a token that nobody gave")
 	}
-	text := get(t, "", "?token=a%22%3E%3Cscript%3Ealert(1)%3C/script%3E%26x").Body.String()
+	text := getFile(t, "", "?token=a%22%3E%3Cscript%3Ealert(1)%3C/script%3E%26x").Body.String()
 	if n := strings.Count(text, "?token=a%22%3E%3Cscript%3Ealert%281%29%3C%2Fscript%3E%26x\""); n != 3 || strings.Contains(text, "<script>") {
 		t.Errorf("%d of 3 links have the token:\n%s", n, text)
 	}

@@ -15,8 +15,8 @@ import (
 	"orthanc-oauth/internal/app/transfers"
 )
 
-// scene is a node that says what it is told to.
-type scene struct {
+// nodeScene is a node that says what it is told to.
+type nodeScene struct {
 	status   admin.Status
 	servers  []admin.ServerStatus
 	cluster  admin.ClusterStatus
@@ -24,10 +24,10 @@ type scene struct {
 
 	tested, invalidated atomic.Pointer[string]
 	resent              atomic.Pointer[string] // a job
-	looks               atomic.Int64
+	statusRequests      atomic.Int64
 }
 
-func (s *scene) config() admin.Config {
+func (s *nodeScene) config() admin.Config {
 	act := func(did *atomic.Pointer[string]) func(context.Context, string) (admin.TestResult, error) {
 		return func(_ context.Context, name string) (admin.TestResult, error) {
 			did.Store(&name)
@@ -37,12 +37,12 @@ func (s *scene) config() admin.Config {
 	return admin.Config{
 		Version: "1.4.0",
 		Status: func(context.Context) admin.Status {
-			s.looks.Add(1)
+			s.statusRequests.Add(1)
 			status := s.status
-			status.Sending = admin.SendingOf(s.judged())
+			status.Sending = admin.SendingOf(s.serversWithProblems())
 			return status
 		},
-		Servers: func(context.Context) []admin.ServerStatus { return s.judged() },
+		Servers: func(context.Context) []admin.ServerStatus { return s.serversWithProblems() },
 		Cluster: func(context.Context) admin.ClusterStatus { return s.cluster },
 		Failures: func(string) (admin.Failures, error) {
 			return admin.Failures{Failures: append([]transfers.Failure{}, s.failures...)}, nil
@@ -57,8 +57,8 @@ func (s *scene) config() admin.Config {
 	}
 }
 
-// judged are the servers with their trouble, as a node has them.
-func (s *scene) judged() []admin.ServerStatus {
+// serversWithProblems are the servers with their trouble, as a node has them.
+func (s *nodeScene) serversWithProblems() []admin.ServerStatus {
 	all := slices.Clone(s.servers)
 	for i := range all {
 		all[i].Trouble = admin.TroubleOf(&all[i])
@@ -70,7 +70,7 @@ func ago(d time.Duration) string { return time.Now().Add(-d).UTC().Format(time.R
 
 const sharing = "shared with every instance that has this client secret"
 
-func server(name, url string, left time.Duration) admin.ServerStatus {
+func healthyServer(name, url string, left time.Duration) admin.ServerStatus {
 	var day transfers.Day
 	for hour := 7; hour < 24; hour++ {
 		day.Sent[hour] = 3 + hour%5
@@ -84,15 +84,15 @@ func server(name, url string, left time.Duration) admin.ServerStatus {
 	}
 }
 
-// healthy is a fleet of three with four servers.
-func healthy() *scene {
-	s := &scene{
+// healthyScene is a fleet of three with four servers.
+func healthyScene() *nodeScene {
+	s := &nodeScene{
 		status: admin.Status{Status: admin.Healthy, Backend: admin.BackendStatus{Name: "gossip", State: "ok"}, Members: 3, UptimeSeconds: 19 * 86400},
 		servers: []admin.ServerStatus{
-			server("azure", "https://radiology.dicom.azurehealthcareapis.com/v2/", 47*time.Minute),
-			server("teleradiology", "https://pacs.night-readers.example/dicom-web/", 12*time.Minute),
-			server("research", "https://archive.university.example/dicomweb/", 55*time.Minute),
-			server("second-opinion", "https://dicom.tumour-board.example/", 30*time.Minute),
+			healthyServer("azure", "https://radiology.dicom.azurehealthcareapis.com/v2/", 47*time.Minute),
+			healthyServer("teleradiology", "https://pacs.night-readers.example/dicom-web/", 12*time.Minute),
+			healthyServer("research", "https://archive.university.example/dicomweb/", 55*time.Minute),
+			healthyServer("second-opinion", "https://dicom.tumour-board.example/", 30*time.Minute),
 		},
 	}
 	s.servers[0].Source, s.servers[0].TokensAsked.PerMonth = "idp", 1000
@@ -119,9 +119,9 @@ func fleetOf(n int) admin.ClusterStatus {
 	return c
 }
 
-// fiveOf is a fleet in which this instance is well, and others are not.
-func fiveOf() *scene {
-	s := healthy()
+// troubledFleetScene is a fleet in which this instance is well, and others are not.
+func troubledFleetScene() *nodeScene {
+	s := healthyScene()
 	s.cluster, s.status.Members = fleetOf(5), 5
 	m := s.cluster.Members
 	m[1].Sending, m[2].Sending, m[4].Sending = admin.SendsUnknown, admin.SendsNothing, admin.SendsPartly
@@ -130,9 +130,9 @@ func fiveOf() *scene {
 	return s
 }
 
-// refused is healthy with a client secret that has expired, and an archive that is down.
-func refused() *scene {
-	s := healthy()
+// failingScene is healthy with a client secret that has expired, and an archive that is down.
+func failingScene() *nodeScene {
+	s := healthyScene()
 	s.status.Status = admin.Unhealthy
 	azure, night := &s.servers[0], &s.servers[1]
 	azure.TokenValid, azure.HasCachedToken, azure.ExpiresIn, azure.LastErrorCode = false, false, 0, "AUTH-001"
@@ -161,12 +161,12 @@ func refused() *scene {
 	return s
 }
 
-// hostile has in every field what would do harm in a page that trusted it.
-func hostile() *scene {
+// hostileScene has in every field what would do harm in a page that trusted it.
+func hostileScene() *nodeScene {
 	evil := func(where string) string {
 		return `</td><img src=x onerror="window.harm=1"><script>window.harm=1</script>{{.}}` + "\u202e\x1b[2J\x00" + where + strings.Repeat("W", 300)
 	}
-	s := refused()
+	s := failingScene()
 	s.status.Others = []string{evil("reason")}
 	s.status.Backend = admin.BackendStatus{Name: evil("backend"), State: evil("state")}
 	for i := range s.servers {
@@ -188,12 +188,12 @@ func hostile() *scene {
 	return s
 }
 
-// crowd has 200 servers, of which 7 fail, and 12 members.
-func crowd() *scene {
-	s := healthy()
+// largeScene has 200 servers, of which 7 fail, and 12 members.
+func largeScene() *nodeScene {
+	s := healthyScene()
 	s.servers = nil
 	for i := range 200 {
-		one := server(fmt.Sprintf("clinic-%03d", i+1), fmt.Sprintf("https://clinic-%03d.example/dicom-web/", i+1), time.Duration(i%59+1)*time.Minute)
+		one := healthyServer(fmt.Sprintf("clinic-%03d", i+1), fmt.Sprintf("https://clinic-%03d.example/dicom-web/", i+1), time.Duration(i%59+1)*time.Minute)
 		if i%30 == 5 {
 			one.Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Cause: "the archive does not accept the token", Do: "check Scope and Audience", Reason: "AUTH-001: 401"}
 		}
