@@ -1,9 +1,9 @@
-// Package admin is the routes that tell an operator how a node is doing and let one
-// act on it: /dicomweb-oauth/..., as a plain http.Handler. It keeps out who has no
-// business there, foreign web pages among them.
+// Package admin serves the admin routes below /dicomweb-oauth/, with which operators inspect and
+// control an instance. It is a plain http.Handler that also authenticates callers, limits their
+// rate and refuses cross-site requests.
 //
-// It knows what the data path says of its servers, and nothing of how a node is made:
-// internal/app/node hands it a function for each route.
+// The package defines the JSON of the routes, but does not know how an instance is assembled:
+// internal/app/node supplies a function for each route.
 package admin
 
 import (
@@ -37,34 +37,35 @@ import (
 	"orthanc-oauth/internal/util/requestid"
 )
 
-// ErrUnknownServer is what Config's functions return for a name that is not
-// configured.
+// ErrUnknownServer is returned by the functions of Config for a server that is not configured.
 var ErrUnknownServer = errors.New("unknown server")
 
 // ErrUnknownJob is what Config.Resend returns for a job that is not waiting to be resent.
 var ErrUnknownJob = errors.New("unknown job")
 
-// Config says what the admin routes show. A nil function's route is absent.
+// Config supplies the data and the actions of the admin routes. If a function is nil, its route
+// does not exist.
 type Config struct {
 	Version string
 
 	Status     func(ctx context.Context) Status
 	Servers    func(ctx context.Context) []ServerStatus
-	Test       func(ctx context.Context, name string) (TestResult, error) // obtain a token
-	Probe      func(ctx context.Context, name string) proxy.ArchiveResult // and show it to the server; may be nil
-	Invalidate func(ctx context.Context, name string) (TestResult, error) // revoke it, obtain another
+	Test       func(ctx context.Context, name string) (TestResult, error) // obtains a token
+	Probe      func(ctx context.Context, name string) proxy.ArchiveResult // tries the token on the archive; may be nil
+	Invalidate func(ctx context.Context, name string) (TestResult, error) // discards the token and obtains another
 	ClearCache func(ctx context.Context) error
-	Reload     func(ctx context.Context) (Reloaded, error) // its error is a *problem.Trouble
-	Resend     func(server, job string) (int, error)       // what has failed; "": to all servers, by all jobs
+	Reload     func(ctx context.Context) (Reloaded, error) // its error is a *problem.Problem
+	Resend     func(server, job string) (int, error)       // resends failed transfers; "" selects all servers or all jobs
 	Cluster    func(ctx context.Context) ClusterStatus
-	Failures   func(server string) (Failures, error) // "": of all servers
+	Failures   func(server string) (Failures, error) // "" selects all servers
 	Doctor     func(ctx context.Context) (doctor.Report, error)
 	Redacted   func() any // the effective configuration, without secrets
 	Gatherer   prometheus.Gatherer
 
-	// Operators may use every route; all others only live. Nil: the host knows who may.
+	// Auth guards every route except live and the login link. If it is nil, the host is responsible
+	// for authentication.
 	Operators *Operators
-	// Limit, if not nil, returns how long a POST has to wait; see NewLimit.
+	// RateLimit, if not nil, returns how long a POST has to wait; see NewRateLimiter.
 	Limit func(*http.Request) time.Duration
 	// MaxWaiters is how many of the host's HTTP threads may wait in all routes together. It is 0
 	// if the host has no fixed pool of threads.
@@ -73,44 +74,45 @@ type Config struct {
 	Metrics *reply.Metrics
 	Log     *slog.Logger
 
-	idleReason string // why there is no more than live, status and reload; see NewIdle
+	idleReason string // why only live, status and reload exist; see NewIdle
 }
 
-// The two names the routes go by; the second is the predecessor's, for status
-// and metrics only.
+// The path prefixes of the routes. The alias comes from the Python plugin, and serves only status
+// and metrics.
 const (
 	routePrefix = "/dicomweb-oauth/"
 	aliasPrefix = "/plugins/oauth/"
 )
 
-// NoRoute is the message about a path that is none of the routes.
+// NoRoute is the error message for a path that matches no route.
 const NoRoute = "no such route"
 
 type adminHandler struct {
 	cfg                 Config
-	routes              map[string]route // by path below root
-	rateLimitLog        rate.Sometimes   // says that RateLimitRequests is reached
-	unloggedRateLimited atomic.Int64     // times that it was, since a line said so
+	routes              map[string]route // by path below routePrefix
+	rateLimitLog        rate.Sometimes   // limits the warnings about RateLimitRequests
+	unloggedRateLimited atomic.Int64     // requests refused since the last warning
 	denials             httpauth.Refusals
 	threads             *threadBudget // It is nil if the host has no fixed pool of threads.
 }
 
-// route is what one path does.
+// route describes how one path is served.
 type route struct {
-	endpoint  string        // the metrics label: bounded, without names
-	method    string        // GET (then HEAD too) or POST
-	public    bool          // without credentials
-	waitSlots chan struct{} // taken by callers who wait; nil if it only tells what is known
+	endpoint  string        // the metrics label; it contains no server or job name
+	method    string        // GET, which includes HEAD, or POST
+	public    bool          // the route needs no credentials
+	waitSlots chan struct{} // a semaphore for waiting callers; nil if the route never waits
 	remote    bool          // The route waits for a provider or an archive.
 	serve     http.HandlerFunc
 }
 
-// maxWaitersPerRoute is how many callers may wait for what one route does. A provider or an archive
-// that hangs lets them wait for up to 15 s. In the plugin, threadBudget limits them further.
+// maxWaitersPerRoute is how many callers may wait for the result of one route. A provider or an
+// archive that hangs makes them wait for up to 15 s. In the plugin, threadBudget limits them
+// further.
 const maxWaitersPerRoute = 8
 
-// New returns the handler of the admin routes: /dicomweb-oauth/... and its
-// aliases. It answers 404 for every other path.
+// New returns the handler for /dicomweb-oauth/ and its aliases. It responds with 404 to every other
+// path.
 func New(cfg Config) http.Handler {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -143,7 +145,7 @@ func Routes(handler http.Handler) (all []string) {
 // hasAlias reports whether a route is also served below aliasPrefix.
 func hasAlias(path string) bool { return path == "status" || path == "metrics" }
 
-// buildRoutes returns the routes that the configuration has functions for.
+// buildRoutes returns the routes for which the configuration has functions.
 func (a *adminHandler) buildRoutes() map[string]route {
 	all, cfg := map[string]route{}, a.cfg
 	add := func(enabled bool, path string, r route) {
@@ -168,7 +170,7 @@ func (a *adminHandler) buildRoutes() map[string]route {
 	add(cfg.Failures != nil, "failures", readOnly("failures", a.serveFailures))
 	add(cfg.Redacted != nil, "configuration", readOnly("configuration", a.serveConfiguration))
 	add(cfg.Gatherer != nil, "metrics", readOnly("metrics", promhttp.HandlerFor(cfg.Gatherer, promhttp.HandlerOpts{
-		DisableCompression: true, // Orthanc's callback answers are buffered anyway
+		DisableCompression: true, // Orthanc buffers the responses of callbacks anyway.
 		ErrorHandling:      promhttp.ContinueOnError,
 	}).ServeHTTP))
 	add(cfg.Doctor != nil, "doctor", remote(action(http.MethodGet, "doctor", a.serveDoctor)))
@@ -185,15 +187,15 @@ func (a *adminHandler) buildRoutes() map[string]route {
 	for _, file := range webui.Files() {
 		add(cfg.Servers != nil, "ui/"+file, readOnly("ui", webui.Handler(file)))
 	}
-	// These let browsers in and out, if the host does not.
+	// Browsers log in and out through these routes, unless the host authenticates them.
 	add(cfg.Operators != nil, "ui/link", action(http.MethodPost, "link", a.serveLoginLink))
 	add(cfg.Operators != nil, "ui/enter", route{endpoint: "enter", method: http.MethodGet, public: true, serve: a.serveLogin})
 	add(cfg.Operators != nil, "ui/leave", action(http.MethodPost, "leave", a.serveLogout))
 	return all
 }
 
-// NewIdle returns the routes of a host that runs no node: live, status and reload. They
-// say so, and so does the 404 of all others.
+// NewIdle returns the handler for a plugin that is disabled or not configured. It serves only live,
+// status and reload. Status, reload and the 404 of all other paths give the reason.
 func NewIdle(version, reason string) http.Handler {
 	return New(Config{
 		Version: version,
@@ -205,7 +207,7 @@ func NewIdle(version, reason string) http.Handler {
 	})
 }
 
-// hintRestart is what there is to do about an idle plugin.
+// hintRestart is the advice for an idle plugin.
 const hintRestart = "restart Orthanc once the configuration is right"
 
 func (a *adminHandler) noRouteProblem() *problem.Trouble {
@@ -250,7 +252,7 @@ func (a *adminHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer a.stopWaiting(found)
 	}
 	if r.Method == http.MethodPost {
-		id := requestid.Of(r.Header.Get(requestid.Header)) // in the log of all that follows from it
+		id := requestid.Of(r.Header.Get(requestid.Header)) // All log lines that the request causes carry this ID.
 		r = r.WithContext(requestid.With(r.Context(), &id))
 		defer func() { a.logRequest(r, endpoint, selected.server, rec.Status) }()
 	}
@@ -289,7 +291,7 @@ func (a *adminHandler) stopWaiting(r route) {
 // from the path, because Orthanc drops the query string of every request except GET.
 type pathSelection struct{ server, job string }
 
-// findRoute returns the route of a path and what the path selects.
+// findRoute returns the route for a URL, and the server or job that its path names.
 func (a *adminHandler) findRoute(u *url.URL) (found route, selected pathSelection, ok bool) {
 	path, hasPrefix := strings.CutPrefix(u.EscapedPath(), routePrefix)
 	if !hasPrefix {
@@ -297,7 +299,7 @@ func (a *adminHandler) findRoute(u *url.URL) (found route, selected pathSelectio
 		hasPrefix = hasPrefix && hasAlias(path)
 	}
 	if parts := strings.Split(path, "/"); len(parts) == 3 && (parts[0] == "servers" || parts[0] == "jobs") {
-		name, _ := url.PathUnescape(parts[1]) // "" if it cannot be read
+		name, _ := url.PathUnescape(parts[1]) // The name is "" if it is badly escaped.
 		path, hasPrefix = parts[0]+"/*/"+parts[2], hasPrefix && name != ""
 		if parts[0] == "servers" {
 			selected.server = name
@@ -309,7 +311,8 @@ func (a *adminHandler) findRoute(u *url.URL) (found route, selected pathSelectio
 	return found, selected, ok && hasPrefix
 }
 
-// checkRequest applies the rules every route shares.
+// checkRequest checks the method, the credentials and the rate limit. For routes that perform an
+// action, it also refuses cross-site requests. It returns nil if the request may be served.
 func (a *adminHandler) checkRequest(w http.ResponseWriter, r *http.Request, found route) *problem.Trouble {
 	allow := []string{found.method}
 	if found.method == http.MethodGet {
@@ -348,17 +351,17 @@ func (a *adminHandler) checkRequest(w http.ResponseWriter, r *http.Request, foun
 	return checkBody(w, r)
 }
 
-// logRequest logs who has had something done.
+// logRequest writes the audit line for a POST request.
 func (a *adminHandler) logRequest(r *http.Request, endpoint, server string, status int) {
 	if status == http.StatusNotFound {
-		server = "" // no name of ours, so it may be anything
+		server = "" // The name is not configured, so it is arbitrary input.
 	}
 	requestid.Log(r.Context(), a.cfg.Log).Info("admin request", "event", "admin_request", "method", r.Method, "endpoint", endpoint,
 		"server", server, "user", httpauth.User(r), "address", httpauth.Address(r), "status", status)
 }
 
-// serveLive says that the process works, whatever the identity provider does: an
-// orchestrator that restarts the fleet over an outage makes it worse.
+// serveLive reports that the process is running, regardless of the identity provider. An
+// orchestrator that restarted the fleet during a provider's outage would make the outage worse.
 func (a *adminHandler) serveLive(w http.ResponseWriter, _ *http.Request) {
 	state := "alive"
 	if a.cfg.idleReason != "" {
@@ -371,7 +374,7 @@ func (a *adminHandler) serveStatus(w http.ResponseWriter, r *http.Request) {
 	s := a.cfg.Status(r.Context())
 	s.Session = a.cfg.Operators != nil && a.cfg.Operators.inSession(r)
 	code := http.StatusOK
-	if s.Status == Unhealthy && !r.URL.Query().Has("quiet") { // a browser's console calls each 503 an error
+	if s.Status == Unhealthy && !r.URL.Query().Has("quiet") { // The web page uses "quiet", because browsers log each 503 as an error.
 		code = http.StatusServiceUnavailable
 	}
 	reply.JSON(w, a.cfg.Version, code, s)
@@ -401,13 +404,13 @@ func (a *adminHandler) serveFailures(w http.ResponseWriter, r *http.Request) {
 	a.respondWithResult(w, list, err)
 }
 
-// serveDoctor answers 200 whatever is wrong: the answer is right.
+// serveDoctor responds with 200 even if checks fail, because the report itself is a valid result.
 func (a *adminHandler) serveDoctor(w http.ResponseWriter, r *http.Request) {
 	report, err := a.cfg.Doctor(r.Context())
 	switch {
 	case r.Context().Err() != nil:
 		a.respondWithProblem(w, "", problem.ClientGone(context.Cause(r.Context())))
-	case err != nil: // it is stopping
+	case err != nil: // The instance is stopping.
 		a.respondWithProblem(w, "", &problem.Trouble{
 			Code: problem.CodeInternal, Message: err.Error(), Status: http.StatusServiceUnavailable,
 			Do: []string{"ask again when it has started"},
@@ -451,10 +454,10 @@ func (a *adminHandler) serveReload(w http.ResponseWriter, r *http.Request) {
 	a.respondWithResult(w, result, err)
 }
 
-// relativeRedirect leads to the page, which finds its files relative to its own address. It names
-// no path from the root on, as a proxy may have put another one before it. Orthanc hands a
-// plugin ".../ui/" as ".../ui", so that the first way may lead a folder too deep; from
-// there the second leads back.
+// relativeRedirect redirects to the web page, which loads its files relative to its own URL. The
+// location is relative, because a reverse proxy may have added a path prefix. Orthanc passes
+// ".../ui/" to a plugin as ".../ui", so the first redirect may lead one folder too deep. A second
+// redirect leads back from there.
 func relativeRedirect(to string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Location", strings.TrimSuffix(to+"?"+r.URL.RawQuery, "?"))
@@ -462,7 +465,8 @@ func relativeRedirect(to string) http.HandlerFunc {
 	}
 }
 
-// tokenActionHandler serves what obtains a token for a server.
+// tokenActionHandler returns the handler for an action that obtains a token for the server in the
+// path.
 func (a *adminHandler) tokenActionHandler(action func(context.Context, string) (TestResult, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name := r.PathValue("server")
@@ -478,6 +482,8 @@ func (a *adminHandler) tokenActionHandler(action func(context.Context, string) (
 	}
 }
 
+// tokenProblem converts the error of a token action into a problem. The message includes the end of
+// a running backoff.
 func tokenProblem(ctx context.Context, server string, err error) *problem.Trouble {
 	if cause := context.Cause(ctx); cause != nil {
 		return problem.ClientGone(cause)
@@ -489,7 +495,8 @@ func tokenProblem(ctx context.Context, server string, err error) *problem.Troubl
 	return f
 }
 
-// testTokenAndArchive is Test and then Probe.
+// testTokenAndArchive obtains a token, probes the archive with it, and adds any problem that the
+// server's uploads still have.
 func (a *adminHandler) testTokenAndArchive(ctx context.Context, name string) (TestResult, error) {
 	result, err := a.cfg.Test(ctx, name)
 	if err != nil || a.cfg.Probe == nil {
@@ -504,7 +511,8 @@ func (a *adminHandler) testTokenAndArchive(ctx context.Context, name string) (Te
 	return result, nil
 }
 
-// headResponseWriter drops the body where the host's server does not do so itself.
+// headResponseWriter discards the body of the response to a HEAD request, because not every host
+// does so itself.
 type headResponseWriter struct{ http.ResponseWriter }
 
 // Write implements io.Writer.

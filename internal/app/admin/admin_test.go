@@ -176,8 +176,7 @@ func TestAdmin_TestAndInvalidate(t *testing.T) {
 	wantEqual(t, "panic", w.Code, 500)
 }
 
-// TestAdmin_TestReportsTokenAndArchive: a token that was obtained is not yet one that the
-// archive takes.
+// Obtaining a token does not prove that the archive accepts it, so the result reports both.
 func TestAdmin_TestReportsTokenAndArchive(t *testing.T) {
 	for name, c := range map[string]struct {
 		archive proxy.ArchiveResult
@@ -296,7 +295,8 @@ func TestAdmin_LimitIsForPostsAndPerAddress(t *testing.T) {
 	}
 }
 
-// TestAdmin_LimitIsLoggedOnce in a minute, with what came of it since.
+// The warning appears once a minute, with the number of requests refused since the previous
+// warning.
 func TestAdmin_LimitIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer

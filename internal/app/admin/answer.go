@@ -16,7 +16,8 @@ func (a *adminHandler) respondOK(w http.ResponseWriter, data any) {
 	reply.JSON(w, a.cfg.Version, http.StatusOK, data)
 }
 
-// respondWithResult says what came of one of Config's functions.
+// respondWithResult sends the result of one of Config's functions: data if err is nil, and
+// otherwise the matching error response.
 func (a *adminHandler) respondWithResult(w http.ResponseWriter, data any, err error) {
 	switch f, known := errors.AsType[*problem.Trouble](err); {
 	case err == nil:
@@ -30,7 +31,7 @@ func (a *adminHandler) respondWithResult(w http.ResponseWriter, data any, err er
 	}
 }
 
-// denyAccess refuses a stranger, and notes it.
+// denyAccess sends a 401 or 403 and logs the denial.
 func (a *adminHandler) denyAccess(w http.ResponseWriter, r *http.Request, f *problem.Trouble) {
 	a.denials.Note(a.cfg.Log, r, f.Text())
 	a.respondWithProblem(w, "", f)

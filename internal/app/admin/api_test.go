@@ -15,7 +15,7 @@ import (
 
 var routeRowPattern = regexp.MustCompile("(?m)^\\| `(GET|POST) (/dicomweb-oauth/[^`]+)` \\|")
 
-// TestAPI_EachDocumentedRouteExists holds the table of docs/api.md to the handler.
+// Each route in the table of docs/api.md must be served by the handler.
 func TestAPI_EachDocumentedRouteExists(t *testing.T) {
 	rows := routeRowPattern.FindAllStringSubmatch(readAPIDocs(t), -1)
 	if len(rows) < 14 {
@@ -35,7 +35,7 @@ func TestAPI_EachDocumentedRouteExists(t *testing.T) {
 	}
 }
 
-// TestAPI_EachFieldIsDocumented holds docs/api.md to what the routes answer.
+// Each JSON field of the responses must appear in docs/api.md.
 func TestAPI_EachFieldIsDocumented(t *testing.T) {
 	page := readAPIDocs(t)
 	for _, data := range []any{
@@ -57,7 +57,7 @@ func TestAPI_EachFieldIsDocumented(t *testing.T) {
 	}
 }
 
-// jsonFieldNames returns the names that a value has in JSON, those of what is in it included.
+// jsonFieldNames returns the JSON names of the fields of a type, including nested fields.
 func jsonFieldNames(typ reflect.Type) (names []string) {
 	switch typ.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Map:

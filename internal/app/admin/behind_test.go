@@ -23,8 +23,8 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// reverseProxies are reverse proxies with their default settings: each serves an instance at /one/
-// and another at /two/, and listens on a port of [::1] and 127.0.0.1.
+// reverseProxies start reverse proxies with their default settings. Each serves one instance at
+// /one/ and another at /two/, and listens on [::1] and 127.0.0.1.
 var reverseProxies = map[string]func(t *testing.T, port int, one, two string){
 	"nginx": func(t *testing.T, port int, one, two string) {
 		startProxyProcess(t, "nginx", []string{"-e", "stderr", "-c"}, `
@@ -70,25 +70,26 @@ ProxyPass /two/ %[3]s/
 	},
 }
 
-// startProxyProcess runs a proxy with a file of its configuration.
+// startProxyProcess runs a real reverse proxy with a configuration file built from text and values.
 func startProxyProcess(t *testing.T, program string, args []string, text string, values ...any) {
 	t.Helper()
 	testenv.Command(t, program)
 	dir := t.TempDir()
-	must(t, os.Chmod(dir, 0o755)) //nolint:gosec // for the user that a proxy becomes
+	must(t, os.Chmod(dir, 0o755)) //nolint:gosec // the proxy may switch to another user
 	file := filepath.Join(dir, "conf.yml")
 	must(t, os.WriteFile(file, []byte(strings.ReplaceAll(fmt.Sprintf(text, values...), "{dir}", dir)), 0o600))
 	if program == "nginx" {
 		args = append([]string{"-p", dir + "/"}, args...)
 	}
-	cmd := exec.CommandContext(t.Context(), program, append(args, file)...) //nolint:gosec // a proxy of the table
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }   // which ends its children as well
+	cmd := exec.CommandContext(t.Context(), program, append(args, file)...) //nolint:gosec // the program is one of reverseProxies
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }   // SIGINT also stops its child processes.
 	cmd.Stderr, cmd.WaitDelay = t.Output(), testenv.Slack
 	must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 }
 
-// startSimulatedProxy passes on what one of them does by default, after its documents.
+// startSimulatedProxy starts a Go reverse proxy that rewrites headers as a real proxy does by
+// default, according to its manual.
 func startSimulatedProxy(t *testing.T, port int, one, two string, as func(*httputil.ProxyRequest)) {
 	t.Helper()
 	routes := http.NewServeMux()
@@ -111,7 +112,7 @@ func startSimulatedProxy(t *testing.T, port int, one, two string, as func(*httpu
 	}
 }
 
-// startInstance is a sidecar's admin address.
+// startInstance serves the admin routes of a sidecar, and returns their URL and handler.
 func startInstance(t *testing.T) (direct string, routes http.Handler) {
 	t.Helper()
 	routes = newTestHandler(t, func(c *Config) {
@@ -123,11 +124,11 @@ func startInstance(t *testing.T) (direct string, routes http.Handler) {
 	return s.URL, routes
 }
 
-// fakeBrowser is a browser at a proxy.
+// fakeBrowser is an HTTP client with cookies that visits a reverse proxy.
 type fakeBrowser struct {
 	t      *testing.T
 	client *http.Client
-	site   string // scheme and host, as its address line shows them
+	site   string // the scheme and the host, as in a browser's address bar
 }
 
 func newFakeBrowser(t *testing.T, site string, port int) *fakeBrowser {
@@ -136,7 +137,7 @@ func newFakeBrowser(t *testing.T, site string, port int) *fakeBrowser {
 	must(t, err)
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if host, _, _ := net.SplitHostPort(addr); host != "::1" {
-			addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) // pacs.example
+			addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) // This resolves pacs.example.
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
@@ -162,8 +163,8 @@ func (v *fakeBrowser) send(method, path string, headers ...string) (status int, 
 	return resp.StatusCode, string(text)
 }
 
-// TestBehind_RightfulUsersGetInAndTheirButtonsWork, and what other pages send does not,
-// behind each proxy as it is installed.
+// Behind each reverse proxy in its default configuration, login and the page's buttons must work,
+// and cross-site requests must be refused.
 func TestBehind_RightfulUsersGetInAndTheirButtonsWork(t *testing.T) {
 	for name, start := range reverseProxies {
 		t.Run(name, func(t *testing.T) {
@@ -196,7 +197,8 @@ func TestBehind_RightfulUsersGetInAndTheirButtonsWork(t *testing.T) {
 	}
 }
 
-// checkCSRFCases has a browser send what the page sends, and then what others have it send.
+// checkCSRFCases sends the requests that the web page itself makes, which must succeed, and those
+// that other sites can trigger, which must be refused.
 func (v *fakeBrowser) checkCSRFCases(root string) {
 	v.t.Helper()
 	const json, page = "application/json", "1"

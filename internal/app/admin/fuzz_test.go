@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// FuzzAdmin lets a stranger with a browser, or without, send anything to the
-// admin routes.
+// FuzzAdmin sends arbitrary requests to the admin routes. Only an authenticated, same-site POST may
+// trigger an action, and no request may cause a 500.
 func FuzzAdmin(f *testing.F) {
 	f.Add("POST", "/dicomweb-oauth/servers/azure/test", "", "", "", "Bearer "+adminToken, "")
 	f.Add("POST", "/dicomweb-oauth/servers/a%2Fb/invalidate", "https://evil.example", "cross-site", "text/plain", "Bearer "+adminToken, "x=1")
@@ -29,7 +29,7 @@ func FuzzAdmin(f *testing.F) {
 	f.Fuzz(func(t *testing.T, method, path, origin, site, contentType, authorization, body string) {
 		u, err := url.ParseRequestURI(path)
 		if err != nil {
-			return // net/http refuses it before us
+			return // net/http would reject it before the handler runs.
 		}
 		acted := false
 		act := func(context.Context, string) (TestResult, error) { acted = true; return TestResult{}, nil }

@@ -19,13 +19,13 @@ func tooManyWaitersProblem() *problem.Trouble {
 	return f
 }
 
-// maxBuckets bounds the addresses a Limit remembers; beyond that all are
-// forgotten, which a caller with that many addresses could have had anyway.
+// maxBuckets bounds the addresses that a rate limiter tracks. When it is reached, all buckets are
+// reset. That gives an attacker nothing new, because each new address gets a fresh bucket anyway.
 const maxBuckets = 4096
 
-// NewLimit returns a check that lets a number of requests through per window:
-// all together, or each remote address for itself. It returns 0, or how long to wait.
-// X-Forwarded-For does not count: it is the caller's own word.
+// NewRateLimiter returns a function that allows the given number of requests per window, either in
+// total or for each remote address. The function returns 0 for an allowed request, and otherwise
+// the time to wait. It ignores X-Forwarded-For, which the caller can forge.
 func NewLimit(requests int, window time.Duration, perAddress bool) func(*http.Request) time.Duration {
 	every := rate.Every(window / time.Duration(max(requests, 1)))
 	var mu sync.Mutex
@@ -46,7 +46,7 @@ func NewLimit(requests int, window time.Duration, perAddress bool) func(*http.Re
 		reservation := buckets[host].Reserve()
 		delay := reservation.Delay()
 		if delay > 0 {
-			reservation.Cancel() // who is turned away takes nobody's turn
+			reservation.Cancel() // A refused request does not use up the allowance.
 		}
 		return delay
 	}

@@ -7,17 +7,19 @@ import (
 	"orthanc-oauth/internal/netx/httpauth"
 )
 
+// serveLoginLink returns a single-use login link to a caller that has the admin token.
 func (a *adminHandler) serveLoginLink(w http.ResponseWriter, r *http.Request) {
 	code, ok := a.cfg.Operators.newLoginCode(r)
 	if !ok {
 		a.denyAccess(w, r, loginProblem("the admin token is required"))
 		return
 	}
-	a.respondOK(w, map[string]string{"link": "enter?code=" + code}) // relative to the page
+	a.respondOK(w, map[string]string{"link": "enter?code=" + code}) // relative to the web page
 }
 
+// serveLogin redeems a login link, sets the session cookie and redirects to the web page.
 func (a *adminHandler) serveLogin(w http.ResponseWriter, r *http.Request) {
-	if r.Method == http.MethodHead { // of a program that looks where links lead
+	if r.Method == http.MethodHead { // A link checker must not use up the link.
 		return
 	}
 	if !a.cfg.Operators.logIn(w, r) {
@@ -25,7 +27,7 @@ func (a *adminHandler) serveLogin(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	a.cfg.Log.Info("browser let in by a link", "event", "session_began", "address", httpauth.Address(r))
-	w.Header().Set("Location", "./") // whatever path a proxy has put before it
+	w.Header().Set("Location", "./") // It is relative, because a reverse proxy may have added a path prefix.
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(http.StatusSeeOther)
 }

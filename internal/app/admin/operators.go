@@ -12,30 +12,30 @@ import (
 	"orthanc-oauth/internal/netx/httpauth"
 )
 
-// Operators lets in whoever has the admin token, and the browsers of those who have it,
-// which cannot be told to send one. Links and sessions belong to the token that they were
-// asked for with, and end with it.
+// Authenticator admits callers that send the admin token. A browser cannot be made to send that
+// token, so it gets a session cookie through a login link instead. Links and sessions become
+// invalid when the admin token changes.
 type Operators struct {
-	cookieName string // holds a session. Browsers know no ports, so each process has a name of its own
+	cookieName string // unique to this process, because browsers share cookies between the ports of a host
 	current    atomic.Pointer[tokenState]
 }
 
-// tokenState is what one admin token lets in.
+// tokenState is the state that belongs to one admin token.
 type tokenState struct {
 	sessionStore
 
-	tokenHash [sha256.Size]byte // its digest
+	tokenHash [sha256.Size]byte
 	hasToken  func(*http.Request) bool
 }
 
-// NewOperators returns those who have the token in the content of AdminTokenFile.
+// NewAuthenticator returns an Authenticator for the content of AdminTokenFile.
 func NewOperators(file []byte) (*Operators, error) {
 	o := &Operators{cookieName: "orthanc-oauth-" + rand.Text()[:8]}
 	return o, o.Load(file)
 }
 
-// Load takes the token of a changed file into use. On an error, and where it is the same
-// one, nothing changes.
+// Load switches to the token in the new content of AdminTokenFile. Nothing changes if the content
+// is invalid or the token is the same.
 func (o *Operators) Load(file []byte) error {
 	hasToken, err := httpauth.Bearer(file)
 	if err != nil {
@@ -48,18 +48,19 @@ func (o *Operators) Load(file []byte) error {
 	return nil
 }
 
-// isAuthenticated reports whether a request is an operator's.
+// isAuthenticated reports whether a request carries the admin token or a session cookie.
 func (o *Operators) isAuthenticated(r *http.Request) bool {
 	return o.current.Load().hasToken(r) || o.inSession(r)
 }
 
-// inSession reports whether a request is of a browser that was let in.
+// inSession reports whether a request carries the cookie of a valid session.
 func (o *Operators) inSession(r *http.Request) bool {
 	current := o.current.Load()
 	return slices.ContainsFunc(r.CookiesNamed(o.cookieName), func(c *http.Cookie) bool { return current.hasSession(c.Value) })
 }
 
-// newLoginCode returns a link for whoever sends the token: a session does not make another one.
+// newLoginCode returns the code for a login link if the request carries the admin token. A session
+// is not enough, so it cannot be used to create another session.
 func (o *Operators) newLoginCode(r *http.Request) (code string, ok bool) {
 	current := o.current.Load()
 	if !current.hasToken(r) {
@@ -68,7 +69,7 @@ func (o *Operators) newLoginCode(r *http.Request) (code string, ok bool) {
 	return current.newLink(), true
 }
 
-// logIn lets the browser in that comes with a link.
+// logIn redeems the login code in the request's URL and sets the session cookie.
 func (o *Operators) logIn(w http.ResponseWriter, r *http.Request) bool {
 	session, ok := o.current.Load().redeemLink(r.URL.Query().Get("code"))
 	if ok {
@@ -77,7 +78,7 @@ func (o *Operators) logIn(w http.ResponseWriter, r *http.Request) bool {
 	return ok
 }
 
-// logOut ends a browser's session.
+// logOut ends a browser's session and deletes its cookie.
 func (o *Operators) logOut(w http.ResponseWriter, r *http.Request) {
 	for _, c := range r.CookiesNamed(o.cookieName) {
 		o.current.Load().endSession(c.Value)
@@ -88,6 +89,6 @@ func (o *Operators) logOut(w http.ResponseWriter, r *http.Request) {
 func (o *Operators) setCookie(w http.ResponseWriter, r *http.Request, session string, lifetime time.Duration) {
 	http.SetCookie(w, &http.Cookie{
 		Name: o.cookieName, Value: session, Path: "/", MaxAge: int(lifetime / time.Second), HttpOnly: true, Secure: httpauth.IsSecure(r),
-		SameSite: http.SameSiteLaxMode, // links on other sites open the page; what else those send is refused, see foreign
+		SameSite: http.SameSiteLaxMode, // Links from other sites may open the page; crossSiteReason stops their other requests.
 	})
 }

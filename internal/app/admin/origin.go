@@ -16,15 +16,16 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// maxBody bounds what a POST may carry. No route reads any of it.
+// maxBody bounds the body of a POST. No route uses its content.
 const maxBody = 64 << 10
 
-// pageHeader is sent by the page's own script, and by no other page's: a browser would ask
-// us first, and we do not answer.
+// pageHeader marks requests from the web page's own script. A page from another origin cannot send
+// it, because that needs a CORS preflight, which is never granted.
 const pageHeader = "Orthanc-Oauth-Page"
 
-// checkCrossSite refuses what a foreign web page could have a browser send that Orthanc or we
-// know. What comes from no browser passes, as curl -X POST does.
+// checkCrossSite protects against cross-site request forgery: it refuses requests that another web
+// page makes through a browser that is logged in to Orthanc or to the sidecar. Requests from other
+// clients, such as curl -X POST, pass.
 func checkCrossSite(r *http.Request) *problem.Trouble {
 	if reason := crossSiteReason(r); reason != "" {
 		return csrfProblem(http.StatusForbidden, reason)
@@ -36,10 +37,10 @@ func csrfProblem(status int, reason string) *problem.Trouble {
 	return problem.Own(status, problem.CodeRequest, reason, "send the request from the same origin, or without a browser")
 }
 
-// crossSiteReason says why a request is another page's, or "". Browsers tell that themselves, but
-// not to plain HTTP addresses. There the page's own header counts, and then whatever else
-// a page cannot forge: the host in Origin need not be ours behind a proxy, but where it is
-// the request is our own.
+// crossSiteReason returns why a request counts as cross-site, or "" if it does not. It relies on
+// Sec-Fetch-Site, but browsers do not send that header over plain HTTP. It then falls back to
+// pageHeader, and after that to other headers that a page cannot forge. Origin comes after
+// pageHeader because, behind a reverse proxy, the page's own Origin may differ from Host.
 func crossSiteReason(r *http.Request) (reason string) {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "same-origin":
@@ -62,20 +63,20 @@ func crossSiteReason(r *http.Request) (reason string) {
 	return ""
 }
 
-// isSubresourceRequest reports whether a browser asks for a part of some page, such as an image, and
-// not because somebody has entered the address. Programs name no language, or any ("*"),
-// and a browser's POST has an Origin.
+// isSubresourceRequest reports whether a browser is loading part of a page, such as an image, as
+// opposed to a URL that the user has entered. Other programs send no Accept-Language, or "*". A
+// POST is left out because a browser's POST has an Origin.
 func isSubresourceRequest(r *http.Request) bool {
 	language := r.Header.Get("Accept-Language")
 	return r.Method != http.MethodPost && language != "" && language != "*" &&
 		r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Upgrade-Insecure-Requests") == ""
 }
 
-// checkBody reads what a POST carries. A page may send forms and plain text anywhere
-// without asking; for JSON its browser asks us first.
+// checkBody discards the body of a POST, and checks its size and type. Any web page may post forms
+// and plain text to any site, but JSON needs a CORS preflight.
 func checkBody(w http.ResponseWriter, r *http.Request) *problem.Trouble {
 	var body io.ReadCloser = http.NoBody
-	if r.Body != nil { // nil where a host other than net/http made the request
+	if r.Body != nil { // It is nil if a host other than net/http built the request.
 		body = r.Body
 	}
 	n, err := io.Copy(io.Discard, http.MaxBytesReader(w, body, maxBody))
@@ -97,12 +98,12 @@ func isJSON(contentType string) bool {
 	return err == nil && media == "application/json"
 }
 
-// isOwnOrigin compares an Origin with the host the caller addressed, directly or
-// through a proxy. Its scheme does not count: TLS may end before us.
+// isOwnOrigin reports whether an origin names the host that the caller addressed, directly or
+// through a reverse proxy. The scheme is ignored, because the proxy may terminate TLS.
 func isOwnOrigin(r *http.Request, origin string) bool {
 	u, err := url.Parse(origin)
 	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
-		return false // "null" among them
+		return false // This includes the origin "null".
 	}
 	own := []string{r.Host}
 	for _, v := range r.Header.Values("X-Forwarded-Host") {
@@ -116,10 +117,10 @@ func sameHost(origin *url.URL, host string) bool {
 	return h.Hostname() != "" && netutil.SameHost(origin, h)
 }
 
-// CheckHost guards a listener that browsers can reach against DNS rebinding: a
-// page whose own name was pointed at us has that name in Host. Addresses cannot
-// be rebound; names must be localhost or known, in lower case and without a dot
-// at the end.
+// CheckHost protects a listener that browsers can reach against DNS rebinding, in which an attacker
+// points the name of their page at this host. Such a request has the attacker's name in Host. IP
+// addresses cannot be rebound and are always allowed. A name must be localhost or be accepted by
+// known, which gets it in lower case and without a trailing dot.
 func CheckHost(known func(name string) bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if name := hostName(r.Host); name != "localhost" && !isIPAddress(name) && !known(name) {

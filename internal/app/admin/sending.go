@@ -9,37 +9,38 @@ import (
 	"orthanc-oauth/internal/app/problem"
 )
 
-// Sends says whether images go out.
+// SendingState says whether an instance can send images.
 type Sends string
 
-// The answers to an operator's first question.
+// The values of SendingState.
 const (
 	SendsAll     Sends = "yes"
-	SendsAtRisk  Sends = "at_risk" // yes, until a token ends that cannot be renewed
-	SendsPartly  Sends = "partly"  // not to all servers
+	SendsAtRisk  Sends = "at_risk" // sending works only until a token expires that cannot be renewed
+	SendsPartly  Sends = "partly"  // sending to some servers fails
 	SendsNothing Sends = "no"
 	SendsUnknown Sends = "unknown" // nothing has been sent yet
 )
 
-// Sending says in one sentence whether images go out, and if not, why and what to do.
+// SendingSummary says in one sentence whether images are being sent. If they are not, it gives the
+// cause and advice.
 type Sending struct {
 	State  Sends  `json:"state"`
 	Text   string `json:"text"`
 	Do     string `json:"do,omitempty"`
-	Detail string `json:"words,omitempty"` // the provider's own, or what is known of the archive's
+	Detail string `json:"words,omitempty"` // the provider's message, or the safe summary of the archive's error
 }
 
-// Trouble is why images do not go to a server, or will soon not.
+// ServerProblem is the JSON form of a problem that stops uploads to a server, or soon will.
 type Trouble struct {
-	Half    string `json:"half,omitempty"` // that fails: "token" or "archive"
-	Cause   string `json:"cause"`          // in one sentence
-	Do      string `json:"do,omitempty"`   // about it
+	Half    string `json:"half,omitempty"` // the failing side: "token" or "archive"
+	Cause   string `json:"cause"`          // the cause, in one sentence
+	Do      string `json:"do,omitempty"`   // advice for the operator
 	Detail  string `json:"words,omitempty"`
-	Since   string `json:"since,omitempty"` // RFC 3339, where it is about the archive
-	Passing bool   `json:"still_works"`     // the token held is still valid
+	Since   string `json:"since,omitempty"` // RFC 3339; set only for a problem of the archive
+	Passing bool   `json:"still_works"`     // the cached token is still valid
 }
 
-// When says what becomes of images.
+// Effect describes the consequence for images, as the predicate of a sentence.
 func (t *Trouble) When() string {
 	if t.Passing {
 		return "go out only until the token ends"
@@ -47,13 +48,13 @@ func (t *Trouble) When() string {
 	return "do not go out"
 }
 
-// String says all of it in one line.
+// String describes the problem in one line.
 func (t *Trouble) String() string {
 	parts := []string{"images " + t.When() + ": " + t.Cause, t.Do, t.Detail, strings.TrimSuffix("since "+t.Since, "since ")}
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 }
 
-// TroubleOf is the worst of TroublesOf, nil for none.
+// WorstProblem returns the first of ProblemsOf, or nil.
 func TroubleOf(s *ServerStatus) *Trouble {
 	if all := TroublesOf(s); len(all) > 0 {
 		return all[0]
@@ -61,8 +62,9 @@ func TroubleOf(s *ServerStatus) *Trouble {
 	return nil
 }
 
-// TroublesOf finds them in what a server's status says, the worst first, for all who tell
-// whether images go out. An archive is not asked without a token.
+// ProblemsOf returns the problems of a server, the worst first. Every report on whether images are
+// being sent uses it. Without a valid token the archive is not contacted, so its state is then left
+// out.
 func TroublesOf(s *ServerStatus) (all []*Trouble) {
 	if f := s.NoToken; f != nil && s.LastErrorCode == "" && !s.TokenValid {
 		return []*Trouble{{problem.Token, f.Reason(), f.Help(), f.Error(), "", false}}
@@ -80,7 +82,7 @@ func TroublesOf(s *ServerStatus) (all []*Trouble) {
 	return all
 }
 
-// SendingOf sums up what the servers say, whose Trouble is known.
+// SummarizeSending summarizes the state of all servers. Their Problem fields must be set.
 func SendingOf(servers []ServerStatus) *Sending {
 	var stopped, atRisk []ServerStatus
 	idle := 0
@@ -110,7 +112,8 @@ func SendingOf(servers []ServerStatus) *Sending {
 	return &Sending{State: SendsAll, Text: "Images go out."}
 }
 
-// summarizeFailing names the servers that fail for the first one's reason.
+// summarizeFailing names the servers that have the same cause as the first server, and counts the
+// others.
 func summarizeFailing(state Sends, prefix string, servers []ServerStatus) *Sending {
 	var causes []Alike
 	for _, s := range servers {
@@ -127,7 +130,7 @@ func summarizeFailing(state Sends, prefix string, servers []ServerStatus) *Sendi
 	return &Sending{State: state, Text: text, Do: first.Do, Detail: first.Detail}
 }
 
-// Capital begins a sentence.
+// Capitalize converts the first letter of a text to upper case.
 func Capital(text string) string {
 	_, size := utf8.DecodeRuneInString(text)
 	return strings.ToUpper(text[:size]) + text[size:]

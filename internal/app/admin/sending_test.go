@@ -29,7 +29,8 @@ func unreachableServer(name string) ServerStatus {
 	})
 }
 
-// serverWithTokenTimeout is a server whose last request got no token, although no token request has failed.
+// serverWithTokenTimeout is a server whose last request got no token, although no token request has
+// failed.
 func serverWithTokenTimeout(name string, valid bool) ServerStatus {
 	return modified(workingServer(name), func(s *ServerStatus) {
 		s.TokenValid, s.NoToken = valid, &problem.Trouble{Code: "NET-001", Message: "no token in time", Do: []string{"wait"}}

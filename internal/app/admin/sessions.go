@@ -8,25 +8,25 @@ import (
 	"time"
 )
 
-// How long a link waits for its one use, and a browser is let in.
+// How long a login link and a browser session are valid.
 const (
 	linkLifetime    = time.Minute
-	sessionLifetime = 8 * time.Hour // a shift
+	sessionLifetime = 8 * time.Hour // one work shift
 )
 
-// maxSessions bounds what is remembered, of links as of sessions. It takes an operator's
-// token to make one; the oldest ends early.
+// maxSessions bounds both the links and the sessions that are stored. Creating either needs the
+// admin token. At the limit, the oldest is dropped.
 const maxSessions = 64
 
-// sessionStore are those of one admin token. The first to open a link has a session. The zero
-// value is ready.
+// sessionStore holds the login links and the browser sessions of one admin token. Each link can be
+// redeemed for one session. The zero value is ready to use.
 type sessionStore struct {
 	mu     sync.Mutex
 	links  secretList
 	active secretList
 }
 
-// secretList are random texts that count for a while, the oldest first.
+// secretList holds the hashes of random secrets with their expiry times, oldest first.
 type secretList []expiringSecret
 
 type expiringSecret struct {
@@ -34,27 +34,28 @@ type expiringSecret struct {
 	expiresAt time.Time
 }
 
-// generate returns a new text that counts for so long.
+// generate creates a secret that is valid for the given lifetime, stores its hash and returns it.
 func (e *secretList) generate(lifetime time.Duration) string {
 	secret := rand.Text()
 	*e = append((*e)[max(0, len(*e)+1-maxSessions):], expiringSecret{sha256.Sum256([]byte(secret)), time.Now().Add(lifetime)})
 	return secret
 }
 
-// matchesUnexpired returns the test for a text that still counts.
+// matchesUnexpired returns a predicate for the entry of a secret that has not expired.
 func matchesUnexpired(secret string) func(expiringSecret) bool {
 	digest := sha256.Sum256([]byte(secret))
 	return func(e expiringSecret) bool { return e.digest == digest && time.Now().Before(e.expiresAt) }
 }
 
-// newLink returns a code that opens one session within a minute.
+// newLink returns the code for a new login link.
 func (s *sessionStore) newLink() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.links.generate(linkLifetime)
 }
 
-// redeemLink takes a code of newLink's and returns a new session, or false.
+// redeemLink exchanges a code from newLink for a new session. It returns false if the code is
+// unknown, used or expired.
 func (s *sessionStore) redeemLink(code string) (session string, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

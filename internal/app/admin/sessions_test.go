@@ -51,7 +51,7 @@ func TestSessions_AreBounded(t *testing.T) {
 	})
 }
 
-// requestLoginLink returns the way in that a link is.
+// requestLoginLink returns the path of a new login link.
 func requestLoginLink(t *testing.T, h http.Handler) string {
 	t.Helper()
 	w := serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/ui/link", "", "Authorization", "Bearer "+adminToken)
@@ -60,7 +60,7 @@ func requestLoginLink(t *testing.T, h http.Handler) string {
 	return "/dicomweb-oauth/ui/" + link
 }
 
-// logInWithLink returns the cookie of a browser that opens a link.
+// logInWithLink opens a login link and returns the session cookie.
 func logInWithLink(t *testing.T, h http.Handler, link string, header ...string) *http.Cookie {
 	t.Helper()
 	w := serveRequest(t, h, http.MethodGet, link, "", header...)

@@ -13,39 +13,39 @@ import (
 	"orthanc-oauth/internal/app/transfers"
 )
 
-// The data of the admin routes. No field may hold a token or a secret.
+// This file defines the JSON data of the admin routes. No field may hold a token or a secret.
 
-// Health is the verdict of the status route.
+// Health is the overall state that the status route reports.
 type Health string
 
-// The states of a node.
+// The states of an instance.
 const (
 	Healthy   Health = "healthy"
-	Degraded  Health = "degraded"  // works, and something should be looked at
-	Unhealthy Health = "unhealthy" // a server has no usable token and cannot get one: 503
-	Idle      Health = "idle"      // a plugin that is off or has no section: no node runs
+	Degraded  Health = "degraded"  // it works, but something needs attention
+	Unhealthy Health = "unhealthy" // a server has no usable token and cannot get one; the route responds with 503
+	Idle      Health = "idle"      // the plugin is disabled or has no configuration section
 )
 
 // Status is the data of GET /dicomweb-oauth/status.
 type Status struct {
 	Status            Health        `json:"status"`
-	Reasons           []string      `json:"reasons,omitempty"`       // why it is not healthy
-	Others            []string      `json:"other_reasons,omitempty"` // Reasons that are no server's Trouble
+	Reasons           []string      `json:"reasons,omitempty"`       // why the instance is not healthy
+	Others            []string      `json:"other_reasons,omitempty"` // the Reasons that do not appear as a server's Problem
 	TokenManagers     int           `json:"token_managers"`          // servers with a token source
 	ServersConfigured int           `json:"servers_configured"`
-	KeysPending       int           `json:"keys_pending,omitempty"` // servers whose keys are still being derived, after the start
+	KeysPending       int           `json:"keys_pending,omitempty"` // servers whose keys are still being derived after the start
 	Backend           BackendStatus `json:"backend"`
-	Members           int           `json:"members"`          // alive, this node included; 1 without a cluster
-	Unsent            int           `json:"unsent,omitempty"` // transfers that failed, and can be sent again
+	Members           int           `json:"members"`          // live members, including this instance; 1 without gossip
+	Unsent            int           `json:"unsent,omitempty"` // failed transfers that can be resent
 	UptimeSeconds     int64         `json:"uptime_seconds"`
-	Sending           *Sending      `json:"sending,omitempty"` // of images; nil if it is idle
-	Session           bool          `json:"session,omitempty"` // the caller is a browser that can log out; filled in by the route
+	Sending           *Sending      `json:"sending,omitempty"` // whether images are being sent; nil if the plugin is idle
+	Session           bool          `json:"session,omitempty"` // the caller has a browser session; set by the route
 }
 
-// BackendStatus says how the shared cache is doing.
+// BackendStatus describes the state of the shared token cache.
 type BackendStatus struct {
 	Name   string `json:"name"`  // "memory", "redis" or "gossip"
-	State  string `json:"state"` // "ok", or what is wrong in a word
+	State  string `json:"state"` // "ok", or one word for the problem
 	Reason string `json:"reason,omitempty"`
 	Since  string `json:"since,omitempty"` // RFC 3339
 }
@@ -57,49 +57,49 @@ type ServerStatus struct {
 	TokenEndpoint    string `json:"token_endpoint"`
 	Provider         string `json:"provider,omitempty"`
 	HasCachedToken   bool   `json:"has_cached_token"`
-	TokenValid       bool   `json:"token_valid"`          // false also if the archive refuses it, and there is no other
+	TokenValid       bool   `json:"token_valid"`          // also false if the archive rejects the token and no other is available
 	ExpiresIn        int64  `json:"expires_in"`           // seconds; 0 without a token
-	Lifetime         int64  `json:"lifetime,omitempty"`   // seconds, of which ExpiresIn are left
+	Lifetime         int64  `json:"lifetime,omitempty"`   // the token's total lifetime, in seconds
 	Source           string `json:"source,omitempty"`     // "local", "peer", "redis" or "idp"
-	KeyPrefix        string `json:"key_prefix,omitempty"` // 8 hex digits: equal where nodes share a token
-	Generation       uint64 `json:"generation,omitempty"` // of the held token: equal where it is the same one
-	Shared           bool   `json:"shared"`               // with other instances
-	Sharing          string `json:"sharing"`              // with whom, or why not
+	KeyPrefix        string `json:"key_prefix,omitempty"` // 8 hex digits; equal on instances that share a token
+	Generation       uint64 `json:"generation,omitempty"` // equal on instances that hold the same token
+	Shared           bool   `json:"shared"`               // the token is shared with other instances
+	Sharing          string `json:"sharing"`              // describes which instances share it, or why none does
 	LastErrorCode    string `json:"last_error_code,omitempty"`
-	LastError        string `json:"last_error,omitempty"` // with the identity provider's words
+	LastError        string `json:"last_error,omitempty"` // includes the identity provider's message
 	Hint             string `json:"hint,omitempty"`
-	RetryAfter       int64  `json:"retry_after_seconds,omitempty"` // of a backoff under way
-	TokenAcquisition int64  `json:"token_acquisitions"`            // by this node
-	Registered       *bool  `json:"registered,omitempty"`          // with Orthanc's DICOMweb plugin
+	RetryAfter       int64  `json:"retry_after_seconds,omitempty"` // the remaining backoff
+	TokenAcquisition int64  `json:"token_acquisitions"`            // token requests made by this instance
+	Registered       *bool  `json:"registered,omitempty"`          // whether Orthanc's DICOMweb plugin knows the server
 
-	Claims      *doctor.Claims          `json:"claims,omitempty"` // of the held token, where it is a JWT
+	Claims      *doctor.Claims          `json:"claims,omitempty"` // set if the cached token is a JWT
 	TokensAsked TokensAsked             `json:"tokens_asked"`
 	Archive     transfers.ArchiveStatus `json:"archive"`
 
-	LastSuccess string             `json:"last_success,omitempty"` // RFC 3339: a transfer that succeeded
-	LastSent    string             `json:"last_sent,omitempty"`    // RFC 3339: an upload that the archive stored
-	LastFailure *transfers.Failure `json:"last_failure,omitempty"` // of a transfer
+	LastSuccess string             `json:"last_success,omitempty"` // RFC 3339: the last successful transfer
+	LastSent    string             `json:"last_sent,omitempty"`    // RFC 3339: the last upload that the archive stored
+	LastFailure *transfers.Failure `json:"last_failure,omitempty"` // the last failed transfer
 	LastDay     transfers.Day      `json:"uploads_last_day"`
-	NoToken     *problem.Trouble   `json:"-"`                 // for the last request
-	Trouble     *Trouble           `json:"trouble,omitempty"` // nil where images go out
+	NoToken     *problem.Trouble   `json:"-"`                 // set if the last request had no usable token
+	Trouble     *Trouble           `json:"trouble,omitempty"` // nil if images can be sent
 }
 
-// TokensAsked is what all instances that share have asked the provider for, as far as
-// this one has heard: in the present minute, day and month of UTC.
+// TokenUsage counts the token requests of all instances that share a token, as far as this instance
+// knows. The periods are the current minute, day and month in UTC.
 type TokensAsked struct {
 	Minute         int    `json:"minute"`
 	Day            int    `json:"day"`
 	Month          int    `json:"month"`
-	WithoutSharing int    `json:"month_without_sharing"` // at the least
-	Since          string `json:"since,omitempty"`       // RFC 3339, where that is not all of the month
+	WithoutSharing int    `json:"month_without_sharing"` // a lower bound for the month's requests without sharing
+	Since          string `json:"since,omitempty"`       // RFC 3339; set if the counts do not cover the whole month
 	PerDay         int    `json:"budget_per_day,omitempty"`
 	PerMonth       int    `json:"budget_per_month,omitempty"`
 }
 
-// maxNamesShown is how many servers are named in a line.
+// maxNamesShown is how many names AbbreviateNames lists.
 const maxNamesShown = 5
 
-// Few names the first of many.
+// AbbreviateNames joins the first few names, and adds how many are left out.
 func Few(names []string) string {
 	text := strings.Join(names[:min(len(names), maxNamesShown)], ", ")
 	if more := len(names) - maxNamesShown; more > 0 {
@@ -108,13 +108,13 @@ func Few(names []string) string {
 	return text
 }
 
-// Alike is the names of which the same is said.
+// NameGroup is a list of names to which the same text applies.
 type Alike struct {
 	Text  string
 	Names []string
 }
 
-// Join adds a name to the group with its text. Groups keep their order.
+// AddToGroup adds a name to the group with this text, or appends a new group.
 func Join(groups []Alike, name, text string) []Alike {
 	i := slices.IndexFunc(groups, func(g Alike) bool { return g.Text == text })
 	if i < 0 {
@@ -124,7 +124,7 @@ func Join(groups []Alike, name, text string) []Alike {
 	return groups
 }
 
-// SharedAlike groups servers by who shares their tokens.
+// GroupBySharing groups servers by their description of token sharing.
 func SharedAlike(servers []ServerStatus) (groups []Alike) {
 	for _, s := range servers {
 		groups = Join(groups, s.Name, s.Sharing)
@@ -132,19 +132,19 @@ func SharedAlike(servers []ServerStatus) (groups []Alike) {
 	return groups
 }
 
-// TestResult is the data of POST /dicomweb-oauth/servers/{name}/test, and of
-// invalidate.
+// TestResult is the data of POST /dicomweb-oauth/servers/{name}/test, and of the token and
+// invalidate routes.
 type TestResult struct {
 	Server        string `json:"server"`
-	Status        string `json:"status"` // "success", or "failure" where the archive is the half that fails
+	Status        string `json:"status"` // "success", or "failure" if a token was obtained but the archive fails
 	TokenAcquired bool   `json:"token_acquired"`
 	HasToken      bool   `json:"has_token"`
 	Provider      string `json:"provider"`
 	ExpiresIn     int64  `json:"expires_in"` // seconds
 	Note          string `json:"note,omitempty"`
 
-	Summary string               `json:"summary,omitempty"` // of both halves
-	Archive *proxy.ArchiveResult `json:"archive,omitempty"` // nil where it was not asked
+	Summary string               `json:"summary,omitempty"` // covers both the token and the archive
+	Archive *proxy.ArchiveResult `json:"archive,omitempty"` // nil if the archive was not probed
 }
 
 func (t TestResult) httpStatus() int {
@@ -154,7 +154,8 @@ func (t TestResult) httpStatus() int {
 	return http.StatusOK
 }
 
-// AddServerProblem says that images do not go out, although the query that Add tells of was answered.
+// AddServerProblem turns a successful result into a failure if the server's uploads are failing
+// although the probe succeeded. It must be called after AddProbe.
 func (t *TestResult) AddServerProblem(worst *Trouble) {
 	if t.Status == "failure" || worst == nil || worst.Passing {
 		return
@@ -163,7 +164,7 @@ func (t *TestResult) AddServerProblem(worst *Trouble) {
 	t.Archive.Troubleshooting = append(t.Archive.Troubleshooting, worst.Do)
 }
 
-// Add adds the second half to a result.
+// AddProbe adds the result of probing the archive, and sets the summary.
 func (t *TestResult) Add(a proxy.ArchiveResult) {
 	t.Archive = &a
 	switch {
@@ -182,20 +183,20 @@ func (t *TestResult) Add(a proxy.ArchiveResult) {
 type Resent struct {
 	Status  string `json:"status"` // "resent"
 	Summary string `json:"summary"`
-	Sent    int    `json:"sent"` // jobs that have begun
+	Sent    int    `json:"sent"` // the number of jobs that were started
 }
 
 // Reloaded is the data of POST /dicomweb-oauth/reload.
 type Reloaded struct {
 	Status  string   `json:"status"` // "reloaded"
 	Summary string   `json:"summary"`
-	Added   []string `json:"added,omitempty"` // servers by name
+	Added   []string `json:"added,omitempty"` // server names
 	Changed []string `json:"changed,omitempty"`
 	Removed []string `json:"removed,omitempty"`
-	Servers int      `json:"servers"` // that there are now
+	Servers int      `json:"servers"` // the number of servers after the reload
 }
 
-// String says what has changed, in one line.
+// String summarizes the changes in one line.
 func (r Reloaded) String() string {
 	var parts []string
 	for _, part := range []struct {
@@ -214,41 +215,41 @@ func (r Reloaded) String() string {
 
 // Failures is the data of GET /dicomweb-oauth/failures.
 type Failures struct {
-	Failures []transfers.Failure `json:"failures"` // newest first, at most 64 a server
+	Failures []transfers.Failure `json:"failures"` // newest first, at most 64 for each server
 	Total    map[string]int64    `json:"total"`    // since the start, by server
 }
 
 // ClusterStatus is the data of GET /dicomweb-oauth/cluster.
 type ClusterStatus struct {
-	Enabled         bool           `json:"enabled"` // false: CacheBackend is not gossip
+	Enabled         bool           `json:"enabled"` // false unless CacheBackend is gossip
 	Self            string         `json:"self,omitempty"`
 	ClusterName     string         `json:"cluster_name,omitempty"`
-	Joined          bool           `json:"joined"` // another instance has answered
+	Joined          bool           `json:"joined"` // another instance has responded
 	LastJoinError   string         `json:"last_join_error,omitempty"`
 	Members         []MemberStatus `json:"members"`
-	KeyFingerprints []string       `json:"key_fingerprints"` // of the secret ring, the first one signs
+	KeyFingerprints []string       `json:"key_fingerprints"` // of the key ring; the first key signs
 	Leaders         []LeaderStatus `json:"leaders"`
-	Refused         int64          `json:"refused_connections"` // strangers, since the start
+	Refused         int64          `json:"refused_connections"` // unauthenticated connections since the start
 }
 
-// MemberStatus is one node as this one sees it.
+// MemberStatus describes a member of the fleet as this instance sees it.
 type MemberStatus struct {
 	Name            string   `json:"name"`
 	ID              string   `json:"id"`
 	Address         string   `json:"address"`
 	State           string   `json:"state"` // "alive", "suspect", "left", ...
 	Self            bool     `json:"self"`
-	Version         string   `json:"version,omitempty"` // of its build; "" where it does not say
-	Sending         Sends    `json:"sending,omitempty"` // the same
-	Page            string   `json:"page,omitempty"`    // its URL for other machines, if it has one
+	Version         string   `json:"version,omitempty"` // its product version; "" if it does not report one
+	Sending         Sends    `json:"sending,omitempty"` // "" if it does not report its state
+	Page            string   `json:"page,omitempty"`    // the URL of its web page, if other machines can reach it
 	RTTMillis       float64  `json:"rtt_ms,omitempty"`
 	KeyFingerprints []string `json:"key_fingerprints,omitempty"`
 }
 
-// LeaderStatus says who acquires the tokens of a server.
+// LeaderStatus names the instance that requests the tokens for a server.
 type LeaderStatus struct {
 	Server string   `json:"server"`
 	Leader string   `json:"leader"`
-	ID     string   `json:"leader_id,omitempty"` // two instances may have one name
-	Order  []string `json:"order"`               // who follows if it is lost, first three
+	ID     string   `json:"leader_id,omitempty"` // Two instances may have the same name.
+	Order  []string `json:"order"`               // the first three members of the hash-ring preference list
 }

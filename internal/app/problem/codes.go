@@ -1,6 +1,6 @@
 package problem
 
-// The error codes that are not those of package tokens.
+// The error codes that the proxy and the admin routes use. Package tokens defines further codes.
 const (
 	CodeTimeout     = "NET-001"
 	CodeConnection  = "NET-002"
@@ -12,9 +12,9 @@ const (
 	CodeAcquisition = "TOK-001"
 )
 
-// CodeInfo is what the documents say about an error code.
+// CodeInfo is the documented meaning of an error code.
 type CodeInfo struct {
-	Status   int // documented; see [Trouble.StatusCode] for what Orthanc sees
+	Status   int // the documented HTTP status; [Problem.StatusCode] returns the status that is sent
 	Category string
 	Severity string
 	Summary  string
@@ -30,7 +30,7 @@ const (
 	categoryInternal       = "INTERNAL"
 )
 
-// codeInfos is a constant: what each error code means.
+// codeInfos describes each error code. The table is read-only.
 var codeInfos = map[string]CodeInfo{
 	"CFG-001":  {500, categoryConfiguration, "ERROR", "a required configuration key is missing", []string{"run: orthanc-oauth check FILE"}},
 	"CFG-002":  {500, categoryConfiguration, "ERROR", "a configuration value is invalid", []string{"run: orthanc-oauth check FILE"}},

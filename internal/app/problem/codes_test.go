@@ -10,7 +10,7 @@ import (
 	"orthanc-oauth/internal/testkit/doctest"
 )
 
-// Operators look up what an answer or the log names.
+// Operators look up the codes from responses and logs in this table.
 func TestDocs_ErrorCodeTableIsCurrent(t *testing.T) {
 	var table strings.Builder
 	table.WriteString("| code | status | means | what to do |\n|---|---|---|---|\n")

@@ -7,15 +7,17 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// Own is about a request that goes nowhere, by no fault of anybody else's.
+// CallerError returns the problem for a request that is refused locally, without any fault of the
+// archive or the identity provider.
 func Own(status int, code, message, advice string) *Trouble {
 	return &Trouble{Code: code, Half: Caller, Message: message, Do: []string{advice}, Status: status}
 }
 
-// statusClientGone is nginx's: nobody is left to read it.
+// statusClientGone is the status with which nginx logs a client that has disconnected. No client
+// ever receives it.
 const statusClientGone = 499
 
-// ClientGone is for a caller that did not wait for its answer.
+// ClientGone returns the problem for a caller that disconnected before it got a response.
 func ClientGone(cause error) *Trouble {
 	return &Trouble{
 		Code: CodeConnection, Half: Caller, Message: "the client disconnected", Cause: "the client gave up before the DICOMweb server had answered",
@@ -24,11 +26,12 @@ func ClientGone(cause error) *Trouble {
 	}
 }
 
-// NoToken is what an error of package tokens means for a request to a server.
+// FromTokenError converts an error of package tokens into the problem of a request to the named
+// server.
 func NoToken(server string, err error) *Trouble {
 	p := new(Trouble)
 	if given, ok := errors.AsType[*Trouble](err); ok {
-		*p = *given // shared with the other waiters of a flight
+		*p = *given // Copy it, because all callers of a singleflight call share the error.
 	} else if e, ok := errors.AsType[*tokens.Error](err); ok {
 		*p = Trouble{Code: string(e.Code), RetryAfter: e.RetryAfter, Err: e.Err, Words: e.Words}
 		p.Because(e.Hint)

@@ -1,6 +1,8 @@
-// Package problem says what is wrong: with whom, in whose words, and what to do about it. A
-// Trouble is made once, where it is met. The log, the answers, the lists of failures and
-// servers, the doctor, the page and the metrics show its fields.
+// Package problem describes why a request failed: which side is at fault, what it reported, and
+// what the operator should do.
+//
+// A Problem is created once, at the place where the failure is detected. The log, error responses,
+// the failure and server lists, the doctor, the web page and the metrics all present its fields.
 package problem
 
 import (
@@ -13,43 +15,44 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Whose doing it was.
+// The values of Problem.Side.
 const (
-	Token   = "token"   // there was none
-	Archive = "archive" // it refused, or did not answer
-	Caller  = "caller"  // who gave up, or asked for what cannot be
+	Token   = "token"   // no usable token was available
+	Archive = "archive" // the archive refused the request or did not respond
+	Caller  = "caller"  // the caller gave up or sent an invalid request
 )
 
-// Trouble is why a request did not succeed.
+// Problem describes why a request failed.
 type Trouble struct {
-	Code     string   // as documented; "" where the archive's own answer went to the caller
-	Half     string   // that failed; "" for a fault of ours
-	Message  string   // what happened, for the caller; "": what the code says
-	Cause    string   // what is wrong in one sentence; "": what Message says
-	Do       []string // about it; nil: what the code says
-	OfImages bool     // it is about what was sent: the next study may well arrive
-	Passing  bool     // the next request will do better
-	Err      error    // free of secrets
+	Code     string   // a documented error code; "" if the archive's own response was forwarded
+	Half     string   // the failing side; "" for an internal error
+	Message  string   // describes the event to the caller; defaults to the code's summary
+	Cause    string   // the cause in one sentence; defaults to Message
+	Do       []string // advice for the operator; nil means the code's advice
+	OfImages bool     // the images caused the failure, so the next study may succeed
+	Passing  bool     // the next request is expected to succeed
+	Err      error    // the underlying error; it contains no secrets
 
-	// What an archive writes may name a patient, so it is for the caller alone: Words, Aside
-	// and Target. Logs, lists and support bundles get the rest.
-	Words provider.Words // the archive's own, or the identity provider's, which are in Err as well
-	Gist  string         // what is known in advance in the words of an archive
-	Aside string         // advice that repeats an address of the archive's
+	// Text from an archive may name a patient. Only the caller may therefore see RemoteError,
+	// CallerOnlyHint and RedirectTarget. Logs, lists and support bundles get the other fields.
+	Words provider.Words // the error response of the archive, or of the identity provider (then also in Err)
+	Gist  string         // the known keywords in the archive's error response
+	Aside string         // advice that quotes a URL from the archive
 
-	Status     int           // of the answer, where it is not the code's
-	Remote     int           // what the remote answered, or 0
-	RetryAfter time.Duration // asking again earlier is useless; 0: not known
-	Request    string        // the transfer's id
-	Target     string        // where the remote redirects to
-	Result     string        // of the transfer, in metrics
+	Status     int           // overrides the HTTP status of the code, unless it is 0
+	Remote     int           // the archive's HTTP status, or 0
+	RetryAfter time.Duration // an earlier retry is useless; 0 if unknown
+	Request    string        // the transfer's request ID
+	Target     string        // the target of a redirect that was not followed
+	Result     string        // the transfer's "result" label in metrics
 }
 
-// Say takes in what is wrong and what to do about it.
+// SetCause sets the cause and replaces the advice.
 func (p *Trouble) Say(cause string, advice ...string) { p.Cause, p.Do = cause, advice }
 
-// Because takes in a hint, as packages give it that know no Trouble: "the secret has expired;
-// make a new one". An empty one leaves it to the code.
+// ApplyHint sets the cause and the advice from a hint of the form "cause; advice", such as "the
+// secret has expired; make a new one". The public packages use that form, because they cannot
+// import this package. An empty hint changes nothing.
 func (p *Trouble) Because(hint string) {
 	if hint != "" {
 		cause, advice, _ := strings.Cut(hint, "; ")
@@ -69,13 +72,14 @@ func (p *Trouble) Error() string {
 	return text
 }
 
-// Unwrap returns the cause.
+// Unwrap returns the underlying error.
 func (p *Trouble) Unwrap() error { return p.Err }
 
-// Text says what happened.
+// SafeMessage describes the event without quoting the archive, so it may be logged.
 func (p *Trouble) Text() string { return appendDetail(p.baseMessage(), p.Gist) }
 
-// Told is Text for the caller, in the words of the archive.
+// CallerMessage is like SafeMessage, but quotes the archive's error response. Only the caller may
+// see it.
 func (p *Trouble) Told() string {
 	if p.Remote == 0 || p.Words.IsZero() {
 		return p.Text()
@@ -87,10 +91,10 @@ func (p *Trouble) baseMessage() string { return cmp.Or(p.Message, p.Kind().Summa
 
 func appendDetail(text, detail string) string { return strings.TrimSuffix(text+": "+detail, ": ") }
 
-// Reason says what is wrong, in one sentence.
+// Reason returns the cause in one sentence.
 func (p *Trouble) Reason() string { return cmp.Or(p.Cause, p.Text()) }
 
-// Advice says what to do about it.
+// Advice returns the problem's own hints, or else the advice for its code.
 func (p *Trouble) Advice() []string {
 	if p.Do != nil {
 		return p.Do
@@ -98,10 +102,11 @@ func (p *Trouble) Advice() []string {
 	return p.Kind().Advice
 }
 
-// Help is Advice in one line.
+// AdviceLine returns Advice joined into one line.
 func (p *Trouble) Help() string { return strings.Join(p.Advice(), "; ") }
 
-// CallersAdvice is Advice for the caller, which begins with the cause.
+// CallerAdvice returns Advice as the caller gets it: with CallerOnlyHint first, and with the cause
+// prefixed to the first item.
 func (p *Trouble) CallersAdvice() []string {
 	all := slices.Clone(p.Advice())
 	if p.Aside != "" {
@@ -113,7 +118,8 @@ func (p *Trouble) CallersAdvice() []string {
 	return all
 }
 
-// Kind is what the documents say about its code.
+// CodeInfo returns the documented meaning of the problem's code. An unknown code is treated as
+// CodeAcquisition.
 func (p *Trouble) Kind() CodeInfo {
 	if info, ok := codeInfos[p.Code]; ok {
 		return info
@@ -121,9 +127,9 @@ func (p *Trouble) Kind() CodeInfo {
 	return codeInfos[CodeAcquisition]
 }
 
-// StatusCode is the status Orthanc sees. It is never 401 or 407, which Orthanc
-// would show its own user as a demand for a password, and no other 4xx of the
-// identity provider's or of TLS (495) either: the caller's request was right.
+// StatusCode returns the HTTP status for the error response. Unless Status is set, it is a 5xx.
+// Orthanc would turn a 401 or 407 into a password prompt for its own user, and any other 4xx from
+// the identity provider or from TLS (495) would wrongly blame the caller's request.
 func (p *Trouble) StatusCode() int {
 	if p.Status != 0 {
 		return p.Status

@@ -1,6 +1,6 @@
-// Package reply is what this product says over HTTP in its own name, on the data path
-// as on the admin routes: data or a documented error in one envelope of JSON, and the
-// metrics that count both.
+// Package reply writes the product's own HTTP responses, on the data path and on the admin routes.
+// Data and documented errors share one JSON envelope. The package also holds the metrics that count
+// requests.
 package reply
 
 import (
@@ -15,7 +15,7 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// Envelope is the body of every JSON answer.
+// Envelope is the body of every JSON response.
 type Envelope struct {
 	PluginVersion string `json:"plugin_version"`
 	APIVersion    string `json:"api_version"`
@@ -23,21 +23,21 @@ type Envelope struct {
 	Data          any    `json:"data"`
 }
 
-// apiVersion is what the predecessor's clients look for.
+// apiVersion is the version that clients of the Python plugin expect.
 const apiVersion = "2.0"
 
-// ErrorBody is the data of an error's envelope.
+// ErrorBody is the Data of an error response.
 type ErrorBody struct {
-	Error           string         `json:"error"` // the code in words
+	Error           string         `json:"error"` // the summary of the error code
 	ErrorCode       string         `json:"error_code"`
 	Category        string         `json:"category"`
 	Severity        string         `json:"severity"`
-	Message         string         `json:"message"` // what happened here
+	Message         string         `json:"message"` // the description of this particular failure
 	Details         map[string]any `json:"details"`
 	Troubleshooting []string       `json:"troubleshooting"`
 }
 
-// JSON answers with data in an envelope.
+// JSON sends data in an Envelope.
 func JSON(w http.ResponseWriter, version string, status int, data any) {
 	text, err := json.Marshal(Envelope{
 		PluginVersion: version,
@@ -49,7 +49,7 @@ func JSON(w http.ResponseWriter, version string, status int, data any) {
 		http.Error(w, "encode answer", http.StatusInternalServerError)
 		return
 	}
-	body := sanitize.Lines(string(text)) // for who reads it at a terminal
+	body := sanitize.Lines(string(text)) // The response may be printed to a terminal.
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
 	h.Set("Content-Length", strconv.Itoa(len(body)+1))
@@ -59,7 +59,7 @@ func JSON(w http.ResponseWriter, version string, status int, data any) {
 	io.WriteString(w, body+"\n") //nolint:errcheck // an error means that the caller is gone
 }
 
-// Fail answers with what is wrong. Server may be empty.
+// Fail sends the error response for a problem. Server may be empty.
 func Fail(w http.ResponseWriter, version, server string, p *problem.Trouble) {
 	info := p.Kind()
 	details := map[string]any{"http_status": info.Status}

@@ -37,7 +37,7 @@ import (
 
 var screenshotDir = flag.String("page.docs", "", "folder for the pictures of docs/operations")
 
-// browserTab is a Chromium, and what it has complained about and asked for.
+// browserTab is a Chromium tab that records its console errors and its requests.
 type browserTab struct {
 	t   *testing.T
 	ctx context.Context
@@ -47,7 +47,7 @@ type browserTab struct {
 	requestedURLs []string
 }
 
-// viewport is how a page is looked at.
+// viewport describes the emulated screen.
 type viewport struct {
 	width, height int64
 	dark, phone   bool
@@ -55,7 +55,7 @@ type viewport struct {
 
 var desktop = viewport{width: 1180, height: 860}
 
-// chromium is the process that all tests have a tab in.
+// chromium is the browser process that all tests share.
 var chromium context.Context
 
 func TestMain(m *testing.M) {
@@ -71,11 +71,11 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// openTab returns a tab of nobody else's, with its own cookies and passwords.
+// openTab returns a new tab with its own cookies and passwords.
 func openTab(t *testing.T) *browserTab {
 	t.Helper()
 	testenv.Command(t, "chromium")
-	must(t, chromedp.Do(chromium)) // starts it
+	must(t, chromedp.Do(chromium)) // This starts the browser on first use.
 	tab, closeTab := chromedp.NewContext(chromium, chromedp.WithNewBrowserContext())
 	t.Cleanup(closeTab)
 	b := &browserTab{t: t, ctx: tab}
@@ -102,7 +102,7 @@ func (b *browserTab) recordEvent(event any) {
 	}
 }
 
-// stepContext is for one step in a browser.
+// stepContext returns the context that limits one step in the browser.
 func (b *browserTab) stepContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(b.ctx, 10*time.Second+testenv.Slack)
 }
@@ -124,7 +124,7 @@ func run[T any](b *browserTab, action chromedp.Action[T]) T {
 	return value
 }
 
-// loadPage opens a page and waits until it shows something.
+// loadPage opens a URL and waits until the page has rendered its first data.
 func (b *browserTab) loadPage(at string, v viewport) {
 	b.t.Helper()
 	scheme := map[bool]string{false: "light", true: "dark"}[v.dark]
@@ -134,13 +134,13 @@ func (b *browserTab) loadPage(at string, v viewport) {
 	b.waitUntil("document.getElementById('about').textContent !== ''")
 }
 
-// waitUntil waits until an expression is true in the page.
+// waitUntil waits until a JavaScript expression is true in the page.
 func (b *browserTab) waitUntil(expression string) {
 	b.t.Helper()
 	run(b, chromedp.Poll[bool](expression, chromedp.WithPollingInterval(20*time.Millisecond)))
 }
 
-// eval returns what an expression is in the page.
+// eval returns the value of a JavaScript expression in the page.
 func eval[T any](b *browserTab, expression string) T {
 	b.t.Helper()
 	return run(b, chromedp.Evaluate[T](expression))
@@ -156,7 +156,7 @@ func jsString(text string) string {
 	return string(raw)
 }
 
-// saveScreenshot keeps what is to be seen, in 256 colours.
+// saveScreenshot saves the visible page as a PNG with 256 colours.
 func (b *browserTab) saveScreenshot(name string) {
 	b.t.Helper()
 	full, err := png.Decode(bytes.NewReader(run(b, chromedp.CaptureScreenshot())))
@@ -167,7 +167,7 @@ func (b *browserTab) saveScreenshot(name string) {
 			count[full.At(x, y)]++
 		}
 	}
-	var colours color.Palette // those that there are most of, and are unlike the others
+	var colours color.Palette // the most frequent colours that differ visibly from each other
 	for _, c := range slices.SortedFunc(maps.Keys(count), func(a, b color.Color) int { return count[b] - count[a] }) {
 		if len(colours) < 256 && (len(colours) < 16 || differsVisibly(c, colours.Convert(c))) {
 			colours = append(colours, c)
@@ -177,7 +177,7 @@ func (b *browserTab) saveScreenshot(name string) {
 	draw.Draw(small, size, full, image.Point{}, draw.Src)
 	var text bytes.Buffer
 	must(b.t, (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&text, small))
-	must(b.t, os.WriteFile(filepath.Join(cmp.Or(*screenshotDir, b.t.TempDir()), name+".png"), text.Bytes(), 0o644)) //nolint:gosec // for everybody
+	must(b.t, os.WriteFile(filepath.Join(cmp.Or(*screenshotDir, b.t.TempDir()), name+".png"), text.Bytes(), 0o644)) //nolint:gosec // the picture is public
 }
 
 func differsVisibly(a, b color.Color) bool {
@@ -186,7 +186,8 @@ func differsVisibly(a, b color.Color) bool {
 	return max(r, r2)-min(r, r2)+max(g, g2)-min(g, g2)+max(bl, b2)-min(bl, b2) > 12<<8
 }
 
-// wantNoErrors fails the test where the browser has complained, or asked elsewhere.
+// wantNoErrors fails the test if the browser has logged an error or has sent a request to another
+// origin.
 func (b *browserTab) wantNoErrors(origin string) {
 	b.t.Helper()
 	b.mu.Lock()
@@ -211,7 +212,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// serveScene runs a scene behind a path, as a proxy would.
+// serveScene serves a scene below a path prefix, as a reverse proxy would.
 func serveScene(t *testing.T, s *nodeScene) (origin, page string) {
 	t.Helper()
 	server := httptest.NewServer(http.StripPrefix("/pacs-1", admin.New(s.config())))

@@ -19,8 +19,8 @@ import (
 	"orthanc-oauth/internal/app/doctor"
 )
 
-// TestPage_WorksByPlainHTTPBehindAProxy that passes its own Host on, as nginx does. To such
-// an address a browser does not say where a request comes from.
+// The reverse proxy replaces Host, as nginx does. Over plain HTTP, a browser sends no
+// Sec-Fetch-Site.
 func TestPage_WorksByPlainHTTPBehindAProxy(t *testing.T) {
 	const token = "0123456789abcdef0123"
 	auth, err := admin.NewOperators([]byte(token))
@@ -28,7 +28,7 @@ func TestPage_WorksByPlainHTTPBehindAProxy(t *testing.T) {
 	var withFetchMetadata, doctorRuns atomic.Int32
 	conf := healthyScene().config()
 	conf.Doctor = func(context.Context) (doctor.Report, error) { doctorRuns.Add(1); return doctor.Report{}, nil }
-	plugin := http.StripPrefix("/plugin", admin.New(conf)) // which lets everybody in
+	plugin := http.StripPrefix("/plugin", admin.New(conf)) // The plugin leaves authentication to Orthanc.
 	conf.Operators = auth
 	sidecar := admin.New(conf)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -24,7 +24,7 @@ var (
 	darkDesktop = viewport{width: 1180, height: 860, dark: true}
 )
 
-// wantNoOverflow fails the test where something reaches out of the window.
+// wantNoOverflow fails the test if the page is wider than the window.
 func (b *browserTab) wantNoOverflow() {
 	b.t.Helper()
 	if over := eval[float64](b, "document.documentElement.scrollWidth - innerWidth"); over > 0 {
@@ -89,7 +89,7 @@ func TestPage_ShowsTheLastDay(t *testing.T) {
 	b := openTab(t)
 	origin, at := serveScene(t, failingScene())
 	b.loadPage(at, desktop)
-	const row = "#servers tbody tr:nth-child(2)" // no image reaches it since two hours
+	const row = "#servers tbody tr:nth-child(2)" // This server has received no image for two hours.
 	if got := b.text(row + " [data-is=day]"); got != "Last 24 hours: 71 sent, 7 failed" {
 		t.Errorf("says %q", got)
 	}
@@ -119,8 +119,7 @@ func TestPage_RendersHostileInputAsText(t *testing.T) {
 	b.wantNoErrors(origin)
 }
 
-// TestPage_ShowsAndLinksOtherInstances, and leads to them. The one at this machine's address
-// goes by the name of this page.
+// The link to an instance on the same machine uses the host name with which this page was opened.
 func TestPage_ShowsAndLinksOtherInstances(t *testing.T) {
 	b := openTab(t)
 	origin, at := serveScene(t, troubledFleetScene())
@@ -140,7 +139,7 @@ orthanc-4||Does not say|`; got != want {
 	b.wantNoErrors(origin)
 }
 
-// TestPage_LinksAFailureToOrthancsJob, under whatever path the page is.
+// The link must also work behind a path prefix.
 func TestPage_LinksAFailureToOrthancsJob(t *testing.T) {
 	b, s := openTab(t), failingScene()
 	s.failures[1].Job = "7f2d"
@@ -170,7 +169,7 @@ func TestPage_SendsAFailureAgain(t *testing.T) {
 	b.wantNoErrors(origin)
 }
 
-// advanceTime lets time go by in the page, and not here.
+// advanceTime advances the page's virtual time, without waiting in real time.
 func (b *browserTab) advanceTime(d time.Duration) {
 	b.t.Helper()
 	budget := float64(d.Milliseconds())
@@ -228,8 +227,8 @@ func TestPage_ButtonsWorkByKeyboard(t *testing.T) {
 	b.wantNoErrors(origin)
 }
 
-// TestPage_ForwardsTheAuthorizationToken that Orthanc Explorer 2 gives its links, to a plugin that
-// refuses what has none. It takes it from the query of a GET, or a header.
+// Orthanc Explorer 2 adds a token to its links, and the authorization plugin refuses requests
+// without it. The plugin reads it from a header, or from the query of a GET.
 func TestPage_ForwardsTheAuthorizationToken(t *testing.T) {
 	const token = "a&b=c \"'<d>"
 	s := healthyScene()
@@ -249,7 +248,7 @@ func TestPage_ForwardsTheAuthorizationToken(t *testing.T) {
 	b.wantNoErrors(server.URL)
 }
 
-// TestPage_OpensWithAPasswordInItsAddress: fetch refuses such addresses.
+// The browser's fetch refuses URLs that contain a password.
 func TestPage_OpensWithAPasswordInItsAddress(t *testing.T) {
 	routes := admin.New(healthyScene().config())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -293,7 +292,7 @@ func TestPage_ReportsAnUnreachableInstance(t *testing.T) {
 	}
 }
 
-// TestPage_Picture takes that of docs/operations, and keeps it with -page.docs.
+// This test takes the screenshot for docs/operations. The flag -page.docs saves it.
 func TestPage_Picture(t *testing.T) {
 	b := openTab(t)
 	_, at := serveScene(t, failingScene())

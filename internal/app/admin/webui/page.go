@@ -1,9 +1,9 @@
-// Package webui is the web page of a node, at /dicomweb-oauth/ui/: whether images go out,
-// and if not, why and what to do. It is a few files for a browser, without a build step,
-// and the rules under which a browser takes them.
+// Package webui serves an instance's web page at /dicomweb-oauth/ui/. The page shows whether images
+// are being sent, and if not, the cause and advice. It consists of a few static files without a
+// build step, served with strict security headers.
 //
-// The page knows its node by the admin routes only. It asks for them and for its own
-// files by relative addresses, so it works behind any path that a proxy puts before it.
+// The page gets all its data from the admin routes. It uses only relative URLs, so it works behind
+// any path prefix that a reverse proxy adds.
 package webui
 
 import (
@@ -19,40 +19,41 @@ import (
 //go:embed index.html page.css page.js icon.svg
 var files embed.FS
 
-// contentTypes is a constant: the files of the page, and what they are.
+// contentTypes lists the files of the page with their content types. The table is read-only.
 var contentTypes = map[string]string{
-	"":           "text/html; charset=utf-8", // index.html, too
+	"":           "text/html; charset=utf-8", // the folder itself, which serves index.html
 	"index.html": "text/html; charset=utf-8",
 	"page.css":   "text/css; charset=utf-8",
 	"page.js":    "text/javascript; charset=utf-8",
 	"icon.svg":   "image/svg+xml",
 }
 
-// contentSecurityPolicy lets the page run its own files and reach its own origin, and nothing else.
-// Trusted types make a browser refuse to read HTML from a string: what a server is called,
-// or an archive says, cannot become a part of the page.
+// contentSecurityPolicy lets the page load only its own files and connect only to its own origin.
+// Trusted Types make the browser refuse to parse HTML from a string, so a server name or an
+// archive's error text cannot inject markup.
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 
-// Files names the files of the page.
+// Files returns the names of the page's files.
 func Files() []string { return slices.Collect(maps.Keys(contentTypes)) }
 
-// Handler answers with one of them. If Orthanc's authorization plugin wants a token, links to
-// the page have it as ?token=, as those of Orthanc Explorer 2 do; the page's own links to its
-// files then need it, too. (A template would add 8 MB to the library.)
+// Handler returns the handler for one of Files. If Orthanc's authorization plugin requires a token,
+// links to the page carry it as ?token=, as the links of Orthanc Explorer 2 do. The handler then
+// adds it to the page's links to its own files. It uses a plain replacement, because html/template
+// would add 8 MB to the library.
 func Handler(name string) http.HandlerFunc {
-	body, _ := files.ReadFile(cmp.Or(name, "index.html")) // it is embedded
+	body, _ := files.ReadFile(cmp.Or(name, "index.html")) // It cannot fail, because the file is embedded.
 	return func(w http.ResponseWriter, r *http.Request) {
 		token := r.URL.Query().Get("token")
 		if token != "" {
-			token = "?token=" + url.QueryEscape(token) // which leaves nothing that HTML minds
+			token = "?token=" + url.QueryEscape(token) // The escaped token contains no character that is special in HTML.
 		}
 		h := w.Header()
 		h.Set("Content-Type", contentTypes[name])
-		h.Set("Cache-Control", "no-store") // a new version shows at once, and a token in the address is not kept
+		h.Set("Cache-Control", "no-store") // A new version appears at once, and a token in the URL is not cached.
 		h.Set("Content-Security-Policy", contentSecurityPolicy)
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("X-Content-Type-Options", "nosniff")
-		w.Write(bytes.ReplaceAll(body, []byte("{token}"), []byte(token))) // an error means that the caller is gone
+		w.Write(bytes.ReplaceAll(body, []byte("{token}"), []byte(token))) // An error means that the caller has disconnected.
 	}
 }

@@ -53,9 +53,9 @@ func TestFiles_MatchTheEmbeddedFiles(t *testing.T) {
 	}
 }
 
-// TestOperations_PermissionsLetThePageWork reads the example of the page for operators as
-// PermissionParser::Add of Orthanc's authorization plugin does, which ends Orthanc's start
-// for an element of less than three, or of another method.
+// This test parses the example in the operations guide as PermissionParser::Add of Orthanc's
+// authorization plugin does. That function aborts Orthanc's start if an entry has fewer than three
+// elements or an unknown method.
 func TestOperations_PermissionsLetThePageWork(t *testing.T) {
 	text, err := os.ReadFile("../../../../docs/operations/README.md")
 	if err != nil {
@@ -78,7 +78,8 @@ func TestOperations_PermissionsLetThePageWork(t *testing.T) {
 	}
 }
 
-// What a browser would refuse under the rules, or would look for elsewhere.
+// forbiddenPatterns match code that the content security policy would block, or that loads external
+// resources.
 var forbiddenPatterns = map[string]*regexp.Regexp{
 	"index.html": regexp.MustCompile(`(?i)\son\w+=|\sstyle=|<style|<script[^>]*>[^<]|(href|src)="(/|[a-z]+:)|<form|<base`),
 	"page.css":   regexp.MustCompile(`(?i)url\(|@import|https?:`),

@@ -15,7 +15,8 @@ import (
 	"orthanc-oauth/internal/app/transfers"
 )
 
-// nodeScene is a node that says what it is told to.
+// nodeScene is a fake instance that reports fixed data and records the actions that the page
+// triggers.
 type nodeScene struct {
 	status   admin.Status
 	servers  []admin.ServerStatus
@@ -23,7 +24,7 @@ type nodeScene struct {
 	failures []transfers.Failure
 
 	tested, invalidated atomic.Pointer[string]
-	resent              atomic.Pointer[string] // a job
+	resent              atomic.Pointer[string] // the ID of the resent job
 	statusRequests      atomic.Int64
 }
 
@@ -57,7 +58,7 @@ func (s *nodeScene) config() admin.Config {
 	}
 }
 
-// serversWithProblems are the servers with their trouble, as a node has them.
+// serversWithProblems returns the servers with their Problem fields set, as a real instance does.
 func (s *nodeScene) serversWithProblems() []admin.ServerStatus {
 	all := slices.Clone(s.servers)
 	for i := range all {
@@ -84,7 +85,7 @@ func healthyServer(name, url string, left time.Duration) admin.ServerStatus {
 	}
 }
 
-// healthyScene is a fleet of three with four servers.
+// healthyScene is a healthy fleet of three instances with four servers.
 func healthyScene() *nodeScene {
 	s := &nodeScene{
 		status: admin.Status{Status: admin.Healthy, Backend: admin.BackendStatus{Name: "gossip", State: "ok"}, Members: 3, UptimeSeconds: 19 * 86400},
@@ -119,18 +120,18 @@ func fleetOf(n int) admin.ClusterStatus {
 	return c
 }
 
-// troubledFleetScene is a fleet in which this instance is well, and others are not.
+// troubledFleetScene is a fleet of five in which this instance is healthy and others are not.
 func troubledFleetScene() *nodeScene {
 	s := healthyScene()
 	s.cluster, s.status.Members = fleetOf(5), 5
 	m := s.cluster.Members
 	m[1].Sending, m[2].Sending, m[4].Sending = admin.SendsUnknown, admin.SendsNothing, admin.SendsPartly
-	m[3].Sending, m[3].Page, m[3].Version = "", "", "1.3.0" // which says nothing
+	m[3].Sending, m[3].Page, m[3].Version = "", "", "1.3.0" // This older version reports no state.
 	m[4].Address, m[4].Page = "10.20.0.11:7947", "https://10.20.0.11:8044/dicomweb-oauth/ui/"
 	return s
 }
 
-// failingScene is healthy with a client secret that has expired, and an archive that is down.
+// failingScene is like healthyScene, but one client secret has expired and one archive is down.
 func failingScene() *nodeScene {
 	s := healthyScene()
 	s.status.Status = admin.Unhealthy
@@ -161,7 +162,7 @@ func failingScene() *nodeScene {
 	return s
 }
 
-// hostileScene has in every field what would do harm in a page that trusted it.
+// hostileScene has markup, scripts and control characters in every text field.
 func hostileScene() *nodeScene {
 	evil := func(where string) string {
 		return `</td><img src=x onerror="window.harm=1"><script>window.harm=1</script>{{.}}` + "\u202e\x1b[2J\x00" + where + strings.Repeat("W", 300)
