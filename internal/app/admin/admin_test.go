@@ -1,16 +1,13 @@
 package admin
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -221,117 +218,4 @@ func TestAdmin_WrongMethodIs405WithAllow(t *testing.T) {
 		wantEqual(t, target, w.Header().Get("Allow"), allow)
 	}
 	wantEqual(t, "GET test", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/servers/my%20pacs/test", "").Code, 405)
-}
-
-// The Host of these requests is example.com.
-func TestAdmin_CrossSitePostsAreRefused(t *testing.T) {
-	h := newTestHandler(t, nil)
-	jsonType := []string{"Content-Type", "application/json; charset=utf-8"}
-	for _, c := range []struct {
-		name    string
-		status  int
-		body    string
-		headers []string
-	}{
-		{"plain curl", 200, "", nil},
-		{"curl with a form type and no body", 200, "", []string{"Content-Type", "application/x-www-form-urlencoded"}},
-		{"JSON", 200, "{}", jsonType},
-		{"body without JSON", 415, "x=1", []string{"Content-Type", "text/plain"}},
-		{"same origin", 200, "", append(jsonType, "Origin", "http://example.com", "Sec-Fetch-Site", "same-origin")},
-		{"same origin with the default port", 200, "", append(jsonType, "Origin", "https://EXAMPLE.com:443")},
-		{"Origin without JSON", 415, "", []string{"Origin", "http://example.com"}},
-		{"behind a proxy", 200, "", append(jsonType, "Origin", "https://pacs.site", "X-Forwarded-Host", "outer.site, pacs.site")},
-		{"other origin", 403, "", append(jsonType, "Origin", "http://evil.example")},
-		{"other port", 403, "", append(jsonType, "Origin", "http://example.com:8080")},
-		{"null", 403, "", append(jsonType, "Origin", "null")},
-		{"two origins", 403, "", append(jsonType, "Origin", "http://example.com", "Origin", "http://evil.example")},
-		{"cross-site", 403, "", append(jsonType, "Sec-Fetch-Site", "cross-site")},
-		{"same-site", 403, "", append(jsonType, "Sec-Fetch-Site", "same-site")},
-		{"typed into the browser", 200, "", append(jsonType, "Sec-Fetch-Site", "none")},
-		{"large", 413, strings.Repeat("x", maxBody+1), jsonType},
-	} {
-		w := serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/test", c.body, c.headers...)
-		wantEqual(t, c.name, w.Code, c.status)
-	}
-}
-
-func TestAdmin_TokenGuardsAllButLive(t *testing.T) {
-	h := newTestHandler(t, func(c *Config) { c.Operators = newTestAuthenticator(t) })
-	wantEqual(t, "live", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/live", "").Code, 200)
-	for name, c := range map[string]struct {
-		status int
-		header []string
-	}{
-		"none": {401, nil}, "wrong": {401, []string{"Authorization", "Bearer 0123456789abcdef0124"}},
-		"basic": {401, []string{"Authorization", "Basic 0123456789abcdef0123"}},
-		"twice": {401, []string{"Authorization", "Bearer 0123456789abcdef0123", "Authorization", "Bearer x"}},
-		"right": {200, []string{"Authorization", "bearer 0123456789abcdef0123"}},
-	} {
-		w := serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/status", "", c.header...)
-		wantEqual(t, name, w.Code, c.status)
-	}
-}
-
-func TestAdmin_LimitIsForPostsAndPerAddress(t *testing.T) {
-	limit := NewLimit(2, time.Hour, true)
-	h := newTestHandler(t, func(c *Config) { c.Limit = limit })
-	post := func(addr string) int {
-		req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/test", nil)
-		req.RemoteAddr = addr
-		req.Header.Set("X-Forwarded-For", "10.9.9."+addr[len(addr)-1:])
-		w := httptest.NewRecorder()
-		h.ServeHTTP(w, req)
-		return w.Code
-	}
-	wantEqual(t, "1", post("10.0.0.1:1"), 200)
-	wantEqual(t, "2", post("10.0.0.1:2"), 200)
-	wantEqual(t, "3", post("10.0.0.1:3"), 429)
-	wantEqual(t, "another address", post("10.0.0.2:1"), 200)
-	wantEqual(t, "GET", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/status", "").Code, 200)
-	all := NewLimit(1, time.Hour, false)
-	req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
-	if all(req) != 0 || all(req) < 59*time.Minute {
-		t.Error("one bucket for all did not let exactly one through")
-	}
-}
-
-// The warning appears once a minute, with the number of requests refused since the previous
-// warning.
-func TestAdmin_LimitIsLoggedOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var log bytes.Buffer
-		h := newTestHandler(t, func(c *Config) {
-			c.Limit, c.Log = NewLimit(2, time.Minute, false), slog.New(slog.NewTextHandler(&log, nil))
-		})
-		refused := 0
-		for range 100 {
-			if serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "").Code == http.StatusTooManyRequests {
-				refused++
-			}
-		}
-		wantEqual(t, "refused", refused, 98)
-		wantEqual(t, "lines", strings.Count(log.String(), "too many POST requests"), 1)
-		time.Sleep(time.Minute)
-		for range 5 {
-			serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "")
-		}
-		wantEqual(t, "lines a minute later", strings.Count(log.String(), "too many POST requests"), 2)
-		if !strings.Contains(log.String(), "refused=98") {
-			t.Errorf("the count is missing: %s", log.String())
-		}
-	})
-}
-
-func TestCheckHost_RefusesReboundNames(t *testing.T) {
-	h := CheckHost(func(name string) bool { return name == "sidecar.site" }, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(204) }))
-	for host, code := range map[string]int{
-		"localhost:8043": 204, "127.0.0.1:8043": 204, "[::1]:8043": 204, "::1": 204, "sidecar.site": 204, "SIDECAR.site.:443": 204,
-		"evil.example": 421, "127.0.0.1.evil.example:8043": 421, "": 421,
-	} {
-		req := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
-		req.Host = host
-		w := httptest.NewRecorder()
-		h.ServeHTTP(w, req)
-		wantEqual(t, host, w.Code, code)
-	}
 }

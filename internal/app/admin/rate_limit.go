@@ -7,17 +7,7 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
-
-	"orthanc-oauth/internal/app/problem"
 )
-
-func tooManyWaitersProblem() *problem.Trouble {
-	f := problem.Own(http.StatusServiceUnavailable, problem.CodeRequest,
-		"too many admin requests are already waiting for a result",
-		"try again in a few seconds; if a monitor polls this route, let it poll "+routePrefix+"status, which never waits")
-	f.RetryAfter = 5 * time.Second
-	return f
-}
 
 // maxBuckets bounds the addresses that a rate limiter tracks. When it is reached, all buckets are
 // reset. That gives an attacker nothing new, because each new address gets a fresh bucket anyway.

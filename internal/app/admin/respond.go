@@ -2,6 +2,7 @@ package admin
 
 import (
 	"errors"
+	"io"
 	"net/http"
 
 	"orthanc-oauth/internal/app/problem"
@@ -36,3 +37,10 @@ func (a *adminHandler) denyAccess(w http.ResponseWriter, r *http.Request, f *pro
 	a.denials.Note(a.cfg.Log, r, f.Text())
 	a.respondWithProblem(w, "", f)
 }
+
+// headResponseWriter discards the body of the response to a HEAD request, because not every host
+// does so itself.
+type headResponseWriter struct{ http.ResponseWriter }
+
+// Write implements io.Writer.
+func (h headResponseWriter) Write(p []byte) (int, error) { return io.Discard.Write(p) }

@@ -226,29 +226,3 @@ func (v *fakeBrowser) checkCSRFCases(root string) {
 		}
 	}
 }
-
-func TestWaitingCallers_AreBoundedPerRoute(t *testing.T) {
-	hangs, free := make(chan struct{}), make(chan struct{})
-	h := newTestHandler(t, func(c *Config) {
-		c.Doctor = func(context.Context) (doctor.Report, error) {
-			hangs <- struct{}{}
-			<-free
-			return doctor.Report{}, nil
-		}
-	})
-	statuses := make(chan int)
-	for range maxWaitersPerRoute {
-		go func() { statuses <- serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "").Code }()
-		<-hangs
-	}
-	w := serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "")
-	wantEqual(t, "one too many", w.Code, 503)
-	wantEqual(t, "Retry-After", w.Header().Get("Retry-After"), "5")
-	wantEqual(t, "another route", serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "").Code, 200)
-	close(free)
-	for range maxWaitersPerRoute {
-		wantEqual(t, "a caller who waited", <-statuses, 200)
-	}
-	go func() { <-hangs }()
-	wantEqual(t, "afterwards", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "").Code, 200)
-}

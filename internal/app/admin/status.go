@@ -2,9 +2,7 @@ package admin
 
 import (
 	"cmp"
-	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 
 	"orthanc-oauth/internal/app/doctor"
@@ -94,42 +92,6 @@ type TokensAsked struct {
 	Since          string `json:"since,omitempty"`       // RFC 3339; set if the counts do not cover the whole month
 	PerDay         int    `json:"budget_per_day,omitempty"`
 	PerMonth       int    `json:"budget_per_month,omitempty"`
-}
-
-// maxNamesShown is how many names AbbreviateNames lists.
-const maxNamesShown = 5
-
-// AbbreviateNames joins the first few names, and adds how many are left out.
-func Few(names []string) string {
-	text := strings.Join(names[:min(len(names), maxNamesShown)], ", ")
-	if more := len(names) - maxNamesShown; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
-}
-
-// NameGroup is a list of names to which the same text applies.
-type Alike struct {
-	Text  string
-	Names []string
-}
-
-// AddToGroup adds a name to the group with this text, or appends a new group.
-func Join(groups []Alike, name, text string) []Alike {
-	i := slices.IndexFunc(groups, func(g Alike) bool { return g.Text == text })
-	if i < 0 {
-		return append(groups, Alike{text, []string{name}})
-	}
-	groups[i].Names = append(groups[i].Names, name)
-	return groups
-}
-
-// GroupBySharing groups servers by their description of token sharing.
-func SharedAlike(servers []ServerStatus) (groups []Alike) {
-	for _, s := range servers {
-		groups = Join(groups, s.Name, s.Sharing)
-	}
-	return groups
 }
 
 // TestResult is the data of POST /dicomweb-oauth/servers/{name}/test, and of the token and

@@ -1,0 +1,168 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/reply"
+)
+
+// serveLive reports that the process is running, regardless of the identity provider. An
+// orchestrator that restarted the fleet during a provider's outage would make the outage worse.
+func (a *adminHandler) serveLive(w http.ResponseWriter, _ *http.Request) {
+	state := "alive"
+	if a.cfg.idleReason != "" {
+		state = string(Idle)
+	}
+	a.respondOK(w, map[string]string{"status": state})
+}
+
+func (a *adminHandler) serveStatus(w http.ResponseWriter, r *http.Request) {
+	s := a.cfg.Status(r.Context())
+	s.Session = a.cfg.Operators != nil && a.cfg.Operators.inSession(r)
+	code := http.StatusOK
+	if s.Status == Unhealthy && !r.URL.Query().Has("quiet") { // The web page uses "quiet", because browsers log each 503 as an error.
+		code = http.StatusServiceUnavailable
+	}
+	reply.JSON(w, a.cfg.Version, code, s)
+}
+
+func (a *adminHandler) serveServers(w http.ResponseWriter, r *http.Request) {
+	a.respondOK(w, map[string][]ServerStatus{"servers": append([]ServerStatus{}, a.cfg.Servers(r.Context())...)})
+}
+
+func (a *adminHandler) serveCluster(w http.ResponseWriter, r *http.Request) {
+	a.respondOK(w, a.cfg.Cluster(r.Context()))
+}
+
+func (a *adminHandler) serveFailures(w http.ResponseWriter, r *http.Request) {
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	server, last := query["server"], math.MaxInt
+	if query.Has("last") && err == nil {
+		last, err = strconv.Atoi(query.Get("last"))
+	}
+	if err != nil || len(server) > 1 || last < 0 {
+		a.respondWithProblem(w, "", problem.Own(http.StatusBadRequest, problem.CodeRequest, "the query is malformed, or names two servers",
+			"GET "+routePrefix+"failures?server=NAME, or without it for all servers; &last=N for the newest N"))
+		return
+	}
+	list, err := a.cfg.Failures(strings.Join(server, ""))
+	list.Failures = list.Failures[:min(last, len(list.Failures))]
+	a.respondWithResult(w, list, err)
+}
+
+// serveDoctor responds with 200 even if checks fail, because the report itself is a valid result.
+func (a *adminHandler) serveDoctor(w http.ResponseWriter, r *http.Request) {
+	report, err := a.cfg.Doctor(r.Context())
+	switch {
+	case r.Context().Err() != nil:
+		a.respondWithProblem(w, "", problem.ClientGone(context.Cause(r.Context())))
+	case err != nil: // The instance is stopping.
+		a.respondWithProblem(w, "", &problem.Trouble{
+			Code: problem.CodeInternal, Message: err.Error(), Status: http.StatusServiceUnavailable,
+			Do: []string{"ask again when it has started"},
+		})
+	default:
+		a.respondOK(w, report)
+	}
+}
+
+func (a *adminHandler) serveConfiguration(w http.ResponseWriter, _ *http.Request) {
+	a.respondOK(w, a.cfg.Redacted())
+}
+
+func (a *adminHandler) serveClearCache(w http.ResponseWriter, r *http.Request) {
+	if err := a.cfg.ClearCache(r.Context()); err != nil {
+		f := tokenProblem(r.Context(), "", err)
+		f.Status = http.StatusServiceUnavailable
+		a.respondWithProblem(w, "", f)
+		return
+	}
+	a.respondOK(w, map[string]string{"status": "cleared"})
+}
+
+// serveResend serves the routes for one server, for one job and for everything. If a host passes a
+// query string on, it narrows the selection too: ignoring it would send more than was asked for.
+func (a *adminHandler) serveResend(w http.ResponseWriter, r *http.Request) {
+	argument := func(name string) string { return cmp.Or(r.PathValue(name), r.URL.Query().Get(name)) }
+	sent, err := a.cfg.Resend(argument("server"), argument("job"))
+	if errors.Is(err, ErrUnknownJob) {
+		err = problem.Own(http.StatusNotFound, problem.CodeRequest, "no job with this id is waiting to be resent",
+			"check the id with orthanc-oauth failures; a job that was cancelled or already resent is no longer waiting")
+	} else if err != nil && !errors.Is(err, ErrUnknownServer) {
+		err = &problem.Trouble{Code: problem.CodeInternal, Message: err.Error(), Do: []string{"check that Orthanc's DICOMweb plugin runs, and repeat this"}}
+	}
+	a.respondWithResult(w, Resent{"resent", fmt.Sprintf("transfers that are sent again: %d", sent), sent}, err)
+}
+
+func (a *adminHandler) serveReload(w http.ResponseWriter, r *http.Request) {
+	result, err := a.cfg.Reload(r.Context())
+	result.Status, result.Summary = "reloaded", result.String()
+	a.respondWithResult(w, result, err)
+}
+
+// relativeRedirect redirects to the web page, which loads its files relative to its own URL. The
+// location is relative, because a reverse proxy may have added a path prefix. Orthanc passes
+// ".../ui/" to a plugin as ".../ui", so the first redirect may lead one folder too deep. A second
+// redirect leads back from there.
+func relativeRedirect(to string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Location", strings.TrimSuffix(to+"?"+r.URL.RawQuery, "?"))
+		w.WriteHeader(http.StatusTemporaryRedirect)
+	}
+}
+
+// tokenActionHandler returns the handler for an action that obtains a token for the server in the
+// path.
+func (a *adminHandler) tokenActionHandler(action func(context.Context, string) (TestResult, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		name := r.PathValue("server")
+		result, err := action(r.Context(), name)
+		switch {
+		case errors.Is(err, ErrUnknownServer):
+			a.respondWithResult(w, nil, err)
+		case err != nil:
+			a.respondWithProblem(w, name, tokenProblem(r.Context(), name, err))
+		default:
+			reply.JSON(w, a.cfg.Version, result.httpStatus(), result)
+		}
+	}
+}
+
+// tokenProblem converts the error of a token action into a problem. The message includes the end of
+// a running backoff.
+func tokenProblem(ctx context.Context, server string, err error) *problem.Trouble {
+	if cause := context.Cause(ctx); cause != nil {
+		return problem.ClientGone(cause)
+	}
+	f := problem.NoToken(server, err)
+	if f.RetryAfter > 0 {
+		f.Message += "; the pause lasts until " + time.Now().Add(f.RetryAfter).UTC().Format(time.TimeOnly) + " UTC"
+	}
+	return f
+}
+
+// testTokenAndArchive obtains a token, probes the archive with it, and adds any problem that the
+// server's uploads still have.
+func (a *adminHandler) testTokenAndArchive(ctx context.Context, name string) (TestResult, error) {
+	result, err := a.cfg.Test(ctx, name)
+	if err != nil || a.cfg.Probe == nil {
+		return result, err
+	}
+	result.Add(a.cfg.Probe(ctx, name))
+	for _, s := range a.cfg.Servers(ctx) {
+		if s.Name == name {
+			result.AddServerProblem(s.Trouble)
+		}
+	}
+	return result, nil
+}

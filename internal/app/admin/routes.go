@@ -1,0 +1,124 @@
+package admin
+
+import (
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"orthanc-oauth/internal/app/admin/webui"
+)
+
+// The path prefixes of the routes. The alias comes from the Python plugin, and serves only status
+// and metrics.
+const (
+	routePrefix = "/dicomweb-oauth/"
+	aliasPrefix = "/plugins/oauth/"
+)
+
+// route describes how one path is served.
+type route struct {
+	endpoint  string        // the metrics label; it contains no server or job name
+	method    string        // GET, which includes HEAD, or POST
+	public    bool          // the route needs no credentials
+	waitSlots chan struct{} // a semaphore for waiting callers; nil if the route never waits
+	remote    bool          // The route waits for a provider or an archive.
+	serve     http.HandlerFunc
+}
+
+// maxWaitersPerRoute is how many callers may wait for the result of one route. A provider or an
+// archive that hangs makes them wait for up to 15 s. In the plugin, threadBudget limits them
+// further.
+const maxWaitersPerRoute = 8
+
+// pathSelection is the server or the job that a path names. A POST route must take its arguments
+// from the path, because Orthanc drops the query string of every request except GET.
+type pathSelection struct{ server, job string }
+
+// Routes lists the routes of a handler that New has returned, in the form
+// "POST /dicomweb-oauth/servers/{name}/test". Tests use it to find routes that they do not cover.
+func Routes(handler http.Handler) (all []string) {
+	placeholders := strings.NewReplacer("servers/*", "servers/{name}", "jobs/*", "jobs/{id}")
+	for path, r := range handler.(*adminHandler).routes {
+		all = append(all, r.method+" "+routePrefix+placeholders.Replace(path))
+		if hasAlias(path) {
+			all = append(all, r.method+" "+aliasPrefix+path)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// hasAlias reports whether a route is also served below aliasPrefix.
+func hasAlias(path string) bool { return path == "status" || path == "metrics" }
+
+// buildRoutes returns the routes for which the configuration has functions.
+func (a *adminHandler) buildRoutes() map[string]route {
+	all, cfg := map[string]route{}, a.cfg
+	add := func(enabled bool, path string, r route) {
+		if enabled {
+			all[path] = r
+		}
+	}
+	readOnly := func(endpoint string, serve http.HandlerFunc) route {
+		return route{endpoint: endpoint, method: http.MethodGet, serve: serve}
+	}
+	action := func(method, endpoint string, serve http.HandlerFunc) route {
+		return route{endpoint: endpoint, method: method, waitSlots: make(chan struct{}, maxWaitersPerRoute), serve: serve}
+	}
+	remote := func(r route) route {
+		r.remote = true
+		return r
+	}
+	add(true, "live", route{endpoint: "live", method: http.MethodGet, public: true, serve: a.serveLive})
+	add(cfg.Status != nil, "status", readOnly("status", a.serveStatus))
+	add(cfg.Servers != nil, "servers", readOnly("servers", a.serveServers))
+	add(cfg.Cluster != nil, "cluster", readOnly("cluster", a.serveCluster))
+	add(cfg.Failures != nil, "failures", readOnly("failures", a.serveFailures))
+	add(cfg.Redacted != nil, "configuration", readOnly("configuration", a.serveConfiguration))
+	add(cfg.Gatherer != nil, "metrics", readOnly("metrics", promhttp.HandlerFor(cfg.Gatherer, promhttp.HandlerOpts{
+		DisableCompression: true, // Orthanc buffers the responses of callbacks anyway.
+		ErrorHandling:      promhttp.ContinueOnError,
+	}).ServeHTTP))
+	add(cfg.Doctor != nil, "doctor", remote(action(http.MethodGet, "doctor", a.serveDoctor)))
+	add(cfg.ClearCache != nil, "cache/clear", action(http.MethodPost, "clear", a.serveClearCache))
+	add(cfg.Reload != nil, "reload", action(http.MethodPost, "reload", a.serveReload))
+	add(cfg.Resend != nil, "resend", action(http.MethodPost, "resend", a.serveResend))
+	add(cfg.Resend != nil, "servers/*/resend", action(http.MethodPost, "resend", a.serveResend))
+	add(cfg.Resend != nil, "jobs/*/resend", action(http.MethodPost, "resend", a.serveResend))
+	add(cfg.Test != nil, "servers/*/test", remote(action(http.MethodPost, "test", a.tokenActionHandler(a.testTokenAndArchive))))
+	add(cfg.Test != nil, "servers/*/token", remote(action(http.MethodPost, "token", a.tokenActionHandler(cfg.Test))))
+	add(cfg.Invalidate != nil, "servers/*/invalidate", remote(action(http.MethodPost, "invalidate", a.tokenActionHandler(cfg.Invalidate))))
+	add(cfg.Servers != nil, "ui", readOnly("ui", relativeRedirect("ui/index.html")))
+	add(cfg.Servers != nil, "ui/ui/index.html", readOnly("ui", relativeRedirect("../index.html")))
+	for _, file := range webui.Files() {
+		add(cfg.Servers != nil, "ui/"+file, readOnly("ui", webui.Handler(file)))
+	}
+	// Browsers log in and out through these routes, unless the host authenticates them.
+	add(cfg.Operators != nil, "ui/link", action(http.MethodPost, "link", a.serveLoginLink))
+	add(cfg.Operators != nil, "ui/enter", route{endpoint: "enter", method: http.MethodGet, public: true, serve: a.serveLogin})
+	add(cfg.Operators != nil, "ui/leave", action(http.MethodPost, "leave", a.serveLogout))
+	return all
+}
+
+// findRoute returns the route for a URL, and the server or job that its path names.
+func (a *adminHandler) findRoute(u *url.URL) (found route, selected pathSelection, ok bool) {
+	path, hasPrefix := strings.CutPrefix(u.EscapedPath(), routePrefix)
+	if !hasPrefix {
+		path, hasPrefix = strings.CutPrefix(path, aliasPrefix)
+		hasPrefix = hasPrefix && hasAlias(path)
+	}
+	if parts := strings.Split(path, "/"); len(parts) == 3 && (parts[0] == "servers" || parts[0] == "jobs") {
+		name, _ := url.PathUnescape(parts[1]) // The name is "" if it is badly escaped.
+		path, hasPrefix = parts[0]+"/*/"+parts[2], hasPrefix && name != ""
+		if parts[0] == "servers" {
+			selected.server = name
+		} else {
+			selected.job = name
+		}
+	}
+	found, ok = a.routes[path]
+	return found, selected, ok && hasPrefix
+}
