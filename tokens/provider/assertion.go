@@ -23,11 +23,11 @@ const (
 	hintNoAssertion = "this node cannot make its assertion: correct the file or the setting that the cause names; other nodes are asked meanwhile"
 )
 
-// asserts reports whether a style sends an assertion that is made for the request.
-func (s AuthStyle) asserts() bool { return s == AuthPrivateKeyJWT || s == AuthClientSecretJWT }
+// signsAssertion reports whether a style sends an assertion that is made for the request.
+func (s AuthStyle) signsAssertion() bool { return s == AuthPrivateKeyJWT || s == AuthClientSecretJWT }
 
-// presents reports whether a transport has a client certificate to show.
-func presents(t *http.Transport) bool {
+// hasClientCertificate reports whether a transport has a client certificate to show.
+func hasClientCertificate(t *http.Transport) bool {
 	c := t.TLSClientConfig
 	return c != nil && (len(c.Certificates) > 0 || c.GetClientCertificate != nil)
 }
@@ -38,74 +38,74 @@ func presents(t *http.Transport) bool {
 func (c *ClientCredentials) fetchWithAssertion(ctx context.Context) (Response, error) {
 	useFallback := c.fallbackWorked.Load()
 	mayRedate, maySwitch := true, c.cfg.FallbackAssertion != nil
-	var told *Error
+	var best *Error
 	for requests := 1; ; requests++ {
-		by := c.cfg.Assertion
+		asserter := c.cfg.Assertion
 		if useFallback {
-			by = c.cfg.FallbackAssertion
+			asserter = c.cfg.FallbackAssertion
 		}
-		r, refused := c.request(ctx, c.cfg.AuthStyle, by)
+		r, refused := c.requestToken(ctx, c.cfg.AuthStyle, asserter)
 		if refused == nil {
 			c.fallbackWorked.Store(useFallback)
 			r.Requests = requests
 			return r, nil
 		}
-		told = saysMore(told, refused)
-		told.Requests = requests
+		best = moreInformative(best, refused)
+		best.Requests = requests
 		switch {
-		case !otherStyleMayWork(refused) || !timeLeft(ctx):
-			return Response{}, told
+		case !otherStyleMayWork(refused) || !hasTimeForRequest(ctx):
+			return Response{}, best
 		case refused.misdated && mayRedate:
 			mayRedate = false
 		case refused.OAuthError == "invalid_client" && maySwitch:
 			maySwitch, useFallback = false, !useFallback
 		default:
-			return Response{}, told
+			return Response{}, best
 		}
 	}
 }
 
-// assert returns a new assertion, or "" where the style has none. A failure is this
+// makeAssertion returns a new assertion, or "" where the style has none. A failure is this
 // node's own: others may have what it lacks.
-func (c *ClientCredentials) assert(style AuthStyle, by Asserter) (string, *Error) {
-	if !style.asserts() && style != AuthAssertionFile {
+func (c *ClientCredentials) makeAssertion(style AuthStyle, asserter Asserter) (string, *Error) {
+	if !style.signsAssertion() && style != AuthAssertionFile {
 		return "", nil
 	}
-	text, err := by.Assertion(c.cfg.TokenEndpoint, c.at.clock.now())
+	text, err := asserter.Assertion(c.cfg.TokenEndpoint, c.endpoint.clock.now())
 	if err != nil {
 		return "", &Error{Code: CodeConfigInvalid, Reach: Unreachable, Hint: hintNoAssertion, Err: err}
 	}
 	return text.Reveal(), nil
 }
 
-// clock is the provider's, as the Date of its answers tells it. Assertions are dated by
+// providerClock is the provider's, as the Date of its answers tells it. Assertions are dated by
 // it: nobody takes one from a machine whose own clock is ten minutes off.
-type clock struct{ ahead atomic.Int64 } // of ours, a time.Duration
+type providerClock struct{ ahead atomic.Int64 } // of ours, a time.Duration
 
 const (
-	// maxAhead bounds what is believed. With a clock that is off by more, the provider's
+	// maxClockOffset bounds what is believed. With a clock that is off by more, the provider's
 	// certificate is the next to fail.
-	maxAhead = 24 * time.Hour
-	// misdatedBy is how far off an assertion's time may be before it is worth another.
-	misdatedBy = 5 * time.Second
+	maxClockOffset = 24 * time.Hour
+	// misdatedThreshold is how far off an assertion's time may be before it is worth another.
+	misdatedThreshold = 5 * time.Second
 )
 
-func (c *clock) now() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
+func (c *providerClock) now() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
 
-// heed reads the Date of an answer to a request that was sent at a moment of our clock.
+// updateFromDate reads the Date of an answer to a request that was sent at a moment of our clock.
 // It reports whether what was dated before was out of its time.
-func (c *clock) heed(h http.Header, sent time.Time) bool {
+func (c *providerClock) updateFromDate(h http.Header, sent time.Time) bool {
 	date, err := http.ParseTime(h.Get("Date"))
 	if err != nil {
 		return false
 	}
 	// Date was written at some moment of the exchange and cut to seconds. The least
 	// difference that explains it is none for most.
-	least, most := time.Until(date), date.Add(time.Second).Sub(sent)
-	ahead := min(max(0, least), most)
-	if ahead.Abs() > maxAhead {
+	minOffset, maxOffset := time.Until(date), date.Add(time.Second).Sub(sent)
+	ahead := min(max(0, minOffset), maxOffset)
+	if ahead.Abs() > maxClockOffset {
 		return false
 	}
 	before := time.Duration(c.ahead.Swap(int64(ahead)))
-	return (ahead - before).Abs() > misdatedBy
+	return (ahead - before).Abs() > misdatedThreshold
 }

@@ -15,13 +15,13 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// stamps are assertions that say when they were made, and count.
-type stamps struct {
+// timestampAsserter are assertions that say when they were made, and count.
+type timestampAsserter struct {
 	made []string
 	fail error
 }
 
-func (s *stamps) Assertion(endpoint string, now time.Time) (Secret, error) {
+func (s *timestampAsserter) Assertion(endpoint string, now time.Time) (Secret, error) {
 	if s.fail != nil {
 		return Secret{}, s.fail
 	}
@@ -29,8 +29,8 @@ func (s *stamps) Assertion(endpoint string, now time.Time) (Secret, error) {
 	return NewSecret(s.made[len(s.made)-1]), nil
 }
 
-// punctual takes an assertion that was made within ten seconds of its own clock.
-func punctual(ahead time.Duration, forms *[]url.Values) roundTripper {
+// clockCheckingProvider takes an assertion that was made within ten seconds of its own clock.
+func clockCheckingProvider(ahead time.Duration, forms *[]url.Values) roundTripper {
 	return func(r *http.Request) (*http.Response, error) {
 		body, _ := io.ReadAll(r.Body)
 		form, err := url.ParseQuery(string(body))
@@ -41,19 +41,19 @@ func punctual(ahead time.Duration, forms *[]url.Values) roundTripper {
 		now := time.Now().Add(ahead)
 		var at int64
 		fmt.Sscanf(form.Get("client_assertion"), "head.%d-", &at)
-		resp := answer(200, grantBody)
+		resp := jsonResponse(200, grantBody)
 		if off := now.Sub(time.Unix(at, 0)).Abs(); off > 10*time.Second {
-			resp = answer(401, `{"error":"invalid_client"}`)
+			resp = jsonResponse(401, `{"error":"invalid_client"}`)
 		}
 		resp.Header.Set("Date", now.UTC().Format(http.TimeFormat))
 		return resp, nil
 	}
 }
 
-func asserting(t *testing.T, by Asserter, rt http.RoundTripper) *ClientCredentials {
+func newAssertingClient(t *testing.T, asserter Asserter, rt http.RoundTripper) *ClientCredentials {
 	t.Helper()
 	c, err := NewClientCredentials(Config{
-		TokenEndpoint: "https://idp.example/token", ClientID: "orthanc", AuthStyle: AuthPrivateKeyJWT, Assertion: by, Transport: rt,
+		TokenEndpoint: "https://idp.example/token", ClientID: "orthanc", AuthStyle: AuthPrivateKeyJWT, Assertion: asserter, Transport: rt,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +73,7 @@ func TestFetch_AssertionsAreDatedByTheProvidersClock(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			time.Sleep(400 * time.Millisecond) // within a second of Date
 			var forms []url.Values
-			client := asserting(t, new(stamps), punctual(c.ahead, &forms))
+			client := newAssertingClient(t, new(timestampAsserter), clockCheckingProvider(c.ahead, &forms))
 			for _, want := range []int{c.first, c.second} {
 				r, err := client.Fetch(t.Context())
 				if r.Requests != want || (err != nil) != (want == 0) {
@@ -91,7 +91,7 @@ func TestFetch_AssertionsAreDatedByTheProvidersClock(t *testing.T) {
 func TestFetch_SendsAnAssertionAndNoSecret(t *testing.T) {
 	var forms []url.Values
 	synctest.Test(t, func(t *testing.T) {
-		if _, err := asserting(t, new(stamps), punctual(0, &forms)).Fetch(t.Context()); err != nil {
+		if _, err := newAssertingClient(t, new(timestampAsserter), clockCheckingProvider(0, &forms)).Fetch(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -105,30 +105,30 @@ func TestFetch_SendsAnAssertionAndNoSecret(t *testing.T) {
 // Retries within one acquisition have an assertion of their own each.
 func TestResilient_EachRetryHasItsOwnAssertion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var seen []string
-		by := new(stamps)
-		r, err := NewResilient(asserting(t, by, roundTripper(func(r *http.Request) (*http.Response, error) {
+		var sent []string
+		asserter := new(timestampAsserter)
+		r, err := NewResilient(newAssertingClient(t, asserter, roundTripper(func(r *http.Request) (*http.Response, error) {
 			body, _ := io.ReadAll(r.Body)
 			form, _ := url.ParseQuery(string(body))
-			seen = append(seen, form.Get("client_assertion"))
-			return answer(503, `{"error":"temporarily_unavailable"}`), nil
+			sent = append(sent, form.Get("client_assertion"))
+			return jsonResponse(503, `{"error":"temporarily_unavailable"}`), nil
 		})), ResilienceConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		_, _ = r.Fetch(t.Context())
-		if len(seen) != 3 || seen[0] == seen[1] || seen[1] == seen[2] {
-			t.Errorf("sent %q", seen)
+		if len(sent) != 3 || sent[0] == sent[1] || sent[1] == sent[2] {
+			t.Errorf("sent %q", sent)
 		}
 	})
 }
 
 // What is not known of an assertion is cut out by its look, and its signature because it
 // was sent.
-func TestFetch_RefusalsRepeatNoAssertion(t *testing.T) {
-	e := fetchError(t, asserting(t, new(stamps), answering(401, nil,
+func TestFetch_ErrorsDoNotContainTheAssertion(t *testing.T) {
+	e := fetchError(t, newAssertingClient(t, new(timestampAsserter), fixedResponder(401, nil,
 		`{"error":"invalid_client","error_description":"canary-signature-0 does not verify for https://idp.example/token"}`)))
-	if text := shown(t, e); strings.Contains(text, "signature-0") || !strings.Contains(text, "verify for https://idp.example/token") {
+	if text := renderAllFormats(t, e); strings.Contains(text, "signature-0") || !strings.Contains(text, "verify for https://idp.example/token") {
 		t.Error(text)
 	}
 	if e.Hint != hintAssertion {
@@ -138,35 +138,35 @@ func TestFetch_RefusalsRepeatNoAssertion(t *testing.T) {
 
 // A node that has no assertion is one without a way: others may have theirs.
 func TestFetch_WithoutAnAssertionNothingIsSent(t *testing.T) {
-	by := &stamps{fail: errors.New("AssertionFile is empty")}
-	c := asserting(t, by, roundTripper(func(*http.Request) (*http.Response, error) { return nil, errors.New("was sent") }))
+	asserter := &timestampAsserter{fail: errors.New("AssertionFile is empty")}
+	c := newAssertingClient(t, asserter, roundTripper(func(*http.Request) (*http.Response, error) { return nil, errors.New("was sent") }))
 	e := fetchError(t, c)
-	if e.Code != CodeConfigInvalid || !e.Way() || !errors.Is(e, by.fail) || c.Probe(t.Context()) == nil {
+	if e.Code != CodeConfigInvalid || !e.Way() || !errors.Is(e, asserter.fail) || c.Probe(t.Context()) == nil {
 		t.Errorf("%v, reach %v", e, e.Reach)
 	}
-	by.fail = nil
+	asserter.fail = nil
 	if err := c.Probe(t.Context()); err != nil {
 		t.Errorf("the way is back: %v", err)
 	}
 }
 
-func TestNewClientCredentials_WantsWhatAStyleNeeds(t *testing.T) {
-	with := &http.Transport{TLSClientConfig: &tls.Config{Certificates: make([]tls.Certificate, 1)}}
+func TestNewClientCredentials_RequiresTheCredentialOfItsStyle(t *testing.T) {
+	withCertificate := &http.Transport{TLSClientConfig: &tls.Config{Certificates: make([]tls.Certificate, 1)}}
 	for _, c := range []struct {
-		style AuthStyle
-		by    Asserter
-		rt    http.RoundTripper
-		ok    bool
+		style    AuthStyle
+		asserter Asserter
+		rt       http.RoundTripper
+		ok       bool
 	}{
 		{AuthPrivateKeyJWT, nil, nil, false},
 		{AuthClientSecretJWT, nil, nil, false},
 		{AuthAssertionFile, nil, nil, false},
-		{AuthAssertionFile, new(stamps), nil, true},
+		{AuthAssertionFile, new(timestampAsserter), nil, true},
 		{AuthTLS, nil, nil, false},
 		{AuthTLS, nil, &http.Transport{}, false},
-		{AuthTLS, nil, with, true},
+		{AuthTLS, nil, withCertificate, true},
 	} {
-		_, err := NewClientCredentials(Config{TokenEndpoint: "https://a/", ClientID: "id", AuthStyle: c.style, Assertion: c.by, Transport: c.rt})
+		_, err := NewClientCredentials(Config{TokenEndpoint: "https://a/", ClientID: "id", AuthStyle: c.style, Assertion: c.asserter, Transport: c.rt})
 		if (err == nil) != c.ok {
 			t.Errorf("%s: %v", c.style, err)
 		}
@@ -210,16 +210,16 @@ func TestFetch_ACertificateIsEnough(t *testing.T) {
 	}
 }
 
-// rejected makes assertions that punctual never accepts.
-type rejected struct{}
+// invalidAsserter makes assertions that punctual never accepts.
+type invalidAsserter struct{}
 
-func (rejected) Assertion(string, time.Time) (Secret, error) { return NewSecret("a.b.c"), nil }
+func (invalidAsserter) Assertion(string, time.Time) (Secret, error) { return NewSecret("a.b.c"), nil }
 
 func TestFetch_AWrongClockDoesNotUseUpTheFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var forms []url.Values
-		client := asserting(t, rejected{}, punctual(10*time.Minute, &forms))
-		client.cfg.FallbackAssertion = new(stamps)
+		client := newAssertingClient(t, invalidAsserter{}, clockCheckingProvider(10*time.Minute, &forms))
+		client.cfg.FallbackAssertion = new(timestampAsserter)
 		for _, want := range []int{3, 1} {
 			if r, err := client.Fetch(t.Context()); err != nil || r.Requests != want {
 				t.Errorf("%d requests, want %d: %v", r.Requests, want, err)

@@ -19,16 +19,16 @@ const (
 
 var errBudget = errors.New("this node's budget of token requests is used up")
 
-type budget struct{ limiter *rate.Limiter }
+type rateLimiter struct{ limiter *rate.Limiter }
 
-func newBudget() budget {
-	return budget{rate.NewLimiter(rate.Every(budgetInterval), budgetBurst)}
+func newRateLimiter() rateLimiter {
+	return rateLimiter{rate.NewLimiter(rate.Every(budgetInterval), budgetBurst)}
 }
 
-// take uses up one request, or says when the next is allowed. Its refusal binds the
+// reserve uses up one request, or says when the next is allowed. Its refusal binds the
 // fleet as the provider's would, so that a loop above does not go on with the
 // budget of the next node.
-func (b budget) take() *Error {
+func (b rateLimiter) reserve() *Error {
 	r := b.limiter.Reserve()
 	wait := r.Delay()
 	if wait <= 0 {
@@ -41,18 +41,18 @@ func (b budget) take() *Error {
 	}
 }
 
-// settle debits the requests that one call sent beyond the one taken, and fits
+// recordRequests debits the requests that one call sent beyond the one taken, and fits
 // the pace to the token's life.
-func (b budget) settle(requests int, life time.Duration) {
+func (b rateLimiter) recordRequests(requests int, lifetime time.Duration) {
 	if extra := requests - 1; extra > 0 {
 		b.limiter.ReserveN(time.Now(), min(extra, budgetBurst))
 	}
-	if life <= 0 {
+	if lifetime <= 0 {
 		return
 	}
 	interval := budgetInterval
-	if life < shortLifetime {
-		interval = life / 2
+	if lifetime < shortLifetime {
+		interval = lifetime / 2
 	}
 	if every := rate.Every(interval); every != b.limiter.Limit() {
 		b.limiter.SetLimit(every)

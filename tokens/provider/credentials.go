@@ -20,15 +20,15 @@ import (
 // provider is: another one would be as slow, and may end the token of the first.
 const DefaultTimeout = time.Minute
 
-// tellingShare is the part of the caller's time that is left to tell it the result.
-const tellingShare = 20
+// reportTimeDivisor is the part of the caller's time that is left to tell it the result.
+const reportTimeDivisor = 20
 
 // refusalBodyTimeout bounds reading a refusal's body, which only refines what
 // its status says: a dripping one must not use up the flight.
 const refusalBodyTimeout = 2 * time.Second
 
-// maxRefusal is how much of a refusal's body is read: more than any reason takes.
-const maxRefusal = 64 << 10
+// maxRefusalBody is how much of a refusal's body is read: more than any reason takes.
+const maxRefusalBody = 64 << 10
 
 // Config describes a client of a token endpoint.
 type Config struct {
@@ -77,11 +77,11 @@ func (c Config) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 type ClientCredentials struct {
 	// Behind pointers, so that fmt shows addresses wherever it cannot ask Format:
 	// parameters can be secret, and the wrong verb for a pointer dumps a struct.
-	cfg  *Config
-	form *url.Values
-	at   *Endpoint
-	// worked is the style that an answer proved right; auto only.
-	worked atomic.Pointer[AuthStyle]
+	cfg      *Config
+	form     *url.Values
+	endpoint *Endpoint
+	// workingStyle is the style that an answer proved right; auto only.
+	workingStyle atomic.Pointer[AuthStyle]
 	// fallbackWorked is set if the last token was granted for Config.FallbackAssertion.
 	fallbackWorked atomic.Bool
 }
@@ -102,11 +102,11 @@ func NewClientCredentials(cfg Config) (*ClientCredentials, error) {
 		return nil, err
 	}
 	cfg.Timeout = cmp.Or(max(0, cfg.Timeout), DefaultTimeout)
-	f := form(cfg)
-	return &ClientCredentials{cfg: &cfg, form: &f, at: newEndpoint(endpoint, cfg.Transport, cfg.AssumedLifetime)}, nil
+	f := baseForm(cfg)
+	return &ClientCredentials{cfg: &cfg, form: &f, endpoint: newEndpoint(endpoint, cfg.Transport, cfg.AssumedLifetime)}, nil
 }
 
-func form(cfg Config) url.Values {
+func baseForm(cfg Config) url.Values {
 	f := url.Values{}
 	maps.Copy(f, cfg.EndpointParams)
 	for name, value := range map[string]string{
@@ -131,78 +131,78 @@ func (c *ClientCredentials) Format(f fmt.State, verb rune) { c.cfg.Format(f, ver
 // Fetch obtains a token. A failure is an *Error. In auto mode one call may send
 // a request in each style, until an answer has shown which the provider takes.
 func (c *ClientCredentials) Fetch(ctx context.Context) (Response, error) {
-	ctx, cancel := within(ctx, c.cfg.Timeout)
+	ctx, cancel := withTimeoutAndReserve(ctx, c.cfg.Timeout)
 	defer cancel()
-	if c.cfg.AuthStyle.asserts() {
+	if c.cfg.AuthStyle.signsAssertion() {
 		return c.fetchWithAssertion(ctx)
 	}
-	var told *Error
-	for n, style := range c.styles() {
-		r, refused := c.request(ctx, style, c.cfg.Assertion)
+	var best *Error
+	for n, style := range c.stylesToTry() {
+		r, refused := c.requestToken(ctx, style, c.cfg.Assertion)
 		if refused == nil {
 			r.Requests = n + 1
-			return c.granted(style, r), nil
+			return c.rememberStyle(style, r), nil
 		}
-		told = saysMore(told, refused)
-		told.Requests = n + 1
-		if !otherStyleMayWork(refused) || !timeLeft(ctx) {
+		best = moreInformative(best, refused)
+		best.Requests = n + 1
+		if !otherStyleMayWork(refused) || !hasTimeForRequest(ctx) {
 			break
 		}
 	}
-	if otherStyleMayWork(told) {
-		c.worked.Store(nil) // providers get reconfigured: the next call finds out anew
+	if otherStyleMayWork(best) {
+		c.workingStyle.Store(nil) // providers get reconfigured: the next call finds out anew
 	}
-	return Response{}, told
+	return Response{}, best
 }
 
 // Probe reaches the token endpoint and sends no request: DNS, connect, the proxy's
 // CONNECT, the TLS handshake, 30 s in all. A failure is an *Error that is Unreachable,
 // and so is an assertion that cannot be made.
 func (c *ClientCredentials) Probe(ctx context.Context) error {
-	if _, e := c.assert(c.cfg.AuthStyle, c.cfg.Assertion); e != nil {
+	if _, e := c.makeAssertion(c.cfg.AuthStyle, c.cfg.Assertion); e != nil {
 		return e
 	}
-	return c.at.Probe(ctx)
+	return c.endpoint.Probe(ctx)
 }
 
-// timeLeft reports whether another request is worth sending.
-func timeLeft(ctx context.Context) bool {
+// hasTimeForRequest reports whether another request is worth sending.
+func hasTimeForRequest(ctx context.Context) bool {
 	end, ok := ctx.Deadline()
-	return !ok || time.Until(end) >= finishTime
+	return !ok || time.Until(end) >= minRequestTime
 }
 
-func (c *ClientCredentials) granted(style AuthStyle, r Response) Response {
+func (c *ClientCredentials) rememberStyle(style AuthStyle, r Response) Response {
 	if c.cfg.AuthStyle == AuthAuto {
-		c.worked.Store(&style)
+		c.workingStyle.Store(&style)
 	}
 	return r
 }
 
-// request sends one request and reads its answer.
-func (c *ClientCredentials) request(ctx context.Context, style AuthStyle, by Asserter) (Response, *Error) {
-	assertion, e := c.assert(style, by)
+// requestToken sends one request and reads its answer.
+func (c *ClientCredentials) requestToken(ctx context.Context, style AuthStyle, asserter Asserter) (Response, *Error) {
+	assertion, e := c.makeAssertion(style, asserter)
 	if e != nil {
 		return Response{}, e
 	}
-	r, e := c.at.token(ctx, c.build(style, assertion))
-	if e != nil && c.cfg.Assertion != nil && e.OAuthError == "invalid_client" && !e.clue.specific {
+	r, e := c.endpoint.requestToken(ctx, c.buildRequest(style, assertion))
+	if e != nil && c.cfg.Assertion != nil && e.OAuthError == "invalid_client" && !e.rule.specific {
 		e.Hint = hintAssertion
 	}
 	return r, e
 }
 
-// minParam is the shortest value of a parameter that is taken for a secret. Shorter
+// minSecretParamLen is the shortest value of a parameter that is taken for a secret. Shorter
 // ones would be found in every text.
-const minParam = 4
+const minSecretParamLen = 4
 
-// secrets are what a request carries and nobody is to read: of an assertion the
+// secretsToScrub are what a request carries and nobody is to read: of an assertion the
 // signature, without which it proves nothing. What stands before it repeats names that
 // help in a provider's words.
-func (c *ClientCredentials) secrets(assertion string) []string {
+func (c *ClientCredentials) secretsToScrub(assertion string) []string {
 	sent := []string{c.cfg.ClientSecret.Reveal(), assertion[strings.LastIndexByte(assertion, '.')+1:]}
 	for _, values := range c.cfg.EndpointParams {
 		for _, v := range values {
-			if len(v) >= minParam {
+			if len(v) >= minSecretParamLen {
 				sent = append(sent, v)
 			}
 		}
@@ -210,7 +210,7 @@ func (c *ClientCredentials) secrets(assertion string) []string {
 	return sent
 }
 
-func (c *ClientCredentials) build(style AuthStyle, assertion string) Request {
+func (c *ClientCredentials) buildRequest(style AuthStyle, assertion string) Request {
 	f, header := maps.Clone(*c.form), make(http.Header)
 	if style == AuthPost || style == AuthTLS || assertion != "" {
 		f.Set("client_id", c.cfg.ClientID)
@@ -224,9 +224,9 @@ func (c *ClientCredentials) build(style AuthStyle, assertion string) Request {
 	}
 	switch basic := (&http.Request{Header: header}); style {
 	case AuthBasic:
-		basic.SetBasicAuth(formEncoded(*c.cfg))
+		basic.SetBasicAuth(formEncodedCredentials(*c.cfg))
 	case AuthBasicRaw:
 		basic.SetBasicAuth(c.cfg.ClientID, c.cfg.ClientSecret.Reveal())
 	}
-	return Request{Header: header, Form: f, Secrets: c.secrets(assertion)}
+	return Request{Header: header, Form: f, Secrets: c.secretsToScrub(assertion)}
 }

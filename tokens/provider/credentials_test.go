@@ -21,15 +21,15 @@ import (
 
 const grantBody = `{"access_token":"tok","token_type":"bearer","expires_in":3600}`
 
-// endpoint starts a token endpoint and returns a client of it.
-func endpoint(t *testing.T, style AuthStyle, h http.HandlerFunc) *ClientCredentials {
+// startEndpoint starts a token endpoint and returns a client of it.
+func startEndpoint(t *testing.T, style AuthStyle, h http.HandlerFunc) *ClientCredentials {
 	t.Helper()
 	srv := httptest.NewServer(h)
 	t.Cleanup(srv.Close)
-	return client(t, Config{TokenEndpoint: srv.URL + "/token", AuthStyle: style, Transport: srv.Client().Transport})
+	return newTestClient(t, Config{TokenEndpoint: srv.URL + "/token", AuthStyle: style, Transport: srv.Client().Transport})
 }
 
-func client(t *testing.T, cfg Config) *ClientCredentials {
+func newTestClient(t *testing.T, cfg Config) *ClientCredentials {
 	t.Helper()
 	cfg.ClientID, cfg.ClientSecret = "a:b c", NewSecret("s%:é canary")
 	c, err := NewClientCredentials(cfg)
@@ -91,7 +91,7 @@ func TestFetch_SendsWhatIsConfigured(t *testing.T) {
 		_, _ = io.WriteString(w, grantBody)
 	}))
 	t.Cleanup(srv.Close)
-	c := client(t, Config{
+	c := newTestClient(t, Config{
 		TokenEndpoint: srv.URL, AuthStyle: AuthBasic, Scope: "a b", Audience: "aud", Resource: "res",
 		EndpointParams: url.Values{"extra": {"1", "2"}, "grant_type": {"password"}},
 	})
@@ -116,7 +116,7 @@ func TestFetch_SendsWhatIsConfigured(t *testing.T) {
 }
 
 func TestFetch_PostPutsCredentialsIntoTheForm(t *testing.T) {
-	c := endpoint(t, AuthPost, func(w http.ResponseWriter, r *http.Request) {
+	c := startEndpoint(t, AuthPost, func(w http.ResponseWriter, r *http.Request) {
 		if _, _, basic := r.BasicAuth(); basic || r.PostFormValue("client_secret") != "s%:é canary" || r.PostFormValue("client_id") != "a:b c" {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
@@ -128,10 +128,10 @@ func TestFetch_PostPutsCredentialsIntoTheForm(t *testing.T) {
 	}
 }
 
-// styles records the styles of the requests an endpoint saw.
-type styles struct{ seen []AuthStyle }
+// styleRecorder records the styles of the requests an endpoint saw.
+type styleRecorder struct{ seen []AuthStyle }
 
-func (s *styles) of(r *http.Request) AuthStyle {
+func (s *styleRecorder) record(r *http.Request) AuthStyle {
 	style := AuthPost
 	if _, _, basic := r.BasicAuth(); basic {
 		style = AuthBasic
@@ -150,9 +150,9 @@ func TestFetch_AutoRemembersWhatWorked(t *testing.T) {
 		{"missing parameter", `{"error":"invalid_request"}`, 400},
 	} {
 		t.Run(refused.name, func(t *testing.T) {
-			var s styles
-			c := endpoint(t, AuthAuto, func(w http.ResponseWriter, r *http.Request) {
-				if s.of(r) == AuthBasic {
+			var s styleRecorder
+			c := startEndpoint(t, AuthAuto, func(w http.ResponseWriter, r *http.Request) {
+				if s.record(r) == AuthBasic {
 					w.WriteHeader(refused.status)
 					_, _ = io.WriteString(w, refused.body)
 					return
@@ -186,9 +186,9 @@ func TestFetch_AutoSendsOtherRefusalsOnce(t *testing.T) {
 		{302, ``},
 		{200, `<html>`},
 	} {
-		var s styles
-		cc := endpoint(t, AuthAuto, func(w http.ResponseWriter, r *http.Request) {
-			s.of(r)
+		var s styleRecorder
+		cc := startEndpoint(t, AuthAuto, func(w http.ResponseWriter, r *http.Request) {
+			s.record(r)
 			w.WriteHeader(c.status)
 			_, _ = io.WriteString(w, c.body)
 		})
@@ -202,9 +202,9 @@ func TestFetch_AutoSendsOtherRefusalsOnce(t *testing.T) {
 }
 
 func TestFetch_AutoStopsAtAThrottledSecondStyle(t *testing.T) {
-	var s styles
-	c := endpoint(t, AuthAuto, func(w http.ResponseWriter, r *http.Request) {
-		if s.of(r) == AuthBasic {
+	var s styleRecorder
+	c := startEndpoint(t, AuthAuto, func(w http.ResponseWriter, r *http.Request) {
+		if s.record(r) == AuthBasic {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
@@ -225,28 +225,28 @@ func TestFetch_Classifies(t *testing.T) {
 		pause      time.Duration
 		retryable  bool
 	}{
-		{"invalid client", `{"error":"invalid_client"}`, 401, CodeCredentials, pauseCredentials, false},
-		{"invalid client as 400", `{"error":"invalid_client"}`, 400, CodeCredentials, pauseCredentials, false},
-		{"invalid client as 500", `{"error":"invalid_client"}`, 500, CodeCredentials, pauseCredentials, false},
-		{"bare 401", ``, 401, CodeCredentials, pauseCredentials, false},
-		{"bare 403", ``, 403, CodeCredentials, pauseCredentials, false},
-		{"invalid scope", `{"error":"invalid_scope"}`, 400, CodeScope, pauseCredentials, false},
-		{"scope_invalid", `{"error":"scope_invalid"}`, 401, CodeScope, pauseCredentials, false},
-		{"unsupported grant", `{"error":"unsupported_grant_type"}`, 400, CodeAcquisition, pauseCredentials, false},
-		{"not found", `canary`, 404, CodeAcquisition, pauseCredentials, false},
+		{"invalid client", `{"error":"invalid_client"}`, 401, CodeCredentials, configErrorBackoff, false},
+		{"invalid client as 400", `{"error":"invalid_client"}`, 400, CodeCredentials, configErrorBackoff, false},
+		{"invalid client as 500", `{"error":"invalid_client"}`, 500, CodeCredentials, configErrorBackoff, false},
+		{"bare 401", ``, 401, CodeCredentials, configErrorBackoff, false},
+		{"bare 403", ``, 403, CodeCredentials, configErrorBackoff, false},
+		{"invalid scope", `{"error":"invalid_scope"}`, 400, CodeScope, configErrorBackoff, false},
+		{"scope_invalid", `{"error":"scope_invalid"}`, 401, CodeScope, configErrorBackoff, false},
+		{"unsupported grant", `{"error":"unsupported_grant_type"}`, 400, CodeAcquisition, configErrorBackoff, false},
+		{"not found", `canary`, 404, CodeAcquisition, configErrorBackoff, false},
 		{"throttled", `{"error":"invalid_client"}`, 429, CodeUnavailable, 0, false},
 		{"server error", `{"error":"server_error"}`, 500, CodeUnavailable, 0, true},
 		{"page of a server error", `<html>canary`, 500, CodeUnavailable, 0, false},
 		{"bad gateway", ``, 502, CodeUnavailable, 0, false},
 		{"unavailable by name", `{"error":"temporarily_unavailable"}`, 400, CodeUnavailable, 0, true},
-		{"redirect", ``, 307, CodeResponse, pauseResponse, false},
-		{"no content", ``, 204, CodeResponse, pauseResponse, false},
-		{"html", `<html>canary</html>`, 200, CodeResponse, pauseResponse, false},
-		{"too large", strings.Repeat(" ", maxBody+1), 200, CodeResponse, pauseResponse, false},
+		{"redirect", ``, 307, CodeResponse, badResponseBackoff, false},
+		{"no content", ``, 204, CodeResponse, badResponseBackoff, false},
+		{"html", `<html>canary</html>`, 200, CodeResponse, badResponseBackoff, false},
+		{"too large", strings.Repeat(" ", maxBody+1), 200, CodeResponse, badResponseBackoff, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var calls atomic.Int32
-			cc := endpoint(t, AuthBasic, func(w http.ResponseWriter, _ *http.Request) {
+			cc := startEndpoint(t, AuthBasic, func(w http.ResponseWriter, _ *http.Request) {
 				calls.Add(1)
 				w.Header().Set("Location", "/elsewhere")
 				w.WriteHeader(c.status)
@@ -266,9 +266,9 @@ func TestFetch_Classifies(t *testing.T) {
 	}
 }
 
-func TestFetch_ConnectionRefusedIsTheWay(t *testing.T) {
+func TestFetch_ConnectionRefusedIsUnreachable(t *testing.T) {
 	gone := freeport.Gone()
-	e := fetchError(t, client(t, Config{TokenEndpoint: gone.URL + "/token?canary=1"}))
+	e := fetchError(t, newTestClient(t, Config{TokenEndpoint: gone.URL + "/token?canary=1"}))
 	if e.Code != CodeConnection || e.Reach != Unreachable || e.Retryable {
 		t.Errorf("got %+v", e)
 	}
@@ -277,8 +277,8 @@ func TestFetch_ConnectionRefusedIsTheWay(t *testing.T) {
 	}
 }
 
-func TestFetch_ResetIsNotTheWay(t *testing.T) {
-	c := endpoint(t, AuthBasic, func(w http.ResponseWriter, _ *http.Request) {
+func TestFetch_ResetAfterTheRequestIsUnanswered(t *testing.T) {
+	c := startEndpoint(t, AuthBasic, func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, err := http.NewResponseController(w).Hijack()
 		if err == nil {
 			_ = conn.(*net.TCPConn).SetLinger(0)
@@ -290,8 +290,8 @@ func TestFetch_ResetIsNotTheWay(t *testing.T) {
 	}
 }
 
-func TestFetch_CutOffAnswer(t *testing.T) {
-	c := endpoint(t, AuthBasic, func(w http.ResponseWriter, _ *http.Request) {
+func TestFetch_TruncatedResponseIsUnanswered(t *testing.T) {
+	c := startEndpoint(t, AuthBasic, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "500")
 		_, _ = io.WriteString(w, `{"access_token":"tok"`)
 	})
@@ -305,13 +305,13 @@ func TestFetch_UntrustedCertificateIsDistinct(t *testing.T) {
 	srv.Config.ErrorLog = nil
 	srv.StartTLS()
 	t.Cleanup(srv.Close)
-	e := fetchError(t, client(t, Config{TokenEndpoint: srv.URL, Transport: &http.Transport{}}))
+	e := fetchError(t, newTestClient(t, Config{TokenEndpoint: srv.URL, Transport: &http.Transport{}}))
 	if e.Code != CodeTLS || e.Reach != Unreachable || e.Retryable {
 		t.Errorf("unknown authority: %+v", e)
 	}
 	trusted := srv.Client().Transport.(*http.Transport).Clone()
 	trusted.TLSClientConfig.ServerName = "elsewhere.example"
-	e = fetchError(t, client(t, Config{TokenEndpoint: srv.URL, Transport: trusted}))
+	e = fetchError(t, newTestClient(t, Config{TokenEndpoint: srv.URL, Transport: trusted}))
 	if e.Code != CodeTLS || e.Retryable {
 		t.Errorf("wrong host: %+v", e)
 	}
@@ -322,13 +322,13 @@ func TestFetch_AlertAndPlainTextAreTLSFailures(t *testing.T) {
 	srv.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MaxVersion: tls.VersionTLS12}
 	srv.StartTLS()
 	t.Cleanup(srv.Close)
-	e := fetchError(t, client(t, Config{TokenEndpoint: srv.URL, Transport: srv.Client().Transport}))
+	e := fetchError(t, newTestClient(t, Config{TokenEndpoint: srv.URL, Transport: srv.Client().Transport}))
 	if e.Code != CodeTLS || e.Retryable {
 		t.Errorf("alert: %+v", e)
 	}
 	plain := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(plain.Close)
-	e = fetchError(t, client(t, Config{TokenEndpoint: strings.Replace(plain.URL, "http:", "https:", 1), Transport: &http.Transport{}}))
+	e = fetchError(t, newTestClient(t, Config{TokenEndpoint: strings.Replace(plain.URL, "http:", "https:", 1), Transport: &http.Transport{}}))
 	if e.Code != CodeTLS || e.Retryable {
 		t.Errorf("plain text: %+v", e)
 	}
@@ -338,10 +338,10 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// drip is a body that gives one byte a second until its request ends.
-type drip struct{ ctx context.Context }
+// drippingBody is a body that gives one byte a second until its request ends.
+type drippingBody struct{ ctx context.Context }
 
-func (d drip) Read(p []byte) (int, error) {
+func (d drippingBody) Read(p []byte) (int, error) {
 	select {
 	case <-time.After(time.Second):
 		p[0] = ' '
@@ -351,12 +351,12 @@ func (d drip) Read(p []byte) (int, error) {
 	}
 }
 
-func (drip) Close() error { return nil }
+func (drippingBody) Close() error { return nil }
 
-func dripping(status int) roundTripper {
+func drippingProvider(status int) roundTripper {
 	return func(r *http.Request) (*http.Response, error) {
 		return &http.Response{
-			StatusCode: status, Header: http.Header{"Retry-After": {"7"}}, Body: drip{r.Context()}, Request: r,
+			StatusCode: status, Header: http.Header{"Retry-After": {"7"}}, Body: drippingBody{r.Context()}, Request: r,
 		}, nil
 	}
 }
@@ -364,7 +364,7 @@ func dripping(status int) roundTripper {
 func TestFetch_DrippingBodyEndsWithTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		e := fetchError(t, client(t, Config{TokenEndpoint: "https://idp.example", Transport: dripping(200)}))
+		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: drippingProvider(200)}))
 		if e.Code != CodeTimeout || e.Reach != Unanswered {
 			t.Errorf("got %+v", e)
 		}
@@ -377,7 +377,7 @@ func TestFetch_DrippingBodyEndsWithTheTimeout(t *testing.T) {
 func TestFetch_DrippingRefusalKeepsItsMeaning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		e := fetchError(t, client(t, Config{TokenEndpoint: "https://idp.example", Transport: dripping(429)}))
+		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: drippingProvider(429)}))
 		if e.Code != CodeUnavailable || e.RetryAfter != 7*time.Second {
 			t.Errorf("got %+v", e)
 		}
@@ -393,16 +393,16 @@ func TestFetch_SilentProviderEndsWithTheTimeout(t *testing.T) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		})
-		if e := fetchError(t, client(t, Config{TokenEndpoint: "https://idp.example", Transport: silent})); e.Code != CodeTimeout || e.Reach != Unanswered || HintOf(e.Clue()) != unanswered { // which the fleet is told
+		if e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: silent})); e.Code != CodeTimeout || e.Reach != Unanswered || HintOf(e.Clue()) != hintUnanswered { // which the fleet is told
 			t.Errorf("got %+v", e)
 		}
 	})
 }
 
-func TestFetch_CancelledCallerIsSeen(t *testing.T) {
+func TestFetch_ReportsCancellation(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	c := endpoint(t, AuthBasic, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, grantBody) })
+	c := startEndpoint(t, AuthBasic, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, grantBody) })
 	_, err := c.Fetch(ctx)
 	if e, ok := errors.AsType[*Error](err); !errors.Is(err, context.Canceled) || !ok || e.Retryable {
 		t.Errorf("got %v", err)

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// lookEvery is how often a provider's document is read: one that moves its endpoint
+	// discoveryInterval is how often a provider's document is read: one that moves its endpoint
 	// is followed within the hour, even if one look fails.
-	lookEvery = 25 * time.Minute
+	discoveryInterval = 25 * time.Minute
 	// Pauses after a look that failed, doubled from the first to the last.
-	firstLookPause, lastLookPause = time.Second, 5 * time.Minute
-	// minLookPause lies before a look that a failed token request has asked for.
-	minLookPause = time.Minute
+	discoveryMinBackoff, discoveryMaxBackoff = time.Second, 5 * time.Minute
+	// minRediscoveryInterval lies before a look that a failed token request has asked for.
+	minRediscoveryInterval = time.Minute
 )
 
 // DiscoveryConfig names a provider by what it publishes. One of Issuer and FHIRBase is
@@ -36,29 +36,29 @@ type DiscoveryConfig struct {
 // publishes. Run keeps that up to date; no token request ever does. What was read last
 // stays in use while the document cannot be read. It is safe for concurrent use.
 type Discovery struct {
-	from source
-	log  *slog.Logger
+	source metadataSource
+	log    *slog.Logger
 
-	looked chan struct{} // closed after the first look
-	again  chan struct{} // look now
+	firstPollDone chan struct{} // closed after the first look
+	pollNow       chan struct{} // look now
 
-	mu    sync.Mutex
-	at    *Endpoint
-	known *Metadata // replaced when something in it has changed
-	why   *Error    // why the last look failed
-	last  time.Time // when it began
+	mu         sync.Mutex
+	endpoint   *Endpoint
+	metadata   *Metadata // replaced when something in it has changed
+	lastErr    *Error    // why the last look failed
+	lastPollAt time.Time // when it began
 }
 
 // NewDiscovery validates cfg. It sends nothing; Run does.
 func NewDiscovery(cfg DiscoveryConfig) (*Discovery, error) {
-	from, err := newSource(cfg.Issuer, cfg.FHIRBase)
+	from, err := newMetadataSource(cfg.Issuer, cfg.FHIRBase)
 	if err != nil {
 		return nil, err
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	d := &Discovery{from: from, log: cfg.Log, looked: make(chan struct{}), again: make(chan struct{}, 1)}
+	d := &Discovery{source: from, log: cfg.Log, firstPollDone: make(chan struct{}), pollNow: make(chan struct{}, 1)}
 	d.SetTransport(cfg.Transport)
 	return d, nil
 }
@@ -67,24 +67,24 @@ func NewDiscovery(cfg DiscoveryConfig) (*Discovery, error) {
 // and looks again.
 func (d *Discovery) SetTransport(rt http.RoundTripper) {
 	d.mu.Lock()
-	d.at = newEndpoint(d.from.url, rt, 0)
+	d.endpoint = newEndpoint(d.source.url, rt, 0)
 	d.mu.Unlock()
-	d.lookAgain()
+	d.triggerPoll()
 }
 
 // Run reads the document, now and then again, until ctx ends.
 func (d *Discovery) Run(ctx context.Context) {
-	for pause := firstLookPause; ; {
-		wait := lookEvery - rand.N(lookEvery/10) // so that a fleet does not come at once
-		if d.look(ctx) {
-			pause = firstLookPause
+	for pause := discoveryMinBackoff; ; {
+		wait := discoveryInterval - rand.N(discoveryInterval/10) // so that a fleet does not come at once
+		if d.pollOnce(ctx) {
+			pause = discoveryMinBackoff
 		} else {
-			wait, pause = pause, min(2*pause, lastLookPause)
+			wait, pause = pause, min(2*pause, discoveryMaxBackoff)
 		}
 		timer := time.NewTimer(wait)
 		select {
 		case <-timer.C:
-		case <-d.again:
+		case <-d.pollNow:
 			timer.Stop()
 		case <-ctx.Done():
 			timer.Stop()
@@ -93,69 +93,69 @@ func (d *Discovery) Run(ctx context.Context) {
 	}
 }
 
-// look reads the document once and reports whether it could be used.
-func (d *Discovery) look(ctx context.Context) bool {
+// pollOnce reads the document once and reports whether it could be used.
+func (d *Discovery) pollOnce(ctx context.Context) bool {
 	select {
-	case <-d.again: // this is the look that was asked for
+	case <-d.pollNow: // this is the look that was asked for
 	default:
 	}
 	d.mu.Lock()
-	d.last = time.Now()
-	at := d.at
+	d.lastPollAt = time.Now()
+	endpoint := d.endpoint
 	d.mu.Unlock()
-	read, why := d.read(ctx, at)
+	metadata, pollErr := d.fetchMetadata(ctx, endpoint)
 	if ctx.Err() != nil {
 		return false
 	}
-	d.tell(read, why) // without the lock: nobody else writes what it reads
+	d.logChange(metadata, pollErr) // without the lock: nobody else writes what it reads
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.known == nil && d.why == nil { // this was the first
-		defer close(d.looked)
+	if d.metadata == nil && d.lastErr == nil { // this was the first
+		defer close(d.firstPollDone)
 	}
-	d.why = why
-	if why == nil && (d.known == nil || !reflect.DeepEqual(*read, *d.known)) {
-		d.known = read
+	d.lastErr = pollErr
+	if pollErr == nil && (d.metadata == nil || !reflect.DeepEqual(*metadata, *d.metadata)) {
+		d.metadata = metadata
 	}
-	return why == nil
+	return pollErr == nil
 }
 
-// tell logs what has changed.
-func (d *Discovery) tell(read *Metadata, why *Error) {
-	log := d.log.With("url", d.from.url.String())
+// logChange logs what has changed.
+func (d *Discovery) logChange(metadata *Metadata, pollErr *Error) {
+	log := d.log.With("url", d.source.url.String())
 	switch {
-	case why != nil && d.why == nil && d.known == nil:
-		log.Error("discovery failed, no token endpoint known; trying again", "err", why, "hint", why.Hint)
-	case why != nil && d.why == nil:
-		log.Warn("discovery failed, keeping the known token endpoint; trying again", "err", why, "hint", why.Hint)
-	case why == nil && d.known != nil && read.TokenEndpoint != d.known.TokenEndpoint:
-		log.Info("provider moved its token endpoint, using the new one", "endpoint", read.TokenEndpoint)
-	case why == nil && d.why != nil:
+	case pollErr != nil && d.lastErr == nil && d.metadata == nil:
+		log.Error("discovery failed, no token endpoint known; trying again", "err", pollErr, "hint", pollErr.Hint)
+	case pollErr != nil && d.lastErr == nil:
+		log.Warn("discovery failed, keeping the known token endpoint; trying again", "err", pollErr, "hint", pollErr.Hint)
+	case pollErr == nil && d.metadata != nil && metadata.TokenEndpoint != d.metadata.TokenEndpoint:
+		log.Info("provider moved its token endpoint, using the new one", "endpoint", metadata.TokenEndpoint)
+	case pollErr == nil && d.lastErr != nil:
 		log.Info("discovery works again")
 	}
 }
 
-// read asks for the document.
-func (d *Discovery) read(ctx context.Context, at *Endpoint) (read *Metadata, why *Error) {
+// fetchMetadata asks for the document.
+func (d *Discovery) fetchMetadata(ctx context.Context, endpoint *Endpoint) (metadata *Metadata, pollErr *Error) {
 	ctx, cancel := context.WithTimeout(ctx, DefaultTimeout)
 	defer cancel()
-	_, why = at.exchange(ctx, Request{}, func(_ *http.Response, body []byte) *Error {
+	_, pollErr = endpoint.sendRequest(ctx, Request{}, func(_ *http.Response, body []byte) *Error {
 		var err error
-		if read, err = d.from.read(body, at.line.transport != nil && presents(at.line.transport)); err != nil {
+		if metadata, err = d.source.parseDocument(body, endpoint.connector.transport != nil && hasClientCertificate(endpoint.connector.transport)); err != nil {
 			return &Error{Code: CodeResponse, Err: err}
 		}
 		return nil
 	})
-	if why != nil {
-		return nil, d.failed(why)
+	if pollErr != nil {
+		return nil, d.toDiscoveryError(pollErr)
 	}
-	return read, nil
+	return metadata, nil
 }
 
-// failed makes of a failed look what a token request says that has no endpoint: it was
+// toDiscoveryError makes of a failed look what a token request says that has no endpoint: it was
 // not sent, and another node may know where to. Hints name the setting that there is.
-func (d *Discovery) failed(e *Error) *Error {
-	where := "discovery from " + d.from.url.String()
+func (d *Discovery) toDiscoveryError(e *Error) *Error {
+	where := "discovery from " + d.source.url.String()
 	if e.Err != nil {
 		e.Err = fmt.Errorf("%s: %w", where, e.Err)
 	} else {
@@ -164,15 +164,15 @@ func (d *Discovery) failed(e *Error) *Error {
 	if e.Status >= 300 {
 		e.Code = CodeResponse // it is no answer to a client
 	}
-	e.Hint = strings.ReplaceAll(e.Hint, "TokenEndpoint", d.from.setting)
+	e.Hint = strings.ReplaceAll(e.Hint, "TokenEndpoint", d.source.setting)
 	e.Reach, e.RetryAfter, e.Retryable = Unreachable, 0, false
 	return e
 }
 
-// lookAgain has Run look now. It does not wait for it.
-func (d *Discovery) lookAgain() {
+// triggerPoll has Run look now. It does not wait for it.
+func (d *Discovery) triggerPoll() {
 	select {
-	case d.again <- struct{}{}:
+	case d.pollNow <- struct{}{}:
 	default:
 	}
 }
@@ -181,79 +181,79 @@ func (d *Discovery) lookAgain() {
 // long as a request may take to find its way. The result must not be changed; it is the
 // same pointer until something in it changes. A failure is an *Error that is Unreachable.
 func (d *Discovery) Metadata(ctx context.Context) (*Metadata, error) {
-	ctx, cancel := context.WithTimeout(ctx, wayTimeout)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	select {
-	case <-d.looked:
+	case <-d.firstPollDone:
 	case <-ctx.Done():
-		return nil, &Error{Code: CodeTimeout, Reach: Unreachable, Err: fmt.Errorf("discovery from %s is under way", d.from.url)}
+		return nil, &Error{Code: CodeTimeout, Reach: Unreachable, Err: fmt.Errorf("discovery from %s is under way", d.source.url)}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.known == nil {
-		why := *d.why
-		return nil, &why
+	if d.metadata == nil {
+		lastErr := *d.lastErr
+		return nil, &lastErr
 	}
-	return d.known, nil
+	return d.metadata, nil
 }
 
 // Fetcher returns a Fetcher for the endpoint as it is known at each request. What make
 // returns is used until the metadata changes.
-func (d *Discovery) Fetcher(make func(Metadata) (Fetcher, error)) Fetcher {
-	return &discovered{from: d, make: make}
+func (d *Discovery) Fetcher(newFetcher func(Metadata) (Fetcher, error)) Fetcher {
+	return &discoveredFetcher{discovery: d, newFetcher: newFetcher}
 }
 
-type discovered struct {
-	from *Discovery
-	make func(Metadata) (Fetcher, error)
+type discoveredFetcher struct {
+	discovery  *Discovery
+	newFetcher func(Metadata) (Fetcher, error)
 
-	mu   sync.Mutex
-	by   *Metadata
-	next Fetcher // made by that
+	mu       sync.Mutex
+	metadata *Metadata
+	fetcher  Fetcher // made by that
 }
 
-func (f *discovered) current(ctx context.Context) (Fetcher, error) {
-	known, err := f.from.Metadata(ctx)
+func (f *discoveredFetcher) currentFetcher(ctx context.Context) (Fetcher, error) {
+	known, err := f.discovery.Metadata(ctx)
 	if err != nil {
 		return nil, err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.by != known {
-		next, err := f.make(*known)
+	if f.metadata != known {
+		next, err := f.newFetcher(*known)
 		if err != nil {
 			return nil, &Error{Code: CodeConfigInvalid, Reach: Unreachable, Err: err}
 		}
-		f.by, f.next = known, next
+		f.metadata, f.fetcher = known, next
 	}
-	return f.next, nil
+	return f.fetcher, nil
 }
 
 // Fetch implements Fetcher. Where nobody is at the endpoint any more, the document is
 // read again behind the caller.
-func (f *discovered) Fetch(ctx context.Context) (Response, error) {
-	next, err := f.current(ctx)
+func (f *discoveredFetcher) Fetch(ctx context.Context) (Response, error) {
+	next, err := f.currentFetcher(ctx)
 	if err != nil {
 		return Response{}, err
 	}
 	r, err := next.Fetch(ctx)
-	if e, ok := errors.AsType[*Error](err); ok && hasMoved(e) {
-		f.from.suspect()
+	if e, ok := errors.AsType[*Error](err); ok && mayHaveMoved(e) {
+		f.discovery.triggerPollUnlessRecent()
 	}
 	return r, err
 }
 
 // Probe implements Fetcher.
-func (f *discovered) Probe(ctx context.Context) error {
-	next, err := f.current(ctx)
+func (f *discoveredFetcher) Probe(ctx context.Context) error {
+	next, err := f.currentFetcher(ctx)
 	if err != nil {
 		return err
 	}
 	return next.Probe(ctx)
 }
 
-// hasMoved reports whether a failure may mean that the endpoint is elsewhere now.
-func hasMoved(e *Error) bool {
+// mayHaveMoved reports whether a failure may mean that the endpoint is elsewhere now.
+func mayHaveMoved(e *Error) bool {
 	switch e.Status {
 	case http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusGone:
 		return true
@@ -261,12 +261,12 @@ func hasMoved(e *Error) bool {
 	return e.Reach == Unreachable || e.Status >= 300 && e.Status < 400
 }
 
-// suspect has the document read again, unless that was a moment ago.
-func (d *Discovery) suspect() {
+// triggerPollUnlessRecent has the document read again, unless that was a moment ago.
+func (d *Discovery) triggerPollUnlessRecent() {
 	d.mu.Lock()
-	recent := time.Since(d.last) < minLookPause
+	recent := time.Since(d.lastPollAt) < minRediscoveryInterval
 	d.mu.Unlock()
 	if !recent {
-		d.lookAgain()
+		d.triggerPoll()
 	}
 }

@@ -17,8 +17,8 @@ import (
 
 const issuer = "https://idp.example/realms/hospital"
 
-// discovering runs a Discovery in a bubble until the test ends, with a client of it.
-func discovering(t *testing.T, rt http.RoundTripper, cfg DiscoveryConfig) (*Discovery, Fetcher) {
+// startDiscovery runs a Discovery in a bubble until the test ends, with a client of it.
+func startDiscovery(t *testing.T, rt http.RoundTripper, cfg DiscoveryConfig) (*Discovery, Fetcher) {
 	t.Helper()
 	cfg.Transport = rt
 	d, err := NewDiscovery(cfg)
@@ -37,30 +37,30 @@ func discovering(t *testing.T, rt http.RoundTripper, cfg DiscoveryConfig) (*Disc
 	})
 }
 
-func document(endpoint string) map[string]any {
+func discoveryDocument(endpoint string) map[string]any {
 	return map[string]any{"issuer": issuer, "token_endpoint": endpoint}
 }
 
-// movable is a provider that answers token requests at one path only.
-type movable struct {
+// movableProvider is a provider that answers token requests at one path only.
+type movableProvider struct {
 	*idptest.IdP
 	path atomic.Value // string
 	down atomic.Bool  // for whoever looks at the document
 }
 
-func newMovable() *movable {
-	m := &movable{IdP: idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{"word"}}}})}
+func newMovableProvider() *movableProvider {
+	m := &movableProvider{IdP: idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{"word"}}}})}
 	m.path.Store("/a")
-	m.Publish(document("https://idp.example/a"))
+	m.Publish(discoveryDocument("https://idp.example/a"))
 	return m
 }
 
-func (m *movable) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	look := strings.Contains(r.URL.Path, "/.well-known/")
+func (m *movableProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	isDiscovery := strings.Contains(r.URL.Path, "/.well-known/")
 	switch {
-	case look && m.down.Load():
+	case isDiscovery && m.down.Load():
 		w.WriteHeader(http.StatusBadGateway)
-	case !look && r.URL.Path != m.path.Load():
+	case !isDiscovery && r.URL.Path != m.path.Load():
 		w.WriteHeader(http.StatusNotFound)
 	default:
 		m.IdP.ServeHTTP(w, r)
@@ -68,10 +68,10 @@ func (m *movable) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // Requests use what is known. The document is read beside them, twice an hour or so.
-func TestDiscovery_IsReadBesideRequests(t *testing.T) {
+func TestDiscovery_PollsInTheBackground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		idp := newMovable()
-		_, client := discovering(t, idptest.InMemory(idp), DiscoveryConfig{Issuer: issuer + "/"})
+		idp := newMovableProvider()
+		_, client := startDiscovery(t, idptest.InMemory(idp), DiscoveryConfig{Issuer: issuer + "/"})
 		for range 60 {
 			if _, err := client.Fetch(t.Context()); err != nil { // the first waits for the first look
 				t.Fatal(err)
@@ -93,11 +93,11 @@ func TestDiscovery_IsReadBesideRequests(t *testing.T) {
 // not is followed as soon as a request has failed.
 func TestDiscovery_FollowsAnEndpointThatMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		idp := newMovable()
+		idp := newMovableProvider()
 		var log bytes.Buffer
-		d, client := discovering(t, idptest.InMemory(idp), DiscoveryConfig{Issuer: issuer, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		d, client := startDiscovery(t, idptest.InMemory(idp), DiscoveryConfig{Issuer: issuer, Log: slog.New(slog.NewTextHandler(&log, nil))})
 		synctest.Wait()
-		idp.Publish(document("https://idp.example/b"))
+		idp.Publish(discoveryDocument("https://idp.example/b"))
 		time.Sleep(time.Hour)
 		if m, err := d.Metadata(t.Context()); err != nil || m.TokenEndpoint != "https://idp.example/b" {
 			t.Errorf("%+v, %v", m, err)
@@ -107,7 +107,7 @@ func TestDiscovery_FollowsAnEndpointThatMoves(t *testing.T) {
 			t.Error(err)
 		}
 		time.Sleep(2 * time.Minute)
-		idp.Publish(document("https://idp.example/c"))
+		idp.Publish(discoveryDocument("https://idp.example/c"))
 		idp.path.Store("/c")
 		if _, err := client.Fetch(t.Context()); err == nil {
 			t.Error("nobody is there any more, and a token came")
@@ -124,11 +124,11 @@ func TestDiscovery_FollowsAnEndpointThatMoves(t *testing.T) {
 
 // Without a document a request fails as one that found no way, says why, and asks
 // nobody. The look is repeated until it works.
-func TestDiscovery_BeforeItHasWorkedSaysWhy(t *testing.T) {
+func TestDiscovery_ReportsItsErrorUntilTheFirstSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		idp := newMovable()
+		idp := newMovableProvider()
 		idp.down.Store(true)
-		_, client := discovering(t, idptest.InMemory(idp), DiscoveryConfig{Issuer: issuer})
+		_, client := startDiscovery(t, idptest.InMemory(idp), DiscoveryConfig{Issuer: issuer})
 		for range 10 {
 			_, err := client.Fetch(t.Context())
 			e, ok := errors.AsType[*Error](err)
@@ -164,7 +164,7 @@ func TestDiscovery_RefusesWhatItCannotTrust(t *testing.T) {
 		{"elsewhere", ``, 302, "status 302", "Issuer redirects"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			d, _ := discovering(t, answering(c.status, nil, c.body), DiscoveryConfig{Issuer: issuer})
+			d, _ := startDiscovery(t, fixedResponder(c.status, nil, c.body), DiscoveryConfig{Issuer: issuer})
 			_, err := d.Metadata(t.Context())
 			e, ok := errors.AsType[*Error](err)
 			if !ok {
@@ -190,30 +190,30 @@ func TestNewDiscovery_ChecksItsConfig(t *testing.T) {
 		{"https://idp.example?x=canary", "", ""},
 	} {
 		d, err := NewDiscovery(DiscoveryConfig{Issuer: c.issuer, FHIRBase: c.fhir})
-		if (err == nil) != (c.want != "") || err == nil && d.from.url.String() != c.want || err != nil && strings.Contains(err.Error(), "canary") {
+		if (err == nil) != (c.want != "") || err == nil && d.source.url.String() != c.want || err != nil && strings.Contains(err.Error(), "canary") {
 			t.Errorf("%q %q: %v", c.issuer, c.fhir, err)
 		}
 	}
 }
 
-func TestMetadata_SaysWhatTheProviderTakes(t *testing.T) {
-	smart, err := newSource("", "https://ehr.example/fhir")
+func TestMetadata_ReportsSupportedMethods(t *testing.T) {
+	smart, err := newMetadataSource("", "https://ehr.example/fhir")
 	if err != nil {
 		t.Fatal(err)
 	}
 	body := []byte(`{"issuer":"https://elsewhere","token_endpoint":"https://ehr.example/t","token_endpoint_auth_methods_supported":["private_key_jwt",7,"a b\n"],
 		"token_endpoint_auth_signing_alg_values_supported":["RS384","ES384"],"mtls_endpoint_aliases":{"token_endpoint":"https://mtls.ehr.example/t"}}`)
 	for mutual, endpoint := range map[bool]string{false: "https://ehr.example/t", true: "https://mtls.ehr.example/t"} {
-		m, err := smart.read(body, mutual)
+		m, err := smart.parseDocument(body, mutual)
 		if err != nil || m.TokenEndpoint != endpoint || strings.Join(m.AuthMethods, " ") != "private_key_jwt" || len(m.Algorithms) != 2 {
 			t.Errorf("%+v, %v", m, err)
 		}
 	}
 	for _, c := range []struct {
-		takes    string
-		style    AuthStyle
-		want     AuthStyle
-		isRefuse bool
+		methods string
+		style   AuthStyle
+		want    AuthStyle
+		wantErr bool
 	}{
 		{"", AuthAuto, AuthAuto, false},
 		{"client_secret_basic", AuthAuto, AuthAuto, false},
@@ -221,23 +221,23 @@ func TestMetadata_SaysWhatTheProviderTakes(t *testing.T) {
 		{"private_key_jwt", AuthAuto, "", true},
 		{"private_key_jwt", AuthBasic, AuthBasic, false},
 	} {
-		got, err := Metadata{AuthMethods: strings.Fields(c.takes)}.Style(c.style)
-		if got != c.want || (err != nil) != c.isRefuse {
-			t.Errorf("%q with %q: %q, %v", c.takes, c.style, got, err)
+		got, err := Metadata{AuthMethods: strings.Fields(c.methods)}.Style(c.style)
+		if got != c.want || (err != nil) != c.wantErr {
+			t.Errorf("%q with %q: %q, %v", c.methods, c.style, got, err)
 		}
 	}
 }
 
 // FuzzMetadata: whatever a document says, an endpoint that comes of it can be posted to.
 func FuzzMetadata(f *testing.F) {
-	from, err := newSource(issuer, "")
+	from, err := newMetadataSource(issuer, "")
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add([]byte(`{"issuer":"`+issuer+`","token_endpoint":"https://a/t","mtls_endpoint_aliases":{"token_endpoint":"https://b/t"}}`), true)
 	f.Add([]byte(`{"issuer":"`+issuer+`","token_endpoint":"http://[::1]/t","token_endpoint_auth_methods_supported":{}}`), false)
 	f.Fuzz(func(t *testing.T, body []byte, mutual bool) {
-		m, err := from.read(body, mutual)
+		m, err := from.parseDocument(body, mutual)
 		if err != nil {
 			return
 		}

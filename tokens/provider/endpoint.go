@@ -29,30 +29,30 @@ type EndpointConfig struct {
 // [ClientCredentials]. What is asked there has the same bounds and fails in the same
 // way. It is safe for concurrent use.
 type Endpoint struct {
-	line    *line
-	machine bool
-	assumed time.Duration
-	clock   clock
+	connector       *endpointConnector
+	machine         bool
+	assumedLifetime time.Duration
+	clock           providerClock
 }
 
 // NewEndpoint validates cfg. It sends nothing.
 func NewEndpoint(cfg EndpointConfig) (*Endpoint, error) {
 	parsed, err := parseEndpoint("token endpoint", cfg.URL)
 	if cfg.Machine {
-		parsed, err = parseMachine(cfg.URL)
+		parsed, err = parseMachineURL(cfg.URL)
 	}
 	if err != nil {
 		return nil, err
 	}
 	e := newEndpoint(parsed, cfg.Transport, cfg.AssumedLifetime)
-	if e.machine = cfg.Machine; e.machine && e.line.transport != nil {
-		e.line.transport.Proxy = nil
+	if e.machine = cfg.Machine; e.machine && e.connector.transport != nil {
+		e.connector.transport.Proxy = nil
 	}
 	return e, nil
 }
 
-func newEndpoint(at *url.URL, rt http.RoundTripper, assumed time.Duration) *Endpoint {
-	return &Endpoint{line: newLine(at, rt), assumed: cmp.Or(max(0, assumed), DefaultAssumedLifetime)}
+func newEndpoint(u *url.URL, rt http.RoundTripper, assumed time.Duration) *Endpoint {
+	return &Endpoint{connector: newEndpointConnector(u, rt), assumedLifetime: cmp.Or(max(0, assumed), DefaultAssumedLifetime)}
 }
 
 // parseEndpoint reads the URL of what an error calls by its name.
@@ -71,15 +71,15 @@ func parseEndpoint(name, endpoint string) (*url.URL, error) {
 	return nil, errors.New(name + " is not https, which only loopback may go without")
 }
 
-// parseMachine takes http to addresses that no router of the internet forwards.
-func parseMachine(endpoint string) (*url.URL, error) {
+// parseMachineURL takes http to addresses that no router of the internet forwards.
+func parseMachineURL(endpoint string) (*url.URL, error) {
 	u, err := url.Parse(endpoint)
 	if err != nil || u.Hostname() == "" || u.User != nil || u.Fragment != "" {
 		return nil, errors.New("address of the machine's own service is not a URL of scheme, host and path")
 	}
 	addr, _ := netip.ParseAddr(u.Hostname())
-	near := addr.IsLinkLocalUnicast() || addr.IsPrivate() || netutil.IsLoopback(u.Hostname()) || u.Hostname() == "metadata.google.internal"
-	if u.Scheme == "https" || u.Scheme == "http" && near {
+	isLocal := addr.IsLinkLocalUnicast() || addr.IsPrivate() || netutil.IsLoopback(u.Hostname()) || u.Hostname() == "metadata.google.internal"
+	if u.Scheme == "https" || u.Scheme == "http" && isLocal {
 		return u, nil
 	}
 	return nil, errors.New("address of the machine's own service is neither https nor of this machine or its network")
@@ -99,10 +99,10 @@ type Request struct {
 
 // Fetch asks for a token. A failure is an *Error.
 func (e *Endpoint) Fetch(ctx context.Context, r Request) (Response, error) {
-	ctx, cancel := within(ctx, DefaultTimeout)
+	ctx, cancel := withTimeoutAndReserve(ctx, DefaultTimeout)
 	defer cancel()
-	granted, refused := e.token(ctx, r)
-	return granted, orNil(refused)
+	granted, refused := e.requestToken(ctx, r)
+	return granted, errorOrNil(refused)
 }
 
 // Answer is what an [Endpoint] gave where that is no token by itself.
@@ -114,14 +114,14 @@ type Answer struct {
 
 // Ask asks for something else. A failure is an *Error.
 func (e *Endpoint) Ask(ctx context.Context, r Request) (a Answer, err error) {
-	ctx, cancel := within(ctx, DefaultTimeout)
+	ctx, cancel := withTimeoutAndReserve(ctx, DefaultTimeout)
 	defer cancel()
-	sent, refused := e.exchange(ctx, r, func(resp *http.Response, body []byte) *Error {
-		a.Body, a.At = body, dateOf(resp.Header)
+	sent, refused := e.sendRequest(ctx, r, func(resp *http.Response, body []byte) *Error {
+		a.Body, a.At = body, responseTime(resp.Header)
 		return nil
 	})
 	a.Sent = sent
-	return a, orNil(refused)
+	return a, errorOrNil(refused)
 }
 
 // Read is Ask for the body alone.
@@ -135,26 +135,26 @@ func (e *Endpoint) Now() time.Time { return e.clock.now() }
 
 // Probe reaches the endpoint and sends no request, as ClientCredentials.Probe does.
 func (e *Endpoint) Probe(ctx context.Context) error {
-	if lost := e.line.probe(ctx); lost != nil {
-		return e.told(lost, nil, Request{})
+	if probeErr := e.connector.probe(ctx); probeErr != nil {
+		return e.annotateError(probeErr, nil, Request{})
 	}
 	return nil
 }
 
-// orNil keeps a nil *Error from becoming an error.
-func orNil(e *Error) error {
+// errorOrNil keeps a nil *Error from becoming an error.
+func errorOrNil(e *Error) error {
 	if e == nil {
 		return nil
 	}
 	return e
 }
 
-// within bounds ctx by limit, and by what it has itself less the time for telling
+// withTimeoutAndReserve bounds ctx by limit, and by what it has itself less the time for telling
 // the result.
-func within(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+func withTimeoutAndReserve(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	if end, ok := ctx.Deadline(); ok {
 		left := time.Until(end)
-		limit = min(limit, left-left/tellingShare)
+		limit = min(limit, left-left/reportTimeDivisor)
 	}
 	return context.WithTimeout(ctx, limit)
 }

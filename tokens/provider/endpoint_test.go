@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-func TestNewEndpoint_HTTPStaysNear(t *testing.T) {
-	for url, near := range map[string]bool{
+func TestNewEndpoint_AllowsHTTPOnlyToLocalAddresses(t *testing.T) {
+	for url, allowed := range map[string]bool{
 		"http://169.254.169.254/token":          true,
 		"http://172.16.0.3:8081/msi/token":      true,
 		"http://[fd20:ce::254]/token":           true,
@@ -26,7 +26,7 @@ func TestNewEndpoint_HTTPStaysNear(t *testing.T) {
 		"":                                      false,
 	} {
 		_, err := NewEndpoint(EndpointConfig{URL: url, Machine: true})
-		if (err == nil) != near || err != nil && strings.Contains(err.Error(), "canary") {
+		if (err == nil) != allowed || err != nil && strings.Contains(err.Error(), "canary") {
 			t.Errorf("%q: %v", url, err)
 		}
 	}
@@ -69,7 +69,7 @@ func TestEndpoint_FailsAsClientCredentialsDo(t *testing.T) {
 
 func TestParse_GenerateAccessToken(t *testing.T) {
 	at := time.Date(2026, 1, 2, 3, 0, 0, 0, time.UTC)
-	r, err := parse([]byte(`{"accessToken":"tok","expireTime":"2026-01-02T03:59:59Z"}`), at, time.Minute)
+	r, err := parseTokenResponse([]byte(`{"accessToken":"tok","expireTime":"2026-01-02T03:59:59Z"}`), at, time.Minute)
 	if err != nil || r.AccessToken.Reveal() != "tok" || r.Lifetime != time.Hour-time.Second || r.Assumed {
 		t.Errorf("%+v, %v", r, err)
 	}

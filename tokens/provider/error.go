@@ -21,10 +21,10 @@ type Error struct {
 	Requests   int           // how many requests were sent; 0 counts as 1
 	Err        error
 
-	unsent   bool // no request was made: a pause, a budget or a breaker stood before it
-	quiet    bool // the provider asked for quiet: no other style is tried
-	misdated bool // the provider's clock was found to be another than was thought
-	clue     clue // what Hint was taken from
+	unsent    bool     // no request was made: a pause, a budget or a breaker stood before it
+	throttled bool     // the provider asked for quiet: no other style is tried
+	misdated  bool     // the provider's clock was found to be another than was thought
+	rule      hintRule // what Hint was taken from
 }
 
 // Way reports whether it was this node's way to the provider that failed: no
@@ -49,8 +49,8 @@ func (e *Error) Error() string {
 	if e.OAuthError != "" {
 		fmt.Fprintf(&b, ": %s", e.OAuthError)
 	}
-	if said := e.said(); said != "" {
-		fmt.Fprintf(&b, ": %s", said)
+	if message := e.providerMessage(); message != "" {
+		fmt.Fprintf(&b, ": %s", message)
 	}
 	if e.Err != nil {
 		fmt.Fprintf(&b, ": %v", e.Err)
@@ -59,9 +59,9 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// said are the provider's words, unless the cause says them too.
-func (e *Error) said() string {
-	if _, again := errors.AsType[*Error](e.Err); again {
+// providerMessage are the provider's words, unless the cause says them too.
+func (e *Error) providerMessage() string {
+	if _, wrapsError := errors.AsType[*Error](e.Err); wrapsError {
 		return ""
 	}
 	return e.Words.String()
@@ -70,30 +70,30 @@ func (e *Error) said() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// untold is a cause whose text may repeat what the provider wrote, behind one that
+// scrubbedError is a cause whose text may repeat what the provider wrote, behind one that
 // may be shown.
-type untold struct {
+type scrubbedError struct {
 	text  string
 	cause error
 }
 
 // Error implements error.
-func (u *untold) Error() string { return u.text }
+func (u *scrubbedError) Error() string { return u.text }
 
 // Unwrap returns the cause, to be compared and not to be shown.
-func (u *untold) Unwrap() error { return u.cause }
+func (u *scrubbedError) Unwrap() error { return u.cause }
 
 // Pauses after refusals that carry none of their own.
 const (
-	// pauseCredentials follows a refusal that only a changed configuration
+	// configErrorBackoff follows a refusal that only a changed configuration
 	// can cure.
-	pauseCredentials = 30 * time.Second
-	// pauseResponse is the negative cache of an answer that makes no sense:
+	configErrorBackoff = 30 * time.Second
+	// badResponseBackoff is the negative cache of an answer that makes no sense:
 	// usually a proxy's page, gone in seconds.
-	pauseResponse = 5 * time.Second
+	badResponseBackoff = 5 * time.Second
 	// MaxRetryAfter bounds what a provider can ask for.
 	MaxRetryAfter = 10 * time.Minute
-	// maxUnproven bounds what need not be meant, or not be the provider's: a load balancer's
+	// maxUntrustedRetryAfter bounds what need not be meant, or not be the provider's: a load balancer's
 	// page can ask for an hour and be gone in seconds.
-	maxUnproven = time.Minute
+	maxUntrustedRetryAfter = time.Minute
 )

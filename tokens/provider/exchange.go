@@ -17,88 +17,88 @@ import (
 
 var errImpostor = errors.New("something else answers in the service's place")
 
-// exchange sends a request and has read judge the body of an answer that grants something.
+// sendRequest sends a request and has read judge the body of an answer that grants something.
 // Sent is a moment before any of the request was written.
-func (e *Endpoint) exchange(ctx context.Context, r Request, read func(*http.Response, []byte) *Error) (sent time.Time, refused *Error) {
+func (e *Endpoint) sendRequest(ctx context.Context, r Request, parseBody func(*http.Response, []byte) *Error) (sent time.Time, refused *Error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	req, err := e.build(ctx, r)
+	req, err := e.newHTTPRequest(ctx, r)
 	if err != nil {
 		return sent, &Error{Code: CodeInternal, Err: err}
 	}
-	resp, sent, lost := e.line.roundTrip(req)
-	if lost != nil {
-		return sent, e.told(lost, nil, r)
+	resp, sent, sendErr := e.connector.roundTrip(req)
+	if sendErr != nil {
+		return sent, e.annotateError(sendErr, nil, r)
 	}
 	defer resp.Body.Close()
-	misdated := e.clock.heed(resp.Header, sent)
+	misdated := e.clock.updateFromDate(resp.Header, sent)
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
 		defer time.AfterFunc(refusalBodyTimeout, cancel).Stop()
-		body, _ := io.ReadAll(io.LimitReader(unpacked(resp), maxRefusal)) // what has come will do
-		said := listen(resp.Header, body)
-		refused = e.told(refusal(resp, &said, e.line.endpoint), &said, r)
+		body, _ := io.ReadAll(io.LimitReader(decompressedBody(resp), maxRefusalBody)) // what has come will do
+		parsed := parseErrorResponse(resp.Header, body)
+		refused = e.annotateError(errorFromResponse(resp, &parsed, e.connector.endpoint), &parsed, r)
 		refused.misdated = misdated
 		return sent, refused
 	}
-	body, err := readBody(unpacked(resp))
+	body, err := readBody(decompressedBody(resp))
 	if err != nil {
-		cut := broken(err)
-		cut.Status = resp.StatusCode
-		return sent, e.told(cut, nil, r)
+		readErr := bodyReadError(err)
+		readErr.Status = resp.StatusCode
+		return sent, e.annotateError(readErr, nil, r)
 	}
-	bad := badResponse(errImpostor)
+	failure := badResponse(errImpostor)
 	if name, value, _ := strings.Cut(r.Proof, ": "); resp.Header.Get(name) == value {
-		bad = read(resp, body)
+		failure = parseBody(resp, body)
 	}
-	if bad == nil {
+	if failure == nil {
 		return sent, nil
 	}
 	if ctx.Err() != nil {
-		bad = broken(ctx.Err()) // it ended as we hung up
+		failure = bodyReadError(ctx.Err()) // it ended as we hung up
 	}
-	bad.Status = resp.StatusCode
-	said := listen(resp.Header, body)
-	said.body = "" // a grant that cannot be read is a grant
-	if said.isWord() {
-		bad.Reach = Answered
+	failure.Status = resp.StatusCode
+	parsed := parseErrorResponse(resp.Header, body)
+	parsed.body = "" // a grant that cannot be read is a grant
+	if parsed.isFromOAuthServer() {
+		failure.Reach = Answered
 	}
-	return sent, e.told(bad, &said, r)
+	return sent, e.annotateError(failure, &parsed, r)
 }
 
-// token sends a request and reads the token that it is granted.
-func (e *Endpoint) token(ctx context.Context, r Request) (granted Response, refused *Error) {
-	sent, refused := e.exchange(ctx, r, func(resp *http.Response, body []byte) (bad *Error) {
-		if granted, bad = parse(body, dateOf(resp.Header), e.assumed); bad == nil && r.Check != nil {
+// requestToken sends a request and reads the token that it is granted.
+func (e *Endpoint) requestToken(ctx context.Context, r Request) (granted Response, refused *Error) {
+	sent, refused := e.sendRequest(ctx, r, func(resp *http.Response, body []byte) (failure *Error) {
+		if granted, failure = parseTokenResponse(body, responseTime(resp.Header), e.assumedLifetime); failure == nil && r.Check != nil {
 			if err := r.Check(body); err != nil {
 				return &Error{Code: CodeCredentials, Reach: Unanswered, Err: err}
 			}
 		}
-		if bad == nil && resp.StatusCode != http.StatusOK {
+		if failure == nil && resp.StatusCode != http.StatusOK {
 			granted.Warnings = append(granted.Warnings, warnStatus)
 		}
-		return bad
+		return failure
 	})
 	granted.Sent = sent
 	return granted, refused
 }
 
-func (e *Endpoint) build(ctx context.Context, r Request) (*http.Request, error) {
-	method, body, kind := http.MethodGet, "", ""
+func (e *Endpoint) newHTTPRequest(ctx context.Context, r Request) (*http.Request, error) {
+	method, body, contentType := http.MethodGet, "", ""
 	switch {
 	case r.Form != nil:
-		method, body, kind = http.MethodPost, r.Form.Encode(), "application/x-www-form-urlencoded"
+		method, body, contentType = http.MethodPost, r.Form.Encode(), "application/x-www-form-urlencoded"
 	case r.JSON != nil:
-		method, body, kind = http.MethodPost, string(r.JSON), "application/json"
+		method, body, contentType = http.MethodPost, string(r.JSON), "application/json"
 	}
-	req, err := http.NewRequestWithContext(ctx, cmp.Or(r.Method, method), e.line.endpoint.String(), strings.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, cmp.Or(r.Method, method), e.connector.endpoint.String(), strings.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("%s request cannot be made", method) // the URL in the text can be secret
 	}
 	req.Close = true
 	req.Header.Set("Accept", "application/json")
 	req.Header.Set("User-Agent", "orthanc-oauth")
-	if kind != "" {
-		req.Header.Set("Content-Type", kind)
+	if contentType != "" {
+		req.Header.Set("Content-Type", contentType)
 	}
 	for name, values := range r.Header {
 		req.Header[http.CanonicalHeaderKey(name)] = values
@@ -106,32 +106,32 @@ func (e *Endpoint) build(ctx context.Context, r Request) (*http.Request, error) 
 	return req, nil
 }
 
-// told adds to a failure what the provider said and what helps, and takes out of its
+// annotateError adds to a failure what the provider said and what helps, and takes out of its
 // text what was sent.
-func (e *Endpoint) told(bad *Error, said *spoken, r Request) *Error {
-	by := NewScrubber(append(slices.Clip(r.Secrets), e.line.proxyPassword())...) // others may use r, too
-	if said != nil {
-		bad.Words = said.words(by)
+func (e *Endpoint) annotateError(failure *Error, parsed *errorResponse, r Request) *Error {
+	scrubber := NewScrubber(append(slices.Clip(r.Secrets), e.connector.proxyPassword())...) // others may use r, too
+	if parsed != nil {
+		failure.Words = parsed.scrubbed(scrubber)
 	} else {
-		said = new(spoken)
+		parsed = new(errorResponse)
 	}
-	bad.clue = clueTo(bad, said, e.line.endpoint)
-	bad.Hint, bad.Code = bad.clue.hint, cmp.Or(bad.clue.means, bad.Code)
-	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](bad.Err); ok && bad.Hint != "" {
-		bad.Hint += "; " + ambiguous.Hint
+	failure.rule = matchHintRule(failure, parsed, e.connector.endpoint)
+	failure.Hint, failure.Code = failure.rule.hint, cmp.Or(failure.rule.errorCode, failure.Code)
+	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](failure.Err); ok && failure.Hint != "" {
+		failure.Hint += "; " + ambiguous.Hint
 	}
-	if bad.Err != nil {
-		bad.Err = &untold{text: by.Clean(causeOf(bad), maxLogged), cause: bad.Err}
+	if failure.Err != nil {
+		failure.Err = &scrubbedError{text: scrubber.Clean(safeCauseText(failure), maxLogged), cause: failure.Err}
 	}
 	if e.machine {
-		return ofMachine(bad)
+		return adaptToMachineService(failure)
 	}
-	return bad
+	return failure
 }
 
-// causeOf is the text of a failure's cause. Where something is no HTTP, net/http
+// safeCauseText is the text of a failure's cause. Where something is no HTTP, net/http
 // quotes pieces of it, too small to be recognised.
-func causeOf(e *Error) string {
+func safeCauseText(e *Error) string {
 	_, network := errors.AsType[*net.OpError](e.Err)
 	switch err := e.Err; {
 	case e.Reach == Unreachable && strings.Contains(err.Error(), "malformed "):
@@ -144,9 +144,9 @@ func causeOf(e *Error) string {
 	return "the answer is not HTTP"
 }
 
-// ofMachine fits a failure to a service of the machine: it binds nobody else, and hints that
+// adaptToMachineService fits a failure to a service of the machine: it binds nobody else, and hints that
 // speak of a token endpoint in the configuration do not help.
-func ofMachine(refused *Error) *Error {
+func adaptToMachineService(refused *Error) *Error {
 	if refused.Reach == Answered {
 		refused.Reach = Unanswered
 	}
@@ -154,7 +154,7 @@ func ofMachine(refused *Error) *Error {
 		refused.Words.Description = refused.Words.Body // many of these services say in plain text why
 	}
 	switch {
-	case refused.clue.specific && refused.clue.code == "": // a cloud's own word, such as Entra ID's that is passed on
+	case refused.rule.specific && refused.rule.code == "": // a cloud's own word, such as Entra ID's that is passed on
 	case refused.Status >= http.StatusInternalServerError:
 		refused.Retryable = refused.RetryAfter == 0 // it repeats its token, so none is lost
 		refused.Hint = "this machine's identity service is busy or being updated; retrying automatically. If it lasts, check how the identity is set up in the cloud"

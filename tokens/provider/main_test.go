@@ -7,12 +7,12 @@ import (
 	"go.uber.org/goleak"
 )
 
-// run closes the connections that tests left idle before goleak looks.
-type run struct{ *testing.M }
+// idleClosingRunner closes the connections that tests left idle before goleak looks.
+type idleClosingRunner struct{ *testing.M }
 
-func (r run) Run() int {
+func (r idleClosingRunner) Run() int {
 	defer http.DefaultTransport.(*http.Transport).CloseIdleConnections()
 	return r.M.Run()
 }
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(run{m}) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(idleClosingRunner{m}) }

@@ -43,8 +43,8 @@ type wireMetadata struct {
 	Aliases       json.RawMessage `json:"mtls_endpoint_aliases"`
 }
 
-// source is where metadata comes from.
-type source struct {
+// metadataSource is where metadata comes from.
+type metadataSource struct {
 	url     *url.URL
 	setting string // that names it
 	issuer  string // which the document has to name; "" for SMART, whose issuer is another thing
@@ -56,9 +56,9 @@ const (
 	smartPath  = "/.well-known/smart-configuration"
 )
 
-// newSource returns the source of an OpenID issuer, or else of a FHIR server.
-func newSource(issuer, fhirBase string) (source, error) {
-	s, base, path := source{setting: "Issuer", issuer: issuer}, issuer, openIDPath
+// newMetadataSource returns the source of an OpenID issuer, or else of a FHIR server.
+func newMetadataSource(issuer, fhirBase string) (metadataSource, error) {
+	s, base, path := metadataSource{setting: "Issuer", issuer: issuer}, issuer, openIDPath
 	if issuer == "" {
 		s.setting, base, path = "FhirBase", fhirBase, smartPath
 		if strings.HasSuffix(fhirBase, smartPath) {
@@ -76,21 +76,21 @@ func newSource(issuer, fhirBase string) (source, error) {
 	return s, err
 }
 
-// read reads a document. Mutual says that the client shows a certificate.
-func (s source) read(body []byte, mutual bool) (*Metadata, error) {
+// parseDocument reads a document. Mutual says that the client shows a certificate.
+func (s metadataSource) parseDocument(body []byte, mutualTLS bool) (*Metadata, error) {
 	var w, alias wireMetadata
 	if !isObject(body) || json.Unmarshal(body, &w) != nil {
 		return nil, errNoJSON
 	}
 	// The standard wants the same to the letter; that a slash at the end is missing
 	// deceives nobody.
-	names := plainText(w.Issuer)
-	if s.issuer != "" && strings.TrimSuffix(names, "/") != strings.TrimSuffix(s.issuer, "/") {
-		return nil, fmt.Errorf("the provider there calls itself %.100q, and Issuer is %q; if that is the right provider, set Issuer to its name", names, s.issuer)
+	issuer := jsonStringOrEmpty(w.Issuer)
+	if s.issuer != "" && strings.TrimSuffix(issuer, "/") != strings.TrimSuffix(s.issuer, "/") {
+		return nil, fmt.Errorf("the provider there calls itself %.100q, and Issuer is %q; if that is the right provider, set Issuer to its name", issuer, s.issuer)
 	}
-	endpoint := plainText(w.TokenEndpoint)
-	if _ = json.Unmarshal(w.Aliases, &alias); mutual && plainText(alias.TokenEndpoint) != "" {
-		endpoint = plainText(alias.TokenEndpoint)
+	endpoint := jsonStringOrEmpty(w.TokenEndpoint)
+	if _ = json.Unmarshal(w.Aliases, &alias); mutualTLS && jsonStringOrEmpty(alias.TokenEndpoint) != "" {
+		endpoint = jsonStringOrEmpty(alias.TokenEndpoint)
 	}
 	if endpoint == "" {
 		return nil, errors.New("the document names no token_endpoint")
@@ -102,7 +102,7 @@ func (s source) read(body []byte, mutual bool) (*Metadata, error) {
 	if s.url.Scheme == "https" && u.Scheme != "https" {
 		return nil, errors.New("its token_endpoint is not https")
 	}
-	return &Metadata{TokenEndpoint: endpoint, Issuer: names, AuthMethods: wordsIn(w.AuthMethods, maxIdentifiers, isName), Algorithms: wordsIn(w.Algorithms, maxIdentifiers, isName)}, nil
+	return &Metadata{TokenEndpoint: endpoint, Issuer: issuer, AuthMethods: parseStringList(w.AuthMethods, maxIdentifiers, isName), Algorithms: parseStringList(w.Algorithms, maxIdentifiers, isName)}, nil
 }
 
 // maxIdentifiers is more than there are methods or algorithms.

@@ -44,8 +44,8 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 
 // Forget takes away what is shown of a server.
 func (m *Metrics) Forget(server string) {
-	of := prometheus.Labels{"server": server}
-	m.breakerState.DeletePartialMatch(of)
-	m.rejections.DeletePartialMatch(of)
-	m.retries.DeletePartialMatch(of)
+	labels := prometheus.Labels{"server": server}
+	m.breakerState.DeletePartialMatch(labels)
+	m.rejections.DeletePartialMatch(labels)
+	m.retries.DeletePartialMatch(labels)
 }

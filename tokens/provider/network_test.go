@@ -21,8 +21,8 @@ import (
 // The ways to a provider that the tests of this package break, all with real
 // sockets on loopback.
 
-// listener serves each connection with f, which may close it.
-func listener(t *testing.T, f func(net.Conn)) string {
+// startListener serves each connection with f, which may close it.
+func startListener(t *testing.T, f func(net.Conn)) string {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -51,21 +51,21 @@ func listener(t *testing.T, f func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// resets reads what comes first and answers with a reset.
-func resets(conn net.Conn) {
+// resetAfterRead reads what comes first and answers with a reset.
+func resetAfterRead(conn net.Conn) {
 	conn.Read(make([]byte, 4096))
 	conn.(*net.TCPConn).SetLinger(0)
 	conn.Close()
 }
 
-// ends reads what comes first and says goodbye.
-func ends(conn net.Conn) {
+// closeAfterRead reads what comes first and says goodbye.
+func closeAfterRead(conn net.Conn) {
 	conn.Read(make([]byte, 4096))
 	conn.Close()
 }
 
-// swallows reads everything and says nothing.
-func swallows(conn net.Conn) { io.Copy(io.Discard, conn) }
+// readForever reads everything and says nothing.
+func readForever(conn net.Conn) { io.Copy(io.Discard, conn) }
 
 // closedPort is an address where nobody listens.
 func closedPort(t *testing.T) string {
@@ -81,7 +81,7 @@ func closedPort(t *testing.T) string {
 // connectProxy is a proxy that lets f answer CONNECT.
 func connectProxy(t *testing.T, f func(conn net.Conn, target string)) func(*http.Request) (*url.URL, error) {
 	t.Helper()
-	addr := listener(t, func(conn net.Conn) {
+	addr := startListener(t, func(conn net.Conn) {
 		req, err := http.ReadRequest(bufio.NewReader(conn))
 		if err == nil {
 			f(conn, req.Host)
@@ -90,16 +90,16 @@ func connectProxy(t *testing.T, f func(conn net.Conn, target string)) func(*http
 	return http.ProxyURL(&url.URL{Scheme: "http", Host: addr, User: url.UserPassword("svc", "proxy-canary-password")})
 }
 
-// answers writes a status line and a page that repeats what was sent.
-func answers(status string) func(net.Conn, string) {
+// replyWithStatus writes a status line and a page that repeats what was sent.
+func replyWithStatus(status string) func(net.Conn, string) {
 	return func(conn net.Conn, _ string) {
 		io.WriteString(conn, "HTTP/1.1 "+status+"\r\nContent-Type: text/html\r\nContent-Length: 6\r\n\r\n<html>")
 		conn.Close()
 	}
 }
 
-// tunnels connects to the target.
-func tunnels(conn net.Conn, target string) {
+// tunnelToTarget connects to the target.
+func tunnelToTarget(conn net.Conn, target string) {
 	defer conn.Close()
 	out, err := new(net.Dialer).Dial("tcp", target)
 	if err != nil {
@@ -111,8 +111,8 @@ func tunnels(conn net.Conn, target string) {
 	io.Copy(conn, out)
 }
 
-// nameServer is a resolver whose server answers that there is no such name, or not at all.
-func nameServer(t *testing.T, answer bool) *net.Resolver {
+// newFailingResolver is a resolver whose server answers that there is no such name, or not at all.
+func newFailingResolver(t *testing.T, answer bool) *net.Resolver {
 	t.Helper()
 	server, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", "127.0.0.1:0")
 	if err != nil {
@@ -148,20 +148,20 @@ func nameServer(t *testing.T, answer bool) *net.Resolver {
 	}}
 }
 
-// place is where a client is sent to in a test.
-type place struct {
+// testTarget is where a client is sent to in a test.
+type testTarget struct {
 	url       string
 	transport *http.Transport
 	timeout   time.Duration
 	requests  func() int // token requests that arrived; nil where none can
 }
 
-// secure is a token endpoint behind TLS.
-func secure(h http.HandlerFunc) func(*testing.T) place {
-	return func(t *testing.T) place { return tlsEndpoint(t, h, func(*tls.Config) {}) }
+// tlsTarget is a token endpoint behind TLS.
+func tlsTarget(h http.HandlerFunc) func(*testing.T) testTarget {
+	return func(t *testing.T) testTarget { return tlsEndpoint(t, h, func(*tls.Config) {}) }
 }
 
-func tlsEndpoint(t *testing.T, h http.HandlerFunc, change func(*tls.Config)) place {
+func tlsEndpoint(t *testing.T, h http.HandlerFunc, change func(*tls.Config)) testTarget {
 	t.Helper()
 	var n atomic.Int32
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -177,25 +177,25 @@ func tlsEndpoint(t *testing.T, h http.HandlerFunc, change func(*tls.Config)) pla
 		srv.CloseClientConnections()
 		srv.Close()
 	})
-	return place{
+	return testTarget{
 		url:       srv.URL + "/token",
 		transport: srv.Client().Transport.(*http.Transport).Clone(),
 		requests:  func() int { return int(n.Load()) },
 	}
 }
 
-// client makes a client that goes to the place.
-func (p place) client(t *testing.T, style AuthStyle) *ClientCredentials {
+// newClient makes a client that goes to the place.
+func (p testTarget) newClient(t *testing.T, style AuthStyle) *ClientCredentials {
 	t.Helper()
 	if p.transport == nil {
 		p.transport = &http.Transport{}
 	}
 	t.Cleanup(p.transport.CloseIdleConnections)
-	return client(t, Config{TokenEndpoint: p.url, AuthStyle: style, Transport: p.transport, Timeout: p.timeout})
+	return newTestClient(t, Config{TokenEndpoint: p.url, AuthStyle: style, Transport: p.transport, Timeout: p.timeout})
 }
 
-// says answers with a status, a content type and a body.
-func says(status int, contentType, body string) http.HandlerFunc {
+// respondWith answers with a status, a content type and a body.
+func respondWith(status int, contentType, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", contentType)
 		w.WriteHeader(status)
@@ -210,8 +210,8 @@ func retryAfterHeader(seconds string, h http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// hijacked takes the connection from the server once the request has been read.
-func hijacked(f func(net.Conn)) http.HandlerFunc {
+// hijackWith takes the connection from the server once the request has been read.
+func hijackWith(f func(net.Conn)) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, err := http.NewResponseController(w).Hijack()
 		if err != nil {
@@ -222,8 +222,8 @@ func hijacked(f func(net.Conn)) http.HandlerFunc {
 	}
 }
 
-// drips sends a header and then a byte at a time for as long as somebody reads.
-func drips(status int) http.HandlerFunc {
+// drippingHandler sends a header and then a byte at a time for as long as somebody reads.
+func drippingHandler(status int) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(status)
 		for r.Context().Err() == nil {
@@ -237,22 +237,22 @@ func drips(status int) http.HandlerFunc {
 	}
 }
 
-// silent says nothing, not even when its client goes: a handler that returned would
+// silentHandler says nothing, not even when its client goes: a handler that returned would
 // answer 200, and TLS tells of an end before it ends.
-func silent(_ http.ResponseWriter, r *http.Request) {
+func silentHandler(_ http.ResponseWriter, r *http.Request) {
 	<-r.Context().Done()
 	panic(http.ErrAbortHandler)
 }
 
 const (
-	page     = "<!doctype html><html><head><title>Blocked</title></head><body>page-canary</body></html>"
+	htmlPage = "<!doctype html><html><head><title>Blocked</title></head><body>page-canary</body></html>"
 	htmlType = "text/html; charset=utf-8"
 	jsonType = "application/json"
 )
 
 func overTLS(addr string) string { return "https://" + addr + "/token" }
 
-func viaProxy(proxy func(*http.Request) (*url.URL, error), p place) place {
+func viaProxy(proxy func(*http.Request) (*url.URL, error), p testTarget) testTarget {
 	p.transport.Proxy = proxy
 	// Loopback goes through no proxy by itself.
 	p.url = strings.Replace(p.url, "127.0.0.1", "localhost", 1)

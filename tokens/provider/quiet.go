@@ -12,23 +12,23 @@ import (
 type Quiet struct {
 	mu    sync.Mutex
 	until time.Time
-	why   *Error
+	cause *Error
 }
 
-// note remembers a 429 that names a time.
-func (q *Quiet) note(e *Error) {
+// recordThrottle remembers a 429 that names a time.
+func (q *Quiet) recordThrottle(e *Error) {
 	if q == nil || e.Status != http.StatusTooManyRequests || e.RetryAfter <= 0 {
 		return
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if until := time.Now().Add(e.RetryAfter); until.After(q.until) {
-		q.until, q.why = until, e
+		q.until, q.cause = until, e
 	}
 }
 
-// left returns the 429 with what is left of its time, or nil.
-func (q *Quiet) left() *Error {
+// activeThrottle returns the 429 with what is left of its time, or nil.
+func (q *Quiet) activeThrottle() *Error {
 	if q == nil {
 		return nil
 	}
@@ -38,7 +38,7 @@ func (q *Quiet) left() *Error {
 	if left <= 0 {
 		return nil
 	}
-	e := *q.why
+	e := *q.cause
 	e.RetryAfter, e.Requests, e.unsent = left, 0, true
 	return &e
 }

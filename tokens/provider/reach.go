@@ -45,13 +45,13 @@ func (r Reach) String() string {
 	return [...]string{"answered", "unreachable", "unanswered"}[r]
 }
 
-// wayTimeout bounds all that comes before a token request is written, together: DNS,
+// connectTimeout bounds all that comes before a token request is written, together: DNS,
 // connect, the proxy's CONNECT, the TLS handshake. A resolver asks its second server after
 // 5 s, and its first one again after all. Other nodes are asked long before.
-const wayTimeout = 30 * time.Second
+const connectTimeout = 30 * time.Second
 
-// spareFor is how long a connection that was made without a request waits for one.
-const spareFor = 5 * time.Second
+// spareConnTimeout is how long a connection that was made without a request waits for one.
+const spareConnTimeout = 5 * time.Second
 
 // Prober is what a RoundTripper other than *http.Transport implements to say
 // whether it can connect. See [Config].
@@ -59,23 +59,23 @@ type Prober interface {
 	Probe(ctx context.Context) error
 }
 
-// line leads to the token endpoint. Each request has a connection of its own: one
+// endpointConnector leads to the token endpoint. Each request has a connection of its own: one
 // that was kept would say nothing of the way as it is now.
-type line struct {
+type endpointConnector struct {
 	endpoint  *url.URL
 	transport *http.Transport                 // nil where other is used
-	other     http.RoundTripper               // what is not an *http.Transport: wrapped, or simulated
+	custom    http.RoundTripper               // what is not an *http.Transport: wrapped, or simulated
 	spare     atomic.Pointer[http.ClientConn] // the last probe's, for the request that follows
 }
 
-// newLine takes over the TLS and proxy settings of rt.
-func newLine(endpoint *url.URL, rt http.RoundTripper) *line {
+// newEndpointConnector takes over the TLS and proxy settings of rt.
+func newEndpointConnector(endpoint *url.URL, rt http.RoundTripper) *endpointConnector {
 	if rt == nil {
 		rt = http.DefaultTransport
 	}
 	t, ok := rt.(*http.Transport)
 	if !ok {
-		return &line{endpoint: endpoint, other: rt}
+		return &endpointConnector{endpoint: endpoint, custom: rt}
 	}
 	t = t.Clone()
 	// NewClientConn asks for the proxy of a URL without port.
@@ -84,8 +84,8 @@ func newLine(endpoint *url.URL, rt http.RoundTripper) *line {
 			return choose((&http.Request{URL: endpoint}).WithContext(req.Context()))
 		}
 	}
-	t.OnProxyConnectResponse = proxyAnswer(t.OnProxyConnectResponse)
-	return &line{endpoint: endpoint, transport: t}
+	t.OnProxyConnectResponse = checkProxyConnect(t.OnProxyConnectResponse)
+	return &endpointConnector{endpoint: endpoint, transport: t}
 }
 
 // proxyError is a CONNECT that the proxy refused. Its status says nothing of the
@@ -99,10 +99,10 @@ func (e *proxyError) Error() string {
 
 type connectHook = func(ctx context.Context, proxy *url.URL, req *http.Request, resp *http.Response) error
 
-func proxyAnswer(before connectHook) connectHook {
+func checkProxyConnect(previous connectHook) connectHook {
 	return func(ctx context.Context, proxy *url.URL, req *http.Request, resp *http.Response) error {
-		if before != nil {
-			if err := before(ctx, proxy, req, resp); err != nil {
+		if previous != nil {
+			if err := previous(ctx, proxy, req, resp); err != nil {
 				return err
 			}
 		}
@@ -114,30 +114,30 @@ func proxyAnswer(before connectHook) connectHook {
 }
 
 // connect does all that comes before a request. A failure is Unreachable.
-func (l *line) connect(ctx context.Context) (*http.ClientConn, *Error) {
+func (l *endpointConnector) connect(ctx context.Context) (*http.ClientConn, *Error) {
 	if conn := l.spare.Swap(nil); conn != nil && conn.Err() == nil { // the provider has not closed it
 		return conn, nil
 	}
-	var shaking atomic.Bool
+	var handshaking atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		TLSHandshakeStart: func() { shaking.Store(true) },
+		TLSHandshakeStart: func() { handshaking.Store(true) },
 	})
-	limited, cancel := context.WithTimeout(ctx, wayTimeout)
+	limited, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	limited, attempt := netutil.WithProxyAttempt(limited)
-	conn, err := l.transport.NewClientConn(limited, l.endpoint.Scheme, address(l.endpoint))
+	conn, err := l.transport.NewClientConn(limited, l.endpoint.Scheme, dialAddress(l.endpoint))
 	if err == nil {
 		attempt.Reached()
 		return conn, nil
 	}
-	if shaking.Load() && !netutil.IsTLS(err) {
+	if handshaking.Load() && !netutil.IsTLS(err) {
 		err = fmt.Errorf("TLS handshake: %w", err) // "EOF" alone says nothing
 	}
-	return nil, failed(attempt.Explain(err), Unreachable)
+	return nil, transportError(attempt.Explain(err), Unreachable)
 }
 
-// address is the endpoint's host and port as a dialer wants them.
-func address(u *url.URL) string {
+// dialAddress is the endpoint's host and port as a dialer wants them.
+func dialAddress(u *url.URL) string {
 	host, err := idna.Lookup.ToASCII(u.Hostname())
 	if err != nil {
 		host = u.Hostname() // an IP address, or a name that DNS has to judge
@@ -148,10 +148,10 @@ func address(u *url.URL) string {
 
 // roundTrip sends req on a connection of its own, which ends with the body of the
 // answer. Sent is a moment before any of it was written.
-func (l *line) roundTrip(req *http.Request) (resp *http.Response, sent time.Time, e *Error) {
+func (l *endpointConnector) roundTrip(req *http.Request) (resp *http.Response, sent time.Time, e *Error) {
 	if l.transport == nil {
 		sent = time.Now()
-		resp, e = l.roundTripOther(req)
+		resp, e = l.roundTripCustom(req)
 		return resp, sent, e
 	}
 	conn, unreachable := l.connect(req.Context())
@@ -160,53 +160,53 @@ func (l *line) roundTrip(req *http.Request) (resp *http.Response, sent time.Time
 	}
 	sent = time.Now()
 	var written atomic.Bool
-	resp, err := conn.RoundTrip(traced(req, &httptrace.ClientTrace{
+	resp, err := conn.RoundTrip(withClientTrace(req, &httptrace.ClientTrace{
 		WroteRequest: func(info httptrace.WroteRequestInfo) { written.Store(info.Err == nil) },
 	}))
 	if err != nil {
 		conn.Close() //nolint:errcheck // it has failed
-		return nil, sent, failed(err, reached(written.Load(), err))
+		return nil, sent, transportError(err, reachOfFailure(written.Load(), err))
 	}
-	resp.Body = &lastBody{resp.Body, conn}
+	resp.Body = &connClosingBody{resp.Body, conn}
 	return resp, sent, nil
 }
 
-// lastBody closes the connection with the body that came over it.
-type lastBody struct {
+// connClosingBody closes the connection with the body that came over it.
+type connClosingBody struct {
 	io.ReadCloser
 	conn io.Closer
 }
 
 // Close implements io.Closer.
-func (b *lastBody) Close() error { return errors.Join(b.ReadCloser.Close(), b.conn.Close()) }
+func (b *connClosingBody) Close() error { return errors.Join(b.ReadCloser.Close(), b.conn.Close()) }
 
-// traced returns the request with a trace, which is asked beside one that the
+// withClientTrace returns the request with a trace, which is asked beside one that the
 // caller has.
-func traced(req *http.Request, trace *httptrace.ClientTrace) *http.Request {
+func withClientTrace(req *http.Request, trace *httptrace.ClientTrace) *http.Request {
 	return req.WithContext(httptrace.WithClientTrace(req.Context(), trace))
 }
 
-// roundTripOther sends req by a RoundTripper that this package cannot look into.
+// roundTripCustom sends req by a RoundTripper that this package cannot look into.
 // What it tells httptrace is believed; one that tells nothing is judged by its
 // error.
-func (l *line) roundTripOther(req *http.Request) (*http.Response, *Error) {
-	var tells, written atomic.Bool
+func (l *endpointConnector) roundTripCustom(req *http.Request) (*http.Response, *Error) {
+	var reportsTrace, written atomic.Bool
 	req.Close = true
-	resp, err := l.other.RoundTrip(traced(req, &httptrace.ClientTrace{
-		GetConn:      func(string) { tells.Store(true) },
-		WroteRequest: func(info httptrace.WroteRequestInfo) { tells.Store(true); written.Store(info.Err == nil) },
+	resp, err := l.custom.RoundTrip(withClientTrace(req, &httptrace.ClientTrace{
+		GetConn:      func(string) { reportsTrace.Store(true) },
+		WroteRequest: func(info httptrace.WroteRequestInfo) { reportsTrace.Store(true); written.Store(info.Err == nil) },
 	}))
 	if err == nil {
 		return resp, nil
 	}
-	if !tells.Load() {
+	if !reportsTrace.Load() {
 		written.Store(!netutil.IsDial(err) && !netutil.IsTLS(err))
 	}
-	return nil, failed(err, reached(written.Load(), err))
+	return nil, transportError(err, reachOfFailure(written.Load(), err))
 }
 
 // proxyPassword is what a proxy on the way is sent.
-func (l *line) proxyPassword() string {
+func (l *endpointConnector) proxyPassword() string {
 	if l.transport == nil || l.transport.Proxy == nil {
 		return ""
 	}
@@ -220,10 +220,10 @@ func (l *line) proxyPassword() string {
 
 // probe connects and sends nothing. The next request takes the connection, if it comes at
 // once.
-func (l *line) probe(ctx context.Context) *Error {
-	if p, ok := l.other.(Prober); ok {
+func (l *endpointConnector) probe(ctx context.Context) *Error {
+	if p, ok := l.custom.(Prober); ok {
 		if err := p.Probe(ctx); err != nil {
-			return failed(err, Unreachable)
+			return transportError(err, Unreachable)
 		}
 	}
 	if l.transport == nil {
@@ -236,7 +236,7 @@ func (l *line) probe(ctx context.Context) *Error {
 	if old := l.spare.Swap(conn); old != nil {
 		old.Close() //nolint:errcheck // it has served
 	}
-	time.AfterFunc(spareFor, func() {
+	time.AfterFunc(spareConnTimeout, func() {
 		defer taskgroup.Recover(nil, "close spare connection")
 		if l.spare.CompareAndSwap(conn, nil) {
 			conn.Close() //nolint:errcheck // it has served
@@ -245,8 +245,8 @@ func (l *line) probe(ctx context.Context) *Error {
 	return nil
 }
 
-// reached says how far a request came that ended with err.
-func reached(written bool, err error) Reach {
+// reachOfFailure says how far a request came that ended with err.
+func reachOfFailure(written bool, err error) Reach {
 	// With TLS 1.3 a server looks at our certificate when for us the handshake is
 	// over. One that refuses it has read no request.
 	if !written || netutil.SaysAlert(err, netutil.RefusedCertificate) {

@@ -25,132 +25,132 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// failures are all that can happen to a token request, and what each says.
-var failures = []struct {
-	name  string
-	place func(t *testing.T) place
+// failureCases are all that can happen to a token request, and what each says.
+var failureCases = []struct {
+	name   string
+	target func(t *testing.T) testTarget
 
-	reach  Reach
-	code   Code
-	status int
-	again  bool // within one acquisition
-	sent   int  // token requests that arrive
+	reach     Reach
+	code      Code
+	status    int
+	retryable bool // within one acquisition
+	sent      int  // token requests that arrive
 }{
 	// Before the request is written.
-	{name: "nobody listens", place: func(t *testing.T) place { return place{url: overTLS(closedPort(t))} }, reach: Unreachable, code: CodeConnection},
-	{name: "nobody listens, http", place: func(t *testing.T) place { return place{url: "http://" + closedPort(t)} }, reach: Unreachable, code: CodeConnection},
-	{name: "no such name", place: func(t *testing.T) place {
-		return place{url: "https://idp.example/token", transport: resolving(nameServer(t, true))}
+	{name: "nobody listens", target: func(t *testing.T) testTarget { return testTarget{url: overTLS(closedPort(t))} }, reach: Unreachable, code: CodeConnection},
+	{name: "nobody listens, http", target: func(t *testing.T) testTarget { return testTarget{url: "http://" + closedPort(t)} }, reach: Unreachable, code: CodeConnection},
+	{name: "no such name", target: func(t *testing.T) testTarget {
+		return testTarget{url: "https://idp.example/token", transport: transportWithResolver(newFailingResolver(t, true))}
 	}, reach: Unreachable, code: CodeConnection},
-	{name: "the name server is silent", place: soon(func(t *testing.T) place {
-		return place{url: "https://idp.example/token", transport: resolving(nameServer(t, false))}
+	{name: "the name server is silent", target: withShortTimeout(func(t *testing.T) testTarget {
+		return testTarget{url: "https://idp.example/token", transport: transportWithResolver(newFailingResolver(t, false))}
 	}), reach: Unreachable, code: CodeTimeout},
-	{name: "reset in the handshake", place: func(t *testing.T) place { return place{url: overTLS(listener(t, resets))} }, reach: Unreachable, code: CodeConnection},
-	{name: "end in the handshake", place: func(t *testing.T) place { return place{url: overTLS(listener(t, ends))} }, reach: Unreachable, code: CodeConnection},
-	{name: "swallowed after TCP", place: soon(func(t *testing.T) place { return place{url: overTLS(listener(t, swallows))} }), reach: Unreachable, code: CodeTimeout},
-	{name: "plain text answers TLS", place: func(t *testing.T) place {
-		return place{url: overTLS(listener(t, func(c net.Conn) { answers("400 Bad Request")(c, "") }))}
+	{name: "reset in the handshake", target: func(t *testing.T) testTarget { return testTarget{url: overTLS(startListener(t, resetAfterRead))} }, reach: Unreachable, code: CodeConnection},
+	{name: "end in the handshake", target: func(t *testing.T) testTarget { return testTarget{url: overTLS(startListener(t, closeAfterRead))} }, reach: Unreachable, code: CodeConnection},
+	{name: "swallowed after TCP", target: withShortTimeout(func(t *testing.T) testTarget { return testTarget{url: overTLS(startListener(t, readForever))} }), reach: Unreachable, code: CodeTimeout},
+	{name: "plain text answers TLS", target: func(t *testing.T) testTarget {
+		return testTarget{url: overTLS(startListener(t, func(c net.Conn) { replyWithStatus("400 Bad Request")(c, "") }))}
 	}, reach: Unreachable, code: CodeTLS},
-	{name: "unknown authority", place: func(t *testing.T) place {
-		p := tlsEndpoint(t, says(200, jsonType, grantBody), func(*tls.Config) {})
+	{name: "unknown authority", target: func(t *testing.T) testTarget {
+		p := tlsEndpoint(t, respondWith(200, jsonType, grantBody), func(*tls.Config) {})
 		p.transport.TLSClientConfig.RootCAs = x509.NewCertPool()
 		return p
 	}, reach: Unreachable, code: CodeTLS},
-	{name: "another host's certificate", place: func(t *testing.T) place {
-		p := tlsEndpoint(t, says(200, jsonType, grantBody), func(*tls.Config) {})
+	{name: "another host's certificate", target: func(t *testing.T) testTarget {
+		p := tlsEndpoint(t, respondWith(200, jsonType, grantBody), func(*tls.Config) {})
 		p.transport.TLSClientConfig.ServerName = "elsewhere.example"
 		return p
 	}, reach: Unreachable, code: CodeTLS},
-	{name: "our certificate is required, TLS 1.2", place: clientCertificate(tls.VersionTLS12), reach: Unreachable, code: CodeTLS},
-	{name: "our certificate is required, TLS 1.3", place: clientCertificate(tls.VersionTLS13), reach: Unreachable, code: CodeTLS},
-	{name: "no common version", place: func(t *testing.T) place {
-		p := tlsEndpoint(t, says(200, jsonType, grantBody), func(c *tls.Config) { c.MinVersion = tls.VersionTLS13 })
+	{name: "our certificate is required, TLS 1.2", target: requireClientCertificate(tls.VersionTLS12), reach: Unreachable, code: CodeTLS},
+	{name: "our certificate is required, TLS 1.3", target: requireClientCertificate(tls.VersionTLS13), reach: Unreachable, code: CodeTLS},
+	{name: "no common version", target: func(t *testing.T) testTarget {
+		p := tlsEndpoint(t, respondWith(200, jsonType, grantBody), func(c *tls.Config) { c.MinVersion = tls.VersionTLS13 })
 		p.transport.TLSClientConfig.MaxVersion = tls.VersionTLS12
 		return p
 	}, reach: Unreachable, code: CodeTLS},
-	{name: "the proxy is away", place: func(t *testing.T) place {
+	{name: "the proxy is away", target: func(t *testing.T) testTarget {
 		addr := closedPort(t)
-		return viaProxy(func(*http.Request) (*url.URL, error) { return &url.URL{Scheme: "http", Host: addr}, nil }, secure(says(200, jsonType, grantBody))(t))
+		return viaProxy(func(*http.Request) (*url.URL, error) { return &url.URL{Scheme: "http", Host: addr}, nil }, tlsTarget(respondWith(200, jsonType, grantBody))(t))
 	}, reach: Unreachable, code: CodeConnection},
-	{name: "CONNECT 407", place: refusedByProxy("407 Proxy Authentication Required"), reach: Unreachable, code: CodeConnection},
-	{name: "CONNECT 502", place: refusedByProxy("502 Bad Gateway"), reach: Unreachable, code: CodeConnection},
-	{name: "CONNECT 403", place: refusedByProxy("403 Forbidden"), reach: Unreachable, code: CodeConnection},
-	{name: "CONNECT 429", place: refusedByProxy("429 Too Many Requests"), reach: Unreachable, code: CodeConnection},
-	{name: "CONNECT 302", place: refusedByProxy("302 Found"), reach: Unreachable, code: CodeConnection},
-	{name: "CONNECT without a reason", place: refusedByProxy("503"), reach: Unreachable, code: CodeConnection},
-	{name: "CONNECT reset", place: func(t *testing.T) place {
-		return viaProxy(connectProxy(t, func(c net.Conn, _ string) { c.(*net.TCPConn).SetLinger(0); c.Close() }), secure(says(200, jsonType, grantBody))(t))
+	{name: "CONNECT 407", target: refusedByProxy("407 Proxy Authentication Required"), reach: Unreachable, code: CodeConnection},
+	{name: "CONNECT 502", target: refusedByProxy("502 Bad Gateway"), reach: Unreachable, code: CodeConnection},
+	{name: "CONNECT 403", target: refusedByProxy("403 Forbidden"), reach: Unreachable, code: CodeConnection},
+	{name: "CONNECT 429", target: refusedByProxy("429 Too Many Requests"), reach: Unreachable, code: CodeConnection},
+	{name: "CONNECT 302", target: refusedByProxy("302 Found"), reach: Unreachable, code: CodeConnection},
+	{name: "CONNECT without a reason", target: refusedByProxy("503"), reach: Unreachable, code: CodeConnection},
+	{name: "CONNECT reset", target: func(t *testing.T) testTarget {
+		return viaProxy(connectProxy(t, func(c net.Conn, _ string) { c.(*net.TCPConn).SetLinger(0); c.Close() }), tlsTarget(respondWith(200, jsonType, grantBody))(t))
 	}, reach: Unreachable, code: CodeConnection},
-	{name: "CONNECT swallowed", place: soon(func(t *testing.T) place {
-		return viaProxy(connectProxy(t, func(c net.Conn, _ string) { swallows(c) }), secure(says(200, jsonType, grantBody))(t))
+	{name: "CONNECT swallowed", target: withShortTimeout(func(t *testing.T) testTarget {
+		return viaProxy(connectProxy(t, func(c net.Conn, _ string) { readForever(c) }), tlsTarget(respondWith(200, jsonType, grantBody))(t))
 	}), reach: Unreachable, code: CodeTimeout},
-	{name: "reset in the handshake behind the proxy", place: func(t *testing.T) place {
-		return viaProxy(connectProxy(t, tunnels), place{url: overTLS(listener(t, resets)), transport: &http.Transport{}})
+	{name: "reset in the handshake behind the proxy", target: func(t *testing.T) testTarget {
+		return viaProxy(connectProxy(t, tunnelToTarget), testTarget{url: overTLS(startListener(t, resetAfterRead)), transport: &http.Transport{}})
 	}, reach: Unreachable, code: CodeConnection},
 
 	// Written, and then no word of the provider's.
-	{name: "reset", place: secure(hijacked(func(c net.Conn) { c.(*tls.Conn).NetConn().(*net.TCPConn).SetLinger(0); c.(*tls.Conn).NetConn().Close() })), reach: Unanswered, code: CodeConnection, sent: 1},
-	{name: "end", place: secure(hijacked(func(net.Conn) {})), reach: Unanswered, code: CodeConnection, sent: 1},
-	{name: "no HTTP", place: secure(hijacked(func(c net.Conn) { c.Write([]byte("what\r\n\r\n")) })), reach: Unanswered, code: CodeConnection, sent: 1},
-	{name: "silence until our deadline", place: soon(secure(silent)), reach: Unanswered, code: CodeTimeout, sent: 1},
-	{name: "dripping grant", place: soon(secure(drips(200))), reach: Unanswered, code: CodeTimeout, status: 200, sent: 1},
-	{name: "grant cut off", place: secure(func(w http.ResponseWriter, _ *http.Request) {
+	{name: "reset", target: tlsTarget(hijackWith(func(c net.Conn) { c.(*tls.Conn).NetConn().(*net.TCPConn).SetLinger(0); c.(*tls.Conn).NetConn().Close() })), reach: Unanswered, code: CodeConnection, sent: 1},
+	{name: "end", target: tlsTarget(hijackWith(func(net.Conn) {})), reach: Unanswered, code: CodeConnection, sent: 1},
+	{name: "no HTTP", target: tlsTarget(hijackWith(func(c net.Conn) { c.Write([]byte("what\r\n\r\n")) })), reach: Unanswered, code: CodeConnection, sent: 1},
+	{name: "silence until our deadline", target: withShortTimeout(tlsTarget(silentHandler)), reach: Unanswered, code: CodeTimeout, sent: 1},
+	{name: "dripping grant", target: withShortTimeout(tlsTarget(drippingHandler(200))), reach: Unanswered, code: CodeTimeout, status: 200, sent: 1},
+	{name: "grant cut off", target: tlsTarget(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "500")
 		w.Write([]byte(`{"access_token":"tok"`))
 	}), reach: Unanswered, code: CodeConnection, status: 200, sent: 1},
-	{name: "dripping 503", place: soon(secure(drips(503))), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
-	{name: "HTML 200", place: secure(says(200, htmlType, page)), reach: Unanswered, code: CodeResponse, status: 200, sent: 1},
-	{name: "HTML 403", place: secure(says(403, htmlType, page)), reach: Unanswered, code: CodeScope, status: 403, sent: 1},
-	{name: "HTML 401", place: secure(says(401, htmlType, page)), reach: Unanswered, code: CodeCredentials, status: 401, sent: 1},
-	{name: "HTML 502", place: secure(says(502, htmlType, page)), reach: Unanswered, code: CodeUnavailable, status: 502, sent: 1},
-	{name: "HTML in JSON's name", place: secure(says(403, jsonType, page)), reach: Unanswered, code: CodeScope, status: 403, sent: 1},
-	{name: "empty 200", place: secure(says(200, jsonType, "")), reach: Unanswered, code: CodeResponse, status: 200, sent: 1},
-	{name: "no content", place: secure(says(204, jsonType, "")), reach: Unanswered, code: CodeResponse, status: 204, sent: 1},
-	{name: "redirect", place: secure(func(w http.ResponseWriter, _ *http.Request) {
+	{name: "dripping 503", target: withShortTimeout(tlsTarget(drippingHandler(503))), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
+	{name: "HTML 200", target: tlsTarget(respondWith(200, htmlType, htmlPage)), reach: Unanswered, code: CodeResponse, status: 200, sent: 1},
+	{name: "HTML 403", target: tlsTarget(respondWith(403, htmlType, htmlPage)), reach: Unanswered, code: CodeScope, status: 403, sent: 1},
+	{name: "HTML 401", target: tlsTarget(respondWith(401, htmlType, htmlPage)), reach: Unanswered, code: CodeCredentials, status: 401, sent: 1},
+	{name: "HTML 502", target: tlsTarget(respondWith(502, htmlType, htmlPage)), reach: Unanswered, code: CodeUnavailable, status: 502, sent: 1},
+	{name: "HTML in JSON's name", target: tlsTarget(respondWith(403, jsonType, htmlPage)), reach: Unanswered, code: CodeScope, status: 403, sent: 1},
+	{name: "empty 200", target: tlsTarget(respondWith(200, jsonType, "")), reach: Unanswered, code: CodeResponse, status: 200, sent: 1},
+	{name: "no content", target: tlsTarget(respondWith(204, jsonType, "")), reach: Unanswered, code: CodeResponse, status: 204, sent: 1},
+	{name: "redirect", target: tlsTarget(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", "https://portal.example/")
 		w.WriteHeader(302)
 	}), reach: Unanswered, code: CodeResponse, status: 302, sent: 1},
-	{name: "empty 403", place: secure(says(403, jsonType, "")), reach: Unanswered, code: CodeCredentials, status: 403, sent: 1},
-	{name: "empty 500", place: secure(says(500, jsonType, "")), reach: Unanswered, code: CodeUnavailable, status: 500, sent: 1},
-	{name: "empty 503", place: secure(says(503, "text/plain", "")), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
-	{name: "503 in words of its own", place: secure(says(503, "text/plain", "upstream connect error")), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
-	{name: "JSON of a gateway", place: secure(says(500, jsonType, `{"timestamp":"2026-01-01T00:00:00Z","status":500,"error":"Internal Server Error","path":"/token"}`)), reach: Unanswered, code: CodeUnavailable, status: 500, sent: 1},
-	{name: "JSON of an API gateway", place: secure(says(403, jsonType, `{"message":"Forbidden"}`)), reach: Unanswered, code: CodeScope, status: 403, sent: 1},
-	{name: "JSON of nobody", place: secure(says(404, jsonType, `{"error":"blocked"}`)), reach: Unanswered, code: CodeAcquisition, status: 404, sent: 1},
-	{name: "JSON without a token", place: secure(says(200, jsonType, `{"ok":true}`)), reach: Unanswered, code: CodeResponse, status: 200, sent: 1},
-	{name: "the challenge of a portal", place: secure(func(w http.ResponseWriter, _ *http.Request) {
+	{name: "empty 403", target: tlsTarget(respondWith(403, jsonType, "")), reach: Unanswered, code: CodeCredentials, status: 403, sent: 1},
+	{name: "empty 500", target: tlsTarget(respondWith(500, jsonType, "")), reach: Unanswered, code: CodeUnavailable, status: 500, sent: 1},
+	{name: "empty 503", target: tlsTarget(respondWith(503, "text/plain", "")), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
+	{name: "503 in words of its own", target: tlsTarget(respondWith(503, "text/plain", "upstream connect error")), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
+	{name: "JSON of a gateway", target: tlsTarget(respondWith(500, jsonType, `{"timestamp":"2026-01-01T00:00:00Z","status":500,"error":"Internal Server Error","path":"/token"}`)), reach: Unanswered, code: CodeUnavailable, status: 500, sent: 1},
+	{name: "JSON of an API gateway", target: tlsTarget(respondWith(403, jsonType, `{"message":"Forbidden"}`)), reach: Unanswered, code: CodeScope, status: 403, sent: 1},
+	{name: "JSON of nobody", target: tlsTarget(respondWith(404, jsonType, `{"error":"blocked"}`)), reach: Unanswered, code: CodeAcquisition, status: 404, sent: 1},
+	{name: "JSON without a token", target: tlsTarget(respondWith(200, jsonType, `{"ok":true}`)), reach: Unanswered, code: CodeResponse, status: 200, sent: 1},
+	{name: "the challenge of a portal", target: tlsTarget(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("WWW-Authenticate", `Basic realm="guest network"`)
 		w.WriteHeader(401)
 	}), reach: Unanswered, code: CodeCredentials, status: 401, sent: 1},
 
 	// In words of the provider's.
-	{name: "JSON error 400", place: secure(says(400, jsonType, `{"error":"invalid_scope"}`)), reach: Answered, code: CodeScope, status: 400, sent: 1},
-	{name: "JSON error 401", place: secure(says(401, jsonType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
-	{name: "JSON error 200", place: secure(says(200, jsonType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 200, sent: 1},
-	{name: "JSON error in HTML's name", place: secure(says(401, htmlType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
-	{name: "an error of the provider's own", place: secure(says(400, jsonType, `{"error":"mfa_required","error_description":"no"}`)), reach: Answered, code: CodeAcquisition, status: 400, sent: 1},
-	{name: "an error of Okta's own", place: secure(says(401, jsonType, `{"errorCode":"invalid_client","errorSummary":"Invalid value for 'client_id' parameter.","errorId":"oae1"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
-	{name: "a form", place: secure(says(400, "application/x-www-form-urlencoded", `error=invalid_client&error_description=no+such+client`)), reach: Answered, code: CodeCredentials, status: 400, sent: 1},
-	{name: "an error in the challenge", place: secure(func(w http.ResponseWriter, _ *http.Request) {
+	{name: "JSON error 400", target: tlsTarget(respondWith(400, jsonType, `{"error":"invalid_scope"}`)), reach: Answered, code: CodeScope, status: 400, sent: 1},
+	{name: "JSON error 401", target: tlsTarget(respondWith(401, jsonType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
+	{name: "JSON error 200", target: tlsTarget(respondWith(200, jsonType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 200, sent: 1},
+	{name: "JSON error in HTML's name", target: tlsTarget(respondWith(401, htmlType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
+	{name: "an error of the provider's own", target: tlsTarget(respondWith(400, jsonType, `{"error":"mfa_required","error_description":"no"}`)), reach: Answered, code: CodeAcquisition, status: 400, sent: 1},
+	{name: "an error of Okta's own", target: tlsTarget(respondWith(401, jsonType, `{"errorCode":"invalid_client","errorSummary":"Invalid value for 'client_id' parameter.","errorId":"oae1"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
+	{name: "a form", target: tlsTarget(respondWith(400, "application/x-www-form-urlencoded", `error=invalid_client&error_description=no+such+client`)), reach: Answered, code: CodeCredentials, status: 400, sent: 1},
+	{name: "an error in the challenge", target: tlsTarget(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="x", error="invalid_client", error_description="no, \"not\" him"`)
 		w.WriteHeader(401)
 	}), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
-	{name: "429", place: secure(says(429, jsonType, "")), reach: Answered, code: CodeUnavailable, status: 429, sent: 1},
-	{name: "429 with Retry-After", place: secure(retryAfterHeader("60", says(429, htmlType, page))), reach: Answered, code: CodeUnavailable, status: 429, sent: 1},
-	{name: "503 with Retry-After", place: secure(retryAfterHeader("60", says(503, htmlType, page))), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
-	{name: "JSON 503", place: secure(says(503, jsonType, `{"error":"temporarily_unavailable"}`)), reach: Answered, code: CodeUnavailable, status: 503, again: true, sent: 1},
-	{name: "JSON 500", place: secure(says(500, jsonType, `{"error":"server_error"}`)), reach: Answered, code: CodeUnavailable, status: 500, again: true, sent: 1},
-	{name: "a token that cannot be used", place: secure(says(200, jsonType, `{"access_token":"t","token_type":"mac"}`)), reach: Answered, code: CodeResponse, status: 200, sent: 1},
-	{name: "a token that cannot be sent", place: secure(says(200, jsonType, `{"access_token":"a b"}`)), reach: Answered, code: CodeValidation, status: 200, sent: 1},
+	{name: "429", target: tlsTarget(respondWith(429, jsonType, "")), reach: Answered, code: CodeUnavailable, status: 429, sent: 1},
+	{name: "429 with Retry-After", target: tlsTarget(retryAfterHeader("60", respondWith(429, htmlType, htmlPage))), reach: Answered, code: CodeUnavailable, status: 429, sent: 1},
+	{name: "503 with Retry-After", target: tlsTarget(retryAfterHeader("60", respondWith(503, htmlType, htmlPage))), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
+	{name: "JSON 503", target: tlsTarget(respondWith(503, jsonType, `{"error":"temporarily_unavailable"}`)), reach: Answered, code: CodeUnavailable, status: 503, retryable: true, sent: 1},
+	{name: "JSON 500", target: tlsTarget(respondWith(500, jsonType, `{"error":"server_error"}`)), reach: Answered, code: CodeUnavailable, status: 500, retryable: true, sent: 1},
+	{name: "a token that cannot be used", target: tlsTarget(respondWith(200, jsonType, `{"access_token":"t","token_type":"mac"}`)), reach: Answered, code: CodeResponse, status: 200, sent: 1},
+	{name: "a token that cannot be sent", target: tlsTarget(respondWith(200, jsonType, `{"access_token":"a b"}`)), reach: Answered, code: CodeValidation, status: 200, sent: 1},
 }
 
-func resolving(r *net.Resolver) *http.Transport {
+func transportWithResolver(r *net.Resolver) *http.Transport {
 	return &http.Transport{DialContext: (&net.Dialer{Resolver: r}).DialContext}
 }
 
-// soon shortens the time for the answer.
-func soon(at func(*testing.T) place) func(*testing.T) place {
-	return func(t *testing.T) place {
+// withShortTimeout shortens the time for the answer.
+func withShortTimeout(at func(*testing.T) testTarget) func(*testing.T) testTarget {
+	return func(t *testing.T) testTarget {
 		p := at(t)
 		p.timeout = 500 * time.Millisecond
 		if p.requests != nil {
@@ -160,32 +160,32 @@ func soon(at func(*testing.T) place) func(*testing.T) place {
 	}
 }
 
-func clientCertificate(version uint16) func(*testing.T) place {
-	return func(t *testing.T) place {
-		return tlsEndpoint(t, says(200, jsonType, grantBody), func(c *tls.Config) {
+func requireClientCertificate(version uint16) func(*testing.T) testTarget {
+	return func(t *testing.T) testTarget {
+		return tlsEndpoint(t, respondWith(200, jsonType, grantBody), func(c *tls.Config) {
 			c.ClientAuth, c.MinVersion, c.MaxVersion = tls.RequireAnyClientCert, version, version
 		})
 	}
 }
 
-func refusedByProxy(status string) func(*testing.T) place {
-	return func(t *testing.T) place {
-		return viaProxy(connectProxy(t, answers(status)), secure(says(200, jsonType, grantBody))(t))
+func refusedByProxy(status string) func(*testing.T) testTarget {
+	return func(t *testing.T) testTarget {
+		return viaProxy(connectProxy(t, replyWithStatus(status)), tlsTarget(respondWith(200, jsonType, grantBody))(t))
 	}
 }
 
-func TestFetch_SaysHowFarAFailureCame(t *testing.T) {
+func TestFetch_ReportsHowFarAFailedRequestGot(t *testing.T) {
 	t.Parallel()
-	for _, f := range failures {
+	for _, f := range failureCases {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
-			p := f.place(t)
+			p := f.target(t)
 			begin := time.Now()
-			e := fetchError(t, p.client(t, AuthBasic))
+			e := fetchError(t, p.newClient(t, AuthBasic))
 			took := time.Since(begin)
-			if e.Reach != f.reach || e.Code != f.code || e.Status != f.status || e.Retryable != f.again {
+			if e.Reach != f.reach || e.Code != f.code || e.Status != f.status || e.Retryable != f.retryable {
 				t.Errorf("%v: %v, status %d, again %v; want %v %s, status %d, again %v",
-					e, e.Reach, e.Status, e.Retryable, f.reach, f.code, f.status, f.again)
+					e, e.Reach, e.Status, e.Retryable, f.reach, f.code, f.status, f.retryable)
 			}
 			if e.Way() != (f.reach == Unreachable) {
 				t.Errorf("way: %v", e.Way())
@@ -193,8 +193,8 @@ func TestFetch_SaysHowFarAFailureCame(t *testing.T) {
 			if p.requests != nil && p.requests() != f.sent {
 				t.Errorf("%d requests arrived, want %d", p.requests(), f.sent)
 			}
-			if most := p.timeout + testenv.Slack; took > most {
-				t.Errorf("took %v, want at most %v", took, most)
+			if limit := p.timeout + testenv.Slack; took > limit {
+				t.Errorf("took %v, want at most %v", took, limit)
 			}
 			for _, secret := range []string{"canary", "svc", "page-"} {
 				if strings.Contains(e.Error(), secret) {
@@ -207,21 +207,21 @@ func TestFetch_SaysHowFarAFailureCame(t *testing.T) {
 
 // What is repeated within one acquisition was refused in words of the provider's.
 // Whatever else was written may have been granted.
-func TestResilient_RepeatsOnlyWhatTheProviderSaysItHasNotDone(t *testing.T) {
+func TestResilient_RetriesOnlyTemporaryOAuthErrors(t *testing.T) {
 	t.Parallel()
-	for _, f := range failures {
+	for _, f := range failureCases {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
-			p := f.place(t)
-			r, err := NewResilient(p.client(t, AuthBasic), ResilienceConfig{})
+			p := f.target(t)
+			r, err := NewResilient(p.newClient(t, AuthBasic), ResilienceConfig{})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := r.Fetch(flight(t)); err == nil {
+			if _, err := r.Fetch(flightContext(t)); err == nil {
 				t.Fatal("no error")
 			}
 			want := f.sent
-			if f.again {
+			if f.retryable {
 				want = 1 + maxRetries
 			}
 			if p.requests != nil && p.requests() != want {
@@ -245,10 +245,10 @@ func (s *silentProvider) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestFetch_EndsBeforeTheFlightDoes(t *testing.T) {
 	for _, late := range []time.Duration{0, time.Second, 5 * time.Second, 9 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			ctx := flight(t)
+			ctx := flightContext(t)
 			begin := time.Now()
 			time.Sleep(late)
-			r, err := NewResilient(client(t, Config{TokenEndpoint: "https://idp.example", Transport: new(silentProvider)}), ResilienceConfig{})
+			r, err := NewResilient(newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: new(silentProvider)}), ResilienceConfig{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -258,7 +258,7 @@ func TestFetch_EndsBeforeTheFlightDoes(t *testing.T) {
 				t.Errorf("after %v: %v", late, err)
 			}
 			left := 10*time.Second - time.Since(begin)
-			if share := (10*time.Second - late) / tellingShare; left < share {
+			if share := (10*time.Second - late) / reportTimeDivisor; left < share {
 				t.Errorf("after %v: %v are left to tell it, want %v", late, left, share)
 			}
 		})
@@ -276,27 +276,27 @@ func TestFetch_WaitsForASlowProvider(t *testing.T) {
 			}
 			return &http.Response{StatusCode: 200, Body: io.NopCloser(strings.NewReader(grantBody))}, nil
 		})
-		r, err := NewResilient(client(t, Config{TokenEndpoint: "https://idp.example", Transport: slow}), ResilienceConfig{})
+		r, err := NewResilient(newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: slow}), ResilienceConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.Fetch(flight(t)); err != nil {
+		if _, err := r.Fetch(flightContext(t)); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-func TestFetch_SaysWhenTheGrantWasAskedFor(t *testing.T) {
+func TestFetch_ReportsWhenTheSuccessfulRequestWasSent(t *testing.T) {
 	var arrived []time.Time
 	p := tlsEndpoint(t, func(w http.ResponseWriter, r *http.Request) {
 		arrived = append(arrived, time.Now())
 		if len(arrived) == 1 {
-			says(401, jsonType, `{"error":"invalid_client"}`)(w, r)
+			respondWith(401, jsonType, `{"error":"invalid_client"}`)(w, r)
 			return
 		}
-		says(200, jsonType, grantBody)(w, r)
+		respondWith(200, jsonType, grantBody)(w, r)
 	}, func(*tls.Config) {})
-	resp, err := p.client(t, AuthAuto).Fetch(t.Context())
+	resp, err := p.newClient(t, AuthAuto).Fetch(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -307,10 +307,10 @@ func TestFetch_SaysWhenTheGrantWasAskedFor(t *testing.T) {
 
 func TestFetch_EachRequestHasItsOwnHandshake(t *testing.T) {
 	var handshakes atomic.Int32
-	p := tlsEndpoint(t, says(200, jsonType, grantBody), func(c *tls.Config) {
+	p := tlsEndpoint(t, respondWith(200, jsonType, grantBody), func(c *tls.Config) {
 		c.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { handshakes.Add(1); return nil, nil }
 	})
-	c := p.client(t, AuthBasic)
+	c := p.newClient(t, AuthBasic)
 	for n := range 3 {
 		if _, err := c.Fetch(t.Context()); err != nil {
 			t.Fatal(err)
@@ -323,21 +323,21 @@ func TestFetch_EachRequestHasItsOwnHandshake(t *testing.T) {
 
 // What a probe has opened is for the request that it was made for, unless the provider has
 // closed it since.
-func TestFetch_TakesTheConnectionOfTheProbeBefore(t *testing.T) {
+func TestFetch_ReusesTheConnectionOfTheLastProbe(t *testing.T) {
 	var conns sync.Map
-	p := secure(says(200, jsonType, grantBody))(t)
+	p := tlsTarget(respondWith(200, jsonType, grantBody))(t)
 	p.transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 		conns.Store(conn, true)
 		return conn, err
 	}
 	dialed := func() (n int) { conns.Range(func(any, any) bool { n++; return true }); return n }
-	c := p.client(t, AuthBasic)
+	c := p.newClient(t, AuthBasic)
 	for n, between := range []func(){
 		func() {},
 		func() {
 			conns.Range(func(conn, _ any) bool { conn.(net.Conn).Close(); return true })
-			for c.at.line.spare.Load().Err() == nil {
+			for c.endpoint.connector.spare.Load().Err() == nil {
 				time.Sleep(time.Millisecond)
 			}
 		},
@@ -357,35 +357,35 @@ func TestFetch_TakesTheConnectionOfTheProbeBefore(t *testing.T) {
 }
 
 func TestFetch_ThroughAProxy(t *testing.T) {
-	p := secure(says(200, jsonType, grantBody))(t)
+	p := tlsTarget(respondWith(200, jsonType, grantBody))(t)
 	p.transport.TLSClientConfig.ServerName = "example.com"
-	p = viaProxy(connectProxy(t, tunnels), p)
-	if _, err := p.client(t, AuthBasic).Fetch(t.Context()); err != nil || p.requests() != 1 {
+	p = viaProxy(connectProxy(t, tunnelToTarget), p)
+	if _, err := p.newClient(t, AuthBasic).Fetch(t.Context()); err != nil || p.requests() != 1 {
 		t.Errorf("%d requests, %v", p.requests(), err)
 	}
 }
 
 // Which proxy is used is decided by the whole address, its port included.
-func TestFetch_AsksForTheProxyOfTheEndpoint(t *testing.T) {
+func TestFetch_SelectsTheProxyByHostAndPort(t *testing.T) {
 	for _, endpoint := range []string{"https://idp.example:8443/token", "https://[::1]:1/token", "http://[::1]:1/token", "http://127.0.0.1:1/token", "https://idp.example/token"} {
-		var asked []string
+		var queried []string
 		transport := &http.Transport{Proxy: func(r *http.Request) (*url.URL, error) {
-			asked = append(asked, r.URL.Scheme+"://"+r.URL.Host)
+			queried = append(queried, r.URL.Scheme+"://"+r.URL.Host)
 			return nil, errors.New("no way")
 		}}
-		fetchError(t, client(t, Config{TokenEndpoint: endpoint, Transport: transport}))
-		for _, a := range asked {
+		fetchError(t, newTestClient(t, Config{TokenEndpoint: endpoint, Transport: transport}))
+		for _, a := range queried {
 			if !strings.HasPrefix(endpoint, a+"/") {
 				t.Errorf("%s: asked for the proxy of %s", endpoint, a)
 			}
 		}
-		if len(asked) == 0 {
+		if len(queried) == 0 {
 			t.Errorf("%s: not asked for a proxy", endpoint)
 		}
 	}
 }
 
-func TestAddress(t *testing.T) {
+func TestDialAddress(t *testing.T) {
 	for endpoint, want := range map[string]string{
 		"https://idp.example/t":      "idp.example:443",
 		"http://localhost/t":         "localhost:80",
@@ -400,7 +400,7 @@ func TestAddress(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := address(u); got != want {
+		if got := dialAddress(u); got != want {
 			t.Errorf("%s: %s, want %s", endpoint, got, want)
 		}
 	}
@@ -408,18 +408,18 @@ func TestAddress(t *testing.T) {
 
 func TestFetch_CancelledWhileConnecting(t *testing.T) {
 	arrived := make(chan struct{}, 1)
-	addr := listener(t, func(c net.Conn) { arrived <- struct{}{}; swallows(c) })
+	addr := startListener(t, func(c net.Conn) { arrived <- struct{}{}; readForever(c) })
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { <-arrived; cancel() }()
 	begin := time.Now()
-	_, err := place{url: overTLS(addr)}.client(t, AuthBasic).Fetch(ctx)
+	_, err := testTarget{url: overTLS(addr)}.newClient(t, AuthBasic).Fetch(ctx)
 	if !errors.Is(err, context.Canceled) || time.Since(begin) > testenv.Slack {
 		t.Errorf("after %v: %v", time.Since(begin), err)
 	}
 }
 
 // What net/http says of a connection that ended is "EOF".
-func TestFetch_SaysWhereItFailedAndWhatHelps(t *testing.T) {
+func TestFetch_NamesTheFailingStepAndAHint(t *testing.T) {
 	want := map[string]struct{ text, hint string }{
 		"nobody listens":                       {"connection refused", "firewalls, and HttpProxy"},
 		"no such name":                         {"no such host", "DNS"},
@@ -441,14 +441,14 @@ func TestFetch_SaysWhereItFailedAndWhatHelps(t *testing.T) {
 		"HTML 200":                             {"", "HTML page"},
 		"redirect":                             {"redirect not followed; it leads to https://portal.example/", "redirects"},
 	}
-	for _, f := range failures {
+	for _, f := range failureCases {
 		w, ok := want[f.name]
 		if !ok {
 			continue
 		}
 		delete(want, f.name)
 		t.Run(f.name, func(t *testing.T) {
-			e := fetchError(t, f.place(t).client(t, AuthBasic))
+			e := fetchError(t, f.target(t).newClient(t, AuthBasic))
 			if !strings.Contains(e.Error(), w.text) || !strings.Contains(e.Hint, w.hint) {
 				t.Errorf("%v, hint %q; want %q and %q", e, e.Hint, w.text, w.hint)
 			}
@@ -462,7 +462,7 @@ func TestFetch_SaysWhereItFailedAndWhatHelps(t *testing.T) {
 // A connection ends with its answer, also where the provider would keep it.
 func TestFetch_KeepsNoConnection(t *testing.T) {
 	ended := make(chan error, 1)
-	addr := listener(t, func(c net.Conn) {
+	addr := startListener(t, func(c net.Conn) {
 		r, err := http.ReadRequest(bufio.NewReader(c))
 		if err != nil {
 			ended <- err
@@ -473,7 +473,7 @@ func TestFetch_KeepsNoConnection(t *testing.T) {
 		_, err = c.Read(make([]byte, 1))
 		ended <- err
 	})
-	if _, err := (place{url: "http://" + addr}).client(t, AuthBasic).Fetch(t.Context()); err != nil {
+	if _, err := (testTarget{url: "http://" + addr}).newClient(t, AuthBasic).Fetch(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	select {
@@ -490,7 +490,7 @@ func TestFetch_KeepsNoConnection(t *testing.T) {
 func TestFetch_FlightEndsWhileConnecting(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	_, err := place{url: overTLS(listener(t, swallows))}.client(t, AuthBasic).Fetch(ctx)
+	_, err := testTarget{url: overTLS(startListener(t, readForever))}.newClient(t, AuthBasic).Fetch(ctx)
 	if e, ok := errors.AsType[*Error](err); !ok || e.Reach != Unreachable || e.Code != CodeTimeout {
 		t.Errorf("got %v", err)
 	}
@@ -503,7 +503,7 @@ func TestFetch_ThroughAnotherRoundTripper(t *testing.T) {
 	refused := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	for _, c := range []struct {
 		name  string
-		tells func(*httptrace.ClientTrace)
+		trace func(*httptrace.ClientTrace)
 		err   error
 		want  Reach
 	}{
@@ -519,8 +519,8 @@ func TestFetch_ThroughAnotherRoundTripper(t *testing.T) {
 		{"written", func(tr *httptrace.ClientTrace) { tr.GetConn(""); tr.WroteRequest(httptrace.WroteRequestInfo{}) }, reset, Unanswered},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			e := fetchError(t, client(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
-				c.tells(httptrace.ContextClientTrace(r.Context()))
+			e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+				c.trace(httptrace.ContextClientTrace(r.Context()))
 				return nil, c.err
 			})}))
 			if e.Reach != c.want || e.Retryable {
@@ -530,15 +530,15 @@ func TestFetch_ThroughAnotherRoundTripper(t *testing.T) {
 	}
 }
 
-func TestProbe_SaysWhetherTheWayIsThere(t *testing.T) {
+func TestProbe_ReportsReachability(t *testing.T) {
 	t.Parallel()
-	for _, f := range failures {
+	for _, f := range failureCases {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
-			p := f.place(t)
+			p := f.target(t)
 			ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(p.timeout, time.Minute))
 			defer cancel()
-			err := p.client(t, AuthBasic).Probe(ctx)
+			err := p.newClient(t, AuthBasic).Probe(ctx)
 			// A server that wants to see a certificate says so after the handshake of TLS 1.3.
 			broken := f.reach == Unreachable && !strings.HasSuffix(f.name, "TLS 1.3")
 			e, ok := errors.AsType[*Error](err)
@@ -552,14 +552,16 @@ func TestProbe_SaysWhetherTheWayIsThere(t *testing.T) {
 	}
 }
 
-type probing struct{ err error }
+type proberTransport struct{ err error }
 
-func (probing) RoundTrip(*http.Request) (*http.Response, error) { return nil, errors.New("asked") }
-func (p probing) Probe(context.Context) error                   { return p.err }
+func (proberTransport) RoundTrip(*http.Request) (*http.Response, error) {
+	return nil, errors.New("asked")
+}
+func (p proberTransport) Probe(context.Context) error { return p.err }
 
-func TestProbe_AsksTheRoundTripper(t *testing.T) {
+func TestProbe_UsesTheRoundTrippersProbe(t *testing.T) {
 	for _, want := range []error{nil, syscall.ECONNREFUSED} {
-		r, err := NewResilient(client(t, Config{TokenEndpoint: "https://idp.example", Transport: probing{want}}), ResilienceConfig{})
+		r, err := NewResilient(newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: proberTransport{want}}), ResilienceConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -567,22 +569,22 @@ func TestProbe_AsksTheRoundTripper(t *testing.T) {
 			t.Errorf("%v, want %v", err, want)
 		}
 	}
-	if err := client(t, Config{TokenEndpoint: "https://idp.example", Transport: new(silentProvider)}).Probe(t.Context()); err != nil {
+	if err := newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: new(silentProvider)}).Probe(t.Context()); err != nil {
 		t.Errorf("a RoundTripper that cannot tell: %v", err)
 	}
 }
 
-// ending is a body that ends well, but only when its reader has given up.
-type ending struct{ ctx context.Context }
+// eofOnCancelBody is a body that ends well, but only when its reader has given up.
+type eofOnCancelBody struct{ ctx context.Context }
 
-func (e ending) Read([]byte) (int, error) { <-e.ctx.Done(); return 0, io.EOF }
-func (ending) Close() error               { return nil }
+func (e eofOnCancelBody) Read([]byte) (int, error) { <-e.ctx.Done(); return 0, io.EOF }
+func (eofOnCancelBody) Close() error               { return nil }
 
 // A server may end its answer because we hang up.
-func TestFetch_AnAnswerThatEndsWithOurPatienceIsNone(t *testing.T) {
+func TestFetch_BodyThatEndsAtTheTimeoutIsATimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := fetchError(t, client(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
-			return &http.Response{StatusCode: 200, Body: ending{r.Context()}}, nil
+		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+			return &http.Response{StatusCode: 200, Body: eofOnCancelBody{r.Context()}}, nil
 		})}))
 		if e.Code != CodeTimeout || e.Reach != Unanswered {
 			t.Errorf("got %v, %v", e, e.Reach)
@@ -590,9 +592,9 @@ func TestFetch_AnAnswerThatEndsWithOurPatienceIsNone(t *testing.T) {
 	})
 }
 
-// TestFetch_WhomARefusalBinds: what anybody on the way can write binds one node, and for a
+// TestFetch_ReachAndBackoffOfRefusals: what anybody on the way can write binds one node, and for a
 // minute at the most.
-func TestFetch_WhomARefusalBinds(t *testing.T) {
+func TestFetch_ReachAndBackoffOfRefusals(t *testing.T) {
 	const anHour = "3600"
 	for _, c := range []struct {
 		name     string
@@ -602,15 +604,15 @@ func TestFetch_WhomARefusalBinds(t *testing.T) {
 		down     bool // an operator may go past it
 		ofClient bool // another instance may know better
 	}{
-		{"503 of a load balancer", retryAfterHeader(anHour, says(503, htmlType, page)), Unanswered, time.Minute, false, false},
-		{"502 of a load balancer", retryAfterHeader(anHour, says(502, htmlType, page)), Unanswered, time.Minute, false, false},
-		{"503 of a load balancer, some seconds", retryAfterHeader("5", says(503, htmlType, page)), Unanswered, 5 * time.Second, false, false},
-		{"503 in words", retryAfterHeader(anHour, says(503, jsonType, `{"error":"temporarily_unavailable"}`)), Answered, MaxRetryAfter, true, false},
-		{"429 of whoever", retryAfterHeader(anHour, says(429, htmlType, page)), Answered, MaxRetryAfter, false, false},
-		{"429 in words", says(429, jsonType, `{"error":"temporarily_unavailable"}`), Answered, 0, false, false},
-		{"client not known", says(401, jsonType, `{"error":"invalid_client"}`), Answered, pauseCredentials, false, true},
-		{"client not known, and to be asked later", retryAfterHeader("60", says(401, jsonType, `{"error":"invalid_client"}`)), Answered, time.Minute, false, false},
-		{"scope not allowed", says(400, jsonType, `{"error":"invalid_scope"}`), Answered, pauseCredentials, false, false},
+		{"503 of a load balancer", retryAfterHeader(anHour, respondWith(503, htmlType, htmlPage)), Unanswered, time.Minute, false, false},
+		{"502 of a load balancer", retryAfterHeader(anHour, respondWith(502, htmlType, htmlPage)), Unanswered, time.Minute, false, false},
+		{"503 of a load balancer, some seconds", retryAfterHeader("5", respondWith(503, htmlType, htmlPage)), Unanswered, 5 * time.Second, false, false},
+		{"503 in words", retryAfterHeader(anHour, respondWith(503, jsonType, `{"error":"temporarily_unavailable"}`)), Answered, MaxRetryAfter, true, false},
+		{"429 of whoever", retryAfterHeader(anHour, respondWith(429, htmlType, htmlPage)), Answered, MaxRetryAfter, false, false},
+		{"429 in words", respondWith(429, jsonType, `{"error":"temporarily_unavailable"}`), Answered, 0, false, false},
+		{"client not known", respondWith(401, jsonType, `{"error":"invalid_client"}`), Answered, configErrorBackoff, false, true},
+		{"client not known, and to be asked later", retryAfterHeader("60", respondWith(401, jsonType, `{"error":"invalid_client"}`)), Answered, time.Minute, false, false},
+		{"scope not allowed", respondWith(400, jsonType, `{"error":"invalid_scope"}`), Answered, configErrorBackoff, false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			srv := httptest.NewServer(c.answer)

@@ -41,9 +41,9 @@ const (
 	// a fleet's quiet is not one node's to break.
 	maxRetries    = 2
 	minRetryDelay = 250 * time.Millisecond
-	// finishTime is what a retry must have left of its context to be worth
+	// minRequestTime is what a retry must have left of its context to be worth
 	// sending.
-	finishTime = 500 * time.Millisecond
+	minRequestTime = 500 * time.Millisecond
 
 	defaultBreakerThreshold = 5
 	defaultBreakerTimeout   = time.Minute
@@ -78,12 +78,12 @@ type ResilienceConfig struct {
 type Resilient struct {
 	next    Fetcher
 	cfg     ResilienceConfig
-	budget  budget
+	budget  rateLimiter
 	breaker *gobreaker.CircuitBreaker[Response] // nil when disabled
 
 	mu       sync.Mutex
 	openedAt time.Time
-	last     *Error   // why the last request failed; nil after a success
+	lastErr  *Error   // why the last request failed; nil after a success
 	warned   []string // what has been logged of answers that are taken although they are wrong
 }
 
@@ -102,8 +102,8 @@ func NewResilient(next Fetcher, cfg ResilienceConfig) (*Resilient, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	r := &Resilient{next: next, cfg: cfg, budget: newBudget()}
-	cfg.Metrics.breakerState.WithLabelValues(cfg.Server).Set(stateValue(gobreaker.StateClosed))
+	r := &Resilient{next: next, cfg: cfg, budget: newRateLimiter()}
+	cfg.Metrics.breakerState.WithLabelValues(cfg.Server).Set(breakerGaugeValue(gobreaker.StateClosed))
 	if cfg.BreakerEnabled {
 		r.breaker = gobreaker.NewCircuitBreaker[Response](r.breakerSettings())
 	}
@@ -125,22 +125,22 @@ func (r *Resilient) breakerSettings() gobreaker.Settings {
 		IsExcluded: func(err error) bool {
 			return errors.Is(err, context.Canceled) || errors.Is(err, errBudget)
 		},
-		OnStateChange: r.breakerChanged,
+		OnStateChange: r.onBreakerChange,
 	}
 }
 
-func (r *Resilient) breakerChanged(server string, from, to gobreaker.State) {
+func (r *Resilient) onBreakerChange(server string, from, to gobreaker.State) {
 	if to == gobreaker.StateOpen {
 		r.mu.Lock()
 		r.openedAt = time.Now()
 		r.mu.Unlock()
 	}
-	r.cfg.Metrics.breakerState.WithLabelValues(server).Set(stateValue(to))
+	r.cfg.Metrics.breakerState.WithLabelValues(server).Set(breakerGaugeValue(to))
 	r.cfg.Log.Warn("circuit breaker of token endpoint changed", "server", server, "from", from.String(), "to", to.String())
 }
 
-// stateValue maps a state to what dashboards of the Python plugin expect.
-func stateValue(s gobreaker.State) float64 {
+// breakerGaugeValue maps a state to what dashboards of the Python plugin expect.
+func breakerGaugeValue(s gobreaker.State) float64 {
 	return map[gobreaker.State]float64{gobreaker.StateOpen: 1, gobreaker.StateHalfOpen: 2}[s]
 }
 
@@ -151,66 +151,66 @@ func (r *Resilient) Probe(ctx context.Context) error { return r.next.Probe(ctx) 
 // Fetch obtains a token from the wrapped provider.
 func (r *Resilient) Fetch(ctx context.Context) (Response, error) {
 	if r.breaker == nil {
-		return r.attempts(ctx)
+		return r.fetchWithRetries(ctx)
 	}
-	resp, err := r.breaker.Execute(func() (Response, error) { return r.attempts(ctx) })
+	resp, err := r.breaker.Execute(func() (Response, error) { return r.fetchWithRetries(ctx) })
 	if errors.Is(err, gobreaker.ErrOpenState) || errors.Is(err, gobreaker.ErrTooManyRequests) {
 		r.cfg.Metrics.rejections.WithLabelValues(r.cfg.Server).Inc()
-		return Response{}, r.explain(&Error{
-			Code: CodeUnavailable, RetryAfter: r.breakerLeft(), Err: err, unsent: true,
+		return Response{}, r.withLastCause(&Error{
+			Code: CodeUnavailable, RetryAfter: r.breakerRetryAfter(), Err: err, unsent: true,
 			Hint: "the circuit breaker of this server is open after repeated failures; the log has their cause",
 		})
 	}
 	return resp, err
 }
 
-// breakerLeft is when the breaker lets the next request through, at least a
+// breakerRetryAfter is when the breaker lets the next request through, at least a
 // second, as one that is half-open waits for the request under way.
-func (r *Resilient) breakerLeft() time.Duration {
+func (r *Resilient) breakerRetryAfter() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return max(time.Second, r.cfg.BreakerTimeout-time.Since(r.openedAt))
 }
 
-// attempts sends a request and at most maxRetries more.
-func (r *Resilient) attempts(ctx context.Context) (Response, error) {
-	if quiet := r.cfg.Quiet.left(); quiet != nil {
-		return Response{}, quiet
+// fetchWithRetries sends a request and at most maxRetries more.
+func (r *Resilient) fetchWithRetries(ctx context.Context) (Response, error) {
+	if throttle := r.cfg.Quiet.activeThrottle(); throttle != nil {
+		return Response{}, throttle
 	}
-	if spent := r.budget.take(); spent != nil {
-		return Response{}, r.explain(spent)
+	if denied := r.budget.reserve(); denied != nil {
+		return Response{}, r.withLastCause(denied)
 	}
 	for n := 1; ; n++ {
 		resp, err := r.next.Fetch(ctx)
 		if err == nil {
-			r.note(nil)
-			r.warn(resp.Warnings)
-			r.budget.settle(resp.Requests, resp.Lifetime)
+			r.setLastError(nil)
+			r.logWarningsOnce(resp.Warnings)
+			r.budget.recordRequests(resp.Requests, resp.Lifetime)
 			return resp, nil
 		}
 		e, ok := errors.AsType[*Error](err)
 		if !ok {
 			return Response{}, err
 		}
-		r.note(e)
-		r.cfg.Quiet.note(e)
-		r.budget.settle(e.Requests, 0)
-		if !e.Retryable || n >= r.maxAttempts() || !r.pause(ctx, n) || r.budget.take() != nil {
+		r.setLastError(e)
+		r.cfg.Quiet.recordThrottle(e)
+		r.budget.recordRequests(e.Requests, 0)
+		if !e.Retryable || n >= r.maxAttempts() || !r.waitBeforeRetry(ctx, n) || r.budget.reserve() != nil {
 			return Response{}, err
 		}
 		r.cfg.Metrics.retries.WithLabelValues(r.cfg.Server).Inc()
 	}
 }
 
-// note remembers how the last request went.
-func (r *Resilient) note(e *Error) {
+// setLastError remembers how the last request went.
+func (r *Resilient) setLastError(e *Error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.last = e
+	r.lastErr = e
 }
 
-// warn logs each warning once.
-func (r *Resilient) warn(warnings []string) {
+// logWarningsOnce logs each warning once.
+func (r *Resilient) logWarningsOnce(warnings []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, w := range warnings {
@@ -221,16 +221,16 @@ func (r *Resilient) warn(warnings []string) {
 	}
 }
 
-// explain gives a spent budget, or an open breaker, the cause behind it: an operator is
+// withLastCause gives a spent budget, or an open breaker, the cause behind it: an operator is
 // to read that the connection is refused, not that it was tried too often.
-func (r *Resilient) explain(spent *Error) *Error {
+func (r *Resilient) withLastCause(denied *Error) *Error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.last == nil {
-		return spent
+	if r.lastErr == nil {
+		return denied
 	}
-	e := *r.last
-	e.RetryAfter, e.Retryable, e.unsent, e.Err = spent.RetryAfter, false, true, fmt.Errorf("%w; the last request: %w", spent.Err, r.last)
+	e := *r.lastErr
+	e.RetryAfter, e.Retryable, e.unsent, e.Err = denied.RetryAfter, false, true, fmt.Errorf("%w; the last request: %w", denied.Err, r.lastErr)
 	return &e
 }
 
@@ -241,10 +241,10 @@ func (r *Resilient) maxAttempts() int {
 	return 1 + maxRetries
 }
 
-// pause waits before retry n and reports whether ctx has time left for it.
-func (r *Resilient) pause(ctx context.Context, n int) bool {
-	d := r.delay(n)
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < d+finishTime {
+// waitBeforeRetry waits before retry n and reports whether ctx has time left for it.
+func (r *Resilient) waitBeforeRetry(ctx context.Context, n int) bool {
+	d := r.retryDelay(n)
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < d+minRequestTime {
 		return false
 	}
 	t := time.NewTimer(d)
@@ -257,9 +257,9 @@ func (r *Resilient) pause(ctx context.Context, n int) bool {
 	}
 }
 
-// delay is the pause before retry n, with a fifth of jitter so that a fleet's
+// retryDelay is the pause before retry n, with a fifth of jitter so that a fleet's
 // retries spread.
-func (r *Resilient) delay(n int) time.Duration {
+func (r *Resilient) retryDelay(n int) time.Duration {
 	d := max(r.cfg.RetryInitialDelay, minRetryDelay)
 	switch r.cfg.RetryStrategy {
 	case RetryLinear:
@@ -278,8 +278,8 @@ func (r *Resilient) delay(n int) time.Duration {
 			d = time.Duration(min(float64(d)*factor, float64(time.Hour)))
 		}
 	}
-	if most := r.cfg.RetryMaxDelay; most > 0 {
-		d = max(min(d, most), minRetryDelay)
+	if limit := r.cfg.RetryMaxDelay; limit > 0 {
+		d = max(min(d, limit), minRetryDelay)
 	}
 	return d + rand.N(d/5+1)
 }

@@ -11,19 +11,19 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 )
 
-// script answers one step per call, the last one for ever.
-type script struct {
-	steps []step
+// scriptedFetcher answers one step per call, the last one for ever.
+type scriptedFetcher struct {
+	steps []scriptStep
 	calls []time.Time
 }
 
-type step struct {
+type scriptStep struct {
 	err  *Error
 	life time.Duration
 	took time.Duration
 }
 
-func (s *script) Fetch(context.Context) (Response, error) {
+func (s *scriptedFetcher) Fetch(context.Context) (Response, error) {
 	st := s.steps[min(len(s.calls), len(s.steps)-1)]
 	s.calls = append(s.calls, time.Now())
 	time.Sleep(st.took) // only inside bubbles
@@ -38,9 +38,9 @@ func (s *script) Fetch(context.Context) (Response, error) {
 	return Response{AccessToken: NewSecret("tok"), Scheme: "Bearer", Lifetime: life}, nil
 }
 
-func (s *script) Probe(context.Context) error { return nil }
+func (s *scriptedFetcher) Probe(context.Context) error { return nil }
 
-func resilient(t *testing.T, s *script, cfg ResilienceConfig) *Resilient {
+func newTestResilient(t *testing.T, s *scriptedFetcher, cfg ResilienceConfig) *Resilient {
 	t.Helper()
 	m, err := NewMetrics(prometheus.NewPedanticRegistry())
 	if err != nil {
@@ -54,20 +54,20 @@ func resilient(t *testing.T, s *script, cfg ResilienceConfig) *Resilient {
 	return r
 }
 
-// flight is the context a backend gives to a fill.
-func flight(t *testing.T) context.Context {
+// flightContext is the context a backend gives to a fill.
+func flightContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-var unavailable = step{err: &Error{Code: CodeUnavailable, Status: 503, Retryable: true}}
+var unavailable = scriptStep{err: &Error{Code: CodeUnavailable, Status: 503, Retryable: true}}
 
-func TestResilient_RepeatsWhatMaySucceed(t *testing.T) {
+func TestResilient_RetriesRetryableErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{steps: []step{unavailable, unavailable, {}}}
-		r := resilient(t, s, ResilienceConfig{})
-		if _, err := r.Fetch(flight(t)); err != nil {
+		s := &scriptedFetcher{steps: []scriptStep{unavailable, unavailable, {}}}
+		r := newTestResilient(t, s, ResilienceConfig{})
+		if _, err := r.Fetch(flightContext(t)); err != nil {
 			t.Fatal(err)
 		}
 		if len(s.calls) != 3 {
@@ -83,20 +83,20 @@ func TestResilient_RepeatsWhatMaySucceed(t *testing.T) {
 	})
 }
 
-func TestResilient_NeverRepeats(t *testing.T) {
+func TestResilient_DoesNotRetryOtherErrors(t *testing.T) {
 	for _, e := range []*Error{
 		{Code: CodeUnavailable, Status: 429},
 		{Code: CodeUnavailable, Status: 503, RetryAfter: time.Second},
-		{Code: CodeCredentials, Status: 401, RetryAfter: pauseCredentials},
+		{Code: CodeCredentials, Status: 401, RetryAfter: configErrorBackoff},
 		{Code: CodeTLS, Reach: Unreachable},
-		{Code: CodeResponse, Status: 200, RetryAfter: pauseResponse},
+		{Code: CodeResponse, Status: 200, RetryAfter: badResponseBackoff},
 		{Code: CodeConnection, Reach: Unreachable},
 		{Code: CodeUnavailable, Status: 502, Reach: Unanswered},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &script{steps: []step{{err: e}}}
-			r := resilient(t, s, ResilienceConfig{})
-			if _, err := r.Fetch(flight(t)); err == nil || len(s.calls) != 1 {
+			s := &scriptedFetcher{steps: []scriptStep{{err: e}}}
+			r := newTestResilient(t, s, ResilienceConfig{})
+			if _, err := r.Fetch(flightContext(t)); err == nil || len(s.calls) != 1 {
 				t.Errorf("%v: %d calls, %v", e, len(s.calls), err)
 			}
 		})
@@ -123,9 +123,9 @@ func TestResilient_ConfigurationOnlyTightens(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &script{steps: []step{unavailable}}
-				r := resilient(t, s, c.cfg)
-				if _, err := r.Fetch(flight(t)); err == nil {
+				s := &scriptedFetcher{steps: []scriptStep{unavailable}}
+				r := newTestResilient(t, s, c.cfg)
+				if _, err := r.Fetch(flightContext(t)); err == nil {
 					t.Fatal("no error")
 				}
 				if len(s.calls) != c.calls {
@@ -137,59 +137,59 @@ func TestResilient_ConfigurationOnlyTightens(t *testing.T) {
 			})
 		})
 	}
-	if _, err := NewResilient(&script{}, ResilienceConfig{RetryStrategy: "fibonacci"}); err == nil {
+	if _, err := NewResilient(&scriptedFetcher{}, ResilienceConfig{RetryStrategy: "fibonacci"}); err == nil {
 		t.Error("unknown strategy: accepted")
 	}
 }
 
-func TestResilient_BudgetHoldsWhateverIsAsked(t *testing.T) {
+func TestResilient_BudgetLimitsAnyCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{steps: []step{unavailable}}
-		r := resilient(t, s, ResilienceConfig{})
+		s := &scriptedFetcher{steps: []scriptStep{unavailable}}
+		r := newTestResilient(t, s, ResilienceConfig{})
 		for range 600 { // ten minutes of a caller that does not listen
-			if _, err := r.Fetch(flight(t)); err == nil {
+			if _, err := r.Fetch(flightContext(t)); err == nil {
 				t.Fatal("no error")
 			}
 			time.Sleep(time.Second)
 		}
 		took := s.calls[len(s.calls)-1].Sub(s.calls[0])
-		if most := budgetBurst + int(took/budgetInterval); len(s.calls) > most {
-			t.Errorf("%d requests in %v, want at most %d", len(s.calls), took, most)
+		if limit := budgetBurst + int(took/budgetInterval); len(s.calls) > limit {
+			t.Errorf("%d requests in %v, want at most %d", len(s.calls), took, limit)
 		}
 	})
 }
 
-func TestResilient_SpentBudgetSaysWhenToAskAgain(t *testing.T) {
+func TestResilient_SpentBudgetSetsRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{steps: []step{{}}}
-		r := resilient(t, s, ResilienceConfig{})
+		s := &scriptedFetcher{steps: []scriptStep{{}}}
+		r := newTestResilient(t, s, ResilienceConfig{})
 		for range budgetBurst {
-			if _, err := r.Fetch(flight(t)); err != nil {
+			if _, err := r.Fetch(flightContext(t)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		_, err := r.Fetch(flight(t))
+		_, err := r.Fetch(flightContext(t))
 		e, ok := errors.AsType[*Error](err)
 		if !ok || e.Code != CodeUnavailable || e.RetryAfter <= 0 || e.RetryAfter > budgetInterval || e.Way() {
 			t.Fatalf("got %+v", err)
 		}
 		time.Sleep(e.RetryAfter)
-		if _, err := r.Fetch(flight(t)); err != nil {
+		if _, err := r.Fetch(flightContext(t)); err != nil {
 			t.Errorf("after the pause: %v", err)
 		}
 	})
 }
 
-func TestResilient_SpentBudgetNamesWhatSpentIt(t *testing.T) {
+func TestResilient_SpentBudgetReportsTheLastFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{steps: []step{{err: &Error{Code: CodeConnection, Reach: Unreachable, Err: errors.New("connection refused")}}}}
-		r := resilient(t, s, ResilienceConfig{})
+		s := &scriptedFetcher{steps: []scriptStep{{err: &Error{Code: CodeConnection, Reach: Unreachable, Err: errors.New("connection refused")}}}}
+		r := newTestResilient(t, s, ResilienceConfig{})
 		for range budgetBurst {
-			if _, err := r.Fetch(flight(t)); err == nil {
+			if _, err := r.Fetch(flightContext(t)); err == nil {
 				t.Fatal("no error")
 			}
 		}
-		_, err := r.Fetch(flight(t))
+		_, err := r.Fetch(flightContext(t))
 		e, ok := errors.AsType[*Error](err)
 		if !ok || e.Code != CodeConnection || !e.Way() || e.RetryAfter <= 0 || !errors.Is(err, errBudget) {
 			t.Errorf("got %+v, want the refused connection and when to ask again", err)
@@ -199,12 +199,12 @@ func TestResilient_SpentBudgetNamesWhatSpentIt(t *testing.T) {
 
 func TestResilient_BudgetCountsEveryRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{steps: []step{{err: &Error{Code: CodeCredentials, Requests: 2}}}}
-		r := resilient(t, s, ResilienceConfig{})
+		s := &scriptedFetcher{steps: []scriptStep{{err: &Error{Code: CodeCredentials, Requests: 2}}}}
+		r := newTestResilient(t, s, ResilienceConfig{})
 		for range 2 {
-			_, _ = r.Fetch(flight(t))
+			_, _ = r.Fetch(flightContext(t))
 		}
-		_, err := r.Fetch(flight(t)) // 4 of 3 are spent
+		_, err := r.Fetch(flightContext(t)) // 4 of 3 are spent
 		if e, ok := errors.AsType[*Error](err); !ok || e.RetryAfter < budgetInterval {
 			t.Errorf("got %v", err)
 		}
@@ -213,10 +213,10 @@ func TestResilient_BudgetCountsEveryRequest(t *testing.T) {
 
 func TestResilient_ShortTokensGetOneRequestPerHalfLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{steps: []step{{life: 2 * time.Second}}}
-		r := resilient(t, s, ResilienceConfig{})
+		s := &scriptedFetcher{steps: []scriptStep{{life: 2 * time.Second}}}
+		r := newTestResilient(t, s, ResilienceConfig{})
 		for i := range 20 {
-			if _, err := r.Fetch(flight(t)); err != nil {
+			if _, err := r.Fetch(flightContext(t)); err != nil {
 				t.Fatalf("request %d: %v", i, err)
 			}
 			time.Sleep(time.Second)
@@ -226,28 +226,28 @@ func TestResilient_ShortTokensGetOneRequestPerHalfLife(t *testing.T) {
 
 func TestResilient_BreakerOpensAndLetsOneThrough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slow := step{err: &Error{Code: CodeUnavailable}, took: 5 * time.Second}
-		s := &script{steps: []step{{err: &Error{Code: CodeUnavailable}}, {err: &Error{Code: CodeCredentials, Hint: "the secret has expired"}}, slow, {}}}
-		r := resilient(t, s, ResilienceConfig{BreakerEnabled: true, BreakerThreshold: 2, BreakerTimeout: time.Minute})
+		slow := scriptStep{err: &Error{Code: CodeUnavailable}, took: 5 * time.Second}
+		s := &scriptedFetcher{steps: []scriptStep{{err: &Error{Code: CodeUnavailable}}, {err: &Error{Code: CodeCredentials, Hint: "the secret has expired"}}, slow, {}}}
+		r := newTestResilient(t, s, ResilienceConfig{BreakerEnabled: true, BreakerThreshold: 2, BreakerTimeout: time.Minute})
 		state := r.cfg.Metrics.breakerState.WithLabelValues("pacs")
 		for range 2 {
-			_, _ = r.Fetch(flight(t))
+			_, _ = r.Fetch(flightContext(t))
 			time.Sleep(10 * time.Second)
 		}
-		_, err := r.Fetch(flight(t))
+		_, err := r.Fetch(flightContext(t))
 		if e, ok := errors.AsType[*Error](err); !ok || e.Hint != "the secret has expired" || e.RetryAfter != 50*time.Second || len(s.calls) != 2 || testutil.ToFloat64(state) != 1 {
 			t.Fatalf("open: %v after %d calls, state %v", err, len(s.calls), testutil.ToFloat64(state))
 		}
 		time.Sleep(51 * time.Second)
 		for range 5 { // half-open: one asks, the others are turned away
-			go func() { _, _ = r.Fetch(flight(t)) }()
+			go func() { _, _ = r.Fetch(flightContext(t)) }()
 		}
 		synctest.Wait()
 		if len(s.calls) != 3 || testutil.ToFloat64(state) != 2 {
 			t.Fatalf("half-open: %d calls, state %v", len(s.calls), testutil.ToFloat64(state))
 		}
 		time.Sleep(70 * time.Second) // the probe failed; the next succeeds
-		if _, err := r.Fetch(flight(t)); err != nil || testutil.ToFloat64(state) != 0 {
+		if _, err := r.Fetch(flightContext(t)); err != nil || testutil.ToFloat64(state) != 0 {
 			t.Errorf("closed again: %v, state %v", err, testutil.ToFloat64(state))
 		}
 		if got := testutil.ToFloat64(r.cfg.Metrics.rejections.WithLabelValues("pacs")); got != 5 {
@@ -256,12 +256,12 @@ func TestResilient_BreakerOpensAndLetsOneThrough(t *testing.T) {
 	})
 }
 
-func TestResilient_OurOwnStopDoesNotOpenTheBreaker(t *testing.T) {
+func TestResilient_CancellationDoesNotOpenTheBreaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{steps: []step{{err: &Error{Code: CodeConnection, Err: context.Canceled}}}}
-		r := resilient(t, s, ResilienceConfig{BreakerEnabled: true, BreakerThreshold: 1})
+		s := &scriptedFetcher{steps: []scriptStep{{err: &Error{Code: CodeConnection, Err: context.Canceled}}}}
+		r := newTestResilient(t, s, ResilienceConfig{BreakerEnabled: true, BreakerThreshold: 1})
 		for range 3 {
-			_, _ = r.Fetch(flight(t))
+			_, _ = r.Fetch(flightContext(t))
 		}
 		if len(s.calls) != 3 {
 			t.Errorf("%d calls", len(s.calls))
@@ -269,7 +269,7 @@ func TestResilient_OurOwnStopDoesNotOpenTheBreaker(t *testing.T) {
 	})
 }
 
-func TestNewMetrics_TellsOfADuplicate(t *testing.T) {
+func TestNewMetrics_FailsOnDuplicateRegistration(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	if _, err := NewMetrics(reg); err != nil {
 		t.Fatal(err)
@@ -283,22 +283,22 @@ func TestNewMetrics_TellsOfADuplicate(t *testing.T) {
 func TestResilient_A429HoldsForAllServersOfTheClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quiet := new(Quiet)
-		throttled := &script{steps: []step{{err: &Error{Code: CodeUnavailable, Status: 429, RetryAfter: 7 * time.Second}}, {}}}
-		other := &script{steps: []step{{}, {}}}
-		a, b := resilient(t, throttled, ResilienceConfig{Quiet: quiet}), resilient(t, other, ResilienceConfig{Quiet: quiet})
-		if _, err := b.Fetch(flight(t)); err != nil {
+		throttled := &scriptedFetcher{steps: []scriptStep{{err: &Error{Code: CodeUnavailable, Status: 429, RetryAfter: 7 * time.Second}}, {}}}
+		other := &scriptedFetcher{steps: []scriptStep{{}, {}}}
+		a, b := newTestResilient(t, throttled, ResilienceConfig{Quiet: quiet}), newTestResilient(t, other, ResilienceConfig{Quiet: quiet})
+		if _, err := b.Fetch(flightContext(t)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := a.Fetch(flight(t)); err == nil {
+		if _, err := a.Fetch(flightContext(t)); err == nil {
 			t.Fatal("granted")
 		}
 		time.Sleep(2 * time.Second)
-		_, err := b.Fetch(flight(t))
+		_, err := b.Fetch(flightContext(t))
 		if e, ok := errors.AsType[*Error](err); !ok || e.Status != 429 || e.RetryAfter != 5*time.Second || len(other.calls) != 1 {
 			t.Errorf("the other scope: %v after %d calls", err, len(other.calls))
 		}
 		time.Sleep(5 * time.Second)
-		if _, err := b.Fetch(flight(t)); err != nil {
+		if _, err := b.Fetch(flightContext(t)); err != nil {
 			t.Errorf("after the pause: %v", err)
 		}
 	})

@@ -42,9 +42,9 @@ type Response struct {
 	Warnings    []string      // in what the answer is not as RFC 6749 wants it; no word of the provider's
 }
 
-// wire holds the fields of a token response or error that are read. All are
+// wireResponse holds the fields of a token response or error that are read. All are
 // raw: a field of a surprising type must not hide the others.
-type wire struct {
+type wireResponse struct {
 	AccessToken json.RawMessage `json:"access_token"`
 	TokenType   json.RawMessage `json:"token_type"`
 	ExpiresIn   json.RawMessage `json:"expires_in"`
@@ -76,9 +76,9 @@ func readBody(r io.Reader) ([]byte, error) {
 	return body, nil
 }
 
-// unpacked reads the body of an answer that came packed. Nobody has to ask for it: boxes on
+// decompressedBody reads the body of an answer that came packed. Nobody has to ask for it: boxes on
 // the way pack what they please, and gzip is told by how it begins.
-func unpacked(resp *http.Response) io.Reader {
+func decompressedBody(resp *http.Response) io.Reader {
 	body := bufio.NewReader(resp.Body)
 	head, _ := body.Peek(2) // a failure is met again by whoever reads
 	switch {
@@ -102,10 +102,10 @@ const (
 	warnType   = "token_type means bearer and does not say it; it is used as one"
 )
 
-// parse reads a successful answer, given at a time of the provider's clock. Errors
+// parseTokenResponse reads a successful answer, given at a time of the provider's clock. Errors
 // hold no byte of it.
-func parse(body []byte, at time.Time, assumed time.Duration) (Response, *Error) {
-	var w wire
+func parseTokenResponse(body []byte, now time.Time, assumed time.Duration) (Response, *Error) {
+	var w wireResponse
 	body = bytes.TrimPrefix(body, []byte("\xef\xbb\xbf"))
 	// The text of a JSON error quotes the offending character.
 	if json.Unmarshal(body, &w) != nil || !isObject(body) {
@@ -114,126 +114,126 @@ func parse(body []byte, at time.Time, assumed time.Duration) (Response, *Error) 
 	if len(w.AccessToken) == 0 {
 		w.AccessToken = w.GoogleToken
 	}
-	token, ok := text(w.AccessToken)
+	token, ok := jsonString(w.AccessToken)
 	if !ok || token == "" {
-		return Response{}, withoutToken(w)
+		return Response{}, missingTokenError(w)
 	}
-	if !sendable(token) {
-		return Response{}, &Error{Code: CodeValidation, RetryAfter: pauseResponse, Err: errBadToken}
+	if !isValidInHeader(token) {
+		return Response{}, &Error{Code: CodeValidation, RetryAfter: badResponseBackoff, Err: errBadToken}
 	}
-	warning, err := bearer(w.TokenType)
+	warning, err := checkTokenType(w.TokenType)
 	if err != nil {
-		return Response{}, &Error{Code: CodeResponse, RetryAfter: pauseResponse, Err: err}
+		return Response{}, &Error{Code: CodeResponse, RetryAfter: badResponseBackoff, Err: err}
 	}
 	r := Response{AccessToken: NewSecret(token), Scheme: "Bearer"}
 	if warning != "" {
 		r.Warnings = append(r.Warnings, warning)
 	}
-	r.Lifetime, r.Assumed = lifetime(w, token, at, assumed)
+	r.Lifetime, r.Assumed = tokenLifetime(w, token, now, assumed)
 	return r, nil
 }
 
 // badResponse is an answer that the provider need not have written.
 func badResponse(err error) *Error {
-	return &Error{Code: CodeResponse, Reach: Unanswered, RetryAfter: pauseResponse, Err: err}
+	return &Error{Code: CodeResponse, Reach: Unanswered, RetryAfter: badResponseBackoff, Err: err}
 }
 
-// withoutToken tells a refusal sent with status 200 from nonsense.
-func withoutToken(w wire) *Error {
-	code := knownOAuth(plainText(w.Error))
+// missingTokenError tells a refusal sent with status 200 from nonsense.
+func missingTokenError(w wireResponse) *Error {
+	code := knownOAuthCode(jsonStringOrEmpty(w.Error))
 	if code == "" {
 		return badResponse(errNoToken)
 	}
 	e := &Error{Status: http.StatusOK, OAuthError: code}
-	e.classify(clueTo(e, new(spoken), new(url.URL)))
+	e.applyRule(matchHintRule(e, new(errorResponse), new(url.URL)))
 	return e
 }
 
-// sendable reports whether a token can stand in a header: visible ASCII only,
+// isValidInHeader reports whether a token can stand in a header: visible ASCII only,
 // so that no provider can add header lines to a request.
-func sendable(token string) bool {
+func isValidInHeader(token string) bool {
 	return len(token) <= maxToken && !strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
-// bearer accepts the bearer type in any case, and its absence; and, with a warning,
+// checkTokenType accepts the bearer type in any case, and its absence; and, with a warning,
 // what can mean nothing else. Types that bind a token to a key are named, as an
 // operator can switch them off.
-func bearer(raw json.RawMessage) (warning string, err error) {
-	kind, ok := text(raw)
-	switch word := lettersOf(kind); {
+func checkTokenType(raw json.RawMessage) (warning string, err error) {
+	kind, ok := jsonString(raw)
+	switch word := lowerAlphanumeric(kind); {
 	case !ok:
 	case kind == "" || strings.EqualFold(kind, "bearer"):
 		return "", nil
 	case word == "mac" || word == "dpop":
 		return "", fmt.Errorf("token_type %s: only bearer tokens can be used", word)
-	case slices.Contains(bearerWords, word):
+	case slices.Contains(bearerSpellings, word):
 		return warnType, nil
 	}
 	return "", errors.New("unsupported token_type: only bearer tokens can be used")
 }
 
-// bearerWords are what servers write where "Bearer" is due, by their letters.
-var bearerWords = []string{
+// bearerSpellings are what servers write where "Bearer" is due, by their letters.
+var bearerSpellings = []string{
 	"bearer", "bearertoken", "tokenbearer", "bearerauth", "bearerauthorization", "authorizationbearer", "oauthbearer", "oauth2bearer",
 	"bearerjwt", "jwtbearer", "jwt", "accesstoken", "oauth", "oauth2", "oauthtoken",
 	"urnietfparamsoauthtokentypeaccesstoken", "urnietfparamsoauthtokentypejwt", "urnietfparamsoauthtokentypebearer",
 }
 
-// lifetime takes the shorter of what expires_in and an instant such as expires_on leave, as
+// tokenLifetime takes the shorter of what expires_in and an instant such as expires_on leave, as
 // Azure may count expires_in from the issue of a token that it repeats. Or else it takes what
 // a JWT says of itself, or else the assumed life.
-func lifetime(w wire, token string, at time.Time, assumed time.Duration) (life time.Duration, isAssumed bool) {
-	life = seconds(number(w.ExpiresIn))
+func tokenLifetime(w wireResponse, token string, now time.Time, assumed time.Duration) (lifetime time.Duration, isAssumed bool) {
+	lifetime = clampLifetime(parseNumber(w.ExpiresIn))
 	for _, raw := range []json.RawMessage{w.ExpiresOn, w.ExpiresAt, w.GoogleEnd} {
-		end := instant(raw)
-		until := end.Sub(at)
+		end := parseTimestamp(raw)
+		until := end.Sub(now)
 		if !end.IsZero() && until.Abs() <= time.Second { // its last second, as both times are cut to seconds
 			until = time.Second
 		}
-		if left := seconds(until.Seconds()); left > 0 && (life == 0 || left < life) {
-			life = left
+		if left := clampLifetime(until.Seconds()); left > 0 && (lifetime == 0 || left < lifetime) {
+			lifetime = left
 		}
 	}
-	if life == 0 {
-		life = jwtLifetime(token, at)
+	if lifetime == 0 {
+		lifetime = jwtLifetime(token, now)
 	}
-	return cmp.Or(life, assumed), life == 0
+	return cmp.Or(lifetime, assumed), lifetime == 0
 }
 
-// instants are layouts of an instant in words: the standard's, those of App Service on Windows
+// timestampLayouts are layouts of an instant in words: the standard's, those of App Service on Windows
 // and on Linux, and those that MSAL reads besides. What names no zone is in UTC.
-var instants = []string{
+var timestampLayouts = []string{
 	time.RFC3339, "1/2/2006 15:04:05 PM -07:00", "1/2/2006 15:04:05 -07:00", "1/2/2006 15:04:05", time.DateTime, time.RFC1123,
 }
 
-// firstInstant and lastInstant bound what is an instant in seconds and not a
+// minUnixSeconds and maxUnixSeconds bound what is an instant in seconds and not a
 // duration or an instant in milliseconds: the years 2001 to 5138.
-const firstInstant, lastInstant = 1e9, 1e11
+const minUnixSeconds, maxUnixSeconds = 1e9, 1e11
 
-// instant reads seconds or milliseconds since 1970, as a number or as a string, or
+// parseTimestamp reads seconds or milliseconds since 1970, as a number or as a string, or
 // a date in words. The zero time stands for anything else.
-func instant(raw json.RawMessage) time.Time {
-	f := number(raw)
-	if f >= lastInstant {
+func parseTimestamp(raw json.RawMessage) time.Time {
+	f := parseNumber(raw)
+	if f >= maxUnixSeconds {
 		f /= 1000
 	}
-	if f >= firstInstant && f < lastInstant {
+	if f >= minUnixSeconds && f < maxUnixSeconds {
 		return time.Unix(int64(f), 0)
 	}
-	words := strings.TrimSpace(plainText(raw))
-	for _, layout := range instants {
-		if t, err := time.Parse(layout, words); err == nil {
+	date := strings.TrimSpace(jsonStringOrEmpty(raw))
+	for _, layout := range timestampLayouts {
+		if t, err := time.Parse(layout, date); err == nil {
 			return t
 		}
 	}
 	return time.Time{}
 }
 
-// number reads a JSON number or a string that holds one; NaN stands for
+// parseNumber reads a JSON number or a string that holds one; NaN stands for
 // anything else.
-func number(raw json.RawMessage) float64 {
+func parseNumber(raw json.RawMessage) float64 {
 	digits := string(raw)
-	if s, ok := text(raw); ok {
+	if s, ok := jsonString(raw); ok {
 		digits = strings.TrimSpace(s)
 	}
 	f, err := strconv.ParseFloat(digits, 64)
@@ -243,8 +243,8 @@ func number(raw json.RawMessage) float64 {
 	return f
 }
 
-// seconds floors and clamps a lifetime; 0 means that it is none.
-func seconds(f float64) time.Duration {
+// clampLifetime floors and clamps a lifetime; 0 means that it is none.
+func clampLifetime(f float64) time.Duration {
 	if math.IsNaN(f) || f < 1 || f >= absurdSeconds {
 		return 0
 	}
@@ -255,7 +255,7 @@ func seconds(f float64) time.Duration {
 // before, so that exp - iat is too much; it is the most where the time is of a wrong clock.
 // The signature is not looked at: the claims only replace a guess, and came over the same
 // connection.
-func jwtLifetime(token string, at time.Time) time.Duration {
+func jwtLifetime(token string, now time.Time) time.Duration {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
 		return 0
@@ -271,9 +271,9 @@ func jwtLifetime(token string, at time.Time) time.Duration {
 	if json.Unmarshal(payload, &claims) != nil {
 		return 0
 	}
-	since := float64(at.Unix())
-	if issued := number(claims.Iat); issued > since {
+	since := float64(now.Unix())
+	if issued := parseNumber(claims.Iat); issued > since {
 		since = issued
 	}
-	return seconds(number(claims.Exp) - since)
+	return clampLifetime(parseNumber(claims.Exp) - since)
 }

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-func jwt(claims string) string {
+func unsignedJWT(claims string) string {
 	enc := base64.RawURLEncoding.EncodeToString
 	return enc([]byte(`{"alg":"none"}`)) + "." + enc([]byte(claims)) + ".c2ln"
 }
@@ -50,18 +50,18 @@ func TestParse_Lifetime(t *testing.T) {
 		{"object", `{"s":1}`, "t", DefaultAssumedLifetime, true},
 		{"bool", `true`, "t", DefaultAssumedLifetime, true},
 		{"above a day", `604800`, "t", MaxLifetime, false},
-		{"jwt", `null`, jwt(`{"iat":1000,"exp":1900}`), 15 * time.Minute, false},
-		{"jwt and a number", `60`, jwt(`{"iat":1000,"exp":1900}`), time.Minute, false},
-		{"jwt without iat", `null`, jwt(`{"exp":1900}`), DefaultAssumedLifetime, true},
-		{"jwt turned round", `null`, jwt(`{"iat":1900,"exp":1000}`), DefaultAssumedLifetime, true},
-		{"jwt of nonsense", `null`, jwt(`[]`), DefaultAssumedLifetime, true},
+		{"jwt", `null`, unsignedJWT(`{"iat":1000,"exp":1900}`), 15 * time.Minute, false},
+		{"jwt and a number", `60`, unsignedJWT(`{"iat":1000,"exp":1900}`), time.Minute, false},
+		{"jwt without iat", `null`, unsignedJWT(`{"exp":1900}`), DefaultAssumedLifetime, true},
+		{"jwt turned round", `null`, unsignedJWT(`{"iat":1900,"exp":1000}`), DefaultAssumedLifetime, true},
+		{"jwt of nonsense", `null`, unsignedJWT(`[]`), DefaultAssumedLifetime, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			field := ""
 			if c.expiresIn != "" {
 				field = `,"expires_in":` + c.expiresIn
 			}
-			r, err := parse([]byte(`{"access_token":"`+c.token+`"`+field+`}`), time.Time{}, DefaultAssumedLifetime)
+			r, err := parseTokenResponse([]byte(`{"access_token":"`+c.token+`"`+field+`}`), time.Time{}, DefaultAssumedLifetime)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -85,7 +85,7 @@ func TestParse_Accepts(t *testing.T) {
 		"reserved symbols": `{"access_token":"tok"}`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, err := parse([]byte(body), time.Time{}, DefaultAssumedLifetime)
+			r, err := parseTokenResponse([]byte(body), time.Time{}, DefaultAssumedLifetime)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -102,30 +102,30 @@ func TestParse_Refuses(t *testing.T) {
 		code       Code
 		pause      time.Duration
 	}{
-		{"html", `<html>canary</html>`, CodeResponse, pauseResponse},
-		{"empty", ``, CodeResponse, pauseResponse},
-		{"null", `null`, CodeResponse, pauseResponse},
-		{"array", `[{"access_token":"canary"}]`, CodeResponse, pauseResponse},
-		{"cut off", `{"access_token":"canary"`, CodeResponse, pauseResponse},
-		{"trailing text", `{"access_token":"canary"} canary`, CodeResponse, pauseResponse},
-		{"no token", `{"expires_in":60}`, CodeResponse, pauseResponse},
-		{"empty token", `{"access_token":""}`, CodeResponse, pauseResponse},
-		{"token is a number", `{"access_token":5}`, CodeResponse, pauseResponse},
-		{"line break", `{"access_token":"canary\r\nX-Evil: 1"}`, CodeValidation, pauseResponse},
-		{"space", `{"access_token":"canary canary"}`, CodeValidation, pauseResponse},
-		{"nul", `{"access_token":"canary\u0000"}`, CodeValidation, pauseResponse},
-		{"not ascii", `{"access_token":"canary\u00e9"}`, CodeValidation, pauseResponse},
-		{"too long", `{"access_token":"canary` + strings.Repeat("x", maxToken) + `"}`, CodeValidation, pauseResponse},
-		{"mac", `{"access_token":"canary","token_type":"mac"}`, CodeResponse, pauseResponse},
-		{"dpop", `{"access_token":"canary","token_type":"DPoP"}`, CodeResponse, pauseResponse},
-		{"unknown type", `{"access_token":"canary","token_type":"canary"}`, CodeResponse, pauseResponse},
-		{"type is a number", `{"access_token":"canary","token_type":1}`, CodeResponse, pauseResponse},
-		{"error with status 200", `{"error":"invalid_client","error_description":"canary"}`, CodeCredentials, pauseCredentials},
-		{"other error with status 200", `{"error":"invalid_grant"}`, CodeAcquisition, pauseCredentials},
-		{"unknown error with status 200", `{"error":"canary"}`, CodeResponse, pauseResponse},
+		{"html", `<html>canary</html>`, CodeResponse, badResponseBackoff},
+		{"empty", ``, CodeResponse, badResponseBackoff},
+		{"null", `null`, CodeResponse, badResponseBackoff},
+		{"array", `[{"access_token":"canary"}]`, CodeResponse, badResponseBackoff},
+		{"cut off", `{"access_token":"canary"`, CodeResponse, badResponseBackoff},
+		{"trailing text", `{"access_token":"canary"} canary`, CodeResponse, badResponseBackoff},
+		{"no token", `{"expires_in":60}`, CodeResponse, badResponseBackoff},
+		{"empty token", `{"access_token":""}`, CodeResponse, badResponseBackoff},
+		{"token is a number", `{"access_token":5}`, CodeResponse, badResponseBackoff},
+		{"line break", `{"access_token":"canary\r\nX-Evil: 1"}`, CodeValidation, badResponseBackoff},
+		{"space", `{"access_token":"canary canary"}`, CodeValidation, badResponseBackoff},
+		{"nul", `{"access_token":"canary\u0000"}`, CodeValidation, badResponseBackoff},
+		{"not ascii", `{"access_token":"canary\u00e9"}`, CodeValidation, badResponseBackoff},
+		{"too long", `{"access_token":"canary` + strings.Repeat("x", maxToken) + `"}`, CodeValidation, badResponseBackoff},
+		{"mac", `{"access_token":"canary","token_type":"mac"}`, CodeResponse, badResponseBackoff},
+		{"dpop", `{"access_token":"canary","token_type":"DPoP"}`, CodeResponse, badResponseBackoff},
+		{"unknown type", `{"access_token":"canary","token_type":"canary"}`, CodeResponse, badResponseBackoff},
+		{"type is a number", `{"access_token":"canary","token_type":1}`, CodeResponse, badResponseBackoff},
+		{"error with status 200", `{"error":"invalid_client","error_description":"canary"}`, CodeCredentials, configErrorBackoff},
+		{"other error with status 200", `{"error":"invalid_grant"}`, CodeAcquisition, configErrorBackoff},
+		{"unknown error with status 200", `{"error":"canary"}`, CodeResponse, badResponseBackoff},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, err := parse([]byte(c.body), time.Time{}, DefaultAssumedLifetime)
+			_, err := parseTokenResponse([]byte(c.body), time.Time{}, DefaultAssumedLifetime)
 			if err == nil {
 				t.Fatal("accepted")
 			}
@@ -149,8 +149,8 @@ func TestReadBody_RefusesMoreThanItsBound(t *testing.T) {
 }
 
 // Something on the way packs what nobody asked it to.
-func TestFetch_TakesWhatCamePacked(t *testing.T) {
-	pack := func(to func(io.Writer) io.WriteCloser, text string) string {
+func TestFetch_AcceptsCompressedResponses(t *testing.T) {
+	compress := func(to func(io.Writer) io.WriteCloser, text string) string {
 		var b bytes.Buffer
 		w := to(&b)
 		io.WriteString(w, text)
@@ -170,24 +170,24 @@ func TestFetch_TakesWhatCamePacked(t *testing.T) {
 		{"deflate in name only", "deflate", nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			ask := func(status int, text string) (Response, error) {
+			fetch := func(status int, text string) (Response, error) {
 				if c.to != nil {
-					text = pack(c.to, text)
+					text = compress(c.to, text)
 				}
 				header := http.Header{"Content-Type": {jsonType}, "Content-Encoding": {c.encoding}}
-				return client(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: answering(status, header, text)}).Fetch(t.Context())
+				return newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(status, header, text)}).Fetch(t.Context())
 			}
-			if r, err := ask(200, `{"access_token":"granted","expires_in":60}`); err != nil || r.AccessToken.Reveal() != "granted" {
+			if r, err := fetch(200, `{"access_token":"granted","expires_in":60}`); err != nil || r.AccessToken.Reveal() != "granted" {
 				t.Errorf("granted: %v", err)
 			}
-			_, err := ask(401, oauth("invalid_client", "no such client"))
+			_, err := fetch(401, oauthErrorBody("invalid_client", "no such client"))
 			if e, ok := errors.AsType[*Error](err); !ok || e.Words.Description != "no such client" {
 				t.Errorf("refused: %v", err)
 			}
 			if c.to == nil {
 				return
 			}
-			_, err = ask(200, strings.Repeat(" ", maxBody+1))
+			_, err = fetch(200, strings.Repeat(" ", maxBody+1))
 			if !errors.Is(err, errTooLarge) {
 				t.Errorf("more than it seems: %v", err)
 			}
@@ -214,7 +214,7 @@ func TestRetryAfter(t *testing.T) {
 		{"", date, 0},
 	} {
 		h := http.Header{"Retry-After": {c.value}, "Date": {c.date}}
-		if got := retryAfter(h); got != c.want {
+		if got := parseRetryAfter(h); got != c.want {
 			t.Errorf("%q with date %q: %v, want %v", c.value, c.date, got, c.want)
 		}
 	}
@@ -224,7 +224,7 @@ func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		`{"access_token":"tok","token_type":"Bearer","expires_in":3600}`,
 		`{"access_token":"tok","expires_in":"3599.5","scope":null}`,
-		`{"access_token":"` + jwt(`{"iat":1,"exp":3e3}`) + `","expires_in":null}`,
+		`{"access_token":"` + unsignedJWT(`{"iat":1,"exp":3e3}`) + `","expires_in":null}`,
 		`{"access_token":"a\r\nb","expires_in":1e30}`,
 		`{"error":"invalid_client","error_description":"x"}`,
 		`<html></html>`, ``, `null`, `[]`, `{"access_token":{}}`, `{"expires_in":-1,"access_token":"é"}`,
@@ -232,14 +232,14 @@ func FuzzParse(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		r, err := parse(body, time.Time{}, DefaultAssumedLifetime)
+		r, err := parseTokenResponse(body, time.Time{}, DefaultAssumedLifetime)
 		if err != nil {
 			if err.Code == "" || err.RetryAfter <= 0 {
 				t.Fatalf("refusal without code or pause: %#v", err)
 			}
 			return
 		}
-		if token := r.AccessToken.Reveal(); token == "" || !sendable(token) {
+		if token := r.AccessToken.Reveal(); token == "" || !isValidInHeader(token) {
 			t.Fatalf("token %q", token)
 		}
 		if r.Lifetime < time.Second || r.Lifetime > MaxLifetime || r.Lifetime%time.Second != 0 {
@@ -249,8 +249,8 @@ func FuzzParse(f *testing.F) {
 }
 
 // Whatever is unmistakably a granted bearer token is taken, with a warning.
-// TestRefusal_WaitsUntilALimitEnds: Auth0 and Okta name the moment in headers of their own.
-func TestRefusal_WaitsUntilALimitEnds(t *testing.T) {
+// TestErrorFromResponse_UsesRateLimitResetHeaders: Auth0 and Okta name the moment in headers of their own.
+func TestErrorFromResponse_UsesRateLimitResetHeaders(t *testing.T) {
 	const date = "Wed, 01 Jul 2026 12:00:00 GMT" // 1782907200
 	for _, c := range []struct {
 		status      int
@@ -263,17 +263,17 @@ func TestRefusal_WaitsUntilALimitEnds(t *testing.T) {
 		{429, "X-RateLimit-Reset", "1782907100", 0},           // past
 		{429, "X-RateLimit-Reset", "30", 0},                   // of whatever
 		{429, "Retry-After", "90", 90 * time.Second},
-		{401, "X-RateLimit-Reset", "1782907210", pauseCredentials}, // on every answer of Auth0's
+		{401, "X-RateLimit-Reset", "1782907210", configErrorBackoff}, // on every answer of Auth0's
 	} {
 		h := http.Header{"Date": {date}}
 		h.Set(c.name, c.value)
-		if e := refusal(&http.Response{StatusCode: c.status, Header: h}, new(spoken), new(url.URL)); e.RetryAfter != c.want {
+		if e := errorFromResponse(&http.Response{StatusCode: c.status, Header: h}, new(errorResponse), new(url.URL)); e.RetryAfter != c.want {
 			t.Errorf("%d, %s: %s: %v, want %v", c.status, c.name, c.value, e.RetryAfter, c.want)
 		}
 	}
 }
 
-func TestFetch_TakesATokenInOddClothes(t *testing.T) {
+func TestFetch_AcceptsNonStandardTokenResponsesWithAWarning(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		status   int
@@ -294,7 +294,7 @@ func TestFetch_TakesATokenInOddClothes(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var log bytes.Buffer
-			cc := client(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: answering(c.status, nil, c.body)})
+			cc := newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(c.status, nil, c.body)})
 			r, err := NewResilient(cc, ResilienceConfig{Server: "pacs", Log: slog.New(slog.NewTextHandler(&log, nil))})
 			if err != nil {
 				t.Fatal(err)
@@ -312,7 +312,7 @@ func TestFetch_TakesATokenInOddClothes(t *testing.T) {
 	}
 }
 
-func TestFetch_TakesNothingThatIsNoGrant(t *testing.T) {
+func TestFetch_RequiresABearerTokenAndASuccessStatus(t *testing.T) {
 	for _, c := range []struct {
 		status int
 		body   string
@@ -331,7 +331,7 @@ func TestFetch_TakesNothingThatIsNoGrant(t *testing.T) {
 		{200, `{"access_token":"t","token_type":"not bearer"}`},
 		{200, `{"access_token":"t","token_type":"Basic"}`},
 	} {
-		c2 := client(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: answering(c.status, nil, c.body)})
+		c2 := newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(c.status, nil, c.body)})
 		if r, err := c2.Fetch(t.Context()); err == nil {
 			t.Errorf("%d %s: taken as %+v", c.status, c.body, r)
 		}
@@ -339,12 +339,12 @@ func TestFetch_TakesNothingThatIsNoGrant(t *testing.T) {
 }
 
 // What gives managed identities says when a token ends, and not how long it lives.
-func TestFetch_ReadsWhenATokenEnds(t *testing.T) {
+func TestFetch_ReadsAbsoluteExpiryTimes(t *testing.T) {
 	// The provider's clock and this machine's need not agree.
 	at := time.Date(2031, 5, 6, 7, 8, 9, 0, time.UTC)
 	in := func(d time.Duration) int64 { return at.Add(d).Unix() }
 	ofJWT := func(expiresOn string, issued, end int64) string { // the later of two fields of one name counts
-		return fmt.Sprintf(`"access_token":%q,"expires_on":%s`, jwt(fmt.Sprintf(`{"iat":%d,"exp":%d}`, issued, end)), expiresOn)
+		return fmt.Sprintf(`"access_token":%q,"expires_on":%s`, unsignedJWT(fmt.Sprintf(`{"iat":%d,"exp":%d}`, issued, end)), expiresOn)
 	}
 	for _, c := range []struct {
 		name, fields string
@@ -368,7 +368,7 @@ func TestFetch_ReadsWhenATokenEnds(t *testing.T) {
 		{"past, in a zone that it does not name", `"expires_in":3600,"expires_at":"2031-05-06 03:08:09"`, time.Hour, false},
 		{"unreadable, of a JWT", ofJWT(`"soon"`, in(-23*time.Hour), in(time.Hour)), time.Hour, false},
 		{"of a JWT that is issued later, by a wrong clock", ofJWT(`null`, in(10*time.Hour), in(11*time.Hour)), time.Hour, false},
-		{"of a JWT without issue", `"access_token":"` + jwt(fmt.Sprintf(`{"exp":%d}`, in(time.Hour))) + `"`, time.Hour, false},
+		{"of a JWT without issue", `"access_token":"` + unsignedJWT(fmt.Sprintf(`{"exp":%d}`, in(time.Hour))) + `"`, time.Hour, false},
 		{"RFC 3339", `"expires_on":"2031-05-06T08:08:09Z"`, time.Hour, false},
 		{"expires_at", `"expires_at":"2031-05-06T10:08:09+02:00"`, time.Hour, false},
 		{"null beside it", fmt.Sprintf(`"expires_in":null,"expires_on":"%d"`, in(time.Hour)), time.Hour, false},
@@ -384,7 +384,7 @@ func TestFetch_ReadsWhenATokenEnds(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			header := http.Header{"Date": {at.Format(http.TimeFormat)}}
-			cc := client(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: answering(200, header, `{"access_token":"tok",`+c.fields+`}`)})
+			cc := newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(200, header, `{"access_token":"tok",`+c.fields+`}`)})
 			r, err := cc.Fetch(t.Context())
 			if err != nil || r.Lifetime != c.want || r.Assumed != c.assumed {
 				t.Errorf("%v assumed %v, want %v %v; %v", r.Lifetime, r.Assumed, c.want, c.assumed, err)
@@ -393,7 +393,7 @@ func TestFetch_ReadsWhenATokenEnds(t *testing.T) {
 	}
 	// Without a Date it is this machine's clock.
 	body := fmt.Sprintf(`{"access_token":"tok","expires_on":"%d"}`, time.Now().Add(time.Hour).Unix())
-	r, err := client(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: answering(200, nil, body)}).Fetch(t.Context())
+	r, err := newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(200, nil, body)}).Fetch(t.Context())
 	if err != nil || r.Assumed || r.Lifetime < 59*time.Minute || r.Lifetime > time.Hour {
 		t.Errorf("%+v, %v", r, err)
 	}

@@ -37,34 +37,34 @@ const (
 //
 // The zero Scrubber knows no secret. A Scrubber holds hashes and no secret.
 type Scrubber struct {
-	seed  maphash.Seed
-	grams map[int]map[uint64]struct{} // by length: the hashes of all pieces of that length
-	blind bool                        // a secret is nothing but what stands between characters
+	seed    maphash.Seed
+	grams   map[int]map[uint64]struct{} // by length: the hashes of all pieces of that length
+	hideAll bool                        // a secret is nothing but what stands between characters
 }
 
 // NewScrubber returns a Scrubber for what was sent. Empty strings are left out.
 func NewScrubber(sent ...string) *Scrubber {
 	s := &Scrubber{seed: maphash.MakeSeed(), grams: make(map[int]map[uint64]struct{})}
 	for _, text := range sent {
-		s.learn(text)
+		s.addSecret(text)
 		if len(text) < minEncoded {
 			continue
 		}
-		for _, t := range []string{text, url.QueryEscape(text), misread(text), wide(text)} {
-			s.learn(t)
-			s.learn(hex.EncodeToString([]byte(t)))
-			s.learn(base64.RawStdEncoding.EncodeToString([]byte(t)))
+		for _, t := range []string{text, url.QueryEscape(text), misreadAsLatin1(text), encodeUTF16(text)} {
+			s.addSecret(t)
+			s.addSecret(hex.EncodeToString([]byte(t)))
+			s.addSecret(base64.RawStdEncoding.EncodeToString([]byte(t)))
 			if len(t) >= gramSize { // which may stand behind others, such as the client id
-				s.learn(base64.RawStdEncoding.EncodeToString([]byte("?" + t))[2:])
-				s.learn(base64.RawStdEncoding.EncodeToString([]byte("??" + t))[3:])
+				s.addSecret(base64.RawStdEncoding.EncodeToString([]byte("?" + t))[2:])
+				s.addSecret(base64.RawStdEncoding.EncodeToString([]byte("??" + t))[3:])
 			}
 		}
 	}
 	return s
 }
 
-// misread is UTF-8 taken for Latin-1.
-func misread(text string) string {
+// misreadAsLatin1 is UTF-8 taken for Latin-1.
+func misreadAsLatin1(text string) string {
 	var b strings.Builder
 	for i := range len(text) {
 		b.WriteRune(rune(text[i]))
@@ -72,45 +72,45 @@ func misread(text string) string {
 	return b.String()
 }
 
-// wide is a text in UTF-16, as .NET packs it.
-func wide(text string) string {
+// encodeUTF16 is a text in UTF-16, as .NET packs it.
+func encodeUTF16(text string) string {
 	b, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(text))) // has no length that it refuses
 	return string(b)
 }
 
-func (s *Scrubber) learn(text string) {
-	text = printable(text)
-	core, _ := essence(text)
-	size := min(gramSize, len(core))
+func (s *Scrubber) addSecret(text string) {
+	text = toPrintableLine(text)
+	stripped, _ := stripSeparators(text)
+	size := min(gramSize, len(stripped))
 	if size == 0 {
-		s.blind = s.blind || text != ""
+		s.hideAll = s.hideAll || text != ""
 		return
 	}
 	if s.grams[size] == nil {
 		s.grams[size] = make(map[uint64]struct{})
 	}
-	s.pieces(core, size, func(_ int, hash uint64) { s.grams[size][hash] = struct{}{} })
+	s.forEachGram(stripped, size, func(_ int, hash uint64) { s.grams[size][hash] = struct{}{} })
 }
 
-// pieces calls see with the hash of each piece of a length, and where it begins.
-func (s *Scrubber) pieces(text string, size int, see func(i int, hash uint64)) {
-	text = strings.Map(lower, text)
+// forEachGram calls see with the hash of each piece of a length, and where it begins.
+func (s *Scrubber) forEachGram(text string, size int, visit func(i int, hash uint64)) {
+	text = strings.Map(lowerSameWidth, text)
 	for i := range len(text) - size + 1 {
-		see(i, maphash.String(s.seed, text[i:i+size]))
+		visit(i, maphash.String(s.seed, text[i:i+size]))
 	}
 }
 
-// lower keeps the length, so that places stay what they are.
-func lower(r rune) rune {
+// lowerSameWidth keeps the length, so that places stay what they are.
+func lowerSameWidth(r rune) rune {
 	if l := unicode.ToLower(r); utf8.RuneLen(l) == utf8.RuneLen(r) {
 		return l
 	}
 	return r
 }
 
-// essence returns text without what encoders put between characters or write in place
+// stripSeparators returns text without what encoders put between characters or write in place
 // of others, and where each byte's character stands.
-func essence(text string) (string, []int) {
+func stripSeparators(text string) (string, []int) {
 	var b strings.Builder
 	at := make([]int, 0, len(text))
 	before := ' '
@@ -132,18 +132,18 @@ func essence(text string) (string, []int) {
 var (
 	// jwtLike is what begins as a JSON object does in base64, and goes on as a JWT.
 	jwtLike = regexp.MustCompile(`eyJ[A-Za-z0-9_-]{8,}\.[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]*)*`)
-	// escaped is a word with an escape of URLs, JSON, C, HTML or quoted-printable.
-	escaped = regexp.MustCompile(`(?i)[^ "/]*(?:%u?[0-9a-f]{2}|\\(?:u[0-9a-f{]|x[0-9a-f]|[0-7])|&#?[0-9a-z]+;|\b0x[0-9a-f]{2}\b|=3d|(?:=[0-9a-f]{2}){2})[^ "/]*`)
-	// listed is four bytes or more as programs print them.
-	listed = regexp.MustCompile(`\b(?:[0-9]{1,3}(?:[ ,]|\\+[nr])+){3,}[0-9]{1,3}\b|(?:[0-9A-Fa-f]{2}(?:[ :-]|\\+[nr])+){8,}`)
+	// escapedWord is a word with an escape of URLs, JSON, C, HTML or quoted-printable.
+	escapedWord = regexp.MustCompile(`(?i)[^ "/]*(?:%u?[0-9a-f]{2}|\\(?:u[0-9a-f{]|x[0-9a-f]|[0-7])|&#?[0-9a-z]+;|\b0x[0-9a-f]{2}\b|=3d|(?:=[0-9a-f]{2}){2})[^ "/]*`)
+	// byteList is four bytes or more as programs print them.
+	byteList = regexp.MustCompile(`\b(?:[0-9]{1,3}(?:[ ,]|\\+[nr])+){3,}[0-9]{1,3}\b|(?:[0-9A-Fa-f]{2}(?:[ :-]|\\+[nr])+){8,}`)
 	// hexText and base64Text are ASCII in these encodings, in the essence of what is read:
 	// the upper bits of its bytes tell it from ids and words. Of base64 less will do where
 	// there is no control character.
 	hexText    = regexp.MustCompile(`(?:[2-7][0-9A-Fa-f]){16,}`)
 	base64Text = regexp.MustCompile(`(?:[I-Za-f][C-HS-Xi-ny-z0-3][ABEFIJMNQRUVYZcdghklopstwx014589][A-Za-z0-9]){4,}` +
 		`|(?:[A-Za-f][A-HQ-Xg-nw-z0-3][ABEFIJMNQRUVYZcdghklopstwx014589][A-Za-z0-9]){6,}`)
-	// opaque is longer than ids are.
-	opaque = regexp.MustCompile(`[A-Za-z0-9+_-]{40,}`)
+	// opaqueRun is longer than ids are.
+	opaqueRun = regexp.MustCompile(`[A-Za-z0-9+_-]{40,}`)
 )
 
 // Clean returns at most limit characters of text in one line: without what was
@@ -153,96 +153,96 @@ func (s *Scrubber) Clean(text string, limit int) string {
 	if s == nil {
 		s = new(Scrubber)
 	}
-	cut := len(text) > scrubWindow
-	text = printable(text[:min(len(text), scrubWindow)])
+	truncated := len(text) > scrubWindow
+	text = toPrintableLine(text[:min(len(text), scrubWindow)])
 	hidden := make([]bool, len(text))
-	s.search(text, func(from, to int) {
+	s.findSensitive(text, func(from, to int) {
 		for i := from; i < to; i++ {
 			hidden[i] = true
 		}
 	})
-	if cut {
+	if truncated {
 		text = strings.ToValidUTF8(text[:max(0, len(text)-scrubTail)], "")
 	}
-	text = without(text, hidden)
-	shown, _ := essence(text)
-	s.known(shown, func(int, int) { text = "" }) // it cannot be cleaned
-	if s.blind {
+	text = redactHidden(text, hidden)
+	stripped, _ := stripSeparators(text)
+	s.findSecretGrams(stripped, func(int, int) { text = "" }) // it cannot be cleaned
+	if s.hideAll {
 		return ""
 	}
-	return shortened(text, limit, cut)
+	return truncateText(text, limit, truncated)
 }
 
-// search calls hide with each stretch of text that must not be shown.
-func (s *Scrubber) search(text string, hide func(from, to int)) {
-	each(jwtLike, text, hide)
+// findSensitive calls hide with each stretch of text that must not be shown.
+func (s *Scrubber) findSensitive(text string, hide func(from, to int)) {
+	forEachMatch(jwtLike, text, hide)
 	if len(s.grams) == 0 {
 		return
 	}
-	each(escaped, text, hide)
-	each(listed, text, hide)
-	each(opaque, text, unlessPlain(text, hide))
-	core, at := essence(text)
-	hideCore := func(from, to int) {
+	forEachMatch(escapedWord, text, hide)
+	forEachMatch(byteList, text, hide)
+	forEachMatch(opaqueRun, text, skipPlainWords(text, hide))
+	stripped, at := stripSeparators(text)
+	hideStripped := func(from, to int) {
 		_, last := utf8.DecodeRuneInString(text[at[to-1]:])
 		hide(at[from], at[to-1]+last)
 	}
-	each(hexText, core, hideCore)
-	each(base64Text, core, unlessPlain(core, hideCore))
-	s.known(core, hideCore)
+	forEachMatch(hexText, stripped, hideStripped)
+	forEachMatch(base64Text, stripped, skipPlainWords(stripped, hideStripped))
+	s.findSecretGrams(stripped, hideStripped)
 }
 
-func each(pattern *regexp.Regexp, text string, see func(from, to int)) {
+func forEachMatch(pattern *regexp.Regexp, text string, visit func(from, to int)) {
 	for _, at := range pattern.FindAllStringIndex(text, -1) {
-		see(at[0], at[1])
+		visit(at[0], at[1])
 	}
 }
 
-// unlessPlain leaves out what has letters of one case, as base64 has not, unless it is
+// skipPlainWords leaves out what has letters of one case, as base64 has not, unless it is
 // longer than a hash in hexadecimal.
-func unlessPlain(text string, see func(from, to int)) func(from, to int) {
+func skipPlainWords(text string, visit func(from, to int)) func(from, to int) {
 	return func(from, to int) {
 		if word := text[from:to]; len(word) > 64 && strings.ContainsAny(word, "0123456789") ||
 			strings.ToLower(word) != word && strings.ToUpper(word) != word {
-			see(from, to)
+			visit(from, to)
 		}
 	}
 }
 
-// known calls see with each piece of a secret in the essence of a text.
-func (s *Scrubber) known(core string, see func(from, to int)) {
+// findSecretGrams calls see with each piece of a secret in the essence of a text.
+func (s *Scrubber) findSecretGrams(stripped string, visit func(from, to int)) {
 	for size, grams := range s.grams {
-		s.pieces(core, size, func(i int, hash uint64) {
+		s.forEachGram(stripped, size, func(i int, hash uint64) {
 			if _, known := grams[hash]; known {
-				see(i, i+size)
+				visit(i, i+size)
 			}
 		})
 	}
 }
 
-// without returns text with each hidden stretch as one "[redacted]". What is between two
+// redactHidden returns text with each hidden stretch as one "[redacted]". What is between two
 // of them and too short to be recognised is taken for a part of them.
-func without(text string, hidden []bool) string {
+func redactHidden(text string, hidden []bool) string {
 	var b strings.Builder
-	shown := 0 // where what is not written yet begins
+	next := 0 // where what is not written yet begins
 	for i := 0; i < len(text); i++ {
 		if !hidden[i] {
 			continue
 		}
-		if shown == 0 || len(strings.TrimSpace(text[shown:i])) >= gramSize {
-			b.WriteString(text[shown:i] + secret.Redacted)
+		if next == 0 || len(strings.TrimSpace(text[next:i])) >= gramSize {
+			b.WriteString(text[next:i] + secret.Redacted)
 		}
 		for i < len(text) && hidden[i] {
 			i++
 		}
-		shown = i
+		next = i
 	}
-	return b.String() + text[shown:]
+	return b.String() + text[next:]
 }
 
-// printable puts text into one line of what can be seen: a terminal obeys control
+// toPrintableLine puts text into one line of what can be seen: a terminal obeys control
 // characters, and a log reads line ends.
-func printable(text string) string {
+func toPrintableLine(text string) string {
 	var b strings.Builder
 	gap := false
 	for _, r := range text {
@@ -259,10 +259,10 @@ func printable(text string) string {
 	return b.String()
 }
 
-// shortened returns at most limit characters of text.
-func shortened(text string, limit int, cut bool) string {
+// truncateText returns at most limit characters of text.
+func truncateText(text string, limit int, truncated bool) string {
 	n := utf8.RuneCountInString(text)
-	if n <= limit && !cut {
+	if n <= limit && !truncated {
 		return text
 	}
 	runes := []rune(text)

@@ -17,9 +17,9 @@ import (
 	"unicode/utf8"
 )
 
-// encoder is something that a careless server does to what it repeats. They are
+// echoEncoder is something that a careless server does to what it repeats. They are
 // written without the code under test.
-type encoder struct {
+type echoEncoder struct {
 	name   string
 	encode func(string) string
 }
@@ -47,8 +47,8 @@ func eachByte(f func(c byte) string) func(string) string {
 	}
 }
 
-// escapes stand for a character each, so they can be within one another.
-var escapes = []encoder{
+// escapeEncoders stand for a character each, so they can be within one another.
+var escapeEncoders = []echoEncoder{
 	{"form", url.QueryEscape},
 	{"path", url.PathEscape},
 	{"percent", eachByte(func(c byte) string { return fmt.Sprintf("%%%02X", c) })},
@@ -62,14 +62,14 @@ var escapes = []encoder{
 		})(s)
 	}},
 	{"IIS", eachRune(func(r rune) string { return fmt.Sprintf("%%u%04X", min(r, 0xffff)) })},
-	{"JSON", func(s string) string { return unquoted(mustJSON(s)) }},
+	{"JSON", func(s string) string { return stripQuotes(mustJSON(s)) }},
 	{"JSON ASCII", eachRune(jsonASCII)},
 	{"JSON ASCII upper", eachRune(func(r rune) string { return strings.Replace(strings.ToUpper(jsonASCII(r)), `\U`, `\u`, 2) })},
 	{"JavaScript", eachRune(func(r rune) string { return fmt.Sprintf(`\u{%x}`, r) })},
-	{"JSON with slashes", func(s string) string { return strings.ReplaceAll(unquoted(mustJSON(s)), "/", `\/`) }},
+	{"JSON with slashes", func(s string) string { return strings.ReplaceAll(stripQuotes(mustJSON(s)), "/", `\/`) }},
 	{"C hex", eachByte(func(c byte) string { return fmt.Sprintf(`\x%02x`, c) })},
 	{"C octal", eachByte(func(c byte) string { return fmt.Sprintf(`\%03o`, c) })},
-	{"Go", func(s string) string { return unquoted(fmt.Sprintf("%q", s)) }},
+	{"Go", func(s string) string { return stripQuotes(fmt.Sprintf("%q", s)) }},
 	{"HTML", html.EscapeString},
 	{"HTML decimal", eachRune(func(r rune) string { return fmt.Sprintf("&#%d;", r) })},
 	{"HTML padded", eachRune(func(r rune) string { return fmt.Sprintf("&#%07d;", r) })},
@@ -102,22 +102,22 @@ var escapes = []encoder{
 	})},
 	{"NUL between", eachRune(func(r rune) string { return string(r) + "\x00" })},
 	{"zero width between", eachRune(func(r rune) string { return string(r) + "\u200b" })},
-	{"lines", func(s string) string { return wrapped(s, 16) }},
+	{"lines", func(s string) string { return wrapLines(s, 16) }},
 }
 
-// mangles are those that encode nothing.
-var mangles = map[string]bool{
+// manglingEncoders are those that encode nothing.
+var manglingEncoders = map[string]bool{
 	"upper": true, "lower": true, "Latin-1": true, "Latin-1 read as UTF-8": true, "percent of Latin-1": true,
 	"NUL between": true, "zero width between": true, "lines": true, "quoted-printable": true,
 }
 
-// packers turn bytes into something else.
-var packers = []encoder{
+// binaryEncoders turn bytes into something else.
+var binaryEncoders = []echoEncoder{
 	{"base64", func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }},
 	{"base64 unpadded", func(s string) string { return base64.RawStdEncoding.EncodeToString([]byte(s)) }},
 	{"base64url", func(s string) string { return base64.URLEncoding.EncodeToString([]byte(s)) }},
 	{"base64url unpadded", func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }},
-	{"base64 in lines", func(s string) string { return wrapped(base64.StdEncoding.EncodeToString([]byte(s)), 16) }},
+	{"base64 in lines", func(s string) string { return wrapLines(base64.StdEncoding.EncodeToString([]byte(s)), 16) }},
 	{"base64 of UTF-16", func(s string) string { return base64.StdEncoding.EncodeToString(utf16le(s)) }},
 	{"base64 of id:secret", func(s string) string { return base64.StdEncoding.EncodeToString([]byte("orthanc:" + s)) }},
 	{"base64 of a form", func(s string) string {
@@ -131,20 +131,20 @@ var packers = []encoder{
 	{"hex with blanks", eachByte(func(c byte) string { return fmt.Sprintf("%02X ", c) })},
 	{"hex of C", eachByte(func(c byte) string { return fmt.Sprintf("0x%02x, ", c) })},
 	{"percent in lines", func(s string) string {
-		return wrapped(eachByte(func(c byte) string { return fmt.Sprintf("%%%02X", c) })(s), 4)
+		return wrapLines(eachByte(func(c byte) string { return fmt.Sprintf("%%%02X", c) })(s), 4)
 	}},
-	{"decimal in lines", func(s string) string { return wrapped(decimals(s), 7) }},
-	{"decimal, one a line", func(s string) string { return strings.ReplaceAll(decimals(s), " ", "\n") }},
-	{"decimal", decimals},
-	{"decimal of JSON", func(s string) string { return strings.ReplaceAll(decimals(s), " ", ",") }},
+	{"decimal in lines", func(s string) string { return wrapLines(decimalBytes(s), 7) }},
+	{"decimal, one a line", func(s string) string { return strings.ReplaceAll(decimalBytes(s), " ", "\n") }},
+	{"decimal", decimalBytes},
+	{"decimal of JSON", func(s string) string { return strings.ReplaceAll(decimalBytes(s), " ", ",") }},
 }
 
-// decimals are the bytes of s as fmt prints them.
-func decimals(s string) string {
+// decimalBytes are the bytes of s as fmt prints them.
+func decimalBytes(s string) string {
 	return "[" + strings.TrimSpace(eachByte(func(c byte) string { return fmt.Sprintf("%d ", c) })(s)) + "]"
 }
 
-func unquoted(s string) string { return s[1 : len(s)-1] }
+func stripQuotes(s string) string { return s[1 : len(s)-1] }
 
 func mustJSON(s string) string {
 	b, err := json.Marshal(s)
@@ -161,7 +161,7 @@ func jsonASCII(r rune) string {
 	return fmt.Sprintf(`\u%04x`, r)
 }
 
-func wrapped(s string, every int) string {
+func wrapLines(s string, every int) string {
 	var b strings.Builder
 	for i, r := range s {
 		if i > 0 && i%every == 0 {
@@ -179,8 +179,8 @@ func utf16le(s string) (out []byte) {
 	return out
 }
 
-// planted are secrets as providers make them.
-var planted = []string{
+// sampleSecrets are secrets as providers make them.
+var sampleSecrets = []string{
 	"canaryDEADBEEF0123456789",
 	"Abc8Q~xYz.12_-34567890QwErTyUiOpAsDfGhJk",                     // Entra ID
 	"q83vEjRWeJCrze8SNFZ4kA==",                                     // base64 itself
@@ -194,8 +194,8 @@ var planted = []string{
 	strings.Repeat("0123456789abcdefghijklmnopqrstuvwxyz", 40),     // long
 }
 
-// frames are texts that hold an echo.
-var frames = []string{
+// echoTemplates are texts that hold an echo.
+var echoTemplates = []string{
 	"%s",
 	"the client sent %s and is refused",
 	`{"error":"invalid_client","error_description":"bad secret '%s'","x":1}`,
@@ -205,9 +205,9 @@ var frames = []string{
 	"50%%%s%%",
 }
 
-// survives returns a piece of a secret that a text shows, in one of the readings
+// findLeak returns a piece of a secret that a text shows, in one of the readings
 // that this test knows.
-func survives(text, secret, encoded string) string {
+func findLeak(text, secret, encoded string) string {
 	if strings.Contains(text, secret) || strings.Contains(strings.ToLower(text), strings.ToLower(secret)) {
 		return secret
 	}
@@ -217,8 +217,8 @@ func survives(text, secret, encoded string) string {
 	runes := []rune(secret)
 	for i := 0; i < max(1, len(runes)-gramSize+1); i += 1 + len(runes)/40 {
 		piece := string(runes[i:min(len(runes), i+gramSize)])
-		for _, e := range append(escapes, encoder{"as it is", func(s string) string { return s }}) {
-			if shown := e.encode(piece); shown != "" && strings.Contains(text, shown) {
+		for _, e := range append(escapeEncoders, echoEncoder{"as it is", func(s string) string { return s }}) {
+			if form := e.encode(piece); form != "" && strings.Contains(text, form) {
 				return fmt.Sprintf("%q as %s", piece, e.name)
 			}
 		}
@@ -228,13 +228,13 @@ func survives(text, secret, encoded string) string {
 
 func TestScrubber_NothingSentSurvivesInOneEncoding(t *testing.T) {
 	t.Parallel()
-	for i, secret := range planted {
+	for i, secret := range sampleSecrets {
 		s := NewScrubber(secret)
-		for j, e := range append(append([]encoder{{"as it is", func(s string) string { return s }}}, escapes...), packers...) {
-			for _, frame := range []string{frames[0], frames[(i+j)%len(frames)]} {
+		for j, e := range append(append([]echoEncoder{{"as it is", func(s string) string { return s }}}, escapeEncoders...), binaryEncoders...) {
+			for _, frame := range []string{echoTemplates[0], echoTemplates[(i+j)%len(echoTemplates)]} {
 				encoded := e.encode(secret)
 				got := s.Clean(fmt.Sprintf(frame, encoded), lineLimit)
-				if piece := survives(got, secret, encoded); piece != "" {
+				if piece := findLeak(got, secret, encoded); piece != "" {
 					t.Errorf("%q as %s in %q: %s is in %q", secret, e.name, frame, piece, got)
 				}
 			}
@@ -246,43 +246,43 @@ func TestScrubber_NothingSentSurvivesInEncodingsOfEncodings(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		secret := planted[r.IntN(len(planted)-1)]
-		encoded, how := nested(r, secret)
-		frame := frames[r.IntN(len(frames))]
+		secret := sampleSecrets[r.IntN(len(sampleSecrets)-1)]
+		encoded, how := encodeNested(r, secret)
+		frame := echoTemplates[r.IntN(len(echoTemplates))]
 		if len(secret) < gramSize {
 			continue // known in one encoding
 		}
 		got := NewScrubber("another secret", secret).Clean(fmt.Sprintf(frame, encoded), lineLimit)
-		if piece := survives(got, secret, encoded); piece != "" {
+		if piece := findLeak(got, secret, encoded); piece != "" {
 			t.Fatalf("%q as %s: %s is in %q", secret, how, piece, got)
 		}
 	}
 }
 
-// nested packs up to two times, each time what is escaped, and escapes the whole. What
+// encodeNested packs up to two times, each time what is escaped, and escapes the whole. What
 // encodes nothing happens at the end, and not to letters whose case means something.
-func nested(r *rand.Rand, s string) (encoded, how string) {
-	apply := func(all []encoder, mangle bool) {
+func encodeNested(r *rand.Rand, s string) (encoded, how string) {
+	apply := func(all []echoEncoder, mangle bool) {
 		e := all[r.IntN(len(all))]
-		if mangles[e.name] == mangle && len(s) < scrubWindow {
+		if manglingEncoders[e.name] == mangle && len(s) < scrubWindow {
 			s, how = e.encode(s), how+", "+e.name
 		}
 	}
 	packs := r.IntN(3)
 	for range packs {
-		apply(escapes, false)
-		apply(packers, false)
+		apply(escapeEncoders, false)
+		apply(binaryEncoders, false)
 	}
-	apply(escapes, false)
+	apply(escapeEncoders, false)
 	if packs == 0 {
-		apply(escapes, true)
+		apply(escapeEncoders, true)
 	}
 	return s, how
 }
 
 // What the provider says is the reason for all of this.
 func TestScrubber_KeepsWhatWasNotSent(t *testing.T) {
-	s := NewScrubber(planted...)
+	s := NewScrubber(sampleSecrets...)
 	for _, text := range []string{
 		"AADSTS7000215: Invalid client secret provided. Ensure the secret being sent in the request is the client secret value, not the client secret ID, for a secret added to app '6731de76-14a6-49ae-97bc-6eba6914391e'.",
 		"Trace ID: 3d3d1d0e-9a5e-4a4b-8b0e-0f5f5a5f0a00 Correlation ID: 5f0a1c1e-1111-4222-8333-944444444444 Timestamp: 2026-01-01 10:00:00Z",
@@ -293,7 +293,7 @@ func TestScrubber_KeepsWhatWasNotSent(t *testing.T) {
 		"https://healthcare.googleapis.com/v1/projects/hospital-123456/locations/europe-west4/datasets/imaging/dicomStores/archive",
 		"no study 1.2.840.113619.2.55.3.2831868886.123.1404887654.467 or 2.25.329800735698586629295641978511506172918 at 2026-01-01T10:00:00.123Z",
 		"REQUESTED RESOURCE IS NOT AVAILABLE ON THIS SERVER, ERROR 0x80090308 IN C:\\WINDOWS",
-		entra("invalid_client", 7000215, "Invalid client secret provided."),
+		entraErrorBody("invalid_client", 7000215, "Invalid client secret provided."),
 		"",
 	} {
 		if got := s.Clean(text, lineLimit); got != text {
@@ -306,9 +306,9 @@ func TestScrubber_KeepsWhatWasNotSent(t *testing.T) {
 }
 
 // Nor does it take the words of a provider for an encoding, whichever secret was sent.
-func TestScrubber_KeepsWhatProvidersSay(t *testing.T) {
+func TestScrubber_KeepsRealProviderMessages(t *testing.T) {
 	s := NewScrubber("Abc8Q~xYz.12_-34567890QwErTyUiOpAsDfGhJk")
-	for _, r := range refusals {
+	for _, r := range refusalCases {
 		if got := s.Clean(r.body, lineLimit); strings.Contains(got, "[redacted]") {
 			t.Errorf("%s: %q became %q", r.name, r.body, got)
 		}
@@ -316,7 +316,7 @@ func TestScrubber_KeepsWhatProvidersSay(t *testing.T) {
 }
 
 func TestScrubber_IsOneLineWithinItsBounds(t *testing.T) {
-	s := NewScrubber(planted[0])
+	s := NewScrubber(sampleSecrets[0])
 	for _, c := range []struct {
 		text, want string
 		limit      int
@@ -328,12 +328,12 @@ func TestScrubber_IsOneLineWithinItsBounds(t *testing.T) {
 		{"", "", 10},
 		{"x", "…", 0},
 		{strings.Repeat("x", scrubWindow+10), strings.Repeat("x", 99) + "…", 100},
-		{strings.Repeat(planted[0], 1000), "[redacted]…", 100},
-		{"before " + planted[0] + " after", "before [redacted] after", 100},
-		{"before " + planted[0][:8] + " then", "before [redacted] then", 100},
+		{strings.Repeat(sampleSecrets[0], 1000), "[redacted]…", 100},
+		{"before " + sampleSecrets[0] + " after", "before [redacted] after", 100},
+		{"before " + sampleSecrets[0][:8] + " then", "before [redacted] then", 100},
 		{"token eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJ4In0.c2ln here", "token [redacted] here", 100},
 		// Taken apart by what is not shown, it would come together.
-		{"before " + planted[0][:9] + "\x00" + planted[0][9:] + " after", "before [redacted] after", 100},
+		{"before " + sampleSecrets[0][:9] + "\x00" + sampleSecrets[0][9:] + " after", "before [redacted] after", 100},
 	} {
 		if c.want == "abcde…" {
 			c.limit = 5 + 1
@@ -346,10 +346,10 @@ func TestScrubber_IsOneLineWithinItsBounds(t *testing.T) {
 }
 
 // What goes on behind the window may be the rest of a secret.
-func TestScrubber_ShowsNoBeginningOfWhatItCannotSee(t *testing.T) {
-	secret := planted[0]
+func TestScrubber_HidesASecretThatCrossesTheWindow(t *testing.T) {
+	secret := sampleSecrets[0]
 	for cut := 1; cut < len(secret); cut += 3 {
-		text := strings.Repeat(planted[0], (scrubWindow-len(secret))/len(secret))
+		text := strings.Repeat(sampleSecrets[0], (scrubWindow-len(secret))/len(secret))
 		text += strings.Repeat("-", scrubWindow-len(text)-cut) + secret
 		if got := NewScrubber(secret).Clean(text, lineLimit); strings.Contains(got, secret[:4]) {
 			t.Fatalf("cut after %d: %q", cut, got)
@@ -358,7 +358,7 @@ func TestScrubber_ShowsNoBeginningOfWhatItCannotSee(t *testing.T) {
 }
 
 // One character is in every text; a text that cannot be cleaned is not shown.
-func TestScrubber_ShowsNothingWhereNothingCanBeCleaned(t *testing.T) {
+func TestScrubber_DropsTextThatCannotBeCleaned(t *testing.T) {
 	for _, secret := range []string{"a", "redacted", "[redacted]", "e"} {
 		if got := NewScrubber(secret).Clean("the client is refused", 100); strings.Contains(got, secret) {
 			t.Errorf("%q: %q", secret, got)
@@ -369,30 +369,30 @@ func TestScrubber_ShowsNothingWhereNothingCanBeCleaned(t *testing.T) {
 	}
 }
 
-func TestScrubber_ShowsItselfNowhere(t *testing.T) {
-	s := NewScrubber(planted...)
-	out := shown(t, s) + shown(t, struct{ s *Scrubber }{s})
-	for _, secret := range planted {
+func TestScrubber_RevealsNoSecretWhenFormatted(t *testing.T) {
+	s := NewScrubber(sampleSecrets...)
+	out := renderAllFormats(t, s) + renderAllFormats(t, struct{ s *Scrubber }{s})
+	for _, secret := range sampleSecrets {
 		if strings.Contains(out, secret) {
 			t.Errorf("shows %q", secret)
 		}
 	}
 }
 
-// counted counts what a pattern reads.
-type counted struct {
+// countingReader counts what a pattern reads.
+type countingReader struct {
 	*strings.Reader
 	read *int
 }
 
-func (c counted) ReadRune() (r rune, size int, err error) {
+func (c countingReader) ReadRune() (r rune, size int, err error) {
 	*c.read++
 	return c.Reader.ReadRune()
 }
 
 // A hostile provider decides what is read here. A pattern that looks far ahead of what it
 // finds would read the same again and again.
-func TestScrubber_ReadsATextFewTimes(t *testing.T) {
+func TestScrubber_PatternsRunInLinearTime(t *testing.T) {
 	texts := map[string]string{
 		"base64 of base64": base64.StdEncoding.EncodeToString([]byte(base64.StdEncoding.EncodeToString(bytes.Repeat([]byte("abcd1234"), 1100)))),
 		"nothing":          strings.Repeat("a", scrubWindow),
@@ -410,10 +410,10 @@ func TestScrubber_ReadsATextFewTimes(t *testing.T) {
 		"JWTs without end": strings.Repeat("eyJaaaaaaaa", scrubWindow/11),
 	}
 	for name, text := range texts {
-		for _, p := range []*regexp.Regexp{jwtLike, escaped, listed, hexText, base64Text, opaque} {
+		for _, p := range []*regexp.Regexp{jwtLike, escapedWord, byteList, hexText, base64Text, opaqueRun} {
 			read := 0
 			for rest := text; ; {
-				at := p.FindReaderIndex(counted{strings.NewReader(rest), &read})
+				at := p.FindReaderIndex(countingReader{strings.NewReader(rest), &read})
 				if at == nil {
 					break
 				}
@@ -427,7 +427,7 @@ func TestScrubber_ReadsATextFewTimes(t *testing.T) {
 }
 
 func BenchmarkScrubber(b *testing.B) {
-	s := NewScrubber(planted[1])
+	s := NewScrubber(sampleSecrets[1])
 	text := strings.Repeat("AADSTS7000215: Invalid client secret provided. Ensure the secret being sent in the request is the client secret value. ", 6)
 	for b.Loop() {
 		s.Clean(text, lineLimit)
@@ -435,7 +435,7 @@ func BenchmarkScrubber(b *testing.B) {
 }
 
 func FuzzScrubber(f *testing.F) {
-	for i, secret := range planted {
+	for i, secret := range sampleSecrets {
 		f.Add(secret, uint64(i), "the client sent ", " and is refused")
 	}
 	f.Fuzz(func(t *testing.T, secret string, seed uint64, before, after string) {
@@ -444,15 +444,15 @@ func FuzzScrubber(f *testing.F) {
 		if len([]rune(secret)) < 2*gramSize || len(secret) > 300 || len(before)+len(after) > 1000 || !utf8.ValidString(secret) || strings.Contains(secret, "�") {
 			return
 		}
-		if printable(secret) != secret || strings.Count(secret, secret[:1]) == len(secret) {
+		if toPrintableLine(secret) != secret || strings.Count(secret, secret[:1]) == len(secret) {
 			return // what cannot be seen is not shown in the first place
 		}
-		encoded, how := nested(rand.New(rand.NewPCG(seed, 0)), secret)
+		encoded, how := encodeNested(rand.New(rand.NewPCG(seed, 0)), secret)
 		got := NewScrubber(secret).Clean(before+encoded+after, lineLimit)
 		if strings.Contains(got, secret) || len(encoded) >= len(secret) && strings.Contains(got, encoded) {
 			t.Fatalf("%q as %s: %q", secret, how, got)
 		}
-		if printable(got) != got || len([]rune(got)) > lineLimit {
+		if toPrintableLine(got) != got || len([]rune(got)) > lineLimit {
 			t.Fatalf("not one line within its bounds: %q", got)
 		}
 	})

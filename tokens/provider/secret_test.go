@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// shown renders a value in every way that could reach a log.
-func shown(t *testing.T, v any) string {
+// renderAllFormats renders a value in every way that could reach a log.
+func renderAllFormats(t *testing.T, v any) string {
 	t.Helper()
 	var b strings.Builder
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%d"} {
@@ -27,14 +27,14 @@ func shown(t *testing.T, v any) string {
 	return b.String() + log.String()
 }
 
-func TestSecretsShowThemselvesNowhere(t *testing.T) {
+func TestSecretsAreRedactedInAllFormats(t *testing.T) {
 	const canary = "canary-secret"
 	type holder struct {
 		Public Secret
 		hidden Secret
 	}
 	s := NewSecret(canary)
-	r, _ := parse([]byte(`{"access_token":"`+canary+`"}`), time.Time{}, DefaultAssumedLifetime)
+	r, _ := parseTokenResponse([]byte(`{"access_token":"`+canary+`"}`), time.Time{}, DefaultAssumedLifetime)
 	cfg := Config{
 		TokenEndpoint: "https://idp.example", ClientID: "id", ClientSecret: s,
 		EndpointParams: url.Values{"client_assertion": {canary}},
@@ -48,7 +48,7 @@ func TestSecretsShowThemselvesNowhere(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, v := range []any{s, &s, holder{s, s}, &holder{s, s}, []Secret{s}, map[string]Secret{"k": s}, r, &r, c, res, cfg, &cfg, struct{ c Fetcher }{c}} {
-		out := shown(t, v)
+		out := renderAllFormats(t, v)
 		if strings.Contains(out, canary) || strings.Contains(out, fmt.Sprintf("%x", canary)) {
 			t.Errorf("%T shows its secret:\n%s", v, out)
 		}

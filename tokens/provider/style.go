@@ -42,7 +42,7 @@ func checkStyle(cfg Config) error {
 		}
 		return nil
 	case AuthTLS:
-		if t, ok := cfg.Transport.(*http.Transport); cfg.Transport == nil || ok && !presents(t) {
+		if t, ok := cfg.Transport.(*http.Transport); cfg.Transport == nil || ok && !hasClientCertificate(t) {
 			return errNoCertificate
 		}
 		return nil
@@ -50,24 +50,24 @@ func checkStyle(cfg Config) error {
 	return fmt.Errorf("auth style %q: want auto, basic, post, basic_raw, private_key_jwt, client_secret_jwt, assertion_file or tls_client_auth", cfg.AuthStyle)
 }
 
-// formEncoded are id and secret as RFC 6749 wants them in Basic: providers that
+// formEncodedCredentials are id and secret as RFC 6749 wants them in Basic: providers that
 // follow it refuse a raw "%" or ":".
-func formEncoded(cfg Config) (id, secret string) {
+func formEncodedCredentials(cfg Config) (id, secret string) {
 	return url.QueryEscape(cfg.ClientID), url.QueryEscape(cfg.ClientSecret.Reveal())
 }
 
-// styles are those to try in turn: the configured one, the one that has worked, or
+// stylesToTry are those to try in turn: the configured one, the one that has worked, or
 // all that make a difference. Five of ten providers do not decode Basic; most of
 // them take the form, which needs no second encoding, so that comes before.
-func (c *ClientCredentials) styles() []AuthStyle {
+func (c *ClientCredentials) stylesToTry() []AuthStyle {
 	if s := c.cfg.AuthStyle; s != AuthAuto {
 		return []AuthStyle{s}
 	}
-	if s := c.worked.Load(); s != nil {
+	if s := c.workingStyle.Load(); s != nil {
 		return []AuthStyle{*s}
 	}
 	all := []AuthStyle{AuthBasic, AuthPost}
-	id, secret := formEncoded(*c.cfg)
+	id, secret := formEncodedCredentials(*c.cfg)
 	differs := id != c.cfg.ClientID || secret != c.cfg.ClientSecret.Reveal()
 	if differs && !strings.Contains(c.cfg.ClientID, ":") {
 		all = append(all, AuthBasicRaw)
@@ -81,7 +81,7 @@ func (c *ClientCredentials) styles() []AuthStyle {
 // their status. Anything else, a 429 above all, would only be sent twice, and so
 // would what is wrong whoever the client is.
 func otherStyleMayWork(e *Error) bool {
-	if e.quiet || e.clue.accepted || e.Reach == Unreachable {
+	if e.throttled || e.rule.clientAuthenticated || e.Reach == Unreachable {
 		return false
 	}
 	switch e.OAuthError {
@@ -93,27 +93,27 @@ func otherStyleMayWork(e *Error) bool {
 	return false
 }
 
-// saysMore returns which of two refusals of one client tells an operator more; the
+// moreInformative returns which of two refusals of one client tells an operator more; the
 // first, where both tell as much. The second style is often refused for nothing but
 // being the wrong one, and would hide what the first was told.
-func saysMore(first, second *Error) *Error {
-	if first == nil || second.quiet || second.telling() > first.telling() {
+func moreInformative(first, second *Error) *Error {
+	if first == nil || second.throttled || second.informationRank() > first.informationRank() {
 		return second
 	}
 	return first
 }
 
-// telling ranks what a refusal tells.
-func (e *Error) telling() int {
+// informationRank ranks what a refusal tells.
+func (e *Error) informationRank() int {
 	switch {
 	case e.Status == 0:
 		return 0 // no answer
-	case e.clue.unseen || e.OAuthError == "invalid_request":
+	case e.rule.credentialsMissing || e.OAuthError == "invalid_request":
 		return 2 // the credentials were not found where they were
 	case e.Code == CodeScope && e.OAuthError != "" && e.OAuthError != "access_denied",
-		e.OAuthError == "unsupported_grant_type", e.clue.accepted:
+		e.OAuthError == "unsupported_grant_type", e.rule.clientAuthenticated:
 		return 6 // who may not have a scope has been recognised
-	case e.clue.specific:
+	case e.rule.specific:
 		return 5
 	case e.Words.Description != "" || len(e.Words.Codes) > 0:
 		return 4

@@ -25,22 +25,22 @@ func styleOf(r *http.Request) AuthStyle {
 	return AuthBasic
 }
 
-// picky is a provider that takes one style, and refuses each other in its own way.
-type picky struct {
-	takes   AuthStyle
+// singleStyleProvider is a provider that takes one style, and refuses each other in its own way.
+type singleStyleProvider struct {
+	accepts AuthStyle
 	refuses map[AuthStyle]func() *http.Response
 	seen    []AuthStyle
 }
 
-func (p *picky) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p *singleStyleProvider) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, _ := io.ReadAll(r.Body)
 	style := styleOf(r)
 	p.seen = append(p.seen, style)
 	if form, err := url.ParseQuery(string(body)); err != nil || (form.Get("client_secret") != "") != (style == AuthPost) {
 		return nil, fmt.Errorf("form %q in style %s", body, style)
 	}
-	if style == p.takes {
-		return answer(200, grantBody), nil
+	if style == p.accepts {
+		return jsonResponse(200, grantBody), nil
 	}
 	if refuse := p.refuses[style]; refuse != nil {
 		return refuse(), nil
@@ -48,16 +48,16 @@ func (p *picky) RoundTrip(r *http.Request) (*http.Response, error) {
 	return p.refuses[""](), nil
 }
 
-func answer(status int, body string) *http.Response {
+func jsonResponse(status int, body string) *http.Response {
 	h := http.Header{"Content-Type": {jsonType}}
 	return &http.Response{StatusCode: status, Header: h, Body: io.NopCloser(strings.NewReader(body))}
 }
 
-func answersWith(status int, body string) map[AuthStyle]func() *http.Response {
-	return map[AuthStyle]func() *http.Response{"": func() *http.Response { return answer(status, body) }}
+func refuseAllWith(status int, body string) map[AuthStyle]func() *http.Response {
+	return map[AuthStyle]func() *http.Response{"": func() *http.Response { return jsonResponse(status, body) }}
 }
 
-func (p *picky) client(t *testing.T, style AuthStyle, secret string) *ClientCredentials {
+func (p *singleStyleProvider) newClient(t *testing.T, style AuthStyle, secret string) *ClientCredentials {
 	t.Helper()
 	c, err := NewClientCredentials(Config{
 		TokenEndpoint: "https://idp.example/token", ClientID: "orthanc", ClientSecret: NewSecret(secret), AuthStyle: style, Transport: p,
@@ -68,9 +68,9 @@ func (p *picky) client(t *testing.T, style AuthStyle, secret string) *ClientCred
 	return c
 }
 
-const special = "se+cr/et=%" // what encoding changes
+const specialSecret = "se+cr/et=%" // what encoding changes
 
-func TestFetch_AutoFindsWhatIsTaken(t *testing.T) {
+func TestFetch_AutoFindsTheAcceptedStyle(t *testing.T) {
 	for _, refused := range []struct {
 		name, body string
 		status     int
@@ -78,14 +78,14 @@ func TestFetch_AutoFindsWhatIsTaken(t *testing.T) {
 		{"403 without a body", "", 403},
 		{"401 without a body", "", 401},
 		{"400 without a body", "", 400},
-		{"page of a 401", page, 401},
-		{"page of a 403", page, 403},
+		{"page of a 401", htmlPage, 401},
+		{"page of a 403", htmlPage, 403},
 		{"invalid_client as 200", `{"error":"invalid_client"}`, 200},
 		{"invalid_client as 500", `{"error":"invalid_client"}`, 500},
-		{"Keycloak without a secret", oauth("unauthorized_client", "Client secret not provided in request"), 401},
+		{"Keycloak without a secret", oauthErrorBody("unauthorized_client", "Client secret not provided in request"), 401},
 		{"access_denied", `{"error":"access_denied"}`, 403},
 		{"unauthorized", `{"error":"unauthorized"}`, 401},
-		{"Entra ID without a secret", entra("invalid_client", 7000218, "The request body must contain"), 401},
+		{"Entra ID without a secret", entraErrorBody("invalid_client", 7000218, "The request body must contain"), 401},
 		{"Okta's own", `{"errorCode":"invalid_client","errorSummary":"Invalid value for 'client_id' parameter."}`, 401},
 		{"an API gateway", `{"message":"Forbidden"}`, 403},
 	} {
@@ -94,8 +94,8 @@ func TestFetch_AutoFindsWhatIsTaken(t *testing.T) {
 			AuthPost:     {AuthBasic, AuthPost, AuthPost},
 			AuthBasicRaw: {AuthBasic, AuthPost, AuthBasicRaw, AuthBasicRaw},
 		} {
-			p := &picky{takes: takes, refuses: answersWith(refused.status, refused.body)}
-			c := p.client(t, AuthAuto, special)
+			p := &singleStyleProvider{accepts: takes, refuses: refuseAllWith(refused.status, refused.body)}
+			c := p.newClient(t, AuthAuto, specialSecret)
 			for n := range 2 {
 				r, err := c.Fetch(t.Context())
 				if requests := 1 + (1-n)*(len(want)-2); err != nil || r.Requests != requests {
@@ -110,17 +110,17 @@ func TestFetch_AutoFindsWhatIsTaken(t *testing.T) {
 }
 
 // Where nothing is encoded the third style is the first.
-func TestFetch_AutoSendsNothingTwiceAlike(t *testing.T) {
-	p := &picky{refuses: answersWith(401, "")}
-	_, err := p.client(t, AuthAuto, "plain-secret_1").Fetch(t.Context())
+func TestFetch_AutoSendsNoDuplicateRequest(t *testing.T) {
+	p := &singleStyleProvider{refuses: refuseAllWith(401, "")}
+	_, err := p.newClient(t, AuthAuto, "plain-secret_1").Fetch(t.Context())
 	if e, ok := errors.AsType[*Error](err); !ok || e.Requests != 2 || !slices.Equal(p.seen, []AuthStyle{AuthBasic, AuthPost}) {
 		t.Errorf("%v: styles %v", err, p.seen)
 	}
 }
 
-func TestFetch_BasicRawSendsThemAsTheyAre(t *testing.T) {
-	p := &picky{takes: AuthBasicRaw, refuses: answersWith(401, "")}
-	if _, err := p.client(t, AuthBasicRaw, special).Fetch(t.Context()); err != nil || !slices.Equal(p.seen, []AuthStyle{AuthBasicRaw}) {
+func TestFetch_BasicRawDoesNotEncodeCredentials(t *testing.T) {
+	p := &singleStyleProvider{accepts: AuthBasicRaw, refuses: refuseAllWith(401, "")}
+	if _, err := p.newClient(t, AuthBasicRaw, specialSecret).Fetch(t.Context()); err != nil || !slices.Equal(p.seen, []AuthStyle{AuthBasicRaw}) {
 		t.Errorf("%v: styles %v", err, p.seen)
 	}
 	_, err := NewClientCredentials(Config{TokenEndpoint: "https://a/", ClientID: "a:b", AuthStyle: AuthBasicRaw})
@@ -130,18 +130,18 @@ func TestFetch_BasicRawSendsThemAsTheyAre(t *testing.T) {
 }
 
 // A colon in the id ends it in Basic: that style is no choice then.
-func TestFetch_AutoLeavesOutWhatCannotBeSaid(t *testing.T) {
+func TestFetch_AutoSkipsBasicRawIfTheIDHasAColon(t *testing.T) {
 	var seen int
-	c := client(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(*http.Request) (*http.Response, error) {
+	c := newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(*http.Request) (*http.Response, error) {
 		seen++
-		return answer(401, ""), nil
+		return jsonResponse(401, ""), nil
 	})})
 	if _, err := c.Fetch(t.Context()); err == nil || seen != 2 {
 		t.Errorf("%d requests, %v", seen, err)
 	}
 }
 
-func TestFetch_AutoReportsTheRefusalThatSaysMost(t *testing.T) {
+func TestFetch_AutoReportsTheMostInformativeRefusal(t *testing.T) {
 	const (
 		bare     = ""
 		client   = `{"error":"invalid_client"}`
@@ -151,8 +151,8 @@ func TestFetch_AutoReportsTheRefusalThatSaysMost(t *testing.T) {
 		audience = `{"error":"access_denied","error_description":"Service not found: https://dicom"}`
 		denied   = `{"error":"access_denied"}`
 	)
-	expired := entra("invalid_client", 7000222, "expired")
-	unseen := entra("invalid_client", 7000218, "must contain")
+	expired := entraErrorBody("invalid_client", 7000222, "expired")
+	unseen := entraErrorBody("invalid_client", 7000218, "must contain")
 	for _, c := range []struct {
 		name          string
 		first, second *http.Response
@@ -160,22 +160,22 @@ func TestFetch_AutoReportsTheRefusalThatSaysMost(t *testing.T) {
 		status        int
 		hint          string
 	}{
-		{"at once: a wrong Audience, whatever the style", answer(403, audience), answer(401, client), CodeScope, 403, "no API with this Audience"},
-		{"a wrong style, then a wrong Audience", answer(401, client), answer(403, audience), CodeScope, 403, "no API with this Audience"},
-		{"at once: no service account, whatever the style", answer(401, grant), answer(401, bare), CodeCredentials, 401, "Service accounts"},
-		{"an expired secret, then unseen", answer(401, expired), answer(401, unseen), CodeCredentials, 401, "has expired"},
-		{"unseen, then an expired secret", answer(401, unseen), answer(401, expired), CodeCredentials, 401, "has expired"},
-		{"a scope, after a wrong style", answer(401, client), answer(400, scope), CodeScope, 400, "check Scope"},
-		{"a missing parameter, then the client", answer(400, request), answer(401, client), CodeCredentials, 401, "check ClientId"},
-		{"the client, then a missing parameter", answer(401, client), answer(400, request), CodeCredentials, 401, "check ClientId"},
-		{"bare 403, then bare 401", answer(403, bare), answer(401, bare), CodeCredentials, 403, "without a reason"},
-		{"bare 403, then the client", answer(403, bare), answer(401, client), CodeCredentials, 401, "check ClientId"},
-		{"the client, then bare 403", answer(401, client), answer(403, bare), CodeCredentials, 401, "check ClientId"},
-		{"a page, then the client", answer(403, page), answer(401, client), CodeCredentials, 401, "check ClientId"},
-		{"the client, then no answer", answer(401, client), nil, CodeCredentials, 401, "check ClientId"},
-		{"the client, then a gateway's fault", answer(401, client), answer(502, bare), CodeCredentials, 401, "check ClientId"},
-		{"denied, then the client", answer(403, denied), answer(401, client), CodeScope, 403, "denies this client"},
-		{"twice the client", answer(401, client), answer(400, client), CodeCredentials, 401, "check ClientId"},
+		{"at once: a wrong Audience, whatever the style", jsonResponse(403, audience), jsonResponse(401, client), CodeScope, 403, "no API with this Audience"},
+		{"a wrong style, then a wrong Audience", jsonResponse(401, client), jsonResponse(403, audience), CodeScope, 403, "no API with this Audience"},
+		{"at once: no service account, whatever the style", jsonResponse(401, grant), jsonResponse(401, bare), CodeCredentials, 401, "Service accounts"},
+		{"an expired secret, then unseen", jsonResponse(401, expired), jsonResponse(401, unseen), CodeCredentials, 401, "has expired"},
+		{"unseen, then an expired secret", jsonResponse(401, unseen), jsonResponse(401, expired), CodeCredentials, 401, "has expired"},
+		{"a scope, after a wrong style", jsonResponse(401, client), jsonResponse(400, scope), CodeScope, 400, "check Scope"},
+		{"a missing parameter, then the client", jsonResponse(400, request), jsonResponse(401, client), CodeCredentials, 401, "check ClientId"},
+		{"the client, then a missing parameter", jsonResponse(401, client), jsonResponse(400, request), CodeCredentials, 401, "check ClientId"},
+		{"bare 403, then bare 401", jsonResponse(403, bare), jsonResponse(401, bare), CodeCredentials, 403, "without a reason"},
+		{"bare 403, then the client", jsonResponse(403, bare), jsonResponse(401, client), CodeCredentials, 401, "check ClientId"},
+		{"the client, then bare 403", jsonResponse(401, client), jsonResponse(403, bare), CodeCredentials, 401, "check ClientId"},
+		{"a page, then the client", jsonResponse(403, htmlPage), jsonResponse(401, client), CodeCredentials, 401, "check ClientId"},
+		{"the client, then no answer", jsonResponse(401, client), nil, CodeCredentials, 401, "check ClientId"},
+		{"the client, then a gateway's fault", jsonResponse(401, client), jsonResponse(502, bare), CodeCredentials, 401, "check ClientId"},
+		{"denied, then the client", jsonResponse(403, denied), jsonResponse(401, client), CodeScope, 403, "denies this client"},
+		{"twice the client", jsonResponse(401, client), jsonResponse(400, client), CodeCredentials, 401, "check ClientId"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n := 0
@@ -209,13 +209,13 @@ func TestFetch_AutoReportsTheRefusalThatSaysMost(t *testing.T) {
 }
 
 // A slow provider leaves no time for another style in this flight.
-func TestFetch_AutoStopsWhereTimeIsOver(t *testing.T) {
+func TestFetch_AutoStopsIfNoTimeIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0
-		c := client(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(*http.Request) (*http.Response, error) {
+		c := newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(*http.Request) (*http.Response, error) {
 			n++
 			time.Sleep(DefaultTimeout - 300*time.Millisecond)
-			return answer(401, `{"error":"invalid_client"}`), nil
+			return jsonResponse(401, `{"error":"invalid_client"}`), nil
 		})})
 		if e := fetchError(t, c); n != 1 || e.Code != CodeCredentials || e.Requests != 1 {
 			t.Errorf("%d requests, %v", n, e)

@@ -19,7 +19,7 @@ import (
 const (
 	maxLogged      = 300     // in a log or an error text
 	maxDescription = 1 << 10 // description, challenge
-	maxShownBody   = 2 << 10
+	maxKeptBody    = 2 << 10
 	maxCode        = 64 // codes and ids
 	maxCodes       = 8
 )
@@ -40,9 +40,9 @@ type Words struct {
 
 // WordsOf returns what an answer says beside its status, whoever wrote it, without
 // what by knows to have been sent. Body may be the beginning of the answer's.
-func WordsOf(h http.Header, body []byte, by *Scrubber) Words {
-	said := listen(h, body)
-	return said.words(by)
+func WordsOf(h http.Header, body []byte, scrubber *Scrubber) Words {
+	parsed := parseErrorResponse(h, body)
+	return parsed.scrubbed(scrubber)
 }
 
 // IsZero reports whether nothing was said.
@@ -52,24 +52,24 @@ func (w Words) IsZero() bool {
 
 // String returns what a log may hold of the words: at most 300 characters, without
 // the body, and without a code of OAuth's, which stands before them.
-func (w Words) String() string { return w.line(knownOAuth(w.Code) == "") }
+func (w Words) String() string { return w.formatLine(knownOAuthCode(w.Code) == "") }
 
 // WithCode is String where no code stands before it.
-func (w Words) WithCode() string { return w.line(true) }
+func (w Words) WithCode() string { return w.formatLine(true) }
 
-func (w Words) line(withCode bool) string {
+func (w Words) formatLine(withCode bool) string {
 	var b strings.Builder
 	if w.Code != "" && withCode {
 		b.WriteString(w.Code + ": ")
 	}
 	b.WriteString(cmp.Or(w.Description, w.Challenge))
-	ids := w.ids(b.String())
-	text := shortened(strings.TrimSuffix(b.String(), ": "), maxLogged-utf8.RuneCountInString(ids), false)
+	ids := w.formatIDs(b.String())
+	text := truncateText(strings.TrimSuffix(b.String(), ": "), maxLogged-utf8.RuneCountInString(ids), false)
 	return strings.TrimPrefix(text+ids, " ")
 }
 
-// ids are what a provider's support asks for, less what the description says.
-func (w Words) ids(description string) string {
+// formatIDs are what a provider's support asks for, less what the description says.
+func (w Words) formatIDs(description string) string {
 	var ids []string
 	add := func(name, id string) {
 		if id != "" && !strings.Contains(description, id) {
@@ -85,15 +85,15 @@ func (w Words) ids(description string) string {
 	return " (" + strings.Join(ids, ", ") + ")"
 }
 
-// spoken is what an answer says, as it was written: it may repeat what was sent.
-type spoken struct {
+// errorResponse is what an answer says, as it was written: it may repeat what was sent.
+type errorResponse struct {
 	code, description  string
-	elaborate          bool // the code came with other fields of an OAuth server's
+	hasOAuthDetails    bool // the code came with other fields of an OAuth server's
 	codes              []string
 	trace, correlation string
 
-	challenge                      string // the whole, and what it says
-	challengeCode, challengePhrase string
+	challenge                           string // the whole, and what it says
+	challengeCode, challengeDescription string
 
 	body       string // where it may be shown
 	html, json bool
@@ -117,17 +117,17 @@ type wireError struct {
 	Title            json.RawMessage `json:"title"`
 }
 
-// listen reads what an answer says beside its status.
-func listen(h http.Header, body []byte) spoken {
-	var s spoken
+// parseErrorResponse reads what an answer says beside its status.
+func parseErrorResponse(h http.Header, body []byte) errorResponse {
+	var s errorResponse
 	s.challenge = strings.Join(h.Values("WWW-Authenticate"), ", ")
-	s.challengeCode, s.challengePhrase = challenged(s.challenge)
+	s.challengeCode, s.challengeDescription = parseChallenge(s.challenge)
 	body = bytes.TrimPrefix(body, []byte("\xef\xbb\xbf"))
 	switch {
 	case isObject(body) && s.readJSON(body):
 	case errorXML.Match(body):
-		said := errorXML.FindStringSubmatch(string(body))
-		s.code, s.description = said[1], html.UnescapeString(said[2])
+		parsed := errorXML.FindStringSubmatch(string(body))
+		s.code, s.description = parsed[1], html.UnescapeString(parsed[2])
 	case bytes.HasPrefix(bytes.TrimSpace(body), []byte("error=")):
 		s.readForm(body)
 	}
@@ -145,53 +145,53 @@ func listen(h http.Header, body []byte) spoken {
 // errorXML is a refusal by AWS STS, or by what speaks as it does.
 var errorXML = regexp.MustCompile(`^\s*<(?s:.*)<Code>([^<]*)</Code>\s*<Message>([^<]*)</Message>`)
 
-func (s *spoken) readJSON(body []byte) bool {
+func (s *errorResponse) readJSON(body []byte) bool {
 	var w wireError
 	if json.Unmarshal(body, &w) != nil {
 		return false
 	}
 	s.json = true
-	code, isText := text(w.Error)
+	code, isText := jsonString(w.Error)
 	var nested struct {
 		Message, Status, Code json.RawMessage
 	}
 	if !isText && json.Unmarshal(w.Error, &nested) == nil { // Google's APIs, and AWS STS
-		code = cmp.Or(plainText(nested.Status), plainText(nested.Code))
+		code = cmp.Or(jsonStringOrEmpty(nested.Status), jsonStringOrEmpty(nested.Code))
 	}
-	s.code = cmp.Or(code, plainText(w.OktaCode))
-	s.description = cmp.Or(plainText(w.ErrorDescription), plainText(w.OktaSummary),
-		plainText(nested.Message), plainText(w.Message), plainText(w.Detail), plainText(w.Title))
-	s.codes = wordsIn(w.ErrorCodes, maxCodes, isDigits)
-	s.trace = cmp.Or(plainText(w.TraceID), plainText(w.OktaID))
-	s.correlation = plainText(w.CorrelationID)
-	s.elaborate = plainText(w.ErrorDescription)+plainText(w.ErrorURI)+plainText(w.OktaSummary) != "" || len(s.codes) > 0
+	s.code = cmp.Or(code, jsonStringOrEmpty(w.OktaCode))
+	s.description = cmp.Or(jsonStringOrEmpty(w.ErrorDescription), jsonStringOrEmpty(w.OktaSummary),
+		jsonStringOrEmpty(nested.Message), jsonStringOrEmpty(w.Message), jsonStringOrEmpty(w.Detail), jsonStringOrEmpty(w.Title))
+	s.codes = parseStringList(w.ErrorCodes, maxCodes, isDigits)
+	s.trace = cmp.Or(jsonStringOrEmpty(w.TraceID), jsonStringOrEmpty(w.OktaID))
+	s.correlation = jsonStringOrEmpty(w.CorrelationID)
+	s.hasOAuthDetails = jsonStringOrEmpty(w.ErrorDescription)+jsonStringOrEmpty(w.ErrorURI)+jsonStringOrEmpty(w.OktaSummary) != "" || len(s.codes) > 0
 	return true
 }
 
-func (s *spoken) readForm(body []byte) {
+func (s *errorResponse) readForm(body []byte) {
 	if len(body) > scrubWindow {
 		return
 	}
 	if form, err := url.ParseQuery(strings.TrimSpace(string(body))); err == nil {
 		s.code, s.description = form.Get("error"), form.Get("error_description")
-		s.elaborate = s.description != ""
+		s.hasOAuthDetails = s.description != ""
 	}
 }
 
-// wordsIn reads an array of words or numbers, and leaves out what is no such word.
-func wordsIn(raw json.RawMessage, most int, isWord func(string) bool) (words []string) {
+// parseStringList reads an array of words or numbers, and leaves out what is no such word.
+func parseStringList(raw json.RawMessage, limit int, isValid func(string) bool) (values []string) {
 	var all []json.RawMessage
 	_ = json.Unmarshal(raw, &all) // what is no array holds none
-	for _, one := range all[:min(len(all), most)] {
-		if word := strings.Trim(string(one), `"`); isWord(word) {
-			words = append(words, word)
+	for _, element := range all[:min(len(all), limit)] {
+		if value := strings.Trim(string(element), `"`); isValid(value) {
+			values = append(values, value)
 		}
 	}
-	return words
+	return values
 }
 
-func plainText(raw json.RawMessage) string {
-	s, _ := text(raw)
+func jsonStringOrEmpty(raw json.RawMessage) string {
+	s, _ := jsonString(raw)
 	return s
 }
 
@@ -224,13 +224,13 @@ func withoutTokens(body []byte) string {
 	return string(body)
 }
 
-// parameter is one of a challenge's: its name, and its value in quotes or without.
-var parameter = regexp.MustCompile(`([^\s,="]+)=(?:"((?:[^"\\]|\\.)*)|([^,]*))`)
+// challengeParam is one of a challenge's: its name, and its value in quotes or without.
+var challengeParam = regexp.MustCompile(`([^\s,="]+)=(?:"((?:[^"\\]|\\.)*)|([^,]*))`)
 
-// challenged finds error and error_description among the parameters of a challenge
+// parseChallenge finds error and error_description among the parameters of a challenge
 // (RFC 6750, 3).
-func challenged(challenge string) (code, description string) {
-	for _, p := range parameter.FindAllStringSubmatch(challenge[:min(len(challenge), scrubWindow)], -1) {
+func parseChallenge(challenge string) (code, description string) {
+	for _, p := range challengeParam.FindAllStringSubmatch(challenge[:min(len(challenge), scrubWindow)], -1) {
 		value := cmp.Or(quotedPair.ReplaceAllString(p[2], "$1"), strings.TrimSpace(p[3]))
 		switch strings.ToLower(p[1]) {
 		case "error":
@@ -244,24 +244,26 @@ func challenged(challenge string) (code, description string) {
 
 var quotedPair = regexp.MustCompile(`\\(.)`)
 
-// oauth is the error code of OAuth's, or of the provider's own, that the answer
+// oauthCode is the error code of OAuth's, or of the provider's own, that the answer
 // says; "" where it says none.
-func (s *spoken) oauth() string { return cmp.Or(knownOAuth(s.code), knownOAuth(s.challengeCode)) }
-
-// isWord reports whether only an OAuth server writes what was said. A code that is
-// not known has to look like one and to be explained: gateways write an "error" as
-// well.
-func (s *spoken) isWord() bool {
-	if known := s.oauth(); known != "" && known != "unauthorized" {
-		return true
-	}
-	return s.elaborate && isIdentifier(s.code)
+func (s *errorResponse) oauthCode() string {
+	return cmp.Or(knownOAuthCode(s.code), knownOAuthCode(s.challengeCode))
 }
 
-// isBare reports whether no reason was given.
-func (s *spoken) isBare() bool {
-	said := lettersOf(s.code + s.description + s.challengePhrase + s.body)
-	return !s.html && (said == "" || said == "forbidden" || said == "403forbidden")
+// isFromOAuthServer reports whether only an OAuth server writes what was said. A code that is
+// not known has to look like one and to be explained: gateways write an "error" as
+// well.
+func (s *errorResponse) isFromOAuthServer() bool {
+	if known := s.oauthCode(); known != "" && known != "unauthorized" {
+		return true
+	}
+	return s.hasOAuthDetails && isIdentifier(s.code)
+}
+
+// hasNoReason reports whether no reason was given.
+func (s *errorResponse) hasNoReason() bool {
+	parsed := lowerAlphanumeric(s.code + s.description + s.challengeDescription + s.body)
+	return !s.html && (parsed == "" || parsed == "forbidden" || parsed == "403forbidden")
 }
 
 func isIdentifier(s string) bool {
@@ -270,26 +272,26 @@ func isIdentifier(s string) bool {
 	})
 }
 
-// words are what may be shown of what was said.
-func (s *spoken) words(by *Scrubber) Words {
+// scrubbed are what may be shown of what was said.
+func (s *errorResponse) scrubbed(scrubber *Scrubber) Words {
 	w := Words{
-		Code:          by.Clean(cmp.Or(s.code, s.challengeCode), maxCode),
-		Description:   by.Clean(cmp.Or(s.description, s.challengePhrase), maxDescription),
-		TraceID:       by.Clean(s.trace, maxCode),
-		CorrelationID: by.Clean(s.correlation, maxCode),
-		Challenge:     by.Clean(s.challenge, maxDescription),
-		Body:          by.Clean(s.body, maxShownBody),
+		Code:          scrubber.Clean(cmp.Or(s.code, s.challengeCode), maxCode),
+		Description:   scrubber.Clean(cmp.Or(s.description, s.challengeDescription), maxDescription),
+		TraceID:       scrubber.Clean(s.trace, maxCode),
+		CorrelationID: scrubber.Clean(s.correlation, maxCode),
+		Challenge:     scrubber.Clean(s.challenge, maxDescription),
+		Body:          scrubber.Clean(s.body, maxKeptBody),
 	}
 	for _, code := range s.codes {
-		w.Codes = append(w.Codes, by.Clean(code, maxCode))
+		w.Codes = append(w.Codes, scrubber.Clean(code, maxCode))
 	}
 	return w
 }
 
 var entraCode = regexp.MustCompile("AADSTS([0-9]+)")
 
-// aadsts are Entra ID's codes, from their own field and from the description.
-func (s *spoken) aadsts() []string {
+// entraCodes are Entra ID's codes, from their own field and from the description.
+func (s *errorResponse) entraCodes() []string {
 	codes := slices.Clone(s.codes)
 	for _, found := range entraCode.FindAllStringSubmatch(s.description[:min(len(s.description), scrubWindow)], -1) {
 		if digits := found[1]; isDigits(digits) && !slices.Contains(codes, digits) {
@@ -303,8 +305,8 @@ func isObject(body []byte) bool {
 	return bytes.HasPrefix(bytes.TrimLeft(body, " \t\r\n"), []byte("{"))
 }
 
-// text decodes a JSON string; null and absent are the empty string.
-func text(raw json.RawMessage) (string, bool) {
+// jsonString decodes a JSON string; null and absent are the empty string.
+func jsonString(raw json.RawMessage) (string, bool) {
 	if len(raw) == 0 {
 		return "", true
 	}
@@ -313,15 +315,17 @@ func text(raw json.RawMessage) (string, bool) {
 	return s, err == nil
 }
 
-// knownOAuth returns an error code if the table of clues knows it, else "".
-func knownOAuth(code string) string {
-	if slices.ContainsFunc(clues, func(c clue) bool { return slices.Contains(strings.Fields(c.code), code) }) {
+// knownOAuthCode returns an error code if the table of clues knows it, else "".
+func knownOAuthCode(code string) string {
+	if slices.ContainsFunc(hintRules, func(c hintRule) bool { return slices.Contains(strings.Fields(c.code), code) }) {
 		return code
 	}
 	return ""
 }
 
-var noLetter = regexp.MustCompile("[^a-z0-9]+")
+var nonAlphanumeric = regexp.MustCompile("[^a-z0-9]+")
 
-// lettersOf returns the letters and digits of s in lower case.
-func lettersOf(s string) string { return noLetter.ReplaceAllString(strings.ToLower(s), "") }
+// lowerAlphanumeric returns the letters and digits of s in lower case.
+func lowerAlphanumeric(s string) string {
+	return nonAlphanumeric.ReplaceAllString(strings.ToLower(s), "")
+}

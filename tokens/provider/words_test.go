@@ -20,9 +20,9 @@ import (
 	"orthanc-oauth/internal/testkit/doctest"
 )
 
-// refusals are what providers answer, by their documentation and as seen, and the
+// refusalCases are what providers answer, by their documentation and as seen, and the
 // words of the hint that tell which one it is.
-var refusals = []struct {
+var refusalCases = []struct {
 	name   string
 	host   string // the endpoint's; any when empty
 	status int
@@ -31,122 +31,122 @@ var refusals = []struct {
 	reach  Reach
 	hint   string
 }{
-	{"Entra ID, wrong secret", "login.microsoftonline.com", 401, entra("invalid_client", 7000215, "Invalid client secret provided. Ensure the secret being sent in the request is the client secret value, not the client secret ID, for a secret added to app '6731de76'."), CodeCredentials, Answered, "not its Secret ID"},
-	{"Entra ID, expired secret", "", 401, entra("invalid_client", 7000222, "The provided client secret keys for app '6731de76' are expired. Visit the Azure portal to create new keys for your app."), CodeCredentials, Answered, "the client secret has expired; add one under Certificates & secrets"},
-	{"Entra ID, no secret", "", 401, entra("invalid_client", 7000218, "The request body must contain the following parameter: 'client_assertion' or 'client_secret'."), CodeCredentials, Answered, "AuthStyle to post"},
-	{"Entra ID, no application", "", 400, entra("unauthorized_client", 700016, "Application with identifier '6731de76' was not found in the directory 'Hospital'."), CodeCredentials, Answered, "no application with this ClientId"},
-	{"Entra ID, disabled", "", 401, entra("unauthorized_client", 7000112, "Application '6731de76'(orthanc) is disabled."), CodeCredentials, Answered, "disabled"},
-	{"Entra ID, no principal", "", 401, entra("invalid_client", 7000229, "The client application '6731de76' is missing service principal in the tenant."), CodeCredentials, Answered, "no service principal"},
-	{"Entra ID, no tenant", "", 400, entra("invalid_request", 90002, "Tenant 'hospitl.onmicrosoft.com' not found."), CodeAcquisition, Answered, "no such tenant"},
-	{"Entra ID, no such form of tenant", "", 400, entra("invalid_request", 900023, "Specified tenant identifier 'x' is neither a valid DNS name, nor a valid external domain."), CodeAcquisition, Answered, "neither an id nor a domain"},
-	{"Entra ID, tenant of another cloud", "", 400, entra("invalid_request", 90038, "Tenant 'hospital.us' request is being redirected to the National Cloud 'MicrosoftOnline.US'."), CodeAcquisition, Answered, "another national cloud"},
-	{"Entra ID, resource of another cloud", "", 400, entra("invalid_request", 900382, "Confidential Client is not supported in Cross Cloud request."), CodeAcquisition, Answered, "another national cloud"},
-	{"Entra ID, public client", "", 401, entra("invalid_client", 700025, "Client is public so neither 'client_assertion' nor 'client_secret' should be presented."), CodeCredentials, Answered, "Allow public client flows"},
-	{"Entra ID, a resource beside the scope", "", 400, entra("invalid_request", 901002, "The 'resource' request parameter is not supported."), CodeScope, Answered, "takes no Resource"},
-	{"Entra ID, too many requests", "", 400, entra("invalid_grant", 50196, "The server terminated an operation because it encountered a loop while processing a request."), CodeUnavailable, Answered, "throttles"},
-	{"Entra ID, no resource", "", 400, entra("invalid_resource", 500011, "The resource principal named https://dicom.example was not found in the tenant."), CodeScope, Answered, "https://dicom.healthcareapis.azure.com/.default"},
-	{"Entra ID, no permission", "", 400, entra("invalid_resource", 650057, "Invalid resource. The client has requested access to a resource which is not listed in the requested permissions."), CodeScope, Answered, "API permissions"},
-	{"Entra ID, scope without default", "", 400, entra("invalid_scope", 1002012, "The provided value for scope https://dicom.healthcareapis.azure.com is not valid. Client credential flows must have a scope value with /.default suffixed."), CodeScope, Answered, "must end in /.default"},
-	{"Entra ID, bad scope", "", 400, entra("invalid_scope", 70011, "The provided request must include a 'scope' input parameter."), CodeScope, Answered, "Scope is invalid"},
-	{"Entra ID, policy", "", 400, entra("access_denied", 53003, "Access has been blocked by Conditional Access policies."), CodeScope, Answered, "Conditional Access"},
-	{"Entra ID, assertion", "", 401, entra("invalid_client", 700027, "The certificate with identifier used to sign the client assertion is not registered on application."), CodeCredentials, Answered, "signature does not verify"},
-	{"Entra ID, old assertion", "", 401, entra("invalid_client", 700024, "Client assertion is not within its valid time range."), CodeCredentials, Answered, "clock"},
-	{"Entra ID, federation", "", 401, entra("invalid_client", 70021, "No matching federated identity record found for presented assertion."), CodeCredentials, Answered, "no federated credential fits"},
-	{"Entra ID, federation, at 400", "", 400, entra("invalid_request", 70021, "No matching federated identity record found for presented assertion."), CodeCredentials, Answered, "no federated credential fits"},
-	{"Entra ID, federation, issuer", "", 401, entra("invalid_client", 700211, "No matching federated identity record found for presented assertion issuer 'https://aks'."), CodeCredentials, Answered, "no federated credential fits"},
-	{"Entra ID, federation, audience", "", 401, entra("invalid_client", 700212, "No matching federated identity record found for presented assertion audience 'https://kubernetes'."), CodeCredentials, Answered, "identity bindings do not work"},
-	{"Entra ID, federation, subject", "", 401, entra("invalid_client", 700213, "No matching federated identity record found for presented assertion subject."), CodeCredentials, Answered, "no federated credential fits"},
-	{"Entra ID, federation, none or too new", "", 401, entra("invalid_client", 70025, "The client '6731de76'(orthanc) has no configured federated identity credentials."), CodeCredentials, Answered, "takes minutes"},
-	{"Entra ID, common in place of a tenant", "", 400, entra("invalid_request", 50059, "No tenant-identifying information found in either the request or implied by any provided credentials."), CodeAcquisition, Answered, "neither an id nor a domain"},
-	{"Entra ID, assignment required", "", 400, entra("invalid_client", 501051, "Application '6731de76'(orthanc) is not assigned to a role for the application 'api://archive'(archive)."), CodeScope, Answered, "API permissions"},
-	{"Entra ID, expired certificate", "", 401, entra("invalid_client", 1000502, "The provided certificate is not within its specified validity window."), CodeCredentials, Answered, "certificate has expired"},
-	{"Entra ID, expired certificate, by its key", "", 401, entra("invalid_client", 700027, "Client assertion contains an invalid signature. [Reason - The key used is expired., Thumbprint of key used by client: 'C49C']"), CodeCredentials, Answered, "certificate has expired"},
-	{"Entra ID, no scope", "", 400, entra("invalid_request", 900144, "The request body must contain the following parameter: 'scope'."), CodeAcquisition, Answered, "check Scope"},
+	{"Entra ID, wrong secret", "login.microsoftonline.com", 401, entraErrorBody("invalid_client", 7000215, "Invalid client secret provided. Ensure the secret being sent in the request is the client secret value, not the client secret ID, for a secret added to app '6731de76'."), CodeCredentials, Answered, "not its Secret ID"},
+	{"Entra ID, expired secret", "", 401, entraErrorBody("invalid_client", 7000222, "The provided client secret keys for app '6731de76' are expired. Visit the Azure portal to create new keys for your app."), CodeCredentials, Answered, "the client secret has expired; add one under Certificates & secrets"},
+	{"Entra ID, no secret", "", 401, entraErrorBody("invalid_client", 7000218, "The request body must contain the following parameter: 'client_assertion' or 'client_secret'."), CodeCredentials, Answered, "AuthStyle to post"},
+	{"Entra ID, no application", "", 400, entraErrorBody("unauthorized_client", 700016, "Application with identifier '6731de76' was not found in the directory 'Hospital'."), CodeCredentials, Answered, "no application with this ClientId"},
+	{"Entra ID, disabled", "", 401, entraErrorBody("unauthorized_client", 7000112, "Application '6731de76'(orthanc) is disabled."), CodeCredentials, Answered, "disabled"},
+	{"Entra ID, no principal", "", 401, entraErrorBody("invalid_client", 7000229, "The client application '6731de76' is missing service principal in the tenant."), CodeCredentials, Answered, "no service principal"},
+	{"Entra ID, no tenant", "", 400, entraErrorBody("invalid_request", 90002, "Tenant 'hospitl.onmicrosoft.com' not found."), CodeAcquisition, Answered, "no such tenant"},
+	{"Entra ID, no such form of tenant", "", 400, entraErrorBody("invalid_request", 900023, "Specified tenant identifier 'x' is neither a valid DNS name, nor a valid external domain."), CodeAcquisition, Answered, "neither an id nor a domain"},
+	{"Entra ID, tenant of another cloud", "", 400, entraErrorBody("invalid_request", 90038, "Tenant 'hospital.us' request is being redirected to the National Cloud 'MicrosoftOnline.US'."), CodeAcquisition, Answered, "another national cloud"},
+	{"Entra ID, resource of another cloud", "", 400, entraErrorBody("invalid_request", 900382, "Confidential Client is not supported in Cross Cloud request."), CodeAcquisition, Answered, "another national cloud"},
+	{"Entra ID, public client", "", 401, entraErrorBody("invalid_client", 700025, "Client is public so neither 'client_assertion' nor 'client_secret' should be presented."), CodeCredentials, Answered, "Allow public client flows"},
+	{"Entra ID, a resource beside the scope", "", 400, entraErrorBody("invalid_request", 901002, "The 'resource' request parameter is not supported."), CodeScope, Answered, "takes no Resource"},
+	{"Entra ID, too many requests", "", 400, entraErrorBody("invalid_grant", 50196, "The server terminated an operation because it encountered a loop while processing a request."), CodeUnavailable, Answered, "throttles"},
+	{"Entra ID, no resource", "", 400, entraErrorBody("invalid_resource", 500011, "The resource principal named https://dicom.example was not found in the tenant."), CodeScope, Answered, "https://dicom.healthcareapis.azure.com/.default"},
+	{"Entra ID, no permission", "", 400, entraErrorBody("invalid_resource", 650057, "Invalid resource. The client has requested access to a resource which is not listed in the requested permissions."), CodeScope, Answered, "API permissions"},
+	{"Entra ID, scope without default", "", 400, entraErrorBody("invalid_scope", 1002012, "The provided value for scope https://dicom.healthcareapis.azure.com is not valid. Client credential flows must have a scope value with /.default suffixed."), CodeScope, Answered, "must end in /.default"},
+	{"Entra ID, bad scope", "", 400, entraErrorBody("invalid_scope", 70011, "The provided request must include a 'scope' input parameter."), CodeScope, Answered, "Scope is invalid"},
+	{"Entra ID, policy", "", 400, entraErrorBody("access_denied", 53003, "Access has been blocked by Conditional Access policies."), CodeScope, Answered, "Conditional Access"},
+	{"Entra ID, assertion", "", 401, entraErrorBody("invalid_client", 700027, "The certificate with identifier used to sign the client assertion is not registered on application."), CodeCredentials, Answered, "signature does not verify"},
+	{"Entra ID, old assertion", "", 401, entraErrorBody("invalid_client", 700024, "Client assertion is not within its valid time range."), CodeCredentials, Answered, "clock"},
+	{"Entra ID, federation", "", 401, entraErrorBody("invalid_client", 70021, "No matching federated identity record found for presented assertion."), CodeCredentials, Answered, "no federated credential fits"},
+	{"Entra ID, federation, at 400", "", 400, entraErrorBody("invalid_request", 70021, "No matching federated identity record found for presented assertion."), CodeCredentials, Answered, "no federated credential fits"},
+	{"Entra ID, federation, issuer", "", 401, entraErrorBody("invalid_client", 700211, "No matching federated identity record found for presented assertion issuer 'https://aks'."), CodeCredentials, Answered, "no federated credential fits"},
+	{"Entra ID, federation, audience", "", 401, entraErrorBody("invalid_client", 700212, "No matching federated identity record found for presented assertion audience 'https://kubernetes'."), CodeCredentials, Answered, "identity bindings do not work"},
+	{"Entra ID, federation, subject", "", 401, entraErrorBody("invalid_client", 700213, "No matching federated identity record found for presented assertion subject."), CodeCredentials, Answered, "no federated credential fits"},
+	{"Entra ID, federation, none or too new", "", 401, entraErrorBody("invalid_client", 70025, "The client '6731de76'(orthanc) has no configured federated identity credentials."), CodeCredentials, Answered, "takes minutes"},
+	{"Entra ID, common in place of a tenant", "", 400, entraErrorBody("invalid_request", 50059, "No tenant-identifying information found in either the request or implied by any provided credentials."), CodeAcquisition, Answered, "neither an id nor a domain"},
+	{"Entra ID, assignment required", "", 400, entraErrorBody("invalid_client", 501051, "Application '6731de76'(orthanc) is not assigned to a role for the application 'api://archive'(archive)."), CodeScope, Answered, "API permissions"},
+	{"Entra ID, expired certificate", "", 401, entraErrorBody("invalid_client", 1000502, "The provided certificate is not within its specified validity window."), CodeCredentials, Answered, "certificate has expired"},
+	{"Entra ID, expired certificate, by its key", "", 401, entraErrorBody("invalid_client", 700027, "Client assertion contains an invalid signature. [Reason - The key used is expired., Thumbprint of key used by client: 'C49C']"), CodeCredentials, Answered, "certificate has expired"},
+	{"Entra ID, no scope", "", 400, entraErrorBody("invalid_request", 900144, "The request body must contain the following parameter: 'scope'."), CodeAcquisition, Answered, "check Scope"},
 	{"Entra ID, in the description alone", "", 401, `{"error":"invalid_client","error_description":"AADSTS7000222: expired"}`, CodeCredentials, Answered, "has expired; add one"},
 
-	{"Keycloak, no service account", "", 401, oauth("unauthorized_client", "Client not enabled to retrieve service account"), CodeCredentials, Answered, "Service accounts roles"},
-	{"Keycloak, public client", "", 401, oauth("unauthorized_client", "Public client not allowed to retrieve service account"), CodeCredentials, Answered, "Client authentication"},
-	{"Keycloak, no secret", "", 401, oauth("unauthorized_client", "Client secret not provided in request"), CodeCredentials, Answered, "no client secret arrived"},
-	{"Keycloak, wrong secret", "", 401, oauth("unauthorized_client", "Invalid client or Invalid client credentials"), CodeCredentials, Answered, "realm in TokenEndpoint"},
-	{"Keycloak, wrong secret, by its name", "", 401, oauth("invalid_client", "Invalid client or Invalid client credentials"), CodeCredentials, Answered, "tab Credentials"},
-	{"Keycloak, signed JWT", "", 400, oauth("unauthorized_client", "Client authentication with signed JWT failed: Invalid token audience"), CodeCredentials, Answered, "AssertionAudience"},
+	{"Keycloak, no service account", "", 401, oauthErrorBody("unauthorized_client", "Client not enabled to retrieve service account"), CodeCredentials, Answered, "Service accounts roles"},
+	{"Keycloak, public client", "", 401, oauthErrorBody("unauthorized_client", "Public client not allowed to retrieve service account"), CodeCredentials, Answered, "Client authentication"},
+	{"Keycloak, no secret", "", 401, oauthErrorBody("unauthorized_client", "Client secret not provided in request"), CodeCredentials, Answered, "no client secret arrived"},
+	{"Keycloak, wrong secret", "", 401, oauthErrorBody("unauthorized_client", "Invalid client or Invalid client credentials"), CodeCredentials, Answered, "realm in TokenEndpoint"},
+	{"Keycloak, wrong secret, by its name", "", 401, oauthErrorBody("invalid_client", "Invalid client or Invalid client credentials"), CodeCredentials, Answered, "tab Credentials"},
+	{"Keycloak, signed JWT", "", 400, oauthErrorBody("unauthorized_client", "Client authentication with signed JWT failed: Invalid token audience"), CodeCredentials, Answered, "AssertionAudience"},
 	{"Keycloak, no realm", "", 404, `{"error":"Realm does not exist"}`, CodeAcquisition, Unanswered, "check the realm"},
 	{"Keycloak, old path", "", 404, `{"error":"RESTEASY003210: Could not find resource for full path: https://kc/auth/realms/r"}`, CodeAcquisition, Unanswered, "no /auth"},
-	{"Keycloak, wrong path", "", 404, oauth("Unable to find matching target resource method", "For more on this error consult the server log."), CodeAcquisition, Unanswered, "no /auth"},
-	{"Keycloak, path of another version", "kc.example/realms/r/protocol/openid-connect", 404, page, CodeAcquisition, Unanswered, "up to 16 there is"},
-	{"Keycloak, http", "", 403, oauth("invalid_request", "HTTPS required"), CodeScope, Answered, "X-Forwarded-Proto"},
-	{"Keycloak, scope", "", 400, oauth("invalid_scope", "Invalid scopes: dicom"), CodeScope, Answered, "check Scope"},
+	{"Keycloak, wrong path", "", 404, oauthErrorBody("Unable to find matching target resource method", "For more on this error consult the server log."), CodeAcquisition, Unanswered, "no /auth"},
+	{"Keycloak, path of another version", "kc.example/realms/r/protocol/openid-connect", 404, htmlPage, CodeAcquisition, Unanswered, "up to 16 there is"},
+	{"Keycloak, http", "", 403, oauthErrorBody("invalid_request", "HTTPS required"), CodeScope, Answered, "X-Forwarded-Proto"},
+	{"Keycloak, scope", "", 400, oauthErrorBody("invalid_scope", "Invalid scopes: dicom"), CodeScope, Answered, "check Scope"},
 
-	{"Auth0, not authorized", "t.eu.auth0.com", 403, oauth("access_denied", `Client is not authorized to access "https://dicom". You need to create a "client-grant" associated to this API.`), CodeScope, Answered, "authorize this application"},
-	{"Auth0, no audience there", "", 403, oauth("access_denied", "Service not found: https://dicom"), CodeScope, Answered, "no API with this Audience"},
-	{"Auth0, no audience there, newer", "", 403, oauth("access_denied", "Service not enabled within domain: https://dicom"), CodeScope, Answered, "no API with this Audience"},
-	{"Auth0, no audience", "", 403, oauth("access_denied", "Non-global clients are not allowed access to APIv1"), CodeScope, Answered, "Audience is not set"},
-	{"Auth0, no grant", "", 403, oauth("unauthorized_client", "Grant type 'client_credentials' not allowed for the client."), CodeCredentials, Answered, "Grant Types"},
-	{"Auth0, wrong secret", "t.auth0.com", 401, oauth("access_denied", "Unauthorized"), CodeCredentials, Answered, "the client secret is wrong"},
-	{"Auth0, throttled", "t.auth0.com", 500, oauth("access_denied", "Global limit has been reached"), CodeUnavailable, Answered, "throttles"},
-	{"Auth0, quota", "t.auth0.com", 429, oauth("too_many_requests", "You have reached the monthly M2M quota."), CodeUnavailable, Answered, "quota"},
+	{"Auth0, not authorized", "t.eu.auth0.com", 403, oauthErrorBody("access_denied", `Client is not authorized to access "https://dicom". You need to create a "client-grant" associated to this API.`), CodeScope, Answered, "authorize this application"},
+	{"Auth0, no audience there", "", 403, oauthErrorBody("access_denied", "Service not found: https://dicom"), CodeScope, Answered, "no API with this Audience"},
+	{"Auth0, no audience there, newer", "", 403, oauthErrorBody("access_denied", "Service not enabled within domain: https://dicom"), CodeScope, Answered, "no API with this Audience"},
+	{"Auth0, no audience", "", 403, oauthErrorBody("access_denied", "Non-global clients are not allowed access to APIv1"), CodeScope, Answered, "Audience is not set"},
+	{"Auth0, no grant", "", 403, oauthErrorBody("unauthorized_client", "Grant type 'client_credentials' not allowed for the client."), CodeCredentials, Answered, "Grant Types"},
+	{"Auth0, wrong secret", "t.auth0.com", 401, oauthErrorBody("access_denied", "Unauthorized"), CodeCredentials, Answered, "the client secret is wrong"},
+	{"Auth0, throttled", "t.auth0.com", 500, oauthErrorBody("access_denied", "Global limit has been reached"), CodeUnavailable, Answered, "throttles"},
+	{"Auth0, quota", "t.auth0.com", 429, oauthErrorBody("too_many_requests", "You have reached the monthly M2M quota."), CodeUnavailable, Answered, "quota"},
 
 	{"Cognito, client", "x.auth.eu-west-1.amazoncognito.com", 400, `{"error":"invalid_client"}`, CodeCredentials, Answered, "Cognito: the app client or its secret"},
 	{"Cognito, scope", "x.auth.eu-west-1.amazoncognito.com", 400, `{"error":"invalid_scope"}`, CodeScope, Answered, "custom scopes"},
 	{"Cognito, grant", "x.auth.eu-west-1.amazoncognito.com", 400, `{"error":"unauthorized_client"}`, CodeCredentials, Answered, "OAuth grant types"},
 
-	{"Okta, org server", "", 401, oauth("invalid_client", "Client Credentials requests to the Org Authorization Server must use the private_key_jwt token_endpoint_auth_method."), CodeCredentials, Answered, "custom authorization server"},
-	{"Okta, policy", "", 400, oauth("access_denied", "Policy evaluation failed for this request, please check the policy configurations."), CodeScope, Answered, "access policy"},
-	{"Okta, scope", "", 400, oauth("invalid_scope", "One or more scopes are not configured for the authorization server resource."), CodeScope, Answered, "add the scope"},
-	{"Okta, no scope", "", 400, oauth("invalid_scope", "The authorization server resource does not have any configured default scopes, 'scope' must be provided."), CodeScope, Answered, "Scope is not set"},
+	{"Okta, org server", "", 401, oauthErrorBody("invalid_client", "Client Credentials requests to the Org Authorization Server must use the private_key_jwt token_endpoint_auth_method."), CodeCredentials, Answered, "custom authorization server"},
+	{"Okta, policy", "", 400, oauthErrorBody("access_denied", "Policy evaluation failed for this request, please check the policy configurations."), CodeScope, Answered, "access policy"},
+	{"Okta, scope", "", 400, oauthErrorBody("invalid_scope", "One or more scopes are not configured for the authorization server resource."), CodeScope, Answered, "add the scope"},
+	{"Okta, no scope", "", 400, oauthErrorBody("invalid_scope", "The authorization server resource does not have any configured default scopes, 'scope' must be provided."), CodeScope, Answered, "Scope is not set"},
 	{"Okta, client", "", 401, `{"errorCode":"invalid_client","errorSummary":"Invalid value for 'client_id' parameter.","errorLink":"invalid_client","errorId":"oaeXyz","errorCauses":[]}`, CodeCredentials, Answered, "no such client"},
-	{"Okta, secret", "", 401, oauth("invalid_client", "The client secret supplied for a confidential client is invalid."), CodeCredentials, Answered, "wrong or has been deactivated"},
-	{"Okta, DPoP", "", 400, oauth("invalid_dpop_proof", "The DPoP proof JWT header is missing."), CodeAcquisition, Answered, "DPoP"},
+	{"Okta, secret", "", 401, oauthErrorBody("invalid_client", "The client secret supplied for a confidential client is invalid."), CodeCredentials, Answered, "wrong or has been deactivated"},
+	{"Okta, DPoP", "", 400, oauthErrorBody("invalid_dpop_proof", "The DPoP proof JWT header is missing."), CodeAcquisition, Answered, "DPoP"},
 
-	{"Google, key", "oauth2.googleapis.com", 400, oauth("invalid_grant", "Invalid JWT Signature."), CodeAcquisition, Answered, "create a new key file"},
-	{"Google, clock", "oauth2.googleapis.com", 400, oauth("invalid_grant", "Invalid JWT: Token must be a short-lived token (60 minutes) and in a reasonable timeframe."), CodeAcquisition, Answered, "clock"},
-	{"Google, client", "oauth2.googleapis.com", 401, oauth("invalid_client", "The OAuth client was not found."), CodeCredentials, Answered, "Google: there is no such client"},
-	{"Google, account", "oauth2.googleapis.com", 400, oauth("invalid_grant", "Invalid grant: account not found"), CodeAcquisition, Answered, "service account is disabled, deleted"},
-	{"Google, sign-in that ends", "oauth2.googleapis.com", 400, oauth("invalid_grant", "reauth related error (invalid_rapt)"), CodeAcquisition, Answered, "use a service account"},
+	{"Google, key", "oauth2.googleapis.com", 400, oauthErrorBody("invalid_grant", "Invalid JWT Signature."), CodeAcquisition, Answered, "create a new key file"},
+	{"Google, clock", "oauth2.googleapis.com", 400, oauthErrorBody("invalid_grant", "Invalid JWT: Token must be a short-lived token (60 minutes) and in a reasonable timeframe."), CodeAcquisition, Answered, "clock"},
+	{"Google, client", "oauth2.googleapis.com", 401, oauthErrorBody("invalid_client", "The OAuth client was not found."), CodeCredentials, Answered, "Google: there is no such client"},
+	{"Google, account", "oauth2.googleapis.com", 400, oauthErrorBody("invalid_grant", "Invalid grant: account not found"), CodeAcquisition, Answered, "service account is disabled, deleted"},
+	{"Google, sign-in that ends", "oauth2.googleapis.com", 400, oauthErrorBody("invalid_grant", "reauth related error (invalid_rapt)"), CodeAcquisition, Answered, "use a service account"},
 	{"Google, impersonation", "", 403, `{"error":{"code":403,"message":"Permission 'iam.serviceAccounts.getAccessToken' denied on resource (or it may not exist).","status":"PERMISSION_DENIED"}}`, CodeScope, Unanswered, "roles/iam.workloadIdentityUser"},
 	{"Google, API", "", 403, `{"error":{"code":403,"message":"IAM Service Account Credentials API has not been used in project 1 before or it is disabled.","status":"PERMISSION_DENIED"}}`, CodeScope, Unanswered, "an API is not enabled"},
 
-	{"AD FS, resource", "", 400, oauth("unauthorized_client", "MSIS9605: The client is not allowed to access the requested resource."), CodeScope, Answered, "Client Permissions"},
+	{"AD FS, resource", "", 400, oauthErrorBody("unauthorized_client", "MSIS9605: The client is not allowed to access the requested resource."), CodeScope, Answered, "Client Permissions"},
 
 	{"API Management", "", 401, `{"statusCode":401,"message":"Access denied due to missing subscription key. Make sure to include subscription key when making requests to an API."}`, CodeCredentials, Unanswered, "subscription key"},
-	{"an audience is demanded", "", 400, oauth("invalid_request", "No audience parameter was provided, and no default audience has been configured"), CodeScope, Answered, "check Audience"},
-	{"fosite and Ory Hydra, no such audience", "", 400, oauth("invalid_request", "The request is missing a required parameter, includes an invalid parameter value, includes a parameter more than once, or is otherwise malformed. Requested audience 'https://dicom' has not been whitelisted by the OAuth 2.0 Client."), CodeScope, Answered, "check Audience"},
-	{"expired, by somebody", "", 401, oauth("invalid_client", "The secret of this client is expired"), CodeCredentials, Answered, "has expired"},
+	{"an audience is demanded", "", 400, oauthErrorBody("invalid_request", "No audience parameter was provided, and no default audience has been configured"), CodeScope, Answered, "check Audience"},
+	{"fosite and Ory Hydra, no such audience", "", 400, oauthErrorBody("invalid_request", "The request is missing a required parameter, includes an invalid parameter value, includes a parameter more than once, or is otherwise malformed. Requested audience 'https://dicom' has not been whitelisted by the OAuth 2.0 Client."), CodeScope, Answered, "check Audience"},
+	{"expired, by somebody", "", 401, oauthErrorBody("invalid_client", "The secret of this client is expired"), CodeCredentials, Answered, "has expired"},
 	{"no such grant", "", 400, `{"error":"unsupported_grant_type"}`, CodeAcquisition, Answered, "client_credentials"},
 	{"no such target", "", 400, `{"error":"invalid_target"}`, CodeScope, Answered, "check Resource and Audience"},
 	{"no client, by name", "", 401, `{"error":"invalid_client"}`, CodeCredentials, Answered, "AuthStyle"},
-	{"a resource is demanded", "", 400, oauth("invalid_request", "MSIS9602: The received 'resource' parameter is invalid."), CodeScope, Answered, "check Resource"},
+	{"a resource is demanded", "", 400, oauthErrorBody("invalid_request", "MSIS9602: The received 'resource' parameter is invalid."), CodeScope, Answered, "check Resource"},
 	{"grant not allowed, by name", "", 400, `{"error":"unauthorized_client"}`, CodeCredentials, Answered, "allow it at the provider"},
-	{"denied, as the client", "", 401, oauth("access_denied", "Unauthorized"), CodeCredentials, Answered, "and the client secret"},
+	{"denied, as the client", "", 401, oauthErrorBody("access_denied", "Unauthorized"), CodeCredentials, Answered, "and the client secret"},
 	{"denied, by name", "", 403, `{"error":"access_denied"}`, CodeScope, Answered, "denies this client"},
-	{"unauthorized, by name", "", 401, oauth("unauthorized", "Full authentication is required"), CodeCredentials, Answered, "and AuthStyle"},
+	{"unauthorized, by name", "", 401, oauthErrorBody("unauthorized", "Full authentication is required"), CodeCredentials, Answered, "and AuthStyle"},
 	{"bad request, by name", "", 400, `{"error":"invalid_request"}`, CodeAcquisition, Answered, "EndpointParams"},
 	{"bad grant, by name", "", 400, `{"error":"invalid_grant"}`, CodeAcquisition, Answered, "this grant"},
 	{"a fault", "", 500, `{"error":"server_error"}`, CodeUnavailable, Answered, "has an internal error"},
 	{"throttled", "", 429, ``, CodeUnavailable, Answered, "throttles"},
-	{"throttled, with a code that says less", "", 429, oauth("temporarily_unavailable", ""), CodeUnavailable, Answered, "throttles"},
+	{"throttled, with a code that says less", "", 429, oauthErrorBody("temporarily_unavailable", ""), CodeUnavailable, Answered, "throttles"},
 	{"a wrong secret, without a word", "", 403, ``, CodeCredentials, Unanswered, "as some do a wrong secret"},
 	{"a wrong secret, by the status's name", "", 403, `Forbidden`, CodeCredentials, Unanswered, "check ClientId and the client secret"},
-	{"a page", "", 403, page, CodeScope, Unanswered, "HTML page"},
+	{"a page", "", 403, htmlPage, CodeScope, Unanswered, "HTML page"},
 	{"nothing there", "", 404, `not found`, CodeAcquisition, Unanswered, "no token endpoint"},
-	{"nothing there, by a page", "", 404, page, CodeAcquisition, Unanswered, "no token endpoint"},
+	{"nothing there, by a page", "", 404, htmlPage, CodeAcquisition, Unanswered, "no token endpoint"},
 	{"nothing there, in Auth0's words", "", 404, `{"message":"Service Not Found"}`, CodeAcquisition, Unanswered, "no token endpoint"},
 	{"a gateway", "", 502, `upstream connect error`, CodeUnavailable, Unanswered, "gateway"},
-	{"a gateway, by a page", "", 502, page, CodeUnavailable, Unanswered, "gateway"},
-	{"a network to sign in to", "", 511, page, CodeUnavailable, Unanswered, "login page"},
+	{"a gateway, by a page", "", 502, htmlPage, CodeUnavailable, Unanswered, "gateway"},
+	{"a network to sign in to", "", 511, htmlPage, CodeUnavailable, Unanswered, "login page"},
 	{"moved", "", 308, ``, CodeResponse, Unanswered, "redirects"},
 }
 
-func entra(code string, number int, text string) string {
+func entraErrorBody(code string, number int, text string) string {
 	return fmt.Sprintf(`{"error":%q,"error_description":"AADSTS%d: %s Trace ID: 3d3d1d0e-9a5e-4a4b-8b0e-0f5f5a5f0a00 Correlation ID: 5f0a1c1e-1111-4222-8333-944444444444 Timestamp: 2026-01-01 10:00:00Z","error_codes":[%d],"timestamp":"2026-01-01 10:00:00Z","trace_id":"3d3d1d0e-9a5e-4a4b-8b0e-0f5f5a5f0a00","correlation_id":"5f0a1c1e-1111-4222-8333-944444444444","error_uri":"https://login.microsoftonline.com/error?code=%d"}`, code, number, text, number, number)
 }
 
-func oauth(code, text string) string {
+func oauthErrorBody(code, text string) string {
 	return fmt.Sprintf(`{"error":%s,"error_description":%s}`, mustJSON(code), mustJSON(text))
 }
 
-// answering is a provider that answers all alike.
-func answering(status int, header http.Header, body string) roundTripper {
+// fixedResponder is a provider that answers all alike.
+func fixedResponder(status int, header http.Header, body string) roundTripper {
 	return func(r *http.Request) (*http.Response, error) {
 		if r.Body != nil {
 			io.Copy(io.Discard, r.Body)
@@ -162,14 +162,14 @@ func answering(status int, header http.Header, body string) roundTripper {
 	}
 }
 
-func TestFetch_SaysWhatAnOperatorDoes(t *testing.T) {
-	for _, r := range refusals {
+func TestFetch_GivesTheOperatorAHint(t *testing.T) {
+	for _, r := range refusalCases {
 		t.Run(r.name, func(t *testing.T) {
 			host := r.host
 			if host == "" {
 				host = "idp.example"
 			}
-			e := fetchError(t, client(t, Config{TokenEndpoint: "https://" + host + "/token", AuthStyle: AuthPost, Transport: answering(r.status, nil, r.body)}))
+			e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://" + host + "/token", AuthStyle: AuthPost, Transport: fixedResponder(r.status, nil, r.body)}))
 			if e.Code != r.code || e.Reach != r.reach || !strings.Contains(e.Hint, r.hint) {
 				t.Errorf("%s %v %q; want %s %v and %q", e.Code, e.Reach, e.Hint, r.code, r.reach, r.hint)
 			}
@@ -181,30 +181,30 @@ func TestFetch_SaysWhatAnOperatorDoes(t *testing.T) {
 }
 
 // Each row of the table is needed: there is an answer that leads to it.
-func TestClues_EachIsReached(t *testing.T) {
+func TestHintRules_EachIsReached(t *testing.T) {
 	var reached []string
-	for _, r := range refusals {
+	for _, r := range refusalCases {
 		host := r.host
 		if host == "" {
 			host = "idp.example"
 		}
-		e := fetchError(t, client(t, Config{TokenEndpoint: "https://" + host + "/token", AuthStyle: AuthPost, Transport: answering(r.status, nil, r.body)}))
+		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://" + host + "/token", AuthStyle: AuthPost, Transport: fixedResponder(r.status, nil, r.body)}))
 		reached = append(reached, e.Hint)
 	}
-	for _, c := range clues {
+	for _, c := range hintRules {
 		if c.hint == "" {
 			continue // it says what the refusal means, and another what to do
 		}
 		if !slices.Contains(reached, c.hint) {
 			t.Errorf("no answer leads to %q", c.hint)
 		}
-		if cause, mend, both := strings.Cut(c.hint, "; "); !both || cause == "" || strings.HasSuffix(mend, ".") || c.code+c.aadsts+strings.Join(c.says, "") == "" && c.status == 0 && !c.page {
+		if cause, advice, both := strings.Cut(c.hint, "; "); !both || cause == "" || strings.HasSuffix(advice, ".") || c.code+c.aadsts+strings.Join(c.phrases, "") == "" && c.status == 0 && !c.needsHTML {
 			t.Errorf("row %+v", c)
 		}
 	}
 }
 
-func TestFetch_KeepsTheProvidersWords(t *testing.T) {
+func TestFetch_KeepsTheProvidersErrorMessage(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		status int
@@ -273,9 +273,9 @@ func TestFetch_KeepsTheProvidersWords(t *testing.T) {
 		},
 		{"a form", 400, http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, `error=invalid_client&error_description=no+such`, Words{Code: "invalid_client", Description: "no such"}, "invalid_client: no such (AUTH-001)"},
 		{"a BOM", 401, nil, "\xef\xbb\xbf" + `{"error":"invalid_client"}`, Words{Code: "invalid_client"}, "invalid_client (AUTH-001)"},
-		{"a page", 403, http.Header{"Content-Type": {htmlType}}, page, Words{}, "token endpoint: status 403 (AUTH-002)"},
+		{"a page", 403, http.Header{"Content-Type": {htmlType}}, htmlPage, Words{}, "token endpoint: status 403 (AUTH-002)"},
 		{"text is not for a log", 503, http.Header{"Content-Type": {"text/plain"}}, "upstream connect error", Words{Body: "upstream connect error"}, "token endpoint: status 503 (AUTH-003)"},
-		{"text that is HTML", 503, http.Header{"Content-Type": {"text/plain"}}, page, Words{}, "token endpoint: status 503 (AUTH-003)"},
+		{"text that is HTML", 503, http.Header{"Content-Type": {"text/plain"}}, htmlPage, Words{}, "token endpoint: status 503 (AUTH-003)"},
 		{"binary", 503, http.Header{"Content-Type": {"application/octet-stream"}}, "\x00\x01", Words{}, "token endpoint: status 503 (AUTH-003)"},
 		{"one that grants", 400, nil, `{"error":"invalid_client","access_token":"granted-canary"}`, Words{Code: "invalid_client"}, "invalid_client (AUTH-001)"},
 		{"a grant that cannot be read", 200, nil, `{"access_token":"granted-canary","error_description":"x"`, Words{}, "body is not a JSON object (TOK-005)"},
@@ -284,7 +284,7 @@ func TestFetch_KeepsTheProvidersWords(t *testing.T) {
 		{"control characters", 401, nil, `{"error":"invalid_client","error_description":"a\u001b[31mb\r\nlevel=ERROR\u202ec"}`, Words{Code: "invalid_client", Description: "a [31mb level=ERROR c"}, "invalid_client: a [31mb level=ERROR c (AUTH-001)"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			e := fetchError(t, client(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: answering(c.status, c.header, c.body)}))
+			e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(c.status, c.header, c.body)}))
 			got := e.Words
 			if strings.HasPrefix(c.body, "{") && c.status != 200 && c.name != "one that grants" && got.Body == "" {
 				t.Error("the body is not kept")
@@ -298,7 +298,7 @@ func TestFetch_KeepsTheProvidersWords(t *testing.T) {
 			if !strings.HasSuffix(e.Error(), c.log) {
 				t.Errorf("log %q, want %q", e.Error(), c.log)
 			}
-			if strings.Contains(shown(t, e), "granted-canary") {
+			if strings.Contains(renderAllFormats(t, e), "granted-canary") {
 				t.Errorf("shows a token: %#v", e)
 			}
 		})
@@ -308,46 +308,46 @@ func TestFetch_KeepsTheProvidersWords(t *testing.T) {
 func TestWords_AreBounded(t *testing.T) {
 	long := strings.Repeat("schön und gut ", 10_000)
 	header := http.Header{"Www-Authenticate": {"Basic realm=\"" + long + "\""}, "X-Request-Id": {long}}
-	body := fmt.Sprintf(`{"error":%q,"error_description":%q,"error_codes":[%s1],"correlation_id":%q}`, long, long, strings.Repeat("12345,", 100), long)[:maxRefusal+1000]
-	for _, b := range []string{body, strings.Replace(body[:maxRefusal-10], long, "invalid_client", 1), oauth("invalid_client", long[:20_000])} {
-		e := fetchError(t, client(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: answering(400, header, b)}))
+	body := fmt.Sprintf(`{"error":%q,"error_description":%q,"error_codes":[%s1],"correlation_id":%q}`, long, long, strings.Repeat("12345,", 100), long)[:maxRefusalBody+1000]
+	for _, b := range []string{body, strings.Replace(body[:maxRefusalBody-10], long, "invalid_client", 1), oauthErrorBody("invalid_client", long[:20_000])} {
+		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(400, header, b)}))
 		for name, bound := range map[string]struct {
-			text string
-			most int
+			text  string
+			limit int
 		}{
 			"log": {e.Words.String(), maxLogged}, "code": {e.Words.Code, maxCode}, "description": {e.Words.Description, maxDescription},
 			"challenge": {e.Words.Challenge, maxDescription}, "trace": {e.Words.TraceID, maxCode}, "correlation": {e.Words.CorrelationID, maxCode},
-			"body": {e.Words.Body, maxShownBody}, "codes": {strings.Join(e.Words.Codes, ""), maxCodes * 12}, "error": {e.Error(), maxLogged + 100},
+			"body": {e.Words.Body, maxKeptBody}, "codes": {strings.Join(e.Words.Codes, ""), maxCodes * 12}, "error": {e.Error(), maxLogged + 100},
 		} {
-			if n := utf8.RuneCountInString(bound.text); n > bound.most {
-				t.Errorf("%s: %d characters, want at most %d", name, n, bound.most)
+			if n := utf8.RuneCountInString(bound.text); n > bound.limit {
+				t.Errorf("%s: %d characters, want at most %d", name, n, bound.limit)
 			}
 		}
 	}
 }
 
-// endless is a body without end.
-type endless struct{}
+// endlessBody is a body without end.
+type endlessBody struct{}
 
-func (endless) Read(p []byte) (int, error) {
+func (endlessBody) Read(p []byte) (int, error) {
 	return copy(p, strings.Repeat("canary ", len(p)/7+1)), nil
 }
-func (endless) Close() error { return nil }
+func (endlessBody) Close() error { return nil }
 
 func TestFetch_AnEndlessRefusalEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
-		e := fetchError(t, client(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: roundTripper(func(*http.Request) (*http.Response, error) {
-			return &http.Response{StatusCode: 400, Header: http.Header{"Content-Type": {"text/plain"}}, Body: endless{}}, nil
+		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: roundTripper(func(*http.Request) (*http.Response, error) {
+			return &http.Response{StatusCode: 400, Header: http.Header{"Content-Type": {"text/plain"}}, Body: endlessBody{}}, nil
 		})}))
-		if n := utf8.RuneCountInString(e.Words.Body); n != maxShownBody || time.Since(begin) > 0 {
+		if n := utf8.RuneCountInString(e.Words.Body); n != maxKeptBody || time.Since(begin) > 0 {
 			t.Errorf("%d characters after %v", n, time.Since(begin))
 		}
 	})
 }
 
-// echo repeats all that it was sent, in one encoding, in all places that are read.
-func echo(t *testing.T, e encoder, status int) place {
+// startEchoEndpoint repeats all that it was sent, in one encoding, in all places that are read.
+func startEchoEndpoint(t *testing.T, e echoEncoder, status int) testTarget {
 	return tlsEndpoint(t, func(w http.ResponseWriter, r *http.Request) {
 		sent := []string{r.Header.Get("Authorization"), strings.TrimPrefix(r.Header.Get("Authorization"), "Basic "), r.PostForm.Encode()}
 		for _, values := range r.PostForm {
@@ -380,15 +380,15 @@ func echo(t *testing.T, e encoder, status int) place {
 	}, func(*tls.Config) {})
 }
 
-func TestFetch_NothingSentComesBack(t *testing.T) {
+func TestFetch_EchoedSecretsAreScrubbed(t *testing.T) {
 	const param = "canaryPARAMETER-0123456789"
-	encoders := append(slices.Clone(escapes), packers...)
-	encoders = append(encoders, encoder{"as it is", func(s string) string { return s }})
+	encoders := append(slices.Clone(escapeEncoders), binaryEncoders...)
+	encoders = append(encoders, echoEncoder{"as it is", func(s string) string { return s }})
 	for i, e := range encoders {
-		secret, style := planted[i%(len(planted)-1)], []AuthStyle{AuthBasic, AuthPost, AuthBasicRaw}[i%3]
+		secret, style := sampleSecrets[i%(len(sampleSecrets)-1)], []AuthStyle{AuthBasic, AuthPost, AuthBasicRaw}[i%3]
 		t.Run(fmt.Sprintf("%s, %s", e.name, style), func(t *testing.T) {
 			t.Parallel()
-			p := echo(t, e, []int{400, 401, 200}[i/3%3])
+			p := startEchoEndpoint(t, e, []int{400, 401, 200}[i/3%3])
 			c, err := NewClientCredentials(Config{
 				TokenEndpoint: p.url, ClientID: "orthanc", ClientSecret: NewSecret(secret), AuthStyle: style,
 				EndpointParams: url.Values{"client_assertion": {param}}, Transport: p.transport,
@@ -409,9 +409,9 @@ func TestFetch_NothingSentComesBack(t *testing.T) {
 			if refused.Words.Description == "" {
 				t.Error("nothing came back at all")
 			}
-			out := shown(t, refused) + shown(t, refused.Words) + refused.Hint + log.String()
+			out := renderAllFormats(t, refused) + renderAllFormats(t, refused.Words) + refused.Hint + log.String()
 			for _, sent := range []string{secret, param} {
-				if piece := survives(out, sent, e.encode(sent)); piece != "" {
+				if piece := findLeak(out, sent, e.encode(sent)); piece != "" {
 					t.Errorf("%q: %s is in %s", sent, piece, out)
 				}
 			}
@@ -420,11 +420,11 @@ func TestFetch_NothingSentComesBack(t *testing.T) {
 }
 
 // What is no HTTP stands in the error of the transport.
-func TestFetch_NothingSentComesBackInAnErrorOfTheTransport(t *testing.T) {
+func TestFetch_TransportErrorsContainNoSecret(t *testing.T) {
 	for _, answer := range []string{"%s", "HTTP/1.1 %s\r\n\r\n", "HTTP/1.1 400 Bad\r\n%s\r\n\r\n", "HTTP/1.1 400 Bad\r\nTransfer-Encoding: %s\r\n\r\n", "HTTP/1.1 400 Bad\r\nContent-Length: %s\r\n\r\n"} {
-		p := secure(hijacked(func(c net.Conn) { fmt.Fprintf(c, answer, "s%:é canary") }))(t)
-		e := fetchError(t, p.client(t, AuthBasic))
-		if out := shown(t, e); strings.Contains(out, "canary") || strings.Contains(out, "s%:") {
+		p := tlsTarget(hijackWith(func(c net.Conn) { fmt.Fprintf(c, answer, "s%:é canary") }))(t)
+		e := fetchError(t, p.newClient(t, AuthBasic))
+		if out := renderAllFormats(t, e); strings.Contains(out, "canary") || strings.Contains(out, "s%:") {
 			t.Errorf("%q: %v", answer, out)
 		}
 		if e.Reach != Unanswered {
@@ -433,23 +433,23 @@ func TestFetch_NothingSentComesBackInAnErrorOfTheTransport(t *testing.T) {
 	}
 }
 
-func TestFetch_NothingComesBackFromAProxyThatIsNone(t *testing.T) {
+func TestFetch_MalformedProxyResponseLeaksNoPassword(t *testing.T) {
 	for _, answer := range []string{"proxy-canary-password", "HTTP/1.1 proxy-canary-password\r\n\r\n", "HTTP/1.1 407 proxy-canary-password\r\n\r\n", "HTTP/1.1 407 No\r\nproxy canary password\r\n\r\n"} {
-		p := viaProxy(connectProxy(t, func(c net.Conn, _ string) { io.WriteString(c, answer); c.Close() }), secure(silent)(t))
-		e := fetchError(t, p.client(t, AuthBasic))
-		if e.Reach != Unreachable || strings.Contains(shown(t, e), "canary") {
+		p := viaProxy(connectProxy(t, func(c net.Conn, _ string) { io.WriteString(c, answer); c.Close() }), tlsTarget(silentHandler)(t))
+		e := fetchError(t, p.newClient(t, AuthBasic))
+		if e.Reach != Unreachable || strings.Contains(renderAllFormats(t, e), "canary") {
 			t.Errorf("%q: %v, %v", answer, e.Reach, e)
 		}
 	}
 }
 
 // A proxy is sent a password too.
-func TestFetch_TheProxysPasswordDoesNotComeBack(t *testing.T) {
-	p := secure(says(401, "text/plain", "you came with proxy-canary-password"))(t)
+func TestFetch_EchoedProxyPasswordIsScrubbed(t *testing.T) {
+	p := tlsTarget(respondWith(401, "text/plain", "you came with proxy-canary-password"))(t)
 	p.transport.TLSClientConfig.ServerName = "example.com"
-	p = viaProxy(connectProxy(t, tunnels), p)
-	e := fetchError(t, p.client(t, AuthBasic))
-	if e.Status != 401 || strings.Contains(shown(t, e), "proxy-canary") || e.Words.Body == "" {
+	p = viaProxy(connectProxy(t, tunnelToTarget), p)
+	e := fetchError(t, p.newClient(t, AuthBasic))
+	if e.Status != 401 || strings.Contains(renderAllFormats(t, e), "proxy-canary") || e.Words.Body == "" {
 		t.Errorf("%v, body %q", e, e.Words.Body)
 	}
 }
@@ -457,27 +457,27 @@ func TestFetch_TheProxysPasswordDoesNotComeBack(t *testing.T) {
 // Operators search for what their provider says. Of messages that can mean several things
 // the log says more.
 func TestDocs_HintsAreThoseOfTheCode(t *testing.T) {
-	said := map[string][]string{}
+	messages := map[string][]string{}
 	var hints []string
-	for _, c := range clues {
+	for _, c := range hintRules {
 		if !c.specific {
 			continue
 		}
-		if said[c.hint] == nil {
+		if messages[c.hint] == nil {
 			hints = append(hints, c.hint)
 		}
-		said[c.hint] = append(said[c.hint], c.words())
+		messages[c.hint] = append(messages[c.hint], c.describeConditions())
 	}
 	var table strings.Builder
 	table.WriteString("| provider's message | what it means, and what to do |\n|---|---|\n")
 	for _, hint := range hints {
-		fmt.Fprintf(&table, "| %s | %s |\n", strings.Join(said[hint], ", "), strings.ReplaceAll(hint, "<", "\\<"))
+		fmt.Fprintf(&table, "| %s | %s |\n", strings.Join(messages[hint], ", "), strings.ReplaceAll(hint, "<", "\\<"))
 	}
 	doctest.Hold(t, "../../docs/operations/messages.md", "provider", table.String())
 }
 
-// words are what the row is taken for, as the page shows it.
-func (c *clue) words() string {
+// describeConditions are what the row is taken for, as the page shows it.
+func (c *hintRule) describeConditions() string {
 	var all []string
 	for code := range strings.FieldsSeq(c.aadsts) {
 		all = append(all, "AADSTS"+code)
@@ -486,8 +486,8 @@ func (c *clue) words() string {
 		all = append(all, "`"+code+"`")
 	}
 	text := strings.Join(all, ", ")
-	if len(c.says) > 0 {
-		text = strings.TrimSpace(text + " \"" + strings.Join(c.says, " ... ") + "\"")
+	if len(c.phrases) > 0 {
+		text = strings.TrimSpace(text + " \"" + strings.Join(c.phrases, " ... ") + "\"")
 	}
 	if c.status != 0 {
 		text = strings.TrimSpace(fmt.Sprint(text, " status ", c.status))

@@ -28,8 +28,8 @@ import (
 // An assertion is valid from a little before it is made, as clocks differ and Date is
 // cut to seconds, until less than the five minutes that SMART allows at most.
 const (
-	before = 10 * time.Second
-	after  = 4 * time.Minute
+	backdateMargin = 10 * time.Second
+	validityPeriod = 4 * time.Minute
 )
 
 // Config describes a client that signs. One of Key and Secret is set.
@@ -68,42 +68,42 @@ func New(cfg Config) (*Signer, error) {
 	if cfg.ClientID == "" {
 		return nil, errors.New("ClientId is empty")
 	}
-	own, err := read(cfg)
+	key, err := loadSigningKey(cfg)
 	if err != nil {
 		return nil, err
 	}
-	algorithm, err := own.choose(cfg)
+	algorithm, err := key.chooseAlgorithm(cfg)
 	if err != nil {
 		return nil, err
 	}
 	s := &Signer{
 		clientID: cfg.ClientID, audience: cmp.Or(cfg.Issuer, cfg.Audience),
-		certificate: own.certificate,
+		certificate: key.certificate,
 	}
-	public := own.public(algorithm)
+	public := key.publicJWK(algorithm)
 	s.public = &public
 	opts := new(jose.SignerOptions).WithType("JWT")
 	if cfg.Issuer != "" {
 		opts.WithType("client-authentication+jwt")
 	}
-	if own.id == "" && cfg.SMART {
-		own.id = s.public.KeyID
+	if key.id == "" && cfg.SMART {
+		key.id = s.public.KeyID
 	}
-	if own.id != "" {
-		opts.WithHeader("kid", own.id)
+	if key.id != "" {
+		opts.WithHeader("kid", key.id)
 	}
-	if own.certificate != nil {
-		opts.WithHeader(thumbprint(own.certificate, cfg.ADFS))
+	if key.certificate != nil {
+		opts.WithHeader(thumbprintHeader(key.certificate, cfg.ADFS))
 	}
-	if s.signer, err = jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: own.private}, opts); err != nil {
+	if s.signer, err = jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: key.private}, opts); err != nil {
 		return nil, fmt.Errorf("sign with %s: %w", algorithm, err)
 	}
 	return s, nil
 }
 
-// thumbprint names a certificate in a header: by SHA-256, but AD FS knows only SHA-1
+// thumbprintHeader names a certificate in a header: by SHA-256, but AD FS knows only SHA-1
 // (MSAL for Go, accesstokens.Credential.JWT).
-func thumbprint(c *certificate, adfs bool) (name jose.HeaderKey, value string) {
+func thumbprintHeader(c *certificate, adfs bool) (name jose.HeaderKey, value string) {
 	if adfs {
 		digest := sha1.Sum(c.Raw) //nolint:gosec // a name, which the signature covers
 		return "x5t", base64.RawURLEncoding.EncodeToString(digest[:])
@@ -123,8 +123,8 @@ func (s *Signer) KeySet() jose.JSONWebKeySet {
 	return set
 }
 
-// claims are those of RFC 7523, 3. Entra ID wants nbf, others iat.
-type claims struct {
+// jwtClaims are those of RFC 7523, 3. Entra ID wants nbf, others iat.
+type jwtClaims struct {
 	Issuer    string `json:"iss"`
 	Subject   string `json:"sub"`
 	Audience  string `json:"aud"`
@@ -137,10 +137,10 @@ type claims struct {
 // Assertion returns a new assertion for a token endpoint, made at a moment of the
 // provider's clock. Each has an id of its own: providers refuse one that they have seen.
 func (s *Signer) Assertion(endpoint string, now time.Time) (secret.Text, error) {
-	from := now.Add(-before).Unix()
-	payload, err := json.Marshal(claims{
+	from := now.Add(-backdateMargin).Unix()
+	payload, err := json.Marshal(jwtClaims{
 		Issuer: s.clientID, Subject: s.clientID, Audience: cmp.Or(s.audience, endpoint), ID: rand.Text(),
-		IssuedAt: from, NotBefore: from, Expires: now.Add(after).Unix(),
+		IssuedAt: from, NotBefore: from, Expires: now.Add(validityPeriod).Unix(),
 	})
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("encode claims: %w", err)

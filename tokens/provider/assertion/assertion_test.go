@@ -29,12 +29,12 @@ import (
 )
 
 const (
-	password = "canary-word"
-	longWord = "canary-secret-of-more-than-32-bytes"
+	password   = "canary-word"
+	longSecret = "canary-secret-of-more-than-32-bytes"
 )
 
-// made returns what openssl writes, and JWKs of the same keys, by name.
-func made(t testing.TB) map[string][]byte {
+// generateKeyFiles returns what openssl writes, and JWKs of the same keys, by name.
+func generateKeyFiles(t testing.TB) map[string][]byte {
 	t.Helper()
 	testenv.Command(t, "openssl")
 	dir := t.TempDir()
@@ -67,9 +67,9 @@ func made(t testing.TB) map[string][]byte {
 	}
 	files["both"] = slices.Concat(files["pkcs8-encrypted"], files["cert"])
 	files["two"] = slices.Concat(files["rsa"], files["p256"])
-	files["jwk"] = jwk(t, jose.JSONWebKey{Key: private(t, files["rsa"]), KeyID: "of-the-jwk", Algorithm: "RS384"})
-	files["jwk-ec"] = jwk(t, jose.JSONWebKey{Key: private(t, files["p384"])})
-	files["jwk-public"] = jwk(t, jose.JSONWebKey{Key: private(t, files["p384"]).Public()})
+	files["jwk"] = marshalJWK(t, jose.JSONWebKey{Key: mustPrivateKey(t, files["rsa"]), KeyID: "of-the-jwk", Algorithm: "RS384"})
+	files["jwk-ec"] = marshalJWK(t, jose.JSONWebKey{Key: mustPrivateKey(t, files["p384"])})
+	files["jwk-public"] = marshalJWK(t, jose.JSONWebKey{Key: mustPrivateKey(t, files["p384"]).Public()})
 	files["jwks"] = fmt.Appendf(nil, ` {"keys": [%s]}`, files["jwk-ec"])
 	files["jwks-two"] = fmt.Appendf(nil, `{"keys": [%s, %s]}`, files["jwk-ec"], files["jwk"])
 	return files
@@ -82,22 +82,22 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func private(t testing.TB, text []byte) crypto.Signer {
+func mustPrivateKey(t testing.TB, text []byte) crypto.Signer {
 	t.Helper()
-	k, err := parse(text, password)
+	k, err := parseKeyFile(text, password)
 	must(t, err)
 	return k.private.(crypto.Signer)
 }
 
-func jwk(t testing.TB, k jose.JSONWebKey) []byte {
+func marshalJWK(t testing.TB, k jose.JSONWebKey) []byte {
 	t.Helper()
 	text, err := k.MarshalJSON()
 	must(t, err)
 	return text
 }
 
-// header returns that of a new assertion.
-func header(t testing.TB, s *Signer) map[string]string {
+// assertionHeader returns that of a new assertion.
+func assertionHeader(t testing.TB, s *Signer) map[string]string {
 	t.Helper()
 	text, err := s.Assertion("https://idp.example/token", time.Now())
 	must(t, err)
@@ -111,34 +111,34 @@ func header(t testing.TB, s *Signer) map[string]string {
 
 // A strict provider takes what each kind of file signs. Each request of one client has
 // an id of its own, or the second would be refused.
-func TestSigner_IsBelievedWhateverTheKeyFile(t *testing.T) {
-	files := made(t)
+func TestSigner_IsAcceptedForEveryKeyFormat(t *testing.T) {
+	files := generateKeyFiles(t)
 	for name, want := range map[string]string{
 		"rsa": "RS256", "pkcs1": "RS256", "pkcs8-encrypted": "RS256", "pkcs1-encrypted": "RS256",
 		"both": "PS256", "pfx": "PS256", "jwk": "RS384", "jwk-ec": "ES384", "jwks": "ES384", "p256": "ES256", "p384": "ES384",
 	} {
 		t.Run(name, func(t *testing.T) {
-			idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "orthanc", Keys: []crypto.PublicKey{private(t, files[name]).Public()}}}})
+			idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "orthanc", Keys: []crypto.PublicKey{mustPrivateKey(t, files[name]).Public()}}}})
 			s, err := New(Config{ClientID: "orthanc", Key: files[name], Password: secret.New(password)})
 			must(t, err)
-			if got := header(t, s)["alg"]; got != want {
+			if got := assertionHeader(t, s)["alg"]; got != want {
 				t.Errorf("signs with %s, want %s", got, want)
 			}
-			obtains(t, idp, provider.AuthPrivateKeyJWT, s)
+			checkFetchesTwice(t, idp, provider.AuthPrivateKeyJWT, s)
 		})
 	}
 }
 
 func TestSigner_SignsWithAClientSecret(t *testing.T) {
-	idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{longWord}}}})
-	s, err := New(Config{ClientID: "orthanc", Secret: secret.New(longWord)})
+	idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{longSecret}}}})
+	s, err := New(Config{ClientID: "orthanc", Secret: secret.New(longSecret)})
 	must(t, err)
-	obtains(t, idp, provider.AuthClientSecretJWT, s)
+	checkFetchesTwice(t, idp, provider.AuthClientSecretJWT, s)
 }
 
 // What one kind of provider takes, another refuses.
 func TestSigner_IsRefusedByAProviderOfAnotherKind(t *testing.T) {
-	files := made(t)
+	files := generateKeyFiles(t)
 	const issuer = "https://idp.example"
 	for name, c := range map[string]struct {
 		demands idptest.Demands
@@ -155,17 +155,17 @@ func TestSigner_IsRefusedByAProviderOfAnotherKind(t *testing.T) {
 		s, err := New(c.cfg)
 		must(t, err)
 		idp := idptest.New(idptest.Options{Demands: c.demands, Clients: []idptest.Client{{
-			ID: "orthanc", Keys: []crypto.PublicKey{private(t, files["rsa"]).Public()}, KeyIDs: []string{"known"},
+			ID: "orthanc", Keys: []crypto.PublicKey{mustPrivateKey(t, files["rsa"]).Public()}, KeyIDs: []string{"known"},
 		}}})
 		idp.Publish(map[string]any{"issuer": issuer})
-		_, err = client(t, idp, provider.AuthPrivateKeyJWT, s).Fetch(t.Context())
+		_, err = newTestClient(t, idp, provider.AuthPrivateKeyJWT, s).Fetch(t.Context())
 		if e, ok := errors.AsType[*provider.Error](err); !ok || e.Code != provider.CodeCredentials {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-func client(t *testing.T, idp *idptest.IdP, style provider.AuthStyle, s *Signer) *provider.ClientCredentials {
+func newTestClient(t *testing.T, idp *idptest.IdP, style provider.AuthStyle, s *Signer) *provider.ClientCredentials {
 	t.Helper()
 	c, err := provider.NewClientCredentials(provider.Config{
 		TokenEndpoint: "https://idp.example/token", ClientID: "orthanc", AuthStyle: style, Assertion: s, Transport: idptest.InMemory(idp),
@@ -174,17 +174,17 @@ func client(t *testing.T, idp *idptest.IdP, style provider.AuthStyle, s *Signer)
 	return c
 }
 
-func obtains(t *testing.T, idp *idptest.IdP, style provider.AuthStyle, s *Signer) {
+func checkFetchesTwice(t *testing.T, idp *idptest.IdP, style provider.AuthStyle, s *Signer) {
 	t.Helper()
-	c := client(t, idp, style, s)
+	c := newTestClient(t, idp, style, s)
 	for range 2 {
 		_, err := c.Fetch(t.Context())
 		must(t, err)
 	}
 }
 
-func TestNew_SaysWhatIsWrongAndNotWhatIsInTheKey(t *testing.T) {
-	files := made(t)
+func TestNew_ErrorsNameTheProblemAndNoKeyMaterial(t *testing.T) {
+	files := generateKeyFiles(t)
 	for _, c := range []struct {
 		cfg  Config
 		want string
@@ -224,7 +224,7 @@ func TestNew_SaysWhatIsWrongAndNotWhatIsInTheKey(t *testing.T) {
 }
 
 func TestSigner_NamesKeyAndCertificate(t *testing.T) {
-	files := made(t)
+	files := generateKeyFiles(t)
 	block, _ := pem.Decode(files["cert"])
 	digest := sha256.Sum256(block.Bytes)
 	thumb := base64.RawURLEncoding.EncodeToString(digest[:])
@@ -235,7 +235,7 @@ func TestSigner_NamesKeyAndCertificate(t *testing.T) {
 		{Config{Key: files["jwk"]}, "RS384", "of-the-jwk", ""},
 		{Config{Key: files["jwk"], KeyID: "mine", Algorithm: "PS256"}, "PS256", "mine", ""},
 		{Config{Key: files["rsa"], Certificate: files["cert"]}, "PS256", "", thumb},
-		{Config{Secret: secret.New(longWord), KeyID: "mine"}, "HS256", "mine", ""},
+		{Config{Secret: secret.New(longSecret), KeyID: "mine"}, "HS256", "mine", ""},
 		{Config{Key: files["rsa"], KeyID: "mine", SMART: true}, "RS256", "mine", ""},
 		{Config{Key: files["jwk"], SMART: true}, "RS384", "of-the-jwk", ""},
 		{Config{Key: files["pfx-open"]}, "PS256", "", thumb},
@@ -245,7 +245,7 @@ func TestSigner_NamesKeyAndCertificate(t *testing.T) {
 		c.cfg.ClientID = "orthanc"
 		s, err := New(c.cfg)
 		must(t, err)
-		h := header(t, s)
+		h := assertionHeader(t, s)
 		if h["alg"] != c.alg || h["kid"] != c.kid || h["x5t#S256"] != c.x5t256 || h["typ"] != "JWT" {
 			t.Errorf("%v, want %s %s %s", h, c.alg, c.kid, c.x5t256)
 		}
@@ -254,7 +254,7 @@ func TestSigner_NamesKeyAndCertificate(t *testing.T) {
 
 // What is published verifies what is signed, under the same name, and has nothing private.
 func TestSigner_PublishesItsKey(t *testing.T) {
-	files := made(t)
+	files := generateKeyFiles(t)
 	for name, want := range map[string]Config{
 		"rsa": {SMART: true}, "p256": {SMART: true}, "p384": {KeyID: "mine"}, "pfx": {Algorithm: "RS384"}, "jwk": {}, "jwks": {}, "pkcs8-encrypted": {KeyID: "mine"},
 	} {
@@ -268,7 +268,7 @@ func TestSigner_PublishesItsKey(t *testing.T) {
 		if len(set.Keys) != 1 {
 			t.Fatalf("%s: %s", name, text)
 		}
-		key, h := set.Keys[0], header(t, s)
+		key, h := set.Keys[0], assertionHeader(t, s)
 		if key["use"] != "sig" || key["alg"] != h["alg"] || key["kid"] == "" || (want.SMART || h["kid"] != "") && h["kid"] != key["kid"] {
 			t.Errorf("%s: published as %s, signs as %v", name, text, h)
 		}
@@ -285,7 +285,7 @@ func TestSigner_PublishesItsKey(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	s, err := New(Config{ClientID: "orthanc", Secret: secret.New(longWord)})
+	s, err := New(Config{ClientID: "orthanc", Secret: secret.New(longSecret)})
 	must(t, err)
 	if text, err := json.Marshal(s.KeySet()); err != nil || string(text) != `{"keys":[]}` {
 		t.Errorf("of a secret: %s, %v", text, err)
@@ -293,7 +293,7 @@ func TestSigner_PublishesItsKey(t *testing.T) {
 }
 
 func TestSigner_WarnsOfItsCertificate(t *testing.T) {
-	files := made(t)
+	files := generateKeyFiles(t)
 	s, err := New(Config{ClientID: "orthanc", Key: files["both"], Password: secret.New(password)})
 	must(t, err)
 	for after, want := range map[time.Duration]string{0: "", 72 * time.Hour: "expired on", -72 * time.Hour: "not valid before"} {
@@ -309,20 +309,20 @@ func TestSigner_WarnsOfItsCertificate(t *testing.T) {
 }
 
 func TestSigner_ShowsNoKey(t *testing.T) {
-	s, err := New(Config{ClientID: "orthanc", Secret: secret.New(longWord)})
+	s, err := New(Config{ClientID: "orthanc", Secret: secret.New(longSecret)})
 	must(t, err)
-	holder := struct{ S *Signer }{s}
+	wrapper := struct{ S *Signer }{s}
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%d", "%x"} {
-		for _, shown := range []string{fmt.Sprintf(verb, s), fmt.Sprintf(verb, holder), fmt.Sprintf(verb, s.LogValue())} {
-			if strings.Contains(shown, "canary") || strings.Contains(shown, fmt.Sprintf("%x", "canary")) {
-				t.Errorf("%s shows %s", verb, shown)
+		for _, formatted := range []string{fmt.Sprintf(verb, s), fmt.Sprintf(verb, wrapper), fmt.Sprintf(verb, s.LogValue())} {
+			if strings.Contains(formatted, "canary") || strings.Contains(formatted, fmt.Sprintf("%x", "canary")) {
+				t.Errorf("%s shows %s", verb, formatted)
 			}
 		}
 	}
 }
 
 // A file is read for each request, so that its renewal needs nobody.
-func TestFile_GivesWhatIsThereNow(t *testing.T) {
+func TestFile_ReturnsTheCurrentContent(t *testing.T) {
 	content, fails := "", error(nil)
 	f := File(func() (secret.Text, error) { return secret.New(content), fails })
 	for _, c := range []struct{ content, want string }{
@@ -355,14 +355,14 @@ func FuzzParse(f *testing.F) {
 	der, err := x509.MarshalPKCS8PrivateKey(signer)
 	must(f, err)
 	f.Add(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
-	one := jwk(f, jose.JSONWebKey{Key: signer})
+	one := marshalJWK(f, jose.JSONWebKey{Key: signer})
 	f.Add(one)
 	f.Add(fmt.Appendf(nil, `{"keys":[%s]}`, one))
 	f.Fuzz(func(t *testing.T, content []byte) {
 		if len(content) > 0 && content[0] == 0x30 {
 			return
 		}
-		k, err := parse(content, password)
+		k, err := parseKeyFile(content, password)
 		if err == nil && k.private == nil {
 			t.Error("neither a key nor an error")
 		}

@@ -23,8 +23,8 @@ import (
 
 type certificate = x509.Certificate
 
-// key is what signs, and what came with it.
-type key struct {
+// signingKey is what signs, and what came with it.
+type signingKey struct {
 	private      any // *rsa.PrivateKey, *ecdsa.PrivateKey, or []byte of a secret
 	id           string
 	algorithm    string
@@ -34,40 +34,40 @@ type key struct {
 
 // What a key can be too small for.
 const (
-	minRSA    = 2048 // bits (RFC 7518, 3.3)
-	minSecret = 32   // bytes (RFC 7518, 3.2)
+	minRSABits     = 2048 // bits (RFC 7518, 3.3)
+	minSecretBytes = 32   // bytes (RFC 7518, 3.2)
 )
 
 // Errors begin with the names of settings.
 var (
-	errNoKey       = errors.New("PrivateKeyFile is empty or not set")
-	errKind        = errors.New("PrivateKeyFile holds no private key: want PEM, JWK or PFX")
-	errPassword    = errors.New("PrivateKeyFile is encrypted, and PrivateKeyPassword is missing")
-	errWrong       = errors.New("PrivateKeyFile cannot be decrypted with PrivateKeyPassword")
-	errSeveral     = errors.New("PrivateKeyFile holds several private keys; leave the one that the provider knows")
-	errPublic      = errors.New("PrivateKeyFile holds a public key; the private one is needed")
-	errPFX         = errors.New("PrivateKeyFile is a PFX that cannot be read; convert it with: openssl pkcs12 -in OLD -nodes -out NEW.pem")
-	errCertificate = errors.New("AssertionCertificateFile holds no PEM certificate")
-	errForeign     = errors.New("AssertionCertificateFile holds another key's certificate than that of PrivateKeyFile")
-	errShort       = fmt.Errorf("ClientSecret is shorter than the %d characters that client_secret_jwt needs", minSecret)
+	errNoKey               = errors.New("PrivateKeyFile is empty or not set")
+	errKeyFormat           = errors.New("PrivateKeyFile holds no private key: want PEM, JWK or PFX")
+	errPassword            = errors.New("PrivateKeyFile is encrypted, and PrivateKeyPassword is missing")
+	errWrongPassword       = errors.New("PrivateKeyFile cannot be decrypted with PrivateKeyPassword")
+	errSeveralKeys         = errors.New("PrivateKeyFile holds several private keys; leave the one that the provider knows")
+	errPublicKey           = errors.New("PrivateKeyFile holds a public key; the private one is needed")
+	errPFX                 = errors.New("PrivateKeyFile is a PFX that cannot be read; convert it with: openssl pkcs12 -in OLD -nodes -out NEW.pem")
+	errCertificate         = errors.New("AssertionCertificateFile holds no PEM certificate")
+	errCertificateMismatch = errors.New("AssertionCertificateFile holds another key's certificate than that of PrivateKeyFile")
+	errShortSecret         = fmt.Errorf("ClientSecret is shorter than the %d characters that client_secret_jwt needs", minSecretBytes)
 )
 
-// read returns the key of a configuration with its certificate.
-func read(cfg Config) (*key, error) {
+// loadSigningKey returns the key of a configuration with its certificate.
+func loadSigningKey(cfg Config) (*signingKey, error) {
 	if !cfg.Secret.IsZero() {
-		if len(cfg.Secret.Reveal()) < minSecret {
-			return nil, errShort
+		if len(cfg.Secret.Reveal()) < minSecretBytes {
+			return nil, errShortSecret
 		}
-		return &key{private: []byte(cfg.Secret.Reveal()), id: cfg.KeyID}, nil
+		return &signingKey{private: []byte(cfg.Secret.Reveal()), id: cfg.KeyID}, nil
 	}
-	k, err := parse(cfg.Key, cfg.Password.Reveal())
+	k, err := parseKeyFile(cfg.Key, cfg.Password.Reveal())
 	if err != nil {
 		return nil, err
 	}
 	k.id = cmp.Or(cfg.KeyID, k.id)
 	public := k.private.(crypto.Signer).Public().(interface{ Equal(crypto.PublicKey) bool })
 	if len(cfg.Certificate) > 0 {
-		if k.certificates = certificates(cfg.Certificate); len(k.certificates) == 0 {
+		if k.certificates = parseCertificates(cfg.Certificate); len(k.certificates) == 0 {
 			return nil, errCertificate
 		}
 	}
@@ -78,13 +78,13 @@ func read(cfg Config) (*key, error) {
 		}
 	}
 	if len(cfg.Certificate) > 0 {
-		return nil, errForeign
+		return nil, errCertificateMismatch
 	}
 	return k, nil
 }
 
-// parse reads the content of a key file, of whichever kind.
-func parse(content []byte, password string) (k *key, err error) {
+// parseKeyFile reads the content of a key file, of whichever kind.
+func parseKeyFile(content []byte, password string) (k *signingKey, err error) {
 	text := bytes.TrimSpace(content)
 	switch {
 	case len(text) == 0:
@@ -96,15 +96,15 @@ func parse(content []byte, password string) (k *key, err error) {
 	case content[0] == 0x30: // a SEQUENCE
 		k, err = parsePFX(content, password)
 	default:
-		return nil, errKind
+		return nil, errKeyFormat
 	}
 	if err != nil {
 		return nil, err
 	}
 	switch p := k.private.(type) {
 	case *rsa.PrivateKey:
-		if p.N.BitLen() < minRSA {
-			return nil, fmt.Errorf("PrivateKeyFile holds an RSA key of %d bits; providers take %d or more", p.N.BitLen(), minRSA)
+		if p.N.BitLen() < minRSABits {
+			return nil, fmt.Errorf("PrivateKeyFile holds an RSA key of %d bits; providers take %d or more", p.N.BitLen(), minRSABits)
 		}
 		return k, nil
 	case *ecdsa.PrivateKey:
@@ -113,59 +113,59 @@ func parse(content []byte, password string) (k *key, err error) {
 	return nil, fmt.Errorf("PrivateKeyFile holds a key of a kind that is not used here: want RSA, or ECDSA with P-256 or P-384")
 }
 
-func parseJWK(text []byte) (*key, error) {
+func parseJWK(text []byte) (*signingKey, error) {
 	var set struct{ Keys []json.RawMessage }
 	if json.Unmarshal(text, &set) != nil {
-		return nil, errKind
+		return nil, errKeyFormat
 	}
 	if len(set.Keys) > 1 {
-		return nil, errSeveral
+		return nil, errSeveralKeys
 	}
 	if len(set.Keys) == 1 {
 		text = set.Keys[0]
 	}
 	var j jose.JSONWebKey
 	if j.UnmarshalJSON(text) != nil { // its text may quote the key's
-		return nil, errKind
+		return nil, errKeyFormat
 	}
 	if j.IsPublic() {
-		return nil, errPublic
+		return nil, errPublicKey
 	}
-	return &key{private: j.Key, id: j.KeyID, algorithm: j.Algorithm, certificates: j.Certificates}, nil
+	return &signingKey{private: j.Key, id: j.KeyID, algorithm: j.Algorithm, certificates: j.Certificates}, nil
 }
 
-func parsePEM(text []byte, password string) (*key, error) {
+func parsePEM(text []byte, password string) (*signingKey, error) {
 	switch n := bytes.Count(text, []byte("PRIVATE KEY-----")) / 2; { // a beginning and an end each
 	case n > 1:
-		return nil, errSeveral
+		return nil, errSeveralKeys
 	case n == 0 && bytes.Contains(text, []byte("PUBLIC KEY-----")):
-		return nil, errPublic
+		return nil, errPublicKey
 	}
 	plain, err := keypair.InTheClear(text, password)
 	switch {
 	case errors.Is(err, keypair.ErrNoPassword):
 		return nil, errPassword
 	case errors.Is(err, keypair.ErrWrongPassword):
-		return nil, errWrong
+		return nil, errWrongPassword
 	case err != nil:
 		return nil, fmt.Errorf("PrivateKeyFile: %w", err)
 	}
-	for block := range blocks(plain) {
+	for block := range pemBlocks(plain) {
 		for _, parse := range []func([]byte) (any, error){
 			x509.ParsePKCS8PrivateKey,
 			func(der []byte) (any, error) { return x509.ParsePKCS1PrivateKey(der) },
 			func(der []byte) (any, error) { return x509.ParseECPrivateKey(der) },
 		} {
 			if private, err := parse(block.Bytes); err == nil {
-				return &key{private: private, certificates: certificates(text)}, nil
+				return &signingKey{private: private, certificates: parseCertificates(text)}, nil
 			}
 		}
 	}
-	return nil, errKind
+	return nil, errKeyFormat
 }
 
-// blocks are those of a PEM text.
-func blocks(text []byte) func(yield func(*pem.Block) bool) {
+// pemBlocks are those of a PEM text.
+func pemBlocks(text []byte) func(yield func(*pem.Block) bool) {
 	return func(yield func(*pem.Block) bool) {
 		for {
 			var block *pem.Block
@@ -176,8 +176,8 @@ func blocks(text []byte) func(yield func(*pem.Block) bool) {
 	}
 }
 
-func certificates(text []byte) (all []*certificate) {
-	for block := range blocks(text) {
+func parseCertificates(text []byte) (all []*certificate) {
+	for block := range pemBlocks(text) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
 			all = append(all, c)
 		}
@@ -185,45 +185,45 @@ func certificates(text []byte) (all []*certificate) {
 	return all
 }
 
-func parsePFX(der []byte, password string) (*key, error) {
+func parsePFX(der []byte, password string) (*signingKey, error) {
 	private, leaf, others, err := pkcs12.DecodeChain(der, password)
 	switch {
 	case errors.Is(err, pkcs12.ErrIncorrectPassword) && password == "":
 		return nil, errPassword
 	case errors.Is(err, pkcs12.ErrIncorrectPassword), errors.Is(err, pkcs12.ErrDecryption):
-		return nil, errWrong
+		return nil, errWrongPassword
 	case err != nil && strings.Contains(err.Error(), "exactly one key bag"):
-		return nil, errSeveral
+		return nil, errSeveralKeys
 	case err != nil:
 		return nil, errPFX
 	}
-	return &key{private: private, certificates: append(others, leaf)}, nil
+	return &signingKey{private: private, certificates: append(others, leaf)}, nil
 }
 
-// choose returns the algorithm that is wanted, or else the best that is supported.
-func (k *key) choose(cfg Config) (jose.SignatureAlgorithm, error) {
-	can, wanted := k.signs(cfg), cmp.Or(cfg.Algorithm, k.algorithm)
+// chooseAlgorithm returns the algorithm that is wanted, or else the best that is supported.
+func (k *signingKey) chooseAlgorithm(cfg Config) (jose.SignatureAlgorithm, error) {
+	possible, wanted := k.possibleAlgorithms(cfg), cmp.Or(cfg.Algorithm, k.algorithm)
 	switch {
-	case len(can) == 0:
+	case len(possible) == 0:
 		return "", errors.New("PrivateKeyFile holds an ECDSA key of a curve that is not used here: want P-256 or P-384")
-	case wanted != "" && !slices.Contains(can, wanted):
-		return "", fmt.Errorf("Algorithm %q does not fit the key, which signs with %s", wanted, strings.Join(can, ", ")) //nolint:staticcheck // begins with the name of a key
+	case wanted != "" && !slices.Contains(possible, wanted):
+		return "", fmt.Errorf("Algorithm %q does not fit the key, which signs with %s", wanted, strings.Join(possible, ", ")) //nolint:staticcheck // begins with the name of a key
 	case wanted != "":
 		return jose.SignatureAlgorithm(wanted), nil
 	case len(cfg.Supported) == 0:
-		return jose.SignatureAlgorithm(can[0]), nil
+		return jose.SignatureAlgorithm(possible[0]), nil
 	}
-	for _, algorithm := range can {
+	for _, algorithm := range possible {
 		if slices.Contains(cfg.Supported, algorithm) {
 			return jose.SignatureAlgorithm(algorithm), nil
 		}
 	}
-	return "", fmt.Errorf("the provider says that it takes assertions signed with %s, and the key signs with %s; use another key, or set Algorithm to try all the same", strings.Join(cfg.Supported[:min(len(cfg.Supported), 8)], ", "), strings.Join(can, ", "))
+	return "", fmt.Errorf("the provider says that it takes assertions signed with %s, and the key signs with %s; use another key, or set Algorithm to try all the same", strings.Join(cfg.Supported[:min(len(cfg.Supported), 8)], ", "), strings.Join(possible, ", "))
 }
 
-// signs are the algorithms that the key can sign with, the likeliest first: Entra ID,
+// possibleAlgorithms are the algorithms that the key can sign with, the likeliest first: Entra ID,
 // which wants a certificate, asks for PS256, and the others take RS256 at least.
-func (k *key) signs(cfg Config) []string {
+func (k *signingKey) possibleAlgorithms(cfg Config) []string {
 	switch p := k.private.(type) {
 	case []byte:
 		return []string{"HS256"}
@@ -246,9 +246,9 @@ func (k *key) signs(cfg Config) []string {
 	return nil
 }
 
-// public returns the public half under the key's name, or else its thumbprint (RFC 7638).
+// publicJWK returns the public half under the key's name, or else its thumbprint (RFC 7638).
 // There is none of a secret.
-func (k *key) public(algorithm jose.SignatureAlgorithm) jose.JSONWebKey {
+func (k *signingKey) publicJWK(algorithm jose.SignatureAlgorithm) jose.JSONWebKey {
 	signer, ok := k.private.(crypto.Signer)
 	if !ok {
 		return jose.JSONWebKey{}
