@@ -8,11 +8,13 @@ import (
 	"time"
 )
 
-// Asserter makes the assertion by which a client proves who it is (RFC 7521, 4.2). It
-// is asked for each request, retries included, since providers refuse one that they have
-// seen. Its errors name what is wrong and show no secret. Package assertion has some.
+// Asserter creates the assertion with which a client authenticates (RFC 7521, 4.2). It is called
+// for every request, including retries, because providers refuse an assertion that they have
+// already seen. Its errors must describe the problem without revealing a secret. Package assertion
+// has implementations.
 type Asserter interface {
-	// Assertion returns one for a token endpoint, made at a moment of the provider's clock.
+	// Assertion returns a new assertion for a token endpoint. now is the current time on the
+	// provider's clock.
 	Assertion(endpoint string, now time.Time) (Secret, error)
 }
 
@@ -23,10 +25,10 @@ const (
 	hintNoAssertion = "this node cannot make its assertion: correct the file or the setting that the cause names; other nodes are asked meanwhile"
 )
 
-// signsAssertion reports whether a style sends an assertion that is made for the request.
+// signsAssertion reports whether the style signs a new assertion for each request.
 func (s AuthStyle) signsAssertion() bool { return s == AuthPrivateKeyJWT || s == AuthClientSecretJWT }
 
-// hasClientCertificate reports whether a transport has a client certificate to show.
+// hasClientCertificate reports whether a transport is configured with a TLS client certificate.
 func hasClientCertificate(t *http.Transport) bool {
 	c := t.TLSClientConfig
 	return c != nil && (len(c.Certificates) > 0 || c.GetClientCertificate != nil)
@@ -65,8 +67,8 @@ func (c *ClientCredentials) fetchWithAssertion(ctx context.Context) (Response, e
 	}
 }
 
-// makeAssertion returns a new assertion, or "" where the style has none. A failure is this
-// node's own: others may have what it lacks.
+// makeAssertion returns a new assertion, or "" if the style uses none. A failure is Unreachable and
+// so affects only this node, because other nodes may have the file or setting that it lacks.
 func (c *ClientCredentials) makeAssertion(style AuthStyle, asserter Asserter) (string, *Error) {
 	if !style.signsAssertion() && style != AuthAssertionFile {
 		return "", nil
@@ -78,29 +80,31 @@ func (c *ClientCredentials) makeAssertion(style AuthStyle, asserter Asserter) (s
 	return text.Reveal(), nil
 }
 
-// providerClock is the provider's, as the Date of its answers tells it. Assertions are dated by
-// it: nobody takes one from a machine whose own clock is ten minutes off.
-type providerClock struct{ ahead atomic.Int64 } // of ours, a time.Duration
+// providerClock estimates the provider's clock from the Date header of its responses. Assertions
+// are dated by it, because no provider accepts one from a machine whose clock is ten minutes off.
+type providerClock struct{ ahead atomic.Int64 } // a time.Duration: how far it is ahead of the local clock
 
 const (
-	// maxClockOffset bounds what is believed. With a clock that is off by more, the provider's
-	// certificate is the next to fail.
+	// maxClockOffset is the largest offset that is believed. If the local clock is off by more,
+	// verifying the provider's certificate is the next thing to fail.
 	maxClockOffset = 24 * time.Hour
-	// misdatedThreshold is how far off an assertion's time may be before it is worth another.
+	// misdatedThreshold is how far off an assertion's time must be for a retry with a new assertion
+	// to be worthwhile.
 	misdatedThreshold = 5 * time.Second
 )
 
 func (c *providerClock) now() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
 
-// updateFromDate reads the Date of an answer to a request that was sent at a moment of our clock.
-// It reports whether what was dated before was out of its time.
+// updateFromDate updates the offset from the Date header of a response whose request was sent at
+// the local time sent. It reports whether the offset changed so much that earlier assertions were
+// misdated.
 func (c *providerClock) updateFromDate(h http.Header, sent time.Time) bool {
 	date, err := http.ParseTime(h.Get("Date"))
 	if err != nil {
 		return false
 	}
-	// Date was written at some moment of the exchange and cut to seconds. The least
-	// difference that explains it is none for most.
+	// Date was written at some point during the exchange and is truncated to seconds. Use the
+	// smallest offset that explains it, which is usually zero.
 	minOffset, maxOffset := time.Until(date), date.Add(time.Second).Sub(sent)
 	ahead := min(max(0, minOffset), maxOffset)
 	if ahead.Abs() > maxClockOffset {

@@ -15,7 +15,7 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// timestampAsserter are assertions that say when they were made, and count.
+// timestampAsserter makes fake assertions that contain their creation time and a sequence number.
 type timestampAsserter struct {
 	made []string
 	fail error
@@ -29,7 +29,7 @@ func (s *timestampAsserter) Assertion(endpoint string, now time.Time) (Secret, e
 	return NewSecret(s.made[len(s.made)-1]), nil
 }
 
-// clockCheckingProvider takes an assertion that was made within ten seconds of its own clock.
+// clockCheckingProvider accepts only assertions that were made within ten seconds of its own clock.
 func clockCheckingProvider(ahead time.Duration, forms *[]url.Values) roundTripper {
 	return func(r *http.Request) (*http.Response, error) {
 		body, _ := io.ReadAll(r.Body)
@@ -61,8 +61,8 @@ func newAssertingClient(t *testing.T, asserter Asserter, rt http.RoundTripper) *
 	return c
 }
 
-// A machine whose clock is ten minutes off is refused once, and dates its assertions by
-// the provider's from then on.
+// A machine whose clock is ten minutes off is refused once, and from then on dates its assertions
+// by the provider's clock.
 func TestFetch_AssertionsAreDatedByTheProvidersClock(t *testing.T) {
 	for _, c := range []struct {
 		ahead         time.Duration
@@ -71,7 +71,7 @@ func TestFetch_AssertionsAreDatedByTheProvidersClock(t *testing.T) {
 		{0, 1, 1}, {3 * time.Second, 1, 1}, {10 * time.Minute, 2, 1}, {-10 * time.Minute, 2, 1}, {30 * 24 * time.Hour, 0, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			time.Sleep(400 * time.Millisecond) // within a second of Date
+			time.Sleep(400 * time.Millisecond) // Date truncates this fraction of a second
 			var forms []url.Values
 			client := newAssertingClient(t, new(timestampAsserter), clockCheckingProvider(c.ahead, &forms))
 			for _, want := range []int{c.first, c.second} {
@@ -102,7 +102,7 @@ func TestFetch_SendsAnAssertionAndNoSecret(t *testing.T) {
 	}
 }
 
-// Retries within one acquisition have an assertion of their own each.
+// Each retry within an acquisition gets a new assertion.
 func TestResilient_EachRetryHasItsOwnAssertion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sent []string
@@ -123,8 +123,8 @@ func TestResilient_EachRetryHasItsOwnAssertion(t *testing.T) {
 	})
 }
 
-// What is not known of an assertion is cut out by its look, and its signature because it
-// was sent.
+// An assertion's signature is scrubbed as a known secret. Its other parts are removed only if they
+// look like a JWT.
 func TestFetch_ErrorsDoNotContainTheAssertion(t *testing.T) {
 	e := fetchError(t, newAssertingClient(t, new(timestampAsserter), fixedResponder(401, nil,
 		`{"error":"invalid_client","error_description":"canary-signature-0 does not verify for https://idp.example/token"}`)))
@@ -136,7 +136,8 @@ func TestFetch_ErrorsDoNotContainTheAssertion(t *testing.T) {
 	}
 }
 
-// A node that has no assertion is one without a way: others may have theirs.
+// A node that cannot make an assertion counts as unable to reach the provider, because other nodes
+// may be able to make theirs.
 func TestFetch_WithoutAnAssertionNothingIsSent(t *testing.T) {
 	asserter := &timestampAsserter{fail: errors.New("AssertionFile is empty")}
 	c := newAssertingClient(t, asserter, roundTripper(func(*http.Request) (*http.Response, error) { return nil, errors.New("was sent") }))
@@ -173,8 +174,7 @@ func TestNewClientCredentials_RequiresTheCredentialOfItsStyle(t *testing.T) {
 	}
 }
 
-// The certificate of the connection is the credential (RFC 8705, 2), and no secret is
-// sent beside it.
+// The TLS client certificate is the credential (RFC 8705, 2), and no secret is sent with it.
 func TestFetch_ACertificateIsEnough(t *testing.T) {
 	authority, err := idptest.NewCA()
 	if err != nil {
@@ -210,7 +210,7 @@ func TestFetch_ACertificateIsEnough(t *testing.T) {
 	}
 }
 
-// invalidAsserter makes assertions that punctual never accepts.
+// invalidAsserter makes assertions that clockCheckingProvider never accepts.
 type invalidAsserter struct{}
 
 func (invalidAsserter) Assertion(string, time.Time) (Secret, error) { return NewSecret("a.b.c"), nil }

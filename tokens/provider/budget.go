@@ -7,27 +7,29 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// The budget of requests for one key on one node (protocol.md, Refusals, backoff,
-// budget): whatever goes wrong above, a provider sees no more than this.
+// The budget is the rate limit of token requests for one key on one node (protocol.md, Refusals,
+// backoff, budget). Whatever goes wrong in the calling layers, a provider sees no more requests
+// than this.
 const (
 	budgetInterval = 5 * time.Second
 	budgetBurst    = 3
-	// shortLifetime is below what one request per budgetInterval can renew;
-	// such tokens get one request per half lifetime.
+	// shortLifetime is the lifetime below which one request per budgetInterval is too few to renew
+	// a token. Such tokens get one request per half lifetime.
 	shortLifetime = 10 * time.Second
 )
 
 var errBudget = errors.New("this node's budget of token requests is used up")
 
+// rateLimiter enforces the budget.
 type rateLimiter struct{ limiter *rate.Limiter }
 
 func newRateLimiter() rateLimiter {
 	return rateLimiter{rate.NewLimiter(rate.Every(budgetInterval), budgetBurst)}
 }
 
-// reserve uses up one request, or says when the next is allowed. Its refusal binds the
-// fleet as the provider's would, so that a loop above does not go on with the
-// budget of the next node.
+// reserve consumes one request, or returns an error that says when the next is allowed. The error
+// makes the whole fleet back off, like a refusal by the provider, so that a runaway loop does not
+// continue with the next node's budget.
 func (b rateLimiter) reserve() *Error {
 	r := b.limiter.Reserve()
 	wait := r.Delay()
@@ -41,8 +43,8 @@ func (b rateLimiter) reserve() *Error {
 	}
 }
 
-// recordRequests debits the requests that one call sent beyond the one taken, and fits
-// the pace to the token's life.
+// recordRequests charges the requests that one call sent beyond the reserved one, and adapts the
+// rate to the token's lifetime.
 func (b rateLimiter) recordRequests(requests int, lifetime time.Duration) {
 	if extra := requests - 1; extra > 0 {
 		b.limiter.ReserveN(time.Now(), min(extra, budgetBurst))

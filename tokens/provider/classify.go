@@ -14,13 +14,13 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// errorFromResponse turns an answer that grants nothing into a typed error.
+// errorFromResponse converts a response with an error status to an *Error.
 func errorFromResponse(resp *http.Response, parsed *errorResponse, endpoint *url.URL) *Error {
 	e := &Error{Status: resp.StatusCode, OAuthError: parsed.oauthCode(), Reach: Unanswered}
 	rule := matchHintRule(e, parsed, endpoint)
 	e.applyRule(rule)
 	if resp.StatusCode/100 == 3 {
-		// Following would send the client secret to another address.
+		// Following the redirect would send the client secret to another address.
 		e.Err = errRedirect
 		if to, err := resp.Location(); err == nil {
 			e.Err = fmt.Errorf("%w; it leads to %s", errRedirect, &url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path})
@@ -38,12 +38,13 @@ func errorFromResponse(resp *http.Response, parsed *errorResponse, endpoint *url
 	if after > 0 {
 		e.RetryAfter = after
 	}
-	// What is not known to come from the provider may hide a token that was issued.
+	// Retry only if the error certainly came from the provider. Otherwise a token may have been
+	// issued.
 	e.Retryable = e.Retryable && e.Reach == Answered && !e.throttled
 	return e
 }
 
-// applyRule takes from a clue what a refusal means and how long it holds.
+// applyRule sets the error's code, retryability and backoff from a hint rule.
 func (e *Error) applyRule(rule hintRule) {
 	e.Code, e.Retryable = cmp.Or(rule.errorCode, CodeAcquisition), rule.retryable
 	switch {
@@ -55,20 +56,21 @@ func (e *Error) applyRule(rule hintRule) {
 	}
 }
 
-// Down reports whether the provider itself has said that it cannot answer now. That binds
-// everybody, but an operator who knows better.
+// Down reports whether the provider itself has said that it is temporarily unavailable. All nodes
+// then back off, but an operator may override that.
 func (e *Error) Down() bool { return e.Reach == Answered && e.rule.retryable }
 
-// OfClient reports whether the provider has said that it does not know the client. One of
-// its instances may say so of a client that the others know.
+// OfClient reports whether the provider has said that it does not accept the client. This is not
+// always final: one replica of the provider may not yet know a client that the others know.
 func (e *Error) OfClient() bool {
 	return e.Reach == Answered && e.Code == CodeCredentials && !e.throttled && !e.unsent
 }
 
 var errRedirect = errors.New("redirect not followed")
 
-// parseRetryAfter reads Retry-After as seconds or as a date, which is taken against
-// the answer's own Date: the two clocks need not agree. 0 means none.
+// parseRetryAfter returns the delay in the Retry-After header, or 0 if there is none. A date is
+// compared with the response's own Date header, because the provider's clock may differ from the
+// local one.
 func parseRetryAfter(h http.Header) time.Duration {
 	v := strings.TrimSpace(h.Get("Retry-After"))
 	if n, err := strconv.ParseUint(v, 10, 64); err == nil {
@@ -81,8 +83,9 @@ func parseRetryAfter(h http.Header) time.Duration {
 	return min(max(0, until.Sub(responseTime(h))), MaxRetryAfter)
 }
 
-// parseRateLimitReset reads when a limit ends, which Auth0 and Okta say in place of Retry-After. It
-// may be when all of a quota is back, so that no more than a minute is believed.
+// parseRateLimitReset returns the time until a rate limit resets, which Auth0 and Okta send instead
+// of Retry-After. The header may state when the whole quota is restored, so the result is capped at
+// one minute.
 func parseRateLimitReset(h http.Header) time.Duration {
 	at, err := strconv.ParseInt(cmp.Or(h.Get("X-RateLimit-Reset"), h.Get("X-Rate-Limit-Reset")), 10, 64)
 	if err != nil || at < minUnixSeconds || at >= maxUnixSeconds {
@@ -91,7 +94,7 @@ func parseRateLimitReset(h http.Header) time.Duration {
 	return min(max(0, time.Unix(at, 0).Sub(responseTime(h))), maxUntrustedRetryAfter)
 }
 
-// responseTime is the provider's time of an answer, or ours where it says none.
+// responseTime returns the time in a response's Date header, or the local time if there is none.
 func responseTime(h http.Header) time.Time {
 	if date, err := http.ParseTime(h.Get("Date")); err == nil {
 		return date
@@ -99,12 +102,12 @@ func responseTime(h http.Header) time.Time {
 	return time.Now()
 }
 
-// transportError types a request without an answer. Nothing is repeated on this node:
-// before the request was written another node is the better try, and after it a
-// token may have been issued.
+// transportError returns the *Error for a request that got no response. It is never retryable on
+// this node: if the request was not written, another node is more likely to succeed, and if it was,
+// a token may have been issued.
 func transportError(err error, reach Reach) *Error {
 	if ue, ok := errors.AsType[*url.Error](err); ok {
-		err = ue.Err // the URL in its text can be secret
+		err = ue.Err // its text contains the URL, which can be secret
 	}
 	e := &Error{Code: CodeConnection, Reach: reach, Err: err}
 	switch {
@@ -116,7 +119,7 @@ func transportError(err error, reach Reach) *Error {
 	return e
 }
 
-// bodyReadError types a failure while the body of a grant was read.
+// bodyReadError returns the *Error for a failure while reading a successful response.
 func bodyReadError(err error) *Error {
 	if errors.Is(err, errTooLarge) {
 		return &Error{Code: CodeResponse, Reach: Unanswered, RetryAfter: badResponseBackoff, Err: errTooLarge}

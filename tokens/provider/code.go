@@ -2,22 +2,22 @@ package provider
 
 import "strings"
 
-// Code is an error code that operators and dashboards know.
+// Code is a stable error code for operators and dashboards.
 type Code string
 
-// The codes that obtaining and using tokens can raise.
+// The error codes for obtaining and using tokens.
 const (
-	CodeAcquisition   Code = "TOK-001" // the provider refused for a reason no other code names
-	CodeExpired       Code = "TOK-002" // the token was past use when it arrived
+	CodeAcquisition   Code = "TOK-001" // the provider refused for a reason that no other code covers
+	CodeExpired       Code = "TOK-002" // the token had already expired when it arrived
 	CodeRefreshDue    Code = "TOK-003" // informational: the refresh window has begun
-	CodeValidation    Code = "TOK-004" // the token cannot be sent in a header, or is not what the server accepts
-	CodeResponse      Code = "TOK-005" // the answer is no token response
-	CodeRefresh       Code = "TOK-006" // a refresh failed while the held token still serves
+	CodeValidation    Code = "TOK-004" // the token cannot be sent in a header, or the server does not accept it
+	CodeResponse      Code = "TOK-005" // the response is not a token response
+	CodeRefresh       Code = "TOK-006" // a refresh failed while the cached token is still valid
 	CodeTimeout       Code = "NET-001"
 	CodeConnection    Code = "NET-002"
 	CodeTLS           Code = "NET-003"
 	CodeCredentials   Code = "AUTH-001" // the provider does not accept the client
-	CodeScope         Code = "AUTH-002" // the client may not have what it asks for
+	CodeScope         Code = "AUTH-002" // the client may not have the requested scope, audience or resource
 	CodeUnavailable   Code = "AUTH-003" // the provider is down, overloaded or throttling
 	CodeInternal      Code = "INT-001"
 	CodeConfigMissing Code = "CFG-001"
@@ -41,7 +41,7 @@ func (c Code) Category() string {
 	return "INTERNAL"
 }
 
-// Severity returns how much a code matters to an operator.
+// Severity returns the code's severity: INFO, WARNING, ERROR or CRITICAL.
 func (c Code) Severity() string {
 	switch c {
 	case CodeRefreshDue:
@@ -64,7 +64,7 @@ func (c Code) HTTPStatus() int {
 	case CodeScope:
 		return 403
 	case CodeTLS:
-		return 495 // not registered with IANA, but what the documents promise
+		return 495 // not registered with IANA, but the documentation promises it
 	case CodeResponse, CodeConnection:
 		return 502
 	case CodeUnavailable:

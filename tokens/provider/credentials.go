@@ -15,19 +15,20 @@ import (
 	"time"
 )
 
-// DefaultTimeout bounds one acquisition: reaching the endpoint, all requests and
-// their answers. A request that was written is worth waiting for, however slow the
-// provider is: another one would be as slow, and may end the token of the first.
+// DefaultTimeout limits one acquisition, including connecting and all requests and responses. It is
+// long because a request that has been sent is worth waiting for: a second one would be just as
+// slow, and might revoke the token of the first.
 const DefaultTimeout = time.Minute
 
-// reportTimeDivisor is the part of the caller's time that is left to tell it the result.
+// reportTimeDivisor sets the share of the caller's time, one twentieth, that is reserved for
+// reporting the result.
 const reportTimeDivisor = 20
 
-// refusalBodyTimeout bounds reading a refusal's body, which only refines what
-// its status says: a dripping one must not use up the flight.
+// refusalBodyTimeout limits reading the body of a refusal. The body only adds detail to the status,
+// so a slow one must not use up the time of the acquisition.
 const refusalBodyTimeout = 2 * time.Second
 
-// maxRefusalBody is how much of a refusal's body is read: more than any reason takes.
+// maxRefusalBody is how much of a refusal's body is read. It is more than any error message needs.
 const maxRefusalBody = 64 << 10
 
 // Config describes a client of a token endpoint.
@@ -39,28 +40,28 @@ type Config struct {
 	Audience        string
 	Resource        string
 	EndpointParams  url.Values
-	AuthStyle       AuthStyle     // AuthAuto when empty
-	Assertion       Asserter      // for the styles that show no secret; see [Asserter]
-	AssumedLifetime time.Duration // DefaultAssumedLifetime when 0
-	Timeout         time.Duration // DefaultTimeout when 0
+	AuthStyle       AuthStyle     // AuthAuto if empty
+	Assertion       Asserter      // for the styles that send an assertion instead of a secret; see [Asserter]
+	AssumedLifetime time.Duration // used if a response states no lifetime; DefaultAssumedLifetime if 0
+	Timeout         time.Duration // DefaultTimeout if 0
 
 	// FallbackAssertion, if set, makes another form of the client's assertion, such as one
 	// without a key ID. If the provider answers one form with invalid_client, the other is
 	// tried once, and the form that works is used first from then on.
 	FallbackAssertion Asserter
 
-	// Transport is how the endpoint is reached; http.DefaultTransport when nil. Of an
-	// *http.Transport the settings are used: TLS, proxy, dialer. Its connections are
-	// not, since each request has one of its own. Any other RoundTripper has to bound
-	// its connecting itself; it is believed what it tells httptrace of the request
-	// (GetConn, WroteRequest), and may be a [Prober].
+	// Transport connects to the endpoint; http.DefaultTransport is used if it is nil. From an
+	// *http.Transport only the TLS, proxy and dialer settings are used, not its connection pool,
+	// because each request gets its own connection. Any other RoundTripper must limit its own
+	// connection time. Its httptrace calls (GetConn, WroteRequest) decide whether a failed request
+	// counts as sent, and it may implement [Prober].
 	Transport http.RoundTripper
 }
 
 // String implements fmt.Stringer.
 func (c Config) String() string { return "client " + c.ClientID + " of a token endpoint" }
 
-// Format implements fmt.Formatter for every verb: parameters can be secret.
+// Format implements fmt.Formatter for every verb, because parameters can be secret.
 func (c Config) Format(f fmt.State, _ rune) {
 	io.WriteString(f, c.String()) //nolint:errcheck // fmt.State reports no errors
 }
@@ -71,16 +72,15 @@ func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 // MarshalText implements encoding.TextMarshaler, and so JSON.
 func (c Config) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
-// ClientCredentials is a client that authenticates with an id and a secret, or with
-// what proves that it has a key.
-// It is safe for concurrent use.
+// ClientCredentials requests tokens with the client credentials grant. It authenticates with a
+// client ID and a secret, an assertion or a TLS certificate. It is safe for concurrent use.
 type ClientCredentials struct {
-	// Behind pointers, so that fmt shows addresses wherever it cannot ask Format:
-	// parameters can be secret, and the wrong verb for a pointer dumps a struct.
+	// These fields are pointers so that fmt prints only addresses if it cannot call Format.
+	// Parameters can be secret, and an unsuitable verb makes fmt dump a struct.
 	cfg      *Config
 	form     *url.Values
 	endpoint *Endpoint
-	// workingStyle is the style that an answer proved right; auto only.
+	// workingStyle is the style that last obtained a token. It is used only with AuthAuto.
 	workingStyle atomic.Pointer[AuthStyle]
 	// fallbackWorked is set if the last token was granted for Config.FallbackAssertion.
 	fallbackWorked atomic.Bool
@@ -128,8 +128,8 @@ func (c *ClientCredentials) String() string { return c.cfg.String() }
 // Format implements fmt.Formatter for every verb.
 func (c *ClientCredentials) Format(f fmt.State, verb rune) { c.cfg.Format(f, verb) }
 
-// Fetch obtains a token. A failure is an *Error. In auto mode one call may send
-// a request in each style, until an answer has shown which the provider takes.
+// Fetch obtains a token. Errors are *Error values. With AuthAuto, one call may send a request in
+// each style until it is known which one the provider accepts.
 func (c *ClientCredentials) Fetch(ctx context.Context) (Response, error) {
 	ctx, cancel := withTimeoutAndReserve(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -150,14 +150,14 @@ func (c *ClientCredentials) Fetch(ctx context.Context) (Response, error) {
 		}
 	}
 	if otherStyleMayWork(best) {
-		c.workingStyle.Store(nil) // providers get reconfigured: the next call finds out anew
+		c.workingStyle.Store(nil) // the provider may have been reconfigured, so the next call tries all styles again
 	}
 	return Response{}, best
 }
 
-// Probe reaches the token endpoint and sends no request: DNS, connect, the proxy's
-// CONNECT, the TLS handshake, 30 s in all. A failure is an *Error that is Unreachable,
-// and so is an assertion that cannot be made.
+// Probe connects to the token endpoint without sending a request. DNS, TCP, the proxy's CONNECT and
+// the TLS handshake may take 30 s in total. Probe also fails if no assertion can be made. Errors
+// are *Error values whose Reach is Unreachable.
 func (c *ClientCredentials) Probe(ctx context.Context) error {
 	if _, e := c.makeAssertion(c.cfg.AuthStyle, c.cfg.Assertion); e != nil {
 		return e
@@ -165,7 +165,7 @@ func (c *ClientCredentials) Probe(ctx context.Context) error {
 	return c.endpoint.Probe(ctx)
 }
 
-// hasTimeForRequest reports whether another request is worth sending.
+// hasTimeForRequest reports whether enough of ctx's time is left to send another request.
 func hasTimeForRequest(ctx context.Context) bool {
 	end, ok := ctx.Deadline()
 	return !ok || time.Until(end) >= minRequestTime
@@ -178,7 +178,7 @@ func (c *ClientCredentials) rememberStyle(style AuthStyle, r Response) Response 
 	return r
 }
 
-// requestToken sends one request and reads its answer.
+// requestToken sends one token request in the given style and parses its response.
 func (c *ClientCredentials) requestToken(ctx context.Context, style AuthStyle, asserter Asserter) (Response, *Error) {
 	assertion, e := c.makeAssertion(style, asserter)
 	if e != nil {
@@ -191,13 +191,13 @@ func (c *ClientCredentials) requestToken(ctx context.Context, style AuthStyle, a
 	return r, e
 }
 
-// minSecretParamLen is the shortest value of a parameter that is taken for a secret. Shorter
-// ones would be found in every text.
+// minSecretParamLen is the length from which a parameter value is treated as a secret. Shorter
+// values would match in any text.
 const minSecretParamLen = 4
 
-// secretsToScrub are what a request carries and nobody is to read: of an assertion the
-// signature, without which it proves nothing. What stands before it repeats names that
-// help in a provider's words.
+// secretsToScrub returns the secrets that a request carries. Of an assertion it returns only the
+// signature, without which the assertion is useless. Its header and claims contain names that are
+// helpful in a provider's error message.
 func (c *ClientCredentials) secretsToScrub(assertion string) []string {
 	sent := []string{c.cfg.ClientSecret.Reveal(), assertion[strings.LastIndexByte(assertion, '.')+1:]}
 	for _, values := range c.cfg.EndpointParams {

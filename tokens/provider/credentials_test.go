@@ -21,7 +21,7 @@ import (
 
 const grantBody = `{"access_token":"tok","token_type":"bearer","expires_in":3600}`
 
-// startEndpoint starts a token endpoint and returns a client of it.
+// startEndpoint starts a token endpoint and returns a client for it.
 func startEndpoint(t *testing.T, style AuthStyle, h http.HandlerFunc) *ClientCredentials {
 	t.Helper()
 	srv := httptest.NewServer(h)
@@ -128,7 +128,7 @@ func TestFetch_PostPutsCredentialsIntoTheForm(t *testing.T) {
 	}
 }
 
-// styleRecorder records the styles of the requests an endpoint saw.
+// styleRecorder records the auth styles of the requests that an endpoint received.
 type styleRecorder struct{ seen []AuthStyle }
 
 func (s *styleRecorder) record(r *http.Request) AuthStyle {
@@ -338,7 +338,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// drippingBody is a body that gives one byte a second until its request ends.
+// drippingBody yields one byte per second until its request ends.
 type drippingBody struct{ ctx context.Context }
 
 func (d drippingBody) Read(p []byte) (int, error) {
@@ -393,7 +393,7 @@ func TestFetch_SilentProviderEndsWithTheTimeout(t *testing.T) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		})
-		if e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: silent})); e.Code != CodeTimeout || e.Reach != Unanswered || HintOf(e.Clue()) != hintUnanswered { // which the fleet is told
+		if e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: silent})); e.Code != CodeTimeout || e.Reach != Unanswered || HintOf(e.Clue()) != hintUnanswered { // the hint can be passed to other nodes
 			t.Errorf("got %+v", e)
 		}
 	})

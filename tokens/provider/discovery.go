@@ -14,39 +14,40 @@ import (
 )
 
 const (
-	// discoveryInterval is how often a provider's document is read: one that moves its endpoint
-	// is followed within the hour, even if one look fails.
+	// discoveryInterval is how often the discovery document is read. If a provider moves its
+	// endpoint, that is noticed within an hour, even if one poll fails.
 	discoveryInterval = 25 * time.Minute
-	// Pauses after a look that failed, doubled from the first to the last.
+	// The backoff after a failed poll doubles from the minimum to the maximum.
 	discoveryMinBackoff, discoveryMaxBackoff = time.Second, 5 * time.Minute
-	// minRediscoveryInterval lies before a look that a failed token request has asked for.
+	// minRediscoveryInterval is the minimum time since the last poll before a failed token request
+	// triggers another.
 	minRediscoveryInterval = time.Minute
 )
 
-// DiscoveryConfig names a provider by what it publishes. One of Issuer and FHIRBase is
-// set.
+// DiscoveryConfig says where to find a provider's discovery document. Set either Issuer or
+// FHIRBase.
 type DiscoveryConfig struct {
-	Issuer    string            // OpenID; as the provider writes it
-	FHIRBase  string            // SMART; of the FHIR server, or its smart-configuration
+	Issuer    string            // the OpenID issuer, exactly as the provider states it
+	FHIRBase  string            // for SMART: the URL of the FHIR server or of its smart-configuration
 	Transport http.RoundTripper // as in [Config]
 	Log       *slog.Logger
 }
 
-// Discovery knows where a provider's token endpoint is, from what the provider
-// publishes. Run keeps that up to date; no token request ever does. What was read last
-// stays in use while the document cannot be read. It is safe for concurrent use.
+// Discovery finds a provider's token endpoint in its discovery document. Run polls the document in
+// the background, so token requests never fetch it themselves. While the document cannot be read,
+// the last result stays in use. Discovery is safe for concurrent use.
 type Discovery struct {
 	source metadataSource
 	log    *slog.Logger
 
-	firstPollDone chan struct{} // closed after the first look
-	pollNow       chan struct{} // look now
+	firstPollDone chan struct{} // closed after the first poll
+	pollNow       chan struct{} // tells Run to poll at once
 
 	mu         sync.Mutex
 	endpoint   *Endpoint
-	metadata   *Metadata // replaced when something in it has changed
-	lastErr    *Error    // why the last look failed
-	lastPollAt time.Time // when it began
+	metadata   *Metadata // replaced only if its content changes
+	lastErr    *Error    // why the last poll failed
+	lastPollAt time.Time // when the last poll began
 }
 
 // NewDiscovery validates cfg. It sends nothing; Run does.
@@ -63,8 +64,8 @@ func NewDiscovery(cfg DiscoveryConfig) (*Discovery, error) {
 	return d, nil
 }
 
-// SetTransport replaces the way to the provider, such as after a CA file has changed,
-// and looks again.
+// SetTransport replaces the transport, for example after a CA file has changed, and triggers a
+// poll.
 func (d *Discovery) SetTransport(rt http.RoundTripper) {
 	d.mu.Lock()
 	d.endpoint = newEndpoint(d.source.url, rt, 0)
@@ -72,10 +73,10 @@ func (d *Discovery) SetTransport(rt http.RoundTripper) {
 	d.triggerPoll()
 }
 
-// Run reads the document, now and then again, until ctx ends.
+// Run reads the document at once and then periodically, until ctx ends.
 func (d *Discovery) Run(ctx context.Context) {
 	for pause := discoveryMinBackoff; ; {
-		wait := discoveryInterval - rand.N(discoveryInterval/10) // so that a fleet does not come at once
+		wait := discoveryInterval - rand.N(discoveryInterval/10) // jitter, so that the nodes of a fleet do not poll together
 		if d.pollOnce(ctx) {
 			pause = discoveryMinBackoff
 		} else {
@@ -93,10 +94,10 @@ func (d *Discovery) Run(ctx context.Context) {
 	}
 }
 
-// pollOnce reads the document once and reports whether it could be used.
+// pollOnce reads the document and reports whether it was usable.
 func (d *Discovery) pollOnce(ctx context.Context) bool {
 	select {
-	case <-d.pollNow: // this is the look that was asked for
+	case <-d.pollNow: // this poll satisfies a pending trigger
 	default:
 	}
 	d.mu.Lock()
@@ -107,10 +108,10 @@ func (d *Discovery) pollOnce(ctx context.Context) bool {
 	if ctx.Err() != nil {
 		return false
 	}
-	d.logChange(metadata, pollErr) // without the lock: nobody else writes what it reads
+	d.logChange(metadata, pollErr) // needs no lock, because only this goroutine writes the fields that it reads
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.metadata == nil && d.lastErr == nil { // this was the first
+	if d.metadata == nil && d.lastErr == nil { // this was the first poll
 		defer close(d.firstPollDone)
 	}
 	d.lastErr = pollErr
@@ -120,7 +121,7 @@ func (d *Discovery) pollOnce(ctx context.Context) bool {
 	return pollErr == nil
 }
 
-// logChange logs what has changed.
+// logChange logs how the result of a poll differs from the previous one.
 func (d *Discovery) logChange(metadata *Metadata, pollErr *Error) {
 	log := d.log.With("url", d.source.url.String())
 	switch {
@@ -135,7 +136,7 @@ func (d *Discovery) logChange(metadata *Metadata, pollErr *Error) {
 	}
 }
 
-// fetchMetadata asks for the document.
+// fetchMetadata requests and parses the discovery document.
 func (d *Discovery) fetchMetadata(ctx context.Context, endpoint *Endpoint) (metadata *Metadata, pollErr *Error) {
 	ctx, cancel := context.WithTimeout(ctx, DefaultTimeout)
 	defer cancel()
@@ -152,8 +153,9 @@ func (d *Discovery) fetchMetadata(ctx context.Context, endpoint *Endpoint) (meta
 	return metadata, nil
 }
 
-// toDiscoveryError makes of a failed look what a token request says that has no endpoint: it was
-// not sent, and another node may know where to. Hints name the setting that there is.
+// toDiscoveryError converts the error of a poll to the error of a token request without a known
+// endpoint. That error is Unreachable, because no token request was sent and another node may know
+// the endpoint. Its hint names the discovery setting instead of TokenEndpoint.
 func (d *Discovery) toDiscoveryError(e *Error) *Error {
 	where := "discovery from " + d.source.url.String()
 	if e.Err != nil {
@@ -162,14 +164,14 @@ func (d *Discovery) toDiscoveryError(e *Error) *Error {
 		e.Err = errors.New(where)
 	}
 	if e.Status >= 300 {
-		e.Code = CodeResponse // it is no answer to a client
+		e.Code = CodeResponse // the status says nothing about the client
 	}
 	e.Hint = strings.ReplaceAll(e.Hint, "TokenEndpoint", d.source.setting)
 	e.Reach, e.RetryAfter, e.Retryable = Unreachable, 0, false
 	return e
 }
 
-// triggerPoll has Run look now. It does not wait for it.
+// triggerPoll makes Run poll at once. It does not wait for the result.
 func (d *Discovery) triggerPoll() {
 	select {
 	case d.pollNow <- struct{}{}:
@@ -177,9 +179,9 @@ func (d *Discovery) triggerPoll() {
 	}
 }
 
-// Metadata returns what is known. Before the first look has ended it waits for that, as
-// long as a request may take to find its way. The result must not be changed; it is the
-// same pointer until something in it changes. A failure is an *Error that is Unreachable.
+// Metadata returns the provider's metadata. It waits for the first poll, for at most the 30 s that
+// connecting may take. The result must not be modified, and is the same pointer until the metadata
+// changes. Errors are *Error values whose Reach is Unreachable.
 func (d *Discovery) Metadata(ctx context.Context) (*Metadata, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
@@ -197,8 +199,8 @@ func (d *Discovery) Metadata(ctx context.Context) (*Metadata, error) {
 	return d.metadata, nil
 }
 
-// Fetcher returns a Fetcher for the endpoint as it is known at each request. What make
-// returns is used until the metadata changes.
+// Fetcher returns a Fetcher that always uses the currently known endpoint. It calls newFetcher at
+// first use and again whenever the metadata has changed.
 func (d *Discovery) Fetcher(newFetcher func(Metadata) (Fetcher, error)) Fetcher {
 	return &discoveredFetcher{discovery: d, newFetcher: newFetcher}
 }
@@ -209,7 +211,7 @@ type discoveredFetcher struct {
 
 	mu       sync.Mutex
 	metadata *Metadata
-	fetcher  Fetcher // made by that
+	fetcher  Fetcher // created for metadata
 }
 
 func (f *discoveredFetcher) currentFetcher(ctx context.Context) (Fetcher, error) {
@@ -229,8 +231,8 @@ func (f *discoveredFetcher) currentFetcher(ctx context.Context) (Fetcher, error)
 	return f.fetcher, nil
 }
 
-// Fetch implements Fetcher. Where nobody is at the endpoint any more, the document is
-// read again behind the caller.
+// Fetch implements Fetcher. If the endpoint seems to have moved, it triggers a poll in the
+// background.
 func (f *discoveredFetcher) Fetch(ctx context.Context) (Response, error) {
 	next, err := f.currentFetcher(ctx)
 	if err != nil {
@@ -252,7 +254,7 @@ func (f *discoveredFetcher) Probe(ctx context.Context) error {
 	return next.Probe(ctx)
 }
 
-// mayHaveMoved reports whether a failure may mean that the endpoint is elsewhere now.
+// mayHaveMoved reports whether an error may mean that the endpoint has a new address.
 func mayHaveMoved(e *Error) bool {
 	switch e.Status {
 	case http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusGone:
@@ -261,7 +263,7 @@ func mayHaveMoved(e *Error) bool {
 	return e.Reach == Unreachable || e.Status >= 300 && e.Status < 400
 }
 
-// triggerPollUnlessRecent has the document read again, unless that was a moment ago.
+// triggerPollUnlessRecent triggers a poll, unless the last one began within minRediscoveryInterval.
 func (d *Discovery) triggerPollUnlessRecent() {
 	d.mu.Lock()
 	recent := time.Since(d.lastPollAt) < minRediscoveryInterval

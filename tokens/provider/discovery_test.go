@@ -17,7 +17,7 @@ import (
 
 const issuer = "https://idp.example/realms/hospital"
 
-// startDiscovery runs a Discovery in a bubble until the test ends, with a client of it.
+// startDiscovery runs a Discovery until the test ends, and returns it with a Fetcher that uses it.
 func startDiscovery(t *testing.T, rt http.RoundTripper, cfg DiscoveryConfig) (*Discovery, Fetcher) {
 	t.Helper()
 	cfg.Transport = rt
@@ -41,11 +41,11 @@ func discoveryDocument(endpoint string) map[string]any {
 	return map[string]any{"issuer": issuer, "token_endpoint": endpoint}
 }
 
-// movableProvider is a provider that answers token requests at one path only.
+// movableProvider is a provider that serves token requests at one path, which a test can change.
 type movableProvider struct {
 	*idptest.IdP
 	path atomic.Value // string
-	down atomic.Bool  // for whoever looks at the document
+	down atomic.Bool  // requests for the discovery document fail
 }
 
 func newMovableProvider() *movableProvider {
@@ -67,13 +67,14 @@ func (m *movableProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Requests use what is known. The document is read beside them, twice an hour or so.
+// Token requests use the known endpoint. The document is polled in the background, about twice an
+// hour.
 func TestDiscovery_PollsInTheBackground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		idp := newMovableProvider()
 		_, client := startDiscovery(t, idptest.InMemory(idp), DiscoveryConfig{Issuer: issuer + "/"})
 		for range 60 {
-			if _, err := client.Fetch(t.Context()); err != nil { // the first waits for the first look
+			if _, err := client.Fetch(t.Context()); err != nil { // the first call waits for the first poll
 				t.Fatal(err)
 			}
 			time.Sleep(time.Minute)
@@ -81,7 +82,7 @@ func TestDiscovery_PollsInTheBackground(t *testing.T) {
 		if n := idp.Looks(); n != 3 {
 			t.Errorf("%d looks in an hour", n)
 		}
-		idp.down.Store(true) // the document, for a day
+		idp.down.Store(true) // the document is unavailable for a day
 		time.Sleep(24 * time.Hour)
 		if _, err := client.Fetch(t.Context()); err != nil {
 			t.Errorf("what was known is forgotten: %v", err)
@@ -89,8 +90,8 @@ func TestDiscovery_PollsInTheBackground(t *testing.T) {
 	})
 }
 
-// One that moves and keeps the old endpoint for an hour loses no request; one that does
-// not is followed as soon as a request has failed.
+// If a provider moves its endpoint and keeps the old one for an hour, no request fails. If it
+// removes the old one at once, the first failed request triggers a poll.
 func TestDiscovery_FollowsAnEndpointThatMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		idp := newMovableProvider()
@@ -122,8 +123,8 @@ func TestDiscovery_FollowsAnEndpointThatMoves(t *testing.T) {
 	})
 }
 
-// Without a document a request fails as one that found no way, says why, and asks
-// nobody. The look is repeated until it works.
+// Without a document, a token request is not sent and fails as Unreachable with the cause. The poll
+// is repeated until it succeeds.
 func TestDiscovery_ReportsItsErrorUntilTheFirstSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		idp := newMovableProvider()
@@ -228,7 +229,7 @@ func TestMetadata_ReportsSupportedMethods(t *testing.T) {
 	}
 }
 
-// FuzzMetadata: whatever a document says, an endpoint that comes of it can be posted to.
+// FuzzMetadata checks that every endpoint accepted from a document is a valid https token endpoint.
 func FuzzMetadata(f *testing.F) {
 	from, err := newMetadataSource(issuer, "")
 	if err != nil {

@@ -1,14 +1,37 @@
-// Package provider obtains access tokens from identity providers: one request,
-// one bounded answer, one typed error that says for whom it speaks.
+// Package provider requests OAuth2 access tokens from identity providers with the client
+// credentials grant (RFC 6749, section 4.4).
 //
-// It speaks the client credentials grant (RFC 6749, section 4.4) and reads
-// answers with a parser of its own, because real providers send lifetimes as
-// strings and fractions or not at all, errors as HTML, and bodies without end. Of
-// a grant no byte reaches a log. Of a refusal the provider's own words do, once a
-// [Scrubber] has cut out what was sent, since they tell an operator what the code
-// does not. Resilient adds what any provider needs in front of it: a few retries
-// within the caller's time, a budget of requests, and a circuit breaker where the
-// operator wants one.
+//	client, err := provider.NewClientCredentials(provider.Config{
+//		TokenEndpoint: "https://login.example.org/token",
+//		ClientID:      "radiology",
+//		ClientSecret:  provider.NewSecret(os.Getenv("CLIENT_SECRET")),
+//		Scope:         "dicom",
+//	})
+//	if err != nil {
+//		return err
+//	}
+//	token, err := client.Fetch(ctx)
+//	if err != nil {
+//		return err
+//	}
+//	req.Header.Set("Authorization", token.Scheme+" "+token.AccessToken.Reveal())
 //
-// The package imports nothing of this module but leaves.
+// Every call of Fetch contacts the provider. To cache, renew and share tokens, pass the [Config] to
+// package tokens instead.
+//
+// The package has its own response parser, because real providers send lifetimes as strings, as
+// fractions or not at all, errors as HTML, and endless bodies. No part of a token response
+// reaches a log.
+//
+// Failures are [*Error] values. They have a [Code], a hint for the operator, and a [Reach] that
+// says whether the failure concerns all nodes or only this one. They also carry the provider's own
+// error message, which often says more than the code, after a [Scrubber] has removed the secrets
+// that were sent.
+//
+// [Resilient] adds a few retries within the caller's deadline, a rate limit and an optional circuit
+// breaker to any [Fetcher]. [Discovery] finds the token endpoint in an OpenID or SMART discovery
+// document. [Endpoint] sends the other kinds of token request that the subpackages aws, azure and
+// google need.
+//
+// Of this module, the package imports only leaf packages.
 package provider

@@ -12,22 +12,21 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// EndpointConfig describes an address that gives tokens.
+// EndpointConfig configures an Endpoint.
 type EndpointConfig struct {
 	URL string // https, or http on loopback
 
-	// Machine says that a service of the machine answers: a metadata service, or an
-	// agent. It may speak http, is never asked by way of a proxy, and what it says binds
-	// this node only: another machine has a service of its own.
+	// Machine marks a service of the local machine, such as a cloud metadata service or an agent.
+	// It may use http and is never contacted through a proxy. Its errors affect only this node,
+	// because other machines have their own service.
 	Machine bool
 
-	AssumedLifetime time.Duration     // DefaultAssumedLifetime when 0
+	AssumedLifetime time.Duration     // used if a response states no lifetime; DefaultAssumedLifetime if 0
 	Transport       http.RoundTripper // as in Config
 }
 
-// Endpoint is an address that gives tokens for other requests than those of
-// [ClientCredentials]. What is asked there has the same bounds and fails in the same
-// way. It is safe for concurrent use.
+// Endpoint sends token requests other than those of [ClientCredentials], with the same limits and
+// the same errors. The cloud subpackages are built on it. It is safe for concurrent use.
 type Endpoint struct {
 	connector       *endpointConnector
 	machine         bool
@@ -55,12 +54,12 @@ func newEndpoint(u *url.URL, rt http.RoundTripper, assumed time.Duration) *Endpo
 	return &Endpoint{connector: newEndpointConnector(u, rt), assumedLifetime: cmp.Or(max(0, assumed), DefaultAssumedLifetime)}
 }
 
-// parseEndpoint reads the URL of what an error calls by its name.
+// parseEndpoint validates an endpoint URL. Its errors refer to the URL as name.
 func parseEndpoint(name, endpoint string) (*url.URL, error) {
 	u, err := url.Parse(endpoint)
 	switch {
 	case err != nil, u.Hostname() == "":
-		return nil, errors.New(name + " is not a valid URL") // the text could hold a secret
+		return nil, errors.New(name + " is not a valid URL") // the URL is not quoted, because it could contain a secret
 	case u.User != nil:
 		return nil, errors.New(name + " holds user info")
 	case u.Fragment != "":
@@ -71,7 +70,8 @@ func parseEndpoint(name, endpoint string) (*url.URL, error) {
 	return nil, errors.New(name + " is not https, which only loopback may go without")
 }
 
-// parseMachineURL takes http to addresses that no router of the internet forwards.
+// parseMachineURL validates the URL of a machine service. It allows http for addresses that are not
+// routed on the internet.
 func parseMachineURL(endpoint string) (*url.URL, error) {
 	u, err := url.Parse(endpoint)
 	if err != nil || u.Hostname() == "" || u.User != nil || u.Fragment != "" {
@@ -85,19 +85,20 @@ func parseMachineURL(endpoint string) (*url.URL, error) {
 	return nil, errors.New("address of the machine's own service is neither https nor of this machine or its network")
 }
 
-// Request is what an Endpoint is asked.
+// Request is a request to an Endpoint.
 type Request struct {
-	Method  string // GET when empty, or POST where something is posted
+	Method  string // if empty, POST if there is a body and GET otherwise
 	Header  http.Header
-	Form    url.Values // posted
-	JSON    []byte     // posted, where there is no form
-	Secrets []string   // what nobody is to read of all this, cut out of whatever is told
-	Proof   string     // "Name: value" of a header without which it is not the service that answers
-	// Check judges the JSON beside a token that is granted. Its error has no word of it.
+	Form    url.Values // the body, as a form
+	JSON    []byte     // the body, if Form is nil
+	Secrets []string   // the secrets in this request, which are scrubbed from errors
+	Proof   string     // "Name: value" of a response header that only the genuine service sends
+	// Check, if set, validates the JSON body of a token response. Its error must not quote the
+	// body.
 	Check func(body []byte) error
 }
 
-// Fetch asks for a token. A failure is an *Error.
+// Fetch requests a token. Errors are *Error values.
 func (e *Endpoint) Fetch(ctx context.Context, r Request) (Response, error) {
 	ctx, cancel := withTimeoutAndReserve(ctx, DefaultTimeout)
 	defer cancel()
@@ -105,14 +106,15 @@ func (e *Endpoint) Fetch(ctx context.Context, r Request) (Response, error) {
 	return granted, errorOrNil(refused)
 }
 
-// Answer is what an [Endpoint] gave where that is no token by itself.
+// Answer is a successful response of an [Endpoint] that is not a token response.
 type Answer struct {
 	Body []byte    // at most 1 MiB
-	At   time.Time // by the clock of whoever answered
-	Sent time.Time // before the request was written, by ours
+	At   time.Time // the time of the response on the endpoint's clock
+	Sent time.Time // the local time just before the request was written
 }
 
-// Ask asks for something else. A failure is an *Error.
+// Ask sends a request and returns the response without parsing it as a token. Errors are *Error
+// values.
 func (e *Endpoint) Ask(ctx context.Context, r Request) (a Answer, err error) {
 	ctx, cancel := withTimeoutAndReserve(ctx, DefaultTimeout)
 	defer cancel()
@@ -124,16 +126,16 @@ func (e *Endpoint) Ask(ctx context.Context, r Request) (a Answer, err error) {
 	return a, errorOrNil(refused)
 }
 
-// Read is Ask for the body alone.
+// Read is like Ask, but returns only the body.
 func (e *Endpoint) Read(ctx context.Context, r Request) (body []byte, err error) {
 	a, err := e.Ask(ctx, r)
 	return a.Body, err
 }
 
-// Now is the time by the clock of whoever answers, as far as its answers have told it.
+// Now returns the current time on the endpoint's clock, as estimated from its responses.
 func (e *Endpoint) Now() time.Time { return e.clock.now() }
 
-// Probe reaches the endpoint and sends no request, as ClientCredentials.Probe does.
+// Probe connects to the endpoint without sending a request, like ClientCredentials.Probe.
 func (e *Endpoint) Probe(ctx context.Context) error {
 	if probeErr := e.connector.probe(ctx); probeErr != nil {
 		return e.annotateError(probeErr, nil, Request{})
@@ -141,7 +143,7 @@ func (e *Endpoint) Probe(ctx context.Context) error {
 	return nil
 }
 
-// errorOrNil keeps a nil *Error from becoming an error.
+// errorOrNil converts e to an error, so that a nil *Error becomes a nil error.
 func errorOrNil(e *Error) error {
 	if e == nil {
 		return nil
@@ -149,8 +151,8 @@ func errorOrNil(e *Error) error {
 	return e
 }
 
-// withTimeoutAndReserve bounds ctx by limit, and by what it has itself less the time for telling
-// the result.
+// withTimeoutAndReserve limits ctx to limit, and makes it end a little before its own deadline so
+// that time remains to report the result.
 func withTimeoutAndReserve(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	if end, ok := ctx.Deadline(); ok {
 		left := time.Until(end)

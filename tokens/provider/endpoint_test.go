@@ -35,8 +35,7 @@ func TestNewEndpoint_AllowsHTTPOnlyToLocalAddresses(t *testing.T) {
 	}
 }
 
-// TestEndpoint_FailsAsClientCredentialsDo: the same words, bounds and silence about what
-// was sent.
+// An Endpoint has the same error messages, limits and scrubbing as ClientCredentials.
 func TestEndpoint_FailsAsClientCredentialsDo(t *testing.T) {
 	const canary = "canary-0123456789"
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -7,39 +7,39 @@ import (
 	"time"
 )
 
-// Error says why no token was obtained. What it holds of the provider's answer is
-// free of everything that was sent to it; see [Scrubber].
+// Error explains why no token was obtained. The secrets that were sent have been removed from the
+// parts of the provider's response that it contains; see [Scrubber].
 type Error struct {
 	Code       Code
-	Reach      Reach         // for whom the failure speaks
-	Status     int           // HTTP status; 0 when there was no answer
+	Reach      Reach         // how far the request got, which decides which nodes back off
+	Status     int           // HTTP status; 0 if there was no response
 	OAuthError string        // the "error" field (RFC 6749, 5.2), if it is a known one
-	Words      Words         // what the provider wrote beside it
-	Hint       string        // what an operator does about it; empty where the code says it all
-	RetryAfter time.Duration // the provider is not asked before; 0: it named no time
-	Retryable  bool          // the same request may succeed within the same flight, and was not executed
+	Words      Words         // the provider's error response
+	Hint       string        // advice for the operator; empty if there is nothing to add to Code
+	RetryAfter time.Duration // how long to wait before the next request; 0 if unspecified
+	Retryable  bool          // the provider did not process the request, and an immediate retry may succeed
 	Requests   int           // how many requests were sent; 0 counts as 1
 	Err        error
 
-	unsent    bool     // no request was made: a pause, a budget or a breaker stood before it
-	throttled bool     // the provider asked for quiet: no other style is tried
-	misdated  bool     // the provider's clock was found to be another than was thought
-	rule      hintRule // what Hint was taken from
+	unsent    bool     // no request was sent, because of a 429 backoff, the rate limit or the circuit breaker
+	throttled bool     // the provider asked the client to wait, so no other auth style is tried
+	misdated  bool     // the response showed that the estimate of the provider's clock was wrong
+	rule      hintRule // the rule that Hint comes from
 }
 
-// Way reports whether it was this node's way to the provider that failed: no
-// request was written.
+// Way reports whether this node could not reach the provider, so that no request was written. It is
+// the same as Reach == Unreachable.
 func (e *Error) Way() bool { return e.Reach == Unreachable }
 
-// Sent reports whether the provider can have counted a request.
+// Sent reports whether the provider may have received and counted a request.
 func (e *Error) Sent() bool { return !e.unsent && !e.Way() }
 
-// Misdated reports whether the request was dated by a wrong clock, and the provider's is
-// known now: another one may be taken.
+// Misdated reports whether the request was dated by a wrong clock. The provider's clock is now
+// known, so a new request may succeed.
 func (e *Error) Misdated() bool { return e.misdated }
 
-// Error implements error. The text is fit for a log: one line, of the provider's
-// words at most 300 characters.
+// Error implements error. The text is suitable for a log: it is one line, with at most 300
+// characters from the provider's response.
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString("token endpoint")
@@ -59,7 +59,8 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// providerMessage are the provider's words, unless the cause says them too.
+// providerMessage returns the provider's message, or "" if the cause is an *Error that already
+// includes it.
 func (e *Error) providerMessage() string {
 	if _, wrapsError := errors.AsType[*Error](e.Err); wrapsError {
 		return ""
@@ -70,8 +71,8 @@ func (e *Error) providerMessage() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// scrubbedError is a cause whose text may repeat what the provider wrote, behind one that
-// may be shown.
+// scrubbedError replaces the text of a cause, which may quote the provider's response, with a
+// scrubbed version.
 type scrubbedError struct {
 	text  string
 	cause error
@@ -80,20 +81,19 @@ type scrubbedError struct {
 // Error implements error.
 func (u *scrubbedError) Error() string { return u.text }
 
-// Unwrap returns the cause, to be compared and not to be shown.
+// Unwrap returns the original cause, for errors.Is and errors.As. Its text must not be shown.
 func (u *scrubbedError) Unwrap() error { return u.cause }
 
-// Pauses after refusals that carry none of their own.
+// Backoff times, and limits for those that a response specifies.
 const (
-	// configErrorBackoff follows a refusal that only a changed configuration
-	// can cure.
+	// configErrorBackoff follows a refusal that only a configuration change can fix.
 	configErrorBackoff = 30 * time.Second
-	// badResponseBackoff is the negative cache of an answer that makes no sense:
-	// usually a proxy's page, gone in seconds.
+	// badResponseBackoff follows a response that makes no sense. That is usually a proxy's error
+	// page, which disappears within seconds.
 	badResponseBackoff = 5 * time.Second
-	// MaxRetryAfter bounds what a provider can ask for.
+	// MaxRetryAfter is the longest backoff that a provider can request.
 	MaxRetryAfter = 10 * time.Minute
-	// maxUntrustedRetryAfter bounds what need not be meant, or not be the provider's: a load balancer's
-	// page can ask for an hour and be gone in seconds.
+	// maxUntrustedRetryAfter limits a backoff that may not be intended or may not come from the
+	// provider. A load balancer's error page can ask for an hour and disappear within seconds.
 	maxUntrustedRetryAfter = time.Minute
 )

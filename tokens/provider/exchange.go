@@ -17,8 +17,8 @@ import (
 
 var errImpostor = errors.New("something else answers in the service's place")
 
-// sendRequest sends a request and has read judge the body of an answer that grants something.
-// Sent is a moment before any of the request was written.
+// sendRequest sends a request and passes the body of a 2xx response to parseBody. Other responses
+// become errors. sent is a time just before the request was written.
 func (e *Endpoint) sendRequest(ctx context.Context, r Request, parseBody func(*http.Response, []byte) *Error) (sent time.Time, refused *Error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -34,7 +34,7 @@ func (e *Endpoint) sendRequest(ctx context.Context, r Request, parseBody func(*h
 	misdated := e.clock.updateFromDate(resp.Header, sent)
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
 		defer time.AfterFunc(refusalBodyTimeout, cancel).Stop()
-		body, _ := io.ReadAll(io.LimitReader(decompressedBody(resp), maxRefusalBody)) // what has come will do
+		body, _ := io.ReadAll(io.LimitReader(decompressedBody(resp), maxRefusalBody)) // a partial body is good enough
 		parsed := parseErrorResponse(resp.Header, body)
 		refused = e.annotateError(errorFromResponse(resp, &parsed, e.connector.endpoint), &parsed, r)
 		refused.misdated = misdated
@@ -54,18 +54,18 @@ func (e *Endpoint) sendRequest(ctx context.Context, r Request, parseBody func(*h
 		return sent, nil
 	}
 	if ctx.Err() != nil {
-		failure = bodyReadError(ctx.Err()) // it ended as we hung up
+		failure = bodyReadError(ctx.Err()) // the body ended because the request was cancelled
 	}
 	failure.Status = resp.StatusCode
 	parsed := parseErrorResponse(resp.Header, body)
-	parsed.body = "" // a grant that cannot be read is a grant
+	parsed.body = "" // an unparsable 2xx body may still contain a token
 	if parsed.isFromOAuthServer() {
 		failure.Reach = Answered
 	}
 	return sent, e.annotateError(failure, &parsed, r)
 }
 
-// requestToken sends a request and reads the token that it is granted.
+// requestToken sends a request and parses the token response.
 func (e *Endpoint) requestToken(ctx context.Context, r Request) (granted Response, refused *Error) {
 	sent, refused := e.sendRequest(ctx, r, func(resp *http.Response, body []byte) (failure *Error) {
 		if granted, failure = parseTokenResponse(body, responseTime(resp.Header), e.assumedLifetime); failure == nil && r.Check != nil {
@@ -92,7 +92,7 @@ func (e *Endpoint) newHTTPRequest(ctx context.Context, r Request) (*http.Request
 	}
 	req, err := http.NewRequestWithContext(ctx, cmp.Or(r.Method, method), e.connector.endpoint.String(), strings.NewReader(body))
 	if err != nil {
-		return nil, fmt.Errorf("%s request cannot be made", method) // the URL in the text can be secret
+		return nil, fmt.Errorf("%s request cannot be made", method) // the original error contains the URL, which can be secret
 	}
 	req.Close = true
 	req.Header.Set("Accept", "application/json")
@@ -106,10 +106,10 @@ func (e *Endpoint) newHTTPRequest(ctx context.Context, r Request) (*http.Request
 	return req, nil
 }
 
-// annotateError adds to a failure what the provider said and what helps, and takes out of its
-// text what was sent.
+// annotateError adds the provider's message and a hint to an error, and scrubs the request's
+// secrets from its text. parsed is nil if there was no complete response.
 func (e *Endpoint) annotateError(failure *Error, parsed *errorResponse, r Request) *Error {
-	scrubber := NewScrubber(append(slices.Clip(r.Secrets), e.connector.proxyPassword())...) // others may use r, too
+	scrubber := NewScrubber(append(slices.Clip(r.Secrets), e.connector.proxyPassword())...) // Clip, because r.Secrets may be shared
 	if parsed != nil {
 		failure.Words = parsed.scrubbed(scrubber)
 	} else {
@@ -129,8 +129,9 @@ func (e *Endpoint) annotateError(failure *Error, parsed *errorResponse, r Reques
 	return failure
 }
 
-// safeCauseText is the text of a failure's cause. Where something is no HTTP, net/http
-// quotes pieces of it, too small to be recognised.
+// safeCauseText returns the text of an error's cause. If the response was not HTTP, it returns a
+// fixed text, because net/http then quotes fragments that are too short for the Scrubber to
+// recognize.
 func safeCauseText(e *Error) string {
 	_, network := errors.AsType[*net.OpError](e.Err)
 	switch err := e.Err; {
@@ -144,19 +145,19 @@ func safeCauseText(e *Error) string {
 	return "the answer is not HTTP"
 }
 
-// adaptToMachineService fits a failure to a service of the machine: it binds nobody else, and hints that
-// speak of a token endpoint in the configuration do not help.
+// adaptToMachineService adjusts an error for a service of the local machine. The error affects no
+// other node, and hints about a configured token endpoint are replaced or dropped.
 func adaptToMachineService(refused *Error) *Error {
 	if refused.Reach == Answered {
 		refused.Reach = Unanswered
 	}
 	if refused.Words.Code+refused.Words.Description == "" {
-		refused.Words.Description = refused.Words.Body // many of these services say in plain text why
+		refused.Words.Description = refused.Words.Body // many of these services explain errors in plain text
 	}
 	switch {
-	case refused.rule.specific && refused.rule.code == "": // a cloud's own word, such as Entra ID's that is passed on
+	case refused.rule.specific && refused.rule.code == "": // keep a cloud-specific hint, such as for a forwarded Entra ID error
 	case refused.Status >= http.StatusInternalServerError:
-		refused.Retryable = refused.RetryAfter == 0 // it repeats its token, so none is lost
+		refused.Retryable = refused.RetryAfter == 0 // the service repeats its token, so a retry loses none
 		refused.Hint = "this machine's identity service is busy or being updated; retrying automatically. If it lasts, check how the identity is set up in the cloud"
 	case refused.Status == http.StatusTooManyRequests:
 		refused.Hint = "this machine's identity service throttles all programs of the machine together; retrying automatically"

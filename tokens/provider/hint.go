@@ -16,32 +16,31 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// hintRule is a row of the table from what a provider says to what an operator does.
-// All conditions that a row has must hold. The first row that fits and has a hint is
-// taken, and the first that fits and means something says what the refusal means.
-// docs/operations/messages.md shows the table to operators, and a test holds the two
-// together.
+// hintRule maps a provider's error response to an error code and advice for the operator. A rule
+// matches if all of its conditions hold. The hint comes from the first matching rule that has a
+// hint, and the code from the first that has a code. docs/operations/messages.md shows the rules to
+// operators, and a test keeps that page in sync.
 type hintRule struct {
-	code          string   // "error", one or more separated by blanks
-	aadsts        string   // Entra ID's code, one or more separated by blanks
-	phrases       []string // in code, description, challenge or body, in lower case: all of them
-	hostSuffix    string   // the endpoint's host ends so
-	pathSuffix    string   // and its path so
-	status        int      // or, below 10, the first digit of one
-	needsHTML     bool     // HTML came
-	needsNoReason bool     // no reason came, at most the status in words
+	code          string   // values of "error", separated by spaces; one must match
+	aadsts        string   // Entra ID codes, separated by spaces; one must match
+	phrases       []string // in lower case; all must occur in the code, description, challenge or body
+	hostSuffix    string   // suffix of the endpoint's host
+	pathSuffix    string   // suffix of the endpoint's path
+	status        int      // the HTTP status or, if below 10, its first digit
+	needsHTML     bool     // the body is HTML
+	needsNoReason bool     // the response gives no reason beyond the status text
 
-	hint                string // the cause; what to do about it
-	specific            bool   // names the one cause, rather than where to look
-	credentialsMissing  bool   // the provider has not found the credentials, or not understood how they came
-	clientAuthenticated bool   // the provider knows the client: its credentials are right
+	hint                string // the cause, a semicolon, and what to do
+	specific            bool   // the hint names the exact cause, not just things to check
+	credentialsMissing  bool   // the provider did not find the credentials, or did not understand their style
+	clientAuthenticated bool   // the provider accepted the client's credentials
 	errorCode           Code
-	retryable           bool // the same request may succeed at once
-	fleetWide           bool // all nodes, whoever on the way has written it
+	retryable           bool // an immediate retry may succeed
+	fleetWide           bool // all nodes back off, even if an intermediary sent the response
 }
 
-// hintRules is a constant: the rows for what has one cause, by provider, then those for the
-// codes of OAuth, and then those for answers without words.
+// hintRules is never modified. It lists the specific causes by provider first, then the standard
+// OAuth error codes, and then the responses without an OAuth error.
 var hintRules = []hintRule{
 	// Entra ID.
 	{aadsts: "7000215", specific: true, hint: "Entra ID: the client secret is wrong; configure the secret's Value, not its Secret ID"},
@@ -115,22 +114,22 @@ var hintRules = []hintRule{
 	// AD FS.
 	{phrases: []string{"msis9605"}, specific: true, clientAuthenticated: true, errorCode: CodeScope, hint: "AD FS: the client may not use this Resource; permit it there (Application Groups, Web API, Client Permissions)"},
 
-	// What stands before a provider.
+	// Gateways in front of a provider.
 	{phrases: []string{"subscription key"}, specific: true, hint: "Azure API Management answered and requires a subscription key; set TokenEndpoint to the provider itself"},
 
-	// Audience, wherever it is demanded.
+	// Audience, resource and expired secrets at any provider.
 	{code: "invalid_request access_denied", phrases: []string{"audience"}, specific: true, clientAuthenticated: true, errorCode: CodeScope, hint: "the provider demands an Audience, or does not know this one; check Audience"},
 	{code: "invalid_request", phrases: []string{"resource"}, specific: true, clientAuthenticated: true, errorCode: CodeScope, hint: "the provider demands a Resource, or does not know this one; check Resource"},
 	{phrases: []string{"secret", "expired"}, specific: true, hint: "the client secret has expired; make a new one at the provider and write it to ClientSecretFile"},
 
-	// OAuth's own codes, behind a status that says more than any of them.
+	// The standard OAuth error codes. A 429 comes first, because it overrides all of them.
 	{status: http.StatusTooManyRequests, errorCode: CodeUnavailable, fleetWide: true, hint: hintThrottled},
 	{code: "invalid_client", errorCode: CodeCredentials, hint: "the provider does not accept this client; check ClientId and the client secret, whether it has expired, and AuthStyle"},
 	{code: "unauthorized_client", errorCode: CodeCredentials, hint: "this client may not use the client credentials grant; allow it at the provider"},
 	{code: "unsupported_grant_type", hint: "this endpoint gives no token for a client secret (grant client_credentials); check TokenEndpoint, or allow the grant at the provider"},
 	{code: "invalid_scope scope_invalid insufficient_scope", errorCode: CodeScope, hint: "the provider does not know this Scope, or the client may not have it; check Scope"},
 	{code: "invalid_target invalid_resource", errorCode: CodeScope, hint: "the provider does not know the requested resource or audience; check Resource and Audience"},
-	{code: "access_denied", status: http.StatusUnauthorized, errorCode: CodeCredentials, hint: hintNotAccepted}, // Auth0 under a name of the customer's
+	{code: "access_denied", status: http.StatusUnauthorized, errorCode: CodeCredentials, hint: hintNotAccepted}, // Auth0 under a custom domain
 	{code: "access_denied", errorCode: CodeScope, hint: "the provider denies this client access to what it requests; check Audience and Scope, and the client's rights there"},
 	{code: "unauthorized", errorCode: CodeCredentials, hint: hintNotAccepted},
 	{code: "invalid_request", hint: "a parameter of the token request is missing or not accepted; check Scope, Audience, Resource, EndpointParams and AuthStyle"},
@@ -138,7 +137,8 @@ var hintRules = []hintRule{
 	{code: "server_error temporarily_unavailable", errorCode: CodeUnavailable, retryable: true, hint: "the provider has an internal error; see its status page or its log"},
 	{code: "slow_down too_many_requests", errorCode: CodeUnavailable, hint: hintThrottled},
 
-	// No word of OAuth's. A gateway says by a page what others say by a status.
+	// Responses without an OAuth error. Some gateways report by an HTML page what others report by
+	// a status.
 	{status: 3, errorCode: CodeResponse, hint: "TokenEndpoint redirects, which is not followed with a secret; set it to the endpoint's new address"},
 	{status: http.StatusNotFound, pathSuffix: "/protocol/openid-connect/token", hint: hintKeycloakPath},
 	{status: http.StatusNotFound, hint: hintNoEndpoint},
@@ -163,11 +163,12 @@ const (
 	hintThrottled        = "the provider throttles; the whole fleet waits as long as it asks for. Fewer, longer tokens and a shared backend help"
 )
 
-// hintUnanswered is the hint where no answer came to a request.
+// hintUnanswered is the hint for a request that got no response.
 const hintUnanswered = "the request was sent and no answer came: the provider is overloaded, or a firewall in between drops the request"
 
-// Clue names Hint to the other nodes of a fleet, which are told nothing of the provider's
-// words: seven letters and digits, or none for a hint that is in no table.
+// Clue returns a code of seven letters and digits that identifies Hint, or "" if the hint is not
+// one of the predefined ones. Nodes send each other this code, because the provider's text never
+// leaves a node. Clue exists for package tokens; programs use Hint.
 func (e *Error) Clue() string {
 	name := hintCode(e.Hint)
 	if hint, known := hintsByCode()[name]; !known || hint != e.Hint {
@@ -176,7 +177,8 @@ func (e *Error) Clue() string {
 	return name
 }
 
-// HintOf returns the hint that a Clue names, and none for a clue of another build.
+// HintOf returns the hint for a code from Error.Clue, or "" if this build does not know the code.
+// It exists for package tokens.
 func HintOf(code string) string { return hintsByCode()[code] }
 
 var hintsByCode = sync.OnceValue(func() map[string]string {
@@ -194,8 +196,8 @@ func hintCode(hint string) string {
 	return base32.StdEncoding.EncodeToString(sum[:])[:7]
 }
 
-// matchHintRule returns the row that fits what was said, with what the refusal means; the zero
-// clue where there is none.
+// matchHintRule returns the first matching rule with a hint, combined with the error code of the
+// first matching rule that has one. It returns the zero hintRule if none matches.
 func matchHintRule(e *Error, parsed *errorResponse, endpoint *url.URL) (found hintRule) {
 	if e.Status == 0 {
 		return hintRule{hint: networkHint(e)}
@@ -232,7 +234,8 @@ func (c *hintRule) matches(e *Error, aadsts []string, text string, endpoint *url
 		(c.status == 0 || c.status == e.Status || c.status == e.Status/100)
 }
 
-// searchText is all that was said, in lower case; of a page of HTML nothing.
+// searchText returns the response's texts in lower case, for matching phrases. It contains nothing
+// of an HTML page.
 func (s *errorResponse) searchText() string {
 	all := []string{s.code, s.description, s.challengeDescription, s.body}
 	for i, text := range all {
@@ -241,7 +244,7 @@ func (s *errorResponse) searchText() string {
 	return strings.ToLower(strings.Join(all, "\n"))
 }
 
-// networkHint is about a request without an answer.
+// networkHint returns the hint for a request that failed without a response.
 func networkHint(e *Error) string {
 	if e.Reach == Unanswered {
 		return hintUnanswered
@@ -267,7 +270,8 @@ func networkHint(e *Error) string {
 	return "the identity provider cannot be reached; check the host and port of TokenEndpoint, firewalls, and HttpProxy"
 }
 
-// certificateHint is about a handshake that failed for what is in it.
+// certificateHint returns the hint for a TLS handshake that failed because of a certificate,
+// version or cipher.
 func certificateHint(err error) string {
 	if hint := netutil.Hint(err, "provider", "TokenEndpoint", "TokenVerifySSL"); hint != "" {
 		return hint

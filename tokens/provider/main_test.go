@@ -7,7 +7,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// idleClosingRunner closes the connections that tests left idle before goleak looks.
+// idleClosingRunner closes the idle connections of the tests before goleak checks for leaks.
 type idleClosingRunner struct{ *testing.M }
 
 func (r idleClosingRunner) Run() int {

@@ -9,18 +9,19 @@ import (
 	"strings"
 )
 
-// Metadata is what a provider publishes of its token endpoint.
+// Metadata is the part of a provider's discovery document that describes its token endpoint.
 type Metadata struct {
 	TokenEndpoint string
-	Issuer        string // as the provider writes it
-	// AuthMethods and Algorithms are what it takes, by the names of OAuth and JOSE:
-	// client_secret_basic, private_key_jwt; RS384. Empty: it does not say.
+	Issuer        string // exactly as the provider states it
+	// AuthMethods and Algorithms list what the provider supports, by their OAuth and JOSE names,
+	// such as private_key_jwt and RS384. They are empty if the document does not say.
 	AuthMethods []string
-	Algorithms  []string // of assertions
+	Algorithms  []string // for signing assertions
 }
 
-// Style returns how to authenticate where style is configured. Of auto it takes what the
-// provider does not know, and says so where that leaves nothing: refusals seldom do.
+// Style returns the auth style to use if style is configured. It narrows AuthAuto to the methods
+// that the provider supports. If the provider accepts no plain client secret, Style returns an
+// error that says so, which the provider's refusals seldom do.
 func (m Metadata) Style(style AuthStyle) (AuthStyle, error) {
 	basic, post := slices.Contains(m.AuthMethods, "client_secret_basic"), slices.Contains(m.AuthMethods, "client_secret_post")
 	switch {
@@ -33,8 +34,9 @@ func (m Metadata) Style(style AuthStyle) (AuthStyle, error) {
 		strings.Join(m.AuthMethods[:min(len(m.AuthMethods), 8)], ", "))
 }
 
-// wireMetadata holds the fields that are read (OpenID Connect Discovery, 3; SMART App
-// Launch, well-known/smart-configuration; RFC 8705, 5). What is no list of names is none.
+// wireMetadata holds the fields that are read from a discovery document (OpenID Connect Discovery,
+// 3; SMART App Launch, well-known/smart-configuration; RFC 8705, 5). A list of the wrong type
+// counts as empty.
 type wireMetadata struct {
 	Issuer        json.RawMessage `json:"issuer"`
 	TokenEndpoint json.RawMessage `json:"token_endpoint"`
@@ -43,20 +45,21 @@ type wireMetadata struct {
 	Aliases       json.RawMessage `json:"mtls_endpoint_aliases"`
 }
 
-// metadataSource is where metadata comes from.
+// metadataSource is the location of a discovery document.
 type metadataSource struct {
 	url     *url.URL
-	setting string // that names it
-	issuer  string // which the document has to name; "" for SMART, whose issuer is another thing
+	setting string // the setting that configures it, for messages
+	issuer  string // the issuer that the document must state; "" for SMART, where the issuer means something else
 }
 
-// Where the documents are, below what names them.
+// Paths of the discovery documents, relative to the issuer or the FHIR base URL.
 const (
 	openIDPath = "/.well-known/openid-configuration"
 	smartPath  = "/.well-known/smart-configuration"
 )
 
-// newMetadataSource returns the source of an OpenID issuer, or else of a FHIR server.
+// newMetadataSource returns the source for an OpenID issuer or, if issuer is empty, for a FHIR
+// server.
 func newMetadataSource(issuer, fhirBase string) (metadataSource, error) {
 	s, base, path := metadataSource{setting: "Issuer", issuer: issuer}, issuer, openIDPath
 	if issuer == "" {
@@ -76,14 +79,14 @@ func newMetadataSource(issuer, fhirBase string) (metadataSource, error) {
 	return s, err
 }
 
-// parseDocument reads a document. Mutual says that the client shows a certificate.
+// parseDocument parses and validates a discovery document. If mutualTLS is set, it prefers the
+// endpoint for clients with a TLS certificate.
 func (s metadataSource) parseDocument(body []byte, mutualTLS bool) (*Metadata, error) {
 	var w, alias wireMetadata
 	if !isObject(body) || json.Unmarshal(body, &w) != nil {
 		return nil, errNoJSON
 	}
-	// The standard wants the same to the letter; that a slash at the end is missing
-	// deceives nobody.
+	// The standard requires an exact match, but a differing trailing slash is harmless.
 	issuer := jsonStringOrEmpty(w.Issuer)
 	if s.issuer != "" && strings.TrimSuffix(issuer, "/") != strings.TrimSuffix(s.issuer, "/") {
 		return nil, fmt.Errorf("the provider there calls itself %.100q, and Issuer is %q; if that is the right provider, set Issuer to its name", issuer, s.issuer)
@@ -105,7 +108,7 @@ func (s metadataSource) parseDocument(body []byte, mutualTLS bool) (*Metadata, e
 	return &Metadata{TokenEndpoint: endpoint, Issuer: issuer, AuthMethods: parseStringList(w.AuthMethods, maxIdentifiers, isName), Algorithms: parseStringList(w.Algorithms, maxIdentifiers, isName)}, nil
 }
 
-// maxIdentifiers is more than there are methods or algorithms.
+// maxIdentifiers is more than the number of existing auth methods or algorithms.
 const maxIdentifiers = 64
 
 func isName(s string) bool { return isIdentifier(s) && !isDigits(s) }

@@ -6,8 +6,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics counts what Resilient decides, under the names of the Python
-// plugin's dashboards. One Metrics serves the providers of all servers.
+// Metrics counts the retries and circuit breaker decisions of Resilient, under the names that the
+// Python plugin's dashboards use. One Metrics serves all servers.
 type Metrics struct {
 	breakerState *prometheus.GaugeVec
 	rejections   *prometheus.CounterVec
@@ -42,7 +42,8 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	return m, nil
 }
 
-// Forget takes away what is shown of a server.
+// Forget removes all series of a server. It exists for the application's own packages, which call
+// it after a configuration reload.
 func (m *Metrics) Forget(server string) {
 	labels := prometheus.Labels{"server": server}
 	m.breakerState.DeletePartialMatch(labels)

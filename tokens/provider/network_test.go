@@ -18,10 +18,10 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// The ways to a provider that the tests of this package break, all with real
+// This file has the helpers with which tests break the connection to a provider. They all use real
 // sockets on loopback.
 
-// startListener serves each connection with f, which may close it.
+// startListener serves each connection with f, which may close it, and returns the address.
 func startListener(t *testing.T, f func(net.Conn)) string {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -51,23 +51,23 @@ func startListener(t *testing.T, f func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// resetAfterRead reads what comes first and answers with a reset.
+// resetAfterRead reads the first bytes and then resets the connection.
 func resetAfterRead(conn net.Conn) {
 	conn.Read(make([]byte, 4096))
 	conn.(*net.TCPConn).SetLinger(0)
 	conn.Close()
 }
 
-// closeAfterRead reads what comes first and says goodbye.
+// closeAfterRead reads the first bytes and then closes the connection.
 func closeAfterRead(conn net.Conn) {
 	conn.Read(make([]byte, 4096))
 	conn.Close()
 }
 
-// readForever reads everything and says nothing.
+// readForever reads everything and never responds.
 func readForever(conn net.Conn) { io.Copy(io.Discard, conn) }
 
-// closedPort is an address where nobody listens.
+// closedPort returns an address on which nothing listens.
 func closedPort(t *testing.T) string {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -78,7 +78,8 @@ func closedPort(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// connectProxy is a proxy that lets f answer CONNECT.
+// connectProxy starts an HTTP proxy that lets f handle each CONNECT, and returns the function that
+// selects it.
 func connectProxy(t *testing.T, f func(conn net.Conn, target string)) func(*http.Request) (*url.URL, error) {
 	t.Helper()
 	addr := startListener(t, func(conn net.Conn) {
@@ -90,7 +91,7 @@ func connectProxy(t *testing.T, f func(conn net.Conn, target string)) func(*http
 	return http.ProxyURL(&url.URL{Scheme: "http", Host: addr, User: url.UserPassword("svc", "proxy-canary-password")})
 }
 
-// replyWithStatus writes a status line and a page that repeats what was sent.
+// replyWithStatus responds with the given status line and a short HTML body.
 func replyWithStatus(status string) func(net.Conn, string) {
 	return func(conn net.Conn, _ string) {
 		io.WriteString(conn, "HTTP/1.1 "+status+"\r\nContent-Type: text/html\r\nContent-Length: 6\r\n\r\n<html>")
@@ -98,7 +99,7 @@ func replyWithStatus(status string) func(net.Conn, string) {
 	}
 }
 
-// tunnelToTarget connects to the target.
+// tunnelToTarget accepts a CONNECT and relays the connection to its target.
 func tunnelToTarget(conn net.Conn, target string) {
 	defer conn.Close()
 	out, err := new(net.Dialer).Dial("tcp", target)
@@ -111,7 +112,8 @@ func tunnelToTarget(conn net.Conn, target string) {
 	io.Copy(conn, out)
 }
 
-// newFailingResolver is a resolver whose server answers that there is no such name, or not at all.
+// newFailingResolver returns a resolver whose server responds with NXDOMAIN or, if answer is false,
+// not at all.
 func newFailingResolver(t *testing.T, answer bool) *net.Resolver {
 	t.Helper()
 	server, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", "127.0.0.1:0")
@@ -136,7 +138,7 @@ func newFailingResolver(t *testing.T, answer bool) *net.Resolver {
 			}
 		}
 	}()
-	// A question that nobody waits for goes on until its connection ends.
+	// An abandoned DNS query keeps running until its connection is closed.
 	ended, end := context.WithCancel(context.Background())
 	t.Cleanup(end)
 	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -148,15 +150,15 @@ func newFailingResolver(t *testing.T, answer bool) *net.Resolver {
 	}}
 }
 
-// testTarget is where a client is sent to in a test.
+// testTarget is a token endpoint, working or not, with the transport that leads to it.
 type testTarget struct {
 	url       string
 	transport *http.Transport
 	timeout   time.Duration
-	requests  func() int // token requests that arrived; nil where none can
+	requests  func() int // number of token requests received; nil if none can arrive
 }
 
-// tlsTarget is a token endpoint behind TLS.
+// tlsTarget returns a function that starts a token endpoint with TLS.
 func tlsTarget(h http.HandlerFunc) func(*testing.T) testTarget {
 	return func(t *testing.T) testTarget { return tlsEndpoint(t, h, func(*tls.Config) {}) }
 }
@@ -184,7 +186,7 @@ func tlsEndpoint(t *testing.T, h http.HandlerFunc, change func(*tls.Config)) tes
 	}
 }
 
-// newClient makes a client that goes to the place.
+// newClient returns a client for the target.
 func (p testTarget) newClient(t *testing.T, style AuthStyle) *ClientCredentials {
 	t.Helper()
 	if p.transport == nil {
@@ -194,7 +196,7 @@ func (p testTarget) newClient(t *testing.T, style AuthStyle) *ClientCredentials 
 	return newTestClient(t, Config{TokenEndpoint: p.url, AuthStyle: style, Transport: p.transport, Timeout: p.timeout})
 }
 
-// respondWith answers with a status, a content type and a body.
+// respondWith returns a handler that sends a status, a content type and a body.
 func respondWith(status int, contentType, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", contentType)
@@ -210,7 +212,7 @@ func retryAfterHeader(seconds string, h http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// hijackWith takes the connection from the server once the request has been read.
+// hijackWith returns a handler that passes the raw connection to f after the request has been read.
 func hijackWith(f func(net.Conn)) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, err := http.NewResponseController(w).Hijack()
@@ -222,7 +224,7 @@ func hijackWith(f func(net.Conn)) http.HandlerFunc {
 	}
 }
 
-// drippingHandler sends a header and then a byte at a time for as long as somebody reads.
+// drippingHandler sends a header and then one byte at a time until the client disconnects.
 func drippingHandler(status int) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(status)
@@ -237,8 +239,8 @@ func drippingHandler(status int) http.HandlerFunc {
 	}
 }
 
-// silentHandler says nothing, not even when its client goes: a handler that returned would
-// answer 200, and TLS tells of an end before it ends.
+// silentHandler never responds, not even when its client disconnects. A handler that returned would
+// send a 200, which could still arrive because TLS announces a close before the connection ends.
 func silentHandler(_ http.ResponseWriter, r *http.Request) {
 	<-r.Context().Done()
 	panic(http.ErrAbortHandler)
@@ -254,7 +256,7 @@ func overTLS(addr string) string { return "https://" + addr + "/token" }
 
 func viaProxy(proxy func(*http.Request) (*url.URL, error), p testTarget) testTarget {
 	p.transport.Proxy = proxy
-	// Loopback goes through no proxy by itself.
+	// Use a name, because the loopback address is not proxied by default.
 	p.url = strings.Replace(p.url, "127.0.0.1", "localhost", 1)
 	return p
 }

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// Quiet is what one client was asked for by a 429, at one token endpoint. A provider
-// throttles a client and not its scopes, so all Resilients of the client share one.
-// It is safe for concurrent use; the zero value asks for nothing.
+// Quiet holds the backoff that a token endpoint has imposed on one client with a 429. A provider
+// throttles a client, not its individual scopes, so all Resilients of the client should share one
+// Quiet. It is safe for concurrent use, and the zero value has no backoff.
 type Quiet struct {
 	mu    sync.Mutex
 	until time.Time
 	cause *Error
 }
 
-// recordThrottle remembers a 429 that names a time.
+// recordThrottle remembers e if it is a 429 with a retry delay.
 func (q *Quiet) recordThrottle(e *Error) {
 	if q == nil || e.Status != http.StatusTooManyRequests || e.RetryAfter <= 0 {
 		return
@@ -27,7 +27,7 @@ func (q *Quiet) recordThrottle(e *Error) {
 	}
 }
 
-// activeThrottle returns the 429 with what is left of its time, or nil.
+// activeThrottle returns a copy of the 429 with its remaining delay, or nil if the backoff is over.
 func (q *Quiet) activeThrottle() *Error {
 	if q == nil {
 		return nil

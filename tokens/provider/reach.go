@@ -19,21 +19,21 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// Reach is how far a failed token request came. It decides for whom the failure
-// speaks: for the provider, or for the way of one node to it.
+// Reach says how far a failed token request got. It decides whether the failure is the provider's
+// decision and concerns all nodes, or may be a problem of this node's connection.
 type Reach int
 
-// How far a failed token request came.
+// The values of Reach.
 const (
-	// Answered: the provider itself said no, in words that only an OAuth server
-	// uses. Its answer binds everybody.
+	// Answered means that the provider itself refused, with a response that only an OAuth server
+	// sends. The refusal applies to all nodes.
 	Answered Reach = iota
-	// Unreachable: the request was not written. No token can have been issued, and
-	// another node may have a way.
+	// Unreachable means that the request was not written. No token can have been issued, and
+	// another node may be able to connect.
 	Unreachable
-	// Unanswered: the request was written, and nothing came back that only the
-	// provider can have said: nothing at all, or a status line, which a box that
-	// inspects TLS writes as well. A token may have been issued.
+	// Unanswered means that the request was written, but no response came that is certainly the
+	// provider's. There was either none, or only a status that a TLS-inspecting proxy could also
+	// send. A token may have been issued.
 	Unanswered
 )
 
@@ -45,30 +45,30 @@ func (r Reach) String() string {
 	return [...]string{"answered", "unreachable", "unanswered"}[r]
 }
 
-// connectTimeout bounds all that comes before a token request is written, together: DNS,
-// connect, the proxy's CONNECT, the TLS handshake. A resolver asks its second server after
-// 5 s, and its first one again after all. Other nodes are asked long before.
+// connectTimeout limits the total time before a token request is written: DNS, TCP, the proxy's
+// CONNECT and the TLS handshake. It is long because a resolver tries its second server only after 5
+// s, and returns to the first after trying all. Other nodes are asked to try much earlier.
 const connectTimeout = 30 * time.Second
 
-// spareConnTimeout is how long a connection that was made without a request waits for one.
+// spareConnTimeout is how long the connection of a probe is kept for a request.
 const spareConnTimeout = 5 * time.Second
 
-// Prober is what a RoundTripper other than *http.Transport implements to say
+// Prober is an optional interface for a RoundTripper other than *http.Transport. Probe reports
 // whether it can connect. See [Config].
 type Prober interface {
 	Probe(ctx context.Context) error
 }
 
-// endpointConnector leads to the token endpoint. Each request has a connection of its own: one
-// that was kept would say nothing of the way as it is now.
+// endpointConnector connects to a token endpoint. Each request gets a new connection, because a
+// pooled one would not show whether the endpoint is reachable now.
 type endpointConnector struct {
 	endpoint  *url.URL
-	transport *http.Transport                 // nil where other is used
-	custom    http.RoundTripper               // what is not an *http.Transport: wrapped, or simulated
-	spare     atomic.Pointer[http.ClientConn] // the last probe's, for the request that follows
+	transport *http.Transport                 // nil if custom is used
+	custom    http.RoundTripper               // a RoundTripper of another type, such as a wrapper or a simulation
+	spare     atomic.Pointer[http.ClientConn] // the connection of the last probe, kept for the next request
 }
 
-// newEndpointConnector takes over the TLS and proxy settings of rt.
+// newEndpointConnector returns a connector with the TLS and proxy settings of rt.
 func newEndpointConnector(endpoint *url.URL, rt http.RoundTripper) *endpointConnector {
 	if rt == nil {
 		rt = http.DefaultTransport
@@ -78,7 +78,7 @@ func newEndpointConnector(endpoint *url.URL, rt http.RoundTripper) *endpointConn
 		return &endpointConnector{endpoint: endpoint, custom: rt}
 	}
 	t = t.Clone()
-	// NewClientConn asks for the proxy of a URL without port.
+	// NewClientConn omits the port when it selects the proxy, so pass the full URL.
 	if choose := t.Proxy; choose != nil {
 		t.Proxy = func(req *http.Request) (*url.URL, error) {
 			return choose((&http.Request{URL: endpoint}).WithContext(req.Context()))
@@ -88,8 +88,8 @@ func newEndpointConnector(endpoint *url.URL, rt http.RoundTripper) *endpointConn
 	return &endpointConnector{endpoint: endpoint, transport: t}
 }
 
-// proxyError is a CONNECT that the proxy refused. Its status says nothing of the
-// provider, and its text could repeat the proxy's credentials.
+// proxyError means that the proxy refused a CONNECT. It keeps only the status, which says nothing
+// about the provider, because the proxy's text could repeat its credentials.
 type proxyError struct{ status int }
 
 // Error implements error.
@@ -113,7 +113,7 @@ func checkProxyConnect(previous connectHook) connectHook {
 	}
 }
 
-// connect does all that comes before a request. A failure is Unreachable.
+// connect returns a connection that is ready for a request. Errors are Unreachable.
 func (l *endpointConnector) connect(ctx context.Context) (*http.ClientConn, *Error) {
 	if conn := l.spare.Swap(nil); conn != nil && conn.Err() == nil { // the provider has not closed it
 		return conn, nil
@@ -131,23 +131,23 @@ func (l *endpointConnector) connect(ctx context.Context) (*http.ClientConn, *Err
 		return conn, nil
 	}
 	if handshaking.Load() && !netutil.IsTLS(err) {
-		err = fmt.Errorf("TLS handshake: %w", err) // "EOF" alone says nothing
+		err = fmt.Errorf("TLS handshake: %w", err) // a bare "EOF" would not say which step failed
 	}
 	return nil, transportError(attempt.Explain(err), Unreachable)
 }
 
-// dialAddress is the endpoint's host and port as a dialer wants them.
+// dialAddress returns the endpoint's host and port in the form that a dialer expects.
 func dialAddress(u *url.URL) string {
 	host, err := idna.Lookup.ToASCII(u.Hostname())
 	if err != nil {
-		host = u.Hostname() // an IP address, or a name that DNS has to judge
+		host = u.Hostname() // an IP address, or a name that is left to DNS to accept or not
 	}
 	port := cmp.Or(u.Port(), map[string]string{"http": "80"}[u.Scheme], "443")
 	return net.JoinHostPort(host, port)
 }
 
-// roundTrip sends req on a connection of its own, which ends with the body of the
-// answer. Sent is a moment before any of it was written.
+// roundTrip sends req on its own connection, which is closed with the response body. sent is a time
+// just before the request was written.
 func (l *endpointConnector) roundTrip(req *http.Request) (resp *http.Response, sent time.Time, e *Error) {
 	if l.transport == nil {
 		sent = time.Now()
@@ -164,14 +164,14 @@ func (l *endpointConnector) roundTrip(req *http.Request) (resp *http.Response, s
 		WroteRequest: func(info httptrace.WroteRequestInfo) { written.Store(info.Err == nil) },
 	}))
 	if err != nil {
-		conn.Close() //nolint:errcheck // it has failed
+		conn.Close() //nolint:errcheck // the request error is the one to report
 		return nil, sent, transportError(err, reachOfFailure(written.Load(), err))
 	}
 	resp.Body = &connClosingBody{resp.Body, conn}
 	return resp, sent, nil
 }
 
-// connClosingBody closes the connection with the body that came over it.
+// connClosingBody is a response body that also closes its connection.
 type connClosingBody struct {
 	io.ReadCloser
 	conn io.Closer
@@ -180,15 +180,13 @@ type connClosingBody struct {
 // Close implements io.Closer.
 func (b *connClosingBody) Close() error { return errors.Join(b.ReadCloser.Close(), b.conn.Close()) }
 
-// withClientTrace returns the request with a trace, which is asked beside one that the
-// caller has.
+// withClientTrace returns req with trace added to any trace that its context already has.
 func withClientTrace(req *http.Request, trace *httptrace.ClientTrace) *http.Request {
 	return req.WithContext(httptrace.WithClientTrace(req.Context(), trace))
 }
 
-// roundTripCustom sends req by a RoundTripper that this package cannot look into.
-// What it tells httptrace is believed; one that tells nothing is judged by its
-// error.
+// roundTripCustom sends req through a custom RoundTripper. Its httptrace calls decide whether a
+// failed request was written. If it makes none, the type of the error decides.
 func (l *endpointConnector) roundTripCustom(req *http.Request) (*http.Response, *Error) {
 	var reportsTrace, written atomic.Bool
 	req.Close = true
@@ -205,7 +203,7 @@ func (l *endpointConnector) roundTripCustom(req *http.Request) (*http.Response, 
 	return nil, transportError(err, reachOfFailure(written.Load(), err))
 }
 
-// proxyPassword is what a proxy on the way is sent.
+// proxyPassword returns the password that is sent to the HTTP proxy, or "".
 func (l *endpointConnector) proxyPassword() string {
 	if l.transport == nil || l.transport.Proxy == nil {
 		return ""
@@ -218,8 +216,8 @@ func (l *endpointConnector) proxyPassword() string {
 	return password
 }
 
-// probe connects and sends nothing. The next request takes the connection, if it comes at
-// once.
+// probe connects without sending a request. The next request uses the connection if it comes within
+// spareConnTimeout.
 func (l *endpointConnector) probe(ctx context.Context) *Error {
 	if p, ok := l.custom.(Prober); ok {
 		if err := p.Probe(ctx); err != nil {
@@ -234,21 +232,21 @@ func (l *endpointConnector) probe(ctx context.Context) *Error {
 		return unreachable
 	}
 	if old := l.spare.Swap(conn); old != nil {
-		old.Close() //nolint:errcheck // it has served
+		old.Close() //nolint:errcheck // the connection is no longer needed
 	}
 	time.AfterFunc(spareConnTimeout, func() {
 		defer taskgroup.Recover(nil, "close spare connection")
 		if l.spare.CompareAndSwap(conn, nil) {
-			conn.Close() //nolint:errcheck // it has served
+			conn.Close() //nolint:errcheck // the connection is no longer needed
 		}
 	})
 	return nil
 }
 
-// reachOfFailure says how far a request came that ended with err.
+// reachOfFailure returns how far a request got that failed with err.
 func reachOfFailure(written bool, err error) Reach {
-	// With TLS 1.3 a server looks at our certificate when for us the handshake is
-	// over. One that refuses it has read no request.
+	// With TLS 1.3, the server checks the client certificate after the client has finished its
+	// handshake. A server that refuses the certificate has not read the request.
 	if !written || netutil.SaysAlert(err, netutil.RefusedCertificate) {
 		return Unreachable
 	}

@@ -25,7 +25,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// failureCases are all that can happen to a token request, and what each says.
+// failureCases lists the failures of a token request and the error that each must produce.
 var failureCases = []struct {
 	name   string
 	target func(t *testing.T) testTarget
@@ -33,7 +33,7 @@ var failureCases = []struct {
 	reach     Reach
 	code      Code
 	status    int
-	retryable bool // within one acquisition
+	retryable bool // retried within one acquisition
 	sent      int  // token requests that arrive
 }{
 	// Before the request is written.
@@ -88,7 +88,7 @@ var failureCases = []struct {
 		return viaProxy(connectProxy(t, tunnelToTarget), testTarget{url: overTLS(startListener(t, resetAfterRead)), transport: &http.Transport{}})
 	}, reach: Unreachable, code: CodeConnection},
 
-	// Written, and then no word of the provider's.
+	// The request is written, but no response is certainly the provider's.
 	{name: "reset", target: tlsTarget(hijackWith(func(c net.Conn) { c.(*tls.Conn).NetConn().(*net.TCPConn).SetLinger(0); c.(*tls.Conn).NetConn().Close() })), reach: Unanswered, code: CodeConnection, sent: 1},
 	{name: "end", target: tlsTarget(hijackWith(func(net.Conn) {})), reach: Unanswered, code: CodeConnection, sent: 1},
 	{name: "no HTTP", target: tlsTarget(hijackWith(func(c net.Conn) { c.Write([]byte("what\r\n\r\n")) })), reach: Unanswered, code: CodeConnection, sent: 1},
@@ -123,7 +123,7 @@ var failureCases = []struct {
 		w.WriteHeader(401)
 	}), reach: Unanswered, code: CodeCredentials, status: 401, sent: 1},
 
-	// In words of the provider's.
+	// The provider itself responds.
 	{name: "JSON error 400", target: tlsTarget(respondWith(400, jsonType, `{"error":"invalid_scope"}`)), reach: Answered, code: CodeScope, status: 400, sent: 1},
 	{name: "JSON error 401", target: tlsTarget(respondWith(401, jsonType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
 	{name: "JSON error 200", target: tlsTarget(respondWith(200, jsonType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 200, sent: 1},
@@ -148,13 +148,13 @@ func transportWithResolver(r *net.Resolver) *http.Transport {
 	return &http.Transport{DialContext: (&net.Dialer{Resolver: r}).DialContext}
 }
 
-// withShortTimeout shortens the time for the answer.
+// withShortTimeout shortens the timeout of a target.
 func withShortTimeout(at func(*testing.T) testTarget) func(*testing.T) testTarget {
 	return func(t *testing.T) testTarget {
 		p := at(t)
 		p.timeout = 500 * time.Millisecond
 		if p.requests != nil {
-			p.timeout = 3 * time.Second // The handshake and the request have to fit in, on a busy machine too.
+			p.timeout = 3 * time.Second // enough for the handshake and the request, even on a busy machine
 		}
 		return p
 	}
@@ -205,8 +205,8 @@ func TestFetch_ReportsHowFarAFailedRequestGot(t *testing.T) {
 	}
 }
 
-// What is repeated within one acquisition was refused in words of the provider's.
-// Whatever else was written may have been granted.
+// A request is retried only if the provider itself refused it as a temporary error. Any other
+// request that was written may have issued a token.
 func TestResilient_RetriesOnlyTemporaryOAuthErrors(t *testing.T) {
 	t.Parallel()
 	for _, f := range failureCases {
@@ -231,7 +231,7 @@ func TestResilient_RetriesOnlyTemporaryOAuthErrors(t *testing.T) {
 	}
 }
 
-// silentProvider takes requests and never answers.
+// silentProvider receives requests and never responds.
 type silentProvider struct{ arrived int }
 
 func (s *silentProvider) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -241,7 +241,8 @@ func (s *silentProvider) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, r.Context().Err()
 }
 
-// Those who wait for a flight wait no longer than it lasts, and are to be told.
+// Callers wait only as long as the flight (singleflight call) lasts, so Fetch must return its error
+// before then.
 func TestFetch_EndsBeforeTheFlightDoes(t *testing.T) {
 	for _, late := range []time.Duration{0, time.Second, 5 * time.Second, 9 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -265,7 +266,7 @@ func TestFetch_EndsBeforeTheFlightDoes(t *testing.T) {
 	}
 }
 
-// A provider of nine seconds serves (testing.md, 23).
+// A provider that needs nine seconds still works (testing.md, 23).
 func TestFetch_WaitsForASlowProvider(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := roundTripper(func(r *http.Request) (*http.Response, error) {
@@ -321,8 +322,7 @@ func TestFetch_EachRequestHasItsOwnHandshake(t *testing.T) {
 	}
 }
 
-// What a probe has opened is for the request that it was made for, unless the provider has
-// closed it since.
+// The next request uses the connection of a probe, unless the provider has closed it since.
 func TestFetch_ReusesTheConnectionOfTheLastProbe(t *testing.T) {
 	var conns sync.Map
 	p := tlsTarget(respondWith(200, jsonType, grantBody))(t)
@@ -365,7 +365,7 @@ func TestFetch_ThroughAProxy(t *testing.T) {
 	}
 }
 
-// Which proxy is used is decided by the whole address, its port included.
+// The proxy is selected by the whole address, including its port.
 func TestFetch_SelectsTheProxyByHostAndPort(t *testing.T) {
 	for _, endpoint := range []string{"https://idp.example:8443/token", "https://[::1]:1/token", "http://[::1]:1/token", "http://127.0.0.1:1/token", "https://idp.example/token"} {
 		var queried []string
@@ -418,7 +418,7 @@ func TestFetch_CancelledWhileConnecting(t *testing.T) {
 	}
 }
 
-// What net/http says of a connection that ended is "EOF".
+// For a closed connection net/http reports only "EOF", so the error must add the failing step.
 func TestFetch_NamesTheFailingStepAndAHint(t *testing.T) {
 	want := map[string]struct{ text, hint string }{
 		"nobody listens":                       {"connection refused", "firewalls, and HttpProxy"},
@@ -459,7 +459,7 @@ func TestFetch_NamesTheFailingStepAndAHint(t *testing.T) {
 	}
 }
 
-// A connection ends with its answer, also where the provider would keep it.
+// The connection is closed after the response, even if the provider would keep it open.
 func TestFetch_KeepsNoConnection(t *testing.T) {
 	ended := make(chan error, 1)
 	addr := startListener(t, func(c net.Conn) {
@@ -486,7 +486,7 @@ func TestFetch_KeepsNoConnection(t *testing.T) {
 	}
 }
 
-// A flight that ends while the node is still connecting has met no provider.
+// If the deadline passes while the node is still connecting, the provider counts as unreachable.
 func TestFetch_FlightEndsWhileConnecting(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
@@ -496,8 +496,8 @@ func TestFetch_FlightEndsWhileConnecting(t *testing.T) {
 	}
 }
 
-// A RoundTripper of somebody else's is judged by what it tells httptrace, and by
-// its error where it tells nothing.
+// For a custom RoundTripper, its httptrace calls decide the Reach. If it makes none, its error
+// decides.
 func TestFetch_ThroughAnotherRoundTripper(t *testing.T) {
 	reset := &net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET}
 	refused := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
@@ -539,7 +539,7 @@ func TestProbe_ReportsReachability(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(p.timeout, time.Minute))
 			defer cancel()
 			err := p.newClient(t, AuthBasic).Probe(ctx)
-			// A server that wants to see a certificate says so after the handshake of TLS 1.3.
+			// With TLS 1.3, a server reports a missing client certificate only after the handshake.
 			broken := f.reach == Unreachable && !strings.HasSuffix(f.name, "TLS 1.3")
 			e, ok := errors.AsType[*Error](err)
 			if broken != ok || ok && (e.Reach != Unreachable || e.Code != f.code) {
@@ -574,13 +574,13 @@ func TestProbe_UsesTheRoundTrippersProbe(t *testing.T) {
 	}
 }
 
-// eofOnCancelBody is a body that ends well, but only when its reader has given up.
+// eofOnCancelBody is a body that ends without an error, but only after its request is cancelled.
 type eofOnCancelBody struct{ ctx context.Context }
 
 func (e eofOnCancelBody) Read([]byte) (int, error) { <-e.ctx.Done(); return 0, io.EOF }
 func (eofOnCancelBody) Close() error               { return nil }
 
-// A server may end its answer because we hang up.
+// A server may end its response because the client has given up.
 func TestFetch_BodyThatEndsAtTheTimeoutIsATimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
@@ -592,8 +592,7 @@ func TestFetch_BodyThatEndsAtTheTimeoutIsATimeout(t *testing.T) {
 	})
 }
 
-// TestFetch_ReachAndBackoffOfRefusals: what anybody on the way can write binds one node, and for a
-// minute at the most.
+// A response that any intermediary could have sent affects only one node, and for at most a minute.
 func TestFetch_ReachAndBackoffOfRefusals(t *testing.T) {
 	const anHour = "3600"
 	for _, c := range []struct {
@@ -601,8 +600,8 @@ func TestFetch_ReachAndBackoffOfRefusals(t *testing.T) {
 		answer   http.HandlerFunc
 		reach    Reach
 		pause    time.Duration
-		down     bool // an operator may go past it
-		ofClient bool // another instance may know better
+		down     bool // an operator may override the backoff
+		ofClient bool // another replica of the provider may know the client
 	}{
 		{"503 of a load balancer", retryAfterHeader(anHour, respondWith(503, htmlType, htmlPage)), Unanswered, time.Minute, false, false},
 		{"502 of a load balancer", retryAfterHeader(anHour, respondWith(502, htmlType, htmlPage)), Unanswered, time.Minute, false, false},

@@ -14,21 +14,22 @@ import (
 	"github.com/sony/gobreaker/v2"
 )
 
-// Fetcher obtains a token, and says whether its provider can be reached without
-// asking it for one. Failures are *Error values.
+// Fetcher obtains tokens from a provider. Fetch requests a token, and Probe checks that the
+// provider is reachable without requesting one. Errors are *Error values.
 type Fetcher interface {
 	Fetch(ctx context.Context) (Response, error)
 	Probe(ctx context.Context) error
 }
 
-// Repeater is a Fetcher whose provider sends the same token until so long before its end. To
-// renew it earlier is of no use.
+// Repeater is an optional interface for a Fetcher whose provider keeps returning the same token.
+// Repeats returns how long before the token's expiry the provider starts to issue a new one.
+// Renewing earlier is pointless.
 type Repeater interface{ Repeats() time.Duration }
 
-// RetryStrategy is how the pause between retries grows.
+// RetryStrategy says how the delay between retries grows.
 type RetryStrategy string
 
-// The strategies, by the names of the Python plugin.
+// The retry strategies, with the names that the Python plugin uses.
 const (
 	RetryFixed       RetryStrategy = "fixed"
 	RetryLinear      RetryStrategy = "linear"
@@ -36,55 +37,54 @@ const (
 )
 
 const (
-	// maxRetries and minRetryDelay bound what one acquisition sends. A
-	// configuration can lower the first and raise the second, nothing else:
-	// a fleet's quiet is not one node's to break.
+	// maxRetries and minRetryDelay limit the requests of one acquisition. A configuration can only
+	// lower the first and raise the second, so that a single node cannot flood the fleet's
+	// provider.
 	maxRetries    = 2
 	minRetryDelay = 250 * time.Millisecond
-	// minRequestTime is what a retry must have left of its context to be worth
-	// sending.
+	// minRequestTime is how much time a context must have left for a retry to be worth sending.
 	minRequestTime = 500 * time.Millisecond
 
 	defaultBreakerThreshold = 5
 	defaultBreakerTimeout   = time.Minute
 )
 
-// ResilienceConfig tunes a Resilient. The zero value is the default.
+// ResilienceConfig configures a Resilient. The zero value selects the defaults.
 type ResilienceConfig struct {
-	Server string // label of metrics and logs
-	Quiet  *Quiet // shared by the servers of one client; nil: this one's 429 is its own
+	Server string // the server's name in metrics and logs
+	Quiet  *Quiet // shares the backoff after a 429 between the servers of one client; may be nil
 
 	BreakerEnabled   bool
-	BreakerThreshold int           // failures in a row that open it; 5 when 0
-	BreakerTimeout   time.Duration // how long it stays open; 60 s when 0
+	BreakerThreshold int           // consecutive failures that open the breaker; 5 if 0
+	BreakerTimeout   time.Duration // how long the breaker stays open; 60 s if 0
 
-	RetryMaxAttempts  int           // requests per acquisition, the first included; 3 when 0, never more
-	RetryStrategy     RetryStrategy // exponential when empty
-	RetryInitialDelay time.Duration // raised to 250 ms
-	RetryMultiplier   float64       // exponential; 2 when 0
-	RetryIncrement    time.Duration // linear; the initial delay when 0
-	RetryMaxDelay     time.Duration // no bound when 0
+	RetryMaxAttempts  int           // requests per acquisition, including the first; 3 if 0, and never more
+	RetryStrategy     RetryStrategy // exponential if empty
+	RetryInitialDelay time.Duration // at least 250 ms
+	RetryMultiplier   float64       // for the exponential strategy; 2 if 0
+	RetryIncrement    time.Duration // for the linear strategy; the initial delay if 0
+	RetryMaxDelay     time.Duration // unlimited if 0
 
-	Metrics *Metrics // counts nowhere when nil
+	Metrics *Metrics // no metrics are exported if nil
 	Log     *slog.Logger
 }
 
-// Resilient stands in front of a Fetcher: it repeats what may succeed at once,
-// within the time of the context and a budget of requests, and stops asking
-// where a circuit breaker is configured and open. It repeats only what the provider
-// itself has said not to have done: never a 429, a refusal of credentials, a
-// request that was written and not answered, nor one that found no way, for which
-// another node is the better try.
+// Resilient wraps a Fetcher with retries, a rate limit and an optional circuit breaker.
+//
+// It retries within the context's deadline, and only if the provider itself has said that it did
+// not process the request. It never retries a 429, a refusal of the credentials, or a request that
+// was written but got no response. Nor does it retry a failed connection, because another node is
+// more likely to succeed.
 type Resilient struct {
 	next    Fetcher
 	cfg     ResilienceConfig
 	budget  rateLimiter
-	breaker *gobreaker.CircuitBreaker[Response] // nil when disabled
+	breaker *gobreaker.CircuitBreaker[Response] // nil if disabled
 
 	mu       sync.Mutex
 	openedAt time.Time
 	lastErr  *Error   // why the last request failed; nil after a success
-	warned   []string // what has been logged of answers that are taken although they are wrong
+	warned   []string // the warnings about non-standard responses that have been logged
 }
 
 // NewResilient wraps next.
@@ -97,7 +97,7 @@ func NewResilient(next Fetcher, cfg ResilienceConfig) (*Resilient, error) {
 		return nil, fmt.Errorf("retry strategy %q: want fixed, linear or exponential", cfg.RetryStrategy)
 	}
 	if cfg.Metrics == nil {
-		cfg.Metrics, _ = NewMetrics(nil) // fails only where it registers
+		cfg.Metrics, _ = NewMetrics(nil) // only registration can fail
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -118,10 +118,10 @@ func (r *Resilient) breakerSettings() gobreaker.Settings {
 	r.cfg.BreakerTimeout = cmp.Or(max(0, r.cfg.BreakerTimeout), defaultBreakerTimeout)
 	return gobreaker.Settings{
 		Name:        r.cfg.Server,
-		MaxRequests: 1, // half-open lets one through, not a herd
+		MaxRequests: 1, // when half-open, let only one request through
 		Timeout:     r.cfg.BreakerTimeout,
 		ReadyToTrip: func(c gobreaker.Counts) bool { return int64(c.ConsecutiveFailures) >= int64(threshold) },
-		// Neither our own stop nor our own budget says anything of the provider.
+		// Neither a cancellation nor the local rate limit says anything about the provider.
 		IsExcluded: func(err error) bool {
 			return errors.Is(err, context.Canceled) || errors.Is(err, errBudget)
 		},
@@ -139,13 +139,13 @@ func (r *Resilient) onBreakerChange(server string, from, to gobreaker.State) {
 	r.cfg.Log.Warn("circuit breaker of token endpoint changed", "server", server, "from", from.String(), "to", to.String())
 }
 
-// breakerGaugeValue maps a state to what dashboards of the Python plugin expect.
+// breakerGaugeValue maps a breaker state to the value that the Python plugin's dashboards expect.
 func breakerGaugeValue(s gobreaker.State) float64 {
 	return map[gobreaker.State]float64{gobreaker.StateOpen: 1, gobreaker.StateHalfOpen: 2}[s]
 }
 
-// Probe reaches the wrapped provider without a request. It costs no budget, and an
-// open breaker is not asked.
+// Probe connects to the wrapped provider without requesting a token. It bypasses the rate limit and
+// the circuit breaker.
 func (r *Resilient) Probe(ctx context.Context) error { return r.next.Probe(ctx) }
 
 // Fetch obtains a token from the wrapped provider.
@@ -164,15 +164,15 @@ func (r *Resilient) Fetch(ctx context.Context) (Response, error) {
 	return resp, err
 }
 
-// breakerRetryAfter is when the breaker lets the next request through, at least a
-// second, as one that is half-open waits for the request under way.
+// breakerRetryAfter returns how long until the breaker lets the next request through. It is at
+// least one second, because a half-open breaker waits for its trial request.
 func (r *Resilient) breakerRetryAfter() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return max(time.Second, r.cfg.BreakerTimeout-time.Since(r.openedAt))
 }
 
-// fetchWithRetries sends a request and at most maxRetries more.
+// fetchWithRetries sends a request and at most maxRetries retries.
 func (r *Resilient) fetchWithRetries(ctx context.Context) (Response, error) {
 	if throttle := r.cfg.Quiet.activeThrottle(); throttle != nil {
 		return Response{}, throttle
@@ -202,14 +202,14 @@ func (r *Resilient) fetchWithRetries(ctx context.Context) (Response, error) {
 	}
 }
 
-// setLastError remembers how the last request went.
+// setLastError records the result of the last request, which is nil after a success.
 func (r *Resilient) setLastError(e *Error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.lastErr = e
 }
 
-// logWarningsOnce logs each warning once.
+// logWarningsOnce logs each warning only the first time that it occurs.
 func (r *Resilient) logWarningsOnce(warnings []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -221,8 +221,8 @@ func (r *Resilient) logWarningsOnce(warnings []string) {
 	}
 }
 
-// withLastCause gives a spent budget, or an open breaker, the cause behind it: an operator is
-// to read that the connection is refused, not that it was tried too often.
+// withLastCause adds the last real failure to an error of the rate limit or the circuit breaker. An
+// operator needs to read that the connection was refused, not just that it was tried too often.
 func (r *Resilient) withLastCause(denied *Error) *Error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -241,7 +241,8 @@ func (r *Resilient) maxAttempts() int {
 	return 1 + maxRetries
 }
 
-// waitBeforeRetry waits before retry n and reports whether ctx has time left for it.
+// waitBeforeRetry waits before retry n and reports whether to send it. It returns false at once if
+// ctx would have too little time left afterwards.
 func (r *Resilient) waitBeforeRetry(ctx context.Context, n int) bool {
 	d := r.retryDelay(n)
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < d+minRequestTime {
@@ -257,8 +258,8 @@ func (r *Resilient) waitBeforeRetry(ctx context.Context, n int) bool {
 	}
 }
 
-// retryDelay is the pause before retry n, with a fifth of jitter so that a fleet's
-// retries spread.
+// retryDelay returns the delay before retry n. It adds up to 20% of jitter to spread the retries of
+// a fleet.
 func (r *Resilient) retryDelay(n int) time.Duration {
 	d := max(r.cfg.RetryInitialDelay, minRetryDelay)
 	switch r.cfg.RetryStrategy {
@@ -274,7 +275,7 @@ func (r *Resilient) retryDelay(n int) time.Duration {
 			factor = 2
 		}
 		for range n - 1 {
-			// A product beyond any context's time must not overflow.
+			// Cap the product at an hour, far beyond any deadline, so that it cannot overflow.
 			d = time.Duration(min(float64(d)*factor, float64(time.Hour)))
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 )
 
-// scriptedFetcher answers one step per call, the last one for ever.
+// scriptedFetcher performs one step per call, and repeats the last step forever.
 type scriptedFetcher struct {
 	steps []scriptStep
 	calls []time.Time
@@ -26,7 +26,7 @@ type scriptStep struct {
 func (s *scriptedFetcher) Fetch(context.Context) (Response, error) {
 	st := s.steps[min(len(s.calls), len(s.steps)-1)]
 	s.calls = append(s.calls, time.Now())
-	time.Sleep(st.took) // only inside bubbles
+	time.Sleep(st.took) // nonzero only in virtual time
 	if st.err != nil {
 		e := *st.err
 		return Response{}, &e
@@ -54,7 +54,7 @@ func newTestResilient(t *testing.T, s *scriptedFetcher, cfg ResilienceConfig) *R
 	return r
 }
 
-// flightContext is the context a backend gives to a fill.
+// flightContext returns a context like that of a backend's flight (singleflight call).
 func flightContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	t.Cleanup(cancel)
@@ -146,7 +146,7 @@ func TestResilient_BudgetLimitsAnyCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedFetcher{steps: []scriptStep{unavailable}}
 		r := newTestResilient(t, s, ResilienceConfig{})
-		for range 600 { // ten minutes of a caller that does not listen
+		for range 600 { // for ten minutes, a caller ignores RetryAfter
 			if _, err := r.Fetch(flightContext(t)); err == nil {
 				t.Fatal("no error")
 			}
@@ -204,7 +204,7 @@ func TestResilient_BudgetCountsEveryRequest(t *testing.T) {
 		for range 2 {
 			_, _ = r.Fetch(flightContext(t))
 		}
-		_, err := r.Fetch(flightContext(t)) // 4 of 3 are spent
+		_, err := r.Fetch(flightContext(t)) // four requests have been charged against a burst of three
 		if e, ok := errors.AsType[*Error](err); !ok || e.RetryAfter < budgetInterval {
 			t.Errorf("got %v", err)
 		}
@@ -239,7 +239,7 @@ func TestResilient_BreakerOpensAndLetsOneThrough(t *testing.T) {
 			t.Fatalf("open: %v after %d calls, state %v", err, len(s.calls), testutil.ToFloat64(state))
 		}
 		time.Sleep(51 * time.Second)
-		for range 5 { // half-open: one asks, the others are turned away
+		for range 5 { // half-open: one call gets through, and the others fail at once
 			go func() { _, _ = r.Fetch(flightContext(t)) }()
 		}
 		synctest.Wait()
@@ -279,7 +279,7 @@ func TestNewMetrics_FailsOnDuplicateRegistration(t *testing.T) {
 	}
 }
 
-// A provider throttles a client and not its scopes.
+// A provider throttles a client, not its individual scopes.
 func TestResilient_A429HoldsForAllServersOfTheClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quiet := new(Quiet)

@@ -22,37 +22,37 @@ import (
 
 const (
 	maxBody  = 1 << 20  // a token response is a few kilobytes
-	maxToken = 64 << 10 // larger ones fit into no server's header limits
-	// MaxLifetime is the clamp of a token's life.
+	maxToken = 64 << 10 // larger tokens exceed every server's header limit
+	// MaxLifetime is the longest lifetime that a token is given.
 	MaxLifetime = 24 * time.Hour
-	// DefaultAssumedLifetime is taken where the provider names no usable one.
+	// DefaultAssumedLifetime is used if the provider states no usable lifetime.
 	DefaultAssumedLifetime = 5 * time.Minute
-	// absurdSeconds is 31 years: an instant sent as a duration, not a lifetime.
+	// absurdSeconds is 31 years. Such a value is a timestamp sent in place of a duration.
 	absurdSeconds = 1e9
 )
 
-// Response is a token as the provider granted it.
+// Response is a token as the provider issued it.
 type Response struct {
 	AccessToken Secret
-	Scheme      string        // always "Bearer": some servers refuse other spellings
+	Scheme      string        // always "Bearer", because some servers reject other spellings
 	Lifetime    time.Duration // whole seconds, at most MaxLifetime
-	Assumed     bool          // the provider named no usable lifetime
-	Sent        time.Time     // before the request was written that brought it, so before it was issued; zero: not known
+	Assumed     bool          // the provider stated no usable lifetime
+	Sent        time.Time     // just before the successful request was written, and so before the token was issued; zero if unknown
 	Requests    int           // how many requests were sent; 0 counts as 1
-	Warnings    []string      // in what the answer is not as RFC 6749 wants it; no word of the provider's
+	Warnings    []string      // deviations of the response from RFC 6749; they quote nothing of it
 }
 
-// wireResponse holds the fields of a token response or error that are read. All are
-// raw: a field of a surprising type must not hide the others.
+// wireResponse holds the fields that are read from a token response. All are raw, so that a field
+// of an unexpected type does not prevent reading the others.
 type wireResponse struct {
 	AccessToken json.RawMessage `json:"access_token"`
 	TokenType   json.RawMessage `json:"token_type"`
 	ExpiresIn   json.RawMessage `json:"expires_in"`
-	ExpiresOn   json.RawMessage `json:"expires_on"` // Entra ID's first version, and what gives managed identities
+	ExpiresOn   json.RawMessage `json:"expires_on"` // Entra ID v1 and the managed identity endpoints
 	ExpiresAt   json.RawMessage `json:"expires_at"`
 	Error       json.RawMessage `json:"error"`
 
-	// What Google's generateAccessToken writes in their place.
+	// Google's generateAccessToken uses these names instead.
 	GoogleToken json.RawMessage `json:"accessToken"`
 	GoogleEnd   json.RawMessage `json:"expireTime"`
 }
@@ -64,7 +64,7 @@ var (
 	errBadToken = fmt.Errorf("access_token is not 1 to %d visible ASCII characters", maxToken)
 )
 
-// readBody reads no more than maxBody.
+// readBody reads a whole body, and fails if it exceeds maxBody.
 func readBody(r io.Reader) ([]byte, error) {
 	body, err := io.ReadAll(io.LimitReader(r, maxBody+1))
 	if err != nil {
@@ -76,38 +76,38 @@ func readBody(r io.Reader) ([]byte, error) {
 	return body, nil
 }
 
-// decompressedBody reads the body of an answer that came packed. Nobody has to ask for it: boxes on
-// the way pack what they please, and gzip is told by how it begins.
+// decompressedBody returns a reader that decompresses the response body if necessary.
+// Intermediaries compress without being asked, so gzip is detected by its magic number.
 func decompressedBody(resp *http.Response) io.Reader {
 	body := bufio.NewReader(resp.Body)
-	head, _ := body.Peek(2) // a failure is met again by whoever reads
+	head, _ := body.Peek(2) // the next read returns the same error
 	switch {
 	case string(head) == "\x1f\x8b":
 		if plain, err := gzip.NewReader(body); err == nil {
-			plain.Multistream(false) // what stands behind it is no part of the answer
+			plain.Multistream(false) // ignore data after the gzip stream
 			return plain
 		}
 	case strings.EqualFold(resp.Header.Get("Content-Encoding"), "deflate") && len(head) == 2 && head[0] != '{':
-		if head[0]&0xf == 8 && (int(head[0])<<8|int(head[1]))%31 == 0 { // of zlib (RFC 1950), which some leave out
-			body.Discard(2) //nolint:errcheck // they have been read
+		if head[0]&0xf == 8 && (int(head[0])<<8|int(head[1]))%31 == 0 { // skip the zlib header (RFC 1950), which some servers omit
+			body.Discard(2) //nolint:errcheck // Peek has buffered these bytes
 		}
 		return flate.NewReader(body)
 	}
 	return body
 }
 
-// What is taken although it is wrong.
+// Warnings about non-standard responses that are accepted anyway.
 const (
 	warnStatus = "a granted token came with another status than 200"
 	warnType   = "token_type means bearer and does not say it; it is used as one"
 )
 
-// parseTokenResponse reads a successful answer, given at a time of the provider's clock. Errors
-// hold no byte of it.
+// parseTokenResponse parses the body of a successful response. now is the time of the response on
+// the provider's clock. Errors contain nothing of the body.
 func parseTokenResponse(body []byte, now time.Time, assumed time.Duration) (Response, *Error) {
 	var w wireResponse
 	body = bytes.TrimPrefix(body, []byte("\xef\xbb\xbf"))
-	// The text of a JSON error quotes the offending character.
+	// The JSON error is dropped, because its text quotes the offending character.
 	if json.Unmarshal(body, &w) != nil || !isObject(body) {
 		return Response{}, badResponse(errNoJSON)
 	}
@@ -133,12 +133,13 @@ func parseTokenResponse(body []byte, now time.Time, assumed time.Duration) (Resp
 	return r, nil
 }
 
-// badResponse is an answer that the provider need not have written.
+// badResponse returns the error for an invalid response that may not come from the provider.
 func badResponse(err error) *Error {
 	return &Error{Code: CodeResponse, Reach: Unanswered, RetryAfter: badResponseBackoff, Err: err}
 }
 
-// missingTokenError tells a refusal sent with status 200 from nonsense.
+// missingTokenError returns the error for a successful response without a token. It distinguishes
+// an OAuth refusal sent with status 200 from an invalid response.
 func missingTokenError(w wireResponse) *Error {
 	code := knownOAuthCode(jsonStringOrEmpty(w.Error))
 	if code == "" {
@@ -149,15 +150,15 @@ func missingTokenError(w wireResponse) *Error {
 	return e
 }
 
-// isValidInHeader reports whether a token can stand in a header: visible ASCII only,
-// so that no provider can add header lines to a request.
+// isValidInHeader reports whether a token can be sent in a header. Only visible ASCII is allowed,
+// so that a provider cannot inject header lines into a request.
 func isValidInHeader(token string) bool {
 	return len(token) <= maxToken && !strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
-// checkTokenType accepts the bearer type in any case, and its absence; and, with a warning,
-// what can mean nothing else. Types that bind a token to a key are named, as an
-// operator can switch them off.
+// checkTokenType accepts a token_type of "bearer" in any case, or none. It accepts spellings that
+// can only mean bearer with a warning. The error names types that bind a token to a key, because an
+// operator can switch those off.
 func checkTokenType(raw json.RawMessage) (warning string, err error) {
 	kind, ok := jsonString(raw)
 	switch word := lowerAlphanumeric(kind); {
@@ -172,22 +173,23 @@ func checkTokenType(raw json.RawMessage) (warning string, err error) {
 	return "", errors.New("unsupported token_type: only bearer tokens can be used")
 }
 
-// bearerSpellings are what servers write where "Bearer" is due, by their letters.
+// bearerSpellings lists what providers send instead of "Bearer", reduced to lower-case letters and
+// digits.
 var bearerSpellings = []string{
 	"bearer", "bearertoken", "tokenbearer", "bearerauth", "bearerauthorization", "authorizationbearer", "oauthbearer", "oauth2bearer",
 	"bearerjwt", "jwtbearer", "jwt", "accesstoken", "oauth", "oauth2", "oauthtoken",
 	"urnietfparamsoauthtokentypeaccesstoken", "urnietfparamsoauthtokentypejwt", "urnietfparamsoauthtokentypebearer",
 }
 
-// tokenLifetime takes the shorter of what expires_in and an instant such as expires_on leave, as
-// Azure may count expires_in from the issue of a token that it repeats. Or else it takes what
-// a JWT says of itself, or else the assumed life.
+// tokenLifetime returns the shorter of expires_in and the time left until a timestamp such as
+// expires_on, because Azure may count expires_in from the first issue of a token that it repeats.
+// Without either, it uses the claims of a JWT, and failing that the assumed lifetime.
 func tokenLifetime(w wireResponse, token string, now time.Time, assumed time.Duration) (lifetime time.Duration, isAssumed bool) {
 	lifetime = clampLifetime(parseNumber(w.ExpiresIn))
 	for _, raw := range []json.RawMessage{w.ExpiresOn, w.ExpiresAt, w.GoogleEnd} {
 		end := parseTimestamp(raw)
 		until := end.Sub(now)
-		if !end.IsZero() && until.Abs() <= time.Second { // its last second, as both times are cut to seconds
+		if !end.IsZero() && until.Abs() <= time.Second { // the token's last second, since both times are truncated to seconds
 			until = time.Second
 		}
 		if left := clampLifetime(until.Seconds()); left > 0 && (lifetime == 0 || left < lifetime) {
@@ -200,18 +202,18 @@ func tokenLifetime(w wireResponse, token string, now time.Time, assumed time.Dur
 	return cmp.Or(lifetime, assumed), lifetime == 0
 }
 
-// timestampLayouts are layouts of an instant in words: the standard's, those of App Service on Windows
-// and on Linux, and those that MSAL reads besides. What names no zone is in UTC.
+// timestampLayouts lists the accepted date formats: the standard one, those of App Service on
+// Windows and Linux, and the others that MSAL accepts. A date without a zone is in UTC.
 var timestampLayouts = []string{
 	time.RFC3339, "1/2/2006 15:04:05 PM -07:00", "1/2/2006 15:04:05 -07:00", "1/2/2006 15:04:05", time.DateTime, time.RFC1123,
 }
 
-// minUnixSeconds and maxUnixSeconds bound what is an instant in seconds and not a
-// duration or an instant in milliseconds: the years 2001 to 5138.
+// minUnixSeconds and maxUnixSeconds cover the years 2001 to 5138. Smaller numbers are durations,
+// and larger ones are timestamps in milliseconds.
 const minUnixSeconds, maxUnixSeconds = 1e9, 1e11
 
-// parseTimestamp reads seconds or milliseconds since 1970, as a number or as a string, or
-// a date in words. The zero time stands for anything else.
+// parseTimestamp parses Unix seconds or milliseconds, given as a number or a string, or a formatted
+// date. It returns the zero time for anything else.
 func parseTimestamp(raw json.RawMessage) time.Time {
 	f := parseNumber(raw)
 	if f >= maxUnixSeconds {
@@ -229,8 +231,7 @@ func parseTimestamp(raw json.RawMessage) time.Time {
 	return time.Time{}
 }
 
-// parseNumber reads a JSON number or a string that holds one; NaN stands for
-// anything else.
+// parseNumber parses a JSON number or a string that contains one. It returns NaN for anything else.
 func parseNumber(raw json.RawMessage) float64 {
 	digits := string(raw)
 	if s, ok := jsonString(raw); ok {
@@ -243,7 +244,8 @@ func parseNumber(raw json.RawMessage) float64 {
 	return f
 }
 
-// clampLifetime floors and clamps a lifetime; 0 means that it is none.
+// clampLifetime rounds a number of seconds down and caps it at MaxLifetime. It returns 0 if the
+// number is not a plausible lifetime.
 func clampLifetime(f float64) time.Duration {
 	if math.IsNaN(f) || f < 1 || f >= absurdSeconds {
 		return 0
@@ -251,10 +253,10 @@ func clampLifetime(f float64) time.Duration {
 	return min(time.Duration(f)*time.Second, MaxLifetime)
 }
 
-// jwtLifetime returns what is left of a JWT at a time, or 0. It may have been issued long
-// before, so that exp - iat is too much; it is the most where the time is of a wrong clock.
-// The signature is not looked at: the claims only replace a guess, and came over the same
-// connection.
+// jwtLifetime returns the remaining lifetime of a JWT at the time now, or 0. The token may have
+// been issued long ago, so exp - iat serves only as an upper bound, in case now comes from a wrong
+// clock. The signature is not verified, because the claims only replace a guess and came over the
+// same connection.
 func jwtLifetime(token string, now time.Time) time.Duration {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {

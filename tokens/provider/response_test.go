@@ -148,7 +148,7 @@ func TestReadBody_RefusesMoreThanItsBound(t *testing.T) {
 	}
 }
 
-// Something on the way packs what nobody asked it to.
+// An intermediary compresses the response although the request did not ask for it.
 func TestFetch_AcceptsCompressedResponses(t *testing.T) {
 	compress := func(to func(io.Writer) io.WriteCloser, text string) string {
 		var b bytes.Buffer
@@ -196,7 +196,7 @@ func TestFetch_AcceptsCompressedResponses(t *testing.T) {
 }
 
 func TestRetryAfter(t *testing.T) {
-	const date = "Mon, 23 Nov 2026 10:00:00 GMT" // far from the clock of this machine or not: it must not matter
+	const date = "Mon, 23 Nov 2026 10:00:00 GMT" // the result must not depend on this machine's clock
 	for _, c := range []struct {
 		value, date string
 		want        time.Duration
@@ -248,8 +248,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// Whatever is unmistakably a granted bearer token is taken, with a warning.
-// TestErrorFromResponse_UsesRateLimitResetHeaders: Auth0 and Okta name the moment in headers of their own.
+// Auth0 and Okta state the end of a rate limit in their own headers.
 func TestErrorFromResponse_UsesRateLimitResetHeaders(t *testing.T) {
 	const date = "Wed, 01 Jul 2026 12:00:00 GMT" // 1782907200
 	for _, c := range []struct {
@@ -261,9 +260,9 @@ func TestErrorFromResponse_UsesRateLimitResetHeaders(t *testing.T) {
 		{429, "X-Rate-Limit-Reset", "1782907230", 30 * time.Second},
 		{429, "X-RateLimit-Reset", "1782993600", time.Minute}, // tomorrow
 		{429, "X-RateLimit-Reset", "1782907100", 0},           // past
-		{429, "X-RateLimit-Reset", "30", 0},                   // of whatever
+		{429, "X-RateLimit-Reset", "30", 0},                   // not a timestamp
 		{429, "Retry-After", "90", 90 * time.Second},
-		{401, "X-RateLimit-Reset", "1782907210", configErrorBackoff}, // on every answer of Auth0's
+		{401, "X-RateLimit-Reset", "1782907210", configErrorBackoff}, // Auth0 sends it with every response
 	} {
 		h := http.Header{"Date": {date}}
 		h.Set(c.name, c.value)
@@ -273,6 +272,7 @@ func TestErrorFromResponse_UsesRateLimitResetHeaders(t *testing.T) {
 	}
 }
 
+// Anything that is unmistakably a bearer token is accepted, with a warning.
 func TestFetch_AcceptsNonStandardTokenResponsesWithAWarning(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -338,12 +338,12 @@ func TestFetch_RequiresABearerTokenAndASuccessStatus(t *testing.T) {
 	}
 }
 
-// What gives managed identities says when a token ends, and not how long it lives.
+// Managed identity endpoints state when a token expires instead of how long it lives.
 func TestFetch_ReadsAbsoluteExpiryTimes(t *testing.T) {
 	// The provider's clock and this machine's need not agree.
 	at := time.Date(2031, 5, 6, 7, 8, 9, 0, time.UTC)
 	in := func(d time.Duration) int64 { return at.Add(d).Unix() }
-	ofJWT := func(expiresOn string, issued, end int64) string { // the later of two fields of one name counts
+	ofJWT := func(expiresOn string, issued, end int64) string { // of two fields with the same name, the later one counts
 		return fmt.Sprintf(`"access_token":%q,"expires_on":%s`, unsignedJWT(fmt.Sprintf(`{"iat":%d,"exp":%d}`, issued, end)), expiresOn)
 	}
 	for _, c := range []struct {
@@ -391,7 +391,7 @@ func TestFetch_ReadsAbsoluteExpiryTimes(t *testing.T) {
 			}
 		})
 	}
-	// Without a Date it is this machine's clock.
+	// Without a Date header, this machine's clock is used.
 	body := fmt.Sprintf(`{"access_token":"tok","expires_on":"%d"}`, time.Now().Add(time.Hour).Unix())
 	r, err := newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(200, nil, body)}).Fetch(t.Context())
 	if err != nil || r.Assumed || r.Lifetime < 59*time.Minute || r.Lifetime > time.Hour {

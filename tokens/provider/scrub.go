@@ -18,31 +18,31 @@ import (
 )
 
 const (
-	// scrubWindow is how much of a text is looked at. What stands behind it is
-	// dropped.
+	// scrubWindow is how much of a text is inspected. The rest is dropped.
 	scrubWindow = 16 << 10
-	// scrubTail is dropped as well where a text goes on behind the window: a secret
-	// that begins there could not be recognised any more.
+	// scrubTail is how much more is dropped from a text that exceeds the window, because a secret
+	// that starts there and is cut off could not be recognized.
 	scrubTail = 512
-	// gramSize is the shortest piece of a secret that is cut out, in bytes. Shorter
-	// ones are in ordinary words, and so is what a secret of less than minEncoded
-	// becomes in base64.
+	// gramSize is the length in bytes of the shortest fragment (n-gram) of a secret that is
+	// removed. Shorter fragments occur in ordinary words, and so does the base64 form of a secret
+	// that is shorter than minEncoded.
 	gramSize, minEncoded = 8, 4
 )
 
-// Scrubber cuts what was sent out of what came back: an error page, a description or a
-// challenge may repeat a secret. It knows the pieces of a secret, down to eight bytes, as
-// they are, in base64 and in hexadecimal. What is no plain text is cut out unseen, since
-// it may hold anything: escapes, lists of bytes, text in base64 or hexadecimal, and JWTs.
+// Scrubber removes the secrets of a request from the text of a response, since an error page, a
+// description or a challenge may echo them. It recognizes fragments of a secret down to eight
+// bytes, in plain form, base64 and hexadecimal. It also removes everything that is not plain text,
+// which could hide anything: escape sequences, lists of bytes, text in base64 or hexadecimal, and
+// JWTs.
 //
-// The zero Scrubber knows no secret. A Scrubber holds hashes and no secret.
+// The zero Scrubber knows no secret. A Scrubber stores only hashes, not the secrets themselves.
 type Scrubber struct {
 	seed    maphash.Seed
-	grams   map[int]map[uint64]struct{} // by length: the hashes of all pieces of that length
-	hideAll bool                        // a secret is nothing but what stands between characters
+	grams   map[int]map[uint64]struct{} // hashes of the secrets' fragments, by fragment length
+	hideAll bool                        // a secret consists only of separators and cannot be found, so no text is safe
 }
 
-// NewScrubber returns a Scrubber for what was sent. Empty strings are left out.
+// NewScrubber returns a Scrubber for the given secrets. Empty strings are ignored.
 func NewScrubber(sent ...string) *Scrubber {
 	s := &Scrubber{seed: maphash.MakeSeed(), grams: make(map[int]map[uint64]struct{})}
 	for _, text := range sent {
@@ -54,7 +54,7 @@ func NewScrubber(sent ...string) *Scrubber {
 			s.addSecret(t)
 			s.addSecret(hex.EncodeToString([]byte(t)))
 			s.addSecret(base64.RawStdEncoding.EncodeToString([]byte(t)))
-			if len(t) >= gramSize { // which may stand behind others, such as the client id
+			if len(t) >= gramSize { // other text, such as the client ID, may shift the base64 alignment
 				s.addSecret(base64.RawStdEncoding.EncodeToString([]byte("?" + t))[2:])
 				s.addSecret(base64.RawStdEncoding.EncodeToString([]byte("??" + t))[3:])
 			}
@@ -63,7 +63,7 @@ func NewScrubber(sent ...string) *Scrubber {
 	return s
 }
 
-// misreadAsLatin1 is UTF-8 taken for Latin-1.
+// misreadAsLatin1 returns the result of decoding UTF-8 text as Latin-1.
 func misreadAsLatin1(text string) string {
 	var b strings.Builder
 	for i := range len(text) {
@@ -72,9 +72,9 @@ func misreadAsLatin1(text string) string {
 	return b.String()
 }
 
-// encodeUTF16 is a text in UTF-16, as .NET packs it.
+// encodeUTF16 returns text in little-endian UTF-16, as .NET encodes it.
 func encodeUTF16(text string) string {
-	b, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(text))) // has no length that it refuses
+	b, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(text))) // cannot fail for a []uint16
 	return string(b)
 }
 
@@ -92,7 +92,8 @@ func (s *Scrubber) addSecret(text string) {
 	s.forEachGram(stripped, size, func(_ int, hash uint64) { s.grams[size][hash] = struct{}{} })
 }
 
-// forEachGram calls see with the hash of each piece of a length, and where it begins.
+// forEachGram calls visit with the offset and the case-insensitive hash of each fragment of the
+// given size.
 func (s *Scrubber) forEachGram(text string, size int, visit func(i int, hash uint64)) {
 	text = strings.Map(lowerSameWidth, text)
 	for i := range len(text) - size + 1 {
@@ -100,7 +101,7 @@ func (s *Scrubber) forEachGram(text string, size int, visit func(i int, hash uin
 	}
 }
 
-// lowerSameWidth keeps the length, so that places stay what they are.
+// lowerSameWidth lowercases r unless that changes its length in UTF-8, so that offsets stay valid.
 func lowerSameWidth(r rune) rune {
 	if l := unicode.ToLower(r); utf8.RuneLen(l) == utf8.RuneLen(r) {
 		return l
@@ -108,8 +109,8 @@ func lowerSameWidth(r rune) rune {
 	return r
 }
 
-// stripSeparators returns text without what encoders put between characters or write in place
-// of others, and where each byte's character stands.
+// stripSeparators removes the characters that encoders insert or substitute for others. It also
+// returns, for each remaining byte, the offset of its character in text.
 func stripSeparators(text string) (string, []int) {
 	var b strings.Builder
 	at := make([]int, 0, len(text))
@@ -128,27 +129,27 @@ func stripSeparators(text string) (string, []int) {
 	return b.String(), at
 }
 
-// What is no plain text. Each pattern is read along a text once.
+// Patterns for content that is not plain text. Each runs in one pass over a text.
 var (
-	// jwtLike is what begins as a JSON object does in base64, and goes on as a JWT.
+	// jwtLike matches a base64-encoded JSON object followed by the other parts of a JWT.
 	jwtLike = regexp.MustCompile(`eyJ[A-Za-z0-9_-]{8,}\.[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]*)*`)
-	// escapedWord is a word with an escape of URLs, JSON, C, HTML or quoted-printable.
+	// escapedWord matches a word with an escape sequence of URLs, JSON, C, HTML or
+	// quoted-printable.
 	escapedWord = regexp.MustCompile(`(?i)[^ "/]*(?:%u?[0-9a-f]{2}|\\(?:u[0-9a-f{]|x[0-9a-f]|[0-7])|&#?[0-9a-z]+;|\b0x[0-9a-f]{2}\b|=3d|(?:=[0-9a-f]{2}){2})[^ "/]*`)
-	// byteList is four bytes or more as programs print them.
+	// byteList matches four or more bytes as programs print them.
 	byteList = regexp.MustCompile(`\b(?:[0-9]{1,3}(?:[ ,]|\\+[nr])+){3,}[0-9]{1,3}\b|(?:[0-9A-Fa-f]{2}(?:[ :-]|\\+[nr])+){8,}`)
-	// hexText and base64Text are ASCII in these encodings, in the essence of what is read:
-	// the upper bits of its bytes tell it from ids and words. Of base64 less will do where
-	// there is no control character.
+	// hexText and base64Text match ASCII text in these encodings, after stripSeparators. The high
+	// bits of the encoded bytes distinguish it from IDs and words. A shorter run of base64 is
+	// enough if it encodes no control character.
 	hexText    = regexp.MustCompile(`(?:[2-7][0-9A-Fa-f]){16,}`)
 	base64Text = regexp.MustCompile(`(?:[I-Za-f][C-HS-Xi-ny-z0-3][ABEFIJMNQRUVYZcdghklopstwx014589][A-Za-z0-9]){4,}` +
 		`|(?:[A-Za-f][A-HQ-Xg-nw-z0-3][ABEFIJMNQRUVYZcdghklopstwx014589][A-Za-z0-9]){6,}`)
-	// opaqueRun is longer than ids are.
+	// opaqueRun matches a run of characters that is longer than any ID.
 	opaqueRun = regexp.MustCompile(`[A-Za-z0-9+_-]{40,}`)
 )
 
-// Clean returns at most limit characters of text in one line: without what was
-// sent, without control characters, and with an ellipsis where something is
-// missing at its end.
+// Clean returns text as one line of at most limit characters, without secrets and control
+// characters. An ellipsis marks a truncated result.
 func (s *Scrubber) Clean(text string, limit int) string {
 	if s == nil {
 		s = new(Scrubber)
@@ -166,14 +167,14 @@ func (s *Scrubber) Clean(text string, limit int) string {
 	}
 	text = redactHidden(text, hidden)
 	stripped, _ := stripSeparators(text)
-	s.findSecretGrams(stripped, func(int, int) { text = "" }) // it cannot be cleaned
+	s.findSecretGrams(stripped, func(int, int) { text = "" }) // if a fragment is still there, drop the whole text
 	if s.hideAll {
 		return ""
 	}
 	return truncateText(text, limit, truncated)
 }
 
-// findSensitive calls hide with each stretch of text that must not be shown.
+// findSensitive calls hide with each range of text that must not be shown.
 func (s *Scrubber) findSensitive(text string, hide func(from, to int)) {
 	forEachMatch(jwtLike, text, hide)
 	if len(s.grams) == 0 {
@@ -198,8 +199,9 @@ func forEachMatch(pattern *regexp.Regexp, text string, visit func(from, to int))
 	}
 }
 
-// skipPlainWords leaves out what has letters of one case, as base64 has not, unless it is
-// longer than a hash in hexadecimal.
+// skipPlainWords wraps visit so that it ignores matches whose letters all have the same case, which
+// is unlikely in base64. A match that has digits and is longer than a hexadecimal hash is never
+// ignored.
 func skipPlainWords(text string, visit func(from, to int)) func(from, to int) {
 	return func(from, to int) {
 		if word := text[from:to]; len(word) > 64 && strings.ContainsAny(word, "0123456789") ||
@@ -209,7 +211,8 @@ func skipPlainWords(text string, visit func(from, to int)) func(from, to int) {
 	}
 }
 
-// findSecretGrams calls see with each piece of a secret in the essence of a text.
+// findSecretGrams calls visit with the range of each fragment of a secret in a text without
+// separators.
 func (s *Scrubber) findSecretGrams(stripped string, visit func(from, to int)) {
 	for size, grams := range s.grams {
 		s.forEachGram(stripped, size, func(i int, hash uint64) {
@@ -220,11 +223,11 @@ func (s *Scrubber) findSecretGrams(stripped string, visit func(from, to int)) {
 	}
 }
 
-// redactHidden returns text with each hidden stretch as one "[redacted]". What is between two
-// of them and too short to be recognised is taken for a part of them.
+// redactHidden replaces each hidden range of text with "[redacted]". It merges ranges whose gap is
+// too short to be recognized as part of a secret.
 func redactHidden(text string, hidden []bool) string {
 	var b strings.Builder
-	next := 0 // where what is not written yet begins
+	next := 0 // start of the text that has not been written yet
 	for i := 0; i < len(text); i++ {
 		if !hidden[i] {
 			continue
@@ -240,8 +243,8 @@ func redactHidden(text string, hidden []bool) string {
 	return b.String() + text[next:]
 }
 
-// toPrintableLine puts text into one line of what can be seen: a terminal obeys control
-// characters, and a log reads line ends.
+// toPrintableLine reduces text to one line of printable characters, because terminals interpret
+// control characters and logs are split at line ends.
 func toPrintableLine(text string) string {
 	var b strings.Builder
 	gap := false
@@ -259,7 +262,8 @@ func toPrintableLine(text string) string {
 	return b.String()
 }
 
-// truncateText returns at most limit characters of text.
+// truncateText returns at most limit characters of text. It ends with an ellipsis if the text is
+// too long or was already truncated.
 func truncateText(text string, limit int, truncated bool) string {
 	n := utf8.RuneCountInString(text)
 	if n <= limit && !truncated {

@@ -17,8 +17,8 @@ import (
 	"unicode/utf8"
 )
 
-// echoEncoder is something that a careless server does to what it repeats. They are
-// written without the code under test.
+// echoEncoder is a transformation that a careless server applies to text that it echoes. The
+// encoders do not use the code under test.
 type echoEncoder struct {
 	name   string
 	encode func(string) string
@@ -47,7 +47,7 @@ func eachByte(f func(c byte) string) func(string) string {
 	}
 }
 
-// escapeEncoders stand for a character each, so they can be within one another.
+// escapeEncoders work character by character, so they can be nested.
 var escapeEncoders = []echoEncoder{
 	{"form", url.QueryEscape},
 	{"path", url.PathEscape},
@@ -105,13 +105,13 @@ var escapeEncoders = []echoEncoder{
 	{"lines", func(s string) string { return wrapLines(s, 16) }},
 }
 
-// manglingEncoders are those that encode nothing.
+// manglingEncoders names the escapeEncoders that distort a text instead of encoding it.
 var manglingEncoders = map[string]bool{
 	"upper": true, "lower": true, "Latin-1": true, "Latin-1 read as UTF-8": true, "percent of Latin-1": true,
 	"NUL between": true, "zero width between": true, "lines": true, "quoted-printable": true,
 }
 
-// binaryEncoders turn bytes into something else.
+// binaryEncoders encode a text as a sequence of bytes.
 var binaryEncoders = []echoEncoder{
 	{"base64", func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }},
 	{"base64 unpadded", func(s string) string { return base64.RawStdEncoding.EncodeToString([]byte(s)) }},
@@ -139,7 +139,7 @@ var binaryEncoders = []echoEncoder{
 	{"decimal of JSON", func(s string) string { return strings.ReplaceAll(decimalBytes(s), " ", ",") }},
 }
 
-// decimalBytes are the bytes of s as fmt prints them.
+// decimalBytes returns the bytes of s as fmt prints them.
 func decimalBytes(s string) string {
 	return "[" + strings.TrimSpace(eachByte(func(c byte) string { return fmt.Sprintf("%d ", c) })(s)) + "]"
 }
@@ -179,7 +179,7 @@ func utf16le(s string) (out []byte) {
 	return out
 }
 
-// sampleSecrets are secrets as providers make them.
+// sampleSecrets resemble the secrets that real providers generate.
 var sampleSecrets = []string{
 	"canaryDEADBEEF0123456789",
 	"Abc8Q~xYz.12_-34567890QwErTyUiOpAsDfGhJk",                     // Entra ID
@@ -189,12 +189,12 @@ var sampleSecrets = []string{
 	"s%:é canary 日本語!",                                             // not ASCII
 	"kurz",                                                         // four characters
 	"a b c d e f g h",                                              // blanks
-	"%63%61%6e%61%72%79%2d%73%65%63%72%65%74",                      // an encoding, to the letter
+	"%63%61%6e%61%72%79%2d%73%65%63%72%65%74",                      // literally a percent encoding
 	"eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJvcnRoYW5jIn0.c2lnbmF0dXJlLTE", // an assertion
 	strings.Repeat("0123456789abcdefghijklmnopqrstuvwxyz", 40),     // long
 }
 
-// echoTemplates are texts that hold an echo.
+// echoTemplates are texts into which an echoed secret is inserted.
 var echoTemplates = []string{
 	"%s",
 	"the client sent %s and is refused",
@@ -205,8 +205,8 @@ var echoTemplates = []string{
 	"50%%%s%%",
 }
 
-// findLeak returns a piece of a secret that a text shows, in one of the readings
-// that this test knows.
+// findLeak returns a fragment of the secret that text reveals in any encoding that this test knows,
+// or "".
 func findLeak(text, secret, encoded string) string {
 	if strings.Contains(text, secret) || strings.Contains(strings.ToLower(text), strings.ToLower(secret)) {
 		return secret
@@ -250,7 +250,7 @@ func TestScrubber_NothingSentSurvivesInEncodingsOfEncodings(t *testing.T) {
 		encoded, how := encodeNested(r, secret)
 		frame := echoTemplates[r.IntN(len(echoTemplates))]
 		if len(secret) < gramSize {
-			continue // known in one encoding
+			continue // a short secret is recognized only if it is encoded once
 		}
 		got := NewScrubber("another secret", secret).Clean(fmt.Sprintf(frame, encoded), lineLimit)
 		if piece := findLeak(got, secret, encoded); piece != "" {
@@ -259,8 +259,8 @@ func TestScrubber_NothingSentSurvivesInEncodingsOfEncodings(t *testing.T) {
 	}
 }
 
-// encodeNested packs up to two times, each time what is escaped, and escapes the whole. What
-// encodes nothing happens at the end, and not to letters whose case means something.
+// encodeNested applies up to two rounds of escaping and binary encoding, and then escapes the
+// result. Mangling comes last, and only without a binary encoding, in which letter case matters.
 func encodeNested(r *rand.Rand, s string) (encoded, how string) {
 	apply := func(all []echoEncoder, mangle bool) {
 		e := all[r.IntN(len(all))]
@@ -280,7 +280,7 @@ func encodeNested(r *rand.Rand, s string) (encoded, how string) {
 	return s, how
 }
 
-// What the provider says is the reason for all of this.
+// The provider's message is the reason for showing the text at all, so it must survive.
 func TestScrubber_KeepsWhatWasNotSent(t *testing.T) {
 	s := NewScrubber(sampleSecrets...)
 	for _, text := range []string{
@@ -305,7 +305,7 @@ func TestScrubber_KeepsWhatWasNotSent(t *testing.T) {
 	}
 }
 
-// Nor does it take the words of a provider for an encoding, whichever secret was sent.
+// Real provider messages are not mistaken for encoded text.
 func TestScrubber_KeepsRealProviderMessages(t *testing.T) {
 	s := NewScrubber("Abc8Q~xYz.12_-34567890QwErTyUiOpAsDfGhJk")
 	for _, r := range refusalCases {
@@ -332,7 +332,7 @@ func TestScrubber_IsOneLineWithinItsBounds(t *testing.T) {
 		{"before " + sampleSecrets[0] + " after", "before [redacted] after", 100},
 		{"before " + sampleSecrets[0][:8] + " then", "before [redacted] then", 100},
 		{"token eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJ4In0.c2ln here", "token [redacted] here", 100},
-		// Taken apart by what is not shown, it would come together.
+		// A secret that is split by an invisible character would be joined again for display.
 		{"before " + sampleSecrets[0][:9] + "\x00" + sampleSecrets[0][9:] + " after", "before [redacted] after", 100},
 	} {
 		if c.want == "abcde…" {
@@ -345,7 +345,7 @@ func TestScrubber_IsOneLineWithinItsBounds(t *testing.T) {
 	}
 }
 
-// What goes on behind the window may be the rest of a secret.
+// The text beyond the window may be the rest of a secret.
 func TestScrubber_HidesASecretThatCrossesTheWindow(t *testing.T) {
 	secret := sampleSecrets[0]
 	for cut := 1; cut < len(secret); cut += 3 {
@@ -357,7 +357,7 @@ func TestScrubber_HidesASecretThatCrossesTheWindow(t *testing.T) {
 	}
 }
 
-// One character is in every text; a text that cannot be cleaned is not shown.
+// A one-character secret occurs in every text. A text that cannot be cleaned is dropped.
 func TestScrubber_DropsTextThatCannotBeCleaned(t *testing.T) {
 	for _, secret := range []string{"a", "redacted", "[redacted]", "e"} {
 		if got := NewScrubber(secret).Clean("the client is refused", 100); strings.Contains(got, secret) {
@@ -379,7 +379,7 @@ func TestScrubber_RevealsNoSecretWhenFormatted(t *testing.T) {
 	}
 }
 
-// countingReader counts what a pattern reads.
+// countingReader counts the characters that a pattern reads.
 type countingReader struct {
 	*strings.Reader
 	read *int
@@ -390,8 +390,8 @@ func (c countingReader) ReadRune() (r rune, size int, err error) {
 	return c.Reader.ReadRune()
 }
 
-// A hostile provider decides what is read here. A pattern that looks far ahead of what it
-// finds would read the same again and again.
+// A hostile provider controls this input. A pattern that scans far beyond its matches would read
+// the same text again and again.
 func TestScrubber_PatternsRunInLinearTime(t *testing.T) {
 	texts := map[string]string{
 		"base64 of base64": base64.StdEncoding.EncodeToString([]byte(base64.StdEncoding.EncodeToString(bytes.Repeat([]byte("abcd1234"), 1100)))),
@@ -439,13 +439,13 @@ func FuzzScrubber(f *testing.F) {
 		f.Add(secret, uint64(i), "the client sent ", " and is refused")
 	}
 	f.Fuzz(func(t *testing.T, secret string, seed uint64, before, after string) {
-		// Of a shorter one no piece is left where the text before it and its first
-		// character make an escape.
+		// Of a shorter secret, no recognizable fragment is left if its first character forms an
+		// escape sequence with the preceding text.
 		if len([]rune(secret)) < 2*gramSize || len(secret) > 300 || len(before)+len(after) > 1000 || !utf8.ValidString(secret) || strings.Contains(secret, "�") {
 			return
 		}
 		if toPrintableLine(secret) != secret || strings.Count(secret, secret[:1]) == len(secret) {
-			return // what cannot be seen is not shown in the first place
+			return // unprintable characters are never shown anyway
 		}
 		encoded, how := encodeNested(rand.New(rand.NewPCG(seed, 0)), secret)
 		got := NewScrubber(secret).Clean(before+encoded+after, lineLimit)

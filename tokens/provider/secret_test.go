@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// renderAllFormats renders a value in every way that could reach a log.
+// renderAllFormats formats a value in every way that could reach a log.
 func renderAllFormats(t *testing.T, v any) string {
 	t.Helper()
 	var b strings.Builder

@@ -8,21 +8,21 @@ import (
 	"strings"
 )
 
-// AuthStyle is how a client shows its credentials (RFC 6749, 2.3.1).
+// AuthStyle is how a client authenticates at the token endpoint (RFC 6749, 2.3.1).
 type AuthStyle string
 
-// The styles of authentication.
+// The authentication styles.
 const (
-	AuthAuto     AuthStyle = "auto"      // each in turn, and what worked from then on
-	AuthBasic    AuthStyle = "basic"     // in the Authorization header, form-urlencoded first
-	AuthPost     AuthStyle = "post"      // in the form
-	AuthBasicRaw AuthStyle = "basic_raw" // in the Authorization header as they are: some providers do not decode
+	AuthAuto     AuthStyle = "auto"      // try the three styles below in turn, and keep the one that works
+	AuthBasic    AuthStyle = "basic"     // the secret is in the Authorization header, form-urlencoded
+	AuthPost     AuthStyle = "post"      // the secret is in the form
+	AuthBasicRaw AuthStyle = "basic_raw" // like basic but not encoded, because some providers do not decode it
 
-	// These show no secret. The first three need an [Asserter].
+	// These styles send no secret. The first three need an [Asserter].
 	AuthPrivateKeyJWT   AuthStyle = "private_key_jwt"   // an assertion signed with the client's key
-	AuthClientSecretJWT AuthStyle = "client_secret_jwt" // one signed with its secret
-	AuthAssertionFile   AuthStyle = "assertion_file"    // what another provider has issued for the client
-	AuthTLS             AuthStyle = "tls_client_auth"   // the certificate of the connection (RFC 8705)
+	AuthClientSecretJWT AuthStyle = "client_secret_jwt" // an assertion signed with the client secret
+	AuthAssertionFile   AuthStyle = "assertion_file"    // an assertion that another provider has issued for the client
+	AuthTLS             AuthStyle = "tls_client_auth"   // a TLS client certificate (RFC 8705)
 )
 
 var errColon = errors.New("auth style basic_raw: the client id holds a colon, which ends it there; use basic or post")
@@ -50,15 +50,16 @@ func checkStyle(cfg Config) error {
 	return fmt.Errorf("auth style %q: want auto, basic, post, basic_raw, private_key_jwt, client_secret_jwt, assertion_file or tls_client_auth", cfg.AuthStyle)
 }
 
-// formEncodedCredentials are id and secret as RFC 6749 wants them in Basic: providers that
-// follow it refuse a raw "%" or ":".
+// formEncodedCredentials returns the client ID and secret encoded for Basic authentication as RFC
+// 6749 requires. Providers that follow it refuse a raw "%" or ":".
 func formEncodedCredentials(cfg Config) (id, secret string) {
 	return url.QueryEscape(cfg.ClientID), url.QueryEscape(cfg.ClientSecret.Reveal())
 }
 
-// stylesToTry are those to try in turn: the configured one, the one that has worked, or
-// all that make a difference. Five of ten providers do not decode Basic; most of
-// them take the form, which needs no second encoding, so that comes before.
+// stylesToTry returns the styles to try in order: the configured one, the one that worked before,
+// or all that produce different requests. Five of ten providers do not decode Basic credentials.
+// Most of those accept the form, which needs no second encoding, so AuthPost comes before
+// AuthBasicRaw.
 func (c *ClientCredentials) stylesToTry() []AuthStyle {
 	if s := c.cfg.AuthStyle; s != AuthAuto {
 		return []AuthStyle{s}
@@ -75,11 +76,10 @@ func (c *ClientCredentials) stylesToTry() []AuthStyle {
 	return all
 }
 
-// otherStyleMayWork reports whether a refusal can mean that the credentials were
-// looked for elsewhere or read in another way. Providers say so by name, as
-// invalid_request for a missing client_id, as access_denied, or by nothing but
-// their status. Anything else, a 429 above all, would only be sent twice, and so
-// would what is wrong whoever the client is.
+// otherStyleMayWork reports whether a refusal can mean that the provider expected the credentials
+// in another place or encoding. Providers report that as a client error, as invalid_request for a
+// missing client_id, as access_denied, or only by the status. Any other refusal, above all a 429 or
+// one that does not depend on the client's authentication, would just happen again.
 func otherStyleMayWork(e *Error) bool {
 	if e.throttled || e.rule.clientAuthenticated || e.Reach == Unreachable {
 		return false
@@ -93,9 +93,9 @@ func otherStyleMayWork(e *Error) bool {
 	return false
 }
 
-// moreInformative returns which of two refusals of one client tells an operator more; the
-// first, where both tell as much. The second style is often refused for nothing but
-// being the wrong one, and would hide what the first was told.
+// moreInformative returns the more useful of two refusals for an operator, or the first if they
+// rank equally. The second style is often refused only for being the wrong style, which would hide
+// the real reason in the first refusal.
 func moreInformative(first, second *Error) *Error {
 	if first == nil || second.throttled || second.informationRank() > first.informationRank() {
 		return second
@@ -103,16 +103,16 @@ func moreInformative(first, second *Error) *Error {
 	return first
 }
 
-// informationRank ranks what a refusal tells.
+// informationRank rates how useful a refusal is for an operator. Higher is better.
 func (e *Error) informationRank() int {
 	switch {
 	case e.Status == 0:
-		return 0 // no answer
+		return 0 // no response
 	case e.rule.credentialsMissing || e.OAuthError == "invalid_request":
-		return 2 // the credentials were not found where they were
+		return 2 // the provider did not find the credentials
 	case e.Code == CodeScope && e.OAuthError != "" && e.OAuthError != "access_denied",
 		e.OAuthError == "unsupported_grant_type", e.rule.clientAuthenticated:
-		return 6 // who may not have a scope has been recognised
+		return 6 // the client was authenticated before it was refused
 	case e.rule.specific:
 		return 5
 	case e.Words.Description != "" || len(e.Words.Codes) > 0:

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// styleOf is how a request shows the credentials of client().
+// styleOf returns the auth style of a request from a client with specialSecret.
 func styleOf(r *http.Request) AuthStyle {
 	switch {
 	case r.Header.Get("Authorization") == "":
@@ -25,7 +25,8 @@ func styleOf(r *http.Request) AuthStyle {
 	return AuthBasic
 }
 
-// singleStyleProvider is a provider that takes one style, and refuses each other in its own way.
+// singleStyleProvider accepts one auth style, and refuses each other style with a configurable
+// response.
 type singleStyleProvider struct {
 	accepts AuthStyle
 	refuses map[AuthStyle]func() *http.Response
@@ -68,7 +69,7 @@ func (p *singleStyleProvider) newClient(t *testing.T, style AuthStyle, secret st
 	return c
 }
 
-const specialSecret = "se+cr/et=%" // what encoding changes
+const specialSecret = "se+cr/et=%" // form encoding changes these characters
 
 func TestFetch_AutoFindsTheAcceptedStyle(t *testing.T) {
 	for _, refused := range []struct {
@@ -109,7 +110,7 @@ func TestFetch_AutoFindsTheAcceptedStyle(t *testing.T) {
 	}
 }
 
-// Where nothing is encoded the third style is the first.
+// If encoding changes nothing, basic_raw would be the same request as basic.
 func TestFetch_AutoSendsNoDuplicateRequest(t *testing.T) {
 	p := &singleStyleProvider{refuses: refuseAllWith(401, "")}
 	_, err := p.newClient(t, AuthAuto, "plain-secret_1").Fetch(t.Context())
@@ -129,7 +130,7 @@ func TestFetch_BasicRawDoesNotEncodeCredentials(t *testing.T) {
 	}
 }
 
-// A colon in the id ends it in Basic: that style is no choice then.
+// In unencoded Basic authentication a colon would end the client ID, so basic_raw is not tried.
 func TestFetch_AutoSkipsBasicRawIfTheIDHasAColon(t *testing.T) {
 	var seen int
 	c := newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(*http.Request) (*http.Response, error) {
@@ -208,7 +209,7 @@ func TestFetch_AutoReportsTheMostInformativeRefusal(t *testing.T) {
 	}
 }
 
-// A slow provider leaves no time for another style in this flight.
+// A slow provider leaves no time to try another style in this acquisition.
 func TestFetch_AutoStopsIfNoTimeIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0

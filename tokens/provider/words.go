@@ -15,7 +15,7 @@ import (
 	"unicode/utf8"
 )
 
-// Bounds of what is kept of a provider's words, in characters.
+// Limits, in characters, on how much of a provider's error response is kept.
 const (
 	maxLogged      = 300     // in a log or an error text
 	maxDescription = 1 << 10 // description, challenge
@@ -24,37 +24,38 @@ const (
 	maxCodes       = 8
 )
 
-// Words are what a provider wrote about a refusal: one line each, without control
-// characters and without anything that was sent to it. They tell an expired secret
-// from a wrong one. They stay on the node that was told; other nodes learn the code
-// and the pause.
+// Words holds the content of a provider's error response, which can for example distinguish an
+// expired secret from a wrong one. Each field is one line, without control characters or secrets of
+// the request. Words stay on the node that received them; other nodes get only the error code and
+// the backoff.
 type Words struct {
-	Code          string   `json:"error,omitempty"`             // as it was written, also where it is none of OAuth's
-	Description   string   `json:"error_description,omitempty"` // or what stands in its place
-	Codes         []string `json:"error_codes,omitempty"`       // Entra ID's, without "AADSTS"
+	Code          string   `json:"error,omitempty"`             // as sent, even if it is not an OAuth error code
+	Description   string   `json:"error_description,omitempty"` // or the provider's equivalent field
+	Codes         []string `json:"error_codes,omitempty"`       // Entra ID's codes, without "AADSTS"
 	TraceID       string   `json:"trace_id,omitempty"`
 	CorrelationID string   `json:"correlation_id,omitempty"`
 	Challenge     string   `json:"challenge,omitempty"` // WWW-Authenticate
-	Body          string   `json:"body,omitempty"`      // of text or JSON, the first 2 KiB; for whoever made the request, and never for a log
+	Body          string   `json:"body,omitempty"`      // the first 2 KiB of a text or JSON body; for the requester, never for a log
 }
 
-// WordsOf returns what an answer says beside its status, whoever wrote it, without
-// what by knows to have been sent. Body may be the beginning of the answer's.
+// WordsOf extracts the error details from the header and body of any server's response, and cleans
+// them with scrubber. The body may be incomplete. WordsOf exists for the application's own
+// packages, which use it for the responses of archives.
 func WordsOf(h http.Header, body []byte, scrubber *Scrubber) Words {
 	parsed := parseErrorResponse(h, body)
 	return parsed.scrubbed(scrubber)
 }
 
-// IsZero reports whether nothing was said.
+// IsZero reports whether all fields are empty.
 func (w Words) IsZero() bool {
 	return w.Code+w.Description+w.TraceID+w.CorrelationID+w.Challenge+w.Body == "" && len(w.Codes) == 0
 }
 
-// String returns what a log may hold of the words: at most 300 characters, without
-// the body, and without a code of OAuth's, which stands before them.
+// String returns a summary of at most 300 characters that is suitable for a log. It omits the body,
+// and also a standard OAuth error code, which Error prints itself.
 func (w Words) String() string { return w.formatLine(knownOAuthCode(w.Code) == "") }
 
-// WithCode is String where no code stands before it.
+// WithCode is like String, but always includes the error code.
 func (w Words) WithCode() string { return w.formatLine(true) }
 
 func (w Words) formatLine(withCode bool) string {
@@ -68,7 +69,8 @@ func (w Words) formatLine(withCode bool) string {
 	return strings.TrimPrefix(text+ids, " ")
 }
 
-// formatIDs are what a provider's support asks for, less what the description says.
+// formatIDs formats the IDs that a provider's support asks for, omitting those that the description
+// already contains.
 func (w Words) formatIDs(description string) string {
 	var ids []string
 	add := func(name, id string) {
@@ -85,23 +87,23 @@ func (w Words) formatIDs(description string) string {
 	return " (" + strings.Join(ids, ", ") + ")"
 }
 
-// errorResponse is what an answer says, as it was written: it may repeat what was sent.
+// errorResponse is a parsed error response that has not been scrubbed, so it may contain secrets.
 type errorResponse struct {
 	code, description  string
-	hasOAuthDetails    bool // the code came with other fields of an OAuth server's
+	hasOAuthDetails    bool // the code came with other fields that OAuth servers send
 	codes              []string
 	trace, correlation string
 
-	challenge                           string // the whole, and what it says
+	challenge                           string // the whole WWW-Authenticate header; its parameters follow
 	challengeCode, challengeDescription string
 
-	body       string // where it may be shown
+	body       string // empty if the body must not be shown
 	html, json bool
 }
 
-// wireError holds the fields of a refusal that are read. All are raw: a field of a
-// surprising type must not hide the others. Beside OAuth's they are Entra ID's,
-// Okta's, and those of gateways and of RFC 9457.
+// wireError holds the fields that are read from an error response: those of OAuth, Entra ID, Okta,
+// common gateways and RFC 9457. All are raw, so that a field of an unexpected type does not prevent
+// reading the others.
 type wireError struct {
 	Error            json.RawMessage `json:"error"`
 	ErrorDescription json.RawMessage `json:"error_description"`
@@ -117,7 +119,7 @@ type wireError struct {
 	Title            json.RawMessage `json:"title"`
 }
 
-// parseErrorResponse reads what an answer says beside its status.
+// parseErrorResponse extracts the error details from a response's header and body.
 func parseErrorResponse(h http.Header, body []byte) errorResponse {
 	var s errorResponse
 	s.challenge = strings.Join(h.Values("WWW-Authenticate"), ", ")
@@ -142,7 +144,7 @@ func parseErrorResponse(h http.Header, body []byte) errorResponse {
 	return s
 }
 
-// errorXML is a refusal by AWS STS, or by what speaks as it does.
+// errorXML matches an error of AWS STS or a compatible service.
 var errorXML = regexp.MustCompile(`^\s*<(?s:.*)<Code>([^<]*)</Code>\s*<Message>([^<]*)</Message>`)
 
 func (s *errorResponse) readJSON(body []byte) bool {
@@ -178,10 +180,11 @@ func (s *errorResponse) readForm(body []byte) {
 	}
 }
 
-// parseStringList reads an array of words or numbers, and leaves out what is no such word.
+// parseStringList reads the first limit elements of a JSON array of strings or numbers, and returns
+// the valid ones.
 func parseStringList(raw json.RawMessage, limit int, isValid func(string) bool) (values []string) {
 	var all []json.RawMessage
-	_ = json.Unmarshal(raw, &all) // what is no array holds none
+	_ = json.Unmarshal(raw, &all) // anything but an array yields no elements
 	for _, element := range all[:min(len(all), limit)] {
 		if value := strings.Trim(string(element), `"`); isValid(value) {
 			values = append(values, value)
@@ -197,8 +200,8 @@ func jsonStringOrEmpty(raw json.RawMessage) string {
 
 func isDigits(s string) bool { return s != "" && len(s) <= 12 && strings.Trim(s, "0123456789") == "" }
 
-// isHTML believes the body more than its type: a box that answers in the
-// provider's name does not ask what was wanted.
+// isHTML reports whether a response is an HTML page. It trusts the body more than the Content-Type,
+// because an intermediary that responds in the provider's place ignores which type was requested.
 func isHTML(h http.Header, body []byte) bool {
 	kind, _, _ := mime.ParseMediaType(h.Get("Content-Type"))
 	return strings.Contains(kind, "html") && !isObject(body) || bytes.HasPrefix(bytes.TrimSpace(body), []byte("<")) && !errorXML.Match(body)
@@ -209,8 +212,7 @@ func isText(h http.Header) bool {
 	return strings.HasPrefix(kind, "text/") || strings.HasSuffix(kind, "json") || kind == "application/x-www-form-urlencoded"
 }
 
-// withoutTokens returns a body that can be shown once it is scrubbed: one that
-// grants something is not.
+// withoutTokens returns the body as text to be scrubbed, or "" if it may contain a token.
 func withoutTokens(body []byte) string {
 	if !utf8.Valid(body) {
 		body = bytes.ToValidUTF8(body, []byte("?"))
@@ -224,11 +226,11 @@ func withoutTokens(body []byte) string {
 	return string(body)
 }
 
-// challengeParam is one of a challenge's: its name, and its value in quotes or without.
+// challengeParam matches a parameter of a challenge: its name and its quoted or unquoted value.
 var challengeParam = regexp.MustCompile(`([^\s,="]+)=(?:"((?:[^"\\]|\\.)*)|([^,]*))`)
 
-// parseChallenge finds error and error_description among the parameters of a challenge
-// (RFC 6750, 3).
+// parseChallenge extracts error and error_description from a WWW-Authenticate challenge (RFC 6750,
+// 3).
 func parseChallenge(challenge string) (code, description string) {
 	for _, p := range challengeParam.FindAllStringSubmatch(challenge[:min(len(challenge), scrubWindow)], -1) {
 		value := cmp.Or(quotedPair.ReplaceAllString(p[2], "$1"), strings.TrimSpace(p[3]))
@@ -244,15 +246,14 @@ func parseChallenge(challenge string) (code, description string) {
 
 var quotedPair = regexp.MustCompile(`\\(.)`)
 
-// oauthCode is the error code of OAuth's, or of the provider's own, that the answer
-// says; "" where it says none.
+// oauthCode returns the response's error code if the hint rules know it, and "" otherwise.
 func (s *errorResponse) oauthCode() string {
 	return cmp.Or(knownOAuthCode(s.code), knownOAuthCode(s.challengeCode))
 }
 
-// isFromOAuthServer reports whether only an OAuth server writes what was said. A code that is
-// not known has to look like one and to be explained: gateways write an "error" as
-// well.
+// isFromOAuthServer reports whether only an OAuth server would send this response. An unknown error
+// code must look like an identifier and come with details, because gateways send an "error" field
+// too.
 func (s *errorResponse) isFromOAuthServer() bool {
 	if known := s.oauthCode(); known != "" && known != "unauthorized" {
 		return true
@@ -260,7 +261,7 @@ func (s *errorResponse) isFromOAuthServer() bool {
 	return s.hasOAuthDetails && isIdentifier(s.code)
 }
 
-// hasNoReason reports whether no reason was given.
+// hasNoReason reports whether the response gives no reason beyond its status.
 func (s *errorResponse) hasNoReason() bool {
 	parsed := lowerAlphanumeric(s.code + s.description + s.challengeDescription + s.body)
 	return !s.html && (parsed == "" || parsed == "forbidden" || parsed == "403forbidden")
@@ -272,7 +273,7 @@ func isIdentifier(s string) bool {
 	})
 }
 
-// scrubbed are what may be shown of what was said.
+// scrubbed returns the parts of the response that may be shown.
 func (s *errorResponse) scrubbed(scrubber *Scrubber) Words {
 	w := Words{
 		Code:          scrubber.Clean(cmp.Or(s.code, s.challengeCode), maxCode),
@@ -290,7 +291,7 @@ func (s *errorResponse) scrubbed(scrubber *Scrubber) Words {
 
 var entraCode = regexp.MustCompile("AADSTS([0-9]+)")
 
-// entraCodes are Entra ID's codes, from their own field and from the description.
+// entraCodes returns Entra ID's error codes, from their own field and from the description.
 func (s *errorResponse) entraCodes() []string {
 	codes := slices.Clone(s.codes)
 	for _, found := range entraCode.FindAllStringSubmatch(s.description[:min(len(s.description), scrubWindow)], -1) {
@@ -305,7 +306,7 @@ func isObject(body []byte) bool {
 	return bytes.HasPrefix(bytes.TrimLeft(body, " \t\r\n"), []byte("{"))
 }
 
-// jsonString decodes a JSON string; null and absent are the empty string.
+// jsonString decodes a JSON string. A null or absent value yields "".
 func jsonString(raw json.RawMessage) (string, bool) {
 	if len(raw) == 0 {
 		return "", true
@@ -315,7 +316,7 @@ func jsonString(raw json.RawMessage) (string, bool) {
 	return s, err == nil
 }
 
-// knownOAuthCode returns an error code if the table of clues knows it, else "".
+// knownOAuthCode returns code if it occurs in hintRules, and "" otherwise.
 func knownOAuthCode(code string) string {
 	if slices.ContainsFunc(hintRules, func(c hintRule) bool { return slices.Contains(strings.Fields(c.code), code) }) {
 		return code
@@ -325,7 +326,7 @@ func knownOAuthCode(code string) string {
 
 var nonAlphanumeric = regexp.MustCompile("[^a-z0-9]+")
 
-// lowerAlphanumeric returns the letters and digits of s in lower case.
+// lowerAlphanumeric returns the ASCII letters and digits of s in lower case.
 func lowerAlphanumeric(s string) string {
 	return nonAlphanumeric.ReplaceAllString(strings.ToLower(s), "")
 }

@@ -20,11 +20,11 @@ import (
 	"orthanc-oauth/internal/testkit/doctest"
 )
 
-// refusalCases are what providers answer, by their documentation and as seen, and the
-// words of the hint that tell which one it is.
+// refusalCases lists error responses of providers, from their documentation and from observation,
+// each with a distinctive part of the expected hint.
 var refusalCases = []struct {
 	name   string
-	host   string // the endpoint's; any when empty
+	host   string // the endpoint's host; a default if empty
 	status int
 	body   string
 	code   Code
@@ -145,7 +145,7 @@ func oauthErrorBody(code, text string) string {
 	return fmt.Sprintf(`{"error":%s,"error_description":%s}`, mustJSON(code), mustJSON(text))
 }
 
-// fixedResponder is a provider that answers all alike.
+// fixedResponder returns a provider that sends the same response to every request.
 func fixedResponder(status int, header http.Header, body string) roundTripper {
 	return func(r *http.Request) (*http.Response, error) {
 		if r.Body != nil {
@@ -180,7 +180,7 @@ func TestFetch_GivesTheOperatorAHint(t *testing.T) {
 	}
 }
 
-// Each row of the table is needed: there is an answer that leads to it.
+// Every hint rule is needed: some response matches it.
 func TestHintRules_EachIsReached(t *testing.T) {
 	var reached []string
 	for _, r := range refusalCases {
@@ -193,7 +193,7 @@ func TestHintRules_EachIsReached(t *testing.T) {
 	}
 	for _, c := range hintRules {
 		if c.hint == "" {
-			continue // it says what the refusal means, and another what to do
+			continue // this rule sets only the code, and another one supplies the hint
 		}
 		if !slices.Contains(reached, c.hint) {
 			t.Errorf("no answer leads to %q", c.hint)
@@ -211,7 +211,7 @@ func TestFetch_KeepsTheProvidersErrorMessage(t *testing.T) {
 		header http.Header
 		body   string
 		want   Words
-		log    string // what the error's text has
+		log    string // the expected end of the error's text
 	}{
 		{
 			"Entra ID", 401, nil, `{"error":"invalid_client","error_description":"AADSTS7000222: The keys are expired.","error_codes":[7000222],"trace_id":"t-1","correlation_id":"c-1"}`,
@@ -326,7 +326,7 @@ func TestWords_AreBounded(t *testing.T) {
 	}
 }
 
-// endlessBody is a body without end.
+// endlessBody is a body that never ends.
 type endlessBody struct{}
 
 func (endlessBody) Read(p []byte) (int, error) {
@@ -346,7 +346,8 @@ func TestFetch_AnEndlessRefusalEnds(t *testing.T) {
 	})
 }
 
-// startEchoEndpoint repeats all that it was sent, in one encoding, in all places that are read.
+// startEchoEndpoint starts an endpoint that echoes everything it receives, in one encoding, in
+// every field that the client reads.
 func startEchoEndpoint(t *testing.T, e echoEncoder, status int) testTarget {
 	return tlsEndpoint(t, func(w http.ResponseWriter, r *http.Request) {
 		sent := []string{r.Header.Get("Authorization"), strings.TrimPrefix(r.Header.Get("Authorization"), "Basic "), r.PostForm.Encode()}
@@ -419,7 +420,7 @@ func TestFetch_EchoedSecretsAreScrubbed(t *testing.T) {
 	}
 }
 
-// What is no HTTP stands in the error of the transport.
+// The transport's error quotes a response that is not HTTP.
 func TestFetch_TransportErrorsContainNoSecret(t *testing.T) {
 	for _, answer := range []string{"%s", "HTTP/1.1 %s\r\n\r\n", "HTTP/1.1 400 Bad\r\n%s\r\n\r\n", "HTTP/1.1 400 Bad\r\nTransfer-Encoding: %s\r\n\r\n", "HTTP/1.1 400 Bad\r\nContent-Length: %s\r\n\r\n"} {
 		p := tlsTarget(hijackWith(func(c net.Conn) { fmt.Fprintf(c, answer, "s%:é canary") }))(t)
@@ -443,7 +444,7 @@ func TestFetch_MalformedProxyResponseLeaksNoPassword(t *testing.T) {
 	}
 }
 
-// A proxy is sent a password too.
+// The proxy's password is a secret of the request too.
 func TestFetch_EchoedProxyPasswordIsScrubbed(t *testing.T) {
 	p := tlsTarget(respondWith(401, "text/plain", "you came with proxy-canary-password"))(t)
 	p.transport.TLSClientConfig.ServerName = "example.com"
@@ -454,8 +455,8 @@ func TestFetch_EchoedProxyPasswordIsScrubbed(t *testing.T) {
 	}
 }
 
-// Operators search for what their provider says. Of messages that can mean several things
-// the log says more.
+// Operators search the documentation for their provider's message. The page lists only messages
+// with one specific cause; for the others, the log says more.
 func TestDocs_HintsAreThoseOfTheCode(t *testing.T) {
 	messages := map[string][]string{}
 	var hints []string
@@ -476,7 +477,7 @@ func TestDocs_HintsAreThoseOfTheCode(t *testing.T) {
 	doctest.Hold(t, "../../docs/operations/messages.md", "provider", table.String())
 }
 
-// describeConditions are what the row is taken for, as the page shows it.
+// describeConditions returns the rule's conditions as the documentation shows them.
 func (c *hintRule) describeConditions() string {
 	var all []string
 	for code := range strings.FieldsSeq(c.aadsts) {

@@ -1,15 +1,31 @@
-// Package assertion makes the signed statements by which a client proves to a token
-// endpoint who it is, without showing a secret (RFC 7523, 2.2): private_key_jwt,
-// client_secret_jwt, and what another provider has issued for it.
+// Package assertion lets an OAuth2 client authenticate with a signed JWT instead of sending a
+// secret (RFC 7523, 2.2). A [Signer] implements private_key_jwt and client_secret_jwt, and a [File]
+// passes on a JWT that another provider has issued for the client. Both are used as the Assertion
+// of a provider.Config:
 //
-// Keys come as PEM, JWK or PFX. The package reads no files and keeps no secret on
-// disk; whoever follows a file makes a new Signer when it has changed.
+//	key, err := os.ReadFile("client.pem")
+//	if err != nil {
+//		return err
+//	}
+//	signer, err := assertion.New(assertion.Config{ClientID: "radiology", Key: key})
+//	if err != nil {
+//		return err
+//	}
+//	client, err := provider.NewClientCredentials(provider.Config{
+//		TokenEndpoint: "https://login.example.org/token",
+//		ClientID:      "radiology",
+//		AuthStyle:     provider.AuthPrivateKeyJWT,
+//		Assertion:     signer,
+//	})
+//
+// Keys may be in PEM, JWK or PFX format. The package reads and writes no files. A program that
+// watches a key file creates a new Signer when the file changes.
 package assertion
 
 import (
 	"cmp"
 	"crypto/rand"
-	"crypto/sha1" //nolint:gosec // see thumbprint
+	"crypto/sha1" //nolint:gosec // see thumbprintHeader
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
@@ -25,45 +41,46 @@ import (
 	"orthanc-oauth/internal/secret"
 )
 
-// An assertion is valid from a little before it is made, as clocks differ and Date is
-// cut to seconds, until less than the five minutes that SMART allows at most.
+// An assertion is valid from a little before its creation, because clocks differ and the Date
+// header is truncated to seconds. It expires in less than the five minutes that SMART allows.
 const (
 	backdateMargin = 10 * time.Second
 	validityPeriod = 4 * time.Minute
 )
 
-// Config describes a client that signs. One of Key and Secret is set.
+// Config configures a Signer. Set either Key or Secret.
 type Config struct {
 	ClientID  string
 	Key       []byte      // the content of a PEM, JWK or PFX file (private_key_jwt)
-	Password  secret.Text // of an encrypted Key
+	Password  secret.Text // decrypts Key, if that is encrypted
 	Secret    secret.Text // the client secret (client_secret_jwt)
-	KeyID     string      // "kid"; the JWK's own when empty
-	Algorithm string      // the JWK's own, or else what fits the key and Supported, when empty
-	Supported []string    // what the provider says it takes; empty: not known
-	Audience  string      // the token endpoint when empty
-	// Issuer is the provider's name, and the audience instead of Audience, as RFC 10070
-	// has it.
+	KeyID     string      // the "kid" header; the JWK's key ID if empty
+	Algorithm string      // if empty, the JWK's algorithm, or else the best one that fits the key and Supported
+	Supported []string    // the algorithms that the provider advertises; empty if unknown
+	Audience  string      // the token endpoint if empty
+	// Issuer is the provider's issuer identifier. If set, it is used as the audience instead of
+	// Audience, as RFC 10070 specifies.
 	Issuer string
-	// SMART and ADFS say what kind of provider it is. SMART demands a name of each key: one
-	// without gets its thumbprint, and signs with RS384 if it can. AD FS knows no PS256.
+	// SMART and ADFS select the conventions of these kinds of provider. SMART requires a key ID: a
+	// key without one gets its thumbprint as ID, and signs with RS384 if it can. AD FS does not
+	// support PS256.
 	SMART, ADFS bool
-	// Certificate is the PEM text with the key's certificate, which the assertion names.
-	// When empty, that beside the key is taken, if there is one.
+	// Certificate is the key's certificate in PEM format. The assertion's header carries its
+	// thumbprint. If it is empty, a matching certificate in Key is used, if there is one.
 	Certificate []byte
 }
 
-// Signer makes the assertions of one client. It is safe for concurrent use, and
-// redacts itself.
+// Signer creates the assertions of one client. It is safe for concurrent use, and does not reveal
+// its key in fmt or slog.
 type Signer struct {
 	clientID, audience string
 	signer             jose.Signer
-	public             *jose.JSONWebKey // not valid where a secret signs
-	certificate        *certificate     // nil where none is named
+	public             *jose.JSONWebKey // invalid if the client signs with a secret
+	certificate        *certificate     // nil if the header names no certificate
 }
 
-// New reads the key. Its errors name the setting that is wrong, and nothing that is in
-// a key.
+// New parses the key and returns a Signer. Its errors name the setting that is wrong and contain no
+// key material.
 func New(cfg Config) (*Signer, error) {
 	if cfg.ClientID == "" {
 		return nil, errors.New("ClientId is empty")
@@ -101,20 +118,20 @@ func New(cfg Config) (*Signer, error) {
 	return s, nil
 }
 
-// thumbprintHeader names a certificate in a header: by SHA-256, but AD FS knows only SHA-1
-// (MSAL for Go, accesstokens.Credential.JWT).
+// thumbprintHeader returns the JWT header field that identifies a certificate. It uses SHA-256,
+// except for AD FS, which supports only SHA-1 (MSAL for Go, accesstokens.Credential.JWT).
 func thumbprintHeader(c *certificate, adfs bool) (name jose.HeaderKey, value string) {
 	if adfs {
-		digest := sha1.Sum(c.Raw) //nolint:gosec // a name, which the signature covers
+		digest := sha1.Sum(c.Raw) //nolint:gosec // only an identifier, and covered by the signature
 		return "x5t", base64.RawURLEncoding.EncodeToString(digest[:])
 	}
 	digest := sha256.Sum256(c.Raw)
 	return "x5t#S256", base64.RawURLEncoding.EncodeToString(digest[:])
 }
 
-// KeySet returns what the provider has to know of the client's key, as it is registered or
-// published (RFC 7517, 5). A key without a name gets its thumbprint, to be set as KeyID.
-// The set is empty if the client signs with its secret.
+// KeySet returns the client's public key as a JWK set (RFC 7517, 5), to be registered at the
+// provider or published. A key without an ID gets its thumbprint, which should then be set as
+// KeyID. The set is empty if the client signs with its secret.
 func (s *Signer) KeySet() jose.JSONWebKeySet {
 	set := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{}}
 	if s.public.Valid() {
@@ -123,7 +140,7 @@ func (s *Signer) KeySet() jose.JSONWebKeySet {
 	return set
 }
 
-// jwtClaims are those of RFC 7523, 3. Entra ID wants nbf, others iat.
+// jwtClaims are the claims of RFC 7523, 3. Entra ID requires nbf, and other providers require iat.
 type jwtClaims struct {
 	Issuer    string `json:"iss"`
 	Subject   string `json:"sub"`
@@ -134,8 +151,8 @@ type jwtClaims struct {
 	Expires   int64  `json:"exp"`
 }
 
-// Assertion returns a new assertion for a token endpoint, made at a moment of the
-// provider's clock. Each has an id of its own: providers refuse one that they have seen.
+// Assertion returns a new assertion for a token endpoint. now is the current time on the provider's
+// clock. Each assertion has a unique ID, because providers refuse one that they have already seen.
 func (s *Signer) Assertion(endpoint string, now time.Time) (secret.Text, error) {
 	from := now.Add(-backdateMargin).Unix()
 	payload, err := json.Marshal(jwtClaims{
@@ -153,8 +170,9 @@ func (s *Signer) Assertion(endpoint string, now time.Time) (secret.Text, error) 
 	return secret.New(text), err
 }
 
-// Warning says what is wrong with the certificate by its dates, or "". It is no error:
-// some providers look at the key alone, and this machine's clock may be the wrong one.
+// Warning describes a certificate that has expired or is not yet valid, and returns "" otherwise.
+// This is not an error, because some providers check only the key, and this machine's clock may be
+// wrong.
 func (s *Signer) Warning(now time.Time) string {
 	switch c := s.certificate; {
 	case c == nil:
@@ -177,14 +195,14 @@ func (s *Signer) Format(f fmt.State, _ rune) {
 // LogValue implements slog.LogValuer.
 func (s *Signer) LogValue() slog.Value { return slog.StringValue(s.String()) }
 
-// File is an assertion that somebody else writes and renews, such as the token of a
-// Kubernetes service account. It is read for each request.
+// File reads an assertion that another program writes and renews, such as the token of a Kubernetes
+// service account. It is called for each request.
 type File func() (secret.Text, error)
 
-// maxAssertion is more than any workload's token has.
+// maxAssertion is larger than any real workload token.
 const maxAssertion = 64 << 10
 
-// Assertion returns what is in the file now.
+// Assertion returns the file's current content, after checking that it looks like a JWT.
 func (f File) Assertion(string, time.Time) (secret.Text, error) {
 	content, err := f()
 	if err != nil {

@@ -33,7 +33,7 @@ const (
 	longSecret = "canary-secret-of-more-than-32-bytes"
 )
 
-// generateKeyFiles returns what openssl writes, and JWKs of the same keys, by name.
+// generateKeyFiles returns key files made by openssl, and JWKs of the same keys, by name.
 func generateKeyFiles(t testing.TB) map[string][]byte {
 	t.Helper()
 	testenv.Command(t, "openssl")
@@ -50,7 +50,7 @@ func generateKeyFiles(t testing.TB) map[string][]byte {
 		"genpkey -algorithm ED25519 -out ed25519",
 		"genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out p256",
 		"genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-521 -out p521",
-		"ecparam -name secp384r1 -genkey -out p384", // SEC 1, behind its parameters
+		"ecparam -name secp384r1 -genkey -out p384", // SEC 1, preceded by its parameters
 	} {
 		cmd := exec.CommandContext(t.Context(), "openssl", strings.Fields(args)...)
 		cmd.Dir = dir
@@ -96,7 +96,7 @@ func marshalJWK(t testing.TB, k jose.JSONWebKey) []byte {
 	return text
 }
 
-// assertionHeader returns that of a new assertion.
+// assertionHeader returns the JWT header of a new assertion.
 func assertionHeader(t testing.TB, s *Signer) map[string]string {
 	t.Helper()
 	text, err := s.Assertion("https://idp.example/token", time.Now())
@@ -109,8 +109,8 @@ func assertionHeader(t testing.TB, s *Signer) map[string]string {
 	return h
 }
 
-// A strict provider takes what each kind of file signs. Each request of one client has
-// an id of its own, or the second would be refused.
+// A strict provider accepts the assertions from every key format. Each assertion has a unique ID,
+// or the second request would be refused.
 func TestSigner_IsAcceptedForEveryKeyFormat(t *testing.T) {
 	files := generateKeyFiles(t)
 	for name, want := range map[string]string{
@@ -136,7 +136,7 @@ func TestSigner_SignsWithAClientSecret(t *testing.T) {
 	checkFetchesTwice(t, idp, provider.AuthClientSecretJWT, s)
 }
 
-// What one kind of provider takes, another refuses.
+// An assertion that one kind of provider accepts is refused by another kind.
 func TestSigner_IsRefusedByAProviderOfAnotherKind(t *testing.T) {
 	files := generateKeyFiles(t)
 	const issuer = "https://idp.example"
@@ -252,7 +252,7 @@ func TestSigner_NamesKeyAndCertificate(t *testing.T) {
 	}
 }
 
-// What is published verifies what is signed, under the same name, and has nothing private.
+// The published key verifies the assertions, has the same key ID, and contains no private part.
 func TestSigner_PublishesItsKey(t *testing.T) {
 	files := generateKeyFiles(t)
 	for name, want := range map[string]Config{
@@ -321,7 +321,7 @@ func TestSigner_ShowsNoKey(t *testing.T) {
 	}
 }
 
-// A file is read for each request, so that its renewal needs nobody.
+// The file is read for each request, so a renewed assertion takes effect automatically.
 func TestFile_ReturnsTheCurrentContent(t *testing.T) {
 	content, fails := "", error(nil)
 	f := File(func() (secret.Text, error) { return secret.New(content), fails })
@@ -348,7 +348,8 @@ func TestFile_ReturnsTheCurrentContent(t *testing.T) {
 	}
 }
 
-// FuzzParse: a damaged key file is an error. PFX is left to the library that reads it.
+// FuzzParse checks that a damaged key file yields an error. PFX is left to the library that parses
+// it.
 func FuzzParse(f *testing.F) {
 	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(f, err)

@@ -23,22 +23,22 @@ import (
 
 type certificate = x509.Certificate
 
-// signingKey is what signs, and what came with it.
+// signingKey is a private key or client secret, with the metadata from its file.
 type signingKey struct {
 	private      any // *rsa.PrivateKey, *ecdsa.PrivateKey, or []byte of a secret
 	id           string
 	algorithm    string
 	certificates []*certificate // unsorted
-	certificate  *certificate   // the key's own
+	certificate  *certificate   // the certificate that matches the key
 }
 
-// What a key can be too small for.
+// Minimum key sizes.
 const (
 	minRSABits     = 2048 // bits (RFC 7518, 3.3)
 	minSecretBytes = 32   // bytes (RFC 7518, 3.2)
 )
 
-// Errors begin with the names of settings.
+// These errors begin with the name of the setting that is wrong.
 var (
 	errNoKey               = errors.New("PrivateKeyFile is empty or not set")
 	errKeyFormat           = errors.New("PrivateKeyFile holds no private key: want PEM, JWK or PFX")
@@ -52,7 +52,7 @@ var (
 	errShortSecret         = fmt.Errorf("ClientSecret is shorter than the %d characters that client_secret_jwt needs", minSecretBytes)
 )
 
-// loadSigningKey returns the key of a configuration with its certificate.
+// loadSigningKey returns the configured key with its matching certificate, if there is one.
 func loadSigningKey(cfg Config) (*signingKey, error) {
 	if !cfg.Secret.IsZero() {
 		if len(cfg.Secret.Reveal()) < minSecretBytes {
@@ -83,7 +83,7 @@ func loadSigningKey(cfg Config) (*signingKey, error) {
 	return k, nil
 }
 
-// parseKeyFile reads the content of a key file, of whichever kind.
+// parseKeyFile detects the format of a key file and parses it.
 func parseKeyFile(content []byte, password string) (k *signingKey, err error) {
 	text := bytes.TrimSpace(content)
 	switch {
@@ -93,7 +93,7 @@ func parseKeyFile(content []byte, password string) (k *signingKey, err error) {
 		k, err = parseJWK(text)
 	case bytes.Contains(text, []byte("-----BEGIN ")):
 		k, err = parsePEM(text, password)
-	case content[0] == 0x30: // a SEQUENCE
+	case content[0] == 0x30: // an ASN.1 SEQUENCE
 		k, err = parsePFX(content, password)
 	default:
 		return nil, errKeyFormat
@@ -125,7 +125,7 @@ func parseJWK(text []byte) (*signingKey, error) {
 		text = set.Keys[0]
 	}
 	var j jose.JSONWebKey
-	if j.UnmarshalJSON(text) != nil { // its text may quote the key's
+	if j.UnmarshalJSON(text) != nil { // the error is dropped, because it may quote the key
 		return nil, errKeyFormat
 	}
 	if j.IsPublic() {
@@ -135,7 +135,7 @@ func parseJWK(text []byte) (*signingKey, error) {
 }
 
 func parsePEM(text []byte, password string) (*signingKey, error) {
-	switch n := bytes.Count(text, []byte("PRIVATE KEY-----")) / 2; { // a beginning and an end each
+	switch n := bytes.Count(text, []byte("PRIVATE KEY-----")) / 2; { // each key has a BEGIN and an END line
 	case n > 1:
 		return nil, errSeveralKeys
 	case n == 0 && bytes.Contains(text, []byte("PUBLIC KEY-----")):
@@ -164,7 +164,7 @@ func parsePEM(text []byte, password string) (*signingKey, error) {
 	return nil, errKeyFormat
 }
 
-// pemBlocks are those of a PEM text.
+// pemBlocks iterates over the blocks of a PEM text.
 func pemBlocks(text []byte) func(yield func(*pem.Block) bool) {
 	return func(yield func(*pem.Block) bool) {
 		for {
@@ -200,14 +200,15 @@ func parsePFX(der []byte, password string) (*signingKey, error) {
 	return &signingKey{private: private, certificates: append(others, leaf)}, nil
 }
 
-// chooseAlgorithm returns the algorithm that is wanted, or else the best that is supported.
+// chooseAlgorithm returns the configured algorithm or, if there is none, the best one that the
+// provider supports.
 func (k *signingKey) chooseAlgorithm(cfg Config) (jose.SignatureAlgorithm, error) {
 	possible, wanted := k.possibleAlgorithms(cfg), cmp.Or(cfg.Algorithm, k.algorithm)
 	switch {
 	case len(possible) == 0:
 		return "", errors.New("PrivateKeyFile holds an ECDSA key of a curve that is not used here: want P-256 or P-384")
 	case wanted != "" && !slices.Contains(possible, wanted):
-		return "", fmt.Errorf("Algorithm %q does not fit the key, which signs with %s", wanted, strings.Join(possible, ", ")) //nolint:staticcheck // begins with the name of a key
+		return "", fmt.Errorf("Algorithm %q does not fit the key, which signs with %s", wanted, strings.Join(possible, ", ")) //nolint:staticcheck // begins with the name of a setting
 	case wanted != "":
 		return jose.SignatureAlgorithm(wanted), nil
 	case len(cfg.Supported) == 0:
@@ -221,8 +222,9 @@ func (k *signingKey) chooseAlgorithm(cfg Config) (jose.SignatureAlgorithm, error
 	return "", fmt.Errorf("the provider says that it takes assertions signed with %s, and the key signs with %s; use another key, or set Algorithm to try all the same", strings.Join(cfg.Supported[:min(len(cfg.Supported), 8)], ", "), strings.Join(possible, ", "))
 }
 
-// possibleAlgorithms are the algorithms that the key can sign with, the likeliest first: Entra ID,
-// which wants a certificate, asks for PS256, and the others take RS256 at least.
+// possibleAlgorithms returns the algorithms that the key can sign with, the most likely to be
+// accepted first. Entra ID, which requires a certificate, asks for PS256, and the other providers
+// accept at least RS256.
 func (k *signingKey) possibleAlgorithms(cfg Config) []string {
 	switch p := k.private.(type) {
 	case []byte:
@@ -246,8 +248,8 @@ func (k *signingKey) possibleAlgorithms(cfg Config) []string {
 	return nil
 }
 
-// publicJWK returns the public half under the key's name, or else its thumbprint (RFC 7638).
-// There is none of a secret.
+// publicJWK returns the public key, with the key's ID or else its thumbprint (RFC 7638) as ID. For
+// a client secret it returns the zero value.
 func (k *signingKey) publicJWK(algorithm jose.SignatureAlgorithm) jose.JSONWebKey {
 	signer, ok := k.private.(crypto.Signer)
 	if !ok {
@@ -255,7 +257,7 @@ func (k *signingKey) publicJWK(algorithm jose.SignatureAlgorithm) jose.JSONWebKe
 	}
 	public := jose.JSONWebKey{Key: signer.Public(), KeyID: k.id, Algorithm: string(algorithm), Use: "sig"}
 	if public.KeyID == "" {
-		thumbprint, _ := public.Thumbprint(crypto.SHA256) // fails only for keys that do not sign here
+		thumbprint, _ := public.Thumbprint(crypto.SHA256) // fails only for key types that this package does not accept
 		public.KeyID = base64.RawURLEncoding.EncodeToString(thumbprint)
 	}
 	return public
