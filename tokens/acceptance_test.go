@@ -51,10 +51,10 @@ func TestFallback_IsSentUntilTheServerAcceptsTheNewToken(t *testing.T) {
 		x.checkSent(x.get(), "tok-2")
 		x.checkSent(x.upload(), "tok-2")
 		if wants := w.backend.drainWants(); len(wants) != 0 || p.requestCount() != 2 || len(w.backend.confirms) != 0 || x.isMarkedRejected() {
-			t.Errorf("complained: %+v, %d acquisitions, %d confirmations", wants, p.requestCount(), len(w.backend.confirms))
+			t.Errorf("requested a replacement: %+v, %d acquisitions, %d confirmations", wants, p.requestCount(), len(w.backend.confirms))
 		}
 		if n := strings.Count(w.log.String(), "does not take the new token yet"); n != 1 {
-			t.Errorf("said %d times", n)
+			t.Errorf("logged %d times", n)
 		}
 	})
 }
@@ -274,7 +274,7 @@ func TestFallback_AmbiguousRejections(t *testing.T) {
 		x.drainTokens()
 		time.Sleep(newTokenAge)
 		if x.get(); strings.Contains(x.drainTokens(), "tok-1") {
-			t.Error("gone back to a token that was refused")
+			t.Error("fell back to a rejected token")
 		}
 	})
 }
@@ -289,7 +289,7 @@ func TestFallback_LateRejectionOfATokenAcceptedSince(t *testing.T) {
 		x.checkSent(x.get(), "tok-2 tok-2")
 		x.checkSent(query(), "tok-2")
 		if wants := w.backend.drainWants(); len(wants) != 0 {
-			t.Errorf("complained: %+v", wants)
+			t.Errorf("requested a replacement: %+v", wants)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) { // an upload that is sent with the previous token
@@ -300,7 +300,7 @@ func TestFallback_LateRejectionOfATokenAcceptedSince(t *testing.T) {
 		upload := x.startDelayed(x.newRequest(t.Context(), http.MethodPost, struct{ io.Reader }{strings.NewReader("study")}))
 		x.get()
 		if r := upload(); !errors.Is(r.Cause, ErrUnrepeatable) || len(w.backend.drainWants()) != 0 {
-			t.Errorf("status %d, cause %v, or a complaint", r.status, r.Cause)
+			t.Errorf("status %d, cause %v, or a replacement was requested", r.status, r.Cause)
 		}
 	})
 }

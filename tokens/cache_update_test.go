@@ -135,7 +135,7 @@ func TestApplyChange_IgnoresOutdatedChanges(t *testing.T) {
 			{"the same", backend.Change{Entry: second}, "tok-2"},
 			{"a floor below it", backend.Change{Entry: second, Floor: first.Gen}, "tok-2"},
 			{"its end", backend.Change{Floor: second.Gen}, ""},
-			{"what was told before that", backend.Change{Entry: second, Floor: first.Gen}, ""},
+			{"an earlier change", backend.Change{Entry: second, Floor: first.Gen}, ""},
 			{"and before", backend.Change{Entry: first}, ""},
 		} {
 			if w.manager.applyChange(key, c.change); w.source.cachedValue() != c.holds {
@@ -211,7 +211,7 @@ func TestApplyChange_ReleasesAWaitingUpload(t *testing.T) {
 		}
 		close(hangs)
 		if r := <-refused; !errors.Is(r.Cause, context.DeadlineExceeded) {
-			t.Errorf("who complained: status %d, %v", r.status, r.Cause)
+			t.Errorf("the rejected request: status %d, %v", r.status, r.Cause)
 		}
 		x.expectSuccess("elsewhere")
 	})
@@ -397,7 +397,7 @@ func TestPeerReplacement_UploadsToTheSameServerWait(t *testing.T) {
 			"until the newer token is there": {func(w *testProcess) { w.renewTo("tok-2") }, time.Second, "tok-2"},
 			"until the provider refuses":     {func(w *testProcess) { w.manager.applyChange(w.source.Key(), backend.Change{Refused: true}) }, time.Second, "tok-1"},
 			"for no longer than a flight":    {func(*testProcess) {}, replacementWaitTimeout, "tok-1"},
-			"however often it is told": {func(w *testProcess) {
+			"however often it is announced": {func(w *testProcess) {
 				time.Sleep(time.Second)
 				s, _ := w.manager.Source("x")
 				w.announcePeerReplacement(&fakeServer{Source: s}, w.source.cached.Load().stamp.ID)

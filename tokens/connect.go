@@ -103,7 +103,7 @@ func (attempt *connectAttempt) setStage(stage string) { attempt.stage.Store(&sta
 func (attempt *connectAttempt) withStageTrace(ctx context.Context) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		ConnectStart:      func(string, string) { attempt.setStage("TCP") },
-		ConnectDone:       func(string, string, error) { attempt.setStage("the proxy") }, // unless TLS begins now
+		ConnectDone:       func(string, string, error) { attempt.setStage("the proxy") }, // overwritten if a TLS handshake follows at once
 		TLSHandshakeStart: func() { attempt.setStage("TLS") },
 		TLSHandshakeDone:  func(tls.ConnectionState, error) { attempt.setStage("the proxy") },
 	})

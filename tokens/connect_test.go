@@ -18,8 +18,8 @@ func TestSlowProvider_SlowConnectionOrResponseStillYieldsAToken(t *testing.T) {
 		connectTime, took time.Duration
 		hint              string // expected in the errors of callers that time out
 	}{
-		{"a way of 5 s", 5 * time.Second, 0, ""},
-		{"a way of 25 s", 25 * time.Second, 0, "DNS"},
+		{"connecting takes 5 s", 5 * time.Second, 0, ""},
+		{"connecting takes 25 s", 25 * time.Second, 0, "DNS"},
 		{"an answer after 8 s", 0, 8 * time.Second, ""},
 		{"an answer after 12 s", 0, 12 * time.Second, "provider is slow"},
 		{"an answer after 55 s", 0, 55 * time.Second, "provider is slow"},
@@ -85,10 +85,10 @@ func TestSlowProvider_ServersOfOneClientShareTheOpenConnection(t *testing.T) {
 			for _, s := range both {
 				began := time.Now()
 				if _, err := opens.cred.Load().fill(t.Context()); !backend.IsOpening(err) || backend.AsRefusal(err).Probe(t.Context()) != nil {
-					t.Fatalf("got %v, want a way that opens", err)
+					t.Fatalf("got %v, want a pending connection attempt", err)
 				}
 				if _, err := s.Token(t.Context()); err != nil || time.Since(began) != p.connectTime {
-					t.Errorf("%s by the way of %s: %v after %v", s.Name(), opens.Name(), err, time.Since(began))
+					t.Errorf("%s over the connection of %s: %v after %v", s.Name(), opens.Name(), err, time.Since(began))
 				}
 				time.Sleep(2 * time.Minute)
 			}

@@ -36,7 +36,7 @@ func TestNewError_SetsCodeAndRetryAfter(t *testing.T) {
 		t.Errorf("got %v", e)
 	}
 	if e := newError("pacs", &backend.CooldownError{}); !errors.Is(e, ErrPaced) || !errors.As(e, new(*backend.CooldownError)) {
-		t.Errorf("paced: %v", e)
+		t.Errorf("cooldown: %v", e)
 	}
 }
 
@@ -58,7 +58,7 @@ func TestNewError_IncludesProviderMessageOnTheRequestingNode(t *testing.T) {
 		t.Errorf("of a peer: %+v", e)
 	}
 	if !errors.As(e, new(*backend.Refusal)) {
-		t.Error("the refusal is lost")
+		t.Error("the error does not wrap the refusal")
 	}
 }
 
@@ -77,7 +77,7 @@ func TestNewError_IncludesTheHintFromAnotherNode(t *testing.T) {
 		}
 	}
 	if e := newError("pacs", &backend.Refusal{Code: "AUTH-001", Clue: "2222222"}); e.Code != provider.CodeCredentials || e.Hint != hintPeerRefused {
-		t.Errorf("a clue of another build: %s, %q", e.Code, e.Hint)
+		t.Errorf("a hint code of another build: %s, %q", e.Code, e.Hint)
 	}
 }
 

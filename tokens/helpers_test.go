@@ -217,7 +217,7 @@ func (w *testProcess) mustToken() Token {
 		w.t.Fatal(err)
 	}
 	if !tok.Valid() {
-		w.t.Fatal("token past its hard end")
+		w.t.Fatal("the token is no longer valid")
 	}
 	return tok
 }

@@ -19,7 +19,7 @@ func (w *testProcess) checkEarlyExpiryWarning(want bool) {
 	w.t.Helper()
 	n := strings.Count(w.log.String(), "tokens are repeatedly refused before they expire")
 	if want && n != 1 || !want && n != 0 {
-		w.t.Errorf("said %d times, want %v", n, want)
+		w.t.Errorf("logged %d times, want %v", n, want)
 	}
 }
 
@@ -54,7 +54,7 @@ func TestEndsEarly_WarnsIfProcessesDoNotShare(t *testing.T) {
 			}
 			wg.Wait()
 			if n == earlyExpiryThreshold && (x.EndsEarly() || y.EndsEarly()) {
-				t.Error("said of the first tokens")
+				t.Error("reported after too few tokens")
 			}
 			time.Sleep(time.Minute)
 		}
@@ -69,7 +69,7 @@ func TestEndsEarly_WarnsIfProcessesDoNotShare(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		if x.EndsEarly() {
-			t.Error("said for longer than a token lives")
+			t.Error("reported for longer than a token's lifetime")
 		}
 	})
 }
@@ -131,7 +131,7 @@ func TestEndsEarly_NoFalseAlarm(t *testing.T) {
 					t.Errorf("%d acquisitions", n)
 				}
 				if x.EndsEarly() {
-					t.Error("still said")
+					t.Error("EndsEarly is still true")
 				}
 				w.checkEarlyExpiryWarning(false)
 			})

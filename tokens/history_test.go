@@ -18,7 +18,7 @@ func TestHistory_IsBoundedAndEvictsTheEarliestExpiry(t *testing.T) {
 	_, early := p.expiryOf(first)
 	_, late := p.expiryOf(last)
 	if len(p.expiries) != maxHistorySize || early || !late {
-		t.Errorf("%d sightings, that of the first end %v, that of the last %v", len(p.expiries), early, late)
+		t.Errorf("%d entries, has the earliest expiry: %v, has the latest: %v", len(p.expiries), early, late)
 	}
 }
 

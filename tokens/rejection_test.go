@@ -21,7 +21,7 @@ func (r exchangeResult) requireCooldown(t *testing.T) time.Duration {
 	t.Helper()
 	e, ok := errors.AsType[*Error](r.Cause)
 	if !ok || !r.Refused || !errors.Is(e, ErrPaced) || e.Code != provider.CodeValidation {
-		t.Fatalf("status %d, cause %v, %v, want paced", r.status, r.Cause, r.err)
+		t.Fatalf("status %d, cause %v, %v, want a cooldown", r.status, r.Cause, r.err)
 	}
 	return e.RetryAfter
 }
@@ -47,7 +47,7 @@ func TestRejection_FiftyRejectedRequestsCostOneAcquisition(t *testing.T) {
 			t.Errorf("%d acquisitions", p.requestCount())
 		}
 		if n := strings.Count(w.log.String(), "refused token replaced"); n != 1 {
-			t.Errorf("said %d times", n)
+			t.Errorf("logged %d times", n)
 		}
 	})
 }
@@ -131,7 +131,7 @@ func TestRejection_OtherServersKeepWorkingWhileProviderRepeatsToken(t *testing.T
 			left := a.get().requireCooldown(t)
 			if left > last {
 				if pause = max(2*pause, backend.MinPace); left != pause {
-					t.Fatalf("paced for %v, want %v", left, pause)
+					t.Fatalf("cooldown of %v, want %v", left, pause)
 				}
 			}
 			last = left
@@ -350,7 +350,7 @@ func TestRejection_ReportSaysAcceptedUntilTheNextTokenIsRejected(t *testing.T) {
 		}
 		for i, want := range wants {
 			if accepted := i < 6; want.Refused == nil || want.Refused.Accepted != accepted {
-				t.Errorf("complaint %d: %+v", i, want.Refused)
+				t.Errorf("rejection report %d: %+v", i, want.Refused)
 			}
 		}
 	})
@@ -366,7 +366,7 @@ func TestRejectedMark_IsPerServerAndToken(t *testing.T) {
 		x.rejectWith(http.StatusUnauthorized)
 		x.get().requireCooldown(t)
 		if !x.isMarkedRejected() || y.isMarkedRejected() {
-			t.Fatal("the mark is not the server's that refused")
+			t.Fatal("the mark is not on the server that rejected the token")
 		}
 		p.respond = func(int) (provider.Response, error) { return grantResponse("other", time.Hour) }
 		time.Sleep(backend.MinPace)
@@ -397,7 +397,7 @@ func TestRejectedMark_IsClearedByAcceptance(t *testing.T) {
 		x.get().requireCooldown(t)
 		wants := w.backend.drainWants()
 		if len(wants) != 1 || !wants[0].Refused.Accepted {
-			t.Errorf("the next complaint: %+v", wants)
+			t.Errorf("the next rejection report: %+v", wants)
 		}
 	})
 }
@@ -414,7 +414,7 @@ func TestRejectedMark_IsNotSetForAReplacedToken(t *testing.T) {
 		x.expectSuccess("tok-2")
 		x.markRejected(old, false)
 		if g, err := x.requestReplacement(t.Context(), old, false, 0); err != nil || (Token{g}).Reveal() != "tok-2" {
-			t.Errorf("a complaint about it: %v", err)
+			t.Errorf("replacement of the old token: %v", err)
 		}
 		if x.isMarkedRejected() {
 			t.Error("marked")
@@ -609,7 +609,7 @@ func TestRejection_CancelledCallerDoesNotAffectOthers(t *testing.T) {
 				wg.Go(func() {
 					r := x.exchange(x.newRequest(ctx, http.MethodGet, nil))
 					if r.status != http.StatusUnauthorized || !errors.Is(r.Cause, ctx.Err()) || r.Replays != 0 {
-						t.Errorf("who left: status %d, cause %v", r.status, r.Cause)
+						t.Errorf("the cancelled caller: status %d, cause %v", r.status, r.Cause)
 					}
 				})
 				waitUntilIdle()
@@ -664,7 +664,7 @@ func TestRejection_PanicIsReportedAsTheCause(t *testing.T) {
 				}
 				start := time.Now()
 				if r := x.upload(); r.status != http.StatusUnauthorized || time.Since(start) != 0 {
-					t.Errorf("an upload waited %v for a complaint that has ended", time.Since(start))
+					t.Errorf("an upload waited %v for a replacement request that has ended", time.Since(start))
 				}
 				if strings.Contains(w.log.String(), "canary") {
 					t.Error("what a panic carries is in the log")
@@ -693,7 +693,7 @@ func TestRejection_AfterCloseReportsErrClosed(t *testing.T) {
 		}
 		start := time.Now()
 		if x.upload(); time.Since(start) != 0 {
-			t.Error("waited for a complaint that never began")
+			t.Error("waited for a replacement that never began")
 		}
 	})
 }
@@ -763,7 +763,7 @@ func TestRejection_UnusableReplacementIsReplacedDespiteCooldown(t *testing.T) {
 			t.Fatalf("status %d, %v", r.status, r.Cause)
 		}
 		if w.mustToken().Reveal() != "tok-1" {
-			t.Fatal("took in what seems to be a replay")
+			t.Fatal("adopted a token that looks replayed")
 		}
 		if r := xw.get(); r.status != http.StatusOK {
 			t.Errorf("status %d, cause %v", r.status, r.Cause)

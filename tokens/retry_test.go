@@ -136,7 +136,7 @@ func TestNewToken_IsReplacedAfterARejectedUpload(t *testing.T) {
 		time.Sleep(newTokenRetryDelay / 2)
 		x.acceptOnly("tok-1")
 		if r := x.get(); r.status != http.StatusOK {
-			t.Errorf("taken after all: status %d", r.status)
+			t.Errorf("accepted during the delay: status %d", r.status)
 		}
 		if r := <-first; !errors.Is(r.Cause, ErrUnrepeatable) || p.requestCount() != 1 {
 			t.Errorf("cause %v, %d acquisitions", r.Cause, p.requestCount())
@@ -346,7 +346,7 @@ func TestUpload_WaitsForAPendingReplacement(t *testing.T) {
 			})
 			time.Sleep(c.waits - time.Nanosecond)
 			if n := strings.Count(x.drainTokens(), "tok"); n != 10+2 {
-				t.Errorf("%d requests were sent before the end of the complaint, want 12", n)
+				t.Errorf("%d requests were sent before the replacement ended, want 12", n)
 			}
 			wg.Wait()
 			if p.requestCount() != 2 {
@@ -357,7 +357,7 @@ func TestUpload_WaitsForAPendingReplacement(t *testing.T) {
 				x.latency = 0
 				x.expectSuccess("tok-2")
 				if waited := time.Since(start); waited != 0 {
-					t.Errorf("waited %v without a complaint", waited)
+					t.Errorf("waited %v without a pending replacement", waited)
 				}
 			}
 		}
@@ -443,7 +443,7 @@ func TestExchange_RejectionOfTheReplacementIsFinal(t *testing.T) {
 			t.Errorf("status %d after %d replays and %v, cause %v", r.status, r.Replays, time.Since(start), r.Cause)
 		}
 		if n := len(w.backend.drainWants()); n != 1 || len(w.backend.confirms) != 0 {
-			t.Errorf("%d complaints, %d confirmations", n, len(w.backend.confirms))
+			t.Errorf("%d replacement requests, %d confirmations", n, len(w.backend.confirms))
 		}
 	})
 }
@@ -460,7 +460,7 @@ func TestExchange_ResponseUnrelatedToTheTokenIsPassedOn(t *testing.T) {
 			}
 		}
 		if x.Status().Accepted || x.lastAccepted {
-			t.Error("taken for an acceptance")
+			t.Error("counted as an acceptance")
 		}
 	})
 }
@@ -529,7 +529,7 @@ func TestLoginPage_ReplacesAnAcceptedTokenAtOnce(t *testing.T) {
 					t.Errorf("status %d, %+v", r.status, r.Outcome)
 				}
 				if wants := w.backend.drainWants(); !wants[len(wants)-1].Refused.Doubtful {
-					t.Error("at the pace of what is surely about the token")
+					t.Error("the rejection was not reported as ambiguous")
 				}
 			})
 		})
@@ -595,7 +595,7 @@ func TestAmbiguousRejection_RejectedReplayCounts(t *testing.T) {
 			}
 		}
 		if r := x.get(); errors.Is(r.Cause, ErrAccepted) {
-			t.Errorf("the third refusal in a row was no reason to complain: %+v", r.Outcome)
+			t.Errorf("the third rejection in a row requested no replacement: %+v", r.Outcome)
 		}
 	})
 }

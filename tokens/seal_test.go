@@ -102,7 +102,7 @@ func TestTokenID_DependsOnTokenAndCredential(t *testing.T) {
 	case name == s.tokenID("b"):
 		t.Error("two tokens have one name")
 	case name == sealerOf(t, testCredential("x")).tokenID("a"):
-		t.Error("the name can be told without the credential")
+		t.Error("the ID does not depend on the credential")
 	}
 }
 
@@ -148,7 +148,7 @@ func TestServerID_DependsOnOriginAndCredential(t *testing.T) {
 		seen[other] = url
 	}
 	if serverID("https://pacs.example", "x") == one {
-		t.Error("the name can be told without the credential")
+		t.Error("the ID does not depend on the credential")
 	}
 }
 

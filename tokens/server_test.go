@@ -58,13 +58,13 @@ func TestOpen_RegistersKeysAndEachChangeWithTheBackend(t *testing.T) {
 		}
 		synctest.Wait()
 		if len(b.keys) != 2 || len(b.keys[0]) != 0 || len(b.keys[1]) != 2 || !b.canFill {
-			t.Fatalf("told of %q before anybody asks, can fill: %v", b.keys, b.canFill)
+			t.Fatalf("registered %q before the first request, can fill: %v", b.keys, b.canFill)
 		}
 		if _, err := m.SetServer(testServerConfig("z")); err != nil {
 			t.Fatal(err)
 		}
 		if len(b.keys) != 3 || !slices.Equal(b.keys[2], m.Keys()) || len(m.Keys()) != 3 || !b.canFill {
-			t.Errorf("told of %q, want %q", b.keys[2:], m.Keys())
+			t.Errorf("registered %q, want %q", b.keys[2:], m.Keys())
 		}
 		if m.Start() == nil {
 			t.Error("started twice")
@@ -109,18 +109,18 @@ func TestOpen_DerivesTheNeededKeyFirst(t *testing.T) {
 		synctest.Wait()
 		source, _ := m.Source("wanted")
 		if st := source.Status(); st.Key != "" || source.Key() != "" || source.EndsEarly() || st.Asked.Month != 0 {
-			t.Errorf("%+v is said of a key that is not known", st)
+			t.Errorf("status %+v before the key is derived", st)
 		}
 		if _, err := source.Token(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if keys := b.keys[len(b.keys)-1]; !slices.Equal(keys, []string{source.Key()}) || !b.canFill {
-			t.Errorf("the backend was told of %q before the token was asked for", keys)
+			t.Errorf("registered %q before the token was requested", keys)
 		}
 		close(release)
 		synctest.Wait()
 		if keys := b.keys[len(b.keys)-1]; len(keys) != len(servers) || !b.canFill {
-			t.Errorf("the backend was told of %q in the end", keys)
+			t.Errorf("registered %q in the end", keys)
 		}
 		for name, n := range derived {
 			if n != 1 {
@@ -147,7 +147,7 @@ func TestOpen_FailureClosesTheBackend(t *testing.T) {
 func TestOpen_RefusesTwoServersOfOneName(t *testing.T) {
 	if m, err := Open(Config{Backend: backend.NewMemory(nil)}, testServerConfig("x"), testServerConfig("y"), testServerConfig("x")); err == nil {
 		m.Close(t.Context())
-		t.Error("one of them is gone without a word")
+		t.Error("a duplicate server was dropped silently")
 	}
 }
 

@@ -147,7 +147,7 @@ func TestFetch_WithoutAnAssertionNothingIsSent(t *testing.T) {
 	}
 	asserter.fail = nil
 	if err := c.Probe(t.Context()); err != nil {
-		t.Errorf("the way is back: %v", err)
+		t.Errorf("probe with a working asserter: %v", err)
 	}
 }
 

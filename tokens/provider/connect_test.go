@@ -188,7 +188,7 @@ func TestFetch_ReportsHowFarAFailedRequestGot(t *testing.T) {
 					e, e.Reach, e.Status, e.Retryable, f.reach, f.code, f.status, f.retryable)
 			}
 			if e.Way() != (f.reach == Unreachable) {
-				t.Errorf("way: %v", e.Way())
+				t.Errorf("Way() = %v", e.Way())
 			}
 			if p.requests != nil && p.requests() != f.sent {
 				t.Errorf("%d requests arrived, want %d", p.requests(), f.sent)
@@ -371,7 +371,7 @@ func TestFetch_SelectsTheProxyByHostAndPort(t *testing.T) {
 		var queried []string
 		transport := &http.Transport{Proxy: func(r *http.Request) (*url.URL, error) {
 			queried = append(queried, r.URL.Scheme+"://"+r.URL.Host)
-			return nil, errors.New("no way")
+			return nil, errors.New("no proxy")
 		}}
 		fetchError(t, newTestClient(t, Config{TokenEndpoint: endpoint, Transport: transport}))
 		for _, a := range queried {

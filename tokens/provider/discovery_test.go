@@ -111,7 +111,7 @@ func TestDiscovery_FollowsAnEndpointThatMoves(t *testing.T) {
 		idp.Publish(discoveryDocument("https://idp.example/c"))
 		idp.path.Store("/c")
 		if _, err := client.Fetch(t.Context()); err == nil {
-			t.Error("nobody is there any more, and a token came")
+			t.Error("got a token from the removed endpoint")
 		}
 		synctest.Wait()
 		if _, err := client.Fetch(t.Context()); err != nil {
@@ -138,7 +138,7 @@ func TestDiscovery_ReportsItsErrorUntilTheFirstSuccess(t *testing.T) {
 			}
 		}
 		if client.Probe(t.Context()) == nil || idp.Counts().Total != 0 {
-			t.Error("a way where there is none")
+			t.Error("the probe succeeded or a request was sent without an endpoint")
 		}
 		idp.down.Store(false)
 		time.Sleep(5 * time.Second)

@@ -111,11 +111,11 @@ func TestResilient_ConfigurationOnlyTightens(t *testing.T) {
 		shortest time.Duration
 	}{
 		{"default", ResilienceConfig{}, 3, minRetryDelay},
-		{"more attempts are not taken", ResilienceConfig{RetryMaxAttempts: 50}, 3, minRetryDelay},
-		{"fewer are", ResilienceConfig{RetryMaxAttempts: 2}, 2, minRetryDelay},
+		{"more attempts are ignored", ResilienceConfig{RetryMaxAttempts: 50}, 3, minRetryDelay},
+		{"fewer attempts are honoured", ResilienceConfig{RetryMaxAttempts: 2}, 2, minRetryDelay},
 		{"none", ResilienceConfig{RetryMaxAttempts: 1}, 1, 0},
-		{"shorter pauses are not taken", ResilienceConfig{RetryInitialDelay: time.Millisecond, RetryStrategy: RetryFixed}, 3, minRetryDelay},
-		{"longer ones are", ResilienceConfig{RetryInitialDelay: 2 * time.Second, RetryStrategy: RetryFixed}, 3, 2 * time.Second},
+		{"shorter pauses are ignored", ResilienceConfig{RetryInitialDelay: time.Millisecond, RetryStrategy: RetryFixed}, 3, minRetryDelay},
+		{"longer pauses are honoured", ResilienceConfig{RetryInitialDelay: 2 * time.Second, RetryStrategy: RetryFixed}, 3, 2 * time.Second},
 		{"linear", ResilienceConfig{RetryInitialDelay: time.Second, RetryIncrement: 2 * time.Second, RetryStrategy: RetryLinear}, 3, time.Second},
 		{"pauses beyond the flight end it", ResilienceConfig{RetryInitialDelay: time.Minute}, 1, 0},
 		{"a greatest pause bounds them", ResilienceConfig{RetryInitialDelay: time.Minute, RetryMaxDelay: time.Second}, 3, time.Second},

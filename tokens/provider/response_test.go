@@ -333,7 +333,7 @@ func TestFetch_RequiresABearerTokenAndASuccessStatus(t *testing.T) {
 	} {
 		c2 := newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(c.status, nil, c.body)})
 		if r, err := c2.Fetch(t.Context()); err == nil {
-			t.Errorf("%d %s: taken as %+v", c.status, c.body, r)
+			t.Errorf("%d %s: accepted as %+v", c.status, c.body, r)
 		}
 	}
 }
