@@ -158,9 +158,9 @@ func TestAsked_SurvivesANewSecretAndIsPerClient(t *testing.T) {
 
 func TestAsked_StringNamesThePeriodNearestItsLimit(t *testing.T) {
 	for _, c := range []struct {
-		budget Budget
-		near   bool
-		want   string
+		budget    Budget
+		nearLimit bool
+		want      string
 	}{
 		{Budget{}, false, "8 tokens asked for this month"},
 		{Budget{PerMonth: 10}, true, "8 of 10 tokens asked for this month"},
@@ -172,7 +172,7 @@ func TestAsked_StringNamesThePeriodNearestItsLimit(t *testing.T) {
 	} {
 		a := Asked{Budget: c.budget}
 		a.Day, a.Month = 2, 8
-		if a.String() != c.want || a.Near() != c.near {
+		if a.String() != c.want || a.Near() != c.nearLimit {
 			t.Errorf("%+v: %s, near %v", c.budget, a, a.Near())
 		}
 	}

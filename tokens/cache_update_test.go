@@ -127,7 +127,7 @@ func TestApplyChange_IgnoresOutdatedChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, c := range []struct {
-			what   string
+			name   string
 			change backend.Change
 			holds  string
 		}{
@@ -139,7 +139,7 @@ func TestApplyChange_IgnoresOutdatedChanges(t *testing.T) {
 			{"and before", backend.Change{Entry: first}, ""},
 		} {
 			if w.manager.applyChange(key, c.change); w.source.cachedValue() != c.holds {
-				t.Errorf("%s: holds %q, want %q", c.what, w.source.cachedValue(), c.holds)
+				t.Errorf("%s: holds %q, want %q", c.name, w.source.cachedValue(), c.holds)
 			}
 		}
 		w.manager.applyChange("of nobody here", backend.Change{Floor: 99})

@@ -436,7 +436,7 @@ func TestIsReplacementFor_RequiresADifferentValidNewerToken(t *testing.T) {
 		expired.usableUntil = 0
 		foreign.cred = &activeCredential{tokenSealer: tokenSealer{key: "another"}}
 		for _, c := range []struct {
-			what string
+			name string
 			held *grantedToken
 			want bool
 		}{
@@ -450,7 +450,7 @@ func TestIsReplacementFor_RequiresADifferentValidNewerToken(t *testing.T) {
 			{"one of another credential", foreign, true},
 		} {
 			if got := c.held.isReplacementFor(rejected, w.source.manager.now()); got != c.want {
-				t.Errorf("%s: %v", c.what, got)
+				t.Errorf("%s: %v", c.name, got)
 			}
 		}
 	})

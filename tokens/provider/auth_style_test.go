@@ -28,15 +28,15 @@ func styleOf(r *http.Request) AuthStyle {
 // singleStyleProvider accepts one auth style, and refuses each other style with a configurable
 // response.
 type singleStyleProvider struct {
-	accepts AuthStyle
-	refuses map[AuthStyle]func() *http.Response
-	seen    []AuthStyle
+	accepts  AuthStyle
+	refuses  map[AuthStyle]func() *http.Response
+	received []AuthStyle
 }
 
 func (p *singleStyleProvider) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, _ := io.ReadAll(r.Body)
 	style := styleOf(r)
-	p.seen = append(p.seen, style)
+	p.received = append(p.received, style)
 	if form, err := url.ParseQuery(string(body)); err != nil || (form.Get("client_secret") != "") != (style == AuthPost) {
 		return nil, fmt.Errorf("form %q in style %s", body, style)
 	}
@@ -103,8 +103,8 @@ func TestFetch_AutoFindsTheAcceptedStyle(t *testing.T) {
 					t.Errorf("%s, %s: request %d: %d requests, want %d, %v", refused.name, takes, n, r.Requests, requests, err)
 				}
 			}
-			if !slices.Equal(p.seen, want) {
-				t.Errorf("%s, %s: styles %v, want %v", refused.name, takes, p.seen, want)
+			if !slices.Equal(p.received, want) {
+				t.Errorf("%s, %s: styles %v, want %v", refused.name, takes, p.received, want)
 			}
 		}
 	}
@@ -114,15 +114,15 @@ func TestFetch_AutoFindsTheAcceptedStyle(t *testing.T) {
 func TestFetch_AutoSendsNoDuplicateRequest(t *testing.T) {
 	p := &singleStyleProvider{refuses: refuseAllWith(401, "")}
 	_, err := p.newClient(t, AuthAuto, "plain-secret_1").Fetch(t.Context())
-	if e, ok := errors.AsType[*Error](err); !ok || e.Requests != 2 || !slices.Equal(p.seen, []AuthStyle{AuthBasic, AuthPost}) {
-		t.Errorf("%v: styles %v", err, p.seen)
+	if e, ok := errors.AsType[*Error](err); !ok || e.Requests != 2 || !slices.Equal(p.received, []AuthStyle{AuthBasic, AuthPost}) {
+		t.Errorf("%v: styles %v", err, p.received)
 	}
 }
 
 func TestFetch_BasicRawDoesNotEncodeCredentials(t *testing.T) {
 	p := &singleStyleProvider{accepts: AuthBasicRaw, refuses: refuseAllWith(401, "")}
-	if _, err := p.newClient(t, AuthBasicRaw, specialSecret).Fetch(t.Context()); err != nil || !slices.Equal(p.seen, []AuthStyle{AuthBasicRaw}) {
-		t.Errorf("%v: styles %v", err, p.seen)
+	if _, err := p.newClient(t, AuthBasicRaw, specialSecret).Fetch(t.Context()); err != nil || !slices.Equal(p.received, []AuthStyle{AuthBasicRaw}) {
+		t.Errorf("%v: styles %v", err, p.received)
 	}
 	_, err := NewClientCredentials(Config{TokenEndpoint: "https://a/", ClientID: "a:b", AuthStyle: AuthBasicRaw})
 	if err == nil || !strings.Contains(err.Error(), "colon") {

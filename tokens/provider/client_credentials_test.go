@@ -129,14 +129,14 @@ func TestFetch_PostPutsCredentialsIntoTheForm(t *testing.T) {
 }
 
 // styleRecorder records the auth styles of the requests that an endpoint received.
-type styleRecorder struct{ seen []AuthStyle }
+type styleRecorder struct{ received []AuthStyle }
 
 func (s *styleRecorder) record(r *http.Request) AuthStyle {
 	style := AuthPost
 	if _, _, basic := r.BasicAuth(); basic {
 		style = AuthBasic
 	}
-	s.seen = append(s.seen, style)
+	s.received = append(s.received, style)
 	return style
 }
 
@@ -165,8 +165,8 @@ func TestFetch_AutoRemembersWhatWorked(t *testing.T) {
 					t.Fatalf("fetch %d: %d requests, %v", i, r.Requests, err)
 				}
 			}
-			if want := []AuthStyle{AuthBasic, AuthPost, AuthPost}; !slices.Equal(s.seen, want) {
-				t.Errorf("styles %v, want %v", s.seen, want)
+			if want := []AuthStyle{AuthBasic, AuthPost, AuthPost}; !slices.Equal(s.received, want) {
+				t.Errorf("styles %v, want %v", s.received, want)
 			}
 		})
 	}
@@ -195,8 +195,8 @@ func TestFetch_AutoSendsOtherRefusalsOnce(t *testing.T) {
 		if e := fetchError(t, cc); e.Requests > 1 {
 			t.Errorf("counts %d requests", e.Requests)
 		}
-		if len(s.seen) != 1 {
-			t.Errorf("%d %s: %d requests, want 1", c.status, c.body, len(s.seen))
+		if len(s.received) != 1 {
+			t.Errorf("%d %s: %d requests, want 1", c.status, c.body, len(s.received))
 		}
 	}
 }
