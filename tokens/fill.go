@@ -129,7 +129,7 @@ func (c *activeCredential) usableFor(g fetchedToken) time.Duration {
 // openEntry decrypts an entry and merges the usage counts sealed in it. Counts that cannot be
 // decoded come from another version, and are no reason to discard the token.
 func (c *activeCredential) openEntry(e backend.Entry) (tokenPayload, error) {
-	v, err := c.tokenSealer.open(e)
+	v, err := c.open(e)
 	if err == nil {
 		_ = c.usage.Merge([]byte(v.usage))
 	}
