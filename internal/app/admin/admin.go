@@ -33,7 +33,7 @@ import (
 // ErrUnknownServer is returned by the functions of Config for a server that is not configured.
 var ErrUnknownServer = errors.New("unknown server")
 
-// ErrUnknownJob is what Config.Resend returns for a job that is not waiting to be resent.
+// ErrUnknownJob is returned by Config.Resend for a job that is not waiting to be resent.
 var ErrUnknownJob = errors.New("unknown job")
 
 // Config supplies the data and the actions of the admin routes. If a function is nil, its route

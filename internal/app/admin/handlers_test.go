@@ -21,7 +21,7 @@ func TestFailures_InvalidRequestsAreExplained(t *testing.T) {
 	for _, c := range []struct {
 		method, query string
 		status        int
-		says          string
+		wantText      string
 	}{
 		{"GET", "", 200, "the archive is down"},
 		{"GET", "?server=my%20pacs", 200, "the archive is down"},
@@ -38,7 +38,7 @@ func TestFailures_InvalidRequestsAreExplained(t *testing.T) {
 		{"GET", "/x", 404, "no such route"},
 	} {
 		w := serveRequest(t, h, c.method, "/dicomweb-oauth/failures"+c.query, "")
-		if w.Code != c.status || !strings.Contains(w.Body.String(), c.says) {
+		if w.Code != c.status || !strings.Contains(w.Body.String(), c.wantText) {
 			t.Errorf("%s %.40s: %d %.300s", c.method, c.query, w.Code, w.Body)
 		}
 		if w.Code >= http.StatusBadRequest {

@@ -78,8 +78,11 @@ type ServerStatus struct {
 	LastSent    string             `json:"last_sent,omitempty"`    // RFC 3339: the last upload that the archive stored
 	LastFailure *transfers.Failure `json:"last_failure,omitempty"` // the last failed transfer
 	LastDay     transfers.Day      `json:"uploads_last_day"`
-	NoToken     *problem.Trouble   `json:"-"`                 // set if the last request had no usable token
 	Trouble     *Trouble           `json:"trouble,omitempty"` // nil if images can be sent
+
+	// ProblemsOf reads these two and Archive.Problem. They are nil in a status decoded from JSON.
+	TokenProblem *problem.Trouble `json:"-"` // set if the last token request failed
+	NoToken      *problem.Trouble `json:"-"` // set if the last transfer had no usable token
 }
 
 // TokenUsage counts the token requests of all instances that share a token, as far as this instance

@@ -66,18 +66,16 @@ func TroubleOf(s *ServerStatus) *Trouble {
 // being sent uses it. Without a valid token the archive is not contacted, so its state is then left
 // out.
 func TroublesOf(s *ServerStatus) (all []*Trouble) {
-	if f := s.NoToken; f != nil && s.LastErrorCode == "" && !s.TokenValid {
-		return []*Trouble{{problem.Token, f.Reason(), f.Help(), f.Error(), "", false}}
+	if p := s.TokenProblem; p != nil {
+		all = append(all, &Trouble{Half: problem.Token, Cause: p.Reason(), Do: p.Help(), Detail: s.LastError, Passing: s.TokenValid})
+	} else if p := s.NoToken; p != nil && !s.TokenValid {
+		all = append(all, &Trouble{Half: problem.Token, Cause: p.Reason(), Do: p.Help(), Detail: p.Error()})
 	}
-	if s.LastErrorCode != "" {
-		t := problem.Trouble{Code: s.LastErrorCode}
-		t.Because(s.Hint)
-		if all = []*Trouble{{problem.Token, t.Reason(), t.Help(), s.LastError, "", s.TokenValid}}; !s.TokenValid {
-			return all
-		}
+	if len(all) > 0 && !s.TokenValid {
+		return all
 	}
-	if a := s.Archive; a.Fails() {
-		return append([]*Trouble{{problem.Archive, a.Cause, a.Do, a.Reason, a.Since, false}}, all...)
+	if p := s.Archive.Problem; p != nil {
+		all = slices.Insert(all, 0, &Trouble{Half: problem.Archive, Cause: p.Reason(), Do: p.Help(), Detail: p.Detail(), Since: s.Archive.Since})
 	}
 	return all
 }

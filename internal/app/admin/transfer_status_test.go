@@ -1,10 +1,12 @@
 package admin
 
 import (
+	"strings"
 	"testing"
 
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/tokens"
 )
 
 func workingServer(name string) ServerStatus {
@@ -18,14 +20,16 @@ func modified(s ServerStatus, change func(*ServerStatus)) ServerStatus {
 
 func serverWithExpiredSecret(name string, valid bool) ServerStatus {
 	return modified(workingServer(name), func(s *ServerStatus) {
-		s.TokenValid, s.LastErrorCode = valid, "AUTH-001"
-		s.LastError, s.Hint = "AADSTS7000222: expired", "Entra ID: the client secret has expired; add one"
+		s.TokenValid, s.LastError = valid, "AADSTS7000222: expired"
+		s.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "AUTH-001", Hint: "Entra ID: the client secret has expired; add one"})
 	})
 }
 
 func unreachableServer(name string) ServerStatus {
 	return modified(workingServer(name), func(s *ServerStatus) {
-		s.Archive = transfers.ArchiveStatus{State: transfers.ArchiveUnreachable, Cause: "the archive is down", Do: "start it", Reason: "NET-002: refused"}
+		s.Archive = transfers.ArchiveStatus{State: transfers.ArchiveUnreachable, Problem: &problem.Trouble{
+			Code: "NET-002", Message: "refused", Cause: "the archive is down", Do: []string{"start it"},
+		}}
 	})
 }
 
@@ -65,8 +69,22 @@ func TestSummarizeSending_DescribesEachState(t *testing.T) {
 }
 
 func TestWorstProblem_UsesTheCodesAdviceWithoutAHint(t *testing.T) {
-	s := modified(serverWithExpiredSecret("a", false), func(s *ServerStatus) { s.Hint, s.LastErrorCode = "", "NET-003" })
+	s := modified(serverWithExpiredSecret("a", false), func(s *ServerStatus) {
+		s.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "NET-003"})
+	})
 	if got := TroubleOf(&s); got.Cause != "TLS failed" || got.Do == "" || got.Half != "token" || got.Passing {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestProblemsOf_ListsAFailingArchiveFirstUnlessThereIsNoToken(t *testing.T) {
+	for valid, sides := range map[bool]string{true: "archive token", false: "token"} {
+		s := serverWithExpiredSecret("a", valid)
+		s.Archive = unreachableServer("a").Archive
+		var got []string
+		for _, p := range TroublesOf(&s) {
+			got = append(got, p.Half)
+		}
+		wantEqual(t, "sides", strings.Join(got, " "), sides)
 	}
 }

@@ -134,6 +134,7 @@ func (n *Node) serverStatus(context.Context) []admin.ServerStatus {
 			LastSent:         formatTimestamp(record.Sent),
 			LastFailure:      record.Last,
 			LastDay:          record.Day,
+			TokenProblem:     problem.FromTokenStatus(st),
 			NoToken:          record.NoToken,
 		}
 		if record.Last != nil {

@@ -44,3 +44,14 @@ func NoToken(server string, err error) *Trouble {
 	}
 	return p
 }
+
+// FromTokenStatus returns the problem of a source's last token request, or nil if that request
+// did not fail.
+func FromTokenStatus(status tokens.SourceStatus) *Trouble {
+	if status.LastError == "" {
+		return nil
+	}
+	p := &Trouble{Code: string(status.LastError), Half: Token}
+	p.Because(status.Hint)
+	return p
+}

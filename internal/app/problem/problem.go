@@ -72,6 +72,15 @@ func (p *Trouble) Error() string {
 	return text
 }
 
+// Detail returns the text of Error for a problem with a code. It returns "" if the archive's own
+// response was forwarded, because Reason then says all that is known.
+func (p *Trouble) Detail() string {
+	if p.Code == "" {
+		return ""
+	}
+	return p.Error()
+}
+
 // Unwrap returns the underlying error.
 func (p *Trouble) Unwrap() error { return p.Err }
 

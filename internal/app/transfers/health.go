@@ -3,6 +3,7 @@ package transfers
 import (
 	"cmp"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -29,6 +30,10 @@ type ArchiveStatus struct {
 	Do           string `json:"do,omitempty"`       // advice for the operator
 	Failures     int    `json:"failures,omitempty"` // the number of consecutive failures
 	Since        string `json:"since,omitempty"`    // the time of the first of these failures, in RFC 3339
+
+	// Problem is the value that the fields above describe. It is set if the archive fails, but not
+	// in a status that was decoded from JSON.
+	Problem *problem.Trouble `json:"-"`
 }
 
 // Fails reports whether the archive is unreachable or refuses requests.
@@ -127,18 +132,16 @@ func (h *archiveHealth) statusLocked() ArchiveStatus {
 	case f == nil:
 		return ArchiveStatus{State: ArchiveUnknown}
 	}
-	s := ArchiveStatus{
-		State: ArchiveRefuses, ErrorCode: f.Code, RemoteStatus: f.Remote, Cause: f.Reason(), Do: f.Help(), Hint: f.Help(),
-		Failures: streak.count, Since: streak.since.UTC().Format(time.RFC3339),
-	}
-	if f.Code != "" {
-		s.Reason = f.Error()
-	}
-	if f.Remote == 0 {
-		s.State = ArchiveUnreachable
-	}
+	p := *f // The advice may be extended, and f is shared.
 	if h.requestStreak.last == nil {
-		s.Do += "; then send a study: only that clears this message"
+		p.Do = append(slices.Clip(f.Advice()), "then send a study: only that clears this message")
+	}
+	s := ArchiveStatus{
+		State: ArchiveRefuses, Problem: &p, Failures: streak.count, Since: streak.since.UTC().Format(time.RFC3339),
+		ErrorCode: p.Code, RemoteStatus: p.Remote, Reason: p.Detail(), Cause: p.Reason(), Do: p.Help(), Hint: f.Help(),
+	}
+	if p.Remote == 0 {
+		s.State = ArchiveUnreachable
 	}
 	return s
 }

@@ -42,3 +42,15 @@ func TestHealth_ReportsTheCauseThatStillApplies(t *testing.T) {
 		}
 	}
 }
+
+func TestHealth_UploadFailureAdvisesSendingAStudy(t *testing.T) {
+	const advice = "free some space there"
+	const extended = advice + "; then send a study: only that clears this message"
+	var h archiveHealth
+	h.recordFailure(archiveProblem("full", advice), true)
+	for range 2 { // Reading the status must not change the stored problem.
+		if s := h.statusLocked(); s.Hint != advice || s.Do != extended || s.Problem.Help() != extended || s.Reason != "" {
+			t.Errorf("%+v", s)
+		}
+	}
+}

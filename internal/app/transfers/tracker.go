@@ -57,9 +57,7 @@ func (t *Tracker) RecordFailure(failure Failure, p *problem.Trouble) Failure {
 	failure.Time = time.Now().UTC()
 	failure.Cause, failure.Do = truncateText(p.Reason()), truncateText(p.Help())
 	failure.ErrorCode, failure.Half, failure.OfImages = p.Code, p.Half, p.OfImages
-	if p.Code != "" {
-		failure.Detail = truncateText(p.Error())
-	}
+	failure.Detail = truncateText(p.Detail())
 	t.failures.add(failure)
 	return failure
 }

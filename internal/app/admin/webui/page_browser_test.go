@@ -16,7 +16,6 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/transfers"
 )
 
 var (
@@ -35,7 +34,7 @@ func (b *browserTab) wantNoOverflow() {
 func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 	refusing := healthyScene()
 	for i := range refusing.servers {
-		refusing.servers[i].Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Cause: "the archive does not accept the token", Do: "check Scope and Audience", Reason: "AUTH-001: 401"}
+		refusing.servers[i].Archive = rejectingArchive()
 	}
 	for name, c := range map[string]struct {
 		scene                *nodeScene

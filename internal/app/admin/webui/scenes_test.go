@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/tokens"
 )
 
 // nodeScene is a fake instance that reports fixed data and records the actions that the page
@@ -85,6 +87,12 @@ func healthyServer(name, url string, left time.Duration) admin.ServerStatus {
 	}
 }
 
+func rejectingArchive() transfers.ArchiveStatus {
+	return transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Problem: &problem.Trouble{
+		Code: "AUTH-001", Message: "401", Cause: "the archive does not accept the token", Do: []string{"check Scope and Audience"},
+	}}
+}
+
 // healthyScene is a healthy fleet of three instances with four servers.
 func healthyScene() *nodeScene {
 	s := &nodeScene{
@@ -139,10 +147,14 @@ func failingScene() *nodeScene {
 	azure.TokenValid, azure.HasCachedToken, azure.ExpiresIn, azure.LastErrorCode = false, false, 0, "AUTH-001"
 	azure.LastError = "invalid_client: AADSTS7000222: The provided client secret keys for app '5a1c' are expired. Trace ID: 6f1e"
 	azure.Hint = "Entra ID: the client secret has expired; add one under Certificates & secrets and write its Value to ClientSecretFile"
+	azure.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "AUTH-001", Hint: azure.Hint})
 	azure.LastSent, azure.LastDay.Failed[23] = ago(26*time.Minute), 8
 	night.Archive = transfers.ArchiveStatus{
-		State: transfers.ArchiveUnreachable, ErrorCode: "NET-002", Failures: 4, Reason: "NET-002: no connection: connection refused",
-		Cause: "the archive is down, or Url has a wrong port", Do: "see whether it runs, and whether Url is right",
+		State: transfers.ArchiveUnreachable, ErrorCode: "NET-002", Failures: 4,
+		Problem: &problem.Trouble{
+			Code: "NET-002", Message: "no connection: connection refused",
+			Cause: "the archive is down, or Url has a wrong port", Do: []string{"see whether it runs, and whether Url is right"},
+		},
 	}
 	night.LastSent, night.LastDay.Failed = ago(3*time.Hour), [24]int{21: 2, 22: 1, 23: 4}
 	clear(night.LastDay.Sent[21:])
@@ -153,7 +165,7 @@ func failingScene() *nodeScene {
 		},
 		{
 			Time: time.Now().Add(-4 * time.Minute), Server: "teleradiology", Operation: "STOW", Request: "b3c1f09be2d47715", Half: "archive", ErrorCode: "NET-002",
-			Cause: night.Archive.Cause, Do: night.Archive.Do, Size: 41_200_000,
+			Cause: night.Archive.Problem.Cause, Do: night.Archive.Problem.Help(), Size: 41_200_000,
 		},
 	}, s.failures...)
 	s.status.Others = []string{
@@ -175,6 +187,10 @@ func hostileScene() *nodeScene {
 		v.Name, v.URL, v.Sharing, v.Source, v.KeyPrefix = fmt.Sprint(i, evil("name")), "javascript:window.harm=1//"+evil("url"), evil("sharing"), evil("source"), evil("key")
 		v.LastError, v.Hint, v.LastErrorCode = evil("words"), evil("cause")+"; "+evil("do"), evil("code")
 		v.Archive.Cause, v.Archive.Do, v.Archive.Reason = evil("cause"), evil("do"), evil("reason")
+		v.TokenProblem = &problem.Trouble{Code: v.LastErrorCode, Cause: evil("cause"), Do: []string{evil("do")}}
+		if v.Archive.Fails() {
+			v.Archive.Problem = &problem.Trouble{Code: evil("code"), Message: evil("reason"), Cause: evil("cause"), Do: []string{evil("do")}}
+		}
 	}
 	for i := range s.cluster.Members {
 		m := &s.cluster.Members[i]
@@ -196,7 +212,7 @@ func largeScene() *nodeScene {
 	for i := range 200 {
 		one := healthyServer(fmt.Sprintf("clinic-%03d", i+1), fmt.Sprintf("https://clinic-%03d.example/dicom-web/", i+1), time.Duration(i%59+1)*time.Minute)
 		if i%30 == 5 {
-			one.Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Cause: "the archive does not accept the token", Do: "check Scope and Audience", Reason: "AUTH-001: 401"}
+			one.Archive = rejectingArchive()
 		}
 		s.servers = append(s.servers, one)
 	}
