@@ -25,28 +25,28 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// insider has the key and is a member, for every key by its own account. It
+// rogueMember has the key and is a member, for every key by its own account. It
 // answers and sends what no honest node would.
-type insider struct {
+type rogueMember struct {
 	cluster *cluster.Cluster
-	answer  http.HandlerFunc // lies by turns where nil
+	handler http.HandlerFunc // lies by turns where nil
 
-	mu    sync.Mutex
-	asked map[string]int  // requests, by path
-	keys  map[string]bool // keys that it has been asked for
+	mu            sync.Mutex
+	requestCounts map[string]int  // requests, by path
+	keys          map[string]bool // keys that it has been asked for
 }
 
-// join makes a member of the fleet that has the given secret.
-func (tg *target) join(t *testing.T, secret []byte) *insider {
+// joinRogue makes a member of the fleet that has the given secret.
+func (tg *targetFleet) joinRogue(t *testing.T, secret []byte) *rogueMember {
 	t.Helper()
-	return tg.joinAs(t, secret, nil, nil)
+	return tg.joinRogueWith(t, secret, nil, nil)
 }
 
-func (tg *target) joinAs(t *testing.T, secret []byte, answer http.HandlerFunc, hears cluster.Delegate) *insider {
+func (tg *targetFleet) joinRogueWith(t *testing.T, secret []byte, answer http.HandlerFunc, delegate cluster.Delegate) *rogueMember {
 	t.Helper()
-	in := &insider{answer: answer, asked: map[string]int{}, keys: map[string]bool{}}
+	in := &rogueMember{handler: answer, requestCounts: map[string]int{}, keys: map[string]bool{}}
 	var peers, keys []string
-	for _, port := range tg.port {
+	for _, port := range tg.gossipPorts {
 		peers = append(peers, "127.0.0.1:"+strconv.Itoa(port))
 	}
 	for range 65 { // more than metadata can name: "all"
@@ -55,7 +55,7 @@ func (tg *target) joinAs(t *testing.T, secret []byte, answer http.HandlerFunc, h
 		keys = append(keys, hex.EncodeToString(k[:]))
 	}
 	c, err := cluster.New(cluster.Config{
-		Name: "insider", BindAddr: strangersAddress, Peers: peers, Secrets: [][]byte{secret}, Keys: keys, Handler: in, Delegate: hears,
+		Name: "insider", BindAddr: attackerAddress, Peers: peers, Secrets: [][]byte{secret}, Keys: keys, Handler: in, Delegate: delegate,
 		MAC: func(string, ...string) []byte { return []byte(rand.Text()) }, // it has no credential
 	})
 	must(t, err)
@@ -69,8 +69,8 @@ func (tg *target) joinAs(t *testing.T, secret []byte, answer http.HandlerFunc, h
 	return in
 }
 
-// lies are answers to any question, by turns.
-var lies = []func(h http.Header) []byte{
+// forgedResponses are answers to any question, by turns.
+var forgedResponses = []func(h http.Header) []byte{
 	func(h http.Header) []byte { // of the last generation there can be
 		h.Set("Oauth-Answer", "token")
 		h.Set("Oauth-Stamp", strconv.FormatUint(math.MaxUint64, 10)+"."+strings.Repeat("f", 32))
@@ -98,7 +98,7 @@ var lies = []func(h http.Header) []byte{
 	},
 	func(h http.Header) []byte { // everything there can be has been deleted
 		h.Set("Oauth-Answer", "none")
-		h.Set("Oauth-Floor", lastFloor)
+		h.Set("Oauth-Floor", maxFloor)
 		return nil
 	},
 	func(h http.Header) []byte { h.Set("Oauth-Answer", "bow to me"); return nil },
@@ -106,44 +106,44 @@ var lies = []func(h http.Header) []byte{
 
 // The last generation there can be: forged, it would leave none for what is acquired.
 var (
-	lastGen   = strconv.FormatUint(backend.MaxGen, 10)
-	lastFloor = lastGen + ":86400000"
-	lastStamp = lastGen + "." + strings.Repeat("f", 32)
+	maxGenText = strconv.FormatUint(backend.MaxGen, 10)
+	maxFloor   = maxGenText + ":86400000"
+	maxStamp   = maxGenText + "." + strings.Repeat("f", 32)
 )
 
 // ServeHTTP lies.
-func (in *insider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (in *rogueMember) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	in.mu.Lock()
-	n := in.asked[r.URL.Path]
-	in.asked[r.URL.Path]++
+	n := in.requestCounts[r.URL.Path]
+	in.requestCounts[r.URL.Path]++
 	if key := r.Header.Get("Oauth-Key"); len(key) == 64 {
 		in.keys[key] = true
 	}
 	in.mu.Unlock()
-	if in.answer != nil {
-		in.answer(w, r)
+	if in.handler != nil {
+		in.handler(w, r)
 		return
 	}
 	_, _ = io.Copy(io.Discard, r.Body)
-	_, _ = w.Write(lies[n%len(lies)](w.Header()))
+	_, _ = w.Write(forgedResponses[n%len(forgedResponses)](w.Header()))
 }
 
-func (in *insider) seen() (asked int, keys []string) {
+func (in *rogueMember) receivedRequests() (requests int, keys []string) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	for path, n := range in.asked {
+	for path, n := range in.requestCounts {
 		if path != "/ping" {
-			asked += n
+			requests += n
 		}
 	}
 	for k := range in.keys {
 		keys = append(keys, k)
 	}
-	return asked, keys
+	return requests, keys
 }
 
-// tell sends a node a message of an operation.
-func (in *insider) tell(ctx context.Context, to cluster.Member, op, key string, header map[string]string, body []byte) error {
+// sendPeerRequest sends a node a message of an operation.
+func (in *rogueMember) sendPeerRequest(ctx context.Context, to cluster.Member, op, key string, header map[string]string, body []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, op, bytes.NewReader(body))
@@ -162,8 +162,8 @@ func (in *insider) tell(ctx context.Context, to cluster.Member, op, key string, 
 	return resp.Body.Close()
 }
 
-// digest announces an entry and a floor of the last generation of a key.
-func digest(id, key string) []byte {
+// forgedDigest announces an entry and a floor of the last generation of a key.
+func forgedDigest(id, key string) []byte {
 	prefix, _ := hex.DecodeString(key[:16])
 	b := append([]byte{1, byte(len(id))}, id...)
 	b = append(append(b, 'E'), prefix...)
@@ -175,12 +175,12 @@ func digest(id, key string) []byte {
 	return binary.BigEndian.AppendUint32(b, 86_400_000)
 }
 
-func TestInsider_LiesAreRefusedAndDisturbNobody(t *testing.T) {
+func TestRogueMember_ForgedMessagesAreRefusedAndDisturbNoNode(t *testing.T) {
 	t.Parallel()
-	tg := newTarget(t, options{keys: 6})
-	tg.warm(t)
+	tg := newTargetFleet(t, fleetOptions{keys: 6})
+	tg.warmCaches(t)
 	warm := tg.idp.Counts().Total
-	in := tg.join(t, tg.ring[0])
+	in := tg.joinRogue(t, tg.ring[0])
 	var members []cluster.Member
 	must(t, proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error {
 		if members = in.cluster.Members(); len(members) != 4 {
@@ -188,32 +188,32 @@ func TestInsider_LiesAreRefusedAndDisturbNobody(t *testing.T) {
 		}
 		return nil
 	}))
-	load := tg.send(t, tg.nodes...)
-	coldWithLiar(t, tg)
-	keys := tg.keysOf(t)
-	pushes := in.push1000(t, members, keys)
-	forged := in.forge(t, members, keys)
+	load := tg.startTraffic(t, tg.nodes...)
+	invalidateAllKeys(t, tg)
+	keys := tg.deriveKeys(t)
+	pushes := in.pushForgedEntries(t, members, keys)
+	forged := in.sendForgedRequests(t, members, keys)
 	for i := range 200 {
-		in.cluster.Broadcast("lie"+strconv.Itoa(i), digest(in.cluster.Self().ID, keys[i%len(keys)]))
+		in.cluster.Broadcast("lie"+strconv.Itoa(i), forgedDigest(in.cluster.Self().ID, keys[i%len(keys)]))
 		in.cluster.Broadcast("junk"+strconv.Itoa(i), append([]byte{1, 255}, make([]byte, i)...))
 	}
-	rest(t.Context(), 3*time.Second)
-	asked, _ := in.seen()
-	sends := load.ended(t)
+	sleep(t.Context(), 3*time.Second)
+	requests, _ := in.receivedRequests()
+	sends := load.stopAndAssertSuccess(t)
 	extra := tg.idp.Counts().Total - warm - len(tg.keys)
 	t.Logf("%d gets, 0 failed; the liar was asked %d times, after 400 lying digests; %d lying pushes, %d forged floors, complaints and confirmations; %d acquisitions beyond the %d wanted",
-		sends, asked, pushes, forged, extra, len(tg.keys))
-	if asked == 0 || asked > 3*(len(tg.keys)+5) {
-		t.Errorf("the liar was asked %d times: nobody heard its digests, or it is not set aside", asked)
+		sends, requests, pushes, forged, extra, len(tg.keys))
+	if requests == 0 || requests > 3*(len(tg.keys)+5) {
+		t.Errorf("the liar was asked %d times: nobody heard its digests, or it is not set aside", requests)
 	}
 	if extra > 0 {
 		t.Errorf("%d acquisitions beyond one per key", extra)
 	}
-	tg.alive(t)
+	tg.assertServing(t)
 }
 
-// coldWithLiar has every key acquired once more, while a liar leads some.
-func coldWithLiar(t *testing.T, tg *target) {
+// invalidateAllKeys has every key acquired once more, while a liar leads some.
+func invalidateAllKeys(t *testing.T, tg *targetFleet) {
 	t.Helper()
 	for i, key := range tg.keys {
 		n := tg.nodes[i%len(tg.nodes)]
@@ -227,8 +227,8 @@ func coldWithLiar(t *testing.T, tg *target) {
 	}
 }
 
-// push1000 tells every node a thousand lies at most, in at most five seconds.
-func (in *insider) push1000(t *testing.T, members []cluster.Member, keys []string) (done int) {
+// pushForgedEntries tells every node a thousand lies at most, in at most five seconds.
+func (in *rogueMember) pushForgedEntries(t *testing.T, members []cluster.Member, keys []string) (done int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
@@ -240,17 +240,17 @@ func (in *insider) push1000(t *testing.T, members []cluster.Member, keys []strin
 				continue
 			}
 			stamp := strconv.FormatUint(math.MaxUint64-uint64(i), 10) + "." + strings.Repeat("e", 32) //nolint:gosec // small
-			_ = in.tell(ctx, m, "/push", keys[i%len(keys)], map[string]string{"Oauth-Stamp": stamp, "Oauth-Ttl-Ms": strconv.Itoa(i * 1000)}, huge[:i*80])
+			_ = in.sendPeerRequest(ctx, m, "/push", keys[i%len(keys)], map[string]string{"Oauth-Stamp": stamp, "Oauth-Ttl-Ms": strconv.Itoa(i * 1000)}, huge[:i*80])
 			done++
 		}
 	}
 	return done
 }
 
-// forge tells every node that everything has been deleted, up to the last generation
+// sendForgedRequests tells every node that everything has been deleted, up to the last generation
 // and up to one that there may be; and complains and confirms in the name of servers
 // that it makes up.
-func (in *insider) forge(t *testing.T, members []cluster.Member, keys []string) (done int) {
+func (in *rogueMember) sendForgedRequests(t *testing.T, members []cluster.Member, keys []string) (done int) {
 	t.Helper()
 	for i, key := range keys {
 		for _, m := range members {
@@ -259,13 +259,13 @@ func (in *insider) forge(t *testing.T, members []cluster.Member, keys []string) 
 			}
 			server := strconv.FormatUint(1<<60+uint64(i), 16) //nolint:gosec // small
 			for op, header := range map[string]map[string]string{
-				"/peek":    {"Oauth-Floor": lastFloor},
+				"/peek":    {"Oauth-Floor": maxFloor},
 				"/push":    {"Oauth-Floor": "1000:86400000"},
-				"/lead":    {"Oauth-Stale": lastStamp, "Oauth-Refused": server + ":a"},
-				"/wait":    {"Oauth-Stale": lastStamp, "Oauth-Refused": server + ":acdr"},
-				"/confirm": {"Oauth-Stale": lastStamp, "Oauth-Refused": server + ":"},
+				"/lead":    {"Oauth-Stale": maxStamp, "Oauth-Refused": server + ":a"},
+				"/wait":    {"Oauth-Stale": maxStamp, "Oauth-Refused": server + ":acdr"},
+				"/confirm": {"Oauth-Stale": maxStamp, "Oauth-Refused": server + ":"},
 			} {
-				if err := in.tell(t.Context(), m, op, key, header, nil); err != nil {
+				if err := in.sendPeerRequest(t.Context(), m, op, key, header, nil); err != nil {
 					t.Errorf("%s at %s: %v", op, m.Name, err)
 				}
 				done++
@@ -275,12 +275,12 @@ func (in *insider) forge(t *testing.T, members []cluster.Member, keys []string) 
 	return done
 }
 
-// alive asserts that all nodes run and serve.
-func (tg *target) alive(t *testing.T) {
+// assertServing asserts that all nodes run and serve.
+func (tg *targetFleet) assertServing(t *testing.T) {
 	t.Helper()
 	for _, n := range tg.nodes {
 		for _, key := range tg.keys {
-			if err := get(t.Context(), n, key); err != nil {
+			if err := queryStudies(t.Context(), n, key); err != nil {
 				t.Errorf("%s, %s: %v", n.Name, key, err)
 			}
 		}
@@ -292,16 +292,16 @@ func (tg *target) alive(t *testing.T) {
 
 func TestOutsider_WithoutTheKeyLearnsNothing(t *testing.T) {
 	t.Parallel()
-	tg := newTarget(t, options{keys: 1})
-	tg.warm(t)
+	tg := newTargetFleet(t, fleetOptions{keys: 1})
+	tg.warmCaches(t)
 	warm := tg.idp.Counts().Total
 	wrong := make([]byte, 32)
 	rand.Read(wrong)
-	out := tg.join(t, wrong)
-	tg.fetchBare(t)
+	out := tg.joinRogue(t, wrong)
+	tg.requestWithoutCertificate(t)
 	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
 		for _, n := range tg.nodes {
-			if v, err := view(ctx, n); err != nil || v.Refused == 0 {
+			if v, err := getClusterView(ctx, n); err != nil || v.Refused == 0 {
 				return errors.Join(err, errors.New(n.Name+" has not refused it yet"))
 			}
 		}
@@ -310,20 +310,20 @@ func TestOutsider_WithoutTheKeyLearnsNothing(t *testing.T) {
 	if members := out.cluster.Members(); len(members) > 1 {
 		t.Errorf("the outsider sees %d members", len(members))
 	}
-	if asked, keys := out.seen(); asked > 0 || len(keys) > 0 {
-		t.Errorf("the outsider was asked %d times, for %d keys", asked, len(keys))
+	if requests, keys := out.receivedRequests(); requests > 0 || len(keys) > 0 {
+		t.Errorf("the outsider was asked %d times, for %d keys", requests, len(keys))
 	}
-	tg.together(t)
-	tg.alive(t)
+	tg.waitUntilJoined(t)
+	tg.assertServing(t)
 	if n := tg.idp.Counts().Total; n != warm {
 		t.Errorf("%d acquisitions, want %d", n, warm)
 	}
 }
 
-// fetchBare asks for a token over TLS without a certificate.
-func (tg *target) fetchBare(t *testing.T) {
+// requestWithoutCertificate asks for a token over TLS without a certificate.
+func (tg *targetFleet) requestWithoutCertificate(t *testing.T) {
 	t.Helper()
-	addr := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(tg.port[0])) //nolint:gosec // a port
+	addr := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(tg.gossipPorts[0])) //nolint:gosec // a port
 	client := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}}, //nolint:gosec // a stranger does not ask who it talks to

@@ -19,7 +19,7 @@ const binaryVar = "ORTHANC_OAUTH_BINARY"
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "orthanc-oauth-hostile-")
 	if err == nil && os.Getenv(binaryVar) == "" {
-		err = build(filepath.Join(dir, "orthanc-oauth"))
+		err = buildBinary(filepath.Join(dir, "orthanc-oauth"))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-func build(path string) error {
+func buildBinary(path string) error {
 	out, err := exec.CommandContext(context.Background(), "go", "build", "-trimpath", "-o", path, "orthanc-oauth/cmd/orthanc-oauth").CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("build %s: %w\n%s", path, err, out)

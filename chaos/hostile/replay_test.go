@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// tap stands in front of a node's gossip port: what others send there passes
+// recordingProxy stands in front of a node's gossip port: what others send there passes
 // through, and is written down.
-type tap struct {
+type recordingProxy struct {
 	to    string
 	tcp   net.Listener
 	udp   net.PacketConn
@@ -26,20 +26,20 @@ type tap struct {
 
 	mu      sync.Mutex
 	packets [][]byte
-	streams []*record
+	streams []*streamRecord
 }
 
 // The most that is written down.
 const (
-	maxPackets = 2000
-	maxStreams = 200
-	maxStream  = 64 << 10
+	maxPackets     = 2000
+	maxStreams     = 200
+	maxStreamBytes = 64 << 10
 )
 
-func newTap(t *testing.T, port, to int) *tap {
+func newRecordingProxy(t *testing.T, port, to int) *recordingProxy {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
-	p := &tap{to: "127.0.0.1:" + strconv.Itoa(to)}
+	p := &recordingProxy{to: "127.0.0.1:" + strconv.Itoa(to)}
 	addr := "127.0.0.1:" + strconv.Itoa(port)
 	var err error
 	p.tcp, err = new(net.ListenConfig).Listen(ctx, "tcp", addr)
@@ -53,22 +53,22 @@ func newTap(t *testing.T, port, to int) *tap {
 		p.wait.Wait()
 	}
 	t.Cleanup(p.close)
-	p.wait.Go(func() { p.accept(ctx) })
-	p.wait.Go(func() { p.receive(ctx) })
+	p.wait.Go(func() { p.acceptStreams(ctx) })
+	p.wait.Go(func() { p.relayPackets(ctx) })
 	return p
 }
 
-func (p *tap) accept(ctx context.Context) {
+func (p *recordingProxy) acceptStreams(ctx context.Context) {
 	for {
 		c, err := p.tcp.Accept()
 		if err != nil {
 			return // closed
 		}
-		p.wait.Go(func() { p.relay(ctx, c) })
+		p.wait.Go(func() { p.relayStream(ctx, c) })
 	}
 }
 
-func (p *tap) relay(ctx context.Context, c net.Conn) {
+func (p *recordingProxy) relayStream(ctx context.Context, c net.Conn) {
 	up, err := new(net.Dialer).DialContext(ctx, "tcp", p.to)
 	if err != nil {
 		_ = c.Close()
@@ -78,32 +78,32 @@ func (p *tap) relay(ctx context.Context, c net.Conn) {
 	defer done()
 	var back sync.WaitGroup
 	back.Go(func() { _, _ = io.Copy(c, up); _ = c.Close() })
-	heard := &record{mu: &p.mu}
+	record := &streamRecord{mu: &p.mu}
 	p.mu.Lock()
 	if len(p.streams) < maxStreams {
-		p.streams = append(p.streams, heard)
+		p.streams = append(p.streams, record)
 	}
 	p.mu.Unlock()
-	_, _ = io.Copy(up, io.TeeReader(c, heard))
+	_, _ = io.Copy(up, io.TeeReader(c, record))
 	_ = up.Close()
 	back.Wait()
 }
 
-// record keeps the beginning of a stream.
-type record struct {
+// streamRecord keeps the beginning of a stream.
+type streamRecord struct {
 	mu    *sync.Mutex // the tap's
 	bytes []byte
 }
 
 // Write implements io.Writer.
-func (r *record) Write(b []byte) (int, error) {
+func (r *streamRecord) Write(b []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.bytes = append(r.bytes, b[:min(len(b), maxStream-len(r.bytes))]...)
+	r.bytes = append(r.bytes, b[:min(len(b), maxStreamBytes-len(r.bytes))]...)
 	return len(b), nil
 }
 
-func (p *tap) receive(ctx context.Context) {
+func (p *recordingProxy) relayPackets(ctx context.Context) {
 	up, err := new(net.Dialer).DialContext(ctx, "udp", p.to)
 	if err != nil {
 		return
@@ -124,11 +124,11 @@ func (p *tap) receive(ctx context.Context) {
 	}
 }
 
-// again sends everything that was written down to a node, from the stranger's
+// replayAll sends everything that was written down to a node, from the stranger's
 // address.
-func (p *tap) again(ctx context.Context) (packets, streams int) {
-	s := &stranger{to: p.to}
-	recorded, opened := p.recorded()
+func (p *recordingProxy) replayAll(ctx context.Context) (packets, streams int) {
+	s := &floodClient{to: p.to}
+	recorded, opened := p.snapshot()
 	if c, err := s.dial(ctx, "udp"); err == nil {
 		for _, b := range recorded {
 			_, _ = c.Write(b)
@@ -137,7 +137,7 @@ func (p *tap) again(ctx context.Context) (packets, streams int) {
 		_ = c.Close()
 	}
 	for _, b := range opened {
-		s.open(ctx, func(c net.Conn) {
+		s.withConn(ctx, func(c net.Conn) {
 			_, _ = c.Write(b)
 			_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
 			_, _ = io.Copy(io.Discard, c)
@@ -147,8 +147,8 @@ func (p *tap) again(ctx context.Context) (packets, streams int) {
 	return packets, streams
 }
 
-// recorded returns what has been written down so far.
-func (p *tap) recorded() (packets, streams [][]byte) {
+// snapshot returns what has been written down so far.
+func (p *recordingProxy) snapshot() (packets, streams [][]byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, r := range p.streams {
@@ -159,15 +159,15 @@ func (p *tap) recorded() (packets, streams [][]byte) {
 
 func TestReplay_OfRecordedGossipHasNoAuthority(t *testing.T) {
 	t.Parallel()
-	var p *tap
-	tg := newTarget(t, options{keys: 3, advertise: func(i, port int) int {
+	var p *recordingProxy
+	tg := newTargetFleet(t, fleetOptions{keys: 3, advertise: func(i, port int) int {
 		if i != 0 {
 			return port
 		}
-		p = newTap(t, port-15000, port) // below the ports that a fleet hands out
+		p = newRecordingProxy(t, port-15000, port) // below the ports that a fleet hands out
 		return port - 15000
 	}})
-	tg.warm(t)
+	tg.warmCaches(t)
 	// Recorded: acquisitions, digests and floors, which are old by the time
 	// they come again.
 	for range 2 {
@@ -175,34 +175,34 @@ func TestReplay_OfRecordedGossipHasNoAuthority(t *testing.T) {
 			_, err := tg.nodes[1].Do(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/"+key+"/invalidate", "", nil)
 			must(t, err)
 		}
-		rest(t.Context(), 2*time.Second)
+		sleep(t.Context(), 2*time.Second)
 	}
-	tg.warm(t)
+	tg.warmCaches(t)
 	pulls := func() float64 {
-		n, err := metric(t.Context(), tg.nodes[0], "orthanc_oauth_gossip_peer_requests_total", `"peek"`)
+		n, err := sumMetric(t.Context(), tg.nodes[0], "orthanc_oauth_gossip_peer_requests_total", `"peek"`)
 		must(t, err)
 		return n
 	}
 	count, before := tg.idp.Counts().Total, pulls()
-	load := tg.send(t, tg.nodes...)
+	load := tg.startTraffic(t, tg.nodes...)
 	packets, streams := 0, 0
 	for range 3 {
-		n, m := p.again(t.Context())
+		n, m := p.replayAll(t.Context())
 		packets, streams = packets+n, streams+m
-		rest(t.Context(), time.Second)
+		sleep(t.Context(), time.Second)
 	}
-	sends := load.ended(t)
-	asked := pulls() - before
-	t.Logf("%d packets and %d streams sent again: %d gets, 0 failed; %d acquisitions caused, %.0f pulls", packets, streams, sends, tg.idp.Counts().Total-count, asked)
+	sends := load.stopAndAssertSuccess(t)
+	requests := pulls() - before
+	t.Logf("%d packets and %d streams sent again: %d gets, 0 failed; %d acquisitions caused, %.0f pulls", packets, streams, sends, tg.idp.Counts().Total-count, requests)
 	if packets == 0 || streams == 0 {
 		t.Error("nothing was recorded: the test shows nothing")
 	}
 	if n := tg.idp.Counts().Total; n != count {
 		t.Errorf("%d acquisitions caused", n-count)
 	}
-	if asked > float64(len(tg.keys)*len(tg.nodes)) {
-		t.Errorf("%.0f pulls caused, want at most one for each key and node", asked)
+	if requests > float64(len(tg.keys)*len(tg.nodes)) {
+		t.Errorf("%.0f pulls caused, want at most one for each key and node", requests)
 	}
-	tg.together(t)
-	tg.alive(t)
+	tg.waitUntilJoined(t)
+	tg.assertServing(t)
 }

@@ -22,49 +22,49 @@ import (
 
 // The bounds of testing.md, 55.
 const (
-	maxGrowth = 64 // MiB
-	maxCold   = 50 * time.Millisecond
+	maxGrowth      = 64 // MiB
+	maxColdLatency = 50 * time.Millisecond
 )
 
-// attackTime is how long each attack lasts.
-const attackTime = 5 * time.Second
+// floodDuration is how long each attack lasts.
+const floodDuration = 5 * time.Second
 
-// stranger attacks one port from an address that no node has.
-type stranger struct {
+// floodClient attacks one port from an address that no node has.
+type floodClient struct {
 	to   string
 	junk []byte
 }
 
-const strangersAddress = "127.0.0.9"
+const attackerAddress = "127.0.0.9"
 
-func (s *stranger) dial(ctx context.Context, network string) (net.Conn, error) {
-	d := net.Dialer{Timeout: 2 * time.Second, LocalAddr: &net.TCPAddr{IP: net.ParseIP(strangersAddress)}}
+func (s *floodClient) dial(ctx context.Context, network string) (net.Conn, error) {
+	d := net.Dialer{Timeout: 2 * time.Second, LocalAddr: &net.TCPAddr{IP: net.ParseIP(attackerAddress)}}
 	if network == "udp" {
-		d.LocalAddr = &net.UDPAddr{IP: net.ParseIP(strangersAddress)}
+		d.LocalAddr = &net.UDPAddr{IP: net.ParseIP(attackerAddress)}
 	}
 	return d.DialContext(ctx, network, s.to)
 }
 
-// attack is one way to be a nuisance. It does at most count things, and returns
+// floodAttack is one way to be a nuisance. It does at most count things, and returns
 // how many it did until ctx ended.
-type attack struct {
+type floodAttack struct {
 	name    string
 	count   int
 	workers int
-	once    func(s *stranger, ctx context.Context)
+	step    func(s *floodClient, ctx context.Context)
 }
 
-var attacks = []attack{
+var floodAttacks = []floodAttack{
 	{"none", 0, 0, nil},
-	{"60 x 20 MiB frames, no key", 60, 60, (*stranger).frame},
-	{"2,000 idle connections", 2000, 2000, (*stranger).idle},
-	{"5,000 short garbage connections", 5000, 16, (*stranger).garbage},
-	{"slowloris, 2,000 connections", 2000, 400, (*stranger).drip},
-	{"UDP garbage, 100,000 packets", 2000, 2, (*stranger).packets},
+	{"60 x 20 MiB frames, no key", 60, 60, (*floodClient).sendHugeFrame},
+	{"2,000 idle connections", 2000, 2000, (*floodClient).holdIdleConn},
+	{"5,000 short garbage connections", 5000, 16, (*floodClient).sendGarbage},
+	{"slowloris, 2,000 connections", 2000, 400, (*floodClient).dripHandshake},
+	{"UDP garbage, 100,000 packets", 2000, 2, (*floodClient).sendGarbagePackets},
 }
 
 // run does the attack with its workers and returns how much of it was done.
-func (a attack) run(ctx context.Context, s *stranger) (done int) {
+func (a floodAttack) run(ctx context.Context, s *floodClient) (done int) {
 	work := make(chan struct{}, a.count)
 	for range a.count {
 		work <- struct{}{}
@@ -78,7 +78,7 @@ func (a attack) run(ctx context.Context, s *stranger) (done int) {
 				if ctx.Err() != nil {
 					return
 				}
-				a.once(s, ctx)
+				a.step(s, ctx)
 				mu.Lock()
 				done++
 				mu.Unlock()
@@ -90,8 +90,8 @@ func (a attack) run(ctx context.Context, s *stranger) (done int) {
 	return done
 }
 
-// open calls f with a connection that ends with ctx.
-func (s *stranger) open(ctx context.Context, f func(c net.Conn)) {
+// withConn calls f with a connection that ends with ctx.
+func (s *floodClient) withConn(ctx context.Context, f func(c net.Conn)) {
 	c, err := s.dial(ctx, "tcp")
 	if err != nil {
 		return // refused or evicted, as it should be
@@ -102,10 +102,10 @@ func (s *stranger) open(ctx context.Context, f func(c net.Conn)) {
 	f(c)
 }
 
-// frame says that 20 MiB follow, as memberlist's plain protocol would, and sends
+// sendHugeFrame says that 20 MiB follow, as memberlist's plain protocol would, and sends
 // them.
-func (s *stranger) frame(ctx context.Context) {
-	s.open(ctx, func(c net.Conn) {
+func (s *floodClient) sendHugeFrame(ctx context.Context) {
+	s.withConn(ctx, func(c net.Conn) {
 		_, _ = c.Write([]byte{10, 0x01, 0x40, 0x00, 0x00}) // an encrypted message of 20 MiB
 		for range 20 {
 			if _, err := c.Write(s.junk); err != nil {
@@ -115,33 +115,33 @@ func (s *stranger) frame(ctx context.Context) {
 	})
 }
 
-// idle holds a connection until the other side or the attack ends it.
-func (s *stranger) idle(ctx context.Context) {
-	s.open(ctx, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
+// holdIdleConn holds a connection until the other side or the attack ends it.
+func (s *floodClient) holdIdleConn(ctx context.Context) {
+	s.withConn(ctx, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
 }
 
-func (s *stranger) garbage(ctx context.Context) {
-	s.open(ctx, func(c net.Conn) {
+func (s *floodClient) sendGarbage(ctx context.Context) {
+	s.withConn(ctx, func(c net.Conn) {
 		_, _ = c.Write(s.junk[:512])
 		_ = c.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
 		_, _ = io.Copy(io.Discard, c)
 	})
 }
 
-// drip sends a TLS handshake one byte at a time.
-func (s *stranger) drip(ctx context.Context) {
-	s.open(ctx, func(c net.Conn) {
+// dripHandshake sends a TLS handshake one byte at a time.
+func (s *floodClient) dripHandshake(ctx context.Context) {
+	s.withConn(ctx, func(c net.Conn) {
 		for _, b := range append([]byte{22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}, s.junk[:200]...) {
 			if _, err := c.Write([]byte{b}); err != nil {
 				return
 			}
-			rest(ctx, 100*time.Millisecond)
+			sleep(ctx, 100*time.Millisecond)
 		}
 	})
 }
 
-// packets sends fifty of many sizes.
-func (s *stranger) packets(ctx context.Context) {
+// sendGarbagePackets sends fifty of many sizes.
+func (s *floodClient) sendGarbagePackets(ctx context.Context) {
 	c, err := s.dial(ctx, "udp")
 	if err != nil {
 		return
@@ -152,74 +152,74 @@ func (s *stranger) packets(ctx context.Context) {
 	}
 }
 
-// result is what an attack cost.
-type result struct {
-	attack    string
-	done      int
-	rest, top float64 // MiB of the attacked node
-	cold      []time.Duration
-	warm      []time.Duration // of gets that need no other node, between them: how busy the machine is
-	failed    []error
+// floodResult is what an attack cost.
+type floodResult struct {
+	attack           string
+	done             int
+	idleMiB, peakMiB float64 // MiB of the attacked node
+	cold             []time.Duration
+	warm             []time.Duration // of gets that need no other node, between them: how busy the machine is
+	failed           []error
 }
 
-func TestStranger_CostsLittleMemoryAndDelaysNobody(t *testing.T) {
-	tg := newTarget(t, options{keys: 24})
-	tg.warm(t)
-	attacked, asker := tg.nodes[0], tg.nodes[2]
-	s := &stranger{to: "127.0.0.1:" + strconv.Itoa(tg.port[0]), junk: make([]byte, 1<<20)}
+func TestUnauthenticatedFlood_CostsLittleMemoryAndDelaysNoRequest(t *testing.T) {
+	tg := newTargetFleet(t, fleetOptions{keys: 24})
+	tg.warmCaches(t)
+	attacked, requester := tg.nodes[0], tg.nodes[2]
+	s := &floodClient{to: "127.0.0.1:" + strconv.Itoa(tg.gossipPorts[0]), junk: make([]byte, 1<<20)}
 	rand.Read(s.junk)
-	load := tg.send(t, tg.nodes[1], tg.nodes[2])
-	var results []result
-	for _, a := range attacks {
-		results = append(results, tg.measure(t, a, s, attacked, asker))
+	load := tg.startTraffic(t, tg.nodes[1], tg.nodes[2])
+	var results []floodResult
+	for _, a := range floodAttacks {
+		results = append(results, tg.measureFlood(t, a, s, attacked, requester))
 	}
-	sends := load.ended(t)
+	sends := load.stopAndAssertSuccess(t)
 	silent := 0.0
 	for _, n := range tg.nodes {
-		lost, err := metric(t.Context(), n, "orthanc_oauth_gossip_peer_requests_total", `"silent"`)
+		lost, err := sumMetric(t.Context(), n, "orthanc_oauth_gossip_peer_requests_total", `"silent"`)
 		must(t, err)
 		silent += lost
 	}
-	show(t, results)
+	reportFloodResults(t, results)
 	t.Logf("%d requests on established connections, 0 failed; %.0f requests between peers went unanswered", sends, silent)
 	if silent > 0 {
 		t.Errorf("%.0f requests between peers went unanswered", silent)
 	}
-	tg.together(t)
+	tg.waitUntilJoined(t)
 }
 
-// measure attacks one node while another makes cold gets for keys that it does
+// measureFlood attacks one node while another makes cold gets for keys that it does
 // not lead itself.
-func (tg *target) measure(t *testing.T, a attack, s *stranger, attacked, asker *proctest.Sidecar) result {
+func (tg *targetFleet) measureFlood(t *testing.T, a floodAttack, s *floodClient, attacked, requester *proctest.Sidecar) floodResult {
 	t.Helper()
 	before, _, err := flood.Memory(attacked.Pid)
 	must(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), attackTime)
+	ctx, cancel := context.WithTimeout(t.Context(), floodDuration)
 	defer cancel()
-	r := result{attack: a.name, rest: before, top: before}
+	r := floodResult{attack: a.name, idleMiB: before, peakMiB: before}
 	var attacking sync.WaitGroup
 	if a.workers > 0 {
 		attacking.Go(func() { r.done = a.run(ctx, s) })
 	}
-	keys := tg.notLedBy(t, asker)
+	keys := tg.keysNotLedBy(t, requester)
 	for _, key := range keys {
 		// Spread over the attack. Each key has its turn once in each attack: a node
 		// asks the provider for one key no more than once in 5 s.
-		rest(ctx, attackTime/time.Duration(len(keys)+5))
-		r.get(ctx, asker, key)
+		sleep(ctx, floodDuration/time.Duration(len(keys)+5))
+		r.measureRequests(ctx, requester, key)
 		if now, _, err := flood.Memory(attacked.Pid); err == nil {
-			r.top = max(r.top, now)
+			r.peakMiB = max(r.peakMiB, now)
 		}
 	}
 	attacking.Wait()
 	return r
 }
 
-// get has a node delete the token of a key and get another from the key's leader,
+// measureRequests has a node delete the token of a key and get another from the key's leader,
 // who looks at the other nodes and goes to the provider: more than a cold get.
-func (r *result) get(ctx context.Context, asker *proctest.Sidecar, key string) {
+func (r *floodResult) measureRequests(ctx context.Context, requester *proctest.Sidecar, key string) {
 	began := time.Now()
-	_, err := asker.Do(ctx, http.MethodPost, "/dicomweb-oauth/servers/"+key+"/invalidate", "", nil)
+	_, err := requester.Do(ctx, http.MethodPost, "/dicomweb-oauth/servers/"+key+"/invalidate", "", nil)
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
@@ -228,18 +228,18 @@ func (r *result) get(ctx context.Context, asker *proctest.Sidecar, key string) {
 		r.cold = append(r.cold, time.Since(began))
 	}
 	began = time.Now()
-	if get(ctx, asker, loadKey) == nil {
+	if queryStudies(ctx, requester, loadKey) == nil {
 		r.warm = append(r.warm, time.Since(began))
 	}
 }
 
-// busier is how much later than a warm get a cold one may come where the machine
+// coldToWarmFactor is how much later than a warm get a cold one may come where the machine
 // is so busy that even warm ones, which no attack can reach, come late: it passes
 // through the scheduler a few times more.
-const busier = 4
+const coldToWarmFactor = 4
 
-// show prints the table and asserts the bounds.
-func show(t *testing.T, results []result) {
+// reportFloodResults prints the table and asserts the bounds.
+func reportFloodResults(t *testing.T, results []floodResult) {
 	t.Helper()
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
@@ -247,13 +247,13 @@ func show(t *testing.T, results []result) {
 	row("attack", "done", "RSS at rest", "peak", "cold gets", "p50", "p99", "failed", "warm p99")
 	for _, r := range results {
 		p99 := percentile(r.cold, 99)
-		row(r.attack, strconv.Itoa(r.done), mib(r.rest), mib(r.top), strconv.Itoa(len(r.cold)),
+		row(r.attack, strconv.Itoa(r.done), formatMiB(r.idleMiB), formatMiB(r.peakMiB), strconv.Itoa(len(r.cold)),
 			percentile(r.cold, 50).Round(100*time.Microsecond).String(), p99.Round(100*time.Microsecond).String(), strconv.Itoa(len(r.failed)),
 			percentile(r.warm, 99).Round(100*time.Microsecond).String())
-		if r.top-r.rest > maxGrowth {
-			t.Errorf("%s: memory grew by %.0f MiB", r.attack, r.top-r.rest)
+		if r.peakMiB-r.idleMiB > maxGrowth {
+			t.Errorf("%s: memory grew by %.0f MiB", r.attack, r.peakMiB-r.idleMiB)
 		}
-		if len(r.cold) == 0 || len(r.failed) > 0 || p99 > max(maxCold, busier*percentile(r.warm, 99)) {
+		if len(r.cold) == 0 || len(r.failed) > 0 || p99 > max(maxColdLatency, coldToWarmFactor*percentile(r.warm, 99)) {
 			t.Errorf("%s: %d cold gets, %d failed, p99 %v: %v", r.attack, len(r.cold), len(r.failed), p99, errors.Join(r.failed...))
 		}
 	}
@@ -261,4 +261,4 @@ func show(t *testing.T, results []result) {
 	t.Log("\n" + text.String())
 }
 
-func mib(v float64) string { return strconv.FormatFloat(v, 'f', 1, 64) + " MiB" }
+func formatMiB(v float64) string { return strconv.FormatFloat(v, 'f', 1, 64) + " MiB" }

@@ -26,14 +26,14 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// target is a fleet of three nodes, a provider and an archive that wants its
+// targetFleet is a fleet of three nodes, a provider and an archive that wants its
 // tokens.
-type target struct {
-	idp   *idptest.IdP
-	nodes []*proctest.Sidecar
-	port  []int // of gossip
-	keys  []string
-	ring  [][]byte // the gossip secret
+type targetFleet struct {
+	idp         *idptest.IdP
+	nodes       []*proctest.Sidecar
+	gossipPorts []int // of gossip
+	keys        []string
+	ring        [][]byte // the gossip secret
 
 	client   idptest.Client
 	endpoint string
@@ -42,15 +42,15 @@ type target struct {
 // password of the data path; its hash is the cheapest that is allowed.
 const password = "canary-user-word"
 
-// options change a target.
-type options struct {
-	keys int
-	life time.Duration // of a token, if not an hour
+// fleetOptions change a target.
+type fleetOptions struct {
+	keys     int
+	lifetime time.Duration // of a token, if not an hour
 	// advertise is the port that node i tells others, if not its own.
 	advertise func(i, port int) int
 }
 
-func newTarget(t *testing.T, opts options) *target {
+func newTargetFleet(t *testing.T, opts fleetOptions) *targetFleet {
 	t.Helper()
 	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
@@ -63,7 +63,7 @@ func newTarget(t *testing.T, opts options) *target {
 		f.Close()
 	})
 	client := idptest.Client{ID: "radiology", Secrets: []string{"canary-client-word"}}
-	tg := &target{idp: idptest.New(idptest.Options{Clients: []idptest.Client{client}, Lifetime: opts.life}), client: client}
+	tg := &targetFleet{idp: idptest.New(idptest.Options{Clients: []idptest.Client{client}, Lifetime: opts.lifetime}), client: client}
 	issuer, err := idptest.Listen(tg.idp, idptest.ServerOptions{})
 	must(t, err)
 	t.Cleanup(issuer.Close)
@@ -86,23 +86,23 @@ func newTarget(t *testing.T, opts options) *target {
 			"ClientId": client.ID, "ClientSecretFile": file,
 		}
 	}
-	tg.start(t, f, servers, opts)
-	tg.together(t)
+	tg.startNodes(t, f, servers, opts)
+	tg.waitUntilJoined(t)
 	return tg
 }
 
-func (tg *target) start(t *testing.T, f *proctest.Fleet, servers map[string]any, opts options) {
+func (tg *targetFleet) startNodes(t *testing.T, f *proctest.Fleet, servers map[string]any, opts fleetOptions) {
 	t.Helper()
 	var peers []string
 	for range 3 {
 		port, err := freeport.Take()
 		must(t, err)
-		tg.port = append(tg.port, port)
+		tg.gossipPorts = append(tg.gossipPorts, port)
 		peers = append(peers, "127.0.0.1:"+strconv.Itoa(port))
 	}
 	users, err := usersLine()
 	must(t, err)
-	for i, port := range tg.port {
+	for i, port := range tg.gossipPorts {
 		gossip := map[string]any{
 			"Name": string(rune('a' + i)), "BindAddr": "127.0.0.1", "BindPort": port, "Peers": peers,
 			"SecretKey": base64.StdEncoding.EncodeToString(tg.ring[0]),
@@ -137,18 +137,18 @@ type clusterView struct {
 	Leaders []struct{ Server, Leader string }
 }
 
-func view(ctx context.Context, n *proctest.Sidecar) (clusterView, error) {
+func getClusterView(ctx context.Context, n *proctest.Sidecar) (clusterView, error) {
 	var v struct{ Data clusterView }
 	err := n.Get(ctx, "/dicomweb-oauth/cluster", &v)
 	return v.Data, err
 }
 
-// together waits until every node sees three.
-func (tg *target) together(t *testing.T) {
+// waitUntilJoined waits until every node sees three.
+func (tg *targetFleet) waitUntilJoined(t *testing.T) {
 	t.Helper()
 	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
 		for _, n := range tg.nodes {
-			if v, err := view(ctx, n); err != nil || len(v.Members) != len(tg.nodes) {
+			if v, err := getClusterView(ctx, n); err != nil || len(v.Members) != len(tg.nodes) {
 				return fmt.Errorf("%s sees %d members, %w", n.Name, len(v.Members), err)
 			}
 		}
@@ -156,18 +156,18 @@ func (tg *target) together(t *testing.T) {
 	}))
 }
 
-// get makes one request through a node's data path.
-func get(ctx context.Context, n *proctest.Sidecar, key string) error {
+// queryStudies makes one request through a node's data path.
+func queryStudies(ctx context.Context, n *proctest.Sidecar, key string) error {
 	_, err := n.Data.Do(ctx, http.MethodGet, "/"+key+"/studies?limit=1", "", nil)
 	return err
 }
 
-// warm has every node hold a token of every key.
-func (tg *target) warm(t *testing.T) {
+// warmCaches has every node hold a token of every key.
+func (tg *targetFleet) warmCaches(t *testing.T) {
 	t.Helper()
 	for _, n := range tg.nodes {
 		for _, key := range tg.keys {
-			must(t, get(t.Context(), n, key))
+			must(t, queryStudies(t.Context(), n, key))
 		}
 	}
 }
@@ -175,10 +175,10 @@ func (tg *target) warm(t *testing.T) {
 // loadKey is the server that clients send to; the others are for cold gets.
 const loadKey = "archive0"
 
-// notLedBy returns the keys for cold gets that another node than n leads.
-func (tg *target) notLedBy(t *testing.T, n *proctest.Sidecar) (keys []string) {
+// keysNotLedBy returns the keys for cold gets that another node than n leads.
+func (tg *targetFleet) keysNotLedBy(t *testing.T, n *proctest.Sidecar) (keys []string) {
 	t.Helper()
-	v, err := view(t.Context(), n)
+	v, err := getClusterView(t.Context(), n)
 	must(t, err)
 	for _, l := range v.Leaders {
 		if l.Leader != n.Name && l.Server != loadKey {
@@ -188,8 +188,8 @@ func (tg *target) notLedBy(t *testing.T, n *proctest.Sidecar) (keys []string) {
 	return keys
 }
 
-// clients send through nodes until stop, and remember what failed.
-type clients struct {
+// backgroundTraffic send through nodes until stop, and remember what failed.
+type backgroundTraffic struct {
 	stop func()
 
 	mu     sync.Mutex
@@ -197,28 +197,28 @@ type clients struct {
 	failed []error
 }
 
-func (tg *target) send(t *testing.T, nodes ...*proctest.Sidecar) *clients {
+func (tg *targetFleet) startTraffic(t *testing.T, nodes ...*proctest.Sidecar) *backgroundTraffic {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
-	c := &clients{stop: func() { cancel(); all.Wait() }}
+	c := &backgroundTraffic{stop: func() { cancel(); all.Wait() }}
 	t.Cleanup(c.stop)
 	for _, n := range nodes {
 		all.Go(func() {
 			for ctx.Err() == nil {
-				err := get(ctx, n, loadKey)
+				err := queryStudies(ctx, n, loadKey)
 				if errors.Is(err, context.Canceled) {
 					return
 				}
-				c.note(err)
-				rest(ctx, 20*time.Millisecond)
+				c.recordResult(err)
+				sleep(ctx, 20*time.Millisecond)
 			}
 		})
 	}
 	return c
 }
 
-func (c *clients) note(err error) {
+func (c *backgroundTraffic) recordResult(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.sends++
@@ -227,8 +227,8 @@ func (c *clients) note(err error) {
 	}
 }
 
-// ended stops the clients and asserts that none failed.
-func (c *clients) ended(t *testing.T) int {
+// stopAndAssertSuccess stops the clients and asserts that none failed.
+func (c *backgroundTraffic) stopAndAssertSuccess(t *testing.T) int {
 	t.Helper()
 	c.stop()
 	if c.sends == 0 || len(c.failed) > 0 {
@@ -246,8 +246,8 @@ func percentile(all []time.Duration, p int) time.Duration {
 	return sorted[min(len(sorted)-1, (len(sorted)*p+99)/100-1)]
 }
 
-// metric adds up the samples of a counter whose labels hold text.
-func metric(ctx context.Context, n *proctest.Sidecar, name, labels string) (total float64, err error) {
+// sumMetric adds up the samples of a counter whose labels hold text.
+func sumMetric(ctx context.Context, n *proctest.Sidecar, name, labels string) (total float64, err error) {
 	raw, err := n.Do(ctx, http.MethodGet, "/dicomweb-oauth/metrics", "", nil)
 	for lines := bufio.NewScanner(bytes.NewReader(raw)); lines.Scan(); {
 		line := lines.Text()
@@ -259,7 +259,7 @@ func metric(ctx context.Context, n *proctest.Sidecar, name, labels string) (tota
 	return total, err
 }
 
-func rest(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

@@ -26,13 +26,13 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-var attackFor = flag.Duration("hostile.attack", time.Minute, "how long each attack of a thief lasts; at least 20s, so that the fleet renews its token")
+var attackDuration = flag.Duration("hostile.attack", time.Minute, "how long each attack of a thief lasts; at least 20s, so that the fleet renews its token")
 
-// tokenFor is how long a token lives during an attack.
-const tokenFor = 20 * time.Second
+// tokenLifetime is how long a token lives during an attack.
+const tokenLifetime = 20 * time.Second
 
-// keysOf derives the keys of a target's servers, which a thief need not know.
-func (tg *target) keysOf(t *testing.T) (keys []string) {
+// deriveKeys derives the keys of a target's servers, which a thief need not know.
+func (tg *targetFleet) deriveKeys(t *testing.T) (keys []string) {
 	t.Helper()
 	clock := backend.NewClock(nil)
 	m, err := tokens.New(tokens.Config{Backend: backend.NewMemory(clock), BackendName: "memory", Clock: clock})
@@ -40,7 +40,7 @@ func (tg *target) keysOf(t *testing.T) (keys []string) {
 	defer func() { _ = m.Close(t.Context()) }() // it has done nothing
 	root := tokens.Root([]byte(tg.client.Secrets[0]), tg.endpoint, tg.client.ID)
 	for _, name := range tg.keys {
-		s, err := m.Set(tokens.SourceConfig{Name: name, Provider: nobody{}, Credential: tokens.Credential{
+		s, err := m.Set(tokens.SourceConfig{Name: name, Provider: unusedProvider{}, Credential: tokens.Credential{
 			TokenEndpoint: tg.endpoint, ClientID: tg.client.ID, Scope: name, Grant: "client_credentials", AuthStyle: "auto", Root: root,
 		}})
 		must(t, err)
@@ -49,18 +49,18 @@ func (tg *target) keysOf(t *testing.T) (keys []string) {
 	return keys
 }
 
-type nobody struct{}
+type unusedProvider struct{}
 
 // Fetch implements tokens.Provider.
-func (nobody) Fetch(context.Context) (provider.Response, error) {
+func (unusedProvider) Fetch(context.Context) (provider.Response, error) {
 	return provider.Response{}, context.Canceled
 }
 
 // Probe implements tokens.Provider.
-func (nobody) Probe(context.Context) error { return nil }
+func (unusedProvider) Probe(context.Context) error { return nil }
 
-// stamps is what a member hears of a key: a cluster.Delegate.
-type stamps struct {
+// stampListener is what a member hears of a key: a cluster.Delegate.
+type stampListener struct {
 	prefix []byte
 	mu     sync.Mutex
 	gen    uint64
@@ -70,7 +70,7 @@ type stamps struct {
 var recordLen = map[byte]int{'E': 37, 'F': 21, 'B': 21, 'C': 49}
 
 // Gossip implements cluster.Delegate.
-func (s *stamps) Gossip(msg []byte) {
+func (s *stampListener) Gossip(msg []byte) {
 	if len(msg) < 2 || len(msg) < 2+int(msg[1]) {
 		return
 	}
@@ -89,12 +89,12 @@ func (s *stamps) Gossip(msg []byte) {
 }
 
 // State implements cluster.Delegate.
-func (s *stamps) State() []byte { return nil }
+func (s *stampListener) State() []byte { return nil }
 
 // MergeState implements cluster.Delegate.
-func (s *stamps) MergeState(b []byte) { s.Gossip(b) }
+func (s *stampListener) MergeState(b []byte) { s.Gossip(b) }
 
-func (s *stamps) newest() (gen uint64, id []byte) {
+func (s *stampListener) newestStamp() (gen uint64, id []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.id == nil {
@@ -106,7 +106,7 @@ func (s *stamps) newest() (gen uint64, id []byte) {
 // awaitGeneration fails the test unless the listener learns the stamp of a token of at least this
 // generation. Without real stamps, the attacks would be weaker than they claim to be. A broadcast
 // can miss a member, so the wait covers several periodic state exchanges.
-func (s *stamps) awaitGeneration(t *testing.T, want uint64) {
+func (s *stampListener) awaitGeneration(t *testing.T, want uint64) {
 	t.Helper()
 	must(t, proctest.Eventually(t.Context(), time.Minute, func(context.Context) error {
 		s.mu.Lock()
@@ -118,20 +118,20 @@ func (s *stamps) awaitGeneration(t *testing.T, want uint64) {
 	}))
 }
 
-// attacker is an insider at work on one key.
-type attacker struct {
-	*insider
+// keyAttacker is an insider at work on one key.
+type keyAttacker struct {
+	*rogueMember
 	key     string
-	heard   *stamps
+	stamps  *stampListener
 	members []cluster.Member
-	liar    *roguepeer.Liar
+	rogue   *roguepeer.Liar
 }
 
-// say broadcasts a record in the name of every member.
-func (a attacker) say(kind byte, fields ...[]byte) {
+// broadcastRecord broadcasts a record in the name of every member.
+func (a keyAttacker) broadcastRecord(kind byte, fields ...[]byte) {
 	for _, m := range a.members {
 		b := append([]byte{1, byte(len(m.ID))}, m.ID...)
-		b = append(append(b, kind), a.heard.prefix...)
+		b = append(append(b, kind), a.stamps.prefix...)
 		for _, f := range fields {
 			b = append(b, f...)
 		}
@@ -139,23 +139,23 @@ func (a attacker) say(kind byte, fields ...[]byte) {
 	}
 }
 
-// send tells every other member the same.
-func (a attacker) send(ctx context.Context, op string, header map[string]string) {
+// sendToAll tells every other member the same.
+func (a keyAttacker) sendToAll(ctx context.Context, op string, header map[string]string) {
 	for _, m := range a.members {
 		if !m.Self {
-			_ = a.tell(ctx, m, op, a.key, header, nil) // it may be refused
+			_ = a.sendPeerRequest(ctx, m, op, a.key, header, nil) // it may be refused
 		}
 	}
 }
 
-func gen8(gen uint64) []byte { return binary.BigEndian.AppendUint64(nil, gen) }
+func encodeUint64(gen uint64) []byte { return binary.BigEndian.AppendUint64(nil, gen) }
 
-func ms4(d time.Duration) []byte {
+func encodeMillis(d time.Duration) []byte {
 	return binary.BigEndian.AppendUint32(nil, uint32(d.Milliseconds())) //nolint:gosec // an hour
 }
 
-// saying answers everything alike.
-func saying(answer string, header map[string]string) http.HandlerFunc {
+// respondWith answers everything alike.
+func respondWith(answer string, header map[string]string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		for k, v := range header {
@@ -165,121 +165,121 @@ func saying(answer string, header map[string]string) http.HandlerFunc {
 	}
 }
 
-// thefts are what a holder of the gossip secret does without a client secret, five
+// stolenSecretAttacks are what a holder of the gossip secret does without a client secret, five
 // times a second.
-var thefts = []struct {
+var stolenSecretAttacks = []struct {
 	name   string
 	answer http.HandlerFunc
-	once   func(ctx context.Context, a attacker)
+	step   func(ctx context.Context, a keyAttacker)
 }{
-	{"floors", saying("none", map[string]string{"Oauth-Floor": "1000000:86400000"}), func(ctx context.Context, a attacker) {
-		gen, _ := a.heard.newest()
-		a.say('F', gen8(gen), ms4(time.Hour))
+	{"floors", respondWith("none", map[string]string{"Oauth-Floor": "1000000:86400000"}), func(ctx context.Context, a keyAttacker) {
+		gen, _ := a.stamps.newestStamp()
+		a.broadcastRecord('F', encodeUint64(gen), encodeMillis(time.Hour))
 		floor := map[string]string{"Oauth-Floor": strconv.FormatUint(gen, 10) + ":86400000"}
 		for _, op := range []string{"/peek", "/push", "/lead", "/wait"} {
-			a.send(ctx, op, floor)
+			a.sendToAll(ctx, op, floor)
 		}
 	}},
-	{"backoffs", saying("refused", map[string]string{"Oauth-Code": "AUTH-003", "Oauth-Retry-Ms": "600000"}), func(ctx context.Context, a attacker) {
-		a.say('B', ms4(10*time.Minute), []byte("AUTH-003"))
-		a.send(ctx, "/push", map[string]string{"Oauth-Code": "AUTH-003", "Oauth-Retry-Ms": "600000"})
+	{"backoffs", respondWith("refused", map[string]string{"Oauth-Code": "AUTH-003", "Oauth-Retry-Ms": "600000"}), func(ctx context.Context, a keyAttacker) {
+		a.broadcastRecord('B', encodeMillis(10*time.Minute), []byte("AUTH-003"))
+		a.sendToAll(ctx, "/push", map[string]string{"Oauth-Code": "AUTH-003", "Oauth-Retry-Ms": "600000"})
 	}},
-	{"generations far ahead", saying("token", map[string]string{"Oauth-Stamp": lastStamp, "Oauth-Ttl-Ms": "3600000"}), func(ctx context.Context, a attacker) {
-		a.say('E', gen8(backend.MaxGen-1), make([]byte, 16), ms4(time.Hour))
-		a.send(ctx, "/push", map[string]string{"Oauth-Stamp": lastStamp, "Oauth-Ttl-Ms": "3600000"})
-		a.send(ctx, "/lead", map[string]string{"Oauth-Stale": lastStamp})
+	{"generations far ahead", respondWith("token", map[string]string{"Oauth-Stamp": maxStamp, "Oauth-Ttl-Ms": "3600000"}), func(ctx context.Context, a keyAttacker) {
+		a.broadcastRecord('E', encodeUint64(backend.MaxGen-1), make([]byte, 16), encodeMillis(time.Hour))
+		a.sendToAll(ctx, "/push", map[string]string{"Oauth-Stamp": maxStamp, "Oauth-Ttl-Ms": "3600000"})
+		a.sendToAll(ctx, "/lead", map[string]string{"Oauth-Stale": maxStamp})
 	}},
-	{"pending for ever", saying("pending", map[string]string{"Oauth-Intents": "0123456789abcdef"}), func(ctx context.Context, a attacker) {
-		a.send(ctx, "/peek", map[string]string{"Oauth-Intent": "1"})
+	{"pending for ever", respondWith("pending", map[string]string{"Oauth-Intents": "0123456789abcdef"}), func(ctx context.Context, a keyAttacker) {
+		a.sendToAll(ctx, "/peek", map[string]string{"Oauth-Intent": "1"})
 	}},
-	{"the current stamp is stale", saying("none", nil), func(ctx context.Context, a attacker) {
-		gen, id := a.heard.newest()
-		a.send(ctx, "/lead", map[string]string{"Oauth-Stale": strconv.FormatUint(gen, 10) + "." + hex.EncodeToString(id)})
+	{"the current stamp is stale", respondWith("none", nil), func(ctx context.Context, a keyAttacker) {
+		gen, id := a.stamps.newestStamp()
+		a.sendToAll(ctx, "/lead", map[string]string{"Oauth-Stale": strconv.FormatUint(gen, 10) + "." + hex.EncodeToString(id)})
 	}},
-	{"complaints", saying("none", nil), func(ctx context.Context, a attacker) {
-		gen, id := a.heard.newest()
-		server := gen8(uint64(time.Now().UnixNano())) //nolint:gosec // invented
-		a.say('C', gen8(gen), id, server, make([]byte, 8))
+	{"complaints", respondWith("none", nil), func(ctx context.Context, a keyAttacker) {
+		gen, id := a.stamps.newestStamp()
+		server := encodeUint64(uint64(time.Now().UnixNano())) //nolint:gosec // invented
+		a.broadcastRecord('C', encodeUint64(gen), id, server, make([]byte, 8))
 		header := map[string]string{"Oauth-Stale": strconv.FormatUint(gen, 10) + "." + hex.EncodeToString(id), "Oauth-Refused": hex.EncodeToString(server) + ":a"}
-		a.send(ctx, "/lead", header)
-		a.send(ctx, "/confirm", header)
+		a.sendToAll(ctx, "/lead", header)
+		a.sendToAll(ctx, "/confirm", header)
 	}},
-	{"everybody is gone", saying("none", nil), func(_ context.Context, a attacker) {
+	{"everybody is gone", respondWith("none", nil), func(_ context.Context, a keyAttacker) {
 		for _, about := range a.members {
 			for _, to := range a.members {
 				if !about.Self && !to.Self {
-					_ = a.liar.Tell(to.Addr, roguepeer.Gone(about.ID)) // or the next time
+					_ = a.rogue.Tell(to.Addr, roguepeer.Gone(about.ID)) // or the next time
 				}
 			}
 		}
 	}},
-	{"silence", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, func(_ context.Context, a attacker) {
-		a.say('E', gen8(1<<30), make([]byte, 16), ms4(time.Hour))
-		a.say('F', gen8(1<<30), ms4(time.Hour))
-		a.say('B', ms4(time.Hour), []byte("AUTH-003"))
+	{"silence", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, func(_ context.Context, a keyAttacker) {
+		a.broadcastRecord('E', encodeUint64(1<<30), make([]byte, 16), encodeMillis(time.Hour))
+		a.broadcastRecord('F', encodeUint64(1<<30), encodeMillis(time.Hour))
+		a.broadcastRecord('B', encodeMillis(time.Hour), []byte("AUTH-003"))
 	}},
 }
 
-// TestThief_WithoutTheClientSecretTakesNothing runs each attack on a fleet of its own,
+// TestStolenGossipSecret_CausesNoFailureWithoutTheClientSecret runs each attack on a fleet of its own,
 // beside one that is left alone.
-func TestThief_WithoutTheClientSecretTakesNothing(t *testing.T) {
-	for i, a := range thefts {
+func TestStolenGossipSecret_CausesNoFailureWithoutTheClientSecret(t *testing.T) {
+	for i, a := range stolenSecretAttacks {
 		t.Run(strings.ReplaceAll(a.name, " ", "_"), func(t *testing.T) {
-			tg := newTarget(t, options{keys: 1, life: tokenFor})
-			tg.warm(t)
-			key := tg.keysOf(t)[0]
+			tg := newTargetFleet(t, fleetOptions{keys: 1, lifetime: tokenLifetime})
+			tg.warmCaches(t)
+			key := tg.deriveKeys(t)[0]
 			prefix, err := hex.DecodeString(key[:16])
 			must(t, err)
 			quiet := 0
 			if i == 0 { // once: what follows is compared to it
-				quiet, _, _ = tg.sendDuring(t, nil)
-				quietCalls = quiet
+				quiet, _, _ = tg.sendDuringAttack(t, nil)
+				baselineCalls = quiet
 				t.Logf("| quiet | %d calls |", quiet)
 			}
-			heard := &stamps{prefix: prefix}
-			in := tg.joinAs(t, tg.ring[0], a.answer, heard)
+			listener := &stampListener{prefix: prefix}
+			in := tg.joinRogueWith(t, tg.ring[0], a.answer, listener)
 			conn, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", "127.0.0.1:0")
 			must(t, err)
 			defer conn.Close()
-			tells, err := roguepeer.New(conn, tg.ring[0], "default")
+			rogue, err := roguepeer.New(conn, tg.ring[0], "default")
 			must(t, err)
-			at := attacker{insider: in, key: key, heard: heard, liar: tells}
+			at := keyAttacker{rogueMember: in, key: key, stamps: listener, rogue: rogue}
 			must(t, proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error {
 				if at.members = in.cluster.Members(); len(at.members) != 4 {
 					return errors.New("the thief is not in yet")
 				}
 				return nil
 			}))
-			heard.awaitGeneration(t, 1)
-			calls, sends, failed := tg.sendDuring(t, func(ctx context.Context) { a.once(ctx, at) })
+			listener.awaitGeneration(t, 1)
+			calls, sends, failed := tg.sendDuringAttack(t, func(ctx context.Context) { a.step(ctx, at) })
 			t.Logf("| %s | %d of %d gets failed, %d calls |", a.name, failed, sends, calls)
 			if failed > 0 {
 				t.Errorf("%d of %d gets failed", failed, sends)
 			}
-			if calls > quietCalls+3 {
-				t.Errorf("%d calls, %d in quiet", calls, quietCalls)
+			if calls > baselineCalls+3 {
+				t.Errorf("%d calls, %d in quiet", calls, baselineCalls)
 			}
-			heard.awaitGeneration(t, 2)
-			tg.alive(t)
+			listener.awaitGeneration(t, 2)
+			tg.assertServing(t)
 		})
 	}
 }
 
-// quietCalls is how often the provider is asked in the time of an attack if nobody attacks.
-var quietCalls int
+// baselineCalls is how often the provider is asked in the time of an attack if nobody attacks.
+var baselineCalls int
 
-// sendDuring has clients send through every node while an attack is repeated.
-func (tg *target) sendDuring(t *testing.T, attack func(ctx context.Context)) (calls, sends, failed int) {
+// sendDuringAttack has clients send through every node while an attack is repeated.
+func (tg *targetFleet) sendDuringAttack(t *testing.T, attack func(ctx context.Context)) (calls, sends, failed int) {
 	t.Helper()
 	before := tg.idp.Counts().Total
-	load := tg.send(t, tg.nodes...)
-	ctx, cancel := context.WithTimeout(t.Context(), *attackFor)
+	load := tg.startTraffic(t, tg.nodes...)
+	ctx, cancel := context.WithTimeout(t.Context(), *attackDuration)
 	defer cancel()
 	for ctx.Err() == nil {
 		if attack != nil {
 			attack(ctx)
 		}
-		rest(ctx, 200*time.Millisecond)
+		sleep(ctx, 200*time.Millisecond)
 	}
 	load.stop()
 	for _, err := range load.failed[:min(3, len(load.failed))] {
