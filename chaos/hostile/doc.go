@@ -1,8 +1,12 @@
-// Package hostile attacks a real fleet and measures what that costs it
-// (testing.md, 52-55). A stranger at another loopback address than the nodes'
-// floods the gossip port of one of three orthanc-oauth serve processes, while
-// clients go on and memory and cold gets are measured; an insider has the key
-// and sends what it likes; an eavesdropper sends again what it recorded.
+// Package hostile attacks the gossip port of a real fleet of three orthanc-oauth serve processes on
+// loopback, and checks that the fleet keeps serving (testing.md, 52-55). There are three attackers:
 //
-// Every load is bounded in count and in time.
+//   - An unauthenticated client at another loopback address floods the port, while the test
+//     measures memory and the latency of uncached requests.
+//   - A rogue member has the gossip secret but no client secret, and sends forged messages.
+//   - An eavesdropper replays recorded traffic.
+//
+// Every load is bounded in count and in time. Run the suite with
+//
+//	make chaos SUITE=hostile
 package hostile

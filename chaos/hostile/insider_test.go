@@ -25,18 +25,18 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// rogueMember has the key and is a member, for every key by its own account. It
-// answers and sends what no honest node would.
+// rogueMember has the gossip secret, joins the fleet and claims to serve every key. It sends
+// requests and responses that no honest node would.
 type rogueMember struct {
 	cluster *cluster.Cluster
-	handler http.HandlerFunc // lies by turns where nil
+	handler http.HandlerFunc // if nil, it cycles through forgedResponses
 
 	mu            sync.Mutex
-	requestCounts map[string]int  // requests, by path
-	keys          map[string]bool // keys that it has been asked for
+	requestCounts map[string]int  // requests received, by path
+	keys          map[string]bool // the keys named in those requests
 }
 
-// joinRogue makes a member of the fleet that has the given secret.
+// joinRogue starts a rogue member that tries to join the fleet with the given gossip secret.
 func (tg *targetFleet) joinRogue(t *testing.T, secret []byte) *rogueMember {
 	t.Helper()
 	return tg.joinRogueWith(t, secret, nil, nil)
@@ -49,7 +49,7 @@ func (tg *targetFleet) joinRogueWith(t *testing.T, secret []byte, answer http.Ha
 	for _, port := range tg.gossipPorts {
 		peers = append(peers, "127.0.0.1:"+strconv.Itoa(port))
 	}
-	for range 65 { // more than metadata can name: "all"
+	for range 65 { // more keys than metadata can list, which means "all keys"
 		var k [32]byte
 		rand.Read(k[:])
 		keys = append(keys, hex.EncodeToString(k[:]))
@@ -63,15 +63,15 @@ func (tg *targetFleet) joinRogueWith(t *testing.T, secret []byte, answer http.Ha
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
-		_ = c.Close(ctx) // whatever it says of it
+		_ = c.Close(ctx) // the result does not matter
 	})
 	must(t, c.Start())
 	return in
 }
 
-// forgedResponses are answers to any question, by turns.
+// forgedResponses are invalid responses that are sent in turn, regardless of the request.
 var forgedResponses = []func(h http.Header) []byte{
-	func(h http.Header) []byte { // of the last generation there can be
+	func(h http.Header) []byte { // the highest possible generation
 		h.Set("Oauth-Answer", "token")
 		h.Set("Oauth-Stamp", strconv.FormatUint(math.MaxUint64, 10)+"."+strings.Repeat("f", 32))
 		h.Set("Oauth-Ttl-Ms", "3600000")
@@ -96,7 +96,7 @@ var forgedResponses = []func(h http.Header) []byte{
 		h.Set("Oauth-Floor", strings.Repeat("z:", 1000))
 		return nil
 	},
-	func(h http.Header) []byte { // everything there can be has been deleted
+	func(h http.Header) []byte { // claims that all possible generations were deleted
 		h.Set("Oauth-Answer", "none")
 		h.Set("Oauth-Floor", maxFloor)
 		return nil
@@ -104,14 +104,15 @@ var forgedResponses = []func(h http.Header) []byte{
 	func(h http.Header) []byte { h.Set("Oauth-Answer", "bow to me"); return nil },
 }
 
-// The last generation there can be: forged, it would leave none for what is acquired.
+// These values use the highest valid generation. If a node believed them, no generation would be
+// left for new tokens.
 var (
 	maxGenText = strconv.FormatUint(backend.MaxGen, 10)
 	maxFloor   = maxGenText + ":86400000"
 	maxStamp   = maxGenText + "." + strings.Repeat("f", 32)
 )
 
-// ServeHTTP lies.
+// ServeHTTP records the request and sends a forged response.
 func (in *rogueMember) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	in.mu.Lock()
 	n := in.requestCounts[r.URL.Path]
@@ -142,7 +143,7 @@ func (in *rogueMember) receivedRequests() (requests int, keys []string) {
 	return requests, keys
 }
 
-// sendPeerRequest sends a node a message of an operation.
+// sendPeerRequest sends a node a request for the operation op.
 func (in *rogueMember) sendPeerRequest(ctx context.Context, to cluster.Member, op, key string, header map[string]string, body []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -162,7 +163,8 @@ func (in *rogueMember) sendPeerRequest(ctx context.Context, to cluster.Member, o
 	return resp.Body.Close()
 }
 
-// forgedDigest announces an entry and a floor of the last generation of a key.
+// forgedDigest returns a digest (anti-entropy summary) that announces an entry and a floor (delete
+// tombstone) with the highest generation for a key.
 func forgedDigest(id, key string) []byte {
 	prefix, _ := hex.DecodeString(key[:16])
 	b := append([]byte{1, byte(len(id))}, id...)
@@ -212,7 +214,8 @@ func TestRogueMember_ForgedMessagesAreRefusedAndDisturbNoNode(t *testing.T) {
 	tg.assertServing(t)
 }
 
-// invalidateAllKeys has every key acquired once more, while a liar leads some.
+// invalidateAllKeys makes the fleet acquire every token again, while the rogue member claims to
+// lead some keys.
 func invalidateAllKeys(t *testing.T, tg *targetFleet) {
 	t.Helper()
 	for i, key := range tg.keys {
@@ -227,7 +230,7 @@ func invalidateAllKeys(t *testing.T, tg *targetFleet) {
 	}
 }
 
-// pushForgedEntries tells every node a thousand lies at most, in at most five seconds.
+// pushForgedEntries pushes up to a thousand forged entries to every node, for at most five seconds.
 func (in *rogueMember) pushForgedEntries(t *testing.T, members []cluster.Member, keys []string) (done int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -247,9 +250,9 @@ func (in *rogueMember) pushForgedEntries(t *testing.T, members []cluster.Member,
 	return done
 }
 
-// sendForgedRequests tells every node that everything has been deleted, up to the last generation
-// and up to one that there may be; and complains and confirms in the name of servers
-// that it makes up.
+// sendForgedRequests tells every node that all tokens were deleted, up to the highest generation
+// and up to a plausible one. It also sends rejection reports and confirmations for invented
+// servers.
 func (in *rogueMember) sendForgedRequests(t *testing.T, members []cluster.Member, keys []string) (done int) {
 	t.Helper()
 	for i, key := range keys {
@@ -275,7 +278,7 @@ func (in *rogueMember) sendForgedRequests(t *testing.T, members []cluster.Member
 	return done
 }
 
-// assertServing asserts that all nodes run and serve.
+// assertServing asserts that every node serves every key and has logged no panic.
 func (tg *targetFleet) assertServing(t *testing.T) {
 	t.Helper()
 	for _, n := range tg.nodes {
@@ -320,7 +323,8 @@ func TestOutsider_WithoutTheKeyLearnsNothing(t *testing.T) {
 	}
 }
 
-// requestWithoutCertificate asks for a token over TLS without a certificate.
+// requestWithoutCertificate sends peer requests over TLS without a client certificate. All must
+// fail.
 func (tg *targetFleet) requestWithoutCertificate(t *testing.T) {
 	t.Helper()
 	addr := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(tg.gossipPorts[0])) //nolint:gosec // a port

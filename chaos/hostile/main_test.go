@@ -13,7 +13,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// binaryVar names what is tested; what it does not name is built first.
+// binaryVar names the binary under test. If it is unset, the binary is built first.
 const binaryVar = "ORTHANC_OAUTH_BINARY"
 
 func TestMain(m *testing.M) {

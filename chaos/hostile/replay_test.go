@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// recordingProxy stands in front of a node's gossip port: what others send there passes
-// through, and is written down.
+// recordingProxy sits in front of a node's gossip port. It forwards and records the traffic that
+// other nodes send there.
 type recordingProxy struct {
 	to    string
 	tcp   net.Listener
@@ -29,7 +29,7 @@ type recordingProxy struct {
 	streams []*streamRecord
 }
 
-// The most that is written down.
+// These constants limit the recording.
 const (
 	maxPackets     = 2000
 	maxStreams     = 200
@@ -91,7 +91,7 @@ func (p *recordingProxy) relayStream(ctx context.Context, c net.Conn) {
 
 // streamRecord keeps the beginning of a stream.
 type streamRecord struct {
-	mu    *sync.Mutex // the tap's
+	mu    *sync.Mutex // the mutex of the recordingProxy
 	bytes []byte
 }
 
@@ -124,8 +124,7 @@ func (p *recordingProxy) relayPackets(ctx context.Context) {
 	}
 }
 
-// replayAll sends everything that was written down to a node, from the stranger's
-// address.
+// replayAll sends all recorded traffic to the node again, from attackerAddress.
 func (p *recordingProxy) replayAll(ctx context.Context) (packets, streams int) {
 	s := &floodClient{to: p.to}
 	recorded, opened := p.snapshot()
@@ -147,7 +146,7 @@ func (p *recordingProxy) replayAll(ctx context.Context) (packets, streams int) {
 	return packets, streams
 }
 
-// snapshot returns what has been written down so far.
+// snapshot returns the traffic recorded so far.
 func (p *recordingProxy) snapshot() (packets, streams [][]byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -164,12 +163,12 @@ func TestReplay_OfRecordedGossipHasNoAuthority(t *testing.T) {
 		if i != 0 {
 			return port
 		}
-		p = newRecordingProxy(t, port-15000, port) // below the ports that a fleet hands out
+		p = newRecordingProxy(t, port-15000, port) // below the range of the ports that tests allocate
 		return port - 15000
 	}})
 	tg.warmCaches(t)
-	// Recorded: acquisitions, digests and floors, which are old by the time
-	// they come again.
+	// Record acquisitions, digests and floors (delete tombstones). They are outdated by the time
+	// they are replayed.
 	for range 2 {
 		for _, key := range tg.keys {
 			_, err := tg.nodes[1].Do(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/"+key+"/invalidate", "", nil)

@@ -20,16 +20,16 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// The bounds of testing.md, 55.
+// These are the promised limits during a flood (testing.md, 55).
 const (
 	maxGrowth      = 64 // MiB
 	maxColdLatency = 50 * time.Millisecond
 )
 
-// floodDuration is how long each attack lasts.
+// floodDuration is how long each flood lasts.
 const floodDuration = 5 * time.Second
 
-// floodClient attacks one port from an address that no node has.
+// floodClient attacks one port without credentials, from an address that no node has.
 type floodClient struct {
 	to   string
 	junk []byte
@@ -45,8 +45,7 @@ func (s *floodClient) dial(ctx context.Context, network string) (net.Conn, error
 	return d.DialContext(ctx, network, s.to)
 }
 
-// floodAttack is one way to be a nuisance. It does at most count things, and returns
-// how many it did until ctx ended.
+// floodAttack is one kind of flood. Its workers call step at most count times in total.
 type floodAttack struct {
 	name    string
 	count   int
@@ -63,7 +62,7 @@ var floodAttacks = []floodAttack{
 	{"UDP garbage, 100,000 packets", 2000, 2, (*floodClient).sendGarbagePackets},
 }
 
-// run does the attack with its workers and returns how much of it was done.
+// run performs the attack until ctx is done and returns how many steps it completed.
 func (a floodAttack) run(ctx context.Context, s *floodClient) (done int) {
 	work := make(chan struct{}, a.count)
 	for range a.count {
@@ -86,15 +85,15 @@ func (a floodAttack) run(ctx context.Context, s *floodClient) (done int) {
 		})
 	}
 	all.Wait()
-	<-ctx.Done() // what is measured meanwhile goes on as long for a quick attack
+	<-ctx.Done() // even after a quick attack, the measurement runs for the full time
 	return done
 }
 
-// withConn calls f with a connection that ends with ctx.
+// withConn calls f with a connection that is closed when ctx is done.
 func (s *floodClient) withConn(ctx context.Context, f func(c net.Conn)) {
 	c, err := s.dial(ctx, "tcp")
 	if err != nil {
-		return // refused or evicted, as it should be
+		return // the node is expected to refuse or evict connections
 	}
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	defer stop()
@@ -102,8 +101,7 @@ func (s *floodClient) withConn(ctx context.Context, f func(c net.Conn)) {
 	f(c)
 }
 
-// sendHugeFrame says that 20 MiB follow, as memberlist's plain protocol would, and sends
-// them.
+// sendHugeFrame announces a 20 MiB message in memberlist's own framing and sends it.
 func (s *floodClient) sendHugeFrame(ctx context.Context) {
 	s.withConn(ctx, func(c net.Conn) {
 		_, _ = c.Write([]byte{10, 0x01, 0x40, 0x00, 0x00}) // an encrypted message of 20 MiB
@@ -115,7 +113,7 @@ func (s *floodClient) sendHugeFrame(ctx context.Context) {
 	})
 }
 
-// holdIdleConn holds a connection until the other side or the attack ends it.
+// holdIdleConn holds a connection until the node closes it or the attack ends.
 func (s *floodClient) holdIdleConn(ctx context.Context) {
 	s.withConn(ctx, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
 }
@@ -140,7 +138,7 @@ func (s *floodClient) dripHandshake(ctx context.Context) {
 	})
 }
 
-// sendGarbagePackets sends fifty of many sizes.
+// sendGarbagePackets sends fifty UDP packets of different sizes.
 func (s *floodClient) sendGarbagePackets(ctx context.Context) {
 	c, err := s.dial(ctx, "udp")
 	if err != nil {
@@ -152,13 +150,13 @@ func (s *floodClient) sendGarbagePackets(ctx context.Context) {
 	}
 }
 
-// floodResult is what an attack cost.
+// floodResult holds the measurements of one attack.
 type floodResult struct {
 	attack           string
 	done             int
-	idleMiB, peakMiB float64 // MiB of the attacked node
+	idleMiB, peakMiB float64 // resident memory of the attacked node
 	cold             []time.Duration
-	warm             []time.Duration // of gets that need no other node, between them: how busy the machine is
+	warm             []time.Duration // latencies of cached requests, which show how busy the machine is
 	failed           []error
 }
 
@@ -188,8 +186,8 @@ func TestUnauthenticatedFlood_CostsLittleMemoryAndDelaysNoRequest(t *testing.T) 
 	tg.waitUntilJoined(t)
 }
 
-// measureFlood attacks one node while another makes cold gets for keys that it does
-// not lead itself.
+// measureFlood attacks one node while another makes uncached requests for keys that it does not
+// lead.
 func (tg *targetFleet) measureFlood(t *testing.T, a floodAttack, s *floodClient, attacked, requester *proctest.Sidecar) floodResult {
 	t.Helper()
 	before, _, err := flood.Memory(attacked.Pid)
@@ -203,8 +201,8 @@ func (tg *targetFleet) measureFlood(t *testing.T, a floodAttack, s *floodClient,
 	}
 	keys := tg.keysNotLedBy(t, requester)
 	for _, key := range keys {
-		// Spread over the attack. Each key has its turn once in each attack: a node
-		// asks the provider for one key no more than once in 5 s.
+		// Spread the requests over the attack. Each key is used once per attack, because a node
+		// requests a token for one key at most once in 5 s.
 		sleep(ctx, floodDuration/time.Duration(len(keys)+5))
 		r.measureRequests(ctx, requester, key)
 		if now, _, err := flood.Memory(attacked.Pid); err == nil {
@@ -215,8 +213,9 @@ func (tg *targetFleet) measureFlood(t *testing.T, a floodAttack, s *floodClient,
 	return r
 }
 
-// measureRequests has a node delete the token of a key and get another from the key's leader,
-// who looks at the other nodes and goes to the provider: more than a cold get.
+// measureRequests times one uncached and one cached request. For the first, the node deletes a
+// key's token and gets another from the key's leader, which queries its peers and then the
+// provider. That is more work than a normal cold request.
 func (r *floodResult) measureRequests(ctx context.Context, requester *proctest.Sidecar, key string) {
 	began := time.Now()
 	_, err := requester.Do(ctx, http.MethodPost, "/dicomweb-oauth/servers/"+key+"/invalidate", "", nil)
@@ -233,12 +232,12 @@ func (r *floodResult) measureRequests(ctx context.Context, requester *proctest.S
 	}
 }
 
-// coldToWarmFactor is how much later than a warm get a cold one may come where the machine
-// is so busy that even warm ones, which no attack can reach, come late: it passes
-// through the scheduler a few times more.
+// coldToWarmFactor is how much slower than a cached request an uncached one may be. It applies if
+// the machine is so busy that even cached requests, which no attack can affect, are slow. An
+// uncached request passes through the scheduler a few more times.
 const coldToWarmFactor = 4
 
-// reportFloodResults prints the table and asserts the bounds.
+// reportFloodResults logs the table and asserts the limits.
 func reportFloodResults(t *testing.T, results []floodResult) {
 	t.Helper()
 	var text strings.Builder
@@ -257,7 +256,7 @@ func reportFloodResults(t *testing.T, results []floodResult) {
 			t.Errorf("%s: %d cold gets, %d failed, p99 %v: %v", r.attack, len(r.cold), len(r.failed), p99, errors.Join(r.failed...))
 		}
 	}
-	_ = w.Flush() // to memory
+	_ = w.Flush() // writing to memory cannot fail
 	t.Log("\n" + text.String())
 }
 

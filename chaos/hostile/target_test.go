@@ -26,12 +26,11 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// targetFleet is a fleet of three nodes, a provider and an archive that wants its
-// tokens.
+// targetFleet is a fleet of three nodes, with a provider and an archive that requires its tokens.
 type targetFleet struct {
 	idp         *idptest.IdP
 	nodes       []*proctest.Sidecar
-	gossipPorts []int // of gossip
+	gossipPorts []int // by node
 	keys        []string
 	ring        [][]byte // the gossip secret
 
@@ -39,14 +38,14 @@ type targetFleet struct {
 	endpoint string
 }
 
-// password of the data path; its hash is the cheapest that is allowed.
+// password is the password of the data path. Its hash has the lowest accepted cost.
 const password = "canary-user-word"
 
-// fleetOptions change a target.
+// fleetOptions customizes a targetFleet.
 type fleetOptions struct {
 	keys     int
-	lifetime time.Duration // of a token, if not an hour
-	// advertise is the port that node i tells others, if not its own.
+	lifetime time.Duration // token lifetime; 0 means an hour
+	// advertise, if set, returns the port that node i advertises instead of its own.
 	advertise func(i, port int) int
 }
 
@@ -130,7 +129,7 @@ func usersLine() (string, error) {
 	return fmt.Sprintf("modality:$pbkdf2-sha256$10000$%s$%s\n", code(salt), code(sum)), err
 }
 
-// clusterView is what tests look at of GET /dicomweb-oauth/cluster.
+// clusterView is the part of GET /dicomweb-oauth/cluster that the tests check.
 type clusterView struct {
 	Refused int64 `json:"refused_connections"`
 	Members []struct{ Name, ID, State, Address string }
@@ -143,7 +142,7 @@ func getClusterView(ctx context.Context, n *proctest.Sidecar) (clusterView, erro
 	return v.Data, err
 }
 
-// waitUntilJoined waits until every node sees three.
+// waitUntilJoined waits until every node sees exactly the three nodes of the fleet.
 func (tg *targetFleet) waitUntilJoined(t *testing.T) {
 	t.Helper()
 	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
@@ -156,13 +155,13 @@ func (tg *targetFleet) waitUntilJoined(t *testing.T) {
 	}))
 }
 
-// queryStudies makes one request through a node's data path.
+// queryStudies sends one request through a node's data path.
 func queryStudies(ctx context.Context, n *proctest.Sidecar, key string) error {
 	_, err := n.Data.Do(ctx, http.MethodGet, "/"+key+"/studies?limit=1", "", nil)
 	return err
 }
 
-// warmCaches has every node hold a token of every key.
+// warmCaches makes every node obtain a token for every key.
 func (tg *targetFleet) warmCaches(t *testing.T) {
 	t.Helper()
 	for _, n := range tg.nodes {
@@ -172,10 +171,11 @@ func (tg *targetFleet) warmCaches(t *testing.T) {
 	}
 }
 
-// loadKey is the server that clients send to; the others are for cold gets.
+// loadKey is the server of the background traffic. The other servers are used for uncached
+// requests.
 const loadKey = "archive0"
 
-// keysNotLedBy returns the keys for cold gets that another node than n leads.
+// keysNotLedBy returns the keys, except loadKey, whose leader is not n.
 func (tg *targetFleet) keysNotLedBy(t *testing.T, n *proctest.Sidecar) (keys []string) {
 	t.Helper()
 	v, err := getClusterView(t.Context(), n)
@@ -188,7 +188,7 @@ func (tg *targetFleet) keysNotLedBy(t *testing.T, n *proctest.Sidecar) (keys []s
 	return keys
 }
 
-// backgroundTraffic send through nodes until stop, and remember what failed.
+// backgroundTraffic sends requests through nodes until it is stopped, and records the failures.
 type backgroundTraffic struct {
 	stop func()
 
@@ -227,7 +227,8 @@ func (c *backgroundTraffic) recordResult(err error) {
 	}
 }
 
-// stopAndAssertSuccess stops the clients and asserts that none failed.
+// stopAndAssertSuccess stops the traffic, asserts that no request failed, and returns the number of
+// requests.
 func (c *backgroundTraffic) stopAndAssertSuccess(t *testing.T) int {
 	t.Helper()
 	c.stop()
@@ -237,7 +238,7 @@ func (c *backgroundTraffic) stopAndAssertSuccess(t *testing.T) int {
 	return c.sends
 }
 
-// percentile returns the nearest rank.
+// percentile returns the p-th percentile by the nearest-rank method.
 func percentile(all []time.Duration, p int) time.Duration {
 	if len(all) == 0 {
 		return 0
@@ -246,7 +247,7 @@ func percentile(all []time.Duration, p int) time.Duration {
 	return sorted[min(len(sorted)-1, (len(sorted)*p+99)/100-1)]
 }
 
-// sumMetric adds up the samples of a counter whose labels hold text.
+// sumMetric sums the samples of a metric whose line contains labels.
 func sumMetric(ctx context.Context, n *proctest.Sidecar, name, labels string) (total float64, err error) {
 	raw, err := n.Do(ctx, http.MethodGet, "/dicomweb-oauth/metrics", "", nil)
 	for lines := bufio.NewScanner(bytes.NewReader(raw)); lines.Scan(); {

@@ -31,13 +31,13 @@ var attackDuration = flag.Duration("hostile.attack", time.Minute, "how long each
 // tokenLifetime is how long a token lives during an attack.
 const tokenLifetime = 20 * time.Second
 
-// deriveKeys derives the keys of a target's servers, which a thief need not know.
+// deriveKeys computes the cache keys of the fleet's servers. A real attacker might not know them.
 func (tg *targetFleet) deriveKeys(t *testing.T) (keys []string) {
 	t.Helper()
 	clock := backend.NewClock(nil)
 	m, err := tokens.New(tokens.Config{Backend: backend.NewMemory(clock), BackendName: "memory", Clock: clock})
 	must(t, err)
-	defer func() { _ = m.Close(t.Context()) }() // it has done nothing
+	defer func() { _ = m.Close(t.Context()) }() // the manager was never started
 	root := tokens.Root([]byte(tg.client.Secrets[0]), tg.endpoint, tg.client.ID)
 	for _, name := range tg.keys {
 		s, err := m.Set(tokens.SourceConfig{Name: name, Provider: unusedProvider{}, Credential: tokens.Credential{
@@ -59,7 +59,8 @@ func (unusedProvider) Fetch(context.Context) (provider.Response, error) {
 // Probe implements tokens.Provider.
 func (unusedProvider) Probe(context.Context) error { return nil }
 
-// stampListener is what a member hears of a key: a cluster.Delegate.
+// stampListener is a cluster.Delegate that tracks the newest stamp (version) of one key in the
+// digests that it receives.
 type stampListener struct {
 	prefix []byte
 	mu     sync.Mutex
@@ -118,7 +119,7 @@ func (s *stampListener) awaitGeneration(t *testing.T, want uint64) {
 	}))
 }
 
-// keyAttacker is an insider at work on one key.
+// keyAttacker is a rogue member that attacks one key.
 type keyAttacker struct {
 	*rogueMember
 	key     string
@@ -127,7 +128,7 @@ type keyAttacker struct {
 	rogue   *roguepeer.Liar
 }
 
-// broadcastRecord broadcasts a record in the name of every member.
+// broadcastRecord broadcasts a digest record in the name of every member.
 func (a keyAttacker) broadcastRecord(kind byte, fields ...[]byte) {
 	for _, m := range a.members {
 		b := append([]byte{1, byte(len(m.ID))}, m.ID...)
@@ -139,11 +140,11 @@ func (a keyAttacker) broadcastRecord(kind byte, fields ...[]byte) {
 	}
 }
 
-// sendToAll tells every other member the same.
+// sendToAll sends the same request to every other member.
 func (a keyAttacker) sendToAll(ctx context.Context, op string, header map[string]string) {
 	for _, m := range a.members {
 		if !m.Self {
-			_ = a.sendPeerRequest(ctx, m, op, a.key, header, nil) // it may be refused
+			_ = a.sendPeerRequest(ctx, m, op, a.key, header, nil) // the node may refuse it
 		}
 	}
 }
@@ -154,7 +155,7 @@ func encodeMillis(d time.Duration) []byte {
 	return binary.BigEndian.AppendUint32(nil, uint32(d.Milliseconds())) //nolint:gosec // an hour
 }
 
-// respondWith answers everything alike.
+// respondWith returns a handler that gives the same response to every request.
 func respondWith(answer string, header map[string]string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -165,8 +166,8 @@ func respondWith(answer string, header map[string]string) http.HandlerFunc {
 	}
 }
 
-// stolenSecretAttacks are what a holder of the gossip secret does without a client secret, five
-// times a second.
+// stolenSecretAttacks are attacks by a holder of the gossip secret that lacks the client secret.
+// Each step is repeated five times a second.
 var stolenSecretAttacks = []struct {
 	name   string
 	answer http.HandlerFunc
@@ -208,7 +209,7 @@ var stolenSecretAttacks = []struct {
 		for _, about := range a.members {
 			for _, to := range a.members {
 				if !about.Self && !to.Self {
-					_ = a.rogue.Tell(to.Addr, roguepeer.Gone(about.ID)) // or the next time
+					_ = a.rogue.Tell(to.Addr, roguepeer.Gone(about.ID)) // the next step tries again
 				}
 			}
 		}
@@ -220,8 +221,8 @@ var stolenSecretAttacks = []struct {
 	}},
 }
 
-// TestStolenGossipSecret_CausesNoFailureWithoutTheClientSecret runs each attack on a fleet of its own,
-// beside one that is left alone.
+// This test runs each attack on its own fleet, and compares the number of token requests with a
+// period without an attack.
 func TestStolenGossipSecret_CausesNoFailureWithoutTheClientSecret(t *testing.T) {
 	for i, a := range stolenSecretAttacks {
 		t.Run(strings.ReplaceAll(a.name, " ", "_"), func(t *testing.T) {
@@ -231,7 +232,7 @@ func TestStolenGossipSecret_CausesNoFailureWithoutTheClientSecret(t *testing.T) 
 			prefix, err := hex.DecodeString(key[:16])
 			must(t, err)
 			quiet := 0
-			if i == 0 { // once: what follows is compared to it
+			if i == 0 { // measure the baseline once, for all attacks
 				quiet, _, _ = tg.sendDuringAttack(t, nil)
 				baselineCalls = quiet
 				t.Logf("| quiet | %d calls |", quiet)
@@ -265,10 +266,11 @@ func TestStolenGossipSecret_CausesNoFailureWithoutTheClientSecret(t *testing.T) 
 	}
 }
 
-// baselineCalls is how often the provider is asked in the time of an attack if nobody attacks.
+// baselineCalls is the number of token requests during attackDuration if there is no attack.
 var baselineCalls int
 
-// sendDuringAttack has clients send through every node while an attack is repeated.
+// sendDuringAttack sends traffic through every node while it repeats an attack. It returns the
+// numbers of token requests, of client requests and of failures.
 func (tg *targetFleet) sendDuringAttack(t *testing.T, attack func(ctx context.Context)) (calls, sends, failed int) {
 	t.Helper()
 	before := tg.idp.Counts().Total
