@@ -109,7 +109,7 @@ func serveColdNode(args []string) error {
 	if err := m.Start(); err != nil {
 		return err
 	}
-	return http.ListenAndServe("127.0.0.1:"+args[0], http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // nobody else talks to it
+	return http.ListenAndServe("127.0.0.1:"+args[0], http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // only the benchmark connects
 		text, err := handleColdRequest(member, m, strings.TrimPrefix(r.URL.Path, "/"))
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)

@@ -183,7 +183,7 @@ func preciseUsage(t *testing.T, some []*proctest.Process) (busy time.Duration, r
 		must(t, err)
 		for _, thread := range threads {
 			if s, err := thread.Schedstat(); err == nil { // an error means that the thread has just exited
-				busy += time.Duration(s.RunningNanoseconds) //nolint:gosec // not in 292 years
+				busy += time.Duration(s.RunningNanoseconds) //nolint:gosec // overflows only after 292 years
 			}
 		}
 		stat, err := threads[0].Stat()

@@ -5,7 +5,7 @@ package bench
 import (
 	"cmp"
 	"context"
-	"crypto/sha1" //nolint:gosec // see reverseOAuth2Proxy
+	"crypto/sha1" //nolint:gosec // see startOAuth2Proxy
 	"encoding/base64"
 	"fmt"
 	"net/http"
@@ -140,7 +140,7 @@ func (s *benchEnv) startOAuth2Proxy(t *testing.T, archive string) (all []proxyUn
 		return nil, "oauth2-proxy was not installed."
 	}
 	at, metrics := freePort(t), freePort(t)
-	sum := sha1.Sum([]byte(password)) //nolint:gosec // the cheapest hash that it takes
+	sum := sha1.Sum([]byte(password)) //nolint:gosec // the cheapest hash that oauth2-proxy accepts
 	users := s.writeFile(t, "oauth2-proxy.users", []byte(user+":{SHA}"+base64.StdEncoding.EncodeToString(sum[:])+"\n"))
 	conf := s.writeFile(t, "oauth2-proxy.cfg", fmt.Appendf(nil, `
 cookie_secret = "0123456789abcdef0123456789abcdef"
@@ -190,5 +190,5 @@ func serveBareProxy(args []string) error {
 		r.SetURL(base)
 		r.Out.Header.Set("Authorization", fixedToken)
 	}})
-	return http.ListenAndServe("127.0.0.1:"+args[0], mux) //nolint:gosec // a rival in a contest needs no timeouts
+	return http.ListenAndServe("127.0.0.1:"+args[0], mux) //nolint:gosec // a benchmark server needs no timeouts
 }

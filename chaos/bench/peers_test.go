@@ -125,7 +125,7 @@ func servePeer(args []string) error {
 			return err
 		}
 	}
-	return http.ListenAndServe("127.0.0.1:"+args[1], http.NotFoundHandler()) //nolint:gosec // nobody talks to it
+	return http.ListenAndServe("127.0.0.1:"+args[1], http.NotFoundHandler()) //nolint:gosec // only the benchmark connects
 }
 
 // gossipPeerRound returns a function that measures lookups by a node that has joined but serves no
@@ -169,7 +169,7 @@ func serveGroupcache(args []string) error {
 	groupcache.NewGroup("tokens", 64<<20, groupcache.GetterFunc(func(_ context.Context, _ string, to groupcache.Sink) error {
 		return to.SetString(sampleToken)
 	}))
-	return http.ListenAndServe("127.0.0.1:"+args[0], pool) //nolint:gosec // nobody else talks to it
+	return http.ListenAndServe("127.0.0.1:"+args[0], pool) //nolint:gosec // only the benchmark connects
 }
 
 func (s *benchEnv) groupcachePeerRound(t *testing.T) func(*testing.T) measurements {
@@ -194,7 +194,7 @@ func (s *benchEnv) groupcachePeerRound(t *testing.T) func(*testing.T) measuremen
 // serveToken serves one fixed token. As net/http over TLS without any other work, it is the lower
 // bound for all HTTPS candidates.
 func serveToken(args []string) error {
-	return http.ListenAndServeTLS("127.0.0.1:"+args[0], args[1], args[1], http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { //nolint:gosec // nobody else talks to it
+	return http.ListenAndServeTLS("127.0.0.1:"+args[0], args[1], args[1], http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { //nolint:gosec // only the benchmark connects
 		_, _ = io.WriteString(w, sampleToken)
 	}))
 }

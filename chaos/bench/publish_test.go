@@ -59,17 +59,17 @@ func describeEnvironment() (string, error) {
 	versions := []string{runtime.Version()}
 	for _, command := range []string{"nginx -v", "haproxy -v", "redis-server --version", "Orthanc --version"} {
 		name, flag, _ := strings.Cut(command, " ")
-		out, err := exec.Command(name, flag).CombinedOutput() //nolint:noctx // it ends at once
+		out, err := exec.Command(name, flag).CombinedOutput() //nolint:noctx // the command exits immediately
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", command, err)
 		}
 		versions = append(versions, name+" "+versionPattern.FindString(string(out)))
 	}
-	commit, err := exec.Command("git", "describe", "--always", "--exclude", "*").Output() //nolint:noctx // it ends at once
+	commit, err := exec.Command("git", "describe", "--always", "--exclude", "*").Output() //nolint:noctx // the command exits immediately
 	if err != nil {
 		return "", err
 	}
-	if exec.Command("git", "diff", "--quiet", "HEAD", "--", ":/", ":!/docs").Run() != nil { //nolint:noctx // it ends at once
+	if exec.Command("git", "diff", "--quiet", "HEAD", "--", ":/", ":!/docs").Run() != nil { //nolint:noctx // the command exits immediately
 		commit = append(bytes.TrimSpace(commit), "-dirty"...)
 	}
 	return fmt.Sprintf("Revision %s, %d cores of %s, load %.1f (about 2 of it from the run itself); %s.\n",

@@ -149,9 +149,9 @@ func (a Attack) runWave(ctx context.Context, w Wave, r *Result) {
 			if err != nil {
 				return
 			}
-			end := context.AfterFunc(ctx, func() { c.Close() }) //nolint:errcheck // nothing more to say
+			end := context.AfterFunc(ctx, func() { c.Close() }) //nolint:errcheck // a close error does not matter here
 			defer end()
-			defer c.Close() //nolint:errcheck // nothing more to say
+			defer c.Close() //nolint:errcheck // a close error does not matter here
 			r.increment(&r.opened)
 			_, _ = io.WriteString(c, w.Text)
 			_, _ = io.Copy(io.Discard, c) // returns when the server closes the connection

@@ -242,7 +242,7 @@ func (in *rogueMember) pushForgedEntries(t *testing.T, members []cluster.Member,
 			if m.Self || ctx.Err() != nil {
 				continue
 			}
-			stamp := strconv.FormatUint(math.MaxUint64-uint64(i), 10) + "." + strings.Repeat("e", 32) //nolint:gosec // small
+			stamp := strconv.FormatUint(math.MaxUint64-uint64(i), 10) + "." + strings.Repeat("e", 32) //nolint:gosec // i is small
 			_ = in.sendPeerRequest(ctx, m, "/push", keys[i%len(keys)], map[string]string{"Oauth-Stamp": stamp, "Oauth-Ttl-Ms": strconv.Itoa(i * 1000)}, huge[:i*80])
 			done++
 		}
@@ -260,7 +260,7 @@ func (in *rogueMember) sendForgedRequests(t *testing.T, members []cluster.Member
 			if m.Self {
 				continue
 			}
-			server := strconv.FormatUint(1<<60+uint64(i), 16) //nolint:gosec // small
+			server := strconv.FormatUint(1<<60+uint64(i), 16) //nolint:gosec // i is small
 			for op, header := range map[string]map[string]string{
 				"/peek":    {"Oauth-Floor": maxFloor},
 				"/push":    {"Oauth-Floor": "1000:86400000"},
@@ -327,10 +327,10 @@ func TestOutsider_WithoutTheKeyLearnsNothing(t *testing.T) {
 // fail.
 func (tg *targetFleet) requestWithoutCertificate(t *testing.T) {
 	t.Helper()
-	addr := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(tg.gossipPorts[0])) //nolint:gosec // a port
+	addr := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(tg.gossipPorts[0])) //nolint:gosec // a port number fits
 	client := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}}, //nolint:gosec // a stranger does not ask who it talks to
+		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}}, //nolint:gosec // an attacker would not verify the certificate
 	}}
 	for _, path := range []string{"/lead", "/peek", "/orthanc-oauth/ping"} {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+addr.String()+path, http.NoBody)

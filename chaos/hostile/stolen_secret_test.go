@@ -152,7 +152,7 @@ func (a keyAttacker) sendToAll(ctx context.Context, op string, header map[string
 func encodeUint64(gen uint64) []byte { return binary.BigEndian.AppendUint64(nil, gen) }
 
 func encodeMillis(d time.Duration) []byte {
-	return binary.BigEndian.AppendUint32(nil, uint32(d.Milliseconds())) //nolint:gosec // an hour
+	return binary.BigEndian.AppendUint32(nil, uint32(d.Milliseconds())) //nolint:gosec // at most an hour, which fits
 }
 
 // respondWith returns a handler that gives the same response to every request.
@@ -199,7 +199,7 @@ var stolenSecretAttacks = []struct {
 	}},
 	{"complaints", respondWith("none", nil), func(ctx context.Context, a keyAttacker) {
 		gen, id := a.stamps.newestStamp()
-		server := encodeUint64(uint64(time.Now().UnixNano())) //nolint:gosec // invented
+		server := encodeUint64(uint64(time.Now().UnixNano())) //nolint:gosec // any value will do
 		a.broadcastRecord('C', encodeUint64(gen), id, server, make([]byte, 8))
 		header := map[string]string{"Oauth-Stale": strconv.FormatUint(gen, 10) + "." + hex.EncodeToString(id), "Oauth-Refused": hex.EncodeToString(server) + ":a"}
 		a.sendToAll(ctx, "/lead", header)

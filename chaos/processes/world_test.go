@@ -22,7 +22,7 @@ import (
 
 // testWorld is a network with a fleet of nodes and the external services.
 type testWorld struct {
-	ctx      context.Context //nolint:containedctx // the run's: nodes outlive the fault that started them
+	ctx      context.Context //nolint:containedctx // the context of the run, because nodes outlive the fault that started them
 	net      *testNetwork
 	timeline *history.Timeline
 	fleet    *proctest.Fleet

@@ -24,7 +24,7 @@ func Section(dir, part, text string) error {
 	if !found || !ended {
 		return fmt.Errorf("%s has no place for %s", path, part)
 	}
-	if err := os.WriteFile(path, []byte(before+begin+text+end+after), 0o644); err != nil { //nolint:gosec // a document
+	if err := os.WriteFile(path, []byte(before+begin+text+end+after), 0o644); err != nil { //nolint:gosec // documentation is world-readable
 		return fmt.Errorf("write section: %w", err)
 	}
 	return nil

@@ -147,10 +147,10 @@ func (r Report) Write(dir string) error {
 	if err != nil {
 		return fmt.Errorf("encode report: %w", err)
 	}
-	if err := os.MkdirAll(filepath.Join(dir, "chaos"), 0o755); err != nil { //nolint:gosec // documents
+	if err := os.MkdirAll(filepath.Join(dir, "chaos"), 0o755); err != nil { //nolint:gosec // documentation is world-readable
 		return fmt.Errorf("write report: %w", err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "chaos", "report.json"), append(raw, '\n'), 0o644); err != nil { //nolint:gosec // a document
+	if err := os.WriteFile(filepath.Join(dir, "chaos", "report.json"), append(raw, '\n'), 0o644); err != nil { //nolint:gosec // documentation is world-readable
 		return fmt.Errorf("write report: %w", err)
 	}
 	return Section(dir, "make chaos", r.renderMarkdown())

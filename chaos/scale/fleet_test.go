@@ -191,7 +191,7 @@ func (f *testFleet) runWithLoad(d time.Duration, during func()) {
 	var all sync.WaitGroup
 	for i := range f.nodes {
 		all.Go(func() {
-			for sleep(ctx, time.Duration(rand.Int64N(int64(time.Minute)))) == nil { //nolint:gosec // spreads load
+			for sleep(ctx, time.Duration(rand.Int64N(int64(time.Minute)))) == nil { //nolint:gosec // only spreads the load
 				if n := f.nodeAt(i); n != nil {
 					f.useAllTokens(n)
 				}

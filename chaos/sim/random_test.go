@@ -25,7 +25,7 @@ var (
 
 // randomOptions derives a fleet from a seed.
 func randomOptions(seed uint64) fleetOptions {
-	r := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // replayable
+	r := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // runs must be reproducible
 	o := fleetOptions{
 		seed: seed, nodes: 3 + r.IntN(10), keys: 1 + r.IntN(3),
 		lifetime:        []time.Duration{30 * time.Second, time.Minute, 2 * time.Minute, 5 * time.Minute}[r.IntN(4)],
@@ -67,7 +67,7 @@ func (w *simWorld) runBurst() {
 	var steps []step
 	for range 2 + w.rng.IntN(6) {
 		k := w.pickFaultKind()
-		r := rand.New(rand.NewPCG(w.rng.Uint64(), 2)) //nolint:gosec // replayable
+		r := rand.New(rand.NewPCG(w.rng.Uint64(), 2)) //nolint:gosec // runs must be reproducible
 		at := time.Duration(w.rng.IntN(8000)) * time.Millisecond
 		f := &fault{kind: k.name, onIdP: k.onIdP}
 		steps = append(steps,

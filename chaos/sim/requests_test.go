@@ -55,7 +55,7 @@ func (in *nodeInstance) generateLoad(k int) {
 	if w.o.requestInterval <= 0 {
 		return
 	}
-	rng := rand.New(rand.NewPCG(w.o.seed, uint64(in.node.i*1000+in.n*100+k))) //nolint:gosec // replayable
+	rng := rand.New(rand.NewPCG(w.o.seed, uint64(in.node.i*1000+in.n*100+k))) //nolint:gosec // runs must be reproducible
 	for {
 		if sleep(in.ctx, time.Duration(rng.ExpFloat64()*float64(w.o.requestInterval))) != nil {
 			return

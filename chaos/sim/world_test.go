@@ -78,7 +78,7 @@ func simulate(t *testing.T, o fleetOptions, play func(w *simWorld), checks ...fu
 
 func (w *simWorld) open() {
 	w.began = time.Now()
-	w.rng = rand.New(rand.NewPCG(w.o.seed, 1)) //nolint:gosec // replayable
+	w.rng = rand.New(rand.NewPCG(w.o.seed, 1)) //nolint:gosec // runs must be reproducible
 	w.net = memnet.New(w.o.seed + 1)
 	w.events.began = w.began
 	w.links, w.topology = newLinkTable(w), topologyHistory{w: w}
