@@ -13,20 +13,20 @@ import (
 
 const docker0 = "172.17.0.1"
 
-// beside gives nodes a bridge for containers, which every machine has under the
+// withDockerBridge gives nodes a bridge for containers, which every machine has under the
 // same address, in front of a public address.
-func beside(l *lab, i int) func(*Config) {
+func withDockerBridge(l *testFleet, i int) func(*Config) {
 	return func(c *Config) {
-		l.hosts[i] = l.net.Host(public(i))
+		l.hosts[i] = l.net.Host(publicIP(i))
 		l.hosts[i].Bridge(docker0)
 		c.Network = l.hosts[i]
-		c.Peers = []string{public(0), public(1), public(2)}
+		c.Peers = []string{publicIP(0), publicIP(1), publicIP(2)}
 	}
 }
 
-func public(i int) string { return fmt.Sprintf("141.14.1.%d", i+1) }
+func publicIP(i int) string { return fmt.Sprintf("141.14.1.%d", i+1) }
 
-func at(want func(i int) string, nodes ...*Cluster) error {
+func checkAddrs(want func(i int) string, nodes ...*Cluster) error {
 	for i, c := range nodes {
 		if got := c.Addr().Addr().String(); got != want(i) {
 			return fmt.Errorf("%s is at %s, want %s", c.Self().Name, got, want(i))
@@ -36,39 +36,39 @@ func at(want func(i int) string, nodes ...*Cluster) error {
 }
 
 func TestAddress_IsTheOneThatPeersReachAndNotTheBridge(t *testing.T) {
-	for name, change := range map[string]func(l *lab, c *Config){
-		"named among the peers":    func(*lab, *Config) {},
-		"by the way to the others": func(_ *lab, c *Config) { c.Peers = []string{public(0)} },
-		"by a name": func(l *lab, c *Config) {
-			l.net.SetDNS("fleet.example", public(0), public(1), public(2))
+	for name, change := range map[string]func(l *testFleet, c *Config){
+		"named among the peers":    func(*testFleet, *Config) {},
+		"by the way to the others": func(_ *testFleet, c *Config) { c.Peers = []string{publicIP(0)} },
+		"by a name": func(l *testFleet, c *Config) {
+			l.net.SetDNS("fleet.example", publicIP(0), publicIP(1), publicIP(2))
 			c.Peers = []string{"fleet.example"}
 		},
-		"by names of which each leads to the bridge as well": func(l *lab, c *Config) {
-			l.net.SetDNS("a.example", docker0, public(0))
-			l.net.SetDNS("b.example", docker0, public(1))
+		"by names of which each leads to the bridge as well": func(l *testFleet, c *Config) {
+			l.net.SetDNS("a.example", docker0, publicIP(0))
+			l.net.SetDNS("b.example", docker0, publicIP(1))
 			c.Peers = []string{"a.example", "b.example"}
 		},
-		"of those that AllowedCIDRs have": func(l *lab, c *Config) {
+		"of those that AllowedCIDRs have": func(l *testFleet, c *Config) {
 			l.net.SetDNS("late.example")
 			c.Peers, c.AllowedCIDRs = []string{"late.example"}, []netip.Prefix{netip.MustParsePrefix("141.14.0.0/16")}
-			time.AfterFunc(2*time.Second, func() { l.net.SetDNS("late.example", public(0), public(1)) })
+			time.AfterFunc(2*time.Second, func() { l.net.SetDNS("late.example", publicIP(0), publicIP(1)) })
 		},
-		"by a name that is known late": func(l *lab, c *Config) {
+		"by a name that is known late": func(l *testFleet, c *Config) {
 			l.net.SetDNS("late.example")
 			c.Peers = []string{"late.example"}
-			time.AfterFunc(2*time.Second, func() { l.net.SetDNS("late.example", public(0), public(1)) })
+			time.AfterFunc(2*time.Second, func() { l.net.SetDNS("late.example", publicIP(0), publicIP(1)) })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLab(t)
-				defer l.end()
+				l := newTestFleet(t)
+				defer l.closeAll()
 				for i := range 3 {
-					l.start(i, beside(l, i), func(c *Config) { change(l, c) })
+					l.startNode(i, withDockerBridge(l, i), func(c *Config) { change(l, c) })
 				}
-				within(t, 30*time.Second, func() error { return errors.Join(at(public, l.nodes...), see(3, l.nodes...)) })
+				waitFor(t, 30*time.Second, func() error { return errors.Join(checkAddrs(publicIP, l.nodes...), checkMemberCount(3, l.nodes...)) })
 				time.Sleep(time.Minute)
-				if err := errors.Join(at(public, l.nodes...), see(3, l.nodes...)); err != nil {
+				if err := errors.Join(checkAddrs(publicIP, l.nodes...), checkMemberCount(3, l.nodes...)); err != nil {
 					t.Error(err)
 				}
 				for _, c := range l.nodes {
@@ -83,27 +83,27 @@ func TestAddress_IsTheOneThatPeersReachAndNotTheBridge(t *testing.T) {
 
 // The addresses that nodes tell are wrong: whatever the reason, each says so.
 func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
-	told := func(addr string) func(*Config) { return func(c *Config) { c.AdvertiseAddr = addr } }
+	advertising := func(addr string) func(*Config) { return func(c *Config) { c.AdvertiseAddr = addr } }
 	for name, wrong := range map[string]struct {
 		advertise []string
 		says      [3]string
 	}{
 		// Each sees the others at its own address, or hears from them that it is wrong itself.
 		"all at the bridge": {[]string{docker0, docker0, docker0}, [3]string{docker0 + ":7946", docker0 + ":7946", docker0 + ":7946"}},
-		"two at one":        {[]string{"", public(1), ""}, [3]string{"", "", ""}},
-		"one at another's":  {[]string{"", "", public(1)}, [3]string{`"node-2" says it is at 141.14.1.2:7946`, "own address", `cannot call this node at 141.14.1.2:7946`}},
+		"two at one":        {[]string{"", publicIP(1), ""}, [3]string{"", "", ""}},
+		"one at another's":  {[]string{"", "", publicIP(1)}, [3]string{`"node-2" says it is at 141.14.1.2:7946`, "own address", `cannot call this node at 141.14.1.2:7946`}},
 		"one nowhere":       {[]string{"", "", "192.0.2.9"}, [3]string{"192.0.2.9:7946", "192.0.2.9:7946", "cannot call this node at 192.0.2.9:7946"}},
 	} {
 		// Over a slow link a member is called before gossip has told where it says it is.
 		for _, latency := range []time.Duration{0, 500 * time.Millisecond} {
 			t.Run(fmt.Sprint(name, " ", latency), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					l := newLab(t)
+					l := newTestFleet(t)
 					l.net.SetLatency(latency)
-					defer l.end()
-					var log lines
+					defer l.closeAll()
+					var log logBuffer
 					for i, addr := range wrong.advertise {
-						l.start(i, beside(l, i), told(addr), func(c *Config) {
+						l.startNode(i, withDockerBridge(l, i), advertising(addr), func(c *Config) {
 							if i == 0 {
 								c.Log = log.logger()
 							}
@@ -111,15 +111,15 @@ func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 					}
 					noticed := func() error {
 						for i, c := range l.nodes {
-							said := strings.Join(c.Status().Unreachable, "; ")
-							if want := wrong.says[i]; (want == "") != (said == "") || !strings.Contains(said, want) ||
-								said != "" && (!strings.Contains(said, "Gossip.AdvertiseAddr") || !strings.Contains(said, "141.14.1.")) {
-								return fmt.Errorf("%s says %q, want %q", c.Self().Name, said, want)
+							reported := strings.Join(c.Status().Unreachable, "; ")
+							if want := wrong.says[i]; (want == "") != (reported == "") || !strings.Contains(reported, want) ||
+								reported != "" && (!strings.Contains(reported, "Gossip.AdvertiseAddr") || !strings.Contains(reported, "141.14.1.")) {
+								return fmt.Errorf("%s says %q, want %q", c.Self().Name, reported, want)
 							}
 						}
 						return nil
 					}
-					within(t, time.Minute, noticed)
+					waitFor(t, time.Minute, noticed)
 					for range 15 { // and goes on saying so
 						time.Sleep(10 * time.Second)
 						if err := noticed(); err != nil {
@@ -139,16 +139,16 @@ func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 // works, and must not hide that nobody can call it where it says it is.
 func TestAddress_ThatIsWrongIsNotHiddenByACallElsewhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		defer l.end()
-		a := l.start(0, beside(l, 0))
-		b := l.start(1, beside(l, 1), func(c *Config) { c.AdvertiseAddr = docker0 })
-		if err := a.Ping(t.Context(), Member{ID: b.Self().ID, Addr: netip.MustParseAddrPort(public(1) + ":7946")}); err != nil {
+		l := newTestFleet(t)
+		defer l.closeAll()
+		a := l.startNode(0, withDockerBridge(l, 0))
+		b := l.startNode(1, withDockerBridge(l, 1), func(c *Config) { c.AdvertiseAddr = docker0 })
+		if err := a.Ping(t.Context(), Member{ID: b.Self().ID, Addr: netip.MustParseAddrPort(publicIP(1) + ":7946")}); err != nil {
 			t.Fatal(err)
 		}
-		within(t, time.Minute, func() error {
-			if said := strings.Join(a.Status().Unreachable, "; "); !strings.Contains(said, docker0) {
-				return fmt.Errorf("it says %q of a member at %s", said, b.Addr())
+		waitFor(t, time.Minute, func() error {
+			if reported := strings.Join(a.Status().Unreachable, "; "); !strings.Contains(reported, docker0) {
+				return fmt.Errorf("it says %q of a member at %s", reported, b.Addr())
 			}
 			return nil
 		})
@@ -160,43 +160,43 @@ func TestAddress_ThatIsWrongIsNotHiddenByACallElsewhere(t *testing.T) {
 // only when those members stop responding.
 func TestAddress_ReportOfAWrongAddressOutlastsTheReportersMembership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r reach
+		var r reachTracker
 		alone := []Member{{ID: "self", Self: true}}
 		reporter := Member{ID: "reporter", Addr: netip.MustParseAddrPort("141.14.1.1:7946")}
 		for range 20 {
-			r.answered(reporter, "141.14.1.3")
-			time.Sleep(retryEvery)
-			if due, _ := r.due(alone); len(due) != 1 {
+			r.noteResponse(reporter, "141.14.1.3")
+			time.Sleep(pingRetryInterval)
+			if due, _ := r.dueForPing(alone); len(due) != 1 {
 				t.Fatalf("%d members are due for a call, want the reporter", len(due))
 			}
 		}
-		time.Sleep(ghostFor)
-		if r.due(alone); len(r.by) != 0 {
+		time.Sleep(evidenceRetention)
+		if r.dueForPing(alone); len(r.byID) != 0 {
 			t.Error("the report of a member that no longer responds is kept")
 		}
 	})
 }
 
 // What goes by is no reason to call anything wrong.
-func TestAddress_OfARestartedCrashedOrHungNodeIsNotCalledWrong(t *testing.T) {
-	for name, happens := range map[string]func(l *lab){
-		"restarted": func(l *lab) { l.start(2) },
-		"crashed":   func(l *lab) { l.hosts[2].Crash() },
-		"hung for a minute": func(l *lab) {
+func TestAddress_TransientFaultsAreNotReportedAsAWrongAddress(t *testing.T) {
+	for name, disrupt := range map[string]func(l *testFleet){
+		"restarted": func(l *testFleet) { l.startNode(2) },
+		"crashed":   func(l *testFleet) { l.hosts[2].Crash() },
+		"hung for a minute": func(l *testFleet) {
 			l.hosts[2].Pause()
 			time.AfterFunc(time.Minute, l.hosts[2].Resume)
 		},
-		"moved":   func(l *lab) { l.hosts[2].Move("10.0.8.8") },
-		"cut off": func(l *lab) { l.net.Partition(ips(0, 2), ips(2, 3)) },
+		"moved":   func(l *testFleet) { l.hosts[2].Move("10.0.8.8") },
+		"cut off": func(l *testFleet) { l.net.Partition(nodeIPs(0, 2), nodeIPs(2, 3)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLab(t)
-				l.fleet(3)
-				defer l.end()
-				within(t, 10*time.Second, func() error { return see(3, l.nodes...) })
+				l := newTestFleet(t)
+				l.startNodes(3)
+				defer l.closeAll()
+				waitFor(t, 10*time.Second, func() error { return checkMemberCount(3, l.nodes...) })
 				time.Sleep(20 * time.Second)
-				happens(l)
+				disrupt(l)
 				for range 240 {
 					time.Sleep(time.Second)
 					for _, c := range l.nodes {
@@ -210,20 +210,20 @@ func TestAddress_OfARestartedCrashedOrHungNodeIsNotCalledWrong(t *testing.T) {
 	}
 }
 
-func TestAddress_FollowsTheWayToThePeers(t *testing.T) {
+func TestAddress_FollowsTheRouteToThePeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		defer l.end()
+		l := newTestFleet(t)
+		defer l.closeAll()
 		tunnel := netip.MustParseAddr("10.8.0.9")
-		l.fleet(2)
-		l.start(2, func(c *Config) {
+		l.startNodes(2)
+		l.startNode(2, func(c *Config) {
 			l.hosts[2] = l.net.Host("192.168.1.9")
 			c.Network = l.hosts[2]
 		})
 		nodes := l.nodes
-		within(t, 10*time.Second, func() error { return see(3, nodes...) })
+		waitFor(t, 10*time.Second, func() error { return checkMemberCount(3, nodes...) })
 		l.hosts[2].Tunnel(tunnel.String())
-		within(t, 30*time.Second, func() error {
+		waitFor(t, 30*time.Second, func() error {
 			if got := nodes[2].Addr().Addr(); got != tunnel {
 				return fmt.Errorf("at %v", got)
 			}
@@ -232,13 +232,13 @@ func TestAddress_FollowsTheWayToThePeers(t *testing.T) {
 	})
 }
 
-func TestPeers_OfOnesOwnAddressesOnlyAreSaidToBe(t *testing.T) {
+func TestPeers_ListOfOnlyOwnAddressesIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		defer l.end()
-		l.net.SetDNS("me.example", ip(0))
-		c := l.start(0, func(c *Config) { c.Peers = []string{ip(0), "me.example", "127.0.0.1"} })
-		within(t, 5*time.Second, func() error {
+		l := newTestFleet(t)
+		defer l.closeAll()
+		l.net.SetDNS("me.example", nodeIP(0))
+		c := l.startNode(0, func(c *Config) { c.Peers = []string{nodeIP(0), "me.example", "127.0.0.1"} })
+		waitFor(t, 5*time.Second, func() error {
 			if s := c.Status(); !strings.Contains(s.JoinError, "own") || !strings.Contains(s.JoinError, "Peers") {
 				return fmt.Errorf("join error %q", s.JoinError)
 			}
@@ -247,8 +247,8 @@ func TestPeers_OfOnesOwnAddressesOnlyAreSaidToBe(t *testing.T) {
 		if state, reason := c.Trouble(); state != StateAlone || !strings.Contains(reason, "own") {
 			t.Errorf("%s: %s", state, reason)
 		}
-		l.start(1) // which names this one
-		within(t, 20*time.Second, func() error {
+		l.startNode(1) // which names this one
+		waitFor(t, 20*time.Second, func() error {
 			if state, reason := c.Trouble(); state != "" {
 				return fmt.Errorf("%s: %s", state, reason)
 			}
@@ -258,17 +258,17 @@ func TestPeers_OfOnesOwnAddressesOnlyAreSaidToBe(t *testing.T) {
 }
 
 // The mistake that a first fleet is most likely to have is told apart from a firewall.
-func TestTrouble_TellsAnotherSecretFromSilence(t *testing.T) {
+func TestTrouble_DistinguishesAWrongSecretFromNoResponse(t *testing.T) {
 	for own, advice := range map[string]string{
-		string(secret(9)): "cluster name",
-		base64.StdEncoding.EncodeToString(secret(1)) + "\n": "ReadSecrets", // the bytes of the key file
+		string(testSecret(9)): "cluster name",
+		base64.StdEncoding.EncodeToString(testSecret(1)) + "\n": "ReadSecrets", // the bytes of the key file
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newLab(t)
-			defer l.end()
-			l.start(0)
-			c := l.start(1, func(c *Config) { c.Peers, c.Secrets = []string{ip(0), ip(2)}, [][]byte{[]byte(own)} })
-			within(t, 10*time.Second, func() error {
+			l := newTestFleet(t)
+			defer l.closeAll()
+			l.startNode(0)
+			c := l.startNode(1, func(c *Config) { c.Peers, c.Secrets = []string{nodeIP(0), nodeIP(2)}, [][]byte{[]byte(own)} })
+			waitFor(t, 10*time.Second, func() error {
 				state, reason := c.Trouble()
 				if state != StateAlone || !strings.Contains(reason, "another secret key") || !strings.Contains(reason, advice) || strings.Contains(c.Status().JoinError, "x509") {
 					return fmt.Errorf("%s: %s, join error %s", state, reason, c.Status().JoinError)

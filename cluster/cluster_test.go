@@ -11,36 +11,36 @@ import (
 )
 
 // The first test of all: memberlist never heals a partition by itself.
-func TestCluster_HalvesSplitForMinutesAreOneAgain(t *testing.T) {
+func TestCluster_HealsAfterALongPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(5)
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(5, nodes...) })
+		l := newTestFleet(t)
+		nodes := l.startNodes(5)
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(5, nodes...) })
 		for range 2 {
-			l.net.Partition(ips(0, 2), ips(2, 5))
-			within(t, time.Minute, func() error { return see(2, nodes[:2]...) })
-			within(t, time.Minute, func() error { return see(3, nodes[2:]...) })
+			l.net.Partition(nodeIPs(0, 2), nodeIPs(2, 5))
+			waitFor(t, time.Minute, func() error { return checkMemberCount(2, nodes[:2]...) })
+			waitFor(t, time.Minute, func() error { return checkMemberCount(3, nodes[2:]...) })
 			time.Sleep(2 * time.Minute)
-			l.net.Heal(ips(0, 2), ips(2, 5))
-			within(t, 30*time.Second, func() error { return see(5, nodes...) })
+			l.net.Heal(nodeIPs(0, 2), nodeIPs(2, 5))
+			waitFor(t, 30*time.Second, func() error { return checkMemberCount(5, nodes...) })
 		}
 	})
 }
 
 func TestDo_EveryMemberAnswersEveryOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(3)
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(3, nodes...) })
+		l := newTestFleet(t)
+		nodes := l.startNodes(3)
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, nodes...) })
 		for _, from := range nodes {
 			<-from.Joined()
 			for _, to := range nodes {
 				if from == to {
 					continue
 				}
-				if err := ask(t.Context(), from, to, "hello"); err != nil {
+				if err := postAndCheck(t.Context(), from, to, "hello"); err != nil {
 					t.Error(err)
 				}
 			}
@@ -50,8 +50,8 @@ func TestDo_EveryMemberAnswersEveryOther(t *testing.T) {
 
 func TestHandler_PanicIsAnErrorOfOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(2, func(c *Config) {
+		l := newTestFleet(t)
+		nodes := l.startNodes(2, func(c *Config) {
 			c.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/x" {
 					panic("a bug")
@@ -59,8 +59,8 @@ func TestHandler_PanicIsAnErrorOfOneRequest(t *testing.T) {
 				panic(http.ErrAbortHandler)
 			})
 		})
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(2, nodes...) })
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		status := func(path string) (int, error) {
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, path, nil)
 			if err != nil {
@@ -86,8 +86,8 @@ func TestHandler_PanicIsAnErrorOfOneRequest(t *testing.T) {
 
 func TestDo_BodiesAreBoundedBothWays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(2, func(c *Config) {
+		l := newTestFleet(t)
+		nodes := l.startNodes(2, func(c *Config) {
 			c.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if _, err := io.Copy(io.Discard, r.Body); err != nil {
 					w.WriteHeader(http.StatusRequestEntityTooLarge)
@@ -96,8 +96,8 @@ func TestDo_BodiesAreBoundedBothWays(t *testing.T) {
 				_, _ = w.Write(make([]byte, MaxBody+1))
 			})
 		})
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(2, nodes...) })
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		send := func(n int) (status int, got int64, _ error) {
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "/x", bytes.NewReader(make([]byte, n)))
 			if err != nil {

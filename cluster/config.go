@@ -68,7 +68,7 @@ func (cfg Config) withDefaults() Config {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	if cfg.Network == nil {
-		cfg.Network = machine{net.DefaultResolver}
+		cfg.Network = systemNetwork{net.DefaultResolver}
 	}
 	if cfg.Wall == nil {
 		cfg.Wall = time.Now
@@ -103,21 +103,21 @@ func (cfg Config) bindAddr() (netip.AddrPort, error) {
 // ErrNoSecret says that gossip without a key was asked for beyond loopback.
 var ErrNoSecret = errors.New("gossip beyond loopback needs a secret key")
 
-// check returns the first thing wrong with the configuration.
-func (cfg Config) check(bind netip.Addr) error {
+// validate returns the first thing wrong with the configuration.
+func (cfg Config) validate(bind netip.Addr) error {
 	if err := checkSecrets(cfg.Secrets); err != nil {
 		return err
 	}
 	if len(cfg.Secrets) == 0 && !bind.IsLoopback() && !cfg.AllowInsecure {
 		return fmt.Errorf("%w: bind address %s", ErrNoSecret, bind)
 	}
-	if err := cfg.PKI.check(cfg.AllowInsecure); err != nil {
+	if err := cfg.PKI.validate(cfg.AllowInsecure); err != nil {
 		return err
 	}
 	if cfg.MAC == nil {
 		return errors.New("MAC is required")
 	}
-	_, err := timings(cfg.Profile)
+	_, err := memberlistConfig(cfg.Profile)
 	return err
 }
 
@@ -128,12 +128,12 @@ const (
 	profileLocal = "local"
 )
 
-// speaks is the version of memberlist's protocol that its default speaks.
-const speaks = memberlist.ProtocolVersion2Compatible
+// memberlistProtocol is the version of memberlist's protocol that its default speaks.
+const memberlistProtocol = memberlist.ProtocolVersion2Compatible
 
-// timings returns memberlist's configuration for a profile. LAN timings notice
+// memberlistConfig returns memberlist's configuration for a profile. LAN timings notice
 // a crash in 5.5 to 9 s; faster ones declare healthy nodes dead at 20% loss.
-func timings(profile string) (*memberlist.Config, error) {
+func memberlistConfig(profile string) (*memberlist.Config, error) {
 	var m *memberlist.Config
 	switch profile {
 	case profileLAN:

@@ -29,39 +29,39 @@ func (c *Cluster) Examine(ctx context.Context, peers []string) ([]*Look, error) 
 	if err != nil {
 		return nil, err
 	}
-	ways := make([]*way, len(parsed))
+	resolved := make([]*resolvedPeer, len(parsed))
 	for i, p := range parsed {
-		ways[i] = &way{peer: p}
+		resolved[i] = &resolvedPeer{peer: p}
 	}
-	taskgroup.Each(c.log, "resolve", maxJoins, ways, func(w *way) { w.addrs, w.err = w.peer.through(ctx, c.lookup) })
-	var looks []*Look
-	for i, w := range ways {
+	taskgroup.Each(c.log, "resolve", maxParallel, resolved, func(w *resolvedPeer) { w.addrs, w.err = w.peer.resolveWith(ctx, c.lookupName) })
+	var results []*Look
+	for i, w := range resolved {
 		if len(w.addrs) == 0 {
-			looks = append(looks, &Look{Peer: peers[i], Err: cmp.Or(w.err, errNowhere)})
+			results = append(results, &Look{Peer: peers[i], Err: cmp.Or(w.err, errNoAddress)})
 		}
-		for _, a := range w.addrs[:min(len(w.addrs), maxTargets)] {
-			looks = append(looks, &Look{Peer: peers[i], Addr: a})
+		for _, a := range w.addrs[:min(len(w.addrs), maxJoinTargets)] {
+			results = append(results, &Look{Peer: peers[i], Addr: a})
 		}
 	}
-	taskgroup.Each(c.log, "examine", maxJoins, looks, func(l *Look) {
+	taskgroup.Each(c.log, "examine", maxParallel, results, func(l *Look) {
 		if l.Err == nil {
-			c.call(ctx, l)
+			c.probeAddr(ctx, l)
 		}
 	})
-	return looks, nil
+	return results, nil
 }
 
-// way is where a peer leads to.
-type way struct {
-	peer  peer
+// resolvedPeer is where a peer leads to.
+type resolvedPeer struct {
+	peer  peerEntry
 	addrs []netip.AddrPort
 	err   error
 }
 
-var errNowhere = errors.New("the host name has no address in DNS")
+var errNoAddress = errors.New("the host name has no address in DNS")
 
-// call finds out who is at an address, and pings them.
-func (c *Cluster) call(ctx context.Context, l *Look) {
+// probeAddr finds out who is at an address, and pings them.
+func (c *Cluster) probeAddr(ctx context.Context, l *Look) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	raw, err := c.transport.network.Dial(ctx, l.Addr)
@@ -69,18 +69,18 @@ func (c *Cluster) call(ctx context.Context, l *Look) {
 		l.Err = err
 		return
 	}
-	sec := c.transport.sec.Load()
+	sec := c.transport.keyring.Load()
 	conn := tls.Client(raw, clientTLS(sec, alpnHTTP))
-	id, err := sec.meet(ctx, conn, sideClient)
+	id, err := sec.handshake(ctx, conn, sideClient)
 	if err != nil {
-		l.Err, l.OtherKey = err, sec.refusal(err) == refusedKey
+		l.Err, l.OtherKey = err, sec.refusalReason(err) == refusedKey
 		return
 	}
 	_ = conn.Close()
 	if l.Self = id == c.Self().ID; l.Self {
 		return
 	}
-	if list := c.running(); list != nil {
+	if list := c.currentMemberlist(); list != nil {
 		_, l.Packets = list.Ping(id, net.UDPAddrFromAddrPort(l.Addr))
 	}
 }

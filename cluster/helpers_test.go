@@ -17,16 +17,16 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// secret returns a key of the ring that differs by n.
-func secret(n byte) []byte { return bytes.Repeat([]byte{n}, minSecret) }
+// testSecret returns a key of the ring that differs by n.
+func testSecret(n byte) []byte { return bytes.Repeat([]byte{n}, minSecretBytes) }
 
-// keyOf returns a key as tokens makes them.
-func keyOf(n int) string {
+// testKey returns a key as tokens makes them.
+func testKey(n int) string {
 	return strings.Repeat(fmt.Sprintf("%08x", uint32(n)*2654435761), 8)
 }
 
-// credentials is the MAC of a node that has the credential of every key.
-func credentials(key string, fields ...string) []byte {
+// allCredentials is the MAC of a node that has the credential of every key.
+func allCredentials(key string, fields ...string) []byte {
 	mac := sha256.Sum256([]byte(key + strings.Join(fields, "|")))
 	return mac[:]
 }
@@ -34,46 +34,46 @@ func credentials(key string, fields ...string) []byte {
 // noCredentials is that of a node that has none.
 func noCredentials(string, ...string) []byte { return nil }
 
-// lab runs nodes on a network in memory, inside a bubble.
-type lab struct {
+// testFleet runs nodes on a network in memory, inside a bubble.
+type testFleet struct {
 	t     *testing.T
 	net   *memnet.Net
 	nodes []*Cluster
 	hosts map[int]*memnet.Host
 }
 
-func newLab(t *testing.T) *lab {
-	return &lab{t: t, net: memnet.New(1), hosts: make(map[int]*memnet.Host)}
+func newTestFleet(t *testing.T) *testFleet {
+	return &testFleet{t: t, net: memnet.New(1), hosts: make(map[int]*memnet.Host)}
 }
 
-func ip(i int) string { return fmt.Sprintf("10.0.%d.%d", i/250, i%250+1) }
+func nodeIP(i int) string { return fmt.Sprintf("10.0.%d.%d", i/250, i%250+1) }
 
-func ips(from, to int) []string {
+func nodeIPs(from, to int) []string {
 	var list []string
 	for i := from; i < to; i++ {
-		list = append(list, ip(i))
+		list = append(list, nodeIP(i))
 	}
 	return list
 }
 
-// config is that of node i in a fleet whose peer list names the first three.
-func (l *lab) config(i int) Config {
-	l.hosts[i] = l.net.Host(ip(i))
+// nodeConfig is that of node i in a fleet whose peer list names the first three.
+func (l *testFleet) nodeConfig(i int) Config {
+	l.hosts[i] = l.net.Host(nodeIP(i))
 	return Config{
 		Name:     fmt.Sprintf("node-%d", i),
 		BindPort: 7946,
-		Peers:    ips(0, 3),
-		Secrets:  [][]byte{secret(1)},
+		Peers:    nodeIPs(0, 3),
+		Secrets:  [][]byte{testSecret(1)},
 		Network:  l.hosts[i],
-		Keys:     []string{keyOf(1)},
-		MAC:      credentials,
-		Handler:  http.HandlerFunc(answer),
+		Keys:     []string{testKey(1)},
+		MAC:      allCredentials,
+		Handler:  http.HandlerFunc(echoHandler),
 		Log:      slog.New(slog.DiscardHandler),
 	}
 }
 
-// answer tells who asked and how much.
-func answer(w http.ResponseWriter, r *http.Request) {
+// echoHandler tells who asked and how much.
+func echoHandler(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
@@ -83,10 +83,10 @@ func answer(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintf(w, "%s %s %d", m.ID, r.URL.Path, len(body))
 }
 
-// start starts a node of a changed config.
-func (l *lab) start(i int, change ...func(*Config)) *Cluster {
+// startNode starts a node of a changed config.
+func (l *testFleet) startNode(i int, change ...func(*Config)) *Cluster {
 	l.t.Helper()
-	cfg := l.config(i)
+	cfg := l.nodeConfig(i)
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -101,16 +101,16 @@ func (l *lab) start(i int, change ...func(*Config)) *Cluster {
 	return c
 }
 
-func (l *lab) fleet(n int, change ...func(*Config)) []*Cluster {
+func (l *testFleet) startNodes(n int, change ...func(*Config)) []*Cluster {
 	for i := range n {
-		l.start(i, change...)
+		l.startNode(i, change...)
 	}
 	return l.nodes
 }
 
-// end closes all nodes and lets memberlist's goroutines, which outlive its
+// closeAll closes all nodes and lets memberlist's goroutines, which outlive its
 // Shutdown, run out.
-func (l *lab) end() {
+func (l *testFleet) closeAll() {
 	for _, h := range l.hosts {
 		h.Kill() // nobody is left whom a farewell would tell anything
 	}
@@ -122,8 +122,8 @@ func (l *lab) end() {
 	time.Sleep(15 * time.Second)
 }
 
-// within waits until ok returns nil, at most d.
-func within(t *testing.T, d time.Duration, ok func() error) {
+// waitFor waits until ok returns nil, at most d.
+func waitFor(t *testing.T, d time.Duration, ok func() error) {
 	t.Helper()
 	start := time.Now()
 	for {
@@ -138,8 +138,8 @@ func within(t *testing.T, d time.Duration, ok func() error) {
 	}
 }
 
-// see returns an error unless every node sees n members.
-func see(n int, nodes ...*Cluster) error {
+// checkMemberCount returns an error unless every node sees n members.
+func checkMemberCount(n int, nodes ...*Cluster) error {
 	for _, c := range nodes {
 		if got := len(c.Members()); got != n {
 			return fmt.Errorf("%s sees %d of %d", c.Self().Name, got, n)
@@ -148,8 +148,8 @@ func see(n int, nodes ...*Cluster) error {
 	return nil
 }
 
-// ask sends a POST to a member and checks who answered what.
-func ask(ctx context.Context, from, to *Cluster, body string) error {
+// postAndCheck sends a POST to a member and checks who answered what.
+func postAndCheck(ctx context.Context, from, to *Cluster, body string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "/x", strings.NewReader(body))
@@ -168,33 +168,33 @@ func ask(ctx context.Context, from, to *Cluster, body string) error {
 	return errors.Join(err)
 }
 
-// lines keeps what was logged.
-type lines struct {
+// logBuffer keeps what was logged.
+type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (l *lines) logger() *slog.Logger {
+func (l *logBuffer) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelInfo}))
 }
 
 // Write implements io.Writer.
-func (l *lines) Write(b []byte) (int, error) {
+func (l *logBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(b)
 }
 
-func (l *lines) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
 }
 
-func (l *lines) count(what string) int {
+func (l *logBuffer) count(text string) int {
 	n := 0
 	for line := range strings.Lines(l.String()) {
-		if strings.Contains(line, what) {
+		if strings.Contains(line, text) {
 			n++
 		}
 	}

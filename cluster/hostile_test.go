@@ -12,26 +12,26 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// insider is somebody who has the key and no good intentions.
-type insider struct {
-	l   *lab
-	sec *security
+// rogueClient is somebody who has the key and no good intentions.
+type rogueClient struct {
+	l   *testFleet
+	sec *keyring
 	id  string
 }
 
-func newInsider(t *testing.T, l *lab) *insider {
+func newRogueClient(t *testing.T, l *testFleet) *rogueClient {
 	t.Helper()
 	id := newID()
-	sec, err := forge([][]byte{secret(1)}, "default", id, nil, time.Now)
+	sec, err := newKeyring([][]byte{testSecret(1)}, "default", id, nil, time.Now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &insider{l: l, sec: sec, id: id}
+	return &rogueClient{l: l, sec: sec, id: id}
 }
 
-// tell opens a membership stream, says b, and returns how long
+// sendStream opens a membership stream, says b, and returns how long
 // the other side listened.
-func (i *insider) tell(ctx context.Context, to *Cluster, b []byte) (time.Duration, error) {
+func (i *rogueClient) sendStream(ctx context.Context, to *Cluster, b []byte) (time.Duration, error) {
 	raw, err := i.l.hosts[0].Dial(ctx, to.Addr())
 	if err != nil {
 		return 0, err
@@ -48,22 +48,22 @@ func (i *insider) tell(ctx context.Context, to *Cluster, b []byte) (time.Duratio
 	return time.Since(start), nil
 }
 
-func TestInsider_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
+func TestRogueStream_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		c := l.start(0)
-		defer l.end()
-		bad := newInsider(t, l)
-		hugeMeta := pack(t, msgPushPull, pushPullHeader{Nodes: maxNodes})
+		l := newTestFleet(t)
+		c := l.startNode(0)
+		defer l.closeAll()
+		rogue := newRogueClient(t, l)
+		hugeMeta := encodeMessage(t, msgPushPull, pushPullHeader{Nodes: maxNodes})
 		hugeMeta = append(hugeMeta, "\x81\xa4Meta\xc6\xff\xff\xff\xff"...) // one field of 4 GiB
-		deep := append(pack(t, msgPushPull, pushPullHeader{Nodes: 1}), "\x81\xa5Xtra"...)
+		deep := append(encodeMessage(t, msgPushPull, pushPullHeader{Nodes: 1}), "\x81\xa5Xtra"...)
 		for range 900_000 {
 			deep = append(deep, 0x91) // a list in a list in a list
 		}
 		attacks := map[string][]byte{
-			"a million nodes": pack(t, msgPushPull, pushPullHeader{Nodes: 1 << 20}),
-			"20 MiB of state": append(pack(t, msgPushPull, pushPullHeader{UserStateLen: 20 << 20}), make([]byte, 100_000)...),
-			"2 MiB of nodes":  append(pack(t, msgPushPull, pushPullHeader{Nodes: maxNodes}), make([]byte, 200_000)...),
+			"a million nodes": encodeMessage(t, msgPushPull, pushPullHeader{Nodes: 1 << 20}),
+			"20 MiB of state": append(encodeMessage(t, msgPushPull, pushPullHeader{UserStateLen: 20 << 20}), make([]byte, 100_000)...),
+			"2 MiB of nodes":  append(encodeMessage(t, msgPushPull, pushPullHeader{Nodes: maxNodes}), make([]byte, 200_000)...),
 			"a bomb":          {9, 1, 2, 3},
 			"nothing":         nil,
 			"huge metadata":   hugeMeta,
@@ -74,7 +74,7 @@ func TestInsider_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		for name, b := range attacks {
 			for range 10 {
-				if d, err := bad.tell(t.Context(), c, b); err != nil || d > 15*time.Second {
+				if d, err := rogue.sendStream(t.Context(), c, b); err != nil || d > 15*time.Second {
 					t.Errorf("%s: listened to for %v, %v", name, d, err)
 				}
 			}
@@ -93,15 +93,15 @@ func TestInsider_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
 	})
 }
 
-func TestInsider_CannotInventMembersThatBreakOthers(t *testing.T) {
+func TestValidateMember_RefusesMalformedMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		c := l.start(0)
-		defer l.end()
+		l := newTestFleet(t)
+		c := l.startNode(0)
+		defer l.closeAll()
 		good := memberlist.Node{
 			Name: newID(), Addr: []byte{10, 0, 0, 9}, Port: 7946, Meta: c.Self().Meta.encode(), PMin: 1, PMax: 5, PCur: 2,
 		}
-		if err := c.gossip.vet(&good); err != nil {
+		if err := c.gossip.validateMember(&good); err != nil {
 			t.Fatal(err)
 		}
 		for name, change := range map[string]func(*memberlist.Node){
@@ -117,7 +117,7 @@ func TestInsider_CannotInventMembersThatBreakOthers(t *testing.T) {
 		} {
 			n := good
 			change(&n)
-			if err := c.gossip.vet(&n); err == nil {
+			if err := c.gossip.validateMember(&n); err == nil {
 				t.Errorf("%s: taken for a member", name)
 			}
 		}

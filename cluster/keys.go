@@ -22,18 +22,18 @@ import (
 // Bounds of the ring: add everywhere, use everywhere, remove everywhere needs
 // three at once, and 32 bytes is what a key of 256 bits takes.
 const (
-	maxSecrets = 3
-	minSecret  = 32
+	maxSecrets     = 3
+	minSecretBytes = 32
 )
 
-// noSecret stands in for the ring where gossip without a key is allowed, so
+// insecureSecret stands in for the ring where gossip without a key is allowed, so
 // that there is one code path; everybody knows it.
-const noSecret = "orthanc-oauth without a secret key: anybody may join"
+const insecureSecret = "orthanc-oauth without a secret key: anybody may join"
 
-// instant is when certificates of the derived CA are verified, whatever the
+// certVerifyTime is when certificates of the derived CA are verified, whatever the
 // clock says: possession of the key is membership, and a wrong clock must not
 // split a fleet.
-var instant = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+var certVerifyTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // Fingerprint names a secret of the ring without telling anything of it.
 type Fingerprint [4]byte
@@ -41,17 +41,17 @@ type Fingerprint [4]byte
 // FingerprintOf returns the fingerprint of a secret in the cluster of that name,
 // as Status shows it.
 func FingerprintOf(secret []byte, clusterName string) (Fingerprint, error) {
-	print, err := derive(secret, "fingerprint", clusterName, len(Fingerprint{}))
+	fingerprint, err := deriveKey(secret, "fingerprint", clusterName, len(Fingerprint{}))
 	if err != nil {
 		return Fingerprint{}, err
 	}
-	return Fingerprint(print), nil
+	return Fingerprint(fingerprint), nil
 }
 
-// inWords returns fingerprints as logs and operators see them.
-func inWords(prints []Fingerprint) []string {
-	words := make([]string, len(prints))
-	for i, p := range prints {
+// formatFingerprints returns fingerprints as logs and operators see them.
+func formatFingerprints(fingerprints []Fingerprint) []string {
+	words := make([]string, len(fingerprints))
+	for i, p := range fingerprints {
 		words[i] = p.String()
 	}
 	return words
@@ -60,21 +60,21 @@ func inWords(prints []Fingerprint) []string {
 // String returns the fingerprint as eight hexadecimal digits.
 func (f Fingerprint) String() string { return hex.EncodeToString(f[:]) }
 
-// security is all that follows from one state of the ring. It is immutable but
+// keyring is all that follows from one state of the ring. It is immutable but
 // for the keys it keeps; a rotation makes another with the next epoch.
-type security struct {
-	epoch        uint64
-	id           string   // of this instance
-	secrets      [][]byte // as they were given
-	fingerprints []Fingerprint
-	encoded      string         // see there
-	sender       sender         // this instance
-	seal         cipher.AEAD    // its own packets, under the first secret
-	packets      []packetSecret // of all secrets
-	senders      senders        // opens those of others
-	leaf         tls.Certificate
-	roots        *x509.CertPool
-	derived      bool // leaves name the instance and are verified at a fixed instant
+type keyring struct {
+	epoch         uint64
+	id            string   // of this instance
+	secrets       [][]byte // as they were given
+	fingerprints  []Fingerprint
+	base64Hint    string         // see there
+	sender        senderID       // this instance
+	sendAEAD      cipher.AEAD    // its own packets, under the first secret
+	packetSecrets []packetSecret // of all secrets
+	senderKeys    senderKeyCache // opens those of others
+	leaf          tls.Certificate
+	roots         *x509.CertPool
+	derivedCA     bool // leaves name the instance and are verified at a fixed instant
 
 	// With an operator's PKI:
 	now       func() time.Time
@@ -82,16 +82,16 @@ type security struct {
 	proofKeys [][]byte // of all secrets
 }
 
-// forge makes a security: keys from secrets, certificates from them or from pki.
-func forge(secrets [][]byte, clusterName, id string, pki *PKI, now func() time.Time) (*security, error) {
+// newKeyring makes a security: keys from secrets, certificates from them or from pki.
+func newKeyring(secrets [][]byte, clusterName, id string, pki *PKI, now func() time.Time) (*keyring, error) {
 	given := secrets
 	if len(secrets) == 0 {
-		secrets = [][]byte{[]byte(noSecret)}
+		secrets = [][]byte{[]byte(insecureSecret)}
 	}
-	s := &security{id: id, secrets: given, encoded: encoded(secrets), sender: senderOf(id), derived: pki == nil, now: now, roots: x509.NewCertPool()}
+	s := &keyring{id: id, secrets: given, base64Hint: base64Hint(secrets), sender: senderOf(id), derivedCA: pki == nil, now: now, roots: x509.NewCertPool()}
 	for i, secret := range secrets {
-		err := s.addPackets(secret, clusterName)
-		if err == nil && s.derived {
+		err := s.addPacketSecret(secret, clusterName)
+		if err == nil && s.derivedCA {
 			err = s.addAuthority(secret, clusterName, i == 0)
 		} else if err == nil {
 			err = s.addProofKey(secret, clusterName)
@@ -101,38 +101,38 @@ func forge(secrets [][]byte, clusterName, id string, pki *PKI, now func() time.T
 		}
 	}
 	var err error
-	if s.seal, err = s.packets[0].key(s.sender); err == nil && pki != nil {
-		err = s.load(pki)
+	if s.sendAEAD, err = s.packetSecrets[0].senderKey(s.sender); err == nil && pki != nil {
+		err = s.loadPKI(pki)
 	}
 	return s, err
 }
 
-func (s *security) addPackets(secret []byte, clusterName string) error {
+func (s *keyring) addPacketSecret(secret []byte, clusterName string) error {
 	packets, err := newPacketSecret(secret, clusterName)
 	if err != nil {
 		return err
 	}
-	print, err := FingerprintOf(secret, clusterName)
-	s.packets = append(s.packets, packets)
-	s.fingerprints = append(s.fingerprints, print)
+	fingerprint, err := FingerprintOf(secret, clusterName)
+	s.packetSecrets = append(s.packetSecrets, packets)
+	s.fingerprints = append(s.fingerprints, fingerprint)
 	return err
 }
 
-func (s *security) addProofKey(secret []byte, clusterName string) error {
-	key, err := derive(secret, "proof", clusterName, sha256.Size)
+func (s *keyring) addProofKey(secret []byte, clusterName string) error {
+	key, err := deriveKey(secret, "proof", clusterName, sha256.Size)
 	s.proofKeys = append(s.proofKeys, key)
 	return err
 }
 
 // addAuthority trusts the CA of a secret; the primary's signs this node's leaf.
-func (s *security) addAuthority(secret []byte, clusterName string, primary bool) error {
-	seed, err := derive(secret, "authority", clusterName, ed25519.SeedSize)
+func (s *keyring) addAuthority(secret []byte, clusterName string, primary bool) error {
+	seed, err := deriveKey(secret, "authority", clusterName, ed25519.SeedSize)
 	if err != nil {
 		return err
 	}
 	// NewKeyFromSeed and fixed fields: every node must come to the same CA.
 	key := ed25519.NewKeyFromSeed(seed)
-	template := authority()
+	template := caTemplate()
 	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key)
 	if err != nil {
 		return fmt.Errorf("derive authority: %w", err)
@@ -145,16 +145,16 @@ func (s *security) addAuthority(secret []byte, clusterName string, primary bool)
 	if !primary {
 		return nil
 	}
-	s.leaf, err = sign(ca, key, s.id)
+	s.leaf, err = issueLeaf(ca, key, s.id)
 	return err
 }
 
-func authority() *x509.Certificate {
+func caTemplate() *x509.Certificate {
 	return &x509.Certificate{
 		SerialNumber:          big.NewInt(1),
 		Subject:               pkix.Name{CommonName: "orthanc-oauth cluster"},
-		NotBefore:             instant.AddDate(-1, 0, 0),
-		NotAfter:              instant.AddDate(1, 0, 0),
+		NotBefore:             certVerifyTime.AddDate(-1, 0, 0),
+		NotAfter:              certVerifyTime.AddDate(1, 0, 0),
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 		MaxPathLenZero:        true,
@@ -162,8 +162,8 @@ func authority() *x509.Certificate {
 	}
 }
 
-// sign makes a leaf whose subject is the instance id.
-func sign(ca *x509.Certificate, caKey ed25519.PrivateKey, id string) (tls.Certificate, error) {
+// issueLeaf makes a leaf whose subject is the instance id.
+func issueLeaf(ca *x509.Certificate, caKey ed25519.PrivateKey, id string) (tls.Certificate, error) {
 	pub, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("leaf key: %w", err)
@@ -204,9 +204,9 @@ func ReadSecrets(file string) ([][]byte, error) {
 	return secrets, nil
 }
 
-// encoded is what to say of secrets that look like the text of a key file when a peer has
+// base64Hint is what to say of secrets that look like the text of a key file when a peer has
 // another secret. They are no error: a fleet works if all its members pass the same text.
-func encoded(secrets [][]byte) string {
+func base64Hint(secrets [][]byte) string {
 	for _, s := range secrets {
 		if keys, err := keyfile.Keys(string(s)); err == nil && len(keys) > 0 {
 			return "; the secret given here looks like base64: cluster.ReadSecrets decodes a key file"
@@ -221,31 +221,31 @@ func checkSecrets(secrets [][]byte) error {
 		return fmt.Errorf("%d secrets in the ring, at most %d", len(secrets), maxSecrets)
 	}
 	for i, s := range secrets {
-		if len(s) < minSecret {
-			return fmt.Errorf("secret %d of the ring has %d bytes, at least %d", i+1, len(s), minSecret)
+		if len(s) < minSecretBytes {
+			return fmt.Errorf("secret %d of the ring has %d bytes, at least %d", i+1, len(s), minSecretBytes)
 		}
 	}
 	return nil
 }
 
-// errKey says that the other side does not hold our ring: it has another secret,
+// errWrongKey says that the other side does not hold our ring: it has another secret,
 // another cluster name, or no key at all.
-var errKey = errors.New("peer does not hold this cluster's key")
+var errWrongKey = errors.New("peer does not hold this cluster's key")
 
-// verify checks a peer's chain for one use.
-func (s *security) verify(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
-	if !s.derived {
+// verifyChain checks a peer's chain for one use.
+func (s *keyring) verifyChain(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
+	if !s.derivedCA {
 		return s.verifyPKI(chain, use)
 	}
 	if len(chain) == 0 {
-		return errKey
+		return errWrongKey
 	}
-	opts := x509.VerifyOptions{Roots: s.roots, CurrentTime: instant, KeyUsages: []x509.ExtKeyUsage{use}}
+	opts := x509.VerifyOptions{Roots: s.roots, CurrentTime: certVerifyTime, KeyUsages: []x509.ExtKeyUsage{use}}
 	if _, err := chain[0].Verify(opts); err != nil {
-		return errKey // and not what x509 says: nobody here has made certificates
+		return errWrongKey // and not what x509 says: nobody here has made certificates
 	}
 	if !validID(chain[0].Subject.CommonName) {
-		return fmt.Errorf("%w: its certificate names no instance", errKey)
+		return fmt.Errorf("%w: its certificate names no instance", errWrongKey)
 	}
 	return nil
 }

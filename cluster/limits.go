@@ -10,12 +10,12 @@ import (
 
 // Bounds of connections.
 const (
-	maxStrangers     = 64 // connections that have not authenticated
-	maxStrangersEach = 8  // of one address
+	maxUnauthenticated        = 64 // connections that have not authenticated
+	maxUnauthenticatedPerAddr = 8  // of one address
 
-	maxPerPeer   = 8              // what our client opens to a peer
-	maxHeld      = 2 * maxPerPeer // what a peer may hold open: a rotation has two generations
-	maxHeldTotal = 4096           // of all, against a key holder who invents instances
+	maxOutboundPerPeer = 8                      // what our client opens to a peer
+	maxInboundPerPeer  = 2 * maxOutboundPerPeer // what a peer may hold open: a rotation has two generations
+	maxInboundTotal    = 4096                   // of all, against a key holder who invents instances
 )
 
 // maxMembers bounds what a key holder who invents instances can cost: ten times
@@ -25,47 +25,47 @@ const (
 // is promised).
 const maxMembers = 1024
 
-// wire is a stream below TLS. Its Close takes it out of the books.
-type wire struct {
+// trackedConn is a stream below TLS. Its Close takes it out of the books.
+type trackedConn struct {
 	net.Conn
 	from    netip.Addr
 	epoch   uint64 // of the ring when it was made
 	once    sync.Once
-	onDone  func(*wire)
-	holder  string // the instance at its other end, once authenticated
+	onClose func(*trackedConn)
+	peerID  string // the instance at its other end, once authenticated
 	evicted atomic.Bool
 }
 
 // Close implements net.Conn.
-func (w *wire) Close() error {
-	w.once.Do(func() { w.onDone(w) })
+func (w *trackedConn) Close() error {
+	w.once.Do(func() { w.onClose(w) })
 	return w.Conn.Close()
 }
 
-// strangers are the connections that have not authenticated, oldest first. When
+// unauthenticatedConns are the connections that have not authenticated, oldest first. When
 // they are too many, the oldest of the newcomer's own address has to go:
 // refusing the newcomer would let anybody who shares a peer's address keep that
 // peer out.
-type strangers struct {
+type unauthenticatedConns struct {
 	mu    sync.Mutex
-	all   []*wire
+	all   []*trackedConn
 	count map[netip.Addr]int
 }
 
 // admit takes a connection in and returns the one that must be closed for it.
-func (s *strangers) admit(w *wire) (evict *wire) {
+func (s *unauthenticatedConns) admit(w *trackedConn) (evict *trackedConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.count == nil {
 		s.count = make(map[netip.Addr]int)
 	}
 	switch {
-	case s.count[w.from] >= maxStrangersEach:
-		evict = s.oldest(w.from)
-	case len(s.all) >= maxStrangers && s.count[w.from] > 0:
-		evict = s.oldest(w.from)
-	case len(s.all) >= maxStrangers:
-		evict = s.oldest(s.busiest())
+	case s.count[w.from] >= maxUnauthenticatedPerAddr:
+		evict = s.oldestFrom(w.from)
+	case len(s.all) >= maxUnauthenticated && s.count[w.from] > 0:
+		evict = s.oldestFrom(w.from)
+	case len(s.all) >= maxUnauthenticated:
+		evict = s.oldestFrom(s.busiestAddr())
 	}
 	if evict != nil {
 		s.remove(evict)
@@ -76,33 +76,33 @@ func (s *strangers) admit(w *wire) (evict *wire) {
 	return evict
 }
 
-func (s *strangers) oldest(from netip.Addr) *wire {
-	i := slices.IndexFunc(s.all, func(w *wire) bool { return w.from == from })
+func (s *unauthenticatedConns) oldestFrom(from netip.Addr) *trackedConn {
+	i := slices.IndexFunc(s.all, func(w *trackedConn) bool { return w.from == from })
 	if i < 0 {
 		return nil
 	}
 	return s.all[i]
 }
 
-// busiest returns the address with the most strangers; among equals, that of
+// busiestAddr returns the address with the most strangers; among equals, that of
 // the oldest.
-func (s *strangers) busiest() (addr netip.Addr) {
-	most := 0
+func (s *unauthenticatedConns) busiestAddr() (addr netip.Addr) {
+	maxCount := 0
 	for _, w := range s.all {
-		if n := s.count[w.from]; n > most {
-			addr, most = w.from, n
+		if n := s.count[w.from]; n > maxCount {
+			addr, maxCount = w.from, n
 		}
 	}
 	return addr
 }
 
-func (s *strangers) release(w *wire) {
+func (s *unauthenticatedConns) release(w *trackedConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.remove(w)
 }
 
-func (s *strangers) remove(w *wire) {
+func (s *unauthenticatedConns) remove(w *trackedConn) {
 	i := slices.Index(s.all, w)
 	if i < 0 {
 		return
@@ -113,15 +113,15 @@ func (s *strangers) remove(w *wire) {
 	}
 }
 
-// holders are the connections of authenticated peers. A thief of the secret can make a
+// peerConns are the connections of authenticated peers. A thief of the secret can make a
 // certificate for any instance, so connections are an instance's at an address.
-type holders struct {
-	mu  sync.Mutex
-	by  map[holder]map[*wire]struct{}
-	all int
+type peerConns struct {
+	mu     sync.Mutex
+	byPeer map[peerConnKey]map[*trackedConn]struct{}
+	total  int
 }
 
-type holder struct {
+type peerConnKey struct {
 	id   string
 	from netip.Addr
 }
@@ -129,36 +129,36 @@ type holder struct {
 // admit takes a connection of an instance in, unless that has too many. Where all
 // together are too many, it returns one that must be closed for it: of the address
 // that has the most.
-func (h *holders) admit(w *wire, id string) (evict *wire, ok bool) {
+func (h *peerConns) admit(w *trackedConn, id string) (evict *trackedConn, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.by == nil {
-		h.by = make(map[holder]map[*wire]struct{})
+	if h.byPeer == nil {
+		h.byPeer = make(map[peerConnKey]map[*trackedConn]struct{})
 	}
-	w.holder = id
-	set := h.by[holder{id, w.from}]
-	if len(set) >= maxHeld {
+	w.peerID = id
+	set := h.byPeer[peerConnKey{id, w.from}]
+	if len(set) >= maxInboundPerPeer {
 		return nil, false
 	}
-	if h.all >= maxHeldTotal {
-		evict = h.spare()
+	if h.total >= maxInboundTotal {
+		evict = h.pickVictim()
 		h.remove(evict)
 	}
-	if set = h.by[holder{id, w.from}]; set == nil {
-		set = make(map[*wire]struct{})
-		h.by[holder{id, w.from}] = set
+	if set = h.byPeer[peerConnKey{id, w.from}]; set == nil {
+		set = make(map[*trackedConn]struct{})
+		h.byPeer[peerConnKey{id, w.from}] = set
 	}
 	set[w] = struct{}{}
-	h.all++
+	h.total++
 	return evict, true
 }
 
-// spare returns a connection of the address that has the most.
-func (h *holders) spare() (w *wire) {
-	count, most := make(map[netip.Addr]int), 0
-	for who, set := range h.by {
-		if count[who.from] += len(set); count[who.from] > most {
-			most = count[who.from]
+// pickVictim returns a connection of the address that has the most.
+func (h *peerConns) pickVictim() (w *trackedConn) {
+	count, maxCount := make(map[netip.Addr]int), 0
+	for key, set := range h.byPeer {
+		if count[key.from] += len(set); count[key.from] > maxCount {
+			maxCount = count[key.from]
 			for w = range set { // any will do
 				break
 			}
@@ -167,31 +167,31 @@ func (h *holders) spare() (w *wire) {
 	return w
 }
 
-func (h *holders) release(w *wire) {
+func (h *peerConns) release(w *trackedConn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.remove(w)
 }
 
-func (h *holders) remove(w *wire) {
-	who := holder{w.holder, w.from}
-	set := h.by[who]
+func (h *peerConns) remove(w *trackedConn) {
+	key := peerConnKey{w.peerID, w.from}
+	set := h.byPeer[key]
 	if _, ok := set[w]; !ok {
 		return
 	}
 	delete(set, w)
-	h.all--
+	h.total--
 	if len(set) == 0 {
-		delete(h.by, who)
+		delete(h.byPeer, key)
 	}
 }
 
-// before returns the connections made under an older state of the ring.
-func (h *holders) before(epoch uint64) []*wire {
+// olderThan returns the connections made under an older state of the ring.
+func (h *peerConns) olderThan(epoch uint64) []*trackedConn {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var old []*wire
-	for _, set := range h.by {
+	var old []*trackedConn
+	for _, set := range h.byPeer {
 		for w := range set {
 			if w.epoch < epoch {
 				old = append(old, w)

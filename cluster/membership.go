@@ -15,205 +15,205 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// running returns memberlist, or nil where there is none.
-func (c *Cluster) running() *memberlist.Memberlist {
+// currentMemberlist returns memberlist, or nil where there is none.
+func (c *Cluster) currentMemberlist() *memberlist.Memberlist {
 	c.stateMu.Lock()
 	defer c.stateMu.Unlock()
 	return c.list
 }
 
-// sayFarewell ends the instance at the old address. Nobody else waits for that: until
+// stopMemberlist ends the instance at the old address. Nobody else waits for that: until
 // there is another one, this node has no memberlist.
-func (c *Cluster) sayFarewell() {
+func (c *Cluster) stopMemberlist() {
 	c.stateMu.Lock()
 	list := c.list
 	if c.closing || c.left.Load() || list == nil {
 		c.stateMu.Unlock()
 		return
 	}
-	c.witness.over.Store(true)
+	c.events.stopped.Store(true)
 	c.list = nil
 	c.stateMu.Unlock()
-	_ = list.Leave(farewell) // whoever does not hear it will notice
+	_ = list.Leave(moveLeaveTimeout) // whoever does not hear it will notice
 	_ = list.Shutdown()
 }
 
-// create starts memberlist, as the instance that this node is, on our transport.
+// startMemberlist starts memberlist, as the instance that this node is, on our transport.
 // The caller holds stateMu.
-func (c *Cluster) create() error {
-	conf, err := timings(c.cfg.Profile)
+func (c *Cluster) startMemberlist() error {
+	conf, err := memberlistConfig(c.cfg.Profile)
 	if err != nil {
 		return err
 	}
-	w := &witness{Cluster: c, ids: make(map[string]time.Time)}
+	w := &eventDelegate{Cluster: c, lastSeen: make(map[string]time.Time)}
 	conf.Name = c.Self().ID
-	conf.Transport = lease{c.transport}
+	conf.Transport = sharedTransport{c.transport}
 	conf.BindPort = int(c.transport.port()) // the port of addresses that name none
 	conf.AdvertisePort = int(c.Self().Addr.Port())
 	conf.Delegate, conf.Events, conf.Ping, conf.Alive = c.gossip, w, c.gossip, w
-	conf.Logger = newChatter(c.log)
+	conf.Logger = newLibraryLogger(c.log)
 	list, err := memberlist.Create(conf)
 	if err != nil {
 		return err
 	}
-	c.list, c.witness = list, w
+	c.list, c.events = list, w
 	return nil
 }
 
-// witness hears for us what one memberlist has heard, and says what it is to
+// eventDelegate hears for us what one memberlist has heard, and says what it is to
 // believe. Timers of memberlist outlive its Shutdown, and what they say then is
 // not news.
-type witness struct {
+type eventDelegate struct {
 	*Cluster
-	over atomic.Bool
+	stopped atomic.Bool
 
-	mu    sync.Mutex
-	ids   map[string]time.Time // that memberlist has in memory, and when it was last told of them
-	swept time.Time
+	mu       sync.Mutex
+	lastSeen map[string]time.Time // that memberlist has in memory, and when it was last told of them
+	sweptAt  time.Time
 }
 
-// keepIDs is longer than memberlist keeps maxMembers instances that are gone: half a
+// idRetention is longer than memberlist keeps maxMembers instances that are gone: half a
 // minute, and until it has probed all others, one a second. Of those alive it is told with
 // every exchange.
-const keepIDs = 20 * time.Minute
+const idRetention = 20 * time.Minute
 
-// room reports whether there is a place for an id. If there is none, it looks for those
+// admitID reports whether there is a place for an id. If there is none, it looks for those
 // forgotten once a second: each message about another id asks.
-func (w *witness) room(id string) bool {
+func (w *eventDelegate) admitID(id string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	if _, known := w.ids[id]; !known && len(w.ids) >= maxMembers {
-		if now.Sub(w.swept) < time.Second {
+	if _, known := w.lastSeen[id]; !known && len(w.lastSeen) >= maxMembers {
+		if now.Sub(w.sweptAt) < time.Second {
 			return false
 		}
-		w.swept = now
-		maps.DeleteFunc(w.ids, func(_ string, told time.Time) bool { return now.Sub(told) > keepIDs })
-		if len(w.ids) >= maxMembers {
+		w.sweptAt = now
+		maps.DeleteFunc(w.lastSeen, func(_ string, seenAt time.Time) bool { return now.Sub(seenAt) > idRetention })
+		if len(w.lastSeen) >= maxMembers {
 			return false
 		}
 	}
-	w.ids[id] = now
+	w.lastSeen[id] = now
 	return true
 }
 
-// vouched reports whether an instance shows a credential of ours: there is a place for it in
+// provesCredential reports whether an instance shows a credential of ours: there is a place for it in
 // any crowd.
-func (w *witness) vouched(node *memberlist.Node) bool {
-	m, err := member(node)
-	return err == nil && w.judged(m).Vouched()
+func (w *eventDelegate) provesCredential(node *memberlist.Node) bool {
+	m, err := memberFromNode(node)
+	return err == nil && w.withProvenKeys(m).Vouched()
 }
 
 // NotifyAlive implements memberlist.AliveDelegate: what it refuses, memberlist
 // never hears of.
-func (w *witness) NotifyAlive(node *memberlist.Node) error {
-	err := w.gossip.vet(node)
+func (w *eventDelegate) NotifyAlive(node *memberlist.Node) error {
+	err := w.gossip.validateMember(node)
 	switch {
-	case errors.Is(err, errOutside):
-		w.metrics.turn(refusedAddress)
+	case errors.Is(err, errAddrNotAllowed):
+		w.metrics.countRefusedMember(refusedAddress)
 	case err != nil:
-		w.metrics.turn(refusedProtocol)
-	case !w.room(node.Name) && !w.vouched(node):
-		w.metrics.turn(refusedLimit)
-		w.quiet.warn("members", "member limit reached, ignoring a new member", "limit", maxMembers)
-		return fmt.Errorf("%w: %d are known", errMember, maxMembers)
+		w.metrics.countRefusedMember(refusedProtocol)
+	case !w.admitID(node.Name) && !w.provesCredential(node):
+		w.metrics.countRefusedMember(refusedLimit)
+		w.throttled.warn("members", "member limit reached, ignoring a new member", "limit", maxMembers)
+		return fmt.Errorf("%w: %d are known", errMemberRefused, maxMembers)
 	}
 	return err
 }
 
 // NotifyJoin implements memberlist.EventDelegate.
-func (w *witness) NotifyJoin(node *memberlist.Node) { w.NotifyUpdate(node) }
+func (w *eventDelegate) NotifyJoin(node *memberlist.Node) { w.NotifyUpdate(node) }
 
 // NotifyUpdate implements memberlist.EventDelegate.
-func (w *witness) NotifyUpdate(node *memberlist.Node) {
-	if w.over.Load() {
+func (w *eventDelegate) NotifyUpdate(node *memberlist.Node) {
+	if w.stopped.Load() {
 		return
 	}
-	w.news.reconciling.Lock()
-	defer w.news.reconciling.Unlock()
-	if m, err := member(node); err == nil {
-		w.doubt(m.ID, m.same)
+	w.table.reconciling.Lock()
+	defer w.table.reconciling.Unlock()
+	if m, err := memberFromNode(node); err == nil {
+		w.verifyIfContradicted(m.ID, m.sameAddrAndMeta)
 	}
-	w.news.put(node)
+	w.table.storeGossip(node)
 }
 
 // NotifyLeave implements memberlist.EventDelegate.
-func (w *witness) NotifyLeave(node *memberlist.Node) {
-	if w.over.Load() {
+func (w *eventDelegate) NotifyLeave(node *memberlist.Node) {
+	if w.stopped.Load() {
 		return
 	}
-	w.past.add(nodeAddr(node))
-	w.news.reconciling.Lock()
-	defer w.news.reconciling.Unlock()
-	w.doubt(node.Name, func(Member) bool { return false })
-	w.news.change(func() { delete(w.news.told, node.Name) })
+	w.departed.add(nodeAddr(node))
+	w.table.reconciling.Lock()
+	defer w.table.reconciling.Unlock()
+	w.verifyIfContradicted(node.Name, func(Member) bool { return false })
+	w.table.update(func() { delete(w.table.gossiped, node.Name) })
 }
 
-// doubt has a member asked that has shown a credential of ours, if gossip does not agree
+// verifyIfContradicted has a member asked that has shown a credential of ours, if gossip does not agree
 // with what is known of it. What is known counts until it has answered.
-func (w *witness) doubt(id string, agrees func(Member) bool) {
+func (w *eventDelegate) verifyIfContradicted(id string, agrees func(Member) bool) {
 	known, ok := w.snap.Load().byID[id]
 	if !ok { // in no snapshot yet
-		w.news.mu.Lock()
-		if told := w.news.told[id]; told != nil {
-			known = w.judged(*told)
+		w.table.mu.Lock()
+		if gossiped := w.table.gossiped[id]; gossiped != nil {
+			known = w.withProvenKeys(*gossiped)
 		}
-		w.news.mu.Unlock()
+		w.table.mu.Unlock()
 	}
 	if known.Vouched() && !agrees(known) {
-		w.ask(known, &known, 0)
+		w.verifyDirectly(known, &known, 0)
 	}
 }
 
 // How long an instance has to answer, and how often it is asked.
 const (
-	askTime  = time.Second
-	askEvery = 4 * time.Second
-	maxAsks  = 15 // a minute, until it is said: more than gossip needs to hear of a member again
+	verifyTimeout        = time.Second
+	verifyInterval       = 4 * time.Second
+	verifyWarnAfterTries = 15 // a minute, until it is said: more than gossip needs to hear of a member again
 )
 
-// ask lets an instance speak for itself, from after on and for as long as gossip tells
+// verifyDirectly lets an instance speak for itself, from after on and for as long as gossip tells
 // otherwise. Whoever has the secret can gossip anything about anybody, faster than anybody
 // can deny it; but only a member with a credential of ours can show one. Until it answers,
 // known counts, if there is any. If it does not answer, or shows no credential, gossip is
 // right.
-func (c *Cluster) ask(m Member, known *Member, after time.Duration) {
-	c.news.mu.Lock()
-	own, asked := c.news.own[m.ID]
-	begin := !asked && len(c.news.own) < maxMembers
-	if begin || asked && own == nil {
-		c.news.own[m.ID] = known
+func (c *Cluster) verifyDirectly(m Member, known *Member, delay time.Duration) {
+	c.table.mu.Lock()
+	direct, verifying := c.table.direct[m.ID]
+	begin := !verifying && len(c.table.direct) < maxMembers
+	if begin || verifying && direct == nil {
+		c.table.direct[m.ID] = known
 	}
-	c.news.mu.Unlock()
+	c.table.mu.Unlock()
 	if !begin {
 		return
 	}
-	c.news.poke()
-	c.life.Go("ask", func(ctx context.Context) {
-		for tries := 0; taskgroup.Sleep(ctx, after) && c.news.asks(m.ID); tries++ {
-			after = askEvery
-			if tries == maxAsks {
-				c.quiet.warn("contested", "gossip contradicts a member that answers; check that UDP is open between the nodes", "member", m.Name, "address", m.Addr)
+	c.table.notifyChange()
+	c.tasks.Go("ask", func(ctx context.Context) {
+		for tries := 0; taskgroup.Sleep(ctx, delay) && c.table.isVerifying(m.ID); tries++ {
+			delay = verifyInterval
+			if tries == verifyWarnAfterTries {
+				c.throttled.warn("contested", "gossip contradicts a member that answers; check that UDP is open between the nodes", "member", m.Name, "address", m.Addr)
 			}
-			brief, cancel := context.WithTimeout(ctx, askTime)
-			if err := c.Ping(brief, m); err != nil && ctx.Err() == nil { // else it has said what it is
-				c.news.change(func() { delete(c.news.own, m.ID) })
+			pingCtx, cancel := context.WithTimeout(ctx, verifyTimeout)
+			if err := c.Ping(pingCtx, m); err != nil && ctx.Err() == nil { // else it has said what it is
+				c.table.update(func() { delete(c.table.direct, m.ID) })
 			}
 			cancel()
 		}
 	})
 }
 
-// advertise tells the others of changed metadata.
-func (c *Cluster) advertise(ctx context.Context) {
+// publishMetaLoop tells the others of changed metadata.
+func (c *Cluster) publishMetaLoop(ctx context.Context) {
 	for {
 		select {
-		case <-c.announced:
+		case <-c.metaChanged:
 		case <-ctx.Done():
 			return
 		}
 		// It is queued at once; the wait is for its first transmission.
-		if list := c.running(); list != nil {
+		if list := c.currentMemberlist(); list != nil {
 			_ = list.UpdateNode(time.Second)
 		}
 	}
@@ -223,9 +223,9 @@ func (c *Cluster) advertise(ctx context.Context) {
 // probability. It replaces a message of the same name that is still queued.
 func (c *Cluster) Broadcast(name string, msg []byte) {
 	if len(msg) > MaxGossip {
-		c.quiet.warn("broadcast", "message is too long to be gossiped", "bytes", len(msg), "limit", MaxGossip)
+		c.throttled.warn("broadcast", "message is too long to be gossiped", "bytes", len(msg), "limit", MaxGossip)
 		return
 	}
-	c.gossip.queue.QueueBroadcast(broadcast{name, slices.Clone(msg)})
-	c.gossip.queue.Prune(maxBroadcast)
+	c.gossip.queue.QueueBroadcast(namedBroadcast{name, slices.Clone(msg)})
+	c.gossip.queue.Prune(maxQueuedBroadcasts)
 }

@@ -20,18 +20,18 @@ const (
 // Bounds of metadata: memberlist panics above 512 bytes, so what is variable is
 // cut to fit: 64 badges take 256 bytes, the name 64, version and note 32, the ring 12.
 const (
-	maxMeta    = 512
-	maxBadges  = 64
-	maxName    = 64
-	maxVersion = 32
-	maxNote    = 32
-	badgeSize  = 4
+	maxMetaBytes        = 512
+	maxCredentialProofs = 64
+	maxNameBytes        = 64
+	maxVersionBytes     = 32
+	maxNoteBytes        = 32
+	credentialProofSize = 4
 )
 
-// badge shows that an instance has the credential of a key: the beginning of a MAC
+// credentialProof shows that an instance has the credential of a key: the beginning of a MAC
 // over its id. Four bytes of no use to anybody else name no key, and to guess one
 // takes 2^26 instances for each key.
-type badge [badgeSize]byte
+type credentialProof [credentialProofSize]byte
 
 // Meta is what a member announces of itself.
 type Meta struct {
@@ -42,22 +42,22 @@ type Meta struct {
 	Fingerprints []Fingerprint // of its secret ring, the primary first
 	AllKeys      bool          // it is configured for more keys than it can list
 	Note         string        // see SetNote
-	badges       []badge
+	proofs       []credentialProof
 }
 
-// shows reports whether a badge is among those of m.
-func (m Meta) shows(b badge) bool {
-	_, found := slices.BinarySearchFunc(m.badges, b, compareBadges)
+// hasProof reports whether a badge is among those of m.
+func (m Meta) hasProof(b credentialProof) bool {
+	_, found := slices.BinarySearchFunc(m.proofs, b, compareProofs)
 	return found
 }
 
-func compareBadges(a, b badge) int { return slices.Compare(a[:], b[:]) }
+func compareProofs(a, b credentialProof) int { return slices.Compare(a[:], b[:]) }
 
-// withBadges returns m announcing the first of all, and that there are more.
-func (m Meta) withBadges(all []badge) Meta {
-	m.AllKeys = len(all) > maxBadges
-	m.badges = slices.Clone(all[:min(len(all), maxBadges)])
-	slices.SortFunc(m.badges, compareBadges)
+// withProofs returns m announcing the first of all, and that there are more.
+func (m Meta) withProofs(all []credentialProof) Meta {
+	m.AllKeys = len(all) > maxCredentialProofs
+	m.proofs = slices.Clone(all[:min(len(all), maxCredentialProofs)])
+	slices.SortFunc(m.proofs, compareProofs)
 	return m
 }
 
@@ -68,14 +68,14 @@ const (
 
 	metaProtocol     = 1 // min, max
 	metaFingerprints = 2
-	metaBadges       = 3
+	metaProofs       = 3
 	metaAllKeys      = 4
 	metaName         = 5
 	metaBuild        = 6
 	metaNote         = 7
 )
 
-// encode returns m in at most maxMeta bytes.
+// encode returns m in at most maxMetaBytes bytes.
 func (m Meta) encode() []byte {
 	b := []byte{metaVersion}
 	field := func(kind byte, value []byte) {
@@ -83,40 +83,40 @@ func (m Meta) encode() []byte {
 		b = append(b, value...)
 	}
 	field(metaProtocol, []byte{m.ProtocolMin, m.ProtocolMax})
-	var ring, badges []byte
+	var ring, proofs []byte
 	for _, f := range m.Fingerprints[:min(len(m.Fingerprints), maxSecrets)] {
 		ring = append(ring, f[:]...)
 	}
 	field(metaFingerprints, ring)
-	for _, one := range m.badges {
-		badges = append(badges, one[:]...)
+	for _, proof := range m.proofs {
+		proofs = append(proofs, proof[:]...)
 	}
-	field(metaBadges, badges)
+	field(metaProofs, proofs)
 	if m.AllKeys {
 		field(metaAllKeys, nil)
 	}
-	field(metaName, []byte(cutName(m.Name)))
+	field(metaName, []byte(cleanName(m.Name)))
 	if m.Version != "" {
-		field(metaBuild, []byte(cut(m.Version, maxVersion)))
+		field(metaBuild, []byte(cleanText(m.Version, maxVersionBytes)))
 	}
 	if m.Note != "" {
-		field(metaNote, []byte(cut(m.Note, maxNote)))
+		field(metaNote, []byte(cleanText(m.Note, maxNoteBytes)))
 	}
 	return b
 }
 
-func cutName(s string) string { return cut(s, maxName) }
+func cleanName(s string) string { return cleanText(s, maxNameBytes) }
 
-// cut shortens a text to so many bytes, at a rune's boundary, and drops what
+// cleanText shortens a text to so many bytes, at a rune's boundary, and drops what
 // would break a line of a log or a table.
-func cut(s string, most int) string {
+func cleanText(s string, maxBytes int) string {
 	s = strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f || r == utf8.RuneError {
 			return -1
 		}
 		return r
 	}, s)
-	for len(s) > most {
+	for len(s) > maxBytes {
 		_, size := utf8.DecodeLastRuneInString(s)
 		s = s[:len(s)-size]
 	}
@@ -128,7 +128,7 @@ var errMeta = errors.New("metadata refused")
 // decodeMeta reads what encode or a later version of it wrote.
 func decodeMeta(b []byte) (Meta, error) {
 	var m Meta
-	if len(b) == 0 || len(b) > maxMeta || b[0] != metaVersion {
+	if len(b) == 0 || len(b) > maxMetaBytes || b[0] != metaVersion {
 		return m, fmt.Errorf("%w: %d bytes of an unknown version", errMeta, len(b))
 	}
 	for b = b[1:]; len(b) > 0; {
@@ -137,7 +137,7 @@ func decodeMeta(b []byte) (Meta, error) {
 			return m, fmt.Errorf("%w: cut short", errMeta)
 		}
 		kind, value := b[0], b[1+n:1+n+int(size)] //nolint:gosec // at most len(b)
-		if err := m.set(kind, value); err != nil {
+		if err := m.decodeField(kind, value); err != nil {
 			return m, err
 		}
 		b = b[1+n+int(size):] //nolint:gosec // at most len(b)
@@ -148,7 +148,7 @@ func decodeMeta(b []byte) (Meta, error) {
 	return m, nil
 }
 
-func (m *Meta) set(kind byte, value []byte) error {
+func (m *Meta) decodeField(kind byte, value []byte) error {
 	switch kind {
 	case metaProtocol:
 		if len(value) < 2 {
@@ -163,46 +163,46 @@ func (m *Meta) set(kind byte, value []byte) error {
 		for c := range slices.Chunk(value, len(Fingerprint{})) {
 			m.Fingerprints = append(m.Fingerprints, Fingerprint(c))
 		}
-	case metaBadges:
-		return m.setBadges(value)
+	case metaProofs:
+		return m.decodeProofs(value)
 	case metaAllKeys:
 		m.AllKeys = true
 	case metaName:
-		m.Name = cutName(string(value))
+		m.Name = cleanName(string(value))
 	case metaBuild:
-		m.Version = cut(string(value), maxVersion)
+		m.Version = cleanText(string(value), maxVersionBytes)
 	case metaNote:
-		m.Note = cut(string(value), maxNote)
+		m.Note = cleanText(string(value), maxNoteBytes)
 	}
 	return nil
 }
 
-func (m *Meta) setBadges(value []byte) error {
-	if len(value)%badgeSize != 0 || len(value) > maxBadges*badgeSize {
+func (m *Meta) decodeProofs(value []byte) error {
+	if len(value)%credentialProofSize != 0 || len(value) > maxCredentialProofs*credentialProofSize {
 		return fmt.Errorf("%w: badges", errMeta)
 	}
-	m.badges = nil
-	for c := range slices.Chunk(value, badgeSize) {
-		m.badges = append(m.badges, badge(c))
+	m.proofs = nil
+	for c := range slices.Chunk(value, credentialProofSize) {
+		m.proofs = append(m.proofs, credentialProof(c))
 	}
-	slices.SortFunc(m.badges, compareBadges)
+	slices.SortFunc(m.proofs, compareProofs)
 	return nil
 }
 
-// introduction is what an instance says of itself.
-func (m Member) introduction() string {
+// encodeHeader is what an instance says of itself.
+func (m Member) encodeHeader() string {
 	return m.Addr.String() + " " + base64.StdEncoding.EncodeToString(m.Meta.encode())
 }
 
-// parseIntroduction reads what an instance says of itself.
-func parseIntroduction(id, text string) (m Member, err error) {
+// parseMemberHeader reads what an instance says of itself.
+func parseMemberHeader(id, text string) (m Member, err error) {
 	addr, meta, _ := strings.Cut(text, " ")
 	if m.Addr, err = netip.ParseAddrPort(addr); err != nil {
-		return m, fmt.Errorf("%w: address", errMember)
+		return m, fmt.Errorf("%w: address", errMemberRefused)
 	}
 	b, err := base64.StdEncoding.DecodeString(meta)
 	if err != nil {
-		return m, fmt.Errorf("%w: metadata", errMember)
+		return m, fmt.Errorf("%w: metadata", errMemberRefused)
 	}
 	m.ID = id
 	m.Meta, err = decodeMeta(b)

@@ -9,18 +9,18 @@ import (
 	"time"
 )
 
-func manyBadges(n int) []badge {
-	badges := make([]badge, n)
-	for i := range badges {
-		binary.BigEndian.PutUint32(badges[i][:], uint32(n-i)) //nolint:gosec // small
+func manyProofs(n int) []credentialProof {
+	proofs := make([]credentialProof, n)
+	for i := range proofs {
+		binary.BigEndian.PutUint32(proofs[i][:], uint32(n-i)) //nolint:gosec // small
 	}
-	return badges
+	return proofs
 }
 
 func manyKeys(n int) []string {
 	keys := make([]string, n)
 	for i := range keys {
-		keys[i] = keyOf(i + 1)
+		keys[i] = testKey(i + 1)
 	}
 	return keys
 }
@@ -31,24 +31,24 @@ func TestMeta_NeverOutgrowsItsBound(t *testing.T) {
 		Note: strings.Repeat("o", 1000), Fingerprints: make([]Fingerprint, 9),
 	}
 	for _, n := range []int{0, 1, 63, 64, 65, 10000} {
-		full := m.withBadges(manyBadges(n))
+		full := m.withProofs(manyProofs(n))
 		b := full.encode()
-		if len(b) > maxMeta {
+		if len(b) > maxMetaBytes {
 			t.Fatalf("%d keys: %d bytes", n, len(b))
 		}
 		got, err := decodeMeta(b)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got.AllKeys != (n > maxBadges) || len(got.Name) != maxName || len(got.Version) != maxVersion || len(got.Note) != maxNote || len(got.Fingerprints) != maxSecrets {
+		if got.AllKeys != (n > maxCredentialProofs) || len(got.Name) != maxNameBytes || len(got.Version) != maxVersionBytes || len(got.Note) != maxNoteBytes || len(got.Fingerprints) != maxSecrets {
 			t.Fatalf("%d keys: %+v", n, got)
 		}
-		for i, b := range manyBadges(n) {
-			if got.shows(b) != (i < maxBadges) {
+		for i, b := range manyProofs(n) {
+			if got.hasProof(b) != (i < maxCredentialProofs) {
 				t.Fatalf("%d keys: shows the wrong badges", n)
 			}
 		}
-		if got.shows(badge{255}) {
+		if got.hasProof(credentialProof{255}) {
 			t.Fatalf("%d keys: shows what it has not", n)
 		}
 	}
@@ -63,7 +63,7 @@ func TestMeta_KeepsNamesPrintable(t *testing.T) {
 		strings.Repeat("ü", 100):          strings.Repeat("ü", 32),
 		strings.Repeat("x", 63) + "üxxxx": strings.Repeat("x", 63),
 	} {
-		if got := cutName(in); got != want {
+		if got := cleanName(in); got != want {
 			t.Errorf("%q: %q, want %q", in, got, want)
 		}
 	}
@@ -79,9 +79,9 @@ func TestMeta_FieldsOfALaterVersionAreSkipped(t *testing.T) {
 
 func TestSetNote_ReachesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		all := l.fleet(3)
-		defer l.end()
+		l := newTestFleet(t)
+		all := l.startNodes(3)
+		defer l.closeAll()
 		time.Sleep(time.Minute)
 		for _, note := range []string{"one", "two", ""} {
 			if !all[0].SetNote(note) || all[0].SetNote(note) {
@@ -89,7 +89,7 @@ func TestSetNote_ReachesAll(t *testing.T) {
 			}
 			for range 100 { // a fleet may change its notes all at once, and each would ask each
 				time.Sleep(100 * time.Millisecond)
-				if all[1].news.asks(all[0].Self().ID) {
+				if all[1].table.isVerifying(all[0].Self().ID) {
 					t.Errorf("a member is asked for its note")
 				}
 			}
@@ -104,7 +104,7 @@ func TestSetNote_ReachesAll(t *testing.T) {
 	})
 }
 
-func TestMeta_RefusesWhatItCannotMean(t *testing.T) {
+func TestMeta_RefusesMalformedInput(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"nothing":               {},
 		"another version":       {9, 1, 2, 1, 1},
@@ -116,7 +116,7 @@ func TestMeta_RefusesWhatItCannotMean(t *testing.T) {
 		"half a badge":          {1, 1, 2, 1, 1, 3, 2, 1, 1},
 		"half a fingerprint":    {1, 1, 2, 1, 1, 2, 2, 1, 1},
 		"65 badges":             append([]byte{1, 1, 2, 1, 1, 3, 0x84, 0x02}, make([]byte, 65*4)...),
-		"longer than its bound": make([]byte, maxMeta+1),
+		"longer than its bound": make([]byte, maxMetaBytes+1),
 	} {
 		if m, err := decodeMeta(b); err == nil {
 			t.Errorf("%s: %+v", name, m)
@@ -125,17 +125,17 @@ func TestMeta_RefusesWhatItCannotMean(t *testing.T) {
 }
 
 func FuzzDecodeMeta(f *testing.F) {
-	f.Add(Meta{Name: "n", ProtocolMin: 1, ProtocolMax: 1, Fingerprints: make([]Fingerprint, 2)}.withBadges(manyBadges(3)).encode())
-	f.Add(Meta{ProtocolMin: 1, ProtocolMax: 1}.withBadges(manyBadges(100)).encode())
+	f.Add(Meta{Name: "n", ProtocolMin: 1, ProtocolMax: 1, Fingerprints: make([]Fingerprint, 2)}.withProofs(manyProofs(3)).encode())
+	f.Add(Meta{ProtocolMin: 1, ProtocolMax: 1}.withProofs(manyProofs(100)).encode())
 	f.Add([]byte{1, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := decodeMeta(b)
 		if err != nil {
 			return
 		}
-		m.shows(badge{1})
+		m.hasProof(credentialProof{1})
 		again := m.encode()
-		if len(again) > maxMeta {
+		if len(again) > maxMetaBytes {
 			t.Fatalf("%d bytes", len(again))
 		}
 		if n, err := decodeMeta(again); err != nil || !bytes.Equal(n.encode(), again) {

@@ -21,58 +21,58 @@ const (
 
 // Why a packet was dropped.
 const (
-	dropSeal    = "seal"
+	dropDecrypt = "seal"
 	dropMessage = "message"
 	dropAddress = "address"
 )
 
-// metrics counts what the cluster decides.
-type metrics struct {
-	members   prometheus.GaugeFunc
-	uncalled  prometheus.GaugeFunc
-	refused   *prometheus.CounterVec
-	turned    *prometheus.CounterVec
-	dropped   *prometheus.CounterVec
-	joins     *prometheus.CounterVec
-	rotations prometheus.Counter
-	seen      *tally
+// clusterMetrics counts what the cluster decides.
+type clusterMetrics struct {
+	members        prometheus.GaugeFunc
+	unreachable    prometheus.GaugeFunc
+	refusedConns   *prometheus.CounterVec
+	refusedMembers *prometheus.CounterVec
+	dropped        *prometheus.CounterVec
+	joins          *prometheus.CounterVec
+	rotations      prometheus.Counter
+	totals         *eventCounts
 }
 
-func newMetrics(members, uncalled func() float64) *metrics {
+func newMetrics(members, unreachable func() float64) *clusterMetrics {
 	const ns, sub = "orthanc_oauth", "cluster"
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: ns, Subsystem: sub, Name: name, Help: help}, labels)
 	}
-	return &metrics{
+	return &clusterMetrics{
 		members: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Namespace: ns, Subsystem: sub, Name: "members", Help: "Members alive, this node included.",
 		}, members),
-		uncalled: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		unreachable: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Namespace: ns, Subsystem: sub, Name: "unreachable", Help: "Members whose calls of this node, or its calls of them, go to a wrong address or nowhere.",
-		}, uncalled),
-		refused: counter("refused_connections_total", "Connections refused, by side and reason.", "side", "reason"),
-		turned:  counter("refused_members_total", "Times that a member told of was not taken in, by reason.", "reason"),
-		dropped: counter("dropped_packets_total", "Packets dropped, by reason.", "reason"),
-		joins:   counter("joins_total", "Attempts to join an address that was no member, by result.", "result"),
+		}, unreachable),
+		refusedConns:   counter("refused_connections_total", "Connections refused, by side and reason.", "side", "reason"),
+		refusedMembers: counter("refused_members_total", "Times that a member told of was not taken in, by reason.", "reason"),
+		dropped:        counter("dropped_packets_total", "Packets dropped, by reason.", "reason"),
+		joins:          counter("joins_total", "Attempts to join an address that was no member, by result.", "result"),
 		rotations: prometheus.NewCounter(prometheus.CounterOpts{
 			Namespace: ns, Subsystem: sub, Name: "key_rotations_total", Help: "Changes of the secret ring.",
 		}),
-		seen: newTally(),
+		totals: newEventCounts(),
 	}
 }
 
-func (m *metrics) all() []prometheus.Collector {
-	return []prometheus.Collector{m.members, m.uncalled, m.refused, m.turned, m.dropped, m.joins, m.rotations}
+func (m *clusterMetrics) collectors() []prometheus.Collector {
+	return []prometheus.Collector{m.members, m.unreachable, m.refusedConns, m.refusedMembers, m.dropped, m.joins, m.rotations}
 }
 
 // register adds all of them to r, or none.
-func (m *metrics) register(r prometheus.Registerer) error {
+func (m *clusterMetrics) register(r prometheus.Registerer) error {
 	if r == nil {
 		return nil
 	}
-	for i, c := range m.all() {
+	for i, c := range m.collectors() {
 		if err := r.Register(c); err != nil {
-			for _, done := range m.all()[:i] {
+			for _, done := range m.collectors()[:i] {
 				r.Unregister(done)
 			}
 			return err
@@ -81,26 +81,26 @@ func (m *metrics) register(r prometheus.Registerer) error {
 	return nil
 }
 
-func (m *metrics) unregister(r prometheus.Registerer) {
+func (m *clusterMetrics) unregister(r prometheus.Registerer) {
 	if r == nil {
 		return
 	}
-	for _, c := range m.all() {
+	for _, c := range m.collectors() {
 		r.Unregister(c)
 	}
 }
 
-func (m *metrics) refuse(side, reason string) {
-	m.refused.WithLabelValues(side, reason).Inc()
-	m.seen.add("refused " + side + " " + reason)
+func (m *clusterMetrics) countRefusedConn(side, reason string) {
+	m.refusedConns.WithLabelValues(side, reason).Inc()
+	m.totals.add("refused " + side + " " + reason)
 }
 
-func (m *metrics) turn(reason string) {
-	m.turned.WithLabelValues(reason).Inc()
-	m.seen.add("refused member " + reason)
+func (m *clusterMetrics) countRefusedMember(reason string) {
+	m.refusedMembers.WithLabelValues(reason).Inc()
+	m.totals.add("refused member " + reason)
 }
 
-func (m *metrics) drop(reason string) {
+func (m *clusterMetrics) countDroppedPacket(reason string) {
 	m.dropped.WithLabelValues(reason).Inc()
-	m.seen.add("dropped " + reason)
+	m.totals.add("dropped " + reason)
 }

@@ -27,45 +27,45 @@ type Network interface {
 	Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error)
 }
 
-// machine is the real network.
-type machine struct{ resolver *net.Resolver }
+// systemNetwork is the real network.
+type systemNetwork struct{ resolver *net.Resolver }
 
-// packetBuffer is how much the kernel is asked to queue for us: what 1,000
+// udpReadBufferBytes is how much the kernel is asked to queue for us: what 1,000
 // packets of a burst take while the process is descheduled.
-const packetBuffer = 2 << 20
+const udpReadBufferBytes = 2 << 20
 
-func (machine) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
+func (systemNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
 	var lc net.ListenConfig
 	return lc.Listen(ctx, "tcp", addr.String())
 }
 
-func (machine) ListenPacket(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error) {
+func (systemNetwork) ListenPacket(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error) {
 	var lc net.ListenConfig
 	p, err := lc.ListenPacket(ctx, "udp", addr.String())
 	if err != nil {
 		return nil, err
 	}
 	if u, ok := p.(*net.UDPConn); ok {
-		_ = u.SetReadBuffer(packetBuffer) // the kernel may allow less, which only loses more of a burst
+		_ = u.SetReadBuffer(udpReadBufferBytes) // the kernel may allow less, which only loses more of a burst
 	}
 	return p, nil
 }
 
-func (machine) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
+func (systemNetwork) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 	var d net.Dialer
 	return d.DialContext(ctx, "tcp", addr.String())
 }
 
-func (m machine) LookupNetIP(ctx context.Context, host string) ([]netip.Addr, error) {
+func (m systemNetwork) LookupNetIP(ctx context.Context, host string) ([]netip.Addr, error) {
 	return m.resolver.LookupNetIP(ctx, "ip", host)
 }
 
-func (m machine) LookupSRV(ctx context.Context, service string) ([]*net.SRV, error) {
+func (m systemNetwork) LookupSRV(ctx context.Context, service string) ([]*net.SRV, error) {
 	_, records, err := m.resolver.LookupSRV(ctx, "", "", service)
 	return records, err
 }
 
-func (machine) LocalAddrs() ([]netip.Addr, error) {
+func (systemNetwork) LocalAddrs() ([]netip.Addr, error) {
 	list, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil, fmt.Errorf("interface addresses: %w", err)
@@ -81,8 +81,8 @@ func (machine) LocalAddrs() ([]netip.Addr, error) {
 
 // Source implements Network: connecting a packet socket asks the kernel for a
 // route and sends nothing.
-func (machine) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {
-	d := net.Dialer{Control: lastingSource}
+func (systemNetwork) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {
+	d := net.Dialer{Control: preferStableSource}
 	conn, err := d.DialContext(ctx, "udp", to.String())
 	if err != nil {
 		return netip.Addr{}, err

@@ -15,7 +15,7 @@ func groupcacheOrder(ids []string, hash consistenthash.Hash, key string) []strin
 	ids = slices.Sorted(slices.Values(ids))
 	var order []string
 	for len(ids) > 0 {
-		m := consistenthash.New(points, hash)
+		m := consistenthash.New(pointsPerMember, hash)
 		m.Add(ids...)
 		owner := m.Get(key)
 		order = append(order, owner)
@@ -46,9 +46,9 @@ func TestOrder_IsThatOfGroupcacheWithExclusions(t *testing.T) {
 		for i := range ids {
 			ids[i] = newID()
 		}
-		r := newRing(membersOf(ids))
+		r := newHashRing(membersOf(ids))
 		for k := range 10 {
-			got, want := idsOf(r.order(keyOf(k))), groupcacheOrder(ids, hash, keyOf(k))
+			got, want := idsOf(r.preferenceList(testKey(k))), groupcacheOrder(ids, ringHash, testKey(k))
 			if !slices.Equal(got, want) {
 				t.Fatalf("%d members, key %d: %v, groupcache says %v", n, k, got, want)
 			}
@@ -58,15 +58,15 @@ func TestOrder_IsThatOfGroupcacheWithExclusions(t *testing.T) {
 
 // Collisions of 32 bits are too rare to meet, so hashes of 8 bits are put in.
 func TestOrder_CollisionsAreDecidedAsInGroupcache(t *testing.T) {
-	coarse := func(b []byte) uint32 { return hash(b) & 0xff }
+	coarse := func(b []byte) uint32 { return ringHash(b) & 0xff }
 	for round := range 5 {
 		ids := make([]string, 12)
 		for i := range ids {
 			ids[i] = newID()
 		}
-		r := ring{hash: coarse}.of(membersOf(ids))
+		r := hashRing{hash: coarse}.withMembers(membersOf(ids))
 		for k := range 10 {
-			got, want := idsOf(r.order(keyOf(k))), groupcacheOrder(ids, coarse, keyOf(k))
+			got, want := idsOf(r.preferenceList(testKey(k))), groupcacheOrder(ids, coarse, testKey(k))
 			if !slices.Equal(got, want) {
 				t.Fatalf("round %d, key %d: %v, groupcache says %v", round, k, got, want)
 			}
@@ -74,16 +74,16 @@ func TestOrder_CollisionsAreDecidedAsInGroupcache(t *testing.T) {
 	}
 }
 
-func TestOrder_LeavesOutWhoIsNotConfigured(t *testing.T) {
+func TestOrder_OmitsMembersWithoutTheKey(t *testing.T) {
 	members := membersOf([]string{newID(), newID(), newID(), newID(), newID()})
-	all := newRing(members).order(keyOf(1))
+	all := newHashRing(members).preferenceList(testKey(1))
 	without := all[1].ID
 	for i := range members {
 		if members[i].ID == without {
-			members[i].Meta, members[i].proven = Meta{}, map[string]bool{keyOf(2): true}
+			members[i].Meta, members[i].proven = Meta{}, map[string]bool{testKey(2): true}
 		}
 	}
-	got := idsOf(newRing(members).order(keyOf(1)))
+	got := idsOf(newHashRing(members).preferenceList(testKey(1)))
 	want := slices.DeleteFunc(idsOf(all), func(id string) bool { return id == without })
 	if !slices.Equal(got, want) {
 		t.Fatalf("order %v, want %v", got, want)
@@ -91,49 +91,49 @@ func TestOrder_LeavesOutWhoIsNotConfigured(t *testing.T) {
 }
 
 // Each tier keeps the ring's sequence.
-func TestOrder_ThoseWhoShowTheCredentialStandBeforeThoseWhoSayAll(t *testing.T) {
+func TestOrder_ProvenMembersPrecedeThoseWithAllKeys(t *testing.T) {
 	ids := make([]string, 30)
 	for i := range ids {
 		ids[i] = newID()
 	}
 	members := membersOf(ids)
-	var want [tiers][]string
-	for _, id := range idsOf(newRing(members).order(keyOf(1))) {
+	var want [numTiers][]string
+	for _, id := range idsOf(newHashRing(members).preferenceList(testKey(1))) {
 		i := slices.Index(ids, id)
-		switch t := i % tiers; t {
+		switch t := i % numTiers; t {
 		case 0:
-			members[i].Meta, members[i].proven = Meta{}, map[string]bool{keyOf(1): true}
+			members[i].Meta, members[i].proven = Meta{}, map[string]bool{testKey(1): true}
 		case 1:
-			members[i].proven = map[string]bool{keyOf(2): true}
+			members[i].proven = map[string]bool{testKey(2): true}
 		}
-		want[i%tiers] = append(want[i%tiers], id)
+		want[i%numTiers] = append(want[i%numTiers], id)
 	}
-	if got := idsOf(newRing(members).order(keyOf(1))); !slices.Equal(got, slices.Concat(want[:]...)) {
+	if got := idsOf(newHashRing(members).preferenceList(testKey(1))); !slices.Equal(got, slices.Concat(want[:]...)) {
 		t.Fatalf("order %v, want %v", got, want)
 	}
 }
 
 func TestOrder_NoMemberNoKeyIsHarmless(t *testing.T) {
-	if got := newRing(nil).order("x"); len(got) != 0 {
+	if got := newHashRing(nil).preferenceList("x"); len(got) != 0 {
 		t.Fatalf("order of nobody: %v", got)
 	}
-	if got := newRing(membersOf([]string{newID()})).order(""); len(got) != 1 {
+	if got := newHashRing(membersOf([]string{newID()})).preferenceList(""); len(got) != 1 {
 		t.Fatalf("order of the empty key: %v", got)
 	}
 }
 
-// TestRing_AfterChangesIsThatOfTheMembers: whoever has seen other changes has the same.
-func TestRing_AfterChangesIsThatOfTheMembers(t *testing.T) {
-	coarse := func(b []byte) uint32 { return hash(b) % 5000 } // points of different members collide
-	r, ids := ring{hash: coarse}, []string(nil)
+// TestHashRing_IncrementalUpdateEqualsARebuild: whoever has seen other changes has the same.
+func TestHashRing_IncrementalUpdateEqualsARebuild(t *testing.T) {
+	coarse := func(b []byte) uint32 { return ringHash(b) % 5000 } // points of different members collide
+	r, ids := hashRing{hash: coarse}, []string(nil)
 	for range 200 {
 		for range rand.IntN(4) {
 			ids = append(ids, newID())
 		}
 		rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 		ids = ids[:max(0, len(ids)-rand.IntN(4))]
-		r = r.of(membersOf(ids))
-		if want := (ring{hash: coarse}).of(membersOf(ids)); !slices.Equal(r.points, want.points) {
+		r = r.withMembers(membersOf(ids))
+		if want := (hashRing{hash: coarse}).withMembers(membersOf(ids)); !slices.Equal(r.points, want.points) {
 			t.Fatalf("%d members: the points differ", len(ids))
 		}
 	}
@@ -146,14 +146,14 @@ func BenchmarkChange(b *testing.B) {
 		members := make(map[string]Member, n)
 		for range n {
 			id := newID()
-			members[id] = Member{ID: id, proven: map[string]bool{keyOf(1): true}}
+			members[id] = Member{ID: id, proven: map[string]bool{testKey(1): true}}
 		}
-		before := newSnapshot(newRing(nil), members, []string{keyOf(1)})
+		before := newSnapshot(newHashRing(nil), members, []string{testKey(1)})
 		id := newID()
-		members[id] = Member{ID: id, proven: map[string]bool{keyOf(1): true}}
+		members[id] = Member{ID: id, proven: map[string]bool{testKey(1): true}}
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			for b.Loop() {
-				newSnapshot(before.ring, members, []string{keyOf(1)})
+				newSnapshot(before.ring, members, []string{testKey(1)})
 			}
 		})
 	}

@@ -25,38 +25,38 @@ const (
 	packetOverhead = headerSize + 16
 )
 
-// sender is an instance id as packets carry it.
-type sender [senderSize]byte
+// senderID is an instance id as packets carry it.
+type senderID [senderSize]byte
 
-func senderOf(id string) (from sender) {
+func senderOf(id string) (from senderID) {
 	_, _ = hex.Decode(from[:], []byte(id)) // an instance id is nothing but digits
 	return from
 }
 
 // packetSecret is what packets take from one secret of the ring.
 type packetSecret struct {
-	root  []byte       // of the senders' keys
-	block cipher.Block // of marks
+	root       []byte       // of the senders' keys
+	markCipher cipher.Block // of marks
 }
 
 func newPacketSecret(secret []byte, clusterName string) (p packetSecret, err error) {
-	if p.root, err = derive(secret, "packets", clusterName, sha256.Size); err != nil {
+	if p.root, err = deriveKey(secret, "packets", clusterName, sha256.Size); err != nil {
 		return p, err
 	}
-	key, err := derive(secret, "marks", clusterName, 32)
+	key, err := deriveKey(secret, "marks", clusterName, 32)
 	if err == nil {
-		p.block, err = aes.NewCipher(key)
+		p.markCipher, err = aes.NewCipher(key)
 	}
 	return p, err
 }
 
-// key returns the key of a sender's packets.
+// senderKey returns the key of a sender's packets.
 //
 // Nonces are random, for a machine can be copied with its memory, and a counter
 // would go on in both copies. With 96 random bits a key is good for 2^32 packets
 // (NIST SP 800-38D, 8.3): one key for all of a fleet would be used up as fast as
 // the fleet is large, that of one instance lasts for longer than any instance.
-func (p packetSecret) key(from sender) (cipher.AEAD, error) {
+func (p packetSecret) senderKey(from senderID) (cipher.AEAD, error) {
 	key, err := hkdf.Expand(sha256.New, p.root, "orthanc-oauth cluster 1 packets of "+string(from[:]), 32)
 	if err != nil {
 		return nil, fmt.Errorf("derive packet key: %w", err)
@@ -68,14 +68,14 @@ func (p packetSecret) key(from sender) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// mark says that a packet is sealed under this secret: to holders of it, at the
+// computeMark says that a packet is sealed under this secret: to holders of it, at the
 // price of one block. A flood of strangers' packets, each of another sender,
 // would otherwise have a key made for each.
-func (p packetSecret) mark(from sender, nonce []byte) [markSize]byte {
+func (p packetSecret) computeMark(from senderID, nonce []byte) [markSize]byte {
 	var b [aes.BlockSize]byte
 	copy(b[:], from[:])
 	copy(b[senderSize:], nonce)
-	p.block.Encrypt(b[:], b[:])
+	p.markCipher.Encrypt(b[:], b[:])
 	return [markSize]byte(b[:])
 }
 
@@ -83,29 +83,29 @@ func (p packetSecret) mark(from sender, nonce []byte) [markSize]byte {
 var errPacket = errors.New("packet refused")
 
 // sealPacket seals plain under this instance's key of the first secret.
-func (s *security) sealPacket(plain []byte) []byte {
+func (s *keyring) sealPacket(plain []byte) []byte {
 	out := make([]byte, headerSize, packetOverhead+len(plain))
 	nonce := out[headerSize-nonceSize:]
 	rand.Read(nonce) // never fails
 	out[0] = packetVersion
 	copy(out[1:], s.sender[:])
-	mark := s.packets[0].mark(s.sender, nonce)
+	mark := s.packetSecrets[0].computeMark(s.sender, nonce)
 	copy(out[1+senderSize:], mark[:])
-	return s.seal.Seal(out, nonce, plain, out)
+	return s.sendAEAD.Seal(out, nonce, plain, out)
 }
 
 // openPacket opens a packet sealed under any secret of the ring, into scratch.
-func (s *security) openPacket(scratch, sealed []byte) ([]byte, error) {
+func (s *keyring) openPacket(scratch, sealed []byte) ([]byte, error) {
 	if len(sealed) <= packetOverhead || sealed[0] != packetVersion {
 		return nil, errPacket
 	}
 	header, text := sealed[:headerSize], sealed[headerSize:]
-	from, nonce := sender(header[1:]), header[headerSize-nonceSize:]
-	for i, secret := range s.packets {
-		if secret.mark(from, nonce) != [markSize]byte(header[1+senderSize:]) {
+	from, nonce := senderID(header[1:]), header[headerSize-nonceSize:]
+	for i, secret := range s.packetSecrets {
+		if secret.computeMark(from, nonce) != [markSize]byte(header[1+senderSize:]) {
 			continue
 		}
-		key, err := s.senders.key(source{from, i}, secret)
+		key, err := s.senderKeys.getOrDerive(senderKeyID{from, i}, secret)
 		if err != nil {
 			return nil, err
 		}
@@ -116,43 +116,43 @@ func (s *security) openPacket(scratch, sealed []byte) ([]byte, error) {
 	return nil, errPacket
 }
 
-// source is a sender under one secret of the ring.
-type source struct {
-	sender sender
+// senderKeyID is a sender under one secret of the ring.
+type senderKeyID struct {
+	sender senderID
 	secret int
 }
 
-// maxSources bounds the keys that are kept: those of as many senders as there can
+// maxSenderKeys bounds the keys that are kept: those of as many senders as there can
 // be members. Beyond, any one makes room.
-const maxSources = maxMembers
+const maxSenderKeys = maxMembers
 
-// senders keeps the keys of senders: making one takes longer than opening a
+// senderKeyCache keeps the keys of senders: making one takes longer than opening a
 // packet.
-type senders struct {
-	mu sync.Mutex
-	by map[source]cipher.AEAD
+type senderKeyCache struct {
+	mu   sync.Mutex
+	keys map[senderKeyID]cipher.AEAD
 }
 
-func (s *senders) key(from source, under packetSecret) (cipher.AEAD, error) {
+func (s *senderKeyCache) getOrDerive(from senderKeyID, secret packetSecret) (cipher.AEAD, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if key, ok := s.by[from]; ok {
+	if key, ok := s.keys[from]; ok {
 		return key, nil
 	}
-	key, err := under.key(from.sender)
+	key, err := secret.senderKey(from.sender)
 	if err != nil {
 		return nil, err
 	}
-	if s.by == nil {
-		s.by = make(map[source]cipher.AEAD)
+	if s.keys == nil {
+		s.keys = make(map[senderKeyID]cipher.AEAD)
 	}
-	for other := range s.by {
-		if len(s.by) < maxSources {
+	for other := range s.keys {
+		if len(s.keys) < maxSenderKeys {
 			break
 		}
-		delete(s.by, other)
+		delete(s.keys, other)
 	}
-	s.by[from] = key
+	s.keys[from] = key
 	return key, nil
 }
 
@@ -172,10 +172,10 @@ const (
 	msgError        = 13
 )
 
-// vetPacket lets through what a memberlist of our configuration sends: one
+// validatePacket lets through what a memberlist of our configuration sends: one
 // message or a flat compound of them, perhaps behind a checksum. Compressed,
 // encrypted, labelled and nested messages are what its decoders fail on.
-func vetPacket(b []byte) error {
+func validatePacket(b []byte) error {
 	if len(b) > 5 && b[0] == msgCRC {
 		b = b[5:]
 	}
@@ -183,12 +183,12 @@ func vetPacket(b []byte) error {
 		return fmt.Errorf("%w: too short", errPacket)
 	}
 	if b[0] != msgCompound {
-		return vetSingle(b)
+		return validateMessage(b)
 	}
-	return vetCompound(b[1:])
+	return validateCompound(b[1:])
 }
 
-func vetCompound(b []byte) error {
+func validateCompound(b []byte) error {
 	count := int(b[0])
 	lengths, rest := b[1:], b[1:]
 	if len(rest) < 2*count {
@@ -200,7 +200,7 @@ func vetCompound(b []byte) error {
 		if n > len(rest) {
 			return fmt.Errorf("%w: compound cut short", errPacket)
 		}
-		if err := vetSingle(rest[:n]); err != nil {
+		if err := validateMessage(rest[:n]); err != nil {
 			return err
 		}
 		rest = rest[n:]
@@ -208,7 +208,7 @@ func vetCompound(b []byte) error {
 	return nil
 }
 
-func vetSingle(b []byte) error {
+func validateMessage(b []byte) error {
 	if len(b) == 0 {
 		return fmt.Errorf("%w: empty message", errPacket)
 	}
@@ -220,8 +220,8 @@ func vetSingle(b []byte) error {
 	}
 }
 
-// derive returns n bytes of a secret for one purpose in one cluster.
-func derive(secret []byte, purpose, clusterName string, n int) ([]byte, error) {
+// deriveKey returns n bytes of a secret for one purpose in one cluster.
+func deriveKey(secret []byte, purpose, clusterName string, n int) ([]byte, error) {
 	key, err := hkdf.Key(sha256.New, secret, nil, "orthanc-oauth cluster 1 "+purpose+" "+clusterName, n)
 	if err != nil {
 		return nil, fmt.Errorf("derive %s key: %w", purpose, err)

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-func forged(t testing.TB, cluster string, secrets ...[]byte) *security {
+func testKeyring(t testing.TB, cluster string, secrets ...[]byte) *keyring {
 	t.Helper()
-	s, err := forge(secrets, cluster, newID(), nil, time.Now)
+	s, err := newKeyring(secrets, cluster, newID(), nil, time.Now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -18,19 +18,19 @@ func forged(t testing.TB, cluster string, secrets ...[]byte) *security {
 
 func TestPacket_OpensUnderEveryKeyOfTheRingAndNoOther(t *testing.T) {
 	plain := []byte("\x00ping")
-	a := forged(t, "one", secret(1))
+	a := testKeyring(t, "one", testSecret(1))
 	sealed := a.sealPacket(plain)
 	if len(sealed) != len(plain)+packetOverhead {
 		t.Fatalf("%d bytes more", len(sealed)-len(plain))
 	}
-	ring := forged(t, "one", secret(2), secret(3), secret(1))
+	ring := testKeyring(t, "one", testSecret(2), testSecret(3), testSecret(1))
 	if got, err := ring.openPacket(nil, sealed); err != nil || !bytes.Equal(got, plain) {
 		t.Fatalf("%q, %v", got, err)
 	}
-	for name, other := range map[string]*security{
-		"another secret":  forged(t, "one", secret(2)),
-		"another cluster": forged(t, "two", secret(1)),
-		"no secret":       forged(t, "one"),
+	for name, other := range map[string]*keyring{
+		"another secret":  testKeyring(t, "one", testSecret(2)),
+		"another cluster": testKeyring(t, "two", testSecret(1)),
+		"no secret":       testKeyring(t, "one"),
 	} {
 		if got, err := other.openPacket(nil, sealed); err == nil {
 			t.Errorf("%s opened %q", name, got)
@@ -39,7 +39,7 @@ func TestPacket_OpensUnderEveryKeyOfTheRingAndNoOther(t *testing.T) {
 }
 
 func TestPacket_AnyChangeIsNoticed(t *testing.T) {
-	s := forged(t, "one", secret(1))
+	s := testKeyring(t, "one", testSecret(1))
 	sealed := s.sealPacket([]byte("\x00ping"))
 	for i := range sealed {
 		changed := bytes.Clone(sealed)
@@ -55,49 +55,49 @@ func TestPacket_AnyChangeIsNoticed(t *testing.T) {
 
 func TestPacket_EachSenderHasAKeyOfItsOwn(t *testing.T) {
 	plain := []byte("\x00ping")
-	a, b := forged(t, "one", secret(1)), forged(t, "one", secret(1))
+	a, b := testKeyring(t, "one", testSecret(1)), testKeyring(t, "one", testSecret(1))
 	sealed := a.sealPacket(plain)
 	header := sealed[:headerSize]
-	if _, err := b.seal.Open(nil, header[headerSize-nonceSize:], sealed[headerSize:], header); err == nil {
+	if _, err := b.sendAEAD.Open(nil, header[headerSize-nonceSize:], sealed[headerSize:], header); err == nil {
 		t.Error("two instances seal under one key")
 	}
 	copy(header[1:], b.sender[:])
-	mark := a.packets[0].mark(b.sender, header[headerSize-nonceSize:])
+	mark := a.packetSecrets[0].computeMark(b.sender, header[headerSize-nonceSize:])
 	copy(header[1+senderSize:], mark[:])
 	if _, err := b.openPacket(nil, sealed); err == nil {
 		t.Error("a packet opens in another instance's name")
 	}
 }
 
-func TestPacket_KeysAreMadeForHoldersOnlyAndBounded(t *testing.T) {
-	s := forged(t, "one", secret(1))
-	stranger := forged(t, "one", secret(2))
-	for range 3 * maxSources {
-		stranger.sender = senderOf(newID())
-		if _, err := s.openPacket(nil, stranger.sealPacket([]byte("\x00ping"))); err == nil {
+func TestPacket_SenderKeysAreBoundedAndDerivedOnlyForPeers(t *testing.T) {
+	s := testKeyring(t, "one", testSecret(1))
+	outsider := testKeyring(t, "one", testSecret(2))
+	for range 3 * maxSenderKeys {
+		outsider.sender = senderOf(newID())
+		if _, err := s.openPacket(nil, outsider.sealPacket([]byte("\x00ping"))); err == nil {
 			t.Fatal("a stranger's packet opens")
 		}
 	}
-	if n := len(s.senders.by); n > 0 {
+	if n := len(s.senderKeys.keys); n > 0 {
 		t.Errorf("%d keys made for strangers", n)
 	}
-	for range 3 * maxSources {
-		if _, err := s.openPacket(nil, forgedSender(t, secret(1)).sealPacket([]byte("\x00ping"))); err != nil {
+	for range 3 * maxSenderKeys {
+		if _, err := s.openPacket(nil, packetOnlyKeyring(t, testSecret(1)).sealPacket([]byte("\x00ping"))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n := len(s.senders.by); n != maxSources {
-		t.Errorf("%d keys kept, want %d", n, maxSources)
+	if n := len(s.senderKeys.keys); n != maxSenderKeys {
+		t.Errorf("%d keys kept, want %d", n, maxSenderKeys)
 	}
 }
 
-// forgedSender returns as much of another instance as sealing packets takes.
-func forgedSender(t *testing.T, secret []byte) *security {
+// packetOnlyKeyring returns as much of another instance as sealing packets takes.
+func packetOnlyKeyring(t *testing.T, secret []byte) *keyring {
 	t.Helper()
-	s := &security{sender: senderOf(newID())}
-	err := s.addPackets(secret, "one")
+	s := &keyring{sender: senderOf(newID())}
+	err := s.addPacketSecret(secret, "one")
 	if err == nil {
-		s.seal, err = s.packets[0].key(s.sender)
+		s.sendAEAD, err = s.packetSecrets[0].senderKey(s.sender)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -106,20 +106,20 @@ func forgedSender(t *testing.T, secret []byte) *security {
 }
 
 // What others have to compute alike may change with packetVersion only.
-func TestPacket_IsTheSameEverywhere(t *testing.T) {
+func TestPacket_FormatIsStable(t *testing.T) {
 	const golden = "01f8adfdd1d826e8db" + "6a5c72c6" + "a37e4a7b9d5c74dad6790184" + "336e8403d76eab0455c53b2833b2c464954e9428a3"
 	sealed, err := hex.DecodeString(golden)
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := forged(t, "one", secret(2), secret(1)).openPacket(nil, sealed)
+	got, err := testKeyring(t, "one", testSecret(2), testSecret(1)).openPacket(nil, sealed)
 	if err != nil || string(got) != "\x00ping" {
-		t.Errorf("%q, %v; now it would be\n%x", got, err, forged(t, "one", secret(1)).sealPacket([]byte("\x00ping")))
+		t.Errorf("%q, %v; now it would be\n%x", got, err, testKeyring(t, "one", testSecret(1)).sealPacket([]byte("\x00ping")))
 	}
 }
 
 func BenchmarkPacket(b *testing.B) {
-	s, peer, stranger := forged(b, "one", secret(1)), forged(b, "one", secret(1)), forged(b, "one", secret(2))
+	s, peer, outsider := testKeyring(b, "one", testSecret(1)), testKeyring(b, "one", testSecret(1)), testKeyring(b, "one", testSecret(2))
 	plain, scratch := make([]byte, 1200), make([]byte, 0, 64<<10)
 	b.Run("seal", func(b *testing.B) {
 		for b.Loop() {
@@ -135,7 +135,7 @@ func BenchmarkPacket(b *testing.B) {
 		}
 	})
 	b.Run("refuse", func(b *testing.B) {
-		sealed := stranger.sealPacket(plain)
+		sealed := outsider.sealPacket(plain)
 		for b.Loop() {
 			if _, err := s.openPacket(scratch, sealed); err == nil {
 				b.Fatal("a stranger's packet opens")
@@ -144,7 +144,7 @@ func BenchmarkPacket(b *testing.B) {
 	})
 }
 
-func TestVetPacket(t *testing.T) {
+func TestValidatePacket(t *testing.T) {
 	compound := func(parts ...string) []byte {
 		b := []byte{msgCompound, byte(len(parts))}
 		for _, p := range parts {
@@ -178,7 +178,7 @@ func TestVetPacket(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if err := vetPacket(tt.in); (err == nil) != tt.ok {
+			if err := validatePacket(tt.in); (err == nil) != tt.ok {
 				t.Fatalf("%x: %v", tt.in, err)
 			}
 		})
@@ -186,7 +186,7 @@ func TestVetPacket(t *testing.T) {
 }
 
 func FuzzOpenPacket(f *testing.F) {
-	s := forged(f, "one", secret(1), secret(2))
+	s := testKeyring(f, "one", testSecret(1), testSecret(2))
 	f.Add(s.sealPacket([]byte("\x00ping")))
 	f.Add([]byte{packetVersion})
 	f.Add(bytes.Repeat([]byte{packetVersion}, 100))
@@ -198,8 +198,8 @@ func FuzzOpenPacket(f *testing.F) {
 	})
 }
 
-func FuzzVetPacket(f *testing.F) {
+func FuzzValidatePacket(f *testing.F) {
 	f.Add([]byte{msgCompound, 1, 0, 2, msgPing, 1})
 	f.Add([]byte{msgCRC, 1, 2, 3, 4, msgCompound, 255, 0, 2, msgPing, 1})
-	f.Fuzz(func(_ *testing.T, b []byte) { _ = vetPacket(b) })
+	f.Fuzz(func(_ *testing.T, b []byte) { _ = validatePacket(b) })
 }

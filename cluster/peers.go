@@ -13,15 +13,15 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// peer is an entry of the peer list.
-type peer struct {
+// peerEntry is an entry of the peer list.
+type peerEntry struct {
 	host string
 	port uint16
 }
 
 // peerList is the peer list, and where it leads.
 type peerList struct {
-	all      []peer
+	all      []peerEntry
 	names    dnscache.Book                    // of those that are names
 	resolved atomic.Pointer[[]netip.AddrPort] // what all led to last
 }
@@ -29,41 +29,41 @@ type peerList struct {
 // parsePeer reads host, host:port, an IPv6 address with or without brackets, or
 // [v6]:port. A host is a name, which may have many addresses, or an address; or it is
 // a service, whose records name the ports.
-func parsePeer(s string, defaultPort uint16) (peer, error) {
+func parsePeer(s string, defaultPort uint16) (peerEntry, error) {
 	host, port, hasPort := strings.TrimSpace(s), "", false
 	switch {
 	case strings.HasPrefix(host, "["):
 		end := strings.IndexByte(host, ']')
 		if end < 0 {
-			return peer{}, fmt.Errorf("peer %q: ] is missing", s)
+			return peerEntry{}, fmt.Errorf("peer %q: ] is missing", s)
 		}
 		rest := host[end+1:]
 		host = host[1:end]
 		if port, hasPort = strings.CutPrefix(rest, ":"); !hasPort && rest != "" {
-			return peer{}, fmt.Errorf("peer %q: :port expected after ]", s)
+			return peerEntry{}, fmt.Errorf("peer %q: :port expected after ]", s)
 		}
 		if a, err := netip.ParseAddr(host); err != nil || !a.Is6() {
-			return peer{}, fmt.Errorf("peer %q: no IPv6 address in brackets", s)
+			return peerEntry{}, fmt.Errorf("peer %q: no IPv6 address in brackets", s)
 		}
 	case strings.Count(host, ":") == 1:
 		host, port, hasPort = strings.Cut(host, ":")
 	}
-	p := peer{host: host, port: defaultPort}
+	p := peerEntry{host: host, port: defaultPort}
 	if hasPort && netutil.IsService(host) {
-		return peer{}, fmt.Errorf("peer %q: DNS names the port of a service; leave :%s out", s, port)
+		return peerEntry{}, fmt.Errorf("peer %q: DNS names the port of a service; leave :%s out", s, port)
 	}
 	if hasPort {
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 {
-			return peer{}, fmt.Errorf("peer %q: port %q is not 1 to 65535", s, port)
+			return peerEntry{}, fmt.Errorf("peer %q: port %q is not 1 to 65535", s, port)
 		}
 		p.port = uint16(n)
 	}
 	return p, checkHost(s, p.host)
 }
 
-// through returns where a peer is, which a lookup says of one that is named.
-func (p peer) through(ctx context.Context, lookup func(context.Context, string) ([]netip.AddrPort, error)) ([]netip.AddrPort, error) {
+// resolveWith returns where a peer is, which a lookup says of one that is named.
+func (p peerEntry) resolveWith(ctx context.Context, lookup func(context.Context, string) ([]netip.AddrPort, error)) ([]netip.AddrPort, error) {
 	if ip, err := netip.ParseAddr(p.host); err == nil {
 		return []netip.AddrPort{netip.AddrPortFrom(ip.Unmap(), p.port)}, nil
 	}
@@ -90,8 +90,8 @@ func checkHost(s, host string) error {
 	return nil
 }
 
-func parsePeers(list []string, defaultPort uint16) ([]peer, error) {
-	peers := make([]peer, 0, len(list))
+func parsePeers(list []string, defaultPort uint16) ([]peerEntry, error) {
+	peers := make([]peerEntry, 0, len(list))
 	for _, s := range list {
 		p, err := parsePeer(s, defaultPort)
 		if err != nil {

@@ -32,8 +32,8 @@ type PKI struct {
 // ErrNoPeerName says that any certificate of the operator's CA would do.
 var ErrNoPeerName = errors.New("an own PKI needs PeerName, the DNS name that every instance's certificate carries")
 
-// check returns what is wrong with the name.
-func (p *PKI) check(insecure bool) error {
+// validate returns what is wrong with the name.
+func (p *PKI) validate(insecure bool) error {
 	switch {
 	case p == nil, p.PeerName == "" && insecure:
 		return nil
@@ -45,8 +45,8 @@ func (p *PKI) check(insecure bool) error {
 	return nil
 }
 
-// load reads an operator's files.
-func (s *security) load(pki *PKI) error {
+// loadPKI reads an operator's files.
+func (s *keyring) loadPKI(pki *PKI) error {
 	pem, err := os.ReadFile(pki.CAFile)
 	if err != nil {
 		return fmt.Errorf("cluster CA: %w", err)
@@ -59,7 +59,7 @@ func (s *security) load(pki *PKI) error {
 	}
 	s.peerName = pki.PeerName
 	// All others would refuse it, each with a line of log and none with the file.
-	if err := s.carriesName(s.leaf.Leaf); err != nil {
+	if err := s.checkPeerName(s.leaf.Leaf); err != nil {
 		return fmt.Errorf("cluster certificate %s: %w", pki.CertFile, err)
 	}
 	return nil
@@ -69,7 +69,7 @@ func (s *security) load(pki *PKI) error {
 var errCertificate = errors.New("certificate not accepted")
 
 // verifyPKI checks a peer's chain for one use, at the real time, and its name.
-func (s *security) verifyPKI(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
+func (s *keyring) verifyPKI(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
 	if len(chain) == 0 {
 		return errCertificate
 	}
@@ -85,18 +85,18 @@ func (s *security) verifyPKI(chain []*x509.Certificate, use x509.ExtKeyUsage) er
 	if _, err := chain[0].Verify(opts); err != nil {
 		return fmt.Errorf("%w: %w", errCertificate, err)
 	}
-	return s.carriesName(chain[0])
+	return s.checkPeerName(chain[0])
 }
 
-// shownNames is how many of a certificate's names an error repeats.
-const shownNames = 3
+// maxNamesInError is how many of a certificate's names an error repeats.
+const maxNamesInError = 3
 
-// carriesName reports a certificate without the name that is demanded.
-func (s *security) carriesName(leaf *x509.Certificate) error {
+// checkPeerName reports a certificate without the name that is demanded.
+func (s *keyring) checkPeerName(leaf *x509.Certificate) error {
 	matches := func(name string) bool { return netutil.Match(s.peerName, name) }
 	if s.peerName == "" || slices.ContainsFunc(leaf.DNSNames, matches) {
 		return nil
 	}
 	return fmt.Errorf("%w: PeerName demands the DNS name %q, and it carries %q; issue it with that name",
-		errCertificate, s.peerName, leaf.DNSNames[:min(len(leaf.DNSNames), shownNames)])
+		errCertificate, s.peerName, leaf.DNSNames[:min(len(leaf.DNSNames), maxNamesInError)])
 }

@@ -16,17 +16,17 @@ import (
 	"time"
 )
 
-// authorityOf is an operator's own CA.
-type authorityOf struct {
+// testCA is an operator's own CA.
+type testCA struct {
 	t    *testing.T
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 	file string
 }
 
-func newAuthority(t *testing.T) *authorityOf {
+func newTestCA(t *testing.T) *testCA {
 	t.Helper()
-	a := &authorityOf{t: t, file: filepath.Join(t.TempDir(), "ca.pem")}
+	a := &testCA{t: t, file: filepath.Join(t.TempDir(), "ca.pem")}
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "hospital CA"},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(1000 * time.Hour),
@@ -36,7 +36,7 @@ func newAuthority(t *testing.T) *authorityOf {
 	return a
 }
 
-func (a *authorityOf) issue(template, parent *x509.Certificate, signer *ecdsa.PrivateKey, certFile, keyFile string) (*x509.Certificate, *ecdsa.PrivateKey) {
+func (a *testCA) issue(template, parent *x509.Certificate, signer *ecdsa.PrivateKey, certFile, keyFile string) (*x509.Certificate, *ecdsa.PrivateKey) {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -67,8 +67,8 @@ func (a *authorityOf) issue(template, parent *x509.Certificate, signer *ecdsa.Pr
 	return cert, key
 }
 
-// leaf issues a node's certificate that is valid for a time.
-func (a *authorityOf) leaf(valid time.Duration) *PKI {
+// issueNodeCert issues a node's certificate that is valid for a time.
+func (a *testCA) issueNodeCert(valid time.Duration) *PKI {
 	a.t.Helper()
 	dir := a.t.TempDir()
 	p := &PKI{
@@ -79,7 +79,7 @@ func (a *authorityOf) leaf(valid time.Duration) *PKI {
 	return p
 }
 
-func (a *authorityOf) renew(p *PKI, valid time.Duration, names ...string) {
+func (a *testCA) renew(p *PKI, valid time.Duration, names ...string) {
 	a.t.Helper()
 	a.issue(&x509.Certificate{
 		DNSNames:     names,
@@ -91,16 +91,16 @@ func (a *authorityOf) renew(p *PKI, valid time.Duration, names ...string) {
 
 func TestPKI_OperatorsCertificatesReplaceTheDerivedOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		ca, shared := newAuthority(t), (*PKI)(nil)
-		shared = ca.leaf(time.Hour) // one certificate on every node: instances are told apart all the same
-		nodes := l.fleet(3, func(c *Config) { c.PKI = shared })
-		defer l.end()
-		derived := l.start(3)
-		foreign := l.start(4, func(c *Config) { c.PKI = newAuthority(t).leaf(time.Hour) })
-		within(t, 5*time.Second, func() error { return see(3, nodes...) })
+		l := newTestFleet(t)
+		ca, shared := newTestCA(t), (*PKI)(nil)
+		shared = ca.issueNodeCert(time.Hour) // one certificate on every node: instances are told apart all the same
+		nodes := l.startNodes(3, func(c *Config) { c.PKI = shared })
+		defer l.closeAll()
+		derived := l.startNode(3)
+		foreign := l.startNode(4, func(c *Config) { c.PKI = newTestCA(t).issueNodeCert(time.Hour) })
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, nodes...) })
 		for i, from := range nodes {
-			if err := ask(t.Context(), from, nodes[(i+1)%3], "x"); err != nil {
+			if err := postAndCheck(t.Context(), from, nodes[(i+1)%3], "x"); err != nil {
 				t.Error(err)
 			}
 		}
@@ -112,8 +112,8 @@ func TestPKI_OperatorsCertificatesReplaceTheDerivedOnes(t *testing.T) {
 		time.Sleep(time.Minute)
 		// Packets are sealed with the same secret, so these two are heard of, but
 		// nothing is exchanged with them.
-		for c, wrong := range map[*Cluster]error{derived: errKey, foreign: errCertificate} {
-			if err := ask(t.Context(), c, nodes[0], "x"); !errors.Is(err, wrong) {
+		for c, wrong := range map[*Cluster]error{derived: errWrongKey, foreign: errCertificate} {
+			if err := postAndCheck(t.Context(), c, nodes[0], "x"); !errors.Is(err, wrong) {
 				t.Errorf("%s: %v", c.Self().Name, err)
 			}
 			if c.hasJoined() {
@@ -125,24 +125,24 @@ func TestPKI_OperatorsCertificatesReplaceTheDerivedOnes(t *testing.T) {
 
 func TestPKI_KeepsRealTimeAndReadsRenewedFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		ca := newAuthority(t)
-		pki := ca.leaf(10 * time.Minute)
-		nodes := l.fleet(2, func(c *Config) { c.PKI = pki })
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(2, nodes...) })
+		l := newTestFleet(t)
+		ca := newTestCA(t)
+		pki := ca.issueNodeCert(10 * time.Minute)
+		nodes := l.startNodes(2, func(c *Config) { c.PKI = pki })
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		time.Sleep(11 * time.Minute)
 		nodes[0].client.Load().CloseIdleConnections()
-		if err := ask(t.Context(), nodes[0], nodes[1], "x"); !errors.Is(err, errCertificate) {
+		if err := postAndCheck(t.Context(), nodes[0], nodes[1], "x"); !errors.Is(err, errCertificate) {
 			t.Errorf("with an expired certificate: %v", err)
 		}
 		ca.renew(pki, time.Hour, pki.PeerName)
 		for _, c := range nodes {
-			if err := c.SetSecrets([][]byte{secret(1)}); err != nil {
+			if err := c.SetSecrets([][]byte{testSecret(1)}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := ask(t.Context(), nodes[0], nodes[1], "x"); err != nil {
+		if err := postAndCheck(t.Context(), nodes[0], nodes[1], "x"); err != nil {
 			t.Error(err)
 		}
 	})
@@ -151,10 +151,10 @@ func TestPKI_KeepsRealTimeAndReadsRenewedFiles(t *testing.T) {
 // Its certificate does not tell a node that it has dialled itself.
 func TestPKI_JoinedIsAnotherInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		pki := newAuthority(t).leaf(time.Hour)
-		c := l.start(0, func(c *Config) { c.PKI, c.AdvertiseAddr, c.BindAddr = pki, "192.0.2.1", "10.0.0.77" })
-		defer l.end()
+		l := newTestFleet(t)
+		pki := newTestCA(t).issueNodeCert(time.Hour)
+		c := l.startNode(0, func(c *Config) { c.PKI, c.AdvertiseAddr, c.BindAddr = pki, "192.0.2.1", "10.0.0.77" })
+		defer l.closeAll()
 		time.Sleep(time.Minute)
 		if c.hasJoined() || c.exchanged.Load() {
 			t.Error("joined itself")
@@ -164,20 +164,20 @@ func TestPKI_JoinedIsAnotherInstance(t *testing.T) {
 
 func TestPKI_RotationOfRingAndCertificatesLosesNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		ca := newAuthority(t)
+		l := newTestFleet(t)
+		ca := newTestCA(t)
 		var files []*PKI
-		nodes := l.fleet(3, func(c *Config) {
-			c.PKI, c.Handler = ca.leaf(time.Hour), slowly()
+		nodes := l.startNodes(3, func(c *Config) {
+			c.PKI, c.Handler = ca.issueNodeCert(time.Hour), sometimesSlowHandler()
 			files = append(files, c.PKI)
 		})
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(3, nodes...) })
-		stop := keepAsking(t, nodes)
-		rotate(t, nodes)
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, nodes...) })
+		stop := startRequestLoad(t, nodes)
+		rotateSecrets(t, nodes)
 		for i, c := range nodes {
 			ca.renew(files[i], 2*time.Hour, files[i].PeerName)
-			if err := c.SetSecrets([][]byte{secret(2)}); err != nil {
+			if err := c.SetSecrets([][]byte{testSecret(2)}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(10 * time.Second)
@@ -185,12 +185,12 @@ func TestPKI_RotationOfRingAndCertificatesLosesNoRequest(t *testing.T) {
 		if n := stop(); n < 500 {
 			t.Fatalf("only %d requests", n)
 		}
-		if err := see(3, nodes...); err != nil {
+		if err := checkMemberCount(3, nodes...); err != nil {
 			t.Error(err)
 		}
-		late := l.start(3, func(c *Config) { c.PKI, c.Secrets = files[0], [][]byte{secret(1)} })
+		late := l.startNode(3, func(c *Config) { c.PKI, c.Secrets = files[0], [][]byte{testSecret(1)} })
 		time.Sleep(time.Minute)
-		if err := errors.Join(see(3, nodes...), see(1, late)); err != nil {
+		if err := errors.Join(checkMemberCount(3, nodes...), checkMemberCount(1, late)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -198,24 +198,24 @@ func TestPKI_RotationOfRingAndCertificatesLosesNoRequest(t *testing.T) {
 
 func TestPKI_CertificateCarriesTheNameDemanded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		ca := newAuthority(t)
-		var log lines
-		good := ca.leaf(time.Hour)
-		c := l.start(0, func(c *Config) { c.PKI, c.Log = good, log.logger() })
-		defer l.end()
+		l := newTestFleet(t)
+		ca := newTestCA(t)
+		var log logBuffer
+		good := ca.issueNodeCert(time.Hour)
+		c := l.startNode(0, func(c *Config) { c.PKI, c.Log = good, log.logger() })
+		defer l.closeAll()
 		// Whoever does not demand a name may still show a certificate without.
 		for i, names := range [][]string{nil, {"pacs.hospital.example"}, {"*.hospital.example"}, {good.PeerName, "pacs.hospital.example"}} {
-			other := *ca.leaf(time.Hour)
+			other := *ca.issueNodeCert(time.Hour)
 			other.PeerName = ""
 			ca.renew(&other, time.Hour, names...)
-			node := l.start(1+i, func(c *Config) { c.PKI, c.AllowInsecure, c.Peers = &other, true, ips(0, 1) })
+			node := l.startNode(1+i, func(c *Config) { c.PKI, c.AllowInsecure, c.Peers = &other, true, nodeIPs(0, 1) })
 			time.Sleep(30 * time.Second)
 			taken := len(names) == 2
 			if node.hasJoined() != taken {
 				t.Errorf("with %q: joined %v", names, node.hasJoined())
 			}
-			if err := ask(t.Context(), c, node, "x"); (err == nil) != taken {
+			if err := postAndCheck(t.Context(), c, node, "x"); (err == nil) != taken {
 				t.Errorf("asked with %q: %v", names, err)
 			}
 			_ = node.Close(t.Context())
@@ -230,8 +230,8 @@ func TestPKI_CertificateCarriesTheNameDemanded(t *testing.T) {
 	})
 }
 
-func TestPKI_RefusesToStartOrToGoOnWithoutTheName(t *testing.T) {
-	ca := newAuthority(t)
+func TestPKI_NewAndSetSecretsRequireThePeerName(t *testing.T) {
+	ca := newTestCA(t)
 	for name, tt := range map[string]struct {
 		demanded string
 		carried  []string
@@ -249,10 +249,10 @@ func TestPKI_RefusesToStartOrToGoOnWithoutTheName(t *testing.T) {
 		"a star in front": {"*pacs.example", []string{"1pacs.example"}, errAny},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pki := ca.leaf(time.Hour)
+			pki := ca.issueNodeCert(time.Hour)
 			pki.PeerName = tt.demanded
 			ca.renew(pki, time.Hour, tt.carried...)
-			c, err := New(Config{BindAddr: "127.0.0.1", MAC: noCredentials, Secrets: [][]byte{secret(1)}, PKI: pki})
+			c, err := New(Config{BindAddr: "127.0.0.1", MAC: noCredentials, Secrets: [][]byte{testSecret(1)}, PKI: pki})
 			if tt.wrong != nil {
 				if err == nil || !errors.Is(tt.wrong, errAny) && !errors.Is(err, tt.wrong) {
 					t.Fatalf("error %v, want %v", err, tt.wrong)
@@ -263,9 +263,9 @@ func TestPKI_RefusesToStartOrToGoOnWithoutTheName(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _ = c.Close(t.Context()) }()
-			before := c.transport.sec.Load()
+			before := c.transport.keyring.Load()
 			ca.renew(pki, time.Hour, "renewed.without.the.name")
-			if err := c.SetSecrets([][]byte{secret(1)}); !errors.Is(err, errCertificate) || c.transport.sec.Load() != before {
+			if err := c.SetSecrets([][]byte{testSecret(1)}); !errors.Is(err, errCertificate) || c.transport.keyring.Load() != before {
 				t.Fatalf("a renewed certificate without the name: %v", err)
 			}
 		})
@@ -278,12 +278,12 @@ var errAny = errors.New("any error")
 // certificate.
 func TestPKI_DialChecksWhichInstanceAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		pki := newAuthority(t).leaf(time.Hour)
-		nodes := l.fleet(2, func(c *Config) { c.PKI = pki })
-		defer l.end()
+		l := newTestFleet(t)
+		pki := newTestCA(t).issueNodeCert(time.Hour)
+		nodes := l.startNodes(2, func(c *Config) { c.PKI = pki })
+		defer l.closeAll()
 		to := nodes[1].Self()
-		for want, wrong := range map[string]error{to.ID: nil, "": nil, newID(): errOther} {
+		for want, wrong := range map[string]error{to.ID: nil, "": nil, newID(): errOtherInstance} {
 			c, _, err := nodes[0].transport.dial(t.Context(), to.Addr, alpnHTTP, want)
 			if !errors.Is(err, wrong) {
 				t.Errorf("want %q: %v", want, err)

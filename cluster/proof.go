@@ -32,8 +32,8 @@ const (
 	bindingSize = 32
 )
 
-// binding returns the material that the proof of one side is made over.
-func binding(c *tls.Conn, side string) ([]byte, error) {
+// channelBinding returns the material that the proof of one side is made over.
+func channelBinding(c *tls.Conn, side string) ([]byte, error) {
 	cs := c.ConnectionState()
 	material, err := cs.ExportKeyingMaterial(proofLabel+side, nil, bindingSize)
 	if err != nil {
@@ -42,18 +42,18 @@ func binding(c *tls.Conn, side string) ([]byte, error) {
 	return material, nil
 }
 
-// proof returns what this instance says where its side of a session has a
+// makeProof returns what this instance says where its side of a session has a
 // binding. The first secret of the ring makes it.
-func (s *security) proof(binding []byte) []byte {
+func (s *keyring) makeProof(binding []byte) []byte {
 	b := append([]byte{proofVersion}, s.id...)
 	return append(b, proofMAC(s.proofKeys[0], binding, s.id)...)
 }
 
-// proven returns the instance that has proved that it holds any secret of the
+// verifyProof returns the instance that has proved that it holds any secret of the
 // ring.
-func (s *security) proven(binding, b []byte) (id string, err error) {
+func (s *keyring) verifyProof(binding, b []byte) (id string, err error) {
 	if len(b) != proofSize || b[0] != proofVersion || !validID(string(b[1:1+idSize])) {
-		return "", fmt.Errorf("%w: it sent no valid proof", errKey)
+		return "", fmt.Errorf("%w: it sent no valid proof", errWrongKey)
 	}
 	id, mac := string(b[1:1+idSize]), b[1+idSize:]
 	for _, key := range s.proofKeys {
@@ -61,7 +61,7 @@ func (s *security) proven(binding, b []byte) (id string, err error) {
 			return id, nil
 		}
 	}
-	return "", fmt.Errorf("%w: its proof is under no secret of our ring", errKey)
+	return "", fmt.Errorf("%w: its proof is under no secret of our ring", errWrongKey)
 }
 
 func proofMAC(key, binding []byte, id string) []byte {
@@ -71,36 +71,36 @@ func proofMAC(key, binding []byte, id string) []byte {
 	return mac.Sum(nil)
 }
 
-// exchange has both sides prove that they hold the ring, and returns who the
+// exchangeProofs has both sides prove that they hold the ring, and returns who the
 // other one is. It ends with ctx.
-func (s *security) exchange(ctx context.Context, c *tls.Conn, side string) (id string, err error) {
-	cut := context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })
+func (s *keyring) exchangeProofs(ctx context.Context, c *tls.Conn, side string) (id string, err error) {
+	stop := context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })
 	if side == sideClient {
-		if err = s.prove(c, sideClient); err == nil {
-			id, err = s.examine(c, sideServer)
+		if err = s.sendProof(c, sideClient); err == nil {
+			id, err = s.receiveProof(c, sideServer)
 		}
 	} else {
-		if id, err = s.examine(c, sideClient); err == nil {
-			err = s.prove(c, sideServer)
+		if id, err = s.receiveProof(c, sideClient); err == nil {
+			err = s.sendProof(c, sideServer)
 		}
 	}
-	if !cut() {
+	if !stop() {
 		return "", ctx.Err() // closed under our hands, or about to be
 	}
 	return id, err
 }
 
-func (s *security) prove(c *tls.Conn, side string) error {
-	over, err := binding(c, side)
+func (s *keyring) sendProof(c *tls.Conn, side string) error {
+	binding, err := channelBinding(c, side)
 	if err == nil {
-		_, err = c.Write(s.proof(over))
+		_, err = c.Write(s.makeProof(binding))
 	}
 	return err
 }
 
-// examine reads the proof of a side, and where it is none tells the other end.
-func (s *security) examine(c *tls.Conn, side string) (id string, err error) {
-	over, err := binding(c, side)
+// receiveProof reads the proof of a side, and where it is none tells the other end.
+func (s *keyring) receiveProof(c *tls.Conn, side string) (id string, err error) {
+	binding, err := channelBinding(c, side)
 	if err != nil {
 		return "", err
 	}
@@ -109,9 +109,9 @@ func (s *security) examine(c *tls.Conn, side string) (id string, err error) {
 		return "", fmt.Errorf("read proof: %w", err)
 	}
 	if b[0] == 0 {
-		return "", fmt.Errorf("%w: it does not accept our proof", errKey)
+		return "", fmt.Errorf("%w: it does not accept our proof", errWrongKey)
 	}
-	if id, err = s.proven(over, b); err != nil && side == sideClient {
+	if id, err = s.verifyProof(binding, b); err != nil && side == sideClient {
 		// Or the client could not tell a refusal from a broken connection.
 		_, _ = c.Write(make([]byte, proofSize))
 	}

@@ -14,26 +14,26 @@ import (
 	"time"
 )
 
-// workstation is a machine with a certificate of the operator's CA that carries
+// certOnlyHost is a machine with a certificate of the operator's CA that carries
 // even the name demanded, and without a secret of the ring.
-type workstation struct {
+type certOnlyHost struct {
 	t    *testing.T
-	l    *lab
+	l    *testFleet
 	ip   string
 	cert tls.Certificate
 }
 
-func newWorkstation(t *testing.T, l *lab, ca *authorityOf, ip string) *workstation {
+func newCertOnlyHost(t *testing.T, l *testFleet, ca *testCA, ip string) *certOnlyHost {
 	t.Helper()
-	files := ca.leaf(time.Hour)
+	files := ca.issueNodeCert(time.Hour)
 	cert, err := tls.LoadX509KeyPair(files.CertFile, files.KeyFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &workstation{t, l, ip, cert}
+	return &certOnlyHost{t, l, ip, cert}
 }
 
-func (w *workstation) config(protocols ...string) *tls.Config {
+func (w *certOnlyHost) config(protocols ...string) *tls.Config {
 	return &tls.Config{
 		InsecureSkipVerify: true, Certificates: []tls.Certificate{w.cert}, NextProtos: protocols,
 		ClientAuth: tls.RequireAnyClientCert, MinVersion: tls.VersionTLS13,
@@ -41,7 +41,7 @@ func (w *workstation) config(protocols ...string) *tls.Config {
 }
 
 // dial shakes hands with a node, for one protocol.
-func (w *workstation) dial(to netip.AddrPort, protocol string) *tls.Conn {
+func (w *certOnlyHost) dial(to netip.AddrPort, protocol string) *tls.Conn {
 	w.t.Helper()
 	raw, err := w.l.net.Host(w.ip).Dial(w.t.Context(), to)
 	if err != nil {
@@ -56,7 +56,7 @@ func (w *workstation) dial(to netip.AddrPort, protocol string) *tls.Conn {
 }
 
 // serve shakes hands with everybody who comes, and hands the connections to f.
-func (w *workstation) serve(f func(c *tls.Conn)) netip.AddrPort {
+func (w *certOnlyHost) serve(f func(c *tls.Conn)) netip.AddrPort {
 	w.t.Helper()
 	addr := netip.MustParseAddrPort(w.ip + ":7946")
 	ln, err := w.l.net.Host(w.ip).Listen(w.t.Context(), addr)
@@ -81,23 +81,23 @@ func (w *workstation) serve(f func(c *tls.Conn)) netip.AddrPort {
 	return addr
 }
 
-func TestProof_CertificateAloneIsAnsweredNothing(t *testing.T) {
+func TestProof_ClientWithOnlyACertificateGetsNoResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		ca := newAuthority(t)
-		var log lines
-		pki := ca.leaf(time.Hour)
-		nodes := l.fleet(2, func(c *Config) { c.PKI, c.Log = pki, log.logger() })
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(2, nodes...) })
-		w := newWorkstation(t, l, ca, "10.9.9.9")
+		l := newTestFleet(t)
+		ca := newTestCA(t)
+		var log logBuffer
+		pki := ca.issueNodeCert(time.Hour)
+		nodes := l.startNodes(2, func(c *Config) { c.PKI, c.Log = pki, log.logger() })
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
+		w := newCertOnlyHost(t, l, ca, "10.9.9.9")
 		request := "POST /x HTTP/1.1\r\nHost: " + nodes[0].Self().ID + "\r\nContent-Length: 0\r\n\r\n"
-		exchange := string(pack(t, msgPushPull, pushPullHeader{}))
+		exchange := string(encodeMessage(t, msgPushPull, pushPullHeader{}))
 		for range 3 {
-			for protocol, said := range map[string]string{alpnHTTP: request, alpnGossip: exchange} {
+			for protocol, payload := range map[string]string{alpnHTTP: request, alpnGossip: exchange} {
 				c := w.dial(nodes[0].Addr(), protocol)
 				start := time.Now()
-				_, _ = io.WriteString(c, said+strings.Repeat(" ", 100))
+				_, _ = io.WriteString(c, payload+strings.Repeat(" ", 100))
 				got, _ := io.ReadAll(c)
 				if len(got) > proofSize || strings.Trim(string(got), "\x00") != "" {
 					t.Errorf("%s: answered %q", protocol, got)
@@ -122,25 +122,25 @@ func TestProof_CertificateAloneIsAnsweredNothing(t *testing.T) {
 	})
 }
 
-func TestProof_NothingIsSaidToACertificateAlone(t *testing.T) {
+func TestProof_ServerWithOnlyACertificateGetsNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		ca := newAuthority(t)
-		c := l.start(0, func(c *Config) { c.PKI, c.Peers = ca.leaf(time.Hour), nil })
-		defer l.end()
-		heard := make(chan int, 1)
+		l := newTestFleet(t)
+		ca := newTestCA(t)
+		c := l.startNode(0, func(c *Config) { c.PKI, c.Peers = ca.issueNodeCert(time.Hour), nil })
+		defer l.closeAll()
+		bytesReceived := make(chan int, 1)
 		for name, answer := range map[string]func(c *tls.Conn, proof []byte){
 			"nothing":    func(*tls.Conn, []byte) {},
 			"reflection": func(c *tls.Conn, proof []byte) { _, _ = c.Write(proof) },
 			"refusal":    func(c *tls.Conn, _ []byte) { _, _ = c.Write(make([]byte, proofSize)) },
 			"garbage":    func(c *tls.Conn, _ []byte) { _, _ = c.Write([]byte(strings.Repeat("HTTP/1.1 ", 20))) },
 		} {
-			addr := newWorkstation(t, l, ca, "10.9.9.9").serve(func(c *tls.Conn) {
+			addr := newCertOnlyHost(t, l, ca, "10.9.9.9").serve(func(c *tls.Conn) {
 				proof := make([]byte, proofSize)
 				n, _ := io.ReadFull(c, proof)
 				answer(c, proof)
 				more, _ := io.Copy(io.Discard, c)
-				heard <- n + int(more)
+				bytesReceived <- n + int(more)
 			})
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "/x", strings.NewReader("the key"))
 			if err != nil {
@@ -154,7 +154,7 @@ func TestProof_NothingIsSaidToACertificateAlone(t *testing.T) {
 			if d := time.Since(start); d > handshakeTimeout+time.Second {
 				t.Errorf("%s: waited for %v", name, d)
 			}
-			if n := <-heard; n != proofSize {
+			if n := <-bytesReceived; n != proofSize {
 				t.Errorf("%s: told %d bytes", name, n)
 			}
 		}
@@ -166,17 +166,17 @@ func TestProof_NothingIsSaidToACertificateAlone(t *testing.T) {
 
 // A machine in the midst of two nodes that has a certificate for each of them
 // hands their proofs on: they are of other sessions than its own.
-func TestProof_IsWorthNothingInAnotherSession(t *testing.T) {
+func TestProof_CannotBeRelayedToAnotherSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		ca := newAuthority(t)
-		pki := ca.leaf(time.Hour)
-		nodes := l.fleet(2, func(c *Config) { c.PKI, c.Peers = pki, nil })
-		defer l.end()
-		w := newWorkstation(t, l, ca, "10.9.9.9")
+		l := newTestFleet(t)
+		ca := newTestCA(t)
+		pki := ca.issueNodeCert(time.Hour)
+		nodes := l.startNodes(2, func(c *Config) { c.PKI, c.Peers = pki, nil })
+		defer l.closeAll()
+		w := newCertOnlyHost(t, l, ca, "10.9.9.9")
 		answered := make(chan []byte, 1)
 		addr := w.serve(func(c *tls.Conn) {
-			far := newWorkstation(t, l, ca, "10.9.9.8").dial(nodes[1].Addr(), alpnHTTP)
+			far := newCertOnlyHost(t, l, ca, "10.9.9.8").dial(nodes[1].Addr(), alpnHTTP)
 			defer func() { _ = far.Close() }()
 			proof := make([]byte, proofSize)
 			_, _ = io.ReadFull(c, proof)
@@ -187,7 +187,7 @@ func TestProof_IsWorthNothingInAnotherSession(t *testing.T) {
 		})
 		to := nodes[1].Self()
 		to.Addr = addr
-		if err := nodes[0].Ping(t.Context(), to); !errors.Is(err, errKey) {
+		if err := nodes[0].Ping(t.Context(), to); !errors.Is(err, errWrongKey) {
 			t.Errorf("a proof handed on: %v", err)
 		}
 		if got := <-answered; strings.Trim(string(got), "\x00") != "" {
@@ -198,13 +198,13 @@ func TestProof_IsWorthNothingInAnotherSession(t *testing.T) {
 
 func TestProof_AnotherSecretUnderTheSameCAIsCountedOnBothSides(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		pki := newAuthority(t).leaf(time.Hour)
-		var log lines
-		nodes := l.fleet(2, func(c *Config) { c.PKI, c.Log = pki, log.logger() })
-		defer l.end()
-		wrong := l.start(2, func(c *Config) { c.PKI, c.Secrets = pki, [][]byte{secret(9)} })
-		within(t, 5*time.Second, func() error { return see(2, nodes...) })
+		l := newTestFleet(t)
+		pki := newTestCA(t).issueNodeCert(time.Hour)
+		var log logBuffer
+		nodes := l.startNodes(2, func(c *Config) { c.PKI, c.Log = pki, log.logger() })
+		defer l.closeAll()
+		wrong := l.startNode(2, func(c *Config) { c.PKI, c.Secrets = pki, [][]byte{testSecret(9)} })
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		time.Sleep(time.Minute)
 		if s := wrong.Status(); s.Joined || s.Refused["refused client key"] == 0 || s.JoinError == "" {
 			t.Errorf("the stranger: %+v", s)
@@ -215,7 +215,7 @@ func TestProof_AnotherSecretUnderTheSameCAIsCountedOnBothSides(t *testing.T) {
 		if n := log.count("different secret key"); n == 0 || n > 2*len(nodes) {
 			t.Errorf("%d lines of log:\n%s", n, log.String())
 		}
-		if err := ask(t.Context(), wrong, nodes[0], "x"); !errors.Is(err, errKey) {
+		if err := postAndCheck(t.Context(), wrong, nodes[0], "x"); !errors.Is(err, errWrongKey) {
 			t.Errorf("a request without the key: %v", err)
 		}
 	})
@@ -229,15 +229,15 @@ func TestProof_CostsOneRoundTripOfADial(t *testing.T) {
 	}{"derived certificates": {false, 2 * rtt}, "an operator's": {true, 3 * rtt}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLab(t)
+				l := newTestFleet(t)
 				var pki *PKI
 				if tt.own {
-					pki = newAuthority(t).leaf(time.Hour)
+					pki = newTestCA(t).issueNodeCert(time.Hour)
 				}
-				nodes := l.fleet(2, func(c *Config) { c.PKI, c.Peers = pki, nil })
-				defer l.end()
-				l.net.SetDelay(ip(0), ip(1), rtt/2)
-				l.net.SetDelay(ip(1), ip(0), rtt/2)
+				nodes := l.startNodes(2, func(c *Config) { c.PKI, c.Peers = pki, nil })
+				defer l.closeAll()
+				l.net.SetDelay(nodeIP(0), nodeIP(1), rtt/2)
+				l.net.SetDelay(nodeIP(1), nodeIP(0), rtt/2)
 				start := time.Now()
 				if err := nodes[0].Ping(t.Context(), nodes[1].Self()); err != nil {
 					t.Fatal(err)
@@ -255,36 +255,36 @@ func TestProof_CostsOneRoundTripOfADial(t *testing.T) {
 
 // The proof is what others have to compute alike, so it may change with
 // proofVersion only.
-func TestProof_IsTheSameEverywhere(t *testing.T) {
-	s := &security{id: "0123456789abcdef"}
-	if err := s.addProofKey(secret(1), "default"); err != nil {
+func TestProof_FormatIsStable(t *testing.T) {
+	s := &keyring{id: "0123456789abcdef"}
+	if err := s.addProofKey(testSecret(1), "default"); err != nil {
 		t.Fatal(err)
 	}
 	const want = "01" + "30313233343536373839616263646566" +
 		"8cc1ce995d5dcc12d2252abdb9f75ff8c8c584026ba7da28512920fa92b6d8fb"
-	if got := hex.EncodeToString(s.proof(bytes.Repeat([]byte{7}, bindingSize))); got != want {
+	if got := hex.EncodeToString(s.makeProof(bytes.Repeat([]byte{7}, bindingSize))); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }
 
 func FuzzProof(f *testing.F) {
-	s := &security{id: "0123456789abcdef"} // workers are processes of their own
+	s := &keyring{id: "0123456789abcdef"} // workers are processes of their own
 	for n := range byte(2) {
-		if err := s.addProofKey(secret(n+1), "default"); err != nil {
+		if err := s.addProofKey(testSecret(n+1), "default"); err != nil {
 			f.Fatal(err)
 		}
 	}
-	over := bytes.Repeat([]byte{7}, bindingSize)
-	good := s.proof(over)
+	binding := bytes.Repeat([]byte{7}, bindingSize)
+	good := s.makeProof(binding)
 	f.Add(good)
 	f.Add(good[:len(good)-1])
 	f.Add(make([]byte, proofSize))
 	f.Add([]byte("GET / HTTP/1.1\r\nHost: 0123456789abcdef\r\nAccept: */*\r\n\r\n")[:proofSize])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if id, err := s.proven(over, b); err == nil && !bytes.Equal(b, good) {
+		if id, err := s.verifyProof(binding, b); err == nil && !bytes.Equal(b, good) {
 			t.Fatalf("%x proves %s", b, id)
 		}
-		if id, err := s.proven(over[1:], b); err == nil {
+		if id, err := s.verifyProof(binding[1:], b); err == nil {
 			t.Fatalf("%x proves %s in another session", b, id)
 		}
 	})

@@ -36,8 +36,8 @@ func eventually(t *testing.T, ok func() error) {
 func realNode(t *testing.T, peers ...string) *Cluster {
 	t.Helper()
 	c, err := New(Config{
-		BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{secret(1)},
-		Keys: []string{keyOf(1)}, MAC: credentials, Handler: http.HandlerFunc(answer),
+		BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{testSecret(1)},
+		Keys: []string{testKey(1)}, MAC: allCredentials, Handler: http.HandlerFunc(echoHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -49,22 +49,22 @@ func realNode(t *testing.T, peers ...string) *Cluster {
 	return c
 }
 
-func TestReal_ThreeNodesOnLoopbackJoinAskAndLeave(t *testing.T) {
+func TestReal_ThreeNodesOnLoopbackJoinRequestAndLeave(t *testing.T) {
 	before := goleak.IgnoreCurrent()
 	first := realNode(t)
 	second := realNode(t, first.Addr().String())
 	third := realNode(t, fmt.Sprintf("localhost:%d", first.Addr().Port()), second.Addr().String())
 	nodes := []*Cluster{first, second, third}
-	eventually(t, func() error { return see(3, nodes...) })
+	eventually(t, func() error { return checkMemberCount(3, nodes...) })
 	for i, from := range nodes {
-		if err := ask(t.Context(), from, nodes[(i+1)%3], "x"); err != nil {
+		if err := postAndCheck(t.Context(), from, nodes[(i+1)%3], "x"); err != nil {
 			t.Error(err)
 		}
 	}
 	if err := third.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
-	eventually(t, func() error { return see(2, first, second) })
+	eventually(t, func() error { return checkMemberCount(2, first, second) })
 	if err := errors.Join(second.Close(t.Context()), first.Close(t.Context())); err != nil {
 		t.Error(err)
 	}
@@ -92,7 +92,7 @@ func TestReal_PortInUseIsTriedAgain(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer taken.Close()
-			cfg := Config{BindAddr: "127.0.0.1", MAC: credentials, BindPort: port, Peers: []string{first.Addr().String()}, Secrets: [][]byte{secret(1)}}
+			cfg := Config{BindAddr: "127.0.0.1", MAC: allCredentials, BindPort: port, Peers: []string{first.Addr().String()}, Secrets: [][]byte{testSecret(1)}}
 			c, err := New(cfg)
 			if err == nil {
 				err = c.Start()
@@ -104,9 +104,9 @@ func TestReal_PortInUseIsTriedAgain(t *testing.T) {
 			if state, reason := c.Trouble(); state != StateUnbound || !strings.Contains(reason, "in use") || !strings.Contains(reason, fmt.Sprint(port)) {
 				t.Errorf("%s: %s", state, reason)
 			}
-			c.SetKeys([]string{keyOf(2)})
+			c.SetKeys([]string{testKey(2)})
 			eventually(t, func() error { // it leads itself
-				if got := c.Order(keyOf(2)); len(got) != 1 || !got[0].Self {
+				if got := c.Order(testKey(2)); len(got) != 1 || !got[0].Self {
 					return fmt.Errorf("order while alone: %v", got)
 				}
 				return nil
@@ -116,7 +116,7 @@ func TestReal_PortInUseIsTriedAgain(t *testing.T) {
 				if state, reason := c.Trouble(); state != "" {
 					return fmt.Errorf("%s: %s", state, reason)
 				}
-				return see(2, first, c)
+				return checkMemberCount(2, first, c)
 			})
 			if err := first.Ping(t.Context(), c.Self()); err != nil {
 				t.Error(err)
@@ -127,7 +127,7 @@ func TestReal_PortInUseIsTriedAgain(t *testing.T) {
 
 func TestReal_ClosingWhileThePortIsInUse(t *testing.T) {
 	first := realNode(t)
-	cfg := Config{BindAddr: "127.0.0.1", MAC: noCredentials, BindPort: int(first.Addr().Port()), Peers: []string{first.Addr().String()}, Secrets: [][]byte{secret(1)}}
+	cfg := Config{BindAddr: "127.0.0.1", MAC: noCredentials, BindPort: int(first.Addr().Port()), Peers: []string{first.Addr().String()}, Secrets: [][]byte{testSecret(1)}}
 	for _, start := range []bool{false, true} {
 		c, err := New(cfg)
 		if err == nil && start {

@@ -8,11 +8,11 @@ import (
 
 func TestScale_TwentyNodesSeeAllWithinSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(20)
-		defer l.end()
+		l := newTestFleet(t)
+		nodes := l.startNodes(20)
+		defer l.closeAll()
 		start := time.Now()
-		within(t, 15*time.Second, func() error { return see(20, nodes...) })
+		waitFor(t, 15*time.Second, func() error { return checkMemberCount(20, nodes...) })
 		t.Logf("20 nodes see all after %v", time.Since(start))
 	})
 }

@@ -25,14 +25,14 @@ import (
 
 func TestKey_AnotherSecretNeverJoinsAndIsCountedOnBothSides(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(2)
-		defer l.end()
-		wrong := l.start(2, func(c *Config) { c.Secrets = [][]byte{secret(9)} })
-		other := l.start(3, func(c *Config) { c.ClusterName = "staging" })
-		within(t, 5*time.Second, func() error { return see(2, nodes...) })
+		l := newTestFleet(t)
+		nodes := l.startNodes(2)
+		defer l.closeAll()
+		wrong := l.startNode(2, func(c *Config) { c.Secrets = [][]byte{testSecret(9)} })
+		other := l.startNode(3, func(c *Config) { c.ClusterName = "staging" })
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		time.Sleep(time.Minute)
-		if err := errors.Join(see(2, nodes...), see(1, wrong, other)); err != nil {
+		if err := errors.Join(checkMemberCount(2, nodes...), checkMemberCount(1, wrong, other)); err != nil {
 			t.Error(err)
 		}
 		for _, c := range []*Cluster{wrong, other} {
@@ -43,10 +43,10 @@ func TestKey_AnotherSecretNeverJoinsAndIsCountedOnBothSides(t *testing.T) {
 		if s := nodes[0].Status(); s.Refused["refused server key"] == 0 {
 			t.Errorf("the member: %+v", s.Refused)
 		}
-		if err := ask(t.Context(), nodes[0], nodes[1], "undisturbed"); err != nil {
+		if err := postAndCheck(t.Context(), nodes[0], nodes[1], "undisturbed"); err != nil {
 			t.Error(err)
 		}
-		if err := ask(t.Context(), wrong, nodes[0], "x"); !errors.Is(err, errKey) {
+		if err := postAndCheck(t.Context(), wrong, nodes[0], "x"); !errors.Is(err, errWrongKey) {
 			t.Errorf("a request without the key: %v", err)
 		}
 	})
@@ -54,12 +54,12 @@ func TestKey_AnotherSecretNeverJoinsAndIsCountedOnBothSides(t *testing.T) {
 
 func TestReadSecrets_ReadsWhatKeygenWritesAndSaysWhatIsWrong(t *testing.T) {
 	encode := base64.StdEncoding.EncodeToString
-	one, two := encode(secret(1)), encode(secret(2))
+	one, two := encode(testSecret(1)), encode(testSecret(2))
 	for content, wrong := range map[string]string{
 		one + "\r\n\n" + two + "\n": "",
 		"\ufeff" + one + "\n" + two: "",
-		string(secret(200)):         "is not base64",
-		encode(secret(1)[1:]):       "31 bytes",
+		string(testSecret(200)):     "is not base64",
+		encode(testSecret(1)[1:]):   "31 bytes",
 		"\n\n":                      "is empty",
 		strings.Repeat(one+"\n", 4): "4 secrets",
 		"\xff\xfe" + strings.Join(strings.Split(one, ""), "\x00"): "UTF-16",
@@ -69,7 +69,7 @@ func TestReadSecrets_ReadsWhatKeygenWritesAndSaysWhatIsWrong(t *testing.T) {
 			t.Fatal(err)
 		}
 		switch got, err := ReadSecrets(file); {
-		case wrong == "" && (err != nil || !slices.EqualFunc(got, [][]byte{secret(1), secret(2)}, bytes.Equal)):
+		case wrong == "" && (err != nil || !slices.EqualFunc(got, [][]byte{testSecret(1), testSecret(2)}, bytes.Equal)):
 			t.Errorf("%q: %x, %v", content, got, err)
 		case wrong != "" && (err == nil || !strings.Contains(err.Error(), wrong) || !strings.Contains(err.Error(), file)):
 			t.Errorf("%q: error %v, want %q", content, err, wrong)
@@ -78,7 +78,7 @@ func TestReadSecrets_ReadsWhatKeygenWritesAndSaysWhatIsWrong(t *testing.T) {
 }
 
 // rawDial opens a TLS connection as a stranger would.
-func rawDial(ctx context.Context, l *lab, from string, to *Cluster, cfg *tls.Config) error {
+func rawDial(ctx context.Context, l *testFleet, from string, to *Cluster, cfg *tls.Config) error {
 	raw, err := l.net.Host(from).Dial(ctx, to.Addr())
 	if err != nil {
 		return err
@@ -92,12 +92,12 @@ func rawDial(ctx context.Context, l *lab, from string, to *Cluster, cfg *tls.Con
 	return err
 }
 
-func TestTLS_RefusesWhoOffersNoProtocolNoCertificateOrOldTLS(t *testing.T) {
+func TestTLS_RefusesClientsWithoutProtocolCertificateOrTLS13(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		c := l.start(0)
-		defer l.end()
-		sec := forged(t, "default", secret(1))
+		l := newTestFleet(t)
+		c := l.startNode(0)
+		defer l.closeAll()
+		sec := testKeyring(t, "default", testSecret(1))
 		good := func() *tls.Config {
 			return &tls.Config{
 				InsecureSkipVerify: true, Certificates: []tls.Certificate{sec.leaf},
@@ -109,7 +109,7 @@ func TestTLS_RefusesWhoOffersNoProtocolNoCertificateOrOldTLS(t *testing.T) {
 			"another protocol": func(c *tls.Config) { c.NextProtos = []string{"h2"} },
 			"no certificate":   func(c *tls.Config) { c.Certificates = nil },
 			"TLS 1.2":          func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 },
-			"another key":      func(c *tls.Config) { c.Certificates = []tls.Certificate{forged(t, "default", secret(2)).leaf} },
+			"another key":      func(c *tls.Config) { c.Certificates = []tls.Certificate{testKeyring(t, "default", testSecret(2)).leaf} },
 		} {
 			cfg := good()
 			change(cfg)
@@ -132,12 +132,12 @@ func TestTLS_RefusesWhoOffersNoProtocolNoCertificateOrOldTLS(t *testing.T) {
 
 // With 2,000 idle strangers on the peer's own address, refusing newcomers
 // failed every fresh dial of the peer's.
-func TestStrangers_DoNotKeepAPeerOfTheSameAddressOut(t *testing.T) {
+func TestUnauthenticatedConns_DoNotLockOutAPeerAtTheSameAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(2)
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(2, nodes...) })
+		l := newTestFleet(t)
+		nodes := l.startNodes(2)
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		host := nodes[1].transport.network
 		stop := make(chan struct{})
 		defer close(stop)
@@ -161,17 +161,17 @@ func TestStrangers_DoNotKeepAPeerOfTheSameAddressOut(t *testing.T) {
 		for range 20 {
 			time.Sleep(rand.N(time.Second))
 			nodes[1].client.Load().CloseIdleConnections()
-			if ask(t.Context(), nodes[1], nodes[0], "x") != nil {
+			if postAndCheck(t.Context(), nodes[1], nodes[0], "x") != nil {
 				failed++
 			}
-			books := &nodes[0].transport.strangers
-			books.mu.Lock()
-			n := len(books.all)
-			books.mu.Unlock()
-			if n > maxStrangersEach {
+			pending := &nodes[0].transport.unauthenticated
+			pending.mu.Lock()
+			n := len(pending.all)
+			pending.mu.Unlock()
+			if n > maxUnauthenticatedPerAddr {
 				t.Fatalf("%d strangers of one address", n)
 			}
-			if n >= maxStrangersEach-1 { // the fresh dial has just freed its slot
+			if n >= maxUnauthenticatedPerAddr-1 { // the fresh dial has just freed its slot
 				full++
 			}
 		}
@@ -182,24 +182,24 @@ func TestStrangers_DoNotKeepAPeerOfTheSameAddressOut(t *testing.T) {
 }
 
 // A large fleet that needs a token calls its leader all at once.
-func TestStrangers_AMemberThatIsCrowdedOutCallsAgain(t *testing.T) {
+func TestUnauthenticatedConns_AnEvictedMemberRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newTestFleet(t)
 		l.net.SetLatency(10 * time.Millisecond)
-		nodes := l.fleet(2)
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(2, nodes...) })
+		nodes := l.startNodes(2)
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		for _, later := range []time.Duration{time.Millisecond, 15 * time.Millisecond} { // before and after the caller's handshake ends
 			nodes[1].client.Load().CloseIdleConnections()
-			for i := range maxStrangers {
+			for i := range maxUnauthenticated {
 				time.AfterFunc(later, func() {
-					if c, err := l.net.Host(ip(100+i)).Dial(t.Context(), nodes[0].Addr()); err == nil {
+					if c, err := l.net.Host(nodeIP(100+i)).Dial(t.Context(), nodes[0].Addr()); err == nil {
 						time.Sleep(5 * time.Millisecond)
 						_ = c.Close()
 					}
 				})
 			}
-			if err := ask(t.Context(), nodes[1], nodes[0], "x"); err != nil {
+			if err := postAndCheck(t.Context(), nodes[1], nodes[0], "x"); err != nil {
 				t.Errorf("the others come %v later: %v", later, err)
 			}
 			time.Sleep(time.Second)
@@ -207,15 +207,15 @@ func TestStrangers_AMemberThatIsCrowdedOutCallsAgain(t *testing.T) {
 	})
 }
 
-func TestStrangers_OldestOfTheNewcomersAddressIsEvicted(t *testing.T) {
-	var s strangers
-	at := func(i int) netip.Addr { return netip.MustParseAddr(ip(i)) }
-	add := func(i int) (w, evicted *wire) {
-		w = &wire{from: at(i)}
+func TestUnauthenticatedConns_EvictTheOldestFromTheSameAddress(t *testing.T) {
+	var s unauthenticatedConns
+	at := func(i int) netip.Addr { return netip.MustParseAddr(nodeIP(i)) }
+	add := func(i int) (w, evicted *trackedConn) {
+		w = &trackedConn{from: at(i)}
 		return w, s.admit(w)
 	}
 	first, _ := add(0)
-	for range maxStrangersEach - 1 {
+	for range maxUnauthenticatedPerAddr - 1 {
 		if _, evicted := add(0); evicted != nil {
 			t.Fatal("evicted below the bound")
 		}
@@ -223,18 +223,18 @@ func TestStrangers_OldestOfTheNewcomersAddressIsEvicted(t *testing.T) {
 	if _, evicted := add(0); evicted != first {
 		t.Fatal("not the oldest of the address")
 	}
-	for i := 1; len(s.all) < maxStrangers; i++ {
+	for i := 1; len(s.all) < maxUnauthenticated; i++ {
 		add(i)
 	}
-	mine, _ := s.oldest(at(3)), 0
+	mine, _ := s.oldestFrom(at(3)), 0
 	if _, evicted := add(3); evicted != mine {
 		t.Fatal("full: not the oldest of the newcomer's address")
 	}
-	busiest := s.oldest(at(0))
+	busiest := s.oldestFrom(at(0))
 	if _, evicted := add(999); evicted != busiest {
 		t.Fatal("full: not of the busiest address")
 	}
-	if len(s.all) != maxStrangers {
+	if len(s.all) != maxUnauthenticated {
 		t.Fatalf("%d strangers", len(s.all))
 	}
 	for len(s.all) > 0 {
@@ -245,69 +245,69 @@ func TestStrangers_OldestOfTheNewcomersAddressIsEvicted(t *testing.T) {
 	}
 }
 
-func TestHolders_AreBoundedEachAndReleased(t *testing.T) {
-	var h holders
-	admit := func(w *wire, id string) bool { _, ok := h.admit(w, id); return ok }
-	var list []*wire
-	for range maxHeld {
-		w := &wire{}
+func TestPeerConns_AreBoundedPerPeerAndReleased(t *testing.T) {
+	var h peerConns
+	admit := func(w *trackedConn, id string) bool { _, ok := h.admit(w, id); return ok }
+	var list []*trackedConn
+	for range maxInboundPerPeer {
+		w := &trackedConn{}
 		if !admit(w, "a") {
 			t.Fatal("refused below the bound")
 		}
 		list = append(list, w)
 	}
-	if admit(&wire{}, "a") {
+	if admit(&trackedConn{}, "a") {
 		t.Fatal("admitted above the bound")
 	}
-	if !admit(&wire{epoch: 1}, "b") {
+	if !admit(&trackedConn{epoch: 1}, "b") {
 		t.Fatal("one peer keeps another out")
 	}
-	if !admit(&wire{epoch: 1, from: netip.MustParseAddr("10.0.0.1")}, "a") {
+	if !admit(&trackedConn{epoch: 1, from: netip.MustParseAddr("10.0.0.1")}, "a") {
 		t.Fatal("who takes a peer's id keeps it out")
 	}
-	if n := len(h.before(1)); n != maxHeld {
+	if n := len(h.olderThan(1)); n != maxInboundPerPeer {
 		t.Fatalf("%d of an older ring", n)
 	}
 	for _, w := range list {
 		h.release(w)
 		h.release(w)
 	}
-	if h.all != 2 || len(h.by) != 2 {
-		t.Fatalf("left: %d, %v", h.all, h.by)
+	if h.total != 2 || len(h.byPeer) != 2 {
+		t.Fatalf("left: %d, %v", h.total, h.byPeer)
 	}
 }
 
-func TestHolders_WhoInventsInstancesMakesRoom(t *testing.T) {
-	var h holders
-	peer, thief := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
-	h.admit(&wire{from: peer}, "peer")
-	for range maxHeldTotal + 100 {
-		h.admit(&wire{from: thief}, newID())
+func TestPeerConns_EvictFromTheBusiestAddress(t *testing.T) {
+	var h peerConns
+	peer, rogue := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
+	h.admit(&trackedConn{from: peer}, "peer")
+	for range maxInboundTotal + 100 {
+		h.admit(&trackedConn{from: rogue}, newID())
 	}
-	evict, ok := h.admit(&wire{from: peer}, "another")
-	if !ok || evict == nil || evict.from != thief || h.all != maxHeldTotal {
-		t.Errorf("admitted %v, %v has to go, %d are there", ok, evict, h.all)
+	evict, ok := h.admit(&trackedConn{from: peer}, "another")
+	if !ok || evict == nil || evict.from != rogue || h.total != maxInboundTotal {
+		t.Errorf("admitted %v, %v has to go, %d are there", ok, evict, h.total)
 	}
-	if len(h.by[holder{"peer", peer}]) != 1 {
+	if len(h.byPeer[peerConnKey{"peer", peer}]) != 1 {
 		t.Error("a peer had to go for the thief")
 	}
 }
 
-// slowly answers every tenth request after half a second: a hard close would cut
+// sometimesSlowHandler answers every tenth request after half a second: a hard close would cut
 // it off.
-func slowly() http.Handler {
+func sometimesSlowHandler() http.Handler {
 	var answers atomic.Int64
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if answers.Add(1)%10 == 0 {
 			time.Sleep(500 * time.Millisecond)
 		}
-		answer(w, r)
+		echoHandler(w, r)
 	})
 }
 
-// keepAsking has every node ask every other until stop, which returns how many
+// startRequestLoad has every node ask every other until stop, which returns how many
 // requests there were. None of them may fail.
-func keepAsking(t *testing.T, nodes []*Cluster) (stop func() int64) {
+func startRequestLoad(t *testing.T, nodes []*Cluster) (stop func() int64) {
 	t.Helper()
 	end, sent := make(chan struct{}), atomic.Int64{}
 	var wg sync.WaitGroup
@@ -320,7 +320,7 @@ func keepAsking(t *testing.T, nodes []*Cluster) (stop func() int64) {
 				case <-time.After(80 * time.Millisecond):
 				}
 				to := nodes[(i+1+n%(len(nodes)-1))%len(nodes)]
-				if err := ask(t.Context(), from, to, "x"); err != nil {
+				if err := postAndCheck(t.Context(), from, to, "x"); err != nil {
 					t.Errorf("request %d: %v", sent.Load(), err)
 					return
 				}
@@ -335,11 +335,11 @@ func keepAsking(t *testing.T, nodes []*Cluster) (stop func() int64) {
 	}
 }
 
-// rotate takes a fleet from secret 1 to secret 2 in the three steps of the
+// rotateSecrets takes a fleet from secret 1 to secret 2 in the three steps of the
 // runbook.
-func rotate(t *testing.T, nodes []*Cluster) {
+func rotateSecrets(t *testing.T, nodes []*Cluster) {
 	t.Helper()
-	for _, ring := range [][][]byte{{secret(1), secret(2)}, {secret(2), secret(1)}, {secret(2)}} {
+	for _, ring := range [][][]byte{{testSecret(1), testSecret(2)}, {testSecret(2), testSecret(1)}, {testSecret(2)}} {
 		for _, c := range nodes {
 			if err := c.SetSecrets(ring); err != nil {
 				t.Fatal(err)
@@ -352,19 +352,19 @@ func rotate(t *testing.T, nodes []*Cluster) {
 
 func TestRotation_LosesNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(3, func(c *Config) { c.Handler = slowly() })
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(3, nodes...) })
-		stop := keepAsking(t, nodes)
-		rotate(t, nodes)
+		l := newTestFleet(t)
+		nodes := l.startNodes(3, func(c *Config) { c.Handler = sometimesSlowHandler() })
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, nodes...) })
+		stop := startRequestLoad(t, nodes)
+		rotateSecrets(t, nodes)
 		if n := stop(); n < 500 {
 			t.Fatalf("only %d requests", n)
 		}
-		if err := see(3, nodes...); err != nil {
+		if err := checkMemberCount(3, nodes...); err != nil {
 			t.Error(err)
 		}
-		want := fmt.Sprint([]Fingerprint{forged(t, "default", secret(2)).fingerprints[0]})
+		want := fmt.Sprint([]Fingerprint{testKeyring(t, "default", testSecret(2)).fingerprints[0]})
 		for _, c := range nodes {
 			for _, m := range c.Members() {
 				if got := fmt.Sprint(m.Meta.Fingerprints); got != want {
@@ -373,9 +373,9 @@ func TestRotation_LosesNoRequest(t *testing.T) {
 			}
 		}
 		// The old key is worth nothing now, on old connections or new ones.
-		late := l.start(3, func(c *Config) { c.Secrets = [][]byte{secret(1)} })
+		late := l.startNode(3, func(c *Config) { c.Secrets = [][]byte{testSecret(1)} })
 		time.Sleep(time.Minute)
-		if err := errors.Join(see(3, nodes...), see(1, late)); err != nil {
+		if err := errors.Join(checkMemberCount(3, nodes...), checkMemberCount(1, late)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -383,21 +383,21 @@ func TestRotation_LosesNoRequest(t *testing.T) {
 
 func TestCIDRs_RefuseAndNameTheSetting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		var log lines
-		first := l.start(0, func(c *Config) {
+		l := newTestFleet(t)
+		var log logBuffer
+		first := l.startNode(0, func(c *Config) {
 			c.AllowedCIDRs = []netip.Prefix{netip.MustParsePrefix("10.0.0.1/32"), netip.MustParsePrefix("10.0.0.2/32")}
 			c.Log = log.logger()
 		})
-		second := l.start(1)
-		third := l.start(2)
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(2, first) })
+		second := l.startNode(1)
+		third := l.startNode(2)
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, first) })
 		time.Sleep(time.Minute)
-		if err := errors.Join(see(2, first), see(3, second)); err != nil {
+		if err := errors.Join(checkMemberCount(2, first), checkMemberCount(3, second)); err != nil {
 			t.Error(err)
 		}
-		if err := ask(t.Context(), third, first, "x"); err == nil {
+		if err := postAndCheck(t.Context(), third, first, "x"); err == nil {
 			t.Error("answered from outside of AllowedCIDRs")
 		}
 		if n := log.count("setting=AllowedCIDRs"); n != 1 {
@@ -409,22 +409,22 @@ func TestCIDRs_RefuseAndNameTheSetting(t *testing.T) {
 	})
 }
 
-func TestPackets_OfStrangersAreDroppedSilentlyAndCounted(t *testing.T) {
+func TestPackets_InvalidOnesAreDroppedSilentlyAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		var log lines
-		c := l.start(0, func(cfg *Config) { cfg.Log = log.logger() })
-		defer l.end()
+		l := newTestFleet(t)
+		var log logBuffer
+		c := l.startNode(0, func(cfg *Config) { cfg.Log = log.logger() })
+		defer l.closeAll()
 		time.Sleep(time.Second)
 		before := log.String()
-		stranger := l.net.Host("10.9.9.9")
-		p, err := stranger.ListenPacket(t.Context(), netip.AddrPort{})
+		outsider := l.net.Host("10.9.9.9")
+		p, err := outsider.ListenPacket(t.Context(), netip.AddrPort{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		to := net.UDPAddrFromAddrPort(c.Addr())
-		other := forged(t, "default", secret(2))
-		bad := forged(t, "default", secret(1))
+		other := testKeyring(t, "default", testSecret(2))
+		bad := testKeyring(t, "default", testSecret(1))
 		for range 300 {
 			_, _ = p.WriteTo([]byte("garbage that is longer than the overhead of a packet"), to)
 			_, _ = p.WriteTo(other.sealPacket([]byte("\x00x")), to)
@@ -440,12 +440,12 @@ func TestPackets_OfStrangersAreDroppedSilentlyAndCounted(t *testing.T) {
 	})
 }
 
-func TestRotation_AnswersOnOldConnectionsAskToCloseThem(t *testing.T) {
+func TestRotation_ResponsesCloseOldConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(2)
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(2, nodes...) })
+		l := newTestFleet(t)
+		nodes := l.startNodes(2)
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		closes := func() bool {
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "/x", nil)
 			if err != nil {
@@ -464,7 +464,7 @@ func TestRotation_AnswersOnOldConnectionsAskToCloseThem(t *testing.T) {
 				t.Fatal("a connection is not kept")
 			}
 		}
-		if err := nodes[1].SetSecrets([][]byte{secret(1), secret(2)}); err != nil {
+		if err := nodes[1].SetSecrets([][]byte{testSecret(1), testSecret(2)}); err != nil {
 			t.Fatal(err)
 		}
 		if !closes() {
@@ -479,11 +479,11 @@ func TestRotation_AnswersOnOldConnectionsAskToCloseThem(t *testing.T) {
 
 func TestDial_ChecksWhichInstanceAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(2)
-		defer l.end()
+		l := newTestFleet(t)
+		nodes := l.startNodes(2)
+		defer l.closeAll()
 		to := nodes[1].Self()
-		for want, wrong := range map[string]error{to.ID: nil, "": nil, newID(): errOther} {
+		for want, wrong := range map[string]error{to.ID: nil, "": nil, newID(): errOtherInstance} {
 			for _, protocol := range []string{alpnGossip, alpnHTTP} {
 				c, _, err := nodes[0].transport.dial(t.Context(), to.Addr, protocol, want)
 				if !errors.Is(err, wrong) {

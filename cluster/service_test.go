@@ -13,33 +13,33 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// records is a name server: what it says of each name, by the type of the question.
-type records map[dnsmessage.Question][]dnsmessage.ResourceBody
+// fakeDNS is a name server: what it says of each name, by the type of the question.
+type fakeDNS map[dnsmessage.Question][]dnsmessage.ResourceBody
 
-func question(name string, kind dnsmessage.Type) dnsmessage.Question {
+func dnsQuestion(name string, kind dnsmessage.Type) dnsmessage.Question {
 	return dnsmessage.Question{Name: dnsmessage.MustNewName(name), Type: kind, Class: dnsmessage.ClassINET}
 }
 
 // network returns the machine's, with names from r alone.
-func (r records) network(t *testing.T) machine {
-	return machine{&net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+func (r fakeDNS) network(t *testing.T) systemNetwork {
+	return systemNetwork{&net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		client, server := net.Pipe()
 		t.Cleanup(func() { _ = client.Close() })
 		go func() {
 			defer func() { _ = server.Close() }()
-			for r.answer(server) == nil {
+			for r.serveQuery(server) == nil {
 			}
 		}()
 		return client, nil
 	}}}
 }
 
-// node returns one that has yet to start.
-func (r records) node(t *testing.T, peers ...string) *Cluster {
+// newNode returns one that has yet to start.
+func (r fakeDNS) newNode(t *testing.T, peers ...string) *Cluster {
 	t.Helper()
 	c, err := New(Config{
-		BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{secret(1)},
-		Keys: []string{keyOf(1)}, MAC: credentials, Network: r.network(t),
+		BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{testSecret(1)},
+		Keys: []string{testKey(1)}, MAC: allCredentials, Network: r.network(t),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -48,8 +48,8 @@ func (r records) node(t *testing.T, peers ...string) *Cluster {
 	return c
 }
 
-// answer takes one question, as DNS has it over streams: two bytes of length first.
-func (r records) answer(conn net.Conn) error {
+// serveQuery takes one question, as DNS has it over streams: two bytes of length first.
+func (r fakeDNS) serveQuery(conn net.Conn) error {
 	var size [2]byte
 	if _, err := io.ReadFull(conn, size[:]); err != nil {
 		return err
@@ -79,52 +79,52 @@ func (r records) answer(conn net.Conn) error {
 	return err
 }
 
-func srv(host string, port uint16) dnsmessage.ResourceBody {
+func srvRecord(host string, port uint16) dnsmessage.ResourceBody {
 	return &dnsmessage.SRVResource{Target: dnsmessage.MustNewName(host), Port: port}
 }
 
-func TestPeers_OfAServiceAreWhereItsRecordsSay(t *testing.T) {
+func TestPeers_AreFoundThroughSRVRecords(t *testing.T) {
 	first := realNode(t)
-	dns := records{
-		question("_gossip._tcp.fleet.example.", dnsmessage.TypeSRV): {srv("gone.fleet.example.", 7946), srv("first.fleet.example.", first.Addr().Port())},
-		question("first.fleet.example.", dnsmessage.TypeA):          {&dnsmessage.AResource{A: [4]byte{127, 0, 0, 1}}},
+	dns := fakeDNS{
+		dnsQuestion("_gossip._tcp.fleet.example.", dnsmessage.TypeSRV): {srvRecord("gone.fleet.example.", 7946), srvRecord("first.fleet.example.", first.Addr().Port())},
+		dnsQuestion("first.fleet.example.", dnsmessage.TypeA):          {&dnsmessage.AResource{A: [4]byte{127, 0, 0, 1}}},
 	}
-	second := dns.node(t, "_gossip._tcp.fleet.example.")
+	second := dns.newNode(t, "_gossip._tcp.fleet.example.")
 	if err := second.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, func() error { return see(2, first, second) })
+	eventually(t, func() error { return checkMemberCount(2, first, second) })
 }
 
-func TestLookup_OfAServiceIsBounded(t *testing.T) {
+func TestLookupName_BoundsSRVRecords(t *testing.T) {
 	const name = "_gossip._tcp.fleet.example."
 	first := netip.MustParseAddrPort("10.0.0.1:1")
 	host := []dnsmessage.ResourceBody{&dnsmessage.AResource{A: [4]byte{10, 0, 0, 1}}}
 	var many []dnsmessage.ResourceBody
-	for port := range uint16(2 * maxTargets) {
-		many = append(many, srv("a.example.", port+1))
+	for port := range uint16(2 * maxJoinTargets) {
+		many = append(many, srvRecord("a.example.", port+1))
 	}
 	for what, tt := range map[string]struct {
 		records []dnsmessage.ResourceBody
 		want    int
 		fails   bool
 	}{
-		"one instance under two names":  {[]dnsmessage.ResourceBody{srv("a.example.", 1), srv("b.example.", 1)}, 1, false},
-		"more records than anybody has": {many, maxTargets, false},
-		"a service that is a service":   {[]dnsmessage.ResourceBody{srv(name, 1)}, 0, true},
-		"no such service":               {[]dnsmessage.ResourceBody{srv(".", 0)}, 0, false},
+		"one instance under two names":  {[]dnsmessage.ResourceBody{srvRecord("a.example.", 1), srvRecord("b.example.", 1)}, 1, false},
+		"more records than anybody has": {many, maxJoinTargets, false},
+		"a service that is a service":   {[]dnsmessage.ResourceBody{srvRecord(name, 1)}, 0, true},
+		"no such service":               {[]dnsmessage.ResourceBody{srvRecord(".", 0)}, 0, false},
 		"no records":                    {nil, 0, true},
 	} {
 		t.Run(what, func(t *testing.T) {
-			dns := records{
-				question(name, dnsmessage.TypeSRV):       tt.records,
-				question("a.example.", dnsmessage.TypeA): host,
-				question("b.example.", dnsmessage.TypeA): host,
+			dns := fakeDNS{
+				dnsQuestion(name, dnsmessage.TypeSRV):       tt.records,
+				dnsQuestion("a.example.", dnsmessage.TypeA): host,
+				dnsQuestion("b.example.", dnsmessage.TypeA): host,
 			}
-			c := dns.node(t)
+			c := dns.newNode(t)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
-			found, err := c.lookup(ctx, name)
+			found, err := c.lookupName(ctx, name)
 			if len(found) != tt.want || (err != nil) != tt.fails || errors.Is(err, context.DeadlineExceeded) {
 				t.Fatalf("%d addresses, %v", len(found), err)
 			}

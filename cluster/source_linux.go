@@ -11,9 +11,9 @@ const (
 	ipv6PreferPublic    = 2
 )
 
-// lastingSource asks for a source address that lasts. Of IPv6 the kernel may
+// preferStableSource asks for a source address that lasts. Of IPv6 the kernel may
 // prefer a temporary one (RFC 8981), which is another one every day.
-func lastingSource(network, _ string, c syscall.RawConn) error {
+func preferStableSource(network, _ string, c syscall.RawConn) error {
 	if !strings.HasSuffix(network, "6") {
 		return nil
 	}

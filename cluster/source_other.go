@@ -4,5 +4,5 @@ package cluster
 
 import "syscall"
 
-// lastingSource takes the address that the system chooses.
-func lastingSource(string, string, syscall.RawConn) error { return nil }
+// preferStableSource takes the address that the system chooses.
+func preferStableSource(string, string, syscall.RawConn) error { return nil }

@@ -47,15 +47,15 @@ func (c *Cluster) Status() Status {
 		Cluster:      c.cfg.ClusterName,
 		Self:         c.memberStatus(c.Self()),
 		Joined:       c.hasJoined(),
-		Unreachable:  c.unreachable(),
-		Fingerprints: inWords(c.transport.sec.Load().fingerprints),
+		Unreachable:  c.reachabilityProblems(),
+		Fingerprints: formatFingerprints(c.transport.keyring.Load().fingerprints),
 		Secured:      len(c.cfg.Secrets) > 0,
-		Refused:      c.metrics.seen.counts(),
+		Refused:      c.metrics.totals.counts(),
 	}
 	for _, m := range c.Members() {
 		s.Members = append(s.Members, c.memberStatus(m))
 	}
-	s.Lost = c.past.lost(c.Members())
+	s.Lost = c.departed.lostStatus(c.Members())
 	c.joinMu.Lock()
 	defer c.joinMu.Unlock()
 	if c.joinErr != nil {
@@ -74,10 +74,10 @@ const (
 // Trouble says in a word and in a sentence why this node shares nothing, or not
 // with everybody; the word is empty where all is well.
 func (c *Cluster) Trouble() (state, reason string) {
-	if err := c.boundErr(); err != nil {
-		return StateUnbound, err.Error() + swarm(err, c.bind.Port())
+	if err := c.lastBindError(); err != nil {
+		return StateUnbound, err.Error() + dockerSwarmHint(err, c.bind.Port())
 	}
-	if list := c.unreachable(); len(list) > 0 {
+	if list := c.reachabilityProblems(); len(list) > 0 {
 		return StateUnreachable, strings.Join(list, "; ")
 	}
 	if len(c.Members()) > 1 && c.hasJoined() {
@@ -92,11 +92,11 @@ func (c *Cluster) Trouble() (state, reason string) {
 		return StateAlone, "Gossip.Peers is empty and no other instance has joined"
 	case c.hasJoined():
 		return StateAlone, "no other instance answers any more"
-	case c.joinErr != nil && strings.Contains(c.joinErr.Error(), errKey.Error()): // memberlist does not wrap
-		return StateAlone, "no other instance has answered yet; one has another secret key or cluster name" + c.transport.sec.Load().encoded
+	case c.joinErr != nil && strings.Contains(c.joinErr.Error(), errWrongKey.Error()): // memberlist does not wrap
+		return StateAlone, "no other instance has answered yet; one has another secret key or cluster name" + c.transport.keyring.Load().base64Hint
 	}
-	if seen, _ := netutil.Trouble(c.joinErr, "Gossip.Peers"); seen != "" {
-		return StateAlone, "no other instance has answered yet; " + seen
+	if cause, _ := netutil.Trouble(c.joinErr, "Gossip.Peers"); cause != "" {
+		return StateAlone, "no other instance has answered yet; " + cause
 	}
 	return StateAlone, "no other instance has answered yet"
 }
@@ -104,14 +104,14 @@ func (c *Cluster) Trouble() (state, reason string) {
 func (c *Cluster) memberStatus(m Member) MemberStatus {
 	return MemberStatus{
 		ID: m.ID, Name: m.Name, Addr: m.Addr.String(), State: "alive", Version: m.Meta.Version, Note: m.Meta.Note,
-		Fingerprints: inWords(m.Meta.Fingerprints),
+		Fingerprints: formatFingerprints(m.Meta.Fingerprints),
 		Protocol:     [2]uint8{m.Meta.ProtocolMin, m.Meta.ProtocolMax},
 		RTTMillis:    float64(c.RTT(m.ID).Microseconds()) / 1000,
 	}
 }
 
-// swarm names who else uses the default port.
-func swarm(err error, port uint16) string {
+// dockerSwarmHint names who else uses the default port.
+func dockerSwarmHint(err error, port uint16) string {
 	if port == defaultPort && errors.Is(err, syscall.EADDRINUSE) {
 		return " (Docker Swarm uses port 7946 as well: set Gossip.BindPort, and the port in Gossip.Peers)"
 	}

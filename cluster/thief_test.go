@@ -10,8 +10,8 @@ import (
 	"orthanc-oauth/internal/testkit/roguepeer"
 )
 
-// lies are what a thief of the secret gossips about a member.
-var lies = map[string]func(m Member) roguepeer.Lie{
+// forgeries are what a thief of the secret gossips about a member.
+var forgeries = map[string]func(m Member) roguepeer.Lie{
 	"it is gone": func(m Member) roguepeer.Lie { return roguepeer.Gone(m.ID) },
 	"it is elsewhere": func(m Member) roguepeer.Lie {
 		return roguepeer.Is(m.ID, netip.MustParseAddrPort("10.0.9.9:7946"), m.Meta.encode())
@@ -21,16 +21,16 @@ var lies = map[string]func(m Member) roguepeer.Lie{
 	},
 }
 
-// lie has a thief gossip about all nodes to all nodes, until the returned function is
+// startForging has a thief gossip about all nodes to all nodes, until the returned function is
 // called.
-func (l *lab) lie(what ...string) (end func()) {
+func (l *testFleet) startForging(kinds ...string) (end func()) {
 	l.t.Helper()
 	at := netip.MustParseAddrPort("10.0.8.8:7946")
 	conn, err := l.net.Host(at.Addr().String()).ListenPacket(l.t.Context(), at)
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	thief, err := roguepeer.New(conn, secret(1), "default")
+	rogue, err := roguepeer.New(conn, testSecret(1), "default")
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -38,14 +38,14 @@ func (l *lab) lie(what ...string) (end func()) {
 	var all []roguepeer.Lie
 	for _, c := range l.nodes {
 		to = append(to, c.Addr())
-		for _, name := range what {
-			all = append(all, lies[name](c.Self()))
+		for _, name := range kinds {
+			all = append(all, forgeries[name](c.Self()))
 		}
 	}
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		thief.Repeat(stop, to, all...)
+		rogue.Repeat(stop, to, all...)
 	}()
 	return func() {
 		close(stop)
@@ -54,14 +54,14 @@ func (l *lab) lie(what ...string) (end func()) {
 	}
 }
 
-// wrongViews looks for a minute at whom each node has in the order of a key, and
+// countWrongViews looks for a minute at whom each node has in the order of a key, and
 // counts where somebody is missing.
-func wrongViews(nodes []*Cluster) (wrong, all int) {
+func countWrongViews(nodes []*Cluster) (wrong, all int) {
 	for range 240 {
 		time.Sleep(250 * time.Millisecond)
 		for _, c := range nodes {
 			all++
-			if order := c.Order(keyOf(1)); len(order) != len(nodes) || !order[len(nodes)-1].Proven(keyOf(1)) {
+			if order := c.Order(testKey(1)); len(order) != len(nodes) || !order[len(nodes)-1].Proven(testKey(1)) {
 				wrong++
 			}
 		}
@@ -69,23 +69,23 @@ func wrongViews(nodes []*Cluster) (wrong, all int) {
 	return wrong, all
 }
 
-func TestThief_CannotSayOfAMemberWhatItDoesNotSayItself(t *testing.T) {
+func TestRoguePeer_CannotOverrideAMembersOwnState(t *testing.T) {
 	all := [][]string{{"it is gone"}, {"it is elsewhere"}, {"it has no credentials"}, {"it is gone", "it is elsewhere", "it has no credentials"}}
-	for _, what := range all {
-		t.Run(fmt.Sprint(what), func(t *testing.T) {
+	for _, kinds := range all {
+		t.Run(fmt.Sprint(kinds), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLab(t)
-				nodes := l.fleet(5)
-				defer l.end()
-				within(t, 5*time.Second, func() error { return see(5, nodes...) })
-				defer l.lie(what...)()
-				if wrong, all := wrongViews(nodes); wrong > 0 {
+				l := newTestFleet(t)
+				nodes := l.startNodes(5)
+				defer l.closeAll()
+				waitFor(t, 5*time.Second, func() error { return checkMemberCount(5, nodes...) })
+				defer l.startForging(kinds...)()
+				if wrong, all := countWrongViews(nodes); wrong > 0 {
 					t.Errorf("%d of %d views are wrong", wrong, all)
 				}
-				l.net.Host(ip(4)) // a crash is still seen
-				within(t, 15*time.Second, func() error {
+				l.net.Host(nodeIP(4)) // a crash is still seen
+				waitFor(t, 15*time.Second, func() error {
 					for _, c := range nodes[:4] {
-						if n := len(c.Order(keyOf(1))); n != 4 {
+						if n := len(c.Order(testKey(1))); n != 4 {
 							return fmt.Errorf("%s has %d in the order", c.Self().Name, n)
 						}
 					}
@@ -96,31 +96,31 @@ func TestThief_CannotSayOfAMemberWhatItDoesNotSayItself(t *testing.T) {
 	}
 }
 
-// TestThief_CannotKeepNewcomersOut: the thief says that they are gone before anybody
+// TestRoguePeer_CannotKeepNewcomersOut: the thief says that they are gone before anybody
 // has heard of them.
-func TestThief_CannotKeepNewcomersOut(t *testing.T) {
+func TestRoguePeer_CannotKeepNewcomersOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		old := l.fleet(3)
-		defer l.end()
-		within(t, 5*time.Second, func() error { return see(3, old...) })
-		l.start(3)
-		l.start(4)
-		defer l.lie("it is gone")()
-		within(t, 15*time.Second, func() error { return see(5, l.nodes...) })
-		if wrong, all := wrongViews(l.nodes); wrong > 0 {
+		l := newTestFleet(t)
+		old := l.startNodes(3)
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, old...) })
+		l.startNode(3)
+		l.startNode(4)
+		defer l.startForging("it is gone")()
+		waitFor(t, 15*time.Second, func() error { return checkMemberCount(5, l.nodes...) })
+		if wrong, all := countWrongViews(l.nodes); wrong > 0 {
 			t.Errorf("%d of %d views are wrong", wrong, all)
 		}
 	})
 }
 
-// TestThief_CannotHideWhoAnswers: nodes that were told to be gone until their incarnation
+// TestRoguePeer_CannotHideAMemberThatResponds: nodes that were told to be gone until their incarnation
 // began again at 0 are nobody to a newcomer's memberlist. It still has who answers.
-func TestThief_CannotHideWhoAnswers(t *testing.T) {
+func TestRoguePeer_CannotHideAMemberThatResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t)
-		nodes := l.fleet(2, func(cfg *Config) { cfg.Peers = nil })
-		defer l.end()
+		l := newTestFleet(t)
+		nodes := l.startNodes(2, func(cfg *Config) { cfg.Peers = nil })
+		defer l.closeAll()
 		c, err := nodes[1].transport.DialTimeout(nodes[0].Addr().String(), time.Second)
 		if err != nil {
 			t.Fatal(err)
@@ -128,20 +128,20 @@ func TestThief_CannotHideWhoAnswers(t *testing.T) {
 		if err := c.Close(); err != nil { // without a word of gossip
 			t.Fatal(err)
 		}
-		within(t, 5*time.Second, func() error { return see(2, nodes...) })
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 	})
 }
 
-func FuzzIntroduction(f *testing.F) {
+func FuzzParseMemberHeader(f *testing.F) {
 	self := Member{ID: newID(), Addr: netip.MustParseAddrPort("10.0.0.1:7946"), Meta: Meta{Name: "a", ProtocolMin: 1, ProtocolMax: 1}}
-	f.Add(self.introduction())
+	f.Add(self.encodeHeader())
 	f.Add("10.0.0.1:7946 ")
 	f.Fuzz(func(t *testing.T, s string) {
-		m, err := parseIntroduction(self.ID, s)
+		m, err := parseMemberHeader(self.ID, s)
 		if err != nil {
 			return
 		}
-		if again, err := parseIntroduction(m.ID, m.introduction()); err != nil || !again.same(m) {
+		if again, err := parseMemberHeader(m.ID, m.encodeHeader()); err != nil || !again.sameAddrAndMeta(m) {
 			t.Errorf("%q: %+v became %+v, %v", s, m, again, err)
 		}
 	})

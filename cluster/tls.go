@@ -28,16 +28,16 @@ var (
 	// lets a client through that offers none at all.
 	errProtocol = errors.New("no common protocol")
 
-	// errOther says that another instance answered at a member's address: the
+	// errOtherInstance says that another instance answered at a member's address: the
 	// one we knew is gone.
-	errOther = errors.New("another instance answered at this address")
+	errOtherInstance = errors.New("another instance answered at this address")
 
 	// errSelf says that an address turned out to be our own.
 	errSelf = errors.New("this instance answered itself")
 )
 
 // serverTLS returns what the listener speaks under one state of the ring.
-func serverTLS(sec *security) *tls.Config {
+func serverTLS(sec *keyring) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{alpnGossip, alpnHTTP},
@@ -48,7 +48,7 @@ func serverTLS(sec *security) *tls.Config {
 			if cs.NegotiatedProtocol != alpnGossip && cs.NegotiatedProtocol != alpnHTTP {
 				return errProtocol
 			}
-			return sec.verify(cs.PeerCertificates, x509.ExtKeyUsageClientAuth)
+			return sec.verifyChain(cs.PeerCertificates, x509.ExtKeyUsageClientAuth)
 		},
 	}
 }
@@ -56,7 +56,7 @@ func serverTLS(sec *security) *tls.Config {
 // clientTLS returns what a dial of one protocol speaks. Which instance answered
 // is for dial to check once the handshake is done: an alert in the midst of it
 // would tell the other side that its key is wrong.
-func clientTLS(sec *security, protocol string) *tls.Config {
+func clientTLS(sec *keyring, protocol string) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		NextProtos:         []string{protocol},
@@ -68,20 +68,20 @@ func clientTLS(sec *security, protocol string) *tls.Config {
 			if cs.NegotiatedProtocol != protocol {
 				return errProtocol
 			}
-			return sec.verify(cs.PeerCertificates, x509.ExtKeyUsageServerAuth)
+			return sec.verifyChain(cs.PeerCertificates, x509.ExtKeyUsageServerAuth)
 		},
 	}
 }
 
-// meet shakes hands and returns which instance is at the other end, within its
+// handshake shakes hands and returns which instance is at the other end, within its
 // time, or closes the connection. That is the one that the leaf names, which only a
 // holder of the ring can have signed, or that proves itself.
-func (s *security) meet(ctx context.Context, c *tls.Conn, side string) (id string, err error) {
+func (s *keyring) handshake(ctx context.Context, c *tls.Conn, side string) (id string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	if err = c.HandshakeContext(ctx); err == nil {
-		if id = c.ConnectionState().PeerCertificates[0].Subject.CommonName; !s.derived {
-			id, err = s.exchange(ctx, c, side)
+		if id = c.ConnectionState().PeerCertificates[0].Subject.CommonName; !s.derivedCA {
+			id, err = s.exchangeProofs(ctx, c, side)
 		}
 	}
 	if err != nil {
@@ -92,27 +92,27 @@ func (s *security) meet(ctx context.Context, c *tls.Conn, side string) (id strin
 
 // roundTrips is how many a dial takes: one for TCP, one for TLS 1.3, one for the
 // proof.
-func (s *security) roundTrips() time.Duration {
-	if s.derived {
+func (s *keyring) roundTrips() time.Duration {
+	if s.derivedCA {
 		return 2
 	}
 	return 3
 }
 
-// refusal says in one word why a connection came to nothing, for metrics.
-func (s *security) refusal(err error) string {
+// refusalReason says in one word why a connection came to nothing, for metrics.
+func (s *keyring) refusalReason(err error) string {
 	var op *net.OpError
 	var ne net.Error
 	switch {
-	case errors.Is(err, errKey):
+	case errors.Is(err, errWrongKey):
 		return refusedKey
 	case errors.Is(err, errCertificate):
 		return refusedCertificate
-	case errors.As(err, &op) && op.Op == "remote error" && s.derived:
+	case errors.As(err, &op) && op.Op == "remote error" && s.derivedCA:
 		return refusedKey // an alert: the other side did not trust ours
 	case errors.As(err, &op) && op.Op == "remote error":
 		return refusedCertificate
-	case errors.Is(err, errSelf), errors.Is(err, errOther):
+	case errors.Is(err, errSelf), errors.Is(err, errOtherInstance):
 		return refusedInstance
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &ne) && ne.Timeout():
 		return refusedTimeout
