@@ -13,8 +13,8 @@ import (
 
 const docker0 = "172.17.0.1"
 
-// withDockerBridge gives nodes a bridge for containers, which every machine has under the
-// same address, in front of a public address.
+// withDockerBridge gives a node a public address and, listed before it, a container bridge, which
+// has the same address on every machine.
 func withDockerBridge(l *testFleet, i int) func(*Config) {
 	return func(c *Config) {
 		l.hosts[i] = l.net.Host(publicIP(i))
@@ -81,20 +81,22 @@ func TestAddress_IsTheOneThatPeersReachAndNotTheBridge(t *testing.T) {
 	}
 }
 
-// The addresses that nodes tell are wrong: whatever the reason, each says so.
+// If a node advertises a wrong address, every node must report it, whatever the mistake is.
 func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 	advertising := func(addr string) func(*Config) { return func(c *Config) { c.AdvertiseAddr = addr } }
 	for name, wrong := range map[string]struct {
 		advertise []string
 		says      [3]string
 	}{
-		// Each sees the others at its own address, or hears from them that it is wrong itself.
+		// Each node either sees the others at its own address, or learns from them that its address
+		// is wrong.
 		"all at the bridge": {[]string{docker0, docker0, docker0}, [3]string{docker0 + ":7946", docker0 + ":7946", docker0 + ":7946"}},
 		"two at one":        {[]string{"", publicIP(1), ""}, [3]string{"", "", ""}},
 		"one at another's":  {[]string{"", "", publicIP(1)}, [3]string{`"node-2" says it is at 141.14.1.2:7946`, "own address", `cannot call this node at 141.14.1.2:7946`}},
 		"one nowhere":       {[]string{"", "", "192.0.2.9"}, [3]string{"192.0.2.9:7946", "192.0.2.9:7946", "cannot call this node at 192.0.2.9:7946"}},
 	} {
-		// Over a slow link a member is called before gossip has told where it says it is.
+		// Over a slow link, a member is contacted before gossip has delivered its advertised
+		// address.
 		for _, latency := range []time.Duration{0, 500 * time.Millisecond} {
 			t.Run(fmt.Sprint(name, " ", latency), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -120,7 +122,7 @@ func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 						return nil
 					}
 					waitFor(t, time.Minute, noticed)
-					for range 15 { // and goes on saying so
+					for range 15 { // The report must persist.
 						time.Sleep(10 * time.Second)
 						if err := noticed(); err != nil {
 							t.Fatal(err)
@@ -135,8 +137,8 @@ func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 	}
 }
 
-// An instance that gossip does not know yet is called where it was heard from. That
-// works, and must not hide that nobody can call it where it says it is.
+// An instance that gossip does not know yet is contacted at the address that it connected from.
+// That works, but must not hide that its advertised address is unreachable.
 func TestAddress_ThatIsWrongIsNotHiddenByACallElsewhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)
@@ -177,7 +179,7 @@ func TestAddress_ReportOfAWrongAddressOutlastsTheReportersMembership(t *testing.
 	})
 }
 
-// What goes by is no reason to call anything wrong.
+// A transient fault must not be reported as a wrong address.
 func TestAddress_TransientFaultsAreNotReportedAsAWrongAddress(t *testing.T) {
 	for name, disrupt := range map[string]func(l *testFleet){
 		"restarted": func(l *testFleet) { l.startNode(2) },
@@ -247,7 +249,7 @@ func TestPeers_ListOfOnlyOwnAddressesIsReported(t *testing.T) {
 		if state, reason := c.Trouble(); state != StateAlone || !strings.Contains(reason, "own") {
 			t.Errorf("%s: %s", state, reason)
 		}
-		l.startNode(1) // which names this one
+		l.startNode(1) // Its peer list names the first node.
 		waitFor(t, 20*time.Second, func() error {
 			if state, reason := c.Trouble(); state != "" {
 				return fmt.Errorf("%s: %s", state, reason)
@@ -257,11 +259,11 @@ func TestPeers_ListOfOnlyOwnAddressesIsReported(t *testing.T) {
 	})
 }
 
-// The mistake that a first fleet is most likely to have is told apart from a firewall.
+// A wrong secret, the most likely mistake in a first fleet, must not look like a firewall problem.
 func TestTrouble_DistinguishesAWrongSecretFromNoResponse(t *testing.T) {
 	for own, advice := range map[string]string{
 		string(testSecret(9)): "cluster name",
-		base64.StdEncoding.EncodeToString(testSecret(1)) + "\n": "ReadSecrets", // the bytes of the key file
+		base64.StdEncoding.EncodeToString(testSecret(1)) + "\n": "ReadSecrets", // the undecoded content of the key file
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newTestFleet(t)

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// The first test of all: memberlist never heals a partition by itself.
+// memberlist never heals a partition by itself, so this depends on our rejoin loop.
 func TestCluster_HealsAfterALongPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)

@@ -14,49 +14,52 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Config is what New needs. The zero value of a field means its default.
+// Config configures a Cluster. A field with the zero value uses its default. MAC is required, but
+// NewMember of the gossip backend sets MAC, Handler and Delegate itself, and maintains the keys.
 type Config struct {
-	Name    string // the operator's name for this node; default: the host name
-	Version string // of its build, told to operators of other nodes
+	Name    string // display name of this node; default: the host name
+	Version string // version of the program, shown in the status of other nodes
 
-	BindAddr      string // address both sockets listen on; default 0.0.0.0, which is IPv6 as well
-	BindPort      int    // of both; 0: any free one
-	AdvertiseAddr string // address or name others reach this node by; default: BindAddr, or what is found out (see choose)
+	BindAddr      string // address to listen on; default 0.0.0.0, which includes IPv6
+	BindPort      int    // TCP and UDP port; 0 picks a free one
+	AdvertiseAddr string // address or host name at which peers reach this node; default: BindAddr if it is specific, else detected
 	AdvertisePort int    // default: the bound port
 
-	Peers        []string       // host, host:port, [v6]:port, or a name with many addresses; _service._tcp.name: DNS names hosts and ports
-	ClusterName  string         // nodes of another name are strangers; default "default"
-	Secrets      [][]byte       // up to three of at least 32 bytes, the primary first
-	PKI          *PKI           // an operator's certificates instead of the derived ones, beside Secrets
-	AllowedCIDRs []netip.Prefix // who may connect; nil: anybody who has the key
-	Profile      string         // timings: "lan" (default), "wan" or "local"
+	Peers        []string       // nodes to join: host, host:port, [v6]:port, a name with several addresses, or an SRV name (_service._tcp.name)
+	ClusterName  string         // nodes with different names cannot join each other; default "default"
+	Secrets      [][]byte       // the key ring: up to three secrets of at least 32 bytes, the primary first; see ReadSecrets
+	PKI          *PKI           // the operator's certificates, to use instead of derived ones; Secrets still apply
+	AllowedCIDRs []netip.Prefix // networks from which peers may connect; nil allows all
+	Profile      string         // failure detection timings: "lan" (default), "wan" or "local"
 
-	// AllowInsecure lets a node without Secrets bind beyond loopback, and a PKI
-	// name no PeerName.
+	// AllowInsecure permits a node without Secrets to listen on addresses other than loopback, and
+	// a PKI without a PeerName.
 	AllowInsecure bool
 
-	Keys []string // keys this node is configured for: 64 hexadecimal digits each
-	// MAC authenticates fields under the credential of a key, nil where this node does not
-	// have it: members prove by it that they are configured for a key.
+	Keys []string // keys that this node is configured for, 64 hexadecimal digits each
+	// MAC returns a message authentication code over fields, computed with the credential of a key.
+	// It returns nil if this node does not have that credential. Members use it to prove to each
+	// other that they are configured for a key.
 	MAC      func(key string, fields ...string) []byte
 	Replicas int // has no effect: all members that have a key hold a copy
 
-	Handler  http.Handler // answers peers' requests; PeerFrom names the sender
-	Delegate Delegate     // takes part in gossip; may be nil
+	Handler  http.Handler // serves requests from peers; PeerFrom identifies the sender
+	Delegate Delegate     // receives broadcasts and exchanges state; may be nil
 
 	Log        *slog.Logger          // default: nothing is logged
-	Registerer prometheus.Registerer // may be nil
-	Network    Network               // nil: the machine's
-	Wall       func() time.Time      // for an operator's PKI; default time.Now
+	Registerer prometheus.Registerer // for the cluster's metrics; may be nil
+	Network    Network               // default: the operating system's network
+	Wall       func() time.Time      // wall clock for verifying PKI certificates; default time.Now
 }
 
-// defaultPort is the port of peers that name none, where BindPort is 0.
+// defaultPort is the port of peer entries without one, if BindPort is 0. Otherwise they use
+// BindPort.
 const defaultPort = 7946
 
 // withDefaults returns the configuration with every default filled in.
 func (cfg Config) withDefaults() Config {
 	if cfg.Name == "" {
-		cfg.Name, _ = os.Hostname() // a node without a name is still a member
+		cfg.Name, _ = os.Hostname() // A node also works without a name.
 	}
 	cfg.BindAddr = orDefault(cfg.BindAddr, "0.0.0.0")
 	cfg.ClusterName = orDefault(cfg.ClusterName, "default")
@@ -100,10 +103,11 @@ func (cfg Config) bindAddr() (netip.AddrPort, error) {
 	return netip.AddrPortFrom(addr, uint16(cfg.BindPort)), nil
 }
 
-// ErrNoSecret says that gossip without a key was asked for beyond loopback.
+// ErrNoSecret is returned by New if a node without Secrets would listen on an address other than
+// loopback and AllowInsecure is not set.
 var ErrNoSecret = errors.New("gossip beyond loopback needs a secret key")
 
-// validate returns the first thing wrong with the configuration.
+// validate returns the first error in the configuration.
 func (cfg Config) validate(bind netip.Addr) error {
 	if err := checkSecrets(cfg.Secrets); err != nil {
 		return err
@@ -121,18 +125,18 @@ func (cfg Config) validate(bind netip.Addr) error {
 	return err
 }
 
-// Profiles of timings.
+// These are the values of Config.Profile.
 const (
 	profileLAN   = "lan"
 	profileWAN   = "wan"
 	profileLocal = "local"
 )
 
-// memberlistProtocol is the version of memberlist's protocol that its default speaks.
+// memberlistProtocol is the protocol version that memberlist uses by default.
 const memberlistProtocol = memberlist.ProtocolVersion2Compatible
 
-// memberlistConfig returns memberlist's configuration for a profile. LAN timings notice
-// a crash in 5.5 to 9 s; faster ones declare healthy nodes dead at 20% loss.
+// memberlistConfig returns memberlist's configuration for a profile. The LAN timings detect a crash
+// in 5.5 to 9 s. Faster timings declare healthy nodes dead at 20% packet loss.
 func memberlistConfig(profile string) (*memberlist.Config, error) {
 	var m *memberlist.Config
 	switch profile {
@@ -141,17 +145,17 @@ func memberlistConfig(profile string) (*memberlist.Config, error) {
 	case profileWAN:
 		m = memberlist.DefaultWANConfig()
 	case profileLocal:
-		// Not memberlist's own local profile: its few retransmissions leave gaps.
+		// memberlist's own local profile retransmits too rarely, so members miss messages.
 		m = memberlist.DefaultLANConfig()
 		m.ProbeTimeout, m.GossipInterval = 200*time.Millisecond, 100*time.Millisecond
 	default:
 		return nil, fmt.Errorf("profile %q is invalid, want lan, wan or local", profile)
 	}
-	// What gossip missed waits for an exchange. memberlist doubles this above 32
-	// nodes and triples it above 64.
+	// Updates that gossip has missed arrive with the next full exchange. memberlist doubles this
+	// interval above 32 nodes and triples it above 64.
 	m.PushPullInterval = 10 * time.Second
 	m.TCPTimeout = 10 * time.Second
-	m.EnableCompression = false // 1% of a CPU and 1 MB/s of garbage, for nothing
+	m.EnableCompression = false // It costs 1% of a CPU and 1 MB/s of garbage, without benefit.
 	m.UDPBufferSize -= packetOverhead
 	return m, nil
 }

@@ -11,19 +11,22 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// Look is what came of calling one address of a peer.
+// Look is the result of probing one address of a peer with [Cluster.Examine].
 type Look struct {
-	Peer     string         // as it is configured
-	Addr     netip.AddrPort // zero where the name leads nowhere
-	Self     bool           // this node answers there
-	Err      error          // why nobody of this cluster can be spoken to over TCP
-	OtherKey bool           // Err is about another secret key or cluster name
-	Packets  error          // why packets get no answer; nil also where Err is not
+	Peer     string         // the entry as it was passed to Examine
+	Addr     netip.AddrPort // zero if the name could not be resolved
+	Self     bool           // the address belongs to this node
+	Err      error          // why no authenticated TCP connection could be made
+	OtherKey bool           // Err is caused by a different gossip secret or cluster name
+	Packets  error          // why a UDP ping failed; nil if it succeeded or was not tried
 }
 
-// Examine calls every address that peers lead to, over TCP and by packet, whether a
-// member is there or not. Nobody joins anybody by it. Packets need a Cluster that has
-// started; their answer comes to the address that this node tells others.
+// Examine diagnoses the connection to peers, which have the format of [Config.Peers]. It probes
+// each of their addresses over TCP and UDP, whether or not a member is known there, and does not
+// join any of them.
+//
+// UDP is tested only if the cluster has been started. The UDP response is sent to this node's
+// advertised address.
 func (c *Cluster) Examine(ctx context.Context, peers []string) ([]*Look, error) {
 	parsed, err := parsePeers(peers, uint16(orDefault(c.cfg.BindPort, defaultPort))) //nolint:gosec // New has checked it
 	if err != nil {
@@ -51,7 +54,7 @@ func (c *Cluster) Examine(ctx context.Context, peers []string) ([]*Look, error) 
 	return results, nil
 }
 
-// resolvedPeer is where a peer leads to.
+// resolvedPeer is a peer entry with the result of resolving it.
 type resolvedPeer struct {
 	peer  peerEntry
 	addrs []netip.AddrPort
@@ -60,7 +63,8 @@ type resolvedPeer struct {
 
 var errNoAddress = errors.New("the host name has no address in DNS")
 
-// probeAddr finds out who is at an address, and pings them.
+// probeAddr identifies the instance at an address over TCP, pings it over UDP, and stores the
+// results in l.
 func (c *Cluster) probeAddr(ctx context.Context, l *Look) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()

@@ -17,24 +17,24 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// testSecret returns a key of the ring that differs by n.
+// testSecret returns a gossip secret that is different for each n.
 func testSecret(n byte) []byte { return bytes.Repeat([]byte{n}, minSecretBytes) }
 
-// testKey returns a key as tokens makes them.
+// testKey returns a key in the format that package tokens uses.
 func testKey(n int) string {
 	return strings.Repeat(fmt.Sprintf("%08x", uint32(n)*2654435761), 8)
 }
 
-// allCredentials is the MAC of a node that has the credential of every key.
+// allCredentials is the Config.MAC of a node that has the credential of every key.
 func allCredentials(key string, fields ...string) []byte {
 	mac := sha256.Sum256([]byte(key + strings.Join(fields, "|")))
 	return mac[:]
 }
 
-// noCredentials is that of a node that has none.
+// noCredentials is the Config.MAC of a node that has no credential.
 func noCredentials(string, ...string) []byte { return nil }
 
-// testFleet runs nodes on a network in memory, inside a bubble.
+// testFleet runs nodes on an in-memory network. It must be used inside a synctest bubble.
 type testFleet struct {
 	t     *testing.T
 	net   *memnet.Net
@@ -56,7 +56,7 @@ func nodeIPs(from, to int) []string {
 	return list
 }
 
-// nodeConfig is that of node i in a fleet whose peer list names the first three.
+// nodeConfig returns the configuration of node i. Its peer list names the first three nodes.
 func (l *testFleet) nodeConfig(i int) Config {
 	l.hosts[i] = l.net.Host(nodeIP(i))
 	return Config{
@@ -72,7 +72,7 @@ func (l *testFleet) nodeConfig(i int) Config {
 	}
 }
 
-// echoHandler tells who asked and how much.
+// echoHandler responds with the sender's id, the path and the length of the body.
 func echoHandler(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -83,7 +83,7 @@ func echoHandler(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintf(w, "%s %s %d", m.ID, r.URL.Path, len(body))
 }
 
-// startNode starts a node of a changed config.
+// startNode starts node i after applying the changes to its configuration.
 func (l *testFleet) startNode(i int, change ...func(*Config)) *Cluster {
 	l.t.Helper()
 	cfg := l.nodeConfig(i)
@@ -108,11 +108,10 @@ func (l *testFleet) startNodes(n int, change ...func(*Config)) []*Cluster {
 	return l.nodes
 }
 
-// closeAll closes all nodes and lets memberlist's goroutines, which outlive its
-// Shutdown, run out.
+// closeAll closes all nodes and waits for memberlist's goroutines, which outlive its Shutdown.
 func (l *testFleet) closeAll() {
 	for _, h := range l.hosts {
-		h.Kill() // nobody is left whom a farewell would tell anything
+		h.Kill() // No node remains to receive a leave message.
 	}
 	var wg sync.WaitGroup
 	for _, c := range l.nodes {
@@ -122,7 +121,7 @@ func (l *testFleet) closeAll() {
 	time.Sleep(15 * time.Second)
 }
 
-// waitFor waits until ok returns nil, at most d.
+// waitFor waits until ok returns nil, and fails the test after d.
 func waitFor(t *testing.T, d time.Duration, ok func() error) {
 	t.Helper()
 	start := time.Now()
@@ -148,7 +147,7 @@ func checkMemberCount(n int, nodes ...*Cluster) error {
 	return nil
 }
 
-// postAndCheck sends a POST to a member and checks who answered what.
+// postAndCheck sends a POST to a member and checks the response of echoHandler.
 func postAndCheck(ctx context.Context, from, to *Cluster, body string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -168,7 +167,7 @@ func postAndCheck(ctx context.Context, from, to *Cluster, body string) error {
 	return errors.Join(err)
 }
 
-// logBuffer keeps what was logged.
+// logBuffer collects log output. It is safe for concurrent use.
 type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// rogueClient is somebody who has the key and no good intentions.
+// rogueClient has the gossip secret and sends malformed or forged streams.
 type rogueClient struct {
 	l   *testFleet
 	sec *keyring
@@ -29,8 +29,8 @@ func newRogueClient(t *testing.T, l *testFleet) *rogueClient {
 	return &rogueClient{l: l, sec: sec, id: id}
 }
 
-// sendStream opens a membership stream, says b, and returns how long
-// the other side listened.
+// sendStream opens a membership stream, writes b, and returns how long the other side kept the
+// stream open.
 func (i *rogueClient) sendStream(ctx context.Context, to *Cluster, b []byte) (time.Duration, error) {
 	raw, err := i.l.hosts[0].Dial(ctx, to.Addr())
 	if err != nil {
@@ -43,7 +43,7 @@ func (i *rogueClient) sendStream(ctx context.Context, to *Cluster, b []byte) (ti
 		return 0, err
 	}
 	start := time.Now()
-	_, _ = c.Write(b) // it may be refused before all is said
+	_, _ = c.Write(b) // The stream may be refused before all of b is written.
 	_, _ = io.Copy(io.Discard, c)
 	return time.Since(start), nil
 }
@@ -58,7 +58,7 @@ func TestRogueStream_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
 		hugeMeta = append(hugeMeta, "\x81\xa4Meta\xc6\xff\xff\xff\xff"...) // one field of 4 GiB
 		deep := append(encodeMessage(t, msgPushPull, pushPullHeader{Nodes: 1}), "\x81\xa5Xtra"...)
 		for range 900_000 {
-			deep = append(deep, 0x91) // a list in a list in a list
+			deep = append(deep, 0x91) // deeply nested lists
 		}
 		attacks := map[string][]byte{
 			"a million nodes": encodeMessage(t, msgPushPull, pushPullHeader{Nodes: 1 << 20}),
@@ -70,7 +70,7 @@ func TestRogueStream_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
 			"deep nesting":    deep,
 		}
 		var before, after runtime.MemStats
-		runtime.GC() // what earlier tests left is not this one's
+		runtime.GC() // Garbage from earlier tests must not count.
 		runtime.ReadMemStats(&before)
 		for name, b := range attacks {
 			for range 10 {

@@ -19,27 +19,26 @@ import (
 	keyfile "orthanc-oauth/internal/secret"
 )
 
-// Bounds of the ring: add everywhere, use everywhere, remove everywhere needs
-// three at once, and 32 bytes is what a key of 256 bits takes.
+// These constants limit the key ring. A rotation adds, uses and removes a secret in separate steps,
+// for which the ring holds up to three at once. A 256-bit key needs 32 bytes.
 const (
 	maxSecrets     = 3
 	minSecretBytes = 32
 )
 
-// insecureSecret stands in for the ring where gossip without a key is allowed, so
-// that there is one code path; everybody knows it.
+// insecureSecret is the publicly known secret that is used if none is configured, so that there is
+// only one code path.
 const insecureSecret = "orthanc-oauth without a secret key: anybody may join"
 
-// certVerifyTime is when certificates of the derived CA are verified, whatever the
-// clock says: possession of the key is membership, and a wrong clock must not
-// split a fleet.
+// certVerifyTime is the fixed time at which certificates of the derived CA are verified. Having the
+// secret is what makes a node a member, and a wrong clock must not split a fleet.
 var certVerifyTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// Fingerprint names a secret of the ring without telling anything of it.
+// Fingerprint identifies a gossip secret without revealing it.
 type Fingerprint [4]byte
 
-// FingerprintOf returns the fingerprint of a secret in the cluster of that name,
-// as Status shows it.
+// FingerprintOf returns the fingerprint of a gossip secret in the cluster with the given name, as
+// Status shows it.
 func FingerprintOf(secret []byte, clusterName string) (Fingerprint, error) {
 	fingerprint, err := deriveKey(secret, "fingerprint", clusterName, len(Fingerprint{}))
 	if err != nil {
@@ -48,7 +47,7 @@ func FingerprintOf(secret []byte, clusterName string) (Fingerprint, error) {
 	return Fingerprint(fingerprint), nil
 }
 
-// formatFingerprints returns fingerprints as logs and operators see them.
+// formatFingerprints returns fingerprints as they appear in logs and in Status.
 func formatFingerprints(fingerprints []Fingerprint) []string {
 	words := make([]string, len(fingerprints))
 	for i, p := range fingerprints {
@@ -60,29 +59,31 @@ func formatFingerprints(fingerprints []Fingerprint) []string {
 // String returns the fingerprint as eight hexadecimal digits.
 func (f Fingerprint) String() string { return hex.EncodeToString(f[:]) }
 
-// keyring is all that follows from one state of the ring. It is immutable but
-// for the keys it keeps; a rotation makes another with the next epoch.
+// keyring holds all keys and certificates that are derived from one state of the key ring. It is
+// immutable, except for its cache of sender keys. A rotation or an address change creates a new
+// keyring with the next epoch.
 type keyring struct {
 	epoch         uint64
-	id            string   // of this instance
-	secrets       [][]byte // as they were given
+	id            string   // id of this instance
+	secrets       [][]byte // as configured
 	fingerprints  []Fingerprint
-	base64Hint    string         // see there
-	sender        senderID       // this instance
-	sendAEAD      cipher.AEAD    // its own packets, under the first secret
-	packetSecrets []packetSecret // of all secrets
-	senderKeys    senderKeyCache // opens those of others
+	base64Hint    string         // result of the function base64Hint
+	sender        senderID       // id in the form that packets carry
+	sendAEAD      cipher.AEAD    // encrypts this instance's packets, with the primary secret
+	packetSecrets []packetSecret // one for each secret
+	senderKeys    senderKeyCache // decrypts the packets of other instances
 	leaf          tls.Certificate
 	roots         *x509.CertPool
-	derivedCA     bool // leaves name the instance and are verified at a fixed instant
+	derivedCA     bool // certificates are derived, name their instance, and are verified at certVerifyTime
 
-	// With an operator's PKI:
+	// These fields are used only with an operator's PKI.
 	now       func() time.Time
-	peerName  string   // that leaves must carry
-	proofKeys [][]byte // of all secrets
+	peerName  string   // DNS name that peer certificates must have
+	proofKeys [][]byte // one for each secret
 }
 
-// newKeyring makes a security: keys from secrets, certificates from them or from pki.
+// newKeyring derives the keys from secrets. The certificates are loaded from pki, or derived too if
+// pki is nil.
 func newKeyring(secrets [][]byte, clusterName, id string, pki *PKI, now func() time.Time) (*keyring, error) {
 	given := secrets
 	if len(secrets) == 0 {
@@ -124,13 +125,14 @@ func (s *keyring) addProofKey(secret []byte, clusterName string) error {
 	return err
 }
 
-// addAuthority trusts the CA of a secret; the primary's signs this node's leaf.
+// addAuthority derives the CA of a secret and trusts it. The CA of the primary secret also signs
+// this node's certificate.
 func (s *keyring) addAuthority(secret []byte, clusterName string, primary bool) error {
 	seed, err := deriveKey(secret, "authority", clusterName, ed25519.SeedSize)
 	if err != nil {
 		return err
 	}
-	// NewKeyFromSeed and fixed fields: every node must come to the same CA.
+	// The key and all fields are deterministic, because every node must derive the same CA.
 	key := ed25519.NewKeyFromSeed(seed)
 	template := caTemplate()
 	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key)
@@ -162,7 +164,7 @@ func caTemplate() *x509.Certificate {
 	}
 }
 
-// issueLeaf makes a leaf whose subject is the instance id.
+// issueLeaf creates a certificate whose common name is the instance id.
 func issueLeaf(ca *x509.Certificate, caKey ed25519.PrivateKey, id string) (tls.Certificate, error) {
 	pub, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -183,8 +185,9 @@ func issueLeaf(ca *x509.Certificate, caKey ed25519.PrivateKey, id string) (tls.C
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, nil
 }
 
-// ReadSecrets reads the Secrets of a Config from a file as "orthanc-oauth keygen" and
-// "keyring" write it, and Gossip.SecretKeyFile names it: up to three in base64, one a line.
+// ReadSecrets reads the value for [Config.Secrets] from a key file, which holds up to three secrets
+// in base64, one per line. The commands "orthanc-oauth keygen" and "orthanc-oauth keyring" write
+// such files, and the setting Gossip.SecretKeyFile names one.
 func ReadSecrets(file string) ([][]byte, error) {
 	content, err := os.ReadFile(file)
 	if err != nil {
@@ -204,8 +207,9 @@ func ReadSecrets(file string) ([][]byte, error) {
 	return secrets, nil
 }
 
-// base64Hint is what to say of secrets that look like the text of a key file when a peer has
-// another secret. They are no error: a fleet works if all its members pass the same text.
+// base64Hint returns a hint to append to a wrong-secret error if one of the secrets looks like the
+// undecoded text of a key file. Such a secret is not an error in itself: a fleet works if all
+// members pass the same text.
 func base64Hint(secrets [][]byte) string {
 	for _, s := range secrets {
 		if keys, err := keyfile.Keys(string(s)); err == nil && len(keys) > 0 {
@@ -215,7 +219,7 @@ func base64Hint(secrets [][]byte) string {
 	return ""
 }
 
-// checkSecrets returns an error that names the bound a ring is outside of.
+// checkSecrets returns an error if there are too many secrets or one is too short.
 func checkSecrets(secrets [][]byte) error {
 	if len(secrets) > maxSecrets {
 		return fmt.Errorf("%d secrets in the ring, at most %d", len(secrets), maxSecrets)
@@ -228,11 +232,11 @@ func checkSecrets(secrets [][]byte) error {
 	return nil
 }
 
-// errWrongKey says that the other side does not hold our ring: it has another secret,
-// another cluster name, or no key at all.
+// errWrongKey means that the other side has a different gossip secret, a different cluster name, or
+// no secret at all.
 var errWrongKey = errors.New("peer does not hold this cluster's key")
 
-// verifyChain checks a peer's chain for one use.
+// verifyChain verifies a peer's certificate chain for one key usage.
 func (s *keyring) verifyChain(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
 	if !s.derivedCA {
 		return s.verifyPKI(chain, use)
@@ -242,7 +246,7 @@ func (s *keyring) verifyChain(chain []*x509.Certificate, use x509.ExtKeyUsage) e
 	}
 	opts := x509.VerifyOptions{Roots: s.roots, CurrentTime: certVerifyTime, KeyUsages: []x509.ExtKeyUsage{use}}
 	if _, err := chain[0].Verify(opts); err != nil {
-		return errWrongKey // and not what x509 says: nobody here has made certificates
+		return errWrongKey // The x509 error would confuse an operator who never made a certificate.
 	}
 	if !validID(chain[0].Subject.CommonName) {
 		return fmt.Errorf("%w: its certificate names no instance", errWrongKey)

@@ -8,31 +8,32 @@ import (
 	"sync/atomic"
 )
 
-// Bounds of connections.
+// These constants limit the number of connections.
 const (
-	maxUnauthenticated        = 64 // connections that have not authenticated
-	maxUnauthenticatedPerAddr = 8  // of one address
+	maxUnauthenticated        = 64 // connections that have not authenticated yet
+	maxUnauthenticatedPerAddr = 8  // such connections from one address
 
-	maxOutboundPerPeer = 8                      // what our client opens to a peer
-	maxInboundPerPeer  = 2 * maxOutboundPerPeer // what a peer may hold open: a rotation has two generations
-	maxInboundTotal    = 4096                   // of all, against a key holder who invents instances
+	maxOutboundPerPeer = 8                      // connections that our client opens to a peer
+	maxInboundPerPeer  = 2 * maxOutboundPerPeer // during a rotation a peer has old and new connections
+	maxInboundTotal    = 4096                   // guards against a peer that invents instances
 )
 
-// maxMembers bounds what a key holder who invents instances can cost: ten times
-// the largest fleets, and 3 MiB. Those gone that memberlist has not forgotten
-// count as well. It does not keep an inventor from filling all places, against
-// newcomers: nothing is promised against a holder of the key (protocol.md, What
-// is promised).
+// maxMembers limits the cost of a peer that has the gossip secret and invents instances. It is ten
+// times the size of the largest fleets, and takes 3 MiB. Departed members count for as long as
+// memberlist remembers them. The limit does not stop such a peer from filling all slots and keeping
+// newcomers out: there is no guarantee against a holder of the secret (protocol.md, What is
+// promised).
 const maxMembers = 1024
 
-// trackedConn is a stream below TLS. Its Close takes it out of the books.
+// trackedConn is an inbound connection below TLS. Closing it removes it from the set that counts
+// it.
 type trackedConn struct {
 	net.Conn
 	from    netip.Addr
-	epoch   uint64 // of the ring when it was made
+	epoch   uint64 // epoch of the keyring when the connection was accepted
 	once    sync.Once
 	onClose func(*trackedConn)
-	peerID  string // the instance at its other end, once authenticated
+	peerID  string // the instance at the other end, once authenticated
 	evicted atomic.Bool
 }
 
@@ -42,17 +43,18 @@ func (w *trackedConn) Close() error {
 	return w.Conn.Close()
 }
 
-// unauthenticatedConns are the connections that have not authenticated, oldest first. When
-// they are too many, the oldest of the newcomer's own address has to go:
-// refusing the newcomer would let anybody who shares a peer's address keep that
-// peer out.
+// unauthenticatedConns holds the connections that have not authenticated yet, oldest first. At a
+// limit, it evicts the oldest connection from the new connection's address, or else from the
+// busiest address. Refusing the new connection would let any client that shares a peer's address
+// lock that peer out.
 type unauthenticatedConns struct {
 	mu    sync.Mutex
 	all   []*trackedConn
 	count map[netip.Addr]int
 }
 
-// admit takes a connection in and returns the one that must be closed for it.
+// admit adds a connection. If that exceeds a limit, it returns the connection that the caller must
+// close.
 func (s *unauthenticatedConns) admit(w *trackedConn) (evict *trackedConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,8 +86,8 @@ func (s *unauthenticatedConns) oldestFrom(from netip.Addr) *trackedConn {
 	return s.all[i]
 }
 
-// busiestAddr returns the address with the most strangers; among equals, that of
-// the oldest.
+// busiestAddr returns the address with the most connections. In a tie, it returns the address with
+// the oldest connection.
 func (s *unauthenticatedConns) busiestAddr() (addr netip.Addr) {
 	maxCount := 0
 	for _, w := range s.all {
@@ -113,8 +115,8 @@ func (s *unauthenticatedConns) remove(w *trackedConn) {
 	}
 }
 
-// peerConns are the connections of authenticated peers. A thief of the secret can make a
-// certificate for any instance, so connections are an instance's at an address.
+// peerConns holds the connections of authenticated peers. They are counted per instance and
+// address, because a peer with the gossip secret can create a certificate for any instance id.
 type peerConns struct {
 	mu     sync.Mutex
 	byPeer map[peerConnKey]map[*trackedConn]struct{}
@@ -126,9 +128,9 @@ type peerConnKey struct {
 	from netip.Addr
 }
 
-// admit takes a connection of an instance in, unless that has too many. Where all
-// together are too many, it returns one that must be closed for it: of the address
-// that has the most.
+// admit adds a connection of an instance. It returns false if that instance already has too many.
+// If the total limit is reached, it returns a connection from the busiest address, which the caller
+// must close.
 func (h *peerConns) admit(w *trackedConn, id string) (evict *trackedConn, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -153,7 +155,7 @@ func (h *peerConns) admit(w *trackedConn, id string) (evict *trackedConn, ok boo
 	return evict, true
 }
 
-// pickVictim returns a connection of the address that has the most.
+// pickVictim returns a connection from the address that has the most.
 func (h *peerConns) pickVictim() (w *trackedConn) {
 	count, maxCount := make(map[netip.Addr]int), 0
 	for key, set := range h.byPeer {
@@ -186,7 +188,7 @@ func (h *peerConns) remove(w *trackedConn) {
 	}
 }
 
-// olderThan returns the connections made under an older state of the ring.
+// olderThan returns the connections that were accepted under an earlier keyring epoch.
 func (h *peerConns) olderThan(epoch uint64) []*trackedConn {
 	h.mu.Lock()
 	defer h.mu.Unlock()

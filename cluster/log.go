@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// eventCounts keeps the counts that Status shows. Its keys are constants of this
-// package, so it is bounded.
+// eventCounts holds the counters that Status shows. Its size is bounded, because the keys are built
+// from constants of this package.
 type eventCounts struct {
 	mu sync.Mutex
 	n  map[string]uint64
@@ -31,11 +31,12 @@ func (t *eventCounts) counts() map[string]uint64 {
 	return maps.Clone(t.n)
 }
 
-// warnInterval is how long a kind of warning stays silent after it was logged: what
-// strangers can cause must not fill a disk.
+// warnInterval is the minimum time between two warnings of the same kind. Unauthenticated clients
+// can cause warnings, and must not be able to fill a disk.
 const warnInterval = 10 * time.Minute
 
-// throttledLogger logs a kind of warning once in a while, with how many were not.
+// throttledLogger logs each kind of warning at most once per warnInterval, with the number of
+// warnings that it has suppressed.
 type throttledLogger struct {
 	log          *slog.Logger
 	mu           sync.Mutex
@@ -47,7 +48,7 @@ func newThrottledLogger(l *slog.Logger) *throttledLogger {
 	return &throttledLogger{log: l, lastLoggedAt: make(map[string]time.Time), suppressed: make(map[string]int)}
 }
 
-// warn logs msg unless its kind has been logged recently. Kinds are constants.
+// warn logs msg unless a warning of the same kind was logged recently. Kind must be a constant.
 func (t *throttledLogger) warn(kind, msg string, args ...any) {
 	t.mu.Lock()
 	if at, ok := t.lastLoggedAt[kind]; ok && time.Since(at) < warnInterval {
@@ -61,13 +62,14 @@ func (t *throttledLogger) warn(kind, msg string, args ...any) {
 	t.log.Warn(msg, append(args, "unlogged", suppressed)...) //nolint:sloglint // every caller passes a constant
 }
 
-// A library's log lines are detail: at most logBurst of them a logWindow.
+// A limitedLogWriter allows at most logBurst lines per logWindow.
 const (
 	logBurst  = 50
 	logWindow = 10 * time.Second
 )
 
-// limitedLogWriter writes a library's log to ours, at debug level and bounded.
+// limitedLogWriter forwards a library's log to ours, at debug level and rate-limited. Its allow
+// method also serves as a plain rate limiter.
 type limitedLogWriter struct {
 	log         *slog.Logger
 	mu          sync.Mutex
@@ -78,7 +80,7 @@ type limitedLogWriter struct {
 // newLibraryLogger returns a logger for memberlist or net/http.
 func newLibraryLogger(l *slog.Logger) *log.Logger { return log.New(&limitedLogWriter{log: l}, "", 0) }
 
-// Write implements io.Writer; log.Logger calls it once a line.
+// Write implements io.Writer. log.Logger calls it once per line.
 func (c *limitedLogWriter) Write(line []byte) (int, error) {
 	if c.log.Enabled(context.Background(), slog.LevelDebug) && c.allow() {
 		c.log.Debug("library", "line", string(bytes.TrimSpace(line[:min(len(line), 500)])))

@@ -15,15 +15,15 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// currentMemberlist returns memberlist, or nil where there is none.
+// currentMemberlist returns the running memberlist, or nil if there is none.
 func (c *Cluster) currentMemberlist() *memberlist.Memberlist {
 	c.stateMu.Lock()
 	defer c.stateMu.Unlock()
 	return c.list
 }
 
-// stopMemberlist ends the instance at the old address. Nobody else waits for that: until
-// there is another one, this node has no memberlist.
+// stopMemberlist makes the instance at the old address leave and shuts its memberlist down. It
+// holds no lock while it waits. The node has no memberlist until startMemberlist is called.
 func (c *Cluster) stopMemberlist() {
 	c.stateMu.Lock()
 	list := c.list
@@ -34,12 +34,12 @@ func (c *Cluster) stopMemberlist() {
 	c.events.stopped.Store(true)
 	c.list = nil
 	c.stateMu.Unlock()
-	_ = list.Leave(moveLeaveTimeout) // whoever does not hear it will notice
+	_ = list.Leave(moveLeaveTimeout) // Peers that miss the message will detect the failure.
 	_ = list.Shutdown()
 }
 
-// startMemberlist starts memberlist, as the instance that this node is, on our transport.
-// The caller holds stateMu.
+// startMemberlist starts a memberlist for the current instance on our transport. The caller must
+// hold stateMu.
 func (c *Cluster) startMemberlist() error {
 	conf, err := memberlistConfig(c.cfg.Profile)
 	if err != nil {
@@ -48,7 +48,7 @@ func (c *Cluster) startMemberlist() error {
 	w := &eventDelegate{Cluster: c, lastSeen: make(map[string]time.Time)}
 	conf.Name = c.Self().ID
 	conf.Transport = sharedTransport{c.transport}
-	conf.BindPort = int(c.transport.port()) // the port of addresses that name none
+	conf.BindPort = int(c.transport.port()) // the default for addresses without a port
 	conf.AdvertisePort = int(c.Self().Addr.Port())
 	conf.Delegate, conf.Events, conf.Ping, conf.Alive = c.gossip, w, c.gossip, w
 	conf.Logger = newLibraryLogger(c.log)
@@ -60,25 +60,25 @@ func (c *Cluster) startMemberlist() error {
 	return nil
 }
 
-// eventDelegate hears for us what one memberlist has heard, and says what it is to
-// believe. Timers of memberlist outlive its Shutdown, and what they say then is
-// not news.
+// eventDelegate receives the events of one memberlist, and decides which members that memberlist
+// accepts. memberlist's timers outlive its Shutdown, so events are ignored once stopped is set.
 type eventDelegate struct {
 	*Cluster
 	stopped atomic.Bool
 
 	mu       sync.Mutex
-	lastSeen map[string]time.Time // that memberlist has in memory, and when it was last told of them
+	lastSeen map[string]time.Time // the ids that memberlist has in memory, and when each was last reported alive
 	sweptAt  time.Time
 }
 
-// idRetention is longer than memberlist keeps maxMembers instances that are gone: half a
-// minute, and until it has probed all others, one a second. Of those alive it is told with
-// every exchange.
+// idRetention is longer than memberlist remembers maxMembers departed instances: half a minute,
+// plus the time to probe all other members, one per second. Live members are reported again with
+// every exchange, so they do not expire.
 const idRetention = 20 * time.Minute
 
-// admitID reports whether there is a place for an id. If there is none, it looks for those
-// forgotten once a second: each message about another id asks.
+// admitID records an id and reports whether it fits within maxMembers. If the limit is reached, it
+// drops expired ids, but at most once a second, because it is called for every message about an
+// unknown id.
 func (w *eventDelegate) admitID(id string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -97,15 +97,15 @@ func (w *eventDelegate) admitID(id string) bool {
 	return true
 }
 
-// provesCredential reports whether an instance shows a credential of ours: there is a place for it in
-// any crowd.
+// provesCredential reports whether an instance proves one of this node's credentials. Such an
+// instance is admitted even beyond maxMembers.
 func (w *eventDelegate) provesCredential(node *memberlist.Node) bool {
 	m, err := memberFromNode(node)
 	return err == nil && w.withProvenKeys(m).Vouched()
 }
 
-// NotifyAlive implements memberlist.AliveDelegate: what it refuses, memberlist
-// never hears of.
+// NotifyAlive implements memberlist.AliveDelegate. If it returns an error, memberlist ignores the
+// message.
 func (w *eventDelegate) NotifyAlive(node *memberlist.Node) error {
 	err := w.gossip.validateMember(node)
 	switch {
@@ -149,11 +149,12 @@ func (w *eventDelegate) NotifyLeave(node *memberlist.Node) {
 	w.table.update(func() { delete(w.table.gossiped, node.Name) })
 }
 
-// verifyIfContradicted has a member asked that has shown a credential of ours, if gossip does not agree
-// with what is known of it. What is known counts until it has answered.
+// verifyIfContradicted starts to verify a member that has proven one of our credentials, if new
+// gossip does not agree with its known state. The known state stays in effect until the member
+// responds.
 func (w *eventDelegate) verifyIfContradicted(id string, agrees func(Member) bool) {
 	known, ok := w.snap.Load().byID[id]
-	if !ok { // in no snapshot yet
+	if !ok { // The member is not in a snapshot yet.
 		w.table.mu.Lock()
 		if gossiped := w.table.gossiped[id]; gossiped != nil {
 			known = w.withProvenKeys(*gossiped)
@@ -165,18 +166,19 @@ func (w *eventDelegate) verifyIfContradicted(id string, agrees func(Member) bool
 	}
 }
 
-// How long an instance has to answer, and how often it is asked.
+// These constants set the timeout and the interval of the pings that verify a member.
 const (
 	verifyTimeout        = time.Second
 	verifyInterval       = 4 * time.Second
-	verifyWarnAfterTries = 15 // a minute, until it is said: more than gossip needs to hear of a member again
+	verifyWarnAfterTries = 15 // one minute, which is longer than gossip needs to correct itself
 )
 
-// verifyDirectly lets an instance speak for itself, from after on and for as long as gossip tells
-// otherwise. Whoever has the secret can gossip anything about anybody, faster than anybody
-// can deny it; but only a member with a credential of ours can show one. Until it answers,
-// known counts, if there is any. If it does not answer, or shows no credential, gossip is
-// right.
+// verifyDirectly pings an instance, starting after delay, for as long as gossip contradicts it. Any
+// peer with the gossip secret can spread false gossip faster than a member can refute it, but only
+// a member with one of our credentials can prove that credential.
+//
+// Until the instance responds, known stays in effect, unless it is nil. If the instance does not
+// respond or proves no credential, gossip wins.
 func (c *Cluster) verifyDirectly(m Member, known *Member, delay time.Duration) {
 	c.table.mu.Lock()
 	direct, verifying := c.table.direct[m.ID]
@@ -196,7 +198,7 @@ func (c *Cluster) verifyDirectly(m Member, known *Member, delay time.Duration) {
 				c.throttled.warn("contested", "gossip contradicts a member that answers; check that UDP is open between the nodes", "member", m.Name, "address", m.Addr)
 			}
 			pingCtx, cancel := context.WithTimeout(ctx, verifyTimeout)
-			if err := c.Ping(pingCtx, m); err != nil && ctx.Err() == nil { // else it has said what it is
+			if err := c.Ping(pingCtx, m); err != nil && ctx.Err() == nil { // On success, Ping has applied the response.
 				c.table.update(func() { delete(c.table.direct, m.ID) })
 			}
 			cancel()
@@ -204,7 +206,7 @@ func (c *Cluster) verifyDirectly(m Member, known *Member, delay time.Duration) {
 	})
 }
 
-// publishMetaLoop tells the others of changed metadata.
+// publishMetaLoop gossips this node's metadata whenever it changes.
 func (c *Cluster) publishMetaLoop(ctx context.Context) {
 	for {
 		select {
@@ -212,15 +214,16 @@ func (c *Cluster) publishMetaLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		// It is queued at once; the wait is for its first transmission.
+		// The update is queued at once. The timeout only bounds the wait for its transmission.
 		if list := c.currentMemberlist(); list != nil {
 			_ = list.UpdateNode(time.Second)
 		}
 	}
 }
 
-// Broadcast gossips msg to all members, within seconds and with high
-// probability. It replaces a message of the same name that is still queued.
+// Broadcast gossips msg to the [Delegate] of every other member. Delivery is best effort and
+// usually takes seconds. The message replaces a queued one of the same name. A message longer than
+// [MaxGossip] is dropped with a warning. Broadcast exists for the gossip backend.
 func (c *Cluster) Broadcast(name string, msg []byte) {
 	if len(msg) > MaxGossip {
 		c.throttled.warn("broadcast", "message is too long to be gossiped", "bytes", len(msg), "limit", MaxGossip)

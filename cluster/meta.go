@@ -11,14 +11,15 @@ import (
 	"unicode/utf8"
 )
 
-// Versions of what members say to each other that this build understands.
+// These constants give the range of peer protocol versions that this build supports.
 const (
 	protocolMin = 1
 	protocolMax = 1
 )
 
-// Bounds of metadata: memberlist panics above 512 bytes, so what is variable is
-// cut to fit: 64 badges take 256 bytes, the name 64, version and note 32, the ring 12.
+// These constants limit the metadata. memberlist panics above 512 bytes, so variable fields are
+// truncated: 64 credential proofs take 256 bytes, the name 64, the version and the note 32 each,
+// and the fingerprints 12.
 const (
 	maxMetaBytes        = 512
 	maxCredentialProofs = 64
@@ -28,24 +29,24 @@ const (
 	credentialProofSize = 4
 )
 
-// credentialProof shows that an instance has the credential of a key: the beginning of a MAC
-// over its id. Four bytes of no use to anybody else name no key, and to guess one
-// takes 2^26 instances for each key.
+// credentialProof proves that an instance has the credential of a key. It is the first four bytes
+// of a MAC over the instance's id and address. It is useless to any other instance and does not
+// reveal the key. Guessing one takes 2^26 instances for each key.
 type credentialProof [credentialProofSize]byte
 
-// Meta is what a member announces of itself.
+// Meta is the metadata that a member announces about itself.
 type Meta struct {
-	Name         string        // the operator's name for it; need not be unique
-	Version      string        // of its build, for operators only; "" where it does not say
-	ProtocolMin  uint8         // versions it understands
-	ProtocolMax  uint8         //
-	Fingerprints []Fingerprint // of its secret ring, the primary first
-	AllKeys      bool          // it is configured for more keys than it can list
-	Note         string        // see SetNote
+	Name         string        // display name, which need not be unique
+	Version      string        // version of the program, for display only; may be empty
+	ProtocolMin  uint8         // lowest peer protocol version that the member supports
+	ProtocolMax  uint8         // highest peer protocol version that the member supports
+	Fingerprints []Fingerprint // of the member's gossip secrets, the primary first
+	AllKeys      bool          // the member has more keys than its metadata can list, so it may have any key
+	Note         string        // see Cluster.SetNote
 	proofs       []credentialProof
 }
 
-// hasProof reports whether a badge is among those of m.
+// hasProof reports whether m contains a credential proof.
 func (m Meta) hasProof(b credentialProof) bool {
 	_, found := slices.BinarySearchFunc(m.proofs, b, compareProofs)
 	return found
@@ -53,7 +54,8 @@ func (m Meta) hasProof(b credentialProof) bool {
 
 func compareProofs(a, b credentialProof) int { return slices.Compare(a[:], b[:]) }
 
-// withProofs returns m announcing the first of all, and that there are more.
+// withProofs returns m with the first maxCredentialProofs of the given proofs. It sets AllKeys if
+// there are more.
 func (m Meta) withProofs(all []credentialProof) Meta {
 	m.AllKeys = len(all) > maxCredentialProofs
 	m.proofs = slices.Clone(all[:min(len(all), maxCredentialProofs)])
@@ -61,8 +63,8 @@ func (m Meta) withProofs(all []credentialProof) Meta {
 	return m
 }
 
-// Metadata is a version byte, then fields: kind, length (uvarint), value. Kinds
-// a reader does not know are skipped.
+// Encoded metadata is a version byte followed by fields. Each field has a kind, a length (uvarint)
+// and a value. Readers skip unknown kinds.
 const (
 	metaVersion = 1
 
@@ -75,7 +77,7 @@ const (
 	metaNote         = 7
 )
 
-// encode returns m in at most maxMetaBytes bytes.
+// encode returns m encoded in at most maxMetaBytes bytes.
 func (m Meta) encode() []byte {
 	b := []byte{metaVersion}
 	field := func(kind byte, value []byte) {
@@ -107,8 +109,8 @@ func (m Meta) encode() []byte {
 
 func cleanName(s string) string { return cleanText(s, maxNameBytes) }
 
-// cleanText shortens a text to so many bytes, at a rune's boundary, and drops what
-// would break a line of a log or a table.
+// cleanText removes control characters and invalid UTF-8, which would break a log line or a table,
+// and truncates the text to maxBytes at a rune boundary.
 func cleanText(s string, maxBytes int) string {
 	s = strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f || r == utf8.RuneError {
@@ -125,7 +127,7 @@ func cleanText(s string, maxBytes int) string {
 
 var errMeta = errors.New("metadata refused")
 
-// decodeMeta reads what encode or a later version of it wrote.
+// decodeMeta decodes metadata from this or a later version of encode.
 func decodeMeta(b []byte) (Meta, error) {
 	var m Meta
 	if len(b) == 0 || len(b) > maxMetaBytes || b[0] != metaVersion {
@@ -189,12 +191,12 @@ func (m *Meta) decodeProofs(value []byte) error {
 	return nil
 }
 
-// encodeHeader is what an instance says of itself.
+// encodeHeader returns the member's address and metadata as a value for headerMember.
 func (m Member) encodeHeader() string {
 	return m.Addr.String() + " " + base64.StdEncoding.EncodeToString(m.Meta.encode())
 }
 
-// parseMemberHeader reads what an instance says of itself.
+// parseMemberHeader parses the value of headerMember that the instance with this id has sent.
 func parseMemberHeader(id, text string) (m Member, err error) {
 	addr, meta, _ := strings.Cut(text, " ")
 	if m.Addr, err = netip.ParseAddrPort(addr); err != nil {

@@ -87,7 +87,7 @@ func TestSetNote_ReachesAll(t *testing.T) {
 			if !all[0].SetNote(note) || all[0].SetNote(note) {
 				t.Errorf("%q is no news, or news twice", note)
 			}
-			for range 100 { // a fleet may change its notes all at once, and each would ask each
+			for range 100 { // Notes may all change at once, which must not make every node ping every other.
 				time.Sleep(100 * time.Millisecond)
 				if all[1].table.isVerifying(all[0].Self().ID) {
 					t.Errorf("a member is asked for its note")

@@ -4,14 +4,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Why a connection was refused, and on which side we were.
+// These label values give our side of a refused connection, and the reason.
 const (
 	sideServer = "server"
 	sideClient = "client"
 	sideStream = "stream"
 
 	refusedKey         = "key"
-	refusedCertificate = "certificate" // of an operator's PKI
+	refusedCertificate = "certificate" // only with an operator's PKI
 	refusedAddress     = "address"
 	refusedInstance    = "instance"
 	refusedLimit       = "limit"
@@ -19,14 +19,14 @@ const (
 	refusedProtocol    = "protocol"
 )
 
-// Why a packet was dropped.
+// These label values give the reason why a packet was dropped.
 const (
 	dropDecrypt = "seal"
 	dropMessage = "message"
 	dropAddress = "address"
 )
 
-// clusterMetrics counts what the cluster decides.
+// clusterMetrics holds the cluster's Prometheus metrics, and the totals that Status shows.
 type clusterMetrics struct {
 	members        prometheus.GaugeFunc
 	unreachable    prometheus.GaugeFunc
@@ -65,7 +65,7 @@ func (m *clusterMetrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.members, m.unreachable, m.refusedConns, m.refusedMembers, m.dropped, m.joins, m.rotations}
 }
 
-// register adds all of them to r, or none.
+// register registers all collectors with r. If one fails, it unregisters the others again.
 func (m *clusterMetrics) register(r prometheus.Registerer) error {
 	if r == nil {
 		return nil

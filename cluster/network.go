@@ -7,31 +7,31 @@ import (
 	"net/netip"
 )
 
-// Network is what a Cluster needs of the machine's network. Tests give one in
-// memory (package memnet); nil in Config means the real one.
+// Network is the network access that a Cluster needs. It lets tests use an in-memory network. If
+// [Config.Network] is nil, the operating system's network is used.
 type Network interface {
-	// Listen listens for streams.
+	// Listen opens a TCP listener.
 	Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error)
-	// ListenPacket opens a packet socket.
+	// ListenPacket opens a UDP socket.
 	ListenPacket(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error)
-	// Dial opens a stream.
+	// Dial opens a TCP connection.
 	Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
 	// LookupNetIP resolves a host name.
 	LookupNetIP(ctx context.Context, host string) ([]netip.Addr, error)
-	// LookupSRV resolves the name of a service to hosts and ports.
+	// LookupSRV returns the SRV records of a service name.
 	LookupSRV(ctx context.Context, service string) ([]*net.SRV, error)
 	// LocalAddrs returns the addresses of the machine's interfaces.
 	LocalAddrs() ([]netip.Addr, error)
-	// Source returns the address that packets to another machine leave from.
-	// Nothing is sent.
+	// Source returns the local address from which packets to the given address would be sent. It
+	// sends nothing.
 	Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error)
 }
 
-// systemNetwork is the real network.
+// systemNetwork implements Network with the operating system's network.
 type systemNetwork struct{ resolver *net.Resolver }
 
-// udpReadBufferBytes is how much the kernel is asked to queue for us: what 1,000
-// packets of a burst take while the process is descheduled.
+// udpReadBufferBytes is the requested size of the kernel's receive buffer. It holds a burst of
+// 1,000 packets while the process is not scheduled.
 const udpReadBufferBytes = 2 << 20
 
 func (systemNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
@@ -46,7 +46,7 @@ func (systemNetwork) ListenPacket(ctx context.Context, addr netip.AddrPort) (net
 		return nil, err
 	}
 	if u, ok := p.(*net.UDPConn); ok {
-		_ = u.SetReadBuffer(udpReadBufferBytes) // the kernel may allow less, which only loses more of a burst
+		_ = u.SetReadBuffer(udpReadBufferBytes) // If the kernel allows less, more of a burst is lost.
 	}
 	return p, nil
 }
@@ -79,8 +79,8 @@ func (systemNetwork) LocalAddrs() ([]netip.Addr, error) {
 	return addrs, nil
 }
 
-// Source implements Network: connecting a packet socket asks the kernel for a
-// route and sends nothing.
+// Source implements Network. Connecting a UDP socket makes the kernel choose a route without
+// sending anything.
 func (systemNetwork) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {
 	d := net.Dialer{Control: preferStableSource}
 	conn, err := d.DialContext(ctx, "udp", to.String())
@@ -91,8 +91,8 @@ func (systemNetwork) Source(ctx context.Context, to netip.AddrPort) (netip.Addr,
 	return addrPort(conn.LocalAddr()).Addr(), nil
 }
 
-// addrPort returns the address of a stream's or packet's end, without the
-// IPv4-in-IPv6 form that dual-stack sockets report.
+// addrPort converts a net.Addr. It removes the zone, and the IPv4-in-IPv6 form that dual-stack
+// sockets report.
 func addrPort(a net.Addr) netip.AddrPort {
 	var ap netip.AddrPort
 	switch a := a.(type) {

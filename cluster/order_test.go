@@ -9,8 +9,8 @@ import (
 	"github.com/golang/groupcache/consistenthash"
 )
 
-// groupcacheOrder is the definition: the owner, then the owner of the ring
-// without it, and so on.
+// groupcacheOrder is the reference implementation of a key's order (its preference list): the owner
+// of the key, then the owner on the ring without that member, and so on.
 func groupcacheOrder(ids []string, hash consistenthash.Hash, key string) []string {
 	ids = slices.Sorted(slices.Values(ids))
 	var order []string
@@ -56,7 +56,7 @@ func TestOrder_IsThatOfGroupcacheWithExclusions(t *testing.T) {
 	}
 }
 
-// Collisions of 32 bits are too rare to meet, so hashes of 8 bits are put in.
+// Collisions of 32-bit hashes are too rare for a test, so it uses 8-bit hashes.
 func TestOrder_CollisionsAreDecidedAsInGroupcache(t *testing.T) {
 	coarse := func(b []byte) uint32 { return ringHash(b) & 0xff }
 	for round := range 5 {
@@ -90,7 +90,7 @@ func TestOrder_OmitsMembersWithoutTheKey(t *testing.T) {
 	}
 }
 
-// Each tier keeps the ring's sequence.
+// Within each tier, the members keep their sequence on the ring.
 func TestOrder_ProvenMembersPrecedeThoseWithAllKeys(t *testing.T) {
 	ids := make([]string, 30)
 	for i := range ids {
@@ -122,7 +122,7 @@ func TestOrder_NoMemberNoKeyIsHarmless(t *testing.T) {
 	}
 }
 
-// TestHashRing_IncrementalUpdateEqualsARebuild: whoever has seen other changes has the same.
+// Nodes that have seen different sequences of changes must end up with the same ring.
 func TestHashRing_IncrementalUpdateEqualsARebuild(t *testing.T) {
 	coarse := func(b []byte) uint32 { return ringHash(b) % 5000 } // points of different members collide
 	r, ids := hashRing{hash: coarse}, []string(nil)
@@ -139,8 +139,8 @@ func TestHashRing_IncrementalUpdateEqualsARebuild(t *testing.T) {
 	}
 }
 
-// BenchmarkChange is what it takes to see a member come: the numbers above 1,024, the most
-// that a cluster has, are for whoever thinks of raising it.
+// BenchmarkChange measures the cost of adding a member. The size above maxMembers (1,024) shows
+// what raising that limit would cost.
 func BenchmarkChange(b *testing.B) {
 	for _, n := range []int{10, 100, 1024, 10000} {
 		members := make(map[string]Member, n)

@@ -13,9 +13,8 @@ import (
 	"sync"
 )
 
-// A sealed packet is version (1 byte), sender (8), mark (4), nonce (12),
-// ciphertext, tag (16). All that comes before the ciphertext is authenticated
-// with it.
+// An encrypted (sealed) packet consists of version (1 byte), sender (8), mark (4), nonce (12),
+// ciphertext and tag (16). Everything before the ciphertext is authenticated as associated data.
 const (
 	packetVersion  = 1
 	senderSize     = idSize / 2
@@ -25,18 +24,18 @@ const (
 	packetOverhead = headerSize + 16
 )
 
-// senderID is an instance id as packets carry it.
+// senderID is an instance id in the binary form that packets carry.
 type senderID [senderSize]byte
 
 func senderOf(id string) (from senderID) {
-	_, _ = hex.Decode(from[:], []byte(id)) // an instance id is nothing but digits
+	_, _ = hex.Decode(from[:], []byte(id)) // An instance id is always valid hexadecimal.
 	return from
 }
 
-// packetSecret is what packets take from one secret of the ring.
+// packetSecret holds the packet keys that are derived from one gossip secret.
 type packetSecret struct {
-	root       []byte       // of the senders' keys
-	markCipher cipher.Block // of marks
+	root       []byte       // the senders' keys are derived from it
+	markCipher cipher.Block // computes the marks
 }
 
 func newPacketSecret(secret []byte, clusterName string) (p packetSecret, err error) {
@@ -50,12 +49,12 @@ func newPacketSecret(secret []byte, clusterName string) (p packetSecret, err err
 	return p, err
 }
 
-// senderKey returns the key of a sender's packets.
+// senderKey derives the key that encrypts one sender's packets.
 //
-// Nonces are random, for a machine can be copied with its memory, and a counter
-// would go on in both copies. With 96 random bits a key is good for 2^32 packets
-// (NIST SP 800-38D, 8.3): one key for all of a fleet would be used up as fast as
-// the fleet is large, that of one instance lasts for longer than any instance.
+// Nonces are random, because a virtual machine can be cloned with its memory, and a counter would
+// then repeat in both copies. With 96 random bits, a key is safe for 2^32 packets (NIST SP 800-38D,
+// 8.3). A key shared by the whole fleet would be used up faster the larger the fleet is, whereas a
+// key per instance outlasts any instance.
 func (p packetSecret) senderKey(from senderID) (cipher.AEAD, error) {
 	key, err := hkdf.Expand(sha256.New, p.root, "orthanc-oauth cluster 1 packets of "+string(from[:]), 32)
 	if err != nil {
@@ -68,9 +67,9 @@ func (p packetSecret) senderKey(from senderID) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// computeMark says that a packet is sealed under this secret: to holders of it, at the
-// price of one block. A flood of strangers' packets, each of another sender,
-// would otherwise have a key made for each.
+// computeMark returns a short tag that shows which secret a packet is encrypted with. Only nodes
+// with that secret can compute it, at the cost of one AES block. Without the mark, a flood of
+// foreign packets with distinct senders would cause a key derivation for each.
 func (p packetSecret) computeMark(from senderID, nonce []byte) [markSize]byte {
 	var b [aes.BlockSize]byte
 	copy(b[:], from[:])
@@ -79,10 +78,11 @@ func (p packetSecret) computeMark(from senderID, nonce []byte) [markSize]byte {
 	return [markSize]byte(b[:])
 }
 
-// errPacket is why a packet was dropped; which packet is nobody's business.
+// errPacket is the reason for dropping a packet. It deliberately says nothing about the packet's
+// content.
 var errPacket = errors.New("packet refused")
 
-// sealPacket seals plain under this instance's key of the first secret.
+// sealPacket encrypts plain with this instance's key, derived from the primary secret.
 func (s *keyring) sealPacket(plain []byte) []byte {
 	out := make([]byte, headerSize, packetOverhead+len(plain))
 	nonce := out[headerSize-nonceSize:]
@@ -94,7 +94,8 @@ func (s *keyring) sealPacket(plain []byte) []byte {
 	return s.sendAEAD.Seal(out, nonce, plain, out)
 }
 
-// openPacket opens a packet sealed under any secret of the ring, into scratch.
+// openPacket decrypts a packet that was encrypted with any secret of the ring. The result uses the
+// storage of scratch.
 func (s *keyring) openPacket(scratch, sealed []byte) ([]byte, error) {
 	if len(sealed) <= packetOverhead || sealed[0] != packetVersion {
 		return nil, errPacket
@@ -116,17 +117,17 @@ func (s *keyring) openPacket(scratch, sealed []byte) ([]byte, error) {
 	return nil, errPacket
 }
 
-// senderKeyID is a sender under one secret of the ring.
+// senderKeyID identifies a sender's key by the sender and the index of the secret in the ring.
 type senderKeyID struct {
 	sender senderID
 	secret int
 }
 
-// maxSenderKeys bounds the keys that are kept: those of as many senders as there can
-// be members. Beyond, any one makes room.
+// maxSenderKeys limits the cache to one key for each possible member. Beyond that, an arbitrary key
+// is evicted.
 const maxSenderKeys = maxMembers
 
-// senderKeyCache keeps the keys of senders: making one takes longer than opening a
+// senderKeyCache caches the keys of senders, because deriving a key takes longer than decrypting a
 // packet.
 type senderKeyCache struct {
 	mu   sync.Mutex
@@ -156,7 +157,7 @@ func (s *senderKeyCache) getOrDerive(from senderKeyID, secret packetSecret) (cip
 	return key, nil
 }
 
-// memberlist's message types, as in its net.go.
+// These are memberlist's message types, as defined in its net.go.
 const (
 	msgPing         = 0
 	msgIndirectPing = 1
@@ -172,9 +173,9 @@ const (
 	msgError        = 13
 )
 
-// validatePacket lets through what a memberlist of our configuration sends: one
-// message or a flat compound of them, perhaps behind a checksum. Compressed,
-// encrypted, labelled and nested messages are what its decoders fail on.
+// validatePacket accepts only what memberlist sends in our configuration: one message or a flat
+// compound message, optionally preceded by a checksum. It rejects compressed, encrypted, labelled
+// and nested messages, which memberlist's decoders do not handle safely.
 func validatePacket(b []byte) error {
 	if len(b) > 5 && b[0] == msgCRC {
 		b = b[5:]
@@ -220,7 +221,7 @@ func validateMessage(b []byte) error {
 	}
 }
 
-// deriveKey returns n bytes of a secret for one purpose in one cluster.
+// deriveKey derives an n-byte key from a secret, for one purpose in one cluster.
 func deriveKey(secret []byte, purpose, clusterName string, n int) ([]byte, error) {
 	key, err := hkdf.Key(sha256.New, secret, nil, "orthanc-oauth cluster 1 "+purpose+" "+clusterName, n)
 	if err != nil {

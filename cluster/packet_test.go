@@ -91,7 +91,8 @@ func TestPacket_SenderKeysAreBoundedAndDerivedOnlyForPeers(t *testing.T) {
 	}
 }
 
-// packetOnlyKeyring returns as much of another instance as sealing packets takes.
+// packetOnlyKeyring returns the keyring of a new instance, with only the fields needed to encrypt
+// packets.
 func packetOnlyKeyring(t *testing.T, secret []byte) *keyring {
 	t.Helper()
 	s := &keyring{sender: senderOf(newID())}
@@ -105,7 +106,8 @@ func packetOnlyKeyring(t *testing.T, secret []byte) *keyring {
 	return s
 }
 
-// What others have to compute alike may change with packetVersion only.
+// The packet format is shared with other versions, so it may change only together with
+// packetVersion.
 func TestPacket_FormatIsStable(t *testing.T) {
 	const golden = "01f8adfdd1d826e8db" + "6a5c72c6" + "a37e4a7b9d5c74dad6790184" + "336e8403d76eab0455c53b2833b2c464954e9428a3"
 	sealed, err := hex.DecodeString(golden)

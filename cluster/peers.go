@@ -13,22 +13,22 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// peerEntry is an entry of the peer list.
+// peerEntry is one entry of Config.Peers.
 type peerEntry struct {
 	host string
 	port uint16
 }
 
-// peerList is the peer list, and where it leads.
+// peerList is the parsed Config.Peers with its DNS state.
 type peerList struct {
 	all      []peerEntry
-	names    dnscache.Book                    // of those that are names
-	resolved atomic.Pointer[[]netip.AddrPort] // what all led to last
+	names    dnscache.Book                    // caches the lookups of entries that are host or SRV names
+	resolved atomic.Pointer[[]netip.AddrPort] // the last non-empty result of resolving all entries
 }
 
-// parsePeer reads host, host:port, an IPv6 address with or without brackets, or
-// [v6]:port. A host is a name, which may have many addresses, or an address; or it is
-// a service, whose records name the ports.
+// parsePeer parses host, host:port, an IPv6 address with or without brackets, or [v6]:port. A host
+// is an IP address, a name that may have several addresses, or an SRV name, whose records supply
+// the ports.
 func parsePeer(s string, defaultPort uint16) (peerEntry, error) {
 	host, port, hasPort := strings.TrimSpace(s), "", false
 	switch {
@@ -62,7 +62,8 @@ func parsePeer(s string, defaultPort uint16) (peerEntry, error) {
 	return p, checkHost(s, p.host)
 }
 
-// resolveWith returns where a peer is, which a lookup says of one that is named.
+// resolveWith returns the addresses of a peer entry. It calls lookup unless the entry is an IP
+// address.
 func (p peerEntry) resolveWith(ctx context.Context, lookup func(context.Context, string) ([]netip.AddrPort, error)) ([]netip.AddrPort, error) {
 	if ip, err := netip.ParseAddr(p.host); err == nil {
 		return []netip.AddrPort{netip.AddrPortFrom(ip.Unmap(), p.port)}, nil

@@ -11,28 +11,30 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// PKI names the files of an operator's own certificates, which then replace the
-// derived CA and are verified against the real time. They are demanded beside a
-// secret of the ring, not in place of it: packets stay sealed with its keys, and
-// each connection begins with a proof that both sides hold one.
+// PKI names the files of an operator's own certificates. They replace the certificates derived from
+// the gossip secret, and are verified against the real time.
+//
+// A PKI is required in addition to the gossip secret, not instead of it. Packets are still
+// encrypted with keys derived from the secret, and each connection begins with a proof that both
+// sides have it.
 type PKI struct {
-	CAFile   string // certificates that sign peers, PEM
-	CertFile string // this node's certificate for client and server use, PEM
-	KeyFile  string // its key, PEM
+	CAFile   string // CA certificates that sign the peers' certificates, PEM
+	CertFile string // this node's certificate, for both client and server use, PEM
+	KeyFile  string // its private key, PEM
 
-	// PeerName is the DNS name that every instance's certificate carries among
-	// its subject alternative names, so that one of the same CA which is meant
-	// for something else is none of the cluster's. It must be in the certificate
-	// as it is here, whatever the case: a certificate's wildcard does not stand
-	// for it. "*." in front allows any one label there. It may be empty with
-	// AllowInsecure only.
+	// PeerName is the DNS name that every node's certificate must have among its subject
+	// alternative names. It keeps out certificates that the same CA has issued for other purposes.
+	// The comparison ignores case, and a wildcard in a certificate does not match. If PeerName
+	// itself starts with "*.", any single label matches in that place. It may be empty only if
+	// [Config.AllowInsecure] is set.
 	PeerName string
 }
 
-// ErrNoPeerName says that any certificate of the operator's CA would do.
+// ErrNoPeerName is returned by New if [PKI.PeerName] is empty, because any certificate from the
+// operator's CA would then be accepted.
 var ErrNoPeerName = errors.New("an own PKI needs PeerName, the DNS name that every instance's certificate carries")
 
-// validate returns what is wrong with the name.
+// validate checks PeerName. A nil PKI is valid.
 func (p *PKI) validate(insecure bool) error {
 	switch {
 	case p == nil, p.PeerName == "" && insecure:
@@ -45,7 +47,7 @@ func (p *PKI) validate(insecure bool) error {
 	return nil
 }
 
-// loadPKI reads an operator's files.
+// loadPKI reads the operator's CA, certificate and key.
 func (s *keyring) loadPKI(pki *PKI) error {
 	pem, err := os.ReadFile(pki.CAFile)
 	if err != nil {
@@ -58,17 +60,18 @@ func (s *keyring) loadPKI(pki *PKI) error {
 		return fmt.Errorf("cluster certificate: %w", err)
 	}
 	s.peerName = pki.PeerName
-	// All others would refuse it, each with a line of log and none with the file.
+	// Fail here with the file's name. Otherwise every peer would reject the certificate and log
+	// only that.
 	if err := s.checkPeerName(s.leaf.Leaf); err != nil {
 		return fmt.Errorf("cluster certificate %s: %w", pki.CertFile, err)
 	}
 	return nil
 }
 
-// errCertificate says that a certificate is not what the operator's PKI demands.
+// errCertificate means that a certificate does not meet the requirements of the operator's PKI.
 var errCertificate = errors.New("certificate not accepted")
 
-// verifyPKI checks a peer's chain for one use, at the real time, and its name.
+// verifyPKI verifies a peer's chain for one key usage at the real time, and checks its name.
 func (s *keyring) verifyPKI(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
 	if len(chain) == 0 {
 		return errCertificate
@@ -88,10 +91,10 @@ func (s *keyring) verifyPKI(chain []*x509.Certificate, use x509.ExtKeyUsage) err
 	return s.checkPeerName(chain[0])
 }
 
-// maxNamesInError is how many of a certificate's names an error repeats.
+// maxNamesInError is how many of a certificate's names an error lists.
 const maxNamesInError = 3
 
-// checkPeerName reports a certificate without the name that is demanded.
+// checkPeerName returns an error if a certificate lacks the required DNS name.
 func (s *keyring) checkPeerName(leaf *x509.Certificate) error {
 	matches := func(name string) bool { return netutil.Match(s.peerName, name) }
 	if s.peerName == "" || slices.ContainsFunc(leaf.DNSNames, matches) {

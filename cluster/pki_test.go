@@ -67,7 +67,7 @@ func (a *testCA) issue(template, parent *x509.Certificate, signer *ecdsa.Private
 	return cert, key
 }
 
-// issueNodeCert issues a node's certificate that is valid for a time.
+// issueNodeCert issues a node certificate that is valid for the given duration.
 func (a *testCA) issueNodeCert(valid time.Duration) *PKI {
 	a.t.Helper()
 	dir := a.t.TempDir()
@@ -93,7 +93,7 @@ func TestPKI_OperatorsCertificatesReplaceTheDerivedOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)
 		ca, shared := newTestCA(t), (*PKI)(nil)
-		shared = ca.issueNodeCert(time.Hour) // one certificate on every node: instances are told apart all the same
+		shared = ca.issueNodeCert(time.Hour) // Instances must be distinguished even if they share a certificate.
 		nodes := l.startNodes(3, func(c *Config) { c.PKI = shared })
 		defer l.closeAll()
 		derived := l.startNode(3)
@@ -110,8 +110,8 @@ func TestPKI_OperatorsCertificatesReplaceTheDerivedOnes(t *testing.T) {
 			t.Error("another instance answered")
 		}
 		time.Sleep(time.Minute)
-		// Packets are sealed with the same secret, so these two are heard of, but
-		// nothing is exchanged with them.
+		// These two nodes encrypt packets with the same secret, so gossip may mention them, but no
+		// connection with them succeeds.
 		for c, wrong := range map[*Cluster]error{derived: errWrongKey, foreign: errCertificate} {
 			if err := postAndCheck(t.Context(), c, nodes[0], "x"); !errors.Is(err, wrong) {
 				t.Errorf("%s: %v", c.Self().Name, err)
@@ -148,7 +148,7 @@ func TestPKI_KeepsRealTimeAndReadsRenewedFiles(t *testing.T) {
 	})
 }
 
-// Its certificate does not tell a node that it has dialled itself.
+// With an operator's PKI, the certificate does not show a node that it has dialled itself.
 func TestPKI_JoinedIsAnotherInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)
@@ -204,7 +204,7 @@ func TestPKI_CertificateCarriesTheNameDemanded(t *testing.T) {
 		good := ca.issueNodeCert(time.Hour)
 		c := l.startNode(0, func(c *Config) { c.PKI, c.Log = good, log.logger() })
 		defer l.closeAll()
-		// Whoever does not demand a name may still show a certificate without.
+		// A node that does not require a peer name may present a certificate without one.
 		for i, names := range [][]string{nil, {"pacs.hospital.example"}, {"*.hospital.example"}, {good.PeerName, "pacs.hospital.example"}} {
 			other := *ca.issueNodeCert(time.Hour)
 			other.PeerName = ""
@@ -274,8 +274,7 @@ func TestPKI_NewAndSetSecretsRequireThePeerName(t *testing.T) {
 
 var errAny = errors.New("any error")
 
-// A restarted node has the address of the one that is meant, and perhaps its
-// certificate.
+// A restarted node has the address of the old instance, and perhaps its certificate.
 func TestPKI_DialChecksWhichInstanceAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)

@@ -9,30 +9,28 @@ import (
 	"io"
 )
 
-// A certificate of the derived CA proves that its holder has the secret, and
-// names the instance. One of an operator's own CA proves neither: every machine
-// of the site may have one. There each side says right after the handshake, and
-// before anything else, which instance it is, and proves that it holds a secret
-// of the ring:
+// A certificate from the derived CA proves that its owner has the gossip secret, and it names the
+// instance. A certificate from an operator's CA does neither, because every machine of the site may
+// have one. With a PKI, each side therefore sends this key ring proof right after the TLS
+// handshake:
 //
 //	version 1 | instance id 16 | MAC 32
 //
-// The MAC is HMAC-SHA-256 over keying material exported from this very session
-// (RFC 8446, 7.5), which no other session has, and the id. The material is
-// another for each direction, so what came from a peer cannot be sent back to
-// it. The client goes first, and a stranger is told no more than that its proof
-// is none: zeros in place of ours. It costs one round trip, for the client says
-// nothing else before it has seen the server's.
+// The MAC is HMAC-SHA-256 over the id and keying material exported from this TLS session (RFC 8446,
+// 7.5), so it is useless in any other session. The material differs for each direction, so a proof
+// cannot be reflected to its sender. The client sends its proof first. If that is invalid, the
+// server replies with zeros and reveals nothing else. The exchange costs one round trip, because
+// the client sends nothing more until it has verified the server's proof.
 const (
 	proofVersion = 1
 	proofSize    = 1 + idSize + sha256.Size
 
-	// RFC 5705 leaves labels that begin so to private use.
+	// RFC 5705 reserves labels that start with EXPERIMENTAL for private use.
 	proofLabel  = "EXPERIMENTAL orthanc-oauth key ring 1 "
 	bindingSize = 32
 )
 
-// channelBinding returns the material that the proof of one side is made over.
+// channelBinding returns the TLS keying material that the proof of one side covers.
 func channelBinding(c *tls.Conn, side string) ([]byte, error) {
 	cs := c.ConnectionState()
 	material, err := cs.ExportKeyingMaterial(proofLabel+side, nil, bindingSize)
@@ -42,15 +40,14 @@ func channelBinding(c *tls.Conn, side string) ([]byte, error) {
 	return material, nil
 }
 
-// makeProof returns what this instance says where its side of a session has a
-// binding. The first secret of the ring makes it.
+// makeProof returns this instance's proof for a channel binding. It uses the primary secret.
 func (s *keyring) makeProof(binding []byte) []byte {
 	b := append([]byte{proofVersion}, s.id...)
 	return append(b, proofMAC(s.proofKeys[0], binding, s.id)...)
 }
 
-// verifyProof returns the instance that has proved that it holds any secret of the
-// ring.
+// verifyProof checks a proof against every secret of the ring, and returns the id of the instance
+// that made it.
 func (s *keyring) verifyProof(binding, b []byte) (id string, err error) {
 	if len(b) != proofSize || b[0] != proofVersion || !validID(string(b[1:1+idSize])) {
 		return "", fmt.Errorf("%w: it sent no valid proof", errWrongKey)
@@ -71,8 +68,8 @@ func proofMAC(key, binding []byte, id string) []byte {
 	return mac.Sum(nil)
 }
 
-// exchangeProofs has both sides prove that they hold the ring, and returns who the
-// other one is. It ends with ctx.
+// exchangeProofs sends and verifies the proofs of both sides, and returns the peer's instance id.
+// If ctx is done first, it closes the connection.
 func (s *keyring) exchangeProofs(ctx context.Context, c *tls.Conn, side string) (id string, err error) {
 	stop := context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })
 	if side == sideClient {
@@ -85,7 +82,7 @@ func (s *keyring) exchangeProofs(ctx context.Context, c *tls.Conn, side string) 
 		}
 	}
 	if !stop() {
-		return "", ctx.Err() // closed under our hands, or about to be
+		return "", ctx.Err() // The connection is closed, or is about to be.
 	}
 	return id, err
 }
@@ -98,7 +95,8 @@ func (s *keyring) sendProof(c *tls.Conn, side string) error {
 	return err
 }
 
-// receiveProof reads the proof of a side, and where it is none tells the other end.
+// receiveProof reads and verifies the proof of the given side. If a client's proof is invalid, it
+// replies with zeros.
 func (s *keyring) receiveProof(c *tls.Conn, side string) (id string, err error) {
 	binding, err := channelBinding(c, side)
 	if err != nil {
@@ -112,7 +110,7 @@ func (s *keyring) receiveProof(c *tls.Conn, side string) (id string, err error) 
 		return "", fmt.Errorf("%w: it does not accept our proof", errWrongKey)
 	}
 	if id, err = s.verifyProof(binding, b); err != nil && side == sideClient {
-		// Or the client could not tell a refusal from a broken connection.
+		// Without this reply, the client could not distinguish a refusal from a broken connection.
 		_, _ = c.Write(make([]byte, proofSize))
 	}
 	return id, err

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// certOnlyHost is a machine with a certificate of the operator's CA that carries
-// even the name demanded, and without a secret of the ring.
+// certOnlyHost is a machine that has a certificate from the operator's CA, even with the required
+// name, but no gossip secret.
 type certOnlyHost struct {
 	t    *testing.T
 	l    *testFleet
@@ -40,7 +40,7 @@ func (w *certOnlyHost) config(protocols ...string) *tls.Config {
 	}
 }
 
-// dial shakes hands with a node, for one protocol.
+// dial completes a TLS handshake with a node, for one protocol.
 func (w *certOnlyHost) dial(to netip.AddrPort, protocol string) *tls.Conn {
 	w.t.Helper()
 	raw, err := w.l.net.Host(w.ip).Dial(w.t.Context(), to)
@@ -55,7 +55,7 @@ func (w *certOnlyHost) dial(to netip.AddrPort, protocol string) *tls.Conn {
 	return c
 }
 
-// serve shakes hands with everybody who comes, and hands the connections to f.
+// serve completes a TLS handshake with every client and passes the connections to f.
 func (w *certOnlyHost) serve(f func(c *tls.Conn)) netip.AddrPort {
 	w.t.Helper()
 	addr := netip.MustParseAddrPort(w.ip + ":7946")
@@ -164,8 +164,8 @@ func TestProof_ServerWithOnlyACertificateGetsNoRequest(t *testing.T) {
 	})
 }
 
-// A machine in the midst of two nodes that has a certificate for each of them
-// hands their proofs on: they are of other sessions than its own.
+// A man in the middle with a valid certificate relays the proofs between two nodes. That must fail,
+// because each proof is bound to its own TLS session.
 func TestProof_CannotBeRelayedToAnotherSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)
@@ -253,8 +253,7 @@ func TestProof_CostsOneRoundTripOfADial(t *testing.T) {
 	}
 }
 
-// The proof is what others have to compute alike, so it may change with
-// proofVersion only.
+// The proof format is shared with other versions, so it may change only together with proofVersion.
 func TestProof_FormatIsStable(t *testing.T) {
 	s := &keyring{id: "0123456789abcdef"}
 	if err := s.addProofKey(testSecret(1), "default"); err != nil {
@@ -268,7 +267,7 @@ func TestProof_FormatIsStable(t *testing.T) {
 }
 
 func FuzzProof(f *testing.F) {
-	s := &keyring{id: "0123456789abcdef"} // workers are processes of their own
+	s := &keyring{id: "0123456789abcdef"} // The id is fixed because fuzz workers are separate processes.
 	for n := range byte(2) {
 		if err := s.addProofKey(testSecret(n+1), "default"); err != nil {
 			f.Fatal(err)

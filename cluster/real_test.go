@@ -14,7 +14,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// eventually waits until ok returns nil; on real sockets time cannot be made up.
+// eventually waits in real time until ok returns nil. Real sockets do not work with virtual time.
 func eventually(t *testing.T, ok func() error) {
 	t.Helper()
 	deadline, tick := time.NewTimer(10*time.Second), time.NewTicker(10*time.Millisecond)
@@ -68,11 +68,12 @@ func TestReal_ThreeNodesOnLoopbackJoinRequestAndLeave(t *testing.T) {
 	if err := errors.Join(second.Close(t.Context()), first.Close(t.Context())); err != nil {
 		t.Error(err)
 	}
-	// What memberlist leaves behind its Shutdown ends within its timeouts.
+	// The goroutines that outlive memberlist's Shutdown end within its timeouts.
 	eventually(t, func() error { return goleak.Find(before) })
 }
 
-// Orthanc must start whoever has the port, and share as soon as it can be had.
+// Orthanc must start even if another process has the port, and must join as soon as the port is
+// free.
 func TestReal_PortInUseIsTriedAgain(t *testing.T) {
 	for name, take := range map[string]func(addr string) (io.Closer, error){
 		"TCP": func(addr string) (io.Closer, error) { return new(net.ListenConfig).Listen(t.Context(), "tcp", addr) },
@@ -105,7 +106,7 @@ func TestReal_PortInUseIsTriedAgain(t *testing.T) {
 				t.Errorf("%s: %s", state, reason)
 			}
 			c.SetKeys([]string{testKey(2)})
-			eventually(t, func() error { // it leads itself
+			eventually(t, func() error { // While it is alone, it leads its own keys.
 				if got := c.Order(testKey(2)); len(got) != 1 || !got[0].Self {
 					return fmt.Errorf("order while alone: %v", got)
 				}

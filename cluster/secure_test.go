@@ -77,7 +77,7 @@ func TestReadSecrets_ReadsWhatKeygenWritesAndSaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// rawDial opens a TLS connection as a stranger would.
+// rawDial opens a TLS connection with the given configuration, without using a Cluster.
 func rawDial(ctx context.Context, l *testFleet, from string, to *Cluster, cfg *tls.Config) error {
 	raw, err := l.net.Host(from).Dial(ctx, to.Addr())
 	if err != nil {
@@ -88,7 +88,7 @@ func rawDial(ctx context.Context, l *testFleet, from string, to *Cluster, cfg *t
 	if err := c.HandshakeContext(ctx); err != nil {
 		return err
 	}
-	_, err = c.Read(make([]byte, 1)) // TLS 1.3 tells a client only now
+	_, err = c.Read(make([]byte, 1)) // A TLS 1.3 client learns of a refusal only when it reads.
 	return err
 }
 
@@ -121,7 +121,7 @@ func TestTLS_RefusesClientsWithoutProtocolCertificateOrTLS13(t *testing.T) {
 				t.Errorf("%s: refused after %v", name, d)
 			}
 		}
-		// The good one is left waiting for a request until its header is due.
+		// A valid client stays connected until the timeout for its request header.
 		start := time.Now()
 		err := rawDial(t.Context(), l, "10.9.9.9", c, good())
 		if d := time.Since(start); err == nil || d < handshakeTimeout/2 {
@@ -130,8 +130,8 @@ func TestTLS_RefusesClientsWithoutProtocolCertificateOrTLS13(t *testing.T) {
 	})
 }
 
-// With 2,000 idle strangers on the peer's own address, refusing newcomers
-// failed every fresh dial of the peer's.
+// When new connections were refused instead of evicting old ones, 2,000 idle connections from a
+// peer's address made every new dial of that peer fail.
 func TestUnauthenticatedConns_DoNotLockOutAPeerAtTheSameAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)
@@ -146,7 +146,7 @@ func TestUnauthenticatedConns_DoNotLockOutAPeerAtTheSameAddress(t *testing.T) {
 				for {
 					c, err := host.Dial(context.Background(), nodes[0].Addr())
 					if err == nil {
-						_, _ = c.Read(make([]byte, 1)) // idle until it is evicted or out of time
+						_, _ = c.Read(make([]byte, 1)) // idle until it is evicted or times out
 						_ = c.Close()
 					}
 					select {
@@ -181,7 +181,7 @@ func TestUnauthenticatedConns_DoNotLockOutAPeerAtTheSameAddress(t *testing.T) {
 	})
 }
 
-// A large fleet that needs a token calls its leader all at once.
+// When a large fleet needs a token, all its nodes connect to the leader at once.
 func TestUnauthenticatedConns_AnEvictedMemberRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)
@@ -293,8 +293,8 @@ func TestPeerConns_EvictFromTheBusiestAddress(t *testing.T) {
 	}
 }
 
-// sometimesSlowHandler answers every tenth request after half a second: a hard close would cut
-// it off.
+// sometimesSlowHandler delays every tenth response by half a second, so that closing its connection
+// abruptly would break it.
 func sometimesSlowHandler() http.Handler {
 	var answers atomic.Int64
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -305,8 +305,8 @@ func sometimesSlowHandler() http.Handler {
 	})
 }
 
-// startRequestLoad has every node ask every other until stop, which returns how many
-// requests there were. None of them may fail.
+// startRequestLoad makes every node send requests to every other until stop is called, which
+// returns their number. No request may fail.
 func startRequestLoad(t *testing.T, nodes []*Cluster) (stop func() int64) {
 	t.Helper()
 	end, sent := make(chan struct{}), atomic.Int64{}
@@ -335,8 +335,7 @@ func startRequestLoad(t *testing.T, nodes []*Cluster) (stop func() int64) {
 	}
 }
 
-// rotateSecrets takes a fleet from secret 1 to secret 2 in the three steps of the
-// runbook.
+// rotateSecrets moves a fleet from secret 1 to secret 2 in the three documented steps.
 func rotateSecrets(t *testing.T, nodes []*Cluster) {
 	t.Helper()
 	for _, ring := range [][][]byte{{testSecret(1), testSecret(2)}, {testSecret(2), testSecret(1)}, {testSecret(2)}} {
@@ -372,7 +371,7 @@ func TestRotation_LosesNoRequest(t *testing.T) {
 				}
 			}
 		}
-		// The old key is worth nothing now, on old connections or new ones.
+		// The old secret must be useless now, on old connections and on new ones.
 		late := l.startNode(3, func(c *Config) { c.Secrets = [][]byte{testSecret(1)} })
 		time.Sleep(time.Minute)
 		if err := errors.Join(checkMemberCount(3, nodes...), checkMemberCount(1, late)); err != nil {
@@ -455,7 +454,7 @@ func TestRotation_ResponsesCloseOldConnections(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, _ = io.Copy(io.Discard, resp.Body) // or the connection is not kept
+			_, _ = io.Copy(io.Discard, resp.Body) // Otherwise the connection is not reused.
 			_ = resp.Body.Close()
 			return resp.Close
 		}
@@ -470,7 +469,7 @@ func TestRotation_ResponsesCloseOldConnections(t *testing.T) {
 		if !closes() {
 			t.Error("the first answer after a rotation keeps its connection")
 		}
-		closes() // the pool may have held a second
+		closes() // The pool may have held a second old connection.
 		if closes() {
 			t.Error("a new connection is closed, too")
 		}

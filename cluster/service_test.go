@@ -13,14 +13,14 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// fakeDNS is a name server: what it says of each name, by the type of the question.
+// fakeDNS is a name server. It maps each question to its records.
 type fakeDNS map[dnsmessage.Question][]dnsmessage.ResourceBody
 
 func dnsQuestion(name string, kind dnsmessage.Type) dnsmessage.Question {
 	return dnsmessage.Question{Name: dnsmessage.MustNewName(name), Type: kind, Class: dnsmessage.ClassINET}
 }
 
-// network returns the machine's, with names from r alone.
+// network returns the system's network, with r as its only name server.
 func (r fakeDNS) network(t *testing.T) systemNetwork {
 	return systemNetwork{&net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		client, server := net.Pipe()
@@ -34,7 +34,7 @@ func (r fakeDNS) network(t *testing.T) systemNetwork {
 	}}}
 }
 
-// newNode returns one that has yet to start.
+// newNode returns a node that uses r and has not been started.
 func (r fakeDNS) newNode(t *testing.T, peers ...string) *Cluster {
 	t.Helper()
 	c, err := New(Config{
@@ -48,7 +48,7 @@ func (r fakeDNS) newNode(t *testing.T, peers ...string) *Cluster {
 	return c
 }
 
-// serveQuery takes one question, as DNS has it over streams: two bytes of length first.
+// serveQuery answers one query in the framing of DNS over TCP, which starts with a two-byte length.
 func (r fakeDNS) serveQuery(conn net.Conn) error {
 	var size [2]byte
 	if _, err := io.ReadFull(conn, size[:]); err != nil {
@@ -74,7 +74,7 @@ func (r fakeDNS) serveQuery(conn net.Conn) error {
 	if err != nil {
 		return err
 	}
-	binary.BigEndian.PutUint16(reply, uint16(len(reply)-2)) //nolint:gosec // no test asks for as much
+	binary.BigEndian.PutUint16(reply, uint16(len(reply)-2)) //nolint:gosec // No test has a response of that size.
 	_, err = conn.Write(reply)
 	return err
 }

@@ -4,5 +4,5 @@ package cluster
 
 import "syscall"
 
-// preferStableSource takes the address that the system chooses.
+// preferStableSource does nothing on this platform, so the system chooses the source address.
 func preferStableSource(string, string, syscall.RawConn) error { return nil }

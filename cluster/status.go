@@ -8,40 +8,40 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// Status is what an operator wants to see. It holds no secret.
+// Status describes the cluster for operators, as this node sees it. It contains no secrets.
 type Status struct {
-	Cluster      string            `json:"cluster"`
+	Cluster      string            `json:"cluster"` // the cluster name
 	Self         MemberStatus      `json:"self"`
 	Members      []MemberStatus    `json:"members"`
-	Lost         []LostStatus      `json:"lost,omitempty"` // gone in the past day and not back at that address
+	Lost         []LostStatus      `json:"lost,omitempty"` // members that disappeared in the past day and have not returned at that address
 	Joined       bool              `json:"joined"`
 	JoinError    string            `json:"join_error,omitempty"`
-	Unreachable  []string          `json:"unreachable,omitempty"` // members at an address where they are not, this node included, and what to set
+	Unreachable  []string          `json:"unreachable,omitempty"` // one message, with advice, for each wrong advertised address, including this node's
 	Fingerprints []string          `json:"fingerprints"`
-	Secured      bool              `json:"secured"` // a secret key is configured
-	Refused      map[string]uint64 `json:"refused"` // by kind, side and reason, since the start
+	Secured      bool              `json:"secured"` // a gossip secret is configured
+	Refused      map[string]uint64 `json:"refused"` // refused connections, members and packets since the start, by kind, side and reason
 }
 
-// MemberStatus is one member alive.
+// MemberStatus describes one live member.
 type MemberStatus struct {
 	ID           string   `json:"id"`
 	Name         string   `json:"name"`
 	Addr         string   `json:"addr"`
 	State        string   `json:"state"`
-	Version      string   `json:"version,omitempty"` // of its build
+	Version      string   `json:"version,omitempty"` // version of the program
 	Note         string   `json:"note,omitempty"`
 	Fingerprints []string `json:"fingerprints"`
 	Protocol     [2]uint8 `json:"protocol"`
 	RTTMillis    float64  `json:"rtt_ms,omitempty"`
 }
 
-// LostStatus is an address where a member was last seen.
+// LostStatus is an address at which a member was last seen, and how many seconds ago that was.
 type LostStatus struct {
 	Addr  string `json:"addr"`
 	Since int    `json:"since_seconds"`
 }
 
-// Status returns the state of this moment.
+// Status returns the current state of the cluster.
 func (c *Cluster) Status() Status {
 	s := Status{
 		Cluster:      c.cfg.ClusterName,
@@ -64,15 +64,16 @@ func (c *Cluster) Status() Status {
 	return s
 }
 
-// States of a cluster that does not share as it should.
+// These are the states that [Cluster.Trouble] returns.
 const (
-	StateAlone       = "alone"       // with no other instance
-	StateUnbound     = "unbound"     // the port is not to be had
-	StateUnreachable = "unreachable" // some tell an address where they are not
+	StateAlone       = "alone"       // no other instance is a member
+	StateUnbound     = "unbound"     // the port cannot be bound
+	StateUnreachable = "unreachable" // a member cannot be reached at its advertised address
 )
 
-// Trouble says in a word and in a sentence why this node shares nothing, or not
-// with everybody; the word is empty where all is well.
+// Trouble reports why this node is not connected to all of its peers. State is [StateAlone],
+// [StateUnbound] or [StateUnreachable], and reason is an explanation for operators. Both are empty
+// if there is no problem.
 func (c *Cluster) Trouble() (state, reason string) {
 	if err := c.lastBindError(); err != nil {
 		return StateUnbound, err.Error() + dockerSwarmHint(err, c.bind.Port())
@@ -92,7 +93,7 @@ func (c *Cluster) Trouble() (state, reason string) {
 		return StateAlone, "Gossip.Peers is empty and no other instance has joined"
 	case c.hasJoined():
 		return StateAlone, "no other instance answers any more"
-	case c.joinErr != nil && strings.Contains(c.joinErr.Error(), errWrongKey.Error()): // memberlist does not wrap
+	case c.joinErr != nil && strings.Contains(c.joinErr.Error(), errWrongKey.Error()): // memberlist does not wrap errors.
 		return StateAlone, "no other instance has answered yet; one has another secret key or cluster name" + c.transport.keyring.Load().base64Hint
 	}
 	if cause, _ := netutil.Trouble(c.joinErr, "Gossip.Peers"); cause != "" {
@@ -110,7 +111,8 @@ func (c *Cluster) memberStatus(m Member) MemberStatus {
 	}
 }
 
-// dockerSwarmHint names who else uses the default port.
+// dockerSwarmHint returns advice if the default port is in use, because Docker Swarm uses the same
+// port.
 func dockerSwarmHint(err error, port uint16) string {
 	if port == defaultPort && errors.Is(err, syscall.EADDRINUSE) {
 		return " (Docker Swarm uses port 7946 as well: set Gossip.BindPort, and the port in Gossip.Peers)"

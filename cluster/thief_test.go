@@ -10,7 +10,8 @@ import (
 	"orthanc-oauth/internal/testkit/roguepeer"
 )
 
-// forgeries are what a thief of the secret gossips about a member.
+// forgeries are the false messages that a rogue peer with the gossip secret can send about a
+// member.
 var forgeries = map[string]func(m Member) roguepeer.Lie{
 	"it is gone": func(m Member) roguepeer.Lie { return roguepeer.Gone(m.ID) },
 	"it is elsewhere": func(m Member) roguepeer.Lie {
@@ -21,8 +22,8 @@ var forgeries = map[string]func(m Member) roguepeer.Lie{
 	},
 }
 
-// startForging has a thief gossip about all nodes to all nodes, until the returned function is
-// called.
+// startForging makes a rogue peer send these kinds of forgeries about all nodes to all nodes, until
+// the returned function is called.
 func (l *testFleet) startForging(kinds ...string) (end func()) {
 	l.t.Helper()
 	at := netip.MustParseAddrPort("10.0.8.8:7946")
@@ -54,8 +55,8 @@ func (l *testFleet) startForging(kinds ...string) (end func()) {
 	}
 }
 
-// countWrongViews looks for a minute at whom each node has in the order of a key, and
-// counts where somebody is missing.
+// countWrongViews samples each node's order of a key for a minute, and counts the samples in which
+// a member is missing or unproven.
 func countWrongViews(nodes []*Cluster) (wrong, all int) {
 	for range 240 {
 		time.Sleep(250 * time.Millisecond)
@@ -82,7 +83,7 @@ func TestRoguePeer_CannotOverrideAMembersOwnState(t *testing.T) {
 				if wrong, all := countWrongViews(nodes); wrong > 0 {
 					t.Errorf("%d of %d views are wrong", wrong, all)
 				}
-				l.net.Host(nodeIP(4)) // a crash is still seen
+				l.net.Host(nodeIP(4)) // A real crash must still be detected.
 				waitFor(t, 15*time.Second, func() error {
 					for _, c := range nodes[:4] {
 						if n := len(c.Order(testKey(1))); n != 4 {
@@ -96,8 +97,7 @@ func TestRoguePeer_CannotOverrideAMembersOwnState(t *testing.T) {
 	}
 }
 
-// TestRoguePeer_CannotKeepNewcomersOut: the thief says that they are gone before anybody
-// has heard of them.
+// The rogue peer gossips that the new nodes have left before any member has heard of them.
 func TestRoguePeer_CannotKeepNewcomersOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)
@@ -114,8 +114,8 @@ func TestRoguePeer_CannotKeepNewcomersOut(t *testing.T) {
 	})
 }
 
-// TestRoguePeer_CannotHideAMemberThatResponds: nodes that were told to be gone until their incarnation
-// began again at 0 are nobody to a newcomer's memberlist. It still has who answers.
+// If forged messages make a node's incarnation number wrap around to 0, a newcomer's memberlist
+// ignores that node. The newcomer must still add it as a member once it responds.
 func TestRoguePeer_CannotHideAMemberThatResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)
@@ -125,7 +125,7 @@ func TestRoguePeer_CannotHideAMemberThatResponds(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := c.Close(); err != nil { // without a word of gossip
+		if err := c.Close(); err != nil { // No gossip has been exchanged.
 			t.Fatal(err)
 		}
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })

@@ -9,40 +9,40 @@ import (
 	"time"
 )
 
-// The two protocols behind one port. The version is part of the name, so that
-// another generation of either can live beside it.
+// These ALPN names select one of the two protocols on the TCP port. They include a version, so that
+// a later version can be served on the same port.
 const (
 	alpnGossip = "orthanc-oauth-gossip/1"
 	alpnHTTP   = "http/1.1"
 )
 
-// Timeouts of making a connection. Three seconds are three round trips of the
-// longest links supported (testing.md, 15).
+// These timeouts bound connection setup. Three seconds are three round trips on the slowest
+// supported links (testing.md, 15).
 const (
 	handshakeTimeout = 3 * time.Second
 	dialTimeout      = 5 * time.Second
 )
 
 var (
-	// errProtocol says that a client offered no protocol of ours: TLS itself
-	// lets a client through that offers none at all.
+	// errProtocol means that the two sides have no ALPN protocol in common. TLS itself accepts a
+	// client that offers no protocol at all.
 	errProtocol = errors.New("no common protocol")
 
-	// errOtherInstance says that another instance answered at a member's address: the
-	// one we knew is gone.
+	// errOtherInstance means that a different instance responded at a member's address, so the
+	// known instance is gone.
 	errOtherInstance = errors.New("another instance answered at this address")
 
-	// errSelf says that an address turned out to be our own.
+	// errSelf means that an address turned out to belong to this instance.
 	errSelf = errors.New("this instance answered itself")
 )
 
-// serverTLS returns what the listener speaks under one state of the ring.
+// serverTLS returns the listener's TLS configuration for one keyring.
 func serverTLS(sec *keyring) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{alpnGossip, alpnHTTP},
-		ClientAuth:             tls.RequireAnyClientCert, // verified below, at an instant of ours
-		SessionTicketsDisabled: true,                     // a resumed session would outlive its key's removal
+		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection verifies the certificate.
+		SessionTicketsDisabled: true,                     // A resumed session would outlive the removal of its secret.
 		Certificates:           []tls.Certificate{sec.leaf},
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if cs.NegotiatedProtocol != alpnGossip && cs.NegotiatedProtocol != alpnHTTP {
@@ -53,14 +53,14 @@ func serverTLS(sec *keyring) *tls.Config {
 	}
 }
 
-// clientTLS returns what a dial of one protocol speaks. Which instance answered
-// is for dial to check once the handshake is done: an alert in the midst of it
-// would tell the other side that its key is wrong.
+// clientTLS returns the TLS configuration for dialling with one protocol. The caller checks which
+// instance responded after the handshake, because an alert during the handshake would look like a
+// wrong secret to the other side.
 func clientTLS(sec *keyring, protocol string) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		NextProtos:         []string{protocol},
-		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection does more: the chain at our instant
+		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection verifies the chain.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &sec.leaf, nil
 		},
@@ -73,9 +73,9 @@ func clientTLS(sec *keyring, protocol string) *tls.Config {
 	}
 }
 
-// handshake shakes hands and returns which instance is at the other end, within its
-// time, or closes the connection. That is the one that the leaf names, which only a
-// holder of the ring can have signed, or that proves itself.
+// handshake authenticates a connection within handshakeTimeout and returns the peer's instance id.
+// With the derived CA the id comes from the certificate, which only a node with the secret can have
+// signed. With a PKI it comes from the key ring proof. On failure, handshake closes the connection.
 func (s *keyring) handshake(ctx context.Context, c *tls.Conn, side string) (id string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -85,13 +85,13 @@ func (s *keyring) handshake(ctx context.Context, c *tls.Conn, side string) (id s
 		}
 	}
 	if err != nil {
-		_ = c.NetConn().Close() // no alert: tls has sent it, and Close would wait for a stranger
+		_ = c.NetConn().Close() // TLS has already sent its alert, and c.Close could block on the peer.
 	}
 	return id, err
 }
 
-// roundTrips is how many a dial takes: one for TCP, one for TLS 1.3, one for the
-// proof.
+// roundTrips returns the number of round trips in a dial: one for TCP, one for TLS 1.3, and with a
+// PKI one for the key ring proof.
 func (s *keyring) roundTrips() time.Duration {
 	if s.derivedCA {
 		return 2
@@ -99,7 +99,7 @@ func (s *keyring) roundTrips() time.Duration {
 	return 3
 }
 
-// refusalReason says in one word why a connection came to nothing, for metrics.
+// refusalReason classifies the error of a failed connection as a metric label.
 func (s *keyring) refusalReason(err error) string {
 	var op *net.OpError
 	var ne net.Error
@@ -109,7 +109,7 @@ func (s *keyring) refusalReason(err error) string {
 	case errors.Is(err, errCertificate):
 		return refusedCertificate
 	case errors.As(err, &op) && op.Op == "remote error" && s.derivedCA:
-		return refusedKey // an alert: the other side did not trust ours
+		return refusedKey // The other side sent an alert, so it did not trust our certificate.
 	case errors.As(err, &op) && op.Op == "remote error":
 		return refusedCertificate
 	case errors.Is(err, errSelf), errors.Is(err, errOtherInstance):

@@ -7,34 +7,35 @@ import (
 	"net"
 )
 
-// Bounds of a memberlist stream. A thousand members with full metadata take
-// about 600 KB; memberlist allocates 150 bytes for every node a header claims,
-// before it has seen one.
+// These constants limit a memberlist stream. A thousand members with full metadata take about 600
+// KB. memberlist allocates 150 bytes for every node that a header announces, before it has read any
+// of them.
 const (
 	maxStreamBytes       = 1 << 20
 	maxNodes             = 4096
-	maxUserState         = maxStateBytes + 1 // the delegate's, and our version byte
+	maxUserState         = maxStateBytes + 1 // the delegate's state and our version byte
 	maxSmallStreamBytes  = 4 << 10           // pings, acks and errors
 	maxStreamHeaderBytes = 128               // a header has at most three short fields
 )
 
-// errStream is why a stream was refused before memberlist read it.
+// errStream is the reason for refusing a stream before memberlist has read it.
 var errStream = errors.New("memberlist stream refused")
 
-// validatingConn lets memberlist read a stream only once its header has been found
-// plausible, and no more of it than the bound of its kind.
+// validatingConn lets memberlist read a stream only after its header has been validated, and only
+// up to the size limit for its message type.
 type validatingConn struct {
 	net.Conn
-	dialled   bool            // we asked, so answers are allowed
-	onInvalid func(err error) // counts
+	dialled   bool            // this node opened the stream, so it carries a response
+	onInvalid func(err error) // called when the stream is refused
 
-	head      []byte // read and vetted, not yet handed on
-	remaining int    // bytes memberlist may still read, once vetted
+	head      []byte // validated bytes that memberlist has not read yet
+	remaining int    // bytes that memberlist may still read
 	validated bool
 	err       error
 }
 
-// Read implements net.Conn. memberlist reads a connection in one goroutine.
+// Read implements net.Conn. It needs no lock, because memberlist reads a connection from one
+// goroutine.
 func (c *validatingConn) Read(p []byte) (int, error) {
 	if !c.validated && c.err == nil {
 		c.err = c.readHeader()
@@ -58,7 +59,7 @@ func (c *validatingConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// readHeader reads until the header is whole or refused.
+// readHeader reads until the header is complete or has been refused.
 func (c *validatingConn) readHeader() error {
 	buf := make([]byte, maxStreamHeaderBytes)
 	have := 0
@@ -78,9 +79,9 @@ func (c *validatingConn) readHeader() error {
 	}
 }
 
-// validateHeader returns how long a stream that begins with b may be. It reports
-// false while b is too short to tell. Both sides write the header as a map of
-// named integers; whatever else the decoder would take is refused.
+// validateHeader returns the size limit for a stream that begins with b. Ok is false if b is still
+// too short to decide. memberlist writes a header as a map of named integers, so any other encoding
+// is refused, even if its decoder would accept it.
 func validateHeader(b []byte, dialled bool) (limit int, ok bool, err error) {
 	if len(b) == 0 {
 		return 0, false, nil
@@ -101,8 +102,8 @@ func validateHeader(b []byte, dialled bool) (limit int, ok bool, err error) {
 	return maxStreamBytes, ok, err
 }
 
-// validateFields checks a msgpack map of integers and booleans against the bound of
-// each field, which it takes out of bounds.
+// validateFields checks a msgpack map of integers and booleans against the limit for each field. It
+// deletes the fields that it has seen from bounds.
 func validateFields(b []byte, bounds map[string]uint64) (ok bool, err error) {
 	r := msgpackReader{b: b}
 	count := r.readMapLen()
@@ -118,15 +119,15 @@ func validateFields(b []byte, bounds map[string]uint64) (ok bool, err error) {
 		if !known || value > bound {
 			return false, fmt.Errorf("%w: header field %.16q is %d", errStream, name, value)
 		}
-		delete(bounds, name) // the decoder would take the last of two
+		delete(bounds, name) // This refuses a duplicate field, whose last value the decoder would use.
 	}
 	return r.err == nil && !r.needMore, r.err
 }
 
-// msgpackReader reads the little msgpack that headers are made of.
+// msgpackReader reads the subset of msgpack that stream headers use.
 type msgpackReader struct {
 	b        []byte
-	needMore bool // b ended; more may come
+	needMore bool // b has ended, but more data may follow
 	err      error
 }
 
@@ -180,7 +181,7 @@ func (r *msgpackReader) readNumber() uint64 {
 	case tag == 0xc2, tag == 0xc3:
 		return uint64(tag - 0xc2)
 	case tag >= 0xcc && tag <= 0xcf, tag >= 0xd0 && tag <= 0xd3:
-		return r.readUint(1 << ((tag - 0xcc) & 3)) // a negative one reads as huge
+		return r.readUint(1 << ((tag - 0xcc) & 3)) // A negative number reads as a huge one.
 	default:
 		r.fail("a number", tag)
 		return 0

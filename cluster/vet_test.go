@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// encodeMessage encodes as memberlist does.
+// encodeMessage encodes a message as memberlist does.
 func encodeMessage(t testing.TB, kind byte, v any) []byte {
 	t.Helper()
 	b := bytes.NewBuffer([]byte{kind})
@@ -22,7 +22,7 @@ func encodeMessage(t testing.TB, kind byte, v any) []byte {
 	return b.Bytes()
 }
 
-// memberlist's own headers, which it does not export.
+// pushPullHeader and userHeader copy memberlist's unexported stream headers.
 type pushPullHeader struct {
 	Nodes        int
 	UserStateLen int
@@ -73,7 +73,7 @@ func TestValidateHeader(t *testing.T) {
 	}
 }
 
-// oneByteConn is a connection that gives one byte at a time.
+// oneByteConn is a connection that returns one byte per read.
 type oneByteConn struct {
 	net.Conn
 	r io.Reader
@@ -134,7 +134,7 @@ func FuzzValidateHeader(f *testing.F) {
 		if !ok || err != nil || b[0] != msgPushPull {
 			return
 		}
-		// What was let through must mean to memberlist what it meant to us.
+		// memberlist must decode an accepted header to the same values that were validated.
 		var h pushPullHeader
 		if err := codec.NewDecoder(bytes.NewReader(b[1:]), &codec.MsgpackHandle{}).Decode(&h); err != nil {
 			return // memberlist refuses it, too
