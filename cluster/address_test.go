@@ -85,8 +85,8 @@ func TestAddress_IsTheOneThatPeersReachAndNotTheBridge(t *testing.T) {
 func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 	advertising := func(addr string) func(*Config) { return func(c *Config) { c.AdvertiseAddr = addr } }
 	for name, wrong := range map[string]struct {
-		advertise []string
-		says      [3]string
+		advertise  []string
+		wantReport [3]string
 	}{
 		// Each node either sees the others at its own address, or learns from them that its address
 		// is wrong.
@@ -114,7 +114,7 @@ func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 					noticed := func() error {
 						for i, c := range l.nodes {
 							reported := strings.Join(c.Status().Unreachable, "; ")
-							if want := wrong.says[i]; (want == "") != (reported == "") || !strings.Contains(reported, want) ||
+							if want := wrong.wantReport[i]; (want == "") != (reported == "") || !strings.Contains(reported, want) ||
 								reported != "" && (!strings.Contains(reported, "Gossip.AdvertiseAddr") || !strings.Contains(reported, "141.14.1.")) {
 								return fmt.Errorf("%s says %q, want %q", c.Self().Name, reported, want)
 							}
@@ -128,7 +128,7 @@ func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 							t.Fatal(err)
 						}
 					}
-					if n := log.count("member not reachable at"); (wrong.says[0] != "") != (n > 0) || n > 2 {
+					if n := log.count("member not reachable at"); (wrong.wantReport[0] != "") != (n > 0) || n > 2 {
 						t.Errorf("%d lines:\n%s", n, log.String())
 					}
 				})

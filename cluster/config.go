@@ -49,7 +49,7 @@ type Config struct {
 	Log        *slog.Logger          // default: nothing is logged
 	Registerer prometheus.Registerer // for the cluster's metrics; may be nil
 	Network    Network               // default: the operating system's network
-	Wall       func() time.Time      // wall clock for verifying PKI certificates; default time.Now
+	Wall       func() time.Time      // wall clock, used here to verify PKI certificates; default time.Now
 }
 
 // defaultPort is the port of peer entries without one, if BindPort is 0. Otherwise they use

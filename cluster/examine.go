@@ -73,11 +73,11 @@ func (c *Cluster) probeAddr(ctx context.Context, l *Look) {
 		l.Err = err
 		return
 	}
-	sec := c.transport.keyring.Load()
-	conn := tls.Client(raw, clientTLS(sec, alpnHTTP))
-	id, err := sec.handshake(ctx, conn, sideClient)
+	keys := c.transport.keyring.Load()
+	conn := tls.Client(raw, clientTLS(keys, alpnHTTP))
+	id, err := keys.handshake(ctx, conn, sideClient)
 	if err != nil {
-		l.Err, l.OtherKey = err, sec.refusalReason(err) == refusedKey
+		l.Err, l.OtherKey = err, keys.refusalReason(err) == refusedKey
 		return
 	}
 	_ = conn.Close()

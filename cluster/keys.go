@@ -89,45 +89,45 @@ func newKeyring(secrets [][]byte, clusterName, id string, pki *PKI, now func() t
 	if len(secrets) == 0 {
 		secrets = [][]byte{[]byte(insecureSecret)}
 	}
-	s := &keyring{id: id, secrets: given, base64Hint: base64Hint(secrets), sender: senderOf(id), derivedCA: pki == nil, now: now, roots: x509.NewCertPool()}
+	k := &keyring{id: id, secrets: given, base64Hint: base64Hint(secrets), sender: senderOf(id), derivedCA: pki == nil, now: now, roots: x509.NewCertPool()}
 	for i, secret := range secrets {
-		err := s.addPacketSecret(secret, clusterName)
-		if err == nil && s.derivedCA {
-			err = s.addAuthority(secret, clusterName, i == 0)
+		err := k.addPacketSecret(secret, clusterName)
+		if err == nil && k.derivedCA {
+			err = k.addAuthority(secret, clusterName, i == 0)
 		} else if err == nil {
-			err = s.addProofKey(secret, clusterName)
+			err = k.addProofKey(secret, clusterName)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
 	var err error
-	if s.sendAEAD, err = s.packetSecrets[0].senderKey(s.sender); err == nil && pki != nil {
-		err = s.loadPKI(pki)
+	if k.sendAEAD, err = k.packetSecrets[0].senderKey(k.sender); err == nil && pki != nil {
+		err = k.loadPKI(pki)
 	}
-	return s, err
+	return k, err
 }
 
-func (s *keyring) addPacketSecret(secret []byte, clusterName string) error {
+func (k *keyring) addPacketSecret(secret []byte, clusterName string) error {
 	packets, err := newPacketSecret(secret, clusterName)
 	if err != nil {
 		return err
 	}
 	fingerprint, err := FingerprintOf(secret, clusterName)
-	s.packetSecrets = append(s.packetSecrets, packets)
-	s.fingerprints = append(s.fingerprints, fingerprint)
+	k.packetSecrets = append(k.packetSecrets, packets)
+	k.fingerprints = append(k.fingerprints, fingerprint)
 	return err
 }
 
-func (s *keyring) addProofKey(secret []byte, clusterName string) error {
+func (k *keyring) addProofKey(secret []byte, clusterName string) error {
 	key, err := deriveKey(secret, "proof", clusterName, sha256.Size)
-	s.proofKeys = append(s.proofKeys, key)
+	k.proofKeys = append(k.proofKeys, key)
 	return err
 }
 
 // addAuthority derives the CA of a secret and trusts it. The CA of the primary secret also signs
 // this node's certificate.
-func (s *keyring) addAuthority(secret []byte, clusterName string, primary bool) error {
+func (k *keyring) addAuthority(secret []byte, clusterName string, primary bool) error {
 	seed, err := deriveKey(secret, "authority", clusterName, ed25519.SeedSize)
 	if err != nil {
 		return err
@@ -143,11 +143,11 @@ func (s *keyring) addAuthority(secret []byte, clusterName string, primary bool) 
 	if err != nil {
 		return fmt.Errorf("derive authority: %w", err)
 	}
-	s.roots.AddCert(ca)
+	k.roots.AddCert(ca)
 	if !primary {
 		return nil
 	}
-	s.leaf, err = issueLeaf(ca, key, s.id)
+	k.leaf, err = issueLeaf(ca, key, k.id)
 	return err
 }
 
@@ -237,14 +237,14 @@ func checkSecrets(secrets [][]byte) error {
 var errWrongKey = errors.New("peer does not hold this cluster's key")
 
 // verifyChain verifies a peer's certificate chain for one key usage.
-func (s *keyring) verifyChain(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
-	if !s.derivedCA {
-		return s.verifyPKI(chain, use)
+func (k *keyring) verifyChain(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
+	if !k.derivedCA {
+		return k.verifyPKI(chain, use)
 	}
 	if len(chain) == 0 {
 		return errWrongKey
 	}
-	opts := x509.VerifyOptions{Roots: s.roots, CurrentTime: certVerifyTime, KeyUsages: []x509.ExtKeyUsage{use}}
+	opts := x509.VerifyOptions{Roots: k.roots, CurrentTime: certVerifyTime, KeyUsages: []x509.ExtKeyUsage{use}}
 	if _, err := chain[0].Verify(opts); err != nil {
 		return errWrongKey // The x509 error would confuse an operator who never made a certificate.
 	}

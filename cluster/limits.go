@@ -38,9 +38,9 @@ type trackedConn struct {
 }
 
 // Close implements net.Conn.
-func (w *trackedConn) Close() error {
-	w.once.Do(func() { w.onClose(w) })
-	return w.Conn.Close()
+func (conn *trackedConn) Close() error {
+	conn.once.Do(func() { conn.onClose(conn) })
+	return conn.Conn.Close()
 }
 
 // unauthenticatedConns holds the connections that have not authenticated yet, oldest first. At a
@@ -55,17 +55,17 @@ type unauthenticatedConns struct {
 
 // admit adds a connection. If that exceeds a limit, it returns the connection that the caller must
 // close.
-func (s *unauthenticatedConns) admit(w *trackedConn) (evict *trackedConn) {
+func (s *unauthenticatedConns) admit(conn *trackedConn) (evict *trackedConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.count == nil {
 		s.count = make(map[netip.Addr]int)
 	}
 	switch {
-	case s.count[w.from] >= maxUnauthenticatedPerAddr:
-		evict = s.oldestFrom(w.from)
-	case len(s.all) >= maxUnauthenticated && s.count[w.from] > 0:
-		evict = s.oldestFrom(w.from)
+	case s.count[conn.from] >= maxUnauthenticatedPerAddr:
+		evict = s.oldestFrom(conn.from)
+	case len(s.all) >= maxUnauthenticated && s.count[conn.from] > 0:
+		evict = s.oldestFrom(conn.from)
 	case len(s.all) >= maxUnauthenticated:
 		evict = s.oldestFrom(s.busiestAddr())
 	}
@@ -73,13 +73,13 @@ func (s *unauthenticatedConns) admit(w *trackedConn) (evict *trackedConn) {
 		s.remove(evict)
 		evict.evicted.Store(true)
 	}
-	s.all = append(s.all, w)
-	s.count[w.from]++
+	s.all = append(s.all, conn)
+	s.count[conn.from]++
 	return evict
 }
 
 func (s *unauthenticatedConns) oldestFrom(from netip.Addr) *trackedConn {
-	i := slices.IndexFunc(s.all, func(w *trackedConn) bool { return w.from == from })
+	i := slices.IndexFunc(s.all, func(conn *trackedConn) bool { return conn.from == from })
 	if i < 0 {
 		return nil
 	}
@@ -90,28 +90,28 @@ func (s *unauthenticatedConns) oldestFrom(from netip.Addr) *trackedConn {
 // the oldest connection.
 func (s *unauthenticatedConns) busiestAddr() (addr netip.Addr) {
 	maxCount := 0
-	for _, w := range s.all {
-		if n := s.count[w.from]; n > maxCount {
-			addr, maxCount = w.from, n
+	for _, conn := range s.all {
+		if n := s.count[conn.from]; n > maxCount {
+			addr, maxCount = conn.from, n
 		}
 	}
 	return addr
 }
 
-func (s *unauthenticatedConns) release(w *trackedConn) {
+func (s *unauthenticatedConns) release(conn *trackedConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.remove(w)
+	s.remove(conn)
 }
 
-func (s *unauthenticatedConns) remove(w *trackedConn) {
-	i := slices.Index(s.all, w)
+func (s *unauthenticatedConns) remove(conn *trackedConn) {
+	i := slices.Index(s.all, conn)
 	if i < 0 {
 		return
 	}
 	s.all = slices.Delete(s.all, i, i+1)
-	if s.count[w.from]--; s.count[w.from] == 0 {
-		delete(s.count, w.from)
+	if s.count[conn.from]--; s.count[conn.from] == 0 {
+		delete(s.count, conn.from)
 	}
 }
 
@@ -131,14 +131,14 @@ type peerConnKey struct {
 // admit adds a connection of an instance. It returns false if that instance already has too many.
 // If the total limit is reached, it returns a connection from the busiest address, which the caller
 // must close.
-func (h *peerConns) admit(w *trackedConn, id string) (evict *trackedConn, ok bool) {
+func (h *peerConns) admit(conn *trackedConn, id string) (evict *trackedConn, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.byPeer == nil {
 		h.byPeer = make(map[peerConnKey]map[*trackedConn]struct{})
 	}
-	w.peerID = id
-	set := h.byPeer[peerConnKey{id, w.from}]
+	conn.peerID = id
+	set := h.byPeer[peerConnKey{id, conn.from}]
 	if len(set) >= maxInboundPerPeer {
 		return nil, false
 	}
@@ -146,42 +146,42 @@ func (h *peerConns) admit(w *trackedConn, id string) (evict *trackedConn, ok boo
 		evict = h.pickVictim()
 		h.remove(evict)
 	}
-	if set = h.byPeer[peerConnKey{id, w.from}]; set == nil {
+	if set = h.byPeer[peerConnKey{id, conn.from}]; set == nil {
 		set = make(map[*trackedConn]struct{})
-		h.byPeer[peerConnKey{id, w.from}] = set
+		h.byPeer[peerConnKey{id, conn.from}] = set
 	}
-	set[w] = struct{}{}
+	set[conn] = struct{}{}
 	h.total++
 	return evict, true
 }
 
 // pickVictim returns a connection from the address that has the most.
-func (h *peerConns) pickVictim() (w *trackedConn) {
+func (h *peerConns) pickVictim() (conn *trackedConn) {
 	count, maxCount := make(map[netip.Addr]int), 0
 	for key, set := range h.byPeer {
 		if count[key.from] += len(set); count[key.from] > maxCount {
 			maxCount = count[key.from]
-			for w = range set { // any will do
+			for conn = range set { // any will do
 				break
 			}
 		}
 	}
-	return w
+	return conn
 }
 
-func (h *peerConns) release(w *trackedConn) {
+func (h *peerConns) release(conn *trackedConn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.remove(w)
+	h.remove(conn)
 }
 
-func (h *peerConns) remove(w *trackedConn) {
-	key := peerConnKey{w.peerID, w.from}
+func (h *peerConns) remove(conn *trackedConn) {
+	key := peerConnKey{conn.peerID, conn.from}
 	set := h.byPeer[key]
-	if _, ok := set[w]; !ok {
+	if _, ok := set[conn]; !ok {
 		return
 	}
-	delete(set, w)
+	delete(set, conn)
 	h.total--
 	if len(set) == 0 {
 		delete(h.byPeer, key)
@@ -194,9 +194,9 @@ func (h *peerConns) olderThan(epoch uint64) []*trackedConn {
 	defer h.mu.Unlock()
 	var old []*trackedConn
 	for _, set := range h.byPeer {
-		for w := range set {
-			if w.epoch < epoch {
-				old = append(old, w)
+		for conn := range set {
+			if conn.epoch < epoch {
+				old = append(old, conn)
 			}
 		}
 	}

@@ -45,18 +45,18 @@ func (c *Cluster) startMemberlist() error {
 	if err != nil {
 		return err
 	}
-	w := &eventDelegate{Cluster: c, lastSeen: make(map[string]time.Time)}
+	events := &eventDelegate{Cluster: c, lastSeen: make(map[string]time.Time)}
 	conf.Name = c.Self().ID
 	conf.Transport = sharedTransport{c.transport}
 	conf.BindPort = int(c.transport.port()) // the default for addresses without a port
 	conf.AdvertisePort = int(c.Self().Addr.Port())
-	conf.Delegate, conf.Events, conf.Ping, conf.Alive = c.gossip, w, c.gossip, w
+	conf.Delegate, conf.Events, conf.Ping, conf.Alive = c.gossip, events, c.gossip, events
 	conf.Logger = newLibraryLogger(c.log)
 	list, err := memberlist.Create(conf)
 	if err != nil {
 		return err
 	}
-	c.list, c.events = list, w
+	c.list, c.events = list, events
 	return nil
 }
 
@@ -79,90 +79,90 @@ const idRetention = 20 * time.Minute
 // admitID records an id and reports whether it fits within maxMembers. If the limit is reached, it
 // drops expired ids, but at most once a second, because it is called for every message about an
 // unknown id.
-func (w *eventDelegate) admitID(id string) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (events *eventDelegate) admitID(id string) bool {
+	events.mu.Lock()
+	defer events.mu.Unlock()
 	now := time.Now()
-	if _, known := w.lastSeen[id]; !known && len(w.lastSeen) >= maxMembers {
-		if now.Sub(w.sweptAt) < time.Second {
+	if _, known := events.lastSeen[id]; !known && len(events.lastSeen) >= maxMembers {
+		if now.Sub(events.sweptAt) < time.Second {
 			return false
 		}
-		w.sweptAt = now
-		maps.DeleteFunc(w.lastSeen, func(_ string, seenAt time.Time) bool { return now.Sub(seenAt) > idRetention })
-		if len(w.lastSeen) >= maxMembers {
+		events.sweptAt = now
+		maps.DeleteFunc(events.lastSeen, func(_ string, seenAt time.Time) bool { return now.Sub(seenAt) > idRetention })
+		if len(events.lastSeen) >= maxMembers {
 			return false
 		}
 	}
-	w.lastSeen[id] = now
+	events.lastSeen[id] = now
 	return true
 }
 
 // provesCredential reports whether an instance proves one of this node's credentials. Such an
 // instance is admitted even beyond maxMembers.
-func (w *eventDelegate) provesCredential(node *memberlist.Node) bool {
+func (events *eventDelegate) provesCredential(node *memberlist.Node) bool {
 	m, err := memberFromNode(node)
-	return err == nil && w.withProvenKeys(m).Vouched()
+	return err == nil && events.withProvenKeys(m).Vouched()
 }
 
 // NotifyAlive implements memberlist.AliveDelegate. If it returns an error, memberlist ignores the
 // message.
-func (w *eventDelegate) NotifyAlive(node *memberlist.Node) error {
-	err := w.gossip.validateMember(node)
+func (events *eventDelegate) NotifyAlive(node *memberlist.Node) error {
+	err := events.gossip.validateMember(node)
 	switch {
 	case errors.Is(err, errAddrNotAllowed):
-		w.metrics.countRefusedMember(refusedAddress)
+		events.metrics.countRefusedMember(refusedAddress)
 	case err != nil:
-		w.metrics.countRefusedMember(refusedProtocol)
-	case !w.admitID(node.Name) && !w.provesCredential(node):
-		w.metrics.countRefusedMember(refusedLimit)
-		w.throttled.warn("members", "member limit reached, ignoring a new member", "limit", maxMembers)
+		events.metrics.countRefusedMember(refusedProtocol)
+	case !events.admitID(node.Name) && !events.provesCredential(node):
+		events.metrics.countRefusedMember(refusedLimit)
+		events.throttled.warn("members", "member limit reached, ignoring a new member", "limit", maxMembers)
 		return fmt.Errorf("%w: %d are known", errMemberRefused, maxMembers)
 	}
 	return err
 }
 
 // NotifyJoin implements memberlist.EventDelegate.
-func (w *eventDelegate) NotifyJoin(node *memberlist.Node) { w.NotifyUpdate(node) }
+func (events *eventDelegate) NotifyJoin(node *memberlist.Node) { events.NotifyUpdate(node) }
 
 // NotifyUpdate implements memberlist.EventDelegate.
-func (w *eventDelegate) NotifyUpdate(node *memberlist.Node) {
-	if w.stopped.Load() {
+func (events *eventDelegate) NotifyUpdate(node *memberlist.Node) {
+	if events.stopped.Load() {
 		return
 	}
-	w.table.reconciling.Lock()
-	defer w.table.reconciling.Unlock()
+	events.table.reconciling.Lock()
+	defer events.table.reconciling.Unlock()
 	if m, err := memberFromNode(node); err == nil {
-		w.verifyIfContradicted(m.ID, m.sameAddrAndMeta)
+		events.verifyIfContradicted(m.ID, m.sameAddrAndMeta)
 	}
-	w.table.storeGossip(node)
+	events.table.storeGossip(node)
 }
 
 // NotifyLeave implements memberlist.EventDelegate.
-func (w *eventDelegate) NotifyLeave(node *memberlist.Node) {
-	if w.stopped.Load() {
+func (events *eventDelegate) NotifyLeave(node *memberlist.Node) {
+	if events.stopped.Load() {
 		return
 	}
-	w.departed.add(nodeAddr(node))
-	w.table.reconciling.Lock()
-	defer w.table.reconciling.Unlock()
-	w.verifyIfContradicted(node.Name, func(Member) bool { return false })
-	w.table.update(func() { delete(w.table.gossiped, node.Name) })
+	events.departed.add(nodeAddr(node))
+	events.table.reconciling.Lock()
+	defer events.table.reconciling.Unlock()
+	events.verifyIfContradicted(node.Name, func(Member) bool { return false })
+	events.table.update(func() { delete(events.table.gossiped, node.Name) })
 }
 
 // verifyIfContradicted starts to verify a member that has proven one of our credentials, if new
 // gossip does not agree with its known state. The known state stays in effect until the member
 // responds.
-func (w *eventDelegate) verifyIfContradicted(id string, agrees func(Member) bool) {
-	known, ok := w.snap.Load().byID[id]
+func (events *eventDelegate) verifyIfContradicted(id string, agrees func(Member) bool) {
+	known, ok := events.snap.Load().byID[id]
 	if !ok { // The member is not in a snapshot yet.
-		w.table.mu.Lock()
-		if gossiped := w.table.gossiped[id]; gossiped != nil {
-			known = w.withProvenKeys(*gossiped)
+		events.table.mu.Lock()
+		if gossiped := events.table.gossiped[id]; gossiped != nil {
+			known = events.withProvenKeys(*gossiped)
 		}
-		w.table.mu.Unlock()
+		events.table.mu.Unlock()
 	}
 	if known.Vouched() && !agrees(known) {
-		w.verifyDirectly(known, &known, 0)
+		events.verifyDirectly(known, &known, 0)
 	}
 }
 

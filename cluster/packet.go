@@ -83,30 +83,30 @@ func (p packetSecret) computeMark(from senderID, nonce []byte) [markSize]byte {
 var errPacket = errors.New("packet refused")
 
 // sealPacket encrypts plain with this instance's key, derived from the primary secret.
-func (s *keyring) sealPacket(plain []byte) []byte {
+func (k *keyring) sealPacket(plain []byte) []byte {
 	out := make([]byte, headerSize, packetOverhead+len(plain))
 	nonce := out[headerSize-nonceSize:]
 	rand.Read(nonce) // never fails
 	out[0] = packetVersion
-	copy(out[1:], s.sender[:])
-	mark := s.packetSecrets[0].computeMark(s.sender, nonce)
+	copy(out[1:], k.sender[:])
+	mark := k.packetSecrets[0].computeMark(k.sender, nonce)
 	copy(out[1+senderSize:], mark[:])
-	return s.sendAEAD.Seal(out, nonce, plain, out)
+	return k.sendAEAD.Seal(out, nonce, plain, out)
 }
 
 // openPacket decrypts a packet that was encrypted with any secret of the ring. The result uses the
 // storage of scratch.
-func (s *keyring) openPacket(scratch, sealed []byte) ([]byte, error) {
+func (k *keyring) openPacket(scratch, sealed []byte) ([]byte, error) {
 	if len(sealed) <= packetOverhead || sealed[0] != packetVersion {
 		return nil, errPacket
 	}
 	header, text := sealed[:headerSize], sealed[headerSize:]
 	from, nonce := senderID(header[1:]), header[headerSize-nonceSize:]
-	for i, secret := range s.packetSecrets {
+	for i, secret := range k.packetSecrets {
 		if secret.computeMark(from, nonce) != [markSize]byte(header[1+senderSize:]) {
 			continue
 		}
-		key, err := s.senderKeys.getOrDerive(senderKeyID{from, i}, secret)
+		key, err := k.senderKeys.getOrDerive(senderKeyID{from, i}, secret)
 		if err != nil {
 			return nil, err
 		}

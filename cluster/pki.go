@@ -48,21 +48,21 @@ func (p *PKI) validate(insecure bool) error {
 }
 
 // loadPKI reads the operator's CA, certificate and key.
-func (s *keyring) loadPKI(pki *PKI) error {
+func (k *keyring) loadPKI(pki *PKI) error {
 	pem, err := os.ReadFile(pki.CAFile)
 	if err != nil {
 		return fmt.Errorf("cluster CA: %w", err)
 	}
-	if !s.roots.AppendCertsFromPEM(pem) {
+	if !k.roots.AppendCertsFromPEM(pem) {
 		return fmt.Errorf("cluster CA %s: no certificate in PEM", pki.CAFile)
 	}
-	if s.leaf, err = tls.LoadX509KeyPair(pki.CertFile, pki.KeyFile); err != nil {
+	if k.leaf, err = tls.LoadX509KeyPair(pki.CertFile, pki.KeyFile); err != nil {
 		return fmt.Errorf("cluster certificate: %w", err)
 	}
-	s.peerName = pki.PeerName
+	k.peerName = pki.PeerName
 	// Fail here with the file's name. Otherwise every peer would reject the certificate and log
 	// only that.
-	if err := s.checkPeerName(s.leaf.Leaf); err != nil {
+	if err := k.checkPeerName(k.leaf.Leaf); err != nil {
 		return fmt.Errorf("cluster certificate %s: %w", pki.CertFile, err)
 	}
 	return nil
@@ -72,14 +72,14 @@ func (s *keyring) loadPKI(pki *PKI) error {
 var errCertificate = errors.New("certificate not accepted")
 
 // verifyPKI verifies a peer's chain for one key usage at the real time, and checks its name.
-func (s *keyring) verifyPKI(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
+func (k *keyring) verifyPKI(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
 	if len(chain) == 0 {
 		return errCertificate
 	}
 	opts := x509.VerifyOptions{
-		Roots:         s.roots,
+		Roots:         k.roots,
 		Intermediates: x509.NewCertPool(),
-		CurrentTime:   s.now(),
+		CurrentTime:   k.now(),
 		KeyUsages:     []x509.ExtKeyUsage{use},
 	}
 	for _, c := range chain[1:] {
@@ -88,18 +88,18 @@ func (s *keyring) verifyPKI(chain []*x509.Certificate, use x509.ExtKeyUsage) err
 	if _, err := chain[0].Verify(opts); err != nil {
 		return fmt.Errorf("%w: %w", errCertificate, err)
 	}
-	return s.checkPeerName(chain[0])
+	return k.checkPeerName(chain[0])
 }
 
 // maxNamesInError is how many of a certificate's names an error lists.
 const maxNamesInError = 3
 
 // checkPeerName returns an error if a certificate lacks the required DNS name.
-func (s *keyring) checkPeerName(leaf *x509.Certificate) error {
-	matches := func(name string) bool { return netutil.Match(s.peerName, name) }
-	if s.peerName == "" || slices.ContainsFunc(leaf.DNSNames, matches) {
+func (k *keyring) checkPeerName(leaf *x509.Certificate) error {
+	matches := func(name string) bool { return netutil.Match(k.peerName, name) }
+	if k.peerName == "" || slices.ContainsFunc(leaf.DNSNames, matches) {
 		return nil
 	}
 	return fmt.Errorf("%w: PeerName demands the DNS name %q, and it carries %q; issue it with that name",
-		errCertificate, s.peerName, leaf.DNSNames[:min(len(leaf.DNSNames), maxNamesInError)])
+		errCertificate, k.peerName, leaf.DNSNames[:min(len(leaf.DNSNames), maxNamesInError)])
 }

@@ -41,19 +41,19 @@ func channelBinding(c *tls.Conn, side string) ([]byte, error) {
 }
 
 // makeProof returns this instance's proof for a channel binding. It uses the primary secret.
-func (s *keyring) makeProof(binding []byte) []byte {
-	b := append([]byte{proofVersion}, s.id...)
-	return append(b, proofMAC(s.proofKeys[0], binding, s.id)...)
+func (k *keyring) makeProof(binding []byte) []byte {
+	b := append([]byte{proofVersion}, k.id...)
+	return append(b, proofMAC(k.proofKeys[0], binding, k.id)...)
 }
 
 // verifyProof checks a proof against every secret of the ring, and returns the id of the instance
 // that made it.
-func (s *keyring) verifyProof(binding, b []byte) (id string, err error) {
+func (k *keyring) verifyProof(binding, b []byte) (id string, err error) {
 	if len(b) != proofSize || b[0] != proofVersion || !validID(string(b[1:1+idSize])) {
 		return "", fmt.Errorf("%w: it sent no valid proof", errWrongKey)
 	}
 	id, mac := string(b[1:1+idSize]), b[1+idSize:]
-	for _, key := range s.proofKeys {
+	for _, key := range k.proofKeys {
 		if hmac.Equal(mac, proofMAC(key, binding, id)) {
 			return id, nil
 		}
@@ -70,15 +70,15 @@ func proofMAC(key, binding []byte, id string) []byte {
 
 // exchangeProofs sends and verifies the proofs of both sides, and returns the peer's instance id.
 // If ctx is done first, it closes the connection.
-func (s *keyring) exchangeProofs(ctx context.Context, c *tls.Conn, side string) (id string, err error) {
+func (k *keyring) exchangeProofs(ctx context.Context, c *tls.Conn, side string) (id string, err error) {
 	stop := context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })
 	if side == sideClient {
-		if err = s.sendProof(c, sideClient); err == nil {
-			id, err = s.receiveProof(c, sideServer)
+		if err = k.sendProof(c, sideClient); err == nil {
+			id, err = k.receiveProof(c, sideServer)
 		}
 	} else {
-		if id, err = s.receiveProof(c, sideClient); err == nil {
-			err = s.sendProof(c, sideServer)
+		if id, err = k.receiveProof(c, sideClient); err == nil {
+			err = k.sendProof(c, sideServer)
 		}
 	}
 	if !stop() {
@@ -87,17 +87,17 @@ func (s *keyring) exchangeProofs(ctx context.Context, c *tls.Conn, side string) 
 	return id, err
 }
 
-func (s *keyring) sendProof(c *tls.Conn, side string) error {
+func (k *keyring) sendProof(c *tls.Conn, side string) error {
 	binding, err := channelBinding(c, side)
 	if err == nil {
-		_, err = c.Write(s.makeProof(binding))
+		_, err = c.Write(k.makeProof(binding))
 	}
 	return err
 }
 
 // receiveProof reads and verifies the proof of the given side. If a client's proof is invalid, it
 // replies with zeros.
-func (s *keyring) receiveProof(c *tls.Conn, side string) (id string, err error) {
+func (k *keyring) receiveProof(c *tls.Conn, side string) (id string, err error) {
 	binding, err := channelBinding(c, side)
 	if err != nil {
 		return "", err
@@ -109,7 +109,7 @@ func (s *keyring) receiveProof(c *tls.Conn, side string) (id string, err error) 
 	if b[0] == 0 {
 		return "", fmt.Errorf("%w: it does not accept our proof", errWrongKey)
 	}
-	if id, err = s.verifyProof(binding, b); err != nil && side == sideClient {
+	if id, err = k.verifyProof(binding, b); err != nil && side == sideClient {
 		// Without this reply, the client could not distinguish a refusal from a broken connection.
 		_, _ = c.Write(make([]byte, proofSize))
 	}

@@ -97,10 +97,10 @@ func TestTLS_RefusesClientsWithoutProtocolCertificateOrTLS13(t *testing.T) {
 		l := newTestFleet(t)
 		c := l.startNode(0)
 		defer l.closeAll()
-		sec := testKeyring(t, "default", testSecret(1))
+		keys := testKeyring(t, "default", testSecret(1))
 		good := func() *tls.Config {
 			return &tls.Config{
-				InsecureSkipVerify: true, Certificates: []tls.Certificate{sec.leaf},
+				InsecureSkipVerify: true, Certificates: []tls.Certificate{keys.leaf},
 				NextProtos: []string{alpnHTTP}, MinVersion: tls.VersionTLS12,
 			}
 		}

@@ -37,18 +37,18 @@ var (
 )
 
 // serverTLS returns the listener's TLS configuration for one keyring.
-func serverTLS(sec *keyring) *tls.Config {
+func serverTLS(keys *keyring) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{alpnGossip, alpnHTTP},
 		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection verifies the certificate.
 		SessionTicketsDisabled: true,                     // A resumed session would outlive the removal of its secret.
-		Certificates:           []tls.Certificate{sec.leaf},
+		Certificates:           []tls.Certificate{keys.leaf},
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if cs.NegotiatedProtocol != alpnGossip && cs.NegotiatedProtocol != alpnHTTP {
 				return errProtocol
 			}
-			return sec.verifyChain(cs.PeerCertificates, x509.ExtKeyUsageClientAuth)
+			return keys.verifyChain(cs.PeerCertificates, x509.ExtKeyUsageClientAuth)
 		},
 	}
 }
@@ -56,19 +56,19 @@ func serverTLS(sec *keyring) *tls.Config {
 // clientTLS returns the TLS configuration for dialling with one protocol. The caller checks which
 // instance responded after the handshake, because an alert during the handshake would look like a
 // wrong secret to the other side.
-func clientTLS(sec *keyring, protocol string) *tls.Config {
+func clientTLS(keys *keyring, protocol string) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		NextProtos:         []string{protocol},
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection verifies the chain.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			return &sec.leaf, nil
+			return &keys.leaf, nil
 		},
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if cs.NegotiatedProtocol != protocol {
 				return errProtocol
 			}
-			return sec.verifyChain(cs.PeerCertificates, x509.ExtKeyUsageServerAuth)
+			return keys.verifyChain(cs.PeerCertificates, x509.ExtKeyUsageServerAuth)
 		},
 	}
 }
@@ -76,12 +76,12 @@ func clientTLS(sec *keyring, protocol string) *tls.Config {
 // handshake authenticates a connection within handshakeTimeout and returns the peer's instance id.
 // With the derived CA the id comes from the certificate, which only a node with the secret can have
 // signed. With a PKI it comes from the key ring proof. On failure, handshake closes the connection.
-func (s *keyring) handshake(ctx context.Context, c *tls.Conn, side string) (id string, err error) {
+func (k *keyring) handshake(ctx context.Context, c *tls.Conn, side string) (id string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	if err = c.HandshakeContext(ctx); err == nil {
-		if id = c.ConnectionState().PeerCertificates[0].Subject.CommonName; !s.derivedCA {
-			id, err = s.exchangeProofs(ctx, c, side)
+		if id = c.ConnectionState().PeerCertificates[0].Subject.CommonName; !k.derivedCA {
+			id, err = k.exchangeProofs(ctx, c, side)
 		}
 	}
 	if err != nil {
@@ -92,15 +92,15 @@ func (s *keyring) handshake(ctx context.Context, c *tls.Conn, side string) (id s
 
 // roundTrips returns the number of round trips in a dial: one for TCP, one for TLS 1.3, and with a
 // PKI one for the key ring proof.
-func (s *keyring) roundTrips() time.Duration {
-	if s.derivedCA {
+func (k *keyring) roundTrips() time.Duration {
+	if k.derivedCA {
 		return 2
 	}
 	return 3
 }
 
 // refusalReason classifies the error of a failed connection as a metric label.
-func (s *keyring) refusalReason(err error) string {
+func (k *keyring) refusalReason(err error) string {
 	var op *net.OpError
 	var ne net.Error
 	switch {
@@ -108,7 +108,7 @@ func (s *keyring) refusalReason(err error) string {
 		return refusedKey
 	case errors.Is(err, errCertificate):
 		return refusedCertificate
-	case errors.As(err, &op) && op.Op == "remote error" && s.derivedCA:
+	case errors.As(err, &op) && op.Op == "remote error" && k.derivedCA:
 		return refusedKey // The other side sent an alert, so it did not trust our certificate.
 	case errors.As(err, &op) && op.Op == "remote error":
 		return refusedCertificate
