@@ -1,14 +1,10 @@
 package cluster
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"time"
-
-	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // localAddrState holds the observations of the machine's addresses. Only the goroutine of
@@ -141,111 +137,6 @@ func (c *Cluster) restartAt(to netip.AddrPort) error {
 		return fmt.Errorf("go on at %s: %w", to, err)
 	}
 	c.log.Info("address changed", "from", from, "to", to)
-	c.rotateConnections(keys.epoch)
-	return nil
-}
-
-// rejoinLoop keeps joining the peers that are not members. Whenever the machine gains an address,
-// it starts over with the fast schedule of a new node.
-func (c *Cluster) rejoinLoop(ctx context.Context) {
-	for c.joinUntilMoved(ctx) {
-	}
-}
-
-// joinUntilMoved runs join rounds: frequently until a peer has responded, which helps nodes that
-// start together, and then every ten seconds. It returns true when the machine has regained its
-// address or got a new one, and false when ctx is done.
-func (c *Cluster) joinUntilMoved(ctx context.Context) (moved bool) {
-	began := time.Now()
-	seeds, err := c.resolvePeers()
-	c.checkAddr() // The resolved peers may show which local address is the right one.
-	c.joinSeeds(began, seeds, err, false)
-	for wait, resyncsLeft := firstRejoinDelay, settleRounds; ; {
-		if moved = c.waitForNextRound(ctx, jitter(wait)); moved || ctx.Err() != nil {
-			return moved
-		}
-		joined := c.hasJoined()
-		c.joinRound(joined && resyncsLeft > 0)
-		switch {
-		case joined && resyncsLeft > 0:
-			resyncsLeft--
-			wait = settleInterval
-		case joined:
-			wait = rejoinInterval
-		default:
-			wait = min(2*wait, rejoinInterval)
-		}
-	}
-}
-
-// waitForNextRound waits for the given time. It returns true early if the machine gains an address.
-func (c *Cluster) waitForNextRound(ctx context.Context, wait time.Duration) (moved bool) {
-	if c.hasFixedAddr() {
-		taskgroup.Sleep(ctx, wait)
-		return false
-	}
-	for end := time.Now().Add(wait); time.Now().Before(end) && taskgroup.Sleep(ctx, min(time.Until(end), addrCheckInterval)); {
-		if c.checkAddr() {
-			return true
-		}
-	}
-	return false
-}
-
-// SetKeys replaces the keys that this node is configured for, and announces the change. It exists
-// for the gossip backend, which calls it whenever its servers change.
-func (c *Cluster) SetKeys(keys []string) {
-	c.setMu.Lock()
-	defer c.setMu.Unlock()
-	keys = slices.Clone(keys)
-	c.keys.Store(&keys)
-	c.setSelf(c.Self())
-}
-
-// SetNote sets a short text that other nodes see in [Meta.Note]. This package does not interpret
-// it, and transmits at most 32 bytes. SetNote reports whether the note has changed.
-func (c *Cluster) SetNote(note string) (changed bool) {
-	c.setMu.Lock()
-	defer c.setMu.Unlock()
-	self := c.Self()
-	if self.Meta.Note == note {
-		return false
-	}
-	self.Meta.Note = note
-	c.setSelf(self)
-	return true
-}
-
-// SetSecrets replaces the key ring, and reads the files of the [PKI] again if there is one.
-// Connections made with the old ring finish their requests and are then closed. A running node
-// cannot switch between having secrets and having none.
-//
-// To rotate a secret without losing requests, complete each of these steps on all nodes before the
-// next: add the new secret, make it the first, remove the old one.
-func (c *Cluster) SetSecrets(secrets [][]byte) error {
-	c.setMu.Lock()
-	defer c.setMu.Unlock()
-	if err := checkSecrets(secrets); err != nil {
-		return err
-	}
-	if (len(secrets) == 0) != (len(c.cfg.Secrets) == 0) {
-		return errors.New("a running node keeps its choice between a secret key and none")
-	}
-	self := c.Self()
-	keys, err := newKeyring(secrets, c.cfg.ClusterName, self.ID, c.cfg.PKI, c.cfg.Wall)
-	if err != nil {
-		return err
-	}
-	old := c.transport.keyring.Load()
-	if c.cfg.PKI == nil && slices.Equal(old.fingerprints, keys.fingerprints) {
-		return nil
-	}
-	keys.epoch = old.epoch + 1
-	c.transport.keyring.Store(keys)
-	self.Meta.Fingerprints = keys.fingerprints
-	c.setSelf(self)
-	c.metrics.rotations.Inc()
-	c.log.Info("secret ring changed", "event", "gossip_key_changed", "fingerprints", formatFingerprints(keys.fingerprints))
 	c.rotateConnections(keys.epoch)
 	return nil
 }

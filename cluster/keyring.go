@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/cipher"
 	"crypto/ed25519"
+	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
@@ -252,4 +253,13 @@ func (k *keyring) verifyChain(chain []*x509.Certificate, use x509.ExtKeyUsage) e
 		return fmt.Errorf("%w: its certificate names no instance", errWrongKey)
 	}
 	return nil
+}
+
+// deriveKey derives an n-byte key from a secret, for one purpose in one cluster.
+func deriveKey(secret []byte, purpose, clusterName string, n int) ([]byte, error) {
+	key, err := hkdf.Key(sha256.New, secret, nil, "orthanc-oauth cluster 1 "+purpose+" "+clusterName, n)
+	if err != nil {
+		return nil, fmt.Errorf("derive %s key: %w", purpose, err)
+	}
+	return key, nil
 }

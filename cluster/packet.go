@@ -220,12 +220,3 @@ func validateMessage(b []byte) error {
 		return fmt.Errorf("%w: message type %d", errPacket, b[0])
 	}
 }
-
-// deriveKey derives an n-byte key from a secret, for one purpose in one cluster.
-func deriveKey(secret []byte, purpose, clusterName string, n int) ([]byte, error) {
-	key, err := hkdf.Key(sha256.New, secret, nil, "orthanc-oauth cluster 1 "+purpose+" "+clusterName, n)
-	if err != nil {
-		return nil, fmt.Errorf("derive %s key: %w", purpose, err)
-	}
-	return key, nil
-}

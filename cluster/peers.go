@@ -1,16 +1,20 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"orthanc-oauth/internal/netx/dnscache"
 	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // peerEntry is one entry of Config.Peers.
@@ -101,4 +105,67 @@ func parsePeers(list []string, defaultPort uint16) ([]peerEntry, error) {
 		peers = append(peers, p)
 	}
 	return peers, nil
+}
+
+// resolvePeers resolves the peer list again, because the addresses behind a name may change. A slow
+// lookup delays the others only briefly, and is then reported as an error.
+func (c *Cluster) resolvePeers() ([]netip.AddrPort, error) {
+	found, err := c.lookupAll(c.peers.all, func(p peerEntry) ([]netip.AddrPort, error) {
+		return p.resolveWith(c.tasks.Context(), c.peers.names.Find)
+	})
+	if len(found) > 0 {
+		c.peers.resolved.Store(&found)
+	}
+	return found, err
+}
+
+// lookupAll resolves peers in parallel. It returns the addresses that were found, along with any
+// errors.
+func (c *Cluster) lookupAll(peers []peerEntry, lookup func(peerEntry) ([]netip.AddrPort, error)) (found []netip.AddrPort, err error) {
+	var mu sync.Mutex
+	var errs []error
+	taskgroup.Each(c.log, "resolve", maxParallel, peers, func(p peerEntry) {
+		addrs, err := lookup(p)
+		mu.Lock()
+		defer mu.Unlock()
+		found, errs = append(found, addrs...), append(errs, err)
+	})
+	slices.SortFunc(found, netip.AddrPort.Compare)
+	return found, errors.Join(errs...)
+}
+
+// lookupName resolves a host name or an SRV name and waits for the result.
+func (c *Cluster) lookupName(ctx context.Context, name string) ([]netip.AddrPort, error) {
+	if netutil.IsService(name) {
+		return c.lookupService(ctx, name)
+	}
+	return c.lookupHost(ctx, name)
+}
+
+// lookupService returns the addresses that the SRV records of a service point to. It ignores
+// priorities and weights, because all instances are equal. It uses only the first maxJoinTargets
+// records, and does not follow a target that is itself an SRV name.
+func (c *Cluster) lookupService(ctx context.Context, service string) ([]netip.AddrPort, error) {
+	records, err := c.transport.network.LookupSRV(ctx, service)
+	if len(records) == 0 {
+		return nil, cmp.Or(err, errNoAddress)
+	}
+	var hosts []peerEntry
+	for _, r := range records[:min(len(records), maxJoinTargets)] {
+		if r.Port != 0 && r.Target != "." { // The target "." means that the service is not offered.
+			hosts = append(hosts, peerEntry{r.Target, r.Port})
+		}
+	}
+	found, err := c.lookupAll(hosts, func(p peerEntry) ([]netip.AddrPort, error) { return p.resolveWith(ctx, c.lookupHost) })
+	return slices.Compact(found), err // Several records may point to the same instance.
+}
+
+// lookupHost returns the addresses of a host, without a port.
+func (c *Cluster) lookupHost(ctx context.Context, host string) ([]netip.AddrPort, error) {
+	ips, err := c.transport.network.LookupNetIP(ctx, host)
+	addrs := make([]netip.AddrPort, len(ips))
+	for i, ip := range ips {
+		addrs[i] = netip.AddrPortFrom(ip.Unmap(), 0)
+	}
+	return addrs, err
 }

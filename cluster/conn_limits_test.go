@@ -1,0 +1,173 @@
+package cluster
+
+import (
+	"context"
+	"math/rand/v2"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// When new connections were refused instead of evicting old ones, 2,000 idle connections from a
+// peer's address made every new dial of that peer fail.
+func TestUnauthenticatedConns_DoNotLockOutAPeerAtTheSameAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestFleet(t)
+		nodes := l.startNodes(2)
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
+		host := nodes[1].transport.network
+		stop := make(chan struct{})
+		defer close(stop)
+		for range 200 {
+			go func() {
+				for {
+					c, err := host.Dial(context.Background(), nodes[0].Addr())
+					if err == nil {
+						_, _ = c.Read(make([]byte, 1)) // idle until it is evicted or times out
+						_ = c.Close()
+					}
+					select {
+					case <-stop:
+						return
+					case <-time.After(rand.N(5 * time.Second)):
+					}
+				}
+			}()
+		}
+		failed, full := 0, 0
+		for range 20 {
+			time.Sleep(rand.N(time.Second))
+			nodes[1].client.Load().CloseIdleConnections()
+			if postAndCheck(t.Context(), nodes[1], nodes[0], "x") != nil {
+				failed++
+			}
+			pending := &nodes[0].transport.unauthenticated
+			pending.mu.Lock()
+			n := len(pending.all)
+			pending.mu.Unlock()
+			if n > maxUnauthenticatedPerAddr {
+				t.Fatalf("%d strangers of one address", n)
+			}
+			if n >= maxUnauthenticatedPerAddr-1 { // the fresh dial has just freed its slot
+				full++
+			}
+		}
+		if failed > 2 || full < 10 {
+			t.Errorf("%d of 20 fresh dials failed, the strangers were at their bound %d times", failed, full)
+		}
+	})
+}
+
+// When a large fleet needs a token, all its nodes connect to the leader at once.
+func TestUnauthenticatedConns_AnEvictedMemberRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestFleet(t)
+		l.net.SetLatency(10 * time.Millisecond)
+		nodes := l.startNodes(2)
+		defer l.closeAll()
+		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
+		for _, later := range []time.Duration{time.Millisecond, 15 * time.Millisecond} { // before and after the caller's handshake ends
+			nodes[1].client.Load().CloseIdleConnections()
+			for i := range maxUnauthenticated {
+				time.AfterFunc(later, func() {
+					if c, err := l.net.Host(nodeIP(100+i)).Dial(t.Context(), nodes[0].Addr()); err == nil {
+						time.Sleep(5 * time.Millisecond)
+						_ = c.Close()
+					}
+				})
+			}
+			if err := postAndCheck(t.Context(), nodes[1], nodes[0], "x"); err != nil {
+				t.Errorf("the others come %v later: %v", later, err)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestUnauthenticatedConns_EvictTheOldestFromTheSameAddress(t *testing.T) {
+	var s unauthenticatedConns
+	at := func(i int) netip.Addr { return netip.MustParseAddr(nodeIP(i)) }
+	add := func(i int) (w, evicted *trackedConn) {
+		w = &trackedConn{from: at(i)}
+		return w, s.admit(w)
+	}
+	first, _ := add(0)
+	for range maxUnauthenticatedPerAddr - 1 {
+		if _, evicted := add(0); evicted != nil {
+			t.Fatal("evicted below the bound")
+		}
+	}
+	if _, evicted := add(0); evicted != first {
+		t.Fatal("not the oldest of the address")
+	}
+	for i := 1; len(s.all) < maxUnauthenticated; i++ {
+		add(i)
+	}
+	mine, _ := s.oldestFrom(at(3)), 0
+	if _, evicted := add(3); evicted != mine {
+		t.Fatal("full: not the oldest of the newcomer's address")
+	}
+	busiest := s.oldestFrom(at(0))
+	if _, evicted := add(999); evicted != busiest {
+		t.Fatal("full: not of the busiest address")
+	}
+	if len(s.all) != maxUnauthenticated {
+		t.Fatalf("%d strangers", len(s.all))
+	}
+	for len(s.all) > 0 {
+		s.release(s.all[0])
+	}
+	if len(s.count) != 0 {
+		t.Fatalf("addresses left: %v", s.count)
+	}
+}
+
+func TestPeerConns_AreBoundedPerPeerAndReleased(t *testing.T) {
+	var h peerConns
+	admit := func(w *trackedConn, id string) bool { _, ok := h.admit(w, id); return ok }
+	var list []*trackedConn
+	for range maxInboundPerPeer {
+		w := &trackedConn{}
+		if !admit(w, "a") {
+			t.Fatal("refused below the bound")
+		}
+		list = append(list, w)
+	}
+	if admit(&trackedConn{}, "a") {
+		t.Fatal("admitted above the bound")
+	}
+	if !admit(&trackedConn{epoch: 1}, "b") {
+		t.Fatal("one peer keeps another out")
+	}
+	if !admit(&trackedConn{epoch: 1, from: netip.MustParseAddr("10.0.0.1")}, "a") {
+		t.Fatal("who takes a peer's id keeps it out")
+	}
+	if n := len(h.olderThan(1)); n != maxInboundPerPeer {
+		t.Fatalf("%d of an older ring", n)
+	}
+	for _, w := range list {
+		h.release(w)
+		h.release(w)
+	}
+	if h.total != 2 || len(h.byPeer) != 2 {
+		t.Fatalf("left: %d, %v", h.total, h.byPeer)
+	}
+}
+
+func TestPeerConns_EvictFromTheBusiestAddress(t *testing.T) {
+	var h peerConns
+	peer, rogue := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
+	h.admit(&trackedConn{from: peer}, "peer")
+	for range maxInboundTotal + 100 {
+		h.admit(&trackedConn{from: rogue}, newID())
+	}
+	evict, ok := h.admit(&trackedConn{from: peer}, "another")
+	if !ok || evict == nil || evict.from != rogue || h.total != maxInboundTotal {
+		t.Errorf("admitted %v, %v has to go, %d are there", ok, evict, h.total)
+	}
+	if len(h.byPeer[peerConnKey{"peer", peer}]) != 1 {
+		t.Error("a peer had to go for the thief")
+	}
+}
