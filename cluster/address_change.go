@@ -116,11 +116,11 @@ func (c *Cluster) restartAt(to netip.AddrPort) error {
 	defer c.setMu.Unlock()
 	self := c.Self()
 	self.ID, self.Addr = newID(), to
-	keys, err := newKeyring(c.transport.keyring.Load().secrets, c.cfg.ClusterName, self.ID, c.cfg.PKI, c.cfg.Wall)
+	keyRing, err := newKeyring(c.transport.keyring.Load().secrets, c.cfg.ClusterName, self.ID, c.cfg.PKI, c.cfg.Wall)
 	if err != nil {
 		return err
 	}
-	keys.epoch = c.transport.keyring.Load().epoch + 1
+	keyRing.epoch = c.transport.keyring.Load().epoch + 1
 	c.stopMemberlist()
 	c.stateMu.Lock()
 	defer c.stateMu.Unlock()
@@ -128,7 +128,7 @@ func (c *Cluster) restartAt(to netip.AddrPort) error {
 		return nil
 	}
 	from := c.Addr()
-	c.transport.keyring.Store(keys)
+	c.transport.keyring.Store(keyRing)
 	c.table.update(func() { clear(c.table.gossiped); clear(c.table.direct) })
 	c.setSelf(self)
 	if err := c.startMemberlist(); err != nil {
@@ -137,6 +137,6 @@ func (c *Cluster) restartAt(to netip.AddrPort) error {
 		return fmt.Errorf("go on at %s: %w", to, err)
 	}
 	c.log.Info("address changed", "from", from, "to", to)
-	c.rotateConnections(keys.epoch)
+	c.rotateConnections(keyRing.epoch)
 	return nil
 }

@@ -73,11 +73,11 @@ func (c *Cluster) probeAddr(ctx context.Context, l *Look) {
 		l.Err = err
 		return
 	}
-	keys := c.transport.keyring.Load()
-	conn := tls.Client(raw, clientTLS(keys, alpnHTTP))
-	id, err := keys.handshake(ctx, conn, sideClient)
+	keyRing := c.transport.keyring.Load()
+	conn := tls.Client(raw, clientTLS(keyRing, alpnHTTP))
+	id, err := keyRing.handshake(ctx, conn, sideClient)
 	if err != nil {
-		l.Err, l.OtherKey = err, keys.refusalReason(err) == refusedKey
+		l.Err, l.OtherKey = err, keyRing.refusalReason(err) == refusedKey
 		return
 	}
 	_ = conn.Close()

@@ -67,7 +67,7 @@ func (i *rogueClient) countKnownIDs(ctx context.Context, of *Cluster) int {
 		i.l.t.Fatal(err)
 	}
 	defer func() { _ = raw.Close() }()
-	c := tls.Client(raw, clientTLS(i.keys, alpnGossip))
+	c := tls.Client(raw, clientTLS(i.keyRing, alpnGossip))
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	var header pushPullHeader
 	kind := make([]byte, 1)

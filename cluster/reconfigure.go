@@ -45,20 +45,20 @@ func (c *Cluster) SetSecrets(secrets [][]byte) error {
 		return errors.New("a running node keeps its choice between a secret key and none")
 	}
 	self := c.Self()
-	keys, err := newKeyring(secrets, c.cfg.ClusterName, self.ID, c.cfg.PKI, c.cfg.Wall)
+	keyRing, err := newKeyring(secrets, c.cfg.ClusterName, self.ID, c.cfg.PKI, c.cfg.Wall)
 	if err != nil {
 		return err
 	}
 	old := c.transport.keyring.Load()
-	if c.cfg.PKI == nil && slices.Equal(old.fingerprints, keys.fingerprints) {
+	if c.cfg.PKI == nil && slices.Equal(old.fingerprints, keyRing.fingerprints) {
 		return nil
 	}
-	keys.epoch = old.epoch + 1
-	c.transport.keyring.Store(keys)
-	self.Meta.Fingerprints = keys.fingerprints
+	keyRing.epoch = old.epoch + 1
+	c.transport.keyring.Store(keyRing)
+	self.Meta.Fingerprints = keyRing.fingerprints
 	c.setSelf(self)
 	c.metrics.rotations.Inc()
-	c.log.Info("secret ring changed", "event", "gossip_key_changed", "fingerprints", formatFingerprints(keys.fingerprints))
-	c.rotateConnections(keys.epoch)
+	c.log.Info("secret ring changed", "event", "gossip_key_changed", "fingerprints", formatFingerprints(keyRing.fingerprints))
+	c.rotateConnections(keyRing.epoch)
 	return nil
 }

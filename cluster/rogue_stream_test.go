@@ -14,19 +14,19 @@ import (
 
 // rogueClient has the gossip secret and sends malformed or forged streams.
 type rogueClient struct {
-	l    *testFleet
-	keys *keyring
-	id   string
+	l       *testFleet
+	keyRing *keyring
+	id      string
 }
 
 func newRogueClient(t *testing.T, l *testFleet) *rogueClient {
 	t.Helper()
 	id := newID()
-	keys, err := newKeyring([][]byte{testSecret(1)}, "default", id, nil, time.Now)
+	keyRing, err := newKeyring([][]byte{testSecret(1)}, "default", id, nil, time.Now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &rogueClient{l: l, keys: keys, id: id}
+	return &rogueClient{l: l, keyRing: keyRing, id: id}
 }
 
 // sendStream opens a membership stream, writes b, and returns how long the other side kept the
@@ -37,7 +37,7 @@ func (i *rogueClient) sendStream(ctx context.Context, to *Cluster, b []byte) (ti
 		return 0, err
 	}
 	defer func() { _ = raw.Close() }()
-	c := tls.Client(raw, clientTLS(i.keys, alpnGossip))
+	c := tls.Client(raw, clientTLS(i.keyRing, alpnGossip))
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	if err := c.HandshakeContext(ctx); err != nil {
 		return 0, err

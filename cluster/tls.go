@@ -37,18 +37,18 @@ var (
 )
 
 // serverTLS returns the listener's TLS configuration for one keyring.
-func serverTLS(keys *keyring) *tls.Config {
+func serverTLS(keyRing *keyring) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{alpnGossip, alpnHTTP},
 		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection verifies the certificate.
 		SessionTicketsDisabled: true,                     // A resumed session would outlive the removal of its secret.
-		Certificates:           []tls.Certificate{keys.leaf},
+		Certificates:           []tls.Certificate{keyRing.leaf},
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if cs.NegotiatedProtocol != alpnGossip && cs.NegotiatedProtocol != alpnHTTP {
 				return errProtocol
 			}
-			return keys.verifyChain(cs.PeerCertificates, x509.ExtKeyUsageClientAuth)
+			return keyRing.verifyChain(cs.PeerCertificates, x509.ExtKeyUsageClientAuth)
 		},
 	}
 }
@@ -56,19 +56,19 @@ func serverTLS(keys *keyring) *tls.Config {
 // clientTLS returns the TLS configuration for dialling with one protocol. The caller checks which
 // instance responded after the handshake, because an alert during the handshake would look like a
 // wrong secret to the other side.
-func clientTLS(keys *keyring, protocol string) *tls.Config {
+func clientTLS(keyRing *keyring, protocol string) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		NextProtos:         []string{protocol},
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection verifies the chain.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			return &keys.leaf, nil
+			return &keyRing.leaf, nil
 		},
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if cs.NegotiatedProtocol != protocol {
 				return errProtocol
 			}
-			return keys.verifyChain(cs.PeerCertificates, x509.ExtKeyUsageServerAuth)
+			return keyRing.verifyChain(cs.PeerCertificates, x509.ExtKeyUsageServerAuth)
 		},
 	}
 }

@@ -32,10 +32,10 @@ func TestTLS_RefusesClientsWithoutProtocolCertificateOrTLS13(t *testing.T) {
 		l := newTestFleet(t)
 		c := l.startNode(0)
 		defer l.closeAll()
-		keys := testKeyring(t, "default", testSecret(1))
+		keyRing := testKeyring(t, "default", testSecret(1))
 		good := func() *tls.Config {
 			return &tls.Config{
-				InsecureSkipVerify: true, Certificates: []tls.Certificate{keys.leaf},
+				InsecureSkipVerify: true, Certificates: []tls.Certificate{keyRing.leaf},
 				NextProtos: []string{alpnHTTP}, MinVersion: tls.VersionTLS12,
 			}
 		}
