@@ -78,7 +78,7 @@ func TestCanaries_AreFoundInEveryEncoding(t *testing.T) {
 		}
 	}
 	if found := (outputSinks{"x": []byte("nothing here")}).findLeaks(canarySecrets{"secret": secret, "key": key}); len(found) > 0 {
-		t.Errorf("found where nothing is: %v", found)
+		t.Errorf("false positive: %v", found)
 	}
 }
 

@@ -45,7 +45,7 @@ func TestIdle_CheckAndOrthancAgree(t *testing.T) {
 			}
 			log := strings.ReplaceAll(o.Log(64<<10), `\"`, `"`)
 			if strings.Count(log, orthancPrefix) != 1 || !strings.Contains(log, c.wantText) {
-				t.Errorf("Orthanc's log, want one line of ours that says %s:\n%s", c.wantText, log)
+				t.Errorf("Orthanc's log, want one line of the plugin that contains %s:\n%s", c.wantText, log)
 			}
 			o.Stop()
 		})

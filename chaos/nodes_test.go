@@ -258,7 +258,7 @@ func getMetric(ctx context.Context, admin proctest.Client, name string, labels .
 
 // backgroundTraffic sends requests through nodes until it is stopped, and records the failures.
 type backgroundTraffic struct {
-	stop func() // ends the sends and waits for them
+	stop func() // stops the senders and waits for them
 
 	mu     sync.Mutex
 	sends  int

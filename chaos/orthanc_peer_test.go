@@ -19,7 +19,7 @@ func TestSidecar_ForwardsToAnOrthancPeer(t *testing.T) {
 	must(t, err)
 	match := regexp.MustCompile("`OrthancPeers`, set `Url` to `http://127.0.0.1:8043(/archive/)`").FindSubmatch(page)
 	if match == nil {
-		t.Fatal("the page does not say where a peer leads")
+		t.Fatal("the page does not give the Url of a peer")
 	}
 	server := w.serverConfig()
 	server["Url"] = w.gateServer.URL + "/"

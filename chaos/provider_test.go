@@ -138,7 +138,7 @@ func (f providerFault) check(t *testing.T, node *proctest.Sidecar, p *scriptedPr
 		f.assertFailedQuery(t, node)
 	}
 	if n := p.Counts().Total; n != requestsBefore {
-		t.Errorf("the provider was asked %d times during the pause", n-requestsBefore)
+		t.Errorf("the provider got %d requests during the backoff", n-requestsBefore)
 	}
 }
 
@@ -220,7 +220,7 @@ func (l lifetimeCase) check(t *testing.T, node *proctest.Sidecar, p *scriptedPro
 	must(t, err)
 	left, slack := time.Duration(view[l.name].ExpiresIn)*time.Second, time.Since(begin)+time.Second
 	if want := usableLifetime(l.want); left > want || left < want-slack {
-		t.Errorf("the token is believed to serve %v, want %v", left, want)
+		t.Errorf("the node considers the token usable for %v, want %v", left, want)
 	}
 	if n := p.Counts().Total; n != 1 && time.Since(begin) < l.want/2 {
 		t.Errorf("5 calls cost %d requests, want 1", n)
@@ -243,7 +243,7 @@ func checkOneSecond(t *testing.T, node *proctest.Sidecar, p *scriptedProvider) {
 	// Allow one request per half lifetime, plus the initial burst of three.
 	limit := int(time.Since(begin)/(500*time.Millisecond)) + 3
 	if n := p.Counts().Total; n < 3 || n > limit {
-		t.Errorf("%d calls in 3 lives cost %d requests, want 3 to %d", calls, n, limit)
+		t.Errorf("%d calls in 3 lifetimes cost %d requests, want 3 to %d", calls, n, limit)
 	}
 }
 
@@ -272,7 +272,7 @@ func TestProvider_AnOutageFailsRequestsOnlyAfterTheTokenExpires(t *testing.T) {
 	}
 	s, err := getStatus(t.Context(), node.Client)
 	if err != nil || s.Status != "degraded" || s.Code != http.StatusOK {
-		t.Errorf("status while the token held lives on is %+v, %v", s, err)
+		t.Errorf("status while the cached token is still valid is %+v, %v", s, err)
 	}
 
 	eventually(t, func(ctx context.Context) error { return checkFailsFast(ctx, node, http.StatusBadGateway, "NET-002") })
@@ -336,7 +336,7 @@ func TestProvider_ASlowProviderGetsOneRequestAndRenewalsDelayNoCaller(t *testing
 		return nil
 	})
 	if slowest > time.Second {
-		t.Errorf("a caller with a living token waited %v", slowest)
+		t.Errorf("a caller with a valid token waited %v", slowest)
 	}
 	w.assertTokenRequests(t, 2)
 	if limit := w.idp.Counts().MostOpen; limit != 1 {

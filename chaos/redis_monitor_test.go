@@ -83,7 +83,7 @@ func (m *redisMonitor) saveDump(t *testing.T, file string) (raw []byte) {
 	sendRedisCommand(t, conn, in, "SAVE")
 	eventually(t, func(context.Context) (err error) {
 		if raw, err = os.ReadFile(file); err == nil && !strings.Contains(string(raw), "orthanc:oauth:") {
-			err = fmt.Errorf("no entry of ours in %d bytes", len(raw))
+			err = fmt.Errorf("no token entry in %d bytes", len(raw))
 		}
 		return err
 	})

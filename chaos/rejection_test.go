@@ -97,10 +97,10 @@ func TestRejection_ByOneArchiveHarmsNoOther(t *testing.T) {
 				eventually(t, func(context.Context) error { return checkSendCount(manySends, good, bad) })
 				bad.stop()
 				good.stopAndAssertSuccess(t)
-				t.Logf("%d requests to the archive that takes the token, %d failed; %d to the other, %d failed; %d token requests",
+				t.Logf("%d requests to the archive that accepts the token, %d failed; %d to the other, %d failed; %d token requests",
 					good.sends, len(good.failed), bad.sends, len(bad.failed), w.tokenRequests())
 				if bad.sends == 0 || len(bad.failed) == 0 {
-					t.Error("nothing was refused: the test has shown nothing")
+					t.Error("no request was rejected, so the test proves nothing")
 				}
 			})
 		})
@@ -173,7 +173,7 @@ func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) 
 	tr.stop()
 	for _, n := range nodes {
 		if count := strings.Count(n.Log(1<<20), "tokens are repeatedly refused before they expire"); count != 1 {
-			t.Errorf("%s says it %d times in its log", n.Name, count)
+			t.Errorf("%s logged the warning %d times, want 1", n.Name, count)
 		}
 	}
 	t.Logf("%d of %d requests failed, with %d token requests", len(tr.failed), tr.sends, w.tokenRequests())

@@ -199,6 +199,6 @@ func TestRestart_AHungArchiveDoesNotDelayShutdown(t *testing.T) {
 	}
 	t.Logf("Orthanc alone needs up to %v, with the plugin and a hung remote %v", baseline, took)
 	if took > baseline+maxExtraShutdownTime {
-		t.Errorf("the end took %v, Orthanc alone needs %v", took, baseline)
+		t.Errorf("the shutdown took %v, without the plugin %v", took, baseline)
 	}
 }

@@ -55,7 +55,7 @@ func TestRotation_AClientSecretIsReadAgainAndCostsOneTokenForTheFleet(t *testing
 	sends.stopAndAssertSuccess(t)
 	w.assertTokenRequests(t, 3)
 	if n := w.idp.Counts().ByAnswer["invalid_client"]; n != 0 {
-		t.Errorf("the old secret was used %d times after its end", n)
+		t.Errorf("the old secret was used %d times after its removal", n)
 	}
 }
 

@@ -29,7 +29,7 @@ func requireFutureGlibc(t *testing.T, library []byte) []byte {
 	t.Helper()
 	const old, future = "GLIBC_2.34", "GLIBC_2.99"
 	if !bytes.Contains(library, []byte(old+"\x00")) {
-		t.Fatalf("the library does not want %s", old)
+		t.Fatalf("the library does not require %s", old)
 	}
 	library = bytes.ReplaceAll(library, []byte(old+"\x00"), []byte(future+"\x00"))
 	hash := func(version string) []byte { return binary.LittleEndian.AppendUint32(nil, elfHash(version)) }

@@ -64,7 +64,7 @@ func TestUnauthenticatedNodes_AreRefusedAndCountedWithoutDisturbingTheFleet(t *t
 	w.assertTokenRequests(t, 4)
 	for _, n := range nodes {
 		if warnings := strings.Count(n.Log(1<<20), "level=WARN"); warnings > 6 {
-			t.Errorf("%s warned %d times about three strangers", n.Name, warnings)
+			t.Errorf("%s warned %d times about three outsiders", n.Name, warnings)
 		}
 	}
 }
@@ -77,12 +77,12 @@ func assertRunsAlone(t *testing.T, outsider *proctest.Sidecar) {
 	// Use the node's count, not the provider's, because the fleet may be renewing its token
 	// meanwhile.
 	if all, err := getServers(t.Context(), outsider.Client); err != nil || all[archive].Source != "idp" || all[archive].Acquisitions != 1 {
-		t.Errorf("the stranger has %+v, %v; want a token that it has requested, once", all[archive], err)
+		t.Errorf("the outsider has %+v, %v; want a token that it has requested, once", all[archive], err)
 	}
 	waitForStatus(t, outsider.Client, "degraded", "gossip: alone")
 	v, err := getCluster(t.Context(), outsider.Client)
 	if err != nil || v.Joined || len(v.aliveMembers()) != 1 {
-		t.Errorf("the stranger sees %v, joined %v, %v", v.aliveMembers(), v.Joined, err)
+		t.Errorf("the outsider sees %v, joined %v, %v", v.aliveMembers(), v.Joined, err)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestUnauthenticatedClients_LearnNothingFromTheGossipPort(t *testing.T) {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+addr+"/", http.NoBody)
 		must(t, err)
 		if resp, err := client.Do(req); err == nil {
-			t.Errorf("a stranger that speaks %q got an answer: %s", protocol, resp.Status)
+			t.Errorf("an unauthenticated client with protocol %q got a response: %s", protocol, resp.Status)
 			resp.Body.Close()
 		}
 	}

@@ -78,7 +78,7 @@ func newFleet(t *testing.T) *proctest.Fleet {
 	t.Cleanup(func() {
 		if t.Failed() {
 			for _, p := range f.Processes() {
-				t.Logf("the last of %s:\n%s", p.Name, p.Log(8<<10))
+				t.Logf("end of the log of %s:\n%s", p.Name, p.Log(8<<10))
 			}
 		}
 		f.Close()

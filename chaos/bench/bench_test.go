@@ -34,7 +34,7 @@ func TestBench(t *testing.T) {
 	} {
 		t.Run(part.name, func(t *testing.T) {
 			if part.long && *sliceFlag {
-				t.Skip("no part of the slice: it judges times, or takes minutes")
+				t.Skip("skipped with -bench.slice: it checks times or takes minutes")
 			}
 			s := part.run(t)
 			t.Log("\n" + s.formatFull(t))

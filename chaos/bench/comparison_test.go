@@ -65,7 +65,7 @@ func (c *benchComparison) runRounds(t *testing.T, rounds int) {
 		for i, e := range c.candidates {
 			f := e.measure(t)
 			if t.Failed() {
-				t.Fatalf("%s, %s: the turn does not count", c.name, e.name)
+				t.Fatalf("%s, %s: the round failed", c.name, e.name)
 			}
 			if round == 0 {
 				c.samples[i] = map[string][]float64{}

@@ -52,7 +52,7 @@ func newBenchEnv(t *testing.T) *benchEnv {
 	t.Cleanup(func() {
 		if t.Failed() {
 			for _, p := range f.Processes() {
-				t.Logf("the last of %s:\n%s", p.Name, p.Log(2<<10))
+				t.Logf("end of the log of %s:\n%s", p.Name, p.Log(2<<10))
 			}
 		}
 		f.Close()

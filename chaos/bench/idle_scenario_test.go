@@ -67,7 +67,7 @@ func startScenario(t *testing.T, name string) *scenarioRunner {
 	h.measure, err = h.cmd.StdinPipe()
 	must(t, err)
 	if err := h.cmd.Start(); err != nil {
-		t.Fatalf("a network of its own takes root: %v", err)
+		t.Fatalf("a network namespace needs root: %v", err)
 	}
 	must(t, in.Close())
 	return h
@@ -131,7 +131,7 @@ func (s idleScenario) awaitIdle(t *testing.T) {
 			return
 		}
 		if time.Since(began) > timeout {
-			t.Fatalf("%d processes do not come to rest: %v in %v", n, after-before, window)
+			t.Fatalf("%d processes do not become idle: %v of processor time in %v", n, after-before, window)
 		}
 	}
 }

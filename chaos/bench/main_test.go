@@ -15,7 +15,7 @@ import (
 var (
 	docsFlag   = flag.String("bench.docs", "", "write the tables into the figures.md of this folder")
 	beforeFlag = flag.String("bench.before", "", "an earlier orthanc-oauth, which takes part in the small requests")
-	sliceFlag  = flag.Bool("bench.slice", false, "one short turn of each contest: counts and allocations only")
+	sliceFlag  = flag.Bool("bench.slice", false, "one short round of each comparison: checks counts and allocations only")
 )
 
 // binaryVar and pluginVar name the files to measure. If the binary is not named, it is built first.

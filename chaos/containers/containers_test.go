@@ -176,9 +176,9 @@ func (r *suiteRunner) awaitConvergence(ctx context.Context) {
 	err := proctest.Eventually(ctx, 2*history.ConvergeBound, r.w.checkConverged)
 	took := r.w.timeline.Now() - began
 	if err != nil || took > history.ConvergeBound {
-		r.addFailure("%v after the last fault of a storm (at %v) the fleet is not one: %v", took.Round(time.Millisecond), began.Round(time.Millisecond), err)
+		r.addFailure("%v after the last fault of a storm (at %v) the fleet has not converged: %v", took.Round(time.Millisecond), began.Round(time.Millisecond), err)
 	}
 	r.convergenceTimes = append(r.convergenceTimes, took)
-	r.t.Logf("%v: %d faults so far, one fleet again after %v", r.w.timeline.Now().Round(time.Second), len(r.injector.Faults()), took.Round(time.Millisecond))
+	r.t.Logf("%v: %d faults so far, converged after %v", r.w.timeline.Now().Round(time.Second), len(r.injector.Faults()), took.Round(time.Millisecond))
 	storm.Pause(ctx, max(history.FaultTail-took, 0)+idleTime)
 }

@@ -73,7 +73,7 @@ func (w *testWorld) findPrimary(ctx context.Context) (*serviceContainer, error) 
 		}
 	}
 	if primary == nil {
-		return nil, fmt.Errorf("the Sentinels name %q, which is nobody", named[0])
+		return nil, fmt.Errorf("the Sentinels name %q, which is no known Redis", named[0])
 	}
 	return primary, nil
 }
@@ -89,7 +89,7 @@ func (w *testWorld) checkRole(ctx context.Context, c *serviceContainer, primary 
 	if primary && len(reply) > 0 && reply[0] == "master" || !primary && len(reply) > 3 && reply[0] == "slave" && reply[3] == "connected" {
 		return nil
 	}
-	return fmt.Errorf("%s says of its role: %v", c.service, reply)
+	return fmt.Errorf("%s reports the role %v", c.service, reply)
 }
 
 // redisCommand sends one command to a Redis.

@@ -417,7 +417,7 @@ func (s *faultInjector) startOutsider(ctx context.Context, p faultPlan) error {
 		v, _ := n.getClusterView(ctx) // a node that is down has accepted no member
 		for _, m := range v.Members {
 			if !s.w.isNodeName(m.Name) { // a name may appear twice, for a node's previous and current incarnation
-				return fmt.Errorf("%s has let %s in: %+v", n.service, m.Name, v.Members)
+				return fmt.Errorf("%s has accepted %s as a member: %+v", n.service, m.Name, v.Members)
 			}
 		}
 		return nil

@@ -197,7 +197,7 @@ func checkOneStudyFound(raw []byte) error {
 func (l *loadGenerator) awaitJob(ctx context.Context, node int, raw []byte) error {
 	var submitted struct{ ID string }
 	if err := json.Unmarshal(raw, &submitted); err != nil || node < 0 {
-		return fmt.Errorf("a job of nobody: %.200s", raw)
+		return fmt.Errorf("no job id, or no node that owns the job: %.200s", raw)
 	}
 	err := proctest.Eventually(ctx, requestTimeout, func(ctx context.Context) error {
 		var job struct {

@@ -267,10 +267,10 @@ func (r *suiteRunner) checkPromises(run report.Run, ledger *history.Book, gate i
 		r.t.Logf("extra: %v%s", e, r.describeFaultsDuring(e.Grant.Arrived-history.FaultTail, e.Grant.Arrived))
 	}
 	if n := run.Ours() + run.Tokens.Ours; n > 0 {
-		r.addFailure("%d requests failed by our fault", n)
+		r.addFailure("%d requests failed because of the product", n)
 	}
 	if run.Quiet.Extra > 0 {
-		r.addFailure("%d extra acquisitions in quiet", run.Quiet.Extra)
+		r.addFailure("%d extra acquisitions without a fault", run.Quiet.Extra)
 	}
 	if limit, ok := meanBounds[run.Backend]; ok && run.MeanExtra() > limit {
 		r.addFailure("%.2f extra acquisitions per fault, at most %.2f are allowed", run.MeanExtra(), limit)

@@ -25,10 +25,10 @@ func TestDeck_HasEveryKindOfItsBackendAndIsReplayedByItsSeed(t *testing.T) {
 			return out
 		}
 		if !slices.Equal(describe(draw(1, 64)), describe(draw(1, 64))) {
-			t.Errorf("%s: a seed draws two schedules", backend)
+			t.Errorf("%s: the same seed gives different schedules", backend)
 		}
 		if slices.Equal(describe(draw(1, 64)), describe(draw(2, 64))) {
-			t.Errorf("%s: two seeds draw one schedule", backend)
+			t.Errorf("%s: different seeds give the same schedule", backend)
 		}
 		seen := map[string]bool{}
 		for _, p := range draw(1, len(faultKinds())) {

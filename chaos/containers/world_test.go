@@ -95,7 +95,7 @@ func newWorld(ctx context.Context, backend string) (*testWorld, error) {
 	}
 	w.timeline = history.NewTimeline(count, sharingRule(backend))
 	w.links = storm.NewLinks(w.timeline, w.applyFilters)
-	for _, port := range []*string{&w.port, &w.metrics} { // the balancer's and Prometheus'
+	for _, port := range []*string{&w.port, &w.metrics} {
 		n, err := freeport.Take()
 		if err != nil {
 			return nil, err
@@ -309,7 +309,7 @@ func (w *testWorld) checkConverged(ctx context.Context) error {
 		return errors.Join(err, n.checkHasToken(ctx))
 	})
 	if err == nil && len(orders) != 1 {
-		err = fmt.Errorf("the ring has %d shapes: %v", len(orders), orders)
+		err = fmt.Errorf("the nodes see %d different hash rings: %v", len(orders), orders)
 	}
 	return err
 }
@@ -327,7 +327,7 @@ func (w *testWorld) checkAcquisitionMetrics(ctx context.Context) error {
 	}
 	report, err := w.providerControl().Report(ctx)
 	if err == nil && report.IdP.Total != sum {
-		err = fmt.Errorf("the nodes say that they have asked %d times, the provider counted %d", sum, report.IdP.Total)
+		err = fmt.Errorf("the nodes report %d token requests, the provider counted %d", sum, report.IdP.Total)
 	}
 	return err
 }

@@ -63,7 +63,7 @@ func newWorld(t *testing.T) *testWorld {
 		if t.Failed() {
 			for _, p := range f.Processes() {
 				if p.Running() {
-					t.Logf("the last of %s:\n%s", p.Name, p.Log(1<<10))
+					t.Logf("end of the log of %s:\n%s", p.Name, p.Log(1<<10))
 				}
 			}
 		}

@@ -197,7 +197,7 @@ func (p foreignProvider) checkRenewal(t *testing.T, s *proctest.Sidecar, a gated
 		return nil
 	}))
 	if c := a.Counts(); c.Refused() != 0 {
-		t.Errorf("the archive refused %d requests: %+v", c.Refused(), c)
+		t.Errorf("the archive rejected %d requests: %+v", c.Refused(), c)
 	}
 	t.Logf("renewed after %v and %d requests", time.Since(began).Round(time.Millisecond), a.Counts().Accepted)
 }
@@ -209,7 +209,7 @@ func (p foreignProvider) checkAuthStyles(t *testing.T, s *proctest.Sidecar) {
 		result, err := requestToken(t.Context(), s, p.serverName(style))
 		must(t, err)
 		if supported := strings.Contains(" "+p.authStyles+" ", " "+style+" "); supported != (result == resultGranted) {
-			t.Errorf("AuthStyle %s: %s; taken by the table: %v", style, result, supported)
+			t.Errorf("AuthStyle %s: %s; supported according to the table: %v", style, result, supported)
 		}
 	}
 }

@@ -46,20 +46,20 @@ func TestJudge_CountsUnnecessaryAcquisitions(t *testing.T) {
 		setUp        func(h *testHistory)
 		extra, quiet int
 	}{
-		"two in quiet":   {func(h *testHistory) { h.addGrant(0, second, 1, 2); h.addGrant(1, 9*second) }, 1, 1},
-		"both under way": {func(h *testHistory) { h.addGrant(0, second); h.addGrant(1, second+time.Millisecond) }, 1, 1},
-		"due":            {func(h *testHistory) { h.addGrant(0, second, 1, 2); h.addGrant(1, 50*second, 0, 2) }, 0, 0},
+		"two without a fault": {func(h *testHistory) { h.addGrant(0, second, 1, 2); h.addGrant(1, 9*second) }, 1, 1},
+		"both under way":      {func(h *testHistory) { h.addGrant(0, second); h.addGrant(1, second+time.Millisecond) }, 1, 1},
+		"due":                 {func(h *testHistory) { h.addGrant(0, second, 1, 2); h.addGrant(1, 50*second, 0, 2) }, 0, 0},
 		"due, and twice": {func(h *testHistory) {
 			h.addGrant(0, second, 1, 2)
 			h.addGrant(1, 50*second, 0, 2)
 			h.addGrant(2, 52*second)
 		}, 1, 1},
 		"too soon": {func(h *testHistory) { h.addGrant(0, second, 1, 2); h.addGrant(1, 42*second, 0, 2) }, 1, 1},
-		"a node that waited 4 s for it takes it to be due": {func(h *testHistory) {
+		"a node that waited 4 s for it considers it due": {func(h *testHistory) {
 			h.addGrant(0, second, 2).firstPresentedAt[Holder{1, 1, "short"}] = 5 * second
 			h.addGrant(1, 42*second, 0, 2)
 		}, 0, 0},
-		"its request was lost for 4 s, and its life counts from then": {func(h *testHistory) {
+		"its request was delayed by 4 s, which counts against its lifetime": {func(h *testHistory) {
 			h.changeAt(second, func(m *Moment) { m.Lossy[0] = 1 })
 			h.changeAt(5*second, func(m *Moment) { delete(m.Lossy, 0) })
 			h.addGrant(0, 5*second, 1, 2)
@@ -71,7 +71,7 @@ func TestJudge_CountsUnnecessaryAcquisitions(t *testing.T) {
 			h.addGrant(0, 15*second, 1, 2)
 			h.addGrant(0, 56*second, 1, 2)
 		}, 1, 1},
-		"nobody holds it here": {func(h *testHistory) {
+		"no node of the component holds it": {func(h *testHistory) {
 			h.addGrant(0, second)
 			h.changeAt(2*second, isolateFirstNode)
 			h.addGrant(1, 9*second, 2)
@@ -86,17 +86,17 @@ func TestJudge_CountsUnnecessaryAcquisitions(t *testing.T) {
 			h.changeAt(2*second, func(m *Moment) { m.Life[0] = 2 })
 			h.addGrant(1, 9*second, 2)
 		}, 0, 0},
-		"one-way loss splits nobody while a third is there": {func(h *testHistory) {
+		"one-way loss is no partition while a third node connects both": {func(h *testHistory) {
 			h.addGrant(0, second)
 			h.changeAt(2*second, func(m *Moment) { m.Blocked[[2]int{0, 1}] = 1 })
 			h.addGrant(1, 9*second)
 		}, 1, 1},
 		"revoked": {func(h *testHistory) { h.addGrant(0, second, 1, 2).Revoked = 5 * second; h.addGrant(1, 9*second) }, 0, 0},
-		"a server refused it by itself": {func(h *testHistory) {
+		"a server rejected it while it was valid": {func(h *testHistory) {
 			h.ledger.Deny(h.addGrant(0, second, 1, 2).Token, 5*second)
 			h.addGrant(1, 9*second)
 		}, 0, 0},
-		"a server refused it by itself, later": {func(h *testHistory) {
+		"a server rejected it only after the acquisition": {func(h *testHistory) {
 			a := h.addGrant(0, second, 1, 2)
 			h.addGrant(1, 9*second)
 			h.ledger.Deny(a.Token, 10*second)
@@ -123,7 +123,7 @@ func TestJudge_CountsUnnecessaryAcquisitions(t *testing.T) {
 				}
 			}
 			if len(found) != c.extra || quiet != c.quiet {
-				t.Errorf("%d extra, %d in quiet; want %d, %d", len(found), quiet, c.extra, c.quiet)
+				t.Errorf("%d extra, %d without a fault; want %d, %d", len(found), quiet, c.extra, c.quiet)
 			}
 		})
 	}
@@ -159,11 +159,11 @@ func TestJudge_ClassifiesFailedAndSlowRequests(t *testing.T) {
 		"the provider was there": {func(*testHistory) {}, failed, Broken},
 		"a peer held a token":    {func(h *testHistory) { broke(h); h.addGrant(0, second) }, failed, Broken},
 		"neither":                {broke, failed, Unlendable},
-		"the peer went over to another, which ended": {func(h *testHistory) {
+		"the peer switched to another token, which expired": {func(h *testHistory) {
 			broke(h)
 			h.addGrant(0, second).droppedAt[Holder{0, 1, "short"}] = 8 * second
 		}, failed, Unlendable},
-		"the peer goes back to one that lives, and lends a dead one": {func(h *testHistory) {
+		"the peer falls back to a valid token but shares a revoked one": {func(h *testHistory) {
 			broke(h)
 			dead, own := h.addGrant(1, second), h.addGrant(0, 2*second)
 			dead.Revoked = own.Served
@@ -171,7 +171,7 @@ func TestJudge_ClassifiesFailedAndSlowRequests(t *testing.T) {
 				h.ledger.Presented(0, "short", g.Token, 8*second)
 			}
 		}, failed, Unlendable},
-		"its own ended as a peer came back": {func(h *testHistory) {
+		"its own token expired as a peer came back": {func(h *testHistory) {
 			broke(h)
 			h.changeAt(second, isolateFirstNode)
 			h.addGrant(1, second).Life = 19 * second
@@ -182,11 +182,11 @@ func TestJudge_ClassifiesFailedAndSlowRequests(t *testing.T) {
 		"the peer's was revoked":    {func(h *testHistory) { broke(h); h.addGrant(0, second).Revoked = 5 * second }, failed, Unlendable},
 		"the provider is just back": {func(h *testHistory) { broke(h); h.changeAt(18*second, func(m *Moment) { m.IdP = 0 }) }, failed, Recovering},
 		"the node was stopped":      {func(h *testHistory) { h.changeAt(20*second, func(m *Moment) { m.Life[1] = 0 }) }, failed, Excused},
-		"its server refuses by itself": {func(h *testHistory) {
+		"its server rejects valid tokens": {func(h *testHistory) {
 			h.addGrant(1, second)
 			h.j.Denials = []Denial{{Server: "x", From: 19 * second, To: 20 * second}}
 		}, Op{Node: 1, Key: "short", Server: "x", Data: true, Begun: 20 * second, Over: 20*second + second/10, Failed: "502"}, Denied},
-		"another server refuses by itself": {func(h *testHistory) {
+		"another server rejects valid tokens": {func(h *testHistory) {
 			h.addGrant(1, second)
 			h.j.Denials = []Denial{{Server: "x", From: 19 * second}}
 		}, Op{Node: 1, Key: "short", Server: "y", Data: true, Begun: 20 * second, Over: 20*second + second/10, Failed: "502"}, Broken},
@@ -224,15 +224,15 @@ func TestJudge_ExcusesRejectionsDuringTheCooldown(t *testing.T) {
 		get   Op
 		want  Verdict
 	}{
-		"the replacement was refused":  {once, get("x", rejectedCode, 39*second), Paced},
-		"the pause is over":            {once, get("x", rejectedCode, 44*second), Broken},
-		"the second is twice as long":  {twice, get("x", rejectedCode, 99*second), Paced},
-		"and over too":                 {twice, get("x", rejectedCode, 104*second), Broken},
-		"another server":               {once, get("y", rejectedCode, 39*second), Broken},
-		"another failure":              {once, get("x", "TOK-001", 39*second), Broken},
-		"the replacement was taken":    {func(h *testHistory) { replace(h, 10*second, true) }, get("x", rejectedCode, 39*second), Broken},
-		"a peer holds one that lives":  {func(h *testHistory) { once(h); h.addGrant(0, 21*second) }, get("x", rejectedCode, 39*second), Broken},
-		"there was no replacement yet": {func(h *testHistory) { h.ledger.Answered("x", 1, "short", "any", false, second) }, get("x", rejectedCode, 20*second), Broken},
+		"the replacement was rejected":         {once, get("x", rejectedCode, 39*second), Paced},
+		"the cooldown is over":                 {once, get("x", rejectedCode, 44*second), Broken},
+		"the second cooldown is twice as long": {twice, get("x", rejectedCode, 99*second), Paced},
+		"the second cooldown is over":          {twice, get("x", rejectedCode, 104*second), Broken},
+		"another server":                       {once, get("y", rejectedCode, 39*second), Broken},
+		"another failure":                      {once, get("x", "TOK-001", 39*second), Broken},
+		"the replacement was accepted":         {func(h *testHistory) { replace(h, 10*second, true) }, get("x", rejectedCode, 39*second), Broken},
+		"a peer holds a valid token":           {func(h *testHistory) { once(h); h.addGrant(0, 21*second) }, get("x", rejectedCode, 39*second), Broken},
+		"there was no replacement yet":         {func(h *testHistory) { h.ledger.Answered("x", 1, "short", "any", false, second) }, get("x", rejectedCode, 20*second), Broken},
 	} {
 		h := newHistory()
 		c.setUp(h)
@@ -293,7 +293,7 @@ func TestBook_TheFallbackTokenIsNoReplacement(t *testing.T) {
 		t.Fatalf("too soon: %v", h.ledger.Regressed)
 	}
 	if h.ledger.Presented(1, "short", old.Token, 4*second); len(h.ledger.Regressed) != 1 {
-		t.Errorf("the old one, which was refused, again: got %v", h.ledger.Regressed)
+		t.Errorf("the rejected old token came back: got %v, want one entry", h.ledger.Regressed)
 	}
 }
 
@@ -313,7 +313,7 @@ func TestBook_TheFallbackTokenMayHaveBeenGrantedLater(t *testing.T) {
 		h.ledger.Presented(1, "short", g.Token, 5*second)
 	}
 	if len(h.ledger.Regressed) != 1 {
-		t.Errorf("the dead one again after a third: got %v", h.ledger.Regressed)
+		t.Errorf("the revoked token came back after a third: got %v, want one entry", h.ledger.Regressed)
 	}
 }
 
@@ -391,7 +391,7 @@ func TestJudge_KnowsWhetherATokenWasAvailableThroughout(t *testing.T) {
 		"its own":               {func(h *testHistory) { h.addGrant(1, second) }, true},
 		"a peer's":              {func(h *testHistory) { h.addGrant(0, second) }, true},
 		"one after the other":   {func(h *testHistory) { h.addGrant(0, second).Life = 26 * second; h.addGrant(2, 20*second) }, true},
-		"nobody's":              {func(*testHistory) {}, false},
+		"no node holds one":     {func(*testHistory) {}, false},
 		"not from the start":    {func(h *testHistory) { h.addGrant(0, 21*second) }, false},
 		"out of reach":          {func(h *testHistory) { h.addGrant(0, second); h.changeAt(21*second, isolateFirstNode) }, false},
 		"its network was lossy": {func(h *testHistory) { h.addGrant(1, second); h.changeAt(21*second, func(m *Moment) { m.Lossy[1] = 1 }) }, false},

@@ -112,52 +112,52 @@ func TestTrail_UnharmedFindsFailuresAtServersThatAcceptTheToken(t *testing.T) {
 		})
 	}
 	breachCases{
-		"an upload went back to what had ended": {behind(5 * second), 0},
-		"a second one did":                      {behind(5*second, 6*second), 1},
-		"one did too late":                      {behind(15 * second), 1},
-		"its token was thrown away":             {held(func(p *testTrail) { p.addRequest(1, "y", 9*second) }), 1},
-		"it was sent another, which had ended": {held(func(p *testTrail) {
+		"an upload fell back to a revoked token": {behind(5 * second), 0},
+		"a second upload fell back to it":        {behind(5*second, 6*second), 1},
+		"an upload fell back too late":           {behind(15 * second), 1},
+		"its token was thrown away":              {held(func(p *testTrail) { p.addRequest(1, "y", 9*second) }), 1},
+		"it was sent another token, which was revoked": {held(func(p *testTrail) {
 			p.addArrival(second, 2, "b", 2)
 			p.revokeToken("b", second, false)
 			p.addRequest(1, "y", 9*second, rejectedSend(9*second, 2, "b"))
 		}), 1},
 		"it had to wait for the provider": {held(func(p *testTrail) { p.addRequest(1, "y", 9*second, acceptedSend(12*second, 2, "b")).Over = 12 * second }), 1},
-		"it may have to wait after it has refused": {held(func(p *testTrail) {
+		"an upload may wait after the server has rejected a token": {held(func(p *testTrail) {
 			p.Denials = []Denial{{Server: "y", From: 7 * second, To: 8 * second}}
 			p.addUpload(1, "y", 9*second, acceptedSend(12*second, 1, "a"))
 			p.Requests[0].Over = 12 * second
 		}), 0},
 		"it had to wait for a moment": {held(func(p *testTrail) { p.addRequest(1, "y", 9*second, acceptedSend(10*second, 2, "b")).Over = 10 * second }), 0},
-		"it was taken":                {held(func(p *testTrail) { p.addRequest(1, "y", 9*second, acceptedSend(9*second, 1, "a")) }), 0},
-		"it refused by itself":        {held(func(p *testTrail) { p.addRequest(1, "y", 9*second, deniedSend(9*second, 1, "a")) }), 0},
-		"it was sent nothing while it refused by itself": {held(func(p *testTrail) {
+		"it was accepted":             {held(func(p *testTrail) { p.addRequest(1, "y", 9*second, acceptedSend(9*second, 1, "a")) }), 0},
+		"it rejected a valid token":   {held(func(p *testTrail) { p.addRequest(1, "y", 9*second, deniedSend(9*second, 1, "a")) }), 0},
+		"it got no request while it rejected valid tokens": {held(func(p *testTrail) {
 			p.Denials = []Denial{{Server: "y", From: 8 * second}}
 			p.addRequest(1, "y", 9*second)
 		}), 0},
-		"another server refuses by itself": {held(func(p *testTrail) {
+		"another server rejects valid tokens": {held(func(p *testTrail) {
 			p.Denials = []Denial{{Server: "x", From: 8 * second}}
 			p.addRequest(1, "y", 9*second)
 		}), 1},
-		"the token had ended": {held(func(p *testTrail) {
+		"the token had been revoked": {held(func(p *testTrail) {
 			p.revokeToken("a", 8*second, false)
 			p.addRequest(1, "y", 9*second, rejectedSend(9*second, 1, "a"))
 		}), 0},
-		"the token ended on its way": {held(func(p *testTrail) {
+		"the token was revoked in transit": {held(func(p *testTrail) {
 			p.revokeToken("a", 10*second, false)
 			p.addRequest(1, "y", 9*second, rejectedSend(11*second, 1, "a")).Over = 11 * second
 		}), 0},
-		"what came meanwhile had ended": {held(func(p *testTrail) {
+		"a token that arrived meanwhile was revoked": {held(func(p *testTrail) {
 			p.addGrant(9*second, 2, "b", 1)
 			p.revokeToken("b", 9*second, false)
 			p.addRequest(1, "y", 9*second, rejectedSend(10*second, 2, "b")).Over = 10 * second
 		}), 0},
-		"a newer one that ended sooner had replaced it": {held(func(p *testTrail) {
+		"a newer token that expired sooner had replaced it": {held(func(p *testTrail) {
 			p.Tokens["b"] = Token{Hard: 8 * second}
 			p.addArrival(second, 2, "b", 1)
 			p.addRequest(1, "y", 9*second)
 		}), 0},
-		"another node held it":      {func(p *testTrail) { p.addGrant(0, 1, "a", 2); p.addRequest(1, "y", 9*second) }, 0},
-		"the token is near its end": {held(func(p *testTrail) { p.addRequest(1, "y", time.Hour-3*second) }), 0},
+		"another node held it":         {func(p *testTrail) { p.addGrant(0, 1, "a", 2); p.addRequest(1, "y", 9*second) }, 0},
+		"the token is about to expire": {held(func(p *testTrail) { p.addRequest(1, "y", time.Hour-3*second) }), 0},
 		"it was deleted": {held(func(p *testTrail) {
 			p.Floors = []Floor{{At: 8 * second, Who: nodeHolder(2), Gen: 1}}
 			p.addRequest(1, "y", 9*second)
@@ -166,8 +166,8 @@ func TestTrail_UnharmedFindsFailuresAtServersThatAcceptTheToken(t *testing.T) {
 			p.Forgot = []Forgot{{At: 8 * second, Who: nodeHolder(1)}}
 			p.addRequest(1, "y", 9*second)
 		}), 0},
-		"the node was stopped":         {held(func(p *testTrail) { p.addRequest(1, "y", 9*second).Excused = true }), 0},
-		"an earlier life had the node": {held(func(p *testTrail) { p.addRequest(1, "y", 9*second).Life = 2 }), 0},
+		"the node was stopped":                       {held(func(p *testTrail) { p.addRequest(1, "y", 9*second).Excused = true }), 0},
+		"an earlier incarnation of the node held it": {held(func(p *testTrail) { p.addRequest(1, "y", 9*second).Life = 2 }), 0},
 	}.run(t, func(p *testTrail) []Breach { return p.Unharmed(p) })
 }
 
@@ -195,9 +195,9 @@ func TestTrail_ASingleTokenProviderMayCostANodeOneUpload(t *testing.T) {
 			two(10*second + HoldBound)(p)
 			p.Requests[0].Over, p.Requests[1].Begun = 9*second+HoldBound, 10*second
 		}), 0},
-		"the replacement is out of reach": {replaced(func(p *testTrail) { p.partitioned = true; two(9*second + second/5)(p) }), 0},
-		"the provider just ended it":      {replaced(func(p *testTrail) { p.revokeToken("a", 9*second, false); two(9*second + second/5)(p) }), 0},
-		"two, at a server that refuses by itself": {replaced(func(p *testTrail) {
+		"the replacement is out of reach":             {replaced(func(p *testTrail) { p.partitioned = true; two(9*second + second/5)(p) }), 0},
+		"the provider revoked it without a new grant": {replaced(func(p *testTrail) { p.revokeToken("a", 9*second, false); two(9*second + second/5)(p) }), 0},
+		"two, at a server that rejects valid tokens": {replaced(func(p *testTrail) {
 			p.Denials = []Denial{{Server: "x", From: 8 * second}}
 			two(9*second + second/5)(p)
 		}), 0},
@@ -209,7 +209,7 @@ func TestTrail_ASingleTokenProviderMayCostANodeOneUpload(t *testing.T) {
 			lost(9 * second)(p)
 			p.addUpload(2, "x", 9*second+second/20, rejectedSend(9*second+second/20, 1, "a"))
 		}), 0},
-		"what can be repeated does not count": {replaced(func(p *testTrail) {
+		"a replayable request does not count": {replaced(func(p *testTrail) {
 			lost(9 * second)(p)
 			p.addRequest(1, "x", 9*second+second/5, rejectedSend(9*second+second/5, 1, "a"), acceptedSend(9*second+second/5, 2, "b"))
 		}), 0},
@@ -231,18 +231,18 @@ func TestTrail_ReplacedFindsRejectedTokensThatAreSentAgain(t *testing.T) {
 	}
 	breachCases{
 		"by the node that holds something newer": {refusedThen(sends(2, 10*second+second/5)), 1},
-		"by it, on its way already":              {refusedThen(sends(2, 10*second+second/50)), 0},
+		"by it, already in transit":              {refusedThen(sends(2, 10*second+second/50)), 0},
 		"by another, half a second later":        {refusedThen(sends(1, 10*second+second/2)), 0},
 		"by another, two seconds later":          {refusedThen(sends(1, 12*second)), 1},
 		"by another, again and again":            {refusedThen(func(p *testTrail) { sends(1, 12*second)(p); sends(1, 13*second)(p) }), 1},
 		"by another, out of reach":               {refusedThen(func(p *testTrail) { p.partitioned = true; sends(1, 12*second)(p) }), 0},
 		"by another, under a fault":              {refusedThen(func(p *testTrail) { p.faultActive = true; sends(1, 12*second)(p) }), 0},
 		"by the holder, under a fault":           {refusedThen(func(p *testTrail) { p.faultActive = true; sends(2, 12*second)(p) }), 1},
-		"what replaced it was deleted": {refusedThen(func(p *testTrail) {
+		"its replacement was deleted": {refusedThen(func(p *testTrail) {
 			p.Floors = []Floor{{At: 11 * second, Who: nodeHolder(2), Gen: 2}}
 			sends(1, 12*second)(p)
 		}), 0},
-		"what replaced it is at its end": {refusedThen(func(p *testTrail) {
+		"its replacement is about to expire": {refusedThen(func(p *testTrail) {
 			p.Tokens["b"] = Token{Sure: 11 * second, Hard: 13 * second}
 			sends(1, 12*second)(p)
 		}), 0},
@@ -256,7 +256,7 @@ func TestTrail_ReplacedFindsRejectedTokensThatAreSentAgain(t *testing.T) {
 			p.addGrant(10*second, 2, "a", 2)
 			sends(1, 13*second)(p)
 		}, 0},
-		"nobody has refused it": {func(p *testTrail) { p.addGrant(0, 1, "a", 1); p.addGrant(second, 2, "b", 2); sends(1, 13*second)(p) }, 0},
+		"no server has rejected it": {func(p *testTrail) { p.addGrant(0, 1, "a", 1); p.addGrant(second, 2, "b", 2); sends(1, 13*second)(p) }, 0},
 	}.run(t, func(p *testTrail) []Breach { return p.Replaced(p) })
 }
 
@@ -267,22 +267,22 @@ func TestTrail_MayGoBackIfTheNewTokenIsRejected(t *testing.T) {
 		setUp func(p *testTrail)
 		want  bool
 	}{
-		"refused a moment ago": {func(p *testTrail) { p.addRequest(1, "x", 10*second, rejectedSend(10*second, 2, "b")) }, true},
-		"refused just now":     {func(p *testTrail) { p.addRequest(1, "x", 12*second, rejectedSend(12*second, 2, "b")) }, true},
-		"refused 10 s ago":     {func(p *testTrail) { p.addRequest(1, "x", 2*second, rejectedSend(2*second, 2, "b")) }, true},
-		"not sent":             {func(*testTrail) {}, false},
-		"refused for too long": {func(p *testTrail) { p.addRequest(1, "x", second, rejectedSend(second, 2, "b")) }, false},
-		"refused otherwise": {func(p *testTrail) {
+		"rejected a moment ago": {func(p *testTrail) { p.addRequest(1, "x", 10*second, rejectedSend(10*second, 2, "b")) }, true},
+		"rejected just now":     {func(p *testTrail) { p.addRequest(1, "x", 12*second, rejectedSend(12*second, 2, "b")) }, true},
+		"rejected 10 s ago":     {func(p *testTrail) { p.addRequest(1, "x", 2*second, rejectedSend(2*second, 2, "b")) }, true},
+		"not sent":              {func(*testTrail) {}, false},
+		"rejected for too long": {func(p *testTrail) { p.addRequest(1, "x", second, rejectedSend(second, 2, "b")) }, false},
+		"rejected ambiguously": {func(p *testTrail) {
 			no := rejectedSend(10*second, 2, "b")
 			no.Doubts = true
 			p.addRequest(1, "x", 10*second, no)
 		}, false},
-		"refused by another server": {func(p *testTrail) { p.addRequest(1, "y", 10*second, rejectedSend(10*second, 2, "b")) }, false},
-		"refused to another node":   {func(p *testTrail) { p.addRequest(2, "x", 10*second, rejectedSend(10*second, 2, "b")) }, false},
-		"taken before it is refused": {func(p *testTrail) {
+		"rejected by another server": {func(p *testTrail) { p.addRequest(1, "y", 10*second, rejectedSend(10*second, 2, "b")) }, false},
+		"rejected for another node":  {func(p *testTrail) { p.addRequest(2, "x", 10*second, rejectedSend(10*second, 2, "b")) }, false},
+		"accepted before it is rejected": {func(p *testTrail) {
 			p.addRequest(1, "x", 10*second, acceptedSend(10*second, 2, "b"), rejectedSend(11*second, 2, "b"))
 		}, false},
-		"the old one is refused too": {func(p *testTrail) {
+		"the old one is rejected too": {func(p *testTrail) {
 			p.addRequest(1, "x", 10*second, rejectedSend(10*second, 2, "b"), rejectedSend(11*second, 1, "a"))
 		}, false},
 		"there is a third": {func(p *testTrail) {
@@ -301,7 +301,7 @@ func TestTrail_MayGoBackIfTheNewTokenIsRejected(t *testing.T) {
 			}
 		})
 	}
-	t.Run("the provider repeats what the node had before the old one", func(t *testing.T) {
+	t.Run("the provider repeats a token that the node had before the old one", func(t *testing.T) {
 		p := newTestTrail()
 		p.addGrant(0, 1, "b", 1)
 		p.addRequest(1, "x", second, acceptedSend(second, 1, "b"))
@@ -314,13 +314,13 @@ func TestTrail_MayGoBackIfTheNewTokenIsRejected(t *testing.T) {
 			t.Error("a node remembers two tokens only")
 		}
 	})
-	t.Run("never taken", func(t *testing.T) {
+	t.Run("never accepted", func(t *testing.T) {
 		p := newTestTrail()
 		p.addGrant(0, 1, "a", 1)
 		p.addGrant(second, 2, "b", 1)
 		p.addRequest(1, "x", 10*second, rejectedSend(10*second, 2, "b"))
 		if p.MayGoBack(nodeHolder(1), "x", "a", 12*second) {
-			t.Error("back to a token that the server has never taken")
+			t.Error("fallback to a token that the server has never accepted")
 		}
 	})
 }
@@ -347,12 +347,12 @@ func TestTrail_DeletedFindsTokensSentAfterAKnownDelete(t *testing.T) {
 		"by another, four seconds later":      {deletedThen(sends(1, 13*second, 2, "a")), 1},
 		"by another, out of reach":            {deletedThen(func(p *testTrail) { p.partitioned = true; sends(1, 13*second, 2, "a")(p) }), 0},
 		"by another, under a fault":           {deletedThen(func(p *testTrail) { p.faultActive = true; sends(1, 13*second, 2, "a")(p) }), 0},
-		"by another that has learned, in fault": {deletedThen(func(p *testTrail) {
+		"by another that knows of it, under a fault": {deletedThen(func(p *testTrail) {
 			p.faultActive = true
 			p.Floors = append(p.Floors, Floor{At: 10 * second, Who: nodeHolder(1), Gen: 2})
 			sends(1, 11*second, 2, "a")(p)
 		}), 1},
-		"by another that had learned in an earlier life": {deletedThen(func(p *testTrail) {
+		"by another that knew of it before a restart": {deletedThen(func(p *testTrail) {
 			p.faultActive = true
 			p.Floors = append(p.Floors, Floor{At: 10 * second, Who: Holder{Node: 1, Life: 7}, Gen: 2})
 			sends(1, 11*second, 2, "a")(p)
@@ -382,14 +382,14 @@ func TestTrail_UnpacedFindsReplacementsDuringTheCooldown(t *testing.T) {
 		}
 	}
 	breachCases{
-		"once":                       {acceptedThen(func(*testTrail) {}), 0},
-		"again at once":              {acceptedThen(again("x", 20*second, 3, "b", "c")), 1},
-		"again after half a minute":  {acceptedThen(again("x", 40*second, 3, "b", "c")), 0},
-		"a third time, as soon":      {acceptedThen(func(p *testTrail) { again("x", 40*second, 3, "b", "c")(p); again("x", 75*second, 4, "c", "d")(p) }), 1},
-		"a third time, later":        {acceptedThen(func(p *testTrail) { again("x", 40*second, 3, "b", "c")(p); again("x", 101*second, 4, "c", "d")(p) }), 0},
-		"for another server":         {acceptedThen(again("y", 20*second, 3, "b", "c")), 0},
-		"for both, each at its pace": {acceptedThen(func(p *testTrail) { again("y", 20*second, 3, "b", "c")(p); again("x", 41*second, 4, "c", "d")(p) }), 0},
-		"for either, which it was is not known": {acceptedThen(func(p *testTrail) {
+		"once":                                 {acceptedThen(func(*testTrail) {}), 0},
+		"again at once":                        {acceptedThen(again("x", 20*second, 3, "b", "c")), 1},
+		"again after half a minute":            {acceptedThen(again("x", 40*second, 3, "b", "c")), 0},
+		"a third time, as soon":                {acceptedThen(func(p *testTrail) { again("x", 40*second, 3, "b", "c")(p); again("x", 75*second, 4, "c", "d")(p) }), 1},
+		"a third time, later":                  {acceptedThen(func(p *testTrail) { again("x", 40*second, 3, "b", "c")(p); again("x", 101*second, 4, "c", "d")(p) }), 0},
+		"for another server":                   {acceptedThen(again("y", 20*second, 3, "b", "c")), 0},
+		"for both, each with its own cooldown": {acceptedThen(func(p *testTrail) { again("y", 20*second, 3, "b", "c")(p); again("x", 41*second, 4, "c", "d")(p) }), 0},
+		"for an unknown one of the two": {acceptedThen(func(p *testTrail) {
 			p.addRequest(1, "y", 12*second, deniedSend(12*second, 2, "b"))
 			again("x", 41*second, 3, "b", "c")(p)
 			again("y", 42*second, 4, "c", "d")(p)
@@ -398,16 +398,16 @@ func TestTrail_UnpacedFindsReplacementsDuringTheCooldown(t *testing.T) {
 			p.addRequest(1, "x", 10*second, deniedSend(10*second, 1, "a"), acceptedSend(10*second, 2, "b"))
 			again("x", 20*second, 3, "b", "c")(p)
 		}), 0},
-		"what was never accepted has one pace more": {acceptedThen(func(p *testTrail) {
+		"a token that was never accepted has an additional cooldown": {acceptedThen(func(p *testTrail) {
 			p.addRequest(1, "x", 12*second, deniedSend(12*second, 2, "b"))
 			p.addGrant(12*second, 3, "c", 1, 2)
 		}), 0},
-		"what has just come is refused at once": {acceptedThen(func(p *testTrail) {
+		"a token that has just arrived is rejected at once": {acceptedThen(func(p *testTrail) {
 			p.addArrival(9*second+second/5, 2, "b", 1)
 			p.addRequest(1, "x", 9*second+second/5, deniedSend(9*second+second/5, 2, "b"))
 			p.addGrant(9*second+second/5, 3, "c", 1, 2)
 		}), 0},
-		"and only one": {acceptedThen(func(p *testTrail) {
+		"there is only one additional cooldown": {acceptedThen(func(p *testTrail) {
 			p.addRequest(1, "x", 12*second, deniedSend(12*second, 2, "b"))
 			p.addGrant(12*second, 3, "c", 1, 2)
 			p.addRequest(1, "x", 15*second, deniedSend(15*second, 3, "c"))
@@ -418,7 +418,7 @@ func TestTrail_UnpacedFindsReplacementsDuringTheCooldown(t *testing.T) {
 			p.addRequest(2, "x", 20*second, deniedSend(20*second, 2, "b"))
 			p.addGrant(20*second, 3, "c", 1, 2)
 		}), 0},
-		"the provider had ended it": {acceptedThen(func(p *testTrail) { p.revokeToken("b", 19*second, false); again("x", 20*second, 3, "b", "c")(p) }), 0},
+		"the provider had revoked it": {acceptedThen(func(p *testTrail) { p.revokeToken("b", 19*second, false); again("x", 20*second, 3, "b", "c")(p) }), 0},
 		"it was deleted": {acceptedThen(func(p *testTrail) {
 			p.Floors = []Floor{{At: 19 * second, Who: nodeHolder(1), Gen: 2}}
 			again("x", 20*second, 3, "b", "c")(p)
@@ -427,9 +427,9 @@ func TestTrail_UnpacedFindsReplacementsDuringTheCooldown(t *testing.T) {
 			p.Tokens["b"] = Token{Soft: 15 * second, Sure: 59 * time.Minute, Hard: time.Hour}
 			again("x", 20*second, 3, "b", "c")(p)
 		}), 0},
-		"leaders may have changed": {acceptedThen(func(p *testTrail) { p.faultActive = true; again("x", 20*second, 3, "b", "c")(p) }), 0},
-		"nobody had refused it":    {acceptedThen(func(p *testTrail) { p.addGrant(20*second, 3, "c", 1, 2) }), 0},
-		"refused where it cannot be heard": {acceptedThen(func(p *testTrail) {
+		"leaders may have changed":  {acceptedThen(func(p *testTrail) { p.faultActive = true; again("x", 20*second, 3, "b", "c")(p) }), 0},
+		"no server had rejected it": {acceptedThen(func(p *testTrail) { p.addGrant(20*second, 3, "c", 1, 2) }), 0},
+		"rejected in another component": {acceptedThen(func(p *testTrail) {
 			p.partitioned = true
 			p.addRequest(3, "x", 20*second, deniedSend(20*second, 2, "b"))
 			p.addGrant(20*second, 3, "c", 1)

@@ -62,7 +62,7 @@ func (p *recordingProxy) acceptStreams(ctx context.Context) {
 	for {
 		c, err := p.tcp.Accept()
 		if err != nil {
-			return // closed
+			return // the proxy was closed
 		}
 		p.wait.Go(func() { p.relayStream(ctx, c) })
 	}
@@ -113,7 +113,7 @@ func (p *recordingProxy) relayPackets(ctx context.Context) {
 	for {
 		n, _, err := p.udp.ReadFrom(buf)
 		if err != nil {
-			return // closed
+			return // the proxy was closed
 		}
 		_, _ = up.Write(buf[:n])
 		p.mu.Lock()

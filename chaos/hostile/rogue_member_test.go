@@ -89,7 +89,7 @@ var forgedResponses = []func(h http.Header) []byte{
 		h.Set("Oauth-Ttl-Ms", "0")
 		return []byte("expired")
 	},
-	func(h http.Header) []byte { // nonsense
+	func(h http.Header) []byte { // unparsable header values
 		h.Set("Oauth-Answer", "token")
 		h.Set("Oauth-Stamp", "x.y")
 		h.Set("Oauth-Ttl-Ms", "-1")
@@ -186,7 +186,7 @@ func TestRogueMember_ForgedMessagesAreRefusedAndDisturbNoNode(t *testing.T) {
 	var members []cluster.Member
 	must(t, proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error {
 		if members = in.cluster.Members(); len(members) != 4 {
-			return errors.New("the insider is not in yet")
+			return errors.New("the rogue member has not joined yet")
 		}
 		return nil
 	}))
@@ -203,10 +203,10 @@ func TestRogueMember_ForgedMessagesAreRefusedAndDisturbNoNode(t *testing.T) {
 	requests, _ := in.receivedRequests()
 	sends := load.stopAndAssertSuccess(t)
 	extra := tg.idp.Counts().Total - warm - len(tg.keys)
-	t.Logf("%d gets, 0 failed; the liar was asked %d times, after 400 lying digests; %d lying pushes, %d forged floors, complaints and confirmations; %d acquisitions beyond the %d wanted",
+	t.Logf("%d requests, 0 failed; the rogue member got %d requests after 400 forged digests; %d forged pushes, %d forged floors, rejection reports and confirmations; %d acquisitions beyond the %d expected",
 		sends, requests, pushes, forged, extra, len(tg.keys))
 	if requests == 0 || requests > 3*(len(tg.keys)+5) {
-		t.Errorf("the liar was asked %d times: nobody heard its digests, or it is not set aside", requests)
+		t.Errorf("the rogue member got %d requests: either no node received its digests, or the nodes do not skip it", requests)
 	}
 	if extra > 0 {
 		t.Errorf("%d acquisitions beyond one per key", extra)
@@ -222,10 +222,10 @@ func invalidateAllKeys(t *testing.T, tg *targetFleet) {
 		n := tg.nodes[i%len(tg.nodes)]
 		began := time.Now()
 		if _, err := n.Do(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/"+key+"/invalidate", "", nil); err != nil {
-			t.Errorf("cold get of %s beside a liar: %v", key, err)
+			t.Errorf("uncached request for %s with a rogue member: %v", key, err)
 		}
 		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("cold get of %s beside a liar took %v", key, took)
+			t.Errorf("uncached request for %s with a rogue member took %v", key, took)
 		}
 	}
 }

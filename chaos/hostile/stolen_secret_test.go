@@ -26,7 +26,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-var attackDuration = flag.Duration("hostile.attack", time.Minute, "how long each attack of a thief lasts; at least 20s, so that the fleet renews its token")
+var attackDuration = flag.Duration("hostile.attack", time.Minute, "how long each attack with a stolen gossip secret lasts; at least 20s, so that the fleet renews its token")
 
 // tokenLifetime is how long a token lives during an attack.
 const tokenLifetime = 20 * time.Second
@@ -247,7 +247,7 @@ func TestStolenGossipSecret_CausesNoFailureWithoutTheClientSecret(t *testing.T) 
 			at := keyAttacker{rogueMember: in, key: key, stamps: listener, rogue: rogue}
 			must(t, proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error {
 				if at.members = in.cluster.Members(); len(at.members) != 4 {
-					return errors.New("the thief is not in yet")
+					return errors.New("the rogue member has not joined yet")
 				}
 				return nil
 			}))
@@ -258,7 +258,7 @@ func TestStolenGossipSecret_CausesNoFailureWithoutTheClientSecret(t *testing.T) 
 				t.Errorf("%d of %d gets failed", failed, sends)
 			}
 			if calls > baselineCalls+3 {
-				t.Errorf("%d calls, %d in quiet", calls, baselineCalls)
+				t.Errorf("%d token requests, %d without an attack", calls, baselineCalls)
 			}
 			listener.awaitGeneration(t, 2)
 			tg.assertServing(t)

@@ -56,7 +56,7 @@ func newTargetFleet(t *testing.T, opts fleetOptions) *targetFleet {
 	t.Cleanup(func() {
 		if t.Failed() {
 			for _, p := range f.Processes() {
-				t.Logf("the last of %s:\n%s", p.Name, p.Log(2<<10))
+				t.Logf("end of the log of %s:\n%s", p.Name, p.Log(2<<10))
 			}
 		}
 		f.Close()

@@ -160,17 +160,17 @@ func (s namespaceNetwork) Dial(ctx context.Context, addr netip.AddrPort) (net.Co
 
 // LookupNetIP implements cluster.Network.
 func (s namespaceNetwork) LookupNetIP(_ context.Context, host string) ([]netip.Addr, error) {
-	return nil, fmt.Errorf("no names here: %s", strings.ToLower(host))
+	return nil, fmt.Errorf("the test network has no DNS: %s", strings.ToLower(host))
 }
 
 // LookupSRV implements cluster.Network.
 func (s namespaceNetwork) LookupSRV(_ context.Context, service string) ([]*net.SRV, error) {
-	return nil, fmt.Errorf("no names here: %s", service)
+	return nil, fmt.Errorf("the test network has no DNS: %s", service)
 }
 
 // Source implements cluster.Network.
 func (s namespaceNetwork) Source(context.Context, netip.AddrPort) (netip.Addr, error) {
-	return netip.Addr{}, errors.New("there is but one")
+	return netip.Addr{}, errors.New("the observer has only one address")
 }
 
 // LocalAddrs implements cluster.Network.

@@ -94,11 +94,11 @@ func (r *suiteRunner) awaitConvergence(after string) {
 	})
 	took := r.w.timeline.Now() - began
 	if err != nil || took > history.ConvergeBound {
-		r.t.Errorf("%v after the last fault of a %s (at %v) the fleet is not one: %v", took.Round(time.Millisecond), after, began.Round(time.Millisecond), err)
+		r.t.Errorf("%v after the last fault of a %s (at %v) the fleet has not converged: %v", took.Round(time.Millisecond), after, began.Round(time.Millisecond), err)
 	}
 	if after == "storm" {
 		r.convergenceTimes = append(r.convergenceTimes, took)
-		r.t.Logf("%v: %d faults so far, one ring and one entry again after %v", r.w.timeline.Now().Round(time.Second), len(r.injector.Faults()), took.Round(time.Millisecond))
+		r.t.Logf("%v: %d faults so far, converged after %v", r.w.timeline.Now().Round(time.Second), len(r.injector.Faults()), took.Round(time.Millisecond))
 	}
 	storm.Pause(r.t.Context(), max(history.FaultTail-took, 0)+idleTime)
 }

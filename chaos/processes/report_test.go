@@ -70,7 +70,7 @@ func (r *suiteRunner) reportRequests(j *history.Judge) {
 		verdicts[v]++
 		if v == history.Broken || v == history.Slow {
 			if verdicts[v] > maxPrinted {
-				r.t.Fail() // the table counts it
+				r.t.Fail() // not printed, but counted in the table
 			} else {
 				r.t.Errorf("%s: node %d, %q (data path: %v), from %v to %v: %s%s%s", v, o.Node, o.Server, o.Data, o.Begun, o.Over, o.Failed, j.Within(o), r.describeFaultsNear(o)+r.nodeLogAround(o))
 			}
@@ -158,7 +158,7 @@ func (r *suiteRunner) reportAcquisitions(j *history.Judge) {
 		fmt.Fprintf(w, "  per fault and component, most\t%d\n", maxExtra)
 	})
 	if quiet > 0 || maxExtra > history.MaxExtra || mean > history.MeanExtra {
-		r.t.Errorf("extra acquisitions: %d in quiet, %.3f per fault, %d at most; allowed are 0, %v, %d", quiet, mean, maxExtra, history.MeanExtra, history.MaxExtra)
+		r.t.Errorf("extra acquisitions: %d without a fault, %.3f per fault, %d at most; the limits are 0, %v, %d", quiet, mean, maxExtra, history.MeanExtra, history.MaxExtra)
 	}
 }
 

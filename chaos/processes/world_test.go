@@ -135,7 +135,7 @@ func (w *testWorld) checkConverged(ctx context.Context) error {
 	case err != nil:
 		return err
 	case len(orders) != 1:
-		return fmt.Errorf("the ring has %d shapes: %v", len(orders), orders)
+		return fmt.Errorf("the nodes see %d different hash rings: %v", len(orders), orders)
 	}
 	members, err := w.listMembers(ctx)
 	if err != nil {

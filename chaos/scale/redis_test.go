@@ -101,6 +101,6 @@ func redisInfoValue(t *testing.T, server *redistest.Server, name string) float64
 			return n
 		}
 	}
-	t.Fatalf("redis does not tell its %s", name)
+	t.Fatalf("INFO has no field %s", name)
 	return 0
 }

@@ -161,13 +161,13 @@ func (w *simWorld) startRejecting(key, n int, rule rejectionRule) (undo func()) 
 	s, r := w.servers[key][n], &activeRejection{rule}
 	s.rejections = append(s.rejections, r)
 	d := w.records[key].beginDenial(s)
-	w.events.add(s.String(), "refuses by itself")
+	w.events.add(s.String(), "starts to reject valid tokens")
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		s.rejections = slices.DeleteFunc(s.rejections, func(o *activeRejection) bool { return o == r })
 		d.To = w.now()
-		w.events.add(s.String(), "takes again what the provider stands by")
+		w.events.add(s.String(), "accepts valid tokens again")
 	}
 }
 

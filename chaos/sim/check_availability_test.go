@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/cluster"
 )
 
-var errRejected = errors.New("the remote refused")
+var errRejected = errors.New("the archive rejected the token")
 
 // maxRequestTime is the longest that a request may wait for a token (testing.md, Available).
 const maxRequestTime = 10 * time.Second
@@ -155,13 +155,13 @@ func (j *invariantChecker) checkFailedRequest(g *clientRequest, healthy bool, er
 				if in := j.w.nodes[i].in; in == nil || !j.canRequestFrom(g.in, in) {
 					continue
 				}
-				j.addViolation(available, "%v got nothing for key %d while n%d can ask: %v", g.in, g.key, i, err)
+				j.addViolation(available, "%v got no token for key %d although n%d can reach the provider: %v", g.in, g.key, i, err)
 				return
 			}
 		}
 	}
 	if h, t := j.findReachableToken(g, reach); t != nil && topologyStable && !j.repeatedRevokedToken(g.key) && j.canRequestFrom(g.in, h) {
-		j.addViolation(available, "%v got nothing for key %d while %v holds %v: %v", g.in, g.key, h, t, err)
+		j.addViolation(available, "%v got no token for key %d although %v holds %v: %v", g.in, g.key, h, t, err)
 	}
 }
 
@@ -199,7 +199,7 @@ func (j *invariantChecker) hasMember(in, h *nodeInstance) bool {
 // since before the request and it lives long enough to be worth sharing.
 func (j *invariantChecker) findReachableToken(g *clientRequest, reach map[int]bool) (*nodeInstance, *tokenGrant) {
 	const minRemaining = 10 * time.Second
-	lookupTime := 3 * j.w.longestRoundTrip(g.in) // a connection and a request
+	lookupTime := 3 * j.w.longestRoundTrip(g.in) // time to connect and make one request
 	if j.lossySince(g.startedAt - discoveryTime) {
 		lookupTime += discoveryTime // the offer may be lost, and a refused node queries its peers every 3 s
 	}

@@ -69,7 +69,7 @@ func (j *invariantChecker) attributeExtras() {
 		covering := j.faultsInEffect(x.at)
 		if len(covering) == 0 {
 			j.faultFreeExtras++
-			j.addViolation(once, "%v at %v in quiet: %s", x.g, x.at, x.reason)
+			j.addViolation(once, "%v at %v without a fault: %s", x.g, x.at, x.reason)
 			continue
 		}
 		paid := false

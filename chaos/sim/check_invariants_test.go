@@ -264,7 +264,7 @@ func (w *simWorld) recordRejectionReport(in *nodeInstance, id backend.ID) {
 	defer w.mu.Unlock()
 	if g := w.judge.byID[id]; g != nil {
 		g.reported = true
-		w.events.add(in.String(), "complains about %v", g)
+		w.events.add(in.String(), "reports the rejection of %v", g)
 	}
 }
 

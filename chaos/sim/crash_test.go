@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-var stepFlag = flag.Duration("sim.step", 4*time.Millisecond, "how far apart the moments of a lead are in which the leader is ended")
+var stepFlag = flag.Duration("sim.step", 4*time.Millisecond, "step between the moments of an acquisition at which the leader is stopped")
 
 // leadTime is longer than a leader needs for one acquisition in these fleets, from the peer's
 // request to the last copy of the token.

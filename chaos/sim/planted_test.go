@@ -132,7 +132,7 @@ func (p plantedFault) writeOverlay(t *testing.T) string {
 			t.Fatal(err)
 		}
 		if strings.Count(string(text), e.old) != 1 {
-			t.Fatalf("%s does not hold this once, plant the fault anew: %q", e.file, e.old)
+			t.Fatalf("%s does not contain this exactly once; update the planted fault: %q", e.file, e.old)
 		}
 		changed[path] = filepath.Join(dir, fmt.Sprintf("%d.go", i))
 		if err := os.WriteFile(changed[path], []byte(strings.Replace(string(text), e.old, e.new, 1)), 0o600); err != nil {

@@ -186,7 +186,7 @@ func (w *simWorld) handleTokenRequest(ctx context.Context, l providerTransport) 
 	m := w.idp.failure
 	switch {
 	case m.silent:
-		w.events.add(l.in.String(), "key %d: provider says nothing", l.key)
+		w.events.add(l.in.String(), "key %d: provider does not respond", l.key)
 		w.idp.busyUntil = max(w.idp.busyUntil, w.now()+provider.DefaultTimeout)
 		return nil, nil, time.Hour
 	case m.status != 0:

@@ -14,7 +14,7 @@ func assertNotSent(w *simWorld, g *tokenGrant, from time.Duration) {
 	for _, r := range w.records[g.key].requests {
 		for _, s := range r.attempts {
 			if s.g == g && s.at > from && !r.excused {
-				w.judge.addViolation(deleted, "%v sends %v at %.1f s, deleted and known to be since %.1f s", r.in, g, s.at.Seconds(), from.Seconds())
+				w.judge.addViolation(deleted, "%v sends %v at %.1f s, although its delete has been known since %.1f s", r.in, g, s.at.Seconds(), from.Seconds())
 				return
 			}
 		}

@@ -58,7 +58,7 @@ const endOfRun = 24 * time.Hour
 // expectYUnharmed checks that no request to the second server failed or was slow.
 func expectYUnharmed(w *simWorld) {
 	if t := w.statsFor(w.y(), 0, endOfRun); t.failed > 0 || t.slowest > history.HeldBound {
-		w.judge.addViolation(unharmed, "the server that takes the token: %v", t)
+		w.judge.addViolation(unharmed, "the server that accepts the token: %v", t)
 	}
 }
 
@@ -71,7 +71,7 @@ func expectRecovery(from time.Duration) func(w *simWorld) {
 	return func(w *simWorld) {
 		for _, s := range w.servers[0] {
 			if t := w.statsFor(s, from, endOfRun); t.failed > 0 {
-				w.judge.addViolation(available, "%v after all is well: %v", s, t)
+				w.judge.addViolation(available, "%v after the recovery: %v", s, t)
 			}
 		}
 	}
@@ -83,7 +83,7 @@ func expectRecoveryExceptUploads(from time.Duration) func(w *simWorld) {
 	return func(w *simWorld) {
 		for _, s := range w.servers[0] {
 			if t := w.statsFor(s, from, endOfRun); t.failed > t.lost {
-				w.judge.addViolation(available, "%v after all is well: %v", s, t)
+				w.judge.addViolation(available, "%v after the recovery: %v", s, t)
 			}
 		}
 	}

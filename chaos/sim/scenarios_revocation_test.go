@@ -72,7 +72,7 @@ var revocationScenarios = []tokenScenario{
 		expect: func(w *simWorld) {
 			expectSuccessWithin((*simWorld).y, 0, 6*time.Second)(w)
 			if n := w.countLostUploads(); n > maxLostUploads {
-				w.judge.addViolation(unharmed, "%d uploads were lost, at most %d are", n, maxLostUploads)
+				w.judge.addViolation(unharmed, "%d uploads were lost, want at most %d", n, maxLostUploads)
 			}
 		},
 		summary: func(w *simWorld) string {
@@ -193,7 +193,7 @@ const maxLostUploads = 10
 func expectMaxCalls(limit int) func(w *simWorld) {
 	return func(w *simWorld) {
 		if w.idp.calls > limit {
-			w.judge.addViolation(unpaced, "%d calls of the provider, at most %d are due", w.idp.calls, limit)
+			w.judge.addViolation(unpaced, "%d token requests, want at most %d", w.idp.calls, limit)
 		}
 	}
 }

@@ -528,7 +528,7 @@ func (s faultScript) checkLimits(w *simWorld) {
 	case s.calls > 0 && w.idp.calls > s.calls:
 		j.addViolation(backedOff, "%d requests at the provider, at most %d are needed", w.idp.calls, s.calls)
 	case s.maxWait > 0 && j.slowest > s.maxWait:
-		j.addViolation(available, "somebody waited %v, at most %v are needed", j.slowest, s.maxWait)
+		j.addViolation(available, "a request waited %v, want at most %v", j.slowest, s.maxWait)
 	case j.failed > s.failures:
 		j.addViolation(available, "%d of %d gets failed", j.failed, j.gets)
 	}

@@ -26,7 +26,7 @@ func TestDeck_DealsEachKindOnceAndIsReplayedByItsSeed(t *testing.T) {
 	for seed := range uint64(20) {
 		dealt := deal(seed)
 		if !slices.Equal(dealt, deal(seed)) {
-			t.Fatalf("seed %d deals two hands", seed)
+			t.Fatalf("seed %d deals different sequences", seed)
 		}
 		if dealt[0] == dealt[1] {
 			t.Errorf("seed %d deals %s twice before the other", seed, dealt[0])
@@ -52,7 +52,7 @@ func TestStorm_RecordsInjectedFaultsAndReportsErrors(t *testing.T) {
 			t.Errorf("faults %+v, last %v; want the one kill", f, s.Last())
 		}
 		if err := s.Err(); !errors.Is(err, broken) || errors.Is(err, ErrBusy) {
-			t.Errorf("got %v, want what was broken", err)
+			t.Errorf("got %v, want only the injection error", err)
 		}
 	})
 }
@@ -77,7 +77,7 @@ func TestStorm_OneFaultAtATimeHoldsANodeAndTheProvider(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 		} else {
-			t.Error("a node is held still")
+			t.Error("a node is still reserved")
 		}
 	})
 }
@@ -90,7 +90,7 @@ func TestLinks_TheTimelineEndsAFaultAfterTheFiltersDo(t *testing.T) {
 		present.Store(&Wanted{})
 		l := NewLinks(tl, func(_ context.Context, w Wanted) error {
 			if last := present.Load(); w.Blocked[pair] != last.Blocked[pair] && tl.Current().Blocked[pair] == 0 {
-				t.Error("the filter changed while the truth called the link whole")
+				t.Error("the filter changed while the timeline showed the link as intact")
 			}
 			present.Store(&w)
 			return nil
@@ -106,7 +106,7 @@ func TestLinks_TheTimelineEndsAFaultAfterTheFiltersDo(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		last = present.Load()
 		if last.Blocked[pair] || !last.Blocked[other] || last.Lost[2] != 0 {
-			t.Errorf("one fault holds a link that another has let go: %+v", last)
+			t.Errorf("wrong filters after the shorter faults ended: %+v", last)
 		}
 		time.Sleep(10 * time.Second)
 		last = present.Load()

@@ -28,7 +28,7 @@ func TestPods_FindEachOther(t *testing.T) {
 	forEachRendering(t, func(t *testing.T, o renderedObjects) {
 		fleet, rule := mustGet[*core.Service](t, o, "Service orthanc-fleet"), mustGet[*network.NetworkPolicy](t, o, "NetworkPolicy orthanc")
 		if fleet.Spec.ClusterIP != core.ClusterIPNone || !fleet.Spec.PublishNotReadyAddresses {
-			t.Errorf("the name of the fleet does not lead to every instance: %+v", fleet.Spec)
+			t.Errorf("the fleet's service name does not resolve to every instance: %+v", fleet.Spec)
 		}
 		for name, pod := range o.podTemplates() {
 			for what, selector := range map[string]map[string]string{"service": fleet.Spec.Selector, "policy": rule.Spec.PodSelector.MatchLabels} {
@@ -61,7 +61,7 @@ func TestServices_SelectOnlyTheirOwnPods(t *testing.T) {
 				}
 			}
 			if len(targets) != 1 || targets[0] != service.Name {
-				t.Errorf("%s leads to %v", name, targets)
+				t.Errorf("%s selects %v", name, targets)
 			}
 		}
 	})
@@ -108,12 +108,12 @@ func TestProbes_DependOnlyOnTheProcess(t *testing.T) {
 		for name, pod := range o.podTemplates() {
 			c := pod.Spec.Containers[0]
 			if c.ReadinessProbe == nil || c.ReadinessProbe.TCPSocket == nil || c.StartupProbe != nil && c.StartupProbe.TCPSocket == nil {
-				t.Errorf("%s is ready when more than its port answers", name)
+				t.Errorf("the readiness of %s depends on more than its port", name)
 			}
 			live := c.LivenessProbe
 			if live.Exec != nil && !slices.Equal(live.Exec.Command[:2], []string{"orthanc-oauth", "live"}) ||
 				live.HTTPGet != nil && live.HTTPGet.Path != "/dicomweb-oauth/live" || live.Exec == nil && live.HTTPGet == nil {
-				t.Errorf("%s lives by %+v", name, live)
+				t.Errorf("%s has the liveness probe %+v", name, live)
 			}
 		}
 	})
@@ -125,7 +125,7 @@ func TestPods_StayUntilNoRequestReachesThem(t *testing.T) {
 	forEachRendering(t, func(t *testing.T, o renderedObjects) {
 		for name, pod := range o.podTemplates() {
 			if c := pod.Spec.Containers[0]; c.Lifecycle == nil || c.Lifecycle.PreStop == nil {
-				t.Errorf("%s ends at once", name)
+				t.Errorf("%s has no preStop hook", name)
 			}
 		}
 	})
@@ -163,7 +163,7 @@ func TestOrthanc_StartsWithALargeArchive(t *testing.T) {
 		t.Error("the owner of every file is changed at every start")
 	}
 	if start := pod.Containers[0].StartupProbe; start.PeriodSeconds*start.FailureThreshold < 3600 {
-		t.Errorf("it is ended after %d s", start.PeriodSeconds*start.FailureThreshold)
+		t.Errorf("the startup probe gives up after %d s", start.PeriodSeconds*start.FailureThreshold)
 	}
 }
 
@@ -185,7 +185,7 @@ func TestPods_HaveTheIdentityOfTheirServiceAccount(t *testing.T) {
 		}
 		if c.made == "" {
 			if _, ok := o["ServiceAccount "+c.account]; ok {
-				t.Errorf("%s: the chart makes an account that is there", c.set)
+				t.Errorf("%s: the chart creates an account that already exists", c.set)
 			}
 		} else if a := mustGet[*core.ServiceAccount](t, o, "ServiceAccount "+c.made); a.Annotations["eks.amazonaws.com/role-arn"] != "arn:aws:iam::1:role/orthanc" {
 			t.Errorf("%s: annotations %v", c.set, a.Annotations)

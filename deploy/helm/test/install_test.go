@@ -64,7 +64,7 @@ func TestInstall_CommandsCreateTheSecretsThatPodsNeed(t *testing.T) {
 				}
 				for _, item := range append(source.Secret.Items, core.KeyToPath{}) { // the empty item checks the Secret itself
 					if _, err := os.Stat(filepath.Join(folder, source.Secret.Name, item.Key)); err != nil {
-						t.Errorf("%s wants %v", name, err)
+						t.Errorf("%s needs a secret that was not created: %v", name, err)
 					}
 				}
 			}

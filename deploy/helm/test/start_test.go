@@ -18,7 +18,7 @@ func TestPods_CannotChangeTheirImages(t *testing.T) {
 	forEachRendering(t, func(t *testing.T, o renderedObjects) {
 		for name, pod := range o.podTemplates() {
 			if readOnly := pod.Spec.Containers[0].SecurityContext.ReadOnlyRootFilesystem; readOnly == nil || !*readOnly {
-				t.Errorf("%s can", name)
+				t.Errorf("%s has a writable root file system", name)
 			}
 		}
 	})
@@ -79,7 +79,7 @@ func TestOrthanc_StartsFromItsVolumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if config.PostgreSQL.Password != password || config.DicomAet != "orthanc-0" {
-		t.Errorf("the start makes %+v of the configuration", config)
+		t.Errorf("the start script changes the configuration to %+v", config)
 	}
 	if !slices.ContainsFunc(config.Plugins, func(folder string) bool { return after[folder+"/libOrthancDicomWeb.so"] != "" }) {
 		t.Errorf("the DICOMweb plugin is in none of %v", config.Plugins)

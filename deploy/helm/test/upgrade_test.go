@@ -52,6 +52,6 @@ func TestFleetSecret_IsMadeOnceAndKept(t *testing.T) {
 		stored.Data[key] = []byte(value)
 	}
 	if kept := render(); !maps.Equal(kept.StringData, made.StringData) {
-		t.Errorf("an upgrade makes %v of %v", kept.StringData, made.StringData)
+		t.Errorf("after an upgrade the secret is %v, want %v", kept.StringData, made.StringData)
 	}
 }
