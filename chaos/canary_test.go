@@ -38,17 +38,17 @@ func (s outputSinks) assertNoLeaks(t *testing.T, c canarySecrets) {
 	for _, leak := range s.findLeaks(c) {
 		t.Errorf("leaked: %s", leak)
 	}
-	for where, content := range s {
+	for sinkName, content := range s {
 		if len(content) == 0 {
-			t.Errorf("nothing was collected from %s", where)
+			t.Errorf("nothing was collected from %s", sinkName)
 		}
-		for what, secret := range c {
+		for name, secret := range c {
 			if secret == "" {
-				t.Fatalf("no canary for %s", what)
+				t.Fatalf("no canary for %s", name)
 			}
-			planted := outputSinks{where: slices.Concat(content, []byte("="), []byte(secret), content[:min(9, len(content))])}
-			if len(planted.findLeaks(canarySecrets{what: secret})) == 0 {
-				t.Errorf("a planted %s in %s was not found", what, where)
+			planted := outputSinks{sinkName: slices.Concat(content, []byte("="), []byte(secret), content[:min(9, len(content))])}
+			if len(planted.findLeaks(canarySecrets{name: secret})) == 0 {
+				t.Errorf("a planted %s in %s was not found", name, sinkName)
 			}
 		}
 	}
@@ -126,14 +126,14 @@ func (s outputSinks) addLogs(processes []*proctest.Process) {
 }
 
 // addFiles adds every file below dir to the sinks.
-func (s outputSinks) addFiles(t *testing.T, what, dir string) {
+func (s outputSinks) addFiles(t *testing.T, name, dir string) {
 	t.Helper()
 	must(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err
 		}
 		content, err := os.ReadFile(path)
-		s[what+" "+d.Name()] = append(content, '\n')
+		s[name+" "+d.Name()] = append(content, '\n')
 		return err
 	}))
 }

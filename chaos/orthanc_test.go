@@ -73,9 +73,9 @@ func roundTripStudy(ctx context.Context, o *proctest.Orthanc, study proctest.Stu
 	if err != nil || found != 1 {
 		return fmt.Errorf("%s finds %d studies, want 1: %w", o.Name, found, err)
 	}
-	back, err := o.Retrieve(ctx, archive, study)
-	if err != nil || back != len(study.Instances) {
-		return fmt.Errorf("%s gets %d of %d instances back: %w", o.Name, back, len(study.Instances), err)
+	retrieved, err := o.Retrieve(ctx, archive, study)
+	if err != nil || retrieved != len(study.Instances) {
+		return fmt.Errorf("%s gets %d of %d instances back: %w", o.Name, retrieved, len(study.Instances), err)
 	}
 	return nil
 }

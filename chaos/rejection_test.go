@@ -93,13 +93,13 @@ func TestRejection_ByOneArchiveHarmsNoOther(t *testing.T) {
 				}
 				w.idp.Always(provider)
 				w.gate.Script(idptest.GateScript{Refuse: http.StatusUnauthorized})
-				good, bad := keepSendingTo(t, otherArchive, nodes...), keepSendingTo(t, archive, nodes...)
-				eventually(t, func(context.Context) error { return checkSendCount(manySends, good, bad) })
-				bad.stop()
-				good.stopAndAssertSuccess(t)
+				toAccepting, toRejecting := keepSendingTo(t, otherArchive, nodes...), keepSendingTo(t, archive, nodes...)
+				eventually(t, func(context.Context) error { return checkSendCount(manySends, toAccepting, toRejecting) })
+				toRejecting.stop()
+				toAccepting.stopAndAssertSuccess(t)
 				t.Logf("%d requests to the archive that accepts the token, %d failed; %d to the other, %d failed; %d token requests",
-					good.sends, len(good.failed), bad.sends, len(bad.failed), w.tokenRequests())
-				if bad.sends == 0 || len(bad.failed) == 0 {
+					toAccepting.sends, len(toAccepting.failed), toRejecting.sends, len(toRejecting.failed), w.tokenRequests())
+				if toRejecting.sends == 0 || len(toRejecting.failed) == 0 {
 					t.Error("no request was rejected, so the test proves nothing")
 				}
 			})

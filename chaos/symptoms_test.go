@@ -238,11 +238,11 @@ func searchStudies(ctx context.Context, o *proctest.Orthanc) error {
 }
 
 func provokeProxyRefusal(t *testing.T, w *testWorld, tools proctest.Tools) string {
-	refuses := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusProxyAuthRequired) })
+	refusingProxy := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusProxyAuthRequired) })
 	server := w.serverConfig()
 	server["Url"] = "https://archive.example/dicom-web/"
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"Servers": map[string]any{archive: server}}),
-		map[string]any{"HttpProxy": strings.TrimPrefix(startServer(t, refuses, idptest.ServerOptions{}).URL, "http://")})
+		map[string]any{"HttpProxy": strings.TrimPrefix(startServer(t, refusingProxy, idptest.ServerOptions{}).URL, "http://")})
 	if err := searchStudies(t.Context(), o); err == nil {
 		t.Error("works")
 	}

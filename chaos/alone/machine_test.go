@@ -209,8 +209,8 @@ func blockLogPipe(t *testing.T, s *testRig) (alone, product clientResult) {
 	must(t, err)
 	script := s.writeFile(t, "unread.sh", fmt.Sprintf("#!/bin/sh\nexec '%s' \"$@\" >'%s' 2>&1\n", s.binary, path))
 	must(t, os.Chmod(script, 0o700))
-	url, gone := startArchiveURL(t, goodArchive), startArchiveURL(t, respondWith("HTTP/1.1 500 Internal Server Error\r\n"+emptyBody))
-	node := s.startSidecar(t, "unread", script, s.oauthSection(map[string]string{"archive": url, "gone": gone}, nil))
+	url, failingURL := startArchiveURL(t, goodArchive), startArchiveURL(t, respondWith("HTTP/1.1 500 Internal Server Error\r\n"+emptyBody))
+	node := s.startSidecar(t, "unread", script, s.oauthSection(map[string]string{"archive": url, "gone": failingURL}, nil))
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 	defer cancel()
 	_ = exec.CommandContext(ctx, "curl", "-s", "-o", "/dev/null", "-u", user+":"+password, node.Data.Base+"/gone/studies?limit=[1-50]").Run() // each request is logged

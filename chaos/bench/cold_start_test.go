@@ -119,13 +119,13 @@ func serveColdNode(args []string) error {
 	}))
 }
 
-func handleColdRequest(member *gossip.Member, m *tokens.Manager, what string) (string, error) {
-	if what == "members" {
+func handleColdRequest(member *gossip.Member, m *tokens.Manager, path string) (string, error) {
+	if path == "members" {
 		return strconv.Itoa(len(member.Cluster.Members())), nil
 	}
-	source, ok := m.Source("server-" + what)
+	source, ok := m.Source("server-" + path)
 	if !ok {
-		return "", fmt.Errorf("no key %q", what)
+		return "", fmt.Errorf("no key %q", path)
 	}
 	var callers errgroup.Group
 	began := time.Now()

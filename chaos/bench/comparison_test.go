@@ -93,10 +93,10 @@ func (c *benchComparison) addResult(name string, f measurements) {
 // round.
 func (c *benchComparison) computeRatios(column string) {
 	c.compared = column
-	ours := c.samples[0][column]
+	productValues := c.samples[0][column]
 	for _, other := range c.samples[1:] {
 		for i, value := range other[column] {
-			other[colRatio] = append(other[colRatio], ours[i]/value)
+			other[colRatio] = append(other[colRatio], productValues[i]/value)
 		}
 	}
 }
@@ -144,15 +144,15 @@ func (c *benchComparison) formatCell(t *testing.T, i int, column string) (text s
 
 // describeMiss describes a missed goal with its measured value.
 func (c *benchComparison) describeMiss(g benchGoal, value float64) string {
-	what := g.column + " of " + g.candidate
+	subject := g.column + " of " + g.candidate
 	if column, isRatio := c.compared, g.column == colRatio; isRatio {
-		what = column + " relative to " + g.candidate
+		subject = column + " relative to " + g.candidate
 	}
 	bound := "at least " + formatNumber(g.atLeast)
 	if g.atLeast == 0 {
 		bound = "at most " + formatNumber(g.atMost)
 	}
-	return fmt.Sprintf("%s, %s: %s, the goal is %s", c.name, what, formatNumber(value), bound)
+	return fmt.Sprintf("%s, %s: %s, the goal is %s", c.name, subject, formatNumber(value), bound)
 }
 
 func (g benchGoal) evaluate(value float64) (verdict string, missed bool) {

@@ -138,9 +138,9 @@ func (s idleScenario) awaitIdle(t *testing.T) {
 
 func (s idleScenario) totalCPU(t *testing.T) (all time.Duration, n int) {
 	t.Helper()
-	for _, some := range s.processes {
-		busy, _ := preciseUsage(t, some)
-		all, n = all+busy, n+len(some)
+	for _, group := range s.processes {
+		busy, _ := preciseUsage(t, group)
+		all, n = all+busy, n+len(group)
 	}
 	return all, n
 }
@@ -152,18 +152,18 @@ func (s idleScenario) measure(t *testing.T) map[string]measurements {
 		must(t, s.wake())
 	}
 	all, before, processes := map[string]measurements{}, map[string]time.Duration{}, 0
-	for kind, some := range s.processes {
-		busy, resident := preciseUsage(t, some)
-		before[kind], all[kind] = busy, measurements{colMemory: float64(resident) / mib / float64(len(some))}
-		processes += len(some)
+	for kind, group := range s.processes {
+		busy, resident := preciseUsage(t, group)
+		before[kind], all[kind] = busy, measurements{colMemory: float64(resident) / mib / float64(len(group))}
+		processes += len(group)
 	}
 	bytes, began := loopbackPayloadBytes(t), time.Now()
 	time.Sleep(measurePeriod)
 	bytes = loopbackPayloadBytes(t) - bytes
 	took := time.Since(began).Seconds()
-	for kind, some := range s.processes {
-		busy, _ := preciseUsage(t, some)
-		all[kind][colIdleCPU] = (busy - before[kind]).Seconds() * 1000 / took / float64(len(some))
+	for kind, group := range s.processes {
+		busy, _ := preciseUsage(t, group)
+		all[kind][colIdleCPU] = (busy - before[kind]).Seconds() * 1000 / took / float64(len(group))
 	}
 	if f := all[kindSidecar]; f != nil {
 		f[colBytesSent] = bytes / took / float64(processes)
@@ -176,9 +176,9 @@ func (s idleScenario) measure(t *testing.T) map[string]measurements {
 
 // preciseUsage returns the processor time and the memory of the processes, without their children.
 // It uses the scheduler's statistics, because clock ticks are too coarse for idle processes.
-func preciseUsage(t *testing.T, some []*proctest.Process) (busy time.Duration, resident int) {
+func preciseUsage(t *testing.T, group []*proctest.Process) (busy time.Duration, resident int) {
 	t.Helper()
-	for _, p := range some {
+	for _, p := range group {
 		threads, err := procfs.AllThreads(p.Pid)
 		must(t, err)
 		for _, thread := range threads {

@@ -45,10 +45,10 @@ func encodedForms(secret string) [][]byte {
 
 // Leaks returns a description of each secret found in each sink.
 func (s Sinks) Leaks(c Secrets) (found []string) {
-	for _, what := range slices.Sorted(maps.Keys(c)) {
-		for _, where := range slices.Sorted(maps.Keys(s)) {
-			if slices.ContainsFunc(encodedForms(c[what]), func(text []byte) bool { return bytes.Contains(s[where], text) }) {
-				found = append(found, what+" in "+where)
+	for _, secretName := range slices.Sorted(maps.Keys(c)) {
+		for _, sinkName := range slices.Sorted(maps.Keys(s)) {
+			if slices.ContainsFunc(encodedForms(c[secretName]), func(text []byte) bool { return bytes.Contains(s[sinkName], text) }) {
+				found = append(found, secretName+" in "+sinkName)
 			}
 		}
 	}

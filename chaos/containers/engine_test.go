@@ -98,12 +98,12 @@ func (e *containerEngine) allContainerIDs(ctx context.Context) ([]string, error)
 // left.
 func (e *containerEngine) removeProject(ctx context.Context) error {
 	_, err := e.runCompose(ctx, "--profile", "stranger", "--profile", "sidecar", "down", "-v", "-t", "3", "--remove-orphans")
-	for _, what := range [][]string{{"ps", "-aq"}, {"network", "ls", "-q"}, {"volume", "ls", "-q"}} {
-		left, bad := e.runDocker(ctx, append(what, "--filter", "label=com.docker.compose.project="+e.project)...)
+	for _, listCommand := range [][]string{{"ps", "-aq"}, {"network", "ls", "-q"}, {"volume", "ls", "-q"}} {
+		left, listErr := e.runDocker(ctx, append(listCommand, "--filter", "label=com.docker.compose.project="+e.project)...)
 		if left != "" {
-			bad = errors.Join(bad, fmt.Errorf("left behind by docker %s: %s", what[0], left))
+			listErr = errors.Join(listErr, fmt.Errorf("left behind by docker %s: %s", listCommand[0], left))
 		}
-		err = errors.Join(err, bad)
+		err = errors.Join(err, listErr)
 	}
 	return err
 }

@@ -226,7 +226,7 @@ func (s *faultInjector) evictAllKeys(ctx context.Context, p faultPlan) error {
 // changeRedisPassword makes Redis require a password that no node has. It also closes the nodes'
 // connections, which would otherwise stay authenticated. The Sentinels keep theirs.
 func (s *faultInjector) changeRedisPassword(ctx context.Context, p faultPlan) error {
-	password := func(word string) []any { return []any{"acl", "setuser", "default", "resetpass", ">" + word} }
+	password := func(value string) []any { return []any{"acl", "setuser", "default", "resetpass", ">" + value} }
 	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
 		keeper := s.w.redisClient(primary)
 		defer func() { _ = keeper.Close() }()

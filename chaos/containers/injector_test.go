@@ -60,7 +60,7 @@ func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 		return p.node
 	}
 	name := v.Leaders[0].Leader
-	if n, bad := strconv.Atoi(name[max(len(name)-1, 0):]); bad == nil && n >= 1 && n <= orthancCount {
+	if n, parseErr := strconv.Atoi(name[max(len(name)-1, 0):]); parseErr == nil && n >= 1 && n <= orthancCount {
 		return n - 1
 	}
 	return p.node
@@ -166,21 +166,21 @@ func (s *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
 		return storm.ErrBusy
 	}
 	defer s.fleetMu.Unlock()
-	taken := map[*orthancNode]bool{}
+	reserved := map[*orthancNode]bool{}
 	for range s.w.nodes {
 		i, free, ok := s.Take(p.node, len(s.w.nodes))
 		if !ok {
 			break
 		}
 		defer free()
-		taken[s.w.nodes[i]] = true
+		reserved[s.w.nodes[i]] = true
 	}
-	if len(taken) == 0 {
+	if len(reserved) == 0 {
 		return storm.ErrBusy
 	}
 	each := func(f func(n *orthancNode) error) error {
 		return s.w.forEachNode(func(n *orthancNode) error {
-			if !taken[n] {
+			if !reserved[n] {
 				return nil
 			}
 			return f(n)
@@ -422,10 +422,10 @@ func (s *faultInjector) startOutsider(ctx context.Context, p faultPlan) error {
 		}
 		return nil
 	})
-	id, bad := s.w.engine.containerID(ctx, "stranger")
-	if bad == nil {
-		bad = s.w.saveLog(ctx, "stranger", id)
+	id, logErr := s.w.engine.containerID(ctx, "stranger")
+	if logErr == nil {
+		logErr = s.w.saveLog(ctx, "stranger", id)
 	}
-	_, gone := s.w.engine.runCompose(ctx, "rm", "-s", "-f", "stranger")
-	return errors.Join(err, bad, gone)
+	_, removeErr := s.w.engine.runCompose(ctx, "rm", "-s", "-f", "stranger")
+	return errors.Join(err, logErr, removeErr)
 }

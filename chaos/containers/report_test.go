@@ -101,7 +101,7 @@ func (r *suiteRunner) judgeAll(j *history.Judge) []judgedOp {
 		if longer := v.waitTime() - usual[o.kind+o.server]; v.Failed == "" && v.Node >= 0 && v.tried == 1 && j.Lent(o.Op) {
 			v.stall = max(longer, 0)
 		}
-		if bad := v.isProductFailure() || v.verdict == history.Slow && o.server == archive && o.tried == 1; bad && printed < maxPrinted {
+		if violation := v.isProductFailure() || v.verdict == history.Slow && o.server == archive && o.tried == 1; violation && printed < maxPrinted {
 			printed++
 			r.t.Logf("%s: %s of node %d from %v to %v: %s%s%s", v.verdict, v.kind, v.Node+1, v.Begun, v.Over, v.Failed, r.describeReachableTokens(j, v), r.describeFaultsDuring(v.Begun, v.Over))
 		}
@@ -279,8 +279,8 @@ func (r *suiteRunner) checkPromises(run report.Run, ledger *history.Book, gate i
 		r.addFailure("a token took %.2f s longer than usual although one was in reach, at most %v is allowed (at %.1f s, during %s)",
 			run.Tokens.Stall.Seconds, limit, run.Tokens.Stall.At, run.Tokens.Stall.During)
 	}
-	for _, what := range slices.Concat(ledger.Regressed, ledger.Expired, r.w.crashes) {
-		r.addFailure("%s", what)
+	for _, problem := range slices.Concat(ledger.Regressed, ledger.Expired, r.w.crashes) {
+		r.addFailure("%s", problem)
 	}
 	if gate.Unknown > 0 || gate.Missing > 0 {
 		r.addFailure("the archive saw %d unknown and %d missing tokens", gate.Unknown, gate.Missing)

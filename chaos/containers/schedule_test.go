@@ -35,8 +35,8 @@ func TestDeck_HasEveryKindOfItsBackendAndIsReplayedByItsSeed(t *testing.T) {
 			seen[p.kind.name] = true
 		}
 		for _, k := range faultKinds() {
-			if mine := len(k.backends) == 0 || slices.Contains(k.backends, backend); seen[k.name] != mine {
-				t.Errorf("%s: %s drawn: %v, want %v", backend, k.name, seen[k.name], mine)
+			if applies := len(k.backends) == 0 || slices.Contains(k.backends, backend); seen[k.name] != applies {
+				t.Errorf("%s: %s drawn: %v, want %v", backend, k.name, seen[k.name], applies)
 			}
 		}
 	}

@@ -435,7 +435,7 @@ func (w *testWorld) findLeaks(ctx context.Context) (found []string, searched int
 	}
 	for _, n := range w.nodes {
 		for _, route := range []string{"metrics", "servers", "cluster", "status"} {
-			if raw, bad := n.directClient("8042").Do(ctx, http.MethodGet, "/dicomweb-oauth/"+route, "", nil); bad == nil {
+			if raw, requestErr := n.directClient("8042").Do(ctx, http.MethodGet, "/dicomweb-oauth/"+route, "", nil); requestErr == nil {
 				w.logs[route+" of "+n.service] = raw
 			}
 		}

@@ -253,8 +253,8 @@ func requestToken(ctx context.Context, s *proctest.Sidecar, server string) (stri
 		}
 	}
 	err = json.Unmarshal(raw, &answer)
-	words := answer.Data.Details.Words
-	return answer.Data.Code + " " + words.Error + ": " + words.Description, err
+	providerError := answer.Data.Details.Words
+	return answer.Data.Code + " " + providerError.Error + ": " + providerError.Description, err
 }
 
 // TestDocs_NameEveryTestedProvider checks that docs/providers.md lists every provider and version

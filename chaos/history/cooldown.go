@@ -49,7 +49,7 @@ func (t *Trail) Unpaced(reach Reach) (out []Breach) {
 			j.resetCooldown(retries[0].server)
 			retries = retries[1:]
 		}
-		if b, bad := j.checkGrant(g); bad {
+		if b, violated := j.checkGrant(g); violated {
 			out = append(out, b)
 		}
 	}
@@ -103,7 +103,7 @@ func (j *cooldownChecker) resetCooldown(server string) {
 	j.possible = next
 }
 
-func (j *cooldownChecker) checkGrant(g Given) (b Breach, bad bool) {
+func (j *cooldownChecker) checkGrant(g Given) (b Breach, violated bool) {
 	inComponent := func(h Holder) bool { return h == g.Who || j.reach.Together(h, g.Who, g.At, g.At) }
 	held := j.trail.newestStamp(g.At+1, inComponent) // a token that has just arrived may be rejected at once
 	token := j.trail.Tokens[held.Name]
@@ -126,14 +126,14 @@ func (j *cooldownChecker) checkGrant(g Given) (b Breach, bad bool) {
 			}
 		}
 	}
-	if bad = len(next) == 0; bad {
+	if violated = len(next) == 0; violated {
 		for p := range j.possible {
 			next[p.withReplacement(slots[0], g.At)] = true
 		}
 		b = newBreach(g.At, "node %d (life %d) replaces generation %d, which is refused and good, too soon after another: %v", g.Who.Node, g.Who.Life, held.Gen, slices.Collect(maps.Keys(j.possible)))
 	}
 	j.possible = next
-	return b, bad
+	return b, violated
 }
 
 func (p cooldownTable) withReplacement(i int, at time.Duration) cooldownTable {

@@ -208,10 +208,10 @@ func TestJudge_ClassifiesFailedAndSlowRequests(t *testing.T) {
 // Server x rejects its token at 10 s, and every replacement is revoked at 20 s. Failures during the
 // replacement cooldown are excused (protocol.md, Pace).
 func TestJudge_ExcusesRejectionsDuringTheCooldown(t *testing.T) {
-	replace := func(h *testHistory, at time.Duration, taken bool) {
+	replace := func(h *testHistory, at time.Duration, accepted bool) {
 		h.ledger.Answered("x", 1, "short", "the one before", false, at)
 		g := h.addGrant(1, at)
-		h.ledger.Answered("x", 1, "short", g.Token, taken, g.Served)
+		h.ledger.Answered("x", 1, "short", g.Token, accepted, g.Served)
 		g.Revoked = max(20*second, g.Served)
 	}
 	once := func(h *testHistory) { replace(h, 10*second, false) }

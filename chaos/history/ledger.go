@@ -185,8 +185,8 @@ func (g *Grant) Due(at time.Duration) bool {
 func (g *Grant) HeldIn(nodes map[int]bool, m Moment, at time.Duration) bool {
 	for n := range nodes {
 		who := Holder{n, m.Life[n], g.Key}
-		seen, ok := g.firstPresentedAt[who]
-		if dropped, gone := g.droppedAt[who]; ok && seen <= at && (!gone || dropped > at) {
+		presentedAt, ok := g.firstPresentedAt[who]
+		if dropped, switched := g.droppedAt[who]; ok && presentedAt <= at && (!switched || dropped > at) {
 			return true
 		}
 	}

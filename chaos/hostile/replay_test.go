@@ -76,8 +76,8 @@ func (p *recordingProxy) relayStream(ctx context.Context, c net.Conn) {
 	}
 	done := context.AfterFunc(ctx, func() { _ = c.Close(); _ = up.Close() })
 	defer done()
-	var back sync.WaitGroup
-	back.Go(func() { _, _ = io.Copy(c, up); _ = c.Close() })
+	var replies sync.WaitGroup
+	replies.Go(func() { _, _ = io.Copy(c, up); _ = c.Close() })
 	record := &streamRecord{mu: &p.mu}
 	p.mu.Lock()
 	if len(p.streams) < maxStreams {
@@ -86,7 +86,7 @@ func (p *recordingProxy) relayStream(ctx context.Context, c net.Conn) {
 	p.mu.Unlock()
 	_, _ = io.Copy(up, io.TeeReader(c, record))
 	_ = up.Close()
-	back.Wait()
+	replies.Wait()
 }
 
 // streamRecord keeps the beginning of a stream.

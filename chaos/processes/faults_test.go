@@ -109,7 +109,7 @@ func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 	defer cancel()
 	v, err := s.w.nodes[p.node].getClusterView(ctx)
 	for _, l := range v.Leaders {
-		if n, bad := strconv.Atoi(l.Leader[min(1, len(l.Leader)):]); err == nil && bad == nil && l.Server == p.key {
+		if n, parseErr := strconv.Atoi(l.Leader[min(1, len(l.Leader)):]); err == nil && parseErr == nil && l.Server == p.key {
 			return n
 		}
 	}
@@ -166,22 +166,22 @@ func (s *faultInjector) rollingRestart(ctx context.Context, p faultPlan) error {
 
 // restartAll stops every free node before it starts any of them again.
 func (s *faultInjector) restartAll(_ context.Context, p faultPlan) error {
-	var taken []*nodeProcess
+	var reserved []*nodeProcess
 	for range s.w.nodes {
 		i, free, ok := s.Take(p.node, len(s.w.nodes))
 		if !ok {
 			break
 		}
 		defer free()
-		taken = append(taken, s.w.nodes[i])
+		reserved = append(reserved, s.w.nodes[i])
 	}
-	if len(taken) == 0 {
+	if len(reserved) == 0 {
 		return storm.ErrBusy
 	}
-	if err := forEachNode(taken, func(n *nodeProcess) error { return n.stopGracefully() }); err != nil {
+	if err := forEachNode(reserved, func(n *nodeProcess) error { return n.stopGracefully() }); err != nil {
 		return err
 	}
-	return forEachNode(taken, func(n *nodeProcess) error { return n.start(s.w.ctx) })
+	return forEachNode(reserved, func(n *nodeProcess) error { return n.start(s.w.ctx) })
 }
 
 // adjustLink adds delta to the number of faults that want a bridge port or an interface down. The

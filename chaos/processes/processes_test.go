@@ -125,9 +125,9 @@ func (r *suiteRunner) resourceUsages() []resourceUsage {
 // node by node, because processes have been replaced meanwhile.
 func (r *suiteRunner) assertNoGrowth(before, after []resourceUsage) {
 	r.t.Helper()
-	for _, what := range []struct {
+	for _, resource := range []struct {
 		name  string
-		of    func(u resourceUsage) float64
+		value func(u resourceUsage) float64
 		slack float64
 	}{
 		{"goroutines", func(u resourceUsage) float64 { return u.goroutines }, 40},
@@ -135,12 +135,12 @@ func (r *suiteRunner) assertNoGrowth(before, after []resourceUsage) {
 		{"bytes of memory", func(u resourceUsage) float64 { return u.memory }, 32 << 20},
 	} {
 		largest := func(all []resourceUsage) float64 {
-			compare := func(a, b resourceUsage) int { return int(what.of(a) - what.of(b)) }
-			return what.of(slices.MaxFunc(all, compare))
+			compare := func(a, b resourceUsage) int { return int(resource.value(a) - resource.value(b)) }
+			return resource.value(slices.MaxFunc(all, compare))
 		}
-		r.t.Logf("most %s of a node: %.0f before, %.0f after", what.name, largest(before), largest(after))
-		if largest(after) > largest(before)+what.slack {
-			r.t.Errorf("%s grew from %.0f to %.0f", what.name, largest(before), largest(after))
+		r.t.Logf("most %s of a node: %.0f before, %.0f after", resource.name, largest(before), largest(after))
+		if largest(after) > largest(before)+resource.slack {
+			r.t.Errorf("%s grew from %.0f to %.0f", resource.name, largest(before), largest(after))
 		}
 	}
 }

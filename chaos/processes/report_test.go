@@ -173,8 +173,8 @@ func (r *suiteRunner) reportTokens() {
 			}
 		}
 	}
-	for _, what := range slices.Concat(r.w.services.ledger.Regressed, r.w.services.ledger.Expired) {
-		r.t.Error(what)
+	for _, problem := range slices.Concat(r.w.services.ledger.Regressed, r.w.services.ledger.Expired) {
+		r.t.Error(problem)
 	}
 	secrets := []string{r.w.client.Secrets[0], r.w.gossipKey, userPassword, adminToken}
 	for _, g := range r.w.services.ledger.Grants {

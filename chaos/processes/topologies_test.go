@@ -224,9 +224,9 @@ func networkCases() []networkCase {
 	}
 }
 
-func withProblems(hosts []hostConfig, what ...string) []hostConfig {
+func withProblems(hosts []hostConfig, problems ...string) []hostConfig {
 	for i := range hosts {
-		hosts[i].wantProblem = what[i]
+		hosts[i].wantProblem = problems[i]
 	}
 	return hosts
 }
@@ -466,9 +466,9 @@ func (f *networkFixture) verifyOutcome(t *testing.T) {
 	t.Logf("%d token requests of %d nodes after %v", len(f.idp.Requests()), len(f.nodes), time.Since(began).Round(100*time.Millisecond))
 }
 
-func (f *networkFixture) waitUntil(t *testing.T, what func(ctx context.Context) error) {
+func (f *networkFixture) waitUntil(t *testing.T, check func(ctx context.Context) error) {
 	t.Helper()
-	if err := proctest.Eventually(t.Context(), time.Minute, what); err != nil {
+	if err := proctest.Eventually(t.Context(), time.Minute, check); err != nil {
 		t.Fatalf("%v\n%s", err, f.fleet.Processes()[len(f.nodes)-1].Log(4<<10))
 	}
 }

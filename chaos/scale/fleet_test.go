@@ -203,12 +203,12 @@ func (f *testFleet) runWithLoad(d time.Duration, during func()) {
 }
 
 // waitUntilAll waits until holds is true for every node and returns how long that took.
-func (f *testFleet) waitUntilAll(what string, atMost time.Duration, holds func(n *fleetNode) bool) time.Duration {
+func (f *testFleet) waitUntilAll(description string, atMost time.Duration, holds func(n *fleetNode) bool) time.Duration {
 	began := time.Now()
 	for _, n := range f.nodes {
 		for !holds(n) {
 			if time.Since(began) > atMost {
-				f.t.Errorf("%s: not after %v at node %d", what, atMost, n.i)
+				f.t.Errorf("%s: not after %v at node %d", description, atMost, n.i)
 				return atMost
 			}
 			time.Sleep(10 * time.Millisecond)

@@ -96,8 +96,8 @@ func newInvariantChecker(w *simWorld) invariantChecker {
 	}
 }
 
-func (j *invariantChecker) addViolation(what invariantName, format string, args ...any) {
-	v := invariantViolation{what, fmt.Sprintf(format, args...)}
+func (j *invariantChecker) addViolation(invariant invariantName, format string, args ...any) {
+	v := invariantViolation{invariant, fmt.Sprintf(format, args...)}
 	if !j.w.over {
 		v.text = fmt.Sprintf("%.3f s: %s", j.w.now().Seconds(), v.text)
 	}

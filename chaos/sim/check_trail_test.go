@@ -178,12 +178,12 @@ func (w *simWorld) trailBreaches(key int) map[invariantName][]history.Breach {
 // invariants.
 func (w *simWorld) checkTrails(except ...invariantName) {
 	for k := range w.records {
-		for what, breaches := range w.trailBreaches(k) {
+		for invariant, breaches := range w.trailBreaches(k) {
 			for _, b := range breaches {
-				if slices.Contains(except, what) {
+				if slices.Contains(except, invariant) {
 					continue
 				}
-				w.judge.addViolation(what, "%.3f s, key %d: %s", b.At.Seconds(), k, b.Text)
+				w.judge.addViolation(invariant, "%.3f s, key %d: %s", b.At.Seconds(), k, b.Text)
 			}
 		}
 	}

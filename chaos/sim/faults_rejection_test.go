@@ -19,8 +19,8 @@ func rejectTokenFault(style rejectionStyle, change func(p *fakeProvider)) func(*
 		}
 		s := w.servers[k][n]
 		w.setServerStyle(s, style)
-		undo, back := w.startRejecting(k, n, rejectOnly(g)), w.changeIdP(change)
-		return fmt.Sprintf("%v %v", s, g), func() { undo(); back(); w.setServerStyle(s, unauthorized) }
+		undo, restore := w.startRejecting(k, n, rejectOnly(g)), w.changeIdP(change)
+		return fmt.Sprintf("%v %v", s, g), func() { undo(); restore(); w.setServerStyle(s, unauthorized) }
 	}
 }
 
@@ -90,7 +90,7 @@ func deleteFault(w *simWorld, r *rand.Rand) (string, func()) {
 
 // changeIdP applies change to the provider. The returned function restores the failure mode,
 // latency and caches, except those that another fault has changed since.
-func (w *simWorld) changeIdP(change func(p *fakeProvider)) (back func()) {
+func (w *simWorld) changeIdP(change func(p *fakeProvider)) (restore func()) {
 	var is fakeProvider
 	w.setIdP(func(p *fakeProvider) { change(p); is = *p })
 	return func() {

@@ -17,17 +17,17 @@ const faultTail = 15 * time.Second
 
 // fault is one injected fault.
 type fault struct {
-	kind   string
-	what   string
-	onIdP  bool // the fault affects neither the network nor the nodes
-	began  time.Duration
-	ended  time.Duration // -1 while it lasts
-	extras int
-	undo   func()
+	kind        string
+	description string
+	onIdP       bool // the fault affects neither the network nor the nodes
+	began       time.Duration
+	ended       time.Duration // -1 while it lasts
+	extras      int
+	undo        func()
 }
 
 func (f *fault) String() string {
-	return fmt.Sprintf("%s %s %.1f-%.1f s", f.kind, f.what, f.began.Seconds(), f.ended.Seconds())
+	return fmt.Sprintf("%s %s %.1f-%.1f s", f.kind, f.description, f.began.Seconds(), f.ended.Seconds())
 }
 
 func (f *fault) inEffectAt(at time.Duration) bool {
@@ -36,14 +36,14 @@ func (f *fault) inEffectAt(at time.Duration) bool {
 
 // beginFault records f and injects it by calling act, which returns a description and an undo
 // function.
-func (w *simWorld) beginFault(f *fault, act func() (what string, undo func())) *fault {
+func (w *simWorld) beginFault(f *fault, act func() (description string, undo func())) *fault {
 	w.mu.Lock()
 	f.began, f.ended = w.now(), -1
 	w.faults = append(w.faults, f)
 	w.mu.Unlock()
-	what, undo := act()
-	f.what, f.undo = what, undo
-	w.events.add("FAULT", "%s %s begins", f.kind, what)
+	description, undo := act()
+	f.description, f.undo = description, undo
+	w.events.add("FAULT", "%s %s begins", f.kind, description)
 	return f
 }
 
@@ -57,7 +57,7 @@ func (w *simWorld) endFault(f *fault) {
 	w.mu.Lock()
 	f.ended = w.now()
 	w.mu.Unlock()
-	w.events.add("FAULT", "%s %s ends", f.kind, f.what)
+	w.events.add("FAULT", "%s %s ends", f.kind, f.description)
 }
 
 func (w *simWorld) endFaults() {
@@ -97,7 +97,7 @@ type faultKind struct {
 	weight   int
 	onIdP    bool
 	duration func(r *rand.Rand) time.Duration
-	inject   func(w *simWorld, r *rand.Rand) (what string, undo func())
+	inject   func(w *simWorld, r *rand.Rand) (description string, undo func())
 }
 
 func randomSeconds(from, to float64) func(*rand.Rand) time.Duration {

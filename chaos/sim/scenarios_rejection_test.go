@@ -97,9 +97,9 @@ func rejectAtX(d time.Duration, change func(p *fakeProvider)) func(w *simWorld) 
 	return func(w *simWorld) {
 		time.Sleep(10 * time.Second)
 		w.withFault("refuses", true, d, func() func() {
-			back, undo := w.changeIdP(change), w.startRejecting(0, 0, rejectOnly(w.currentGrant(0)))
+			restore, undo := w.changeIdP(change), w.startRejecting(0, 0, rejectOnly(w.currentGrant(0)))
 			return func() {
-				back()
+				restore()
 				w.tasks.Go(func() { time.Sleep(90 * time.Second); undo() })
 			}
 		})

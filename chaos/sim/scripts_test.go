@@ -250,9 +250,9 @@ var faultScripts = []faultScript{
 		play: func(w *simWorld) {
 			w.suspendLoad(true)
 			time.Sleep(5 * time.Second)
-			var back []*simNode
+			var stopped []*simNode
 			for _, in := range w.leaderOrder(0)[:5] {
-				back = append(back, in.node)
+				stopped = append(stopped, in.node)
 				in.node.stop(leave)
 			}
 			time.Sleep(time.Second)
@@ -260,7 +260,7 @@ var faultScripts = []faultScript{
 			at := w.leaderOrder(0)[1]
 			w.tasks.Go(func() { at.get(0) })
 			time.Sleep(100 * time.Millisecond)
-			for _, n := range back {
+			for _, n := range stopped {
 				w.instantFault("join", true, func() { n.start() })
 				time.Sleep(700 * time.Millisecond)
 				for _, in := range w.runningInstances() {
