@@ -34,14 +34,14 @@ func IsKey(s string) bool {
 	return len(s) == 64 && strings.Trim(s, "0123456789abcdef") == ""
 }
 
-// maxCode is more than any code has.
-const maxCode = 16
+// maxCodeLen is more than any code has.
+const maxCodeLen = 16
 
 // IsCode reports whether s has the form of an error code: 1 to 16 of A-Z, 0-9
 // and the hyphen. A code reaches logs and answers, and whoever writes to a peer
 // or to Redis may choose it.
 func IsCode(s string) bool {
-	return s != "" && len(s) <= maxCode && strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") == ""
+	return s != "" && len(s) <= maxCodeLen && strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") == ""
 }
 
 // ID names what one acquisition brought: 128 bits, random or derived from it
@@ -135,22 +135,22 @@ type FillFunc func(ctx context.Context) (Seal, error)
 // Second returns the fill of a node that is asked because another one got no answer from
 // the provider, or one that needs a second opinion. If this node gets no token either, its
 // refusal binds the whole fleet: it says ProviderDown in place of Unanswered.
-func (f FillFunc) Second() FillFunc { return f.forAll(true) }
+func (f FillFunc) Second() FillFunc { return f.bindingFleet(true) }
 
 // Alone returns the fill of a node that has nobody to ask for a second opinion. A lack of
 // an answer says ProviderDown; what else needs one, this node asks for itself after a pause.
-func (f FillFunc) Alone() FillFunc { return f.forAll(false) }
+func (f FillFunc) Alone() FillFunc { return f.bindingFleet(false) }
 
-func (f FillFunc) forAll(isSecond bool) FillFunc {
+func (f FillFunc) bindingFleet(secondOpinion bool) FillFunc {
 	return func(ctx context.Context) (Seal, error) {
 		seal, err := f(ctx)
 		if r, ok := errors.AsType[*Refusal](err); ok {
-			all := *r
-			all.Client = r.Client && !isSecond
+			fleetWide := *r
+			fleetWide.Client = r.Client && !secondOpinion
 			if r.Reach == Unanswered {
-				all.Reach = ProviderDown
+				fleetWide.Reach = ProviderDown
 			}
-			err = &all
+			err = &fleetWide
 		}
 		return seal, err
 	}
@@ -286,7 +286,7 @@ type Backend interface {
 	// configured for, and with what it knows of them. It is called again whenever the
 	// keys have changed. A backend that is not served works for its process alone, or
 	// with what is stored already.
-	Serve(keys []string, by Credentials) error
+	Serve(keys []string, credentials Credentials) error
 
 	// Clock returns the clock that entries are aged by.
 	Clock() *Clock
@@ -308,9 +308,9 @@ func Held(_ Entry, err error) (bool, error) {
 // for a token must succeed (testing.md, Available).
 const FlightBudget = 10 * time.Second
 
-// flightLife is how long the flight itself may take: a way to the provider that opens
+// flightTimeout is how long the flight itself may take: a way to the provider that opens
 // after 30 s, and an answer that comes after 60 s more, bring a token as well.
-const flightLife = 100 * time.Second
+const flightTimeout = 100 * time.Second
 
 // Refusal is the identity provider's no, or the backoff that followed one. It
 // crosses wires, so it carries no text of the provider's.
@@ -330,7 +330,7 @@ type Refusal struct {
 	// are the better try, and where they fail Probe is worth waiting for.
 	Opening bool
 
-	probed bool // Ways look for the way: RetryAfter is about asking others
+	probing bool // Ways look for the way: RetryAfter is about asking others
 }
 
 // Error implements error.
@@ -340,8 +340,8 @@ func (r *Refusal) Error() string {
 		msg = r.Err.Error()
 	}
 	switch {
-	case r.probed:
-		msg += fmt.Sprintf("; tried again at least every %v", probeEvery)
+	case r.probing:
+		msg += fmt.Sprintf("; tried again at least every %v", maxProbeInterval)
 	case r.RetryAfter > 0:
 		msg += fmt.Sprintf("; next attempt in %v", r.RetryAfter.Round(time.Millisecond))
 	}

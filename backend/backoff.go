@@ -19,24 +19,24 @@ const (
 // Backoff is how long nobody asks the provider for one key. The zero value is
 // ready. It is not safe for concurrent use; times are readings of one Clock.
 type Backoff struct {
-	last    time.Duration // length of the last pause
-	refused time.Duration // when this node was last refused
-	silent  time.Duration // until when a lack of an answer needs no second opinion
-	sure    time.Duration // until when a refusal like the last needs none
-	word    pause         // what the provider has said holds for operators, too
-	trouble pause         // any other, which they may go past
+	lastDelay         time.Duration // length of the last pause
+	refusedAt         time.Duration // when this node was last refused
+	providerDownUntil time.Duration // until when a lack of an answer needs no second opinion
+	confirmedUntil    time.Duration // until when a refusal like the last needs none
+	ordered           backoffPeriod // what the provider has said holds for operators, too
+	overridable       backoffPeriod // any other, which they may go past
 }
 
-type pause struct {
-	until time.Duration
-	why   Refusal
+type backoffPeriod struct {
+	until   time.Duration
+	refusal Refusal
 }
 
-func (p pause) left(now time.Duration) *Refusal {
+func (p backoffPeriod) activeRefusal(now time.Duration) *Refusal {
 	if now >= p.until {
 		return nil
 	}
-	r := p.why
+	r := p.refusal
 	r.RetryAfter = p.until - now
 	return &r
 }
@@ -44,69 +44,69 @@ func (p pause) left(now time.Duration) *Refusal {
 // Refused notes a refusal at now, which took so long to come, and returns it with the
 // pause that follows: at least half of that, as whoever tries next waits as long.
 func (b *Backoff) Refused(now, took time.Duration, r *Refusal) *Refusal {
-	after := min(r.RetryAfter, MaxRetryAfter)
-	if after <= 0 {
-		least := max(MinBackoff, min(took, FlightBudget)/2) // a stopped machine takes any time
-		ceiling := min(3*max(b.last, least), MaxBackoff)
-		after = least + rand.N(ceiling-least+1)
+	delay := min(r.RetryAfter, MaxRetryAfter)
+	if delay <= 0 {
+		minDelay := max(MinBackoff, min(took, FlightBudget)/2) // a stopped machine takes any time
+		maxDelay := min(3*max(b.lastDelay, minDelay), MaxBackoff)
+		delay = minDelay + rand.N(maxDelay-minDelay+1)
 	}
-	b.last, b.refused = min(after, MaxBackoff), now
+	b.lastDelay, b.refusedAt = min(delay, MaxBackoff), now
 	if r.Reach == ProviderRefused {
-		b.trouble = pause{} // it is over: the provider has answered
+		b.overridable = backoffPeriod{} // it is over: the provider has answered
 	}
-	why := *r
-	why.RetryAfter = after
-	b.Adopt(now, &why)
+	refusal := *r
+	refusal.RetryAfter = delay
+	b.Adopt(now, &refusal)
 	return b.Left(now)
 }
 
 // Adopt takes over a refusal whose pause another node has chosen. The longer
 // pause wins, so the order of messages does not matter.
 func (b *Backoff) Adopt(now time.Duration, r *Refusal) {
-	until, held := now+min(r.RetryAfter, MaxRetryAfter), &b.trouble
+	until, period := now+min(r.RetryAfter, MaxRetryAfter), &b.overridable
 	if r.Reach == ProviderRefused {
-		held = &b.word
+		period = &b.ordered
 	}
-	if until > held.until {
-		*held = pause{until, *r}
+	if until > period.until {
+		*period = backoffPeriod{until, *r}
 	}
-	b.sure = max(b.sure, until+MaxBackoff)
+	b.confirmedUntil = max(b.confirmedUntil, until+MaxBackoff)
 	if r.Reach == ProviderDown { // the next to try goes on from here
-		b.silent = max(b.silent, until+MaxBackoff)
-		b.last = max(b.last, min(r.RetryAfter, MaxBackoff))
+		b.providerDownUntil = max(b.providerDownUntil, until+MaxBackoff)
+		b.lastDelay = max(b.lastDelay, min(r.RetryAfter, MaxBackoff))
 	}
 }
 
 // Left returns what is left of the pause, or nil when there is none.
 func (b *Backoff) Left(now time.Duration) *Refusal {
-	if b.word.until > b.trouble.until {
-		return b.word.left(now)
+	if b.ordered.until > b.overridable.until {
+		return b.ordered.activeRefusal(now)
 	}
-	return b.trouble.left(now)
+	return b.overridable.activeRefusal(now)
 }
 
-// repeats reports whether r has just been met, by this node or by one that told it, and
+// isRepeatedRefusal reports whether r has just been met, by this node or by one that told it, and
 // nobody has been granted anything since.
-func (b *Backoff) repeats(now time.Duration, r *Refusal) bool {
-	return now < b.sure && (b.word.why.Code == r.Code || b.trouble.why.Code == r.Code)
+func (b *Backoff) isRepeatedRefusal(now time.Duration, r *Refusal) bool {
+	return now < b.confirmedUntil && (b.ordered.refusal.Code == r.Code || b.overridable.refusal.Code == r.Code)
 }
 
 // Granted notes that another node has been granted what it asked for at asked. If
 // that is not before this node was last refused, the provider is not down, and pauses
 // start small again. A pause of reach ProviderRefused goes on, as does one of this node's own.
-func (b *Backoff) Granted(asked time.Duration) {
-	if asked >= b.refused {
-		b.last, b.silent, b.sure = 0, 0, 0
-		b.end(ProviderDown)
+func (b *Backoff) Granted(requestedAt time.Duration) {
+	if requestedAt >= b.refusedAt {
+		b.lastDelay, b.providerDownUntil, b.confirmedUntil = 0, 0, 0
+		b.clearOverridable(ProviderDown)
 	}
 }
 
 // Reached ends a pause that followed a lost way, which is back.
-func (b *Backoff) Reached() { b.end(Unreachable) }
+func (b *Backoff) Reached() { b.clearOverridable(Unreachable) }
 
-func (b *Backoff) end(reach Reach) {
-	if b.trouble.why.Reach == reach {
-		b.trouble = pause{}
+func (b *Backoff) clearOverridable(reach Reach) {
+	if b.overridable.refusal.Reach == reach {
+		b.overridable = backoffPeriod{}
 	}
 }
 

@@ -22,35 +22,35 @@ func TestBackoff_RetryAfterWinsAndTheLongestHolds(t *testing.T) {
 	}
 }
 
-func TestBackoff_HoldsForComplaintsAndEndsWithATokenOfWhateverBytes(t *testing.T) {
+func TestBackoff_AppliesToRejectionsAndEndsWithAnyGrant(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	e := s.mustAcquire(t, Want{}, 1)
-	a, err := s.Ask(t.Context(), testKey, sealing(1, time.Hour))
+	a, err := s.Ask(t.Context(), testKey, fillWithID(1, time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.AdoptRefusal(testKey, &Refusal{Code: "AUTH-003", RetryAfter: time.Minute})
-	_, err = s.Acquire(t.Context(), testKey, complains(e.Stamp, 'x'), func(context.Context) (Seal, error) {
+	_, err = s.Acquire(t.Context(), testKey, rejectedBy(e.Stamp, 'x'), func(context.Context) (Seal, error) {
 		t.Error("asked the provider within a backoff")
 		return nil, ErrClosed
 	})
 	if r, ok := errors.AsType[*Refusal](err); !ok || r.Code != "AUTH-003" {
 		t.Errorf("got %v", err)
 	}
-	if _, err := s.Admit(testKey, complains(e.Stamp, 'x'), a); !errors.As(err, new(*CooldownError)) || s.Backoff(testKey) != nil {
+	if _, err := s.Admit(testKey, rejectedBy(e.Stamp, 'x'), a); !errors.As(err, new(*CooldownError)) || s.Backoff(testKey) != nil {
 		t.Errorf("%v and the backoff %v after a grant", err, s.Backoff(testKey))
 	}
 }
 
-// longestAfter returns the longest of 50 pauses that follow many before them and an
+// longestBackoffAfterMerge returns the longest of 50 pauses that follow many before them and an
 // entry of another node that was asked for that long ago.
-func longestAfter(age time.Duration) (longest time.Duration) {
+func longestBackoffAfterMerge(age time.Duration) (longest time.Duration) {
 	for range 50 {
 		s := NewStore(NewClock(nil))
 		for range 10 {
 			time.Sleep(s.Refused(testKey, s.clock.Now(), &Refusal{Code: "NET-002", Reach: Unreachable}).RetryAfter)
 		}
-		s.Merge(testKey, aged(entry(1, 1, time.Hour), age))
+		s.Merge(testKey, withAge(testEntry(1, 1, time.Hour), age))
 		longest = max(longest, s.Refused(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}).RetryAfter)
 	}
 	return longest
@@ -58,10 +58,10 @@ func longestAfter(age time.Duration) (longest time.Duration) {
 
 func TestStore_BackoffGrowsNoFurtherOnceAnotherNodeHasBeenGrantedAToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		if longest := longestAfter(time.Millisecond); longest > 3*MinBackoff {
+		if longest := longestBackoffAfterMerge(time.Millisecond); longest > 3*MinBackoff {
 			t.Errorf("a pause of %v, as if nobody had been granted anything since the last", longest)
 		}
-		if longest := longestAfter(time.Hour); longest <= 3*MinBackoff {
+		if longest := longestBackoffAfterMerge(time.Hour); longest <= 3*MinBackoff {
 			t.Errorf("at most %v, though what was granted was asked for before all refusals", longest)
 		}
 	})
@@ -83,13 +83,13 @@ func TestBackoff_GrowsWithinItsBounds(t *testing.T) {
 
 // An operator goes past a silence, and never past a shorter 429 that was met meanwhile,
 // whichever of the two a node hears of first.
-func TestStore_OperatorHeedsTheWordWithinASilence(t *testing.T) {
-	word := &Refusal{Code: "AUTH-003", RetryAfter: 20 * time.Second}
-	silence := &Refusal{Code: "AUTH-003", Reach: ProviderDown, RetryAfter: time.Minute}
-	for _, heard := range [][]*Refusal{{word, silence}, {silence, word}, {silence, word, silence, word}} {
+func TestStore_OperatorObeysAProviderOrderedBackoffDuringAnOutage(t *testing.T) {
+	ordered := &Refusal{Code: "AUTH-003", RetryAfter: 20 * time.Second}
+	down := &Refusal{Code: "AUTH-003", Reach: ProviderDown, RetryAfter: time.Minute}
+	for _, received := range [][]*Refusal{{ordered, down}, {down, ordered}, {down, ordered, down, ordered}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := NewStore(NewClock(nil))
-			for _, r := range heard {
+			for _, r := range received {
 				s.AdoptRefusal(testKey, r)
 			}
 			if r := s.Backoff(testKey); r == nil || r.RetryAfter != time.Minute {
@@ -106,7 +106,7 @@ func TestStore_OperatorHeedsTheWordWithinASilence(t *testing.T) {
 	}
 }
 
-func TestStore_TokenEndsThePauseOfAProviderThatWasDownBefore(t *testing.T) {
+func TestStore_NewerTokenEndsAProviderDownBackoff(t *testing.T) {
 	for name, c := range map[string]struct {
 		reach Reach
 		age   time.Duration // the refusal was 10 s ago
@@ -121,7 +121,7 @@ func TestStore_TokenEndsThePauseOfAProviderThatWasDownBefore(t *testing.T) {
 			s := NewStore(NewClock(nil))
 			s.Refused(testKey, 0, &Refusal{Code: "AUTH-003", Reach: c.reach, RetryAfter: time.Minute})
 			time.Sleep(10 * time.Second)
-			s.Merge(testKey, aged(entry(1, 1, time.Hour), c.age))
+			s.Merge(testKey, withAge(testEntry(1, 1, time.Hour), c.age))
 			if left := s.Backoff(testKey); (left == nil) != c.ends {
 				t.Errorf("%s: the pause is %v", name, left)
 			}

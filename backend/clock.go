@@ -12,9 +12,9 @@ import (
 // Clock forward by what is missing. A step of the wall clock looks the same and
 // costs at most one early refresh per key; a step backwards changes nothing.
 type Clock struct {
-	base time.Time        // monotonic zero
-	wall func() time.Time // injected by tests that skew or step it
-	leap atomic.Int64     // nanoseconds that the monotonic clock missed
+	base      time.Time        // monotonic zero
+	wall      func() time.Time // injected by tests that skew or step it
+	suspended atomic.Int64     // nanoseconds that the monotonic clock missed
 }
 
 // NewClock returns a Clock at zero. Wall is the wall clock, time.Now when nil.
@@ -26,19 +26,19 @@ func NewClock(wall func() time.Time) *Clock {
 }
 
 // Now returns the time since the Clock was made, suspends included.
-func (c *Clock) Now() time.Duration { return time.Since(c.base) + time.Duration(c.leap.Load()) }
+func (c *Clock) Now() time.Duration { return time.Since(c.base) + time.Duration(c.suspended.Load()) }
 
 // Wall returns the wall clock's time, for what must be compared across a
 // restart or a wire and for nothing else.
 func (c *Clock) Wall() time.Time { return c.wall() }
 
-// minLeap is the smallest difference taken for a suspend: slewing by NTP moves
+// minSuspend is the smallest difference taken for a suspend: slewing by NTP moves
 // the wall clock by at most 0.5 ms a second.
-const minLeap = time.Second
+const minSuspend = time.Second
 
 // Watch looks for suspends once a second until ctx ends, and calls onLeap with
 // the length of each.
-func (c *Clock) Watch(ctx context.Context, onLeap func(time.Duration)) {
+func (c *Clock) Watch(ctx context.Context, onSuspend func(time.Duration)) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	// Round strips the monotonic reading, so that Sub below compares walls.
@@ -50,9 +50,9 @@ func (c *Clock) Watch(ctx context.Context, onLeap func(time.Duration)) {
 		case <-tick.C:
 		}
 		m, w := time.Since(c.base), c.wall().Round(0)
-		if leap := w.Sub(wall) - (m - mono); leap >= minLeap {
-			c.leap.Add(int64(leap))
-			onLeap(leap)
+		if missed := w.Sub(wall) - (m - mono); missed >= minSuspend {
+			c.suspended.Add(int64(missed))
+			onSuspend(missed)
 		}
 		mono, wall = m, w
 	}

@@ -24,9 +24,9 @@ func TestClock_CountsSuspendsAndIgnoresStepsBack(t *testing.T) {
 				var offset atomic.Int64
 				clock := NewClock(func() time.Time { return time.Now().Add(time.Duration(offset.Load())) })
 				ctx, cancel := context.WithCancel(t.Context())
-				var told time.Duration
+				var reported time.Duration
 				done := make(chan struct{})
-				go func() { defer close(done); clock.Watch(ctx, func(d time.Duration) { told += d }) }()
+				go func() { defer close(done); clock.Watch(ctx, func(d time.Duration) { reported += d }) }()
 				time.Sleep(4500 * time.Millisecond)
 				offset.Store(int64(c.step))
 				time.Sleep(5500 * time.Millisecond)
@@ -34,8 +34,8 @@ func TestClock_CountsSuspendsAndIgnoresStepsBack(t *testing.T) {
 				if got := clock.Now(); got != c.want {
 					t.Errorf("clock says %v, want %v", got, c.want)
 				}
-				if told != c.want-10*time.Second {
-					t.Errorf("told of %v, want %v", told, c.want-10*time.Second)
+				if reported != c.want-10*time.Second {
+					t.Errorf("told of %v, want %v", reported, c.want-10*time.Second)
 				}
 				cancel()
 				<-done

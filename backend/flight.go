@@ -15,20 +15,20 @@ import (
 // Flights runs at most one flight per key. A flight lives on the Flights' own
 // context, so a caller who gives up takes nobody else down with it.
 type Flights struct {
-	group singleflight.Group
-	life  *taskgroup.Group
-	limit time.Duration
+	group   singleflight.Group
+	tasks   *taskgroup.Group
+	timeout time.Duration
 }
 
 // NewFlights returns an empty set of flights; Close ends it.
 func NewFlights() *Flights {
-	return &Flights{life: taskgroup.New(nil), limit: flightLife} // logs nothing: a panic is the waiters' error
+	return &Flights{tasks: taskgroup.New(nil), timeout: flightTimeout} // logs nothing: a panic is the waiters' error
 }
 
 // Short ends each flight after FlightBudget: those that ask others, and are to ask again with
 // what is known by then. It returns f.
 func (f *Flights) Short() *Flights {
-	f.limit = FlightBudget
+	f.timeout = FlightBudget
 	return f
 }
 
@@ -39,7 +39,7 @@ func (f *Flights) Short() *Flights {
 // reports that it was this caller's run.
 func (f *Flights) Do(ctx context.Context, key string, run func(context.Context) (Entry, error)) (e Entry, own bool, err error) {
 	ran := false // written by the flight, read after its end
-	done := f.group.DoChan(key, func() (any, error) { ran = true; return f.fly(requestid.Keep(f.life.Context(), ctx), run) })
+	done := f.group.DoChan(key, func() (any, error) { ran = true; return f.runGuarded(requestid.Keep(f.tasks.Context(), ctx), run) })
 	select {
 	case <-ctx.Done():
 		return Entry{}, false, ctx.Err()
@@ -49,19 +49,19 @@ func (f *Flights) Do(ctx context.Context, key string, run func(context.Context) 
 	}
 }
 
-func (f *Flights) fly(ctx context.Context, run func(context.Context) (Entry, error)) (_ any, err error) {
-	land, ok := f.life.Enter("flight")
+func (f *Flights) runGuarded(ctx context.Context, run func(context.Context) (Entry, error)) (_ any, err error) {
+	leave, ok := f.tasks.Enter("flight")
 	if !ok {
 		return Entry{}, ErrClosed
 	}
-	defer land()
+	defer leave()
 	// singleflight would re-panic in a goroutine of its own, beyond any recover.
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("panic in flight: %s", taskgroup.Panic(v))
 		}
 	}()
-	ctx, cancel := context.WithTimeout(ctx, f.limit)
+	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	return run(ctx)
 }
@@ -79,12 +79,12 @@ func (f *Flights) Answer(ctx context.Context, s *Store, key string, want Want, r
 // question. It is Answer where s may be behind: an arbiter outside of this process
 // decides what is newest, and the flights ask it.
 func (f *Flights) Ask(ctx context.Context, s *Store, key string, want Want, run func(context.Context) (Entry, error)) (Entry, error) {
-	for q := (question{store: s, key: key, want: want}); ; {
+	for w := (waiter{store: s, key: key, want: want}); ; {
 		if err := f.Usable(ctx); err != nil {
 			return Entry{}, err
 		}
 		e, own, err := f.Do(ctx, key, run)
-		done := q.answered(e, err, own)
+		done := w.acceptsResult(e, err, own)
 		if done && err == nil {
 			return e, nil
 		}
@@ -98,44 +98,44 @@ func (f *Flights) Ask(ctx context.Context, s *Store, key string, want Want, run 
 	}
 }
 
-// question is what one caller asks, over all the flights it takes to be answered.
-type question struct {
-	store  *Store
-	key    string
-	want   Want
-	waited bool // for the end of a flight that had begun before
+// waiter is what one caller asks, over all the flights it takes to be answered.
+type waiter struct {
+	store             *Store
+	key               string
+	want              Want
+	joinedOlderFlight bool // for the end of a flight that had begun before
 }
 
-// answered reports whether the end of a flight answers the question. Own says that the
+// acceptsResult reports whether the end of a flight answers the question. Own says that the
 // flight was started for this question. A flight that the caller joined does not answer it
 //   - with an entry that the caller does not take, or that has been deleted since,
 //   - with *CooldownError, which concerns only those who complain of the same server,
 //   - with ErrAlone, which concerns only the patient,
 //   - the first time, with a refusal or a timeout: that may be older than the question.
-func (q *question) answered(e Entry, err error, own bool) bool {
+func (w *waiter) acceptsResult(e Entry, err error, own bool) bool {
 	if err == nil {
-		return q.want.Takes(e) && e.Gen > q.store.Floor(q.key).Gen
+		return w.want.Takes(e) && e.Gen > w.store.Floor(w.key).Gen
 	}
 	if errors.Is(err, ErrAlone) {
-		return q.want.Patient
+		return w.want.Patient
 	}
 	_, refused := errors.AsType[*Refusal](err)
-	if (refused || errors.Is(err, context.DeadlineExceeded)) && !own && !q.waited {
-		q.waited = true
+	if (refused || errors.Is(err, context.DeadlineExceeded)) && !own && !w.joinedOlderFlight {
+		w.joinedOlderFlight = true
 		return false
 	}
-	p, paced := errors.AsType[*CooldownError](err)
-	return !paced || own || q.want.Refused != nil && *q.want.Refused == p.By
+	p, inCooldown := errors.AsType[*CooldownError](err)
+	return !inCooldown || own || w.want.Refused != nil && *w.want.Refused == p.By
 }
 
 // Close cancels all flights and waits for them, no longer than ctx allows. Do
 // fails with ErrClosed from then on.
-func (f *Flights) Close(ctx context.Context) error { return f.life.Close(ctx) }
+func (f *Flights) Close(ctx context.Context) error { return f.tasks.Close(ctx) }
 
 // Usable reports why a method of the backend must not go on: it has been closed, or
 // ctx has ended.
 func (f *Flights) Usable(ctx context.Context) error {
-	if f.life.Closed() {
+	if f.tasks.Closed() {
 		return ErrClosed
 	}
 	return ctx.Err()

@@ -11,31 +11,31 @@ import (
 	"time"
 )
 
-// sealing returns what a provider brings: bytes of one id.
-func sealing(id byte, ttl time.Duration) FillFunc {
+// fillWithID returns what a provider brings: bytes of one id.
+func fillWithID(id byte, ttl time.Duration) FillFunc {
 	return func(context.Context) (Seal, error) {
-		return func(gen uint64) Entry { return entry(gen, id, ttl) }, nil
+		return func(gen uint64) Entry { return testEntry(gen, id, ttl) }, nil
 	}
 }
 
-// complains is the question of a caller whose token a server refused that had taken
+// rejectedBy is the question of a caller whose token a server refused that had taken
 // it.
-func complains(stale Stamp, server byte) Want {
+func rejectedBy(stale Stamp, server byte) Want {
 	return Want{Stale: stale, Refused: &Rejection{Server: Server{server}, Accepted: true}}
 }
 
 func (s *Store) mustAcquire(t *testing.T, want Want, id byte) Entry {
 	t.Helper()
-	e, err := s.Acquire(t.Context(), testKey, want, sealing(id, time.Hour))
+	e, err := s.Acquire(t.Context(), testKey, want, fillWithID(id, time.Hour))
 	if err != nil {
 		t.Fatalf("acquire for %+v: %v", want, err)
 	}
 	return e
 }
 
-func (s *Store) mustBePaced(t *testing.T, want Want) *CooldownError {
+func (s *Store) mustHitCooldown(t *testing.T, want Want) *CooldownError {
 	t.Helper()
-	_, err := s.Acquire(t.Context(), testKey, want, sealing(99, time.Hour))
+	_, err := s.Acquire(t.Context(), testKey, want, fillWithID(99, time.Hour))
 	p, ok := errors.AsType[*CooldownError](err)
 	if !ok || p.By != *want.Refused {
 		t.Fatalf("acquire for %+v: %v, want CooldownError", want, err)
@@ -44,12 +44,12 @@ func (s *Store) mustBePaced(t *testing.T, want Want) *CooldownError {
 }
 
 // A caller looked before a flight ended, and begins one of its own after that.
-func TestAcquire_WhatCameMeanwhileIsTheAnswer(t *testing.T) {
+func TestAcquire_ReturnsAnEntryThatArrivedMeanwhile(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	first := s.mustAcquire(t, Want{}, 1)
-	second := s.mustAcquire(t, complains(first.Stamp, 'x'), 2)
+	second := s.mustAcquire(t, rejectedBy(first.Stamp, 'x'), 2)
 	for name, want := range map[string]Want{
-		"for a complaint": complains(first.Stamp, 'x'), // whose pause runs
+		"for a complaint": rejectedBy(first.Stamp, 'x'), // whose pause runs
 		"for a refresh":   {Stale: first.Stamp},
 		"for a cold one":  {},
 	} {
@@ -61,21 +61,21 @@ func TestAcquire_WhatCameMeanwhileIsTheAnswer(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, e.Stamp, err)
 		}
 	}
-	s.mustBePaced(t, complains(second.Stamp, 'x'))
+	s.mustHitCooldown(t, rejectedBy(second.Stamp, 'x'))
 }
 
 // The generation is chosen when the answer is there.
-func TestAdmit_IsBornAboveAllThatIsKnownByThen(t *testing.T) {
+func TestAdmit_AssignsAGenerationAboveAllKnownOnes(t *testing.T) {
 	for name, meanwhile := range map[string]func(s *Store){
 		"the floor rises":        func(s *Store) { s.Raise(testKey, Floor{Gen: 40, TTL: time.Hour}) },
 		"a deletion":             func(s *Store) { s.Saw(testKey, 40); s.Delete(testKey) },
 		"another is heard of":    func(s *Store) { s.Saw(testKey, 40) },
-		"another one is there":   func(s *Store) { s.Merge(testKey, entry(40, 40, time.Hour)) },
+		"another one is there":   func(s *Store) { s.Merge(testKey, testEntry(40, 40, time.Hour)) },
 		"what is stale is newer": func(*Store) {},
 	} {
 		s := NewStore(NewClock(nil))
-		s.Merge(testKey, entry(1, 1, time.Hour))
-		a, err := s.Ask(t.Context(), testKey, sealing(2, time.Hour))
+		s.Merge(testKey, testEntry(1, 1, time.Hour))
+		a, err := s.Ask(t.Context(), testKey, fillWithID(2, time.Hour))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,12 +88,12 @@ func TestAdmit_IsBornAboveAllThatIsKnownByThen(t *testing.T) {
 }
 
 // An arbiter elsewhere decides about what is proposed.
-func TestPropose_IsSeenByNobodyBeforeItIsAdmitted(t *testing.T) {
+func TestPropose_IsInvisibleUntilAdmitted(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	first := s.mustAcquire(t, Want{}, 1)
-	h := s.heard()
-	want := complains(first.Stamp, 'x')
-	a, err := s.Ask(t.Context(), testKey, sealing(2, time.Hour))
+	h := s.recordChanges()
+	want := rejectedBy(first.Stamp, 'x')
+	a, err := s.Ask(t.Context(), testKey, fillWithID(2, time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,19 +102,19 @@ func TestPropose_IsSeenByNobodyBeforeItIsAdmitted(t *testing.T) {
 			t.Fatalf("proposed %+v", e)
 		}
 	}
-	if e, _ := s.Get(testKey); e.Stamp != first.Stamp || len(h.last()) != 0 || s.Paced(testKey, want) != nil {
+	if e, _ := s.Get(testKey); e.Stamp != first.Stamp || len(h.takeChanges()) != 0 || s.Paced(testKey, want) != nil {
 		t.Errorf("holds %v, or told of it, or counts it", e.Stamp)
 	}
 	s.Saw(testKey, 40) // others went on
-	if e, err := s.AdmitAs(testKey, want, a, 2); err != nil || e.Gen != 2 || len(h.last()) != 1 {
+	if e, err := s.AdmitAs(testKey, want, a, 2); err != nil || e.Gen != 2 || len(h.takeChanges()) != 1 {
 		t.Errorf("admitted %v, %v", e.Stamp, err)
 	}
-	s.mustBePaced(t, complains(Stamp{Gen: 2, ID: ID{2}}, 'x'))
+	s.mustHitCooldown(t, rejectedBy(Stamp{Gen: 2, ID: ID{2}}, 'x'))
 	if e, _ := s.Get(testKey); e.Gen != 2 {
 		t.Errorf("holds %v", e.Stamp)
 	}
 	// The arbiter took it in, and then it was deleted.
-	a, _ = s.Ask(t.Context(), testKey, sealing(3, time.Hour))
+	a, _ = s.Ask(t.Context(), testKey, fillWithID(3, time.Hour))
 	s.Raise(testKey, Floor{Gen: 50, TTL: time.Hour})
 	if e, err := s.AdmitAs(testKey, Want{}, a, 3); err != nil || e.Gen != 3 || s.Backoff(testKey) != nil {
 		t.Errorf("admitted %v, %v", e.Stamp, err)
@@ -124,12 +124,12 @@ func TestPropose_IsSeenByNobodyBeforeItIsAdmitted(t *testing.T) {
 	}
 }
 
-func TestAdmit_KnowsWhenItWasAskedFor(t *testing.T) {
+func TestAdmit_CountsAgeFromTheTokenRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
 		e, err := s.Acquire(t.Context(), testKey, Want{}, func(ctx context.Context) (Seal, error) {
 			time.Sleep(3 * time.Second)
-			return sealing(1, time.Hour)(ctx)
+			return fillWithID(1, time.Hour)(ctx)
 		})
 		if held, _ := s.Get(testKey); err != nil || e.Age != 3*time.Second || held.Age != e.Age {
 			t.Errorf("%v old and %v old, %v", e.Age, held.Age, err)
@@ -154,22 +154,22 @@ func TestStore_LastGenerationIsNotPassed(t *testing.T) {
 	}
 	for name, want := range map[string]Want{
 		"an older id":     {Stale: Stamp{Gen: MaxGen, ID: ID{6}}},
-		"for a complaint": complains(Stamp{Gen: MaxGen, ID: ID{6}}, 'x'),
+		"for a complaint": rejectedBy(Stamp{Gen: MaxGen, ID: ID{6}}, 'x'),
 	} {
-		_, err := s.Acquire(t.Context(), testKey, want, sealing(4, time.Hour))
-		if r, ok := errors.AsType[*Refusal](err); !ok || r.RetryAfter <= 0 || !(&question{store: s, key: testKey, want: want}).answered(Entry{}, err, true) {
+		_, err := s.Acquire(t.Context(), testKey, want, fillWithID(4, time.Hour))
+		if r, ok := errors.AsType[*Refusal](err); !ok || r.RetryAfter <= 0 || !(&waiter{store: s, key: testKey, want: want}).acceptsResult(Entry{}, err, true) {
 			t.Errorf("%s: %v, want a refusal with a pause", name, err)
 		}
 		if e, ok := s.Get(testKey); !ok || e.ID != (ID{6}) {
 			t.Errorf("%s: holds %v, want what was there", name, e.Stamp)
 		}
-		s.with(testKey, func(r *record, _ time.Duration) { r.backoff.Succeeded() })
+		s.update(testKey, func(r *keyState, _ time.Duration) { r.backoff.Succeeded() })
 	}
 	s.Delete(testKey)
 	if err := s.Set(testKey, []byte("x"), time.Hour); err == nil {
 		t.Error("set what is born dead")
 	}
-	if _, err := s.Acquire(t.Context(), testKey, Want{}, sealing(7, time.Hour)); err == nil {
+	if _, err := s.Acquire(t.Context(), testKey, Want{}, fillWithID(7, time.Hour)); err == nil {
 		t.Error("acquired what is born dead")
 	}
 }
@@ -184,7 +184,7 @@ func TestMemory_LastGenerationDoesNotBecomeALoop(t *testing.T) {
 			if calls.Add(1) > 100 {
 				return nil, context.Canceled
 			}
-			return sealing(5, time.Hour)(ctx)
+			return fillWithID(5, time.Hour)(ctx)
 		}
 		first, err := m.Fill(t.Context(), testKey, Want{}, fill)
 		if err != nil {
@@ -202,11 +202,11 @@ func TestMemory_LastGenerationDoesNotBecomeALoop(t *testing.T) {
 	})
 }
 
-func TestWant_TakesOnlyOtherBytesForAComplaint(t *testing.T) {
+func TestWant_RejectionNeedsADifferentToken(t *testing.T) {
 	held := Stamp{Gen: 5, ID: ID{5}}
 	for _, c := range []struct {
-		stamp                Stamp
-		cold, refresh, spite bool
+		stamp                    Stamp
+		cold, refresh, rejection bool
 	}{
 		{Stamp{Gen: 4, ID: ID{9}}, true, false, false},
 		{held, true, false, false},
@@ -218,7 +218,7 @@ func TestWant_TakesOnlyOtherBytesForAComplaint(t *testing.T) {
 		for want, takes := range map[*Want]bool{
 			{}:                                   c.cold,
 			{Stale: held}:                        c.refresh,
-			{Stale: held, Refused: &Rejection{}}: c.spite,
+			{Stale: held, Refused: &Rejection{}}: c.rejection,
 		} {
 			if want.Takes(e) != takes {
 				t.Errorf("%+v takes %v: %v", *want, c.stamp, !takes)
@@ -227,48 +227,48 @@ func TestWant_TakesOnlyOtherBytesForAComplaint(t *testing.T) {
 	}
 }
 
-func TestQuestion_WhoJoinedAFlightForAnotherQuestionAsksAgain(t *testing.T) {
+func TestWaiter_RetriesIfTheJoinedFlightServedAnotherWant(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	s.Raise(testKey, Floor{Gen: 3, TTL: time.Hour})
-	mine := complains(Stamp{Gen: 5, ID: ID{5}}, 'x')
-	paced, other := &CooldownError{By: *mine.Refused, Left: 1}, &CooldownError{By: Rejection{Server: Server{'y'}}, Left: 1}
+	mine := rejectedBy(Stamp{Gen: 5, ID: ID{5}}, 'x')
+	ownCooldown, other := &CooldownError{By: *mine.Refused, Left: 1}, &CooldownError{By: Rejection{Server: Server{'y'}}, Left: 1}
 	for _, c := range []struct {
-		what string
+		name string
 		want Want
 		e    Entry
 		err  error
 		own  bool
 		ends bool
 	}{
-		{"something newer", mine, entry(6, 6, 0), nil, false, true},
-		{"the same bytes", mine, entry(6, 5, 0), nil, false, false},
-		{"what the refresh takes", Want{Stale: mine.Stale}, entry(6, 5, 0), nil, false, true},
-		{"what has been deleted since", Want{}, entry(3, 3, 0), nil, false, false},
-		{"deleted, of its own flight", Want{}, entry(3, 3, 0), nil, true, false},
+		{"something newer", mine, testEntry(6, 6, 0), nil, false, true},
+		{"the same bytes", mine, testEntry(6, 5, 0), nil, false, false},
+		{"what the refresh takes", Want{Stale: mine.Stale}, testEntry(6, 5, 0), nil, false, true},
+		{"what has been deleted since", Want{}, testEntry(3, 3, 0), nil, false, false},
+		{"deleted, of its own flight", Want{}, testEntry(3, 3, 0), nil, true, false},
 		{"a refusal", Want{}, Entry{}, fmt.Errorf("fill: %w", &Refusal{}), true, true},
 		{"a refusal of a flight that had begun before", Want{}, Entry{}, fmt.Errorf("fill: %w", &Refusal{}), false, false},
 		{"the end of its own flight's time", Want{}, Entry{}, context.DeadlineExceeded, true, true},
 		{"the end of an older flight's time", Want{}, Entry{}, context.DeadlineExceeded, false, false},
 		{"any other error", mine, Entry{}, ErrClosed, false, true},
-		{"its own pause", mine, Entry{}, paced, true, true},
+		{"its own pause", mine, Entry{}, ownCooldown, true, true},
 		{"its own pause, for another reason", mine, Entry{}, other, true, true},
-		{"the pause of one like it", mine, Entry{}, fmt.Errorf("fill: %w", paced), false, true},
+		{"the pause of one like it", mine, Entry{}, fmt.Errorf("fill: %w", ownCooldown), false, true},
 		{"the pause of another server", mine, Entry{}, other, false, false},
-		{"a pause, for a refresh", Want{Stale: mine.Stale}, Entry{}, paced, false, false},
-		{"a pause, for a cold caller", Want{}, Entry{}, paced, false, false},
+		{"a pause, for a refresh", Want{Stale: mine.Stale}, Entry{}, ownCooldown, false, false},
+		{"a pause, for a cold caller", Want{}, Entry{}, ownCooldown, false, false},
 	} {
-		if got := (&question{store: s, key: testKey, want: c.want}).answered(c.e, c.err, c.own); got != c.ends {
-			t.Errorf("%s: settled %v", c.what, got)
+		if got := (&waiter{store: s, key: testKey, want: c.want}).acceptsResult(c.e, c.err, c.own); got != c.ends {
+			t.Errorf("%s: settled %v", c.name, got)
 		}
 	}
-	q := question{store: s, key: testKey}
-	if q.answered(Entry{}, &Refusal{}, false) || !q.answered(Entry{}, &Refusal{}, false) {
+	q := waiter{store: s, key: testKey}
+	if q.acceptsResult(Entry{}, &Refusal{}, false) || !q.acceptsResult(Entry{}, &Refusal{}, false) {
 		t.Error("the refusal of a second flight, which has begun since, is an answer")
 	}
 }
 
 // An error is logged and told to whoever waits; what a panic carries may be a token.
-func TestFlights_PanicIsAnErrorThatTellsNoValue(t *testing.T) {
+func TestFlights_PanicBecomesAnErrorWithoutItsValue(t *testing.T) {
 	f := NewFlights()
 	for want, breaks := range map[string]func(){
 		"panic in flight: string":                                func() { panic("canary") },
@@ -289,27 +289,27 @@ func TestFlights_PanicIsAnErrorThatTellsNoValue(t *testing.T) {
 }
 
 // A renewal that can wait begins a flight, and a caller whose token was refused joins it.
-func TestAsk_PatienceIsNobodyElses(t *testing.T) {
+func TestAsk_ErrAloneReachesOnlyPatientCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, f := NewStore(NewClock(nil)), NewFlights()
 		first := s.mustAcquire(t, Want{}, 1)
-		ask := func(want Want) (Entry, error) {
+		request := func(want Want) (Entry, error) {
 			return f.Ask(t.Context(), s, testKey, want, func(ctx context.Context) (Entry, error) {
 				if time.Sleep(time.Second); want.Patient {
 					return Entry{}, ErrAlone
 				}
-				return s.Acquire(ctx, testKey, want, sealing(2, time.Hour))
+				return s.Acquire(ctx, testKey, want, fillWithID(2, time.Hour))
 			})
 		}
 		for range 2 {
 			go func() {
-				if _, err := ask(Want{Stale: first.Stamp, Patient: true}); !errors.Is(err, ErrAlone) {
+				if _, err := request(Want{Stale: first.Stamp, Patient: true}); !errors.Is(err, ErrAlone) {
 					t.Errorf("the patient got %v", err)
 				}
 			}()
 		}
 		time.Sleep(time.Second / 2)
-		if e, err := ask(complains(first.Stamp, 'x')); err != nil || e.ID != (ID{2}) {
+		if e, err := request(rejectedBy(first.Stamp, 'x')); err != nil || e.ID != (ID{2}) {
 			t.Errorf("who could not wait got %v, %v", e, err)
 		}
 		synctest.Wait()
@@ -322,12 +322,12 @@ func TestAcquire_TokenThatComesTooLateDisplacesNothingNewer(t *testing.T) {
 	for took, late := range map[time.Duration]bool{FlightBudget - time.Second: false, 2 * FlightBudget: true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := NewStore(NewClock(nil))
-			other := entry(7, 2, time.Hour)
+			other := testEntry(7, 2, time.Hour)
 			other.Age = time.Second
 			time.AfterFunc(5*time.Second, func() { s.Merge(testKey, other) })
 			e, err := s.Acquire(t.Context(), testKey, Want{}, func(ctx context.Context) (Seal, error) {
 				time.Sleep(took)
-				return sealing(3, time.Hour)(ctx)
+				return fillWithID(3, time.Hour)(ctx)
 			})
 			held, _ := s.Get(testKey)
 			if err != nil || held.Stamp != e.Stamp || (e.Stamp == other.Stamp) != late {

@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-func TestFloor_EndsTheTwinsOfAGenerationAndHoldsForMaxTTL(t *testing.T) {
-	clock := newClockwork()
+func TestFloor_CoversEveryIDOfAGenerationForMaxTTL(t *testing.T) {
+	clock := newManualClock()
 	s := NewStore(clock.Clock)
 	if s.Delete(testKey) {
 		t.Error("deleted something where there was nothing")
 	}
-	s.Merge(testKey, entry(3, 9, time.Hour))
+	s.Merge(testKey, testEntry(3, 9, time.Hour))
 	if !s.Delete(testKey) {
 		t.Error("deleted nothing")
 	}
-	clock.on(MaxTTL - time.Minute)
-	for _, e := range []Entry{entry(3, 9, time.Hour), entry(3, 200, time.Hour), entry(2, 1, time.Hour)} {
+	clock.advance(MaxTTL - time.Minute)
+	for _, e := range []Entry{testEntry(3, 9, time.Hour), testEntry(3, 200, time.Hour), testEntry(2, 1, time.Hour)} {
 		if s.Merge(testKey, e) {
 			t.Errorf("took %v in, at or below a floor of 3", e.Stamp)
 		}
@@ -24,18 +24,18 @@ func TestFloor_EndsTheTwinsOfAGenerationAndHoldsForMaxTTL(t *testing.T) {
 	if f := s.Floor(testKey); f.Gen != 3 || f.TTL > time.Minute {
 		t.Errorf("floor %+v", f)
 	}
-	clock.on(time.Minute)
+	clock.advance(time.Minute)
 	if f := s.Floor(testKey); f != (Floor{}) {
 		t.Errorf("floor %+v is remembered for longer than what it forbids can live", f)
 	}
-	if !s.Merge(testKey, entry(3, 9, time.Hour)) {
+	if !s.Merge(testKey, testEntry(3, 9, time.Hour)) {
 		t.Error("forbidden by a floor that is no more")
 	}
 }
 
-func TestFloor_RisesToWhatWasSeenAndNotHeld(t *testing.T) {
+func TestFloor_RisesToTheHighestGenerationSeen(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	s.Merge(testKey, entry(3, 3, time.Hour))
+	s.Merge(testKey, testEntry(3, 3, time.Hour))
 	s.Saw(testKey, 7)
 	s.Delete(testKey)
 	if f := s.Floor(testKey); f.Gen != 7 {
@@ -52,18 +52,18 @@ func TestFloor_RisesToWhatWasSeenAndNotHeld(t *testing.T) {
 // A node deletes at generation 10. Twelve hours later another one, which was cut
 // off, deletes at 3. What that second one has deleted may still live when the first
 // floor is forgotten.
-func TestFloor_LowerOneThatIsToBeRememberedForLongerIs(t *testing.T) {
-	clock := newClockwork()
+func TestFloor_LowerFloorWithALongerTTLExtendsIt(t *testing.T) {
+	clock := newManualClock()
 	s := NewStore(clock.Clock)
 	s.Raise(testKey, Floor{Gen: 10, TTL: 12 * time.Hour})
 	s.Raise(testKey, Floor{Gen: 3, TTL: 24 * time.Hour})
-	clock.on(13 * time.Hour)
-	if s.Merge(testKey, entry(2, 2, time.Hour)) {
+	clock.advance(13 * time.Hour)
+	if s.Merge(testKey, testEntry(2, 2, time.Hour)) {
 		t.Error("a deleted entry came back")
 	}
 }
 
-func TestFloor_RaiseReportsWhatIsNews(t *testing.T) {
+func TestFloor_RaiseReportsWhetherItRose(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	for _, c := range []struct {
 		floor  Floor

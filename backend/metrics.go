@@ -23,8 +23,8 @@ func NewErrorCounter(reg prometheus.Registerer) (*prometheus.CounterVec, error) 
 	}
 	err := reg.Register(vec)
 	if dup, ok := errors.AsType[prometheus.AlreadyRegisteredError](err); ok {
-		if held, ok := dup.ExistingCollector.(*prometheus.CounterVec); ok {
-			return held, nil
+		if existing, ok := dup.ExistingCollector.(*prometheus.CounterVec); ok {
+			return existing, nil
 		}
 	}
 	if err != nil {
@@ -42,8 +42,8 @@ func Register(reg prometheus.Registerer, collectors ...prometheus.Collector) (un
 	}
 	for i, c := range collectors {
 		if err := reg.Register(c); err != nil {
-			for _, done := range collectors[:i] {
-				reg.Unregister(done)
+			for _, registered := range collectors[:i] {
+				reg.Unregister(registered)
 			}
 			return nil, fmt.Errorf("register metrics: %w", err)
 		}

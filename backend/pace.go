@@ -16,8 +16,8 @@ const (
 	// count as older: ages are rounded, and no two clocks run at quite the same
 	// rate.
 	PaceMargin = time.Second
-	// maxPaces bounds the servers of one key whose pauses are remembered.
-	maxPaces = 64
+	// maxCooldowns bounds the servers of one key whose pauses are remembered.
+	maxCooldowns = 64
 )
 
 // PaceKey names one pause between replacements: that of one server, or that of
@@ -49,49 +49,49 @@ func (c Rejection) MaxPause(life time.Duration) time.Duration {
 	return MaxPace
 }
 
-// pace is one pause. It counts replacements that were made, and doubles from one
+// cooldown is one pause. It counts replacements that were made, and doubles from one
 // to the next until the server takes what it was given.
-type pace struct {
-	at    time.Duration // when the provider was asked for the replacement
-	pause time.Duration
-	gen   uint64 // of the replacement
+type cooldown struct {
+	requestedAt time.Duration // when the provider was asked for the replacement
+	duration    time.Duration
+	gen         uint64 // of the replacement
 }
 
-// paces are the pauses of one key, on one Clock.
-type paces map[PaceKey]pace
+// cooldownTable are the pauses of one key, on one Clock.
+type cooldownTable map[PaceKey]cooldown
 
-// left returns for how long a complaint about what was asked for at asked has to
+// remaining returns for how long a complaint about what was asked for at asked has to
 // wait at now. What was asked for before the replacement that a pause follows was
 // not acquired because of it, so it need not wait: there are only so many of
 // those, and what replaces them is younger.
-func (p paces) left(now time.Duration, c Rejection, asked time.Duration) (left time.Duration) {
+func (p cooldownTable) remaining(now time.Duration, c Rejection, requestedAt time.Duration) (left time.Duration) {
 	if c.Due {
 		return 0
 	}
 	for _, k := range c.PaceKeys() {
-		if one := p[k]; asked+PaceMargin >= one.at {
-			left = max(left, one.at+one.pause-now)
+		if cd := p[k]; requestedAt+PaceMargin >= cd.requestedAt {
+			left = max(left, cd.requestedAt+cd.duration-now)
 		}
 	}
 	return left
 }
 
-// replaced notes a replacement that was asked for at asked.
-func (p *paces) replaced(c Rejection, asked, life time.Duration, gen uint64) {
+// recordReplacement notes a replacement that was asked for at asked.
+func (p *cooldownTable) recordReplacement(c Rejection, requestedAt, life time.Duration, gen uint64) {
 	if *p == nil {
-		*p = make(paces)
+		*p = make(cooldownTable)
 	}
 	for _, k := range c.PaceKeys() {
-		pause := min(max(2*(*p)[k].pause, MinPace), c.MaxPause(life))
-		(*p)[k] = pace{at: asked, pause: pause, gen: gen}
+		duration := min(max(2*(*p)[k].duration, MinPace), c.MaxPause(life))
+		(*p)[k] = cooldown{requestedAt: requestedAt, duration: duration, gen: gen}
 	}
-	for len(*p) > maxPaces {
-		delete(*p, slices.MinFunc(slices.Collect(maps.Keys(*p)), func(a, b PaceKey) int { return cmp.Compare((*p)[a].at, (*p)[b].at) }))
+	for len(*p) > maxCooldowns {
+		delete(*p, slices.MinFunc(slices.Collect(maps.Keys(*p)), func(a, b PaceKey) int { return cmp.Compare((*p)[a].requestedAt, (*p)[b].requestedAt) }))
 	}
 }
 
-// confirmed ends the pauses of a server, if stamp is what it was given or something since.
-func (p paces) confirmed(server Server, stamp Stamp) {
+// resetConfirmed ends the pauses of a server, if stamp is what it was given or something since.
+func (p cooldownTable) resetConfirmed(server Server, stamp Stamp) {
 	for _, doubtful := range []bool{false, true} {
 		if k := (PaceKey{server, doubtful}); stamp.Gen >= p[k].gen {
 			delete(p, k)

@@ -8,87 +8,87 @@ import (
 	"time"
 )
 
-func TestPace_DoublesUntilItsServerConfirms(t *testing.T) {
+func TestCooldown_DoublesUntilItsServerConfirms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
 		id := byte(1)
 		held := s.mustAcquire(t, Want{}, id)
-		replaced := func() {
+		replace := func() {
 			t.Helper()
 			id++
-			held = s.mustAcquire(t, complains(held.Stamp, 'x'), id)
+			held = s.mustAcquire(t, rejectedBy(held.Stamp, 'x'), id)
 		}
-		replaced()
+		replace()
 		for _, pause := range []time.Duration{30, 60, 120, 240, 480, 600, 600} {
 			pause *= time.Second
-			if p := s.mustBePaced(t, complains(held.Stamp, 'x')); p.Left != pause {
+			if p := s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x')); p.Left != pause {
 				t.Fatalf("pause %v, want %v", p.Left, pause)
 			}
 			time.Sleep(pause - time.Millisecond)
-			s.mustBePaced(t, complains(held.Stamp, 'x'))
+			s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x'))
 			time.Sleep(time.Millisecond)
-			replaced()
+			replace()
 		}
 		s.Confirm(testKey, Stamp{Gen: held.Gen - 1, ID: ID{255}}, Server{'x'}) // an older one
 		s.Confirm(testKey, held.Stamp, Server{'y'})                            // another server
-		s.mustBePaced(t, complains(held.Stamp, 'x'))
+		s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x'))
 		s.Confirm(testKey, held.Stamp, Server{'x'})
-		replaced()
-		if p := s.mustBePaced(t, complains(held.Stamp, 'x')); p.Left != MinPace {
+		replace()
+		if p := s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x')); p.Left != MinPace {
 			t.Errorf("the pause after a confirmation is %v, want %v", p.Left, MinPace)
 		}
 	})
 }
 
-func TestPace_LostConfirmationIsSaidByTheNextComplaint(t *testing.T) {
+func TestCooldown_NextRejectionRepeatsALostConfirmation(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	first := s.mustAcquire(t, Want{}, 1)
-	second := s.mustAcquire(t, complains(first.Stamp, 'x'), 2)
-	want := complains(second.Stamp, 'x')
-	s.mustBePaced(t, want)
+	second := s.mustAcquire(t, rejectedBy(first.Stamp, 'x'), 2)
+	want := rejectedBy(second.Stamp, 'x')
+	s.mustHitCooldown(t, want)
 	want.Refused.Confirmed = true
 	s.mustAcquire(t, want, 3)
 }
 
-func TestPace_CountsReplacementsAndNotFailedTries(t *testing.T) {
-	clock := newClockwork()
+func TestCooldown_CountsReplacementsAndNotFailedAttempts(t *testing.T) {
+	clock := newManualClock()
 	s := NewStore(clock.Clock)
 	first := s.mustAcquire(t, Want{}, 1)
-	why := &Refusal{Code: "AUTH-003", RetryAfter: time.Minute}
-	_, err := s.Acquire(t.Context(), testKey, complains(first.Stamp, 'x'), func(context.Context) (Seal, error) { return nil, why })
+	refusal := &Refusal{Code: "AUTH-003", RetryAfter: time.Minute}
+	_, err := s.Acquire(t.Context(), testKey, rejectedBy(first.Stamp, 'x'), func(context.Context) (Seal, error) { return nil, refusal })
 	if !errors.As(err, new(*Refusal)) {
 		t.Fatalf("got %v", err)
 	}
-	clock.on(time.Minute)
-	second := s.mustAcquire(t, complains(first.Stamp, 'x'), 2)
-	s.mustBePaced(t, complains(second.Stamp, 'x'))
+	clock.advance(time.Minute)
+	second := s.mustAcquire(t, rejectedBy(first.Stamp, 'x'), 2)
+	s.mustHitCooldown(t, rejectedBy(second.Stamp, 'x'))
 }
 
 // A server that refuses everything has long pauses. They are its own, and those of
 // servers like it.
-func TestPace_IsOfItsServerAndOfThoseThatHaveNotBeenTakingTokens(t *testing.T) {
+func TestCooldown_IsSharedOnlyByServersThatAcceptedNoToken(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	stranger := func(stale Stamp, server byte) Want {
-		w := complains(stale, server)
+	neverAccepted := func(stale Stamp, server byte) Want {
+		w := rejectedBy(stale, server)
 		w.Refused.Accepted = false
 		return w
 	}
 	e := s.mustAcquire(t, Want{}, 1)
-	e = s.mustAcquire(t, stranger(e.Stamp, 'x'), 2)
-	s.mustBePaced(t, stranger(e.Stamp, 'y'))
-	s.mustBePaced(t, complains(e.Stamp, 'x'))
-	e = s.mustAcquire(t, complains(e.Stamp, 'y'), 3)
-	s.mustBePaced(t, complains(e.Stamp, 'y'))
+	e = s.mustAcquire(t, neverAccepted(e.Stamp, 'x'), 2)
+	s.mustHitCooldown(t, neverAccepted(e.Stamp, 'y'))
+	s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x'))
+	e = s.mustAcquire(t, rejectedBy(e.Stamp, 'y'), 3)
+	s.mustHitCooldown(t, rejectedBy(e.Stamp, 'y'))
 	s.Confirm(testKey, e.Stamp, Server{'x'}) // its own, not the shared one
-	s.mustBePaced(t, stranger(e.Stamp, 'x'))
-	s.mustAcquire(t, complains(e.Stamp, 'x'), 4)
+	s.mustHitCooldown(t, neverAccepted(e.Stamp, 'x'))
+	s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 4)
 }
 
-func TestPace_DoubtfulComplaintsHaveTheirOwn(t *testing.T) {
+func TestCooldown_IsSeparateForAmbiguousRejections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
 		doubtful := func(stale Stamp) Want {
-			w := complains(stale, 'x')
+			w := rejectedBy(stale, 'x')
 			w.Refused.Doubtful = true
 			return w
 		}
@@ -97,14 +97,14 @@ func TestPace_DoubtfulComplaintsHaveTheirOwn(t *testing.T) {
 			id++
 			e = s.mustAcquire(t, doubtful(e.Stamp), id)
 			if id < 8 {
-				time.Sleep(s.mustBePaced(t, doubtful(e.Stamp)).Left)
+				time.Sleep(s.mustHitCooldown(t, doubtful(e.Stamp)).Left)
 			}
 		}
-		if p := s.mustBePaced(t, doubtful(e.Stamp)); p.Left != 32*time.Minute {
+		if p := s.mustHitCooldown(t, doubtful(e.Stamp)); p.Left != 32*time.Minute {
 			t.Errorf("the seventh pause is %v, want 32 min: beyond that of a 401", p.Left)
 		}
-		e = s.mustAcquire(t, complains(e.Stamp, 'x'), 9) // a 401 is another matter
-		if p := s.mustBePaced(t, complains(e.Stamp, 'x')); p.Left != MinPace {
+		e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 9) // a 401 is another matter
+		if p := s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x')); p.Left != MinPace {
 			t.Errorf("its pause is %v", p.Left)
 		}
 		s.Confirm(testKey, e.Stamp, Server{'x'}) // ends both
@@ -112,7 +112,7 @@ func TestPace_DoubtfulComplaintsHaveTheirOwn(t *testing.T) {
 	})
 }
 
-func TestPace_IsNoLongerThanTheTokensLifeWhereItCostsNoMoreThan(t *testing.T) {
+func TestCooldown_LimitIsTheTokenLifetimeForAmbiguousRejections(t *testing.T) {
 	for _, c := range []struct {
 		doubtful   bool
 		life, want time.Duration
@@ -128,57 +128,57 @@ func TestPace_IsNoLongerThanTheTokensLifeWhereItCostsNoMoreThan(t *testing.T) {
 	}
 }
 
-func TestPace_DoesNotHoldForATokenThatIsDue(t *testing.T) {
+func TestCooldown_DoesNotApplyToATokenDueForRenewal(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	e := s.mustAcquire(t, Want{}, 1)
-	e = s.mustAcquire(t, complains(e.Stamp, 'x'), 2)
-	want := complains(e.Stamp, 'x')
+	e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 2)
+	want := rejectedBy(e.Stamp, 'x')
 	want.Refused.Due = true
 	s.mustAcquire(t, want, 3)
 }
 
 // A replacement has not cost what was asked for before it.
-func TestPace_EntryFromBeforeTheReplacementNeedNotWait(t *testing.T) {
+func TestCooldown_DoesNotApplyToATokenOlderThanTheReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
 		time.Sleep(time.Minute)
 		e := s.mustAcquire(t, Want{}, 1)
-		e = s.mustAcquire(t, complains(e.Stamp, 'x'), 2)
+		e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 2)
 		next := e.Gen
-		comes := func(age time.Duration) Entry {
+		mergeAged := func(age time.Duration) Entry {
 			next++
-			e := aged(entry(next, byte(next), time.Hour), age)
+			e := withAge(testEntry(next, byte(next), time.Hour), age)
 			s.Merge(testKey, e)
 			return e
 		}
 		for name, age := range map[string]time.Duration{"of the same time": 0, "hardly older": PaceMargin} {
 			t.Log(name)
-			s.mustBePaced(t, complains(comes(age).Stamp, 'x'))
+			s.mustHitCooldown(t, rejectedBy(mergeAged(age).Stamp, 'x'))
 		}
-		from := comes(PaceMargin + time.Millisecond)
-		s.mustAcquire(t, complains(from.Stamp, 'x'), 200)
+		from := mergeAged(PaceMargin + time.Millisecond)
+		s.mustAcquire(t, rejectedBy(from.Stamp, 'x'), 200)
 		// What the arbiter does not hold it knows nothing of.
-		s.mustBePaced(t, complains(Stamp{Gen: 99, ID: ID{99}}, 'x'))
+		s.mustHitCooldown(t, rejectedBy(Stamp{Gen: 99, ID: ID{99}}, 'x'))
 	})
 }
 
 // A process that has just started hears of entries older than itself.
-func TestPace_AgeCountsForNothingWithoutAPause(t *testing.T) {
+func TestCooldown_StartsAfterReplacingATokenOlderThanTheProcess(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	e := aged(entry(1, 1, time.Hour), time.Hour)
+	e := withAge(testEntry(1, 1, time.Hour), time.Hour)
 	s.Merge(testKey, e)
-	e = s.mustAcquire(t, complains(e.Stamp, 'x'), 2)
-	s.mustBePaced(t, complains(e.Stamp, 'x'))
+	e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 2)
+	s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x'))
 }
 
 // A, A, A: for the complaint it is paced, and no backoff arises.
-func TestPace_RepeatedBytesCountAndStay(t *testing.T) {
+func TestCooldown_RepeatedTokenCountsAndStaysInService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
 		e := s.mustAcquire(t, Want{}, 1)
 		for _, pause := range []time.Duration{MinPace, 2 * MinPace, 4 * MinPace} {
-			want := complains(e.Stamp, 'x')
-			got, err := s.Acquire(t.Context(), testKey, want, sealing(1, time.Hour))
+			want := rejectedBy(e.Stamp, 'x')
+			got, err := s.Acquire(t.Context(), testKey, want, fillWithID(1, time.Hour))
 			if p, ok := errors.AsType[*CooldownError](err); !ok || p.Left != pause || p.By != *want.Refused {
 				t.Fatalf("got %v and %v, want a pause of %v", got.Stamp, err, pause)
 			}
@@ -196,31 +196,31 @@ func TestPace_RepeatedBytesCountAndStay(t *testing.T) {
 }
 
 // A, B, A: for the second complaint A is another token.
-func TestPace_RefusedBytesMayComeBackAfterOthers(t *testing.T) {
+func TestCooldown_RejectedTokenMayReturnAfterAnother(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	a := s.mustAcquire(t, Want{}, 1)
-	b := s.mustAcquire(t, complains(a.Stamp, 'x'), 2)
-	if e := s.mustAcquire(t, complains(b.Stamp, 'y'), 1); e.ID != a.ID || e.Gen != b.Gen+1 {
+	b := s.mustAcquire(t, rejectedBy(a.Stamp, 'x'), 2)
+	if e := s.mustAcquire(t, rejectedBy(b.Stamp, 'y'), 1); e.ID != a.ID || e.Gen != b.Gen+1 {
 		t.Errorf("got %v", e.Stamp)
 	}
 }
 
-func TestPace_BindsNobodyWhoDoesNotComplain(t *testing.T) {
+func TestCooldown_DoesNotApplyToRenewals(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	e := s.mustAcquire(t, Want{}, 1)
-	e = s.mustAcquire(t, complains(e.Stamp, 'x'), 2)
-	s.mustBePaced(t, complains(e.Stamp, 'x'))
+	e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 2)
+	s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x'))
 	s.mustAcquire(t, Want{Stale: e.Stamp}, 3)
 }
 
-func TestPace_ServersAreBoundedAndTheOldestIsForgotten(t *testing.T) {
-	var p paces
-	for i := range maxPaces + 10 {
+func TestCooldown_TableIsBoundedAndEvictsTheOldest(t *testing.T) {
+	var p cooldownTable
+	for i := range maxCooldowns + 10 {
 		c := Rejection{Server: Server{byte(i), 1}, Accepted: true}
-		p.replaced(c, time.Duration(i)*time.Second, time.Hour, uint64(i))
+		p.recordReplacement(c, time.Duration(i)*time.Second, time.Hour, uint64(i))
 	}
-	if len(p) != maxPaces {
-		t.Errorf("%d pauses, want %d", len(p), maxPaces)
+	if len(p) != maxCooldowns {
+		t.Errorf("%d pauses, want %d", len(p), maxCooldowns)
 	}
 	if _, ok := p[PaceKey{Server: Server{9, 1}}]; ok {
 		t.Error("an old one is remembered")

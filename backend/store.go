@@ -18,11 +18,11 @@ const (
 	// MaxTTL bounds a remaining lifetime: the clamp of a token's life. A floor is
 	// remembered for as long, so that it outlives whatever lies below it.
 	MaxTTL = 24 * time.Hour
-	// maxAhead is how far above the generations of sealed entries an unproven one is
+	// maxGenAhead is how far above the generations of sealed entries an unproven one is
 	// believed. Without it a single forged floor could use up all generations, and every
 	// later token would be dead on arrival. It is for Redis, where a floor is a bare
 	// number; between peers a MAC proves who names it.
-	maxAhead = 1 << 20
+	maxGenAhead = 1 << 20
 )
 
 // Floor is a generation at or below which every entry of a key is dead, and for
@@ -42,27 +42,27 @@ type Store struct {
 	// Whoever only reads shares it: the callers of a cold fleet do so all at once, and
 	// would queue for it by the hundred.
 	mu       sync.RWMutex
-	records  map[string]*record
-	recent   *lru.Cache // bounds records; holds the same pointers
+	states   map[string]*keyState
+	usage    *lru.Cache // bounds records; holds the same pointers
 	watchers []func(key string, c Change)
 }
 
-type record struct {
-	entry      Entry
-	deadline   time.Duration
-	asked      time.Duration // when the entry was asked for, or later
-	highest    uint64        // generation ever seen, dead ones included
-	sealed     uint64        // highest generation of an entry
-	floor      uint64
-	floorUntil time.Duration
-	backoff    Backoff
-	paces      paces
+type keyState struct {
+	entry           Entry
+	expiresAt       time.Duration
+	requestedAt     time.Duration // when the entry was asked for, or later
+	highestGen      uint64        // generation ever seen, dead ones included
+	highestEntryGen uint64        // highest generation of an entry
+	floor           uint64
+	floorUntil      time.Duration
+	backoff         Backoff
+	cooldowns       cooldownTable
 }
 
 // NewStore returns an empty Store that ages its entries by clock.
 func NewStore(clock *Clock) *Store {
-	s := &Store{clock: clock, records: make(map[string]*record), recent: lru.New(maxKeys)}
-	s.recent.OnEvicted = func(key lru.Key, _ any) { delete(s.records, key.(string)) }
+	s := &Store{clock: clock, states: make(map[string]*keyState), usage: lru.New(maxKeys)}
+	s.usage.OnEvicted = func(key lru.Key, _ any) { delete(s.states, key.(string)) }
 	return s
 }
 
@@ -73,61 +73,61 @@ func (s *Store) Watch(changed func(key string, c Change)) {
 	s.watchers = append(s.watchers, changed)
 }
 
-// with calls f with the record of key, made when missing, and the time, and tells
+// update calls f with the record of key, made when missing, and the time, and tells
 // the watchers afterwards if something newer or a higher floor is there.
-func (s *Store) with(key string, f func(r *record, now time.Duration)) {
-	change, watchers := s.locked(key, f)
+func (s *Store) update(key string, f func(r *keyState, now time.Duration)) {
+	change, watchers := s.updateUnderLock(key, f)
 	for _, changed := range watchers {
 		changed(key, change)
 	}
 }
 
-func (s *Store) locked(key string, f func(r *record, now time.Duration)) (Change, []func(string, Change)) {
+func (s *Store) updateUnderLock(key string, f func(r *keyState, now time.Duration)) (Change, []func(string, Change)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r, ok := s.records[key]
+	r, ok := s.states[key]
 	if !ok {
-		r = &record{}
-		s.records[key] = r
+		r = &keyState{}
+		s.states[key] = r
 	}
-	s.recent.Add(key, r)
+	s.usage.Add(key, r)
 	now := s.clock.Now()
-	r.expire(now)
+	r.dropExpired(now)
 	stamp, floor := r.entry.Stamp, r.floor
 	f(r, now)
 	if !r.entry.Newer(stamp) && r.floor <= floor {
 		return Change{}, nil
 	}
-	e, _ := r.live(now)
+	e, _ := r.liveEntry(now)
 	return Change{Entry: e, Floor: r.floor}, s.watchers
 }
 
-// look calls f with what is known of key, and the time. F changes nothing.
-func (s *Store) look(key string, f func(r *record, now time.Duration)) {
+// read calls f with what is known of key, and the time. F changes nothing.
+func (s *Store) read(key string, f func(r *keyState, now time.Duration)) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	r := s.records[key]
+	r := s.states[key]
 	if r == nil {
-		r = &record{}
+		r = &keyState{}
 	}
 	f(r, s.clock.Now())
 }
 
-func (r *record) expire(now time.Duration) {
+func (r *keyState) dropExpired(now time.Duration) {
 	if now >= r.floorUntil {
 		r.floor = 0
 	}
-	if now >= r.deadline {
-		r.entry, r.deadline = Entry{}, 0
+	if now >= r.expiresAt {
+		r.entry, r.expiresAt = Entry{}, 0
 	}
 }
 
-func (r *record) live(now time.Duration) (Entry, bool) {
-	if r.entry.IsZero() || now >= r.deadline {
+func (r *keyState) liveEntry(now time.Duration) (Entry, bool) {
+	if r.entry.IsZero() || now >= r.expiresAt {
 		return Entry{}, false
 	}
 	e := r.entry
-	e.TTL, e.Age = r.deadline-now, min(now-r.asked, MaxTTL)
+	e.TTL, e.Age = r.expiresAt-now, min(now-r.requestedAt, MaxTTL)
 	return e, true
 }
 
@@ -141,8 +141,8 @@ func (s *Store) Decide(key string, want Want) (e Entry, err error) {
 	if c := want.Refused; c != nil && c.Confirmed {
 		s.Confirm(key, want.Stale, c.Server)
 	}
-	s.look(key, func(r *record, now time.Duration) {
-		held, alive := r.live(now)
+	s.read(key, func(r *keyState, now time.Duration) {
+		held, alive := r.liveEntry(now)
 		if alive && want.Takes(held) {
 			if e = held; e.From == FromIdP || e.From == "" {
 				e.From = FromLocal // from then on
@@ -150,21 +150,21 @@ func (s *Store) Decide(key string, want Want) (e Entry, err error) {
 			return
 		}
 		if alive && want.Refused != nil { // else anybody else would be given something new
-			asked := now
+			requestedAt := now
 			if held.Stamp == want.Stale {
-				asked = r.asked
+				requestedAt = r.requestedAt
 			}
-			if left := r.paces.left(now, *want.Refused, asked); left > 0 {
+			if left := r.cooldowns.remaining(now, *want.Refused, requestedAt); left > 0 {
 				err = &CooldownError{By: *want.Refused, Left: left}
 				return
 			}
 		}
-		pause := r.backoff.Left(now)
+		backoff := r.backoff.Left(now)
 		if want.Insists {
-			pause = r.backoff.word.left(now)
+			backoff = r.backoff.ordered.activeRefusal(now)
 		}
-		if err = ErrMiss; pause != nil {
-			err = pause
+		if err = ErrMiss; backoff != nil {
+			err = backoff
 		}
 	})
 	return e, err
@@ -188,70 +188,70 @@ func (s *Store) Get(key string) (Entry, bool) { return s.Newer(key, Want{}) }
 
 // Highest returns the highest generation seen of key, dead ones included.
 func (s *Store) Highest(key string) (gen uint64) {
-	s.look(key, func(r *record, _ time.Duration) { gen = r.highest })
+	s.read(key, func(r *keyState, _ time.Duration) { gen = r.highestGen })
 	return gen
 }
 
 // Saw notes a generation that another node has used.
 func (s *Store) Saw(key string, gen uint64) {
-	s.with(key, func(r *record, _ time.Duration) { r.saw(gen) })
+	s.update(key, func(r *keyState, _ time.Duration) { r.observeGen(gen) })
 }
 
 // MaxCredible is the highest generation of key that is believed of somebody who has not
 // proved to have its credential. There is always one above it.
 func (s *Store) MaxCredible(key string) (gen uint64) {
-	s.look(key, func(r *record, _ time.Duration) { gen = min(r.sealed+maxAhead, MaxGen-1) })
+	s.read(key, func(r *keyState, _ time.Duration) { gen = min(r.highestEntryGen+maxGenAhead, MaxGen-1) })
 	return gen
 }
 
 // Credible reports whether a generation that somebody names without such a proof can be
 // one of key's.
 func (s *Store) Credible(key string, gen uint64) bool {
-	return gen <= maxAhead || gen <= s.MaxCredible(key)
+	return gen <= maxGenAhead || gen <= s.MaxCredible(key)
 }
 
-func (r *record) saw(gen uint64) { r.highest = max(r.highest, min(gen, MaxGen)) }
+func (r *keyState) observeGen(gen uint64) { r.highestGen = max(r.highestGen, min(gen, MaxGen)) }
 
-// next is the generation of a new acquisition: above all that is known. It stays
+// nextGen is the generation of a new acquisition: above all that is known. It stays
 // at MaxGen once it is there.
-func (r *record) next() uint64 { return min(max(r.highest, r.floor)+1, MaxGen) }
+func (r *keyState) nextGen() uint64 { return min(max(r.highestGen, r.floor)+1, MaxGen) }
 
 // Merge takes an entry in and reports whether it is now the one held. What is
 // expired, oversized, of no possible generation or below the floor is refused.
 func (s *Store) Merge(key string, e Entry) (held bool) {
-	s.with(key, func(r *record, now time.Duration) { held = r.merge(e, now) })
+	s.update(key, func(r *keyState, now time.Duration) { held = r.mergeEntry(e, now) })
 	return held
 }
 
-func (r *record) merge(e Entry, now time.Duration) bool {
+func (r *keyState) mergeEntry(e Entry, now time.Duration) bool {
 	if e.IsZero() || e.TTL <= 0 || e.TTL > MaxTTL || len(e.Value) > MaxValue || e.Gen > MaxGen {
 		return false
 	}
-	r.saw(e.Gen)
-	r.sealed = max(r.sealed, e.Gen)
-	deadline, asked := now+e.TTL, now-e.Age
-	cur, alive := r.live(now)
+	r.observeGen(e.Gen)
+	r.highestEntryGen = max(r.highestEntryGen, e.Gen)
+	expiresAt, requestedAt := now+e.TTL, now-e.Age
+	cur, alive := r.liveEntry(now)
 	switch {
 	case e.Gen <= r.floor || alive && cur.Newer(e.Stamp):
 		return false
 	case alive && e.Stamp == cur.Stamp:
 		// A hop only takes from what remains, and adds nothing to the age, so the
 		// larger of each is the more accurate.
-		r.deadline, r.asked = max(r.deadline, deadline), min(r.asked, asked)
+		r.expiresAt, r.requestedAt = max(r.expiresAt, expiresAt), min(r.requestedAt, requestedAt)
 		return true
 	case alive && e.ID == cur.ID:
-		deadline = max(r.deadline, deadline) // the same bytes granted again
+		expiresAt = max(r.expiresAt, expiresAt) // the same bytes granted again
 	}
-	r.entry, r.deadline, r.asked = e, deadline, asked
+	r.entry, r.expiresAt, r.requestedAt = e, expiresAt, requestedAt
 	if e.Age > 0 { // known
-		r.backoff.Granted(asked)
+		r.backoff.Granted(requestedAt)
 	}
 	return true
 }
 
 // Floor returns the floor of key.
 func (s *Store) Floor(key string) (f Floor) {
-	s.look(key, func(r *record, now time.Duration) {
+	s.read(key, func(r *keyState, now time.Duration) {
 		if r.floor > 0 && now < r.floorUntil {
 			f = Floor{Gen: r.floor, TTL: r.floorUntil - now}
 		}
@@ -265,27 +265,27 @@ func (s *Store) Raise(key string, f Floor) (higher bool) {
 	if f.Gen == 0 || f.TTL <= 0 {
 		return false
 	}
-	s.with(key, func(r *record, now time.Duration) {
+	s.update(key, func(r *keyState, now time.Duration) {
 		before := r.floor
-		r.raise(min(f.Gen, MaxGen), now+min(f.TTL, MaxTTL))
+		r.raiseFloor(min(f.Gen, MaxGen), now+min(f.TTL, MaxTTL))
 		higher = r.floor > before
 	})
 	return higher
 }
 
-// raise takes the greater of both generations and the later of both ends: what a
+// raiseFloor takes the greater of both generations and the later of both ends: what a
 // lower floor forbids is dead until that one's end, however soon the greater ends.
 //
 // Whoever deletes has reason to think that the provider is well again, so that it ends
 // the pauses that an operator may go past, on every node that hears of the floor.
-func (r *record) raise(gen uint64, until time.Duration) {
+func (r *keyState) raiseFloor(gen uint64, until time.Duration) {
 	if gen > r.floor {
-		r.backoff.trouble = pause{}
+		r.backoff.overridable = backoffPeriod{}
 	}
 	r.floor, r.floorUntil = max(r.floor, gen), max(r.floorUntil, until)
-	r.saw(gen)
+	r.observeGen(gen)
 	if r.entry.Gen <= r.floor {
-		r.entry, r.deadline = Entry{}, 0
+		r.entry, r.expiresAt = Entry{}, 0
 	}
 }
 
@@ -295,8 +295,8 @@ func (s *Store) Keys() (out []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.clock.Now()
-	for key, r := range s.records {
-		if _, ok := r.live(now); ok || r.backoff.trouble.left(now) != nil {
+	for key, r := range s.states {
+		if _, ok := r.liveEntry(now); ok || r.backoff.overridable.activeRefusal(now) != nil {
 			out = append(out, key)
 		}
 	}
@@ -306,25 +306,25 @@ func (s *Store) Keys() (out []string) {
 
 // Confirm ends the pauses of a server: see Backend.Confirm.
 func (s *Store) Confirm(key string, stamp Stamp, server Server) {
-	s.with(key, func(r *record, _ time.Duration) { r.paces.confirmed(server, stamp) })
+	s.update(key, func(r *keyState, _ time.Duration) { r.cooldowns.resetConfirmed(server, stamp) })
 }
 
 // Refused notes a refusal of this node's own fill, which began at asked, and returns
 // it with the pause that follows. A client whose last token still lives was known a
 // moment ago: that one of the provider's instances refuses it needs a second opinion.
-func (s *Store) Refused(key string, asked time.Duration, why *Refusal) (out *Refusal) {
-	s.with(key, func(r *record, now time.Duration) {
-		if _, alive := r.live(now); alive && why.Client && !r.backoff.repeats(now, why) {
-			why = &Refusal{Code: why.Code, Clue: why.Clue, Reach: Unanswered, Err: why.Err, Probe: why.Probe}
+func (s *Store) Refused(key string, requestedAt time.Duration, refusal *Refusal) (out *Refusal) {
+	s.update(key, func(r *keyState, now time.Duration) {
+		if _, alive := r.liveEntry(now); alive && refusal.Client && !r.backoff.isRepeatedRefusal(now, refusal) {
+			refusal = &Refusal{Code: refusal.Code, Clue: refusal.Clue, Reach: Unanswered, Err: refusal.Err, Probe: refusal.Probe}
 		}
-		out = r.backoff.Refused(now, now-asked, why)
+		out = r.backoff.Refused(now, now-requestedAt, refusal)
 	})
 	return out
 }
 
 // AdoptRefusal notes a refusal that another node has met.
-func (s *Store) AdoptRefusal(key string, why *Refusal) {
-	s.with(key, func(r *record, now time.Duration) { r.backoff.Adopt(now, why) })
+func (s *Store) AdoptRefusal(key string, refusal *Refusal) {
+	s.update(key, func(r *keyState, now time.Duration) { r.backoff.Adopt(now, refusal) })
 	s.Tell(key, Change{Refused: true})
 }
 
@@ -341,19 +341,19 @@ func (s *Store) Tell(key string, c Change) {
 // Reached ends the pause that began when this node could not reach the provider of key:
 // now it can.
 func (s *Store) Reached(key string) {
-	s.with(key, func(r *record, _ time.Duration) { r.backoff.Reached() })
+	s.update(key, func(r *keyState, _ time.Duration) { r.backoff.Reached() })
 }
 
 // Silent reports whether the provider of key has been found silent by two nodes, so
 // lately that one more without an answer is no news.
 func (s *Store) Silent(key string) (silent bool) {
-	s.look(key, func(r *record, now time.Duration) { silent = now < r.backoff.silent })
+	s.read(key, func(r *keyState, now time.Duration) { silent = now < r.backoff.providerDownUntil })
 	return silent
 }
 
 // Backoff returns what is left of the pause of key, or nil.
 func (s *Store) Backoff(key string) (out *Refusal) {
-	s.look(key, func(r *record, now time.Duration) { out = r.backoff.Left(now) })
+	s.read(key, func(r *keyState, now time.Duration) { out = r.backoff.Left(now) })
 	return out
 }
 
@@ -393,8 +393,8 @@ func (s *Store) AcquireAlone(ctx context.Context, key string, want Want, fill Fi
 
 // Acquisition is what a fill brought, before it has a generation.
 type Acquisition struct {
-	seal  Seal
-	asked time.Duration // before the provider was
+	seal        Seal
+	requestedAt time.Duration // before the provider was
 }
 
 // Ask runs fill, unless a backoff runs, which it returns.
@@ -407,18 +407,18 @@ func (s *Store) Ask(ctx context.Context, key string, fill FillFunc) (Acquisition
 
 // AskFor runs fill for a want that nothing bars, and notes a refusal as backoff.
 func (s *Store) AskFor(ctx context.Context, key string, want Want, fill FillFunc) (Acquisition, error) {
-	asked := s.clock.Now()
+	requestedAt := s.clock.Now()
 	seal, err := fill(ctx)
 	switch {
 	case err == nil:
-		return Acquisition{seal, asked}, nil
+		return Acquisition{seal, requestedAt}, nil
 	case IsShutdown(err):
 		return Acquisition{}, err
 	}
-	why := AsRefusal(err)
-	left := s.Refused(key, asked, why)
-	if want.Insists && why.RetryAfter > 0 {
-		return Acquisition{}, why // and not the pause that it went past
+	refusal := AsRefusal(err)
+	left := s.Refused(key, requestedAt, refusal)
+	if want.Insists && refusal.RetryAfter > 0 {
+		return Acquisition{}, refusal // and not the pause that it went past
 	}
 	return Acquisition{}, left
 }
@@ -426,9 +426,9 @@ func (s *Store) AskFor(ctx context.Context, key string, want Want, fill FillFunc
 // Propose returns an acquisition as the entry that Admit would make of it, for an
 // arbiter outside of this process to decide about. Nobody here sees it before.
 func (s *Store) Propose(key string, want Want, a Acquisition) (e Entry) {
-	s.with(key, func(r *record, now time.Duration) {
-		r.saw(want.Stale.Gen)
-		e = a.entry(r.next(), now)
+	s.update(key, func(r *keyState, now time.Duration) {
+		r.observeGen(want.Stale.Gen)
+		e = a.sealEntry(r.nextGen(), now)
 	})
 	return e
 }
@@ -436,10 +436,10 @@ func (s *Store) Propose(key string, want Want, a Acquisition) (e Entry) {
 // Overtaken returns what has been asked for and granted while an acquisition took longer than
 // anybody waits for it: by then the provider may have ended what comes late.
 func (s *Store) Overtaken(key string, want Want, a Acquisition) (e Entry, overtaken bool) {
-	s.look(key, func(r *record, now time.Duration) {
+	s.read(key, func(r *keyState, now time.Duration) {
 		var alive bool
-		e, alive = r.live(now)
-		overtaken = alive && now-a.asked > FlightBudget && r.asked > a.asked && want.Takes(e)
+		e, alive = r.liveEntry(now)
+		overtaken = alive && now-a.requestedAt > FlightBudget && r.requestedAt > a.requestedAt && want.Takes(e)
 	})
 	return e, overtaken
 }
@@ -453,45 +453,45 @@ func (s *Store) Admit(key string, want Want, a Acquisition) (Entry, error) {
 
 // AdmitAs is Admit for what another arbiter has taken in as generation gen.
 func (s *Store) AdmitAs(key string, want Want, a Acquisition, gen uint64) (e Entry, err error) {
-	s.with(key, func(r *record, now time.Duration) {
-		r.saw(want.Stale.Gen)
+	s.update(key, func(r *keyState, now time.Duration) {
+		r.observeGen(want.Stale.Gen)
 		r.backoff.Succeeded()
-		kept := gen != 0 // and then maybe deleted
-		if !kept {
-			gen = r.next()
+		storedExternally := gen != 0 // and then maybe deleted
+		if !storedExternally {
+			gen = r.nextGen()
 		}
 		// Sealed under the lock: a floor that rose meanwhile would bury it.
-		e = a.entry(gen, now)
-		r.merge(e, now)
-		if !kept && e.Gen <= r.floor || !e.Newer(want.Stale) {
-			err = r.backoff.Refused(now, 0, AsRefusal(errLast)) // or the flights would ask for ever
+		e = a.sealEntry(gen, now)
+		r.mergeEntry(e, now)
+		if !storedExternally && e.Gen <= r.floor || !e.Newer(want.Stale) {
+			err = r.backoff.Refused(now, 0, AsRefusal(errGenerationsExhausted)) // or the flights would ask for ever
 			return
 		}
 		if want.Refused == nil {
 			return
 		}
-		r.paces.replaced(*want.Refused, a.asked, e.Age+e.TTL, e.Gen)
+		r.cooldowns.recordReplacement(*want.Refused, a.requestedAt, e.Age+e.TTL, e.Gen)
 		if e.ID == want.Stale.ID {
-			err = &CooldownError{By: *want.Refused, Left: r.paces.left(now, *want.Refused, a.asked)}
+			err = &CooldownError{By: *want.Refused, Left: r.cooldowns.remaining(now, *want.Refused, a.requestedAt)}
 		}
 	})
 	return e, err
 }
 
-// errLast is an acquisition that could not be put above what it was to replace.
-var errLast = fmt.Errorf("no generation above %d", uint64(MaxGen))
+// errGenerationsExhausted is an acquisition that could not be put above what it was to replace.
+var errGenerationsExhausted = fmt.Errorf("no generation above %d", uint64(MaxGen))
 
-func (a Acquisition) entry(gen uint64, now time.Duration) Entry {
+func (a Acquisition) sealEntry(gen uint64, now time.Duration) Entry {
 	e := a.seal(gen)
-	e.From, e.Age = FromIdP, now-a.asked
+	e.From, e.Age = FromIdP, now-a.requestedAt
 	return e
 }
 
 // Set stores value as the acquisition that follows every one seen.
 func (s *Store) Set(key string, value []byte, ttl time.Duration) error {
 	held := false
-	s.with(key, func(r *record, now time.Duration) {
-		held = r.merge(Entry{Stamp: Stamp{Gen: r.next(), ID: NewID()}, Value: value, TTL: ttl}, now)
+	s.update(key, func(r *keyState, now time.Duration) {
+		held = r.mergeEntry(Entry{Stamp: Stamp{Gen: r.nextGen(), ID: NewID()}, Value: value, TTL: ttl}, now)
 	})
 	if !held {
 		return fmt.Errorf("set %d bytes for %v: a value has at most %d bytes and lives between 0 and %v", len(value), ttl, MaxValue, MaxTTL)
@@ -502,12 +502,12 @@ func (s *Store) Set(key string, value []byte, ttl time.Duration) error {
 // Delete raises the floor to the highest generation seen, and reports whether
 // that ended a live entry.
 func (s *Store) Delete(key string) (existed bool) {
-	s.with(key, func(r *record, now time.Duration) {
+	s.update(key, func(r *keyState, now time.Duration) {
 		existed = !r.entry.IsZero()
-		if r.backoff.trouble.left(now) != nil {
-			r.saw(r.floor + 1) // it has to rise for the others to end that pause as well
+		if r.backoff.overridable.activeRefusal(now) != nil {
+			r.observeGen(r.floor + 1) // it has to rise for the others to end that pause as well
 		}
-		r.raise(r.highest, now+MaxTTL)
+		r.raiseFloor(r.highestGen, now+MaxTTL)
 	})
 	return existed
 }

@@ -13,72 +13,72 @@ import (
 
 var testKey = strings.Repeat("0123456789abcdef", 4)
 
-func entry(gen uint64, id byte, ttl time.Duration) Entry {
+func testEntry(gen uint64, id byte, ttl time.Duration) Entry {
 	return Entry{Stamp: Stamp{Gen: gen, ID: ID{id}}, Value: []byte{id}, TTL: ttl}
 }
 
-func aged(e Entry, age time.Duration) Entry {
+func withAge(e Entry, age time.Duration) Entry {
 	e.Age = age
 	return e
 }
 
 // A clockwork is a Clock that a test moves on.
-type clockwork struct{ *Clock }
+type manualClock struct{ *Clock }
 
-func newClockwork() clockwork { return clockwork{&Clock{base: time.Now(), wall: time.Now}} }
+func newManualClock() manualClock { return manualClock{&Clock{base: time.Now(), wall: time.Now}} }
 
-func (c clockwork) on(d time.Duration) { c.leap.Add(int64(d)) }
+func (c manualClock) advance(d time.Duration) { c.suspended.Add(int64(d)) }
 
 // A message is what can reach a node about a key: an entry or a floor. Ends are
 // on the senders' clock, which all share here.
-type message struct {
-	entry Entry
-	floor uint64
-	end   time.Duration
+type peerMessage struct {
+	entry     Entry
+	floor     uint64
+	expiresAt time.Duration
 }
 
-func (m message) apply(s *Store, now time.Duration) {
+func (m peerMessage) applyTo(s *Store, now time.Duration) {
 	if m.floor > 0 {
-		s.Raise(testKey, Floor{Gen: m.floor, TTL: m.end - now})
+		s.Raise(testKey, Floor{Gen: m.floor, TTL: m.expiresAt - now})
 		return
 	}
 	e := m.entry
-	e.TTL = m.end - now
+	e.TTL = m.expiresAt - now
 	s.Merge(testKey, e)
 }
 
-// someMessages draws entries of a few generations, some of one generation with
+// messageGenerator draws entries of a few generations, some of one generation with
 // different ids, and floors.
-func someMessages(most int) *rapid.Generator[[]message] {
-	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) message {
+func messageGenerator(maxLen int) *rapid.Generator[[]peerMessage] {
+	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) peerMessage {
 		gen := rapid.Uint64Range(1, 6).Draw(t, "gen")
-		m := message{end: time.Duration(rapid.IntRange(1, 5).Draw(t, "end")) * time.Hour}
+		m := peerMessage{expiresAt: time.Duration(rapid.IntRange(1, 5).Draw(t, "end")) * time.Hour}
 		if rapid.Bool().Draw(t, "is floor") {
 			m.floor = gen
 			return m
 		}
-		m.entry = entry(gen, byte(rapid.IntRange(1, 3).Draw(t, "id"))+8*byte(gen), 0)
+		m.entry = testEntry(gen, byte(rapid.IntRange(1, 3).Draw(t, "id"))+8*byte(gen), 0)
 		return m
-	}), 1, most)
+	}), 1, maxLen)
 }
 
 // A picture is all that decides about a key.
-type picture struct {
-	stamp   Stamp
-	floor   uint64
-	highest uint64
-	end     time.Duration // of the entry, rounded
-	dead    time.Duration // end of the floor, rounded
+type stateSnapshot struct {
+	stamp    Stamp
+	floor    uint64
+	highest  uint64
+	entryTTL time.Duration // of the entry, rounded
+	floorTTL time.Duration // end of the floor, rounded
 }
 
-func pictureOf(s *Store) (p picture) {
+func snapshotOf(s *Store) (p stateSnapshot) {
 	e, _ := s.Get(testKey)
 	f := s.Floor(testKey)
-	return picture{e.Stamp, f.Gen, s.Highest(testKey), e.TTL.Round(time.Minute), f.TTL.Round(time.Minute)}
+	return stateSnapshot{e.Stamp, f.Gen, s.Highest(testKey), e.TTL.Round(time.Minute), f.TTL.Round(time.Minute)}
 }
 
-// pull is an exchange between two nodes: a takes in what b holds.
-func (s *Store) pull(b *Store) {
+// pullFrom is an exchange between two nodes: a takes in what b holds.
+func (s *Store) pullFrom(b *Store) {
 	s.Raise(testKey, b.Floor(testKey))
 	if e, ok := b.Get(testKey); ok {
 		s.Merge(testKey, e)
@@ -87,22 +87,22 @@ func (s *Store) pull(b *Store) {
 
 func TestStore_MergingIsIdempotentAndCommutative(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		messages := someMessages(12).Draw(t, "messages")
-		clock := newClockwork()
+		messages := messageGenerator(12).Draw(t, "messages")
+		clock := newManualClock()
 		a, b := NewStore(clock.Clock), NewStore(clock.Clock)
 		for _, m := range messages {
-			m.apply(a, 0)
+			m.applyTo(a, 0)
 		}
-		again := append(append([]message(nil), messages...), messages...)
-		rand.Shuffle(len(again), func(i, j int) { again[i], again[j] = again[j], again[i] })
-		for _, m := range again {
-			m.apply(b, 0)
+		shuffled := append(append([]peerMessage(nil), messages...), messages...)
+		rand.Shuffle(len(shuffled), func(i, j int) { shuffled[i], shuffled[j] = shuffled[j], shuffled[i] })
+		for _, m := range shuffled {
+			m.applyTo(b, 0)
 		}
 		for range 10 {
-			if one, other := pictureOf(a), pictureOf(b); one != other {
+			if one, other := snapshotOf(a), snapshotOf(b); one != other {
 				t.Fatalf("one order gives %+v, the other %+v", one, other)
 			}
-			clock.on(time.Hour)
+			clock.advance(time.Hour)
 		}
 	})
 }
@@ -112,46 +112,46 @@ func TestStore_MergingIsAssociative(t *testing.T) {
 		clock := NewClock(nil)
 		var nodes [6]*Store // two of each kind
 		for i := range 3 {
-			messages := someMessages(4).Draw(t, "messages")
+			messages := messageGenerator(4).Draw(t, "messages")
 			for _, n := range []int{i, i + 3} {
 				nodes[n] = NewStore(clock)
 				for _, m := range messages {
-					m.apply(nodes[n], 0)
+					m.applyTo(nodes[n], 0)
 				}
 			}
 		}
-		nodes[0].pull(nodes[1])
-		nodes[0].pull(nodes[2])
-		nodes[4].pull(nodes[5])
-		nodes[3].pull(nodes[4])
-		if one, other := pictureOf(nodes[0]), pictureOf(nodes[3]); one != other {
+		nodes[0].pullFrom(nodes[1])
+		nodes[0].pullFrom(nodes[2])
+		nodes[4].pullFrom(nodes[5])
+		nodes[3].pullFrom(nodes[4])
+		if one, other := snapshotOf(nodes[0]), snapshotOf(nodes[3]); one != other {
 			t.Fatalf("(a+b)+c gives %+v, a+(b+c) %+v", one, other)
 		}
 	})
 }
 
 // Whatever the order of messages, and however much time passes between them.
-func TestStore_NeverReturnsWhatLiesBelowAFloorItHasLearnedOf(t *testing.T) {
+func TestStore_NeverReturnsAnEntryBelowAKnownFloor(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		clock := newClockwork()
+		clock := newManualClock()
 		s, now := NewStore(clock.Clock), time.Duration(0)
-		var floors []message
+		var floors []peerMessage
 		check := func() {
 			e, ok := s.Get(testKey)
 			for _, f := range floors {
-				if ok && e.Gen <= f.floor && now < f.end {
-					t.Fatalf("at %v: returns %v below the floor %d, which holds until %v", now, e.Stamp, f.floor, f.end)
+				if ok && e.Gen <= f.floor && now < f.expiresAt {
+					t.Fatalf("at %v: returns %v below the floor %d, which holds until %v", now, e.Stamp, f.floor, f.expiresAt)
 				}
 			}
 		}
-		for _, m := range someMessages(40).Draw(t, "messages") {
-			m.apply(s, now)
+		for _, m := range messageGenerator(40).Draw(t, "messages") {
+			m.applyTo(s, now)
 			if m.floor > 0 {
 				floors = append(floors, m)
 			}
 			check()
 			if rapid.Bool().Draw(t, "wait") {
-				clock.on(time.Hour)
+				clock.advance(time.Hour)
 				now += time.Hour
 				check()
 			}
@@ -162,7 +162,7 @@ func TestStore_NeverReturnsWhatLiesBelowAFloorItHasLearnedOf(t *testing.T) {
 func TestStore_EntryAgesAndExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
-		s.Merge(testKey, entry(1, 1, time.Minute))
+		s.Merge(testKey, testEntry(1, 1, time.Minute))
 		time.Sleep(20 * time.Second)
 		if e, ok := s.Get(testKey); !ok || e.TTL != 40*time.Second {
 			t.Fatalf("after 20 s: %v, %v, want 40 s left", e.TTL, ok)
@@ -177,47 +177,47 @@ func TestStore_EntryAgesAndExpires(t *testing.T) {
 	})
 }
 
-func TestStore_ExpiredWinnerGivesWayToAnOlderLiveEntry(t *testing.T) {
-	clock := newClockwork()
+func TestStore_OlderLiveEntryReplacesAnExpiredOne(t *testing.T) {
+	clock := newManualClock()
 	s := NewStore(clock.Clock)
-	s.Merge(testKey, entry(5, 5, time.Minute))
-	if s.Merge(testKey, entry(4, 4, time.Hour)) {
+	s.Merge(testKey, testEntry(5, 5, time.Minute))
+	if s.Merge(testKey, testEntry(4, 4, time.Hour)) {
 		t.Fatal("an older entry replaced a live one")
 	}
-	clock.on(time.Minute)
-	if !s.Merge(testKey, entry(4, 4, time.Hour)) {
+	clock.advance(time.Minute)
+	if !s.Merge(testKey, testEntry(4, 4, time.Hour)) {
 		t.Fatal("an expired entry blocks a live one")
 	}
 }
 
 func TestStore_SameStampKeepsTheLongestRemaining(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	s.Merge(testKey, entry(1, 1, time.Hour))
-	s.Merge(testKey, entry(1, 1, time.Minute))
+	s.Merge(testKey, testEntry(1, 1, time.Hour))
+	s.Merge(testKey, testEntry(1, 1, time.Minute))
 	if e, _ := s.Get(testKey); e.TTL < 59*time.Minute {
 		t.Fatalf("%v left, an aged copy shortened it", e.TTL)
 	}
 }
 
-func TestStore_SameBytesAgainKeepTheLongerEnd(t *testing.T) {
+func TestStore_RepeatedTokenKeepsTheLaterExpiry(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	s.Merge(testKey, entry(1, 1, time.Hour))
-	s.Merge(testKey, entry(2, 1, time.Minute))
+	s.Merge(testKey, testEntry(1, 1, time.Hour))
+	s.Merge(testKey, testEntry(2, 1, time.Minute))
 	if e, _ := s.Get(testKey); e.Gen != 2 || e.TTL < 59*time.Minute {
 		t.Fatalf("%v with %v left, want generation 2 with the hour of generation 1", e.Stamp, e.TTL)
 	}
-	s.Merge(testKey, entry(3, 3, time.Minute))
+	s.Merge(testKey, testEntry(3, 3, time.Minute))
 	if e, _ := s.Get(testKey); e.TTL > time.Minute {
 		t.Fatalf("other bytes have %v left of a minute", e.TTL)
 	}
 }
 
-func TestStore_RefusesWhatNoHonestPeerSends(t *testing.T) {
+func TestStore_DropsInvalidEntries(t *testing.T) {
 	for name, e := range map[string]Entry{
-		"expired":               entry(1, 1, 0),
-		"immortal":              entry(1, 1, MaxTTL+1),
+		"expired":               testEntry(1, 1, 0),
+		"immortal":              testEntry(1, 1, MaxTTL+1),
 		"no stamp":              {Value: []byte("x"), TTL: time.Hour},
-		"impossible generation": entry(MaxGen+1, 1, time.Hour),
+		"impossible generation": testEntry(MaxGen+1, 1, time.Hour),
 		"oversized":             {Stamp: Stamp{Gen: 1}, Value: make([]byte, MaxValue+1), TTL: time.Hour},
 	} {
 		s := NewStore(NewClock(nil))
@@ -228,51 +228,51 @@ func TestStore_RefusesWhatNoHonestPeerSends(t *testing.T) {
 			t.Errorf("%s: counted as generation %d", name, got)
 		}
 	}
-	if !NewStore(NewClock(nil)).Merge(testKey, entry(MaxGen, 1, time.Hour)) {
+	if !NewStore(NewClock(nil)).Merge(testKey, testEntry(MaxGen, 1, time.Hour)) {
 		t.Error("the last generation: refused")
 	}
 }
 
 // A generation that comes without an entry may be forged by whoever has no
 // credential.
-func TestStore_GenerationWithoutAnEntryIsBelievedWithinReach(t *testing.T) {
+func TestStore_UnprovenGenerationIsCredibleOnlyWithinALimit(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	reach := func(want uint64) {
+	wantMaxCredible := func(want uint64) {
 		t.Helper()
 		if !s.Credible(testKey, want) || s.Credible(testKey, want+1) {
 			t.Errorf("credible %d: %v, the next: %v", want, s.Credible(testKey, want), s.Credible(testKey, want+1))
 		}
 	}
-	reach(maxAhead)
+	wantMaxCredible(maxGenAhead)
 	s.Saw(testKey, 1000)
 	s.Raise(testKey, Floor{Gen: 2000, TTL: time.Hour})
-	reach(maxAhead) // step by step it would be as far as one likes
-	s.Merge(testKey, entry(1500, 1, time.Hour))
-	reach(1500 + maxAhead) // dead, and yet sealed by somebody
+	wantMaxCredible(maxGenAhead) // step by step it would be as far as one likes
+	s.Merge(testKey, testEntry(1500, 1, time.Hour))
+	wantMaxCredible(1500 + maxGenAhead) // dead, and yet sealed by somebody
 }
 
-func TestWatch_TellsOfRefusalsThatOthersMet(t *testing.T) {
+func TestWatch_ReportsRefusalsOfOtherNodes(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	h := s.heard()
+	h := s.recordChanges()
 	s.Refused(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}) // its own: whoever asked knows
-	if told := h.last(); len(told) != 0 {
-		t.Errorf("told %+v", told)
+	if changes := h.takeChanges(); len(changes) != 0 {
+		t.Errorf("told %+v", changes)
 	}
 	s.AdoptRefusal(testKey, &Refusal{Code: "AUTH-003", RetryAfter: time.Minute})
-	if told := h.last(); len(told) != 1 || !told[0].Refused || told[0].Floor != 0 || !told[0].Entry.IsZero() {
-		t.Errorf("told %+v", told)
+	if changes := h.takeChanges(); len(changes) != 1 || !changes[0].Refused || changes[0].Floor != 0 || !changes[0].Entry.IsZero() {
+		t.Errorf("told %+v", changes)
 	}
-	want := complains(Stamp{Gen: 1, ID: ID{1}}, 'x')
+	want := rejectedBy(Stamp{Gen: 1, ID: ID{1}}, 'x')
 	s.Tell(testKey, Change{Replacing: want})
-	if told := h.last(); len(told) != 1 || told[0].Replacing != want {
-		t.Errorf("told %+v", told)
+	if changes := h.takeChanges(); len(changes) != 1 || changes[0].Replacing != want {
+		t.Errorf("told %+v", changes)
 	}
 }
 
 func TestStore_BoundsKeys(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	for i := range maxKeys + 10 {
-		s.Merge(fmt.Sprintf("%064x", i), entry(1, 1, time.Hour))
+		s.Merge(fmt.Sprintf("%064x", i), testEntry(1, 1, time.Hour))
 	}
 	if n := len(s.Keys()); n != maxKeys {
 		t.Fatalf("%d keys held, want %d", n, maxKeys)
@@ -282,27 +282,27 @@ func TestStore_BoundsKeys(t *testing.T) {
 func TestStore_AgeIsTheLongestKnownAndGrows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
-		s.Merge(testKey, aged(entry(1, 1, time.Hour), time.Minute))
+		s.Merge(testKey, withAge(testEntry(1, 1, time.Hour), time.Minute))
 		time.Sleep(time.Second)
-		s.Merge(testKey, entry(1, 1, time.Hour)) // from a node that does not know
+		s.Merge(testKey, testEntry(1, 1, time.Hour)) // from a node that does not know
 		if e, _ := s.Get(testKey); e.Age != time.Minute+time.Second {
 			t.Fatalf("%v old, want 61 s", e.Age)
 		}
-		s.Merge(testKey, entry(2, 2, time.Hour))
+		s.Merge(testKey, testEntry(2, 2, time.Hour))
 		if e, _ := s.Get(testKey); e.Age != 0 {
 			t.Fatalf("its successor is %v old", e.Age)
 		}
 	})
 }
 
-// heard is what a watcher has been told.
-type heard struct {
+// changeRecorder is what a watcher has been told.
+type changeRecorder struct {
 	changes []Change
 	keys    map[string]bool
 }
 
-func (s *Store) heard() *heard {
-	h := &heard{keys: map[string]bool{}}
+func (s *Store) recordChanges() *changeRecorder {
+	h := &changeRecorder{keys: map[string]bool{}}
 	s.Watch(func(key string, c Change) {
 		s.Get(key) // no lock is held
 		h.changes, h.keys[key] = append(h.changes, c), true
@@ -310,52 +310,52 @@ func (s *Store) heard() *heard {
 	return h
 }
 
-// last returns what was told since.
-func (h *heard) last() []Change {
+// takeChanges returns what was told since.
+func (h *changeRecorder) takeChanges() []Change {
 	out := h.changes
 	h.changes = nil
 	return out
 }
 
-func TestWatch_TellsOfWhatIsNewerAndOfRisenFloors(t *testing.T) {
+func TestWatch_ReportsNewerEntriesAndHigherFloors(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	h, other := s.heard(), s.heard()
+	h, other := s.recordChanges(), s.recordChanges()
 	for _, c := range []struct {
-		what string
-		do   func()
-		gen  uint64 // of the entry told, 0 for none
-		id   byte
-		told uint64 // floor; 99 where nothing is told
+		name      string
+		do        func()
+		gen       uint64 // of the entry told, 0 for none
+		id        byte
+		wantFloor uint64 // floor; 99 where nothing is told
 	}{
-		{"the first entry", func() { s.Merge(testKey, entry(2, 2, time.Hour)) }, 2, 2, 0},
-		{"the same again, with a longer life", func() { s.Merge(testKey, entry(2, 2, 2*time.Hour)) }, 0, 0, 99},
-		{"an older one", func() { s.Merge(testKey, entry(1, 1, time.Hour)) }, 0, 0, 99},
-		{"the same generation, a greater id", func() { s.Merge(testKey, entry(2, 3, time.Hour)) }, 2, 3, 0},
-		{"the same bytes again", func() { s.Merge(testKey, entry(3, 3, time.Hour)) }, 3, 3, 0},
+		{"the first entry", func() { s.Merge(testKey, testEntry(2, 2, time.Hour)) }, 2, 2, 0},
+		{"the same again, with a longer life", func() { s.Merge(testKey, testEntry(2, 2, 2*time.Hour)) }, 0, 0, 99},
+		{"an older one", func() { s.Merge(testKey, testEntry(1, 1, time.Hour)) }, 0, 0, 99},
+		{"the same generation, a greater id", func() { s.Merge(testKey, testEntry(2, 3, time.Hour)) }, 2, 3, 0},
+		{"the same bytes again", func() { s.Merge(testKey, testEntry(3, 3, time.Hour)) }, 3, 3, 0},
 		{"an acquisition", func() { s.mustAcquire(t, Want{Stale: Stamp{Gen: 3, ID: ID{3}}}, 4) }, 4, 4, 0},
 		{"what was set", func() { _ = s.Set(testKey, []byte("x"), time.Hour) }, 5, 0, 0},
 		{"a floor below it", func() { s.Raise(testKey, Floor{Gen: 4, TTL: time.Hour}) }, 5, 0, 4},
 		{"the same floor", func() { s.Raise(testKey, Floor{Gen: 4, TTL: 2 * time.Hour}) }, 0, 0, 99},
 		{"a deletion", func() { s.Delete(testKey) }, 0, 0, 5},
-		{"what lies below the floor", func() { s.Merge(testKey, entry(5, 200, time.Hour)) }, 0, 0, 99},
+		{"what lies below the floor", func() { s.Merge(testKey, testEntry(5, 200, time.Hour)) }, 0, 0, 99},
 		{"questions", func() { s.Get(testKey); s.Backoff(testKey); s.Paced(testKey, Want{}); s.Saw(testKey, 9) }, 0, 0, 99},
-		{"the next one", func() { s.Merge(testKey, entry(10, 10, time.Hour)) }, 10, 10, 5},
+		{"the next one", func() { s.Merge(testKey, testEntry(10, 10, time.Hour)) }, 10, 10, 5},
 	} {
 		c.do()
-		told := h.last()
-		if c.told == 99 {
-			if len(told) != 0 {
-				t.Errorf("%s: told %+v", c.what, told)
+		changes := h.takeChanges()
+		if c.wantFloor == 99 {
+			if len(changes) != 0 {
+				t.Errorf("%s: told %+v", c.name, changes)
 			}
 			continue
 		}
 		switch {
-		case len(told) != 1:
-			t.Errorf("%s: told %+v", c.what, told)
-		case told[0].Entry.Gen != c.gen || c.id != 0 && told[0].Entry.ID != (ID{c.id}) || told[0].Floor != c.told:
-			t.Errorf("%s: told %+v", c.what, told[0])
-		case c.gen != 0 && told[0].Entry.TTL <= 0:
-			t.Errorf("%s: told of an entry with nothing left", c.what)
+		case len(changes) != 1:
+			t.Errorf("%s: told %+v", c.name, changes)
+		case changes[0].Entry.Gen != c.gen || c.id != 0 && changes[0].Entry.ID != (ID{c.id}) || changes[0].Floor != c.wantFloor:
+			t.Errorf("%s: told %+v", c.name, changes[0])
+		case c.gen != 0 && changes[0].Entry.TTL <= 0:
+			t.Errorf("%s: told of an entry with nothing left", c.name)
 		}
 	}
 	if len(other.changes) != 8 || len(h.keys) != 1 || !h.keys[testKey] {

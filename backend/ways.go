@@ -38,31 +38,31 @@ func IsOpening(err error) bool {
 	return refused && r.Opening
 }
 
-// probeEvery is the longest pause between two looks whether a lost way is back.
-const probeEvery = 30 * time.Second
+// maxProbeInterval is the longest pause between two looks whether a lost way is back.
+const maxProbeInterval = 30 * time.Second
 
 // Ways remembers for which keys this node cannot reach the provider. The node neither
 // leads nor acquires for such a key until a probe in the background gets through. Its
 // methods are safe for concurrent use.
 type Ways struct {
-	life *taskgroup.Group
-	back func(key string) // the way is back
+	tasks       *taskgroup.Group
+	onReachable func(key string) // the way is back
 
-	mu   sync.Mutex
-	lost map[string]*Refusal
+	mu          sync.Mutex
+	unreachable map[string]*Refusal
 }
 
 // NewWays returns Ways with nothing lost. Back is called with a key whose provider can be
 // reached again.
-func NewWays(l *taskgroup.Group, back func(key string)) *Ways {
-	return &Ways{life: l, back: back, lost: make(map[string]*Refusal)}
+func NewWays(tasks *taskgroup.Group, onReachable func(key string)) *Ways {
+	return &Ways{tasks: tasks, onReachable: onReachable, unreachable: make(map[string]*Refusal)}
 }
 
 // Lost returns why there is no way for key, or nil.
 func (w *Ways) Lost(key string) *Refusal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.lost[key]
+	return w.unreachable[key]
 }
 
 // Ended notes how an acquisition of this node's ended: err is nil or its error.
@@ -72,48 +72,48 @@ func (w *Ways) Ended(key string, err error) {
 	defer w.mu.Unlock()
 	switch {
 	case err == nil || r.Reach != Unreachable || r.Probe == nil:
-		delete(w.lost, key)
+		delete(w.unreachable, key)
 		return
-	case w.lost[key] != nil:
+	case w.unreachable[key] != nil:
 		return
 	}
-	lost := &Refusal{Code: r.Code, Reach: Unreachable, RetryAfter: MinBackoff, Err: r.Err, Opening: r.Opening, probed: true}
-	w.lost[key] = lost
-	w.life.Go("probe provider", func(ctx context.Context) { w.probe(ctx, key, lost, r.Probe) })
+	failure := &Refusal{Code: r.Code, Reach: Unreachable, RetryAfter: MinBackoff, Err: r.Err, Opening: r.Opening, probing: true}
+	w.unreachable[key] = failure
+	w.tasks.Go("probe provider", func(ctx context.Context) { w.probeUntilReachable(ctx, key, failure, r.Probe) })
 }
 
-// probe looks for the way until it is back or has been found otherwise. One that is only
+// probeUntilReachable looks for the way until it is back or has been found otherwise. One that is only
 // slow is looked for at once: its connection is on the way.
-func (w *Ways) probe(ctx context.Context, key string, lost *Refusal, works func(context.Context) error) {
-	for pause := MinBackoff; ; pause = min(2*pause, probeEvery) {
-		if !lost.Opening && !taskgroup.Sleep(ctx, pause) || w.Lost(key) != lost {
+func (w *Ways) probeUntilReachable(ctx context.Context, key string, failure *Refusal, probe func(context.Context) error) {
+	for interval := MinBackoff; ; interval = min(2*interval, maxProbeInterval) {
+		if !failure.Opening && !taskgroup.Sleep(ctx, interval) || w.Lost(key) != failure {
 			return
 		}
-		why := works(ctx)
-		if why == nil {
-			w.back(key)
-			w.replace(key, lost, nil)
+		err := probe(ctx)
+		if err == nil {
+			w.onReachable(key)
+			w.compareAndSwap(key, failure, nil)
 			return
 		}
-		shut := *lost
-		shut.Opening, shut.Err = false, why
-		if !w.replace(key, lost, &shut) {
+		updated := *failure
+		updated.Opening, updated.Err = false, err
+		if !w.compareAndSwap(key, failure, &updated) {
 			return
 		}
-		lost = &shut
+		failure = &updated
 	}
 }
 
-// replace notes what has become of a lost way, nil for one that is back, and reports
+// compareAndSwap notes what has become of a lost way, nil for one that is back, and reports
 // whether it was still the lost one.
-func (w *Ways) replace(key string, lost, next *Refusal) bool {
+func (w *Ways) compareAndSwap(key string, failure, next *Refusal) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.lost[key] != lost {
+	if w.unreachable[key] != failure {
 		return false
 	}
-	if w.lost[key] = next; next == nil {
-		delete(w.lost, key)
+	if w.unreachable[key] = next; next == nil {
+		delete(w.unreachable, key)
 	}
 	return true
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Whoever waits for the provider to come back reads here when that will be noticed.
-func TestWays_SayWhenALostWayIsTriedAgain(t *testing.T) {
+func TestReachability_ErrorNamesTheProbeInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		group := taskgroup.New(slog.New(slog.DiscardHandler))
 		w := NewWays(group, func(string) {})

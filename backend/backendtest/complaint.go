@@ -11,47 +11,47 @@ import (
 	"orthanc-oauth/backend"
 )
 
-var complaintCases = []testCase{
-	{name: "Complaint_ReplacesAndTheNewOneIsServed", run: complaintReplaces},
-	{name: "Complaint_RefusedTokenStaysWhereNothingReplacesIt", run: refusedTokenStays},
-	{name: "Complaint_LateOneAdoptsTheNewToken", run: lateComplaintAdopts},
-	{name: "Complaint_SameBytesAgainArePaced", run: sameBytesArePaced},
-	{name: "Complaint_AfterOtherBytesTheRefusedOnesMayComeBack", run: otherBytesBetween},
-	{name: "Complaint_IsPacedUntilConfirmed", run: pacedUntilConfirmed},
+var rejectionCases = []testCase{
+	{name: "Complaint_ReplacesAndTheNewOneIsServed", run: rejectionReplaces},
+	{name: "Complaint_RefusedTokenStaysWhereNothingReplacesIt", run: rejectedTokenStays},
+	{name: "Complaint_LateOneAdoptsTheNewToken", run: lateRejectionAdopts},
+	{name: "Complaint_SameBytesAgainArePaced", run: repeatedTokenHitsCooldown},
+	{name: "Complaint_AfterOtherBytesTheRefusedOnesMayComeBack", run: rejectedTokenMayReturn},
+	{name: "Complaint_IsPacedUntilConfirmed", run: cooldownUntilConfirmed},
 	{name: "Complaint_ConfirmationMayComeWithTheNextOne", run: confirmedByTheNext},
 	{name: "Complaint_ConfirmationOfAnOlderTokenEndsNoPause", run: lateConfirmation},
-	{name: "Complaint_OfAServerThatTookTheTokenNeverWaitsForOthers", run: ownPause},
-	{name: "Complaint_AboutATokenThatIsDueIsNotPaced", run: dueIsNotPaced},
-	{name: "Complaint_AboutADeletedTokenIsNotPaced", run: deletedIsNotPaced},
-	{name: "Complaint_WhatWasUnderWayBeforeIsNotPaced", run: underWayIsNotPaced},
-	{name: "Complaint_AFailedTryDoesNotPace", run: failedTryDoesNotPace},
-	{name: "Complaint_PacesNobodyWhoDoesNotComplain", run: pacesNoOthers},
-	{name: "Complaint_NeverWaitsItsTurn", run: neverWaitsItsTurn, long: true},
-	{name: "Complaint_PauseEndsAndDoubles", long: true, run: pauseDoubles},
-	{name: "Complaint_DoubtfulPauseGrowsToTheLifeOfTheToken", long: true, run: doubtfulPause},
-	{name: "Complaint_FleetRefusedAtOnceOneAcquisition", shared: true, run: fleetRefusedAtOnce},
+	{name: "Complaint_OfAServerThatTookTheTokenNeverWaitsForOthers", run: acceptingServerSkipsSharedCooldown},
+	{name: "Complaint_AboutATokenThatIsDueIsNotPaced", run: dueTokenSkipsCooldown},
+	{name: "Complaint_AboutADeletedTokenIsNotPaced", run: deletedTokenSkipsCooldown},
+	{name: "Complaint_WhatWasUnderWayBeforeIsNotPaced", run: joinedRefreshStartsNoCooldown},
+	{name: "Complaint_AFailedTryDoesNotPace", run: failedAttemptStartsNoCooldown},
+	{name: "Complaint_PacesNobodyWhoDoesNotComplain", run: cooldownSparesOtherCallers},
+	{name: "Complaint_NeverWaitsItsTurn", run: replacementIsPromptOnEveryMember, long: true},
+	{name: "Complaint_PauseEndsAndDoubles", long: true, run: cooldownDoubles},
+	{name: "Complaint_DoubtfulPauseGrowsToTheLifeOfTheToken", long: true, run: ambiguousCooldownGrows},
+	{name: "Complaint_FleetRefusedAtOnceOneAcquisition", shared: true, run: fleetRejectedAtOnce},
 	{name: "Complaint_EveryMemberLearnsOfTheNewToken", shared: true, run: membersLearn},
-	{name: "Complaint_OfAnotherMemberIsPacedToo", shared: true, run: pacedForAll},
+	{name: "Complaint_OfAnotherMemberIsPacedToo", shared: true, run: cooldownAppliesToAllMembers},
 }
 
 // The servers that complain.
-var x, y = backend.Server{'x'}, backend.Server{'y'}
+var serverX, serverY = backend.Server{'x'}, backend.Server{'y'}
 
-// complaint is the question of a caller whose token a server refused that had
+// rejectedBy is the question of a caller whose token a server refused that had
 // taken it.
-func complaint(stale backend.Stamp, server backend.Server) backend.Want {
+func rejectedBy(stale backend.Stamp, server backend.Server) backend.Want {
 	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server, Accepted: true}}
 }
 
-func (f fleet) ask(t testing.TB, member int, want backend.Want) (backend.Entry, error) {
+func (f testFleet) fillWant(t testing.TB, member int, want backend.Want) (backend.Entry, error) {
 	t.Helper()
 	return f.members[member].Fill(t.Context(), key, want, f.idp.fillOf(key))
 }
 
-// replaced demands that a complaint is answered with a token that it takes.
-func (f fleet) replaced(t testing.TB, member int, want backend.Want) backend.Entry {
+// mustReplace demands that a complaint is answered with a token that it takes.
+func (f testFleet) mustReplace(t testing.TB, member int, want backend.Want) backend.Entry {
 	t.Helper()
-	e, err := f.ask(t, member, want)
+	e, err := f.fillWant(t, member, want)
 	if err != nil {
 		t.Fatalf("complaint on member %d: %v", member, err)
 	}
@@ -61,175 +61,175 @@ func (f fleet) replaced(t testing.TB, member int, want backend.Want) backend.Ent
 	return e
 }
 
-// paced demands that a complaint comes too soon.
-func (f fleet) paced(t testing.TB, member int, want backend.Want) {
+// mustHitCooldown demands that a complaint comes too soon.
+func (f testFleet) mustHitCooldown(t testing.TB, member int, want backend.Want) {
 	t.Helper()
-	e, err := f.ask(t, member, want)
+	e, err := f.fillWant(t, member, want)
 	p, ok := errors.AsType[*backend.CooldownError](err)
 	if !ok || p.Left <= 0 || p.By != *want.Refused {
 		t.Fatalf("complaint on member %d: %v and %v, want Paced", member, e.Stamp, err)
 	}
 }
 
-func complaintReplaces(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	second := f.replaced(t, 0, complaint(first.Stamp, x))
-	if e := held(t, f.members[0], key); e.Stamp != second.Stamp {
+func rejectionReplaces(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
+	if e := mustGet(t, f.members[0], key); e.Stamp != second.Stamp {
 		t.Fatalf("holds %v, want %v", e.Stamp, second.Stamp)
 	}
-	if e := f.fill(t, 0, backend.Stamp{}); e.Stamp != second.Stamp {
+	if e := f.mustFill(t, 0, backend.Stamp{}); e.Stamp != second.Stamp {
 		t.Fatalf("serves %v, want %v", e.Stamp, second.Stamp)
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
-func refusedTokenStays(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	f.idp.script(refuse(backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}))
+func rejectedTokenStays(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	f.idp.setScript(refuseWith(backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}))
 	for range 2 {
-		_, err := f.ask(t, 0, complaint(first.Stamp, x))
+		_, err := f.fillWant(t, 0, rejectedBy(first.Stamp, serverX))
 		if r, ok := errors.AsType[*backend.Refusal](err); !ok || r.Code != "AUTH-003" {
 			t.Fatalf("got %v, want the provider's refusal", err)
 		}
-		if e := held(t, f.members[0], key); e.Stamp != first.Stamp {
+		if e := mustGet(t, f.members[0], key); e.Stamp != first.Stamp {
 			t.Fatalf("holds %v, want %v", e.Stamp, first.Stamp)
 		}
-		if e := f.fill(t, 0, backend.Stamp{}); e.Stamp != first.Stamp {
+		if e := f.mustFill(t, 0, backend.Stamp{}); e.Stamp != first.Stamp {
 			t.Fatalf("others are served %v, want %v", e.Stamp, first.Stamp)
 		}
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
-func lateComplaintAdopts(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	first := f.fill(t, 0, backend.Stamp{})
-	second := f.replaced(t, 0, complaint(first.Stamp, x))
+func lateRejectionAdopts(t *testing.T, h Harness) {
+	f := h.newFleet(t, 3)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
 	for i := range f.members {
-		for _, server := range []backend.Server{x, y} {
-			if e := f.replaced(t, i, complaint(first.Stamp, server)); e.Stamp != second.Stamp {
+		for _, server := range []backend.Server{serverX, serverY} {
+			if e := f.mustReplace(t, i, rejectedBy(first.Stamp, server)); e.Stamp != second.Stamp {
 				t.Fatalf("member %d got %v, want %v", i, e.Stamp, second.Stamp)
 			}
 		}
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
-func sameBytesArePaced(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	f.idp.script(repeat(first))
-	f.paced(t, 0, complaint(first.Stamp, x))
-	again := held(t, f.members[0], key)
+func repeatedTokenHitsCooldown(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	f.idp.setScript(repeatToken(first))
+	f.mustHitCooldown(t, 0, rejectedBy(first.Stamp, serverX))
+	again := mustGet(t, f.members[0], key)
 	if again.ID != first.ID {
 		t.Fatalf("holds %v after a repetition of %v", again.Stamp, first.Stamp)
 	}
-	if e := f.fill(t, 0, backend.Stamp{}); e.ID != first.ID {
+	if e := f.mustFill(t, 0, backend.Stamp{}); e.ID != first.ID {
 		t.Fatalf("others are served %v", e.Stamp)
 	}
 	// Neither a backoff nor another call: it is paced now.
-	f.paced(t, 0, complaint(again.Stamp, x))
-	f.paced(t, 0, complaint(first.Stamp, x))
-	f.calls(t, 2)
+	f.mustHitCooldown(t, 0, rejectedBy(again.Stamp, serverX))
+	f.mustHitCooldown(t, 0, rejectedBy(first.Stamp, serverX))
+	f.wantCalls(t, 2)
 }
 
 // A, B, A: two nodes of a provider behind a balancer, each with a cache.
-func otherBytesBetween(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	a := f.fill(t, 0, backend.Stamp{})
-	b := f.replaced(t, 0, complaint(a.Stamp, x))
-	f.idp.script(repeat(a))
-	if e := f.replaced(t, 0, complaint(b.Stamp, y)); e.ID != a.ID {
+func rejectedTokenMayReturn(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	a := f.mustFill(t, 0, backend.Stamp{})
+	b := f.mustReplace(t, 0, rejectedBy(a.Stamp, serverX))
+	f.idp.setScript(repeatToken(a))
+	if e := f.mustReplace(t, 0, rejectedBy(b.Stamp, serverY)); e.ID != a.ID {
 		t.Fatalf("got %v, want the bytes of %v again", e.Stamp, a.Stamp)
 	}
-	f.calls(t, 3)
+	f.wantCalls(t, 3)
 }
 
-func pacedUntilConfirmed(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	second := f.replaced(t, 0, complaint(first.Stamp, x))
-	f.paced(t, 0, complaint(second.Stamp, x))
-	if e := held(t, f.members[0], key); e.Stamp != second.Stamp {
+func cooldownUntilConfirmed(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
+	f.mustHitCooldown(t, 0, rejectedBy(second.Stamp, serverX))
+	if e := mustGet(t, f.members[0], key); e.Stamp != second.Stamp {
 		t.Fatalf("a paced complaint left %v, want %v", e.Stamp, second.Stamp)
 	}
-	if err := f.members[0].Confirm(t.Context(), key, second.Stamp, x); err != nil {
+	if err := f.members[0].Confirm(t.Context(), key, second.Stamp, serverX); err != nil {
 		t.Fatalf("confirm: %v", err)
 	}
-	f.replaced(t, 0, complaint(second.Stamp, x))
-	f.calls(t, 3)
+	f.mustReplace(t, 0, rejectedBy(second.Stamp, serverX))
+	f.wantCalls(t, 3)
 }
 
 func confirmedByTheNext(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	second := f.replaced(t, 0, complaint(first.Stamp, x))
-	want := complaint(second.Stamp, x)
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
+	want := rejectedBy(second.Stamp, serverX)
 	want.Refused.Confirmed = true
-	f.replaced(t, 0, want)
-	f.calls(t, 3)
+	f.mustReplace(t, 0, want)
+	f.wantCalls(t, 3)
 }
 
 func lateConfirmation(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	second := f.replaced(t, 0, complaint(first.Stamp, x))
-	if err := f.members[0].Confirm(t.Context(), key, first.Stamp, x); err != nil {
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
+	if err := f.members[0].Confirm(t.Context(), key, first.Stamp, serverX); err != nil {
 		t.Fatalf("confirm: %v", err)
 	}
-	if err := f.members[0].Confirm(t.Context(), key, second.Stamp, y); err != nil {
+	if err := f.members[0].Confirm(t.Context(), key, second.Stamp, serverY); err != nil {
 		t.Fatalf("confirm: %v", err)
 	}
-	f.paced(t, 0, complaint(second.Stamp, x))
+	f.mustHitCooldown(t, 0, rejectedBy(second.Stamp, serverX))
 }
 
 // X refuses everything, and its pauses grow. Then the provider ends the token.
-func ownPause(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	stranger := func(stale backend.Stamp, server backend.Server) backend.Want {
+func acceptingServerSkipsSharedCooldown(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	neverAccepted := func(stale backend.Stamp, server backend.Server) backend.Want {
 		return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server}}
 	}
-	first := f.fill(t, 0, backend.Stamp{})
-	second := f.replaced(t, 0, stranger(first.Stamp, x))
-	f.paced(t, 0, stranger(second.Stamp, x))
-	f.paced(t, 0, stranger(second.Stamp, y)) // for all that the arbiter knows it is like X
-	third := f.replaced(t, 0, complaint(second.Stamp, y))
-	f.paced(t, 0, stranger(third.Stamp, x))
-	f.calls(t, 3)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	second := f.mustReplace(t, 0, neverAccepted(first.Stamp, serverX))
+	f.mustHitCooldown(t, 0, neverAccepted(second.Stamp, serverX))
+	f.mustHitCooldown(t, 0, neverAccepted(second.Stamp, serverY)) // for all that the arbiter knows it is like X
+	third := f.mustReplace(t, 0, rejectedBy(second.Stamp, serverY))
+	f.mustHitCooldown(t, 0, neverAccepted(third.Stamp, serverX))
+	f.wantCalls(t, 3)
 }
 
-func dueIsNotPaced(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	second := f.replaced(t, 0, complaint(first.Stamp, x))
-	want := complaint(second.Stamp, x)
+func dueTokenSkipsCooldown(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
+	want := rejectedBy(second.Stamp, serverX)
 	want.Refused.Due = true
-	f.replaced(t, 0, want)
-	f.calls(t, 3)
+	f.mustReplace(t, 0, want)
+	f.wantCalls(t, 3)
 }
 
 // A cold caller would be given something new, and so is who complains.
-func deletedIsNotPaced(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	second := f.replaced(t, 0, complaint(first.Stamp, x))
+func deletedTokenSkipsCooldown(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
 	if _, err := f.members[0].Delete(t.Context(), key); err != nil {
 		t.Fatal(err)
 	}
-	f.replaced(t, 0, complaint(second.Stamp, x))
-	f.calls(t, 3)
+	f.mustReplace(t, 0, rejectedBy(second.Stamp, serverX))
+	f.wantCalls(t, 3)
 }
 
 // Two halves of a fleet each had a token under way, and the provider ends both.
 // The second was not acquired because the first was refused.
-func underWayIsNotPaced(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+func joinedRefreshStartsNoCooldown(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
 	b := f.members[0]
-	first := f.fill(t, 0, backend.Stamp{})
+	first := f.mustFill(t, 0, backend.Stamp{})
 	entered, release := make(chan struct{}), make(chan struct{})
-	f.idp.script(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
+	f.idp.setScript(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
 		close(entered)
 		<-release
 		return e, nil
@@ -243,56 +243,56 @@ func underWayIsNotPaced(t *testing.T, h Harness) {
 		refreshed <- e
 	}()
 	<-entered
-	pause(2 * backend.PaceMargin)
-	complained := make(chan backend.Entry, 1)
-	go func() { complained <- f.replaced(t, 0, complaint(first.Stamp, x)) }()
-	pause(step)
+	sleep(2 * backend.PaceMargin)
+	replaced := make(chan backend.Entry, 1)
+	go func() { replaced <- f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX)) }()
+	sleep(pollInterval)
 	close(release)
 	second := <-refreshed
 	// Whoever complained is given what was under way, which costs nothing and
 	// begins no pause.
-	if e := <-complained; e.Stamp != second.Stamp {
+	if e := <-replaced; e.Stamp != second.Stamp {
 		t.Fatalf("the complaint got %v, the refresh %v", e.Stamp, second.Stamp)
 	}
-	f.idp.script(grant)
-	third := f.replaced(t, 0, complaint(second.Stamp, x))
-	f.paced(t, 0, complaint(third.Stamp, x))
-	f.calls(t, 3)
+	f.idp.setScript(grantAtOnce)
+	third := f.mustReplace(t, 0, rejectedBy(second.Stamp, serverX))
+	f.mustHitCooldown(t, 0, rejectedBy(third.Stamp, serverX))
+	f.wantCalls(t, 3)
 }
 
-func failedTryDoesNotPace(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	f.idp.script(refuse(backend.Refusal{Code: "AUTH-003", RetryAfter: 300 * time.Millisecond}))
-	if _, err := f.ask(t, 0, complaint(first.Stamp, x)); err == nil {
+func failedAttemptStartsNoCooldown(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	f.idp.setScript(refuseWith(backend.Refusal{Code: "AUTH-003", RetryAfter: 300 * time.Millisecond}))
+	if _, err := f.fillWant(t, 0, rejectedBy(first.Stamp, serverX)); err == nil {
 		t.Fatal("no error")
 	}
-	f.idp.script(grant)
+	f.idp.setScript(grantAtOnce)
 	eventually(t, func() error {
-		_, err := f.ask(t, 0, complaint(first.Stamp, x))
+		_, err := f.fillWant(t, 0, rejectedBy(first.Stamp, serverX))
 		return err
 	})
-	f.calls(t, 3)
+	f.wantCalls(t, 3)
 }
 
 // A complaint that comes too soon and a caller with nothing, or with an ageing
 // token, are under way at once: only the first is turned down.
-func pacesNoOthers(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	second := f.replaced(t, 0, complaint(first.Stamp, x))
-	f.idp.script(late())
+func cooldownSparesOtherCallers(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
+	f.idp.setScript(grantAfterLatency())
 	var calls sync.WaitGroup
 	errs := make(chan error, 20)
 	for i := range cap(errs) {
 		calls.Go(func() {
-			want, isComplaint := backend.Want{Stale: second.Stamp}, i%2 == 0
-			if isComplaint {
-				want = complaint(second.Stamp, x)
+			want, isRejection := backend.Want{Stale: second.Stamp}, i%2 == 0
+			if isRejection {
+				want = rejectedBy(second.Stamp, serverX)
 			}
-			_, err := f.ask(t, 0, want)
-			if _, paced := errors.AsType[*backend.CooldownError](err); err != nil && (!paced || !isComplaint) {
-				errs <- fmt.Errorf("complaint %v: %w", isComplaint, err)
+			_, err := f.fillWant(t, 0, want)
+			if _, inCooldown := errors.AsType[*backend.CooldownError](err); err != nil && (!inCooldown || !isRejection) {
+				errs <- fmt.Errorf("complaint %v: %w", isRejection, err)
 			}
 		})
 	}
@@ -302,60 +302,60 @@ func pacesNoOthers(t *testing.T, h Harness) {
 		t.Fatal(err)
 	default:
 	}
-	f.calls(t, 3)
+	f.wantCalls(t, 3)
 }
 
-func neverWaitsItsTurn(t *testing.T, h Harness) {
-	f := h.fleet(t, 5)
-	first := f.fill(t, 0, backend.Stamp{})
+func replacementIsPromptOnEveryMember(t *testing.T, h Harness) {
+	f := h.newFleet(t, 5)
+	first := f.mustFill(t, 0, backend.Stamp{})
 	for i := range f.members {
 		began := time.Now()
-		first = f.replaced(t, i, complaint(first.Stamp, backend.Server{byte(i)}))
+		first = f.mustReplace(t, i, rejectedBy(first.Stamp, backend.Server{byte(i)}))
 		if took := time.Since(began); took > 500*time.Millisecond {
 			t.Errorf("member %d waited %v", i, took)
 		}
 	}
 }
 
-func pauseDoubles(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	e := f.fill(t, 0, backend.Stamp{})
-	e = f.replaced(t, 0, complaint(e.Stamp, x))
+func cooldownDoubles(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	e := f.mustFill(t, 0, backend.Stamp{})
+	e = f.mustReplace(t, 0, rejectedBy(e.Stamp, serverX))
 	for _, waited := range []time.Duration{backend.MinPace, 2 * backend.MinPace, 4 * backend.MinPace} {
-		pause(waited - time.Second)
-		f.paced(t, 0, complaint(e.Stamp, x))
-		pause(2 * time.Second)
-		e = f.replaced(t, 0, complaint(e.Stamp, x))
+		sleep(waited - time.Second)
+		f.mustHitCooldown(t, 0, rejectedBy(e.Stamp, serverX))
+		sleep(2 * time.Second)
+		e = f.mustReplace(t, 0, rejectedBy(e.Stamp, serverX))
 	}
 }
 
 // Rights that differ from study to study cost no more than renewal does.
-func doubtfulPause(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	refusals := 0
-	e := f.fill(t, 0, backend.Stamp{})
+func ambiguousCooldownGrows(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	replacements := 0
+	e := f.mustFill(t, 0, backend.Stamp{})
 	for range 600 {
-		want := complaint(e.Stamp, x)
+		want := rejectedBy(e.Stamp, serverX)
 		want.Refused.Doubtful = true
-		if next, err := f.ask(t, 0, want); err == nil {
+		if next, err := f.fillWant(t, 0, want); err == nil {
 			e = next
-			refusals++
+			replacements++
 		}
-		pause(time.Minute)
+		sleep(time.Minute)
 	}
-	if refusals > 16 { // 1, 2, 4, ... 64 minutes, then one an hour
-		t.Errorf("%d replacements in ten hours of a token of one", refusals)
+	if replacements > 16 { // 1, 2, 4, ... 64 minutes, then one an hour
+		t.Errorf("%d replacements in ten hours of a token of one", replacements)
 	}
 }
 
-func fleetRefusedAtOnce(t *testing.T, h Harness) {
-	f := h.fleet(t, 5)
-	first := f.rushAgreed(t, 1, backend.Stamp{})
-	f.idp.script(late())
+func fleetRejectedAtOnce(t *testing.T, h Harness) {
+	f := h.newFleet(t, 5)
+	first := f.mustFillConcurrently(t, 1, backend.Stamp{})
+	f.idp.setScript(grantAfterLatency())
 	done := make(chan error, len(f.members))
 	for i := range f.members {
 		go func() {
-			_, err := f.ask(t, i, complaint(first.Stamp, x))
+			_, err := f.fillWant(t, i, rejectedBy(first.Stamp, serverX))
 			done <- err
 		}()
 	}
@@ -364,65 +364,65 @@ func fleetRefusedAtOnce(t *testing.T, h Harness) {
 			t.Error(err)
 		}
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
-// told is what members have been told of a key.
-type told struct {
+// changeRecorder is what members have been told of a key.
+type changeRecorder struct {
 	mu    sync.Mutex
 	entry []backend.Entry
 	floor []uint64
 }
 
-func (f fleet) watch() *told {
-	seen := &told{entry: make([]backend.Entry, len(f.members)), floor: make([]uint64, len(f.members))}
+func (f testFleet) recordChanges() *changeRecorder {
+	changes := &changeRecorder{entry: make([]backend.Entry, len(f.members)), floor: make([]uint64, len(f.members))}
 	for i, b := range f.members {
 		b.Watch(func(_ string, c backend.Change) {
-			seen.mu.Lock()
-			defer seen.mu.Unlock()
-			if c.Entry.Newer(seen.entry[i].Stamp) {
-				seen.entry[i] = c.Entry
+			changes.mu.Lock()
+			defer changes.mu.Unlock()
+			if c.Entry.Newer(changes.entry[i].Stamp) {
+				changes.entry[i] = c.Entry
 			}
-			seen.floor[i] = max(seen.floor[i], c.Floor)
+			changes.floor[i] = max(changes.floor[i], c.Floor)
 		})
 	}
-	return seen
+	return changes
 }
 
-func (s *told) newest(i int) backend.Entry {
+func (s *changeRecorder) newestEntry(i int) backend.Entry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.entry[i]
 }
 
-func (s *told) highest(i int) uint64 {
+func (s *changeRecorder) highestFloor(i int) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.floor[i]
 }
 
 func membersLearn(t *testing.T, h Harness) {
-	f := h.fleet(t, 5)
-	seen := f.watch()
-	first := f.rushAgreed(t, 1, backend.Stamp{})
-	second := f.replaced(t, 3, complaint(first.Stamp, x))
+	f := h.newFleet(t, 5)
+	changes := f.recordChanges()
+	first := f.mustFillConcurrently(t, 1, backend.Stamp{})
+	second := f.mustReplace(t, 3, rejectedBy(first.Stamp, serverX))
 	for i := range f.members {
 		eventually(t, func() error {
-			if e := seen.newest(i); e.Stamp != second.Stamp {
+			if e := changes.newestEntry(i); e.Stamp != second.Stamp {
 				return fmt.Errorf("member %d has heard of %v, want %v", i, e.Stamp, second.Stamp)
 			}
 			return nil
 		})
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
-func pacedForAll(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	first := f.rushAgreed(t, 1, backend.Stamp{})
-	second := f.replaced(t, 0, complaint(first.Stamp, x))
+func cooldownAppliesToAllMembers(t *testing.T, h Harness) {
+	f := h.newFleet(t, 3)
+	first := f.mustFillConcurrently(t, 1, backend.Stamp{})
+	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
 	for i := range f.members {
-		f.paced(t, i, complaint(second.Stamp, x))
+		f.mustHitCooldown(t, i, rejectedBy(second.Stamp, serverX))
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }

@@ -12,75 +12,75 @@ import (
 var deleteCases = []testCase{
 	{name: "Delete_WhatIsUnderWayIsNotBornDead", run: deleteDuringAFill},
 	{name: "Delete_TheSameBytesAgainAreANewAcquisition", run: deleteThenRepeat},
-	{name: "Delete_TellsWhoeverWatches", run: deleteTells},
+	{name: "Delete_TellsWhoeverWatches", run: deleteNotifiesWatchers},
 	{name: "Delete_EndsWhatOthersHold", shared: true, run: deleteEndsOthers},
 	{name: "Clear_EndsWhatWasFilledElsewhere", shared: true, run: clearEndsOthers},
 }
 
 func deleteDuringAFill(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	b := f.members[0]
-	first := f.fill(t, 0, backend.Stamp{})
+	first := f.mustFill(t, 0, backend.Stamp{})
 	entered, release := make(chan struct{}), make(chan struct{})
-	f.idp.script(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
+	f.idp.setScript(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
 		close(entered)
 		<-release
 		return e, nil
 	})
 	got := make(chan backend.Entry, 1)
-	go func() { got <- f.fill(t, 0, first.Stamp) }()
+	go func() { got <- f.mustFill(t, 0, first.Stamp) }()
 	<-entered
 	if existed, err := b.Delete(t.Context(), key); !existed || err != nil {
 		t.Fatalf("delete returned %v and %v", existed, err)
 	}
 	close(release)
 	second := <-got
-	if e := held(t, b, key); e.Stamp != second.Stamp {
+	if e := mustGet(t, b, key); e.Stamp != second.Stamp {
 		t.Fatalf("holds %v, want %v", e.Stamp, second.Stamp)
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
 func deleteThenRepeat(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
 	if _, err := f.members[0].Delete(t.Context(), key); err != nil {
 		t.Fatal(err)
 	}
-	f.idp.script(repeat(first))
-	if e := f.fill(t, 0, backend.Stamp{}); e.ID != first.ID || e.Gen <= first.Gen {
+	f.idp.setScript(repeatToken(first))
+	if e := f.mustFill(t, 0, backend.Stamp{}); e.ID != first.ID || e.Gen <= first.Gen {
 		t.Fatalf("got %v, want the bytes of %v under a later generation", e.Stamp, first.Stamp)
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
-func deleteTells(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	seen := f.watch()
-	first := f.fill(t, 0, backend.Stamp{})
-	if e := seen.newest(0); e.Stamp != first.Stamp {
+func deleteNotifiesWatchers(t *testing.T, h Harness) {
+	f := h.newFleet(t, 1)
+	changes := f.recordChanges()
+	first := f.mustFill(t, 0, backend.Stamp{})
+	if e := changes.newestEntry(0); e.Stamp != first.Stamp {
 		t.Fatalf("told of %v, want %v", e.Stamp, first.Stamp)
 	}
 	if _, err := f.members[0].Delete(t.Context(), key); err != nil {
 		t.Fatal(err)
 	}
-	if floor := seen.highest(0); floor < first.Gen {
+	if floor := changes.highestFloor(0); floor < first.Gen {
 		t.Fatalf("told of the floor %d, want %d", floor, first.Gen)
 	}
 }
 
 // A member that holds nothing ends what others hold.
 func deleteEndsOthers(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	seen := f.watch()
-	first := f.rushAgreed(t, 1, backend.Stamp{})
+	f := h.newFleet(t, 3)
+	changes := f.recordChanges()
+	first := f.mustFillConcurrently(t, 1, backend.Stamp{})
 	if _, err := f.members[2].Delete(t.Context(), key); err != nil {
 		t.Fatal(err)
 	}
 	for i := range f.members {
 		eventually(t, func() error { return doesNotServe(t, f.members[i], first.ID) })
 		eventually(t, func() error {
-			if floor := seen.highest(i); floor < first.Gen {
+			if floor := changes.highestFloor(i); floor < first.Gen {
 				return fmt.Errorf("member %d has heard of the floor %d, want %d", i, floor, first.Gen)
 			}
 			return nil
@@ -89,8 +89,8 @@ func deleteEndsOthers(t *testing.T, h Harness) {
 }
 
 func clearEndsOthers(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	first := f.rushAgreed(t, 1, backend.Stamp{})
+	f := h.newFleet(t, 3)
+	first := f.mustFillConcurrently(t, 1, backend.Stamp{})
 	if err := f.members[1].Clear(t.Context()); err != nil {
 		t.Fatal(err)
 	}

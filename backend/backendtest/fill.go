@@ -22,7 +22,7 @@ var fillCases = []testCase{
 	{name: "Fill_ManyCallersOneAcquisition", run: manyCallersOneAcquisition},
 	{name: "Fill_LiveEntryCostsNoCall", run: liveEntryCostsNoCall},
 	{name: "Fill_KeepsTheFillsEntry", run: keepsTheFillsEntry},
-	{name: "Fill_LateComplainerAdoptsNewToken", run: lateComplainerAdopts},
+	{name: "Fill_LateComplainerAdoptsNewToken", run: lateCallerAdopts},
 	{name: "Fill_JoinedFlightOfAnOlderStaleIsNotEnough", run: joinedFlightIsNotEnough},
 	{name: "Fill_GenerationsGrow", run: generationsGrow},
 	{name: "Fill_RepeatedTokenKeepsItsID", run: repeatedTokenKeepsID},
@@ -34,11 +34,11 @@ var fillCases = []testCase{
 	{name: "Fill_ColdFleetOneAcquisition", shared: true, run: coldFleetOneAcquisition},
 	{name: "Fill_SameStaleOnEveryMemberOneAcquisition", shared: true, run: sameStaleOneAcquisition},
 	{name: "Fill_OtherMembersTokenCostsNoCall", shared: true, run: othersTokenCostsNoCall},
-	{name: "Fill_AnswerThatComesLateIsAToken", long: true, run: lateAnswerIsAToken},
+	{name: "Fill_AnswerThatComesLateIsAToken", long: true, run: lateResponseIsUsed},
 }
 
-// rush calls Fill n times at once on every member and returns what each got.
-func (f fleet) rush(t *testing.T, n int, stale backend.Stamp) ([]backend.Entry, []error) {
+// fillConcurrently calls Fill n times at once on every member and returns what each got.
+func (f testFleet) fillConcurrently(t *testing.T, n int, stale backend.Stamp) ([]backend.Entry, []error) {
 	t.Helper()
 	entries, errs := make([]backend.Entry, n*len(f.members)), make([]error, n*len(f.members))
 	var wg sync.WaitGroup
@@ -51,10 +51,10 @@ func (f fleet) rush(t *testing.T, n int, stale backend.Stamp) ([]backend.Entry, 
 	return entries, errs
 }
 
-// rushAgreed is rush where everybody must get the same acquisition.
-func (f fleet) rushAgreed(t *testing.T, n int, stale backend.Stamp) backend.Entry {
+// mustFillConcurrently is rush where everybody must get the same acquisition.
+func (f testFleet) mustFillConcurrently(t *testing.T, n int, stale backend.Stamp) backend.Entry {
 	t.Helper()
-	entries, errs := f.rush(t, n, stale)
+	entries, errs := f.fillConcurrently(t, n, stale)
 	if err := errors.Join(errs...); err != nil {
 		t.Fatalf("some of %d callers failed: %v", len(entries), err)
 	}
@@ -67,32 +67,32 @@ func (f fleet) rushAgreed(t *testing.T, n int, stale backend.Stamp) backend.Entr
 }
 
 func manyCallersOneAcquisition(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	f.idp.script(late())
-	f.rushAgreed(t, callers, backend.Stamp{})
-	f.calls(t, 1)
+	f := h.newFleet(t, 1)
+	f.idp.setScript(grantAfterLatency())
+	f.mustFillConcurrently(t, callers, backend.Stamp{})
+	f.wantCalls(t, 1)
 }
 
 func liveEntryCostsNoCall(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
 	for range 5 {
-		if e := f.fill(t, 0, backend.Stamp{}); e.Stamp != first.Stamp {
+		if e := f.mustFill(t, 0, backend.Stamp{}); e.Stamp != first.Stamp {
 			t.Fatalf("got %v, want %v", e.Stamp, first.Stamp)
 		}
 	}
-	f.calls(t, 1)
+	f.wantCalls(t, 1)
 }
 
 func keepsTheFillsEntry(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	var made backend.Entry
-	f.idp.script(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
+	f.idp.setScript(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
 		made = e
 		return e, nil
 	})
-	e := f.fill(t, 0, backend.Stamp{})
-	got := held(t, f.members[0], key)
+	e := f.mustFill(t, 0, backend.Stamp{})
+	got := mustGet(t, f.members[0], key)
 	if e.ID != made.ID || got.Stamp != e.Stamp {
 		t.Fatalf("fill made %v, Fill returned %v, Get %v", made.ID, e.Stamp, got.Stamp)
 	}
@@ -104,26 +104,26 @@ func keepsTheFillsEntry(t *testing.T, h Harness) {
 	}
 }
 
-func lateComplainerAdopts(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
+func lateCallerAdopts(t *testing.T, h Harness) {
+	f := h.newFleet(t, 3)
 	last := len(f.members) - 1
-	first := f.fill(t, 0, backend.Stamp{})
-	second := f.fill(t, 0, first.Stamp)
-	f.calls(t, 2)
-	if e := f.fill(t, last, first.Stamp); e.Stamp != second.Stamp {
+	first := f.mustFill(t, 0, backend.Stamp{})
+	second := f.mustFill(t, 0, first.Stamp)
+	f.wantCalls(t, 2)
+	if e := f.mustFill(t, last, first.Stamp); e.Stamp != second.Stamp {
 		t.Fatalf("who holds the first got %v, want %v", e.Stamp, second.Stamp)
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
 // 1. A caller that holds nothing starts a flight.
 // 2. It ends with an acquisition that a second caller already holds as stale.
 // 3. The second caller, who had joined, needs another acquisition.
 func joinedFlightIsNotEnough(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	b := f.members[0]
 	release, entered := make(chan struct{}), make(chan backend.Stamp, 1)
-	f.idp.script(func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error) {
+	f.idp.setScript(func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error) {
 		if call > 1 {
 			return e, nil
 		}
@@ -140,46 +140,46 @@ func joinedFlightIsNotEnough(t *testing.T, h Harness) {
 	var got backend.Entry
 	var err error
 	wg.Go(func() { got, err = b.Fill(t.Context(), key, backend.Want{Stale: stale}, f.idp.fillOf(key)) })
-	pause(step)
+	sleep(pollInterval)
 	close(release)
 	wg.Wait()
 	if err != nil || !got.Newer(stale) {
 		t.Fatalf("got %v and %v, want newer than %v", got.Stamp, err, stale)
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
 func generationsGrow(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
+	f := h.newFleet(t, 3)
 	var last backend.Entry
 	for i := range 6 {
-		e := f.fill(t, i%len(f.members), last.Stamp)
+		e := f.mustFill(t, i%len(f.members), last.Stamp)
 		if e.Gen <= last.Gen {
 			t.Fatalf("generation %d after %d", e.Gen, last.Gen)
 		}
 		last = e
 	}
-	f.calls(t, 6)
+	f.wantCalls(t, 6)
 }
 
 func repeatedTokenKeepsID(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	first := f.fill(t, 0, backend.Stamp{})
-	f.idp.script(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
+	f := h.newFleet(t, 1)
+	first := f.mustFill(t, 0, backend.Stamp{})
+	f.idp.setScript(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
 		e.ID = first.ID
 		return e, nil
 	})
-	second := f.fill(t, 0, first.Stamp)
-	if got := held(t, f.members[0], key); second.ID != first.ID || got.Stamp != second.Stamp {
+	second := f.mustFill(t, 0, first.Stamp)
+	if got := mustGet(t, f.members[0], key); second.ID != first.ID || got.Stamp != second.Stamp {
 		t.Fatalf("repeat of %v: Fill returned %v, Get %v", first.Stamp, second.Stamp, got.Stamp)
 	}
 }
 
 func callerWhoGivesUp(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	b := f.members[0]
 	entered, release := make(chan struct{}), make(chan struct{})
-	f.idp.script(func(ctx context.Context, _ int, e backend.Entry) (backend.Entry, error) {
+	f.idp.setScript(func(ctx context.Context, _ int, e backend.Entry) (backend.Entry, error) {
 		close(entered)
 		select {
 		case <-release:
@@ -200,35 +200,35 @@ func callerWhoGivesUp(t *testing.T, h Harness) {
 		t.Fatalf("who gave up got %v", err)
 	}
 	close(release)
-	f.fill(t, 0, backend.Stamp{})
-	f.calls(t, 1)
+	f.mustFill(t, 0, backend.Stamp{})
+	f.wantCalls(t, 1)
 }
 
 func cancelledCallerStartsNothing(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := f.members[0].Fill(ctx, key, backend.Want{}, f.idp.fillOf(key)); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v, want the context's error", err)
 	}
-	f.calls(t, 0)
+	f.wantCalls(t, 0)
 }
 
 func panicIsAnError(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	entered := make(chan struct{}, callers)
-	f.idp.script(func(context.Context, int, backend.Entry) (backend.Entry, error) {
+	f.idp.setScript(func(context.Context, int, backend.Entry) (backend.Entry, error) {
 		entered <- struct{}{}
-		pause(latency)
+		sleep(latency)
 		panic("a bug in the fill")
 	})
-	_, errs := f.rush(t, callers, backend.Stamp{})
+	_, errs := f.fillConcurrently(t, callers, backend.Stamp{})
 	for i, err := range errs {
 		if err == nil {
 			t.Fatalf("caller %d got an entry from a fill that panicked", i)
 		}
 	}
-	f.idp.script(grant)
+	f.idp.setScript(grantAtOnce)
 	eventually(t, func() error {
 		_, err := f.members[0].Fill(t.Context(), key, backend.Want{}, f.idp.fillOf(key))
 		return err
@@ -236,10 +236,10 @@ func panicIsAnError(t *testing.T, h Harness) {
 }
 
 func keysAreIndependent(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	b := f.members[0]
 	entered, release := make(chan struct{}), make(chan struct{})
-	f.idp.script(func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error) {
+	f.idp.setScript(func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error) {
 		if call > 1 {
 			return e, nil
 		}
@@ -271,14 +271,14 @@ func keysAreIndependent(t *testing.T, h Harness) {
 }
 
 func expiredIsAcquiredAgain(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
-	f.idp.script(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
+	f := h.newFleet(t, 1)
+	f.idp.setScript(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
 		e.TTL = 300 * time.Millisecond
 		return e, nil
 	})
-	first := f.fill(t, 0, backend.Stamp{})
+	first := f.mustFill(t, 0, backend.Stamp{})
 	eventually(t, func() error {
-		if e := f.fill(t, 0, backend.Stamp{}); e.ID == first.ID {
+		if e := f.mustFill(t, 0, backend.Stamp{}); e.ID == first.ID {
 			return fmt.Errorf("%v left of the first", e.TTL)
 		}
 		return nil
@@ -286,37 +286,37 @@ func expiredIsAcquiredAgain(t *testing.T, h Harness) {
 }
 
 func coldFleetOneAcquisition(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	f.idp.script(late())
-	f.rushAgreed(t, callers, backend.Stamp{})
-	f.calls(t, 1)
+	f := h.newFleet(t, 3)
+	f.idp.setScript(grantAfterLatency())
+	f.mustFillConcurrently(t, callers, backend.Stamp{})
+	f.wantCalls(t, 1)
 }
 
 func sameStaleOneAcquisition(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	first := f.rushAgreed(t, 5, backend.Stamp{})
-	f.idp.script(late())
-	if e := f.rushAgreed(t, 20, first.Stamp); !e.Newer(first.Stamp) {
+	f := h.newFleet(t, 3)
+	first := f.mustFillConcurrently(t, 5, backend.Stamp{})
+	f.idp.setScript(grantAfterLatency())
+	if e := f.mustFillConcurrently(t, 20, first.Stamp); !e.Newer(first.Stamp) {
 		t.Fatalf("%v is not newer than %v", e.Stamp, first.Stamp)
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
 func othersTokenCostsNoCall(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	first := f.fill(t, 0, backend.Stamp{})
+	f := h.newFleet(t, 3)
+	first := f.mustFill(t, 0, backend.Stamp{})
 	for i := range f.members {
-		if e := f.fill(t, i, backend.Stamp{}); e.Stamp != first.Stamp {
+		if e := f.mustFill(t, i, backend.Stamp{}); e.Stamp != first.Stamp {
 			t.Fatalf("member %d got %v, want %v", i, e.Stamp, first.Stamp)
 		}
 	}
-	f.calls(t, 1)
+	f.wantCalls(t, 1)
 }
 
-func lateAnswerIsAToken(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	f.idp.script(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
-		pause(backend.FlightBudget * 3 / 2)
+func lateResponseIsUsed(t *testing.T, h Harness) {
+	f := h.newFleet(t, 3)
+	f.idp.setScript(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
+		sleep(backend.FlightBudget * 3 / 2)
 		return e, nil
 	})
 	began := time.Now()
@@ -327,7 +327,7 @@ func lateAnswerIsAToken(t *testing.T, h Harness) {
 		t.Errorf("the first waited %v", took)
 	}
 	for i := range f.members {
-		f.fill(t, i, backend.Stamp{})
+		f.mustFill(t, i, backend.Stamp{})
 	}
-	f.calls(t, 1)
+	f.wantCalls(t, 1)
 }

@@ -9,7 +9,7 @@ import (
 	"orthanc-oauth/backend"
 )
 
-var lifeCases = []testCase{
+var closeCases = []testCase{
 	{name: "Close_IsIdempotentAndEndsService", run: closeEndsService},
 	{name: "Close_EndsFlightsInTime", run: closeEndsFlights},
 	{name: "Close_LeavesOthersServing", shared: true, run: closeLeavesOthers},
@@ -25,9 +25,9 @@ func closeNow(t testing.TB, b backend.Backend) {
 }
 
 func closeEndsService(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	b := f.members[0]
-	e := f.fill(t, 0, backend.Stamp{})
+	e := f.mustFill(t, 0, backend.Stamp{})
 	closeNow(t, b)
 	closeNow(t, b)
 	ctx := t.Context()
@@ -37,7 +37,7 @@ func closeEndsService(t *testing.T, h Harness) {
 	_, fill := b.Fill(ctx, key, backend.Want{}, f.idp.fillOf(key))
 	for name, err := range map[string]error{
 		"Get": get, "Delete": del, "Exists": exists, "Fill": fill,
-		"Set":     b.Set(ctx, key, sealed(1), lifetime),
+		"Set":     b.Set(ctx, key, sealedValue(1), lifetime),
 		"Clear":   b.Clear(ctx),
 		"Confirm": b.Confirm(ctx, key, e.Stamp, backend.Server{}),
 	} {
@@ -48,9 +48,9 @@ func closeEndsService(t *testing.T, h Harness) {
 }
 
 func closeEndsFlights(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	entered := make(chan struct{})
-	f.idp.script(func(ctx context.Context, _ int, _ backend.Entry) (backend.Entry, error) {
+	f.idp.setScript(func(ctx context.Context, _ int, _ backend.Entry) (backend.Entry, error) {
 		close(entered)
 		<-ctx.Done()
 		return backend.Entry{}, ctx.Err()
@@ -68,13 +68,13 @@ func closeEndsFlights(t *testing.T, h Harness) {
 }
 
 func closeLeavesOthers(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	first := f.rushAgreed(t, 1, backend.Stamp{})
+	f := h.newFleet(t, 3)
+	first := f.mustFillConcurrently(t, 1, backend.Stamp{})
 	closeNow(t, f.members[0])
 	for i := range f.members[1:] {
-		if e := f.fill(t, i+1, backend.Stamp{}); e.Stamp != first.Stamp {
+		if e := f.mustFill(t, i+1, backend.Stamp{}); e.Stamp != first.Stamp {
 			t.Fatalf("member %d got %v, want %v", i+1, e.Stamp, first.Stamp)
 		}
 	}
-	f.calls(t, 1)
+	f.wantCalls(t, 1)
 }

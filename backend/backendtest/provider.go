@@ -13,25 +13,25 @@ import (
 // lifetime is what an acquisition lives unless a script says otherwise.
 const lifetime = time.Hour
 
-// provider is a scripted identity provider. It counts what it is asked, over
+// scriptedProvider is a scripted identity provider. It counts what it is asked, over
 // all keys and members.
-type provider struct {
+type scriptedProvider struct {
 	mu      sync.Mutex
 	calls   int
 	running map[string]int
-	most    int // calls of one key at the same time
-	answer  func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error)
+	peak    int // calls of one key at the same time
+	respond func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error)
 }
 
-func newProvider() *provider {
-	return &provider{running: make(map[string]int), answer: grant}
+func newProvider() *scriptedProvider {
+	return &scriptedProvider{running: make(map[string]int), respond: grantAtOnce}
 }
 
-// grant answers at once.
-func grant(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) { return e, nil }
+// grantAtOnce answers at once.
+func grantAtOnce(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) { return e, nil }
 
-// late answers after latency, or fails with the flight's context.
-func late() func(context.Context, int, backend.Entry) (backend.Entry, error) {
+// grantAfterLatency answers after latency, or fails with the flight's context.
+func grantAfterLatency() func(context.Context, int, backend.Entry) (backend.Entry, error) {
 	return func(ctx context.Context, _ int, e backend.Entry) (backend.Entry, error) {
 		select {
 		case <-time.After(latency):
@@ -42,36 +42,36 @@ func late() func(context.Context, int, backend.Entry) (backend.Entry, error) {
 	}
 }
 
-// refuse answers no.
-func refuse(why backend.Refusal) func(context.Context, int, backend.Entry) (backend.Entry, error) {
+// refuseWith answers no.
+func refuseWith(refusal backend.Refusal) func(context.Context, int, backend.Entry) (backend.Entry, error) {
 	return func(context.Context, int, backend.Entry) (backend.Entry, error) {
-		return backend.Entry{}, &why
+		return backend.Entry{}, &refusal
 	}
 }
 
-// repeat answers with the bytes of an acquisition.
-func repeat(of backend.Entry) func(context.Context, int, backend.Entry) (backend.Entry, error) {
+// repeatToken answers with the bytes of an acquisition.
+func repeatToken(previous backend.Entry) func(context.Context, int, backend.Entry) (backend.Entry, error) {
 	return func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
-		e.ID = of.ID
+		e.ID = previous.ID
 		return e, nil
 	}
 }
 
-// script replaces the provider's behaviour.
-func (p *provider) script(answer func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error)) {
+// setScript replaces the provider's behaviour.
+func (p *scriptedProvider) setScript(respond func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.answer = answer
+	p.respond = respond
 }
 
 // fillOf returns the FillFunc of a key.
-func (p *provider) fillOf(key string) backend.FillFunc {
+func (p *scriptedProvider) fillOf(key string) backend.FillFunc {
 	return func(ctx context.Context) (backend.Seal, error) {
-		call, answer := p.enter(key)
-		defer p.leave(key)
-		e, err := answer(ctx, call, backend.Entry{
+		call, respond := p.beginCall(key)
+		defer p.endCall(key)
+		e, err := respond(ctx, call, backend.Entry{
 			Stamp: backend.Stamp{ID: backend.NewID()},
-			Value: sealed(call),
+			Value: sealedValue(call),
 			TTL:   lifetime,
 		})
 		if err != nil {
@@ -84,36 +84,36 @@ func (p *provider) fillOf(key string) backend.FillFunc {
 	}
 }
 
-func (p *provider) enter(key string) (int, func(context.Context, int, backend.Entry) (backend.Entry, error)) {
+func (p *scriptedProvider) beginCall(key string) (int, func(context.Context, int, backend.Entry) (backend.Entry, error)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.calls++
 	p.running[key]++
-	p.most = max(p.most, p.running[key])
-	return p.calls, p.answer
+	p.peak = max(p.peak, p.running[key])
+	return p.calls, p.respond
 }
 
-func (p *provider) leave(key string) {
+func (p *scriptedProvider) endCall(key string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.running[key]--
 }
 
-func (p *provider) count() int {
+func (p *scriptedProvider) callCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.calls
 }
 
-func (p *provider) atOnce() int {
+func (p *scriptedProvider) peakConcurrency() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.most
+	return p.peak
 }
 
-// sealed stands for a sealed value: every byte occurs, so that a backend that
+// sealedValue stands for a sealed value: every byte occurs, so that a backend that
 // interprets, trims or re-encodes values is found out.
-func sealed(n int) []byte {
+func sealedValue(n int) []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "acquisition %d ", n)
 	for i := range 512 {

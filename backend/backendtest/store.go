@@ -27,8 +27,8 @@ var storeCases = []testCase{
 	{name: "Clear_ReachesOtherMembers", shared: true, run: clearReachesOthers},
 }
 
-// held fails the test unless a member holds an entry, and returns it.
-func held(t testing.TB, b backend.Backend, key string) backend.Entry {
+// mustGet fails the test unless a member holds an entry, and returns it.
+func mustGet(t testing.TB, b backend.Backend, key string) backend.Entry {
 	t.Helper()
 	e, err := b.Get(t.Context(), key)
 	if err != nil {
@@ -37,15 +37,15 @@ func held(t testing.TB, b backend.Backend, key string) backend.Entry {
 	return e
 }
 
-// missing fails the test unless Get is a miss and Exists agrees.
-func missing(t testing.TB, b backend.Backend, key string) {
+// wantMiss fails the test unless Get is a miss and Exists agrees.
+func wantMiss(t testing.TB, b backend.Backend, key string) {
 	t.Helper()
-	if err := isMissing(t, b, key); err != nil {
+	if err := checkMiss(t, b, key); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func isMissing(t testing.TB, b backend.Backend, key string) error {
+func checkMiss(t testing.TB, b backend.Backend, key string) error {
 	switch e, err := b.Get(t.Context(), key); {
 	case err == nil:
 		return fmt.Errorf("get returned %v, want ErrMiss", e.Stamp)
@@ -59,7 +59,7 @@ func isMissing(t testing.TB, b backend.Backend, key string) error {
 	return err
 }
 
-func set(t testing.TB, b backend.Backend, key string, value []byte, ttl time.Duration) {
+func mustSet(t testing.TB, b backend.Backend, key string, value []byte, ttl time.Duration) {
 	t.Helper()
 	if err := b.Set(t.Context(), key, value, ttl); err != nil {
 		t.Fatalf("set: %v", err)
@@ -67,18 +67,18 @@ func set(t testing.TB, b backend.Backend, key string, value []byte, ttl time.Dur
 }
 
 func emptyIsAMiss(t *testing.T, h Harness) {
-	b := h.one(t)
-	missing(t, b, key)
+	b := h.newMember(t)
+	wantMiss(t, b, key)
 	if existed, err := b.Delete(t.Context(), key); existed || err != nil {
 		t.Fatalf("delete of nothing returned %v and %v", existed, err)
 	}
 }
 
 func setGetReturnsTheVeryBytes(t *testing.T, h Harness) {
-	b := h.one(t)
-	for i, value := range [][]byte{sealed(1), {0}, []byte("\r\n"), bytes.Repeat([]byte{0xff}, backend.MaxValue)} {
-		set(t, b, keyOf(i), value, lifetime)
-		if e := held(t, b, keyOf(i)); !bytes.Equal(e.Value, value) {
+	b := h.newMember(t)
+	for i, value := range [][]byte{sealedValue(1), {0}, []byte("\r\n"), bytes.Repeat([]byte{0xff}, backend.MaxValue)} {
+		mustSet(t, b, keyOf(i), value, lifetime)
+		if e := mustGet(t, b, keyOf(i)); !bytes.Equal(e.Value, value) {
 			t.Fatalf("value %d of %d bytes came back as %d other bytes", i, len(value), len(e.Value))
 		}
 		if ok, err := b.Exists(t.Context(), keyOf(i)); !ok || err != nil {
@@ -88,45 +88,45 @@ func setGetReturnsTheVeryBytes(t *testing.T, h Harness) {
 }
 
 func setReplaces(t *testing.T, h Harness) {
-	b := h.one(t)
-	set(t, b, key, sealed(1), lifetime)
-	first := held(t, b, key)
-	set(t, b, key, sealed(2), lifetime)
-	second := held(t, b, key)
+	b := h.newMember(t)
+	mustSet(t, b, key, sealedValue(1), lifetime)
+	first := mustGet(t, b, key)
+	mustSet(t, b, key, sealedValue(2), lifetime)
+	second := mustGet(t, b, key)
 	if !second.Newer(first.Stamp) || second.ID == first.ID {
 		t.Fatalf("%v does not follow %v", second.Stamp, first.Stamp)
 	}
-	if !bytes.Equal(second.Value, sealed(2)) {
+	if !bytes.Equal(second.Value, sealedValue(2)) {
 		t.Fatal("the first value is still served")
 	}
 }
 
 func setRefuses(t *testing.T, h Harness) {
-	b := h.one(t)
-	set(t, b, key, sealed(1), lifetime)
+	b := h.newMember(t)
+	mustSet(t, b, key, sealedValue(1), lifetime)
 	for name, err := range map[string]error{
 		"oversized": b.Set(t.Context(), key, make([]byte, backend.MaxValue+1), lifetime),
-		"expired":   b.Set(t.Context(), key, sealed(2), 0),
-		"immortal":  b.Set(t.Context(), key, sealed(2), backend.MaxTTL+time.Second),
+		"expired":   b.Set(t.Context(), key, sealedValue(2), 0),
+		"immortal":  b.Set(t.Context(), key, sealedValue(2), backend.MaxTTL+time.Second),
 	} {
 		if err == nil {
 			t.Errorf("%s value was accepted", name)
 		}
 	}
-	if e := held(t, b, key); !bytes.Equal(e.Value, sealed(1)) {
+	if e := mustGet(t, b, key); !bytes.Equal(e.Value, sealedValue(1)) {
 		t.Fatal("a refused value displaced the one held")
 	}
 }
 
 func remainingTimeFalls(t *testing.T, h Harness) {
-	b := h.one(t)
-	set(t, b, key, sealed(1), lifetime)
-	last := held(t, b, key).TTL
-	if last > lifetime || last < lifetime-patience {
+	b := h.newMember(t)
+	mustSet(t, b, key, sealedValue(1), lifetime)
+	last := mustGet(t, b, key).TTL
+	if last > lifetime || last < lifetime-eventuallyTimeout {
 		t.Fatalf("%v left of %v", last, lifetime)
 	}
 	eventually(t, func() error {
-		if ttl := held(t, b, key).TTL; ttl >= last {
+		if ttl := mustGet(t, b, key).TTL; ttl >= last {
 			return fmt.Errorf("%v left, as before", ttl)
 		}
 		return nil
@@ -134,54 +134,54 @@ func remainingTimeFalls(t *testing.T, h Harness) {
 }
 
 func expiredIsAMiss(t *testing.T, h Harness) {
-	b := h.one(t)
-	set(t, b, key, sealed(1), 300*time.Millisecond)
-	set(t, b, keyOf(1), sealed(1), lifetime)
-	eventually(t, func() error { return isMissing(t, b, key) })
-	held(t, b, keyOf(1))
+	b := h.newMember(t)
+	mustSet(t, b, key, sealedValue(1), 300*time.Millisecond)
+	mustSet(t, b, keyOf(1), sealedValue(1), lifetime)
+	eventually(t, func() error { return checkMiss(t, b, key) })
+	mustGet(t, b, keyOf(1))
 }
 
 func agesByTheWholeTime(t *testing.T, h Harness) {
-	b := h.one(t)
-	set(t, b, key, sealed(1), lifetime)
-	pause(lifetime - time.Minute)
-	if left := held(t, b, key).TTL; left > time.Minute {
+	b := h.newMember(t)
+	mustSet(t, b, key, sealedValue(1), lifetime)
+	sleep(lifetime - time.Minute)
+	if left := mustGet(t, b, key).TTL; left > time.Minute {
 		t.Fatalf("%v left a minute before the end", left)
 	}
-	pause(time.Minute)
-	missing(t, b, key)
+	sleep(time.Minute)
+	wantMiss(t, b, key)
 }
 
 func deleteEnds(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	b := f.members[0]
-	first := f.fill(t, 0, backend.Stamp{})
+	first := f.mustFill(t, 0, backend.Stamp{})
 	if existed, err := b.Delete(t.Context(), key); !existed || err != nil {
 		t.Fatalf("delete returned %v and %v", existed, err)
 	}
-	missing(t, b, key)
+	wantMiss(t, b, key)
 	if existed, err := b.Delete(t.Context(), key); existed || err != nil {
 		t.Fatalf("second delete returned %v and %v", existed, err)
 	}
-	if e := f.fill(t, 0, backend.Stamp{}); e.ID == first.ID {
+	if e := f.mustFill(t, 0, backend.Stamp{}); e.ID == first.ID {
 		t.Fatal("what was deleted is served again")
 	}
-	f.calls(t, 2)
+	f.wantCalls(t, 2)
 }
 
 // Whoever sees an entry first may delete it before the flight that brought it has
 // ended. Who fills then must not be given it by that flight.
 func deleteEndsAFlight(t *testing.T, h Harness) {
-	f := h.fleet(t, 1)
+	f := h.newFleet(t, 1)
 	b := f.members[0]
 	for range 300 {
 		var flight sync.WaitGroup
 		flight.Go(func() { _, _ = b.Fill(t.Context(), key, backend.Want{}, f.idp.fillOf(key)) })
-		first := firstSight(t, b)
+		first := awaitEntry(t, b)
 		if _, err := b.Delete(t.Context(), key); err != nil {
 			t.Fatal(err)
 		}
-		if e := f.fill(t, 0, backend.Stamp{}); e.ID == first.ID {
+		if e := f.mustFill(t, 0, backend.Stamp{}); e.ID == first.ID {
 			t.Fatal("what was deleted is served again")
 		}
 		flight.Wait()
@@ -191,8 +191,8 @@ func deleteEndsAFlight(t *testing.T, h Harness) {
 	}
 }
 
-// firstSight returns an entry as soon as a member holds one.
-func firstSight(t testing.TB, b backend.Backend) backend.Entry {
+// awaitEntry returns an entry as soon as a member holds one.
+func awaitEntry(t testing.TB, b backend.Backend) backend.Entry {
 	t.Helper()
 	for i := 1; ; i++ {
 		e, err := b.Get(t.Context(), key)
@@ -209,45 +209,45 @@ func firstSight(t testing.TB, b backend.Backend) backend.Entry {
 }
 
 func clearEndsEveryKey(t *testing.T, h Harness) {
-	b := h.one(t)
+	b := h.newMember(t)
 	const keys = 20
 	for i := range keys {
-		set(t, b, keyOf(i), sealed(i), lifetime)
+		mustSet(t, b, keyOf(i), sealedValue(i), lifetime)
 	}
 	if err := b.Clear(t.Context()); err != nil {
 		t.Fatalf("clear: %v", err)
 	}
 	for i := range keys {
-		missing(t, b, keyOf(i))
+		wantMiss(t, b, keyOf(i))
 	}
-	set(t, b, key, sealed(1), lifetime)
-	held(t, b, key)
+	mustSet(t, b, key, sealedValue(1), lifetime)
+	mustGet(t, b, key)
 }
 
 func setIsSeenByOthers(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	set(t, f.members[0], key, sealed(0), lifetime)
-	first := held(t, f.members[0], key)
+	f := h.newFleet(t, 3)
+	mustSet(t, f.members[0], key, sealedValue(0), lifetime)
+	first := mustGet(t, f.members[0], key)
 	for i := range f.members {
-		if e := f.fill(t, i, backend.Stamp{}); e.Stamp != first.Stamp || !bytes.Equal(e.Value, sealed(0)) {
+		if e := f.mustFill(t, i, backend.Stamp{}); e.Stamp != first.Stamp || !bytes.Equal(e.Value, sealedValue(0)) {
 			t.Fatalf("member %d has %v, want %v", i, e.Stamp, first.Stamp)
 		}
 	}
-	f.calls(t, 0)
+	f.wantCalls(t, 0)
 }
 
 func clearReachesOthers(t *testing.T, h Harness) {
-	f := h.fleet(t, 3)
-	first := f.fill(t, 0, backend.Stamp{})
+	f := h.newFleet(t, 3)
+	first := f.mustFill(t, 0, backend.Stamp{})
 	// By Get, since a Fill that is served by a copy on its way leaves a question at
 	// another member, which may fill again where it arrives after Clear.
 	for i := range f.members {
-		held(t, f.members[i], key)
+		mustGet(t, f.members[i], key)
 	}
 	if err := f.members[1].Clear(t.Context()); err != nil {
 		t.Fatalf("clear: %v", err)
 	}
-	missing(t, f.members[1], key)
+	wantMiss(t, f.members[1], key)
 	for i := range f.members {
 		eventually(t, func() error { return doesNotServe(t, f.members[i], first.ID) })
 	}

@@ -44,17 +44,17 @@ type testCase struct {
 
 // Run runs the whole suite as subtests of t.
 func Run(t *testing.T, h Harness) {
-	for _, cases := range [][]testCase{storeCases, fillCases, refusalCases, complaintCases, deleteCases, lifeCases} {
+	for _, cases := range [][]testCase{storeCases, fillCases, refusalCases, rejectionCases, deleteCases, closeCases} {
 		for _, c := range cases {
 			if c.shared && !h.Shared || c.long && !h.Bubble {
 				continue
 			}
-			t.Run(c.name, func(t *testing.T) { h.run(t, c) })
+			t.Run(c.name, func(t *testing.T) { h.runCase(t, c) })
 		}
 	}
 }
 
-func (h Harness) run(t *testing.T, c testCase) {
+func (h Harness) runCase(t *testing.T, c testCase) {
 	if !h.Bubble {
 		c.run(t, h)
 		return
@@ -63,13 +63,13 @@ func (h Harness) run(t *testing.T, c testCase) {
 }
 
 // A fleet is some members and the one provider they all ask.
-type fleet struct {
+type testFleet struct {
 	members []backend.Backend
-	idp     *provider
+	idp     *scriptedProvider
 }
 
-// fleet returns n members, or one where the backend is not shared.
-func (h Harness) fleet(t testing.TB, n int) fleet {
+// newFleet returns n members, or one where the backend is not shared.
+func (h Harness) newFleet(t testing.TB, n int) testFleet {
 	t.Helper()
 	if !h.Shared {
 		n = 1
@@ -78,13 +78,13 @@ func (h Harness) fleet(t testing.TB, n int) fleet {
 	resolve := func(int) backend.Resolver {
 		return func(key string) (backend.FillFunc, bool) { return idp.fillOf(key), true }
 	}
-	return fleet{members: h.Fleet(t, n, resolve), idp: idp}
+	return testFleet{members: h.Fleet(t, n, resolve), idp: idp}
 }
 
-// one returns the member of a fleet of one.
-func (h Harness) one(t testing.TB) backend.Backend {
+// newMember returns the member of a fleet of one.
+func (h Harness) newMember(t testing.TB) backend.Backend {
 	t.Helper()
-	return h.fleet(t, 1).members[0]
+	return h.newFleet(t, 1).members[0]
 }
 
 // Keys returns all keys that the suite uses, and some more, for backends that are
@@ -102,8 +102,8 @@ func keyOf(n int) string { return fmt.Sprintf("%016x%048x", 0x5eed0000+n, 0) }
 
 var key = keyOf(0)
 
-// fill calls Fill with the provider and fails the test on an error.
-func (f fleet) fill(t testing.TB, member int, stale backend.Stamp) backend.Entry {
+// mustFill calls Fill with the provider and fails the test on an error.
+func (f testFleet) mustFill(t testing.TB, member int, stale backend.Stamp) backend.Entry {
 	t.Helper()
 	e, err := f.members[member].Fill(t.Context(), key, backend.Want{Stale: stale}, f.idp.fillOf(key))
 	if err != nil {
@@ -118,37 +118,37 @@ func (f fleet) fill(t testing.TB, member int, stale backend.Stamp) backend.Entry
 	return e
 }
 
-// calls fails the test unless the provider was asked want times.
-func (f fleet) calls(t testing.TB, want int) {
+// wantCalls fails the test unless the provider was asked want times.
+func (f testFleet) wantCalls(t testing.TB, want int) {
 	t.Helper()
-	if got := f.idp.count(); got != want {
+	if got := f.idp.callCount(); got != want {
 		t.Fatalf("%d calls to the provider, want %d", got, want)
 	}
-	if most := f.idp.atOnce(); most > 1 {
-		t.Fatalf("%d calls to the provider for one key at the same time", most)
+	if peak := f.idp.peakConcurrency(); peak > 1 {
+		t.Fatalf("%d calls to the provider for one key at the same time", peak)
 	}
 }
 
 const (
-	patience = 10 * time.Second // real waits end long before
-	step     = 20 * time.Millisecond
+	eventuallyTimeout = 10 * time.Second // real waits end long before
+	pollInterval      = 20 * time.Millisecond
 )
 
 // eventually repeats check until it succeeds, and fails with its last error.
 func eventually(t testing.TB, check func() error) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(eventuallyTimeout)
 	for {
 		err := check()
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("still after %v: %v", patience, err)
+			t.Fatalf("still after %v: %v", eventuallyTimeout, err)
 		}
-		pause(step)
+		sleep(pollInterval)
 	}
 }
 
-// pause waits for d, virtual inside a bubble.
-func pause(d time.Duration) { <-time.After(d) }
+// sleep waits for d, virtual inside a bubble.
+func sleep(d time.Duration) { <-time.After(d) }

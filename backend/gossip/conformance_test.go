@@ -32,7 +32,7 @@ func contractFleet(t testing.TB, n int, resolve func(int) backend.Resolver) []ba
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := m.Serve(keys, configured{resolve: resolve(i)}); err != nil {
+		if err := m.Serve(keys, resolverCredentials{resolve: resolve(i)}); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { closeMember(m) })
@@ -47,13 +47,13 @@ func contractFleet(t testing.TB, n int, resolve func(int) backend.Resolver) []ba
 	return members
 }
 
-// configured is a process that fills as the suite says.
-type configured struct {
-	process
+// resolverCredentials is a process that fills as the suite says.
+type resolverCredentials struct {
+	fakeCredentials
 	resolve backend.Resolver
 }
 
-func (c configured) Resolve(key string) (backend.FillFunc, bool) { return c.resolve(key) }
+func (c resolverCredentials) Resolve(key string) (backend.FillFunc, bool) { return c.resolve(key) }
 
 func closeMember(m *Member) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)

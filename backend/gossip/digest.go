@@ -22,21 +22,21 @@ import (
 // by request, and judges what arrives. Nobody asks about a complaint, so that proves
 // itself: its MAC is over what lies between the prefix and it.
 const (
-	recEntry   = 'E'
-	recFloor   = 'F'
-	recBackoff = 'B'
-	recRefused = 'C'
-	codeLen    = 8
-	proofLen   = 8
-	// maxDigest bounds what push/pull carries (protocol.md, Digests).
-	maxDigest = 64 << 10
+	recEntry     = 'E'
+	recFloor     = 'F'
+	recBackoff   = 'B'
+	recRejection = 'C'
+	codeLen      = 8
+	proofLen     = 8
+	// maxDigestSize bounds what push/pull carries (protocol.md, Digests).
+	maxDigestSize = 64 << 10
 )
 
-// prefix is the first 8 bytes of a key. Eight bytes name one of the few keys a
+// keyPrefix is the first 8 bytes of a key. Eight bytes name one of the few keys a
 // fleet has without telling a reader the key.
-type prefix [8]byte
+type keyPrefix [8]byte
 
-func prefixOf(key string) (p prefix, ok bool) {
+func prefixOf(key string) (p keyPrefix, ok bool) {
 	if !backend.IsKey(key) {
 		return p, false
 	}
@@ -44,14 +44,14 @@ func prefixOf(key string) (p prefix, ok bool) {
 	return p, err == nil
 }
 
-type record struct {
-	kind   byte
-	prefix prefix
-	stamp  backend.Stamp  // 'E', 'C'; 'F' uses its Gen
-	server backend.Server // 'C'
-	left   time.Duration
-	code   string         // 'B'
-	proof  [proofLen]byte // 'C'
+type digestRecord struct {
+	kind      byte
+	prefix    keyPrefix
+	stamp     backend.Stamp  // 'E', 'C'; 'F' uses its Gen
+	server    backend.Server // 'C'
+	remaining time.Duration
+	code      string         // 'B'
+	proof     [proofLen]byte // 'C'
 }
 
 func beginDigest(id string) []byte {
@@ -62,19 +62,19 @@ func appendMillis(b []byte, d time.Duration) []byte {
 	return binary.BigEndian.AppendUint32(b, uint32(max(0, d.Milliseconds()))) //nolint:gosec // lifetimes are at most a day
 }
 
-func (r record) append(b []byte) []byte {
+func (r digestRecord) appendTo(b []byte) []byte {
 	b = append(append(b, r.kind), r.prefix[:]...)
 	switch r.kind {
-	case recEntry, recRefused:
+	case recEntry, recRejection:
 		b = binary.BigEndian.AppendUint64(b, r.stamp.Gen)
 		b = append(b, r.stamp.ID[:]...)
 	case recFloor:
 		b = binary.BigEndian.AppendUint64(b, r.stamp.Gen)
 	}
-	if r.kind == recRefused {
+	if r.kind == recRejection {
 		return append(append(b, r.server[:]...), r.proof[:]...)
 	}
-	b = appendMillis(b, r.left)
+	b = appendMillis(b, r.remaining)
 	if r.kind == recBackoff {
 		var code [codeLen]byte
 		copy(code[:], r.code)
@@ -85,9 +85,9 @@ func (r record) append(b []byte) []byte {
 
 // parseDigest returns the sender's id and the records. Records of a kind that
 // this version does not know end the message: their length is not known.
-func parseDigest(b []byte) (from string, out []record, err error) {
-	if len(b) < 2 || len(b) > maxDigest || len(b) < 2+int(b[1]) {
-		return "", nil, fmt.Errorf("%w: digest of %d bytes", errWire, len(b))
+func parseDigest(b []byte) (from string, out []digestRecord, err error) {
+	if len(b) < 2 || len(b) > maxDigestSize || len(b) < 2+int(b[1]) {
+		return "", nil, fmt.Errorf("%w: digest of %d bytes", errMalformed, len(b))
 	}
 	from, b = string(b[2:2+int(b[1])]), b[2+int(b[1]):]
 	for len(b) > 0 {
@@ -101,25 +101,25 @@ func parseDigest(b []byte) (from string, out []record, err error) {
 }
 
 var recordLen = map[byte]int{
-	recEntry:   1 + 8 + 8 + 16 + 4,
-	recFloor:   1 + 8 + 8 + 4,
-	recRefused: 1 + 8 + 8 + 16 + 8 + proofLen,
-	recBackoff: 1 + 8 + 4 + codeLen,
+	recEntry:     1 + 8 + 8 + 16 + 4,
+	recFloor:     1 + 8 + 8 + 4,
+	recRejection: 1 + 8 + 8 + 16 + 8 + proofLen,
+	recBackoff:   1 + 8 + 4 + codeLen,
 }
 
-func parseRecord(b []byte) (r record, rest []byte, err error) {
+func parseRecord(b []byte) (r digestRecord, rest []byte, err error) {
 	n, known := recordLen[b[0]]
 	if !known {
-		return record{}, nil, nil
+		return digestRecord{}, nil, nil
 	}
 	if len(b) < n {
-		return record{}, nil, fmt.Errorf("%w: digest cut off", errWire)
+		return digestRecord{}, nil, fmt.Errorf("%w: digest cut off", errMalformed)
 	}
 	r.kind = b[0]
 	copy(r.prefix[:], b[1:9])
 	f := b[9:n]
 	switch r.kind {
-	case recEntry, recRefused:
+	case recEntry, recRejection:
 		r.stamp.Gen = binary.BigEndian.Uint64(f)
 		copy(r.stamp.ID[:], f[8:24])
 		f = f[24:]
@@ -127,16 +127,16 @@ func parseRecord(b []byte) (r record, rest []byte, err error) {
 		r.stamp.Gen = binary.BigEndian.Uint64(f)
 		f = f[8:]
 	}
-	if r.kind == recRefused {
+	if r.kind == recRejection {
 		copy(r.server[:], f)
 		copy(r.proof[:], f[8:])
 		return r, b[n:], nil
 	}
-	r.left = min(time.Duration(binary.BigEndian.Uint32(f))*time.Millisecond, backend.MaxTTL)
+	r.remaining = min(time.Duration(binary.BigEndian.Uint32(f))*time.Millisecond, backend.MaxTTL)
 	if r.kind == recBackoff {
 		r.code = trimZeros(f[4:])
 		if !backend.IsCode(r.code) {
-			return record{}, nil, fmt.Errorf("%w: code", errWire)
+			return digestRecord{}, nil, fmt.Errorf("%w: code", errMalformed)
 		}
 	}
 	return r, b[n:], nil

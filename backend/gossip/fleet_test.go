@@ -25,30 +25,32 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// provider is what the fleet's fills ask: it holds the truth about how often it
+// fakeProvider is what the fleet's fills ask: it holds the truth about how often it
 // was asked.
-type provider struct {
-	mu      sync.Mutex
-	calls   int
-	flying  int
-	most    int // calls under way at once
-	latency time.Duration
-	life    time.Duration
-	refuse  func(node int) error
-	repeat  backend.ID // of the bytes that it grants, new ones each time when zero
+type fakeProvider struct {
+	mu          sync.Mutex
+	calls       int
+	inFlight    int
+	maxInFlight int // calls under way at once
+	latency     time.Duration
+	lifetime    time.Duration
+	refuse      func(node int) error
+	fixedID     backend.ID // of the bytes that it grants, new ones each time when zero
 }
 
-func newProvider() *provider { return &provider{latency: 100 * time.Millisecond, life: time.Hour} }
+func newFakeProvider() *fakeProvider {
+	return &fakeProvider{latency: 100 * time.Millisecond, lifetime: time.Hour}
+}
 
-func (p *provider) fill(node int) backend.FillFunc {
+func (p *fakeProvider) fillFor(node int) backend.FillFunc {
 	return func(ctx context.Context) (backend.Seal, error) {
 		p.mu.Lock()
 		p.calls++
-		p.flying++
-		p.most = max(p.most, p.flying)
-		n, latency, ttl, refuse, repeat := p.calls, p.latency, p.life, p.refuse, p.repeat
+		p.inFlight++
+		p.maxInFlight = max(p.maxInFlight, p.inFlight)
+		n, latency, ttl, refuse, repeat := p.calls, p.latency, p.lifetime, p.refuse, p.fixedID
 		p.mu.Unlock()
-		defer func() { p.mu.Lock(); p.flying--; p.mu.Unlock() }()
+		defer func() { p.mu.Lock(); p.inFlight--; p.mu.Unlock() }()
 		taskgroup.Sleep(ctx, latency)
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -72,12 +74,12 @@ func (p *provider) fill(node int) backend.FillFunc {
 	}
 }
 
-func (p *provider) set(f func(p *provider)) { p.mu.Lock(); defer p.mu.Unlock(); f(p) }
+func (p *fakeProvider) configure(f func(p *fakeProvider)) { p.mu.Lock(); defer p.mu.Unlock(); f(p) }
 
-func (p *provider) count() int { p.mu.Lock(); defer p.mu.Unlock(); return p.calls }
+func (p *fakeProvider) callCount() int { p.mu.Lock(); defer p.mu.Unlock(); return p.calls }
 
-// node is one member of a test's fleet.
-type node struct {
+// testNode is one member of a test's fleet.
+type testNode struct {
 	host    *memnet.Host
 	cluster *cluster.Cluster
 	gossip  *Gossip
@@ -88,16 +90,18 @@ type node struct {
 
 // ServeHTTP passes a peer's request to the node, through whatever a test put
 // before it.
-func (n *node) ServeHTTP(w http.ResponseWriter, r *http.Request) { (*n.handler.Load()).ServeHTTP(w, r) }
+func (n *testNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	(*n.handler.Load()).ServeHTTP(w, r)
+}
 
-func (n *node) swap(wrap func(http.Handler) http.Handler) {
+func (n *testNode) wrapHandler(wrap func(http.Handler) http.Handler) {
 	h := wrap(*n.handler.Load())
 	n.handler.Store(&h)
 }
 
-// before does something before the node answers requests of one operation.
-func (n *node) before(op string, act func()) {
-	n.swap(func(next http.Handler) http.Handler {
+// beforeOp does something before the node answers requests of one operation.
+func (n *testNode) beforeOp(op string, act func()) {
+	n.wrapHandler(func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == op {
 				act()
@@ -107,30 +111,32 @@ func (n *node) before(op string, act func()) {
 	})
 }
 
-func (n *node) serve(by backend.Credentials, keys ...string) { _ = n.gossip.Serve(keys, by) }
-
-func (n *node) get(ctx context.Context, stale backend.Stamp) (backend.Entry, error) {
-	return n.ask(ctx, backend.Want{Stale: stale})
+func (n *testNode) serveKeys(credentials backend.Credentials, keys ...string) {
+	_ = n.gossip.Serve(keys, credentials)
 }
 
-func (n *node) ask(ctx context.Context, want backend.Want) (backend.Entry, error) {
+func (n *testNode) fillNewerThan(ctx context.Context, stale backend.Stamp) (backend.Entry, error) {
+	return n.fillWant(ctx, backend.Want{Stale: stale})
+}
+
+func (n *testNode) fillWant(ctx context.Context, want backend.Want) (backend.Entry, error) {
 	return n.gossip.Fill(ctx, testKey, want, n.fill)
 }
 
 // The servers that complain.
-var x, y = backend.Server{'x'}, backend.Server{'y'}
+var serverX, serverY = backend.Server{'x'}, backend.Server{'y'}
 
-// complaint is the question of a caller whose token a server refused that had
+// rejectedBy is the question of a caller whose token a server refused that had
 // taken it.
-func complaint(stale backend.Stamp, server backend.Server) backend.Want {
+func rejectedBy(stale backend.Stamp, server backend.Server) backend.Want {
 	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server, Accepted: true}}
 }
 
-type fleet struct {
+type testFleet struct {
 	t     *testing.T
 	net   *memnet.Net
-	idp   *provider
-	nodes []*node
+	idp   *fakeProvider
+	nodes []*testNode
 	peers []string
 }
 
@@ -147,38 +153,38 @@ func testMAC(key string, fields ...string) []byte {
 	return mac.Sum(nil)
 }
 
-// process is what a test's node serves with.
-type process struct {
-	fill backend.FillFunc // none: it does not know the key
-	vet  error            // what it says of every entry
+// fakeCredentials is what a test's node serves with.
+type fakeCredentials struct {
+	fill        backend.FillFunc // none: it does not know the key
+	validateErr error            // what it says of every entry
 }
 
-func (p process) Resolve(string) (backend.FillFunc, bool) { return p.fill, p.fill != nil }
-func (p process) Vet(string, backend.Entry) error         { return p.vet }
-func (process) MAC(key string, fields ...string) []byte   { return testMAC(key, fields...) }
-func (process) Tell(string) []byte                        { return []byte("told") }
-func (process) Hear(string, []byte)                       {}
+func (p fakeCredentials) Resolve(string) (backend.FillFunc, bool) { return p.fill, p.fill != nil }
+func (p fakeCredentials) Vet(string, backend.Entry) error         { return p.validateErr }
+func (fakeCredentials) MAC(key string, fields ...string) []byte   { return testMAC(key, fields...) }
+func (fakeCredentials) Tell(string) []byte                        { return []byte("told") }
+func (fakeCredentials) Hear(string, []byte)                       {}
 
 const testKey = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff"
 
 var testSecret = []byte("0123456789abcdef0123456789abcdef")
 
 // inFleet runs a story in a bubble with n nodes that know each other.
-func inFleet(t *testing.T, n int, story func(t *testing.T, f *fleet)) {
+func inFleet(t *testing.T, n int, scenario func(t *testing.T, f *testFleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, n)
 		defer f.stop()
 		for range n {
-			f.start()
+			f.startNode()
 		}
-		f.settle(n)
-		story(t, f)
+		f.awaitMembers(n)
+		scenario(t, f)
 	})
 }
 
-func newFleet(t *testing.T, n int) *fleet {
-	f := &fleet{t: t, net: memnet.New(1), idp: newProvider()}
+func newFleet(t *testing.T, n int) *testFleet {
+	f := &testFleet{t: t, net: memnet.New(1), idp: newFakeProvider()}
 	for i := range min(n, 3) {
 		f.peers = append(f.peers, addrOf(i))
 	}
@@ -187,10 +193,10 @@ func newFleet(t *testing.T, n int) *fleet {
 
 func addrOf(i int) string { return fmt.Sprintf("10.0.0.%d", i+1) }
 
-func (f *fleet) start() *node {
+func (f *testFleet) startNode() *testNode {
 	f.t.Helper()
 	i := len(f.nodes)
-	n := &node{host: f.net.Host(addrOf(i)), fill: f.idp.fill(i)}
+	n := &testNode{host: f.net.Host(addrOf(i)), fill: f.idp.fillFor(i)}
 	log := slog.New(slog.DiscardHandler)
 	g, err := New(Config{Clock: backend.NewClock(nil), Log: log})
 	if err != nil {
@@ -207,7 +213,7 @@ func (f *fleet) start() *node {
 		f.t.Fatal(err)
 	}
 	n.gossip, n.cluster = g, c
-	n.serve(process{fill: n.fill}, testKey)
+	n.serveKeys(fakeCredentials{fill: n.fill}, testKey)
 	g.Start(c)
 	if err := c.Start(); err != nil {
 		f.t.Fatal(err)
@@ -216,22 +222,22 @@ func (f *fleet) start() *node {
 	return n
 }
 
-// settle waits until every living node sees n members.
-func (f *fleet) settle(n int) {
+// awaitMembers waits until every living node sees n members.
+func (f *testFleet) awaitMembers(n int) {
 	f.t.Helper()
 	f.eventually(time.Minute, func() error {
 		for i, nd := range f.nodes {
-			if got := len(nd.gossip.order(testKey)); !nd.dead && got != n {
+			if got := len(nd.gossip.leaderOrder(testKey)); !nd.dead && got != n {
 				return fmt.Errorf("node %d sees %d of %d", i, got, n)
 			}
 		}
 		return nil
 	})
-	time.Sleep(settleQuiet)
+	time.Sleep(membershipSettleTime)
 }
 
 // eventually checks a condition in steps of virtual time.
-func (f *fleet) eventually(within time.Duration, check func() error) {
+func (f *testFleet) eventually(within time.Duration, check func() error) {
 	f.t.Helper()
 	var err error
 	for spent := time.Duration(0); spent <= within; spent += 50 * time.Millisecond {
@@ -243,14 +249,14 @@ func (f *fleet) eventually(within time.Duration, check func() error) {
 	f.t.Fatalf("after %v: %v", within, err)
 }
 
-// kill ends a node as SIGKILL does: no farewell.
-func (f *fleet) kill(n *node) {
+// killNode ends a node as SIGKILL does: no farewell.
+func (f *testFleet) killNode(n *testNode) {
 	n.dead = true
 	n.host.Kill()
 }
 
-// leave closes nodes in order, at once, each within what that may take.
-func (f *fleet) leave(nodes ...*node) {
+// closeNodes closes nodes in order, at once, each within what that may take.
+func (f *testFleet) closeNodes(nodes ...*testNode) {
 	f.t.Helper()
 	var all sync.WaitGroup
 	for _, n := range nodes {
@@ -269,7 +275,7 @@ func (f *fleet) leave(nodes ...*node) {
 // stop ends every node once the story is over. Their hosts die first: nodes that leave would
 // hand their tokens over to each other, which costs more than many a story. memberlist's
 // goroutines outlive its shutdown; the bubble's time must go on for them.
-func (f *fleet) stop() {
+func (f *testFleet) stop() {
 	for _, n := range f.nodes {
 		n.host.Kill()
 	}
@@ -282,10 +288,10 @@ func (f *fleet) stop() {
 	time.Sleep(15 * time.Second)
 }
 
-// ordered returns the fleet's nodes in the key's order.
-func (f *fleet) ordered() []*node {
-	var out []*node
-	for _, m := range f.alive()[0].gossip.order(testKey) {
+// nodesInOrder returns the fleet's nodes in the key's order.
+func (f *testFleet) nodesInOrder() []*testNode {
+	var out []*testNode
+	for _, m := range f.liveNodes()[0].gossip.leaderOrder(testKey) {
 		for _, n := range f.nodes {
 			if n.cluster.Self().ID == m.ID {
 				out = append(out, n)
@@ -295,7 +301,7 @@ func (f *fleet) ordered() []*node {
 	return out
 }
 
-func (f *fleet) alive() (out []*node) {
+func (f *testFleet) liveNodes() (out []*testNode) {
 	for _, n := range f.nodes {
 		if !n.dead {
 			out = append(out, n)
@@ -304,19 +310,19 @@ func (f *fleet) alive() (out []*node) {
 	return out
 }
 
-// all lets every living node ask at once, callers times each, and returns what
+// fillAll lets every living node ask at once, callers times each, and returns what
 // they got.
-func (f *fleet) all(callers int, stale backend.Stamp) (entries []backend.Entry, errs []error) {
-	return f.allAsk(callers, backend.Want{Stale: stale})
+func (f *testFleet) fillAll(callers int, stale backend.Stamp) (entries []backend.Entry, errs []error) {
+	return f.fillAllWant(callers, backend.Want{Stale: stale})
 }
 
-func (f *fleet) allAsk(callers int, want backend.Want) (entries []backend.Entry, errs []error) {
+func (f *testFleet) fillAllWant(callers int, want backend.Want) (entries []backend.Entry, errs []error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, n := range f.alive() {
+	for _, n := range f.liveNodes() {
 		for range callers {
 			wg.Go(func() {
-				e, err := n.ask(f.t.Context(), want)
+				e, err := n.fillWant(f.t.Context(), want)
 				mu.Lock()
 				defer mu.Unlock()
 				if err != nil {
@@ -331,15 +337,15 @@ func (f *fleet) allAsk(callers int, want backend.Want) (entries []backend.Entry,
 	return entries, errs
 }
 
-// must returns the one acquisition that all nodes get.
-func (f *fleet) must(callers int, stale backend.Stamp) backend.Entry {
+// mustFillAll returns the one acquisition that all nodes get.
+func (f *testFleet) mustFillAll(callers int, stale backend.Stamp) backend.Entry {
 	f.t.Helper()
-	return f.mustAsk(callers, backend.Want{Stale: stale})
+	return f.mustFillAllWant(callers, backend.Want{Stale: stale})
 }
 
-func (f *fleet) mustAsk(callers int, want backend.Want) backend.Entry {
+func (f *testFleet) mustFillAllWant(callers int, want backend.Want) backend.Entry {
 	f.t.Helper()
-	entries, errs := f.allAsk(callers, want)
+	entries, errs := f.fillAllWant(callers, want)
 	if len(errs) > 0 {
 		f.t.Fatalf("%d of %d gets failed, the first with: %v", len(errs), len(errs)+len(entries), errs[0])
 	}
@@ -351,9 +357,9 @@ func (f *fleet) mustAsk(callers int, want backend.Want) backend.Entry {
 	return entries[0]
 }
 
-func (f *fleet) wantCalls(want int) {
+func (f *testFleet) wantCalls(want int) {
 	f.t.Helper()
-	if got := f.idp.count(); got != want {
+	if got := f.idp.callCount(); got != want {
 		f.t.Fatalf("the provider was asked %d times, want %d", got, want)
 	}
 }

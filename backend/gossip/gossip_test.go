@@ -15,9 +15,9 @@ import (
 )
 
 func TestFill_ColdFleetAcquiresOnce(t *testing.T) {
-	inFleet(t, 10, func(t *testing.T, f *fleet) {
+	inFleet(t, 10, func(t *testing.T, f *testFleet) {
 		started := time.Now()
-		f.must(200, backend.Stamp{})
+		f.mustFillAll(200, backend.Stamp{})
 		f.wantCalls(1)
 		if took := time.Since(started); took > f.idp.latency+30*time.Millisecond {
 			t.Errorf("all served after %v, want the provider's %v and 30 ms", took, f.idp.latency)
@@ -30,9 +30,9 @@ func TestFill_NodesThatStartTogetherAcquireOnce(t *testing.T) {
 		f := newFleet(t, 5)
 		defer f.stop()
 		for range 5 {
-			f.start()
+			f.startNode()
 		}
-		f.must(20, backend.Stamp{}) // nobody waited for the join
+		f.mustFillAll(20, backend.Stamp{}) // nobody waited for the join
 		f.wantCalls(1)
 	})
 }
@@ -42,7 +42,7 @@ func TestFill_NodesThatStartTogetherAcquireOnce(t *testing.T) {
 func TestFill_NodesThatGetAKeyTogetherAcquireOnce(t *testing.T) {
 	for _, trip := range []time.Duration{0, 200 * time.Millisecond, 500 * time.Millisecond, 700 * time.Millisecond} {
 		t.Run(trip.String(), func(t *testing.T) {
-			inFleet(t, 5, func(t *testing.T, f *fleet) {
+			inFleet(t, 5, func(t *testing.T, f *testFleet) {
 				f.net.SetLatency(trip / 2)
 				for _, n := range f.nodes {
 					n.cluster.SetKeys(nil)
@@ -52,9 +52,9 @@ func TestFill_NodesThatGetAKeyTogetherAcquireOnce(t *testing.T) {
 				for i, n := range f.nodes {
 					all.Go(func() {
 						time.Sleep(time.Duration(i) * 30 * time.Millisecond)
-						n.serve(process{fill: n.fill}, testKey)
+						n.serveKeys(fakeCredentials{fill: n.fill}, testKey)
 						n.cluster.SetKeys([]string{testKey})
-						if _, err := n.get(t.Context(), backend.Stamp{}); err != nil {
+						if _, err := n.fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
 							t.Error(err)
 						}
 					})
@@ -67,12 +67,12 @@ func TestFill_NodesThatGetAKeyTogetherAcquireOnce(t *testing.T) {
 }
 
 func TestFill_LeaderKilledIdle_NextServesFromItsCopy(t *testing.T) {
-	inFleet(t, 5, func(t *testing.T, f *fleet) {
-		first := f.must(1, backend.Stamp{})
+	inFleet(t, 5, func(t *testing.T, f *testFleet) {
+		first := f.mustFillAll(1, backend.Stamp{})
 		synctest.Wait()
-		f.kill(f.ordered()[0])
+		f.killNode(f.nodesInOrder()[0])
 		started := time.Now()
-		if e := f.must(1, backend.Stamp{}); e.Stamp != first.Stamp {
+		if e := f.mustFillAll(1, backend.Stamp{}); e.Stamp != first.Stamp {
 			t.Errorf("got %v, want the copy of %v", e.Stamp, first.Stamp)
 		}
 		if took := time.Since(started); took > 100*time.Millisecond {
@@ -83,12 +83,12 @@ func TestFill_LeaderKilledIdle_NextServesFromItsCopy(t *testing.T) {
 }
 
 func TestFill_NodeStartedAfterTheLeaderDiedGetsThePeersToken(t *testing.T) {
-	inFleet(t, 3, func(t *testing.T, f *fleet) {
-		first := f.must(1, backend.Stamp{})
+	inFleet(t, 3, func(t *testing.T, f *testFleet) {
+		first := f.mustFillAll(1, backend.Stamp{})
 		synctest.Wait()
-		f.kill(f.ordered()[0])
-		late := f.start()
-		e, err := late.get(t.Context(), backend.Stamp{})
+		f.killNode(f.nodesInOrder()[0])
+		late := f.startNode()
+		e, err := late.fillNewerThan(t.Context(), backend.Stamp{})
 		if err != nil || e.Stamp != first.Stamp || e.From != backend.FromPeer {
 			t.Fatalf("got %v from %q, %v; want %v from a peer", e.Stamp, e.From, err, first.Stamp)
 		}
@@ -97,19 +97,19 @@ func TestFill_NodeStartedAfterTheLeaderDiedGetsThePeersToken(t *testing.T) {
 }
 
 func TestFill_LeaderKilledMidAcquisition_NextTakesOver(t *testing.T) {
-	inFleet(t, 5, func(t *testing.T, f *fleet) {
+	inFleet(t, 5, func(t *testing.T, f *testFleet) {
 		f.idp.latency = time.Second
-		order := f.ordered()
+		order := f.nodesInOrder()
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			if _, err := order[4].get(t.Context(), backend.Stamp{}); err != nil {
+			if _, err := order[4].fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
 				t.Errorf("get: %v", err)
 			}
 		}()
 		time.Sleep(500 * time.Millisecond)
 		f.wantCalls(1)
-		f.kill(order[0])
+		f.killNode(order[0])
 		started := time.Now()
 		<-done
 		if took := time.Since(started); took > 2*time.Second+f.idp.latency {
@@ -120,11 +120,11 @@ func TestFill_LeaderKilledMidAcquisition_NextTakesOver(t *testing.T) {
 }
 
 func TestFill_LeaderPaused_NextTakesOverWithinTwoSeconds(t *testing.T) {
-	inFleet(t, 5, func(t *testing.T, f *fleet) {
-		order := f.ordered()
+	inFleet(t, 5, func(t *testing.T, f *testFleet) {
+		order := f.nodesInOrder()
 		order[0].host.Pause()
 		started := time.Now()
-		if _, err := order[4].get(t.Context(), backend.Stamp{}); err != nil {
+		if _, err := order[4].fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(started); took > 2*time.Second+f.idp.latency {
@@ -137,18 +137,18 @@ func TestFill_LeaderPaused_NextTakesOverWithinTwoSeconds(t *testing.T) {
 
 // A caller may need two flights, the first of them another caller's. Both fit into its time.
 func TestFill_ANodeThatIsCutOffTriesThreeLeadersOnlyOnce(t *testing.T) {
-	inFleet(t, 8, func(t *testing.T, f *fleet) {
-		order, held := f.ordered(), f.must(1, backend.Stamp{})
+	inFleet(t, 8, func(t *testing.T, f *testFleet) {
+		order, held := f.nodesInOrder(), f.mustFillAll(1, backend.Stamp{})
 		for _, n := range order[:7] {
 			n.host.Crash()
 		}
-		for _, silent := range []time.Duration{maxAsked, 1} {
+		for _, silent := range []time.Duration{maxLeaderAttempts, 1} {
 			started := time.Now()
 			var err error
-			if held, err = order[7].get(t.Context(), held.Stamp); err != nil {
+			if held, err = order[7].fillNewerThan(t.Context(), held.Stamp); err != nil {
 				t.Fatal(err)
 			}
-			if took := time.Since(started); took > silent*(leadSlice+minGrace)+maxPeek+f.idp.latency {
+			if took := time.Since(started); took > silent*(longPollTimeout+minResponseGrace)+maxPeekTimeout+f.idp.latency {
 				t.Errorf("took %v, more than %d silent leaders do", took, silent)
 			}
 		}
@@ -156,18 +156,18 @@ func TestFill_ANodeThatIsCutOffTriesThreeLeadersOnlyOnce(t *testing.T) {
 }
 
 func TestFill_SlowProviderIsNotAHungLeader(t *testing.T) {
-	inFleet(t, 5, func(t *testing.T, f *fleet) {
+	inFleet(t, 5, func(t *testing.T, f *testFleet) {
 		f.idp.latency = 8 * time.Second
-		f.must(5, backend.Stamp{})
+		f.mustFillAll(5, backend.Stamp{})
 		f.wantCalls(1)
 	})
 }
 
 func TestFill_RefreshIsLedOnceAndTheOthersFindIt(t *testing.T) {
-	inFleet(t, 10, func(t *testing.T, f *fleet) {
-		old := f.must(1, backend.Stamp{})
+	inFleet(t, 10, func(t *testing.T, f *testFleet) {
+		old := f.mustFillAll(1, backend.Stamp{})
 		time.Sleep(time.Minute)
-		f.must(1, old.Stamp)
+		f.mustFillAll(1, old.Stamp)
 		f.wantCalls(2)
 	})
 }
@@ -175,25 +175,25 @@ func TestFill_RefreshIsLedOnceAndTheOthersFindIt(t *testing.T) {
 // Nodes that have started since the last token ended know nothing of its generation. One
 // that still asks for something newer than that token has to take what they acquire.
 func TestFill_NewcomersGoOnFromTheGenerationsOfOthers(t *testing.T) {
-	inFleet(t, 3, func(t *testing.T, f *fleet) {
-		old, ended := f.ordered()[2], backend.Stamp{Gen: 5, ID: backend.NewID()}
+	inFleet(t, 3, func(t *testing.T, f *testFleet) {
+		old, ended := f.nodesInOrder()[2], backend.Stamp{Gen: 5, ID: backend.NewID()}
 		old.gossip.store.Merge(testKey, backend.Entry{Stamp: ended, Value: []byte("token"), TTL: time.Second})
 		time.Sleep(2 * time.Second)
-		if _, err := f.ordered()[0].get(t.Context(), backend.Stamp{}); err != nil {
+		if _, err := f.nodesInOrder()[0].fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
 			t.Fatal(err)
 		}
-		f.must(1, ended)
+		f.mustFillAll(1, ended)
 		f.wantCalls(1)
 	})
 }
 
 func TestFill_RefusalIsSharedAndHonoured(t *testing.T) {
-	inFleet(t, 5, func(t *testing.T, f *fleet) {
+	inFleet(t, 5, func(t *testing.T, f *testFleet) {
 		f.idp.refuse = func(int) error {
 			return &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}
 		}
 		for range 3 {
-			_, errs := f.all(5, backend.Stamp{})
+			_, errs := f.fillAll(5, backend.Stamp{})
 			for _, err := range errs {
 				var r *backend.Refusal
 				if !errors.As(err, &r) || r.Code != "AUTH-003" || r.RetryAfter <= 0 {
@@ -203,22 +203,22 @@ func TestFill_RefusalIsSharedAndHonoured(t *testing.T) {
 			time.Sleep(15 * time.Second)
 		}
 		f.wantCalls(1)
-		f.kill(f.ordered()[0]) // a new leader knows it too
-		_, errs := f.all(1, backend.Stamp{})
+		f.killNode(f.nodesInOrder()[0]) // a new leader knows it too
+		_, errs := f.fillAll(1, backend.Stamp{})
 		if len(errs) != 4 {
 			t.Fatalf("%d of 4 were refused after the leader's death", len(errs))
 		}
 		f.wantCalls(1)
-		f.idp.set(func(p *provider) { p.refuse = nil })
+		f.idp.configure(func(p *fakeProvider) { p.refuse = nil })
 		time.Sleep(time.Minute)
-		f.must(1, backend.Stamp{})
+		f.mustFillAll(1, backend.Stamp{})
 		f.wantCalls(2)
 	})
 }
 
-func TestFill_BrokenWayOfOneLeaderIsGoneRound(t *testing.T) {
-	inFleet(t, 4, func(t *testing.T, f *fleet) {
-		order := f.ordered()
+func TestFill_LeaderThatCannotReachTheProviderIsSkipped(t *testing.T) {
+	inFleet(t, 4, func(t *testing.T, f *testFleet) {
+		order := f.nodesInOrder()
 		broken := order[0]
 		f.idp.refuse = func(i int) error {
 			if f.nodes[i] == broken {
@@ -226,10 +226,10 @@ func TestFill_BrokenWayOfOneLeaderIsGoneRound(t *testing.T) {
 			}
 			return nil
 		}
-		if _, err := order[3].get(t.Context(), backend.Stamp{}); err != nil {
+		if _, err := order[3].fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
 			t.Fatalf("get: %v", err)
 		}
-		if _, err := broken.get(t.Context(), backend.Stamp{}); err != nil {
+		if _, err := broken.fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
 			t.Fatalf("get on the node without a way: %v", err)
 		}
 		f.wantCalls(2)
@@ -237,10 +237,10 @@ func TestFill_BrokenWayOfOneLeaderIsGoneRound(t *testing.T) {
 }
 
 func TestClose_LeavesWithoutAFurtherAcquisition(t *testing.T) {
-	inFleet(t, 6, func(t *testing.T, f *fleet) {
-		first := f.must(1, backend.Stamp{})
+	inFleet(t, 6, func(t *testing.T, f *testFleet) {
+		first := f.mustFillAll(1, backend.Stamp{})
 		for range 4 {
-			leader := f.ordered()[0]
+			leader := f.nodesInOrder()[0]
 			started := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 			if err := errors.Join(leader.gossip.Close(ctx), leader.cluster.Close(ctx)); err != nil {
@@ -251,10 +251,10 @@ func TestClose_LeavesWithoutAFurtherAcquisition(t *testing.T) {
 				t.Errorf("leaving took %v", took)
 			}
 			leader.dead = true
-			if e := f.must(2, backend.Stamp{}); e.Stamp != first.Stamp {
+			if e := f.mustFillAll(2, backend.Stamp{}); e.Stamp != first.Stamp {
 				t.Fatalf("got %v, want %v", e.Stamp, first.Stamp)
 			}
-			f.settle(len(f.alive()))
+			f.awaitMembers(len(f.liveNodes()))
 		}
 		f.wantCalls(1)
 	})
@@ -262,38 +262,38 @@ func TestClose_LeavesWithoutAFurtherAcquisition(t *testing.T) {
 
 // Two upgrades that overlap replace many at once: the first of the order leave together,
 // and what they hold has to reach those that stay.
-func TestClose_HandsOverToThoseThatStay(t *testing.T) {
-	inFleet(t, 6, func(t *testing.T, f *fleet) {
+func TestClose_HandsOverToTheRemainingNodes(t *testing.T) {
+	inFleet(t, 6, func(t *testing.T, f *testFleet) {
 		f.net.SetLatency(time.Millisecond) // all have begun to leave when the first offer arrives
-		order := f.ordered()
-		f.handOver(order[:4], order[4:], 1)
+		order := f.nodesInOrder()
+		f.checkHandOver(order[:4], order[4:], 1)
 	})
 }
 
 // A node that has just started on a busy machine may miss the first offer.
-func TestClose_OffersAgainWhatWasNotFetched(t *testing.T) {
-	inFleet(t, 2, func(_ *testing.T, f *fleet) { f.handOver(f.nodes[:1], f.nodes[1:], 2) })
+func TestClose_RepeatsAPushThatWasNotFetched(t *testing.T) {
+	inFleet(t, 2, func(_ *testing.T, f *testFleet) { f.checkHandOver(f.nodes[:1], f.nodes[1:], 2) })
 }
 
-// handOver lets nodes leave at once, the first of which alone holds a token, and demands
+// checkHandOver lets nodes leave at once, the first of which alone holds a token, and demands
 // that the others have it then. Nobody gets it before it has been offered so many times:
 // what gossip tells may come too late.
-func (f *fleet) handOver(leaving, staying []*node, offers int32) {
+func (f *testFleet) checkHandOver(leaving, staying []*testNode, offers int32) {
 	f.t.Helper()
 	stamp := backend.Stamp{Gen: 1, ID: backend.NewID()}
 	leaving[0].gossip.store.Merge(testKey, backend.Entry{Stamp: stamp, Value: []byte("x"), TTL: time.Hour})
 	var offered atomic.Int32
 	for _, n := range staying {
-		n.before(opPush, func() { offered.Add(1) })
+		n.beforeOp(opPush, func() { offered.Add(1) })
 	}
-	leaving[0].before(opPeek, func() {
+	leaving[0].beforeOp(opPeek, func() {
 		if offered.Load() < offers {
 			panic(http.ErrAbortHandler)
 		}
 	})
-	f.leave(leaving...)
+	f.closeNodes(leaving...)
 	for _, n := range staying {
-		if e, err := n.get(f.t.Context(), backend.Stamp{}); err != nil || e.Stamp != stamp {
+		if e, err := n.fillNewerThan(f.t.Context(), backend.Stamp{}); err != nil || e.Stamp != stamp {
 			f.t.Errorf("got %v, %v; want %v", e.Stamp, err, stamp)
 		}
 	}
@@ -301,13 +301,13 @@ func (f *fleet) handOver(leaving, staying []*node, offers int32) {
 }
 
 // The next leader waits for what the leaving one has begun.
-func TestClose_AnAcquisitionUnderWayIsNotMadeTwice(t *testing.T) {
-	inFleet(t, 6, func(t *testing.T, f *fleet) {
-		f.idp.set(func(p *provider) { p.latency = time.Second })
-		order := f.ordered()
+func TestClose_RunningAcquisitionIsNotRepeated(t *testing.T) {
+	inFleet(t, 6, func(t *testing.T, f *testFleet) {
+		f.idp.configure(func(p *fakeProvider) { p.latency = time.Second })
+		order := f.nodesInOrder()
 		done := make(chan error, 2)
-		get := func(n *node) {
-			_, err := n.get(t.Context(), backend.Stamp{})
+		get := func(n *testNode) {
+			_, err := n.fillNewerThan(t.Context(), backend.Stamp{})
 			done <- err
 		}
 		go get(order[5])
@@ -329,41 +329,41 @@ func TestClose_AnAcquisitionUnderWayIsNotMadeTwice(t *testing.T) {
 }
 
 // A signal handler and a defer close a node at once.
-func TestClose_TwiceAtOnceHandsOverWhatIsUnderWay(t *testing.T) {
-	inFleet(t, 3, func(t *testing.T, f *fleet) {
-		f.idp.set(func(p *provider) { p.latency = time.Second })
-		leader := f.ordered()[0]
-		go leader.get(t.Context(), backend.Stamp{})
+func TestClose_ConcurrentCallsHandOverARunningAcquisition(t *testing.T) {
+	inFleet(t, 3, func(t *testing.T, f *testFleet) {
+		f.idp.configure(func(p *fakeProvider) { p.latency = time.Second })
+		leader := f.nodesInOrder()[0]
+		go leader.fillNewerThan(t.Context(), backend.Stamp{})
 		time.Sleep(300 * time.Millisecond) // it is at it
-		f.leave(leader, leader)
-		f.must(1, backend.Stamp{})
+		f.closeNodes(leader, leader)
+		f.mustFillAll(1, backend.Stamp{})
 		f.wantCalls(1)
 	})
 }
 
 func TestPartition_BothSidesGoOnAndHealWithoutACall(t *testing.T) {
-	inFleet(t, 6, func(t *testing.T, f *fleet) {
-		f.must(1, backend.Stamp{})
+	inFleet(t, 6, func(t *testing.T, f *testFleet) {
+		f.mustFillAll(1, backend.Stamp{})
 		left, right := []string{addrOf(0), addrOf(1), addrOf(2)}, []string{addrOf(3), addrOf(4), addrOf(5)}
 		f.net.Partition(left, right)
 		time.Sleep(2 * time.Minute)
-		f.must(1, backend.Stamp{})
+		f.mustFillAll(1, backend.Stamp{})
 		f.wantCalls(1)
 		f.net.Heal(left, right)
 		healed := time.Now()
-		f.settle(6)
+		f.awaitMembers(6)
 		if took := time.Since(healed); took > 30*time.Second {
 			t.Errorf("one ring after %v", took)
 		}
-		f.must(1, backend.Stamp{})
+		f.mustFillAll(1, backend.Stamp{})
 		f.wantCalls(1)
 	})
 }
 
 func TestGossip_ShortLivedTokensAreNotReplicated(t *testing.T) {
-	inFleet(t, 3, func(t *testing.T, f *fleet) {
-		f.idp.life = 5 * time.Second
-		f.must(5, backend.Stamp{})
+	inFleet(t, 3, func(t *testing.T, f *testFleet) {
+		f.idp.lifetime = 5 * time.Second
+		f.mustFillAll(5, backend.Stamp{})
 		synctest.Wait()
 		holders := 0
 		for _, n := range f.nodes {
@@ -372,11 +372,11 @@ func TestGossip_ShortLivedTokensAreNotReplicated(t *testing.T) {
 			}
 		}
 		// Those that asked while the flight lasted got it as its callers.
-		if calls := f.idp.count(); calls != 1 || holders == 0 {
+		if calls := f.idp.callCount(); calls != 1 || holders == 0 {
 			t.Fatalf("%d calls, %d holders", calls, holders)
 		}
-		late := f.start()
-		f.settle(4)
+		late := f.startNode()
+		f.awaitMembers(4)
 		if _, ok := late.gossip.store.Get(testKey); ok {
 			t.Fatal("a digest offered a token too short to share")
 		}
@@ -386,10 +386,10 @@ func TestGossip_ShortLivedTokensAreNotReplicated(t *testing.T) {
 // A push that lay in the socket of a stopped process names a remaining time that
 // is over.
 func TestPush_RemainingTimeInItIsNotBelieved(t *testing.T) {
-	inFleet(t, 4, func(t *testing.T, f *fleet) {
+	inFleet(t, 4, func(t *testing.T, f *testFleet) {
 		stamp := backend.Stamp{Gen: 1, ID: backend.NewID()}
 		f.nodes[0].gossip.store.Merge(testKey, backend.Entry{Stamp: stamp, Value: []byte("x"), TTL: 20 * time.Second})
-		f.evil(f.nodes[0], f.nodes[1], opPush, map[string]string{hStamp: formatStamp(stamp), hTTL: "3600000"}, []byte("x"))
+		f.sendSigned(f.nodes[0], f.nodes[1], opPush, map[string]string{hStamp: formatStamp(stamp), hTTL: "3600000"}, []byte("x"))
 		e, ok := f.nodes[1].gossip.store.Get(testKey)
 		if !ok || e.TTL > 20*time.Second {
 			t.Errorf("held: %v, for %v", ok, e.TTL)
@@ -398,9 +398,9 @@ func TestPush_RemainingTimeInItIsNotBelieved(t *testing.T) {
 }
 
 func TestFill_BackoffDoesNotOutliveItsRetryAfterInALargeFleet(t *testing.T) {
-	inFleet(t, 20, func(t *testing.T, f *fleet) {
+	inFleet(t, 20, func(t *testing.T, f *testFleet) {
 		f.idp.refuse = func(int) error { return &backend.Refusal{Code: "TOK-005", RetryAfter: 5 * time.Second} }
-		f.all(1, backend.Stamp{})
+		f.fillAll(1, backend.Stamp{})
 		time.Sleep(5100 * time.Millisecond)
 		for i, n := range f.nodes {
 			if r := n.gossip.store.Backoff(testKey); r != nil {
@@ -412,16 +412,16 @@ func TestFill_BackoffDoesNotOutliveItsRetryAfterInALargeFleet(t *testing.T) {
 
 // The line that a leader logs of an acquisition is found by the id of the transfer that
 // another node has it for.
-func TestFill_LeaderIsToldForWhichTransfer(t *testing.T) {
-	inFleet(t, 3, func(t *testing.T, f *fleet) {
-		order := f.ordered()
+func TestFill_LeaderReceivesTheRequestID(t *testing.T) {
+	inFleet(t, 3, func(t *testing.T, f *testFleet) {
+		order := f.nodesInOrder()
 		named := make(chan string, 1)
-		order[0].serve(process{fill: func(ctx context.Context) (backend.Seal, error) {
+		order[0].serveKeys(fakeCredentials{fill: func(ctx context.Context) (backend.Seal, error) {
 			named <- requestid.From(ctx)
 			return order[0].fill(ctx)
 		}}, testKey)
 		id := requestid.Of("")
-		if _, err := order[1].get(requestid.With(t.Context(), &id), backend.Stamp{}); err != nil {
+		if _, err := order[1].fillNewerThan(requestid.With(t.Context(), &id), backend.Stamp{}); err != nil {
 			t.Fatal(err)
 		}
 		if got := <-named; got != id.String() {

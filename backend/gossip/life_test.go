@@ -12,10 +12,10 @@ import (
 // race detector watches.
 func TestClose_WhileDigestsArrive(t *testing.T) {
 	p, _ := prefixOf(testKey)
-	news := record{kind: recEntry, prefix: p, stamp: backend.Stamp{Gen: 1, ID: backend.NewID()}, left: time.Hour}
-	digest := news.append(beginDigest("a peer"))
+	newer := digestRecord{kind: recEntry, prefix: p, stamp: backend.Stamp{Gen: 1, ID: backend.NewID()}, remaining: time.Hour}
+	digest := newer.appendTo(beginDigest("a peer"))
 	for range 20 {
-		g := newAlone(t)
+		g := newStandalone(t)
 		closed := make(chan struct{})
 		var peers sync.WaitGroup
 		for range 4 {

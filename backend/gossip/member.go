@@ -41,8 +41,8 @@ func NewMember(cfg cluster.Config) (*Member, error) {
 
 // Serve implements backend.Backend: the first call joins the fleet, for which it does
 // not wait.
-func (m *Member) Serve(keys []string, by backend.Credentials) error {
-	if err := m.Gossip.Serve(keys, by); err != nil {
+func (m *Member) Serve(keys []string, credentials backend.Credentials) error {
+	if err := m.Gossip.Serve(keys, credentials); err != nil {
 		return err
 	}
 	m.Cluster.SetKeys(keys)

@@ -5,83 +5,83 @@ import (
 	"sync"
 )
 
-// phases tells how the flights that this node leads are doing.
-type phases struct {
-	mu  sync.Mutex
-	now map[string]*phase
+// flightStates tells how the flights that this node leads are doing.
+type flightStates struct {
+	mu    sync.Mutex
+	byKey map[string]*state
 }
 
-// phase is one flight's progress; changed is closed whenever it moves on.
-type phase struct {
-	all     *phases
+// state is one flight's progress; changed is closed whenever it moves on.
+type state struct {
+	owner   *flightStates
 	key     string
-	state   answer
+	status  peerStatus
 	changed chan struct{}
 }
 
-func newPhases() *phases { return &phases{now: make(map[string]*phase)} }
+func newFlightStates() *flightStates { return &flightStates{byKey: make(map[string]*state)} }
 
-func (p *phases) begin(key string) *phase {
+func (p *flightStates) begin(key string) *state {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	ph := &phase{all: p, key: key, state: answerPeeking, changed: make(chan struct{})}
-	p.now[key] = ph
-	return ph
+	state := &state{owner: p, key: key, status: statusPeeking, changed: make(chan struct{})}
+	p.byKey[key] = state
+	return state
 }
 
-func (ph *phase) set(a answer) {
-	ph.all.mu.Lock()
-	defer ph.all.mu.Unlock()
-	ph.state = a
-	close(ph.changed)
-	ph.changed = make(chan struct{})
+func (state *state) setStatus(status peerStatus) {
+	state.owner.mu.Lock()
+	defer state.owner.mu.Unlock()
+	state.status = status
+	close(state.changed)
+	state.changed = make(chan struct{})
 }
 
-func (ph *phase) end() {
-	ph.all.mu.Lock()
-	defer ph.all.mu.Unlock()
-	delete(ph.all.now, ph.key)
-	close(ph.changed)
+func (state *state) end() {
+	state.owner.mu.Lock()
+	defer state.owner.mu.Unlock()
+	delete(state.owner.byKey, state.key)
+	close(state.changed)
 }
 
-// of returns the phase of the key's flight, "" when there is none, and what is closed when it
+// statusOf returns the phase of the key's flight, "" when there is none, and what is closed when it
 // moves on.
-func (p *phases) of(key string) (answer, <-chan struct{}) {
+func (p *flightStates) statusOf(key string) (peerStatus, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if ph := p.now[key]; ph != nil {
-		return ph.state, ph.changed
+	if state := p.byKey[key]; state != nil {
+		return state.status, state.changed
 	}
 	return "", nil
 }
 
-// decided returns the phase once it is neither deciding nor acquiring, or as it
+// awaitDecision returns the phase once it is neither deciding nor acquiring, or as it
 // is when ctx ends.
-func (p *phases) decided(ctx context.Context, key string) answer {
+func (p *flightStates) awaitDecision(ctx context.Context, key string) peerStatus {
 	for {
-		a, changed := p.of(key)
-		if a != answerPeeking && a != answerAcquiring {
-			return a
+		status, changed := p.statusOf(key)
+		if status != statusPeeking && status != statusAcquiring {
+			return status
 		}
 		select {
 		case <-changed:
-			if a == answerPeeking {
-				a, _ = p.of(key)
-				return a // the decision is what was asked for
+			if status == statusPeeking {
+				status, _ = p.statusOf(key)
+				return status // the decision is what was asked for
 			}
 		case <-ctx.Done():
-			return a
+			return status
 		}
 	}
 }
 
-// drain waits until no flight is running.
-func (p *phases) drain(ctx context.Context) {
+// awaitIdle waits until no flight is running.
+func (p *flightStates) awaitIdle(ctx context.Context) {
 	for {
 		p.mu.Lock()
 		var changed <-chan struct{}
-		for _, ph := range p.now {
-			changed = ph.changed
+		for _, state := range p.byKey {
+			changed = state.changed
 		}
 		p.mu.Unlock()
 		if changed == nil {

@@ -12,20 +12,20 @@ import (
 	"orthanc-oauth/cluster"
 )
 
-// lies are records that say more than anybody knows.
-func lies() []record {
+// forgedRecords are records that say more than anybody knows.
+func forgedRecords() []digestRecord {
 	p, _ := prefixOf(testKey)
-	return []record{
-		{kind: recEntry, prefix: p, stamp: backend.Stamp{Gen: backend.MaxGen, ID: backend.ID{9}}, left: time.Hour},
-		{kind: recFloor, prefix: p, stamp: backend.Stamp{Gen: backend.MaxGen}, left: time.Hour},
-		{kind: recBackoff, prefix: p, left: time.Hour, code: "AUTH-003"},
+	return []digestRecord{
+		{kind: recEntry, prefix: p, stamp: backend.Stamp{Gen: backend.MaxGen, ID: backend.ID{9}}, remaining: time.Hour},
+		{kind: recFloor, prefix: p, stamp: backend.Stamp{Gen: backend.MaxGen}, remaining: time.Hour},
+		{kind: recBackoff, prefix: p, remaining: time.Hour, code: "AUTH-003"},
 	}
 }
 
-// counting counts the peeks that reach a node.
-func (n *node) counting() *atomic.Int64 {
+// countPeeks counts the peeks that reach a node.
+func (n *testNode) countPeeks() *atomic.Int64 {
 	var peeks atomic.Int64
-	n.swap(func(next http.Handler) http.Handler {
+	n.wrapHandler(func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == opPeek {
 				peeks.Add(1)
@@ -37,14 +37,14 @@ func (n *node) counting() *atomic.Int64 {
 }
 
 // Whoever has the gossip secret can send any digest in anybody's name, at any rate.
-func TestDigest_ALieCostsOneLookASenderAndSecond(t *testing.T) {
-	inFleet(t, 3, func(t *testing.T, f *fleet) {
-		first := f.must(1, backend.Stamp{})
+func TestDigest_ForgeriesCostOnePeekPerSenderAndSecond(t *testing.T) {
+	inFleet(t, 3, func(t *testing.T, f *testFleet) {
+		first := f.mustFillAll(1, backend.Stamp{})
 		time.Sleep(time.Second)
-		peeks := f.nodes[1].counting()
+		peeks := f.nodes[1].countPeeks()
 		for range 1000 {
-			for _, lie := range lies() {
-				f.nodes[0].gossip.Gossip(lie.append(beginDigest(f.nodes[1].cluster.Self().ID)))
+			for _, forged := range forgedRecords() {
+				f.nodes[0].gossip.Gossip(forged.appendTo(beginDigest(f.nodes[1].cluster.Self().ID)))
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -62,8 +62,8 @@ func TestDigest_ALieCostsOneLookASenderAndSecond(t *testing.T) {
 }
 
 // Truths are asked for as fast as they come.
-func TestDigest_TruthsWaitForNothing(t *testing.T) {
-	inFleet(t, 2, func(t *testing.T, f *fleet) {
+func TestDigest_GenuineRecordsArePulledWithoutDelay(t *testing.T) {
+	inFleet(t, 2, func(t *testing.T, f *testFleet) {
 		for gen := range uint64(50) {
 			f.nodes[1].gossip.store.Raise(testKey, backend.Floor{Gen: gen + 1, TTL: time.Hour})
 			f.nodes[0].gossip.Gossip(f.nodes[1].gossip.State())
@@ -77,15 +77,15 @@ func TestDigest_TruthsWaitForNothing(t *testing.T) {
 
 // Senders that nobody knows, as many as one likes, are not waited for by as many
 // goroutines, and keep nobody from being heard that is known.
-func TestDigest_OfStrangersIsBounded(t *testing.T) {
-	inFleet(t, 2, func(t *testing.T, f *fleet) {
+func TestDigest_PullsFromUnprovenSendersAreBounded(t *testing.T) {
+	inFleet(t, 2, func(t *testing.T, f *testFleet) {
 		g := f.nodes[0].gossip
 		for i := range 1000 {
-			for _, lie := range lies() {
-				g.Gossip(lie.append(beginDigest(string(rune('a' + i)))))
+			for _, forged := range forgedRecords() {
+				g.Gossip(forged.appendTo(beginDigest(string(rune('a' + i)))))
 			}
 		}
-		if n := len(g.pulls.by); n > pullQueue {
+		if n := len(g.pulls.bySender); n > maxUnprovenSenders {
 			t.Errorf("%d senders are waited for", n)
 		}
 		f.nodes[1].gossip.store.Raise(testKey, backend.Floor{Gen: 1, TTL: time.Hour})
@@ -97,28 +97,28 @@ func TestDigest_OfStrangersIsBounded(t *testing.T) {
 	})
 }
 
-// crowd is a cluster with silent members.
-type crowd struct {
+// paddedPeers is a cluster with silent members.
+type paddedPeers struct {
 	Peers
-	silent []cluster.Member
-	before bool             // the others
-	all    []cluster.Member // nobody comes or goes, and a thousand take their time to be copied
+	silent      []cluster.Member
+	silentFirst bool             // the others
+	all         []cluster.Member // nobody comes or goes, and a thousand take their time to be copied
 }
 
-func amid(p Peers, silent []cluster.Member, before bool) crowd {
-	return crowd{p, silent, before, slices.Concat(p.Members(), silent)}
+func withSilentMembers(p Peers, silent []cluster.Member, silentFirst bool) paddedPeers {
+	return paddedPeers{p, silent, silentFirst, slices.Concat(p.Members(), silent)}
 }
 
-func (c crowd) Order(key string) []cluster.Member {
-	if c.before {
+func (c paddedPeers) Order(key string) []cluster.Member {
+	if c.silentFirst {
 		return slices.Concat(c.silent, c.Peers.Order(key))
 	}
 	return slices.Concat(c.Peers.Order(key), c.silent)
 }
 
-func (c crowd) Members() []cluster.Member { return c.all }
+func (c paddedPeers) Members() []cluster.Member { return c.all }
 
-func (c crowd) Do(req *http.Request, to cluster.Member) (*http.Response, error) {
+func (c paddedPeers) Do(req *http.Request, to cluster.Member) (*http.Response, error) {
 	if slices.ContainsFunc(c.silent, func(m cluster.Member) bool { return m.ID == to.ID }) {
 		<-req.Context().Done()
 		return nil, req.Context().Err()
@@ -127,25 +127,25 @@ func (c crowd) Do(req *http.Request, to cluster.Member) (*http.Response, error) 
 }
 
 // Behind those with the credential stand a thousand that were invented.
-func TestCrowd_OfSilentMembersFailsNobodyAndCostsNoCalls(t *testing.T) {
+func TestSilentMembers_InventedOnesCauseNoFailuresOrCalls(t *testing.T) {
 	for _, n := range []int{2, 5} {
-		inFleet(t, n, func(t *testing.T, f *fleet) {
+		inFleet(t, n, func(t *testing.T, f *testFleet) {
 			silent := make([]cluster.Member, 1023)
 			for i := range silent {
 				silent[i] = cluster.Member{ID: fmt.Sprintf("%016x", i), Meta: cluster.Meta{ProtocolMin: 1, ProtocolMax: 1, AllKeys: true}}
 			}
 			for _, n := range f.nodes {
-				n.gossip.Start(amid(n.cluster, silent, false))
+				n.gossip.Start(withSilentMembers(n.cluster, silent, false))
 			}
-			d := f.minute(func() {
+			d := f.runMinuteOfLoad(func() {
 				for _, n := range f.nodes {
 					for i := range 30 {
-						n.gossip.Gossip(lies()[i%3].append(beginDigest(silent[i].ID)))
+						n.gossip.Gossip(forgedRecords()[i%3].appendTo(beginDigest(silent[i].ID)))
 					}
 				}
 			})
 			t.Logf("%d nodes: %+v", n, d)
-			limit := settleQuiet + f.idp.latency + 2*minPeek + 100*time.Millisecond
+			limit := membershipSettleTime + f.idp.latency + 2*minPeekTimeout + 100*time.Millisecond
 			if d.failed > 0 || d.calls > 4+3 || d.slowest > limit {
 				t.Errorf("%d nodes: %+v", n, d)
 			}
@@ -155,24 +155,24 @@ func TestCrowd_OfSilentMembersFailsNobodyAndCostsNoCalls(t *testing.T) {
 
 // Instances that are gone are shown again, with the badges that they had, before all
 // others: silent each.
-func TestCrowd_OfGhostsFailsNobodyAndCostsNoCalls(t *testing.T) {
-	inFleet(t, 8, func(t *testing.T, f *fleet) {
-		order := f.nodes[0].gossip.order(testKey)
+func TestSilentMembers_DepartedOnesCauseNoFailuresOrCalls(t *testing.T) {
+	inFleet(t, 8, func(t *testing.T, f *testFleet) {
+		order := f.nodes[0].gossip.leaderOrder(testKey)
 		var ghosts []cluster.Member
 		for _, m := range order {
-			if i := slices.IndexFunc(f.nodes, func(n *node) bool { return n.cluster.Self().ID == m.ID }); i > 0 && len(ghosts) < 4 {
+			if i := slices.IndexFunc(f.nodes, func(n *testNode) bool { return n.cluster.Self().ID == m.ID }); i > 0 && len(ghosts) < 4 {
 				ghosts = append(ghosts, m)
-				f.kill(f.nodes[i])
+				f.killNode(f.nodes[i])
 			}
 		}
-		f.settle(len(f.alive()))
-		for _, n := range f.alive() {
-			n.gossip.Start(amid(n.cluster, ghosts, true))
+		f.awaitMembers(len(f.liveNodes()))
+		for _, n := range f.liveNodes() {
+			n.gossip.Start(withSilentMembers(n.cluster, ghosts, true))
 		}
-		d := f.minute(nil)
+		d := f.runMinuteOfLoad(nil)
 		t.Logf("%+v", d)
 		const trips = 100 * time.Millisecond // those between nodes that live
-		if d.failed > 0 || d.calls > 4+3 || d.slowest > maxAsked*(leadSlice+minGrace)+maxPeek+2*f.idp.latency+trips {
+		if d.failed > 0 || d.calls > 4+3 || d.slowest > maxLeaderAttempts*(longPollTimeout+minResponseGrace)+maxPeekTimeout+2*f.idp.latency+trips {
 			t.Errorf("%+v", d)
 		}
 	})
@@ -180,22 +180,22 @@ func TestCrowd_OfGhostsFailsNobodyAndCostsNoCalls(t *testing.T) {
 
 // A digest that names a holder adds it to a look; one that is silent, or not known to
 // have the credential, delays nobody.
-func TestDigest_NamesNobodyToWaitFor(t *testing.T) {
-	inFleet(t, 2, func(t *testing.T, f *fleet) {
-		th := f.join(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-		defer th.leave()
-		f.idp.set(func(p *provider) { p.life = 20 * time.Second })
-		f.must(1, backend.Stamp{})
+func TestDigest_SilentSenderDoesNotDelayAFill(t *testing.T) {
+	inFleet(t, 2, func(t *testing.T, f *testFleet) {
+		rogue := f.joinRogue(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+		defer rogue.leave()
+		f.idp.configure(func(p *fakeProvider) { p.lifetime = 20 * time.Second })
+		f.mustFillAll(1, backend.Stamp{})
 		for range 3 {
 			for _, n := range f.nodes {
-				for _, lie := range lies() {
-					n.gossip.Gossip(lie.append(beginDigest(th.cluster.Self().ID)))
+				for _, forged := range forgedRecords() {
+					n.gossip.Gossip(forged.appendTo(beginDigest(rogue.cluster.Self().ID)))
 				}
 			}
 			time.Sleep(21 * time.Second)
 			began := time.Now()
-			f.must(1, backend.Stamp{})
-			if took := time.Since(began); took > f.idp.latency+2*minPeek+100*time.Millisecond {
+			f.mustFillAll(1, backend.Stamp{})
+			if took := time.Since(began); took > f.idp.latency+2*minPeekTimeout+100*time.Millisecond {
 				t.Errorf("a cold get beside a silent member took %v", took)
 			}
 		}

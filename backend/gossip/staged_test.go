@@ -12,43 +12,43 @@ import (
 
 // Each informational answer gave a peer another stage: 30 s for a peek that is
 // bounded by one, and no end at all but the caller's.
-func TestStaged_APeerCannotBuyTimeWithSigns(t *testing.T) {
+func TestStageTimeouts_InterimResponsesDoNotExtendThemForever(t *testing.T) {
 	const stage = time.Second
-	every := func(t *testing.T, said func(*httptrace.ClientTrace)) time.Duration {
+	timeUntilCancel := func(t *testing.T, event func(*httptrace.ClientTrace)) time.Duration {
 		t.Helper()
-		ctx, cancel := staged(t.Context(), cluster.Member{}, func(cluster.Member) time.Duration { return stage })
+		ctx, cancel := withStageTimeouts(t.Context(), cluster.Member{}, func(cluster.Member) time.Duration { return stage })
 		defer cancel()
 		start, trace := time.Now(), httptrace.ContextClientTrace(ctx)
 		trace.GotConn(httptrace.GotConnInfo{})
 		for ctx.Err() == nil && time.Since(start) < 30*stage {
-			said(trace)
+			event(trace)
 			time.Sleep(stage / 2) // of the bubble's time
 		}
 		return time.Since(start)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		for name, tt := range map[string]struct {
-			said func(*httptrace.ClientTrace)
+			sent func(*httptrace.ClientTrace)
 			want time.Duration
 		}{
 			"nothing":                 {func(*httptrace.ClientTrace) {}, stage},
 			"signs":                   {func(c *httptrace.ClientTrace) { _ = c.Got1xxResponse(http.StatusProcessing, nil) }, stage},
-			"signs, after half of it": {lateSigns(), stage + stage/2},
+			"signs, after half of it": {lateInterimResponses(), stage + stage/2},
 			"dying connections":       {func(c *httptrace.ClientTrace) { c.GotConn(httptrace.GotConnInfo{}) }, stage},
 			"both": {func(c *httptrace.ClientTrace) {
 				c.GotConn(httptrace.GotConnInfo{})
 				_ = c.Got1xxResponse(http.StatusProcessing, nil)
 			}, stage},
 		} {
-			if took := every(t, tt.said); took < tt.want || took > 3*stage {
+			if took := timeUntilCancel(t, tt.sent); took < tt.want || took > 3*stage {
 				t.Errorf("%s: waited for %v", name, took)
 			}
 		}
 	})
 }
 
-// lateSigns begins with its second call.
-func lateSigns() func(*httptrace.ClientTrace) {
+// lateInterimResponses begins with its second call.
+func lateInterimResponses() func(*httptrace.ClientTrace) {
 	calls := 0
 	return func(c *httptrace.ClientTrace) {
 		if calls++; calls > 1 {

@@ -16,28 +16,28 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// counting is a provider that grants tokens of two minutes and counts them.
-type counting struct{ granted atomic.Int64 }
+// countingProvider is a provider that grants tokens of two minutes and counts them.
+type countingProvider struct{ granted atomic.Int64 }
 
-func (c *counting) Fetch(context.Context) (provider.Response, error) {
+func (c *countingProvider) Fetch(context.Context) (provider.Response, error) {
 	n := c.granted.Add(1)
 	return provider.Response{AccessToken: provider.NewSecret(fmt.Sprint("token ", n)), Scheme: "Bearer", Lifetime: 2 * time.Minute}, nil
 }
 
-func (*counting) Probe(context.Context) error { return nil }
+func (*countingProvider) Probe(context.Context) error { return nil }
 
-// counters are instances that ask one provider.
-type counters struct {
-	t   *testing.T
-	net *memnet.Net
-	idp counting
-	all []*tokens.Manager
+// managerFleet are instances that ask one provider.
+type managerFleet struct {
+	t        *testing.T
+	net      *memnet.Net
+	idp      countingProvider
+	managers []*tokens.Manager
 }
 
 func ipOf(i int) string { return fmt.Sprintf("10.0.0.%d", i+1) }
 
 // start makes instance i, anew if there was one.
-func (c *counters) start(i int) {
+func (c *managerFleet) start(i int) {
 	c.t.Helper()
 	member, err := gossip.NewMember(cluster.Config{
 		Name: ipOf(i), BindAddr: ipOf(i), BindPort: 7946, Peers: []string{ipOf(0), ipOf(1)},
@@ -58,23 +58,23 @@ func (c *counters) start(i int) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	if i < len(c.all) {
-		c.all[i] = m
+	if i < len(c.managers) {
+		c.managers[i] = m
 		return
 	}
-	c.all = append(c.all, m)
+	c.managers = append(c.managers, m)
 }
 
-func (c *counters) stop(i int) {
+func (c *managerFleet) stop(i int) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
-	_ = c.all[i].Close(ctx)
+	_ = c.managers[i].Close(ctx)
 }
 
-// use has every instance send a request with a token.
-func (c *counters) use() {
+// useTokens has every instance send a request with a token.
+func (c *managerFleet) useTokens() {
 	c.t.Helper()
-	for _, m := range c.all {
+	for _, m := range c.managers {
 		s, _ := m.Source("pacs")
 		t, err := s.Use(c.t.Context())
 		if err != nil {
@@ -84,10 +84,10 @@ func (c *counters) use() {
 	}
 }
 
-// agree demands that every instance knows what the provider was asked for.
-func (c *counters) agree(when string) {
+// wantCountsAgree demands that every instance knows what the provider was asked for.
+func (c *managerFleet) wantCountsAgree(when string) {
 	c.t.Helper()
-	for i, m := range c.all {
+	for i, m := range c.managers {
 		s, _ := m.Source("pacs")
 		if got, want := s.Status().Asked.Month, int(c.idp.granted.Load()); got != want {
 			c.t.Errorf("%s: instance %d knows of %d tokens, want %d", when, i, got, want)
@@ -95,16 +95,16 @@ func (c *counters) agree(when string) {
 	}
 }
 
-func inCounters(t *testing.T, n int, story func(c *counters)) {
+func inManagerFleet(t *testing.T, n int, scenario func(c *managerFleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &counters{t: t, net: memnet.New(1)}
+		c := &managerFleet{t: t, net: memnet.New(1)}
 		for i := range n {
 			c.start(i)
 		}
 		time.Sleep(30 * time.Second)
-		story(c)
-		for i := range c.all {
+		scenario(c)
+		for i := range c.managers {
 			c.stop(i)
 		}
 		time.Sleep(15 * time.Second) // memberlist's goroutines outlive its shutdown
@@ -113,42 +113,42 @@ func inCounters(t *testing.T, n int, story func(c *counters)) {
 
 // Halves that asked for themselves know of both once they have met, whichever of them
 // leads from then on.
-func TestTally_HalvesThatMeetAreAddedUp(t *testing.T) {
+func TestUsage_CountsAreAddedUpAfterAPartitionHeals(t *testing.T) {
 	for round := range 2 { // who leads is chance
-		inCounters(t, 4, func(c *counters) {
+		inManagerFleet(t, 4, func(c *managerFleet) {
 			a, b := []string{ipOf(0), ipOf(1)}, []string{ipOf(2), ipOf(3)}
-			c.use()
-			c.agree("at first")
+			c.useTokens()
+			c.wantCountsAgree("at first")
 			c.net.Partition(a, b)
 			for range 3 {
 				time.Sleep(2 * time.Minute)
-				c.use()
+				c.useTokens()
 			}
 			c.net.Heal(a, b)
 			time.Sleep(2 * time.Minute)
-			c.use()
+			c.useTokens()
 			time.Sleep(10 * time.Second)
-			c.agree(fmt.Sprint("healed, round ", round))
+			c.wantCountsAgree(fmt.Sprint("healed, round ", round))
 		})
 	}
 }
 
 // Instances are started anew one by one while no token lives, so that no entry tells
 // them anything.
-func TestTally_OutlivesRestartsOfAnIdleFleet(t *testing.T) {
-	inCounters(t, 3, func(c *counters) {
+func TestUsage_CountsSurviveRestartsOfAnIdleFleet(t *testing.T) {
+	inManagerFleet(t, 3, func(c *managerFleet) {
 		for range 3 {
-			c.use()
+			c.useTokens()
 			time.Sleep(3 * time.Minute)
 		}
-		for i := range c.all {
+		for i := range c.managers {
 			c.stop(i)
 			time.Sleep(10 * time.Second)
 			c.start(i)
 			time.Sleep(20 * time.Second)
 		}
-		c.use()
+		c.useTokens()
 		time.Sleep(10 * time.Second)
-		c.agree("after restarts")
+		c.wantCountsAgree("after restarts")
 	})
 }

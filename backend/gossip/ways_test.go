@@ -11,13 +11,13 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// disturbed is what stands between one node and the provider.
-type disturbed struct {
+// pathFault is what stands between one node and the provider.
+type pathFault struct {
 	refusal backend.Refusal
 	after   time.Duration
 }
 
-var disturbances = map[string]disturbed{
+var pathFaults = map[string]pathFault{
 	"the handshake is reset":     {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, 20 * time.Millisecond},
 	"all is swallowed":           {backend.Refusal{Code: "NET-001", Reach: backend.Unreachable}, 3 * time.Second},
 	"the proxy refuses CONNECT":  {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, 5 * time.Millisecond},
@@ -26,45 +26,49 @@ var disturbances = map[string]disturbed{
 	"a box answers 502 for good": {backend.Refusal{Code: "AUTH-003", Reach: backend.Unanswered}, 100 * time.Millisecond},
 }
 
-// ways is a provider that some nodes do not reach.
-type ways struct {
+// providerPaths is a provider that some nodes do not reach.
+type providerPaths struct {
 	mu      sync.Mutex
-	f       *fleet
-	between map[*node]disturbed
-	granted map[*node]int
+	f       *testFleet
+	faults  map[*testNode]pathFault
+	granted map[*testNode]int
 	probes  int
 }
 
-func newWays(f *fleet) *ways {
-	w := &ways{f: f, between: make(map[*node]disturbed), granted: make(map[*node]int)}
-	f.idp.set(func(p *provider) { p.latency, p.refuse = 0, w.refuse })
+func newProviderPaths(f *testFleet) *providerPaths {
+	w := &providerPaths{f: f, faults: make(map[*testNode]pathFault), granted: make(map[*testNode]int)}
+	f.idp.configure(func(p *fakeProvider) { p.latency, p.refuse = 0, w.handleTokenRequest })
 	return w
 }
 
-func (w *ways) put(d disturbed, nodes ...*node) {
+func (w *providerPaths) injectFault(d pathFault, nodes ...*testNode) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, n := range nodes {
-		w.between[n] = d
+		w.faults[n] = d
 	}
 }
 
-func (w *ways) grantedTo(n *node) int { w.mu.Lock(); defer w.mu.Unlock(); return w.granted[n] }
-
-func (w *ways) probed() int { w.mu.Lock(); defer w.mu.Unlock(); return w.probes }
-
-func (w *ways) clear() { w.mu.Lock(); defer w.mu.Unlock(); clear(w.between) }
-
-func (w *ways) of(n *node) (disturbed, bool) {
+func (w *providerPaths) grantedTo(n *testNode) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	d, ok := w.between[n]
+	return w.granted[n]
+}
+
+func (w *providerPaths) probeCount() int { w.mu.Lock(); defer w.mu.Unlock(); return w.probes }
+
+func (w *providerPaths) clearFaults() { w.mu.Lock(); defer w.mu.Unlock(); clear(w.faults) }
+
+func (w *providerPaths) faultOf(n *testNode) (pathFault, bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	d, ok := w.faults[n]
 	return d, ok
 }
 
-func (w *ways) refuse(i int) error {
+func (w *providerPaths) handleTokenRequest(i int) error {
 	n := w.f.nodes[i]
-	d, ok := w.of(n)
+	d, ok := w.faultOf(n)
 	if !ok {
 		time.Sleep(100 * time.Millisecond)
 		w.mu.Lock()
@@ -78,7 +82,7 @@ func (w *ways) refuse(i int) error {
 		w.mu.Lock()
 		w.probes++
 		w.mu.Unlock()
-		if now, still := w.of(n); still && now.refusal.Reach == backend.Unreachable {
+		if now, still := w.faultOf(n); still && now.refusal.Reach == backend.Unreachable {
 			time.Sleep(now.after)
 			return errors.New("still")
 		}
@@ -87,8 +91,8 @@ func (w *ways) refuse(i int) error {
 	return &r
 }
 
-// grants is what the provider has granted to all nodes.
-func (w *ways) grants() (sum int) {
+// totalGrants is what the provider has granted to all nodes.
+func (w *providerPaths) totalGrants() (sum int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, n := range w.granted {
@@ -97,11 +101,11 @@ func (w *ways) grants() (sum int) {
 	return sum
 }
 
-// took asks a node for something newer and returns how long that took.
-func (f *fleet) took(n *node, stale backend.Stamp) (backend.Entry, time.Duration) {
+// timedFill asks a node for something newer and returns how long that took.
+func (f *testFleet) timedFill(n *testNode, stale backend.Stamp) (backend.Entry, time.Duration) {
 	f.t.Helper()
 	began := time.Now()
-	e, err := n.get(f.t.Context(), stale)
+	e, err := n.fillNewerThan(f.t.Context(), stale)
 	if err != nil {
 		f.t.Errorf("after %v: %v", time.Since(began), err)
 	}
@@ -109,34 +113,34 @@ func (f *fleet) took(n *node, stale backend.Stamp) (backend.Entry, time.Duration
 }
 
 // The provider is well, and only the traffic between it and the leader is not.
-func TestFill_LeadersOwnFaultIsNotTheProvidersNo(t *testing.T) {
-	for name, d := range disturbances {
+func TestFill_LeadersLocalFailureIsNotAProviderRefusal(t *testing.T) {
+	for name, d := range pathFaults {
 		t.Run(name, func(t *testing.T) {
-			inFleet(t, 5, func(t *testing.T, f *fleet) {
-				w := newWays(f)
-				order := f.ordered()
+			inFleet(t, 5, func(t *testing.T, f *testFleet) {
+				w := newProviderPaths(f)
+				order := f.nodesInOrder()
 				leader, healthy := order[0], order[3]
-				w.put(d, leader)
-				e, took := f.took(healthy, backend.Stamp{})
+				w.injectFault(d, leader)
+				e, took := f.timedFill(healthy, backend.Stamp{})
 				if took > 4100*time.Millisecond {
 					t.Errorf("the first took %v, want at most 4 s beyond the provider's 0.1 s", took)
 				}
 				for n := 2; n < 11; n++ {
 					time.Sleep(7 * time.Second)
-					asker := healthy
+					requester := healthy
 					if n%3 == 0 {
-						asker = leader
+						requester = leader
 					}
-					if e, took = f.took(asker, e.Stamp); took > 600*time.Millisecond {
+					if e, took = f.timedFill(requester, e.Stamp); took > 600*time.Millisecond {
 						t.Errorf("number %d took %v, want at most 0.5 s beyond the provider's", n, took)
 					}
-					if w.grants() != n {
-						t.Fatalf("%d grants for %d acquisitions", w.grants(), n)
+					if w.totalGrants() != n {
+						t.Fatalf("%d grants for %d acquisitions", w.totalGrants(), n)
 					}
 				}
-				w.clear()
+				w.clearFaults()
 				time.Sleep(2 * time.Minute)
-				e, _ = f.took(healthy, e.Stamp)
+				e, _ = f.timedFill(healthy, e.Stamp)
 				if w.grantedTo(leader) != 1 {
 					t.Errorf("the leader, whose way is back, does not lead")
 				}
@@ -146,10 +150,10 @@ func TestFill_LeadersOwnFaultIsNotTheProvidersNo(t *testing.T) {
 }
 
 // The provider takes requests and says nothing, whoever asks.
-func TestFill_SilenceForAllIsTheProviders(t *testing.T) {
-	inFleet(t, 10, func(t *testing.T, f *fleet) {
-		w := newWays(f)
-		w.put(disturbed{backend.Refusal{Code: "NET-001", Reach: backend.Unanswered}, 9500 * time.Millisecond}, f.nodes...)
+func TestFill_NoResponseForAnyNodeMeansProviderDown(t *testing.T) {
+	inFleet(t, 10, func(t *testing.T, f *testFleet) {
+		w := newProviderPaths(f)
+		w.injectFault(pathFault{backend.Refusal{Code: "NET-001", Reach: backend.Unanswered}, 9500 * time.Millisecond}, f.nodes...)
 		var mu sync.Mutex
 		var gets int
 		var waited time.Duration
@@ -159,7 +163,7 @@ func TestFill_SilenceForAllIsTheProviders(t *testing.T) {
 			users.Go(func() {
 				for time.Now().Before(end) {
 					began := time.Now()
-					if _, err := n.get(t.Context(), backend.Stamp{}); err == nil {
+					if _, err := n.fillNewerThan(t.Context(), backend.Stamp{}); err == nil {
 						t.Error("got something")
 					}
 					mu.Lock()
@@ -172,13 +176,13 @@ func TestFill_SilenceForAllIsTheProviders(t *testing.T) {
 		}
 		users.Wait()
 		mean := waited / time.Duration(gets)
-		t.Logf("%d fills, %d gets, mean %v", f.idp.count(), gets, mean)
-		if f.idp.count() > 12 || mean > 500*time.Millisecond {
-			t.Errorf("%d fills, a failing get takes %v; want at most 12 and 0.5 s", f.idp.count(), mean)
+		t.Logf("%d fills, %d gets, mean %v", f.idp.callCount(), gets, mean)
+		if f.idp.callCount() > 12 || mean > 500*time.Millisecond {
+			t.Errorf("%d fills, a failing get takes %v; want at most 12 and 0.5 s", f.idp.callCount(), mean)
 		}
-		w.clear()
+		w.clearFaults()
 		time.Sleep(2 * time.Minute)
-		if _, took := f.took(f.nodes[7], backend.Stamp{}); took > time.Second {
+		if _, took := f.timedFill(f.nodes[7], backend.Stamp{}); took > time.Second {
 			t.Errorf("the provider is back, and a get takes %v", took)
 		}
 	})
@@ -187,51 +191,51 @@ func TestFill_SilenceForAllIsTheProviders(t *testing.T) {
 // A slow provider is asked once for each life.
 func TestFill_SlowProviderIsAskedOnce(t *testing.T) {
 	for _, latency := range []time.Duration{4 * time.Second, 7 * time.Second, 9 * time.Second} {
-		inFleet(t, 3, func(t *testing.T, f *fleet) {
-			f.idp.set(func(p *provider) { p.latency = latency })
+		inFleet(t, 3, func(t *testing.T, f *testFleet) {
+			f.idp.configure(func(p *fakeProvider) { p.latency = latency })
 			var users sync.WaitGroup
 			for _, n := range f.nodes {
-				users.Go(func() { _, _ = f.took(n, backend.Stamp{}) })
+				users.Go(func() { _, _ = f.timedFill(n, backend.Stamp{}) })
 			}
 			users.Wait()
-			if f.idp.count() != 1 {
-				t.Errorf("%v: %d calls, want 1", latency, f.idp.count())
+			if f.idp.callCount() != 1 {
+				t.Errorf("%v: %d calls, want 1", latency, f.idp.callCount())
 			}
 		})
 	}
 }
 
 // A way that is lost is looked for behind its callers, more and more seldom.
-func TestWays_LostWayIsProbedAndNotTried(t *testing.T) {
-	inFleet(t, 1, func(t *testing.T, f *fleet) {
-		w, alone := newWays(f), f.nodes[0]
-		w.put(disturbances["all is swallowed"], alone)
+func TestReachability_UnreachableProviderGetsProbesAndNoTokenRequests(t *testing.T) {
+	inFleet(t, 1, func(t *testing.T, f *testFleet) {
+		w, alone := newProviderPaths(f), f.nodes[0]
+		w.injectFault(pathFaults["all is swallowed"], alone)
 		for range 600 {
-			if _, err := alone.get(t.Context(), backend.Stamp{}); err == nil {
+			if _, err := alone.fillNewerThan(t.Context(), backend.Stamp{}); err == nil {
 				t.Fatal("got something")
 			}
 			time.Sleep(time.Second)
 		}
-		if probes := w.probed(); f.idp.count() != 1 || probes < 15 || probes > 30 {
-			t.Errorf("%d fills and %d probes in ten minutes, want 1 and one probe in 30 s", f.idp.count(), probes)
+		if probes := w.probeCount(); f.idp.callCount() != 1 || probes < 15 || probes > 30 {
+			t.Errorf("%d fills and %d probes in ten minutes, want 1 and one probe in 30 s", f.idp.callCount(), probes)
 		}
-		w.clear()
+		w.clearFaults()
 		time.Sleep(31 * time.Second)
-		f.took(alone, backend.Stamp{})
+		f.timedFill(alone, backend.Stamp{})
 	})
 }
 
 // A node that starts knows nobody yet, and its own way takes its time to fail.
-func TestFill_ThoseWhoComeDuringAFlightHaveTheirTurn(t *testing.T) {
-	inFleet(t, 3, func(t *testing.T, f *fleet) {
+func TestFill_MembersThatJoinDuringAFlightAreTried(t *testing.T) {
+	inFleet(t, 3, func(t *testing.T, f *testFleet) {
 		at := addrOf(len(f.nodes))
 		for _, n := range f.nodes {
 			f.net.Cut(at, n.host.Addr().String())
 			f.net.Cut(n.host.Addr().String(), at)
 		}
-		w := newWays(f)
-		late := f.start()
-		w.put(disturbances["all is swallowed"], late)
+		w := newProviderPaths(f)
+		late := f.startNode()
+		w.injectFault(pathFaults["all is swallowed"], late)
 		go func() {
 			time.Sleep(1500 * time.Millisecond)
 			for _, n := range f.nodes[:3] {
@@ -239,7 +243,7 @@ func TestFill_ThoseWhoComeDuringAFlightHaveTheirTurn(t *testing.T) {
 				f.net.Join(n.host.Addr().String(), at)
 			}
 		}()
-		if _, took := f.took(late, backend.Stamp{}); took < 3*time.Second {
+		if _, took := f.timedFill(late, backend.Stamp{}); took < 3*time.Second {
 			t.Errorf("took %v: its own way was not tried", took)
 		}
 	})
@@ -247,25 +251,25 @@ func TestFill_ThoseWhoComeDuringAFlightHaveTheirTurn(t *testing.T) {
 
 // Many nodes lead when many ways are broken. If one of them does not come to a decision, the
 // others must not all lose their patience at once.
-func TestLead_ThoseWhoStopWaitingForOneStillWaitForEachOther(t *testing.T) {
+func TestLead_LeadersThatSkipAnUndecidedOneStillWaitForEachOther(t *testing.T) {
 	for _, undecided := range []int{0, 2, 6} {
-		inFleet(t, 7, func(t *testing.T, f *fleet) {
-			stale := f.must(1, backend.Stamp{}).Stamp
-			f.idp.set(func(p *provider) { p.latency = 3 * time.Second })
-			order, began := f.ordered(), time.Now()
-			defer order[undecided].gossip.phases.begin(testKey).end()
+		inFleet(t, 7, func(t *testing.T, f *testFleet) {
+			stale := f.mustFillAll(1, backend.Stamp{}).Stamp
+			f.idp.configure(func(p *fakeProvider) { p.latency = 3 * time.Second })
+			order, began := f.nodesInOrder(), time.Now()
+			defer order[undecided].gossip.flightStates.begin(testKey).end()
 			var leaders sync.WaitGroup
 			for i, n := range order {
 				if i != undecided {
 					leaders.Go(func() {
-						if _, err := n.gossip.lead(t.Context(), testKey, backend.Want{Stale: stale}, nil, false, f.idp.fill(i)); err != nil {
+						if _, err := n.gossip.lead(t.Context(), testKey, backend.Want{Stale: stale}, nil, false, f.idp.fillFor(i)); err != nil {
 							t.Error(err)
 						}
 					})
 				}
 			}
 			leaders.Wait()
-			if calls, took := f.idp.count()-1, time.Since(began); calls != 1 || took > backend.FlightBudget {
+			if calls, took := f.idp.callCount()-1, time.Since(began); calls != 1 || took > backend.FlightBudget {
 				t.Errorf("number %d is undecided: %d acquisitions in %v", undecided, calls, took)
 			}
 		})
@@ -273,30 +277,30 @@ func TestLead_ThoseWhoStopWaitingForOneStillWaitForEachOther(t *testing.T) {
 }
 
 // Those whose turn is next have all waited for one another before, in the flights that failed.
-func TestFill_SlowWaysAreTriedOneAfterTheOther(t *testing.T) {
+func TestFill_NodesWithSlowConnectionsTryOneAtATime(t *testing.T) {
 	for range 2 { // who leads when is chance
-		inFleet(t, 16, func(t *testing.T, f *fleet) {
-			stale := f.must(1, backend.Stamp{}).Stamp
-			w, order := newWays(f), f.ordered()
-			w.put(disturbances["all is swallowed"], f.nodes...)
-			f.kill(order[0])
-			time.AfterFunc(20*time.Second, w.clear)
+		inFleet(t, 16, func(t *testing.T, f *testFleet) {
+			stale := f.mustFillAll(1, backend.Stamp{}).Stamp
+			w, order := newProviderPaths(f), f.nodesInOrder()
+			w.injectFault(pathFaults["all is swallowed"], f.nodes...)
+			f.killNode(order[0])
+			time.AfterFunc(20*time.Second, w.clearFaults)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			var users sync.WaitGroup
 			for i, n := range order[1:] {
 				users.Go(func() {
 					for pause := time.Duration(i*7%15) * 270 * time.Millisecond; taskgroup.Sleep(ctx, pause); pause = 500 * time.Millisecond {
-						if _, err := n.get(ctx, stale); err == nil {
+						if _, err := n.fillNewerThan(ctx, stale); err == nil {
 							return
 						}
 					}
 				})
 			}
 			users.Wait()
-			f.idp.set(func(p *provider) {
-				if p.most != 1 || w.grants() != 1 || ctx.Err() != nil {
-					t.Errorf("%d tried at once, %d grants, %v", p.most, w.grants(), ctx.Err())
+			f.idp.configure(func(p *fakeProvider) {
+				if p.maxInFlight != 1 || w.totalGrants() != 1 || ctx.Err() != nil {
+					t.Errorf("%d tried at once, %d grants, %v", p.maxInFlight, w.totalGrants(), ctx.Err())
 				}
 			})
 		})

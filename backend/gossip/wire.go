@@ -28,8 +28,8 @@ func versionFor(m cluster.Member) (int, bool) {
 	return v, v >= MinVersion && v >= int(m.Meta.ProtocolMin)
 }
 
-// speaks reports whether this code understands a request's version.
-func speaks(header string) bool {
+// supportsVersion reports whether this code understands a request's version.
+func supportsVersion(header string) bool {
 	v, err := strconv.Atoi(header)
 	return err == nil && v >= MinVersion && v <= Version
 }
@@ -46,48 +46,48 @@ const (
 
 // The headers that fields travel in; bodies are sealed values as they are.
 const (
-	hVersion  = "Oauth-Version"
-	hKey      = "Oauth-Key"
-	hStale    = "Oauth-Stale"
-	hSuspects = "Oauth-Suspects"
-	hIntent   = "Oauth-Intent"
-	hIntents  = "Oauth-Intents"
-	hAnswer   = "Oauth-Answer"
-	hStamp    = "Oauth-Stamp"
-	hTTL      = "Oauth-Ttl-Ms"
-	hAge      = "Oauth-Age-Ms"
-	hRefused  = "Oauth-Refused"
-	hFloor    = "Oauth-Floor"
-	hHighest  = "Oauth-Highest" // generation that a node has seen, of dead tokens too
-	hPause    = "Oauth-Pause-Ms"
-	hCode     = "Oauth-Code"
-	hClue     = "Oauth-Clue"
-	hReach    = "Oauth-Reach"
-	hSecond   = "Oauth-Second" // a node has asked the provider and had no answer
-	hRetry    = "Oauth-Retry-Ms"
-	hNonce    = "Oauth-Nonce"
-	hTold     = "Oauth-Told"
-	hRequest  = "Oauth-Request" // the transfer that this is for; see package requestid
-	hMAC      = "Oauth-Mac"
+	hVersion       = "Oauth-Version"
+	hKey           = "Oauth-Key"
+	hStale         = "Oauth-Stale"
+	hSuspects      = "Oauth-Suspects"
+	hIntent        = "Oauth-Intent"
+	hIntents       = "Oauth-Intents"
+	hStatus        = "Oauth-Answer"
+	hStamp         = "Oauth-Stamp"
+	hTTL           = "Oauth-Ttl-Ms"
+	hAge           = "Oauth-Age-Ms"
+	hRejection     = "Oauth-Refused"
+	hFloor         = "Oauth-Floor"
+	hHighest       = "Oauth-Highest" // generation that a node has seen, of dead tokens too
+	hCooldown      = "Oauth-Pause-Ms"
+	hCode          = "Oauth-Code"
+	hHintCode      = "Oauth-Clue"
+	hReach         = "Oauth-Reach"
+	hSecondOpinion = "Oauth-Second" // a node has asked the provider and had no answer
+	hRetry         = "Oauth-Retry-Ms"
+	hNonce         = "Oauth-Nonce"
+	hUsage         = "Oauth-Told"
+	hRequestID     = "Oauth-Request" // the transfer that this is for; see package requestid
+	hMAC           = "Oauth-Mac"
 )
 
-// answer is what a peer says to a request. The first three must never be
+// peerStatus is what a peer says to a request. The first three must never be
 // confused: pending means ask again, refused goes to every waiter, leaving and
 // unknown mean the next node.
-type answer string
+type peerStatus string
 
 const (
-	answerToken     answer = "token"
-	answerPending   answer = "pending"
-	answerRefused   answer = "refused"
-	answerLeaving   answer = "leaving"
-	answerUnknown   answer = "unknown"
-	answerNone      answer = "none"
-	answerPeeking   answer = "peeking"
-	answerWaiting   answer = "waiting"
-	answerAcquiring answer = "acquiring"
-	answerPaced     answer = "paced"
-	answerDone      answer = "done"
+	statusToken     peerStatus = "token"
+	statusPending   peerStatus = "pending"
+	statusRefused   peerStatus = "refused"
+	statusLeaving   peerStatus = "leaving"
+	statusUnknown   peerStatus = "unknown"
+	statusNone      peerStatus = "none"
+	statusPeeking   peerStatus = "peeking"
+	statusWaiting   peerStatus = "waiting"
+	statusAcquiring peerStatus = "acquiring"
+	statusCooldown  peerStatus = "paced"
+	statusDone      peerStatus = "done"
 )
 
 // Bounds of what a peer may send (protocol.md, Requests between nodes).
@@ -96,7 +96,7 @@ const (
 	maxIDs  = 64 // suspects or intents in one message
 )
 
-var errWire = errors.New("malformed message")
+var errMalformed = errors.New("malformed message")
 
 func formatStamp(s backend.Stamp) string {
 	return strconv.FormatUint(s.Gen, 10) + "." + s.ID.String()
@@ -108,7 +108,7 @@ func parseStamp(s string) (backend.Stamp, error) {
 	}
 	gen, id, ok := strings.Cut(s, ".")
 	if !ok {
-		return backend.Stamp{}, fmt.Errorf("%w: stamp", errWire)
+		return backend.Stamp{}, fmt.Errorf("%w: stamp", errMalformed)
 	}
 	g, err := parseGen(gen)
 	if err != nil {
@@ -116,7 +116,7 @@ func parseStamp(s string) (backend.Stamp, error) {
 	}
 	i, err := backend.ParseID(id)
 	if err != nil {
-		return backend.Stamp{}, fmt.Errorf("%w: %w", errWire, err)
+		return backend.Stamp{}, fmt.Errorf("%w: %w", errMalformed, err)
 	}
 	return backend.Stamp{Gen: g, ID: i}, nil
 }
@@ -124,17 +124,17 @@ func parseStamp(s string) (backend.Stamp, error) {
 func parseGen(s string) (uint64, error) {
 	g, err := strconv.ParseUint(s, 10, 64)
 	if err != nil || g > backend.MaxGen {
-		return 0, fmt.Errorf("%w: generation", errWire)
+		return 0, fmt.Errorf("%w: generation", errMalformed)
 	}
 	return g, nil
 }
 
-// asking is the header of a request that asks for something newer.
-func asking(want backend.Want) http.Header {
+// wantHeader is the header of a request that asks for something newer.
+func wantHeader(want backend.Want) http.Header {
 	h := http.Header{}
 	h.Set(hStale, formatStamp(want.Stale))
 	if want.Refused != nil {
-		h.Set(hRefused, formatComplaint(*want.Refused))
+		h.Set(hRejection, formatRejection(*want.Refused))
 	}
 	return h
 }
@@ -143,26 +143,26 @@ func readWant(h http.Header) (want backend.Want, err error) {
 	if want.Stale, err = parseStamp(h.Get(hStale)); err != nil {
 		return want, err
 	}
-	if text := h.Get(hRefused); text != "" {
-		want.Refused, err = parseComplaint(text)
+	if text := h.Get(hRejection); text != "" {
+		want.Refused, err = parseRejection(text)
 	}
 	return want, err
 }
 
 // A complaint is the server and a letter for each thing that is true of it.
 const (
-	isAccepted  = 'a'
-	isConfirmed = 'c'
-	isDoubtful  = 'd'
-	isDue       = 'r' // for renewal
+	flagAccepted  = 'a'
+	flagConfirmed = 'c'
+	flagAmbiguous = 'd'
+	flagDue       = 'r' // for renewal
 )
 
-func formatComplaint(c backend.Rejection) string {
+func formatRejection(c backend.Rejection) string {
 	text := []byte(c.Server.String() + ":")
 	for _, f := range []struct {
 		yes    bool
 		letter byte
-	}{{c.Accepted, isAccepted}, {c.Confirmed, isConfirmed}, {c.Doubtful, isDoubtful}, {c.Due, isDue}} {
+	}{{c.Accepted, flagAccepted}, {c.Confirmed, flagConfirmed}, {c.Doubtful, flagAmbiguous}, {c.Due, flagDue}} {
 		if f.yes {
 			text = append(text, f.letter)
 		}
@@ -170,22 +170,22 @@ func formatComplaint(c backend.Rejection) string {
 	return string(text)
 }
 
-// parseComplaint passes over letters that it does not know.
-func parseComplaint(s string) (*backend.Rejection, error) {
+// parseRejection passes over letters that it does not know.
+func parseRejection(s string) (*backend.Rejection, error) {
 	server, letters, ok := strings.Cut(s, ":")
 	c := &backend.Rejection{}
 	if n, err := hex.Decode(c.Server[:], []byte(server[:min(len(server), 2*len(c.Server))])); err != nil || !ok || n != len(c.Server) || len(server) != 2*n {
-		return nil, fmt.Errorf("%w: complaint", errWire)
+		return nil, fmt.Errorf("%w: complaint", errMalformed)
 	}
 	for _, l := range []byte(letters) {
 		switch l {
-		case isAccepted:
+		case flagAccepted:
 			c.Accepted = true
-		case isConfirmed:
+		case flagConfirmed:
 			c.Confirmed = true
-		case isDoubtful:
+		case flagAmbiguous:
 			c.Doubtful = true
-		case isDue:
+		case flagDue:
 			c.Due = true
 		}
 	}
@@ -213,14 +213,14 @@ func readFloor(h http.Header) (f backend.Floor, err error) {
 	return f, err
 }
 
-func setPaced(h http.Header, p *backend.CooldownError) { h.Set(hPause, formatMillis(p.Left)) }
+func setCooldown(h http.Header, p *backend.CooldownError) { h.Set(hCooldown, formatMillis(p.Left)) }
 
-// readPaced reads how long a complaint has to wait. The answer may be that to
+// readCooldown reads how long a complaint has to wait. The answer may be that to
 // another complaint, which has joined the same flight: to this one it is its own.
-func readPaced(h http.Header, want backend.Want) error {
-	left, err := parseMillis(h.Get(hPause))
+func readCooldown(h http.Header, want backend.Want) error {
+	left, err := parseMillis(h.Get(hCooldown))
 	if err != nil || want.Refused == nil {
-		return fmt.Errorf("%w: pause", errWire)
+		return fmt.Errorf("%w: pause", errMalformed)
 	}
 	return &backend.CooldownError{By: *want.Refused, Left: left}
 }
@@ -235,7 +235,7 @@ func parseMillis(s string) (time.Duration, error) {
 	if d := time.Duration(ms) * time.Millisecond; err == nil && d <= backend.MaxTTL {
 		return d, nil
 	}
-	return 0, fmt.Errorf("%w: duration", errWire)
+	return 0, fmt.Errorf("%w: duration", errMalformed)
 }
 
 func setEntry(h http.Header, e backend.Entry) {
@@ -262,7 +262,7 @@ func readEntry(h http.Header, value []byte) (backend.Entry, error) {
 		return backend.Entry{}, err
 	}
 	if len(value) > backend.MaxValue {
-		return backend.Entry{}, fmt.Errorf("%w: value too large", errWire)
+		return backend.Entry{}, fmt.Errorf("%w: value too large", errMalformed)
 	}
 	return backend.Entry{Stamp: stamp, Value: value, TTL: ttl, Age: age}, nil
 }
@@ -271,7 +271,7 @@ func setRefusal(h http.Header, r *backend.Refusal) {
 	h.Set(hCode, r.Code)
 	h.Set(hRetry, formatMillis(r.RetryAfter))
 	if r.Clue != "" {
-		h.Set(hClue, r.Clue)
+		h.Set(hHintCode, r.Clue)
 	}
 	if r.Reach != backend.ProviderRefused {
 		h.Set(hReach, strconv.Itoa(int(r.Reach)))
@@ -286,7 +286,7 @@ func readRefusal(h http.Header) (*backend.Refusal, error) {
 		return nil, nil //nolint:nilnil // no refusal is a normal answer
 	}
 	if !backend.IsCode(code) {
-		return nil, fmt.Errorf("%w: code", errWire)
+		return nil, fmt.Errorf("%w: code", errMalformed)
 	}
 	after, err := parseMillis(h.Get(hRetry))
 	if err != nil {
@@ -294,13 +294,13 @@ func readRefusal(h http.Header) (*backend.Refusal, error) {
 	}
 	reach, err := strconv.ParseUint(cmp.Or(h.Get(hReach), "0"), 10, 8)
 	if err != nil || backend.Reach(reach) > backend.ProviderDown {
-		return nil, fmt.Errorf("%w: reach", errWire)
+		return nil, fmt.Errorf("%w: reach", errMalformed)
 	}
-	clue := h.Get(hClue)
-	if !backend.IsCode(clue) {
-		clue = ""
+	hintCode := h.Get(hHintCode)
+	if !backend.IsCode(hintCode) {
+		hintCode = ""
 	}
-	return &backend.Refusal{Code: code, Clue: clue, Reach: backend.Reach(reach), RetryAfter: min(after, backend.MaxRetryAfter)}, nil
+	return &backend.Refusal{Code: code, Clue: hintCode, Reach: backend.Reach(reach), RetryAfter: min(after, backend.MaxRetryAfter)}, nil
 }
 
 // splitList splits a bounded, comma-separated list; the empty string has none.

@@ -39,7 +39,7 @@ func TestWire_EntryAndRefusalComeBackAsSent(t *testing.T) {
 	}
 }
 
-func TestWire_RejectsWhatIsMalformed(t *testing.T) {
+func TestWire_RejectsMalformedFields(t *testing.T) {
 	header := func(k, v string) http.Header {
 		h := http.Header{}
 		h.Set(hStamp, "1."+strings.Repeat("0", 32))
@@ -59,39 +59,39 @@ func TestWire_RejectsWhatIsMalformed(t *testing.T) {
 		"age negative":       header(hAge, "-1"),
 		"age of two days":    header(hAge, "172800000"),
 	} {
-		if e, err := readEntry(h, nil); !errors.Is(err, errWire) {
+		if e, err := readEntry(h, nil); !errors.Is(err, errMalformed) {
 			t.Errorf("%s: %+v, %v", name, e, err)
 		}
 	}
-	if _, err := readEntry(header(hTTL, "1"), make([]byte, maxBody+10)); !errors.Is(err, errWire) {
+	if _, err := readEntry(header(hTTL, "1"), make([]byte, maxBody+10)); !errors.Is(err, errMalformed) {
 		t.Errorf("oversized value: %v", err)
 	}
 	server := strings.Repeat("0", 16)
 	for _, c := range []string{server, "0:", ":a", server + "00:a", server[:15] + ":a", server[:15] + "g:a", server[:14] + "é:a"} {
-		if w, err := readWant(http.Header{hRefused: {c}}); !errors.Is(err, errWire) {
+		if w, err := readWant(http.Header{hRejection: {c}}); !errors.Is(err, errMalformed) {
 			t.Errorf("complaint %q: %+v, %v", c, w.Refused, err)
 		}
 	}
 	for _, text := range []string{"1", "1:", ":1", "-1:1", "1:-1", "x:1", "1099511627777:1", "1:86400001", "1:1:1"} {
-		if f, err := readFloor(http.Header{hFloor: {text}}); !errors.Is(err, errWire) {
+		if f, err := readFloor(http.Header{hFloor: {text}}); !errors.Is(err, errMalformed) {
 			t.Errorf("floor %q: %+v, %v", text, f, err)
 		}
 	}
 	for _, text := range []string{"", "-1", "soon", "86400001"} {
-		err := readPaced(http.Header{hPause: {text}}, complaint(backend.Stamp{}, backend.Server{}))
-		if !errors.Is(err, errWire) {
+		err := readCooldown(http.Header{hCooldown: {text}}, rejectedBy(backend.Stamp{}, backend.Server{}))
+		if !errors.Is(err, errMalformed) {
 			t.Errorf("pause %q: %v", text, err)
 		}
 	}
 	for _, code := range []string{"AUTH 003", "a\nb", strings.Repeat("A", 17)} {
 		h := http.Header{hCode: {code}, hRetry: {"1"}}
-		if _, err := readRefusal(h); !errors.Is(err, errWire) {
+		if _, err := readRefusal(h); !errors.Is(err, errMalformed) {
 			t.Errorf("code %q: %v", code, err)
 		}
 	}
 }
 
-func TestWire_QuestionsComeBackAsSent(t *testing.T) {
+func TestWire_WantComesBackAsSent(t *testing.T) {
 	server := backend.Server{0xfe, 1}
 	for _, c := range []backend.Rejection{
 		{},
@@ -102,21 +102,21 @@ func TestWire_QuestionsComeBackAsSent(t *testing.T) {
 		{Server: server, Accepted: true, Confirmed: true, Doubtful: true, Due: true},
 	} {
 		in := backend.Want{Stale: backend.Stamp{Gen: 7, ID: backend.NewID()}, Refused: &c}
-		out, err := readWant(asking(in))
+		out, err := readWant(wantHeader(in))
 		if err != nil || out.Stale != in.Stale || out.Refused == nil || *out.Refused != c {
 			t.Errorf("%+v of %v came as %+v, %v", c, in.Stale, out, err)
 		}
 	}
-	if out, err := readWant(asking(backend.Want{})); err != nil || !out.Stale.IsZero() || out.Refused != nil {
+	if out, err := readWant(wantHeader(backend.Want{})); err != nil || !out.Stale.IsZero() || out.Refused != nil {
 		t.Errorf("who has nothing came as %+v, %v", out, err)
 	}
-	later := http.Header{hRefused: {server.String() + ":aZ9"}} // of a later build
+	later := http.Header{hRejection: {server.String() + ":aZ9"}} // of a later build
 	if out, err := readWant(later); err != nil || *out.Refused != (backend.Rejection{Server: server, Accepted: true}) {
 		t.Errorf("letters that are not known: %+v, %v", out.Refused, err)
 	}
 }
 
-func TestWire_FloorAndPauseComeBackAsSent(t *testing.T) {
+func TestWire_FloorAndCooldownComeBackAsSent(t *testing.T) {
 	h := http.Header{}
 	setFloor(h, backend.Floor{})
 	if f, err := readFloor(h); err != nil || f != (backend.Floor{}) || len(h) > 0 {
@@ -126,14 +126,14 @@ func TestWire_FloorAndPauseComeBackAsSent(t *testing.T) {
 	if f, err := readFloor(h); err != nil || f != (backend.Floor{Gen: backend.MaxGen, TTL: time.Hour}) {
 		t.Errorf("floor: %+v, %v", f, err)
 	}
-	want := complaint(backend.Stamp{Gen: 1}, backend.Server{1})
-	setPaced(h, &backend.CooldownError{By: backend.Rejection{Server: backend.Server{2}}, Left: time.Minute})
-	p, ok := errors.AsType[*backend.CooldownError](readPaced(h, want))
+	want := rejectedBy(backend.Stamp{Gen: 1}, backend.Server{1})
+	setCooldown(h, &backend.CooldownError{By: backend.Rejection{Server: backend.Server{2}}, Left: time.Minute})
+	p, ok := errors.AsType[*backend.CooldownError](readCooldown(h, want))
 	if !ok || p.Left != time.Minute || p.By != *want.Refused {
 		t.Errorf("pause: %+v", p)
 	}
 	// Nobody else is told to wait, whatever a peer says.
-	if err := readPaced(h, backend.Want{}); !errors.Is(err, errWire) {
+	if err := readCooldown(h, backend.Want{}); !errors.Is(err, errMalformed) {
 		t.Errorf("paced without a complaint: %v", err)
 	}
 }
@@ -147,20 +147,20 @@ func TestWire_EntryWithoutAnAgeIsAsGoodAsNew(t *testing.T) {
 	}
 }
 
-func testRecords() []record {
+func testRecords() []digestRecord {
 	p, _ := prefixOf(strings.Repeat("ab", 32))
-	return []record{
-		{kind: recEntry, prefix: p, stamp: backend.Stamp{Gen: 3, ID: backend.ID{1}}, left: time.Hour},
-		{kind: recFloor, prefix: p, stamp: backend.Stamp{Gen: 2}, left: time.Minute},
-		{kind: recBackoff, prefix: p, left: 30 * time.Second, code: "AUTH-001"},
-		{kind: recRefused, prefix: p, stamp: backend.Stamp{Gen: 4, ID: backend.ID{3}}, server: backend.Server{5}, proof: [proofLen]byte{6}},
+	return []digestRecord{
+		{kind: recEntry, prefix: p, stamp: backend.Stamp{Gen: 3, ID: backend.ID{1}}, remaining: time.Hour},
+		{kind: recFloor, prefix: p, stamp: backend.Stamp{Gen: 2}, remaining: time.Minute},
+		{kind: recBackoff, prefix: p, remaining: 30 * time.Second, code: "AUTH-001"},
+		{kind: recRejection, prefix: p, stamp: backend.Stamp{Gen: 4, ID: backend.ID{3}}, server: backend.Server{5}, proof: [proofLen]byte{6}},
 	}
 }
 
 func TestDigest_ComesBackAsSent(t *testing.T) {
 	b := beginDigest("node-1")
 	for _, r := range testRecords() {
-		b = r.append(b)
+		b = r.appendTo(b)
 	}
 	from, got, err := parseDigest(b)
 	if err != nil || from != "node-1" || len(got) != len(testRecords()) {
@@ -174,7 +174,7 @@ func TestDigest_ComesBackAsSent(t *testing.T) {
 }
 
 func TestDigest_UnknownRecordEndsItQuietly(t *testing.T) {
-	b := testRecords()[0].append(beginDigest("n"))
+	b := testRecords()[0].appendTo(beginDigest("n"))
 	b = append(b, 'Z', 1, 2, 3)
 	if _, got, err := parseDigest(b); err != nil || len(got) != 1 {
 		t.Fatalf("%+v, %v; want the record before the unknown one", got, err)
@@ -184,14 +184,14 @@ func TestDigest_UnknownRecordEndsItQuietly(t *testing.T) {
 func FuzzParseDigest(f *testing.F) {
 	b := beginDigest("node-1")
 	for _, r := range testRecords() {
-		b = r.append(b)
+		b = r.appendTo(b)
 	}
 	f.Add(b)
 	f.Add([]byte{1, 200})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_, records, err := parseDigest(b)
 		for _, r := range records {
-			if r.left < 0 || r.left > backend.MaxTTL || r.kind == recBackoff && !backend.IsCode(r.code) {
+			if r.remaining < 0 || r.remaining > backend.MaxTTL || r.kind == recBackoff && !backend.IsCode(r.code) {
 				t.Fatalf("accepted %+v (%v)", r, err)
 			}
 		}
@@ -212,11 +212,11 @@ func FuzzMessageFields(f *testing.F) {
 		if f, err := readFloor(http.Header{hFloor: {floor}}); err == nil && (f.Gen > backend.MaxGen || f.TTL < 0 || f.TTL > backend.MaxTTL) {
 			t.Fatalf("accepted %+v", f)
 		}
-		want, err := readWant(http.Header{hStale: {stamp}, hRefused: {refused}})
+		want, err := readWant(http.Header{hStale: {stamp}, hRejection: {refused}})
 		if err != nil || want.Refused == nil {
 			return
 		}
-		if again, err := readWant(asking(want)); err != nil || again.Stale != want.Stale || *again.Refused != *want.Refused {
+		if again, err := readWant(wantHeader(want)); err != nil || again.Stale != want.Stale || *again.Refused != *want.Refused {
 			t.Fatalf("%+v of %+v became %+v (%v)", *want.Refused, want.Stale, again, err)
 		}
 	})
@@ -239,7 +239,7 @@ func TestVersion_HighestInCommon(t *testing.T) {
 		}
 	}
 	for header, want := range map[string]bool{"1": true, "2": false, "0": false, "": false, "x": false} {
-		if speaks(header) != want {
+		if supportsVersion(header) != want {
 			t.Errorf("version %q: understood %v", header, !want)
 		}
 	}
@@ -247,16 +247,16 @@ func TestVersion_HighestInCommon(t *testing.T) {
 
 func TestReadReply_RefusalIsAgedByItsTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, ex := newAlone(t), exchange{op: opLead, from: "a", to: "b", nonce: "n"}
-		for _, c := range []struct{ said, trip, want time.Duration }{
+		g, ex := newStandalone(t), exchangeID{op: opLead, from: "a", to: "b", nonce: "n"}
+		for _, c := range []struct{ sent, trip, want time.Duration }{
 			{30 * time.Second, 400 * time.Millisecond, 29600 * time.Millisecond},
 			{time.Second, 3 * time.Second, 0},
 		} {
-			res := &http.Response{StatusCode: http.StatusOK, Header: http.Header{hAnswer: {string(answerRefused)}}, Body: http.NoBody}
-			setRefusal(res.Header, &backend.Refusal{Code: "AUTH-003", RetryAfter: c.said})
-			g.sign(testKey, ex, labelAnswer, res.Header, nil)
+			res := &http.Response{StatusCode: http.StatusOK, Header: http.Header{hStatus: {string(statusRefused)}}, Body: http.NoBody}
+			setRefusal(res.Header, &backend.Refusal{Code: "AUTH-003", RetryAfter: c.sent})
+			g.signMessage(testKey, ex, labelResponse, res.Header, nil)
 			if r, err := g.readReply(res, testKey, ex, g.cfg.Clock.Now()-c.trip); err != nil || r.refusal.RetryAfter != c.want {
-				t.Errorf("%v after %v: %+v, %v; want %v", c.said, c.trip, r.refusal, err, c.want)
+				t.Errorf("%v after %v: %+v, %v; want %v", c.sent, c.trip, r.refusal, err, c.want)
 			}
 		}
 	})

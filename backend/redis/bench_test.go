@@ -25,7 +25,7 @@ func BenchmarkMiss(b *testing.B) {
 	overTLS := redis.Config{Prefix: prefix, Options: redis.Options{
 		Addrs: []string{secure}, TLS: &redis.TLS{CAFile: a.CA, ServerName: "redis.test"},
 	}}
-	b.Run("tcp", func(b *testing.B) { compareMiss(b, on(s), &goredis.Options{Addr: s.Addr}) })
+	b.Run("tcp", func(b *testing.B) { compareMiss(b, configFor(s), &goredis.Options{Addr: s.Addr}) })
 	b.Run("tls", func(b *testing.B) {
 		compareMiss(b, overTLS, &goredis.Options{Addr: secure, TLSConfig: &tls.Config{InsecureSkipVerify: true}})
 	})
@@ -33,22 +33,22 @@ func BenchmarkMiss(b *testing.B) {
 
 // compareMiss takes turns, so that whatever else the machine does meets all.
 func compareMiss(b *testing.B, cfg redis.Config, bare *goredis.Options) {
-	m := member(b, cfg)
-	if err := m.Set(b.Context(), key, make([]byte, 2<<10), life); err != nil {
+	m := newMember(b, cfg)
+	if err := m.Set(b.Context(), key, make([]byte, 2<<10), lifetime); err != nil {
 		b.Fatal(err)
 	}
 	c := goredis.NewClient(bare)
 	defer func() { _ = c.Close() }()
-	ways := []func() error{
+	methods := []func() error{
 		func() error { return c.Get(b.Context(), valueKey()).Err() },
 		func() error { _, err := m.Get(b.Context(), key); return err },
 		func() error { _, err := m.Fill(b.Context(), key, backend.Want{}, nil); return err },
 	}
-	took := make([][]time.Duration, len(ways))
+	took := make([][]time.Duration, len(methods))
 	for b.Loop() {
-		for i, way := range ways {
+		for i, method := range methods {
 			began := time.Now()
-			if err := way(); err != nil {
+			if err := method(); err != nil {
 				b.Fatal(err)
 			}
 			took[i] = append(took[i], time.Since(began))
@@ -68,8 +68,8 @@ func quantile(all []time.Duration, q float64) time.Duration {
 const (
 	// idpLatency is that of the figure.
 	idpLatency = 100 * time.Millisecond
-	// allowed is what all callers of a cold fleet may take beyond it.
-	allowed = 30 * time.Millisecond
+	// allowedOverhead is what all callers of a cold fleet may take beyond it.
+	allowedOverhead = 30 * time.Millisecond
 )
 
 // BenchmarkColdFleet asks ten processes, 200 callers each at once, for a key that
@@ -82,107 +82,107 @@ const (
 // Redis as a plain cache in place of this package.
 func BenchmarkColdFleet(b *testing.B) {
 	b.Run("started", func(b *testing.B) {
-		c := newCold(b)
+		c := newColdFleetBench(b)
 		for b.Loop() {
-			asking, waiting := c.start(b), c.start(b)
-			c.round(b, asking, waiting)
-			c.end(asking, waiting)
+			calling, waiting := c.startFleet(b), c.startFleet(b)
+			c.runRound(b, calling, waiting)
+			c.killFleets(calling, waiting)
 		}
 		c.report(b)
 	})
-	b.Run("up", func(b *testing.B) { newCold(b).up(b) })
+	b.Run("up", func(b *testing.B) { newColdFleetBench(b).measureWarmProcesses(b) })
 	b.Run("unlocked", func(b *testing.B) {
-		c := newCold(b)
+		c := newColdFleetBench(b)
 		c.unlocked = true
-		c.up(b)
+		c.measureWarmProcesses(b)
 	})
 }
 
-// up measures processes that have served before.
-func (c *cold) up(b *testing.B) {
-	fleet := c.start(b)
+// measureWarmProcesses measures processes that have served before.
+func (c *coldFleetBench) measureWarmProcesses(b *testing.B) {
+	fleet := c.startFleet(b)
 	const crowds = 10
 	for range crowds {
-		c.round(b, fleet, fleet)
+		c.runRound(b, fleet, fleet)
 	}
-	*c = cold{server: c.server, idp: c.idp, rounds: c.rounds, unlocked: c.unlocked}
+	*c = coldFleetBench{server: c.server, idp: c.idp, rounds: c.rounds, unlocked: c.unlocked}
 	for b.Loop() {
-		c.round(b, fleet, fleet)
+		c.runRound(b, fleet, fleet)
 	}
 	c.report(b)
 }
 
-// cold is what BenchmarkColdFleet measures.
-type cold struct {
-	server      *redistest.Server
-	idp         *httpProvider
-	unlocked    bool // order.Unlocked
-	listening   int
-	rounds      int
-	calls       int32 // of the provider
-	over, floor []time.Duration
-	cpu, idle   time.Duration // of all processes and rounds: asking, waiting
-	faults      int64
+// coldFleetBench is what BenchmarkColdFleet measures.
+type coldFleetBench struct {
+	server                  *redistest.Server
+	idp                     *httpProvider
+	unlocked                bool // order.Unlocked
+	listening               int
+	rounds                  int
+	calls                   int32 // of the provider
+	overhead, timerOverhead []time.Duration
+	cpu, idle               time.Duration // of all processes and rounds: asking, waiting
+	faults                  int64
 }
 
-func newCold(b *testing.B) *cold {
-	return &cold{server: redistest.Start(b), idp: startProvider(b, idpLatency)}
+func newColdFleetBench(b *testing.B) *coldFleetBench {
+	return &coldFleetBench{server: redistest.Start(b), idp: startProvider(b, idpLatency)}
 }
 
-// start starts ten processes that are prepared, as nodes are from their start on.
-func (c *cold) start(b *testing.B) []*process {
+// startFleet starts ten processes that are prepared, as nodes are from their start on.
+func (c *coldFleetBench) startFleet(b *testing.B) []*memberProcess {
 	fleet := fleetOf(b, 10, c.server, c.idp)
-	all(b, fleet, order{Key: key, Prepare: true})
+	runOnAll(b, fleet, childCommand{Key: key, Prepare: true})
 	c.listening += len(fleet)
 	eventually(b, func() error {
 		n, err := strconv.Atoi(c.server.Do("PUBLISH", prefix+"filled", "anybody?"))
-		return errors.Join(err, want(n >= c.listening, "not all listen"))
+		return errors.Join(err, errorUnless(n >= c.listening, "not all listen"))
 	})
 	for _, p := range fleet {
-		all(b, []*process{p}, order{Key: keyOf(0), Callers: 1}) // and have their connections
+		runOnAll(b, []*memberProcess{p}, childCommand{Key: keyOf(0), Callers: 1}) // and have their connections
 	}
 	return fleet
 }
 
-func (c *cold) end(fleets ...[]*process) {
+func (c *coldFleetBench) killFleets(fleets ...[]*memberProcess) {
 	for _, p := range slices.Concat(fleets...) {
-		p.end()
+		p.kill()
 		c.listening--
 	}
 }
 
-func (c *cold) round(b *testing.B, asking, waiting []*process) {
+func (c *coldFleetBench) runRound(b *testing.B, calling, waiting []*memberProcess) {
 	c.rounds++
 	before := c.idp.calls.Load()
-	r := all(b, asking, order{Key: keyOf(c.rounds), Callers: 200, Unlocked: c.unlocked})
+	r := runOnAll(b, calling, childCommand{Key: keyOf(c.rounds), Callers: 200, Unlocked: c.unlocked})
 	if r.Failed != 0 {
 		b.Fatalf("%d callers failed: %s", r.Failed, r.Error)
 	}
 	c.calls += c.idp.calls.Load() - before
-	alone := all(b, waiting, order{Callers: 200, Wait: idpLatency})
+	alone := runOnAll(b, waiting, childCommand{Callers: 200, Wait: idpLatency})
 	c.cpu, c.faults, c.idle = c.cpu+r.CPU, c.faults+r.Faults, c.idle+alone.CPU
-	c.over = append(c.over, r.Slowest-idpLatency)
-	c.floor = append(c.floor, alone.Slowest-idpLatency)
+	c.overhead = append(c.overhead, r.Slowest-idpLatency)
+	c.timerOverhead = append(c.timerOverhead, alone.Slowest-idpLatency)
 }
 
-func (c *cold) report(b *testing.B) {
+func (c *coldFleetBench) report(b *testing.B) {
 	within := 0
-	for _, d := range c.over {
-		if d <= allowed {
+	for _, d := range c.overhead {
+		if d <= allowedOverhead {
 			within++
 		}
 	}
 	ms := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
-	b.ReportMetric(float64(c.calls)/float64(len(c.over)), "idp-calls/op")
-	b.ReportMetric(ms(quantile(c.over, 0.5)), "p50-ms-over-idp")
-	b.ReportMetric(ms(quantile(c.over, 0.9)), "p90-ms-over-idp")
-	b.ReportMetric(ms(quantile(c.over, 1)), "worst-ms-over-idp")
-	b.ReportMetric(ms(quantile(c.floor, 0.5)), "p50-ms-over-timer")
-	per := 10 * float64(len(c.over))
+	b.ReportMetric(float64(c.calls)/float64(len(c.overhead)), "idp-calls/op")
+	b.ReportMetric(ms(quantile(c.overhead, 0.5)), "p50-ms-over-idp")
+	b.ReportMetric(ms(quantile(c.overhead, 0.9)), "p90-ms-over-idp")
+	b.ReportMetric(ms(quantile(c.overhead, 1)), "worst-ms-over-idp")
+	b.ReportMetric(ms(quantile(c.timerOverhead, 0.5)), "p50-ms-over-timer")
+	per := 10 * float64(len(c.overhead))
 	b.ReportMetric(ms(c.cpu)/per, "cpu-ms/process")
 	b.ReportMetric(ms(c.idle)/per, "cpu-ms/process-timer")
 	b.ReportMetric(float64(c.faults)/per, "faults/process")
-	b.ReportMetric(100*float64(within)/float64(len(c.over)), "%-within-30-ms")
+	b.ReportMetric(100*float64(within)/float64(len(c.overhead)), "%-within-30-ms")
 }
 
 // BenchmarkTakeOver kills the holder of a lock while it acquires, and reports how
@@ -195,7 +195,7 @@ func BenchmarkTakeOver(b *testing.B) {
 		fleet := fleetOf(b, 3, s, p)
 		took = append(took, takeOver(b, s, p, fleet, keyOf(len(took))))
 		for _, p := range fleet {
-			p.end()
+			p.kill()
 		}
 	}
 	b.ReportMetric(quantile(took, 0.5).Seconds(), "p50-s")

@@ -14,12 +14,12 @@ import (
 // Delete implements backend.Backend. It fails where Redis could not be told: the
 // floor then holds on this node, and for all once this node reaches Redis again.
 func (r *Redis) Delete(ctx context.Context, key string) (existed bool, err error) {
-	if err := r.usable(ctx); err != nil {
+	if err := r.ensureRunning(ctx); err != nil {
 		return false, err
 	}
 	held := r.local.Delete(key)
-	reply, err := r.run(ctx, key, raise, []string{ofValue, ofFloor, ofBackoff},
-		floorText(r.local.Floor(key).Gen), backend.MaxTTL.Milliseconds(), r.channel(), r.message(key), genText(r.local.MaxCredible(key)))
+	reply, err := r.runScript(ctx, key, deleteScript, []string{suffixValue, suffixFloor, suffixBackoff},
+		floorText(r.local.Floor(key).Gen), backend.MaxTTL.Milliseconds(), r.channelName(), r.changeMessage(key), genText(r.local.MaxCredible(key)))
 	if err != nil {
 		return held, fmt.Errorf("delete in redis: %w", err)
 	}
@@ -36,18 +36,18 @@ func (r *Redis) Delete(ctx context.Context, key string) (existed bool, err error
 // Locks and paces stay, so that a running acquisition is not doubled, and so does a
 // backoff that is the provider's word.
 func (r *Redis) Clear(ctx context.Context) error {
-	if err := r.usable(ctx); err != nil {
+	if err := r.ensureRunning(ctx); err != nil {
 		return err
 	}
 	remove := func(key string) error { _, err := r.Delete(ctx, key); return err }
 	var failed error
-	for _, key := range r.keys() {
+	for _, key := range r.allKeys() {
 		failed = cmp.Or(failed, remove(key)) // the others are deleted here all the same
 	}
 	if failed != nil {
 		return fmt.Errorf("clear: %w", failed)
 	}
-	if err := r.scan(ctx, remove); err != nil {
+	if err := r.scanKeys(ctx, remove); err != nil {
 		return fmt.Errorf("clear redis: %w", err)
 	}
 	return nil
@@ -56,18 +56,18 @@ func (r *Redis) Clear(ctx context.Context) error {
 // scanCount is how many keys one SCAN step looks at: some 100 us of Redis's time.
 const scanCount = 500
 
-// scan calls each with every key that a master holds a value of, until one fails.
-func (r *Redis) scan(ctx context.Context, each func(key string) error) error {
+// scanKeys calls each with every key that a master holds a value of, until one fails.
+func (r *Redis) scanKeys(ctx context.Context, visit func(key string) error) error {
 	if cluster, ok := r.client.(*goredis.ClusterClient); ok {
-		return cluster.ForEachMaster(ctx, func(ctx context.Context, c *goredis.Client) error { return r.scanOne(ctx, c, each) })
+		return cluster.ForEachMaster(ctx, func(ctx context.Context, c *goredis.Client) error { return r.scanMaster(ctx, c, visit) })
 	}
-	return r.scanOne(ctx, r.client, each)
+	return r.scanMaster(ctx, r.client, visit)
 }
 
-func (r *Redis) scanOne(ctx context.Context, master goredis.Cmdable, each func(key string) error) error {
+func (r *Redis) scanMaster(ctx context.Context, master goredis.Cmdable, visit func(key string) error) error {
 	for cursor := uint64(0); ; {
 		var names []string
-		err := r.do(ctx, "", func(ctx context.Context) (err error) {
+		err := r.runOperation(ctx, "", func(ctx context.Context) (err error) {
 			names, cursor, err = master.Scan(ctx, cursor, escapeGlob(r.prefix)+"{*}", scanCount).Result()
 			return err
 		})
@@ -79,7 +79,7 @@ func (r *Redis) scanOne(ctx context.Context, master goredis.Cmdable, each func(k
 			if !backend.IsKey(key) {
 				continue // not of ours
 			}
-			if err := each(key); err != nil {
+			if err := visit(key); err != nil {
 				return err
 			}
 		}

@@ -13,33 +13,33 @@ import (
 )
 
 // A load is a fleet that asks all the time.
-type load struct {
+type loadGenerator struct {
 	members                []*redis.Redis
-	idp                    idp
+	idp                    fakeProvider
 	stop                   chan struct{}
 	wg                     sync.WaitGroup
-	asked, failed, slowest atomic.Int64
+	calls, failed, slowest atomic.Int64
 }
 
 // startLoad starts n members with two callers each. Every member has had the
 // token once: a fleet at work.
-func startLoad(t *testing.T, cfg redis.Config, n int) *load {
+func startLoad(t *testing.T, cfg redis.Config, n int) *loadGenerator {
 	t.Helper()
-	l := &load{stop: make(chan struct{})}
+	l := &loadGenerator{stop: make(chan struct{})}
 	for range n {
-		m := member(t, cfg)
-		must(t, m, backend.Stamp{}, l.idp.fill)
+		m := newMember(t, cfg)
+		mustFill(t, m, backend.Stamp{}, l.idp.fill)
 		l.members = append(l.members, m)
 	}
 	for _, m := range l.members {
 		for range 2 {
-			l.wg.Go(func() { l.ask(t, m) })
+			l.wg.Go(func() { l.callUntilStopped(t, m) })
 		}
 	}
 	return l
 }
 
-func (l *load) ask(t *testing.T, m *redis.Redis) {
+func (l *loadGenerator) callUntilStopped(t *testing.T, m *redis.Redis) {
 	for {
 		select {
 		case <-l.stop:
@@ -50,36 +50,36 @@ func (l *load) ask(t *testing.T, m *redis.Redis) {
 		if _, err := m.Fill(t.Context(), key, backend.Want{}, l.idp.fill); err != nil {
 			l.failed.Add(1)
 		}
-		l.asked.Add(1)
-		atLeast(&l.slowest, int64(time.Since(began)))
+		l.calls.Add(1)
+		storeMax(&l.slowest, int64(time.Since(began)))
 	}
 }
 
-// settled waits until every member works with Redis again, and a new one finds
+// awaitRecovery waits until every member works with Redis again, and a new one finds
 // there what the fleet has.
-func (l *load) settled(t *testing.T, cfg redis.Config, began time.Time) {
+func (l *loadGenerator) awaitRecovery(t *testing.T, cfg redis.Config, began time.Time) {
 	t.Helper()
 	eventually(t, func() error {
 		for _, m := range l.members {
 			if ok, reason, _ := m.State(); !ok {
-				return want(false, "still "+reason)
+				return errorUnless(false, "still "+reason)
 			}
 		}
-		_, err := member(t, cfg).Get(t.Context(), key)
+		_, err := newMember(t, cfg).Get(t.Context(), key)
 		return err
 	})
 	took := time.Since(began)
 	close(l.stop)
 	l.wg.Wait()
 	t.Logf("%d gets, %d failed, slowest %v; %d acquisitions; settled after %v",
-		l.asked.Load(), l.failed.Load(), time.Duration(l.slowest.Load()), l.idp.calls.Load(), took)
+		l.calls.Load(), l.failed.Load(), time.Duration(l.slowest.Load()), l.idp.calls.Load(), took)
 	if l.failed.Load() != 0 || l.idp.calls.Load() > 2 {
 		t.Error("want none failed and one extra acquisition at most")
 	}
 }
 
-// outage waits until a member has noticed.
-func (l *load) outage(t *testing.T) {
+// awaitOutage waits until a member has noticed.
+func (l *loadGenerator) awaitOutage(t *testing.T) {
 	t.Helper()
 	eventually(t, func() error {
 		for _, m := range l.members {
@@ -87,12 +87,12 @@ func (l *load) outage(t *testing.T) {
 				return nil
 			}
 		}
-		return want(false, "nobody has noticed")
+		return errorUnless(false, "nobody has noticed")
 	})
 }
 
-// sentinels starts a master, two replicas and three Sentinels.
-func sentinels(t *testing.T) (master *redistest.Server, cfg redis.Config) {
+// startSentinelGroup starts a master, two replicas and three Sentinels.
+func startSentinelGroup(t *testing.T) (master *redistest.Server, cfg redis.Config) {
 	t.Helper()
 	master, addrs := redistest.StartSentinels(t, "main", "canary", "sentinel-canary")
 	return master, redis.Config{Prefix: prefix, Options: redis.Options{
@@ -102,12 +102,12 @@ func sentinels(t *testing.T) (master *redistest.Server, cfg redis.Config) {
 
 func TestFailover_SentinelUnderLoad(t *testing.T) {
 	t.Parallel()
-	master, cfg := sentinels(t)
+	master, cfg := startSentinelGroup(t)
 	l := startLoad(t, cfg, 5)
 	began := time.Now()
 	master.Kill()
-	l.outage(t)
-	l.settled(t, cfg, began)
+	l.awaitOutage(t)
+	l.awaitRecovery(t, cfg, began)
 }
 
 func TestFailover_ClusterMasterUnderLoad(t *testing.T) {
@@ -121,6 +121,6 @@ func TestFailover_ClusterMasterUnderLoad(t *testing.T) {
 	}
 	began := time.Now()
 	nodes[slot*3/16384].Kill()
-	l.outage(t)
-	l.settled(t, cfg, began)
+	l.awaitOutage(t)
+	l.awaitRecovery(t, cfg, began)
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // A fault is something an operator can do to Redis, and its end.
-type fault struct {
+type faultCase struct {
 	name   string
 	reason string   // or reasons, where it depends on who is faster
 	start  []string // directives
@@ -28,10 +28,10 @@ type fault struct {
 	end    func(s *redistest.Server)
 }
 
-// hasty gives Redis as long as the product does.
-func hasty(o *redis.Options) { o.DialTimeout, o.ReadTimeout = 0, 0 }
+// useDefaultTimeouts gives Redis as long as the product does.
+func useDefaultTimeouts(o *redis.Options) { o.DialTimeout, o.ReadTimeout = 0, 0 }
 
-var faults = []fault{
+var faults = []faultCase{
 	{name: "noauth", reason: "noauth", start: []string{"requirepass secret-canary"}},
 	{name: "wrongpass", reason: "wrongpass", start: []string{"requirepass other"}, opts: func(o *redis.Options) { o.Password = redis.NewSecret("secret-canary") }},
 	{name: "wrong user", reason: "wrongpass", opts: func(o *redis.Options) { o.Username, o.Password = "nobody", redis.NewSecret("secret-canary") }},
@@ -46,7 +46,7 @@ var faults = []fault{
 	{name: "cluster without slots", reason: "clusterdown", start: []string{"cluster-enabled yes"}},
 	{name: "renamed command", reason: "denied", start: []string{"rename-command GETRANGE HIDDEN", "rename-command EVALSHA HIDDEN2", "rename-command EVAL HIDDEN3"}},
 	{
-		name: "hung", reason: "timeout", opts: hasty,
+		name: "hung", reason: "timeout", opts: useDefaultTimeouts,
 		begin: (*redistest.Server).Hang,
 		end:   (*redistest.Server).Resume,
 	},
@@ -76,7 +76,7 @@ var faults = []fault{
 		begin: func(s *redistest.Server) { s.Occupy(8) },
 		end:   (*redistest.Server).Vacate,
 	},
-	{name: "tls to a plain port", reason: "timeout", opts: func(o *redis.Options) { hasty(o); o.TLS = &redis.TLS{} }},
+	{name: "tls to a plain port", reason: "timeout", opts: func(o *redis.Options) { useDefaultTimeouts(o); o.TLS = &redis.TLS{} }},
 	{
 		name: "readonly", reason: "readonly",
 		begin: func(s *redistest.Server) { s.Do("REPLICAOF", "127.0.0.1", "1") },
@@ -118,11 +118,11 @@ func TestFault_IsNamedOnceAndCostsNoToken(t *testing.T) {
 	}
 }
 
-func (f fault) run(t *testing.T) {
+func (f faultCase) run(t *testing.T) {
 	s := redistest.Start(t, f.start...)
-	var log sink
+	var log logBuffer
 	reg := prometheus.NewRegistry()
-	cfg := on(s)
+	cfg := configFor(s)
 	cfg.Log, cfg.Registerer = log.logger(), reg
 	if f.opts != nil {
 		f.opts(&cfg.Options)
@@ -130,11 +130,11 @@ func (f fault) run(t *testing.T) {
 	if f.begin != nil {
 		f.begin(s)
 	}
-	m := member(t, cfg)
-	p := &idp{}
-	e := must(t, m, backend.Stamp{}, p.fill)
-	must(t, m, backend.Stamp{}, p.fill)
-	p.asked(t, 1)
+	m := newMember(t, cfg)
+	p := &fakeProvider{}
+	e := mustFill(t, m, backend.Stamp{}, p.fill)
+	mustFill(t, m, backend.Stamp{}, p.fill)
+	p.wantCalls(t, 1)
 	ok, reason, _ := m.State()
 	if ok || !slices.Contains(strings.Fields(f.reason), reason) {
 		t.Errorf("state %v %q, want %q; log:\n%s", ok, reason, f.reason, log.String())
@@ -159,91 +159,91 @@ func (f fault) run(t *testing.T) {
 	}
 	f.end(s)
 	eventually(t, func() error {
-		got, err := member(t, on(s)).Get(t.Context(), key)
-		return errors.Join(err, want(got.Stamp == e.Stamp, "what was acquired alone is not offered"))
+		got, err := newMember(t, configFor(s)).Get(t.Context(), key)
+		return errors.Join(err, errorUnless(got.Stamp == e.Stamp, "what was acquired alone is not offered"))
 	})
 	// Another may read what m has stored before m has heard that it is.
 	eventually(t, func() error {
 		ok, reason, _ := m.State()
-		return want(ok, "still "+reason+" after the end")
+		return errorUnless(ok, "still "+reason+" after the end")
 	})
 }
 
 // A proxy's faults are those of the way to a server that itself is well.
-func TestFault_SlowWay(t *testing.T) {
+func TestFault_SlowNetwork(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	way := redistest.StartProxy(t, s.Addr)
-	cfg := on(s)
-	cfg.Options.Addrs = []string{way.Addr}
+	proxy := redistest.StartProxy(t, s.Addr)
+	cfg := configFor(s)
+	cfg.Options.Addrs = []string{proxy.Addr}
 	cfg.Options.DialTimeout, cfg.Options.ReadTimeout = time.Second, time.Second
-	m := member(t, cfg)
-	p := &idp{}
+	m := newMember(t, cfg)
+	p := &fakeProvider{}
 
-	way.Delay(60 * time.Millisecond)
-	first := must(t, m, backend.Stamp{}, p.fill)
+	proxy.Delay(60 * time.Millisecond)
+	first := mustFill(t, m, backend.Stamp{}, p.fill)
 	if ok, reason, _ := m.State(); !ok {
 		t.Errorf("slow, but within the limit: %s", reason)
 	}
-	way.Delay(3 * time.Second)
-	if e := must(t, m, backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
+	proxy.Delay(3 * time.Second)
+	if e := mustFill(t, m, backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
 		t.Errorf("serves %v, want %v", e.Stamp, first.Stamp)
 	}
 	if ok, reason, _ := m.State(); ok || reason != "timeout" {
 		t.Errorf("state %v %s", ok, reason)
 	}
-	way.Delay(0)
+	proxy.Delay(0)
 	eventually(t, func() error {
 		ok, reason, _ := m.State()
-		return want(ok, "still "+reason)
+		return errorUnless(ok, "still "+reason)
 	})
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 }
 
 // 1. Connections are kept, the way swallows what comes back, for ever.
 // 2. With no token the node asks for itself; TestHung says after how long.
 // 3. The way is well again, and so is the node, and the fleet finds the token.
-func TestFault_SwallowedAnswers(t *testing.T) {
+func TestFault_DroppedResponses(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	way := redistest.StartProxy(t, s.Addr)
-	cfg := asShipped(s)
-	cfg.Options.Addrs = []string{way.Addr}
-	m := member(t, cfg)
+	proxy := redistest.StartProxy(t, s.Addr)
+	cfg := defaultConfigFor(s)
+	cfg.Options.Addrs = []string{proxy.Addr}
+	m := newMember(t, cfg)
 	if _, err := m.Get(t.Context(), key); !errors.Is(err, backend.ErrMiss) {
 		t.Fatal(err)
 	}
-	way.Swallow(true)
-	p := &idp{}
-	e := must(t, m, backend.Stamp{}, p.fill)
-	way.Swallow(false)
+	proxy.Swallow(true)
+	p := &fakeProvider{}
+	e := mustFill(t, m, backend.Stamp{}, p.fill)
+	proxy.Swallow(false)
 	eventually(t, func() error {
-		got, err := member(t, on(s)).Get(t.Context(), key)
-		return errors.Join(err, want(got.Stamp == e.Stamp, "not offered"))
+		got, err := newMember(t, configFor(s)).Get(t.Context(), key)
+		return errors.Join(err, errorUnless(got.Stamp == e.Stamp, "not offered"))
 	})
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 }
 
 // A connection that the other side closed is found out by using it only.
 func TestFault_BrokenConnectionsAreReplacedUnnoticed(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	way := redistest.StartProxy(t, s.Addr)
-	var log sink
-	cfg := on(s)
-	cfg.Options.Addrs, cfg.Log = []string{way.Addr}, log.logger()
-	m := member(t, cfg)
-	p := &idp{}
-	must(t, m, backend.Stamp{}, p.fill)
+	proxy := redistest.StartProxy(t, s.Addr)
+	var log logBuffer
+	cfg := configFor(s)
+	cfg.Options.Addrs, cfg.Log = []string{proxy.Addr}, log.logger()
+	m := newMember(t, cfg)
+	p := &fakeProvider{}
+	mustFill(t, m, backend.Stamp{}, p.fill)
 	for n := range 3 {
 		// At rest: no command survives two breaks within its one repetition.
 		eventually(t, func() error {
-			if seen := s.Do("INFO", "commandstats"); !strings.Contains(seen, fmt.Sprintf("cmdstat_subscribe:calls=%d,", n+1)) {
-				return errors.New("not subscribed again: " + seen)
+			if stats := s.Do("INFO", "commandstats"); !strings.Contains(stats, fmt.Sprintf("cmdstat_subscribe:calls=%d,", n+1)) {
+				return errors.New("not subscribed again: " + stats)
 			}
 			return nil
 		})
-		way.Break()
+		proxy.Break()
 		if _, err := m.Get(t.Context(), key); err != nil {
 			t.Fatal(err)
 		}
@@ -254,20 +254,20 @@ func TestFault_BrokenConnectionsAreReplacedUnnoticed(t *testing.T) {
 }
 
 // 200 requests of different keys meet a hung Redis through a pool of 20.
-func TestFault_FullPoolIsNoOtherFault(t *testing.T) {
+func TestFault_FullPoolIsNotLoggedAsASecondFault(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	var log sink
+	var log logBuffer
 	reg := prometheus.NewRegistry()
-	cfg := asShipped(s)
+	cfg := defaultConfigFor(s)
 	cfg.Log, cfg.Registerer = log.logger(), reg
-	m := member(t, cfg)
+	m := newMember(t, cfg)
 	if _, err := m.Get(t.Context(), key); !errors.Is(err, backend.ErrMiss) {
 		t.Fatal(err)
 	}
 	s.Hang()
 	defer s.Resume()
-	p := &idp{}
+	p := &fakeProvider{}
 	var wg sync.WaitGroup
 	for i := range 200 {
 		wg.Go(func() {
@@ -277,7 +277,7 @@ func TestFault_FullPoolIsNoOtherFault(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	p.asked(t, 200)
+	p.wantCalls(t, 200)
 	if n := strings.Count(log.String(), "level=WARN"); n > 2 {
 		t.Errorf("%d warnings of one fault:\n%s", n, log.String())
 	}
@@ -290,20 +290,20 @@ func TestFault_FullPoolIsNoOtherFault(t *testing.T) {
 func TestFault_EvictedValueCostsNoAcquisition(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "maxmemory-policy allkeys-random")
-	a, b := member(t, on(s)), member(t, on(s))
-	p := &idp{}
-	first := must(t, a, backend.Stamp{}, p.fill)
+	a, b := newMember(t, configFor(s)), newMember(t, configFor(s))
+	p := &fakeProvider{}
+	first := mustFill(t, a, backend.Stamp{}, p.fill)
 	s.Do("CONFIG", "SET", "maxmemory", "2mb")
 	for i := 0; s.Do("EXISTS", valueKey()) == "1"; i++ {
 		s.Do("SET", "junk"+strconv.Itoa(i), strings.Repeat("x", 64<<10))
 	}
 	s.Do("FLUSHALL")
 	for _, m := range []*redis.Redis{a, b} {
-		if e := must(t, m, backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
+		if e := mustFill(t, m, backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
 			t.Errorf("serves %v, want %v", e.Stamp, first.Stamp)
 		}
 	}
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 }
 
 // What Sentinels say is no word of Redis, whose password is another.
@@ -317,11 +317,11 @@ func TestFault_SentinelThatNamesNoMaster(t *testing.T) {
 		"wrong password": {MasterName: "main", SentinelPassword: redis.NewSecret("wrong")},
 		"another master": {MasterName: "other", SentinelPassword: redis.NewSecret("right")},
 	} {
-		cfg := on(s)
+		cfg := configFor(s)
 		o.Mode, o.Addrs = redis.ModeSentinel, []string{sentinel.Addr}
 		cfg.Options = o
-		m := member(t, cfg)
-		must(t, m, backend.Stamp{}, (&idp{}).fill)
+		m := newMember(t, cfg)
+		mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
 		if ok, reason, _ := m.State(); ok || reason != "sentinel" {
 			t.Errorf("%s: state %v %q", name, ok, reason)
 		}
@@ -335,8 +335,8 @@ func TestFault_NodeOfAClusterIsNamed(t *testing.T) {
 	nodes := redistest.StartCluster(t, 3, 0)
 	var named bool
 	for _, n := range nodes {
-		m := member(t, on(n))
-		must(t, m, backend.Stamp{}, (&idp{}).fill)
+		m := newMember(t, configFor(n))
+		mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
 		ok, reason, _ := m.State()
 		named = named || !ok && reason == "moved"
 	}

@@ -21,11 +21,11 @@ import (
 
 func TestFleet_TenNodesOfTwoHundredCallersOneAcquisition(t *testing.T) {
 	s := redistest.Start(t)
-	p := &idp{delay: 100 * time.Millisecond}
+	p := &fakeProvider{delay: 100 * time.Millisecond}
 	var wg sync.WaitGroup
 	var failed atomic.Int64
 	for range 10 {
-		m := member(t, on(s))
+		m := newMember(t, configFor(s))
 		for range 200 {
 			wg.Go(func() {
 				if _, err := m.Fill(t.Context(), key, backend.Want{}, p.fill); err != nil {
@@ -38,10 +38,10 @@ func TestFleet_TenNodesOfTwoHundredCallersOneAcquisition(t *testing.T) {
 	if n := failed.Load(); n != 0 {
 		t.Fatalf("%d callers failed", n)
 	}
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 }
 
-func atLeast(a *atomic.Int64, n int64) {
+func storeMax(a *atomic.Int64, n int64) {
 	for {
 		old := a.Load()
 		if old >= n || a.CompareAndSwap(old, n) {
@@ -51,19 +51,19 @@ func atLeast(a *atomic.Int64, n int64) {
 }
 
 // Who comes while a flight looks waits for that, and costs Redis nothing.
-func TestFleet_CallersOfARunningFlightDoNotLookThemselves(t *testing.T) {
+func TestFleet_CallersThatJoinAFlightDoNotReadRedis(t *testing.T) {
 	s := redistest.Start(t)
-	m := member(t, on(s))
+	m := newMember(t, configFor(s))
 	entered, release := make(chan struct{}), make(chan struct{})
-	p := &idp{}
+	p := &fakeProvider{}
 	var wg sync.WaitGroup
-	ask := func(fill backend.FillFunc) {
+	callFill := func(fill backend.FillFunc) {
 		if _, err := m.Fill(t.Context(), key, backend.Want{}, fill); err != nil {
 			t.Error(err)
 		}
 	}
 	wg.Go(func() {
-		ask(func(ctx context.Context) (backend.Seal, error) {
+		callFill(func(ctx context.Context) (backend.Seal, error) {
 			close(entered)
 			<-release
 			return p.fill(ctx)
@@ -82,57 +82,57 @@ func TestFleet_CallersOfARunningFlightDoNotLookThemselves(t *testing.T) {
 	}
 	close(release)
 	wg.Wait()
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 }
 
 // What Prepare leaves there: a subscription, the script, and the connection that it went over.
 func TestPrepare_LeavesNothingToConnectFor(t *testing.T) {
 	s := redistest.Start(t)
-	m := member(t, on(s))
+	m := newMember(t, configFor(s))
 	if n := s.Do("INFO", "clients"); !strings.Contains(n, "connected_clients:1\r") {
 		t.Errorf("New has connected:\n%s", n)
 	}
 	m.Prepare()
 	eventually(t, func() error {
-		return want(s.Do("PUBLISH", prefix+"filled", "x") == "1" && strings.Contains(s.Do("INFO", "memory"), "number_of_cached_scripts:1\r") &&
+		return errorUnless(s.Do("PUBLISH", prefix+"filled", "x") == "1" && strings.Contains(s.Do("INFO", "memory"), "number_of_cached_scripts:1\r") &&
 			strings.Contains(s.Do("INFO", "clients"), "connected_clients:3\r"), s.Do("INFO", "clients"))
 	})
-	must(t, m, backend.Stamp{}, (&idp{}).fill)
+	mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
 	if n := s.Do("INFO", "clients"); !strings.Contains(n, "connected_clients:3\r") {
 		t.Errorf("the first fill has connected again:\n%s", n)
 	}
 }
 
-func TestPrepare_AwayIsSaidAndNoError(t *testing.T) {
+func TestPrepare_UnreachableRedisIsLoggedAndNotAnError(t *testing.T) {
 	t.Parallel()
 	s := redistest.Prepare(t)
-	var log sink
-	cfg := on(s)
+	var log logBuffer
+	cfg := configFor(s)
 	cfg.Log = log.logger()
-	m := member(t, cfg)
+	m := newMember(t, cfg)
 	m.SetKeys([]string{key, keyOf(1)})
 	m.Prepare()
 	eventually(t, func() error {
 		ok, reason, _ := m.State()
-		return want(!ok && reason == "unreachable", "state "+reason)
+		return errorUnless(!ok && reason == "unreachable", "state "+reason)
 	})
 	s.Run()
 	eventually(t, func() error {
 		ok, reason, _ := m.State()
-		return want(ok, "still "+reason)
+		return errorUnless(ok, "still "+reason)
 	})
 	if n := strings.Count(log.String(), "level=WARN"); n != 1 {
 		t.Errorf("%d warnings, want 1:\n%s", n, log.String())
 	}
 }
 
-func TestFleet_SlowProviderIsToldFromADeadHolder(t *testing.T) {
+func TestFleet_LockIsRenewedWhileTheProviderIsSlow(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	p := &idp{delay: 4500 * time.Millisecond} // longer than a lock that nobody renews
+	p := &fakeProvider{delay: 4500 * time.Millisecond} // longer than a lock that nobody renews
 	var wg sync.WaitGroup
 	for range 3 {
-		m := member(t, on(s))
+		m := newMember(t, configFor(s))
 		wg.Go(func() {
 			if _, err := m.Fill(t.Context(), key, backend.Want{}, p.fill); err != nil {
 				t.Error(err)
@@ -140,7 +140,7 @@ func TestFleet_SlowProviderIsToldFromADeadHolder(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 }
 
 // 1. A holds the lock and waits for the provider.
@@ -149,25 +149,25 @@ func TestFleet_SlowProviderIsToldFromADeadHolder(t *testing.T) {
 func TestFleet_NextTakesOverFromADeadHolder(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	var wire link
-	cfg := on(s)
+	var wire cuttableLink
+	cfg := configFor(s)
 	cfg.Options.Dial = wire.dial
-	a, b := member(t, cfg), member(t, on(s))
+	a, b := newMember(t, cfg), newMember(t, configFor(s))
 
-	slow, quick := &idp{delay: time.Minute}, &idp{}
+	slow, quick := &fakeProvider{delay: time.Minute}, &fakeProvider{}
 	go func() { _, _ = a.Fill(t.Context(), key, backend.Want{}, slow.fill) }()
-	eventually(t, func() error { return want(slow.calls.Load() == 1, "the holder has not begun") })
-	wire.down()
+	eventually(t, func() error { return errorUnless(slow.calls.Load() == 1, "the holder has not begun") })
+	wire.disconnect()
 	if left, err := strconv.Atoi(s.Do("PTTL", valueKey()+":lock")); err != nil || left <= 0 || left > 3000 {
 		t.Fatalf("the dead holder's lock has %d ms left (%v), want 1 to 3000", left, err)
 	}
-	must(t, b, backend.Stamp{}, quick.fill)
-	quick.asked(t, 1)
+	mustFill(t, b, backend.Stamp{}, quick.fill)
+	quick.wantCalls(t, 1)
 }
 
 func TestFleet_LostLockServesLocallyAndDisplacesNothingNewer(t *testing.T) {
 	s := redistest.Start(t)
-	a, b := member(t, on(s)), member(t, on(s))
+	a, b := newMember(t, configFor(s)), newMember(t, configFor(s))
 	a.SetKeys(nil) // hears nothing of b's
 	entered, release := make(chan struct{}), make(chan struct{})
 	got := make(chan backend.Entry, 1)
@@ -175,15 +175,15 @@ func TestFleet_LostLockServesLocallyAndDisplacesNothingNewer(t *testing.T) {
 		e, _ := a.Fill(t.Context(), key, backend.Want{}, func(context.Context) (backend.Seal, error) {
 			close(entered)
 			<-release
-			return sealOf(backend.NewID(), life), nil
+			return sealOf(backend.NewID(), lifetime), nil
 		})
 		got <- e
 	}()
 	<-entered
 	s.Do("DEL", valueKey()+":lock")
-	p := &idp{}
-	first := must(t, b, backend.Stamp{}, p.fill)
-	second := must(t, b, first.Stamp, p.fill)
+	p := &fakeProvider{}
+	first := mustFill(t, b, backend.Stamp{}, p.fill)
+	second := mustFill(t, b, first.Stamp, p.fill)
 	close(release)
 	if e := <-got; e.Stamp != second.Stamp {
 		t.Errorf("the late acquirer serves %v, want the newer %v", e.Stamp, second.Stamp)
@@ -196,10 +196,10 @@ func TestFleet_LostLockServesLocallyAndDisplacesNothingNewer(t *testing.T) {
 func TestFleet_WaitersAreWokenWithoutPubSubToo(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do("ACL", "SETUSER", "mute", "on", ">pw", "~*", "resetchannels", "+@all")
-	cfg := on(s)
+	cfg := configFor(s)
 	cfg.Options.Username, cfg.Options.Password = "mute", redis.NewSecret("pw")
-	a, b := member(t, cfg), member(t, cfg)
-	p := &idp{delay: 50 * time.Millisecond}
+	a, b := newMember(t, cfg), newMember(t, cfg)
+	p := &fakeProvider{delay: 50 * time.Millisecond}
 	var wg sync.WaitGroup
 	for _, m := range []*redis.Redis{a, b} {
 		wg.Go(func() {
@@ -209,21 +209,21 @@ func TestFleet_WaitersAreWokenWithoutPubSubToo(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 	if ok, reason, _ := a.State(); !ok {
 		t.Errorf("without channels redis counts as %s", reason)
 	}
 }
 
-// foreign are values that no version of ours wrote.
-var foreign = map[string][]string{
+// foreignValues are values that no version of ours wrote.
+var foreignValues = map[string][]string{
 	"text":           {"SET", valueKey(), "a token of another program", "PX", "3600000"},
 	"empty":          {"SET", valueKey(), ""},
 	"binary":         {"SET", valueKey(), "\x00\xff\n\n", "PX", "3600000"},
 	"no newline":     {"SET", valueKey(), "oo1 " + strings.Repeat("f", 60), "PX", "3600000"},
 	"no hex":         {"SET", valueKey(), "oo1 zzzzzzzzzzzzzzzz " + strings.Repeat("z", 32) + "\nx", "PX", "3600000"},
-	"far ahead":      {"SET", valueKey(), "oo1 " + floorAt(1<<21) + " " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
-	"last of all":    {"SET", valueKey(), "oo1 " + floorAt(backend.MaxGen) + " " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
+	"far ahead":      {"SET", valueKey(), "oo1 " + floorValue(1<<21) + " " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
+	"last of all":    {"SET", valueKey(), "oo1 " + floorValue(backend.MaxGen) + " " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
 	"generation max": {"SET", valueKey(), "oo1 ffffffffffffffff " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
 	"oversized":      {"SET", valueKey(), strings.Repeat("x", 1<<20), "PX", "3600000"},
 	"no end":         {"SET", valueKey(), "oo1 0000000000000001 " + strings.Repeat("a", 32) + "\nx"},
@@ -234,8 +234,8 @@ var foreign = map[string][]string{
 	"bad floor":      {"SET", floorKey(), "garbage", "PX", "3600000"},
 	"floor no hex":   {"SET", floorKey(), "000000000000000z", "PX", "3600000"},
 	"floor is max":   {"SET", floorKey(), "ffffffffffffffff", "PX", "3600000"},
-	"floor is last":  {"SET", floorKey(), floorAt(backend.MaxGen), "PX", "3600000"},
-	"floor far off":  {"SET", floorKey(), floorAt(1 << 21), "PX", "3600000"},
+	"floor is last":  {"SET", floorKey(), floorValue(backend.MaxGen), "PX", "3600000"},
+	"floor far off":  {"SET", floorKey(), floorValue(1 << 21), "PX", "3600000"},
 	"floor no end":   {"SET", floorKey(), "00000000000000ff"},
 	"floor is long":  {"SET", floorKey(), strings.Repeat("0", 1<<10), "PX", "3600000"},
 	"floor, a list":  {"RPUSH", floorKey(), "x"},
@@ -243,7 +243,7 @@ var foreign = map[string][]string{
 
 func TestForeignValue_IsAMissAndOverwritten(t *testing.T) {
 	s := redistest.Start(t)
-	for name, put := range foreign {
+	for name, put := range foreignValues {
 		t.Run(name, func(t *testing.T) {
 			s.Do("FLUSHALL")
 			s.Do(put...)
@@ -251,16 +251,16 @@ func TestForeignValue_IsAMissAndOverwritten(t *testing.T) {
 				s.Do("PEXPIRE", valueKey()+":lock", "100") // as every lock, it ends
 			}
 			reg := prometheus.NewRegistry()
-			cfg := on(s)
+			cfg := configFor(s)
 			cfg.Registerer = reg
-			m := member(t, cfg)
+			m := newMember(t, cfg)
 			if e, err := m.Get(t.Context(), key); err == nil {
 				t.Fatalf("served %v", e.Stamp)
 			}
-			p := &idp{}
-			e := must(t, m, backend.Stamp{}, p.fill)
-			p.asked(t, 1)
-			if got, err := member(t, on(s)).Get(t.Context(), key); err != nil || got.Stamp != e.Stamp {
+			p := &fakeProvider{}
+			e := mustFill(t, m, backend.Stamp{}, p.fill)
+			p.wantCalls(t, 1)
+			if got, err := newMember(t, configFor(s)).Get(t.Context(), key); err != nil || got.Stamp != e.Stamp {
 				t.Fatalf("another node finds %v (%v), want %v", got.Stamp, err, e.Stamp)
 			}
 			counted := name != "lock is a list" && !strings.Contains(name, "floor")
@@ -271,46 +271,46 @@ func TestForeignValue_IsAMissAndOverwritten(t *testing.T) {
 	}
 }
 
-// vetting is a process that knows what opens, and nothing else.
-type vetting func(key string, e backend.Entry) error
+// validatorFunc is a process that knows what opens, and nothing else.
+type validatorFunc func(key string, e backend.Entry) error
 
-func (v vetting) Vet(key string, e backend.Entry) error { return v(key, e) }
-func (vetting) Resolve(string) (backend.FillFunc, bool) { return nil, false }
-func (vetting) MAC(string, ...string) []byte            { return nil }
-func (vetting) Tell(string) []byte                      { return nil }
-func (vetting) Hear(string, []byte)                     {}
+func (v validatorFunc) Vet(key string, e backend.Entry) error { return v(key, e) }
+func (validatorFunc) Resolve(string) (backend.FillFunc, bool) { return nil, false }
+func (validatorFunc) MAC(string, ...string) []byte            { return nil }
+func (validatorFunc) Tell(string) []byte                      { return nil }
+func (validatorFunc) Hear(string, []byte)                     {}
 
 // What has been acquired a million times and more is told from what is forged by
 // opening it.
-func TestValue_FarAheadIsTakenIfItOpens(t *testing.T) {
+func TestValue_FarAheadGenerationIsAcceptedIfItValidates(t *testing.T) {
 	s := redistest.Start(t)
-	s.Do("SET", valueKey(), "oo1 "+floorAt(1<<21)+" "+strings.Repeat("ab", 16)+" px=3600000\nsealed", "PX", "3600000")
-	s.Do("SET", floorKey(), floorAt(1<<21-1), "PX", "3600000")
-	m := member(t, on(s))
-	var vetted, near atomic.Int32 // what is read at the start may be opened beside the fill
-	_ = m.Serve([]string{key}, vetting(func(k string, e backend.Entry) error {
-		vetted.Add(1)
+	s.Do("SET", valueKey(), "oo1 "+floorValue(1<<21)+" "+strings.Repeat("ab", 16)+" px=3600000\nsealed", "PX", "3600000")
+	s.Do("SET", floorKey(), floorValue(1<<21-1), "PX", "3600000")
+	m := newMember(t, configFor(s))
+	var validated, near atomic.Int32 // what is read at the start may be opened beside the fill
+	_ = m.Serve([]string{key}, validatorFunc(func(k string, e backend.Entry) error {
+		validated.Add(1)
 		if e.Gen != 1<<21 {
 			near.Add(1)
 		}
-		return want(k == key && string(e.Value) == "sealed", "does not open")
+		return errorUnless(k == key && string(e.Value) == "sealed", "does not open")
 	}))
-	p := &idp{}
-	first := must(t, m, backend.Stamp{}, p.fill)
+	p := &fakeProvider{}
+	first := mustFill(t, m, backend.Stamp{}, p.fill)
 	if first.Gen != 1<<21 {
 		t.Errorf("got %v", first.Stamp)
 	}
-	p.asked(t, 0)
-	deleted(t, m)
-	if floor := s.Do("GET", floorKey()); floor != floorAt(1<<21) {
+	p.wantCalls(t, 0)
+	mustDelete(t, m)
+	if floor := s.Do("GET", floorKey()); floor != floorValue(1<<21) {
 		t.Errorf("the floor is %q", floor)
 	}
-	if e := must(t, m, backend.Stamp{}, p.fill); e.Gen != 1<<21+1 {
+	if e := mustFill(t, m, backend.Stamp{}, p.fill); e.Gen != 1<<21+1 {
 		t.Errorf("got %v", e.Stamp)
 	}
-	must(t, m, backend.Stamp{}, p.fill)
-	if n := near.Load(); vetted.Load() == 0 || n != 0 {
-		t.Errorf("%d values were opened and %d of them not far ahead, want the one that was", vetted.Load(), n)
+	mustFill(t, m, backend.Stamp{}, p.fill)
+	if n := near.Load(); validated.Load() == 0 || n != 0 {
+		t.Errorf("%d values were opened and %d of them not far ahead, want the one that was", validated.Load(), n)
 	}
 }
 
@@ -318,21 +318,21 @@ func TestMixedVersions_UnknownHeaderFieldsAreIgnored(t *testing.T) {
 	s := redistest.Start(t)
 	id := strings.Repeat("ab", 16)
 	s.Do("SET", valueKey(), "oo1 0000000000000007 "+id+" region=eu v=9\nsealed by a later version", "PX", "3600000")
-	m := member(t, on(s))
-	p := &idp{}
-	e := must(t, m, backend.Stamp{}, p.fill)
-	p.asked(t, 0)
+	m := newMember(t, configFor(s))
+	p := &fakeProvider{}
+	e := mustFill(t, m, backend.Stamp{}, p.fill)
+	p.wantCalls(t, 0)
 	if e.Gen != 7 || e.ID.String() != id || string(e.Value) != "sealed by a later version" {
 		t.Fatalf("read %v %q", e.Stamp, e.Value)
 	}
-	if next := replaced(t, m, complaint(e.Stamp, x), p.fill); next.Gen != 8 {
+	if next := mustReplace(t, m, rejectedBy(e.Stamp, serverX), p.fill); next.Gen != 8 {
 		t.Fatalf("generation %d follows 7", next.Gen)
 	}
 }
 
 func TestValue_IsStoredAsSealed(t *testing.T) {
 	s := redistest.Start(t)
-	e := must(t, member(t, on(s)), backend.Stamp{}, (&idp{}).fill)
+	e := mustFill(t, newMember(t, configFor(s)), backend.Stamp{}, (&fakeProvider{}).fill)
 	raw := s.Do("GET", valueKey())
 	header, sealed, _ := strings.Cut(raw, "\n")
 	stamp, fields, _ := strings.Cut(header, " px=")
@@ -341,23 +341,23 @@ func TestValue_IsStoredAsSealed(t *testing.T) {
 	if _, err := strconv.ParseUint(age, 10, 32); err != nil {
 		t.Errorf("age: %v", err)
 	}
-	if stamp != fmt.Sprintf("oo1 %016x %s", e.Gen, e.ID) || err != nil || ms > int(life.Milliseconds()) || !bytes.Equal([]byte(sealed), e.Value) {
+	if stamp != fmt.Sprintf("oo1 %016x %s", e.Gen, e.ID) || err != nil || ms > int(lifetime.Milliseconds()) || !bytes.Equal([]byte(sealed), e.Value) {
 		t.Fatalf("redis holds %q", raw)
 	}
 }
 
 func TestClear_TouchesOnlyItsOwnValues(t *testing.T) {
 	s := redistest.Start(t)
-	neighbours := []string{"other", "t", prefix + "foreign", prefix + "{short}", "t:x:{" + key + "}", "tt:{" + key + "}", valueKey() + ":lock", valueKey() + ":backoff", paceKey(x)}
+	neighbours := []string{"other", "t", prefix + "foreign", prefix + "{short}", "t:x:{" + key + "}", "tt:{" + key + "}", valueKey() + ":lock", valueKey() + ":backoff", cooldownKey(serverX)}
 	for _, k := range neighbours {
 		s.Do("SET", k, "kept")
 	}
 	for _, p := range []string{prefix, "[t]:", "t*:", "?:"} {
-		cfg := on(s)
+		cfg := configFor(s)
 		cfg.Prefix = p
-		m := member(t, cfg)
+		m := newMember(t, cfg)
 		for i := range 3 {
-			if err := m.Set(t.Context(), fmt.Sprintf("%064x", i), []byte("x"), life); err != nil {
+			if err := m.Set(t.Context(), fmt.Sprintf("%064x", i), []byte("x"), lifetime); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -373,7 +373,7 @@ func TestClear_TouchesOnlyItsOwnValues(t *testing.T) {
 			t.Fatalf("a prefix that looks like a pattern has cleared another's: %q", raw)
 		}
 	}
-	m := member(t, on(s))
+	m := newMember(t, configFor(s))
 	s.Do("RPUSH", valueKey(), "no value of ours, under our key")
 	if err := m.Clear(t.Context()); err != nil {
 		t.Fatal(err)

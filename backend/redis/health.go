@@ -41,9 +41,9 @@ const (
 	reasonOther       = "other"
 )
 
-// reasons say what an operator does about each, and how Redis's own errors for it
+// reasonTable say what an operator does about each, and how Redis's own errors for it
 // begin. Order matters: the general beginnings come last.
-var reasons = []struct {
+var reasonTable = []struct {
 	name, hint string
 	errors     []string
 }{
@@ -78,7 +78,7 @@ var reasons = []struct {
 // Hint returns what an operator does about a reason that State names, or
 // nothing.
 func Hint(reason string) string {
-	for _, r := range reasons {
+	for _, r := range reasonTable {
 		if r.name == reason {
 			return r.hint
 		}
@@ -88,7 +88,7 @@ func Hint(reason string) string {
 
 // Reasons returns every reason that Hint knows, in order.
 func Reasons() (names []string) {
-	for _, r := range reasons {
+	for _, r := range reasonTable {
 		names = append(names, r.name)
 	}
 	slices.Sort(names)
@@ -99,8 +99,8 @@ func Reasons() (names []string) {
 // each of them said.
 const noSentinel = "all sentinels specified in configuration are unreachable"
 
-// classify names what an error says about Redis.
-func classify(err error) string {
+// classifyError names what an error says about Redis.
+func classifyError(err error) string {
 	if strings.Contains(err.Error(), noSentinel) {
 		return reasonSentinel // before what the Sentinels said, which reads as if Redis had said it
 	}
@@ -126,7 +126,7 @@ func classify(err error) string {
 }
 
 func classifyReply(text string) string {
-	for _, r := range reasons {
+	for _, r := range reasonTable {
 		if slices.ContainsFunc(r.errors, func(beginning string) bool { return strings.Contains(text, beginning) }) {
 			return r.name
 		}
@@ -140,54 +140,54 @@ func isNetwork(err error) bool {
 	return op || system || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }
 
-// answered reports whether Redis answers reads although it failed with reason:
+// readsStillWork reports whether Redis answers reads although it failed with reason:
 // the breaker stays closed then.
-func answered(reason string) bool {
+func readsStillWork(reason string) bool {
 	return slices.Contains([]string{reasonReadOnly, reasonOOM, reasonMisconf, reasonNoReplicas, reasonDenied}, reason)
 }
 
-// errAway says that Redis was not asked: the breaker is open.
-var errAway = errors.New("redis is away")
+// errBreakerOpen says that Redis was not asked: the breaker is open.
+var errBreakerOpen = errors.New("redis is away")
 
 // Breaker: open after 3 failures in a row, one probe a second (protocol.md, Redis).
 const (
 	breakerFailures = 3
-	breakerPause    = time.Second
+	breakerOpenTime = time.Second
 )
 
-// health knows how Redis is, counts its errors, and logs each reason once per
+// healthTracker knows how Redis is, counts its errors, and logs each reason once per
 // outage: a host that is off is unreachable and silent by turns.
-type health struct {
+type healthTracker struct {
 	log     *slog.Logger
 	clock   *backend.Clock
 	errors  *prometheus.CounterVec
 	breaker *gobreaker.CircuitBreaker[struct{}]
 
-	mu     sync.Mutex
-	reason string
-	said   map[string]bool // reasons of this outage that the log has
-	since  time.Duration
-	mute   bool          // reads failed as well, so that one that works ends it
-	key    string        // what failed last: in a cluster, only its master may be away
-	back   chan struct{} // signals that Redis works again
+	mu          sync.Mutex
+	reason      string
+	logged      map[string]bool // reasons of this outage that the log has
+	changedAt   time.Duration
+	readsFailed bool          // reads failed as well, so that one that works ends it
+	failedKey   string        // what failed last: in a cluster, only its master may be away
+	recovered   chan struct{} // signals that Redis works again
 }
 
-func newHealth(cfg Config) (*health, error) {
+func newHealthTracker(cfg Config) (*healthTracker, error) {
 	errs, err := backend.NewErrorCounter(cfg.Registerer)
 	if err != nil {
 		return nil, err
 	}
-	h := &health{
+	h := &healthTracker{
 		log: cfg.Log, clock: cfg.Clock, errors: errs,
-		reason: reasonOK, said: map[string]bool{}, since: cfg.Clock.Now(), back: make(chan struct{}, 1),
+		reason: reasonOK, logged: map[string]bool{}, changedAt: cfg.Clock.Now(), recovered: make(chan struct{}, 1),
 	}
 	h.breaker = gobreaker.NewCircuitBreaker[struct{}](gobreaker.Settings{
 		Name:        "redis",
 		MaxRequests: 1,
-		Timeout:     breakerPause,
+		Timeout:     breakerOpenTime,
 		ReadyToTrip: func(c gobreaker.Counts) bool { return c.ConsecutiveFailures >= breakerFailures },
 		IsSuccessful: func(err error) bool {
-			return err == nil || answered(classify(err))
+			return err == nil || readsStillWork(classifyError(err))
 		},
 		// A caller who gave up says nothing about Redis.
 		IsExcluded: func(err error) bool { return errors.Is(err, context.Canceled) },
@@ -195,24 +195,24 @@ func newHealth(cfg Config) (*health, error) {
 	return h, nil
 }
 
-// try runs one operation on key unless the breaker is open. Its error, if any,
-// says what is known: errAway, or what Redis or the way to it answered.
-func (h *health) try(key string, op func() error) error {
+// runThroughBreaker runs one operation on key unless the breaker is open. Its error, if any,
+// says what is known: errBreakerOpen, or what Redis or the way to it answered.
+func (h *healthTracker) runThroughBreaker(key string, op func() error) error {
 	_, err := h.breaker.Execute(func() (struct{}, error) { return struct{}{}, op() })
 	switch {
 	case errors.Is(err, gobreaker.ErrOpenState), errors.Is(err, gobreaker.ErrTooManyRequests):
-		return errAway
+		return errBreakerOpen
 	case err == nil:
-		h.answers()
+		h.recordResponse()
 	case !errors.Is(err, context.Canceled):
-		h.failed(key, err, answered(classify(err)))
+		h.recordFailure(key, err, readsStillWork(classifyError(err)))
 	}
 	return err
 }
 
-// count counts an error, which need not make Redis unhealthy. Those of DNS have the label
+// countError counts an error, which need not make Redis unhealthy. Those of DNS have the label
 // that alerts have always known them by.
-func (h *health) count(reason string) {
+func (h *healthTracker) countError(reason string) {
 	switch reason {
 	case reasonName:
 		reason = reasonUnreachable
@@ -222,74 +222,74 @@ func (h *health) count(reason string) {
 	h.errors.WithLabelValues("redis", reason).Inc()
 }
 
-// failed notes an error. One that comes with answers to reads is over only when
+// recordFailure notes an error. One that comes with answers to reads is over only when
 // something has been stored.
-func (h *health) failed(key string, err error, whileAnswering bool) {
-	reason := classify(err)
-	h.count(reason)
+func (h *healthTracker) recordFailure(key string, err error, readsWork bool) {
+	reason := classifyError(err)
+	h.countError(reason)
 	h.mu.Lock()
-	h.key, h.mute = key, !whileAnswering
+	h.failedKey, h.readsFailed = key, !readsWork
 	h.mu.Unlock()
-	if h.change(reason) {
+	if h.setReason(reason) {
 		h.log.Warn("redis unavailable, acquiring tokens locally", "reason", reason, "hint", Hint(reason), "error", err)
 	}
 }
 
-// answers notes that Redis has answered. A read-only or full one does that too,
+// recordResponse notes that Redis has answered. A read-only or full one does that too,
 // so those end with stored only, and the state does not flap.
-func (h *health) answers() {
+func (h *healthTracker) recordResponse() {
 	h.mu.Lock()
-	over := h.mute
+	over := h.readsFailed
 	h.mu.Unlock()
 	if over {
-		h.stored()
+		h.recordWrite()
 	}
 }
 
-// stored notes that Redis has stored something: nothing is wrong with it.
-func (h *health) stored() {
-	if !h.change(reasonOK) {
+// recordWrite notes that Redis has stored something: nothing is wrong with it.
+func (h *healthTracker) recordWrite() {
+	if !h.setReason(reasonOK) {
 		return
 	}
 	h.log.Info("redis available again")
-	signal(h.back)
+	notifyNonBlocking(h.recovered)
 }
 
-// signal wakes who waits for c, or will.
-func signal(c chan struct{}) {
+// notifyNonBlocking wakes who waits for c, or will.
+func notifyNonBlocking(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
 	}
 }
 
-// change moves to reason and reports whether the log lacks that.
-func (h *health) change(reason string) bool {
+// setReason moves to reason and reports whether the log lacks that.
+func (h *healthTracker) setReason(reason string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	// A pool runs out because Redis does not answer: that is no other fault.
 	if h.reason == reason || reason == reasonPool && h.reason != reasonOK {
 		return false
 	}
-	h.reason, h.since = reason, h.clock.Now()
+	h.reason, h.changedAt = reason, h.clock.Now()
 	if reason == reasonOK {
-		clear(h.said)
+		clear(h.logged)
 		return true
 	}
-	known := h.said[reason]
-	h.said[reason] = true
+	known := h.logged[reason]
+	h.logged[reason] = true
 	return !known
 }
 
-// ailing returns the key that failed last while Redis does not work.
-func (h *health) ailing() (key string, yes bool) {
+// lastFailedKey returns the key that failed last while Redis does not work.
+func (h *healthTracker) lastFailedKey() (key string, unhealthy bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.key, h.reason != reasonOK
+	return h.failedKey, h.reason != reasonOK
 }
 
-func (h *health) state() (ok bool, reason string, since time.Duration) {
+func (h *healthTracker) currentState() (ok bool, reason string, since time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.reason == reasonOK, h.reason, h.clock.Now() - h.since
+	return h.reason == reasonOK, h.reason, h.clock.Now() - h.changedAt
 }

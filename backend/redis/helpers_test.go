@@ -19,40 +19,40 @@ import (
 )
 
 const (
-	prefix = "t:"
-	key    = "00000000000000000000000000000000000000000000000000000000000000aa"
-	life   = time.Hour
+	prefix   = "t:"
+	key      = "00000000000000000000000000000000000000000000000000000000000000aa"
+	lifetime = time.Hour
 )
 
 func valueKey() string { return prefix + "{" + key + "}" }
 
-// patience is how long Redis has where a test is not about Redis that does not
+// generousTimeout is how long Redis has where a test is not about Redis that does not
 // answer: on a busy machine the 250 ms of the product pass with nobody at fault,
 // and a node that then goes alone does what it promises.
-const patience = 5 * time.Second
+const generousTimeout = 5 * time.Second
 
-// on returns the configuration of a patient member of a server, over TCP.
-func on(s *redistest.Server) redis.Config { return patient(asShipped(s)) }
+// configFor returns the configuration of a patient member of a server, over TCP.
+func configFor(s *redistest.Server) redis.Config { return withGenerousTimeouts(defaultConfigFor(s)) }
 
-func patient(cfg redis.Config) redis.Config {
-	cfg.Options.DialTimeout, cfg.Options.ReadTimeout = patience, patience
+func withGenerousTimeouts(cfg redis.Config) redis.Config {
+	cfg.Options.DialTimeout, cfg.Options.ReadTimeout = generousTimeout, generousTimeout
 	return cfg
 }
 
-// asShipped is on with the product's own timeouts, for a Redis that does not
+// defaultConfigFor is on with the product's own timeouts, for a Redis that does not
 // answer.
-func asShipped(s *redistest.Server) redis.Config {
+func defaultConfigFor(s *redistest.Server) redis.Config {
 	return redis.Config{Options: redis.Options{Addrs: []string{s.Addr}}, Prefix: prefix}
 }
 
-// idp counts how often it is asked, by whomever.
-type idp struct {
+// fakeProvider counts how often it is asked, by whomever.
+type fakeProvider struct {
 	calls atomic.Int32
 	delay time.Duration
 	id    backend.ID // of the bytes it grants; new ones each time when zero
 }
 
-func (p *idp) fill(ctx context.Context) (backend.Seal, error) {
+func (p *fakeProvider) fill(ctx context.Context) (backend.Seal, error) {
 	p.calls.Add(1)
 	select {
 	case <-time.After(p.delay):
@@ -63,7 +63,7 @@ func (p *idp) fill(ctx context.Context) (backend.Seal, error) {
 	if id == (backend.ID{}) {
 		id = backend.NewID()
 	}
-	return sealOf(id, life), nil
+	return sealOf(id, lifetime), nil
 }
 
 // sealOf seals an acquisition of an id, whose entries live for ttl.
@@ -74,21 +74,21 @@ func sealOf(id backend.ID, ttl time.Duration) backend.Seal {
 }
 
 // The servers that complain.
-var x, y = backend.Server{'x'}, backend.Server{'y'}
+var serverX, serverY = backend.Server{'x'}, backend.Server{'y'}
 
-// complaint is the question of a caller whose token a server refused that had
+// rejectedBy is the question of a caller whose token a server refused that had
 // taken it.
-func complaint(stale backend.Stamp, server backend.Server) backend.Want {
+func rejectedBy(stale backend.Stamp, server backend.Server) backend.Want {
 	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server, Accepted: true}}
 }
 
-// stranger is a complaint of a server that has not been seen to take a token.
-func stranger(stale backend.Stamp, server backend.Server) backend.Want {
+// rejectedByUnproven is a complaint of a server that has not been seen to take a token.
+func rejectedByUnproven(stale backend.Stamp, server backend.Server) backend.Want {
 	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server}}
 }
 
-// replaced demands that a complaint is answered with a token that it takes.
-func replaced(t testing.TB, b backend.Backend, w backend.Want, fill backend.FillFunc) backend.Entry {
+// mustReplace demands that a complaint is answered with a token that it takes.
+func mustReplace(t testing.TB, b backend.Backend, w backend.Want, fill backend.FillFunc) backend.Entry {
 	t.Helper()
 	e, err := b.Fill(t.Context(), key, w, fill)
 	if err != nil || !w.Takes(e) {
@@ -97,9 +97,9 @@ func replaced(t testing.TB, b backend.Backend, w backend.Want, fill backend.Fill
 	return e
 }
 
-// paced demands that a complaint comes too soon, and returns what is left of the
+// mustHitCooldown demands that a complaint comes too soon, and returns what is left of the
 // pause.
-func paced(t testing.TB, b backend.Backend, w backend.Want) time.Duration {
+func mustHitCooldown(t testing.TB, b backend.Backend, w backend.Want) time.Duration {
 	t.Helper()
 	e, err := b.Fill(t.Context(), key, w, func(context.Context) (backend.Seal, error) {
 		t.Error("a paced complaint asks the provider")
@@ -112,15 +112,15 @@ func paced(t testing.TB, b backend.Backend, w backend.Want) time.Duration {
 	return p.Left
 }
 
-func (p *idp) asked(t *testing.T, want int) {
+func (p *fakeProvider) wantCalls(t *testing.T, want int) {
 	t.Helper()
 	if got := int(p.calls.Load()); got != want {
 		t.Fatalf("%d calls to the provider, want %d", got, want)
 	}
 }
 
-// must fills on a member and fails the test on an error.
-func must(t testing.TB, b backend.Backend, stale backend.Stamp, fill backend.FillFunc) backend.Entry {
+// mustFill fills on a member and fails the test on an error.
+func mustFill(t testing.TB, b backend.Backend, stale backend.Stamp, fill backend.FillFunc) backend.Entry {
 	t.Helper()
 	e, err := b.Fill(t.Context(), key, backend.Want{Stale: stale}, fill)
 	if err != nil {
@@ -129,7 +129,7 @@ func must(t testing.TB, b backend.Backend, stale backend.Stamp, fill backend.Fil
 	return e
 }
 
-func isPaced(err error) bool {
+func isCooldownError(err error) bool {
 	_, ok := errors.AsType[*backend.CooldownError](err)
 	return ok
 }
@@ -149,33 +149,33 @@ func eventually(t testing.TB, check func() error) {
 	}
 }
 
-// want turns a condition into what eventually takes.
-func want(ok bool, what string) error {
+// errorUnless turns a condition into what eventually takes.
+func errorUnless(ok bool, what string) error {
 	if ok {
 		return nil
 	}
 	return errors.New(what)
 }
 
-// sink is a log that tests read.
-type sink struct {
+// logBuffer is a log that tests read.
+type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (s *sink) Write(p []byte) (int, error) {
+func (s *logBuffer) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.b.Write(p)
 }
 
-func (s *sink) String() string {
+func (s *logBuffer) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.b.String()
 }
 
-func (s *sink) logger() *slog.Logger {
+func (s *logBuffer) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(s, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
@@ -207,14 +207,14 @@ func countErrors(reg *prometheus.Registry, reason string) (n float64, err error)
 	return n, err
 }
 
-// link is the network of one member, which can be cut.
-type link struct {
+// cuttableLink is the network of one member, which can be cut.
+type cuttableLink struct {
 	mu    sync.Mutex
 	cut   bool
 	conns []net.Conn
 }
 
-func (l *link) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (l *cuttableLink) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.cut {
@@ -227,8 +227,8 @@ func (l *link) dial(ctx context.Context, network, addr string) (net.Conn, error)
 	return conn, err
 }
 
-// down drops every connection and refuses new ones.
-func (l *link) down() {
+// disconnect drops every connection and refuses new ones.
+func (l *cuttableLink) disconnect() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cut = true
@@ -237,8 +237,8 @@ func (l *link) down() {
 	}
 }
 
-// up lets new connections through again.
-func (l *link) up() {
+// reconnect lets new connections through again.
+func (l *cuttableLink) reconnect() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cut = false

@@ -16,14 +16,14 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// hung is a Redis that takes connections and commands and never answers.
-type hung struct {
+// hungServer is a Redis that takes connections and commands and never answers.
+type hungServer struct {
 	mu    sync.Mutex
 	ended bool
 	conns []net.Conn
 }
 
-func (h *hung) dial(context.Context, string, string) (net.Conn, error) {
+func (h *hungServer) dial(context.Context, string, string) (net.Conn, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ended {
@@ -35,7 +35,7 @@ func (h *hung) dial(context.Context, string, string) (net.Conn, error) {
 	return client, nil
 }
 
-func (h *hung) end() {
+func (h *hungServer) shutDown() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ended = true
@@ -44,10 +44,10 @@ func (h *hung) end() {
 	}
 }
 
-// inBubble runs f with a member of a hung Redis, on a clock of its own.
-func inBubble(t *testing.T, f func(t *testing.T, m *redis.Redis)) {
+// withHungRedis runs f with a member of a hung Redis, on a clock of its own.
+func withHungRedis(t *testing.T, f func(t *testing.T, m *redis.Redis)) {
 	synctest.Test(t, func(t *testing.T) {
-		var h hung
+		var h hungServer
 		m, err := redis.New(redis.Config{Prefix: prefix, Options: redis.Options{Dial: h.dial}})
 		if err != nil {
 			t.Fatal(err)
@@ -55,7 +55,7 @@ func inBubble(t *testing.T, f func(t *testing.T, m *redis.Redis)) {
 		defer func() {
 			// The driver's subscription reads under its mutex. Close would wait for
 			// that, and no time passes in a bubble while anybody waits for a mutex.
-			h.end()
+			h.shutDown()
 			synctest.Wait()
 			_ = m.Close(t.Context())
 		}()
@@ -64,51 +64,51 @@ func inBubble(t *testing.T, f func(t *testing.T, m *redis.Redis)) {
 }
 
 func TestHung_NoTokenCostsHalfASecondAndTheProvider(t *testing.T) {
-	inBubble(t, func(t *testing.T, m *redis.Redis) {
-		p := &idp{delay: 100 * time.Millisecond}
+	withHungRedis(t, func(t *testing.T, m *redis.Redis) {
+		p := &fakeProvider{delay: 100 * time.Millisecond}
 		began := time.Now()
-		must(t, m, backend.Stamp{}, p.fill)
+		mustFill(t, m, backend.Stamp{}, p.fill)
 		if took := time.Since(began); took != 600*time.Millisecond {
 			t.Errorf("took %v, want 0.5 s and the provider's 0.1 s", took)
 		}
-		p.asked(t, 1)
+		p.wantCalls(t, 1)
 	})
 }
 
 // The breaker is open by then, so the fleet's requests of that second are not
 // held up one after the other.
-func TestHung_KnownToBeAwayCostsTheProviderOnly(t *testing.T) {
-	inBubble(t, func(t *testing.T, m *redis.Redis) {
-		p := &idp{}
-		first := must(t, m, backend.Stamp{}, p.fill)
-		second := must(t, m, first.Stamp, p.fill) // the third failure
+func TestHung_OpenBreakerAddsNoDelay(t *testing.T) {
+	withHungRedis(t, func(t *testing.T, m *redis.Redis) {
+		p := &fakeProvider{}
+		first := mustFill(t, m, backend.Stamp{}, p.fill)
+		second := mustFill(t, m, first.Stamp, p.fill) // the third failure
 		began := time.Now()
-		must(t, m, second.Stamp, p.fill)
+		mustFill(t, m, second.Stamp, p.fill)
 		if took := time.Since(began); took != 0 {
 			t.Errorf("took %v", took)
 		}
-		p.asked(t, 3)
+		p.wantCalls(t, 3)
 	})
 }
 
-// granting is a provider of tokens that live an hour.
-type granting struct{}
+// grantingProvider is a provider of tokens that live an hour.
+type grantingProvider struct{}
 
-func (granting) Fetch(context.Context) (provider.Response, error) {
+func (grantingProvider) Fetch(context.Context) (provider.Response, error) {
 	return provider.Response{AccessToken: provider.NewSecret("canary-token"), Scheme: "Bearer", Lifetime: time.Hour}, nil
 }
 
 // Probe implements tokens.Provider.
-func (granting) Probe(context.Context) error { return nil }
+func (grantingProvider) Probe(context.Context) error { return nil }
 
 func TestHung_LiveTokenIsServedAtOnce(t *testing.T) {
-	inBubble(t, func(t *testing.T, m *redis.Redis) {
+	withHungRedis(t, func(t *testing.T, m *redis.Redis) {
 		manager, err := tokens.New(tokens.Config{Backend: m, BackendName: "redis", Clock: backend.NewClock(nil)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = manager.Close(context.Background()) }) // when Redis hangs no more, see inBubble
-		source, err := manager.Set(tokens.SourceConfig{Name: "pacs", Provider: granting{}, Credential: tokens.Credential{
+		t.Cleanup(func() { _ = manager.Close(context.Background()) }) // when Redis hangs no more, see withHungRedis
+		source, err := manager.Set(tokens.SourceConfig{Name: "pacs", Provider: grantingProvider{}, Credential: tokens.Credential{
 			TokenEndpoint: "https://idp/token", ClientID: "orthanc", Root: []byte("0123456789abcdef0123456789abcdef"),
 		}})
 		if err != nil {

@@ -14,11 +14,11 @@ import (
 
 // A Redis has 10,000 connections by default, and a fleet of thousands of instances starts at
 // once: each takes two, of which the subscription alone stays when it is at rest.
-func TestConnections_AreFewAndEndAtRest(t *testing.T) {
+func TestConnections_AreFewAndCloseWhenIdle(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	const patient, idle = 10 * time.Second, pingEvery + time.Second // the subscription is used that often
-	r, err := New(Config{Options: Options{Addrs: []string{s.Addr}, DialTimeout: patient, ReadTimeout: patient, idle: idle}})
+	const patient, idle = 10 * time.Second, pingInterval + time.Second // the subscription is used that often
+	r, err := New(Config{Options: Options{Addrs: []string{s.Addr}, DialTimeout: patient, ReadTimeout: patient, idleTimeout: idle}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +30,7 @@ func TestConnections_AreFewAndEndAtRest(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	await(t, s, 2)
+	awaitConnections(t, s, 2)
 	acquire := func(context.Context) (backend.Seal, error) {
 		return func(gen uint64) backend.Entry {
 			return backend.Entry{Stamp: backend.Stamp{Gen: gen, ID: backend.NewID()}, Value: []byte("token"), TTL: time.Hour}
@@ -48,21 +48,23 @@ func TestConnections_AreFewAndEndAtRest(t *testing.T) {
 		callers.Wait()
 	}
 	fill(keys[0])
-	await(t, s, 1)
+	awaitConnections(t, s, 1)
 	if left := s.Do("CLIENT", "LIST", "TYPE", "pubsub"); strings.Count(left, "id=") != 1 {
 		t.Errorf("what is left is not the subscription: %s", s.Do("CLIENT", "LIST"))
 	}
 	fill(keys[1]) // and nobody is given one that has ended
 }
 
-// connections returns how many there are but for that which asks.
-func connections(s *redistest.Server) int { return strings.Count(s.Do("CLIENT", "LIST"), "id=") - 1 }
+// connectionCount returns how many there are but for that which asks.
+func connectionCount(s *redistest.Server) int {
+	return strings.Count(s.Do("CLIENT", "LIST"), "id=") - 1
+}
 
-func await(t *testing.T, s *redistest.Server, want int) {
+func awaitConnections(t *testing.T, s *redistest.Server, want int) {
 	t.Helper()
-	for began := time.Now(); connections(s) != want; <-time.After(20 * time.Millisecond) {
+	for began := time.Now(); connectionCount(s) != want; <-time.After(20 * time.Millisecond) {
 		if time.Since(began) > 30*time.Second {
-			t.Fatalf("%d connections, want %d:\n%s", connections(s), want, s.Do("CLIENT", "LIST"))
+			t.Fatalf("%d connections, want %d:\n%s", connectionCount(s), want, s.Do("CLIENT", "LIST"))
 		}
 	}
 }

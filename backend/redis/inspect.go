@@ -24,7 +24,7 @@ type Inspection struct {
 // Inspect stores a key that lives for a second, and asks Redis for its state. A user who
 // may not ask that (INFO) is none the worse for it.
 func (r *Redis) Inspect(ctx context.Context) Inspection {
-	r.probeAny(ctx)
+	r.probeAnyKey(ctx)
 	ok, reason, _ := r.State()
 	if !ok {
 		return Inspection{Reason: reason}
@@ -37,22 +37,22 @@ func (r *Redis) Inspect(ctx context.Context) Inspection {
 		i.Hidden = true
 		return i
 	}
-	i.read(text)
+	i.parseInfo(text)
 	return i
 }
 
-// read takes what INFO says.
-func (i *Inspection) read(text string) {
-	said := make(map[string]string)
+// parseInfo takes what INFO says.
+func (i *Inspection) parseInfo(text string) {
+	fields := make(map[string]string)
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
-		said[name] = value
+		fields[name] = value
 	}
 	number := func(name string) int64 {
-		n, _ := strconv.ParseInt(said[name], 10, 64) // 0 where a managed service leaves it out
+		n, _ := strconv.ParseInt(fields[name], 10, 64) // 0 where a managed service leaves it out
 		return n
 	}
-	i.Version, i.Policy = said["redis_version"], said["maxmemory_policy"]
+	i.Version, i.Policy = fields["redis_version"], fields["maxmemory_policy"]
 	i.Memory, i.MaxMemory, i.Evicted = number("used_memory"), number("maxmemory"), number("evicted_keys")
-	i.Persistent, i.CannotWrite = said["aof_enabled"] == "1", said["rdb_last_bgsave_status"] == "err"
+	i.Persistent, i.CannotWrite = fields["aof_enabled"] == "1", fields["rdb_last_bgsave_status"] == "err"
 }

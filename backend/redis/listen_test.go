@@ -14,7 +14,7 @@ import (
 var testKey = strings.Repeat("0123456789abcdef", 4)
 
 // Anybody who may publish can say anything.
-func TestHear_ReadsWhatOthersHaveChangedOfItsOwnKeysOnly(t *testing.T) {
+func TestHandleMessage_QueuesReadsOnlyForConfiguredKeys(t *testing.T) {
 	const own = "its own"
 	other := strings.Repeat("f", 64)
 	for message, reads := range map[string]bool{
@@ -37,11 +37,11 @@ func TestHear_ReadsWhatOthersHaveChangedOfItsOwnKeysOnly(t *testing.T) {
 		}
 		r.SetKeys([]string{testKey})
 		if message == own {
-			message = r.message(testKey)
+			message = r.changeMessage(testKey)
 		}
-		r.hear(&goredis.Message{Payload: message})
+		r.handleMessage(&goredis.Message{Payload: message})
 		var got, want []any
-		r.unread.Range(func(key, _ any) bool { got = append(got, key); return true })
+		r.readQueue.Range(func(key, _ any) bool { got = append(got, key); return true })
 		if reads {
 			want = []any{testKey}
 		}
@@ -52,36 +52,36 @@ func TestHear_ReadsWhatOthersHaveChangedOfItsOwnKeysOnly(t *testing.T) {
 }
 
 // A hint is passed on where it is about a key of this node's and may be news.
-func TestHear_PassesHintsOn(t *testing.T) {
+func TestHandleMessage_PassesHintsOn(t *testing.T) {
 	r, err := New(Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = r.Close(context.Background()) })
 	r.SetKeys([]string{testKey})
-	var told []backend.Want
+	var hints []backend.Want
 	r.Watch(func(key string, c backend.Change) {
 		if c.Replacing.Refused != nil {
-			told = append(told, c.Replacing)
+			hints = append(hints, c.Replacing)
 		}
 	})
 	w := backend.Want{Stale: backend.Stamp{Gen: 7, ID: backend.ID{1}}, Refused: &backend.Rejection{Server: backend.Server{9}}}
-	of := func(from, key string) string { return (&Redis{self: from}).hint(key, w) }
+	hintFrom := func(from, key string) string { return (&Redis{selfID: from}).rejectionHint(key, w) }
 	for _, message := range []string{
-		of(r.self, testKey),
-		of("another", strings.Repeat("f", 64)),
-		strings.TrimSuffix(of("another", testKey), "0"),
-		of("another", testKey) + " ",
-		of("another", testKey), // the only one
+		hintFrom(r.selfID, testKey),
+		hintFrom("another", strings.Repeat("f", 64)),
+		strings.TrimSuffix(hintFrom("another", testKey), "0"),
+		hintFrom("another", testKey) + " ",
+		hintFrom("another", testKey), // the only one
 	} {
-		r.hear(&goredis.Message{Payload: message})
+		r.handleMessage(&goredis.Message{Payload: message})
 	}
-	if len(told) != 1 || told[0].Stale != w.Stale || *told[0].Refused != *w.Refused {
-		t.Errorf("told of %+v", told)
+	if len(hints) != 1 || hints[0].Stale != w.Stale || *hints[0].Refused != *w.Refused {
+		t.Errorf("told of %+v", hints)
 	}
 	r.local.Merge(testKey, backend.Entry{Stamp: backend.Stamp{Gen: 8, ID: backend.ID{2}}, Value: []byte("x"), TTL: 1e9})
-	r.hear(&goredis.Message{Payload: of("another", testKey)})
-	if len(told) != 1 {
+	r.handleMessage(&goredis.Message{Payload: hintFrom("another", testKey)})
+	if len(hints) != 1 {
 		t.Error("told of what has been replaced")
 	}
 }

@@ -10,12 +10,12 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// byName returns a way to servers whose names are looked up beside it: DNS may take longer
+// newCachingDialer returns a way to servers whose names are looked up beside it: DNS may take longer
 // than an operation. Sentinels and clusters name servers as well.
-func byName(by *taskgroup.Group, timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
+func newCachingDialer(tasks *taskgroup.Group, timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	names := &dnscache.Book{
-		Go:       by.Go,
-		Lookup:   lookup,
+		Go:       tasks.Go,
+		Lookup:   lookupHost,
 		Patience: timeout * 4 / 5, // so that the operation ends with what is known of the name
 	}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -31,7 +31,7 @@ func byName(by *taskgroup.Group, timeout time.Duration) func(ctx context.Context
 	}
 }
 
-func lookup(ctx context.Context, host string) ([]netip.AddrPort, error) {
+func lookupHost(ctx context.Context, host string) ([]netip.AddrPort, error) {
 	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	found := make([]netip.AddrPort, len(ips))
 	for i, ip := range ips {

@@ -19,14 +19,14 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// numbered is a provider that grants another token each time, as soon as what
+// numberingProvider is a provider that grants another token each time, as soon as what
 // ready returns is there.
-type numbered struct {
+type numberingProvider struct {
 	calls atomic.Int32
 	ready func() <-chan error // nil: at once
 }
 
-func (n *numbered) Fetch(context.Context) (provider.Response, error) {
+func (n *numberingProvider) Fetch(context.Context) (provider.Response, error) {
 	token := fmt.Sprintf("canary-token-%d", n.calls.Add(1))
 	if n.ready != nil {
 		if err := <-n.ready(); err != nil {
@@ -37,12 +37,12 @@ func (n *numbered) Fetch(context.Context) (provider.Response, error) {
 }
 
 // Probe implements tokens.Provider.
-func (*numbered) Probe(context.Context) error { return nil }
+func (*numberingProvider) Probe(context.Context) error { return nil }
 
-// near is a near cache over a member of its own.
-func near(t *testing.T, cfg redis.Config, p tokens.Provider) (*tokens.Source, *redis.Redis) {
+// newSource is a near cache over a member of its own.
+func newSource(t *testing.T, cfg redis.Config, p tokens.Provider) (*tokens.Source, *redis.Redis) {
 	t.Helper()
-	m := member(t, cfg)
+	m := newMember(t, cfg)
 	manager, err := tokens.New(tokens.Config{Backend: m, BackendName: "redis", Clock: backend.NewClock(nil)})
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func near(t *testing.T, cfg redis.Config, p tokens.Provider) (*tokens.Source, *r
 	return source, m
 }
 
-func held(t *testing.T, s *tokens.Source) tokens.Token {
+func mustToken(t *testing.T, s *tokens.Source) tokens.Token {
 	t.Helper()
 	token, err := s.Token(t.Context())
 	if err != nil {
@@ -68,16 +68,16 @@ func held(t *testing.T, s *tokens.Source) tokens.Token {
 	return token
 }
 
-// listeners waits until n nodes listen.
-func listeners(t *testing.T, s *redistest.Server, n int) {
+// awaitSubscribers waits until n nodes listen.
+func awaitSubscribers(t *testing.T, s *redistest.Server, n int) {
 	t.Helper()
 	eventually(t, func() error {
-		return want(s.Do("PUBLISH", prefix+"filled", "anybody?") == strconv.Itoa(n), "not all listen")
+		return errorUnless(s.Do("PUBLISH", prefix+"filled", "anybody?") == strconv.Itoa(n), "not all listen")
 	})
 }
 
-// scripts returns how many scripts the server has run.
-func scripts(s *redistest.Server) (n int) {
+// scriptCallCount returns how many scripts the server has run.
+func scriptCallCount(s *redistest.Server) (n int) {
 	for line := range strings.Lines(s.Do("INFO", "commandstats")) {
 		if stats, ok := strings.CutPrefix(line, "cmdstat_evalsha:calls="); ok {
 			digits, _, _ := strings.Cut(stats, ",")
@@ -87,27 +87,27 @@ func scripts(s *redistest.Server) (n int) {
 	return n
 }
 
-// guarded is a request to a server that refuses one token.
-type guarded struct {
-	refuses backend.ID
-	once    bool // it is an upload, which cannot be sent again
+// rejectingRequest is a request to a server that refuses one token.
+type rejectingRequest struct {
+	rejects       backend.ID
+	nonReplayable bool // it is an upload, which cannot be sent again
 }
 
-func (g guarded) Repeatable() bool { return !g.once }
-func (g guarded) Rewind() bool     { return !g.once }
+func (g rejectingRequest) Repeatable() bool { return !g.nonReplayable }
+func (g rejectingRequest) Rewind() bool     { return !g.nonReplayable }
 
-func (guarded) Strays(*http.Response) bool { return false }
+func (rejectingRequest) Strays(*http.Response) bool { return false }
 
-func (g guarded) Send(t tokens.Token) (*http.Response, error) {
+func (g rejectingRequest) Send(t tokens.Token) (*http.Response, error) {
 	status := http.StatusOK
-	if t.ID() == g.refuses {
+	if t.ID() == g.rejects {
 		status = http.StatusUnauthorized
 	}
 	return &http.Response{StatusCode: status, Body: http.NoBody}, nil
 }
 
-// send sends a request, and says so if it is refused.
-func send(t *testing.T, source *tokens.Source, g guarded) error {
+// sendRequest sends a request, and says so if it is refused.
+func sendRequest(t *testing.T, source *tokens.Source, g rejectingRequest) error {
 	req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "https://pacs/studies", nil)
 	resp, outcome, err := source.Exchange(req, g)
 	if err == nil && resp.StatusCode != http.StatusOK {
@@ -121,38 +121,38 @@ func send(t *testing.T, source *tokens.Source, g guarded) error {
 // have heard, and wait.
 // 3. The provider answers, and the uploads are sent with its token; or it says no,
 // and they are sent as they are.
-func TestNews_UploadsElsewhereWaitForTheEndOfAComplaint(t *testing.T) {
+func TestPubSub_UploadsOnOtherNodesWaitForAReplacement(t *testing.T) {
 	for _, refusal := range []error{nil, errors.New("no")} {
 		t.Run(fmt.Sprintf("%v", refusal), func(t *testing.T) {
 			t.Parallel()
 			s := redistest.Start(t)
-			p := &numbered{}
-			var heard atomic.Int32
+			p := &numberingProvider{}
+			var notified atomic.Int32
 			var sources []*tokens.Source
 			for range 3 {
-				source, m := near(t, on(s), p)
+				source, m := newSource(t, configFor(s), p)
 				m.Watch(func(_ string, c backend.Change) {
 					if c.Replacing.Refused != nil {
-						heard.Add(1)
+						notified.Add(1)
 					}
 				})
 				sources = append(sources, source)
 			}
-			listeners(t, s, len(sources))
-			dead := held(t, sources[0]).ID()
+			awaitSubscribers(t, s, len(sources))
+			dead := mustToken(t, sources[0]).ID()
 			for _, source := range sources {
-				held(t, source)
+				mustToken(t, source)
 			}
 			<-time.After(2100 * time.Millisecond) // a younger token would be tried once more
 			answer := make(chan error, 1)
 			p.ready = func() <-chan error { return answer }
 			first := make(chan error, 1)
-			go func() { first <- send(t, sources[0], guarded{refuses: dead}) }()
-			eventually(t, func() error { return want(heard.Load() == 2, fmt.Sprintf("%d have heard", heard.Load())) })
+			go func() { first <- sendRequest(t, sources[0], rejectingRequest{rejects: dead}) }()
+			eventually(t, func() error { return errorUnless(notified.Load() == 2, fmt.Sprintf("%d have heard", notified.Load())) })
 
 			uploads := make(chan error, 2)
 			for _, source := range sources[1:] {
-				go func() { uploads <- send(t, source, guarded{refuses: dead, once: true}) }()
+				go func() { uploads <- sendRequest(t, source, rejectingRequest{rejects: dead, nonReplayable: true}) }()
 			}
 			select {
 			case err := <-uploads:
@@ -178,40 +178,40 @@ func TestNews_UploadsElsewhereWaitForTheEndOfAComplaint(t *testing.T) {
 
 // One node's token is refused and replaced. Every other near cache hears of it and
 // looks once; none is refused itself.
-func TestNews_EveryNearCacheLearnsOfAReplacement(t *testing.T) {
+func TestPubSub_EverySourceLearnsOfAReplacement(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	p := &numbered{}
+	p := &numberingProvider{}
 	var sources []*tokens.Source
 	for range 5 {
-		source, _ := near(t, on(s), p)
+		source, _ := newSource(t, configFor(s), p)
 		sources = append(sources, source)
 	}
-	listeners(t, s, len(sources))
-	before := scripts(s)
-	first := held(t, sources[0])
+	awaitSubscribers(t, s, len(sources))
+	before := scriptCallCount(s)
+	first := mustToken(t, sources[0])
 	eventually(t, func() error {
-		return want(scripts(s)-before == 2+len(sources)-1, "not all have heard of the first")
+		return errorUnless(scriptCallCount(s)-before == 2+len(sources)-1, "not all have heard of the first")
 	})
 	for _, source := range sources {
-		if held(t, source).ID() != first.ID() {
+		if mustToken(t, source).ID() != first.ID() {
 			t.Fatal("not one token")
 		}
 	}
-	before = scripts(s)
-	if err := send(t, sources[0], guarded{refuses: first.ID()}); err != nil {
+	before = scriptCallCount(s)
+	if err := sendRequest(t, sources[0], rejectingRequest{rejects: first.ID()}); err != nil {
 		t.Fatal(err)
 	}
-	replaced, second := time.Now(), held(t, sources[0])
+	replaced, second := time.Now(), mustToken(t, sources[0])
 	for i, source := range sources {
 		eventually(t, func() error {
-			id := held(t, source).ID()
-			return want(id == second.ID(), fmt.Sprintf("node %d still sends %v, want %v", i, id, second.ID()))
+			id := mustToken(t, source).ID()
+			return errorUnless(id == second.ID(), fmt.Sprintf("node %d still sends %v, want %v", i, id, second.ID()))
 		})
 	}
 	t.Logf("all have it %v after the answer", time.Since(replaced))
 	// Enter, store, confirm, and a look of each that hears of it.
-	if n := scripts(s) - before; n != 3+len(sources)-1 {
+	if n := scriptCallCount(s) - before; n != 3+len(sources)-1 {
 		t.Errorf("%d scripts of %d nodes", n, len(sources))
 	}
 	if n := p.calls.Load(); n != 2 {
@@ -219,50 +219,50 @@ func TestNews_EveryNearCacheLearnsOfAReplacement(t *testing.T) {
 	}
 }
 
-func TestNews_FloodOfMessagesIsNoneOfReads(t *testing.T) {
+func TestPubSub_FloodOfMessagesCausesFewReads(t *testing.T) {
 	s := redistest.Start(t)
-	m := member(t, on(s))
-	must(t, m, backend.Stamp{}, (&idp{}).fill)
-	listeners(t, s, 1)
+	m := newMember(t, configFor(s))
+	mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
+	awaitSubscribers(t, s, 1)
 	var newest atomic.Uint64
 	m.Watch(func(_ string, c backend.Change) { newest.Store(max(newest.Load(), c.Entry.Gen)) })
-	began, before := time.Now(), scripts(s)
+	began, before := time.Now(), scriptCallCount(s)
 	for range 500 {
 		s.Do("PUBLISH", prefix+"filled", key)
 	}
 	s.Do("SET", valueKey(), "oo1 0000000000000009 "+strings.Repeat("ab", 16)+" px=3600000\nx", "PX", "3600000")
 	s.Do("PUBLISH", prefix+"filled", key)
 	eventually(t, func() error {
-		return want(newest.Load() == 9, fmt.Sprintf("told of generation %d, want 9", newest.Load()))
+		return errorUnless(newest.Load() == 9, fmt.Sprintf("told of generation %d, want 9", newest.Load()))
 	})
-	if n, most := scripts(s)-before, 3+int(time.Since(began)/(20*time.Millisecond)); n > most {
-		t.Errorf("%d reads in %v, want at most %d", n, time.Since(began), most)
+	if n, limit := scriptCallCount(s)-before, 3+int(time.Since(began)/(20*time.Millisecond)); n > limit {
+		t.Errorf("%d reads in %v, want at most %d", n, time.Since(began), limit)
 	}
 }
 
 // 1. A hears nothing, and does not notice: it needs nothing.
 // 2. Its token is replaced.
 // 3. It listens again, and is told by what it then reads.
-func TestNews_WhatWasSaidToNobodyIsLearnedOnceOneListens(t *testing.T) {
+func TestPubSub_MissedChangeIsReadAfterResubscribing(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	p := &numbered{}
-	var wire link
-	cfg := on(s)
+	p := &numberingProvider{}
+	var wire cuttableLink
+	cfg := configFor(s)
 	cfg.Options.Dial = wire.dial
-	a, m := near(t, cfg, p)
-	b, _ := near(t, on(s), p)
-	held(t, a)
-	held(t, b)
-	listeners(t, s, 2)
-	wire.down()
+	a, m := newSource(t, cfg, p)
+	b, _ := newSource(t, configFor(s), p)
+	mustToken(t, a)
+	mustToken(t, b)
+	awaitSubscribers(t, s, 2)
+	wire.disconnect()
 	second, _, err := b.Invalidate(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	wire.up()
+	wire.reconnect()
 	eventually(t, func() error {
-		return want(held(t, a).ID() == second.ID(), "a still sends what has been deleted")
+		return errorUnless(mustToken(t, a).ID() == second.ID(), "a still sends what has been deleted")
 	})
 	if ok, reason, _ := m.State(); !ok {
 		t.Errorf("redis counts as %s", reason)
@@ -275,40 +275,40 @@ func TestNews_WhatWasSaidToNobodyIsLearnedOnceOneListens(t *testing.T) {
 // Redis restarts without its data before anybody asks it for anything. The node
 // that listened gives back what it holds, so that one which starts need not
 // acquire.
-func TestNews_UnnoticedRestartIsFilledAgain(t *testing.T) {
+func TestPubSub_UnnoticedRestartIsFilledAgain(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	a := member(t, on(s))
-	p := &idp{}
-	first := must(t, a, backend.Stamp{}, p.fill)
-	listeners(t, s, 1)
+	a := newMember(t, configFor(s))
+	p := &fakeProvider{}
+	first := mustFill(t, a, backend.Stamp{}, p.fill)
+	awaitSubscribers(t, s, 1)
 	s.Kill()
 	s.Run()
-	found(t, s, first.Stamp)
-	if e := must(t, member(t, on(s)), backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
+	awaitStored(t, s, first.Stamp)
+	if e := mustFill(t, newMember(t, configFor(s)), backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
 		t.Errorf("found %v, want %v", e.Stamp, first.Stamp)
 	}
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 }
 
 // An ACL without channels: nobody is told, so a node sends the replaced token once
 // more, and its own 401 costs a look and no acquisition.
-func TestNews_WithoutChannelsAComplaintAdopts(t *testing.T) {
+func TestPubSub_WithoutChannelsARejectionAdoptsTheReplacement(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do("ACL", "SETUSER", "mute", "on", ">pw", "~*", "resetchannels", "+@all")
-	cfg := on(s)
+	cfg := configFor(s)
 	cfg.Options.Username, cfg.Options.Password = "mute", redis.NewSecret("pw")
-	a, b := member(t, cfg), member(t, cfg)
-	p := &idp{}
-	first := must(t, a, backend.Stamp{}, p.fill)
-	must(t, b, backend.Stamp{}, p.fill)
-	second := replaced(t, a, complaint(first.Stamp, x), p.fill)
-	for _, server := range []backend.Server{x, y} {
-		if e := replaced(t, b, complaint(first.Stamp, server), p.fill); e.Stamp != second.Stamp {
+	a, b := newMember(t, cfg), newMember(t, cfg)
+	p := &fakeProvider{}
+	first := mustFill(t, a, backend.Stamp{}, p.fill)
+	mustFill(t, b, backend.Stamp{}, p.fill)
+	second := mustReplace(t, a, rejectedBy(first.Stamp, serverX), p.fill)
+	for _, server := range []backend.Server{serverX, serverY} {
+		if e := mustReplace(t, b, rejectedBy(first.Stamp, server), p.fill); e.Stamp != second.Stamp {
 			t.Errorf("adopted %v, want %v", e.Stamp, second.Stamp)
 		}
 	}
-	p.asked(t, 2)
+	p.wantCalls(t, 2)
 	if ok, reason, _ := b.State(); !ok {
 		t.Errorf("without channels redis counts as %s", reason)
 	}

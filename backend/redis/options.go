@@ -34,11 +34,11 @@ const (
 	defaultTimeout = 250 * time.Millisecond
 	// maxIdle is how long a connection is kept that nobody uses: for the operations of
 	// one acquisition, and for the next complaint. The subscription's is used every
-	// pingEvery. Managed services and firewalls cut idle ones silently after 4 min and more.
+	// pingInterval. Managed services and firewalls cut idle ones silently after 4 min and more.
 	maxIdle = time.Minute
-	// credentialLife is how long a connection lives that cannot authenticate
+	// credentialConnLifetime is how long a connection lives that cannot authenticate
 	// again: what a cloud issues is renewed five minutes or more before its end.
-	credentialLife = 4 * time.Minute
+	credentialConnLifetime = 4 * time.Minute
 )
 
 // Secret is a password. It shows itself as "[redacted]" in fmt, slog and JSON, and
@@ -71,7 +71,7 @@ type Options struct {
 	// what it returns.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
-	idle time.Duration // default maxIdle
+	idleTimeout time.Duration // default maxIdle
 }
 
 // TLS says how it is spoken. Its files are PEM, and read again at every new connection.
@@ -85,15 +85,15 @@ type TLS struct {
 	SystemCAs *atomic.Pointer[x509.CertPool]
 }
 
-// resolved returns o with every default filled in, or why it cannot work.
-func (o Options) resolved() (Options, error) {
+// withDefaults returns o with every default filled in, or why it cannot work.
+func (o Options) withDefaults() (Options, error) {
 	if len(o.Addrs) == 0 {
 		o.Addrs = []string{"localhost:6379"}
 	}
 	o.Mode = cmp.Or(o.Mode, ModeSingle)
 	o.DialTimeout = cmp.Or(o.DialTimeout, defaultTimeout)
 	o.ReadTimeout = cmp.Or(o.ReadTimeout, defaultTimeout)
-	o.idle = cmp.Or(o.idle, maxIdle)
+	o.idleTimeout = cmp.Or(o.idleTimeout, maxIdle)
 	switch {
 	case !slices.Contains([]string{ModeSingle, ModeSentinel, ModeCluster}, o.Mode):
 		return o, fmt.Errorf("redis mode %q: want single, sentinel or cluster", o.Mode)
@@ -105,15 +105,15 @@ func (o Options) resolved() (Options, error) {
 		return o, fmt.Errorf("redis mode cluster: database %d, a cluster has only 0", o.DB)
 	case o.TLS != nil && (o.TLS.CertFile == "") != (o.TLS.KeyFile == ""):
 		return o, errors.New("redis client certificate: certificate and key file go together")
-	case o.Dial == nil && slices.ContainsFunc(o.Addrs, leadsNowhere):
+	case o.Dial == nil && slices.ContainsFunc(o.Addrs, isInvalidAddr):
 		return o, errors.New("redis address: want host:port, or the path of a socket") // a URL could hold a password
 	}
 	return o, nil
 }
 
-// leadsNowhere reports whether an address can never be dialled, which would look like a
+// isInvalidAddr reports whether an address can never be dialled, which would look like a
 // Redis that is down. The library takes an empty one for the default.
-func leadsNowhere(addr string) bool {
+func isInvalidAddr(addr string) bool {
 	if addr == "" || strings.HasPrefix(addr, "/") {
 		return false
 	}
@@ -121,25 +121,25 @@ func leadsNowhere(addr string) bool {
 	return err != nil || strings.Contains(addr, "/")
 }
 
-// client returns a client of the deployment that o, resolved, is about, and what keeps
+// newClient returns a client of the deployment that o, resolved, is about, and what keeps
 // it authenticated where credentials can change; nothing is dialled yet.
-func (o Options) client(log *slog.Logger) (goredis.UniversalClient, *keeper) {
-	u := o.universal()
+func (o Options) newClient(log *slog.Logger) (goredis.UniversalClient, *credentialRefresher) {
+	u := o.universalOptions()
 	if o.TLS != nil {
 		// Options.dial speaks TLS, so the library never uses these settings. It only needs to
 		// see that there are some: otherwise it picks the plain port of a cluster node.
 		u.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
-	var k *keeper
+	var k *credentialRefresher
 	switch {
 	case o.Credentials == nil:
 	case o.Mode == ModeSentinel:
 		// The library's failover client panics on a streaming provider (9.23), so
 		// connections are replaced in time instead.
 		u.CredentialsProviderContext = o.Credentials
-		u.ConnMaxLifetime = credentialLife
+		u.ConnMaxLifetime = credentialConnLifetime
 	default:
-		k = newKeeper(o, log)
+		k = newCredentialRefresher(o, log)
 		u.StreamingCredentialsProvider = k
 	}
 	switch o.Mode {
@@ -152,8 +152,8 @@ func (o Options) client(log *slog.Logger) (goredis.UniversalClient, *keeper) {
 	}
 }
 
-// universal is the one table from our options to the library's.
-func (o Options) universal() *goredis.UniversalOptions {
+// universalOptions is the one table from our options to the library's.
+func (o Options) universalOptions() *goredis.UniversalOptions {
 	return &goredis.UniversalOptions{
 		Addrs:            o.Addrs,
 		DB:               o.DB,
@@ -175,7 +175,7 @@ func (o Options) universal() *goredis.UniversalOptions {
 		WriteTimeout:          o.ReadTimeout,
 		PoolTimeout:           o.ReadTimeout * 2 / 5, // waited for twice, and over before the operation, to be told from a hung server
 		ContextTimeoutEnabled: true,
-		ConnMaxIdleTime:       o.idle,
+		ConnMaxIdleTime:       o.idleTimeout,
 		DialerRetries:         1,
 		// One retry, at once: a kept connection that the server has closed since
 		// is found out only by using it. The operation's timeout bounds both.
@@ -197,11 +197,11 @@ func (o Options) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	if err != nil {
 		return nil, err
 	}
-	conn = restAtMost(conn, o.idle+o.idle/8) // the library has given it up by then
+	conn = withIdleTimeout(conn, o.idleTimeout+o.idleTimeout/8) // the library has given it up by then
 	if o.TLS == nil {
 		return conn, nil
 	}
-	cfg, err := o.TLS.config(addr)
+	cfg, err := o.TLS.clientConfig(addr)
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
@@ -212,7 +212,7 @@ func (o Options) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	return secure, nil
 }
 
-func (t *TLS) config(addr string) (*tls.Config, error) {
+func (t *TLS) clientConfig(addr string) (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: t.ServerName}
 	if cfg.ServerName == "" {
 		host, _, err := net.SplitHostPort(addr)

@@ -23,14 +23,14 @@ import (
 func TestOutage_DownAtStartThenOfferedToTheFleet(t *testing.T) {
 	t.Parallel()
 	s := redistest.Prepare(t)
-	a := member(t, on(s))
-	p := &idp{}
-	first := must(t, a, backend.Stamp{}, p.fill)
+	a := newMember(t, configFor(s))
+	p := &fakeProvider{}
+	first := mustFill(t, a, backend.Stamp{}, p.fill)
 	if ok, reason, _ := a.State(); ok || reason != "unreachable" {
 		t.Fatalf("state %v %s without a server", ok, reason)
 	}
 	s.Run()
-	b := member(t, on(s))
+	b := newMember(t, configFor(s))
 	eventually(t, func() error {
 		e, err := b.Get(t.Context(), key)
 		if err == nil && e.Stamp != first.Stamp {
@@ -41,30 +41,30 @@ func TestOutage_DownAtStartThenOfferedToTheFleet(t *testing.T) {
 	if ok, reason, _ := a.State(); !ok {
 		t.Errorf("still %s", reason)
 	}
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 }
 
-func TestOutage_HungServerServesWhatIsHeldAndAcquiresWhatIsNot(t *testing.T) {
+func TestOutage_NodeServesAndAcquiresLocallyWhileRedisHangs(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	m := member(t, asShipped(s))
-	p := &idp{}
-	first := must(t, m, backend.Stamp{}, p.fill)
+	m := newMember(t, defaultConfigFor(s))
+	p := &fakeProvider{}
+	first := mustFill(t, m, backend.Stamp{}, p.fill)
 	s.Hang()
 	defer s.Resume()
 
-	if e := must(t, m, backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
+	if e := mustFill(t, m, backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
 		t.Fatalf("serves %v, want what it has seen, %v", e.Stamp, first.Stamp)
 	}
-	p.asked(t, 1)
-	second := must(t, m, first.Stamp, p.fill)
-	p.asked(t, 2)
+	p.wantCalls(t, 1)
+	second := mustFill(t, m, first.Stamp, p.fill)
+	p.wantCalls(t, 2)
 	if ok, reason, _ := m.State(); ok || reason != "timeout" {
 		t.Errorf("state %v %s", ok, reason)
 	}
 	s.Resume()
 	eventually(t, func() error {
-		e, err := member(t, on(s)).Get(t.Context(), key)
+		e, err := newMember(t, configFor(s)).Get(t.Context(), key)
 		if err == nil && e.Stamp != second.Stamp {
 			return fmt.Errorf("redis holds %v, want %v", e.Stamp, second.Stamp)
 		}
@@ -73,31 +73,31 @@ func TestOutage_HungServerServesWhatIsHeldAndAcquiresWhatIsNot(t *testing.T) {
 }
 
 // During a failover each node would otherwise renew the token for itself.
-func TestOutage_WhatCanWaitIsNotAcquiredAlone(t *testing.T) {
+func TestOutage_PatientRenewalWaitsForRedis(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	m := member(t, on(s))
-	p := &idp{}
-	first := must(t, m, backend.Stamp{}, p.fill)
+	m := newMember(t, configFor(s))
+	p := &fakeProvider{}
+	first := mustFill(t, m, backend.Stamp{}, p.fill)
 	s.Kill()
 	due := backend.Want{Stale: first.Stamp, Patient: true}
 	if _, err := m.Fill(t.Context(), key, due, p.fill); !errors.Is(err, backend.ErrAlone) {
 		t.Errorf("got %v", err)
 	}
-	p.asked(t, 1)
-	must(t, m, first.Stamp, p.fill)
-	p.asked(t, 2)
+	p.wantCalls(t, 1)
+	mustFill(t, m, first.Stamp, p.fill)
+	p.wantCalls(t, 2)
 	if e, err := m.Fill(t.Context(), key, due, p.fill); err != nil || !e.Newer(first.Stamp) {
 		t.Errorf("what this node has got meanwhile is not served: %v, %v", e, err)
 	}
 }
 
 // Nobody renews a token for an hour, and an operator is to hear of it before.
-func TestOutage_IsNoticedWhileNobodyAsks(t *testing.T) {
+func TestOutage_IsNoticedWhileIdle(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	m := member(t, on(s))
-	must(t, m, backend.Stamp{}, (&idp{}).fill)
+	m := newMember(t, configFor(s))
+	mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
 	s.Kill()
 	eventually(t, func() error {
 		if ok, reason, _ := m.State(); ok || reason != "unreachable" {
@@ -110,12 +110,12 @@ func TestOutage_IsNoticedWhileNobodyAsks(t *testing.T) {
 // 1. The holder acquires something that lives 1 s, and stores it.
 // 2. The server hangs before that command, and carries it out after 1.2 s.
 // 3. Nobody must then be given what has died meanwhile.
-func TestOutage_CommandCarriedOutLateStoresNothingDead(t *testing.T) {
+func TestOutage_DelayedCommandStoresNoExpiredToken(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	m := member(t, asShipped(s))
+	m := newMember(t, defaultConfigFor(s))
 	var acquired time.Time
-	must(t, m, backend.Stamp{}, func(context.Context) (backend.Seal, error) {
+	mustFill(t, m, backend.Stamp{}, func(context.Context) (backend.Seal, error) {
 		s.Hang()
 		acquired = time.Now()
 		return sealOf(backend.NewID(), time.Second), nil
@@ -131,9 +131,9 @@ func TestOutage_CommandCarriedOutLateStoresNothingDead(t *testing.T) {
 
 // A host that is off is silent, then unreachable as soon as the network has found
 // out, and silent again.
-func TestOutage_ReasonsThatAlternateAreSaidOnceEach(t *testing.T) {
+func TestOutage_AlternatingReasonsAreLoggedOnceEach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var log sink
+		var log logBuffer
 		var dials atomic.Int32
 		dial := func(context.Context, string, string) (net.Conn, error) {
 			if dials.Add(1)%2 == 1 {
@@ -142,7 +142,7 @@ func TestOutage_ReasonsThatAlternateAreSaidOnceEach(t *testing.T) {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.EHOSTUNREACH}
 		}
 		t.Cleanup(func() { time.Sleep(2 * time.Second) }) // the library sees once a second that its pool is closed
-		m := member(t, redis.Config{Prefix: prefix, Log: log.logger(), Options: redis.Options{Dial: dial}})
+		m := newMember(t, redis.Config{Prefix: prefix, Log: log.logger(), Options: redis.Options{Dial: dial}})
 		seen := map[string]bool{}
 		for range 100 {
 			_, _ = m.Get(t.Context(), key)
@@ -159,24 +159,24 @@ func TestOutage_ReasonsThatAlternateAreSaidOnceEach(t *testing.T) {
 	})
 }
 
-func TestOutage_NextOneIsSaidAgain(t *testing.T) {
+func TestOutage_NextOneIsLoggedAgain(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	var log sink
-	var wire link
-	cfg := on(s)
+	var log logBuffer
+	var wire cuttableLink
+	cfg := configFor(s)
 	cfg.Log, cfg.Options.Dial = log.logger(), wire.dial
-	m := member(t, cfg)
+	m := newMember(t, cfg)
 	for range 2 {
-		wire.down()
+		wire.disconnect()
 		_, _ = m.Get(t.Context(), key)
 		if ok, reason, _ := m.State(); ok || reason != "unreachable" {
 			t.Fatalf("state %v %s", ok, reason)
 		}
-		wire.up()
+		wire.reconnect()
 		eventually(t, func() error {
 			ok, reason, _ := m.State()
-			return want(ok, "still "+reason)
+			return errorUnless(ok, "still "+reason)
 		})
 	}
 	if n := strings.Count(log.String(), "reason=unreachable"); n != 2 {
@@ -187,16 +187,16 @@ func TestOutage_NextOneIsSaidAgain(t *testing.T) {
 func TestOutage_KilledMidRunFailsNoGet(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	m := member(t, on(s))
-	p := &idp{}
-	must(t, m, backend.Stamp{}, p.fill)
+	m := newMember(t, configFor(s))
+	p := &fakeProvider{}
+	mustFill(t, m, backend.Stamp{}, p.fill)
 	for i := range 1000 {
 		if i == 300 {
 			s.Kill()
 		}
-		must(t, m, backend.Stamp{}, p.fill)
+		mustFill(t, m, backend.Stamp{}, p.fill)
 	}
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 }
 
 // Redis fails over to a replica that has not got the newest token yet. The node
@@ -204,47 +204,47 @@ func TestOutage_KilledMidRunFailsNoGet(t *testing.T) {
 func TestOutage_FailoverToAnOlderTokenIsUndone(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	a, b := member(t, on(s)), member(t, on(s))
-	p := &idp{}
-	first := must(t, a, backend.Stamp{}, p.fill)
+	a, b := newMember(t, configFor(s)), newMember(t, configFor(s))
+	p := &fakeProvider{}
+	first := mustFill(t, a, backend.Stamp{}, p.fill)
 	s.Do("COPY", valueKey(), "kept")
-	second := replaced(t, a, complaint(first.Stamp, x), p.fill)
+	second := mustReplace(t, a, rejectedBy(first.Stamp, serverX), p.fill)
 	s.Do("COPY", "kept", valueKey(), "REPLACE")
 	if e, err := a.Get(t.Context(), key); err != nil || e.Stamp != second.Stamp {
 		t.Errorf("a has %v (%v), want %v", e.Stamp, err, second.Stamp)
 	}
-	for _, m := range []*redis.Redis{a, b, member(t, on(s))} {
-		if e := must(t, m, backend.Stamp{}, p.fill); e.Stamp != second.Stamp {
+	for _, m := range []*redis.Redis{a, b, newMember(t, configFor(s))} {
+		if e := mustFill(t, m, backend.Stamp{}, p.fill); e.Stamp != second.Stamp {
 			t.Errorf("serves %v, want %v", e.Stamp, second.Stamp)
 		}
 	}
-	p.asked(t, 2)
+	p.wantCalls(t, 2)
 }
 
 func TestOutage_RestartWithoutDataIsFilledAgainFromTheNodes(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	a, b := member(t, on(s)), member(t, on(s))
-	p := &idp{}
-	first := must(t, a, backend.Stamp{}, p.fill)
+	a, b := newMember(t, configFor(s)), newMember(t, configFor(s))
+	p := &fakeProvider{}
+	first := mustFill(t, a, backend.Stamp{}, p.fill)
 	s.Do("FLUSHALL")
-	if e := must(t, a, backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
+	if e := mustFill(t, a, backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
 		t.Fatalf("a serves %v, want %v", e.Stamp, first.Stamp)
 	}
-	if e := must(t, b, backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
+	if e := mustFill(t, b, backend.Stamp{}, p.fill); e.Stamp != first.Stamp {
 		t.Fatalf("b finds %v, want %v", e.Stamp, first.Stamp)
 	}
-	p.asked(t, 1)
+	p.wantCalls(t, 1)
 }
 
 func TestOutage_RefusalIsHonouredWithoutRedis(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	a, b := member(t, on(s)), member(t, on(s))
+	a, b := newMember(t, configFor(s)), newMember(t, configFor(s))
 	no := func(context.Context) (backend.Seal, error) {
 		return nil, &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}
 	}
-	p := &idp{}
+	p := &fakeProvider{}
 	if _, err := a.Fill(t.Context(), key, backend.Want{}, no); err == nil {
 		t.Fatal("not refused")
 	}
@@ -258,14 +258,14 @@ func TestOutage_RefusalIsHonouredWithoutRedis(t *testing.T) {
 			t.Errorf("without redis: %v", err)
 		}
 	}
-	p.asked(t, 0)
+	p.wantCalls(t, 0)
 }
 
 // One node's traffic to the provider is disturbed, that of the others is not.
-func TestWay_OneNodesOwnFaultBindsThatNode(t *testing.T) {
+func TestReachability_LocalFailureBindsOnlyThatNode(t *testing.T) {
 	s := redistest.Start(t)
 	for _, reach := range []backend.Reach{backend.Unreachable, backend.Unanswered} {
-		broken, healthy := member(t, on(s)), member(t, on(s))
+		broken, healthy := newMember(t, configFor(s)), newMember(t, configFor(s))
 		own := fmt.Sprintf("%063x%d", 7, reach)
 		tried := 0
 		bad := func(context.Context) (backend.Seal, error) {
@@ -275,7 +275,7 @@ func TestWay_OneNodesOwnFaultBindsThatNode(t *testing.T) {
 		if _, err := broken.Fill(t.Context(), own, backend.Want{}, bad); err == nil {
 			t.Fatal("got something")
 		}
-		e, err := healthy.Fill(t.Context(), own, backend.Want{}, grants(9))
+		e, err := healthy.Fill(t.Context(), own, backend.Want{}, fillWithID(9))
 		if err != nil {
 			t.Fatalf("reach %d: a healthy node: %v", reach, err)
 		}
@@ -288,14 +288,14 @@ func TestWay_OneNodesOwnFaultBindsThatNode(t *testing.T) {
 
 // The node whose way hangs holds the lock meanwhile. Those who wait for it acquire as
 // soon as it gives up, and are not held up by it again while its way is lost.
-func TestWay_WhoWaitsForALostOneAcquiresAndIsHeldUpOnce(t *testing.T) {
+func TestReachability_FailingLockHolderDelaysOthersOnlyOnce(t *testing.T) {
 	s := redistest.Start(t)
-	broken, healthy := member(t, on(s)), member(t, on(s))
-	asking, giveUp := make(chan struct{}), make(chan struct{})
+	broken, healthy := newMember(t, configFor(s)), newMember(t, configFor(s))
+	requesting, giveUp := make(chan struct{}), make(chan struct{})
 	tried := 0
 	bad := func(context.Context) (backend.Seal, error) {
 		tried++
-		close(asking)
+		close(requesting)
 		<-giveUp
 		return nil, &backend.Refusal{Code: "NET-001", Reach: backend.Unreachable, Probe: func(context.Context) error { return errors.New("still") }}
 	}
@@ -304,10 +304,10 @@ func TestWay_WhoWaitsForALostOneAcquiresAndIsHeldUpOnce(t *testing.T) {
 		_, err := broken.Fill(t.Context(), key, backend.Want{}, bad)
 		failed <- err
 	}()
-	<-asking
-	waits := waits(t, s, healthy, backend.Want{}, grants(1))
+	<-requesting
+	waiting := waiting(t, s, healthy, backend.Want{}, fillWithID(1))
 	close(giveUp)
-	first := <-waits
+	first := <-waiting
 	if err := <-failed; first.err != nil || first.entry.Gen != 1 {
 		t.Fatalf("who waited got %v, %v; the broken one %v", first.entry.Stamp, first.err, err)
 	}
@@ -318,7 +318,7 @@ func TestWay_WhoWaitsForALostOneAcquiresAndIsHeldUpOnce(t *testing.T) {
 		if _, err := broken.Fill(t.Context(), key, backend.Want{}, bad); err == nil {
 			t.Fatal("the broken one acquired")
 		}
-		if _, err := healthy.Fill(t.Context(), key, backend.Want{}, grants(n)); err != nil {
+		if _, err := healthy.Fill(t.Context(), key, backend.Want{}, fillWithID(n)); err != nil {
 			t.Errorf("number %d: %v", n, err)
 		}
 		if e, err := broken.Fill(t.Context(), key, backend.Want{}, bad); err != nil || e.ID != (backend.ID{n}) || tried != 1 {
@@ -327,7 +327,7 @@ func TestWay_WhoWaitsForALostOneAcquiresAndIsHeldUpOnce(t *testing.T) {
 	}
 }
 
-func TestWay_TwoWithoutAnAnswerAreTheProvidersSilence(t *testing.T) {
+func TestReachability_TwoUnansweredRequestsMeanProviderDown(t *testing.T) {
 	s := redistest.Start(t)
 	calls := 0
 	silent := func(context.Context) (backend.Seal, error) {
@@ -335,7 +335,7 @@ func TestWay_TwoWithoutAnAnswerAreTheProvidersSilence(t *testing.T) {
 		return nil, &backend.Refusal{Code: "NET-001", Reach: backend.Unanswered}
 	}
 	for range 5 {
-		_, err := member(t, on(s)).Fill(t.Context(), key, backend.Want{}, silent)
+		_, err := newMember(t, configFor(s)).Fill(t.Context(), key, backend.Want{}, silent)
 		if r, ok := errors.AsType[*backend.Refusal](err); !ok || calls >= 2 && r.Reach != backend.ProviderDown {
 			t.Fatalf("after %d calls: %v", calls, err)
 		}
@@ -345,7 +345,7 @@ func TestWay_TwoWithoutAnAnswerAreTheProvidersSilence(t *testing.T) {
 	}
 }
 
-func TestWay_ThreeNodesTryTheirOwnThenAllKeepStill(t *testing.T) {
+func TestReachability_ThreeLocalFailuresBindTheFleet(t *testing.T) {
 	s := redistest.Start(t)
 	calls := 0
 	no := func(context.Context) (backend.Seal, error) {
@@ -353,7 +353,7 @@ func TestWay_ThreeNodesTryTheirOwnThenAllKeepStill(t *testing.T) {
 		return nil, &backend.Refusal{Code: "NET-002", Reach: backend.Unreachable, RetryAfter: time.Minute}
 	}
 	for range 6 {
-		m := member(t, on(s))
+		m := newMember(t, configFor(s))
 		for range 2 {
 			_, err := m.Fill(t.Context(), key, backend.Want{}, no)
 			if r, ok := errors.AsType[*backend.Refusal](err); !ok || r.Code != "NET-002" {
@@ -367,37 +367,37 @@ func TestWay_ThreeNodesTryTheirOwnThenAllKeepStill(t *testing.T) {
 }
 
 // Somebody, or a script of an operator's, has written what is no lock.
-func TestLock_WithoutAnEndIsTakenOver(t *testing.T) {
+func TestLock_WithoutAnExpiryIsTakenOver(t *testing.T) {
 	s := redistest.Start(t)
 	for what, write := range map[string][]string{
-		"without an expiry": {"SET", lockOf(), "somebody"},
-		"of another type":   {"LPUSH", lockOf(), "somebody"},
+		"without an expiry": {"SET", lockKey(), "somebody"},
+		"of another type":   {"LPUSH", lockKey(), "somebody"},
 	} {
 		s.Do("FLUSHALL")
 		s.Do(write...)
 		reg := prometheus.NewRegistry()
-		cfg := on(s)
+		cfg := configFor(s)
 		cfg.Registerer = reg
-		m := member(t, cfg)
-		if _, err := m.Fill(t.Context(), key, backend.Want{}, grants(1)); err != nil {
+		m := newMember(t, cfg)
+		if _, err := m.Fill(t.Context(), key, backend.Want{}, fillWithID(1)); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
 		if n := errorsOf(t, reg, "lock"); n != 1 {
 			t.Errorf("%s: counted %v times, want once", what, n)
 		}
-		if s.Do("EXISTS", lockOf()) != "0" {
+		if s.Do("EXISTS", lockKey()) != "0" {
 			t.Errorf("%s: the lock is still there", what)
 		}
 	}
 	// A lock that ends is another's.
 	s.Do("FLUSHALL")
-	s.Do("SET", lockOf(), "somebody", "PX", "300")
+	s.Do("SET", lockKey(), "somebody", "PX", "300")
 	reg := prometheus.NewRegistry()
-	cfg := on(s)
+	cfg := configFor(s)
 	cfg.Registerer = reg
-	if _, err := member(t, cfg).Fill(t.Context(), key, backend.Want{}, grants(1)); err != nil || errorsOf(t, reg, "lock") != 0 {
+	if _, err := newMember(t, cfg).Fill(t.Context(), key, backend.Want{}, fillWithID(1)); err != nil || errorsOf(t, reg, "lock") != 0 {
 		t.Errorf("%v, taken over %v times", err, errorsOf(t, reg, "lock"))
 	}
 }
 
-func lockOf() string { return valueKey() + ":lock" }
+func lockKey() string { return valueKey() + ":lock" }

@@ -32,11 +32,11 @@ import (
 const childEnv = "ORTHANC_OAUTH_TEST_MEMBER"
 
 // A membership is what such a process is told.
-type membership struct{ Redis, IdP string }
+type childConfig struct{ Redis, IdP string }
 
 // An order is what it does next: that many callers ask at once, or only wait
 // together as long as the provider takes; or the process prepares for the key.
-type order struct {
+type childCommand struct {
 	Key     string
 	Callers int
 	Wait    time.Duration
@@ -46,7 +46,7 @@ type order struct {
 }
 
 // A result is what came of it.
-type result struct {
+type childResult struct {
 	Failed  int
 	Slowest time.Duration
 	CPU     time.Duration // used by the process meanwhile
@@ -58,27 +58,27 @@ type result struct {
 
 // serveAsMember is the main function of the process.
 func serveAsMember(text string) error {
-	var as membership
-	if err := json.Unmarshal([]byte(text), &as); err != nil {
+	var child childConfig
+	if err := json.Unmarshal([]byte(text), &child); err != nil {
 		return err
 	}
 	reg := prometheus.NewRegistry()
-	m, err := redis.New(redis.Config{Options: redis.Options{Addrs: []string{as.Redis}}, Prefix: prefix, Registerer: reg})
+	m, err := redis.New(redis.Config{Options: redis.Options{Addrs: []string{child.Redis}}, Prefix: prefix, Registerer: reg})
 	if err != nil {
 		return err
 	}
-	plain := goredis.NewClient(&goredis.Options{Addr: as.Redis}) // connects when it is first used
-	orders, results := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	plain := goredis.NewClient(&goredis.Options{Addr: child.Redis}) // connects when it is first used
+	commands, results := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	for {
-		var o order
-		if err := orders.Decode(&o); err != nil {
+		var o childCommand
+		if err := commands.Decode(&o); err != nil {
 			return m.Close(context.Background()) // the test has ended
 		}
 		m.SetKeys([]string{o.Key})
 		if o.Prepare {
 			m.Prepare()
 		}
-		r := o.carryOut(m, plain, as)
+		r := o.execute(m, plain, child)
 		if n, err := countErrors(reg, ""); err != nil {
 			return err
 		} else if n > 0 {
@@ -90,17 +90,17 @@ func serveAsMember(text string) error {
 	}
 }
 
-func (o order) carryOut(m *redis.Redis, plain *goredis.Client, as membership) result {
-	ask := func(ctx context.Context) error {
-		_, err := m.Fill(ctx, o.Key, backend.Want{}, as.fill)
+func (o childCommand) execute(m *redis.Redis, plain *goredis.Client, child childConfig) childResult {
+	call := func(ctx context.Context) error {
+		_, err := m.Fill(ctx, o.Key, backend.Want{}, child.fill)
 		return err
 	}
 	if o.Unlocked {
-		ask = as.unlocked(plain, o.Key)
+		call = child.plainCacheFill(plain, o.Key)
 	}
 	if o.Wait > 0 {
 		flights := backend.NewFlights()
-		ask = func(ctx context.Context) error {
+		call = func(ctx context.Context) error {
 			_, _, err := flights.Do(ctx, o.Key, func(context.Context) (backend.Entry, error) {
 				<-time.After(o.Wait)
 				return backend.Entry{}, nil
@@ -108,13 +108,13 @@ func (o order) carryOut(m *redis.Redis, plain *goredis.Client, as membership) re
 			return err
 		}
 	}
-	return together(o.Callers, ask)
+	return callConcurrently(o.Callers, call)
 }
 
-// unlocked is Redis as a plain cache, which is how most programs use it: look, acquire
+// plainCacheFill is Redis as a plain cache, which is how most programs use it: look, acquire
 // what is missing, store it. Callers of one process wait for each other; nothing keeps
 // the processes from acquiring all at once.
-func (as membership) unlocked(plain *goredis.Client, key string) func(context.Context) error {
+func (child childConfig) plainCacheFill(plain *goredis.Client, key string) func(context.Context) error {
 	flights := backend.NewFlights()
 	return func(ctx context.Context) error {
 		_, _, err := flights.Do(ctx, key, func(ctx context.Context) (backend.Entry, error) {
@@ -122,26 +122,26 @@ func (as membership) unlocked(plain *goredis.Client, key string) func(context.Co
 			if !errors.Is(err, goredis.Nil) {
 				return backend.Entry{}, err
 			}
-			seal, err := as.fill(ctx)
+			seal, err := child.fill(ctx)
 			if err != nil {
 				return backend.Entry{}, err
 			}
-			return backend.Entry{}, plain.Set(ctx, "plain:"+key, seal(1).Value, life).Err()
+			return backend.Entry{}, plain.Set(ctx, "plain:"+key, seal(1).Value, lifetime).Err()
 		})
 		return err
 	}
 }
 
-// together lets that many callers ask at once.
-func together(callers int, ask func(context.Context) error) result {
-	var r result
+// callConcurrently lets that many callers ask at once.
+func callConcurrently(callers int, call func(context.Context) error) childResult {
+	var r childResult
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	before := usage()
+	before := resourceUsage()
 	began := time.Now()
 	for range callers {
 		wg.Go(func() {
-			err := ask(context.Background())
+			err := call(context.Background())
 			took := time.Since(began)
 			mu.Lock()
 			defer mu.Unlock()
@@ -153,23 +153,23 @@ func together(callers int, ask func(context.Context) error) result {
 		})
 	}
 	wg.Wait()
-	after := usage()
+	after := resourceUsage()
 	r.CPU, r.Faults = after.CPU-before.CPU, after.Faults-before.Faults
 	return r
 }
 
-// usage returns what this process has used so far.
-func usage() result {
+// resourceUsage returns what this process has used so far.
+func resourceUsage() childResult {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		return result{Error: err.Error()}
+		return childResult{Error: err.Error()}
 	}
-	return result{CPU: time.Duration(u.Utime.Nano() + u.Stime.Nano()), Faults: u.Minflt}
+	return childResult{CPU: time.Duration(u.Utime.Nano() + u.Stime.Nano()), Faults: u.Minflt}
 }
 
 // fill asks the provider, over HTTP as in life.
-func (as membership) fill(ctx context.Context) (backend.Seal, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, as.IdP, nil)
+func (child childConfig) fill(ctx context.Context) (backend.Seal, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, child.IdP, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -181,19 +181,19 @@ func (as membership) fill(ctx context.Context) (backend.Seal, error) {
 	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
 		return nil, err
 	}
-	return sealOf(backend.NewID(), life), nil
+	return sealOf(backend.NewID(), lifetime), nil
 }
 
 // A process is a running member.
-type process struct {
-	cmd     *exec.Cmd
-	orders  *json.Encoder
-	results *json.Decoder
+type memberProcess struct {
+	cmd      *exec.Cmd
+	commands *json.Encoder
+	results  *json.Decoder
 }
 
-func startProcess(t testing.TB, as membership) *process {
+func startProcess(t testing.TB, child childConfig) *memberProcess {
 	t.Helper()
-	text, err := json.Marshal(as)
+	text, err := json.Marshal(child)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,13 +209,13 @@ func startProcess(t testing.TB, as membership) *process {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	p := &process{cmd: cmd, orders: json.NewEncoder(in), results: json.NewDecoder(bufio.NewReader(out))}
-	t.Cleanup(p.end)
+	p := &memberProcess{cmd: cmd, commands: json.NewEncoder(in), results: json.NewDecoder(bufio.NewReader(out))}
+	t.Cleanup(p.kill)
 	return p
 }
 
-// end kills the process. Once is enough.
-func (p *process) end() {
+// kill kills the process. Once is enough.
+func (p *memberProcess) kill() {
 	_ = p.cmd.Process.Kill()
 	_ = p.cmd.Wait()
 }
@@ -243,26 +243,26 @@ func startProvider(t testing.TB, delay time.Duration) *httpProvider {
 }
 
 // fleetOf starts n processes.
-func fleetOf(t testing.TB, n int, s *redistest.Server, p *httpProvider) []*process {
+func fleetOf(t testing.TB, n int, s *redistest.Server, p *httpProvider) []*memberProcess {
 	t.Helper()
-	fleet := make([]*process, n)
+	fleet := make([]*memberProcess, n)
 	for i := range fleet {
-		fleet[i] = startProcess(t, membership{Redis: s.Addr, IdP: p.URL})
+		fleet[i] = startProcess(t, childConfig{Redis: s.Addr, IdP: p.URL})
 	}
 	return fleet
 }
 
-// all gives every process the same order and returns the slowest time, and the
+// runOnAll gives every process the same order and returns the slowest time, and the
 // sum of the rest.
-func all(t testing.TB, fleet []*process, o order) (worst result) {
+func runOnAll(t testing.TB, fleet []*memberProcess, o childCommand) (worst childResult) {
 	t.Helper()
 	for _, c := range fleet {
-		if err := c.orders.Encode(o); err != nil {
+		if err := c.commands.Encode(o); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, c := range fleet {
-		var r result
+		var r childResult
 		if err := c.results.Decode(&r); err != nil {
 			t.Fatal(err)
 		}
@@ -287,21 +287,21 @@ func keyOf(i int) string { return fmt.Sprintf("%064x", i) }
 func TestProcesses_ColdFleetAcquiresOnce(t *testing.T) {
 	s, p := redistest.Start(t), startProvider(t, 100*time.Millisecond)
 	fleet := fleetOf(t, 10, s, p)
-	all(t, fleet, order{}) // all are up
-	most := 0
+	runOnAll(t, fleet, childCommand{}) // all are up
+	maxCalls := 0
 	for i := range 3 {
-		r := all(t, fleet, order{Key: keyOf(i), Callers: 200})
-		most += 1 + r.Unanswered
-		if n := int(p.calls.Load()); n < i+1 || n > most || r.Failed != 0 {
-			t.Fatalf("%d acquisitions of %d keys, want at most %d with %d processes that Redis left unanswered; %d callers failed: %s", n, i+1, most, r.Unanswered, r.Failed, r.Error)
+		r := runOnAll(t, fleet, childCommand{Key: keyOf(i), Callers: 200})
+		maxCalls += 1 + r.Unanswered
+		if n := int(p.calls.Load()); n < i+1 || n > maxCalls || r.Failed != 0 {
+			t.Fatalf("%d acquisitions of %d keys, want at most %d with %d processes that Redis left unanswered; %d callers failed: %s", n, i+1, maxCalls, r.Unanswered, r.Failed, r.Error)
 		}
 	}
 }
 
-func TestProcesses_SlowProviderIsAskedOnce(t *testing.T) {
+func TestProcesses_SlowProviderGetsOneRequest(t *testing.T) {
 	t.Parallel()
 	s, p := redistest.Start(t), startProvider(t, 8*time.Second)
-	r := all(t, fleetOf(t, 10, s, p), order{Key: key, Callers: 20})
+	r := runOnAll(t, fleetOf(t, 10, s, p), childCommand{Key: key, Callers: 20})
 	t.Logf("8 s provider: all served after %v", r.Slowest)
 	if n := int(p.calls.Load()); n < 1 || n > 1+r.Unanswered || r.Failed != 0 {
 		t.Fatalf("%d acquisitions with %d processes that Redis left unanswered; %d callers failed: %s", n, r.Unanswered, r.Failed, r.Error)
@@ -323,13 +323,13 @@ func TestProcesses_NextTakesOverFromAKilledHolder(t *testing.T) {
 
 // takeOver kills the first process while it acquires, and returns how long the
 // others' callers then waited.
-func takeOver(t testing.TB, s *redistest.Server, p *httpProvider, fleet []*process, key string) time.Duration {
+func takeOver(t testing.TB, s *redistest.Server, p *httpProvider, fleet []*memberProcess, key string) time.Duration {
 	t.Helper()
 	before := p.calls.Load()
-	if err := fleet[0].orders.Encode(order{Key: key, Callers: 1}); err != nil {
+	if err := fleet[0].commands.Encode(childCommand{Key: key, Callers: 1}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, func() error { return want(p.calls.Load() == before+1, "the holder has not begun") })
+	eventually(t, func() error { return errorUnless(p.calls.Load() == before+1, "the holder has not begun") })
 	p.delay.Store(0)
 	if err := fleet[0].cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
@@ -337,7 +337,7 @@ func takeOver(t testing.TB, s *redistest.Server, p *httpProvider, fleet []*proce
 	if left, err := strconv.Atoi(s.Do("PTTL", prefix+"{"+key+"}:lock")); err != nil || left <= 0 || left > 3000 {
 		t.Fatalf("the dead holder's lock has %d ms left (%v), want 1 to 3000", left, err)
 	}
-	r := all(t, fleet[1:], order{Key: key, Callers: 20})
+	r := runOnAll(t, fleet[1:], childCommand{Key: key, Callers: 20})
 	if r.Failed != 0 {
 		t.Fatalf("%d callers failed: %s", r.Failed, r.Error)
 	}

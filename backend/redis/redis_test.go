@@ -30,9 +30,9 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/redis/go-redis/v9/internal/pool.(*ConnPool).tryDial"))
 }
 
-// member returns a backend on a server that is configured for key, closed with
+// newMember returns a backend on a server that is configured for key, closed with
 // the test.
-func member(t testing.TB, cfg redis.Config) *redis.Redis {
+func newMember(t testing.TB, cfg redis.Config) *redis.Redis {
 	t.Helper()
 	r, err := redis.New(cfg)
 	if err != nil {
@@ -56,11 +56,11 @@ func TestRedis_KeepsTheContract(t *testing.T) {
 		Shared: true,
 		Fleet: func(t testing.TB, n int, _ func(int) backend.Resolver) []backend.Backend {
 			stores++
-			cfg := on(s)
+			cfg := configFor(s)
 			cfg.Options.Addrs, cfg.Prefix = []string{s.Socket}, fmt.Sprintf("suite%d:", stores)
 			members := make([]backend.Backend, n)
 			for i := range members {
-				m := member(t, cfg)
+				m := newMember(t, cfg)
 				m.SetKeys(backendtest.Keys())
 				members[i] = m
 			}

@@ -10,12 +10,12 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// script is a script that is hashed when it is first run, and not when the package
+// lazyScript is a script that is hashed when it is first run, and not when the package
 // is loaded: every plugin and sidecar has the package, and under
 // GODEBUG=fips140=only a SHA-1 ends the process.
-type script func() *goredis.Script
+type lazyScript func() *goredis.Script
 
-func newScript(source string) script {
+func newScript(source string) lazyScript {
 	return sync.OnceValue(func() *goredis.Script {
 		if fips140.Enabled() {
 			return goredis.NewScriptServerSHA(source) // Redis hashes it, for a round trip
@@ -34,7 +34,7 @@ func newScript(source string) script {
 // minute late stores nothing that has died meanwhile, and neither skew between
 // clocks nor a failover to a server with another clock can prolong anything.
 
-// enter reads everything about a key and takes the lock unless the value is
+// readAndLockScript reads everything about a key and takes the lock unless the value is
 // newer than stale, not the refused bytes, and not what the caller judged foreign.
 // One round trip, atomic: the read after the lock was taken is the double check.
 // It raises the floor to what the caller knows, and tells the others: Redis may
@@ -43,13 +43,13 @@ func newScript(source string) script {
 // what was asked for before the replacement that the pause follows need not wait.
 //
 // KEYS value backoff lock floor pace widePace (the same where only one holds);
-// ARGV stale nonce ("" reads only) lockPX maxRaw judged floor floorPX
+// ARGV stale nonce ("" reads only) lockPX maxRawSize judged floor floorPX
 // refused (an id, "" for no complaint) due confirmed margin channel message
 // reach hint ("" for none).
 // Returns value, its pttl, refusal and its pttl (unless newer), lock (1 ours, 2 ours
 // in place of what would never end and is no lock of ours: of another type or without
 // an expiry, 0 another's or not asked for, -1 denied), denial, now, floor, its pttl, pause left.
-var enter = newScript(readers + `
+var readAndLockScript = newScript(luaHelpers + `
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
 local floor, fttl = floorOf(KEYS[4], ARGV[14])
@@ -98,7 +98,7 @@ if ARGV[2] ~= '' and not newer and left == 0 then
 end
 return {value, pttl, refusal, rttl, lock, denial, now, floor, fttl, left}`)
 
-// store keeps a value if its stamp is newer than the one held and above the floor,
+// storeScript keeps a value if its stamp is newer than the one held and above the floor,
 // or if what is held is no value of ours or begins with what the caller judged
 // foreign; it ends the backoff and gives up the lock if that is still ours. It
 // writes the life that it gives the value into the value's header: enter tells by it
@@ -108,7 +108,7 @@ return {value, pttl, refusal, rttl, lock, denial, now, floor, fttl, left}`)
 // KEYS value backoff lock floor, then the paces to count; ARGV nonce value px pxat
 // judged channel message ago minPause maxPause keep reach.
 // Returns 1 when stored, -1 where the floor lies above it, else 0.
-var store = newScript(readers + `
+var storeScript = newScript(luaHelpers + `
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
 local px = math.min(tonumber(ARGV[3]), tonumber(ARGV[4]) - now)
@@ -132,10 +132,10 @@ if ARGV[1] ~= '' and redis.pcall('GET', KEYS[3]) == ARGV[1] then redis.call('DEL
 redis.pcall('PUBLISH', ARGV[6], ARGV[7])
 return stored`)
 
-// release gives up the lock if it is ours and shares a refusal if there is one.
+// releaseScript gives up the lock if it is ours and shares a refusal if there is one.
 //
 // KEYS backoff lock; ARGV nonce refusal ("" for none) px pxat channel message.
-var release = newScript(`
+var releaseScript = newScript(`
 if ARGV[2] ~= '' then
   local t = redis.call('TIME')
   local px = math.min(tonumber(ARGV[3]), tonumber(ARGV[4]) - (t[1] * 1000 + math.floor(t[2] / 1000)))
@@ -145,20 +145,20 @@ if redis.pcall('GET', KEYS[2]) == ARGV[1] then redis.call('DEL', KEYS[2]) end
 redis.pcall('PUBLISH', ARGV[5], ARGV[6])
 return 1`)
 
-// renew prolongs the lock if it is still ours.
+// renewScript prolongs the lock if it is still ours.
 //
 // KEYS lock; ARGV nonce px. Returns 1 when prolonged.
-var renew = newScript(`
+var renewScript = newScript(`
 if redis.pcall('GET', KEYS[1]) == ARGV[1] then return redis.call('PEXPIRE', KEYS[1], ARGV[2]) end
 return 0`)
 
-// raise lifts the floor of a key to the highest generation that Redis or the
+// deleteScript lifts the floor of a key to the highest generation that Redis or the
 // caller has seen, and removes what lies below: all that there is. It ends a backoff
 // that is not the provider's word, and then the floor has to rise: that tells the others.
 //
 // KEYS value floor backoff; ARGV generation ("" for none) px channel message reach.
 // Returns whether a value of ours was there, and the floor.
-var raise = newScript(readers + `
+var deleteScript = newScript(luaHelpers + `
 local held, floor, existed = read(KEYS[1], 131072), floorOf(KEYS[2], ARGV[5]), 0
 local before = floor
 if ARGV[1] > floor then floor = ARGV[1] end
@@ -176,29 +176,29 @@ redis.call('DEL', KEYS[1])
 redis.pcall('PUBLISH', ARGV[3], ARGV[4])
 return {existed, floor}`)
 
-// confirm ends pauses that no later replacement than that of generation follows.
+// confirmScript ends pauses that no later replacement than that of generation follows.
 //
 // KEYS paces; ARGV generation.
-var confirm = newScript(readers + `
+var confirmScript = newScript(luaHelpers + `
 for i = 1, #KEYS do
   local _, _, gen = paceOf(KEYS[i])
   if ARGV[1] >= gen then redis.call('DEL', KEYS[i]) end
 end
 return 1`)
 
-// probe stores a key that lives for a second. A Redis that runs no scripts would do as
+// probeScript stores a key that lives for a second. A Redis that runs no scripts would do as
 // much without one, and is of no use.
 //
 // KEYS probe.
-var probe = newScript(`
+var probeScript = newScript(`
 redis.call('SET', KEYS[1], '1', 'PX', 1000)
 return 1`)
 
-// readers begins the scripts that read what others may have broken. A floor is a
+// luaHelpers begins the scripts that read what others may have broken. A floor is a
 // generation within reach as 16 hex digits, and has an end: else nothing could ever
 // be stored again. A pace is when its replacement was asked for, the pause after it,
 // and its generation; no pause is longer than a token lives.
-var readers = `
+var luaHelpers = `
 local function read(key, limit)
   local n = redis.pcall('STRLEN', key)
   if type(n) ~= 'number' or n > limit then return '!', redis.call('PTTL', key) end

@@ -13,16 +13,16 @@ import (
 )
 
 // What is held of a key lies in one hash slot: each name is that of the key's value,
-// and one of these, or what ofPace returns.
+// and one of these, or what cooldownSuffix returns.
 const (
-	ofValue   = ""
-	ofLock    = ":lock"
-	ofBackoff = ":backoff"
-	ofFloor   = ":floor"
-	ofProbe   = ":probe"
+	suffixValue   = ""
+	suffixLock    = ":lock"
+	suffixBackoff = ":backoff"
+	suffixFloor   = ":floor"
+	suffixProbe   = ":probe"
 )
 
-func ofPace(p backend.PaceKey) string {
+func cooldownSuffix(p backend.PaceKey) string {
 	if p.Doubtful {
 		return ":pace:" + p.Server.String() + "d"
 	}
@@ -31,42 +31,42 @@ func ofPace(p backend.PaceKey) string {
 
 func (r *Redis) valueKey(key string) string { return r.prefix + "{" + key + "}" }
 
-func (r *Redis) channel() string { return r.prefix + "filled" }
+func (r *Redis) channelName() string { return r.prefix + "filled" }
 
-// message is what the channel is told of a key: that, and who has changed it.
-func (r *Redis) message(key string) string { return key + " " + r.self }
+// changeMessage is what the channel is told of a key: that, and who has changed it.
+func (r *Redis) changeMessage(key string) string { return key + " " + r.selfID }
 
-// hint is what the channel is told of a complaint that waits for an acquisition.
-func (r *Redis) hint(key string, w backend.Want) string {
-	return r.message(key) + " " + stampText(w.Stale) + " " + w.Refused.Server.String()
+// rejectionHint is what the channel is told of a complaint that waits for an acquisition.
+func (r *Redis) rejectionHint(key string, w backend.Want) string {
+	return r.changeMessage(key) + " " + stampText(w.Stale) + " " + w.Refused.Server.String()
 }
 
-// uses reports whether this node is configured for key.
-func (r *Redis) uses(key string) bool { return (*r.own.Load())[key] }
+// isConfigured reports whether this node is configured for key.
+func (r *Redis) isConfigured(key string) bool { return (*r.configuredKeys.Load())[key] }
 
-// keys returns those that this node is configured for or holds, each once.
-func (r *Redis) keys() []string {
-	all := slices.AppendSeq(r.local.Keys(), maps.Keys(*r.own.Load()))
+// allKeys returns those that this node is configured for or holds, each once.
+func (r *Redis) allKeys() []string {
+	all := slices.AppendSeq(r.local.Keys(), maps.Keys(*r.configuredKeys.Load()))
 	slices.Sort(all)
 	return slices.Compact(all)
 }
 
-// run runs a script on what is held of key.
-func (r *Redis) run(ctx context.Context, key string, what script, held []string, args ...any) (reply any, err error) {
-	names := make([]string, len(held))
-	for i, of := range held {
-		names[i] = r.valueKey(key) + of
+// runScript runs a script on what is held of key.
+func (r *Redis) runScript(ctx context.Context, key string, script lazyScript, suffixes []string, args ...any) (reply any, err error) {
+	names := make([]string, len(suffixes))
+	for i, suffix := range suffixes {
+		names[i] = r.valueKey(key) + suffix
 	}
-	err = r.do(ctx, key, func(ctx context.Context) (err error) {
-		reply, err = what().Run(ctx, r.client, names, args...).Result()
+	err = r.runOperation(ctx, key, func(ctx context.Context) (err error) {
+		reply, err = script().Run(ctx, r.client, names, args...).Result()
 		return err
 	})
 	return reply, err
 }
 
-// do runs one operation on key within its timeout, through breaker and health.
-func (r *Redis) do(ctx context.Context, key string, op func(ctx context.Context) error) error {
-	return r.health.try(key, func() error {
+// runOperation runs one operation on key within its timeout, through breaker and health.
+func (r *Redis) runOperation(ctx context.Context, key string, op func(ctx context.Context) error) error {
+	return r.health.runThroughBreaker(key, func() error {
 		bounded, cancel := context.WithTimeout(ctx, r.timeout)
 		defer cancel()
 		err := op(bounded)

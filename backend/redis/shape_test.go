@@ -29,28 +29,28 @@ var leastACL = []string{
 // clusterACL is what a cluster needs besides: who has which slots.
 var clusterACL = []string{"+cluster|slots"}
 
-// everything uses each operation once.
-func everything(t *testing.T, m *redis.Redis) {
+// exerciseAllOperations uses each operation once.
+func exerciseAllOperations(t *testing.T, m *redis.Redis) {
 	t.Helper()
-	p := &idp{}
-	e := must(t, m, backend.Stamp{}, p.fill)
-	e = must(t, m, e.Stamp, p.fill)
+	p := &fakeProvider{}
+	e := mustFill(t, m, backend.Stamp{}, p.fill)
+	e = mustFill(t, m, e.Stamp, p.fill)
 	// Not a pause from the time before.
 	x := backend.Server(binary.BigEndian.AppendUint64(nil, uint64(time.Now().UnixNano())))
-	e = replaced(t, m, complaint(e.Stamp, x), p.fill)
-	paced(t, m, complaint(e.Stamp, x))
+	e = mustReplace(t, m, rejectedBy(e.Stamp, x), p.fill)
+	mustHitCooldown(t, m, rejectedBy(e.Stamp, x))
 	if err := m.Confirm(t.Context(), key, e.Stamp, x); err != nil {
 		t.Fatalf("confirm: %v", err)
 	}
-	e = replaced(t, m, complaint(e.Stamp, x), p.fill)
-	due := stranger(e.Stamp, y)
+	e = mustReplace(t, m, rejectedBy(e.Stamp, x), p.fill)
+	due := rejectedByUnproven(e.Stamp, serverY)
 	due.Refused.Due = true
-	replaced(t, m, due, p.fill)
-	p.asked(t, 5)
+	mustReplace(t, m, due, p.fill)
+	p.wantCalls(t, 5)
 	if existed, err := m.Delete(t.Context(), key); !existed || err != nil {
 		t.Fatalf("delete: %v, %v", existed, err)
 	}
-	if err := m.Set(t.Context(), key, []byte("x"), life); err != nil {
+	if err := m.Set(t.Context(), key, []byte("x"), lifetime); err != nil {
 		t.Fatalf("set: %v", err)
 	}
 	if err := m.Clear(t.Context()); err != nil {
@@ -64,69 +64,69 @@ func everything(t *testing.T, m *redis.Redis) {
 	}
 }
 
-func TestShape_LeastACLIsEnough(t *testing.T) {
+func TestDeployment_LeastACLIsEnough(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do(leastACL...)
 	s.Do("ACL", "SETUSER", "default", "off")
-	cfg := on(s)
+	cfg := configFor(s)
 	cfg.Options.Username, cfg.Options.Password = "oauth", redis.NewSecret("canary")
-	m := member(t, cfg)
-	everything(t, m)
+	m := newMember(t, cfg)
+	exerciseAllOperations(t, m)
 }
 
 // Without channels the others' changes are found by looking.
-func TestShape_ChannelsAreNoNeed(t *testing.T) {
+func TestDeployment_WorksWithoutChannels(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do(leastACL...)
 	s.Do("ACL", "SETUSER", "oauth", "resetchannels", "-publish", "-subscribe")
-	cfg := on(s)
+	cfg := configFor(s)
 	cfg.Options.Username, cfg.Options.Password = "oauth", redis.NewSecret("canary")
-	m := member(t, cfg)
-	everything(t, m)
+	m := newMember(t, cfg)
+	exerciseAllOperations(t, m)
 }
 
-func TestShape_CredentialsAreAskedForAtEachConnection(t *testing.T) {
+func TestDeployment_CredentialsAreFetchedForEachConnection(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do("ACL", "SETUSER", "oauth", "on", ">first", "~*", "&*", "+@all")
 	password := filepath.Join(t.TempDir(), "password")
-	write(t, password, "first")
-	cfg := on(s)
+	writeFile(t, password, "first")
+	cfg := configFor(s)
 	cfg.Options.Credentials = func(context.Context) (string, string, error) {
 		b, err := os.ReadFile(password)
 		return "oauth", string(b), err
 	}
-	m := member(t, cfg)
-	everything(t, m)
+	m := newMember(t, cfg)
+	exerciseAllOperations(t, m)
 	s.Do("ACL", "SETUSER", "oauth", "resetpass", ">second")
-	write(t, password, "second")
+	writeFile(t, password, "second")
 	s.Do("CLIENT", "KILL", "USER", "oauth")
-	everything(t, m)
+	exerciseAllOperations(t, m)
 }
 
 // The password changes in its file; the server says so at no connection that is
 // open, so the connections themselves must have authenticated again.
-func TestShape_LiveConnectionsAuthenticateAgain(t *testing.T) {
+func TestDeployment_LiveConnectionsAuthenticateAgain(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do("ACL", "SETUSER", "first", "on", ">canary", "~*", "&*", "+@all")
 	s.Do("ACL", "SETUSER", "second", "on", ">canary", "~*", "&*", "+@all")
 	user := filepath.Join(t.TempDir(), "user")
-	write(t, user, "first")
-	cfg := on(s)
+	writeFile(t, user, "first")
+	cfg := configFor(s)
 	cfg.Options.CredentialsEvery = 20 * time.Millisecond
 	cfg.Options.Credentials = func(context.Context) (string, string, error) {
 		b, err := os.ReadFile(user)
 		return string(b), "canary", err
 	}
-	m := member(t, cfg)
-	must(t, m, backend.Stamp{}, (&idp{}).fill)
+	m := newMember(t, cfg)
+	mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
 	before := connectionsOf(s, "first")
 	if len(before) == 0 {
 		t.Fatal("no connection")
 	}
-	write(t, user, "second")
+	writeFile(t, user, "second")
 	// One pooled connection at least is used from here on; it must be an old one.
 	eventually(t, func() error {
-		must(t, m, backend.Stamp{}, (&idp{}).fill)
+		mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
 		for id := range connectionsOf(s, "second") {
 			if before[id] {
 				return nil
@@ -147,37 +147,37 @@ func connectionsOf(s *redistest.Server, user string) map[string]bool {
 	return ids
 }
 
-func write(t *testing.T, path, text string) {
+func writeFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestShape_TLSWithPrivateCAClientCertificateAndServerName(t *testing.T) {
+func TestDeployment_TLSWithPrivateCAClientCertificateAndServerName(t *testing.T) {
 	a := redistest.NewAuthority(t)
 	port := redistest.FreePort(t)
 	redistest.Start(t, "tls-port "+port, "tls-cert-file "+a.Cert, "tls-key-file "+a.Key, "tls-ca-cert-file "+a.CA)
-	cfg := patient(redis.Config{Prefix: prefix, Options: redis.Options{
+	cfg := withGenerousTimeouts(redis.Config{Prefix: prefix, Options: redis.Options{
 		Addrs: []string{net.JoinHostPort("127.0.0.1", port)},
 		TLS:   &redis.TLS{CAFile: filepath.Join(t.TempDir(), "bundle"), CertFile: a.Cert, KeyFile: a.Key, ServerName: "redis.test"},
 	}})
-	write(t, cfg.Options.TLS.CAFile, readFile(t, redistest.NewAuthority(t).CA))
-	m := member(t, cfg)
-	must(t, m, backend.Stamp{}, (&idp{}).fill)
+	writeFile(t, cfg.Options.TLS.CAFile, readFile(t, redistest.NewAuthority(t).CA))
+	m := newMember(t, cfg)
+	mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
 	if ok, reason, _ := m.State(); ok || reason != "tls" {
 		t.Fatalf("with another's ca: %v %s", ok, reason)
 	}
 	// The bundle rotates; nobody restarts.
-	write(t, cfg.Options.TLS.CAFile, readFile(t, a.CA))
+	writeFile(t, cfg.Options.TLS.CAFile, readFile(t, a.CA))
 	eventually(t, func() error {
 		ok, reason, _ := m.State()
-		return want(ok, "still "+reason)
+		return errorUnless(ok, "still "+reason)
 	})
 	if _, err := m.Delete(t.Context(), key); err != nil {
 		t.Fatal(err)
 	}
-	everything(t, m)
+	exerciseAllOperations(t, m)
 	if _, err := m.Delete(t.Context(), key); err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +185,7 @@ func TestShape_TLSWithPrivateCAClientCertificateAndServerName(t *testing.T) {
 	pool.AppendCertsFromPEM([]byte(readFile(t, a.CA)))
 	cfg.Options.TLS.CAFile, cfg.Options.TLS.SystemCAs = "", new(atomic.Pointer[x509.CertPool])
 	cfg.Options.TLS.SystemCAs.Store(pool)
-	everything(t, member(t, cfg))
+	exerciseAllOperations(t, newMember(t, cfg))
 }
 
 func readFile(t *testing.T, path string) string {
@@ -197,17 +197,17 @@ func readFile(t *testing.T, path string) string {
 	return string(b)
 }
 
-func TestShape_Cluster(t *testing.T) {
+func TestDeployment_Cluster(t *testing.T) {
 	t.Parallel()
 	nodes := redistest.StartCluster(t, 3, 0)
 	for _, n := range nodes {
 		n.Do(append(leastACL, clusterACL...)...)
 	}
-	cfg := patient(clusterOf(nodes[:1]))
+	cfg := withGenerousTimeouts(clusterOf(nodes[:1]))
 	cfg.Options.Username, cfg.Options.Password = "oauth", redis.NewSecret("canary")
-	m := member(t, cfg)
-	everything(t, m)
-	spread(t, m, nodes)
+	m := newMember(t, cfg)
+	exerciseAllOperations(t, m)
+	checkClearOnAllMasters(t, m, nodes)
 }
 
 // clusterOf returns the configuration of a member that starts from some nodes.
@@ -219,11 +219,11 @@ func clusterOf(nodes []*redistest.Server) redis.Config {
 	return cfg
 }
 
-// spread stores keys on every master and clears them all.
-func spread(t *testing.T, m *redis.Redis, nodes []*redistest.Server) {
+// checkClearOnAllMasters stores keys on every master and clears them all.
+func checkClearOnAllMasters(t *testing.T, m *redis.Redis, nodes []*redistest.Server) {
 	t.Helper()
 	for i := range 30 {
-		if err := m.Set(t.Context(), fmt.Sprintf("%064x", i), []byte("x"), life); err != nil {
+		if err := m.Set(t.Context(), fmt.Sprintf("%064x", i), []byte("x"), lifetime); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -242,13 +242,13 @@ func spread(t *testing.T, m *redis.Redis, nodes []*redistest.Server) {
 	}
 }
 
-func TestShape_Sentinel(t *testing.T) {
+func TestDeployment_Sentinel(t *testing.T) {
 	t.Parallel()
-	_, cfg := sentinels(t)
-	cfg = patient(cfg)
-	everything(t, member(t, cfg))
+	_, cfg := startSentinelGroup(t)
+	cfg = withGenerousTimeouts(cfg)
+	exerciseAllOperations(t, newMember(t, cfg))
 	// The same with a password that can change.
 	cfg.Options.Password = redis.NewSecret("")
 	cfg.Options.Credentials = func(context.Context) (string, string, error) { return "", "canary", nil }
-	everything(t, member(t, cfg))
+	exerciseAllOperations(t, newMember(t, cfg))
 }

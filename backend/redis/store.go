@@ -7,82 +7,82 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// expiry returns what is left of ttl now, and the instant on Redis's clock at
+// expiryArgs returns what is left of ttl now, and the instant on Redis's clock at
 // which it will be over, both in milliseconds.
-func (r *Redis) expiry(v view, ttl time.Duration) (px, pxat int64) {
-	return ttl.Milliseconds(), v.now + (r.clock.Now() - v.at + ttl).Milliseconds()
+func (r *Redis) expiryArgs(v keySnapshot, ttl time.Duration) (px, pxat int64) {
+	return ttl.Milliseconds(), v.serverMillis + (r.clock.Now() - v.receivedAt + ttl).Milliseconds()
 }
 
-// saved is what became of a value.
-type saved int
+// saveResult is what became of a value.
+type saveResult int
 
 const (
-	tooOld saved = iota // something as new or newer is held
-	isSaved
-	isBuried // the floor has risen above it
+	saveTooOld saveResult = iota // something as new or newer is held
+	saveOK
+	saveBelowFloor // the floor has risen above it
 )
 
-// save stores e if nothing newer is held, and gives up the lock of nonce. Where e
+// saveEntry stores e if nothing newer is held, and gives up the lock of nonce. Where e
 // replaces what a server complained about it begins the pauses that follow.
-func (r *Redis) save(ctx context.Context, key, nonce string, e backend.Entry, v view, complaint *backend.Rejection) (saved, error) {
-	px, pxat := r.expiry(v, e.TTL)
-	held, longest := []string{ofValue, ofBackoff, ofLock, ofFloor}, time.Duration(0)
-	if complaint != nil {
-		for _, p := range complaint.PaceKeys() {
-			held = append(held, ofPace(p))
+func (r *Redis) saveEntry(ctx context.Context, key, nonce string, e backend.Entry, v keySnapshot, rejection *backend.Rejection) (saveResult, error) {
+	px, pxat := r.expiryArgs(v, e.TTL)
+	suffixes, maxCooldown := []string{suffixValue, suffixBackoff, suffixLock, suffixFloor}, time.Duration(0)
+	if rejection != nil {
+		for _, p := range rejection.PaceKeys() {
+			suffixes = append(suffixes, cooldownSuffix(p))
 		}
-		longest = min(complaint.MaxPause(e.Age+e.TTL), backend.MaxTTL)
+		maxCooldown = min(rejection.MaxPause(e.Age+e.TTL), backend.MaxTTL)
 	}
-	reply, err := r.run(ctx, key, store, held,
-		nonce, encode(e), px, pxat, v.judged, r.channel(), r.message(key),
-		e.Age.Milliseconds(), backend.MinPace.Milliseconds(), longest.Milliseconds(), backend.MaxTTL.Milliseconds(),
+	reply, err := r.runScript(ctx, key, storeScript, suffixes,
+		nonce, encode(e), px, pxat, v.foreignPrefix, r.channelName(), r.changeMessage(key),
+		e.Age.Milliseconds(), backend.MinPace.Milliseconds(), maxCooldown.Milliseconds(), backend.MaxTTL.Milliseconds(),
 		genText(r.local.MaxCredible(key)))
 	switch reply {
 	case int64(1):
-		r.health.stored()
-		return isSaved, err
+		r.health.recordWrite()
+		return saveOK, err
 	case int64(-1):
-		return isBuried, err
+		return saveBelowFloor, err
 	}
-	return tooOld, err
+	return saveTooOld, err
 }
 
 // A debt is a replacement that Redis, which was away, has not counted: the pause
 // that follows begins when the replacement is offered.
-type debt struct {
+type pendingCooldown struct {
 	stamp     backend.Stamp
-	complaint *backend.Rejection
+	rejection *backend.Rejection
 }
 
-// owe notes that e, which want has brought, is to be offered later.
-func (r *Redis) owe(key string, want backend.Want, e backend.Entry) {
+// deferCooldown notes that e, which want has brought, is to be offered later.
+func (r *Redis) deferCooldown(key string, want backend.Want, e backend.Entry) {
 	if want.Refused != nil && !e.IsZero() {
-		r.owed.Store(key, debt{e.Stamp, want.Refused})
+		r.pendingCooldowns.Store(key, pendingCooldown{e.Stamp, want.Refused})
 	}
 }
 
-// offer stores what this node holds if want takes it and it is newer than what
+// writeBackLocalEntry stores what this node holds if want takes it and it is newer than what
 // Redis holds, and returns it. That is what was acquired without Redis, and what a
 // restart, a failover or an eviction lost. It never brings back what was deleted:
 // the look before has told this node of the floor, or Redis of this node's.
-func (r *Redis) offer(ctx context.Context, key string, want backend.Want, v view) (backend.Entry, bool) {
-	e, ok := r.held(key, want)
-	if !ok || !e.Newer(v.seen) {
+func (r *Redis) writeBackLocalEntry(ctx context.Context, key string, want backend.Want, v keySnapshot) (backend.Entry, bool) {
+	e, ok := r.localEntry(key, want)
+	if !ok || !e.Newer(v.storedStamp) {
 		return backend.Entry{}, false
 	}
-	var complaint *backend.Rejection
-	if d, ok := r.owed.Load(key); ok && d.(debt).stamp == e.Stamp {
-		complaint = d.(debt).complaint
+	var rejection *backend.Rejection
+	if d, ok := r.pendingCooldowns.Load(key); ok && d.(pendingCooldown).stamp == e.Stamp {
+		rejection = d.(pendingCooldown).rejection
 	}
-	stored, err := r.save(ctx, key, "", e, v, complaint)
+	stored, err := r.saveEntry(ctx, key, "", e, v, rejection)
 	if err != nil {
 		return e, true
 	}
-	r.owed.Delete(key)
-	if stored == isSaved {
+	r.pendingCooldowns.Delete(key)
+	if stored == saveOK {
 		return e, true
 	}
 	// Somebody has stored this one or a newer one since the look.
-	now, err := r.look(ctx, key)
+	now, err := r.readKey(ctx, key)
 	return now.entry, err == nil && want.Takes(now.entry)
 }

@@ -14,7 +14,7 @@ func TestCluster_NodesAreReachedAtTheirTLSPorts(t *testing.T) {
 	authority := redistest.NewAuthority(t)
 	nodes := redistest.StartCluster(t, 1, 0, "tls-cluster yes", "cluster-announce-ip 127.0.0.1",
 		"tls-cert-file "+authority.Cert, "tls-key-file "+authority.Key, "tls-ca-cert-file "+authority.CA)
-	everything(t, member(t, patient(redis.Config{Prefix: prefix, Options: redis.Options{
+	exerciseAllOperations(t, newMember(t, withGenerousTimeouts(redis.Config{Prefix: prefix, Options: redis.Options{
 		Mode:  redis.ModeCluster,
 		Addrs: []string{net.JoinHostPort("127.0.0.1", nodes[0].Directive("tls-port"))},
 		TLS:   &redis.TLS{CAFile: authority.CA, CertFile: authority.Cert, KeyFile: authority.Key, ServerName: "redis.test"},

@@ -24,11 +24,11 @@ import (
 // versions may add fields before the newline; readers ignore those they do not
 // know.
 const (
-	magic     = "oo1 "
-	stampAt   = len(magic)
-	stampLen  = 16 + 1 + 32
-	maxHeader = 256
-	maxRaw    = maxHeader + backend.MaxValue
+	magic       = "oo1 "
+	stampOffset = len(magic)
+	stampLen    = 16 + 1 + 32
+	maxHeader   = 256
+	maxRawSize  = maxHeader + backend.MaxValue
 )
 
 // errForeign says that the bytes under a key of ours are not ours.
@@ -47,14 +47,14 @@ func encode(e backend.Entry) []byte {
 
 // decode parses a value.
 func decode(raw []byte) (backend.Entry, error) {
-	if len(raw) > maxRaw {
+	if len(raw) > maxRawSize {
 		return backend.Entry{}, fmt.Errorf("%w: %d bytes", errForeign, len(raw))
 	}
 	end := bytes.IndexByte(raw[:min(len(raw), maxHeader)], '\n')
-	if end < stampAt+stampLen || string(raw[:stampAt]) != magic {
+	if end < stampOffset+stampLen || string(raw[:stampOffset]) != magic {
 		return backend.Entry{}, fmt.Errorf("%w: no header", errForeign)
 	}
-	stamp, err := parseStamp(string(raw[stampAt:end]))
+	stamp, err := parseStamp(string(raw[stampOffset:end]))
 	if err != nil {
 		return backend.Entry{}, err
 	}
@@ -69,10 +69,10 @@ func decode(raw []byte) (backend.Entry, error) {
 // ageOf returns the age in a value's header, or 0 where it does not say.
 func ageOf(raw string) time.Duration {
 	header, _, _ := strings.Cut(raw[:min(len(raw), maxHeader)], "\n")
-	if len(header) < stampAt+stampLen {
+	if len(header) < stampOffset+stampLen {
 		return 0
 	}
-	for text := range strings.SplitSeq(header[stampAt+stampLen:], " ") {
+	for text := range strings.SplitSeq(header[stampOffset+stampLen:], " ") {
 		digits, ok := strings.CutPrefix(text, "age=")
 		if !ok {
 			continue
@@ -151,11 +151,11 @@ type sharedRefusal struct {
 	tries int
 }
 
-// maxWayTries is how many nodes try by their own way out before all keep still.
-const maxWayTries = 3
+// maxLocalFailures is how many nodes try by their own way out before all keep still.
+const maxLocalFailures = 3
 
-// binding reports whether a node that has not asked itself must keep still.
-func (s sharedRefusal) binding() bool { return !s.Own() || s.tries >= maxWayTries }
+// bindsFleet reports whether a node that has not asked itself must keep still.
+func (s sharedRefusal) bindsFleet() bool { return !s.Own() || s.tries >= maxLocalFailures }
 
 func (s sharedRefusal) encode() string {
 	code := s.Code
@@ -175,8 +175,8 @@ func decodeRefusal(raw string) (sharedRefusal, error) {
 		return sharedRefusal{}, fmt.Errorf("%w: no refusal", errForeign)
 	}
 	tries, err := strconv.ParseUint(fields[2], 10, 8)
-	reach, bad := strconv.ParseUint(fields[1], 10, 8)
-	if err != nil || bad != nil || backend.Reach(reach) > backend.ProviderDown {
+	reach, reachErr := strconv.ParseUint(fields[1], 10, 8)
+	if err != nil || reachErr != nil || backend.Reach(reach) > backend.ProviderDown {
 		return sharedRefusal{}, fmt.Errorf("%w: malformed refusal", errForeign)
 	}
 	r := backend.Refusal{Code: fields[0], Reach: backend.Reach(reach)}

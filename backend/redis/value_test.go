@@ -82,8 +82,8 @@ func FuzzDecode(f *testing.F) {
 			t.Fatalf("accepted %v with %d bytes", e.Stamp, len(e.Value))
 		}
 		// What the scripts see at fixed places must be what was parsed.
-		if string(raw[stampAt:stampAt+stampLen]) != stampText(e.Stamp) {
-			t.Fatalf("%q was parsed as %s", raw[:stampAt+stampLen], stampText(e.Stamp))
+		if string(raw[stampOffset:stampOffset+stampLen]) != stampText(e.Stamp) {
+			t.Fatalf("%q was parsed as %s", raw[:stampOffset+stampLen], stampText(e.Stamp))
 		}
 		if !bytes.HasSuffix(raw, e.Value) {
 			t.Fatal("the sealed part was altered")
@@ -120,8 +120,8 @@ func FuzzParse(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Cleanup(func() { _ = r.Close(f.Context()) })
-	f.Fuzz(func(t *testing.T, value string, ttl int64, refusal string, rttl, lock int64, denial string, now int64, floor string, fttl, paced int64) {
-		v, err := r.parse("k", []any{value, ttl, refusal, rttl, lock, denial, now, floor, fttl, paced}, time.Millisecond)
+	f.Fuzz(func(t *testing.T, value string, ttl int64, refusal string, rttl, lock int64, denial string, now int64, floor string, fttl, cooldown int64) {
+		v, err := r.parseSnapshot("k", []any{value, ttl, refusal, rttl, lock, denial, now, floor, fttl, cooldown}, time.Millisecond)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -138,8 +138,8 @@ func FuzzParse(f *testing.F) {
 		if v.refusal != nil && (v.refusal.RetryAfter <= 0 || v.refusal.RetryAfter > backend.MaxRetryAfter) {
 			t.Fatalf("silent for %v", v.refusal.RetryAfter)
 		}
-		if v.paced > backend.MaxTTL {
-			t.Fatalf("paced for %v", v.paced)
+		if v.cooldown > backend.MaxTTL {
+			t.Fatalf("paced for %v", v.cooldown)
 		}
 	})
 }
@@ -164,7 +164,7 @@ func FuzzParseHint(f *testing.F) {
 	})
 }
 
-func TestOptions_OneTable(t *testing.T) {
+func TestOptions_Defaults(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		in    Options
@@ -177,7 +177,7 @@ func TestOptions_OneTable(t *testing.T) {
 		{"sentinel", Options{Mode: ModeSentinel, MasterName: "m", Addrs: []string{"a:1", "b:1"}}, "sentinel", "a:1,b:1"},
 		{"cluster", Options{Mode: ModeCluster, Addrs: []string{"a:1"}}, "cluster", "a:1"},
 	} {
-		o, err := c.in.resolved()
+		o, err := c.in.withDefaults()
 		if err != nil {
 			t.Errorf("%s: %v", c.name, err)
 			continue
@@ -188,10 +188,10 @@ func TestOptions_OneTable(t *testing.T) {
 	}
 }
 
-func TestOptions_RefusesWhatCannotWorkWithoutTellingSecrets(t *testing.T) {
+func TestOptions_InvalidOnesFailWithoutRevealingSecrets(t *testing.T) {
 	for name, cfg := range map[string]Config{
 		"braces":              {Prefix: "a{b}"},
-		"long prefix":         {Prefix: strings.Repeat("x", maxPrefix+1)},
+		"long prefix":         {Prefix: strings.Repeat("x", maxPrefixLen+1)},
 		"mode":                {Options: Options{Mode: "ring"}},
 		"sentinel, no master": {Options: Options{Mode: ModeSentinel}},
 		"cluster, database":   {Options: Options{Mode: ModeCluster, DB: 1}},
