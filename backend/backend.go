@@ -1,10 +1,3 @@
-// Package backend is where a fleet keeps its tokens: the contract, and the
-// backend that keeps them in this process only.
-//
-// A backend stores opaque, sealed bytes with a remaining lifetime and
-// arbitrates who obtains new ones. It never sees a plaintext token, a secret
-// or an identity provider. Every implementation passes the suite of package
-// backendtest.
 package backend
 
 import (
@@ -19,13 +12,14 @@ import (
 	"time"
 )
 
-// ErrMiss says that no live entry is held for a key, or none that was asked for.
+// ErrMiss means that the key has no live entry, or none that satisfies the caller's [Want].
 var ErrMiss = errors.New("no live entry")
 
-// ErrAlone tells a patient caller that what the nodes share cannot be reached: see Want.
+// ErrAlone is returned to a caller that set [Want.Patient] if the fleet's shared storage cannot be
+// reached.
 var ErrAlone = errors.New("the other nodes cannot be reached")
 
-// ErrClosed says that the backend has been closed.
+// ErrClosed is returned by a backend that has been closed.
 var ErrClosed = errors.New("backend closed")
 
 // IsKey reports whether s has the form of a key: 64 lower-case hexadecimal
@@ -34,18 +28,18 @@ func IsKey(s string) bool {
 	return len(s) == 64 && strings.Trim(s, "0123456789abcdef") == ""
 }
 
-// maxCodeLen is more than any code has.
+// maxCodeLen is the maximum length of an error code. All existing codes are shorter.
 const maxCodeLen = 16
 
-// IsCode reports whether s has the form of an error code: 1 to 16 of A-Z, 0-9
-// and the hyphen. A code reaches logs and answers, and whoever writes to a peer
-// or to Redis may choose it.
+// IsCode reports whether s has the form of an error code: 1 to 16 characters out of A-Z, 0-9 and
+// the hyphen. Codes must be validated because they end up in logs and responses, and any peer or
+// any writer to Redis can choose them.
 func IsCode(s string) bool {
 	return s != "" && len(s) <= maxCodeLen && strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") == ""
 }
 
-// ID names what one acquisition brought: 128 bits, random or derived from it
-// under a secret. Equal values may have equal ids.
+// ID identifies a token. Its 128 bits are either random or derived from the token under a secret,
+// so two entries that hold the same token may have the same ID.
 type ID [16]byte
 
 // NewID returns a random ID.
@@ -58,7 +52,7 @@ func NewID() ID {
 // String returns the ID as 32 hexadecimal digits.
 func (id ID) String() string { return hex.EncodeToString(id[:]) }
 
-// ParseID parses what String returns.
+// ParseID parses the format that [ID.String] returns.
 func ParseID(s string) (ID, error) {
 	var id ID
 	if len(s) != hex.EncodedLen(len(id)) {
@@ -70,11 +64,13 @@ func ParseID(s string) (ID, error) {
 	return id, nil
 }
 
-// Stamp names one acquisition and orders it among those of its key. The zero
-// Stamp is older than every other.
+// Stamp is the version of an entry. It identifies one acquisition and orders it among the other
+// acquisitions of the same key. The zero Stamp is older than every other.
 type Stamp struct {
+	// Gen is the generation, a counter that grows with each acquisition.
 	Gen uint64
-	ID  ID
+	// ID identifies the token. It breaks ties between equal generations.
+	ID ID
 }
 
 // Newer reports whether s is a later acquisition than o: by generation, then by
@@ -86,11 +82,11 @@ func (s Stamp) Compare(o Stamp) int {
 	return cmp.Or(cmp.Compare(s.Gen, o.Gen), bytes.Compare(s.ID[:], o.ID[:]))
 }
 
-// IsZero reports whether s names no acquisition.
+// IsZero reports whether s is the zero Stamp, which identifies no acquisition.
 func (s Stamp) IsZero() bool { return s == Stamp{} }
 
-// Origin says where an entry was found; it is told to metrics and takes no part
-// in any comparison.
+// Origin says where an entry was found. It is reported in metrics and plays no part in comparing
+// entries.
 type Origin string
 
 // The origins an entry can have.
@@ -101,46 +97,57 @@ const (
 	FromIdP   Origin = "idp"   // acquired by this process just now
 )
 
-// Entry is one sealed acquisition. Value is shared, never written to.
+// Entry is a sealed (encrypted) token with its version and its remaining lifetime. Copies of an
+// Entry share Value, so it must not be modified.
 type Entry struct {
 	Stamp
-	Value []byte        // sealed; at most MaxValue bytes
-	TTL   time.Duration // remaining at the moment of the call; instants never cross a wire
-	Age   time.Duration // since the provider was asked for it, or less; 0 where nobody knows: see Pace
+	Value []byte        // the sealed token, at most MaxValue bytes
+	TTL   time.Duration // remaining lifetime at the time of the call; nodes never exchange absolute times
+	Age   time.Duration // lower bound on the time since the token was requested, or 0 if unknown; see PaceMargin
 	From  Origin        // where this copy came from
 }
 
-// MaxValue bounds a sealed value: a token of 64 KiB with room for what the seal adds.
+// MaxValue is the maximum size of a sealed value: a token of 64 KiB plus the overhead of sealing.
 const MaxValue = 66 << 10
 
-// MaxGen bounds a generation: one acquisition a second for 34,000 years, and few
-// enough digits for Redis's scripts to compare exactly. What claims more is not
-// ours.
+// MaxGen is the highest valid generation. It allows one acquisition per second for 34,000 years,
+// and has few enough digits for Redis scripts to compare it exactly. A message or a stored value
+// with a higher generation is invalid.
 const MaxGen = 1 << 40
 
-// Seal turns what a fill brought into an entry of generation gen, with the
-// remaining life that it has at the moment of the call. It may be called again
-// with another generation.
+// Seal turns the token that a [FillFunc] obtained into an entry of generation gen. The entry's TTL
+// is the token's remaining lifetime at the time of the call. A backend may call it again with
+// another generation.
 type Seal func(gen uint64) Entry
 
-// FillFunc asks the identity provider for a token. Backend.Fill is the question of a
-// caller; a FillFunc runs only where no node has an answer to it. The generation is chosen when the answer is
-// here, above everything known by then, so that nothing is born dead. The id of
-// what Seal returns is that of the granted bytes: a provider that repeats a token
-// repeats its id. It runs on the backend's lifetime, not on a caller's. An error
-// that goes to every waiter and is shared as backoff is a *Refusal; any other
-// error is an internal failure and treated as a Refusal without RetryAfter.
+// FillFunc is the fetch callback: it requests a token from the identity provider. [Backend.Fill]
+// runs it only if no node holds a suitable token.
+//
+// It returns a [Seal] instead of an entry, because the backend chooses the generation after the
+// provider has responded. The generation is then higher than every generation and floor known at
+// that point, so a concurrent delete cannot invalidate the new token. The entry's ID must be
+// derived from the token: if the provider grants the same token again, the ID is the same.
+//
+// The context belongs to the backend, not to any caller. A returned *[Refusal] reaches every
+// waiting caller and starts a shared backoff. Any other error counts as an internal failure and is
+// treated like a Refusal without RetryAfter.
 type FillFunc func(ctx context.Context) (Seal, error)
 
-// Second returns the fill of a node that is asked because another one got no answer from
-// the provider, or one that needs a second opinion. If this node gets no token either, its
-// refusal binds the whole fleet: it says ProviderDown in place of Unanswered.
+// Second adapts f for a node that gives a second opinion, because another node got no response from
+// the provider or an inconclusive one. If this node gets no token either, its refusal binds the
+// whole fleet: [Unanswered] becomes [ProviderDown], and [Refusal.Client] is cleared.
+//
+// Second exists for backend implementations.
 func (f FillFunc) Second() FillFunc { return f.bindingFleet(true) }
 
-// Alone returns the fill of a node that has nobody to ask for a second opinion. A lack of
-// an answer says ProviderDown; what else needs one, this node asks for itself after a pause.
+// Alone adapts f for a node that has no peer to give a second opinion. [Unanswered] becomes
+// [ProviderDown]. For other inconclusive refusals, the node itself tries again after a backoff.
+//
+// Alone exists for backend implementations.
 func (f FillFunc) Alone() FillFunc { return f.bindingFleet(false) }
 
+// bindingFleet wraps f so that an Unanswered refusal binds the whole fleet. If secondOpinion is
+// set, a refusal of the client is final too.
 func (f FillFunc) bindingFleet(secondOpinion bool) FillFunc {
 	return func(ctx context.Context) (Seal, error) {
 		seal, err := f(ctx)
@@ -156,62 +163,74 @@ func (f FillFunc) bindingFleet(secondOpinion bool) FillFunc {
 	}
 }
 
-// Resolver is how a leader fills a key that a peer asked for: by its own
-// configuration. It reports false for a key this node is not configured for.
+// Resolver returns the fill for a key from this node's own configuration. A leader uses it to
+// acquire a token on behalf of a peer. It reports false if this node is not configured for the key.
 type Resolver func(key string) (FillFunc, bool)
 
-// Change is what has become known of a key: the newest live entry, the zero Entry
-// where there is none, and the floor, at or below which every entry is dead.
+// Change describes the new state of a key to the functions registered with [Backend.Watch].
 type Change struct {
+	// Entry is the newest live entry, or the zero Entry if there is none.
 	Entry Entry
+	// Floor is the delete tombstone: entries at or below this generation are deleted.
 	Floor uint64
 
-	// Replacing is a complaint that another node is carrying out: uploads to its
-	// server may wait for the end of that. It is a hint, and the zero Want where
-	// there is none. Refused says that it has failed.
+	// Replacing is a hint that some node is replacing a token that an archive rejected. Uploads to
+	// that archive may wait until the replacement ends. It is the zero Want if the change carries
+	// no such hint.
 	Replacing Want
-	Refused   bool
+	// Refused is a hint that an attempt to replace the token is over, usually because it failed.
+	// Uploads need not wait for it any longer.
+	Refused bool
 }
 
-// Want is the one question that is asked of a backend: an entry newer than the
-// one the caller has. The zero Want takes any.
+// Want describes which entry a caller of [Backend.Fill] needs: an entry that is newer than the one
+// it already has. Any live entry satisfies the zero Want.
 type Want struct {
-	Stale   Stamp      // what the caller has and does not want
-	Refused *Rejection // a server refused it; nil for a cold or refreshing caller
-	Patient bool       // what the caller has will do for a while: rather ErrAlone than a token that only this node has
-	Insists bool       // an operator asks: a pause holds only if it is the provider's word
+	// Stale is the version that the caller has and wants to replace.
+	Stale Stamp
+	// Refused is set if an archive rejected the stale token. It is nil for a first acquisition and
+	// for a regular renewal.
+	Refused *Rejection
+	// Patient means that the caller's token is still good for a while. If the shared storage is
+	// unreachable, the caller prefers [ErrAlone] to a token that only this node would have.
+	Patient bool
+	// Insists marks a request by an operator. It overrides every backoff except one that the
+	// provider itself ordered ([ProviderRefused]).
+	Insists bool
 }
 
-// Rejection says that a server refused a token, and all that an arbiter needs to
-// know of it to tell a dead token from a server that refuses whatever it is sent.
+// Rejection reports that an archive rejected a token. Its fields let the backend tell a revoked
+// token from an archive that rejects every token.
 type Rejection struct {
-	Server    Server
-	Accepted  bool // the server's last answer before was not a refusal
-	Doubtful  bool // the refusal was no plain 401: it may be about the request
-	Due       bool // the token is due for renewal, so that replacing it costs nothing
-	Confirmed bool // Backend.Confirm has been called for this token and server
+	Server    Server // the archive that rejected the token
+	Accepted  bool   // the archive's previous response was not a rejection
+	Doubtful  bool   // the rejection is ambiguous (a 403 or a login page), so the request may be at fault
+	Due       bool   // the token is due for renewal, so replacing it costs no extra token request
+	Confirmed bool   // Backend.Confirm has been called for this token and server
 }
 
-// Server names the origin of a server to those who share its credential: 8 bytes
-// of a MAC over it. The zero Server stands for every server.
+// Server identifies an archive among the nodes that share its credential. It is the first 8 bytes
+// of a MAC over the archive's origin. The zero Server stands for every archive.
 type Server [8]byte
 
 // String returns the Server as 16 hexadecimal digits.
 func (s Server) String() string { return hex.EncodeToString(s[:]) }
 
-// Takes reports whether e is what is asked for: something newer and, for a
-// complaint, other bytes. A provider may grant the refused ones again.
+// Takes reports whether e satisfies w. The entry must be newer than w.Stale. After a rejection it
+// must also hold a different token, because a provider may grant the rejected token again.
 func (w Want) Takes(e Entry) bool {
 	return e.Newer(w.Stale) && (w.Refused == nil || e.ID != w.Stale.ID)
 }
 
-// CooldownError is what a complaint is told when its server, or servers like it, have had
-// their token replaced too recently, or when the provider granted the same bytes
-// again: the refusal then means "not allowed" rather than "stale token". It is no
-// Refusal: it says nothing about the provider and binds nobody else.
+// CooldownError means that a rejected token was not replaced. Either a token was replaced too
+// recently for this archive, or for the archives that share its cooldown, or the provider granted
+// the same token again. In both cases the rejection probably means "not allowed" rather than "stale
+// token".
+//
+// Unlike a [Refusal], it says nothing about the provider and does not affect other callers.
 type CooldownError struct {
-	By   Rejection     // whose complaint was too soon
-	Left time.Duration // until the next one may be carried out
+	By   Rejection     // the rejection report that came too soon
+	Left time.Duration // time until the next replacement is allowed
 }
 
 // Error implements error.
@@ -219,84 +238,88 @@ func (p *CooldownError) Error() string {
 	return fmt.Sprintf("refused too soon after the last replacement; next in %v", p.Left.Round(time.Millisecond))
 }
 
-// Credentials is what a backend asks the process that it works for: only there are
-// the secrets known.
+// Credentials gives a backend access to the operations that need secrets. The process that uses the
+// backend implements it and passes it to [Backend.Serve], so the backend never holds a secret.
 type Credentials interface {
-	// Resolve is a Resolver.
+	// Resolve returns the fill for a key. See [Resolver].
 	Resolve(key string) (FillFunc, bool)
 
-	// Vet judges a value that another process has sealed before it is held: one
-	// without the credential must not displace a good entry.
+	// Vet validates an entry that another process sealed, before the backend stores it. This keeps
+	// a process without the credential from displacing a valid entry.
 	Vet(key string, e Entry) error
 
-	// MAC authenticates fields, each of any length, under the credential of a key;
-	// nil where this process does not have it.
+	// MAC authenticates fields of any length with the credential of a key. It returns nil if this
+	// process does not have that credential.
 	MAC(key string, fields ...string) []byte
 
-	// Tell returns what those who share the credential of a key tell each other beside
-	// its entries, nil for nothing, and Hear takes in what another has told. It is
-	// opaque to backends, and does no harm if it is lost, late or repeated. Where all
-	// that processes see of each other are entries, it travels in those alone.
+	// Tell returns extra data, such as usage counters, for the backend to pass to other nodes that
+	// share the key's credential. It returns nil if there is none. The data is opaque to backends,
+	// and may be lost, delayed or repeated without harm. If a backend exchanges only entries, the
+	// data travels inside the sealed values instead.
 	Tell(key string) []byte
+	// Hear receives the data that Tell returned on another node.
 	Hear(key string, told []byte)
 }
 
-// Backend keeps the newest acquisition of each key and lets at most one fill per
-// key run at a time across all nodes that share it. All methods are safe for
-// concurrent use. Keys are 64 lower-case hexadecimal digits.
+// Backend stores the newest entry of each key, and lets at most one fill per key run at a time
+// across all nodes that share it. Keys are 64 lower-case hexadecimal digits. All methods are safe
+// for concurrent use.
 type Backend interface {
 	// Get returns the live entry of a key, or ErrMiss.
 	Get(ctx context.Context, key string) (Entry, error)
 
-	// Set stores a value as a new acquisition that replaces the one held.
+	// Set stores value as a new entry that replaces the current one.
 	Set(ctx context.Context, key string, value []byte, ttl time.Duration) error
 
-	// Delete raises the floor of a key to every generation seen so far, and
-	// reports whether that ended a live entry. A node that has learned of the
-	// floor never returns what lies at or below it, and no refresh that is under
-	// way is born below it.
+	// Delete raises the floor of a key to the highest generation seen so far, and reports whether
+	// that deleted a live entry. A node that has learned the floor never returns an entry at or
+	// below it. An acquisition that is in progress gets a generation above the floor.
 	Delete(ctx context.Context, key string) (existed bool, err error)
 
 	// Exists reports whether Get would return an entry.
 	Exists(ctx context.Context, key string) (bool, error)
 
-	// Clear is Delete for every key of this backend, and touches nothing else
-	// that its storage may hold.
+	// Clear calls Delete for every key of this backend. It leaves other data in the same storage
+	// untouched.
 	Clear(ctx context.Context) error
 
-	// Fill returns an entry that want takes, running fill only where no node has
-	// one. Callers wait under their own context, for at most FlightBudget; the flight
-	// they wait for goes on without them, and later ones join it. The fill that runs may
-	// be another node's: see Resolver. It fails with a *Refusal when the provider said no,
-	// which no caller retries before RetryAfter, and for a complaint with a
-	// *CooldownError when it is too soon to replace another token. Whatever comes of it,
-	// what was held stays in service for whoever it serves.
+	// Fill returns an entry that satisfies want. It runs fill only if no node holds such an entry.
+	// The fill that runs may be that of another node: see [Resolver].
+	//
+	// A caller waits until ctx ends, and for at most [FlightBudget]. The flight continues after a
+	// caller gives up, and later callers join it.
+	//
+	// If the provider refuses, Fill returns a *[Refusal], and no token is requested again before
+	// its RetryAfter. If want reports a rejection too soon after the last replacement, Fill returns
+	// a *[CooldownError]. After either error, the existing entry stays in service for other
+	// callers.
 	Fill(ctx context.Context, key string, want Want, fill FillFunc) (Entry, error)
 
-	// Confirm ends the pace of a server that was given this acquisition, as a rule because
-	// it took it after it had refused an older one: its next complaint need not wait.
+	// Confirm resets the replacement cooldown of an archive that was given the entry with this
+	// stamp, so that its next rejection leads to a replacement at once. The usual reason is that
+	// the archive accepted this token after it had rejected an older one.
 	Confirm(ctx context.Context, key string, stamp Stamp, server Server) error
 
-	// Watch adds a function that is told of every change of what is known about
-	// a key: something newer, or a risen floor. It must not block. Of two changes
-	// the second may be told first; neither entries nor floors go back.
+	// Watch registers a function that is called whenever a key gets a newer entry or a higher
+	// floor. The function must not block. Calls may arrive out of order, although the stored
+	// entries and floors never go back.
 	Watch(changed func(key string, c Change))
 
-	// Serve makes the process take part in its fleet: with the keys that it is
-	// configured for, and with what it knows of them. It is called again whenever the
-	// keys have changed. A backend that is not served works for its process alone, or
-	// with what is stored already.
+	// Serve makes the process take part in its fleet, with the keys that it is configured for and
+	// their credentials. Call it again whenever the keys change. Until Serve is called, a backend
+	// works only for its own process, or with entries that are already stored.
 	Serve(keys []string, credentials Credentials) error
 
-	// Clock returns the clock that entries are aged by.
+	// Clock returns the clock that measures the age of entries.
 	Clock() *Clock
 
-	// Close releases what the backend holds and waits for its goroutines, no
-	// longer than ctx allows. Later calls return ErrClosed.
+	// Close releases the backend's resources and waits for its goroutines, until ctx ends.
+	// Afterwards the other methods return ErrClosed.
 	Close(ctx context.Context) error
 }
 
-// Held turns the result of a backend's Get into that of its Exists.
+// Held converts the result of [Backend.Get] into the result of [Backend.Exists]. It exists for
+// backend implementations.
 func Held(_ Entry, err error) (bool, error) {
 	if errors.Is(err, ErrMiss) {
 		return false, nil
@@ -304,33 +327,33 @@ func Held(_ Entry, err error) (bool, error) {
 	return err == nil, err
 }
 
-// FlightBudget is how long a caller of Fill waits: the 10 s within which a request
-// for a token must succeed (testing.md, Available).
+// FlightBudget is the longest time that a caller of [Backend.Fill] waits. It is the 10 s within
+// which a node promises to deliver a token (testing.md, Available).
 const FlightBudget = 10 * time.Second
 
-// flightTimeout is how long the flight itself may take: a way to the provider that opens
-// after 30 s, and an answer that comes after 60 s more, bring a token as well.
+// flightTimeout limits the flight itself. It is long enough to get a token from a provider that
+// takes 30 s to connect to and another 60 s to respond.
 const flightTimeout = 100 * time.Second
 
-// Refusal is the identity provider's no, or the backoff that followed one. It
-// crosses wires, so it carries no text of the provider's.
+// Refusal is the error for a failed token request, and for the backoff that follows it. Refusals
+// are sent to other nodes, so they carry no text from the provider.
 type Refusal struct {
-	Code       string        // what the fill reported, e.g. "AUTH-001"; opaque to backends, at most 16 bytes
-	Clue       string        // to the cause, for who reads Code; of the form of one, or empty
-	Reach      Reach         // for whom it speaks
-	Client     bool          // it is about the client, which maybe one of the provider's instances does not know yet
-	RetryAfter time.Duration // nobody asks the provider for this key before; 0: decorrelated jitter applies
-	Err        error         // the cause, on the node where it happened; nil elsewhere
+	Code       string        // error code from the fill, such as "AUTH-001"; opaque to backends, at most 16 bytes
+	Clue       string        // code of a troubleshooting hint, in the same format as Code; may be empty
+	Reach      Reach         // which nodes the refusal binds
+	Client     bool          // the client was refused, perhaps only because one provider instance does not know it yet
+	RetryAfter time.Duration // time until the next token request for this key; 0 selects a randomized backoff
+	Err        error         // the cause, on the node where the request failed; nil on other nodes
 
-	// Probe looks whether the provider can be reached, without asking it for a
-	// token: nil where nothing is known of the way, and on other nodes.
+	// Probe tests whether the provider can be reached, without requesting a token. It is nil if no
+	// such test is available, and always nil on other nodes.
 	Probe func(ctx context.Context) error
 
-	// Opening says that there may be a way after all, and that it is slow: other nodes
-	// are the better try, and where they fail Probe is worth waiting for.
+	// Opening means that the connection attempt is slow but still pending. Other nodes should be
+	// tried first. If they fail too, it is worth waiting for Probe.
 	Opening bool
 
-	probing bool // Ways look for the way: RetryAfter is about asking others
+	probing bool // a background probe is running; RetryAfter only says when to try other nodes again
 }
 
 // Error implements error.

@@ -7,31 +7,37 @@ import (
 	"time"
 )
 
-// Bounds of a backoff: decorrelated jitter between MinBackoff and MaxBackoff
-// (https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/),
-// and MaxRetryAfter for what the provider itself asks for.
+// Limits of the backoff after a failed token request. The backoff uses decorrelated jitter between
+// MinBackoff and MaxBackoff
+// (https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/). A delay that the
+// provider asks for is limited to MaxRetryAfter.
 const (
 	MinBackoff    = time.Second
 	MaxBackoff    = time.Minute
 	MaxRetryAfter = 10 * time.Minute
 )
 
-// Backoff is how long nobody asks the provider for one key. The zero value is
-// ready. It is not safe for concurrent use; times are readings of one Clock.
+// Backoff tracks how long token requests for one key are suspended. The zero value is ready to use.
+// It is not safe for concurrent use. All times are readings of one [Clock].
+//
+// Backoff exists for backend implementations.
 type Backoff struct {
-	lastDelay         time.Duration // length of the last pause
-	refusedAt         time.Duration // when this node was last refused
-	providerDownUntil time.Duration // until when a lack of an answer needs no second opinion
-	confirmedUntil    time.Duration // until when a refusal like the last needs none
-	ordered           backoffPeriod // what the provider has said holds for operators, too
-	overridable       backoffPeriod // any other, which they may go past
+	lastDelay         time.Duration // length of the previous backoff, the basis for the next one
+	refusedAt         time.Duration // when this node's last token request failed
+	providerDownUntil time.Duration // until then, an unanswered request needs no second opinion
+	confirmedUntil    time.Duration // until then, a repeat of the last refusal needs no second opinion
+	ordered           backoffPeriod // backoff that the provider ordered; it applies to operators too
+	overridable       backoffPeriod // any other backoff; operators may override it
 }
 
+// backoffPeriod is one backoff and the refusal that caused it.
 type backoffPeriod struct {
 	until   time.Duration
 	refusal Refusal
 }
 
+// activeRefusal returns a copy of the refusal with RetryAfter set to the remaining time, or nil if
+// the period is over.
 func (p backoffPeriod) activeRefusal(now time.Duration) *Refusal {
 	if now >= p.until {
 		return nil
@@ -41,18 +47,19 @@ func (p backoffPeriod) activeRefusal(now time.Duration) *Refusal {
 	return &r
 }
 
-// Refused notes a refusal at now, which took so long to come, and returns it with the
-// pause that follows: at least half of that, as whoever tries next waits as long.
+// Refused records that a token request of this node failed at now, after running for took. It
+// returns the refusal of the resulting backoff. Unless r has a RetryAfter, the backoff lasts at
+// least half of took, because the next attempt will probably keep its callers waiting just as long.
 func (b *Backoff) Refused(now, took time.Duration, r *Refusal) *Refusal {
 	delay := min(r.RetryAfter, MaxRetryAfter)
 	if delay <= 0 {
-		minDelay := max(MinBackoff, min(took, FlightBudget)/2) // a stopped machine takes any time
+		minDelay := max(MinBackoff, min(took, FlightBudget)/2) // took is unbounded if the machine was paused
 		maxDelay := min(3*max(b.lastDelay, minDelay), MaxBackoff)
 		delay = minDelay + rand.N(maxDelay-minDelay+1)
 	}
 	b.lastDelay, b.refusedAt = min(delay, MaxBackoff), now
 	if r.Reach == ProviderRefused {
-		b.overridable = backoffPeriod{} // it is over: the provider has answered
+		b.overridable = backoffPeriod{} // the provider responded, so the outage is over
 	}
 	refusal := *r
 	refusal.RetryAfter = delay
@@ -60,8 +67,8 @@ func (b *Backoff) Refused(now, took time.Duration, r *Refusal) *Refusal {
 	return b.Left(now)
 }
 
-// Adopt takes over a refusal whose pause another node has chosen. The longer
-// pause wins, so the order of messages does not matter.
+// Adopt records a refusal whose backoff another node has chosen. The longer backoff wins, so the
+// order of messages does not matter.
 func (b *Backoff) Adopt(now time.Duration, r *Refusal) {
 	until, period := now+min(r.RetryAfter, MaxRetryAfter), &b.overridable
 	if r.Reach == ProviderRefused {
@@ -71,13 +78,14 @@ func (b *Backoff) Adopt(now time.Duration, r *Refusal) {
 		*period = backoffPeriod{until, *r}
 	}
 	b.confirmedUntil = max(b.confirmedUntil, until+MaxBackoff)
-	if r.Reach == ProviderDown { // the next to try goes on from here
+	if r.Reach == ProviderDown { // this node's next backoff grows from the adopted one
 		b.providerDownUntil = max(b.providerDownUntil, until+MaxBackoff)
 		b.lastDelay = max(b.lastDelay, min(r.RetryAfter, MaxBackoff))
 	}
 }
 
-// Left returns what is left of the pause, or nil when there is none.
+// Left returns the refusal of the running backoff, with the remaining time in RetryAfter. It
+// returns nil if no backoff is running.
 func (b *Backoff) Left(now time.Duration) *Refusal {
 	if b.ordered.until > b.overridable.until {
 		return b.ordered.activeRefusal(now)
@@ -85,15 +93,16 @@ func (b *Backoff) Left(now time.Duration) *Refusal {
 	return b.overridable.activeRefusal(now)
 }
 
-// isRepeatedRefusal reports whether r has just been met, by this node or by one that told it, and
-// nobody has been granted anything since.
+// isRepeatedRefusal reports whether this node or a peer recently got a refusal with the same code
+// as r, and no token has been granted since.
 func (b *Backoff) isRepeatedRefusal(now time.Duration, r *Refusal) bool {
 	return now < b.confirmedUntil && (b.ordered.refusal.Code == r.Code || b.overridable.refusal.Code == r.Code)
 }
 
-// Granted notes that another node has been granted what it asked for at asked. If
-// that is not before this node was last refused, the provider is not down, and pauses
-// start small again. A pause of reach ProviderRefused goes on, as does one of this node's own.
+// Granted records that another node obtained a token that it requested at requestedAt. Unless that
+// was before this node's last failure, the provider is up: a [ProviderDown] backoff ends, and the
+// next backoff starts small again. A backoff that the provider ordered continues, and so does one
+// that binds only this node.
 func (b *Backoff) Granted(requestedAt time.Duration) {
 	if requestedAt >= b.refusedAt {
 		b.lastDelay, b.providerDownUntil, b.confirmedUntil = 0, 0, 0
@@ -101,9 +110,10 @@ func (b *Backoff) Granted(requestedAt time.Duration) {
 	}
 }
 
-// Reached ends a pause that followed a lost way, which is back.
+// Reached ends an [Unreachable] backoff. Call it once the provider is reachable again.
 func (b *Backoff) Reached() { b.clearOverridable(Unreachable) }
 
+// clearOverridable ends the overridable backoff if its refusal has the given reach.
 func (b *Backoff) clearOverridable(reach Reach) {
 	if b.overridable.refusal.Reach == reach {
 		b.overridable = backoffPeriod{}
@@ -113,8 +123,8 @@ func (b *Backoff) clearOverridable(reach Reach) {
 // Succeeded ends the backoff.
 func (b *Backoff) Succeeded() { *b = Backoff{} }
 
-// AsRefusal returns the Refusal that err is or holds; an internal failure
-// becomes one of code INT-001.
+// AsRefusal returns the Refusal in err's chain. Any other error is an internal failure, and is
+// wrapped in a Refusal with the code INT-001.
 func AsRefusal(err error) *Refusal {
 	if r, ok := errors.AsType[*Refusal](err); ok {
 		return r
@@ -122,8 +132,10 @@ func AsRefusal(err error) *Refusal {
 	return &Refusal{Code: "INT-001", Err: err}
 }
 
-// IsShutdown tells a flight that was cancelled because this node stops from one
-// that the provider refused: the first says nothing about the provider.
+// IsShutdown reports whether a flight failed with err because this node is stopping. Such an error
+// says nothing about the provider, so it must not start a backoff.
+//
+// IsShutdown exists for backend implementations.
 func IsShutdown(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, ErrClosed)
 }

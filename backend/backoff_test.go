@@ -42,8 +42,8 @@ func TestBackoff_AppliesToRejectionsAndEndsWithAnyGrant(t *testing.T) {
 	}
 }
 
-// longestBackoffAfterMerge returns the longest of 50 pauses that follow many before them and an
-// entry of another node that was asked for that long ago.
+// longestBackoffAfterMerge lets a store fail ten times, merges a peer's entry of the given age, and
+// measures the next backoff. It returns the longest result of 50 runs.
 func longestBackoffAfterMerge(age time.Duration) (longest time.Duration) {
 	for range 50 {
 		s := NewStore(NewClock(nil))
@@ -81,8 +81,8 @@ func TestBackoff_GrowsWithinItsBounds(t *testing.T) {
 	}
 }
 
-// An operator goes past a silence, and never past a shorter 429 that was met meanwhile,
-// whichever of the two a node hears of first.
+// An operator overrides a ProviderDown backoff, but never a shorter backoff from a 429 during the
+// same time. The order in which the node learns of the two does not matter.
 func TestStore_OperatorObeysAProviderOrderedBackoffDuringAnOutage(t *testing.T) {
 	ordered := &Refusal{Code: "AUTH-003", RetryAfter: 20 * time.Second}
 	down := &Refusal{Code: "AUTH-003", Reach: ProviderDown, RetryAfter: time.Minute}

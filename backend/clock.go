@@ -6,18 +6,20 @@ import (
 	"time"
 )
 
-// Clock is monotonic time that also counts the time a machine was suspended.
-// Linux's monotonic clock stands still during a suspend, so a token would seem
-// to live on; Watch compares it with the wall clock once a second and moves the
-// Clock forward by what is missing. A step of the wall clock looks the same and
-// costs at most one early refresh per key; a step backwards changes nothing.
+// Clock is a monotonic clock that also counts the time during which the machine was suspended.
+//
+// Linux's monotonic clock stops during a suspend, so an expired token would still look valid
+// afterwards. [Clock.Watch] compares it with the wall clock once a second and advances the Clock by
+// the missing time. A forward step of the wall clock looks the same, and costs at most one early
+// refresh per key. A backward step has no effect.
 type Clock struct {
-	base      time.Time        // monotonic zero
+	base      time.Time        // monotonic reading at which the Clock is zero
 	wall      func() time.Time // injected by tests that skew or step it
 	suspended atomic.Int64     // nanoseconds that the monotonic clock missed
 }
 
-// NewClock returns a Clock at zero. Wall is the wall clock, time.Now when nil.
+// NewClock returns a Clock that starts at zero. It reads the wall clock with wall, or with time.Now
+// if wall is nil.
 func NewClock(wall func() time.Time) *Clock {
 	if wall == nil {
 		wall = time.Now
@@ -28,20 +30,20 @@ func NewClock(wall func() time.Time) *Clock {
 // Now returns the time since the Clock was made, suspends included.
 func (c *Clock) Now() time.Duration { return time.Since(c.base) + time.Duration(c.suspended.Load()) }
 
-// Wall returns the wall clock's time, for what must be compared across a
-// restart or a wire and for nothing else.
+// Wall returns the wall clock time. Use it only for times that must be compared across a restart or
+// between nodes.
 func (c *Clock) Wall() time.Time { return c.wall() }
 
-// minSuspend is the smallest difference taken for a suspend: slewing by NTP moves
-// the wall clock by at most 0.5 ms a second.
+// minSuspend is the smallest difference between the clocks that counts as a suspend. NTP slewing
+// stays far below it, at 0.5 ms per second or less.
 const minSuspend = time.Second
 
-// Watch looks for suspends once a second until ctx ends, and calls onLeap with
-// the length of each.
+// Watch checks for a suspend once a second until ctx ends, and calls onSuspend with the length of
+// each one.
 func (c *Clock) Watch(ctx context.Context, onSuspend func(time.Duration)) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	// Round strips the monotonic reading, so that Sub below compares walls.
+	// Round(0) strips the monotonic reading, so that Sub below compares wall clock times.
 	mono, wall := time.Since(c.base), c.wall().Round(0)
 	for {
 		select {

@@ -12,7 +12,7 @@ func TestClock_CountsSuspendsAndIgnoresStepsBack(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		step time.Duration
-		want time.Duration // what 10 s of monotonic time become
+		want time.Duration // the Clock's reading after 10 s of monotonic time
 	}{
 		{"steady", 0, 10 * time.Second},
 		{"suspended 5 min", 5 * time.Minute, 5*time.Minute + 10*time.Second},

@@ -12,50 +12,55 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// Flights runs at most one flight per key. A flight lives on the Flights' own
-// context, so a caller who gives up takes nobody else down with it.
+// Flights runs at most one call per key at a time (singleflight). A flight runs with the context of
+// the Flights, so a caller that gives up does not cancel it for the others.
+//
+// Flights exists for backend implementations and for package tokens. Other programs do not need it.
 type Flights struct {
 	group   singleflight.Group
 	tasks   *taskgroup.Group
 	timeout time.Duration
 }
 
-// NewFlights returns an empty set of flights; Close ends it.
+// NewFlights returns an empty set of flights. Call Close to release it.
 func NewFlights() *Flights {
-	return &Flights{tasks: taskgroup.New(nil), timeout: flightTimeout} // logs nothing: a panic is the waiters' error
+	return &Flights{tasks: taskgroup.New(nil), timeout: flightTimeout} // no logger: the waiters get a panic as an error
 }
 
-// Short ends each flight after FlightBudget: those that ask others, and are to ask again with
-// what is known by then. It returns f.
+// Short limits each flight to [FlightBudget] and returns f. It suits flights that only query other
+// nodes and should start over with fresh information after that time.
 func (f *Flights) Short() *Flights {
 	f.timeout = FlightBudget
 	return f
 }
 
-// Do joins the flight of key or starts it with run, and waits for its result
-// under ctx. Run gets a context that ends with Close, or when the flight has taken too
-// long. A panic in it becomes an error for every waiter. A flight is forgotten before
-// its result is published, so whoever saw the result starts a new one. Own
-// reports that it was this caller's run.
+// Do joins the flight of key, or starts one with run, and waits for its result until ctx ends. The
+// result own reports whether this call started the flight.
+//
+// The context passed to run ends on Close or when the flight times out. A panic in run becomes an
+// error for every waiter. A flight is removed before its result is published, so a caller that has
+// seen the result starts a new flight with its next call.
 func (f *Flights) Do(ctx context.Context, key string, run func(context.Context) (Entry, error)) (e Entry, own bool, err error) {
-	ran := false // written by the flight, read after its end
+	ran := false // written by the flight, read only after it has ended
 	done := f.group.DoChan(key, func() (any, error) { ran = true; return f.runGuarded(requestid.Keep(f.tasks.Context(), ctx), run) })
 	select {
 	case <-ctx.Done():
 		return Entry{}, false, ctx.Err()
 	case r := <-done:
-		e, _ = r.Val.(Entry) // the zero Entry beside an error
+		e, _ = r.Val.(Entry) // the zero Entry if there is an error
 		return e, ran, r.Err
 	}
 }
 
+// runGuarded calls run with the flight timeout, registers it so that Close waits for it, and turns
+// a panic into an error.
 func (f *Flights) runGuarded(ctx context.Context, run func(context.Context) (Entry, error)) (_ any, err error) {
 	leave, ok := f.tasks.Enter("flight")
 	if !ok {
 		return Entry{}, ErrClosed
 	}
 	defer leave()
-	// singleflight would re-panic in a goroutine of its own, beyond any recover.
+	// singleflight would re-panic in a goroutine of its own, where nothing can recover.
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("panic in flight: %s", taskgroup.Panic(v))
@@ -66,8 +71,8 @@ func (f *Flights) runGuarded(ctx context.Context, run func(context.Context) (Ent
 	return run(ctx)
 }
 
-// Answer returns an entry of key that want takes: the one that s holds, or what
-// flights bring.
+// Answer returns an entry of key that satisfies want. It returns the entry in s if that is
+// suitable, and otherwise calls [Flights.Ask].
 func (f *Flights) Answer(ctx context.Context, s *Store, key string, want Want, run func(context.Context) (Entry, error)) (Entry, error) {
 	if e, err := s.Decide(key, want); err == nil && f.Usable(ctx) == nil {
 		return e, nil
@@ -75,9 +80,9 @@ func (f *Flights) Answer(ctx context.Context, s *Store, key string, want Want, r
 	return f.Ask(ctx, s, key, want, run)
 }
 
-// Ask joins flights of key, or starts them with run, until one of them answers the
-// question. It is Answer where s may be behind: an arbiter outside of this process
-// decides what is newest, and the flights ask it.
+// Ask joins flights of key, or starts them with run, until one has a result that applies to want.
+// Unlike [Flights.Answer], it does not check s first. Use it if s may be out of date because
+// external storage, which the flights query, decides which entry is the newest.
 func (f *Flights) Ask(ctx context.Context, s *Store, key string, want Want, run func(context.Context) (Entry, error)) (Entry, error) {
 	for w := (waiter{store: s, key: key, want: want}); ; {
 		if err := f.Usable(ctx); err != nil {
@@ -88,7 +93,7 @@ func (f *Flights) Ask(ctx context.Context, s *Store, key string, want Want, run 
 		if done && err == nil {
 			return e, nil
 		}
-		// What came by another way meanwhile is as good.
+		// An entry that reached the store by another route in the meantime is just as good.
 		if e, err := s.Decide(key, want); err == nil {
 			return e, nil
 		}
@@ -98,20 +103,20 @@ func (f *Flights) Ask(ctx context.Context, s *Store, key string, want Want, run 
 	}
 }
 
-// waiter is what one caller asks, over all the flights it takes to be answered.
+// waiter is the state of one caller, across all the flights that it waits for.
 type waiter struct {
 	store             *Store
 	key               string
 	want              Want
-	joinedOlderFlight bool // for the end of a flight that had begun before
+	joinedOlderFlight bool // the caller has already discarded one failure of a flight that it joined
 }
 
-// acceptsResult reports whether the end of a flight answers the question. Own says that the
-// flight was started for this question. A flight that the caller joined does not answer it
-//   - with an entry that the caller does not take, or that has been deleted since,
-//   - with *CooldownError, which concerns only those who complain of the same server,
-//   - with ErrAlone, which concerns only the patient,
-//   - the first time, with a refusal or a timeout: that may be older than the question.
+// acceptsResult reports whether the result of a flight is final for this caller. The parameter own
+// says whether the caller started the flight. The caller needs another flight after:
+//   - an entry that does not satisfy its want, or that has been deleted since;
+//   - ErrAlone, unless the caller is patient;
+//   - a *CooldownError of a joined flight, unless the caller reports the same rejection;
+//   - the first refusal or timeout of a joined flight, which may predate the call.
 func (w *waiter) acceptsResult(e Entry, err error, own bool) bool {
 	if err == nil {
 		return w.want.Takes(e) && e.Gen > w.store.Floor(w.key).Gen
@@ -128,12 +133,11 @@ func (w *waiter) acceptsResult(e Entry, err error, own bool) bool {
 	return !inCooldown || own || w.want.Refused != nil && *w.want.Refused == p.By
 }
 
-// Close cancels all flights and waits for them, no longer than ctx allows. Do
-// fails with ErrClosed from then on.
+// Close cancels all flights and waits for them, until ctx ends. Afterwards Do fails with ErrClosed.
 func (f *Flights) Close(ctx context.Context) error { return f.tasks.Close(ctx) }
 
-// Usable reports why a method of the backend must not go on: it has been closed, or
-// ctx has ended.
+// Usable returns ErrClosed if f has been closed, and otherwise ctx.Err(). Backends call it at the
+// start of each method.
 func (f *Flights) Usable(ctx context.Context) error {
 	if f.tasks.Closed() {
 		return ErrClosed

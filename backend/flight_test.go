@@ -11,15 +11,15 @@ import (
 	"time"
 )
 
-// fillWithID returns what a provider brings: bytes of one id.
+// fillWithID returns a fill that always grants the token with the given ID.
 func fillWithID(id byte, ttl time.Duration) FillFunc {
 	return func(context.Context) (Seal, error) {
 		return func(gen uint64) Entry { return testEntry(gen, id, ttl) }, nil
 	}
 }
 
-// rejectedBy is the question of a caller whose token a server refused that had taken
-// it.
+// rejectedBy returns the Want of a caller whose token was rejected by an archive that accepted it
+// before.
 func rejectedBy(stale Stamp, server byte) Want {
 	return Want{Stale: stale, Refused: &Rejection{Server: Server{server}, Accepted: true}}
 }
@@ -43,13 +43,13 @@ func (s *Store) mustHitCooldown(t *testing.T, want Want) *CooldownError {
 	return p
 }
 
-// A caller looked before a flight ended, and begins one of its own after that.
+// A caller checked the store just before a flight ended, and then starts a flight of its own.
 func TestAcquire_ReturnsAnEntryThatArrivedMeanwhile(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	first := s.mustAcquire(t, Want{}, 1)
 	second := s.mustAcquire(t, rejectedBy(first.Stamp, 'x'), 2)
 	for name, want := range map[string]Want{
-		"for a complaint": rejectedBy(first.Stamp, 'x'), // whose pause runs
+		"for a complaint": rejectedBy(first.Stamp, 'x'), // its cooldown is running
 		"for a refresh":   {Stale: first.Stamp},
 		"for a cold one":  {},
 	} {
@@ -64,7 +64,7 @@ func TestAcquire_ReturnsAnEntryThatArrivedMeanwhile(t *testing.T) {
 	s.mustHitCooldown(t, rejectedBy(second.Stamp, 'x'))
 }
 
-// The generation is chosen when the answer is there.
+// The generation is chosen after the provider has responded.
 func TestAdmit_AssignsAGenerationAboveAllKnownOnes(t *testing.T) {
 	for name, meanwhile := range map[string]func(s *Store){
 		"the floor rises":        func(s *Store) { s.Raise(testKey, Floor{Gen: 40, TTL: time.Hour}) },
@@ -87,7 +87,7 @@ func TestAdmit_AssignsAGenerationAboveAllKnownOnes(t *testing.T) {
 	}
 }
 
-// An arbiter elsewhere decides about what is proposed.
+// External storage decides whether a proposed entry is accepted.
 func TestPropose_IsInvisibleUntilAdmitted(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	first := s.mustAcquire(t, Want{}, 1)
@@ -105,7 +105,7 @@ func TestPropose_IsInvisibleUntilAdmitted(t *testing.T) {
 	if e, _ := s.Get(testKey); e.Stamp != first.Stamp || len(h.takeChanges()) != 0 || s.Paced(testKey, want) != nil {
 		t.Errorf("holds %v, or told of it, or counts it", e.Stamp)
 	}
-	s.Saw(testKey, 40) // others went on
+	s.Saw(testKey, 40) // other nodes have moved on
 	if e, err := s.AdmitAs(testKey, want, a, 2); err != nil || e.Gen != 2 || len(h.takeChanges()) != 1 {
 		t.Errorf("admitted %v, %v", e.Stamp, err)
 	}
@@ -113,7 +113,7 @@ func TestPropose_IsInvisibleUntilAdmitted(t *testing.T) {
 	if e, _ := s.Get(testKey); e.Gen != 2 {
 		t.Errorf("holds %v", e.Stamp)
 	}
-	// The arbiter took it in, and then it was deleted.
+	// The external storage accepted the entry, and then it was deleted.
 	a, _ = s.Ask(t.Context(), testKey, fillWithID(3, time.Hour))
 	s.Raise(testKey, Floor{Gen: 50, TTL: time.Hour})
 	if e, err := s.AdmitAs(testKey, Want{}, a, 3); err != nil || e.Gen != 3 || s.Backoff(testKey) != nil {
@@ -137,8 +137,8 @@ func TestAdmit_CountsAgeFromTheTokenRequest(t *testing.T) {
 	})
 }
 
-// Nothing lies above the last generation: whoever wants something newer is told
-// so, and the provider is left alone for a while.
+// There is no generation above MaxGen. A caller that needs a newer entry gets an error, and a
+// backoff protects the provider.
 func TestStore_LastGenerationIsNotPassed(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	s.Saw(testKey, 1<<63)
@@ -174,7 +174,7 @@ func TestStore_LastGenerationIsNotPassed(t *testing.T) {
 	}
 }
 
-// The loop of a backend that asks until its question is settled.
+// Fill starts flights until one satisfies the caller, which could go on forever at MaxGen.
 func TestMemory_LastGenerationDoesNotBecomeALoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(NewClock(nil))
@@ -211,7 +211,7 @@ func TestWant_RejectionNeedsADifferentToken(t *testing.T) {
 		{Stamp{Gen: 4, ID: ID{9}}, true, false, false},
 		{held, true, false, false},
 		{Stamp{Gen: 5, ID: ID{6}}, true, true, true},
-		{Stamp{Gen: 6, ID: ID{5}}, true, true, false}, // the same bytes again
+		{Stamp{Gen: 6, ID: ID{5}}, true, true, false}, // the same token again
 		{Stamp{Gen: 6, ID: ID{1}}, true, true, true},
 	} {
 		e := Entry{Stamp: c.stamp}
@@ -267,7 +267,7 @@ func TestWaiter_RetriesIfTheJoinedFlightServedAnotherWant(t *testing.T) {
 	}
 }
 
-// An error is logged and told to whoever waits; what a panic carries may be a token.
+// The error is logged and returned to every waiter, and the panic value may be a token.
 func TestFlights_PanicBecomesAnErrorWithoutItsValue(t *testing.T) {
 	f := NewFlights()
 	for want, breaks := range map[string]func(){
@@ -288,7 +288,7 @@ func TestFlights_PanicBecomesAnErrorWithoutItsValue(t *testing.T) {
 	}
 }
 
-// A renewal that can wait begins a flight, and a caller whose token was refused joins it.
+// A patient renewal starts a flight, and a caller whose token was rejected joins it.
 func TestAsk_ErrAloneReachesOnlyPatientCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, f := NewStore(NewClock(nil)), NewFlights()
@@ -316,8 +316,8 @@ func TestAsk_ErrAloneReachesOnlyPatientCallers(t *testing.T) {
 	})
 }
 
-// By the time that a very slow provider answers, it may have ended that token by another that
-// was asked for later. One that is hardly late is as good as ever.
+// By the time a very slow provider responds, it may have revoked that token in favour of one that
+// was requested later. A token that is only slightly late is used as usual.
 func TestAcquire_TokenThatComesTooLateDisplacesNothingNewer(t *testing.T) {
 	for took, late := range map[time.Duration]bool{FlightBudget - time.Second: false, 2 * FlightBudget: true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -49,9 +49,9 @@ func TestFloor_RisesToTheHighestGenerationSeen(t *testing.T) {
 	}
 }
 
-// A node deletes at generation 10. Twelve hours later another one, which was cut
-// off, deletes at 3. What that second one has deleted may still live when the first
-// floor is forgotten.
+// One node deletes at generation 10. Twelve hours later another node, which was cut off, deletes at
+// generation 3. The entries that the second node deleted may still be unexpired when the first
+// floor would be forgotten.
 func TestFloor_LowerFloorWithALongerTTLExtendsIt(t *testing.T) {
 	clock := newManualClock()
 	s := NewStore(clock.Clock)

@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// Memory is the backend of a single process: each process acquires for itself.
+// Memory is a [Backend] that keeps tokens in this process only. Nothing is shared, so each process
+// requests its own tokens.
 type Memory struct {
 	store   *Store
 	flights *Flights
 }
 
-// NewMemory returns an empty Memory that ages its entries by clock, a new one when
-// nil.
+// NewMemory returns an empty Memory that ages its entries by clock. If clock is nil, it creates
+// one.
 func NewMemory(clock *Clock) *Memory {
 	if clock == nil {
 		clock = NewClock(nil)
@@ -85,7 +86,7 @@ func (m *Memory) Confirm(ctx context.Context, key string, stamp Stamp, server Se
 // Watch implements Backend.
 func (m *Memory) Watch(changed func(key string, c Change)) { m.store.Watch(changed) }
 
-// Serve implements Backend: there is nobody else to serve.
+// Serve implements Backend. It does nothing, because a Memory has no peers.
 func (m *Memory) Serve([]string, Credentials) error { return nil }
 
 // Clock implements Backend.

@@ -8,11 +8,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// NewErrorCounter returns the counter orthanc_oauth_cache_errors_total with the
-// labels backend and reason, registered with reg. It is the operations guide's
-// name for everything that goes wrong with a cache, so that a backend and what
-// stands in front of it count under it together: whoever comes second gets the
-// first one's counter. Reg may be nil.
+// NewErrorCounter returns the counter orthanc_oauth_cache_errors_total, with the labels backend and
+// reason, and registers it with reg, which may be nil.
+//
+// The operations guide documents this one metric for all cache errors, so a backend and the token
+// manager in front of it share it. If the counter is already registered, the existing one is
+// returned.
+//
+// NewErrorCounter exists for backend implementations and for package tokens.
 func NewErrorCounter(reg prometheus.Registerer) (*prometheus.CounterVec, error) {
 	vec := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "orthanc_oauth_cache_errors_total",
@@ -33,9 +36,11 @@ func NewErrorCounter(reg prometheus.Registerer) (*prometheus.CounterVec, error) 
 	return vec, nil
 }
 
-// Register registers these with reg, or none of them. Whoever is closed takes them away
-// again by unregister, so that the process can open another with the same registry. Reg
-// may be nil.
+// Register registers either all collectors with reg or none of them. Reg may be nil. Call
+// unregister when the component is closed, so that the process can create another one with the same
+// registry.
+//
+// Register exists for backend implementations and for package tokens.
 func Register(reg prometheus.Registerer, collectors ...prometheus.Collector) (unregister func(), err error) {
 	if reg == nil {
 		return func() {}, nil
@@ -48,7 +53,8 @@ func Register(reg prometheus.Registerer, collectors ...prometheus.Collector) (un
 			return nil, fmt.Errorf("register metrics: %w", err)
 		}
 	}
-	// Once: to a registry those of the next one are equal to these.
+	// Unregister only once. A registry cannot tell these collectors from those of a successor, so a
+	// second call would remove the successor's.
 	return sync.OnceFunc(func() {
 		for _, c := range collectors {
 			reg.Unregister(c)

@@ -7,30 +7,36 @@ import (
 	"time"
 )
 
-// Bounds of the pause between two replacements that the same server asked for
-// (protocol.md, 401).
+// Limits of the replacement cooldown ("pace"), which is the minimum time between two token
+// replacements for the same archive (protocol.md, 401).
 const (
+	// MinPace is the first cooldown. It doubles with each further replacement.
 	MinPace = 30 * time.Second
+	// MaxPace is the longest cooldown after a plain 401.
 	MaxPace = 10 * time.Minute
-	// PaceMargin is how much older than a replacement an acquisition must be to
-	// count as older: ages are rounded, and no two clocks run at quite the same
-	// rate.
+	// PaceMargin is how much earlier than a replacement a token must have been requested to count
+	// as older, which exempts it from the cooldown. The margin is needed because ages are rounded
+	// and clocks run at slightly different rates.
 	PaceMargin = time.Second
-	// maxCooldowns bounds the servers of one key whose pauses are remembered.
+	// maxCooldowns limits the number of cooldowns that are remembered per key.
 	maxCooldowns = 64
 )
 
-// PaceKey names one pause between replacements: that of one server, or that of
-// all servers which have not accepted a token for a while (the zero Server).
-// Doubtful complaints have pauses of their own, which grow further.
+// PaceKey identifies a replacement cooldown: that of one archive or, with the zero Server, the one
+// shared by all archives that have not accepted a token recently. Ambiguous rejections (Doubtful)
+// have separate cooldowns, which can grow longer.
+//
+// PaceKey exists for backend implementations.
 type PaceKey struct {
 	Server   Server
 	Doubtful bool
 }
 
-// PaceKeys returns the pauses that hold for a complaint: its server's and, unless
-// that server has just been taking tokens, the one it shares with its like. So a
-// server that refuses everything never keeps another one waiting.
+// PaceKeys returns the cooldowns that apply to the rejection. The archive's own cooldown always
+// applies. The shared cooldown applies only if the archive was not accepting tokens before. So an
+// archive that rejects everything never delays a healthy one.
+//
+// PaceKeys exists for backend implementations.
 func (c Rejection) PaceKeys() []PaceKey {
 	own := PaceKey{c.Server, c.Doubtful}
 	if c.Accepted {
@@ -39,9 +45,11 @@ func (c Rejection) PaceKeys() []PaceKey {
 	return []PaceKey{own, {Doubtful: c.Doubtful}}
 }
 
-// MaxPause is the longest pause after a complaint about a token of this life:
-// rights that differ from study to study must not cost more than the token's own
-// renewal does.
+// MaxPause returns the longest cooldown after the rejection of a token with the given lifetime. For
+// ambiguous rejections it grows to the whole lifetime, so that permissions that differ from study
+// to study cost no more token requests than regular renewal does.
+//
+// MaxPause exists for backend implementations.
 func (c Rejection) MaxPause(life time.Duration) time.Duration {
 	if c.Doubtful {
 		return max(life, MaxPace)
@@ -49,21 +57,23 @@ func (c Rejection) MaxPause(life time.Duration) time.Duration {
 	return MaxPace
 }
 
-// cooldown is one pause. It counts replacements that were made, and doubles from one
-// to the next until the server takes what it was given.
+// cooldown is the wait that follows a successful replacement. It doubles with each replacement,
+// until the archive accepts the token that it was given.
 type cooldown struct {
-	requestedAt time.Duration // when the provider was asked for the replacement
+	requestedAt time.Duration // when the replacement was requested from the provider
 	duration    time.Duration
-	gen         uint64 // of the replacement
+	gen         uint64 // generation of the replacement
 }
 
-// cooldownTable are the pauses of one key, on one Clock.
+// cooldownTable holds the cooldowns of one key. All times are readings of one Clock.
 type cooldownTable map[PaceKey]cooldown
 
-// remaining returns for how long a complaint about what was asked for at asked has to
-// wait at now. What was asked for before the replacement that a pause follows was
-// not acquired because of it, so it need not wait: there are only so many of
-// those, and what replaces them is younger.
+// remaining returns how long a token that was requested at requestedAt must wait for its
+// replacement after the rejection c.
+//
+// A token that was requested before the last replacement does not wait, because it is not the
+// result of that replacement. This cannot cause a loop: there are only a few such tokens, and their
+// replacements are younger.
 func (p cooldownTable) remaining(now time.Duration, c Rejection, requestedAt time.Duration) (left time.Duration) {
 	if c.Due {
 		return 0
@@ -76,7 +86,8 @@ func (p cooldownTable) remaining(now time.Duration, c Rejection, requestedAt tim
 	return left
 }
 
-// recordReplacement notes a replacement that was asked for at asked.
+// recordReplacement starts or doubles the cooldowns of c, after a replacement that was requested at
+// requestedAt. If the table is full, the oldest cooldown is evicted.
 func (p *cooldownTable) recordReplacement(c Rejection, requestedAt, life time.Duration, gen uint64) {
 	if *p == nil {
 		*p = make(cooldownTable)
@@ -90,7 +101,8 @@ func (p *cooldownTable) recordReplacement(c Rejection, requestedAt, life time.Du
 	}
 }
 
-// resetConfirmed ends the pauses of a server, if stamp is what it was given or something since.
+// resetConfirmed removes the cooldowns of an archive if stamp belongs to the replacement that
+// started them, or to a later token.
 func (p cooldownTable) resetConfirmed(server Server, stamp Stamp) {
 	for _, doubtful := range []bool{false, true} {
 		if k := (PaceKey{server, doubtful}); stamp.Gen >= p[k].gen {

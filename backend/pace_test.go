@@ -29,7 +29,7 @@ func TestCooldown_DoublesUntilItsServerConfirms(t *testing.T) {
 			time.Sleep(time.Millisecond)
 			replace()
 		}
-		s.Confirm(testKey, Stamp{Gen: held.Gen - 1, ID: ID{255}}, Server{'x'}) // an older one
+		s.Confirm(testKey, Stamp{Gen: held.Gen - 1, ID: ID{255}}, Server{'x'}) // an older token
 		s.Confirm(testKey, held.Stamp, Server{'y'})                            // another server
 		s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x'))
 		s.Confirm(testKey, held.Stamp, Server{'x'})
@@ -64,8 +64,8 @@ func TestCooldown_CountsReplacementsAndNotFailedAttempts(t *testing.T) {
 	s.mustHitCooldown(t, rejectedBy(second.Stamp, 'x'))
 }
 
-// A server that refuses everything has long pauses. They are its own, and those of
-// servers like it.
+// An archive that rejects everything has long cooldowns. They affect only that archive and others
+// that have accepted no token either.
 func TestCooldown_IsSharedOnlyByServersThatAcceptedNoToken(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	neverAccepted := func(stale Stamp, server byte) Want {
@@ -79,7 +79,7 @@ func TestCooldown_IsSharedOnlyByServersThatAcceptedNoToken(t *testing.T) {
 	s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x'))
 	e = s.mustAcquire(t, rejectedBy(e.Stamp, 'y'), 3)
 	s.mustHitCooldown(t, rejectedBy(e.Stamp, 'y'))
-	s.Confirm(testKey, e.Stamp, Server{'x'}) // its own, not the shared one
+	s.Confirm(testKey, e.Stamp, Server{'x'}) // resets the archive's own cooldown, not the shared one
 	s.mustHitCooldown(t, neverAccepted(e.Stamp, 'x'))
 	s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 4)
 }
@@ -103,11 +103,11 @@ func TestCooldown_IsSeparateForAmbiguousRejections(t *testing.T) {
 		if p := s.mustHitCooldown(t, doubtful(e.Stamp)); p.Left != 32*time.Minute {
 			t.Errorf("the seventh pause is %v, want 32 min: beyond that of a 401", p.Left)
 		}
-		e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 9) // a 401 is another matter
+		e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 9) // a plain 401 has its own cooldown
 		if p := s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x')); p.Left != MinPace {
 			t.Errorf("its pause is %v", p.Left)
 		}
-		s.Confirm(testKey, e.Stamp, Server{'x'}) // ends both
+		s.Confirm(testKey, e.Stamp, Server{'x'}) // resets both cooldowns
 		s.mustAcquire(t, doubtful(e.Stamp), 10)
 	})
 }
@@ -137,7 +137,7 @@ func TestCooldown_DoesNotApplyToATokenDueForRenewal(t *testing.T) {
 	s.mustAcquire(t, want, 3)
 }
 
-// A replacement has not cost what was asked for before it.
+// A token that was requested before the last replacement is not a result of that replacement.
 func TestCooldown_DoesNotApplyToATokenOlderThanTheReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
@@ -157,12 +157,13 @@ func TestCooldown_DoesNotApplyToATokenOlderThanTheReplacement(t *testing.T) {
 		}
 		from := mergeAged(PaceMargin + time.Millisecond)
 		s.mustAcquire(t, rejectedBy(from.Stamp, 'x'), 200)
-		// What the arbiter does not hold it knows nothing of.
+		// The store does not know the age of a token that it does not hold, so the cooldown
+		// applies.
 		s.mustHitCooldown(t, rejectedBy(Stamp{Gen: 99, ID: ID{99}}, 'x'))
 	})
 }
 
-// A process that has just started hears of entries older than itself.
+// A process that has just started receives entries that are older than the process.
 func TestCooldown_StartsAfterReplacingATokenOlderThanTheProcess(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	e := withAge(testEntry(1, 1, time.Hour), time.Hour)
@@ -171,7 +172,7 @@ func TestCooldown_StartsAfterReplacingATokenOlderThanTheProcess(t *testing.T) {
 	s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x'))
 }
 
-// A, A, A: for the complaint it is paced, and no backoff arises.
+// The provider grants A, A, A. Each rejection gets a cooldown error, and no backoff starts.
 func TestCooldown_RepeatedTokenCountsAndStaysInService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
@@ -195,7 +196,7 @@ func TestCooldown_RepeatedTokenCountsAndStaysInService(t *testing.T) {
 	})
 }
 
-// A, B, A: for the second complaint A is another token.
+// The provider grants A, B, A. After B is rejected, A counts as a different token.
 func TestCooldown_RejectedTokenMayReturnAfterAnother(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	a := s.mustAcquire(t, Want{}, 1)

@@ -13,46 +13,52 @@ import (
 )
 
 const (
-	// maxKeys bounds a Store: far more credentials than one fleet has.
+	// maxKeys limits the size of a Store. It is far more than the number of credentials in a fleet.
 	maxKeys = 1024
-	// MaxTTL bounds a remaining lifetime: the clamp of a token's life. A floor is
-	// remembered for as long, so that it outlives whatever lies below it.
+	// MaxTTL is the longest remaining lifetime of an entry. Token lifetimes are clamped to it. A
+	// floor is remembered for this long, so that it outlives every entry that it deletes.
 	MaxTTL = 24 * time.Hour
-	// maxGenAhead is how far above the generations of sealed entries an unproven one is
-	// believed. Without it a single forged floor could use up all generations, and every
-	// later token would be dead on arrival. It is for Redis, where a floor is a bare
-	// number; between peers a MAC proves who names it.
+	// maxGenAhead is how far an unauthenticated generation may be ahead of the highest generation
+	// of any entry. Without this limit, one forged floor could use up all generations, and every
+	// later token would count as deleted. It matters for Redis, where a floor is a bare number.
+	// Between gossip peers, a MAC authenticates the sender.
 	maxGenAhead = 1 << 20
 )
 
-// Floor is a generation at or below which every entry of a key is dead, and for
-// how long that must be remembered. The zero Floor forbids nothing.
+// Floor is a delete tombstone: every entry of the key at or below generation Gen is deleted. TTL is
+// how much longer the floor must be remembered. The zero Floor deletes nothing.
+//
+// Floor exists for backend implementations.
 type Floor struct {
 	Gen uint64
 	TTL time.Duration
 }
 
-// Store holds what one process knows of each key: its newest acquisition, its
-// floor, its backoff and its paces. All of it only grows: of two entries the newer
-// stamp wins, of two floors the greater. Merging is idempotent, commutative and
-// associative, so messages may be lost, repeated and reordered.
+// Store holds one process's state for each key: the newest entry, the floor, the backoff and the
+// replacement cooldowns. The state only moves forward: the newer of two entries wins, and the
+// higher of two floors. Merging is idempotent, commutative and associative, so messages may be
+// lost, repeated and reordered. A Store is safe for concurrent use.
+//
+// Store and its methods exist for backend implementations and for package tokens. Other programs
+// use a [Backend].
 type Store struct {
 	clock *Clock
 
-	// Whoever only reads shares it: the callers of a cold fleet do so all at once, and
-	// would queue for it by the hundred.
+	// mu is a read-write lock because, on a cold start, hundreds of callers read at once and would
+	// queue for a plain mutex.
 	mu       sync.RWMutex
 	states   map[string]*keyState
-	usage    *lru.Cache // bounds records; holds the same pointers
+	usage    *lru.Cache // evicts the least recently updated keys from states; holds the same pointers
 	watchers []func(key string, c Change)
 }
 
+// keyState is everything that a Store knows about one key. Times are readings of the Store's Clock.
 type keyState struct {
 	entry           Entry
-	expiresAt       time.Duration
-	requestedAt     time.Duration // when the entry was asked for, or later
-	highestGen      uint64        // generation ever seen, dead ones included
-	highestEntryGen uint64        // highest generation of an entry
+	expiresAt       time.Duration // when entry expires
+	requestedAt     time.Duration // when entry was requested from the provider, or later
+	highestGen      uint64        // highest generation seen anywhere, including expired and deleted entries
+	highestEntryGen uint64        // highest generation seen in an actual entry
 	floor           uint64
 	floorUntil      time.Duration
 	backoff         Backoff
@@ -66,15 +72,15 @@ func NewStore(clock *Clock) *Store {
 	return s
 }
 
-// Watch adds a function that is told of every change: see Backend.Watch.
+// Watch registers a function that is called for every change. See [Backend.Watch].
 func (s *Store) Watch(changed func(key string, c Change)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.watchers = append(s.watchers, changed)
 }
 
-// update calls f with the record of key, made when missing, and the time, and tells
-// the watchers afterwards if something newer or a higher floor is there.
+// update calls f with the state of key, which it creates if necessary, and the current time. If f
+// stored a newer entry or raised the floor, update notifies the watchers after releasing the lock.
 func (s *Store) update(key string, f func(r *keyState, now time.Duration)) {
 	change, watchers := s.updateUnderLock(key, f)
 	for _, changed := range watchers {
@@ -82,6 +88,8 @@ func (s *Store) update(key string, f func(r *keyState, now time.Duration)) {
 	}
 }
 
+// updateUnderLock is the locked part of update. It returns the change and the watchers to notify,
+// or no watchers if nothing changed.
 func (s *Store) updateUnderLock(key string, f func(r *keyState, now time.Duration)) (Change, []func(string, Change)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,7 +110,8 @@ func (s *Store) updateUnderLock(key string, f func(r *keyState, now time.Duratio
 	return Change{Entry: e, Floor: r.floor}, s.watchers
 }
 
-// read calls f with what is known of key, and the time. F changes nothing.
+// read calls f with the state of key and the current time, under the read lock. f must not modify
+// the state.
 func (s *Store) read(key string, f func(r *keyState, now time.Duration)) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -113,6 +122,7 @@ func (s *Store) read(key string, f func(r *keyState, now time.Duration)) {
 	f(r, s.clock.Now())
 }
 
+// dropExpired forgets the floor and the entry if their time is over.
 func (r *keyState) dropExpired(now time.Duration) {
 	if now >= r.floorUntil {
 		r.floor = 0
@@ -122,6 +132,7 @@ func (r *keyState) dropExpired(now time.Duration) {
 	}
 }
 
+// liveEntry returns the entry with its TTL and age as of now, unless it is missing or expired.
 func (r *keyState) liveEntry(now time.Duration) (Entry, bool) {
 	if r.entry.IsZero() || now >= r.expiresAt {
 		return Entry{}, false
@@ -131,12 +142,13 @@ func (r *keyState) liveEntry(now time.Duration) (Entry, bool) {
 	return e, true
 }
 
-// Decide answers a question with what is known here: with the live entry that want takes,
-// else with why the provider must not be asked now, a *CooldownError or a *Refusal. ErrMiss says that
-// somebody has to ask it.
+// Decide resolves want from local state only. It returns one of:
+//   - the live entry, if it satisfies want;
+//   - a *[CooldownError] or a *[Refusal], if no token may be requested now;
+//   - ErrMiss, if some node has to request a token.
 //
-// An entry is an answer at once. A no is one only after others have been looked at: they may
-// hold what is wanted, or what was refused, and so tell how old that is.
+// A matching entry is final. Before passing on a cooldown or backoff error, the caller must query
+// its peers. They may hold a suitable entry, or hold the rejected one and so reveal its age.
 func (s *Store) Decide(key string, want Want) (e Entry, err error) {
 	if c := want.Refused; c != nil && c.Confirmed {
 		s.Confirm(key, want.Stale, c.Server)
@@ -145,11 +157,11 @@ func (s *Store) Decide(key string, want Want) (e Entry, err error) {
 		held, alive := r.liveEntry(now)
 		if alive && want.Takes(held) {
 			if e = held; e.From == FromIdP || e.From == "" {
-				e.From = FromLocal // from then on
+				e.From = FromLocal // only the acquiring call reports FromIdP
 			}
 			return
 		}
-		if alive && want.Refused != nil { // else anybody else would be given something new
+		if alive && want.Refused != nil { // without a live entry, any other caller would get a new token too
 			requestedAt := now
 			if held.Stamp == want.Stale {
 				requestedAt = r.requestedAt
@@ -170,13 +182,13 @@ func (s *Store) Decide(key string, want Want) (e Entry, err error) {
 	return e, err
 }
 
-// Newer returns the live entry of key if want takes it.
+// Newer returns the live entry of key if it satisfies want.
 func (s *Store) Newer(key string, want Want) (Entry, bool) {
 	e, err := s.Decide(key, want)
 	return e, err == nil
 }
 
-// Paced returns the pause that a complaint has to wait for, or nil.
+// Paced returns the cooldown that the rejection in want has to wait for, or nil.
 func (s *Store) Paced(key string, want Want) *CooldownError {
 	_, err := s.Decide(key, want)
 	p, _ := errors.AsType[*CooldownError](err)
@@ -186,38 +198,38 @@ func (s *Store) Paced(key string, want Want) *CooldownError {
 // Get returns the live entry of key.
 func (s *Store) Get(key string) (Entry, bool) { return s.Newer(key, Want{}) }
 
-// Highest returns the highest generation seen of key, dead ones included.
+// Highest returns the highest generation seen for key, including expired and deleted entries.
 func (s *Store) Highest(key string) (gen uint64) {
 	s.read(key, func(r *keyState, _ time.Duration) { gen = r.highestGen })
 	return gen
 }
 
-// Saw notes a generation that another node has used.
+// Saw records a generation that another node has used.
 func (s *Store) Saw(key string, gen uint64) {
 	s.update(key, func(r *keyState, _ time.Duration) { r.observeGen(gen) })
 }
 
-// MaxCredible is the highest generation of key that is believed of somebody who has not
-// proved to have its credential. There is always one above it.
+// MaxCredible returns the highest generation of key that is accepted from a sender that has not
+// proven the key's credential. It is always below MaxGen, so that a later acquisition is possible.
 func (s *Store) MaxCredible(key string) (gen uint64) {
 	s.read(key, func(r *keyState, _ time.Duration) { gen = min(r.highestEntryGen+maxGenAhead, MaxGen-1) })
 	return gen
 }
 
-// Credible reports whether a generation that somebody names without such a proof can be
-// one of key's.
+// Credible reports whether gen is plausible for key, if it comes from a sender that has not proven
+// the key's credential.
 func (s *Store) Credible(key string, gen uint64) bool {
 	return gen <= maxGenAhead || gen <= s.MaxCredible(key)
 }
 
 func (r *keyState) observeGen(gen uint64) { r.highestGen = max(r.highestGen, min(gen, MaxGen)) }
 
-// nextGen is the generation of a new acquisition: above all that is known. It stays
-// at MaxGen once it is there.
+// nextGen returns the generation for a new acquisition, which is above every known generation and
+// the floor. It does not go beyond MaxGen.
 func (r *keyState) nextGen() uint64 { return min(max(r.highestGen, r.floor)+1, MaxGen) }
 
-// Merge takes an entry in and reports whether it is now the one held. What is
-// expired, oversized, of no possible generation or below the floor is refused.
+// Merge merges e into the state of key and reports whether e is now the current entry. It ignores
+// an entry that is expired or oversized, has an invalid generation, or is at or below the floor.
 func (s *Store) Merge(key string, e Entry) (held bool) {
 	s.update(key, func(r *keyState, now time.Duration) { held = r.mergeEntry(e, now) })
 	return held
@@ -235,15 +247,15 @@ func (r *keyState) mergeEntry(e Entry, now time.Duration) bool {
 	case e.Gen <= r.floor || alive && cur.Newer(e.Stamp):
 		return false
 	case alive && e.Stamp == cur.Stamp:
-		// A hop only takes from what remains, and adds nothing to the age, so the
-		// larger of each is the more accurate.
+		// Each hop can only shorten the remaining lifetime, and never adds to the age, so the
+		// larger of each value is the more accurate.
 		r.expiresAt, r.requestedAt = max(r.expiresAt, expiresAt), min(r.requestedAt, requestedAt)
 		return true
 	case alive && e.ID == cur.ID:
-		expiresAt = max(r.expiresAt, expiresAt) // the same bytes granted again
+		expiresAt = max(r.expiresAt, expiresAt) // the provider granted the same token again
 	}
 	r.entry, r.expiresAt, r.requestedAt = e, expiresAt, requestedAt
-	if e.Age > 0 { // known
+	if e.Age > 0 { // 0 means that the age is unknown
 		r.backoff.Granted(requestedAt)
 	}
 	return true
@@ -259,8 +271,8 @@ func (s *Store) Floor(key string) (f Floor) {
 	return f
 }
 
-// Raise takes in a floor that another node has heard of, and reports whether it
-// is higher than the known one. It is remembered for the longer of both times.
+// Raise merges a floor from another node and reports whether it is higher than the known one. The
+// resulting floor is kept for the longer of the two TTLs.
 func (s *Store) Raise(key string, f Floor) (higher bool) {
 	if f.Gen == 0 || f.TTL <= 0 {
 		return false
@@ -273,11 +285,12 @@ func (s *Store) Raise(key string, f Floor) (higher bool) {
 	return higher
 }
 
-// raiseFloor takes the greater of both generations and the later of both ends: what a
-// lower floor forbids is dead until that one's end, however soon the greater ends.
+// raiseFloor keeps the higher of the two generations and the later of the two expiry times. Entries
+// below the lower floor must stay deleted until that floor expires, even if the higher one would
+// expire sooner.
 //
-// Whoever deletes has reason to think that the provider is well again, so that it ends
-// the pauses that an operator may go past, on every node that hears of the floor.
+// A rising floor also ends the overridable backoff, on every node that learns of it. An operator
+// who deletes a token has reason to think that the provider works again.
 func (r *keyState) raiseFloor(gen uint64, until time.Duration) {
 	if gen > r.floor {
 		r.backoff.overridable = backoffPeriod{}
@@ -289,8 +302,8 @@ func (r *keyState) raiseFloor(gen uint64, until time.Duration) {
 	}
 }
 
-// Keys returns the keys for which there is a live entry, or a pause that a delete ends,
-// in order.
+// Keys returns, in sorted order, the keys that have a live entry or a backoff that Delete would
+// end.
 func (s *Store) Keys() (out []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -304,14 +317,17 @@ func (s *Store) Keys() (out []string) {
 	return out
 }
 
-// Confirm ends the pauses of a server: see Backend.Confirm.
+// Confirm resets the cooldowns of an archive. See [Backend.Confirm].
 func (s *Store) Confirm(key string, stamp Stamp, server Server) {
 	s.update(key, func(r *keyState, _ time.Duration) { r.cooldowns.resetConfirmed(server, stamp) })
 }
 
-// Refused notes a refusal of this node's own fill, which began at asked, and returns
-// it with the pause that follows. A client whose last token still lives was known a
-// moment ago: that one of the provider's instances refuses it needs a second opinion.
+// Refused records that this node's token request, begun at requestedAt, failed. It returns the
+// refusal with RetryAfter set to the resulting backoff.
+//
+// If the provider refuses a client whose last token is still live, the client was valid a moment
+// ago, and perhaps only one provider instance is at fault. The first such refusal is therefore
+// downgraded to [Unanswered], which calls for a second opinion.
 func (s *Store) Refused(key string, requestedAt time.Duration, refusal *Refusal) (out *Refusal) {
 	s.update(key, func(r *keyState, now time.Duration) {
 		if _, alive := r.liveEntry(now); alive && refusal.Client && !r.backoff.isRepeatedRefusal(now, refusal) {
@@ -322,13 +338,13 @@ func (s *Store) Refused(key string, requestedAt time.Duration, refusal *Refusal)
 	return out
 }
 
-// AdoptRefusal notes a refusal that another node has met.
+// AdoptRefusal records a refusal that another node received, and notifies the watchers.
 func (s *Store) AdoptRefusal(key string, refusal *Refusal) {
 	s.update(key, func(r *keyState, now time.Duration) { r.backoff.Adopt(now, refusal) })
 	s.Tell(key, Change{Refused: true})
 }
 
-// Tell passes a change to the watchers that the store itself keeps nothing of.
+// Tell passes c to the watchers without storing anything. It is used for hints.
 func (s *Store) Tell(key string, c Change) {
 	s.mu.Lock()
 	watchers := s.watchers
@@ -338,33 +354,36 @@ func (s *Store) Tell(key string, c Change) {
 	}
 }
 
-// Reached ends the pause that began when this node could not reach the provider of key:
-// now it can.
+// Reached ends the backoff that began when this node could not reach the provider of key. Call it
+// once the provider is reachable again.
 func (s *Store) Reached(key string) {
 	s.update(key, func(r *keyState, _ time.Duration) { r.backoff.Reached() })
 }
 
-// Silent reports whether the provider of key has been found silent by two nodes, so
-// lately that one more without an answer is no news.
+// Silent reports whether the provider of key was found to be down so recently that another
+// unanswered request needs no second opinion.
 func (s *Store) Silent(key string) (silent bool) {
 	s.read(key, func(r *keyState, now time.Duration) { silent = now < r.backoff.providerDownUntil })
 	return silent
 }
 
-// Backoff returns what is left of the pause of key, or nil.
+// Backoff returns the refusal whose backoff is running for key, with the remaining time in
+// RetryAfter. It returns nil if there is none.
 func (s *Store) Backoff(key string) (out *Refusal) {
 	s.read(key, func(r *keyState, now time.Duration) { out = r.backoff.Left(now) })
 	return out
 }
 
-// Bars returns what is left of the pause that keeps want from the provider, or nil.
+// Bars returns the running backoff that forbids a token request for want, or nil. Unlike
+// [Store.Backoff], it takes [Want.Insists] into account.
 func (s *Store) Bars(key string, want Want) *Refusal {
-	_, err := s.Decide(key, Want{Stale: Stamp{Gen: math.MaxUint64}, Insists: want.Insists}) // whatever is held
+	_, err := s.Decide(key, Want{Stale: Stamp{Gen: math.MaxUint64}, Insists: want.Insists}) // no entry satisfies this Want
 	r, _ := errors.AsType[*Refusal](err)
 	return r
 }
 
-// Acquire runs fill and keeps what it returns, if Decide says that somebody has to ask.
+// Acquire returns the result of [Store.Decide], unless that is ErrMiss. In that case it runs fill
+// and stores the new token.
 func (s *Store) Acquire(ctx context.Context, key string, want Want, fill FillFunc) (Entry, error) {
 	if e, err := s.Decide(key, want); !errors.Is(err, ErrMiss) {
 		return e, err
@@ -379,8 +398,8 @@ func (s *Store) Acquire(ctx context.Context, key string, want Want, fill FillFun
 	return s.Admit(key, want, a)
 }
 
-// AcquireAlone is Acquire for a node that has nobody else to ask: it waits for a way to the
-// provider that is slow to open.
+// AcquireAlone is like [Store.Acquire], for a node that has no peers to fall back on. If the
+// connection to the provider is slow to open, it waits for the connection and tries again.
 func (s *Store) AcquireAlone(ctx context.Context, key string, want Want, fill FillFunc) (Entry, error) {
 	for {
 		e, err := s.Acquire(ctx, key, want, fill)
@@ -391,13 +410,14 @@ func (s *Store) AcquireAlone(ctx context.Context, key string, want Want, fill Fi
 	}
 }
 
-// Acquisition is what a fill brought, before it has a generation.
+// Acquisition is a token that a fill has obtained and that has no generation yet. It exists for
+// backend implementations.
 type Acquisition struct {
 	seal        Seal
-	requestedAt time.Duration // before the provider was
+	requestedAt time.Duration // read just before the token request
 }
 
-// Ask runs fill, unless a backoff runs, which it returns.
+// Ask runs fill. If a backoff is running, it returns that backoff's refusal instead.
 func (s *Store) Ask(ctx context.Context, key string, fill FillFunc) (Acquisition, error) {
 	if r := s.Backoff(key); r != nil {
 		return Acquisition{}, r
@@ -405,7 +425,8 @@ func (s *Store) Ask(ctx context.Context, key string, fill FillFunc) (Acquisition
 	return s.AskFor(ctx, key, Want{}, fill)
 }
 
-// AskFor runs fill for a want that nothing bars, and notes a refusal as backoff.
+// AskFor runs fill, and starts a backoff if it fails. The caller must have checked that no backoff
+// applies to want.
 func (s *Store) AskFor(ctx context.Context, key string, want Want, fill FillFunc) (Acquisition, error) {
 	requestedAt := s.clock.Now()
 	seal, err := fill(ctx)
@@ -418,13 +439,13 @@ func (s *Store) AskFor(ctx context.Context, key string, want Want, fill FillFunc
 	refusal := AsRefusal(err)
 	left := s.Refused(key, requestedAt, refusal)
 	if want.Insists && refusal.RetryAfter > 0 {
-		return Acquisition{}, refusal // and not the pause that it went past
+		return Acquisition{}, refusal // report this refusal, not the backoff that the operator overrode
 	}
 	return Acquisition{}, left
 }
 
-// Propose returns an acquisition as the entry that Admit would make of it, for an
-// arbiter outside of this process to decide about. Nobody here sees it before.
+// Propose returns the entry that [Store.Admit] would create for a, without storing it. It lets
+// external storage such as Redis accept the entry before any local caller sees it.
 func (s *Store) Propose(key string, want Want, a Acquisition) (e Entry) {
 	s.update(key, func(r *keyState, now time.Duration) {
 		r.observeGen(want.Stale.Gen)
@@ -433,8 +454,9 @@ func (s *Store) Propose(key string, want Want, a Acquisition) (e Entry) {
 	return e
 }
 
-// Overtaken returns what has been asked for and granted while an acquisition took longer than
-// anybody waits for it: by then the provider may have ended what comes late.
+// Overtaken reports whether a took longer than [FlightBudget] and a token that was requested later
+// has arrived in the meantime. If so, the caller should use the returned entry, because the
+// provider may have revoked the late token when it issued the other one.
 func (s *Store) Overtaken(key string, want Want, a Acquisition) (e Entry, overtaken bool) {
 	s.read(key, func(r *keyState, now time.Duration) {
 		var alive bool
@@ -444,27 +466,29 @@ func (s *Store) Overtaken(key string, want Want, a Acquisition) (e Entry, overta
 	return e, overtaken
 }
 
-// Admit gives an acquisition the next generation and takes it in. A complaint
-// that was granted the refused bytes again is paced beside the entry: they live on
-// for whoever takes them, under the longer of both ends.
+// Admit gives a the next generation and stores it. If want reports a rejection and the provider
+// granted the rejected token again, Admit returns both the entry and a *[CooldownError]. The token
+// then stays in service for other callers, until the later of its two expiry times.
 func (s *Store) Admit(key string, want Want, a Acquisition) (Entry, error) {
 	return s.AdmitAs(key, want, a, 0)
 }
 
-// AdmitAs is Admit for what another arbiter has taken in as generation gen.
+// AdmitAs is like [Store.Admit], for an acquisition that external storage has already accepted as
+// generation gen. If gen is 0, it assigns the next generation.
 func (s *Store) AdmitAs(key string, want Want, a Acquisition, gen uint64) (e Entry, err error) {
 	s.update(key, func(r *keyState, now time.Duration) {
 		r.observeGen(want.Stale.Gen)
 		r.backoff.Succeeded()
-		storedExternally := gen != 0 // and then maybe deleted
+		storedExternally := gen != 0 // if so, it may have been deleted since
 		if !storedExternally {
 			gen = r.nextGen()
 		}
-		// Sealed under the lock: a floor that rose meanwhile would bury it.
+		// Seal under the lock. Otherwise the floor could rise above gen first and delete the new
+		// entry.
 		e = a.sealEntry(gen, now)
 		r.mergeEntry(e, now)
 		if !storedExternally && e.Gen <= r.floor || !e.Newer(want.Stale) {
-			err = r.backoff.Refused(now, 0, AsRefusal(errGenerationsExhausted)) // or the flights would ask for ever
+			err = r.backoff.Refused(now, 0, AsRefusal(errGenerationsExhausted)) // without a backoff, flights would retry forever
 			return
 		}
 		if want.Refused == nil {
@@ -478,16 +502,18 @@ func (s *Store) AdmitAs(key string, want Want, a Acquisition, gen uint64) (e Ent
 	return e, err
 }
 
-// errGenerationsExhausted is an acquisition that could not be put above what it was to replace.
+// errGenerationsExhausted means that a new entry could not be ordered above the entry or floor that
+// it had to supersede.
 var errGenerationsExhausted = fmt.Errorf("no generation above %d", uint64(MaxGen))
 
+// sealEntry seals the acquisition as an entry of generation gen.
 func (a Acquisition) sealEntry(gen uint64, now time.Duration) Entry {
 	e := a.seal(gen)
 	e.From, e.Age = FromIdP, now-a.requestedAt
 	return e
 }
 
-// Set stores value as the acquisition that follows every one seen.
+// Set stores value as a new entry, with a generation above every one seen so far.
 func (s *Store) Set(key string, value []byte, ttl time.Duration) error {
 	held := false
 	s.update(key, func(r *keyState, now time.Duration) {
@@ -499,13 +525,13 @@ func (s *Store) Set(key string, value []byte, ttl time.Duration) error {
 	return nil
 }
 
-// Delete raises the floor to the highest generation seen, and reports whether
-// that ended a live entry.
+// Delete raises the floor to the highest generation seen, and reports whether that deleted a live
+// entry.
 func (s *Store) Delete(key string) (existed bool) {
 	s.update(key, func(r *keyState, now time.Duration) {
 		existed = !r.entry.IsZero()
 		if r.backoff.overridable.activeRefusal(now) != nil {
-			r.observeGen(r.floor + 1) // it has to rise for the others to end that pause as well
+			r.observeGen(r.floor + 1) // other nodes end their backoff only if the floor rises
 		}
 		r.raiseFloor(r.highestGen, now+MaxTTL)
 	})

@@ -22,15 +22,15 @@ func withAge(e Entry, age time.Duration) Entry {
 	return e
 }
 
-// A clockwork is a Clock that a test moves on.
+// manualClock is a Clock that a test can advance.
 type manualClock struct{ *Clock }
 
 func newManualClock() manualClock { return manualClock{&Clock{base: time.Now(), wall: time.Now}} }
 
 func (c manualClock) advance(d time.Duration) { c.suspended.Add(int64(d)) }
 
-// A message is what can reach a node about a key: an entry or a floor. Ends are
-// on the senders' clock, which all share here.
+// peerMessage is an entry or a floor that reaches a node. Expiry times are on the sender's clock,
+// which all nodes share in these tests.
 type peerMessage struct {
 	entry     Entry
 	floor     uint64
@@ -47,8 +47,8 @@ func (m peerMessage) applyTo(s *Store, now time.Duration) {
 	s.Merge(testKey, e)
 }
 
-// messageGenerator draws entries of a few generations, some of one generation with
-// different ids, and floors.
+// messageGenerator draws up to maxLen floors and entries. It uses few generations, so that some
+// entries share a generation and differ in their ID.
 func messageGenerator(maxLen int) *rapid.Generator[[]peerMessage] {
 	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) peerMessage {
 		gen := rapid.Uint64Range(1, 6).Draw(t, "gen")
@@ -62,13 +62,13 @@ func messageGenerator(maxLen int) *rapid.Generator[[]peerMessage] {
 	}), 1, maxLen)
 }
 
-// A picture is all that decides about a key.
+// stateSnapshot is the part of a key's state that merging affects.
 type stateSnapshot struct {
 	stamp    Stamp
 	floor    uint64
 	highest  uint64
-	entryTTL time.Duration // of the entry, rounded
-	floorTTL time.Duration // end of the floor, rounded
+	entryTTL time.Duration // rounded to minutes
+	floorTTL time.Duration // rounded to minutes
 }
 
 func snapshotOf(s *Store) (p stateSnapshot) {
@@ -77,7 +77,7 @@ func snapshotOf(s *Store) (p stateSnapshot) {
 	return stateSnapshot{e.Stamp, f.Gen, s.Highest(testKey), e.TTL.Round(time.Minute), f.TTL.Round(time.Minute)}
 }
 
-// pullFrom is an exchange between two nodes: a takes in what b holds.
+// pullFrom merges the floor and the entry of b into s, like an exchange between two nodes.
 func (s *Store) pullFrom(b *Store) {
 	s.Raise(testKey, b.Floor(testKey))
 	if e, ok := b.Get(testKey); ok {
@@ -110,7 +110,7 @@ func TestStore_MergingIsIdempotentAndCommutative(t *testing.T) {
 func TestStore_MergingIsAssociative(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		clock := NewClock(nil)
-		var nodes [6]*Store // two of each kind
+		var nodes [6]*Store // two copies each of three states
 		for i := range 3 {
 			messages := messageGenerator(4).Draw(t, "messages")
 			for _, n := range []int{i, i + 3} {
@@ -130,7 +130,7 @@ func TestStore_MergingIsAssociative(t *testing.T) {
 	})
 }
 
-// Whatever the order of messages, and however much time passes between them.
+// This holds for any order of messages, and for any delay between them.
 func TestStore_NeverReturnsAnEntryBelowAKnownFloor(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		clock := newManualClock()
@@ -233,7 +233,7 @@ func TestStore_DropsInvalidEntries(t *testing.T) {
 	}
 }
 
-// A generation that comes without an entry may be forged by whoever has no
+// A generation that arrives without an entry may have been forged by a sender without the
 // credential.
 func TestStore_UnprovenGenerationIsCredibleOnlyWithinALimit(t *testing.T) {
 	s := NewStore(NewClock(nil))
@@ -246,15 +246,15 @@ func TestStore_UnprovenGenerationIsCredibleOnlyWithinALimit(t *testing.T) {
 	wantMaxCredible(maxGenAhead)
 	s.Saw(testKey, 1000)
 	s.Raise(testKey, Floor{Gen: 2000, TTL: time.Hour})
-	wantMaxCredible(maxGenAhead) // step by step it would be as far as one likes
+	wantMaxCredible(maxGenAhead) // otherwise a forger could raise the limit step by step
 	s.Merge(testKey, testEntry(1500, 1, time.Hour))
-	wantMaxCredible(1500 + maxGenAhead) // dead, and yet sealed by somebody
+	wantMaxCredible(1500 + maxGenAhead) // the entry is below the floor, but it still raises the limit
 }
 
 func TestWatch_ReportsRefusalsOfOtherNodes(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	h := s.recordChanges()
-	s.Refused(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}) // its own: whoever asked knows
+	s.Refused(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}) // this node's own refusal: its caller already knows
 	if changes := h.takeChanges(); len(changes) != 0 {
 		t.Errorf("told %+v", changes)
 	}
@@ -284,7 +284,7 @@ func TestStore_AgeIsTheLongestKnownAndGrows(t *testing.T) {
 		s := NewStore(NewClock(nil))
 		s.Merge(testKey, withAge(testEntry(1, 1, time.Hour), time.Minute))
 		time.Sleep(time.Second)
-		s.Merge(testKey, testEntry(1, 1, time.Hour)) // from a node that does not know
+		s.Merge(testKey, testEntry(1, 1, time.Hour)) // from a node that does not know the age
 		if e, _ := s.Get(testKey); e.Age != time.Minute+time.Second {
 			t.Fatalf("%v old, want 61 s", e.Age)
 		}
@@ -295,7 +295,7 @@ func TestStore_AgeIsTheLongestKnownAndGrows(t *testing.T) {
 	})
 }
 
-// changeRecorder is what a watcher has been told.
+// changeRecorder records the calls of a watcher.
 type changeRecorder struct {
 	changes []Change
 	keys    map[string]bool
@@ -304,13 +304,13 @@ type changeRecorder struct {
 func (s *Store) recordChanges() *changeRecorder {
 	h := &changeRecorder{keys: map[string]bool{}}
 	s.Watch(func(key string, c Change) {
-		s.Get(key) // no lock is held
+		s.Get(key) // would deadlock if watchers ran under the lock
 		h.changes, h.keys[key] = append(h.changes, c), true
 	})
 	return h
 }
 
-// takeChanges returns what was told since.
+// takeChanges returns the changes recorded since its last call.
 func (h *changeRecorder) takeChanges() []Change {
 	out := h.changes
 	h.changes = nil
@@ -323,9 +323,9 @@ func TestWatch_ReportsNewerEntriesAndHigherFloors(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		do        func()
-		gen       uint64 // of the entry told, 0 for none
+		gen       uint64 // generation of the reported entry, 0 for none
 		id        byte
-		wantFloor uint64 // floor; 99 where nothing is told
+		wantFloor uint64 // 99 if no change is reported
 	}{
 		{"the first entry", func() { s.Merge(testKey, testEntry(2, 2, time.Hour)) }, 2, 2, 0},
 		{"the same again, with a longer life", func() { s.Merge(testKey, testEntry(2, 2, 2*time.Hour)) }, 0, 0, 99},

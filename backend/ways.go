@@ -9,63 +9,68 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// Reach says how far a refusal reaches: whether it binds the whole fleet, or only the
-// node that met it.
+// Reach says which nodes a [Refusal] binds: the whole fleet, or only the node whose request failed.
 type Reach uint8
 
 // The values of Reach.
 const (
-	// ProviderRefused: the provider itself said no. It binds everybody, operators included.
+	// ProviderRefused means that the provider itself refused the request. It binds all nodes, and
+	// operators cannot override it.
 	ProviderRefused Reach = iota
-	// Unreachable: this node could not reach the provider, so no token can have been issued.
-	// Another node may reach it.
+	// Unreachable means that this node could not connect to the provider, so no token can have been
+	// issued. It binds only this node, because another node may be able to connect.
 	Unreachable
-	// Unanswered: a token request was written, and nothing came back that only the
-	// provider can have said, or that all of it stands by. A second node is to try.
+	// Unanswered means that the token request was sent but got no conclusive response: either none
+	// that clearly came from the provider, or one that may come from a single faulty provider
+	// instance. It binds only this node, and a second node should try.
 	Unanswered
-	// ProviderDown: the provider is down, as it says itself, or as two nodes got no answer. It
-	// binds everybody.
+	// ProviderDown means that the provider reported an outage, or that two nodes got no response.
+	// It binds all nodes.
 	ProviderDown
 )
 
-// Own reports whether a refusal binds only the node that met it.
+// Own reports whether the refusal binds only the node whose request failed.
 func (r *Refusal) Own() bool { return r.Reach == Unreachable || r.Reach == Unanswered }
 
-// IsOpening reports whether an error is a way to the provider that is slow to open: see
-// Refusal.Opening.
+// IsOpening reports whether err is a refusal whose connection attempt is still pending. See
+// [Refusal.Opening].
 func IsOpening(err error) bool {
 	r, refused := errors.AsType[*Refusal](err)
 	return refused && r.Opening
 }
 
-// maxProbeInterval is the longest pause between two looks whether a lost way is back.
+// maxProbeInterval is the longest time between two probes of an unreachable provider.
 const maxProbeInterval = 30 * time.Second
 
-// Ways remembers for which keys this node cannot reach the provider. The node neither
-// leads nor acquires for such a key until a probe in the background gets through. Its
-// methods are safe for concurrent use.
+// Ways tracks the reachability of providers: it remembers the keys whose provider this node cannot
+// connect to. The node neither leads nor acquires for such a key until a background probe succeeds.
+// Its methods are safe for concurrent use.
+//
+// Ways exists for the backend implementations of this module.
 type Ways struct {
 	tasks       *taskgroup.Group
-	onReachable func(key string) // the way is back
+	onReachable func(key string) // called when a probe succeeds
 
 	mu          sync.Mutex
 	unreachable map[string]*Refusal
 }
 
-// NewWays returns Ways with nothing lost. Back is called with a key whose provider can be
-// reached again.
+// NewWays returns a tracker in which every provider counts as reachable. Probes run in tasks. When
+// a probe succeeds, onReachable is called with its key.
 func NewWays(tasks *taskgroup.Group, onReachable func(key string)) *Ways {
 	return &Ways{tasks: tasks, onReachable: onReachable, unreachable: make(map[string]*Refusal)}
 }
 
-// Lost returns why there is no way for key, or nil.
+// Lost returns the reason why the provider of key is unreachable, or nil if it counts as reachable.
 func (w *Ways) Lost(key string) *Refusal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.unreachable[key]
 }
 
-// Ended notes how an acquisition of this node's ended: err is nil or its error.
+// Ended records the outcome of this node's token request, where a nil err means success. An
+// [Unreachable] refusal with a Probe marks the provider as unreachable and starts probing. Any
+// other outcome marks it as reachable.
 func (w *Ways) Ended(key string, err error) {
 	r := AsRefusal(err)
 	w.mu.Lock()
@@ -82,8 +87,8 @@ func (w *Ways) Ended(key string, err error) {
 	w.tasks.Go("probe provider", func(ctx context.Context) { w.probeUntilReachable(ctx, key, failure, r.Probe) })
 }
 
-// probeUntilReachable looks for the way until it is back or has been found otherwise. One that is only
-// slow is looked for at once: its connection is on the way.
+// probeUntilReachable probes with a growing interval, until a probe succeeds or Ended changes the
+// key's state. If the connection attempt is still pending, the first probe starts at once.
 func (w *Ways) probeUntilReachable(ctx context.Context, key string, failure *Refusal, probe func(context.Context) error) {
 	for interval := MinBackoff; ; interval = min(2*interval, maxProbeInterval) {
 		if !failure.Opening && !taskgroup.Sleep(ctx, interval) || w.Lost(key) != failure {
@@ -104,8 +109,8 @@ func (w *Ways) probeUntilReachable(ctx context.Context, key string, failure *Ref
 	}
 }
 
-// compareAndSwap notes what has become of a lost way, nil for one that is back, and reports
-// whether it was still the lost one.
+// compareAndSwap replaces the recorded failure of key with next, if it is still the given failure,
+// and reports whether it did. A nil next marks the provider as reachable.
 func (w *Ways) compareAndSwap(key string, failure, next *Refusal) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -11,7 +11,8 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// Whoever waits for the provider to come back reads here when that will be noticed.
+// An operator who waits for the provider to come back learns from the error how soon the node will
+// notice.
 func TestReachability_ErrorNamesTheProbeInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		group := taskgroup.New(slog.New(slog.DiscardHandler))

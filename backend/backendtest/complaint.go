@@ -34,11 +34,11 @@ var rejectionCases = []testCase{
 	{name: "Complaint_OfAnotherMemberIsPacedToo", shared: true, run: cooldownAppliesToAllMembers},
 }
 
-// The servers that complain.
+// Two archives that reject tokens.
 var serverX, serverY = backend.Server{'x'}, backend.Server{'y'}
 
-// rejectedBy is the question of a caller whose token a server refused that had
-// taken it.
+// rejectedBy returns the Want of a caller whose token was rejected by an archive that accepted it
+// before.
 func rejectedBy(stale backend.Stamp, server backend.Server) backend.Want {
 	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server, Accepted: true}}
 }
@@ -48,7 +48,7 @@ func (f testFleet) fillWant(t testing.TB, member int, want backend.Want) (backen
 	return f.members[member].Fill(t.Context(), key, want, f.idp.fillOf(key))
 }
 
-// mustReplace demands that a complaint is answered with a token that it takes.
+// mustReplace requires a rejection report to return a different token.
 func (f testFleet) mustReplace(t testing.TB, member int, want backend.Want) backend.Entry {
 	t.Helper()
 	e, err := f.fillWant(t, member, want)
@@ -61,7 +61,7 @@ func (f testFleet) mustReplace(t testing.TB, member int, want backend.Want) back
 	return e
 }
 
-// mustHitCooldown demands that a complaint comes too soon.
+// mustHitCooldown requires a rejection report to fail with a cooldown error.
 func (f testFleet) mustHitCooldown(t testing.TB, member int, want backend.Want) {
 	t.Helper()
 	e, err := f.fillWant(t, member, want)
@@ -129,13 +129,13 @@ func repeatedTokenHitsCooldown(t *testing.T, h Harness) {
 	if e := f.mustFill(t, 0, backend.Stamp{}); e.ID != first.ID {
 		t.Fatalf("others are served %v", e.Stamp)
 	}
-	// Neither a backoff nor another call: it is paced now.
+	// The cooldown applies now, so there is neither a backoff nor another token request.
 	f.mustHitCooldown(t, 0, rejectedBy(again.Stamp, serverX))
 	f.mustHitCooldown(t, 0, rejectedBy(first.Stamp, serverX))
 	f.wantCalls(t, 2)
 }
 
-// A, B, A: two nodes of a provider behind a balancer, each with a cache.
+// The provider grants A, B, A, as two instances behind a load balancer do if each caches its token.
 func rejectedTokenMayReturn(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	a := f.mustFill(t, 0, backend.Stamp{})
@@ -185,7 +185,8 @@ func lateConfirmation(t *testing.T, h Harness) {
 	f.mustHitCooldown(t, 0, rejectedBy(second.Stamp, serverX))
 }
 
-// X refuses everything, and its pauses grow. Then the provider ends the token.
+// Archive X rejects everything, so its cooldowns grow. Then the provider revokes the token, and
+// archive Y, which accepted it, must not wait.
 func acceptingServerSkipsSharedCooldown(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	neverAccepted := func(stale backend.Stamp, server backend.Server) backend.Want {
@@ -194,7 +195,7 @@ func acceptingServerSkipsSharedCooldown(t *testing.T, h Harness) {
 	first := f.mustFill(t, 0, backend.Stamp{})
 	second := f.mustReplace(t, 0, neverAccepted(first.Stamp, serverX))
 	f.mustHitCooldown(t, 0, neverAccepted(second.Stamp, serverX))
-	f.mustHitCooldown(t, 0, neverAccepted(second.Stamp, serverY)) // for all that the arbiter knows it is like X
+	f.mustHitCooldown(t, 0, neverAccepted(second.Stamp, serverY)) // as far as the backend knows, Y is like X
 	third := f.mustReplace(t, 0, rejectedBy(second.Stamp, serverY))
 	f.mustHitCooldown(t, 0, neverAccepted(third.Stamp, serverX))
 	f.wantCalls(t, 3)
@@ -210,7 +211,7 @@ func dueTokenSkipsCooldown(t *testing.T, h Harness) {
 	f.wantCalls(t, 3)
 }
 
-// A cold caller would be given something new, and so is who complains.
+// After a delete, any caller would get a new token, and so does a caller that reports a rejection.
 func deletedTokenSkipsCooldown(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	first := f.mustFill(t, 0, backend.Stamp{})
@@ -222,8 +223,8 @@ func deletedTokenSkipsCooldown(t *testing.T, h Harness) {
 	f.wantCalls(t, 3)
 }
 
-// Two halves of a fleet each had a token under way, and the provider ends both.
-// The second was not acquired because the first was refused.
+// A rejection report joins a refresh that is already running. The resulting token was not acquired
+// because of the rejection, so it starts no cooldown.
 func joinedRefreshStartsNoCooldown(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
@@ -249,8 +250,7 @@ func joinedRefreshStartsNoCooldown(t *testing.T, h Harness) {
 	sleep(pollInterval)
 	close(release)
 	second := <-refreshed
-	// Whoever complained is given what was under way, which costs nothing and
-	// begins no pause.
+	// The report gets the result of the refresh, at no extra cost.
 	if e := <-replaced; e.Stamp != second.Stamp {
 		t.Fatalf("the complaint got %v, the refresh %v", e.Stamp, second.Stamp)
 	}
@@ -275,8 +275,8 @@ func failedAttemptStartsNoCooldown(t *testing.T, h Harness) {
 	f.wantCalls(t, 3)
 }
 
-// A complaint that comes too soon and a caller with nothing, or with an ageing
-// token, are under way at once: only the first is turned down.
+// Rejection reports that hit the cooldown run concurrently with ordinary refreshes. Only the
+// reports may fail.
 func cooldownSparesOtherCallers(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	first := f.mustFill(t, 0, backend.Stamp{})
@@ -329,7 +329,8 @@ func cooldownDoubles(t *testing.T, h Harness) {
 	}
 }
 
-// Rights that differ from study to study cost no more than renewal does.
+// Permissions that differ from study to study cost no more token requests than regular renewal
+// does.
 func ambiguousCooldownGrows(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	replacements := 0
@@ -343,7 +344,7 @@ func ambiguousCooldownGrows(t *testing.T, h Harness) {
 		}
 		sleep(time.Minute)
 	}
-	if replacements > 16 { // 1, 2, 4, ... 64 minutes, then one an hour
+	if replacements > 16 { // after 1, 2, 4, ... 64 minutes, then once an hour
 		t.Errorf("%d replacements in ten hours of a token of one", replacements)
 	}
 }
@@ -367,7 +368,8 @@ func fleetRejectedAtOnce(t *testing.T, h Harness) {
 	f.wantCalls(t, 2)
 }
 
-// changeRecorder is what members have been told of a key.
+// changeRecorder records the newest entry and the highest floor that each member has reported to
+// its watchers.
 type changeRecorder struct {
 	mu    sync.Mutex
 	entry []backend.Entry

@@ -69,7 +69,7 @@ func deleteNotifiesWatchers(t *testing.T, h Harness) {
 	}
 }
 
-// A member that holds nothing ends what others hold.
+// A delete on one member removes the entry from all members.
 func deleteEndsOthers(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	changes := f.recordChanges()

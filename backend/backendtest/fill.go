@@ -12,10 +12,10 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// callers is how many requests of one node wait for the same token.
+// callers is the number of concurrent callers on one node that wait for the same token.
 const callers = 200
 
-// latency is what the provider takes where a case is about waiting.
+// latency is the provider's response time in the cases that are about waiting.
 const latency = 100 * time.Millisecond
 
 var fillCases = []testCase{
@@ -37,7 +37,7 @@ var fillCases = []testCase{
 	{name: "Fill_AnswerThatComesLateIsAToken", long: true, run: lateResponseIsUsed},
 }
 
-// fillConcurrently calls Fill n times at once on every member and returns what each got.
+// fillConcurrently calls Fill n times at once on every member, and returns each call's result.
 func (f testFleet) fillConcurrently(t *testing.T, n int, stale backend.Stamp) ([]backend.Entry, []error) {
 	t.Helper()
 	entries, errs := make([]backend.Entry, n*len(f.members)), make([]error, n*len(f.members))
@@ -51,7 +51,8 @@ func (f testFleet) fillConcurrently(t *testing.T, n int, stale backend.Stamp) ([
 	return entries, errs
 }
 
-// mustFillConcurrently is rush where everybody must get the same acquisition.
+// mustFillConcurrently is like fillConcurrently, but requires every caller to get the same entry,
+// and returns it.
 func (f testFleet) mustFillConcurrently(t *testing.T, n int, stale backend.Stamp) backend.Entry {
 	t.Helper()
 	entries, errs := f.fillConcurrently(t, n, stale)
@@ -116,9 +117,8 @@ func lateCallerAdopts(t *testing.T, h Harness) {
 	f.wantCalls(t, 2)
 }
 
-// 1. A caller that holds nothing starts a flight.
-// 2. It ends with an acquisition that a second caller already holds as stale.
-// 3. The second caller, who had joined, needs another acquisition.
+// A caller without a token starts a flight. A second caller joins it, but already regards the
+// flight's result as stale, so it needs another acquisition.
 func joinedFlightIsNotEnough(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
@@ -127,7 +127,7 @@ func joinedFlightIsNotEnough(t *testing.T, h Harness) {
 		if call > 1 {
 			return e, nil
 		}
-		entered <- backend.Stamp{Gen: 1, ID: e.ID} // the first in a fresh store
+		entered <- backend.Stamp{Gen: 1, ID: e.ID} // the first generation of an empty store
 		select {
 		case <-release:
 		case <-ctx.Done():

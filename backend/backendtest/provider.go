@@ -10,16 +10,16 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// lifetime is what an acquisition lives unless a script says otherwise.
+// lifetime is the lifetime of a token, unless a script changes it.
 const lifetime = time.Hour
 
-// scriptedProvider is a scripted identity provider. It counts what it is asked, over
-// all keys and members.
+// scriptedProvider is an identity provider whose responses a test case controls. It counts the
+// requests of all members, for all keys.
 type scriptedProvider struct {
 	mu      sync.Mutex
 	calls   int
 	running map[string]int
-	peak    int // calls of one key at the same time
+	peak    int // highest number of concurrent requests for one key
 	respond func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error)
 }
 
@@ -27,10 +27,10 @@ func newProvider() *scriptedProvider {
 	return &scriptedProvider{running: make(map[string]int), respond: grantAtOnce}
 }
 
-// grantAtOnce answers at once.
+// grantAtOnce is the default script. It grants a new token without delay.
 func grantAtOnce(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) { return e, nil }
 
-// grantAfterLatency answers after latency, or fails with the flight's context.
+// grantAfterLatency returns a script that grants a token after latency, or fails if ctx ends first.
 func grantAfterLatency() func(context.Context, int, backend.Entry) (backend.Entry, error) {
 	return func(ctx context.Context, _ int, e backend.Entry) (backend.Entry, error) {
 		select {
@@ -42,14 +42,14 @@ func grantAfterLatency() func(context.Context, int, backend.Entry) (backend.Entr
 	}
 }
 
-// refuseWith answers no.
+// refuseWith returns a script that refuses every request.
 func refuseWith(refusal backend.Refusal) func(context.Context, int, backend.Entry) (backend.Entry, error) {
 	return func(context.Context, int, backend.Entry) (backend.Entry, error) {
 		return backend.Entry{}, &refusal
 	}
 }
 
-// repeatToken answers with the bytes of an acquisition.
+// repeatToken returns a script that grants the token of previous again.
 func repeatToken(previous backend.Entry) func(context.Context, int, backend.Entry) (backend.Entry, error) {
 	return func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
 		e.ID = previous.ID
@@ -57,7 +57,8 @@ func repeatToken(previous backend.Entry) func(context.Context, int, backend.Entr
 	}
 }
 
-// setScript replaces the provider's behaviour.
+// setScript replaces the provider's behaviour. The script receives the number of the request and a
+// new entry, which it may modify and return.
 func (p *scriptedProvider) setScript(respond func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -111,8 +112,8 @@ func (p *scriptedProvider) peakConcurrency() int {
 	return p.peak
 }
 
-// sealedValue stands for a sealed value: every byte occurs, so that a backend that
-// interprets, trims or re-encodes values is found out.
+// sealedValue returns a stand-in for the nth sealed value. It contains every byte value, to expose
+// a backend that interprets, trims or re-encodes values.
 func sealedValue(n int) []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "acquisition %d ", n)

@@ -152,7 +152,8 @@ func refusalQuietsTheFleet(t *testing.T, h Harness) {
 	f.wantCalls(t, 1)
 }
 
-// slowConnection is a way to the provider that is not open before some time has passed.
+// slowConnection returns a script for a provider whose connection attempt stays pending until open
+// is closed.
 func slowConnection(open <-chan struct{}) func(context.Context, int, backend.Entry) (backend.Entry, error) {
 	probe := func(ctx context.Context) error {
 		select {
@@ -185,7 +186,8 @@ func slowConnectionIsAwaited(t *testing.T, h Harness) {
 	}
 }
 
-// otherNodeReachesProvider: whoever is asked first has none, and nobody waits for that.
+// otherNodeReachesProvider lets the first node's connection attempt hang forever. No caller may
+// wait for it.
 func otherNodeReachesProvider(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	never := slowConnection(make(chan struct{}))
@@ -201,17 +203,17 @@ func otherNodeReachesProvider(t *testing.T, h Harness) {
 	f.wantCalls(t, 2)
 }
 
-// providerDown is the refusal of a provider that nobody gets an answer from.
+// providerDown is the refusal for a provider that responds to no node.
 var providerDown = backend.Refusal{Code: "AUTH-003", Reach: backend.ProviderDown, RetryAfter: time.Minute}
 
-// fillAsOperator is a Fill that an operator has asked for.
+// fillAsOperator calls Fill on behalf of an operator.
 func (f testFleet) fillAsOperator(t *testing.T, member int) error {
 	t.Helper()
 	_, err := f.members[member].Fill(t.Context(), key, backend.Want{Insists: true}, f.idp.fillOf(key))
 	return err
 }
 
-// wantAllRefused fails the test unless all members are refused.
+// wantAllRefused fails the test unless a Fill is refused on every member.
 func (f testFleet) wantAllRefused(t *testing.T) {
 	t.Helper()
 	for i := range f.members {
@@ -223,12 +225,12 @@ func operatorOverridesProviderDown(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	f.idp.setScript(refuseWith(providerDown))
 	f.wantAllRefused(t)
-	f.idp.setScript(grantAfterLatency()) // so that its token has an age
+	f.idp.setScript(grantAfterLatency()) // so that the token has a known age
 	f.wantAllRefused(t)
 	if err := f.fillAsOperator(t, len(f.members)-1); err != nil {
 		t.Fatalf("an operator is refused: %v", err)
 	}
-	for i, m := range f.members { // each gets the token, which ends its pause: it can have the next
+	for i, m := range f.members { // the token ends each member's backoff, so each can get the next one
 		var e backend.Entry
 		eventually(t, func() (err error) {
 			e, err = m.Fill(t.Context(), key, backend.Want{}, f.idp.fillOf(key))
@@ -271,7 +273,7 @@ func clearEndsProviderDown(t *testing.T, h Harness) {
 	f.wantCalls(t, 2)
 }
 
-// knownClientIsRefused has a provider of which some instances do not know the client yet.
+// knownClientIsRefused uses a provider of which some instances do not know the client yet.
 func knownClientIsRefused(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	last := f.mustFill(t, 0, backend.Stamp{})
@@ -303,7 +305,7 @@ func knownClientIsRefused(t *testing.T, h Harness) {
 			t.Fatal("one instance of the provider speaks for all")
 		}
 		f.wantCalls(t, calls)
-		sleep(3*backend.MinBackoff + time.Second) // of the node that was refused
+		sleep(3*backend.MinBackoff + time.Second) // outlasts the backoff of the node that was refused
 	}
 	refuseEvery(true)
 	if eventually(t, fillOnNextMember); !binds {

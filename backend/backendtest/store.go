@@ -27,7 +27,7 @@ var storeCases = []testCase{
 	{name: "Clear_ReachesOtherMembers", shared: true, run: clearReachesOthers},
 }
 
-// mustGet fails the test unless a member holds an entry, and returns it.
+// mustGet returns a member's entry for key, and fails the test if there is none.
 func mustGet(t testing.TB, b backend.Backend, key string) backend.Entry {
 	t.Helper()
 	e, err := b.Get(t.Context(), key)
@@ -169,8 +169,8 @@ func deleteEnds(t *testing.T, h Harness) {
 	f.wantCalls(t, 2)
 }
 
-// Whoever sees an entry first may delete it before the flight that brought it has
-// ended. Who fills then must not be given it by that flight.
+// A caller may see and delete an entry before the flight that acquired it has ended. A later Fill
+// must not get the deleted entry from that flight.
 func deleteEndsAFlight(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
@@ -191,7 +191,7 @@ func deleteEndsAFlight(t *testing.T, h Harness) {
 	}
 }
 
-// awaitEntry returns an entry as soon as a member holds one.
+// awaitEntry spins until b holds an entry, and returns it.
 func awaitEntry(t testing.TB, b backend.Backend) backend.Entry {
 	t.Helper()
 	for i := 1; ; i++ {
@@ -202,7 +202,7 @@ func awaitEntry(t testing.TB, b backend.Backend) backend.Entry {
 		case !errors.Is(err, backend.ErrMiss):
 			t.Fatal(err)
 		case i%50 == 0:
-			time.Sleep(10 * time.Millisecond) // a bubble's time passes only so
+			time.Sleep(10 * time.Millisecond) // virtual time advances only while all goroutines are blocked
 		}
 		runtime.Gosched()
 	}
@@ -239,8 +239,8 @@ func setIsSeenByOthers(t *testing.T, h Harness) {
 func clearReachesOthers(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	first := f.mustFill(t, 0, backend.Stamp{})
-	// By Get, since a Fill that is served by a copy on its way leaves a question at
-	// another member, which may fill again where it arrives after Clear.
+	// Use Get instead of Fill. If a replicated copy satisfies a Fill, its request to another member
+	// may still be in transit, and could start a new acquisition after Clear.
 	for i := range f.members {
 		mustGet(t, f.members[i], key)
 	}
@@ -253,7 +253,7 @@ func clearReachesOthers(t *testing.T, h Harness) {
 	}
 }
 
-// doesNotServe returns an error while a member serves an id.
+// doesNotServe returns an error if b serves the token with the given ID.
 func doesNotServe(t testing.TB, b backend.Backend, id backend.ID) error {
 	switch e, err := b.Get(t.Context(), key); {
 	case err == nil && e.ID == id:

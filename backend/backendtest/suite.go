@@ -1,10 +1,24 @@
-// Package backendtest is the contract of backend.Backend as a test suite. All
-// backends pass the same one, so package tokens need not know which it has.
+// Package backendtest is a conformance test suite for implementations of [backend.Backend]. Every
+// backend passes the same suite, so package tokens works with any of them.
 //
-// The suite plays the nodes of a fleet around one scripted identity provider
-// and asserts on what that provider counted, never on a node's word. It depends
-// on no exact times: what must happen eventually is polled for, and the cases
-// that take minutes run only where the harness offers virtual time.
+// To test a backend, call [Run] with a function that creates its members:
+//
+//	func TestConformance(t *testing.T) {
+//		backendtest.Run(t, backendtest.Harness{
+//			Fleet: func(t testing.TB, n int, _ func(int) backend.Resolver) []backend.Backend {
+//				m := backend.NewMemory(nil)
+//				t.Cleanup(func() { _ = m.Close(context.Background()) })
+//				return []backend.Backend{m}
+//			},
+//		})
+//	}
+//
+// The suite runs the members against one scripted identity provider, and asserts on the requests
+// that this provider counted rather than on the members' own reports. It does not depend on exact
+// timing: it polls for eventual results, and runs the cases that take minutes only if the harness
+// offers virtual time.
+//
+// Package [orthanc-oauth/backend] defines the terms that the cases use.
 package backendtest
 
 import (
@@ -16,25 +30,24 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// Harness is what the suite needs to know of a backend.
+// Harness describes the backend under test.
 type Harness struct {
-	// Fleet returns n members that share one fresh store. A backend whose fill
-	// may run on another node installs resolve(i) as the Resolver of member i;
-	// others ignore it. Fleet registers with t.Cleanup whatever must be closed;
-	// closing a member twice is part of the contract.
+	// Fleet returns n members that share one new, empty store. If the backend can run a fill (fetch
+	// callback) on another node, Fleet must install resolve(i) as the Resolver of member i. Other
+	// backends ignore resolve. Fleet registers all cleanup with t.Cleanup. The suite may close a
+	// member first, so closing it twice must work.
 	Fleet func(t testing.TB, n int, resolve func(member int) backend.Resolver) []backend.Backend
 
-	// Shared says that members see each other's entries. A backend of one
-	// process is asked for fleets of one only.
+	// Shared means that the members see each other's entries. If it is false, the suite only asks
+	// for fleets of one member.
 	Shared bool
 
-	// Bubble runs every case inside a testing/synctest bubble, on virtual time.
-	// Backends that talk to a real server cannot, and are spared the cases that
-	// take longer than a few seconds.
+	// Bubble runs every case in a testing/synctest bubble, on virtual time. A backend that talks to
+	// a real server cannot use it, and skips the cases that take more than a few seconds.
 	Bubble bool
 }
 
-// A testCase is one promise of the contract.
+// testCase checks one guarantee of the Backend interface.
 type testCase struct {
 	name   string
 	shared bool // needs members that see each other
@@ -62,13 +75,13 @@ func (h Harness) runCase(t *testing.T, c testCase) {
 	synctest.Test(t, func(t *testing.T) { c.run(t, h) })
 }
 
-// A fleet is some members and the one provider they all ask.
+// testFleet is a set of members and the provider that they share.
 type testFleet struct {
 	members []backend.Backend
 	idp     *scriptedProvider
 }
 
-// newFleet returns n members, or one where the backend is not shared.
+// newFleet returns a fleet of n members, or of one if the backend is not shared.
 func (h Harness) newFleet(t testing.TB, n int) testFleet {
 	t.Helper()
 	if !h.Shared {
@@ -81,14 +94,14 @@ func (h Harness) newFleet(t testing.TB, n int) testFleet {
 	return testFleet{members: h.Fleet(t, n, resolve), idp: idp}
 }
 
-// newMember returns the member of a fleet of one.
+// newMember returns the only member of a new fleet.
 func (h Harness) newMember(t testing.TB) backend.Backend {
 	t.Helper()
 	return h.newFleet(t, 1).members[0]
 }
 
-// Keys returns all keys that the suite uses, and some more, for backends that are
-// configured for theirs.
+// Keys returns a superset of the keys that the suite uses, for backends that must be configured
+// with their keys.
 func Keys() (keys []string) {
 	for n := range 100 {
 		keys = append(keys, keyOf(n))
@@ -96,13 +109,14 @@ func Keys() (keys []string) {
 	return keys
 }
 
-// keyOf returns a key as the contract wants it: 64 lower-case hex digits. Keys are
-// digests, so a backend may tell them apart by how they begin.
+// keyOf returns the nth test key, as 64 lower-case hex digits. Real keys are hashes, so a backend
+// may distinguish them by their prefix, and the test keys differ there too.
 func keyOf(n int) string { return fmt.Sprintf("%016x%048x", 0x5eed0000+n, 0) }
 
 var key = keyOf(0)
 
-// mustFill calls Fill with the provider and fails the test on an error.
+// mustFill calls Fill on a member, and fails the test unless it returns a live entry newer than
+// stale.
 func (f testFleet) mustFill(t testing.TB, member int, stale backend.Stamp) backend.Entry {
 	t.Helper()
 	e, err := f.members[member].Fill(t.Context(), key, backend.Want{Stale: stale}, f.idp.fillOf(key))
@@ -118,7 +132,8 @@ func (f testFleet) mustFill(t testing.TB, member int, stale backend.Stamp) backe
 	return e
 }
 
-// wantCalls fails the test unless the provider was asked want times.
+// wantCalls fails the test unless the provider has received want requests, and never two at once
+// for the same key.
 func (f testFleet) wantCalls(t testing.TB, want int) {
 	t.Helper()
 	if got := f.idp.callCount(); got != want {
@@ -130,7 +145,7 @@ func (f testFleet) wantCalls(t testing.TB, want int) {
 }
 
 const (
-	eventuallyTimeout = 10 * time.Second // real waits end long before
+	eventuallyTimeout = 10 * time.Second // far longer than any successful wait
 	pollInterval      = 20 * time.Millisecond
 )
 
@@ -150,5 +165,5 @@ func eventually(t testing.TB, check func() error) {
 	}
 }
 
-// sleep waits for d, virtual inside a bubble.
+// sleep waits for d, which is virtual time inside a bubble.
 func sleep(d time.Duration) { <-time.After(d) }

@@ -17,8 +17,8 @@ func TestBackendContract(t *testing.T) {
 	backendtest.Run(t, backendtest.Harness{Fleet: contractFleet, Shared: true, Bubble: true})
 }
 
-// contractFleet returns n joined members that are configured for the suite's
-// keys: more than metadata can list, so every member counts as configured.
+// contractFleet returns n joined members that are configured for the suite's keys. There are more
+// keys than the member metadata can list, so every member counts as having every key.
 func contractFleet(t testing.TB, n int, resolve func(int) backend.Resolver) []backend.Backend {
 	t.Helper()
 	keys, net, log := backendtest.Keys(), memnet.New(1), slog.New(slog.DiscardHandler)
@@ -38,7 +38,7 @@ func contractFleet(t testing.TB, n int, resolve func(int) backend.Resolver) []ba
 		t.Cleanup(func() { closeMember(m) })
 		members[i] = m
 	}
-	t.Cleanup(func() { // before they leave, and hand their tokens over to each other
+	t.Cleanup(func() { // runs first, so that the members do not hand their tokens over to each other
 		for _, h := range hosts {
 			h.Kill()
 		}
@@ -47,7 +47,7 @@ func contractFleet(t testing.TB, n int, resolve func(int) backend.Resolver) []ba
 	return members
 }
 
-// resolverCredentials is a process that fills as the suite says.
+// resolverCredentials is fakeCredentials with the suite's Resolver.
 type resolverCredentials struct {
 	fakeCredentials
 	resolve backend.Resolver

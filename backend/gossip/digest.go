@@ -9,18 +9,18 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// A digest is what a node tells everybody about what it holds: the version, the
-// node's id, then records of fixed length. Integers are big-endian.
+// A digest is an anti-entropy summary of a node's state. It consists of the version, the node's ID,
+// and fixed-length records. Sizes below are in bytes, and integers are big-endian.
 //
 //	version 1 | id length 1 | id
 //	'E' key prefix 8 | generation 8 | id 16 | remaining ms 4     an entry
 //	'F' key prefix 8 | generation 8 | remaining ms 4             a floor
 //	'B' key prefix 8 | remaining ms 4 | code 8, zero padded      a backoff
-//	'C' key prefix 8 | generation 8 | id 16 | server 8 | MAC 8   a complaint under way
+//	'C' key prefix 8 | generation 8 | id 16 | server 8 | MAC 8   a rejected token is being replaced
 //
-// It carries no token and has no authority: whoever hears of something asks for it
-// by request, and judges what arrives. Nobody asks about a complaint, so that proves
-// itself: its MAC is over what lies between the prefix and it.
+// A digest carries no token and is not trusted: the receiver fetches anything new with a request,
+// and validates the response. A rejection record is the exception, because it takes effect without
+// a request. It has its own MAC, over the fields between the key prefix and the MAC.
 const (
 	recEntry     = 'E'
 	recFloor     = 'F'
@@ -28,12 +28,13 @@ const (
 	recRejection = 'C'
 	codeLen      = 8
 	proofLen     = 8
-	// maxDigestSize bounds what push/pull carries (protocol.md, Digests).
+	// maxDigestSize limits the digest in memberlist's push/pull state exchange (protocol.md,
+	// Digests).
 	maxDigestSize = 64 << 10
 )
 
-// keyPrefix is the first 8 bytes of a key. Eight bytes name one of the few keys a
-// fleet has without telling a reader the key.
+// keyPrefix is the first 8 bytes of a key. That is enough to identify one of a fleet's few keys,
+// without revealing the key to a reader.
 type keyPrefix [8]byte
 
 func prefixOf(key string) (p keyPrefix, ok bool) {
@@ -44,16 +45,19 @@ func prefixOf(key string) (p keyPrefix, ok bool) {
 	return p, err == nil
 }
 
+// digestRecord is one record of a digest. The comments say which kinds use a field.
 type digestRecord struct {
 	kind      byte
 	prefix    keyPrefix
 	stamp     backend.Stamp  // 'E', 'C'; 'F' uses its Gen
 	server    backend.Server // 'C'
-	remaining time.Duration
+	remaining time.Duration  // 'E', 'F', 'B'
 	code      string         // 'B'
 	proof     [proofLen]byte // 'C'
 }
 
+// beginDigest returns the start of a digest from the node with the given ID. Append records to it
+// with appendTo.
 func beginDigest(id string) []byte {
 	return append([]byte{Version, byte(len(id))}, id...)
 }
@@ -83,8 +87,8 @@ func (r digestRecord) appendTo(b []byte) []byte {
 	return b
 }
 
-// parseDigest returns the sender's id and the records. Records of a kind that
-// this version does not know end the message: their length is not known.
+// parseDigest returns the sender's ID and the records of a digest. It stops without an error at a
+// record of an unknown kind, because the length of that record is unknown too.
 func parseDigest(b []byte) (from string, out []digestRecord, err error) {
 	if len(b) < 2 || len(b) > maxDigestSize || len(b) < 2+int(b[1]) {
 		return "", nil, fmt.Errorf("%w: digest of %d bytes", errMalformed, len(b))
@@ -100,6 +104,7 @@ func parseDigest(b []byte) (from string, out []digestRecord, err error) {
 	return from, out, nil
 }
 
+// recordLen is the encoded size of each kind of record.
 var recordLen = map[byte]int{
 	recEntry:     1 + 8 + 8 + 16 + 4,
 	recFloor:     1 + 8 + 8 + 4,
@@ -107,6 +112,8 @@ var recordLen = map[byte]int{
 	recBackoff:   1 + 8 + 4 + codeLen,
 }
 
+// parseRecord parses the first record in b. If its kind is unknown, it returns the zero record and
+// no error.
 func parseRecord(b []byte) (r digestRecord, rest []byte, err error) {
 	n, known := recordLen[b[0]]
 	if !known {

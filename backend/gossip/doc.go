@@ -1,20 +1,45 @@
-// Package gossip is the backend that needs no server: the nodes of a cluster
-// hold the tokens themselves and let the first reachable node of a key's order
-// acquire for all.
+// Package gossip shares OAuth2 tokens between processes peer to peer, without a
+// server. The processes find each other over the network, and only one of them
+// requests each token from the identity provider.
 //
-// A node that needs a newer entry asks the first nodes of the key's order to lead. A
-// leader asks all others what they hold before it goes to the provider, waits for whoever
-// is at it already, and offers the result to all. Digests travel by gossip, entries only by
-// request. Package backend's Store decides which of two entries wins; docs/protocol.md tells
-// the whole story.
+// Create a [Member] and hand it to package tokens:
 //
-// Each verb has a file:
+//	secrets, err := cluster.ReadSecrets("gossip.key")
+//	if err != nil {
+//		return err
+//	}
+//	member, err := gossip.NewMember(cluster.Config{
+//		BindPort: 7946,
+//		Peers:    []string{"pacs-1", "pacs-2"},
+//		Secrets:  secrets,
+//	})
+//	if err != nil {
+//		return err
+//	}
+//	manager, err := tokens.Open(tokens.Config{Backend: member}, servers...)
 //
-//	ask.go       get what this node wants
-//	lead.go      acquire for all
-//	copies.go    look for what others hold, and offer them ours
-//	client.go    ask one peer, and judge what it sends
-//	serve.go     answer one
-//	announce.go  tell everybody what is held here
-//	listen.go    hear what others announce
+// # How it works
+//
+// Consistent hashing gives each key a preference list of nodes, called its
+// order. A node that needs a token asks the first reachable node of the order
+// to lead. The leader first queries ("peeks at") all other nodes, in case one
+// of them holds a token or is already requesting one. Otherwise it requests a
+// token from the provider and offers it to every node.
+//
+// Gossip carries only digests, which are anti-entropy summaries of each node's
+// state. Tokens travel only in authenticated requests between two nodes.
+// [backend.Store] decides which of two entries wins.
+//
+// Package [orthanc-oauth/backend] defines the terms, and docs/protocol.md
+// specifies the protocol.
+//
+// # Files
+//
+//	find_leader.go     the requesting side: find a node to lead
+//	lead.go            the leading side: yield to competing leaders, then acquire
+//	replication.go     peek at peers, and push entries to them
+//	client.go          send one request to a peer and merge the response
+//	handler.go         serve the requests of peers
+//	digest_send.go     broadcast this node's state
+//	digest_receive.go  pull the state that other nodes broadcast
 package gossip

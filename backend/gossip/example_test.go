@@ -21,13 +21,13 @@ import (
 var (
 	keyFile           string // written by orthanc-oauth keygen
 	address           = "127.0.0.1"
-	port              int // 7946 as a rule
+	port              int // usually 7946
 	peers             = []string{"127.0.0.1"}
 	endpoint, archive string
 )
 
-// A program takes part in a fleet: its client sends each request with a token that
-// the whole fleet has asked for once.
+// A program joins a fleet. Its HTTP client adds a token to each request, and the whole fleet
+// requests that token only once.
 func Example() {
 	stop, err := prepare()
 	defer stop()
@@ -69,8 +69,8 @@ func search(ctx context.Context, out io.Writer) error {
 	return err
 }
 
-// prepare makes what the program finds: a key file, a provider, and an archive that says
-// what it gets.
+// prepare sets up the example's environment: a key file, a provider, and an archive that echoes the
+// Authorization header.
 func prepare() (stop func(), err error) {
 	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)

@@ -25,17 +25,17 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// fakeProvider is what the fleet's fills ask: it holds the truth about how often it
-// was asked.
+// fakeProvider is the identity provider behind the fleet's fills. Tests assert on its count of
+// token requests.
 type fakeProvider struct {
 	mu          sync.Mutex
 	calls       int
 	inFlight    int
-	maxInFlight int // calls under way at once
+	maxInFlight int // highest number of concurrent token requests
 	latency     time.Duration
 	lifetime    time.Duration
 	refuse      func(node int) error
-	fixedID     backend.ID // of the bytes that it grants, new ones each time when zero
+	fixedID     backend.ID // ID of every granted token; if zero, each token gets a new one
 }
 
 func newFakeProvider() *fakeProvider {
@@ -88,8 +88,8 @@ type testNode struct {
 	dead    bool
 }
 
-// ServeHTTP passes a peer's request to the node, through whatever a test put
-// before it.
+// ServeHTTP passes a peer's request to the node, through any handlers that the test has wrapped
+// around it.
 func (n *testNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	(*n.handler.Load()).ServeHTTP(w, r)
 }
@@ -99,7 +99,7 @@ func (n *testNode) wrapHandler(wrap func(http.Handler) http.Handler) {
 	n.handler.Store(&h)
 }
 
-// beforeOp does something before the node answers requests of one operation.
+// beforeOp makes the node call act before it handles each request for op.
 func (n *testNode) beforeOp(op string, act func()) {
 	n.wrapHandler(func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -123,15 +123,16 @@ func (n *testNode) fillWant(ctx context.Context, want backend.Want) (backend.Ent
 	return n.gossip.Fill(ctx, testKey, want, n.fill)
 }
 
-// The servers that complain.
+// Two archives that reject tokens.
 var serverX, serverY = backend.Server{'x'}, backend.Server{'y'}
 
-// rejectedBy is the question of a caller whose token a server refused that had
-// taken it.
+// rejectedBy returns the Want of a caller whose token was rejected by an archive that accepted it
+// before.
 func rejectedBy(stale backend.Stamp, server backend.Server) backend.Want {
 	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server, Accepted: true}}
 }
 
+// testFleet is a set of nodes on an in-memory network, with one provider.
 type testFleet struct {
 	t     *testing.T
 	net   *memnet.Net
@@ -140,8 +141,8 @@ type testFleet struct {
 	peers []string
 }
 
-// testMAC is that of tests whose fills need no credential: all nodes of a fleet share
-// one for each key.
+// testMAC computes MACs from the key itself, so that all nodes of a test share a credential for
+// each key.
 func testMAC(key string, fields ...string) []byte {
 	if !backend.IsKey(key) {
 		return nil
@@ -153,10 +154,10 @@ func testMAC(key string, fields ...string) []byte {
 	return mac.Sum(nil)
 }
 
-// fakeCredentials is what a test's node serves with.
+// fakeCredentials implements backend.Credentials for a test's node.
 type fakeCredentials struct {
-	fill        backend.FillFunc // none: it does not know the key
-	validateErr error            // what it says of every entry
+	fill        backend.FillFunc // if nil, the node is not configured for any key
+	validateErr error            // returned by Vet for every entry
 }
 
 func (p fakeCredentials) Resolve(string) (backend.FillFunc, bool) { return p.fill, p.fill != nil }
@@ -169,7 +170,7 @@ const testKey = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeef
 
 var testSecret = []byte("0123456789abcdef0123456789abcdef")
 
-// inFleet runs a story in a bubble with n nodes that know each other.
+// inFleet runs scenario in a synctest bubble, with n nodes that have joined each other.
 func inFleet(t *testing.T, n int, scenario func(t *testing.T, f *testFleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -222,7 +223,7 @@ func (f *testFleet) startNode() *testNode {
 	return n
 }
 
-// awaitMembers waits until every living node sees n members.
+// awaitMembers waits until every live node sees n members, and the membership has settled.
 func (f *testFleet) awaitMembers(n int) {
 	f.t.Helper()
 	f.eventually(time.Minute, func() error {
@@ -249,13 +250,13 @@ func (f *testFleet) eventually(within time.Duration, check func() error) {
 	f.t.Fatalf("after %v: %v", within, err)
 }
 
-// killNode ends a node as SIGKILL does: no farewell.
+// killNode stops a node as SIGKILL does, without leaving the cluster.
 func (f *testFleet) killNode(n *testNode) {
 	n.dead = true
 	n.host.Kill()
 }
 
-// closeNodes closes nodes in order, at once, each within what that may take.
+// closeNodes closes the nodes gracefully and concurrently. Each has 3 s to finish.
 func (f *testFleet) closeNodes(nodes ...*testNode) {
 	f.t.Helper()
 	var all sync.WaitGroup
@@ -272,9 +273,9 @@ func (f *testFleet) closeNodes(nodes ...*testNode) {
 	all.Wait()
 }
 
-// stop ends every node once the story is over. Their hosts die first: nodes that leave would
-// hand their tokens over to each other, which costs more than many a story. memberlist's
-// goroutines outlive its shutdown; the bubble's time must go on for them.
+// stop ends all nodes after the scenario. It kills their hosts first, because a graceful hand-over
+// between them costs more time than most scenarios. memberlist's goroutines outlive its shutdown,
+// so virtual time must keep running for them.
 func (f *testFleet) stop() {
 	for _, n := range f.nodes {
 		n.host.Kill()
@@ -288,7 +289,7 @@ func (f *testFleet) stop() {
 	time.Sleep(15 * time.Second)
 }
 
-// nodesInOrder returns the fleet's nodes in the key's order.
+// nodesInOrder returns the fleet's nodes in the order of testKey.
 func (f *testFleet) nodesInOrder() []*testNode {
 	var out []*testNode
 	for _, m := range f.liveNodes()[0].gossip.leaderOrder(testKey) {
@@ -310,8 +311,7 @@ func (f *testFleet) liveNodes() (out []*testNode) {
 	return out
 }
 
-// fillAll lets every living node ask at once, callers times each, and returns what
-// they got.
+// fillAll calls Fill concurrently on every live node, callers times each, and returns the results.
 func (f *testFleet) fillAll(callers int, stale backend.Stamp) (entries []backend.Entry, errs []error) {
 	return f.fillAllWant(callers, backend.Want{Stale: stale})
 }
@@ -337,7 +337,7 @@ func (f *testFleet) fillAllWant(callers int, want backend.Want) (entries []backe
 	return entries, errs
 }
 
-// mustFillAll returns the one acquisition that all nodes get.
+// mustFillAll is like fillAll, but requires every caller to get the same entry, and returns it.
 func (f *testFleet) mustFillAll(callers int, stale backend.Stamp) backend.Entry {
 	f.t.Helper()
 	return f.mustFillAllWant(callers, backend.Want{Stale: stale})

@@ -32,13 +32,13 @@ func TestFill_NodesThatStartTogetherAcquireOnce(t *testing.T) {
 		for range 5 {
 			f.startNode()
 		}
-		f.mustFillAll(20, backend.Stamp{}) // nobody waited for the join
+		f.mustFillAll(20, backend.Stamp{}) // without waiting for the join
 		f.wantCalls(1)
 	})
 }
 
-// The keys of a start are derived behind it, and the first callers do not wait for gossip
-// to tell who has which.
+// At start-up, keys are derived in the background, and the first callers arrive before gossip has
+// spread which node has which key.
 func TestFill_NodesThatGetAKeyTogetherAcquireOnce(t *testing.T) {
 	for _, trip := range []time.Duration{0, 200 * time.Millisecond, 500 * time.Millisecond, 700 * time.Millisecond} {
 		t.Run(trip.String(), func(t *testing.T) {
@@ -135,7 +135,8 @@ func TestFill_LeaderPaused_NextTakesOverWithinTwoSeconds(t *testing.T) {
 	})
 }
 
-// A caller may need two flights, the first of them another caller's. Both fit into its time.
+// A caller may need two flights, if it first joins that of another caller. Both must fit into its
+// time budget.
 func TestFill_ANodeThatIsCutOffTriesThreeLeadersOnlyOnce(t *testing.T) {
 	inFleet(t, 8, func(t *testing.T, f *testFleet) {
 		order, held := f.nodesInOrder(), f.mustFillAll(1, backend.Stamp{})
@@ -172,8 +173,8 @@ func TestFill_RefreshIsLedOnceAndTheOthersFindIt(t *testing.T) {
 	})
 }
 
-// Nodes that have started since the last token ended know nothing of its generation. One
-// that still asks for something newer than that token has to take what they acquire.
+// Nodes that started after the last token expired do not know its generation. Their new token must
+// still satisfy a node that asks for something newer than the expired one.
 func TestFill_NewcomersGoOnFromTheGenerationsOfOthers(t *testing.T) {
 	inFleet(t, 3, func(t *testing.T, f *testFleet) {
 		old, ended := f.nodesInOrder()[2], backend.Stamp{Gen: 5, ID: backend.NewID()}
@@ -260,24 +261,25 @@ func TestClose_LeavesWithoutAFurtherAcquisition(t *testing.T) {
 	})
 }
 
-// Two upgrades that overlap replace many at once: the first of the order leave together,
-// and what they hold has to reach those that stay.
+// Two overlapping upgrades replace many nodes at once. The first nodes of the order leave together,
+// and their entry has to reach the remaining nodes.
 func TestClose_HandsOverToTheRemainingNodes(t *testing.T) {
 	inFleet(t, 6, func(t *testing.T, f *testFleet) {
-		f.net.SetLatency(time.Millisecond) // all have begun to leave when the first offer arrives
+		f.net.SetLatency(time.Millisecond) // all have begun to leave when the first push arrives
 		order := f.nodesInOrder()
 		f.checkHandOver(order[:4], order[4:], 1)
 	})
 }
 
-// A node that has just started on a busy machine may miss the first offer.
+// A node that has just started on a busy machine may miss the first push.
 func TestClose_RepeatsAPushThatWasNotFetched(t *testing.T) {
 	inFleet(t, 2, func(_ *testing.T, f *testFleet) { f.checkHandOver(f.nodes[:1], f.nodes[1:], 2) })
 }
 
-// checkHandOver lets nodes leave at once, the first of which alone holds a token, and demands
-// that the others have it then. Nobody gets it before it has been offered so many times:
-// what gossip tells may come too late.
+// checkHandOver gives a token to the first leaving node only, closes all leaving nodes at once, and
+// requires the staying nodes to have the token afterwards. Fetching the token fails until the
+// staying nodes have received the given number of pushes, so the test cannot pass by way of gossip,
+// which may come too late.
 func (f *testFleet) checkHandOver(leaving, staying []*testNode, offers int32) {
 	f.t.Helper()
 	stamp := backend.Stamp{Gen: 1, ID: backend.NewID()}
@@ -300,7 +302,7 @@ func (f *testFleet) checkHandOver(leaving, staying []*testNode, offers int32) {
 	f.wantCalls(0)
 }
 
-// The next leader waits for what the leaving one has begun.
+// The next leader waits for the acquisition that the leaving node has begun.
 func TestClose_RunningAcquisitionIsNotRepeated(t *testing.T) {
 	inFleet(t, 6, func(t *testing.T, f *testFleet) {
 		f.idp.configure(func(p *fakeProvider) { p.latency = time.Second })
@@ -311,7 +313,7 @@ func TestClose_RunningAcquisitionIsNotRepeated(t *testing.T) {
 			done <- err
 		}
 		go get(order[5])
-		time.Sleep(300 * time.Millisecond) // the first of the order is at it
+		time.Sleep(300 * time.Millisecond) // the first node of the order is acquiring by now
 		go func() {
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 			defer cancel()
@@ -328,13 +330,13 @@ func TestClose_RunningAcquisitionIsNotRepeated(t *testing.T) {
 	})
 }
 
-// A signal handler and a defer close a node at once.
+// A signal handler and a deferred call close a node at the same time.
 func TestClose_ConcurrentCallsHandOverARunningAcquisition(t *testing.T) {
 	inFleet(t, 3, func(t *testing.T, f *testFleet) {
 		f.idp.configure(func(p *fakeProvider) { p.latency = time.Second })
 		leader := f.nodesInOrder()[0]
 		go leader.fillNewerThan(t.Context(), backend.Stamp{})
-		time.Sleep(300 * time.Millisecond) // it is at it
+		time.Sleep(300 * time.Millisecond) // the leader is acquiring by now
 		f.closeNodes(leader, leader)
 		f.mustFillAll(1, backend.Stamp{})
 		f.wantCalls(1)
@@ -371,7 +373,7 @@ func TestGossip_ShortLivedTokensAreNotReplicated(t *testing.T) {
 				holders++
 			}
 		}
-		// Those that asked while the flight lasted got it as its callers.
+		// Nodes that called Fill during the flight got the token as its result.
 		if calls := f.idp.callCount(); calls != 1 || holders == 0 {
 			t.Fatalf("%d calls, %d holders", calls, holders)
 		}
@@ -383,8 +385,7 @@ func TestGossip_ShortLivedTokensAreNotReplicated(t *testing.T) {
 	})
 }
 
-// A push that lay in the socket of a stopped process names a remaining time that
-// is over.
+// A push that waited in the socket of a paused process carries an outdated remaining time.
 func TestPush_RemainingTimeInItIsNotBelieved(t *testing.T) {
 	inFleet(t, 4, func(t *testing.T, f *testFleet) {
 		stamp := backend.Stamp{Gen: 1, ID: backend.NewID()}
@@ -410,8 +411,8 @@ func TestFill_BackoffDoesNotOutliveItsRetryAfterInALargeFleet(t *testing.T) {
 	})
 }
 
-// The line that a leader logs of an acquisition is found by the id of the transfer that
-// another node has it for.
+// The leader logs an acquisition under the request ID of the transfer that needed it, even if that
+// transfer runs on another node.
 func TestFill_LeaderReceivesTheRequestID(t *testing.T) {
 	inFleet(t, 3, func(t *testing.T, f *testFleet) {
 		order := f.nodesInOrder()

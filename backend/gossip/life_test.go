@@ -8,8 +8,8 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// A peer's digests arrive until the cluster is left, which is after Close. The
-// race detector watches.
+// Digests keep arriving until the node leaves the cluster, which happens after Close. This test
+// relies on the race detector.
 func TestClose_WhileDigestsArrive(t *testing.T) {
 	p, _ := prefixOf(testKey)
 	newer := digestRecord{kind: recEntry, prefix: p, stamp: backend.Stamp{Gen: 1, ID: backend.NewID()}, remaining: time.Hour}

@@ -10,8 +10,9 @@ import (
 	"orthanc-oauth/cluster"
 )
 
-// Member is a Gossip with a cluster of its own: all that a process needs to take part
-// in a fleet. What is not about tokens it leaves to Cluster.
+// Member is a [Gossip] together with its own cluster, which is all that a process needs to take
+// part in a fleet. Use Cluster for everything that is not about tokens, such as listing the
+// members.
 type Member struct {
 	*Gossip
 	Cluster *cluster.Cluster
@@ -19,8 +20,8 @@ type Member struct {
 
 var _ backend.Backend = (*Member)(nil)
 
-// NewMember binds the port. Nobody sees the member before Serve. Of cfg it fills in
-// what carries tokens: MAC, Handler and Delegate.
+// NewMember creates a member and binds its port. Other nodes do not see it until Serve is called.
+// NewMember overwrites the fields MAC, Handler and Delegate of cfg.
 func NewMember(cfg cluster.Config) (*Member, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -33,14 +34,14 @@ func NewMember(cfg cluster.Config) (*Member, error) {
 	cfg.Handler, cfg.Delegate = g, g
 	c, err := cluster.New(cfg)
 	if err != nil {
-		g.metrics.unregister() // nothing else of it has begun
+		g.metrics.unregister() // g has nothing else to clean up yet
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
 	return &Member{Gossip: g, Cluster: c}, nil
 }
 
-// Serve implements backend.Backend: the first call joins the fleet, for which it does
-// not wait.
+// Serve implements backend.Backend. The first call starts to join the fleet, and does not wait for
+// the join.
 func (m *Member) Serve(keys []string, credentials backend.Credentials) error {
 	if err := m.Gossip.Serve(keys, credentials); err != nil {
 		return err
@@ -56,8 +57,8 @@ func (m *Member) Serve(keys []string, credentials backend.Credentials) error {
 	return nil
 }
 
-// Close implements backend.Backend. Entries are handed over while the cluster is
-// still up.
+// Close implements backend.Backend. It hands the entries over to the peers, and then leaves the
+// cluster.
 func (m *Member) Close(ctx context.Context) error {
 	return errors.Join(m.Gossip.Close(ctx), m.Cluster.Close(ctx))
 }

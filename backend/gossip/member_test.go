@@ -10,7 +10,7 @@ import (
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
-// A program that leaves its fleet and joins one again keeps the registry that it serves.
+// A program that leaves its fleet and joins another keeps using the same metrics registry.
 func TestNewMember_RegistryServesOneMemberAfterAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, reg := memnet.New(1), prometheus.NewRegistry()

@@ -6,8 +6,8 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// metrics count decisions. Labels are operations and answers of the protocol,
-// never a key, a token or an address.
+// metrics holds the package's Prometheus counters. Label values are operations and statuses of the
+// protocol, never a key, a token or an address.
 type metrics struct {
 	acquired     *prometheus.CounterVec
 	peerRequests *prometheus.CounterVec

@@ -5,13 +5,15 @@ import (
 	"sync"
 )
 
-// flightStates tells how the flights that this node leads are doing.
+// flightStates tracks the progress of the flights (singleflight calls) that this node leads, so
+// that competing leaders can query it.
 type flightStates struct {
 	mu    sync.Mutex
 	byKey map[string]*state
 }
 
-// state is one flight's progress; changed is closed whenever it moves on.
+// flightState is the progress of one flight. The channel changed is closed and replaced on every
+// update.
 type state struct {
 	owner   *flightStates
 	key     string
@@ -21,6 +23,8 @@ type state struct {
 
 func newFlightStates() *flightStates { return &flightStates{byKey: make(map[string]*state)} }
 
+// begin registers a flight for key, with the status "peeking". The caller must call end on the
+// result.
 func (p *flightStates) begin(key string) *state {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -37,6 +41,7 @@ func (state *state) setStatus(status peerStatus) {
 	state.changed = make(chan struct{})
 }
 
+// end unregisters the flight and wakes the goroutines that wait for it.
 func (state *state) end() {
 	state.owner.mu.Lock()
 	defer state.owner.mu.Unlock()
@@ -44,8 +49,8 @@ func (state *state) end() {
 	close(state.changed)
 }
 
-// statusOf returns the phase of the key's flight, "" when there is none, and what is closed when it
-// moves on.
+// statusOf returns the status of the key's flight, and a channel that is closed on its next update.
+// The status is "" if there is no flight.
 func (p *flightStates) statusOf(key string) (peerStatus, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,8 +60,8 @@ func (p *flightStates) statusOf(key string) (peerStatus, <-chan struct{}) {
 	return "", nil
 }
 
-// awaitDecision returns the phase once it is neither deciding nor acquiring, or as it
-// is when ctx ends.
+// awaitDecision waits until the key's flight has finished peeking or, if it is already acquiring,
+// until that is over. It returns the status at that point, or the current status when ctx ends.
 func (p *flightStates) awaitDecision(ctx context.Context, key string) peerStatus {
 	for {
 		status, changed := p.statusOf(key)
@@ -67,7 +72,7 @@ func (p *flightStates) awaitDecision(ctx context.Context, key string) peerStatus
 		case <-changed:
 			if status == statusPeeking {
 				status, _ = p.statusOf(key)
-				return status // the decision is what was asked for
+				return status // the caller only waits for this decision
 			}
 		case <-ctx.Done():
 			return status
@@ -75,7 +80,7 @@ func (p *flightStates) awaitDecision(ctx context.Context, key string) peerStatus
 	}
 }
 
-// awaitIdle waits until no flight is running.
+// awaitIdle waits until no flight is running, or until ctx ends.
 func (p *flightStates) awaitIdle(ctx context.Context) {
 	for {
 		p.mu.Lock()

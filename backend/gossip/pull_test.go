@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/cluster"
 )
 
-// forgedRecords are records that say more than anybody knows.
+// forgedRecords returns records that claim newer state than any node has.
 func forgedRecords() []digestRecord {
 	p, _ := prefixOf(testKey)
 	return []digestRecord{
@@ -36,7 +36,7 @@ func (n *testNode) countPeeks() *atomic.Int64 {
 	return &peeks
 }
 
-// Whoever has the gossip secret can send any digest in anybody's name, at any rate.
+// A member with the gossip secret can send any digest, in any member's name and at any rate.
 func TestDigest_ForgeriesCostOnePeekPerSenderAndSecond(t *testing.T) {
 	inFleet(t, 3, func(t *testing.T, f *testFleet) {
 		first := f.mustFillAll(1, backend.Stamp{})
@@ -51,7 +51,7 @@ func TestDigest_ForgeriesCostOnePeekPerSenderAndSecond(t *testing.T) {
 		if n := peeks.Load(); n == 0 || n > 11 {
 			t.Errorf("%d looks in 10 s", n)
 		}
-		// A floor that there is comes through all the same.
+		// A genuine floor still gets through.
 		f.nodes[1].gossip.store.Raise(testKey, backend.Floor{Gen: first.Gen, TTL: time.Hour})
 		f.nodes[0].gossip.Gossip(f.nodes[1].gossip.State())
 		time.Sleep(time.Second + time.Millisecond)
@@ -61,7 +61,7 @@ func TestDigest_ForgeriesCostOnePeekPerSenderAndSecond(t *testing.T) {
 	})
 }
 
-// Truths are asked for as fast as they come.
+// The rate limit for forged records does not slow genuine ones down.
 func TestDigest_GenuineRecordsArePulledWithoutDelay(t *testing.T) {
 	inFleet(t, 2, func(t *testing.T, f *testFleet) {
 		for gen := range uint64(50) {
@@ -75,8 +75,8 @@ func TestDigest_GenuineRecordsArePulledWithoutDelay(t *testing.T) {
 	})
 }
 
-// Senders that nobody knows, as many as one likes, are not waited for by as many
-// goroutines, and keep nobody from being heard that is known.
+// Any number of unknown senders must not start the same number of goroutines, nor block the digests
+// of known members.
 func TestDigest_PullsFromUnprovenSendersAreBounded(t *testing.T) {
 	inFleet(t, 2, func(t *testing.T, f *testFleet) {
 		g := f.nodes[0].gossip
@@ -97,12 +97,12 @@ func TestDigest_PullsFromUnprovenSendersAreBounded(t *testing.T) {
 	})
 }
 
-// paddedPeers is a cluster with silent members.
+// paddedPeers adds members that never respond to a cluster.
 type paddedPeers struct {
 	Peers
 	silent      []cluster.Member
-	silentFirst bool             // the others
-	all         []cluster.Member // nobody comes or goes, and a thousand take their time to be copied
+	silentFirst bool             // whether they come before the real members in the order
+	all         []cluster.Member // computed once, because copying a thousand members is slow
 }
 
 func withSilentMembers(p Peers, silent []cluster.Member, silentFirst bool) paddedPeers {
@@ -126,7 +126,7 @@ func (c paddedPeers) Do(req *http.Request, to cluster.Member) (*http.Response, e
 	return c.Peers.Do(req, to)
 }
 
-// Behind those with the credential stand a thousand that were invented.
+// A thousand forged members follow the real ones in the order.
 func TestSilentMembers_InventedOnesCauseNoFailuresOrCalls(t *testing.T) {
 	for _, n := range []int{2, 5} {
 		inFleet(t, n, func(t *testing.T, f *testFleet) {
@@ -153,8 +153,8 @@ func TestSilentMembers_InventedOnesCauseNoFailuresOrCalls(t *testing.T) {
 	}
 }
 
-// Instances that are gone are shown again, with the badges that they had, before all
-// others: silent each.
+// Departed members reappear at the front of the order, with their old credential proofs, and never
+// respond.
 func TestSilentMembers_DepartedOnesCauseNoFailuresOrCalls(t *testing.T) {
 	inFleet(t, 8, func(t *testing.T, f *testFleet) {
 		order := f.nodes[0].gossip.leaderOrder(testKey)
@@ -171,15 +171,15 @@ func TestSilentMembers_DepartedOnesCauseNoFailuresOrCalls(t *testing.T) {
 		}
 		d := f.runMinuteOfLoad(nil)
 		t.Logf("%+v", d)
-		const trips = 100 * time.Millisecond // those between nodes that live
+		const trips = 100 * time.Millisecond // round trips between the live nodes
 		if d.failed > 0 || d.calls > 4+3 || d.slowest > maxLeaderAttempts*(longPollTimeout+minResponseGrace)+maxPeekTimeout+2*f.idp.latency+trips {
 			t.Errorf("%+v", d)
 		}
 	})
 }
 
-// A digest that names a holder adds it to a look; one that is silent, or not known to
-// have the credential, delays nobody.
+// A digest claims that its sender holds a token. If that sender does not respond, or has not proven
+// the credential, callers must not be delayed by it.
 func TestDigest_SilentSenderDoesNotDelayAFill(t *testing.T) {
 	inFleet(t, 2, func(t *testing.T, f *testFleet) {
 		rogue := f.joinRogue(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })

@@ -10,8 +10,8 @@ import (
 	"orthanc-oauth/cluster"
 )
 
-// Each informational answer gave a peer another stage: 30 s for a peek that is
-// bounded by one, and no end at all but the caller's.
+// If every interim response reset the timeout, a peer could stretch a peek of one second for as
+// long as the caller waits.
 func TestStageTimeouts_InterimResponsesDoNotExtendThemForever(t *testing.T) {
 	const stage = time.Second
 	timeUntilCancel := func(t *testing.T, event func(*httptrace.ClientTrace)) time.Duration {
@@ -22,7 +22,7 @@ func TestStageTimeouts_InterimResponsesDoNotExtendThemForever(t *testing.T) {
 		trace.GotConn(httptrace.GotConnInfo{})
 		for ctx.Err() == nil && time.Since(start) < 30*stage {
 			event(trace)
-			time.Sleep(stage / 2) // of the bubble's time
+			time.Sleep(stage / 2) // virtual time
 		}
 		return time.Since(start)
 	}
@@ -47,7 +47,8 @@ func TestStageTimeouts_InterimResponsesDoNotExtendThemForever(t *testing.T) {
 	})
 }
 
-// lateInterimResponses begins with its second call.
+// lateInterimResponses returns an event function that reports a 102 response on every call but the
+// first.
 func lateInterimResponses() func(*httptrace.ClientTrace) {
 	calls := 0
 	return func(c *httptrace.ClientTrace) {

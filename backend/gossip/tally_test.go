@@ -16,7 +16,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// countingProvider is a provider that grants tokens of two minutes and counts them.
+// countingProvider grants tokens of two minutes and counts them.
 type countingProvider struct{ granted atomic.Int64 }
 
 func (c *countingProvider) Fetch(context.Context) (provider.Response, error) {
@@ -26,7 +26,7 @@ func (c *countingProvider) Fetch(context.Context) (provider.Response, error) {
 
 func (*countingProvider) Probe(context.Context) error { return nil }
 
-// managerFleet are instances that ask one provider.
+// managerFleet is a set of token managers that share one provider by gossip.
 type managerFleet struct {
 	t        *testing.T
 	net      *memnet.Net
@@ -36,7 +36,7 @@ type managerFleet struct {
 
 func ipOf(i int) string { return fmt.Sprintf("10.0.0.%d", i+1) }
 
-// start makes instance i, anew if there was one.
+// start creates instance i, replacing an earlier one with that number.
 func (c *managerFleet) start(i int) {
 	c.t.Helper()
 	member, err := gossip.NewMember(cluster.Config{
@@ -71,7 +71,7 @@ func (c *managerFleet) stop(i int) {
 	_ = c.managers[i].Close(ctx)
 }
 
-// useTokens has every instance send a request with a token.
+// useTokens makes every instance use a token for one successful request.
 func (c *managerFleet) useTokens() {
 	c.t.Helper()
 	for _, m := range c.managers {
@@ -84,7 +84,7 @@ func (c *managerFleet) useTokens() {
 	}
 }
 
-// wantCountsAgree demands that every instance knows what the provider was asked for.
+// wantCountsAgree requires every instance to know the total number of token requests.
 func (c *managerFleet) wantCountsAgree(when string) {
 	c.t.Helper()
 	for i, m := range c.managers {
@@ -111,10 +111,10 @@ func inManagerFleet(t *testing.T, n int, scenario func(c *managerFleet)) {
 	})
 }
 
-// Halves that asked for themselves know of both once they have met, whichever of them
-// leads from then on.
+// Each side of a partition requests its own tokens. After it heals, all instances know the sum,
+// whichever of them leads from then on.
 func TestUsage_CountsAreAddedUpAfterAPartitionHeals(t *testing.T) {
-	for round := range 2 { // who leads is chance
+	for round := range 2 { // the leader is random
 		inManagerFleet(t, 4, func(c *managerFleet) {
 			a, b := []string{ipOf(0), ipOf(1)}, []string{ipOf(2), ipOf(3)}
 			c.useTokens()
@@ -133,8 +133,8 @@ func TestUsage_CountsAreAddedUpAfterAPartitionHeals(t *testing.T) {
 	}
 }
 
-// Instances are started anew one by one while no token lives, so that no entry tells
-// them anything.
+// The instances restart one by one while no token is live, so the counters cannot travel inside an
+// entry.
 func TestUsage_CountsSurviveRestartsOfAnIdleFleet(t *testing.T) {
 	inManagerFleet(t, 3, func(c *managerFleet) {
 		for range 3 {

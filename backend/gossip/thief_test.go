@@ -18,15 +18,15 @@ import (
 	"orthanc-oauth/internal/testkit/roguepeer"
 )
 
-// rogueMember is a member that has the gossip secret and not the credential. It knows
-// everything else: keys, stamps, who is there.
+// rogueMember is a member that has the gossip secret but not the key's credential. It knows
+// everything else: the keys, the stamps and the members.
 type rogueMember struct {
 	f       *testFleet
 	cluster *cluster.Cluster
-	forger  *roguepeer.Liar // nil until it is needed
+	forger  *roguepeer.Liar // created on first use
 
 	mu      sync.Mutex
-	handler http.HandlerFunc // to what it is asked
+	handler http.HandlerFunc // handles the requests of other members
 }
 
 // ServeHTTP implements http.Handler.
@@ -39,10 +39,11 @@ func (rogue *rogueMember) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// randomMAC is the MAC of somebody who has no credential.
+// randomMAC is the MAC function of a member without the credential.
 func randomMAC(string, ...string) []byte { return []byte(rand.Text()) }
 
-// joinRogue makes a thief a member that says it has all keys: it stands in the order.
+// joinRogue adds a rogue member to the fleet. It claims to have all keys, which puts it into every
+// key's order.
 func (f *testFleet) joinRogue(handler http.HandlerFunc) *rogueMember {
 	f.t.Helper()
 	rogue := &rogueMember{f: f, handler: handler}
@@ -72,7 +73,7 @@ func (f *testFleet) joinRogue(handler http.HandlerFunc) *rogueMember {
 	return rogue
 }
 
-// newForger gossips from an address of its own.
+// newForger returns a sender of forged memberlist messages, at an address of its own.
 func (f *testFleet) newForger() *roguepeer.Liar {
 	f.t.Helper()
 	at := netip.MustParseAddrPort(addrOf(101) + ":7946")
@@ -94,7 +95,7 @@ func (rogue *rogueMember) leave() {
 	rogue.cluster.Close(ctx)
 }
 
-// sendRequest sends a message of its own making to a node.
+// sendRequest sends n an unsigned request with the given headers.
 func (rogue *rogueMember) sendRequest(n *testNode, op string, header map[string]string) {
 	ctx, cancel := context.WithTimeout(rogue.f.t.Context(), time.Second)
 	defer cancel()
@@ -113,7 +114,7 @@ func (rogue *rogueMember) sendRequest(n *testNode, op string, header map[string]
 	}
 }
 
-// forgeDigests tells everybody a record, in its own name and in that of each node.
+// forgeDigests gossips r to all nodes, in the rogue's own name and in the name of each node.
 func (rogue *rogueMember) forgeDigests(r digestRecord) {
 	r.prefix, _ = prefixOf(testKey)
 	names := []string{rogue.cluster.Self().ID}
@@ -129,14 +130,14 @@ func (rogue *rogueMember) forgeDigests(r digestRecord) {
 	}
 }
 
-// heldStamp returns the stamp that a node holds.
+// heldStamp returns the stamp of the node's entry.
 func (n *testNode) heldStamp() backend.Stamp {
 	e, _ := n.gossip.store.Get(testKey)
 	return e.Stamp
 }
 
-// unsignedResponder answers everything in the thief's own way, and with what any answer may
-// carry.
+// unsignedResponder returns a handler that responds to every request with the given status and
+// headers, without a MAC.
 func unsignedResponder(a peerStatus, header map[string]string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		time.Sleep(100 * time.Millisecond)
@@ -149,7 +150,8 @@ func unsignedResponder(a peerStatus, header map[string]string) http.HandlerFunc 
 
 const farAhead = "1099511627775.ffffffffffffffffffffffffffffffff"
 
-// The attacks, each repeated five times a second.
+// attacks lists the misbehaviours of a rogue member. The function once is called five times a
+// second.
 var attacks = map[string]struct {
 	answer http.HandlerFunc
 	once   func(rogue *rogueMember)
@@ -251,13 +253,14 @@ var attacks = map[string]struct {
 	"unknown": {answer: unsignedResponder(statusUnknown, map[string]string{hFloor: "1000000:86400000", hCode: "AUTH-003", hRetry: "600000"})},
 }
 
-// workloadStats is what the nodes of a fleet saw in a minute.
+// workloadStats summarizes one run of runMinuteOfLoad.
 type workloadStats struct {
 	gets, failed, heldBack, calls int
 	slowest                       time.Duration
 }
 
-// runMinuteOfLoad has every node use a token of 20 s for a minute, as tokens does.
+// runMinuteOfLoad makes every node use and renew tokens of 20 s for a minute, as package tokens
+// would. If attack is not nil, it is called five times a second.
 func (f *testFleet) runMinuteOfLoad(attack func()) (d workloadStats) {
 	f.idp.configure(func(p *fakeProvider) { p.lifetime = 20 * time.Second })
 	var mu sync.Mutex

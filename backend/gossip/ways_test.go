@@ -11,7 +11,8 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// pathFault is what stands between one node and the provider.
+// pathFault is a network fault between one node and the provider. A token request fails with
+// refusal after the given time.
 type pathFault struct {
 	refusal backend.Refusal
 	after   time.Duration
@@ -26,7 +27,8 @@ var pathFaults = map[string]pathFault{
 	"a box answers 502 for good": {backend.Refusal{Code: "AUTH-003", Reach: backend.Unanswered}, 100 * time.Millisecond},
 }
 
-// providerPaths is a provider that some nodes do not reach.
+// providerPaths simulates the network between each node and the provider, with faults for some
+// nodes.
 type providerPaths struct {
 	mu      sync.Mutex
 	f       *testFleet
@@ -91,7 +93,7 @@ func (w *providerPaths) handleTokenRequest(i int) error {
 	return &r
 }
 
-// totalGrants is what the provider has granted to all nodes.
+// totalGrants returns the number of tokens granted to all nodes together.
 func (w *providerPaths) totalGrants() (sum int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -101,7 +103,7 @@ func (w *providerPaths) totalGrants() (sum int) {
 	return sum
 }
 
-// timedFill asks a node for something newer and returns how long that took.
+// timedFill makes n obtain an entry newer than stale, and returns it with the time that this took.
 func (f *testFleet) timedFill(n *testNode, stale backend.Stamp) (backend.Entry, time.Duration) {
 	f.t.Helper()
 	began := time.Now()
@@ -112,7 +114,7 @@ func (f *testFleet) timedFill(n *testNode, stale backend.Stamp) (backend.Entry, 
 	return e, time.Since(began)
 }
 
-// The provider is well, and only the traffic between it and the leader is not.
+// The provider is healthy, and only the path between it and the leader is faulty.
 func TestFill_LeadersLocalFailureIsNotAProviderRefusal(t *testing.T) {
 	for name, d := range pathFaults {
 		t.Run(name, func(t *testing.T) {
@@ -149,7 +151,7 @@ func TestFill_LeadersLocalFailureIsNotAProviderRefusal(t *testing.T) {
 	}
 }
 
-// The provider takes requests and says nothing, whoever asks.
+// The provider accepts connections from every node, but never responds.
 func TestFill_NoResponseForAnyNodeMeansProviderDown(t *testing.T) {
 	inFleet(t, 10, func(t *testing.T, f *testFleet) {
 		w := newProviderPaths(f)
@@ -188,7 +190,7 @@ func TestFill_NoResponseForAnyNodeMeansProviderDown(t *testing.T) {
 	})
 }
 
-// A slow provider is asked once for each life.
+// A slow provider still gets only one request per token.
 func TestFill_SlowProviderIsAskedOnce(t *testing.T) {
 	for _, latency := range []time.Duration{4 * time.Second, 7 * time.Second, 9 * time.Second} {
 		inFleet(t, 3, func(t *testing.T, f *testFleet) {
@@ -205,7 +207,7 @@ func TestFill_SlowProviderIsAskedOnce(t *testing.T) {
 	}
 }
 
-// A way that is lost is looked for behind its callers, more and more seldom.
+// An unreachable provider is probed in the background, at growing intervals.
 func TestReachability_UnreachableProviderGetsProbesAndNoTokenRequests(t *testing.T) {
 	inFleet(t, 1, func(t *testing.T, f *testFleet) {
 		w, alone := newProviderPaths(f), f.nodes[0]
@@ -225,7 +227,7 @@ func TestReachability_UnreachableProviderGetsProbesAndNoTokenRequests(t *testing
 	})
 }
 
-// A node that starts knows nobody yet, and its own way takes its time to fail.
+// A starting node knows no peers yet, and meets them while its own slow token request is failing.
 func TestFill_MembersThatJoinDuringAFlightAreTried(t *testing.T) {
 	inFleet(t, 3, func(t *testing.T, f *testFleet) {
 		at := addrOf(len(f.nodes))
@@ -249,8 +251,8 @@ func TestFill_MembersThatJoinDuringAFlightAreTried(t *testing.T) {
 	})
 }
 
-// Many nodes lead when many ways are broken. If one of them does not come to a decision, the
-// others must not all lose their patience at once.
+// Many nodes lead at once if many cannot reach the provider. If one of them stays undecided, the
+// others must not all stop waiting and acquire at the same time.
 func TestLead_LeadersThatSkipAnUndecidedOneStillWaitForEachOther(t *testing.T) {
 	for _, undecided := range []int{0, 2, 6} {
 		inFleet(t, 7, func(t *testing.T, f *testFleet) {
@@ -276,9 +278,9 @@ func TestLead_LeadersThatSkipAnUndecidedOneStillWaitForEachOther(t *testing.T) {
 	}
 }
 
-// Those whose turn is next have all waited for one another before, in the flights that failed.
+// The nodes that try next have all waited for each other before, in the flights that failed.
 func TestFill_NodesWithSlowConnectionsTryOneAtATime(t *testing.T) {
-	for range 2 { // who leads when is chance
+	for range 2 { // the sequence of leaders is random
 		inFleet(t, 16, func(t *testing.T, f *testFleet) {
 			stale := f.mustFillAll(1, backend.Stamp{}).Stamp
 			w, order := newProviderPaths(f), f.nodesInOrder()

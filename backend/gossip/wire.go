@@ -14,37 +14,37 @@ import (
 	"orthanc-oauth/cluster"
 )
 
-// MinVersion and Version are the protocol versions that this code speaks. Every
-// request names one: the highest that both ends understand.
+// MinVersion and Version are the lowest and the highest protocol version that this package
+// supports. Each request uses the highest version that both nodes support.
 const (
 	MinVersion = 1
 	Version    = 1
 )
 
-// versionFor returns the version to speak with a peer, and false where the two
+// versionFor returns the protocol version to use with a peer. It reports false if the two nodes
 // have none in common.
 func versionFor(m cluster.Member) (int, bool) {
 	v := min(Version, int(m.Meta.ProtocolMax))
 	return v, v >= MinVersion && v >= int(m.Meta.ProtocolMin)
 }
 
-// supportsVersion reports whether this code understands a request's version.
+// supportsVersion reports whether this node supports the version in a request's header.
 func supportsVersion(header string) bool {
 	v, err := strconv.Atoi(header)
 	return err == nil && v >= MinVersion && v <= Version
 }
 
-// The operations a peer can ask for. Each is a POST to the path of its name.
+// The operations between peers. Each is a POST request to this path.
 const (
-	opLead    = "/lead"    // obtain something newer than a stamp
-	opPeek    = "/peek"    // tell what you hold; note my intent, if I have one
-	opWait    = "/wait"    // tell how your own flight is doing
-	opPush    = "/push"    // fetch what is new from me
-	opConfirm = "/confirm" // a server took the replacement it was given
-	opPing    = "/ping"    // are you there
+	opLead    = "/lead"    // obtain an entry that is newer than a given stamp
+	opPeek    = "/peek"    // return the receiver's state of the key
+	opWait    = "/wait"    // return the status of the receiver's own flight
+	opPush    = "/push"    // make the receiver fetch the sender's entry or refusal
+	opConfirm = "/confirm" // reset the cooldown of an archive that accepted its replacement token
+	opPing    = "/ping"    // check that the receiver responds
 )
 
-// The headers that fields travel in; bodies are sealed values as they are.
+// The headers that carry the fields of a message. The body, if any, is a sealed value.
 const (
 	hVersion       = "Oauth-Version"
 	hKey           = "Oauth-Key"
@@ -58,42 +58,42 @@ const (
 	hAge           = "Oauth-Age-Ms"
 	hRejection     = "Oauth-Refused"
 	hFloor         = "Oauth-Floor"
-	hHighest       = "Oauth-Highest" // generation that a node has seen, of dead tokens too
+	hHighest       = "Oauth-Highest" // highest generation seen, including expired and deleted tokens
 	hCooldown      = "Oauth-Pause-Ms"
 	hCode          = "Oauth-Code"
 	hHintCode      = "Oauth-Clue"
 	hReach         = "Oauth-Reach"
-	hSecondOpinion = "Oauth-Second" // a node has asked the provider and had no answer
+	hSecondOpinion = "Oauth-Second" // another node's token request was unanswered
 	hRetry         = "Oauth-Retry-Ms"
 	hNonce         = "Oauth-Nonce"
 	hUsage         = "Oauth-Told"
-	hRequestID     = "Oauth-Request" // the transfer that this is for; see package requestid
+	hRequestID     = "Oauth-Request" // ID of the transfer that needs the token; see package requestid
 	hMAC           = "Oauth-Mac"
 )
 
-// peerStatus is what a peer says to a request. The first three must never be
-// confused: pending means ask again, refused goes to every waiter, leaving and
-// unknown mean the next node.
+// peerStatus is the outcome that a peer reports in its response. For /lead, three cases must never
+// be confused: "pending" means repeat the request, "refused" goes to every waiting caller, and
+// "leaving" and "unknown" mean try the next node.
 type peerStatus string
 
 const (
-	statusToken     peerStatus = "token"
-	statusPending   peerStatus = "pending"
-	statusRefused   peerStatus = "refused"
-	statusLeaving   peerStatus = "leaving"
-	statusUnknown   peerStatus = "unknown"
-	statusNone      peerStatus = "none"
-	statusPeeking   peerStatus = "peeking"
-	statusWaiting   peerStatus = "waiting"
-	statusAcquiring peerStatus = "acquiring"
-	statusCooldown  peerStatus = "paced"
-	statusDone      peerStatus = "done"
+	statusToken     peerStatus = "token"     // the response carries an entry
+	statusPending   peerStatus = "pending"   // the leader is still working
+	statusRefused   peerStatus = "refused"   // the token request failed, or a backoff is running
+	statusLeaving   peerStatus = "leaving"   // the peer is shutting down
+	statusUnknown   peerStatus = "unknown"   // the peer lacks the key, the credential or the protocol version
+	statusNone      peerStatus = "none"      // the peer has no entry, or could not fetch a pushed one
+	statusPeeking   peerStatus = "peeking"   // the peer's flight has not yet decided whether to acquire
+	statusWaiting   peerStatus = "waiting"   // the peer's flight is waiting for another leader
+	statusAcquiring peerStatus = "acquiring" // the peer's flight is requesting a token
+	statusCooldown  peerStatus = "paced"     // the rejection report came too soon after the last replacement
+	statusDone      peerStatus = "done"      // the operation succeeded
 )
 
-// Bounds of what a peer may send (protocol.md, Requests between nodes).
+// Limits on the messages of a peer (protocol.md, Requests between nodes).
 const (
 	maxBody = 96 << 10
-	maxIDs  = 64 // suspects or intents in one message
+	maxIDs  = 64 // member IDs in one list of suspects or intents
 )
 
 var errMalformed = errors.New("malformed message")
@@ -129,7 +129,7 @@ func parseGen(s string) (uint64, error) {
 	return g, nil
 }
 
-// wantHeader is the header of a request that asks for something newer.
+// wantHeader encodes want as the header of a request.
 func wantHeader(want backend.Want) http.Header {
 	h := http.Header{}
 	h.Set(hStale, formatStamp(want.Stale))
@@ -149,12 +149,13 @@ func readWant(h http.Header) (want backend.Want, err error) {
 	return want, err
 }
 
-// A complaint is the server and a letter for each thing that is true of it.
+// A rejection report is encoded as the archive's ID, a colon, and one of these letters for each
+// flag that is set.
 const (
 	flagAccepted  = 'a'
 	flagConfirmed = 'c'
 	flagAmbiguous = 'd'
-	flagDue       = 'r' // for renewal
+	flagDue       = 'r' // due for renewal
 )
 
 func formatRejection(c backend.Rejection) string {
@@ -170,7 +171,8 @@ func formatRejection(c backend.Rejection) string {
 	return string(text)
 }
 
-// parseRejection passes over letters that it does not know.
+// parseRejection parses the result of formatRejection. It ignores unknown letters, which a later
+// build may add.
 func parseRejection(s string) (*backend.Rejection, error) {
 	server, letters, ok := strings.Cut(s, ":")
 	c := &backend.Rejection{}
@@ -198,8 +200,8 @@ func setFloor(h http.Header, f backend.Floor) {
 	}
 }
 
-// readFloor reads the floor of a message, the zero Floor if it carries none. It is
-// not aged on its way: remembered a little longer it does no harm.
+// readFloor returns the floor in a message, or the zero Floor if there is none. The travel time is
+// not subtracted from its TTL, because remembering a floor a little longer does no harm.
 func readFloor(h http.Header) (f backend.Floor, err error) {
 	text := h.Get(hFloor)
 	if text == "" {
@@ -215,8 +217,9 @@ func readFloor(h http.Header) (f backend.Floor, err error) {
 
 func setCooldown(h http.Header, p *backend.CooldownError) { h.Set(hCooldown, formatMillis(p.Left)) }
 
-// readCooldown reads how long a complaint has to wait. The answer may be that to
-// another complaint, which has joined the same flight: to this one it is its own.
+// readCooldown returns the *backend.CooldownError in a response. The leader may have computed it
+// for another rejection report in the same flight, but the result is always attributed to the
+// rejection in want.
 func readCooldown(h http.Header, want backend.Want) error {
 	left, err := parseMillis(h.Get(hCooldown))
 	if err != nil || want.Refused == nil {
@@ -225,11 +228,11 @@ func readCooldown(h http.Header, want backend.Want) error {
 	return &backend.CooldownError{By: *want.Refused, Left: left}
 }
 
-// formatMillis rounds down: a remaining lifetime may only shrink on its way, and
-// an age that is too young is safe.
+// formatMillis formats d in milliseconds. It rounds down, because a remaining lifetime must never
+// grow in transit, and an age that is too low is safe.
 func formatMillis(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
 
-// parseMillis accepts what a duration of at most a day can be.
+// parseMillis parses a duration in milliseconds, of at most a day.
 func parseMillis(s string) (time.Duration, error) {
 	ms, err := strconv.ParseUint(s, 10, 32)
 	if d := time.Duration(ms) * time.Millisecond; err == nil && d <= backend.MaxTTL {
@@ -244,7 +247,7 @@ func setEntry(h http.Header, e backend.Entry) {
 	h.Set(hAge, formatMillis(e.Age))
 }
 
-// readEntry reads the entry of a message, the zero Entry if it carries none.
+// readEntry returns the entry in a message, or the zero Entry if there is none.
 func readEntry(h http.Header, value []byte) (backend.Entry, error) {
 	if h.Get(hStamp) == "" {
 		return backend.Entry{}, nil
@@ -278,8 +281,8 @@ func setRefusal(h http.Header, r *backend.Refusal) {
 	}
 }
 
-// readRefusal reads the refusal of a message, nil if it carries none. The cause
-// stays on the node where it happened.
+// readRefusal returns the refusal in a message, or nil if there is none. Its Err is nil, because
+// the cause never leaves the node where it happened.
 func readRefusal(h http.Header) (*backend.Refusal, error) {
 	code := h.Get(hCode)
 	if code == "" {
@@ -303,7 +306,8 @@ func readRefusal(h http.Header) (*backend.Refusal, error) {
 	return &backend.Refusal{Code: code, Clue: hintCode, Reach: backend.Reach(reach), RetryAfter: min(after, backend.MaxRetryAfter)}, nil
 }
 
-// splitList splits a bounded, comma-separated list; the empty string has none.
+// splitList splits a comma-separated list and returns at most maxIDs elements. The empty string is
+// an empty list.
 func splitList(s string) []string {
 	if s == "" {
 		return nil

@@ -110,7 +110,7 @@ func TestWire_WantComesBackAsSent(t *testing.T) {
 	if out, err := readWant(wantHeader(backend.Want{})); err != nil || !out.Stale.IsZero() || out.Refused != nil {
 		t.Errorf("who has nothing came as %+v, %v", out, err)
 	}
-	later := http.Header{hRejection: {server.String() + ":aZ9"}} // of a later build
+	later := http.Header{hRejection: {server.String() + ":aZ9"}} // as a later build might send it
 	if out, err := readWant(later); err != nil || *out.Refused != (backend.Rejection{Server: server, Accepted: true}) {
 		t.Errorf("letters that are not known: %+v, %v", out.Refused, err)
 	}
@@ -132,7 +132,7 @@ func TestWire_FloorAndCooldownComeBackAsSent(t *testing.T) {
 	if !ok || p.Left != time.Minute || p.By != *want.Refused {
 		t.Errorf("pause: %+v", p)
 	}
-	// Nobody else is told to wait, whatever a peer says.
+	// A caller that reported no rejection never gets a cooldown error, whatever a peer sends.
 	if err := readCooldown(h, backend.Want{}); !errors.Is(err, errMalformed) {
 		t.Errorf("paced without a complaint: %v", err)
 	}
@@ -229,7 +229,7 @@ func TestVersion_HighestInCommon(t *testing.T) {
 		ok        bool
 	}{
 		{1, 1, 1, true},
-		{1, 9, 1, true}, // a newer peer that still speaks ours
+		{1, 9, 1, true}, // a newer peer that still supports version 1
 		{2, 3, 1, false},
 		{0, 0, 0, false},
 	} {

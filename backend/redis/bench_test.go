@@ -16,8 +16,8 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// BenchmarkMiss compares a near-cache miss that Redis answers with a bare GET of
-// the same value, at p50 within one run. Get and Fill are the two ways to it.
+// BenchmarkMiss compares the median time of Get and Fill, for an entry that is read from Redis,
+// with that of a bare GET of the same value in the same run.
 func BenchmarkMiss(b *testing.B) {
 	a, port := redistest.NewAuthority(b), redistest.FreePort(b)
 	s := redistest.Start(b, "tls-port "+port, "tls-cert-file "+a.Cert, "tls-key-file "+a.Key, "tls-ca-cert-file "+a.CA, "tls-auth-clients no")
@@ -31,7 +31,8 @@ func BenchmarkMiss(b *testing.B) {
 	})
 }
 
-// compareMiss takes turns, so that whatever else the machine does meets all.
+// compareMiss alternates between the methods, so that other load on the machine affects all of them
+// equally.
 func compareMiss(b *testing.B, cfg redis.Config, bare *goredis.Options) {
 	m := newMember(b, cfg)
 	if err := m.Set(b.Context(), key, make([]byte, 2<<10), lifetime); err != nil {
@@ -66,20 +67,20 @@ func quantile(all []time.Duration, q float64) time.Duration {
 }
 
 const (
-	// idpLatency is that of the figure.
+	// idpLatency is the provider latency for which the published figure is measured.
 	idpLatency = 100 * time.Millisecond
-	// allowedOverhead is what all callers of a cold fleet may take beyond it.
+	// allowedOverhead is how much longer than idpLatency the callers of a cold fleet may take.
 	allowedOverhead = 30 * time.Millisecond
 )
 
-// BenchmarkColdFleet asks ten processes, 200 callers each at once, for a key that
-// nobody has, and reports how much longer than the provider's own latency the
-// last caller waited. Each round also lets the same callers wait that long for a
-// timer of their own process: what the machine takes without Redis and provider.
+// BenchmarkColdFleet makes 200 callers in each of ten processes request an uncached key at once. It
+// reports how much longer than the provider's latency the last caller waited. As a baseline, each
+// round also lets the same callers wait that long for a local timer, which measures the machine's
+// overhead without Redis and provider.
 //
-// In "started" every round has processes that have just started, in "up" they
-// have served a crowd before, and only the key is cold. In "unlocked" they have
-// Redis as a plain cache in place of this package.
+// In "started", every round uses new processes. In "up", the processes have served many callers
+// before, and only the key is cold. In "unlocked", they use Redis as a plain cache instead of this
+// package.
 func BenchmarkColdFleet(b *testing.B) {
 	b.Run("started", func(b *testing.B) {
 		c := newColdFleetBench(b)
@@ -98,7 +99,7 @@ func BenchmarkColdFleet(b *testing.B) {
 	})
 }
 
-// measureWarmProcesses measures processes that have served before.
+// measureWarmProcesses measures processes that have already served several rounds.
 func (c *coldFleetBench) measureWarmProcesses(b *testing.B) {
 	fleet := c.startFleet(b)
 	const crowds = 10
@@ -112,16 +113,16 @@ func (c *coldFleetBench) measureWarmProcesses(b *testing.B) {
 	c.report(b)
 }
 
-// coldFleetBench is what BenchmarkColdFleet measures.
+// coldFleetBench holds the servers and the measurements of BenchmarkColdFleet.
 type coldFleetBench struct {
 	server                  *redistest.Server
 	idp                     *httpProvider
-	unlocked                bool // order.Unlocked
+	unlocked                bool // see childCommand.Unlocked
 	listening               int
 	rounds                  int
-	calls                   int32 // of the provider
+	calls                   int32 // token requests
 	overhead, timerOverhead []time.Duration
-	cpu, idle               time.Duration // of all processes and rounds: asking, waiting
+	cpu, idle               time.Duration // CPU time of all processes and rounds, for Fill and for the timer baseline
 	faults                  int64
 }
 
@@ -129,7 +130,7 @@ func newColdFleetBench(b *testing.B) *coldFleetBench {
 	return &coldFleetBench{server: redistest.Start(b), idp: startProvider(b, idpLatency)}
 }
 
-// startFleet starts ten processes that are prepared, as nodes are from their start on.
+// startFleet starts ten processes and calls Prepare in each, as a node does at start-up.
 func (c *coldFleetBench) startFleet(b *testing.B) []*memberProcess {
 	fleet := fleetOf(b, 10, c.server, c.idp)
 	runOnAll(b, fleet, childCommand{Key: key, Prepare: true})
@@ -139,7 +140,7 @@ func (c *coldFleetBench) startFleet(b *testing.B) []*memberProcess {
 		return errors.Join(err, errorUnless(n >= c.listening, "not all listen"))
 	})
 	for _, p := range fleet {
-		runOnAll(b, []*memberProcess{p}, childCommand{Key: keyOf(0), Callers: 1}) // and have their connections
+		runOnAll(b, []*memberProcess{p}, childCommand{Key: keyOf(0), Callers: 1}) // opens their connections
 	}
 	return fleet
 }
@@ -185,8 +186,8 @@ func (c *coldFleetBench) report(b *testing.B) {
 	b.ReportMetric(100*float64(within)/float64(len(c.overhead)), "%-within-30-ms")
 }
 
-// BenchmarkTakeOver kills the holder of a lock while it acquires, and reports how
-// long the callers of the next one wait.
+// BenchmarkTakeOver kills the lock holder while it is acquiring, and reports how long the callers
+// of the other processes wait.
 func BenchmarkTakeOver(b *testing.B) {
 	s, p := redistest.Start(b), startProvider(b, time.Minute)
 	var took []time.Duration

@@ -10,8 +10,8 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// waiting starts a complaint on a member that finds the lock held by another, and
-// returns what comes of it. It has begun to wait by then.
+// startWaitingFill starts a Fill on a member while another member holds the lock. It returns once
+// that Fill is polling, with a channel for its result.
 func waiting(t *testing.T, s *redistest.Server, m backend.Backend, w backend.Want, fill backend.FillFunc) <-chan fillResult {
 	t.Helper()
 	before := scriptCallCount(s)
@@ -34,8 +34,8 @@ type fillResult struct {
 	err   error
 }
 
-// startBlockedAcquisition starts a complaint on a member whose provider answers with seal at
-// release.
+// startBlockedAcquisition starts a Fill whose provider responds with seal only when release is
+// called. It returns once the token request has begun.
 func startBlockedAcquisition(t *testing.T, m backend.Backend, w backend.Want, seal backend.Seal) (got <-chan fillResult, release func()) {
 	t.Helper()
 	entered, released, done := make(chan struct{}), make(chan struct{}), make(chan fillResult, 1)
@@ -51,8 +51,8 @@ func startBlockedAcquisition(t *testing.T, m backend.Backend, w backend.Want, se
 	return done, func() { close(released) }
 }
 
-// One node replaces a token. Complaints about it on other nodes, of the same server
-// and of another, wait for that and cost nothing.
+// One node is replacing a token. Rejection reports for that token on other nodes, from the same
+// archive or another one, wait for the result and cost no token request.
 func TestRejection_WaitsForTheAcquisitionOfAnotherNode(t *testing.T) {
 	s := redistest.Start(t)
 	a, b, c := newMember(t, configFor(s)), newMember(t, configFor(s)), newMember(t, configFor(s))
@@ -82,7 +82,7 @@ func TestRejection_WaitsForTheAcquisitionOfAnotherNode(t *testing.T) {
 		}
 	}
 	p.wantCalls(t, 1)
-	// Messages come in order: those who wait have said so before the end, once each.
+	// Messages arrive in order, so each waiting node's single hint precedes the new token.
 	select {
 	case <-ended:
 	case <-time.After(generousTimeout):
@@ -93,9 +93,9 @@ func TestRejection_WaitsForTheAcquisitionOfAnotherNode(t *testing.T) {
 	}
 }
 
-// The provider repeats the refused bytes to the node that asks. A complaint of the
-// same server that has waited on another node is paced with it; one of another
-// server asks for itself; who does not complain is served them.
+// The provider grants the rejected token again. A report from the same archive that was waiting on
+// another node gets the cooldown error too. A report from another archive leads to its own token
+// request, and other callers are served the repeated token.
 func TestRejection_RepeatedTokenStartsACooldownOnEveryNode(t *testing.T) {
 	s := redistest.Start(t)
 	a, b := newMember(t, configFor(s)), newMember(t, configFor(s))
@@ -114,8 +114,8 @@ func TestRejection_RepeatedTokenStartsACooldownOnEveryNode(t *testing.T) {
 	if again.ID != first.ID || !again.Newer(first.Stamp) {
 		t.Errorf("others are served %v, want the bytes of %v again", again.Stamp, first.Stamp)
 	}
-	// One look tells that there is nothing else, once the reads are over that messages have
-	// begun. That the server took these bytes before they were granted again ends no pause.
+	// Once the background reads are over, a single read is enough to return the cooldown error. The
+	// archive's confirmation of the token's earlier generation does not reset the cooldown.
 	confirmed := rejectedBy(first.Stamp, serverX)
 	confirmed.Refused.Confirmed = true
 	eventually(t, func() error {
@@ -128,7 +128,7 @@ func TestRejection_RepeatedTokenStartsACooldownOnEveryNode(t *testing.T) {
 	p.wantCalls(t, 2)
 }
 
-// A confirmation that did not reach Redis comes with the next complaint.
+// A confirmation that did not reach Redis is repeated by the next rejection report.
 func TestRejection_RepeatsALostConfirmation(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -152,7 +152,7 @@ func TestRejection_RepeatsALostConfirmation(t *testing.T) {
 	confirmed := rejectedBy(second.Stamp, serverX)
 	confirmed.Refused.Confirmed = true
 	third := mustReplace(t, m, confirmed, p.fill)
-	// That confirmation is about the second one only.
+	// That confirmation applies only to the second token.
 	stale := rejectedBy(third.Stamp, serverX)
 	mustHitCooldown(t, m, stale)
 	p.wantCalls(t, 3)

@@ -12,28 +12,29 @@ import (
 	"github.com/redis/go-redis/v9/auth"
 )
 
-// defaultCredentialsInterval is how often credentials are asked for again. What a
-// cloud issues is renewed minutes before its end.
+// defaultCredentialsInterval is how often the credentials are fetched again. Cloud credentials are
+// renewed minutes before they expire.
 const defaultCredentialsInterval = 10 * time.Second
 
-// Credentials names a user and a password as they are now. It is asked at every
-// new connection and every Options.CredentialsEvery; where the answer has
-// changed, the live connections authenticate again; behind Sentinels, where the
-// library cannot, no connection lives longer than four minutes. So it suits
-// passwords that live shortly and those that stand in a file.
+// Credentials returns the current user name and password for Redis. Use it for short-lived
+// passwords, and for passwords that are kept in a file.
+//
+// It is called for each new connection, and every [Options.CredentialsEvery]. If the result has
+// changed, the open connections authenticate again. In Sentinel mode go-redis cannot do that, so
+// connections are replaced after four minutes instead.
 type Credentials func(ctx context.Context) (username, password string, err error)
 
 type userPassword struct{ username, password string }
 
-// A keeper keeps connections authenticated with what its source says now.
+// credentialRefresher keeps connections authenticated with the current credentials from its source.
 type credentialRefresher struct {
 	source   Credentials
-	timeout  time.Duration // of asking it
+	timeout  time.Duration // limit for one call of source
 	interval time.Duration
 	log      *slog.Logger
 
 	mu     sync.Mutex
-	logins map[auth.CredentialsListener]userPassword // what each connection has been told
+	logins map[auth.CredentialsListener]userPassword // the credentials that each connection was last given
 }
 
 func newCredentialRefresher(o Options, log *slog.Logger) *credentialRefresher {
@@ -46,7 +47,7 @@ func newCredentialRefresher(o Options, log *slog.Logger) *credentialRefresher {
 	}
 }
 
-// fetchCredentials asks the source, no longer than a connection may take.
+// fetchCredentials calls the source, with the dial timeout.
 func (k *credentialRefresher) fetchCredentials(ctx context.Context) (userPassword, error) {
 	ctx, cancel := context.WithTimeout(ctx, k.timeout)
 	defer cancel()
@@ -57,7 +58,7 @@ func (k *credentialRefresher) fetchCredentials(ctx context.Context) (userPasswor
 // Subscribe implements auth.StreamingCredentialsProvider: the library calls it
 // for every new connection.
 func (k *credentialRefresher) Subscribe(listener auth.CredentialsListener) (auth.Credentials, auth.UnsubscribeFunc, error) {
-	current, err := k.fetchCredentials(context.Background()) // the library hands on no context
+	current, err := k.fetchCredentials(context.Background()) // go-redis passes no context
 	if err != nil {
 		return nil, nil, err
 	}
@@ -73,9 +74,8 @@ func (k *credentialRefresher) Subscribe(listener auth.CredentialsListener) (auth
 	return auth.NewBasicCredentials(current.username, current.password), unsubscribe, nil
 }
 
-// reauthenticate tells the connections that were told something else than what the
-// source says now. A source that fails changes nothing: the connections are
-// still authenticated.
+// reauthenticate passes the current credentials to every connection that has different ones. If the
+// source fails, nothing changes, and the connections stay authenticated.
 func (k *credentialRefresher) reauthenticate(ctx context.Context) error {
 	current, err := k.fetchCredentials(ctx)
 	if err != nil {
@@ -96,7 +96,8 @@ func (k *credentialRefresher) reauthenticate(ctx context.Context) error {
 	return nil
 }
 
-// run renews until ctx ends.
+// run calls reauthenticate at every interval until ctx ends. It logs only the first of consecutive
+// failures.
 func (k *credentialRefresher) run(ctx context.Context) {
 	for failing := false; taskgroup.Sleep(ctx, k.interval); {
 		err := k.reauthenticate(ctx)

@@ -11,8 +11,9 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// Delete implements backend.Backend. It fails where Redis could not be told: the
-// floor then holds on this node, and for all once this node reaches Redis again.
+// Delete implements backend.Backend. It returns an error if the delete did not reach Redis. The
+// floor (delete tombstone) then applies on this node at once, and on all nodes as soon as this node
+// reaches Redis again.
 func (r *Redis) Delete(ctx context.Context, key string) (existed bool, err error) {
 	if err := r.ensureRunning(ctx); err != nil {
 		return false, err
@@ -31,10 +32,9 @@ func (r *Redis) Delete(ctx context.Context, key string) (existed bool, err error
 	return held || existed, nil
 }
 
-// Clear implements backend.Backend: it deletes every key that this node is
-// configured for or holds, and what it finds of this prefix on every master.
-// Locks and paces stay, so that a running acquisition is not doubled, and so does a
-// backoff that is the provider's word.
+// Clear implements backend.Backend. It deletes every key that this node is configured for or holds,
+// and every entry under the prefix on every master. Locks stay, so that a running acquisition is
+// not duplicated. Cooldowns stay too, and so does a backoff that the provider ordered.
 func (r *Redis) Clear(ctx context.Context) error {
 	if err := r.ensureRunning(ctx); err != nil {
 		return err
@@ -42,7 +42,7 @@ func (r *Redis) Clear(ctx context.Context) error {
 	remove := func(key string) error { _, err := r.Delete(ctx, key); return err }
 	var failed error
 	for _, key := range r.allKeys() {
-		failed = cmp.Or(failed, remove(key)) // the others are deleted here all the same
+		failed = cmp.Or(failed, remove(key)) // continue after an error, so that every key is at least deleted locally
 	}
 	if failed != nil {
 		return fmt.Errorf("clear: %w", failed)
@@ -53,10 +53,10 @@ func (r *Redis) Clear(ctx context.Context) error {
 	return nil
 }
 
-// scanCount is how many keys one SCAN step looks at: some 100 us of Redis's time.
+// scanCount is the number of keys per SCAN step, which takes Redis about 100 us.
 const scanCount = 500
 
-// scanKeys calls each with every key that a master holds a value of, until one fails.
+// scanKeys calls visit for each key that has a value on any master. It stops at the first error.
 func (r *Redis) scanKeys(ctx context.Context, visit func(key string) error) error {
 	if cluster, ok := r.client.(*goredis.ClusterClient); ok {
 		return cluster.ForEachMaster(ctx, func(ctx context.Context, c *goredis.Client) error { return r.scanMaster(ctx, c, visit) })
@@ -77,7 +77,7 @@ func (r *Redis) scanMaster(ctx context.Context, master goredis.Cmdable, visit fu
 		for _, name := range names {
 			key := strings.TrimSuffix(strings.TrimPrefix(name, r.prefix+"{"), "}")
 			if !backend.IsKey(key) {
-				continue // not of ours
+				continue // written by another program
 			}
 			if err := visit(key); err != nil {
 				return err
@@ -89,7 +89,7 @@ func (r *Redis) scanMaster(ctx context.Context, master goredis.Cmdable, visit fu
 	}
 }
 
-// escapeGlob makes a prefix match itself only.
+// escapeGlob escapes the characters of prefix that are special in a SCAN pattern.
 func escapeGlob(prefix string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`).Replace(prefix)
 }

@@ -18,10 +18,10 @@ import (
 
 func floorKey() string { return valueKey() + ":floor" }
 
-// floorValue is a floor as it stands in Redis.
+// floorValue formats a floor (delete tombstone) as it is stored in Redis.
 func floorValue(gen uint64) string { return fmt.Sprintf("%016x", gen) }
 
-// checkMiss demands that a member has nothing to serve.
+// checkMiss returns an error unless Get on m is a miss.
 func checkMiss(m *redis.Redis) error {
 	e, err := m.Get(context.Background(), key)
 	if errors.Is(err, backend.ErrMiss) {
@@ -40,7 +40,7 @@ func mustDelete(t *testing.T, m *redis.Redis) {
 	}
 }
 
-// watchFloor notes the floors that a member tells of.
+// watchFloor returns a function that reports the highest floor that m has passed to its watchers.
 func watchFloor(m *redis.Redis) (highest func() uint64) {
 	var mu sync.Mutex
 	var floor uint64
@@ -56,10 +56,8 @@ func watchFloor(m *redis.Redis) (highest func() uint64) {
 	}
 }
 
-// 1. A acquires.
-// 2. The floor rises above the generation that A will choose, and A hears nothing
-// of it.
-// 3. A stores the same acquisition above the floor: the provider is asked once.
+// While A is acquiring, the floor rises above the generation that A will choose, without A's
+// knowledge. A stores the same token above the floor, so the provider gets only one request.
 func TestDelete_AcquisitionIsStoredAboveAFloorThatRoseMeanwhile(t *testing.T) {
 	s := redistest.Start(t)
 	a := newMember(t, configFor(s))
@@ -79,11 +77,9 @@ func TestDelete_AcquisitionIsStoredAboveAFloorThatRoseMeanwhile(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// 1. A token is deleted.
-// 2. Redis fails over to a replica that has not got that yet: the entry is back,
-// and the floor is not there.
-// 3. A, which knows of the floor, does not serve it, and once it has asked Redis
-// nobody is given it.
+// After a delete, Redis fails over to a replica that still has the entry and lacks the floor. A
+// knows the floor and does not serve the entry. Once A has read the key, no other node gets the
+// entry either.
 func TestDelete_FloorThatRedisLostIsWrittenBack(t *testing.T) {
 	for name, lose := range map[string]func(s *redistest.Server){
 		"failover": func(s *redistest.Server) {
@@ -117,8 +113,8 @@ func TestDelete_FloorThatRedisLostIsWrittenBack(t *testing.T) {
 	}
 }
 
-// A Redis that has lost its data restarts before anybody asks it for anything; the
-// node that knows the floor holds nothing above it.
+// Redis restarts without its data while all nodes are idle. The node knows the floor, but holds no
+// entry above it.
 func TestDelete_FloorIsWrittenBackAfterAnUnnoticedRestart(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -134,9 +130,8 @@ func TestDelete_FloorIsWrittenBackAfterAnUnnoticedRestart(t *testing.T) {
 	})
 }
 
-// 1. Redis is away from A, which is told to delete.
-// 2. A has Redis again, and nobody asks A for anything.
-// 3. The floor is in Redis, and B, which has served the token so far, is told.
+// A deletes while it cannot reach Redis. When its connection returns, A writes the floor to Redis
+// without any further call, and B, which has been serving the token, is notified.
 func TestDelete_WithoutRedisHoldsHereAndReachesAllOnceItIsBack(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -169,7 +164,8 @@ func TestDelete_WithoutRedisHoldsHereAndReachesAllOnceItIsBack(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// Redis has lost what is to be cleared; the nodes that hold it would give it back.
+// Redis has lost the entry that is to be cleared. Without a floor, the nodes that hold it would
+// write it back.
 func TestClear_DeletesEntriesThatRedisHasLost(t *testing.T) {
 	s := redistest.Start(t)
 	a, b := newMember(t, configFor(s)), newMember(t, configFor(s))
@@ -188,8 +184,7 @@ func TestClear_DeletesEntriesThatRedisHasLost(t *testing.T) {
 	p.wantCalls(t, 2)
 }
 
-// Whoever complains about what has been deleted finds nothing in service, so no
-// pause keeps it from what anybody else would be given.
+// After a delete, any caller would get a new token, so no cooldown holds a rejection report back.
 func TestDelete_LiftsTheCooldown(t *testing.T) {
 	s := redistest.Start(t)
 	m := newMember(t, configFor(s))
@@ -200,17 +195,16 @@ func TestDelete_LiftsTheCooldown(t *testing.T) {
 	mustDelete(t, m)
 	mustReplace(t, m, rejectedBy(second.Stamp, serverX), p.fill)
 	s.Kill()
-	m.Delete(t.Context(), key) // redis is away
+	m.Delete(t.Context(), key) // fails, because Redis is down
 	mustReplace(t, m, rejectedBy(second.Stamp, serverX), p.fill)
 	p.wantCalls(t, 4)
 }
 
-// A Redis that takes no writes does not take the floor, and what lies above it is
-// found there all the same.
+// A read-only Redis cannot store the floor, but the entry above the floor can still be read.
 func TestDelete_UnwritableFloorDoesNotBlockReads(t *testing.T) {
 	s := redistest.Start(t)
 	a, b := newMember(t, configFor(s)), newMember(t, configFor(s))
-	a.SetKeys(nil) // hears nothing
+	a.SetKeys(nil) // so that a ignores notifications
 	p := &fakeProvider{}
 	first := mustFill(t, a, backend.Stamp{}, p.fill)
 	mustDelete(t, a)
@@ -223,7 +217,8 @@ func TestDelete_UnwritableFloorDoesNotBlockReads(t *testing.T) {
 	p.wantCalls(t, 2)
 }
 
-// A node that has seen nothing deletes what Redis holds, and so what others do.
+// A node that has never read the key still deletes the entry in Redis, and so the copies on other
+// nodes.
 func TestDelete_ByANodeThatHasSeenNothing(t *testing.T) {
 	s := redistest.Start(t)
 	a := newMember(t, configFor(s))
@@ -241,8 +236,8 @@ func TestDelete_ByANodeThatHasSeenNothing(t *testing.T) {
 	p.wantCalls(t, 3)
 }
 
-// Whoever can write to Redis can put any generation there. Deleting what is forged
-// leaves no floor above which nothing can be acquired.
+// Any writer to Redis can store any generation. Deleting such a forged value must not leave a floor
+// that blocks all later acquisitions.
 func TestDelete_ForgedValueRaisesNoFloor(t *testing.T) {
 	s := redistest.Start(t)
 	m := newMember(t, configFor(s))
@@ -259,8 +254,7 @@ func TestDelete_ForgedValueRaisesNoFloor(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// A floor that a node gives back keeps what was there for as long as it would have
-// been.
+// When a node writes a higher floor back, the longer TTL of the stored floor is kept.
 func TestDelete_RaisedFloorExpiresNoSooner(t *testing.T) {
 	s := redistest.Start(t)
 	a := newMember(t, configFor(s))
@@ -275,13 +269,13 @@ func TestDelete_RaisedFloorExpiresNoSooner(t *testing.T) {
 	}
 }
 
-// invariantScript says what is wrong with a key.
+// invariantScript returns "fine" unless the stored value is at or below the stored floor.
 const invariantScript = `
 local v, f = redis.call('GET', KEYS[1]), redis.call('GET', KEYS[2])
 if v and f and string.sub(v, 5, 20) <= f then return string.sub(v, 5, 53) .. ' lies below the floor ' .. f end
 return 'fine'`
 
-// Three nodes do all that they can at once, while what Redis holds is judged.
+// Three nodes run random operations concurrently, while the test keeps checking the state in Redis.
 func TestDelete_ValueLiesAboveTheFloorAtAnyTime(t *testing.T) {
 	s := redistest.Start(t)
 	p := &fakeProvider{}
@@ -309,7 +303,7 @@ func TestDelete_ValueLiesAboveTheFloorAtAnyTime(t *testing.T) {
 	}
 }
 
-// runRandomOperations does everything in turn.
+// runRandomOperations runs 150 randomly chosen operations on m.
 func runRandomOperations(t *testing.T, m *redis.Redis, server backend.Server, p *fakeProvider) {
 	var last backend.Entry
 	for range 150 {

@@ -1,30 +1,47 @@
-// Package redis is the backend that keeps a fleet's tokens in Redis, so that
-// the fleet asks the identity provider once.
+// Package redis shares OAuth2 tokens between processes through Redis, so that
+// only one of them requests each token from the identity provider. It supports
+// a single server, Sentinel and Redis Cluster.
 //
-// Redis takes the place of leader and replicas: the newest acquisition of a key
-// lives in one value, a renewed lock lets one node acquire at a time, and the
-// provider's refusals, what has been deleted, and the pauses between replacements
-// are shared beside it. All keys of one acquisition share a hash slot, all times
-// that cross the wire are durations, and a value is sealed before it gets here.
+// Create a backend and hand it to package tokens:
 //
-//	<Prefix>{K}             the newest acquisition, PX = what is left of it
-//	<Prefix>{K}:lock        who acquires, PX 3 s, renewed every second
-//	<Prefix>{K}:backoff     the provider's last refusal, PX = when it may be asked
-//	<Prefix>{K}:floor       the highest deleted generation, PX a day
-//	<Prefix>{K}:pace:S[d]   the pause between replacements that server S asked for
-//	<Prefix>{K}:probe       for a second, while Redis is tried after an outage
-//	<Prefix>filled          channel: a key that has changed, and who changed it
+//	shared, err := redis.New(redis.Config{
+//		Options: redis.Options{Addrs: []string{"redis.example.org:6379"}},
+//	})
+//	if err != nil {
+//		return err
+//	}
+//	manager, err := tokens.Open(tokens.Config{Backend: shared}, servers...)
 //
-// Redis may be absent, hung, read-only or full: a node then acquires for itself
-// and offers its acquisition once Redis answers again.
+// Redis may be down, hung, read-only or full. A node then requests tokens for
+// itself, and writes them to Redis once it works again.
 //
-// The files stand in layers, of which none calls those above it:
+// # Data in Redis
 //
-//	redis                 a Redis, and what takes one step
-//	fill     delete       what takes several
-//	listen                hears of the others' changes, and notices the end of an outage
-//	store                 gives Redis what this node holds
-//	look                  merges what Redis holds into what this node has seen
-//	server                one operation, in its time
-//	health                how Redis is
+// Each cache key K has one value with its newest entry, and a lock that lets one
+// node at a time request a token. Tokens are encrypted before they reach this
+// package. The Redis keys of K share a hash slot, and nodes exchange only
+// durations, so their clocks need not agree.
+//
+//	<Prefix>{K}            the newest entry; expires with the token
+//	<Prefix>{K}:lock       held during a token request; 3 s, renewed every second
+//	<Prefix>{K}:backoff    the provider's last refusal; expires with the backoff
+//	<Prefix>{K}:floor      delete tombstone: the highest deleted generation; one day
+//	<Prefix>{K}:pace:S[d]  replacement cooldown of archive S; d for ambiguous rejections
+//	<Prefix>{K}:probe      written to test Redis after an outage; one second
+//	<Prefix>filled         pub/sub channel: which key changed, and which node changed it
+//
+// Package [orthanc-oauth/backend] defines the terms, and docs/protocol.md
+// specifies the formats.
+//
+// # Files
+//
+// The files form layers, and each layer calls only those below it:
+//
+//	redis.go            the Redis type and its single-step methods
+//	fill.go, delete.go  the methods that take several steps
+//	subscribe.go        receive other nodes' changes, and detect the end of an outage
+//	write.go            write this node's entries to Redis
+//	read.go             merge the state in Redis into the local store
+//	commands.go         key names, and running one operation with a timeout
+//	health.go           error classification and the circuit breaker
 package redis

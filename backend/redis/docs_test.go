@@ -14,8 +14,8 @@ var update = flag.Bool("update", false, "write the rules in docs/operations/dist
 
 const docsFile = "../../docs/operations/distributed-caching.md"
 
-// TestDocs_RulesAreThoseTested holds docs/operations/distributed-caching.md equal to the
-// ACL that the shapes are tested with.
+// TestDocs_RulesAreThoseTested checks that docs/operations/distributed-caching.md shows the ACL
+// rules that the deployment tests use.
 func TestDocs_RulesAreThoseTested(t *testing.T) {
 	raw, err := os.ReadFile(docsFile)
 	if err != nil {
@@ -45,7 +45,7 @@ func TestDocs_RulesAreThoseTested(t *testing.T) {
 	}
 }
 
-// An operator whose ACL is too narrow reads in the log what it has to allow.
+// An operator whose ACL is too narrow learns from the log which commands to allow.
 func TestHint_OfDeniedNamesEveryCommand(t *testing.T) {
 	words := strings.FieldsFunc(redis.Hint("denied"), func(r rune) bool { return r != '-' && (r < 'a' || r > 'z') })
 	for _, rule := range leastACL {

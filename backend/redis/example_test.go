@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Programs on one Redis share what one of them has asked for.
+// Programs that use the same Redis share the tokens that any of them has requested.
 func Example() {
 	ctx := context.Background()
 	server, stop, err := startRedis(ctx)
@@ -52,8 +52,8 @@ func Example() {
 	// Output: the archive gets Bearer secret-token
 }
 
-// startRedis starts a redis-server. Where none is installed nobody answers at the
-// address, and the program acquires for itself: the example shows the same.
+// startRedis starts a redis-server. If none is installed, it returns an address on which nothing
+// listens. The program then requests its own token, and the output is the same.
 func startRedis(ctx context.Context) (addr string, stop func(), err error) {
 	tools := proctest.Find()
 	if tools.Redis == "" {

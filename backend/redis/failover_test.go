@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// A load is a fleet that asks all the time.
+// loadGenerator is a fleet whose members call Fill continuously.
 type loadGenerator struct {
 	members                []*redis.Redis
 	idp                    fakeProvider
@@ -21,8 +21,8 @@ type loadGenerator struct {
 	calls, failed, slowest atomic.Int64
 }
 
-// startLoad starts n members with two callers each. Every member has had the
-// token once: a fleet at work.
+// startLoad starts n members with two callers each. Every member has already fetched the token
+// once, as in a running fleet.
 func startLoad(t *testing.T, cfg redis.Config, n int) *loadGenerator {
 	t.Helper()
 	l := &loadGenerator{stop: make(chan struct{})}
@@ -55,8 +55,8 @@ func (l *loadGenerator) callUntilStopped(t *testing.T, m *redis.Redis) {
 	}
 }
 
-// awaitRecovery waits until every member works with Redis again, and a new one finds
-// there what the fleet has.
+// awaitRecovery waits until every member is using Redis again and a new member finds the token
+// there. It then stops the load and checks the results.
 func (l *loadGenerator) awaitRecovery(t *testing.T, cfg redis.Config, began time.Time) {
 	t.Helper()
 	eventually(t, func() error {
@@ -78,7 +78,7 @@ func (l *loadGenerator) awaitRecovery(t *testing.T, cfg redis.Config, began time
 	}
 }
 
-// awaitOutage waits until a member has noticed.
+// awaitOutage waits until some member has noticed the outage.
 func (l *loadGenerator) awaitOutage(t *testing.T) {
 	t.Helper()
 	eventually(t, func() error {

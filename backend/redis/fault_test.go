@@ -18,17 +18,17 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// A fault is something an operator can do to Redis, and its end.
+// faultCase is a way to break or misconfigure Redis, and optionally to repair it.
 type faultCase struct {
 	name   string
-	reason string   // or reasons, where it depends on who is faster
-	start  []string // directives
+	reason string   // expected reason, or several separated by spaces if a race decides
+	start  []string // directives for redis.conf
 	opts   func(*redis.Options)
 	begin  func(s *redistest.Server)
 	end    func(s *redistest.Server)
 }
 
-// useDefaultTimeouts gives Redis as long as the product does.
+// useDefaultTimeouts replaces the generous test timeouts with the defaults.
 func useDefaultTimeouts(o *redis.Options) { o.DialTimeout, o.ReadTimeout = 0, 0 }
 
 var faults = []faultCase{
@@ -71,7 +71,7 @@ var faults = []faultCase{
 		end: func(*redistest.Server) {},
 	},
 	{
-		// The server says so and closes at once, so a client may see only that.
+		// The server sends an error and closes at once, so a client may see only the close.
 		name: "maxclients", reason: "maxclients unreachable",
 		begin: func(s *redistest.Server) { s.Occupy(8) },
 		end:   (*redistest.Server).Vacate,
@@ -162,14 +162,14 @@ func (f faultCase) run(t *testing.T) {
 		got, err := newMember(t, configFor(s)).Get(t.Context(), key)
 		return errors.Join(err, errorUnless(got.Stamp == e.Stamp, "what was acquired alone is not offered"))
 	})
-	// Another may read what m has stored before m has heard that it is.
+	// Another member may read m's entry before m has received the reply to its write.
 	eventually(t, func() error {
 		ok, reason, _ := m.State()
 		return errorUnless(ok, "still "+reason+" after the end")
 	})
 }
 
-// A proxy's faults are those of the way to a server that itself is well.
+// The server is healthy, and a proxy slows the network path to it.
 func TestFault_SlowNetwork(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -200,9 +200,9 @@ func TestFault_SlowNetwork(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// 1. Connections are kept, the way swallows what comes back, for ever.
-// 2. With no token the node asks for itself; TestHung says after how long.
-// 3. The way is well again, and so is the node, and the fleet finds the token.
+// The connections stay open, but the network drops all responses. A node without a token acquires
+// one for itself (the TestHung tests measure the delay). Once the network works again, the node
+// recovers and other members find its token.
 func TestFault_DroppedResponses(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -224,7 +224,7 @@ func TestFault_DroppedResponses(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// A connection that the other side closed is found out by using it only.
+// A connection that the server has closed is only detected by using it.
 func TestFault_BrokenConnectionsAreReplacedUnnoticed(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -236,7 +236,8 @@ func TestFault_BrokenConnectionsAreReplacedUnnoticed(t *testing.T) {
 	p := &fakeProvider{}
 	mustFill(t, m, backend.Stamp{}, p.fill)
 	for n := range 3 {
-		// At rest: no command survives two breaks within its one repetition.
+		// Wait until the node is idle. A command is retried once, so it would not survive two
+		// breaks.
 		eventually(t, func() error {
 			if stats := s.Do("INFO", "commandstats"); !strings.Contains(stats, fmt.Sprintf("cmdstat_subscribe:calls=%d,", n+1)) {
 				return errors.New("not subscribed again: " + stats)
@@ -286,7 +287,7 @@ func TestFault_FullPoolIsNotLoggedAsASecondFault(t *testing.T) {
 	}
 }
 
-// The server evicts what it has no room for; the nodes that hold it give it back.
+// The server evicts the entry for lack of memory, and a node that holds it writes it back.
 func TestFault_EvictedValueCostsNoAcquisition(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "maxmemory-policy allkeys-random")
@@ -306,7 +307,7 @@ func TestFault_EvictedValueCostsNoAcquisition(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// What Sentinels say is no word of Redis, whose password is another.
+// A Sentinel's error must not be reported as an error of Redis, which has a different password.
 func TestFault_SentinelThatNamesNoMaster(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -328,8 +329,7 @@ func TestFault_SentinelThatNamesNoMaster(t *testing.T) {
 	}
 }
 
-// A client that knows no clusters is told where a key has gone, by the node that
-// it asks.
+// A cluster node redirects a client that is not in cluster mode to the node that has the key.
 func TestFault_NodeOfAClusterIsNamed(t *testing.T) {
 	t.Parallel()
 	nodes := redistest.StartCluster(t, 3, 0)

@@ -11,23 +11,24 @@ import (
 )
 
 const (
-	// maxFlightFailures is how many operations of a flight may fail before the node
-	// acquires for itself: with the timeout of each, 0.5 s.
+	// maxFlightFailures is how many consecutive Redis operations of a flight may fail before the
+	// node acquires a token for itself. With the default timeout, that takes 0.5 s.
 	maxFlightFailures = 2
-	// maxStoreAttempts bounds how often an acquisition is stored anew because it has been
-	// deleted before it was there.
+	// maxStoreAttempts limits how often a new token is stored again with a higher generation,
+	// because a concurrent delete raised the floor above it.
 	maxStoreAttempts  = 3
-	lockRenewInterval = time.Second // of the lock
-	// writeBackTimeout bounds the way back of an acquisition: it is served all the same.
+	lockRenewInterval = time.Second // well below lockTTL
+	// writeBackTimeout limits the time for storing a new token and releasing the lock. The token is
+	// served even if this times out.
 	writeBackTimeout = 500 * time.Millisecond
-	// Waiters poll fast while a healthy provider would answer, then slowly.
+	// A waiting node polls quickly for as long as a healthy provider may take, and then slowly.
 	fastPollInterval = 20 * time.Millisecond
 	fastPollPeriod   = time.Second
 	slowPollInterval = 200 * time.Millisecond
 )
 
-// Fill implements backend.Backend: it gets what this node wants from Redis, or from the
-// provider under the lock of the key.
+// Fill implements backend.Backend. It reads a suitable entry from Redis, or takes the key's lock
+// and requests a token from the provider.
 func (r *Redis) Fill(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 	if err := r.ensureRunning(ctx); err != nil {
 		return backend.Entry{}, err
@@ -40,28 +41,30 @@ func (r *Redis) Fill(ctx context.Context, key string, want backend.Want, fill ba
 	})
 }
 
-// A flight is one node's way to an acquisition that want takes.
+// lockFlight is one node's attempt (a singleflight call) to obtain an entry that satisfies want,
+// using the key's lock in Redis.
 type lockFlight struct {
 	r     *Redis
 	key   string
 	want  backend.Want
 	fill  backend.FillFunc
-	nonce string // names this flight as the holder of the lock
+	nonce string // the value of the lock while this flight holds it
 }
 
-// run looks, competes for the lock, and waits while another node holds it.
+// run reads the key and tries to take its lock. It polls for as long as another node holds the
+// lock.
 func (f *lockFlight) run(ctx context.Context) (backend.Entry, error) {
 	r, woken := f.r, make(chan struct{}, 1)
-	r.wakeups.Store(f.key, woken) // no message from here on is missed
+	r.wakeups.Store(f.key, woken) // before the first read, so that no notification is missed
 	defer r.wakeups.Delete(f.key)
 	startedAt, unusable := r.clock.Now(), unusableValue{want: f.want, stamp: f.want.Stale}
 	if f.want.Refused != nil {
 		unusable.hint = r.rejectionHint(f.key, f.want)
 	}
-	for failures := 0; ; { // of operations in a row
+	for failures := 0; ; { // counts consecutive failures
 		nonce := f.nonce
 		if f.localRefusal() != nil {
-			nonce = "" // this node may adopt what others acquire, and must not acquire
+			nonce = "" // only read: this node may adopt another node's token, but must not acquire
 		}
 		v, err := r.readAndLock(ctx, f.key, unusable, nonce)
 		switch {
@@ -73,7 +76,7 @@ func (f *lockFlight) run(ctx context.Context) (backend.Entry, error) {
 			failures++
 			continue
 		}
-		failures, unusable.hint = 0, "" // said once
+		failures, unusable.hint = 0, "" // the hint is published only once
 		if e, err := f.handleSnapshot(ctx, v); err != nil && !backend.IsOpening(err) || !e.IsZero() {
 			return e, err
 		}
@@ -85,14 +88,14 @@ func (f *lockFlight) run(ctx context.Context) (backend.Entry, error) {
 	}
 }
 
-// localRefusal returns what keeps this node from asking the provider, whatever the others
-// do: it was refused, or has no way there.
+// localRefusal returns the refusal that keeps this node from requesting a token, whatever other
+// nodes do: a running backoff, or an unreachable provider. It returns nil if there is none.
 func (f *lockFlight) localRefusal() *backend.Refusal {
 	return cmp.Or(f.r.local.Bars(f.key, f.want), f.r.reachability.Lost(f.key))
 }
 
-// handleSnapshot ends the flight on what Redis said, if it can: else it returns neither an
-// entry nor an error.
+// handleSnapshot acts on one read of Redis, and acquires a token if the read took the lock. It
+// returns the zero Entry and a nil error if the flight has to keep waiting.
 func (f *lockFlight) handleSnapshot(ctx context.Context, v keySnapshot) (backend.Entry, error) {
 	e, err := f.resolveWithoutProvider(ctx, v)
 	switch {
@@ -111,8 +114,9 @@ func (f *lockFlight) handleSnapshot(ctx context.Context, v keySnapshot) (backend
 	return backend.Entry{}, nil
 }
 
-// resolveWithoutProvider returns what can be had without asking the provider: an entry that want
-// takes, or why the provider must not be asked; neither when it must.
+// resolveWithoutProvider returns an entry that satisfies the flight, from Redis or from the local
+// copy, or else the refusal that forbids a token request. It returns neither if a token must be
+// requested.
 func (f *lockFlight) resolveWithoutProvider(ctx context.Context, v keySnapshot) (backend.Entry, error) {
 	if f.want.Takes(v.entry) {
 		return v.entry, nil
@@ -121,7 +125,7 @@ func (f *lockFlight) resolveWithoutProvider(ctx context.Context, v keySnapshot) 
 		return e, nil
 	}
 	if v.refusal != nil && v.refusal.bindsFleet() {
-		// Noted here too, so that it holds if Redis goes away.
+		// Record it locally too, so that the backoff survives an outage of Redis.
 		f.r.local.AdoptRefusal(f.key, &v.refusal.Refusal)
 	}
 	if refusal := f.localRefusal(); refusal != nil {
@@ -130,7 +134,7 @@ func (f *lockFlight) resolveWithoutProvider(ctx context.Context, v keySnapshot) 
 	return backend.Entry{}, nil
 }
 
-// awaitNextPoll waits for the next look.
+// awaitNextPoll waits for the poll interval, or until a notification wakes the flight.
 func (f *lockFlight) awaitNextPoll(ctx context.Context, woken <-chan struct{}, startedAt time.Duration) {
 	poll := fastPollInterval
 	if f.r.clock.Now()-startedAt > fastPollPeriod {
@@ -144,7 +148,8 @@ func (f *lockFlight) awaitNextPoll(ctx context.Context, woken <-chan struct{}, s
 	}
 }
 
-// acquireUnderLock acquires under the lock, and tells the fleet what came of it.
+// acquireUnderLock requests a token while this flight holds the lock, and shares the token or the
+// refusal through Redis.
 func (f *lockFlight) acquireUnderLock(ctx context.Context, v keySnapshot) (backend.Entry, error) {
 	returned := false
 	defer func() {
@@ -154,7 +159,7 @@ func (f *lockFlight) acquireUnderLock(ctx context.Context, v keySnapshot) (backe
 	}()
 	holding, stop := context.WithCancel(ctx)
 	defer stop()
-	f.r.tasks.Go("renew lock", func(context.Context) { f.keepLockAlive(holding) }) // the flight ends first
+	f.r.tasks.Go("renew lock", func(context.Context) { f.keepLockAlive(holding) }) // holding ends with the flight, which Close ends first
 	fill := f.fill
 	if f.r.local.Silent(f.key) || v.refusal != nil && v.refusal.Reach == backend.Unanswered {
 		fill = fill.Second()
@@ -169,15 +174,16 @@ func (f *lockFlight) acquireUnderLock(ctx context.Context, v keySnapshot) (backe
 	return f.storeAcquisition(ctx, a, v)
 }
 
-// storeAcquisition stores an acquisition. Whatever comes of that, it is served: a lost
-// lock or a lost Redis does not make it worse, and something newer is better, also if it was
-// acquired while a slow provider kept this node waiting.
-// Where the floor has risen above it meanwhile it is given a higher generation.
+// storeAcquisition stores a new token in Redis and returns the entry to serve. The token is served
+// even if the lock was lost or Redis fails, because it is valid all the same. A newer entry takes
+// precedence, including one that another node acquired while a slow provider kept this node
+// waiting. If the floor (delete tombstone) has risen in the meantime, the token gets a higher
+// generation.
 func (f *lockFlight) storeAcquisition(ctx context.Context, a backend.Acquisition, v keySnapshot) (backend.Entry, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeBackTimeout)
 	defer cancel()
 	if f.r.clock.Now()-v.receivedAt > lockTTL {
-		_, _ = f.r.readKey(ctx, f.key) // who holds nothing newer is told so by save
+		_, _ = f.r.readKey(ctx, f.key) // the lock may have expired; if this read fails, saveEntry still detects a newer entry
 	}
 	if e, overtaken := f.r.local.Overtaken(f.key, f.want, a); overtaken {
 		f.releaseLock(ctx, v, nil)
@@ -192,19 +198,19 @@ func (f *lockFlight) storeAcquisition(ctx context.Context, a backend.Acquisition
 			break
 		}
 		if stored != saveOK {
-			// Whoever was first is merged by the look, and so is the floor; an error
-			// changes nothing.
+			// Read the winning entry or the new floor into the local store. If that fails, nothing
+			// changes.
 			_, _ = f.r.readKey(ctx, f.key)
 		}
 		if stored != saveBelowFloor {
 			break
 		}
 	}
-	// Here only now: what this node shows may be deleted, and must not be sealed
-	// above that floor.
+	// Admit the entry locally only now. Once it is visible, it can be deleted, and a deleted token
+	// must not be sealed again above the new floor.
 	e, admitErr := f.r.local.AdmitAs(f.key, f.want, a, e.Gen)
 	if newer, err := f.r.local.Decide(f.key, backend.Want{Stale: e.Stamp}); err == nil {
-		e = newer // this node was overtaken while it waited
+		e = newer // another node acquired a newer token in the meantime
 	}
 	if admitErr != nil && !f.want.Takes(e) {
 		return backend.Entry{}, admitErr
@@ -212,8 +218,8 @@ func (f *lockFlight) storeAcquisition(ctx context.Context, a backend.Acquisition
 	return e, nil
 }
 
-// acquireWithoutRedis acquires without Redis, under this node's own flight and backoff, if that cannot
-// wait.
+// acquireWithoutRedis requests a token without the lock, limited only by this node's own flight and
+// backoff. A patient caller gets ErrAlone instead.
 func (f *lockFlight) acquireWithoutRedis(ctx context.Context) (backend.Entry, error) {
 	if e, ok := f.r.localEntry(f.key, f.want); ok {
 		return e, nil
@@ -229,7 +235,8 @@ func (f *lockFlight) acquireWithoutRedis(ctx context.Context) (backend.Entry, er
 	return e, nil
 }
 
-// releaseLock gives up the lock, and shares why the provider refused.
+// releaseLock releases the lock. If cause is a failed token request, it also stores the refusal in
+// Redis for the other nodes.
 func (f *lockFlight) releaseLock(ctx context.Context, v keySnapshot, cause error) {
 	shared, px, pxat := "", int64(0), int64(0)
 	if cause != nil && !backend.IsShutdown(cause) && !backend.IsOpening(cause) {
@@ -247,14 +254,14 @@ func (f *lockFlight) releaseLock(ctx context.Context, v keySnapshot, cause error
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeBackTimeout)
 	defer cancel()
-	// An error is counted and logged by health; the lock then ends by itself.
+	// The health tracker counts and logs an error, and the lock then expires by itself.
 	_, _ = f.r.runScript(ctx, f.key, releaseScript, []string{suffixBackoff, suffixLock},
 		f.nonce, shared, px, pxat, f.r.channelName(), f.r.changeMessage(f.key))
 }
 
-// keepLockAlive renews the lock until ctx ends, so that a slow provider is told
-// from a dead holder. A lost lock is not taken back: what is acquired without it is
-// not stored over anything newer.
+// keepLockAlive renews the lock until ctx ends, so that other nodes can tell a slow provider from a
+// dead lock holder. It does not retake a lost lock. That is safe, because a token is never stored
+// over a newer one.
 func (f *lockFlight) keepLockAlive(ctx context.Context) {
 	for held := any(nil); held != int64(0) && taskgroup.Sleep(ctx, lockRenewInterval); {
 		held, _ = f.r.runScript(ctx, f.key, renewScript, []string{suffixLock}, f.nonce, lockTTL.Milliseconds())

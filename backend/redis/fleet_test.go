@@ -50,7 +50,7 @@ func storeMax(a *atomic.Int64, n int64) {
 	}
 }
 
-// Who comes while a flight looks waits for that, and costs Redis nothing.
+// A caller that arrives during a flight waits for it, and sends no command to Redis.
 func TestFleet_CallersThatJoinAFlightDoNotReadRedis(t *testing.T) {
 	s := redistest.Start(t)
 	m := newMember(t, configFor(s))
@@ -85,7 +85,7 @@ func TestFleet_CallersThatJoinAFlightDoNotReadRedis(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// What Prepare leaves there: a subscription, the script, and the connection that it went over.
+// Prepare leaves a subscription, the loaded script, and the connection that loaded it.
 func TestPrepare_LeavesNothingToConnectFor(t *testing.T) {
 	s := redistest.Start(t)
 	m := newMember(t, configFor(s))
@@ -129,7 +129,7 @@ func TestPrepare_UnreachableRedisIsLoggedAndNotAnError(t *testing.T) {
 func TestFleet_LockIsRenewedWhileTheProviderIsSlow(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	p := &fakeProvider{delay: 4500 * time.Millisecond} // longer than a lock that nobody renews
+	p := &fakeProvider{delay: 4500 * time.Millisecond} // longer than a lock lasts without renewal
 	var wg sync.WaitGroup
 	for range 3 {
 		m := newMember(t, configFor(s))
@@ -143,9 +143,8 @@ func TestFleet_LockIsRenewedWhileTheProviderIsSlow(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// 1. A holds the lock and waits for the provider.
-// 2. A's link breaks: it can neither renew nor store.
-// 3. B waits until the lock ends by itself, and acquires.
+// A holds the lock and is waiting for the provider when its link breaks, so it can neither renew
+// the lock nor store a token. B waits until the lock expires, and then acquires.
 func TestFleet_NextTakesOverFromADeadHolder(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -168,7 +167,7 @@ func TestFleet_NextTakesOverFromADeadHolder(t *testing.T) {
 func TestFleet_LostLockServesLocallyAndDisplacesNothingNewer(t *testing.T) {
 	s := redistest.Start(t)
 	a, b := newMember(t, configFor(s)), newMember(t, configFor(s))
-	a.SetKeys(nil) // hears nothing of b's
+	a.SetKeys(nil) // so that a ignores b's notifications
 	entered, release := make(chan struct{}), make(chan struct{})
 	got := make(chan backend.Entry, 1)
 	go func() {
@@ -215,7 +214,7 @@ func TestFleet_WaitersAreWokenWithoutPubSubToo(t *testing.T) {
 	}
 }
 
-// foreignValues are values that no version of ours wrote.
+// foreignValues are commands that write data which no version of this package would write.
 var foreignValues = map[string][]string{
 	"text":           {"SET", valueKey(), "a token of another program", "PX", "3600000"},
 	"empty":          {"SET", valueKey(), ""},
@@ -248,7 +247,7 @@ func TestForeignValue_IsAMissAndOverwritten(t *testing.T) {
 			s.Do("FLUSHALL")
 			s.Do(put...)
 			if name == "lock is a list" {
-				s.Do("PEXPIRE", valueKey()+":lock", "100") // as every lock, it ends
+				s.Do("PEXPIRE", valueKey()+":lock", "100") // like every lock, it expires
 			}
 			reg := prometheus.NewRegistry()
 			cfg := configFor(s)
@@ -271,7 +270,7 @@ func TestForeignValue_IsAMissAndOverwritten(t *testing.T) {
 	}
 }
 
-// validatorFunc is a process that knows what opens, and nothing else.
+// validatorFunc implements backend.Credentials with only a Vet function.
 type validatorFunc func(key string, e backend.Entry) error
 
 func (v validatorFunc) Vet(key string, e backend.Entry) error { return v(key, e) }
@@ -280,14 +279,14 @@ func (validatorFunc) MAC(string, ...string) []byte            { return nil }
 func (validatorFunc) Tell(string) []byte                      { return nil }
 func (validatorFunc) Hear(string, []byte)                     {}
 
-// What has been acquired a million times and more is told from what is forged by
-// opening it.
+// A genuine entry after more than a million acquisitions is told from a forged one by validating
+// its seal.
 func TestValue_FarAheadGenerationIsAcceptedIfItValidates(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do("SET", valueKey(), "oo1 "+floorValue(1<<21)+" "+strings.Repeat("ab", 16)+" px=3600000\nsealed", "PX", "3600000")
 	s.Do("SET", floorKey(), floorValue(1<<21-1), "PX", "3600000")
 	m := newMember(t, configFor(s))
-	var validated, near atomic.Int32 // what is read at the start may be opened beside the fill
+	var validated, near atomic.Int32 // the initial background read may validate concurrently with the fill
 	_ = m.Serve([]string{key}, validatorFunc(func(k string, e backend.Entry) error {
 		validated.Add(1)
 		if e.Gen != 1<<21 {
@@ -362,7 +361,7 @@ func TestClear_TouchesOnlyItsOwnValues(t *testing.T) {
 			}
 		}
 		if p == prefix {
-			continue // the others' patterns must not reach these
+			continue // the other prefixes, read as patterns, must not match these keys
 		}
 		if err := m.Clear(t.Context()); err != nil {
 			t.Fatal(err)

@@ -20,8 +20,8 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// Reasons that State and the metric can name and the code decides about; the others
-// stand in the table only.
+// The failure reasons that the code refers to. State and the error metric can report further
+// reasons, which appear only in reasonTable.
 const (
 	reasonOK          = "ok"
 	reasonUnreachable = "unreachable"
@@ -36,28 +36,28 @@ const (
 	reasonNoReplicas  = "noreplicas"
 	reasonSentinel    = "sentinel"
 	reasonPool        = "pool"
-	reasonForeign     = "foreign" // counted only, as the next one: Redis works
+	reasonForeign     = "foreign" // this and reasonLock are only counted, because Redis itself works
 	reasonLock        = "lock"
 	reasonOther       = "other"
 )
 
-// reasonTable say what an operator does about each, and how Redis's own errors for it
-// begin. Order matters: the general beginnings come last.
+// reasonTable lists each failure reason with advice for the operator, and with the texts by which
+// Redis's errors for it are recognized. The order matters: more general texts come last.
 var reasonTable = []struct {
 	name, hint string
 	errors     []string
 }{
-	{reasonUnreachable, "is Redis running, and do Host, Port and firewalls let this machine reach it? If it hangs up: does this port require SSL, is maxclients reached, is protected-mode on?", nil}, // go-redis drops what such a server says before it hangs up
+	{reasonUnreachable, "is Redis running, and do Host, Port and firewalls let this machine reach it? If it hangs up: does this port require SSL, is maxclients reached, is protected-mode on?", nil}, // go-redis discards the error that such a server sends before it hangs up
 	{reasonTimeout, "its host is off or a firewall drops packets; Redis hangs, is overloaded or too far away (DialTimeoutMs, ReadTimeoutMs); or SSL is set for a plain port", nil},
 	{reasonName, "DNS has no address for Redis: correct Host or Addrs", nil},
 	{reasonDNS, netutil.SlowDNS, nil},
 	{reasonTLS, "check SSL, CAFile and ServerName against the server's certificate; set CertFile and KeyFile if it requires a client certificate", nil},
-	{"noauth", "Redis requires a password: set Redis.Password", []string{"NOAUTH", "Protocol error: unauthenticated"}}, // the second: what a long command gets before AUTH
+	{"noauth", "Redis requires a password: set Redis.Password", []string{"NOAUTH", "Protocol error: unauthenticated"}}, // Redis sends the second for a long command before AUTH
 	{"wrongpass", "Redis rejects Username or Password: correct them, or the content of PasswordFile", []string{"WRONGPASS", "ERR invalid password", "ERR Client sent AUTH", "ERR AUTH"}},
 	{reasonSentinel, "no Sentinel names a primary: do Addrs name Sentinels (port 26379), do they answer and accept SentinelPassword, and do they watch MasterName?", nil},
 	{
 		reasonDenied, "the ACL or rename-command blocks this plugin: allow the keys and channels that begin with Redis.Prefix, and the commands eval, evalsha, get, getrange, set, strlen, del, pexpire, pttl, scan, time, ping, publish, subscribe; in a cluster also cluster slots",
-		[]string{"NOPERM", "The user executing the script", "ACL failure in script", "ERR unknown command"}, // the last: renamed away by a managed service
+		[]string{"NOPERM", "The user executing the script", "ACL failure in script", "ERR unknown command"}, // the last occurs if a managed service has renamed the command
 	},
 	{reasonReadOnly, "this is a replica: point Host at the primary, or set Mode to sentinel or cluster", []string{"READONLY"}},
 	{reasonOOM, "Redis has reached maxmemory and cannot evict keys: raise it, or choose a volatile-* policy", []string{"OOM"}},
@@ -75,8 +75,8 @@ var reasonTable = []struct {
 	{reasonOther, "see the error in the log", nil},
 }
 
-// Hint returns what an operator does about a reason that State names, or
-// nothing.
+// Hint returns advice for the operator about a reason that [Redis.State] reports. It returns "" for
+// an unknown reason.
 func Hint(reason string) string {
 	for _, r := range reasonTable {
 		if r.name == reason {
@@ -86,7 +86,7 @@ func Hint(reason string) string {
 	return ""
 }
 
-// Reasons returns every reason that Hint knows, in order.
+// Reasons returns every reason that Hint knows, sorted.
 func Reasons() (names []string) {
 	for _, r := range reasonTable {
 		names = append(names, r.name)
@@ -95,14 +95,14 @@ func Reasons() (names []string) {
 	return names
 }
 
-// noSentinel is in go-redis's error when no Sentinel has named a master, whatever
-// each of them said.
+// noSentinel is part of go-redis's error if no Sentinel named a master, whatever the individual
+// Sentinels responded.
 const noSentinel = "all sentinels specified in configuration are unreachable"
 
-// classifyError names what an error says about Redis.
+// classifyError returns the failure reason for an error of the Redis client.
 func classifyError(err error) string {
 	if strings.Contains(err.Error(), noSentinel) {
-		return reasonSentinel // before what the Sentinels said, which reads as if Redis had said it
+		return reasonSentinel // checked first, because the Sentinels' own errors look like errors of Redis
 	}
 	if _, ok := errors.AsType[goredis.Error](err); ok {
 		return classifyReply(err.Error())
@@ -140,23 +140,25 @@ func isNetwork(err error) bool {
 	return op || system || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }
 
-// readsStillWork reports whether Redis answers reads although it failed with reason:
-// the breaker stays closed then.
+// readsStillWork reports whether Redis still serves reads after a failure with this reason. Such
+// failures do not open the circuit breaker.
 func readsStillWork(reason string) bool {
 	return slices.Contains([]string{reasonReadOnly, reasonOOM, reasonMisconf, reasonNoReplicas, reasonDenied}, reason)
 }
 
-// errBreakerOpen says that Redis was not asked: the breaker is open.
+// errBreakerOpen means that an operation was not attempted, because the circuit breaker is open.
 var errBreakerOpen = errors.New("redis is away")
 
-// Breaker: open after 3 failures in a row, one probe a second (protocol.md, Redis).
+// The circuit breaker opens after 3 consecutive failures, and then lets one operation through per
+// second (protocol.md, Redis).
 const (
 	breakerFailures = 3
 	breakerOpenTime = time.Second
 )
 
-// healthTracker knows how Redis is, counts its errors, and logs each reason once per
-// outage: a host that is off is unreachable and silent by turns.
+// healthTracker tracks whether Redis works, counts its errors, and owns the circuit breaker. It
+// logs each reason only once per outage, because a host that is switched off alternates between
+// "unreachable" and "timeout".
 type healthTracker struct {
 	log     *slog.Logger
 	clock   *backend.Clock
@@ -165,10 +167,10 @@ type healthTracker struct {
 
 	mu          sync.Mutex
 	reason      string
-	logged      map[string]bool // reasons of this outage that the log has
+	logged      map[string]bool // reasons that have been logged during this outage
 	changedAt   time.Duration
-	readsFailed bool          // reads failed as well, so that one that works ends it
-	failedKey   string        // what failed last: in a cluster, only its master may be away
+	readsFailed bool          // the last failure affected reads too, so a successful read ends the outage
+	failedKey   string        // key of the last failure; in a cluster, perhaps only its master is down
 	recovered   chan struct{} // signals that Redis works again
 }
 
@@ -189,14 +191,14 @@ func newHealthTracker(cfg Config) (*healthTracker, error) {
 		IsSuccessful: func(err error) bool {
 			return err == nil || readsStillWork(classifyError(err))
 		},
-		// A caller who gave up says nothing about Redis.
+		// A cancellation by the caller says nothing about Redis.
 		IsExcluded: func(err error) bool { return errors.Is(err, context.Canceled) },
 	})
 	return h, nil
 }
 
-// runThroughBreaker runs one operation on key unless the breaker is open. Its error, if any,
-// says what is known: errBreakerOpen, or what Redis or the way to it answered.
+// runThroughBreaker runs one operation on key and records its outcome. It returns the operation's
+// error, or errBreakerOpen without running it.
 func (h *healthTracker) runThroughBreaker(key string, op func() error) error {
 	_, err := h.breaker.Execute(func() (struct{}, error) { return struct{}{}, op() })
 	switch {
@@ -210,8 +212,8 @@ func (h *healthTracker) runThroughBreaker(key string, op func() error) error {
 	return err
 }
 
-// countError counts an error, which need not make Redis unhealthy. Those of DNS have the label
-// that alerts have always known them by.
+// countError counts an error without changing the health state. DNS errors are counted under the
+// labels that they have always had, because existing alerts depend on them.
 func (h *healthTracker) countError(reason string) {
 	switch reason {
 	case reasonName:
@@ -222,8 +224,8 @@ func (h *healthTracker) countError(reason string) {
 	h.errors.WithLabelValues("redis", reason).Inc()
 }
 
-// recordFailure notes an error. One that comes with answers to reads is over only when
-// something has been stored.
+// recordFailure records a failed operation. If readsWork is set, only a successful write ends the
+// outage.
 func (h *healthTracker) recordFailure(key string, err error, readsWork bool) {
 	reason := classifyError(err)
 	h.countError(reason)
@@ -235,8 +237,8 @@ func (h *healthTracker) recordFailure(key string, err error, readsWork bool) {
 	}
 }
 
-// recordResponse notes that Redis has answered. A read-only or full one does that too,
-// so those end with stored only, and the state does not flap.
+// recordResponse records a successful operation. It ends the outage only if reads had been failing.
+// A read-only or full Redis serves reads too, and its state would otherwise flap.
 func (h *healthTracker) recordResponse() {
 	h.mu.Lock()
 	over := h.readsFailed
@@ -246,7 +248,7 @@ func (h *healthTracker) recordResponse() {
 	}
 }
 
-// recordWrite notes that Redis has stored something: nothing is wrong with it.
+// recordWrite records a successful write, which ends any outage.
 func (h *healthTracker) recordWrite() {
 	if !h.setReason(reasonOK) {
 		return
@@ -255,7 +257,7 @@ func (h *healthTracker) recordWrite() {
 	notifyNonBlocking(h.recovered)
 }
 
-// notifyNonBlocking wakes who waits for c, or will.
+// notifyNonBlocking signals c, which must have a buffer of one, unless a signal is already pending.
 func notifyNonBlocking(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -263,11 +265,12 @@ func notifyNonBlocking(c chan struct{}) {
 	}
 }
 
-// setReason moves to reason and reports whether the log lacks that.
+// setReason changes the state to reason, and reports whether the change should be logged.
 func (h *healthTracker) setReason(reason string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// A pool runs out because Redis does not answer: that is no other fault.
+	// During an outage the pool runs out because Redis is not responding, which is not a separate
+	// fault.
 	if h.reason == reason || reason == reasonPool && h.reason != reasonOK {
 		return false
 	}
@@ -281,7 +284,7 @@ func (h *healthTracker) setReason(reason string) bool {
 	return !known
 }
 
-// lastFailedKey returns the key that failed last while Redis does not work.
+// lastFailedKey returns the key of the last failed operation, and whether Redis is still unhealthy.
 func (h *healthTracker) lastFailedKey() (key string, unhealthy bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

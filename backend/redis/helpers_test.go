@@ -26,12 +26,12 @@ const (
 
 func valueKey() string { return prefix + "{" + key + "}" }
 
-// generousTimeout is how long Redis has where a test is not about Redis that does not
-// answer: on a busy machine the 250 ms of the product pass with nobody at fault,
-// and a node that then goes alone does what it promises.
+// generousTimeout is the Redis timeout of tests that are not about an unresponsive Redis. On a busy
+// machine the default of 250 ms can pass without any fault, and the node would then correctly
+// acquire a token for itself.
 const generousTimeout = 5 * time.Second
 
-// configFor returns the configuration of a patient member of a server, over TCP.
+// configFor returns the configuration for a member that reaches s over TCP, with generous timeouts.
 func configFor(s *redistest.Server) redis.Config { return withGenerousTimeouts(defaultConfigFor(s)) }
 
 func withGenerousTimeouts(cfg redis.Config) redis.Config {
@@ -39,17 +39,16 @@ func withGenerousTimeouts(cfg redis.Config) redis.Config {
 	return cfg
 }
 
-// defaultConfigFor is on with the product's own timeouts, for a Redis that does not
-// answer.
+// defaultConfigFor is like configFor with the default timeouts, for tests of an unresponsive Redis.
 func defaultConfigFor(s *redistest.Server) redis.Config {
 	return redis.Config{Options: redis.Options{Addrs: []string{s.Addr}}, Prefix: prefix}
 }
 
-// fakeProvider counts how often it is asked, by whomever.
+// fakeProvider grants tokens and counts the requests of all members.
 type fakeProvider struct {
 	calls atomic.Int32
 	delay time.Duration
-	id    backend.ID // of the bytes it grants; new ones each time when zero
+	id    backend.ID // ID of every granted token; if zero, each token gets a new one
 }
 
 func (p *fakeProvider) fill(ctx context.Context) (backend.Seal, error) {
@@ -66,28 +65,28 @@ func (p *fakeProvider) fill(ctx context.Context) (backend.Seal, error) {
 	return sealOf(id, lifetime), nil
 }
 
-// sealOf seals an acquisition of an id, whose entries live for ttl.
+// sealOf returns a Seal for a token with the given ID and lifetime.
 func sealOf(id backend.ID, ttl time.Duration) backend.Seal {
 	return func(gen uint64) backend.Entry {
 		return backend.Entry{Stamp: backend.Stamp{Gen: gen, ID: id}, Value: []byte("sealed\x00\r\n\xff"), TTL: ttl}
 	}
 }
 
-// The servers that complain.
+// Two archives that reject tokens.
 var serverX, serverY = backend.Server{'x'}, backend.Server{'y'}
 
-// rejectedBy is the question of a caller whose token a server refused that had
-// taken it.
+// rejectedBy returns the Want of a caller whose token was rejected by an archive that accepted it
+// before.
 func rejectedBy(stale backend.Stamp, server backend.Server) backend.Want {
 	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server, Accepted: true}}
 }
 
-// rejectedByUnproven is a complaint of a server that has not been seen to take a token.
+// rejectedByUnproven is like rejectedBy, for an archive that has not accepted any token.
 func rejectedByUnproven(stale backend.Stamp, server backend.Server) backend.Want {
 	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server}}
 }
 
-// mustReplace demands that a complaint is answered with a token that it takes.
+// mustReplace requires a rejection report to return a different token.
 func mustReplace(t testing.TB, b backend.Backend, w backend.Want, fill backend.FillFunc) backend.Entry {
 	t.Helper()
 	e, err := b.Fill(t.Context(), key, w, fill)
@@ -97,8 +96,8 @@ func mustReplace(t testing.TB, b backend.Backend, w backend.Want, fill backend.F
 	return e
 }
 
-// mustHitCooldown demands that a complaint comes too soon, and returns what is left of the
-// pause.
+// mustHitCooldown requires a rejection report to fail with a cooldown error, and returns the
+// remaining cooldown.
 func mustHitCooldown(t testing.TB, b backend.Backend, w backend.Want) time.Duration {
 	t.Helper()
 	e, err := b.Fill(t.Context(), key, w, func(context.Context) (backend.Seal, error) {
@@ -119,7 +118,7 @@ func (p *fakeProvider) wantCalls(t *testing.T, want int) {
 	}
 }
 
-// mustFill fills on a member and fails the test on an error.
+// mustFill calls Fill on a member and fails the test on an error.
 func mustFill(t testing.TB, b backend.Backend, stale backend.Stamp, fill backend.FillFunc) backend.Entry {
 	t.Helper()
 	e, err := b.Fill(t.Context(), key, backend.Want{Stale: stale}, fill)
@@ -149,7 +148,8 @@ func eventually(t testing.TB, check func() error) {
 	}
 }
 
-// errorUnless turns a condition into what eventually takes.
+// errorUnless returns nil if ok is true, and otherwise an error with the given text, for use with
+// eventually.
 func errorUnless(ok bool, what string) error {
 	if ok {
 		return nil
@@ -157,7 +157,7 @@ func errorUnless(ok bool, what string) error {
 	return errors.New(what)
 }
 
-// logBuffer is a log that tests read.
+// logBuffer collects log output. It is safe for concurrent use.
 type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -189,7 +189,7 @@ func errorsOf(t *testing.T, reg *prometheus.Registry, reason string) float64 {
 	return n
 }
 
-// countErrors returns the cache errors counted for a reason, or for all.
+// countErrors returns the cache errors counted for a reason, or for all reasons if it is empty.
 func countErrors(reg *prometheus.Registry, reason string) (n float64, err error) {
 	families, err := reg.Gather()
 	for _, f := range families {
@@ -207,7 +207,7 @@ func countErrors(reg *prometheus.Registry, reason string) (n float64, err error)
 	return n, err
 }
 
-// cuttableLink is the network of one member, which can be cut.
+// cuttableLink is one member's connection to the network, which a test can cut.
 type cuttableLink struct {
 	mu    sync.Mutex
 	cut   bool
@@ -227,7 +227,7 @@ func (l *cuttableLink) dial(ctx context.Context, network, addr string) (net.Conn
 	return conn, err
 }
 
-// disconnect drops every connection and refuses new ones.
+// disconnect closes all connections and refuses new ones.
 func (l *cuttableLink) disconnect() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -237,7 +237,7 @@ func (l *cuttableLink) disconnect() {
 	}
 }
 
-// reconnect lets new connections through again.
+// reconnect allows new connections again.
 func (l *cuttableLink) reconnect() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

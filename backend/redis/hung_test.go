@@ -16,7 +16,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// hungServer is a Redis that takes connections and commands and never answers.
+// hungServer is a Redis that accepts connections and commands, and never responds.
 type hungServer struct {
 	mu    sync.Mutex
 	ended bool
@@ -44,7 +44,7 @@ func (h *hungServer) shutDown() {
 	}
 }
 
-// withHungRedis runs f with a member of a hung Redis, on a clock of its own.
+// withHungRedis runs f in a synctest bubble, with a member whose Redis hangs.
 func withHungRedis(t *testing.T, f func(t *testing.T, m *redis.Redis)) {
 	synctest.Test(t, func(t *testing.T) {
 		var h hungServer
@@ -53,8 +53,9 @@ func withHungRedis(t *testing.T, f func(t *testing.T, m *redis.Redis)) {
 			t.Fatal(err)
 		}
 		defer func() {
-			// The driver's subscription reads under its mutex. Close would wait for
-			// that, and no time passes in a bubble while anybody waits for a mutex.
+			// go-redis holds a mutex while its subscription reads, and Close would wait for that
+			// mutex. Virtual time does not advance while a goroutine waits for a mutex, so end the
+			// read first.
 			h.shutDown()
 			synctest.Wait()
 			_ = m.Close(t.Context())
@@ -75,8 +76,7 @@ func TestHung_NoTokenCostsHalfASecondAndTheProvider(t *testing.T) {
 	})
 }
 
-// The breaker is open by then, so the fleet's requests of that second are not
-// held up one after the other.
+// Once the circuit breaker is open, requests are not delayed by one timeout each.
 func TestHung_OpenBreakerAddsNoDelay(t *testing.T) {
 	withHungRedis(t, func(t *testing.T, m *redis.Redis) {
 		p := &fakeProvider{}
@@ -91,7 +91,7 @@ func TestHung_OpenBreakerAddsNoDelay(t *testing.T) {
 	})
 }
 
-// grantingProvider is a provider of tokens that live an hour.
+// grantingProvider grants tokens with a lifetime of an hour.
 type grantingProvider struct{}
 
 func (grantingProvider) Fetch(context.Context) (provider.Response, error) {
@@ -107,7 +107,7 @@ func TestHung_LiveTokenIsServedAtOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = manager.Close(context.Background()) }) // when Redis hangs no more, see withHungRedis
+		t.Cleanup(func() { _ = manager.Close(context.Background()) }) // runs after Redis has stopped hanging; see withHungRedis
 		source, err := manager.Set(tokens.SourceConfig{Name: "pacs", Provider: grantingProvider{}, Credential: tokens.Credential{
 			TokenEndpoint: "https://idp/token", ClientID: "orthanc", Root: []byte("0123456789abcdef0123456789abcdef"),
 		}})

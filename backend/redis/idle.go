@@ -6,22 +6,23 @@ import (
 	"time"
 )
 
-// idleConn is a connection that ends when nobody has used it for a while. The library looks
-// how long one has been idle only when it needs one, so all that a busy moment took would
-// stay, and a fleet at rest would use up Redis' maxclients.
+// idleConn is a connection that closes itself when it has been unused for a while. go-redis checks
+// a connection's idle time only when it needs a connection. Without idleConn, all connections from
+// a busy moment would stay open, and an idle fleet would use up Redis's maxclients.
 type idleConn struct {
 	net.Conn
 	timeout time.Duration
 	timer   *time.Timer
 }
 
-// idleSyscallConn is a resting connection that the library can look at without reading from it.
+// idleSyscallConn is an idleConn that exposes its socket, which lets go-redis check the connection
+// without reading from it.
 type idleSyscallConn struct {
 	*idleConn
 	syscall.Conn
 }
 
-// withIdleTimeout returns conn as one that ends after limit without use.
+// withIdleTimeout wraps conn so that it is closed after timeout without a read or a write.
 func withIdleTimeout(conn net.Conn, timeout time.Duration) net.Conn {
 	r := &idleConn{Conn: conn, timeout: timeout, timer: time.AfterFunc(timeout, func() { _ = conn.Close() })}
 	if raw, ok := conn.(syscall.Conn); ok {
@@ -33,7 +34,7 @@ func withIdleTimeout(conn net.Conn, timeout time.Duration) net.Conn {
 // Read implements net.Conn.
 func (r *idleConn) Read(b []byte) (int, error) {
 	n, err := r.Conn.Read(b)
-	if err == nil { // else it may have been closed, and needs no timer
+	if err == nil { // after an error the connection may be closed, and needs no timer
 		r.timer.Reset(r.timeout)
 	}
 	return n, err

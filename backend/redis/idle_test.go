@@ -12,8 +12,8 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// A Redis has 10,000 connections by default, and a fleet of thousands of instances starts at
-// once: each takes two, of which the subscription alone stays when it is at rest.
+// Redis allows 10,000 connections by default, and a fleet of thousands of instances may start at
+// once. Each instance opens two, and keeps only the subscription once it is idle.
 func TestConnections_AreFewAndCloseWhenIdle(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -24,7 +24,7 @@ func TestConnections_AreFewAndCloseWhenIdle(t *testing.T) {
 	}
 	defer func() { _ = r.Close(context.Background()) }()
 	var keys []string
-	for i := range 5 { // as they become known after a start
+	for i := range 5 { // keys become known one by one at start-up
 		keys = append(keys, fmt.Sprintf("%064x", i))
 		if err := r.Serve(keys, nil); err != nil {
 			t.Fatal(err)
@@ -52,10 +52,10 @@ func TestConnections_AreFewAndCloseWhenIdle(t *testing.T) {
 	if left := s.Do("CLIENT", "LIST", "TYPE", "pubsub"); strings.Count(left, "id=") != 1 {
 		t.Errorf("what is left is not the subscription: %s", s.Do("CLIENT", "LIST"))
 	}
-	fill(keys[1]) // and nobody is given one that has ended
+	fill(keys[1]) // the pool must not hand out a closed connection
 }
 
-// connectionCount returns how many there are but for that which asks.
+// connectionCount returns the number of clients of s, without the one that runs this query.
 func connectionCount(s *redistest.Server) int {
 	return strings.Count(s.Do("CLIENT", "LIST"), "id=") - 1
 }

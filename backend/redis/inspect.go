@@ -6,23 +6,24 @@ import (
 	"strings"
 )
 
-// Inspection is what Redis says of itself: of one node, in a cluster. Sizes are in bytes.
+// Inspection describes the state of a Redis server, or of one node of a cluster. Sizes are in
+// bytes.
 type Inspection struct {
-	Usable bool   // a short-lived key could be stored where tokens are
-	Reason string // why not, as State names it
-	Hidden bool   // it does not say what follows: the ACL user may not ask
+	Usable bool   // a short-lived key could be written next to the tokens
+	Reason string // why Redis is not usable, as reported by State
+	Hidden bool   // the fields below are unknown, usually because the ACL denies INFO
 
 	Version     string
-	Memory      int64 // in use
-	MaxMemory   int64 // 0: no limit
+	Memory      int64 // memory in use
+	MaxMemory   int64 // 0 means no limit
 	Policy      string
-	Evicted     int64 // keys, since Redis started
-	Persistent  bool  // it writes an append-only file
-	CannotWrite bool  // its last snapshot failed
+	Evicted     int64 // keys evicted since Redis started
+	Persistent  bool  // the append-only file is enabled
+	CannotWrite bool  // the last snapshot failed
 }
 
-// Inspect stores a key that lives for a second, and asks Redis for its state. A user who
-// may not ask that (INFO) is none the worse for it.
+// Inspect writes a key that expires after a second, and then queries the server's state with INFO.
+// If the user may not run INFO, Redis still counts as usable.
 func (r *Redis) Inspect(ctx context.Context) Inspection {
 	r.probeAnyKey(ctx)
 	ok, reason, _ := r.State()
@@ -41,7 +42,7 @@ func (r *Redis) Inspect(ctx context.Context) Inspection {
 	return i
 }
 
-// parseInfo takes what INFO says.
+// parseInfo fills in i from the output of INFO.
 func (i *Inspection) parseInfo(text string) {
 	fields := make(map[string]string)
 	for line := range strings.Lines(text) {
@@ -49,7 +50,7 @@ func (i *Inspection) parseInfo(text string) {
 		fields[name] = value
 	}
 	number := func(name string) int64 {
-		n, _ := strconv.ParseInt(fields[name], 10, 64) // 0 where a managed service leaves it out
+		n, _ := strconv.ParseInt(fields[name], 10, 64) // 0 if a managed service omits the field
 		return n
 	}
 	i.Version, i.Policy = fields["redis_version"], fields["maxmemory_policy"]

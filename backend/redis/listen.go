@@ -17,18 +17,19 @@ import (
 )
 
 const (
-	// probeInterval is how often a Redis that does not work is tried.
+	// probeInterval is how often an unhealthy Redis is probed.
 	probeInterval = 3 * time.Second
-	// pingInterval finds a subscription whose server hung or vanished silently.
+	// pingInterval is how long a subscription may be idle before it is pinged, to detect a server
+	// that hung or vanished without closing the connection.
 	pingInterval = 5 * time.Second
-	// Between two tries to subscribe. Messages only speed things up: everything
-	// they say is found by polling too.
+	// Limits of the delay between two attempts to subscribe. Messages only speed things up, because
+	// polling finds the same changes.
 	minResubscribeDelay = 250 * time.Millisecond
 	maxResubscribeDelay = 15 * time.Second
 )
 
-// ensureRunning reports why a method must not go on, and starts listening for what
-// other nodes change when the first one may.
+// ensureRunning returns an error if the backend is closed or ctx has ended. Otherwise it starts the
+// background goroutines, if this is the first call.
 func (r *Redis) ensureRunning(ctx context.Context) error {
 	if err := r.flights.Usable(ctx); err != nil {
 		return err
@@ -43,8 +44,7 @@ func (r *Redis) ensureRunning(ctx context.Context) error {
 	return nil
 }
 
-// queueReads has keys read beside the caller: one that is named several times
-// meanwhile is read once.
+// queueReads schedules background reads of keys. A key that is queued several times is read once.
 func (r *Redis) queueReads(keys ...string) {
 	for _, key := range keys {
 		r.readQueue.Store(key, true)
@@ -52,13 +52,14 @@ func (r *Redis) queueReads(keys ...string) {
 	notifyNonBlocking(r.readSignal)
 }
 
-// queueKnownKeys has all keys read that this node has seen something of.
+// queueKnownKeys schedules a read of every key for which this node has seen a generation.
 func (r *Redis) queueKnownKeys() {
 	r.queueReads(slices.DeleteFunc(r.allKeys(), func(key string) bool { return r.local.Highest(key) == 0 })...)
 }
 
-// runReader takes in what others have changed, and gives back what Redis has lost. It also
-// notices the end of an outage, which nothing else would while every token is fresh.
+// runReader performs the queued reads, which fetch other nodes' changes and write back data that
+// Redis has lost. It also probes for the end of an outage, which would otherwise go unnoticed while
+// all tokens are fresh.
 func (r *Redis) runReader(ctx context.Context) {
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
@@ -73,8 +74,8 @@ func (r *Redis) runReader(ctx context.Context) {
 				r.probeWrite(ctx, key)
 			}
 		case <-r.readSignal:
-			// A flight that has been woken looks by itself, and no flood of messages becomes
-			// one of reads.
+			// The delay batches the reads, so that a flood of messages does not become a flood of
+			// reads. It slows no flight, because a woken flight reads by itself.
 			taskgroup.Sleep(ctx, fastPollInterval)
 			r.readQueue.Range(func(key, _ any) bool {
 				r.readQueue.Delete(key)
@@ -85,28 +86,29 @@ func (r *Redis) runReader(ctx context.Context) {
 	}
 }
 
-// syncKey reads a key that nobody has asked for yet.
+// syncKey reads a key in the background, and writes the local entry back if Redis lacks it.
 func (r *Redis) syncKey(ctx context.Context, key string) {
 	if v, err := r.readKey(ctx, key); err == nil {
 		r.writeBackLocalEntry(ctx, key, backend.Want{}, v)
 	}
-	// Whether or not it brought anything: what was being replaced is so no more.
+	// Whether or not there is a new token, any announced replacement is over.
 	r.local.Tell(key, backend.Change{Refused: true})
 }
 
-// probeWrite tries what a lock needs: a short-lived key, stored by a script where key lies.
+// probeWrite tests the operation that a lock needs: a script that writes a short-lived key, in the
+// hash slot of key.
 func (r *Redis) probeWrite(ctx context.Context, key string) {
 	if _, err := r.runScript(ctx, key, probeScript, []string{suffixProbe}); err == nil {
 		r.health.recordWrite()
 	}
 }
 
-// probeAnyKey is probe where no key has failed.
+// probeAnyKey calls probeWrite for one of this node's keys, or for a placeholder if it has none.
 func (r *Redis) probeAnyKey(ctx context.Context) {
 	r.probeWrite(ctx, append(r.allKeys(), "probe")[0])
 }
 
-// runSubscriber subscribes again and again.
+// runSubscriber keeps the node subscribed to the change channel, and resubscribes with a backoff.
 func (r *Redis) runSubscriber(ctx context.Context) {
 	for delay := minResubscribeDelay; ; delay = min(2*delay, maxResubscribeDelay) {
 		began := r.clock.Now()
@@ -121,19 +123,19 @@ func (r *Redis) runSubscriber(ctx context.Context) {
 		if !taskgroup.Sleep(ctx, delay/2+rand.N(delay)) {
 			return
 		}
-		// A subscription that ends is the first sign of an outage, and the only one until a
-		// token has to be renewed.
+		// A broken subscription is the first sign of an outage, and the only one until a token has
+		// to be renewed.
 		if ok, _, _ := r.health.currentState(); ok {
 			r.probeAnyKey(ctx)
 		}
 	}
 }
 
-// subscribeAndReceive subscribes and hands messages on until the connection fails.
+// subscribeAndReceive subscribes and handles messages until the connection fails.
 func (r *Redis) subscribeAndReceive(ctx context.Context) error {
 	sub := r.client.Subscribe(ctx)
 	defer func() { _ = sub.Close() }()
-	// A blocked read ends with its connection only.
+	// Only closing the connection interrupts a blocked read.
 	defer context.AfterFunc(ctx, func() { _ = sub.Close() })()
 	if err := sub.Subscribe(ctx, r.channelName()); err != nil {
 		return err
@@ -157,12 +159,12 @@ func (r *Redis) subscribeAndReceive(ctx context.Context) error {
 	}
 }
 
-// handleMessage takes one message in: the key that another node has changed, and that
-// node; or what that node is having replaced. It has no authority.
+// handleMessage handles one pub/sub message, which is a changeMessage or a rejectionHint. Messages
+// are not trusted: they only trigger reads and delay uploads.
 func (r *Redis) handleMessage(msg any) {
 	switch m := msg.(type) {
 	case *goredis.Subscription:
-		r.queueKnownKeys() // what was said before that is lost, and maybe all that Redis had
+		r.queueKnownKeys() // earlier messages were missed, and Redis may have lost its data
 	case *goredis.Message:
 		key, rest, _ := strings.Cut(m.Payload, " ")
 		switch from, hint, isHint := strings.Cut(rest, " "); {
@@ -180,8 +182,9 @@ func (r *Redis) handleMessage(msg any) {
 	}
 }
 
-// handleRejectionHint passes on what another node is having replaced, unless it has been: uploads
-// to the same server wait for the end of that.
+// handleRejectionHint tells the watchers that another node is replacing a rejected token, so that
+// uploads to the same archive wait for the result. It does nothing if the replacement has already
+// arrived.
 func (r *Redis) handleRejectionHint(key, hint string) {
 	want, err := parseHint(hint)
 	if err != nil {

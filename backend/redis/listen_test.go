@@ -13,7 +13,7 @@ import (
 
 var testKey = strings.Repeat("0123456789abcdef", 4)
 
-// Anybody who may publish can say anything.
+// Any client that may publish can send any message.
 func TestHandleMessage_QueuesReadsOnlyForConfiguredKeys(t *testing.T) {
 	const own = "its own"
 	other := strings.Repeat("f", 64)
@@ -32,7 +32,7 @@ func TestHandleMessage_QueuesReadsOnlyForConfiguredKeys(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := r.Close(t.Context()); err != nil { // so that a read that begins does not end
+		if err := r.Close(t.Context()); err != nil { // stops the reader, so that queued keys stay in the queue
 			t.Fatal(err)
 		}
 		r.SetKeys([]string{testKey})
@@ -51,7 +51,7 @@ func TestHandleMessage_QueuesReadsOnlyForConfiguredKeys(t *testing.T) {
 	}
 }
 
-// A hint is passed on where it is about a key of this node's and may be news.
+// A hint is passed on if this node is configured for its key and does not have the replacement yet.
 func TestHandleMessage_PassesHintsOn(t *testing.T) {
 	r, err := New(Config{})
 	if err != nil {
@@ -72,7 +72,7 @@ func TestHandleMessage_PassesHintsOn(t *testing.T) {
 		hintFrom("another", strings.Repeat("f", 64)),
 		strings.TrimSuffix(hintFrom("another", testKey), "0"),
 		hintFrom("another", testKey) + " ",
-		hintFrom("another", testKey), // the only one
+		hintFrom("another", testKey), // the only valid hint
 	} {
 		r.handleMessage(&goredis.Message{Payload: message})
 	}

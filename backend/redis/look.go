@@ -10,47 +10,49 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// lockTTL is how long a lock outlives its holder: there is room for one lost renewal.
+// lockTTL is how long a lock lasts without renewal. It allows for one lost renewal.
 const lockTTL = 3 * time.Second
 
-// localEntry returns what this node has seen, if want takes it.
+// localEntry returns this node's copy of the entry, if it satisfies want.
 func (r *Redis) localEntry(key string, want backend.Want) (backend.Entry, bool) {
 	e, err := r.local.Decide(key, want)
 	e.From = backend.FromLocal
 	return e, err == nil
 }
 
-// noExpiry is what PTTL answers for a key that lives for ever; none of ours does.
+// noExpiry is the result of PTTL for a key without an expiry. This package never writes such a key.
 const noExpiry = -1
 
-// A view is what Redis said about a key at one moment.
+// keySnapshot is the state of a key in Redis at one moment.
 type keySnapshot struct {
-	entry         backend.Entry // zero when there is none, or none that can be served
-	storedStamp   backend.Stamp // what is held, servable or not; zero when nothing or foreign
-	foreignPrefix string        // how a foreign value begins, so that it can be overwritten
+	entry         backend.Entry // zero if there is no entry that can be served
+	storedStamp   backend.Stamp // stamp (version) of the stored entry, servable or not; zero if missing or foreign
+	foreignPrefix string        // first bytes of a foreign value, which allow the scripts to overwrite it
 	refusal       *sharedRefusal
-	locked        bool          // the lock is ours
-	cooldown      time.Duration // a complaint has to wait for so long
-	lockErr       error         // the lock could not be taken, though Redis answers
-	serverMillis  int64         // milliseconds on Redis's clock when it answered
+	locked        bool          // this flight holds the lock
+	cooldown      time.Duration // remaining cooldown for the reported rejection
+	lockErr       error         // Redis responded, but refused to write the lock
+	serverMillis  int64         // Redis's clock at the time of the read, in milliseconds
 	receivedAt    time.Duration
 }
 
-// readKey reads a key.
+// readKey reads the state of key, without trying to take its lock.
 func (r *Redis) readKey(ctx context.Context, key string) (keySnapshot, error) {
 	return r.readAndLock(ctx, key, unusableValue{}, "")
 }
 
-// unusableValue is what a flight has seen and cannot serve.
+// unusableValue tells readAndLock which stored values a flight cannot use, so that it takes the
+// lock despite them.
 type unusableValue struct {
-	want          backend.Want  // what it asks for
-	stamp         backend.Stamp // stale, or expired
-	foreignPrefix string        // how a foreign value begins
-	hint          string        // what the others are told if it has to wait for an acquisition
+	want          backend.Want  // the flight's request
+	stamp         backend.Stamp // newest stamp that is known to be stale or expired
+	foreignPrefix string        // first bytes of a value that was found to be foreign
+	hint          string        // message to publish if the flight needs a new token; empty for none
 }
 
-// readAndLock reads a key and, where nonce is set and the value is none that the flight
-// could serve, competes for its lock. It offers the floor that this node knows.
+// readAndLock reads the state of key. If nonce is not empty and the stored value is unusable, it
+// also tries to take the lock. It sends this node's floor (delete tombstone) along, in case Redis
+// has lost it.
 func (r *Redis) readAndLock(ctx context.Context, key string, unusable unusableValue, nonce string) (keySnapshot, error) {
 	floor, c, rejectedID := r.local.Floor(key), backend.Rejection{Accepted: true}, ""
 	if unusable.want.Refused != nil {
@@ -71,7 +73,8 @@ func (r *Redis) readAndLock(ctx context.Context, key string, unusable unusableVa
 	return r.parseSnapshot(key, fields, r.clock.Now()-sent)
 }
 
-// parseSnapshot turns a reply into a view. What remains is aged by the whole round trip.
+// parseSnapshot parses the reply of readAndLockScript, and merges its floor and entry into the
+// local store. It subtracts the whole round trip from every remaining time.
 func (r *Redis) parseSnapshot(key string, reply []any, trip time.Duration) (keySnapshot, error) {
 	if len(reply) != 10 {
 		return keySnapshot{}, fmt.Errorf("%w: %d fields", errForeign, len(reply))
@@ -102,8 +105,9 @@ func (r *Redis) parseSnapshot(key string, reply []any, trip time.Duration) (keyS
 	return v, nil
 }
 
-// mergeValue reads what is held into v. What is foreign or corrupt is a miss, and so is
-// what would live longer than any acquisition.
+// mergeValue decodes the stored value into v and merges it into the local store. A value counts as
+// foreign, and so as a miss, if it is corrupt, was written by another program, or would outlive any
+// token.
 func (r *Redis) mergeValue(key string, v *keySnapshot, raw string, ttl time.Duration, expires bool) {
 	if raw == "" {
 		return
@@ -115,7 +119,7 @@ func (r *Redis) mergeValue(key string, v *keySnapshot, raw string, ttl time.Dura
 		return
 	}
 	v.storedStamp, e.TTL = e.Stamp, ttl
-	// Not servable where it is older than what this node holds, which Redis has lost.
+	// The entry cannot be served if this node holds a newer one that Redis has lost.
 	if r.local.Merge(key, e) {
 		v.entry = e
 	} else {
@@ -123,14 +127,16 @@ func (r *Redis) mergeValue(key string, v *keySnapshot, raw string, ttl time.Dura
 	}
 }
 
-// isGenerationCredible reports whether e may be of the generation it claims. Whoever can write
-// to Redis can claim the last one, above which nothing could be acquired; who can
-// seal would not.
+// isGenerationCredible reports whether the generation of e can be trusted. Any writer to Redis
+// could claim the highest generation, which would block all later acquisitions. So an entry that is
+// far ahead must prove that it was sealed with the credential.
 func (r *Redis) isGenerationCredible(key string, e backend.Entry) bool {
 	credentials := r.creds.Load()
 	return r.local.Credible(key, e.Gen) || credentials != nil && (*credentials).Vet(key, e) == nil
 }
 
+// parseRefusal decodes a stored refusal whose backoff has the given time left. It returns nil if
+// the refusal is foreign or has expired.
 func (r *Redis) parseRefusal(raw string, left time.Duration) *sharedRefusal {
 	s, err := decodeRefusal(raw)
 	if err != nil {
@@ -149,7 +155,8 @@ type replyError string
 
 func (e replyError) Error() string { return string(e) }
 
-// RedisError makes it one of go-redis's errors.
+// RedisError marks replyError as a goredis.Error, so that it is classified like any reply of the
+// server.
 func (replyError) RedisError() {}
 
 var _ goredis.Error = replyError("")

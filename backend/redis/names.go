@@ -10,13 +10,14 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// newCachingDialer returns a way to servers whose names are looked up beside it: DNS may take longer
-// than an operation. Sentinels and clusters name servers as well.
+// newCachingDialer returns a dial function that resolves host names in the background and caches
+// the results, because DNS may take longer than a whole Redis operation. This also covers the names
+// that Sentinels and cluster nodes announce.
 func newCachingDialer(tasks *taskgroup.Group, timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	names := &dnscache.Book{
 		Go:       tasks.Go,
 		Lookup:   lookupHost,
-		Patience: timeout * 4 / 5, // so that the operation ends with what is known of the name
+		Patience: timeout * 4 / 5, // leaves time to dial the cached addresses before the operation ends
 	}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		host, port, err := net.SplitHostPort(addr)
@@ -40,8 +41,8 @@ func lookupHost(ctx context.Context, host string) ([]netip.AddrPort, error) {
 	return found, err
 }
 
-// dialFirst connects to the first of a host's addresses that answers. Each but the last has
-// half of the time that is left, so that one without a route does not hide the others.
+// dialFirst connects to the first of addrs that accepts the connection. Each address but the last
+// gets half of the remaining time, so that an unroutable one cannot use it all up.
 func dialFirst(ctx context.Context, network, port string, addrs []netip.AddrPort) (conn net.Conn, err error) {
 	for i, a := range addrs {
 		part, cancel := ctx, context.CancelFunc(func() {})

@@ -19,11 +19,11 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// numberingProvider is a provider that grants another token each time, as soon as what
-// ready returns is there.
+// numberingProvider grants a different token on each request. If ready is set, it first waits for a
+// result from the channel that ready returns.
 type numberingProvider struct {
 	calls atomic.Int32
-	ready func() <-chan error // nil: at once
+	ready func() <-chan error // if nil, tokens are granted at once
 }
 
 func (n *numberingProvider) Fetch(context.Context) (provider.Response, error) {
@@ -39,7 +39,7 @@ func (n *numberingProvider) Fetch(context.Context) (provider.Response, error) {
 // Probe implements tokens.Provider.
 func (*numberingProvider) Probe(context.Context) error { return nil }
 
-// newSource is a near cache over a member of its own.
+// newSource returns a token source that is backed by a new member.
 func newSource(t *testing.T, cfg redis.Config, p tokens.Provider) (*tokens.Source, *redis.Redis) {
 	t.Helper()
 	m := newMember(t, cfg)
@@ -55,7 +55,7 @@ func newSource(t *testing.T, cfg redis.Config, p tokens.Provider) (*tokens.Sourc
 		t.Fatal(err)
 	}
 	m.SetKeys(manager.Keys())
-	_, _ = m.Get(t.Context(), key) // it listens from here on
+	_, _ = m.Get(t.Context(), key) // starts the subscription
 	return source, m
 }
 
@@ -68,7 +68,7 @@ func mustToken(t *testing.T, s *tokens.Source) tokens.Token {
 	return token
 }
 
-// awaitSubscribers waits until n nodes listen.
+// awaitSubscribers waits until n nodes are subscribed to the change channel.
 func awaitSubscribers(t *testing.T, s *redistest.Server, n int) {
 	t.Helper()
 	eventually(t, func() error {
@@ -76,7 +76,7 @@ func awaitSubscribers(t *testing.T, s *redistest.Server, n int) {
 	})
 }
 
-// scriptCallCount returns how many scripts the server has run.
+// scriptCallCount returns how many EVALSHA calls the server has received.
 func scriptCallCount(s *redistest.Server) (n int) {
 	for line := range strings.Lines(s.Do("INFO", "commandstats")) {
 		if stats, ok := strings.CutPrefix(line, "cmdstat_evalsha:calls="); ok {
@@ -87,10 +87,10 @@ func scriptCallCount(s *redistest.Server) (n int) {
 	return n
 }
 
-// rejectingRequest is a request to a server that refuses one token.
+// rejectingRequest is a request to an archive that rejects one particular token.
 type rejectingRequest struct {
 	rejects       backend.ID
-	nonReplayable bool // it is an upload, which cannot be sent again
+	nonReplayable bool // an upload that cannot be sent twice
 }
 
 func (g rejectingRequest) Repeatable() bool { return !g.nonReplayable }
@@ -106,7 +106,8 @@ func (g rejectingRequest) Send(t tokens.Token) (*http.Response, error) {
 	return &http.Response{StatusCode: status, Body: http.NoBody}, nil
 }
 
-// sendRequest sends a request, and says so if it is refused.
+// sendRequest sends g with a token from source, and returns an error if the final response is a
+// rejection.
 func sendRequest(t *testing.T, source *tokens.Source, g rejectingRequest) error {
 	req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "https://pacs/studies", nil)
 	resp, outcome, err := source.Exchange(req, g)
@@ -116,11 +117,9 @@ func sendRequest(t *testing.T, source *tokens.Source, g rejectingRequest) error 
 	return err
 }
 
-// 1. A's token is refused, and the provider takes its time.
-// 2. B and C have uploads to the same server, which can be sent once only. They
-// have heard, and wait.
-// 3. The provider answers, and the uploads are sent with its token; or it says no,
-// and they are sent as they are.
+// A's token is rejected, and the provider is slow. B and C learn of that, and hold back their
+// non-replayable uploads to the same archive. If the provider grants a token, the uploads are sent
+// with it. If it refuses, they are sent with the old token.
 func TestPubSub_UploadsOnOtherNodesWaitForAReplacement(t *testing.T) {
 	for _, refusal := range []error{nil, errors.New("no")} {
 		t.Run(fmt.Sprintf("%v", refusal), func(t *testing.T) {
@@ -176,8 +175,8 @@ func TestPubSub_UploadsOnOtherNodesWaitForAReplacement(t *testing.T) {
 	}
 }
 
-// One node's token is refused and replaced. Every other near cache hears of it and
-// looks once; none is refused itself.
+// One node's token is rejected and replaced. Every other node is notified and reads the key once,
+// without getting a rejection itself.
 func TestPubSub_EverySourceLearnsOfAReplacement(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -210,7 +209,7 @@ func TestPubSub_EverySourceLearnsOfAReplacement(t *testing.T) {
 		})
 	}
 	t.Logf("all have it %v after the answer", time.Since(replaced))
-	// Enter, store, confirm, and a look of each that hears of it.
+	// One script each to lock, store and confirm, and one read by each other node.
 	if n := scriptCallCount(s) - before; n != 3+len(sources)-1 {
 		t.Errorf("%d scripts of %d nodes", n, len(sources))
 	}
@@ -240,9 +239,8 @@ func TestPubSub_FloodOfMessagesCausesFewReads(t *testing.T) {
 	}
 }
 
-// 1. A hears nothing, and does not notice: it needs nothing.
-// 2. Its token is replaced.
-// 3. It listens again, and is told by what it then reads.
+// A loses its connection and does not notice, because its token is fresh. The token is replaced in
+// the meantime. A learns that from the read that follows its new subscription.
 func TestPubSub_MissedChangeIsReadAfterResubscribing(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -272,9 +270,8 @@ func TestPubSub_MissedChangeIsReadAfterResubscribing(t *testing.T) {
 	}
 }
 
-// Redis restarts without its data before anybody asks it for anything. The node
-// that listened gives back what it holds, so that one which starts need not
-// acquire.
+// Redis restarts without its data while all nodes are idle. The subscribed node writes its entry
+// back, so that a node that starts later need not acquire.
 func TestPubSub_UnnoticedRestartIsFilledAgain(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -291,8 +288,8 @@ func TestPubSub_UnnoticedRestartIsFilledAgain(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// An ACL without channels: nobody is told, so a node sends the replaced token once
-// more, and its own 401 costs a look and no acquisition.
+// With an ACL that denies pub/sub, no node is notified. A node sends the replaced token once more,
+// and its own 401 then costs a read but no acquisition.
 func TestPubSub_WithoutChannelsARejectionAdoptsTheReplacement(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do("ACL", "SETUSER", "mute", "on", ">pw", "~*", "resetchannels", "+@all")

@@ -21,7 +21,7 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
-// Modes of a deployment.
+// The values of [Options.Mode].
 const (
 	ModeSingle   = "single"
 	ModeSentinel = "sentinel"
@@ -29,37 +29,40 @@ const (
 )
 
 const (
-	// defaultTimeout bounds each step of an operation, and an operation as a
-	// whole: without it a hung Redis costs 6 s a GET (protocol.md, Redis).
+	// defaultTimeout limits each step of an operation, and also the operation as a whole. Without
+	// it, each GET to a hung Redis takes 6 s (protocol.md, Redis).
 	defaultTimeout = 250 * time.Millisecond
-	// maxIdle is how long a connection is kept that nobody uses: for the operations of
-	// one acquisition, and for the next complaint. The subscription's is used every
-	// pingInterval. Managed services and firewalls cut idle ones silently after 4 min and more.
+	// maxIdle is how long an unused connection is kept. That is long enough for the operations of
+	// one acquisition and a following rejection report. The subscription's connection is used every
+	// pingInterval, so it stays open. Managed services and firewalls silently drop connections that
+	// are idle for 4 minutes or more.
 	maxIdle = time.Minute
-	// credentialConnLifetime is how long a connection lives that cannot authenticate
-	// again: what a cloud issues is renewed five minutes or more before its end.
+	// credentialConnLifetime is the maximum age of a connection that cannot authenticate again.
+	// Cloud credentials are renewed at least five minutes before they expire.
 	credentialConnLifetime = 4 * time.Minute
 )
 
-// Secret is a password. It shows itself as "[redacted]" in fmt, slog and JSON, and
-// only Reveal returns the text.
+// Secret is a password. It appears as "[redacted]" in fmt, slog and JSON output, and only its
+// Reveal method returns the text.
 type Secret = secret.Text
 
-// NewSecret wraps text.
+// NewSecret returns a Secret that holds text.
 func NewSecret(text string) Secret { return secret.New(text) }
 
-// Options say how Redis is reached.
+// Options describes how to connect to Redis.
 type Options struct {
-	Mode     string   // single (default), sentinel, cluster
-	Addrs    []string // host:port, or the path of a socket; of Sentinels, or of some cluster nodes; default localhost:6379
+	Mode string // single (default), sentinel, cluster
+	// Addrs holds host:port pairs or socket paths: the server, the Sentinels, or some nodes of the
+	// cluster. The default is localhost:6379.
+	Addrs    []string
 	DB       int
 	Username string
 	Password Secret
-	// Credentials, when set, takes the place of Username and Password.
+	// Credentials, if set, replaces Username and Password.
 	Credentials      Credentials
-	CredentialsEvery time.Duration // how often it is asked again; default 10 s
+	CredentialsEvery time.Duration // how often Credentials is called again; default 10 s
 
-	TLS *TLS // nil: none is spoken
+	TLS *TLS // if nil, connections are not encrypted
 
 	MasterName       string
 	SentinelUsername string
@@ -67,25 +70,26 @@ type Options struct {
 
 	DialTimeout, ReadTimeout time.Duration // default 250 ms each
 
-	// Dial replaces the way to a server; nil is the network. TLS is spoken over
-	// what it returns.
+	// Dial opens the connections to the servers. If it is nil, the network is used directly. TLS
+	// runs on top of the returned connection.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
 	idleTimeout time.Duration // default maxIdle
 }
 
-// TLS says how it is spoken. Its files are PEM, and read again at every new connection.
+// TLS configures encrypted connections. The files are in PEM format, and are read again for each
+// new connection.
 type TLS struct {
-	CAFile            string // empty: what the system trusts
+	CAFile            string // if empty, the system's CAs are trusted
 	CertFile, KeyFile string
-	ServerName        string // for services that answer with IP addresses
+	ServerName        string // name to verify, for services that announce their nodes by IP address
 
-	// SystemCAs holds what the system trusts now. If it is nil, or holds nothing, that is what
-	// crypto/x509 has read when it was first needed.
+	// SystemCAs holds the CAs that the system currently trusts. If it is nil or holds nil, the pool
+	// that crypto/x509 loaded on first use applies.
 	SystemCAs *atomic.Pointer[x509.CertPool]
 }
 
-// withDefaults returns o with every default filled in, or why it cannot work.
+// withDefaults returns o with all defaults filled in, or an error if the options are invalid.
 func (o Options) withDefaults() (Options, error) {
 	if len(o.Addrs) == 0 {
 		o.Addrs = []string{"localhost:6379"}
@@ -106,13 +110,13 @@ func (o Options) withDefaults() (Options, error) {
 	case o.TLS != nil && (o.TLS.CertFile == "") != (o.TLS.KeyFile == ""):
 		return o, errors.New("redis client certificate: certificate and key file go together")
 	case o.Dial == nil && slices.ContainsFunc(o.Addrs, isInvalidAddr):
-		return o, errors.New("redis address: want host:port, or the path of a socket") // a URL could hold a password
+		return o, errors.New("redis address: want host:port, or the path of a socket") // the address is not quoted, because a URL could contain a password
 	}
 	return o, nil
 }
 
-// isInvalidAddr reports whether an address can never be dialled, which would look like a
-// Redis that is down. The library takes an empty one for the default.
+// isInvalidAddr reports whether addr can never be dialled, which would otherwise look like a Redis
+// that is down. An empty address is valid, because go-redis replaces it with its default.
 func isInvalidAddr(addr string) bool {
 	if addr == "" || strings.HasPrefix(addr, "/") {
 		return false
@@ -121,8 +125,9 @@ func isInvalidAddr(addr string) bool {
 	return err != nil || strings.Contains(addr, "/")
 }
 
-// newClient returns a client of the deployment that o, resolved, is about, and what keeps
-// it authenticated where credentials can change; nothing is dialled yet.
+// newClient returns a client for o, which must have its defaults filled in. If the credentials can
+// change, it also returns the refresher that keeps the connections authenticated. It does not
+// connect.
 func (o Options) newClient(log *slog.Logger) (goredis.UniversalClient, *credentialRefresher) {
 	u := o.universalOptions()
 	if o.TLS != nil {
@@ -134,8 +139,8 @@ func (o Options) newClient(log *slog.Logger) (goredis.UniversalClient, *credenti
 	switch {
 	case o.Credentials == nil:
 	case o.Mode == ModeSentinel:
-		// The library's failover client panics on a streaming provider (9.23), so
-		// connections are replaced in time instead.
+		// The failover client of go-redis 9.23 panics with a streaming provider, so connections are
+		// replaced before their credentials expire instead.
 		u.CredentialsProviderContext = o.Credentials
 		u.ConnMaxLifetime = credentialConnLifetime
 	default:
@@ -152,7 +157,7 @@ func (o Options) newClient(log *slog.Logger) (goredis.UniversalClient, *credenti
 	}
 }
 
-// universalOptions is the one table from our options to the library's.
+// universalOptions translates o into the options of go-redis.
 func (o Options) universalOptions() *goredis.UniversalOptions {
 	return &goredis.UniversalOptions{
 		Addrs:            o.Addrs,
@@ -164,7 +169,7 @@ func (o Options) universalOptions() *goredis.UniversalOptions {
 		SentinelPassword: o.SentinelPassword.Reveal(),
 		Dialer:           o.dial,
 
-		// What restricted ACL users may not send: HELLO 3, CLIENT SETINFO,
+		// Avoid the commands that restricted ACL users may not send: HELLO 3, CLIENT SETINFO and
 		// CLIENT MAINT_NOTIFICATIONS.
 		Protocol:                 2,
 		DisableIdentity:          true,
@@ -173,20 +178,20 @@ func (o Options) universalOptions() *goredis.UniversalOptions {
 		DialTimeout:           o.DialTimeout,
 		ReadTimeout:           o.ReadTimeout,
 		WriteTimeout:          o.ReadTimeout,
-		PoolTimeout:           o.ReadTimeout * 2 / 5, // waited for twice, and over before the operation, to be told from a hung server
+		PoolTimeout:           o.ReadTimeout * 2 / 5, // two waits must end before the operation times out, to tell a full pool from a hung server
 		ContextTimeoutEnabled: true,
 		ConnMaxIdleTime:       o.idleTimeout,
 		DialerRetries:         1,
-		// One retry, at once: a kept connection that the server has closed since
-		// is found out only by using it. The operation's timeout bounds both.
+		// Retry once and immediately, because a pooled connection that the server has closed is
+		// only detected by using it. The operation's timeout covers both attempts.
 		MaxRetries:      1,
 		MinRetryBackoff: -1,
 		MaxRetryBackoff: -1,
 	}
 }
 
-// dial connects, and speaks TLS with files as they are now: private CA bundles
-// and client certificates rotate while we run.
+// dial connects to addr, and performs the TLS handshake if configured. It reads the TLS files each
+// time, because private CA bundles and client certificates rotate while the process runs.
 func (o Options) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, o.DialTimeout)
 	defer cancel()
@@ -197,7 +202,7 @@ func (o Options) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	if err != nil {
 		return nil, err
 	}
-	conn = withIdleTimeout(conn, o.idleTimeout+o.idleTimeout/8) // the library has given it up by then
+	conn = withIdleTimeout(conn, o.idleTimeout+o.idleTimeout/8) // slightly longer, so that go-redis no longer hands the connection out
 	if o.TLS == nil {
 		return conn, nil
 	}

@@ -92,7 +92,7 @@ func TestOutage_PatientRenewalWaitsForRedis(t *testing.T) {
 	}
 }
 
-// Nobody renews a token for an hour, and an operator is to hear of it before.
+// An operator should learn of the outage at once, although no token needs renewal for an hour.
 func TestOutage_IsNoticedWhileIdle(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -107,9 +107,8 @@ func TestOutage_IsNoticedWhileIdle(t *testing.T) {
 	})
 }
 
-// 1. The holder acquires something that lives 1 s, and stores it.
-// 2. The server hangs before that command, and carries it out after 1.2 s.
-// 3. Nobody must then be given what has died meanwhile.
+// The lock holder stores a token with a lifetime of 1 s. The server hangs and runs that command
+// only after 1.2 s, and must then not store the expired token.
 func TestOutage_DelayedCommandStoresNoExpiredToken(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -129,8 +128,8 @@ func TestOutage_DelayedCommandStoresNoExpiredToken(t *testing.T) {
 	}
 }
 
-// A host that is off is silent, then unreachable as soon as the network has found
-// out, and silent again.
+// Connections to a host that is switched off time out, then fail as unreachable once the network
+// has noticed, and then time out again.
 func TestOutage_AlternatingReasonsAreLoggedOnceEach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logBuffer
@@ -141,7 +140,7 @@ func TestOutage_AlternatingReasonsAreLoggedOnceEach(t *testing.T) {
 			}
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.EHOSTUNREACH}
 		}
-		t.Cleanup(func() { time.Sleep(2 * time.Second) }) // the library sees once a second that its pool is closed
+		t.Cleanup(func() { time.Sleep(2 * time.Second) }) // go-redis checks once a second whether its pool is closed
 		m := newMember(t, redis.Config{Prefix: prefix, Log: log.logger(), Options: redis.Options{Dial: dial}})
 		seen := map[string]bool{}
 		for range 100 {
@@ -199,8 +198,8 @@ func TestOutage_KilledMidRunFailsNoGet(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// Redis fails over to a replica that has not got the newest token yet. The node
-// that has does not go back to the one before, and gives its own to the others.
+// Redis fails over to a replica that lacks the newest token. The node that has that token keeps it,
+// and writes it back for the others.
 func TestOutage_FailoverToAnOlderTokenIsUndone(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -261,7 +260,7 @@ func TestOutage_RefusalIsHonouredWithoutRedis(t *testing.T) {
 	p.wantCalls(t, 0)
 }
 
-// One node's traffic to the provider is disturbed, that of the others is not.
+// One node's path to the provider is faulty, while the other nodes' paths work.
 func TestReachability_LocalFailureBindsOnlyThatNode(t *testing.T) {
 	s := redistest.Start(t)
 	for _, reach := range []backend.Reach{backend.Unreachable, backend.Unanswered} {
@@ -286,8 +285,8 @@ func TestReachability_LocalFailureBindsOnlyThatNode(t *testing.T) {
 	}
 }
 
-// The node whose way hangs holds the lock meanwhile. Those who wait for it acquire as
-// soon as it gives up, and are not held up by it again while its way is lost.
+// A node holds the lock while its connection to the provider hangs. The waiting nodes acquire as
+// soon as it gives up, and it does not take the lock again while it cannot reach the provider.
 func TestReachability_FailingLockHolderDelaysOthersOnlyOnce(t *testing.T) {
 	s := redistest.Start(t)
 	broken, healthy := newMember(t, configFor(s)), newMember(t, configFor(s))
@@ -366,7 +365,7 @@ func TestReachability_ThreeLocalFailuresBindTheFleet(t *testing.T) {
 	}
 }
 
-// Somebody, or a script of an operator's, has written what is no lock.
+// An operator or a script has written something other than a lock to the lock's key.
 func TestLock_WithoutAnExpiryIsTakenOver(t *testing.T) {
 	s := redistest.Start(t)
 	for what, write := range map[string][]string{
@@ -389,7 +388,7 @@ func TestLock_WithoutAnExpiryIsTakenOver(t *testing.T) {
 			t.Errorf("%s: the lock is still there", what)
 		}
 	}
-	// A lock that ends is another's.
+	// A lock with an expiry belongs to another node, and is not taken over.
 	s.Do("FLUSHALL")
 	s.Do("SET", lockKey(), "somebody", "PX", "300")
 	reg := prometheus.NewRegistry()

@@ -10,15 +10,15 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// fillWithID is a provider whose next acquisition has an id that a test chooses.
+// fillWithID returns a fill that grants the token with the given ID.
 func fillWithID(id byte) backend.FillFunc {
 	return func(context.Context) (backend.Seal, error) { return sealOf(backend.ID{id}, lifetime), nil }
 }
 
-// cooldownKey is where the pause of a server stands.
+// cooldownKey returns the Redis key of an archive's cooldown.
 func cooldownKey(server backend.Server) string { return valueKey() + ":pace:" + server.String() }
 
-// awaitStored waits until other nodes are given an acquisition.
+// awaitStored waits until a new member reads the entry with the given stamp from Redis.
 func awaitStored(t *testing.T, s *redistest.Server, stamp backend.Stamp) {
 	t.Helper()
 	m := newMember(t, configFor(s))
@@ -28,13 +28,13 @@ func awaitStored(t *testing.T, s *redistest.Server, stamp backend.Stamp) {
 	})
 }
 
-// 1. Two nodes hold a live token each, since one of them does without Redis. The
-// provider ends both.
-// 2. A's is refused and replaced, and the pause begins.
-// 3. B has Redis again and offers its token, whose generation is the higher one.
-// 4. A adopts it and is refused again: that token was asked for before the one
-// which the pause follows, so its user need not wait.
-// 5. What is acquired then has to.
+// A and B hold different live tokens, because B cannot reach Redis. The provider revokes both.
+//
+//  1. A's token is rejected and replaced, which starts the cooldown.
+//  2. B reaches Redis again and writes back its token, whose generation is higher.
+//  3. A adopts that token, which is rejected too. It was requested before the replacement, so the
+//     cooldown does not apply.
+//  4. The cooldown does apply to the token after that.
 func TestCooldown_TwoTokensRevokedAtOnceAreBothReplaced(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -63,10 +63,9 @@ func TestCooldown_TwoTokensRevokedAtOnceAreBothReplaced(t *testing.T) {
 	mustHitCooldown(t, b, rejectedBy(third.Stamp, serverX))
 }
 
-// 1. A's token is refused while Redis is away from A, which acquires another one
-// for itself.
-// 2. A has Redis again and offers it. Both it and the pause have aged meanwhile.
-// 3. It is refused: the 401 means "not allowed", and nobody may go on acquiring.
+// A replaces a rejected token while it cannot reach Redis, and writes the replacement back later.
+// Both the token and the cooldown have aged by then. If that token is rejected too, the 401 means
+// "not allowed", and the cooldown must apply on every node.
 func TestCooldown_ReplacementDuringAnOutageIsCountedAfterwards(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -91,8 +90,8 @@ func TestCooldown_ReplacementDuringAnOutageIsCountedAfterwards(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// Replacements that nobody had to wait for count as well. The pause after a plain
-// 401 has a limit, and that after what may be about the request is the token's life.
+// Replacements that were exempt from the cooldown still double it. The cooldown after a plain 401
+// has a fixed limit, and the limit after an ambiguous rejection is the token's lifetime.
 func TestCooldown_DoublesUpToItsLimit(t *testing.T) {
 	s := redistest.Start(t)
 	m := newMember(t, configFor(s))
@@ -114,8 +113,8 @@ func TestCooldown_DoublesUpToItsLimit(t *testing.T) {
 	}
 }
 
-// What counts is what Redis holds: the age when it was stored, and the time
-// since. What does not say is as good as new.
+// A token's age is the age in its header plus its time in Redis. A token without valid age fields
+// counts as new.
 func TestCooldown_TokenAgeComesFromTheHeader(t *testing.T) {
 	s := redistest.Start(t)
 	m := newMember(t, configFor(s))
@@ -151,8 +150,8 @@ func TestCooldown_TokenAgeComesFromTheHeader(t *testing.T) {
 	}
 }
 
-// A pause that is no pause of ours keeps nobody waiting, and the next replacement
-// begins a good one.
+// An invalid value in a cooldown key delays no caller, and the next replacement starts a valid
+// cooldown.
 func TestCooldown_ForeignValuesAreIgnored(t *testing.T) {
 	s := redistest.Start(t)
 	for name, put := range map[string][]string{
@@ -183,8 +182,8 @@ func TestCooldown_ForeignValuesAreIgnored(t *testing.T) {
 	}
 }
 
-// Redis has failed over to a server whose clock is an hour behind: the pause is
-// then held from its beginning once more, and no longer.
+// Redis has failed over to a server whose clock is an hour behind. The reported cooldown is then at
+// most its full length.
 func TestCooldown_SlowServerClockReportsAtMostOnePeriod(t *testing.T) {
 	s := redistest.Start(t)
 	m := newMember(t, configFor(s))
@@ -198,7 +197,7 @@ func TestCooldown_SlowServerClockReportsAtMostOnePeriod(t *testing.T) {
 	}
 }
 
-// Each complaint is answered for its own server, however many others wait in the
+// Each rejection report gets the result for its own archive, however many others are waiting in the
 // same process.
 func TestCooldown_ConcurrentServersGetTheirOwnErrors(t *testing.T) {
 	s := redistest.Start(t)

@@ -28,35 +28,37 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// childEnv makes this test binary a member of a fleet in a process of its own.
+// childEnv is the environment variable that makes this test binary run as a fleet member in its own
+// process.
 const childEnv = "ORTHANC_OAUTH_TEST_MEMBER"
 
-// A membership is what such a process is told.
+// childConfig tells a child process the addresses of Redis and of the provider.
 type childConfig struct{ Redis, IdP string }
 
-// An order is what it does next: that many callers ask at once, or only wait
-// together as long as the provider takes; or the process prepares for the key.
+// childCommand is the next action of a child process. By default, Callers goroutines call Fill for
+// Key at once. With Wait, they only wait together for that long. With Prepare, the process first
+// calls Prepare.
 type childCommand struct {
 	Key     string
 	Callers int
 	Wait    time.Duration
 	Prepare bool
-	// Unlocked leaves our backend out: see unlocked.
+	// Unlocked bypasses this package: see plainCacheFill.
 	Unlocked bool
 }
 
-// A result is what came of it.
+// childResult is the outcome of a childCommand.
 type childResult struct {
 	Failed  int
 	Slowest time.Duration
-	CPU     time.Duration // used by the process meanwhile
-	Faults  int64         // pages of memory that it touched for the first time
+	CPU     time.Duration // CPU time that the process used for the command
+	Faults  int64         // memory pages that it touched for the first time
 	Error   string
 
-	Unanswered int // 1: Redis has not answered an operation in time, ever; a fleet's: by how many
+	Unanswered int // 1 if any Redis operation of the process has failed so far; summed by runOnAll
 }
 
-// serveAsMember is the main function of the process.
+// serveAsMember is the main function of a child process.
 func serveAsMember(text string) error {
 	var child childConfig
 	if err := json.Unmarshal([]byte(text), &child); err != nil {
@@ -111,9 +113,9 @@ func (o childCommand) execute(m *redis.Redis, plain *goredis.Client, child child
 	return callConcurrently(o.Callers, call)
 }
 
-// plainCacheFill is Redis as a plain cache, which is how most programs use it: look, acquire
-// what is missing, store it. Callers of one process wait for each other; nothing keeps
-// the processes from acquiring all at once.
+// plainCacheFill uses Redis as a plain cache, as most programs do: read, acquire on a miss, and
+// store. The callers within one process share a flight, but nothing keeps the processes from all
+// acquiring at once.
 func (child childConfig) plainCacheFill(plain *goredis.Client, key string) func(context.Context) error {
 	flights := backend.NewFlights()
 	return func(ctx context.Context) error {
@@ -132,7 +134,7 @@ func (child childConfig) plainCacheFill(plain *goredis.Client, key string) func(
 	}
 }
 
-// callConcurrently lets that many callers ask at once.
+// callConcurrently runs call in the given number of goroutines at once, and measures them.
 func callConcurrently(callers int, call func(context.Context) error) childResult {
 	var r childResult
 	var mu sync.Mutex
@@ -158,7 +160,7 @@ func callConcurrently(callers int, call func(context.Context) error) childResult
 	return r
 }
 
-// resourceUsage returns what this process has used so far.
+// resourceUsage returns the CPU time and the page faults of this process so far.
 func resourceUsage() childResult {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -167,7 +169,7 @@ func resourceUsage() childResult {
 	return childResult{CPU: time.Duration(u.Utime.Nano() + u.Stime.Nano()), Faults: u.Minflt}
 }
 
-// fill asks the provider, over HTTP as in life.
+// fill requests a token from the provider over HTTP, as in production.
 func (child childConfig) fill(ctx context.Context) (backend.Seal, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, child.IdP, nil)
 	if err != nil {
@@ -184,7 +186,7 @@ func (child childConfig) fill(ctx context.Context) (backend.Seal, error) {
 	return sealOf(backend.NewID(), lifetime), nil
 }
 
-// A process is a running member.
+// memberProcess is a running child process.
 type memberProcess struct {
 	cmd      *exec.Cmd
 	commands *json.Encoder
@@ -197,7 +199,7 @@ func startProcess(t testing.TB, child childConfig) *memberProcess {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(context.Background(), os.Args[0]) // ended below
+	cmd := exec.CommandContext(context.Background(), os.Args[0]) // killed in the cleanup below
 	cmd.Env = append(os.Environ(), childEnv+"="+string(text))
 	cmd.Stderr = os.Stderr
 	childproc.DieWithParent(cmd)
@@ -214,13 +216,13 @@ func startProcess(t testing.TB, child childConfig) *memberProcess {
 	return p
 }
 
-// kill kills the process. Once is enough.
+// kill kills the process and waits for it. Further calls do nothing.
 func (p *memberProcess) kill() {
 	_ = p.cmd.Process.Kill()
 	_ = p.cmd.Wait()
 }
 
-// httpProvider is an identity provider behind HTTP that counts.
+// httpProvider is an identity provider that is served over HTTP and counts its requests.
 type httpProvider struct {
 	*httptest.Server
 	delay atomic.Int64
@@ -252,8 +254,8 @@ func fleetOf(t testing.TB, n int, s *redistest.Server, p *httpProvider) []*membe
 	return fleet
 }
 
-// runOnAll gives every process the same order and returns the slowest time, and the
-// sum of the rest.
+// runOnAll sends the same command to every process. It returns the slowest time and the sums of the
+// other results.
 func runOnAll(t testing.TB, fleet []*memberProcess, o childCommand) (worst childResult) {
 	t.Helper()
 	for _, c := range fleet {
@@ -280,14 +282,14 @@ func runOnAll(t testing.TB, fleet []*memberProcess, o childCommand) (worst child
 
 func keyOf(i int) string { return fmt.Sprintf("%064x", i) }
 
-// Nobody has connected before. How long it takes: BenchmarkColdFleet. Whom Redis
-// does not answer in time goes alone, by promise: where ten processes under the
-// race detector share a busy machine that happens, and is told from a second
-// acquisition by those who are answered.
+// No process has connected before. BenchmarkColdFleet measures how long this takes. A process whose
+// Redis operations time out acquires for itself, by design. That happens if ten processes under the
+// race detector share a busy machine, so the test allows one extra acquisition for each such
+// process.
 func TestProcesses_ColdFleetAcquiresOnce(t *testing.T) {
 	s, p := redistest.Start(t), startProvider(t, 100*time.Millisecond)
 	fleet := fleetOf(t, 10, s, p)
-	runOnAll(t, fleet, childCommand{}) // all are up
+	runOnAll(t, fleet, childCommand{}) // wait until all processes are running
 	maxCalls := 0
 	for i := range 3 {
 		r := runOnAll(t, fleet, childCommand{Key: keyOf(i), Callers: 200})
@@ -308,8 +310,8 @@ func TestProcesses_SlowProviderGetsOneRequest(t *testing.T) {
 	}
 }
 
-// The next takes over as soon as the lock has ended by itself, so what is left of
-// it is how long that takes, but for a look.
+// The next node takes over as soon as the lock expires, so the delay is the lock's remaining TTL
+// plus one poll.
 func TestProcesses_NextTakesOverFromAKilledHolder(t *testing.T) {
 	t.Parallel()
 	s, p := redistest.Start(t), startProvider(t, time.Minute)
@@ -321,8 +323,8 @@ func TestProcesses_NextTakesOverFromAKilledHolder(t *testing.T) {
 	}
 }
 
-// takeOver kills the first process while it acquires, and returns how long the
-// others' callers then waited.
+// takeOver kills the first process while it is acquiring, and returns how long the callers of the
+// other processes then waited.
 func takeOver(t testing.TB, s *redistest.Server, p *httpProvider, fleet []*memberProcess, key string) time.Duration {
 	t.Helper()
 	before := p.calls.Load()
@@ -344,7 +346,7 @@ func takeOver(t testing.TB, s *redistest.Server, p *httpProvider, fleet []*membe
 	return r.Slowest
 }
 
-// memberMain runs this process as a member where it was started as one.
+// memberMain runs this process as a fleet member, if it was started with childEnv.
 func memberMain() (status int, isMember bool) {
 	text := os.Getenv(childEnv)
 	if text == "" {

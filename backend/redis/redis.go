@@ -23,49 +23,49 @@ import (
 // DefaultPrefix is the prefix of all keys unless configured.
 const DefaultPrefix = "orthanc:oauth:"
 
-// maxPrefixLen bounds a prefix: it is repeated in every key.
+// maxPrefixLen limits the length of the prefix, which is repeated in every key.
 const maxPrefixLen = 128
 
 // Config configures a Redis backend.
 type Config struct {
 	Options    Options
-	Prefix     string // of every key and channel; no braces, which would choose the hash slot
+	Prefix     string // prepended to every key and channel; must not contain braces, which select the hash slot
 	Clock      *backend.Clock
 	Log        *slog.Logger
-	Registerer prometheus.Registerer // nil registers nothing
+	Registerer prometheus.Registerer // if nil, no metrics are registered
 }
 
-// Redis is a backend.Backend on a Redis server, Sentinel group or Cluster. All that is
-// found in Redis is merged into local, so that a node can give back what Redis loses.
+// Redis is a backend.Backend that uses a Redis server, a Sentinel group or a Redis Cluster. It
+// keeps a local copy of everything that it reads, so that it can write back data that Redis loses.
 type Redis struct {
 	client        goredis.UniversalClient
-	credRefresher *credentialRefresher // nil where credentials never change
+	credRefresher *credentialRefresher // nil if the credentials never change
 	health        *healthTracker
-	timeout       time.Duration // of an operation
-	prefix        string        // of every key and channel
-	selfID        string        // names this node in messages
+	timeout       time.Duration // limit for one Redis operation
+	prefix        string        // prepended to every key and channel
+	selfID        string        // identifies this node in pub/sub messages
 
 	clock            *backend.Clock
 	local            *backend.Store
-	pendingCooldowns *sync.Map                           // of debts by key
+	pendingCooldowns *sync.Map                           // key -> pendingCooldown
 	configuredKeys   atomic.Pointer[map[string]bool]     // keys that this node is configured for
 	creds            atomic.Pointer[backend.Credentials] // nil until Serve
 
 	flights      *backend.Flights
-	wakeups      *sync.Map // flights by key, each a chan struct{} that wakes it
+	wakeups      *sync.Map // key -> chan struct{} that wakes the key's flight
 	reachability *backend.Ways
 
-	tasks      *taskgroup.Group // everything that runs beside a caller
+	tasks      *taskgroup.Group // all background goroutines
 	started    sync.Once
 	stopped    sync.Once
-	readQueue  *sync.Map     // keys to read behind the callers
-	readSignal chan struct{} // signals that there are some
+	readQueue  *sync.Map     // set of keys to read in the background
+	readSignal chan struct{} // signals that readQueue is not empty
 }
 
 var _ backend.Backend = (*Redis)(nil)
 
-// New validates cfg and returns a backend. It connects when first used or with
-// Prepare, so a Redis that is down does not keep a node from starting.
+// New validates cfg and returns a backend. It connects on first use or on Prepare, so a Redis that
+// is down does not keep a node from starting.
 func New(cfg Config) (*Redis, error) {
 	cfg.Prefix = cmp.Or(cfg.Prefix, DefaultPrefix)
 	if strings.ContainsAny(cfg.Prefix, "{}") || len(cfg.Prefix) > maxPrefixLen {
@@ -96,17 +96,17 @@ func New(cfg Config) (*Redis, error) {
 	return r, nil
 }
 
-// Serve implements backend.Backend. A Redis that is down is no error.
+// Serve implements backend.Backend. It succeeds even if Redis is down.
 func (r *Redis) Serve(keys []string, credentials backend.Credentials) error {
 	r.creds.Store(&credentials)
-	added := slices.DeleteFunc(slices.Clone(keys), r.isConfigured) // it is called again and again while a start derives keys
+	added := slices.DeleteFunc(slices.Clone(keys), r.isConfigured) // Serve is called repeatedly while keys are derived at start-up
 	r.SetKeys(keys)
 	r.prefetchKeys(added)
 	return nil
 }
 
-// SetKeys names the keys this node is configured for. What others change of
-// another key it does not read.
+// SetKeys sets the keys that this node is configured for. The node ignores notifications about
+// other keys.
 func (r *Redis) SetKeys(keys []string) {
 	configured := make(map[string]bool, len(keys))
 	for _, key := range keys {
@@ -115,12 +115,12 @@ func (r *Redis) SetKeys(keys []string) {
 	r.configuredKeys.Store(&configured)
 }
 
-// Prepare does behind what the first request for a configured key would wait for
-// otherwise: it subscribes, connects to where the keys lie, and leaves the script
-// there. It returns at once, and a Redis that is down is no error: all of this is
-// done again when it is needed.
+// Prepare does in the background the work that the first request for a configured key would
+// otherwise wait for: it subscribes, connects to the servers that hold the keys, and loads the
+// script. It returns at once. If Redis is down, these steps are repeated when they are needed.
 func (r *Redis) Prepare() { r.prefetchKeys(slices.Collect(maps.Keys(*r.configuredKeys.Load()))) }
 
+// prefetchKeys starts the background goroutines and has them read keys.
 func (r *Redis) prefetchKeys(keys []string) {
 	if r.ensureRunning(r.tasks.Context()) == nil {
 		r.queueReads(keys...)
@@ -133,12 +133,12 @@ func (r *Redis) Clock() *backend.Clock { return r.clock }
 // Watch implements backend.Backend.
 func (r *Redis) Watch(changed func(key string, c backend.Change)) { r.local.Watch(changed) }
 
-// State reports how Redis is: whether it works, else why not, and for how long
-// that has been so.
+// State reports whether Redis is working, the reason if it is not, and how long it has been in this
+// state. Pass the reason to [Hint] for advice.
 func (r *Redis) State() (ok bool, reason string, since time.Duration) { return r.health.currentState() }
 
-// Get implements backend.Backend. Where Redis is away or has lost its data it
-// answers from what this node has seen.
+// Get implements backend.Backend. If Redis is unavailable or has lost its data, Get returns the
+// local copy.
 func (r *Redis) Get(ctx context.Context, key string) (backend.Entry, error) {
 	if err := r.ensureRunning(ctx); err != nil {
 		return backend.Entry{}, err
@@ -164,13 +164,13 @@ func (r *Redis) Exists(ctx context.Context, key string) (bool, error) {
 	return backend.Held(r.Get(ctx, key))
 }
 
-// Set implements backend.Backend. With Redis away the value is kept here and
-// offered later.
+// Set implements backend.Backend. If Redis is unavailable, the value is kept locally and written
+// back later.
 func (r *Redis) Set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
 	if err := r.ensureRunning(ctx); err != nil {
 		return err
 	}
-	v, readErr := r.readKey(ctx, key) // to replace the newest, not only our own
+	v, readErr := r.readKey(ctx, key) // the new value must supersede the fleet's newest entry, not only the local one
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -188,20 +188,20 @@ func (r *Redis) Confirm(ctx context.Context, key string, stamp backend.Stamp, se
 	}
 	r.local.Confirm(key, stamp, server)
 	suffixes := []string{cooldownSuffix(backend.PaceKey{Server: server}), cooldownSuffix(backend.PaceKey{Server: server, Doubtful: true})}
-	// Best effort: the next complaint says it again.
+	// Errors are ignored, because the next rejection report repeats the confirmation.
 	_, _ = r.runScript(ctx, key, confirmScript, suffixes, genText(stamp.Gen))
 	return ctx.Err()
 }
 
 // Close implements backend.Backend.
 func (r *Redis) Close(ctx context.Context) error {
-	// Flights first: they give up their locks through the client.
+	// Close the flights first, because they need the client to release their locks.
 	err := r.flights.Close(ctx)
 	r.stopped.Do(func() {
-		// From here on nothing starts listening.
+		// Keep ensureRunning from starting the background goroutines after this point.
 		r.started.Do(func() {})
 		r.tasks.End()
-		err = errors.Join(err, r.client.Close()) // ends what still reads
+		err = errors.Join(err, r.client.Close()) // also interrupts blocked reads
 	})
 	return errors.Join(err, r.tasks.Close(ctx))
 }

@@ -22,16 +22,14 @@ func TestMain(m *testing.M) {
 	if status, isMember := memberMain(); isMember {
 		os.Exit(status)
 	}
-	// Parallel tests wait for servers, they hardly compute.
+	// The parallel tests mostly wait for servers and use little CPU.
 	flag.Parse()
 	_ = flag.Set("test.parallel", "8")
-	// The library looks once a second whether a pool that could not dial has been
-	// closed meanwhile.
+	// A go-redis pool that could not dial checks only once a second whether it has been closed.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/redis/go-redis/v9/internal/pool.(*ConnPool).tryDial"))
 }
 
-// newMember returns a backend on a server that is configured for key, closed with
-// the test.
+// newMember returns a backend that is configured for key and is closed when the test ends.
 func newMember(t testing.TB, cfg redis.Config) *redis.Redis {
 	t.Helper()
 	r, err := redis.New(cfg)

@@ -10,45 +10,73 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// lazyScript is a script that is hashed when it is first run, and not when the package
-// is loaded: every plugin and sidecar has the package, and under
-// GODEBUG=fips140=only a SHA-1 ends the process.
+// lazyScript returns a Lua script that is hashed on first use instead of at package initialization.
+// Every plugin and sidecar links this package, and under GODEBUG=fips140=only computing a SHA-1
+// hash ends the process.
 type lazyScript func() *goredis.Script
 
 func newScript(source string) lazyScript {
 	return sync.OnceValue(func() *goredis.Script {
 		if fips140.Enabled() {
-			return goredis.NewScriptServerSHA(source) // Redis hashes it, for a round trip
+			return goredis.NewScriptServerSHA(source) // Redis computes the hash, which costs a round trip
 		}
 		return goredis.NewScript(source)
 	})
 }
 
-// All scripts take the value's key and keys of the same hash slot. They answer
-// with integers and strings only, publish best effort (an ACL may deny it, and
-// polling finds the same), and take durations in milliseconds.
+// Conventions of all scripts:
+//   - All keys of one call are in the same hash slot.
+//   - Results consist only of integers and strings, and durations are in milliseconds.
+//   - Publishing is best effort, because an ACL may deny it and polling finds the same changes.
+//   - A value is foreign if this package did not write it or it is corrupt.
+//   - The argument maxGen is the highest credible generation. Floors above it are ignored.
 //
-// An expiry is given twice: as what is left when the command was sent, and as an
-// instant on Redis's own clock, counted from what that clock said in an earlier
-// answer. The sooner one wins. So a command that a hung server carries out a
-// minute late stores nothing that has died meanwhile, and neither skew between
-// clocks nor a failover to a server with another clock can prolong anything.
+// An expiry is passed in two forms: px is the time that was left when the command was sent, and
+// pxat is a time on Redis's own clock, computed from that clock's reading in an earlier reply. The
+// earlier of the two wins. So if a hung server runs a command a minute late, it stores nothing that
+// has expired in the meantime. Neither clock skew nor a failover to a server with another clock can
+// extend a lifetime.
 
-// readAndLockScript reads everything about a key and takes the lock unless the value is
-// newer than stale, not the refused bytes, and not what the caller judged foreign.
-// One round trip, atomic: the read after the lock was taken is the double check.
-// It raises the floor to what the caller knows, and tells the others: Redis may
-// have lost it. A complaint gets no lock while a pause between replacements holds
-// for it (see backend.PaceKey): where nothing is left in service there is none, and
-// what was asked for before the replacement that the pause follows need not wait.
+// readAndLockScript reads the whole state of a key, and takes its lock unless the stored value is
+// usable. A value is usable if it is newer than the stale stamp, is not the rejected token, and is
+// not the value that the caller found to be foreign. The script is atomic, so the read is also the
+// double check after locking, in one round trip.
 //
-// KEYS value backoff lock floor pace widePace (the same where only one holds);
-// ARGV stale nonce ("" reads only) lockPX maxRawSize judged floor floorPX
-// refused (an id, "" for no complaint) due confirmed margin channel message
-// reach hint ("" for none).
-// Returns value, its pttl, refusal and its pttl (unless newer), lock (1 ours, 2 ours
-// in place of what would never end and is no lock of ours: of another type or without
-// an expiry, 0 another's or not asked for, -1 denied), denial, now, floor, its pttl, pause left.
+// It raises the stored floor to the caller's and publishes that, because Redis may have lost it.
+//
+// A rejection report does not get the lock during its cooldown (see backend.PaceKey). The cooldown
+// does not apply if no token is stored, or if the rejected token was requested before the last
+// replacement.
+//
+// KEYS: value, backoff, lock, floor, the archive's cooldown, and the shared cooldown (the archive's
+// again if only that applies).
+//
+// ARGV:
+//
+//	1  stale stamp
+//	2  lock nonce, or "" to read only
+//	3  lock TTL
+//	4  maximum size of a value
+//	5  prefix of a foreign value, or ""
+//	6  the caller's floor, or ""
+//	7  TTL of that floor
+//	8  ID of the rejected token, or ""
+//	9  Rejection.Due
+//	10 Rejection.Confirmed
+//	11 backend.PaceMargin
+//	12 channel
+//	13 change message
+//	14 maxGen
+//	15 rejection hint, or ""
+//
+// It returns the value and its TTL, the refusal and its TTL (only if the value is not usable), the
+// lock result, the lock error, Redis's time, the floor and its TTL, and the remaining cooldown. The
+// lock result is:
+//
+//	 1  the caller holds the lock
+//	 2  the same, after overwriting a key of the wrong type or without an expiry
+//	 0  another node holds the lock, or it was not requested
+//	-1  Redis refused the write
 var readAndLockScript = newScript(luaHelpers + `
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
@@ -98,16 +126,19 @@ if ARGV[2] ~= '' and not newer and left == 0 then
 end
 return {value, pttl, refusal, rttl, lock, denial, now, floor, fttl, left}`)
 
-// storeScript keeps a value if its stamp is newer than the one held and above the floor,
-// or if what is held is no value of ours or begins with what the caller judged
-// foreign; it ends the backoff and gives up the lock if that is still ours. It
-// writes the life that it gives the value into the value's header: enter tells by it
-// how old the value is. A replacement that was asked for ago milliseconds before
-// begins, or doubles, the pauses of those who complained.
+// storeScript stores a value if it is above the floor, and the stored value is older, is not in
+// this package's format, or begins with the caller's foreign prefix. Storing ends the backoff. It
+// also starts or doubles the given cooldowns, counted from the time of the token request. The
+// script writes the value's TTL into its header, from which readAndLockScript later computes the
+// token's age. Unless the value is below the floor, it releases the lock if the caller still holds
+// it.
 //
-// KEYS value backoff lock floor, then the paces to count; ARGV nonce value px pxat
-// judged channel message ago minPause maxPause keep reach.
-// Returns 1 when stored, -1 where the floor lies above it, else 0.
+// KEYS: value, backoff, lock, floor, and then the cooldowns to start.
+//
+// ARGV: lock nonce, value, px, pxat, foreign prefix, channel, change message, age of the token,
+// minimum cooldown, maximum cooldown, how long to remember a cooldown after its end, maxGen.
+//
+// It returns 1 if it stored the value, -1 if the value is at or below the floor, and otherwise 0.
 var storeScript = newScript(luaHelpers + `
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
@@ -132,9 +163,11 @@ if ARGV[1] ~= '' and redis.pcall('GET', KEYS[3]) == ARGV[1] then redis.call('DEL
 redis.pcall('PUBLISH', ARGV[6], ARGV[7])
 return stored`)
 
-// releaseScript gives up the lock if it is ours and shares a refusal if there is one.
+// releaseScript releases the lock if the caller holds it, and stores a refusal if one is given.
 //
-// KEYS backoff lock; ARGV nonce refusal ("" for none) px pxat channel message.
+// KEYS: backoff, lock.
+//
+// ARGV: lock nonce, refusal or "", px, pxat, channel, change message.
 var releaseScript = newScript(`
 if ARGV[2] ~= '' then
   local t = redis.call('TIME')
@@ -145,19 +178,25 @@ if redis.pcall('GET', KEYS[2]) == ARGV[1] then redis.call('DEL', KEYS[2]) end
 redis.pcall('PUBLISH', ARGV[5], ARGV[6])
 return 1`)
 
-// renewScript prolongs the lock if it is still ours.
+// renewScript extends the lock if the caller still holds it, and returns 1 if so.
 //
-// KEYS lock; ARGV nonce px. Returns 1 when prolonged.
+// KEYS: lock.
+//
+// ARGV: lock nonce, lock TTL.
 var renewScript = newScript(`
 if redis.pcall('GET', KEYS[1]) == ARGV[1] then return redis.call('PEXPIRE', KEYS[1], ARGV[2]) end
 return 0`)
 
-// deleteScript lifts the floor of a key to the highest generation that Redis or the
-// caller has seen, and removes what lies below: all that there is. It ends a backoff
-// that is not the provider's word, and then the floor has to rise: that tells the others.
+// deleteScript raises the floor of a key to the highest generation that Redis or the caller has
+// seen, and removes the value. It also ends a backoff, unless the provider ordered it. In that case
+// the floor rises by at least one, because a rising floor makes the other nodes end their copies of
+// the backoff.
 //
-// KEYS value floor backoff; ARGV generation ("" for none) px channel message reach.
-// Returns whether a value of ours was there, and the floor.
+// KEYS: value, floor, backoff.
+//
+// ARGV: the caller's floor or "", TTL of the floor, channel, change message, maxGen.
+//
+// It returns whether a valid value existed, and the new floor.
 var deleteScript = newScript(luaHelpers + `
 local held, floor, existed = read(KEYS[1], 131072), floorOf(KEYS[2], ARGV[5]), 0
 local before = floor
@@ -176,9 +215,12 @@ redis.call('DEL', KEYS[1])
 redis.pcall('PUBLISH', ARGV[3], ARGV[4])
 return {existed, floor}`)
 
-// confirmScript ends pauses that no later replacement than that of generation follows.
+// confirmScript removes the given cooldowns, unless they were started by a replacement later than
+// the confirmed generation.
 //
-// KEYS paces; ARGV generation.
+// KEYS: the cooldowns.
+//
+// ARGV: generation.
 var confirmScript = newScript(luaHelpers + `
 for i = 1, #KEYS do
   local _, _, gen = paceOf(KEYS[i])
@@ -186,18 +228,20 @@ for i = 1, #KEYS do
 end
 return 1`)
 
-// probeScript stores a key that lives for a second. A Redis that runs no scripts would do as
-// much without one, and is of no use.
+// probeScript stores a key that expires after a second. It is a script instead of a plain SET,
+// because a Redis that cannot run scripts is of no use to this package.
 //
-// KEYS probe.
+// KEYS: probe.
 var probeScript = newScript(`
 redis.call('SET', KEYS[1], '1', 'PX', 1000)
 return 1`)
 
-// luaHelpers begins the scripts that read what others may have broken. A floor is a
-// generation within reach as 16 hex digits, and has an end: else nothing could ever
-// be stored again. A pace is when its replacement was asked for, the pause after it,
-// and its generation; no pause is longer than a token lives.
+// luaHelpers is prepended to the scripts that read keys which another program may have corrupted.
+//
+// A valid floor is a generation of 16 hex digits, at most maxGen, and has an expiry. Without these
+// checks, a bad floor could block all writes forever. A valid cooldown consists of the time of the
+// token request, the duration and the generation, and its duration is at most the longest token
+// lifetime.
 var luaHelpers = `
 local function read(key, limit)
   local n = redis.pcall('STRLEN', key)

@@ -12,8 +12,8 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// What is held of a key lies in one hash slot: each name is that of the key's value,
-// and one of these, or what cooldownSuffix returns.
+// Suffixes of the Redis keys that make up the state of one cache key. Each Redis key is valueKey
+// plus one of these or a cooldownSuffix, so all are in one hash slot.
 const (
 	suffixValue   = ""
 	suffixLock    = ":lock"
@@ -33,10 +33,11 @@ func (r *Redis) valueKey(key string) string { return r.prefix + "{" + key + "}" 
 
 func (r *Redis) channelName() string { return r.prefix + "filled" }
 
-// changeMessage is what the channel is told of a key: that, and who has changed it.
+// changeMessage returns the pub/sub message that says that this node has changed key.
 func (r *Redis) changeMessage(key string) string { return key + " " + r.selfID }
 
-// rejectionHint is what the channel is told of a complaint that waits for an acquisition.
+// rejectionHint returns the pub/sub message that says that this node is waiting for a rejected
+// token to be replaced.
 func (r *Redis) rejectionHint(key string, w backend.Want) string {
 	return r.changeMessage(key) + " " + stampText(w.Stale) + " " + w.Refused.Server.String()
 }
@@ -44,14 +45,15 @@ func (r *Redis) rejectionHint(key string, w backend.Want) string {
 // isConfigured reports whether this node is configured for key.
 func (r *Redis) isConfigured(key string) bool { return (*r.configuredKeys.Load())[key] }
 
-// allKeys returns those that this node is configured for or holds, each once.
+// allKeys returns the keys that this node is configured for or holds, sorted and without
+// duplicates.
 func (r *Redis) allKeys() []string {
 	all := slices.AppendSeq(r.local.Keys(), maps.Keys(*r.configuredKeys.Load()))
 	slices.Sort(all)
 	return slices.Compact(all)
 }
 
-// runScript runs a script on what is held of key.
+// runScript runs a script on the Redis keys that consist of the value key of key and each suffix.
 func (r *Redis) runScript(ctx context.Context, key string, script lazyScript, suffixes []string, args ...any) (reply any, err error) {
 	names := make([]string, len(suffixes))
 	for i, suffix := range suffixes {
@@ -64,28 +66,30 @@ func (r *Redis) runScript(ctx context.Context, key string, script lazyScript, su
 	return reply, err
 }
 
-// runOperation runs one operation on key within its timeout, through breaker and health.
+// runOperation runs one operation on key, with the operation timeout and through the circuit
+// breaker.
 func (r *Redis) runOperation(ctx context.Context, key string, op func(ctx context.Context) error) error {
 	return r.health.runThroughBreaker(key, func() error {
 		bounded, cancel := context.WithTimeout(ctx, r.timeout)
 		defer cancel()
 		err := op(bounded)
 		if err != nil && ctx.Err() != nil {
-			return context.Canceled // the caller's doing, not Redis's
+			return context.Canceled // the caller gave up, which is not a failure of Redis
 		}
 		if cluster, ok := r.client.(*goredis.ClusterClient); ok && err != nil {
-			// The library asks a dead master for up to a minute before it looks
-			// who has taken its slots. This starts a look, at most five a second.
+			// go-redis keeps using a dead master for up to a minute before it checks which node has
+			// taken over its slots. ReloadState starts that check, at most five times a second.
 			cluster.ReloadState(ctx)
 		}
 		return err
 	})
 }
 
-// RedirectDriverLog sends what the go-redis library logs to log, at debug level.
-// The library has one logger per process and writes a line to standard error
-// for every failed dial, where a Redis logs once per change of state. So this is
-// for whoever owns the process, and New does not call it. A nil log discards them.
+// RedirectDriverLog sends the log output of go-redis to log, at debug level. A nil log discards it.
+//
+// By default go-redis writes a line to standard error for every failed dial, whereas this package
+// logs once per change of state. go-redis has only one logger per process, so New does not call
+// this function. The main program should.
 func RedirectDriverLog(log *slog.Logger) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)

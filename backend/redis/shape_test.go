@@ -19,23 +19,23 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// leastACL is what an ACL user needs, and nothing else.
+// leastACL grants exactly the permissions that the backend needs.
 var leastACL = []string{
 	"ACL", "SETUSER", "oauth", "on", ">canary", "resetkeys", "~" + prefix + "*", "resetchannels", "&" + prefix + "*",
 	"-@all", "+evalsha", "+eval", "+get", "+set", "+del", "+strlen", "+pttl", "+pexpire", "+time",
 	"+scan", "+getrange", "+publish", "+subscribe", "+ping",
 }
 
-// clusterACL is what a cluster needs besides: who has which slots.
+// clusterACL is the additional permission for a cluster, to find out which node has which slots.
 var clusterACL = []string{"+cluster|slots"}
 
-// exerciseAllOperations uses each operation once.
+// exerciseAllOperations uses each operation of the backend once.
 func exerciseAllOperations(t *testing.T, m *redis.Redis) {
 	t.Helper()
 	p := &fakeProvider{}
 	e := mustFill(t, m, backend.Stamp{}, p.fill)
 	e = mustFill(t, m, e.Stamp, p.fill)
-	// Not a pause from the time before.
+	// Use a new archive on each call, so that no cooldown from an earlier call applies.
 	x := backend.Server(binary.BigEndian.AppendUint64(nil, uint64(time.Now().UnixNano())))
 	e = mustReplace(t, m, rejectedBy(e.Stamp, x), p.fill)
 	mustHitCooldown(t, m, rejectedBy(e.Stamp, x))
@@ -74,7 +74,7 @@ func TestDeployment_LeastACLIsEnough(t *testing.T) {
 	exerciseAllOperations(t, m)
 }
 
-// Without channels the others' changes are found by looking.
+// Without pub/sub, a node finds the changes of other nodes by reading.
 func TestDeployment_WorksWithoutChannels(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do(leastACL...)
@@ -103,8 +103,8 @@ func TestDeployment_CredentialsAreFetchedForEachConnection(t *testing.T) {
 	exerciseAllOperations(t, m)
 }
 
-// The password changes in its file; the server says so at no connection that is
-// open, so the connections themselves must have authenticated again.
+// The credentials change in their file. Redis does not ask an open connection to authenticate
+// again, so the backend has to do that by itself.
 func TestDeployment_LiveConnectionsAuthenticateAgain(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do("ACL", "SETUSER", "first", "on", ">canary", "~*", "&*", "+@all")
@@ -124,7 +124,7 @@ func TestDeployment_LiveConnectionsAuthenticateAgain(t *testing.T) {
 		t.Fatal("no connection")
 	}
 	writeFile(t, user, "second")
-	// One pooled connection at least is used from here on; it must be an old one.
+	// These calls use the pool, and an existing connection must appear as the new user.
 	eventually(t, func() error {
 		mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
 		for id := range connectionsOf(s, "second") {
@@ -168,7 +168,7 @@ func TestDeployment_TLSWithPrivateCAClientCertificateAndServerName(t *testing.T)
 	if ok, reason, _ := m.State(); ok || reason != "tls" {
 		t.Fatalf("with another's ca: %v %s", ok, reason)
 	}
-	// The bundle rotates; nobody restarts.
+	// The CA bundle rotates without a restart.
 	writeFile(t, cfg.Options.TLS.CAFile, readFile(t, a.CA))
 	eventually(t, func() error {
 		ok, reason, _ := m.State()
@@ -210,7 +210,7 @@ func TestDeployment_Cluster(t *testing.T) {
 	checkClearOnAllMasters(t, m, nodes)
 }
 
-// clusterOf returns the configuration of a member that starts from some nodes.
+// clusterOf returns the configuration of a member that uses the given nodes as seeds.
 func clusterOf(nodes []*redistest.Server) redis.Config {
 	cfg := redis.Config{Prefix: prefix, Options: redis.Options{Mode: redis.ModeCluster}}
 	for _, n := range nodes {
@@ -219,7 +219,7 @@ func clusterOf(nodes []*redistest.Server) redis.Config {
 	return cfg
 }
 
-// checkClearOnAllMasters stores keys on every master and clears them all.
+// checkClearOnAllMasters stores keys on every master, and requires Clear to delete them all.
 func checkClearOnAllMasters(t *testing.T, m *redis.Redis, nodes []*redistest.Server) {
 	t.Helper()
 	for i := range 30 {

@@ -7,23 +7,23 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// expiryArgs returns what is left of ttl now, and the instant on Redis's clock at
-// which it will be over, both in milliseconds.
+// expiryArgs returns the two forms in which the scripts take an expiry: ttl itself, and the time on
+// Redis's clock at which it ends. Both are in milliseconds.
 func (r *Redis) expiryArgs(v keySnapshot, ttl time.Duration) (px, pxat int64) {
 	return ttl.Milliseconds(), v.serverMillis + (r.clock.Now() - v.receivedAt + ttl).Milliseconds()
 }
 
-// saveResult is what became of a value.
+// saveResult is the outcome of saveEntry.
 type saveResult int
 
 const (
-	saveTooOld saveResult = iota // something as new or newer is held
+	saveTooOld saveResult = iota // Redis holds an entry that is at least as new
 	saveOK
-	saveBelowFloor // the floor has risen above it
+	saveBelowFloor // the floor (delete tombstone) has risen above the entry
 )
 
-// saveEntry stores e if nothing newer is held, and gives up the lock of nonce. Where e
-// replaces what a server complained about it begins the pauses that follow.
+// saveEntry stores e unless Redis holds a newer entry, and releases the lock if nonce holds it. If
+// e replaces a rejected token, it also starts the cooldowns for that rejection.
 func (r *Redis) saveEntry(ctx context.Context, key, nonce string, e backend.Entry, v keySnapshot, rejection *backend.Rejection) (saveResult, error) {
 	px, pxat := r.expiryArgs(v, e.TTL)
 	suffixes, maxCooldown := []string{suffixValue, suffixBackoff, suffixLock, suffixFloor}, time.Duration(0)
@@ -47,24 +47,25 @@ func (r *Redis) saveEntry(ctx context.Context, key, nonce string, e backend.Entr
 	return saveTooOld, err
 }
 
-// A debt is a replacement that Redis, which was away, has not counted: the pause
-// that follows begins when the replacement is offered.
+// pendingCooldown is a replacement that was made while Redis was unavailable. Its cooldown is
+// recorded in Redis when the entry is written back.
 type pendingCooldown struct {
 	stamp     backend.Stamp
 	rejection *backend.Rejection
 }
 
-// deferCooldown notes that e, which want has brought, is to be offered later.
+// deferCooldown remembers that e replaced a rejected token and has not reached Redis yet. It does
+// nothing if want reports no rejection.
 func (r *Redis) deferCooldown(key string, want backend.Want, e backend.Entry) {
 	if want.Refused != nil && !e.IsZero() {
 		r.pendingCooldowns.Store(key, pendingCooldown{e.Stamp, want.Refused})
 	}
 }
 
-// writeBackLocalEntry stores what this node holds if want takes it and it is newer than what
-// Redis holds, and returns it. That is what was acquired without Redis, and what a
-// restart, a failover or an eviction lost. It never brings back what was deleted:
-// the look before has told this node of the floor, or Redis of this node's.
+// writeBackLocalEntry stores this node's entry in Redis and returns it, if it satisfies want and is
+// newer than the entry in v. This restores tokens that were acquired during an outage, or that
+// Redis lost in a restart, a failover or an eviction. It never restores a deleted token, because
+// the read that produced v has exchanged the floors in both directions.
 func (r *Redis) writeBackLocalEntry(ctx context.Context, key string, want backend.Want, v keySnapshot) (backend.Entry, bool) {
 	e, ok := r.localEntry(key, want)
 	if !ok || !e.Newer(v.storedStamp) {
@@ -82,7 +83,7 @@ func (r *Redis) writeBackLocalEntry(ctx context.Context, key string, want backen
 	if stored == saveOK {
 		return e, true
 	}
-	// Somebody has stored this one or a newer one since the look.
+	// Another node has stored this entry or a newer one since the read.
 	now, err := r.readKey(ctx, key)
 	return now.entry, err == nil && want.Takes(now.entry)
 }

@@ -16,13 +16,12 @@ import (
 //
 //	"oo1 " gen " " id [" px=" life] [" age=" age] [" " field]... "\n" sealed
 //
-// Life is what Redis gave the value when it was stored: the script that stores
-// fills it in. Age is Entry.Age then. Both are in milliseconds, rounded down.
+// life is the TTL with which the value was stored, and storeScript fills it in. age is Entry.Age at
+// that time. Both are in milliseconds, rounded down.
 //
-// gen is 16 and id 32 lower-case hex digits, so the scripts compare stamps as
-// the strings they are, at fixed places, whatever the server's locale. Later
-// versions may add fields before the newline; readers ignore those they do not
-// know.
+// gen has 16 and id has 32 lower-case hex digits. The scripts can therefore compare stamps (entry
+// versions) as strings at fixed offsets, in any server locale. Later versions may add fields before
+// the newline, and readers ignore unknown fields.
 const (
 	magic       = "oo1 "
 	stampOffset = len(magic)
@@ -31,10 +30,11 @@ const (
 	maxRawSize  = maxHeader + backend.MaxValue
 )
 
-// errForeign says that the bytes under a key of ours are not ours.
+// errForeign means that data under this package's prefix is corrupt or was written by another
+// program.
 var errForeign = errors.New("foreign or corrupt value")
 
-// encode returns the value of e.
+// encode returns the Redis value for e.
 func encode(e backend.Entry) []byte {
 	out := make([]byte, 0, maxHeader+len(e.Value))
 	out = append(out, magic...)
@@ -45,7 +45,7 @@ func encode(e backend.Entry) []byte {
 	return append(out, e.Value...)
 }
 
-// decode parses a value.
+// decode parses a Redis value. The TTL of the result is not set.
 func decode(raw []byte) (backend.Entry, error) {
 	if len(raw) > maxRawSize {
 		return backend.Entry{}, fmt.Errorf("%w: %d bytes", errForeign, len(raw))
@@ -61,12 +61,13 @@ func decode(raw []byte) (backend.Entry, error) {
 	if n := len(raw) - end - 1; n == 0 || n > backend.MaxValue {
 		return backend.Entry{}, fmt.Errorf("%w: %d sealed bytes", errForeign, len(raw)-end-1)
 	}
-	// How long Redis has held it is not added: too young can only end a backoff early.
+	// The time that the value has spent in Redis is not added to its age. An age that is too low
+	// can only end a backoff early.
 	age := ageOf(string(raw[:end+1]))
 	return backend.Entry{Stamp: stamp, Value: raw[end+1:], Age: age, From: backend.FromRedis}, nil
 }
 
-// ageOf returns the age in a value's header, or 0 where it does not say.
+// ageOf returns the age in a value's header, or 0 if it is missing or invalid.
 func ageOf(raw string) time.Duration {
 	header, _, _ := strings.Cut(raw[:min(len(raw), maxHeader)], "\n")
 	if len(header) < stampOffset+stampLen {
@@ -86,13 +87,13 @@ func ageOf(raw string) time.Duration {
 	return 0
 }
 
-// stampText is how a stamp stands in a value and in the scripts' arguments.
+// stampText formats a stamp for values and script arguments.
 func stampText(s backend.Stamp) string { return genText(s.Gen) + " " + s.ID.String() }
 
 func genText(gen uint64) string { return fmt.Sprintf("%016x", gen) }
 
-// floorText is how a floor stands in Redis and in the scripts' arguments: nothing
-// where there is none.
+// floorText formats a floor (delete tombstone) for Redis and for script arguments. No floor is the
+// empty string.
 func floorText(gen uint64) string {
 	if gen == 0 {
 		return ""
@@ -100,7 +101,7 @@ func floorText(gen uint64) string {
 	return genText(gen)
 }
 
-// parseFloor parses a floor, 0 where there is none or what is there is not ours.
+// parseFloor parses the result of floorText. It returns 0 for a missing or invalid floor.
 func parseFloor(text string) uint64 {
 	gen, err := strconv.ParseUint(text, 16, 64)
 	if err != nil || gen > backend.MaxGen {
@@ -109,8 +110,8 @@ func parseFloor(text string) uint64 {
 	return gen
 }
 
-// parseHint parses what stands in a message behind the key and its sender: a stamp
-// and a server.
+// parseHint parses the part of a rejectionHint that follows the key and the sender: a stamp and an
+// archive.
 func parseHint(text string) (w backend.Want, err error) {
 	if len(text) <= stampLen || text[stampLen] != ' ' {
 		return w, fmt.Errorf("%w: malformed hint", errForeign)
@@ -126,8 +127,8 @@ func parseHint(text string) (w backend.Want, err error) {
 	return w, nil
 }
 
-// parseStamp parses a header after its magic: the stamp, then fields that this
-// version does not know.
+// parseStamp parses the stamp at the start of header, which must be at least stampLen long. It
+// ignores any fields after the stamp.
 func parseStamp(header string) (backend.Stamp, error) {
 	text, rest := header[:stampLen], header[stampLen:]
 	if text[16] != ' ' || rest != "" && rest[0] != ' ' || strings.ToLower(text) != text {
@@ -144,17 +145,22 @@ func parseStamp(header string) (backend.Stamp, error) {
 	return backend.Stamp{Gen: gen, ID: id}, nil
 }
 
-// A shared refusal, version 1: "oo1 " code " " reach " " tries, and " " clue if there is
-// one. Tries is how many nodes have met one that speaks only for a node.
+// sharedRefusal is a refusal as it is stored in Redis for all nodes. The encoding, version 1:
+//
+//	"oo1 " code " " reach " " tries [" " hint code]
+//
+// For a refusal that binds only one node, tries counts the nodes that have failed in a row.
 type sharedRefusal struct {
 	backend.Refusal
 	tries int
 }
 
-// maxLocalFailures is how many nodes try by their own way out before all keep still.
+// maxLocalFailures is how many nodes may fail to reach the provider before the backoff binds the
+// whole fleet.
 const maxLocalFailures = 3
 
-// bindsFleet reports whether a node that has not asked itself must keep still.
+// bindsFleet reports whether the refusal also applies to nodes that have not tried the provider
+// themselves.
 func (s sharedRefusal) bindsFleet() bool { return !s.Own() || s.tries >= maxLocalFailures }
 
 func (s sharedRefusal) encode() string {

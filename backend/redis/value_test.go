@@ -23,7 +23,7 @@ func TestValue_RoundTrip(t *testing.T) {
 	}
 }
 
-// The scripts compare stamps as text, so text must order as stamps do.
+// The scripts compare stamps as text, so the text must sort like the stamps.
 func TestValue_TextOrdersAsStamps(t *testing.T) {
 	var last backend.Stamp
 	for _, gen := range []uint64{1, 2, 9, 10, 15, 16, 255, 1 << 32, backend.MaxGen} {
@@ -81,7 +81,7 @@ func FuzzDecode(f *testing.F) {
 		if e.Gen == 0 || e.Gen > backend.MaxGen || e.ID == (backend.ID{}) || len(e.Value) > backend.MaxValue {
 			t.Fatalf("accepted %v with %d bytes", e.Stamp, len(e.Value))
 		}
-		// What the scripts see at fixed places must be what was parsed.
+		// The scripts read the stamp at fixed offsets, and must see the stamp that was parsed.
 		if string(raw[stampOffset:stampOffset+stampLen]) != stampText(e.Stamp) {
 			t.Fatalf("%q was parsed as %s", raw[:stampOffset+stampLen], stampText(e.Stamp))
 		}
@@ -108,7 +108,7 @@ func FuzzDecodeRefusal(f *testing.F) {
 	})
 }
 
-// What Redis answers to a script is as foreign as what it stores.
+// The reply to a script is as untrusted as the stored data.
 func FuzzParse(f *testing.F) {
 	f.Add("oo1 x\ny", int64(5), "oo1 AUTH-001 0 1", int64(1), int64(0), "", int64(9), "0000000000000007", int64(5), int64(0))
 	f.Add("!", int64(-1), "!", int64(-2), int64(-1), "OOM", int64(0), "zz", int64(-1), int64(1)<<62)
@@ -213,10 +213,10 @@ func TestOptions_InvalidOnesFailWithoutRevealingSecrets(t *testing.T) {
 	}
 }
 
-// The library logs on a goroutine of its own, where a panic ends the process: on the day
-// that Redis is down.
+// go-redis logs from a goroutine of its own, so a panic on a nil logger would end the process as
+// soon as Redis goes down.
 func TestRedirectDriverLog_NilDiscards(t *testing.T) {
-	RedirectDriverLog(nil) // as TestMain has it
+	RedirectDriverLog(nil) // same effect as the call in TestMain
 	r, err := New(Config{Options: Options{Addrs: []string{"127.0.0.1:1"}}})
 	if err != nil {
 		t.Fatal(err)
