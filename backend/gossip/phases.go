@@ -9,31 +9,31 @@ import (
 // that competing leaders can query it.
 type flightStates struct {
 	mu    sync.Mutex
-	byKey map[string]*state
+	byKey map[string]*flightState
 }
 
 // flightState is the progress of one flight. The channel changed is closed and replaced on every
 // update.
-type state struct {
+type flightState struct {
 	owner   *flightStates
 	key     string
 	status  peerStatus
 	changed chan struct{}
 }
 
-func newFlightStates() *flightStates { return &flightStates{byKey: make(map[string]*state)} }
+func newFlightStates() *flightStates { return &flightStates{byKey: make(map[string]*flightState)} }
 
 // begin registers a flight for key, with the status "peeking". The caller must call end on the
 // result.
-func (p *flightStates) begin(key string) *state {
+func (p *flightStates) begin(key string) *flightState {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	state := &state{owner: p, key: key, status: statusPeeking, changed: make(chan struct{})}
+	state := &flightState{owner: p, key: key, status: statusPeeking, changed: make(chan struct{})}
 	p.byKey[key] = state
 	return state
 }
 
-func (state *state) setStatus(status peerStatus) {
+func (state *flightState) setStatus(status peerStatus) {
 	state.owner.mu.Lock()
 	defer state.owner.mu.Unlock()
 	state.status = status
@@ -42,7 +42,7 @@ func (state *state) setStatus(status peerStatus) {
 }
 
 // end unregisters the flight and wakes the goroutines that wait for it.
-func (state *state) end() {
+func (state *flightState) end() {
 	state.owner.mu.Lock()
 	defer state.owner.mu.Unlock()
 	delete(state.owner.byKey, state.key)

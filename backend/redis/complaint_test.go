@@ -12,7 +12,7 @@ import (
 
 // startWaitingFill starts a Fill on a member while another member holds the lock. It returns once
 // that Fill is polling, with a channel for its result.
-func waiting(t *testing.T, s *redistest.Server, m backend.Backend, w backend.Want, fill backend.FillFunc) <-chan fillResult {
+func startWaitingFill(t *testing.T, s *redistest.Server, m backend.Backend, w backend.Want, fill backend.FillFunc) <-chan fillResult {
 	t.Helper()
 	before := scriptCallCount(s)
 	got := make(chan fillResult, 1)
@@ -71,8 +71,8 @@ func TestRejection_WaitsForTheAcquisitionOfAnotherNode(t *testing.T) {
 	awaitSubscribers(t, s, 2)
 	led, release := startBlockedAcquisition(t, a, rejectedBy(first.Stamp, serverX), sealOf(backend.ID{7}, lifetime))
 	results := map[string]<-chan fillResult{
-		"the same server": waiting(t, s, b, rejectedBy(first.Stamp, serverX), p.fill),
-		"another server":  waiting(t, s, c, rejectedByUnproven(first.Stamp, serverY), p.fill),
+		"the same server": startWaitingFill(t, s, b, rejectedBy(first.Stamp, serverX), p.fill),
+		"another server":  startWaitingFill(t, s, c, rejectedByUnproven(first.Stamp, serverY), p.fill),
 	}
 	release()
 	results["the first complaint"] = led
@@ -102,7 +102,7 @@ func TestRejection_RepeatedTokenStartsACooldownOnEveryNode(t *testing.T) {
 	p := &fakeProvider{}
 	first := mustFill(t, a, backend.Stamp{}, p.fill)
 	led, release := startBlockedAcquisition(t, a, rejectedBy(first.Stamp, serverX), sealOf(first.ID, lifetime))
-	waited := waiting(t, s, b, rejectedBy(first.Stamp, serverX), p.fill)
+	waited := startWaitingFill(t, s, b, rejectedBy(first.Stamp, serverX), p.fill)
 	release()
 	for _, got := range []<-chan fillResult{led, waited} {
 		r := <-got

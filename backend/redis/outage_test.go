@@ -304,7 +304,7 @@ func TestReachability_FailingLockHolderDelaysOthersOnlyOnce(t *testing.T) {
 		failed <- err
 	}()
 	<-requesting
-	waiting := waiting(t, s, healthy, backend.Want{}, fillWithID(1))
+	waiting := startWaitingFill(t, s, healthy, backend.Want{}, fillWithID(1))
 	close(giveUp)
 	first := <-waiting
 	if err := <-failed; first.err != nil || first.entry.Gen != 1 {
