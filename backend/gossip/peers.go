@@ -2,13 +2,9 @@ package gossip
 
 import (
 	"context"
-	"maps"
 	"net/http"
-	"slices"
-	"sync"
 	"time"
 
-	"orthanc-oauth/backend"
 	"orthanc-oauth/cluster"
 )
 
@@ -27,21 +23,6 @@ type Peers interface {
 	Changed() <-chan struct{}
 	HasPeers() bool
 }
-
-// credentials returns the credentials that were passed to Serve, or noCredentials before that.
-func (g *Gossip) credentials() backend.Credentials { return *g.creds.Load() }
-
-func (g *Gossip) setCredentials(credentials backend.Credentials) { g.creds.Store(&credentials) }
-
-// noCredentials implements backend.Credentials for a node on which Serve has not been called yet.
-// It knows no key and cannot authenticate anything.
-type noCredentials struct{}
-
-func (noCredentials) Resolve(string) (backend.FillFunc, bool) { return nil, false }
-func (noCredentials) Vet(string, backend.Entry) error         { return nil }
-func (noCredentials) MAC(string, ...string) []byte            { return nil }
-func (noCredentials) Tell(string) []byte                      { return nil }
-func (noCredentials) Hear(string, []byte)                     {}
 
 // selfID returns this node's member ID, or "" before Start.
 func (g *Gossip) selfID() string {
@@ -90,83 +71,4 @@ func (g *Gossip) peerRTT(id string) time.Duration {
 		return (*p).RTT(id)
 	}
 	return 0
-}
-
-// expiringSet is a set whose elements expire. It is safe for concurrent use.
-type expiringSet[K comparable] struct {
-	clock *backend.Clock
-	mu    sync.Mutex
-	until map[K]time.Duration
-}
-
-func newExpiringSet[K comparable](clock *backend.Clock) *expiringSet[K] {
-	return &expiringSet[K]{clock: clock, until: make(map[K]time.Duration)}
-}
-
-// add keeps k in the set for at least d, and reports whether k is new.
-func (r *expiringSet[K]) add(k K, d time.Duration) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now := r.clock.Now()
-	maps.DeleteFunc(r.until, func(_ K, until time.Duration) bool { return now >= until })
-	_, already := r.until[k]
-	r.until[k] = max(r.until[k], now+d)
-	return !already
-}
-
-func (r *expiringSet[K]) has(k K) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.clock.Now() < r.until[k]
-}
-
-func (r *expiringSet[K]) remove(k K) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.until, k)
-}
-
-// keySet holds the keys that this node is configured for, indexed by the prefix that digests use.
-// It is safe for concurrent use.
-type keySet struct {
-	mu   sync.RWMutex
-	keys map[keyPrefix]string
-}
-
-// set replaces all keys of the set.
-func (k *keySet) set(keys []string) {
-	byPrefix := make(map[keyPrefix]string, len(keys))
-	for _, key := range keys {
-		if p, ok := prefixOf(key); ok {
-			byPrefix[p] = key
-		}
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.keys = byPrefix
-}
-
-func (k *keySet) byPrefix(p keyPrefix) (string, bool) {
-	k.mu.RLock()
-	defer k.mu.RUnlock()
-	key, ok := k.keys[p]
-	return key, ok
-}
-
-// excludes reports whether the set is not empty and does not contain key.
-func (k *keySet) excludes(key string) bool {
-	k.mu.RLock()
-	defer k.mu.RUnlock()
-	return len(k.keys) > 0 && !slices.Contains(slices.Collect(maps.Values(k.keys)), key)
-}
-
-// unionWith returns the configured keys together with others, sorted and without duplicates.
-func (k *keySet) unionWith(others []string) []string {
-	k.mu.RLock()
-	defer k.mu.RUnlock()
-	for _, key := range k.keys {
-		others = append(others, key)
-	}
-	slices.Sort(others)
-	return slices.Compact(others)
 }
