@@ -43,48 +43,48 @@ func (a *Archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	now := time.Now().Add(a.Ahead)
 	w.Header().Set("Date", now.UTC().Format(http.TimeFormat))
 	sum := sha256.New()
-	size, broken := io.Copy(sum, r.Body)
-	name, why := a.judge(r, hex.EncodeToString(sum.Sum(nil)), now)
+	size, readErr := io.Copy(sum, r.Body)
+	name, message := a.authenticate(r, hex.EncodeToString(sum.Sum(nil)), now)
 	if name != "" {
 		w.Header().Set("X-Amzn-Errortype", name+":http://internal.amazon.com/coral/com.amazon.coral.service/")
-		write(w, http.StatusForbidden, map[string]string{"message": why})
+		writeJSON(w, http.StatusForbidden, map[string]string{"message": message})
 		return
 	}
 	parts := strings.Split(strings.Trim(r.URL.Path, "/"), "/") // datastore, id, studies, ...
 	switch {
-	case broken != nil:
-		write(w, http.StatusBadRequest, map[string]string{"message": "Body ended early"})
+	case readErr != nil:
+		writeJSON(w, http.StatusBadRequest, map[string]string{"message": "Body ended early"})
 	case r.Method == http.MethodPost && r.ContentLength < 0: // the guide's example sends a length
-		write(w, http.StatusLengthRequired, map[string]string{"message": "Content-Length is required"})
+		writeJSON(w, http.StatusLengthRequired, map[string]string{"message": "Content-Length is required"})
 	case r.Method == http.MethodPost && size > maxUpload: // the status is a guess
-		write(w, http.StatusRequestEntityTooLarge, map[string]string{"message": "Request Too Long"})
+		writeJSON(w, http.StatusRequestEntityTooLarge, map[string]string{"message": "Request Too Long"})
 	case r.Method == http.MethodPost:
 		a.mu.Lock()
 		a.uploads, a.lastPayload = append(a.uploads, size), r.Header.Get("X-Amz-Content-Sha256")
 		a.mu.Unlock()
-		write(w, http.StatusOK, map[string]any{})
+		writeJSON(w, http.StatusOK, map[string]any{})
 	case len(parts) == 4 || len(parts) == 6: // "Retrieving DICOM data" has neither studies nor series
-		write(w, http.StatusNotFound, map[string]string{"message": "Not Found"})
+		writeJSON(w, http.StatusNotFound, map[string]string{"message": "Not Found"})
 	default:
-		write(w, http.StatusOK, []any{})
+		writeJSON(w, http.StatusOK, []any{})
 	}
 }
 
-// judge returns the name and text of a refusal, or nothing. A token is looked at before a
+// authenticate returns the name and text of a refusal, or nothing. A token is looked at before a
 // signature ("Using AWS Lambda authorizers").
-func (a *Archive) judge(r *http.Request, hash string, now time.Time) (name, why string) {
+func (a *Archive) authenticate(r *http.Request, hash string, now time.Time) (name, message string) {
 	if token, isBearer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer "); isBearer {
-		if a.Issuer == "" || !a.authorize(token, now) {
+		if a.Issuer == "" || !a.validateBearerToken(token, now) {
 			return "AccessDeniedException", "The token is not valid for this data store" // the guide names no status or text
 		}
 		return "", ""
 	}
-	return a.verify(r, hash, now)
+	return a.verifySignature(r, hash, now)
 }
 
-// authorize does HealthImaging's own part ("Token Validation Rules"), and then that of an
+// validateBearerToken does HealthImaging's own part ("Token Validation Rules"), and then that of an
 // authorizer, which knows its provider.
-func (a *Archive) authorize(token string, now time.Time) bool {
+func (a *Archive) validateBearerToken(token string, now time.Time) bool {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
 		return false
@@ -102,8 +102,8 @@ func (a *Archive) authorize(token string, now time.Time) bool {
 		!now.Before(issued) && now.Sub(issued) <= 12*time.Hour && claims.Iss == a.Issuer
 }
 
-// verify checks a signature (IAM User Guide, "Create a signed AWS API request").
-func (a *Archive) verify(r *http.Request, hash string, now time.Time) (name, why string) {
+// verifySignature checks a signature (IAM User Guide, "Create a signed AWS API request").
+func (a *Archive) verifySignature(r *http.Request, hash string, now time.Time) (name, message string) {
 	var key, signed, signature string
 	fields := strings.FieldsFunc(strings.TrimPrefix(r.Header.Get("Authorization"), "AWS4-HMAC-SHA256 "), func(c rune) bool { return c == ',' || c == ' ' })
 	for _, field := range fields {
@@ -126,21 +126,21 @@ func (a *Archive) verify(r *http.Request, hash string, now time.Time) (name, why
 		return "InvalidSignatureException", "Signature expired: " + at.String() + " is now earlier than it may be"
 	case !known || r.Header.Get("X-Amz-Security-Token") != s.Token:
 		return "UnrecognizedClientException", "The security token included in the request is invalid."
-	case !time.Now().Before(s.End):
+	case !time.Now().Before(s.ExpiresAt):
 		return "ExpiredTokenException", "The security token included in the request is expired"
 	}
 	payload := hash
-	if said := r.Header.Get("X-Amz-Content-Sha256"); said == "UNSIGNED-PAYLOAD" && !a.DemandHash {
-		payload = said
+	if declared := r.Header.Get("X-Amz-Content-Sha256"); declared == "UNSIGNED-PAYLOAD" && !a.DemandHash {
+		payload = declared
 	}
-	if !hmac.Equal([]byte(signature), []byte(signatureOf(r, s.Secret, scope, signed, payload))) {
+	if !hmac.Equal([]byte(signature), []byte(expectedSignature(r, s.Secret, scope, signed, payload))) {
 		return "InvalidSignatureException", "The request signature we calculated does not match the signature you provided."
 	}
 	return "", ""
 }
 
-// signatureOf computes what a request should carry, from what came over the wire.
-func signatureOf(r *http.Request, secret, scope, signed, payload string) string {
+// expectedSignature computes what a request should carry, from what came over the wire.
+func expectedSignature(r *http.Request, secret, scope, signed, payload string) string {
 	path, query, _ := strings.Cut(r.RequestURI, "?")
 	pairs := strings.Split(query, "&")
 	slices.Sort(pairs)

@@ -17,7 +17,7 @@ import (
 // Session is what AWS lends.
 type Session struct {
 	AccessKey, Secret, Token string
-	End                      time.Time
+	ExpiresAt                time.Time
 }
 
 // Cloud gives sessions, by all of these services in one handler. Its fields are set
@@ -30,11 +30,11 @@ type Cloud struct {
 	Repeat     bool          // the last session again for as long as it lives, as EC2 does
 	XML        bool          // STS answers in XML to who asks for JSON, too, as MinIO's does
 
-	mu       sync.Mutex
-	stuck    bool
-	faults   []http.HandlerFunc
-	calls    []string
-	sessions []Session
+	mu            sync.Mutex
+	renewalOutage bool
+	faults        []http.HandlerFunc
+	calls         []string
+	sessions      []Session
 }
 
 // Next has the next requests answered by faults, one each.
@@ -76,22 +76,22 @@ func (c *Cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case fault != nil:
 		fault(w, r)
 	case strings.HasPrefix(r.URL.Path, "/latest/"):
-		c.instance(w, r)
+		c.serveInstanceMetadata(w, r)
 	case r.Method == http.MethodPost:
-		c.sts(w, r)
+		c.serveSTS(w, r)
 	default:
-		c.agent(w, r)
+		c.serveContainerAgent(w, r)
 	}
 }
 
-const proof = "AQAEAM-of-this-instance=="
+const imdsToken = "AQAEAM-of-this-instance=="
 
-// account is whose everything is.
-const account = "123456789012"
+// accountID is whose everything is.
+const accountID = "123456789012"
 
-// instance is http://169.254.169.254 (EC2 User Guide, "Instance metadata categories" and
+// serveInstanceMetadata is http://169.254.169.254 (EC2 User Guide, "Instance metadata categories" and
 // "Retrieve security credentials from instance metadata").
-func (c *Cloud) instance(w http.ResponseWriter, r *http.Request) {
+func (c *Cloud) serveInstanceMetadata(w http.ResponseWriter, r *http.Request) {
 	const roles = "/latest/meta-data/iam/security-credentials/"
 	switch {
 	case r.Header.Get("X-Forwarded-For") != "":
@@ -101,66 +101,66 @@ func (c *Cloud) instance(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "", http.StatusBadRequest)
 			return
 		}
-		fmt.Fprint(w, proof)
-	case r.Header.Get("X-aws-ec2-metadata-token") != proof:
+		fmt.Fprint(w, imdsToken)
+	case r.Header.Get("X-aws-ec2-metadata-token") != imdsToken:
 		http.Error(w, "", http.StatusUnauthorized)
 	case c.Role != "" && r.URL.Path == roles:
 		fmt.Fprint(w, c.Role)
 	case c.Role != "" && r.URL.Path == roles+c.Role:
-		s := c.lend()
-		write(w, http.StatusOK, map[string]any{
+		s := c.issueSession()
+		writeJSON(w, http.StatusOK, map[string]any{
 			"Code": "Success", "Type": "AWS-HMAC", "LastUpdated": time.Now().UTC().Format(time.RFC3339),
-			"AccessKeyId": s.AccessKey, "SecretAccessKey": s.Secret, "Token": s.Token, "Expiration": s.End.UTC().Format(time.RFC3339),
+			"AccessKeyId": s.AccessKey, "SecretAccessKey": s.Secret, "Token": s.Token, "Expiration": s.ExpiresAt.UTC().Format(time.RFC3339),
 		})
 	case c.Role != "" && r.URL.Path == "/latest/meta-data/iam/info":
-		write(w, http.StatusOK, map[string]any{
+		writeJSON(w, http.StatusOK, map[string]any{
 			"Code": "Success", "LastUpdated": time.Now().UTC().Format(time.RFC3339),
-			"InstanceProfileArn": "arn:aws:iam::" + account + ":instance-profile/" + c.Role, "InstanceProfileId": "AIPAEXAMPLE",
+			"InstanceProfileArn": "arn:aws:iam::" + accountID + ":instance-profile/" + c.Role, "InstanceProfileId": "AIPAEXAMPLE",
 		})
 	default:
 		http.Error(w, "<html><h1>404 - Not Found</h1></html>", http.StatusNotFound)
 	}
 }
 
-// agent is that of ECS (Developer Guide, "Task IAM role") or, at the path that it has there,
+// serveContainerAgent is that of ECS (Developer Guide, "Task IAM role") or, at the path that it has there,
 // that of EKS (eks-pod-identity-agent, internal/cloud/eksauth/service.go), which names the
 // account in place of the role.
-func (c *Cloud) agent(w http.ResponseWriter, r *http.Request) {
+func (c *Cloud) serveContainerAgent(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Authorization") != c.AgentToken {
-		write(w, http.StatusBadRequest, map[string]any{"code": "AccessDenied", "message": "no valid Authorization header", "HTTPErrorCode": 400})
+		writeJSON(w, http.StatusBadRequest, map[string]any{"code": "AccessDenied", "message": "no valid Authorization header", "HTTPErrorCode": 400})
 		return
 	}
-	s := c.lend()
-	answer := map[string]any{
-		"AccessKeyId": s.AccessKey, "SecretAccessKey": s.Secret, "Token": s.Token, "Expiration": s.End.UTC().Format(time.RFC3339),
+	s := c.issueSession()
+	fields := map[string]any{
+		"AccessKeyId": s.AccessKey, "SecretAccessKey": s.Secret, "Token": s.Token, "Expiration": s.ExpiresAt.UTC().Format(time.RFC3339),
 	}
 	if r.URL.Path == "/v1/credentials" {
-		answer["AccountId"] = account
+		fields["AccountId"] = accountID
 	} else {
-		answer["RoleArn"] = "arn:aws:iam::" + account + ":role/" + c.Role
+		fields["RoleArn"] = "arn:aws:iam::" + accountID + ":role/" + c.Role
 	}
-	write(w, http.StatusOK, answer)
+	writeJSON(w, http.StatusOK, fields)
 }
 
 // Refuse is a fault by which STS says no, with a code of its own.
 func (c *Cloud) Refuse(code, message string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if c.speaksXML(r) {
+		if c.respondsInXML(r) {
 			writeXML(w, http.StatusBadRequest, "ErrorResponse", "  <Error>\n    <Type>Sender</Type>\n    <Code>"+code+"</Code>\n"+
 				"    <Message>"+message+"</Message>\n  </Error>\n  <RequestId>c6104cbe</RequestId>\n")
 			return
 		}
-		write(w, http.StatusBadRequest, map[string]any{"Error": map[string]string{"Type": "Sender", "Code": code, "Message": message}, "RequestId": "c6104cbe"})
+		writeJSON(w, http.StatusBadRequest, map[string]any{"Error": map[string]string{"Type": "Sender", "Code": code, "Message": message}, "RequestId": "c6104cbe"})
 	}
 }
 
-func (c *Cloud) speaksXML(r *http.Request) bool {
+func (c *Cloud) respondsInXML(r *http.Request) bool {
 	return c.XML || r.Header.Get("Accept") != "application/json"
 }
 
-// sts is https://sts.<region>.amazonaws.com (API Reference, "AssumeRoleWithWebIdentity" and
+// serveSTS is https://sts.<region>.amazonaws.com (API Reference, "AssumeRoleWithWebIdentity" and
 // "Common Errors"). It speaks JSON to who asks for it, and XML to everybody else.
-func (c *Cloud) sts(w http.ResponseWriter, r *http.Request) {
+func (c *Cloud) serveSTS(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.PostFormValue("Action") != "AssumeRoleWithWebIdentity" || r.PostFormValue("Version") != "2011-06-15":
 		c.Refuse("InvalidAction", "Could not find operation")(w, r)
@@ -168,23 +168,23 @@ func (c *Cloud) sts(w http.ResponseWriter, r *http.Request) {
 		c.Refuse("ValidationError", "Value null failed to satisfy constraint")(w, r)
 	case r.PostFormValue("WebIdentityToken") != c.Identity:
 		c.Refuse("InvalidIdentityToken", "No OpenIDConnect provider found in your account for "+r.PostFormValue("WebIdentityToken"))(w, r)
-	case c.speaksXML(r):
-		s := c.lend()
+	case c.respondsInXML(r):
+		s := c.issueSession()
 		writeXML(w, http.StatusOK, "AssumeRoleWithWebIdentityResponse", "  <AssumeRoleWithWebIdentityResult>\n    <Credentials>\n"+
 			"      <SessionToken>"+s.Token+"</SessionToken>\n      <SecretAccessKey>"+s.Secret+"</SecretAccessKey>\n"+
-			"      <Expiration>"+s.End.UTC().Format(time.RFC3339)+"</Expiration>\n      <AccessKeyId>"+s.AccessKey+"</AccessKeyId>\n"+
+			"      <Expiration>"+s.ExpiresAt.UTC().Format(time.RFC3339)+"</Expiration>\n      <AccessKeyId>"+s.AccessKey+"</AccessKeyId>\n"+
 			"    </Credentials>\n  </AssumeRoleWithWebIdentityResult>\n")
 	default:
-		s := c.lend()
-		write(w, http.StatusOK, map[string]any{"AssumeRoleWithWebIdentityResponse": map[string]any{
+		s := c.issueSession()
+		writeJSON(w, http.StatusOK, map[string]any{"AssumeRoleWithWebIdentityResponse": map[string]any{
 			"AssumeRoleWithWebIdentityResult": map[string]any{"Credentials": map[string]any{
-				"AccessKeyId": s.AccessKey, "SecretAccessKey": s.Secret, "SessionToken": s.Token, "Expiration": float64(s.End.Unix()),
+				"AccessKeyId": s.AccessKey, "SecretAccessKey": s.Secret, "SessionToken": s.Token, "Expiration": float64(s.ExpiresAt.Unix()),
 			}},
 		}})
 	}
 }
 
-func write(w http.ResponseWriter, status int, v any) {
+func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(v) // the client may be gone, which is its affair
@@ -202,14 +202,14 @@ func writeXML(w http.ResponseWriter, status int, name, content string) {
 func (c *Cloud) Stick(stuck bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stuck = stuck
+	c.renewalOutage = stuck
 }
 
-// lend returns a session.
-func (c *Cloud) lend() Session {
+// issueSession returns a session.
+func (c *Cloud) issueSession() Session {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if n := len(c.sessions); n > 0 && (c.stuck || c.Repeat && time.Now().Before(c.sessions[n-1].End)) {
+	if n := len(c.sessions); n > 0 && (c.renewalOutage || c.Repeat && time.Now().Before(c.sessions[n-1].ExpiresAt)) {
 		return c.sessions[n-1]
 	}
 	life := c.Life
@@ -219,7 +219,7 @@ func (c *Cloud) lend() Session {
 	n := len(c.sessions) + 1
 	s := Session{
 		AccessKey: fmt.Sprintf("ASIAEXAMPLE%09d", n), Secret: fmt.Sprintf("secret/of+session/%022d", n),
-		Token: fmt.Sprintf("FwoGZXIvYXdzE%0300d==", n), End: time.Now().Add(life),
+		Token: fmt.Sprintf("FwoGZXIvYXdzE%0300d==", n), ExpiresAt: time.Now().Add(life),
 	}
 	c.sessions = append(c.sessions, s)
 	return s
@@ -230,7 +230,7 @@ func (c *Cloud) End() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := range c.sessions {
-		c.sessions[i].End = time.Now()
+		c.sessions[i].ExpiresAt = time.Now()
 	}
 }
 
@@ -243,8 +243,8 @@ func (c *Cloud) Known(accessKey string) (Session, bool) {
 		return Session{}, false
 	}
 	s := c.sessions[i]
-	if c.stuck {
-		s.End = time.Now().Add(time.Hour)
+	if c.renewalOutage {
+		s.ExpiresAt = time.Now().Add(time.Hour)
 	}
 	return s, true
 }

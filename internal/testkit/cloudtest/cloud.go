@@ -39,7 +39,7 @@ type Cloud struct {
 	mu      sync.Mutex
 	faults  []Fault
 	calls   []string
-	granted map[string]grant
+	granted map[string]issuedToken
 	count   int
 }
 
@@ -50,10 +50,10 @@ var ExpiresOn = []string{
 	"", "1/2/2006 3:04:05 PM -07:00", "01/02/2006 15:04:05 -07:00", "01/02/2006 15:04:05", time.DateTime, time.RFC3339Nano,
 }
 
-type grant struct {
-	token string
-	scope string
-	end   time.Time
+type issuedToken struct {
+	token     string
+	scope     string
+	expiresAt time.Time
 }
 
 // Fault misbehaves in the place of the next answer. One that returns false has only
@@ -139,12 +139,12 @@ func (c *Cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /metadata/identity/oauth2/token", c.metadata)
-	mux.HandleFunc("GET /msi/token", c.appService)
-	mux.HandleFunc("GET /computeMetadata/v1/instance/service-accounts/{account}/token", c.compute)
-	mux.HandleFunc("POST /token", c.google)
-	mux.HandleFunc("POST /v1/token", c.exchange)
-	mux.HandleFunc("POST /v1/projects/-/serviceAccounts/{account}", c.impersonate)
+	mux.HandleFunc("GET /metadata/identity/oauth2/token", c.serveAzureMetadata)
+	mux.HandleFunc("GET /msi/token", c.serveAppService)
+	mux.HandleFunc("GET /computeMetadata/v1/instance/service-accounts/{account}/token", c.serveComputeMetadata)
+	mux.HandleFunc("POST /token", c.serveGoogleToken)
+	mux.HandleFunc("POST /v1/token", c.serveTokenExchange)
+	mux.HandleFunc("POST /v1/projects/-/serviceAccounts/{account}", c.serveImpersonation)
 	mux.ServeHTTP(w, r)
 }
 
@@ -165,25 +165,25 @@ func (c *Cloud) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func (c *Cloud) life() time.Duration { return cmp.Or(c.Life, time.Hour) }
+func (c *Cloud) tokenLifetime() time.Duration { return cmp.Or(c.Life, time.Hour) }
 
-// anew is how long before its end a token is replaced where none is repeated.
-const anew time.Duration = math.MaxInt64
+// neverRepeat is how long before its end a token is replaced where none is repeated.
+const neverRepeat time.Duration = math.MaxInt64
 
-// grant returns the token of who. Metadata services send the same one until some time before
+// issueToken returns the token of who. Metadata services send the same one until some time before
 // its end.
-func (c *Cloud) grant(who, scope string, before time.Duration) grant {
+func (c *Cloud) issueToken(principal, scope string, renewBefore time.Duration) issuedToken {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if g, ok := c.granted[who]; ok && time.Until(g.end) > before {
+	if g, ok := c.granted[principal]; ok && time.Until(g.expiresAt) > renewBefore {
 		return g
 	}
 	c.count++
-	g := grant{token: fmt.Sprintf("token-%d-of-%s", c.count, who), scope: scope, end: time.Now().Add(c.life())}
+	g := issuedToken{token: fmt.Sprintf("token-%d-of-%s", c.count, principal), scope: scope, expiresAt: time.Now().Add(c.tokenLifetime())}
 	if c.granted == nil {
-		c.granted = make(map[string]grant)
+		c.granted = make(map[string]issuedToken)
 	}
-	c.granted[who] = g
+	c.granted[principal] = g
 	return g
 }
 
@@ -193,17 +193,19 @@ func (c *Cloud) Granted(token string) bool {
 	defer c.mu.Unlock()
 	for _, g := range c.granted {
 		if g.token == token {
-			return time.Now().Before(g.end)
+			return time.Now().Before(g.expiresAt)
 		}
 	}
 	return false
 }
 
-// left is for how many seconds the token is good.
-func (g grant) left() int { return int(time.Until(g.end).Round(time.Second).Seconds()) }
+// secondsLeft is for how many seconds the token is good.
+func (g issuedToken) secondsLeft() int {
+	return int(time.Until(g.expiresAt).Round(time.Second).Seconds())
+}
 
-// answer writes JSON, with numbers and strings exchanged where Retype has said so.
-func answer(w http.ResponseWriter, r *http.Request, status int, fields map[string]any) {
+// writeJSON writes JSON, with numbers and strings exchanged where Retype has said so.
+func writeJSON(w http.ResponseWriter, r *http.Request, status int, fields map[string]any) {
 	if r.Context().Value(retypedKey{}) != nil {
 		for name, value := range fields {
 			switch v := value.(type) {

@@ -18,9 +18,9 @@ type Account struct {
 	Key   *rsa.PublicKey
 }
 
-// compute is the metadata server of Compute Engine. It repeats a token until four minutes
+// serveComputeMetadata is the metadata server of Compute Engine. It repeats a token until four minutes
 // before its end (golang.org/x/oauth2/google, ComputeTokenSource).
-func (c *Cloud) compute(w http.ResponseWriter, r *http.Request) {
+func (c *Cloud) serveComputeMetadata(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Metadata-Flavor", "Google")
 	w.Header().Set("Server", "Metadata Server for VM")
 	account := r.PathValue("account")
@@ -31,73 +31,73 @@ func (c *Cloud) compute(w http.ResponseWriter, r *http.Request) {
 	case c.NoAccount || account != "default" && !known:
 		http.Error(w, "<html>The requested URL was not found on this server.</html>", http.StatusNotFound)
 	default:
-		g := c.grant(account, "", 4*time.Minute)
-		answer(w, r, http.StatusOK, map[string]any{"access_token": g.token, "expires_in": g.left(), "token_type": "Bearer"})
+		g := c.issueToken(account, "", 4*time.Minute)
+		writeJSON(w, r, http.StatusOK, map[string]any{"access_token": g.token, "expires_in": g.secondsLeft(), "token_type": "Bearer"})
 	}
 }
 
-func googleRefusal(w http.ResponseWriter, r *http.Request, code, description string) {
-	answer(w, r, http.StatusBadRequest, map[string]any{"error": code, "error_description": description})
+func writeOAuthError(w http.ResponseWriter, r *http.Request, code, description string) {
+	writeJSON(w, r, http.StatusBadRequest, map[string]any{"error": code, "error_description": description})
 }
 
-// google is https://oauth2.googleapis.com/token, for the grants that golang.org/x/oauth2 sends
+// serveGoogleToken is https://oauth2.googleapis.com/token, for the grants that golang.org/x/oauth2 sends
 // there (jwt/jwt.go, and a refresh token). That library does not show the texts of refusals.
-func (c *Cloud) google(w http.ResponseWriter, r *http.Request) {
-	who, scope := "user", mayImpersonate
+func (c *Cloud) serveGoogleToken(w http.ResponseWriter, r *http.Request) {
+	principal, scope := "user", impersonationScope
 	switch r.PostFormValue("grant_type") {
 	case "urn:ietf:params:oauth:grant-type:jwt-bearer":
-		var wrong string
-		if who, scope, wrong = c.assertion(r); wrong != "" {
-			googleRefusal(w, r, "invalid_grant", wrong)
+		var problem string
+		if principal, scope, problem = c.verifyAssertion(r); problem != "" {
+			writeOAuthError(w, r, "invalid_grant", problem)
 			return
 		}
 	case "refresh_token":
 		if r.PostFormValue("client_id") == "" || r.PostFormValue("client_secret") == "" {
-			googleRefusal(w, r, "invalid_request", "Could not determine client ID from request.")
+			writeOAuthError(w, r, "invalid_request", "Could not determine client ID from request.")
 			return
 		}
 		if r.PostFormValue("refresh_token") != c.Refresh {
-			googleRefusal(w, r, "invalid_grant", "Token has been expired or revoked.")
+			writeOAuthError(w, r, "invalid_grant", "Token has been expired or revoked.")
 			return
 		}
 	default:
-		googleRefusal(w, r, "unsupported_grant_type", "Invalid grant_type: "+r.PostFormValue("grant_type"))
+		writeOAuthError(w, r, "unsupported_grant_type", "Invalid grant_type: "+r.PostFormValue("grant_type"))
 		return
 	}
-	g := c.grant(who, scope, anew)
-	answer(w, r, http.StatusOK, map[string]any{"access_token": g.token, "expires_in": g.left() - 1, "token_type": "Bearer"})
+	g := c.issueToken(principal, scope, neverRepeat)
+	writeJSON(w, r, http.StatusOK, map[string]any{"access_token": g.token, "expires_in": g.secondsLeft() - 1, "token_type": "Bearer"})
 }
 
-// assertion returns whose it is and what for, or what Google says of a wrong one.
-func (c *Cloud) assertion(r *http.Request) (account, scope, wrong string) {
-	signed, signature, _ := cutLast(r.PostFormValue("assertion"), ".")
-	header, claims, _ := strings.Cut(signed, ".")
+// verifyAssertion returns whose it is and what for, or what Google says of a wrong one.
+func (c *Cloud) verifyAssertion(r *http.Request) (account, scope, problem string) {
+	signingInput, signature, _ := cutLast(r.PostFormValue("assertion"), ".")
+	header, encodedClaims, _ := strings.Cut(signingInput, ".")
 	var h struct{ Alg, Kid string }
-	var said struct {
+	var claims struct {
 		Iss, Scope, Aud string
 		Iat, Exp        int64
 	}
-	if decode(header, &h) != nil || decode(claims, &said) != nil || h.Alg != "RS256" {
+	if decodeJWTPart(header, &h) != nil || decodeJWTPart(encodedClaims, &claims) != nil || h.Alg != "RS256" {
 		return "", "", "Bad Request"
 	}
-	known, ok := c.Accounts[said.Iss]
+	known, ok := c.Accounts[claims.Iss]
 	if !ok {
 		return "", "", "Invalid grant: account not found"
 	}
-	digest := sha256.Sum256([]byte(signed))
+	digest := sha256.Sum256([]byte(signingInput))
 	raw, _ := base64.RawURLEncoding.DecodeString(signature) // what is no base64 does not verify
 	if h.Kid != known.KeyID || rsa.VerifyPKCS1v15(known.Key, crypto.SHA256, digest[:], raw) != nil {
 		return "", "", "Invalid JWT Signature."
 	}
 	const skew = 5 * 60
 	now := time.Now().Unix()
-	if said.Iat > now+skew || said.Exp < now || said.Exp-said.Iat > 3600 {
+	if claims.Iat > now+skew || claims.Exp < now || claims.Exp-claims.Iat > 3600 {
 		return "", "", "Invalid JWT: Token must be a short-lived token (60 minutes) and in a reasonable timeframe. Check your iat and exp values in the JWT claim."
 	}
-	if !strings.HasSuffix(said.Aud, "/token") || said.Scope == "" {
+	if !strings.HasSuffix(claims.Aud, "/token") || claims.Scope == "" {
 		return "", "", "Invalid JWT: audience or scope"
 	}
-	return said.Iss, said.Scope, ""
+	return claims.Iss, claims.Scope, ""
 }
 
 func cutLast(s, sep string) (before, after string, found bool) {
@@ -108,7 +108,7 @@ func cutLast(s, sep string) (before, after string, found bool) {
 	return s[:i], s[i+len(sep):], true
 }
 
-func decode(part string, into any) error {
+func decodeJWTPart(part string, into any) error {
 	b, err := base64.RawURLEncoding.DecodeString(part)
 	if err != nil {
 		return err
@@ -116,70 +116,70 @@ func decode(part string, into any) error {
 	return json.Unmarshal(b, into)
 }
 
-// exchange is https://sts.googleapis.com/v1/token, with the fields of golang.org/x/oauth2
+// serveTokenExchange is https://sts.googleapis.com/v1/token, with the fields of golang.org/x/oauth2
 // (google/internal/stsexchange).
-func (c *Cloud) exchange(w http.ResponseWriter, r *http.Request) {
+func (c *Cloud) serveTokenExchange(w http.ResponseWriter, r *http.Request) {
 	for name, want := range map[string]string{
 		"grant_type":           "urn:ietf:params:oauth:grant-type:token-exchange",
 		"requested_token_type": "urn:ietf:params:oauth:token-type:access_token",
 	} {
 		if r.PostFormValue(name) != want {
-			googleRefusal(w, r, "invalid_request", "Invalid value for \""+name+"\".")
+			writeOAuthError(w, r, "invalid_request", "Invalid value for \""+name+"\".")
 			return
 		}
 	}
 	switch {
 	case !strings.HasPrefix(r.PostFormValue("audience"), "//iam.googleapis.com/projects/"):
-		googleRefusal(w, r, "invalid_request", "Invalid value for \"audience\".")
+		writeOAuthError(w, r, "invalid_request", "Invalid value for \"audience\".")
 	case r.PostFormValue("subject_token") != c.Subject || r.PostFormValue("scope") == "":
-		googleRefusal(w, r, "invalid_grant", "The audience in ID Token [x] does not match the expected audience y.")
+		writeOAuthError(w, r, "invalid_grant", "The audience in ID Token [x] does not match the expected audience y.")
 	default:
-		g := c.grant("pool", r.PostFormValue("scope"), anew)
-		answer(w, r, http.StatusOK, map[string]any{
-			"access_token": g.token, "expires_in": g.left(), "token_type": "Bearer",
+		g := c.issueToken("pool", r.PostFormValue("scope"), neverRepeat)
+		writeJSON(w, r, http.StatusOK, map[string]any{
+			"access_token": g.token, "expires_in": g.secondsLeft(), "token_type": "Bearer",
 			"issued_token_type": "urn:ietf:params:oauth:token-type:access_token",
 		})
 	}
 }
 
-// mayImpersonate is the scope of a token that asks for one of a service account (REST reference
+// impersonationScope is the scope of a token that asks for one of a service account (REST reference
 // of IAM Service Account Credentials, projects.serviceAccounts.generateAccessToken). Whoever
 // signs in by gcloud has it.
-const mayImpersonate = "https://www.googleapis.com/auth/cloud-platform"
+const impersonationScope = "https://www.googleapis.com/auth/cloud-platform"
 
-// impersonate is generateAccessToken of https://iamcredentials.googleapis.com.
-func (c *Cloud) impersonate(w http.ResponseWriter, r *http.Request) {
+// serveImpersonation is generateAccessToken of https://iamcredentials.googleapis.com.
+func (c *Cloud) serveImpersonation(w http.ResponseWriter, r *http.Request) {
 	account, ours := strings.CutSuffix(r.PathValue("account"), ":generateAccessToken")
-	var asked struct {
+	var request struct {
 		Scope    []string
 		Lifetime string
 	}
 	body, _ := io.ReadAll(io.LimitReader(r.Body, 1<<16)) // half a body is no JSON
 	_, known := c.Accounts[account]
 	switch {
-	case !ours || json.Unmarshal(body, &asked) != nil || len(asked.Scope) == 0 || !strings.HasSuffix(asked.Lifetime, "s"):
-		googleError(w, r, http.StatusBadRequest, "INVALID_ARGUMENT", "Request contains an invalid argument.")
-	case !c.mayImpersonate(r.Header.Get("Authorization")):
-		googleError(w, r, http.StatusUnauthorized, "UNAUTHENTICATED", "Request had invalid authentication credentials.")
+	case !ours || json.Unmarshal(body, &request) != nil || len(request.Scope) == 0 || !strings.HasSuffix(request.Lifetime, "s"):
+		writeAPIError(w, r, http.StatusBadRequest, "INVALID_ARGUMENT", "Request contains an invalid argument.")
+	case !c.hasImpersonationScope(r.Header.Get("Authorization")):
+		writeAPIError(w, r, http.StatusUnauthorized, "UNAUTHENTICATED", "Request had invalid authentication credentials.")
 	case !known:
-		googleError(w, r, http.StatusForbidden, "PERMISSION_DENIED", "Permission 'iam.serviceAccounts.getAccessToken' denied on resource (or it may not exist).")
+		writeAPIError(w, r, http.StatusForbidden, "PERMISSION_DENIED", "Permission 'iam.serviceAccounts.getAccessToken' denied on resource (or it may not exist).")
 	default:
-		g := c.grant(account, strings.Join(asked.Scope, " "), anew)
-		answer(w, r, http.StatusOK, map[string]any{"accessToken": g.token, "expireTime": g.end.UTC().Format(time.RFC3339)})
+		g := c.issueToken(account, strings.Join(request.Scope, " "), neverRepeat)
+		writeJSON(w, r, http.StatusOK, map[string]any{"accessToken": g.token, "expireTime": g.expiresAt.UTC().Format(time.RFC3339)})
 	}
 }
 
-func (c *Cloud) mayImpersonate(authorization string) bool {
+func (c *Cloud) hasImpersonationScope(authorization string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, g := range c.granted {
 		if authorization == "Bearer "+g.token {
-			return strings.Contains(g.scope, mayImpersonate)
+			return strings.Contains(g.scope, impersonationScope)
 		}
 	}
 	return false
 }
 
-func googleError(w http.ResponseWriter, r *http.Request, status int, name, message string) {
-	answer(w, r, status, map[string]any{"error": map[string]any{"code": status, "message": message, "status": name}})
+func writeAPIError(w http.ResponseWriter, r *http.Request, status int, name, message string) {
+	writeJSON(w, r, status, map[string]any{"error": map[string]any{"code": status, "message": message, "status": name}})
 }

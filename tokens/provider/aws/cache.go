@@ -24,12 +24,12 @@ type Cache struct {
 // connection, without its scheme. The session is the header that stands for one, as a
 // [Source] grants it.
 func (c Cache) Password(header string, now time.Time) (string, error) {
-	s, ok := unpack(header)
+	s, ok := unpackSession(header)
 	if !ok {
 		return "", errors.New("no session of AWS's to sign a password with")
 	}
-	at := now.UTC().Format(amzTime)
-	scope := scopeOf(at, c.Region, "elasticache")
+	at := now.UTC().Format(amzTimeLayout)
+	scope := credentialScope(at, c.Region, "elasticache")
 	query := url.Values{
 		"Action": {"connect"}, "User": {c.User},
 		"X-Amz-Algorithm": {Scheme}, "X-Amz-Credential": {s.accessKey + "/" + scope}, "X-Amz-Date": {at},
@@ -43,5 +43,5 @@ func (c Cache) Password(header string, now time.Time) (string, error) {
 	}
 	sorted := strings.ReplaceAll(query.Encode(), "+", "%20")
 	request := strings.Join([]string{"GET", "/", sorted, "host:" + c.Name + "\n", "host", emptyHash}, "\n")
-	return c.Name + "/?" + sorted + "&X-Amz-Signature=" + s.signature(request, at, scope), nil
+	return c.Name + "/?" + sorted + "&X-Amz-Signature=" + s.computeSignature(request, at, scope), nil
 }

@@ -20,16 +20,16 @@ func TestCache_PasswordIsAsBotocoreSignsIt(t *testing.T) {
 		{Name: "oauth", Region: "eu-west-1", User: "orthanc"},
 		{Name: "oauth", Region: "eu-west-1", User: "or thanc+1", Serverless: true},
 	} {
-		got, err := c.Password(Scheme+" "+keys.pack().Reveal(), now)
+		got, err := c.Password(Scheme+" "+testSession.packAsToken().Reveal(), now)
 		if err != nil {
 			t.Fatal(err)
 		}
-		address := "http://" + c.Name + "/?Action=connect&User=" + escape(c.User, "")
+		address := "http://" + c.Name + "/?Action=connect&User=" + percentEncode(c.User, "")
 		if c.Serverless {
 			address += "&ResourceType=ServerlessCache"
 		}
 		out, err := exec.CommandContext(t.Context(), python, "testdata/botocore_presign.py",
-			now.Format(amzTime), keys.accessKey, keys.secret, keys.token, address).CombinedOutput()
+			now.Format(amzTimeLayout), testSession.accessKey, testSession.secret, testSession.token, address).CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}

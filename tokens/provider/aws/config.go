@@ -60,29 +60,29 @@ func NewSource(cfg Config) (*Source, error) {
 	if cfg.ReadFile == nil {
 		cfg.ReadFile = readFile
 	}
-	if cfg.RoleARN != "" && !isRole.MatchString(cfg.RoleARN) {
+	if cfg.RoleARN != "" && !roleARNPattern.MatchString(cfg.RoleARN) {
 		return nil, errors.New("RoleArn is not that of a role, as arn:aws:iam::123456789012:role/orthanc is")
 	}
-	ways := map[bool]int{}
+	sources := map[bool]int{}
 	for _, isSet := range []bool{cfg.AccessKeyID != "", cfg.Profile != "", cfg.WebIdentityTokenFile != "", cfg.Platform} {
-		ways[isSet]++
+		sources[isSet]++
 	}
 	switch {
-	case ways[true] != 1:
+	case sources[true] != 1:
 		return nil, errors.New("set exactly one of AccessKeyId, Profile, WebIdentityTokenFile and UseInstanceProfile")
 	case cfg.AccessKeyID != "":
-		return newStatic(cfg)
+		return newStaticSource(cfg)
 	case cfg.Profile != "":
-		return newProfile(cfg)
+		return newProfileSource(cfg)
 	case cfg.WebIdentityTokenFile != "":
-		return newWebIdentity(cfg)
+		return newWebIdentitySource(cfg)
 	}
-	return newPlatform(cfg)
+	return newPlatformSource(cfg)
 }
 
-// newPlatform does as the platform says: each sets variables of its own, and a virtual
+// newPlatformSource does as the platform says: each sets variables of its own, and a virtual
 // machine none.
-func newPlatform(cfg Config) (*Source, error) {
+func newPlatformSource(cfg Config) (*Source, error) {
 	if file := cfg.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE"); file != "" {
 		role := cfg.Getenv("AWS_ROLE_ARN")
 		if cfg.RoleARN != "" && cfg.RoleARN != role {
@@ -90,15 +90,15 @@ func newPlatform(cfg Config) (*Source, error) {
 		}
 		cfg.WebIdentityTokenFile, cfg.RoleARN = file, role
 		cfg.Region = cmp.Or(cfg.Region, cfg.Getenv("AWS_REGION"))
-		return newWebIdentity(cfg)
+		return newWebIdentitySource(cfg)
 	}
 	if relative := cfg.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"); relative != "" {
-		return newContainer(cfg, "http://169.254.170.2"+relative, cfg.RoleARN)
+		return newContainerSource(cfg, "http://169.254.170.2"+relative, cfg.RoleARN)
 	}
 	if IsPod(cfg.Getenv) {
-		return newContainer(cfg, cfg.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI"), "")
+		return newContainerSource(cfg, cfg.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI"), "")
 	}
-	return newInstance(cfg)
+	return newInstanceSource(cfg)
 }
 
 // IsPod reports whether the platform is EKS Pod Identity, which does not say of which role its
@@ -107,16 +107,16 @@ func IsPod(getenv func(string) string) bool {
 	return getenv("AWS_WEB_IDENTITY_TOKEN_FILE")+getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") == "" && getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") != ""
 }
 
-// newStatic is for keys from the configuration.
-func newStatic(cfg Config) (*Source, error) {
-	s := session{accessKey: cfg.AccessKeyID, secret: cfg.SecretAccessKey.Reveal(), token: cfg.SessionToken.Reveal()}
-	if err := s.check(); err != nil {
+// newStaticSource is for keys from the configuration.
+func newStaticSource(cfg Config) (*Source, error) {
+	s := awsSession{accessKey: cfg.AccessKeyID, secret: cfg.SecretAccessKey.Reveal(), token: cfg.SessionToken.Reveal()}
+	if err := s.validate(); err != nil {
 		return nil, err
 	}
 	if strings.HasPrefix(s.accessKey, "ASIA") && s.token == "" {
 		return nil, errors.New("AccessKeyId is that of a session, which needs its SessionToken; keys that last begin with AKIA")
 	}
 	return &Source{kind: "static keys", principal: s.accessKey, fetch: func(context.Context) (provider.Response, error) {
-		return granted(s, provider.MaxLifetime, false), nil
+		return sessionResponse(s, provider.MaxLifetime, false), nil
 	}}, nil
 }

@@ -10,8 +10,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// document is a session as EC2, ECS, EKS and STS write it.
-type document struct {
+// sessionDocument is a session as EC2, ECS, EKS and STS write it.
+type sessionDocument struct {
 	Code            string // of EC2; anything but "Success" is a failure
 	AccessKeyID     string `json:"AccessKeyId"`
 	SecretAccessKey string
@@ -24,40 +24,40 @@ type document struct {
 	InstanceProfileArn string // of EC2, in a document of its own
 }
 
-var accountID = regexp.MustCompile("[0-9]{12}")
+var accountIDPattern = regexp.MustCompile("[0-9]{12}")
 
-// mayBeOf reports whether a session can be a role's, by the role or else the account that is
+// matchesRole reports whether a session can be a role's, by the role or else the account that is
 // named. Without one, "::" is in every ARN.
-func (d document) mayBeOf(role string) bool {
-	return role == "" || d.RoleArn == role || d.RoleArn == "" && strings.Contains(role, ":"+accountID.FindString(d.AccountID+d.InstanceProfileArn)+":")
+func (d sessionDocument) matchesRole(role string) bool {
+	return role == "" || d.RoleArn == role || d.RoleArn == "" && strings.Contains(role, ":"+accountIDPattern.FindString(d.AccountID+d.InstanceProfileArn)+":")
 }
 
-func errOther() error {
-	return unset("correct RoleArn, or remove it: the sessions are then not shared", errors.New("RoleArn is not the role that this machine has"))
+func wrongRoleError() error {
+	return configError("correct RoleArn, or remove it: the sessions are then not shared", errors.New("RoleArn is not the role that this machine has"))
 }
 
 var (
-	errNoDocument = errors.New("answer is not a session's JSON")
-	errEnded      = errors.New("session expired before it arrived")
+	errNoDocument     = errors.New("answer is not a session's JSON")
+	errSessionExpired = errors.New("session expired before it arrived")
 )
 
-// accept turns an answer into what a provider gives, for least at least. Errors hold no byte
+// parseSessionResponse turns an answer into what a provider gives, for least at least. Errors hold no byte
 // of it.
-func accept(a provider.Answer, least time.Duration) (r provider.Response, d document, err error) {
-	wrong := json.Unmarshal(a.Body, &d)
-	s, end := session{accessKey: d.AccessKeyID, secret: d.SecretAccessKey, token: d.Token + d.SessionToken}, instant(d.Expiration)
-	life := max(least, min(end.Sub(a.At).Truncate(time.Second), provider.MaxLifetime))
+func parseSessionResponse(a provider.Answer, minLifetime time.Duration) (r provider.Response, d sessionDocument, err error) {
+	jsonErr := json.Unmarshal(a.Body, &d)
+	s, expiresAt := awsSession{accessKey: d.AccessKeyID, secret: d.SecretAccessKey, token: d.Token + d.SessionToken}, parseExpiration(d.Expiration)
+	lifetime := max(minLifetime, min(expiresAt.Sub(a.At).Truncate(time.Second), provider.MaxLifetime))
 	switch {
-	case wrong != nil:
+	case jsonErr != nil:
 		err = errNoDocument
-	case d.Code != "" && d.Code != "Success" || s.check() != nil || s.token == "":
-		err = errKeys
-	case end.IsZero():
-		r = granted(s, provider.DefaultAssumedLifetime, true)
-	case life <= 0:
-		err = errEnded
+	case d.Code != "" && d.Code != "Success" || s.validate() != nil || s.token == "":
+		err = errInvalidKeys
+	case expiresAt.IsZero():
+		r = sessionResponse(s, provider.DefaultAssumedLifetime, true)
+	case lifetime <= 0:
+		err = errSessionExpired
 	default:
-		r = granted(s, life, false)
+		r = sessionResponse(s, lifetime, false)
 	}
 	if err != nil {
 		return r, d, &provider.Error{
@@ -69,8 +69,8 @@ func accept(a provider.Answer, least time.Duration) (r provider.Response, d docu
 	return r, d, nil
 }
 
-// instant reads an end; the zero time stands for none.
-func instant(raw json.RawMessage) time.Time {
+// parseExpiration reads an end; the zero time stands for none.
+func parseExpiration(raw json.RawMessage) time.Time {
 	var seconds float64
 	if json.Unmarshal(raw, &seconds) == nil && seconds > 1e9 && seconds < 1e11 {
 		return time.Unix(int64(seconds), 0)

@@ -15,11 +15,11 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// profileLife is for how long keys from a file are used before it is read again.
-const profileLife = 15 * time.Minute
+// profileRereadInterval is for how long keys from a file are used before it is read again.
+const profileRereadInterval = 15 * time.Minute
 
-// newProfile reads keys from the files that AWS's tools write: what the first has counts.
-func newProfile(cfg Config) (*Source, error) {
+// newProfileSource reads keys from the files that AWS's tools write: what the first has counts.
+func newProfileSource(cfg Config) (*Source, error) {
 	home, err := os.UserHomeDir()
 	files := []string{
 		cmp.Or(cfg.ProfileFile, cfg.Getenv("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(home, ".aws", "credentials")),
@@ -29,31 +29,31 @@ func newProfile(cfg Config) (*Source, error) {
 		return nil, errors.New("no file for Profile, as this user has no home folder; set AWS_SHARED_CREDENTIALS_FILE")
 	}
 	return &Source{kind: "profile", fetch: func(context.Context) (provider.Response, error) {
-		var why []string
+		var problems []string
 		for _, name := range slices.Compact(files) {
-			content, err := cfg.ReadFile(name, maxFile)
+			content, err := cfg.ReadFile(name, maxFileSize)
 			if err == nil {
-				var s session
-				if s, err = profile(content, cfg.Profile); err == nil {
-					return granted(s, profileLife, true), nil
+				var s awsSession
+				if s, err = parseProfile(content, cfg.Profile); err == nil {
+					return sessionResponse(s, profileRereadInterval, true), nil
 				}
 			}
-			why = append(why, fmt.Sprintf("%s: %v", name, err))
+			problems = append(problems, fmt.Sprintf("%s: %v", name, err))
 		}
-		return provider.Response{}, unset("correct Profile, or let this process read its file", fmt.Errorf("profile %q: %s", cfg.Profile, strings.Join(why, "; ")))
+		return provider.Response{}, configError("correct Profile, or let this process read its file", fmt.Errorf("profile %q: %s", cfg.Profile, strings.Join(problems, "; ")))
 	}}, nil
 }
 
-var comment = regexp.MustCompile(`(^|\s)[#;].*`)
+var iniCommentPattern = regexp.MustCompile(`(^|\s)[#;].*`)
 
-// profile finds the keys of a profile in a file of AWS's format. Errors name keys and
+// parseProfile finds the keys of a profile in a file of AWS's format. Errors name keys and
 // no value.
-func profile(content []byte, name string) (session, error) {
-	var s session
-	found, other := false, ""
+func parseProfile(content []byte, name string) (awsSession, error) {
+	var s awsSession
+	found, unsupportedKey := false, ""
 	inside := false
 	for line := range strings.Lines(strings.TrimPrefix(string(content), "\ufeff")) {
-		line = strings.TrimSpace(comment.ReplaceAllString(line, ""))
+		line = strings.TrimSpace(iniCommentPattern.ReplaceAllString(line, ""))
 		if title, ok := strings.CutPrefix(line, "["); ok {
 			title, _, _ = strings.Cut(title, "]")
 			inside = strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(title), "profile ")) == name
@@ -72,14 +72,14 @@ func profile(content []byte, name string) (session, error) {
 		case "aws_session_token":
 			s.token = value
 		case "role_arn", "sso_session", "sso_start_url", "credential_process", "source_profile":
-			other = strings.ToLower(strings.TrimSpace(key))
+			unsupportedKey = strings.ToLower(strings.TrimSpace(key))
 		}
 	}
 	switch {
 	case !found:
-		return session{}, errors.New("there is no such profile")
-	case s.accessKey == "" && other != "":
-		return session{}, fmt.Errorf("it has %s and no keys, which only AWS's own tools can use; use WebIdentityTokenFile, UseInstanceProfile or keys", other)
+		return awsSession{}, errors.New("there is no such profile")
+	case s.accessKey == "" && unsupportedKey != "":
+		return awsSession{}, fmt.Errorf("it has %s and no keys, which only AWS's own tools can use; use WebIdentityTokenFile, UseInstanceProfile or keys", unsupportedKey)
 	}
-	return s, s.check()
+	return s, s.validate()
 }

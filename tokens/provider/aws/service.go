@@ -27,47 +27,47 @@ func LimitOf(method string, u *url.URL, length int64) string {
 	switch {
 	case method == http.MethodPost && length > 1e9:
 		return limitUpload
-	case method == http.MethodGet && wholePath.MatchString(strings.TrimRight(u.Path, "/")):
+	case method == http.MethodGet && wholeResourcePattern.MatchString(strings.TrimRight(u.Path, "/")):
 		return limitRetrieve
 	}
 	return ""
 }
 
-// wholePath is what names a study, its metadata, or a series. What is only searched
+// wholeResourcePattern is what names a study, its metadata, or a series. What is only searched
 // ends in a word.
-var wholePath = regexp.MustCompile(`/studies/[^/]+(/metadata|/series/[^/]+)?$`)
+var wholeResourcePattern = regexp.MustCompile(`/studies/[^/]+(/metadata|/series/[^/]+)?$`)
 
 const wantURL = "want https://dicom-medical-imaging.<region>.amazonaws.com/datastore/<id>/"
 
 var (
-	dicomHost = regexp.MustCompile(`^dicom-medical-imaging(?:-fips)?\.([a-z0-9-]+)\.amazonaws\.com$`)
-	otherHost = regexp.MustCompile(`^(?:runtime-)?medical-imaging(?:-fips)?\.([a-z0-9-]+)\.amazonaws\.com$`)
-	storePath = regexp.MustCompile(`^/datastore/[0-9a-z]{32}/?$`)
-	isRegion  = regexp.MustCompile(`^[a-z]{2,4}(-[a-z]+)+-[0-9]+$`)
+	dicomHost     = regexp.MustCompile(`^dicom-medical-imaging(?:-fips)?\.([a-z0-9-]+)\.amazonaws\.com$`)
+	otherAPIHost  = regexp.MustCompile(`^(?:runtime-)?medical-imaging(?:-fips)?\.([a-z0-9-]+)\.amazonaws\.com$`)
+	datastorePath = regexp.MustCompile(`^/datastore/[0-9a-z]{32}/?$`)
+	regionPattern = regexp.MustCompile(`^[a-z]{2,4}(-[a-z]+)+-[0-9]+$`)
 )
 
 // CheckURL judges the base URL of a data store and the region that is configured, if
 // any, and returns the region to sign for.
 func CheckURL(u *url.URL, region string) (string, error) {
 	host := strings.ToLower(u.Hostname())
-	if region != "" && !isRegion.MatchString(region) {
+	if region != "" && !regionPattern.MatchString(region) {
 		return "", fmt.Errorf("region %q is not one, as eu-west-1 is", region)
 	}
-	if otherHost.MatchString(host) {
+	if otherAPIHost.MatchString(host) {
 		return "", errors.New("host is that of another API of HealthImaging, which is not DICOMweb; " + wantURL)
 	}
-	named := dicomHost.FindStringSubmatch(host)
+	match := dicomHost.FindStringSubmatch(host)
 	switch {
-	case named == nil && region == "":
+	case match == nil && region == "":
 		return "", errors.New("host names no region, so Region has to; " + wantURL)
-	case named != nil && region != "" && named[1] != region:
-		return "", fmt.Errorf("host is in region %s and Region is %s; remove Region, or correct one of them", named[1], region)
-	case named != nil && u.Scheme != "https":
+	case match != nil && region != "" && match[1] != region:
+		return "", fmt.Errorf("host is in region %s and Region is %s; remove Region, or correct one of them", match[1], region)
+	case match != nil && u.Scheme != "https":
 		return "", errors.New("HealthImaging speaks https only")
-	case named != nil && !storePath.MatchString(u.Path):
+	case match != nil && !datastorePath.MatchString(u.Path):
 		return "", errors.New("path does not name a data store; " + wantURL)
-	case named != nil:
-		return named[1], nil
+	case match != nil:
+		return match[1], nil
 	}
 	return region, nil
 }

@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	service   = "medical-imaging"
-	unsigned  = "UNSIGNED-PAYLOAD" // in the place of a body's hash
-	emptyHash = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
-	amzTime   = "20060102T150405Z"
+	healthImagingService = "medical-imaging"
+	unsignedPayload      = "UNSIGNED-PAYLOAD" // in the place of a body's hash
+	emptyHash            = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
+	amzTimeLayout        = "20060102T150405Z"
 )
 
-// sign puts a signature into a request whose URL is tidy. Of the headers those count
+// signRequest puts a signature into a request whose URL is tidy. Of the headers those count
 // that AWS demands: proxies on the way may change others. Payload is the hash of the
 // body in hexadecimal, or what stands for it and then stands in the header too.
-func sign(req *http.Request, s session, region, payload string, now time.Time) {
-	at := now.UTC().Format(amzTime)
+func signRequest(req *http.Request, s awsSession, region, payload string, now time.Time) {
+	at := now.UTC().Format(amzTimeLayout)
 	req.Header.Set("X-Amz-Date", at)
 	req.Header.Del("X-Amz-Security-Token")
 	if s.token != "" {
@@ -34,29 +34,29 @@ func sign(req *http.Request, s session, region, payload string, now time.Time) {
 	}
 	names, headers := signedHeaders(req)
 	request := strings.Join([]string{
-		cmp.Or(req.Method, http.MethodGet), escape(req.URL.EscapedPath(), "/"), req.URL.RawQuery, headers, names, payload,
+		cmp.Or(req.Method, http.MethodGet), percentEncode(req.URL.EscapedPath(), "/"), req.URL.RawQuery, headers, names, payload,
 	}, "\n")
-	scope := scopeOf(at, region, service)
+	scope := credentialScope(at, region, healthImagingService)
 	req.Header.Set("Authorization", Scheme+" Credential="+s.accessKey+"/"+scope+
-		", SignedHeaders="+names+", Signature="+s.signature(request, at, scope))
+		", SignedHeaders="+names+", Signature="+s.computeSignature(request, at, scope))
 }
 
-// scopeOf names what a signature is good for.
-func scopeOf(at, region, service string) string {
+// credentialScope names what a signature is good for.
+func credentialScope(at, region, service string) string {
 	return strings.Join([]string{at[:8], region, service, "aws4_request"}, "/")
 }
 
-// signature signs a request in its canonical form.
-func (s session) signature(request, at, scope string) string {
+// computeSignature signs a request in its canonical form.
+func (s awsSession) computeSignature(request, at, scope string) string {
 	digest := sha256.Sum256([]byte(request))
 	key := []byte("AWS4" + s.secret)
 	for part := range strings.SplitSeq(scope, "/") {
-		key = mac(key, part)
+		key = hmacSHA256(key, part)
 	}
-	return hex.EncodeToString(mac(key, strings.Join([]string{Scheme, at, scope, hex.EncodeToString(digest[:])}, "\n")))
+	return hex.EncodeToString(hmacSHA256(key, strings.Join([]string{Scheme, at, scope, hex.EncodeToString(digest[:])}, "\n")))
 }
 
-func mac(key []byte, text string) []byte {
+func hmacSHA256(key []byte, text string) []byte {
 	h := hmac.New(sha256.New, key)
 	h.Write([]byte(text))
 	return h.Sum(nil)
@@ -82,41 +82,41 @@ func signedHeaders(req *http.Request) (names, lines string) {
 	return strings.Join(sorted, ";"), lines
 }
 
-// tidy writes a URL in the one way that every signer and every server signs alike:
+// canonicalizeURL writes a URL in the one way that every signer and every server signs alike:
 // they differ in what they make of "//", of "," and ";" as they are, of "+", of a name
 // without "=", and of an order that is not theirs. What the URL means stays the same.
-func tidy(u *url.URL) {
+func canonicalizeURL(u *url.URL) {
 	segments := strings.Split(u.EscapedPath(), "/")
 	for i, s := range segments {
-		segments[i] = escape(unescape(s), "")
+		segments[i] = percentEncode(percentDecode(s), "")
 	}
 	clean := path.Clean("/" + strings.Join(segments, "/"))
 	if clean != "/" && segments[len(segments)-1] == "" {
 		clean += "/"
 	}
-	u.Path, u.RawPath = unescape(clean), clean
+	u.Path, u.RawPath = percentDecode(clean), clean
 	var pairs []string // a zero byte sorts before all that a name may have
 	for pair := range strings.SplitSeq(u.RawQuery, "&") {
 		if pair != "" {
 			name, value, _ := strings.Cut(strings.ReplaceAll(pair, "+", " "), "=")
-			pairs = append(pairs, escape(unescape(name), "")+"\x00"+escape(unescape(value), ""))
+			pairs = append(pairs, percentEncode(percentDecode(name), "")+"\x00"+percentEncode(percentDecode(value), ""))
 		}
 	}
 	slices.Sort(pairs)
 	u.RawQuery, u.ForceQuery = strings.ReplaceAll(strings.Join(pairs, "&"), "\x00", "="), false
 }
 
-// escape percent-encodes all but the unreserved characters of RFC 3986, and but.
-func escape(s, but string) string {
+// percentEncode percent-encodes all but the unreserved characters of RFC 3986, and but.
+func percentEncode(s, keep string) string {
 	s = strings.ReplaceAll(url.QueryEscape(s), "+", "%20")
-	return strings.ReplaceAll(s, url.QueryEscape(but), but)
+	return strings.ReplaceAll(s, url.QueryEscape(keep), keep)
 }
 
-var octet = regexp.MustCompile("%[0-9A-Fa-f]{2}")
+var percentEscapePattern = regexp.MustCompile("%[0-9A-Fa-f]{2}")
 
-// unescape undoes one level of percent-encoding. A stray percent sign is itself.
-func unescape(s string) string {
-	return octet.ReplaceAllStringFunc(s, func(code string) string {
+// percentDecode undoes one level of percent-encoding. A stray percent sign is itself.
+func percentDecode(s string) string {
+	return percentEscapePattern.ReplaceAllStringFunc(s, func(code string) string {
 		c, _ := url.PathUnescape(code) // is one
 		return c
 	})

@@ -18,31 +18,31 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// wire remembers requests as they came.
-type wire struct {
+// requestRecorder remembers requests as they came.
+type requestRecorder struct {
 	mu   sync.Mutex
 	last *http.Request
 	uri  string
 }
 
-func (c *wire) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
+func (c *requestRecorder) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	io.Copy(io.Discard, r.Body)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.last, c.uri = r, r.RequestURI
 }
 
-// seen returns the last request, and its URI as it was sent.
-func (c *wire) seen() (*http.Request, string) {
+// lastRequest returns the last request, and its URI as it was sent.
+func (c *requestRecorder) lastRequest() (*http.Request, string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.last, c.uri
 }
 
-var keys = session{accessKey: "ASIAEXAMPLE", secret: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY", token: "FwoGZXIvYXdzE//+abc=="}
+var testSession = awsSession{accessKey: "ASIAEXAMPLE", secret: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY", token: "FwoGZXIvYXdzE//+abc=="}
 
-// cases are requests that signers and servers are known to read in different ways.
-var cases = []struct{ method, path, body string }{
+// signingCases are requests that signers and servers are known to read in different ways.
+var signingCases = []struct{ method, path, body string }{
 	{"GET", "/studies", ""},
 	{"GET", "/studies/", ""},
 	{"GET", "/studies?PatientID=123", ""},
@@ -83,18 +83,18 @@ var cases = []struct{ method, path, body string }{
 	{"PUT", "/studies?x=%2c", "lower-case hexadecimal"},
 }
 
-// send sends each case, first with a known length, then as a stream, and calls check
+// sendSigningCases sends each case, first with a known length, then as a stream, and calls check
 // with what came over the wire.
-func send(t *testing.T, check func(name string, got *http.Request, uri string)) (count int) {
+func sendSigningCases(t *testing.T, check func(name string, got *http.Request, uri string)) (count int) {
 	t.Helper()
-	server := &wire{}
+	server := &requestRecorder{}
 	s := httptest.NewTLSServer(server)
 	defer s.Close()
 	transport, err := NewTransport(TransportConfig{Region: "eu-west-1", Base: s.Client().Transport})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range cases {
+	for _, c := range signingCases {
 		for _, isStream := range []bool{false, true} {
 			if isStream && c.body == "" {
 				continue
@@ -112,7 +112,7 @@ func send(t *testing.T, check func(name string, got *http.Request, uri string)) 
 			if req.URL.Path, err = url.PathUnescape(path); err != nil {
 				t.Fatal(err)
 			}
-			req.Header.Set("Authorization", Scheme+" "+keys.pack().Reveal())
+			req.Header.Set("Authorization", Scheme+" "+testSession.packAsToken().Reveal())
 			req.Header.Set("Accept", "application/dicom+json")
 			if c.body != "" {
 				req.Header.Set("Content-Type", `multipart/related;  type="application/dicom"; boundary=b`)
@@ -122,7 +122,7 @@ func send(t *testing.T, check func(name string, got *http.Request, uri string)) 
 				t.Fatalf("%s %s: %v", c.method, c.path, err)
 			}
 			resp.Body.Close()
-			got, uri := server.seen()
+			got, uri := server.lastRequest()
 			if got.ContentLength < 0 {
 				t.Errorf("%s %s: sent without Content-Length", c.method, c.path)
 			}
@@ -145,7 +145,7 @@ func TestSign_AsBotocoreDoes(t *testing.T) {
 		t.Fatal(err)
 	}
 	answers := bufio.NewReader(out)
-	n := send(t, func(name string, r *http.Request, uri string) {
+	n := sendSigningCases(t, func(name string, r *http.Request, uri string) {
 		headers := map[string]string{"host": r.Host}
 		for h, v := range r.Header {
 			if h = strings.ToLower(h); h == "content-type" || strings.HasPrefix(h, "x-amz-") {
@@ -157,7 +157,7 @@ func TestSign_AsBotocoreDoes(t *testing.T) {
 		}
 		json.NewEncoder(in).Encode(map[string]any{
 			"method": r.Method, "url": "https://" + r.Host + uri, "headers": headers,
-			"key": keys.accessKey, "secret": keys.secret, "token": keys.token, "region": "eu-west-1",
+			"key": testSession.accessKey, "secret": testSession.secret, "token": testSession.token, "region": "eu-west-1",
 		})
 		want, err := answers.ReadString('\n')
 		if got := r.Header.Get("Authorization"); err != nil || got != strings.TrimSpace(want) {
@@ -178,13 +178,13 @@ func TestSign_AsCurlDoes(t *testing.T) {
 	if err != nil || exec.CommandContext(t.Context(), curl, "--aws-sigv4", "a", "--version").Run() != nil {
 		testenv.Missing(t, "no curl that signs: make deps installs it")
 	}
-	server := &wire{}
+	server := &requestRecorder{}
 	s := httptest.NewTLSServer(server)
 	defer s.Close()
 	signedByCurl := func(r *http.Request, uri string) *http.Request {
 		args := []string{
 			"-sk", "--path-as-is", "-g", "-X", r.Method, "--aws-sigv4", "aws:amz:eu-west-1:medical-imaging",
-			"--user", keys.accessKey + ":" + keys.secret, "-H", "x-amz-security-token: " + keys.token, s.URL + uri,
+			"--user", testSession.accessKey + ":" + testSession.secret, "-H", "x-amz-security-token: " + testSession.token, s.URL + uri,
 		}
 		if r.Method == http.MethodHead {
 			args = append(args, "-I")
@@ -197,23 +197,23 @@ func TestSign_AsCurlDoes(t *testing.T) {
 		if err := exec.CommandContext(t.Context(), curl, args...).Run(); err != nil {
 			t.Fatalf("curl %s: %v", uri, err)
 		}
-		got, _ := server.seen()
+		got, _ := server.lastRequest()
 		return got
 	}
 	// again signs our request at the time and for the host of curl's.
-	again := func(r, theirs *http.Request, uri string) string {
+	signLikeCurl := func(r, theirs *http.Request, uri string) string {
 		u, _ := url.Parse("https://" + theirs.Host + uri)
 		ours := &http.Request{Method: r.Method, URL: u, Host: theirs.Host, Header: theirs.Header.Clone()}
-		at, _ := time.Parse(amzTime, theirs.Header.Get("X-Amz-Date"))
-		sign(ours, keys, "eu-west-1", cmp.Or(r.Header.Get("X-Amz-Content-Sha256"), emptyHash), at)
+		at, _ := time.Parse(amzTimeLayout, theirs.Header.Get("X-Amz-Date"))
+		signRequest(ours, testSession, "eu-west-1", cmp.Or(r.Header.Get("X-Amz-Content-Sha256"), emptyHash), at)
 		return ours.Header.Get("Authorization")
 	}
-	n := send(t, func(name string, r *http.Request, uri string) {
+	n := sendSigningCases(t, func(name string, r *http.Request, uri string) {
 		theirs := signedByCurl(r, uri)
-		if path, query, _ := strings.Cut(uri, "?"); strings.Contains(path, "%") && again(r, theirs, uri) != theirs.Header.Get("Authorization") {
-			theirs = signedByCurl(r, strings.TrimSuffix(escape(path, "/")+"?"+query, "?"))
+		if path, query, _ := strings.Cut(uri, "?"); strings.Contains(path, "%") && signLikeCurl(r, theirs, uri) != theirs.Header.Get("Authorization") {
+			theirs = signedByCurl(r, strings.TrimSuffix(percentEncode(path, "/")+"?"+query, "?"))
 		}
-		if got, want := again(r, theirs, uri), theirs.Header.Get("Authorization"); got != want {
+		if got, want := signLikeCurl(r, theirs, uri), theirs.Header.Get("Authorization"); got != want {
 			t.Errorf("%s\n got %s\nwant %s", name, got, want)
 		}
 	})

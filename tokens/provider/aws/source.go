@@ -14,12 +14,12 @@ type Source struct {
 	kind      string
 	principal string
 	fetch     func(context.Context) (provider.Response, error)
-	reach     func(context.Context) error // nil where there is nothing to be reached
+	probe     func(context.Context) error // nil where there is nothing to be reached
 }
 
-// granted is a session as what a provider gives.
-func granted(s session, life time.Duration, assumed bool) provider.Response {
-	return provider.Response{AccessToken: s.pack(), Scheme: Scheme, Lifetime: life, Assumed: assumed}
+// sessionResponse is a session as what a provider gives.
+func sessionResponse(s awsSession, lifetime time.Duration, assumed bool) provider.Response {
+	return provider.Response{AccessToken: s.packAsToken(), Scheme: Scheme, Lifetime: lifetime, Assumed: assumed}
 }
 
 // Fetch obtains a session. A failure is a *provider.Error.
@@ -27,10 +27,10 @@ func (s *Source) Fetch(ctx context.Context) (provider.Response, error) { return 
 
 // Probe reaches what gives sessions, and asks for none.
 func (s *Source) Probe(ctx context.Context) error {
-	if s.reach == nil {
+	if s.probe == nil {
 		return nil
 	}
-	return s.reach(ctx)
+	return s.probe(ctx)
 }
 
 // Kind says where sessions come from, for status.
@@ -44,17 +44,17 @@ func (s *Source) Principal() string { return s.principal }
 // String implements fmt.Stringer.
 func (s *Source) String() string { return "AWS sessions by " + s.kind }
 
-// unset is a failure of what is configured here, before anybody was asked. Another node
+// configError is a failure of what is configured here, before anybody was asked. Another node
 // may do better.
-func unset(hint string, err error) *provider.Error {
-	return &provider.Error{Code: provider.CodeConfigInvalid, Reach: provider.Unreachable, RetryAfter: pause, Hint: hint, Err: err}
+func configError(hint string, err error) *provider.Error {
+	return &provider.Error{Code: provider.CodeConfigInvalid, Reach: provider.Unreachable, RetryAfter: configErrorRetryAfter, Hint: hint, Err: err}
 }
 
-// pause follows a failure that only a changed configuration cures.
-const pause = 30 * time.Second
+// configErrorRetryAfter follows a failure that only a changed configuration cures.
+const configErrorRetryAfter = 30 * time.Second
 
-// maxFile is more than a token or a file of profiles has.
-const maxFile = 1 << 20
+// maxFileSize is more than a token or a file of profiles has.
+const maxFileSize = 1 << 20
 
 // readFile reads a regular file: a pipe would wait for a writer.
 func readFile(name string, limit int64) ([]byte, error) {

@@ -22,13 +22,13 @@ import (
 
 const role = "arn:aws:iam::123456789012:role/orthanc"
 
-// ways are a cloud and the configuration by which its sessions are obtained, for each
+// platformConfigs are a cloud and the configuration by which its sessions are obtained, for each
 // place where Orthanc may run.
-func ways(t *testing.T) (cloud *awstest.Cloud, configs map[string]aws.Config) {
+func platformConfigs(t *testing.T) (cloud *awstest.Cloud, configs map[string]aws.Config) {
 	cloud = &awstest.Cloud{Role: "orthanc", AgentToken: "agent-token-of-this-pod", Identity: "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJvcnRoYW5jIn0.signature"}
 	s := httptest.NewServer(cloud)
 	t.Cleanup(s.Close)
-	identity, agentToken := file(t, cloud.Identity+"\n"), file(t, cloud.AgentToken)
+	identity, agentToken := writeTempFile(t, cloud.Identity+"\n"), writeTempFile(t, cloud.AgentToken)
 	// The agents' addresses are constants, so everything is dialled as the test server.
 	agent := &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, s.Listener.Addr().String())
@@ -50,7 +50,7 @@ func ways(t *testing.T) (cloud *awstest.Cloud, configs map[string]aws.Config) {
 	}
 }
 
-func file(t *testing.T, content string) string {
+func writeTempFile(t *testing.T, content string) string {
 	name := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
@@ -68,7 +68,7 @@ func newSource(t *testing.T, cfg aws.Config) *aws.Source {
 }
 
 func TestSource_ObtainsASessionWhereverItRuns(t *testing.T) {
-	cloud, configs := ways(t)
+	cloud, configs := platformConfigs(t)
 	for name, cfg := range configs {
 		s := newSource(t, cfg)
 		r, err := s.Fetch(t.Context())
@@ -89,7 +89,7 @@ func TestSource_ObtainsASessionWhereverItRuns(t *testing.T) {
 	}
 }
 
-func TestSource_AnswersThatAreNone(t *testing.T) {
+func TestSource_InvalidResponsesAreErrors(t *testing.T) {
 	faults := []struct {
 		name  string
 		fault http.HandlerFunc
@@ -106,26 +106,26 @@ func TestSource_AnswersThatAreNone(t *testing.T) {
 		{"line end", awstest.Say(200, `{"AccessKeyId":"A\nB","SecretAccessKey":"B","Token":"C","Expiration":"2101-01-01T00:00:00Z"}`), provider.CodeResponse},
 		{"failure", awstest.Say(200, `{"Code":"AssumeRoleUnauthorizedAccess","Message":"EC2 cannot assume the role"}`), provider.CodeResponse},
 	}
-	cloud, configs := ways(t)
-	for _, way := range []string{"ECS", "EC2", "STS"} {
-		s := newSource(t, configs[way])
+	cloud, configs := platformConfigs(t)
+	for _, platform := range []string{"ECS", "EC2", "STS"} {
+		s := newSource(t, configs[platform])
 		for _, f := range faults {
 			answers := []http.HandlerFunc{f.fault}
-			if way == "EC2" { // the third of its requests
+			if platform == "EC2" { // the third of its requests
 				answers = []http.HandlerFunc{awstest.Say(200, "proof"), awstest.Say(200, "orthanc"), f.fault}
 			}
-			if way == "EC2" && f.name == "ended" {
+			if platform == "EC2" && f.name == "ended" {
 				continue // its sessions go on
 			}
 			cloud.Next(answers...)
 			_, err := s.Fetch(t.Context())
 			e, ok := errors.AsType[*provider.Error](err)
 			if !ok || e.Code != f.want || e.Hint == "" {
-				t.Errorf("%s, %s: %v; hint %q; want %s", way, f.name, err, e.Hint, f.want)
+				t.Errorf("%s, %s: %v; hint %q; want %s", platform, f.name, err, e.Hint, f.want)
 			}
 			for _, secret := range []string{cloud.AgentToken, cloud.Identity} {
 				if strings.Contains(fmt.Sprintf("%+v %s", e, e.Words.Body), secret) {
-					t.Errorf("%s, %s: error holds a secret: %+v", way, f.name, e)
+					t.Errorf("%s, %s: error holds a secret: %+v", platform, f.name, e)
 				}
 			}
 		}
@@ -134,8 +134,8 @@ func TestSource_AnswersThatAreNone(t *testing.T) {
 
 // As aws-sdk-go-v2 (credentials/ec2rolecreds, HandleFailToRefresh) and botocore (utils.py,
 // _evaluate_expiration) go on with a session that EC2 does not renew.
-func TestSource_EC2SessionsGoOnPastTheirEnd(t *testing.T) {
-	cloud, configs := ways(t)
+func TestSource_EC2SessionsAreUsedPastTheirExpiration(t *testing.T) {
+	cloud, configs := platformConfigs(t)
 	s := newSource(t, configs["EC2"])
 	for life, wants := range map[time.Duration]bool{time.Hour: false, time.Minute: true, -time.Hour: true} {
 		cloud.Life = life
@@ -158,7 +158,7 @@ func TestSource_EC2SessionsGoOnPastTheirEnd(t *testing.T) {
 }
 
 func TestSource_EC2IsSilentToAContainer(t *testing.T) {
-	cloud, configs := ways(t)
+	cloud, configs := platformConfigs(t)
 	cloud.Next(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	_, err := newSource(t, configs["EC2"]).Fetch(t.Context())
 	if e, ok := errors.AsType[*provider.Error](err); !ok || !strings.Contains(e.Hint, "hop limit") || !strings.Contains(e.Hint, "service account a role") {
@@ -167,9 +167,9 @@ func TestSource_EC2IsSilentToAContainer(t *testing.T) {
 }
 
 func TestSource_STSSaysWhatIsWrong(t *testing.T) {
-	cloud, configs := ways(t)
+	cloud, configs := platformConfigs(t)
 	cfg := configs["STS"]
-	cfg.WebIdentityTokenFile = file(t, "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJvdGhlciJ9.signature")
+	cfg.WebIdentityTokenFile = writeTempFile(t, "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJvdGhlciJ9.signature")
 	_, err := newSource(t, cfg).Fetch(t.Context())
 	e, _ := errors.AsType[*provider.Error](err)
 	if e == nil || e.Code != provider.CodeCredentials || !strings.Contains(e.Hint, "issuer") || !strings.Contains(err.Error(), "No OpenIDConnect provider found") {
@@ -178,24 +178,24 @@ func TestSource_STSSaysWhatIsWrong(t *testing.T) {
 	if strings.Contains(err.Error(), "signature") {
 		t.Errorf("error repeats the token: %v", err)
 	}
-	cfg.WebIdentityTokenFile = file(t, " \n")
+	cfg.WebIdentityTokenFile = writeTempFile(t, " \n")
 	before := len(cloud.Calls())
 	if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "holds no token") || len(cloud.Calls()) != before {
 		t.Errorf("empty token file: %v after %d requests", err, len(cloud.Calls())-before)
 	}
 }
 
-func TestSource_SaysWhatHelps(t *testing.T) {
-	cloud, configs := ways(t)
-	nobody := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+func TestSource_ErrorsCarryHints(t *testing.T) {
+	cloud, configs := platformConfigs(t)
+	refusingTransport := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	}}
 	for _, c := range []struct {
-		way   string
-		fault http.HandlerFunc // none: nobody is there
-		code  provider.Code
-		hint  string
-		says  string // in the cause, which a log has
+		platform string
+		fault    http.HandlerFunc // none: nobody is there
+		code     provider.Code
+		hint     string
+		cause    string // in the cause, which a log has
 	}{
 		{"EKS", nil, provider.CodeConnection, "eks-pod-identity-agent", "connection refused"},
 		{"EKS", awstest.Say(400, "(AccessDeniedException): Unauthorized Exception! EKS does not have permissions to assume the associated role."), provider.CodeAcquisition, "pod identity association", "permissions to assume the associated role"},
@@ -206,33 +206,33 @@ func TestSource_SaysWhatHelps(t *testing.T) {
 		{"STS", cloud.Refuse("IDPRejectedClaim", "The claim was revoked"), provider.CodeCredentials, "issuer of the token", "claim was revoked"},
 		{"STS", cloud.Refuse("PackedPolicyTooLarge", "Too large"), provider.CodeAcquisition, "refuses the request", "Too large"},
 	} {
-		cfg := configs[c.way]
+		cfg := configs[c.platform]
 		if c.fault == nil {
-			cfg.Agent = nobody
+			cfg.Agent = refusingTransport
 		} else {
 			cloud.Next(c.fault)
 		}
 		_, err := newSource(t, cfg).Fetch(t.Context())
 		e, ok := errors.AsType[*provider.Error](err)
-		if !ok || e.Code != c.code || !strings.Contains(e.Hint, c.hint) || !strings.Contains(e.Error(), c.says) {
-			t.Errorf("%s: %v; hint %q; want %+v", c.way, err, e.Hint, c)
+		if !ok || e.Code != c.code || !strings.Contains(e.Hint, c.hint) || !strings.Contains(e.Error(), c.cause) {
+			t.Errorf("%s: %v; hint %q; want %+v", c.platform, err, e.Hint, c)
 		}
 	}
 }
 
 // As aws-sdk-go-v2 retries (service/sts/api_client.go, credentials/stscreds).
-func TestSource_STSIsAskedAgain(t *testing.T) {
-	cloud, configs := ways(t)
+func TestSource_TransientSTSErrorsAreRetryable(t *testing.T) {
+	cloud, configs := platformConfigs(t)
 	for _, cloud.XML = range []bool{false, true} {
 		for code, want := range map[string]struct {
-			again bool
-			pause time.Duration
+			retryable  bool
+			retryAfter time.Duration
 		}{
 			"IDPCommunicationError": {true, 0}, "InvalidIdentityToken": {true, 30 * time.Second}, "ExpiredTokenException": {false, 30 * time.Second},
 		} {
 			cloud.Next(cloud.Refuse(code, "Couldn't verify the token"))
 			_, err := newSource(t, configs["STS"]).Fetch(t.Context())
-			if e, ok := errors.AsType[*provider.Error](err); !ok || e.Retryable != want.again || e.RetryAfter != want.pause || e.Words.Code != code {
+			if e, ok := errors.AsType[*provider.Error](err); !ok || e.Retryable != want.retryable || e.RetryAfter != want.retryAfter || e.Words.Code != code {
 				t.Errorf("%s, XML %v: %+v", code, cloud.XML, err)
 			}
 		}
@@ -242,36 +242,36 @@ func TestSource_STSIsAskedAgain(t *testing.T) {
 	}
 }
 
-type courier func(*http.Request) (*http.Response, error)
+type roundTripFunc func(*http.Request) (*http.Response, error)
 
-func (c courier) RoundTrip(r *http.Request) (*http.Response, error) { return c(r) }
+func (c roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return c(r) }
 
 // The domains are those of aws-sdk-go-v2 (internal/endpoints/awsrulesfn/partitions.json).
-func TestSource_STSIsWhereItsRegionIs(t *testing.T) {
-	_, configs := ways(t)
+func TestSource_STSEndpointFollowsTheRegion(t *testing.T) {
+	_, configs := platformConfigs(t)
 	for region, want := range map[string]string{
 		"eu-west-1": "sts.eu-west-1.amazonaws.com", "us-gov-west-1": "sts.us-gov-west-1.amazonaws.com",
 		"cn-north-1": "sts.cn-north-1.amazonaws.com.cn", "eusc-de-east-1": "sts.eusc-de-east-1.amazonaws.eu",
 	} {
-		cfg, asked := configs["STS"], ""
+		cfg, requestedHost := configs["STS"], ""
 		cfg.STS, cfg.Region = "", region
-		cfg.Transport = courier(func(r *http.Request) (*http.Response, error) { // sends nothing
-			asked = r.URL.Host
+		cfg.Transport = roundTripFunc(func(r *http.Request) (*http.Response, error) { // sends nothing
+			requestedHost = r.URL.Host
 			return nil, errors.New("not sent")
 		})
-		if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || asked != want {
-			t.Errorf("%s: asked %q, %v", region, asked, err)
+		if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || requestedHost != want {
+			t.Errorf("%s: asked %q, %v", region, requestedHost, err)
 		}
 	}
 }
 
-func TestSource_ARoleOfAnotherAccountIsNotTheMachines(t *testing.T) {
-	_, configs := ways(t)
-	for _, way := range []string{"ECS", "EC2", "EKS"} {
-		cfg := configs[way]
+func TestSource_RoleOfAnotherAccountIsAnError(t *testing.T) {
+	_, configs := platformConfigs(t)
+	for _, platform := range []string{"ECS", "EC2", "EKS"} {
+		cfg := configs[platform]
 		cfg.RoleARN = "arn:aws:iam::999999999999:role/123456789012/orthanc"
 		if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "RoleArn is not the role") {
-			t.Errorf("%s: %v", way, err)
+			t.Errorf("%s: %v", platform, err)
 		}
 	}
 	cfg := configs["EKS"]
@@ -283,21 +283,21 @@ func TestSource_ARoleOfAnotherAccountIsNotTheMachines(t *testing.T) {
 	}
 }
 
-func TestSource_ANamedRoleHasToBeTheMachines(t *testing.T) {
-	_, configs := ways(t)
-	for _, way := range []string{"ECS", "EC2"} {
-		cfg := configs[way]
+func TestSource_ConfiguredRoleMustMatchTheMachine(t *testing.T) {
+	_, configs := platformConfigs(t)
+	for _, platform := range []string{"ECS", "EC2"} {
+		cfg := configs[platform]
 		if s := newSource(t, cfg); s.Principal() != "" {
-			t.Errorf("%s: %q is named, and only this machine knows it", way, s.Principal())
+			t.Errorf("%s: %q is named, and only this machine knows it", platform, s.Principal())
 		}
 		cfg.RoleARN = role
 		s := newSource(t, cfg)
 		if _, err := s.Fetch(t.Context()); err != nil || s.Principal() != role {
-			t.Errorf("%s: principal %q, %v", way, s.Principal(), err)
+			t.Errorf("%s: principal %q, %v", platform, s.Principal(), err)
 		}
 		cfg.RoleARN = role + "-admin"
 		if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "RoleArn is not the role") {
-			t.Errorf("%s: another role than configured: %v", way, err)
+			t.Errorf("%s: another role than configured: %v", platform, err)
 		}
 	}
 }
@@ -306,7 +306,7 @@ func TestSource_Profile(t *testing.T) {
 	content := "\ufeff[default]\naws_access_key_id=AKIADEFAULT\naws_secret_access_key=one\n# comment = x\n\n" +
 		"[ orthanc ]\r\naws_access_key_id = AKIAORTHANC\r\naws_secret_access_key = a=b/c+d\r\n" +
 		"[profile sso]\nsso_session = hospital\n[half]\naws_access_key_id = AKIAHALF\n"
-	name := file(t, content)
+	name := writeTempFile(t, content)
 	for profile, want := range map[string]string{
 		"default": "AKIADEFAULT\none\n", "orthanc": "AKIAORTHANC\na=b/c+d\n",
 		"sso": "it has sso_session and no keys", "half": "is missing", "other": "no such profile",
@@ -317,7 +317,7 @@ func TestSource_Profile(t *testing.T) {
 		}
 	}
 	// AWS's tools read both files; aws-sdk-go-v2 cuts comments and quotes (internal/ini/strings.go).
-	both := map[string]string{"AWS_SHARED_CREDENTIALS_FILE": name, "AWS_CONFIG_FILE": file(t, `[default]
+	both := map[string]string{"AWS_SHARED_CREDENTIALS_FILE": name, "AWS_CONFIG_FILE": writeTempFile(t, `[default]
 aws_access_key_id = AKIANOT
 aws_secret_access_key = this
 [profile pacs] # the archive's

@@ -13,34 +13,34 @@ import (
 
 var errSpoolFull = &fs.PathError{Op: "write", Path: "upload", Err: errors.New("too many uploads buffered; send fewer at a time")}
 
-// spool keeps uploads on disk whose length or hash has to be known before they are
+// uploadSpool keeps uploads on disk whose length or hash has to be known before they are
 // sent. All of them share one bound.
-type spool struct {
-	dir   string
-	bound int64
-	used  atomic.Int64
+type uploadSpool struct {
+	dir      string
+	maxBytes int64
+	used     atomic.Int64
 }
 
-// held is an upload on disk. Its file has no name: what ends this process ends it.
-type held struct {
-	spool *spool
-	file  *os.File
-	size  int64
-	hash  string
-	named bool // where a file that is open cannot lose its name
-	freed atomic.Bool
+// spooledUpload is an upload on disk. Its file has no name: what ends this process ends it.
+type spooledUpload struct {
+	spool       *uploadSpool
+	file        *os.File
+	size        int64
+	hash        string
+	needsRemove bool // where a file that is open cannot lose its name
+	freed       atomic.Bool
 }
 
-// hold reads a body to its end.
-func (s *spool) hold(body io.Reader) (*held, error) {
+// storeUpload reads a body to its end.
+func (s *uploadSpool) storeUpload(body io.Reader) (*spooledUpload, error) {
 	file, err := os.CreateTemp(s.dir, "orthanc-oauth-*.upload")
 	if err != nil {
 		return nil, fmt.Errorf("keep upload on disk: %w", err)
 	}
-	h := &held{spool: s, file: file, named: os.Remove(file.Name()) != nil}
+	h := &spooledUpload{spool: s, file: file, needsRemove: os.Remove(file.Name()) != nil}
 	sum := sha256.New()
 	if _, err := io.Copy(io.MultiWriter(h, sum), body); err != nil {
-		h.free()
+		h.release()
 		return nil, fmt.Errorf("keep upload on disk: %w", err)
 	}
 	h.hash = hex.EncodeToString(sum.Sum(nil))
@@ -48,9 +48,9 @@ func (s *spool) hold(body io.Reader) (*held, error) {
 }
 
 // Write implements io.Writer, within the bound.
-func (h *held) Write(p []byte) (int, error) {
+func (h *spooledUpload) Write(p []byte) (int, error) {
 	n := int64(len(p))
-	if h.spool.used.Add(n) > h.spool.bound {
+	if h.spool.used.Add(n) > h.spool.maxBytes {
 		h.spool.used.Add(-n)
 		return 0, errSpoolFull
 	}
@@ -58,21 +58,21 @@ func (h *held) Write(p []byte) (int, error) {
 	return h.file.Write(p)
 }
 
-// body returns a reader from the beginning. Several may be at work: a transport goes on
+// newReader returns a reader from the beginning. Several may be at work: a transport goes on
 // reading for an attempt that has been answered.
-func (h *held) body() io.ReadCloser {
+func (h *spooledUpload) newReader() io.ReadCloser {
 	return io.NopCloser(io.NewSectionReader(h.file, 0, h.size))
 }
 
-// free gives the disk back. What fails here has been written and read, so nobody
+// release gives the disk back. What fails here has been written and read, so nobody
 // misses it.
-func (h *held) free() {
+func (h *spooledUpload) release() {
 	if h == nil || h.freed.Swap(true) {
 		return
 	}
 	h.spool.used.Add(-h.size)
 	_ = h.file.Close()
-	if h.named {
+	if h.needsRemove {
 		_ = os.Remove(h.file.Name())
 	}
 }

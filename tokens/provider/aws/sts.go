@@ -13,14 +13,14 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-var isRole = regexp.MustCompile(`^arn:aws[a-z-]*:iam::[0-9]{12}:role/[A-Za-z0-9+=,.@_/-]+$`)
+var roleARNPattern = regexp.MustCompile(`^arn:aws[a-z-]*:iam::[0-9]{12}:role/[A-Za-z0-9+=,.@_/-]+$`)
 
-// newWebIdentity exchanges the token of another provider for a session.
-func newWebIdentity(cfg Config) (*Source, error) {
+// newWebIdentitySource exchanges the token of another provider for a session.
+func newWebIdentitySource(cfg Config) (*Source, error) {
 	if cfg.RoleARN == "" {
 		return nil, errors.New("WebIdentityTokenFile needs RoleArn, the role to take on")
 	}
-	if cfg.STS == "" && !isRegion.MatchString(cfg.Region) {
+	if cfg.STS == "" && !regionPattern.MatchString(cfg.Region) {
 		return nil, errors.New("WebIdentityTokenFile needs Region, whose STS is asked")
 	}
 	e, err := provider.NewEndpoint(provider.EndpointConfig{
@@ -29,8 +29,8 @@ func newWebIdentity(cfg Config) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Source{kind: "web identity", principal: cfg.RoleARN, reach: e.Probe, fetch: func(ctx context.Context) (provider.Response, error) {
-		token, err := cfg.tokenIn(cfg.WebIdentityTokenFile, "WebIdentityTokenFile")
+	return &Source{kind: "web identity", principal: cfg.RoleARN, probe: e.Probe, fetch: func(ctx context.Context) (provider.Response, error) {
+		token, err := cfg.readTokenFile(cfg.WebIdentityTokenFile, "WebIdentityTokenFile")
 		if err != nil {
 			return provider.Response{}, err
 		}
@@ -39,10 +39,10 @@ func newWebIdentity(cfg Config) (*Source, error) {
 			"RoleArn": {cfg.RoleARN}, "RoleSessionName": {"orthanc-oauth"}, "WebIdentityToken": {token},
 		}})
 		if err != nil {
-			return provider.Response{}, stsRefusal(err)
+			return provider.Response{}, explainSTSError(err)
 		}
-		a.Body = credentialsOf(a.Body)
-		r, _, err := accept(a, 0)
+		a.Body = extractSTSCredentials(a.Body)
+		r, _, err := parseSessionResponse(a, 0)
 		return r, err
 	}}, nil
 }
@@ -53,12 +53,12 @@ func domainOf(region string) string {
 	return cmp.Or(map[string]string{"cn": "amazonaws.com.cn", "eusc": "amazonaws.eu"}[partition], "amazonaws.com")
 }
 
-var field = regexp.MustCompile(`<(AccessKeyId|SecretAccessKey|SessionToken|Expiration)>\s*([^<]*?)\s*</`)
+var xmlFieldPattern = regexp.MustCompile(`<(AccessKeyId|SecretAccessKey|SessionToken|Expiration)>\s*([^<]*?)\s*</`)
 
-// credentialsOf unwraps an answer of STS in JSON, which it speaks to who asks, or in XML, as
+// extractSTSCredentials unwraps an answer of STS in JSON, which it speaks to who asks, or in XML, as
 // others answer in its place.
-func credentialsOf(body []byte) []byte {
-	if fields := field.FindAllSubmatch(body, -1); fields != nil {
+func extractSTSCredentials(body []byte) []byte {
+	if fields := xmlFieldPattern.FindAllSubmatch(body, -1); fields != nil {
 		found := map[string]string{}
 		for _, f := range fields {
 			found[string(f[1])] = html.UnescapeString(string(f[2]))
@@ -66,26 +66,26 @@ func credentialsOf(body []byte) []byte {
 		body, _ = json.Marshal(found) // strings always encode
 		return body
 	}
-	var answer struct {
+	var envelope struct {
 		Response struct {
 			Result struct{ Credentials json.RawMessage } `json:"AssumeRoleWithWebIdentityResult"`
 		} `json:"AssumeRoleWithWebIdentityResponse"`
 	}
-	_ = json.Unmarshal(body, &answer) // what is something else has no credentials
-	return answer.Response.Result.Credentials
+	_ = json.Unmarshal(body, &envelope) // what is something else has no credentials
+	return envelope.Response.Result.Credentials
 }
 
-// stsRefusal gives STS's own codes the meaning that they have to an operator, and says where
+// explainSTSError gives STS's own codes the meaning that they have to an operator, and says where
 // another try may help.
-func stsRefusal(err error) error {
+func explainSTSError(err error) error {
 	e, ok := errors.AsType[*provider.Error](err)
 	if !ok {
 		return err
 	}
 	known, isKnown := map[string]struct {
-		code  provider.Code
-		again bool
-		hint  string
+		code      provider.Code
+		retryable bool
+		hint      string
 	}{
 		"AccessDenied":          {provider.CodeScope, false, "the trust policy of RoleArn does not let this identity in: compare its provider, aud and sub with the token's"},
 		"InvalidIdentityToken":  {provider.CodeCredentials, true, "AWS does not take the token in WebIdentityTokenFile: its issuer must be an identity provider of the account, and its audience one that is allowed there"},
@@ -98,8 +98,8 @@ func stsRefusal(err error) error {
 	}[strings.TrimSuffix(e.Words.Code, "Exception")]
 	switch {
 	case isKnown:
-		e.Code, e.Hint, e.Reach, e.Retryable = known.code, known.hint, provider.Answered, known.again
-		if e.RetryAfter = max(e.RetryAfter, pause); known.again && known.code == provider.CodeUnavailable {
+		e.Code, e.Hint, e.Reach, e.Retryable = known.code, known.hint, provider.Answered, known.retryable
+		if e.RetryAfter = max(e.RetryAfter, configErrorRetryAfter); known.retryable && known.code == provider.CodeUnavailable {
 			e.RetryAfter = 0
 		}
 	case e.Words.Code != "" && e.Status < 500:

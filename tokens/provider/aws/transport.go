@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// defaultSpool is room for two of the largest uploads.
-const defaultSpool = 2 * MaxUpload
+// defaultSpoolBytes is room for two of the largest uploads.
+const defaultSpoolBytes = 2 * MaxUpload
 
 // TransportConfig describes a Transport.
 type TransportConfig struct {
@@ -36,17 +36,17 @@ type TransportConfig struct {
 // upload is kept on disk until it is known; if the service wants a hash, that upload is
 // sent again with one, and every later one is kept on disk too.
 type Transport struct {
-	cfg     TransportConfig
-	spool   spool
-	payload atomic.Int32 // what is known of unsigned bodies
-	ahead   atomic.Int64 // by how much the service's clock is ahead of ours, ns
+	cfg         TransportConfig
+	spool       uploadSpool
+	payloadMode atomic.Int32 // what is known of unsigned bodies
+	clockOffset atomic.Int64 // by how much the service's clock is ahead of ours, ns
 }
 
 // What is known of unsigned bodies.
 const (
-	notKnown int32 = iota
-	taken
-	refused
+	unsignedUntested int32 = iota
+	unsignedAccepted
+	unsignedRejected
 )
 
 // NewTransport returns a Transport. It sends nothing by itself.
@@ -60,8 +60,8 @@ func NewTransport(cfg TransportConfig) (*Transport, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	cfg.SpoolBytes = cmp.Or(max(0, cfg.SpoolBytes), defaultSpool)
-	return &Transport{cfg: cfg, spool: spool{dir: cfg.SpoolDir, bound: cfg.SpoolBytes}}, nil
+	cfg.SpoolBytes = cmp.Or(max(0, cfg.SpoolBytes), defaultSpoolBytes)
+	return &Transport{cfg: cfg, spool: uploadSpool{dir: cfg.SpoolDir, maxBytes: cfg.SpoolBytes}}, nil
 }
 
 // CloseIdleConnections is for http.Client, and for who replaces this Transport.
@@ -73,16 +73,16 @@ func (t *Transport) CloseIdleConnections() {
 
 // Payload says what is signed in the place of an upload's content, for status.
 func (t *Transport) Payload() string {
-	return [...]string{notKnown: "unsigned (assumed)", taken: "unsigned", refused: "hash"}[t.payload.Load()]
+	return [...]string{unsignedUntested: "unsigned (assumed)", unsignedAccepted: "unsigned", unsignedRejected: "hash"}[t.payloadMode.Load()]
 }
 
 // RoundTrip implements http.RoundTripper.
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
-	s, ok := unpack(req.Header.Get("Authorization"))
+	s, ok := unpackSession(req.Header.Get("Authorization"))
 	if !ok {
 		return t.cfg.Base.RoundTrip(req)
 	}
-	kept, err := t.keep(req)
+	spooled, err := t.spoolIfNeeded(req)
 	if disk, isDisk := errors.AsType[*fs.PathError](err); isDisk {
 		text, _ := json.Marshal(map[string]string{"message": "upload cannot be kept on disk: " + disk.Err.Error()}) // strings always encode
 		return &http.Response{
@@ -92,96 +92,96 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	resp, err := t.exchange(req, s, kept)
+	resp, err := t.signAndSend(req, s, spooled)
 	if err != nil {
-		kept.free()
+		spooled.release()
 		return nil, err
 	}
-	end := resp.Body.Close
-	resp.Body = body{resp.Body, func() error {
-		defer kept.free()
-		return end()
+	closeBody := resp.Body.Close
+	resp.Body = closeFuncBody{resp.Body, func() error {
+		defer spooled.release()
+		return closeBody()
 	}}
-	if isOver.MatchString(fault(resp)) { // so that another is obtained
+	if invalidSessionPattern.MatchString(awsErrorType(resp)) { // so that another is obtained
 		resp.StatusCode, resp.Status = http.StatusUnauthorized, "401 Unauthorized"
 	}
 	return resp, nil
 }
 
-// isOver knows what AWS says of a session that it does not take any more.
-var isOver = regexp.MustCompile("^(ExpiredToken|UnrecognizedClient|InvalidClientTokenId)(Exception)?$")
+// invalidSessionPattern knows what AWS says of a session that it does not take any more.
+var invalidSessionPattern = regexp.MustCompile("^(ExpiredToken|UnrecognizedClient|InvalidClientTokenId)(Exception)?$")
 
-// body is one that ends in a way of its own.
-type body struct {
+// closeFuncBody is one that ends in a way of its own.
+type closeFuncBody struct {
 	io.Reader
-	end func() error
+	onClose func() error
 }
 
 // Close implements io.Closer.
-func (b body) Close() error { return b.end() }
+func (b closeFuncBody) Close() error { return b.onClose() }
 
-// keep puts a body on disk whose length is not known, or whose hash may be wanted. It
+// spoolIfNeeded puts a body on disk whose length is not known, or whose hash may be wanted. It
 // returns nil for any other.
-func (t *Transport) keep(req *http.Request) (*held, error) {
-	if !hasBody(req) || req.ContentLength > 0 && req.URL.Scheme == "https" && t.payload.Load() == taken {
+func (t *Transport) spoolIfNeeded(req *http.Request) (*spooledUpload, error) {
+	if !hasBody(req) || req.ContentLength > 0 && req.URL.Scheme == "https" && t.payloadMode.Load() == unsignedAccepted {
 		return nil, nil
 	}
 	defer req.Body.Close()
-	return t.spool.hold(req.Body)
+	return t.spool.storeUpload(req.Body)
 }
 
 func hasBody(req *http.Request) bool { return req.Body != nil && req.Body != http.NoBody }
 
-// maxTries leaves room for a clock and a payload that are both not as assumed.
-const maxTries = 3
+// maxAttempts leaves room for a clock and a payload that are both not as assumed.
+const maxAttempts = 3
 
-// exchange sends a request, and again where that is known to help: with the time of the
+// signAndSend sends a request, and again where that is known to help: with the time of the
 // service, or with the hash of its body.
-func (t *Transport) exchange(req *http.Request, s session, kept *held) (*http.Response, error) {
-	hashed := t.payload.Load() == refused
+func (t *Transport) signAndSend(req *http.Request, s awsSession, spooled *spooledUpload) (*http.Response, error) {
+	hashed := t.payloadMode.Load() == unsignedRejected
 	for try := 1; ; try++ {
-		out, err := t.attempt(req, kept, hashed, try > 1)
+		out, err := t.prepareAttempt(req, spooled, hashed, try > 1)
 		if err != nil {
 			return nil, err
 		}
-		plain := out.Header.Get("X-Amz-Content-Sha256") == unsigned
-		sign(out, s, t.cfg.Region, cmp.Or(out.Header.Get("X-Amz-Content-Sha256"), emptyHash), t.now())
+		isUnsigned := out.Header.Get("X-Amz-Content-Sha256") == unsignedPayload
+		signRequest(out, s, t.cfg.Region, cmp.Or(out.Header.Get("X-Amz-Content-Sha256"), emptyHash), t.serviceTime())
 		resp, err := t.cfg.Base.RoundTrip(out)
 		if err != nil {
 			return nil, err
 		}
-		if kept != nil && resp.StatusCode < 300 && (plain || hashed) {
-			t.learnPayload(plain)
+		if spooled != nil && resp.StatusCode < 300 && (isUnsigned || hashed) {
+			t.recordPayloadMode(isUnsigned)
 		}
-		moved, repeatable := t.learnClock(resp), kept != nil || !hasBody(req) || req.GetBody != nil
-		disputed := plain && kept != nil
-		if try == maxTries || !repeatable || !moved && !disputed || !strings.Contains(fault(resp), "Signature") {
+		clockAdjusted, repeatable := t.adjustClock(resp), spooled != nil || !hasBody(req) || req.GetBody != nil
+		hashMayHelp := isUnsigned && spooled != nil
+		if try == maxAttempts || !repeatable || !clockAdjusted && !hashMayHelp || !strings.Contains(awsErrorType(resp), "Signature") {
 			return resp, nil
 		}
-		hashed = hashed || !moved
+		hashed = hashed || !clockAdjusted
 		resp.Body.Close()
 	}
 }
 
-// attempt returns a copy of a request that is ready to be signed, and says in its
+// prepareAttempt returns a copy of a request that is ready to be signed, and says in its
 // header what stands for the body; nothing for none.
-func (t *Transport) attempt(req *http.Request, kept *held, hashed, again bool) (*http.Request, error) {
+func (t *Transport) prepareAttempt(req *http.Request, spooled *spooledUpload, hashed, isRetry bool) (*http.Request, error) {
 	out := req.Clone(req.Context())
-	tidy(out.URL)
+	canonicalizeURL(out.URL)
 	out.Header.Del("X-Amz-Content-Sha256")
 	switch {
-	case kept != nil && kept.size == 0:
+	case spooled != nil && spooled.size == 0:
 		out.Body, out.ContentLength, out.TransferEncoding = http.NoBody, 0, nil
-	case kept != nil:
-		out.Body, out.ContentLength, out.TransferEncoding = kept.body(), kept.size, nil
-		out.GetBody = func() (io.ReadCloser, error) { return kept.body(), nil }
+	case spooled != nil:
+		out.Body, out.ContentLength, out.TransferEncoding = spooled.newReader(), spooled.size, nil
+		out.GetBody = func() (io.ReadCloser, error) { return spooled.newReader(), nil }
 		if hashed || out.URL.Scheme != "https" {
-			out.Header.Set("X-Amz-Content-Sha256", kept.hash)
+			out.Header.Set("X-Amz-Content-Sha256", spooled.hash)
 			return out, nil
 		}
 	case !hasBody(req):
 		return out, nil
-	case again:
+	case isRetry:
 		body, err := req.GetBody()
 		if err != nil {
 			return nil, fmt.Errorf("body for replay: %w", err)
@@ -189,59 +189,61 @@ func (t *Transport) attempt(req *http.Request, kept *held, hashed, again bool) (
 		out.Body = body
 	}
 	if out.Body != http.NoBody {
-		out.Header.Set("X-Amz-Content-Sha256", unsigned)
+		out.Header.Set("X-Amz-Content-Sha256", unsignedPayload)
 	}
 	return out, nil
 }
 
-// learnPayload notes what the service has taken in the place of a body's hash.
-func (t *Transport) learnPayload(plain bool) {
-	now := map[bool]int32{true: taken, false: refused}[plain]
-	if t.payload.Swap(now) != now {
+// recordPayloadMode notes what the service has taken in the place of a body's hash.
+func (t *Transport) recordPayloadMode(isUnsigned bool) {
+	mode := map[bool]int32{true: unsignedAccepted, false: unsignedRejected}[isUnsigned]
+	if t.payloadMode.Swap(mode) != mode {
 		t.cfg.Log.Info("upload accepted by AWS", "payload", t.Payload())
 	}
 }
 
-func (t *Transport) now() time.Time { return time.Now().Add(time.Duration(t.ahead.Load())) }
+func (t *Transport) serviceTime() time.Time {
+	return time.Now().Add(time.Duration(t.clockOffset.Load()))
+}
 
-// tolerated is what clocks may differ by without a word. A signature is good for five
+// maxClockSkew is what clocks may differ by without a word. A signature is good for five
 // minutes.
-const tolerated = time.Minute
+const maxClockSkew = time.Minute
 
-// learnClock takes the service's time from its answer. It reports whether the request
+// adjustClock takes the service's time from its answer. It reports whether the request
 // was signed for quite another.
-func (t *Transport) learnClock(resp *http.Response) (moved bool) {
+func (t *Transport) adjustClock(resp *http.Response) (clockAdjusted bool) {
 	at, err := http.ParseTime(resp.Header.Get("Date"))
 	if err != nil {
 		return false
 	}
-	ahead, before := time.Until(at), time.Duration(t.ahead.Load())
-	if (ahead - before).Abs() <= tolerated {
+	ahead, before := time.Until(at), time.Duration(t.clockOffset.Load())
+	if (ahead - before).Abs() <= maxClockSkew {
 		return false
 	}
-	t.ahead.Store(int64(ahead))
+	t.clockOffset.Store(int64(ahead))
 	t.cfg.Log.Warn("clock differs from AWS's, signing with AWS time", "ahead", ahead.Round(time.Second))
 	return true
 }
 
-// maxFault is how much of a refusal is read for its name.
-const maxFault = 16 << 10
+// maxErrorBody is how much of a refusal is read for its name.
+const maxErrorBody = 16 << 10
 
-// fault returns the name that AWS gives to a refusal, "" for another answer.
-func fault(resp *http.Response) string {
+// awsErrorType returns the name that AWS gives to a refusal, "" for another answer.
+func awsErrorType(resp *http.Response) string {
 	if resp.StatusCode != http.StatusBadRequest && resp.StatusCode != http.StatusForbidden {
 		return ""
 	}
 	name := resp.Header.Get("X-Amzn-Errortype")
 	if name == "" {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, maxFault)) // what has come will do
-		resp.Body = body{io.MultiReader(bytes.NewReader(text), resp.Body), resp.Body.Close}
-		var said struct {
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // what has come will do
+		resp.Body = closeFuncBody{io.MultiReader(bytes.NewReader(text), resp.Body), resp.Body.Close}
+		var fields struct {
 			Type string `json:"__type"`
 			Code string `json:"code"`
 		}
-		_ = json.Unmarshal(text, &said) // what is not JSON names nothing
-		name = cmp.Or(said.Type, said.Code)
+		_ = json.Unmarshal(text, &fields) // what is not JSON names nothing
+		name = cmp.Or(fields.Type, fields.Code)
 	}
 	name = name[strings.LastIndex(name, "#")+1:]
 	name, _, _ = strings.Cut(name, ":")

@@ -19,8 +19,8 @@ import (
 	"orthanc-oauth/tokens/provider/aws"
 )
 
-// lane is an Orthanc's way to an archive: a client whose sessions come from a cloud.
-type lane struct {
+// signingFixture is an Orthanc's way to an archive: a client whose sessions come from a cloud.
+type signingFixture struct {
 	*http.Client
 	t         *testing.T
 	cloud     *awstest.Cloud
@@ -32,9 +32,9 @@ type lane struct {
 	spool     string
 }
 
-func newLane(t *testing.T, configure func(*awstest.Archive)) *lane {
-	cloud, configs := ways(t)
-	l := &lane{t: t, cloud: cloud, archive: &awstest.Archive{Cloud: cloud}, spool: t.TempDir()}
+func newSigningFixture(t *testing.T, configure func(*awstest.Archive)) *signingFixture {
+	cloud, configs := platformConfigs(t)
+	l := &signingFixture{t: t, cloud: cloud, archive: &awstest.Archive{Cloud: cloud}, spool: t.TempDir()}
 	if configure != nil {
 		configure(l.archive)
 	}
@@ -48,13 +48,13 @@ func newLane(t *testing.T, configure func(*awstest.Archive)) *lane {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.source = l.join(newSource(t, configs["STS"]))
+	l.source = l.addInstance(newSource(t, configs["STS"]))
 	l.Client = &http.Client{Transport: l.source.Transport(l.transport)}
 	return l
 }
 
-// join returns the source of one more process with the same credential and backend.
-func (l *lane) join(sessions tokens.Provider) *tokens.Source {
+// addInstance returns the source of one more process with the same credential and backend.
+func (l *signingFixture) addInstance(sessions tokens.Provider) *tokens.Source {
 	manager, err := tokens.New(tokens.Config{Backend: l.store})
 	if err != nil {
 		l.t.Fatal(err)
@@ -72,8 +72,8 @@ func (l *lane) join(sessions tokens.Provider) *tokens.Source {
 
 const datastore = "/datastore/0123456789abcdef0123456789abcdef"
 
-// do returns status and body.
-func (l *lane) do(method, path string, body io.Reader) (int, string) {
+// sendRequest returns status and body.
+func (l *signingFixture) sendRequest(method, path string, body io.Reader) (int, string) {
 	l.t.Helper()
 	req, err := http.NewRequestWithContext(l.t.Context(), method, l.server.URL+datastore+path, body)
 	if err != nil {
@@ -88,22 +88,24 @@ func (l *lane) do(method, path string, body io.Reader) (int, string) {
 	return resp.StatusCode, string(text)
 }
 
-func stream(size int) io.Reader { return io.MultiReader(bytes.NewReader(make([]byte, size))) }
+func unknownLengthBody(size int) io.Reader {
+	return io.MultiReader(bytes.NewReader(make([]byte, size)))
+}
 
 func TestTransport_SearchesAndStores(t *testing.T) {
-	l := newLane(t, nil)
-	if status, body := l.do("GET", "/studies?PatientName=M%C3%BCller,A+B&includefield=a%2Cb", nil); status != 200 {
+	l := newSigningFixture(t, nil)
+	if status, body := l.sendRequest("GET", "/studies?PatientName=M%C3%BCller,A+B&includefield=a%2Cb", nil); status != 200 {
 		t.Fatalf("search: %d %s", status, body)
 	}
 	if got := l.transport.Payload(); got != "unsigned (assumed)" {
 		t.Errorf("before an upload: %q", got)
 	}
 	for _, size := range []int{300 << 10, 0, 500 << 10} { // of unknown length, as Orthanc sends them
-		if status, body := l.do("POST", "/studies", stream(size)); status != 200 {
+		if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(size)); status != 200 {
 			t.Errorf("upload of %d: %d %s", size, status, body)
 		}
 	}
-	if status, body := l.do("POST", "/studies", bytes.NewReader(make([]byte, 3<<20))); status != 200 { // more than the disk may take
+	if status, body := l.sendRequest("POST", "/studies", bytes.NewReader(make([]byte, 3<<20))); status != 200 { // more than the disk may take
 		t.Errorf("upload of known length: %d %s", status, body)
 	}
 	if sizes, payload := l.archive.Uploads(); len(sizes) != 4 || sizes[3] != 3<<20 || payload != "UNSIGNED-PAYLOAD" {
@@ -120,61 +122,61 @@ func TestTransport_SearchesAndStores(t *testing.T) {
 	}
 }
 
-func TestTransport_SignsTheHashWhereThatIsWanted(t *testing.T) {
-	l := newLane(t, func(a *awstest.Archive) { a.DemandHash = true })
+func TestTransport_SignsTheHashIfTheServiceRequiresIt(t *testing.T) {
+	l := newSigningFixture(t, func(a *awstest.Archive) { a.DemandHash = true })
 	for range 2 {
-		if status, body := l.do("POST", "/studies", stream(200<<10)); status != 200 {
+		if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(200<<10)); status != 200 {
 			t.Fatalf("%d %s", status, body)
 		}
 	}
 	if sizes, payload := l.archive.Uploads(); len(sizes) != 2 || len(payload) != 64 || l.transport.Payload() != "hash" {
 		t.Errorf("stored %v, signed %q, says %q", sizes, payload, l.transport.Payload())
 	}
-	if status, body := l.do("POST", "/studies", stream(2<<20)); status != 503 || !strings.Contains(body, "too many uploads buffered") {
+	if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(2<<20)); status != 503 || !strings.Contains(body, "too many uploads buffered") {
 		t.Errorf("beyond the disk's bound: %d %s", status, body)
 	}
-	if status, body := l.do("POST", "/studies", stream(900<<10)); status != 200 {
+	if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(900<<10)); status != 200 {
 		t.Errorf("the disk is not free again: %d %s", status, body)
 	}
 }
 
 func TestTransport_AClockThatIsOff(t *testing.T) {
 	for _, ahead := range []time.Duration{-10 * time.Minute, 10 * time.Minute} {
-		l := newLane(t, func(a *awstest.Archive) { a.Ahead = ahead; a.DemandHash = true })
-		if status, body := l.do("POST", "/studies", stream(1000)); status != 200 {
+		l := newSigningFixture(t, func(a *awstest.Archive) { a.Ahead = ahead; a.DemandHash = true })
+		if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(1000)); status != 200 {
 			t.Errorf("%v: %d %s", ahead, status, body)
 		}
 	}
 }
 
-func TestTransport_ASessionThatEndedIsReplaced(t *testing.T) {
-	l := newLane(t, nil)
-	l.do("GET", "/studies", nil)
+func TestTransport_ExpiredSessionIsReplaced(t *testing.T) {
+	l := newSigningFixture(t, nil)
+	l.sendRequest("GET", "/studies", nil)
 	l.cloud.End()
-	if status, body := l.do("GET", "/studies", nil); status != 200 || len(l.cloud.Calls()) != 2 {
+	if status, body := l.sendRequest("GET", "/studies", nil); status != 200 || len(l.cloud.Calls()) != 2 {
 		t.Errorf("%d %s after asking %v", status, body, l.cloud.Calls())
 	}
 }
 
-func TestTransport_ASessionGoesOnWhileEC2CannotRenewIt(t *testing.T) {
-	l := newLane(t, nil)
-	cloud, configs := ways(t)
+func TestTransport_SessionStaysInUseWhileEC2CannotRenewIt(t *testing.T) {
+	l := newSigningFixture(t, nil)
+	cloud, configs := platformConfigs(t)
 	l.archive.Cloud, cloud.Life = cloud, -time.Minute
-	l.Client = &http.Client{Transport: l.join(newSource(t, configs["EC2"])).Transport(l.transport)}
+	l.Client = &http.Client{Transport: l.addInstance(newSource(t, configs["EC2"])).Transport(l.transport)}
 	for _, stuck := range []bool{true, false} {
 		cloud.Stick(stuck)
-		if status, body := l.do("GET", "/studies", nil); (status == 200) != stuck {
+		if status, body := l.sendRequest("GET", "/studies", nil); (status == 200) != stuck {
 			t.Errorf("stuck %v: %d %s", stuck, status, body)
 		}
 	}
 }
 
 func TestTransport_AFleetSharesASession(t *testing.T) {
-	l := newLane(t, nil)
-	l.do("GET", "/studies", nil)
-	_, configs := ways(t) // another cloud, which is not asked
-	l.Client = &http.Client{Transport: l.join(newSource(t, configs["IRSA"])).Transport(l.transport)}
-	if status, body := l.do("GET", "/studies", nil); status != 200 || len(l.cloud.Calls()) != 1 {
+	l := newSigningFixture(t, nil)
+	l.sendRequest("GET", "/studies", nil)
+	_, configs := platformConfigs(t) // another cloud, which is not asked
+	l.Client = &http.Client{Transport: l.addInstance(newSource(t, configs["IRSA"])).Transport(l.transport)}
+	if status, body := l.sendRequest("GET", "/studies", nil); status != 200 || len(l.cloud.Calls()) != 1 {
 		t.Errorf("%d %s after asking %v", status, body, l.cloud.Calls())
 	}
 }
@@ -193,7 +195,7 @@ func TestLimitOf(t *testing.T) {
 
 // A session must not leave this machine where somebody forgot the Transport.
 func TestTransport_WithoutItNothingIsSent(t *testing.T) {
-	l := newLane(t, nil)
+	l := newSigningFixture(t, nil)
 	reached := false
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached = true }))
 	defer s.Close()
@@ -209,13 +211,13 @@ func TestTransport_WithoutItNothingIsSent(t *testing.T) {
 	}
 }
 
-type broken struct{}
+type failingReader struct{}
 
-func (broken) Read([]byte) (int, error) { return 0, errors.New("caller is gone") }
+func (failingReader) Read([]byte) (int, error) { return 0, errors.New("caller is gone") }
 
 func TestTransport_AnUploadThatBreaksOff(t *testing.T) {
-	l := newLane(t, nil)
-	req, _ := http.NewRequestWithContext(t.Context(), "POST", l.server.URL+datastore+"/studies", io.MultiReader(strings.NewReader("DICM"), broken{}))
+	l := newSigningFixture(t, nil)
+	req, _ := http.NewRequestWithContext(t.Context(), "POST", l.server.URL+datastore+"/studies", io.MultiReader(strings.NewReader("DICM"), failingReader{}))
 	if _, err := l.Do(req); err == nil || !strings.Contains(err.Error(), "caller is gone") {
 		t.Error(err)
 	}
@@ -228,7 +230,7 @@ func TestTransport_AnUploadThatBreaksOff(t *testing.T) {
 // knows nothing of AWS.
 func TestTransport_UnderTheDataPath(t *testing.T) {
 	for _, isHash := range []bool{false, true} {
-		l := newLane(t, func(a *awstest.Archive) { a.DemandHash = isHash })
+		l := newSigningFixture(t, func(a *awstest.Archive) { a.DemandHash = isHash })
 		p, err := proxy.New(proxy.Config{Authorize: func(*http.Request) error { return nil }, ReplayBytes: 1000, ReplayTotalBytes: 64 << 20})
 		if err != nil {
 			t.Fatal(err)
@@ -248,14 +250,14 @@ func TestTransport_UnderTheDataPath(t *testing.T) {
 			resp.Body.Close()
 		}
 		for range 2 {
-			resp, err := http.Post(front.URL+"/aws/studies", "application/dicom", stream(300<<10)) //nolint:noctx // as above
+			resp, err := http.Post(front.URL+"/aws/studies", "application/dicom", unknownLengthBody(300<<10)) //nolint:noctx // as above
 			if err != nil || resp.StatusCode != 200 {
 				t.Fatalf("upload: %v %v", resp, err)
 			}
 			resp.Body.Close()
 		}
 		l.cloud.End()
-		resp, err := http.Post(front.URL+"/aws/studies", "application/dicom", stream(500)) //nolint:noctx // as above
+		resp, err := http.Post(front.URL+"/aws/studies", "application/dicom", unknownLengthBody(500)) //nolint:noctx // as above
 		if err != nil || resp.StatusCode != 200 {
 			t.Errorf("upload with a session that ended: %v %v", resp, err)
 		}

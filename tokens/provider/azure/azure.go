@@ -37,11 +37,11 @@ type Config struct {
 
 // ManagedIdentity is an identity that the machine has. It is safe for concurrent use.
 type ManagedIdentity struct {
-	service  service
-	named    string // the id of a user-assigned identity
-	workload bool   // this is a pod of AKS that has a workload identity, which is another thing
-	endpoint *provider.Endpoint
-	readFile func(name string, limit int64) ([]byte, error)
+	service             identityService
+	userAssignedID      string // the id of a user-assigned identity
+	hasWorkloadIdentity bool   // this is a pod of AKS that has a workload identity, which is another thing
+	endpoint            *provider.Endpoint
+	readFile            func(name string, limit int64) ([]byte, error)
 }
 
 // New finds the machine's service and validates cfg. It sends nothing.
@@ -53,20 +53,20 @@ func New(cfg Config) (*ManagedIdentity, error) {
 	if cfg.Getenv == nil {
 		cfg.Getenv = os.Getenv
 	}
-	s, err := find(cfg.Getenv)
+	s, err := detectService(cfg.Getenv)
 	if err != nil {
 		return nil, err
 	}
 	query := url.Values{"api-version": {s.version}, "resource": {resource}}
-	named := 0
-	for parameter, value := range map[string]string{"client_id": cfg.ClientID, "object_id": cfg.ObjectID, s.byResource: cfg.ResourceID} {
+	idCount := 0
+	for parameter, value := range map[string]string{"client_id": cfg.ClientID, "object_id": cfg.ObjectID, s.resourceIDParam: cfg.ResourceID} {
 		if value != "" {
 			query.Set(parameter, value)
-			named++
+			idCount++
 		}
 	}
 	switch {
-	case named > 1:
+	case idCount > 1:
 		return nil, errors.New("managed identity: ClientId, ObjectId and ResourceId name one identity in three ways; set one of them")
 	case s.kind == arc && cfg.ReadFile == nil:
 		return nil, errors.New("managed identity: the Azure Arc agent wants a file read, and Config has no ReadFile")
@@ -81,7 +81,7 @@ func New(cfg Config) (*ManagedIdentity, error) {
 		return nil, err
 	}
 	return &ManagedIdentity{
-		service: s, named: cmp.Or(cfg.ClientID, cfg.ObjectID, cfg.ResourceID), workload: s.kind == imds && cfg.Getenv("AZURE_FEDERATED_TOKEN_FILE") != "",
+		service: s, userAssignedID: cmp.Or(cfg.ClientID, cfg.ObjectID, cfg.ResourceID), hasWorkloadIdentity: s.kind == imds && cfg.Getenv("AZURE_FEDERATED_TOKEN_FILE") != "",
 		endpoint: e, readFile: cfg.ReadFile,
 	}, nil
 }
@@ -90,7 +90,7 @@ func New(cfg Config) (*ManagedIdentity, error) {
 func (m *ManagedIdentity) Service() string { return m.service.kind }
 
 // Probe reaches the machine's service, and asks for nothing.
-func (m *ManagedIdentity) Probe(ctx context.Context) error { return m.explain(m.endpoint.Probe(ctx)) }
+func (m *ManagedIdentity) Probe(ctx context.Context) error { return m.addHint(m.endpoint.Probe(ctx)) }
 
 // Fetch obtains a token. A failure is an *provider.Error that binds this machine only.
 func (m *ManagedIdentity) Fetch(ctx context.Context) (provider.Response, error) {
@@ -101,37 +101,37 @@ func (m *ManagedIdentity) Fetch(ctx context.Context) (provider.Response, error) 
 	if secret != "" {
 		request = provider.Request{Header: http.Header{"X-Identity-Header": {secret}}, Secrets: []string{secret}}
 	}
-	if m.service.kind == arc && m.named != "" {
-		request.Check = m.confirm
+	if m.service.kind == arc && m.userAssignedID != "" {
+		request.Check = m.verifyArcIdentity
 	}
 	r, err := m.endpoint.Fetch(ctx, request)
 	if e, ok := errors.AsType[*provider.Error](err); ok && m.service.kind == arc && e.Status == http.StatusUnauthorized {
-		r, err = m.prove(ctx, request, e.Words.Challenge)
+		r, err = m.answerArcChallenge(ctx, request, e.Words.Challenge)
 	}
-	return r, m.explain(err)
+	return r, m.addHint(err)
 }
 
-// explain says what a refusal means here, where no administrator of an identity
+// addHint says what a refusal means here, where no administrator of an identity
 // provider can help.
-func (m *ManagedIdentity) explain(err error) error {
+func (m *ManagedIdentity) addHint(err error) error {
 	e, ok := errors.AsType[*provider.Error](err)
 	if !ok {
 		return err
 	}
-	said := strings.ToLower(e.Words.Description)
+	description := strings.ToLower(e.Words.Description)
 	switch {
 	case e.Status == http.StatusNotFound, e.Status == http.StatusGone:
 		// IMDS says so for up to 70 s while it is updated, whatever is assigned.
 		e.Code, e.RetryAfter, e.Retryable = provider.CodeUnavailable, 0, true
 		e.Hint = m.service.kind + " is being updated, or does not know the identity yet; retrying automatically"
-	case errors.Is(err, errOther):
+	case errors.Is(err, errIdentityUnconfirmed):
 		e.Hint = "update the agent, or remove ClientId, ObjectId and ResourceId to use the machine's own identity"
 	case e.Hint != "":
-	case m.workload:
+	case m.hasWorkloadIdentity:
 		e.Hint = "this pod has a workload identity and no managed one; set UseWorkloadIdentity in place of ManagedIdentity"
 	case e.Reach == provider.Unreachable:
-		e.Hint = m.service.absent
-	case strings.Contains(said, "multiple user assigned"):
+		e.Hint = m.service.unreachableHint
+	case strings.Contains(description, "multiple user assigned"):
 		e.Code, e.Hint = provider.CodeCredentials, "several identities are assigned to this machine; name one by ClientId, ObjectId or ResourceId"
 	case e.Status == http.StatusBadRequest:
 		e.Code, e.Hint = provider.CodeCredentials, "the identity is not assigned to this machine; assign it (Azure portal, Identity), check ClientId, ObjectId or ResourceId, and the resource of Scope"

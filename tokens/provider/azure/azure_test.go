@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	scope  = "https://dicom.healthcareapis.azure.com/.default"
-	keyed  = "/var/opt/azcmagent/tokens/0815.key"
-	canary = "canary-0123456789"
+	scope      = "https://dicom.healthcareapis.azure.com/.default"
+	arcKeyFile = "/var/opt/azcmagent/tokens/0815.key"
+	canary     = "canary-0123456789"
 )
 
 // The environments of the machines that Azure gives identities to.
@@ -34,12 +34,12 @@ var (
 	arc        = map[string]string{"IDENTITY_ENDPOINT": "http://localhost:40342/metadata/identity/oauth2/token", "IMDS_ENDPOINT": "http://localhost:40342"}
 )
 
-// machine fills in what an identity sees of a machine: its environment and one file.
-func machine(cfg azure.Config, env map[string]string) azure.Config {
+// machineConfig fills in what an identity sees of a machine: its environment and one file.
+func machineConfig(cfg azure.Config, env map[string]string) azure.Config {
 	cfg.Resource = scope
 	cfg.Getenv = func(name string) string { return env[name] }
 	cfg.ReadFile = func(name string, _ int64) ([]byte, error) {
-		if name != keyed {
+		if name != arcKeyFile {
 			return nil, fmt.Errorf("file %q: %w", name, os.ErrNotExist)
 		}
 		return []byte(canary), nil
@@ -47,14 +47,14 @@ func machine(cfg azure.Config, env map[string]string) azure.Config {
 	return cfg
 }
 
-// identity is one that reaches a cloud over real connections.
-func identity(t *testing.T, cloud *cloudtest.Cloud, cfg azure.Config, env map[string]string) *azure.ManagedIdentity {
+// newIdentity is one that reaches a cloud over real connections.
+func newIdentity(t *testing.T, cloud *cloudtest.Cloud, cfg azure.Config, env map[string]string) *azure.ManagedIdentity {
 	t.Helper()
 	srv := httptest.NewServer(cloud)
 	t.Cleanup(srv.Close)
 	transport := cloud.Transport(srv)
 	transport.Proxy = func(*http.Request) (*url.URL, error) { return nil, errors.New("a proxy was asked for") }
-	cfg = machine(cfg, env)
+	cfg = machineConfig(cfg, env)
 	cfg.Transport = transport
 	m, err := azure.New(cfg)
 	if err != nil {
@@ -63,7 +63,7 @@ func identity(t *testing.T, cloud *cloudtest.Cloud, cfg azure.Config, env map[st
 	return m
 }
 
-func refused(t *testing.T, m *azure.ManagedIdentity) *provider.Error {
+func mustFailFetch(t *testing.T, m *azure.ManagedIdentity) *provider.Error {
 	t.Helper()
 	_, err := m.Fetch(t.Context())
 	e, ok := errors.AsType[*provider.Error](err)
@@ -78,10 +78,10 @@ func refused(t *testing.T, m *azure.ManagedIdentity) *provider.Error {
 
 func TestFetch_EveryMachineAndIdentity(t *testing.T) {
 	for _, c := range []struct {
-		name string
-		env  map[string]string
-		cfg  azure.Config
-		who  string
+		name     string
+		env      map[string]string
+		cfg      azure.Config
+		identity string
 	}{
 		{"VM, its own", vm, azure.Config{}, "system"},
 		{"VM, by client id", vm, azure.Config{ClientID: "c1"}, "c1"},
@@ -99,16 +99,16 @@ func TestFetch_EveryMachineAndIdentity(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			cloud := &cloudtest.Cloud{Assigned: []string{"c1", "C1", "o1", "/subscriptions/1"}, IdentityHeader: canary}
 			if strings.HasPrefix(c.name, "Arc") {
-				cloud.ArcFile, cloud.ArcKey = keyed, canary
+				cloud.ArcFile, cloud.ArcKey = arcKeyFile, canary
 			}
-			m := identity(t, cloud, c.cfg, c.env)
+			m := newIdentity(t, cloud, c.cfg, c.env)
 			for _, retyped := range []cloudtest.Fault{nil, cloudtest.Retype} {
 				cloud.Next(retyped, retyped)
 				r, err := m.Fetch(t.Context())
 				if err != nil {
 					t.Fatal(err)
 				}
-				if want := "token-1-of-" + c.who; r.AccessToken.Reveal() != want || r.Assumed || r.Lifetime < 59*time.Minute || r.Sent.IsZero() {
+				if want := "token-1-of-" + c.identity; r.AccessToken.Reveal() != want || r.Assumed || r.Lifetime < 59*time.Minute || r.Sent.IsZero() {
 					t.Errorf("%q for %v, assumed: %v, want %q for an hour", r.AccessToken.Reveal(), r.Lifetime, r.Assumed, want)
 				}
 			}
@@ -119,13 +119,13 @@ func TestFetch_EveryMachineAndIdentity(t *testing.T) {
 	}
 }
 
-// TestFetch_ReadsEveryEnd: a token that is repeated is good for less than it was.
-func TestFetch_ReadsEveryEnd(t *testing.T) {
+// TestFetch_ReadsEveryExpiryFormat: a token that is repeated is good for less than it was.
+func TestFetch_ReadsEveryExpiryFormat(t *testing.T) {
 	for _, layout := range cloudtest.ExpiresOn {
 		for name, env := range map[string]map[string]string{"VM": vm, "App Service": appService} {
 			synctest.Test(t, func(t *testing.T) {
 				time.Sleep(2 * 366 * 24 * time.Hour) // no number of the year 2000 is taken for an instant
-				cfg := machine(azure.Config{}, env)
+				cfg := machineConfig(azure.Config{}, env)
 				cfg.Transport = &cloudtest.Cloud{IdentityHeader: canary, ExpiresOn: layout, Life: 20 * time.Hour}
 				m, err := azure.New(cfg)
 				if err != nil {
@@ -143,18 +143,18 @@ func TestFetch_ReadsEveryEnd(t *testing.T) {
 }
 
 func TestFetch_ArcWithoutAChallenge(t *testing.T) {
-	cloud := &cloudtest.Cloud{ArcFile: keyed}
-	r, err := identity(t, cloud, azure.Config{}, arc).Fetch(t.Context())
+	cloud := &cloudtest.Cloud{ArcFile: arcKeyFile}
+	r, err := newIdentity(t, cloud, azure.Config{}, arc).Fetch(t.Context())
 	if err != nil || r.AccessToken.Reveal() != "token-1-of-system" {
 		t.Errorf("%q, %v", r.AccessToken.Reveal(), err)
 	}
 }
 
-// TestFetch_ArcKnowsNoOtherIdentity: an old agent gives the token of the machine's own.
-func TestFetch_ArcKnowsNoOtherIdentity(t *testing.T) {
+// TestFetch_OldArcAgentCannotServeAnotherIdentity: an old agent gives the token of the machine's own.
+func TestFetch_OldArcAgentCannotServeAnotherIdentity(t *testing.T) {
 	for _, secret := range []string{canary, ""} {
-		cloud := &cloudtest.Cloud{ArcFile: keyed, ArcKey: secret}
-		if e := refused(t, identity(t, cloud, azure.Config{ClientID: "c1"}, arc)); e.Code != provider.CodeCredentials || !strings.Contains(e.Hint, "update the agent") {
+		cloud := &cloudtest.Cloud{ArcFile: arcKeyFile, ArcKey: secret}
+		if e := mustFailFetch(t, newIdentity(t, cloud, azure.Config{ClientID: "c1"}, arc)); e.Code != provider.CodeCredentials || !strings.Contains(e.Hint, "update the agent") {
 			t.Errorf("%v, hint %q", e, e.Hint)
 		}
 	}
@@ -162,13 +162,13 @@ func TestFetch_ArcKnowsNoOtherIdentity(t *testing.T) {
 
 func TestFetch_SaysWhatIsWrong(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		env   map[string]string
-		cfg   azure.Config
-		fault cloudtest.Fault
-		code  provider.Code
-		again bool
-		hint  string
+		name      string
+		env       map[string]string
+		cfg       azure.Config
+		fault     cloudtest.Fault
+		code      provider.Code
+		retryable bool
+		hint      string
 	}{
 		{"not assigned", vm, azure.Config{ClientID: "c2"}, nil, provider.CodeCredentials, false, "not assigned to this machine"},
 		{"several", vm, azure.Config{}, cloudtest.Say(400, `{"error":"invalid_request","error_description":"Multiple user assigned identities exist, please specify the clientId / resourceId of the identity in the token request"}`), provider.CodeCredentials, false, "name one by"},
@@ -189,9 +189,9 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			cloud := &cloudtest.Cloud{Assigned: []string{"c1"}, IdentityHeader: canary}
 			cloud.Next(c.fault)
-			e := refused(t, identity(t, cloud, c.cfg, c.env))
-			if e.Code != c.code || e.Retryable != c.again || !strings.Contains(e.Hint, c.hint) {
-				t.Errorf("%v, again: %v, hint %q; want %s, %v, %q", e, e.Retryable, e.Hint, c.code, c.again, c.hint)
+			e := mustFailFetch(t, newIdentity(t, cloud, c.cfg, c.env))
+			if e.Code != c.code || e.Retryable != c.retryable || !strings.Contains(e.Hint, c.hint) {
+				t.Errorf("%v, again: %v, hint %q; want %s, %v, %q", e, e.Retryable, e.Hint, c.code, c.retryable, c.hint)
 			}
 			if e.Reach != provider.Unanswered {
 				t.Errorf("reach %v: the word of one machine's service binds others", e.Reach)
@@ -203,20 +203,20 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// TestFetch_NobodyThere is a laptop, or a container that has just started.
-func TestFetch_NobodyThere(t *testing.T) {
+// TestFetch_UnreachableServiceGetsAHint is a laptop, or a container that has just started.
+func TestFetch_UnreachableServiceGetsAHint(t *testing.T) {
 	transport := new(cloudtest.Cloud).Transport(freeport.Gone())
 	for _, c := range []struct {
 		env  map[string]string
 		hint string
 	}{{vm, "not a machine of Azure's"}, {aks, "set UseWorkloadIdentity"}, {containers, "after a start it needs some seconds"}, {arc, "azcmagent show"}} {
-		cfg := machine(azure.Config{}, c.env)
+		cfg := machineConfig(azure.Config{}, c.env)
 		cfg.Transport = transport
 		m, err := azure.New(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
-		e := refused(t, m)
+		e := mustFailFetch(t, m)
 		if e.Reach != provider.Unreachable || !strings.Contains(e.Hint, c.hint) {
 			t.Errorf("%v %v, hint %q; want %q", e.Reach, e, e.Hint, c.hint)
 		}
@@ -230,14 +230,14 @@ func TestFetch_SlowServiceEndsWithinAFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cloud := new(cloudtest.Cloud)
 		cloud.Next(cloudtest.Slow(time.Minute))
-		cfg := machine(azure.Config{}, vm)
+		cfg := machineConfig(azure.Config{}, vm)
 		cfg.Transport = cloud
 		m, err := azure.New(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
 		began := time.Now()
-		if e := refused(t, m); e.Code != provider.CodeTimeout || !strings.Contains(e.Hint, "did not answer") {
+		if e := mustFailFetch(t, m); e.Code != provider.CodeTimeout || !strings.Contains(e.Hint, "did not answer") {
 			t.Errorf("%v, hint %q", e, e.Hint)
 		}
 		if took := time.Since(began); took > provider.DefaultTimeout {
@@ -246,8 +246,8 @@ func TestFetch_SlowServiceEndsWithinAFlight(t *testing.T) {
 	})
 }
 
-// TestFetch_ArcShowsNoOtherFile: whoever has the agent's port could ask for any.
-func TestFetch_ArcShowsNoOtherFile(t *testing.T) {
+// TestFetch_ArcChallengeCannotNameAnotherFile: whoever has the agent's port could ask for any.
+func TestFetch_ArcChallengeCannotNameAnotherFile(t *testing.T) {
 	for _, challenge := range []string{
 		"/etc/shadow", "/var/opt/azcmagent/tokens/../../../../etc/x.key", "/var/opt/azcmagent/tokens/a/b.key",
 		"/var/opt/azcmagent/tokens/secret.txt", "0815.key", "",
@@ -257,18 +257,18 @@ func TestFetch_ArcShowsNoOtherFile(t *testing.T) {
 			cloud.Next(cloudtest.Refuse(401))
 			cloud.ArcFile = "x"
 		}
-		e := refused(t, identity(t, cloud, azure.Config{}, arc))
+		e := mustFailFetch(t, newIdentity(t, cloud, azure.Config{}, arc))
 		if e.Code != provider.CodeCredentials || len(cloud.Calls()) != 1 {
 			t.Errorf("%q: %v after %v", challenge, e, cloud.Calls())
 		}
 	}
 	cloud := &cloudtest.Cloud{ArcFile: "/var/opt/azcmagent/tokens/other.key", ArcKey: canary}
-	if e := refused(t, identity(t, cloud, azure.Config{}, arc)); !strings.Contains(e.Hint, "group himds") {
+	if e := mustFailFetch(t, newIdentity(t, cloud, azure.Config{}, arc)); !strings.Contains(e.Hint, "group himds") {
 		t.Errorf("a file that cannot be read: %v, hint %q", e, e.Hint)
 	}
 }
 
-func TestNew_RefusesWhatCannotWork(t *testing.T) {
+func TestNew_RejectsInvalidConfigurations(t *testing.T) {
 	for want, c := range map[string]struct {
 		cfg azure.Config
 		env map[string]string
@@ -278,12 +278,12 @@ func TestNew_RefusesWhatCannotWork(t *testing.T) {
 		"Cloud Shell":       {azure.Config{}, map[string]string{"MSI_ENDPOINT": "http://localhost"}},
 		"neither https nor": {azure.Config{}, map[string]string{"IDENTITY_ENDPOINT": "http://evil.example/msi/token", "IDENTITY_HEADER": canary}},
 	} {
-		_, err := azure.New(machine(c.cfg, c.env))
+		_, err := azure.New(machineConfig(c.cfg, c.env))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), canary) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	cfg := machine(azure.Config{}, vm)
+	cfg := machineConfig(azure.Config{}, vm)
 	cfg.Resource = "/.default"
 	if _, err := azure.New(cfg); err == nil {
 		t.Error("a token for nothing is asked for")
@@ -291,7 +291,7 @@ func TestNew_RefusesWhatCannotWork(t *testing.T) {
 }
 
 func TestManagedIdentity_ShowsNoSecret(t *testing.T) {
-	m, err := azure.New(machine(azure.Config{}, appService))
+	m, err := azure.New(machineConfig(azure.Config{}, appService))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -307,7 +307,7 @@ func TestResilient_RidesOutAnUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cloud := new(cloudtest.Cloud)
 		cloud.Next(cloudtest.Refuse(404), cloudtest.Refuse(410))
-		cfg := machine(azure.Config{}, vm)
+		cfg := machineConfig(azure.Config{}, vm)
 		cfg.Transport = cloud
 		m, err := azure.New(cfg)
 		if err != nil {

@@ -17,10 +17,10 @@ import (
 	"orthanc-oauth/tokens/provider/azure"
 )
 
-// archive answers as a DICOMweb server: one of Azure's roles is missing at "refuses".
-type archive struct{ cloud *cloudtest.Cloud }
+// fakeArchive answers as a DICOMweb server: one of Azure's roles is missing at "refuses".
+type fakeArchive struct{ cloud *cloudtest.Cloud }
 
-func (a archive) RoundTrip(r *http.Request) (*http.Response, error) {
+func (a fakeArchive) RoundTrip(r *http.Request) (*http.Response, error) {
 	status := http.StatusUnauthorized
 	if r.URL.Host == "takes" && a.cloud.Granted(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")) {
 		status = http.StatusOK
@@ -28,8 +28,8 @@ func (a archive) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader("")), Request: r}, nil
 }
 
-// node is a machine with an identity of its own, for two archives.
-func node(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud) {
+// newMachine is a machine with an identity of its own, for two archives.
+func newMachine(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud) {
 	cloud = &cloudtest.Cloud{Life: 12 * time.Hour}
 	clock := backend.NewClock(nil)
 	store := backend.NewMemory(clock)
@@ -45,24 +45,24 @@ func node(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud) {
 	rand.Read(root) // nobody is named, so nobody shares
 	clients := make(map[string]*http.Client)
 	for _, host := range []string{"takes", "refuses"} {
-		cfg := machine(azure.Config{}, vm)
+		cfg := machineConfig(azure.Config{}, vm)
 		cfg.Transport = cloud
 		m, err := azure.New(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
-		patient, err := provider.NewResilient(m, provider.ResilienceConfig{})
+		resilient, err := provider.NewResilient(m, provider.ResilienceConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		s, err := manager.Set(tokens.SourceConfig{
-			Name: host, URL: "https://" + host, Provider: patient,
+			Name: host, URL: "https://" + host, Provider: resilient,
 			Credential: tokens.Credential{TokenEndpoint: m.Service(), Scope: scope, Grant: "managed_identity", Root: root},
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		clients[host] = &http.Client{Transport: s.Transport(archive{cloud})}
+		clients[host] = &http.Client{Transport: s.Transport(fakeArchive{cloud})}
 	}
 	return func(host string) int {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+host+"/studies", nil)
@@ -78,13 +78,13 @@ func node(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud) {
 	}, cloud
 }
 
-// TestFleet_OneArchiveRefusesWhatIMDSRepeats for 20 lifetimes of 12 h, on five machines:
+// TestFleet_OneArchiveRejectsTheTokenThatIMDSRepeats for 20 lifetimes of 12 h, on five machines:
 // the other archive never notices.
-func TestFleet_OneArchiveRefusesWhatIMDSRepeats(t *testing.T) {
+func TestFleet_OneArchiveRejectsTheTokenThatIMDSRepeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(2 * 366 * 24 * time.Hour) // no number of the year 2000 is taken for an instant
 		for range 5 {
-			get, cloud := node(t)
+			get, cloud := newMachine(t)
 			for range 20 * 12 * 20 { // every three minutes
 				get("refuses")
 				if status := get("takes"); status != http.StatusOK {

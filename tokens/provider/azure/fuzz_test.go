@@ -7,11 +7,11 @@ import (
 
 // FuzzKeyFile reads challenges, which come from whoever listens on the agent's port.
 func FuzzKeyFile(f *testing.F) {
-	s := service{keys: "/var/opt/azcmagent/tokens/"}
+	s := identityService{keyDir: "/var/opt/azcmagent/tokens/"}
 	f.Add("Basic realm=/var/opt/azcmagent/tokens/0815.key")
 	f.Add(`Basic realm="/var/opt/azcmagent/tokens/../x.key"`)
 	f.Fuzz(func(t *testing.T, challenge string) {
-		if name, err := s.keyFile(challenge); err == nil && path.Dir(path.Clean(name))+"/" != s.keys {
+		if name, err := s.parseArcChallenge(challenge); err == nil && path.Dir(path.Clean(name))+"/" != s.keyDir {
 			t.Errorf("%q leads to %q", challenge, name)
 		}
 	})

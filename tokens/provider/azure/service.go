@@ -21,47 +21,47 @@ const (
 	arc        = "the Azure Arc agent"
 )
 
-// service is what hands out tokens on this machine.
-type service struct {
-	kind       string
-	address    string
-	version    string          // of its interface
-	byResource string          // its name for the resource id of an identity
-	secret     provider.Secret // proves that we are a process of the app
-	absent     string          // what to do where it does not answer
-	keys       string          // Arc's folder of files by which a caller proves itself, with the separator
+// identityService is what hands out tokens on this machine.
+type identityService struct {
+	kind            string
+	address         string
+	version         string          // of its interface
+	resourceIDParam string          // its name for the resource id of an identity
+	secret          provider.Secret // proves that we are a process of the app
+	unreachableHint string          // what to do where it does not answer
+	keyDir          string          // Arc's folder of files by which a caller proves itself, with the separator
 }
 
-// find reads the environment as Microsoft's own libraries do.
-func find(getenv func(string) string) (service, error) {
+// detectService reads the environment as Microsoft's own libraries do.
+func detectService(getenv func(string) string) (identityService, error) {
 	endpoint, secret := getenv("IDENTITY_ENDPOINT"), getenv("IDENTITY_HEADER")
 	switch {
 	case getenv("IDENTITY_SERVER_THUMBPRINT") != "":
-		return service{}, errors.New("managed identity: that of Service Fabric is not supported; use a certificate")
+		return identityService{}, errors.New("managed identity: that of Service Fabric is not supported; use a certificate")
 	case endpoint != "" && secret != "":
-		return service{
-			kind: appService, address: endpoint, version: "2019-08-01", byResource: "mi_res_id", secret: provider.NewSecret(secret),
-			absent: "the address of IDENTITY_ENDPOINT does not answer; after a start it needs some seconds, and an init container may have none. If it lasts, restart the app, so that it gets a new environment",
+		return identityService{
+			kind: appService, address: endpoint, version: "2019-08-01", resourceIDParam: "mi_res_id", secret: provider.NewSecret(secret),
+			unreachableHint: "the address of IDENTITY_ENDPOINT does not answer; after a start it needs some seconds, and an init container may have none. If it lasts, restart the app, so that it gets a new environment",
 		}, nil
 	case endpoint == "" && getenv("MSI_ENDPOINT") != "":
-		return service{}, errors.New("managed identity: MSI_ENDPOINT without IDENTITY_ENDPOINT means Azure ML or Cloud Shell, which are not supported")
-	case endpoint != "" && getenv("IMDS_ENDPOINT") != "", installed(getenv):
+		return identityService{}, errors.New("managed identity: MSI_ENDPOINT without IDENTITY_ENDPOINT means Azure ML or Cloud Shell, which are not supported")
+	case endpoint != "" && getenv("IMDS_ENDPOINT") != "", isArcInstalled(getenv):
 		if endpoint == "" {
 			endpoint = "http://127.0.0.1:40342/metadata/identity/oauth2/token"
 		}
-		return service{
-			kind: arc, address: endpoint, version: "2020-06-01", byResource: "msi_res_id", keys: keyFolder(getenv),
-			absent: "the Azure Arc agent does not answer; see azcmagent show, and from a container use the host's network",
+		return identityService{
+			kind: arc, address: endpoint, version: "2020-06-01", resourceIDParam: "msi_res_id", keyDir: arcKeyDir(getenv),
+			unreachableHint: "the Azure Arc agent does not answer; see azcmagent show, and from a container use the host's network",
 		}, nil
 	}
-	return service{
-		kind: imds, address: "http://169.254.169.254/metadata/identity/oauth2/token", version: "2018-02-01", byResource: "msi_res_id",
-		absent: "this machine has no managed identity that this process can reach: it is not a machine of Azure's, or 169.254.169.254 is closed to it (a firewall, the network of a container); elsewhere use a certificate or a client secret",
+	return identityService{
+		kind: imds, address: "http://169.254.169.254/metadata/identity/oauth2/token", version: "2018-02-01", resourceIDParam: "msi_res_id",
+		unreachableHint: "this machine has no managed identity that this process can reach: it is not a machine of Azure's, or 169.254.169.254 is closed to it (a firewall, the network of a container); elsewhere use a certificate or a client secret",
 	}, nil
 }
 
-// installed reports whether the Arc agent is: services do not get its variables.
-func installed(getenv func(string) string) bool {
+// isArcInstalled reports whether the Arc agent is: services do not get its variables.
+func isArcInstalled(getenv func(string) string) bool {
 	agent := "/opt/azcmagent/bin/himds"
 	if runtime.GOOS == "windows" {
 		agent = filepath.Join(getenv("ProgramFiles"), "AzureConnectedMachineAgent", "himds.exe")
@@ -70,64 +70,64 @@ func installed(getenv func(string) string) bool {
 	return err == nil
 }
 
-func keyFolder(getenv func(string) string) string {
+func arcKeyDir(getenv func(string) string) string {
 	if runtime.GOOS == "windows" {
 		return filepath.Join(getenv("ProgramData"), "AzureConnectedMachineAgent", "Tokens") + `\`
 	}
 	return "/var/opt/azcmagent/tokens/"
 }
 
-// maxKey is the size of the file by which Arc has a caller prove itself.
-const maxKey = 4 << 10
+// maxArcKeySize is the size of the file by which Arc has a caller prove itself.
+const maxArcKeySize = 4 << 10
 
-// prove answers the challenge of the Arc agent: it names a file that only administrators and
+// answerArcChallenge answers the challenge of the Arc agent: it names a file that only administrators and
 // the group himds may read, and wants to see what is in it.
-func (m *ManagedIdentity) prove(ctx context.Context, request provider.Request, challenge string) (provider.Response, error) {
-	name, err := m.service.keyFile(challenge)
+func (m *ManagedIdentity) answerArcChallenge(ctx context.Context, request provider.Request, challenge string) (provider.Response, error) {
+	name, err := m.service.parseArcChallenge(challenge)
 	if err != nil {
-		return provider.Response{}, own(err, "something else answers in the place of "+arc)
+		return provider.Response{}, localCredentialError(err, "something else answers in the place of "+arc)
 	}
-	key, err := m.readFile(name, maxKey)
+	key, err := m.readFile(name, maxArcKeySize)
 	if err != nil {
-		return provider.Response{}, own(err, "the user that runs this process must be in the group himds: usermod -aG himds orthanc, then restart")
+		return provider.Response{}, localCredentialError(err, "the user that runs this process must be in the group himds: usermod -aG himds orthanc, then restart")
 	}
 	request.Header.Set("Authorization", "Basic "+string(key))
 	request.Secrets = []string{string(key)}
 	return m.endpoint.Fetch(ctx, request)
 }
 
-var errOther = errors.New("the Azure Arc agent does not confirm that the token is of the identity that was named")
+var errIdentityUnconfirmed = errors.New("the Azure Arc agent does not confirm that the token is of the identity that was named")
 
-// confirm has the Arc agent name the identity, as MSAL does. Older agents know only the
+// verifyArcIdentity has the Arc agent name the identity, as MSAL does. Older agents know only the
 // machine's own and give its token whichever is asked for.
-func (m *ManagedIdentity) confirm(body []byte) error {
-	var of struct {
-		ClientID   string `json:"client_id"`
-		ObjectID   string `json:"object_id"`
-		ResourceID string `json:"msi_res_id"`
-		OrByThis   string `json:"mi_res_id"`
+func (m *ManagedIdentity) verifyArcIdentity(body []byte) error {
+	var identity struct {
+		ClientID      string `json:"client_id"`
+		ObjectID      string `json:"object_id"`
+		ResourceID    string `json:"msi_res_id"`
+		AltResourceID string `json:"mi_res_id"`
 	}
-	_ = json.Unmarshal(body, &of) // it has been read before; a field of another type is no id
-	for _, id := range []string{of.ClientID, of.ObjectID, of.ResourceID, of.OrByThis} {
-		if strings.EqualFold(id, m.named) {
+	_ = json.Unmarshal(body, &identity) // it has been read before; a field of another type is no id
+	for _, id := range []string{identity.ClientID, identity.ObjectID, identity.ResourceID, identity.AltResourceID} {
+		if strings.EqualFold(id, m.userAssignedID) {
 			return nil
 		}
 	}
-	return errOther
+	return errIdentityUnconfirmed
 }
 
-// own is a failure of this machine's.
-func own(err error, hint string) *provider.Error {
+// localCredentialError is a failure of this machine's.
+func localCredentialError(err error, hint string) *provider.Error {
 	return &provider.Error{Code: provider.CodeCredentials, Reach: provider.Unanswered, Err: err, Hint: hint}
 }
 
-// keyFile reads the file's name out of a challenge. Whoever listens on the agent's port
+// parseArcChallenge reads the file's name out of a challenge. Whoever listens on the agent's port
 // could name any file and be sent what is in it, so it must be one of the agent's.
-func (s service) keyFile(challenge string) (string, error) {
+func (s identityService) parseArcChallenge(challenge string) (string, error) {
 	scheme, realm, _ := strings.Cut(challenge, "realm=")
-	name, inside := strings.CutPrefix(strings.Trim(realm, `"`), s.keys)
+	name, inside := strings.CutPrefix(strings.Trim(realm, `"`), s.keyDir)
 	if !strings.EqualFold(strings.TrimSpace(scheme), "basic") || !inside || strings.ContainsAny(name, `/\`) || path.Ext(name) != ".key" {
-		return "", fmt.Errorf("the challenge names no .key file in %s", s.keys)
+		return "", fmt.Errorf("the challenge names no .key file in %s", s.keyDir)
 	}
-	return s.keys + name, nil
+	return s.keyDir + name, nil
 }

@@ -17,8 +17,8 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// file holds what is read of a credential file, of whichever type.
-type file struct {
+// credentialFile holds what is read of a credential file, of whichever type.
+type credentialFile struct {
 	Type string `json:"type"`
 
 	Email    string `json:"client_email"`
@@ -32,20 +32,22 @@ type file struct {
 
 	QuotaProject string `json:"quota_project_id"`
 
-	federation
-	impersonation
+	federationConfig
+	impersonationConfig
 }
 
 // tokenURI is where a file of Google's sends its holder, and has done for years.
-func (f file) tokenURI() string { return cmp.Or(f.TokenURI, "https://oauth2.googleapis.com/token") }
+func (f credentialFile) tokenURI() string {
+	return cmp.Or(f.TokenURI, "https://oauth2.googleapis.com/token")
+}
 
-// assertionLife is how long Google may take to see an assertion: it allows an hour, and
+// assertionLifetime is how long Google may take to see an assertion: it allows an hour, and
 // nobody needs more than the time of one request and two clocks that differ.
-const assertionLife = 5 * time.Minute
+const assertionLifetime = 5 * time.Minute
 
 // newServiceAccount signs for each request who we are (RFC 7523, section 2.1).
-func newServiceAccount(cfg Config, f file) (*Provider, error) {
-	key, err := privateKey(f.Key)
+func newServiceAccount(cfg Config, f credentialFile) (*Provider, error) {
+	key, err := parsePrivateKey(f.Key)
 	if err != nil {
 		return nil, fmt.Errorf("google credentials: private_key %w", err)
 	}
@@ -61,11 +63,11 @@ func newServiceAccount(cfg Config, f file) (*Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("google credentials: token_uri: %w", err)
 	}
-	ask := func(ctx context.Context) (provider.Response, error) {
+	requestToken := func(ctx context.Context) (provider.Response, error) {
 		now := e.Now()
 		assertion, err := jwt.Signed(signer).Claims(map[string]any{
 			"iss": f.Email, "scope": cfg.Scope, "aud": f.tokenURI(),
-			"iat": now.Unix(), "exp": now.Add(assertionLife).Unix(),
+			"iat": now.Unix(), "exp": now.Add(assertionLifetime).Unix(),
 		}).Serialize()
 		if err != nil {
 			return provider.Response{}, &provider.Error{Code: provider.CodeInternal, Err: errors.New("the private key signs nothing")}
@@ -76,26 +78,26 @@ func newServiceAccount(cfg Config, f file) (*Provider, error) {
 		})
 	}
 	fetch := func(ctx context.Context) (provider.Response, error) {
-		r, err := ask(ctx)
-		refused, ok := errors.AsType[*provider.Error](err)
-		if !ok || refused.OAuthError != "invalid_grant" || !refused.Misdated() {
+		r, err := requestToken(ctx)
+		refusal, ok := errors.AsType[*provider.Error](err)
+		if !ok || refusal.OAuthError != "invalid_grant" || !refusal.Misdated() {
 			return r, err
 		}
-		r, err = ask(ctx)
+		r, err = requestToken(ctx)
 		r.Requests = 2
-		if refused, ok = errors.AsType[*provider.Error](err); ok {
-			refused.Requests = 2
+		if refusal, ok = errors.AsType[*provider.Error](err); ok {
+			refusal.Requests = 2
 		}
 		return r, err
 	}
-	return &Provider{fetch: fetch, probe: e.Probe, principal: f.Email, hints: hints{
+	return &Provider{fetch: fetch, probe: e.Probe, principal: f.Email, hints: hintTable{
 		"invalid_grant":  "Google: the service account or its key is gone or disabled, or this machine's clock is wrong; make a new key file",
 		"invalid_client": "Google: there is no such service account; make a new key file",
 		"invalid_scope":  "Google: check Scope; for the Cloud Healthcare API leave it out",
 	}}, nil
 }
 
-func privateKey(text string) (*rsa.PrivateKey, error) {
+func parsePrivateKey(text string) (*rsa.PrivateKey, error) {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {
 		return nil, errors.New("is missing, or not PEM")
@@ -115,7 +117,7 @@ func privateKey(text string) (*rsa.PrivateKey, error) {
 }
 
 // newAuthorizedUser uses the refresh token of somebody who signed in with gcloud.
-func newAuthorizedUser(cfg Config, f file) (*Provider, error) {
+func newAuthorizedUser(cfg Config, f credentialFile) (*Provider, error) {
 	if f.ClientID == "" || f.ClientSecret == "" || f.RefreshToken == "" {
 		return nil, errors.New("google credentials: an authorized user has client_id, client_secret and refresh_token; one is missing")
 	}
@@ -123,7 +125,7 @@ func newAuthorizedUser(cfg Config, f file) (*Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("google credentials: token_uri: %w", err)
 	}
-	ask := func() provider.Request {
+	newRequest := func() provider.Request {
 		return provider.Request{
 			Form: url.Values{
 				"grant_type": {"refresh_token"}, "refresh_token": {f.RefreshToken},
@@ -133,10 +135,10 @@ func newAuthorizedUser(cfg Config, f file) (*Provider, error) {
 		}
 	}
 	return &Provider{
-		fetch:     func(ctx context.Context) (provider.Response, error) { return e.Fetch(ctx, ask()) },
+		fetch:     func(ctx context.Context) (provider.Response, error) { return e.Fetch(ctx, newRequest()) },
 		probe:     e.Probe,
-		principal: oneOf(f.ClientID, f.RefreshToken), // all who sign in by gcloud have its client id
-		hints: hints{
+		principal: qualifiedPrincipal(f.ClientID, f.RefreshToken), // all who sign in by gcloud have its client id
+		hints: hintTable{
 			"invalid_grant":  "Google: the refresh token was revoked or has expired (after a week while the consent screen is in testing); sign in again with gcloud auth application-default login, or use a service account",
 			"invalid_client": "Google: client_id and client_secret of the authorized user do not belong together",
 		},

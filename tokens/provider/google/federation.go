@@ -13,17 +13,17 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// federation is what a file of a workload identity pool holds.
-type federation struct {
-	Audience         string `json:"audience"`
-	SubjectTokenType string `json:"subject_token_type"`
-	TokenURL         string `json:"token_url"`
-	Source           source `json:"credential_source"`
-	Project          string `json:"workforce_pool_user_project"`
+// federationConfig is what a file of a workload identity pool holds.
+type federationConfig struct {
+	Audience         string        `json:"audience"`
+	SubjectTokenType string        `json:"subject_token_type"`
+	TokenURL         string        `json:"token_url"`
+	Source           subjectSource `json:"credential_source"`
+	Project          string        `json:"workforce_pool_user_project"`
 }
 
-// source is where this machine's own token is found.
-type source struct {
+// subjectSource is where this machine's own token is found.
+type subjectSource struct {
 	File        string            `json:"file"`
 	URL         string            `json:"url"`
 	Headers     map[string]string `json:"headers"`
@@ -36,7 +36,7 @@ type source struct {
 	} `json:"format"`
 }
 
-func (f federation) check() error {
+func (f federationConfig) validate() error {
 	switch s := f.Source; {
 	case f.Audience == "" || f.SubjectTokenType == "":
 		return errors.New("audience and subject_token_type are required")
@@ -56,21 +56,21 @@ func (f federation) check() error {
 	return nil
 }
 
-// federated exchanges a token of this machine's for one of Google's (RFC 8693).
-type federated struct {
-	federation
-	scope   string
-	subject func(context.Context) ([]byte, error)
-	sts     *provider.Endpoint
+// federatedExchanger exchanges a token of this machine's for one of Google's (RFC 8693).
+type federatedExchanger struct {
+	federationConfig
+	scope       string
+	readSubject func(context.Context) ([]byte, error)
+	sts         *provider.Endpoint
 }
 
-func newFederated(cfg Config, f file) (*Provider, error) {
-	if err := f.check(); err != nil {
+func newFederated(cfg Config, f credentialFile) (*Provider, error) {
+	if err := f.validate(); err != nil {
 		return nil, fmt.Errorf("google credentials: external account: %w", err)
 	}
-	x := federated{federation: f.federation, scope: cfg.Scope}
+	x := federatedExchanger{federationConfig: f.federationConfig, scope: cfg.Scope}
 	var err error
-	if x.subject, err = subject(cfg, f.Source); err != nil {
+	if x.readSubject, err = newSubjectReader(cfg, f.Source); err != nil {
 		return nil, fmt.Errorf("google credentials: credential_source: %w", err)
 	}
 	x.sts, err = provider.NewEndpoint(provider.EndpointConfig{URL: cmp.Or(f.TokenURL, "https://sts.googleapis.com/v1/token"), Transport: cfg.Transport})
@@ -78,39 +78,39 @@ func newFederated(cfg Config, f file) (*Provider, error) {
 		return nil, fmt.Errorf("google credentials: token_url: %w", err)
 	}
 	const hint = "Google: the workload identity pool does not take this machine's token; compare its issuer, audience and attributes with the pool's provider"
-	return &Provider{fetch: x.fetch, probe: x.sts.Probe, principal: oneOf(f.Audience, f.Source.File+f.Source.URL), hints: hints{
+	return &Provider{fetch: x.fetch, probe: x.sts.Probe, principal: qualifiedPrincipal(f.Audience, f.Source.File+f.Source.URL), hints: hintTable{
 		"invalid_grant": hint, "invalid_request": hint, "invalid_target": hint, "unauthorized_client": hint, "access_denied": hint,
 	}}, nil
 }
 
-// maxSubject bounds this machine's own token.
-const maxSubject = 64 << 10
+// maxSubjectTokenSize bounds this machine's own token.
+const maxSubjectTokenSize = 64 << 10
 
-// subject returns a function that gets this machine's token, anew each time: whoever
+// newSubjectReader returns a function that gets this machine's token, anew each time: whoever
 // writes it replaces it before it ends.
-func subject(cfg Config, s source) (func(context.Context) ([]byte, error), error) {
+func newSubjectReader(cfg Config, s subjectSource) (func(context.Context) ([]byte, error), error) {
 	if s.File != "" && cfg.ReadFile == nil {
 		return nil, errors.New("a file has to be read, and Config has no ReadFile")
 	}
 	if s.File != "" {
-		return func(context.Context) ([]byte, error) { return cfg.ReadFile(s.File, maxSubject) }, nil
+		return func(context.Context) ([]byte, error) { return cfg.ReadFile(s.File, maxSubjectTokenSize) }, nil
 	}
 	e, err := provider.NewEndpoint(provider.EndpointConfig{URL: s.URL, Machine: strings.HasPrefix(s.URL, "http:"), Transport: cfg.Transport})
 	if err != nil {
 		return nil, err
 	}
-	ask := provider.Request{Header: make(http.Header)}
+	request := provider.Request{Header: make(http.Header)}
 	for name, value := range s.Headers {
-		ask.Header.Set(name, value)
+		request.Header.Set(name, value)
 		if len(value) >= len("bearer") { // "True" would be found in every text
-			ask.Secrets = append(ask.Secrets, value)
+			request.Secrets = append(request.Secrets, value)
 		}
 	}
-	return func(ctx context.Context) ([]byte, error) { return e.Read(ctx, ask) }, nil
+	return func(ctx context.Context) ([]byte, error) { return e.Read(ctx, request) }, nil
 }
 
-// token reads this machine's token out of what its source gave.
-func (s source) token(content []byte) (string, error) {
+// extractToken reads this machine's token out of what its source gave.
+func (s subjectSource) extractToken(content []byte) (string, error) {
 	token := string(content)
 	if s.Format.Type == "json" {
 		var fields map[string]json.RawMessage
@@ -118,20 +118,20 @@ func (s source) token(content []byte) (string, error) {
 			return "", fmt.Errorf("no JSON with a text in %q", s.Format.Field)
 		}
 	}
-	if token = strings.TrimSpace(token); token == "" || len(token) > maxSubject {
+	if token = strings.TrimSpace(token); token == "" || len(token) > maxSubjectTokenSize {
 		return "", errors.New("empty, or larger than a token is")
 	}
 	return token, nil
 }
 
-func (x *federated) fetch(ctx context.Context) (provider.Response, error) {
-	content, err := x.subject(ctx)
-	if _, told := errors.AsType[*provider.Error](err); told {
+func (x *federatedExchanger) fetch(ctx context.Context) (provider.Response, error) {
+	content, err := x.readSubject(ctx)
+	if _, isProviderErr := errors.AsType[*provider.Error](err); isProviderErr {
 		return provider.Response{}, err
 	}
-	var mine string
+	var subjectToken string
 	if err == nil {
-		mine, err = x.Source.token(content)
+		subjectToken, err = x.Source.extractToken(content)
 	}
 	if err != nil {
 		return provider.Response{}, &provider.Error{
@@ -144,8 +144,8 @@ func (x *federated) fetch(ctx context.Context) (provider.Response, error) {
 			"grant_type":           {"urn:ietf:params:oauth:grant-type:token-exchange"},
 			"requested_token_type": {"urn:ietf:params:oauth:token-type:access_token"},
 			"audience":             {x.Audience}, "scope": {x.scope},
-			"subject_token": {mine}, "subject_token_type": {x.SubjectTokenType},
+			"subject_token": {subjectToken}, "subject_token_type": {x.SubjectTokenType},
 		},
-		Secrets: []string{mine},
+		Secrets: []string{subjectToken},
 	})
 }

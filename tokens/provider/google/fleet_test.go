@@ -19,7 +19,7 @@ import (
 // before its end.
 func TestRepeats_MetadataServerIsAskedOnceForEachToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := cloud()
+		c := newCloud()
 		clock := backend.NewClock(nil)
 		store := backend.NewMemory(clock)
 		manager, err := tokens.New(tokens.Config{Backend: store, Clock: clock})
@@ -29,7 +29,7 @@ func TestRepeats_MetadataServerIsAskedOnceForEachToken(t *testing.T) {
 		defer store.Close(context.Background())
 		defer manager.Close(context.Background())
 		source, err := manager.SetServer(tokens.Server{
-			Name: "pacs", URL: "https://pacs", Account: create(t, google.Config{Transport: c}),
+			Name: "pacs", URL: "https://pacs", Account: newProvider(t, google.Config{Transport: c}),
 			Client: provider.Config{TokenEndpoint: "google"},
 		})
 		if err != nil {

@@ -45,40 +45,40 @@ type Provider struct {
 
 	principal    string
 	quotaProject string
-	repeats      time.Duration
-	hints        hints
+	repeatWindow time.Duration
+	hints        hintTable
 }
 
-// hints are what an operator does, by the OAuth code of a refusal. The key "" is for
+// hintTable are what an operator does, by the OAuth code of a refusal. The key "" is for
 // one without a code.
-type hints map[string]string
+type hintTable map[string]string
 
-// unreached is the key of hints for a service of the machine that nobody can connect to.
-const unreached = "unreached"
+// hintKeyUnreachable is the key of hints for a service of the machine that nobody can connect to.
+const hintKeyUnreachable = "unreached"
 
 // New validates cfg. It sends nothing.
 func New(cfg Config) (*Provider, error) {
 	cfg.Scope = cmp.Or(cfg.Scope, DefaultScope)
 	if cfg.Credentials.IsZero() {
-		return newMachine(cfg)
+		return newMetadataProvider(cfg)
 	}
-	var f file
+	var f credentialFile
 	if json.Unmarshal([]byte(cfg.Credentials.Reveal()), &f) != nil { // its text could hold a secret
 		return nil, errors.New("google credentials: not the JSON that Google's console or gcloud writes")
 	}
 	if f.Type == "" && f.RefreshToken != "" {
 		f.Type = "authorized_user" // as gcloud auth print-access-token writes it
 	}
-	asker, of := cfg, f
+	sourceConfig, sourceFile := cfg, f
 	if f.URL != "" {
-		asker.Scope = "https://www.googleapis.com/auth/cloud-platform"
-		if f.By != nil {
-			of = *f.By
+		sourceConfig.Scope = "https://www.googleapis.com/auth/cloud-platform"
+		if f.Caller != nil {
+			sourceFile = *f.Caller
 		}
 	}
-	p, err := newOf(asker, of)
+	p, err := newFromFile(sourceConfig, sourceFile)
 	if err == nil && f.URL != "" {
-		p, err = newImpersonated(cfg, f.impersonation, p)
+		p, err = newImpersonated(cfg, f.impersonationConfig, p)
 	}
 	if err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func New(cfg Config) (*Provider, error) {
 	return p, nil
 }
 
-func newOf(cfg Config, f file) (*Provider, error) {
+func newFromFile(cfg Config, f credentialFile) (*Provider, error) {
 	switch f.Type {
 	case "service_account":
 		return newServiceAccount(cfg, f)
@@ -107,11 +107,11 @@ func newOf(cfg Config, f file) (*Provider, error) {
 // same one may share its tokens. It is empty for whatever account this machine has.
 func (p *Provider) Principal() string { return p.principal }
 
-// oneOf names one of the many identities that a client or a pool has, by a digest of what
+// qualifiedPrincipal names one of the many identities that a client or a pool has, by a digest of what
 // tells it from the others: that may be a secret.
-func oneOf(many, by string) string {
-	digest := sha256.Sum256([]byte(by))
-	return fmt.Sprintf("%s#%x", many, digest[:8])
+func qualifiedPrincipal(group, discriminator string) string {
+	digest := sha256.Sum256([]byte(discriminator))
+	return fmt.Sprintf("%s#%x", group, digest[:8])
 }
 
 // QuotaProject is what the credential file has requests counted for, in the header
@@ -119,21 +119,21 @@ func oneOf(many, by string) string {
 func (p *Provider) QuotaProject() string { return p.quotaProject }
 
 // Repeats implements provider.Repeater.
-func (p *Provider) Repeats() time.Duration { return p.repeats }
+func (p *Provider) Repeats() time.Duration { return p.repeatWindow }
 
 // Probe reaches Google, or the machine's metadata server, and asks for nothing.
-func (p *Provider) Probe(ctx context.Context) error { return p.explain(p.probe(ctx)) }
+func (p *Provider) Probe(ctx context.Context) error { return p.addHint(p.probe(ctx)) }
 
 // Fetch obtains a token. A failure is an *provider.Error.
 func (p *Provider) Fetch(ctx context.Context) (provider.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, provider.DefaultTimeout)
 	defer cancel()
 	r, err := p.fetch(ctx)
-	return r, p.explain(err)
+	return r, p.addHint(err)
 }
 
-// explain replaces a hint that speaks of a client secret by one about this account.
-func (p *Provider) explain(err error) error {
+// addHint replaces a hint that speaks of a client secret by one about this account.
+func (p *Provider) addHint(err error) error {
 	e, ok := errors.AsType[*provider.Error](err)
 	if !ok {
 		return err
@@ -141,7 +141,7 @@ func (p *Provider) explain(err error) error {
 	e.Hint = strings.ReplaceAll(e.Hint, "TokenEndpoint", "token_uri in the credential file")
 	code := e.OAuthError
 	if e.Reach == provider.Unreachable {
-		code = unreached
+		code = hintKeyUnreachable
 	}
 	if hint := p.hints[code]; hint != "" && (e.Hint == "" || e.OAuthError != "" && !strings.HasPrefix(e.Hint, "Google: ")) {
 		e.Hint = hint
@@ -149,8 +149,8 @@ func (p *Provider) explain(err error) error {
 	return e
 }
 
-// newMachine asks the metadata server of Compute Engine, GKE and Cloud Run.
-func newMachine(cfg Config) (*Provider, error) {
+// newMetadataProvider asks the metadata server of Compute Engine, GKE and Cloud Run.
+func newMetadataProvider(cfg Config) (*Provider, error) {
 	address := url.URL{
 		Scheme: "http", Host: cmp.Or(cfg.MetadataHost, "169.254.169.254"),
 		Path:     "/computeMetadata/v1/instance/service-accounts/" + cmp.Or(cfg.Account, "default") + "/token",
@@ -160,15 +160,15 @@ func newMachine(cfg Config) (*Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("metadata server: %w", err)
 	}
-	ask := provider.Request{Header: http.Header{"Metadata-Flavor": {"Google"}}, Proof: "Metadata-Flavor: Google"}
+	request := provider.Request{Header: http.Header{"Metadata-Flavor": {"Google"}}, Proof: "Metadata-Flavor: Google"}
 	return &Provider{
-		fetch:     func(ctx context.Context) (provider.Response, error) { return e.Fetch(ctx, ask) },
-		probe:     e.Probe,
-		principal: cfg.Account,
-		repeats:   225 * time.Second, // as x/oauth2/google renews; the server sends a new token from 4 min before the end on
-		hints: hints{
-			"":        "no service account of this machine answers: it has none, not this one, or it is not a machine of Google's; elsewhere set the file of a service account or of a workload identity pool",
-			unreached: "the metadata server does not answer; in GKE it needs some seconds after a pod's start, and a NetworkPolicy that lets the pod reach it. Outside of Google Cloud set the file of a service account or of a workload identity pool",
+		fetch:        func(ctx context.Context) (provider.Response, error) { return e.Fetch(ctx, request) },
+		probe:        e.Probe,
+		principal:    cfg.Account,
+		repeatWindow: 225 * time.Second, // as x/oauth2/google renews; the server sends a new token from 4 min before the end on
+		hints: hintTable{
+			"":                 "no service account of this machine answers: it has none, not this one, or it is not a machine of Google's; elsewhere set the file of a service account or of a workload identity pool",
+			hintKeyUnreachable: "the metadata server does not answer; in GKE it needs some seconds after a pod's start, and a NetworkPolicy that lets the pod reach it. Outside of Google Cloud set the file of a service account or of a workload identity pool",
 		},
 	}, nil
 }

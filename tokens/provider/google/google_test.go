@@ -28,14 +28,14 @@ import (
 )
 
 const (
-	canary  = "canary-0123456789"
-	account = "orthanc@hospital.iam.gserviceaccount.com"
-	pool    = "//iam.googleapis.com/projects/1/locations/global/workloadIdentityPools/p/providers/q"
-	issued  = "/run/secrets/token"
+	canary           = "canary-0123456789"
+	account          = "orthanc@hospital.iam.gserviceaccount.com"
+	pool             = "//iam.googleapis.com/projects/1/locations/global/workloadIdentityPools/p/providers/q"
+	subjectTokenFile = "/run/secrets/token"
 )
 
-// key is made once: it takes a moment.
-var key = sync.OnceValue(func() *rsa.PrivateKey {
+// testKey is made once: it takes a moment.
+var testKey = sync.OnceValue(func() *rsa.PrivateKey {
 	k, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		panic(err)
@@ -52,10 +52,10 @@ func pkcs8(t testing.TB, key any) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 
-// file is a credential file; base is where Google is.
-type file map[string]any
+// credentialFile is a credential file; base is where Google is.
+type credentialFile map[string]any
 
-func (f file) text(t testing.TB) provider.Secret {
+func (f credentialFile) text(t testing.TB) provider.Secret {
 	t.Helper()
 	b, err := json.Marshal(f)
 	if err != nil {
@@ -64,37 +64,37 @@ func (f file) text(t testing.TB) provider.Secret {
 	return provider.NewSecret(string(b))
 }
 
-// files are the credential files that work, by type and source.
-func files(t testing.TB, base string) map[string]file {
-	external := func(source map[string]any) file {
-		return file{
+// validFiles are the credential files that work, by type and source.
+func validFiles(t testing.TB, base string) map[string]credentialFile {
+	external := func(source map[string]any) credentialFile {
+		return credentialFile{
 			"type": "external_account", "audience": pool, "subject_token_type": "urn:ietf:params:oauth:token-type:jwt",
 			"token_url": base + "/v1/token", "credential_source": source,
 			"service_account_impersonation_url": base + "/v1/projects/-/serviceAccounts/" + account + ":generateAccessToken",
 		}
 	}
-	user := file{
+	user := credentialFile{
 		"type": "authorized_user", "client_id": "id", "client_secret": "secret-" + canary,
 		"refresh_token": canary, "token_uri": base + "/token",
 	}
-	machine := file{
+	machine := credentialFile{
 		"type": "service_account", "client_email": account, "private_key_id": "k1",
-		"private_key": pkcs8(t, key()), "token_uri": base + "/token",
+		"private_key": pkcs8(t, testKey()), "token_uri": base + "/token",
 	}
-	impersonated := func(by file) file { // as gcloud auth application-default login --impersonate-service-account writes it
-		return file{
+	impersonated := func(by credentialFile) credentialFile { // as gcloud auth application-default login --impersonate-service-account writes it
+		return credentialFile{
 			"type": "impersonated_service_account", "delegates": []string{}, "source_credentials": by,
 			"service_account_impersonation_url": base + "/v1/projects/-/serviceAccounts/" + account + ":generateAccessToken",
 		}
 	}
-	unimpersonated := external(map[string]any{"file": issued})
+	unimpersonated := external(map[string]any{"file": subjectTokenFile})
 	delete(unimpersonated, "service_account_impersonation_url")
-	return map[string]file{
+	return map[string]credentialFile{
 		"service account":         machine,
 		"user":                    user,
 		"impersonated by a user":  impersonated(user),
 		"impersonated by machine": impersonated(machine),
-		"pool, file":              external(map[string]any{"file": issued}),
+		"pool, file":              external(map[string]any{"file": subjectTokenFile}),
 		"pool, URL": external(map[string]any{
 			"url":     base + "/metadata/identity/oauth2/token?api-version=2018-02-01&resource=api://pool",
 			"headers": map[string]string{"Metadata": "true"},
@@ -104,21 +104,21 @@ func files(t testing.TB, base string) map[string]file {
 	}
 }
 
-func cloud() *cloudtest.Cloud {
+func newCloud() *cloudtest.Cloud {
 	return &cloudtest.Cloud{
-		Accounts: map[string]cloudtest.Account{account: {KeyID: "k1", Key: &key().PublicKey}},
+		Accounts: map[string]cloudtest.Account{account: {KeyID: "k1", Key: &testKey().PublicKey}},
 		Refresh:  canary, Subject: canary,
 	}
 }
 
 func readFile(name string, _ int64) ([]byte, error) {
-	if name != issued {
+	if name != subjectTokenFile {
 		return nil, fmt.Errorf("file %q: %w", name, os.ErrNotExist)
 	}
 	return []byte(canary + "\n"), nil
 }
 
-func create(t *testing.T, cfg google.Config) *google.Provider {
+func newProvider(t *testing.T, cfg google.Config) *google.Provider {
 	t.Helper()
 	cfg.ReadFile = readFile
 	p, err := google.New(cfg)
@@ -128,7 +128,7 @@ func create(t *testing.T, cfg google.Config) *google.Provider {
 	return p
 }
 
-func refused(t *testing.T, p *google.Provider) *provider.Error {
+func mustFailFetch(t *testing.T, p *google.Provider) *provider.Error {
 	t.Helper()
 	_, err := p.Fetch(t.Context())
 	e, ok := errors.AsType[*provider.Error](err)
@@ -142,16 +142,16 @@ func refused(t *testing.T, p *google.Provider) *provider.Error {
 }
 
 func TestFetch_EveryFile(t *testing.T) {
-	for name := range files(t, "") {
+	for name := range validFiles(t, "") {
 		t.Run(name, func(t *testing.T) {
-			c := cloud()
+			c := newCloud()
 			if name == "pool, URL" {
 				c.Subject = "token-1-of-system" // what Azure gives the machine
 			}
 			srv := httptest.NewServer(c)
 			defer srv.Close()
-			f := files(t, srv.URL)[name]
-			p := create(t, google.Config{Credentials: f.text(t)})
+			f := validFiles(t, srv.URL)[name]
+			p := newProvider(t, google.Config{Credentials: f.text(t)})
 			for _, retyped := range []cloudtest.Fault{nil, cloudtest.Retype} {
 				c.Next(retyped)
 				r, err := p.Fetch(t.Context())
@@ -169,7 +169,7 @@ func TestFetch_EveryFile(t *testing.T) {
 				t.Error("the file names nobody")
 			}
 			for _, verb := range []string{"%v", "%+v", "%#v", "%s"} {
-				if out := fmt.Sprintf(verb, p); strings.Contains(out, canary) || strings.Contains(out, key().D.String()) {
+				if out := fmt.Sprintf(verb, p); strings.Contains(out, canary) || strings.Contains(out, testKey().D.String()) {
 					t.Errorf("%s shows %s", verb, out)
 				}
 			}
@@ -187,14 +187,14 @@ func TestPrincipal_TellsIdentitiesApart(t *testing.T) {
 	}{
 		{"user", "refresh_token", "of-somebody-else", false},
 		{"user", "quota_project_id", "hospital", true},
-		{"pool, without account", "credential_source", file{"file": "/run/secrets/other"}, false},
-		{"pool, without account", "credential_source", file{"url": "http://127.0.0.1:1/?key=" + canary}, false},
-		{"pool, file", "credential_source", file{"file": "/run/secrets/other"}, true}, // both act as one service account
+		{"pool, without account", "credential_source", credentialFile{"file": "/run/secrets/other"}, false},
+		{"pool, without account", "credential_source", credentialFile{"url": "http://127.0.0.1:1/?key=" + canary}, false},
+		{"pool, file", "credential_source", credentialFile{"file": "/run/secrets/other"}, true}, // both act as one service account
 	} {
-		f := files(t, "https://google.example")[c.file]
-		first := create(t, google.Config{Credentials: f.text(t)}).Principal()
+		f := validFiles(t, "https://google.example")[c.file]
+		first := newProvider(t, google.Config{Credentials: f.text(t)}).Principal()
 		f[c.field] = c.other
-		second := create(t, google.Config{Credentials: f.text(t)}).Principal()
+		second := newProvider(t, google.Config{Credentials: f.text(t)}).Principal()
 		if (first == second) != c.isSame || strings.Contains(first+second, canary) {
 			t.Errorf("%s with another %s: %q and %q", c.file, c.field, first, second)
 		}
@@ -202,13 +202,13 @@ func TestPrincipal_TellsIdentitiesApart(t *testing.T) {
 }
 
 func TestFetch_MetadataServer(t *testing.T) {
-	c := cloud()
+	c := newCloud()
 	srv := httptest.NewServer(c)
 	defer srv.Close()
 	transport := c.Transport(srv)
 	transport.Proxy = func(*http.Request) (*url.URL, error) { return nil, errors.New("a proxy was asked for") }
 	for _, named := range []string{"", account} {
-		p := create(t, google.Config{Account: named, Transport: transport})
+		p := newProvider(t, google.Config{Account: named, Transport: transport})
 		first, err := p.Fetch(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -219,10 +219,10 @@ func TestFetch_MetadataServer(t *testing.T) {
 		}
 	}
 	for _, f := range []struct {
-		fault cloudtest.Fault
-		again bool
-		code  provider.Code
-		hint  string
+		fault     cloudtest.Fault
+		retryable bool
+		code      provider.Code
+		hint      string
 	}{
 		{cloudtest.Refuse(404), false, provider.CodeAcquisition, "not a machine of Google's"},
 		{cloudtest.Refuse(503), true, provider.CodeUnavailable, "busy"},
@@ -232,8 +232,8 @@ func TestFetch_MetadataServer(t *testing.T) {
 		{cloudtest.Redirect("/elsewhere"), false, provider.CodeResponse, "not a machine of Google's"},
 	} {
 		c.Next(f.fault)
-		e := refused(t, create(t, google.Config{Transport: transport}))
-		if e.Code != f.code || e.Retryable != f.again || e.Reach != provider.Unanswered || !strings.Contains(e.Hint, f.hint) {
+		e := mustFailFetch(t, newProvider(t, google.Config{Transport: transport}))
+		if e.Code != f.code || e.Retryable != f.retryable || e.Reach != provider.Unanswered || !strings.Contains(e.Hint, f.hint) {
 			t.Errorf("%v, again: %v, %v, hint %q; want %+v", e, e.Retryable, e.Reach, e.Hint, f)
 		}
 	}
@@ -242,18 +242,18 @@ func TestFetch_MetadataServer(t *testing.T) {
 // TestFetch_GKEsMetadataServerIsNotUpYet: it starts after the pod.
 func TestFetch_GKEsMetadataServerIsNotUpYet(t *testing.T) {
 	srv := freeport.Gone()
-	transport := cloud().Transport(srv)
-	gone := files(t, srv.URL)["service account"]
-	if e := refused(t, create(t, google.Config{Credentials: gone.text(t)})); !strings.Contains(e.Hint, "token_uri in the credential file") {
+	transport := newCloud().Transport(srv)
+	gone := validFiles(t, srv.URL)["service account"]
+	if e := mustFailFetch(t, newProvider(t, google.Config{Credentials: gone.text(t)})); !strings.Contains(e.Hint, "token_uri in the credential file") {
 		t.Errorf("no Google either: %v, hint %q", e, e.Hint)
 	}
-	if e := refused(t, create(t, google.Config{Transport: transport})); e.Reach != provider.Unreachable || !strings.Contains(e.Hint, "some seconds after a pod's start") {
+	if e := mustFailFetch(t, newProvider(t, google.Config{Transport: transport})); e.Reach != provider.Unreachable || !strings.Contains(e.Hint, "some seconds after a pod's start") {
 		t.Errorf("%v %v, hint %q", e.Reach, e, e.Hint)
 	}
 }
 
 func TestFetch_SaysWhatIsWrong(t *testing.T) {
-	c := cloud()
+	c := newCloud()
 	srv := httptest.NewServer(c)
 	defer srv.Close()
 	for _, w := range []struct {
@@ -270,9 +270,9 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 		{"pool, file", "service_account_impersonation_url", srv.URL + "/v1/projects/-/serviceAccounts/x:generateAccessToken", 403, "roles/iam.workloadIdentityUser"},
 	} {
 		t.Run(w.file+" "+w.field, func(t *testing.T) {
-			f := files(t, srv.URL)[w.file]
+			f := validFiles(t, srv.URL)[w.file]
 			f[w.field] = w.value
-			e := refused(t, create(t, google.Config{Credentials: f.text(t)}))
+			e := mustFailFetch(t, newProvider(t, google.Config{Credentials: f.text(t)}))
 			if e.Status != w.status || !strings.Contains(e.Hint, w.hint) {
 				t.Errorf("%v, hint %q; want %d, %q", e, e.Hint, w.status, w.hint)
 			}
@@ -282,22 +282,22 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 
 // TestFetch_ClockTenMinutesOff has Google's word for it.
 func TestFetch_ClockTenMinutesOff(t *testing.T) {
-	c := cloud()
-	said := make(chan string, 1)
+	c := newCloud()
+	sentForm := make(chan string, 1)
 	srv := httptest.NewServer(c)
 	defer srv.Close()
 	synctest.Test(t, func(t *testing.T) { // whose clock stands at the year 2000
-		f := files(t, "https://google.example")["service account"]
+		f := validFiles(t, "https://google.example")["service account"]
 		transport := roundTripper(func(r *http.Request) (*http.Response, error) {
 			if err := r.ParseForm(); err != nil {
 				return nil, err
 			}
-			said <- r.PostForm.Encode()
+			sentForm <- r.PostForm.Encode()
 			return nil, errors.New("enough")
 		})
-		_, _ = create(t, google.Config{Credentials: f.text(t), Transport: transport}).Fetch(t.Context())
+		_, _ = newProvider(t, google.Config{Credentials: f.text(t), Transport: transport}).Fetch(t.Context())
 	})
-	form, err := url.ParseQuery(<-said)
+	form, err := url.ParseQuery(<-sentForm)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -314,9 +314,9 @@ func TestFetch_ClockTenMinutesOff(t *testing.T) {
 // TestFetch_WrongClockCostsOneRequest: assertions are dated by Google's clock, once that is known.
 func TestFetch_WrongClockCostsOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		asked := 0
+		requests := 0
 		google10MinutesAhead := roundTripper(func(r *http.Request) (*http.Response, error) {
-			asked++
+			requests++
 			there := time.Now().Add(10 * time.Minute)
 			w := httptest.NewRecorder()
 			w.Header().Set("Date", there.UTC().Format(http.TimeFormat))
@@ -333,11 +333,11 @@ func TestFetch_WrongClockCostsOneRequest(t *testing.T) {
 			}
 			return w.Result(), nil
 		})
-		p := create(t, google.Config{Credentials: files(t, "https://google.example")["service account"].text(t), Transport: google10MinutesAhead})
+		p := newProvider(t, google.Config{Credentials: validFiles(t, "https://google.example")["service account"].text(t), Transport: google10MinutesAhead})
 		for _, want := range []int{2, 1} {
-			asked = 0
-			if r, err := p.Fetch(t.Context()); err != nil || asked != want || max(r.Requests, 1) != want {
-				t.Errorf("%v after %d requests, counted as %d; want %d", err, asked, r.Requests, want)
+			requests = 0
+			if r, err := p.Fetch(t.Context()); err != nil || requests != want || max(r.Requests, 1) != want {
+				t.Errorf("%v after %d requests, counted as %d; want %d", err, requests, r.Requests, want)
 			}
 		}
 	})
@@ -347,7 +347,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-func TestNew_RefusesWhatCannotWork(t *testing.T) {
+func TestNew_RejectsInvalidFiles(t *testing.T) {
 	ec, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -374,10 +374,10 @@ func TestNew_RefusesWhatCannotWork(t *testing.T) {
 		{"pool, file", "workforce_pool_user_project", "1", "for people"},
 		{"pool, file", "audience", "", "audience"},
 		{"impersonated by a user", "source_credentials", nil, "source_credentials"},
-		{"impersonated by a user", "source_credentials", file{"type": "x"}, "not supported"},
+		{"impersonated by a user", "source_credentials", credentialFile{"type": "x"}, "not supported"},
 		{"impersonated by a user", "service_account_impersonation_url", "", "source_credentials or"},
 	} {
-		f := files(t, "https://google.example")[w.file]
+		f := validFiles(t, "https://google.example")[w.file]
 		f[w.field] = w.value
 		_, err := google.New(google.Config{Credentials: f.text(t), ReadFile: readFile})
 		if err == nil || !strings.Contains(err.Error(), w.want) || strings.Contains(err.Error(), canary) {
@@ -388,7 +388,7 @@ func TestNew_RefusesWhatCannotWork(t *testing.T) {
 
 // FuzzNew reads credential files, which come from whoever sent them.
 func FuzzNew(f *testing.F) {
-	for _, file := range files(f, "https://google.example") {
+	for _, file := range validFiles(f, "https://google.example") {
 		f.Add(file.text(f).Reveal())
 	}
 	f.Fuzz(func(t *testing.T, text string) {

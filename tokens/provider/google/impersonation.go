@@ -13,38 +13,38 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// impersonation is what a file says of a service account that somebody else asks for.
-type impersonation struct {
-	URL  string `json:"service_account_impersonation_url"`
-	Life struct {
+// impersonationConfig is what a file says of a service account that somebody else asks for.
+type impersonationConfig struct {
+	URL      string `json:"service_account_impersonation_url"`
+	Lifetime struct {
 		Seconds int `json:"token_lifetime_seconds"`
 	} `json:"service_account_impersonation"`
-	Delegates []string `json:"delegates"`
-	By        *file    `json:"source_credentials"` // who asks, where the file is not theirs
+	Delegates []string        `json:"delegates"`
+	Caller    *credentialFile `json:"source_credentials"` // who asks, where the file is not theirs
 }
 
 // newImpersonated gets tokens of a service account for those of whoever asks for it.
-func newImpersonated(cfg Config, of impersonation, by *Provider) (*Provider, error) {
-	account, err := provider.NewEndpoint(provider.EndpointConfig{URL: of.URL, Transport: cfg.Transport})
+func newImpersonated(cfg Config, target impersonationConfig, caller *Provider) (*Provider, error) {
+	account, err := provider.NewEndpoint(provider.EndpointConfig{URL: target.URL, Transport: cfg.Transport})
 	if err != nil {
 		return nil, fmt.Errorf("google credentials: service_account_impersonation_url: %w", err)
 	}
-	ask, err := json.Marshal(struct {
+	requestBody, err := json.Marshal(struct {
 		Delegates []string `json:"delegates,omitempty"`
 		Lifetime  string   `json:"lifetime"`
 		Scope     []string `json:"scope"`
-	}{of.Delegates, fmt.Sprintf("%ds", cmp.Or(of.Life.Seconds, 3600)), strings.Fields(cfg.Scope)})
+	}{target.Delegates, fmt.Sprintf("%ds", cmp.Or(target.Lifetime.Seconds, 3600)), strings.Fields(cfg.Scope)})
 	if err != nil {
 		return nil, err
 	}
 	fetch := func(ctx context.Context) (provider.Response, error) {
-		own, err := by.fetch(ctx)
+		callerToken, err := caller.fetch(ctx)
 		if err != nil {
-			return own, err
+			return callerToken, err
 		}
-		token, requests := own.AccessToken.Reveal(), max(own.Requests, 1)+1
+		token, requests := callerToken.AccessToken.Reveal(), max(callerToken.Requests, 1)+1
 		r, err := account.Fetch(ctx, provider.Request{
-			Header: http.Header{"Authorization": {"Bearer " + token}}, JSON: ask, Secrets: []string{token},
+			Header: http.Header{"Authorization": {"Bearer " + token}}, JSON: requestBody, Secrets: []string{token},
 		})
 		r.Requests = requests
 		if e, ok := errors.AsType[*provider.Error](err); ok {
@@ -55,5 +55,5 @@ func newImpersonated(cfg Config, of impersonation, by *Provider) (*Provider, err
 		}
 		return r, err
 	}
-	return &Provider{fetch: fetch, probe: by.probe, principal: strings.TrimSuffix(path.Base(of.URL), ":generateAccessToken"), hints: by.hints}, nil
+	return &Provider{fetch: fetch, probe: caller.probe, principal: strings.TrimSuffix(path.Base(target.URL), ":generateAccessToken"), hints: caller.hints}, nil
 }
