@@ -16,12 +16,13 @@ import (
 	"time"
 )
 
-// Archive is HealthImaging, as its Developer Guide describes it. It stores nothing.
+// Archive is a fake HealthImaging, as its Developer Guide describes it. It discards the content of
+// uploads.
 type Archive struct {
 	Cloud       *Cloud
-	DemandHash  bool          // it does not take UNSIGNED-PAYLOAD
-	Ahead       time.Duration // of its clock
-	Issuer      string        // whose tokens the authorizer of the data store takes; none when empty
+	DemandHash  bool          // reject UNSIGNED-PAYLOAD
+	Ahead       time.Duration // how far its clock is ahead
+	Issuer      string        // issuer of the bearer tokens that the data store accepts; none if empty
 	mu          sync.Mutex
 	uploads     []int64
 	lastPayload string
@@ -30,8 +31,8 @@ type Archive struct {
 // maxUpload is the limit of "Storing instances with STOW-RS".
 const maxUpload = 1e9
 
-// Uploads returns the sizes of what was taken, and what stood for the last one's
-// content in its signature.
+// Uploads returns the sizes of the accepted uploads, and the X-Amz-Content-Sha256 header of the
+// last one.
 func (a *Archive) Uploads() (sizes []int64, payload string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -63,15 +64,15 @@ func (a *Archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.uploads, a.lastPayload = append(a.uploads, size), r.Header.Get("X-Amz-Content-Sha256")
 		a.mu.Unlock()
 		writeJSON(w, http.StatusOK, map[string]any{})
-	case len(parts) == 4 || len(parts) == 6: // "Retrieving DICOM data" has neither studies nor series
+	case len(parts) == 4 || len(parts) == 6: // "Retrieving DICOM data" offers neither whole studies nor whole series
 		writeJSON(w, http.StatusNotFound, map[string]string{"message": "Not Found"})
 	default:
 		writeJSON(w, http.StatusOK, []any{})
 	}
 }
 
-// authenticate returns the name and text of a refusal, or nothing. A token is looked at before a
-// signature ("Using AWS Lambda authorizers").
+// authenticate returns AWS's error type and message if the request is rejected, and otherwise two
+// empty strings. A bearer token takes precedence over a signature ("Using AWS Lambda authorizers").
 func (a *Archive) authenticate(r *http.Request, hash string, now time.Time) (name, message string) {
 	if token, isBearer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer "); isBearer {
 		if a.Issuer == "" || !a.validateBearerToken(token, now) {
@@ -82,8 +83,8 @@ func (a *Archive) authenticate(r *http.Request, hash string, now time.Time) (nam
 	return a.verifySignature(r, hash, now)
 }
 
-// validateBearerToken does HealthImaging's own part ("Token Validation Rules"), and then that of an
-// authorizer, which knows its provider.
+// validateBearerToken performs HealthImaging's own checks ("Token Validation Rules"), and then
+// checks the issuer as an authorizer would.
 func (a *Archive) validateBearerToken(token string, now time.Time) bool {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
@@ -139,7 +140,7 @@ func (a *Archive) verifySignature(r *http.Request, hash string, now time.Time) (
 	return "", ""
 }
 
-// expectedSignature computes what a request should carry, from what came over the wire.
+// expectedSignature computes the correct signature for the request as it was received.
 func expectedSignature(r *http.Request, secret, scope, signed, payload string) string {
 	path, query, _ := strings.Cut(r.RequestURI, "?")
 	pairs := strings.Split(query, "&")

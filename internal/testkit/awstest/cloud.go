@@ -1,7 +1,9 @@
-// Package awstest answers as AWS does where Orthanc meets it: the agents of ECS and EKS,
-// the metadata service of EC2 in its second version, STS, and HealthImaging. None of them
-// can be had here. Each keeps to the format of the document or source that is named beside
-// it, is as strict about headers, signatures and tokens, and misbehaves when told to.
+// Package awstest fakes the AWS services that the product uses: the credential agents of ECS and
+// EKS, the EC2 instance metadata service (IMDSv2), STS, and HealthImaging. The real services are
+// not available to tests.
+//
+// Each fake follows the document or the source code that its comment cites, is equally strict about
+// headers, signatures and tokens, and can be told to misbehave.
 package awstest
 
 import (
@@ -14,21 +16,21 @@ import (
 	"time"
 )
 
-// Session is what AWS lends.
+// Session is a set of temporary AWS credentials.
 type Session struct {
 	AccessKey, Secret, Token string
 	ExpiresAt                time.Time
 }
 
-// Cloud gives sessions, by all of these services in one handler. Its fields are set
-// before it serves; it is safe for concurrent use then.
+// Cloud is one handler for all services that issue sessions. Set its fields before it serves
+// requests. After that, it is safe for concurrent use.
 type Cloud struct {
-	Role       string        // name of the machine's role; none when empty
-	AgentToken string        // what ECS and EKS demand as Authorization
-	Identity   string        // the token that STS trusts
-	Life       time.Duration // of a session; an hour when 0
-	Repeat     bool          // the last session again for as long as it lives, as EC2 does
-	XML        bool          // STS answers in XML to who asks for JSON, too, as MinIO's does
+	Role       string        // name of the machine's role; none if empty
+	AgentToken string        // Authorization header that the ECS and EKS agents require
+	Identity   string        // web identity token that STS trusts
+	Life       time.Duration // lifetime of a session; an hour if 0
+	Repeat     bool          // return the last session again until it expires, as EC2 does
+	XML        bool          // STS responds in XML even to requests for JSON, as MinIO's does
 
 	mu            sync.Mutex
 	renewalOutage bool
@@ -37,15 +39,15 @@ type Cloud struct {
 	sessions      []Session
 }
 
-// Next has the next requests answered by faults, one each.
+// QueueFaults makes each of the given handlers serve one of the next requests.
 func (c *Cloud) Next(faults ...http.HandlerFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.faults = append(c.faults, faults...)
 }
 
-// Say is a fault that answers with a status and a body. It goes on to another address
-// where the body is one.
+// Respond returns a fault that responds with a status and a body. If the body is a URL, it is also
+// sent as the Location header.
 func Say(status int, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		if strings.HasPrefix(body, "http") {
@@ -56,7 +58,7 @@ func Say(status int, body string) http.HandlerFunc {
 	}
 }
 
-// Calls returns method and path of the requests so far.
+// Calls returns the method and the path of each request so far.
 func (c *Cloud) Calls() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -86,11 +88,11 @@ func (c *Cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 const imdsToken = "AQAEAM-of-this-instance=="
 
-// accountID is whose everything is.
+// accountID is the AWS account of all roles.
 const accountID = "123456789012"
 
-// serveInstanceMetadata is http://169.254.169.254 (EC2 User Guide, "Instance metadata categories" and
-// "Retrieve security credentials from instance metadata").
+// serveInstanceMetadata fakes the EC2 metadata service at http://169.254.169.254 (EC2 User Guide,
+// "Instance metadata categories" and "Retrieve security credentials from instance metadata").
 func (c *Cloud) serveInstanceMetadata(w http.ResponseWriter, r *http.Request) {
 	const roles = "/latest/meta-data/iam/security-credentials/"
 	switch {
@@ -122,9 +124,9 @@ func (c *Cloud) serveInstanceMetadata(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveContainerAgent is that of ECS (Developer Guide, "Task IAM role") or, at the path that it has there,
-// that of EKS (eks-pod-identity-agent, internal/cloud/eksauth/service.go), which names the
-// account in place of the role.
+// serveContainerAgent fakes the ECS agent (Developer Guide, "Task IAM role"). At /v1/credentials it
+// fakes the EKS agent (eks-pod-identity-agent, internal/cloud/eksauth/service.go), which names the
+// account instead of the role.
 func (c *Cloud) serveContainerAgent(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Authorization") != c.AgentToken {
 		writeJSON(w, http.StatusBadRequest, map[string]any{"code": "AccessDenied", "message": "no valid Authorization header", "HTTPErrorCode": 400})
@@ -142,7 +144,7 @@ func (c *Cloud) serveContainerAgent(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, fields)
 }
 
-// Refuse is a fault by which STS says no, with a code of its own.
+// Refuse returns a fault that responds with an STS error.
 func (c *Cloud) Refuse(code, message string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if c.respondsInXML(r) {
@@ -158,8 +160,8 @@ func (c *Cloud) respondsInXML(r *http.Request) bool {
 	return c.XML || r.Header.Get("Accept") != "application/json"
 }
 
-// serveSTS is https://sts.<region>.amazonaws.com (API Reference, "AssumeRoleWithWebIdentity" and
-// "Common Errors"). It speaks JSON to who asks for it, and XML to everybody else.
+// serveSTS fakes https://sts.<region>.amazonaws.com (API Reference, "AssumeRoleWithWebIdentity" and
+// "Common Errors"). It responds in JSON if the request asks for that, and otherwise in XML.
 func (c *Cloud) serveSTS(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.PostFormValue("Action") != "AssumeRoleWithWebIdentity" || r.PostFormValue("Version") != "2011-06-15":
@@ -187,25 +189,26 @@ func (c *Cloud) serveSTS(w http.ResponseWriter, r *http.Request) {
 func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v) // the client may be gone, which is its affair
+	_ = json.NewEncoder(w).Encode(v) // the client may have disconnected
 }
 
-// writeXML writes an element of STS's.
+// writeXML responds with one element in the STS namespace.
 func writeXML(w http.ResponseWriter, status int, name, content string) {
 	w.Header().Set("Content-Type", "text/xml")
 	w.WriteHeader(status)
 	fmt.Fprintf(w, "<%s xmlns=%q>\n%s</%s>\n", name, "https://sts.amazonaws.com/doc/2011-06-15/", content, name)
 }
 
-// Stick has EC2 give out the last session, also past its Expiration, and the archive take it,
-// as AWS does in an outage (aws-sdk-go-v2, credentials/ec2rolecreds, HandleFailToRefresh).
+// SetRenewalOutage simulates an outage in which EC2 cannot renew sessions. EC2 then returns the
+// last session even past its Expiration, and the archive accepts it, as AWS does (aws-sdk-go-v2,
+// credentials/ec2rolecreds, HandleFailToRefresh).
 func (c *Cloud) Stick(stuck bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.renewalOutage = stuck
 }
 
-// issueSession returns a session.
+// issueSession returns a new session, or the last one if it is to be repeated.
 func (c *Cloud) issueSession() Session {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -225,7 +228,7 @@ func (c *Cloud) issueSession() Session {
 	return s
 }
 
-// End makes every session that has been lent a thing of the past.
+// ExpireSessions makes all sessions issued so far expire now.
 func (c *Cloud) End() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -234,7 +237,8 @@ func (c *Cloud) End() {
 	}
 }
 
-// Known returns the session of an access key, with the end that it really has.
+// LookupSession returns the session of an access key, with the time until which it is actually
+// accepted.
 func (c *Cloud) Known(accessKey string) (Session, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

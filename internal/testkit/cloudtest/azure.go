@@ -7,9 +7,10 @@ import (
 	"strconv"
 )
 
-// serveAzureMetadata is IMDS of a virtual machine (learn.microsoft.com, "How to use managed identities for
-// Azure resources on an Azure VM to acquire an access token") or, by its version, the agent of
-// Arc ("Authenticate against Azure resources with Azure Arc-enabled servers").
+// serveAzureMetadata fakes the IMDS of a virtual machine (learn.microsoft.com, "How to use managed
+// identities for Azure resources on an Azure VM to acquire an access token"). If ArcFile is set, it
+// fakes the Arc agent instead ("Authenticate against Azure resources with Azure Arc-enabled
+// servers").
 func (c *Cloud) serveAzureMetadata(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Metadata") != "true" || r.Header.Get("X-Forwarded-For") != "" {
 		writeAzureError(w, r, http.StatusBadRequest, "invalid_request", "Required metadata header not specified")
@@ -28,8 +29,9 @@ func (c *Cloud) serveAzureMetadata(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveAppService is also that of Container Apps (learn.microsoft.com, "Use managed identities for
-// App Service and Azure Functions", REST endpoint reference).
+// serveAppService fakes the identity service of App Service and Container Apps
+// (learn.microsoft.com, "Use managed identities for App Service and Azure Functions", REST endpoint
+// reference).
 func (c *Cloud) serveAppService(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Header.Get("X-IDENTITY-HEADER") != c.IdentityHeader:
@@ -49,7 +51,8 @@ func writeAzureError(w http.ResponseWriter, r *http.Request, status int, code, d
 	writeJSON(w, r, status, map[string]any{"error": code, "error_description": description})
 }
 
-// grantAzureToken grants a token to the identity that is named, or to the machine's own.
+// grantAzureToken grants a token to the identity that the request names, or else to the
+// system-assigned identity.
 func (c *Cloud) grantAzureToken(w http.ResponseWriter, r *http.Request, resourceIDParam string) {
 	query := r.URL.Query()
 	principal, idParam := "", ""
@@ -59,7 +62,7 @@ func (c *Cloud) grantAzureToken(w http.ResponseWriter, r *http.Request, resource
 		}
 	}
 	if c.ArcFile != "" && c.Assigned == nil {
-		principal, idParam = "", "" // an agent that does not know such identities: see MSAL for Go, verifyAzureArcUserAssignedIdentity
+		principal, idParam = "", "" // an agent without user-assigned identities: see MSAL for Go, verifyAzureArcUserAssignedIdentity
 	}
 	switch {
 	case query.Get("resource") == "":
@@ -78,7 +81,7 @@ func (c *Cloud) grantAzureToken(w http.ResponseWriter, r *http.Request, resource
 		fields["expires_on"] = g.expiresAt.UTC().Format(c.ExpiresOn)
 	}
 	if resourceIDParam == "msi_res_id" { // not App Service
-		// Of a token that is repeated too it is "from time of issuance".
+		// expires_in counts "from time of issuance", even for a repeated token.
 		fields["expires_in"], fields["refresh_token"] = strconv.Itoa(int(c.tokenLifetime().Seconds())), ""
 	}
 	if c.ArcFile != "" && principal != "" {

@@ -1,7 +1,8 @@
-// Package cloudtest answers as the services do from which a machine of Azure's or Google's
-// gets its identity, and as Google's token endpoints. None of them can be had here. Each
-// keeps to the documented format, refuses what the real one refuses, and misbehaves when
-// told to.
+// Package cloudtest fakes the identity services of Azure and Google Cloud machines, and Google's
+// token endpoints. The real services are not available to tests.
+//
+// Each fake follows the documented format, refuses the requests that the real service refuses, and
+// can be told to misbehave.
 package cloudtest
 
 import (
@@ -18,22 +19,22 @@ import (
 	"time"
 )
 
-// Cloud is all of these services in one handler, each at its own path. It is safe for
-// concurrent use once it serves; its fields are set before.
+// Cloud is one handler for all of these services, each at its own path. Set its fields before it
+// serves requests. After that, it is safe for concurrent use.
 type Cloud struct {
-	Life time.Duration // of a token; an hour when 0
+	Life time.Duration // lifetime of a token; an hour if 0
 
 	// Azure.
 	Assigned       []string // user-assigned identities, by client id, object id or resource id
-	IdentityHeader string   // what App Service demands
-	ArcFile        string   // what the Arc agent names in its challenge
-	ArcKey         string   // and what is in it; an agent without a key challenges nobody
-	ExpiresOn      string   // one of ExpiresOn; seconds when empty
+	IdentityHeader string   // X-IDENTITY-HEADER that App Service requires
+	ArcFile        string   // key file that the Arc agent names in its challenge
+	ArcKey         string   // content of that file; if empty, the agent sends no challenge
+	ExpiresOn      string   // one of the layouts in ExpiresOn; Unix seconds if empty
 
 	// Google.
 	Accounts  map[string]Account // by e-mail address
-	Refresh   string             // the refresh token that is known
-	Subject   string             // the token of another provider that the pool trusts
+	Refresh   string             // the only valid refresh token
+	Subject   string             // the subject token that the workload identity pool trusts
 	NoAccount bool               // the machine has no service account
 
 	mu      sync.Mutex
@@ -43,9 +44,9 @@ type Cloud struct {
 	count   int
 }
 
-// ExpiresOn are the layouts in which a service of Azure's has written expires_on: those of App
-// Service on Windows and on Linux (Azure/azure-sdk-for-python, pull request 9480), and what MSAL
-// for Go reads (apps/internal/oauth/ops/accesstokens, UnmarshalJSON).
+// ExpiresOn lists the time layouts that Azure services have used for expires_on: those of App
+// Service on Windows and on Linux (Azure/azure-sdk-for-python, pull request 9480), and those that
+// MSAL for Go parses (apps/internal/oauth/ops/accesstokens, UnmarshalJSON).
 var ExpiresOn = []string{
 	"", "1/2/2006 3:04:05 PM -07:00", "01/02/2006 15:04:05 -07:00", "01/02/2006 15:04:05", time.DateTime, time.RFC3339Nano,
 }
@@ -56,14 +57,14 @@ type issuedToken struct {
 	expiresAt time.Time
 }
 
-// Fault misbehaves in the place of the next answer. One that returns false has only
-// held it up.
+// Fault intercepts one request. If it returns false, the request is then served normally.
 type Fault func(w http.ResponseWriter, r *http.Request) (answered bool)
 
-// Refuse answers with a status and nothing else.
+// Refuse returns a fault that responds with a status and an empty body.
 func Refuse(status int) Fault { return Say(status, "") }
 
-// Say answers with a status and a body, which is HTML where it looks so.
+// Respond returns a fault that responds with a status and a body. The content type is detected from
+// the body.
 func Say(status int, body string) Fault {
 	return func(w http.ResponseWriter, _ *http.Request) bool {
 		w.WriteHeader(status)
@@ -72,7 +73,7 @@ func Say(status int, body string) Fault {
 	}
 }
 
-// Throttle answers 429, with Retry-After where a time is given.
+// Throttle returns a fault that responds with 429, and with Retry-After if after is positive.
 func Throttle(after time.Duration) Fault {
 	return func(w http.ResponseWriter, _ *http.Request) bool {
 		if after > 0 {
@@ -83,7 +84,7 @@ func Throttle(after time.Duration) Fault {
 	}
 }
 
-// Redirect sends the caller elsewhere.
+// Redirect returns a fault that redirects to another URL.
 func Redirect(to string) Fault {
 	return func(w http.ResponseWriter, r *http.Request) bool {
 		http.Redirect(w, r, to, http.StatusFound)
@@ -91,7 +92,7 @@ func Redirect(to string) Fault {
 	}
 }
 
-// Slow holds the answer up.
+// Slow returns a fault that delays the normal response.
 func Slow(d time.Duration) Fault {
 	return func(_ http.ResponseWriter, r *http.Request) bool {
 		timer := time.NewTimer(d)
@@ -106,20 +107,22 @@ func Slow(d time.Duration) Fault {
 
 type retypedKey struct{}
 
-// Retype writes numbers where strings are due, and strings where numbers are.
+// Retype is a fault that makes the response use JSON numbers for numeric strings, and strings for
+// numbers.
 func Retype(_ http.ResponseWriter, r *http.Request) bool {
 	*r = *r.WithContext(context.WithValue(r.Context(), retypedKey{}, true))
 	return false
 }
 
-// Next has the next answers go wrong, one fault each; nil is none.
+// QueueFaults applies each of the given faults to one of the next requests. A nil fault leaves its
+// request alone.
 func (c *Cloud) Next(faults ...Fault) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.faults = append(c.faults, faults...)
 }
 
-// Calls returns the requests so far, by method and path.
+// Calls returns the method and the path of each request so far.
 func (c *Cloud) Calls() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -148,14 +151,14 @@ func (c *Cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	mux.ServeHTTP(w, r)
 }
 
-// Transport leads to the cloud whatever address is dialled, over real connections.
+// Transport returns a transport that connects to srv, whatever address is dialled.
 func (c *Cloud) Transport(srv *httptest.Server) *http.Transport {
 	return &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, srv.Listener.Addr().String())
 	}}
 }
 
-// RoundTrip implements http.RoundTripper without a connection, for virtual time.
+// RoundTrip implements http.RoundTripper without a network connection, for tests on virtual time.
 func (c *Cloud) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	c.ServeHTTP(w, r)
@@ -167,11 +170,11 @@ func (c *Cloud) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func (c *Cloud) tokenLifetime() time.Duration { return cmp.Or(c.Life, time.Hour) }
 
-// neverRepeat is how long before its end a token is replaced where none is repeated.
+// neverRepeat is the renewBefore of services that issue a new token for every request.
 const neverRepeat time.Duration = math.MaxInt64
 
-// issueToken returns the token of who. Metadata services send the same one until some time before
-// its end.
+// issueToken returns a token for principal. Like a metadata service, it repeats the last token
+// until renewBefore before its expiry.
 func (c *Cloud) issueToken(principal, scope string, renewBefore time.Duration) issuedToken {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -187,7 +190,7 @@ func (c *Cloud) issueToken(principal, scope string, renewBefore time.Duration) i
 	return g
 }
 
-// Granted reports whether a token is one of the cloud's and has not ended.
+// Granted reports whether token is the current token of some principal and has not expired.
 func (c *Cloud) Granted(token string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -199,12 +202,13 @@ func (c *Cloud) Granted(token string) bool {
 	return false
 }
 
-// secondsLeft is for how many seconds the token is good.
+// secondsLeft returns the token's remaining lifetime in seconds.
 func (g issuedToken) secondsLeft() int {
 	return int(time.Until(g.expiresAt).Round(time.Second).Seconds())
 }
 
-// writeJSON writes JSON, with numbers and strings exchanged where Retype has said so.
+// writeJSON responds with fields as JSON, and swaps numbers and strings if the Retype fault
+// applies.
 func writeJSON(w http.ResponseWriter, r *http.Request, status int, fields map[string]any) {
 	if r.Context().Value(retypedKey{}) != nil {
 		for name, value := range fields {

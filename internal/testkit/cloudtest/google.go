@@ -18,8 +18,8 @@ type Account struct {
 	Key   *rsa.PublicKey
 }
 
-// serveComputeMetadata is the metadata server of Compute Engine. It repeats a token until four minutes
-// before its end (golang.org/x/oauth2/google, ComputeTokenSource).
+// serveComputeMetadata fakes the metadata server of Compute Engine. It repeats a token until four
+// minutes before its expiry (golang.org/x/oauth2/google, ComputeTokenSource).
 func (c *Cloud) serveComputeMetadata(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Metadata-Flavor", "Google")
 	w.Header().Set("Server", "Metadata Server for VM")
@@ -40,8 +40,9 @@ func writeOAuthError(w http.ResponseWriter, r *http.Request, code, description s
 	writeJSON(w, r, http.StatusBadRequest, map[string]any{"error": code, "error_description": description})
 }
 
-// serveGoogleToken is https://oauth2.googleapis.com/token, for the grants that golang.org/x/oauth2 sends
-// there (jwt/jwt.go, and a refresh token). That library does not show the texts of refusals.
+// serveGoogleToken fakes https://oauth2.googleapis.com/token, for the grants that
+// golang.org/x/oauth2 sends there (jwt/jwt.go, and a refresh token). That library is no source for
+// the error texts.
 func (c *Cloud) serveGoogleToken(w http.ResponseWriter, r *http.Request) {
 	principal, scope := "user", impersonationScope
 	switch r.PostFormValue("grant_type") {
@@ -68,7 +69,8 @@ func (c *Cloud) serveGoogleToken(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, r, http.StatusOK, map[string]any{"access_token": g.token, "expires_in": g.secondsLeft() - 1, "token_type": "Bearer"})
 }
 
-// verifyAssertion returns whose it is and what for, or what Google says of a wrong one.
+// verifyAssertion returns the account and the scope of the request's JWT assertion, or Google's
+// error description if it is invalid.
 func (c *Cloud) verifyAssertion(r *http.Request) (account, scope, problem string) {
 	signingInput, signature, _ := cutLast(r.PostFormValue("assertion"), ".")
 	header, encodedClaims, _ := strings.Cut(signingInput, ".")
@@ -85,7 +87,7 @@ func (c *Cloud) verifyAssertion(r *http.Request) (account, scope, problem string
 		return "", "", "Invalid grant: account not found"
 	}
 	digest := sha256.Sum256([]byte(signingInput))
-	raw, _ := base64.RawURLEncoding.DecodeString(signature) // what is no base64 does not verify
+	raw, _ := base64.RawURLEncoding.DecodeString(signature) // invalid base64 fails the verification below
 	if h.Kid != known.KeyID || rsa.VerifyPKCS1v15(known.Key, crypto.SHA256, digest[:], raw) != nil {
 		return "", "", "Invalid JWT Signature."
 	}
@@ -116,8 +118,8 @@ func decodeJWTPart(part string, into any) error {
 	return json.Unmarshal(b, into)
 }
 
-// serveTokenExchange is https://sts.googleapis.com/v1/token, with the fields of golang.org/x/oauth2
-// (google/internal/stsexchange).
+// serveTokenExchange fakes https://sts.googleapis.com/v1/token, with the fields that
+// golang.org/x/oauth2 sends (google/internal/stsexchange).
 func (c *Cloud) serveTokenExchange(w http.ResponseWriter, r *http.Request) {
 	for name, want := range map[string]string{
 		"grant_type":           "urn:ietf:params:oauth:grant-type:token-exchange",
@@ -142,19 +144,19 @@ func (c *Cloud) serveTokenExchange(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// impersonationScope is the scope of a token that asks for one of a service account (REST reference
-// of IAM Service Account Credentials, projects.serviceAccounts.generateAccessToken). Whoever
-// signs in by gcloud has it.
+// impersonationScope is the scope that a token needs to impersonate a service account (REST
+// reference of IAM Service Account Credentials, projects.serviceAccounts.generateAccessToken).
+// Every gcloud user's token has it.
 const impersonationScope = "https://www.googleapis.com/auth/cloud-platform"
 
-// serveImpersonation is generateAccessToken of https://iamcredentials.googleapis.com.
+// serveImpersonation fakes generateAccessToken of https://iamcredentials.googleapis.com.
 func (c *Cloud) serveImpersonation(w http.ResponseWriter, r *http.Request) {
 	account, ours := strings.CutSuffix(r.PathValue("account"), ":generateAccessToken")
 	var request struct {
 		Scope    []string
 		Lifetime string
 	}
-	body, _ := io.ReadAll(io.LimitReader(r.Body, 1<<16)) // half a body is no JSON
+	body, _ := io.ReadAll(io.LimitReader(r.Body, 1<<16)) // a partial body fails to parse below
 	_, known := c.Accounts[account]
 	switch {
 	case !ours || json.Unmarshal(body, &request) != nil || len(request.Scope) == 0 || !strings.HasSuffix(request.Lifetime, "s"):

@@ -17,14 +17,15 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// containerAgentAddrs are where ECS and EKS answer. A request carries a secret, so http goes nowhere
-// else but to loopback.
+// containerAgentAddrs are the addresses of the ECS and EKS credential agents. A request carries a
+// secret, so plain HTTP is allowed only to these addresses and to loopback.
 var containerAgentAddrs = map[netip.Addr]bool{
 	netip.MustParseAddr("169.254.170.2"): true, netip.MustParseAddr("169.254.170.23"): true, netip.MustParseAddr("fd00:ec2::23"): true,
 }
 
-// newContainerSource asks the agent of ECS, which names the role of its sessions, or that of EKS.
-// Principal is the role that it has to name.
+// newContainerSource returns a Source for the credential agent of ECS or EKS at address. If
+// principal is not empty, the agent must name that role in each session, which only the ECS agent
+// does.
 func newContainerSource(cfg Config, address, principal string) (*Source, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {
@@ -40,7 +41,7 @@ func newContainerSource(cfg Config, address, principal string) (*Source, error) 
 	}
 	return &Source{kind: "container agent", principal: principal, probe: e.Probe, fetch: func(ctx context.Context) (provider.Response, error) {
 		token := cfg.Getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN")
-		if name := cfg.Getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"); name != "" { // EKS replaces what is in it
+		if name := cfg.Getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"); name != "" { // read each time, because EKS rotates it
 			if token, err = cfg.readTokenFile(name, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"); err != nil {
 				return provider.Response{}, err
 			}
@@ -64,7 +65,7 @@ func newContainerSource(cfg Config, address, principal string) (*Source, error) 
 	}}, nil
 }
 
-// readTokenFile reads the file that a setting names.
+// readTokenFile reads a token from the named file. Errors mention the setting that names the file.
 func (c Config) readTokenFile(name, setting string) (string, error) {
 	content, err := c.ReadFile(name, maxFileSize)
 	if err != nil {
@@ -81,8 +82,8 @@ func (c Config) newMetadataEndpoint(address string) (*provider.Endpoint, error) 
 	return provider.NewEndpoint(provider.EndpointConfig{URL: address, Machine: true, Transport: cmp.Or(c.Agent, new(http.Transport))})
 }
 
-// newInstanceSource asks the metadata service of EC2, in its second version: the first gives
-// sessions to whoever can make this machine send a GET.
+// newInstanceSource returns a Source for the EC2 instance metadata service. It uses only IMDSv2,
+// because IMDSv1 gives credentials to anyone who can make this machine send a GET request.
 func newInstanceSource(cfg Config) (*Source, error) {
 	if strings.EqualFold(cfg.Getenv("AWS_EC2_METADATA_DISABLED"), "true") {
 		return nil, errors.New("UseInstanceProfile needs EC2's metadata service, and AWS_EC2_METADATA_DISABLED forbids it")
@@ -96,6 +97,7 @@ func newInstanceSource(cfg Config) (*Source, error) {
 	return &Source{kind: "instance profile", principal: cfg.RoleARN, probe: tokenEndpoint.Probe, fetch: m.fetch}, nil
 }
 
+// instanceMetadata is a client of the EC2 instance metadata service (IMDS).
 type instanceMetadata struct {
 	cfg           Config
 	base          string
@@ -103,11 +105,12 @@ type instanceMetadata struct {
 	lastResponse  atomic.Pointer[provider.Answer]
 }
 
-// expiredSessionGrace is for how long a session is used that should have been renewed, before EC2 is
-// asked again: AWS takes it past its Expiration as long as EC2 cannot renew it.
+// expiredSessionGrace is how long an expiring or expired session is used before EC2 is queried
+// again. AWS accepts a session past its Expiration for as long as EC2 cannot renew it.
 const expiredSessionGrace = 5 * time.Minute
 
-// fetch obtains a session, or goes on with the last one where EC2 fails near its end.
+// fetch obtains a session. If EC2 fails and the last session is about to expire or has expired, it
+// returns that session again.
 func (m *instanceMetadata) fetch(ctx context.Context) (provider.Response, error) {
 	a, fetchErr := m.requestSession(ctx)
 	if e, _ := errors.AsType[*provider.Error](fetchErr); e != nil && e.Code != provider.CodeConfigInvalid && e.Code != provider.CodeAcquisition && m.lastResponse.Load() != nil {
@@ -125,8 +128,8 @@ func (m *instanceMetadata) fetch(ctx context.Context) (provider.Response, error)
 	return r, err
 }
 
-// requestSession makes a request for the right to ask, one for the role's name, one for its account
-// if that matters, and one for a session.
+// requestSession requests an IMDSv2 token, the name of the instance's role, the role's account if
+// RoleARN is configured, and finally a session.
 func (m *instanceMetadata) requestSession(ctx context.Context) (provider.Answer, error) {
 	token, err := m.tokenEndpoint.Read(ctx, provider.Request{
 		Method: http.MethodPut, Header: http.Header{"X-Aws-Ec2-Metadata-Token-Ttl-Seconds": {"60"}},
@@ -142,11 +145,11 @@ func (m *instanceMetadata) requestSession(ctx context.Context) (provider.Answer,
 	name, _, _ := strings.Cut(strings.TrimSpace(string(roles.Body)), "\n")
 	if want := m.cfg.RoleARN; want != "" {
 		info, err := m.getIAMMetadata(ctx, "info", imdsToken)
-		if e, _ := errors.AsType[*provider.Error](err); e != nil && e.Status != http.StatusNotFound { // the helper of IAM Roles Anywhere has none
+		if e, _ := errors.AsType[*provider.Error](err); e != nil && e.Status != http.StatusNotFound { // the IAM Roles Anywhere helper does not serve this path
 			return provider.Answer{}, err
 		}
 		var d sessionDocument
-		_ = json.Unmarshal(info.Body, &d) // what is none names no account
+		_ = json.Unmarshal(info.Body, &d) // an invalid document names no account
 		if !strings.HasSuffix(want, "/"+name) || !d.matchesRole(want) {
 			return provider.Answer{}, wrongRoleError()
 		}
@@ -155,6 +158,7 @@ func (m *instanceMetadata) requestSession(ctx context.Context) (provider.Answer,
 	return a, withDefaultHint(err, "the role of this instance gives no session: check its trust policy")
 }
 
+// getIAMMetadata requests a path below /latest/meta-data/iam/.
 func (m *instanceMetadata) getIAMMetadata(ctx context.Context, path, imdsToken string) (provider.Answer, error) {
 	e, err := m.cfg.newMetadataEndpoint(m.base + "/latest/meta-data/iam/" + path)
 	if err != nil {
@@ -163,10 +167,11 @@ func (m *instanceMetadata) getIAMMetadata(ctx context.Context, path, imdsToken s
 	return e.Ask(ctx, provider.Request{Header: http.Header{"X-Aws-Ec2-Metadata-Token": {imdsToken}}, Secrets: []string{imdsToken}})
 }
 
-// explainIMDSTokenError says why there is no right to ask. An answer to PUT may make as many hops as
-// the instance allows, which is one as a rule, and a container's network is a second: there
-// the service is silent. In EKS that is as it should be: more hops would give each pod the
-// role of its node.
+// explainIMDSTokenError adds a hint to a failed request for an IMDSv2 token.
+//
+// The response to this PUT has a hop limit, usually 1. A container network adds a second hop, so
+// inside a container the service appears not to respond. In EKS that is intended, because a higher
+// limit would give every pod the role of its node.
 func explainIMDSTokenError(err error) error {
 	if e, ok := errors.AsType[*provider.Error](err); ok && e.Status == 0 && e.Reach == provider.Unanswered {
 		e.Hint = "EC2's metadata service does not answer; in EKS, give the pod's service account a role and restart the pod. In another container, set the hop limit of the instance's metadata options to 2"
@@ -174,7 +179,7 @@ func explainIMDSTokenError(err error) error {
 	return withDefaultHint(err, "EC2's metadata service gives no token: is this an EC2 instance, and is the service enabled there?")
 }
 
-// withDefaultHint says what an operator does about a refusal that has no hint of its own.
+// withDefaultHint adds advice for the operator to a *provider.Error that has none yet.
 func withDefaultHint(err error, hint string) error {
 	if e, ok := errors.AsType[*provider.Error](err); ok {
 		e.Hint = cmp.Or(e.Hint, hint)

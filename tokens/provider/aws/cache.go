@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// CacheLife is how long ElastiCache takes a password; a connection that was made with it
-// lives for 12 hours.
+// CacheLife is how long ElastiCache accepts a password. A connection that was authenticated with it
+// stays valid for 12 hours.
 const CacheLife = 15 * time.Minute
 
-// Cache is one of ElastiCache's, and who connects to it.
+// Cache identifies an ElastiCache cache and the user that connects to it with IAM authentication.
 type Cache struct {
 	Name       string // of the serverless cache, or of the replication group
 	Serverless bool
@@ -20,9 +20,8 @@ type Cache struct {
 	User       string
 }
 
-// Password returns what the cache takes as the user's password: the presigned URL of a
-// connection, without its scheme. The session is the header that stands for one, as a
-// [Source] grants it.
+// Password returns the user's password for the cache, which is a presigned connection URL without
+// its scheme. header is the Authorization header for a session from a [Source].
 func (c Cache) Password(header string, now time.Time) (string, error) {
 	s, ok := unpackSession(header)
 	if !ok {

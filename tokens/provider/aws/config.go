@@ -14,31 +14,32 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Config says where sessions come from. Exactly one of AccessKeyID, Profile,
-// WebIdentityTokenFile and Platform is set: nothing is tried in turn, as what answers
-// first need not be who was meant.
+// Config selects the source of sessions. Set exactly one of AccessKeyID, Profile,
+// WebIdentityTokenFile and Platform. There is no fallback chain, because the first source that
+// responds might belong to an unintended principal.
 type Config struct {
 	AccessKeyID     string
 	SecretAccessKey provider.Secret
-	SessionToken    provider.Secret // of keys that end; they are not renewed
+	SessionToken    provider.Secret // for temporary keys, which are not renewed
 
-	Profile     string // its keys are read again and again, as tools replace them
-	ProfileFile string // the file that AWS's tools use when empty
+	Profile     string // its keys are reread regularly, because tools rotate them
+	ProfileFile string // if empty, the files that AWS's tools use
 
 	WebIdentityTokenFile string // read for each session; needs RoleARN and Region
-	Platform             bool   // what ECS, EKS or EC2 gives to what runs there
+	Platform             bool   // use the credentials that ECS, EKS or EC2 provides
 
-	// RoleARN is the role to take on by web identity. Elsewhere it names who the session
-	// has to be of, so that a fleet may share it.
+	// RoleARN is the role to assume with a web identity. With Platform, it names the role that the
+	// session must belong to, which allows a fleet to share the session.
 	RoleARN string
 	Region  string // of STS
 
-	// ReadFile reads these files at each session; a plain read when nil.
+	// ReadFile reads the token and profile files, for each session. If it is nil, the files are
+	// read directly.
 	ReadFile  func(name string, limit int64) ([]byte, error)
-	Getenv    func(string) string // where the platform says what it gives; os.Getenv when nil
-	STS       string              // endpoint, where it is not the region's
-	Transport http.RoundTripper   // to STS; as in provider.Config
-	Agent     *http.Transport     // to what the machine offers; never by way of a proxy
+	Getenv    func(string) string // reads the platform's environment variables; os.Getenv if nil
+	STS       string              // overrides the region's STS endpoint
+	Transport http.RoundTripper   // for requests to STS; see provider.Config
+	Agent     *http.Transport     // for requests to the machine's credential service; never uses a proxy
 }
 
 // String implements fmt.Stringer.
@@ -52,7 +53,7 @@ func (c Config) Format(f fmt.State, _ rune) {
 // LogValue implements slog.LogValuer.
 func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 
-// NewSource validates cfg. It sends nothing, and reads no file.
+// NewSource validates cfg and returns a Source. It sends no request and reads no file.
 func NewSource(cfg Config) (*Source, error) {
 	if cfg.Getenv == nil {
 		cfg.Getenv = os.Getenv
@@ -80,8 +81,8 @@ func NewSource(cfg Config) (*Source, error) {
 	return newPlatformSource(cfg)
 }
 
-// newPlatformSource does as the platform says: each sets variables of its own, and a virtual
-// machine none.
+// newPlatformSource detects the platform from its environment variables. A plain EC2 instance sets
+// none.
 func newPlatformSource(cfg Config) (*Source, error) {
 	if file := cfg.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE"); file != "" {
 		role := cfg.Getenv("AWS_ROLE_ARN")
@@ -101,13 +102,13 @@ func newPlatformSource(cfg Config) (*Source, error) {
 	return newInstanceSource(cfg)
 }
 
-// IsPod reports whether the platform is EKS Pod Identity, which does not say of which role its
-// sessions are. So nobody else may have them.
+// IsPod reports whether the platform is EKS Pod Identity. Its agent does not name the role of a
+// session, so these sessions must not be shared with other instances.
 func IsPod(getenv func(string) string) bool {
 	return getenv("AWS_WEB_IDENTITY_TOKEN_FILE")+getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") == "" && getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") != ""
 }
 
-// newStaticSource is for keys from the configuration.
+// newStaticSource returns a Source for the keys in the configuration.
 func newStaticSource(cfg Config) (*Source, error) {
 	s := awsSession{accessKey: cfg.AccessKeyID, secret: cfg.SecretAccessKey.Reveal(), token: cfg.SessionToken.Reveal()}
 	if err := s.validate(); err != nil {

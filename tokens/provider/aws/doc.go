@@ -1,12 +1,29 @@
-// Package aws obtains sessions of AWS and signs with them (Signature Version 4), as
-// HealthImaging and ElastiCache want it of who has no bearer token.
+// Package aws authenticates requests to AWS HealthImaging and ElastiCache. It obtains AWS
+// credentials and signs requests with them (Signature Version 4), for services that are used
+// without a bearer token.
 //
-// A [Source] obtains sessions, from static keys, a profile, STS, or the agent of ECS,
-// EKS or EC2. It gives each as what any provider gives, a [provider.Response], so that
-// a session is an entry like a token: held near, refreshed ahead, sealed, shared by a
-// fleet and replaced when it is refused. A [Transport] finds the session where a token
-// stands, in the Authorization header, and puts a signature in its place. It is the
-// last to touch a request, so that it signs what is sent, and signs it anew each time.
+// To sign the requests of an HTTP client, register a [Source] with a token manager, and put a
+// [Transport] below the manager's transport:
 //
-// [CheckURL] and [Limits] say without a network what HealthImaging does not do.
+//	sessions, err := aws.NewSource(aws.Config{Platform: true})
+//	...
+//	signer, err := aws.NewTransport(aws.TransportConfig{Region: "eu-west-1"})
+//	...
+//	source, err := manager.Set(tokens.SourceConfig{
+//		Name: "archive", URL: datastoreURL, Provider: sessions, Credential: credential,
+//	})
+//	...
+//	client := &http.Client{Transport: source.Transport(signer)}
+//
+// A session is a set of AWS credentials: an access key, its secret and usually a session token. A
+// Source obtains sessions from static keys, a profile, STS, or the credential service of ECS, EKS
+// or EC2. It returns each session as a [provider.Response], so package tokens treats it like a
+// token: the session is cached, refreshed early, encrypted, shared by a fleet, and replaced if the
+// archive rejects it.
+//
+// The Transport finds the session in the Authorization header, where a token would be, and replaces
+// it with a signature. It must be the last transport to modify a request, so that it signs exactly
+// what is sent, and signs each retry again.
+//
+// [CheckURL] and [Limits] report, without network access, what HealthImaging does not support.
 package aws

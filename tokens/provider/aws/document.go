@@ -10,24 +10,25 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// sessionDocument is a session as EC2, ECS, EKS and STS write it.
+// sessionDocument is the JSON in which EC2, ECS, EKS and STS return a session.
 type sessionDocument struct {
-	Code            string // of EC2; anything but "Success" is a failure
+	Code            string // EC2 only; anything but "Success" is a failure
 	AccessKeyID     string `json:"AccessKeyId"`
 	SecretAccessKey string
 	Token           string
-	SessionToken    string          // what STS calls it
+	SessionToken    string          // STS's name for Token
 	Expiration      json.RawMessage // RFC 3339, or seconds since 1970
 
-	RoleArn            string // of ECS
-	AccountID          string `json:"AccountId"` // of EKS
-	InstanceProfileArn string // of EC2, in a document of its own
+	RoleArn            string // ECS only
+	AccountID          string `json:"AccountId"` // EKS only
+	InstanceProfileArn string // EC2 only, in the separate "info" document
 }
 
 var accountIDPattern = regexp.MustCompile("[0-9]{12}")
 
-// matchesRole reports whether a session can be a role's, by the role or else the account that is
-// named. Without one, "::" is in every ARN.
+// matchesRole reports whether the session can belong to role. It compares the role if the document
+// names one, and otherwise the account. A document that names neither matches any role, because
+// every IAM ARN contains "::".
 func (d sessionDocument) matchesRole(role string) bool {
 	return role == "" || d.RoleArn == role || d.RoleArn == "" && strings.Contains(role, ":"+accountIDPattern.FindString(d.AccountID+d.InstanceProfileArn)+":")
 }
@@ -41,8 +42,8 @@ var (
 	errSessionExpired = errors.New("session expired before it arrived")
 )
 
-// parseSessionResponse turns an answer into what a provider gives, for least at least. Errors hold no byte
-// of it.
+// parseSessionResponse converts the response of a credential service into a token response whose
+// lifetime is at least minLifetime. Errors never contain any part of the response.
 func parseSessionResponse(a provider.Answer, minLifetime time.Duration) (r provider.Response, d sessionDocument, err error) {
 	jsonErr := json.Unmarshal(a.Body, &d)
 	s, expiresAt := awsSession{accessKey: d.AccessKeyID, secret: d.SecretAccessKey, token: d.Token + d.SessionToken}, parseExpiration(d.Expiration)
@@ -69,7 +70,8 @@ func parseSessionResponse(a provider.Answer, minLifetime time.Duration) (r provi
 	return r, d, nil
 }
 
-// parseExpiration reads an end; the zero time stands for none.
+// parseExpiration parses an RFC 3339 time or Unix seconds. It returns the zero time if raw is
+// missing or invalid.
 func parseExpiration(raw json.RawMessage) time.Time {
 	var seconds float64
 	if json.Unmarshal(raw, &seconds) == nil && seconds > 1e9 && seconds < 1e11 {

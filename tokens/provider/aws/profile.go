@@ -15,10 +15,11 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// profileRereadInterval is for how long keys from a file are used before it is read again.
+// profileRereadInterval is how long keys from a file are used before the file is read again.
 const profileRereadInterval = 15 * time.Minute
 
-// newProfileSource reads keys from the files that AWS's tools write: what the first has counts.
+// newProfileSource returns a Source that reads keys from the credentials file and the config file
+// of AWS's tools. The first file that has the profile's keys wins.
 func newProfileSource(cfg Config) (*Source, error) {
 	home, err := os.UserHomeDir()
 	files := []string{
@@ -46,8 +47,8 @@ func newProfileSource(cfg Config) (*Source, error) {
 
 var iniCommentPattern = regexp.MustCompile(`(^|\s)[#;].*`)
 
-// parseProfile finds the keys of a profile in a file of AWS's format. Errors name keys and
-// no value.
+// parseProfile returns the keys of the named profile from a file in AWS's INI format. Errors may
+// name settings, but never their values.
 func parseProfile(content []byte, name string) (awsSession, error) {
 	var s awsSession
 	found, unsupportedKey := false, ""

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// MaxUpload is how many bytes one STOW may have, read generously. Nothing is refused here for
-// its size: that is the service's to say.
+// MaxUpload is the size limit of one STOW-RS request in bytes, reading AWS's "1 GB" generously as 1
+// GiB. This package does not enforce it, and leaves that to the service.
 const MaxUpload = 1 << 30
 
 const (
@@ -18,11 +18,12 @@ const (
 	limitRetrieve = "AWS HealthImaging gives out no whole study or series, and no metadata of a study; retrieve instances, frames, or the metadata of a series"
 )
 
-// Limits says what the service does not do, a sentence each, for who is about to rely
-// on it.
+// Limits describes the limitations of HealthImaging, in one sentence each, for display to an
+// operator who is setting it up.
 func Limits() []string { return []string{limitUpload, limitRetrieve} }
 
-// LimitOf returns the limit that a request runs into, "" where there is none.
+// LimitOf returns the description of the limitation that a request runs into, or "" if there is
+// none.
 func LimitOf(method string, u *url.URL, length int64) string {
 	switch {
 	case method == http.MethodPost && length > 1e9:
@@ -33,8 +34,8 @@ func LimitOf(method string, u *url.URL, length int64) string {
 	return ""
 }
 
-// wholeResourcePattern is what names a study, its metadata, or a series. What is only searched
-// ends in a word.
+// wholeResourcePattern matches the path of a study, its metadata, or a series. It does not match
+// searches, whose paths end in a fixed word such as "series".
 var wholeResourcePattern = regexp.MustCompile(`/studies/[^/]+(/metadata|/series/[^/]+)?$`)
 
 const wantURL = "want https://dicom-medical-imaging.<region>.amazonaws.com/datastore/<id>/"
@@ -46,8 +47,8 @@ var (
 	regionPattern = regexp.MustCompile(`^[a-z]{2,4}(-[a-z]+)+-[0-9]+$`)
 )
 
-// CheckURL judges the base URL of a data store and the region that is configured, if
-// any, and returns the region to sign for.
+// CheckURL validates the base URL of a data store together with the configured region, which may be
+// empty. It returns the region to sign for.
 func CheckURL(u *url.URL, region string) (string, error) {
 	host := strings.ToLower(u.Hostname())
 	if region != "" && !regionPattern.MatchString(region) {

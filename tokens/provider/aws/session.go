@@ -7,24 +7,27 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Scheme is that of a session among tokens, and of a signature.
+// Scheme is the authorization scheme of Signature Version 4. It also marks a token as an AWS
+// session.
 const Scheme = "AWS4-HMAC-SHA256"
 
-// awsSession is what AWS lends to a principal for a while.
+// awsSession is a set of AWS credentials.
 type awsSession struct {
 	accessKey string
 	secret    string
-	token     string // empty for keys that do not end
+	token     string // empty for long-term keys
 }
 
-// maxSessionSize is more than STS writes, and fits into a sealed entry with the keys.
+// maxSessionSize limits the keys and the session token together. It is more than STS issues, and
+// fits into a sealed cache entry.
 const maxSessionSize = 32 << 10
 
 var errInvalidKeys = errors.New("access key, secret or session token is missing or not of visible ASCII characters")
 
 func isNotVisibleASCII(r rune) bool { return r <= ' ' || r > '~' }
 
-// validate refuses what cannot stand in a header, or would end a line of pack.
+// validate rejects a session that is incomplete, too large, or has characters that are invalid in a
+// header or would break packAsToken.
 func (s awsSession) validate() error {
 	all := s.accessKey + s.secret + s.token
 	if s.accessKey == "" || s.secret == "" || len(all) > maxSessionSize || strings.ContainsFunc(all, isNotVisibleASCII) {
@@ -33,13 +36,14 @@ func (s awsSession) validate() error {
 	return nil
 }
 
-// packAsToken writes a session as a token. No header may hold a line end: where a request is
-// sent without a Transport, net/http refuses it, and the secret stays here.
+// packAsToken encodes the session as a token, with line breaks between the fields. Line breaks are
+// invalid in a header, so if a request is sent without a Transport, net/http refuses it and the
+// secret does not leak.
 func (s awsSession) packAsToken() provider.Secret {
 	return provider.NewSecret(strings.Join([]string{s.accessKey, s.secret, s.token}, "\n"))
 }
 
-// unpackSession reads the Authorization header that stands for a packed session.
+// unpackSession parses an Authorization header that holds the result of packAsToken.
 func unpackSession(header string) (s awsSession, ok bool) {
 	packed, ok := strings.CutPrefix(header, Scheme+" ")
 	parts := strings.Split(packed, "\n")

@@ -17,14 +17,15 @@ import (
 
 const (
 	healthImagingService = "medical-imaging"
-	unsignedPayload      = "UNSIGNED-PAYLOAD" // in the place of a body's hash
+	unsignedPayload      = "UNSIGNED-PAYLOAD" // replaces the hash of a body
 	emptyHash            = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 	amzTimeLayout        = "20060102T150405Z"
 )
 
-// signRequest puts a signature into a request whose URL is tidy. Of the headers those count
-// that AWS demands: proxies on the way may change others. Payload is the hash of the
-// body in hexadecimal, or what stands for it and then stands in the header too.
+// signRequest adds a Signature Version 4 to req, whose URL must have been canonicalized. It signs
+// only the headers that AWS requires, because proxies may change the others. payload is the
+// hex-encoded hash of the body, or unsignedPayload, which must then also be in the
+// X-Amz-Content-Sha256 header.
 func signRequest(req *http.Request, s awsSession, region, payload string, now time.Time) {
 	at := now.UTC().Format(amzTimeLayout)
 	req.Header.Set("X-Amz-Date", at)
@@ -41,12 +42,12 @@ func signRequest(req *http.Request, s awsSession, region, payload string, now ti
 		", SignedHeaders="+names+", Signature="+s.computeSignature(request, at, scope))
 }
 
-// credentialScope names what a signature is good for.
+// credentialScope returns the date, region and service for which a signature is valid.
 func credentialScope(at, region, service string) string {
 	return strings.Join([]string{at[:8], region, service, "aws4_request"}, "/")
 }
 
-// computeSignature signs a request in its canonical form.
+// computeSignature returns the signature of a canonical request.
 func (s awsSession) computeSignature(request, at, scope string) string {
 	digest := sha256.Sum256([]byte(request))
 	key := []byte("AWS4" + s.secret)
@@ -62,7 +63,7 @@ func hmacSHA256(key []byte, text string) []byte {
 	return h.Sum(nil)
 }
 
-// signedHeaders returns the names of the headers that are signed, and their lines.
+// signedHeaders returns the list of signed header names, and the canonical lines of these headers.
 func signedHeaders(req *http.Request) (names, lines string) {
 	all := map[string]string{"host": cmp.Or(req.Host, req.URL.Host)}
 	for name, values := range req.Header {
@@ -82,9 +83,9 @@ func signedHeaders(req *http.Request) (names, lines string) {
 	return strings.Join(sorted, ";"), lines
 }
 
-// canonicalizeURL writes a URL in the one way that every signer and every server signs alike:
-// they differ in what they make of "//", of "," and ";" as they are, of "+", of a name
-// without "=", and of an order that is not theirs. What the URL means stays the same.
+// canonicalizeURL rewrites u, without changing its meaning, into a form that all signers and
+// servers sign alike. They disagree about "//", unescaped "," and ";", "+", parameters without "=",
+// and the order of parameters.
 func canonicalizeURL(u *url.URL) {
 	segments := strings.Split(u.EscapedPath(), "/")
 	for i, s := range segments {
@@ -95,7 +96,7 @@ func canonicalizeURL(u *url.URL) {
 		clean += "/"
 	}
 	u.Path, u.RawPath = percentDecode(clean), clean
-	var pairs []string // a zero byte sorts before all that a name may have
+	var pairs []string // a zero byte sorts before every character of a name
 	for pair := range strings.SplitSeq(u.RawQuery, "&") {
 		if pair != "" {
 			name, value, _ := strings.Cut(strings.ReplaceAll(pair, "+", " "), "=")
@@ -106,7 +107,8 @@ func canonicalizeURL(u *url.URL) {
 	u.RawQuery, u.ForceQuery = strings.ReplaceAll(strings.Join(pairs, "&"), "\x00", "="), false
 }
 
-// percentEncode percent-encodes all but the unreserved characters of RFC 3986, and but.
+// percentEncode escapes everything except the unreserved characters of RFC 3986 and the string
+// keep.
 func percentEncode(s, keep string) string {
 	s = strings.ReplaceAll(url.QueryEscape(s), "+", "%20")
 	return strings.ReplaceAll(s, url.QueryEscape(keep), keep)
@@ -114,10 +116,10 @@ func percentEncode(s, keep string) string {
 
 var percentEscapePattern = regexp.MustCompile("%[0-9A-Fa-f]{2}")
 
-// percentDecode undoes one level of percent-encoding. A stray percent sign is itself.
+// percentDecode undoes one level of percent-encoding. It leaves a stray percent sign unchanged.
 func percentDecode(s string) string {
 	return percentEscapePattern.ReplaceAllStringFunc(s, func(code string) string {
-		c, _ := url.PathUnescape(code) // is one
+		c, _ := url.PathUnescape(code) // cannot fail, because the pattern matches only valid escapes
 		return c
 	})
 }

@@ -18,7 +18,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// requestRecorder remembers requests as they came.
+// requestRecorder is a handler that records the last request as it arrived.
 type requestRecorder struct {
 	mu   sync.Mutex
 	last *http.Request
@@ -41,7 +41,7 @@ func (c *requestRecorder) lastRequest() (*http.Request, string) {
 
 var testSession = awsSession{accessKey: "ASIAEXAMPLE", secret: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY", token: "FwoGZXIvYXdzE//+abc=="}
 
-// signingCases are requests that signers and servers are known to read in different ways.
+// signingCases are requests that signers and servers are known to interpret differently.
 var signingCases = []struct{ method, path, body string }{
 	{"GET", "/studies", ""},
 	{"GET", "/studies/", ""},
@@ -83,8 +83,8 @@ var signingCases = []struct{ method, path, body string }{
 	{"PUT", "/studies?x=%2c", "lower-case hexadecimal"},
 }
 
-// sendSigningCases sends each case, first with a known length, then as a stream, and calls check
-// with what came over the wire.
+// sendSigningCases sends each case, first with a known length and then as a stream, and calls check
+// with the request that the server received.
 func sendSigningCases(t *testing.T, check func(name string, got *http.Request, uri string)) (count int) {
 	t.Helper()
 	server := &requestRecorder{}
@@ -134,7 +134,7 @@ func sendSigningCases(t *testing.T, check func(name string, got *http.Request, u
 }
 
 func TestSign_AsBotocoreDoes(t *testing.T) {
-	const python = "/usr/bin/python3" // Debian's, whose botocore it is
+	const python = "/usr/bin/python3" // Debian's Python, which has the botocore package
 	if exec.CommandContext(t.Context(), python, "-c", "import botocore").Run() != nil {
 		testenv.Missing(t, "python3-botocore is not installed: make deps does it")
 	}
@@ -171,8 +171,8 @@ func TestSign_AsBotocoreDoes(t *testing.T) {
 	t.Logf("%d requests signed alike", n)
 }
 
-// TestSign_AsCurlDoes has curl sign what we sent. curl 7.88 signs a path as it is, and
-// not escaped once more, so it is given the escaped one where that makes a difference.
+// TestSign_AsCurlDoes compares each signature with curl's for the same request. curl 7.88 does not
+// escape the path a second time, so it gets the escaped path if that makes a difference.
 func TestSign_AsCurlDoes(t *testing.T) {
 	curl, err := exec.LookPath("curl")
 	if err != nil || exec.CommandContext(t.Context(), curl, "--aws-sigv4", "a", "--version").Run() != nil {
@@ -200,7 +200,7 @@ func TestSign_AsCurlDoes(t *testing.T) {
 		got, _ := server.lastRequest()
 		return got
 	}
-	// again signs our request at the time and for the host of curl's.
+	// signLikeCurl signs the request with this package, for the time and the host that curl used.
 	signLikeCurl := func(r, theirs *http.Request, uri string) string {
 		u, _ := url.Parse("https://" + theirs.Host + uri)
 		ours := &http.Request{Method: r.Method, URL: u, Host: theirs.Host, Header: theirs.Header.Clone()}

@@ -9,23 +9,23 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Source obtains sessions. It is a tokens.Provider, and safe for concurrent use.
+// Source obtains AWS sessions. It implements tokens.Provider, and is safe for concurrent use.
 type Source struct {
 	kind      string
 	principal string
 	fetch     func(context.Context) (provider.Response, error)
-	probe     func(context.Context) error // nil where there is nothing to be reached
+	probe     func(context.Context) error // nil if the source uses no network
 }
 
-// sessionResponse is a session as what a provider gives.
+// sessionResponse wraps a session in a token response.
 func sessionResponse(s awsSession, lifetime time.Duration, assumed bool) provider.Response {
 	return provider.Response{AccessToken: s.packAsToken(), Scheme: Scheme, Lifetime: lifetime, Assumed: assumed}
 }
 
-// Fetch obtains a session. A failure is a *provider.Error.
+// Fetch obtains a session. On failure it returns a *provider.Error.
 func (s *Source) Fetch(ctx context.Context) (provider.Response, error) { return s.fetch(ctx) }
 
-// Probe reaches what gives sessions, and asks for none.
+// Probe checks that the service that issues sessions is reachable, without requesting a session.
 func (s *Source) Probe(ctx context.Context) error {
 	if s.probe == nil {
 		return nil
@@ -33,30 +33,31 @@ func (s *Source) Probe(ctx context.Context) error {
 	return s.probe(ctx)
 }
 
-// Kind says where sessions come from, for status.
+// Kind describes where the sessions come from, for status output.
 func (s *Source) Kind() string { return s.kind }
 
-// Principal names who the sessions are of, the same on every machine: an access key or
-// a role. It is empty where only this machine knows; such sessions are not to be shared,
-// since equal configurations may be of different principals.
+// Principal returns the access key or the role that the sessions belong to, which is the same on
+// every machine. It is empty if the principal depends on the machine. Such sessions must not be
+// shared, because two machines with the same configuration may have different principals.
 func (s *Source) Principal() string { return s.principal }
 
 // String implements fmt.Stringer.
 func (s *Source) String() string { return "AWS sessions by " + s.kind }
 
-// configError is a failure of what is configured here, before anybody was asked. Another node
-// may do better.
+// configError returns the error for a local configuration problem. It binds only this instance,
+// because another instance may be configured correctly.
 func configError(hint string, err error) *provider.Error {
 	return &provider.Error{Code: provider.CodeConfigInvalid, Reach: provider.Unreachable, RetryAfter: configErrorRetryAfter, Hint: hint, Err: err}
 }
 
-// configErrorRetryAfter follows a failure that only a changed configuration cures.
+// configErrorRetryAfter is the backoff after a failure that only a configuration change can fix.
 const configErrorRetryAfter = 30 * time.Second
 
-// maxFileSize is more than a token or a file of profiles has.
+// maxFileSize is far more than the size of any token file or profile file.
 const maxFileSize = 1 << 20
 
-// readFile reads a regular file: a pipe would wait for a writer.
+// readFile reads a file of at most limit bytes. It accepts only regular files, because reading a
+// pipe would block until a writer appears.
 func readFile(name string, limit int64) ([]byte, error) {
 	if info, err := os.Stat(name); err != nil {
 		return nil, err

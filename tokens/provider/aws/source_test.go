@@ -22,14 +22,14 @@ import (
 
 const role = "arn:aws:iam::123456789012:role/orthanc"
 
-// platformConfigs are a cloud and the configuration by which its sessions are obtained, for each
-// place where Orthanc may run.
+// platformConfigs starts a fake AWS, and returns it with a configuration for each platform on which
+// Orthanc may run.
 func platformConfigs(t *testing.T) (cloud *awstest.Cloud, configs map[string]aws.Config) {
 	cloud = &awstest.Cloud{Role: "orthanc", AgentToken: "agent-token-of-this-pod", Identity: "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJvcnRoYW5jIn0.signature"}
 	s := httptest.NewServer(cloud)
 	t.Cleanup(s.Close)
 	identity, agentToken := writeTempFile(t, cloud.Identity+"\n"), writeTempFile(t, cloud.AgentToken)
-	// The agents' addresses are constants, so everything is dialled as the test server.
+	// The agents' addresses are fixed, so every connection is redirected to the test server.
 	agent := &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, s.Listener.Addr().String())
 	}}
@@ -111,11 +111,11 @@ func TestSource_InvalidResponsesAreErrors(t *testing.T) {
 		s := newSource(t, configs[platform])
 		for _, f := range faults {
 			answers := []http.HandlerFunc{f.fault}
-			if platform == "EC2" { // the third of its requests
+			if platform == "EC2" { // the session comes from the third request
 				answers = []http.HandlerFunc{awstest.Say(200, "proof"), awstest.Say(200, "orthanc"), f.fault}
 			}
 			if platform == "EC2" && f.name == "ended" {
-				continue // its sessions go on
+				continue // EC2 sessions are used past their expiration
 			}
 			cloud.Next(answers...)
 			_, err := s.Fetch(t.Context())
@@ -132,8 +132,8 @@ func TestSource_InvalidResponsesAreErrors(t *testing.T) {
 	}
 }
 
-// As aws-sdk-go-v2 (credentials/ec2rolecreds, HandleFailToRefresh) and botocore (utils.py,
-// _evaluate_expiration) go on with a session that EC2 does not renew.
+// aws-sdk-go-v2 (credentials/ec2rolecreds, HandleFailToRefresh) and botocore (utils.py,
+// _evaluate_expiration) also keep using a session that EC2 does not renew.
 func TestSource_EC2SessionsAreUsedPastTheirExpiration(t *testing.T) {
 	cloud, configs := platformConfigs(t)
 	s := newSource(t, configs["EC2"])
@@ -192,10 +192,10 @@ func TestSource_ErrorsCarryHints(t *testing.T) {
 	}}
 	for _, c := range []struct {
 		platform string
-		fault    http.HandlerFunc // none: nobody is there
+		fault    http.HandlerFunc // if nil, the connection is refused
 		code     provider.Code
 		hint     string
-		cause    string // in the cause, which a log has
+		cause    string // expected in the error text, which is logged
 	}{
 		{"EKS", nil, provider.CodeConnection, "eks-pod-identity-agent", "connection refused"},
 		{"EKS", awstest.Say(400, "(AccessDeniedException): Unauthorized Exception! EKS does not have permissions to assume the associated role."), provider.CodeAcquisition, "pod identity association", "permissions to assume the associated role"},
@@ -220,7 +220,7 @@ func TestSource_ErrorsCarryHints(t *testing.T) {
 	}
 }
 
-// As aws-sdk-go-v2 retries (service/sts/api_client.go, credentials/stscreds).
+// The retryable codes are those of aws-sdk-go-v2 (service/sts/api_client.go, credentials/stscreds).
 func TestSource_TransientSTSErrorsAreRetryable(t *testing.T) {
 	cloud, configs := platformConfigs(t)
 	for _, cloud.XML = range []bool{false, true} {
@@ -275,7 +275,7 @@ func TestSource_RoleOfAnotherAccountIsAnError(t *testing.T) {
 		}
 	}
 	cfg := configs["EKS"]
-	cfg.RoleARN = role // which its agent does not prove
+	cfg.RoleARN = role // the EKS agent cannot confirm the role
 	if s := newSource(t, cfg); s.Principal() != "" {
 		t.Errorf("EKS sessions may be shared as those of %q", s.Principal())
 	} else if _, err := s.Fetch(t.Context()); err != nil {
@@ -316,7 +316,8 @@ func TestSource_Profile(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %q", profile, got, err, want)
 		}
 	}
-	// AWS's tools read both files; aws-sdk-go-v2 cuts comments and quotes (internal/ini/strings.go).
+	// AWS's tools read both files, and aws-sdk-go-v2 strips comments and quotes
+	// (internal/ini/strings.go).
 	both := map[string]string{"AWS_SHARED_CREDENTIALS_FILE": name, "AWS_CONFIG_FILE": writeTempFile(t, `[default]
 aws_access_key_id = AKIANOT
 aws_secret_access_key = this

@@ -13,25 +13,26 @@ import (
 
 var errSpoolFull = &fs.PathError{Op: "write", Path: "upload", Err: errors.New("too many uploads buffered; send fewer at a time")}
 
-// uploadSpool keeps uploads on disk whose length or hash has to be known before they are
-// sent. All of them share one bound.
+// uploadSpool buffers uploads on disk if their length or hash must be known before they are sent.
+// All uploads share one size limit.
 type uploadSpool struct {
 	dir      string
 	maxBytes int64
 	used     atomic.Int64
 }
 
-// spooledUpload is an upload on disk. Its file has no name: what ends this process ends it.
+// spooledUpload is an upload on disk. Its file is unlinked at once, so it disappears with the
+// process.
 type spooledUpload struct {
 	spool       *uploadSpool
 	file        *os.File
 	size        int64
 	hash        string
-	needsRemove bool // where a file that is open cannot lose its name
+	needsRemove bool // the operating system could not unlink the open file
 	freed       atomic.Bool
 }
 
-// storeUpload reads a body to its end.
+// storeUpload copies body to a temporary file and computes its hash.
 func (s *uploadSpool) storeUpload(body io.Reader) (*spooledUpload, error) {
 	file, err := os.CreateTemp(s.dir, "orthanc-oauth-*.upload")
 	if err != nil {
@@ -47,7 +48,7 @@ func (s *uploadSpool) storeUpload(body io.Reader) (*spooledUpload, error) {
 	return h, nil
 }
 
-// Write implements io.Writer, within the bound.
+// Write implements io.Writer. It fails if the spool's size limit would be exceeded.
 func (h *spooledUpload) Write(p []byte) (int, error) {
 	n := int64(len(p))
 	if h.spool.used.Add(n) > h.spool.maxBytes {
@@ -58,14 +59,14 @@ func (h *spooledUpload) Write(p []byte) (int, error) {
 	return h.file.Write(p)
 }
 
-// newReader returns a reader from the beginning. Several may be at work: a transport goes on
-// reading for an attempt that has been answered.
+// newReader returns an independent reader of the whole upload. Several can be active at once,
+// because a transport may keep reading for an attempt that already has its response.
 func (h *spooledUpload) newReader() io.ReadCloser {
 	return io.NopCloser(io.NewSectionReader(h.file, 0, h.size))
 }
 
-// release gives the disk back. What fails here has been written and read, so nobody
-// misses it.
+// release frees the disk space. It may be called on nil, and more than once. Errors are ignored,
+// because the data is no longer needed.
 func (h *spooledUpload) release() {
 	if h == nil || h.freed.Swap(true) {
 		return

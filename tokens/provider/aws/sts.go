@@ -15,7 +15,8 @@ import (
 
 var roleARNPattern = regexp.MustCompile(`^arn:aws[a-z-]*:iam::[0-9]{12}:role/[A-Za-z0-9+=,.@_/-]+$`)
 
-// newWebIdentitySource exchanges the token of another provider for a session.
+// newWebIdentitySource returns a Source that exchanges another identity provider's token for a
+// session at STS.
 func newWebIdentitySource(cfg Config) (*Source, error) {
 	if cfg.RoleARN == "" {
 		return nil, errors.New("WebIdentityTokenFile needs RoleArn, the role to take on")
@@ -47,7 +48,7 @@ func newWebIdentitySource(cfg Config) (*Source, error) {
 	}}, nil
 }
 
-// domainOf returns where the services of a region are.
+// domainOf returns the DNS domain of the AWS services in a region.
 func domainOf(region string) string {
 	partition, _, _ := strings.Cut(region, "-")
 	return cmp.Or(map[string]string{"cn": "amazonaws.com.cn", "eusc": "amazonaws.eu"}[partition], "amazonaws.com")
@@ -55,8 +56,8 @@ func domainOf(region string) string {
 
 var xmlFieldPattern = regexp.MustCompile(`<(AccessKeyId|SecretAccessKey|SessionToken|Expiration)>\s*([^<]*?)\s*</`)
 
-// extractSTSCredentials unwraps an answer of STS in JSON, which it speaks to who asks, or in XML, as
-// others answer in its place.
+// extractSTSCredentials returns the credentials in an STS response, as JSON. STS responds in JSON
+// if asked to, but compatible services may respond only in XML.
 func extractSTSCredentials(body []byte) []byte {
 	if fields := xmlFieldPattern.FindAllSubmatch(body, -1); fields != nil {
 		found := map[string]string{}
@@ -71,12 +72,12 @@ func extractSTSCredentials(body []byte) []byte {
 			Result struct{ Credentials json.RawMessage } `json:"AssumeRoleWithWebIdentityResult"`
 		} `json:"AssumeRoleWithWebIdentityResponse"`
 	}
-	_ = json.Unmarshal(body, &envelope) // what is something else has no credentials
+	_ = json.Unmarshal(body, &envelope) // any other body has no credentials
 	return envelope.Response.Result.Credentials
 }
 
-// explainSTSError gives STS's own codes the meaning that they have to an operator, and says where
-// another try may help.
+// explainSTSError maps an STS error code to an error code and a hint for the operator, and decides
+// whether a retry may help.
 func explainSTSError(err error) error {
 	e, ok := errors.AsType[*provider.Error](err)
 	if !ok {
@@ -104,7 +105,7 @@ func explainSTSError(err error) error {
 		}
 	case e.Words.Code != "" && e.Status < 500:
 		e.Hint = "STS refuses the request, for the reason that it names"
-	case e.Hint == "" || strings.Contains(e.Hint, "TokenEndpoint"): // there is none in the configuration
+	case e.Hint == "" || strings.Contains(e.Hint, "TokenEndpoint"): // an AWS configuration has no such setting
 		e.Hint = "STS does not answer at this address; check Region, DNS, firewalls and HttpProxy"
 	}
 	return e

@@ -16,40 +16,40 @@ import (
 	"time"
 )
 
-// defaultSpoolBytes is room for two of the largest uploads.
+// defaultSpoolBytes is enough for two uploads of the maximum size.
 const defaultSpoolBytes = 2 * MaxUpload
 
-// TransportConfig describes a Transport.
+// TransportConfig configures a [Transport].
 type TransportConfig struct {
-	Region     string            // as CheckURL returns it
-	Base       http.RoundTripper // http.DefaultTransport when nil
-	SpoolDir   string            // where uploads are kept; the system's folder for such files when empty
-	SpoolBytes int64             // what all uploads may take there together; 2 GiB when 0
+	Region     string            // the region to sign for, as returned by CheckURL
+	Base       http.RoundTripper // http.DefaultTransport if nil
+	SpoolDir   string            // directory for buffered uploads; the system's temporary directory if empty
+	SpoolBytes int64             // limit for all buffered uploads together; 2 GiB if 0
 	Log        *slog.Logger
 }
 
-// Transport signs requests with the session that stands in their Authorization header,
-// where any other token would, and sends them. A request without one passes as it is.
+// Transport is an http.RoundTripper that signs each request with the session in its Authorization
+// header. A request without a session is sent unchanged.
 //
-// A body is sent as it comes and not signed, as long as its length is known: TLS
-// protects it. That HealthImaging takes this is assumed and not documented, so the first
-// upload is kept on disk until it is known; if the service wants a hash, that upload is
-// sent again with one, and every later one is kept on disk too.
+// A body of known length is streamed without being hashed, because TLS protects it. AWS does not
+// document whether HealthImaging accepts such unsigned payloads, so uploads are buffered on disk
+// until one has succeeded. If the service requires a hash, that upload is sent again with one, and
+// all later uploads are buffered too.
 type Transport struct {
 	cfg         TransportConfig
 	spool       uploadSpool
-	payloadMode atomic.Int32 // what is known of unsigned bodies
-	clockOffset atomic.Int64 // by how much the service's clock is ahead of ours, ns
+	payloadMode atomic.Int32 // whether the service accepts unsigned payloads
+	clockOffset atomic.Int64 // nanoseconds by which the service's clock is ahead of the local one
 }
 
-// What is known of unsigned bodies.
+// The values of Transport.payloadMode.
 const (
 	unsignedUntested int32 = iota
 	unsignedAccepted
 	unsignedRejected
 )
 
-// NewTransport returns a Transport. It sends nothing by itself.
+// NewTransport validates cfg and returns a Transport. It sends no request.
 func NewTransport(cfg TransportConfig) (*Transport, error) {
 	if cfg.Region == "" {
 		return nil, errors.New("no region to sign for")
@@ -64,14 +64,15 @@ func NewTransport(cfg TransportConfig) (*Transport, error) {
 	return &Transport{cfg: cfg, spool: uploadSpool{dir: cfg.SpoolDir, maxBytes: cfg.SpoolBytes}}, nil
 }
 
-// CloseIdleConnections is for http.Client, and for who replaces this Transport.
+// CloseIdleConnections closes the idle connections of the base transport. http.Client calls it, and
+// so should code that replaces this Transport.
 func (t *Transport) CloseIdleConnections() {
 	if c, ok := t.cfg.Base.(interface{ CloseIdleConnections() }); ok {
 		c.CloseIdleConnections()
 	}
 }
 
-// Payload says what is signed in the place of an upload's content, for status.
+// Payload describes how the bodies of uploads are signed, for status output.
 func (t *Transport) Payload() string {
 	return [...]string{unsignedUntested: "unsigned (assumed)", unsignedAccepted: "unsigned", unsignedRejected: "hash"}[t.payloadMode.Load()]
 }
@@ -102,16 +103,16 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		defer spooled.release()
 		return closeBody()
 	}}
-	if invalidSessionPattern.MatchString(awsErrorType(resp)) { // so that another is obtained
+	if invalidSessionPattern.MatchString(awsErrorType(resp)) { // a 401 makes the caller replace the session
 		resp.StatusCode, resp.Status = http.StatusUnauthorized, "401 Unauthorized"
 	}
 	return resp, nil
 }
 
-// invalidSessionPattern knows what AWS says of a session that it does not take any more.
+// invalidSessionPattern matches AWS's error types for a session that is no longer valid.
 var invalidSessionPattern = regexp.MustCompile("^(ExpiredToken|UnrecognizedClient|InvalidClientTokenId)(Exception)?$")
 
-// closeFuncBody is one that ends in a way of its own.
+// closeFuncBody is a response body with a custom Close.
 type closeFuncBody struct {
 	io.Reader
 	onClose func() error
@@ -120,8 +121,8 @@ type closeFuncBody struct {
 // Close implements io.Closer.
 func (b closeFuncBody) Close() error { return b.onClose() }
 
-// spoolIfNeeded puts a body on disk whose length is not known, or whose hash may be wanted. It
-// returns nil for any other.
+// spoolIfNeeded buffers the request's body on disk if its length is unknown or its hash may be
+// needed. Otherwise it returns nil.
 func (t *Transport) spoolIfNeeded(req *http.Request) (*spooledUpload, error) {
 	if !hasBody(req) || req.ContentLength > 0 && req.URL.Scheme == "https" && t.payloadMode.Load() == unsignedAccepted {
 		return nil, nil
@@ -132,11 +133,11 @@ func (t *Transport) spoolIfNeeded(req *http.Request) (*spooledUpload, error) {
 
 func hasBody(req *http.Request) bool { return req.Body != nil && req.Body != http.NoBody }
 
-// maxAttempts leaves room for a clock and a payload that are both not as assumed.
+// maxAttempts allows one retry for a wrong clock and one for a rejected unsigned payload.
 const maxAttempts = 3
 
-// signAndSend sends a request, and again where that is known to help: with the time of the
-// service, or with the hash of its body.
+// signAndSend signs and sends a request. After a signature error it retries if that can help: with
+// the service's time, or with the hash of the body.
 func (t *Transport) signAndSend(req *http.Request, s awsSession, spooled *spooledUpload) (*http.Response, error) {
 	hashed := t.payloadMode.Load() == unsignedRejected
 	for try := 1; ; try++ {
@@ -163,8 +164,8 @@ func (t *Transport) signAndSend(req *http.Request, s awsSession, spooled *spoole
 	}
 }
 
-// prepareAttempt returns a copy of a request that is ready to be signed, and says in its
-// header what stands for the body; nothing for none.
+// prepareAttempt returns a copy of req that is ready to be signed. If the copy has a body, its
+// X-Amz-Content-Sha256 header holds the body's hash or unsignedPayload.
 func (t *Transport) prepareAttempt(req *http.Request, spooled *spooledUpload, hashed, isRetry bool) (*http.Request, error) {
 	out := req.Clone(req.Context())
 	canonicalizeURL(out.URL)
@@ -194,7 +195,7 @@ func (t *Transport) prepareAttempt(req *http.Request, spooled *spooledUpload, ha
 	return out, nil
 }
 
-// recordPayloadMode notes what the service has taken in the place of a body's hash.
+// recordPayloadMode records whether the service has accepted an unsigned payload or needed a hash.
 func (t *Transport) recordPayloadMode(isUnsigned bool) {
 	mode := map[bool]int32{true: unsignedAccepted, false: unsignedRejected}[isUnsigned]
 	if t.payloadMode.Swap(mode) != mode {
@@ -206,12 +207,11 @@ func (t *Transport) serviceTime() time.Time {
 	return time.Now().Add(time.Duration(t.clockOffset.Load()))
 }
 
-// maxClockSkew is what clocks may differ by without a word. A signature is good for five
-// minutes.
+// maxClockSkew is the clock difference that is ignored. A signature is valid for five minutes.
 const maxClockSkew = time.Minute
 
-// adjustClock takes the service's time from its answer. It reports whether the request
-// was signed for quite another.
+// adjustClock updates the clock offset from the Date header of resp, if the offset is wrong by more
+// than maxClockSkew. It reports whether it did.
 func (t *Transport) adjustClock(resp *http.Response) (clockAdjusted bool) {
 	at, err := http.ParseTime(resp.Header.Get("Date"))
 	if err != nil {
@@ -226,23 +226,24 @@ func (t *Transport) adjustClock(resp *http.Response) (clockAdjusted bool) {
 	return true
 }
 
-// maxErrorBody is how much of a refusal is read for its name.
+// maxErrorBody is how much of an error response is read to find its type.
 const maxErrorBody = 16 << 10
 
-// awsErrorType returns the name that AWS gives to a refusal, "" for another answer.
+// awsErrorType returns AWS's name for the error in a 400 or 403 response, and "" for any other
+// response. The body remains readable.
 func awsErrorType(resp *http.Response) string {
 	if resp.StatusCode != http.StatusBadRequest && resp.StatusCode != http.StatusForbidden {
 		return ""
 	}
 	name := resp.Header.Get("X-Amzn-Errortype")
 	if name == "" {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // what has come will do
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // a partial body is good enough
 		resp.Body = closeFuncBody{io.MultiReader(bytes.NewReader(text), resp.Body), resp.Body.Close}
 		var fields struct {
 			Type string `json:"__type"`
 			Code string `json:"code"`
 		}
-		_ = json.Unmarshal(text, &fields) // what is not JSON names nothing
+		_ = json.Unmarshal(text, &fields) // a body that is not JSON names no error
 		name = cmp.Or(fields.Type, fields.Code)
 	}
 	name = name[strings.LastIndex(name, "#")+1:]

@@ -19,7 +19,8 @@ import (
 	"orthanc-oauth/tokens/provider/aws"
 )
 
-// signingFixture is an Orthanc's way to an archive: a client whose sessions come from a cloud.
+// signingFixture is an HTTP client that signs its requests to a fake archive, with sessions from a
+// fake AWS.
 type signingFixture struct {
 	*http.Client
 	t         *testing.T
@@ -53,7 +54,7 @@ func newSigningFixture(t *testing.T, configure func(*awstest.Archive)) *signingF
 	return l
 }
 
-// addInstance returns the source of one more process with the same credential and backend.
+// addInstance returns the token source of another instance with the same credential and backend.
 func (l *signingFixture) addInstance(sessions tokens.Provider) *tokens.Source {
 	manager, err := tokens.New(tokens.Config{Backend: l.store})
 	if err != nil {
@@ -72,7 +73,7 @@ func (l *signingFixture) addInstance(sessions tokens.Provider) *tokens.Source {
 
 const datastore = "/datastore/0123456789abcdef0123456789abcdef"
 
-// sendRequest returns status and body.
+// sendRequest returns the status and the body of the response.
 func (l *signingFixture) sendRequest(method, path string, body io.Reader) (int, string) {
 	l.t.Helper()
 	req, err := http.NewRequestWithContext(l.t.Context(), method, l.server.URL+datastore+path, body)
@@ -105,7 +106,7 @@ func TestTransport_SearchesAndStores(t *testing.T) {
 			t.Errorf("upload of %d: %d %s", size, status, body)
 		}
 	}
-	if status, body := l.sendRequest("POST", "/studies", bytes.NewReader(make([]byte, 3<<20))); status != 200 { // more than the disk may take
+	if status, body := l.sendRequest("POST", "/studies", bytes.NewReader(make([]byte, 3<<20))); status != 200 { // larger than the spool
 		t.Errorf("upload of known length: %d %s", status, body)
 	}
 	if sizes, payload := l.archive.Uploads(); len(sizes) != 4 || sizes[3] != 3<<20 || payload != "UNSIGNED-PAYLOAD" {
@@ -174,7 +175,7 @@ func TestTransport_SessionStaysInUseWhileEC2CannotRenewIt(t *testing.T) {
 func TestTransport_AFleetSharesASession(t *testing.T) {
 	l := newSigningFixture(t, nil)
 	l.sendRequest("GET", "/studies", nil)
-	_, configs := platformConfigs(t) // another cloud, which is not asked
+	_, configs := platformConfigs(t) // a second fake AWS, which must not be needed
 	l.Client = &http.Client{Transport: l.addInstance(newSource(t, configs["IRSA"])).Transport(l.transport)}
 	if status, body := l.sendRequest("GET", "/studies", nil); status != 200 || len(l.cloud.Calls()) != 1 {
 		t.Errorf("%d %s after asking %v", status, body, l.cloud.Calls())
@@ -193,7 +194,7 @@ func TestLimitOf(t *testing.T) {
 	}
 }
 
-// A session must not leave this machine where somebody forgot the Transport.
+// If a program forgets the Transport, the session must not leave the machine.
 func TestTransport_WithoutItNothingIsSent(t *testing.T) {
 	l := newSigningFixture(t, nil)
 	reached := false
@@ -226,8 +227,8 @@ func TestTransport_AnUploadThatBreaksOff(t *testing.T) {
 	}
 }
 
-// TestTransport_UnderTheDataPath has Orthanc's requests go through the proxy, which
-// knows nothing of AWS.
+// TestTransport_UnderTheDataPath sends Orthanc's requests through the proxy, which has no
+// AWS-specific code.
 func TestTransport_UnderTheDataPath(t *testing.T) {
 	for _, isHash := range []bool{false, true} {
 		l := newSigningFixture(t, func(a *awstest.Archive) { a.DemandHash = isHash })

@@ -1,9 +1,21 @@
-// Package azure obtains tokens for Azure's managed identities: those that a virtual
-// machine, App Service, Container Apps or a server with the Azure Arc agent has without
-// any secret in the configuration. A service of the machine hands them out.
+// Package azure obtains access tokens for Azure managed identities, which need no secret in the
+// configuration. It supports virtual machines, App Service, Container Apps, and servers with the
+// Azure Arc agent.
 //
-// Which service that is follows from the environment and is settled once. There is no
-// chain: an identity that is not given is an error, and no other one takes its place.
+//	identity, err := azure.New(azure.Config{
+//		Resource: "https://dicom.healthcareapis.azure.com",
+//	})
+//	if err != nil {
+//		return err
+//	}
+//	response, err := identity.Fetch(ctx)
+//
+// A [ManagedIdentity] does not cache tokens. Use it as the provider of a source in package tokens
+// to get caching and renewal.
+//
+// Tokens come from a service on the machine, which [New] detects once from the environment. There
+// is no fallback chain: if the requested identity is unavailable, that is an error, and no other
+// identity is used.
 package azure
 
 import (
@@ -18,33 +30,34 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// Config names a managed identity, and what its tokens are for.
+// Config selects a managed identity and the resource that its tokens are for.
 type Config struct {
-	Resource string // such as https://dicom.healthcareapis.azure.com; the /.default of a scope is cut off
+	Resource string // such as https://dicom.healthcareapis.azure.com; a trailing /.default is removed
 
-	// At most one of these names a user-assigned identity. With none it is the machine's
-	// own, the system-assigned one.
+	// Set at most one of these to select a user-assigned identity. If none is set, the machine's
+	// system-assigned identity is used.
 	ClientID   string
 	ObjectID   string
 	ResourceID string // /subscriptions/.../userAssignedIdentities/...
 
-	Getenv func(name string) string // os.Getenv when nil
-	// ReadFile is for Arc, which has a caller prove itself by what is in a file. It has to
-	// end within seconds, whatever stands there.
+	Getenv func(name string) string // os.Getenv if nil
+	// ReadFile is required on Azure Arc, whose agent makes callers prove that they can read a key
+	// file. It must return within seconds, even if the name refers to a pipe or a device.
 	ReadFile  func(name string, limit int64) ([]byte, error)
-	Transport http.RoundTripper // as in provider.Config; its proxy is not used
+	Transport http.RoundTripper // see provider.Config; its proxy is not used
 }
 
-// ManagedIdentity is an identity that the machine has. It is safe for concurrent use.
+// ManagedIdentity obtains tokens for one managed identity of this machine. It is safe for
+// concurrent use.
 type ManagedIdentity struct {
 	service             identityService
-	userAssignedID      string // the id of a user-assigned identity
-	hasWorkloadIdentity bool   // this is a pod of AKS that has a workload identity, which is another thing
+	userAssignedID      string // empty for the system-assigned identity
+	hasWorkloadIdentity bool   // this is an AKS pod with a workload identity, which is not a managed identity
 	endpoint            *provider.Endpoint
 	readFile            func(name string, limit int64) ([]byte, error)
 }
 
-// New finds the machine's service and validates cfg. It sends nothing.
+// New detects the machine's identity service and validates cfg. It sends no request.
 func New(cfg Config) (*ManagedIdentity, error) {
 	resource := strings.TrimSuffix(cfg.Resource, "/.default")
 	if resource == "" || strings.Contains(resource, " ") {
@@ -86,13 +99,14 @@ func New(cfg Config) (*ManagedIdentity, error) {
 	}, nil
 }
 
-// Service names what hands out the tokens, for people.
+// Service returns the name of the service that issues the tokens, for display.
 func (m *ManagedIdentity) Service() string { return m.service.kind }
 
-// Probe reaches the machine's service, and asks for nothing.
+// Probe checks that the machine's identity service is reachable, without requesting a token.
 func (m *ManagedIdentity) Probe(ctx context.Context) error { return m.addHint(m.endpoint.Probe(ctx)) }
 
-// Fetch obtains a token. A failure is an *provider.Error that binds this machine only.
+// Fetch obtains a token. On failure it returns a *provider.Error, which applies only to this
+// machine and not to the rest of a fleet.
 func (m *ManagedIdentity) Fetch(ctx context.Context) (provider.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, provider.DefaultTimeout)
 	defer cancel()
@@ -111,8 +125,8 @@ func (m *ManagedIdentity) Fetch(ctx context.Context) (provider.Response, error) 
 	return r, m.addHint(err)
 }
 
-// addHint says what a refusal means here, where no administrator of an identity
-// provider can help.
+// addHint adds advice that is specific to managed identities to a *provider.Error. The general
+// advice, to contact the administrator of the identity provider, would not help here.
 func (m *ManagedIdentity) addHint(err error) error {
 	e, ok := errors.AsType[*provider.Error](err)
 	if !ok {
@@ -121,7 +135,7 @@ func (m *ManagedIdentity) addHint(err error) error {
 	description := strings.ToLower(e.Words.Description)
 	switch {
 	case e.Status == http.StatusNotFound, e.Status == http.StatusGone:
-		// IMDS says so for up to 70 s while it is updated, whatever is assigned.
+		// IMDS returns these for up to 70 s during an update, even if the identity is assigned.
 		e.Code, e.RetryAfter, e.Retryable = provider.CodeUnavailable, 0, true
 		e.Hint = m.service.kind + " is being updated, or does not know the identity yet; retrying automatically"
 	case errors.Is(err, errIdentityUnconfirmed):

@@ -25,7 +25,7 @@ const (
 	canary     = "canary-0123456789"
 )
 
-// The environments of the machines that Azure gives identities to.
+// The environment variables of each Azure platform.
 var (
 	vm         = map[string]string{}
 	appService = map[string]string{"IDENTITY_ENDPOINT": "http://169.254.130.2:8081/msi/token", "IDENTITY_HEADER": canary}
@@ -34,7 +34,7 @@ var (
 	arc        = map[string]string{"IDENTITY_ENDPOINT": "http://localhost:40342/metadata/identity/oauth2/token", "IMDS_ENDPOINT": "http://localhost:40342"}
 )
 
-// machineConfig fills in what an identity sees of a machine: its environment and one file.
+// machineConfig completes cfg with a simulated machine: its environment and one key file.
 func machineConfig(cfg azure.Config, env map[string]string) azure.Config {
 	cfg.Resource = scope
 	cfg.Getenv = func(name string) string { return env[name] }
@@ -47,7 +47,7 @@ func machineConfig(cfg azure.Config, env map[string]string) azure.Config {
 	return cfg
 }
 
-// newIdentity is one that reaches a cloud over real connections.
+// newIdentity returns an identity that reaches the fake cloud over real connections.
 func newIdentity(t *testing.T, cloud *cloudtest.Cloud, cfg azure.Config, env map[string]string) *azure.ManagedIdentity {
 	t.Helper()
 	srv := httptest.NewServer(cloud)
@@ -119,12 +119,13 @@ func TestFetch_EveryMachineAndIdentity(t *testing.T) {
 	}
 }
 
-// TestFetch_ReadsEveryExpiryFormat: a token that is repeated is good for less than it was.
+// A repeated token has less time left than when it was issued, so its expiry time must be parsed in
+// every format.
 func TestFetch_ReadsEveryExpiryFormat(t *testing.T) {
 	for _, layout := range cloudtest.ExpiresOn {
 		for name, env := range map[string]map[string]string{"VM": vm, "App Service": appService} {
 			synctest.Test(t, func(t *testing.T) {
-				time.Sleep(2 * 366 * 24 * time.Hour) // no number of the year 2000 is taken for an instant
+				time.Sleep(2 * 366 * 24 * time.Hour) // Unix times in the bubble's year 2000 are too small to be read as timestamps
 				cfg := machineConfig(azure.Config{}, env)
 				cfg.Transport = &cloudtest.Cloud{IdentityHeader: canary, ExpiresOn: layout, Life: 20 * time.Hour}
 				m, err := azure.New(cfg)
@@ -150,7 +151,7 @@ func TestFetch_ArcWithoutAChallenge(t *testing.T) {
 	}
 }
 
-// TestFetch_OldArcAgentCannotServeAnotherIdentity: an old agent gives the token of the machine's own.
+// An old agent returns the token of the system-assigned identity, whichever identity is requested.
 func TestFetch_OldArcAgentCannotServeAnotherIdentity(t *testing.T) {
 	for _, secret := range []string{canary, ""} {
 		cloud := &cloudtest.Cloud{ArcFile: arcKeyFile, ArcKey: secret}
@@ -203,7 +204,7 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// TestFetch_UnreachableServiceGetsAHint is a laptop, or a container that has just started.
+// The service is unreachable on a laptop, or in a container that has just started.
 func TestFetch_UnreachableServiceGetsAHint(t *testing.T) {
 	transport := new(cloudtest.Cloud).Transport(freeport.Gone())
 	for _, c := range []struct {
@@ -246,7 +247,7 @@ func TestFetch_SlowServiceEndsWithinAFlight(t *testing.T) {
 	})
 }
 
-// TestFetch_ArcChallengeCannotNameAnotherFile: whoever has the agent's port could ask for any.
+// Any process that listens on the agent's port could name any file in its challenge.
 func TestFetch_ArcChallengeCannotNameAnotherFile(t *testing.T) {
 	for _, challenge := range []string{
 		"/etc/shadow", "/var/opt/azcmagent/tokens/../../../../etc/x.key", "/var/opt/azcmagent/tokens/a/b.key",
@@ -302,7 +303,7 @@ func TestManagedIdentity_ShowsNoSecret(t *testing.T) {
 	}
 }
 
-// TestResilient_RidesOutAnUpdate: 404 and 410 while the identity is assigned.
+// During an update, IMDS responds with 404 and 410 although the identity is assigned.
 func TestResilient_RidesOutAnUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cloud := new(cloudtest.Cloud)

@@ -17,7 +17,8 @@ import (
 	"orthanc-oauth/tokens/provider/azure"
 )
 
-// fakeArchive answers as a DICOMweb server: one of Azure's roles is missing at "refuses".
+// fakeArchive is a DICOMweb server that accepts valid tokens at the host "takes". At any other host
+// it rejects all tokens, as if an Azure role were missing.
 type fakeArchive struct{ cloud *cloudtest.Cloud }
 
 func (a fakeArchive) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -28,7 +29,8 @@ func (a fakeArchive) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader("")), Request: r}, nil
 }
 
-// newMachine is a machine with an identity of its own, for two archives.
+// newMachine simulates a machine with its own identity and two archives. The returned function
+// sends a request to one of them and returns the status.
 func newMachine(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud) {
 	cloud = &cloudtest.Cloud{Life: 12 * time.Hour}
 	clock := backend.NewClock(nil)
@@ -42,7 +44,7 @@ func newMachine(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud
 		_ = store.Close(context.Background())
 	})
 	root := make([]byte, 32)
-	rand.Read(root) // nobody is named, so nobody shares
+	rand.Read(root) // a random root, because the tokens of an unnamed identity are not shared
 	clients := make(map[string]*http.Client)
 	for _, host := range []string{"takes", "refuses"} {
 		cfg := machineConfig(azure.Config{}, vm)
@@ -78,11 +80,11 @@ func newMachine(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud
 	}, cloud
 }
 
-// TestFleet_OneArchiveRejectsTheTokenThatIMDSRepeats for 20 lifetimes of 12 h, on five machines:
-// the other archive never notices.
+// One archive rejects every token, and IMDS keeps repeating the same one. Over 20 token lifetimes
+// of 12 h, on five machines, the other archive is never affected.
 func TestFleet_OneArchiveRejectsTheTokenThatIMDSRepeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(2 * 366 * 24 * time.Hour) // no number of the year 2000 is taken for an instant
+		time.Sleep(2 * 366 * 24 * time.Hour) // Unix times in the bubble's year 2000 are too small to be read as timestamps
 		for range 5 {
 			get, cloud := newMachine(t)
 			for range 20 * 12 * 20 { // every three minutes

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// FuzzKeyFile reads challenges, which come from whoever listens on the agent's port.
+// FuzzKeyFile parses challenges, which any process that listens on the agent's port can send.
 func FuzzKeyFile(f *testing.F) {
 	s := identityService{keyDir: "/var/opt/azcmagent/tokens/"}
 	f.Add("Basic realm=/var/opt/azcmagent/tokens/0815.key")

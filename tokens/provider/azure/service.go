@@ -14,25 +14,26 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// The services that hand out tokens, by the names that messages give them.
+// The kinds of identity service, named as they appear in messages.
 const (
 	imds       = "the instance metadata service (IMDS)"
 	appService = "the identity service of App Service or Container Apps"
 	arc        = "the Azure Arc agent"
 )
 
-// identityService is what hands out tokens on this machine.
+// identityService describes the service that issues tokens on this machine.
 type identityService struct {
 	kind            string
 	address         string
-	version         string          // of its interface
-	resourceIDParam string          // its name for the resource id of an identity
-	secret          provider.Secret // proves that we are a process of the app
-	unreachableHint string          // what to do where it does not answer
-	keyDir          string          // Arc's folder of files by which a caller proves itself, with the separator
+	version         string          // the api-version parameter
+	resourceIDParam string          // query parameter for the resource ID of an identity
+	secret          provider.Secret // proves that this process belongs to the app
+	unreachableHint string          // advice for the operator if the service is unreachable
+	keyDir          string          // directory of Arc's key files, with a trailing separator
 }
 
-// detectService reads the environment as Microsoft's own libraries do.
+// detectService identifies the service from the environment, in the same way as Microsoft's own
+// libraries.
 func detectService(getenv func(string) string) (identityService, error) {
 	endpoint, secret := getenv("IDENTITY_ENDPOINT"), getenv("IDENTITY_HEADER")
 	switch {
@@ -60,7 +61,8 @@ func detectService(getenv func(string) string) (identityService, error) {
 	}, nil
 }
 
-// isArcInstalled reports whether the Arc agent is: services do not get its variables.
+// isArcInstalled reports whether the Arc agent is installed. The check is needed because system
+// services do not get the agent's environment variables.
 func isArcInstalled(getenv func(string) string) bool {
 	agent := "/opt/azcmagent/bin/himds"
 	if runtime.GOOS == "windows" {
@@ -77,11 +79,11 @@ func arcKeyDir(getenv func(string) string) string {
 	return "/var/opt/azcmagent/tokens/"
 }
 
-// maxArcKeySize is the size of the file by which Arc has a caller prove itself.
+// maxArcKeySize limits the size of Arc's key file.
 const maxArcKeySize = 4 << 10
 
-// answerArcChallenge answers the challenge of the Arc agent: it names a file that only administrators and
-// the group himds may read, and wants to see what is in it.
+// answerArcChallenge repeats request with the content of the key file that the Arc agent's
+// challenge names. Only administrators and the group himds can read that file.
 func (m *ManagedIdentity) answerArcChallenge(ctx context.Context, request provider.Request, challenge string) (provider.Response, error) {
 	name, err := m.service.parseArcChallenge(challenge)
 	if err != nil {
@@ -98,8 +100,9 @@ func (m *ManagedIdentity) answerArcChallenge(ctx context.Context, request provid
 
 var errIdentityUnconfirmed = errors.New("the Azure Arc agent does not confirm that the token is of the identity that was named")
 
-// verifyArcIdentity has the Arc agent name the identity, as MSAL does. Older agents know only the
-// machine's own and give its token whichever is asked for.
+// verifyArcIdentity checks, as MSAL does, that the Arc agent's response names the requested
+// identity. Older agents know only the system-assigned identity, and return its token for any
+// request.
 func (m *ManagedIdentity) verifyArcIdentity(body []byte) error {
 	var identity struct {
 		ClientID      string `json:"client_id"`
@@ -107,7 +110,7 @@ func (m *ManagedIdentity) verifyArcIdentity(body []byte) error {
 		ResourceID    string `json:"msi_res_id"`
 		AltResourceID string `json:"mi_res_id"`
 	}
-	_ = json.Unmarshal(body, &identity) // it has been read before; a field of another type is no id
+	_ = json.Unmarshal(body, &identity) // the body was parsed before, and a field of another type is not an ID
 	for _, id := range []string{identity.ClientID, identity.ObjectID, identity.ResourceID, identity.AltResourceID} {
 		if strings.EqualFold(id, m.userAssignedID) {
 			return nil
@@ -116,13 +119,14 @@ func (m *ManagedIdentity) verifyArcIdentity(body []byte) error {
 	return errIdentityUnconfirmed
 }
 
-// localCredentialError is a failure of this machine's.
+// localCredentialError returns a credential error that applies only to this machine.
 func localCredentialError(err error, hint string) *provider.Error {
 	return &provider.Error{Code: provider.CodeCredentials, Reach: provider.Unanswered, Err: err, Hint: hint}
 }
 
-// parseArcChallenge reads the file's name out of a challenge. Whoever listens on the agent's port
-// could name any file and be sent what is in it, so it must be one of the agent's.
+// parseArcChallenge returns the name of the key file in a challenge. It accepts only files in the
+// agent's key directory, because any process that listens on the agent's port could otherwise
+// obtain the content of any file.
 func (s identityService) parseArcChallenge(challenge string) (string, error) {
 	scheme, realm, _ := strings.Cut(challenge, "realm=")
 	name, inside := strings.CutPrefix(strings.Trim(realm, `"`), s.keyDir)

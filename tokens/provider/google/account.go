@@ -17,7 +17,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// credentialFile holds what is read of a credential file, of whichever type.
+// credentialFile holds the fields of all supported types of credential file.
 type credentialFile struct {
 	Type string `json:"type"`
 
@@ -36,16 +36,17 @@ type credentialFile struct {
 	impersonationConfig
 }
 
-// tokenURI is where a file of Google's sends its holder, and has done for years.
+// tokenURI returns the file's token endpoint, or the one that Google's files have named for years.
 func (f credentialFile) tokenURI() string {
 	return cmp.Or(f.TokenURI, "https://oauth2.googleapis.com/token")
 }
 
-// assertionLifetime is how long Google may take to see an assertion: it allows an hour, and
-// nobody needs more than the time of one request and two clocks that differ.
+// assertionLifetime is how long an assertion is valid. Google allows an hour, but it only has to
+// cover one request and some clock skew.
 const assertionLifetime = 5 * time.Minute
 
-// newServiceAccount signs for each request who we are (RFC 7523, section 2.1).
+// newServiceAccount returns a Provider that signs a new JWT assertion for each token request (RFC
+// 7523, section 2.1).
 func newServiceAccount(cfg Config, f credentialFile) (*Provider, error) {
 	key, err := parsePrivateKey(f.Key)
 	if err != nil {
@@ -116,7 +117,8 @@ func parsePrivateKey(text string) (*rsa.PrivateKey, error) {
 	return key, nil
 }
 
-// newAuthorizedUser uses the refresh token of somebody who signed in with gcloud.
+// newAuthorizedUser returns a Provider that uses the refresh token of a user who signed in with
+// gcloud.
 func newAuthorizedUser(cfg Config, f credentialFile) (*Provider, error) {
 	if f.ClientID == "" || f.ClientSecret == "" || f.RefreshToken == "" {
 		return nil, errors.New("google credentials: an authorized user has client_id, client_secret and refresh_token; one is missing")
@@ -137,7 +139,7 @@ func newAuthorizedUser(cfg Config, f credentialFile) (*Provider, error) {
 	return &Provider{
 		fetch:     func(ctx context.Context) (provider.Response, error) { return e.Fetch(ctx, newRequest()) },
 		probe:     e.Probe,
-		principal: qualifiedPrincipal(f.ClientID, f.RefreshToken), // all who sign in by gcloud have its client id
+		principal: qualifiedPrincipal(f.ClientID, f.RefreshToken), // all gcloud users share one client ID
 		hints: hintTable{
 			"invalid_grant":  "Google: the refresh token was revoked or has expired (after a week while the consent screen is in testing); sign in again with gcloud auth application-default login, or use a service account",
 			"invalid_client": "Google: client_id and client_secret of the authorized user do not belong together",

@@ -13,7 +13,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// federationConfig is what a file of a workload identity pool holds.
+// federationConfig holds the fields of a credential file for workload identity federation.
 type federationConfig struct {
 	Audience         string        `json:"audience"`
 	SubjectTokenType string        `json:"subject_token_type"`
@@ -22,7 +22,8 @@ type federationConfig struct {
 	Project          string        `json:"workforce_pool_user_project"`
 }
 
-// subjectSource is where this machine's own token is found.
+// subjectSource says where to find the subject token, which is this machine's token from its own
+// platform.
 type subjectSource struct {
 	File        string            `json:"file"`
 	URL         string            `json:"url"`
@@ -56,7 +57,7 @@ func (f federationConfig) validate() error {
 	return nil
 }
 
-// federatedExchanger exchanges a token of this machine's for one of Google's (RFC 8693).
+// federatedExchanger exchanges this machine's subject token for a Google access token (RFC 8693).
 type federatedExchanger struct {
 	federationConfig
 	scope       string
@@ -83,11 +84,11 @@ func newFederated(cfg Config, f credentialFile) (*Provider, error) {
 	}}, nil
 }
 
-// maxSubjectTokenSize bounds this machine's own token.
+// maxSubjectTokenSize limits the size of a subject token.
 const maxSubjectTokenSize = 64 << 10
 
-// newSubjectReader returns a function that gets this machine's token, anew each time: whoever
-// writes it replaces it before it ends.
+// newSubjectReader returns a function that reads the subject token. Each call reads it again,
+// because the platform rotates the token before it expires.
 func newSubjectReader(cfg Config, s subjectSource) (func(context.Context) ([]byte, error), error) {
 	if s.File != "" && cfg.ReadFile == nil {
 		return nil, errors.New("a file has to be read, and Config has no ReadFile")
@@ -102,14 +103,14 @@ func newSubjectReader(cfg Config, s subjectSource) (func(context.Context) ([]byt
 	request := provider.Request{Header: make(http.Header)}
 	for name, value := range s.Headers {
 		request.Header.Set(name, value)
-		if len(value) >= len("bearer") { // "True" would be found in every text
+		if len(value) >= len("bearer") { // redacting a short value such as "True" would garble error texts
 			request.Secrets = append(request.Secrets, value)
 		}
 	}
 	return func(ctx context.Context) ([]byte, error) { return e.Read(ctx, request) }, nil
 }
 
-// extractToken reads this machine's token out of what its source gave.
+// extractToken returns the subject token in the content that the source delivered.
 func (s subjectSource) extractToken(content []byte) (string, error) {
 	token := string(content)
 	if s.Format.Type == "json" {

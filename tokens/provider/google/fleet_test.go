@@ -15,8 +15,8 @@ import (
 	"orthanc-oauth/tokens/provider/google"
 )
 
-// TestRepeats_MetadataServerIsAskedOnceForEachToken, though it repeats one until four minutes
-// before its end.
+// The metadata server repeats a token until four minutes before it expires, and must still get only
+// one request per token.
 func TestRepeats_MetadataServerIsAskedOnceForEachToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCloud()

@@ -2,7 +2,7 @@ package google
 
 import "testing"
 
-// FuzzToken reads what a platform gives for a machine's own token.
+// FuzzToken parses arbitrary content as a platform's subject token.
 func FuzzToken(f *testing.F) {
 	f.Add([]byte(`{"access_token":"tok"}`), "access_token")
 	f.Add([]byte("tok\n"), "")

@@ -1,6 +1,19 @@
-// Package google obtains tokens for Google Cloud: for the key of a service account, for
-// somebody who has signed in, for the account of a machine of Google's, and for a
-// machine elsewhere whose own identity Google trusts (workload identity federation).
+// Package google obtains access tokens for Google Cloud, such as for the Cloud Healthcare API.
+//
+//	account, err := google.New(google.Config{
+//		Credentials: provider.NewSecret(keyFileContent),
+//	})
+//	if err != nil {
+//		return err
+//	}
+//	response, err := account.Fetch(ctx)
+//
+// It supports service account keys, users who signed in with gcloud, the service account of a
+// Google Cloud machine, workload identity federation for machines elsewhere, and the impersonation
+// of a service account.
+//
+// A [Provider] does not cache tokens. Use it as the provider of a source in package tokens to get
+// caching and renewal.
 package google
 
 import (
@@ -18,28 +31,28 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// DefaultScope lets a token into the Cloud Healthcare API.
+// DefaultScope grants access to the Cloud Healthcare API.
 const DefaultScope = "https://www.googleapis.com/auth/cloud-healthcare"
 
-// Config says whose tokens are wanted.
+// Config selects the account for which tokens are requested.
 type Config struct {
-	// Credentials is the content of a credential file as Google's console and gcloud
-	// write it. With none, the metadata server of the machine is asked.
+	// Credentials is the content of a credential file from Google's console or from gcloud. If it
+	// is empty, tokens come from the machine's metadata server.
 	Credentials provider.Secret
-	Scope       string // DefaultScope when empty; several are separated by blanks
+	Scope       string // space-separated scopes; DefaultScope if empty
 
-	Account      string // which of the machine's accounts, by e-mail address; its default one when empty
-	MetadataHost string // 169.254.169.254 when empty, as GCE_METADATA_HOST
+	Account      string // e-mail address of one of the machine's service accounts; the default account if empty
+	MetadataHost string // like GCE_METADATA_HOST; 169.254.169.254 if empty
 
-	// ReadFile reads a token that the platform writes to a file. It has to end within
-	// seconds, whatever stands there.
+	// ReadFile reads the subject token for workload identity federation, if the platform writes it
+	// to a file. It must return within seconds, even if the name refers to a pipe or a device.
 	ReadFile  func(name string, limit int64) ([]byte, error)
-	Transport http.RoundTripper // as in provider.Config; metadata never goes through its proxy
+	Transport http.RoundTripper // see provider.Config; requests for metadata never use its proxy
 }
 
 // Provider obtains the tokens of one account. It is safe for concurrent use.
 type Provider struct {
-	// Functions, because fmt shows of them no more than addresses.
+	// The secrets live in these closures, which fmt prints only as addresses.
 	fetch func(context.Context) (provider.Response, error)
 	probe func(context.Context) error
 
@@ -49,21 +62,21 @@ type Provider struct {
 	hints        hintTable
 }
 
-// hintTable are what an operator does, by the OAuth code of a refusal. The key "" is for
-// one without a code.
+// hintTable maps the OAuth error code of a refusal to advice for the operator. The key "" is for
+// refusals without a code.
 type hintTable map[string]string
 
-// hintKeyUnreachable is the key of hints for a service of the machine that nobody can connect to.
+// hintKeyUnreachable is the key in a hintTable for a service that cannot be connected to.
 const hintKeyUnreachable = "unreached"
 
-// New validates cfg. It sends nothing.
+// New validates cfg and returns a Provider. It sends no request.
 func New(cfg Config) (*Provider, error) {
 	cfg.Scope = cmp.Or(cfg.Scope, DefaultScope)
 	if cfg.Credentials.IsZero() {
 		return newMetadataProvider(cfg)
 	}
 	var f credentialFile
-	if json.Unmarshal([]byte(cfg.Credentials.Reveal()), &f) != nil { // its text could hold a secret
+	if json.Unmarshal([]byte(cfg.Credentials.Reveal()), &f) != nil { // the error is dropped, because its text could contain a secret
 		return nil, errors.New("google credentials: not the JSON that Google's console or gcloud writes")
 	}
 	if f.Type == "" && f.RefreshToken != "" {
@@ -87,6 +100,7 @@ func New(cfg Config) (*Provider, error) {
 	return p, nil
 }
 
+// newFromFile returns the Provider for the type of a credential file, without impersonation.
 func newFromFile(cfg Config, f credentialFile) (*Provider, error) {
 	switch f.Type {
 	case "service_account":
@@ -103,28 +117,30 @@ func newFromFile(cfg Config, f credentialFile) (*Provider, error) {
 	return nil, fmt.Errorf("google credentials: type %.40q is not supported; want service_account, authorized_user, external_account or impersonated_service_account", f.Type)
 }
 
-// Principal names the account, as far as the configuration does: nodes that name the
-// same one may share its tokens. It is empty for whatever account this machine has.
+// Principal identifies the account, as far as the configuration determines it. Instances with the
+// same principal may share their tokens. It is empty for the machine's default account.
 func (p *Provider) Principal() string { return p.principal }
 
-// qualifiedPrincipal names one of the many identities that a client or a pool has, by a digest of what
-// tells it from the others: that may be a secret.
+// qualifiedPrincipal names one of the many identities in a group, such as an OAuth client or a
+// workload identity pool. It appends a hash of the discriminator, which may be a secret.
 func qualifiedPrincipal(group, discriminator string) string {
 	digest := sha256.Sum256([]byte(discriminator))
 	return fmt.Sprintf("%s#%x", group, digest[:8])
 }
 
-// QuotaProject is what the credential file has requests counted for, in the header
-// X-Goog-User-Project. Google demands it of people, and refuses their requests without it.
+// QuotaProject returns the project that the credential file names for quota and billing. Send it in
+// the header X-Goog-User-Project. Google rejects requests with user credentials that lack this
+// header.
 func (p *Provider) QuotaProject() string { return p.quotaProject }
 
 // Repeats implements provider.Repeater.
 func (p *Provider) Repeats() time.Duration { return p.repeatWindow }
 
-// Probe reaches Google, or the machine's metadata server, and asks for nothing.
+// Probe checks that Google or the machine's metadata server is reachable, without requesting a
+// token.
 func (p *Provider) Probe(ctx context.Context) error { return p.addHint(p.probe(ctx)) }
 
-// Fetch obtains a token. A failure is an *provider.Error.
+// Fetch obtains a token. On failure it returns a *provider.Error.
 func (p *Provider) Fetch(ctx context.Context) (provider.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, provider.DefaultTimeout)
 	defer cancel()
@@ -132,7 +148,8 @@ func (p *Provider) Fetch(ctx context.Context) (provider.Response, error) {
 	return r, p.addHint(err)
 }
 
-// addHint replaces a hint that speaks of a client secret by one about this account.
+// addHint replaces the general advice in a *provider.Error, which assumes a client secret, with
+// advice for this kind of account.
 func (p *Provider) addHint(err error) error {
 	e, ok := errors.AsType[*provider.Error](err)
 	if !ok {
@@ -149,7 +166,8 @@ func (p *Provider) addHint(err error) error {
 	return e
 }
 
-// newMetadataProvider asks the metadata server of Compute Engine, GKE and Cloud Run.
+// newMetadataProvider returns a Provider for the metadata server of Compute Engine, GKE and Cloud
+// Run.
 func newMetadataProvider(cfg Config) (*Provider, error) {
 	address := url.URL{
 		Scheme: "http", Host: cmp.Or(cfg.MetadataHost, "169.254.169.254"),
@@ -165,7 +183,7 @@ func newMetadataProvider(cfg Config) (*Provider, error) {
 		fetch:        func(ctx context.Context) (provider.Response, error) { return e.Fetch(ctx, request) },
 		probe:        e.Probe,
 		principal:    cfg.Account,
-		repeatWindow: 225 * time.Second, // as x/oauth2/google renews; the server sends a new token from 4 min before the end on
+		repeatWindow: 225 * time.Second, // the same as x/oauth2/google; the server issues a new token only in the last 4 min
 		hints: hintTable{
 			"":                 "no service account of this machine answers: it has none, not this one, or it is not a machine of Google's; elsewhere set the file of a service account or of a workload identity pool",
 			hintKeyUnreachable: "the metadata server does not answer; in GKE it needs some seconds after a pod's start, and a NetworkPolicy that lets the pod reach it. Outside of Google Cloud set the file of a service account or of a workload identity pool",

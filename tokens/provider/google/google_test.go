@@ -34,7 +34,7 @@ const (
 	subjectTokenFile = "/run/secrets/token"
 )
 
-// testKey is made once: it takes a moment.
+// testKey is generated only once, because that is slow.
 var testKey = sync.OnceValue(func() *rsa.PrivateKey {
 	k, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
@@ -52,7 +52,7 @@ func pkcs8(t testing.TB, key any) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 
-// credentialFile is a credential file; base is where Google is.
+// file is the JSON of a credential file.
 type credentialFile map[string]any
 
 func (f credentialFile) text(t testing.TB) provider.Secret {
@@ -64,7 +64,7 @@ func (f credentialFile) text(t testing.TB) provider.Secret {
 	return provider.NewSecret(string(b))
 }
 
-// validFiles are the credential files that work, by type and source.
+// validFiles returns a working credential file of each kind, for a fake Google at the URL base.
 func validFiles(t testing.TB, base string) map[string]credentialFile {
 	external := func(source map[string]any) credentialFile {
 		return credentialFile{
@@ -146,7 +146,7 @@ func TestFetch_EveryFile(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := newCloud()
 			if name == "pool, URL" {
-				c.Subject = "token-1-of-system" // what Azure gives the machine
+				c.Subject = "token-1-of-system" // the token that the fake Azure issues to the machine
 			}
 			srv := httptest.NewServer(c)
 			defer srv.Close()
@@ -177,8 +177,8 @@ func TestFetch_EveryFile(t *testing.T) {
 	}
 }
 
-// Servers with one principal use one token. All who sign in by gcloud have its client id, and
-// a pool has many workloads.
+// Servers with the same principal share one token, so different identities need different
+// principals. All gcloud users have the same client ID, and a pool has many workloads.
 func TestPrincipal_TellsIdentitiesApart(t *testing.T) {
 	for _, c := range []struct {
 		file, field string
@@ -239,7 +239,7 @@ func TestFetch_MetadataServer(t *testing.T) {
 	}
 }
 
-// TestFetch_GKEsMetadataServerIsNotUpYet: it starts after the pod.
+// GKE's metadata server becomes available only after the pod has started.
 func TestFetch_GKEsMetadataServerIsNotUpYet(t *testing.T) {
 	srv := freeport.Gone()
 	transport := newCloud().Transport(srv)
@@ -280,13 +280,14 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// TestFetch_ClockTenMinutesOff has Google's word for it.
+// An assertion from a wrong clock gets Google's error text, which must lead to a hint about the
+// clock.
 func TestFetch_ClockTenMinutesOff(t *testing.T) {
 	c := newCloud()
 	sentForm := make(chan string, 1)
 	srv := httptest.NewServer(c)
 	defer srv.Close()
-	synctest.Test(t, func(t *testing.T) { // whose clock stands at the year 2000
+	synctest.Test(t, func(t *testing.T) { // the bubble's clock is in the year 2000
 		f := validFiles(t, "https://google.example")["service account"]
 		transport := roundTripper(func(r *http.Request) (*http.Response, error) {
 			if err := r.ParseForm(); err != nil {
@@ -311,7 +312,7 @@ func TestFetch_ClockTenMinutesOff(t *testing.T) {
 	}
 }
 
-// TestFetch_WrongClockCostsOneRequest: assertions are dated by Google's clock, once that is known.
+// Once Google's time is known, assertions are dated by Google's clock.
 func TestFetch_WrongClockCostsOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		requests := 0
@@ -386,7 +387,7 @@ func TestNew_RejectsInvalidFiles(t *testing.T) {
 	}
 }
 
-// FuzzNew reads credential files, which come from whoever sent them.
+// FuzzNew parses arbitrary credential files, which may come from an untrusted sender.
 func FuzzNew(f *testing.F) {
 	for _, file := range validFiles(f, "https://google.example") {
 		f.Add(file.text(f).Reveal())

@@ -13,17 +13,19 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// impersonationConfig is what a file says of a service account that somebody else asks for.
+// impersonationConfig holds the fields of a credential file that name a service account to
+// impersonate.
 type impersonationConfig struct {
 	URL      string `json:"service_account_impersonation_url"`
 	Lifetime struct {
 		Seconds int `json:"token_lifetime_seconds"`
 	} `json:"service_account_impersonation"`
 	Delegates []string        `json:"delegates"`
-	Caller    *credentialFile `json:"source_credentials"` // who asks, where the file is not theirs
+	Caller    *credentialFile `json:"source_credentials"` // the impersonating account, unless the file itself describes it
 }
 
-// newImpersonated gets tokens of a service account for those of whoever asks for it.
+// newImpersonated returns a Provider that exchanges tokens of caller for tokens of the target
+// service account.
 func newImpersonated(cfg Config, target impersonationConfig, caller *Provider) (*Provider, error) {
 	account, err := provider.NewEndpoint(provider.EndpointConfig{URL: target.URL, Transport: cfg.Transport})
 	if err != nil {
