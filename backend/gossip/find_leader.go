@@ -41,7 +41,8 @@ func (g *Gossip) runRequester(ctx context.Context, key string, want backend.Want
 		e, err := g.findTokenAtPeers(ctx, key, want, refusal)
 		switch {
 		case err != nil && want.Insists:
-			return g.lead(ctx, key, want, nil, false, fill) // lead here, because peers would still apply the backoff
+			// An operator overrides the backoff. Lead here, because peers would still apply it.
+			return g.lead(ctx, leadRequest{key: key, want: want, fill: fill})
 		case err == nil, g.fleetBackoff(key) != nil:
 			return e, err
 		}
@@ -159,6 +160,11 @@ func (s *leaderSearch) nextMember() (m cluster.Member, more bool) {
 	return cluster.Member{}, false
 }
 
+// leadRequest returns the request for the next leader, with the findings of the search so far.
+func (s *leaderSearch) leadRequest() leadRequest {
+	return leadRequest{key: s.key, want: s.want, fill: s.fill, suspects: s.skipped, secondOpinion: s.secondOpinion}
+}
+
 // canReachProvider reports whether a token request from this node is worth trying.
 func (s *leaderSearch) canReachProvider() bool {
 	return s.reachability.Lost(s.key) == nil && (!s.selfFailed || s.store.Backoff(s.key) == nil)
@@ -173,9 +179,9 @@ func (s *leaderSearch) tryMember(ctx context.Context, m cluster.Member) (e backe
 		s.skipped = append(s.skipped, m.ID)
 		return e, errNextNode
 	case !m.Self:
-		e, err = s.requestLead(ctx, m, s.key, s.want, s.skipped, s.secondOpinion)
+		e, err = s.requestLead(ctx, m, s.leadRequest())
 	case s.canReachProvider():
-		e, err = s.lead(ctx, s.key, s.want, s.skipped, s.secondOpinion, s.fill)
+		e, err = s.lead(ctx, s.leadRequest())
 	default:
 		return e, errNextNode
 	}
@@ -223,7 +229,7 @@ func (s *leaderSearch) leadAsLastResort(ctx context.Context) (backend.Entry, err
 		return backend.Entry{}, r
 	}
 	s.metrics.lastResort.Inc()
-	return s.lead(ctx, s.key, s.want, s.skipped, s.secondOpinion, s.fill)
+	return s.lead(ctx, s.leadRequest())
 }
 
 // codeUnreachable is the error code for a failed connection to the provider.

@@ -123,7 +123,13 @@ func (g *Gossip) serveLead(w http.ResponseWriter, r *http.Request, req peerReque
 		if failure := g.reachability.Lost(req.key); failure != nil {
 			err = failure // fail fast, so that the peer tries the next member
 		} else {
-			e, err = g.lead(ctx, req.key, req.want, splitList(r.Header.Get(hSuspects)), r.Header.Get(hSecondOpinion) != "", req.fill)
+			e, err = g.lead(ctx, leadRequest{
+				key:           req.key,
+				want:          req.want,
+				fill:          req.fill,
+				suspects:      splitList(r.Header.Get(hSuspects)),
+				secondOpinion: r.Header.Get(hSecondOpinion) != "",
+			})
 		}
 	}
 	var cooldown *backend.CooldownError

@@ -264,7 +264,7 @@ func TestLead_LeadersThatSkipAnUndecidedOneStillWaitForEachOther(t *testing.T) {
 			for i, n := range order {
 				if i != undecided {
 					leaders.Go(func() {
-						if _, err := n.gossip.lead(t.Context(), testKey, backend.Want{Stale: stale}, nil, false, f.idp.fillFor(i)); err != nil {
+						if _, err := n.gossip.lead(t.Context(), leadRequest{key: testKey, want: backend.Want{Stale: stale}, fill: f.idp.fillFor(i)}); err != nil {
 							t.Error(err)
 						}
 					})

@@ -502,7 +502,7 @@ func TestRejection_TwoLeadersAcquireOnce(t *testing.T) {
 					all.Go(func() {
 						time.Sleep(time.Duration(i) * c.apart)
 						want := rejectedBy(bad.Stamp, c.servers[i])
-						e, err := order[4+i].gossip.requestLead(t.Context(), leader.cluster.Self(), testKey, want, nil, false)
+						e, err := order[4+i].gossip.requestLead(t.Context(), leader.cluster.Self(), leadRequest{key: testKey, want: want})
 						if err != nil || !want.Takes(e) {
 							t.Errorf("leader %d: %v, %v", i, e.Stamp, err)
 						}
