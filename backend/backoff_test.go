@@ -11,14 +11,14 @@ import (
 func TestBackoff_RetryAfterWinsAndTheLongestHolds(t *testing.T) {
 	var b Backoff
 	if r := b.Refused(0, 0, &Refusal{Code: "AUTH-003", RetryAfter: time.Hour}); r.RetryAfter != MaxRetryAfter {
-		t.Errorf("pause %v, want it clamped to %v", r.RetryAfter, MaxRetryAfter)
+		t.Errorf("backoff %v, want it clamped to %v", r.RetryAfter, MaxRetryAfter)
 	}
 	b.Adopt(0, &Refusal{Code: "NET-001", RetryAfter: time.Second})
 	if r := b.Left(time.Minute); r == nil || r.Code != "AUTH-003" {
 		t.Errorf("a shorter refusal replaced the longer: %v", r)
 	}
 	if r := b.Left(MaxRetryAfter); r != nil {
-		t.Errorf("still %v after the pause", r.RetryAfter)
+		t.Errorf("still %v after the backoff", r.RetryAfter)
 	}
 }
 
@@ -59,10 +59,10 @@ func longestBackoffAfterMerge(age time.Duration) (longest time.Duration) {
 func TestStore_BackoffGrowsNoFurtherOnceAnotherNodeHasBeenGrantedAToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if longest := longestBackoffAfterMerge(time.Millisecond); longest > 3*MinBackoff {
-			t.Errorf("a pause of %v, as if nobody had been granted anything since the last", longest)
+			t.Errorf("a backoff of %v, as if no token had been granted since the last one", longest)
 		}
 		if longest := longestBackoffAfterMerge(time.Hour); longest <= 3*MinBackoff {
-			t.Errorf("at most %v, though what was granted was asked for before all refusals", longest)
+			t.Errorf("at most %v, although the token was requested before all refusals", longest)
 		}
 	})
 }
@@ -74,7 +74,7 @@ func TestBackoff_GrowsWithinItsBounds(t *testing.T) {
 		for range 10 {
 			r := b.Refused(now, 0, &Refusal{Code: "AUTH-003"})
 			if r.RetryAfter < MinBackoff || r.RetryAfter > MaxBackoff {
-				t.Fatalf("pause %v is out of bounds", r.RetryAfter)
+				t.Fatalf("backoff %v is out of bounds", r.RetryAfter)
 			}
 			now += r.RetryAfter
 		}
@@ -96,7 +96,7 @@ func TestStore_OperatorObeysAProviderOrderedBackoffDuringAnOutage(t *testing.T) 
 				t.Errorf("%v holds, want the longer one", r)
 			}
 			if r := s.Bars(testKey, Want{Insists: true}); r == nil || r.RetryAfter != 20*time.Second {
-				t.Errorf("%v holds for an operator, want the provider's word", r)
+				t.Errorf("%v applies to an operator, want the backoff that the provider ordered", r)
 			}
 			time.Sleep(21 * time.Second)
 			if r := s.Bars(testKey, Want{Insists: true}); r != nil {
@@ -112,10 +112,10 @@ func TestStore_NewerTokenEndsAProviderDownBackoff(t *testing.T) {
 		age   time.Duration // the refusal was 10 s ago
 		ends  bool
 	}{
-		"down":               {ProviderDown, time.Second, true},
-		"down since":         {ProviderDown, 11 * time.Second, false},
-		"the provider's own": {ProviderRefused, time.Second, false},
-		"this node's way":    {Unreachable, time.Second, false},
+		"down":                       {ProviderDown, time.Second, true},
+		"down since":                 {ProviderDown, 11 * time.Second, false},
+		"the provider's own":         {ProviderRefused, time.Second, false},
+		"unreachable from this node": {Unreachable, time.Second, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := NewStore(NewClock(nil))
@@ -123,7 +123,7 @@ func TestStore_NewerTokenEndsAProviderDownBackoff(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			s.Merge(testKey, withAge(testEntry(1, 1, time.Hour), c.age))
 			if left := s.Backoff(testKey); (left == nil) != c.ends {
-				t.Errorf("%s: the pause is %v", name, left)
+				t.Errorf("%s: the backoff is %v", name, left)
 			}
 		})
 	}

@@ -35,7 +35,7 @@ func TestClock_CountsSuspendsAndIgnoresStepsBack(t *testing.T) {
 					t.Errorf("clock says %v, want %v", got, c.want)
 				}
 				if reported != c.want-10*time.Second {
-					t.Errorf("told of %v, want %v", reported, c.want-10*time.Second)
+					t.Errorf("reported %v, want %v", reported, c.want-10*time.Second)
 				}
 				cancel()
 				<-done

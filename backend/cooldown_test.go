@@ -22,7 +22,7 @@ func TestCooldown_DoublesUntilItsServerConfirms(t *testing.T) {
 		for _, pause := range []time.Duration{30, 60, 120, 240, 480, 600, 600} {
 			pause *= time.Second
 			if p := s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x')); p.Left != pause {
-				t.Fatalf("pause %v, want %v", p.Left, pause)
+				t.Fatalf("cooldown %v, want %v", p.Left, pause)
 			}
 			time.Sleep(pause - time.Millisecond)
 			s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x'))
@@ -35,7 +35,7 @@ func TestCooldown_DoublesUntilItsServerConfirms(t *testing.T) {
 		s.Confirm(testKey, held.Stamp, Server{'x'})
 		replace()
 		if p := s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x')); p.Left != MinPace {
-			t.Errorf("the pause after a confirmation is %v, want %v", p.Left, MinPace)
+			t.Errorf("the cooldown after a confirmation is %v, want %v", p.Left, MinPace)
 		}
 	})
 }
@@ -101,11 +101,11 @@ func TestCooldown_IsSeparateForAmbiguousRejections(t *testing.T) {
 			}
 		}
 		if p := s.mustHitCooldown(t, doubtful(e.Stamp)); p.Left != 32*time.Minute {
-			t.Errorf("the seventh pause is %v, want 32 min: beyond that of a 401", p.Left)
+			t.Errorf("the seventh cooldown is %v, want 32 min, which is above the limit for a 401", p.Left)
 		}
 		e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 9) // a plain 401 has its own cooldown
 		if p := s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x')); p.Left != MinPace {
-			t.Errorf("its pause is %v", p.Left)
+			t.Errorf("its cooldown is %v", p.Left)
 		}
 		s.Confirm(testKey, e.Stamp, Server{'x'}) // resets both cooldowns
 		s.mustAcquire(t, doubtful(e.Stamp), 10)
@@ -181,7 +181,7 @@ func TestCooldown_RepeatedTokenCountsAndStaysInService(t *testing.T) {
 			want := rejectedBy(e.Stamp, 'x')
 			got, err := s.Acquire(t.Context(), testKey, want, fillWithID(1, time.Hour))
 			if p, ok := errors.AsType[*CooldownError](err); !ok || p.Left != pause || p.By != *want.Refused {
-				t.Fatalf("got %v and %v, want a pause of %v", got.Stamp, err, pause)
+				t.Fatalf("got %v and %v, want a cooldown of %v", got.Stamp, err, pause)
 			}
 			held, ok := s.Get(testKey)
 			if !ok || held.Gen != e.Gen+1 || held.ID != e.ID {
@@ -221,7 +221,7 @@ func TestCooldown_TableIsBoundedAndEvictsTheOldest(t *testing.T) {
 		p.recordReplacement(c, time.Duration(i)*time.Second, time.Hour, uint64(i))
 	}
 	if len(p) != maxCooldowns {
-		t.Errorf("%d pauses, want %d", len(p), maxCooldowns)
+		t.Errorf("%d cooldowns, want %d", len(p), maxCooldowns)
 	}
 	if _, ok := p[PaceKey{Server: Server{9, 1}}]; ok {
 		t.Error("an old one is remembered")

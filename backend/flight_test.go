@@ -49,7 +49,7 @@ func TestAcquire_ReturnsAnEntryThatArrivedMeanwhile(t *testing.T) {
 	first := s.mustAcquire(t, Want{}, 1)
 	second := s.mustAcquire(t, rejectedBy(first.Stamp, 'x'), 2)
 	for name, want := range map[string]Want{
-		"for a complaint": rejectedBy(first.Stamp, 'x'), // its cooldown is running
+		"for a rejection": rejectedBy(first.Stamp, 'x'), // its cooldown is running
 		"for a refresh":   {Stale: first.Stamp},
 		"for a cold one":  {},
 	} {
@@ -67,11 +67,11 @@ func TestAcquire_ReturnsAnEntryThatArrivedMeanwhile(t *testing.T) {
 // The generation is chosen after the provider has responded.
 func TestAdmit_AssignsAGenerationAboveAllKnownOnes(t *testing.T) {
 	for name, meanwhile := range map[string]func(s *Store){
-		"the floor rises":        func(s *Store) { s.Raise(testKey, Floor{Gen: 40, TTL: time.Hour}) },
-		"a deletion":             func(s *Store) { s.Saw(testKey, 40); s.Delete(testKey) },
-		"another is heard of":    func(s *Store) { s.Saw(testKey, 40) },
-		"another one is there":   func(s *Store) { s.Merge(testKey, testEntry(40, 40, time.Hour)) },
-		"what is stale is newer": func(*Store) {},
+		"the floor rises":             func(s *Store) { s.Raise(testKey, Floor{Gen: 40, TTL: time.Hour}) },
+		"a deletion":                  func(s *Store) { s.Saw(testKey, 40); s.Delete(testKey) },
+		"a higher generation is seen": func(s *Store) { s.Saw(testKey, 40) },
+		"another one is there":        func(s *Store) { s.Merge(testKey, testEntry(40, 40, time.Hour)) },
+		"what is stale is newer":      func(*Store) {},
 	} {
 		s := NewStore(NewClock(nil))
 		s.Merge(testKey, testEntry(1, 1, time.Hour))
@@ -103,7 +103,7 @@ func TestPropose_IsInvisibleUntilAdmitted(t *testing.T) {
 		}
 	}
 	if e, _ := s.Get(testKey); e.Stamp != first.Stamp || len(h.takeChanges()) != 0 || s.Paced(testKey, want) != nil {
-		t.Errorf("holds %v, or told of it, or counts it", e.Stamp)
+		t.Errorf("holds %v; the proposal was stored, reported or counted for the cooldown", e.Stamp)
 	}
 	s.Saw(testKey, 40) // other nodes have moved on
 	if e, err := s.AdmitAs(testKey, want, a, 2); err != nil || e.Gen != 2 || len(h.takeChanges()) != 1 {
@@ -154,11 +154,11 @@ func TestStore_LastGenerationIsNotPassed(t *testing.T) {
 	}
 	for name, want := range map[string]Want{
 		"an older id":     {Stale: Stamp{Gen: MaxGen, ID: ID{6}}},
-		"for a complaint": rejectedBy(Stamp{Gen: MaxGen, ID: ID{6}}, 'x'),
+		"for a rejection": rejectedBy(Stamp{Gen: MaxGen, ID: ID{6}}, 'x'),
 	} {
 		_, err := s.Acquire(t.Context(), testKey, want, fillWithID(4, time.Hour))
 		if r, ok := errors.AsType[*Refusal](err); !ok || r.RetryAfter <= 0 || !(&waiter{store: s, key: testKey, want: want}).acceptsResult(Entry{}, err, true) {
-			t.Errorf("%s: %v, want a refusal with a pause", name, err)
+			t.Errorf("%s: %v, want a refusal with a backoff", name, err)
 		}
 		if e, ok := s.Get(testKey); !ok || e.ID != (ID{6}) {
 			t.Errorf("%s: holds %v, want what was there", name, e.Stamp)
@@ -167,10 +167,10 @@ func TestStore_LastGenerationIsNotPassed(t *testing.T) {
 	}
 	s.Delete(testKey)
 	if err := s.Set(testKey, []byte("x"), time.Hour); err == nil {
-		t.Error("set what is born dead")
+		t.Error("set an entry at or below the floor")
 	}
 	if _, err := s.Acquire(t.Context(), testKey, Want{}, fillWithID(7, time.Hour)); err == nil {
-		t.Error("acquired what is born dead")
+		t.Error("acquired an entry at or below the floor")
 	}
 }
 
@@ -250,12 +250,12 @@ func TestWaiter_RetriesIfTheJoinedFlightServedAnotherWant(t *testing.T) {
 		{"the end of its own flight's time", Want{}, Entry{}, context.DeadlineExceeded, true, true},
 		{"the end of an older flight's time", Want{}, Entry{}, context.DeadlineExceeded, false, false},
 		{"any other error", mine, Entry{}, ErrClosed, false, true},
-		{"its own pause", mine, Entry{}, ownCooldown, true, true},
-		{"its own pause, for another reason", mine, Entry{}, other, true, true},
-		{"the pause of one like it", mine, Entry{}, fmt.Errorf("fill: %w", ownCooldown), false, true},
-		{"the pause of another server", mine, Entry{}, other, false, false},
-		{"a pause, for a refresh", Want{Stale: mine.Stale}, Entry{}, ownCooldown, false, false},
-		{"a pause, for a cold caller", Want{}, Entry{}, ownCooldown, false, false},
+		{"its own cooldown", mine, Entry{}, ownCooldown, true, true},
+		{"its own flight's cooldown, for another archive", mine, Entry{}, other, true, true},
+		{"the cooldown of an equal rejection", mine, Entry{}, fmt.Errorf("fill: %w", ownCooldown), false, true},
+		{"the cooldown of another archive", mine, Entry{}, other, false, false},
+		{"a cooldown, for a refresh", Want{Stale: mine.Stale}, Entry{}, ownCooldown, false, false},
+		{"a cooldown, for a cold caller", Want{}, Entry{}, ownCooldown, false, false},
 	} {
 		if got := (&waiter{store: s, key: testKey, want: c.want}).acceptsResult(c.e, c.err, c.own); got != c.ends {
 			t.Errorf("%s: settled %v", c.name, got)
@@ -310,7 +310,7 @@ func TestAsk_ErrAloneReachesOnlyPatientCallers(t *testing.T) {
 		}
 		time.Sleep(time.Second / 2)
 		if e, err := request(rejectedBy(first.Stamp, 'x')); err != nil || e.ID != (ID{2}) {
-			t.Errorf("who could not wait got %v, %v", e, err)
+			t.Errorf("the impatient caller got %v, %v", e, err)
 		}
 		synctest.Wait()
 	})

@@ -26,7 +26,7 @@ func TestFloor_CoversEveryIDOfAGenerationForMaxTTL(t *testing.T) {
 	}
 	clock.advance(time.Minute)
 	if f := s.Floor(testKey); f != (Floor{}) {
-		t.Errorf("floor %+v is remembered for longer than what it forbids can live", f)
+		t.Errorf("floor %+v is kept longer than any entry below it can live", f)
 	}
 	if !s.Merge(testKey, testEntry(3, 9, time.Hour)) {
 		t.Error("forbidden by a floor that is no more")

@@ -256,16 +256,16 @@ func TestWatch_ReportsRefusalsOfOtherNodes(t *testing.T) {
 	h := s.recordChanges()
 	s.Refused(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}) // this node's own refusal: its caller already knows
 	if changes := h.takeChanges(); len(changes) != 0 {
-		t.Errorf("told %+v", changes)
+		t.Errorf("reported %+v", changes)
 	}
 	s.AdoptRefusal(testKey, &Refusal{Code: "AUTH-003", RetryAfter: time.Minute})
 	if changes := h.takeChanges(); len(changes) != 1 || !changes[0].Refused || changes[0].Floor != 0 || !changes[0].Entry.IsZero() {
-		t.Errorf("told %+v", changes)
+		t.Errorf("reported %+v", changes)
 	}
 	want := rejectedBy(Stamp{Gen: 1, ID: ID{1}}, 'x')
 	s.Tell(testKey, Change{Replacing: want})
 	if changes := h.takeChanges(); len(changes) != 1 || changes[0].Replacing != want {
-		t.Errorf("told %+v", changes)
+		t.Errorf("reported %+v", changes)
 	}
 }
 
@@ -338,24 +338,24 @@ func TestWatch_ReportsNewerEntriesAndHigherFloors(t *testing.T) {
 		{"the same floor", func() { s.Raise(testKey, Floor{Gen: 4, TTL: 2 * time.Hour}) }, 0, 0, 99},
 		{"a deletion", func() { s.Delete(testKey) }, 0, 0, 5},
 		{"what lies below the floor", func() { s.Merge(testKey, testEntry(5, 200, time.Hour)) }, 0, 0, 99},
-		{"questions", func() { s.Get(testKey); s.Backoff(testKey); s.Paced(testKey, Want{}); s.Saw(testKey, 9) }, 0, 0, 99},
+		{"reads", func() { s.Get(testKey); s.Backoff(testKey); s.Paced(testKey, Want{}); s.Saw(testKey, 9) }, 0, 0, 99},
 		{"the next one", func() { s.Merge(testKey, testEntry(10, 10, time.Hour)) }, 10, 10, 5},
 	} {
 		c.do()
 		changes := h.takeChanges()
 		if c.wantFloor == 99 {
 			if len(changes) != 0 {
-				t.Errorf("%s: told %+v", c.name, changes)
+				t.Errorf("%s: reported %+v", c.name, changes)
 			}
 			continue
 		}
 		switch {
 		case len(changes) != 1:
-			t.Errorf("%s: told %+v", c.name, changes)
+			t.Errorf("%s: reported %+v", c.name, changes)
 		case changes[0].Entry.Gen != c.gen || c.id != 0 && changes[0].Entry.ID != (ID{c.id}) || changes[0].Floor != c.wantFloor:
-			t.Errorf("%s: told %+v", c.name, changes[0])
+			t.Errorf("%s: reported %+v", c.name, changes[0])
 		case c.gen != 0 && changes[0].Entry.TTL <= 0:
-			t.Errorf("%s: told of an entry with nothing left", c.name)
+			t.Errorf("%s: reported an expired entry", c.name)
 		}
 	}
 	if len(other.changes) != 8 || len(h.keys) != 1 || !h.keys[testKey] {

@@ -59,13 +59,13 @@ func deleteNotifiesWatchers(t *testing.T, h Harness) {
 	changes := f.recordChanges()
 	first := f.mustFill(t, 0, backend.Stamp{})
 	if e := changes.newestEntry(0); e.Stamp != first.Stamp {
-		t.Fatalf("told of %v, want %v", e.Stamp, first.Stamp)
+		t.Fatalf("reported %v, want %v", e.Stamp, first.Stamp)
 	}
 	if _, err := f.members[0].Delete(t.Context(), key); err != nil {
 		t.Fatal(err)
 	}
 	if floor := changes.highestFloor(0); floor < first.Gen {
-		t.Fatalf("told of the floor %d, want %d", floor, first.Gen)
+		t.Fatalf("reported the floor %d, want %d", floor, first.Gen)
 	}
 }
 
@@ -81,7 +81,7 @@ func deleteEndsOthers(t *testing.T, h Harness) {
 		eventually(t, func() error { return doesNotServe(t, f.members[i], first.ID) })
 		eventually(t, func() error {
 			if floor := changes.highestFloor(i); floor < first.Gen {
-				return fmt.Errorf("member %d has heard of the floor %d, want %d", i, floor, first.Gen)
+				return fmt.Errorf("member %d reported the floor %d, want %d", i, floor, first.Gen)
 			}
 			return nil
 		})

@@ -112,7 +112,7 @@ func lateCallerAdopts(t *testing.T, h Harness) {
 	second := f.mustFill(t, 0, first.Stamp)
 	f.wantCalls(t, 2)
 	if e := f.mustFill(t, last, first.Stamp); e.Stamp != second.Stamp {
-		t.Fatalf("who holds the first got %v, want %v", e.Stamp, second.Stamp)
+		t.Fatalf("the caller with the first token got %v, want %v", e.Stamp, second.Stamp)
 	}
 	f.wantCalls(t, 2)
 }
@@ -197,7 +197,7 @@ func callerWhoGivesUp(t *testing.T, h Harness) {
 	<-entered
 	cancel()
 	if err := <-gone; !errors.Is(err, context.Canceled) {
-		t.Fatalf("who gave up got %v", err)
+		t.Fatalf("the cancelled caller got %v", err)
 	}
 	close(release)
 	f.mustFill(t, 0, backend.Stamp{})

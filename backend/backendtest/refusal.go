@@ -248,7 +248,7 @@ func operatorObeysProviderBackoff(t *testing.T, h Harness) {
 	for i, m := range f.members {
 		r, ok := errors.AsType[*backend.Refusal](f.fillAsOperator(t, i))
 		if !ok || r.RetryAfter <= 0 {
-			t.Fatalf("member %d is told %v, want until when the pause lasts", i, r)
+			t.Fatalf("member %d got %v, want a refusal with the remaining backoff", i, r)
 		}
 		if err := m.Clear(t.Context()); err != nil {
 			t.Fatal(err)
@@ -309,7 +309,7 @@ func knownClientIsRefused(t *testing.T, h Harness) {
 	}
 	refuseEvery(true)
 	if eventually(t, fillOnNextMember); !binds {
-		t.Fatal("granted by nobody")
+		t.Fatal("two refusals did not bind the fleet")
 	}
 	f.wantCalls(t, 7)
 	if e := f.mustFill(t, 0, backend.Stamp{}); e.Stamp != last.Stamp {

@@ -53,10 +53,10 @@ func (f testFleet) mustReplace(t testing.TB, member int, want backend.Want) back
 	t.Helper()
 	e, err := f.fillWant(t, member, want)
 	if err != nil {
-		t.Fatalf("complaint on member %d: %v", member, err)
+		t.Fatalf("rejection on member %d: %v", member, err)
 	}
 	if !want.Takes(e) {
-		t.Fatalf("complaint about %v got %v", want.Stale, e.Stamp)
+		t.Fatalf("rejection of %v got %v", want.Stale, e.Stamp)
 	}
 	return e
 }
@@ -67,7 +67,7 @@ func (f testFleet) mustHitCooldown(t testing.TB, member int, want backend.Want) 
 	e, err := f.fillWant(t, member, want)
 	p, ok := errors.AsType[*backend.CooldownError](err)
 	if !ok || p.Left <= 0 || p.By != *want.Refused {
-		t.Fatalf("complaint on member %d: %v and %v, want Paced", member, e.Stamp, err)
+		t.Fatalf("rejection on member %d: %v and %v, want CooldownError", member, e.Stamp, err)
 	}
 }
 
@@ -153,7 +153,7 @@ func cooldownUntilConfirmed(t *testing.T, h Harness) {
 	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
 	f.mustHitCooldown(t, 0, rejectedBy(second.Stamp, serverX))
 	if e := mustGet(t, f.members[0], key); e.Stamp != second.Stamp {
-		t.Fatalf("a paced complaint left %v, want %v", e.Stamp, second.Stamp)
+		t.Fatalf("holds %v after a cooldown error, want %v", e.Stamp, second.Stamp)
 	}
 	if err := f.members[0].Confirm(t.Context(), key, second.Stamp, serverX); err != nil {
 		t.Fatalf("confirm: %v", err)
@@ -252,7 +252,7 @@ func joinedRefreshStartsNoCooldown(t *testing.T, h Harness) {
 	second := <-refreshed
 	// The report gets the result of the refresh, at no extra cost.
 	if e := <-replaced; e.Stamp != second.Stamp {
-		t.Fatalf("the complaint got %v, the refresh %v", e.Stamp, second.Stamp)
+		t.Fatalf("the rejection report got %v, the refresh %v", e.Stamp, second.Stamp)
 	}
 	f.idp.setScript(grantAtOnce)
 	third := f.mustReplace(t, 0, rejectedBy(second.Stamp, serverX))
@@ -292,7 +292,7 @@ func cooldownSparesOtherCallers(t *testing.T, h Harness) {
 			}
 			_, err := f.fillWant(t, 0, want)
 			if _, inCooldown := errors.AsType[*backend.CooldownError](err); err != nil && (!inCooldown || !isRejection) {
-				errs <- fmt.Errorf("complaint %v: %w", isRejection, err)
+				errs <- fmt.Errorf("rejection %v: %w", isRejection, err)
 			}
 		})
 	}
@@ -411,7 +411,7 @@ func membersLearn(t *testing.T, h Harness) {
 	for i := range f.members {
 		eventually(t, func() error {
 			if e := changes.newestEntry(i); e.Stamp != second.Stamp {
-				return fmt.Errorf("member %d has heard of %v, want %v", i, e.Stamp, second.Stamp)
+				return fmt.Errorf("member %d reported %v, want %v", i, e.Stamp, second.Stamp)
 			}
 			return nil
 		})

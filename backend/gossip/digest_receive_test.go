@@ -49,14 +49,14 @@ func TestDigest_ForgeriesCostOnePeekPerSenderAndSecond(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		if n := peeks.Load(); n == 0 || n > 11 {
-			t.Errorf("%d looks in 10 s", n)
+			t.Errorf("%d peeks in 10 s", n)
 		}
 		// A genuine floor still gets through.
 		f.nodes[1].gossip.store.Raise(testKey, backend.Floor{Gen: first.Gen, TTL: time.Hour})
 		f.nodes[0].gossip.Gossip(f.nodes[1].gossip.State())
 		time.Sleep(time.Second + time.Millisecond)
 		if f.nodes[0].gossip.store.Floor(testKey).Gen != first.Gen {
-			t.Error("the truth is not heard")
+			t.Error("a genuine floor was ignored")
 		}
 	})
 }
@@ -92,7 +92,7 @@ func TestDigest_PullsFromUnprovenSendersAreBounded(t *testing.T) {
 		g.Gossip(f.nodes[1].gossip.State())
 		time.Sleep(20 * time.Millisecond)
 		if g.store.Floor(testKey).Gen != 1 {
-			t.Error("a member is not heard")
+			t.Error("a member's digest was ignored")
 		}
 	})
 }
@@ -196,7 +196,7 @@ func TestDigest_SilentSenderDoesNotDelayAFill(t *testing.T) {
 			began := time.Now()
 			f.mustFillAll(1, backend.Stamp{})
 			if took := time.Since(began); took > f.idp.latency+2*minPeekTimeout+100*time.Millisecond {
-				t.Errorf("a cold get beside a silent member took %v", took)
+				t.Errorf("a cold get with a silent member took %v", took)
 			}
 		}
 	})

@@ -50,7 +50,7 @@ func TestJoin_FetchesTheFleetsToken(t *testing.T) {
 		late := f.startNode()
 		f.eventually(2*time.Second, func() error {
 			if e, ok := late.gossip.store.Get(testKey); !ok || e.Stamp != held.Stamp {
-				return errors.New("nothing was fetched though nobody asked")
+				return errors.New("the new node has not fetched the token by itself")
 			}
 			return nil
 		})

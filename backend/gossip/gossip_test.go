@@ -231,7 +231,7 @@ func TestFill_LeaderThatCannotReachTheProviderIsSkipped(t *testing.T) {
 			t.Fatalf("get: %v", err)
 		}
 		if _, err := broken.fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
-			t.Fatalf("get on the node without a way: %v", err)
+			t.Fatalf("get on the node that cannot reach the provider: %v", err)
 		}
 		f.wantCalls(2)
 	})

@@ -56,7 +56,7 @@ func TestPeer_MalformedRequestGetsTheSenderBanned(t *testing.T) {
 		"high floor":   {opPeek, map[string]string{hFloor: "18446744073709551615:1000"}, 0},
 		"endless":      {opPeek, map[string]string{hFloor: "1:99999999999"}, 0},
 		"stale":        {opLead, map[string]string{hStale: "1.zz"}, 0},
-		"complaint":    {opLead, map[string]string{hStale: "1." + id, hRejection: "somebody"}, 0},
+		"rejection":    {opLead, map[string]string{hStale: "1." + id, hRejection: "somebody"}, 0},
 		"code":         {opPush, map[string]string{hCode: "DROP TABLE", hRetry: "1"}, 0},
 		"confirmation": {opConfirm, map[string]string{hStale: "1." + id}, 0},
 	} {
@@ -140,7 +140,7 @@ func TestPeer_ForgedGenerationsDoNotBlockAcquisitions(t *testing.T) {
 	}{
 		"floor":     {opPush, map[string]string{hFloor: last + ":86400000"}},
 		"lead":      {opLead, map[string]string{hStale: last + "." + strings.Repeat("f", 32)}},
-		"complaint": {opLead, map[string]string{hStale: last + "." + strings.Repeat("f", 32), hRejection: serverX.String() + ":a"}},
+		"rejection": {opLead, map[string]string{hStale: last + "." + strings.Repeat("f", 32), hRejection: serverX.String() + ":a"}},
 		"wait":      {opWait, map[string]string{hStale: last + "." + strings.Repeat("f", 32)}},
 		"confirm":   {opConfirm, map[string]string{hStale: last + "." + strings.Repeat("f", 32), hRejection: serverX.String() + ":"}},
 	} {

@@ -144,7 +144,7 @@ func TestFill_LeadersLocalFailureIsNotAProviderRefusal(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 				e, _ = f.timedFill(healthy, e.Stamp)
 				if w.grantedTo(leader) != 1 {
-					t.Errorf("the leader, whose way is back, does not lead")
+					t.Errorf("the leader can reach the provider again, but does not lead")
 				}
 			})
 		})
@@ -246,7 +246,7 @@ func TestFill_MembersThatJoinDuringAFlightAreTried(t *testing.T) {
 			}
 		}()
 		if _, took := f.timedFill(late, backend.Stamp{}); took < 3*time.Second {
-			t.Errorf("took %v: its own way was not tried", took)
+			t.Errorf("took %v: the node did not try the provider itself", took)
 		}
 	})
 }

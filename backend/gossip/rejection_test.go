@@ -21,7 +21,7 @@ func (f *testFleet) mustHitCooldown(n *testNode, want backend.Want) *backend.Coo
 	e, err := n.fillWant(f.t.Context(), want)
 	p, ok := errors.AsType[*backend.CooldownError](err)
 	if !ok || p.Left <= 0 || p.By != *want.Refused {
-		f.t.Fatalf("complaint about %v: %v, %v, want Paced", want.Stale, e.Stamp, err)
+		f.t.Fatalf("rejection of %v: %v, %v, want CooldownError", want.Stale, e.Stamp, err)
 	}
 	return p
 }
@@ -31,7 +31,7 @@ func (f *testFleet) mustReplace(n *testNode, want backend.Want) backend.Entry {
 	f.t.Helper()
 	e, err := n.fillWant(f.t.Context(), want)
 	if err != nil || !want.Takes(e) {
-		f.t.Fatalf("complaint about %v: %v, %v", want.Stale, e.Stamp, err)
+		f.t.Fatalf("rejection of %v: %v, %v", want.Stale, e.Stamp, err)
 	}
 	return e
 }
@@ -105,7 +105,7 @@ func TestRejection_ManyAtOnceCostOneAcquisition(t *testing.T) {
 		time.Sleep(time.Second)
 		fresh := f.mustFillAll(1, backend.Stamp{})
 		if e := f.mustFillAllWant(1, rejectedBy(bad.Stamp, serverY)); e.Stamp != fresh.Stamp {
-			t.Errorf("a late complaint got %v, want %v", e.Stamp, fresh.Stamp)
+			t.Errorf("a late rejection report got %v, want %v", e.Stamp, fresh.Stamp)
 		}
 		f.wantCalls(2)
 	})
@@ -146,12 +146,12 @@ func TestRejection_TokenStaysInServiceForOtherCallers(t *testing.T) {
 				stop()
 				if outcome == nil {
 					if err != nil || !want.Takes(e) {
-						t.Fatalf("the complaint got %v, %v", e.Stamp, err)
+						t.Fatalf("the rejection report got %v, %v", e.Stamp, err)
 					}
 					return
 				}
 				if !errors.As(err, new(*backend.Refusal)) {
-					t.Fatalf("the complaint got %v, %v, want the cause", e.Stamp, err)
+					t.Fatalf("the rejection report got %v, %v, want the refusal", e.Stamp, err)
 				}
 				wantHeld(t, first, f.nodes...)
 				// A failed attempt starts no cooldown, so the next one waits only for the backoff.
@@ -207,7 +207,7 @@ func TestRejection_TheNewTokenReachesEveryNodeWithinASecond(t *testing.T) {
 			for i := range f.nodes {
 				at, ok := when[i][token.Stamp]
 				if !ok {
-					t.Errorf("round %d: node %d has not heard of it after 3 s", round, i)
+					t.Errorf("round %d: node %d lacks the new token after 3 s", round, i)
 				}
 				worst = max(worst, at.Sub(acquired))
 			}
@@ -280,7 +280,7 @@ func TestRejection_IsAnnouncedToEveryNodeDuringTheReplacement(t *testing.T) {
 			}
 			worst = max(worst, last.Sub(began))
 		}
-		t.Logf("the last node of ten hears of a complaint %v after it was made, at worst", worst)
+		t.Logf("the last node of ten learns of a rejection after %v, at worst", worst)
 		if worst > time.Second {
 			t.Errorf("%v until the last node had been told, want a second", worst)
 		}
@@ -316,10 +316,10 @@ func TestRejection_FailedReplacementIsAnnouncedToo(t *testing.T) {
 		nodes int
 		err   error
 	}{
-		"a fleet is refused":      {5, &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}},
-		"a lone node is refused":  {1, &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}},
-		"a lone node has no way":  {1, &backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}},
-		"a lone node has a fault": {1, errors.New("no entropy")},
+		"a fleet is refused":                    {5, &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}},
+		"a lone node is refused":                {1, &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}},
+		"a lone node cannot reach the provider": {1, &backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}},
+		"a lone node has a fault":               {1, errors.New("no entropy")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFleet(t, c.nodes, func(t *testing.T, f *testFleet) {
@@ -670,7 +670,7 @@ func TestRejection_TokenUnknownToTheLeaderSkipsTheCooldown(t *testing.T) {
 		f.net.Heal(left, right)
 		f.awaitMembers(6)
 		if _, ok := order[0].gossip.store.Newer(testKey, backend.Want{Stale: other.Stamp}); ok || order[0].gossip.store.Highest(testKey) >= other.Gen {
-			t.Fatal("the leader has heard of the other token already")
+			t.Fatal("the leader knows the other token already")
 		}
 		f.mustReplace(order[4], rejectedBy(other.Stamp, serverX))
 		f.wantCalls(5)

@@ -215,7 +215,7 @@ var attacks = map[string]struct {
 			}
 		},
 	},
-	"complaints": {
+	"rejections": {
 		answer: unsignedResponder(statusNone, nil),
 		once: func(rogue *rogueMember) {
 			for i, n := range rogue.f.nodes {
@@ -308,9 +308,9 @@ func TestRoguePeer_TakesNoTokenAwayAndCostsNoCalls(t *testing.T) {
 	var baseline workloadStats
 	inFleet(t, 5, func(t *testing.T, f *testFleet) { baseline = f.runMinuteOfLoad(nil) })
 	if baseline.failed > 0 || baseline.calls == 0 {
-		t.Fatalf("in quiet: %+v", baseline)
+		t.Fatalf("without an attack: %+v", baseline)
 	}
-	t.Logf("%-24s %+v", "quiet", baseline)
+	t.Logf("%-24s %+v", "no attack", baseline)
 	for name, a := range attacks {
 		t.Run(strings.ReplaceAll(name, " ", "_"), func(t *testing.T) {
 			inFleet(t, 5, func(t *testing.T, f *testFleet) {
@@ -326,7 +326,7 @@ func TestRoguePeer_TakesNoTokenAwayAndCostsNoCalls(t *testing.T) {
 					t.Errorf("%d of %d gets failed", d.failed, d.gets)
 				}
 				if d.calls > baseline.calls+3 {
-					t.Errorf("%d calls, %d in quiet", d.calls, baseline.calls)
+					t.Errorf("%d calls, %d without an attack", d.calls, baseline.calls)
 				}
 				if d.heldBack > 0 {
 					t.Errorf("uploads were held back %d times", d.heldBack)

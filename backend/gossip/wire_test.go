@@ -69,7 +69,7 @@ func TestWire_RejectsMalformedFields(t *testing.T) {
 	server := strings.Repeat("0", 16)
 	for _, c := range []string{server, "0:", ":a", server + "00:a", server[:15] + ":a", server[:15] + "g:a", server[:14] + "é:a"} {
 		if w, err := readWant(http.Header{hRejection: {c}}); !errors.Is(err, errMalformed) {
-			t.Errorf("complaint %q: %+v, %v", c, w.Refused, err)
+			t.Errorf("rejection %q: %+v, %v", c, w.Refused, err)
 		}
 	}
 	for _, text := range []string{"1", "1:", ":1", "-1:1", "1:-1", "x:1", "1099511627777:1", "1:86400001", "1:1:1"} {
@@ -80,7 +80,7 @@ func TestWire_RejectsMalformedFields(t *testing.T) {
 	for _, text := range []string{"", "-1", "soon", "86400001"} {
 		err := readCooldown(http.Header{hCooldown: {text}}, rejectedBy(backend.Stamp{}, backend.Server{}))
 		if !errors.Is(err, errMalformed) {
-			t.Errorf("pause %q: %v", text, err)
+			t.Errorf("cooldown %q: %v", text, err)
 		}
 	}
 	for _, code := range []string{"AUTH 003", "a\nb", strings.Repeat("A", 17)} {
@@ -108,7 +108,7 @@ func TestWire_WantComesBackAsSent(t *testing.T) {
 		}
 	}
 	if out, err := readWant(wantHeader(backend.Want{})); err != nil || !out.Stale.IsZero() || out.Refused != nil {
-		t.Errorf("who has nothing came as %+v, %v", out, err)
+		t.Errorf("the zero Want came back as %+v, %v", out, err)
 	}
 	later := http.Header{hRejection: {server.String() + ":aZ9"}} // as a later build might send it
 	if out, err := readWant(later); err != nil || *out.Refused != (backend.Rejection{Server: server, Accepted: true}) {
@@ -130,11 +130,11 @@ func TestWire_FloorAndCooldownComeBackAsSent(t *testing.T) {
 	setCooldown(h, &backend.CooldownError{By: backend.Rejection{Server: backend.Server{2}}, Left: time.Minute})
 	p, ok := errors.AsType[*backend.CooldownError](readCooldown(h, want))
 	if !ok || p.Left != time.Minute || p.By != *want.Refused {
-		t.Errorf("pause: %+v", p)
+		t.Errorf("cooldown: %+v", p)
 	}
 	// A caller that reported no rejection never gets a cooldown error, whatever a peer sends.
 	if err := readCooldown(h, backend.Want{}); !errors.Is(err, errMalformed) {
-		t.Errorf("paced without a complaint: %v", err)
+		t.Errorf("cooldown without a rejection: %v", err)
 	}
 }
 

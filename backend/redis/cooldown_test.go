@@ -84,7 +84,7 @@ func TestCooldown_ReplacementDuringAnOutageIsCountedAfterwards(t *testing.T) {
 	for range 10 {
 		mustHitCooldown(t, a, rejectedBy(second.Stamp, serverX))
 		if left := mustHitCooldown(t, b, rejectedBy(second.Stamp, serverX)); left > backend.MinPace-2*backend.PaceMargin {
-			t.Fatalf("%v left of a pause that began %v ago", left, 2*backend.PaceMargin)
+			t.Fatalf("%v left of a cooldown that began %v ago", left, 2*backend.PaceMargin)
 		}
 	}
 	p.wantCalls(t, 1)
@@ -106,7 +106,7 @@ func TestCooldown_DoublesUpToItsLimit(t *testing.T) {
 			w = rejectedBy(e.Stamp, serverX)
 			w.Refused.Doubtful = doubtful
 			if left := mustHitCooldown(t, m, w); left > pause || left < pause-generousTimeout {
-				t.Errorf("doubtful %v: %v left of a pause of %v", doubtful, left, pause)
+				t.Errorf("ambiguous %v: %v left of a cooldown of %v", doubtful, left, pause)
 			}
 			pause = min(2*pause, w.Refused.MaxPause(lifetime))
 		}
@@ -155,12 +155,12 @@ func TestCooldown_TokenAgeComesFromTheHeader(t *testing.T) {
 func TestCooldown_ForeignValuesAreIgnored(t *testing.T) {
 	s := redistest.Start(t)
 	for name, put := range map[string][]string{
-		"text":           {"SET", cooldownKey(serverX), "a pause of another program"},
-		"empty":          {"SET", cooldownKey(serverX), ""},
-		"a list":         {"RPUSH", cooldownKey(serverX), "1 2 3"},
-		"oversized":      {"SET", cooldownKey(serverX), "1 2 " + fmt.Sprintf("%01000d", 3)},
-		"pause too long": {"SET", cooldownKey(serverX), "1 9000000000000000 1", "PX", "3600000"},
-		"over long ago":  {"SET", cooldownKey(serverX), "1 30000 0000000000000001", "PX", "3600000"},
+		"text":              {"SET", cooldownKey(serverX), "a pause of another program"},
+		"empty":             {"SET", cooldownKey(serverX), ""},
+		"a list":            {"RPUSH", cooldownKey(serverX), "1 2 3"},
+		"oversized":         {"SET", cooldownKey(serverX), "1 2 " + fmt.Sprintf("%01000d", 3)},
+		"cooldown too long": {"SET", cooldownKey(serverX), "1 9000000000000000 1", "PX", "3600000"},
+		"over long ago":     {"SET", cooldownKey(serverX), "1 30000 0000000000000001", "PX", "3600000"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s.Do("FLUSHALL")
@@ -193,7 +193,7 @@ func TestCooldown_SlowServerClockReportsAtMostOnePeriod(t *testing.T) {
 	at := time.Now().Add(time.Hour).UnixMilli()
 	s.Do("SET", cooldownKey(serverX), fmt.Sprintf("%d 30000 %016x", at, second.Gen), "PX", "3600000")
 	if left := mustHitCooldown(t, m, rejectedBy(second.Stamp, serverX)); left > backend.MinPace {
-		t.Errorf("%v left of a pause of %v", left, backend.MinPace)
+		t.Errorf("%v left of a cooldown of %v", left, backend.MinPace)
 	}
 }
 
@@ -217,7 +217,7 @@ func TestCooldown_ConcurrentServersGetTheirOwnErrors(t *testing.T) {
 	}
 	for range servers {
 		if err := <-done; !isCooldownError(err) {
-			t.Errorf("got %v, want Paced", err)
+			t.Errorf("got %v, want CooldownError", err)
 		}
 	}
 	p.wantCalls(t, servers+1)

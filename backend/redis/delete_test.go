@@ -154,7 +154,7 @@ func TestDelete_WithoutRedisHoldsHereAndReachesAllOnceItIsBack(t *testing.T) {
 		t.Errorf("b has %v (%v)", e.Stamp, err)
 	}
 	wire.reconnect()
-	eventually(t, func() error { return errorUnless(knownFloor() >= first.Gen, "b has not heard of the floor") })
+	eventually(t, func() error { return errorUnless(knownFloor() >= first.Gen, "b has not learned the floor") })
 	if err := checkMiss(b); err != nil {
 		t.Error(err)
 	}
@@ -177,9 +177,9 @@ func TestClear_DeletesEntriesThatRedisHasLost(t *testing.T) {
 	if err := a.Clear(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, func() error { return errorUnless(knownFloor() >= first.Gen, "b has not heard of the floor") })
+	eventually(t, func() error { return errorUnless(knownFloor() >= first.Gen, "b has not learned the floor") })
 	if e := mustFill(t, b, backend.Stamp{}, p.fill); e.Stamp == first.Stamp {
-		t.Error("b gives back what was cleared")
+		t.Error("b wrote the cleared entry back")
 	}
 	p.wantCalls(t, 2)
 }
@@ -289,13 +289,13 @@ func TestDelete_ValueLiesAboveTheFloorAtAnyTime(t *testing.T) {
 	checks := 0
 	for floors := map[string]bool{}; ; checks++ {
 		if verdict := s.Do("EVAL", invariantScript, "2", valueKey(), floorKey()); verdict != "fine" {
-			t.Errorf("after %d looks: %s", checks, verdict)
+			t.Errorf("after %d checks: %s", checks, verdict)
 		}
 		floors[s.Do("GET", floorKey())] = true
 		select {
 		case <-done:
 			if len(floors) < 10 {
-				t.Errorf("%d looks saw %d floors: nothing was judged", checks, len(floors))
+				t.Errorf("%d checks saw only %d floors, too few to prove anything", checks, len(floors))
 			}
 			return
 		default:

@@ -71,7 +71,7 @@ func FuzzDecode(f *testing.F) {
 		e, err := decode(raw)
 		if err != nil {
 			if !errors.Is(err, errForeign) {
-				t.Fatalf("not told as foreign: %v", err)
+				t.Fatalf("not reported as foreign: %v", err)
 			}
 			return
 		}
@@ -130,16 +130,16 @@ func FuzzParse(f *testing.F) {
 			t.Fatalf("serves generation %d with %v left above the floor %d", v.entry.Gen, v.entry.TTL, known.Gen)
 		}
 		if !r.local.Credible("k", known.Gen) || known.TTL > backend.MaxTTL {
-			t.Fatalf("floor %d for %v is believed", known.Gen, known.TTL)
+			t.Fatalf("floor %d for %v was trusted", known.Gen, known.TTL)
 		}
 		if !v.entry.IsZero() && !r.local.Credible("k", v.entry.Gen) {
-			t.Fatalf("generation %d is believed", v.entry.Gen)
+			t.Fatalf("generation %d was trusted", v.entry.Gen)
 		}
 		if v.refusal != nil && (v.refusal.RetryAfter <= 0 || v.refusal.RetryAfter > backend.MaxRetryAfter) {
 			t.Fatalf("silent for %v", v.refusal.RetryAfter)
 		}
 		if v.cooldown > backend.MaxTTL {
-			t.Fatalf("paced for %v", v.cooldown)
+			t.Fatalf("a cooldown of %v", v.cooldown)
 		}
 	})
 }
@@ -154,7 +154,7 @@ func FuzzParseHint(f *testing.F) {
 		w, err := parseHint(text)
 		if err != nil {
 			if !errors.Is(err, errForeign) {
-				t.Fatalf("not told as foreign: %v", err)
+				t.Fatalf("not reported as foreign: %v", err)
 			}
 			return
 		}
@@ -208,7 +208,7 @@ func TestOptions_InvalidOnesFailWithoutRevealingSecrets(t *testing.T) {
 			continue
 		}
 		if strings.Contains(err.Error(), "canary") {
-			t.Errorf("%s: the error tells the password: %v", name, err)
+			t.Errorf("%s: the error reveals the password: %v", name, err)
 		}
 	}
 }

@@ -78,7 +78,7 @@ func TestFleet_CallersThatJoinAFlightDoNotReadRedis(t *testing.T) {
 		leave()
 	}
 	if stats := s.Do("INFO", "commandstats"); !strings.Contains(stats, "cmdstat_time:calls=1,") {
-		t.Errorf("want the one look of the first caller:\n%s", stats)
+		t.Errorf("want only the first caller's read:\n%s", stats)
 	}
 	close(release)
 	wg.Wait()
@@ -392,6 +392,6 @@ func TestClear_TouchesOnlyItsOwnValues(t *testing.T) {
 		}
 	}
 	if n := s.Do("EXISTS", valueKey()); n != "0" {
-		t.Error("what is no value of ours is still under our key")
+		t.Error("the foreign value is still under the key")
 	}
 }

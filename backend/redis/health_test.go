@@ -160,7 +160,7 @@ func (f faultCase) run(t *testing.T) {
 	f.end(s)
 	eventually(t, func() error {
 		got, err := newMember(t, configFor(s)).Get(t.Context(), key)
-		return errors.Join(err, errorUnless(got.Stamp == e.Stamp, "what was acquired alone is not offered"))
+		return errors.Join(err, errorUnless(got.Stamp == e.Stamp, "the token acquired during the outage was not written back"))
 	})
 	// Another member may read m's entry before m has received the reply to its write.
 	eventually(t, func() error {

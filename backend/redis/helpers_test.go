@@ -91,7 +91,7 @@ func mustReplace(t testing.TB, b backend.Backend, w backend.Want, fill backend.F
 	t.Helper()
 	e, err := b.Fill(t.Context(), key, w, fill)
 	if err != nil || !w.Takes(e) {
-		t.Fatalf("complaint about %v got %v (%v)", w.Stale, e.Stamp, err)
+		t.Fatalf("rejection of %v got %v (%v)", w.Stale, e.Stamp, err)
 	}
 	return e
 }
@@ -101,12 +101,12 @@ func mustReplace(t testing.TB, b backend.Backend, w backend.Want, fill backend.F
 func mustHitCooldown(t testing.TB, b backend.Backend, w backend.Want) time.Duration {
 	t.Helper()
 	e, err := b.Fill(t.Context(), key, w, func(context.Context) (backend.Seal, error) {
-		t.Error("a paced complaint asks the provider")
+		t.Error("a token was requested during the cooldown")
 		return nil, context.Canceled
 	})
 	p, ok := errors.AsType[*backend.CooldownError](err)
 	if !ok || p.By != *w.Refused || p.Left <= 0 {
-		t.Fatalf("complaint about %v got %v (%v), want Paced", w.Stale, e.Stamp, err)
+		t.Fatalf("rejection of %v got %v (%v), want CooldownError", w.Stale, e.Stamp, err)
 	}
 	return p.Left
 }

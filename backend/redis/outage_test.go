@@ -308,7 +308,7 @@ func TestReachability_FailingLockHolderDelaysOthersOnlyOnce(t *testing.T) {
 	close(giveUp)
 	first := <-waiting
 	if err := <-failed; first.err != nil || first.entry.Gen != 1 {
-		t.Fatalf("who waited got %v, %v; the broken one %v", first.entry.Stamp, first.err, err)
+		t.Fatalf("the waiting node got %v, %v; the broken one %v", first.entry.Stamp, first.err, err)
 	}
 	for n := byte(2); n < 5; n++ {
 		if _, err := healthy.Delete(t.Context(), key); err != nil {

@@ -147,7 +147,9 @@ func TestPubSub_UploadsOnOtherNodesWaitForAReplacement(t *testing.T) {
 			p.ready = func() <-chan error { return answer }
 			first := make(chan error, 1)
 			go func() { first <- sendRequest(t, sources[0], rejectingRequest{rejects: dead}) }()
-			eventually(t, func() error { return errorUnless(notified.Load() == 2, fmt.Sprintf("%d have heard", notified.Load())) })
+			eventually(t, func() error {
+				return errorUnless(notified.Load() == 2, fmt.Sprintf("%d nodes were notified", notified.Load()))
+			})
 
 			uploads := make(chan error, 2)
 			for _, source := range sources[1:] {
@@ -190,7 +192,7 @@ func TestPubSub_EverySourceLearnsOfAReplacement(t *testing.T) {
 	before := scriptCallCount(s)
 	first := mustToken(t, sources[0])
 	eventually(t, func() error {
-		return errorUnless(scriptCallCount(s)-before == 2+len(sources)-1, "not all have heard of the first")
+		return errorUnless(scriptCallCount(s)-before == 2+len(sources)-1, "not all nodes have read the first token")
 	})
 	for _, source := range sources {
 		if mustToken(t, source).ID() != first.ID() {
@@ -232,7 +234,7 @@ func TestPubSub_FloodOfMessagesCausesFewReads(t *testing.T) {
 	s.Do("SET", valueKey(), "oo1 0000000000000009 "+strings.Repeat("ab", 16)+" px=3600000\nx", "PX", "3600000")
 	s.Do("PUBLISH", prefix+"filled", key)
 	eventually(t, func() error {
-		return errorUnless(newest.Load() == 9, fmt.Sprintf("told of generation %d, want 9", newest.Load()))
+		return errorUnless(newest.Load() == 9, fmt.Sprintf("reported generation %d, want 9", newest.Load()))
 	})
 	if n, limit := scriptCallCount(s)-before, 3+int(time.Since(began)/(20*time.Millisecond)); n > limit {
 		t.Errorf("%d reads in %v, want at most %d", n, time.Since(began), limit)

@@ -75,7 +75,7 @@ func TestRejection_WaitsForTheAcquisitionOfAnotherNode(t *testing.T) {
 		"another server":  startWaitingFill(t, s, c, rejectedByUnproven(first.Stamp, serverY), p.fill),
 	}
 	release()
-	results["the first complaint"] = led
+	results["the first rejection report"] = led
 	for whose, got := range results {
 		if r := <-got; r.err != nil || r.entry.ID != (backend.ID{7}) {
 			t.Errorf("%s got %v (%v)", whose, r.entry.Stamp, r.err)
@@ -86,7 +86,7 @@ func TestRejection_WaitsForTheAcquisitionOfAnotherNode(t *testing.T) {
 	select {
 	case <-ended:
 	case <-time.After(generousTimeout):
-		t.Fatal("the end is not heard")
+		t.Fatal("the new token was not announced")
 	}
 	if len(hints) != 2 || hints[serverX] != 2 || hints[serverY] != 1 {
 		t.Errorf("hints %v, want two of one server and one of the other", hints)
@@ -107,7 +107,7 @@ func TestRejection_RepeatedTokenStartsACooldownOnEveryNode(t *testing.T) {
 	for _, got := range []<-chan fillResult{led, waited} {
 		r := <-got
 		if cooldown, ok := errors.AsType[*backend.CooldownError](r.err); !ok || cooldown.Left <= 0 || cooldown.Left > backend.MinPace {
-			t.Errorf("got %v (%v), want Paced", r.entry.Stamp, r.err)
+			t.Errorf("got %v (%v), want CooldownError", r.entry.Stamp, r.err)
 		}
 	}
 	again := mustFill(t, b, backend.Stamp{}, p.fill)
@@ -121,7 +121,7 @@ func TestRejection_RepeatedTokenStartsACooldownOnEveryNode(t *testing.T) {
 	eventually(t, func() error {
 		before := scriptCallCount(s)
 		mustHitCooldown(t, b, confirmed)
-		return errorUnless(scriptCallCount(s)-before == 1, "it takes more than one look")
+		return errorUnless(scriptCallCount(s)-before == 1, "it takes more than one read")
 	})
 	p.wantCalls(t, 1)
 	mustReplace(t, b, rejectedBy(first.Stamp, serverY), p.fill)

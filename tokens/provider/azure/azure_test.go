@@ -71,7 +71,7 @@ func mustFailFetch(t *testing.T, m *azure.ManagedIdentity) *provider.Error {
 		t.Fatalf("got %v, want a *provider.Error", err)
 	}
 	if strings.Contains(fmt.Sprintf("%v %+v %s", e, e.Words, e.Hint), canary) {
-		t.Errorf("the error tells a secret: %v", e)
+		t.Errorf("the error reveals a secret: %v", e)
 	}
 	return e
 }
@@ -195,7 +195,7 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 				t.Errorf("%v, again: %v, hint %q; want %s, %v, %q", e, e.Retryable, e.Hint, c.code, c.retryable, c.hint)
 			}
 			if e.Reach != provider.Unanswered {
-				t.Errorf("reach %v: the word of one machine's service binds others", e.Reach)
+				t.Errorf("reach %v: an error of one machine's service binds other machines", e.Reach)
 			}
 			if calls := cloud.Calls(); len(calls) != 1 {
 				t.Errorf("requests %v, want one", calls)

@@ -136,7 +136,7 @@ func mustFailFetch(t *testing.T, p *google.Provider) *provider.Error {
 		t.Fatalf("got %v, want a *provider.Error", err)
 	}
 	if strings.Contains(fmt.Sprintf("%v %+v %s", e, e.Words, e.Hint), canary) {
-		t.Errorf("the error tells a secret: %v", e)
+		t.Errorf("the error reveals a secret: %v", e)
 	}
 	return e
 }
@@ -166,7 +166,7 @@ func TestFetch_EveryFile(t *testing.T) {
 				t.Error(err)
 			}
 			if p.Principal() == "" {
-				t.Error("the file names nobody")
+				t.Error("the file names no principal")
 			}
 			for _, verb := range []string{"%v", "%+v", "%#v", "%s"} {
 				if out := fmt.Sprintf(verb, p); strings.Contains(out, canary) || strings.Contains(out, testKey().D.String()) {
