@@ -138,17 +138,17 @@ type FillFunc func(ctx context.Context) (Seal, error)
 // whole fleet: [Unanswered] becomes [ProviderDown], and [Refusal.Client] is cleared.
 //
 // Second exists for backend implementations.
-func (f FillFunc) Second() FillFunc { return f.bindingFleet(true) }
+func (f FillFunc) Second() FillFunc { return f.withFleetWideRefusals(true) }
 
 // Alone adapts f for a node that has no peer to give a second opinion. [Unanswered] becomes
 // [ProviderDown]. For other inconclusive refusals, the node itself tries again after a backoff.
 //
 // Alone exists for backend implementations.
-func (f FillFunc) Alone() FillFunc { return f.bindingFleet(false) }
+func (f FillFunc) Alone() FillFunc { return f.withFleetWideRefusals(false) }
 
-// bindingFleet wraps f so that an Unanswered refusal binds the whole fleet. If secondOpinion is
-// set, a refusal of the client is final too.
-func (f FillFunc) bindingFleet(secondOpinion bool) FillFunc {
+// withFleetWideRefusals wraps f so that an Unanswered refusal binds the whole fleet. If
+// secondOpinion is set, a refusal of the client is final too.
+func (f FillFunc) withFleetWideRefusals(secondOpinion bool) FillFunc {
 	return func(ctx context.Context) (Seal, error) {
 		seal, err := f(ctx)
 		if r, ok := errors.AsType[*Refusal](err); ok {
@@ -238,8 +238,9 @@ func (p *CooldownError) Error() string {
 	return fmt.Sprintf("refused too soon after the last replacement; next in %v", p.Left.Round(time.Millisecond))
 }
 
-// Credentials gives a backend access to the operations that need secrets. The process that uses the
-// backend implements it and passes it to [Backend.Serve], so the backend never holds a secret.
+// Credentials gives a backend access to the operations that need a client secret. The process that
+// uses the backend implements it and passes it to [Backend.Serve], so the backend never holds that
+// secret.
 type Credentials interface {
 	// Resolve returns the fill for a key. See [Resolver].
 	Resolve(key string) (FillFunc, bool)
@@ -258,7 +259,7 @@ type Credentials interface {
 	// data travels inside the sealed values instead.
 	Tell(key string) []byte
 	// Hear receives the data that Tell returned on another node.
-	Hear(key string, told []byte)
+	Hear(key string, data []byte)
 }
 
 // Backend stores the newest entry of each key, and lets at most one fill per key run at a time
@@ -314,7 +315,7 @@ type Backend interface {
 	Clock() *Clock
 
 	// Close releases the backend's resources and waits for its goroutines, until ctx ends.
-	// Afterwards the other methods return ErrClosed.
+	// Afterwards, all operations on entries return ErrClosed.
 	Close(ctx context.Context) error
 }
 

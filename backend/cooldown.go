@@ -68,13 +68,13 @@ type cooldown struct {
 // cooldownTable holds the cooldowns of one key. All times are readings of one Clock.
 type cooldownTable map[PaceKey]cooldown
 
-// remaining returns how long a token that was requested at requestedAt must wait for its
+// remainingWait returns how long a token that was requested at requestedAt must wait for its
 // replacement after the rejection c.
 //
 // A token that was requested before the last replacement does not wait, because it is not the
 // result of that replacement. This cannot cause a loop: there are only a few such tokens, and their
 // replacements are younger.
-func (p cooldownTable) remaining(now time.Duration, c Rejection, requestedAt time.Duration) (left time.Duration) {
+func (p cooldownTable) remainingWait(now time.Duration, c Rejection, requestedAt time.Duration) (left time.Duration) {
 	if c.Due {
 		return 0
 	}

@@ -20,7 +20,7 @@
 //
 // A backend stores opaque, encrypted ("sealed") values with a remaining
 // lifetime, and decides which process obtains the next one. It never sees a
-// plaintext token or a secret, and never talks to the identity provider itself.
+// plaintext token or a client secret, and never talks to the identity provider.
 //
 // # Terms
 //

@@ -166,7 +166,7 @@ func (s *Store) Decide(key string, want Want) (e Entry, err error) {
 			if held.Stamp == want.Stale {
 				requestedAt = r.requestedAt
 			}
-			if left := r.cooldowns.remaining(now, *want.Refused, requestedAt); left > 0 {
+			if left := r.cooldowns.remainingWait(now, *want.Refused, requestedAt); left > 0 {
 				err = &CooldownError{By: *want.Refused, Left: left}
 				return
 			}
@@ -496,7 +496,7 @@ func (s *Store) AdmitAs(key string, want Want, a Acquisition, gen uint64) (e Ent
 		}
 		r.cooldowns.recordReplacement(*want.Refused, a.requestedAt, e.Age+e.TTL, e.Gen)
 		if e.ID == want.Stale.ID {
-			err = &CooldownError{By: *want.Refused, Left: r.cooldowns.remaining(now, *want.Refused, a.requestedAt)}
+			err = &CooldownError{By: *want.Refused, Left: r.cooldowns.remainingWait(now, *want.Refused, a.requestedAt)}
 		}
 	})
 	return e, err

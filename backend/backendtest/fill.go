@@ -26,7 +26,7 @@ var fillCases = []testCase{
 	{name: "Fill_JoinedFlightOfAnOlderStaleIsNotEnough", run: joinedFlightIsNotEnough},
 	{name: "Fill_GenerationsGrow", run: generationsGrow},
 	{name: "Fill_RepeatedTokenKeepsItsID", run: repeatedTokenKeepsID},
-	{name: "Fill_CallerWhoGivesUpLeavesTheFlight", run: callerWhoGivesUp},
+	{name: "Fill_CallerWhoGivesUpLeavesTheFlight", run: flightOutlivesCancelledCaller},
 	{name: "Fill_CancelledCallerStartsNothing", run: cancelledCallerStartsNothing},
 	{name: "Fill_PanicIsAnErrorForEveryWaiter", run: panicIsAnError},
 	{name: "Fill_KeysDoNotWaitForEachOther", run: keysAreIndependent},
@@ -175,7 +175,7 @@ func repeatedTokenKeepsID(t *testing.T, h Harness) {
 	}
 }
 
-func callerWhoGivesUp(t *testing.T, h Harness) {
+func flightOutlivesCancelledCaller(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
 	entered, release := make(chan struct{}), make(chan struct{})

@@ -18,7 +18,7 @@ var refusalCases = []testCase{
 	{name: "Refusal_UnexpiredTokenIsStillServed", run: unexpiredIsServedInBackoff},
 	{name: "Refusal_SuccessEndsTheBackoff", long: true, run: successEndsBackoff},
 	{name: "Refusal_RetryAfterIsBounded", long: true, run: retryAfterIsBounded},
-	{name: "Refusal_QuietsTheFleet", shared: true, run: refusalQuietsTheFleet},
+	{name: "Refusal_QuietsTheFleet", shared: true, run: refusalBindsTheFleet},
 	{name: "Refusal_OfAWayThatIsSlowToOpenIsWaitedFor", run: slowConnectionIsAwaited},
 	{name: "Refusal_OfOneSlowWayMakesAnotherNodeAsk", shared: true, run: otherNodeReachesProvider},
 	{name: "Refusal_OperatorGoesPastSilence", run: operatorOverridesProviderDown},
@@ -140,7 +140,7 @@ func retryAfterIsBounded(t *testing.T, h Harness) {
 	f.mustFill(t, 0, backend.Stamp{})
 }
 
-func refusalQuietsTheFleet(t *testing.T, h Harness) {
+func refusalBindsTheFleet(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	f.idp.setScript(refuseWith(backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}))
 	f.stillRefused(t, backend.Stamp{})

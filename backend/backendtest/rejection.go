@@ -18,8 +18,8 @@ var rejectionCases = []testCase{
 	{name: "Complaint_SameBytesAgainArePaced", run: repeatedTokenHitsCooldown},
 	{name: "Complaint_AfterOtherBytesTheRefusedOnesMayComeBack", run: rejectedTokenMayReturn},
 	{name: "Complaint_IsPacedUntilConfirmed", run: cooldownUntilConfirmed},
-	{name: "Complaint_ConfirmationMayComeWithTheNextOne", run: confirmedByTheNext},
-	{name: "Complaint_ConfirmationOfAnOlderTokenEndsNoPause", run: lateConfirmation},
+	{name: "Complaint_ConfirmationMayComeWithTheNextOne", run: rejectionCarriesConfirmation},
+	{name: "Complaint_ConfirmationOfAnOlderTokenEndsNoPause", run: staleConfirmationKeepsCooldown},
 	{name: "Complaint_OfAServerThatTookTheTokenNeverWaitsForOthers", run: acceptingServerSkipsSharedCooldown},
 	{name: "Complaint_AboutATokenThatIsDueIsNotPaced", run: dueTokenSkipsCooldown},
 	{name: "Complaint_AboutADeletedTokenIsNotPaced", run: deletedTokenSkipsCooldown},
@@ -30,7 +30,7 @@ var rejectionCases = []testCase{
 	{name: "Complaint_PauseEndsAndDoubles", long: true, run: cooldownDoubles},
 	{name: "Complaint_DoubtfulPauseGrowsToTheLifeOfTheToken", long: true, run: ambiguousCooldownGrows},
 	{name: "Complaint_FleetRefusedAtOnceOneAcquisition", shared: true, run: fleetRejectedAtOnce},
-	{name: "Complaint_EveryMemberLearnsOfTheNewToken", shared: true, run: membersLearn},
+	{name: "Complaint_EveryMemberLearnsOfTheNewToken", shared: true, run: membersLearnOfReplacement},
 	{name: "Complaint_OfAnotherMemberIsPacedToo", shared: true, run: cooldownAppliesToAllMembers},
 }
 
@@ -162,7 +162,7 @@ func cooldownUntilConfirmed(t *testing.T, h Harness) {
 	f.wantCalls(t, 3)
 }
 
-func confirmedByTheNext(t *testing.T, h Harness) {
+func rejectionCarriesConfirmation(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	first := f.mustFill(t, 0, backend.Stamp{})
 	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
@@ -172,7 +172,7 @@ func confirmedByTheNext(t *testing.T, h Harness) {
 	f.wantCalls(t, 3)
 }
 
-func lateConfirmation(t *testing.T, h Harness) {
+func staleConfirmationKeepsCooldown(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	first := f.mustFill(t, 0, backend.Stamp{})
 	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
@@ -403,7 +403,7 @@ func (s *changeRecorder) highestFloor(i int) uint64 {
 	return s.floor[i]
 }
 
-func membersLearn(t *testing.T, h Harness) {
+func membersLearnOfReplacement(t *testing.T, h Harness) {
 	f := h.newFleet(t, 5)
 	changes := f.recordChanges()
 	first := f.mustFillConcurrently(t, 1, backend.Stamp{})

@@ -20,8 +20,8 @@ var storeCases = []testCase{
 	{name: "Get_RemainingTimeOnlyFalls", run: remainingTimeFalls},
 	{name: "Get_ExpiredIsAMiss", run: expiredIsAMiss},
 	{name: "Get_AgesByTheWholeTime", long: true, run: agesByTheWholeTime},
-	{name: "Delete_EndsWhatIsHeld", run: deleteEnds},
-	{name: "Delete_EndsWhatAFlightIsAboutToReturn", run: deleteEndsAFlight},
+	{name: "Delete_EndsWhatIsHeld", run: deleteRemovesEntry},
+	{name: "Delete_EndsWhatAFlightIsAboutToReturn", run: deleteInvalidatesFlightResult},
 	{name: "Clear_EndsEveryKey", run: clearEndsEveryKey},
 	{name: "Set_IsSeenByOtherMembers", shared: true, run: setIsSeenByOthers},
 	{name: "Clear_ReachesOtherMembers", shared: true, run: clearReachesOthers},
@@ -152,7 +152,7 @@ func agesByTheWholeTime(t *testing.T, h Harness) {
 	wantMiss(t, b, key)
 }
 
-func deleteEnds(t *testing.T, h Harness) {
+func deleteRemovesEntry(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
 	first := f.mustFill(t, 0, backend.Stamp{})
@@ -171,7 +171,7 @@ func deleteEnds(t *testing.T, h Harness) {
 
 // A caller may see and delete an entry before the flight that acquired it has ended. A later Fill
 // must not get the deleted entry from that flight.
-func deleteEndsAFlight(t *testing.T, h Harness) {
+func deleteInvalidatesFlightResult(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
 	for range 300 {

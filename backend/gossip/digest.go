@@ -28,8 +28,7 @@ const (
 	recRejection = 'C'
 	codeLen      = 8
 	proofLen     = 8
-	// maxDigestSize limits the digest in memberlist's push/pull state exchange (protocol.md,
-	// Digests).
+	// maxDigestSize limits the digest in a full state exchange (protocol.md, Digests).
 	maxDigestSize = 64 << 10
 )
 

@@ -72,7 +72,7 @@ func (p *flightStates) awaitDecision(ctx context.Context, key string) peerStatus
 		case <-changed:
 			if status == statusPeeking {
 				status, _ = p.statusOf(key)
-				return status // the caller only waits for this decision
+				return status // the decision is all that the caller is waiting for
 			}
 		case <-ctx.Done():
 			return status

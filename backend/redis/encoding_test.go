@@ -109,7 +109,7 @@ func FuzzDecodeRefusal(f *testing.F) {
 }
 
 // The reply to a script is as untrusted as the stored data.
-func FuzzParse(f *testing.F) {
+func FuzzParseSnapshot(f *testing.F) {
 	f.Add("oo1 x\ny", int64(5), "oo1 AUTH-001 0 1", int64(1), int64(0), "", int64(9), "0000000000000007", int64(5), int64(0))
 	f.Add("!", int64(-1), "!", int64(-2), int64(-1), "OOM", int64(0), "zz", int64(-1), int64(1)<<62)
 	f.Add(string(encode(backend.Entry{Stamp: backend.Stamp{Gen: 7, ID: backend.ID{1}}, Value: []byte("x")})), int64(9), "", int64(0), int64(0), "", int64(9), "0000000000000008", int64(5), int64(0))

@@ -119,7 +119,7 @@ func classifyError(err error) string {
 		return reasonTLS
 	case netutil.IsTimeout(err):
 		return reasonTimeout
-	case isNetwork(err):
+	case isNetworkError(err):
 		return reasonUnreachable
 	}
 	return classifyReply(err.Error())
@@ -134,7 +134,7 @@ func classifyReply(text string) string {
 	return reasonOther
 }
 
-func isNetwork(err error) bool {
+func isNetworkError(err error) bool {
 	_, op := errors.AsType[*net.OpError](err)
 	_, system := errors.AsType[syscall.Errno](err)
 	return op || system || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)

@@ -68,7 +68,7 @@ type Options struct {
 	SentinelUsername string
 	SentinelPassword Secret
 
-	DialTimeout, ReadTimeout time.Duration // default 250 ms each
+	DialTimeout, ReadTimeout time.Duration // 250 ms each by default
 
 	// Dial opens the connections to the servers. If it is nil, the network is used directly. TLS
 	// runs on top of the returned connection.

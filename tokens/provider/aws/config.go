@@ -31,7 +31,7 @@ type Config struct {
 	// RoleARN is the role to assume with a web identity. With Platform, it names the role that the
 	// session must belong to, which allows a fleet to share the session.
 	RoleARN string
-	Region  string // of STS
+	Region  string // selects the STS endpoint
 
 	// ReadFile reads the token and profile files, for each session. If it is nil, the files are
 	// read directly.

@@ -22,8 +22,8 @@
 // archive rejects it.
 //
 // The Transport finds the session in the Authorization header, where a token would be, and replaces
-// it with a signature. It must be the last transport to modify a request, so that it signs exactly
-// what is sent, and signs each retry again.
+// it with a signature. It must be the last transport to modify a request, so that the signature
+// covers the request as it is sent, and each retry is signed again.
 //
 // [CheckURL] and [Limits] report, without network access, what HealthImaging does not support.
 package aws

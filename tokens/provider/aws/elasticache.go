@@ -14,7 +14,7 @@ const CacheLife = 15 * time.Minute
 
 // Cache identifies an ElastiCache cache and the user that connects to it with IAM authentication.
 type Cache struct {
-	Name       string // of the serverless cache, or of the replication group
+	Name       string // name of the serverless cache or of the replication group
 	Serverless bool
 	Region     string
 	User       string

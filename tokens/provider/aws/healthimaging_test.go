@@ -34,7 +34,7 @@ func TestCheckURL(t *testing.T) {
 	}
 }
 
-func FuzzAccept(f *testing.F) {
+func FuzzParseSessionResponse(f *testing.F) {
 	f.Add([]byte(`{"AccessKeyId":"A","SecretAccessKey":"B","Token":"C","Expiration":"2030-01-01T00:00:00Z"}`))
 	f.Add([]byte(`{"AccessKeyId":"A","SecretAccessKey":"B","SessionToken":"C","Expiration":1.9E9}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -57,7 +57,7 @@ func FuzzProfile(f *testing.F) {
 	})
 }
 
-func FuzzTidy(f *testing.F) {
+func FuzzCanonicalizeURL(f *testing.F) {
 	f.Add("/a//b%2fc/", "x=1,2&&y&z=%zz+")
 	f.Fuzz(func(t *testing.T, path, query string) {
 		plain, err := url.PathUnescape(path)
@@ -74,7 +74,7 @@ func FuzzTidy(f *testing.F) {
 	})
 }
 
-func FuzzRefusal(f *testing.F) {
+func FuzzAWSErrorType(f *testing.F) {
 	f.Add([]byte(`{"__type":"a#ExpiredTokenException"}`), "")
 	f.Add([]byte(`<html>`), "InvalidSignatureException:http://x")
 	f.Fuzz(func(t *testing.T, body []byte, header string) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// FuzzKeyFile parses challenges, which any process that listens on the agent's port can send.
-func FuzzKeyFile(f *testing.F) {
+// FuzzParseArcChallenge parses challenges, which any process that listens on the agent's port can send.
+func FuzzParseArcChallenge(f *testing.F) {
 	s := identityService{keyDir: "/var/opt/azcmagent/tokens/"}
 	f.Add("Basic realm=/var/opt/azcmagent/tokens/0815.key")
 	f.Add(`Basic realm="/var/opt/azcmagent/tokens/../x.key"`)

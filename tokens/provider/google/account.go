@@ -45,9 +45,9 @@ func (f credentialFile) tokenURI() string {
 // cover one request and some clock skew.
 const assertionLifetime = 5 * time.Minute
 
-// newServiceAccount returns a Provider that signs a new JWT assertion for each token request (RFC
+// newServiceAccountProvider returns a Provider that signs a new JWT assertion for each token request (RFC
 // 7523, section 2.1).
-func newServiceAccount(cfg Config, f credentialFile) (*Provider, error) {
+func newServiceAccountProvider(cfg Config, f credentialFile) (*Provider, error) {
 	key, err := parsePrivateKey(f.Key)
 	if err != nil {
 		return nil, fmt.Errorf("google credentials: private_key %w", err)
@@ -117,9 +117,9 @@ func parsePrivateKey(text string) (*rsa.PrivateKey, error) {
 	return key, nil
 }
 
-// newAuthorizedUser returns a Provider that uses the refresh token of a user who signed in with
+// newAuthorizedUserProvider returns a Provider that uses the refresh token of a user who signed in with
 // gcloud.
-func newAuthorizedUser(cfg Config, f credentialFile) (*Provider, error) {
+func newAuthorizedUserProvider(cfg Config, f credentialFile) (*Provider, error) {
 	if f.ClientID == "" || f.ClientSecret == "" || f.RefreshToken == "" {
 		return nil, errors.New("google credentials: an authorized user has client_id, client_secret and refresh_token; one is missing")
 	}

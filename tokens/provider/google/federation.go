@@ -65,7 +65,7 @@ type federatedExchanger struct {
 	sts         *provider.Endpoint
 }
 
-func newFederated(cfg Config, f credentialFile) (*Provider, error) {
+func newFederatedProvider(cfg Config, f credentialFile) (*Provider, error) {
 	if err := f.validate(); err != nil {
 		return nil, fmt.Errorf("google credentials: external account: %w", err)
 	}

@@ -2,8 +2,8 @@ package google
 
 import "testing"
 
-// FuzzToken parses arbitrary content as a platform's subject token.
-func FuzzToken(f *testing.F) {
+// FuzzExtractToken parses arbitrary content as a platform's subject token.
+func FuzzExtractToken(f *testing.F) {
 	f.Add([]byte(`{"access_token":"tok"}`), "access_token")
 	f.Add([]byte("tok\n"), "")
 	f.Fuzz(func(t *testing.T, content []byte, field string) {

@@ -91,7 +91,7 @@ func New(cfg Config) (*Provider, error) {
 	}
 	p, err := newFromFile(sourceConfig, sourceFile)
 	if err == nil && f.URL != "" {
-		p, err = newImpersonated(cfg, f.impersonationConfig, p)
+		p, err = newImpersonatingProvider(cfg, f.impersonationConfig, p)
 	}
 	if err != nil {
 		return nil, err
@@ -104,11 +104,11 @@ func New(cfg Config) (*Provider, error) {
 func newFromFile(cfg Config, f credentialFile) (*Provider, error) {
 	switch f.Type {
 	case "service_account":
-		return newServiceAccount(cfg, f)
+		return newServiceAccountProvider(cfg, f)
 	case "authorized_user":
-		return newAuthorizedUser(cfg, f)
+		return newAuthorizedUserProvider(cfg, f)
 	case "external_account":
-		return newFederated(cfg, f)
+		return newFederatedProvider(cfg, f)
 	case "impersonated_service_account":
 		return nil, errors.New("google credentials: source_credentials or service_account_impersonation_url is missing")
 	case "":

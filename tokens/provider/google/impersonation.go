@@ -24,9 +24,9 @@ type impersonationConfig struct {
 	Caller    *credentialFile `json:"source_credentials"` // the impersonating account, unless the file itself describes it
 }
 
-// newImpersonated returns a Provider that exchanges tokens of caller for tokens of the target
+// newImpersonatingProvider returns a Provider that exchanges tokens of caller for tokens of the target
 // service account.
-func newImpersonated(cfg Config, target impersonationConfig, caller *Provider) (*Provider, error) {
+func newImpersonatingProvider(cfg Config, target impersonationConfig, caller *Provider) (*Provider, error) {
 	account, err := provider.NewEndpoint(provider.EndpointConfig{URL: target.URL, Transport: cfg.Transport})
 	if err != nil {
 		return nil, fmt.Errorf("google credentials: service_account_impersonation_url: %w", err)
