@@ -42,7 +42,7 @@ func (f *Flights) Short() *Flights {
 // seen the result starts a new flight with its next call.
 func (f *Flights) Do(ctx context.Context, key string, run func(context.Context) (Entry, error)) (e Entry, own bool, err error) {
 	ran := false // written by the flight, read only after it has ended
-	done := f.group.DoChan(key, func() (any, error) { ran = true; return f.runGuarded(requestid.Keep(f.tasks.Context(), ctx), run) })
+	done := f.group.DoChan(key, func() (any, error) { ran = true; return f.runGuarded(requestid.Inherit(f.tasks.Context(), ctx), run) })
 	select {
 	case <-ctx.Done():
 		return Entry{}, false, ctx.Err()
@@ -55,7 +55,7 @@ func (f *Flights) Do(ctx context.Context, key string, run func(context.Context) 
 // runGuarded calls run with the flight timeout, registers it so that Close waits for it, and turns
 // a panic into an error.
 func (f *Flights) runGuarded(ctx context.Context, run func(context.Context) (Entry, error)) (_ any, err error) {
-	leave, ok := f.tasks.Enter("flight")
+	leave, ok := f.tasks.Track("flight")
 	if !ok {
 		return Entry{}, ErrClosed
 	}
@@ -63,7 +63,7 @@ func (f *Flights) runGuarded(ctx context.Context, run func(context.Context) (Ent
 	// singleflight would re-panic in a goroutine of its own, where nothing can recover.
 	defer func() {
 		if v := recover(); v != nil {
-			err = fmt.Errorf("panic in flight: %s", taskgroup.Panic(v))
+			err = fmt.Errorf("panic in flight: %s", taskgroup.DescribePanic(v))
 		}
 	}()
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)

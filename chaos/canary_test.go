@@ -162,13 +162,13 @@ func (w *testWorld) provokeErrors(t *testing.T, collect func(when string), send 
 	w.gate.Script(idptest.GateScript{Forbid: true})
 	send()
 	collect("when the remote forbids")
-	w.gate.Script(idptest.GateScript{RefuseNext: 8})
+	w.gate.Script(idptest.GateScript{RejectNext: 8})
 	send()
 	w.gate.Script(idptest.GateScript{})
-	w.idp.Always(idptest.Answer{Kind: idptest.Raw, Status: 401, Body: "planted-body " + w.client.Secrets[0]})
+	w.idp.Always(idptest.Response{Kind: idptest.Raw, Status: 401, Body: "planted-body " + w.client.Secrets[0]})
 	collect("when the provider refuses, and echoes the secret")
 	send()
-	w.idp.Behave()
+	w.idp.ClearScript()
 }
 
 func TestCanaries_OrthancsThatGossip(t *testing.T) {
@@ -254,7 +254,7 @@ func TestCanaries_SidecarsOnRedis(t *testing.T) {
 	w := newWorld(t, worldOptions{})
 	temp, env := w.makeTempDir(t)
 	password := "canary-redis-" + randomWord()
-	redis, err := w.fleet.Redis(t.Context(), tools, "redis", "--requirepass", password)
+	redis, err := w.fleet.StartRedis(t.Context(), tools, "redis", "--requirepass", password)
 	must(t, err)
 	monitor := newRedisMonitor(t, redis, password)
 	section := w.oauthSection("redis", map[string]any{

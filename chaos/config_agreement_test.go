@@ -264,7 +264,7 @@ func tryStartOrthanc(t *testing.T, f *proctest.Fleet, tools proctest.Tools, name
 	ended := errors.New("it has ended")
 	err = proctest.Eventually(t.Context(), waitTimeout, func(ctx context.Context) error {
 		if !p.Running() {
-			return proctest.Final(ended)
+			return proctest.Permanent(ended)
 		}
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/system", port), nil)
 		if err != nil {
@@ -303,7 +303,7 @@ func checkReloadChangesNothing(ctx context.Context, port int) error {
 		return err
 	case bytes.Contains(output, []byte("the plugin is idle")):
 	case resp.StatusCode != http.StatusOK, !bytes.Contains(output, []byte("no server has changed")):
-		return proctest.Final(fmt.Errorf("reload: %s: %s", resp.Status, output))
+		return proctest.Permanent(fmt.Errorf("reload: %s: %s", resp.Status, output))
 	}
 	return nil
 }

@@ -258,7 +258,7 @@ func TestInput_OrthancDoesNotStartHalfConfigured(t *testing.T) {
 			section := w.oauthSection("memory")
 			m.change(t, w, section)
 			o, err := w.launchOrthanc(t, tools, "bad-"+strings.ReplaceAll(m.name, " ", "-"), section, nil)
-			if _, ended := errors.AsType[*proctest.EndedError](err); !ended {
+			if _, ended := errors.AsType[*proctest.ExitedError](err); !ended {
 				t.Fatalf("Orthanc has started: %v", err)
 			}
 			if o.ExitCode() <= 0 {

@@ -33,10 +33,10 @@ func TestIdle_CheckAndOrthancAgree(t *testing.T) {
 		{"two-cases", map[string]any{"DicomWeb": map[string]any{"OAuth": on, "Oauth": on}}, `found both "DicomWeb.OAuth" and "DicomWeb.Oauth"`, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			o, err := f.Orthanc(t.Context(), proctest.OrthancConfig{
+			o, err := f.StartOrthanc(t.Context(), proctest.OrthancConfig{
 				Tools: tools, Name: c.name, Plugins: []string{tools.DicomWeb, os.Getenv(pluginVar)}, Settings: c.settings,
 			})
-			if _, ended := errors.AsType[*proctest.EndedError](err); ended != c.refused || err != nil && !ended {
+			if _, ended := errors.AsType[*proctest.ExitedError](err); ended != c.refused || err != nil && !ended {
 				t.Fatalf("refused %v, want %v: %v", ended, c.refused, err)
 			}
 			output, code := runCommand(t, "check", filepath.Join(f.Dir(), c.name+".json"))

@@ -75,8 +75,8 @@ func goBuild(variable, path, cgo string, args ...string) error {
 // needOrthanc returns the programs needed to run Orthanc, or skips the test.
 func needOrthanc(t *testing.T) proctest.Tools {
 	t.Helper()
-	tools := proctest.Find()
-	missing := tools.Missing(false)
+	tools := proctest.FindTools()
+	missing := tools.MissingPackages(false)
 	if os.Getenv(pluginVar) == "" {
 		missing = append(missing, "orthanc-dev", "gcc")
 	}
@@ -87,7 +87,7 @@ func needOrthanc(t *testing.T) proctest.Tools {
 // needRedis returns the programs needed to run Redis, or skips the test.
 func needRedis(t *testing.T) proctest.Tools {
 	t.Helper()
-	tools := proctest.Find()
+	tools := proctest.FindTools()
 	if tools.Redis == "" {
 		requirePackages(t, []string{"redis-server"})
 	}

@@ -37,7 +37,7 @@ var dataPathUser = sync.OnceValue(func() (u struct{ name, password, line string 
 func (w *testWorld) startSidecar(t *testing.T, name string, section map[string]any, env ...string) *proctest.Sidecar {
 	t.Helper()
 	u := dataPathUser()
-	s, err := w.fleet.Sidecar(t.Context(), proctest.SidecarConfig{
+	s, err := w.fleet.StartSidecar(t.Context(), proctest.SidecarConfig{
 		Binary: os.Getenv(binaryVar), Name: name, Section: section,
 		Users: u.line, User: u.name, Password: u.password, Token: "canary-admin-" + randomWord(), Env: env,
 	})

@@ -24,12 +24,12 @@ func TestSidecar_ForwardsToAnOrthancPeer(t *testing.T) {
 	server := w.serverConfig()
 	server["Url"] = w.gateServer.URL + "/"
 	s := w.startSidecar(t, "sidecar", w.oauthSection("memory", map[string]any{"Servers": map[string]any{archive: server}}))
-	o, err := f.Orthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: "sender", Settings: map[string]any{
+	o, err := f.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: "sender", Settings: map[string]any{
 		"OrthancPeers": map[string]any{"other": map[string]string{"Url": s.Data.Base + string(match[1]), "Username": s.Data.User, "Password": s.Data.Password}},
 	}})
 	must(t, err)
 	sent := makeStudy(1, 3)
-	id, err := o.Load(t.Context(), sent)
+	id, err := o.ImportStudy(t.Context(), sent)
 	must(t, err)
 	must(t, o.Post(t.Context(), "/peers/other/store", []string{id}, nil))
 

@@ -17,7 +17,7 @@ import (
 // that only the gate gets.
 func startArchiveOrthanc(t *testing.T, f *proctest.Fleet, tools proctest.Tools) *url.URL {
 	t.Helper()
-	u, err := f.Archive(t.Context(), tools, "canary-remote-"+randomWord())
+	u, err := f.StartArchive(t.Context(), tools, "canary-remote-"+randomWord())
 	must(t, err)
 	return u
 }
@@ -28,7 +28,7 @@ func (w *testWorld) startOrthanc(t *testing.T, tools proctest.Tools, name string
 	t.Helper()
 	o, err := w.launchOrthanc(t, tools, name, section, settings)
 	must(t, err)
-	eventually(t, func(ctx context.Context) error { return o.Knows(ctx, archive) })
+	eventually(t, func(ctx context.Context) error { return o.CheckServerRegistered(ctx, archive) })
 	return o
 }
 
@@ -41,7 +41,7 @@ func (w *testWorld) launchOrthanc(t *testing.T, tools proctest.Tools, name strin
 	t.Helper()
 	all := map[string]any{"DicomWeb": map[string]any{"Enable": true, "Root": "/dicom-web/", "OAuth": section}}
 	maps.Copy(all, settings)
-	return w.fleet.Orthanc(t.Context(), proctest.OrthancConfig{
+	return w.fleet.StartOrthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: name, Plugins: []string{tools.DicomWeb, os.Getenv(pluginVar)}, Settings: all,
 		User: orthancUser, Password: w.password, Env: w.env,
 	})
@@ -50,7 +50,7 @@ func (w *testWorld) launchOrthanc(t *testing.T, tools proctest.Tools, name strin
 // sampleStudies returns n real studies that Orthanc can retrieve completely.
 func sampleStudies(t *testing.T, tools proctest.Tools, n int) []proctest.Study {
 	t.Helper()
-	all, err := proctest.Studies(tools.Dicom)
+	all, err := proctest.ReadStudies(tools.Dicom)
 	must(t, err)
 	var chosen []proctest.Study
 	for _, s := range all {
@@ -99,7 +99,7 @@ func TestOrthanc_ThreeInstancesShareOneTokenExceptWithMemory(t *testing.T) {
 		t.Run(backend, func(t *testing.T) {
 			f := newFleet(t)
 			w := newWorld(t, worldOptions{fleet: f, upstream: startArchiveOrthanc(t, f, tools)})
-			redis, err := f.Redis(t.Context(), tools, "redis")
+			redis, err := f.StartRedis(t.Context(), tools, "redis")
 			must(t, err)
 			ports := []int{w.freePort(t), w.freePort(t), w.freePort(t)}
 			nodes := make([]*proctest.Orthanc, len(ports))
@@ -118,7 +118,7 @@ func TestOrthanc_ThreeInstancesShareOneTokenExceptWithMemory(t *testing.T) {
 			w.assertTokenRequests(t, 0)
 			roundTripOnAllNodes(t, nodes, sampleStudies(t, tools, len(nodes)))
 			w.assertTokenRequests(t, want)
-			if c := w.gate.Counts(); c.Refused() > 0 || c.Tokens != want {
+			if c := w.gate.Counts(); c.Rejected() > 0 || c.Tokens != want {
 				t.Errorf("the gate saw %+v, want %d tokens and nothing refused", c, want)
 			}
 		})

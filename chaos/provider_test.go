@@ -24,7 +24,7 @@ import (
 type providerFault struct {
 	name          string
 	wantText      string // the one of plantedTexts that the caller must see, if any
-	answer        idptest.Answer
+	answer        idptest.Response
 	server        map[string]any // changes to the server's configuration
 	status        int            // expected status on the data path
 	code          string
@@ -34,11 +34,11 @@ type providerFault struct {
 
 const jsonContentType = "application/json"
 
-func rawJSONAnswer(body string) idptest.Answer {
-	return idptest.Answer{Kind: idptest.Raw, Header: map[string]string{"Content-Type": jsonContentType}, Body: body}
+func rawJSONAnswer(body string) idptest.Response {
+	return idptest.Response{Kind: idptest.Raw, Header: map[string]string{"Content-Type": jsonContentType}, Body: body}
 }
 
-func tokenAnswer(bytes string) idptest.Answer { return idptest.Answer{AccessToken: bytes} }
+func tokenAnswer(bytes string) idptest.Response { return idptest.Response{AccessToken: bytes} }
 
 // plantedTexts are parts of the provider's responses that must never appear in a log.
 var plantedTexts = []string{"Sign in", "half-a-token", "X-Planted", "planted-body"}
@@ -47,32 +47,32 @@ var providerFaults = []providerFault{
 	{name: "refused-basic", answer: refusalAnswer(401, "invalid_client"), server: authStyle("basic"), status: 502, code: "AUTH-001", maxRequests: 1, minRetryAfter: 28 * time.Second},
 	{name: "refused-auto", answer: refusalAnswer(401, "invalid_client"), status: 502, code: "AUTH-001", maxRequests: 2, minRetryAfter: 28 * time.Second},
 	{name: "refused-as-200", answer: rawJSONAnswer(`{"error":"invalid_client"}`), status: 502, code: "AUTH-001", maxRequests: 2, minRetryAfter: 28 * time.Second},
-	{name: "refused-as-403", answer: idptest.Answer{Kind: idptest.Raw, Status: 403}, status: 502, code: "AUTH-001", maxRequests: 2, minRetryAfter: 28 * time.Second},
+	{name: "refused-as-403", answer: idptest.Response{Kind: idptest.Raw, Status: 403}, status: 502, code: "AUTH-001", maxRequests: 2, minRetryAfter: 28 * time.Second},
 	{name: "bad-scope", answer: refusalAnswer(400, "invalid_scope"), status: 502, code: "AUTH-002", maxRequests: 1, minRetryAfter: 28 * time.Second},
-	{name: "unavailable", answer: idptest.Answer{Kind: idptest.Raw, Status: 503, Body: "planted-body"}, wantText: "planted-body", status: 503, code: "AUTH-003", maxRequests: 3},
-	{name: "broken", answer: idptest.Answer{Kind: idptest.HTML, Status: 500}, status: 503, code: "AUTH-003", maxRequests: 3},
-	{name: "throttled", answer: idptest.Answer{Kind: idptest.Throttle}, status: 503, code: "AUTH-003", maxRequests: 1},
-	{name: "throttled-until-a-date", answer: idptest.Answer{Kind: idptest.Throttle, RetryAfterDate: 20 * time.Second}, status: 503, code: "AUTH-003", maxRequests: 1, minRetryAfter: 17 * time.Second},
-	{name: "throttled-for-a-day", answer: idptest.Answer{Kind: idptest.Throttle, RetryAfter: "86400"}, status: 503, code: "AUTH-003", maxRequests: 1, minRetryAfter: 9 * time.Minute},
-	{name: "html", answer: idptest.Answer{Kind: idptest.HTML}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
-	{name: "empty", answer: idptest.Answer{Kind: idptest.Empty}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
-	{name: "malformed", answer: idptest.Answer{Kind: idptest.Malformed}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
+	{name: "unavailable", answer: idptest.Response{Kind: idptest.Raw, Status: 503, Body: "planted-body"}, wantText: "planted-body", status: 503, code: "AUTH-003", maxRequests: 3},
+	{name: "broken", answer: idptest.Response{Kind: idptest.HTML, Status: 500}, status: 503, code: "AUTH-003", maxRequests: 3},
+	{name: "throttled", answer: idptest.Response{Kind: idptest.Throttle}, status: 503, code: "AUTH-003", maxRequests: 1},
+	{name: "throttled-until-a-date", answer: idptest.Response{Kind: idptest.Throttle, RetryAfterDate: 20 * time.Second}, status: 503, code: "AUTH-003", maxRequests: 1, minRetryAfter: 17 * time.Second},
+	{name: "throttled-for-a-day", answer: idptest.Response{Kind: idptest.Throttle, RetryAfter: "86400"}, status: 503, code: "AUTH-003", maxRequests: 1, minRetryAfter: 9 * time.Minute},
+	{name: "html", answer: idptest.Response{Kind: idptest.HTML}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
+	{name: "empty", answer: idptest.Response{Kind: idptest.Empty}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
+	{name: "malformed", answer: idptest.Response{Kind: idptest.Malformed}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
 	{name: "array", answer: rawJSONAnswer(`["planted-body"]`), status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
 	{name: "no-token", answer: rawJSONAnswer(`{"token_type":"Bearer","expires_in":60}`), status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
-	{name: "mac-token", answer: idptest.Answer{TokenType: "mac"}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
-	{name: "endless", answer: idptest.Answer{Kind: idptest.Endless}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
-	{name: "gigabyte", answer: idptest.Answer{Kind: idptest.Huge}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
-	{name: "dripping", answer: idptest.Answer{Kind: idptest.Drip}, status: 504, code: "NET-001", maxRequests: 1},
-	{name: "silent", answer: idptest.Answer{Kind: idptest.Hang}, status: 504, code: "NET-001", maxRequests: 1},
-	{name: "cut-short", answer: idptest.Answer{Kind: idptest.Truncated}, status: 502, code: "NET-002", maxRequests: 3},
-	{name: "reset", answer: idptest.Answer{Kind: idptest.Reset}, status: 502, code: "NET-002", maxRequests: 3},
+	{name: "mac-token", answer: idptest.Response{TokenType: "mac"}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
+	{name: "endless", answer: idptest.Response{Kind: idptest.Endless}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
+	{name: "gigabyte", answer: idptest.Response{Kind: idptest.Huge}, status: 502, code: "TOK-005", maxRequests: 1, minRetryAfter: 3 * time.Second},
+	{name: "dripping", answer: idptest.Response{Kind: idptest.Drip}, status: 504, code: "NET-001", maxRequests: 1},
+	{name: "silent", answer: idptest.Response{Kind: idptest.Hang}, status: 504, code: "NET-001", maxRequests: 1},
+	{name: "cut-short", answer: idptest.Response{Kind: idptest.Truncated}, status: 502, code: "NET-002", maxRequests: 3},
+	{name: "reset", answer: idptest.Response{Kind: idptest.Reset}, status: 502, code: "NET-002", maxRequests: 3},
 	{name: "token-with-line-end", answer: tokenAnswer("ey\r\nX-Planted: 1"), status: 502, code: "TOK-004", maxRequests: 1, minRetryAfter: 3 * time.Second},
 	{name: "token-not-ascii", answer: tokenAnswer("tökén-X-Planted"), status: 502, code: "TOK-004", maxRequests: 1, minRetryAfter: 3 * time.Second},
 	{name: "token-too-large", answer: tokenAnswer(strings.Repeat("A", 64<<10+1)), status: 502, code: "TOK-004", maxRequests: 1, minRetryAfter: 3 * time.Second},
 }
 
-func refusalAnswer(status int, code string) idptest.Answer {
-	return idptest.Answer{Kind: idptest.Refuse, Status: status, Error: code}
+func refusalAnswer(status int, code string) idptest.Response {
+	return idptest.Response{Kind: idptest.Refuse, Status: status, Error: code}
 }
 
 func authStyle(s string) map[string]any { return map[string]any{"AuthStyle": s} }
@@ -168,18 +168,18 @@ func retryAfter(a httpResponse) time.Duration {
 // lifetimeCase is a value of expires_in with its expected interpretation.
 type lifetimeCase struct {
 	name   string
-	answer idptest.Answer
+	answer idptest.Response
 	want   time.Duration // the lifetime that the node must assume
 }
 
-func expiresInAnswer(value string) idptest.Answer {
-	return idptest.Answer{ExpiresIn: json.RawMessage(value)}
+func expiresInAnswer(value string) idptest.Response {
+	return idptest.Response{ExpiresIn: json.RawMessage(value)}
 }
 
-func lifetimeAnswer(d time.Duration) idptest.Answer { return idptest.Answer{Lifetime: d} }
+func lifetimeAnswer(d time.Duration) idptest.Response { return idptest.Response{Lifetime: d} }
 
 var lifetimeCases = []lifetimeCase{
-	{"missing", idptest.Answer{NoExpiresIn: true}, 300 * time.Second},
+	{"missing", idptest.Response{NoExpiresIn: true}, 300 * time.Second},
 	{"null", expiresInAnswer("null"), 300 * time.Second},
 	{"zero", expiresInAnswer("0"), 300 * time.Second},
 	{"negative", expiresInAnswer("-1"), 300 * time.Second},
@@ -281,8 +281,8 @@ func TestProvider_AnOutageFailsRequestsOnlyAfterTheTokenExpires(t *testing.T) {
 	if err != nil || s.Status != "unhealthy" || s.Code != http.StatusServiceUnavailable {
 		t.Errorf("status without a token is %+v, %v", s, err)
 	}
-	if c := w.gate.Counts(); c.Refused() > 0 {
-		t.Errorf("the gate refused %d of %d sends: an expired token was handed out", c.Refused(), sends)
+	if c := w.gate.Counts(); c.Rejected() > 0 {
+		t.Errorf("the gate refused %d of %d sends: an expired token was handed out", c.Rejected(), sends)
 	}
 
 	must(t, w.idpServer.Up())
@@ -308,8 +308,8 @@ func checkFailsFast(ctx context.Context, node *proctest.Sidecar, status int, cod
 func TestProvider_ASlowProviderGetsOneRequestAndRenewalsDelayNoCaller(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
-	w.idp.Script(idptest.Answer{Delay: 3 * time.Second, Lifetime: 12 * time.Second})
-	w.idp.Always(idptest.Answer{Delay: 3 * time.Second})
+	w.idp.Script(idptest.Response{Delay: 3 * time.Second, Lifetime: 12 * time.Second})
+	w.idp.Always(idptest.Response{Delay: 3 * time.Second})
 	node := w.startSidecar(t, "node", w.oauthSection("memory"))
 	results := make(chan error, 20)
 	for range cap(results) {
@@ -327,7 +327,7 @@ func TestProvider_ASlowProviderGetsOneRequestAndRenewalsDelayNoCaller(t *testing
 	eventually(t, func(ctx context.Context) error {
 		begin := time.Now()
 		if err := checkQuery(ctx, node, archive); err != nil {
-			return proctest.Final(err)
+			return proctest.Permanent(err)
 		}
 		slowest = max(slowest, time.Since(begin))
 		if c := w.idp.Counts(); c.Granted < 2 {
@@ -349,7 +349,7 @@ func TestProvider_TheWholeFleetObeysOneNodesRetryAfter(t *testing.T) {
 	t.Parallel()
 	const pause = 8 * time.Second
 	w := newWorld(t, worldOptions{})
-	w.idp.Script(idptest.Answer{Kind: idptest.Throttle, RetryAfter: "8"})
+	w.idp.Script(idptest.Response{Kind: idptest.Throttle, RetryAfter: "8"})
 	nodes := w.startGossipFleet(t, 3, nil)
 	for _, n := range nodes {
 		must(t, checkFailsFast(t.Context(), n, http.StatusServiceUnavailable, "AUTH-003"))
@@ -401,7 +401,7 @@ func TestProvider_ARedirectIsNotFollowed(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
 	elsewhere := idptest.New(idptest.Options{Clients: []idptest.Client{w.client}})
-	w.idp.Always(idptest.Answer{Kind: idptest.Redirect, Location: startServer(t, elsewhere, idptest.ServerOptions{}).URL + "/token"})
+	w.idp.Always(idptest.Response{Kind: idptest.Redirect, Location: startServer(t, elsewhere, idptest.ServerOptions{}).URL + "/token"})
 	node := w.startSidecar(t, "node", w.oauthSection("memory"))
 	must(t, checkFailsFast(t.Context(), node, http.StatusBadGateway, "TOK-005"))
 	w.assertTokenRequests(t, 1)

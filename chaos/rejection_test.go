@@ -75,7 +75,7 @@ const manySends = 300
 
 func TestRejection_ByOneArchiveHarmsNoOther(t *testing.T) {
 	t.Parallel()
-	for name, provider := range map[string]idptest.Answer{
+	for name, provider := range map[string]idptest.Response{
 		"the provider is down":            {Kind: idptest.Raw, Status: http.StatusServiceUnavailable},
 		"the provider repeats its token":  {Repeat: true},
 		"the provider takes its time":     {Delay: 4 * time.Second},
@@ -92,7 +92,7 @@ func TestRejection_ByOneArchiveHarmsNoOther(t *testing.T) {
 					must(t, checkQuery(t.Context(), n, otherArchive))
 				}
 				w.idp.Always(provider)
-				w.gate.Script(idptest.GateScript{Refuse: http.StatusUnauthorized})
+				w.gate.Script(idptest.GateScript{RejectStatus: http.StatusUnauthorized})
 				toAccepting, toRejecting := keepSendingTo(t, otherArchive, nodes...), keepSendingTo(t, archive, nodes...)
 				eventually(t, func(context.Context) error { return checkSendCount(manySends, toAccepting, toRejecting) })
 				toRejecting.stop()
@@ -112,8 +112,8 @@ func TestRejection_ByOneArchiveHarmsNoOther(t *testing.T) {
 func TestRejection_OneLiveTokenPerClientIsHarmlessWithSharing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
-	w.idp.Single(true)
-	w.idp.Always(idptest.Answer{Lifetime: 20 * time.Second})
+	w.idp.SetSingleToken(true)
+	w.idp.Always(idptest.Response{Lifetime: 20 * time.Second})
 	nodes := w.startGossipFleet(t, 3, nil)
 	tr := keepSending(t, nodes...)
 	began := time.Now()
@@ -142,7 +142,7 @@ func TestRejection_OneLiveTokenPerClientIsHarmlessWithSharing(t *testing.T) {
 func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
-	w.idp.Single(true)
+	w.idp.SetSingleToken(true)
 	nodes := w.startThreeSidecars(t, w.oauthSection("memory"), nil)
 	tr := keepSending(t, nodes...)
 	// If a node's new token is revoked before it reaches the archive, the node has a 30 s cooldown.

@@ -80,7 +80,7 @@ func (m *mixedFleet) start(t *testing.T, builds ...compattest.Build) {
 	}
 	for i, build := range builds {
 		name := fmt.Sprintf("node-%d", i+1)
-		node, err := m.fleet.Sidecar(t.Context(), proctest.SidecarConfig{
+		node, err := m.fleet.StartSidecar(t.Context(), proctest.SidecarConfig{
 			Binary: build.Binary, Name: name, Section: m.sectionOf(name, ports[i], ports),
 			Users: m.users, User: "modality", Password: m.password, Token: randomWord(),
 		})
@@ -186,7 +186,7 @@ func TestReleased_MixedFleetRequestsOneTokenPerLifetime(t *testing.T) {
 		t.Run(backend, func(t *testing.T) {
 			t.Parallel()
 			m := newMixedFleet(t, backend)
-			m.idp.Always(idptest.Answer{Lifetime: lifetime})
+			m.idp.Always(idptest.Response{Lifetime: lifetime})
 			m.start(t, builds...)
 			sends := keepSending(t, m.nodes...)
 			eventually(t, func(context.Context) error {

@@ -73,12 +73,12 @@ func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 // orthancWith starts an Orthanc with the plugin of a build. All of them use one database.
 func (w *testWorld) orthancWith(t *testing.T, tools proctest.Tools, build compattest.Build) *proctest.Orthanc {
 	t.Helper()
-	o, err := w.fleet.Orthanc(t.Context(), proctest.OrthancConfig{
+	o, err := w.fleet.StartOrthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, build.Plugin},
 		Settings: map[string]any{"DicomWebOAuth": w.oauthSection("memory")}, User: orthancUser, Password: w.password,
 	})
 	must(t, err)
-	eventually(t, func(ctx context.Context) error { return o.Knows(ctx, archive) })
+	eventually(t, func(ctx context.Context) error { return o.CheckServerRegistered(ctx, archive) })
 	return o
 }
 
@@ -90,7 +90,7 @@ func (w *testWorld) leaveUnsent(t *testing.T, tools proctest.Tools, build compat
 	o := w.orthancWith(t, tools, build)
 	var ids []any
 	for _, s := range studies {
-		id, err := o.Load(t.Context(), s)
+		id, err := o.ImportStudy(t.Context(), s)
 		must(t, err)
 		ids = append(ids, id)
 		if o.Stow(t.Context(), archive, s) == nil {
@@ -105,7 +105,7 @@ func (w *testWorld) leaveUnsent(t *testing.T, tools proctest.Tools, build compat
 		return
 	}
 	o.Stop()
-	testenv.Command(t, "python3")
+	testenv.RequireCommand(t, "python3")
 	const store = `import sqlite3, sys
 with sqlite3.connect(sys.argv[1]) as db: db.execute("INSERT OR REPLACE INTO GlobalProperties VALUES (?, ?)", sys.argv[2:])`
 	database := filepath.Join(w.fleet.Dir(), "orthanc", "index")

@@ -52,7 +52,7 @@ var restartMethods = []struct {
 		}
 		// After a restart, Orthanc serves requests before it handles signals again. Until then
 		// SIGHUP would kill it.
-		err := proctest.Eventually(ctx, waitTimeout, func(context.Context) error { return proctest.Catches(o.Pid, syscall.SIGHUP) })
+		err := proctest.Eventually(ctx, waitTimeout, func(context.Context) error { return proctest.CheckSignalHandler(o.Pid, syscall.SIGHUP) })
 		if err != nil {
 			return err
 		}
@@ -174,7 +174,7 @@ func TestRestart_AHungArchiveDoesNotDelayShutdown(t *testing.T) {
 	w := newWorld(t, worldOptions{})
 	withoutPlugin := make([]time.Duration, 3)
 	for i := range withoutPlugin {
-		o, err := w.fleet.Orthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: fmt.Sprintf("alone-%d", i), Plugins: []string{tools.DicomWeb}})
+		o, err := w.fleet.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: fmt.Sprintf("alone-%d", i), Plugins: []string{tools.DicomWeb}})
 		must(t, err)
 		withoutPlugin[i] = terminateOrthanc(t, o)
 	}

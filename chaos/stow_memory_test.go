@@ -106,7 +106,7 @@ func stowAndWait(ctx context.Context, o *proctest.Orthanc, id string) error {
 		case "Success":
 			return nil
 		case "Failure":
-			return proctest.Final(fmt.Errorf("stow: %s", state.ErrorDescription))
+			return proctest.Permanent(fmt.Errorf("stow: %s", state.ErrorDescription))
 		}
 		return fmt.Errorf("stow: still %s", state.State)
 	})

@@ -80,7 +80,7 @@ func (w *testWorld) failingServers(t *testing.T) map[string]map[string]any {
 	}
 	busy := answers(http.StatusServiceUnavailable)
 	busy["Timeout"] = 5 // otherwise the transfer waits for a minute
-	issuer := func(a idptest.Answer) map[string]any {
+	issuer := func(a idptest.Response) map[string]any {
 		i := idptest.New(idptest.Options{Clients: []idptest.Client{w.client}})
 		i.Always(a)
 		return map[string]any{"TokenEndpoint": startServer(t, i, idptest.ServerOptions{}).URL + "/token"}
@@ -102,12 +102,12 @@ func (w *testWorld) failingServers(t *testing.T) map[string]map[string]any {
 	})
 	return map[string]map[string]any{
 		"The provider rejects the client":          {"ClientSecretFile": w.writeFile(t, "wrong-secret", "not-the-secret-of-this-client")},
-		"The provider limits requests: 429":        issuer(idptest.Answer{Kind: idptest.Throttle, RetryAfter: "60"}),
+		"The provider limits requests: 429":        issuer(idptest.Response{Kind: idptest.Throttle, RetryAfter: "60"}),
 		"The provider is down: 503":                {"TokenEndpoint": startServer(t, closed, idptest.ServerOptions{}).URL + "/token"},
-		"A web page arrives instead of a token":    issuer(idptest.Answer{Kind: idptest.HTML}),
-		"The archive answers 401":                  gate(idptest.GateScript{Refuse: http.StatusUnauthorized}, nil),
-		"The archive answers 403":                  gate(idptest.GateScript{Refuse: http.StatusForbidden}, nil),
-		"A login page arrives instead of DICOM":    gate(idptest.GateScript{Refuse: http.StatusFound}, nil),
+		"A web page arrives instead of a token":    issuer(idptest.Response{Kind: idptest.HTML}),
+		"The archive answers 401":                  gate(idptest.GateScript{RejectStatus: http.StatusUnauthorized}, nil),
+		"The archive answers 403":                  gate(idptest.GateScript{RejectStatus: http.StatusForbidden}, nil),
+		"A login page arrives instead of DICOM":    gate(idptest.GateScript{RejectStatus: http.StatusFound}, nil),
 		"A certificate is not accepted":            gate(idptest.GateScript{}, valid),
 		"No connection to the archive":             {"Url": fmt.Sprintf("http://127.0.0.1:%d/", w.freePort(t))},
 		"The archive is too slow":                  {"Url": startServer(t, hangs, idptest.ServerOptions{}).URL, "Timeout": 2},
@@ -134,7 +134,7 @@ func TestSymptoms_FailedSends(t *testing.T) {
 		servers[name], entries[entry] = server, name
 	}
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"Servers": servers}), nil)
-	id, err := o.Load(t.Context(), sampleStudies(t, tools, 1)[0])
+	id, err := o.ImportStudy(t.Context(), sampleStudies(t, tools, 1)[0])
 	must(t, err)
 	quoted := quotedLines(t)
 	for _, entry := range slices.Sorted(maps.Keys(entries)) {
@@ -263,7 +263,7 @@ func provokeEmptyRetry(t *testing.T, w *testWorld, tools proctest.Tools) string 
 		}
 	}), idptest.ServerOptions{}).URL
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"Servers": map[string]any{archive: server}}), nil)
-	id, err := o.Load(t.Context(), sampleStudies(t, tools, 1)[0])
+	id, err := o.ImportStudy(t.Context(), sampleStudies(t, tools, 1)[0])
 	must(t, err)
 	failedSend(t, o, archive, id)
 	repaired.Store(true)
@@ -277,7 +277,7 @@ func provokeEmptyRetry(t *testing.T, w *testWorld, tools proctest.Tools) string 
 
 func provokeUnknownServer(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
-	id, err := o.Load(t.Context(), sampleStudies(t, tools, 1)[0])
+	id, err := o.ImportStudy(t.Context(), sampleStudies(t, tools, 1)[0])
 	must(t, err)
 	must(t, o.Post(t.Context(), "/dicom-web/servers/archiv/stow", map[string]any{"Resources": []string{id}, "Synchronous": false}, nil))
 	return w.waitForLog(t, o, "Inexistent")
@@ -351,7 +351,7 @@ func provokeRedisDown(t *testing.T, w *testWorld, tools proctest.Tools) string {
 // provokeEarlyRevocation simulates a provider that keeps one live token per client while another
 // instance keeps requesting tokens.
 func provokeEarlyRevocation(t *testing.T, w *testWorld, tools proctest.Tools) string {
-	w.idp.Single(true)
+	w.idp.SetSingleToken(true)
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
 	const warning = "repeatedly refused"
 	must(t, proctest.Eventually(t.Context(), 2*waitTimeout, func(ctx context.Context) error {
@@ -389,7 +389,7 @@ func provokeSlowStart(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)
 	if err != nil {
-		testenv.Missing(t, "no file system that hangs can be made here: %v", err)
+		testenv.SkipOrFail(t, "no file system that hangs can be made here: %v", err)
 	}
 	t.Cleanup(end)
 	server := w.serverConfig()

@@ -36,7 +36,7 @@ func (c *Cluster) Examine(ctx context.Context, peers []string) ([]*Look, error) 
 	for i, p := range parsed {
 		resolved[i] = &resolvedPeer{peer: p}
 	}
-	taskgroup.Each(c.log, "resolve", maxParallel, resolved, func(w *resolvedPeer) { w.addrs, w.err = w.peer.resolveWith(ctx, c.lookupName) })
+	taskgroup.ForEach(c.log, "resolve", maxParallel, resolved, func(w *resolvedPeer) { w.addrs, w.err = w.peer.resolveWith(ctx, c.lookupName) })
 	var results []*Look
 	for i, w := range resolved {
 		if len(w.addrs) == 0 {
@@ -46,7 +46,7 @@ func (c *Cluster) Examine(ctx context.Context, peers []string) ([]*Look, error) 
 			results = append(results, &Look{Peer: peers[i], Addr: a})
 		}
 	}
-	taskgroup.Each(c.log, "examine", maxParallel, results, func(l *Look) {
+	taskgroup.ForEach(c.log, "examine", maxParallel, results, func(l *Look) {
 		if l.Err == nil {
 			c.probeAddr(ctx, l)
 		}

@@ -329,7 +329,7 @@ func (c *Cluster) Meet(ctx context.Context, key string) {
 	// Each node pings in a different sequence. All nodes of a starting fleet do this at once, and a
 	// member closes connections if too many are still unauthenticated.
 	rand.Shuffle(len(unproven), func(a, b int) { unproven[a], unproven[b] = unproven[b], unproven[a] })
-	taskgroup.Each(c.log, "meet", maxParallel, unproven, func(m Member) { _ = c.Ping(ctx, m) })
+	taskgroup.ForEach(c.log, "meet", maxParallel, unproven, func(m Member) { _ = c.Ping(ctx, m) })
 	changes := c.table.changeCount.Load()
 	c.awaitSnapshot(ctx, func(s *memberSnapshot) bool { return s.changes >= changes })
 }

@@ -26,7 +26,7 @@ type peerEntry struct {
 // peerList is the parsed Config.Peers with its DNS state.
 type peerList struct {
 	all      []peerEntry
-	names    dnscache.Book                    // caches the lookups of entries that are host or SRV names
+	names    dnscache.Cache                   // caches the lookups of entries that are host or SRV names
 	resolved atomic.Pointer[[]netip.AddrPort] // the last non-empty result of resolving all entries
 }
 
@@ -53,7 +53,7 @@ func parsePeer(s string, defaultPort uint16) (peerEntry, error) {
 		host, port, hasPort = strings.Cut(host, ":")
 	}
 	p := peerEntry{host: host, port: defaultPort}
-	if hasPort && netutil.IsService(host) {
+	if hasPort && netutil.IsSRVName(host) {
 		return peerEntry{}, fmt.Errorf("peer %q: DNS names the port of a service; leave :%s out", s, port)
 	}
 	if hasPort {
@@ -111,7 +111,7 @@ func parsePeers(list []string, defaultPort uint16) ([]peerEntry, error) {
 // lookup delays the others only briefly, and is then reported as an error.
 func (c *Cluster) resolvePeers() ([]netip.AddrPort, error) {
 	found, err := c.lookupAll(c.peers.all, func(p peerEntry) ([]netip.AddrPort, error) {
-		return p.resolveWith(c.tasks.Context(), c.peers.names.Find)
+		return p.resolveWith(c.tasks.Context(), c.peers.names.Resolve)
 	})
 	if len(found) > 0 {
 		c.peers.resolved.Store(&found)
@@ -124,7 +124,7 @@ func (c *Cluster) resolvePeers() ([]netip.AddrPort, error) {
 func (c *Cluster) lookupAll(peers []peerEntry, lookup func(peerEntry) ([]netip.AddrPort, error)) (found []netip.AddrPort, err error) {
 	var mu sync.Mutex
 	var errs []error
-	taskgroup.Each(c.log, "resolve", maxParallel, peers, func(p peerEntry) {
+	taskgroup.ForEach(c.log, "resolve", maxParallel, peers, func(p peerEntry) {
 		addrs, err := lookup(p)
 		mu.Lock()
 		defer mu.Unlock()
@@ -136,7 +136,7 @@ func (c *Cluster) lookupAll(peers []peerEntry, lookup func(peerEntry) ([]netip.A
 
 // lookupName resolves a host name or an SRV name and waits for the result.
 func (c *Cluster) lookupName(ctx context.Context, name string) ([]netip.AddrPort, error) {
-	if netutil.IsService(name) {
+	if netutil.IsSRVName(name) {
 		return c.lookupService(ctx, name)
 	}
 	return c.lookupHost(ctx, name)

@@ -41,7 +41,7 @@ func (p *PKI) validate(insecure bool) error {
 		return nil
 	case p.PeerName == "":
 		return ErrNoPeerName
-	case !netutil.IsPattern(p.PeerName):
+	case !netutil.IsCertNamePattern(p.PeerName):
 		return fmt.Errorf("PeerName %q is not a DNS name, nor one with *. in front", p.PeerName)
 	}
 	return nil
@@ -96,7 +96,7 @@ const maxNamesInError = 3
 
 // checkPeerName returns an error if a certificate lacks the required DNS name.
 func (k *keyring) checkPeerName(leaf *x509.Certificate) error {
-	matches := func(name string) bool { return netutil.Match(k.peerName, name) }
+	matches := func(name string) bool { return netutil.MatchCertName(k.peerName, name) }
 	if k.peerName == "" || slices.ContainsFunc(leaf.DNSNames, matches) {
 		return nil
 	}

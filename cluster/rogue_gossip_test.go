@@ -12,13 +12,13 @@ import (
 
 // forgeries are the false messages that a rogue peer with the gossip secret can send about a
 // member.
-var forgeries = map[string]func(m Member) roguepeer.Lie{
-	"it is gone": func(m Member) roguepeer.Lie { return roguepeer.Gone(m.ID) },
-	"it is elsewhere": func(m Member) roguepeer.Lie {
-		return roguepeer.Is(m.ID, netip.MustParseAddrPort("10.0.9.9:7946"), m.Meta.encode())
+var forgeries = map[string]func(m Member) roguepeer.Message{
+	"it is gone": func(m Member) roguepeer.Message { return roguepeer.LeftMessage(m.ID) },
+	"it is elsewhere": func(m Member) roguepeer.Message {
+		return roguepeer.AliveMessage(m.ID, netip.MustParseAddrPort("10.0.9.9:7946"), m.Meta.encode())
 	},
-	"it has no credentials": func(m Member) roguepeer.Lie {
-		return roguepeer.Is(m.ID, m.Addr, Meta{Name: m.Name, ProtocolMin: 1, ProtocolMax: 1}.encode())
+	"it has no credentials": func(m Member) roguepeer.Message {
+		return roguepeer.AliveMessage(m.ID, m.Addr, Meta{Name: m.Name, ProtocolMin: 1, ProtocolMax: 1}.encode())
 	},
 }
 
@@ -36,7 +36,7 @@ func (l *testFleet) startForging(kinds ...string) (end func()) {
 		l.t.Fatal(err)
 	}
 	var to []netip.AddrPort
-	var all []roguepeer.Lie
+	var all []roguepeer.Message
 	for _, c := range l.nodes {
 		to = append(to, c.Addr())
 		for _, name := range kinds {
@@ -46,7 +46,7 @@ func (l *testFleet) startForging(kinds ...string) (end func()) {
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		rogue.Repeat(stop, to, all...)
+		rogue.SendRepeatedly(stop, to, all...)
 	}()
 	return func() {
 		close(stop)
@@ -177,7 +177,7 @@ func TestRoguePeer_RisingIncarnationsRemoveNoMember(t *testing.T) {
 						}{n, id, id})
 						for _, to := range nodes {
 							if to != of {
-								_ = rogue.Tell(to.Addr(), roguepeer.Lie(b))
+								_ = rogue.Send(to.Addr(), roguepeer.Message(b))
 							}
 						}
 					}

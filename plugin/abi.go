@@ -41,7 +41,7 @@ func OrthancPluginInitialize(context *C.OrthancPluginContext) (code C.int32_t) {
 	}
 	p, err := loadPlugin(o, newNode)
 	if err != nil {
-		o.Log(slog.LevelError, logPrefix+node.OneLine(err))
+		o.Log(slog.LevelError, logPrefix+node.ErrorLine(err))
 		return -1
 	}
 	loadedPlugin.Store(p)

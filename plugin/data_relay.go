@@ -75,7 +75,7 @@ func (p *plugin) forwardToProxy(c relayRequest, body io.ReadCloser, w *relayWrit
 	defer func() {
 		v := recover()
 		if err, _ := v.(error); v != nil && !errors.Is(err, http.ErrAbortHandler) {
-			p.log.Error("internal error", "in", "relay", "panic", taskgroup.Panic(v), "stack", string(debug.Stack()))
+			p.log.Error("internal error", "in", "relay", "panic", taskgroup.DescribePanic(v), "stack", string(debug.Stack()))
 		}
 		w.aborted = v != nil
 	}()
@@ -162,12 +162,12 @@ type readCloser struct {
 	io.Closer
 }
 
-func badRequest(message, hint string) *problem.Trouble {
-	return problem.Own(http.StatusBadRequest, problem.CodeRequest, message, hint)
+func badRequest(message, hint string) *problem.Problem {
+	return problem.CallerError(http.StatusBadRequest, problem.CodeRequest, message, hint)
 }
 
-func orthancStopping() *problem.Trouble {
-	return problem.Own(http.StatusServiceUnavailable, problem.CodeRequest, "Orthanc is stopping", "send the request again later")
+func orthancStopping() *problem.Problem {
+	return problem.CallerError(http.StatusServiceUnavailable, problem.CodeRequest, "Orthanc is stopping", "send the request again later")
 }
 
 // relayUpload is a request whose body Orthanc delivers in chunks. Orthanc accepts the response only

@@ -174,7 +174,7 @@ func newRelayFixture(t *testing.T) *relayFixture {
 		"LimitFindInstances": 1, "LimitFindResults": 1, "StorageCompression": true, "MaximumStorageCacheSize": 0,
 	}
 	if _, err := os.Stat(pythonPlugin); err == nil {
-		settings["Plugins"] = []string{ours, proctest.Find().DicomWeb, pythonPlugin}
+		settings["Plugins"] = []string{ours, proctest.FindTools().DicomWeb, pythonPlugin}
 		settings["PythonScript"] = writeScript(t, "call.py", pythonCaller)
 	}
 	r.orthancProcess = startOrthanc(t, ours, settings)

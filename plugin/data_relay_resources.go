@@ -64,7 +64,7 @@ func (p *plugin) sendResources(req *http.Request, server string, list io.Reader,
 	}
 	body := stowBody{boundary: rand.Text(), instances: all}
 	reader, writer := io.Pipe()
-	unreadable := make(chan *problem.Trouble, 1)
+	unreadable := make(chan *problem.Problem, 1)
 	started := p.tasks.Go("read instances", func(context.Context) {
 		defer writer.CloseWithError(io.ErrUnexpectedEOF) // The archive must not see a clean end after a failure.
 		if failure := body.writeTo(writer, p.host); failure != nil {
@@ -90,13 +90,13 @@ func (p *plugin) sendResources(req *http.Request, server string, list io.Reader,
 }
 
 // parseResourceList returns the ids. Like the Python plugin, it ignores all other keys.
-func parseResourceList(list io.Reader) ([]string, *problem.Trouble) {
+func parseResourceList(list io.Reader) ([]string, *problem.Problem) {
 	text, err := io.ReadAll(io.LimitReader(list, maxResourceList+1))
 	if err != nil {
 		return nil, badRequest("the request broke off", "send it again")
 	}
 	if len(text) > maxResourceList {
-		return nil, problem.Own(http.StatusRequestEntityTooLarge, problem.CodeRequest,
+		return nil, problem.CallerError(http.StatusRequestEntityTooLarge, problem.CodeRequest,
 			fmt.Sprintf("the list of resources is larger than %d MiB", maxResourceList>>20), "name studies instead of instances, or send several requests")
 	}
 	var request struct{ Resources []string }
@@ -108,7 +108,7 @@ func parseResourceList(list io.Reader) ([]string, *problem.Trouble) {
 
 // findInstances returns the instances of all resources, without duplicates. Its errors identify a
 // resource by its position, because they are logged and a mistaken id may be a patient ID.
-func findInstances(ctx context.Context, r restAPI, ids []string) (all []storedInstance, failure *problem.Trouble) {
+func findInstances(ctx context.Context, r restAPI, ids []string) (all []storedInstance, failure *problem.Problem) {
 	seen := map[string]bool{}
 	for i, id := range ids {
 		if ctx.Err() != nil {
@@ -116,7 +116,7 @@ func findInstances(ctx context.Context, r restAPI, ids []string) (all []storedIn
 		}
 		found := instancesOf(r, id)
 		if len(found) == 0 {
-			return nil, problem.Own(http.StatusNotFound, problem.CodeRequest,
+			return nil, problem.CallerError(http.StatusNotFound, problem.CodeRequest,
 				fmt.Sprintf("Orthanc does not find entry %d of Resources, so nothing was sent", i+1), resourceListHint)
 		}
 		for _, instance := range found {
@@ -169,11 +169,11 @@ func (b stowBody) contentLength() int64 {
 
 // writeTo writes the body to w. It returns an error only if Orthanc cannot read an instance. If a
 // write fails, the request has ended and the proxy reports the cause.
-func (b stowBody) writeTo(w io.Writer, r restAPI) *problem.Trouble {
+func (b stowBody) writeTo(w io.Writer, r restAPI) *problem.Problem {
 	for i, instance := range b.instances {
 		file, err := r.Call(http.MethodGet, "/instances/"+instance.ID+"/file", nil)
 		if err != nil {
-			return problem.Own(http.StatusInternalServerError, problem.CodeRequest,
+			return problem.CallerError(http.StatusInternalServerError, problem.CodeRequest,
 				fmt.Sprintf("the upload was aborted, because Orthanc cannot read instance %d of %d: %v", i+1, len(b.instances), err),
 				"check whether it was deleted meanwhile, and check Orthanc's storage; then send the request again")
 		}

@@ -27,7 +27,7 @@ func (n relayNode) Data() http.Handler { return n.data }
 func pluginWithDataPath(t *testing.T, data http.HandlerFunc) *plugin {
 	log := slog.New(slog.DiscardHandler)
 	p := &plugin{host: newFakeOrthanc(), log: log, node: relayNode{newFakeNode(), data}, credentials: newLoopbackCredentials(), tasks: taskgroup.New(log)}
-	t.Cleanup(p.tasks.End)
+	t.Cleanup(p.tasks.Cancel)
 	return p
 }
 

@@ -46,7 +46,7 @@ type relayWriter struct {
 	multipart truncationDetector
 
 	aborted bool             // the handler aborted the response
-	failure *problem.Trouble // if set, replaces the response
+	failure *problem.Problem // if set, replaces the response
 }
 
 func newRelayWriter(c relayRequest, log *slog.Logger) *relayWriter {
@@ -77,7 +77,7 @@ func (w *relayWriter) Write(piece []byte) (int, error) {
 	}
 	n, err := w.responseRecorder.Write(piece)
 	if err != nil {
-		w.failure = problem.Own(http.StatusBadGateway, problem.CodeRequest,
+		w.failure = problem.CallerError(http.StatusBadGateway, problem.CodeRequest,
 			fmt.Sprintf("the archive's answer (status %d) is larger than %d MiB; this address passes on larger answers only with status 200 and Orthanc 1.12.6 or newer", w.status, maxResponseBytes>>20),
 			"ask for less at a time, or use Orthanc's own route /dicom-web/servers/NAME/get")
 	}
@@ -91,11 +91,11 @@ func (w *relayWriter) finish() bool {
 	// Then only the content shows whether the response is complete.
 	complete := !w.aborted && (w.hasLength() || !w.multipart.isTruncated(w.sentHeader.Get("Content-Type")))
 	if !complete && w.failure == nil {
-		w.failure = problem.Own(http.StatusBadGateway, problem.CodeConnection,
+		w.failure = problem.CallerError(http.StatusBadGateway, problem.CodeConnection,
 			"the archive's answer broke off before its end", "repeat the request; after an upload, the archive may have stored the images already")
 	}
 	if w.failure != nil {
-		logRelayFailure(w.log, w.failure.Message, strings.Join(w.failure.Do, "; "))
+		logRelayFailure(w.log, w.failure.Message, strings.Join(w.failure.Hints, "; "))
 	}
 	if w.stream == nil {
 		(*w.sink.Load()).sendResponse(w.bufferedResponse())

@@ -35,7 +35,7 @@ func pluginForJobs(t *testing.T, h orthancHost) *plugin {
 	p.unsent.ourServers = func() []string { return []string{"pacs"} }
 	p.registrar = newServerRegistrar(h, log, config.Orthanc{DicomWebRoot: "/dicom-web/"}, desiredTestServers)
 	p.earlyJobs = newEarlyJobs(h, log, p.registrar, p.unsent)
-	t.Cleanup(p.earlyJobs.tasks.End)
+	t.Cleanup(p.earlyJobs.tasks.Cancel)
 	return p
 }
 

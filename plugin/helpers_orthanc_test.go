@@ -83,13 +83,13 @@ func (p *orthancProcess) logText() string { return p.Log(16 << 20) }
 // If the test fails, Orthanc's folder is kept.
 func tryStartOrthanc(t *testing.T, library string, settings map[string]any) (*orthancProcess, error) {
 	t.Helper()
-	tools := proctest.Find()
+	tools := proctest.FindTools()
 	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(f.Close)
-	o, err := f.Orthanc(t.Context(), proctest.OrthancConfig{
+	o, err := f.StartOrthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Settings: settings,
 		Plugins: []string{library, tools.DicomWeb}, // Ours is first, so the DICOMweb plugin's reload erases its registration.
 		Env:     []string{"http_proxy=http://127.0.0.1:9", "NO_PROXY=example.org"},
@@ -209,7 +209,7 @@ func (p *orthancProcess) reset(t *testing.T) {
 // and Orthanc serves HTTP again before it has reinstalled them.
 func (p *orthancProcess) stopCleanly(t *testing.T) {
 	t.Helper()
-	eventually(t, func() error { return proctest.Catches(p.Pid, syscall.SIGTERM) })
+	eventually(t, func() error { return proctest.CheckSignalHandler(p.Pid, syscall.SIGTERM) })
 	if err := p.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}

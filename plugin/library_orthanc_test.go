@@ -231,7 +231,7 @@ func testBadConfiguration(t *testing.T, plugin string) {
 	bad["Servres"] = bad["Servers"]
 	delete(bad, "Servers")
 	p, err := tryStartOrthanc(t, plugin, dicomWebSettings(bad))
-	if _, ended := errors.AsType[*proctest.EndedError](err); !ended || p.ExitCode() == 0 {
+	if _, ended := errors.AsType[*proctest.ExitedError](err); !ended || p.ExitCode() == 0 {
 		t.Fatalf("on a bad configuration Orthanc is %s: %v", p.State(), err)
 	}
 	log := p.logText()
@@ -303,7 +303,7 @@ func testSecondCopy(t *testing.T, library string) {
 		t.Fatal(err)
 	}
 	p := startOrthanc(t, library, map[string]any{
-		"DicomWebOAuth": oauthSection(newFakeRemote(t)), "Plugins": []string{byHand, proctest.Find().DicomWeb, library},
+		"DicomWebOAuth": oauthSection(newFakeRemote(t)), "Plugins": []string{byHand, proctest.FindTools().DicomWeb, library},
 	})
 	eventually(t, func() error { return p.checkQuery(t) })
 	p.reset(t)

@@ -44,8 +44,8 @@ type appNode interface {
 	Data() http.Handler
 	Servers() []config.Server
 	Gauges() map[string]float64
-	FindJobs(find func(transfers.Failure) (id string)) // must be called before Data is served
-	Refuses(server string, since time.Time) bool
+	SetJobFinder(find func(transfers.Failure) (id string)) // must be called before Data is served
+	RejectedImagesSince(server string, since time.Time) bool
 	Close(ctx context.Context) error
 }
 
@@ -97,26 +97,26 @@ func loadPlugin(h orthancHost, newNode func(node.Config) (appNode, error)) (*plu
 	}
 	// Every argument of Orthanc that is not an option names a configuration file or folder.
 	configPaths := slices.DeleteFunc(slices.Clone(h.Arguments()), func(a string) bool { return strings.HasPrefix(a, "-") })
-	conf, err := config.Parse(text, config.Options{From: configPaths})
+	conf, err := config.Parse(text, config.Options{SourcePaths: configPaths})
 	if err != nil {
-		return nil, fmt.Errorf("invalid configuration, Orthanc does not start: %s", node.OneLine(err))
+		return nil, fmt.Errorf("invalid configuration, Orthanc does not start: %s", node.ErrorLine(err))
 	}
 	level := new(slog.LevelVar)
 	level.Set(conf.LogLevel)
 	log := newLogger(h, level)
 	p := &plugin{host: h, log: log, tasks: taskgroup.New(log), stopRegistrar: make(chan struct{}), autoResend: conf.Resend}
-	if conf.Idle != "" {
-		log.Warn("the plugin stays idle", "reason", conf.Idle)
-		p.admin = node.Idle(conf.Idle)
+	if conf.IdleReason != "" {
+		log.Warn("the plugin stays idle", "reason", conf.IdleReason)
+		p.admin = node.IdleHandler(conf.IdleReason)
 		return p, nil
 	}
 	p.credentials, p.jobs, p.unsent = newLoopbackCredentials(), &jobs{rest: h}, newUnsent(h, log)
 	p.node, err = newNode(node.Config{
 		Config: conf, Log: log, Unsent: p.unsent, WaitLimits: waitLimits(text),
-		Authorize: p.credentials.authorize, // Orthanc has authenticated the callers of admin routes
-		Trouble:   func() (message, hint string) { return p.registrar.Problem() },
-		Reread:    func(files *safefile.Steady) (*config.Config, error) { return rereadConfig(configPaths, files) },
-		Changed: func(conf *config.Config) {
+		Authorize:   p.credentials.authorize, // Orthanc has authenticated the callers of admin routes
+		HostProblem: func() (message, hint string) { return p.registrar.Problem() },
+		Reread:      func(files *safefile.DebouncedReader) (*config.Config, error) { return rereadConfig(configPaths, files) },
+		OnReload: func(conf *config.Config) {
 			level.Set(conf.LogLevel)
 			p.registrar.SetServers(p.desiredServers(conf.Orthanc.TakenOver))
 		},
@@ -133,7 +133,7 @@ func loadPlugin(h orthancHost, newNode func(node.Config) (appNode, error)) (*plu
 
 // rereadConfig reads the configuration from its files, because Orthanc only returns the contents
 // that they had at its start. It merges the files and expands variables as Orthanc would.
-func rereadConfig(configPaths []string, files *safefile.Steady) (*config.Config, error) {
+func rereadConfig(configPaths []string, files *safefile.DebouncedReader) (*config.Config, error) {
 	if len(configPaths) == 0 {
 		return nil, errors.New("orthanc was started without a configuration file")
 	}
@@ -141,7 +141,7 @@ func rereadConfig(configPaths []string, files *safefile.Steady) (*config.Config,
 	if err != nil {
 		return nil, fmt.Errorf("read configuration: %w", err)
 	}
-	return config.ParseFiles(contents, config.Options{Expand: true, From: configPaths, Files: files})
+	return config.ParseFiles(contents, config.Options{Expand: true, SourcePaths: configPaths, Files: files})
 }
 
 // openDataPath opens the loopback listener, which is served from OrthancStarted on, and wires up
@@ -153,14 +153,14 @@ func (p *plugin) openDataPath(orthanc config.Orthanc) (err error) {
 	if p.listener, err = httpserver.Listen(p.tasks.Context(), "tcp4", loopbackIP+":0"); err != nil {
 		return fmt.Errorf("listen for DICOMweb requests of this Orthanc: %w", err)
 	}
-	p.node.FindJobs(p.jobs.Of)
+	p.node.SetJobFinder(p.jobs.Of)
 	p.admin = p.node.Admin()
 	p.server = httpserver.New(httpserver.Config{
 		Handler: p.node.Data(), Limits: httpserver.DataLimits(), Context: p.tasks.Context(), Log: p.log,
 	})
 	p.registrar = newServerRegistrar(p.host, p.log, orthanc, p.desiredServers(orthanc.TakenOver))
 	p.earlyJobs = newEarlyJobs(p.host, p.log, p.registrar, p.unsent)
-	p.unsent.uri, p.unsent.final = p.registrar.uri, p.node.Refuses
+	p.unsent.uri, p.unsent.final = p.registrar.uri, p.node.RejectedImagesSince
 	p.unsent.ourServers = func() (names []string) {
 		for _, s := range p.node.Servers() {
 			names = append(names, s.Name)
@@ -320,7 +320,7 @@ func (p *plugin) shutDown() {
 			p.unsent.End(jobsCtx)
 		}
 	})
-	p.tasks.End()
+	p.tasks.Cancel()
 	<-jobsCtx.Done()
 }
 

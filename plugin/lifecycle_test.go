@@ -79,9 +79,9 @@ func (n *fakeNode) Servers() []config.Server {
 	}
 }
 
-func (n *fakeNode) Refuses(string, time.Time) bool { return false }
+func (n *fakeNode) RejectedImagesSince(string, time.Time) bool { return false }
 
-func (n *fakeNode) FindJobs(func(transfers.Failure) string) {}
+func (n *fakeNode) SetJobFinder(func(transfers.Failure) string) {}
 
 func (n *fakeNode) Gauges() map[string]float64 { return map[string]float64{"orthanc_oauth_members": 3} }
 

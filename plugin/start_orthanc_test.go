@@ -125,7 +125,7 @@ func (s *persistentOrthanc) start(t *testing.T, more map[string]any, plugins ...
 // storeOperatorServer stores a DICOMweb server in the database, without our plugin loaded.
 func (s *persistentOrthanc) storeOperatorServer(t *testing.T, name string) {
 	t.Helper()
-	p := s.start(t, nil, proctest.Find().DicomWeb)
+	p := s.start(t, nil, proctest.FindTools().DicomWeb)
 	p.mustCall(t, http.MethodPut, "/dicom-web/servers/"+name, `{"Url": "`+s.archive.URL+`/theirs/", "Username": "operator", "Password": "their-password"}`)
 	p.Kill() // A regular stop takes Orthanc two seconds.
 }
@@ -134,7 +134,7 @@ func (s *persistentOrthanc) storeOperatorServer(t *testing.T, name string) {
 func (s *persistentOrthanc) requireStored(t *testing.T, name string) {
 	t.Helper()
 	// The environment names a proxy that does not respond, so the archive acts as the proxy.
-	p := s.start(t, map[string]any{"HttpProxy": s.archive.URL}, proctest.Find().DicomWeb)
+	p := s.start(t, map[string]any{"HttpProxy": s.archive.URL}, proctest.FindTools().DicomWeb)
 	var names []string
 	if err := p.Get(t.Context(), "/dicom-web/servers", &names); err != nil || !slices.Equal(names, []string{name}) {
 		t.Fatalf("the database holds the servers %q, want only %q: %v", names, name, err)
@@ -180,7 +180,7 @@ func writeScript(t *testing.T, name, text string) string {
 func requirePythonPlugin(t *testing.T) {
 	t.Helper()
 	if _, err := os.Stat(pythonPlugin); err != nil {
-		testenv.Missing(t, "needs %s; make deps installs it", pythonPlugin)
+		testenv.SkipOrFail(t, "needs %s; make deps installs it", pythonPlugin)
 	}
 }
 
@@ -229,7 +229,7 @@ func testPython(t *testing.T, library, synchronous string, plugins []string) {
 	requirePythonPlugin(t)
 	// With ServersInDatabase, Orthanc 1.10 deadlocks on a job that is submitted before the DICOMweb
 	// plugin has started, also without our plugin.
-	s := newPersistentOrthanc(t, library, plugins[0] == proctest.Find().DicomWeb)
+	s := newPersistentOrthanc(t, library, plugins[0] == proctest.FindTools().DicomWeb)
 	// Orthanc 1.10 deadlocks on any job from Python's stop handler, also without our plugin.
 	const atStop = "not json.loads(orthanc.RestApiGet('/system'))['Version'].startswith('1.10.')"
 	script := writeScript(t, "send.py", fmt.Sprintf(pythonSender, synchronous, atStop))
@@ -258,7 +258,7 @@ func testPython(t *testing.T, library, synchronous string, plugins []string) {
 func testReloadDuringStart(t *testing.T, library, slow string) {
 	s := newPersistentOrthanc(t, library, true)
 	s.storeOperatorServer(t, "theirs")
-	p := s.start(t, nil, library, slow, proctest.Find().DicomWeb)
+	p := s.start(t, nil, library, slow, proctest.FindTools().DicomWeb)
 	hold := filepath.Join(filepath.Dir(p.configFile), "hold-start")
 	if err := os.WriteFile(hold, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -290,7 +290,7 @@ func testReloadDuringStart(t *testing.T, library, slow string) {
 func testStoredServerOfTheSameName(t *testing.T, library string) {
 	s := newPersistentOrthanc(t, library, true)
 	s.storeOperatorServer(t, "pacs")
-	p := s.start(t, nil, library, proctest.Find().DicomWeb)
+	p := s.start(t, nil, library, proctest.FindTools().DicomWeb)
 	if err := p.checkQuery(t); err != nil {
 		t.Error(err)
 	}
@@ -298,7 +298,7 @@ func testStoredServerOfTheSameName(t *testing.T, library string) {
 		t.Error("the log does not warn of the replacement, or shows the password")
 	}
 	p.Kill()
-	p = s.start(t, nil, library, proctest.Find().DicomWeb)
+	p = s.start(t, nil, library, proctest.FindTools().DicomWeb)
 	if err := p.checkQuery(t); err != nil {
 		t.Error(err)
 	}
@@ -320,7 +320,7 @@ func testWithoutDICOMweb(t *testing.T, library string, settings map[string]any, 
 }
 
 func TestLibraryStart(t *testing.T) {
-	ours, web, slow := libraryPath(t), proctest.Find().DicomWeb, buildSlowPlugin(t)
+	ours, web, slow := libraryPath(t), proctest.FindTools().DicomWeb, buildSlowPlugin(t)
 	// The subtests mostly wait for Orthanc, so they run at once even on one processor.
 	var all sync.WaitGroup
 	defer all.Wait()

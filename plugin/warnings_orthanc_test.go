@@ -25,8 +25,8 @@ var warningAboutPlugin = regexp.MustCompile(`(?mi)^[WE]\d{4} .*(` + logPrefix + 
 // and a SIGTERM during requests.
 func testNoWarnings(t *testing.T, library string) {
 	for name, plugins := range map[string][]string{
-		"ours first": {library, proctest.Find().DicomWeb},
-		"ours last":  {proctest.Find().DicomWeb, library},
+		"ours first": {library, proctest.FindTools().DicomWeb},
+		"ours last":  {proctest.FindTools().DicomWeb, library},
 	} {
 		t.Run(name, func(t *testing.T) {
 			settings := map[string]any{"DicomWebOAuth": oauthSection(newFakeRemote(t)), "Plugins": plugins}
@@ -50,11 +50,11 @@ func testNoWarnings(t *testing.T, library string) {
 // not reset Orthanc: with the GDCM and Python plugins, Orthanc 1.13.0 crashes in a reset even
 // without our plugin.
 func testWithOtherPlugins(t *testing.T, library string) {
-	plugins := []string{library, proctest.Find().DicomWeb}
+	plugins := []string{library, proctest.FindTools().DicomWeb}
 	for _, name := range []string{"Gdcm", "PostgreSQLIndex", "PostgreSQLStorage", "Python"} {
 		path := "/usr/share/orthanc/plugins/libOrthanc" + name + ".so"
 		if _, err := os.Stat(path); err != nil {
-			testenv.Missing(t, "needs %s; make deps installs it", path)
+			testenv.SkipOrFail(t, "needs %s; make deps installs it", path)
 		}
 		plugins = append(plugins, path)
 	}

@@ -41,7 +41,7 @@ func (s *Source) obtainToken(ctx context.Context, old *grantedToken, want backen
 			return g, nil
 		}
 		m.metrics.countCacheError(cmp.Or(unusableReasons[err], "foreign"))
-		requestid.Log(ctx, m.log).Warn("cached token unusable, requesting another", "server", s.name, "source", string(e.From), "cause", err)
+		requestid.Logger(ctx, m.log).Warn("cached token unusable, requesting another", "server", s.name, "source", string(e.From), "cause", err)
 		want = backend.Want{Stale: e.Stamp} // no server has rejected this entry
 	}
 	e, err := m.localFlights.Answer(ctx, m.localStore, c.key, want, func(ctx context.Context) (backend.Entry, error) {

@@ -72,7 +72,7 @@ func (c *activeCredential) fill(ctx context.Context) (backend.Seal, error) {
 	if err != nil {
 		return nil, err
 	}
-	requestid.Log(ctx, c.manager.log).Info("token acquired", "event", "token_acquired", "server", c.server, "key", shortKey(c.key),
+	requestid.Logger(ctx, c.manager.log).Info("token acquired", "event", "token_acquired", "server", c.server, "key", shortKey(c.key),
 		"expires_in", c.usableFor(g).Round(time.Second), "assumed", resp.Assumed)
 	return func(gen uint64) backend.Entry {
 		stamp := backend.Stamp{Gen: gen, ID: g.id}

@@ -52,7 +52,7 @@ func (m *Manager) readyCredential(s *Source) *activeCredential {
 
 // deriveKeys derives the keys of the sources that have none yet.
 func (m *Manager) deriveKeys(sources []*Source, workers int) {
-	taskgroup.Each(m.log, "derive key", workers, sources, func(s *Source) {
+	taskgroup.ForEach(m.log, "derive key", workers, sources, func(s *Source) {
 		if s.cred.Load() == nil && !m.tasks.Closed() {
 			s.deriveKeysOnce()
 		}

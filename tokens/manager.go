@@ -231,14 +231,14 @@ func (m *Manager) Clear(ctx context.Context) error {
 	if err := m.backend.Clear(ctx); err != nil {
 		return fmt.Errorf("clear tokens: %w", err)
 	}
-	requestid.Log(ctx, m.log).Info("all tokens deleted by hand", "event", "tokens_cleared")
+	requestid.Logger(ctx, m.log).Info("all tokens deleted by hand", "event", "tokens_cleared")
 	return nil
 }
 
 // Close cancels running refreshes, closes the backend, and waits for both until ctx ends. Cached
 // tokens stay readable, but no new ones are acquired, and the metrics are unregistered.
 func (m *Manager) Close(ctx context.Context) error {
-	m.tasks.End() // cancel refreshes before the flights that they wait for
+	m.tasks.Cancel() // cancel refreshes before the flights that they wait for
 	defer m.metrics.unregister()
 	return errors.Join(m.localFlights.Close(ctx), m.tasks.Close(ctx), m.backend.Close(ctx))
 }

@@ -38,7 +38,7 @@ func (s *Source) requestReplacement(ctx context.Context, rejected *grantedToken,
 	caller, done := requestid.Ensure(ctx), make(chan struct{})
 	started := s.manager.tasks.Go("complaint", func(ctx context.Context) {
 		defer close(done)
-		ctx, cancel := context.WithTimeout(requestid.Keep(ctx, caller), refreshTimeout)
+		ctx, cancel := context.WithTimeout(requestid.Inherit(ctx, caller), refreshTimeout)
 		defer cancel()
 		err = errPanicked // overwritten unless obtainReplacement panics
 		defer func() { err = s.endReplacement(ctx, rejected, err) }()

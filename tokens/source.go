@@ -131,7 +131,7 @@ func (s *Source) recordFailure(ctx context.Context, err error, level outageLevel
 	if !worse {
 		return e
 	}
-	log := requestid.Log(ctx, s.manager.log)
+	log := requestid.Logger(ctx, s.manager.log)
 	switch level {
 	case refreshFailing:
 		log.Warn("token refresh failed, current token still valid", e.logAttrs()...)
@@ -163,7 +163,7 @@ func (s *Source) refreshInBackground(g *grantedToken, now time.Duration) {
 // g.canDelayRefresh allows.
 func (s *Source) refreshToken(ctx context.Context, g *grantedToken) {
 	ctx = requestid.Ensure(ctx)
-	log := requestid.Log(ctx, s.manager.log)
+	log := requestid.Logger(ctx, s.manager.log)
 	log.Debug("token refresh due", "server", s.name, "code", string(provider.CodeRefreshDue))
 	err := backend.ErrAlone
 	for errors.Is(err, backend.ErrAlone) {

@@ -98,7 +98,7 @@ func (s *Source) Invalidate(ctx context.Context) (t Token, repeated bool, err er
 	// Apply the delete locally too, in case it could not be shared or the backend never held the
 	// token.
 	m.applyChange(c.key, backend.Change{Floor: before.Gen})
-	requestid.Log(ctx, m.log).Info("token deleted by hand", "event", "token_invalidated", "server", s.name, "key", shortKey(c.key))
+	requestid.Logger(ctx, m.log).Info("token deleted by hand", "event", "token_invalidated", "server", s.name, "key", shortKey(c.key))
 	t, err = s.awaitToken(ctx, operatorWant)
 	return t, err == nil && t.ID() == before.ID, err
 }

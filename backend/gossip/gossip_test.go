@@ -418,11 +418,11 @@ func TestFill_LeaderReceivesTheRequestID(t *testing.T) {
 		order := f.nodesInOrder()
 		named := make(chan string, 1)
 		order[0].serveKeys(fakeCredentials{fill: func(ctx context.Context) (backend.Seal, error) {
-			named <- requestid.From(ctx)
+			named <- requestid.FromContext(ctx)
 			return order[0].fill(ctx)
 		}}, testKey)
-		id := requestid.Of("")
-		if _, err := order[1].fillNewerThan(requestid.With(t.Context(), &id), backend.Stamp{}); err != nil {
+		id := requestid.ParseOrNew("")
+		if _, err := order[1].fillNewerThan(requestid.NewContext(t.Context(), &id), backend.Stamp{}); err != nil {
 			t.Fatal(err)
 		}
 		if got := <-named; got != id.String() {

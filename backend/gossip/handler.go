@@ -114,8 +114,8 @@ func (g *Gossip) dispatchRequest(w http.ResponseWriter, r *http.Request, req pee
 // serveLead acts as the key's leader for a peer. If there is no result within longPollTimeout, it
 // responds "pending", and the flight continues.
 func (g *Gossip) serveLead(w http.ResponseWriter, r *http.Request, req peerRequest) {
-	id := requestid.Given(r.Header.Get(hRequestID))
-	ctx, cancel := context.WithTimeout(requestid.With(r.Context(), &id), longPollTimeout)
+	id := requestid.Parse(r.Header.Get(hRequestID))
+	ctx, cancel := context.WithTimeout(requestid.NewContext(r.Context(), &id), longPollTimeout)
 	defer cancel()
 	e, err := g.store.Decide(req.key, req.want)
 	if err != nil {

@@ -109,7 +109,7 @@ func (g *Gossip) peekPeer(ctx context.Context, m cluster.Member, key string, pur
 // pushToPeers offers the live entry of key, and the refusal if it is not nil, to all peers that
 // have the key.
 func (g *Gossip) pushToPeers(ctx context.Context, key string, refusal *backend.Refusal) {
-	taskgroup.Each(g.cfg.Log, "push", 0, g.eligiblePeers(key), func(m cluster.Member) { g.pushToPeer(ctx, m, key, refusal) })
+	taskgroup.ForEach(g.cfg.Log, "push", 0, g.eligiblePeers(key), func(m cluster.Member) { g.pushToPeer(ctx, m, key, refusal) })
 }
 
 // pushToNewMembers offers this node's state to the members that have entered a key's order since
@@ -131,7 +131,7 @@ func (g *Gossip) pushToNewMembers(previousOrders map[string][]cluster.Member) {
 		}
 		newMembers := slices.DeleteFunc(slices.Clone(order), func(m cluster.Member) bool { return wasMember[m.ID] || !m.Vouched() })
 		g.tasks.Go("greet", func(ctx context.Context) {
-			taskgroup.Each(g.cfg.Log, "greet", 0, newMembers, func(m cluster.Member) { g.pushToPeer(ctx, m, key, g.fleetBackoff(key)) })
+			taskgroup.ForEach(g.cfg.Log, "greet", 0, newMembers, func(m cluster.Member) { g.pushToPeer(ctx, m, key, g.fleetBackoff(key)) })
 		})
 	}
 }

@@ -23,7 +23,7 @@ import (
 type rogueMember struct {
 	f       *testFleet
 	cluster *cluster.Cluster
-	forger  *roguepeer.Liar // created on first use
+	forger  *roguepeer.Peer // created on first use
 
 	mu      sync.Mutex
 	handler http.HandlerFunc // handles the requests of other members
@@ -74,7 +74,7 @@ func (f *testFleet) joinRogue(handler http.HandlerFunc) *rogueMember {
 }
 
 // newForger returns a sender of forged memberlist messages, at an address of its own.
-func (f *testFleet) newForger() *roguepeer.Liar {
+func (f *testFleet) newForger() *roguepeer.Peer {
 	f.t.Helper()
 	at := netip.MustParseAddrPort(addrOf(101) + ":7946")
 	conn, err := f.net.Host(addrOf(101)).ListenPacket(f.t.Context(), at)
@@ -242,7 +242,7 @@ var attacks = map[string]struct {
 			}
 			for _, about := range rogue.f.nodes {
 				for _, to := range rogue.f.nodes {
-					if err := rogue.forger.Tell(to.cluster.Addr(), roguepeer.Gone(about.cluster.Self().ID)); err != nil {
+					if err := rogue.forger.Send(to.cluster.Addr(), roguepeer.LeftMessage(about.cluster.Self().ID)); err != nil {
 						rogue.f.t.Error(err)
 					}
 				}

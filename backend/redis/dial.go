@@ -14,17 +14,17 @@ import (
 // the results, because DNS may take longer than a whole Redis operation. This also covers the names
 // that Sentinels and cluster nodes announce.
 func newCachingDialer(tasks *taskgroup.Group, timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	names := &dnscache.Book{
-		Go:       tasks.Go,
-		Lookup:   lookupHost,
-		Patience: timeout * 4 / 5, // leaves time to dial the cached addresses before the operation ends
+	names := &dnscache.Cache{
+		Go:      tasks.Go,
+		Lookup:  lookupHost,
+		MaxWait: timeout * 4 / 5, // leaves time to dial the cached addresses before the operation ends
 	}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		host, port, err := net.SplitHostPort(addr)
 		if _, notIP := netip.ParseAddr(host); err != nil || notIP == nil {
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		}
-		found, err := names.Find(ctx, host)
+		found, err := names.Resolve(ctx, host)
 		if len(found) == 0 {
 			return nil, err
 		}

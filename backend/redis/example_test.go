@@ -55,7 +55,7 @@ func Example() {
 // startRedis starts a redis-server. If none is installed, it returns an address on which nothing
 // listens. The program then requests its own token, and the output is the same.
 func startRedis(ctx context.Context) (addr string, stop func(), err error) {
-	tools := proctest.Find()
+	tools := proctest.FindTools()
 	if tools.Redis == "" {
 		return "127.0.0.1:1", func() {}, nil
 	}
@@ -63,7 +63,7 @@ func startRedis(ctx context.Context) (addr string, stop func(), err error) {
 	if err != nil {
 		return "", nil, err
 	}
-	server, err := f.Redis(ctx, tools, "redis")
+	server, err := f.StartRedis(ctx, tools, "redis")
 	if err != nil {
 		f.Close()
 		return "", nil, err

@@ -109,7 +109,7 @@ func classifyError(err error) string {
 	}
 	_, dns := errors.AsType[*net.DNSError](err)
 	switch {
-	case netutil.IsUnknown(err):
+	case netutil.IsHostNotFound(err):
 		return reasonName
 	case dns:
 		return reasonDNS

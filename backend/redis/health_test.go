@@ -213,10 +213,10 @@ func TestFault_DroppedResponses(t *testing.T) {
 	if _, err := m.Get(t.Context(), key); !errors.Is(err, backend.ErrMiss) {
 		t.Fatal(err)
 	}
-	proxy.Swallow(true)
+	proxy.DropResponses(true)
 	p := &fakeProvider{}
 	e := mustFill(t, m, backend.Stamp{}, p.fill)
-	proxy.Swallow(false)
+	proxy.DropResponses(false)
 	eventually(t, func() error {
 		got, err := newMember(t, configFor(s)).Get(t.Context(), key)
 		return errors.Join(err, errorUnless(got.Stamp == e.Stamp, "not offered"))

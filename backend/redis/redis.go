@@ -200,7 +200,7 @@ func (r *Redis) Close(ctx context.Context) error {
 	r.stopped.Do(func() {
 		// Keep ensureRunning from starting the background goroutines after this point.
 		r.started.Do(func() {})
-		r.tasks.End()
+		r.tasks.Cancel()
 		err = errors.Join(err, r.client.Close()) // also interrupts blocked reads
 	})
 	return errors.Join(err, r.tasks.Close(ctx))

@@ -58,7 +58,7 @@ func newTestRig(t *testing.T, tools proctest.Tools, binary, plugin string) *test
 	s.issuer = provider.URL
 	s.hash, err = httpauth.HashPassword(password)
 	must(t, err)
-	studies, err := proctest.Studies(tools.Dicom)
+	studies, err := proctest.ReadStudies(tools.Dicom)
 	must(t, err)
 	s.study = studies[slices.IndexFunc(studies, func(s proctest.Study) bool { return len(s.Instances) == 2 })] // storedResponse lists two instances
 	return s
@@ -96,11 +96,11 @@ func (s *testRig) startOrthanc(t *testing.T, name string, own, plugin map[string
 		"DicomWeb": map[string]any{"Servers": servers, "OAuth": s.oauthSection(plugin, nil)},
 	}
 	maps.Copy(all, settings)
-	o, err := s.Orthanc(t.Context(), proctest.OrthancConfig{Tools: s.tools, Name: name, Plugins: []string{s.tools.DicomWeb, s.plugin}, Settings: all})
+	o, err := s.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: s.tools, Name: name, Plugins: []string{s.tools.DicomWeb, s.plugin}, Settings: all})
 	must(t, err)
-	o.JobPatience = requestTimeout()
+	o.JobTimeout = requestTimeout()
 	for server := range plugin {
-		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return o.Knows(ctx, server) }))
+		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return o.CheckServerRegistered(ctx, server) }))
 	}
 	return o
 }
@@ -124,7 +124,7 @@ func (s *testRig) requestByOrthanc(t *testing.T, o *proctest.Orthanc, server str
 // startSidecar starts a sidecar. The binary is the product, or a script that runs it.
 func (s *testRig) startSidecar(t *testing.T, name, binary string, section map[string]any, env ...string) *proctest.Sidecar {
 	t.Helper()
-	node, err := s.Sidecar(t.Context(), proctest.SidecarConfig{
+	node, err := s.StartSidecar(t.Context(), proctest.SidecarConfig{
 		Binary: binary, Name: name, Section: section, Env: env,
 		Users: user + ":" + s.hash + "\n", User: user, Password: password, Token: "a-token-of-the-admin-routes-0123456789",
 	})

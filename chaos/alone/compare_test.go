@@ -33,11 +33,11 @@ type comparisonRow struct {
 }
 
 func TestAlone(t *testing.T) {
-	testenv.Command(t, "curl")
-	tools, missing := proctest.Find(), proctest.Find().Missing(false)
+	testenv.RequireCommand(t, "curl")
+	tools, missing := proctest.FindTools(), proctest.FindTools().MissingPackages(false)
 	binary, plugin := builtFile("BINARY", "orthanc-oauth"), builtFile("PLUGIN", "libOrthancDicomWebOAuth.so")
 	if binary == "" || plugin == "" || len(missing) > 0 {
-		testenv.Missing(t, "run make build, and install %v", missing)
+		testenv.SkipOrFail(t, "run make build, and install %v", missing)
 	}
 	s := newTestRig(t, tools, binary, plugin)
 	serveDNS(t)

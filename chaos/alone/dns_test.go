@@ -53,7 +53,7 @@ func resolvePeers(t *testing.T, s *testRig) (alone, product clientResult) {
 }
 
 func resolveRedis(t *testing.T, s *testRig) (alone, product clientResult) {
-	r, err := s.Redis(t.Context(), s.tools, "named-redis", "--bind", "0.0.0.0", "--protected-mode", "no")
+	r, err := s.StartRedis(t.Context(), s.tools, "named-redis", "--bind", "0.0.0.0", "--protected-mode", "no")
 	must(t, err)
 	return s.sendFromTwoSidecars(t, "redis", func(int) map[string]any { return map[string]any{"Host": "redis.test", "Port": r.Port} })
 }

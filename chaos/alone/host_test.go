@@ -122,11 +122,11 @@ func (c outageCase) startOrthanc(t *testing.T, s *testRig, withPlugin bool, over
 		settings["HttpThreadsCount"] = c.threads
 	}
 	name := fmt.Sprint(strings.ReplaceAll(filepath.Base(t.Name()), ":", ""), "-", withPlugin)
-	o, err := s.Orthanc(t.Context(), proctest.OrthancConfig{Tools: s.tools, Name: name, Plugins: plugins, Settings: settings})
+	o, err := s.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: s.tools, Name: name, Plugins: plugins, Settings: settings})
 	must(t, err)
-	o.JobPatience = maxJobDelay
+	o.JobTimeout = maxJobDelay
 	for server := range urls {
-		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return o.Knows(ctx, server) }))
+		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return o.CheckServerRegistered(ctx, server) }))
 	}
 	return o
 }
@@ -143,7 +143,7 @@ func (c outageCase) oauthSection(t *testing.T, s *testRig, urls map[string]strin
 
 // observeUnderLoad applies the load, and meanwhile polls some routes and sends studies to the healthy archive.
 func (c outageCase) observeUnderLoad(ctx context.Context, s *testRig, o *proctest.Orthanc, over *atomic.Bool, routes ...string) clientResult {
-	studyID, errLoad := o.Load(ctx, s.study)
+	studyID, errLoad := o.ImportStudy(ctx, s.study)
 	before, errBefore := listServers(ctx, o)
 	if err := errors.Join(errLoad, errBefore); err != nil {
 		return clientResult{text: err.Error()}

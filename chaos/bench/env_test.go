@@ -102,7 +102,7 @@ func (s *benchEnv) startListener(t *testing.T, port string, spec proctest.Spec) 
 	must(t, err)
 	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
 		if !p.Running() {
-			return proctest.Final(fmt.Errorf("%s has ended: %s", p.Name, p.Log(2<<10)))
+			return proctest.Permanent(fmt.Errorf("%s has ended: %s", p.Name, p.Log(2<<10)))
 		}
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", "127.0.0.1:"+port)
 		if err != nil {
@@ -126,7 +126,7 @@ const user, password = "modality", "canary-user-word"
 // startSidecar starts orthanc-oauth serve with the given servers and the memory backend.
 func (s *benchEnv) startSidecar(t *testing.T, name, binary string, servers map[string]any) *proctest.Sidecar {
 	t.Helper()
-	n, err := s.Sidecar(t.Context(), proctest.SidecarConfig{
+	n, err := s.StartSidecar(t.Context(), proctest.SidecarConfig{
 		Binary: binary, Name: name,
 		Section: map[string]any{"CacheBackend": "memory", "Servers": servers},
 		Users:   usersLine(t), User: user, Password: password, Token: "canary-admin-word",

@@ -210,7 +210,7 @@ func loopbackPayloadBytes(t *testing.T) float64 {
 
 // startUsedSidecar starts a sidecar and sends one request to each of its servers.
 func (s *benchEnv) startUsedSidecar(ctx context.Context, name, users string, section map[string]any) (*proctest.Sidecar, error) {
-	n, err := s.Sidecar(ctx, proctest.SidecarConfig{
+	n, err := s.StartSidecar(ctx, proctest.SidecarConfig{
 		Binary: os.Getenv(binaryVar), Name: name, Section: section,
 		Users: users, User: user, Password: password, Token: "canary-admin-word",
 	})
@@ -229,16 +229,16 @@ func (s *benchEnv) startUsedSidecar(ctx context.Context, name, users string, sec
 // once. If section is nil, the plugin is not loaded.
 func (s *benchEnv) startUsedOrthanc(t *testing.T, name string, section map[string]any) *proctest.Process {
 	t.Helper()
-	tools := proctest.Find()
+	tools := proctest.FindTools()
 	plugins, dicomWeb := []string{tools.DicomWeb}, map[string]any{}
 	if section != nil {
 		plugins, dicomWeb["OAuth"] = append(plugins, os.Getenv(pluginVar)), section
 	}
-	o, err := s.Orthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: name, Plugins: plugins, Settings: map[string]any{"DicomWeb": dicomWeb}})
+	o, err := s.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: name, Plugins: plugins, Settings: map[string]any{"DicomWeb": dicomWeb}})
 	must(t, err)
 	servers, _ := section["Servers"].(map[string]any)
 	for server := range servers {
-		must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error { return o.Knows(ctx, server) }))
+		must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error { return o.CheckServerRegistered(ctx, server) }))
 		_, err := o.Do(t.Context(), http.MethodPost, "/dicom-web/servers/"+server+"/qido", "application/json", strings.NewReader(`{"Uri": "/studies"}`))
 		must(t, err)
 	}

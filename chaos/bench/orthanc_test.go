@@ -24,9 +24,9 @@ func benchThroughOrthanc(t *testing.T) *reportSection {
 	if plugin == "" {
 		t.Skip(pluginVar + " is not set: run make bench")
 	}
-	s, tools := newBenchEnv(t), proctest.Find()
+	s, tools := newBenchEnv(t), proctest.FindTools()
 	archive := s.startArchive(t)
-	o, err := s.Orthanc(t.Context(), proctest.OrthancConfig{
+	o, err := s.StartOrthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, plugin},
 		Settings: map[string]any{
 			"HttpsCACertificates": s.caFile,
@@ -37,7 +37,7 @@ func benchThroughOrthanc(t *testing.T) *reportSection {
 		},
 	})
 	must(t, err)
-	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error { return o.Knows(ctx, "pacs") }))
+	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error { return o.CheckServerRegistered(ctx, "pacs") }))
 	o.HTTP = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 	t.Cleanup(o.HTTP.CloseIdleConnections)
 	out := &reportSection{

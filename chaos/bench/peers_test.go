@@ -233,7 +233,7 @@ func (s *benchEnv) certPool() *x509.CertPool {
 func (s *benchEnv) redisCandidates(t *testing.T) (all []benchCandidate) {
 	t.Helper()
 	secure, socket := freePort(t), filepath.Join(s.Dir(), "redis.sock")
-	server, err := s.Redis(t.Context(), proctest.Find(), "redis", "--unixsocket", socket,
+	server, err := s.StartRedis(t.Context(), proctest.FindTools(), "redis", "--unixsocket", socket,
 		"--tls-port", secure, "--tls-cert-file", s.keyPairFile, "--tls-key-file", s.keyPairFile, "--tls-ca-cert-file", s.caFile, "--tls-auth-clients", "no")
 	must(t, err)
 	for _, variant := range []struct {

@@ -71,11 +71,11 @@ type suiteRunner struct {
 // startFleet builds the images, starts all containers, loads the studies and starts the clients.
 func (r *suiteRunner) startFleet(ctx context.Context) {
 	r.t.Helper()
-	tools := proctest.Find()
+	tools := proctest.FindTools()
 	if tools.Dicom == "" {
 		r.t.Fatal("no DICOM files: install python3-pydicom (scripts/install-deps)")
 	}
-	studies, err := proctest.Studies(tools.Dicom)
+	studies, err := proctest.ReadStudies(tools.Dicom)
 	r.must(err)
 	var chosen []proctest.Study
 	for _, s := range studies {
@@ -94,7 +94,7 @@ func (r *suiteRunner) startFleet(ctx context.Context) {
 	ids := map[string]string{}
 	o := proctest.Orthanc{Client: r.w.nodes[0].directClient("8042")}
 	for _, s := range sent {
-		ids[s.UID], err = o.Load(ctx, s)
+		ids[s.UID], err = o.ImportStudy(ctx, s)
 		r.must(err)
 	}
 	r.load = newLoadGenerator(ctx, r.w, sent, kept, ids)

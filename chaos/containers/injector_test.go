@@ -216,25 +216,25 @@ func (s *faultInjector) disconnectNode(ctx context.Context, p faultPlan) error {
 }
 
 // providerCommand returns a function that sends a control command to the provider.
-func (s *faultInjector) providerCommand(ctx context.Context, o idptest.Order) func() error {
+func (s *faultInjector) providerCommand(ctx context.Context, o idptest.ControlRequest) func() error {
 	return func() error { _, err := s.w.providerControl().Do(ctx, o); return err }
 }
 
 // providerAnswers returns a fault in which the provider gives the response a to every request.
-func providerAnswers(a idptest.Answer) func(s *faultInjector, ctx context.Context, p faultPlan) error {
+func providerAnswers(a idptest.Response) func(s *faultInjector, ctx context.Context, p faultPlan) error {
 	return func(s *faultInjector, ctx context.Context, p faultPlan) error {
-		return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.Order{Always: &a}), s.providerCommand(ctx, idptest.Order{Behave: true}))
+		return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.ControlRequest{Always: &a}), s.providerCommand(ctx, idptest.ControlRequest{Behave: true}))
 	}
 }
 
 func (s *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
 	yes, no := true, false
-	return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.Order{Down: &yes}), s.providerCommand(ctx, idptest.Order{Down: &no}))
+	return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.ControlRequest{Down: &yes}), s.providerCommand(ctx, idptest.ControlRequest{Down: &no}))
 }
 
 func (s *faultInjector) expireCertificate(ctx context.Context, p faultPlan) error {
 	yes, no := true, false
-	return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.Order{Expired: &yes}), s.providerCommand(ctx, idptest.Order{Expired: &no}))
+	return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.ControlRequest{Expired: &yes}), s.providerCommand(ctx, idptest.ControlRequest{Expired: &no}))
 }
 
 // dropProviderTraffic drops all packets to the provider's port, so requests get no response.
@@ -259,7 +259,7 @@ func (s *faultInjector) revokeTokens(ctx context.Context, _ faultPlan) error {
 	}
 	s.lastRevokedAt = now
 	s.w.revoked = append(s.w.revoked, now)
-	return s.providerCommand(ctx, idptest.Order{RevokeAll: true})()
+	return s.providerCommand(ctx, idptest.ControlRequest{RevokeAll: true})()
 }
 
 // secretsDir is the folder in which the containers share secrets.
@@ -283,7 +283,7 @@ func (s *faultInjector) distributeClientSecret(ctx context.Context) error {
 	s.w.clientSecret = fmt.Sprintf("client.secret, %d", s.rotations)
 	s.w.recordSecret(s.w.clientSecret, fresh)
 	accepts := func(secrets ...string) error {
-		_, err := s.w.providerControl().Do(ctx, idptest.Order{Secrets: map[string][]string{clientID: secrets}})
+		_, err := s.w.providerControl().Do(ctx, idptest.ControlRequest{Secrets: map[string][]string{clientID: secrets}})
 		return err
 	}
 	if err := accepts(old, fresh); err != nil {

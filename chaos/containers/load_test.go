@@ -211,7 +211,7 @@ func (l *loadGenerator) awaitJob(ctx context.Context, node int, raw []byte) erro
 		case "Success":
 			return nil
 		case "Failure":
-			return proctest.Final(errors.New("job failed: " + job.ErrorDescription + " " + job.Content.FunctionErrorDetails))
+			return proctest.Permanent(errors.New("job failed: " + job.ErrorDescription + " " + job.Content.FunctionErrorDetails))
 		}
 		return errors.New("job is in state " + job.State)
 	})

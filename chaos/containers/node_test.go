@@ -109,7 +109,7 @@ func (n *orthancNode) awaitReady(ctx context.Context) error {
 	}
 	err := proctest.Eventually(ctx, startTimeout, func(ctx context.Context) error {
 		o := proctest.Orthanc{Client: n.directClient("8042")}
-		return errors.Join(o.Knows(ctx, archive), n.checkHandlesSIGTERM())
+		return errors.Join(o.CheckServerRegistered(ctx, archive), n.checkHandlesSIGTERM())
 	})
 	if err != nil {
 		return fmt.Errorf("%s: %w", n.service, err)
@@ -125,7 +125,7 @@ func (n *orthancNode) checkHandlesSIGTERM() error {
 	if err != nil {
 		return fmt.Errorf("%s has no process: %w", n.service, err)
 	}
-	return proctest.Catches(pid, syscall.SIGTERM)
+	return proctest.CheckSignalHandler(pid, syscall.SIGTERM)
 }
 
 // hostname returns the name by which the other nodes know this node.

@@ -55,7 +55,7 @@ type testWorld struct {
 func newWorld(t *testing.T) *testWorld {
 	t.Helper()
 	if os.Getenv(binaryVar) == "" || os.Getenv(foreignVar) == "" {
-		testenv.Missing(t, "%s and %s are not set: make foreign sets them", binaryVar, foreignVar)
+		testenv.SkipOrFail(t, "%s and %s are not set: make foreign sets them", binaryVar, foreignVar)
 	}
 	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
@@ -98,7 +98,7 @@ func (w *testWorld) startProgram(t *testing.T, name string, port int, p serverPr
 	must(t, err)
 	must(t, proctest.Eventually(t.Context(), startTimeout, func(ctx context.Context) error {
 		if !process.Running() {
-			return proctest.Final(fmt.Errorf("%s has ended: %s", name, process.Log(2<<10)))
+			return proctest.Permanent(fmt.Errorf("%s has ended: %s", name, process.Log(2<<10)))
 		}
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, localURL(port), nil)
 		must(t, err)
@@ -134,7 +134,7 @@ func (w *testWorld) startSidecar(t *testing.T, servers map[string]any) *proctest
 	t.Helper()
 	hash, err := httpauth.HashPassword(password)
 	must(t, err)
-	s, err := w.Sidecar(t.Context(), proctest.SidecarConfig{
+	s, err := w.StartSidecar(t.Context(), proctest.SidecarConfig{
 		Binary: os.Getenv(binaryVar), Name: "sidecar", Section: map[string]any{"Servers": servers},
 		Users: user + ":" + hash + "\n", User: user, Password: password, Token: adminToken,
 	})

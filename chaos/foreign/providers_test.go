@@ -189,15 +189,15 @@ func (p foreignProvider) checkRenewal(t *testing.T, s *proctest.Sidecar, a gated
 	began := time.Now()
 	must(t, proctest.Eventually(t.Context(), 2*tokenLifetimeSeconds*time.Second, func(ctx context.Context) error {
 		if _, err := s.Data.Do(ctx, http.MethodGet, "/"+url.PathEscape(p.serverName("auto"))+"/studies?limit=1", "", nil); err != nil {
-			return proctest.Final(err)
+			return proctest.Permanent(err)
 		}
 		if n := a.Counts().Tokens; n < 2 {
 			return fmt.Errorf("%d tokens seen", n)
 		}
 		return nil
 	}))
-	if c := a.Counts(); c.Refused() != 0 {
-		t.Errorf("the archive rejected %d requests: %+v", c.Refused(), c)
+	if c := a.Counts(); c.Rejected() != 0 {
+		t.Errorf("the archive rejected %d requests: %+v", c.Rejected(), c)
 	}
 	t.Logf("renewed after %v and %d requests", time.Since(began).Round(time.Millisecond), a.Counts().Accepted)
 }

@@ -125,7 +125,7 @@ type keyAttacker struct {
 	key     string
 	stamps  *stampListener
 	members []cluster.Member
-	rogue   *roguepeer.Liar
+	rogue   *roguepeer.Peer
 }
 
 // broadcastRecord broadcasts a digest record in the name of every member.
@@ -209,7 +209,7 @@ var stolenSecretAttacks = []struct {
 		for _, about := range a.members {
 			for _, to := range a.members {
 				if !about.Self && !to.Self {
-					_ = a.rogue.Tell(to.Addr, roguepeer.Gone(about.ID)) // the next step tries again
+					_ = a.rogue.Send(to.Addr, roguepeer.LeftMessage(about.ID)) // the next step tries again
 				}
 			}
 		}

@@ -109,7 +109,7 @@ func (tg *targetFleet) startNodes(t *testing.T, f *proctest.Fleet, servers map[s
 		if opts.advertise != nil {
 			gossip["AdvertisePort"] = opts.advertise(i, port)
 		}
-		n, err := f.Sidecar(t.Context(), proctest.SidecarConfig{
+		n, err := f.StartSidecar(t.Context(), proctest.SidecarConfig{
 			Binary: os.Getenv(binaryVar), Name: gossip["Name"].(string),
 			Section: map[string]any{"CacheBackend": "gossip", "Servers": servers, "Gossip": gossip},
 			Users:   users, User: "modality", Password: password, Token: "canary-admin-word",

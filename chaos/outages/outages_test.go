@@ -41,8 +41,8 @@ type outageResult struct {
 }
 
 func TestOutages_EachStudyArrivesOnceAfterTheEnd(t *testing.T) {
-	if tools := proctest.Find(); os.Getenv(pluginVar) == "" || tools.Orthanc == "" || tools.DicomWeb == "" {
-		testenv.Missing(t, "%s names no plugin, or Orthanc or its DICOMweb plugin are not installed", pluginVar)
+	if tools := proctest.FindTools(); os.Getenv(pluginVar) == "" || tools.Orthanc == "" || tools.DicomWeb == "" {
+		testenv.SkipOrFail(t, "%s names no plugin, or Orthanc or its DICOMweb plugin are not installed", pluginVar)
 	}
 	outages := []struct {
 		name       string
@@ -98,7 +98,7 @@ func newTestSite(t *testing.T, name string) *testSite {
 	ca := s.startServers(t, name == "network")
 	file, err := f.WriteFile("ca.pem", ca.PEM())
 	must(t, err)
-	tools := proctest.Find()
+	tools := proctest.FindTools()
 	s.conf = proctest.OrthancConfig{
 		Tools: tools, Name: name, Plugins: []string{tools.DicomWeb, os.Getenv(pluginVar)},
 		Settings: map[string]any{
@@ -150,9 +150,9 @@ func (s *testSite) startOrthanc(t *testing.T) {
 	conf := s.conf
 	conf.Name = fmt.Sprintf("%s-%d", conf.Name, len(s.fleet.Processes())+1)
 	var err error
-	s.orthanc, err = s.fleet.Orthanc(t.Context(), conf)
+	s.orthanc, err = s.fleet.StartOrthanc(t.Context(), conf)
 	must(t, err)
-	must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return s.orthanc.Knows(ctx, "pacs") }))
+	must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error { return s.orthanc.CheckServerRegistered(ctx, "pacs") }))
 }
 
 // saveArtifacts copies logs and configuration to the test's artifact folder (see -artifacts) if the
@@ -231,7 +231,7 @@ func (s *testSite) submitStudy(t *testing.T) {
 		d.Raw = d.Encode(16 << 10)
 		study.Instances, sops = append(study.Instances, d), append(sops, d.SOP)
 	}
-	id, err := s.orthanc.Load(t.Context(), study)
+	id, err := s.orthanc.ImportStudy(t.Context(), study)
 	must(t, err)
 	must(t, s.orthanc.Post(t.Context(), "/dicom-web/servers/pacs/stow", map[string]any{"Resources": []string{id}, "Synchronous": false}, nil))
 	s.submitted = append(s.submitted, sops)

@@ -15,7 +15,7 @@ import (
 // use is revoked or deleted.
 func rejectionFaultKinds() []faultKind {
 	const s = time.Second
-	down, slow, repeats := idptest.Answer{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"}, idptest.Answer{Delay: 5 * s}, idptest.Answer{Repeat: true}
+	down, slow, repeats := idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"}, idptest.Response{Delay: 5 * s}, idptest.Response{Repeat: true}
 	return []faultKind{
 		{"archive refuses a good token", 4, 3 * s, 12 * s, false, rejectionFault(http.StatusUnauthorized, true, nil)},
 		{"the same, provider 503", 3, 3 * s, 8 * s, false, rejectionFault(http.StatusUnauthorized, true, &down)},
@@ -32,7 +32,7 @@ func rejectionFaultKinds() []faultKind {
 // rejectionFault returns a fault in which one archive of a key rejects valid tokens with the given
 // status: all tokens or, if onlyAccepted is set, those that it has accepted before. If a is not
 // nil, the provider gives that response meanwhile.
-func rejectionFault(status int, onlyAccepted bool, a *idptest.Answer) func(s *faultInjector, ctx context.Context, p faultPlan) error {
+func rejectionFault(status int, onlyAccepted bool, a *idptest.Response) func(s *faultInjector, ctx context.Context, p faultPlan) error {
 	return func(s *faultInjector, ctx context.Context, p faultPlan) error {
 		d := &s.w.services.gates[p.key][p.percent%archivesPerKey]
 		if !d.busy.TryLock() {
@@ -40,7 +40,7 @@ func rejectionFault(status int, onlyAccepted bool, a *idptest.Answer) func(s *fa
 		}
 		defer d.busy.Unlock()
 		reject := func() {
-			undo := s.w.services.startRejecting(d, idptest.GateScript{Refuse: status, RefuseSeen: onlyAccepted})
+			undo := s.w.services.startRejecting(d, idptest.GateScript{RejectStatus: status, RejectSeen: onlyAccepted})
 			defer undo()
 			storm.Pause(ctx, p.duration)
 		}
@@ -49,7 +49,7 @@ func rejectionFault(status int, onlyAccepted bool, a *idptest.Answer) func(s *fa
 			return nil
 		}
 		begin := func() error { s.w.services.setProviderAnswer(*a); reject(); return nil }
-		return s.Provider(ctx, 0, begin, func() error { s.w.services.setProviderAnswer(idptest.Answer{}); return nil })
+		return s.Provider(ctx, 0, begin, func() error { s.w.services.setProviderAnswer(idptest.Response{}); return nil })
 	}
 }
 

@@ -274,27 +274,27 @@ func (s *faultInjector) resetProviderTraffic(ctx context.Context, p faultPlan) e
 }
 
 // scriptProvider makes the provider give the response a for the duration of the fault.
-func (s *faultInjector) scriptProvider(ctx context.Context, p faultPlan, a idptest.Answer) error {
-	set := func(a idptest.Answer) func() error {
+func (s *faultInjector) scriptProvider(ctx context.Context, p faultPlan, a idptest.Response) error {
+	set := func(a idptest.Response) func() error {
 		return func() error { s.w.services.setProviderAnswer(a); return nil }
 	}
-	return s.Provider(ctx, p.duration, set(a), set(idptest.Answer{}))
+	return s.Provider(ctx, p.duration, set(a), set(idptest.Response{}))
 }
 
 func (s *faultInjector) providerSlow(ctx context.Context, p faultPlan) error {
-	return s.scriptProvider(ctx, p, idptest.Answer{Delay: p.duration / 2})
+	return s.scriptProvider(ctx, p, idptest.Response{Delay: p.duration / 2})
 }
 
 func (s *faultInjector) providerThrottles(ctx context.Context, p faultPlan) error {
-	return s.scriptProvider(ctx, p, idptest.Answer{Kind: idptest.Throttle, RetryAfter: "3"})
+	return s.scriptProvider(ctx, p, idptest.Response{Kind: idptest.Throttle, RetryAfter: "3"})
 }
 
 func (s *faultInjector) providerUnavailable(ctx context.Context, p faultPlan) error {
-	return s.scriptProvider(ctx, p, idptest.Answer{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})
+	return s.scriptProvider(ctx, p, idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})
 }
 
 func (s *faultInjector) providerResets(ctx context.Context, p faultPlan) error {
-	return s.scriptProvider(ctx, p, idptest.Answer{Kind: idptest.Reset})
+	return s.scriptProvider(ctx, p, idptest.Response{Kind: idptest.Reset})
 }
 
 func (s *faultInjector) providerDown(ctx context.Context, p faultPlan) error {

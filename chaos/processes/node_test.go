@@ -131,7 +131,7 @@ func (n *nodeProcess) start(ctx context.Context) error {
 	n.process = p
 	err = proctest.Eventually(ctx, startTimeout, func(ctx context.Context) error {
 		if !p.Running() {
-			return proctest.Final(errors.New("has ended: " + p.Log(2<<10)))
+			return proctest.Permanent(errors.New("has ended: " + p.Log(2<<10)))
 		}
 		_, err := n.doRequest(ctx, http.MethodGet, n.admin+"/dicomweb-oauth/live")
 		return err

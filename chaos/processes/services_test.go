@@ -237,7 +237,7 @@ func (o *externalServices) startRejecting(d *archiveGate, s idptest.GateScript) 
 // setSingleToken sets whether the providers keep only one live token per client.
 func (o *externalServices) setSingleToken(on bool) {
 	for _, idp := range o.idps {
-		idp.Single(on)
+		idp.SetSingleToken(on)
 	}
 }
 
@@ -268,7 +268,7 @@ func (o *externalServices) recordDelete(key string) (answered func()) {
 }
 
 // setProviderAnswer changes how the providers of all keys respond.
-func (o *externalServices) setProviderAnswer(a idptest.Answer) {
+func (o *externalServices) setProviderAnswer(a idptest.Response) {
 	for _, idp := range o.idps {
 		idp.Always(a)
 	}

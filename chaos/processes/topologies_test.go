@@ -240,7 +240,7 @@ func TestNetworks_EachFleetSharesOneTokenOrSaysWhyNot(t *testing.T) {
 			f := &networkFixture{testCase: r, prefix: fmt.Sprintf("%s%d-t%d-", netnsPrefix, os.Getpid(), i), bridges: map[string]bool{}}
 			t.Cleanup(f.close)
 			if err := f.buildNetwork(); err != nil {
-				testenv.Missing(t, "no namespaces: %v", err)
+				testenv.SkipOrFail(t, "no namespaces: %v", err)
 			}
 			must(t, f.startNodes(t.Context()))
 			f.verifyOutcome(t)

@@ -189,14 +189,14 @@ func (j *invariantChecker) recordRefusal(in *nodeInstance, k int, err error) {
 		pause = j.backoffBound[k]
 	}
 	j.backoffBound[k] = max(j.backoffBound[k], min(pause, backend.MaxBackoff)) // the next jittered backoff starts from this one
-	if r.Reach == backend.NoWay && (j.unreachableAt == 0 || j.unreachableAt+backend.FlightBudget < now) {
+	if r.Reach == backend.Unreachable && (j.unreachableAt == 0 || j.unreachableAt+backend.FlightBudget < now) {
 		return // other nodes may still reach the provider
 	}
 	j.backoffUntil[k] = max(j.backoffUntil[k], now+pause+time.Second)
 	if !r.Own() {
 		j.lastRefusal[k] = providerRefusal{
 			at: now, minBackoff: cmp.Or(r.RetryAfter, backend.MinBackoff), requester: in,
-			component: j.w.componentOf(in), strict: !j.fleetFaultAt(now), providerOrdered: r.Reach == backend.Word,
+			component: j.w.componentOf(in), strict: !j.fleetFaultAt(now), providerOrdered: r.Reach == backend.ProviderRefused,
 		}
 	}
 }

@@ -229,7 +229,7 @@ func withProxyHint(rawURL string, err error) error {
 		return fmt.Errorf("%w; %s", err, ambiguity)
 	}
 	if proxy, _ := netutil.ProxyFor(u, ""); proxy != nil {
-		return fmt.Errorf("%w; asked through the proxy %s; NO_PROXY=%s goes without", err, proxy.Host, sanitize.Word(u.Hostname(), "host"))
+		return fmt.Errorf("%w; asked through the proxy %s; NO_PROXY=%s goes without", err, proxy.Host, sanitize.ShellArgOrPlaceholder(u.Hostname(), "host"))
 	}
 	return err
 }
@@ -301,7 +301,7 @@ func (c *instanceClient) explainTransportError(err error) error {
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err
 	}
-	hint := netutil.Hint(err, "instance", "the address", "--ca-file")
+	hint := netutil.TLSHint(err, "instance", "the address", "--ca-file")
 	switch {
 	case hint != "":
 	case errors.Is(err, syscall.ECONNREFUSED):

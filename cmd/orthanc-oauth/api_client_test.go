@@ -227,7 +227,7 @@ func TestInstanceClient_ExplainsFailedRequests(t *testing.T) {
 	secure.StartTLS()
 	t.Cleanup(secure.Close)
 	rude := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
-	gone := freeport.Gone()
+	gone := freeport.ClosedServer()
 	idle := httptest.NewServer(admin.NewIdle("1.2.3", "no section"))
 	t.Cleanup(idle.Close)
 	for _, c := range []struct {

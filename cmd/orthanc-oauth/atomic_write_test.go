@@ -20,7 +20,7 @@ var syscallPattern = regexp.MustCompile(`(?m)(?:^|\] )(fsync|fdatasync|renameat|
 // folder" and "rename".
 func traceFileSyscalls(t *testing.T, folder string, args ...string) (steps []string) {
 	t.Helper()
-	testenv.Command(t, "strace")
+	testenv.RequireCommand(t, "strace")
 	strace, err := exec.LookPath("strace")
 	must(t, err)
 	cmd := programCommand(t, args...)
@@ -28,7 +28,7 @@ func traceFileSyscalls(t *testing.T, folder string, args ...string) (steps []str
 	cmd.Args = append([]string{strace, "-f", "-qq", "-y", "-e", "trace=fsync,fdatasync,rename,renameat,renameat2", "-o", out, cmd.Path}, args...)
 	cmd.Path = strace
 	if text, err := cmd.CombinedOutput(); err != nil {
-		testenv.Missing(t, "strace: %v\n%s", err, text)
+		testenv.SkipOrFail(t, "strace: %v\n%s", err, text)
 	}
 	trace, err := os.ReadFile(out)
 	must(t, err)

@@ -68,7 +68,7 @@ func newCheckCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if len(problems) == 0 && conf.Idle == "" && conf.Backend == config.BackendGossip {
+			if len(problems) == 0 && conf.IdleReason == "" && conf.Backend == config.BackendGossip {
 				addGossipWarnings(cmd.Context(), conf)
 			}
 			if asJSON {
@@ -111,7 +111,7 @@ func loadAndValidate(cmd *cobra.Command, sidecar bool, names ...string) (*config
 // validateConfig parses files, which were read from the paths in from. It returns the configuration
 // and all of its errors. The last result is for failures that are not about the content.
 func validateConfig(files []config.File, sidecar bool, from ...string) (*config.Config, config.Errors, error) {
-	conf, err := config.ParseFiles(files, config.Options{Sidecar: sidecar, Expand: true, From: from, Elsewhere: !sidecar && from[0] != "-"})
+	conf, err := config.ParseFiles(files, config.Options{Sidecar: sidecar, Expand: true, SourcePaths: from, OtherWorkingDir: !sidecar && from[0] != "-"})
 	problems, isAboutFile := errors.AsType[config.Errors](err)
 	if err != nil && !isAboutFile {
 		return nil, nil, err
@@ -147,7 +147,7 @@ type checkMessage struct {
 
 func newCheckReport(name string, conf *config.Config, problems config.Errors) checkReport {
 	r := checkReport{
-		File: name, OK: len(problems) == 0, Idle: conf.Idle, Configuration: conf.Redacted(),
+		File: name, OK: len(problems) == 0, Idle: conf.IdleReason, Configuration: conf.Redacted(),
 		Errors: []checkMessage{}, Warnings: []checkMessage{},
 	}
 	for _, p := range problems {
@@ -189,8 +189,8 @@ func printCheck(cmd *cobra.Command, name string, conf *config.Config, problems c
 	if err := writeJSON(cmd.OutOrStdout(), conf.Redacted()); err != nil {
 		return err
 	}
-	if conf.Idle != "" {
-		cmd.PrintErrf("%s: ok, the plugin stays idle: %s\n", name, sanitize.Line(conf.Idle))
+	if conf.IdleReason != "" {
+		cmd.PrintErrf("%s: ok, the plugin stays idle: %s\n", name, sanitize.Line(conf.IdleReason))
 		return nil
 	}
 	cmd.PrintErrf("%s: ok, %s, %s\n", name, pluralize(len(conf.Servers), "server"), pluralize(len(conf.Warnings), "warning"))

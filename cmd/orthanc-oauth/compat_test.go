@@ -41,8 +41,8 @@ func TestPromise_CommandsAndFlags(t *testing.T) {
 	}
 	root, _ := newRootCommand()
 	collect(root)
-	compattest.Hold(t, "command", commands)
-	compattest.Hold(t, "flag", flags)
+	compattest.CheckOffered(t, "command", commands)
+	compattest.CheckOffered(t, "flag", flags)
 }
 
 // startFilledInstance starts a fake instance whose responses have every field set.
@@ -57,7 +57,7 @@ func startInstanceWithText(t *testing.T, health admin.Health, text string) *http
 	t.Helper()
 	status, result := compattest.FilledWith[admin.Status](text), compattest.FilledWith[admin.TestResult](text)
 	status.Status = health
-	archive := compattest.FilledWith[proxy.ArchiveResult](text)
+	archive := compattest.FilledWith[proxy.ProbeResult](text)
 	s := httptest.NewServer(admin.New(admin.Config{
 		Version: "x", Gatherer: prometheus.NewRegistry(),
 		Status: func(context.Context) admin.Status { return status },
@@ -65,14 +65,16 @@ func startInstanceWithText(t *testing.T, health admin.Health, text string) *http
 			return []admin.ServerStatus{compattest.FilledWith[admin.ServerStatus](text)}
 		},
 		Test:       func(context.Context, string) (admin.TestResult, error) { return result, nil },
-		Probe:      func(context.Context, string) proxy.ArchiveResult { return archive },
+		Probe:      func(context.Context, string) proxy.ProbeResult { return archive },
 		Invalidate: func(context.Context, string) (admin.TestResult, error) { return result, nil },
 		ClearCache: func(context.Context) error { return nil },
-		Reload:     func(context.Context) (admin.Reloaded, error) { return compattest.FilledWith[admin.Reloaded](text), nil },
-		Cluster:    func(context.Context) admin.ClusterStatus { return compattest.FilledWith[admin.ClusterStatus](text) },
-		Failures:   func(string) (admin.Failures, error) { return compattest.FilledWith[admin.Failures](text), nil },
-		Doctor:     func(context.Context) (doctor.Report, error) { return compattest.FilledWith[doctor.Report](text), nil },
-		Redacted:   func() any { return map[string]any{} }, // its fields are the configuration's keys
+		Reload: func(context.Context) (admin.ReloadResult, error) {
+			return compattest.FilledWith[admin.ReloadResult](text), nil
+		},
+		Cluster:  func(context.Context) admin.ClusterStatus { return compattest.FilledWith[admin.ClusterStatus](text) },
+		Failures: func(string) (admin.Failures, error) { return compattest.FilledWith[admin.Failures](text), nil },
+		Doctor:   func(context.Context) (doctor.Report, error) { return compattest.FilledWith[doctor.Report](text), nil },
+		Redacted: func() any { return map[string]any{} }, // its fields are the configuration's keys
 	}))
 	t.Cleanup(s.Close)
 	return s
@@ -114,8 +116,8 @@ func TestPromise_RoutesAndTheirFields(t *testing.T) {
 			}
 		}
 	}
-	compattest.Hold(t, "route", routes)
-	compattest.Hold(t, "field", fields)
+	compattest.CheckOffered(t, "route", routes)
+	compattest.CheckOffered(t, "field", fields)
 }
 
 // instanceCommands are the commands that call running instances, with their required arguments.
@@ -162,8 +164,8 @@ func TestPromise_ExitCodesAndPrintedFields(t *testing.T) {
 		}
 	}
 	slices.Sort(fields)
-	compattest.Hold(t, "exit", exits)
-	compattest.Hold(t, "printed", slices.Compact(fields))
+	compattest.CheckOffered(t, "exit", exits)
+	compattest.CheckOffered(t, "printed", slices.Compact(fields))
 }
 
 func rootCommand() *cobra.Command {

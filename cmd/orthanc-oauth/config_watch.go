@@ -25,12 +25,12 @@ type configFile struct {
 	lastDigest atomic.Value     // configDigest of the last read, even if it failed
 }
 
-func (f *configFile) parse(contents []config.File, err error, files *safefile.Steady) (*config.Config, error) {
+func (f *configFile) parse(contents []config.File, err error, files *safefile.DebouncedReader) (*config.Config, error) {
 	f.lastDigest.Store(configDigest(contents, err))
 	if err != nil {
 		return nil, fmt.Errorf("read configuration: %w", err)
 	}
-	return config.ParseFiles(contents, config.Options{Sidecar: true, Expand: true, From: []string{f.path}, Files: files})
+	return config.ParseFiles(contents, config.Options{Sidecar: true, Expand: true, SourcePaths: []string{f.path}, Files: files})
 }
 
 // load reads the configuration at startup.
@@ -44,7 +44,7 @@ func (f *configFile) load() (*config.Config, error) {
 }
 
 // reload reads the configuration again for a running sidecar.
-func (f *configFile) reload(files *safefile.Steady) (*config.Config, error) {
+func (f *configFile) reload(files *safefile.DebouncedReader) (*config.Config, error) {
 	contents, err := config.ReadAgain(f.path)
 	return f.parse(contents, err, files)
 }

@@ -22,7 +22,7 @@ const nobodyUID = 65534
 // descriptors.
 func TestServe_LeavesNoCoreDump(t *testing.T) {
 	t.Parallel()
-	testenv.Root(t, "to be another user")
+	testenv.RequireRoot(t, "to be another user")
 	p := newProcess(t, nil)
 	p.runAs(t, nobodyUID)
 	p.start()

@@ -99,7 +99,7 @@ type doctorResult struct {
 	files map[string][]byte // contents of the support bundle, by file name
 }
 
-func (e doctorResult) ok() bool { return e.Error == "" && e.Right }
+func (e doctorResult) ok() bool { return e.Error == "" && e.OK }
 
 func (o doctorOptions) fetchReport(ctx context.Context, c *instanceClient, url string) doctorResult {
 	e := doctorResult{Report: new(doctor.Report)}
@@ -119,8 +119,8 @@ func (o doctorOptions) diagnoseOffline(cmd *cobra.Command) (e doctorResult, err 
 		return e, err
 	}
 	e = doctorResult{resultHeader: resultHeader{URL: o.pre}, Report: new(doctor.Report), files: map[string][]byte{"configuration.json": indentedJSON(conf.Redacted())}}
-	if conf.Idle != "" {
-		problems = append(problems, &config.Error{Code: "configuration", Warning: config.Warning{Message: "the plugin would stay idle: " + conf.Idle}})
+	if conf.IdleReason != "" {
+		problems = append(problems, &config.Error{Code: "configuration", Warning: config.Warning{Message: "the plugin would stay idle: " + conf.IdleReason}})
 	}
 	if len(problems) == 0 {
 		ctx, stop := withStopSignals(cmd.Context())

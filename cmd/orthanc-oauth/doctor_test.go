@@ -103,7 +103,7 @@ func TestDoctor_ChecksAConfigurationBeforeInstallation(t *testing.T) {
 	conf, bundle := writePlannedConfig(n, ""), filepath.Join(t.TempDir(), "bundle.tar.gz")
 	got := runCommand(t, "", "doctor", "--pre", conf, "--json", "--bundle", bundle)
 	var results []doctorResult
-	if err := json.Unmarshal([]byte(got.out), &results); err != nil || got.code != exitOK || len(results) != 1 || !results[0].Right {
+	if err := json.Unmarshal([]byte(got.out), &results); err != nil || got.code != exitOK || len(results) != 1 || !results[0].OK {
 		t.Errorf("code %d, %v\n%s%s", got.code, err, got.out, got.errOut)
 	}
 	text := fmt.Sprint(got, readBundle(t, bundle))
@@ -135,7 +135,7 @@ func TestDoctor_ReportsAnUnreachableInstance(t *testing.T) {
 
 func TestDoctor_LeavesNoPartialBundleOnAFullDisk(t *testing.T) {
 	t.Parallel()
-	testenv.Namespace(t, "mount")
+	testenv.RequireNamespace(t, "mount")
 	n, disk := newInitEnv(t), t.TempDir()
 	doctor := programCommand(t, "doctor", "--pre", writePlannedConfig(n, ""), "--bundle", filepath.Join(disk, "bundle.tar.gz"))
 	const script = `disk=$1; shift; mount -t tmpfs -o size=4k full "$disk" && head -c 4096 /dev/zero >"$disk/other" && { "$@" >/dev/null; echo "code $?"; ls -A "$disk"; }`
@@ -182,7 +182,7 @@ func TestStripProviderText_KeepsOnlyKnownCodes(t *testing.T) {
 
 func TestBundle_OmitsTheArchivesErrorText(t *testing.T) {
 	t.Parallel()
-	listed := indentedJSON(admin.Failures{Failures: []transfers.Failure{{Cause: "the archive's storage is full", Said: "no room for Erika Mustermann"}}})
+	listed := indentedJSON(admin.Failures{Failures: []transfers.Failure{{Cause: "the archive's storage is full", ArchiveText: "no room for Erika Mustermann"}}})
 	if got := string(redactBundleFile(listed)); strings.Contains(got, "Mustermann") || !strings.Contains(got, "storage is full") {
 		t.Error(got)
 	}

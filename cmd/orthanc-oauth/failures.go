@@ -54,9 +54,9 @@ func printFailures(w io.Writer, instances []failuresResult) error {
 			t.addRow(i.URL, "none", "", "", "", "", "", "", "no failures since the start")
 		}
 		for _, f := range i.Failures.Failures {
-			t.addRow(i.URL, f.Time.Local().Format(time.DateTime), f.Server, f.Operation, f.Half, uploadProgress(f), f.Request, f.Job,
-				strings.TrimSuffix(f.Cause+". It says: "+f.Said, ". It says: "))
-			todo.add(f.Cause, f.Do)
+			t.addRow(i.URL, f.Time.Local().Format(time.DateTime), f.Server, f.Operation, f.Side, uploadProgress(f), f.RequestID, f.Job,
+				strings.TrimSuffix(f.Cause+". It says: "+f.ArchiveText, ". It says: "))
+			todo.add(f.Cause, f.Advice)
 		}
 	}
 	return t.print(todo)

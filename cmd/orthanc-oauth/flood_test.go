@@ -42,7 +42,7 @@ func TestServe_FloodCostsLittleAndTheDataPathIsServed(t *testing.T) {
 // requireRoot is needed because only root can read the resource usage of a sidecar.
 func requireRoot(t *testing.T) {
 	t.Helper()
-	testenv.Root(t, "to look into a process that forbids it")
+	testenv.RequireRoot(t, "to look into a process that forbids it")
 }
 
 // The process may open only a few files. A client, with or without credentials, keeps 400 admin

@@ -37,7 +37,7 @@ func TestIncidents_CommandsWork(t *testing.T) {
 	renewClientSecret(t, fleet, page["A client secret has leaked"])
 	renewGossipSecret(t, fleet, page["The gossip secret has leaked"])
 
-	fleet[0].idp.Behave()
+	fleet[0].idp.ClearScript()
 	quota := page["The provider's quota is gone"]
 	fleet.waitForOutput(t, quota[0], "THIS MONTH", "gossip   3  ")
 	fleet.mustRunBlock(t, fleet[0], "", quota[1])
@@ -98,7 +98,7 @@ func renewGossipSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 // new instance from it.
 func TestRecovery_CommandsWork(t *testing.T) {
 	t.Parallel()
-	testenv.Command(t, "tar")
+	testenv.RequireCommand(t, "tar")
 	page := shellBlocksByHeading(t, "README.md")
 	fleet := startSidecarFleet(t, 1)
 	section := fleet[0].section()

@@ -127,7 +127,7 @@ func (d *configDraft) resolveAnswer(q setup.Question) error {
 	}
 	d.prompter.printLine("")
 	for {
-		text, err := d.prompter.promptLine(admin.Capital(q.Prompt)+hint, defaultAnswer)
+		text, err := d.prompter.promptLine(admin.Capitalize(q.Prompt)+hint, defaultAnswer)
 		if err != nil {
 			return err
 		}

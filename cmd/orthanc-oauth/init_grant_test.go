@@ -35,7 +35,7 @@ func newAdminShell(t *testing.T) *adminShell {
 		}
 	}
 	for _, name := range []string{"grep", "openssl"} {
-		testenv.Command(t, name)
+		testenv.RequireCommand(t, name)
 		path, err := exec.LookPath(name)
 		must(t, err)
 		must(t, os.Symlink(path, filepath.Join(a.bin, name)))

@@ -84,12 +84,12 @@ func (d *configDraft) retryCommand() string {
 	for _, q := range d.method.Questions {
 		answer := d.answers[q.Name]
 		if answer != "" && (q.Kind == setup.Secret || answer != d.answers.Expand(q.Default)) {
-			words = append(words, "--"+q.Name, sanitize.Word(answer, q.Name))
+			words = append(words, "--"+q.Name, sanitize.ShellArgOrPlaceholder(answer, q.Name))
 		}
 	}
 	for _, name := range []string{"name", "output"} {
 		if f := d.cmd.Flag(name); f.Changed {
-			words = append(words, "--"+name, sanitize.Word(f.Value.String(), name))
+			words = append(words, "--"+name, sanitize.ShellArgOrPlaceholder(f.Value.String(), name))
 		}
 	}
 	return strings.Join(append(words, "--force"), " ")
@@ -116,7 +116,7 @@ func (r *initReport) printGrant(w io.Writer) {
 func printSteps(w io.Writer, title string, steps []setup.Step) {
 	fmt.Fprintf(w, "\n%s\n", title)
 	for _, s := range steps {
-		fmt.Fprintf(w, "- %s\n", sanitize.Line(admin.Capital(s.Instruction)))
+		fmt.Fprintf(w, "- %s\n", sanitize.Line(admin.Capitalize(s.Instruction)))
 		if s.Command != "" {
 			fmt.Fprintf(w, "    %s\n", s.Command)
 		}
@@ -133,7 +133,7 @@ func (r *initReport) addNextSteps(conf *config.Config) {
 	file, each := filepath.Join(orthancFolder, filepath.Base(r.File)), ""
 	if r.File != file {
 		next("put the file where Orthanc reads its configuration; the files that it names stay where they are",
-			"cp -p "+sanitize.Word(r.File, "configuration-file")+" "+orthancFolder+"/")
+			"cp -p "+sanitize.ShellArgOrPlaceholder(r.File, "configuration-file")+" "+orthancFolder+"/")
 	}
 	if !chownToOrthanc(append([]string{r.File}, r.Secrets...)) {
 		next("let the user that runs Orthanc read it, and every file that it names", "chown orthanc: "+shellWords(file, r.Secrets))
@@ -144,7 +144,7 @@ func (r *initReport) addNextSteps(conf *config.Config) {
 	}
 	for _, host := range slices.DeleteFunc(otherHosts(conf.Gossip), isSelfOrService) {
 		next("install the packages on "+host+", and copy the files there",
-			"tar -cP "+shellWords(file, r.referencedFiles)+" | ssh "+sanitize.Word(host, "host")+" tar -xP")
+			"tar -cP "+shellWords(file, r.referencedFiles)+" | ssh "+sanitize.ShellArgOrPlaceholder(host, "host")+" tar -xP")
 	}
 	next(each+"check the whole configuration as Orthanc's user", "runuser -u orthanc -- orthanc-oauth check "+orthancFolder+" > /dev/null")
 	next(each+"restart Orthanc", "service orthanc restart")
@@ -166,9 +166,9 @@ func chownToOrthanc(files []string) bool {
 
 // shellWords joins file names for use in a printed shell command.
 func shellWords(first string, others []string) string {
-	line := []string{sanitize.Word(first, "file")}
+	line := []string{sanitize.ShellArgOrPlaceholder(first, "file")}
 	for _, file := range others {
-		line = append(line, sanitize.Word(file, "file"))
+		line = append(line, sanitize.ShellArgOrPlaceholder(file, "file"))
 	}
 	return strings.Join(line, " ")
 }
@@ -179,7 +179,7 @@ func isSelfOrService(host string) bool {
 	self, _ := os.Hostname() // on error, this host is listed too
 	self, _, _ = strings.Cut(self, ".")
 	name, _, _ := strings.Cut(host, ".")
-	return strings.EqualFold(name, self) || netutil.IsService(host)
+	return strings.EqualFold(name, self) || netutil.IsSRVName(host)
 }
 
 func (r *initReport) printWritten(w io.Writer) {
@@ -214,7 +214,7 @@ func (r *initReport) testArchive(ctx context.Context, conf *config.Config) error
 		case a.Accepted && a.HTTPStatus < 400:
 			r.Test, r.OK = &result, true
 		default:
-			r.Test, r.Failure = &result, &testFailure{Stage: "archive", Code: a.ErrorCode, Reason: a.Message, RemoteError: a.Words, Advice: a.Troubleshooting}
+			r.Test, r.Failure = &result, &testFailure{Stage: "archive", Code: a.ErrorCode, Reason: a.Message, RemoteError: a.RemoteError, Advice: a.Troubleshooting}
 			if a.ErrorCode == "" {
 				r.Failure.Reason = "the archive " + a.Message
 			}
@@ -224,10 +224,10 @@ func (r *initReport) testArchive(ctx context.Context, conf *config.Config) error
 }
 
 func tokenFailure(server string, err error) *testFailure {
-	t := problem.NoToken(server, err)
-	failure := &testFailure{Stage: "token", Code: t.Code, Reason: strings.TrimPrefix(t.Error(), t.Code+": "), Advice: t.CallersAdvice()}
-	if !t.Words.IsZero() {
-		failure.RemoteError = &t.Words
+	t := problem.FromTokenError(server, err)
+	failure := &testFailure{Stage: "token", Code: t.Code, Reason: strings.TrimPrefix(t.Error(), t.Code+": "), Advice: t.CallerAdvice()}
+	if !t.RemoteError.IsZero() {
+		failure.RemoteError = &t.RemoteError
 	}
 	return failure
 }

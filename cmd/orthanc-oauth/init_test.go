@@ -219,7 +219,7 @@ func TestInit_AWS(t *testing.T) {
 		t.Errorf("no policy in\n%s", got.out)
 	}
 
-	lent, _ := cloud.Known("ASIAEXAMPLE000000001")
+	lent, _ := cloud.LookupSession("ASIAEXAMPLE000000001")
 	n.private = append(n.private, lent.Secret, lent.Token)
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", n.writeFile("credentials", fmt.Sprintf(
 		"[pacs]\naws_access_key_id = %s\naws_secret_access_key = %s\naws_session_token = %s\n", lent.AccessKey, lent.Secret, lent.Token)))

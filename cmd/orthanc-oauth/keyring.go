@@ -49,7 +49,7 @@ To replace a gossip secret without a failed request, see "orthanc-oauth keyring"
 			case asJSON:
 				return writeJSON(cmd.OutOrStdout(), map[string]string{"key": key})
 			case output != "":
-				file = sanitize.Word(output, file)
+				file = sanitize.ShellArgOrPlaceholder(output, file)
 				// Never replace a file: it may hold a running fleet's key, and this instance would
 				// drop out of the fleet.
 				err = writeFileDurably(output, key+"\n", secretMode, false)
@@ -224,7 +224,7 @@ func (r *keyRing) write(cmd *cobra.Command, file string) error {
 		return fmt.Errorf("write key ring: %w", err)
 	}
 	if old.Mode()&0o004 != 0 {
-		cmd.PrintErrf("%s could be read by every user, and is now for its owner and group alone; if the service is neither: chown orthanc: %s\n", sanitize.Line(file), sanitize.Word(file, "file"))
+		cmd.PrintErrf("%s could be read by every user, and is now for its owner and group alone; if the service is neither: chown orthanc: %s\n", sanitize.Line(file), sanitize.ShellArgOrPlaceholder(file, "file"))
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ func printKeys(w io.Writer, instances []keysResult) error {
 			if k.Generation > 0 {
 				generation, age = strconv.FormatUint(k.Generation, 10), (time.Duration(k.Age) * time.Second).String()
 			}
-			t.addRow(i.URL, k.Key, admin.Few(k.Servers), k.state, generation, age, k.Source, k.Leader)
+			t.addRow(i.URL, k.Key, admin.AbbreviateNames(k.Servers), k.state, generation, age, k.Source, k.Leader)
 		}
 	}
 	return t.print(nil)

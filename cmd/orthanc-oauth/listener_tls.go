@@ -14,12 +14,12 @@ import (
 // listenerCertificate holds the last valid certificate from the ListenTLS files.
 type listenerCertificate struct {
 	conf  config.TLSFiles
-	files *safefile.Steady
+	files *safefile.DebouncedReader
 	pair  atomic.Pointer[tls.Certificate]
 }
 
 // loadCertificate loads the ListenTLS certificate. It returns nil if none is configured.
-func loadCertificate(conf config.TLSFiles, files *safefile.Steady) (*listenerCertificate, error) {
+func loadCertificate(conf config.TLSFiles, files *safefile.DebouncedReader) (*listenerCertificate, error) {
 	if !conf.IsSet() {
 		return nil, nil //nolint:nilnil // a listener without TLS
 	}

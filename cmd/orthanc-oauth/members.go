@@ -77,5 +77,5 @@ func serversLedBy(leaders []admin.LeaderStatus, member admin.MemberStatus) strin
 			servers = append(servers, l.Server)
 		}
 	}
-	return admin.Few(servers)
+	return admin.AbbreviateNames(servers)
 }

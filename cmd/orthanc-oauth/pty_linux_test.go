@@ -15,7 +15,7 @@ func openPTY(t *testing.T) (ours, theirs *os.File) {
 	t.Helper()
 	ours, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
-		testenv.Missing(t, "no terminals here: %v", err)
+		testenv.SkipOrFail(t, "no terminals here: %v", err)
 	}
 	t.Cleanup(func() { ours.Close() })
 	must(t, unix.IoctlSetPointerInt(int(ours.Fd()), unix.TIOCSPTLCK, 0))

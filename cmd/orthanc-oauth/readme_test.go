@@ -27,7 +27,7 @@ func firstCodeBlock(t *testing.T, text, language string) string {
 // owner, and check must report no warnings.
 func TestReadme_SidecarCommandsWork(t *testing.T) {
 	t.Parallel()
-	testenv.Command(t, "openssl")
+	testenv.RequireCommand(t, "openssl")
 	raw, err := os.ReadFile("../../docs/install.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(raw), "\n## Sidecar\n")

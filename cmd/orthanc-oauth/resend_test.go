@@ -26,10 +26,10 @@ func instanceWithoutSelection(t *testing.T) (url string, paths func() []string) 
 		route := path.Clean(strings.ReplaceAll(r.URL.Path, `\`, "/"))
 		seen = append(seen, route)
 		if route == "/dicomweb-oauth/resend" {
-			reply.JSON(w, "1.0.0", http.StatusOK, admin.Resent{Status: "resent", Summary: "everything was sent"})
+			reply.JSON(w, "1.0.0", http.StatusOK, admin.ResendResult{Status: "resent", Summary: "everything was sent"})
 			return
 		}
-		reply.Fail(w, "1.0.0", "", problem.Own(http.StatusNotFound, problem.CodeRequest, admin.NoRoute, "see the status"))
+		reply.Fail(w, "1.0.0", "", problem.CallerError(http.StatusNotFound, problem.CodeRequest, admin.NoRoute, "see the status"))
 	}))
 	t.Cleanup(s.Close)
 	return s.URL, func() []string {
@@ -79,7 +79,7 @@ func TestResend_RejectsANameThatOrthancWouldShorten(t *testing.T) {
 // An unhealthy instance answers 503 with a valid status. An error with that code is not a report.
 func TestDoctor_SaysThatTheInstanceIsBusy(t *testing.T) {
 	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		reply.Fail(w, "1.1.0", "", problem.Own(http.StatusServiceUnavailable, problem.CodeRequest, "too many callers", "try again"))
+		reply.Fail(w, "1.1.0", "", problem.CallerError(http.StatusServiceUnavailable, problem.CodeRequest, "too many callers", "try again"))
 	}))
 	defer busy.Close()
 	if got := runCommand(t, "", "doctor", busy.URL); got.code != exitFailed || !strings.Contains(got.out, "too many callers; try again") {

@@ -69,7 +69,7 @@ func linkToHungMount(t *testing.T, path string) {
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)
 	if err != nil {
-		testenv.Missing(t, "no file system that hangs can be made here: %v", err)
+		testenv.SkipOrFail(t, "no file system that hangs can be made here: %v", err)
 	}
 	t.Cleanup(end)
 	must(t, os.Symlink(filepath.Join(dir, "secret"), path))

@@ -162,7 +162,7 @@ func newSidecar(conf *config.Config, log *slog.Logger, file *configFile) (_ *sid
 		Authorize: users.Authorize,
 		Operators: operators,
 		Reread:    file.reload,
-		Changed:   file.applyLogLevel,
+		OnReload:  file.applyLogLevel,
 		// Transfers that wait for a busy archive leave an eighth of the connections to the others.
 		WaitLimits: proxy.WaitLimits{MaxWaiters: httpserver.DataLimits().Total * 7 / 8},
 	})
@@ -195,7 +195,7 @@ func newSidecar(conf *config.Config, log *slog.Logger, file *configFile) (_ *sid
 	return s, nil
 }
 
-func readCredentials(conf config.Sidecar) (users *httpauth.Users, operators *admin.Operators, err error) {
+func readCredentials(conf config.Sidecar) (users *httpauth.Users, operators *admin.Authenticator, err error) {
 	err = loadSecretInto(conf.Users, func(file []byte) (err error) {
 		users, err = httpauth.NewUsers(file)
 		return err
@@ -204,7 +204,7 @@ func readCredentials(conf config.Sidecar) (users *httpauth.Users, operators *adm
 		return nil, nil, err
 	}
 	err = loadSecretInto(conf.AdminToken, func(file []byte) (err error) {
-		operators, err = admin.NewOperators(file)
+		operators, err = admin.NewAuthenticator(file)
 		return err
 	})
 	return users, operators, err

@@ -30,7 +30,7 @@ transfer that succeeded, also a query.`,
 	}, defaultTimeout, `0 if every instance answers, else 1. With --fail also 1 if IMAGES is "not sending".`,
 		func(c *instanceClient, ctx context.Context, url string) serversResult {
 			s := c.fetchServers(ctx, url)
-			s.failed = fail && slices.ContainsFunc(s.Servers, func(s admin.ServerStatus) bool { return s.Trouble != nil && !s.Trouble.Passing })
+			s.failed = fail && slices.ContainsFunc(s.Servers, func(s admin.ServerStatus) bool { return s.Problem != nil && !s.Problem.StillWorks })
 			return s
 		}, printServers)
 	cmd.Flags().BoolVar(&fail, "fail", false, "exit with 1 if images are not being sent to a server")
@@ -60,12 +60,12 @@ func printServers(w io.Writer, instances []serversResult) error {
 			t.addRow(i.URL, "none", "", "", "", "no server is configured")
 		}
 		for _, s := range i.Servers {
-			problem := s.Trouble
+			problem := s.Problem
 			if problem == nil {
-				problem = new(admin.Trouble)
+				problem = new(admin.ServerProblem)
 			}
 			t.addRow(i.URL, s.Name, s.URL, transferState(s), formatLocalTime(s.LastSuccess), problem.Cause)
-			todo.add(problem.Cause, problem.Do)
+			todo.add(problem.Cause, problem.Advice)
 		}
 	}
 	return t.print(todo)
@@ -74,9 +74,9 @@ func printServers(w io.Writer, instances []serversResult) error {
 // transferState describes whether images are being sent to a server.
 func transferState(s admin.ServerStatus) string {
 	switch {
-	case s.Trouble != nil && s.Trouble.Passing:
+	case s.Problem != nil && s.Problem.StillWorks:
 		return "sending for now"
-	case s.Trouble != nil:
+	case s.Problem != nil:
 		return "not sending"
 	case s.LastSent != "":
 		return "sending"

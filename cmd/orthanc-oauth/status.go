@@ -68,7 +68,7 @@ func printStatus(w io.Writer, instances []statusResult) error {
 		}
 		head := []string{i.URL, string(i.Status.Status), i.Status.Backend.Name, strconv.Itoa(i.Status.Members)}
 		for _, s := range i.Servers {
-			t.addRow(append(head, s.Name, tokenState(s), s.Source, archiveState(s.Archive), monthlyUsage(s.TokensAsked))...)
+			t.addRow(append(head, s.Name, tokenState(s), s.Source, archiveState(s.Archive), monthlyUsage(s.TokenUsage))...)
 			head = make([]string, len(head))
 		}
 		if len(i.Servers) == 0 {
@@ -82,16 +82,16 @@ func printStatus(w io.Writer, instances []statusResult) error {
 // sharingNotes describes how each server's tokens are shared. If instances disagree, a note names
 // the instances to which it applies. Instances that cannot share are skipped.
 func sharingNotes(instances []statusResult) (notes []string) {
-	var groups []admin.Alike
+	var groups []admin.NameGroup
 	sharingCount := 0
 	for _, i := range instances {
 		if len(i.Servers) == 0 || i.Status.Backend.Name == "memory" || i.Status.Backend.State != "ok" {
 			continue
 		}
 		sharingCount++
-		for _, group := range admin.SharedAlike(i.Servers) {
+		for _, group := range admin.GroupBySharing(i.Servers) {
 			if group.Text != "" { // older instances do not report sharing
-				groups = admin.Join(groups, i.URL, sanitize.Line(admin.Few(group.Names)+": "+group.Text))
+				groups = admin.AddToGroup(groups, i.URL, sanitize.Line(admin.AbbreviateNames(group.Names)+": "+group.Text))
 			}
 		}
 	}
@@ -114,7 +114,7 @@ func tokenState(s admin.ServerStatus) string {
 	return "not asked for yet"
 }
 
-func monthlyUsage(a admin.TokensAsked) string {
+func monthlyUsage(a admin.TokenUsage) string {
 	text := strconv.Itoa(a.Month)
 	if a.PerMonth > 0 {
 		text += fmt.Sprintf(" of %d", a.PerMonth)

@@ -98,9 +98,9 @@ func (s *terminalPrompter) promptLine(prompt, defaultAnswer string) (string, err
 // promptSecret prompts for a secret without echoing it. It accepts empty input only if the secret's
 // file already exists.
 func (s *terminalPrompter) promptSecret(q setup.Question, file string, fileExists bool) (string, error) {
-	prompt := admin.Capital(q.Prompt) + " (not shown): "
+	prompt := admin.Capitalize(q.Prompt) + " (not shown): "
 	if fileExists {
-		prompt = admin.Capital(q.Prompt) + " (not shown; Enter keeps the one in " + sanitize.Line(file) + ", another one replaces it): "
+		prompt = admin.Capitalize(q.Prompt) + " (not shown; Enter keeps the one in " + sanitize.Line(file) + ", another one replaces it): "
 	}
 	s.printLine("")
 	for {

@@ -59,14 +59,14 @@ SERVER is a name in Servers.`,
 // tokenResult describes the token of one server on one instance.
 type tokenResult struct {
 	resultHeader
-	Valid      bool           `json:"valid"`
-	ExpiresIn  int64          `json:"expires_in"`         // seconds
-	Lifetime   int64          `json:"lifetime,omitempty"` // total lifetime in seconds
-	Source     string         `json:"source,omitempty"`
-	Key        string         `json:"key,omitempty"` // first 8 digits only
-	Generation uint64         `json:"generation,omitempty"`
-	Claims     *doctor.Claims `json:"claims,omitempty"`  // absent if the token is not a JWT
-	Trouble    *admin.Trouble `json:"trouble,omitempty"` // why no token can be acquired
+	Valid      bool                 `json:"valid"`
+	ExpiresIn  int64                `json:"expires_in"`         // seconds
+	Lifetime   int64                `json:"lifetime,omitempty"` // total lifetime in seconds
+	Source     string               `json:"source,omitempty"`
+	Key        string               `json:"key,omitempty"` // first 8 digits only
+	Generation uint64               `json:"generation,omitempty"`
+	Claims     *doctor.Claims       `json:"claims,omitempty"`  // absent if the token is not a JWT
+	Trouble    *admin.ServerProblem `json:"trouble,omitempty"` // why no token can be acquired
 
 	state string
 }
@@ -84,8 +84,8 @@ func (c *instanceClient) fetchTokenInfo(ctx context.Context, url, server string)
 		resultHeader: all.resultHeader, Valid: s.TokenValid, ExpiresIn: s.ExpiresIn, Lifetime: s.Lifetime, Source: s.Source,
 		Key: s.KeyPrefix, Generation: s.Generation, Claims: s.Claims, state: tokenState(s),
 	}
-	if s.Trouble != nil && s.Trouble.Half == "token" {
-		h.Trouble = s.Trouble
+	if s.Problem != nil && s.Problem.Side == "token" {
+		h.Trouble = s.Problem
 	}
 	return h
 }
@@ -110,7 +110,7 @@ func (h tokenResult) emitFields(line func(name, text string)) {
 	line("token", h.state)
 	if h.Trouble != nil {
 		line("why", h.Trouble.Cause)
-		line("do", h.Trouble.Do)
+		line("do", h.Trouble.Advice)
 	}
 	if h.Lifetime == 0 {
 		return
@@ -144,8 +144,8 @@ func revealToken(cmd *cobra.Command, name string, args []string) error {
 		return err
 	case len(problems) > 0:
 		return problems
-	case conf.Idle != "":
-		return errors.New("there is no server to ask for: " + conf.Idle)
+	case conf.IdleReason != "":
+		return errors.New("there is no server to ask for: " + conf.IdleReason)
 	}
 	ctx, stop := withStopSignals(cmd.Context())
 	defer stop()

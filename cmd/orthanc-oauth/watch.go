@@ -97,7 +97,7 @@ func (v watchView) render(instances []statusResult) string {
 	}
 	_ = t.print(nil) // writing to a buffer cannot fail
 	for _, problem := range groupProblems(instances) {
-		fmt.Fprintf(&b, "\n%s:\n  %s\n", admin.Few(problem.Names), sanitize.Line(problem.Text))
+		fmt.Fprintf(&b, "\n%s:\n  %s\n", admin.AbbreviateNames(problem.Names), sanitize.Line(problem.Text))
 	}
 	return b.String()
 }
@@ -141,18 +141,18 @@ func (v watchView) formatAge(at time.Time) string {
 }
 
 // groupProblems returns each distinct problem with the instances that have it.
-func groupProblems(instances []statusResult) (all []admin.Alike) {
+func groupProblems(instances []statusResult) (all []admin.NameGroup) {
 	for _, i := range instances {
 		text := i.Error
 		switch {
 		case text != "":
 		case i.Status.Status == admin.Idle:
 			text = strings.Join(i.Status.Reasons, "; ")
-		case i.Status.Sending != nil && !slices.Contains([]admin.Sends{admin.SendsAll, admin.SendsUnknown}, i.Status.Sending.State):
-			text = strings.TrimSuffix(i.Status.Sending.Text+" To do: "+i.Status.Sending.Do, " To do: ")
+		case i.Status.Sending != nil && !slices.Contains([]admin.SendingState{admin.SendingOK, admin.SendingUnknown}, i.Status.Sending.State):
+			text = strings.TrimSuffix(i.Status.Sending.Text+" To do: "+i.Status.Sending.Advice, " To do: ")
 		}
 		if text != "" {
-			all = admin.Join(all, i.URL, text)
+			all = admin.AddToGroup(all, i.URL, text)
 		}
 	}
 	return all

@@ -267,7 +267,7 @@ func TestFetch_Classifies(t *testing.T) {
 }
 
 func TestFetch_ConnectionRefusedIsUnreachable(t *testing.T) {
-	gone := freeport.Gone()
+	gone := freeport.ClosedServer()
 	e := fetchError(t, newTestClient(t, Config{TokenEndpoint: gone.URL + "/token?canary=1"}))
 	if e.Code != CodeConnection || e.Reach != Unreachable || e.Retryable {
 		t.Errorf("got %+v", e)

@@ -247,7 +247,7 @@ func (l *endpointConnector) probe(ctx context.Context) *Error {
 func reachOfFailure(written bool, err error) Reach {
 	// With TLS 1.3, the server checks the client certificate after the client has finished its
 	// handshake. A server that refuses the certificate has not read the request.
-	if !written || netutil.SaysAlert(err, netutil.RefusedCertificate) {
+	if !written || netutil.HasTLSAlert(err, netutil.ClientCertAlerts) {
 		return Unreachable
 	}
 	return Unanswered

@@ -79,7 +79,7 @@ func TestDiscovery_PollsInTheBackground(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 		}
-		if n := idp.Looks(); n != 3 {
+		if n := idp.DiscoveryRequests(); n != 3 {
 			t.Errorf("%d looks in an hour", n)
 		}
 		idp.down.Store(true) // the document is unavailable for a day

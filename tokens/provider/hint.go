@@ -250,7 +250,7 @@ func networkHint(e *Error) string {
 		return hintUnanswered
 	}
 	refused, isProxy := errors.AsType[*proxyError](e.Err)
-	name, advice := netutil.Trouble(e.Err, "TokenEndpoint")
+	name, advice := netutil.DNSHint(e.Err, "TokenEndpoint")
 	switch {
 	case isProxy && refused.status == http.StatusProxyAuthRequired:
 		return "the proxy requires credentials; check user and password in HttpProxy"
@@ -273,10 +273,10 @@ func networkHint(e *Error) string {
 // certificateHint returns the hint for a TLS handshake that failed because of a certificate,
 // version or cipher.
 func certificateHint(err error) string {
-	if hint := netutil.Hint(err, "provider", "TokenEndpoint", "TokenVerifySSL"); hint != "" {
+	if hint := netutil.TLSHint(err, "provider", "TokenEndpoint", "TokenVerifySSL"); hint != "" {
 		return hint
 	}
-	if netutil.SaysAlert(err, netutil.RefusedCertificate) {
+	if netutil.HasTLSAlert(err, netutil.ClientCertAlerts) {
 		return "the provider demands a client certificate, or does not take this one"
 	}
 	return "the provider and this host have no TLS version or cipher in common, its certificate does not verify, or it demands a client certificate"

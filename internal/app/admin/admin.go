@@ -44,11 +44,11 @@ type Config struct {
 	Status     func(ctx context.Context) Status
 	Servers    func(ctx context.Context) []ServerStatus
 	Test       func(ctx context.Context, name string) (TestResult, error) // obtains a token
-	Probe      func(ctx context.Context, name string) proxy.ArchiveResult // tries the token on the archive; may be nil
+	Probe      func(ctx context.Context, name string) proxy.ProbeResult   // tries the token on the archive; may be nil
 	Invalidate func(ctx context.Context, name string) (TestResult, error) // discards the token and obtains another
 	ClearCache func(ctx context.Context) error
-	Reload     func(ctx context.Context) (Reloaded, error) // its error is a *problem.Problem
-	Resend     func(server, job string) (int, error)       // resends failed transfers; "" selects all servers or all jobs
+	Reload     func(ctx context.Context) (ReloadResult, error) // its error is a *problem.Problem
+	Resend     func(server, job string) (int, error)           // resends failed transfers; "" selects all servers or all jobs
 	Cluster    func(ctx context.Context) ClusterStatus
 	Failures   func(server string) (Failures, error) // "" selects all servers
 	Doctor     func(ctx context.Context) (doctor.Report, error)
@@ -57,9 +57,9 @@ type Config struct {
 
 	// Auth guards every route except live and the login link. If it is nil, the host is responsible
 	// for authentication.
-	Operators *Operators
+	Auth *Authenticator
 	// RateLimit, if not nil, returns how long a POST has to wait; see NewRateLimiter.
-	Limit func(*http.Request) time.Duration
+	RateLimit func(*http.Request) time.Duration
 	// MaxWaiters is how many of the host's HTTP threads may wait in all routes together. It is 0
 	// if the host has no fixed pool of threads.
 	MaxWaiters int
@@ -78,7 +78,7 @@ type adminHandler struct {
 	routes              map[string]route // by path below routePrefix
 	rateLimitLog        rate.Sometimes   // limits the warnings about RateLimitRequests
 	unloggedRateLimited atomic.Int64     // requests refused since the last warning
-	denials             httpauth.Refusals
+	denials             httpauth.DenialLog
 	threads             *threadBudget // It is nil if the host has no fixed pool of threads.
 }
 
@@ -105,8 +105,8 @@ func NewIdle(version, reason string) http.Handler {
 	return New(Config{
 		Version: version,
 		Status:  func(context.Context) Status { return Status{Status: Idle, Reasons: []string{reason}} },
-		Reload: func(context.Context) (Reloaded, error) {
-			return Reloaded{}, problem.Own(http.StatusConflict, problem.CodeRequest, "needs a restart: the plugin is idle, "+reason, hintRestart)
+		Reload: func(context.Context) (ReloadResult, error) {
+			return ReloadResult{}, problem.CallerError(http.StatusConflict, problem.CodeRequest, "needs a restart: the plugin is idle, "+reason, hintRestart)
 		},
 		idleReason: reason,
 	})
@@ -115,11 +115,11 @@ func NewIdle(version, reason string) http.Handler {
 // hintRestart is the advice for an idle plugin.
 const hintRestart = "restart Orthanc once the configuration is right"
 
-func (a *adminHandler) noRouteProblem() *problem.Trouble {
+func (a *adminHandler) noRouteProblem() *problem.Problem {
 	if a.cfg.idleReason != "" {
-		return problem.Own(http.StatusNotFound, problem.CodeRequest, "the plugin is idle: "+a.cfg.idleReason, hintRestart)
+		return problem.CallerError(http.StatusNotFound, problem.CodeRequest, "the plugin is idle: "+a.cfg.idleReason, hintRestart)
 	}
-	return problem.Own(http.StatusNotFound, problem.CodeRequest, NoRoute, "GET "+routePrefix+"status tells how this instance is")
+	return problem.CallerError(http.StatusNotFound, problem.CodeRequest, NoRoute, "GET "+routePrefix+"status tells how this instance is")
 }
 
 // ServeHTTP implements http.Handler.
@@ -130,7 +130,7 @@ func (a *adminHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if v := recover(); v != nil {
 			a.cfg.Log.Error("panic in an admin route", "endpoint", endpoint, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 			if rec.Status == 0 {
-				a.respondWithProblem(rec, "", &problem.Trouble{Code: problem.CodeInternal})
+				a.respondWithProblem(rec, "", &problem.Problem{Code: problem.CodeInternal})
 			}
 		}
 		a.cfg.Metrics.Count(r.Method, endpoint, rec.Status, time.Since(start))
@@ -157,8 +157,8 @@ func (a *adminHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer a.stopWaiting(found)
 	}
 	if r.Method == http.MethodPost {
-		id := requestid.Of(r.Header.Get(requestid.Header)) // All log lines that the request causes carry this ID.
-		r = r.WithContext(requestid.With(r.Context(), &id))
+		id := requestid.ParseOrNew(r.Header.Get(requestid.Header)) // All log lines that the request causes carry this ID.
+		r = r.WithContext(requestid.NewContext(r.Context(), &id))
 		defer func() { a.logRequest(r, endpoint, selected.server, rec.Status) }()
 	}
 	r.SetPathValue("server", selected.server)
@@ -194,32 +194,32 @@ func (a *adminHandler) stopWaiting(r route) {
 
 // checkRequest checks the method, the credentials and the rate limit. For routes that perform an
 // action, it also refuses cross-site requests. It returns nil if the request may be served.
-func (a *adminHandler) checkRequest(w http.ResponseWriter, r *http.Request, found route) *problem.Trouble {
+func (a *adminHandler) checkRequest(w http.ResponseWriter, r *http.Request, found route) *problem.Problem {
 	allow := []string{found.method}
 	if found.method == http.MethodGet {
 		allow = append(allow, http.MethodHead)
 	}
 	if !slices.Contains(allow, r.Method) {
 		w.Header().Set("Allow", strings.Join(allow, ", "))
-		return problem.Own(http.StatusMethodNotAllowed, problem.CodeRequest, "this route answers "+strings.Join(allow, " and ")+" only", "send "+allow[0])
+		return problem.CallerError(http.StatusMethodNotAllowed, problem.CodeRequest, "this route answers "+strings.Join(allow, " and ")+" only", "send "+allow[0])
 	}
-	if !found.public && a.cfg.Operators != nil {
-		if !a.cfg.Operators.isAuthenticated(r) {
+	if !found.public && a.cfg.Auth != nil {
+		if !a.cfg.Auth.isAuthenticated(r) {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="orthanc-oauth"`)
-			return problem.Own(http.StatusUnauthorized, problem.CodeCredentials, "the admin token is required", "send Authorization: Bearer with the token in AdminTokenFile; for a browser, orthanc-oauth ui prints a link")
+			return problem.CallerError(http.StatusUnauthorized, problem.CodeCredentials, "the admin token is required", "send Authorization: Bearer with the token in AdminTokenFile; for a browser, orthanc-oauth ui prints a link")
 		}
 		httpserver.Trust(r)
 	}
 	var pause time.Duration
-	if r.Method == http.MethodPost && a.cfg.Limit != nil {
-		pause = a.cfg.Limit(r)
+	if r.Method == http.MethodPost && a.cfg.RateLimit != nil {
+		pause = a.cfg.RateLimit(r)
 	}
 	if pause > 0 {
 		a.unloggedRateLimited.Add(1)
 		a.rateLimitLog.Do(func() {
 			a.cfg.Log.Warn("too many POST requests; RateLimitRequests is reached", "endpoint", found.endpoint, "refused", a.unloggedRateLimited.Swap(0))
 		})
-		f := problem.Own(http.StatusTooManyRequests, problem.CodeRequest, "too many requests", "RateLimitRequests is reached; wait, or raise it")
+		f := problem.CallerError(http.StatusTooManyRequests, problem.CodeRequest, "too many requests", "RateLimitRequests is reached; wait, or raise it")
 		f.RetryAfter = pause
 		return f
 	}
@@ -237,12 +237,12 @@ func (a *adminHandler) logRequest(r *http.Request, endpoint, server string, stat
 	if status == http.StatusNotFound {
 		server = "" // The name is not configured, so it is arbitrary input.
 	}
-	requestid.Log(r.Context(), a.cfg.Log).Info("admin request", "event", "admin_request", "method", r.Method, "endpoint", endpoint,
+	requestid.Logger(r.Context(), a.cfg.Log).Info("admin request", "event", "admin_request", "method", r.Method, "endpoint", endpoint,
 		"server", server, "user", httpauth.User(r), "address", httpauth.Address(r), "status", status)
 }
 
-func tooManyWaitersProblem() *problem.Trouble {
-	f := problem.Own(http.StatusServiceUnavailable, problem.CodeRequest,
+func tooManyWaitersProblem() *problem.Problem {
+	f := problem.CallerError(http.StatusServiceUnavailable, problem.CodeRequest,
 		"too many admin requests are already waiting for a result",
 		"try again in a few seconds; if a monitor polls this route, let it poll "+routePrefix+"status, which never waits")
 	f.RetryAfter = 5 * time.Second

@@ -59,7 +59,7 @@ func newTestHandler(t *testing.T, change func(*Config)) http.Handler {
 		case "my pacs":
 			return TestResult{Server: name, Status: "success", TokenAcquired: true, HasToken: true, Provider: "generic", ExpiresIn: 3600}, nil
 		case "refused":
-			return TestResult{}, fmt.Errorf("fill: %w", &problem.Trouble{Code: "AUTH-001", RetryAfter: 30 * time.Second})
+			return TestResult{}, fmt.Errorf("fill: %w", &problem.Problem{Code: "AUTH-001", RetryAfter: 30 * time.Second})
 		case "panic":
 			panic("planted")
 		}
@@ -85,9 +85,9 @@ func newTestHandler(t *testing.T, change func(*Config)) http.Handler {
 
 const adminToken = "0123456789abcdef0123"
 
-func newTestAuthenticator(t *testing.T) *Operators {
+func newTestAuthenticator(t *testing.T) *Authenticator {
 	t.Helper()
-	o, err := NewOperators([]byte(adminToken + "\n"))
+	o, err := NewAuthenticator([]byte(adminToken + "\n"))
 	must(t, err)
 	return o
 }
@@ -176,17 +176,17 @@ func TestAdmin_TestAndInvalidate(t *testing.T) {
 // Obtaining a token does not prove that the archive accepts it, so the result reports both.
 func TestAdmin_TestReportsTokenAndArchive(t *testing.T) {
 	for name, c := range map[string]struct {
-		archive proxy.ArchiveResult
+		archive proxy.ProbeResult
 		status  int
 		summary string
 	}{
-		"taken":         {proxy.ArchiveResult{Accepted: true, HTTPStatus: 200}, 200, "token yes, archive yes"},
-		"another Url":   {proxy.ArchiveResult{Accepted: true, HTTPStatus: 404, Message: "answered 404"}, 200, "token yes, archive yes: it answered 404"},
-		"refused":       {proxy.ArchiveResult{HTTPStatus: 403, Message: "refused", Status: 502}, 502, "token yes, archive no: refused"},
-		"does not come": {proxy.ArchiveResult{Message: "silent", Status: 504}, 504, "token yes, archive no: silent"},
+		"taken":         {proxy.ProbeResult{Accepted: true, HTTPStatus: 200}, 200, "token yes, archive yes"},
+		"another Url":   {proxy.ProbeResult{Accepted: true, HTTPStatus: 404, Message: "answered 404"}, 200, "token yes, archive yes: it answered 404"},
+		"refused":       {proxy.ProbeResult{HTTPStatus: 403, Message: "refused", Status: 502}, 502, "token yes, archive no: refused"},
+		"does not come": {proxy.ProbeResult{Message: "silent", Status: 504}, 504, "token yes, archive no: silent"},
 	} {
 		h := newTestHandler(t, func(a *Config) {
-			a.Probe = func(context.Context, string) proxy.ArchiveResult { return c.archive }
+			a.Probe = func(context.Context, string) proxy.ProbeResult { return c.archive }
 		})
 		w := serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/test", "")
 		wantEqual(t, name, w.Code, c.status)

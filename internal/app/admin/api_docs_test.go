@@ -23,10 +23,10 @@ func TestAPI_EachDocumentedRouteExists(t *testing.T) {
 	}
 	h := newTestHandler(t, func(c *Config) {
 		c.Doctor = func(context.Context) (doctor.Report, error) { return doctor.Report{}, nil }
-		c.Reload = func(context.Context) (Reloaded, error) { return Reloaded{}, nil }
+		c.Reload = func(context.Context) (ReloadResult, error) { return ReloadResult{}, nil }
 		c.Resend = func(string, string) (int, error) { return 0, nil }
 		c.Redacted = func() any { return nil }
-		c.Operators = newTestAuthenticator(t)
+		c.Auth = newTestAuthenticator(t)
 	})
 	for _, row := range rows {
 		if w := serveRequest(t, h, row[1], strings.NewReplacer("{name}", "my%20pacs", "{id}", "7f2d").Replace(row[2]), "", "Authorization", "Bearer "+adminToken); w.Code != http.StatusOK && w.Code != http.StatusTemporaryRedirect {
@@ -44,7 +44,7 @@ func TestAPI_EachFieldIsDocumented(t *testing.T) {
 		Status{},
 		ServerStatus{},
 		TestResult{},
-		Reloaded{},
+		ReloadResult{},
 		Failures{},
 		ClusterStatus{},
 		doctor.Report{},

@@ -15,7 +15,7 @@ import (
 // Authenticator admits callers that send the admin token. A browser cannot be made to send that
 // token, so it gets a session cookie through a login link instead. Links and sessions become
 // invalid when the admin token changes.
-type Operators struct {
+type Authenticator struct {
 	cookieName string // unique to this process, because browsers share cookies between the ports of a host
 	current    atomic.Pointer[tokenState]
 }
@@ -29,14 +29,14 @@ type tokenState struct {
 }
 
 // NewAuthenticator returns an Authenticator for the content of AdminTokenFile.
-func NewOperators(file []byte) (*Operators, error) {
-	o := &Operators{cookieName: "orthanc-oauth-" + rand.Text()[:8]}
+func NewAuthenticator(file []byte) (*Authenticator, error) {
+	o := &Authenticator{cookieName: "orthanc-oauth-" + rand.Text()[:8]}
 	return o, o.Load(file)
 }
 
 // Load switches to the token in the new content of AdminTokenFile. Nothing changes if the content
 // is invalid or the token is the same.
-func (o *Operators) Load(file []byte) error {
+func (o *Authenticator) Load(file []byte) error {
 	hasToken, err := httpauth.Bearer(file)
 	if err != nil {
 		return err
@@ -49,19 +49,19 @@ func (o *Operators) Load(file []byte) error {
 }
 
 // isAuthenticated reports whether a request carries the admin token or a session cookie.
-func (o *Operators) isAuthenticated(r *http.Request) bool {
+func (o *Authenticator) isAuthenticated(r *http.Request) bool {
 	return o.current.Load().hasToken(r) || o.inSession(r)
 }
 
 // inSession reports whether a request carries the cookie of a valid session.
-func (o *Operators) inSession(r *http.Request) bool {
+func (o *Authenticator) inSession(r *http.Request) bool {
 	current := o.current.Load()
 	return slices.ContainsFunc(r.CookiesNamed(o.cookieName), func(c *http.Cookie) bool { return current.hasSession(c.Value) })
 }
 
 // newLoginCode returns the code for a login link if the request carries the admin token. A session
 // is not enough, so it cannot be used to create another session.
-func (o *Operators) newLoginCode(r *http.Request) (code string, ok bool) {
+func (o *Authenticator) newLoginCode(r *http.Request) (code string, ok bool) {
 	current := o.current.Load()
 	if !current.hasToken(r) {
 		return "", false
@@ -70,7 +70,7 @@ func (o *Operators) newLoginCode(r *http.Request) (code string, ok bool) {
 }
 
 // logIn redeems the login code in the request's URL and sets the session cookie.
-func (o *Operators) logIn(w http.ResponseWriter, r *http.Request) bool {
+func (o *Authenticator) logIn(w http.ResponseWriter, r *http.Request) bool {
 	session, ok := o.current.Load().redeemLink(r.URL.Query().Get("code"))
 	if ok {
 		o.setCookie(w, r, session, sessionLifetime)
@@ -79,14 +79,14 @@ func (o *Operators) logIn(w http.ResponseWriter, r *http.Request) bool {
 }
 
 // logOut ends a browser's session and deletes its cookie.
-func (o *Operators) logOut(w http.ResponseWriter, r *http.Request) {
+func (o *Authenticator) logOut(w http.ResponseWriter, r *http.Request) {
 	for _, c := range r.CookiesNamed(o.cookieName) {
 		o.current.Load().endSession(c.Value)
 	}
 	o.setCookie(w, r, "", -time.Second)
 }
 
-func (o *Operators) setCookie(w http.ResponseWriter, r *http.Request, session string, lifetime time.Duration) {
+func (o *Authenticator) setCookie(w http.ResponseWriter, r *http.Request, session string, lifetime time.Duration) {
 	http.SetCookie(w, &http.Cookie{
 		Name: o.cookieName, Value: session, Path: "/", MaxAge: int(lifetime / time.Second), HttpOnly: true, Secure: httpauth.IsSecure(r),
 		SameSite: http.SameSiteLaxMode, // Links from other sites may open the page; crossSiteReason stops their other requests.

@@ -7,7 +7,7 @@ import (
 )
 
 func TestAdmin_TokenGuardsAllButLive(t *testing.T) {
-	h := newTestHandler(t, func(c *Config) { c.Operators = newTestAuthenticator(t) })
+	h := newTestHandler(t, func(c *Config) { c.Auth = newTestAuthenticator(t) })
 	wantEqual(t, "live", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/live", "").Code, 200)
 	for name, c := range map[string]struct {
 		status int
@@ -46,7 +46,7 @@ func logInWithLink(t *testing.T, h http.Handler, link string, header ...string) 
 
 func TestAuthenticator_NewTokenEndsLinksAndSessions(t *testing.T) {
 	o := newTestAuthenticator(t)
-	h := newTestHandler(t, func(c *Config) { c.Operators = o })
+	h := newTestHandler(t, func(c *Config) { c.Auth = o })
 	unused, cookie := requestLoginLink(t, h), logInWithLink(t, h, requestLoginLink(t, h))
 	getServers := func() int {
 		return serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/servers", "", "Cookie", cookie.String()).Code
@@ -63,7 +63,7 @@ func TestAuthenticator_NewTokenEndsLinksAndSessions(t *testing.T) {
 }
 
 func TestAuthenticator_TwoInstancesOnOneHostKeepSeparateSessions(t *testing.T) {
-	a, b := newTestHandler(t, func(c *Config) { c.Operators = newTestAuthenticator(t) }), newTestHandler(t, func(c *Config) { c.Operators = newTestAuthenticator(t) })
+	a, b := newTestHandler(t, func(c *Config) { c.Auth = newTestAuthenticator(t) }), newTestHandler(t, func(c *Config) { c.Auth = newTestAuthenticator(t) })
 	first, second := logInWithLink(t, a, requestLoginLink(t, a)), logInWithLink(t, b, requestLoginLink(t, b))
 	if first.Name == second.Name {
 		t.Fatal("a browser keeps one of two cookies that have the same name")
@@ -77,7 +77,7 @@ func TestAuthenticator_TwoInstancesOnOneHostKeepSeparateSessions(t *testing.T) {
 }
 
 func TestAuthenticator_LogoutEndsTheSession(t *testing.T) {
-	h := newTestHandler(t, func(c *Config) { c.Operators = newTestAuthenticator(t) })
+	h := newTestHandler(t, func(c *Config) { c.Auth = newTestAuthenticator(t) })
 	cookie := logInWithLink(t, h, requestLoginLink(t, h))
 	status := func(header ...string) any {
 		return dataOf(t, serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/status", "", header...))["session"]
@@ -95,7 +95,7 @@ func TestAuthenticator_LogoutEndsTheSession(t *testing.T) {
 }
 
 func TestAuthenticator_CookieIsSecureOverHTTPS(t *testing.T) {
-	h := newTestHandler(t, func(c *Config) { c.Operators = newTestAuthenticator(t) })
+	h := newTestHandler(t, func(c *Config) { c.Auth = newTestAuthenticator(t) })
 	for scheme, secure := range map[string]bool{"https": true, "HTTPS, http": true, "http": false, "http, https": false} {
 		wantEqual(t, scheme, logInWithLink(t, h, requestLoginLink(t, h), "X-Forwarded-Proto", scheme).Secure, secure)
 	}

@@ -26,15 +26,15 @@ const pageHeader = "Orthanc-Oauth-Page"
 // checkCrossSite protects against cross-site request forgery: it refuses requests that another web
 // page makes through a browser that is logged in to Orthanc or to the sidecar. Requests from other
 // clients, such as curl -X POST, pass.
-func checkCrossSite(r *http.Request) *problem.Trouble {
+func checkCrossSite(r *http.Request) *problem.Problem {
 	if reason := crossSiteReason(r); reason != "" {
 		return csrfProblem(http.StatusForbidden, reason)
 	}
 	return nil
 }
 
-func csrfProblem(status int, reason string) *problem.Trouble {
-	return problem.Own(status, problem.CodeRequest, reason, "send the request from the same origin, or without a browser")
+func csrfProblem(status int, reason string) *problem.Problem {
+	return problem.CallerError(status, problem.CodeRequest, reason, "send the request from the same origin, or without a browser")
 }
 
 // crossSiteReason returns why a request counts as cross-site, or "" if it does not. It relies on
@@ -74,7 +74,7 @@ func isSubresourceRequest(r *http.Request) bool {
 
 // checkBody discards the body of a POST, and checks its size and type. Any web page may post forms
 // and plain text to any site, but JSON needs a CORS preflight.
-func checkBody(w http.ResponseWriter, r *http.Request) *problem.Trouble {
+func checkBody(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	var body io.ReadCloser = http.NoBody
 	if r.Body != nil { // It is nil if a host other than net/http built the request.
 		body = r.Body
@@ -124,7 +124,7 @@ func sameHost(origin *url.URL, host string) bool {
 func CheckHost(known func(name string) bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if name := hostName(r.Host); name != "localhost" && !isIPAddress(name) && !known(name) {
-			f := problem.Own(http.StatusMisdirectedRequest, problem.CodeRequest, "the Host of the request is not a name of this service",
+			f := problem.CallerError(http.StatusMisdirectedRequest, problem.CodeRequest, "the Host of the request is not a name of this service",
 				"use the address, or a name of its certificate; or add the name to Hosts")
 			reply.Fail(w, "", "", f)
 			return

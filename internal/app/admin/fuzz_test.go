@@ -22,7 +22,7 @@ func FuzzAdmin(f *testing.F) {
 	f.Add("GET", "/dicomweb-oauth/failures?server=%zz", "", "", "", "Bearer "+adminToken, "")
 	f.Add("GET", "/dicomweb-oauth/ui/?token=%22%3E", "", "", "", "Bearer "+adminToken, "")
 	f.Add("GET", "/dicomweb-oauth/ui?x", "", "", "", "Bearer "+adminToken, "")
-	auth, err := NewOperators([]byte(adminToken))
+	auth, err := NewAuthenticator([]byte(adminToken))
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func FuzzAdmin(f *testing.F) {
 			Status: func(context.Context) Status { return Status{Status: Healthy} }, Servers: func(context.Context) []ServerStatus { return nil },
 			Cluster: func(context.Context) ClusterStatus { return ClusterStatus{} }, Test: act, Invalidate: act, Failures: fakeFailures,
 			ClearCache: func(context.Context) error { acted = true; return nil },
-			Operators:  auth,
+			Auth:       auth,
 		})
 		r := &http.Request{Method: method, URL: u, Host: "127.0.0.1", Body: io.NopCloser(strings.NewReader(body)), Header: http.Header{}}
 		for name, value := range map[string]string{"Origin": origin, "Sec-Fetch-Site": site, "Content-Type": contentType, "Authorization": authorization} {

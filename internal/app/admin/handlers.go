@@ -28,7 +28,7 @@ func (a *adminHandler) serveLive(w http.ResponseWriter, _ *http.Request) {
 
 func (a *adminHandler) serveStatus(w http.ResponseWriter, r *http.Request) {
 	s := a.cfg.Status(r.Context())
-	s.Session = a.cfg.Operators != nil && a.cfg.Operators.inSession(r)
+	s.Session = a.cfg.Auth != nil && a.cfg.Auth.inSession(r)
 	code := http.StatusOK
 	if s.Status == Unhealthy && !r.URL.Query().Has("quiet") { // The web page uses "quiet", because browsers log each 503 as an error.
 		code = http.StatusServiceUnavailable
@@ -51,7 +51,7 @@ func (a *adminHandler) serveFailures(w http.ResponseWriter, r *http.Request) {
 		last, err = strconv.Atoi(query.Get("last"))
 	}
 	if err != nil || len(server) > 1 || last < 0 {
-		a.respondWithProblem(w, "", problem.Own(http.StatusBadRequest, problem.CodeRequest, "the query is malformed, or names two servers",
+		a.respondWithProblem(w, "", problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the query is malformed, or names two servers",
 			"GET "+routePrefix+"failures?server=NAME, or without it for all servers; &last=N for the newest N"))
 		return
 	}
@@ -67,9 +67,9 @@ func (a *adminHandler) serveDoctor(w http.ResponseWriter, r *http.Request) {
 	case r.Context().Err() != nil:
 		a.respondWithProblem(w, "", problem.ClientGone(context.Cause(r.Context())))
 	case err != nil: // The instance is stopping.
-		a.respondWithProblem(w, "", &problem.Trouble{
+		a.respondWithProblem(w, "", &problem.Problem{
 			Code: problem.CodeInternal, Message: err.Error(), Status: http.StatusServiceUnavailable,
-			Do: []string{"ask again when it has started"},
+			Hints: []string{"ask again when it has started"},
 		})
 	default:
 		a.respondOK(w, report)
@@ -96,12 +96,12 @@ func (a *adminHandler) serveResend(w http.ResponseWriter, r *http.Request) {
 	argument := func(name string) string { return cmp.Or(r.PathValue(name), r.URL.Query().Get(name)) }
 	sent, err := a.cfg.Resend(argument("server"), argument("job"))
 	if errors.Is(err, ErrUnknownJob) {
-		err = problem.Own(http.StatusNotFound, problem.CodeRequest, "no job with this id is waiting to be resent",
+		err = problem.CallerError(http.StatusNotFound, problem.CodeRequest, "no job with this id is waiting to be resent",
 			"check the id with orthanc-oauth failures; a job that was cancelled or already resent is no longer waiting")
 	} else if err != nil && !errors.Is(err, ErrUnknownServer) {
-		err = &problem.Trouble{Code: problem.CodeInternal, Message: err.Error(), Do: []string{"check that Orthanc's DICOMweb plugin runs, and repeat this"}}
+		err = &problem.Problem{Code: problem.CodeInternal, Message: err.Error(), Hints: []string{"check that Orthanc's DICOMweb plugin runs, and repeat this"}}
 	}
-	a.respondWithResult(w, Resent{"resent", fmt.Sprintf("transfers that are sent again: %d", sent), sent}, err)
+	a.respondWithResult(w, ResendResult{"resent", fmt.Sprintf("transfers that are sent again: %d", sent), sent}, err)
 }
 
 func (a *adminHandler) serveReload(w http.ResponseWriter, r *http.Request) {
@@ -140,11 +140,11 @@ func (a *adminHandler) tokenActionHandler(action func(context.Context, string) (
 
 // tokenProblem converts the error of a token action into a problem. The message includes the end of
 // a running backoff.
-func tokenProblem(ctx context.Context, server string, err error) *problem.Trouble {
+func tokenProblem(ctx context.Context, server string, err error) *problem.Problem {
 	if cause := context.Cause(ctx); cause != nil {
 		return problem.ClientGone(cause)
 	}
-	f := problem.NoToken(server, err)
+	f := problem.FromTokenError(server, err)
 	if f.RetryAfter > 0 {
 		f.Message += "; the pause lasts until " + time.Now().Add(f.RetryAfter).UTC().Format(time.TimeOnly) + " UTC"
 	}
@@ -158,10 +158,10 @@ func (a *adminHandler) testTokenAndArchive(ctx context.Context, name string) (Te
 	if err != nil || a.cfg.Probe == nil {
 		return result, err
 	}
-	result.Add(a.cfg.Probe(ctx, name))
+	result.AddProbe(a.cfg.Probe(ctx, name))
 	for _, s := range a.cfg.Servers(ctx) {
 		if s.Name == name {
-			result.AddServerProblem(s.Trouble)
+			result.AddServerProblem(s.Problem)
 		}
 	}
 	return result, nil

@@ -70,7 +70,7 @@ func TestPage_IsFoundBehindAnyPath(t *testing.T) {
 	wantEqual(t, "POST", serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/ui/", "").Code, 405)
 	wantEqual(t, "HEAD", serveRequest(t, h, http.MethodHead, "/dicomweb-oauth/ui/", "").Body.Len(), 0)
 	wantEqual(t, "idle", serveRequest(t, NewIdle("1", "off"), http.MethodGet, "/dicomweb-oauth/ui/", "").Code, 404)
-	guarded := newTestHandler(t, func(c *Config) { c.Operators = newTestAuthenticator(t) })
+	guarded := newTestHandler(t, func(c *Config) { c.Auth = newTestAuthenticator(t) })
 	wantEqual(t, "guarded", serveRequest(t, guarded, http.MethodGet, "/dicomweb-oauth/ui/page.js", "").Code, 401)
 }
 

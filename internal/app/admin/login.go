@@ -9,7 +9,7 @@ import (
 
 // serveLoginLink returns a single-use login link to a caller that has the admin token.
 func (a *adminHandler) serveLoginLink(w http.ResponseWriter, r *http.Request) {
-	code, ok := a.cfg.Operators.newLoginCode(r)
+	code, ok := a.cfg.Auth.newLoginCode(r)
 	if !ok {
 		a.denyAccess(w, r, loginProblem("the admin token is required"))
 		return
@@ -22,7 +22,7 @@ func (a *adminHandler) serveLogin(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead { // A link checker must not use up the link.
 		return
 	}
-	if !a.cfg.Operators.logIn(w, r) {
+	if !a.cfg.Auth.logIn(w, r) {
 		a.denyAccess(w, r, loginProblem("this link has been used, or is older than a minute"))
 		return
 	}
@@ -33,10 +33,10 @@ func (a *adminHandler) serveLogin(w http.ResponseWriter, r *http.Request) {
 }
 
 func (a *adminHandler) serveLogout(w http.ResponseWriter, r *http.Request) {
-	a.cfg.Operators.logOut(w, r)
+	a.cfg.Auth.logOut(w, r)
 	a.respondOK(w, map[string]string{"status": "logged out"})
 }
 
-func loginProblem(reason string) *problem.Trouble {
-	return problem.Own(http.StatusUnauthorized, problem.CodeCredentials, reason, "orthanc-oauth ui --token-file FILE prints a link")
+func loginProblem(reason string) *problem.Problem {
+	return problem.CallerError(http.StatusUnauthorized, problem.CodeCredentials, reason, "orthanc-oauth ui --token-file FILE prints a link")
 }

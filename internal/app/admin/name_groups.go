@@ -10,7 +10,7 @@ import (
 const maxNamesShown = 5
 
 // AbbreviateNames joins the first few names, and adds how many are left out.
-func Few(names []string) string {
+func AbbreviateNames(names []string) string {
 	text := strings.Join(names[:min(len(names), maxNamesShown)], ", ")
 	if more := len(names) - maxNamesShown; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
@@ -19,25 +19,25 @@ func Few(names []string) string {
 }
 
 // NameGroup is a list of names to which the same text applies.
-type Alike struct {
+type NameGroup struct {
 	Text  string
 	Names []string
 }
 
 // AddToGroup adds a name to the group with this text, or appends a new group.
-func Join(groups []Alike, name, text string) []Alike {
-	i := slices.IndexFunc(groups, func(g Alike) bool { return g.Text == text })
+func AddToGroup(groups []NameGroup, name, text string) []NameGroup {
+	i := slices.IndexFunc(groups, func(g NameGroup) bool { return g.Text == text })
 	if i < 0 {
-		return append(groups, Alike{text, []string{name}})
+		return append(groups, NameGroup{text, []string{name}})
 	}
 	groups[i].Names = append(groups[i].Names, name)
 	return groups
 }
 
 // GroupBySharing groups servers by their description of token sharing.
-func SharedAlike(servers []ServerStatus) (groups []Alike) {
+func GroupBySharing(servers []ServerStatus) (groups []NameGroup) {
 	for _, s := range servers {
-		groups = Join(groups, s.Name, s.Sharing)
+		groups = AddToGroup(groups, s.Name, s.Sharing)
 	}
 	return groups
 }

@@ -16,7 +16,7 @@ const maxBuckets = 4096
 // NewRateLimiter returns a function that allows the given number of requests per window, either in
 // total or for each remote address. The function returns 0 for an allowed request, and otherwise
 // the time to wait. It ignores X-Forwarded-For, which the caller can forge.
-func NewLimit(requests int, window time.Duration, perAddress bool) func(*http.Request) time.Duration {
+func NewRateLimiter(requests int, window time.Duration, perAddress bool) func(*http.Request) time.Duration {
 	every := rate.Every(window / time.Duration(max(requests, 1)))
 	var mu sync.Mutex
 	buckets := map[string]*rate.Limiter{}

@@ -12,8 +12,8 @@ import (
 )
 
 func TestAdmin_LimitIsForPostsAndPerAddress(t *testing.T) {
-	limit := NewLimit(2, time.Hour, true)
-	h := newTestHandler(t, func(c *Config) { c.Limit = limit })
+	limit := NewRateLimiter(2, time.Hour, true)
+	h := newTestHandler(t, func(c *Config) { c.RateLimit = limit })
 	post := func(addr string) int {
 		req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/test", nil)
 		req.RemoteAddr = addr
@@ -27,7 +27,7 @@ func TestAdmin_LimitIsForPostsAndPerAddress(t *testing.T) {
 	wantEqual(t, "3", post("10.0.0.1:3"), 429)
 	wantEqual(t, "another address", post("10.0.0.2:1"), 200)
 	wantEqual(t, "GET", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/status", "").Code, 200)
-	all := NewLimit(1, time.Hour, false)
+	all := NewRateLimiter(1, time.Hour, false)
 	req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
 	if all(req) != 0 || all(req) < 59*time.Minute {
 		t.Error("one bucket for all did not let exactly one through")
@@ -40,7 +40,7 @@ func TestAdmin_LimitIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		h := newTestHandler(t, func(c *Config) {
-			c.Limit, c.Log = NewLimit(2, time.Minute, false), slog.New(slog.NewTextHandler(&log, nil))
+			c.RateLimit, c.Log = NewRateLimiter(2, time.Minute, false), slog.New(slog.NewTextHandler(&log, nil))
 		})
 		refused := 0
 		for range 100 {

@@ -9,7 +9,7 @@ import (
 	"orthanc-oauth/internal/app/reply"
 )
 
-func (a *adminHandler) respondWithProblem(w http.ResponseWriter, server string, f *problem.Trouble) {
+func (a *adminHandler) respondWithProblem(w http.ResponseWriter, server string, f *problem.Problem) {
 	reply.Fail(w, a.cfg.Version, server, f)
 }
 
@@ -20,21 +20,21 @@ func (a *adminHandler) respondOK(w http.ResponseWriter, data any) {
 // respondWithResult sends the result of one of Config's functions: data if err is nil, and
 // otherwise the matching error response.
 func (a *adminHandler) respondWithResult(w http.ResponseWriter, data any, err error) {
-	switch f, known := errors.AsType[*problem.Trouble](err); {
+	switch f, known := errors.AsType[*problem.Problem](err); {
 	case err == nil:
 		a.respondOK(w, data)
 	case known:
 		a.respondWithProblem(w, "", f)
 	case errors.Is(err, ErrUnknownServer):
-		a.respondWithProblem(w, "", problem.Own(http.StatusNotFound, problem.CodeRequest, "no server of this name is configured", "orthanc-oauth servers lists them"))
+		a.respondWithProblem(w, "", problem.CallerError(http.StatusNotFound, problem.CodeRequest, "no server of this name is configured", "orthanc-oauth servers lists them"))
 	default:
-		a.respondWithProblem(w, "", &problem.Trouble{Code: problem.CodeInternal, Err: err})
+		a.respondWithProblem(w, "", &problem.Problem{Code: problem.CodeInternal, Err: err})
 	}
 }
 
 // denyAccess sends a 401 or 403 and logs the denial.
-func (a *adminHandler) denyAccess(w http.ResponseWriter, r *http.Request, f *problem.Trouble) {
-	a.denials.Note(a.cfg.Log, r, f.Text())
+func (a *adminHandler) denyAccess(w http.ResponseWriter, r *http.Request, f *problem.Problem) {
+	a.denials.Record(a.cfg.Log, r, f.SafeMessage())
 	a.respondWithProblem(w, "", f)
 }
 

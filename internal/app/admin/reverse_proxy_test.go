@@ -73,7 +73,7 @@ ProxyPass /two/ %[3]s/
 // startProxyProcess runs a real reverse proxy with a configuration file built from text and values.
 func startProxyProcess(t *testing.T, program string, args []string, text string, values ...any) {
 	t.Helper()
-	testenv.Command(t, program)
+	testenv.RequireCommand(t, program)
 	dir := t.TempDir()
 	must(t, os.Chmod(dir, 0o755)) //nolint:gosec // the proxy may switch to another user
 	file := filepath.Join(dir, "conf.yml")
@@ -116,8 +116,8 @@ func startSimulatedProxy(t *testing.T, port int, one, two string, as func(*httpu
 func startInstance(t *testing.T) (direct string, routes http.Handler) {
 	t.Helper()
 	routes = newTestHandler(t, func(c *Config) {
-		c.Operators = newTestAuthenticator(t)
-		c.Doctor = func(context.Context) (doctor.Report, error) { return doctor.Report{Right: true}, nil }
+		c.Auth = newTestAuthenticator(t)
+		c.Doctor = func(context.Context) (doctor.Report, error) { return doctor.Report{OK: true}, nil }
 	})
 	s := httptest.NewServer(CheckHost(func(name string) bool { return name == "pacs.example" }, routes))
 	t.Cleanup(s.Close)

@@ -97,9 +97,9 @@ func (a *adminHandler) buildRoutes() map[string]route {
 		add(cfg.Servers != nil, "ui/"+file, readOnly("ui", webui.Handler(file)))
 	}
 	// Browsers log in and out through these routes, unless the host authenticates them.
-	add(cfg.Operators != nil, "ui/link", action(http.MethodPost, "link", a.serveLoginLink))
-	add(cfg.Operators != nil, "ui/enter", route{endpoint: "enter", method: http.MethodGet, public: true, serve: a.serveLogin})
-	add(cfg.Operators != nil, "ui/leave", action(http.MethodPost, "leave", a.serveLogout))
+	add(cfg.Auth != nil, "ui/link", action(http.MethodPost, "link", a.serveLoginLink))
+	add(cfg.Auth != nil, "ui/enter", route{endpoint: "enter", method: http.MethodGet, public: true, serve: a.serveLogin})
+	add(cfg.Auth != nil, "ui/leave", action(http.MethodPost, "leave", a.serveLogout))
 	return all
 }
 

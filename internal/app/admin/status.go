@@ -26,18 +26,18 @@ const (
 
 // Status is the data of GET /dicomweb-oauth/status.
 type Status struct {
-	Status            Health        `json:"status"`
-	Reasons           []string      `json:"reasons,omitempty"`       // why the instance is not healthy
-	Others            []string      `json:"other_reasons,omitempty"` // the Reasons that do not appear as a server's Problem
-	TokenManagers     int           `json:"token_managers"`          // servers with a token source
-	ServersConfigured int           `json:"servers_configured"`
-	KeysPending       int           `json:"keys_pending,omitempty"` // servers whose keys are still being derived after the start
-	Backend           BackendStatus `json:"backend"`
-	Members           int           `json:"members"`          // live members, including this instance; 1 without gossip
-	Unsent            int           `json:"unsent,omitempty"` // failed transfers that can be resent
-	UptimeSeconds     int64         `json:"uptime_seconds"`
-	Sending           *Sending      `json:"sending,omitempty"` // whether images are being sent; nil if the plugin is idle
-	Session           bool          `json:"session,omitempty"` // the caller has a browser session; set by the route
+	Status            Health          `json:"status"`
+	Reasons           []string        `json:"reasons,omitempty"`       // why the instance is not healthy
+	OtherReasons      []string        `json:"other_reasons,omitempty"` // the Reasons that do not appear as a server's Problem
+	TokenManagers     int             `json:"token_managers"`          // servers with a token source
+	ServersConfigured int             `json:"servers_configured"`
+	KeysPending       int             `json:"keys_pending,omitempty"` // servers whose keys are still being derived after the start
+	Backend           BackendStatus   `json:"backend"`
+	Members           int             `json:"members"`          // live members, including this instance; 1 without gossip
+	Unsent            int             `json:"unsent,omitempty"` // failed transfers that can be resent
+	UptimeSeconds     int64           `json:"uptime_seconds"`
+	Sending           *SendingSummary `json:"sending,omitempty"` // whether images are being sent; nil if the plugin is idle
+	Session           bool            `json:"session,omitempty"` // the caller has a browser session; set by the route
 }
 
 // BackendStatus describes the state of the shared token cache.
@@ -70,24 +70,24 @@ type ServerStatus struct {
 	TokenAcquisition int64  `json:"token_acquisitions"`            // token requests made by this instance
 	Registered       *bool  `json:"registered,omitempty"`          // whether Orthanc's DICOMweb plugin knows the server
 
-	Claims      *doctor.Claims          `json:"claims,omitempty"` // set if the cached token is a JWT
-	TokensAsked TokensAsked             `json:"tokens_asked"`
-	Archive     transfers.ArchiveStatus `json:"archive"`
+	Claims     *doctor.Claims          `json:"claims,omitempty"` // set if the cached token is a JWT
+	TokenUsage TokenUsage              `json:"tokens_asked"`
+	Archive    transfers.ArchiveStatus `json:"archive"`
 
-	LastSuccess string             `json:"last_success,omitempty"` // RFC 3339: the last successful transfer
-	LastSent    string             `json:"last_sent,omitempty"`    // RFC 3339: the last upload that the archive stored
-	LastFailure *transfers.Failure `json:"last_failure,omitempty"` // the last failed transfer
-	LastDay     transfers.Day      `json:"uploads_last_day"`
-	Trouble     *Trouble           `json:"trouble,omitempty"` // nil if images can be sent
+	LastSuccess string                  `json:"last_success,omitempty"` // RFC 3339: the last successful transfer
+	LastSent    string                  `json:"last_sent,omitempty"`    // RFC 3339: the last upload that the archive stored
+	LastFailure *transfers.Failure      `json:"last_failure,omitempty"` // the last failed transfer
+	LastDay     transfers.UploadsByHour `json:"uploads_last_day"`
+	Problem     *ServerProblem          `json:"trouble,omitempty"` // nil if images can be sent
 
 	// ProblemsOf reads these two and Archive.Problem. They are nil in a status decoded from JSON.
-	TokenProblem *problem.Trouble `json:"-"` // set if the last token request failed
-	NoToken      *problem.Trouble `json:"-"` // set if the last transfer had no usable token
+	TokenProblem *problem.Problem `json:"-"` // set if the last token request failed
+	NoToken      *problem.Problem `json:"-"` // set if the last transfer had no usable token
 }
 
 // TokenUsage counts the token requests of all instances that share a token, as far as this instance
 // knows. The periods are the current minute, day and month in UTC.
-type TokensAsked struct {
+type TokenUsage struct {
 	Minute         int    `json:"minute"`
 	Day            int    `json:"day"`
 	Month          int    `json:"month"`
@@ -108,8 +108,8 @@ type TestResult struct {
 	ExpiresIn     int64  `json:"expires_in"` // seconds
 	Note          string `json:"note,omitempty"`
 
-	Summary string               `json:"summary,omitempty"` // covers both the token and the archive
-	Archive *proxy.ArchiveResult `json:"archive,omitempty"` // nil if the archive was not probed
+	Summary string             `json:"summary,omitempty"` // covers both the token and the archive
+	Archive *proxy.ProbeResult `json:"archive,omitempty"` // nil if the archive was not probed
 }
 
 func (t TestResult) httpStatus() int {
@@ -121,19 +121,19 @@ func (t TestResult) httpStatus() int {
 
 // AddServerProblem turns a successful result into a failure if the server's uploads are failing
 // although the probe succeeded. It must be called after AddProbe.
-func (t *TestResult) AddServerProblem(worst *Trouble) {
-	if t.Status == "failure" || worst == nil || worst.Passing {
+func (t *TestResult) AddServerProblem(worst *ServerProblem) {
+	if t.Status == "failure" || worst == nil || worst.StillWorks {
 		return
 	}
 	t.Status, t.Summary = "failure", t.Summary+", but the last images did not go out: "+worst.Cause
-	t.Archive.Troubleshooting = append(t.Archive.Troubleshooting, worst.Do)
+	t.Archive.Troubleshooting = append(t.Archive.Troubleshooting, worst.Advice)
 }
 
 // AddProbe adds the result of probing the archive, and sets the summary.
-func (t *TestResult) Add(a proxy.ArchiveResult) {
+func (t *TestResult) AddProbe(a proxy.ProbeResult) {
 	t.Archive = &a
 	switch {
-	case a.Failure != nil && a.Failure.Half == problem.Token:
+	case a.Failure != nil && a.Failure.Side == problem.SideToken:
 		t.Status, t.Summary = "failure", "the archive refuses the token, and there is no other: "+a.Message
 	case !a.Accepted:
 		t.Status, t.Summary = "failure", "token yes, archive no: "+a.Message
@@ -144,15 +144,15 @@ func (t *TestResult) Add(a proxy.ArchiveResult) {
 	}
 }
 
-// Resent is the data of POST /dicomweb-oauth/resend.
-type Resent struct {
+// ResendResult is the data of POST /dicomweb-oauth/resend.
+type ResendResult struct {
 	Status  string `json:"status"` // "resent"
 	Summary string `json:"summary"`
 	Sent    int    `json:"sent"` // the number of jobs that were started
 }
 
-// Reloaded is the data of POST /dicomweb-oauth/reload.
-type Reloaded struct {
+// ReloadResult is the data of POST /dicomweb-oauth/reload.
+type ReloadResult struct {
 	Status  string   `json:"status"` // "reloaded"
 	Summary string   `json:"summary"`
 	Added   []string `json:"added,omitempty"` // server names
@@ -162,14 +162,14 @@ type Reloaded struct {
 }
 
 // String summarizes the changes in one line.
-func (r Reloaded) String() string {
+func (r ReloadResult) String() string {
 	var parts []string
 	for _, part := range []struct {
 		label string
 		names []string
 	}{{"added", r.Added}, {"changed", r.Changed}, {"removed", r.Removed}} {
 		if len(part.names) > 0 {
-			parts = append(parts, part.label+": "+Few(part.names))
+			parts = append(parts, part.label+": "+AbbreviateNames(part.names))
 		}
 	}
 	if len(parts) == 0 {
@@ -199,16 +199,16 @@ type ClusterStatus struct {
 
 // MemberStatus describes a member of the fleet as this instance sees it.
 type MemberStatus struct {
-	Name            string   `json:"name"`
-	ID              string   `json:"id"`
-	Address         string   `json:"address"`
-	State           string   `json:"state"` // "alive", "suspect", "left", ...
-	Self            bool     `json:"self"`
-	Version         string   `json:"version,omitempty"` // its product version; "" if it does not report one
-	Sending         Sends    `json:"sending,omitempty"` // "" if it does not report its state
-	Page            string   `json:"page,omitempty"`    // the URL of its web page, if other machines can reach it
-	RTTMillis       float64  `json:"rtt_ms,omitempty"`
-	KeyFingerprints []string `json:"key_fingerprints,omitempty"`
+	Name            string       `json:"name"`
+	ID              string       `json:"id"`
+	Address         string       `json:"address"`
+	State           string       `json:"state"` // "alive", "suspect", "left", ...
+	Self            bool         `json:"self"`
+	Version         string       `json:"version,omitempty"` // its product version; "" if it does not report one
+	Sending         SendingState `json:"sending,omitempty"` // "" if it does not report its state
+	Page            string       `json:"page,omitempty"`    // the URL of its web page, if other machines can reach it
+	RTTMillis       float64      `json:"rtt_ms,omitempty"`
+	KeyFingerprints []string     `json:"key_fingerprints,omitempty"`
 }
 
 // LeaderStatus names the instance that requests the tokens for a server.

@@ -33,7 +33,7 @@ func TestWaitingCallers_AreBoundedAcrossRoutes(t *testing.T) {
 				c.Test = func(context.Context, string) (TestResult, error) { wait(); return TestResult{}, nil }
 				c.Invalidate = c.Test
 				c.ClearCache = func(context.Context) error { wait(); return nil }
-				c.Reload = func(context.Context) (Reloaded, error) { wait(); return Reloaded{}, nil }
+				c.Reload = func(context.Context) (ReloadResult, error) { wait(); return ReloadResult{}, nil }
 				c.Resend = func(string, string) (int, error) { wait(); return 0, nil }
 			})
 			flood := func(routes ...string) int64 {

@@ -27,8 +27,8 @@ func serverWithExpiredSecret(name string, valid bool) ServerStatus {
 
 func unreachableServer(name string) ServerStatus {
 	return modified(workingServer(name), func(s *ServerStatus) {
-		s.Archive = transfers.ArchiveStatus{State: transfers.ArchiveUnreachable, Problem: &problem.Trouble{
-			Code: "NET-002", Message: "refused", Cause: "the archive is down", Do: []string{"start it"},
+		s.Archive = transfers.ArchiveStatus{State: transfers.ArchiveUnreachable, Problem: &problem.Problem{
+			Code: "NET-002", Message: "refused", Cause: "the archive is down", Hints: []string{"start it"},
 		}}
 	})
 }
@@ -37,7 +37,7 @@ func unreachableServer(name string) ServerStatus {
 // failed.
 func serverWithTokenTimeout(name string, valid bool) ServerStatus {
 	return modified(workingServer(name), func(s *ServerStatus) {
-		s.TokenValid, s.NoToken = valid, &problem.Trouble{Code: "NET-001", Message: "no token in time", Do: []string{"wait"}}
+		s.TokenValid, s.NoToken = valid, &problem.Problem{Code: "NET-001", Message: "no token in time", Hints: []string{"wait"}}
 	})
 }
 
@@ -46,23 +46,23 @@ func TestSummarizeSending_DescribesEachState(t *testing.T) {
 	idle := ServerStatus{Name: "idle", Archive: transfers.ArchiveStatus{State: transfers.ArchiveUnknown}}
 	for name, c := range map[string]struct {
 		servers []ServerStatus
-		want    Sending
+		want    SendingSummary
 	}{
-		"no server":        {nil, Sending{State: SendsUnknown, Text: "No server is configured, so no images go out.", Do: "add one to Servers"}},
-		"only queries":     {[]ServerStatus{modified(workingServer("a"), func(s *ServerStatus) { s.LastSent = "" })}, Sending{State: SendsUnknown, Text: "Nothing has been sent since the start.", Do: "Test shows whether a server would take images"}},
-		"nothing sent":     {[]ServerStatus{idle}, Sending{State: SendsUnknown, Text: "Nothing has been sent since the start.", Do: "Test shows whether a server would take images"}},
-		"all is well":      {[]ServerStatus{workingServer("a"), idle}, Sending{State: SendsAll, Text: "Images go out."}},
-		"no token":         {[]ServerStatus{serverWithExpiredSecret("a", false), idle}, Sending{SendsNothing, "Images do not go out to a. " + secret, "add one", "AADSTS7000222: expired"}},
-		"token ends":       {[]ServerStatus{workingServer("b"), serverWithExpiredSecret("a", true)}, Sending{SendsAtRisk, "Images go out, but soon not to a. " + secret, "add one", "AADSTS7000222: expired"}},
-		"archive down":     {[]ServerStatus{workingServer("b"), unreachableServer("a")}, Sending{SendsPartly, "Images do not go out to a. The archive is down.", "start it", "NET-002: refused"}},
-		"two reasons":      {[]ServerStatus{unreachableServer("a"), serverWithExpiredSecret("b", false), unreachableServer("c")}, Sending{SendsNothing, "Images do not go out to a, c. The archive is down. 1 more server fails for another reason.", "start it", "NET-002: refused"}},
-		"no token in time": {[]ServerStatus{serverWithTokenTimeout("a", false)}, Sending{SendsNothing, "Images do not go out to a. No token in time.", "wait", "NET-001: no token in time"}},
-		"token came back":  {[]ServerStatus{serverWithTokenTimeout("a", true)}, Sending{State: SendsAll, Text: "Images go out."}},
+		"no server":        {nil, SendingSummary{State: SendingUnknown, Text: "No server is configured, so no images go out.", Advice: "add one to Servers"}},
+		"only queries":     {[]ServerStatus{modified(workingServer("a"), func(s *ServerStatus) { s.LastSent = "" })}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "Test shows whether a server would take images"}},
+		"nothing sent":     {[]ServerStatus{idle}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "Test shows whether a server would take images"}},
+		"all is well":      {[]ServerStatus{workingServer("a"), idle}, SendingSummary{State: SendingOK, Text: "Images go out."}},
+		"no token":         {[]ServerStatus{serverWithExpiredSecret("a", false), idle}, SendingSummary{SendingStopped, "Images do not go out to a. " + secret, "add one", "AADSTS7000222: expired"}},
+		"token ends":       {[]ServerStatus{workingServer("b"), serverWithExpiredSecret("a", true)}, SendingSummary{SendingAtRisk, "Images go out, but soon not to a. " + secret, "add one", "AADSTS7000222: expired"}},
+		"archive down":     {[]ServerStatus{workingServer("b"), unreachableServer("a")}, SendingSummary{SendingPartial, "Images do not go out to a. The archive is down.", "start it", "NET-002: refused"}},
+		"two reasons":      {[]ServerStatus{unreachableServer("a"), serverWithExpiredSecret("b", false), unreachableServer("c")}, SendingSummary{SendingStopped, "Images do not go out to a, c. The archive is down. 1 more server fails for another reason.", "start it", "NET-002: refused"}},
+		"no token in time": {[]ServerStatus{serverWithTokenTimeout("a", false)}, SendingSummary{SendingStopped, "Images do not go out to a. No token in time.", "wait", "NET-001: no token in time"}},
+		"token came back":  {[]ServerStatus{serverWithTokenTimeout("a", true)}, SendingSummary{State: SendingOK, Text: "Images go out."}},
 	} {
 		for i := range c.servers {
-			c.servers[i].Trouble = TroubleOf(&c.servers[i])
+			c.servers[i].Problem = WorstProblem(&c.servers[i])
 		}
-		if got := *SendingOf(c.servers); got != c.want {
+		if got := *SummarizeSending(c.servers); got != c.want {
 			t.Errorf("%s:\n got %+v\nwant %+v", name, got, c.want)
 		}
 	}
@@ -72,7 +72,7 @@ func TestWorstProblem_UsesTheCodesAdviceWithoutAHint(t *testing.T) {
 	s := modified(serverWithExpiredSecret("a", false), func(s *ServerStatus) {
 		s.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "NET-003"})
 	})
-	if got := TroubleOf(&s); got.Cause != "TLS failed" || got.Do == "" || got.Half != "token" || got.Passing {
+	if got := WorstProblem(&s); got.Cause != "TLS failed" || got.Advice == "" || got.Side != "token" || got.StillWorks {
 		t.Errorf("%+v", got)
 	}
 }
@@ -82,8 +82,8 @@ func TestProblemsOf_ListsAFailingArchiveFirstUnlessThereIsNoToken(t *testing.T) 
 		s := serverWithExpiredSecret("a", valid)
 		s.Archive = unreachableServer("a").Archive
 		var got []string
-		for _, p := range TroublesOf(&s) {
-			got = append(got, p.Half)
+		for _, p := range ProblemsOf(&s) {
+			got = append(got, p.Side)
 		}
 		wantEqual(t, "sides", strings.Join(got, " "), sides)
 	}

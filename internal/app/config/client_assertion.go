@@ -65,15 +65,15 @@ func readClientAssertion(c *checker, e jsonObject, s *Server) {
 			c.refuseConflictingKeys(e, "AuthStyle", s.AuthStyle, key)
 		}
 	}
-	e.decode(&s.Proof)
-	if s.Proof.Audience == audienceIssuer && s.Discovery != ByIssuer {
+	e.decode(&s.Assertion)
+	if s.Assertion.Audience == audienceIssuer && s.Discovery != ByIssuer {
 		c.addInvalidValue(e.path.child("AssertionAudience"), quoteTruncated(audienceIssuer), "the issuer's URL, or \"issuer\" if Issuer is set")
 	}
-	s.Proof.KeyFile = c.resolveAndTrack(e.path.child("PrivateKeyFile"), s.Proof.KeyFile, privateFile)
-	s.Proof.CertificateFile = c.resolveAndTrack(e.path.child("AssertionCertificateFile"), s.Proof.CertificateFile, publicFile)
-	s.Proof.Password = c.readSecretRef(e, "PrivateKeyPassword")
+	s.Assertion.KeyFile = c.resolveAndTrack(e.path.child("PrivateKeyFile"), s.Assertion.KeyFile, privateFile)
+	s.Assertion.CertificateFile = c.resolveAndTrack(e.path.child("AssertionCertificateFile"), s.Assertion.CertificateFile, publicFile)
+	s.Assertion.Password = c.readSecretRef(e, "PrivateKeyPassword")
 	if name, _ := e.takeString("AssertionFile"); name != "" {
-		s.Proof.File = c.secretFileRef(e.path.child("AssertionFile"), name, maxSecretBytes)
+		s.Assertion.File = c.secretFileRef(e.path.child("AssertionFile"), name, maxSecretBytes)
 	}
 }
 
@@ -134,7 +134,7 @@ func assertionHeader(asserter Asserter) string {
 
 // newAsserter completes cfg, which describes the provider, with the client's settings and files.
 func (s *Server) newAsserter(cfg assertion.Config, clientSecret Secret, read func(name string, limit int64) ([]byte, error)) (Asserter, error) {
-	p := s.Proof
+	p := s.Assertion
 	cfg.ClientID, cfg.KeyID, cfg.Algorithm, cfg.Audience = s.ClientID, p.KeyID, p.Algorithm, p.Audience
 	if p.Audience == audienceIssuer {
 		cfg.Issuer = s.TokenEndpoint

@@ -92,7 +92,7 @@ func TestServers_Accounts(t *testing.T) {
 	}
 	// This is the form that the Python plugin's Helm chart uses.
 	cfg = mustParse(t, withAccount(`, "UseManagedIdentity": true, "TokenEndpoint": "https://login.microsoftonline.com/t/oauth2/v2.0/token"`), Options{})
-	if s := cfg.Servers[0]; s.Provider != ManagedIdentities || !strings.Contains(warningsOf(cfg), "TokenEndpoint: has no effect") {
+	if s := cfg.Servers[0]; s.Provider != ProviderManagedIdentity || !strings.Contains(warningsOf(cfg), "TokenEndpoint: has no effect") {
 		t.Errorf("%+v; warnings %q", s, warningsOf(cfg))
 	}
 	cfg = mustParse(t, withAccount(`, "ProviderType": "google", "ServiceAccount": "a@b"`), Options{})
@@ -148,7 +148,7 @@ func TestAsserters_FallBackOnlyIfTheFormHasChanged(t *testing.T) {
 		path, key string
 		fallsBack bool
 	}{{"/adfs/oauth2/token", certified, true}, {"/adfs/oauth2/token", plain, false}, {"/token", certified, false}} {
-		s := Server{ClientID: "orthanc", TokenEndpoint: "https://idp.example.com" + c.path, AuthStyle: styleKey, Proof: ClientAssertion{KeyFile: writeFile(t, "key.pem", c.key)}}
+		s := Server{ClientID: "orthanc", TokenEndpoint: "https://idp.example.com" + c.path, AuthStyle: styleKey, Assertion: ClientAssertion{KeyFile: writeFile(t, "key.pem", c.key)}}
 		if _, fallback, err := s.Asserters(Secret{}, new(safefile.Reader).Read); err != nil || (fallback != nil) != c.fallsBack {
 			t.Errorf("%s, with certificate %v: fallback %v, %v", c.path, c.key == certified, fallback, err)
 		}

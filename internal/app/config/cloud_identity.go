@@ -33,13 +33,13 @@ type AWS struct {
 
 // HasExplicitIdentity reports whether the configuration names the identity that tokens are issued
 // to. Only then may instances with the same configuration share tokens.
-func (a Account) IsNamed() bool {
+func (a Account) HasExplicitIdentity() bool {
 	return a.ManagedIdentity != ManagedIdentity{} || a.File != "" || a.User.IsSet() || a.Email != "" ||
 		a.AWS.RoleARN != "" && a.AWS.Profile == "" // nothing verifies which identity a profile's keys belong to
 }
 
 // CredentialSource names the setting that supplies the account's credentials, for use in messages.
-func (a Account) By() string {
+func (a Account) CredentialSource() string {
 	switch {
 	case a.User.IsSet():
 		return authorizedUserKeys[0]
@@ -69,15 +69,15 @@ type ManagedIdentity struct {
 
 // The values of ProviderType that issue tokens to a cloud account instead of an OAuth2 client.
 const (
-	ManagedIdentities = "azuremanagedidentity"
-	GoogleAccounts    = "google"
-	AWSSessions       = "aws"
+	ProviderManagedIdentity = "azuremanagedidentity"
+	ProviderGoogle          = "google"
+	ProviderAWS             = "aws"
 )
 
 // IsAccount reports whether the server's tokens are issued to a cloud account instead of an OAuth2
 // client.
 func (s *Server) IsAccount() bool {
-	return s.Provider == ManagedIdentities || s.Provider == GoogleAccounts || s.Provider == AWSSessions
+	return s.Provider == ProviderManagedIdentity || s.Provider == ProviderGoogle || s.Provider == ProviderAWS
 }
 
 var healthImagingURL = regexp.MustCompile(`(?i)^https://dicom-medical-imaging[^/]*\.amazonaws\.com/`)
@@ -85,13 +85,13 @@ var healthImagingURL = regexp.MustCompile(`(?i)^https://dicom-medical-imaging[^/
 // IsHealthImaging reports whether the server is AWS HealthImaging, regardless of which provider
 // issues its tokens.
 func (s *Server) IsHealthImaging() bool {
-	return s.Provider == AWSSessions || healthImagingURL.MatchString(s.URL)
+	return s.Provider == ProviderAWS || healthImagingURL.MatchString(s.URL)
 }
 
 // readAccount reads the settings of a server that authenticates with a cloud account.
 func readAccount(c *checker, e jsonObject, s *Server) {
 	switch s.Provider {
-	case ManagedIdentities:
+	case ProviderManagedIdentity:
 		identity := e.takeObject("ManagedIdentity")
 		if len(identity.values) > 1 {
 			c.addError(identity.path, InvalidValue, "found more than one of \"ClientId\", \"ObjectId\", \"ResourceId\"; one names the identity")
@@ -101,9 +101,9 @@ func readAccount(c *checker, e jsonObject, s *Server) {
 			s.Scope = dicomScope
 			warnAzureGovernment(c, e.path.child("Scope"), s.URL, "the audience of the DICOM service, with /.default")
 		}
-	case GoogleAccounts:
+	case ProviderGoogle:
 		readGoogle(c, e, &s.Account)
-	case AWSSessions:
+	case ProviderAWS:
 		s.ClientSecret = c.readSecretRef(e, "SecretAccessKey")
 		readAWS(c, e, &s.Account.AWS)
 	}

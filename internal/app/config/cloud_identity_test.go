@@ -78,7 +78,7 @@ func TestServers_WorkloadIdentity(t *testing.T) {
 	file := writeFile(t, "token", "a.b.c")
 	pod := Options{Getenv: fakeEnv("AZURE_TENANT_ID", tenant, "AZURE_CLIENT_ID", "pod", "AZURE_FEDERATED_TOKEN_FILE", file, "AZURE_AUTHORITY_HOST", publicAuthority+"/")}
 	s := mustParse(t, withAccount(`, "UseWorkloadIdentity": true`), pod).Servers[0]
-	if s.ClientID != "pod" || s.AuthStyle != styleFile || s.Proof.File.Path() != file || s.TokenEndpoint != publicAuthority+"/"+tenant+"/oauth2/v2.0/token" || s.Scope != dicomScope {
+	if s.ClientID != "pod" || s.AuthStyle != styleFile || s.Assertion.File.Path() != file || s.TokenEndpoint != publicAuthority+"/"+tenant+"/oauth2/v2.0/token" || s.Scope != dicomScope {
 		t.Errorf("%+v", s)
 	}
 	if _, err := Parse([]byte(withAccount(``)), pod); err == nil {

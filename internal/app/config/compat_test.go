@@ -39,5 +39,5 @@ func TestPromise_KeysTypesAndDefaults(t *testing.T) {
 	}
 	collect("OAuth", sectionSchema)
 	slices.Sort(lines)
-	offered.Hold(t, "key", slices.Compact(lines))
+	offered.CheckOffered(t, "key", slices.Compact(lines))
 }

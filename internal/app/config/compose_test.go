@@ -19,7 +19,7 @@ import (
 // commands, and parses the configuration that Orthanc's image generates from the sample. If
 // docker-compose is installed, it validates the sample too.
 func TestCompose_SampleIsAccepted(t *testing.T) {
-	testenv.Command(t, "python3")
+	testenv.RequireCommand(t, "python3")
 	folder := composeFolder(t)
 	raw, err := os.ReadFile(filepath.Join(folder, "docker-compose.yml"))
 	if err != nil {
@@ -54,7 +54,7 @@ func TestCompose_SampleIsAccepted(t *testing.T) {
 	if err != nil || json.Unmarshal(raw, &users) != nil || len(users.RegisteredUsers["admin"]) < 32 {
 		t.Errorf("users.json: %v\n%s", err, raw)
 	}
-	testenv.Command(t, "docker-compose")
+	testenv.RequireCommand(t, "docker-compose")
 	cmd := exec.CommandContext(t.Context(), "docker-compose", "config", "--quiet")
 	cmd.Dir = folder
 	if out, err := cmd.CombinedOutput(); err != nil {

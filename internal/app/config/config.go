@@ -29,19 +29,19 @@ type Options struct {
 	Getenv func(string) (string, bool)
 	// SourcePaths are the files and folders that the configuration was read from, or empty if it
 	// came from a pipe. Relative file names may be resolved against the first path.
-	From []string
+	SourcePaths []string
 	// OtherWorkingDir means that the process that will use the configuration has a different
 	// working directory, as when a command checks Orthanc's configuration.
-	Elsewhere bool
+	OtherWorkingDir bool
 	// Files reads the files that the configuration names. A process that parses its configuration
 	// repeatedly passes the same reader each time. If it is nil, a new reader is created.
-	Files *safefile.Steady
+	Files *safefile.DebouncedReader
 }
 
 // Config is a validated configuration. It is safe to print, because it holds secrets only in types
 // that hide them, such as SecretRef.
 type Config struct {
-	Idle            string // why there is nothing to run (the section is missing or disabled); "" otherwise
+	IdleReason      string // why there is nothing to run (the section is missing or disabled); "" otherwise
 	Backend         string `key:"CacheBackend"` // BackendMemory, BackendRedis or BackendGossip
 	Redis           Redis  // set if Backend is BackendRedis
 	Gossip          Gossip // set if Backend is BackendGossip
@@ -58,10 +58,10 @@ type Config struct {
 	Resend          bool // whether failed transfers are resent automatically
 	RateLimit       RateLimit
 	Warnings        []Warning
-	Degraded        []string         // problems that an operator should fix; they make the status "degraded"
-	Obeyed          []safefile.File  // the files that control the process: the configuration and the files that it names
-	Files           *safefile.Steady // the reader for those files
-	Orthanc         Orthanc          // zero if the file holds only the section
+	Degraded        []string                  // problems that an operator should fix; they make the status "degraded"
+	TrustedFiles    []safefile.File           // the files that control the process: the configuration and the files that it names
+	Files           *safefile.DebouncedReader // the reader for those files
+	Orthanc         Orthanc                   // zero if the file holds only the section
 
 	effective any
 	settings  settingsSnapshot // see Compare

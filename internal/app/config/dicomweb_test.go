@@ -81,7 +81,7 @@ func TestServers_RefuseReservedHeadersAndInvalidValues(t *testing.T) {
 }
 
 func TestServers_ClientCertificateIsChecked(t *testing.T) {
-	testenv.Command(t, "openssl")
+	testenv.RequireCommand(t, "openssl")
 	dir := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "openssl", strings.Fields(
 		"req -x509 -newkey rsa:2048 -keyout key.pem -out cert.pem -days 2 -subj /CN=client -passout pass:canary-word")...)
@@ -90,7 +90,7 @@ func TestServers_ClientCertificateIsChecked(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	files := fmt.Sprintf(`"CertificateFile": "cert.pem", "CertificateKeyFile": %q, `, filepath.Join(dir, "key.pem"))
-	opts := Options{From: []string{dir}}
+	opts := Options{SourcePaths: []string{dir}}
 	s := mustParse(t, withServer(files+`"CertificateKeyPassword": "canary-word", `, ``), opts).Servers[0]
 	if s.Certificate.CertFile != filepath.Join(dir, "cert.pem") {
 		t.Errorf("%+v", s.Certificate)

@@ -125,7 +125,7 @@ func newChecker(opts Options) *checker {
 	if opts.Getenv == nil {
 		opts.Getenv = os.LookupEnv
 	}
-	opts.Files = cmp.Or(opts.Files, new(safefile.Steady))
+	opts.Files = cmp.Or(opts.Files, new(safefile.DebouncedReader))
 	return &checker{opts: opts, suppressed: map[keyPath]bool{}, firstNamedAt: map[string]keyPath{}}
 }
 

@@ -52,18 +52,18 @@ func (c *checker) readTrustedFile(at keyPath, name *string, limit int64, secret 
 // resolvePath looks for a relative file name first in the working directory, which is / for a
 // service, and then in the configuration's folder, where Orthanc looks for its own files.
 func (c *checker) resolvePath(at keyPath, name string) string {
-	if name == "" || filepath.IsAbs(name) || len(c.opts.From) == 0 {
+	if name == "" || filepath.IsAbs(name) || len(c.opts.SourcePaths) == 0 {
 		return name
 	}
-	folder := c.opts.From[0]
+	folder := c.opts.SourcePaths[0]
 	if !isFolder(folder) {
 		folder = filepath.Dir(folder)
 	}
 	inConfigFolder := filepath.Join(folder, name)
-	if safefile.IsMissing(name) || c.opts.Elsewhere && !safefile.IsMissing(inConfigFolder) {
+	if safefile.IsMissing(name) || c.opts.OtherWorkingDir && !safefile.IsMissing(inConfigFolder) {
 		return inConfigFolder
 	}
-	if c.opts.Elsewhere {
+	if c.opts.OtherWorkingDir {
 		c.warn(at, "file %q is in this command's working directory only; an instance looks for it in %q", name, folder)
 	}
 	return name
@@ -73,7 +73,7 @@ func (c *checker) resolvePath(at keyPath, name string) string {
 // change, or can read although it holds a secret.
 func (c *checker) warnFilePermissions() {
 	c.trackConfigAndCAFiles()
-	for _, e := range safefile.Exposures(c.trustedFiles) {
+	for _, e := range safefile.FindExposures(c.trustedFiles) {
 		format := "file %q is part of the configuration, and %s; run: %s"
 		switch {
 		case e.Folder:
@@ -81,7 +81,7 @@ func (c *checker) warnFilePermissions() {
 		case slices.Contains(c.trustedFiles, safefile.File{Path: e.Path, Secret: true}):
 			format = "file %q holds a secret, and %s; run: %s"
 		}
-		c.warnUnsafe(c.firstNamedAt[e.Path], format, e.Path, e.Who, e.Do)
+		c.warnUnsafe(c.firstNamedAt[e.Path], format, e.Path, e.Description, e.Fix)
 		c.warnings[len(c.warnings)-1].Exposed = true
 	}
 }
@@ -95,7 +95,7 @@ func (c *checker) trackConfigAndCAFiles() {
 	for _, name := range append(filepath.SplitList(folders), file) {
 		c.trackTrustedFile(keyPath{}, name, publicFile)
 	}
-	for _, name := range c.opts.From {
+	for _, name := range c.opts.SourcePaths {
 		names := []string{name}
 		if isFolder(name) {
 			c.trackTrustedFile(keyPath{}, name, publicFile)

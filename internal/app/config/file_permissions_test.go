@@ -25,7 +25,7 @@ func TestParse_WarnsOfAConfigurationWithASecret(t *testing.T) {
 			must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 			must(t, os.Chmod(filepath.Join(dir, name), 0o644))
 		}
-		cfg, err := parseAt(dir, Options{Expand: true, From: []string{dir}})
+		cfg, err := parseAt(dir, Options{Expand: true, SourcePaths: []string{dir}})
 		must(t, err)
 		warnings := fmt.Sprint(cfg.Warnings)
 		if strings.Contains(warnings, `oauth.json" holds a secret`) != want || strings.Contains(warnings, "orthanc.json") {
@@ -42,7 +42,7 @@ func TestParse_WarnsOfWorldWritableFiles(t *testing.T) {
 		info, err := os.Stat(path)
 		must(t, err)
 		must(t, os.Chmod(path, info.Mode()|0o002))
-		cfg, err := parseAt(file, Options{From: []string{file}})
+		cfg, err := parseAt(file, Options{SourcePaths: []string{file}})
 		must(t, err)
 		var warnings []string
 		for _, w := range cfg.Warnings {

@@ -88,7 +88,7 @@ func checkPeers(c *checker, at keyPath, peers []string) {
 	for i, peer := range peers {
 		host, ok := splitAddr(peer)
 		switch {
-		case ok && netutil.IsService(host):
+		case ok && netutil.IsSRVName(host):
 			c.addInvalidValue(at.item(i), quoteTruncated(peer), "a service without a port: its DNS records name that")
 		case !isHost(peer) && (!ok || host == ""):
 			c.addInvalidValue(at.item(i), quoteTruncated(peer), "host, host:port or [v6]:port")
@@ -117,14 +117,14 @@ func readPKI(c *checker, e jsonObject) (pki PeerTLS) {
 // expects it to be a second, independent barrier.
 func (p PeerTLS) checkPeerName(c *checker, at keyPath, ownCert *x509.Certificate) {
 	const risk = "every certificate of that CA may be an instance's"
-	matches := func(name string) bool { return netutil.Match(p.PeerName, name) }
+	matches := func(name string) bool { return netutil.MatchCertName(p.PeerName, name) }
 	switch name := at.child("PeerName"); {
 	case p.PeerName == "" && c.allowInsecure:
 		c.warnDegraded(at, "no PeerName: "+risk)
 	case p.PeerName == "":
 		c.addError(name, MissingKey,
 			"is missing, so %s; set the DNS name that all instances' certificates carry, or *. and the domain of their names", risk)
-	case !netutil.IsPattern(p.PeerName):
+	case !netutil.IsCertNamePattern(p.PeerName):
 		c.addInvalidValue(name, quoteTruncated(p.PeerName), "a DNS name, or *. and a domain")
 	case ownCert != nil && !slices.ContainsFunc(ownCert.DNSNames, matches): // every peer would refuse this certificate
 		c.addError(at.child("CertFile"), InvalidValue, "certificate %q does not carry the DNS name %q that PeerName demands; issue it with that name", p.CertFile, p.PeerName)

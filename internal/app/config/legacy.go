@@ -123,7 +123,7 @@ func migrateUseManagedIdentity(e jsonObject) {
 	if enabled, found := coerceBool(e.values["UseManagedIdentity"]).(bool); found {
 		delete(e.values, "UseManagedIdentity")
 		if enabled {
-			e.values["ProviderType"] = ManagedIdentities
+			e.values["ProviderType"] = ProviderManagedIdentity
 		}
 	}
 }

@@ -14,13 +14,13 @@ import (
 // supports, or a token endpoint that is never used.
 func migrateLegacyCloudServer(c *checker, e jsonObject) {
 	switch strings.ToLower(valueOr(e.values["ProviderType"], "")) {
-	case ManagedIdentities:
+	case ProviderManagedIdentity:
 		if dropEndpoint(e, "microsoftonline.com") {
 			c.warn(e.path.child("TokenEndpoint"), "has no effect: Azure gives this machine its tokens; remove it")
 		}
-	case AWSSessions:
+	case ProviderAWS:
 		migrateLegacyAWS(c, e)
-	case GoogleAccounts:
+	case ProviderGoogle:
 		migrateLegacyGoogle(c, e)
 	}
 }
@@ -120,7 +120,7 @@ func readGoogleAccount(c *checker, account jsonObject, base string) map[string]a
 	server := map[string]any{
 		"Url": fmt.Sprintf("%s/projects/%s/locations/%s/datasets/%s/dicomStores/%s/dicomWeb/",
 			strings.TrimRight(base, "/"), name("Project"), name("Location"), name("Dataset"), name("DicomStore")),
-		"Name": account.path.server, "ProviderType": GoogleAccounts, "HasDelete": true,
+		"Name": account.path.server, "ProviderType": ProviderGoogle, "HasDelete": true,
 	}
 	// The first complete set of keys wins, as in the Google Cloud plugin.
 	for _, keySet := range [][]string{{"ServiceAccountFile"}, {"AuthorizedUserFile"}, authorizedUserKeys} {

@@ -24,7 +24,7 @@ func TestParse_AccountsOfTheGoogleCloudPlugin(t *testing.T) {
 		withGooglePlugin(authorizedUserJSON, `"DicomWebOAuth": {"Servers": []}, `),
 	} {
 		cfg := mustParse(t, text, Options{})
-		if len(cfg.Servers) != 1 || cfg.Servers[0].Name != "my-google" || cfg.Servers[0].URL != url || cfg.Servers[0].Provider != GoogleAccounts ||
+		if len(cfg.Servers) != 1 || cfg.Servers[0].Name != "my-google" || cfg.Servers[0].URL != url || cfg.Servers[0].Provider != ProviderGoogle ||
 			cfg.Servers[0].Account.File == "" && !cfg.Servers[0].Account.User.IsSet() || !*cfg.Servers[0].DICOMweb.HasDelete {
 			t.Errorf("%s: %+v", text, cfg.Servers)
 		}
@@ -44,7 +44,7 @@ func TestParse_OwnServersOverrideGoogleCloudPluginAccounts(t *testing.T) {
 	if len(cfg.Servers) != 2 {
 		t.Errorf("%+v", cfg.Servers)
 	}
-	if cfg = mustParse(t, withGooglePlugin(authorizedUserJSON, `"DicomWebOAuth": {"Enabled": false}, `), Options{}); cfg.Idle == "" {
+	if cfg = mustParse(t, withGooglePlugin(authorizedUserJSON, `"DicomWebOAuth": {"Enabled": false}, `), Options{}); cfg.IdleReason == "" {
 		t.Error("a section that is off serves")
 	}
 }

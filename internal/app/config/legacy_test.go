@@ -212,7 +212,7 @@ func TestExpand_PluginDoesNotExpandAgain(t *testing.T) {
 // Legacy keys also accept quoted booleans, as they result from "${VAR}", and enum values in any
 // case.
 func TestParse_LegacyKeysAreCoercedLikeOtherKeys(t *testing.T) {
-	if s := mustParse(t, withAccount(`, "UseManagedIdentity": "true"`), Options{}).Servers[0]; s.Provider != ManagedIdentities {
+	if s := mustParse(t, withAccount(`, "UseManagedIdentity": "true"`), Options{}).Servers[0]; s.Provider != ProviderManagedIdentity {
 		t.Errorf("provider %q", s.Provider)
 	}
 	mustParse(t, withServer(`"Pkcs11": "false", "JWTEnforce": "False", "DisableJWTValidation": "true", `, ``), Options{})

@@ -26,7 +26,7 @@ func ParseFiles(files []File, opts Options) (*Config, error) {
 	c := newChecker(opts)
 	doc, err := c.readFiles(files)
 	if errors.Is(err, errNoSection) && !opts.Sidecar {
-		return &Config{Idle: err.Error(), Warnings: c.warnings, effective: map[string]any{}}, nil
+		return &Config{IdleReason: err.Error(), Warnings: c.warnings, effective: map[string]any{}}, nil
 	}
 	if err != nil {
 		return &Config{}, Errors{{InvalidValue, keyPath{}.newWarning("%v", err)}}
@@ -67,13 +67,13 @@ func (c *checker) readFiles(files []File) (*configDocument, error) {
 func readDocument(c *checker, doc *configDocument) *Config {
 	cfg := &Config{}
 	if doc.section.values["Enabled"] == false {
-		cfg.Idle, cfg.effective = handleDisabledSection(c, doc.section.path.child("Enabled")), doc.redactedSection()
+		cfg.IdleReason, cfg.effective = handleDisabledSection(c, doc.section.path.child("Enabled")), doc.redactedSection()
 	} else {
 		readSection(c, cfg, doc)
 	}
 	if len(c.errs) == 0 && doc.root != nil {
 		cfg.Orthanc = readOrthanc(c, doc.root)
-		if cfg.Idle == "" {
+		if cfg.IdleReason == "" {
 			cfg.Orthanc.TakenOver = findPythonPluginServers(cfg.Orthanc, cfg.Servers)
 			cfg.settings.addOrthanc(cfg.Orthanc)
 			warnOrthanc(c, cfg, doc.root)
@@ -83,7 +83,7 @@ func readDocument(c *checker, doc *configDocument) *Config {
 		warnProxyVariables(c, cfg)
 	}
 	c.warnFilePermissions()
-	cfg.Warnings, cfg.Degraded, cfg.Obeyed, cfg.Files = c.warnings, c.degraded, c.trustedFiles, c.opts.Files
+	cfg.Warnings, cfg.Degraded, cfg.TrustedFiles, cfg.Files = c.warnings, c.degraded, c.trustedFiles, c.opts.Files
 	return cfg
 }
 

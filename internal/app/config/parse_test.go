@@ -40,7 +40,7 @@ func TestParse_Defaults(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("server\n%+v\nwant\n%+v", got, want)
 	}
-	if cfg.Backend != BackendMemory || cfg.Idle != "" || !cfg.EnableMetrics || cfg.LogLevel != slog.LevelInfo {
+	if cfg.Backend != BackendMemory || cfg.IdleReason != "" || !cfg.EnableMetrics || cfg.LogLevel != slog.LevelInfo {
 		t.Errorf("section %+v", cfg)
 	}
 	if (cfg.Proxy != Proxy{Timeout: time.Hour, ReplayBytes: 8 << 20, ReplayTotalBytes: 64 << 20}) {
@@ -103,8 +103,8 @@ func TestParse_NoServersIsOnlyAWarning(t *testing.T) {
 
 func TestParse_ErrorsInADisabledSectionAreWarnings(t *testing.T) {
 	cfg := mustParse(t, withSection(`"Enabled": false, "Servers": {"pacs": {"Url": true}}`), Options{})
-	if cfg.Idle != "DicomWeb.OAuth.Enabled is false" || len(cfg.Servers) != 0 || !strings.Contains(warningsOf(cfg), "Url: found true") {
-		t.Errorf("idle %q, servers %v, warnings %q", cfg.Idle, cfg.Servers, warningsOf(cfg))
+	if cfg.IdleReason != "DicomWeb.OAuth.Enabled is false" || len(cfg.Servers) != 0 || !strings.Contains(warningsOf(cfg), "Url: found true") {
+		t.Errorf("idle %q, servers %v, warnings %q", cfg.IdleReason, cfg.Servers, warningsOf(cfg))
 	}
 }
 
@@ -130,8 +130,8 @@ func TestParse_IsIdleWithoutASectionOrSwitchedOff(t *testing.T) {
 		`{"DicomWeb": {"Enable": false, "OAuth": {"Enable": true}}, "Enable": "anyone's"}`: "",
 	} {
 		cfg := mustParse(t, text, Options{})
-		if cfg.Idle != want || len(cfg.Servers) != 0 {
-			t.Errorf("%s\nidle %q, want %q", text, cfg.Idle, want)
+		if cfg.IdleReason != want || len(cfg.Servers) != 0 {
+			t.Errorf("%s\nidle %q, want %q", text, cfg.IdleReason, want)
 		}
 		if _, err := Parse([]byte(text), Options{Sidecar: true}); want != "" && err == nil {
 			t.Errorf("%s\nis nothing to serve, and yet a sidecar's configuration", text)
@@ -144,8 +144,8 @@ func TestParse_EnableIsEnabled(t *testing.T) {
 		withServer(``, `"Enable": true, `):  false,
 		withServer(``, `"Enable": false, `): true,
 	} {
-		if cfg := mustParse(t, text, Options{}); (cfg.Idle != "") != idle || warningsOf(cfg) != "" {
-			t.Errorf("%s\nidle %q, warnings %q", text, cfg.Idle, warningsOf(cfg))
+		if cfg := mustParse(t, text, Options{}); (cfg.IdleReason != "") != idle || warningsOf(cfg) != "" {
+			t.Errorf("%s\nidle %q, warnings %q", text, cfg.IdleReason, warningsOf(cfg))
 		}
 	}
 	cfg := mustParse(t, withServer(`"Enable": false, `, ``), Options{})
@@ -375,7 +375,7 @@ func TestParse_RelativeFilesAreFoundInTheConfigurationFolder(t *testing.T) {
 	elsewhere := false
 	reads := func(from, wantSecret, wantCA string) {
 		t.Helper()
-		cfg := mustParse(t, text, Options{From: []string{from}, Elsewhere: elsewhere})
+		cfg := mustParse(t, text, Options{SourcePaths: []string{from}, OtherWorkingDir: elsewhere})
 		if got := cfg.Servers[0].ClientSecret.Path(); got != wantSecret {
 			t.Errorf("from %s: secret %q, want %q", from, got, wantSecret)
 		}
@@ -394,7 +394,7 @@ func TestParse_RelativeFilesAreFoundInTheConfigurationFolder(t *testing.T) {
 	reads(folder, "secret", filepath.Join(folder, "ca.pem"))
 	elsewhere = true // as in the check command, which must find the file that an instance would use
 	reads(folder, secret, filepath.Join(folder, "ca.pem"))
-	cfg := mustParse(t, text, Options{From: []string{t.TempDir()}, Elsewhere: true})
+	cfg := mustParse(t, text, Options{SourcePaths: []string{t.TempDir()}, OtherWorkingDir: true})
 	if want := `ClientSecretFile: file "secret" is in this command's working directory only; an instance looks for it in`; !strings.Contains(warningsOf(cfg), want) {
 		t.Errorf("warnings %s, want %s", warningsOf(cfg), want)
 	}

@@ -93,8 +93,8 @@ type Change struct {
 // Compare returns the changes from c to next. It compares the meaning of settings, so it ignores
 // changes in spelling. It also ignores the contents of the files that settings name.
 func (c *Config) Compare(next *Config) (d Change) {
-	if next.Idle != c.Idle {
-		d.Restart = []string{next.Idle}
+	if next.IdleReason != c.IdleReason {
+		d.Restart = []string{next.IdleReason}
 		return d
 	}
 	timeoutChanged := !c.settings.equalAt(next.settings, proxyTimeoutKey)

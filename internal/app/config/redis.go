@@ -69,7 +69,7 @@ func (r Redis) checkIdentity(c *checker, at keyPath, servers []Server) {
 	case r.IdentityOf == "":
 	case identityServer == nil:
 		c.addInvalidValue(at.child("IdentityOf"), quoteTruncated(r.IdentityOf), "the name of an enabled server in Servers")
-	case !slices.Contains([]string{"azure", ManagedIdentities, AWSSessions}, identityServer.Provider):
+	case !slices.Contains([]string{"azure", ProviderManagedIdentity, ProviderAWS}, identityServer.Provider):
 		c.addInvalidValue(at.child("IdentityOf"), quoteTruncated(r.IdentityOf), "a server with an identity of Azure's or AWS's")
 	case r.Password.IsSet():
 		c.addError(at, InvalidValue, "found both \"IdentityOf\" and a password; keep one")
@@ -77,7 +77,7 @@ func (r Redis) checkIdentity(c *checker, at keyPath, servers []Server) {
 		c.addError(at.child("SSL"), InvalidValue, "found false; with IdentityOf a token would travel in the clear; allowed: true")
 	case r.Username == "":
 		c.addError(at.child("Username"), MissingKey, "is missing; with IdentityOf it is the object id of Azure's identity, or the ElastiCache user")
-	case (identityServer.Provider == AWSSessions) != (r.CacheName != ""):
+	case (identityServer.Provider == ProviderAWS) != (r.CacheName != ""):
 		c.addError(at.child("CacheName"), InvalidValue, "goes with a server of AWS's in IdentityOf, and is the name of the serverless cache or the id of the replication group")
 	}
 }

@@ -67,7 +67,7 @@ func unreadKeys(backend, provider string) (paths []string) {
 
 // A key that the schema accepts but no code reads would be silently ignored or wrongly refused.
 func TestSchema_EveryKeyIsRead(t *testing.T) {
-	kinds := [][2]string{{BackendRedis, "auto"}, {BackendGossip, ManagedIdentities}, {BackendRedis, GoogleAccounts}, {BackendRedis, AWSSessions}}
+	kinds := [][2]string{{BackendRedis, "auto"}, {BackendGossip, ProviderManagedIdentity}, {BackendRedis, ProviderGoogle}, {BackendRedis, ProviderAWS}}
 	unread := map[string]int{}
 	for _, kind := range kinds {
 		for _, path := range unreadKeys(kind[0], kind[1]) {

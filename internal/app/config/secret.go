@@ -57,7 +57,7 @@ type SecretRef struct {
 	env    string
 	getenv func(string) (string, bool)
 	limit  int64 // the size limit of the file; 0 means maxSecretBytes
-	files  *safefile.Steady
+	files  *safefile.DebouncedReader
 }
 
 // IsSet reports whether a secret is configured.

@@ -294,7 +294,7 @@ func TestSecretFiles_WarnIfOthersHaveAccess(t *testing.T) {
 
 // With these permissions, the service can read the file but not write it.
 func TestSecretFiles_OwnedByRootWithAServiceGroupDoNotWarn(t *testing.T) {
-	testenv.Root(t, "to give a file to another group")
+	testenv.RequireRoot(t, "to give a file to another group")
 	key := writeFile(t, "key", "a-secret-of-more-than-20-characters")
 	must(t, os.Chown(key, 0, 65534))
 	must(t, os.Chmod(key, 0o640))

@@ -25,7 +25,7 @@ type Server struct {
 	Resource       string
 	EndpointParams Params
 	AuthStyle      string // as in package provider
-	Proof          ClientAssertion
+	Assertion      ClientAssertion
 	Account        Account
 	RefreshBuffer  time.Duration `key:"TokenRefreshBufferSeconds"`
 	VerifySSL      VerifySSL
@@ -36,7 +36,7 @@ type Server struct {
 	SendRequestID  bool    `key:"SendRequestId"` // send X-Request-Id to URL
 	DICOMweb       DICOMweb
 	Timeout        time.Duration // the limit for a whole transfer, registered with Orthanc's DICOMweb plugin
-	Silence        time.Duration // how long a transfer may make no progress; 0 for the default
+	StallTimeout   time.Duration // how long a transfer may make no progress; 0 for the default
 	Provider       string        `key:"ProviderType"` // detected or configured, such as "generic", "keycloak", "azure" or "aws"
 	Resilience     Resilience
 	Budget         Budget
@@ -111,9 +111,9 @@ func readServer(c *checker, cfg *Config, e jsonObject) Server {
 	}
 	switch {
 	case hasTimeout && c.opts.Sidecar:
-		s.Silence = max(s.Timeout, cfg.Proxy.stallTimeout())
+		s.StallTimeout = max(s.Timeout, cfg.Proxy.stallTimeout())
 	case hasTimeout || cfg.Proxy.TimeoutIsSet:
-		s.Silence = s.Timeout
+		s.StallTimeout = s.Timeout
 	}
 	if s.IsAccount() {
 		readAccount(c, e, &s)
@@ -237,7 +237,7 @@ func (s *Server) checkEndpoint(c *checker, at keyPath) {
 	switch {
 	case !ok:
 		c.addInvalidValue(at.child("TokenEndpoint"), quoteRedactedURL(s.TokenEndpoint), serverSchema.Properties["TokenEndpoint"].describeAllowed())
-	case s.Provider == GoogleAccounts:
+	case s.Provider == ProviderGoogle:
 		c.addError(at.child("TokenEndpoint"), InvalidValue,
 			"found Google's: Google has no client-secret grant; set ProviderType \"google\" and ServiceAccountFile")
 	case s.Provider == "azure" && strings.Contains(endpoint.Path, "/v2.0/") && !strings.HasSuffix(s.Scope, "/.default"):

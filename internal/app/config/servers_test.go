@@ -20,7 +20,7 @@ func TestStallTimeout_TimeoutOnlyLengthensTheLimitOfASidecar(t *testing.T) {
 	} {
 		text := withServer(c.serverKeys, c.sectionKeys+`"UsersFile": "`+users+`", "AdminTokenFile": "`+users+`",`)
 		for sidecar, want := range map[bool]time.Duration{true: c.sidecar, false: c.plugin} {
-			if got := mustParse(t, text, Options{Sidecar: sidecar}).Servers[0].Silence; got != want {
+			if got := mustParse(t, text, Options{Sidecar: sidecar}).Servers[0].StallTimeout; got != want {
 				t.Errorf("%s, sidecar %v: the limit is %v, want %v", name, sidecar, got, want)
 			}
 		}

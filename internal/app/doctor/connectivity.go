@@ -58,7 +58,7 @@ func (t Target) CheckConnection(ctx context.Context) []Finding {
 	defer resp.Body.Close()
 	attempt.Answered(resp)
 	findings := []Finding{{t.Role + " connection", StateOK, u.Host + " answers" + trace.addressSuffix(u) + through, ""}}
-	if observed, fix := netutil.Trouble(trace.slowDNSError(), t.URLSetting); observed != "" {
+	if observed, fix := netutil.DNSHint(trace.slowDNSError(), t.URLSetting); observed != "" {
 		findings = append(findings, Finding{t.Role + " name", StateNote, observed, fix})
 	}
 	if resp.TLS != nil {
@@ -73,7 +73,7 @@ func (t Target) failedFinding(aspect, observed, fix string) Finding {
 
 // explainFailure returns findings that name the step at which the connection failed.
 func (t Target) explainFailure(u *url.URL, trace *connectionTrace, err error) []Finding {
-	dnsProblem, fix := netutil.Trouble(err, t.URLSetting)
+	dnsProblem, fix := netutil.DNSHint(err, t.URLSetting)
 	op, _ := errors.AsType[*net.OpError](err)
 	host := u.Hostname()
 	switch {
@@ -82,7 +82,7 @@ func (t Target) explainFailure(u *url.URL, trace *connectionTrace, err error) []
 	case dnsProblem != "":
 		return []Finding{t.failedFinding("connection", dnsProblem, fix)}
 	case netutil.IsTLS(err):
-		fix := cmp.Or(t.expiredCertificateFix(err), netutil.Hint(err, t.Role, t.URLSetting, t.VerifySetting), "look at the certificate: openssl s_client -connect "+sanitize.Word(hostPort(u), "host:port")+" -servername "+sanitize.Word(host, "host"))
+		fix := cmp.Or(t.expiredCertificateFix(err), netutil.TLSHint(err, t.Role, t.URLSetting, t.VerifySetting), "look at the certificate: openssl s_client -connect "+sanitize.ShellArgOrPlaceholder(hostPort(u), "host:port")+" -servername "+sanitize.ShellArgOrPlaceholder(host, "host"))
 		return []Finding{
 			{t.Role + " connection", StateOK, u.Host + " answers" + trace.addressSuffix(u), ""},
 			t.failedFinding("certificate", "TLS fails: "+rootCause(err)+unknownIssuerSuffix(err), fix),

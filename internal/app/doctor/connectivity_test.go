@@ -17,7 +17,7 @@ func TestConnectionTrace_ReportsALookupThatNeededASecondServer(t *testing.T) {
 			hooks.DNSStart(httptrace.DNSStartInfo{Host: "pacs"})
 			time.Sleep(took)
 			hooks.DNSDone(httptrace.DNSDoneInfo{})
-			if got, _ := netutil.Trouble(trace.slowDNSError(), "Url"); got != want {
+			if got, _ := netutil.DNSHint(trace.slowDNSError(), "Url"); got != want {
 				t.Errorf("after %v: %q", took, got)
 			}
 		})

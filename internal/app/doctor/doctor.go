@@ -50,7 +50,7 @@ type Group struct {
 
 // Report is the result of running all checks.
 type Report struct {
-	Right  bool      `json:"right"` // true if no finding has failed
+	OK     bool      `json:"right"` // true if no finding has failed
 	Time   time.Time `json:"time"`
 	Groups []Group   `json:"groups"`
 }
@@ -143,7 +143,7 @@ func (d *Doctor) RunChecks(ctx context.Context) (report Report) {
 		results[i] = make(chan []Finding, 1) // buffered, because the receiver may have given up
 		d.tasks.Go("check "+c.Group+", "+c.Name, func(ctx context.Context) { results[i] <- c.runWithTimeout(ctx, d.log) })
 	}
-	report.Right = true
+	report.OK = true
 	for i, c := range checks {
 		report.addFindings(c.Group, c.awaitFindings(deadline, results[i]))
 	}
@@ -178,7 +178,7 @@ func (c Check) awaitFindings(deadline context.Context, result <-chan []Finding) 
 
 // addFindings appends findings to their group. Groups keep the order of the checks.
 func (r *Report) addFindings(group string, findings []Finding) {
-	r.Right = r.Right && !slices.ContainsFunc(findings, func(f Finding) bool { return f.State == StateFailed })
+	r.OK = r.OK && !slices.ContainsFunc(findings, func(f Finding) bool { return f.State == StateFailed })
 	for i := range r.Groups {
 		if r.Groups[i].Name == group {
 			r.Groups[i].Findings = append(r.Groups[i].Findings, findings...)

@@ -37,7 +37,7 @@ func TestDiagnose_ConcurrentCallersShareOneRun(t *testing.T) {
 			return []Finding{{"thing", StateOK, fmt.Sprint(runs.Add(1)), ""}}
 		})
 		wantRun := func(want string) {
-			if r, err := d.Diagnose(t.Context()); err != nil || !r.Right || r.Groups[0].Findings[0].Observed != want {
+			if r, err := d.Diagnose(t.Context()); err != nil || !r.OK || r.Groups[0].Findings[0].Observed != want {
 				t.Errorf("%+v, %v; want run %s", r, err, want)
 			}
 		}
@@ -58,7 +58,7 @@ func TestDiagnose_SeesAFixOnceTheReportExpires(t *testing.T) {
 		state := StateFailed
 		d := newTestDoctor(t, func(context.Context) []Finding { return []Finding{{"thing", state, "", ""}} })
 		for _, want := range []bool{false, true} {
-			if r, err := d.Diagnose(t.Context()); err != nil || r.Right != want {
+			if r, err := d.Diagnose(t.Context()); err != nil || r.OK != want {
 				t.Errorf("%+v, %v; want right %v", r, err, want)
 			}
 			state = StateOK

@@ -102,11 +102,11 @@ func startAuditedNode(t *testing.T, section map[string]any) (*Node, securityLogF
 	t.Helper()
 	r := securityLogFile{filepath.Join(t.TempDir(), "security.log")}
 	section["SecurityLog"], section["LogLevel"] = r.path, "ERROR"
-	operators, err := admin.NewOperators([]byte(adminToken))
+	operators, err := admin.NewAuthenticator([]byte(adminToken))
 	if err != nil {
 		t.Fatal(err)
 	}
-	read := func(*safefile.Steady) (*config.Config, error) { return parseSection(t, section), nil }
+	read := func(*safefile.DebouncedReader) (*config.Config, error) { return parseSection(t, section), nil }
 	n, err := New(Config{
 		Config: parseSection(t, section), Reread: read, Log: slog.New(slog.DiscardHandler),
 		Authorize: func(r *http.Request) error {

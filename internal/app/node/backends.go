@@ -20,7 +20,7 @@ type tokenBackend interface {
 	members() []cluster.Member // the fleet as this node sees it, itself included
 	clusterStatus(sources []*tokens.Source) admin.ClusterStatus
 	doctorChecks(n *Node) []doctor.Check // checks of token sharing
-	publishSummary(ctx context.Context, sends func() admin.Sends)
+	publishSummary(ctx context.Context, sends func() admin.SendingState)
 }
 
 func (n *Node) newBackend(conf *config.Config) (tokenBackend, error) {
@@ -38,8 +38,8 @@ type noCluster struct{}
 
 func (noCluster) members() []cluster.Member { return []cluster.Member{{Self: true}} }
 
-func (noCluster) clusterStatus([]*tokens.Source) admin.ClusterStatus { return admin.ClusterStatus{} }
-func (noCluster) publishSummary(context.Context, func() admin.Sends) {}
+func (noCluster) clusterStatus([]*tokens.Source) admin.ClusterStatus        { return admin.ClusterStatus{} }
+func (noCluster) publishSummary(context.Context, func() admin.SendingState) {}
 
 // memoryBackend adapts the in-memory backend, which shares nothing, to tokenBackend.
 type memoryBackend struct {
@@ -111,7 +111,7 @@ func clusterPKI(files config.PeerTLS) *cluster.PKI {
 const maxPEMBytes = 4 << 20
 
 // reloadSecrets applies a changed key ring or certificate.
-func (s *gossipBackend) reloadSecrets(files *safefile.Steady) error {
+func (s *gossipBackend) reloadSecrets(files *safefile.DebouncedReader) error {
 	for _, name := range []string{s.conf.TLS.CAFile, s.conf.TLS.CertFile, s.conf.TLS.KeyFile} {
 		if name == "" {
 			continue

@@ -24,7 +24,7 @@ func TestBudget_IsFleetWideAndReportedInStatus(t *testing.T) {
 	mustQuery(t, b)
 	w.wantRequests(t, 1)
 	for name, n := range map[string]*Node{"a": a, "b": b} {
-		if got := n.serverStatus(t.Context())[0].TokensAsked; got.Month != 1 || got.PerMonth != 2 {
+		if got := n.serverStatus(t.Context())[0].TokenUsage; got.Month != 1 || got.PerMonth != 2 {
 			t.Errorf("%s: %+v", name, got)
 		}
 		if st := n.status(t.Context()); st.Status != "healthy" {

@@ -99,7 +99,7 @@ func TestNode_SignsAsTheProviderDemands(t *testing.T) {
 	plain := pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})
 	certified := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), plain...)
 	for name, c := range map[string]struct {
-		demands         idptest.Demands
+		demands         idptest.AssertionProfile
 		keyID           string // as registered at the provider
 		file            []byte
 		publishes, keys string // JSON
@@ -118,7 +118,7 @@ func TestNode_SignsAsTheProviderDemands(t *testing.T) {
 		"Keycloak": {0, "chosen-there", plain, "", `"TokenEndpoint": "HOST/realms/hospital/protocol/openid-connect/token"`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			idp := idptest.New(idptest.Options{Demands: c.demands, Clients: []idptest.Client{{ID: clientID, Keys: []crypto.PublicKey{key.Public()}, KeyIDs: []string{c.keyID}}}})
+			idp := idptest.New(idptest.Options{Profile: c.demands, Clients: []idptest.Client{{ID: clientID, Keys: []crypto.PublicKey{key.Public()}, KeyIDs: []string{c.keyID}}}})
 			providerURL := startServer(t, idp)
 			object := func(text string) (m map[string]any) {
 				if err := json.Unmarshal([]byte("{"+strings.ReplaceAll(text, "HOST", providerURL)+"}"), &m); err != nil {

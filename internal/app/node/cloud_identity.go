@@ -24,16 +24,16 @@ import (
 func (c *oauthClients) newAccountFetcher(conf config.Server, client *provider.Config) (fetcher provider.Fetcher, err error) {
 	principal := ""
 	switch conf.Provider {
-	case config.ManagedIdentities:
+	case config.ProviderManagedIdentity:
 		id := conf.Account.ManagedIdentity
 		principal = cmp.Or(id.ClientID, id.ObjectID, id.ResourceID)
 		fetcher, err = azure.New(azure.Config{
 			Resource: conf.Scope, ClientID: id.ClientID, ObjectID: id.ObjectID, ResourceID: id.ResourceID,
-			ReadFile: (&safefile.Reader{Patience: fileReadTimeout}).Read, Transport: client.Transport,
+			ReadFile: (&safefile.Reader{Timeout: fileReadTimeout}).Read, Transport: client.Transport,
 		})
-	case config.GoogleAccounts:
+	case config.ProviderGoogle:
 		fetcher, principal, err = c.newGoogleFetcher(conf, client)
-	case config.AWSSessions:
+	case config.ProviderAWS:
 		fetcher, principal, err = c.newAWSFetcher(conf.Account.AWS, client)
 	default:
 		return nil, nil //nolint:nilnil // an ordinary client needs no account fetcher
@@ -155,19 +155,19 @@ func CheckAccounts(conf *config.Config) (problems config.Errors) {
 		}
 		client := provider.Config{ClientSecret: secret}
 		_, err = new(oauthClients).newAccountFetcher(s, &client)
-		if err == nil && s.Provider == config.AWSSessions {
+		if err == nil && s.Provider == config.ProviderAWS {
 			_, err = awsRegion(s)
 		}
 		identity := [2]string{client.TokenEndpoint, client.ClientID}
-		if other, known := uses[identity]; err == nil && known && client.ClientID != "" && other.by != s.Account.By() {
+		if other, known := uses[identity]; err == nil && known && client.ClientID != "" && other.by != s.Account.CredentialSource() {
 			err = fmt.Errorf("has the account %q by %s, and server %q has it by %s; they share one token, so use one way for both",
-				client.ClientID, s.Account.By(), other.server, other.by)
+				client.ClientID, s.Account.CredentialSource(), other.server, other.by)
 		}
 		if err != nil {
 			problems = append(problems, &config.Error{Code: config.InvalidValue, Warning: config.Warning{Path: "Servers", Server: s.Name, Message: err.Error()}})
 			continue
 		}
-		uses[identity] = accountUse{s.Name, s.Account.By()}
+		uses[identity] = accountUse{s.Name, s.Account.CredentialSource()}
 	}
 	return problems
 }

@@ -19,6 +19,6 @@ func TestPromise_MetricsAndAlerts(t *testing.T) {
 	for _, found := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(readTextFile(t, alertRules), -1) {
 		alerts = append(alerts, found[1])
 	}
-	compattest.Hold(t, "metric", metrics)
-	compattest.Hold(t, "alert", alerts)
+	compattest.CheckOffered(t, "metric", metrics)
+	compattest.CheckOffered(t, "alert", alerts)
 }

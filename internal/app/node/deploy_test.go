@@ -23,7 +23,7 @@ const (
 
 func TestDeploy_AlertsFireWhenTheyShould(t *testing.T) {
 	t.Parallel()
-	testenv.Command(t, "promtool")
+	testenv.RequireCommand(t, "promtool")
 	for _, args := range [][]string{{"check", "rules", alertRules}, {"test", "rules", ruleTests}} {
 		if out, err := exec.CommandContext(t.Context(), "promtool", args...).CombinedOutput(); err != nil { //nolint:gosec // constants
 			t.Errorf("promtool %v: %v\n%s", args, err, out)
@@ -92,7 +92,7 @@ func guideQueries(t *testing.T) (queries []string) {
 
 func TestDeploy_PrometheusUnderstandsTheGuide(t *testing.T) {
 	t.Parallel()
-	testenv.Command(t, "promtool")
+	testenv.RequireCommand(t, "promtool")
 	var rules []map[string]string
 	for i, query := range guideQueries(t) {
 		rules = append(rules, map[string]string{"record": "guide:" + strconv.Itoa(i), "expr": query})

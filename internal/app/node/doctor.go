@@ -49,7 +49,7 @@ func (n *Node) checkConfiguration(context.Context) []doctor.Finding {
 		Name: "configuration", State: doctor.StateOK,
 		Observed: fmt.Sprintf("read without errors; servers: %d, backend: %s, version: %s", len(n.currentState().servers), n.currentState().conf.Backend, Version),
 	}}
-	if cause, fix := n.cfg.Trouble(); cause != "" {
+	if cause, fix := n.cfg.HostProblem(); cause != "" {
 		findings = append(findings, doctor.Finding{Name: "orthanc", State: doctor.StateFailed, Observed: cause, Fix: fix})
 	}
 	for _, w := range n.currentState().conf.Warnings {
@@ -63,12 +63,12 @@ func (n *Node) checkConfiguration(context.Context) []doctor.Finding {
 // checkFiles reports on the permissions of every secret file, and of other files only if they are
 // unsafe.
 func (n *Node) checkFiles(context.Context) (findings []doctor.Finding) {
-	files := n.currentState().conf.Obeyed
-	exposed := safefile.Exposures(files)
+	files := n.currentState().conf.TrustedFiles
+	exposed := safefile.FindExposures(files)
 	for _, e := range exposed {
-		f := doctor.Finding{Name: "file", State: doctor.StateFailed, Observed: e.Path + ": " + e.Who, Fix: e.Do}
+		f := doctor.Finding{Name: "file", State: doctor.StateFailed, Observed: e.Path + ": " + e.Description, Fix: e.Fix}
 		if slices.Contains(files, safefile.File{Path: e.Path, Secret: true}) {
-			f.Name, f.Fix = "secret file", e.Do+"; and renew the secret if others may have read it"
+			f.Name, f.Fix = "secret file", e.Fix+"; and renew the secret if others may have read it"
 		}
 		findings = append(findings, f)
 	}
@@ -117,9 +117,9 @@ func (s *serverState) checkConnection(ctx context.Context, transport *http.Trans
 func (n *Node) checkToken(ctx context.Context, s *serverState) []doctor.Finding {
 	t, err := s.source.Token(ctx)
 	if err != nil {
-		f := problem.NoToken(s.conf.Name, err)
+		f := problem.FromTokenError(s.conf.Name, err)
 		return []doctor.Finding{
-			{Name: "token", State: doctor.StateFailed, Observed: "none: " + f.Reason() + "; " + f.Err.Error(), Fix: f.Help()},
+			{Name: "token", State: doctor.StateFailed, Observed: "none: " + f.Reason() + "; " + f.Err.Error(), Fix: f.AdviceLine()},
 			{Name: "archive", State: doctor.StateNote, Observed: "not tested, there is no token"},
 		}
 	}
@@ -146,8 +146,8 @@ func (n *Node) checkToken(ctx context.Context, s *serverState) []doctor.Finding 
 // transferFindings reports why uploads to a server are failing or will soon fail.
 func (n *Node) transferFindings(ctx context.Context, s *serverState) (findings []doctor.Finding) {
 	for _, st := range n.serverStatus(ctx) {
-		if t := st.Trouble; t != nil && st.Name == s.conf.Name {
-			findings = append(findings, doctor.Finding{Name: "images", State: doctor.StateFailed, Observed: t.When() + ": " + t.Cause, Fix: t.Do})
+		if t := st.Problem; t != nil && st.Name == s.conf.Name {
+			findings = append(findings, doctor.Finding{Name: "images", State: doctor.StateFailed, Observed: t.Effect() + ": " + t.Cause, Fix: t.Advice})
 		}
 	}
 	return findings
@@ -171,7 +171,7 @@ func (n *Node) probeArchive(ctx context.Context, s *serverState, permissions str
 	probe := n.proxy.Probe(ctx, s.conf.Name)
 	f := doctor.Finding{Name: "archive", State: doctor.StateFailed, Observed: probe.Message, Fix: strings.Join(probe.Troubleshooting, "; ")}
 	if probe.Failure != nil { // the report may be passed to outsiders, so omit the archive's own text
-		f.Observed, f.Fix = probe.Failure.Error(), probe.Failure.Help()
+		f.Observed, f.Fix = probe.Failure.Error(), probe.Failure.AdviceLine()
 		if cause := probe.Failure.Cause; !strings.Contains(f.Observed, cause) {
 			f.Observed = cause + "; " + f.Observed
 		}

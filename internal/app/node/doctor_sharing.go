@@ -116,7 +116,7 @@ func (s *gossipBackend) checkPeers(ctx context.Context) []doctor.Finding {
 // peerFinding converts the result of probing a peer into a finding.
 func peerFinding(probe *cluster.Look) doctor.Finding {
 	f := doctor.Finding{Name: "peer " + probe.Peer, State: doctor.StateFailed}
-	dnsProblem, dnsFix := netutil.Trouble(probe.Err, "Gossip.Peers")
+	dnsProblem, dnsFix := netutil.DNSHint(probe.Err, "Gossip.Peers")
 	addr := probe.Addr.String()
 	switch {
 	case probe.Err == nil && probe.Packets == nil:

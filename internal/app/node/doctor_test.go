@@ -73,7 +73,7 @@ func (env *doctorEnv) sectionWith(server map[string]any) map[string]any {
 // the default section.
 func (env *doctorEnv) sectionWithRefusal(status int, code, description string) map[string]any {
 	body, _ := json.Marshal(map[string]string{"error": code, "error_description": description})
-	env.idp.Always(idptest.Answer{Kind: idptest.Raw, Status: status, Body: string(body), Header: map[string]string{"Content-Type": "application/json"}})
+	env.idp.Always(idptest.Response{Kind: idptest.Raw, Status: status, Body: string(body), Header: map[string]string{"Content-Type": "application/json"}})
 	return env.sectionWith(nil)
 }
 
@@ -118,7 +118,7 @@ var brokenSetUps = []struct {
 		return env.sectionWithRefusal(http.StatusBadRequest, "invalid_request", "AADSTS90002: Tenant 'hospital.example.com' not found.")
 	}, "token", "check TenantId"},
 	{"`TokenEndpoint` is a login page", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
-		env.idp.Always(idptest.Answer{Kind: idptest.HTML})
+		env.idp.Always(idptest.Response{Kind: idptest.HTML})
 		return env.sectionWith(nil)
 	}, "token", "check TokenEndpoint"},
 	{"the client has no role at the archive", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
@@ -126,7 +126,7 @@ var brokenSetUps = []struct {
 		return env.sectionWith(nil)
 	}, "archive", "assign it there"},
 	{"a guard sends to a login page", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
-		env.gate.Script(idptest.GateScript{Refuse: http.StatusFound})
+		env.gate.Script(idptest.GateScript{RejectStatus: http.StatusFound})
 		return env.sectionWith(nil)
 	}, "archive", "bearer tokens"},
 	{"`Url` is not the root of DICOMweb", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
@@ -294,13 +294,13 @@ func TestDoctor_PassesAWorkingSetup(t *testing.T) {
 	startNode(t, env.gossipSection(peerPort, ""))
 	n, _ := startNode(t, env.gossipSection(redistest.FreePort(t), "", net.JoinHostPort("127.0.0.1", peerPort)))
 	eventually(t, func() error {
-		if report := n.doctor.RunChecks(t.Context()); !report.Right {
+		if report := n.doctor.RunChecks(t.Context()); !report.OK {
 			return fmt.Errorf("%+v", report)
 		}
 		return nil
 	})
 	report, text := getDoctorReport(t, n)
-	if !report.Right {
+	if !report.OK {
 		t.Errorf("%+v", report)
 	}
 	for _, secret := range append(env.idp.Tokens(), oldSecret) {

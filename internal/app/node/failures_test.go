@@ -18,19 +18,19 @@ import (
 
 // failureCase describes how a failing upload differs from a working one, and the expected report.
 type failureCase struct {
-	provider  *idptest.Answer // if nil, the provider grants tokens
-	archive   http.Handler    // if nil, the archive accepts any valid token
-	expired   bool            // the archive's certificate has expired
-	down      bool            // the archive is down
-	unknownCA bool            // the provider's certificate is signed by an untrusted CA
+	provider  *idptest.Response // if nil, the provider grants tokens
+	archive   http.Handler      // if nil, the archive accepts any valid token
+	expired   bool              // the archive's certificate has expired
+	down      bool              // the archive is down
+	unknownCA bool              // the provider's certificate is signed by an untrusted CA
 	gate      idptest.GateScript
 
 	side  string
 	cause string // expected first sentence of the report
 }
 
-func providerResponse(status int, text string) *idptest.Answer {
-	return &idptest.Answer{Kind: idptest.Raw, Status: status, Header: map[string]string{"Content-Type": "application/json"}, Body: text}
+func providerResponse(status int, text string) *idptest.Response {
+	return &idptest.Response{Kind: idptest.Raw, Status: status, Header: map[string]string{"Content-Type": "application/json"}, Body: text}
 }
 
 func respondWith(status int, text string) http.Handler {
@@ -55,11 +55,11 @@ var failureCases = map[string]failureCase{
 		side:     "token", cause: "Entra ID: there is no such tenant",
 	},
 	"client secret wrong":          {provider: providerResponse(401, `{"error":"invalid_client"}`), side: "token", cause: "the provider does not accept this client"},
-	"provider throttles":           {provider: &idptest.Answer{Kind: idptest.Throttle, RetryAfter: "60"}, side: "token", cause: "the provider throttles"},
+	"provider throttles":           {provider: &idptest.Response{Kind: idptest.Throttle, RetryAfter: "60"}, side: "token", cause: "the provider throttles"},
 	"provider's CA unknown":        {unknownCA: true, side: "token", cause: "the provider's certificate was issued by a CA that this machine does not trust"},
 	"role missing":                 {gate: idptest.GateScript{Forbid: true}, side: "archive", cause: "the client lacks a permission at the archive, usually a role"},
-	"token not taken":              {gate: idptest.GateScript{Refuse: 401}, side: "archive", cause: "the archive does not accept the token"},
-	"login redirect":               {gate: idptest.GateScript{Refuse: 302}, side: "archive", cause: "a login page came in place of DICOM"},
+	"token not taken":              {gate: idptest.GateScript{RejectStatus: 401}, side: "archive", cause: "the archive does not accept the token"},
+	"login redirect":               {gate: idptest.GateScript{RejectStatus: 302}, side: "archive", cause: "a login page came in place of DICOM"},
 	"subscription key missing":     {archive: respondWith(401, `{"statusCode":401,"message":"Access denied due to missing subscription key."}`), side: "archive", cause: "Azure API Management in front of the archive got no valid subscription key"},
 	"archive's certificate":        {expired: true, side: "archive", cause: "no TLS with the archive: the server's certificate has expired"},
 	"archive down":                 {down: true, side: "archive", cause: "the archive is down, or Url has a wrong port"},
@@ -141,7 +141,7 @@ func TestFailures_TheFirstSentenceNamesTheCause(t *testing.T) {
 				t.Fatalf("%s", text)
 			}
 			f := all.Failures[0]
-			if !strings.HasPrefix(f.Cause, b.cause) || f.Half != b.side || f.Operation != "STOW" || f.Do == "" || f.Size != int64(len(upload)) {
+			if !strings.HasPrefix(f.Cause, b.cause) || f.Side != b.side || f.Operation != "STOW" || f.Advice == "" || f.Size != int64(len(upload)) {
 				t.Errorf("got %+v\nwant %s: %s", f, b.side, b.cause)
 			}
 			for _, canary := range []string{"CANARY", "1.2.840", oldSecret} {
@@ -176,8 +176,8 @@ func TestRefuses_RequiresAllRecentUploadFailuresToBeAboutImages(t *testing.T) {
 			method, status, _ := strings.Cut(request, " ")
 			n.Data().ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), method, "/pacs/studies?"+status, strings.NewReader("a study")))
 		}
-		if got := n.Refuses("pacs", time.Time{}); got != want || n.Refuses("pacs", time.Now()) {
-			t.Errorf("%s: %v, and since then %v", requests, got, n.Refuses("pacs", time.Now()))
+		if got := n.RejectedImagesSince("pacs", time.Time{}); got != want || n.RejectedImagesSince("pacs", time.Now()) {
+			t.Errorf("%s: %v, and since then %v", requests, got, n.RejectedImagesSince("pacs", time.Now()))
 		}
 	}
 }

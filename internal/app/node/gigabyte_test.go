@@ -15,7 +15,7 @@ import (
 // just above the limit, the log names the limit. The test takes half a minute; "make alone" runs
 // it.
 func TestNode_AGigabyteReachesHealthImaging(t *testing.T) {
-	if !testenv.OwnNetwork(t) {
+	if !testenv.InNetworkNamespace(t) {
 		return
 	}
 	d := newDataStore(t)

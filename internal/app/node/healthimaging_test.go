@@ -161,7 +161,7 @@ func (d *dataStore) sendStudy(t *testing.T, size int64) int {
 // A data store with an authorizer accepts tokens from any provider, so no AWS keys are needed.
 func TestNode_HealthImagingAcceptsABearerToken(t *testing.T) {
 	t.Parallel()
-	if !testenv.OwnNetwork(t) {
+	if !testenv.InNetworkNamespace(t) {
 		return
 	}
 	d := newDataStore(t)

@@ -26,7 +26,7 @@ const (
 // publishSummary keeps this member's cluster note up to date until ctx is done, so that the web UI
 // of other members can show it. The note holds the transfer state and the scheme and port of this
 // member's web UI, as in "yes https:8042".
-func (s *gossipBackend) publishSummary(ctx context.Context, transferState func() admin.Sends) {
+func (s *gossipBackend) publishSummary(ctx context.Context, transferState func() admin.SendingState) {
 	for wait := time.Duration(0); taskgroup.Sleep(ctx, wait); {
 		wait = summaryPollInterval
 		if s.Cluster.SetNote(strings.TrimSpace(string(transferState()) + " " + s.uiEndpoint)) {
@@ -53,10 +53,10 @@ func webUIEndpoint(conf *config.Config) string {
 // parseMemberSummary returns a member's transfer state and the URL of its web UI. Either is "" if
 // missing or invalid. The member may run another release or be malicious, so the URL always uses
 // the member's own address.
-func parseMemberSummary(m cluster.MemberStatus) (sending admin.Sends, uiURL string) {
+func parseMemberSummary(m cluster.MemberStatus) (sending admin.SendingState, uiURL string) {
 	fields := append(strings.Fields(m.Note), "", "")
-	switch state := admin.Sends(fields[0]); state {
-	case admin.SendsAll, admin.SendsAtRisk, admin.SendsPartly, admin.SendsNothing, admin.SendsUnknown:
+	switch state := admin.SendingState(fields[0]); state {
+	case admin.SendingOK, admin.SendingAtRisk, admin.SendingPartial, admin.SendingStopped, admin.SendingUnknown:
 		sending = state
 	}
 	scheme, portText, _ := strings.Cut(fields[1], ":")

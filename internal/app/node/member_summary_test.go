@@ -31,28 +31,28 @@ func TestMemberSummary_FollowsTheTransferStateWithACooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newLoneMember(t, "https:8043")
 		var state atomic.Value
-		state.Store(admin.SendsUnknown)
+		state.Store(admin.SendingUnknown)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			s.publishSummary(ctx, func() admin.Sends { return state.Load().(admin.Sends) })
+			s.publishSummary(ctx, func() admin.SendingState { return state.Load().(admin.SendingState) })
 		}()
-		wantSummary := func(want admin.Sends) {
+		wantSummary := func(want admin.SendingState) {
 			synctest.Wait()
 			if got, page := parseMemberSummary(s.Cluster.Status().Self); got != want || page != "https://10.0.0.1:8043/dicomweb-oauth/ui/" {
 				t.Errorf("says %q and %q, want %q", got, page, want)
 			}
 		}
-		wantSummary(admin.SendsUnknown)
-		state.Store(admin.SendsAll)
+		wantSummary(admin.SendingUnknown)
+		state.Store(admin.SendingOK)
 		time.Sleep(summaryCooldown - 1)
-		wantSummary(admin.SendsUnknown)
+		wantSummary(admin.SendingUnknown)
 		time.Sleep(time.Minute)
-		wantSummary(admin.SendsAll)
-		state.Store(admin.SendsNothing)
+		wantSummary(admin.SendingOK)
+		state.Store(admin.SendingStopped)
 		time.Sleep(summaryPollInterval)
-		wantSummary(admin.SendsNothing)
+		wantSummary(admin.SendingStopped)
 		cancel()
 		<-done
 	})

@@ -51,9 +51,9 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 		emit(tokenValid, boolToFloat(s.TokenValid), s.Name)
 		emit(tokenExpires, float64(s.ExpiresIn), s.Name)
 		emit(tokenFailing, boolToFloat(s.LastErrorCode != ""), s.Name)
-		emit(archiveOK, boolToFloat(s.Trouble == nil || s.Trouble.Half != problem.Archive), s.Name)
+		emit(archiveOK, boolToFloat(s.Problem == nil || s.Problem.Side != problem.SideArchive), s.Name)
 		var last float64
-		if at := c.node.proxy.Record(s.Name).Served; !at.IsZero() {
+		if at := c.node.proxy.Record(s.Name).LastSuccessAt; !at.IsZero() {
 			last = float64(at.UnixMilli()) / 1e3
 		}
 		emit(lastSuccess, last, s.Name)

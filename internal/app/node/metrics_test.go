@@ -55,7 +55,7 @@ func TestMetrics_FollowTokensAndTransfers(t *testing.T) {
 	waitForMetric(t, n, expires, 3000, 3600)
 	waitForMetric(t, n, last, began, began+60)
 
-	w.idp.Always(idptest.Answer{Kind: idptest.Refuse, Status: 401, Error: "invalid_client"})
+	w.idp.Always(idptest.Response{Kind: idptest.Refuse, Status: 401, Error: "invalid_client"})
 	if _, err := n.invalidateToken(t.Context(), "pacs"); err == nil {
 		t.Fatal("a token after all")
 	}
@@ -84,7 +84,7 @@ func TestGauges_CountServersWithoutAToken(t *testing.T) {
 	if left := n.Gauges()["orthanc_oauth_first_expiry_seconds"]; left < 3000 || left > 3600 {
 		t.Errorf("%v s until the token ends", left)
 	}
-	w.idp.Always(idptest.Answer{Kind: idptest.Refuse, Status: 401, Error: "invalid_client"})
+	w.idp.Always(idptest.Response{Kind: idptest.Refuse, Status: 401, Error: "invalid_client"})
 	if _, err := n.invalidateToken(t.Context(), "pacs"); err == nil {
 		t.Fatal("a token after all")
 	}

@@ -40,7 +40,7 @@ type Config struct {
 	// Authorize authenticates requests on the data path; see proxy.Config. Operators authenticates
 	// requests to the admin routes, and is nil if the host has already authenticated the caller.
 	Authorize func(*http.Request) error
-	Operators *admin.Operators
+	Operators *admin.Authenticator
 
 	// Realm makes the data path challenge callers without credentials; see
 	// proxy.Config.
@@ -62,12 +62,12 @@ type Config struct {
 	//
 	// OnReload, if not nil, is called with the new configuration after Reload has applied it and
 	// before Reload returns.
-	Reread  func(files *safefile.Steady) (*config.Config, error)
-	Changed func(*config.Config)
+	Reread   func(files *safefile.DebouncedReader) (*config.Config, error)
+	OnReload func(*config.Config)
 
 	// HostProblem, if not nil, returns the problem that keeps the host from sending through this
 	// node, and how to fix it. It returns "" if there is no problem.
-	Trouble func() (what, do string)
+	HostProblem func() (what, do string)
 
 	// Unsent, if not nil, gives access to the host's undelivered transfers.
 	Unsent UnsentJobs
@@ -92,7 +92,7 @@ type Node struct {
 	admin     http.Handler
 	watcher   secretWatcher
 	clients   oauthClients
-	files     *safefile.Steady // reads all files that are needed at run time
+	files     *safefile.DebouncedReader // reads all files that are needed at run time
 	doctor    *doctor.Doctor
 
 	tasks     *taskgroup.Group              // background goroutines
@@ -119,8 +119,8 @@ func New(cfg Config) (*Node, error) {
 	redirectStdLog(cfg.Log)
 	conf, auditLog := cfg.Config, newAuditLog(cfg)
 	cfg.Config, cfg.Log = nil, auditLog.Logger()
-	if cfg.Trouble == nil {
-		cfg.Trouble = func() (what, do string) { return "", "" }
+	if cfg.HostProblem == nil {
+		cfg.HostProblem = func() (what, do string) { return "", "" }
 	}
 	n := &Node{cfg: cfg, audit: auditLog, files: conf.Files, registry: prometheus.NewRegistry(), tasks: taskgroup.New(cfg.Log)}
 	n.state.Store(&configState{conf: conf})
@@ -193,7 +193,7 @@ func (n *Node) Start() error {
 	}
 	n.tasks.Go("secret files", n.watcher.run)
 	n.tasks.Go("note", func(ctx context.Context) {
-		n.backend.publishSummary(ctx, func() admin.Sends { return n.transferStatus(n.serverStatus(ctx)).State })
+		n.backend.publishSummary(ctx, func() admin.SendingState { return n.transferStatus(n.serverStatus(ctx)).State })
 	})
 	n.cfg.Log.Info("orthanc-oauth started", audit.Key, "started", "version", Version, "backend", n.currentState().conf.Backend, "servers", len(n.currentState().servers))
 	n.logSharing()
@@ -211,9 +211,9 @@ func (n *Node) Data() http.Handler { return n.proxy }
 // Admin returns the handler of the admin routes, /dicomweb-oauth/....
 func (n *Node) Admin() http.Handler { return n.admin }
 
-// FindJobs sets the function that maps a failed transfer to the ID of its Orthanc job, or to "" if
-// the job is unknown. FindJobs must be called before Data serves requests.
-func (n *Node) FindJobs(find func(transfers.Failure) (id string)) { n.proxy.FindJobs(find) }
+// SetJobFinder sets the function that maps a failed transfer to the ID of its Orthanc job, or to "" if
+// the job is unknown. SetJobFinder must be called before Data serves requests.
+func (n *Node) SetJobFinder(find func(transfers.Failure) (id string)) { n.proxy.SetJobFinder(find) }
 
 // Servers returns the DICOMweb servers as they are configured.
 func (n *Node) Servers() []config.Server { return slices.Clone(n.currentState().conf.Servers) }
@@ -225,8 +225,8 @@ func (n *Node) Close(ctx context.Context) error {
 		if n.startedAt.Load() != 0 {
 			n.cfg.Log.Info("orthanc-oauth stops", audit.Key, "stopped")
 		}
-		n.tasks.End()
-		n.watcher.polls.End()
+		n.tasks.Cancel()
+		n.watcher.polls.Cancel()
 		for _, closeComponent := range slices.Backward(n.closers) {
 			n.closeErr = errors.Join(n.closeErr, closeComponent(ctx))
 		}

@@ -414,7 +414,7 @@ func TestNode_TwoGossipNodesShareOneToken(t *testing.T) {
 		if len(cl.Leaders) != 1 || cl.Leaders[0].Leader == "" || len(cl.Leaders[0].Order) != 2 {
 			return fmt.Errorf("cluster %+v", cl)
 		}
-		if silent := func(m admin.MemberStatus) bool { return m.Sending != admin.SendsUnknown }; slices.ContainsFunc(cl.Members, silent) {
+		if silent := func(m admin.MemberStatus) bool { return m.Sending != admin.SendingUnknown }; slices.ContainsFunc(cl.Members, silent) {
 			return fmt.Errorf("somebody does not say that nothing has been sent: %+v", cl.Members)
 		}
 		return nil
@@ -443,7 +443,7 @@ func TestStatus_FollowsTheProvidersHealth(t *testing.T) {
 	t.Parallel()
 	w := newTestEnv(t)
 	n, _ := startNode(t, w.configSection(secretFile(t, oldSecret), nil))
-	w.idp.Always(idptest.Answer{Kind: idptest.Refuse, Status: http.StatusUnauthorized})
+	w.idp.Always(idptest.Response{Kind: idptest.Refuse, Status: http.StatusUnauthorized})
 	if rec := queryStudies(n); rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "AUTH-001") {
 		t.Errorf("status %d: %s; want 502 with AUTH-001", rec.Code, rec.Body)
 	}
@@ -582,7 +582,7 @@ func TestStatus_ReportsAProblemOfTheHost(t *testing.T) {
 	if s := n.status(t.Context()); s.Status != admin.Healthy {
 		t.Fatalf("before: %+v", s)
 	}
-	n.cfg.Trouble = func() (what, do string) { return "No plugin", "load it" }
+	n.cfg.HostProblem = func() (what, do string) { return "No plugin", "load it" }
 	if s := n.status(t.Context()); s.Status != admin.Degraded || !slices.Contains(s.Reasons, "No plugin; load it") {
 		t.Errorf("status %+v", s)
 	}

@@ -20,7 +20,7 @@ import (
 // oauthClients holds the state that is shared by servers with the same OAuth client, such as
 // derived keys and throttling. After New, it is modified only under secretWatcher.changeLock.
 type oauthClients struct {
-	files         *safefile.Steady
+	files         *safefile.DebouncedReader
 	processSecret config.Secret // random; protects tokens that are not shared
 	fleetSecret   fleetSecret   // replaces the client secret for credentials that have none
 	metrics       *provider.Metrics
@@ -104,7 +104,7 @@ const fileReadTimeout = 3 * time.Second
 
 // readFile reads a file within fileReadTimeout. Use it for reads that can block a request.
 func (c *oauthClients) readFile(name string, limit int64) ([]byte, error) {
-	return c.files.Within(fileReadTimeout)(name, limit)
+	return c.files.ReadWithTimeout(fileReadTimeout)(name, limit)
 }
 
 // loadIfSet returns an empty secret if none is configured.

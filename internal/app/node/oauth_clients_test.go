@@ -44,7 +44,7 @@ func TestNew_ServersOfOneClientShareOneKeyDerivation(t *testing.T) {
 	}
 	start := time.Since(began)
 	writeFile(t, file, newSecret)
-	n.files.Settle(t.Context())
+	n.files.WaitUntilStable(t.Context())
 	began = time.Now()
 	pollSecretsNow(t, n)
 	rotation := time.Since(began)

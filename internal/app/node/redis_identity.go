@@ -35,7 +35,7 @@ func (n *Node) newRedisIdentity(redis config.Redis) (*redisIdentity, error) {
 	all := n.currentState().conf.Servers
 	conf := all[slices.IndexFunc(all, func(s config.Server) bool { return s.Name == redis.IdentityOf })]
 	r := &redisIdentity{username: redis.Username}
-	if conf.Provider == config.AWSSessions {
+	if conf.Provider == config.ProviderAWS {
 		region, err := awsRegion(conf)
 		if err != nil {
 			return nil, err

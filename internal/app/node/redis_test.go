@@ -87,7 +87,7 @@ func TestRedis_PasswordFileIsReadAgain(t *testing.T) {
 	mustQuery(t, n)
 	s.Do("ACL", "SETUSER", "oauth", "resetpass", ">second")
 	writeFile(t, password, "second")
-	n.files.Settle(t.Context())
+	n.files.WaitUntilStable(t.Context())
 	s.Do("CLIENT", "KILL", "USER", "oauth")
 	if e, err := n.backend.Get(t.Context(), n.tokens.Keys()[0]); err != nil || e.From != backend.FromRedis {
 		t.Errorf("redis does not answer: %v; log:\n%s", err, logs)

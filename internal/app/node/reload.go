@@ -38,7 +38,7 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 	if n.cfg.Reread == nil {
 		return config.Change{}, errors.New("this host has nothing to read again")
 	}
-	leave, ok := n.tasks.Enter("reload")
+	leave, ok := n.tasks.Track("reload")
 	if !ok {
 		return config.Change{}, errStopping
 	}
@@ -50,16 +50,16 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 		return config.Change{}, errChangeInProgress
 	}
 	oldWarnings := n.currentState().conf.Warnings
-	n.files.Settle(ctx) // include secret files that changed together with the configuration
+	n.files.WaitUntilStable(ctx) // include secret files that changed together with the configuration
 	change, err := n.applyConfigFiles()
 	if err != nil {
-		n.cfg.Log.Error("the configuration has changed and cannot be used; the old one stays in use", "error", OneLine(err))
+		n.cfg.Log.Error("the configuration has changed and cannot be used; the old one stays in use", "error", ErrorLine(err))
 		next := *n.currentState()
 		next.reloadErr = err
 		n.state.Store(&next)
 		return change, err
 	}
-	requestid.Log(ctx, n.cfg.Log).Info("the configuration was read again and is in use", audit.Key, "reloaded", "added", change.Added, "changed", change.Changed, "removed", change.Removed)
+	requestid.Logger(ctx, n.cfg.Log).Info("the configuration was read again and is in use", audit.Key, "reloaded", "added", change.Added, "changed", change.Changed, "removed", change.Removed)
 	n.logNewWarnings(oldWarnings)
 	if len(change.Added)+len(change.Changed) > 0 {
 		n.logSharing()
@@ -102,36 +102,36 @@ func (n *Node) applyConfigFiles() (change config.Change, err error) {
 	if err := n.setUpstreams(); err != nil {
 		return change, err // cannot happen: package config has validated the servers
 	}
-	if n.cfg.Changed != nil {
-		n.cfg.Changed(conf)
+	if n.cfg.OnReload != nil {
+		n.cfg.OnReload(conf)
 	}
 	return change, nil
 }
 
 // reloadForAdmin calls Reload and converts its result and errors for the admin route.
-func (n *Node) reloadForAdmin(ctx context.Context) (admin.Reloaded, error) {
+func (n *Node) reloadForAdmin(ctx context.Context) (admin.ReloadResult, error) {
 	change, err := n.Reload(ctx)
 	if err == nil {
-		return admin.Reloaded{Added: change.Added, Changed: change.Changed, Removed: change.Removed, Servers: len(n.currentState().servers)}, nil
+		return admin.ReloadResult{Added: change.Added, Changed: change.Changed, Removed: change.Removed, Servers: len(n.currentState().servers)}, nil
 	}
-	f := problem.Own(http.StatusConflict, problem.CodeRequest, "nothing has changed: "+strings.ReplaceAll(err.Error(), "\n", "; "), "reload again")
+	f := problem.CallerError(http.StatusConflict, problem.CodeRequest, "nothing has changed: "+strings.ReplaceAll(err.Error(), "\n", "; "), "reload again")
 	var restart *RestartError
 	switch {
 	case errors.Is(err, errChangeInProgress), errors.Is(err, errStopping):
 	case errors.As(err, &restart):
-		f.Do = []string{"restart the instance, or take those keys back and reload; until then the old configuration is in use"}
+		f.Hints = []string{"restart the instance, or take those keys back and reload; until then the old configuration is in use"}
 	default:
 		f.Code, f.Status = string(config.InvalidValue), http.StatusUnprocessableEntity
 		if problems, ok := errors.AsType[config.Errors](err); ok {
 			f.Code = string(problems[0].Code)
 		}
-		f.Do = []string{"correct the configuration (orthanc-oauth check FILE) and reload; until then the old one is in use"}
+		f.Hints = []string{"correct the configuration (orthanc-oauth check FILE) and reload; until then the old one is in use"}
 	}
-	return admin.Reloaded{}, f
+	return admin.ReloadResult{}, f
 }
 
 // ErrorLine formats err as a single line. Each configuration error is prefixed with its code.
-func OneLine(err error) string {
+func ErrorLine(err error) string {
 	all, ok := errors.AsType[config.Errors](err)
 	if !ok {
 		return strings.ReplaceAll(err.Error(), "\n", "; ")

@@ -56,7 +56,7 @@ func startReloadableNode(t *testing.T, section map[string]any) *reloadableNode {
 	return c
 }
 
-func (c *reloadableNode) readConfig(files *safefile.Steady) (*config.Config, error) {
+func (c *reloadableNode) readConfig(files *safefile.DebouncedReader) (*config.Config, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	raw, err := json.Marshal(c.file)

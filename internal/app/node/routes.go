@@ -22,7 +22,7 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 		Failures:   n.listFailures,
 		Doctor:     n.doctor.Diagnose,
 		Redacted:   func() any { return n.currentState().conf.Redacted() },
-		Operators:  n.cfg.Operators,
+		Auth:       n.cfg.Operators,
 		Metrics:    metrics,
 		Log:        n.cfg.Log,
 	}
@@ -38,10 +38,10 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 		routes.Gatherer = n.registry
 	}
 	if l := conf.RateLimit; l.Requests > 0 {
-		routes.Limit = admin.NewLimit(l.Requests, l.Window, l.PerAddress)
+		routes.RateLimit = admin.NewRateLimiter(l.Requests, l.Window, l.PerAddress)
 	}
 	return admin.New(routes)
 }
 
 // IdleHandler returns the admin routes of a host that runs no node. They report the given reason.
-func Idle(reason string) http.Handler { return admin.NewIdle(Version, reason) }
+func IdleHandler(reason string) http.Handler { return admin.NewIdle(Version, reason) }

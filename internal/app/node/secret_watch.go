@@ -34,7 +34,7 @@ type fileWatch struct {
 type secretWatcher struct {
 	log     *slog.Logger
 	watches []*fileWatch // all watches except those of servers
-	files   *safefile.Steady
+	files   *safefile.DebouncedReader
 
 	unusable atomic.Pointer[[]string] // changed files that the last poll could not apply, with reasons
 
@@ -104,7 +104,7 @@ func (s *secretWatcher) startPoll() {
 // tries again.
 func (s *secretWatcher) reloadChanged(ctx context.Context) {
 	s.systemRoots.reloadIfChanged()
-	s.files.Settle(ctx)
+	s.files.WaitUntilStable(ctx)
 	var unusable []string
 	for _, w := range slices.Concat(s.watches, s.serverWatches) {
 		if ctx.Err() != nil {

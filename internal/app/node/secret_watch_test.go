@@ -18,7 +18,7 @@ func TestNode_NeverSendsHalfASecret(t *testing.T) {
 	queryStudies(n)
 	w.idp.SetSecrets(clientID, newSecret)
 	writeFile(t, file, newSecret[:len(newSecret)/2])
-	n.files.Look(t.Context())
+	n.files.Poll(t.Context())
 	writeFile(t, file, newSecret)
 	pollSecretsNow(t, n)
 	queryStudies(n)

@@ -126,7 +126,7 @@ func (s *serverState) startDiscovery() {
 // credentialFiles returns the files that loadTokenConfig reads.
 func (s *serverState) credentialFiles() []string {
 	conf := s.conf
-	return slices.Concat(conf.Certificate.Files(), conf.Proof.Files(), []string{
+	return slices.Concat(conf.Certificate.Files(), conf.Assertion.Files(), []string{
 		conf.Account.File, conf.Account.AWS.SessionToken.Path(), conf.ClientSecret.Path(), s.caFile(conf.TokenVerifySSL),
 	})
 }
@@ -269,7 +269,7 @@ func (s *serverState) newArchiveTransport() (http.RoundTripper, error) {
 		return nil, err
 	}
 	base := netutil.FallbackTransport{Transport: transport}
-	if s.conf.Provider != config.AWSSessions {
+	if s.conf.Provider != config.ProviderAWS {
 		return base, nil
 	}
 	region, err := awsRegion(s.conf)
@@ -384,10 +384,10 @@ func (n *Node) setUpstreams() error {
 	out := make([]proxy.Upstream, len(state.servers))
 	for i, s := range state.servers {
 		s.mu.Lock()
-		out[i] = proxy.Upstream{Name: s.conf.Name, URL: s.base, Source: s.source, Transport: s.transport, Headers: s.archiveHeaders(), SendRequestID: s.conf.SendRequestID, Silence: s.conf.Silence}
+		out[i] = proxy.Upstream{Name: s.conf.Name, URL: s.base, Source: s.source, Transport: s.transport, Headers: s.archiveHeaders(), SendRequestID: s.conf.SendRequestID, IdleTimeout: s.conf.StallTimeout}
 		s.mu.Unlock()
 		if s.conf.IsHealthImaging() {
-			out[i].LimitOf = aws.LimitOf
+			out[i].ExplainLimit = aws.LimitOf
 		}
 		if state.conf.Sidecar.Listen == "" { // not for the sidecar, whose callers have their own timeouts
 			out[i].Timeout = s.conf.Timeout

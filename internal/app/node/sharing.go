@@ -29,7 +29,7 @@ func (c *oauthClients) sharingPolicyFor(conf config.Server) (sharingPolicy, erro
 		s = sharingPolicy{secret, true, "shared with every instance that has this " + secretKind(conf) + c.fleetSecret.descriptionSuffix}
 	case conf.Account.AWS.UseInstanceProfile && aws.IsPod(os.Getenv):
 		s.description = "not shared: EKS Pod Identity does not say which role a session is of; IAM roles for service accounts (IRSA) do"
-	case conf.IsAccount() && !conf.Account.IsNamed():
+	case conf.IsAccount() && !conf.Account.HasExplicitIdentity():
 		s.description = "not shared: the account has no name; " + accountNamingHint(conf)
 	case c.fleetSecret.load == nil:
 		s.description = c.fleetSecret.description
@@ -48,7 +48,7 @@ func (c *oauthClients) sharingPolicyFor(conf config.Server) (sharingPolicy, erro
 
 // secretKind returns the provider's term for the server's secret.
 func secretKind(conf config.Server) string {
-	if conf.Provider == config.AWSSessions {
+	if conf.Provider == config.ProviderAWS {
 		return "secret access key"
 	}
 	return "client secret"
@@ -57,9 +57,9 @@ func secretKind(conf config.Server) string {
 // accountNamingHint tells the operator how to name the account, so that its tokens can be shared.
 func accountNamingHint(conf config.Server) string {
 	switch {
-	case conf.Provider == config.ManagedIdentities:
+	case conf.Provider == config.ProviderManagedIdentity:
 		return "set ManagedIdentity to a user-assigned one"
-	case conf.Provider == config.GoogleAccounts:
+	case conf.Provider == config.ProviderGoogle:
 		return "set ServiceAccount"
 	case conf.Account.AWS.Profile != "":
 		return "a profile's keys are whoever's this machine says, so use AccessKeyId or a role"

@@ -18,7 +18,7 @@ func TestStart_UsesAPeersTokenWhileTheProviderIsDown(t *testing.T) {
 	if got := queryStudies(a); got.Code != http.StatusOK {
 		t.Fatalf("%d %s", got.Code, got.Body)
 	}
-	w.idp.Always(idptest.Answer{Kind: idptest.Reset})
+	w.idp.Always(idptest.Response{Kind: idptest.Reset})
 	b, logs := startNode(t, w.configSection(file, gossipSettings("b", fmt.Sprintf("127.0.0.1:%d", a.backend.(*gossipBackend).Cluster.Addr().Port()))))
 	if got := queryStudies(b); got.Code != http.StatusOK {
 		t.Errorf("%d %s\n%s", got.Code, got.Body, logs)

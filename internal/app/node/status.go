@@ -15,11 +15,11 @@ import (
 )
 
 // transferStatus summarizes whether images can be sent to the servers.
-func (n *Node) transferStatus(servers []admin.ServerStatus) *admin.Sending {
-	if cause, fix := n.cfg.Trouble(); cause != "" {
-		return &admin.Sending{State: admin.SendsNothing, Text: "Images do not go out. " + cause + ".", Do: fix}
+func (n *Node) transferStatus(servers []admin.ServerStatus) *admin.SendingSummary {
+	if cause, fix := n.cfg.HostProblem(); cause != "" {
+		return &admin.SendingSummary{State: admin.SendingStopped, Text: "Images do not go out. " + cause + ".", Advice: fix}
 	}
-	return admin.SendingOf(servers)
+	return admin.SummarizeSending(servers)
 }
 
 // unsentJobs returns the IDs of the failed Orthanc jobs whose images are still undelivered.
@@ -54,9 +54,9 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 		s.Reasons = append(s.Reasons, reason)
 	}
 	if state.reloadErr != nil {
-		degrade(admin.Degraded, "the configuration has changed and is not in use: "+OneLine(state.reloadErr))
+		degrade(admin.Degraded, "the configuration has changed and is not in use: "+ErrorLine(state.reloadErr))
 	}
-	if cause, fix := n.cfg.Trouble(); cause != "" {
+	if cause, fix := n.cfg.HostProblem(); cause != "" {
 		degrade(admin.Degraded, cause+"; "+fix)
 	}
 	for _, reason := range slices.Concat(state.conf.Degraded, n.watcher.unusableFiles()) {
@@ -87,16 +87,16 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 	}
 	servers = n.serverStatus(ctx)
 	s.Sending = n.transferStatus(servers)
-	s.Others = slices.Clone(s.Reasons)
+	s.OtherReasons = slices.Clone(s.Reasons)
 	for _, server := range servers {
-		for i, t := range admin.TroublesOf(&server) {
+		for i, t := range admin.ProblemsOf(&server) {
 			health := admin.Degraded
-			if t.Half == problem.Token && !t.Passing {
+			if t.Side == problem.SideToken && !t.StillWorks {
 				health = admin.Unhealthy
 			}
 			degrade(health, "server "+server.Name+": "+t.String())
 			if i > 0 { // the first problem is already shown in the server's own status
-				s.Others = append(s.Others, s.Reasons[len(s.Reasons)-1])
+				s.OtherReasons = append(s.OtherReasons, s.Reasons[len(s.Reasons)-1])
 			}
 		}
 	}
@@ -127,23 +127,23 @@ func (n *Node) serverStatus(context.Context) []admin.ServerStatus {
 			Hint:             st.Hint,
 			RetryAfter:       int64(st.RetryAfter / time.Second),
 			TokenAcquisition: int64(st.Fills), //nolint:gosec // a count of requests
-			TokensAsked:      tokenUsageStatus(st.Asked),
+			TokenUsage:       tokenUsageStatus(st.Asked),
 			Lifetime:         int64(st.Life / time.Second),
 			Archive:          record.Archive,
-			LastSuccess:      formatTimestamp(record.Served),
-			LastSent:         formatTimestamp(record.Sent),
-			LastFailure:      record.Last,
-			LastDay:          record.Day,
+			LastSuccess:      formatTimestamp(record.LastSuccessAt),
+			LastSent:         formatTimestamp(record.LastUploadAt),
+			LastFailure:      record.LastFailure,
+			LastDay:          record.Uploads,
 			TokenProblem:     problem.FromTokenStatus(st),
 			NoToken:          record.NoToken,
 		}
-		if record.Last != nil {
-			record.Last.Unsent = slices.Contains(jobs, record.Last.Job)
+		if record.LastFailure != nil {
+			record.LastFailure.Unsent = slices.Contains(jobs, record.LastFailure.Job)
 		}
 		if claims, ok := doctor.ReadClaims(s.source.Held().Reveal()); ok {
 			out[i].Claims = &claims
 		}
-		out[i].Trouble = admin.TroubleOf(&out[i])
+		out[i].Problem = admin.WorstProblem(&out[i])
 	}
 	return out
 }
@@ -158,13 +158,13 @@ func formatTimestamp(t time.Time) string {
 // logSharing logs how the tokens of each server are shared. It is called at startup and after
 // servers have changed.
 func (n *Node) logSharing() {
-	for _, group := range admin.SharedAlike(n.serverStatus(context.Background())) {
-		n.cfg.Log.Info("token sharing", "servers", admin.Few(group.Names), "sharing", group.Text)
+	for _, group := range admin.GroupBySharing(n.serverStatus(context.Background())) {
+		n.cfg.Log.Info("token sharing", "servers", admin.AbbreviateNames(group.Names), "sharing", group.Text)
 	}
 }
 
-func tokenUsageStatus(usage tokens.Asked) admin.TokensAsked {
-	out := admin.TokensAsked{
+func tokenUsageStatus(usage tokens.Asked) admin.TokenUsage {
+	out := admin.TokenUsage{
 		Minute: usage.Minute, Day: usage.Day, Month: usage.Month, WithoutSharing: usage.Alone,
 		PerDay: usage.Budget.PerDay, PerMonth: usage.Budget.PerMonth,
 	}
@@ -193,13 +193,13 @@ func (n *Node) resendJobs(server, job string) (int, error) {
 	return n.cfg.Unsent.Resend(server, job)
 }
 
-// Refuses reports whether uploads to a server have failed since the given time, and all of them
+// RejectedImagesSince reports whether uploads to a server have failed since the given time, and all of them
 // because of the images that they contained. The archive would reject those images again. All
 // failures must agree, because they cannot be matched to individual jobs.
-func (n *Node) Refuses(server string, since time.Time) bool {
+func (n *Node) RejectedImagesSince(server string, since time.Time) bool {
 	recent, _, _ := n.proxy.Failures(server)
 	recent = slices.DeleteFunc(recent, func(f transfers.Failure) bool { return f.Operation != "STOW" || f.Time.Before(since) })
-	return len(recent) > 0 && !slices.ContainsFunc(recent, func(f transfers.Failure) bool { return !f.OfImages })
+	return len(recent) > 0 && !slices.ContainsFunc(recent, func(f transfers.Failure) bool { return !f.StudySpecific })
 }
 
 func (n *Node) findServer(name string) (*serverState, error) {
@@ -216,7 +216,7 @@ func (n *Node) findServer(name string) (*serverState, error) {
 func (n *Node) Test(ctx context.Context, name string) (admin.TestResult, error) {
 	result, err := n.testToken(ctx, name)
 	if err == nil {
-		result.Add(n.proxy.Probe(ctx, name))
+		result.AddProbe(n.proxy.Probe(ctx, name))
 	}
 	return result, err
 }
@@ -277,6 +277,6 @@ func (n *Node) Gauges() map[string]float64 {
 		"orthanc_oauth_servers_without_token": servers - valid,
 		"orthanc_oauth_first_expiry_seconds":  firstExpiry.Seconds(),
 		"orthanc_oauth_acquisitions":          acquisitions,
-		"orthanc_oauth_failures":              float64(n.proxy.Failed()),
+		"orthanc_oauth_failures":              float64(n.proxy.FailureCount()),
 	}
 }

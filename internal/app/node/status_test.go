@@ -101,146 +101,146 @@ func TestStates_SixViewsAgree(t *testing.T) {
 	}
 	tooLong := "<html><title>400 Request Header Or Cookie Too Large</title></html>"
 	for name, c := range map[string]struct {
-		want    admin.Sends
+		want    admin.SendingState
 		arrange func(s *transferScenario)
 		cause   string // expected cause of the last failure
 	}{
-		"nothing has been sent": {admin.SendsUnknown, func(*transferScenario) {}, ""},
-		"all is well":           {admin.SendsAll, func(s *transferScenario) { s.sendStudies(1) }, ""},
-		"only queries":          {admin.SendsUnknown, func(s *transferScenario) { queryStudies(s.n) }, ""},
+		"nothing has been sent": {admin.SendingUnknown, func(*transferScenario) {}, ""},
+		"all is well":           {admin.SendingOK, func(s *transferScenario) { s.sendStudies(1) }, ""},
+		"only queries":          {admin.SendingUnknown, func(s *transferScenario) { queryStudies(s.n) }, ""},
 
-		"the archive refuses the token, and there is no other": {admin.SendsNothing, func(s *transferScenario) {
+		"the archive refuses the token, and there is no other": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.idp.SetSecrets(clientID, newSecret)
 			s.idp.RevokeAll()
 			s.sendStudies(4)
 		}, "does not accept this client"},
-		"there never was a token": {admin.SendsNothing, func(s *transferScenario) {
+		"there never was a token": {admin.SendingStopped, func(s *transferScenario) {
 			s.idp.SetSecrets(clientID, newSecret)
 			s.sendStudies(2)
 		}, "does not accept this client"},
-		"the archive takes no token": {admin.SendsNothing, func(s *transferScenario) { s.setArchiveResponse(401, json, "", true); s.sendStudies(3) }, "does not accept the token"},
-		"a role is missing":          {admin.SendsNothing, func(s *transferScenario) { s.setArchiveResponse(403, json, "", true); s.sendStudies(3) }, "permission"},
-		"it may only read": {admin.SendsNothing, func(s *transferScenario) {
+		"the archive takes no token": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(401, json, "", true); s.sendStudies(3) }, "does not accept the token"},
+		"a role is missing":          {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(403, json, "", true); s.sendStudies(3) }, "permission"},
+		"it may only read": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(403, json, "", false)
 			s.sendStudies(3)
 		}, "permission"},
-		"a login page": {admin.SendsNothing, func(s *transferScenario) { s.setArchiveResponse(200, html, loginPage, true); s.sendStudies(1) }, "login page"},
+		"a login page": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(200, html, loginPage, true); s.sendStudies(1) }, "login page"},
 
-		"the storage is full": {admin.SendsNothing, func(s *transferScenario) {
+		"the storage is full": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(507, json, "", false)
 			s.sendStudies(1)
 		}, "storage is full"},
-		"the storage was full": {admin.SendsAll, func(s *transferScenario) {
+		"the storage was full": {admin.SendingOK, func(s *transferScenario) {
 			s.setArchiveResponse(507, json, "", false)
 			s.sendStudies(1)
 			s.archiveHandler.Store(nil)
 			s.sendStudies(1)
 		}, "storage is full"},
-		"out of resources, in DICOM's words": {admin.SendsNothing, func(s *transferScenario) {
+		"out of resources, in DICOM's words": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(409, json, rejectedInstance(0xA700), false)
 			s.sendStudies(1)
 		}, "out of resources"},
-		"Url is wrong": {admin.SendsNothing, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.sendStudies(1) }, "nothing at this address"},
-		"Url is wrong, and nothing has been sent": {admin.SendsNothing, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.runServerTest() }, ""},
-		"it breaks every connection": {admin.SendsNothing, func(s *transferScenario) {
+		"Url is wrong": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.sendStudies(1) }, "nothing at this address"},
+		"Url is wrong, and nothing has been sent": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.runServerTest() }, ""},
+		"it breaks every connection": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.archiveHandler.Store(&abortConnection)
 			s.sendStudies(3)
 		}, "not answer completely"},
-		"it broke every connection": {admin.SendsAll, func(s *transferScenario) {
+		"it broke every connection": {admin.SendingOK, func(s *transferScenario) {
 			s.archiveHandler.Store(&abortConnection)
 			s.sendStudies(3)
 			s.archiveHandler.Store(nil)
 			s.sendStudies(1)
 		}, "not answer completely"},
-		"an internal error": {admin.SendsNothing, func(s *transferScenario) {
+		"an internal error": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(500, json, "", false)
 			s.sendStudies(1)
 		}, "internal error"},
-		"the token is too long for a proxy": {admin.SendsNothing, func(s *transferScenario) { s.setArchiveResponse(400, html, tooLong, true); s.sendStudies(1) }, "request header"},
+		"the token is too long for a proxy": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(400, html, tooLong, true); s.sendStudies(1) }, "request header"},
 
-		"a test finds the token refused, and no other": {admin.SendsNothing, func(s *transferScenario) {
+		"a test finds the token refused, and no other": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.idp.SetSecrets(clientID, newSecret)
 			s.idp.RevokeAll()
 			s.runServerTest()
 		}, ""},
-		"a test finds it closed": {admin.SendsNothing, func(s *transferScenario) {
+		"a test finds it closed": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(503, html, "", true)
 			s.runServerTest()
 		}, ""},
-		"a test finds it broken": {admin.SendsNothing, func(s *transferScenario) {
+		"a test finds it broken": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.archiveHandler.Store(&abortConnection)
 			s.runServerTest()
 		}, ""},
-		"a test finds the token too long": {admin.SendsNothing, func(s *transferScenario) {
+		"a test finds the token too long": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(431, html, "", true)
 			s.runServerTest()
 		}, ""},
-		"a test finds that it only stores": {admin.SendsAll, func(s *transferScenario) {
+		"a test finds that it only stores": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(501, html, "", true)
 			s.runServerTest()
 		}, ""},
-		"it may not retrieve": {admin.SendsAll, func(s *transferScenario) {
+		"it may not retrieve": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(403, json, "", true)
 			get(s.n, "/pacs/studies/1.2.3")
 			s.archiveHandler.Store(nil)
 		}, "permission"},
 
-		"one study makes no sense": {admin.SendsAll, func(s *transferScenario) {
+		"one study makes no sense": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(422, json, "", false)
 			s.sendStudies(1)
 		}, "invalid"},
-		"one study is refused": {admin.SendsAll, func(s *transferScenario) {
+		"one study is refused": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(409, json, rejectedInstance(0x0122), false)
 			s.sendStudies(1)
 		}, "SOP class"},
-		"every study is refused": {admin.SendsNothing, func(s *transferScenario) {
+		"every study is refused": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(409, json, rejectedInstance(0x0122), false)
 			s.sendStudies(3)
 		}, "SOP class"},
-		"it has the study already": {admin.SendsAll, func(s *transferScenario) {
+		"it has the study already": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(409, json, `{"error": "instance already exists"}`, false)
 			s.sendStudies(1)
 		}, "already exists"},
-		"one study is too large": {admin.SendsAll, func(s *transferScenario) {
+		"one study is too large": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(413, html, "", false)
 			s.sendStudies(1)
 		}, "larger than"},
-		"one study is invalid": {admin.SendsAll, func(s *transferScenario) {
+		"one study is invalid": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(400, json, "", false)
 			s.sendStudies(1)
 		}, "invalid"},
-		"one study in a syntax": {admin.SendsAll, func(s *transferScenario) {
+		"one study in a syntax": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(415, json, "", false)
 			s.sendStudies(1)
 		}, "transfer syntax"},
-		"a study is asked for in vain": {admin.SendsAll, func(s *transferScenario) {
+		"a study is asked for in vain": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(404, json, "", true)
 			get(s.n, "/pacs/studies/1.2.3/series/4")
 			s.archiveHandler.Store(nil)
 		}, "nothing at this address"},
-		"the provider is away for a while": {admin.SendsAll, func(s *transferScenario) {
+		"the provider is away for a while": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
-			s.idp.Always(idptest.Answer{Kind: idptest.Raw, Status: 500})
+			s.idp.Always(idptest.Response{Kind: idptest.Raw, Status: 500})
 			s.sendStudies(1)
 		}, ""},
 	} {
@@ -248,7 +248,7 @@ func TestStates_SixViewsAgree(t *testing.T) {
 			t.Parallel()
 			s := newTransferScenario(t, nil)
 			c.arrange(s)
-			works := c.want != admin.SendsNothing
+			works := c.want != admin.SendingStopped
 			var status admin.Status
 			var servers struct{ Servers []admin.ServerStatus }
 			var report struct{ Right bool }
@@ -259,11 +259,11 @@ func TestStates_SixViewsAgree(t *testing.T) {
 				t.Errorf("status: %+v", status.Sending)
 			}
 			server, side := servers.Servers[0], ""
-			if server.Trouble != nil {
-				side = server.Trouble.Half
+			if server.Problem != nil {
+				side = server.Problem.Side
 			}
-			if (side == "") != works || server.Archive.Fails() != (side == problem.Archive) || side == problem.Token && (server.TokenValid || server.Archive.State == "ok") {
-				t.Errorf("servers: %+v, %+v", server.Trouble, server)
+			if (side == "") != works || server.Archive.Fails() != (side == problem.SideArchive) || side == problem.SideToken && (server.TokenValid || server.Archive.State == "ok") {
+				t.Errorf("servers: %+v, %+v", server.Problem, server)
 			}
 			if (status.Status == admin.Healthy) != works {
 				t.Errorf("status: %s: %s", status.Status, status.Reasons)
@@ -273,7 +273,7 @@ func TestStates_SixViewsAgree(t *testing.T) {
 				t.Errorf("failures: %+v", failures.Failures)
 			}
 			for metric, is := range map[string]bool{
-				`healthy`: works, `archive_ok{server="pacs"}`: side != problem.Archive, `token_valid{server="pacs"}`: server.TokenValid,
+				`healthy`: works, `archive_ok{server="pacs"}`: side != problem.SideArchive, `token_valid{server="pacs"}`: server.TokenValid,
 			} {
 				waitForMetric(t, s.n, "orthanc_oauth_"+metric, boolToFloat(is), boolToFloat(is))
 			}
@@ -320,11 +320,11 @@ func TestStates_UploadsWorkEvenIfTokensCannotBeShared(t *testing.T) {
 			var status admin.Status
 			var servers struct{ Servers []admin.ServerStatus }
 			var failures admin.Failures
-			if code := s.callAdmin(http.MethodGet, "status", &status); code != http.StatusOK || status.Sending.State != admin.SendsAll {
+			if code := s.callAdmin(http.MethodGet, "status", &status); code != http.StatusOK || status.Sending.State != admin.SendingOK {
 				t.Errorf("status: %d, %+v", code, status.Sending)
 			}
-			if s.callAdmin(http.MethodGet, "servers", &servers); servers.Servers[0].Trouble != nil {
-				t.Errorf("servers: %+v", servers.Servers[0].Trouble)
+			if s.callAdmin(http.MethodGet, "servers", &servers); servers.Servers[0].Problem != nil {
+				t.Errorf("servers: %+v", servers.Servers[0].Problem)
 			}
 			if s.callAdmin(http.MethodGet, "failures", &failures); len(failures.Failures) > 0 {
 				t.Errorf("failures: %+v", failures.Failures)

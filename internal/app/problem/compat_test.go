@@ -12,5 +12,5 @@ func TestPromise_ErrorCodes(t *testing.T) {
 	for code, info := range codeInfos {
 		lines = append(lines, fmt.Sprintf("%s = %d %s %s", code, info.Status, info.Category, info.Severity))
 	}
-	compattest.Hold(t, "code", lines)
+	compattest.CheckOffered(t, "code", lines)
 }

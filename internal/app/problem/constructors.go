@@ -9,8 +9,8 @@ import (
 
 // CallerError returns the problem for a request that is refused locally, without any fault of the
 // archive or the identity provider.
-func Own(status int, code, message, advice string) *Trouble {
-	return &Trouble{Code: code, Half: Caller, Message: message, Do: []string{advice}, Status: status}
+func CallerError(status int, code, message, advice string) *Problem {
+	return &Problem{Code: code, Side: SideCaller, Message: message, Hints: []string{advice}, Status: status}
 }
 
 // statusClientGone is the status with which nginx logs a client that has disconnected. No client
@@ -18,40 +18,40 @@ func Own(status int, code, message, advice string) *Trouble {
 const statusClientGone = 499
 
 // ClientGone returns the problem for a caller that disconnected before it got a response.
-func ClientGone(cause error) *Trouble {
-	return &Trouble{
-		Code: CodeConnection, Half: Caller, Message: "the client disconnected", Cause: "the client gave up before the DICOMweb server had answered",
-		Do:  []string{"Orthanc does so after Timeout of the server, or Proxy.TimeoutSeconds: raise it, or find out why the archive is slow"},
-		Err: cause, Status: statusClientGone, Result: "client_gone",
+func ClientGone(cause error) *Problem {
+	return &Problem{
+		Code: CodeConnection, Side: SideCaller, Message: "the client disconnected", Cause: "the client gave up before the DICOMweb server had answered",
+		Hints: []string{"Orthanc does so after Timeout of the server, or Proxy.TimeoutSeconds: raise it, or find out why the archive is slow"},
+		Err:   cause, Status: statusClientGone, Result: "client_gone",
 	}
 }
 
 // FromTokenError converts an error of package tokens into the problem of a request to the named
 // server.
-func NoToken(server string, err error) *Trouble {
-	p := new(Trouble)
-	if given, ok := errors.AsType[*Trouble](err); ok {
+func FromTokenError(server string, err error) *Problem {
+	p := new(Problem)
+	if given, ok := errors.AsType[*Problem](err); ok {
 		*p = *given // Copy it, because all callers of a singleflight call share the error.
 	} else if e, ok := errors.AsType[*tokens.Error](err); ok {
-		*p = Trouble{Code: string(e.Code), RetryAfter: e.RetryAfter, Err: e.Err, Words: e.Words}
-		p.Because(e.Hint)
+		*p = Problem{Code: string(e.Code), RetryAfter: e.RetryAfter, Err: e.Err, RemoteError: e.Words}
+		p.ApplyHint(e.Hint)
 	} else {
-		*p = Trouble{Code: CodeAcquisition, Err: err}
+		*p = Problem{Code: CodeAcquisition, Err: err}
 	}
-	p.Half, p.Result = Token, "no_token"
+	p.Side, p.Result = SideToken, "no_token"
 	if p.Message == "" {
-		p.Message = fmt.Sprintf("no access token for server %q: %s", server, p.Kind().Summary)
+		p.Message = fmt.Sprintf("no access token for server %q: %s", server, p.CodeInfo().Summary)
 	}
 	return p
 }
 
 // FromTokenStatus returns the problem of a source's last token request, or nil if that request
 // did not fail.
-func FromTokenStatus(status tokens.SourceStatus) *Trouble {
+func FromTokenStatus(status tokens.SourceStatus) *Problem {
 	if status.LastError == "" {
 		return nil
 	}
-	p := &Trouble{Code: string(status.LastError), Half: Token}
-	p.Because(status.Hint)
+	p := &Problem{Code: string(status.LastError), Side: SideToken}
+	p.ApplyHint(status.Hint)
 	return p
 }

@@ -16,7 +16,7 @@ import (
 // startApache starts Debian's Apache with these directives and returns its address.
 func startApache(t *testing.T, directives string, modules ...string) (addr string) {
 	t.Helper()
-	testenv.Command(t, "apache2")
+	testenv.RequireCommand(t, "apache2")
 	port, err := freeport.Take()
 	must(t, err)
 	addr = fmt.Sprint("127.0.0.1:", port)

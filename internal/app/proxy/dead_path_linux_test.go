@@ -138,7 +138,7 @@ func (w *cuttablePath) dialCount() int {
 }
 
 func TestDeadPath_QueryIsRetriedOnANewConnection(t *testing.T) {
-	testenv.SocketFilter(t)
+	testenv.RequireSocketFilter(t)
 	for _, secure := range []bool{false, true} {
 		r := newFixture(t, respondWith(http.StatusTeapot))
 		w := newCuttablePath(r, secure, respondWith(200))
@@ -152,7 +152,7 @@ func TestDeadPath_QueryIsRetriedOnANewConnection(t *testing.T) {
 
 // The upload is not retried, because the proxy cannot know whether the archive has received it.
 func TestDeadPath_UploadIsNET001AndNeverArrives(t *testing.T) {
-	testenv.SocketFilter(t)
+	testenv.RequireSocketFilter(t)
 	r := newFixture(t, respondWith(http.StatusTeapot))
 	var stored atomic.Int64
 	w := newCuttablePath(r, false, func(_ http.ResponseWriter, req *http.Request) {
@@ -184,7 +184,7 @@ func TestDeadPath_UploadIsNET001AndNeverArrives(t *testing.T) {
 
 // The write and the read fail at the same time, and net/http may report either error.
 func TestDeadPath_InterruptedUploadIsNET001(t *testing.T) {
-	testenv.SocketFilter(t)
+	testenv.RequireSocketFilter(t)
 	for _, secure := range []bool{false, true} {
 		r := newFixture(t, respondWith(http.StatusTeapot))
 		begun := make(chan struct{})
@@ -268,7 +268,7 @@ var removableAddr = &net.TCPAddr{IP: net.IPv4(198, 18, 0, 2)}
 // Nothing is written to such a connection, so even an upload can switch to a new connection at
 // once.
 func TestDeadPath_IdleConnectionWithARemovedAddressIsNotUsed(t *testing.T) {
-	if !testenv.OwnNetwork(t) {
+	if !testenv.InNetworkNamespace(t) {
 		return
 	}
 	r := newFixture(t, respondWith(http.StatusTeapot))
@@ -282,7 +282,7 @@ func TestDeadPath_IdleConnectionWithARemovedAddressIsNotUsed(t *testing.T) {
 		}
 	}
 	sendBoth()
-	testenv.IP(t, "address delete 198.18.0.2/32 dev lo")
+	testenv.RunIP(t, "address delete 198.18.0.2/32 dev lo")
 	time.Sleep(10 * time.Millisecond) // For this long, the last response counts as proof that the address exists.
 	w.from = nil
 	sendBoth()

@@ -153,14 +153,14 @@ func (w *archiveDialer) openHTTPTunnel(ctx context.Context, conn net.Conn, p *ur
 // checkConnectResponse returns a problem unless the proxy has responded to CONNECT with 200. The
 // error of net/http would quote the proxy's reason phrase, which may repeat the proxy password.
 func checkConnectResponse(_ context.Context, _ *url.URL, _ *http.Request, resp *http.Response) error {
-	f := &problem.Trouble{Code: problem.CodeConnection, Half: problem.Archive, Result: "unreachable", Message: fmt.Sprintf("the HTTP proxy answered CONNECT with status %d", resp.StatusCode)}
+	f := &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Result: "unreachable", Message: fmt.Sprintf("the HTTP proxy answered CONNECT with status %d", resp.StatusCode)}
 	switch resp.StatusCode {
 	case http.StatusOK:
 		return nil
 	case http.StatusProxyAuthRequired:
-		f.Do = []string{"check the user and the password in Orthanc's HttpProxy"}
+		f.Hints = []string{"check the user and the password in Orthanc's HttpProxy"}
 	default:
-		f.Do = []string{"allow this host to reach the server through the proxy, or add the server to no_proxy"}
+		f.Hints = []string{"allow this host to reach the server through the proxy, or add the server to no_proxy"}
 	}
 	return f
 }

@@ -82,7 +82,7 @@ func TestDial_FailureIncludesAdvice(t *testing.T) {
 		io.WriteString(conn, "220 mail.example ESMTP\r\n")
 		<-t.Context().Done()
 	})
-	gone := freeport.Gone().Listener
+	gone := freeport.ClosedServer().Listener
 	r := newFixture(t, respondWith(200))
 	for name, c := range map[string]struct {
 		url, proxy         string

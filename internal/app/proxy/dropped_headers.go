@@ -17,8 +17,8 @@ const (
 
 // nameDroppedHeaders adds to a failure which headers of the request were withheld from the
 // archive, if the archive has rejected that request. It shows no values.
-func (u *upstream) nameDroppedHeaders(f *problem.Trouble, r *http.Request) {
-	if f.Remote == http.StatusProxyAuthRequired || f.Remote == http.StatusTooManyRequests || f.Remote >= http.StatusInternalServerError {
+func (u *upstream) nameDroppedHeaders(f *problem.Problem, r *http.Request) {
+	if f.RemoteStatus == http.StatusProxyAuthRequired || f.RemoteStatus == http.StatusTooManyRequests || f.RemoteStatus >= http.StatusInternalServerError {
 		return // No header would have helped.
 	}
 	names := u.droppedHeaders(r)
@@ -34,7 +34,7 @@ func (u *upstream) nameDroppedHeaders(f *problem.Trouble, r *http.Request) {
 	}
 	hint := "these headers of the request were not forwarded: " + strings.Join(names, ", ") + more +
 		"; if the archive needs one of them, set it in HttpHeaders of this OAuth server"
-	f.Do = append(slices.Clip(f.Advice()), hint) // Other failures share the advice.
+	f.Hints = append(slices.Clip(f.Advice()), hint) // Other failures share the advice.
 }
 
 // droppedHeaders returns the names of a request's headers that are withheld for security and

@@ -26,61 +26,61 @@ var (
 
 // tokenProblem converts an error of package tokens into a problem. A cancellation of ctx takes
 // precedence.
-func tokenProblem(ctx context.Context, server string, err error) *problem.Trouble {
+func tokenProblem(ctx context.Context, server string, err error) *problem.Problem {
 	if f := cancellationProblem(ctx); f != nil {
 		return f
 	}
-	return problem.NoToken(server, err)
+	return problem.FromTokenError(server, err)
 }
 
 // sendProblem converts an error from sending a request into a problem. A cancellation of ctx takes
 // precedence.
-func sendProblem(ctx context.Context, err error) *problem.Trouble {
+func sendProblem(ctx context.Context, err error) *problem.Problem {
 	if f := cancellationProblem(ctx); f != nil {
 		return f
 	}
 	f := networkProblem(err)
-	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](err); ok && !slices.Contains(f.Do, ambiguous.Hint) {
+	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](err); ok && !slices.Contains(f.Hints, ambiguous.Hint) {
 		explained := *f // Other requests may share f.
-		explained.Do = append([]string{ambiguous.Hint}, f.Advice()...)
+		explained.Hints = append([]string{ambiguous.Hint}, f.Advice()...)
 		return &explained
 	}
 	return f
 }
 
 // networkProblem classifies an error of the transport.
-func networkProblem(err error) *problem.Trouble {
-	if given, ok := errors.AsType[*problem.Trouble](err); ok {
+func networkProblem(err error) *problem.Problem {
+	if given, ok := errors.AsType[*problem.Problem](err); ok {
 		return given
 	}
-	f := &problem.Trouble{Code: problem.CodeConnection, Half: problem.Archive, Message: "the DICOMweb server could not be reached", Err: err, Result: "unreachable"}
+	f := &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Message: "the DICOMweb server could not be reached", Err: err, Result: "unreachable"}
 	op, _ := errors.AsType[*net.OpError](err)
 	switch {
 	case op != nil && op.Op == "proxyconnect" && !netutil.IsTLS(err):
 		f.Message, f.Err = "the HTTP proxy could not be reached, or gave no way to the archive", redactTransportError(err)
-		f.Do = []string{"check Orthanc's HttpProxy, or http_proxy and https_proxy where it is not set"}
+		f.Hints = []string{"check Orthanc's HttpProxy, or http_proxy and https_proxy where it is not set"}
 	case netutil.IsTimeout(err):
 		f = timeoutProblem("the DICOMweb server did not answer in time", err)
 		if strings.Contains(err.Error(), "TLS handshake") {
-			f.Do = []string{"TCP connects and TLS does not: a packet size (MTU) on the way is too small, or a firewall drops a long first message, which LegacyTLS makes shorter"}
+			f.Hints = []string{"TCP connects and TLS does not: a packet size (MTU) on the way is too small, or a firewall drops a long first message, which LegacyTLS makes shorter"}
 		}
 	case netutil.IsTLS(err):
 		f.Code, f.Message = problem.CodeTLS, "TLS with the DICOMweb server failed"
-		f.Because("no TLS with the archive: " + tlsHint(err))
+		f.ApplyHint("no TLS with the archive: " + tlsHint(err))
 	case !netutil.IsDial(err):
 		f.Message, f.Err = "the DICOMweb server did not answer completely", redactTransportError(err)
-		f.Do = []string{"check the scheme and the port of Url", "check the log of the server, and of any proxy or firewall in between"}
+		f.Hints = []string{"check the scheme and the port of Url", "check the log of the server, and of any proxy or firewall in between"}
 	case errors.Is(err, syscall.ECONNREFUSED):
 		f.Cause = "the archive is down, or Url has a wrong port: the connection was refused"
 	}
-	if cause, advice := netutil.Trouble(err, "Url"); cause != "" && len(f.Do) == 0 { // If advice exists already, the name that failed is the HTTP proxy's.
-		f.Cause, f.Do = cause, []string{advice}
+	if cause, advice := netutil.DNSHint(err, "Url"); cause != "" && len(f.Hints) == 0 { // If advice exists already, the name that failed is the HTTP proxy's.
+		f.Cause, f.Hints = cause, []string{advice}
 	}
 	return f
 }
 
-func timeoutProblem(message string, err error) *problem.Trouble {
-	return &problem.Trouble{Code: problem.CodeTimeout, Half: problem.Archive, Message: message, Err: err, Result: "timeout"}
+func timeoutProblem(message string, err error) *problem.Problem {
+	return &problem.Problem{Code: problem.CodeTimeout, Side: problem.SideArchive, Message: message, Err: err, Result: "timeout"}
 }
 
 const textInvalidHTTP = "the answer is not HTTP, or breaks its rules"
@@ -88,11 +88,11 @@ const textInvalidHTTP = "the answer is not HTTP, or breaks its rules"
 // incompleteResponseProblem is like sendProblem, for an error that left the transfer without a
 // complete response. If the response to a complete upload is malformed, the problem warns that the
 // archive may have stored the images.
-func (t *transfer) incompleteResponseProblem(ctx context.Context, err error) *problem.Trouble {
+func (t *transfer) incompleteResponseProblem(ctx context.Context, err error) *problem.Problem {
 	f := sendProblem(ctx, err)
 	if u, ok := errors.AsType[*redactedError](f.Err); ok && u.text == textInvalidHTTP && t.upload != nil && t.upload.sourceExhausted() {
 		f.Cause = "the archive's answer breaks HTTP, so the images may have been stored"
-		f.Do = []string{"look for the study in the archive before you send it again", "have the archive, or the proxy in front of it, corrected"}
+		f.Hints = []string{"look for the study in the archive before you send it again", "have the archive, or the proxy in front of it, corrected"}
 	}
 	return f
 }
@@ -124,7 +124,7 @@ func redactTransportError(err error) error {
 }
 
 // cancellationProblem explains why ctx was cancelled. It returns nil if ctx is still active.
-func cancellationProblem(ctx context.Context) *problem.Trouble {
+func cancellationProblem(ctx context.Context) *problem.Problem {
 	cause := context.Cause(ctx)
 	if cause == nil {
 		return nil
@@ -132,34 +132,34 @@ func cancellationProblem(ctx context.Context) *problem.Trouble {
 	late, stalled := timeoutProblem("the DICOMweb server did not answer in time", cause), timeoutProblem("the transfer stalled", cause)
 	switch {
 	case errors.Is(cause, errClosing):
-		return &problem.Trouble{Code: problem.CodeInternal, Message: cause.Error(), Status: http.StatusServiceUnavailable, Result: "closing"}
+		return &problem.Problem{Code: problem.CodeInternal, Message: cause.Error(), Status: http.StatusServiceUnavailable, Result: "closing"}
 	case errors.Is(cause, errProbeTimeout):
 		return late
 	case errors.Is(cause, errNoResponse):
-		late.Do = []string{"find out why the archive is slow; if it needs more time, raise Proxy.TimeoutSeconds, or the server's Timeout"}
+		late.Hints = []string{"find out why the archive is slow; if it needs more time, raise Proxy.TimeoutSeconds, or the server's Timeout"}
 		return late
 	case errors.Is(cause, errServerTimeout):
-		late.Say("the archive had not answered completely when the server's Timeout was over",
+		late.SetCause("the archive had not answered completely when the server's Timeout was over",
 			"find out why the archive is slow; if large studies need more time, raise the server's Timeout, or Proxy.TimeoutSeconds for all servers")
 		return late
 	case errors.Is(cause, errArchiveStalled):
-		stalled.Say("the archive stopped in the middle of the transfer", "see whether the archive hangs, or a firewall or proxy in between drops long transfers")
+		stalled.SetCause("the archive stopped in the middle of the transfer", "see whether the archive hangs, or a firewall or proxy in between drops long transfers")
 		return stalled
 	case errors.Is(cause, errCallerStalled):
-		stalled.Half = "" // The archive is not at fault if the caller has stalled.
+		stalled.Side = "" // The archive is not at fault if the caller has stalled.
 		return stalled
 	default:
 		return problem.ClientGone(cause)
 	}
 }
 
-func invalidRequestProblem(status int, message, advice string) *problem.Trouble {
-	f := problem.Own(status, problem.CodeRequest, message, advice)
+func invalidRequestProblem(status int, message, advice string) *problem.Problem {
+	f := problem.CallerError(status, problem.CodeRequest, message, advice)
 	f.Result = "rejected"
 	return f
 }
 
-func problemForCancelCause(cause error) *problem.Trouble {
+func problemForCancelCause(cause error) *problem.Problem {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	cancel(cause)
 	return cancellationProblem(ctx)

@@ -60,7 +60,7 @@ func withProxyVariables(t *testing.T, variables []string, test func(*testing.T, 
 		n.config = TransportConfig{
 			SkipVerify: true, ProxyHistory: new(netutil.ProxyHistory), Log: slog.New(slog.NewTextHandler(n.log, nil)),
 			dial: func(ctx context.Context, _, addr string) (net.Conn, error) {
-				ctx, cancel := context.WithTimeout(ctx, dnscache.LookupTime) // The real dialer has this limit.
+				ctx, cancel := context.WithTimeout(ctx, dnscache.LookupTimeout) // The real dialer has this limit.
 				defer cancel()
 				return client.Dial(ctx, netip.MustParseAddrPort(addr))
 			},
@@ -235,7 +235,7 @@ func TestProxyFallback_ImpatientCallersFindTheOlderRouteToo(t *testing.T) {
 				time.Sleep(pause)
 			}
 			n.wantArrived(proxyAt+" second", proxyAt+" third")
-			time.Sleep(dnscache.LookupTime) // The transport may still be dialing for the first request.
+			time.Sleep(dnscache.LookupTimeout) // The transport may still be dialing for the first request.
 		})
 	}
 }
@@ -298,7 +298,7 @@ func TestProxyFallback_TheFailureNamesTheVariableIfNoRouteWorks(t *testing.T) {
 	for _, c := range ambiguousVariables {
 		withProxyVariables(t, []string{c.variable}, func(t *testing.T, n *proxiedNetwork) {
 			_, err := n.upload("http://"+archiveAt, "image")
-			help := sendProblem(t.Context(), sendProblem(t.Context(), err)).Help() // The data path classifies twice.
+			help := sendProblem(t.Context(), sendProblem(t.Context(), err)).AdviceLine() // The data path classifies twice.
 			if name, _, _ := strings.Cut(c.variable, "="); strings.Count(help, name+" is ambiguous") != 1 || strings.Contains(help, "canary") {
 				t.Errorf("%s: %s", name, help)
 			}

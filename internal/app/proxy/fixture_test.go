@@ -437,8 +437,8 @@ func (r *proxyFixture) setUpstream(raw string, tc TransportConfig) {
 // failure.
 func (r *proxyFixture) wantLastFailure(side, cause string) {
 	r.t.Helper()
-	f := r.proxy.Record("pacs").Last
-	if f == nil || f.Half != side || !strings.HasPrefix(f.Cause, cause) {
+	f := r.proxy.Record("pacs").LastFailure
+	if f == nil || f.Side != side || !strings.HasPrefix(f.Cause, cause) {
 		r.t.Errorf("%+v, want %q: %s", f, side, cause)
 	}
 }

@@ -57,7 +57,7 @@ func TestIdle_TheOperatorsTimeoutIsTheOnlyLimit(t *testing.T) {
 	}
 	inVirtualTime(t, slowArchive, time.Minute, func(t *testing.T, r *proxyFixture) {
 		patient := (*r.proxy.upstreams.Load())["pacs"].Upstream
-		patient.Silence = time.Hour
+		patient.IdleTimeout = time.Hour
 		must(t, r.proxy.SetUpstreams([]Upstream{patient}))
 		resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(1<<20))))
 		wantEqual(t, "status", resp.StatusCode, 200)

@@ -39,7 +39,7 @@ func newLingeringConn(conn net.Conn) *lingeringConn {
 // Write implements net.Conn.
 func (l *lingeringConn) Write(p []byte) (int, error) {
 	n, err := l.Conn.Write(p)
-	if err != nil && !errors.Is(err, tcpwatch.ErrMoved) {
+	if err != nil && !errors.Is(err, tcpwatch.ErrLocalAddrLost) {
 		l.waitForClose()
 	}
 	return n, err

@@ -98,10 +98,10 @@ func (x *upstreamRequest) watchTokenWait() {
 	}
 	x.overload.watch(grace, func() {
 		x.up.slowTokenUntil.Store(time.Now().Add(slowTokenMemory).UnixNano())
-		x.abort(problem.NoToken(x.up.Name, &problem.Trouble{
+		x.abort(problem.FromTokenError(x.up.Name, &problem.Problem{
 			Code: problem.CodeTimeout, Status: http.StatusServiceUnavailable,
 			Message: "stopped waiting for an access token, because Orthanc is running out of HTTP threads",
-			Do:      []string{"run orthanc-oauth doctor to find out why the identity provider is slow, then send the request again"},
+			Hints:   []string{"run orthanc-oauth doctor to find out why the identity provider is slow, then send the request again"},
 		}))
 	})
 }

@@ -48,8 +48,8 @@ func TestOverload_EndsTheWaitForASlowProvider(t *testing.T) {
 				}
 				r.upload("/pacs/studies", 1000).expect(t, "first upload", c.status, tokenGrace+noWaitLimit)
 				r.query("/pacs/studies").expect(t, "next request", c.status, noWaitLimit)
-				failure := r.proxy.Record("pacs").Last
-				wantEqual(t, "side that failed", failure.Half, problem.Token)
+				failure := r.proxy.Record("pacs").LastFailure
+				wantEqual(t, "side that failed", failure.Side, problem.SideToken)
 				wantEqual(t, "the cause names the threads", strings.Contains(failure.Cause, "HTTP threads"), true)
 				time.Sleep(c.provider)
 				r.query("/pacs/studies").expect(t, "request after the token has arrived", http.StatusOK, noWaitLimit)

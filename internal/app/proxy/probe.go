@@ -11,27 +11,27 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// ArchiveResult is the result of Proxy.Probe.
-type ArchiveResult struct {
+// ProbeResult is the result of Proxy.Probe.
+type ProbeResult struct {
 	Accepted        bool            `json:"accepted"`              // the archive accepted the token
 	HTTPStatus      int             `json:"http_status,omitempty"` // the archive's status
 	ErrorCode       string          `json:"error_code,omitempty"`
 	Message         string          `json:"message,omitempty"`
 	Troubleshooting []string        `json:"troubleshooting,omitempty"`
-	Words           *provider.Words `json:"words,omitempty"` // the archive's own error message
+	RemoteError     *provider.Words `json:"words,omitempty"` // the archive's own error message
 
 	Status  int              `json:"-"` // the status for the admin route's response
-	Failure *problem.Trouble `json:"-"` // nil if the probe succeeded
+	Failure *problem.Problem `json:"-"` // nil if the probe succeeded
 }
 
 // Probe tests a server by sending a query for a study that does not exist, with the server's token.
 // The body of a successful response is discarded.
-func (p *Proxy) Probe(ctx context.Context, name string) ArchiveResult {
+func (p *Proxy) Probe(ctx context.Context, name string) ProbeResult {
 	up := (*p.upstreams.Load())[name]
 	if up == nil {
-		return failedProbeResult(&problem.Trouble{Code: problem.CodeRequest, Message: "no server of this name is configured"})
+		return failedProbeResult(&problem.Problem{Code: problem.CodeRequest, Message: "no server of this name is configured"})
 	}
-	leave, ok := p.requests.Enter("probe")
+	leave, ok := p.requests.Track("probe")
 	if !ok {
 		return failedProbeResult(problemForCancelCause(errClosing))
 	}
@@ -58,31 +58,31 @@ const (
 )
 
 // sendProbe sends the probe query. The result is valid only if the problem is nil.
-func (u *upstream) sendProbe(ctx context.Context, t *transfer) (ArchiveResult, *problem.Trouble) {
+func (u *upstream) sendProbe(ctx context.Context, t *transfer) (ProbeResult, *problem.Problem) {
 	t.target, _ = joinURL(u.URL, "studies", probeQuery) // Only a caller's path can be badly escaped.
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, t.target.String(), nil)
 	if err != nil {
-		return ArchiveResult{}, &problem.Trouble{Code: problem.CodeInternal, Err: err}
+		return ProbeResult{}, &problem.Problem{Code: problem.CodeInternal, Err: err}
 	}
 	req.Header.Set("Accept", "application/dicom+json")
 	resp, err := u.send(ctx, req, t, &interimRelay{})
 	if err != nil {
-		return ArchiveResult{}, sendProblem(ctx, err)
+		return ProbeResult{}, sendProblem(ctx, err)
 	}
 	readErrorBody(resp) // Reading the body fills t.errorText.
 	note, f := transfers.Response{Status: resp.StatusCode, Text: t.errorText}.ExplainProbe(u.tracker.HasStored())
-	return ArchiveResult{Accepted: true, HTTPStatus: resp.StatusCode, Message: note}, f
+	return ProbeResult{Accepted: true, HTTPStatus: resp.StatusCode, Message: note}, f
 }
 
-func failedProbeResult(f *problem.Trouble) ArchiveResult {
-	r := ArchiveResult{
-		HTTPStatus: f.Remote, ErrorCode: f.Code, Message: f.Told(), Troubleshooting: f.CallersAdvice(), Status: f.StatusCode(), Failure: f,
+func failedProbeResult(f *problem.Problem) ProbeResult {
+	r := ProbeResult{
+		HTTPStatus: f.RemoteStatus, ErrorCode: f.Code, Message: f.CallerMessage(), Troubleshooting: f.CallerAdvice(), Status: f.StatusCode(), Failure: f,
 	}
 	if f.Err != nil {
 		r.Message += ": " + f.Err.Error()
 	}
-	if !f.Words.IsZero() {
-		r.Words = &f.Words
+	if !f.RemoteError.IsZero() {
+		r.RemoteError = &f.RemoteError
 	}
 	return r
 }

@@ -56,12 +56,12 @@ type Upstream struct {
 	Headers   map[string]string // added to every request; the values may be secret
 
 	Timeout       time.Duration // the time after which callers give up; 0 if unknown
-	Silence       time.Duration // how long a transfer may stall; 0 means Config.IdleTimeout
+	IdleTimeout   time.Duration // how long a transfer may stall; 0 means Config.IdleTimeout
 	SendRequestID bool          // whether to send X-Request-Id to the archive
 
 	// ExplainLimit, if not nil, describes a known limit of the archive that a request exceeds, or
 	// returns "". It is used only to explain error responses.
-	LimitOf func(method string, target *url.URL, length int64) string
+	ExplainLimit func(method string, target *url.URL, length int64) string
 }
 
 // Proxy is the data path. It is an http.Handler for /{server}/rest.
@@ -72,7 +72,7 @@ type Proxy struct {
 	budget    *replayBudget
 	waits     *waitLimiter
 	findJob   func(transfers.Failure) (id string) // nil outside of Orthanc
-	denials   httpauth.Refusals
+	denials   httpauth.DenialLog
 
 	requests *taskgroup.Group // tracks running requests, so that Close can cancel them
 }

@@ -130,48 +130,48 @@ var cloudRejections = []struct {
 // rejectionProblem consumes a final response that rejects the request, and returns the problem that
 // replaces it. Orthanc must not see the original status, because it would ask its own user for a
 // password.
-func (x *upstreamRequest) rejectionProblem(resp *http.Response) *problem.Trouble {
+func (x *upstreamRequest) rejectionProblem(resp *http.Response) *problem.Problem {
 	f := x.explainRejection(resp)
 	x.up.nameDroppedHeaders(f, x.req)
 	return f
 }
 
 // explainRejection derives the cause of a rejection from its status and its body.
-func (x *upstreamRequest) explainRejection(resp *http.Response) *problem.Trouble {
+func (x *upstreamRequest) explainRejection(resp *http.Response) *problem.Problem {
 	remoteErr := x.readErrorResponse(resp)
-	f := &problem.Trouble{
-		Code: problem.CodeCredentials, Half: problem.Archive, Words: remoteErr, Gist: safeSummary(remoteErr),
-		Status: http.StatusBadGateway, Remote: resp.StatusCode, Result: "refused",
+	f := &problem.Problem{
+		Code: problem.CodeCredentials, Side: problem.SideArchive, RemoteError: remoteErr, SafeSummary: safeSummary(remoteErr),
+		Status: http.StatusBadGateway, RemoteStatus: resp.StatusCode, Result: "refused",
 	}
 	f.Message = fmt.Sprintf("server %q answered %d (%s)", x.up.Name, resp.StatusCode, http.StatusText(resp.StatusCode))
 	switch {
 	case resp.StatusCode < http.StatusMultipleChoices:
 		f.Message = fmt.Sprintf("server %q answered %d with a web page, probably a login page, in place of DICOM", x.up.Name, resp.StatusCode)
-		f.Say(causeLogin, hintLoginProxy, hintTrust)
+		f.SetCause(causeLogin, hintLoginProxy, hintTrust)
 	case isRedirect(resp.StatusCode):
 		return x.explainForeignRedirect(resp, f)
 	case resp.StatusCode == http.StatusProxyAuthRequired:
 		f.Code = problem.CodeConnection
-		f.Say("an HTTP proxy on the way to the archive requires credentials", "check Orthanc's HttpProxy")
+		f.SetCause("an HTTP proxy on the way to the archive requires credentials", "check Orthanc's HttpProxy")
 	case lacksSubscriptionKey(remoteErr):
-		f.Say("Azure API Management in front of the archive got no valid subscription key",
+		f.SetCause("Azure API Management in front of the archive got no valid subscription key",
 			`ask the API's owner for the key, and set it for this server: "HttpHeaders": {"Ocp-Apim-Subscription-Key": "..."}`)
 	case remoteErr.Code == "insufficient_scope": // RFC 6750, 3.1
 		f.Code = problem.CodeScope
-		f.Say("the token lacks a scope that the archive requires", "set Scope to what the archive requires, and allow that scope to the client at the identity provider")
+		f.SetCause("the token lacks a scope that the archive requires", "set Scope to what the archive requires, and allow that scope to the client at the identity provider")
 	case resp.StatusCode == http.StatusUnauthorized:
-		f.Say("the archive does not accept the token", hintTrust)
+		f.SetCause("the archive does not accept the token", hintTrust)
 	default:
 		f.Code = problem.CodeScope
-		f.Say("the client lacks a permission at the archive, usually a role",
+		f.SetCause("the client lacks a permission at the archive, usually a role",
 			"assign it there (Azure: DICOM Data Owner or DICOM Data Reader; Google: Healthcare DICOM Editor or Viewer), and wait some minutes", "check Scope")
 	}
-	f.Because(x.transfer.exceededLimit(x.req))
+	f.ApplyHint(x.transfer.exceededLimit(x.req))
 	text := strings.ToLower(remoteErr.Description + remoteErr.Body)
 	for _, r := range cloudRejections {
 		if strings.Contains(text, r.phrase) {
 			f.Code = r.code
-			f.Say(r.cause, r.advice)
+			f.SetCause(r.cause, r.advice)
 			break
 		}
 	}
@@ -188,7 +188,7 @@ func lacksSubscriptionKey(w provider.Words) bool {
 // explainForeignRedirect explains a redirect to a place where the token must not be sent, usually a
 // login page. It completes f, or returns another problem if the server seems to have changed only
 // its scheme or port.
-func (x *upstreamRequest) explainForeignRedirect(resp *http.Response, f *problem.Trouble) *problem.Trouble {
+func (x *upstreamRequest) explainForeignRedirect(resp *http.Response, f *problem.Problem) *problem.Problem {
 	to, err := resp.Location()
 	if err != nil {
 		return x.unfollowedRedirectProblem(resp, "it names no usable location")
@@ -197,10 +197,10 @@ func (x *upstreamRequest) explainForeignRedirect(resp *http.Response, f *problem
 	if strings.EqualFold(to.Hostname(), x.up.URL.Hostname()) && (base != nil || to.Scheme != x.up.URL.Scheme) {
 		return x.unfollowedRedirectProblem(resp, "the token must not go to another scheme or port")
 	}
-	f.Target = x.targetForCaller(to)
+	f.RedirectTarget = x.targetForCaller(to)
 	f.Message = fmt.Sprintf("server %q answered %d to %s, probably a login page; the token is not sent there",
 		x.up.Name, resp.StatusCode, x.originForLog(to))
-	f.Say(causeLogin, hintLoginProxy, hintTrust)
+	f.SetCause(causeLogin, hintLoginProxy, hintTrust)
 	if base != nil {
 		x.adviseNewURL(f, "if the server has moved, set Url to ", base, hintLoginProxy)
 	}
@@ -208,18 +208,18 @@ func (x *upstreamRequest) explainForeignRedirect(resp *http.Response, f *problem
 }
 
 // unfollowedRedirectProblem describes a redirect that was not followed for the given reason.
-func (x *upstreamRequest) unfollowedRedirectProblem(resp *http.Response, reason string) *problem.Trouble {
-	f := &problem.Trouble{
-		Code: problem.CodeConnection, Half: problem.Archive, Do: []string{"set Url to the server's actual address"},
+func (x *upstreamRequest) unfollowedRedirectProblem(resp *http.Response, reason string) *problem.Problem {
+	f := &problem.Problem{
+		Code: problem.CodeConnection, Side: problem.SideArchive, Hints: []string{"set Url to the server's actual address"},
 		Message: fmt.Sprintf("the DICOMweb server answered %d, which was not followed: %s", resp.StatusCode, reason),
-		Status:  http.StatusBadGateway, Remote: resp.StatusCode, Result: "redirect",
+		Status:  http.StatusBadGateway, RemoteStatus: resp.StatusCode, Result: "redirect",
 	}
 	to, err := resp.Location()
 	if err != nil {
 		return f
 	}
 	f.Message += "; it leads to " + x.originForLog(to)
-	f.Target = x.targetForCaller(to)
+	f.RedirectTarget = x.targetForCaller(to)
 	if base := x.movedBaseURL(to); base != nil {
 		x.adviseNewURL(f, "set Url to ", base)
 	}
@@ -228,11 +228,11 @@ func (x *upstreamRequest) unfollowedRedirectProblem(resp *http.Response, reason 
 
 // adviseNewURL sets advice that names the archive's new base URL. If the new path differs from the
 // configured path, only the caller sees it, because it may identify a patient.
-func (x *upstreamRequest) adviseNewURL(f *problem.Trouble, prefix string, base *url.URL, more ...string) {
+func (x *upstreamRequest) adviseNewURL(f *problem.Problem, prefix string, base *url.URL, more ...string) {
 	if hint := prefix + x.targetForCaller(base); base.Path == strings.TrimRight(x.up.URL.EscapedPath(), "/")+"/" {
-		f.Do = append([]string{hint}, more...)
+		f.Hints = append([]string{hint}, more...)
 	} else {
-		f.Aside, f.Do = hint, append([]string{prefix + "its new address"}, more...)
+		f.CallerOnlyHint, f.Hints = hint, append([]string{prefix + "its new address"}, more...)
 	}
 }
 

@@ -38,11 +38,11 @@ func (p *Proxy) report(rec *reply.Recorder, r *http.Request, t *transfer, took t
 		if failure.ErrorCode != "" {
 			attrs = append(attrs, "code", failure.ErrorCode)
 		}
-		attrs = append(attrs, "cause", failure.Cause, "request", failure.Request, "result", t.result, "status", rec.Status, "remote_status", t.remoteStatus)
+		attrs = append(attrs, "cause", failure.Cause, "request", failure.RequestID, "result", t.result, "status", rec.Status, "remote_status", t.remoteStatus)
 		if failure.Detail != "" {
 			attrs = append(attrs, "error", failure.Detail)
 		}
-		p.cfg.Log.Warn("request failed", append(attrs, "hint", failure.Do)...)
+		p.cfg.Log.Warn("request failed", append(attrs, "hint", failure.Advice)...)
 		p.findJobInBackground(t.up, failure)
 	}
 	m.transfers.WithLabelValues(t.server, t.result).Inc()
@@ -56,8 +56,8 @@ func (p *Proxy) report(rec *reply.Recorder, r *http.Request, t *transfer, took t
 func (t *transfer) recordReachability() {
 	switch f := t.failure; {
 	case f != nil:
-		if f.Half == problem.Token || f.Half == problem.Archive {
-			t.metrics.failures.WithLabelValues(t.server, f.Half).Inc()
+		if f.Side == problem.SideToken || f.Side == problem.SideArchive {
+			t.metrics.failures.WithLabelValues(t.server, f.Side).Inc()
 		}
 	case t.remoteStatus != 0 && t.remoteStatus < http.StatusInternalServerError && t.remoteStatus != http.StatusTooManyRequests:
 		t.up.tracker.RecordResponse()
@@ -80,24 +80,24 @@ func (t *transfer) recordOutcome(r *http.Request, status int, took time.Duration
 		f = t.explainErrorResponse(r, status)
 	}
 	failure = transfers.Failure{
-		Server: t.server, Operation: t.operation, Request: t.id.String(),
+		Server: t.server, Operation: t.operation, RequestID: t.id.String(),
 		HTTPStatus: status, RemoteStatus: t.remoteStatus, Millis: took.Milliseconds(),
 		Size: max(0, r.ContentLength), Sent: t.bytesSent.Load(), Received: t.bytesReceived.Load(),
 	}
-	if t.up.proxy.cfg.Private && f.Half == problem.Archive {
+	if t.up.proxy.cfg.Private && f.Side == problem.SideArchive {
 		text := t.errorText
 		if f.Code != "" { // The response was not forwarded, so its text is in the problem.
-			text = transfers.ErrorTextOf(f.Words)
+			text = transfers.ErrorTextOf(f.RemoteError)
 		}
-		failure.Said = text.Redacted(append(identifiersIn(t.target), t.up.headerSecrets()...))
+		failure.ArchiveText = text.Redacted(append(identifiersIn(t.target), t.up.headerSecrets()...))
 	}
 	return t.up.tracker.RecordFailure(failure, f), true
 }
 
 // explainErrorResponse explains a failure whose response was forwarded to the caller unchanged.
-func (t *transfer) explainErrorResponse(r *http.Request, status int) *problem.Trouble {
+func (t *transfer) explainErrorResponse(r *http.Request, status int) *problem.Problem {
 	f := transfers.Response{Status: status, Text: t.errorText, StoreResult: t.storeResult}.Explain(t.operation)
-	f.Because(t.exceededLimit(r))
+	f.ApplyHint(t.exceededLimit(r))
 	if status >= http.StatusBadRequest {
 		t.up.nameDroppedHeaders(f, r)
 	}
@@ -108,10 +108,10 @@ func (t *transfer) explainErrorResponse(r *http.Request, status int) *problem.Tr
 // returns "".
 func (t *transfer) exceededLimit(r *http.Request) string {
 	isThrottle := t.remoteStatus == http.StatusTooManyRequests || t.remoteStatus >= http.StatusInternalServerError
-	if t.up.LimitOf == nil || t.remoteStatus < http.StatusBadRequest || t.remoteStatus == http.StatusUnauthorized || isThrottle {
+	if t.up.ExplainLimit == nil || t.remoteStatus < http.StatusBadRequest || t.remoteStatus == http.StatusUnauthorized || isThrottle {
 		return ""
 	}
-	return t.up.LimitOf(r.Method, t.target, max(r.ContentLength, t.bytesSent.Load()))
+	return t.up.ExplainLimit(r.Method, t.target, max(r.ContentLength, t.bytesSent.Load()))
 }
 
 // findJobInBackground looks up the Orthanc job of a failure and adds it to the failure log.
@@ -126,10 +126,10 @@ func (p *Proxy) findJobInBackground(up *upstream, failure transfers.Failure) {
 	})
 }
 
-// FindJobs sets the function that returns the ID of the Orthanc job behind a failed transfer, or ""
-// if it is unknown. The function runs in the background and may block. FindJobs must be called
+// SetJobFinder sets the function that returns the ID of the Orthanc job behind a failed transfer, or ""
+// if it is unknown. The function runs in the background and may block. SetJobFinder must be called
 // before the first request is served.
-func (p *Proxy) FindJobs(find func(transfers.Failure) (id string)) { p.findJob = find }
+func (p *Proxy) SetJobFinder(find func(transfers.Failure) (id string)) { p.findJob = find }
 
 // Record returns the current record of a server. For an unknown server, the record is empty.
 func (p *Proxy) Record(name string) transfers.Record {
@@ -157,8 +157,8 @@ func (p *Proxy) Failures(server string) (last []transfers.Failure, total map[str
 	return last, total, server == "" || len(total) > 0
 }
 
-// Failed returns how many transfers have failed since the start.
-func (p *Proxy) Failed() (total int64) {
+// FailureCount returns how many transfers have failed since the start.
+func (p *Proxy) FailureCount() (total int64) {
 	for _, up := range *p.upstreams.Load() {
 		_, n := up.tracker.Failures()
 		total += n

@@ -51,7 +51,7 @@ func TestFailures_NameTheLimitOfTheServer(t *testing.T) {
 			w.WriteHeader(answer)
 		})
 		up := (*r.proxy.upstreams.Load())["pacs"].Upstream
-		up.LimitOf = func(method string, target *url.URL, length int64) string {
+		up.ExplainLimit = func(method string, target *url.URL, length int64) string {
 			if method != http.MethodPost || target.Path != "/dicom-web/studies" || length != 7 {
 				t.Errorf("%s %s, %d bytes", method, target, length)
 			}
@@ -61,7 +61,7 @@ func TestFailures_NameTheLimitOfTheServer(t *testing.T) {
 		r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
 		eventually(t, func() error { // A response arrives before it is recorded.
 			last, _, _ := r.proxy.Failures("pacs")
-			if len(last) != 1 || (last[0].Cause == "it takes no studies" && strings.HasPrefix(last[0].Do, "send instances")) != wants {
+			if len(last) != 1 || (last[0].Cause == "it takes no studies" && strings.HasPrefix(last[0].Advice, "send instances")) != wants {
 				return fmt.Errorf("%d: %+v", answer, last)
 			}
 			return nil
@@ -81,7 +81,7 @@ func TestHealth_OnlyAStoredUploadClearsAFailedUpload(t *testing.T) {
 		r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
 		r.get("/pacs/studies")
 		eventually(t, func() error { // A response arrives before it is recorded.
-			if done := r.proxy.Record("pacs"); done.Archive.Fails() != isFull || done.Sent.IsZero() != isFull {
+			if done := r.proxy.Record("pacs"); done.Archive.Fails() != isFull || done.LastUploadAt.IsZero() != isFull {
 				return fmt.Errorf("%+v", done)
 			}
 			return nil
@@ -95,7 +95,7 @@ func TestHealth_OnlyAStoredUploadClearsAFailedUpload(t *testing.T) {
 func TestFailures_GetTheirJobLater(t *testing.T) {
 	r := newFixture(t, respondWith(http.StatusInternalServerError))
 	answered := make(chan struct{})
-	r.proxy.FindJobs(func(f transfers.Failure) string {
+	r.proxy.SetJobFinder(func(f transfers.Failure) string {
 		<-answered
 		return "job of " + f.Operation
 	})
@@ -134,9 +134,9 @@ func TestFailures_IncludeTheArchivesTextOnlyIfPrivate(t *testing.T) {
 					return nil
 				})
 				record := r.proxy.Record("pacs")
-				wantEqual(t, "said", record.Last.Said, wantText)
-				record.Last.Said = ""
-				if rest := fmt.Sprint(*record.Last, record.Archive, r.log.String()); strings.Contains(rest, "Mustermann") {
+				wantEqual(t, "said", record.LastFailure.ArchiveText, wantText)
+				record.LastFailure.ArchiveText = ""
+				if rest := fmt.Sprint(*record.LastFailure, record.Archive, r.log.String()); strings.Contains(rest, "Mustermann") {
 					t.Error(rest)
 				}
 			})
@@ -217,7 +217,7 @@ func TestHealth_IgnoresFailuresThatAreNotTheArchivesFault(t *testing.T) {
 	r.waitForMetric(transfers.FailedUploadsThreshold, "transfers_total", "pacs", "remote_error")
 	wantEqual(t, "a fault that the caller sees", r.proxy.Record("pacs").Archive.State, transfers.ArchiveUnknown)
 
-	for _, f := range []*problem.Trouble{problem.ClientGone(context.Canceled), problemForCancelCause(errClosing), problemForCancelCause(errCallerStalled), invalidRequestProblem(400, "x", "y"), {Code: "AUTH-003", Half: problem.Token}} {
+	for _, f := range []*problem.Problem{problem.ClientGone(context.Canceled), problemForCancelCause(errClosing), problemForCancelCause(errCallerStalled), invalidRequestProblem(400, "x", "y"), {Code: "AUTH-003", Side: problem.SideToken}} {
 		tracker := transfers.NewTracker()
 		for range transfers.FailedUploadsThreshold {
 			tracker.RecordFailure(transfers.Failure{Operation: dicomweb.OpStore}, f)

@@ -18,7 +18,7 @@ func TestRequestID_AppearsInResponseLogAndFailure(t *testing.T) {
 		t.Errorf("log: %s", log)
 	}
 	last, _, _ := r.proxy.Failures("")
-	wantEqual(t, "remembered", last[0].Request, given)
+	wantEqual(t, "remembered", last[0].RequestID, given)
 
 	req.Header.Set("X-Request-Id", "DOE^JOHN")
 	_, body = r.do(req)
@@ -42,7 +42,7 @@ func TestRequestID_IsSentToTheArchiveIfConfigured(t *testing.T) {
 		last, _, _ := r.proxy.Failures("pacs")
 		wanted := ""
 		if send {
-			wanted = last[0].Request
+			wanted = last[0].RequestID
 		}
 		wantEqual(t, "at the archive", <-seen, wanted)
 	}

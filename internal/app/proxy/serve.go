@@ -22,7 +22,7 @@ import (
 // ServeHTTP implements http.Handler.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	rec := &reply.Recorder{ResponseWriter: w}
-	t := &transfer{id: requestid.Of(r.Header.Get(requestid.Header)), endpoint: "rejected", metrics: p.cfg.Metrics}
+	t := &transfer{id: requestid.ParseOrNew(r.Header.Get(requestid.Header)), endpoint: "rejected", metrics: p.cfg.Metrics}
 	start := time.Now()
 	defer func() {
 		t.release()
@@ -47,18 +47,18 @@ func (p *Proxy) handlePanic(rec *reply.Recorder, t *transfer, v any) {
 		t.result = "aborted"
 		return
 	}
-	p.respondWithProblem(rec, t, &problem.Trouble{Code: problem.CodeInternal, Result: "panic"})
+	p.respondWithProblem(rec, t, &problem.Problem{Code: problem.CodeInternal, Result: "panic"})
 }
 
 func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 	if f := p.authorize(w, r); f != nil {
 		if r.Header.Get("Authorization") != "" { // A request without credentials only asks for the challenge.
-			p.denials.Note(p.cfg.Log, r, f.Text())
+			p.denials.Record(p.cfg.Log, r, f.SafeMessage())
 		}
 		p.respondWithProblem(w, t, f)
 		return
 	}
-	leave, ok := p.requests.Enter("request")
+	leave, ok := p.requests.Track("request")
 	if !ok {
 		p.respondWithProblem(w, t, problemForCancelCause(errClosing))
 		return
@@ -71,7 +71,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 	p.cfg.Metrics.active.Inc()
 	defer p.cfg.Metrics.active.Dec()
 
-	ctx, cancel := context.WithCancelCause(requestid.With(r.Context(), &t.id))
+	ctx, cancel := context.WithCancelCause(requestid.NewContext(r.Context(), &t.id))
 	defer cancel(nil)
 	defer context.AfterFunc(p.requests.Context(), func() { cancel(errClosing) })()
 	stopWatchingCancel := func() {}
@@ -91,7 +91,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 			}
 		}
 	}
-	t.watchdog = newIdleWatchdog(cmp.Or(t.up.Silence, p.cfg.IdleTimeout), func() { cancel(t.stallCause()) })
+	t.watchdog = newIdleWatchdog(cmp.Or(t.up.IdleTimeout, p.cfg.IdleTimeout), func() { cancel(t.stallCause()) })
 	if limit := t.up.Timeout; limit > 0 {
 		// Fail shortly before the caller's own timeout, which would give the caller no explanation.
 		// Also, while the archive is not reading an upload, the proxy cannot notice that the caller
@@ -131,24 +131,24 @@ func (p *Proxy) forward(ctx context.Context, w http.ResponseWriter, r *http.Requ
 }
 
 // authorize checks the caller's credentials. It returns nil if they are valid.
-func (p *Proxy) authorize(w http.ResponseWriter, r *http.Request) *problem.Trouble {
+func (p *Proxy) authorize(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	err := p.cfg.Authorize(r)
 	switch {
 	case err == nil:
 		httpserver.Trust(r)
 		return nil
 	case errors.Is(err, httpauth.ErrBusy):
-		f := problem.Own(http.StatusServiceUnavailable, problem.CodeRequest, err.Error(), "send the request again")
+		f := problem.CallerError(http.StatusServiceUnavailable, problem.CodeRequest, err.Error(), "send the request again")
 		f.RetryAfter, f.Result = time.Second, "busy"
 		return f
 	case p.cfg.Realm != "":
 		return p.requestBasicAuth(w, r)
 	}
-	f := problem.Own(http.StatusForbidden, problem.CodeCredentials, "this address serves only the Orthanc that it belongs to", "send requests to Orthanc's own DICOMweb routes")
+	f := problem.CallerError(http.StatusForbidden, problem.CodeCredentials, "this address serves only the Orthanc that it belongs to", "send requests to Orthanc's own DICOMweb routes")
 	f.Result = "forbidden"
 	if r.Header.Get("Authorization") != "" {
 		f.Message = "the request carries an Authorization header that is not this proxy's"
-		f.Do = []string{
+		f.Hints = []string{
 			"remove HttpHeaders.Authorization from the DICOMweb request: it overrides the password with which Orthanc is known here",
 			"the access token for the remote server is added by this proxy",
 		}
@@ -158,14 +158,14 @@ func (p *Proxy) authorize(w http.ResponseWriter, r *http.Request) *problem.Troub
 
 // requestBasicAuth sets the challenge that asks a user of the sidecar for a password, and returns
 // the problem for the 401 response.
-func (p *Proxy) requestBasicAuth(w http.ResponseWriter, r *http.Request) *problem.Trouble {
+func (p *Proxy) requestBasicAuth(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	w.Header().Set("WWW-Authenticate", "Basic realm="+strconv.Quote(p.cfg.Realm)+`, charset="UTF-8"`)
-	f := problem.Own(http.StatusUnauthorized, problem.CodeCredentials, "credentials are required", "send HTTP Basic credentials of a user in UsersFile")
+	f := problem.CallerError(http.StatusUnauthorized, problem.CodeCredentials, "credentials are required", "send HTTP Basic credentials of a user in UsersFile")
 	f.Result = "forbidden"
 	switch _, _, basic := r.BasicAuth(); {
 	case basic:
 		f.Message = "no user of this sidecar has this name and password"
-		f.Do = []string{"check the user and the password against UsersFile", "the access token for the remote server is added by this proxy"}
+		f.Hints = []string{"check the user and the password against UsersFile", "the access token for the remote server is added by this proxy"}
 	case r.Header.Get("Authorization") != "":
 		f.Message = "this sidecar takes HTTP Basic credentials and no others"
 	}
@@ -174,7 +174,7 @@ func (p *Proxy) requestBasicAuth(w http.ResponseWriter, r *http.Request) *proble
 
 // resolveTarget validates the method and the path, and stores the archive, the target URL and the
 // operation in t.
-func (p *Proxy) resolveTarget(r *http.Request, t *transfer) *problem.Trouble {
+func (p *Proxy) resolveTarget(r *http.Request, t *transfer) *problem.Problem {
 	if r.Method == http.MethodTrace || r.Method == http.MethodConnect {
 		// TRACE would echo the token to the caller.
 		return invalidRequestProblem(http.StatusMethodNotAllowed, "method "+r.Method+" is not allowed", "DICOMweb needs neither TRACE nor CONNECT")
@@ -197,13 +197,13 @@ func (p *Proxy) resolveTarget(r *http.Request, t *transfer) *problem.Trouble {
 }
 
 // respondWithProblem sends an error response and stores the problem in t for the report.
-func (p *Proxy) respondWithProblem(w http.ResponseWriter, t *transfer, f *problem.Trouble) {
+func (p *Proxy) respondWithProblem(w http.ResponseWriter, t *transfer, f *problem.Problem) {
 	t.result, t.failure = f.Result, f
 	if t.upload != nil {
 		w.Header().Set("Connection", "close") // The rest of the upload is not needed.
 	}
 	withID := *f // Other requests may share f.
-	withID.Request = t.id.String()
+	withID.RequestID = t.id.String()
 	reply.Fail(w, p.cfg.Version, t.server, &withID)
 	if p.requests.Closed() { // The connection is closed as soon as this request has ended.
 		http.NewResponseController(w).Flush() //nolint:errcheck // only net/http supports it

@@ -62,7 +62,7 @@ func TestStow_FailedInstancesAreAFailureRegardlessOfStatus(t *testing.T) {
 			}
 			if c.cause == "" {
 				r.waitForMetric(1, "transfers_total", "pacs", "ok")
-				if f := r.proxy.Record("pacs").Last; f != nil {
+				if f := r.proxy.Record("pacs").LastFailure; f != nil {
 					t.Errorf("%+v", f)
 				}
 				return

@@ -52,7 +52,7 @@ func newClientTLSConfig(cfg TransportConfig) (*tls.Config, error) {
 }
 
 // ReadCA returns the certificates of a CA file.
-func ReadCA(files *safefile.Steady, file string) (*x509.CertPool, error) {
+func ReadCA(files *safefile.DebouncedReader, file string) (*x509.CertPool, error) {
 	pem, err := files.Read(file, maxPEM)
 	if err != nil {
 		return nil, fmt.Errorf("read CA file: %w", err)
@@ -129,21 +129,21 @@ var (
 
 // tlsHint returns advice for a failed TLS connection to an archive.
 func tlsHint(err error) string {
-	if hint := netutil.Hint(err, "server", "Url", "VerifySSL"); hint != "" {
+	if hint := netutil.TLSHint(err, "server", "Url", "VerifySSL"); hint != "" {
 		return hint
 	}
 	switch {
-	case netutil.SaysAlert(err, netutil.RefusedCertificate):
+	case netutil.HasTLSAlert(err, netutil.ClientCertAlerts):
 		return "the server demands a client certificate, or does not take this one: CertificateFile and CertificateKeyFile"
-	case netutil.SaysAlert(err, alertsNoRenegotiation):
+	case netutil.HasTLSAlert(err, alertsNoRenegotiation):
 		return "the server demands a client certificate after the handshake: set LegacyTLS, CertificateFile and CertificateKeyFile, or let it ask earlier"
-	case netutil.SaysAlert(err, alertsNoApplicationProtocol):
+	case netutil.HasTLSAlert(err, alertsNoApplicationProtocol):
 		return "the server speaks HTTP/2 only; this proxy speaks HTTP/1.1, so let it offer that as well"
-	case netutil.SaysAlert(err, alertsProtocolVersion), strings.Contains(err.Error(), "unsupported protocol version"):
+	case netutil.HasTLSAlert(err, alertsProtocolVersion), strings.Contains(err.Error(), "unsupported protocol version"):
 		return "the server speaks no version of TLS from 1.2 on; it has to be brought up to date"
-	case netutil.SaysAlert(err, alertsUnrecognizedName):
+	case netutil.HasTLSAlert(err, alertsUnrecognizedName):
 		return "the server knows no such host name; check the host in Url"
-	case netutil.SaysAlert(err, alertsHandshakeFailure):
+	case netutil.HasTLSAlert(err, alertsHandshakeFailure):
 		return "no cipher in common, or a client certificate is demanded: CertificateFile and CertificateKeyFile; for a server from before 2015 set LegacyTLS, which helps unless it has DHE ciphers only"
 	}
 	return "check the server's certificate, its name and its dates; for a private CA set VerifySSL to the CA's file"

@@ -130,7 +130,7 @@ func certificateFiles(t *testing.T) (dir string) {
 
 func runOpenSSL(t *testing.T, dir string, commands ...string) {
 	t.Helper()
-	testenv.Command(t, "openssl")
+	testenv.RequireCommand(t, "openssl")
 	for _, args := range commands {
 		cmd := exec.CommandContext(t.Context(), "openssl", strings.Fields(args)...) //nolint:gosec // the tests' own
 		cmd.Dir = dir

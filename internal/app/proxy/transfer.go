@@ -20,8 +20,8 @@ type transfer struct {
 	id              requestid.ID
 	server          string // empty until the path has matched a configured server
 	up              *upstream
-	failure         *problem.Trouble // the problem that the caller got instead of the archive's response
-	bodyFailure     *problem.Trouble // why the response body was cut off
+	failure         *problem.Problem // the problem that the caller got instead of the archive's response
+	bodyFailure     *problem.Problem // why the response body was cut off
 	endpoint        string           // the "endpoint" label in metrics
 	operation       string           // see dicomweb.ClassifyOperation
 	base            *url.URL         // the archive's base URL

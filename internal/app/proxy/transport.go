@@ -30,7 +30,7 @@ type TransportConfig struct {
 	KeyFile    string // the certificate's private key; empty if it is in CertFile
 	Legacy     bool   // LegacyTLS: allow the ciphers and the renegotiation that old servers need
 
-	Files *safefile.Steady // reads the files above once they have stopped changing; if nil, they are read immediately
+	Files *safefile.DebouncedReader // reads the files above once they have stopped changing; if nil, they are read immediately
 
 	KeyPassword string // decrypts KeyFile, if it is encrypted
 	Proxy       string // Orthanc's HttpProxy, as libcurl reads it; empty: http_proxy, https_proxy and no_proxy of the environment
@@ -70,7 +70,7 @@ func NewPlainTransport(cfg TransportConfig) (*http.Transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	connectTimeout := orDefault(cfg.ConnectTimeout, dnscache.LookupTime)
+	connectTimeout := orDefault(cfg.ConnectTimeout, dnscache.LookupTimeout)
 	dialTCP := cfg.dial
 	if dialTCP == nil {
 		dialTCP = tcpwatch.Dialer(connectTimeout)
@@ -134,7 +134,7 @@ func proxyFunc(selector *netutil.ProxySelector) func(*http.Request) (*url.URL, e
 	return func(req *http.Request) (*url.URL, error) {
 		proxy, err := selector.Proxy(req)
 		if err != nil {
-			return nil, &problem.Trouble{Code: problem.CodeConnection, Message: "the HTTP proxy cannot be used", Do: []string{err.Error()}, Err: err, Half: problem.Archive, Result: "unreachable"}
+			return nil, &problem.Problem{Code: problem.CodeConnection, Message: "the HTTP proxy cannot be used", Hints: []string{err.Error()}, Err: err, Side: problem.SideArchive, Result: "unreachable"}
 		}
 		return proxy, nil
 	}

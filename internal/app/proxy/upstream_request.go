@@ -101,7 +101,7 @@ func (x *upstreamRequest) run(ctx context.Context) (*http.Response, error) {
 	case out.Refused:
 		f := x.handleRejection(ctx, resp, out)
 		if x.up.Source.EndsEarly() {
-			f.Do = append([]string{tokens.HintEndsEarly}, f.Advice()...)
+			f.Hints = append([]string{tokens.HintEndsEarly}, f.Advice()...)
 		}
 		return nil, f
 	case out.Replays > 0:
@@ -131,14 +131,14 @@ func (x *upstreamRequest) sendUntilNotBusy(ctx context.Context) (*http.Response,
 
 // handleRejection consumes a response that rejects the token for good, and explains it. If no other
 // token could be obtained from the identity provider, it returns that problem instead.
-func (x *upstreamRequest) handleRejection(ctx context.Context, resp *http.Response, out tokens.Outcome) *problem.Trouble {
+func (x *upstreamRequest) handleRejection(ctx context.Context, resp *http.Response, out tokens.Outcome) *problem.Problem {
 	f := x.rejectionProblem(resp)
 	switch {
 	case out.Replays > 0:
 		x.transfer.countReplay("refused")
 	case errors.Is(out.Cause, tokens.ErrUnrepeatable):
 		x.transfer.countReplay("impossible")
-		f.Passing = true
+		f.Transient = true
 		f.Message += "; the upload was too far along to be sent again, the next one uses another token"
 	case errors.Is(out.Cause, tokens.ErrPaced), errors.Is(out.Cause, tokens.ErrAccepted):
 		x.transfer.countReplay("kept")
@@ -192,15 +192,15 @@ func (x *upstreamRequest) checkFinalResponse(resp *http.Response) (*http.Respons
 		return nil, x.rejectionProblem(resp)
 	case known && instances == 0:
 		discardResponse(resp)
-		f := problem.Own(http.StatusBadRequest, problem.CodeRequest, "the upload holds no instance, so the archive has stored nothing", hintEmptyUpload)
+		f := problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the upload holds no instance, so the archive has stored nothing", hintEmptyUpload)
 		f.Result = "rejected"
 		return nil, f
 	case status < http.StatusContinue:
 		discardResponse(resp)
-		return nil, &problem.Trouble{Code: problem.CodeConnection, Half: problem.Archive, Message: fmt.Sprintf("the DICOMweb server answered with %03d, which is no status of HTTP", status), Result: "remote_error"}
+		return nil, &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Message: fmt.Sprintf("the DICOMweb server answered with %03d, which is no status of HTTP", status), Result: "remote_error"}
 	case status == http.StatusSwitchingProtocols:
 		discardResponse(resp)
-		return nil, &problem.Trouble{Code: problem.CodeConnection, Half: problem.Archive, Message: "the DICOMweb server switched protocols unasked", Remote: status, Result: "remote_error"}
+		return nil, &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Message: "the DICOMweb server switched protocols unasked", RemoteStatus: status, Result: "remote_error"}
 	}
 	return resp, nil
 }
@@ -212,9 +212,9 @@ const hintEmptyUpload = "send the study again instead of retrying Orthanc's job:
 
 // explainSendError converts an error of run into a problem. It distinguishes a caller that broke
 // off its upload from a failure of the archive, because the transport reports both in the same way.
-func (x *upstreamRequest) explainSendError(err error) *problem.Trouble {
+func (x *upstreamRequest) explainSendError(err error) *problem.Problem {
 	ctx := x.req.Context()
-	if aborted, ok := errors.AsType[*problem.Trouble](context.Cause(ctx)); ok {
+	if aborted, ok := errors.AsType[*problem.Problem](context.Cause(ctx)); ok {
 		return aborted
 	}
 	if x.body != nil && cancellationProblem(ctx) == nil {

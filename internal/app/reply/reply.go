@@ -60,22 +60,22 @@ func JSON(w http.ResponseWriter, version string, status int, data any) {
 }
 
 // Fail sends the error response for a problem. Server may be empty.
-func Fail(w http.ResponseWriter, version, server string, p *problem.Trouble) {
-	info := p.Kind()
+func Fail(w http.ResponseWriter, version, server string, p *problem.Problem) {
+	info := p.CodeInfo()
 	details := map[string]any{"http_status": info.Status}
-	if p.Half == problem.Caller {
+	if p.Side == problem.SideCaller {
 		details["http_status"] = p.StatusCode()
 	}
-	if p.Remote != 0 {
-		details["remote_status"] = p.Remote
+	if p.RemoteStatus != 0 {
+		details["remote_status"] = p.RemoteStatus
 	}
-	if !p.Words.IsZero() {
-		details["words"] = p.Words
+	if !p.RemoteError.IsZero() {
+		details["words"] = p.RemoteError
 	}
 	if p.Err != nil {
 		details["cause"] = p.Err.Error()
 	}
-	for name, text := range map[string]string{"server": server, "request_id": p.Request, "redirect_target": p.Target} {
+	for name, text := range map[string]string{"server": server, "request_id": p.RequestID, "redirect_target": p.RedirectTarget} {
 		if text != "" {
 			details[name] = text
 		}
@@ -87,6 +87,6 @@ func Fail(w http.ResponseWriter, version, server string, p *problem.Trouble) {
 	}
 	JSON(w, version, p.StatusCode(), ErrorBody{
 		Error: info.Summary, ErrorCode: p.Code, Category: info.Category, Severity: info.Severity,
-		Message: p.Told(), Details: details, Troubleshooting: p.CallersAdvice(),
+		Message: p.CallerMessage(), Details: details, Troubleshooting: p.CallerAdvice(),
 	})
 }

@@ -236,7 +236,7 @@ func (a Answers) ExpandSteps(steps []Step) []Step {
 	for i, s := range steps {
 		filled[i].Instruction = fill(s.Instruction, asText)
 		if s.CommandNeeds == "" || a[s.CommandNeeds] != "" {
-			filled[i].Command = fill(s.Command, sanitize.Word)
+			filled[i].Command = fill(s.Command, sanitize.ShellArgOrPlaceholder)
 		}
 	}
 	return filled

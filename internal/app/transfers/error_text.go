@@ -92,7 +92,7 @@ func (r *ErrorText) Redacted(secrets []string) string {
 // Unlike the text itself, an explanation is safe to show to everybody. The table is read-only.
 var knownPhrases = []struct {
 	phrase      string
-	explanation *problem.Trouble
+	explanation *problem.Problem
 }{
 	{"header or cookie too large", problemsByStatus[http.StatusRequestHeaderFieldsTooLarge]},
 	{"header field exceeds", problemsByStatus[http.StatusRequestHeaderFieldsTooLarge]},
@@ -104,7 +104,7 @@ var knownPhrases = []struct {
 
 // matchKnownPhrase returns the explanation of the first of knownPhrases that the text contains, or
 // nil.
-func (r *ErrorText) matchKnownPhrase() *problem.Trouble {
+func (r *ErrorText) matchKnownPhrase() *problem.Problem {
 	text := strings.ToLower(r.extractSentences())
 	for _, p := range knownPhrases {
 		if strings.Contains(text, p.phrase) {

@@ -8,20 +8,20 @@ import (
 )
 
 // archiveProblem returns a problem that is attributed to the archive.
-func archiveProblem(cause, advice string) *problem.Trouble {
-	return &problem.Trouble{Half: problem.Archive, Cause: cause, Do: []string{advice}}
+func archiveProblem(cause, advice string) *problem.Problem {
+	return &problem.Problem{Side: problem.SideArchive, Cause: cause, Hints: []string{advice}}
 }
 
 // studyProblem is like archiveProblem, for a problem that the next study may not have.
-func studyProblem(cause, advice string) *problem.Trouble {
+func studyProblem(cause, advice string) *problem.Problem {
 	t := archiveProblem(cause, advice)
-	t.OfImages = true
+	t.StudySpecific = true
 	return t
 }
 
 // problemsByStatus explains the statuses of responses that are forwarded to the caller unchanged.
 // The table is read-only.
-var problemsByStatus = map[int]*problem.Trouble{
+var problemsByStatus = map[int]*problem.Problem{
 	http.StatusAccepted: studyProblem(
 		"the archive stored only some of the instances, or changed them",
 		"see its log for the instances and the reason",
@@ -90,7 +90,7 @@ const hintDuplicate = "see its log for the instance; if the archive has the righ
 // of DICOM failure reasons (PS3.18, I.2.2; PS3.4, B.2.3; PS3.7, annex C). The table is read-only.
 var problemsByFailureReason = []struct {
 	from, to    int
-	explanation *problem.Trouble
+	explanation *problem.Problem
 }{
 	{0xA700, 0xA7FF, archiveProblem("it is out of resources", "free some space there, and send the study again")},
 	{0xA900, 0xA9FF, studyProblem("the content does not fit the SOP class", "have whoever made the instance correct it; the archive's log names it")},

@@ -24,17 +24,17 @@ type Failure struct {
 	Time      time.Time `json:"time"` // when the transfer ended
 	Server    string    `json:"server"`
 	Operation string    `json:"operation"`        // "STOW", "QIDO", "WADO", "DELETE", "UPS" or "other"
-	Request   string    `json:"request_id"`       // the same ID as in the log
+	RequestID string    `json:"request_id"`       // the same ID as in the log
 	Job       string    `json:"job_id,omitempty"` // Orthanc's job, if known; set shortly after the failure
 	Unsent    bool      `json:"unsent,omitempty"` // the job's studies have not been delivered since
 
-	Cause  string `json:"cause"`            // the cause, in one sentence
-	Do     string `json:"do,omitempty"`     // advice for the operator
-	Half   string `json:"half,omitempty"`   // the failing side: "token", "archive" or "caller"; "" for an internal error
-	Detail string `json:"detail,omitempty"` // the logged error, including the identity provider's message
-	Said   string `json:"said,omitempty"`   // the archive's text, which may name a patient; see proxy.Config.Private
+	Cause       string `json:"cause"`            // the cause, in one sentence
+	Advice      string `json:"do,omitempty"`     // advice for the operator
+	Side        string `json:"half,omitempty"`   // the failing side: "token", "archive" or "caller"; "" for an internal error
+	Detail      string `json:"detail,omitempty"` // the logged error, including the identity provider's message
+	ArchiveText string `json:"said,omitempty"`   // the archive's text, which may name a patient; see proxy.Config.Private
 
-	OfImages bool `json:"-"` // the images caused the failure, so the next study may succeed
+	StudySpecific bool `json:"-"` // the images caused the failure, so the next study may succeed
 
 	ErrorCode    string `json:"error_code,omitempty"`    // empty if the archive's own response was forwarded
 	HTTPStatus   int    `json:"http_status"`             // the status that the caller received
@@ -64,7 +64,7 @@ func (f *failureLog) add(failure Failure) {
 		f.ring[f.total%MaxFailures] = failure
 	}
 	f.total++
-	if failure.Operation == dicomweb.OpStore && failure.Half != problem.Caller {
+	if failure.Operation == dicomweb.OpStore && failure.Side != problem.SideCaller {
 		f.uploads.advanceTo(failure.Time).Failed[23]++
 	}
 }
@@ -81,7 +81,7 @@ func (f *failureLog) setJob(failure Failure, job string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range f.ring {
-		if f.ring[i].Request == failure.Request && f.ring[i].Time.Equal(failure.Time) {
+		if f.ring[i].RequestID == failure.RequestID && f.ring[i].Time.Equal(failure.Time) {
 			f.ring[i].Job = job
 		}
 	}

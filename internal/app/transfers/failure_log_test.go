@@ -13,17 +13,17 @@ import (
 // archive can send texts of any length.
 func TestFailures_UseBoundedMemory(t *testing.T) {
 	tracker, upload := NewTracker(), Failure{Server: "pacs", Operation: dicomweb.OpStore}
-	p := &problem.Trouble{
-		Code: problem.CodeConnection, Message: strings.Repeat("é", 1<<20), Do: []string{strings.Repeat("x", 1<<20)}, Result: "unreachable",
+	p := &problem.Problem{
+		Code: problem.CodeConnection, Message: strings.Repeat("é", 1<<20), Hints: []string{strings.Repeat("x", 1<<20)}, Result: "unreachable",
 	}
 	tracker.RecordFailure(upload, p)
 	last, _ := tracker.Failures()
-	for _, text := range []string{last[0].Cause, last[0].Do, last[0].Detail} {
+	for _, text := range []string{last[0].Cause, last[0].Advice, last[0].Detail} {
 		if len(text) > maxTextBytes+3 || strings.ContainsRune(text, '\uFFFD') {
 			t.Errorf("%d bytes kept", len(text))
 		}
 	}
-	p = &problem.Trouble{Code: problem.CodeConnection, Result: "unreachable"}
+	p = &problem.Problem{Code: problem.CodeConnection, Result: "unreachable"}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	const many = 10_000

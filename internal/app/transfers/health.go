@@ -27,13 +27,13 @@ type ArchiveStatus struct {
 	Reason       string `json:"reason,omitempty"`
 	Hint         string `json:"hint,omitempty"`
 	Cause        string `json:"cause,omitempty"`    // the cause, in one sentence
-	Do           string `json:"do,omitempty"`       // advice for the operator
+	Advice       string `json:"do,omitempty"`       // advice for the operator
 	Failures     int    `json:"failures,omitempty"` // the number of consecutive failures
 	Since        string `json:"since,omitempty"`    // the time of the first of these failures, in RFC 3339
 
 	// Problem is the value that the fields above describe. It is set if the archive fails, but not
 	// in a status that was decoded from JSON.
-	Problem *problem.Trouble `json:"-"`
+	Problem *problem.Problem `json:"-"`
 }
 
 // Fails reports whether the archive is unreachable or refuses requests.
@@ -52,7 +52,7 @@ type archiveHealth struct {
 	requestStreak failureStreak    // failures that affect all requests; any normal response ends the streak
 	uploadStreak  failureStreak    // failures that affect only uploads; only a stored upload ends the streak
 	failedUploads int              // consecutive uploads that were not stored
-	noToken       *problem.Trouble // set if the last request failed for lack of a usable token
+	noToken       *problem.Problem // set if the last request failed for lack of a usable token
 
 	hasResponded  bool      // the archive has responded normally at least once
 	lastSuccessAt time.Time // zero if no transfer has succeeded
@@ -61,12 +61,12 @@ type archiveHealth struct {
 
 // failureStreak is a series of consecutive failures.
 type failureStreak struct {
-	last  *problem.Trouble // nil if the streak is empty
+	last  *problem.Problem // nil if the streak is empty
 	count int
 	since time.Time
 }
 
-func (s *failureStreak) add(f *problem.Trouble) {
+func (s *failureStreak) add(f *problem.Problem) {
 	if s.last, s.count = f, s.count+1; s.count == 1 {
 		s.since = time.Now()
 	}
@@ -90,21 +90,21 @@ func (h *archiveHealth) recordSuccess(upload bool) {
 
 // recordFailure records the failure of an upload, or of another request whose problem would also
 // affect an upload.
-func (h *archiveHealth) recordFailure(f *problem.Trouble, upload bool) {
+func (h *archiveHealth) recordFailure(f *problem.Problem, upload bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if f.Half == problem.Token {
+	if f.Side == problem.SideToken {
 		h.noToken = f
 	}
-	if f.Half != problem.Archive {
+	if f.Side != problem.SideArchive {
 		return
 	}
 	if h.noToken = nil; upload {
 		h.failedUploads++
 	}
-	transient := f.Passing && f.Remote >= http.StatusBadRequest // A login page is not transient: the next token gets it too.
+	transient := f.Transient && f.RemoteStatus >= http.StatusBadRequest // A login page is not transient: the next token gets it too.
 	switch {
-	case (f.OfImages || transient) && (!upload || h.failedUploads < FailedUploadsThreshold):
+	case (f.StudySpecific || transient) && (!upload || h.failedUploads < FailedUploadsThreshold):
 	case upload && (f.Code == "" || f.Code == problem.CodeScope || f.Code == problem.CodeTimeout):
 		// The archive is full, does not accept such images, grants only read access, or hangs
 		// during uploads. Queries may still work.
@@ -134,13 +134,13 @@ func (h *archiveHealth) statusLocked() ArchiveStatus {
 	}
 	p := *f // The advice may be extended, and f is shared.
 	if h.requestStreak.last == nil {
-		p.Do = append(slices.Clip(f.Advice()), "then send a study: only that clears this message")
+		p.Hints = append(slices.Clip(f.Advice()), "then send a study: only that clears this message")
 	}
 	s := ArchiveStatus{
 		State: ArchiveRefuses, Problem: &p, Failures: streak.count, Since: streak.since.UTC().Format(time.RFC3339),
-		ErrorCode: p.Code, RemoteStatus: p.Remote, Reason: p.Detail(), Cause: p.Reason(), Do: p.Help(), Hint: f.Help(),
+		ErrorCode: p.Code, RemoteStatus: p.RemoteStatus, Reason: p.Detail(), Cause: p.Reason(), Advice: p.AdviceLine(), Hint: f.AdviceLine(),
 	}
-	if p.Remote == 0 {
+	if p.RemoteStatus == 0 {
 		s.State = ArchiveUnreachable
 	}
 	return s

@@ -7,14 +7,14 @@ import (
 )
 
 func TestHealth_ReportsTheCauseThatStillApplies(t *testing.T) {
-	fails := func(f problem.Trouble, upload bool) func(*archiveHealth) {
-		f.Half = problem.Archive
+	fails := func(f problem.Problem, upload bool) func(*archiveHealth) {
+		f.Side = problem.SideArchive
 		return func(h *archiveHealth) { h.recordFailure(&f, upload) }
 	}
-	full, down := fails(problem.Trouble{Cause: "full"}, true), fails(problem.Trouble{Code: problem.CodeConnection, Cause: "down"}, true)
-	hangs, bad := fails(problem.Trouble{Code: problem.CodeTimeout, Cause: "hangs"}, true), fails(problem.Trouble{OfImages: true, Cause: "bad"}, true)
-	slow := fails(problem.Trouble{Code: problem.CodeTimeout, Cause: "slow"}, false)
-	late := fails(problem.Trouble{Code: problem.CodeCredentials, Remote: 401, Passing: true, Cause: "late"}, true)
+	full, down := fails(problem.Problem{Cause: "full"}, true), fails(problem.Problem{Code: problem.CodeConnection, Cause: "down"}, true)
+	hangs, bad := fails(problem.Problem{Code: problem.CodeTimeout, Cause: "hangs"}, true), fails(problem.Problem{StudySpecific: true, Cause: "bad"}, true)
+	slow := fails(problem.Problem{Code: problem.CodeTimeout, Cause: "slow"}, false)
+	late := fails(problem.Problem{Code: problem.CodeCredentials, RemoteStatus: 401, Transient: true, Cause: "late"}, true)
 	query, stored := (*archiveHealth).recordResponse, func(h *archiveHealth) { h.recordResponse(); h.recordSuccess(true) }
 	type sequence = []func(*archiveHealth)
 	for name, c := range map[string]struct {
@@ -49,7 +49,7 @@ func TestHealth_UploadFailureAdvisesSendingAStudy(t *testing.T) {
 	var h archiveHealth
 	h.recordFailure(archiveProblem("full", advice), true)
 	for range 2 { // Reading the status must not change the stored problem.
-		if s := h.statusLocked(); s.Hint != advice || s.Do != extended || s.Problem.Help() != extended || s.Reason != "" {
+		if s := h.statusLocked(); s.Hint != advice || s.Advice != extended || s.Problem.AdviceLine() != extended || s.Reason != "" {
 			t.Errorf("%+v", s)
 		}
 	}

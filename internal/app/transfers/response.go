@@ -18,7 +18,7 @@ type Response struct {
 
 // Explain returns the problem behind a response to the given operation that is an error, or that
 // does not confirm all instances.
-func (r Response) Explain(operation string) *problem.Trouble {
+func (r Response) Explain(operation string) *problem.Problem {
 	f := r.bestExplanation()
 	f.Cause += fmt.Sprintf(" (it answered %s with %d", operation, r.Status)
 	if r.StoreResult != nil && r.StoreResult.Reason != 0 {
@@ -31,24 +31,24 @@ func (r Response) Explain(operation string) *problem.Trouble {
 // ExplainProbe decides what the response to a probe query means for uploads. Not every error is a
 // problem, because some archives support only storing; such an error yields only a note. HasStored
 // says whether the archive has already stored an upload.
-func (r Response) ExplainProbe(hasStored bool) (note string, f *problem.Trouble) {
+func (r Response) ExplainProbe(hasStored bool) (note string, f *problem.Problem) {
 	status := r.Status
 	if status < http.StatusBadRequest {
 		return "", nil
 	}
 	responded := fmt.Sprintf("answered %d (%s)", status, http.StatusText(status))
 	note, f = responded+" to a query, and did not refuse the token", r.bestExplanation()
-	f.Status, f.Passing = http.StatusBadGateway, status == http.StatusTooManyRequests // An upload would wait and retry.
+	f.Status, f.Transient = http.StatusBadGateway, status == http.StatusTooManyRequests // An upload would wait and retry.
 	switch {
 	case status == http.StatusNotImplemented && hasStored:
 		return note, nil
-	case status >= http.StatusInternalServerError, f.Passing:
+	case status >= http.StatusInternalServerError, f.Transient:
 		f.Message = responded + ": an error of the archive, the token is fine"
 	case f.Cause == problemsByStatus[http.StatusRequestHeaderFieldsTooLarge].Cause:
 		f.Message = responded + ": the request header is too large"
 	case !hasStored && (status == http.StatusBadRequest || status == http.StatusNotFound || status == http.StatusGone):
 		f = archiveProblem("", "correct Url: it is the part before /studies")
-		f.Code, f.Remote, f.Message = problem.CodeRequest, status, problemsByStatus[http.StatusNotFound].Cause+": it "+responded
+		f.Code, f.RemoteStatus, f.Message = problem.CodeRequest, status, problemsByStatus[http.StatusNotFound].Cause+": it "+responded
 	default:
 		return note, nil
 	}
@@ -57,7 +57,7 @@ func (r Response) ExplainProbe(hasStored bool) (note string, f *problem.Trouble)
 
 // bestExplanation returns the most specific explanation of a response: from its STOW result, from a
 // known phrase in its error text, or from its status.
-func (r Response) bestExplanation() *problem.Trouble {
+func (r Response) bestExplanation() *problem.Problem {
 	status := r.Status
 	explanation, fromText := problemsByStatus[status], r.Text.matchKnownPhrase()
 	isVagueStatus := slices.Contains([]int{http.StatusBadRequest, http.StatusConflict, http.StatusUnprocessableEntity, http.StatusInternalServerError}, status)
@@ -75,13 +75,13 @@ func (r Response) bestExplanation() *problem.Trouble {
 		explanation = archiveProblem("the archive refuses the request", "see its log for the reason")
 	}
 	f := *explanation
-	f.Remote = status
+	f.RemoteStatus = status
 	return &f
 }
 
 // explainStoreResult explains a STOW response with failed or unconfirmed instances. If detail is
 // not nil, it is used instead of the explanation of the failure reason.
-func explainStoreResult(v *dicomweb.StoreResult, detail *problem.Trouble) *problem.Trouble {
+func explainStoreResult(v *dicomweb.StoreResult, detail *problem.Problem) *problem.Problem {
 	sent := v.Stored + v.Failed + v.Unconfirmed
 	if v.Failed == 0 {
 		confirmed := "none"

@@ -15,12 +15,12 @@ type Tracker struct {
 
 // Record is a snapshot of the outcomes of the requests to one server.
 type Record struct {
-	Archive ArchiveStatus
-	NoToken *problem.Trouble // set if the last request failed for lack of a usable token
-	Served  time.Time        // when a transfer last succeeded; zero if none has
-	Sent    time.Time        // when an upload last succeeded; zero if none has
-	Last    *Failure         // the most recent failure, or nil
-	Day     Day
+	Archive       ArchiveStatus
+	NoToken       *problem.Problem // set if the last request failed for lack of a usable token
+	LastSuccessAt time.Time        // when a transfer last succeeded; zero if none has
+	LastUploadAt  time.Time        // when an upload last succeeded; zero if none has
+	LastFailure   *Failure         // the most recent failure, or nil
+	Uploads       UploadsByHour
 }
 
 // NewTracker returns a Tracker without any history.
@@ -48,22 +48,22 @@ func (t *Tracker) RecordSuccess(upload bool) {
 
 // RecordFailure records a transfer that failed because of p. It completes the failure with the
 // current time and with the texts of p, and returns it as it was stored.
-func (t *Tracker) RecordFailure(failure Failure, p *problem.Trouble) Failure {
+func (t *Tracker) RecordFailure(failure Failure, p *problem.Problem) Failure {
 	// An error that the archive returns for a query says nothing about uploads. Neither does a
 	// missing permission for a query, if the client has been able to store.
 	if upload := failure.Operation == dicomweb.OpStore; upload || p.Code != "" && (p.Code != problem.CodeScope || !t.health.hasStored()) {
 		t.health.recordFailure(p, upload)
 	}
 	failure.Time = time.Now().UTC()
-	failure.Cause, failure.Do = truncateText(p.Reason()), truncateText(p.Help())
-	failure.ErrorCode, failure.Half, failure.OfImages = p.Code, p.Half, p.OfImages
+	failure.Cause, failure.Advice = truncateText(p.Reason()), truncateText(p.AdviceLine())
+	failure.ErrorCode, failure.Side, failure.StudySpecific = p.Code, p.Side, p.StudySpecific
 	failure.Detail = truncateText(p.Detail())
 	t.failures.add(failure)
 	return failure
 }
 
 // RecordProbeFailure records a failed probe. It affects the health, but is not a failed transfer.
-func (t *Tracker) RecordProbeFailure(p *problem.Trouble) { t.health.recordFailure(p, false) }
+func (t *Tracker) RecordProbeFailure(p *problem.Problem) { t.health.recordFailure(p, false) }
 
 // SetJob sets the Orthanc job of a failure that RecordFailure has returned.
 func (t *Tracker) SetJob(failure Failure, id string) { t.failures.setJob(failure, truncateText(id)) }
@@ -81,10 +81,10 @@ func (t *Tracker) Record() Record {
 	defer h.mu.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r := Record{Archive: h.statusLocked(), NoToken: h.noToken, Served: h.lastSuccessAt, Sent: h.lastUploadAt, Day: *f.uploads.advanceTo(time.Now())}
+	r := Record{Archive: h.statusLocked(), NoToken: h.noToken, LastSuccessAt: h.lastSuccessAt, LastUploadAt: h.lastUploadAt, Uploads: *f.uploads.advanceTo(time.Now())}
 	if f.total > 0 {
 		last := f.ring[(f.total-1)%MaxFailures]
-		r.Last = &last
+		r.LastFailure = &last
 	}
 	return r
 }

@@ -4,19 +4,19 @@ import "time"
 
 // UploadsByHour counts a server's successful and failed uploads in each of the last 24 hours. The
 // current hour is last.
-type Day struct {
+type UploadsByHour struct {
 	Sent   [24]int `json:"sent"`
 	Failed [24]int `json:"failed"`
 }
 
 // uploadWindow is a sliding window of hourly upload counts.
 type uploadWindow struct {
-	Day
+	UploadsByHour
 	lastHour int64 // the hour of the last bucket, in hours since 1970
 }
 
 // advanceTo shifts the window so that its last bucket contains now, and returns the counts.
-func (d *uploadWindow) advanceTo(now time.Time) *Day {
+func (d *uploadWindow) advanceTo(now time.Time) *UploadsByHour {
 	hour := now.Unix() / 3600
 	if elapsed := min(hour-d.lastHour, int64(len(d.Sent))); elapsed > 0 {
 		for _, counts := range []*[24]int{&d.Sent, &d.Failed} {
@@ -25,5 +25,5 @@ func (d *uploadWindow) advanceTo(now time.Time) *Day {
 		}
 		d.lastHour = hour
 	}
-	return &d.Day
+	return &d.UploadsByHour
 }

@@ -15,7 +15,7 @@ import (
 const (
 	// LookupTimeout is long enough for a lookup while DNS servers are down. Resolvers query the
 	// second server after 5 s and the third after 10 s, and repeat this for each search domain.
-	LookupTime = 30 * time.Second
+	LookupTimeout = 30 * time.Second
 	// maxWaitIfCached is how long a caller waits for a lookup if an earlier result is cached.
 	maxWaitIfCached = 50 * time.Millisecond
 	// maxLookups limits concurrent lookups, because each uses sockets or a thread.
@@ -25,16 +25,16 @@ const (
 // Cache resolves names in the background and remembers the last result for each name. A DNS server
 // that is down therefore delays callers only briefly, and a caller that retries gets the result of
 // the slow lookup.
-type Book struct {
+type Cache struct {
 	// Go runs a task in the background. It has the signature of taskgroup.Group.Go.
 	Go func(task string, run func(context.Context)) bool
 	// Lookup queries DNS. Ports are zero if the records have none.
 	Lookup func(ctx context.Context, name string) ([]netip.AddrPort, error)
 	// MaxWait is how long a caller waits for a lookup if no earlier result is cached.
-	Patience time.Duration
+	MaxWait time.Duration
 	// OnLateResult, if not nil, is called when a lookup finds addresses after its callers have
 	// stopped waiting.
-	Late func()
+	OnLateResult func()
 
 	mu      sync.Mutex
 	entries map[string]*hostEntry
@@ -58,9 +58,9 @@ type pendingLookup struct {
 // Resolve returns the addresses of a name. It starts a lookup or joins the one that is running. If
 // the lookup is too slow, Resolve returns the cached addresses; if the lookup fails, it returns
 // them together with the error. They are forgotten once DNS reports that the name does not exist.
-func (c *Book) Find(ctx context.Context, name string) ([]netip.AddrPort, error) {
+func (c *Cache) Resolve(ctx context.Context, name string) ([]netip.AddrPort, error) {
 	pending, last := c.joinOrStartLookup(name)
-	maxWait := c.Patience
+	maxWait := c.MaxWait
 	if len(last) > 0 {
 		maxWait = min(maxWait, maxWaitIfCached)
 	}
@@ -80,7 +80,7 @@ func (c *Book) Find(ctx context.Context, name string) ([]netip.AddrPort, error) 
 
 // joinOrStartLookup returns the running lookup for a name, starting one if necessary, and the
 // cached addresses.
-func (c *Book) joinOrStartLookup(name string) (pending *pendingLookup, last []netip.AddrPort) {
+func (c *Cache) joinOrStartLookup(name string) (pending *pendingLookup, last []netip.AddrPort) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.entries == nil {
@@ -103,22 +103,22 @@ func (c *Book) joinOrStartLookup(name string) (pending *pendingLookup, last []ne
 }
 
 // runLookup waits for a free slot and performs the lookup.
-func (c *Book) runLookup(ctx context.Context, name string, entry *hostEntry, l *pendingLookup) {
+func (c *Cache) runLookup(ctx context.Context, name string, entry *hostEntry, l *pendingLookup) {
 	defer c.notifyIfLate(l)
 	defer c.storeResult(entry, l)
 	c.slots <- struct{}{}
 	defer func() { <-c.slots }()
-	ctx, cancel := context.WithTimeout(ctx, LookupTime)
+	ctx, cancel := context.WithTimeout(ctx, LookupTimeout)
 	defer cancel()
 	l.addrs, l.err = c.Lookup(ctx, name)
 }
 
 // storeResult caches the result of a lookup and releases the callers that wait for it. After a
 // temporary failure, the cached addresses are kept.
-func (c *Book) storeResult(entry *hostEntry, l *pendingLookup) {
+func (c *Cache) storeResult(entry *hostEntry, l *pendingLookup) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(l.addrs) > 0 || l.err == nil || netutil.IsUnknown(l.err) {
+	if len(l.addrs) > 0 || l.err == nil || netutil.IsHostNotFound(l.err) {
 		entry.lastAddrs = l.addrs
 	}
 	l.addrs = entry.lastAddrs
@@ -127,8 +127,8 @@ func (c *Book) storeResult(entry *hostEntry, l *pendingLookup) {
 }
 
 // notifyIfLate calls OnLateResult if the lookup has addresses but took longer than MaxWait.
-func (c *Book) notifyIfLate(l *pendingLookup) {
-	if c.Late != nil && len(l.addrs) > 0 && time.Since(l.startedAt) >= c.Patience {
-		c.Late()
+func (c *Cache) notifyIfLate(l *pendingLookup) {
+	if c.OnLateResult != nil && len(l.addrs) > 0 && time.Since(l.startedAt) >= c.MaxWait {
+		c.OnLateResult()
 	}
 }

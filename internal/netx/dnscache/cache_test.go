@@ -32,12 +32,12 @@ func (d *slowDNS) lookup(ctx context.Context, _ string) ([]netip.AddrPort, error
 	}
 }
 
-func (d *slowDNS) newCache(t *testing.T) *Book {
+func (d *slowDNS) newCache(t *testing.T) *Cache {
 	start := func(_ string, run func(context.Context)) bool {
 		go run(t.Context())
 		return true
 	}
-	return &Book{Go: start, Lookup: d.lookup, Patience: 500 * time.Millisecond}
+	return &Cache{Go: start, Lookup: d.lookup, MaxWait: 500 * time.Millisecond}
 }
 
 // advanceTime advances the virtual clock by d and waits until all goroutines are blocked again.
@@ -51,17 +51,17 @@ func TestCache_DoesNotWaitForASlowServerAndKeepsItsResult(t *testing.T) {
 		before, after := []netip.AddrPort{netip.MustParseAddrPort("10.0.0.1:0")}, []netip.AddrPort{netip.MustParseAddrPort("10.0.0.2:0")}
 		dns := &slowDNS{delay: 5 * time.Second, found: before}
 		cache, late := dns.newCache(t), 0
-		cache.Late = func() { late++ }
+		cache.OnLateResult = func() { late++ }
 		find := func(want []netip.AddrPort, took time.Duration) error {
 			t.Helper()
 			began := time.Now()
-			found, err := cache.Find(t.Context(), "pacs")
+			found, err := cache.Resolve(t.Context(), "pacs")
 			if len(found) != len(want) || len(want) > 0 && found[0] != want[0] || time.Since(began) != took {
 				t.Errorf("%v, %v after %v; want %v after %v", found, err, time.Since(began), want, took)
 			}
 			return err
 		}
-		if problem, _ := netutil.Trouble(find(nil, cache.Patience), "Host"); problem != netutil.SlowDNS {
+		if problem, _ := netutil.DNSHint(find(nil, cache.MaxWait), "Host"); problem != netutil.SlowDNS {
 			t.Errorf("got hint %q", problem)
 		}
 		_ = find(nil, 0) // the wait counts from the start of the lookup, so it is already over
@@ -79,12 +79,12 @@ func TestCache_DoesNotWaitForASlowServerAndKeepsItsResult(t *testing.T) {
 		dns.delay, dns.err, dns.found = 0, errors.New("server misbehaving"), nil
 		_ = find(after, 0)
 		dns.err = &net.DNSError{Err: "no such host", Name: "pacs", IsNotFound: true}
-		if err := find(nil, 0); !netutil.IsUnknown(err) {
+		if err := find(nil, 0); !netutil.IsHostNotFound(err) {
 			t.Error(err)
 		}
 		dns.delay = time.Hour
-		_ = find(nil, cache.Patience)
-		advanceTime(LookupTime)
+		_ = find(nil, cache.MaxWait)
+		advanceTime(LookupTimeout)
 		dns.delay, dns.err, dns.found = 0, nil, before
 		_ = find(before, 0)
 	})
@@ -97,13 +97,13 @@ func TestDNSHint_DistinguishesASlowServerFromAnUnknownName(t *testing.T) {
 		&net.DNSError{Name: "pacs", IsTimeout: true},
 		&net.DNSError{Name: "pacs", IsTemporary: true},
 	} {
-		problem, fix := netutil.Trouble(&net.OpError{Op: "dial", Err: err}, "Url")
+		problem, fix := netutil.DNSHint(&net.OpError{Op: "dial", Err: err}, "Url")
 		if problem == "" || fix == "" || problems[problem] {
 			t.Errorf("%v: %q, %q", err, problem, fix)
 		}
 		problems[problem] = true
 	}
-	if problem, fix := netutil.Trouble(errors.New("refused"), "Url"); problem != "" || fix != "" {
+	if problem, fix := netutil.DNSHint(errors.New("refused"), "Url"); problem != "" || fix != "" {
 		t.Errorf("%q, %q", problem, fix)
 	}
 }

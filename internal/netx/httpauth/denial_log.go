@@ -18,7 +18,7 @@ const (
 
 // DenialLog writes denied requests to the security log, with a rate limit. The zero value is ready
 // for use.
-type Refusals struct {
+type DenialLog struct {
 	mu       sync.Mutex
 	limit    *rate.Limiter
 	unlogged int
@@ -26,7 +26,7 @@ type Refusals struct {
 
 // Record logs that a request was denied, and the reason. It never logs the user name that was
 // tried, because people sometimes type their password there.
-func (r *Refusals) Note(log *slog.Logger, req *http.Request, reason string) {
+func (r *DenialLog) Record(log *slog.Logger, req *http.Request, reason string) {
 	r.mu.Lock()
 	if r.limit == nil {
 		r.limit = rate.NewLimiter(denialRate, denialBurst)

@@ -8,12 +8,12 @@ import (
 
 // DNSHint explains why a DNS lookup failed and how to fix it. Both results are empty if err is not
 // a DNS error. setting names the setting that holds the host name.
-func Trouble(err error, setting string) (problem, fix string) {
+func DNSHint(err error, setting string) (problem, fix string) {
 	dns, isDNS := errors.AsType[*net.DNSError](err)
 	switch {
 	case !isDNS:
 		return "", ""
-	case IsUnknown(err):
+	case IsHostNotFound(err):
 		return "DNS has no address for " + dns.Name, "correct the host in " + setting + ", or this machine's DNS: " + lookupCommand(dns.Name)
 	case dns.IsTimeout:
 		return SlowDNS, "correct that list until this answers at once: " + lookupCommand(dns.Name)
@@ -33,14 +33,14 @@ func lookupCommand(name string) string {
 	if strings.Trim(name, hostNameChars) != "" || strings.HasPrefix(name, "-") {
 		name = "HOST" // a placeholder: people paste the command into a shell
 	}
-	if IsService(name) {
+	if IsSRVName(name) {
 		return "dig srv " + name
 	}
 	return "getent hosts " + name
 }
 
 // IsHostNotFound reports whether DNS has responded that the name does not exist.
-func IsUnknown(err error) bool {
+func IsHostNotFound(err error) bool {
 	dns, isDNS := errors.AsType[*net.DNSError](err)
 	return isDNS && dns.IsNotFound
 }

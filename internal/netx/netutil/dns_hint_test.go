@@ -13,7 +13,7 @@ func TestDNSHint_SuggestedCommandIsShellSafe(t *testing.T) {
 		"archive.example.com": "getent hosts archive.example.com", "_dicom._tcp.example.com": "dig srv _dicom._tcp.example.com",
 		"a$(reboot)b": "getent hosts HOST", "a;reboot": "getent hosts HOST", "-x": "getent hosts HOST",
 	} {
-		if _, fix := Trouble(&net.DNSError{Name: name, IsNotFound: true}, "Url"); !strings.HasSuffix(fix, ": "+want) {
+		if _, fix := DNSHint(&net.DNSError{Name: name, IsNotFound: true}, "Url"); !strings.HasSuffix(fix, ": "+want) {
 			t.Errorf("%s: %s", name, fix)
 		}
 	}

@@ -54,11 +54,11 @@ func isTLSAlert(err error) bool {
 
 // ClientCertAlerts are the TLS alerts with which a server refuses a client certificate, or the lack
 // of one (RFC 8446, 6.2).
-var RefusedCertificate = []tls.AlertError{42, 43, 44, 45, 46, 48, 49, 116}
+var ClientCertAlerts = []tls.AlertError{42, 43, 44, 45, 46, 48, 49, 116}
 
 // HasTLSAlert reports whether err is one of the given alerts, sent by either side. It compares the
 // error text, because crypto/tls does not export the type that a connection returns.
-func SaysAlert(err error, alerts []tls.AlertError) bool {
+func HasTLSAlert(err error, alerts []tls.AlertError) bool {
 	op, _ := errors.AsType[*net.OpError](err)
 	return isTLSAlert(err) &&
 		slices.ContainsFunc(alerts, func(a tls.AlertError) bool { return op.Err.Error() == a.Error() })
@@ -68,7 +68,7 @@ func SaysAlert(err error, alerts []tls.AlertError) bool {
 // returns "" if it does not recognize err. remoteName is what the message calls the host, such as
 // "server". urlSetting is the setting that holds the host's URL, and caSetting is the setting that
 // can name its CA file.
-func Hint(err error, remoteName, urlSetting, caSetting string) string {
+func TLSHint(err error, remoteName, urlSetting, caSetting string) string {
 	_, authority := errors.AsType[x509.UnknownAuthorityError](err)
 	name, isName := errors.AsType[x509.HostnameError](err)
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)

@@ -84,7 +84,7 @@ type errorKinds struct{ tls, timeout, dial bool }
 func TestErrors_AreClassified(t *testing.T) {
 	plain := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(plain.Close)
-	gone := freeport.Gone()
+	gone := freeport.ClosedServer()
 	ended, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
 	var dialer net.Dialer

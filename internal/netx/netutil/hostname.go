@@ -45,7 +45,7 @@ func IsLoopback(host string) bool {
 
 // IsCertNamePattern reports whether s is a DNS name in the form that certificates use, optionally
 // preceded by "*.". An IP address is not a valid pattern.
-func IsPattern(s string) bool {
+func IsCertNamePattern(s string) bool {
 	name := strings.TrimPrefix(s, "*.")
 	if len(name) > 253 {
 		return false
@@ -74,7 +74,7 @@ func isDNSLabel(s string) bool {
 // leading "*." in the pattern matches exactly one label, which may itself be "*". A "*" in the name
 // is not a wildcard: a pattern for one host must not accept the holder of a wildcard certificate
 // for the whole domain.
-func Match(pattern, name string) bool {
+func MatchCertName(pattern, name string) bool {
 	domain, wild := strings.CutPrefix(pattern, "*.")
 	if !wild {
 		return strings.EqualFold(pattern, name)
@@ -85,7 +85,7 @@ func Match(pattern, name string) bool {
 
 // IsSRVName reports whether name has the form of a DNS SRV name (RFC 2782), such as
 // _gossip._tcp.example.com. SRV records list both hosts and ports.
-func IsService(name string) bool {
+func IsSRVName(name string) bool {
 	service, rest, _ := strings.Cut(name, ".")
 	proto, host, _ := strings.Cut(rest, ".")
 	return len(service) > 1 && service[0] == '_' && len(proto) > 1 && proto[0] == '_' && host != ""

@@ -68,7 +68,7 @@ func TestMatchCertName(t *testing.T) {
 		{"*.pacs.example", "on e.pacs.example", false},
 	}
 	for _, c := range cases {
-		if got := netutil.Match(c.pattern, c.name); got != c.want {
+		if got := netutil.MatchCertName(c.pattern, c.name); got != c.want {
 			t.Errorf("%q and %q: %v, want %v", c.pattern, c.name, got, c.want)
 		}
 	}
@@ -81,7 +81,7 @@ func TestIsCertNamePattern(t *testing.T) {
 		"10.0.0.1": false, "::1": false, "https://a.example": false, "a.example:443": false, "-a.example": false, "bücher.example": false,
 		strings.Repeat("a", 64) + ".example": false, strings.Repeat("a.", 126) + "a": true, strings.Repeat("a.", 126) + "aa": false,
 	} {
-		if got := netutil.IsPattern(s); got != want {
+		if got := netutil.IsCertNamePattern(s); got != want {
 			t.Errorf("%q: %v, want %v", s, got, want)
 		}
 	}
@@ -92,7 +92,7 @@ func TestIsSRVName(t *testing.T) {
 		"_gossip._tcp.fleet.example": true, "_gossip-tcp._tcp.fleet": true,
 		"orthanc_1": false, "_orthanc.example": false, "_gossip._tcp": false, "_gossip._tcp.": false, "_._tcp.fleet": false, "gossip._tcp.fleet": false, "": false,
 	} {
-		if netutil.IsService(name) != want {
+		if netutil.IsSRVName(name) != want {
 			t.Errorf("%q: %v", name, !want)
 		}
 	}

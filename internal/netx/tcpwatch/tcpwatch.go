@@ -35,7 +35,7 @@ var errAckTimeout = fmt.Errorf("the remote's host acknowledges nothing: %w", sys
 
 // ErrLocalAddrLost is returned for an idle connection whose local address this host no longer has.
 // Nothing was written to the connection, so net/http retries on another one.
-var ErrMoved = fmt.Errorf("this host has lost the connection's address: %w", syscall.EADDRNOTAVAIL)
+var ErrLocalAddrLost = fmt.Errorf("this host has lost the connection's address: %w", syscall.EADDRNOTAVAIL)
 
 // Dialer returns a function that dials like net.Dialer and wraps each TCP connection with Watch.
 func Dialer(timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -104,7 +104,7 @@ const addrCheckInterval = 10 * time.Millisecond
 // survive a short loss of the address.
 func (c *Conn) Write(p []byte) (int, error) {
 	if lastRead := time.Duration(c.lastReadNanos.Swap(0)); lastRead != 0 && time.Since(c.createdAt)-lastRead >= addrCheckInterval && localAddrLost(c.TCPConn) {
-		return 0, ErrMoved
+		return 0, ErrLocalAddrLost
 	}
 	n, err := c.TCPConn.Write(p)
 	return n, c.translateError(err)

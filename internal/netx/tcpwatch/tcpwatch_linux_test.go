@@ -16,7 +16,7 @@ import (
 // A socket filter at the far end drops packets before TCP sees them, as if a router had lost the
 // connection's state.
 func TestWatch_ClosesAConnectionWithoutAcknowledgements(t *testing.T) {
-	testenv.SocketFilter(t)
+	testenv.RequireSocketFilter(t)
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestWatch_ClosesAConnectionWithoutAcknowledgements(t *testing.T) {
 
 // Without the local address, the kernel cannot send written data, and reports no error.
 func TestWatch_ClosesAnActiveConnectionWhoseLocalAddressIsGone(t *testing.T) {
-	if !testenv.OwnNetwork(t) {
+	if !testenv.InNetworkNamespace(t) {
 		return
 	}
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "198.18.0.1:0")
@@ -74,7 +74,7 @@ func TestWatch_ClosesAnActiveConnectionWhoseLocalAddressIsGone(t *testing.T) {
 	defer far.Close()
 	conn := Watch(near.(*net.TCPConn), time.Second)
 	defer conn.Close()
-	testenv.IP(t, "address delete 198.18.0.2/32 dev lo")
+	testenv.RunIP(t, "address delete 198.18.0.2/32 dev lo")
 	_, err = near.Write([]byte("hello"))
 	if err != nil {
 		t.Fatal(err)

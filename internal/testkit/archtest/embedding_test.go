@@ -49,7 +49,7 @@ func TestEmbedding_CodeMatchesTheExample(t *testing.T) {
 // address leads to a temporary repository with the current working tree.
 func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 	t.Parallel()
-	testenv.Command(t, "git")
+	testenv.RequireCommand(t, "git")
 	top, dir := t.TempDir(), t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(codeBlocks(t, "embedding.md", "go")), 0o600); err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func TestDocs_WarningsAndErrorsMatchTheCode(t *testing.T) {
 		if len(logged[level]) < 10 {
 			t.Fatalf("%d %s found; the test no longer checks anything", len(logged[level]), level)
 		}
-		doctest.Hold(t, messagesPage, level, adviceTable(t, level, logged[level]))
+		doctest.CheckSection(t, messagesPage, level, adviceTable(t, level, logged[level]))
 	}
 }
 
@@ -47,7 +47,7 @@ func TestDocs_WarningsAndErrorsMatchTheCode(t *testing.T) {
 func adviceTable(t *testing.T, part string, messages []string) string {
 	t.Helper()
 	known := map[string]string{}
-	for _, row := range adviceRow.FindAllStringSubmatch(doctest.Part(t, messagesPage, part), -1) {
+	for _, row := range adviceRow.FindAllStringSubmatch(doctest.ReadSection(t, messagesPage, part), -1) {
 		for message := range strings.SplitSeq(row[1], "<br>") {
 			known[strings.Trim(message, "`")] = row[2]
 		}
@@ -123,5 +123,5 @@ func TestDocs_RedisReasonsMatchTheCode(t *testing.T) {
 	for _, reason := range redis.Reasons() {
 		fmt.Fprintf(&table, "| `%s` | %s |\n", reason, redis.Hint(reason))
 	}
-	doctest.Hold(t, messagesPage, "redis", table.String())
+	doctest.CheckSection(t, messagesPage, "redis", table.String())
 }

@@ -21,7 +21,7 @@ import (
 type Archive struct {
 	Cloud       *Cloud
 	DemandHash  bool          // reject UNSIGNED-PAYLOAD
-	Ahead       time.Duration // how far its clock is ahead
+	ClockOffset time.Duration // how far its clock is ahead
 	Issuer      string        // issuer of the bearer tokens that the data store accepts; none if empty
 	mu          sync.Mutex
 	uploads     []int64
@@ -41,7 +41,7 @@ func (a *Archive) Uploads() (sizes []int64, payload string) {
 
 // ServeHTTP implements http.Handler.
 func (a *Archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	now := time.Now().Add(a.Ahead)
+	now := time.Now().Add(a.ClockOffset)
 	w.Header().Set("Date", now.UTC().Format(http.TimeFormat))
 	sum := sha256.New()
 	size, readErr := io.Copy(sum, r.Body)
@@ -119,7 +119,7 @@ func (a *Archive) verifySignature(r *http.Request, hash string, now time.Time) (
 	}
 	key, scope, _ := strings.Cut(key, "/")
 	at, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
-	s, known := a.Cloud.Known(key)
+	s, known := a.Cloud.LookupSession(key)
 	switch {
 	case signature == "" || err != nil:
 		return "MissingAuthenticationTokenException", "Missing Authentication Token"

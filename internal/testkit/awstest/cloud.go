@@ -28,7 +28,7 @@ type Cloud struct {
 	Role       string        // name of the machine's role; none if empty
 	AgentToken string        // Authorization header that the ECS and EKS agents require
 	Identity   string        // web identity token that STS trusts
-	Life       time.Duration // lifetime of a session; an hour if 0
+	Lifetime   time.Duration // lifetime of a session; an hour if 0
 	Repeat     bool          // return the last session again until it expires, as EC2 does
 	XML        bool          // STS responds in XML even to requests for JSON, as MinIO's does
 
@@ -40,7 +40,7 @@ type Cloud struct {
 }
 
 // QueueFaults makes each of the given handlers serve one of the next requests.
-func (c *Cloud) Next(faults ...http.HandlerFunc) {
+func (c *Cloud) QueueFaults(faults ...http.HandlerFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.faults = append(c.faults, faults...)
@@ -48,7 +48,7 @@ func (c *Cloud) Next(faults ...http.HandlerFunc) {
 
 // Respond returns a fault that responds with a status and a body. If the body is a URL, it is also
 // sent as the Location header.
-func Say(status int, body string) http.HandlerFunc {
+func Respond(status int, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		if strings.HasPrefix(body, "http") {
 			w.Header().Set("Location", body)
@@ -202,7 +202,7 @@ func writeXML(w http.ResponseWriter, status int, name, content string) {
 // SetRenewalOutage simulates an outage in which EC2 cannot renew sessions. EC2 then returns the
 // last session even past its Expiration, and the archive accepts it, as AWS does (aws-sdk-go-v2,
 // credentials/ec2rolecreds, HandleFailToRefresh).
-func (c *Cloud) Stick(stuck bool) {
+func (c *Cloud) SetRenewalOutage(stuck bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.renewalOutage = stuck
@@ -215,7 +215,7 @@ func (c *Cloud) issueSession() Session {
 	if n := len(c.sessions); n > 0 && (c.renewalOutage || c.Repeat && time.Now().Before(c.sessions[n-1].ExpiresAt)) {
 		return c.sessions[n-1]
 	}
-	life := c.Life
+	life := c.Lifetime
 	if life == 0 {
 		life = time.Hour
 	}
@@ -229,7 +229,7 @@ func (c *Cloud) issueSession() Session {
 }
 
 // ExpireSessions makes all sessions issued so far expire now.
-func (c *Cloud) End() {
+func (c *Cloud) ExpireSessions() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := range c.sessions {
@@ -239,7 +239,7 @@ func (c *Cloud) End() {
 
 // LookupSession returns the session of an access key, with the time until which it is actually
 // accepted.
-func (c *Cloud) Known(accessKey string) (Session, bool) {
+func (c *Cloud) LookupSession(accessKey string) (Session, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i := slices.IndexFunc(c.sessions, func(s Session) bool { return s.AccessKey == accessKey })

@@ -22,7 +22,7 @@ import (
 // Cloud is one handler for all of these services, each at its own path. Set its fields before it
 // serves requests. After that, it is safe for concurrent use.
 type Cloud struct {
-	Life time.Duration // lifetime of a token; an hour if 0
+	Lifetime time.Duration // lifetime of a token; an hour if 0
 
 	// Azure.
 	Assigned       []string // user-assigned identities, by client id, object id or resource id
@@ -61,11 +61,11 @@ type issuedToken struct {
 type Fault func(w http.ResponseWriter, r *http.Request) (answered bool)
 
 // Refuse returns a fault that responds with a status and an empty body.
-func Refuse(status int) Fault { return Say(status, "") }
+func Refuse(status int) Fault { return Respond(status, "") }
 
 // Respond returns a fault that responds with a status and a body. The content type is detected from
 // the body.
-func Say(status int, body string) Fault {
+func Respond(status int, body string) Fault {
 	return func(w http.ResponseWriter, _ *http.Request) bool {
 		w.WriteHeader(status)
 		fmt.Fprint(w, body)
@@ -116,7 +116,7 @@ func Retype(_ http.ResponseWriter, r *http.Request) bool {
 
 // QueueFaults applies each of the given faults to one of the next requests. A nil fault leaves its
 // request alone.
-func (c *Cloud) Next(faults ...Fault) {
+func (c *Cloud) QueueFaults(faults ...Fault) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.faults = append(c.faults, faults...)
@@ -168,7 +168,7 @@ func (c *Cloud) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func (c *Cloud) tokenLifetime() time.Duration { return cmp.Or(c.Life, time.Hour) }
+func (c *Cloud) tokenLifetime() time.Duration { return cmp.Or(c.Lifetime, time.Hour) }
 
 // neverRepeat is the renewBefore of services that issue a new token for every request.
 const neverRepeat time.Duration = math.MaxInt64

@@ -37,7 +37,7 @@ func Releases(t *testing.T) []Build {
 		dir := filepath.Join(ModuleRoot(t), "build", "before", commit)
 		build := Build{Name: commit, Binary: filepath.Join(dir, binaryFile), Plugin: filepath.Join(dir, pluginFile)}
 		if !fileExists(build.Binary) || !fileExists(build.Plugin) {
-			testenv.Missing(t, "the released build %s is missing: make before builds it", commit)
+			testenv.SkipOrFail(t, "the released build %s is missing: make before builds it", commit)
 		}
 		builds = append(builds, build)
 	}
@@ -51,7 +51,7 @@ func Current(t *testing.T) Build {
 	binary := os.Getenv("ORTHANC_OAUTH_BINARY")
 	plugin := cmp.Or(os.Getenv("ORTHANC_OAUTH_PLUGIN"), filepath.Join(filepath.Dir(binary), pluginFile))
 	if !fileExists(binary) || !fileExists(plugin) {
-		testenv.Missing(t, "ORTHANC_OAUTH_BINARY and ORTHANC_OAUTH_PLUGIN do not name a build: make promise sets them")
+		testenv.SkipOrFail(t, "ORTHANC_OAUTH_BINARY and ORTHANC_OAUTH_PLUGIN do not name a build: make promise sets them")
 	}
 	return Build{Name: "current", Binary: binary, Plugin: plugin}
 }

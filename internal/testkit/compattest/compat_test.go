@@ -31,7 +31,7 @@ func TestPromise_GoAPI(t *testing.T) {
 	top, releases := ModuleRoot(t), Releases(t)
 	tools, _ := filepath.Glob(filepath.Join(top, ".cache", "bin", "apidiff-*"))
 	if len(tools) == 0 {
-		testenv.Missing(t, "apidiff is missing: make before builds it")
+		testenv.SkipOrFail(t, "apidiff is missing: make before builds it")
 	}
 	apidiff := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), slices.Max(tools), args...)
@@ -56,7 +56,7 @@ func TestPromise_GoAPI(t *testing.T) {
 	for _, release := range releases {
 		api := filepath.Join(filepath.Dir(release.Binary), "api")
 		if _, err := os.Stat(api); err != nil {
-			testenv.Missing(t, "the Go API of %s is missing: make before writes it", release.Name)
+			testenv.SkipOrFail(t, "the Go API of %s is missing: make before writes it", release.Name)
 		}
 		for line := range strings.Lines(apidiff("-m", "-incompatible", api, current)) {
 			line = strings.TrimPrefix(strings.TrimSpace(line), "- ")
@@ -120,15 +120,15 @@ func startServer(t *testing.T, h http.Handler) string {
 
 func startRedis(t *testing.T) (address string, stop func()) {
 	t.Helper()
-	tools := proctest.Find()
+	tools := proctest.FindTools()
 	if tools.Redis == "" {
-		testenv.Missing(t, "no redis-server: make deps installs it")
+		testenv.SkipOrFail(t, "no redis-server: make deps installs it")
 	}
 	f, err := proctest.New(t.Context(), proctest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, err := f.Redis(t.Context(), tools, "redis")
+	server, err := f.StartRedis(t.Context(), tools, "redis")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,8 +183,8 @@ func TestPromise_EventsAndVariables(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	Hold(t, "event", events)
-	Hold(t, "variable", variables)
+	CheckOffered(t, "event", events)
+	CheckOffered(t, "variable", variables)
 }
 
 // The list must keep every line that it had at a released commit. The first released commit
@@ -196,7 +196,7 @@ func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
 		cmd.Dir = ModuleRoot(t)
 		out, err := cmd.Output()
 		if err != nil {
-			testenv.Missing(t, "git %v: %v", args, err)
+			testenv.SkipOrFail(t, "git %v: %v", args, err)
 		}
 		return string(out)
 	}

@@ -34,7 +34,7 @@ const (
 // CheckOffered compares have, the current build's entries of one kind, with offered.txt. It fails
 // the test for each listed entry that the build lacks, and for each entry of the build that is not
 // listed. Entries must be the same in every run.
-func Hold(t *testing.T, kind string, have []string) {
+func CheckOffered(t *testing.T, kind string, have []string) {
 	t.Helper()
 	path := filepath.Join(ModuleRoot(t), offeredFile)
 	text, err := os.ReadFile(path)

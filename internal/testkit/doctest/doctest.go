@@ -13,7 +13,7 @@ var update = flag.Bool("update", false, "write the generated parts of the docume
 // CheckSection fails the test unless a section of a page equals want. The section lies between the
 // lines "<!-- SECTION: generated -->" and "<!-- end -->". With the flag -update, the section is
 // rewritten instead.
-func Hold(t *testing.T, page, section, want string) {
+func CheckSection(t *testing.T, page, section, want string) {
 	t.Helper()
 	begin, end := "<!-- "+section+": generated -->\n", "<!-- end -->"
 	old, before, after := splitPage(t, page, begin, end)
@@ -29,7 +29,7 @@ func Hold(t *testing.T, page, section, want string) {
 }
 
 // ReadSection returns the current text of a generated section.
-func Part(t *testing.T, page, section string) string {
+func ReadSection(t *testing.T, page, section string) string {
 	t.Helper()
 	old, _, _ := splitPage(t, page, "<!-- "+section+": generated -->\n", "<!-- end -->")
 	return old

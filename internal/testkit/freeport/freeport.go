@@ -57,7 +57,7 @@ func Take() (int, error) {
 
 // ClosedServer returns a server that has already been closed, at a port that no other test gets.
 // Like httptest.NewServer, it panics if no port is available.
-func Gone() *httptest.Server {
+func ClosedServer() *httptest.Server {
 	port, err := Take()
 	if err != nil {
 		panic(err)

@@ -24,11 +24,11 @@ const maxAssertionLife = 5 * time.Minute
 
 // AssertionProfile selects the extra rules for client assertions that one kind of provider
 // enforces.
-type Demands int
+type AssertionProfile int
 
 // The assertion profiles. The zero value has no extra rules.
 const (
-	_ Demands = iota
+	_ AssertionProfile = iota
 	// SMART follows HL7's SMART App Launch 2.2, "Client Authentication: Asymmetric". It requires
 	// kid and the type JWT, and accepts only RS384 and ES384, which are all that a server must
 	// support.
@@ -48,7 +48,7 @@ type assertionHeader struct {
 }
 
 // checkHeader returns the reason why the profile refuses a header, or "" if it accepts it.
-func (d Demands) checkHeader(h assertionHeader) string {
+func (d AssertionProfile) checkHeader(h assertionHeader) string {
 	switch {
 	case d == SMART && (h.Kid == "" || h.Typ != "JWT" || h.Alg != "RS384" && h.Alg != "ES384"),
 		d == ByIssuer && h.Typ != "client-authentication+jwt",
@@ -92,14 +92,14 @@ func (i *IdP) verifyAssertion(c *Client, q tokenRequest) string {
 	if err != nil || !decodeSegment(parts[0], &head) || !decodeSegment(parts[1], &claims) {
 		return "the assertion is malformed"
 	}
-	if reason := i.opts.Demands.checkHeader(head); reason != "" {
+	if reason := i.opts.Profile.checkHeader(head); reason != "" {
 		return reason
 	}
 	if !c.verifySignature(head, parts[0]+"."+parts[1], signature) {
 		return "the signature does not verify"
 	}
 	audience := q.url
-	if i.opts.Demands == ByIssuer {
+	if i.opts.Profile == ByIssuer {
 		audience, _ = i.document["issuer"].(string)
 	}
 	now, replayed := i.now().Unix(), i.assertions[claims.ID]
@@ -174,7 +174,7 @@ func (i *IdP) Publish(document map[string]any) {
 }
 
 // DiscoveryRequests returns how often the OpenID or SMART configuration has been requested.
-func (i *IdP) Looks() int {
+func (i *IdP) DiscoveryRequests() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.discoveryRequests

@@ -130,26 +130,26 @@ func (q *tokenRequest) cacheKey() string {
 }
 
 // validateRequest returns the refusal for an invalid request, or nil.
-func (i *IdP) validateRequest(q tokenRequest) *Answer {
+func (i *IdP) validateRequest(q tokenRequest) *Response {
 	if reason := q.validateForm(); reason != "" {
-		return &Answer{Status: http.StatusBadRequest, Error: reason}
+		return &Response{Status: http.StatusBadRequest, Error: reason}
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	c := i.clients[q.id]
 	if c == nil || !c.authenticates(q) {
-		return &Answer{Status: http.StatusUnauthorized, Error: "invalid_client"}
+		return &Response{Status: http.StatusUnauthorized, Error: "invalid_client"}
 	}
 	if q.style == "assertion" {
 		if reason := i.verifyAssertion(c, q); reason != "" {
-			return &Answer{Status: http.StatusUnauthorized, Error: "invalid_client", Body: reason}
+			return &Response{Status: http.StatusUnauthorized, Error: "invalid_client", Body: reason}
 		}
 	}
 	if !c.allowsScope(q.form.Get("scope")) {
-		return &Answer{Status: http.StatusBadRequest, Error: "invalid_scope"}
+		return &Response{Status: http.StatusBadRequest, Error: "invalid_scope"}
 	}
 	if c.Audience != "" && c.Audience != q.form.Get("audience") {
-		return &Answer{Status: http.StatusForbidden, Error: "access_denied"}
+		return &Response{Status: http.StatusForbidden, Error: "access_denied"}
 	}
 	return nil
 }

@@ -131,7 +131,7 @@ func (s commandFlags) newWorld() (World, error) {
 	if s.other != "" {
 		w.Other = NewGate(gate)
 	}
-	w.IdP.Single(s.single)
+	w.IdP.SetSingleToken(s.single)
 	return w, nil
 }
 

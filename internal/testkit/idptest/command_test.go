@@ -41,7 +41,7 @@ func TestCommand_IsControlledFromOutside(t *testing.T) {
 	rt := &http.Transport{DisableKeepAlives: true}
 	remote := Remote{URL: ready.Control, Client: &http.Client{Transport: rt}}
 	base := strings.TrimSuffix(ready.Token, "/token")
-	first, err := remote.Do(t.Context(), Order{Script: []Answer{{Kind: Throttle, RetryAfter: "7"}}})
+	first, err := remote.Do(t.Context(), ControlRequest{Script: []Response{{Kind: Throttle, RetryAfter: "7"}}})
 	if err != nil || first.IdP.Total != 0 {
 		t.Fatal(first, err)
 	}
@@ -56,7 +56,7 @@ func TestCommand_IsControlledFromOutside(t *testing.T) {
 	if state := Introspect(base, remote.Client)(granted.token()); state != Live {
 		t.Fatalf("introspected as %s", state)
 	}
-	if _, err := remote.Do(t.Context(), Order{Revoke: []string{granted.token()}}); err != nil {
+	if _, err := remote.Do(t.Context(), ControlRequest{Revoke: []string{granted.token()}}); err != nil {
 		t.Fatal(err)
 	}
 	if state := Introspect(base, remote.Client)(granted.token()); state != Revoked {
@@ -83,7 +83,7 @@ func TestCommand_EachGateHasItsOwnScript(t *testing.T) {
 	rt := &http.Transport{DisableKeepAlives: true}
 	remote := Remote{URL: ready.Control, Client: &http.Client{Transport: rt}}
 	base := strings.TrimSuffix(ready.Token, "/token")
-	if _, err := remote.Do(t.Context(), Order{Other: &GateScript{Refuse: 403}}); err != nil {
+	if _, err := remote.Do(t.Context(), ControlRequest{Other: &GateScript{RejectStatus: 403}}); err != nil {
 		t.Fatal(err)
 	}
 	ended, err1 := requestToken(t.Context(), rt, base, nil, basicAuth(clientID, secret))
@@ -100,7 +100,7 @@ func TestCommand_EachGateHasItsOwnScript(t *testing.T) {
 		}
 	}
 	off := false
-	report, err := remote.Do(t.Context(), Order{Single: &off, Other: &GateScript{}})
+	report, err := remote.Do(t.Context(), ControlRequest{Single: &off, Other: &GateScript{}})
 	if err != nil || report.Gate.Accepted != 1 || report.Gate.Revoked != 1 || report.Other.RejectedLive != 1 {
 		t.Fatalf("%+v, %v", report, err)
 	}

@@ -36,11 +36,11 @@ type Report struct {
 
 // ControlRequest changes how a World behaves. Every field that is set is applied, in the order of
 // the fields.
-type Order struct {
+type ControlRequest struct {
 	Behave    bool                `json:"behave,omitempty"` // see IdP.ClearScript
 	Forget    bool                `json:"forget,omitempty"` // see IdP.ResetCounts
-	Script    []Answer            `json:"script,omitempty"`
-	Always    *Answer             `json:"always,omitempty"`
+	Script    []Response          `json:"script,omitempty"`
+	Always    *Response           `json:"always,omitempty"`
 	Secrets   map[string][]string `json:"secrets,omitempty"` // by client
 	Revoke    []string            `json:"revoke,omitempty"`
 	RevokeAll bool                `json:"revoke_all,omitempty"`
@@ -52,9 +52,9 @@ type Order struct {
 }
 
 // Do applies a control request. It fails only if the endpoint cannot listen again.
-func (w World) Do(o Order) error {
+func (w World) Do(o ControlRequest) error {
 	if o.Behave {
-		w.IdP.Behave()
+		w.IdP.ClearScript()
 	}
 	if o.Forget {
 		w.IdP.ResetCounts()
@@ -73,7 +73,7 @@ func (w World) Do(o Order) error {
 		w.IdP.RevokeAll()
 	}
 	if o.Single != nil {
-		w.IdP.Single(*o.Single)
+		w.IdP.SetSingleToken(*o.Single)
 	}
 	if o.Gate != nil && w.Gate != nil {
 		w.Gate.Script(*o.Gate)
@@ -85,7 +85,7 @@ func (w World) Do(o Order) error {
 }
 
 // applyToEndpoint applies the fields Expired and Down to the provider's endpoint.
-func (w World) applyToEndpoint(o Order) error {
+func (w World) applyToEndpoint(o ControlRequest) error {
 	if w.Endpoint == nil {
 		return nil
 	}
@@ -129,7 +129,7 @@ func (w World) Control() http.Handler {
 	mux.HandleFunc("GET /uses", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.tokenUses()) })
 	mux.HandleFunc("GET /marks", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.markedRequests()) })
 	mux.HandleFunc("POST /order", func(rw http.ResponseWriter, r *http.Request) {
-		var o Order
+		var o ControlRequest
 		in := json.NewDecoder(http.MaxBytesReader(rw, r.Body, maxControlBytes))
 		in.DisallowUnknownFields()
 		if err := in.Decode(&o); err != nil {
@@ -166,7 +166,7 @@ type Remote struct {
 }
 
 // Do applies a control request and returns the counts after it.
-func (r Remote) Do(ctx context.Context, o Order) (Report, error) {
+func (r Remote) Do(ctx context.Context, o ControlRequest) (Report, error) {
 	raw, err := json.Marshal(o)
 	if err != nil {
 		return Report{}, fmt.Errorf("encode order: %w", err)

@@ -29,7 +29,7 @@ func TestCommand_ExpiresItsCertificateAndGoesDownOnRequest(t *testing.T) {
 		}
 		return err
 	}
-	order := func(o Order) {
+	order := func(o ControlRequest) {
 		t.Helper()
 		if _, err := remote.Do(t.Context(), o); err != nil {
 			t.Fatal(err)
@@ -39,21 +39,21 @@ func TestCommand_ExpiresItsCertificateAndGoesDownOnRequest(t *testing.T) {
 	if err := get(); err != nil {
 		t.Fatalf("at first: %v", err)
 	}
-	order(Order{Expired: &yes})
+	order(ControlRequest{Expired: &yes})
 	if invalid, ok := errors.AsType[*tls.CertificateVerificationError](get()); !ok {
 		t.Error("no certificate error")
 	} else if why, ok := errors.AsType[x509.CertificateInvalidError](invalid.Err); !ok || why.Reason != x509.Expired {
 		t.Errorf("the certificate is not expired: %v", invalid.Err)
 	}
-	order(Order{Expired: &no})
+	order(ControlRequest{Expired: &no})
 	if err := get(); err != nil {
 		t.Errorf("valid again: %v", err)
 	}
-	order(Order{Down: &yes})
+	order(ControlRequest{Down: &yes})
 	if err := get(); err == nil {
 		t.Error("answered while down")
 	}
-	order(Order{Down: &no})
+	order(ControlRequest{Down: &no})
 	if err := get(); err != nil {
 		t.Errorf("up again: %v", err)
 	}

@@ -33,17 +33,17 @@ type GateScript struct {
 	// rejects at once, as most real gateways do.
 	Drain bool `json:"drain,omitempty"`
 	// RejectNext is the number of upcoming requests that get a 401, whatever their token.
-	RefuseNext int `json:"refuse_next,omitempty"`
+	RejectNext int `json:"refuse_next,omitempty"`
 	// RejectPath makes every request whose path contains this string get a 401, whatever its token.
 	RejectPath string `json:"refuse_path,omitempty"`
 	// Forbid makes every request with a token get a 403.
 	Forbid bool `json:"forbid,omitempty"`
 	// RejectStatus, if set, makes the gate reject live tokens with this status: 401, 403, 302 (a
 	// redirect to Login) or 200 (a login page).
-	Refuse int `json:"refuse,omitempty"`
+	RejectStatus int `json:"refuse,omitempty"`
 	// RejectSeen limits RejectStatus to the tokens that the gate accepted before it got this
 	// script. Other tokens are accepted.
-	RefuseSeen bool `json:"refuse_seen,omitempty"`
+	RejectSeen bool `json:"refuse_seen,omitempty"`
 	// DeadStatus replaces the 401 for an unknown, expired or revoked token. Some real gateways use
 	// the other statuses of RejectStatus for these.
 	DeadStatus int `json:"dead_status,omitempty"`
@@ -68,7 +68,7 @@ type GateCounts struct {
 }
 
 // Rejected returns how many requests the gate did not forward.
-func (c GateCounts) Refused() int {
+func (c GateCounts) Rejected() int {
 	return c.Missing + c.Unknown + c.Expired + c.Revoked + c.Scripted + c.RejectedLive + c.Forbidden
 }
 
@@ -144,7 +144,7 @@ func (g *Gate) Script(s GateScript) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.script, g.rejectedTokens = s, nil
-	if s.RefuseSeen {
+	if s.RejectSeen {
 		g.rejectedTokens = maps.Clone(g.acceptedTokens)
 	}
 }
@@ -212,8 +212,8 @@ func (g *Gate) decideLocked(r *http.Request, token string, state TokenState, has
 	case s.Forbid:
 		c.Forbidden++
 		return http.StatusForbidden
-	case s.RefuseNext > 0:
-		s.RefuseNext--
+	case s.RejectNext > 0:
+		s.RejectNext--
 		c.Scripted++
 		return http.StatusUnauthorized
 	case s.RejectPath != "" && strings.Contains(r.URL.Path, s.RejectPath):
@@ -228,9 +228,9 @@ func (g *Gate) decideLocked(r *http.Request, token string, state TokenState, has
 	case state == Revoked:
 		c.Revoked++
 		return dead
-	case s.Refuse != 0 && (g.rejectedTokens == nil || g.rejectedTokens[token]):
+	case s.RejectStatus != 0 && (g.rejectedTokens == nil || g.rejectedTokens[token]):
 		c.RejectedLive++
-		return s.Refuse
+		return s.RejectStatus
 	}
 	c.Accepted++
 	if len(g.acceptedTokens) < maxTokens {

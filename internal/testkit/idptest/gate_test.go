@@ -57,7 +57,7 @@ func stow(ctx context.Context, rt http.RoundTripper, base, token string, instanc
 
 func TestGate_LetsOnlyLiveTokensThrough(t *testing.T) {
 	i := newIdP()
-	i.Script(Answer{}, Answer{Lifetime: time.Nanosecond}, Answer{})
+	i.Script(Response{}, Response{Lifetime: time.Nanosecond}, Response{})
 	live, expired, revoked := mustRequestToken(t, i).token(), mustRequestToken(t, i).token(), mustRequestToken(t, i).token()
 	i.Revoke(revoked)
 	target := NewTarget(TargetConfig{})
@@ -68,7 +68,7 @@ func TestGate_LetsOnlyLiveTokensThrough(t *testing.T) {
 		}
 	}
 	want := GateCounts{Accepted: 1, Missing: 1, Unknown: 1, Expired: 1, Revoked: 1, Tokens: 1}
-	if got := g.Counts(); got != want || got.Refused() != 4 {
+	if got := g.Counts(); got != want || got.Rejected() != 4 {
 		t.Errorf("counts %+v, want %+v", got, want)
 	}
 	if got := target.Counts().Stored; got != 1 {
@@ -83,14 +83,14 @@ func TestGate_FollowsItsScript(t *testing.T) {
 		script GateScript
 		want   []int
 	}{
-		"refuses the next two": {GateScript{RefuseNext: 2}, []int{401, 401, 200}},
+		"refuses the next two": {GateScript{RejectNext: 2}, []int{401, 401, 200}},
 		"refuses a path":       {GateScript{RejectPath: "/stud"}, []int{401, 401, 401}},
 		"refuses another path": {GateScript{RejectPath: "/series"}, []int{200, 200, 200}},
 		"forbids":              {GateScript{Forbid: true}, []int{403, 403, 403}},
-		"refuses after a read": {GateScript{RefuseNext: 1, Drain: true}, []int{401, 200, 200}},
-		"refuses by itself":    {GateScript{Refuse: 401}, []int{401, 401, 401}},
-		"sends to a login":     {GateScript{Refuse: 302}, []int{302, 302, 302}},
-		"refuses what it had accepted, and this is new": {GateScript{Refuse: 403, RefuseSeen: true}, []int{200, 200, 200}},
+		"refuses after a read": {GateScript{RejectNext: 1, Drain: true}, []int{401, 200, 200}},
+		"refuses by itself":    {GateScript{RejectStatus: 401}, []int{401, 401, 401}},
+		"sends to a login":     {GateScript{RejectStatus: 302}, []int{302, 302, 302}},
+		"refuses what it had accepted, and this is new": {GateScript{RejectStatus: 403, RejectSeen: true}, []int{200, 200, 200}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := NewGate(GateConfig{State: i.State, Handler: NewTarget(TargetConfig{})})
@@ -115,13 +115,13 @@ func TestGate_RejectsPreviouslyAcceptedTokens(t *testing.T) {
 		}
 	}
 	sends(old, 200)
-	g.Script(GateScript{Refuse: 401, RefuseSeen: true})
+	g.Script(GateScript{RejectStatus: 401, RejectSeen: true})
 	sends(old, 401)
 	sends(other, 200)
 	sends(other, 200)
 	g.Script(GateScript{})
 	sends(old, 200)
-	if c := g.Counts(); c.RejectedLive != 1 || c.Accepted != 4 || c.Refused() != 1 {
+	if c := g.Counts(); c.RejectedLive != 1 || c.Accepted != 4 || c.Rejected() != 1 {
 		t.Errorf("counts %+v", c)
 	}
 }

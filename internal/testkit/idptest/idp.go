@@ -16,7 +16,7 @@ type Options struct {
 	// of opaque strings.
 	JWT bool
 	// Profile adds rules for client assertions to those that all providers have.
-	Demands Demands
+	Profile AssertionProfile
 	// Skew is how far this provider's wall clock is ahead. It affects the Date header, Retry-After
 	// dates and the claims of a JWT.
 	Skew time.Duration
@@ -30,8 +30,8 @@ type IdP struct {
 
 	mu      sync.Mutex
 	clients map[string]*Client
-	queue   []Answer
-	always  Answer
+	queue   []Response
+	always  Response
 	tokens  map[string]*issuedToken
 	last    map[string]string // by client id: the token issued last, for Response.Repeat
 	single  bool
@@ -63,14 +63,14 @@ func New(opts Options) *IdP {
 }
 
 // Script queues responses. Each of the next token requests consumes one.
-func (i *IdP) Script(responses ...Answer) {
+func (i *IdP) Script(responses ...Response) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.queue = append(i.queue, responses...)
 }
 
 // Always sets the response to use while the queue is empty. The zero Response grants a token.
-func (i *IdP) Always(a Answer) {
+func (i *IdP) Always(a Response) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.always = a
@@ -78,7 +78,7 @@ func (i *IdP) Always(a Answer) {
 
 // SetSingleToken makes the provider keep only one live token per client, as some real providers do:
 // each grant revokes the client's earlier tokens.
-func (i *IdP) Single(on bool) {
+func (i *IdP) SetSingleToken(on bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.single = on
@@ -86,13 +86,13 @@ func (i *IdP) Single(on bool) {
 
 // ClearScript drops the responses set with Script and Always, so that the provider grants again.
 // Tokens, secrets and counts are kept.
-func (i *IdP) Behave() {
+func (i *IdP) ClearScript() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.queue, i.always = nil, Answer{}
+	i.queue, i.always = nil, Response{}
 }
 
-func (i *IdP) nextResponse() Answer {
+func (i *IdP) nextResponse() Response {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if len(i.queue) == 0 {

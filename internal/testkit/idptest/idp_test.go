@@ -144,7 +144,7 @@ func TestToken_SecretsOverlapWhileTheyRotate(t *testing.T) {
 func TestToken_LivesUntilItExpiresOrIsRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		i := newIdP()
-		i.Script(Answer{Lifetime: 10 * time.Second})
+		i.Script(Response{Lifetime: 10 * time.Second})
 		short, long := mustRequestToken(t, i).token(), mustRequestToken(t, i).token()
 		if got := i.State(short); got != Live {
 			t.Fatalf("fresh token is %s", got)
@@ -168,9 +168,9 @@ func TestToken_LivesUntilItExpiresOrIsRevoked(t *testing.T) {
 func TestToken_SingleTokenModeRevokesEarlierTokens(t *testing.T) {
 	i := newIdP()
 	before := mustRequestToken(t, i).token()
-	i.Single(true)
+	i.SetSingleToken(true)
 	first, second := mustRequestToken(t, i).token(), mustRequestToken(t, i).token()
-	i.Single(false)
+	i.SetSingleToken(false)
 	third := mustRequestToken(t, i).token()
 	for token, want := range map[string]TokenState{before: Revoked, first: Revoked, second: Live, third: Live} {
 		if got := i.State(token); got != want {
@@ -184,7 +184,7 @@ func TestToken_RepeatReturnsTheSameTokenWithItsRemainingLifetime(t *testing.T) {
 		i := newIdP()
 		first := mustRequestToken(t, i)
 		time.Sleep(100 * time.Second)
-		i.Script(Answer{Repeat: true})
+		i.Script(Response{Repeat: true})
 		again := mustRequestToken(t, i)
 		if again.token() != first.token() || again.body["expires_in"] != 3500.0 {
 			t.Fatalf("got %v", again.raw)
@@ -195,16 +195,16 @@ func TestToken_RepeatReturnsTheSameTokenWithItsRemainingLifetime(t *testing.T) {
 func TestResponse_ShapesTheGrant(t *testing.T) {
 	raw := func(s string) json.RawMessage { return json.RawMessage(s) }
 	for name, c := range map[string]struct {
-		answer Answer
+		answer Response
 		want   string
 	}{
-		"string":     {Answer{AccessToken: "x", ExpiresIn: raw(`"3600"`)}, `{"access_token":"x","token_type":"Bearer","expires_in":"3600"}`},
-		"fraction":   {Answer{AccessToken: "x", ExpiresIn: raw(`3599.5`)}, `{"access_token":"x","token_type":"Bearer","expires_in":3599.5}`},
-		"absurd":     {Answer{AccessToken: "x", ExpiresIn: raw(`1e30`)}, `{"access_token":"x","token_type":"Bearer","expires_in":1e30}`},
-		"null":       {Answer{AccessToken: "x", ExpiresIn: raw(`null`)}, `{"access_token":"x","token_type":"Bearer","expires_in":null}`},
-		"missing":    {Answer{AccessToken: "x", NoExpiresIn: true, NoTokenType: true}, `{"access_token":"x"}`},
-		"other type": {Answer{AccessToken: "x", TokenType: "mac", Scope: "read"}, `{"access_token":"x","token_type":"mac","expires_in":3600,"scope":"read"}`},
-		"line break": {Answer{AccessToken: "x\r\nEvil: 1"}, `{"access_token":"x\r\nEvil: 1","token_type":"Bearer","expires_in":3600}`},
+		"string":     {Response{AccessToken: "x", ExpiresIn: raw(`"3600"`)}, `{"access_token":"x","token_type":"Bearer","expires_in":"3600"}`},
+		"fraction":   {Response{AccessToken: "x", ExpiresIn: raw(`3599.5`)}, `{"access_token":"x","token_type":"Bearer","expires_in":3599.5}`},
+		"absurd":     {Response{AccessToken: "x", ExpiresIn: raw(`1e30`)}, `{"access_token":"x","token_type":"Bearer","expires_in":1e30}`},
+		"null":       {Response{AccessToken: "x", ExpiresIn: raw(`null`)}, `{"access_token":"x","token_type":"Bearer","expires_in":null}`},
+		"missing":    {Response{AccessToken: "x", NoExpiresIn: true, NoTokenType: true}, `{"access_token":"x"}`},
+		"other type": {Response{AccessToken: "x", TokenType: "mac", Scope: "read"}, `{"access_token":"x","token_type":"mac","expires_in":3600,"scope":"read"}`},
+		"line break": {Response{AccessToken: "x\r\nEvil: 1"}, `{"access_token":"x\r\nEvil: 1","token_type":"Bearer","expires_in":3600}`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			i := newIdP()
@@ -218,22 +218,22 @@ func TestResponse_ShapesTheGrant(t *testing.T) {
 
 func TestResponse_Faults(t *testing.T) {
 	for name, c := range map[string]struct {
-		answer Answer
+		answer Response
 		check  func(o tokenResponse, err error) bool
 	}{
-		"refuse":   {Answer{Kind: Refuse, Status: 401, Error: "invalid_client"}, func(o tokenResponse, _ error) bool { return o.status == 401 && o.body["error"] == "invalid_client" }},
-		"throttle": {Answer{Kind: Throttle, RetryAfter: "60"}, func(o tokenResponse, _ error) bool { return o.status == 429 && o.header.Get("Retry-After") == "60" }},
-		"raw": {Answer{Kind: Raw, Status: 503, Body: "x", Header: map[string]string{"X-A": "b"}}, func(o tokenResponse, _ error) bool {
+		"refuse":   {Response{Kind: Refuse, Status: 401, Error: "invalid_client"}, func(o tokenResponse, _ error) bool { return o.status == 401 && o.body["error"] == "invalid_client" }},
+		"throttle": {Response{Kind: Throttle, RetryAfter: "60"}, func(o tokenResponse, _ error) bool { return o.status == 429 && o.header.Get("Retry-After") == "60" }},
+		"raw": {Response{Kind: Raw, Status: 503, Body: "x", Header: map[string]string{"X-A": "b"}}, func(o tokenResponse, _ error) bool {
 			return o.status == 503 && o.raw == "x" && o.header.Get("X-A") == "b"
 		}},
-		"html":      {Answer{Kind: HTML}, func(o tokenResponse, _ error) bool { return o.status == 200 && strings.HasPrefix(o.raw, "<!doctype") }},
-		"empty":     {Answer{Kind: Empty}, func(o tokenResponse, err error) bool { return o.status == 200 && o.raw == "" && err == nil }},
-		"malformed": {Answer{Kind: Malformed}, func(o tokenResponse, _ error) bool { return o.status == 200 && o.body == nil && o.raw != "" }},
-		"truncated": {Answer{Kind: Truncated}, func(_ tokenResponse, err error) bool { return errors.Is(err, io.ErrUnexpectedEOF) }},
-		"endless":   {Answer{Kind: Endless}, func(o tokenResponse, err error) bool { return len(o.raw) == 4<<20 && err == nil }},
-		"huge":      {Answer{Kind: Huge}, func(o tokenResponse, err error) bool { return len(o.raw) == 4<<20 && err == nil }},
-		"reset":     {Answer{Kind: Reset}, func(_ tokenResponse, err error) bool { return errors.Is(err, syscall.ECONNRESET) }},
-		"redirect": {Answer{Kind: Redirect, Location: "/elsewhere"}, func(o tokenResponse, _ error) bool {
+		"html":      {Response{Kind: HTML}, func(o tokenResponse, _ error) bool { return o.status == 200 && strings.HasPrefix(o.raw, "<!doctype") }},
+		"empty":     {Response{Kind: Empty}, func(o tokenResponse, err error) bool { return o.status == 200 && o.raw == "" && err == nil }},
+		"malformed": {Response{Kind: Malformed}, func(o tokenResponse, _ error) bool { return o.status == 200 && o.body == nil && o.raw != "" }},
+		"truncated": {Response{Kind: Truncated}, func(_ tokenResponse, err error) bool { return errors.Is(err, io.ErrUnexpectedEOF) }},
+		"endless":   {Response{Kind: Endless}, func(o tokenResponse, err error) bool { return len(o.raw) == 4<<20 && err == nil }},
+		"huge":      {Response{Kind: Huge}, func(o tokenResponse, err error) bool { return len(o.raw) == 4<<20 && err == nil }},
+		"reset":     {Response{Kind: Reset}, func(_ tokenResponse, err error) bool { return errors.Is(err, syscall.ECONNRESET) }},
+		"redirect": {Response{Kind: Redirect, Location: "/elsewhere"}, func(o tokenResponse, _ error) bool {
 			return o.status == 307 && o.header.Get("Location") == "/elsewhere"
 		}},
 	} {
@@ -254,15 +254,15 @@ func TestResponse_Faults(t *testing.T) {
 
 func TestResponse_SlowResponses(t *testing.T) {
 	for name, c := range map[string]struct {
-		answer  Answer
+		answer  Response
 		timeout time.Duration
 		ok      bool
 	}{
-		"late":            {Answer{Delay: 30 * time.Second}, 31 * time.Second, true},
-		"too late":        {Answer{Delay: 30 * time.Second}, 29 * time.Second, false},
-		"hangs":           {Answer{Kind: Hang}, time.Hour, false},
-		"drips":           {Answer{Kind: Drip}, 10 * time.Second, false},
-		"drips, patience": {Answer{Kind: Drip}, 2 * time.Minute, true},
+		"late":            {Response{Delay: 30 * time.Second}, 31 * time.Second, true},
+		"too late":        {Response{Delay: 30 * time.Second}, 29 * time.Second, false},
+		"hangs":           {Response{Kind: Hang}, time.Hour, false},
+		"drips":           {Response{Kind: Drip}, 10 * time.Second, false},
+		"drips, patience": {Response{Kind: Drip}, 2 * time.Minute, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -285,7 +285,7 @@ func TestResponse_SlowResponses(t *testing.T) {
 
 func TestResponse_RetryAfterDateUsesTheProvidersClock(t *testing.T) {
 	i := New(Options{Skew: 10 * time.Minute})
-	i.Script(Answer{Kind: Throttle, RetryAfterDate: time.Minute})
+	i.Script(Response{Kind: Throttle, RetryAfterDate: time.Minute})
 	h := mustRequestToken(t, i).header
 	at, err1 := http.ParseTime(h.Get("Retry-After"))
 	date, err2 := http.ParseTime(h.Get("Date"))
@@ -297,7 +297,7 @@ func TestResponse_RetryAfterDateUsesTheProvidersClock(t *testing.T) {
 func TestCounts_SeeConcurrentRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		i := newIdP()
-		i.Always(Answer{Delay: time.Second})
+		i.Always(Response{Delay: time.Second})
 		var wg sync.WaitGroup
 		for range 5 {
 			wg.Go(func() { mustRequestToken(t, i) })

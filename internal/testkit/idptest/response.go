@@ -33,7 +33,7 @@ const (
 )
 
 // Response is one scripted response to a token request. The zero Response is a normal grant.
-type Answer struct {
+type Response struct {
 	Kind  Kind          `json:"kind,omitempty"`
 	Delay time.Duration `json:"delay,omitempty"` // the wait before responding; nanoseconds in JSON
 
@@ -74,7 +74,7 @@ func sleepContext(ctx context.Context, d time.Duration) bool {
 }
 
 // writeFault sends a response of any kind other than Grant.
-func (i *IdP) writeFault(w http.ResponseWriter, r *http.Request, a Answer) {
+func (i *IdP) writeFault(w http.ResponseWriter, r *http.Request, a Response) {
 	for name, value := range a.Header {
 		w.Header().Set(name, value)
 	}
@@ -131,7 +131,7 @@ func writeResponse(w http.ResponseWriter, status int, contentType, body string) 
 	_, _ = io.WriteString(w, body) // the client may have disconnected
 }
 
-func writeRefusal(w http.ResponseWriter, a Answer) {
+func writeRefusal(w http.ResponseWriter, a Response) {
 	status := statusOr(a.Status, http.StatusBadRequest)
 	if status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Basic realm="idptest"`)
@@ -146,7 +146,7 @@ func writeRefusal(w http.ResponseWriter, a Answer) {
 	writeJSON(w, status, map[string]string{"error": code, "error_description": stringOr(a.Body, "scripted refusal")})
 }
 
-func (i *IdP) writeThrottled(w http.ResponseWriter, a Answer) {
+func (i *IdP) writeThrottled(w http.ResponseWriter, a Response) {
 	switch {
 	case a.RetryAfterDate != 0:
 		w.Header().Set("Retry-After", i.now().Add(a.RetryAfterDate).UTC().Format(http.TimeFormat))
@@ -181,7 +181,7 @@ func streamFiller(w http.ResponseWriter, r *http.Request, head, chunk string, to
 	_, _ = io.WriteString(w, tail)
 }
 
-func writeSlowly(w http.ResponseWriter, r *http.Request, a Answer) {
+func writeSlowly(w http.ResponseWriter, r *http.Request, a Response) {
 	w.Header().Set("Content-Type", "application/json")
 	for _, b := range []byte(grantBody("dripping", time.Hour, a)) {
 		if !sleepContext(r.Context(), time.Second) {

@@ -33,7 +33,7 @@ type issuedToken struct {
 // maxTokens limits how many tokens are remembered. The chaos runs issue a few thousand.
 const maxTokens = 1 << 17
 
-func (i *IdP) writeGrant(w http.ResponseWriter, entry *Request, q tokenRequest, a Answer) {
+func (i *IdP) writeGrant(w http.ResponseWriter, entry *Request, q tokenRequest, a Response) {
 	token, remaining := i.issueToken(q.id, a)
 	i.recordOutcome(entry, "granted")
 	i.recordToken(entry, token)
@@ -45,7 +45,7 @@ func (i *IdP) writeGrant(w http.ResponseWriter, entry *Request, q tokenRequest, 
 }
 
 // issueToken returns the token for a scripted response, and its remaining lifetime.
-func (i *IdP) issueToken(client string, a Answer) (string, time.Duration) {
+func (i *IdP) issueToken(client string, a Response) (string, time.Duration) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	last := i.last[client]
@@ -92,7 +92,7 @@ func encodeSegment(v map[string]any) string {
 }
 
 // grantBody returns the JSON body of a successful token response.
-func grantBody(token string, remaining time.Duration, a Answer) string {
+func grantBody(token string, remaining time.Duration, a Response) string {
 	fields := map[string]json.RawMessage{"access_token": jsonString(token)}
 	switch {
 	case a.NoExpiresIn:

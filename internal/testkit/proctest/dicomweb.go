@@ -23,7 +23,7 @@ const defaultJobTimeout = 30 * time.Second
 
 // CheckServerRegistered returns an error unless Orthanc's DICOMweb plugin has a server of this
 // name.
-func (o *Orthanc) Knows(ctx context.Context, server string) error {
+func (o *Orthanc) CheckServerRegistered(ctx context.Context, server string) error {
 	var servers []string
 	if err := o.Get(ctx, "/dicom-web/servers", &servers); err != nil {
 		return err
@@ -37,7 +37,7 @@ func (o *Orthanc) Knows(ctx context.Context, server string) error {
 // ImportStudy stores a study in this Orthanc and returns Orthanc's id for it. Calls are serialised
 // because of a race in Orthanc 1.10: it removes the file of a duplicate instance together with its
 // empty folders, and responds with 500 if another thread is just creating one of them.
-func (o *Orthanc) Load(ctx context.Context, study Study) (string, error) {
+func (o *Orthanc) ImportStudy(ctx context.Context, study Study) (string, error) {
 	o.loading.Lock()
 	defer o.loading.Unlock()
 	var id string
@@ -57,7 +57,7 @@ func (o *Orthanc) Load(ctx context.Context, study Study) (string, error) {
 
 // Stow imports a study and sends it to a server.
 func (o *Orthanc) Stow(ctx context.Context, server string, study Study) error {
-	id, err := o.Load(ctx, study)
+	id, err := o.ImportStudy(ctx, study)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (o *Orthanc) runJob(ctx context.Context, route string, resources any) error
 	if err := o.Post(ctx, route, map[string]any{"Resources": resources, "Synchronous": false}, &submitted); err != nil {
 		return err
 	}
-	return Eventually(ctx, cmp.Or(o.JobPatience, defaultJobTimeout), func(ctx context.Context) error {
+	return Eventually(ctx, cmp.Or(o.JobTimeout, defaultJobTimeout), func(ctx context.Context) error {
 		var job struct {
 			State, ErrorDescription string
 			Content                 struct{ FunctionErrorDetails string } // the DICOMweb plugin's own reason
@@ -86,7 +86,7 @@ func (o *Orthanc) runJob(ctx context.Context, route string, resources any) error
 		case "Success":
 			return nil
 		case "Failure":
-			return Final(fmt.Errorf("job of %s failed: %s %s", route, job.ErrorDescription, job.Content.FunctionErrorDetails))
+			return Permanent(fmt.Errorf("job of %s failed: %s %s", route, job.ErrorDescription, job.Content.FunctionErrorDetails))
 		}
 		return fmt.Errorf("job of %s is in state %s", route, job.State)
 	})
@@ -95,7 +95,7 @@ func (o *Orthanc) runJob(ctx context.Context, route string, resources any) error
 // Retrieve fetches a study from a server and returns how many of its instances arrived. It first
 // deletes the local copy, so that only retrieved instances are counted.
 func (o *Orthanc) Retrieve(ctx context.Context, server string, study Study) (int, error) {
-	id, err := o.Load(ctx, study)
+	id, err := o.ImportStudy(ctx, study)
 	if err != nil {
 		return 0, err
 	}

@@ -121,7 +121,7 @@ type permanentError struct{ error }
 func (e permanentError) Unwrap() error { return e.error }
 
 // Permanent wraps an error so that Eventually returns it at once instead of retrying.
-func Final(err error) error { return permanentError{err} }
+func Permanent(err error) error { return permanentError{err} }
 
 // Eventually calls check every 25 ms until it returns nil or a Permanent error. If ctx is done or
 // the timeout expires first, it returns the last error.

@@ -176,18 +176,18 @@ func TestEventually_ReportsTheLastError(t *testing.T) {
 		t.Error(err)
 	}
 	hopeless := errors.New("hopeless")
-	if err := Eventually(t.Context(), time.Minute, func(context.Context) error { return Final(hopeless) }); !errors.Is(err, hopeless) {
+	if err := Eventually(t.Context(), time.Minute, func(context.Context) error { return Permanent(hopeless) }); !errors.Is(err, hopeless) {
 		t.Error(err)
 	}
 }
 
 func TestFindTools_NeverFallsBackFromTheNamedOrthanc(t *testing.T) {
 	t.Setenv(OrthancVar, "/nowhere/Orthanc-trixie")
-	tools := Find()
+	tools := FindTools()
 	if tools.Orthanc != "/nowhere/Orthanc-trixie" {
 		t.Fatalf("found %q", tools.Orthanc)
 	}
-	if _, err := newFleet(t).Orthanc(t.Context(), OrthancConfig{Tools: tools, Name: "newer"}); err == nil || !strings.Contains(err.Error(), "/nowhere/Orthanc-trixie") {
+	if _, err := newFleet(t).StartOrthanc(t.Context(), OrthancConfig{Tools: tools, Name: "newer"}); err == nil || !strings.Contains(err.Error(), "/nowhere/Orthanc-trixie") {
 		t.Errorf("started in its place: %v", err)
 	}
 }

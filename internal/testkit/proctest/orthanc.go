@@ -39,13 +39,13 @@ type OrthancConfig struct {
 type Orthanc struct {
 	*Process
 	Client
-	JobPatience time.Duration // limit for sending or retrieving a study; default 30 s
+	JobTimeout time.Duration // limit for sending or retrieving a study; default 30 s
 
 	loading sync.Mutex
 }
 
 // StartOrthanc starts an Orthanc and waits until it responds.
-func (f *Fleet) Orthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, error) {
+func (f *Fleet) StartOrthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, error) {
 	port, err := freeport.Take()
 	if err != nil {
 		return nil, err
@@ -74,16 +74,16 @@ func (f *Fleet) Orthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, error
 	// Orthanc serves HTTP before it has installed its handler for SIGTERM.
 	return o, Eventually(ctx, startTimeout, func(context.Context) error {
 		if err := p.checkRunning(); err != nil {
-			return Final(err)
+			return Permanent(err)
 		}
-		return Catches(p.Pid, syscall.SIGTERM)
+		return CheckSignalHandler(p.Pid, syscall.SIGTERM)
 	})
 }
 
 // StartArchive starts an Orthanc that acts as the remote DICOMweb server. It returns its URL,
 // including the user and the password.
-func (f *Fleet) Archive(ctx context.Context, tools Tools, password string) (*url.URL, error) {
-	o, err := f.Orthanc(ctx, OrthancConfig{
+func (f *Fleet) StartArchive(ctx context.Context, tools Tools, password string) (*url.URL, error) {
+	o, err := f.StartOrthanc(ctx, OrthancConfig{
 		Tools: tools, Name: "remote", Plugins: []string{tools.DicomWeb}, User: "gate", Password: password,
 		// The archive serves one request at a time. Orthanc 1.10 removes a folder that has become
 		// empty while it is writing into it for another client. It then stores one or two uploads
@@ -126,12 +126,12 @@ func (c OrthancConfig) toSettings(port int, storage string) map[string]any {
 func (c Client) awaitReady(ctx context.Context, p *Process, path string) error {
 	err := Eventually(ctx, startTimeout, func(ctx context.Context) error {
 		if err := p.checkRunning(); err != nil {
-			return Final(err)
+			return Permanent(err)
 		}
 		_, err := c.Do(ctx, http.MethodGet, path, "", nil)
 		return err
 	})
-	if _, ended := errors.AsType[*EndedError](err); err != nil && !ended {
+	if _, ended := errors.AsType[*ExitedError](err); err != nil && !ended {
 		return fmt.Errorf("%s does not answer: %w", p.Name, err)
 	}
 	return err

@@ -116,7 +116,7 @@ func (p *Process) Signal(sig syscall.Signal) error {
 
 // CheckSignalHandler returns an error unless a process has a handler for the signal (SigCgt in
 // proc(5)).
-func Catches(pid int, sig syscall.Signal) error {
+func CheckSignalHandler(pid int, sig syscall.Signal) error {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return fmt.Errorf("signals of process %d: %w", pid, err)
@@ -168,14 +168,14 @@ func (p *Process) Log(n int64) string {
 }
 
 // ExitedError reports that a process has exited unexpectedly.
-type EndedError struct {
+type ExitedError struct {
 	Name  string
 	State string // how it ended: exit status or signal
 	Log   string // the end of its log
 }
 
 // Error implements error.
-func (e *EndedError) Error() string {
+func (e *ExitedError) Error() string {
 	return fmt.Sprintf("%s has ended (%s):\n%s", e.Name, e.State, e.Log)
 }
 
@@ -184,5 +184,5 @@ func (p *Process) checkRunning() error {
 	if p.Running() {
 		return nil
 	}
-	return &EndedError{Name: p.Name, State: p.State(), Log: strings.TrimSpace(p.Log(2 << 10))}
+	return &ExitedError{Name: p.Name, State: p.State(), Log: strings.TrimSpace(p.Log(2 << 10))}
 }

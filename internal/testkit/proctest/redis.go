@@ -24,7 +24,7 @@ func (r *Redis) Addr() string { return net.JoinHostPort(r.Host, strconv.Itoa(r.P
 
 // StartRedis starts a redis-server on a free loopback port and waits until it responds. Args are
 // appended to its command line.
-func (f *Fleet) Redis(ctx context.Context, tools Tools, name string, args ...string) (*Redis, error) {
+func (f *Fleet) StartRedis(ctx context.Context, tools Tools, name string, args ...string) (*Redis, error) {
 	port, err := freeport.Take()
 	if err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func (f *Fleet) Redis(ctx context.Context, tools Tools, name string, args ...str
 	r := &Redis{Process: p, Host: "127.0.0.1", Port: port}
 	err = Eventually(ctx, startTimeout, func(ctx context.Context) error {
 		if err := p.checkRunning(); err != nil {
-			return Final(err)
+			return Permanent(err)
 		}
 		return r.ping(ctx)
 	})

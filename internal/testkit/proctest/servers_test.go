@@ -14,8 +14,8 @@ import (
 // real servers are required (make test-real).
 func requireTools(t *testing.T) Tools {
 	t.Helper()
-	tools := Find()
-	missing := tools.Missing(true)
+	tools := FindTools()
+	missing := tools.MissingPackages(true)
 	if len(missing) == 0 {
 		return tools
 	}
@@ -28,11 +28,11 @@ func requireTools(t *testing.T) Tools {
 
 func TestOrthanc_StoresAndReturnsEverySelectedStudy(t *testing.T) {
 	tools := requireTools(t)
-	studies, err := Studies(tools.Dicom)
+	studies, err := ReadStudies(tools.Dicom)
 	if err != nil || len(studies) < 10 || len(studies[0].Instances) < 5 {
 		t.Fatalf("%d studies, %v", len(studies), err)
 	}
-	o, err := newFleet(t).Orthanc(t.Context(), OrthancConfig{Tools: tools, Name: "remote", Plugins: []string{tools.DicomWeb}, User: "alice", Password: "pw"})
+	o, err := newFleet(t).StartOrthanc(t.Context(), OrthancConfig{Tools: tools, Name: "remote", Plugins: []string{tools.DicomWeb}, User: "alice", Password: "pw"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestOrthanc_StoresAndReturnsEverySelectedStudy(t *testing.T) {
 
 func TestOrthanc_DemandsItsPassword(t *testing.T) {
 	tools := requireTools(t)
-	o, err := newFleet(t).Orthanc(t.Context(), OrthancConfig{Tools: tools, Name: "remote", User: "alice", Password: "pw"})
+	o, err := newFleet(t).StartOrthanc(t.Context(), OrthancConfig{Tools: tools, Name: "remote", User: "alice", Password: "pw"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestOrthanc_DemandsItsPassword(t *testing.T) {
 
 func TestOrthanc_ExitAtStartIsReportedWithItsLog(t *testing.T) {
 	tools := requireTools(t)
-	_, err := newFleet(t).Orthanc(t.Context(), OrthancConfig{Tools: tools, Name: "bad", Settings: map[string]any{"HttpPort": "none"}})
+	_, err := newFleet(t).StartOrthanc(t.Context(), OrthancConfig{Tools: tools, Name: "bad", Settings: map[string]any{"HttpPort": "none"}})
 	if err == nil || !strings.Contains(err.Error(), "has ended") || !strings.Contains(err.Error(), "HttpPort") {
 		t.Errorf("got %v", err)
 	}
@@ -73,7 +73,7 @@ func TestOrthanc_ExitAtStartIsReportedWithItsLog(t *testing.T) {
 
 func TestRedis_Answers(t *testing.T) {
 	tools := requireTools(t)
-	r, err := newFleet(t).Redis(t.Context(), tools, "redis", "--requirepass", "pw")
+	r, err := newFleet(t).StartRedis(t.Context(), tools, "redis", "--requirepass", "pw")
 	if err != nil {
 		t.Fatal(err)
 	}

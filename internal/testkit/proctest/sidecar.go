@@ -29,7 +29,7 @@ type Sidecar struct {
 }
 
 // StartSidecar starts `orthanc-oauth serve` and waits until it is live.
-func (f *Fleet) Sidecar(ctx context.Context, cfg SidecarConfig) (*Sidecar, error) {
+func (f *Fleet) StartSidecar(ctx context.Context, cfg SidecarConfig) (*Sidecar, error) {
 	dataPort, err := freeport.Take()
 	if err != nil {
 		return nil, err

@@ -28,7 +28,7 @@ type Tools struct {
 const OrthancVar = "ORTHANC_OAUTH_ORTHANC"
 
 // FindTools searches for the tools in the places where Debian's packages install them.
-func Find() Tools {
+func FindTools() Tools {
 	return Tools{
 		Orthanc:  cmp.Or(os.Getenv(OrthancVar), findProgram("Orthanc", "/usr/sbin/Orthanc", "/usr/bin/Orthanc")),
 		DicomWeb: firstExisting("/usr/share/orthanc/plugins/libOrthancDicomWeb.so", "/usr/lib/orthanc/libOrthancDicomWeb.so"),
@@ -56,7 +56,7 @@ func firstExisting(paths ...string) string {
 
 // MissingPackages returns the Debian packages that have to be installed to run a fleet of Orthancs,
 // including Redis if redis is true.
-func (t Tools) Missing(redis bool) (packages []string) {
+func (t Tools) MissingPackages(redis bool) (packages []string) {
 	for _, need := range []struct {
 		found, pkg string
 		wanted     bool
@@ -88,7 +88,7 @@ const maxInstanceBytes = 1 << 20
 // return. It uses only files that are complete, little-endian and uncompressed, because Orthanc
 // 1.10.1 without a transcoder responds with 500 when others are retrieved. Studies with the most
 // instances come first.
-func Studies(dir string) ([]Study, error) {
+func ReadStudies(dir string) ([]Study, error) {
 	byUID := make(map[string]*Study)
 	seen := make(map[string]bool)
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {

@@ -52,7 +52,7 @@ func (p *Proxy) Delay(d time.Duration) {
 
 // DropResponses discards all responses from the server while on is true. Connections stay open, as
 // they do behind a firewall that drops packets.
-func (p *Proxy) Swallow(on bool) {
+func (p *Proxy) DropResponses(on bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.dropResponses = on

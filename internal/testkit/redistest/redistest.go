@@ -59,7 +59,7 @@ func Prepare(t testing.TB, directives ...string) *Server {
 	t.Helper()
 	binary, err := exec.LookPath("redis-server")
 	if err != nil {
-		testenv.Missing(t, "needs redis-server")
+		testenv.SkipOrFail(t, "needs redis-server")
 	}
 	dir, err := os.MkdirTemp("", "redis") //nolint:usetesting // t.TempDir's path can exceed the 108 bytes allowed for a socket
 	if err != nil {

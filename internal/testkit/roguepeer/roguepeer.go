@@ -21,7 +21,7 @@ import (
 )
 
 // Peer sends packets as an instance that does not exist. It is not safe for concurrent use.
-type Liar struct {
+type Peer struct {
 	conn       net.PacketConn
 	senderID   [8]byte
 	markCipher cipher.Block
@@ -29,8 +29,8 @@ type Liar struct {
 }
 
 // New returns a Peer that knows the gossip secret of a cluster.
-func New(conn net.PacketConn, secret []byte, clusterName string) (*Liar, error) {
-	p := &Liar{conn: conn}
+func New(conn net.PacketConn, secret []byte, clusterName string) (*Peer, error) {
+	p := &Peer{conn: conn}
 	rand.Read(p.senderID[:]) // never fails
 	root, err := hkdf.Key(sha256.New, secret, nil, "orthanc-oauth cluster 1 packets "+clusterName, 32)
 	if err != nil {
@@ -56,10 +56,10 @@ func New(conn net.PacketConn, secret []byte, clusterName string) (*Liar, error) 
 }
 
 // Message is an encoded memberlist message.
-type Lie []byte
+type Message []byte
 
 // LeftMessage forges the message with which an instance announces that it has left.
-func Gone(id string) Lie {
+func LeftMessage(id string) Message {
 	const dead = 5
 	return encode(dead, struct {
 		Incarnation uint32
@@ -68,7 +68,7 @@ func Gone(id string) Lie {
 }
 
 // AliveMessage forges the message that announces an instance's address and metadata.
-func Is(id string, addr netip.AddrPort, meta []byte) Lie {
+func AliveMessage(id string, addr netip.AddrPort, meta []byte) Message {
 	const alive = 4
 	return encode(alive, struct {
 		Incarnation uint32
@@ -79,7 +79,7 @@ func Is(id string, addr netip.AddrPort, meta []byte) Lie {
 	}{math.MaxUint32, id, addr.Addr().AsSlice(), addr.Port(), meta, []byte{1, 5, 2, 0, 0, 0}})
 }
 
-func encode(kind byte, v any) Lie {
+func encode(kind byte, v any) Message {
 	b := bytes.NewBuffer([]byte{kind})
 	if err := codec.NewEncoder(b, new(codec.MsgpackHandle)).Encode(v); err != nil {
 		panic(fmt.Sprintf("encode a message of memberlist's: %v", err)) // cannot happen with these types
@@ -88,7 +88,7 @@ func encode(kind byte, v any) Lie {
 }
 
 // Send sends a message to an instance.
-func (p *Liar) Tell(to netip.AddrPort, msg Lie) error {
+func (p *Peer) Send(to netip.AddrPort, msg Message) error {
 	nonce := make([]byte, 12)
 	rand.Read(nonce) // never fails
 	var mark [aes.BlockSize]byte
@@ -102,13 +102,13 @@ func (p *Liar) Tell(to netip.AddrPort, msg Lie) error {
 }
 
 // SendRepeatedly sends all messages to all addresses, ten times a second, until stop is closed.
-func (p *Liar) Repeat(stop <-chan struct{}, to []netip.AddrPort, msgs ...Lie) {
+func (p *Peer) SendRepeatedly(stop <-chan struct{}, to []netip.AddrPort, msgs ...Message) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		for _, msg := range msgs {
 			for _, addr := range to {
-				_ = p.Tell(addr, msg) // The next round tries again.
+				_ = p.Send(addr, msg) // The next round tries again.
 			}
 		}
 		select {

@@ -9,29 +9,29 @@ import (
 
 // RequireNamespace calls SkipOrFail if the test cannot create a namespace of the given kind, such
 // as "net" or "mount" (see unshare(1)). Root in a container usually cannot.
-func Namespace(t testing.TB, kind string) {
+func RequireNamespace(t testing.TB, kind string) {
 	t.Helper()
-	Root(t, "to create a "+kind+" namespace")
-	Command(t, "unshare")
+	RequireRoot(t, "to create a "+kind+" namespace")
+	RequireCommand(t, "unshare")
 	if out, err := exec.CommandContext(t.Context(), "unshare", "--"+kind, "true").CombinedOutput(); err != nil {
-		Missing(t, "needs the privilege to create a %s namespace: %s", kind, strings.TrimSpace(string(out)))
+		SkipOrFail(t, "needs the privilege to create a %s namespace: %s", kind, strings.TrimSpace(string(out)))
 	}
 }
 
 // InNetworkNamespace runs the current test again in a child process with its own network namespace,
 // which has the addresses 198.18.0.1 and 198.18.0.2. It returns true in the child. In the parent it
 // returns false once the child has passed, and the test should then return.
-func OwnNetwork(t testing.TB) bool {
+func InNetworkNamespace(t testing.TB) bool {
 	t.Helper()
 	const childEnv = "ORTHANC_OAUTH_TEST_NAMESPACE"
 	if os.Getenv(childEnv) != "" {
 		for _, args := range []string{"link set lo up", "address add 198.18.0.1/32 dev lo", "address add 198.18.0.2/32 dev lo"} {
-			IP(t, args)
+			RunIP(t, args)
 		}
 		return true
 	}
-	Namespace(t, "net")
-	Command(t, "ip")
+	RequireNamespace(t, "net")
+	RequireCommand(t, "ip")
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v") //nolint:gosec // It runs this test binary.
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	out, err := cmd.CombinedOutput()
@@ -42,7 +42,7 @@ func OwnNetwork(t testing.TB) bool {
 }
 
 // RunIP runs ip(8) with arguments such as "link set lo up".
-func IP(t testing.TB, args string) {
+func RunIP(t testing.TB, args string) {
 	t.Helper()
 	if out, err := exec.CommandContext(t.Context(), "ip", strings.Fields(args)...).CombinedOutput(); err != nil { //nolint:gosec // constants
 		t.Fatalf("ip %s: %v: %s", args, err, out)

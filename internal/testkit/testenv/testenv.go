@@ -18,7 +18,7 @@ const requireRealEnv = "ORTHANC_OAUTH_REQUIRE_REAL"
 
 // SkipOrFail ends a test whose requirement is missing. It skips the test, or fails it if
 // ORTHANC_OAUTH_REQUIRE_REAL is set.
-func Missing(t testing.TB, format string, args ...any) {
+func SkipOrFail(t testing.TB, format string, args ...any) {
 	t.Helper()
 	if os.Getenv(requireRealEnv) != "" {
 		t.Fatalf(format, args...)
@@ -37,17 +37,17 @@ func NeedsNewerOrthanc(t testing.TB, reason string) {
 }
 
 // RequireCommand calls SkipOrFail if a program is not installed.
-func Command(t testing.TB, name string) {
+func RequireCommand(t testing.TB, name string) {
 	t.Helper()
 	if _, err := exec.LookPath(name); err != nil {
-		Missing(t, "needs %s", name)
+		SkipOrFail(t, "needs %s", name)
 	}
 }
 
 // RequireRoot calls SkipOrFail unless the test runs as root.
-func Root(t testing.TB, purpose string) {
+func RequireRoot(t testing.TB, purpose string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		Missing(t, "needs root, %s", purpose)
+		SkipOrFail(t, "needs root, %s", purpose)
 	}
 }

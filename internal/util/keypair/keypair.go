@@ -30,7 +30,7 @@ func Parse(certificate, key []byte, password string) (tls.Certificate, error) {
 	if len(key) == 0 {
 		key = certificate
 	}
-	key, err := InTheClear(key, password)
+	key, err := DecryptPEM(key, password)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
@@ -43,7 +43,7 @@ func Parse(certificate, key []byte, password string) (tls.Certificate, error) {
 
 // DecryptPEM returns the PEM text of a private key, decrypted if necessary. If text contains an
 // encrypted key, the result contains only that key. Otherwise text is returned unchanged.
-func InTheClear(text []byte, password string) ([]byte, error) {
+func DecryptPEM(text []byte, password string) ([]byte, error) {
 	for rest := text; ; {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {

@@ -13,7 +13,7 @@ import (
 // generateWithOpenSSL returns a certificate and keys in several formats, by name.
 func generateWithOpenSSL(t *testing.T) map[string][]byte {
 	t.Helper()
-	testenv.Command(t, "openssl")
+	testenv.RequireCommand(t, "openssl")
 	dir := t.TempDir()
 	for _, args := range []string{
 		"req -x509 -newkey rsa:2048 -nodes -keyout plain -out cert -days 2 -subj /CN=client",

@@ -34,7 +34,7 @@ const (
 
 // Parse returns the id that a caller or a peer has supplied. It returns the zero ID if the text is
 // not safe to log.
-func Given(text string) ID {
+func Parse(text string) ID {
 	if len(text) < minLength || len(text) > maxLength || strings.Trim(text, allowedChars) != "" {
 		return ID{}
 	}
@@ -47,14 +47,14 @@ var machineGeneratedPattern = regexp.MustCompile(`^(?i:[0-9a-f]{8}(-[0-9a-f]{4})
 
 // IsMachineGenerated reports whether an id cannot be a patient's name or number, so that it may be
 // sent outside the hospital.
-func IsMachineMade(text string) bool {
+func IsMachineGenerated(text string) bool {
 	return machineGeneratedPattern.MatchString(text) && strings.Trim(text, "0123456789") != ""
 }
 
 // ParseOrNew returns the id that a caller has supplied with its request. If that is missing or not
 // safe to log, it returns a new id.
-func Of(supplied string) ID {
-	if id := Given(supplied); id != (ID{}) {
+func ParseOrNew(supplied string) ID {
+	if id := Parse(supplied); id != (ID{}) {
 		return id
 	}
 	return ID{generated: rand.Uint64() | 0xa<<60} //nolint:gosec // An id is not a secret. The mask makes it start with a letter.
@@ -71,12 +71,12 @@ func (id *ID) String() string {
 type contextKey struct{}
 
 // NewContext returns a copy of ctx that carries id.
-func With(ctx context.Context, id *ID) context.Context {
+func NewContext(ctx context.Context, id *ID) context.Context {
 	return context.WithValue(ctx, contextKey{}, id)
 }
 
 // FromContext returns the id that ctx carries, or "" if there is none.
-func From(ctx context.Context) string {
+func FromContext(ctx context.Context) string {
 	if id, ok := ctx.Value(contextKey{}).(*ID); ok {
 		return id.String()
 	}
@@ -85,13 +85,13 @@ func From(ctx context.Context) string {
 
 // Inherit returns a copy of ctx that carries the id of caller. It is for shared work that one
 // caller starts, but that must not be cancelled with that caller.
-func Keep(ctx, caller context.Context) context.Context {
+func Inherit(ctx, caller context.Context) context.Context {
 	id, ok := caller.Value(contextKey{}).(*ID)
 	if !ok {
 		return ctx
 	}
 	idCopy := *id // id may point into a large struct, which must not be kept alive.
-	return With(ctx, &idCopy)
+	return NewContext(ctx, &idCopy)
 }
 
 // Ensure returns ctx if it carries an id, and otherwise a copy with a new id. It is for work that
@@ -100,13 +100,13 @@ func Ensure(ctx context.Context) context.Context {
 	if _, ok := ctx.Value(contextKey{}).(*ID); ok {
 		return ctx
 	}
-	id := Of("")
-	return With(ctx, &id)
+	id := ParseOrNew("")
+	return NewContext(ctx, &id)
 }
 
 // Logger returns a logger that adds the id in ctx to each line. If there is no id, it returns log.
-func Log(ctx context.Context, log *slog.Logger) *slog.Logger {
-	if id := From(ctx); id != "" {
+func Logger(ctx context.Context, log *slog.Logger) *slog.Logger {
+	if id := FromContext(ctx); id != "" {
 		return log.With("request", id)
 	}
 	return log

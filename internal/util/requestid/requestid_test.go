@@ -23,11 +23,11 @@ func TestParse_AcceptsOnlyIDsThatAreSafeToLog(t *testing.T) {
 		"a-long-one-with-an-ümlaut-inside":     false,
 		strings.Repeat("a", 65):                false,
 	} {
-		id := Given(text)
+		id := Parse(text)
 		if got := id.String(); (got == text) != (valid || text == "") || !valid && got != "" {
 			t.Errorf("%q becomes %q", text, got)
 		}
-		made := Of(text)
+		made := ParseOrNew(text)
 		if got := made.String(); valid && got != text || len(got) < minLength || got != made.String() {
 			t.Errorf("%q becomes %q", text, got)
 		}
@@ -35,17 +35,17 @@ func TestParse_AcceptsOnlyIDsThatAreSafeToLog(t *testing.T) {
 }
 
 func TestInherit_OutlivesTheCaller(t *testing.T) {
-	id := Of("")
-	caller, cancel := context.WithCancel(With(t.Context(), &id))
-	shared := Keep(t.Context(), caller)
+	id := ParseOrNew("")
+	caller, cancel := context.WithCancel(NewContext(t.Context(), &id))
+	shared := Inherit(t.Context(), caller)
 	cancel()
-	if shared.Err() != nil || From(shared) != id.String() || From(Keep(t.Context(), t.Context())) != "" {
-		t.Errorf("%v, %q", shared.Err(), From(shared))
+	if shared.Err() != nil || FromContext(shared) != id.String() || FromContext(Inherit(t.Context(), t.Context())) != "" {
+		t.Errorf("%v, %q", shared.Err(), FromContext(shared))
 	}
 	var out bytes.Buffer
 	log := slog.New(slog.NewTextHandler(&out, nil))
-	Log(shared, log).Info("with")
-	Log(t.Context(), log).Info("without")
+	Logger(shared, log).Info("with")
+	Logger(t.Context(), log).Info("without")
 	if got := out.String(); strings.Count(got, "request=") != 1 || !strings.Contains(got, "request="+id.String()) {
 		t.Error(got)
 	}
@@ -63,7 +63,7 @@ func TestIsMachineGenerated_RejectsPatientNamesAndNumbers(t *testing.T) {
 		"1964081200012345":                     false,
 		"19640812-0001-2345":                   false,
 	} {
-		if IsMachineMade(text) != want {
+		if IsMachineGenerated(text) != want {
 			t.Errorf("%q: %v", text, !want)
 		}
 	}

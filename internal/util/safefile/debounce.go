@@ -18,7 +18,7 @@ import (
 //
 // All parts of a process that may read the same file should share one DebouncedReader. The zero
 // value is ready to use. Read and ReadWithTimeout also work on a nil reader, without debouncing.
-type Steady struct {
+type DebouncedReader struct {
 	files Reader
 
 	mu    sync.Mutex
@@ -50,12 +50,12 @@ const (
 )
 
 // Read returns the accepted content of a regular file of at most limit bytes.
-func (s *Steady) Read(path string, limit int64) ([]byte, error) {
-	return s.Within(defaultReadTimeout)(path, limit)
+func (s *DebouncedReader) Read(path string, limit int64) ([]byte, error) {
+	return s.ReadWithTimeout(defaultReadTimeout)(path, limit)
 }
 
 // ReadWithTimeout returns a function like Read that uses the given timeout.
-func (s *Steady) Within(timeout time.Duration) func(path string, limit int64) ([]byte, error) {
+func (s *DebouncedReader) ReadWithTimeout(timeout time.Duration) func(path string, limit int64) ([]byte, error) {
 	return func(path string, limit int64) ([]byte, error) {
 		if s == nil {
 			return new(Reader).readWithTimeout(timeout, path, limit)
@@ -74,7 +74,7 @@ func (s *Steady) Within(timeout time.Duration) func(path string, limit int64) ([
 // Sum returns the SHA-256 hash of a file's accepted content. An unreadable file has the hash of
 // empty content. Sum reads the file only if it is not tracked yet. The only possible error is
 // ErrTimeout.
-func (s *Steady) Sum(path string) ([sha256.Size]byte, error) {
+func (s *DebouncedReader) Sum(path string) ([sha256.Size]byte, error) {
 	s.mu.Lock()
 	if f := s.known[path]; f != nil {
 		defer s.mu.Unlock()
@@ -87,7 +87,7 @@ func (s *Steady) Sum(path string) ([sha256.Size]byte, error) {
 
 // Poll reads all tracked files again, or until ctx is done. It reports whether any of them has a
 // change that is not confirmed yet.
-func (s *Steady) Look(ctx context.Context) (changing bool) {
+func (s *DebouncedReader) Poll(ctx context.Context) (changing bool) {
 	s.mu.Lock()
 	paths := slices.Sorted(maps.Keys(s.known))
 	s.mu.Unlock()
@@ -107,9 +107,9 @@ func (s *Steady) Look(ctx context.Context) (changing bool) {
 
 // WaitUntilStable waits until recent changes have been accepted. If a file keeps changing, it gives
 // up after two intervals.
-func (s *Steady) Settle(ctx context.Context) {
+func (s *DebouncedReader) WaitUntilStable(ctx context.Context) {
 	for range 2 {
-		if !s.Look(ctx) {
+		if !s.Poll(ctx) {
 			return
 		}
 		select {
@@ -117,11 +117,11 @@ func (s *Steady) Settle(ctx context.Context) {
 		case <-time.After(debounceInterval):
 		}
 	}
-	s.Look(ctx)
+	s.Poll(ctx)
 }
 
 // readDebounced reads a file and returns its accepted content.
-func (s *Steady) readDebounced(timeout time.Duration, path string, limit int64) (fileSnapshot, error) {
+func (s *DebouncedReader) readDebounced(timeout time.Duration, path string, limit int64) (fileSnapshot, error) {
 	content, err := s.files.readWithTimeout(timeout, path, max(limit, maxTrackedBytes))
 	found := fileSnapshot{content: content, err: err, sum: sha256.Sum256(content)}
 	s.mu.Lock()

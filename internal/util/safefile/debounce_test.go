@@ -16,7 +16,7 @@ func TestDebouncedReader_AcceptsAChangeOnceTwoReadsAgree(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	write := func(text string) { must(t, os.WriteFile(path, []byte(text), 0o600)) }
 	synctest.Test(t, func(t *testing.T) {
-		var s Steady
+		var s DebouncedReader
 		expectRead := func(want string) {
 			t.Helper()
 			got, err := s.Read(path, 100)
@@ -34,7 +34,7 @@ func TestDebouncedReader_AcceptsAChangeOnceTwoReadsAgree(t *testing.T) {
 			expectRead("old")
 		}
 		write("new-secret")
-		s.Look(t.Context())
+		s.Poll(t.Context())
 		expectRead("old")
 		time.Sleep(debounceInterval)
 		expectRead("new-secret")
@@ -44,7 +44,7 @@ func TestDebouncedReader_AcceptsAChangeOnceTwoReadsAgree(t *testing.T) {
 		expectRead("no such file")
 		write("restored")
 		expectRead("no such file")
-		s.Settle(t.Context())
+		s.WaitUntilStable(t.Context())
 		expectRead("restored")
 	})
 }
@@ -53,7 +53,7 @@ func TestDebouncedReader_AcceptsAChangeOnceTwoReadsAgree(t *testing.T) {
 func TestDebouncedReader_SumReadsAFileOnlyOnce(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ca.pem")
 	must(t, os.WriteFile(path, []byte("ca"), 0o600))
-	var s Steady
+	var s DebouncedReader
 	before, err := s.Sum(path)
 	must(t, err)
 	must(t, os.Remove(path))
@@ -66,8 +66,8 @@ func TestDebouncedReader_WaitEndsIfAFileKeepsChanging(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	must(t, os.WriteFile(path, nil, 0o600))
 	synctest.Test(t, func(t *testing.T) {
-		var s Steady
-		s.Look(t.Context())
+		var s DebouncedReader
+		s.Poll(t.Context())
 		_, err := s.Read(path, 100)
 		must(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -82,7 +82,7 @@ func TestDebouncedReader_WaitEndsIfAFileKeepsChanging(t *testing.T) {
 		})
 		synctest.Wait()
 		began := time.Now()
-		s.Settle(ctx)
+		s.WaitUntilStable(ctx)
 		if took := time.Since(began); took > 2*debounceInterval {
 			t.Errorf("took %v", took)
 		}
@@ -92,7 +92,7 @@ func TestDebouncedReader_WaitEndsIfAFileKeepsChanging(t *testing.T) {
 func TestDebouncedReader_AppliesTheLimitPerCall(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	must(t, os.WriteFile(path, make([]byte, 2048), 0o600))
-	var s Steady
+	var s DebouncedReader
 	if _, err := s.Read(path, 1024); err == nil || !strings.Contains(err.Error(), "larger than 1 KiB") {
 		t.Error(err)
 	}

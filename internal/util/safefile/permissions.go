@@ -23,16 +23,16 @@ type File struct {
 // Exposure describes the access that users other than the owner have to a file, or to one of its
 // parent folders.
 type Exposure struct {
-	Path   string
-	Folder bool
-	Who    string // for example "every user of this machine can read it"
-	Do     string // a shell command that removes the access
+	Path        string
+	Folder      bool
+	Description string // for example "every user of this machine can read it"
+	Fix         string // a shell command that removes the access
 }
 
 // FindExposures returns an Exposure for each of the files and their parent folders that gives other
 // users too much access. If a mount hangs it returns nothing, because reading the files reports
 // that problem.
-func Exposures(files []File) []Exposure {
+func FindExposures(files []File) []Exposure {
 	return runWithStatTimeout(func() []Exposure {
 		s := permissionScan{visited: make(map[string]bool)}
 		s.checkFiles(files)
@@ -120,7 +120,7 @@ func (s *permissionScan) checkPath(path string, secret, isAncestor bool) {
 		group = 0
 	}
 	if others|group != 0 {
-		s.found = append(s.found, Exposure{Path: path, Folder: info.IsDir(), Who: describeAccess(others, group, info.IsDir(), hasACL), Do: fixCommand(path, others, group, owner)})
+		s.found = append(s.found, Exposure{Path: path, Folder: info.IsDir(), Description: describeAccess(others, group, info.IsDir(), hasACL), Fix: fixCommand(path, others, group, owner)})
 	}
 }
 
@@ -160,7 +160,7 @@ func describeAccess(others, group fs.FileMode, folder, hasACL bool) string {
 // fixCommand returns a shell command that removes only the excess permissions. If the process can
 // read the file only because every user can, the command gives it access through the group instead.
 func fixCommand(path string, others, group fs.FileMode, owner fileOwner) string {
-	file := sanitize.Word(path, "file")
+	file := sanitize.ShellArgOrPlaceholder(path, "file")
 	switch {
 	case others&canRead != 0 && os.Geteuid() == 0 && owner == fileOwner{}:
 		return fmt.Sprintf("chmod 600 %s (or, if its reader is not root: chgrp GROUP-OF-THE-SERVICE %s && chmod 640 %s)", file, file, file)

@@ -19,14 +19,14 @@ import (
 // describeExposures returns the description and the fix of each exposure, with dir removed from the
 // paths.
 func describeExposures(dir string, files ...File) (all []string) {
-	for _, e := range Exposures(files) {
-		all = append(all, strings.ReplaceAll(e.Who+": "+e.Do, dir+"/", ""))
+	for _, e := range FindExposures(files) {
+		all = append(all, strings.ReplaceAll(e.Description+": "+e.Fix, dir+"/", ""))
 	}
 	return all
 }
 
 func TestFindExposures_ChecksModes(t *testing.T) {
-	testenv.Root(t, "to give files to others")
+	testenv.RequireRoot(t, "to give files to others")
 	dir := t.TempDir()
 	path := filepath.Join(dir, "f")
 	must(t, os.WriteFile(path, nil, 0o600))
@@ -124,7 +124,7 @@ func TestFindExposures_ChecksParentFolders(t *testing.T) {
 }
 
 func TestFindExposures_IgnoresWriteBitsOnAReadOnlyMount(t *testing.T) {
-	testenv.Namespace(t, "mount") // The same privilege allows mounting.
+	testenv.RequireNamespace(t, "mount") // The same privilege allows mounting.
 	dir := t.TempDir()
 	file := filepath.Join(dir, "f")
 	must(t, syscall.Mount("tmpfs", dir, "tmpfs", 0, "mode=777"))
@@ -148,27 +148,27 @@ func TestFindExposures_FixWorksInAShell(t *testing.T) {
 	odd := filepath.Join(t.TempDir(), "it's a $(secret)")
 	must(t, os.WriteFile(odd, nil, 0o600))
 	must(t, os.Chmod(odd, 0o602))
-	if found := Exposures([]File{{Path: odd}}); len(found) != 1 || found[0].Do != "chmod o-w FILE" {
+	if found := FindExposures([]File{{Path: odd}}); len(found) != 1 || found[0].Fix != "chmod o-w FILE" {
 		t.Errorf("%+v", found)
 	}
 	file := filepath.Join(t.TempDir(), "secret")
 	must(t, os.WriteFile(file, nil, 0o600))
 	must(t, os.Chmod(file, 0o602))
-	found := Exposures([]File{{Path: file}})
+	found := FindExposures([]File{{Path: file}})
 	if len(found) != 1 {
 		t.Fatalf("%+v", found)
 	}
-	if out, err := exec.CommandContext(t.Context(), "sh", "-c", found[0].Do).CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v, %s", found[0].Do, err, out)
+	if out, err := exec.CommandContext(t.Context(), "sh", "-c", found[0].Fix).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v, %s", found[0].Fix, err, out)
 	}
-	if left := Exposures([]File{{Path: file}}); len(left) > 0 {
+	if left := FindExposures([]File{{Path: file}}); len(left) > 0 {
 		t.Errorf("still: %+v", left)
 	}
 }
 
 // The mode of a file shows the permissions of its access list in the group bits.
 func TestFindExposures_ChecksAccessLists(t *testing.T) {
-	testenv.Root(t, "to own a file with a private group")
+	testenv.RequireRoot(t, "to own a file with a private group")
 	dir := t.TempDir()
 	path := filepath.Join(dir, "f")
 	must(t, os.WriteFile(path, nil, 0o600))
@@ -180,7 +180,7 @@ func TestFindExposures_ChecksAccessLists(t *testing.T) {
 			list = binary.LittleEndian.AppendUint32(list, e[2])
 		}
 		if err := syscall.Setxattr(path, "system.posix_acl_access", list, 0); errors.Is(err, syscall.ENOTSUP) {
-			testenv.Missing(t, "no access lists in %s: %v", dir, err)
+			testenv.SkipOrFail(t, "no access lists in %s: %v", dir, err)
 		} else if err != nil {
 			t.Fatal(err)
 		}

@@ -32,7 +32,7 @@ const defaultReadTimeout = 20 * time.Second
 // fail at once, because each attempt would tie up a thread that cannot be interrupted. The zero
 // value is ready to use. A nil Reader works too, but does not remember hung reads.
 type Reader struct {
-	Patience time.Duration // limit for one read; default 20 s
+	Timeout time.Duration // limit for one read; default 20 s
 
 	mu   sync.Mutex
 	hung map[string]int // number of reads that have timed out and still hang, by folder
@@ -48,7 +48,7 @@ func (r *Reader) Read(path string, limit int64) ([]byte, error) {
 	if r == nil {
 		r = &Reader{}
 	}
-	return r.readWithTimeout(cmp.Or(r.Patience, defaultReadTimeout), path, limit)
+	return r.readWithTimeout(cmp.Or(r.Timeout, defaultReadTimeout), path, limit)
 }
 
 func (r *Reader) readWithTimeout(timeout time.Duration, path string, limit int64) ([]byte, error) {

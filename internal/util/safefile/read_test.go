@@ -103,7 +103,7 @@ func hungMount(t *testing.T) string {
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)
 	if err != nil {
-		testenv.Missing(t, "no file system that hangs can be made here: %v", err)
+		testenv.SkipOrFail(t, "no file system that hangs can be made here: %v", err)
 	}
 	t.Cleanup(end)
 	return dir
@@ -111,7 +111,7 @@ func hungMount(t *testing.T) string {
 
 func TestRead_TimesOutOnAHungMountAndDoesNotRetry(t *testing.T) {
 	dir := hungMount(t)
-	r := Reader{Patience: time.Second}
+	r := Reader{Timeout: time.Second}
 	began := time.Now()
 	if _, err := r.Read(filepath.Join(dir, "secret"), 10); !errors.Is(err, ErrTimeout) {
 		t.Fatalf("got %v", err)

@@ -60,7 +60,7 @@ var shellSafePattern = regexp.MustCompile(`^[A-Za-z0-9._:/@=+][A-Za-z0-9._:/@=+-
 
 // ShellArgOrPlaceholder returns text if it is safe as an unquoted argument in a command that users
 // copy. Otherwise it returns placeholder in upper case, for the user to replace.
-func Word(text, placeholder string) string {
+func ShellArgOrPlaceholder(text, placeholder string) string {
 	if shellSafePattern.MatchString(text) {
 		return text
 	}

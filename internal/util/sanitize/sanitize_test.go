@@ -46,7 +46,7 @@ func TestShellArgOrPlaceholder_ReplacesUnsafeText(t *testing.T) {
 		if plain {
 			want = text
 		}
-		if got := Word(text, "client-id"); got != want {
+		if got := ShellArgOrPlaceholder(text, "client-id"); got != want {
 			t.Errorf("%q becomes %q", text, got)
 		}
 	}

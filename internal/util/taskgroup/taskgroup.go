@@ -55,7 +55,7 @@ func (g *Group) Closed() bool {
 // Go runs task in a goroutine that Close waits for. If the group is closed, it runs nothing and
 // returns false.
 func (g *Group) Go(name string, task func(ctx context.Context)) bool {
-	done, ok := g.Enter(name)
+	done, ok := g.Track(name)
 	if ok {
 		go func() {
 			defer done()
@@ -69,7 +69,7 @@ func (g *Group) Go(name string, task func(ctx context.Context)) bool {
 // Track counts the caller's own goroutine as a task until the caller calls done, which it must do
 // exactly once. If the group is closed, ok is false. Unlike Go, Track does not recover panics: it
 // is for work whose panic has to reach the caller.
-func (g *Group) Enter(name string) (done func(), ok bool) {
+func (g *Group) Track(name string) (done func(), ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.closed {
@@ -93,7 +93,7 @@ func (g *Group) finishTask(name string) {
 // Cancel cancels the context and rejects new tasks, but does not wait. It is for callers that must
 // act between cancelling and waiting, for example to close a connection that a task reads from.
 // They call Close afterwards.
-func (g *Group) End() {
+func (g *Group) Cancel() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.closed {
@@ -109,7 +109,7 @@ func (g *Group) End() {
 // Close cancels the group and waits for its tasks. If ctx is done first, the error names the tasks
 // that are still running. Close may be called again to continue waiting.
 func (g *Group) Close(ctx context.Context) error {
-	g.End()
+	g.Cancel()
 	select {
 	case <-g.idle:
 		return nil
@@ -135,7 +135,7 @@ func (g *Group) runningTasks() (names []string) {
 // ForEach calls task for all items in parallel, at most limit at a time, or all at once if limit is
 // 0. It returns when all calls have returned, so no goroutine outlives it. A panic in one call is
 // logged, and the others continue.
-func Each[T any](log *slog.Logger, name string, limit int, items []T, task func(T)) {
+func ForEach[T any](log *slog.Logger, name string, limit int, items []T, task func(T)) {
 	if limit <= 0 {
 		limit = len(items)
 	}
@@ -168,13 +168,13 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 // the text of any value, and the result of DescribePanic. If log is nil, the panic is discarded.
 func Recover(log *slog.Logger, name string) {
 	if v := recover(); v != nil && log != nil {
-		log.Error("task panicked", "task", name, "panic", Panic(v), "stack", string(debug.Stack()))
+		log.Error("task panicked", "task", name, "panic", DescribePanic(v), "stack", string(debug.Stack()))
 	}
 }
 
 // DescribePanic returns a description of a recovered value that is safe to log: the message of a
 // runtime error, or otherwise only the type. The value itself might contain a token.
-func Panic(v any) string {
+func DescribePanic(v any) string {
 	if err, ok := v.(runtime.Error); ok {
 		return err.Error()
 	}

@@ -73,11 +73,11 @@ func TestClose_WithoutTasksSucceedsWithACancelledContext(t *testing.T) {
 
 func TestGo_RunsNothingAfterCancel(t *testing.T) {
 	g := taskgroup.New(nil)
-	g.End()
+	g.Cancel()
 	if g.Go("late", func(context.Context) { t.Error("ran") }) {
 		t.Error("Go reports that it runs")
 	}
-	if _, ok := g.Enter("late"); ok {
+	if _, ok := g.Track("late"); ok {
 		t.Error("Enter lets somebody in")
 	}
 	if err := g.Close(t.Context()); err != nil {
@@ -114,7 +114,7 @@ func TestGo_DuringClose(t *testing.T) {
 func TestTrack_MakesCloseWaitUntilDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := taskgroup.New(nil)
-		done, ok := g.Enter("request")
+		done, ok := g.Track("request")
 		if !ok {
 			t.Fatal("a new group lets nobody in")
 		}
@@ -160,7 +160,7 @@ func TestForEach_RunsAllInParallelAndWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		var ran atomic.Int64
-		taskgroup.Each(nil, "sleep", 0, make([]int, 10), func(int) { time.Sleep(time.Second); ran.Add(1) })
+		taskgroup.ForEach(nil, "sleep", 0, make([]int, 10), func(int) { time.Sleep(time.Second); ran.Add(1) })
 		if ran.Load() != 10 || time.Since(began) != time.Second {
 			t.Errorf("%d ran in %v", ran.Load(), time.Since(began))
 		}
@@ -170,7 +170,7 @@ func TestForEach_RunsAllInParallelAndWaits(t *testing.T) {
 func TestForEach_RespectsItsLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		taskgroup.Each(nil, "sleep", 3, make([]int, 7), func(int) { time.Sleep(time.Second) })
+		taskgroup.ForEach(nil, "sleep", 3, make([]int, 7), func(int) { time.Sleep(time.Second) })
 		if took := time.Since(began); took != 3*time.Second {
 			t.Errorf("7 of a second each, 3 at a time, took %v", took)
 		}
@@ -178,13 +178,13 @@ func TestForEach_RespectsItsLimit(t *testing.T) {
 }
 
 func TestForEach_ReturnsWithoutItems(t *testing.T) {
-	taskgroup.Each(nil, "nothing", 0, nil, func(int) { t.Error("ran") })
+	taskgroup.ForEach(nil, "nothing", 0, nil, func(int) { t.Error("ran") })
 }
 
 func TestForEach_APanicEndsOnlyOneTask(t *testing.T) {
 	var log bytes.Buffer
 	var ran atomic.Int64
-	taskgroup.Each(slog.New(slog.NewTextHandler(&log, nil)), "divide", 1, []int{0, 1, 0, 2}, func(n int) {
+	taskgroup.ForEach(slog.New(slog.NewTextHandler(&log, nil)), "divide", 1, []int{0, 1, 0, 2}, func(n int) {
 		_ = 1 / n
 		ran.Add(1)
 	})

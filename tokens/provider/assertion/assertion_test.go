@@ -36,7 +36,7 @@ const (
 // generateKeyFiles returns key files made by openssl, and JWKs of the same keys, by name.
 func generateKeyFiles(t testing.TB) map[string][]byte {
 	t.Helper()
-	testenv.Command(t, "openssl")
+	testenv.RequireCommand(t, "openssl")
 	dir := t.TempDir()
 	for _, args := range []string{
 		"req -x509 -newkey rsa:2048 -nodes -keyout rsa -out cert -days 2 -subj /CN=client",
@@ -141,7 +141,7 @@ func TestSigner_IsRefusedByAProviderOfAnotherKind(t *testing.T) {
 	files := generateKeyFiles(t)
 	const issuer = "https://idp.example"
 	for name, c := range map[string]struct {
-		demands idptest.Demands
+		demands idptest.AssertionProfile
 		cfg     Config
 	}{
 		"no kid for SMART":           {idptest.SMART, Config{Algorithm: "RS384"}},
@@ -154,7 +154,7 @@ func TestSigner_IsRefusedByAProviderOfAnotherKind(t *testing.T) {
 		c.cfg.ClientID, c.cfg.Key = "orthanc", files["rsa"]
 		s, err := New(c.cfg)
 		must(t, err)
-		idp := idptest.New(idptest.Options{Demands: c.demands, Clients: []idptest.Client{{
+		idp := idptest.New(idptest.Options{Profile: c.demands, Clients: []idptest.Client{{
 			ID: "orthanc", Keys: []crypto.PublicKey{mustPrivateKey(t, files["rsa"]).Public()}, KeyIDs: []string{"known"},
 		}}})
 		idp.Publish(map[string]any{"issuer": issuer})

@@ -141,7 +141,7 @@ func parsePEM(text []byte, password string) (*signingKey, error) {
 	case n == 0 && bytes.Contains(text, []byte("PUBLIC KEY-----")):
 		return nil, errPublicKey
 	}
-	plain, err := keypair.InTheClear(text, password)
+	plain, err := keypair.DecryptPEM(text, password)
 	switch {
 	case errors.Is(err, keypair.ErrNoPassword):
 		return nil, errPassword

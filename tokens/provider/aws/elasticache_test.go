@@ -13,7 +13,7 @@ import (
 func TestCache_PasswordIsAsBotocoreSignsIt(t *testing.T) {
 	const python = "/usr/bin/python3"
 	if exec.CommandContext(t.Context(), python, "-c", "import botocore").Run() != nil {
-		testenv.Missing(t, "python3-botocore is not installed: make deps does it")
+		testenv.SkipOrFail(t, "python3-botocore is not installed: make deps does it")
 	}
 	now := time.Date(2026, 3, 1, 12, 30, 0, 0, time.UTC)
 	for _, c := range []Cache{

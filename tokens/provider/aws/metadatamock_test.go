@@ -45,7 +45,7 @@ func TestSource_AgainstEC2MetadataMock(t *testing.T) {
 // startMetadataMock starts the mock on loopback and returns its address once it listens.
 func startMetadataMock(t *testing.T, expiration time.Time) string {
 	t.Helper()
-	testenv.Command(t, "ec2-metadata-mock")
+	testenv.RequireCommand(t, "ec2-metadata-mock")
 	port, err := freeport.Take()
 	if err != nil {
 		t.Fatal(err)

@@ -136,7 +136,7 @@ func sendSigningCases(t *testing.T, check func(name string, got *http.Request, u
 func TestSign_AsBotocoreDoes(t *testing.T) {
 	const python = "/usr/bin/python3" // Debian's Python, which has the botocore package
 	if exec.CommandContext(t.Context(), python, "-c", "import botocore").Run() != nil {
-		testenv.Missing(t, "python3-botocore is not installed: make deps does it")
+		testenv.SkipOrFail(t, "python3-botocore is not installed: make deps does it")
 	}
 	cmd := exec.CommandContext(t.Context(), python, "testdata/botocore_sign.py")
 	in, _ := cmd.StdinPipe()
@@ -176,7 +176,7 @@ func TestSign_AsBotocoreDoes(t *testing.T) {
 func TestSign_AsCurlDoes(t *testing.T) {
 	curl, err := exec.LookPath("curl")
 	if err != nil || exec.CommandContext(t.Context(), curl, "--aws-sigv4", "a", "--version").Run() != nil {
-		testenv.Missing(t, "no curl that signs: make deps installs it")
+		testenv.SkipOrFail(t, "no curl that signs: make deps installs it")
 	}
 	server := &requestRecorder{}
 	s := httptest.NewTLSServer(server)

@@ -80,7 +80,7 @@ func TestSource_ObtainsASessionWhereverItRuns(t *testing.T) {
 			t.Errorf("%s: life %v, assumed %v, scheme %s, sent %v", name, r.Lifetime, r.Assumed, r.Scheme, r.Sent)
 		}
 		key, _, _ := strings.Cut(r.AccessToken.Reveal(), "\n")
-		if _, ok := cloud.Known(key); !ok {
+		if _, ok := cloud.LookupSession(key); !ok {
 			t.Errorf("%s: session %q is none of the cloud's", name, key)
 		}
 		if err := s.Probe(t.Context()); err != nil {
@@ -95,16 +95,16 @@ func TestSource_InvalidResponsesAreErrors(t *testing.T) {
 		fault http.HandlerFunc
 		want  provider.Code
 	}{
-		{"throttled", awstest.Say(429, ""), provider.CodeUnavailable},
-		{"broken", awstest.Say(500, ""), provider.CodeUnavailable},
-		{"gone", awstest.Say(404, "<html>404</html>"), provider.CodeAcquisition},
-		{"page", awstest.Say(200, "<html>Sign in</html>"), provider.CodeResponse},
-		{"redirect", awstest.Say(302, "http://127.0.0.1:1/"), provider.CodeResponse},
-		{"empty", awstest.Say(200, "{}"), provider.CodeResponse},
-		{"endless", awstest.Say(200, strings.Repeat(" ", 2<<20)), provider.CodeResponse},
-		{"ended", awstest.Say(200, `{"AccessKeyId":"A","SecretAccessKey":"B","Token":"C","Expiration":"2001-01-01T00:00:00Z"}`), provider.CodeResponse},
-		{"line end", awstest.Say(200, `{"AccessKeyId":"A\nB","SecretAccessKey":"B","Token":"C","Expiration":"2101-01-01T00:00:00Z"}`), provider.CodeResponse},
-		{"failure", awstest.Say(200, `{"Code":"AssumeRoleUnauthorizedAccess","Message":"EC2 cannot assume the role"}`), provider.CodeResponse},
+		{"throttled", awstest.Respond(429, ""), provider.CodeUnavailable},
+		{"broken", awstest.Respond(500, ""), provider.CodeUnavailable},
+		{"gone", awstest.Respond(404, "<html>404</html>"), provider.CodeAcquisition},
+		{"page", awstest.Respond(200, "<html>Sign in</html>"), provider.CodeResponse},
+		{"redirect", awstest.Respond(302, "http://127.0.0.1:1/"), provider.CodeResponse},
+		{"empty", awstest.Respond(200, "{}"), provider.CodeResponse},
+		{"endless", awstest.Respond(200, strings.Repeat(" ", 2<<20)), provider.CodeResponse},
+		{"ended", awstest.Respond(200, `{"AccessKeyId":"A","SecretAccessKey":"B","Token":"C","Expiration":"2001-01-01T00:00:00Z"}`), provider.CodeResponse},
+		{"line end", awstest.Respond(200, `{"AccessKeyId":"A\nB","SecretAccessKey":"B","Token":"C","Expiration":"2101-01-01T00:00:00Z"}`), provider.CodeResponse},
+		{"failure", awstest.Respond(200, `{"Code":"AssumeRoleUnauthorizedAccess","Message":"EC2 cannot assume the role"}`), provider.CodeResponse},
 	}
 	cloud, configs := platformConfigs(t)
 	for _, platform := range []string{"ECS", "EC2", "STS"} {
@@ -112,12 +112,12 @@ func TestSource_InvalidResponsesAreErrors(t *testing.T) {
 		for _, f := range faults {
 			answers := []http.HandlerFunc{f.fault}
 			if platform == "EC2" { // the session comes from the third request
-				answers = []http.HandlerFunc{awstest.Say(200, "proof"), awstest.Say(200, "orthanc"), f.fault}
+				answers = []http.HandlerFunc{awstest.Respond(200, "proof"), awstest.Respond(200, "orthanc"), f.fault}
 			}
 			if platform == "EC2" && f.name == "ended" {
 				continue // EC2 sessions are used past their expiration
 			}
-			cloud.Next(answers...)
+			cloud.QueueFaults(answers...)
 			_, err := s.Fetch(t.Context())
 			e, ok := errors.AsType[*provider.Error](err)
 			if !ok || e.Code != f.want || e.Hint == "" {
@@ -138,19 +138,19 @@ func TestSource_EC2SessionsAreUsedPastTheirExpiration(t *testing.T) {
 	cloud, configs := platformConfigs(t)
 	s := newSource(t, configs["EC2"])
 	for life, wants := range map[time.Duration]bool{time.Hour: false, time.Minute: true, -time.Hour: true} {
-		cloud.Life = life
+		cloud.Lifetime = life
 		r, err := s.Fetch(t.Context())
 		if err != nil || life <= time.Minute && r.Lifetime != 5*time.Minute {
 			t.Fatalf("ends in %v: life %v, %v", life, r.Lifetime, err)
 		}
-		for _, fault := range []http.HandlerFunc{awstest.Say(500, ""), awstest.Say(429, ""), func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }} {
-			cloud.Next(fault)
+		for _, fault := range []http.HandlerFunc{awstest.Respond(500, ""), awstest.Respond(429, ""), func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }} {
+			cloud.QueueFaults(fault)
 			again, err := s.Fetch(t.Context())
 			if goesOn := err == nil; goesOn != wants || goesOn && (again.AccessToken.Reveal() != r.AccessToken.Reveal() || again.Lifetime != 5*time.Minute) {
 				t.Errorf("ends in %v, and EC2 fails: life %v, %v", life, again.Lifetime, err)
 			}
 		}
-		cloud.Next(awstest.Say(200, "proof"), awstest.Say(404, ""))
+		cloud.QueueFaults(awstest.Respond(200, "proof"), awstest.Respond(404, ""))
 		if _, err := s.Fetch(t.Context()); err == nil {
 			t.Errorf("ends in %v, and the instance has no role any more: the session goes on", life)
 		}
@@ -159,7 +159,7 @@ func TestSource_EC2SessionsAreUsedPastTheirExpiration(t *testing.T) {
 
 func TestSource_EC2IsSilentToAContainer(t *testing.T) {
 	cloud, configs := platformConfigs(t)
-	cloud.Next(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	cloud.QueueFaults(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	_, err := newSource(t, configs["EC2"]).Fetch(t.Context())
 	if e, ok := errors.AsType[*provider.Error](err); !ok || !strings.Contains(e.Hint, "hop limit") || !strings.Contains(e.Hint, "service account a role") {
 		t.Errorf("%v; hint %q", err, e.Hint)
@@ -198,8 +198,8 @@ func TestSource_ErrorsCarryHints(t *testing.T) {
 		cause    string // expected in the error text, which is logged
 	}{
 		{"EKS", nil, provider.CodeConnection, "eks-pod-identity-agent", "connection refused"},
-		{"EKS", awstest.Say(400, "(AccessDeniedException): Unauthorized Exception! EKS does not have permissions to assume the associated role."), provider.CodeAcquisition, "pod identity association", "permissions to assume the associated role"},
-		{"ECS", awstest.Say(400, `{"code":"InvalidIdInRequest","message":"CredentialsV2Request: ID not found","HTTPErrorCode":400}`), provider.CodeAcquisition, "role of the ECS task", "ID not found"},
+		{"EKS", awstest.Respond(400, "(AccessDeniedException): Unauthorized Exception! EKS does not have permissions to assume the associated role."), provider.CodeAcquisition, "pod identity association", "permissions to assume the associated role"},
+		{"ECS", awstest.Respond(400, `{"code":"InvalidIdInRequest","message":"CredentialsV2Request: ID not found","HTTPErrorCode":400}`), provider.CodeAcquisition, "role of the ECS task", "ID not found"},
 		{"STS", cloud.Refuse("Throttling", "Rate exceeded"), provider.CodeUnavailable, "throttles", "Rate exceeded"},
 		{"STS", cloud.Refuse("ValidationError", "Request ARN is invalid"), provider.CodeCredentials, "correct that one", "Request ARN is invalid"},
 		{"STS", cloud.Refuse("AccessDenied", "Not authorized to perform sts:AssumeRoleWithWebIdentity"), provider.CodeScope, "trust policy", "Not authorized"},
@@ -210,7 +210,7 @@ func TestSource_ErrorsCarryHints(t *testing.T) {
 		if c.fault == nil {
 			cfg.Agent = refusingTransport
 		} else {
-			cloud.Next(c.fault)
+			cloud.QueueFaults(c.fault)
 		}
 		_, err := newSource(t, cfg).Fetch(t.Context())
 		e, ok := errors.AsType[*provider.Error](err)
@@ -230,7 +230,7 @@ func TestSource_TransientSTSErrorsAreRetryable(t *testing.T) {
 		}{
 			"IDPCommunicationError": {true, 0}, "InvalidIdentityToken": {true, 30 * time.Second}, "ExpiredTokenException": {false, 30 * time.Second},
 		} {
-			cloud.Next(cloud.Refuse(code, "Couldn't verify the token"))
+			cloud.QueueFaults(cloud.Refuse(code, "Couldn't verify the token"))
 			_, err := newSource(t, configs["STS"]).Fetch(t.Context())
 			if e, ok := errors.AsType[*provider.Error](err); !ok || e.Retryable != want.retryable || e.RetryAfter != want.retryAfter || e.Words.Code != code {
 				t.Errorf("%s, XML %v: %+v", code, cloud.XML, err)

@@ -143,7 +143,7 @@ func TestTransport_SignsTheHashIfTheServiceRequiresIt(t *testing.T) {
 
 func TestTransport_AClockThatIsOff(t *testing.T) {
 	for _, ahead := range []time.Duration{-10 * time.Minute, 10 * time.Minute} {
-		l := newSigningFixture(t, func(a *awstest.Archive) { a.Ahead = ahead; a.DemandHash = true })
+		l := newSigningFixture(t, func(a *awstest.Archive) { a.ClockOffset = ahead; a.DemandHash = true })
 		if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(1000)); status != 200 {
 			t.Errorf("%v: %d %s", ahead, status, body)
 		}
@@ -153,7 +153,7 @@ func TestTransport_AClockThatIsOff(t *testing.T) {
 func TestTransport_ExpiredSessionIsReplaced(t *testing.T) {
 	l := newSigningFixture(t, nil)
 	l.sendRequest("GET", "/studies", nil)
-	l.cloud.End()
+	l.cloud.ExpireSessions()
 	if status, body := l.sendRequest("GET", "/studies", nil); status != 200 || len(l.cloud.Calls()) != 2 {
 		t.Errorf("%d %s after asking %v", status, body, l.cloud.Calls())
 	}
@@ -162,10 +162,10 @@ func TestTransport_ExpiredSessionIsReplaced(t *testing.T) {
 func TestTransport_SessionStaysInUseWhileEC2CannotRenewIt(t *testing.T) {
 	l := newSigningFixture(t, nil)
 	cloud, configs := platformConfigs(t)
-	l.archive.Cloud, cloud.Life = cloud, -time.Minute
+	l.archive.Cloud, cloud.Lifetime = cloud, -time.Minute
 	l.Client = &http.Client{Transport: l.addInstance(newSource(t, configs["EC2"])).Transport(l.transport)}
 	for _, stuck := range []bool{true, false} {
-		cloud.Stick(stuck)
+		cloud.SetRenewalOutage(stuck)
 		if status, body := l.sendRequest("GET", "/studies", nil); (status == 200) != stuck {
 			t.Errorf("stuck %v: %d %s", stuck, status, body)
 		}
@@ -257,7 +257,7 @@ func TestTransport_UnderTheDataPath(t *testing.T) {
 			}
 			resp.Body.Close()
 		}
-		l.cloud.End()
+		l.cloud.ExpireSessions()
 		resp, err := http.Post(front.URL+"/aws/studies", "application/dicom", unknownLengthBody(500)) //nolint:noctx // as above
 		if err != nil || resp.StatusCode != 200 {
 			t.Errorf("upload with a session that ended: %v %v", resp, err)

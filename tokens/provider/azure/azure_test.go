@@ -103,7 +103,7 @@ func TestFetch_EveryMachineAndIdentity(t *testing.T) {
 			}
 			m := newIdentity(t, cloud, c.cfg, c.env)
 			for _, retyped := range []cloudtest.Fault{nil, cloudtest.Retype} {
-				cloud.Next(retyped, retyped)
+				cloud.QueueFaults(retyped, retyped)
 				r, err := m.Fetch(t.Context())
 				if err != nil {
 					t.Fatal(err)
@@ -127,7 +127,7 @@ func TestFetch_ReadsEveryExpiryFormat(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				time.Sleep(2 * 366 * 24 * time.Hour) // Unix times in the bubble's year 2000 are too small to be read as timestamps
 				cfg := machineConfig(azure.Config{}, env)
-				cfg.Transport = &cloudtest.Cloud{IdentityHeader: canary, ExpiresOn: layout, Life: 20 * time.Hour}
+				cfg.Transport = &cloudtest.Cloud{IdentityHeader: canary, ExpiresOn: layout, Lifetime: 20 * time.Hour}
 				m, err := azure.New(cfg)
 				if err != nil {
 					t.Fatal(err)
@@ -172,24 +172,24 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 		hint      string
 	}{
 		{"not assigned", vm, azure.Config{ClientID: "c2"}, nil, provider.CodeCredentials, false, "not assigned to this machine"},
-		{"several", vm, azure.Config{}, cloudtest.Say(400, `{"error":"invalid_request","error_description":"Multiple user assigned identities exist, please specify the clientId / resourceId of the identity in the token request"}`), provider.CodeCredentials, false, "name one by"},
+		{"several", vm, azure.Config{}, cloudtest.Respond(400, `{"error":"invalid_request","error_description":"Multiple user assigned identities exist, please specify the clientId / resourceId of the identity in the token request"}`), provider.CodeCredentials, false, "name one by"},
 		{"404", vm, azure.Config{}, cloudtest.Refuse(404), provider.CodeUnavailable, true, "being updated"},
 		{"410", vm, azure.Config{}, cloudtest.Refuse(410), provider.CodeUnavailable, true, "being updated"},
 		{"429", vm, azure.Config{}, cloudtest.Throttle(0), provider.CodeUnavailable, false, "throttles"},
 		{"429 with a time", vm, azure.Config{}, cloudtest.Throttle(time.Minute), provider.CodeUnavailable, false, "throttles"},
 		{"500", vm, azure.Config{}, cloudtest.Refuse(500), provider.CodeUnavailable, true, "busy"},
 		{"redirect", vm, azure.Config{}, cloudtest.Redirect("https://login.example/"), provider.CodeResponse, false, "something else answers"},
-		{"page", vm, azure.Config{}, cloudtest.Say(200, "<html>"+canary), provider.CodeResponse, false, "something else answers"},
+		{"page", vm, azure.Config{}, cloudtest.Respond(200, "<html>"+canary), provider.CodeResponse, false, "something else answers"},
 		{"old environment", map[string]string{"IDENTITY_ENDPOINT": appService["IDENTITY_ENDPOINT"], "IDENTITY_HEADER": "old"}, azure.Config{}, nil, provider.CodeCredentials, false, "restart the app"},
 		{"a pod's workload identity", aks, azure.Config{ClientID: "c2"}, nil, provider.CodeAcquisition, false, "set UseWorkloadIdentity"},
-		{"intercepted", vm, azure.Config{}, cloudtest.Say(403, "failed to refresh token"), provider.CodeScope, false, "something else answers"},
-		{"App Service, not assigned", appService, azure.Config{}, cloudtest.Say(400, `{"statusCode":400,"message":"No User Assigned or Delegated Managed Identity found for specified ClientId/ResourceId/PrincipalId."}`), provider.CodeCredentials, false, "not assigned to this machine"},
-		{"App Service, set up wrong", appService, azure.Config{}, cloudtest.Say(500, `{"statusCode":500,"message":"An unexpected error occured while fetching the AAD Token."}`), provider.CodeUnavailable, true, "If it lasts, check how the identity is set up"},
-		{"Entra ID's words", vm, azure.Config{}, cloudtest.Say(400, `{"error":"invalid_resource","error_description":"AADSTS500011: The resource principal was not found"}`), provider.CodeScope, false, "the tenant does not know"},
+		{"intercepted", vm, azure.Config{}, cloudtest.Respond(403, "failed to refresh token"), provider.CodeScope, false, "something else answers"},
+		{"App Service, not assigned", appService, azure.Config{}, cloudtest.Respond(400, `{"statusCode":400,"message":"No User Assigned or Delegated Managed Identity found for specified ClientId/ResourceId/PrincipalId."}`), provider.CodeCredentials, false, "not assigned to this machine"},
+		{"App Service, set up wrong", appService, azure.Config{}, cloudtest.Respond(500, `{"statusCode":500,"message":"An unexpected error occured while fetching the AAD Token."}`), provider.CodeUnavailable, true, "If it lasts, check how the identity is set up"},
+		{"Entra ID's words", vm, azure.Config{}, cloudtest.Respond(400, `{"error":"invalid_resource","error_description":"AADSTS500011: The resource principal was not found"}`), provider.CodeScope, false, "the tenant does not know"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cloud := &cloudtest.Cloud{Assigned: []string{"c1"}, IdentityHeader: canary}
-			cloud.Next(c.fault)
+			cloud.QueueFaults(c.fault)
 			e := mustFailFetch(t, newIdentity(t, cloud, c.cfg, c.env))
 			if e.Code != c.code || e.Retryable != c.retryable || !strings.Contains(e.Hint, c.hint) {
 				t.Errorf("%v, again: %v, hint %q; want %s, %v, %q", e, e.Retryable, e.Hint, c.code, c.retryable, c.hint)
@@ -206,7 +206,7 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 
 // The service is unreachable on a laptop, or in a container that has just started.
 func TestFetch_UnreachableServiceGetsAHint(t *testing.T) {
-	transport := new(cloudtest.Cloud).Transport(freeport.Gone())
+	transport := new(cloudtest.Cloud).Transport(freeport.ClosedServer())
 	for _, c := range []struct {
 		env  map[string]string
 		hint string
@@ -230,7 +230,7 @@ func TestFetch_UnreachableServiceGetsAHint(t *testing.T) {
 func TestFetch_SlowServiceEndsWithinAFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cloud := new(cloudtest.Cloud)
-		cloud.Next(cloudtest.Slow(time.Minute))
+		cloud.QueueFaults(cloudtest.Slow(time.Minute))
 		cfg := machineConfig(azure.Config{}, vm)
 		cfg.Transport = cloud
 		m, err := azure.New(cfg)
@@ -255,7 +255,7 @@ func TestFetch_ArcChallengeCannotNameAnotherFile(t *testing.T) {
 	} {
 		cloud := &cloudtest.Cloud{ArcFile: challenge, ArcKey: canary}
 		if challenge == "" {
-			cloud.Next(cloudtest.Refuse(401))
+			cloud.QueueFaults(cloudtest.Refuse(401))
 			cloud.ArcFile = "x"
 		}
 		e := mustFailFetch(t, newIdentity(t, cloud, azure.Config{}, arc))
@@ -307,7 +307,7 @@ func TestManagedIdentity_ShowsNoSecret(t *testing.T) {
 func TestResilient_RidesOutAnUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cloud := new(cloudtest.Cloud)
-		cloud.Next(cloudtest.Refuse(404), cloudtest.Refuse(410))
+		cloud.QueueFaults(cloudtest.Refuse(404), cloudtest.Refuse(410))
 		cfg := machineConfig(azure.Config{}, vm)
 		cfg.Transport = cloud
 		m, err := azure.New(cfg)

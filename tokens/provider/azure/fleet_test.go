@@ -32,7 +32,7 @@ func (a fakeArchive) RoundTrip(r *http.Request) (*http.Response, error) {
 // newMachine simulates a machine with its own identity and two archives. The returned function
 // sends a request to one of them and returns the status.
 func newMachine(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud) {
-	cloud = &cloudtest.Cloud{Life: 12 * time.Hour}
+	cloud = &cloudtest.Cloud{Lifetime: 12 * time.Hour}
 	clock := backend.NewClock(nil)
 	store := backend.NewMemory(clock)
 	manager, err := tokens.New(tokens.Config{Backend: store, Clock: clock})

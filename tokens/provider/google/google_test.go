@@ -153,7 +153,7 @@ func TestFetch_EveryFile(t *testing.T) {
 			f := validFiles(t, srv.URL)[name]
 			p := newProvider(t, google.Config{Credentials: f.text(t)})
 			for _, retyped := range []cloudtest.Fault{nil, cloudtest.Retype} {
-				c.Next(retyped)
+				c.QueueFaults(retyped)
 				r, err := p.Fetch(t.Context())
 				if err != nil {
 					t.Fatal(err)
@@ -226,12 +226,12 @@ func TestFetch_MetadataServer(t *testing.T) {
 	}{
 		{cloudtest.Refuse(404), false, provider.CodeAcquisition, "not a machine of Google's"},
 		{cloudtest.Refuse(503), true, provider.CodeUnavailable, "busy"},
-		{cloudtest.Say(403, "Unable to generate access token; IAM returned 403 Forbidden: Permission 'iam.serviceAccounts.getAccessToken' denied on resource (or it may not exist)."), false, provider.CodeScope, "roles/iam.workloadIdentityUser"}, // GKE
+		{cloudtest.Respond(403, "Unable to generate access token; IAM returned 403 Forbidden: Permission 'iam.serviceAccounts.getAccessToken' denied on resource (or it may not exist)."), false, provider.CodeScope, "roles/iam.workloadIdentityUser"}, // GKE
 		{cloudtest.Throttle(0), false, provider.CodeUnavailable, "throttles"},
-		{cloudtest.Say(200, `{"access_token":"`+canary+`","expires_in":3600}`), false, provider.CodeResponse, "not a machine of Google's"},
+		{cloudtest.Respond(200, `{"access_token":"`+canary+`","expires_in":3600}`), false, provider.CodeResponse, "not a machine of Google's"},
 		{cloudtest.Redirect("/elsewhere"), false, provider.CodeResponse, "not a machine of Google's"},
 	} {
-		c.Next(f.fault)
+		c.QueueFaults(f.fault)
 		e := mustFailFetch(t, newProvider(t, google.Config{Transport: transport}))
 		if e.Code != f.code || e.Retryable != f.retryable || e.Reach != provider.Unanswered || !strings.Contains(e.Hint, f.hint) {
 			t.Errorf("%v, again: %v, %v, hint %q; want %+v", e, e.Retryable, e.Reach, e.Hint, f)
@@ -241,7 +241,7 @@ func TestFetch_MetadataServer(t *testing.T) {
 
 // GKE's metadata server becomes available only after the pod has started.
 func TestFetch_GKEsMetadataServerIsNotUpYet(t *testing.T) {
-	srv := freeport.Gone()
+	srv := freeport.ClosedServer()
 	transport := newCloud().Transport(srv)
 	gone := validFiles(t, srv.URL)["service account"]
 	if e := mustFailFetch(t, newProvider(t, google.Config{Credentials: gone.text(t)})); !strings.Contains(e.Hint, "token_uri in the credential file") {

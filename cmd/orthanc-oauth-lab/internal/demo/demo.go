@@ -42,7 +42,7 @@ func Run(ctx context.Context, opts Options) (err error) {
 	if opts.Backend == "" {
 		opts.Backend = gossipBackend
 	}
-	tools := proctest.Find()
+	tools := proctest.FindTools()
 	if err := opts.validate(tools); err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (o Options) validate(tools proctest.Tools) error {
 	if !o.Orthanc {
 		return nil
 	}
-	if missing := tools.Missing(o.Backend == redisBackend); len(missing) > 0 {
+	if missing := tools.MissingPackages(o.Backend == redisBackend); len(missing) > 0 {
 		return fmt.Errorf("the demo with real Orthancs needs Debian's packages: %s; `make demo` installs them, and without --orthanc none is needed", strings.Join(missing, " "))
 	}
 	if _, err := os.Stat(o.Plugin); err != nil {
@@ -159,7 +159,7 @@ func (s *demoRun) tearDown() error {
 // printLogTails prints the end of every process's log after a failure. It does nothing if the user
 // pressed Ctrl-C, or if the error already includes the log.
 func (s *demoRun) printLogTails(ctx context.Context, err error) {
-	_, ended := errors.AsType[*proctest.EndedError](err)
+	_, ended := errors.AsType[*proctest.ExitedError](err)
 	if ended || errors.Is(ctx.Err(), context.Canceled) {
 		return
 	}

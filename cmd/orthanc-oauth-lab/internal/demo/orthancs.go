@@ -18,7 +18,7 @@ type orthancDeployment struct {
 }
 
 func newOrthancDeployment(f *proctest.Fleet, tools proctest.Tools, plugin string) (*orthancDeployment, error) {
-	all, err := proctest.Studies(tools.Dicom)
+	all, err := proctest.ReadStudies(tools.Dicom)
 	if err != nil {
 		return nil, err
 	}
@@ -42,12 +42,12 @@ func (c *orthancDeployment) studies() []proctest.Study { return c.chosen }
 
 // startArchive starts another Orthanc as the archive, with a password that only the gate knows.
 func (c *orthancDeployment) startArchive(ctx context.Context) (idptest.GateConfig, error) {
-	base, err := c.fleet.Archive(ctx, c.tools, newPassword())
+	base, err := c.fleet.StartArchive(ctx, c.tools, newPassword())
 	return idptest.GateConfig{Upstream: base}, err
 }
 
 func (c *orthancDeployment) start(ctx context.Context, name string, section map[string]any) (instance, error) {
-	o, err := c.fleet.Orthanc(ctx, proctest.OrthancConfig{
+	o, err := c.fleet.StartOrthanc(ctx, proctest.OrthancConfig{
 		Tools:   c.tools,
 		Name:    name,
 		Plugins: []string{c.tools.DicomWeb, c.plugin},
@@ -71,7 +71,9 @@ func (o *orthancInstance) pid() int               { return o.Pid }
 func (o *orthancInstance) kill()                  { o.Kill() }
 func (o *orthancInstance) admin() proctest.Client { return o.Client }
 
-func (o *orthancInstance) ready(ctx context.Context) error { return o.Knows(ctx, archive) }
+func (o *orthancInstance) ready(ctx context.Context) error {
+	return o.CheckServerRegistered(ctx, archive)
+}
 
 func (o *orthancInstance) send(ctx context.Context, study proctest.Study) error {
 	return o.Stow(ctx, archive, study)

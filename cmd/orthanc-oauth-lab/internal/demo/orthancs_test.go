@@ -12,8 +12,8 @@ import (
 // skipped, or fails if real programs are required (make test-real).
 func requireTools(t *testing.T) proctest.Tools {
 	t.Helper()
-	tools := proctest.Find()
-	missing := tools.Missing(true)
+	tools := proctest.FindTools()
+	missing := tools.MissingPackages(true)
 	if len(missing) == 0 {
 		return tools
 	}
@@ -43,7 +43,7 @@ func TestOrthanc_SendsFindsAndRetrieves(t *testing.T) {
 	}
 	password, _ := gate.Upstream.User.Password()
 	server := []string{"http://" + gate.Upstream.Host + "/dicom-web/", gate.Upstream.User.Username(), password}
-	node, err := f.Orthanc(t.Context(), proctest.OrthancConfig{
+	node, err := f.StartOrthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "node", Plugins: []string{tools.DicomWeb},
 		Settings: map[string]any{"DicomWeb": map[string]any{"Enable": true, "Root": "/dicom-web/", "Servers": map[string]any{archive: server}}},
 	})

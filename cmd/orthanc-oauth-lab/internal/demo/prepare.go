@@ -51,7 +51,7 @@ func (s *demoRun) prepare(ctx context.Context, tools proctest.Tools) error {
 		}
 	}
 	if s.opts.Backend == redisBackend {
-		if x.redis, err = s.fleet.Redis(ctx, tools, "redis"); err != nil {
+		if x.redis, err = s.fleet.StartRedis(ctx, tools, "redis"); err != nil {
 			return err
 		}
 		s.printf("redis", "up, pid %d", x.redis.Pid)
@@ -102,5 +102,5 @@ func (s *demoRun) startArchiveAndProvider(ctx context.Context, client idptest.Cl
 }
 
 func (s *demoRun) setLifetime(life time.Duration) {
-	s.idp.Always(idptest.Answer{Delay: idpLatency, Lifetime: life})
+	s.idp.Always(idptest.Response{Delay: idpLatency, Lifetime: life})
 }

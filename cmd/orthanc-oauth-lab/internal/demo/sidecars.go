@@ -67,7 +67,7 @@ func (c *sidecarDeployment) startArchive(context.Context) (idptest.GateConfig, e
 }
 
 func (c *sidecarDeployment) start(ctx context.Context, name string, section map[string]any) (instance, error) {
-	s, err := c.fleet.Sidecar(ctx, proctest.SidecarConfig{
+	s, err := c.fleet.StartSidecar(ctx, proctest.SidecarConfig{
 		Binary: c.binary, Name: name, Section: section,
 		Users: c.users, User: c.user, Password: c.password, Token: newSecret(),
 	})

@@ -333,7 +333,7 @@ func (s *demoRun) rollOver(ctx context.Context) error {
 		return err
 	}
 	after := s.gate.Counts()
-	if refused := after.Refused() - gateBefore.Refused(); refused > 0 {
+	if refused := after.Rejected() - gateBefore.Rejected(); refused > 0 {
 		return fmt.Errorf("the remote refused %d requests with an outdated token", refused)
 	}
 	s.printf("", "%d requests accepted meanwhile, 0 refused, slowest send %s", after.Accepted-gateBefore.Accepted, formatMillis(slowest.get()))

@@ -74,7 +74,7 @@ func TestMain(m *testing.M) {
 // openTab returns a new tab with its own cookies and passwords.
 func openTab(t *testing.T) *browserTab {
 	t.Helper()
-	testenv.Command(t, "chromium")
+	testenv.RequireCommand(t, "chromium")
 	must(t, chromedp.Do(chromium)) // This starts the browser on first use.
 	tab, closeTab := chromedp.NewContext(chromium, chromedp.WithNewBrowserContext())
 	t.Cleanup(closeTab)

@@ -23,13 +23,13 @@ import (
 // Sec-Fetch-Site.
 func TestPage_WorksByPlainHTTPBehindAProxy(t *testing.T) {
 	const token = "0123456789abcdef0123"
-	auth, err := admin.NewOperators([]byte(token))
+	auth, err := admin.NewAuthenticator([]byte(token))
 	must(t, err)
 	var withFetchMetadata, doctorRuns atomic.Int32
 	conf := healthyScene().config()
 	conf.Doctor = func(context.Context) (doctor.Report, error) { doctorRuns.Add(1); return doctor.Report{}, nil }
 	plugin := http.StripPrefix("/plugin", admin.New(conf)) // The plugin leaves authentication to Orthanc.
-	conf.Operators = auth
+	conf.Auth = auth
 	sidecar := admin.New(conf)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Sec-Fetch-Site") != "" {

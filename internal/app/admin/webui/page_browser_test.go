@@ -73,13 +73,13 @@ func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 func TestPage_GivesEachAdviceOnce(t *testing.T) {
 	b, s := openTab(t), failingScene()
 	s.failures = append(s.failures, s.failures[2])
-	s.failures[3].Request = "another"
+	s.failures[3].RequestID = "another"
 	_, at := serveScene(t, s)
 	b.loadPage(at, desktop)
 	text := strings.ToLower(b.text("main"))
 	for _, f := range s.failures {
-		if n := strings.Count(text, strings.ToLower(f.Do)); n != 1 {
-			t.Errorf("%d times: %s", n, f.Do)
+		if n := strings.Count(text, strings.ToLower(f.Advice)); n != 1 {
+			t.Errorf("%d times: %s", n, f.Advice)
 		}
 	}
 }

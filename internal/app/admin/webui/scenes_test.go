@@ -42,7 +42,7 @@ func (s *nodeScene) config() admin.Config {
 		Status: func(context.Context) admin.Status {
 			s.statusRequests.Add(1)
 			status := s.status
-			status.Sending = admin.SendingOf(s.serversWithProblems())
+			status.Sending = admin.SummarizeSending(s.serversWithProblems())
 			return status
 		},
 		Servers: func(context.Context) []admin.ServerStatus { return s.serversWithProblems() },
@@ -56,7 +56,7 @@ func (s *nodeScene) config() admin.Config {
 		},
 		Test:       act(&s.tested),
 		Invalidate: act(&s.invalidated),
-		Probe:      func(context.Context, string) proxy.ArchiveResult { return proxy.ArchiveResult{Accepted: true} },
+		Probe:      func(context.Context, string) proxy.ProbeResult { return proxy.ProbeResult{Accepted: true} },
 	}
 }
 
@@ -64,7 +64,7 @@ func (s *nodeScene) config() admin.Config {
 func (s *nodeScene) serversWithProblems() []admin.ServerStatus {
 	all := slices.Clone(s.servers)
 	for i := range all {
-		all[i].Trouble = admin.TroubleOf(&all[i])
+		all[i].Problem = admin.WorstProblem(&all[i])
 	}
 	return all
 }
@@ -74,7 +74,7 @@ func ago(d time.Duration) string { return time.Now().Add(-d).UTC().Format(time.R
 const sharing = "shared with every instance that has this client secret"
 
 func healthyServer(name, url string, left time.Duration) admin.ServerStatus {
-	var day transfers.Day
+	var day transfers.UploadsByHour
 	for hour := 7; hour < 24; hour++ {
 		day.Sent[hour] = 3 + hour%5
 	}
@@ -82,14 +82,14 @@ func healthyServer(name, url string, left time.Duration) admin.ServerStatus {
 		LastDay: day,
 		Name:    name, URL: url, HasCachedToken: true, TokenValid: true, ExpiresIn: int64(left.Seconds()), Lifetime: 3540,
 		Source: "peer", KeyPrefix: name, Shared: true, Sharing: sharing, LastSuccess: ago(left / 20), LastSent: ago(left / 20),
-		TokensAsked: admin.TokensAsked{Month: 431, WithoutSharing: 1293},
-		Archive:     transfers.ArchiveStatus{State: transfers.ArchiveOK},
+		TokenUsage: admin.TokenUsage{Month: 431, WithoutSharing: 1293},
+		Archive:    transfers.ArchiveStatus{State: transfers.ArchiveOK},
 	}
 }
 
 func rejectingArchive() transfers.ArchiveStatus {
-	return transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Problem: &problem.Trouble{
-		Code: "AUTH-001", Message: "401", Cause: "the archive does not accept the token", Do: []string{"check Scope and Audience"},
+	return transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Problem: &problem.Problem{
+		Code: "AUTH-001", Message: "401", Cause: "the archive does not accept the token", Hints: []string{"check Scope and Audience"},
 	}}
 }
 
@@ -104,13 +104,13 @@ func healthyScene() *nodeScene {
 			healthyServer("second-opinion", "https://dicom.tumour-board.example/", 30*time.Minute),
 		},
 	}
-	s.servers[0].Source, s.servers[0].TokensAsked.PerMonth = "idp", 1000
+	s.servers[0].Source, s.servers[0].TokenUsage.PerMonth = "idp", 1000
 	s.cluster = fleetOf(3)
 	s.failures = []transfers.Failure{{
-		Time: time.Now().Add(-26 * time.Hour), Server: "research", Operation: "STOW", Request: "5e90b7c2214fd8ab", Half: "archive",
-		Cause: "the upload is larger than the archive, or a proxy in front of it, accepts (it answered STOW with 413)",
-		Do:    "raise the limit there (nginx: client_max_body_size), or send the study series by series",
-		Size:  812_400_000, Sent: 104_900_000,
+		Time: time.Now().Add(-26 * time.Hour), Server: "research", Operation: "STOW", RequestID: "5e90b7c2214fd8ab", Side: "archive",
+		Cause:  "the upload is larger than the archive, or a proxy in front of it, accepts (it answered STOW with 413)",
+		Advice: "raise the limit there (nginx: client_max_body_size), or send the study series by series",
+		Size:   812_400_000, Sent: 104_900_000,
 	}}
 	s.servers[2].LastFailure = &s.failures[0]
 	return s
@@ -122,7 +122,7 @@ func fleetOf(n int) admin.ClusterStatus {
 		c.Members = append(c.Members, admin.MemberStatus{
 			Name: fmt.Sprintf("orthanc-%d", i+1), ID: fmt.Sprintf("%016x", i), Address: fmt.Sprintf("10.20.0.%d:7946", 11+i),
 			State: "alive", Self: i == 0, RTTMillis: float64(i) * 0.4, Version: "1.4.0",
-			Sending: admin.SendsAll, Page: fmt.Sprintf("http://10.20.0.%d:8042/dicomweb-oauth/ui/", 11+i),
+			Sending: admin.SendingOK, Page: fmt.Sprintf("http://10.20.0.%d:8042/dicomweb-oauth/ui/", 11+i),
 		})
 	}
 	return c
@@ -133,7 +133,7 @@ func troubledFleetScene() *nodeScene {
 	s := healthyScene()
 	s.cluster, s.status.Members = fleetOf(5), 5
 	m := s.cluster.Members
-	m[1].Sending, m[2].Sending, m[4].Sending = admin.SendsUnknown, admin.SendsNothing, admin.SendsPartly
+	m[1].Sending, m[2].Sending, m[4].Sending = admin.SendingUnknown, admin.SendingStopped, admin.SendingPartial
 	m[3].Sending, m[3].Page, m[3].Version = "", "", "1.3.0" // This older version reports no state.
 	m[4].Address, m[4].Page = "10.20.0.11:7947", "https://10.20.0.11:8044/dicomweb-oauth/ui/"
 	return s
@@ -151,24 +151,24 @@ func failingScene() *nodeScene {
 	azure.LastSent, azure.LastDay.Failed[23] = ago(26*time.Minute), 8
 	night.Archive = transfers.ArchiveStatus{
 		State: transfers.ArchiveUnreachable, ErrorCode: "NET-002", Failures: 4,
-		Problem: &problem.Trouble{
+		Problem: &problem.Problem{
 			Code: "NET-002", Message: "no connection: connection refused",
-			Cause: "the archive is down, or Url has a wrong port", Do: []string{"see whether it runs, and whether Url is right"},
+			Cause: "the archive is down, or Url has a wrong port", Hints: []string{"see whether it runs, and whether Url is right"},
 		},
 	}
 	night.LastSent, night.LastDay.Failed = ago(3*time.Hour), [24]int{21: 2, 22: 1, 23: 4}
 	clear(night.LastDay.Sent[21:])
 	s.failures = append([]transfers.Failure{
 		{
-			Time: time.Now().Add(-40 * time.Second), Server: "azure", Operation: "STOW", Request: "a3c1f09be2d47715", Half: "token", ErrorCode: "AUTH-001",
-			Cause: "Entra ID: the client secret has expired", Do: "add one under Certificates & secrets and write its Value to ClientSecretFile", Size: 3_000_000,
+			Time: time.Now().Add(-40 * time.Second), Server: "azure", Operation: "STOW", RequestID: "a3c1f09be2d47715", Side: "token", ErrorCode: "AUTH-001",
+			Cause: "Entra ID: the client secret has expired", Advice: "add one under Certificates & secrets and write its Value to ClientSecretFile", Size: 3_000_000,
 		},
 		{
-			Time: time.Now().Add(-4 * time.Minute), Server: "teleradiology", Operation: "STOW", Request: "b3c1f09be2d47715", Half: "archive", ErrorCode: "NET-002",
-			Cause: night.Archive.Problem.Cause, Do: night.Archive.Problem.Help(), Size: 41_200_000,
+			Time: time.Now().Add(-4 * time.Minute), Server: "teleradiology", Operation: "STOW", RequestID: "b3c1f09be2d47715", Side: "archive", ErrorCode: "NET-002",
+			Cause: night.Archive.Problem.Cause, Advice: night.Archive.Problem.AdviceLine(), Size: 41_200_000,
 		},
 	}, s.failures...)
-	s.status.Others = []string{
+	s.status.OtherReasons = []string{
 		"gossip: unreachable; member orthanc-3 says it is at 172.17.0.1:7946, and nobody answers there; set Gossip.AdvertiseAddr there",
 	}
 	return s
@@ -180,26 +180,26 @@ func hostileScene() *nodeScene {
 		return `</td><img src=x onerror="window.harm=1"><script>window.harm=1</script>{{.}}` + "\u202e\x1b[2J\x00" + where + strings.Repeat("W", 300)
 	}
 	s := failingScene()
-	s.status.Others = []string{evil("reason")}
+	s.status.OtherReasons = []string{evil("reason")}
 	s.status.Backend = admin.BackendStatus{Name: evil("backend"), State: evil("state")}
 	for i := range s.servers {
 		v := &s.servers[i]
 		v.Name, v.URL, v.Sharing, v.Source, v.KeyPrefix = fmt.Sprint(i, evil("name")), "javascript:window.harm=1//"+evil("url"), evil("sharing"), evil("source"), evil("key")
 		v.LastError, v.Hint, v.LastErrorCode = evil("words"), evil("cause")+"; "+evil("do"), evil("code")
-		v.Archive.Cause, v.Archive.Do, v.Archive.Reason = evil("cause"), evil("do"), evil("reason")
-		v.TokenProblem = &problem.Trouble{Code: v.LastErrorCode, Cause: evil("cause"), Do: []string{evil("do")}}
+		v.Archive.Cause, v.Archive.Advice, v.Archive.Reason = evil("cause"), evil("do"), evil("reason")
+		v.TokenProblem = &problem.Problem{Code: v.LastErrorCode, Cause: evil("cause"), Hints: []string{evil("do")}}
 		if v.Archive.Fails() {
-			v.Archive.Problem = &problem.Trouble{Code: evil("code"), Message: evil("reason"), Cause: evil("cause"), Do: []string{evil("do")}}
+			v.Archive.Problem = &problem.Problem{Code: evil("code"), Message: evil("reason"), Cause: evil("cause"), Hints: []string{evil("do")}}
 		}
 	}
 	for i := range s.cluster.Members {
 		m := &s.cluster.Members[i]
 		m.Name, m.Address, m.State, m.Version, m.ID = evil("name"), evil("address"), evil("state"), evil("version"), fmt.Sprint(i, evil("id"))
-		m.Sending, m.Page = admin.Sends(evil("sending")), "javascript:window.harm=1//"+m.Page
+		m.Sending, m.Page = admin.SendingState(evil("sending")), "javascript:window.harm=1//"+m.Page
 	}
 	for i := range s.failures {
 		f := &s.failures[i]
-		f.Server, f.Operation, f.Cause, f.Do, f.Request = evil("server"), evil("operation"), evil("cause"), evil("do"), fmt.Sprint(i, evil("id"))
+		f.Server, f.Operation, f.Cause, f.Advice, f.RequestID = evil("server"), evil("operation"), evil("cause"), evil("do"), fmt.Sprint(i, evil("id"))
 		f.Job = evil("job")
 	}
 	return s

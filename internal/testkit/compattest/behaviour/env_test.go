@@ -189,7 +189,7 @@ func (w *testEnv) runSteps(ctx context.Context, s scenario) error {
 	case plugin:
 		err = w.startOrthanc(ctx)
 	}
-	if _, ended := errors.AsType[*proctest.EndedError](err); ended {
+	if _, ended := errors.AsType[*proctest.ExitedError](err); ended {
 		w.recordFact("start refused with exit code %d", w.process.ExitCode())
 		return nil
 	} else if err != nil {
@@ -223,7 +223,7 @@ func (w *testEnv) startSidecar(ctx context.Context) (err error) {
 	}
 	return proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) error {
 		if !w.process.Running() {
-			return proctest.Final(&proctest.EndedError{Name: w.process.Name, State: w.process.State()})
+			return proctest.Permanent(&proctest.ExitedError{Name: w.process.Name, State: w.process.State()})
 		}
 		return w.ready(ctx)
 	})
@@ -247,8 +247,8 @@ func (w *testEnv) ready(ctx context.Context) error {
 }
 
 func (w *testEnv) startOrthanc(ctx context.Context) (err error) {
-	tools := proctest.Find()
-	w.orthanc, err = w.fleet.Orthanc(ctx, proctest.OrthancConfig{
+	tools := proctest.FindTools()
+	w.orthanc, err = w.fleet.StartOrthanc(ctx, proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, w.build.Plugin},
 		Settings: w.settings, User: user, Password: password, Env: w.env,
 	})
@@ -264,7 +264,7 @@ func (w *testEnv) startOrthanc(ctx context.Context) (err error) {
 		if w.settings["DicomWebOAuth"] == nil && w.settings["DicomWeb"] == nil {
 			return w.ready(ctx) // The plugin is idle and registers no server.
 		}
-		return errors.Join(w.ready(ctx), w.orthanc.Knows(ctx, "pacs"))
+		return errors.Join(w.ready(ctx), w.orthanc.CheckServerRegistered(ctx, "pacs"))
 	})
 }
 

@@ -67,8 +67,8 @@ func TestPromise_Behaviour(t *testing.T) {
 
 func TestPromise_BehaviourInOrthanc(t *testing.T) {
 	t.Parallel()
-	if tools := proctest.Find(); tools.Orthanc == "" || tools.DicomWeb == "" {
-		testenv.Missing(t, "Orthanc or its DICOMweb plugin is missing: make deps installs them")
+	if tools := proctest.FindTools(); tools.Orthanc == "" || tools.DicomWeb == "" {
+		testenv.SkipOrFail(t, "Orthanc or its DICOMweb plugin is missing: make deps installs them")
 	}
 	runAll(t, pluginScenarios)
 }
@@ -79,7 +79,7 @@ func TestPromise_BehaviourInOwnNetwork(t *testing.T) {
 	t.Parallel()
 	compattest.Releases(t)
 	compattest.Current(t)
-	if testenv.OwnNetwork(t) {
+	if testenv.InNetworkNamespace(t) {
 		runAll(t, slices.Concat(proxyScenarios, cloudScenarios))
 	}
 }

@@ -135,14 +135,14 @@ func archiveUsesTLS(w *testEnv) {
 }
 
 // providerResponds scripts the provider's first responses.
-func providerResponds(responses ...idptest.Answer) func(*testEnv) {
+func providerResponds(responses ...idptest.Response) func(*testEnv) {
 	return func(w *testEnv) { w.idp.Script(responses...) }
 }
 
 // providerKnowsKey registers the key of keyFiles, and publishes the provider's configuration.
-func providerKnowsKey(profile idptest.Demands, keyIDs ...string) func(*testEnv) {
+func providerKnowsKey(profile idptest.AssertionProfile, keyIDs ...string) func(*testEnv) {
 	return func(w *testEnv) {
-		w.useProvider(idptest.Options{Demands: profile}, idptest.Client{Keys: []crypto.PublicKey{privateKey.Public()}, KeyIDs: keyIDs})
+		w.useProvider(idptest.Options{Profile: profile}, idptest.Client{Keys: []crypto.PublicKey{privateKey.Public()}, KeyIDs: keyIDs})
 		providerPublishes(w)
 	}
 }

@@ -69,7 +69,7 @@ var tokenScenarios = []scenario{
 	},
 	{
 		name:  "a token without expires_in is cached",
-		setUp: providerResponds(idptest.Answer{NoExpiresIn: true, NoTokenType: true}),
+		setUp: providerResponds(idptest.Response{NoExpiresIn: true, NoTokenType: true}),
 		steps: []step{query, query},
 		want:  []string{"step 2: status 200", "tokens granted: 1."},
 	},
@@ -80,7 +80,7 @@ var tokenScenarios = []scenario{
 	},
 	{
 		name:  "a provider that is unavailable causes 503",
-		setUp: providerResponds(idptest.Answer{Kind: idptest.Empty, Status: http.StatusServiceUnavailable}),
+		setUp: providerResponds(idptest.Response{Kind: idptest.Empty, Status: http.StatusServiceUnavailable}),
 		steps: []step{query},
 		want:  []string{"step 1: status 503", "answer header Retry-After"},
 	},
