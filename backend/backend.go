@@ -234,8 +234,8 @@ type CooldownError struct {
 }
 
 // Error implements error.
-func (p *CooldownError) Error() string {
-	return fmt.Sprintf("refused too soon after the last replacement; next in %v", p.Left.Round(time.Millisecond))
+func (e *CooldownError) Error() string {
+	return fmt.Sprintf("refused too soon after the last replacement; next in %v", e.Left.Round(time.Millisecond))
 }
 
 // Credentials gives a backend access to the operations that need a client secret. The process that

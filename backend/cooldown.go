@@ -37,12 +37,12 @@ type PaceKey struct {
 // archive that rejects everything never delays a healthy one.
 //
 // PaceKeys exists for backend implementations.
-func (c Rejection) PaceKeys() []PaceKey {
-	own := PaceKey{c.Server, c.Doubtful}
-	if c.Accepted {
+func (r Rejection) PaceKeys() []PaceKey {
+	own := PaceKey{r.Server, r.Doubtful}
+	if r.Accepted {
 		return []PaceKey{own}
 	}
-	return []PaceKey{own, {Doubtful: c.Doubtful}}
+	return []PaceKey{own, {Doubtful: r.Doubtful}}
 }
 
 // MaxPause returns the longest cooldown after the rejection of a token with the given lifetime. For
@@ -50,8 +50,8 @@ func (c Rejection) PaceKeys() []PaceKey {
 // to study cost no more token requests than regular renewal does.
 //
 // MaxPause exists for backend implementations.
-func (c Rejection) MaxPause(life time.Duration) time.Duration {
-	if c.Doubtful {
+func (r Rejection) MaxPause(life time.Duration) time.Duration {
+	if r.Doubtful {
 		return max(life, MaxPace)
 	}
 	return MaxPace
@@ -74,12 +74,12 @@ type cooldownTable map[PaceKey]cooldown
 // A token that was requested before the last replacement does not wait, because it is not the
 // result of that replacement. This cannot cause a loop: there are only a few such tokens, and their
 // replacements are younger.
-func (p cooldownTable) remainingWait(now time.Duration, c Rejection, requestedAt time.Duration) (left time.Duration) {
+func (ct cooldownTable) remainingWait(now time.Duration, c Rejection, requestedAt time.Duration) (left time.Duration) {
 	if c.Due {
 		return 0
 	}
 	for _, k := range c.PaceKeys() {
-		if cd := p[k]; requestedAt+PaceMargin >= cd.requestedAt {
+		if cd := ct[k]; requestedAt+PaceMargin >= cd.requestedAt {
 			left = max(left, cd.requestedAt+cd.duration-now)
 		}
 	}
@@ -88,25 +88,25 @@ func (p cooldownTable) remainingWait(now time.Duration, c Rejection, requestedAt
 
 // recordReplacement starts or doubles the cooldowns of c, after a replacement that was requested at
 // requestedAt. If the table is full, the oldest cooldown is evicted.
-func (p *cooldownTable) recordReplacement(c Rejection, requestedAt, life time.Duration, gen uint64) {
-	if *p == nil {
-		*p = make(cooldownTable)
+func (ct *cooldownTable) recordReplacement(c Rejection, requestedAt, life time.Duration, gen uint64) {
+	if *ct == nil {
+		*ct = make(cooldownTable)
 	}
 	for _, k := range c.PaceKeys() {
-		duration := min(max(2*(*p)[k].duration, MinPace), c.MaxPause(life))
-		(*p)[k] = cooldown{requestedAt: requestedAt, duration: duration, gen: gen}
+		duration := min(max(2*(*ct)[k].duration, MinPace), c.MaxPause(life))
+		(*ct)[k] = cooldown{requestedAt: requestedAt, duration: duration, gen: gen}
 	}
-	for len(*p) > maxCooldowns {
-		delete(*p, slices.MinFunc(slices.Collect(maps.Keys(*p)), func(a, b PaceKey) int { return cmp.Compare((*p)[a].requestedAt, (*p)[b].requestedAt) }))
+	for len(*ct) > maxCooldowns {
+		delete(*ct, slices.MinFunc(slices.Collect(maps.Keys(*ct)), func(a, b PaceKey) int { return cmp.Compare((*ct)[a].requestedAt, (*ct)[b].requestedAt) }))
 	}
 }
 
 // resetConfirmed removes the cooldowns of an archive if stamp belongs to the replacement that
 // started them, or to a later token.
-func (p cooldownTable) resetConfirmed(server Server, stamp Stamp) {
+func (ct cooldownTable) resetConfirmed(server Server, stamp Stamp) {
 	for _, doubtful := range []bool{false, true} {
-		if k := (PaceKey{server, doubtful}); stamp.Gen >= p[k].gen {
-			delete(p, k)
+		if k := (PaceKey{server, doubtful}); stamp.Gen >= ct[k].gen {
+			delete(ct, k)
 		}
 	}
 }

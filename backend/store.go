@@ -123,22 +123,22 @@ func (s *Store) read(key string, f func(r *keyState, now time.Duration)) {
 }
 
 // dropExpired forgets the floor and the entry if their time is over.
-func (r *keyState) dropExpired(now time.Duration) {
-	if now >= r.floorUntil {
-		r.floor = 0
+func (s *keyState) dropExpired(now time.Duration) {
+	if now >= s.floorUntil {
+		s.floor = 0
 	}
-	if now >= r.expiresAt {
-		r.entry, r.expiresAt = Entry{}, 0
+	if now >= s.expiresAt {
+		s.entry, s.expiresAt = Entry{}, 0
 	}
 }
 
 // liveEntry returns the entry with its TTL and age as of now, unless it is missing or expired.
-func (r *keyState) liveEntry(now time.Duration) (Entry, bool) {
-	if r.entry.IsZero() || now >= r.expiresAt {
+func (s *keyState) liveEntry(now time.Duration) (Entry, bool) {
+	if s.entry.IsZero() || now >= s.expiresAt {
 		return Entry{}, false
 	}
-	e := r.entry
-	e.TTL, e.Age = r.expiresAt-now, min(now-r.requestedAt, MaxTTL)
+	e := s.entry
+	e.TTL, e.Age = s.expiresAt-now, min(now-s.requestedAt, MaxTTL)
 	return e, true
 }
 
@@ -222,11 +222,11 @@ func (s *Store) Credible(key string, gen uint64) bool {
 	return gen <= maxGenAhead || gen <= s.MaxCredible(key)
 }
 
-func (r *keyState) observeGen(gen uint64) { r.highestGen = max(r.highestGen, min(gen, MaxGen)) }
+func (s *keyState) observeGen(gen uint64) { s.highestGen = max(s.highestGen, min(gen, MaxGen)) }
 
 // nextGen returns the generation for a new acquisition, which is above every known generation and
 // the floor. It does not go beyond MaxGen.
-func (r *keyState) nextGen() uint64 { return min(max(r.highestGen, r.floor)+1, MaxGen) }
+func (s *keyState) nextGen() uint64 { return min(max(s.highestGen, s.floor)+1, MaxGen) }
 
 // Merge merges e into the state of key and reports whether e is now the current entry. It ignores
 // an entry that is expired or oversized, has an invalid generation, or is at or below the floor.
@@ -235,28 +235,28 @@ func (s *Store) Merge(key string, e Entry) (held bool) {
 	return held
 }
 
-func (r *keyState) mergeEntry(e Entry, now time.Duration) bool {
+func (s *keyState) mergeEntry(e Entry, now time.Duration) bool {
 	if e.IsZero() || e.TTL <= 0 || e.TTL > MaxTTL || len(e.Value) > MaxValue || e.Gen > MaxGen {
 		return false
 	}
-	r.observeGen(e.Gen)
-	r.highestEntryGen = max(r.highestEntryGen, e.Gen)
+	s.observeGen(e.Gen)
+	s.highestEntryGen = max(s.highestEntryGen, e.Gen)
 	expiresAt, requestedAt := now+e.TTL, now-e.Age
-	cur, alive := r.liveEntry(now)
+	cur, alive := s.liveEntry(now)
 	switch {
-	case e.Gen <= r.floor || alive && cur.Newer(e.Stamp):
+	case e.Gen <= s.floor || alive && cur.Newer(e.Stamp):
 		return false
 	case alive && e.Stamp == cur.Stamp:
 		// Each hop can only shorten the remaining lifetime, and never adds to the age, so the
 		// larger of each value is the more accurate.
-		r.expiresAt, r.requestedAt = max(r.expiresAt, expiresAt), min(r.requestedAt, requestedAt)
+		s.expiresAt, s.requestedAt = max(s.expiresAt, expiresAt), min(s.requestedAt, requestedAt)
 		return true
 	case alive && e.ID == cur.ID:
-		expiresAt = max(r.expiresAt, expiresAt) // the provider granted the same token again
+		expiresAt = max(s.expiresAt, expiresAt) // the provider granted the same token again
 	}
-	r.entry, r.expiresAt, r.requestedAt = e, expiresAt, requestedAt
+	s.entry, s.expiresAt, s.requestedAt = e, expiresAt, requestedAt
 	if e.Age > 0 { // 0 means that the age is unknown
-		r.backoff.Granted(requestedAt)
+		s.backoff.Granted(requestedAt)
 	}
 	return true
 }
@@ -291,14 +291,14 @@ func (s *Store) Raise(key string, f Floor) (higher bool) {
 //
 // A rising floor also ends the overridable backoff, on every node that learns of it. An operator
 // who deletes a token has reason to think that the provider works again.
-func (r *keyState) raiseFloor(gen uint64, until time.Duration) {
-	if gen > r.floor {
-		r.backoff.overridable = backoffPeriod{}
+func (s *keyState) raiseFloor(gen uint64, until time.Duration) {
+	if gen > s.floor {
+		s.backoff.overridable = backoffPeriod{}
 	}
-	r.floor, r.floorUntil = max(r.floor, gen), max(r.floorUntil, until)
-	r.observeGen(gen)
-	if r.entry.Gen <= r.floor {
-		r.entry, r.expiresAt = Entry{}, 0
+	s.floor, s.floorUntil = max(s.floor, gen), max(s.floorUntil, until)
+	s.observeGen(gen)
+	if s.entry.Gen <= s.floor {
+		s.entry, s.expiresAt = Entry{}, 0
 	}
 }
 

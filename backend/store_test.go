@@ -311,9 +311,9 @@ func (s *Store) recordChanges() *changeRecorder {
 }
 
 // takeChanges returns the changes recorded since its last call.
-func (h *changeRecorder) takeChanges() []Change {
-	out := h.changes
-	h.changes = nil
+func (r *changeRecorder) takeChanges() []Change {
+	out := r.changes
+	r.changes = nil
 	return out
 }
 

@@ -205,15 +205,15 @@ type errorEnvelope struct {
 	Details map[string]any
 }
 
-func (a httpResponse) parseError() (f errorEnvelope) {
+func (r httpResponse) parseError() (f errorEnvelope) {
 	var v struct{ Data *errorEnvelope }
 	v.Data = &f
-	_ = json.Unmarshal(a.body, &v) // without an envelope the result is empty, which no test expects
+	_ = json.Unmarshal(r.body, &v) // without an envelope the result is empty, which no test expects
 	return f
 }
 
-func (a httpResponse) String() string {
-	return fmt.Sprintf("%d %.300s", a.status, bytes.TrimSpace(a.body))
+func (r httpResponse) String() string {
+	return fmt.Sprintf("%d %.300s", r.status, bytes.TrimSpace(r.body))
 }
 
 // doRequest sends a request and returns the response, regardless of its status.

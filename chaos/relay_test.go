@@ -153,9 +153,9 @@ type relayRecorder struct {
 }
 
 // Write implements io.Writer.
-func (w relayRecorder) Write(p []byte) (int, error) {
-	w.relay.mu.Lock()
-	defer w.relay.mu.Unlock()
-	*w.into = append(*w.into, p...)
+func (r relayRecorder) Write(p []byte) (int, error) {
+	r.relay.mu.Lock()
+	defer r.relay.mu.Unlock()
+	*r.into = append(*r.into, p...)
 	return len(p), nil
 }

@@ -55,63 +55,63 @@ type unauthenticatedConns struct {
 
 // admit adds a connection. If that exceeds a limit, it returns the connection that the caller must
 // close.
-func (s *unauthenticatedConns) admit(conn *trackedConn) (evict *trackedConn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.count == nil {
-		s.count = make(map[netip.Addr]int)
+func (c *unauthenticatedConns) admit(conn *trackedConn) (evict *trackedConn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.count == nil {
+		c.count = make(map[netip.Addr]int)
 	}
 	switch {
-	case s.count[conn.from] >= maxUnauthenticatedPerAddr:
-		evict = s.oldestFrom(conn.from)
-	case len(s.all) >= maxUnauthenticated && s.count[conn.from] > 0:
-		evict = s.oldestFrom(conn.from)
-	case len(s.all) >= maxUnauthenticated:
-		evict = s.oldestFrom(s.busiestAddr())
+	case c.count[conn.from] >= maxUnauthenticatedPerAddr:
+		evict = c.oldestFrom(conn.from)
+	case len(c.all) >= maxUnauthenticated && c.count[conn.from] > 0:
+		evict = c.oldestFrom(conn.from)
+	case len(c.all) >= maxUnauthenticated:
+		evict = c.oldestFrom(c.busiestAddr())
 	}
 	if evict != nil {
-		s.remove(evict)
+		c.remove(evict)
 		evict.evicted.Store(true)
 	}
-	s.all = append(s.all, conn)
-	s.count[conn.from]++
+	c.all = append(c.all, conn)
+	c.count[conn.from]++
 	return evict
 }
 
-func (s *unauthenticatedConns) oldestFrom(from netip.Addr) *trackedConn {
-	i := slices.IndexFunc(s.all, func(conn *trackedConn) bool { return conn.from == from })
+func (c *unauthenticatedConns) oldestFrom(from netip.Addr) *trackedConn {
+	i := slices.IndexFunc(c.all, func(conn *trackedConn) bool { return conn.from == from })
 	if i < 0 {
 		return nil
 	}
-	return s.all[i]
+	return c.all[i]
 }
 
 // busiestAddr returns the address with the most connections. In a tie, it returns the address with
 // the oldest connection.
-func (s *unauthenticatedConns) busiestAddr() (addr netip.Addr) {
+func (c *unauthenticatedConns) busiestAddr() (addr netip.Addr) {
 	maxCount := 0
-	for _, conn := range s.all {
-		if n := s.count[conn.from]; n > maxCount {
+	for _, conn := range c.all {
+		if n := c.count[conn.from]; n > maxCount {
 			addr, maxCount = conn.from, n
 		}
 	}
 	return addr
 }
 
-func (s *unauthenticatedConns) release(conn *trackedConn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.remove(conn)
+func (c *unauthenticatedConns) release(conn *trackedConn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.remove(conn)
 }
 
-func (s *unauthenticatedConns) remove(conn *trackedConn) {
-	i := slices.Index(s.all, conn)
+func (c *unauthenticatedConns) remove(conn *trackedConn) {
+	i := slices.Index(c.all, conn)
 	if i < 0 {
 		return
 	}
-	s.all = slices.Delete(s.all, i, i+1)
-	if s.count[conn.from]--; s.count[conn.from] == 0 {
-		delete(s.count, conn.from)
+	c.all = slices.Delete(c.all, i, i+1)
+	if c.count[conn.from]--; c.count[conn.from] == 0 {
+		delete(c.count, conn.from)
 	}
 }
 
@@ -131,34 +131,34 @@ type peerConnKey struct {
 // admit adds a connection of an instance. It returns false if that instance already has too many.
 // If the total limit is reached, it returns a connection from the busiest address, which the caller
 // must close.
-func (h *peerConns) admit(conn *trackedConn, id string) (evict *trackedConn, ok bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.byPeer == nil {
-		h.byPeer = make(map[peerConnKey]map[*trackedConn]struct{})
+func (c *peerConns) admit(conn *trackedConn, id string) (evict *trackedConn, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byPeer == nil {
+		c.byPeer = make(map[peerConnKey]map[*trackedConn]struct{})
 	}
 	conn.peerID = id
-	set := h.byPeer[peerConnKey{id, conn.from}]
+	set := c.byPeer[peerConnKey{id, conn.from}]
 	if len(set) >= maxInboundPerPeer {
 		return nil, false
 	}
-	if h.total >= maxInboundTotal {
-		evict = h.pickVictim()
-		h.remove(evict)
+	if c.total >= maxInboundTotal {
+		evict = c.pickVictim()
+		c.remove(evict)
 	}
-	if set = h.byPeer[peerConnKey{id, conn.from}]; set == nil {
+	if set = c.byPeer[peerConnKey{id, conn.from}]; set == nil {
 		set = make(map[*trackedConn]struct{})
-		h.byPeer[peerConnKey{id, conn.from}] = set
+		c.byPeer[peerConnKey{id, conn.from}] = set
 	}
 	set[conn] = struct{}{}
-	h.total++
+	c.total++
 	return evict, true
 }
 
 // pickVictim returns a connection from the address that has the most.
-func (h *peerConns) pickVictim() (conn *trackedConn) {
+func (c *peerConns) pickVictim() (conn *trackedConn) {
 	count, maxCount := make(map[netip.Addr]int), 0
-	for key, set := range h.byPeer {
+	for key, set := range c.byPeer {
 		if count[key.from] += len(set); count[key.from] > maxCount {
 			maxCount = count[key.from]
 			for conn = range set { // any will do
@@ -169,31 +169,31 @@ func (h *peerConns) pickVictim() (conn *trackedConn) {
 	return conn
 }
 
-func (h *peerConns) release(conn *trackedConn) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.remove(conn)
+func (c *peerConns) release(conn *trackedConn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.remove(conn)
 }
 
-func (h *peerConns) remove(conn *trackedConn) {
+func (c *peerConns) remove(conn *trackedConn) {
 	key := peerConnKey{conn.peerID, conn.from}
-	set := h.byPeer[key]
+	set := c.byPeer[key]
 	if _, ok := set[conn]; !ok {
 		return
 	}
 	delete(set, conn)
-	h.total--
+	c.total--
 	if len(set) == 0 {
-		delete(h.byPeer, key)
+		delete(c.byPeer, key)
 	}
 }
 
 // olderThan returns the connections that were accepted under an earlier keyring epoch.
-func (h *peerConns) olderThan(epoch uint64) []*trackedConn {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (c *peerConns) olderThan(epoch uint64) []*trackedConn {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	var old []*trackedConn
-	for _, set := range h.byPeer {
+	for _, set := range c.byPeer {
 		for conn := range set {
 			if conn.epoch < epoch {
 				old = append(old, conn)

@@ -22,33 +22,33 @@ const (
 
 // add records the address of a departed member. Beyond maxDeparted, the oldest addresses are
 // dropped.
-func (p *departedMembers) add(addr netip.AddrPort) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.lastSeen == nil {
-		p.lastSeen = make(map[netip.AddrPort]time.Time)
+func (d *departedMembers) add(addr netip.AddrPort) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.lastSeen == nil {
+		d.lastSeen = make(map[netip.AddrPort]time.Time)
 	}
-	p.lastSeen[addr] = time.Now()
-	for len(p.lastSeen) > maxDeparted {
+	d.lastSeen[addr] = time.Now()
+	for len(d.lastSeen) > maxDeparted {
 		var oldest netip.AddrPort
-		for addr, at := range p.lastSeen {
-			if !oldest.IsValid() || at.Before(p.lastSeen[oldest]) {
+		for addr, at := range d.lastSeen {
+			if !oldest.IsValid() || at.Before(d.lastSeen[oldest]) {
 				oldest = addr
 			}
 		}
-		delete(p.lastSeen, oldest)
+		delete(d.lastSeen, oldest)
 	}
 }
 
 // addrsToRetry returns the addresses that members had in the past day. If another machine has taken
 // over such an address, authentication fails and no harm is done.
-func (p *departedMembers) addrsToRetry() (addrs []netip.AddrPort) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for addr, at := range p.lastSeen {
+func (d *departedMembers) addrsToRetry() (addrs []netip.AddrPort) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for addr, at := range d.lastSeen {
 		switch age := time.Since(at); {
 		case age > departedRetention:
-			delete(p.lastSeen, addr)
+			delete(d.lastSeen, addr)
 		case age < departedRetryAlways || rand.IntN(6) == 0: //nolint:gosec // The randomness only spreads load.
 			addrs = append(addrs, addr)
 		}
@@ -57,14 +57,14 @@ func (p *departedMembers) addrsToRetry() (addrs []netip.AddrPort) {
 }
 
 // lostStatus returns the remembered addresses at which there is no current member.
-func (p *departedMembers) lostStatus(members []Member) (list []LostStatus) {
+func (d *departedMembers) lostStatus(members []Member) (list []LostStatus) {
 	here := make(map[netip.AddrPort]bool, len(members))
 	for _, m := range members {
 		here[m.Addr] = true
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for addr, at := range p.lastSeen {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for addr, at := range d.lastSeen {
 		if !here[addr] {
 			list = append(list, LostStatus{addr.String(), int(time.Since(at).Seconds())})
 		}

@@ -57,14 +57,14 @@ func nodeIPs(from, to int) []string {
 }
 
 // nodeConfig returns the configuration of node i. Its peer list names the first three nodes.
-func (l *testFleet) nodeConfig(i int) Config {
-	l.hosts[i] = l.net.Host(nodeIP(i))
+func (tf *testFleet) nodeConfig(i int) Config {
+	tf.hosts[i] = tf.net.Host(nodeIP(i))
 	return Config{
 		Name:     fmt.Sprintf("node-%d", i),
 		BindPort: 7946,
 		Peers:    nodeIPs(0, 3),
 		Secrets:  [][]byte{testSecret(1)},
-		Network:  l.hosts[i],
+		Network:  tf.hosts[i],
 		Keys:     []string{testKey(1)},
 		MAC:      allCredentials,
 		Handler:  http.HandlerFunc(echoHandler),
@@ -84,37 +84,37 @@ func echoHandler(w http.ResponseWriter, r *http.Request) {
 }
 
 // startNode starts node i after applying the changes to its configuration.
-func (l *testFleet) startNode(i int, change ...func(*Config)) *Cluster {
-	l.t.Helper()
-	cfg := l.nodeConfig(i)
+func (tf *testFleet) startNode(i int, change ...func(*Config)) *Cluster {
+	tf.t.Helper()
+	cfg := tf.nodeConfig(i)
 	for _, f := range change {
 		f(&cfg)
 	}
 	c, err := New(cfg)
 	if err != nil {
-		l.t.Fatal(err)
+		tf.t.Fatal(err)
 	}
 	if err := c.Start(); err != nil {
-		l.t.Fatal(err)
+		tf.t.Fatal(err)
 	}
-	l.nodes = append(l.nodes, c)
+	tf.nodes = append(tf.nodes, c)
 	return c
 }
 
-func (l *testFleet) startNodes(n int, change ...func(*Config)) []*Cluster {
+func (tf *testFleet) startNodes(n int, change ...func(*Config)) []*Cluster {
 	for i := range n {
-		l.startNode(i, change...)
+		tf.startNode(i, change...)
 	}
-	return l.nodes
+	return tf.nodes
 }
 
 // closeAll closes all nodes and waits for memberlist's goroutines, which outlive its Shutdown.
-func (l *testFleet) closeAll() {
-	for _, h := range l.hosts {
+func (tf *testFleet) closeAll() {
+	for _, h := range tf.hosts {
 		h.Kill() // No node remains to receive a leave message.
 	}
 	var wg sync.WaitGroup
-	for _, c := range l.nodes {
+	for _, c := range tf.nodes {
 		wg.Go(func() { _ = c.Close(context.Background()) })
 	}
 	wg.Wait()

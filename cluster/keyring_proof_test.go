@@ -33,46 +33,46 @@ func newCertOnlyHost(t *testing.T, l *testFleet, ca *testCA, ip string) *certOnl
 	return &certOnlyHost{t, l, ip, cert}
 }
 
-func (w *certOnlyHost) config(protocols ...string) *tls.Config {
+func (h *certOnlyHost) config(protocols ...string) *tls.Config {
 	return &tls.Config{
-		InsecureSkipVerify: true, Certificates: []tls.Certificate{w.cert}, NextProtos: protocols,
+		InsecureSkipVerify: true, Certificates: []tls.Certificate{h.cert}, NextProtos: protocols,
 		ClientAuth: tls.RequireAnyClientCert, MinVersion: tls.VersionTLS13,
 	}
 }
 
 // dial completes a TLS handshake with a node, for one protocol.
-func (w *certOnlyHost) dial(to netip.AddrPort, protocol string) *tls.Conn {
-	w.t.Helper()
-	raw, err := w.l.net.Host(w.ip).Dial(w.t.Context(), to)
+func (h *certOnlyHost) dial(to netip.AddrPort, protocol string) *tls.Conn {
+	h.t.Helper()
+	raw, err := h.l.net.Host(h.ip).Dial(h.t.Context(), to)
 	if err != nil {
-		w.t.Fatal(err)
+		h.t.Fatal(err)
 	}
-	c := tls.Client(raw, w.config(protocol))
+	c := tls.Client(raw, h.config(protocol))
 	_ = c.SetDeadline(time.Now().Add(20 * time.Second))
-	if err := c.HandshakeContext(w.t.Context()); err != nil {
-		w.t.Fatal(err)
+	if err := c.HandshakeContext(h.t.Context()); err != nil {
+		h.t.Fatal(err)
 	}
 	return c
 }
 
 // serve completes a TLS handshake with every client and passes the connections to f.
-func (w *certOnlyHost) serve(f func(c *tls.Conn)) netip.AddrPort {
-	w.t.Helper()
-	addr := netip.MustParseAddrPort(w.ip + ":7946")
-	ln, err := w.l.net.Host(w.ip).Listen(w.t.Context(), addr)
+func (h *certOnlyHost) serve(f func(c *tls.Conn)) netip.AddrPort {
+	h.t.Helper()
+	addr := netip.MustParseAddrPort(h.ip + ":7946")
+	ln, err := h.l.net.Host(h.ip).Listen(h.t.Context(), addr)
 	if err != nil {
-		w.t.Fatal(err)
+		h.t.Fatal(err)
 	}
-	w.t.Cleanup(func() { _ = ln.Close() })
+	h.t.Cleanup(func() { _ = ln.Close() })
 	go func() {
 		for {
 			raw, err := ln.Accept()
 			if err != nil {
 				return
 			}
-			c := tls.Server(raw, w.config(alpnHTTP, alpnGossip))
+			c := tls.Server(raw, h.config(alpnHTTP, alpnGossip))
 			_ = c.SetDeadline(time.Now().Add(20 * time.Second))
-			if c.HandshakeContext(w.t.Context()) == nil {
+			if c.HandshakeContext(h.t.Context()) == nil {
 				f(c)
 			}
 			_ = raw.Close()

@@ -19,16 +19,16 @@ type eventCounts struct {
 
 func newEventCounts() *eventCounts { return &eventCounts{n: make(map[string]uint64)} }
 
-func (t *eventCounts) add(event string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.n[event]++
+func (c *eventCounts) add(event string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.n[event]++
 }
 
-func (t *eventCounts) counts() map[string]uint64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return maps.Clone(t.n)
+func (c *eventCounts) counts() map[string]uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return maps.Clone(c.n)
 }
 
 // warnInterval is the minimum time between two warnings of the same kind. Unauthenticated clients
@@ -81,19 +81,19 @@ type limitedLogWriter struct {
 func newLibraryLogger(l *slog.Logger) *log.Logger { return log.New(&limitedLogWriter{log: l}, "", 0) }
 
 // Write implements io.Writer. log.Logger calls it once per line.
-func (c *limitedLogWriter) Write(line []byte) (int, error) {
-	if c.log.Enabled(context.Background(), slog.LevelDebug) && c.allow() {
-		c.log.Debug("library", "line", string(bytes.TrimSpace(line[:min(len(line), 500)])))
+func (w *limitedLogWriter) Write(line []byte) (int, error) {
+	if w.log.Enabled(context.Background(), slog.LevelDebug) && w.allow() {
+		w.log.Debug("library", "line", string(bytes.TrimSpace(line[:min(len(line), 500)])))
 	}
 	return len(line), nil
 }
 
-func (c *limitedLogWriter) allow() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if now := time.Now(); now.Sub(c.windowStart) > logWindow {
-		c.windowStart, c.lines = now, 0
+func (w *limitedLogWriter) allow() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if now := time.Now(); now.Sub(w.windowStart) > logWindow {
+		w.windowStart, w.lines = now, 0
 	}
-	c.lines++
-	return c.lines <= logBurst
+	w.lines++
+	return w.lines <= logBurst
 }

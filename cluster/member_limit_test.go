@@ -60,18 +60,18 @@ func randomIDs(n int) []string {
 
 // countKnownIDs returns how many ids a node's memberlist has in memory, including departed members.
 // A push/pull exchange lists all of them.
-func (i *rogueClient) countKnownIDs(ctx context.Context, of *Cluster) int {
-	i.l.t.Helper()
-	raw, err := i.l.hosts[0].Dial(ctx, of.Addr())
+func (r *rogueClient) countKnownIDs(ctx context.Context, of *Cluster) int {
+	r.l.t.Helper()
+	raw, err := r.l.hosts[0].Dial(ctx, of.Addr())
 	if err != nil {
-		i.l.t.Fatal(err)
+		r.l.t.Fatal(err)
 	}
 	defer func() { _ = raw.Close() }()
-	c := tls.Client(raw, clientTLS(i.keyRing, alpnGossip))
+	c := tls.Client(raw, clientTLS(r.keyRing, alpnGossip))
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	var header pushPullHeader
 	kind := make([]byte, 1)
-	_, err = c.Write(encodeMessage(i.l.t, msgPushPull, pushPullHeader{}))
+	_, err = c.Write(encodeMessage(r.l.t, msgPushPull, pushPullHeader{}))
 	if err == nil {
 		_, err = io.ReadFull(c, kind)
 	}
@@ -79,7 +79,7 @@ func (i *rogueClient) countKnownIDs(ctx context.Context, of *Cluster) int {
 		err = codec.NewDecoder(c, &codec.MsgpackHandle{}).Decode(&header)
 	}
 	if err != nil {
-		i.l.t.Fatal(err)
+		r.l.t.Fatal(err)
 	}
 	return header.Nodes
 }

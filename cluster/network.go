@@ -56,12 +56,12 @@ func (systemNetwork) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, e
 	return d.DialContext(ctx, "tcp", addr.String())
 }
 
-func (m systemNetwork) LookupNetIP(ctx context.Context, host string) ([]netip.Addr, error) {
-	return m.resolver.LookupNetIP(ctx, "ip", host)
+func (n systemNetwork) LookupNetIP(ctx context.Context, host string) ([]netip.Addr, error) {
+	return n.resolver.LookupNetIP(ctx, "ip", host)
 }
 
-func (m systemNetwork) LookupSRV(ctx context.Context, service string) ([]*net.SRV, error) {
-	_, records, err := m.resolver.LookupSRV(ctx, "", "", service)
+func (n systemNetwork) LookupSRV(ctx context.Context, service string) ([]*net.SRV, error) {
+	_, records, err := n.resolver.LookupSRV(ctx, "", "", service)
 	return records, err
 }
 

@@ -36,57 +36,57 @@ func newTestCA(t *testing.T) *testCA {
 	return a
 }
 
-func (a *testCA) issue(template, parent *x509.Certificate, signer *ecdsa.PrivateKey, certFile, keyFile string) (*x509.Certificate, *ecdsa.PrivateKey) {
-	a.t.Helper()
+func (c *testCA) issue(template, parent *x509.Certificate, signer *ecdsa.PrivateKey, certFile, keyFile string) (*x509.Certificate, *ecdsa.PrivateKey) {
+	c.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		a.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	if signer == nil {
 		signer = key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, signer)
 	if err != nil {
-		a.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		a.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		a.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	err = os.WriteFile(certFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600)
 	if keyFile != "" {
 		err = errors.Join(err, os.WriteFile(keyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), 0o600))
 	}
 	if err != nil {
-		a.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	return cert, key
 }
 
 // issueNodeCert issues a node certificate that is valid for the given duration.
-func (a *testCA) issueNodeCert(valid time.Duration) *PKI {
-	a.t.Helper()
-	dir := a.t.TempDir()
+func (c *testCA) issueNodeCert(valid time.Duration) *PKI {
+	c.t.Helper()
+	dir := c.t.TempDir()
 	p := &PKI{
-		CAFile: a.file, CertFile: filepath.Join(dir, "node.pem"), KeyFile: filepath.Join(dir, "node.key"),
+		CAFile: c.file, CertFile: filepath.Join(dir, "node.pem"), KeyFile: filepath.Join(dir, "node.key"),
 		PeerName: "orthanc-oauth.hospital.example",
 	}
-	a.renew(p, valid, p.PeerName)
+	c.renew(p, valid, p.PeerName)
 	return p
 }
 
-func (a *testCA) renew(p *PKI, valid time.Duration, names ...string) {
-	a.t.Helper()
-	a.issue(&x509.Certificate{
+func (c *testCA) renew(p *PKI, valid time.Duration, names ...string) {
+	c.t.Helper()
+	c.issue(&x509.Certificate{
 		DNSNames:     names,
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "pacs"},
 		NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(valid),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}, a.cert, a.key, p.CertFile, p.KeyFile)
+	}, c.cert, c.key, p.CertFile, p.KeyFile)
 }
 
 func TestPKI_OperatorsCertificatesReplaceTheDerivedOnes(t *testing.T) {

@@ -24,20 +24,20 @@ var forgeries = map[string]func(m Member) roguepeer.Message{
 
 // startForging makes a rogue peer send these kinds of forgeries about all nodes to all nodes, until
 // the returned function is called.
-func (l *testFleet) startForging(kinds ...string) (end func()) {
-	l.t.Helper()
+func (tf *testFleet) startForging(kinds ...string) (end func()) {
+	tf.t.Helper()
 	at := netip.MustParseAddrPort("10.0.8.8:7946")
-	conn, err := l.net.Host(at.Addr().String()).ListenPacket(l.t.Context(), at)
+	conn, err := tf.net.Host(at.Addr().String()).ListenPacket(tf.t.Context(), at)
 	if err != nil {
-		l.t.Fatal(err)
+		tf.t.Fatal(err)
 	}
 	rogue, err := roguepeer.New(conn, testSecret(1), "default")
 	if err != nil {
-		l.t.Fatal(err)
+		tf.t.Fatal(err)
 	}
 	var to []netip.AddrPort
 	var all []roguepeer.Message
-	for _, c := range l.nodes {
+	for _, c := range tf.nodes {
 		to = append(to, c.Addr())
 		for _, name := range kinds {
 			all = append(all, forgeries[name](c.Self()))

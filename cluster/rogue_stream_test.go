@@ -31,13 +31,13 @@ func newRogueClient(t *testing.T, l *testFleet) *rogueClient {
 
 // sendStream opens a membership stream, writes b, and returns how long the other side kept the
 // stream open.
-func (i *rogueClient) sendStream(ctx context.Context, to *Cluster, b []byte) (time.Duration, error) {
-	raw, err := i.l.hosts[0].Dial(ctx, to.Addr())
+func (r *rogueClient) sendStream(ctx context.Context, to *Cluster, b []byte) (time.Duration, error) {
+	raw, err := r.l.hosts[0].Dial(ctx, to.Addr())
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = raw.Close() }()
-	c := tls.Client(raw, clientTLS(i.keyRing, alpnGossip))
+	c := tls.Client(raw, clientTLS(r.keyRing, alpnGossip))
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	if err := c.HandshakeContext(ctx); err != nil {
 		return 0, err

@@ -21,13 +21,13 @@ func dnsQuestion(name string, kind dnsmessage.Type) dnsmessage.Question {
 }
 
 // network returns the system's network, with r as its only name server.
-func (r fakeDNS) network(t *testing.T) systemNetwork {
+func (d fakeDNS) network(t *testing.T) systemNetwork {
 	return systemNetwork{&net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		client, server := net.Pipe()
 		t.Cleanup(func() { _ = client.Close() })
 		go func() {
 			defer func() { _ = server.Close() }()
-			for r.serveQuery(server) == nil {
+			for d.serveQuery(server) == nil {
 			}
 		}()
 		return client, nil
@@ -35,11 +35,11 @@ func (r fakeDNS) network(t *testing.T) systemNetwork {
 }
 
 // newNode returns a node that uses r and has not been started.
-func (r fakeDNS) newNode(t *testing.T, peers ...string) *Cluster {
+func (d fakeDNS) newNode(t *testing.T, peers ...string) *Cluster {
 	t.Helper()
 	c, err := New(Config{
 		BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{testSecret(1)},
-		Keys: []string{testKey(1)}, MAC: allCredentials, Network: r.network(t),
+		Keys: []string{testKey(1)}, MAC: allCredentials, Network: d.network(t),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -49,7 +49,7 @@ func (r fakeDNS) newNode(t *testing.T, peers ...string) *Cluster {
 }
 
 // serveQuery answers one query in the framing of DNS over TCP, which starts with a two-byte length.
-func (r fakeDNS) serveQuery(conn net.Conn) error {
+func (d fakeDNS) serveQuery(conn net.Conn) error {
 	var size [2]byte
 	if _, err := io.ReadFull(conn, size[:]); err != nil {
 		return err
@@ -63,7 +63,7 @@ func (r fakeDNS) serveQuery(conn net.Conn) error {
 		return err
 	}
 	m.Response, m.Additionals = true, nil
-	for _, body := range r[m.Questions[0]] {
+	for _, body := range d[m.Questions[0]] {
 		header := dnsmessage.ResourceHeader{Name: m.Questions[0].Name, Class: dnsmessage.ClassINET}
 		m.Answers = append(m.Answers, dnsmessage.Resource{Header: header, Body: body})
 	}

@@ -79,7 +79,7 @@ type oneByteConn struct {
 	r io.Reader
 }
 
-func (d oneByteConn) Read(b []byte) (int, error) { return d.r.Read(b[:min(len(b), 1)]) }
+func (c oneByteConn) Read(b []byte) (int, error) { return c.r.Read(b[:min(len(b), 1)]) }
 
 func TestValidatingConn_PassesAValidStreamUpToItsLimit(t *testing.T) {
 	header := encodeMessage(t, msgPushPull, pushPullHeader{Nodes: 2})

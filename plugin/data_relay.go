@@ -123,9 +123,9 @@ func (p *plugin) newProxyRequest(c relayRequest) (req *http.Request, server stri
 
 // encodeQuery re-encodes a query that Orthanc has decoded. Otherwise the archive would read a "+"
 // as a space, and decode a "%" a second time.
-func (c *relayRequest) encodeQuery() {
-	for i, p := range c.query {
-		c.query[i] = keyValue{escapeQuery(p.key, ""), escapeQuery(p.value, "=")}
+func (r *relayRequest) encodeQuery() {
+	for i, p := range r.query {
+		r.query[i] = keyValue{escapeQuery(p.key, ""), escapeQuery(p.value, "=")}
 	}
 }
 

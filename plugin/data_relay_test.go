@@ -38,16 +38,16 @@ type recordingSink struct {
 	whole    *restResponse
 }
 
-func (o *recordingSink) canStream() bool             { return true }
-func (o *recordingSink) sendResponse(a restResponse) { o.whole = &a }
+func (s *recordingSink) canStream() bool             { return true }
+func (s *recordingSink) sendResponse(a restResponse) { s.whole = &a }
 
-func (o *recordingSink) beginStream(header http.Header) error {
-	o.header = header
+func (s *recordingSink) beginStream(header http.Header) error {
+	s.header = header
 	return nil
 }
 
-func (o *recordingSink) sendChunk(piece []byte) error {
-	o.streamed.Write(piece)
+func (s *recordingSink) sendChunk(piece []byte) error {
+	s.streamed.Write(piece)
 	return nil
 }
 

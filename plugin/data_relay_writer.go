@@ -181,17 +181,17 @@ const multipartEdgeBytes = 1 << 10
 // truncationDetector keeps both ends of a body, to detect a truncated multipart body.
 type truncationDetector struct{ head, tail []byte }
 
-func (m *truncationDetector) observe(piece []byte) {
-	m.head = append(m.head, piece[:min(len(piece), multipartEdgeBytes-len(m.head))]...)
-	m.tail = append(m.tail, piece[max(0, len(piece)-multipartEdgeBytes):]...)
-	m.tail = append(m.tail[:0], m.tail[max(0, len(m.tail)-multipartEdgeBytes):]...)
+func (d *truncationDetector) observe(piece []byte) {
+	d.head = append(d.head, piece[:min(len(piece), multipartEdgeBytes-len(d.head))]...)
+	d.tail = append(d.tail, piece[max(0, len(piece)-multipartEdgeBytes):]...)
+	d.tail = append(d.tail[:0], d.tail[max(0, len(d.tail)-multipartEdgeBytes):]...)
 }
 
 // isTruncated reports whether the body has an opening delimiter and no closing one (RFC 2046,
 // 5.1.1).
-func (m *truncationDetector) isTruncated(contentType string) bool {
+func (d *truncationDetector) isTruncated(contentType string) bool {
 	boundary := boundaryOf(contentType)
-	return boundary != "" && bytes.Contains(m.head, []byte("--"+boundary)) && !bytes.Contains(m.tail, []byte("--"+boundary+"--"))
+	return boundary != "" && bytes.Contains(d.head, []byte("--"+boundary)) && !bytes.Contains(d.tail, []byte("--"+boundary+"--"))
 }
 
 // boundaryOf returns the boundary of a multipart type, or "". It parses each parameter separately,

@@ -20,12 +20,12 @@ type resubmitCounter struct {
 	resubmits atomic.Int32
 }
 
-func (o *resubmitCounter) Call(method, uri string, body []byte) ([]byte, error) {
+func (c *resubmitCounter) Call(method, uri string, body []byte) ([]byte, error) {
 	if method == http.MethodPost && strings.HasSuffix(uri, "/resubmit") {
-		o.resubmits.Add(1)
+		c.resubmits.Add(1)
 		return []byte("{}"), nil
 	}
-	return o.fakeOrthanc.Call(method, uri, body)
+	return c.fakeOrthanc.Call(method, uri, body)
 }
 
 // pluginForJobs returns the parts of a plugin that deal with jobs, for use in virtual time.

@@ -45,9 +45,9 @@ type restResponse struct {
 // that the plugin sets is then the only Content-Type. Later versions label every such body
 // text/plain, even their own JSON errors, so the plugin's header would be a duplicate. The only SDK
 // calls that avoid the duplicate fail first and log an error each time.
-func (a restResponse) headersToSet(orthancSetsErrorType bool) http.Header {
-	h := a.header.Clone()
-	if a.status == http.StatusOK || len(a.body) == 0 || orthancSetsErrorType {
+func (r restResponse) headersToSet(orthancSetsErrorType bool) http.Header {
+	h := r.header.Clone()
+	if r.status == http.StatusOK || len(r.body) == 0 || orthancSetsErrorType {
 		h.Del("Content-Type")
 	}
 	return h
@@ -55,14 +55,14 @@ func (a restResponse) headersToSet(orthancSetsErrorType bool) http.Header {
 
 // toHTTPRequest rebuilds the HTTP request. It keeps the Orthanc user's name but drops the
 // credentials: the plugin does not need them, and without them it cannot log or forward them.
-func (c *restRequest) toHTTPRequest(ctx context.Context) (*http.Request, error) {
-	req, err := http.NewRequestWithContext(ctx, c.method, "/", bytes.NewReader(c.body))
+func (r *restRequest) toHTTPRequest(ctx context.Context) (*http.Request, error) {
+	req, err := http.NewRequestWithContext(ctx, r.method, "/", bytes.NewReader(r.body))
 	if err != nil {
 		return nil, err
 	}
 	// The URL is built directly, because the parser would read the path "//x/" as a host.
-	req.URL = &url.URL{Path: c.path, RawQuery: c.rawQuery()}
-	for _, h := range c.header {
+	req.URL = &url.URL{Path: r.path, RawQuery: r.rawQuery()}
+	for _, h := range r.header {
 		switch h.key = strings.ToLower(h.key); h.key {
 		case "authorization":
 			if user, _, ok := (&http.Request{Header: http.Header{"Authorization": {h.value}}}).BasicAuth(); ok {
@@ -81,9 +81,9 @@ func (c *restRequest) toHTTPRequest(ctx context.Context) (*http.Request, error) 
 
 // rawQuery joins the parameters into a query string. Orthanc 1.10.1 splits the query without
 // decoding it, so text that is already validly encoded is left unchanged.
-func (c *restRequest) rawQuery() string {
+func (r *restRequest) rawQuery() string {
 	var b strings.Builder
-	for i, p := range c.query {
+	for i, p := range r.query {
 		if i > 0 {
 			b.WriteByte('&')
 		}
@@ -105,11 +105,11 @@ func escapeOnce(s string) string {
 }
 
 // serveWith passes the request to h and returns the buffered response.
-func (c *restRequest) serveWith(ctx context.Context, h http.Handler) restResponse {
-	if len(c.body) > maxRequestBytes {
+func (r *restRequest) serveWith(ctx context.Context, h http.Handler) restResponse {
+	if len(r.body) > maxRequestBytes {
 		return plainTextResponse(http.StatusRequestEntityTooLarge)
 	}
-	req, err := c.toHTTPRequest(ctx)
+	req, err := r.toHTTPRequest(ctx)
 	if err != nil {
 		return plainTextResponse(http.StatusBadRequest)
 	}

@@ -114,37 +114,37 @@ func newPersistentOrthanc(t *testing.T, library string, inDatabase bool) *persis
 }
 
 // start starts Orthanc with these plugins, and with more settings for this one start.
-func (s *persistentOrthanc) start(t *testing.T, more map[string]any, plugins ...string) *orthancProcess {
+func (o *persistentOrthanc) start(t *testing.T, more map[string]any, plugins ...string) *orthancProcess {
 	t.Helper()
-	settings := maps.Clone(s.settings)
+	settings := maps.Clone(o.settings)
 	maps.Copy(settings, more)
 	settings["Plugins"] = plugins
-	return startOrthanc(t, s.library, settings)
+	return startOrthanc(t, o.library, settings)
 }
 
 // storeOperatorServer stores a DICOMweb server in the database, without our plugin loaded.
-func (s *persistentOrthanc) storeOperatorServer(t *testing.T, name string) {
+func (o *persistentOrthanc) storeOperatorServer(t *testing.T, name string) {
 	t.Helper()
-	p := s.start(t, nil, proctest.FindTools().DicomWeb)
-	p.mustCall(t, http.MethodPut, "/dicom-web/servers/"+name, `{"Url": "`+s.archive.URL+`/theirs/", "Username": "operator", "Password": "their-password"}`)
+	p := o.start(t, nil, proctest.FindTools().DicomWeb)
+	p.mustCall(t, http.MethodPut, "/dicom-web/servers/"+name, `{"Url": "`+o.archive.URL+`/theirs/", "Username": "operator", "Password": "their-password"}`)
 	p.Kill() // A regular stop takes Orthanc two seconds.
 }
 
 // requireStored checks, without our plugin, that the database holds that server and no other.
-func (s *persistentOrthanc) requireStored(t *testing.T, name string) {
+func (o *persistentOrthanc) requireStored(t *testing.T, name string) {
 	t.Helper()
 	// The environment names a proxy that does not respond, so the archive acts as the proxy.
-	p := s.start(t, map[string]any{"HttpProxy": s.archive.URL}, proctest.FindTools().DicomWeb)
+	p := o.start(t, map[string]any{"HttpProxy": o.archive.URL}, proctest.FindTools().DicomWeb)
 	var names []string
 	if err := p.Get(t.Context(), "/dicom-web/servers", &names); err != nil || !slices.Equal(names, []string{name}) {
 		t.Fatalf("the database holds the servers %q, want only %q: %v", names, name, err)
 	}
 	p.mustCall(t, http.MethodPost, "/dicom-web/servers/"+name+"/get", `{"Uri": "/studies"}`)
 	p.Kill()
-	s.archive.mu.Lock()
-	defer s.archive.mu.Unlock()
-	if !slices.Equal(s.archive.logins, []string{"operator:their-password"}) {
-		t.Errorf("the operator's server logs in as %q", s.archive.logins)
+	o.archive.mu.Lock()
+	defer o.archive.mu.Unlock()
+	if !slices.Equal(o.archive.logins, []string{"operator:their-password"}) {
+		t.Errorf("the operator's server logs in as %q", o.archive.logins)
 	}
 }
 

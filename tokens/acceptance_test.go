@@ -324,9 +324,9 @@ type delayedAttempts struct {
 	release <-chan struct{}
 }
 
-func (h *delayedAttempts) Send(t Token) (*http.Response, error) {
-	resp, err := h.clientAttempts.Send(t)
-	<-h.release
+func (a *delayedAttempts) Send(t Token) (*http.Response, error) {
+	resp, err := a.clientAttempts.Send(t)
+	<-a.release
 	return resp, err
 }
 

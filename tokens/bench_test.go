@@ -116,7 +116,7 @@ type stubAttempts struct{ resp http.Response }
 func (*stubAttempts) Repeatable() bool                     { return false }
 func (*stubAttempts) Rewind() bool                         { return false }
 func (*stubAttempts) Strays(*http.Response) bool           { return false }
-func (n *stubAttempts) Send(Token) (*http.Response, error) { return &n.resp, nil }
+func (a *stubAttempts) Send(Token) (*http.Response, error) { return &a.resp, nil }
 
 // BenchmarkExchange measures the overhead for a request that is accepted at once.
 func BenchmarkExchange(b *testing.B) {

@@ -15,11 +15,11 @@ import (
 
 // checkCounts checks the token request counts of the process. Virtual time starts at the beginning
 // of a month.
-func (w *testProcess) checkCounts(minute, day, month, alone int) {
-	w.t.Helper()
-	a := w.source.Status().Asked
+func (p *testProcess) checkCounts(minute, day, month, alone int) {
+	p.t.Helper()
+	a := p.source.Status().Asked
 	if a.Minute != minute || a.Day != day || a.Month != month || a.Alone != alone {
-		w.t.Errorf("%+v, want %d, %d, %d, and %d without sharing", a.Counts, minute, day, month, alone)
+		p.t.Errorf("%+v, want %d, %d, %d, and %d without sharing", a.Counts, minute, day, month, alone)
 	}
 }
 

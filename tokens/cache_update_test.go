@@ -25,13 +25,13 @@ func newProcessPair(t *testing.T, p, q Provider) (v, w *testProcess) {
 }
 
 // entryFromPeer returns a sealed token as if another process had acquired it.
-func (w *testProcess) entryFromPeer(token string, gen uint64) backend.Entry {
-	w.t.Helper()
+func (p *testProcess) entryFromPeer(token string, gen uint64) backend.Entry {
+	p.t.Helper()
 	peer := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse(token, time.Hour) }}
-	c := activeCredential{manager: w.manager, provider: peer, history: newTokenHistory(), usage: usage.New(time.Now), tokenSealer: w.source.cred.Load().tokenSealer}
-	seal, err := c.fill(w.t.Context())
+	c := activeCredential{manager: p.manager, provider: peer, history: newTokenHistory(), usage: usage.New(time.Now), tokenSealer: p.source.cred.Load().tokenSealer}
+	seal, err := c.fill(p.t.Context())
 	if err != nil {
-		w.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	return seal(gen)
 }
@@ -364,8 +364,8 @@ func TestClear_DropsAllTokens(t *testing.T) {
 
 // announcePeerReplacement notifies the process that another node is replacing a token that the
 // server s rejected.
-func (w *testProcess) announcePeerReplacement(s *fakeServer, id backend.ID) {
-	w.manager.applyChange(s.Key(), backend.Change{Replacing: backend.Want{
+func (p *testProcess) announcePeerReplacement(s *fakeServer, id backend.ID) {
+	p.manager.applyChange(s.Key(), backend.Change{Replacing: backend.Want{
 		Stale: backend.Stamp{Gen: 1, ID: id}, Refused: &backend.Rejection{Server: s.cred.Load().serverID},
 	}})
 }

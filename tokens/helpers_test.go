@@ -111,40 +111,40 @@ type confirmCall struct {
 	server backend.Server
 }
 
-func (f *spyBackend) Fill(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
-	f.mu.Lock()
-	f.wants = append(f.wants, want)
-	f.mu.Unlock()
-	if f.fill != nil {
-		return f.fill(ctx, key, want, fill)
+func (b *spyBackend) Fill(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+	b.mu.Lock()
+	b.wants = append(b.wants, want)
+	b.mu.Unlock()
+	if b.fill != nil {
+		return b.fill(ctx, key, want, fill)
 	}
-	return f.Backend.Fill(ctx, key, want, fill)
+	return b.Backend.Fill(ctx, key, want, fill)
 }
 
 // drainWants returns the arguments of Fill since the last call of drainWants.
-func (f *spyBackend) drainWants() []backend.Want {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	out := f.wants
-	f.wants = nil
+func (b *spyBackend) drainWants() []backend.Want {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	out := b.wants
+	b.wants = nil
 	return out
 }
 
-func (f *spyBackend) Delete(ctx context.Context, key string) (bool, error) {
-	if f.deleteErr != nil {
-		return false, f.deleteErr
+func (b *spyBackend) Delete(ctx context.Context, key string) (bool, error) {
+	if b.deleteErr != nil {
+		return false, b.deleteErr
 	}
-	return f.Backend.Delete(ctx, key)
+	return b.Backend.Delete(ctx, key)
 }
 
-func (f *spyBackend) Confirm(ctx context.Context, key string, stamp backend.Stamp, server backend.Server) error {
-	f.mu.Lock()
-	f.confirms = append(f.confirms, confirmCall{stamp, server})
-	f.mu.Unlock()
-	if f.dropConfirms {
+func (b *spyBackend) Confirm(ctx context.Context, key string, stamp backend.Stamp, server backend.Server) error {
+	b.mu.Lock()
+	b.confirms = append(b.confirms, confirmCall{stamp, server})
+	b.mu.Unlock()
+	if b.dropConfirms {
 		return errors.New("backend unreachable")
 	}
-	return f.Backend.Confirm(ctx, key, stamp, server)
+	return b.Backend.Confirm(ctx, key, stamp, server)
 }
 
 func testCredential(secret string) Credential {
@@ -188,56 +188,56 @@ type logBuffer struct {
 	text bytes.Buffer
 }
 
-func (j *logBuffer) Write(p []byte) (int, error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.text.Write(p)
+func (b *logBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
 }
 
-func (j *logBuffer) String() string {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.text.String()
+func (b *logBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
 }
 
-func (w *testProcess) mustSet(cfg SourceConfig) *Source {
-	w.t.Helper()
-	s, err := w.manager.Set(cfg)
+func (p *testProcess) mustSet(cfg SourceConfig) *Source {
+	p.t.Helper()
+	s, err := p.manager.Set(cfg)
 	if err != nil {
-		w.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	return s
 }
 
 // mustToken returns a valid token or fails the test.
-func (w *testProcess) mustToken() Token {
-	w.t.Helper()
-	tok, err := w.source.Token(w.t.Context())
+func (p *testProcess) mustToken() Token {
+	p.t.Helper()
+	tok, err := p.source.Token(p.t.Context())
 	if err != nil {
-		w.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	if !tok.Valid() {
-		w.t.Fatal("the token is no longer valid")
+		p.t.Fatal("the token is no longer valid")
 	}
 	return tok
 }
 
 // expectToken fails the test unless the current token has the given value.
-func (w *testProcess) expectToken(token string) Token {
-	w.t.Helper()
-	tok := w.mustToken()
+func (p *testProcess) expectToken(token string) Token {
+	p.t.Helper()
+	tok := p.mustToken()
 	if got := tok.Reveal(); got != token {
-		w.t.Fatalf("token %s, want %s", got, token)
+		p.t.Fatalf("token %s, want %s", got, token)
 	}
 	return tok
 }
 
 // requireError fails the test unless err is an *Error.
-func (w *testProcess) requireError(err error) *Error {
-	w.t.Helper()
+func (p *testProcess) requireError(err error) *Error {
+	p.t.Helper()
 	e, ok := errors.AsType[*Error](err)
 	if !ok {
-		w.t.Fatalf("got %v, want an *Error", err)
+		p.t.Fatalf("got %v, want an *Error", err)
 	}
 	return e
 }
@@ -257,13 +257,13 @@ type fakeServer struct {
 }
 
 // addServer adds a server that uses the same credential as the process's source.
-func (w *testProcess) addServer(name string) *fakeServer {
-	w.t.Helper()
-	s := &fakeServer{t: w.t, url: "https://" + name + ".example/dicom-web"}
-	s.Source = w.mustSet(SourceConfig{Name: name, Credential: testCredential("s"), Provider: w.idp, URL: s.url})
-	w.t.Cleanup(func() {
+func (p *testProcess) addServer(name string) *fakeServer {
+	p.t.Helper()
+	s := &fakeServer{t: p.t, url: "https://" + name + ".example/dicom-web"}
+	s.Source = p.mustSet(SourceConfig{Name: name, Credential: testCredential("s"), Provider: p.idp, URL: s.url})
+	p.t.Cleanup(func() {
 		if n := s.openBodies.Load(); n != 0 {
-			w.t.Errorf("%d answers of %s were never closed", n, name)
+			p.t.Errorf("%d answers of %s were never closed", n, name)
 		}
 	})
 	return s
@@ -296,7 +296,7 @@ type trackedBody struct {
 	onClose func()
 }
 
-func (a *trackedBody) Close() error { a.onClose(); return nil }
+func (b *trackedBody) Close() error { b.onClose(); return nil }
 
 // RoundTrip implements http.RoundTripper.
 func (s *fakeServer) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -395,11 +395,11 @@ func (s *fakeServer) warmUp(token string) {
 func waitUntilIdle() { synctest.Wait() }
 
 // sumCounter sums the series of a counter that have a label with the given value.
-func (w *testProcess) sumCounter(name, label string) (sum float64) {
-	w.t.Helper()
-	families, err := w.reg.Gather()
+func (p *testProcess) sumCounter(name, label string) (sum float64) {
+	p.t.Helper()
+	families, err := p.reg.Gather()
 	if err != nil {
-		w.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	for _, f := range families {
 		for _, m := range f.GetMetric() {

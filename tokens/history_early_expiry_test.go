@@ -15,11 +15,11 @@ import (
 
 // checkEarlyExpiryWarning checks that the process logged the warning exactly once, or not at all if
 // want is false.
-func (w *testProcess) checkEarlyExpiryWarning(want bool) {
-	w.t.Helper()
-	n := strings.Count(w.log.String(), "tokens are repeatedly refused before they expire")
+func (p *testProcess) checkEarlyExpiryWarning(want bool) {
+	p.t.Helper()
+	n := strings.Count(p.log.String(), "tokens are repeatedly refused before they expire")
 	if want && n != 1 || !want && n != 0 {
-		w.t.Errorf("logged %d times, want %v", n, want)
+		p.t.Errorf("logged %d times, want %v", n, want)
 	}
 }
 

@@ -91,28 +91,28 @@ type exchangeState struct {
 }
 
 // run sends the request until a response is final.
-func (x *exchangeState) run() (*http.Response, error) {
+func (e *exchangeState) run() (*http.Response, error) {
 	for {
-		x.sentUnaccepted = x.rejectedNewer != nil || !x.Token.g.acceptance.responses.accepted.Load()
-		resp, err := x.attempts.Send(x.Token)
+		e.sentUnaccepted = e.rejectedNewer != nil || !e.Token.g.acceptance.responses.accepted.Load()
+		resp, err := e.attempts.Send(e.Token)
 		if err != nil {
 			return nil, err
 		}
-		isLogin := x.attempts.Strays(resp) || isUnexpectedHTML(x.req, resp, x.source.manager.tasks)
-		switch class := classifyResponse(x.req, resp, isLogin); class {
+		isLogin := e.attempts.Strays(resp) || isUnexpectedHTML(e.req, resp, e.source.manager.tasks)
+		switch class := classifyResponse(e.req, resp, isLogin); class {
 		case classUnknown:
 			return resp, nil
 		case classAccepted:
-			x.handleAcceptance()
+			e.handleAcceptance()
 			return resp, nil
 		default:
-			next, retry := x.handleRejection(class, resp)
+			next, retry := e.handleRejection(class, resp)
 			if !retry {
-				x.Refused = true
+				e.Refused = true
 				return resp, nil
 			}
 			discardResponse(resp)
-			x.Token = next
+			e.Token = next
 		}
 	}
 }
@@ -124,74 +124,74 @@ func (x *exchangeState) run() (*http.Response, error) {
 // confirms the replacement instead, provided that nothing has been rejected for the minimum
 // cooldown. Other requests and earlier uploads confirm nothing, because a server may reject only
 // uploads, or only some of them, whatever the token.
-func (x *exchangeState) handleAcceptance() {
-	g := x.Token.g
-	if newer := x.rejectedNewer; newer != nil {
-		x.source.Accepted(x.Token)
+func (e *exchangeState) handleAcceptance() {
+	g := e.Token.g
+	if newer := e.rejectedNewer; newer != nil {
+		e.source.Accepted(e.Token)
 		// If g comes from the other side of a network partition, issuing it may have revoked the
 		// newer token.
 		if (g.stamp.Gen == newer.stamp.Gen || g.requestedAt > newer.requestedAt) && newer.acceptance.cooldown.confirmedGen.Load() == 0 {
-			x.source.resetCooldown(x.req.Context(), newer)
+			e.source.resetCooldown(e.req.Context(), newer)
 		}
 		return
 	}
-	confirmsLate := x.nonReplayable && g.acceptance.cooldown.awaitsConfirmation.Load() && x.source.manager.now()-g.requestedAt >= backend.MinPace
+	confirmsLate := e.nonReplayable && g.acceptance.cooldown.awaitsConfirmation.Load() && e.source.manager.now()-g.requestedAt >= backend.MinPace
 	switch {
-	case x.Replays > 0:
-		x.recordEarlyExpiry()
-	case x.retriedSameToken:
+	case e.Replays > 0:
+		e.recordEarlyExpiry()
+	case e.retriedSameToken:
 		g.cred.history.recordAcceptedOnRetry(g.stamp)
 	}
-	if x.Replays > 0 || confirmsLate {
-		x.source.Confirm(x.req.Context(), x.Token)
+	if e.Replays > 0 || confirmsLate {
+		e.source.Confirm(e.req.Context(), e.Token)
 		return
 	}
-	x.source.Accepted(x.Token)
+	e.source.Accepted(e.Token)
 }
 
 // recordEarlyExpiry records that the server accepted the token after it had rejected the previous
 // one, and logs a warning if that keeps happening. Tokens with an assumed lifetime are not counted,
 // because their real expiry is unknown.
-func (x *exchangeState) recordEarlyExpiry() {
-	m, next := x.source.manager, x.Token.g
+func (e *exchangeState) recordEarlyExpiry() {
+	m, next := e.source.manager, e.Token.g
 	if !next.assumed && next.cred.history.recordEarlyExpiry(next.stamp, m.clock.Now(), next.usableUntil-next.requestedAt) {
-		m.log.Warn("tokens are repeatedly refused before they expire", "server", x.source.name, "hint", HintEndsEarly)
+		m.log.Warn("tokens are repeatedly refused before they expire", "server", e.source.name, "hint", HintEndsEarly)
 	}
 }
 
 // handleRejection returns the token for the next attempt, or sets x.Cause to the reason why there
 // is none. It ends the current attempt at once, so that no more of an upload is sent in vain.
-func (x *exchangeState) handleRejection(class responseClass, resp *http.Response) (next Token, retry bool) {
-	if x.firstRejectedAt == 0 {
-		x.firstRejectedAt = x.source.manager.now()
+func (e *exchangeState) handleRejection(class responseClass, resp *http.Response) (next Token, retry bool) {
+	if e.firstRejectedAt == 0 {
+		e.firstRejectedAt = e.source.manager.now()
 	}
-	rejected, class := x.attributeRejection(class)
-	canReplay := x.Replays < MaxReplays && x.isSafeToReplay(resp) && x.attempts.Rewind()
-	g := x.chooseRetryToken(rejected, class, canReplay)
+	rejected, class := e.attributeRejection(class)
+	canReplay := e.Replays < MaxReplays && e.isSafeToReplay(resp) && e.attempts.Rewind()
+	g := e.chooseRetryToken(rejected, class, canReplay)
 	switch {
-	case x.Cause != nil, g == nil:
+	case e.Cause != nil, g == nil:
 		return Token{}, false
-	case !canReplay && x.Replays == 0:
-		x.Cause = ErrUnrepeatable
+	case !canReplay && e.Replays == 0:
+		e.Cause = ErrUnrepeatable
 		return Token{}, false
 	case !canReplay:
 		return Token{}, false
 	case g.stamp != rejected.stamp:
-		x.Replays++
+		e.Replays++
 	}
 	return Token{g}, true
 }
 
 // attributeRejection counts a rejection and returns the token at fault, with the class of the
 // rejection. The class is classAccepted if the request, not the token, caused it.
-func (x *exchangeState) attributeRejection(class responseClass) (*grantedToken, responseClass) {
-	rejected := x.Token.g
+func (e *exchangeState) attributeRejection(class responseClass) (*grantedToken, responseClass) {
+	rejected := e.Token.g
 	rejected.acceptance.responses.rejections.Add(1)
 	if class == classAmbiguous && !rejected.acceptance.responses.blamesToken() {
 		return rejected, classAccepted
 	}
-	if newer := x.rejectedNewer; newer != nil { // the server rejects both the new token and the fallback
-		x.rejectedNewer = nil
+	if newer := e.rejectedNewer; newer != nil { // the server rejects both the new token and the fallback
+		e.rejectedNewer = nil
 		return newer, classUnauthorized
 	}
 	return rejected, class
@@ -200,43 +200,43 @@ func (x *exchangeState) attributeRejection(class responseClass) (*grantedToken, 
 // chooseRetryToken returns the token to send after a rejection, which may be the same token again.
 // If there is none, it returns nil or sets x.Cause. x.Cause stays nil if a replacement has already
 // been tried.
-func (x *exchangeState) chooseRetryToken(rejected *grantedToken, class responseClass, canReplay bool) (g *grantedToken) {
-	s, now, ambiguous := x.source, x.source.manager.now(), class != classUnauthorized
-	isNew := !x.retriedSameToken && (now-rejected.requestedAt < newTokenAge || rejected.cred.history.deservesRetry(rejected.stamp))
+func (e *exchangeState) chooseRetryToken(rejected *grantedToken, class responseClass, canReplay bool) (g *grantedToken) {
+	s, now, ambiguous := e.source, e.source.manager.now(), class != classUnauthorized
+	isNew := !e.retriedSameToken && (now-rejected.requestedAt < newTokenAge || rejected.cred.history.deservesRetry(rejected.stamp))
 	g = s.cached.Load()
 	if !ambiguous {
 		if fallback := s.fallbackToken(rejected); fallback != nil {
-			x.rejectedNewer = rejected
+			e.rejectedNewer = rejected
 			return fallback
 		}
-		if x.sentUnaccepted && g.isSameAndAccepted(rejected, now) {
+		if e.sentUnaccepted && g.isSameAndAccepted(rejected, now) {
 			return g // the server has accepted the token since this attempt began
 		}
 	}
 	switch {
-	case x.rejectedNewer == nil && g.isReplacementFor(rejected, now): // another request has already obtained a replacement
-	case x.Replays > 0 && rejected.requestedAt >= x.firstRejectedAt:
+	case e.rejectedNewer == nil && g.isReplacementFor(rejected, now): // another request has already obtained a replacement
+	case e.Replays > 0 && rejected.requestedAt >= e.firstRejectedAt:
 		s.markRejected(rejected, ambiguous)
 		return nil // the replacement acquired for this request was rejected too
 	case class == classAccepted:
-		x.Cause = &Error{Code: provider.CodeValidation, Server: s.name, Err: ErrAccepted}
+		e.Cause = &Error{Code: provider.CodeValidation, Server: s.name, Err: ErrAccepted}
 	case isNew && canReplay:
-		x.retriedSameToken = true
+		e.retriedSameToken = true
 		s.markRejected(rejected, ambiguous)
-		g, x.Cause = x.tokenAfterDelay(newTokenRetryDelay)
+		g, e.Cause = e.tokenAfterDelay(newTokenRetryDelay)
 	case isNew:
-		g, x.Cause = s.requestReplacement(x.req.Context(), rejected, ambiguous, newTokenRetryDelay)
+		g, e.Cause = s.requestReplacement(e.req.Context(), rejected, ambiguous, newTokenRetryDelay)
 	default:
-		g, x.Cause = s.requestReplacement(x.req.Context(), rejected, ambiguous, 0)
+		g, e.Cause = s.requestReplacement(e.req.Context(), rejected, ambiguous, 0)
 	}
 	return g
 }
 
 // isSafeToReplay reports whether the request may be sent again. After a 2xx or 303 the server may
 // have processed it, so only GET and HEAD are replayed.
-func (x *exchangeState) isSafeToReplay(resp *http.Response) bool {
+func (e *exchangeState) isSafeToReplay(resp *http.Response) bool {
 	processed := resp.StatusCode < 300 || resp.StatusCode == http.StatusSeeOther
-	return !processed || x.req.Method == http.MethodGet || x.req.Method == http.MethodHead
+	return !processed || e.req.Method == http.MethodGet || e.req.Method == http.MethodHead
 }
 
 // maxDrain is how much of an unwanted response is read in order to keep its connection. It is
@@ -260,11 +260,11 @@ func discardResponse(resp *http.Response) {
 // chooseNonReplayableToken selects the token for a request that can be sent only once. If the
 // server has just rejected a new token, it selects the previous one. If a replacement is pending,
 // it waits and then selects the cached token.
-func (x *exchangeState) chooseNonReplayableToken() (err error) {
-	fallback, done, wait := x.source.tokenForNonReplayable(x.Token.g)
+func (e *exchangeState) chooseNonReplayableToken() (err error) {
+	fallback, done, wait := e.source.tokenForNonReplayable(e.Token.g)
 	switch {
 	case fallback != nil:
-		x.rejectedNewer, x.Token = x.Token.g, Token{fallback}
+		e.rejectedNewer, e.Token = e.Token.g, Token{fallback}
 		return nil
 	case wait == 0:
 		return nil
@@ -274,18 +274,18 @@ func (x *exchangeState) chooseNonReplayableToken() (err error) {
 	select {
 	case <-done:
 	case <-timer.C:
-	case <-x.req.Context().Done():
+	case <-e.req.Context().Done():
 	}
-	x.Token, err = x.source.Token(x.req.Context())
+	e.Token, err = e.source.Token(e.req.Context())
 	return err
 }
 
 // tokenAfterDelay waits and then returns the current token.
-func (x *exchangeState) tokenAfterDelay(wait time.Duration) (*grantedToken, error) {
-	ctx := x.req.Context()
+func (e *exchangeState) tokenAfterDelay(wait time.Duration) (*grantedToken, error) {
+	ctx := e.req.Context()
 	if !taskgroup.Sleep(ctx, wait) {
-		return nil, newError(x.source.name, ctx.Err())
+		return nil, newError(e.source.name, ctx.Err())
 	}
-	t, err := x.source.Token(ctx)
+	t, err := e.source.Token(ctx)
 	return t.g, err
 }

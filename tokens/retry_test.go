@@ -96,13 +96,13 @@ func TestNewToken_RetryUsesTheTokenCachedAfterTheDelay(t *testing.T) {
 }
 
 // renewTo makes the process renew its token, and checks the new one.
-func (w *testProcess) renewTo(token string) {
-	w.t.Helper()
-	g := w.mustToken().g
-	if _, err := w.source.obtainToken(w.t.Context(), g, backend.Want{}); err != nil {
-		w.t.Fatal(err)
+func (p *testProcess) renewTo(token string) {
+	p.t.Helper()
+	g := p.mustToken().g
+	if _, err := p.source.obtainToken(p.t.Context(), g, backend.Want{}); err != nil {
+		p.t.Fatal(err)
 	}
-	w.expectToken(token)
+	p.expectToken(token)
 }
 
 // An upload cannot be retried. Its token is replaced after the retry delay, unless the server
@@ -751,11 +751,11 @@ type failingTransport struct {
 	failAt int // the attempt that fails
 }
 
-func (b *failingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	if b.failAt--; b.failAt == 0 {
+func (f *failingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if f.failAt--; f.failAt == 0 {
 		return nil, errors.New("connection reset")
 	}
-	return b.fakeServer.RoundTrip(req)
+	return f.fakeServer.RoundTrip(req)
 }
 
 func TestExchange_BrokenAttemptIsTheError(t *testing.T) {

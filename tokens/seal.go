@@ -136,22 +136,22 @@ func (s tokenSealer) sealedSize(v tokenPayload) int {
 	return sealHeaderSize + s.aead.NonceSize() + sealFixedSize + len(v.scheme) + len(v.usage) + len(v.token) + s.aead.Overhead()
 }
 
-func (v tokenPayload) encode() []byte {
+func (p tokenPayload) encode() []byte {
 	var flags byte
-	if v.assumed {
+	if p.assumed {
 		flags |= flagAssumed
 	}
-	if v.repeated {
+	if p.repeated {
 		flags |= flagRepeated
 	}
 	b := []byte{flags}
-	b = binary.BigEndian.AppendUint64(b, uint64(v.jitter.Milliseconds()))
-	b = binary.BigEndian.AppendUint64(b, uint64(v.issuedAt.Unix()))
-	b = append(b, byte(len(v.scheme)))
-	b = append(b, v.scheme...)
-	b = binary.BigEndian.AppendUint16(b, uint16(len(v.usage))) //nolint:gosec // at most usage.MaxEncodedSize
-	b = append(b, v.usage...)
-	return append(b, v.token...)
+	b = binary.BigEndian.AppendUint64(b, uint64(p.jitter.Milliseconds()))
+	b = binary.BigEndian.AppendUint64(b, uint64(p.issuedAt.Unix()))
+	b = append(b, byte(len(p.scheme)))
+	b = append(b, p.scheme...)
+	b = binary.BigEndian.AppendUint16(b, uint16(len(p.usage))) //nolint:gosec // at most usage.MaxEncodedSize
+	b = append(b, p.usage...)
+	return append(b, p.token...)
 }
 
 func (s tokenSealer) open(e backend.Entry) (tokenPayload, error) {
@@ -210,6 +210,6 @@ func decodeMillis(b []byte) time.Duration {
 }
 
 // isTooOld reports whether the token expired more than replaySlack before now.
-func (v tokenPayload) isTooOld(now time.Time) bool {
-	return now.After(v.issuedAt.Add(v.lifetime + replaySlack))
+func (p tokenPayload) isTooOld(now time.Time) bool {
+	return now.After(p.issuedAt.Add(p.lifetime + replaySlack))
 }

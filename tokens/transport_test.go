@@ -38,9 +38,9 @@ func newPACS(t *testing.T, accepts string) *httpArchive {
 	return p
 }
 
-func (p *httpArchive) send(t *testing.T, w *testProcess, body io.Reader) int {
+func (a *httpArchive) send(t *testing.T, w *testProcess, body io.Reader) int {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.URL, body)
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, a.URL, body)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,10 +76,10 @@ func TestTransport_SendsTheTokenAndCountsTheHit(t *testing.T) {
 }
 
 // warmUpToken acquires a token and ages it until it no longer counts as new.
-func (w *testProcess) warmUpToken() {
-	w.t.Helper()
-	w.mustToken()
-	w.manager.Age(newTokenAge)
+func (p *testProcess) warmUpToken() {
+	p.t.Helper()
+	p.mustToken()
+	p.manager.Age(newTokenAge)
 }
 
 func TestTransport_ReplaysOnceWithANewToken(t *testing.T) {

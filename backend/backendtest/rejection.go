@@ -391,16 +391,16 @@ func (f testFleet) recordChanges() *changeRecorder {
 	return changes
 }
 
-func (s *changeRecorder) newestEntry(i int) backend.Entry {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.entry[i]
+func (r *changeRecorder) newestEntry(i int) backend.Entry {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.entry[i]
 }
 
-func (s *changeRecorder) highestFloor(i int) uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.floor[i]
+func (r *changeRecorder) highestFloor(i int) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.floor[i]
 }
 
 func membersLearnOfReplacement(t *testing.T, h Harness) {

@@ -109,21 +109,21 @@ func withSilentMembers(p Peers, silent []cluster.Member, silentFirst bool) padde
 	return paddedPeers{p, silent, silentFirst, slices.Concat(p.Members(), silent)}
 }
 
-func (c paddedPeers) Order(key string) []cluster.Member {
-	if c.silentFirst {
-		return slices.Concat(c.silent, c.Peers.Order(key))
+func (p paddedPeers) Order(key string) []cluster.Member {
+	if p.silentFirst {
+		return slices.Concat(p.silent, p.Peers.Order(key))
 	}
-	return slices.Concat(c.Peers.Order(key), c.silent)
+	return slices.Concat(p.Peers.Order(key), p.silent)
 }
 
-func (c paddedPeers) Members() []cluster.Member { return c.all }
+func (p paddedPeers) Members() []cluster.Member { return p.all }
 
-func (c paddedPeers) Do(req *http.Request, to cluster.Member) (*http.Response, error) {
-	if slices.ContainsFunc(c.silent, func(m cluster.Member) bool { return m.ID == to.ID }) {
+func (p paddedPeers) Do(req *http.Request, to cluster.Member) (*http.Response, error) {
+	if slices.ContainsFunc(p.silent, func(m cluster.Member) bool { return m.ID == to.ID }) {
 		<-req.Context().Done()
 		return nil, req.Context().Err()
 	}
-	return c.Peers.Do(req, to)
+	return p.Peers.Do(req, to)
 }
 
 // A thousand forged members follow the real ones in the order.

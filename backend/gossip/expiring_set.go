@@ -20,24 +20,24 @@ func newExpiringSet[K comparable](clock *backend.Clock) *expiringSet[K] {
 }
 
 // add keeps k in the set for at least d, and reports whether k is new.
-func (r *expiringSet[K]) add(k K, d time.Duration) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now := r.clock.Now()
-	maps.DeleteFunc(r.until, func(_ K, until time.Duration) bool { return now >= until })
-	_, already := r.until[k]
-	r.until[k] = max(r.until[k], now+d)
+func (s *expiringSet[K]) add(k K, d time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.clock.Now()
+	maps.DeleteFunc(s.until, func(_ K, until time.Duration) bool { return now >= until })
+	_, already := s.until[k]
+	s.until[k] = max(s.until[k], now+d)
 	return !already
 }
 
-func (r *expiringSet[K]) has(k K) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.clock.Now() < r.until[k]
+func (s *expiringSet[K]) has(k K) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.clock.Now() < s.until[k]
 }
 
-func (r *expiringSet[K]) remove(k K) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.until, k)
+func (s *expiringSet[K]) remove(k K) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.until, k)
 }

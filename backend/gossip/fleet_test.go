@@ -160,8 +160,8 @@ type fakeCredentials struct {
 	validateErr error            // returned by Vet for every entry
 }
 
-func (p fakeCredentials) Resolve(string) (backend.FillFunc, bool) { return p.fill, p.fill != nil }
-func (p fakeCredentials) Vet(string, backend.Entry) error         { return p.validateErr }
+func (c fakeCredentials) Resolve(string) (backend.FillFunc, bool) { return c.fill, c.fill != nil }
+func (c fakeCredentials) Vet(string, backend.Entry) error         { return c.validateErr }
 func (fakeCredentials) MAC(key string, fields ...string) []byte   { return testMAC(key, fields...) }
 func (fakeCredentials) Tell(string) []byte                        { return []byte("told") }
 func (fakeCredentials) Hear(string, []byte)                       {}

@@ -25,11 +25,11 @@ func newFlightStates() *flightStates { return &flightStates{byKey: make(map[stri
 
 // begin registers a flight for key, with the status "peeking". The caller must call end on the
 // result.
-func (p *flightStates) begin(key string) *flightState {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	state := &flightState{owner: p, key: key, status: statusPeeking, changed: make(chan struct{})}
-	p.byKey[key] = state
+func (s *flightStates) begin(key string) *flightState {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	state := &flightState{owner: s, key: key, status: statusPeeking, changed: make(chan struct{})}
+	s.byKey[key] = state
 	return state
 }
 
@@ -51,10 +51,10 @@ func (state *flightState) end() {
 
 // statusOf returns the status of the key's flight, and a channel that is closed on its next update.
 // The status is "" if there is no flight.
-func (p *flightStates) statusOf(key string) (peerStatus, <-chan struct{}) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if state := p.byKey[key]; state != nil {
+func (s *flightStates) statusOf(key string) (peerStatus, <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if state := s.byKey[key]; state != nil {
 		return state.status, state.changed
 	}
 	return "", nil
@@ -62,16 +62,16 @@ func (p *flightStates) statusOf(key string) (peerStatus, <-chan struct{}) {
 
 // awaitDecision waits until the key's flight has finished peeking or, if it is already acquiring,
 // until that is over. It returns the status at that point, or the current status when ctx ends.
-func (p *flightStates) awaitDecision(ctx context.Context, key string) peerStatus {
+func (s *flightStates) awaitDecision(ctx context.Context, key string) peerStatus {
 	for {
-		status, changed := p.statusOf(key)
+		status, changed := s.statusOf(key)
 		if status != statusPeeking && status != statusAcquiring {
 			return status
 		}
 		select {
 		case <-changed:
 			if status == statusPeeking {
-				status, _ = p.statusOf(key)
+				status, _ = s.statusOf(key)
 				return status // the decision is all that the caller is waiting for
 			}
 		case <-ctx.Done():
@@ -81,14 +81,14 @@ func (p *flightStates) awaitDecision(ctx context.Context, key string) peerStatus
 }
 
 // awaitIdle waits until no flight is running, or until ctx ends.
-func (p *flightStates) awaitIdle(ctx context.Context) {
+func (s *flightStates) awaitIdle(ctx context.Context) {
 	for {
-		p.mu.Lock()
+		s.mu.Lock()
 		var changed <-chan struct{}
-		for _, state := range p.byKey {
+		for _, state := range s.byKey {
 			changed = state.changed
 		}
-		p.mu.Unlock()
+		s.mu.Unlock()
 		if changed == nil {
 			return
 		}

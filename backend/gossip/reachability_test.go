@@ -43,48 +43,48 @@ func newProviderPaths(f *testFleet) *providerPaths {
 	return w
 }
 
-func (w *providerPaths) injectFault(d pathFault, nodes ...*testNode) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (p *providerPaths) injectFault(d pathFault, nodes ...*testNode) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for _, n := range nodes {
-		w.faults[n] = d
+		p.faults[n] = d
 	}
 }
 
-func (w *providerPaths) grantedTo(n *testNode) int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.granted[n]
+func (p *providerPaths) grantedTo(n *testNode) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.granted[n]
 }
 
-func (w *providerPaths) probeCount() int { w.mu.Lock(); defer w.mu.Unlock(); return w.probes }
+func (p *providerPaths) probeCount() int { p.mu.Lock(); defer p.mu.Unlock(); return p.probes }
 
-func (w *providerPaths) clearFaults() { w.mu.Lock(); defer w.mu.Unlock(); clear(w.faults) }
+func (p *providerPaths) clearFaults() { p.mu.Lock(); defer p.mu.Unlock(); clear(p.faults) }
 
-func (w *providerPaths) faultOf(n *testNode) (pathFault, bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	d, ok := w.faults[n]
+func (p *providerPaths) faultOf(n *testNode) (pathFault, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	d, ok := p.faults[n]
 	return d, ok
 }
 
-func (w *providerPaths) handleTokenRequest(i int) error {
-	n := w.f.nodes[i]
-	d, ok := w.faultOf(n)
+func (p *providerPaths) handleTokenRequest(i int) error {
+	n := p.f.nodes[i]
+	d, ok := p.faultOf(n)
 	if !ok {
 		time.Sleep(100 * time.Millisecond)
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.granted[n]++
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.granted[n]++
 		return nil
 	}
 	time.Sleep(d.after)
 	r := d.refusal
 	r.Probe = func(context.Context) error {
-		w.mu.Lock()
-		w.probes++
-		w.mu.Unlock()
-		if now, still := w.faultOf(n); still && now.refusal.Reach == backend.Unreachable {
+		p.mu.Lock()
+		p.probes++
+		p.mu.Unlock()
+		if now, still := p.faultOf(n); still && now.refusal.Reach == backend.Unreachable {
 			time.Sleep(now.after)
 			return errors.New("still")
 		}
@@ -94,10 +94,10 @@ func (w *providerPaths) handleTokenRequest(i int) error {
 }
 
 // totalGrants returns the number of tokens granted to all nodes together.
-func (w *providerPaths) totalGrants() (sum int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, n := range w.granted {
+func (p *providerPaths) totalGrants() (sum int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, n := range p.granted {
 		sum += n
 	}
 	return sum

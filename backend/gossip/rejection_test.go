@@ -249,10 +249,10 @@ func (f *testFleet) recordHints() *hintRecorder {
 
 // nodesNotified returns how many nodes have learned that a token is being replaced, and when the
 // last of them did.
-func (s *hintRecorder) nodesNotified(stamp backend.Stamp) (n int, last time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, when := range s.replacing {
+func (r *hintRecorder) nodesNotified(stamp backend.Stamp) (n int, last time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, when := range r.replacing {
 		if at, ok := when[stamp]; ok {
 			n++
 			if at.After(last) {

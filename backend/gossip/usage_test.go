@@ -37,18 +37,18 @@ type managerFleet struct {
 func ipOf(i int) string { return fmt.Sprintf("10.0.0.%d", i+1) }
 
 // start creates instance i, replacing an earlier one with that number.
-func (c *managerFleet) start(i int) {
-	c.t.Helper()
+func (f *managerFleet) start(i int) {
+	f.t.Helper()
 	member, err := gossip.NewMember(cluster.Config{
 		Name: ipOf(i), BindAddr: ipOf(i), BindPort: 7946, Peers: []string{ipOf(0), ipOf(1)},
-		Secrets: [][]byte{bytes.Repeat([]byte("k"), 32)}, Network: c.net.Host(ipOf(i)),
+		Secrets: [][]byte{bytes.Repeat([]byte("k"), 32)}, Network: f.net.Host(ipOf(i)),
 	})
 	if err != nil {
-		c.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	m, err := tokens.New(tokens.Config{Backend: member})
 	if err == nil {
-		_, err = m.Set(tokens.SourceConfig{Name: "pacs", Provider: &c.idp, Credential: tokens.Credential{
+		_, err = m.Set(tokens.SourceConfig{Name: "pacs", Provider: &f.idp, Credential: tokens.Credential{
 			TokenEndpoint: "https://idp.example/token", ClientID: "orthanc", Root: bytes.Repeat([]byte("s"), 32),
 		}})
 	}
@@ -56,41 +56,41 @@ func (c *managerFleet) start(i int) {
 		err = m.Start()
 	}
 	if err != nil {
-		c.t.Fatal(err)
+		f.t.Fatal(err)
 	}
-	if i < len(c.managers) {
-		c.managers[i] = m
+	if i < len(f.managers) {
+		f.managers[i] = m
 		return
 	}
-	c.managers = append(c.managers, m)
+	f.managers = append(f.managers, m)
 }
 
-func (c *managerFleet) stop(i int) {
+func (f *managerFleet) stop(i int) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
-	_ = c.managers[i].Close(ctx)
+	_ = f.managers[i].Close(ctx)
 }
 
 // useTokens makes every instance use a token for one successful request.
-func (c *managerFleet) useTokens() {
-	c.t.Helper()
-	for _, m := range c.managers {
+func (f *managerFleet) useTokens() {
+	f.t.Helper()
+	for _, m := range f.managers {
 		s, _ := m.Source("pacs")
-		t, err := s.Use(c.t.Context())
+		t, err := s.Use(f.t.Context())
 		if err != nil {
-			c.t.Fatal(err)
+			f.t.Fatal(err)
 		}
 		s.Accepted(t)
 	}
 }
 
 // wantCountsAgree requires every instance to know the total number of token requests.
-func (c *managerFleet) wantCountsAgree(when string) {
-	c.t.Helper()
-	for i, m := range c.managers {
+func (f *managerFleet) wantCountsAgree(when string) {
+	f.t.Helper()
+	for i, m := range f.managers {
 		s, _ := m.Source("pacs")
-		if got, want := s.Status().Asked.Month, int(c.idp.granted.Load()); got != want {
-			c.t.Errorf("%s: instance %d knows of %d tokens, want %d", when, i, got, want)
+		if got, want := s.Status().Asked.Month, int(f.idp.granted.Load()); got != want {
+			f.t.Errorf("%s: instance %d knows of %d tokens, want %d", when, i, got, want)
 		}
 	}
 }

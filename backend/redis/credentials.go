@@ -48,27 +48,27 @@ func newCredentialRefresher(o Options, log *slog.Logger) *credentialRefresher {
 }
 
 // fetchCredentials calls the source, with the dial timeout.
-func (k *credentialRefresher) fetchCredentials(ctx context.Context) (userPassword, error) {
-	ctx, cancel := context.WithTimeout(ctx, k.timeout)
+func (r *credentialRefresher) fetchCredentials(ctx context.Context) (userPassword, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	username, password, err := k.source(ctx)
+	username, password, err := r.source(ctx)
 	return userPassword{username, password}, err
 }
 
 // Subscribe implements auth.StreamingCredentialsProvider: the library calls it
 // for every new connection.
-func (k *credentialRefresher) Subscribe(listener auth.CredentialsListener) (auth.Credentials, auth.UnsubscribeFunc, error) {
-	current, err := k.fetchCredentials(context.Background()) // go-redis passes no context
+func (r *credentialRefresher) Subscribe(listener auth.CredentialsListener) (auth.Credentials, auth.UnsubscribeFunc, error) {
+	current, err := r.fetchCredentials(context.Background()) // go-redis passes no context
 	if err != nil {
 		return nil, nil, err
 	}
-	k.mu.Lock()
-	k.logins[listener] = current
-	k.mu.Unlock()
+	r.mu.Lock()
+	r.logins[listener] = current
+	r.mu.Unlock()
 	unsubscribe := func() error {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		delete(k.logins, listener)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.logins, listener)
 		return nil
 	}
 	return auth.NewBasicCredentials(current.username, current.password), unsubscribe, nil
@@ -76,20 +76,20 @@ func (k *credentialRefresher) Subscribe(listener auth.CredentialsListener) (auth
 
 // reauthenticate passes the current credentials to every connection that has different ones. If the
 // source fails, nothing changes, and the connections stay authenticated.
-func (k *credentialRefresher) reauthenticate(ctx context.Context) error {
-	current, err := k.fetchCredentials(ctx)
+func (r *credentialRefresher) reauthenticate(ctx context.Context) error {
+	current, err := r.fetchCredentials(ctx)
 	if err != nil {
 		return err
 	}
 	var outdated []auth.CredentialsListener
-	k.mu.Lock()
-	for listener, sent := range k.logins {
+	r.mu.Lock()
+	for listener, sent := range r.logins {
 		if sent != current {
-			k.logins[listener] = current
+			r.logins[listener] = current
 			outdated = append(outdated, listener)
 		}
 	}
-	k.mu.Unlock()
+	r.mu.Unlock()
 	for _, listener := range outdated {
 		listener.OnNext(auth.NewBasicCredentials(current.username, current.password))
 	}
@@ -98,11 +98,11 @@ func (k *credentialRefresher) reauthenticate(ctx context.Context) error {
 
 // run calls reauthenticate at every interval until ctx ends. It logs only the first of consecutive
 // failures.
-func (k *credentialRefresher) run(ctx context.Context) {
-	for failing := false; taskgroup.Sleep(ctx, k.interval); {
-		err := k.reauthenticate(ctx)
+func (r *credentialRefresher) run(ctx context.Context) {
+	for failing := false; taskgroup.Sleep(ctx, r.interval); {
+		err := r.reauthenticate(ctx)
 		if err != nil && !failing {
-			k.log.Warn("cannot get new redis credentials, existing connections keep the old ones", "error", err)
+			r.log.Warn("cannot get new redis credentials, existing connections keep the old ones", "error", err)
 		}
 		failing = err != nil
 	}

@@ -32,22 +32,22 @@ func withIdleTimeout(conn net.Conn, timeout time.Duration) net.Conn {
 }
 
 // Read implements net.Conn.
-func (r *idleConn) Read(b []byte) (int, error) {
-	n, err := r.Conn.Read(b)
+func (c *idleConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
 	if err == nil { // after an error the connection may be closed, and needs no timer
-		r.timer.Reset(r.timeout)
+		c.timer.Reset(c.timeout)
 	}
 	return n, err
 }
 
 // Write implements net.Conn.
-func (r *idleConn) Write(b []byte) (int, error) {
-	r.timer.Reset(r.timeout)
-	return r.Conn.Write(b)
+func (c *idleConn) Write(b []byte) (int, error) {
+	c.timer.Reset(c.timeout)
+	return c.Conn.Write(b)
 }
 
 // Close implements net.Conn.
-func (r *idleConn) Close() error {
-	r.timer.Stop()
-	return r.Conn.Close()
+func (c *idleConn) Close() error {
+	c.timer.Stop()
+	return c.Conn.Close()
 }

@@ -92,25 +92,25 @@ func serveAsMember(text string) error {
 	}
 }
 
-func (o childCommand) execute(m *redis.Redis, plain *goredis.Client, child childConfig) childResult {
+func (c childCommand) execute(m *redis.Redis, plain *goredis.Client, child childConfig) childResult {
 	call := func(ctx context.Context) error {
-		_, err := m.Fill(ctx, o.Key, backend.Want{}, child.fill)
+		_, err := m.Fill(ctx, c.Key, backend.Want{}, child.fill)
 		return err
 	}
-	if o.Unlocked {
-		call = child.plainCacheFill(plain, o.Key)
+	if c.Unlocked {
+		call = child.plainCacheFill(plain, c.Key)
 	}
-	if o.Wait > 0 {
+	if c.Wait > 0 {
 		flights := backend.NewFlights()
 		call = func(ctx context.Context) error {
-			_, _, err := flights.Do(ctx, o.Key, func(context.Context) (backend.Entry, error) {
-				<-time.After(o.Wait)
+			_, _, err := flights.Do(ctx, c.Key, func(context.Context) (backend.Entry, error) {
+				<-time.After(c.Wait)
 				return backend.Entry{}, nil
 			})
 			return err
 		}
 	}
-	return callConcurrently(o.Callers, call)
+	return callConcurrently(c.Callers, call)
 }
 
 // plainCacheFill uses Redis as a plain cache, as most programs do: read, acquire on a miss, and

@@ -93,14 +93,14 @@ type rejectingRequest struct {
 	nonReplayable bool // an upload that cannot be sent twice
 }
 
-func (g rejectingRequest) Repeatable() bool { return !g.nonReplayable }
-func (g rejectingRequest) Rewind() bool     { return !g.nonReplayable }
+func (r rejectingRequest) Repeatable() bool { return !r.nonReplayable }
+func (r rejectingRequest) Rewind() bool     { return !r.nonReplayable }
 
 func (rejectingRequest) Strays(*http.Response) bool { return false }
 
-func (g rejectingRequest) Send(t tokens.Token) (*http.Response, error) {
+func (r rejectingRequest) Send(t tokens.Token) (*http.Response, error) {
 	status := http.StatusOK
-	if t.ID() == g.rejects {
+	if t.ID() == r.rejects {
 		status = http.StatusUnauthorized
 	}
 	return &http.Response{StatusCode: status, Body: http.NoBody}, nil

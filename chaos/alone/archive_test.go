@@ -29,17 +29,17 @@ type rawExchange struct {
 }
 
 // drainBody reads the whole request body, first sending 100 Continue if the client expects it.
-func (x *rawExchange) drainBody() {
-	if x.Header.Get("Expect") != "" {
-		x.Header.Del("Expect")
-		x.write("HTTP/1.1 100 Continue\r\n\r\n")
+func (e *rawExchange) drainBody() {
+	if e.Header.Get("Expect") != "" {
+		e.Header.Del("Expect")
+		e.write("HTTP/1.1 100 Continue\r\n\r\n")
 	}
-	_, _ = io.Copy(io.Discard, x.Body) // serveConn gets the same error
+	_, _ = io.Copy(io.Discard, e.Body) // serveConn gets the same error
 }
 
-func (x *rawExchange) write(text string) { _, _ = io.WriteString(x.conn, text) }
+func (e *rawExchange) write(text string) { _, _ = io.WriteString(e.conn, text) }
 
-func (x *rawExchange) close() { _ = x.conn.Close() }
+func (e *rawExchange) close() { _ = e.conn.Close() }
 
 // respondWith returns an archive that reads each request and responds with text.
 func respondWith(text string) archiveBehaviour {

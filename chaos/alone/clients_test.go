@@ -64,19 +64,19 @@ func newTestRig(t *testing.T, tools proctest.Tools, binary, plugin string) *test
 	return s
 }
 
-func (s *testRig) writeFile(t *testing.T, name, text string) string {
+func (tr *testRig) writeFile(t *testing.T, name, text string) string {
 	t.Helper()
-	path, err := s.WriteFile(name, []byte(text))
+	path, err := tr.WriteFile(name, []byte(text))
 	must(t, err)
 	return path
 }
 
 // oauthSection returns a section with the given server names and URLs. Each server has its own
 // scope, so that its tokens can be counted.
-func (s *testRig) oauthSection(urls map[string]string, settings map[string]any) map[string]any {
+func (tr *testRig) oauthSection(urls map[string]string, settings map[string]any) map[string]any {
 	servers := make(map[string]any)
 	for name, url := range urls {
-		server := map[string]any{"Url": url, "TokenEndpoint": s.issuer + "/token", "ClientId": "orthanc", "ClientSecret": secret, "Scope": name, "Timeout": 3600}
+		server := map[string]any{"Url": url, "TokenEndpoint": tr.issuer + "/token", "ClientId": "orthanc", "ClientSecret": secret, "Scope": name, "Timeout": 3600}
 		maps.Copy(server, settings)
 		servers[name] = server
 	}
@@ -85,7 +85,7 @@ func (s *testRig) oauthSection(urls map[string]string, settings map[string]any) 
 
 // startOrthanc starts an Orthanc. It reaches the servers in own directly, with a fixed
 // Authorization header, and those in plugin through the plugin.
-func (s *testRig) startOrthanc(t *testing.T, name string, own, plugin map[string]string, settings map[string]any) *proctest.Orthanc {
+func (tr *testRig) startOrthanc(t *testing.T, name string, own, plugin map[string]string, settings map[string]any) *proctest.Orthanc {
 	t.Helper()
 	servers := make(map[string]any)
 	for server, url := range own {
@@ -93,10 +93,10 @@ func (s *testRig) startOrthanc(t *testing.T, name string, own, plugin map[string
 	}
 	all := map[string]any{
 		"ConcurrentJobs": 100, "JobsHistorySize": 1000, "HttpThreadsCount": 100, "OverwriteInstances": false,
-		"DicomWeb": map[string]any{"Servers": servers, "OAuth": s.oauthSection(plugin, nil)},
+		"DicomWeb": map[string]any{"Servers": servers, "OAuth": tr.oauthSection(plugin, nil)},
 	}
 	maps.Copy(all, settings)
-	o, err := s.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: s.tools, Name: name, Plugins: []string{s.tools.DicomWeb, s.plugin}, Settings: all})
+	o, err := tr.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: tr.tools, Name: name, Plugins: []string{tr.tools.DicomWeb, tr.plugin}, Settings: all})
 	must(t, err)
 	o.JobTimeout = requestTimeout()
 	for server := range plugin {
@@ -106,13 +106,13 @@ func (s *testRig) startOrthanc(t *testing.T, name string, own, plugin map[string
 }
 
 // requestByOrthanc makes Orthanc send the study to a server or, if query is set, query it.
-func (s *testRig) requestByOrthanc(t *testing.T, o *proctest.Orthanc, server string, query bool) clientResult {
+func (tr *testRig) requestByOrthanc(t *testing.T, o *proctest.Orthanc, server string, query bool) clientResult {
 	var body []byte
 	var err error
 	if query {
 		body, err = o.Do(t.Context(), http.MethodPost, "/dicom-web/servers/"+server+"/get", "application/json", strings.NewReader(`{"Uri": "/studies"}`))
 	} else {
-		err = o.Stow(t.Context(), server, s.study)
+		err = o.Stow(t.Context(), server, tr.study)
 	}
 	r := clientResult{delivered: err == nil, text: "delivered", body: string(body), explanation: recordedFailures(t, o.Client, server)}
 	if err != nil {
@@ -122,23 +122,23 @@ func (s *testRig) requestByOrthanc(t *testing.T, o *proctest.Orthanc, server str
 }
 
 // startSidecar starts a sidecar. The binary is the product, or a script that runs it.
-func (s *testRig) startSidecar(t *testing.T, name, binary string, section map[string]any, env ...string) *proctest.Sidecar {
+func (tr *testRig) startSidecar(t *testing.T, name, binary string, section map[string]any, env ...string) *proctest.Sidecar {
 	t.Helper()
-	node, err := s.StartSidecar(t.Context(), proctest.SidecarConfig{
+	node, err := tr.StartSidecar(t.Context(), proctest.SidecarConfig{
 		Binary: binary, Name: name, Section: section, Env: env,
-		Users: user + ":" + s.hash + "\n", User: user, Password: password, Token: "a-token-of-the-admin-routes-0123456789",
+		Users: user + ":" + tr.hash + "\n", User: user, Password: password, Token: "a-token-of-the-admin-routes-0123456789",
 	})
 	must(t, err)
 	return node
 }
 
 // requestByCurl sends the study to a base URL or, if query is set, queries it.
-func (s *testRig) requestByCurl(t *testing.T, base string, query bool, env ...string) clientResult {
+func (tr *testRig) requestByCurl(t *testing.T, base string, query bool, env ...string) clientResult {
 	args := []string{"-sSL", "-m", fmt.Sprint(requestTimeout().Seconds()), "-w", "\n%{http_code}", "-H", "Accept: application/dicom+json", "-u", user + ":" + password}
 	var upload strings.Builder
 	if !query {
 		args = append(args, "-H", `Content-Type: multipart/related; type="application/dicom"; boundary=part`, "--data-binary", "@-")
-		for _, d := range s.study.Instances {
+		for _, d := range tr.study.Instances {
 			fmt.Fprintf(&upload, "--part\r\nContent-Type: application/dicom\r\n\r\n%s\r\n", d.Raw)
 		}
 		upload.WriteString("--part--\r\n")
@@ -155,8 +155,8 @@ func (s *testRig) requestByCurl(t *testing.T, base string, query bool, env ...st
 }
 
 // requestThroughSidecar is like requestByCurl for a server behind a sidecar.
-func (s *testRig) requestThroughSidecar(t *testing.T, node *proctest.Sidecar, server string, query bool) clientResult {
-	r := s.requestByCurl(t, node.Data.Base+"/"+server, query)
+func (tr *testRig) requestThroughSidecar(t *testing.T, node *proctest.Sidecar, server string, query bool) clientResult {
+	r := tr.requestByCurl(t, node.Data.Base+"/"+server, query)
 	r.explanation = recordedFailures(t, node.Client, server)
 	if !r.delivered {
 		r.explanation += r.body

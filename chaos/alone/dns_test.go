@@ -60,24 +60,24 @@ func resolveRedis(t *testing.T, s *testRig) (alone, product clientResult) {
 
 // sendFromTwoSidecars starts two sidecars that share tokens through a backend, which must become
 // ready soon. Both then send, and must use the same token.
-func (s *testRig) sendFromTwoSidecars(t *testing.T, backend string, settings func(i int) map[string]any) (alone, product clientResult) {
+func (tr *testRig) sendFromTwoSidecars(t *testing.T, backend string, settings func(i int) map[string]any) (alone, product clientResult) {
 	address := startArchive(t, remoteAddr, goodArchive, nil)
 	nodes := make([]*proctest.Sidecar, 2)
 	for i := range nodes {
-		section := s.oauthSection(map[string]string{backend: "http://" + address}, nil)
+		section := tr.oauthSection(map[string]string{backend: "http://" + address}, nil)
 		maps.Copy(section, map[string]any{"CacheBackend": backend, map[string]string{"gossip": "Gossip", "redis": "Redis"}[backend]: settings(i)})
-		nodes[i] = s.startSidecar(t, fmt.Sprint(backend, i), s.binary, section)
+		nodes[i] = tr.startSidecar(t, fmt.Sprint(backend, i), tr.binary, section)
 	}
-	alone = s.requestByCurl(t, "http://"+withHostName("archive.test", address), false) // meanwhile the sidecars find out the state of their backend
+	alone = tr.requestByCurl(t, "http://"+withHostName("archive.test", address), false) // meanwhile the sidecars find out the state of their backend
 	for _, node := range nodes {
 		must(t, proctest.Eventually(t.Context(), 12*time.Second, func(ctx context.Context) error { return checkBackendOK(ctx, node) }))
 	}
 	for _, node := range nodes {
-		if product = s.requestThroughSidecar(t, node, backend, false); !product.delivered {
+		if product = tr.requestThroughSidecar(t, node, backend, false); !product.delivered {
 			return alone, product
 		}
 	}
-	if tokens := s.idp.Counts().ByKey["orthanc|"+backend+"||"]; tokens != 1 {
+	if tokens := tr.idp.Counts().ByKey["orthanc|"+backend+"||"]; tokens != 1 {
 		t.Errorf("took %d tokens for two instances", tokens)
 	}
 	return alone, product

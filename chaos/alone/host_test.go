@@ -199,15 +199,15 @@ type latencyRecord struct {
 }
 
 // measure repeats an action until end, with a pause before each call and a time limit for each.
-func (s *latencyRecord) measure(ctx context.Context, end time.Time, pause, limit time.Duration, action func(context.Context) error) {
+func (r *latencyRecord) measure(ctx context.Context, end time.Time, pause, limit time.Duration, action func(context.Context) error) {
 	for time.Now().Before(end) && taskgroup.Sleep(ctx, pause) {
 		limited, cancel := context.WithTimeout(ctx, limit)
 		begin := time.Now()
 		err := action(limited)
 		took := time.Since(begin)
 		cancel()
-		s.mu.Lock()
-		s.first, s.second, s.err = max(s.first, took), max(s.second, min(s.first, took)), cmp.Or(s.err, err)
-		s.mu.Unlock()
+		r.mu.Lock()
+		r.first, r.second, r.err = max(r.first, took), max(r.second, min(r.first, took)), cmp.Or(r.err, err)
+		r.mu.Unlock()
 	}
 }

@@ -54,14 +54,14 @@ var machineRows = []comparisonRow{
 const invalidProxyPattern = "https_proxy.*(encode|%2|cannot be read|not an address|not a URL|invalid)"
 
 // singleServerSection returns a section with one server, named archive.
-func (s *testRig) singleServerSection(url string) map[string]any {
-	return s.oauthSection(map[string]string{"archive": url}, nil)
+func (tr *testRig) singleServerSection(url string) map[string]any {
+	return tr.oauthSection(map[string]string{"archive": url}, nil)
 }
 
 // compareWithOwnSidecar compares curl with a sidecar that is started for this row. Both get env.
-func (s *testRig) compareWithOwnSidecar(t *testing.T, url string, env ...string) (alone, product clientResult) {
-	node := s.startSidecar(t, filepath.Base(t.Name()), s.binary, s.singleServerSection(url), env...)
-	return s.requestByCurl(t, url, false, env...), s.requestThroughSidecar(t, node, "archive", false)
+func (tr *testRig) compareWithOwnSidecar(t *testing.T, url string, env ...string) (alone, product clientResult) {
+	node := tr.startSidecar(t, filepath.Base(t.Name()), tr.binary, tr.singleServerSection(url), env...)
+	return tr.requestByCurl(t, url, false, env...), tr.requestThroughSidecar(t, node, "archive", false)
 }
 
 // withoutProxy returns a row with an archive on host that must be reached without a proxy.

@@ -29,10 +29,10 @@ func buildGoBenchmarks(t *testing.T, pkg string) goBenchmarks {
 
 // run runs the matching benchmarks. It returns their results by name (without "Benchmark" and the
 // number of processors) and by unit.
-func (s goBenchmarks) run(t *testing.T, pattern string, args ...string) map[string]measurements {
+func (b goBenchmarks) run(t *testing.T, pattern string, args ...string) map[string]measurements {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), s.binary, append([]string{"-test.run", "^$", "-test.benchmem", "-test.bench", pattern}, args...)...)
-	cmd.Dir = s.dir
+	cmd := exec.CommandContext(t.Context(), b.binary, append([]string{"-test.run", "^$", "-test.benchmem", "-test.bench", pattern}, args...)...)
+	cmd.Dir = b.dir
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", pattern, err, out)

@@ -73,8 +73,8 @@ func benchColdFleet(t *testing.T) *reportSection {
 type httpProvider struct{ url string }
 
 // Fetch implements tokens.Provider.
-func (s httpProvider) Fetch(ctx context.Context) (provider.Response, error) {
-	token, err := httpGet(ctx, s.url)
+func (p httpProvider) Fetch(ctx context.Context) (provider.Response, error) {
+	token, err := httpGet(ctx, p.url)
 	return provider.Response{AccessToken: provider.NewSecret(token), Scheme: "Bearer", Lifetime: time.Hour}, err
 }
 
@@ -137,7 +137,7 @@ func handleColdRequest(member *gossip.Member, m *tokens.Manager, path string) (s
 }
 
 // coldGossipRound returns a function that measures a newly started fleet of processes.
-func (s *benchEnv) coldGossipRound(t *testing.T) func(*testing.T) measurements {
+func (e *benchEnv) coldGossipRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
 	var calls atomic.Int64
 	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -155,7 +155,7 @@ func (s *benchEnv) coldGossipRound(t *testing.T) func(*testing.T) measurements {
 			if i > 0 {
 				at = freePort(t)
 			}
-			all = append(all, s.startChild(t, "cold", control, at, first, idp.URL))
+			all = append(all, e.startChild(t, "cold", control, at, first, idp.URL))
 			nodes = append(nodes, "http://127.0.0.1:"+control+"/")
 		}
 		defer func() {

@@ -81,9 +81,9 @@ func pairPEM(t *testing.T, ca *idptest.CA) []byte {
 	return append(text, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...)
 }
 
-func (s *benchEnv) writeFile(t *testing.T, name string, content []byte) string {
+func (e *benchEnv) writeFile(t *testing.T, name string, content []byte) string {
 	t.Helper()
-	path, err := s.WriteFile(name, content)
+	path, err := e.WriteFile(name, content)
 	must(t, err)
 	return path
 }
@@ -96,9 +96,9 @@ func freePort(t *testing.T) string {
 }
 
 // startListener starts a process and waits until it listens on port.
-func (s *benchEnv) startListener(t *testing.T, port string, spec proctest.Spec) *proctest.Process {
+func (e *benchEnv) startListener(t *testing.T, port string, spec proctest.Spec) *proctest.Process {
 	t.Helper()
-	p, err := s.Start(spec)
+	p, err := e.Start(spec)
 	must(t, err)
 	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(ctx context.Context) error {
 		if !p.Running() {
@@ -114,19 +114,19 @@ func (s *benchEnv) startListener(t *testing.T, port string, spec proctest.Spec) 
 }
 
 // startChild starts this test binary in one of childRoles.
-func (s *benchEnv) startChild(t *testing.T, as, port string, args ...string) *proctest.Process {
+func (e *benchEnv) startChild(t *testing.T, as, port string, args ...string) *proctest.Process {
 	t.Helper()
 	self, err := os.Executable()
 	must(t, err)
-	return s.startListener(t, port, proctest.Spec{Name: as, Path: self, Args: append([]string{port}, args...), Env: []string{childVar + "=" + as}})
+	return e.startListener(t, port, proctest.Spec{Name: as, Path: self, Args: append([]string{port}, args...), Env: []string{childVar + "=" + as}})
 }
 
 const user, password = "modality", "canary-user-word"
 
 // startSidecar starts orthanc-oauth serve with the given servers and the memory backend.
-func (s *benchEnv) startSidecar(t *testing.T, name, binary string, servers map[string]any) *proctest.Sidecar {
+func (e *benchEnv) startSidecar(t *testing.T, name, binary string, servers map[string]any) *proctest.Sidecar {
 	t.Helper()
-	n, err := s.StartSidecar(t.Context(), proctest.SidecarConfig{
+	n, err := e.StartSidecar(t.Context(), proctest.SidecarConfig{
 		Binary: binary, Name: name,
 		Section: map[string]any{"CacheBackend": "memory", "Servers": servers},
 		Users:   usersLine(t), User: user, Password: password, Token: "canary-admin-word",
@@ -136,10 +136,10 @@ func (s *benchEnv) startSidecar(t *testing.T, name, binary string, servers map[s
 }
 
 // serverConfig returns an entry for the Servers setting.
-func (s *benchEnv) serverConfig(url string) map[string]any {
+func (e *benchEnv) serverConfig(url string) map[string]any {
 	return map[string]any{
-		"Url": url, "VerifySSL": s.caFile, "TokenEndpoint": s.provider.URL + "/token",
-		"ClientId": clientID(0), "ClientSecretFile": s.secretFile,
+		"Url": url, "VerifySSL": e.caFile, "TokenEndpoint": e.provider.URL + "/token",
+		"ClientId": clientID(0), "ClientSecretFile": e.secretFile,
 	}
 }
 

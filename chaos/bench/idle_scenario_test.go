@@ -74,20 +74,20 @@ func startScenario(t *testing.T, name string) *scenarioRunner {
 }
 
 // awaitReady returns once the scenario has been set up.
-func (h *scenarioRunner) awaitReady(t *testing.T) {
+func (r *scenarioRunner) awaitReady(t *testing.T) {
 	t.Helper()
 	var set bool
-	if err := h.results.Decode(&set); err != nil {
-		t.Fatalf("%s: %v, %v\n%s", h.name, err, h.cmd.Wait(), h.log.String())
+	if err := r.results.Decode(&set); err != nil {
+		t.Fatalf("%s: %v, %v\n%s", r.name, err, r.cmd.Wait(), r.log.String())
 	}
 }
 
 // readMeasurements returns the results by kind of process.
-func (h *scenarioRunner) readMeasurements(t *testing.T) (all map[string]measurements) {
+func (r *scenarioRunner) readMeasurements(t *testing.T) (all map[string]measurements) {
 	t.Helper()
-	err := h.results.Decode(&all)
-	if err = errors.Join(err, h.cmd.Wait()); err != nil {
-		t.Fatalf("%s: %v\n%s", h.name, err, h.log.String())
+	err := r.results.Decode(&all)
+	if err = errors.Join(err, r.cmd.Wait()); err != nil {
+		t.Fatalf("%s: %v\n%s", r.name, err, r.log.String())
 	}
 	return all
 }
@@ -209,8 +209,8 @@ func loopbackPayloadBytes(t *testing.T) float64 {
 }
 
 // startUsedSidecar starts a sidecar and sends one request to each of its servers.
-func (s *benchEnv) startUsedSidecar(ctx context.Context, name, users string, section map[string]any) (*proctest.Sidecar, error) {
-	n, err := s.StartSidecar(ctx, proctest.SidecarConfig{
+func (e *benchEnv) startUsedSidecar(ctx context.Context, name, users string, section map[string]any) (*proctest.Sidecar, error) {
+	n, err := e.StartSidecar(ctx, proctest.SidecarConfig{
 		Binary: os.Getenv(binaryVar), Name: name, Section: section,
 		Users: users, User: user, Password: password, Token: "canary-admin-word",
 	})
@@ -227,14 +227,14 @@ func (s *benchEnv) startUsedSidecar(ctx context.Context, name, users string, sec
 
 // startUsedOrthanc starts an Orthanc with the given OAuth section and queries each of its servers
 // once. If section is nil, the plugin is not loaded.
-func (s *benchEnv) startUsedOrthanc(t *testing.T, name string, section map[string]any) *proctest.Process {
+func (e *benchEnv) startUsedOrthanc(t *testing.T, name string, section map[string]any) *proctest.Process {
 	t.Helper()
 	tools := proctest.FindTools()
 	plugins, dicomWeb := []string{tools.DicomWeb}, map[string]any{}
 	if section != nil {
 		plugins, dicomWeb["OAuth"] = append(plugins, os.Getenv(pluginVar)), section
 	}
-	o, err := s.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: name, Plugins: plugins, Settings: map[string]any{"DicomWeb": dicomWeb}})
+	o, err := e.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: tools, Name: name, Plugins: plugins, Settings: map[string]any{"DicomWeb": dicomWeb}})
 	must(t, err)
 	servers, _ := section["Servers"].(map[string]any)
 	for server := range servers {

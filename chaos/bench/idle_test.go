@@ -35,13 +35,13 @@ func benchStartup(t *testing.T) *reportSection {
 }
 
 // serversWithOwnClients returns n servers, each with its own client and secret file.
-func (s *benchEnv) serversWithOwnClients(t *testing.T, url string, n int) map[string]any {
+func (e *benchEnv) serversWithOwnClients(t *testing.T, url string, n int) map[string]any {
 	t.Helper()
 	servers := map[string]any{}
 	for i := range n {
-		server := s.serverConfig(url)
+		server := e.serverConfig(url)
 		server["ClientId"] = clientID(i)
-		server["ClientSecretFile"] = s.writeFile(t, fmt.Sprint("client-secret-", i), []byte(clientSecret))
+		server["ClientSecretFile"] = e.writeFile(t, fmt.Sprint("client-secret-", i), []byte(clientSecret))
 		servers[fmt.Sprint("archive-", i)] = server
 	}
 	return servers

@@ -28,9 +28,9 @@ const fixedToken = "Bearer canary-token-of-the-bench"
 
 // startNginx starts nginx with the given blocks in its http section. It keeps connections open and
 // buffers nothing on disk, as a site that sends studies through it would configure it.
-func (s *benchEnv) startNginx(t *testing.T, name, port, blocks string) *proctest.Process {
+func (e *benchEnv) startNginx(t *testing.T, name, port, blocks string) *proctest.Process {
 	t.Helper()
-	conf := s.writeFile(t, name+".conf", fmt.Appendf(nil, `
+	conf := e.writeFile(t, name+".conf", fmt.Appendf(nil, `
 user root;
 daemon off;
 pid %s.pid;
@@ -47,23 +47,23 @@ http {
 	scgi_temp_path temp;
 	%s
 }`, name, blocks))
-	return s.startListener(t, port, proctest.Spec{Name: name, Path: "/usr/sbin/nginx", Args: []string{"-e", "stderr", "-p", s.Dir(), "-c", conf}})
+	return e.startListener(t, port, proctest.Spec{Name: name, Path: "/usr/sbin/nginx", Args: []string{"-e", "stderr", "-p", e.Dir(), "-c", conf}})
 }
 
 const oneStudy = `[{"0020000D":{"vr":"UI","Value":["1.2.276.0.7230010.3.1.2.8323329.5323.1517875166.543128"]}}]`
 
 // startArchive starts an https archive and returns its URL. It is as cheap as possible, so that the
 // proxies dominate the measured time.
-func (s *benchEnv) startArchive(t *testing.T) string {
+func (e *benchEnv) startArchive(t *testing.T) string {
 	t.Helper()
 	at := freePort(t)
-	s.startNginx(t, "archive", at, fmt.Sprintf(`server {
+	e.startNginx(t, "archive", at, fmt.Sprintf(`server {
 		listen 127.0.0.1:%s ssl;
 		ssl_certificate %s;
 		ssl_certificate_key %[2]s;
 		default_type application/dicom+json;
 		location / { return 200 '%s'; }
-	}`, at, s.keyPairFile, oneStudy))
+	}`, at, e.keyPairFile, oneStudy))
 	return "https://127.0.0.1:" + at
 }
 
@@ -76,7 +76,7 @@ const largeBuffers = `
 
 // startNginxProxy starts nginx as an alternative to the product. It forwards requests to the URLs
 // in to and adds a fixed Authorization header.
-func (s *benchEnv) startNginxProxy(t *testing.T, name string, to map[string]string, more string) (p *proctest.Process, front string) {
+func (e *benchEnv) startNginxProxy(t *testing.T, name string, to map[string]string, more string) (p *proctest.Process, front string) {
 	t.Helper()
 	at := freePort(t)
 	var upstreams, locations string
@@ -86,7 +86,7 @@ func (s *benchEnv) startNginxProxy(t *testing.T, name string, to map[string]stri
 		upstreams += fmt.Sprintf("upstream %s { server %s; keepalive 64; keepalive_requests 1000000000; }\n", name, u.Host)
 		locations += fmt.Sprintf("location /%s/ { proxy_pass %s://%[1]s/; }\n", name, u.Scheme)
 	}
-	p = s.startNginx(t, name, at, fmt.Sprintf(`%s
+	p = e.startNginx(t, name, at, fmt.Sprintf(`%s
 	server {
 		listen 127.0.0.1:%s;
 		proxy_http_version 1.1;
@@ -99,17 +99,17 @@ func (s *benchEnv) startNginxProxy(t *testing.T, name string, to map[string]stri
 		proxy_ssl_trusted_certificate %s;
 		%s
 		%s
-	}`, upstreams, at, fixedToken, s.caFile, more, locations))
+	}`, upstreams, at, fixedToken, e.caFile, more, locations))
 	return p, "http://127.0.0.1:" + at
 }
 
 // startHAProxy starts HAProxy as an alternative to the product.
-func (s *benchEnv) startHAProxy(t *testing.T, archive string) (p *proctest.Process, front string) {
+func (e *benchEnv) startHAProxy(t *testing.T, archive string) (p *proctest.Process, front string) {
 	t.Helper()
 	u, err := url.Parse(archive)
 	must(t, err)
 	at := freePort(t)
-	conf := s.writeFile(t, "haproxy.cfg", fmt.Appendf(nil, `
+	conf := e.writeFile(t, "haproxy.cfg", fmt.Appendf(nil, `
 defaults
 	mode http
 	timeout connect 5s
@@ -122,8 +122,8 @@ frontend dicomweb
 backend archive
 	http-request set-header Authorization "%s"
 	server archive %s ssl verify required verifyhost localhost ca-file %s
-`, at, fixedToken, u.Host, s.caFile))
-	p = s.startListener(t, at, proctest.Spec{Name: "haproxy", Path: "/usr/sbin/haproxy", Args: []string{"-db", "-f", conf}})
+`, at, fixedToken, u.Host, e.caFile))
+	p = e.startListener(t, at, proctest.Spec{Name: "haproxy", Path: "/usr/sbin/haproxy", Args: []string{"-db", "-f", conf}})
 	return p, "http://127.0.0.1:" + at
 }
 
@@ -133,7 +133,7 @@ const oauth2ProxyVar = "OAUTH2_PROXY"
 
 // startOAuth2Proxy starts oauth2-proxy as an alternative to the product, if it is installed. The
 // note for the report describes its set-up or says that it is missing.
-func (s *benchEnv) startOAuth2Proxy(t *testing.T, archive string) (all []proxyUnderTest, note string) {
+func (e *benchEnv) startOAuth2Proxy(t *testing.T, archive string) (all []proxyUnderTest, note string) {
 	t.Helper()
 	path, err := exec.LookPath(cmp.Or(os.Getenv(oauth2ProxyVar), "oauth2-proxy"))
 	if err != nil {
@@ -141,8 +141,8 @@ func (s *benchEnv) startOAuth2Proxy(t *testing.T, archive string) (all []proxyUn
 	}
 	at, metrics := freePort(t), freePort(t)
 	sum := sha1.Sum([]byte(password)) //nolint:gosec // the cheapest hash that oauth2-proxy accepts
-	users := s.writeFile(t, "oauth2-proxy.users", []byte(user+":{SHA}"+base64.StdEncoding.EncodeToString(sum[:])+"\n"))
-	conf := s.writeFile(t, "oauth2-proxy.cfg", fmt.Appendf(nil, `
+	users := e.writeFile(t, "oauth2-proxy.users", []byte(user+":{SHA}"+base64.StdEncoding.EncodeToString(sum[:])+"\n"))
+	conf := e.writeFile(t, "oauth2-proxy.cfg", fmt.Appendf(nil, `
 cookie_secret = "0123456789abcdef0123456789abcdef"
 email_domains = ["*"]
 htpasswd_file = "%s"
@@ -150,15 +150,15 @@ request_logging = false
 auth_logging = false
 `, users))
 	// Only its newer configuration format can add a custom header.
-	alpha := s.writeFile(t, "oauth2-proxy.yaml", fmt.Appendf(nil, `
+	alpha := e.writeFile(t, "oauth2-proxy.yaml", fmt.Appendf(nil, `
 server: {bindAddress: "127.0.0.1:%s"}
 metricsServer: {bindAddress: "127.0.0.1:%s"}
 injectRequestHeaders: [{name: Authorization, values: [{secretSource: {fromFile: "%s"}}]}]
 upstreamConfig: {upstreams: [{id: pacs, path: /pacs/, uri: "%s"}]}
 providers: [{id: unused, provider: github, clientID: unused, clientSecret: unused}]
-`, at, metrics, s.writeFile(t, "oauth2-proxy.token", []byte(fixedToken)), archive))
-	p := s.startListener(t, at, proctest.Spec{
-		Name: "oauth2-proxy", Path: path, Args: []string{"--config", conf, "--alpha-config", alpha}, Env: []string{"SSL_CERT_FILE=" + s.caFile},
+`, at, metrics, e.writeFile(t, "oauth2-proxy.token", []byte(fixedToken)), archive))
+	p := e.startListener(t, at, proctest.Spec{
+		Name: "oauth2-proxy", Path: path, Args: []string{"--config", conf, "--alpha-config", alpha}, Env: []string{"SSL_CERT_FILE=" + e.caFile},
 	})
 	release := versionPattern.FindString(filepath.Base(filepath.Dir(filepath.Dir(path)))) // the program does not report its version, so take it from the path
 	metricsClient := proctest.Client{Base: "http://127.0.0.1:" + metrics, HTTP: http.DefaultClient}

@@ -131,11 +131,11 @@ func servePeer(args []string) error {
 // gossipPeerRound returns a function that measures lookups by a node that has joined but serves no
 // keys. A node that served them would receive a copy of each token and would not have to request
 // it.
-func (s *benchEnv) gossipPeerRound(t *testing.T) func(*testing.T) measurements {
+func (e *benchEnv) gossipPeerRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
 	keys := lookupsPerRound * (roundCount() + 1) // one key per lookup, including the warm-up round
 	at, ready := freePort(t), freePort(t)
-	s.startChild(t, "peer", at, ready, strconv.Itoa(keys))
+	e.startChild(t, "peer", at, ready, strconv.Itoa(keys))
 	must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", "127.0.0.1:"+ready)
 		if err != nil {
@@ -172,10 +172,10 @@ func serveGroupcache(args []string) error {
 	return http.ListenAndServe("127.0.0.1:"+args[0], pool) //nolint:gosec // only the benchmark connects
 }
 
-func (s *benchEnv) groupcachePeerRound(t *testing.T) func(*testing.T) measurements {
+func (e *benchEnv) groupcachePeerRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
 	at := freePort(t)
-	s.startChild(t, "groupcache", at)
+	e.startChild(t, "groupcache", at)
 	pool := groupcache.NewHTTPPoolOpts("http://127.0.0.1:1", nil)
 	pool.Set("http://127.0.0.1:" + at)
 	group := groupcache.NewGroup("tokens", 64<<20, groupcache.GetterFunc(func(context.Context, string, groupcache.Sink) error {
@@ -199,11 +199,11 @@ func serveToken(args []string) error {
 	}))
 }
 
-func (s *benchEnv) httpsPeerRound(t *testing.T) func(*testing.T) measurements {
+func (e *benchEnv) httpsPeerRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
 	at := freePort(t)
-	s.startChild(t, "token", at, s.keyPairFile)
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: s.certPool()}}}
+	e.startChild(t, "token", at, e.keyPairFile)
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: e.certPool()}}}
 	t.Cleanup(client.CloseIdleConnections)
 	return func(t *testing.T) measurements {
 		return measureMedian(t, func() error {
@@ -223,18 +223,18 @@ func (s *benchEnv) httpsPeerRound(t *testing.T) func(*testing.T) measurements {
 }
 
 // certPool returns a pool with the CA of the benchmark's servers.
-func (s *benchEnv) certPool() *x509.CertPool {
+func (e *benchEnv) certPool() *x509.CertPool {
 	pool := x509.NewCertPool()
-	pool.AppendCertsFromPEM(s.ca.PEM())
+	pool.AppendCertsFromPEM(e.ca.PEM())
 	return pool
 }
 
 // redisCandidates returns a candidate for each transport of one Redis: TCP, Unix socket and TLS.
-func (s *benchEnv) redisCandidates(t *testing.T) (all []benchCandidate) {
+func (e *benchEnv) redisCandidates(t *testing.T) (all []benchCandidate) {
 	t.Helper()
-	secure, socket := freePort(t), filepath.Join(s.Dir(), "redis.sock")
-	server, err := s.StartRedis(t.Context(), proctest.FindTools(), "redis", "--unixsocket", socket,
-		"--tls-port", secure, "--tls-cert-file", s.keyPairFile, "--tls-key-file", s.keyPairFile, "--tls-ca-cert-file", s.caFile, "--tls-auth-clients", "no")
+	secure, socket := freePort(t), filepath.Join(e.Dir(), "redis.sock")
+	server, err := e.StartRedis(t.Context(), proctest.FindTools(), "redis", "--unixsocket", socket,
+		"--tls-port", secure, "--tls-cert-file", e.keyPairFile, "--tls-key-file", e.keyPairFile, "--tls-ca-cert-file", e.caFile, "--tls-auth-clients", "no")
 	must(t, err)
 	for _, variant := range []struct {
 		name    string
@@ -242,7 +242,7 @@ func (s *benchEnv) redisCandidates(t *testing.T) (all []benchCandidate) {
 	}{
 		{"Redis GET, TCP", goredis.Options{Addr: server.Addr()}},
 		{"Redis GET, Unix socket", goredis.Options{Network: "unix", Addr: socket}},
-		{"Redis GET, TLS", goredis.Options{Addr: "127.0.0.1:" + secure, TLSConfig: &tls.Config{RootCAs: s.certPool()}}},
+		{"Redis GET, TLS", goredis.Options{Addr: "127.0.0.1:" + secure, TLSConfig: &tls.Config{RootCAs: e.certPool()}}},
 	} {
 		client := goredis.NewClient(&variant.options)
 		t.Cleanup(func() { must(t, client.Close()) })

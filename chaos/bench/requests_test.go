@@ -44,13 +44,13 @@ func usersLine(t *testing.T) string {
 
 // startProduct starts orthanc-oauth with the given servers, and also the earlier build that
 // -bench.before names.
-func (s *benchEnv) startProduct(t *testing.T, servers map[string]any) (all []proxyUnderTest) {
+func (e *benchEnv) startProduct(t *testing.T, servers map[string]any) (all []proxyUnderTest) {
 	t.Helper()
 	for name, binary := range map[string]string{product: os.Getenv(binaryVar), product + ", before": *beforeFlag} {
 		if binary == "" {
 			continue
 		}
-		n := s.startSidecar(t, name, binary, servers)
+		n := e.startSidecar(t, name, binary, servers)
 		all = append(all, proxyUnderTest{name: name, process: n.Process, baseURL: n.Data.Base, metrics: func(ctx context.Context) ([]byte, error) {
 			return n.Do(ctx, http.MethodGet, "/dicomweb-oauth/metrics", "", nil)
 		}})
@@ -61,9 +61,9 @@ func (s *benchEnv) startProduct(t *testing.T, servers map[string]any) (all []pro
 
 // goStats returns how many objects a Go process has allocated so far, and how much memory its
 // runtime has obtained from the system, which is its peak.
-func (r proxyUnderTest) goStats(t *testing.T) (objects, system float64) {
+func (p proxyUnderTest) goStats(t *testing.T) (objects, system float64) {
 	t.Helper()
-	raw, err := r.metrics(t.Context())
+	raw, err := p.metrics(t.Context())
 	must(t, err)
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	all, err := parser.TextToMetricFamilies(bytes.NewReader(raw))
@@ -128,18 +128,18 @@ func benchSmallRequests(t *testing.T) *reportSection {
 }
 
 // measureQueries lets the given number of callers send queries for a second.
-func (r proxyUnderTest) measureQueries(t *testing.T, callers int) measurements {
+func (p proxyUnderTest) measureQueries(t *testing.T, callers int) measurements {
 	t.Helper()
 	var objects float64
-	if r.metrics != nil {
-		objects, _ = r.goStats(t)
+	if p.metrics != nil {
+		objects, _ = p.goStats(t)
 	}
-	before, _ := processGroupUsage(t, r.process)
-	answers, rate := runWrk(t, r.baseURL+"/pacs/studies?limit=1", callers)
-	after, resident := processGroupUsage(t, r.process)
+	before, _ := processGroupUsage(t, p.process)
+	answers, rate := runWrk(t, p.baseURL+"/pacs/studies?limit=1", callers)
+	after, resident := processGroupUsage(t, p.process)
 	f := measurements{colRequestRate: rate, colCPUPerRequest: float64((after - before).Microseconds()) / answers, colMemory: float64(resident) / mib}
-	if r.metrics != nil {
-		now, system := r.goStats(t)
+	if p.metrics != nil {
+		now, system := p.goStats(t)
 		f[colAllocations], f[colMemory] = (now-objects)/answers, system/mib
 	}
 	return f

@@ -53,9 +53,9 @@ func discardWithBuffer(from io.Reader, buffer []byte) (int64, error) {
 }
 
 // startStudyArchives starts an http and an https archive and returns their URLs by scheme.
-func (s *benchEnv) startStudyArchives(t *testing.T) map[string]string {
+func (e *benchEnv) startStudyArchives(t *testing.T) map[string]string {
 	t.Helper()
-	secure, err := s.ca.Server()
+	secure, err := e.ca.Server()
 	must(t, err)
 	to := map[string]string{}
 	for scheme, opts := range map[string]idptest.ServerOptions{"http": {}, "https": {TLS: secure}} {
@@ -111,9 +111,9 @@ func benchLargeTransfers(t *testing.T) *reportSection {
 }
 
 // measureTransfers transfers the bytes of one round in the given number of parallel parts.
-func (r proxyUnderTest) measureTransfers(t *testing.T, method, url string, parallel int) measurements {
+func (p proxyUnderTest) measureTransfers(t *testing.T, method, url string, parallel int) measurements {
 	t.Helper()
-	before, _ := processGroupUsage(t, r.process)
+	before, _ := processGroupUsage(t, p.process)
 	began := time.Now()
 	var all sync.WaitGroup
 	for range parallel {
@@ -125,10 +125,10 @@ func (r proxyUnderTest) measureTransfers(t *testing.T, method, url string, paral
 	}
 	all.Wait()
 	took := time.Since(began)
-	after, resident := processGroupUsage(t, r.process)
+	after, resident := processGroupUsage(t, p.process)
 	f := measurements{colThroughput: float64(transferSize()) / 1e6 / took.Seconds(), colCPUTime: (after - before).Seconds(), colMemory: float64(resident) / mib}
-	if r.metrics != nil {
-		_, system := r.goStats(t)
+	if p.metrics != nil {
+		_, system := p.goStats(t)
 		f[colMemory] = system / mib
 	}
 	return f

@@ -60,30 +60,30 @@ func dropFrom(addr string) []string {
 }
 
 // partitionFleet separates one node from the other two. All of them still reach the other services.
-func (s *faultInjector) partitionFleet(ctx context.Context, p faultPlan) error {
+func (fi *faultInjector) partitionFleet(ctx context.Context, p faultPlan) error {
 	var pairs [][2]int
 	for n := range orthancCount {
 		if n != p.isolated {
 			pairs = append(pairs, [2]int{n, p.isolated}, [2]int{p.isolated, n})
 		}
 	}
-	return s.w.links.Drop(ctx, p.duration, pairs...)
+	return fi.w.links.Drop(ctx, p.duration, pairs...)
 }
 
-func (s *faultInjector) dropOneDirection(ctx context.Context, p faultPlan) error {
-	return s.w.links.Drop(ctx, p.duration, [2]int{p.node, (p.node + 1 + p.percent%(orthancCount-1)) % orthancCount})
+func (fi *faultInjector) dropOneDirection(ctx context.Context, p faultPlan) error {
+	return fi.w.links.Drop(ctx, p.duration, [2]int{p.node, (p.node + 1 + p.percent%(orthancCount-1)) % orthancCount})
 }
 
 // cutOffFromRedis separates one node from Redis.
-func (s *faultInjector) cutOffFromRedis(ctx context.Context, p faultPlan) error {
-	return s.w.links.Drop(ctx, p.duration, [2]int{p.node, redisNode})
+func (fi *faultInjector) cutOffFromRedis(ctx context.Context, p faultPlan) error {
+	return fi.w.links.Drop(ctx, p.duration, [2]int{p.node, redisNode})
 }
 
-func (s *faultInjector) losePackets(ctx context.Context, p faultPlan) error {
-	return s.w.links.Loss(ctx, p.duration, p.node, p.percent)
+func (fi *faultInjector) losePackets(ctx context.Context, p faultPlan) error {
+	return fi.w.links.Loss(ctx, p.duration, p.node, p.percent)
 }
 
-func (s *faultInjector) flapLink(ctx context.Context, p faultPlan) error {
-	set := func(delta int) func() error { return func() error { return s.w.links.Lose(ctx, p.node, delta) } }
-	return s.w.links.Flap(ctx, p.duration, p.node, set(totalLoss), set(-totalLoss))
+func (fi *faultInjector) flapLink(ctx context.Context, p faultPlan) error {
+	set := func(delta int) func() error { return func() error { return fi.w.links.Lose(ctx, p.node, delta) } }
+	return fi.w.links.Flap(ctx, p.duration, p.node, set(totalLoss), set(-totalLoss))
 }

@@ -20,29 +20,29 @@ import (
 
 // withRedisFault reserves Redis and calls f with the primary. In the timeline, Redis is down from
 // then until a primary responds again.
-func (s *faultInjector) withRedisFault(ctx context.Context, f func(primary *serviceContainer) error) error {
-	if !s.redisMu.TryLock() {
+func (fi *faultInjector) withRedisFault(ctx context.Context, f func(primary *serviceContainer) error) error {
+	if !fi.redisMu.TryLock() {
 		return storm.ErrBusy
 	}
-	defer s.redisMu.Unlock()
+	defer fi.redisMu.Unlock()
 	var primary *serviceContainer
 	err := proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) (err error) {
-		primary, err = s.w.findPrimary(ctx)
+		primary, err = fi.w.findPrimary(ctx)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	s.w.timeline.Change(func(m *history.Moment) { m.Life[redisNode] = 0 })
+	fi.w.timeline.Change(func(m *history.Moment) { m.Life[redisNode] = 0 })
 	if err := f(primary); err != nil {
 		return err
 	}
 	err = proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
-		_, err := s.w.findPrimary(ctx)
+		_, err := fi.w.findPrimary(ctx)
 		return err
 	})
-	s.redisRestarts++
-	s.w.timeline.Change(func(m *history.Moment) { m.Life[redisNode] = 1 + s.redisRestarts })
+	fi.redisRestarts++
+	fi.w.timeline.Change(func(m *history.Moment) { m.Life[redisNode] = 1 + fi.redisRestarts })
 	return err
 }
 
@@ -114,34 +114,34 @@ func (c *serviceContainer) sentinelClient() *goredis.SentinelClient {
 	return goredis.NewSentinelClient(&goredis.Options{Addr: addr + ":26379", MaxRetries: -1})
 }
 
-func (s *faultInjector) restartRedis(ctx context.Context, c *serviceContainer) error {
-	return errors.Join(c.runDocker(ctx, "start"), c.refresh(ctx), s.w.links.Apply(ctx))
+func (fi *faultInjector) restartRedis(ctx context.Context, c *serviceContainer) error {
+	return errors.Join(c.runDocker(ctx, "start"), c.refresh(ctx), fi.w.links.Apply(ctx))
 }
 
-func (s *faultInjector) killRedis(ctx context.Context, p faultPlan) error {
-	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
+func (fi *faultInjector) killRedis(ctx context.Context, p faultPlan) error {
+	return fi.withRedisFault(ctx, func(primary *serviceContainer) error {
 		if err := primary.runDocker(ctx, "kill"); err != nil {
 			return err
 		}
 		storm.Pause(ctx, p.duration)
-		return s.restartRedis(ctx, primary)
+		return fi.restartRedis(ctx, primary)
 	})
 }
 
-func (s *faultInjector) killAllRedis(ctx context.Context, p faultPlan) error {
-	return s.withRedisFault(ctx, func(*serviceContainer) error {
-		for _, c := range s.w.redis {
+func (fi *faultInjector) killAllRedis(ctx context.Context, p faultPlan) error {
+	return fi.withRedisFault(ctx, func(*serviceContainer) error {
+		for _, c := range fi.w.redis {
 			if err := c.runDocker(ctx, "kill"); err != nil {
 				return err
 			}
 		}
 		storm.Pause(ctx, p.duration)
-		return errors.Join(s.restartRedis(ctx, s.w.redis[0]), s.restartRedis(ctx, s.w.redis[1]))
+		return errors.Join(fi.restartRedis(ctx, fi.w.redis[0]), fi.restartRedis(ctx, fi.w.redis[1]))
 	})
 }
 
-func (s *faultInjector) pauseRedis(ctx context.Context, p faultPlan) error {
-	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
+func (fi *faultInjector) pauseRedis(ctx context.Context, p faultPlan) error {
+	return fi.withRedisFault(ctx, func(primary *serviceContainer) error {
 		if err := primary.runDocker(ctx, "pause"); err != nil {
 			return err
 		}
@@ -150,12 +150,12 @@ func (s *faultInjector) pauseRedis(ctx context.Context, p faultPlan) error {
 	})
 }
 
-func (s *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
-	return s.withRedisFault(ctx, func(before *serviceContainer) error {
+func (fi *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
+	return fi.withRedisFault(ctx, func(before *serviceContainer) error {
 		// Sentinel refuses a failover shortly after the previous one, so retry. Stop after the
 		// first success, because a second failover would undo it.
 		err := proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
-			sentinel := s.w.sentinel.sentinelClient()
+			sentinel := fi.w.sentinel.sentinelClient()
 			defer func() { _ = sentinel.Close() }()
 			return sentinel.Failover(ctx, "tokens").Err()
 		})
@@ -163,7 +163,7 @@ func (s *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
 			return err
 		}
 		return proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
-			now, err := s.w.findPrimary(ctx)
+			now, err := fi.w.findPrimary(ctx)
 			if err == nil && now == before {
 				err = errors.New("the Sentinels have not changed the primary yet")
 			}
@@ -173,8 +173,8 @@ func (s *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
 }
 
 // withRedisChange calls begin on the primary, waits for the duration of the fault, and calls end.
-func (s *faultInjector) withRedisChange(ctx context.Context, p faultPlan, begin, end func(primary *serviceContainer) error) error {
-	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
+func (fi *faultInjector) withRedisChange(ctx context.Context, p faultPlan, begin, end func(primary *serviceContainer) error) error {
+	return fi.withRedisFault(ctx, func(primary *serviceContainer) error {
 		if err := begin(primary); err != nil {
 			return err
 		}
@@ -184,11 +184,11 @@ func (s *faultInjector) withRedisChange(ctx context.Context, p faultPlan, begin,
 }
 
 // redisCommands returns a function that sends the commands to a Redis.
-func (s *faultInjector) redisCommands(ctx context.Context, commands ...[]any) func(c *serviceContainer) error {
+func (fi *faultInjector) redisCommands(ctx context.Context, commands ...[]any) func(c *serviceContainer) error {
 	return func(c *serviceContainer) (err error) {
 		for _, args := range commands {
 			if err == nil {
-				_, err = s.w.redisCommand(ctx, c, args...)
+				_, err = fi.w.redisCommand(ctx, c, args...)
 			}
 		}
 		return err
@@ -207,46 +207,46 @@ func redisSettingFault(name, bad, good string) func(s *faultInjector, ctx contex
 }
 
 // evictAllKeys makes Redis evict all its keys for lack of memory.
-func (s *faultInjector) evictAllKeys(ctx context.Context, p faultPlan) error {
+func (fi *faultInjector) evictAllKeys(ctx context.Context, p faultPlan) error {
 	config := func(name, value string) []any { return []any{"config", "set", name, value} }
-	return s.withRedisChange(ctx, p, func(c *serviceContainer) error {
-		if err := s.redisCommands(ctx, config("maxmemory-policy", "allkeys-random"), config("maxmemory", "1"))(c); err != nil {
+	return fi.withRedisChange(ctx, p, func(c *serviceContainer) error {
+		if err := fi.redisCommands(ctx, config("maxmemory-policy", "allkeys-random"), config("maxmemory", "1"))(c); err != nil {
 			return err
 		}
 		return proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
-			left, err := s.w.redisCommand(ctx, c, "dbsize")
+			left, err := fi.w.redisCommand(ctx, c, "dbsize")
 			if err == nil && left != int64(0) {
 				err = fmt.Errorf("%v keys are left", left)
 			}
 			return err
 		})
-	}, s.redisCommands(ctx, config("maxmemory", "0"), config("maxmemory-policy", "noeviction")))
+	}, fi.redisCommands(ctx, config("maxmemory", "0"), config("maxmemory-policy", "noeviction")))
 }
 
 // changeRedisPassword makes Redis require a password that no node has. It also closes the nodes'
 // connections, which would otherwise stay authenticated. The Sentinels keep theirs.
-func (s *faultInjector) changeRedisPassword(ctx context.Context, p faultPlan) error {
+func (fi *faultInjector) changeRedisPassword(ctx context.Context, p faultPlan) error {
 	password := func(value string) []any { return []any{"acl", "setuser", "default", "resetpass", ">" + value} }
-	return s.withRedisFault(ctx, func(primary *serviceContainer) error {
-		keeper := s.w.redisClient(primary)
+	return fi.withRedisFault(ctx, func(primary *serviceContainer) error {
+		keeper := fi.w.redisClient(primary)
 		defer func() { _ = keeper.Close() }()
 		conn := keeper.Conn() // this connection survives the password change
 		defer func() { _ = conn.Close() }()
 		if err := conn.Do(ctx, password(rand.Text())...).Err(); err != nil {
 			return fmt.Errorf("change the password: %w", err)
 		}
-		err := s.killNodeConnections(ctx, conn)
+		err := fi.killNodeConnections(ctx, conn)
 		storm.Pause(ctx, p.duration)
-		return errors.Join(err, conn.Do(ctx, password(s.w.getSecret("redis.password"))...).Err())
+		return errors.Join(err, conn.Do(ctx, password(fi.w.getSecret("redis.password"))...).Err())
 	})
 }
 
 // killNodeConnections closes the Redis connections of all nodes.
-func (s *faultInjector) killNodeConnections(ctx context.Context, conn *goredis.Conn) error {
+func (fi *faultInjector) killNodeConnections(ctx context.Context, conn *goredis.Conn) error {
 	list, err := conn.Do(ctx, "client", "list").Text()
 	for _, addr := range regexp.MustCompile(` addr=(\S+)`).FindAllStringSubmatch(list, -1) {
 		host, _, _ := strings.Cut(addr[1], ":")
-		if err == nil && s.w.nodeAt(host, s.w.timeline.Now()) >= 0 {
+		if err == nil && fi.w.nodeAt(host, fi.w.timeline.Now()) >= 0 {
 			err = conn.Do(ctx, "client", "kill", "addr", addr[1]).Err()
 			if goredis.HasErrorPrefix(err, "ERR No such client") {
 				err = nil
@@ -260,20 +260,20 @@ func (s *faultInjector) killNodeConnections(ctx context.Context, conn *goredis.C
 }
 
 // denyRedisCommands revokes the permission for the commands that the nodes need.
-func (s *faultInjector) denyRedisCommands(ctx context.Context, p faultPlan) error {
-	return s.withRedisChange(ctx, p,
-		s.redisCommands(ctx, []any{"acl", "setuser", "default", "-eval", "-evalsha", "-get", "-getrange", "-set"}),
-		s.redisCommands(ctx, []any{"acl", "setuser", "default", "+@all"}))
+func (fi *faultInjector) denyRedisCommands(ctx context.Context, p faultPlan) error {
+	return fi.withRedisChange(ctx, p,
+		fi.redisCommands(ctx, []any{"acl", "setuser", "default", "-eval", "-evalsha", "-get", "-getrange", "-set"}),
+		fi.redisCommands(ctx, []any{"acl", "setuser", "default", "+@all"}))
 }
 
 // swapDatabase replaces the nodes' database with an empty one, and later restores it.
-func (s *faultInjector) swapDatabase(ctx context.Context, p faultPlan) error {
-	swap := s.redisCommands(ctx, []any{"swapdb", "0", "1"})
-	return s.withRedisChange(ctx, p, swap, func(c *serviceContainer) error {
+func (fi *faultInjector) swapDatabase(ctx context.Context, p faultPlan) error {
+	swap := fi.redisCommands(ctx, []any{"swapdb", "0", "1"})
+	return fi.withRedisChange(ctx, p, swap, func(c *serviceContainer) error {
 		if err := swap(c); err != nil {
 			return err
 		}
-		_, err := s.w.redisCommand(ctx, c, "flushdb")
+		_, err := fi.w.redisCommand(ctx, c, "flushdb")
 		return err
 	})
 }

@@ -36,12 +36,12 @@ type faultInjector struct {
 }
 
 // stormSteps converts plans to the steps of a storm.
-func (s *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
+func (fi *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
 	steps := make([]storm.Step, len(plans))
 	for i, p := range plans {
 		steps[i] = storm.Step{
 			Kind: p.kind.name, What: p.String(), After: p.after,
-			Inject: func(ctx context.Context) error { return p.kind.inject(s, ctx, p) },
+			Inject: func(ctx context.Context) error { return p.kind.inject(fi, ctx, p) },
 		}
 	}
 	return steps
@@ -49,13 +49,13 @@ func (s *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
 
 // targetNode returns the node that a fault applies to. If the plan targets the leader, it relies on
 // one node's view, which may be wrong.
-func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
+func (fi *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 	if !p.leader {
 		return p.node
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	v, err := s.w.nodes[p.node].getClusterView(ctx)
+	v, err := fi.w.nodes[p.node].getClusterView(ctx)
 	if err != nil || len(v.Leaders) == 0 {
 		return p.node
 	}
@@ -67,12 +67,12 @@ func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 }
 
 // withReservedNode calls f with a node that no other fault is using.
-func (s *faultInjector) withReservedNode(ctx context.Context, p faultPlan, f func(n *orthancNode) error) error {
-	return s.Hold(s.targetNode(ctx, p), len(s.w.nodes), func(i int) error { return f(s.w.nodes[i]) })
+func (fi *faultInjector) withReservedNode(ctx context.Context, p faultPlan, f func(n *orthancNode) error) error {
+	return fi.Hold(fi.targetNode(ctx, p), len(fi.w.nodes), func(i int) error { return f(fi.w.nodes[i]) })
 }
 
-func (s *faultInjector) killNode(ctx context.Context, p faultPlan) error {
-	return s.withReservedNode(ctx, p, func(n *orthancNode) error {
+func (fi *faultInjector) killNode(ctx context.Context, p faultPlan) error {
+	return fi.withReservedNode(ctx, p, func(n *orthancNode) error {
 		n.markDown()
 		if err := n.runDocker(ctx, "kill"); err != nil {
 			return err
@@ -82,21 +82,21 @@ func (s *faultInjector) killNode(ctx context.Context, p faultPlan) error {
 	})
 }
 
-func (s *faultInjector) freezeNode(ctx context.Context, p faultPlan) error {
-	return s.withReservedNode(ctx, p, func(n *orthancNode) error {
+func (fi *faultInjector) freezeNode(ctx context.Context, p faultPlan) error {
+	return fi.withReservedNode(ctx, p, func(n *orthancNode) error {
 		n.markDown()
 		if err := n.runDocker(ctx, "pause"); err != nil {
 			return err
 		}
 		storm.Pause(ctx, p.duration)
 		err := n.runDocker(ctx, "unpause")
-		s.w.timeline.Change(func(m *history.Moment) { m.Life[n.number] = n.incarnations })
+		fi.w.timeline.Change(func(m *history.Moment) { m.Life[n.number] = n.incarnations })
 		return err
 	})
 }
 
-func (s *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
-	return s.withReservedNode(ctx, p, func(n *orthancNode) error {
+func (fi *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
+	return fi.withReservedNode(ctx, p, func(n *orthancNode) error {
 		if err := n.stop(ctx); err != nil {
 			return err
 		}
@@ -108,20 +108,20 @@ func (s *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
 // rollBackAndUpgrade takes the fleet to the previous version and back, as `docker compose up` with
 // another tag does. Containers are replaced one by one, so both versions run side by side. The
 // volume with the studies is kept.
-func (s *faultInjector) rollBackAndUpgrade(ctx context.Context, _ faultPlan) error {
-	if !s.fleetMu.TryLock() {
+func (fi *faultInjector) rollBackAndUpgrade(ctx context.Context, _ faultPlan) error {
+	if !fi.fleetMu.TryLock() {
 		return storm.ErrBusy
 	}
-	defer s.fleetMu.Unlock()
-	return errors.Join(s.rollTo(ctx, previousTag), s.rollTo(ctx, currentTag))
+	defer fi.fleetMu.Unlock()
+	return errors.Join(fi.rollTo(ctx, previousTag), fi.rollTo(ctx, currentTag))
 }
 
 // rollTo replaces the containers one by one with the image of the given tag.
-func (s *faultInjector) rollTo(ctx context.Context, tag string) error {
-	for _, n := range s.w.nodes {
-		free, err := s.reserveExactly(ctx, n)
+func (fi *faultInjector) rollTo(ctx context.Context, tag string) error {
+	for _, n := range fi.w.nodes {
+		free, err := fi.reserveExactly(ctx, n)
 		if err == nil {
-			err = s.replaceContainer(ctx, n, tag)
+			err = fi.replaceContainer(ctx, n, tag)
 			free()
 		}
 		if err != nil {
@@ -132,9 +132,9 @@ func (s *faultInjector) rollTo(ctx context.Context, tag string) error {
 }
 
 // reserveExactly reserves the node n, waiting until no other fault is using it.
-func (s *faultInjector) reserveExactly(ctx context.Context, n *orthancNode) (free func(), err error) {
+func (fi *faultInjector) reserveExactly(ctx context.Context, n *orthancNode) (free func(), err error) {
 	err = proctest.Eventually(ctx, commandTimeout, func(context.Context) error {
-		i, release, ok := s.Take(n.number, len(s.w.nodes))
+		i, release, ok := fi.Take(n.number, len(fi.w.nodes))
 		switch {
 		case ok && i == n.number:
 			free = release
@@ -147,39 +147,39 @@ func (s *faultInjector) reserveExactly(ctx context.Context, n *orthancNode) (fre
 	return free, err
 }
 
-func (s *faultInjector) replaceContainer(ctx context.Context, n *orthancNode, tag string) error {
+func (fi *faultInjector) replaceContainer(ctx context.Context, n *orthancNode, tag string) error {
 	if err := n.stop(ctx); err != nil {
 		return err
 	}
-	if err := s.w.saveLog(ctx, n.service, n.id); err != nil {
+	if err := fi.w.saveLog(ctx, n.service, n.id); err != nil {
 		return err
 	}
-	if _, err := s.w.engine.withEnv("ORTHANC_TAG="+tag).runCompose(ctx, "up", "-d", "--no-deps", "--no-build", "--force-recreate", "-t", "10", n.service); err != nil {
+	if _, err := fi.w.engine.withEnv("ORTHANC_TAG="+tag).runCompose(ctx, "up", "-d", "--no-deps", "--no-build", "--force-recreate", "-t", "10", n.service); err != nil {
 		return err
 	}
 	return n.awaitReady(ctx)
 }
 
 // restartAll stops every free node before it starts any of them again.
-func (s *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
-	if !s.fleetMu.TryLock() {
+func (fi *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
+	if !fi.fleetMu.TryLock() {
 		return storm.ErrBusy
 	}
-	defer s.fleetMu.Unlock()
+	defer fi.fleetMu.Unlock()
 	reserved := map[*orthancNode]bool{}
-	for range s.w.nodes {
-		i, free, ok := s.Take(p.node, len(s.w.nodes))
+	for range fi.w.nodes {
+		i, free, ok := fi.Take(p.node, len(fi.w.nodes))
 		if !ok {
 			break
 		}
 		defer free()
-		reserved[s.w.nodes[i]] = true
+		reserved[fi.w.nodes[i]] = true
 	}
 	if len(reserved) == 0 {
 		return storm.ErrBusy
 	}
 	each := func(f func(n *orthancNode) error) error {
-		return s.w.forEachNode(func(n *orthancNode) error {
+		return fi.w.forEachNode(func(n *orthancNode) error {
 			if !reserved[n] {
 				return nil
 			}
@@ -194,30 +194,30 @@ func (s *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
 
 // disconnectNode detaches a node from its network. When it is reconnected, it gets any address that
 // is free then.
-func (s *faultInjector) disconnectNode(ctx context.Context, p faultPlan) error {
-	return s.withReservedNode(ctx, p, func(n *orthancNode) error {
-		network := s.w.engine.project + "_fleet"
+func (fi *faultInjector) disconnectNode(ctx context.Context, p faultPlan) error {
+	return fi.withReservedNode(ctx, p, func(n *orthancNode) error {
+		network := fi.w.engine.project + "_fleet"
 		off := func() error {
-			_, err := s.w.engine.runDocker(ctx, "network", "disconnect", network, n.id)
+			_, err := fi.w.engine.runDocker(ctx, "network", "disconnect", network, n.id)
 			return err
 		}
 		on := func() error {
-			if _, err := s.w.engine.runDocker(ctx, "network", "connect", "--alias", "orthanc", "--alias", n.hostname(), network, n.id); err != nil {
+			if _, err := fi.w.engine.runDocker(ctx, "network", "connect", "--alias", "orthanc", "--alias", n.hostname(), network, n.id); err != nil {
 				return err
 			}
 			if err := n.refresh(ctx); err != nil {
 				return err
 			}
-			s.w.recordAddress(n)
-			return s.w.links.Apply(ctx)
+			fi.w.recordAddress(n)
+			return fi.w.links.Apply(ctx)
 		}
-		return s.w.links.Cut(ctx, p.duration, n.number, off, on)
+		return fi.w.links.Cut(ctx, p.duration, n.number, off, on)
 	})
 }
 
 // providerCommand returns a function that sends a control command to the provider.
-func (s *faultInjector) providerCommand(ctx context.Context, o idptest.ControlRequest) func() error {
-	return func() error { _, err := s.w.providerControl().Do(ctx, o); return err }
+func (fi *faultInjector) providerCommand(ctx context.Context, o idptest.ControlRequest) func() error {
+	return func() error { _, err := fi.w.providerControl().Do(ctx, o); return err }
 }
 
 // providerAnswers returns a fault in which the provider gives the response a to every request.
@@ -227,39 +227,39 @@ func providerAnswers(a idptest.Response) func(s *faultInjector, ctx context.Cont
 	}
 }
 
-func (s *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
+func (fi *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
 	yes, no := true, false
-	return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.ControlRequest{Down: &yes}), s.providerCommand(ctx, idptest.ControlRequest{Down: &no}))
+	return fi.Provider(ctx, p.duration, fi.providerCommand(ctx, idptest.ControlRequest{Down: &yes}), fi.providerCommand(ctx, idptest.ControlRequest{Down: &no}))
 }
 
-func (s *faultInjector) expireCertificate(ctx context.Context, p faultPlan) error {
+func (fi *faultInjector) expireCertificate(ctx context.Context, p faultPlan) error {
 	yes, no := true, false
-	return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.ControlRequest{Expired: &yes}), s.providerCommand(ctx, idptest.ControlRequest{Expired: &no}))
+	return fi.Provider(ctx, p.duration, fi.providerCommand(ctx, idptest.ControlRequest{Expired: &yes}), fi.providerCommand(ctx, idptest.ControlRequest{Expired: &no}))
 }
 
 // dropProviderTraffic drops all packets to the provider's port, so requests get no response.
-func (s *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) error {
-	_, pid := s.w.idp.addrAndPID()
+func (fi *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) error {
+	_, pid := fi.w.idp.addrAndPID()
 	rules := func(lines ...string) func() error {
-		return func() error { return s.w.engine.setFilter(ctx, pid, lines) }
+		return func() error { return fi.w.engine.setFilter(ctx, pid, lines) }
 	}
-	return s.Provider(ctx, p.duration, rules("-A INPUT -p tcp --dport 8443 -j DROP"), rules())
+	return fi.Provider(ctx, p.duration, rules("-A INPUT -p tcp --dport 8443 -j DROP"), rules())
 }
 
 // minRevokeInterval is the shortest time between two revocations. After a shorter time, the fleet
 // would correctly delay the second replacement (docs/protocol.md).
 const minRevokeInterval = 45 * time.Second
 
-func (s *faultInjector) revokeTokens(ctx context.Context, _ faultPlan) error {
-	s.w.mu.Lock()
-	defer s.w.mu.Unlock()
-	now := s.w.timeline.Now()
-	if s.lastRevokedAt != 0 && now-s.lastRevokedAt < minRevokeInterval {
+func (fi *faultInjector) revokeTokens(ctx context.Context, _ faultPlan) error {
+	fi.w.mu.Lock()
+	defer fi.w.mu.Unlock()
+	now := fi.w.timeline.Now()
+	if fi.lastRevokedAt != 0 && now-fi.lastRevokedAt < minRevokeInterval {
 		return storm.ErrBusy
 	}
-	s.lastRevokedAt = now
-	s.w.revoked = append(s.w.revoked, now)
-	return s.providerCommand(ctx, idptest.ControlRequest{RevokeAll: true})()
+	fi.lastRevokedAt = now
+	fi.w.revoked = append(fi.w.revoked, now)
+	return fi.providerCommand(ctx, idptest.ControlRequest{RevokeAll: true})()
 }
 
 // secretsDir is the folder in which the containers share secrets.
@@ -268,35 +268,35 @@ const secretsDir = "/run/oauth/"
 // rotateClientSecret replaces the client secret node by node while the provider accepts both. The
 // new secret yields a different cache key, so a node that restarts just then cannot use its peers'
 // tokens and needs a working provider.
-func (s *faultInjector) rotateClientSecret(ctx context.Context, _ faultPlan) error {
-	return s.Whole(func() error {
-		s.w.timeline.Change(func(m *history.Moment) { m.Secrets++ })
-		defer s.w.timeline.Change(func(m *history.Moment) { m.Secrets-- })
-		return s.distributeClientSecret(ctx)
+func (fi *faultInjector) rotateClientSecret(ctx context.Context, _ faultPlan) error {
+	return fi.Whole(func() error {
+		fi.w.timeline.Change(func(m *history.Moment) { m.Secrets++ })
+		defer fi.w.timeline.Change(func(m *history.Moment) { m.Secrets-- })
+		return fi.distributeClientSecret(ctx)
 	})
 }
 
-func (s *faultInjector) distributeClientSecret(ctx context.Context) error {
-	name := s.w.clientSecret
-	old, fresh := s.w.getSecret(name), rand.Text()
-	s.rotations++
-	s.w.clientSecret = fmt.Sprintf("client.secret, %d", s.rotations)
-	s.w.recordSecret(s.w.clientSecret, fresh)
+func (fi *faultInjector) distributeClientSecret(ctx context.Context) error {
+	name := fi.w.clientSecret
+	old, fresh := fi.w.getSecret(name), rand.Text()
+	fi.rotations++
+	fi.w.clientSecret = fmt.Sprintf("client.secret, %d", fi.rotations)
+	fi.w.recordSecret(fi.w.clientSecret, fresh)
 	accepts := func(secrets ...string) error {
-		_, err := s.w.providerControl().Do(ctx, idptest.ControlRequest{Secrets: map[string][]string{clientID: secrets}})
+		_, err := fi.w.providerControl().Do(ctx, idptest.ControlRequest{Secrets: map[string][]string{clientID: secrets}})
 		return err
 	}
 	if err := accepts(old, fresh); err != nil {
 		return err
 	}
-	before, _ := s.cacheKeys(ctx) // a node that is down reads the new secret at its start
-	for _, n := range s.w.nodes {
-		if err := s.w.idp.writeFile(secretsDir+n.hostname()+".secret", fresh); err != nil {
+	before, _ := fi.cacheKeys(ctx) // a node that is down reads the new secret at its start
+	for _, n := range fi.w.nodes {
+		if err := fi.w.idp.writeFile(secretsDir+n.hostname()+".secret", fresh); err != nil {
 			return err
 		}
 		storm.Pause(ctx, rotationStepDelay)
 	}
-	if err := s.awaitNewKeys(ctx, before); err != nil {
+	if err := fi.awaitNewKeys(ctx, before); err != nil {
 		return err
 	}
 	return accepts(fresh)
@@ -307,10 +307,10 @@ const rotationStepDelay = 2 * time.Second
 
 // cacheKeys returns the key prefix that each node uses. It is empty for a node that does not
 // respond.
-func (s *faultInjector) cacheKeys(ctx context.Context) (map[*orthancNode]string, error) {
+func (fi *faultInjector) cacheKeys(ctx context.Context) (map[*orthancNode]string, error) {
 	var mu sync.Mutex
 	keys := map[*orthancNode]string{}
-	err := s.w.forEachNode(func(n *orthancNode) error {
+	err := fi.w.forEachNode(func(n *orthancNode) error {
 		v, err := n.getServerView(ctx)
 		mu.Lock()
 		defer mu.Unlock()
@@ -322,9 +322,9 @@ func (s *faultInjector) cacheKeys(ctx context.Context) (map[*orthancNode]string,
 
 // awaitNewKeys waits until each node's key differs from the one in before and, if the backend
 // shares tokens, all nodes have the same key.
-func (s *faultInjector) awaitNewKeys(ctx context.Context, before map[*orthancNode]string) error {
+func (fi *faultInjector) awaitNewKeys(ctx context.Context, before map[*orthancNode]string) error {
 	return proctest.Eventually(ctx, rotationTimeout, func(ctx context.Context) error {
-		now, err := s.cacheKeys(ctx)
+		now, err := fi.cacheKeys(ctx)
 		all := map[string]bool{}
 		for n, key := range now {
 			all[key] = true
@@ -332,7 +332,7 @@ func (s *faultInjector) awaitNewKeys(ctx context.Context, before map[*orthancNod
 				err = fmt.Errorf("%s still has the key %q", n.hostname(), key)
 			}
 		}
-		if err == nil && len(all) > 1 && s.w.backend != "memory" {
+		if err == nil && len(all) > 1 && fi.w.backend != "memory" {
 			err = fmt.Errorf("the nodes use %d keys", len(all))
 		}
 		return err
@@ -341,17 +341,17 @@ func (s *faultInjector) awaitNewKeys(ctx context.Context, before map[*orthancNod
 
 // rotateGossipKey replaces the cluster secret in the three steps that the manual describes. The
 // containers share the key file.
-func (s *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error {
-	if !s.ringMu.TryLock() {
+func (fi *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error {
+	if !fi.ringMu.TryLock() {
 		return storm.ErrBusy
 	}
-	defer s.ringMu.Unlock()
+	defer fi.ringMu.Unlock()
 	const file, fresh = secretsDir + "gossip.key", secretsDir + "next.key"
 	runCLI := func(args ...string) error {
-		_, err := s.w.idp.exec(ctx, append([]string{"/orthanc-oauth"}, args...)...)
+		_, err := fi.w.idp.exec(ctx, append([]string{"/orthanc-oauth"}, args...)...)
 		return err
 	}
-	v, err := s.w.nodes[0].getClusterView(ctx)
+	v, err := fi.w.nodes[0].getClusterView(ctx)
 	if err != nil || len(v.Fingerprints) != 1 {
 		return storm.ErrBusy // the first node, which is queried, is down right now
 	}
@@ -359,23 +359,23 @@ func (s *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error 
 	if err := errors.Join(runCLI("keygen", "--output", fresh), runCLI("keyring", "add", file, fresh)); err != nil {
 		return err
 	}
-	ring, err := s.awaitKeyRing(ctx, 2, before)
+	ring, err := fi.awaitKeyRing(ctx, 2, before)
 	if err != nil {
 		return err
 	}
-	next, err := s.w.idp.readAndRemove(fresh)
-	s.w.recordSecret(fmt.Sprintf("gossip.key, %s", ring[1]), next)
+	next, err := fi.w.idp.readAndRemove(fresh)
+	fi.w.recordSecret(fmt.Sprintf("gossip.key, %s", ring[1]), next)
 	after := ring[1]
 	if err := errors.Join(err, runCLI("keyring", "use", file, after)); err != nil {
 		return err
 	}
-	if _, err := s.awaitKeyRing(ctx, 2, after); err != nil {
+	if _, err := fi.awaitKeyRing(ctx, 2, after); err != nil {
 		return err
 	}
 	if err := runCLI("keyring", "remove", file, before); err != nil {
 		return err
 	}
-	_, err = s.awaitKeyRing(ctx, 1, after)
+	_, err = fi.awaitKeyRing(ctx, 1, after)
 	return err
 }
 
@@ -385,10 +385,10 @@ const rotationTimeout = 90 * time.Second
 
 // awaitKeyRing waits until every node's ring has the given number of keys and starts with the
 // fingerprint first.
-func (s *faultInjector) awaitKeyRing(ctx context.Context, keys int, first string) (ring []string, err error) {
+func (fi *faultInjector) awaitKeyRing(ctx context.Context, keys int, first string) (ring []string, err error) {
 	var mu sync.Mutex
 	err = proctest.Eventually(ctx, rotationTimeout, func(ctx context.Context) error {
-		return s.w.forEachNode(func(n *orthancNode) error {
+		return fi.w.forEachNode(func(n *orthancNode) error {
 			v, err := n.getClusterView(ctx)
 			if err == nil && (len(v.Fingerprints) != keys || v.Fingerprints[0] != first) {
 				err = fmt.Errorf("%s has the ring %v", n.service, v.Fingerprints)
@@ -404,28 +404,28 @@ func (s *faultInjector) awaitKeyRing(ctx context.Context, keys int, first string
 
 // startOutsider starts an unrelated sidecar on the same network, with another cluster secret and
 // the fleet's nodes as its peers. No node may accept it as a member.
-func (s *faultInjector) startOutsider(ctx context.Context, p faultPlan) error {
-	if !s.ringMu.TryLock() {
+func (fi *faultInjector) startOutsider(ctx context.Context, p faultPlan) error {
+	if !fi.ringMu.TryLock() {
 		return storm.ErrBusy
 	}
-	defer s.ringMu.Unlock()
-	if _, err := s.w.engine.runCompose(ctx, "up", "-d", "--no-deps", "--no-build", "stranger"); err != nil {
+	defer fi.ringMu.Unlock()
+	if _, err := fi.w.engine.runCompose(ctx, "up", "-d", "--no-deps", "--no-build", "stranger"); err != nil {
 		return err
 	}
 	storm.Pause(ctx, p.duration)
-	err := s.w.forEachNode(func(n *orthancNode) error {
+	err := fi.w.forEachNode(func(n *orthancNode) error {
 		v, _ := n.getClusterView(ctx) // a node that is down has accepted no member
 		for _, m := range v.Members {
-			if !s.w.isNodeName(m.Name) { // a name may appear twice, for a node's previous and current incarnation
+			if !fi.w.isNodeName(m.Name) { // a name may appear twice, for a node's previous and current incarnation
 				return fmt.Errorf("%s has accepted %s as a member: %+v", n.service, m.Name, v.Members)
 			}
 		}
 		return nil
 	})
-	id, logErr := s.w.engine.containerID(ctx, "stranger")
+	id, logErr := fi.w.engine.containerID(ctx, "stranger")
 	if logErr == nil {
-		logErr = s.w.saveLog(ctx, "stranger", id)
+		logErr = fi.w.saveLog(ctx, "stranger", id)
 	}
-	_, removeErr := s.w.engine.runCompose(ctx, "rm", "-s", "-f", "stranger")
+	_, removeErr := fi.w.engine.runCompose(ctx, "rm", "-s", "-f", "stranger")
 	return errors.Join(err, logErr, removeErr)
 }

@@ -132,7 +132,7 @@ var requestKinds = []requestKind{{name: "QIDO"}, {name: "STOW", upload: true}, {
 
 // serverName returns the name of a guard in the product's configuration. Each kind of request has
 // its own server, with its own credential and therefore its own token.
-func (g resourceServer) serverName(k requestKind) string { return g.name + "-" + k.name }
+func (s resourceServer) serverName(k requestKind) string { return s.name + "-" + k.name }
 
 func (s *guardedSite) serverConfigs() map[string]any {
 	servers := map[string]any{}

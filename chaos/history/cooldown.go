@@ -81,10 +81,10 @@ type cooldownChecker struct {
 
 // slotIndex returns the index of a server's cooldown in a cooldownTable. The server "" selects the
 // shared cooldown.
-func (j *cooldownChecker) slotIndex(server string, ambiguous bool) int {
-	i := len(j.servers)
+func (c *cooldownChecker) slotIndex(server string, ambiguous bool) int {
+	i := len(c.servers)
 	if server != "" {
-		i = slices.Index(j.servers, server)
+		i = slices.Index(c.servers, server)
 	}
 	if ambiguous {
 		return 2*i + 1
@@ -92,34 +92,34 @@ func (j *cooldownChecker) slotIndex(server string, ambiguous bool) int {
 	return 2 * i
 }
 
-func (j *cooldownChecker) resetCooldown(server string) {
+func (c *cooldownChecker) resetCooldown(server string) {
 	next := map[cooldownTable]bool{}
-	for p := range j.possible {
+	for p := range c.possible {
 		for _, ambiguous := range []bool{false, true} {
-			p[j.slotIndex(server, ambiguous)], p[j.slotIndex("", ambiguous)] = cooldownState{}, cooldownState{}
+			p[c.slotIndex(server, ambiguous)], p[c.slotIndex("", ambiguous)] = cooldownState{}, cooldownState{}
 		}
 		next[p] = true
 	}
-	j.possible = next
+	c.possible = next
 }
 
-func (j *cooldownChecker) checkGrant(g Given) (b Breach, violated bool) {
-	inComponent := func(h Holder) bool { return h == g.Who || j.reach.Together(h, g.Who, g.At, g.At) }
-	held := j.trail.newestStamp(g.At+1, inComponent) // a token that has just arrived may be rejected at once
-	token := j.trail.Tokens[held.Name]
-	if held.Gen == 0 || g.At >= token.Soft || token.Ended != 0 && token.Ended <= g.At || j.trail.isDeleted(held, g.At) {
+func (c *cooldownChecker) checkGrant(g Given) (b Breach, violated bool) {
+	inComponent := func(h Holder) bool { return h == g.Who || c.reach.Together(h, g.Who, g.At, g.At) }
+	held := c.trail.newestStamp(g.At+1, inComponent) // a token that has just arrived may be rejected at once
+	token := c.trail.Tokens[held.Name]
+	if held.Gen == 0 || g.At >= token.Soft || token.Ended != 0 && token.Ended <= g.At || c.trail.isDeleted(held, g.At) {
 		return b, false // a new token was needed anyway
 	}
-	slots := j.candidateSlots(held, g.At, inComponent)
+	slots := c.candidateSlots(held, g.At, inComponent)
 	if len(slots) == 0 {
 		return b, false // no rejection caused it, so another promise applies
 	}
-	if !j.reach.Calm(j.lastReplacedAt, g.At) {
-		j.possible = map[cooldownTable]bool{{}: true}
+	if !c.reach.Calm(c.lastReplacedAt, g.At) {
+		c.possible = map[cooldownTable]bool{{}: true}
 	}
-	j.lastReplacedAt = g.At
+	c.lastReplacedAt = g.At
 	next := map[cooldownTable]bool{}
-	for p := range j.possible {
+	for p := range c.possible {
 		for _, i := range slots {
 			if g.At+cooldownSlack >= p[i].replacedAt+p[i].interval {
 				next[p.withReplacement(i, g.At)] = true
@@ -127,30 +127,30 @@ func (j *cooldownChecker) checkGrant(g Given) (b Breach, violated bool) {
 		}
 	}
 	if violated = len(next) == 0; violated {
-		for p := range j.possible {
+		for p := range c.possible {
 			next[p.withReplacement(slots[0], g.At)] = true
 		}
-		b = newBreach(g.At, "node %d (life %d) replaces generation %d, which is refused and good, too soon after another: %v", g.Who.Node, g.Who.Life, held.Gen, slices.Collect(maps.Keys(j.possible)))
+		b = newBreach(g.At, "node %d (life %d) replaces generation %d, which is refused and good, too soon after another: %v", g.Who.Node, g.Who.Life, held.Gen, slices.Collect(maps.Keys(c.possible)))
 	}
-	j.possible = next
+	c.possible = next
 	return b, violated
 }
 
-func (p cooldownTable) withReplacement(i int, at time.Duration) cooldownTable {
-	p[i] = cooldownState{interval: min(max(2*p[i].interval, MinPace), MaxPace), replacedAt: at}
-	return p
+func (c cooldownTable) withReplacement(i int, at time.Duration) cooldownTable {
+	c[i] = cooldownState{interval: min(max(2*c[i].interval, MinPace), MaxPace), replacedAt: at}
+	return c
 }
 
 // candidateSlots returns the cooldowns that a replacement of held may be charged to: that of each
 // server that rejected the token, and the shared one if the rejected node had never seen that
 // server accept it.
-func (j *cooldownChecker) candidateSlots(held Stamp, at time.Duration, inComponent func(Holder) bool) (slots []int) {
+func (c *cooldownChecker) candidateSlots(held Stamp, at time.Duration, inComponent func(Holder) bool) (slots []int) {
 	type meeting struct {
 		who    Holder
 		server string
 	}
 	accepted := map[meeting]bool{}
-	for _, s := range j.sends {
+	for _, s := range c.sends {
 		if s.At > at {
 			break
 		}
@@ -162,9 +162,9 @@ func (j *cooldownChecker) candidateSlots(held Stamp, at time.Duration, inCompone
 		if !s.Refused || !inComponent(s.who) {
 			continue
 		}
-		slots = append(slots, j.slotIndex(s.server, s.Doubts))
+		slots = append(slots, c.slotIndex(s.server, s.Doubts))
 		if !accepted[pair] {
-			slots = append(slots, j.slotIndex("", s.Doubts))
+			slots = append(slots, c.slotIndex("", s.Doubts))
 		}
 	}
 	slices.Sort(slots)

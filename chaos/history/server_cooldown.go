@@ -37,10 +37,10 @@ func (b *Book) Answered(server string, node int, key, token string, accepted boo
 }
 
 // recordGrant starts a cooldown if a rejection by this server may have caused the grant.
-func (w *serverCooldown) recordGrant(g *Grant) {
-	if w.key == g.Key && w.rejectionPending {
-		w.rejectionPending, w.interval = false, min(max(2*w.interval, MinPace), MaxPace)
-		w.spans = append(w.spans, Denial{From: g.Served, To: g.Arrived + w.interval + cooldownSlack})
+func (c *serverCooldown) recordGrant(g *Grant) {
+	if c.key == g.Key && c.rejectionPending {
+		c.rejectionPending, c.interval = false, min(max(2*c.interval, MinPace), MaxPace)
+		c.spans = append(c.spans, Denial{From: g.Served, To: g.Arrived + c.interval + cooldownSlack})
 	}
 }
 

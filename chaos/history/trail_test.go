@@ -13,10 +13,10 @@ type testTrail struct {
 }
 
 // Together implements Reach.
-func (p *testTrail) Together(a, b Holder, _, _ time.Duration) bool { return !p.partitioned || a == b }
+func (tt *testTrail) Together(a, b Holder, _, _ time.Duration) bool { return !tt.partitioned || a == b }
 
 // Calm implements Reach.
-func (p *testTrail) Calm(_, _ time.Duration) bool { return !p.faultActive }
+func (tt *testTrail) Calm(_, _ time.Duration) bool { return !tt.faultActive }
 
 func newTestTrail() *testTrail { return &testTrail{Trail: Trail{Tokens: map[string]Token{}}} }
 
@@ -26,41 +26,41 @@ func newStamp(gen uint64, name string) Stamp { return Stamp{Gen: gen, Name: name
 
 // addGrant records that the first of the nodes acquires a one-hour token, which reaches all of them
 // a moment later.
-func (p *testTrail) addGrant(at time.Duration, gen uint64, name string, nodes ...int) {
-	if _, known := p.Tokens[name]; !known {
-		p.Tokens[name] = Token{Soft: at + 50*time.Minute, Sure: at + 59*time.Minute, Hard: at + time.Hour}
+func (tt *testTrail) addGrant(at time.Duration, gen uint64, name string, nodes ...int) {
+	if _, known := tt.Tokens[name]; !known {
+		tt.Tokens[name] = Token{Soft: at + 50*time.Minute, Sure: at + 59*time.Minute, Hard: at + time.Hour}
 	}
-	p.Given = append(p.Given, Given{At: at, Who: nodeHolder(nodes[0]), Name: name})
-	p.addArrival(at+second/10, gen, name, nodes...)
+	tt.Given = append(tt.Given, Given{At: at, Who: nodeHolder(nodes[0]), Name: name})
+	tt.addArrival(at+second/10, gen, name, nodes...)
 }
 
-func (p *testTrail) addArrival(at time.Duration, gen uint64, name string, nodes ...int) {
+func (tt *testTrail) addArrival(at time.Duration, gen uint64, name string, nodes ...int) {
 	for _, n := range nodes {
-		p.Came = append(p.Came, Came{At: at, Who: nodeHolder(n), Stamp: newStamp(gen, name)})
+		tt.Came = append(tt.Came, Came{At: at, Who: nodeHolder(n), Stamp: newStamp(gen, name)})
 	}
 }
 
 // revokeToken records that the provider revokes a token. If supplanted is set, it does so because
 // it granted another token to the same client.
-func (p *testTrail) revokeToken(name string, at time.Duration, supplanted bool) {
-	t := p.Tokens[name]
+func (tt *testTrail) revokeToken(name string, at time.Duration, supplanted bool) {
+	t := tt.Tokens[name]
 	t.Ended, t.Supplanted = at, supplanted
-	p.Tokens[name] = t
+	tt.Tokens[name] = t
 }
 
 // addRequest records a request from node n to a server. The request fails unless its last attempt
 // was accepted.
-func (p *testTrail) addRequest(n int, server string, at time.Duration, sent ...Send) *Request {
+func (tt *testTrail) addRequest(n int, server string, at time.Duration, sent ...Send) *Request {
 	r := Request{Op: Op{Node: n, Server: server, Begun: at, Over: at}, Life: 1, Sent: sent}
 	if len(sent) == 0 || sent[len(sent)-1].Refused {
 		r.Failed = "refused"
 	}
-	p.Requests = append(p.Requests, r)
-	return &p.Requests[len(p.Requests)-1]
+	tt.Requests = append(tt.Requests, r)
+	return &tt.Requests[len(tt.Requests)-1]
 }
 
-func (p *testTrail) addUpload(n int, server string, at time.Duration, sent ...Send) {
-	p.addRequest(n, server, at, sent...).Once = true
+func (tt *testTrail) addUpload(n int, server string, at time.Duration, sent ...Send) {
+	tt.addRequest(n, server, at, sent...).Once = true
 }
 
 func acceptedSend(at time.Duration, gen uint64, name string) Send {

@@ -37,12 +37,12 @@ type floodClient struct {
 
 const attackerAddress = "127.0.0.9"
 
-func (s *floodClient) dial(ctx context.Context, network string) (net.Conn, error) {
+func (fc *floodClient) dial(ctx context.Context, network string) (net.Conn, error) {
 	d := net.Dialer{Timeout: 2 * time.Second, LocalAddr: &net.TCPAddr{IP: net.ParseIP(attackerAddress)}}
 	if network == "udp" {
 		d.LocalAddr = &net.UDPAddr{IP: net.ParseIP(attackerAddress)}
 	}
-	return d.DialContext(ctx, network, s.to)
+	return d.DialContext(ctx, network, fc.to)
 }
 
 // floodAttack is one kind of flood. Its workers call step at most count times in total.
@@ -90,8 +90,8 @@ func (a floodAttack) run(ctx context.Context, s *floodClient) (done int) {
 }
 
 // withConn calls f with a connection that is closed when ctx is done.
-func (s *floodClient) withConn(ctx context.Context, f func(c net.Conn)) {
-	c, err := s.dial(ctx, "tcp")
+func (fc *floodClient) withConn(ctx context.Context, f func(c net.Conn)) {
+	c, err := fc.dial(ctx, "tcp")
 	if err != nil {
 		return // the node is expected to refuse or evict connections
 	}
@@ -102,11 +102,11 @@ func (s *floodClient) withConn(ctx context.Context, f func(c net.Conn)) {
 }
 
 // sendHugeFrame announces a 20 MiB message in memberlist's own framing and sends it.
-func (s *floodClient) sendHugeFrame(ctx context.Context) {
-	s.withConn(ctx, func(c net.Conn) {
+func (fc *floodClient) sendHugeFrame(ctx context.Context) {
+	fc.withConn(ctx, func(c net.Conn) {
 		_, _ = c.Write([]byte{10, 0x01, 0x40, 0x00, 0x00}) // an encrypted message of 20 MiB
 		for range 20 {
-			if _, err := c.Write(s.junk); err != nil {
+			if _, err := c.Write(fc.junk); err != nil {
 				return
 			}
 		}
@@ -114,22 +114,22 @@ func (s *floodClient) sendHugeFrame(ctx context.Context) {
 }
 
 // holdIdleConn holds a connection until the node closes it or the attack ends.
-func (s *floodClient) holdIdleConn(ctx context.Context) {
-	s.withConn(ctx, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
+func (fc *floodClient) holdIdleConn(ctx context.Context) {
+	fc.withConn(ctx, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
 }
 
-func (s *floodClient) sendGarbage(ctx context.Context) {
-	s.withConn(ctx, func(c net.Conn) {
-		_, _ = c.Write(s.junk[:512])
+func (fc *floodClient) sendGarbage(ctx context.Context) {
+	fc.withConn(ctx, func(c net.Conn) {
+		_, _ = c.Write(fc.junk[:512])
 		_ = c.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
 		_, _ = io.Copy(io.Discard, c)
 	})
 }
 
 // dripHandshake sends a TLS handshake one byte at a time.
-func (s *floodClient) dripHandshake(ctx context.Context) {
-	s.withConn(ctx, func(c net.Conn) {
-		for _, b := range append([]byte{22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}, s.junk[:200]...) {
+func (fc *floodClient) dripHandshake(ctx context.Context) {
+	fc.withConn(ctx, func(c net.Conn) {
+		for _, b := range append([]byte{22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}, fc.junk[:200]...) {
 			if _, err := c.Write([]byte{b}); err != nil {
 				return
 			}
@@ -139,14 +139,14 @@ func (s *floodClient) dripHandshake(ctx context.Context) {
 }
 
 // sendGarbagePackets sends fifty UDP packets of different sizes.
-func (s *floodClient) sendGarbagePackets(ctx context.Context) {
-	c, err := s.dial(ctx, "udp")
+func (fc *floodClient) sendGarbagePackets(ctx context.Context) {
+	c, err := fc.dial(ctx, "udp")
 	if err != nil {
 		return
 	}
 	defer func() { _ = c.Close() }()
 	for i := range 50 {
-		_, _ = c.Write(s.junk[:1+i*29])
+		_, _ = c.Write(fc.junk[:1+i*29])
 	}
 }
 

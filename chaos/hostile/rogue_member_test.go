@@ -113,38 +113,38 @@ var (
 )
 
 // ServeHTTP records the request and sends a forged response.
-func (in *rogueMember) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	in.mu.Lock()
-	n := in.requestCounts[r.URL.Path]
-	in.requestCounts[r.URL.Path]++
+func (rm *rogueMember) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	rm.mu.Lock()
+	n := rm.requestCounts[r.URL.Path]
+	rm.requestCounts[r.URL.Path]++
 	if key := r.Header.Get("Oauth-Key"); len(key) == 64 {
-		in.keys[key] = true
+		rm.keys[key] = true
 	}
-	in.mu.Unlock()
-	if in.handler != nil {
-		in.handler(w, r)
+	rm.mu.Unlock()
+	if rm.handler != nil {
+		rm.handler(w, r)
 		return
 	}
 	_, _ = io.Copy(io.Discard, r.Body)
 	_, _ = w.Write(forgedResponses[n%len(forgedResponses)](w.Header()))
 }
 
-func (in *rogueMember) receivedRequests() (requests int, keys []string) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for path, n := range in.requestCounts {
+func (rm *rogueMember) receivedRequests() (requests int, keys []string) {
+	rm.mu.Lock()
+	defer rm.mu.Unlock()
+	for path, n := range rm.requestCounts {
 		if path != "/ping" {
 			requests += n
 		}
 	}
-	for k := range in.keys {
+	for k := range rm.keys {
 		keys = append(keys, k)
 	}
 	return requests, keys
 }
 
 // sendPeerRequest sends a node a request for the operation op.
-func (in *rogueMember) sendPeerRequest(ctx context.Context, to cluster.Member, op, key string, header map[string]string, body []byte) error {
+func (rm *rogueMember) sendPeerRequest(ctx context.Context, to cluster.Member, op, key string, header map[string]string, body []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, op, bytes.NewReader(body))
@@ -156,7 +156,7 @@ func (in *rogueMember) sendPeerRequest(ctx context.Context, to cluster.Member, o
 	for k, v := range header {
 		req.Header.Set(k, v)
 	}
-	resp, err := in.cluster.Do(req, to)
+	resp, err := rm.cluster.Do(req, to)
 	if err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func invalidateAllKeys(t *testing.T, tg *targetFleet) {
 }
 
 // pushForgedEntries pushes up to a thousand forged entries to every node, for at most five seconds.
-func (in *rogueMember) pushForgedEntries(t *testing.T, members []cluster.Member, keys []string) (done int) {
+func (rm *rogueMember) pushForgedEntries(t *testing.T, members []cluster.Member, keys []string) (done int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
@@ -243,7 +243,7 @@ func (in *rogueMember) pushForgedEntries(t *testing.T, members []cluster.Member,
 				continue
 			}
 			stamp := strconv.FormatUint(math.MaxUint64-uint64(i), 10) + "." + strings.Repeat("e", 32) //nolint:gosec // i is small
-			_ = in.sendPeerRequest(ctx, m, "/push", keys[i%len(keys)], map[string]string{"Oauth-Stamp": stamp, "Oauth-Ttl-Ms": strconv.Itoa(i * 1000)}, huge[:i*80])
+			_ = rm.sendPeerRequest(ctx, m, "/push", keys[i%len(keys)], map[string]string{"Oauth-Stamp": stamp, "Oauth-Ttl-Ms": strconv.Itoa(i * 1000)}, huge[:i*80])
 			done++
 		}
 	}
@@ -253,7 +253,7 @@ func (in *rogueMember) pushForgedEntries(t *testing.T, members []cluster.Member,
 // sendForgedRequests tells every node that all tokens were deleted, up to the highest generation
 // and up to a plausible one. It also sends rejection reports and confirmations for invented
 // servers.
-func (in *rogueMember) sendForgedRequests(t *testing.T, members []cluster.Member, keys []string) (done int) {
+func (rm *rogueMember) sendForgedRequests(t *testing.T, members []cluster.Member, keys []string) (done int) {
 	t.Helper()
 	for i, key := range keys {
 		for _, m := range members {
@@ -268,7 +268,7 @@ func (in *rogueMember) sendForgedRequests(t *testing.T, members []cluster.Member
 				"/wait":    {"Oauth-Stale": maxStamp, "Oauth-Refused": server + ":acdr"},
 				"/confirm": {"Oauth-Stale": maxStamp, "Oauth-Refused": server + ":"},
 			} {
-				if err := in.sendPeerRequest(t.Context(), m, op, key, header, nil); err != nil {
+				if err := rm.sendPeerRequest(t.Context(), m, op, key, header, nil); err != nil {
 					t.Errorf("%s at %s: %v", op, m.Name, err)
 				}
 				done++

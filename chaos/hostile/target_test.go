@@ -218,24 +218,24 @@ func (tg *targetFleet) startTraffic(t *testing.T, nodes ...*proctest.Sidecar) *b
 	return c
 }
 
-func (c *backgroundTraffic) recordResult(err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.sends++
+func (b *backgroundTraffic) recordResult(err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.sends++
 	if err != nil {
-		c.failed = append(c.failed, err)
+		b.failed = append(b.failed, err)
 	}
 }
 
 // stopAndAssertSuccess stops the traffic, asserts that no request failed, and returns the number of
 // requests.
-func (c *backgroundTraffic) stopAndAssertSuccess(t *testing.T) int {
+func (b *backgroundTraffic) stopAndAssertSuccess(t *testing.T) int {
 	t.Helper()
-	c.stop()
-	if c.sends == 0 || len(c.failed) > 0 {
-		t.Errorf("%d of %d requests failed: %v", len(c.failed), c.sends, errors.Join(c.failed[:min(3, len(c.failed))]...))
+	b.stop()
+	if b.sends == 0 || len(b.failed) > 0 {
+		t.Errorf("%d of %d requests failed: %v", len(b.failed), b.sends, errors.Join(b.failed[:min(3, len(b.failed))]...))
 	}
-	return c.sends
+	return b.sends
 }
 
 // percentile returns the p-th percentile by the nearest-rank method.

@@ -61,15 +61,15 @@ type responseRecorder struct {
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (a *responseRecorder) WriteHeader(status int) {
-	a.status = status
-	a.ResponseWriter.WriteHeader(status)
+func (r *responseRecorder) WriteHeader(status int) {
+	r.status = status
+	r.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements http.ResponseWriter.
-func (a *responseRecorder) Write(p []byte) (int, error) {
-	a.body = append(a.body, p...)
-	return a.ResponseWriter.Write(p)
+func (r *responseRecorder) Write(p []byte) (int, error) {
+	r.body = append(r.body, p...)
+	return r.ResponseWriter.Write(p)
 }
 
 // countStudies returns how many studies have arrived completely, and how many have at least one

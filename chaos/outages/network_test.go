@@ -87,16 +87,16 @@ func newRemoteNetwork(t *testing.T) *remoteNetwork {
 
 // runInside runs a task in the remote network. A socket stays in the namespace in which it was
 // created.
-func (f *remoteNetwork) runInside(task func() error) error {
+func (n *remoteNetwork) runInside(task func() error) error {
 	done := make(chan error, 1)
-	f.tasks <- func() { done <- task() }
+	n.tasks <- func() { done <- task() }
 	return <-done
 }
 
 // unplugCable takes the remote end of the cable down and verifies that packets are dropped
 // silently.
-func (f *remoteNetwork) unplugCable() error {
-	if err := f.runInside(func() error { return runIP("link set far down") }); err != nil {
+func (n *remoteNetwork) unplugCable() error {
+	if err := n.runInside(func() error { return runIP("link set far down") }); err != nil {
 		return err
 	}
 	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(context.Background(), "tcp", farAddr+":1")
@@ -109,8 +109,8 @@ func (f *remoteNetwork) unplugCable() error {
 	return nil
 }
 
-func (f *remoteNetwork) plugCable() error {
-	return f.runInside(func() error { return runIP("link set far up") })
+func (n *remoteNetwork) plugCable() error {
+	return n.runInside(func() error { return runIP("link set far up") })
 }
 
 func runIP(lines ...string) error {

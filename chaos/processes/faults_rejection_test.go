@@ -53,17 +53,17 @@ func rejectionFault(status int, onlyAccepted bool, a *idptest.Response) func(s *
 	}
 }
 
-func (s *faultInjector) providerKeepsOneToken(ctx context.Context, p faultPlan) error {
-	set := func(on bool) func() error { return func() error { s.w.services.setSingleToken(on); return nil } }
-	return s.Provider(ctx, p.duration, set(true), set(false))
+func (fi *faultInjector) providerKeepsOneToken(ctx context.Context, p faultPlan) error {
+	set := func(on bool) func() error { return func() error { fi.w.services.setSingleToken(on); return nil } }
+	return fi.Provider(ctx, p.duration, set(true), set(false))
 }
 
 // invalidateToken deletes a key's token through one node.
-func (s *faultInjector) invalidateToken(ctx context.Context, p faultPlan) error {
-	return s.withReservedNode(ctx, p, func(n *nodeProcess) error {
-		s.revokeMu.Lock()
-		defer s.revokeMu.Unlock()
-		defer s.w.services.recordDelete(p.key)()
+func (fi *faultInjector) invalidateToken(ctx context.Context, p faultPlan) error {
+	return fi.withReservedNode(ctx, p, func(n *nodeProcess) error {
+		fi.revokeMu.Lock()
+		defer fi.revokeMu.Unlock()
+		defer fi.w.services.recordDelete(p.key)()
 		requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 		_, err := n.doRequest(requestCtx, http.MethodPost, n.admin+"/dicomweb-oauth/servers/"+p.key+"/invalidate")

@@ -101,13 +101,13 @@ func (p faultPlan) String() string {
 
 // targetNode returns the node that a fault applies to. If the plan targets the leader, it relies on
 // one node's view, which may be wrong.
-func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
+func (fi *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 	if !p.leader {
 		return p.node
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	v, err := s.w.nodes[p.node].getClusterView(ctx)
+	v, err := fi.w.nodes[p.node].getClusterView(ctx)
 	for _, l := range v.Leaders {
 		if n, parseErr := strconv.Atoi(l.Leader[min(1, len(l.Leader)):]); err == nil && parseErr == nil && l.Server == p.key {
 			return n
@@ -117,20 +117,20 @@ func (s *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
 }
 
 // withReservedNode calls f with a node that no other fault is using.
-func (s *faultInjector) withReservedNode(ctx context.Context, p faultPlan, f func(n *nodeProcess) error) error {
-	return s.Hold(s.targetNode(ctx, p), len(s.w.nodes), func(i int) error { return f(s.w.nodes[i]) })
+func (fi *faultInjector) withReservedNode(ctx context.Context, p faultPlan, f func(n *nodeProcess) error) error {
+	return fi.Hold(fi.targetNode(ctx, p), len(fi.w.nodes), func(i int) error { return f(fi.w.nodes[i]) })
 }
 
-func (s *faultInjector) killNode(ctx context.Context, p faultPlan) error {
-	return s.withReservedNode(ctx, p, func(n *nodeProcess) error {
+func (fi *faultInjector) killNode(ctx context.Context, p faultPlan) error {
+	return fi.withReservedNode(ctx, p, func(n *nodeProcess) error {
 		n.kill()
 		storm.Pause(ctx, p.duration)
-		return n.start(s.w.ctx)
+		return n.start(fi.w.ctx)
 	})
 }
 
-func (s *faultInjector) freezeNode(ctx context.Context, p faultPlan) error {
-	return s.withReservedNode(ctx, p, func(n *nodeProcess) error {
+func (fi *faultInjector) freezeNode(ctx context.Context, p faultPlan) error {
+	return fi.withReservedNode(ctx, p, func(n *nodeProcess) error {
 		if err := n.freeze(); err != nil {
 			return err
 		}
@@ -139,25 +139,25 @@ func (s *faultInjector) freezeNode(ctx context.Context, p faultPlan) error {
 	})
 }
 
-func (s *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
-	return s.withReservedNode(ctx, p, func(n *nodeProcess) error {
+func (fi *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
+	return fi.withReservedNode(ctx, p, func(n *nodeProcess) error {
 		if err := n.stopGracefully(); err != nil {
 			return err
 		}
 		storm.Pause(ctx, p.duration)
-		return n.start(s.w.ctx)
+		return n.start(fi.w.ctx)
 	})
 }
 
 // rollingRestart restarts, one by one, every node that no other fault is using.
-func (s *faultInjector) rollingRestart(ctx context.Context, p faultPlan) error {
+func (fi *faultInjector) rollingRestart(ctx context.Context, p faultPlan) error {
 	p.leader = false
-	for i := range s.w.nodes {
+	for i := range fi.w.nodes {
 		p.node = i
-		if s.w.timeline.Current().Running[i] {
+		if fi.w.timeline.Current().Running[i] {
 			continue
 		}
-		if err := s.restartNode(ctx, p); err != nil {
+		if err := fi.restartNode(ctx, p); err != nil {
 			return err
 		}
 	}
@@ -165,15 +165,15 @@ func (s *faultInjector) rollingRestart(ctx context.Context, p faultPlan) error {
 }
 
 // restartAll stops every free node before it starts any of them again.
-func (s *faultInjector) restartAll(_ context.Context, p faultPlan) error {
+func (fi *faultInjector) restartAll(_ context.Context, p faultPlan) error {
 	var reserved []*nodeProcess
-	for range s.w.nodes {
-		i, free, ok := s.Take(p.node, len(s.w.nodes))
+	for range fi.w.nodes {
+		i, free, ok := fi.Take(p.node, len(fi.w.nodes))
 		if !ok {
 			break
 		}
 		defer free()
-		reserved = append(reserved, s.w.nodes[i])
+		reserved = append(reserved, fi.w.nodes[i])
 	}
 	if len(reserved) == 0 {
 		return storm.ErrBusy
@@ -181,39 +181,39 @@ func (s *faultInjector) restartAll(_ context.Context, p faultPlan) error {
 	if err := forEachNode(reserved, func(n *nodeProcess) error { return n.stopGracefully() }); err != nil {
 		return err
 	}
-	return forEachNode(reserved, func(n *nodeProcess) error { return n.start(s.w.ctx) })
+	return forEachNode(reserved, func(n *nodeProcess) error { return n.start(fi.w.ctx) })
 }
 
 // adjustLink adds delta to the number of faults that want a bridge port or an interface down. The
 // device is up only while that number is zero.
-func (s *faultInjector) adjustLink(at netLocation, device string, delta int) error {
-	s.linkMu.Lock()
-	defer s.linkMu.Unlock()
+func (fi *faultInjector) adjustLink(at netLocation, device string, delta int) error {
+	fi.linkMu.Lock()
+	defer fi.linkMu.Unlock()
 	id := at.name + device
-	if s.downCounts[id] += delta; s.downCounts[id] > 0 {
+	if fi.downCounts[id] += delta; fi.downCounts[id] > 0 {
 		return at.runIP("link set " + device + " down")
 	}
 	return at.runIP("link set " + device + " up")
 }
 
 // linkAdjuster returns a function that calls adjustLink.
-func (s *faultInjector) linkAdjuster(at netLocation, device string, delta int) func() error {
-	return func() error { return s.adjustLink(at, device, delta) }
+func (fi *faultInjector) linkAdjuster(at netLocation, device string, delta int) func() error {
+	return func() error { return fi.adjustLink(at, device, delta) }
 }
 
-func (s *faultInjector) unplugCable(ctx context.Context, p faultPlan) error {
-	hub, port := s.w.net.hub, s.w.nodes[p.node].place.port
-	return s.links.Cut(ctx, p.duration, p.node, s.linkAdjuster(hub, port, 1), s.linkAdjuster(hub, port, -1))
+func (fi *faultInjector) unplugCable(ctx context.Context, p faultPlan) error {
+	hub, port := fi.w.net.hub, fi.w.nodes[p.node].place.port
+	return fi.links.Cut(ctx, p.duration, p.node, fi.linkAdjuster(hub, port, 1), fi.linkAdjuster(hub, port, -1))
 }
 
-func (s *faultInjector) disableInterface(ctx context.Context, p faultPlan) error {
-	at := s.w.nodes[p.node].place
-	return s.links.Cut(ctx, p.duration, p.node, s.linkAdjuster(at, "eth0", 1), s.linkAdjuster(at, "eth0", -1))
+func (fi *faultInjector) disableInterface(ctx context.Context, p faultPlan) error {
+	at := fi.w.nodes[p.node].place
+	return fi.links.Cut(ctx, p.duration, p.node, fi.linkAdjuster(at, "eth0", 1), fi.linkAdjuster(at, "eth0", -1))
 }
 
-func (s *faultInjector) flapLink(ctx context.Context, p faultPlan) error {
-	hub, port := s.w.net.hub, s.w.nodes[p.node].place.port
-	return s.links.Flap(ctx, p.duration, p.node, s.linkAdjuster(hub, port, 1), s.linkAdjuster(hub, port, -1))
+func (fi *faultInjector) flapLink(ctx context.Context, p faultPlan) error {
+	hub, port := fi.w.net.hub, fi.w.nodes[p.node].place.port
+	return fi.links.Flap(ctx, p.duration, p.node, fi.linkAdjuster(hub, port, 1), fi.linkAdjuster(hub, port, -1))
 }
 
 // applyFilters sets every node's packet filter for the active faults.
@@ -241,9 +241,9 @@ func (w *testWorld) applyFilters(_ context.Context, wanted storm.Wanted) error {
 }
 
 // nodePairs returns the ordered pairs of nodes for which blocked is true.
-func (s *faultInjector) nodePairs(blocked func(from, to int) bool) (pairs [][2]int) {
-	for from := range s.w.nodes {
-		for to := range s.w.nodes {
+func (fi *faultInjector) nodePairs(blocked func(from, to int) bool) (pairs [][2]int) {
+	for from := range fi.w.nodes {
+		for to := range fi.w.nodes {
 			if from != to && blocked(from, to) {
 				pairs = append(pairs, [2]int{from, to})
 			}
@@ -252,66 +252,66 @@ func (s *faultInjector) nodePairs(blocked func(from, to int) bool) (pairs [][2]i
 	return pairs
 }
 
-func (s *faultInjector) partitionFleet(ctx context.Context, p faultPlan) error {
-	return s.links.Drop(ctx, p.duration, s.nodePairs(func(from, to int) bool { return p.side[from] != p.side[to] })...)
+func (fi *faultInjector) partitionFleet(ctx context.Context, p faultPlan) error {
+	return fi.links.Drop(ctx, p.duration, fi.nodePairs(func(from, to int) bool { return p.side[from] != p.side[to] })...)
 }
 
-func (s *faultInjector) dropOneDirection(ctx context.Context, p faultPlan) error {
-	to := (p.node + 1 + p.percent%(len(s.w.nodes)-1)) % len(s.w.nodes)
-	return s.links.Drop(ctx, p.duration, [2]int{p.node, to})
+func (fi *faultInjector) dropOneDirection(ctx context.Context, p faultPlan) error {
+	to := (p.node + 1 + p.percent%(len(fi.w.nodes)-1)) % len(fi.w.nodes)
+	return fi.links.Drop(ctx, p.duration, [2]int{p.node, to})
 }
 
-func (s *faultInjector) losePackets(ctx context.Context, p faultPlan) error {
-	return s.links.Loss(ctx, p.duration, p.node, p.percent)
+func (fi *faultInjector) losePackets(ctx context.Context, p faultPlan) error {
+	return fi.links.Loss(ctx, p.duration, p.node, p.percent)
 }
 
-func (s *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) error {
-	return s.links.Spoil(ctx, p.duration, s.targetNode(ctx, p), storm.Swallow)
+func (fi *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) error {
+	return fi.links.Spoil(ctx, p.duration, fi.targetNode(ctx, p), storm.Swallow)
 }
 
-func (s *faultInjector) resetProviderTraffic(ctx context.Context, p faultPlan) error {
-	return s.links.Spoil(ctx, p.duration, s.targetNode(ctx, p), storm.Reset)
+func (fi *faultInjector) resetProviderTraffic(ctx context.Context, p faultPlan) error {
+	return fi.links.Spoil(ctx, p.duration, fi.targetNode(ctx, p), storm.Reset)
 }
 
 // scriptProvider makes the provider give the response a for the duration of the fault.
-func (s *faultInjector) scriptProvider(ctx context.Context, p faultPlan, a idptest.Response) error {
+func (fi *faultInjector) scriptProvider(ctx context.Context, p faultPlan, a idptest.Response) error {
 	set := func(a idptest.Response) func() error {
-		return func() error { s.w.services.setProviderAnswer(a); return nil }
+		return func() error { fi.w.services.setProviderAnswer(a); return nil }
 	}
-	return s.Provider(ctx, p.duration, set(a), set(idptest.Response{}))
+	return fi.Provider(ctx, p.duration, set(a), set(idptest.Response{}))
 }
 
-func (s *faultInjector) providerSlow(ctx context.Context, p faultPlan) error {
-	return s.scriptProvider(ctx, p, idptest.Response{Delay: p.duration / 2})
+func (fi *faultInjector) providerSlow(ctx context.Context, p faultPlan) error {
+	return fi.scriptProvider(ctx, p, idptest.Response{Delay: p.duration / 2})
 }
 
-func (s *faultInjector) providerThrottles(ctx context.Context, p faultPlan) error {
-	return s.scriptProvider(ctx, p, idptest.Response{Kind: idptest.Throttle, RetryAfter: "3"})
+func (fi *faultInjector) providerThrottles(ctx context.Context, p faultPlan) error {
+	return fi.scriptProvider(ctx, p, idptest.Response{Kind: idptest.Throttle, RetryAfter: "3"})
 }
 
-func (s *faultInjector) providerUnavailable(ctx context.Context, p faultPlan) error {
-	return s.scriptProvider(ctx, p, idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})
+func (fi *faultInjector) providerUnavailable(ctx context.Context, p faultPlan) error {
+	return fi.scriptProvider(ctx, p, idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})
 }
 
-func (s *faultInjector) providerResets(ctx context.Context, p faultPlan) error {
-	return s.scriptProvider(ctx, p, idptest.Response{Kind: idptest.Reset})
+func (fi *faultInjector) providerResets(ctx context.Context, p faultPlan) error {
+	return fi.scriptProvider(ctx, p, idptest.Response{Kind: idptest.Reset})
 }
 
-func (s *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
-	return s.Provider(ctx, p.duration, func() error { s.w.services.issuer.stop(); return nil }, func() error { return s.w.services.issuer.start(s.w.ctx) })
+func (fi *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
+	return fi.Provider(ctx, p.duration, func() error { fi.w.services.issuer.stop(); return nil }, func() error { return fi.w.services.issuer.start(fi.w.ctx) })
 }
 
 // minRevokeInterval is the shortest time between two revocations of a key. After a shorter time,
 // the fleet would correctly delay the second replacement (protocol.md, 401).
 const minRevokeInterval = 45 * time.Second
 
-func (s *faultInjector) revokeTokens(_ context.Context, p faultPlan) error {
-	s.revokeMu.Lock()
-	defer s.revokeMu.Unlock()
-	if at, before := s.revokedAt[p.key]; before && s.w.timeline.Now()-at < minRevokeInterval {
+func (fi *faultInjector) revokeTokens(_ context.Context, p faultPlan) error {
+	fi.revokeMu.Lock()
+	defer fi.revokeMu.Unlock()
+	if at, before := fi.revokedAt[p.key]; before && fi.w.timeline.Now()-at < minRevokeInterval {
 		return storm.ErrBusy
 	}
-	s.revokedAt[p.key] = s.w.timeline.Now()
-	s.w.services.revokeKey(p.key)
+	fi.revokedAt[p.key] = fi.w.timeline.Now()
+	fi.w.services.revokeKey(p.key)
 	return nil
 }

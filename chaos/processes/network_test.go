@@ -83,14 +83,14 @@ func newNamespaces(n int) (*testNetwork, error) {
 }
 
 // addNode creates a node's namespace and its cable to the bridge.
-func (w *testNetwork) addNode(prefix string, i int) error {
+func (n *testNetwork) addNode(prefix string, i int) error {
 	number := strconv.Itoa(i)
 	p := netLocation{name: prefix + number, addr: subnet + strconv.Itoa(10+i), port: "port" + number}
 	if err := runCommand("ip", "netns", "add", p.name); err != nil {
 		return err
 	}
-	w.nodes = append(w.nodes, p)
-	err := w.hub.runIP("link add "+p.port+" type veth peer name eth0 netns "+p.name, "link set "+p.port+" master br0 up")
+	n.nodes = append(n.nodes, p)
+	err := n.hub.runIP("link add "+p.port+" type veth peer name eth0 netns "+p.name, "link set "+p.port+" master br0 up")
 	if err != nil {
 		return err
 	}
@@ -101,8 +101,8 @@ func (w *testNetwork) addNode(prefix string, i int) error {
 }
 
 // close removes the namespaces, and with them their cables and filter rules.
-func (w *testNetwork) close() {
-	for _, p := range append(w.nodes, w.hub) {
+func (n *testNetwork) close() {
+	for _, p := range append(n.nodes, n.hub) {
 		if p.name != "" {
 			_ = runCommand("ip", "netns", "del", p.name) // the next run removes any leftovers
 		}
@@ -128,25 +128,25 @@ func removeStaleNamespaces() {
 }
 
 // wrapCommand returns a command line that runs args in this location.
-func (p netLocation) wrapCommand(args ...string) []string {
-	if p.name == "" {
+func (n netLocation) wrapCommand(args ...string) []string {
+	if n.name == "" {
 		return args
 	}
-	return append([]string{"nsenter", "--net=" + filepath.Join(netnsDir, p.name), "--"}, args...)
+	return append([]string{"nsenter", "--net=" + filepath.Join(netnsDir, n.name), "--"}, args...)
 }
 
 // runIP runs a batch of ip commands in this location.
-func (p netLocation) runIP(lines ...string) error {
-	return runWithInput(strings.Join(lines, "\n")+"\n", "ip", "-n", p.name, "-batch", "-")
+func (n netLocation) runIP(lines ...string) error {
+	return runWithInput(strings.Join(lines, "\n")+"\n", "ip", "-n", n.name, "-batch", "-")
 }
 
 // setFilter atomically replaces the packet filter rules of this location.
-func (p netLocation) setFilter(rules []string) error {
+func (n netLocation) setFilter(rules []string) error {
 	text := "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n"
 	for _, r := range rules {
 		text += r + "\n"
 	}
-	args := p.wrapCommand("iptables-restore", "-w")
+	args := n.wrapCommand("iptables-restore", "-w")
 	return runWithInput(text+"COMMIT\n", args[0], args[1:]...)
 }
 
@@ -168,20 +168,20 @@ func runWithInput(stdin, name string, args ...string) error {
 
 // runInside calls f on a thread inside this location. A socket stays in the namespace in which it
 // was created, regardless of which thread uses it later.
-func (p netLocation) runInside(f func() error) error {
-	if p.name == "" {
+func (n netLocation) runInside(f func() error) error {
+	if n.name == "" {
 		return f()
 	}
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread ends with this goroutine
-		done <- p.enterNamespace(f)
+		done <- n.enterNamespace(f)
 	}()
 	return <-done
 }
 
-func (p netLocation) enterNamespace(f func() error) error {
-	fd, err := unix.Open(filepath.Join(netnsDir, p.name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+func (n netLocation) enterNamespace(f func() error) error {
+	fd, err := unix.Open(filepath.Join(netnsDir, n.name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("open namespace: %w", err)
 	}
@@ -192,16 +192,16 @@ func (p netLocation) enterNamespace(f func() error) error {
 	return f()
 }
 
-func (p netLocation) dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
-	err = p.runInside(func() error {
+func (n netLocation) dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
+	err = n.runInside(func() error {
 		conn, err = new(net.Dialer).DialContext(ctx, network, addr)
 		return err
 	})
 	return conn, err
 }
 
-func (p netLocation) listen(ctx context.Context, addr string) (l net.Listener, err error) {
-	err = p.runInside(func() error {
+func (n netLocation) listen(ctx context.Context, addr string) (l net.Listener, err error) {
+	err = n.runInside(func() error {
 		l, err = new(net.ListenConfig).Listen(ctx, "tcp", addr)
 		return err
 	})

@@ -140,13 +140,13 @@ func (m memberView) clusterMember() (cluster.Member, error) {
 type namespaceNetwork struct{ place netLocation }
 
 // Listen implements cluster.Network.
-func (s namespaceNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
-	return s.place.listen(ctx, addr.String())
+func (n namespaceNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
+	return n.place.listen(ctx, addr.String())
 }
 
 // ListenPacket implements cluster.Network.
-func (s namespaceNetwork) ListenPacket(ctx context.Context, addr netip.AddrPort) (p net.PacketConn, err error) {
-	err = s.place.runInside(func() error {
+func (n namespaceNetwork) ListenPacket(ctx context.Context, addr netip.AddrPort) (p net.PacketConn, err error) {
+	err = n.place.runInside(func() error {
 		p, err = new(net.ListenConfig).ListenPacket(ctx, "udp", addr.String())
 		return err
 	})
@@ -154,27 +154,27 @@ func (s namespaceNetwork) ListenPacket(ctx context.Context, addr netip.AddrPort)
 }
 
 // Dial implements cluster.Network.
-func (s namespaceNetwork) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
-	return s.place.dial(ctx, "tcp", addr.String())
+func (n namespaceNetwork) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
+	return n.place.dial(ctx, "tcp", addr.String())
 }
 
 // LookupNetIP implements cluster.Network.
-func (s namespaceNetwork) LookupNetIP(_ context.Context, host string) ([]netip.Addr, error) {
+func (n namespaceNetwork) LookupNetIP(_ context.Context, host string) ([]netip.Addr, error) {
 	return nil, fmt.Errorf("the test network has no DNS: %s", strings.ToLower(host))
 }
 
 // LookupSRV implements cluster.Network.
-func (s namespaceNetwork) LookupSRV(_ context.Context, service string) ([]*net.SRV, error) {
+func (n namespaceNetwork) LookupSRV(_ context.Context, service string) ([]*net.SRV, error) {
 	return nil, fmt.Errorf("the test network has no DNS: %s", service)
 }
 
 // Source implements cluster.Network.
-func (s namespaceNetwork) Source(context.Context, netip.AddrPort) (netip.Addr, error) {
+func (n namespaceNetwork) Source(context.Context, netip.AddrPort) (netip.Addr, error) {
 	return netip.Addr{}, errors.New("the observer has only one address")
 }
 
 // LocalAddrs implements cluster.Network.
-func (s namespaceNetwork) LocalAddrs() ([]netip.Addr, error) {
-	addr, err := netip.ParseAddr(s.place.addr)
+func (n namespaceNetwork) LocalAddrs() ([]netip.Addr, error) {
+	addr, err := netip.ParseAddr(n.place.addr)
 	return []netip.Addr{addr}, err
 }

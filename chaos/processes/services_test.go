@@ -89,9 +89,9 @@ func newExternalServices(ctx context.Context, t *history.Timeline, where netLoca
 	return o, nil
 }
 
-func (o *externalServices) close() {
-	o.issuer.stop()
-	for _, a := range o.archive {
+func (e *externalServices) close() {
+	e.issuer.stop()
+	for _, a := range e.archive {
 		if a != nil {
 			a.stop()
 		}
@@ -100,7 +100,7 @@ func (o *externalServices) close() {
 
 // nodeOf identifies the requesting node by its address. That works only with namespaces; otherwise
 // it returns -1.
-func (o *externalServices) nodeOf(r *http.Request) int {
+func (e *externalServices) nodeOf(r *http.Request) int {
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
 	last, ok := strings.CutPrefix(host, subnet)
 	n, err := strconv.Atoi(last)
@@ -111,39 +111,39 @@ func (o *externalServices) nodeOf(r *http.Request) int {
 }
 
 // serveToken serves POST /token/{key} and records the result in the ledger.
-func (o *externalServices) serveToken(w http.ResponseWriter, r *http.Request) {
+func (e *externalServices) serveToken(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(r.URL.Path, "/token/")
-	idp := o.idps[key]
+	idp := e.idps[key]
 	if idp == nil {
 		http.NotFound(w, r)
 		return
 	}
-	g := &history.Grant{Key: key, Node: o.nodeOf(r), Life: tokenLifetimes[key], Arrived: o.timeline.Now()}
-	o.mu.Lock()
-	o.tokenRequests++
-	o.mu.Unlock()
+	g := &history.Grant{Key: key, Node: e.nodeOf(r), Life: tokenLifetimes[key], Arrived: e.timeline.Now()}
+	e.mu.Lock()
+	e.tokenRequests++
+	e.mu.Unlock()
 	tee := &teeWriter{ResponseWriter: w}
-	defer func() { o.recordGrant(g, tee.body.Bytes()) }() // a scripted reset panics
+	defer func() { e.recordGrant(g, tee.body.Bytes()) }() // a scripted reset panics
 	idp.ServeHTTP(tee, r)
 }
 
-func (o *externalServices) recordGrant(g *history.Grant, body []byte) {
+func (e *externalServices) recordGrant(g *history.Grant, body []byte) {
 	var answer struct {
 		AccessToken string `json:"access_token"`
 		ExpiresIn   int    `json:"expires_in"` // for a repeated token, its remaining lifetime
 	}
 	_ = json.Unmarshal(body, &answer) // a refusal has no token
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	g.Served, g.Token = o.timeline.Now(), answer.AccessToken
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	g.Served, g.Token = e.timeline.Now(), answer.AccessToken
 	if g.Token == "" {
-		o.ledger.Refusals = append(o.ledger.Refusals, g.Served)
+		e.ledger.Refusals = append(e.ledger.Refusals, g.Served)
 		return
 	}
 	g.Life = time.Duration(answer.ExpiresIn) * time.Second
-	o.ledger.Granted(g)
-	for _, h := range o.ledger.Grants { // this token may have been revoked meanwhile, and may have revoked others
-		if h.Revoked == 0 && o.idps[h.Key].State(h.Token) == idptest.Revoked {
+	e.ledger.Granted(g)
+	for _, h := range e.ledger.Grants { // this token may have been revoked meanwhile, and may have revoked others
+		if h.Revoked == 0 && e.idps[h.Key].State(h.Token) == idptest.Revoked {
 			h.Revoked = g.Served
 		}
 	}
@@ -165,20 +165,20 @@ func (t *teeWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
 
 // serveArchive serves /{node}/{key}/... for one archive and records which node presents which
 // token.
-func (o *externalServices) serveArchive(which int, w http.ResponseWriter, r *http.Request) {
+func (e *externalServices) serveArchive(which int, w http.ResponseWriter, r *http.Request) {
 	parts := strings.SplitN(strings.TrimPrefix(r.URL.Path, "/"), "/", 3)
 	node, err := strconv.Atoi(parts[0])
-	if err != nil || len(parts) < 3 || o.gates[parts[1]] == nil {
+	if err != nil || len(parts) < 3 || e.gates[parts[1]] == nil {
 		http.NotFound(w, r)
 		return
 	}
 	key, token := parts[1], strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
-	if !o.recordPresented(which, node, key, token, r.URL.Query().Get("begun")) {
+	if !e.recordPresented(which, node, key, token, r.URL.Query().Get("begun")) {
 		return
 	}
 	answer := &statusWriter{ResponseWriter: w, status: http.StatusOK}
-	o.gates[key][which].ServeHTTP(answer, r)
-	o.recordResponse(which, node, key, token, answer.status == http.StatusOK)
+	e.gates[key][which].ServeHTTP(answer, r)
+	e.recordResponse(which, node, key, token, answer.status == http.StatusOK)
 }
 
 // statusWriter records the status of a response.
@@ -195,81 +195,81 @@ func (s *statusWriter) WriteHeader(status int) {
 
 // recordPresented records a token, unless its client has already sent a later request. That can
 // happen because the kernel delivers written data even after the process has given up or exited.
-func (o *externalServices) recordPresented(which, node int, key, token, begun string) (noted bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (e *externalServices) recordPresented(which, node int, key, token, begun string) (noted bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	client := history.Holder{Node: node, Key: key + archiveSuffixes[which]}
 	at, _ := time.ParseDuration(begun) // the load generator sets this parameter
-	if at < o.latest[client] {
+	if at < e.latest[client] {
 		return false
 	}
-	o.latest[client] = at
-	o.ledger.PresentedTo(archiveSuffixes[which], node, key, token, o.timeline.Now())
+	e.latest[client] = at
+	e.ledger.PresentedTo(archiveSuffixes[which], node, key, token, e.timeline.Now())
 	return true
 }
 
 // recordResponse records a gate's response, and whether the gate rejected a token that is valid at
 // the provider.
-func (o *externalServices) recordResponse(which, node int, key, token string, accepted bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.ledger.Answered(key+archiveSuffixes[which], node, key, token, accepted, o.timeline.Now())
-	if !accepted && o.idps[key].State(token) == idptest.Live {
-		o.ledger.Deny(token, o.timeline.Now())
+func (e *externalServices) recordResponse(which, node int, key, token string, accepted bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.ledger.Answered(key+archiveSuffixes[which], node, key, token, accepted, e.timeline.Now())
+	if !accepted && e.idps[key].State(token) == idptest.Live {
+		e.ledger.Deny(token, e.timeline.Now())
 	}
 }
 
 // startRejecting makes a gate reject valid tokens as scripted, until undo is called.
-func (o *externalServices) startRejecting(d *archiveGate, s idptest.GateScript) (undo func()) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	span := &history.Denial{Server: d.name, From: o.timeline.Now()}
-	o.denials = append(o.denials, span)
+func (e *externalServices) startRejecting(d *archiveGate, s idptest.GateScript) (undo func()) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	span := &history.Denial{Server: d.name, From: e.timeline.Now()}
+	e.denials = append(e.denials, span)
 	d.Script(s)
 	return func() {
-		o.mu.Lock()
-		defer o.mu.Unlock()
+		e.mu.Lock()
+		defer e.mu.Unlock()
 		d.Script(idptest.GateScript{})
-		span.To = o.timeline.Now()
+		span.To = e.timeline.Now()
 	}
 }
 
 // setSingleToken sets whether the providers keep only one live token per client.
-func (o *externalServices) setSingleToken(on bool) {
-	for _, idp := range o.idps {
+func (e *externalServices) setSingleToken(on bool) {
+	for _, idp := range e.idps {
 		idp.SetSingleToken(on)
 	}
 }
 
 // revokeKey revokes the tokens of a key and reports whether any of them was live.
-func (o *externalServices) revokeKey(key string) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.ledger.Revoke(key, o.timeline.Now())
-	return o.idps[key].RevokeAll() > 0
+func (e *externalServices) revokeKey(key string) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.ledger.Revoke(key, e.timeline.Now())
+	return e.idps[key].RevokeAll() > 0
 }
 
 // recordDelete records an operator's delete and returns a function to call after the node has
 // responded. The node first queries its peers for up to a second. A pending token that arrives in
 // that time is deleted too, which shows if another grant follows it before the response.
-func (o *externalServices) recordDelete(key string) (answered func()) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	requestedAt, before := o.timeline.Now(), len(o.ledger.Grants)
-	o.ledger.Delete(key, requestedAt)
+func (e *externalServices) recordDelete(key string) (answered func()) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	requestedAt, before := e.timeline.Now(), len(e.ledger.Grants)
+	e.ledger.Delete(key, requestedAt)
 	return func() {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		since := slices.DeleteFunc(slices.Clone(o.ledger.Grants[before:]), func(g *history.Grant) bool { return g.Key != key })
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		since := slices.DeleteFunc(slices.Clone(e.ledger.Grants[before:]), func(g *history.Grant) bool { return g.Key != key })
 		if len(since) > 1 && since[0].Arrived < requestedAt && since[0].Served < requestedAt+time.Second {
-			o.ledger.Delete(key, since[0].Served)
+			e.ledger.Delete(key, since[0].Served)
 		}
 	}
 }
 
 // setProviderAnswer changes how the providers of all keys respond.
-func (o *externalServices) setProviderAnswer(a idptest.Response) {
-	for _, idp := range o.idps {
+func (e *externalServices) setProviderAnswer(a idptest.Response) {
+	for _, idp := range e.idps {
 		idp.Always(a)
 	}
 }

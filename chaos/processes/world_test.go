@@ -197,12 +197,12 @@ func newFaultInjector(w *testWorld) *faultInjector {
 }
 
 // stormSteps converts plans to the steps of a storm.
-func (s *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
+func (fi *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
 	steps := make([]storm.Step, len(plans))
 	for i, p := range plans {
 		steps[i] = storm.Step{
 			Kind: p.kind.name, What: p.String(), After: p.after,
-			Inject: func(ctx context.Context) error { return p.kind.inject(s, ctx, p) },
+			Inject: func(ctx context.Context) error { return p.kind.inject(fi, ctx, p) },
 		}
 	}
 	return steps

@@ -72,9 +72,9 @@ type fleetMeasurement struct {
 	figures []measuredFigure
 }
 
-func (s *fleetMeasurement) record(name string, value float64) {
-	s.figures = append(s.figures, measuredFigure{name, value})
-	s.t.Logf("%s: %.3g", name, value)
+func (m *fleetMeasurement) record(name string, value float64) {
+	m.figures = append(m.figures, measuredFigure{name, value})
+	m.t.Logf("%s: %.3g", name, value)
 }
 
 // measureGossipFleet takes a fleet through its start, token renewals, an invalidation and restarts,
@@ -99,14 +99,14 @@ func measureGossipFleet(t *testing.T, nodes, keys int) (figures []measuredFigure
 }
 
 // measureColdStart makes all nodes request, at the same moment, tokens that no node has.
-func (s *fleetMeasurement) measureColdStart() {
-	took := s.timeOnAllNodes(s.useAllTokens)
-	s.record("cold: last served after the provider's 100 ms, ms", float64((took - providerLatency).Milliseconds()))
-	acquired := float64(s.tokenRequests.Load()) / float64(s.keys)
+func (m *fleetMeasurement) measureColdStart() {
+	took := m.timeOnAllNodes(m.useAllTokens)
+	m.record("cold: last served after the provider's 100 ms, ms", float64((took - providerLatency).Milliseconds()))
+	acquired := float64(m.tokenRequests.Load()) / float64(m.keys)
 	if acquired != 1 {
-		s.t.Errorf("cold: %.3g acquisitions a token", acquired)
+		m.t.Errorf("cold: %.3g acquisitions a token", acquired)
 	}
-	s.record("cold: acquisitions a token", acquired)
+	m.record("cold: acquisitions a token", acquired)
 }
 
 // maxAcquisitionsPerLifetime limits the token requests per key and token lifetime, with or without
@@ -115,47 +115,47 @@ const maxAcquisitionsPerLifetime = 3
 
 // measureLifetime measures one token lifetime under load, during which the given number of nodes
 // restart one after the other.
-func (s *fleetMeasurement) measureLifetime(when string, restarts int) {
-	used, requests, sent, late := processCPUTime(s.t), s.tokenRequests.Load(), s.sent.totalBytes(), s.delayedUses.Load()
-	s.runWithLoad(tokenLifetime, func() {
+func (m *fleetMeasurement) measureLifetime(when string, restarts int) {
+	used, requests, sent, late := processCPUTime(m.t), m.tokenRequests.Load(), m.sent.totalBytes(), m.delayedUses.Load()
+	m.runWithLoad(tokenLifetime, func() {
 		for i := range restarts {
-			s.restartNode(i * len(s.nodes) / restarts)
+			m.restartNode(i * len(m.nodes) / restarts)
 			time.Sleep(tokenLifetime / time.Duration(restarts+1))
 		}
 	})
-	acquired := float64(s.tokenRequests.Load()-requests) / float64(s.keys)
+	acquired := float64(m.tokenRequests.Load()-requests) / float64(m.keys)
 	if acquired > maxAcquisitionsPerLifetime {
-		s.t.Errorf("%s: %.3g acquisitions a token, at most %d are allowed", when, acquired, maxAcquisitionsPerLifetime)
+		m.t.Errorf("%s: %.3g acquisitions a token, at most %d are allowed", when, acquired, maxAcquisitionsPerLifetime)
 	}
-	s.record(when+": acquisitions a token", acquired)
-	s.record(when+": uses that waited for a token", float64(s.delayedUses.Load()-late))
-	s.record(when+": sent by a node, bytes/s", float64(s.sent.totalBytes()-sent)/tokenLifetime.Seconds()/float64(len(s.nodes)))
-	s.record(when+": processor time of a node, ms/s", s.secondsPerNode(processCPUTime(s.t)-used)*1000/tokenLifetime.Seconds())
+	m.record(when+": acquisitions a token", acquired)
+	m.record(when+": uses that waited for a token", float64(m.delayedUses.Load()-late))
+	m.record(when+": sent by a node, bytes/s", float64(m.sent.totalBytes()-sent)/tokenLifetime.Seconds()/float64(len(m.nodes)))
+	m.record(when+": processor time of a node, ms/s", m.secondsPerNode(processCPUTime(m.t)-used)*1000/tokenLifetime.Seconds())
 }
 
 // measurePropagation measures how a new token spreads after an operator has invalidated the old
 // one.
-func (s *fleetMeasurement) measurePropagation() {
-	source := s.nodes[0].sources[0]
-	if _, _, err := source.Invalidate(s.t.Context()); err != nil {
-		s.t.Error(err)
+func (m *fleetMeasurement) measurePropagation() {
+	source := m.nodes[0].sources[0]
+	if _, _, err := source.Invalidate(m.t.Context()); err != nil {
+		m.t.Error(err)
 	}
-	fresh, err := source.Token(s.t.Context())
+	fresh, err := source.Token(m.t.Context())
 	if err != nil {
-		s.t.Error(err)
+		m.t.Error(err)
 	}
-	sent := s.sent.totalBytes()
-	took := s.waitUntilAll("hold the newer token", time.Minute, func(n *fleetNode) bool {
+	sent := m.sent.totalBytes()
+	took := m.waitUntilAll("hold the newer token", time.Minute, func(n *fleetNode) bool {
 		e, err := n.member.Get(context.Background(), source.Key())
 		return err == nil && e.ID == fresh.ID()
 	})
-	s.record("a newer token: all have it after, s", took.Seconds())
-	s.record("a newer token: sent by a node, bytes", float64(s.sent.totalBytes()-sent)/float64(len(s.nodes)))
+	m.record("a newer token: all have it after, s", took.Seconds())
+	m.record("a newer token: sent by a node, bytes", float64(m.sent.totalBytes()-sent)/float64(len(m.nodes)))
 }
 
 // secondsPerNode divides d by the number of nodes.
-func (s *fleetMeasurement) secondsPerNode(d time.Duration) float64 {
-	return d.Seconds() / float64(len(s.nodes))
+func (m *fleetMeasurement) secondsPerNode(d time.Duration) float64 {
+	return d.Seconds() / float64(len(m.nodes))
 }
 
 // processCPUTime returns the processor time that this process has used.

@@ -42,15 +42,15 @@ type activeRejection struct{ rule rejectionRule }
 // rejectionRule reports whether a server rejects request q with the valid token g.
 type rejectionRule func(q *clientRequest, g *tokenGrant) bool
 
-func (s *fakeArchive) String() string { return fmt.Sprintf("%c%d", "xy"[s.n], s.key) }
+func (a *fakeArchive) String() string { return fmt.Sprintf("%c%d", "xy"[a.n], a.key) }
 
-func (s *fakeArchive) url() string {
-	return fmt.Sprintf("https://%c.pacs.example/%d", "xy"[s.n], s.key)
+func (a *fakeArchive) url() string {
+	return fmt.Sprintf("https://%c.pacs.example/%d", "xy"[a.n], a.key)
 }
 
 // deniesToken reports whether the server rejects a token although it is valid at the provider.
-func (s *fakeArchive) deniesToken(q *clientRequest, g *tokenGrant) bool {
-	return slices.ContainsFunc(s.rejections, func(r *activeRejection) bool { return r.rule(q, g) })
+func (a *fakeArchive) deniesToken(q *clientRequest, g *tokenGrant) bool {
+	return slices.ContainsFunc(a.rejections, func(r *activeRejection) bool { return r.rule(q, g) })
 }
 
 func rejectEverything(*clientRequest, *tokenGrant) bool { return true }
@@ -93,12 +93,12 @@ type archiveTransport struct {
 }
 
 // RoundTrip implements http.RoundTripper.
-func (r archiveTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+func (a archiveTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Body != nil {
 		io.Copy(io.Discard, req.Body)
 		req.Body.Close()
 	}
-	resp, slow := r.handleRequest(req)
+	resp, slow := a.handleRequest(req)
 	if err := sleep(req.Context(), slow); err != nil {
 		return nil, err
 	}
@@ -107,41 +107,41 @@ func (r archiveTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 
 // handleRequest returns the server's response and its delay. The server decides when the request
 // arrives.
-func (r archiveTransport) handleRequest(req *http.Request) (*http.Response, time.Duration) {
+func (a archiveTransport) handleRequest(req *http.Request) (*http.Response, time.Duration) {
 	token := strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")
-	w := r.in.node.w
+	w := a.in.node.w
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	g := w.idp.byToken[token]
-	w.judge.checkSentToken(r.in, r.to, g)
+	w.judge.checkSentToken(a.in, a.to, g)
 	s, q := sendAttempt{at: w.now(), g: g}, req.Context().Value(requestKey{}).(*clientRequest)
-	if s.rejected = g == nil || !g.isValid(s.at); !s.rejected && r.to.deniesToken(q, g) {
+	if s.rejected = g == nil || !g.isValid(s.at); !s.rejected && a.to.deniesToken(q, g) {
 		s.rejected, s.denied = true, true
-		w.judge.deniedAt[r.to], g.denied = s.at, true
+		w.judge.deniedAt[a.to], g.denied = s.at, true
 	}
-	s.ambiguous = s.rejected && r.to.style != unauthorized
+	s.ambiguous = s.rejected && a.to.style != unauthorized
 	if g != nil {
-		s.gen = r.in.gens[g]
+		s.gen = a.in.gens[g]
 		q.attempts = append(q.attempts, s)
 	}
 	if s.rejected {
-		return r.to.rejectionResponse(req), r.to.responseDelay
+		return a.to.rejectionResponse(req), a.to.responseDelay
 	}
 	resp := newResponse(http.StatusOK, "[]")
 	resp.Request = req
-	return resp, r.to.responseDelay
+	return resp, a.to.responseDelay
 }
 
 // rejectionResponse returns a rejection in the server's style. The caller must hold the world's
 // mutex.
-func (s *fakeArchive) rejectionResponse(req *http.Request) *http.Response {
+func (a *fakeArchive) rejectionResponse(req *http.Request) *http.Response {
 	var resp *http.Response
-	switch s.style {
+	switch a.style {
 	case forbidden:
 		resp = newResponse(http.StatusForbidden, "")
 	case signIn:
 		resp = newResponse(http.StatusFound, "")
-		resp.Header.Set("Location", "https://login.example/?return="+s.url())
+		resp.Header.Set("Location", "https://login.example/?return="+a.url())
 	case signInPage:
 		resp = newResponse(http.StatusOK, "<!doctype html><title>Sign in</title>")
 		resp.Header.Set("Content-Type", "text/html; charset=utf-8")

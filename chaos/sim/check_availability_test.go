@@ -53,41 +53,41 @@ func (w *simWorld) recordResult(g *clientRequest, status int, err error) error {
 
 // checkRejectedRequest checks a request whose retry was rejected too, or that could not be retried
 // because no other token was available.
-func (j *invariantChecker) checkRejectedRequest(g *clientRequest, healthy bool, err error) {
-	if j.cooldownMayApply(g) || j.replacementUnconfirmed(g) || j.belowAmbiguousThreshold(g) || j.w.idp.recentlySingleToken(g.startedAt) || g.tokenRevokedBeforeArrival() || j.revokedSince(g.key, g.startedAt) {
+func (c *invariantChecker) checkRejectedRequest(g *clientRequest, healthy bool, err error) {
+	if c.cooldownMayApply(g) || c.replacementUnconfirmed(g) || c.belowAmbiguousThreshold(g) || c.w.idp.recentlySingleToken(g.startedAt) || g.tokenRevokedBeforeArrival() || c.revokedSince(g.key, g.startedAt) {
 		return // a replacement cooldown applies, or the next token would work
 	}
-	j.checkFailedRequest(g, healthy, err)
+	c.checkFailedRequest(g, healthy, err)
 }
 
 // tokenRevokedBeforeArrival reports whether the rejected token had been revoked before the response
 // that granted it arrived. If that token was itself a replacement, the next replacement has to wait
 // for the cooldown.
-func (g *clientRequest) tokenRevokedBeforeArrival() bool {
-	if len(g.attempts) == 0 {
+func (r *clientRequest) tokenRevokedBeforeArrival() bool {
+	if len(r.attempts) == 0 {
 		return false
 	}
-	last := g.attempts[len(g.attempts)-1].g
-	return last.revoked && last.revokedAt <= last.arrivedAt && g.startedAt < last.grantedAt+backend.MinPace+faultTail
+	last := r.attempts[len(r.attempts)-1].g
+	return last.revoked && last.revokedAt <= last.arrivedAt && r.startedAt < last.grantedAt+backend.MinPace+faultTail
 }
 
 // revokedSince reports whether the provider has revoked a token of key k since the given time.
-func (j *invariantChecker) revokedSince(k int, since time.Duration) bool {
-	return slices.ContainsFunc(j.w.idp.grants, func(g *tokenGrant) bool { return g.key == k && g.revoked && g.revokedAt >= since })
+func (c *invariantChecker) revokedSince(k int, since time.Duration) bool {
+	return slices.ContainsFunc(c.w.idp.grants, func(g *tokenGrant) bool { return g.key == k && g.revoked && g.revokedAt >= since })
 }
 
 // deniedByServer reports whether the server rejected the request although its token was valid. The
 // caller may then get either that rejection or the reason why there is no other token.
-func (g *clientRequest) deniedByServer() bool {
-	return slices.ContainsFunc(g.attempts, func(s sendAttempt) bool { return s.denied })
+func (r *clientRequest) deniedByServer() bool {
+	return slices.ContainsFunc(r.attempts, func(s sendAttempt) bool { return s.denied })
 }
 
 // cooldownMayApply reports whether the request's server rejected a valid token so recently that a
 // replacement cooldown may still be in effect. Without history.Replaces, any server of the key
 // counts.
-func (j *invariantChecker) cooldownMayApply(g *clientRequest) bool {
-	for n, s := range j.w.servers[g.key] {
-		if at, ever := j.deniedAt[s]; ever && at >= g.startedAt-backend.MaxPace && (n == g.to || !history.Replaces) {
+func (c *invariantChecker) cooldownMayApply(g *clientRequest) bool {
+	for n, s := range c.w.servers[g.key] {
+		if at, ever := c.deniedAt[s]; ever && at >= g.startedAt-backend.MaxPace && (n == g.to || !history.Replaces) {
 			return true
 		}
 	}
@@ -98,10 +98,10 @@ func (j *invariantChecker) cooldownMayApply(g *clientRequest) bool {
 // request's server is still in its cooldown, and no node has confirmed that the server accepts the
 // replacement. That happens if the replacement was requested by an upload, which is not retried, or
 // by an unreachable node.
-func (j *invariantChecker) replacementUnconfirmed(g *clientRequest) bool {
+func (c *invariantChecker) replacementUnconfirmed(g *clientRequest) bool {
 	var last *tokenGrant
 	rejected := false
-	for _, o := range j.w.idp.grants {
+	for _, o := range c.w.idp.grants {
 		if o.key != g.key || o.grantedAt > g.startedAt {
 			continue
 		}
@@ -110,8 +110,8 @@ func (j *invariantChecker) replacementUnconfirmed(g *clientRequest) bool {
 		}
 		rejected = rejected || o.reported
 	}
-	return last != nil && !slices.ContainsFunc(j.w.records[g.key].requests, func(r finishedRequest) bool {
-		return r.to == g.to && r.succeededOnRetry() && r.attempts[len(r.attempts)-1].g.grantedAt >= last.grantedAt && (r.in == g.in || !j.fleetFaultBetween(last.grantedAt, j.w.now()))
+	return last != nil && !slices.ContainsFunc(c.w.records[g.key].requests, func(r finishedRequest) bool {
+		return r.to == g.to && r.succeededOnRetry() && r.attempts[len(r.attempts)-1].g.grantedAt >= last.grantedAt && (r.in == g.in || !c.fleetFaultBetween(last.grantedAt, c.w.now()))
 	})
 }
 
@@ -121,12 +121,12 @@ const ambiguousThreshold = 3
 
 // belowAmbiguousThreshold reports whether the request was rejected ambiguously and its node has not
 // yet seen enough such rejections to request a replacement.
-func (j *invariantChecker) belowAmbiguousThreshold(g *clientRequest) bool {
+func (c *invariantChecker) belowAmbiguousThreshold(g *clientRequest) bool {
 	if len(g.attempts) == 0 || !g.attempts[len(g.attempts)-1].ambiguous {
 		return false
 	}
 	rejected := 0
-	for _, r := range j.w.records[g.key].requests { // includes this request
+	for _, r := range c.w.records[g.key].requests { // includes this request
 		if r.in != g.in || r.to != g.to {
 			continue
 		}
@@ -144,30 +144,30 @@ func (j *invariantChecker) belowAmbiguousThreshold(g *clientRequest) bool {
 const reconnectTimeout = 30*time.Second + backend.FlightBudget
 
 // checkFailedRequest checks a request that got no token.
-func (j *invariantChecker) checkFailedRequest(g *clientRequest, healthy bool, err error) {
-	j.w.events.add(g.in.String(), "get of key %d failed after %v: %v", g.key, j.w.now()-g.startedAt, err)
-	reach := j.w.componentOf(g.in)
-	topologyStable := j.topologyChangedAt <= g.startedAt
-	ownConnectionCounts := topologyStable || !j.lossySince(g.startedAt) // a partition during packet loss costs seconds per node that is tried
+func (c *invariantChecker) checkFailedRequest(g *clientRequest, healthy bool, err error) {
+	c.w.events.add(g.in.String(), "get of key %d failed after %v: %v", g.key, c.w.now()-g.startedAt, err)
+	reach := c.w.componentOf(g.in)
+	topologyStable := c.topologyChangedAt <= g.startedAt
+	ownConnectionCounts := topologyStable || !c.lossySince(g.startedAt) // a partition during packet loss costs seconds per node that is tried
 	if healthy {
 		for i := range reach {
-			if j.w.idp.reachableFrom(i) && (topologyStable || ownConnectionCounts && i == g.in.node.i) && (j.w.idp.reachableSince[i] == 0 || j.w.idp.reachableSince[i] <= g.startedAt-reconnectTimeout) {
-				if in := j.w.nodes[i].in; in == nil || !j.canRequestFrom(g.in, in) {
+			if c.w.idp.reachableFrom(i) && (topologyStable || ownConnectionCounts && i == g.in.node.i) && (c.w.idp.reachableSince[i] == 0 || c.w.idp.reachableSince[i] <= g.startedAt-reconnectTimeout) {
+				if in := c.w.nodes[i].in; in == nil || !c.canRequestFrom(g.in, in) {
 					continue
 				}
-				j.addViolation(available, "%v got no token for key %d although n%d can reach the provider: %v", g.in, g.key, i, err)
+				c.addViolation(available, "%v got no token for key %d although n%d can reach the provider: %v", g.in, g.key, i, err)
 				return
 			}
 		}
 	}
-	if h, t := j.findReachableToken(g, reach); t != nil && topologyStable && !j.repeatedRevokedToken(g.key) && j.canRequestFrom(g.in, h) {
-		j.addViolation(available, "%v got no token for key %d although %v holds %v: %v", g.in, g.key, h, t, err)
+	if h, t := c.findReachableToken(g, reach); t != nil && topologyStable && !c.repeatedRevokedToken(g.key) && c.canRequestFrom(g.in, h) {
+		c.addViolation(available, "%v got no token for key %d although %v holds %v: %v", g.in, g.key, h, t, err)
 	}
 }
 
 // lossySince reports whether a packet loss fault has been active since the given time.
-func (j *invariantChecker) lossySince(since time.Duration) bool {
-	return slices.ContainsFunc(j.w.faults, func(f *fault) bool { return f.kind == "loss" && (f.ended < 0 || f.ended >= since) })
+func (c *invariantChecker) lossySince(since time.Duration) bool {
+	return slices.ContainsFunc(c.w.faults, func(f *fault) bool { return f.kind == "loss" && (f.ended < 0 || f.ended >= since) })
 }
 
 // discoveryTime is how long nodes may take to notice that they can reach each other.
@@ -175,36 +175,36 @@ const discoveryTime = 3 * time.Second
 
 // repeatedRevokedToken reports whether the provider has granted a token again that the servers now
 // reject. A node that holds this token serves nothing, and is in no hurry to request another.
-func (j *invariantChecker) repeatedRevokedToken(k int) bool {
-	return slices.ContainsFunc(j.w.idp.grants, func(g *tokenGrant) bool { return g.key == k && g.repeated && g.revoked })
+func (c *invariantChecker) repeatedRevokedToken(k int) bool {
+	return slices.ContainsFunc(c.w.idp.grants, func(g *tokenGrant) bool { return g.key == k && g.repeated && g.revoked })
 }
 
 // canRequestFrom reports whether the instance in can request a token from h: it knows h as a
 // member, and neither has only just become reachable.
-func (j *invariantChecker) canRequestFrom(in, h *nodeInstance) bool {
+func (c *invariantChecker) canRequestFrom(in, h *nodeInstance) bool {
 	if in == h {
 		return true
 	}
 	// A join takes three round trips to the node that supplies the member list.
-	since := j.w.now() - discoveryTime - 3*j.w.longestRoundTrip(in)
-	return in.startedAt < since && h.startedAt < since && j.topologyChangedAt < since && j.hasMember(in, h)
+	since := c.w.now() - discoveryTime - 3*c.w.longestRoundTrip(in)
+	return in.startedAt < since && h.startedAt < since && c.topologyChangedAt < since && c.hasMember(in, h)
 }
 
 // hasMember reports whether h is in the member list of in, which includes in itself.
-func (j *invariantChecker) hasMember(in, h *nodeInstance) bool {
+func (c *invariantChecker) hasMember(in, h *nodeInstance) bool {
 	return slices.ContainsFunc(in.cluster.Members(), func(m cluster.Member) bool { return m.ID == h.cluster.Self().ID })
 }
 
 // findReachableToken returns a live token and its holder, if a reachable node has held the token
 // since before the request and it lives long enough to be worth sharing.
-func (j *invariantChecker) findReachableToken(g *clientRequest, reach map[int]bool) (*nodeInstance, *tokenGrant) {
+func (c *invariantChecker) findReachableToken(g *clientRequest, reach map[int]bool) (*nodeInstance, *tokenGrant) {
 	const minRemaining = 10 * time.Second
-	lookupTime := 3 * j.w.longestRoundTrip(g.in) // time to connect and make one request
-	if j.lossySince(g.startedAt - discoveryTime) {
+	lookupTime := 3 * c.w.longestRoundTrip(g.in) // time to connect and make one request
+	if c.lossySince(g.startedAt - discoveryTime) {
 		lookupTime += discoveryTime // the offer may be lost, and a refused node queries its peers every 3 s
 	}
-	for _, t := range j.w.idp.grants {
-		if t.key != g.key || t.revoked || t.deleted || t.inFlight || t.arrivedAt+lookupTime >= g.startedAt || j.w.now() >= surelyValidUntil(t)-minRemaining {
+	for _, t := range c.w.idp.grants {
+		if t.key != g.key || t.revoked || t.deleted || t.inFlight || t.arrivedAt+lookupTime >= g.startedAt || c.w.now() >= surelyValidUntil(t)-minRemaining {
 			continue
 		}
 		for h := range t.holders {

@@ -10,32 +10,32 @@ import (
 
 // checkGrant checks, at the moment of a grant, whether the acquisition was necessary. Replacing a
 // token that a server has rejected always counts as necessary; the key's Trail checks the cooldown.
-func (j *invariantChecker) checkGrant(g *tokenGrant) {
-	reach := j.w.componentOf(g.requester)
-	for _, old := range j.w.idp.grants {
-		if old.key != g.key || old.revoked || old.deleted || old.reported || old.denied || j.w.now() >= earliestRefreshAt(old) {
+func (c *invariantChecker) checkGrant(g *tokenGrant) {
+	reach := c.w.componentOf(g.requester)
+	for _, old := range c.w.idp.grants {
+		if old.key != g.key || old.revoked || old.deleted || old.reported || old.denied || c.w.now() >= earliestRefreshAt(old) {
 			continue
 		}
-		if reason := j.redundancyReason(g.requester, old, reach); reason != "" {
+		if reason := c.redundancyReason(g.requester, old, reach); reason != "" {
 			g.counted = true // do not count it again if it is lost
-			j.extras = append(j.extras, extraAcquisition{g, j.w.now(), componentID(reach), reason})
-			j.w.events.add(g.requester.String(), "%v is EXTRA in the component of n%d: %s", g, componentID(reach), reason)
+			c.extras = append(c.extras, extraAcquisition{g, c.w.now(), componentID(reach), reason})
+			c.w.events.add(g.requester.String(), "%v is EXTRA in the component of n%d: %s", g, componentID(reach), reason)
 			return
 		}
 	}
-	j.w.events.add(g.requester.String(), "%v", g)
+	c.w.events.add(g.requester.String(), "%v", g)
 }
 
 // redundancyReason explains why the older grant made a new acquisition by requester unnecessary, or
 // returns "" if it did not.
-func (j *invariantChecker) redundancyReason(requester *nodeInstance, old *tokenGrant, reach map[int]bool) string {
+func (c *invariantChecker) redundancyReason(requester *nodeInstance, old *tokenGrant, reach map[int]bool) string {
 	for h := range old.holders {
-		if !h.dead && reach[h.node.i] && h.node.pauses == 0 && j.canMeet(requester, h, reach) {
+		if !h.dead && reach[h.node.i] && h.node.pauses == 0 && c.canMeet(requester, h, reach) {
 			return fmt.Sprintf("%v holds %v", h, old)
 		}
 	}
 	switch {
-	case old.inFlight && !old.requester.dead && reach[old.requester.node.i] && old.requester.node.pauses == 0 && j.canMeet(requester, old.requester, reach):
+	case old.inFlight && !old.requester.dead && reach[old.requester.node.i] && old.requester.node.pauses == 0 && c.canMeet(requester, old.requester, reach):
 		return fmt.Sprintf("%v is on its way to %v", old, old.requester)
 	case old.lost && !old.counted:
 		old.counted = true
@@ -46,30 +46,30 @@ func (j *invariantChecker) redundancyReason(requester *nodeInstance, old *tokenG
 
 // canMeet reports whether two instances that can reach each other are able to find out: either they
 // have already met, or both can reach a seed node.
-func (j *invariantChecker) canMeet(a, b *nodeInstance, reach map[int]bool) bool {
-	if j.w.idp.recentlySingleToken(j.w.now()) && !j.hasMember(a, b) && !j.hasMember(b, a) {
+func (c *invariantChecker) canMeet(a, b *nodeInstance, reach map[int]bool) bool {
+	if c.w.idp.recentlySingleToken(c.w.now()) && !c.hasMember(a, b) && !c.hasMember(b, a) {
 		return false // until they meet, each keeps revoking the other's token
 	}
-	seeds := len(j.w.seedAddresses())
+	seeds := len(c.w.seedAddresses())
 	for i := range reach {
-		if i < seeds && j.w.nodes[i].isReachable() {
+		if i < seeds && c.w.nodes[i].isReachable() {
 			return true
 		}
 	}
-	return j.hasMember(a, b) || j.hasMember(b, a)
+	return c.hasMember(a, b) || c.hasMember(b, a)
 }
 
 // attributeExtras charges every extra acquisition to a fault, at most one per key, fault and
 // component. Among the faults in effect it picks the one that ends first, because this greedy
 // choice explains the most acquisitions.
-func (j *invariantChecker) attributeExtras() {
+func (c *invariantChecker) attributeExtras() {
 	charged := make(map[string]int)
-	slices.SortStableFunc(j.extras, func(a, b extraAcquisition) int { return cmp.Compare(a.at, b.at) })
-	for _, x := range j.extras {
-		covering := j.faultsInEffect(x.at)
+	slices.SortStableFunc(c.extras, func(a, b extraAcquisition) int { return cmp.Compare(a.at, b.at) })
+	for _, x := range c.extras {
+		covering := c.faultsInEffect(x.at)
 		if len(covering) == 0 {
-			j.faultFreeExtras++
-			j.addViolation(once, "%v at %v without a fault: %s", x.g, x.at, x.reason)
+			c.faultFreeExtras++
+			c.addViolation(once, "%v at %v without a fault: %s", x.g, x.at, x.reason)
 			continue
 		}
 		paid := false
@@ -79,13 +79,13 @@ func (j *invariantChecker) attributeExtras() {
 				charged[payer]++
 				f.extras++
 				paid = true
-				j.perFault = max(j.perFault, 1)
+				c.perFault = max(c.perFault, 1)
 				break
 			}
 		}
 		if !paid {
-			j.perFault = max(j.perFault, 2)
-			j.addViolation(once, "%v at %v: %s; each of %d faults has cost one already, the first %v", x.g, x.at, x.reason, len(covering), covering[0])
+			c.perFault = max(c.perFault, 2)
+			c.addViolation(once, "%v at %v: %s; each of %d faults has cost one already, the first %v", x.g, x.at, x.reason, len(covering), covering[0])
 		}
 	}
 }

@@ -96,18 +96,18 @@ func newInvariantChecker(w *simWorld) invariantChecker {
 	}
 }
 
-func (j *invariantChecker) addViolation(invariant invariantName, format string, args ...any) {
+func (c *invariantChecker) addViolation(invariant invariantName, format string, args ...any) {
 	v := invariantViolation{invariant, fmt.Sprintf(format, args...)}
-	if !j.w.over {
-		v.text = fmt.Sprintf("%.3f s: %s", j.w.now().Seconds(), v.text)
+	if !c.w.over {
+		v.text = fmt.Sprintf("%.3f s: %s", c.w.now().Seconds(), v.text)
 	}
-	j.violations = append(j.violations, v)
-	j.w.events.add("JUDGE", "VIOLATION %s", v)
+	c.violations = append(c.violations, v)
+	c.w.events.add("JUDGE", "VIOLATION %s", v)
 }
 
-func (j *invariantChecker) recordTopologyChange() {
-	j.topologyChangedAt = j.w.now()
-	j.w.topology.recordSnapshot()
+func (c *invariantChecker) recordTopologyChange() {
+	c.topologyChangedAt = c.w.now()
+	c.w.topology.recordSnapshot()
 }
 
 // expiryMargin returns how long before its expiry a token is no longer handed out. Like
@@ -140,9 +140,9 @@ func surelyValidUntil(g *tokenGrant) time.Duration {
 
 // recordStop removes a stopped instance from the holders of its tokens and marks the tokens that
 // are lost with it.
-func (j *invariantChecker) recordStop(in *nodeInstance, how stopMode) {
-	reach := j.w.componentOf(in)
-	for _, g := range j.w.idp.grants {
+func (c *invariantChecker) recordStop(in *nodeInstance, how stopMode) {
+	reach := c.w.componentOf(in)
+	for _, g := range c.w.idp.grants {
 		if _, held := g.holders[in]; !held && (!g.inFlight || g.requester != in) {
 			continue
 		}
@@ -176,27 +176,27 @@ func (w *simWorld) recordFill(in *nodeInstance, k int, a *fillAttempt, e backend
 // shorter.
 const longestTry = backend.FlightBudget / 2
 
-func (j *invariantChecker) recordRefusal(in *nodeInstance, k int, err error) {
-	j.w.events.add(in.String(), "key %d refused: %v", k, err)
+func (c *invariantChecker) recordRefusal(in *nodeInstance, k int, err error) {
+	c.w.events.add(in.String(), "key %d refused: %v", k, err)
 	var r *backend.Refusal
 	if !errors.As(err, &r) || in.dead {
 		return
 	}
-	now := j.w.now()
+	now := c.w.now()
 	pause := r.RetryAfter
 	if pause <= 0 {
-		j.backoffBound[k] = min(3*max(j.backoffBound[k], longestTry), backend.MaxBackoff)
-		pause = j.backoffBound[k]
+		c.backoffBound[k] = min(3*max(c.backoffBound[k], longestTry), backend.MaxBackoff)
+		pause = c.backoffBound[k]
 	}
-	j.backoffBound[k] = max(j.backoffBound[k], min(pause, backend.MaxBackoff)) // the next jittered backoff starts from this one
-	if r.Reach == backend.Unreachable && (j.unreachableAt == 0 || j.unreachableAt+backend.FlightBudget < now) {
+	c.backoffBound[k] = max(c.backoffBound[k], min(pause, backend.MaxBackoff)) // the next jittered backoff starts from this one
+	if r.Reach == backend.Unreachable && (c.unreachableAt == 0 || c.unreachableAt+backend.FlightBudget < now) {
 		return // other nodes may still reach the provider
 	}
-	j.backoffUntil[k] = max(j.backoffUntil[k], now+pause+time.Second)
+	c.backoffUntil[k] = max(c.backoffUntil[k], now+pause+time.Second)
 	if !r.Own() {
-		j.lastRefusal[k] = providerRefusal{
+		c.lastRefusal[k] = providerRefusal{
 			at: now, minBackoff: cmp.Or(r.RetryAfter, backend.MinBackoff), requester: in,
-			component: j.w.componentOf(in), strict: !j.fleetFaultAt(now), providerOrdered: r.Reach == backend.ProviderRefused,
+			component: c.w.componentOf(in), strict: !c.fleetFaultAt(now), providerOrdered: r.Reach == backend.ProviderRefused,
 		}
 	}
 }
@@ -206,15 +206,15 @@ const refusalSpreadTime = 3 * time.Second
 
 // checkBackoff checks that a token request, which has just reached the provider, does not violate a
 // backoff.
-func (j *invariantChecker) checkBackoff(in *nodeInstance, k int) {
-	r, ok := j.lastRefusal[k]
-	now := j.w.now()
+func (c *invariantChecker) checkBackoff(in *nodeInstance, k int) {
+	r, ok := c.lastRefusal[k]
+	now := c.w.now()
 	switch {
-	case !ok, !r.strict, now < r.at+50*time.Millisecond+4*j.w.o.delay, now >= r.at+r.minBackoff-50*time.Millisecond:
-	case !r.providerOrdered && j.deleteStartedAt[k] >= r.at: // a delete overrides such a backoff and ends it
-	case in.startedAt > r.at, !r.component[in.node.i], j.fleetFaultBetween(r.at, r.at+refusalSpreadTime), j.clockJumped(now):
+	case !ok, !r.strict, now < r.at+50*time.Millisecond+4*c.w.o.delay, now >= r.at+r.minBackoff-50*time.Millisecond:
+	case !r.providerOrdered && c.deleteStartedAt[k] >= r.at: // a delete overrides such a backoff and ends it
+	case in.startedAt > r.at, !r.component[in.node.i], c.fleetFaultBetween(r.at, r.at+refusalSpreadTime), c.clockJumped(now):
 	default:
-		j.addViolation(backedOff, "%v asks for key %d %v after %v was refused for %v", in, k, now-r.at, r.requester, r.minBackoff)
+		c.addViolation(backedOff, "%v asks for key %d %v after %v was refused for %v", in, k, now-r.at, r.requester, r.minBackoff)
 	}
 }
 
@@ -232,9 +232,9 @@ func (w *simWorld) recordCopy(in *nodeInstance, e backend.Entry) {
 
 // recordHolder records that an instance has received a grant. Of two live grants it keeps only the
 // newer, because every node picks the same winner.
-func (j *invariantChecker) recordHolder(in *nodeInstance, g *tokenGrant) {
-	for _, o := range j.w.idp.grants {
-		if o == g || o.key != g.key || !o.holders[in] || o.revoked || o.deleted || j.w.now() >= usableUntil(o) {
+func (c *invariantChecker) recordHolder(in *nodeInstance, g *tokenGrant) {
+	for _, o := range c.w.idp.grants {
+		if o == g || o.key != g.key || !o.holders[in] || o.revoked || o.deleted || c.w.now() >= usableUntil(o) {
 			continue
 		}
 		if o.newerThan(g) {
@@ -280,26 +280,26 @@ func (w *simWorld) recordDeleteStart(k int) {
 }
 
 // markDeleted marks the grants that were in flight when a delete began and arrived before it ended.
-func (j *invariantChecker) markDeleted(k int, floor uint64) {
-	for _, g := range j.w.idp.grants {
-		g.deleted = g.deleted || g.key == k && g.gen > 0 && g.gen <= floor && g.grantedAt <= j.deleteStartedAt[k]+backend.FlightBudget
+func (c *invariantChecker) markDeleted(k int, floor uint64) {
+	for _, g := range c.w.idp.grants {
+		g.deleted = g.deleted || g.key == k && g.gen > 0 && g.gen <= floor && g.grantedAt <= c.deleteStartedAt[k]+backend.FlightBudget
 	}
 }
 
 // checkSentToken checks a token that arrives at a server.
-func (j *invariantChecker) checkSentToken(in *nodeInstance, to *fakeArchive, g *tokenGrant) {
-	now, k := j.w.now(), to.key
+func (c *invariantChecker) checkSentToken(in *nodeInstance, to *fakeArchive, g *tokenGrant) {
+	now, k := c.w.now(), to.key
 	if g == nil || g.key != k {
-		j.addViolation(secret, "%v sends a token that nobody granted for key %d", in, k)
+		c.addViolation(secret, "%v sends a token that nobody granted for key %d", in, k)
 		return
 	}
 	if in.dead {
 		return
 	}
 	if now >= usableUntil(g) {
-		j.addViolation(unexpired, "%v serves %v, %v after its hard expiry", in, g, now-usableUntil(g))
+		c.addViolation(unexpired, "%v serves %v, %v after its hard expiry", in, g, now-usableUntil(g))
 	}
-	j.trackRegression(in, to, g)
+	c.trackRegression(in, to, g)
 }
 
 // newerThan orders grants as the protocol specifies, without calling the code under test.
@@ -310,34 +310,34 @@ func (g *tokenGrant) newerThan(o *tokenGrant) bool {
 // trackRegression records it if an instance goes back to an older token while the newer one is
 // live. All servers of a key are tracked together; without history.Replaces, each server's cached
 // token would advance separately.
-func (j *invariantChecker) trackRegression(in *nodeInstance, to *fakeArchive, g *tokenGrant) {
+func (c *invariantChecker) trackRegression(in *nodeInstance, to *fakeArchive, g *tokenGrant) {
 	first := to
 	if history.Replaces {
-		first = j.w.servers[to.key][0]
+		first = c.w.servers[to.key][0]
 	}
 	last := in.served[first]
-	switch now := j.w.now(); {
+	switch now := c.w.now(); {
 	case last == nil || g == last.g || g.newerThan(last.g):
 		if last == nil || g != last.g {
 			in.served[first] = &servedToken{at: now, g: g}
 		}
 	case g.repeated || last.g.repeated: // the generation of a repeated token rises
-	case last.at < now && !last.g.revoked && !last.g.deleted && now < surelyValidUntil(last.g) && !j.clockJumped(now):
-		j.regressions = append(j.regressions, tokenRegression{now, in, to, g, last.g})
+	case last.at < now && !last.g.revoked && !last.g.deleted && now < surelyValidUntil(last.g) && !c.clockJumped(now):
+		c.regressions = append(c.regressions, tokenRegression{now, in, to, g, last.g})
 	}
 }
 
 // checkRegressions reports each return to an older token, unless the server's rejection of the
 // newer token explains it. It runs at the end, because only then are all responses of the servers
 // known.
-func (j *invariantChecker) checkRegressions() {
+func (c *invariantChecker) checkRegressions() {
 	trails := make(map[int]*history.Trail)
-	for _, s := range j.regressions {
+	for _, s := range c.regressions {
 		if trails[s.to.key] == nil {
-			trails[s.to.key] = j.w.records[s.to.key].buildTrail(s.to.key)
+			trails[s.to.key] = c.w.records[s.to.key].buildTrail(s.to.key)
 		}
 		if !trails[s.to.key].MayGoBack(s.in.holder(), s.to.String(), s.old.name(), s.at) {
-			j.addViolation(monotone, "%.3f s: %v serves %v to %v after %v, which is newer and lives", s.at.Seconds(), s.in, s.old, s.to, s.new)
+			c.addViolation(monotone, "%.3f s: %v serves %v to %v after %v, which is newer and lives", s.at.Seconds(), s.in, s.old, s.to, s.new)
 		}
 	}
 }

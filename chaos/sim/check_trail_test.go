@@ -47,46 +47,46 @@ type finishedRequest struct {
 func (in *nodeInstance) holder() history.Holder { return history.Holder{Node: in.node.i, Life: in.n} }
 
 // recordArrival records that a token has reached an instance in the given generation.
-func (n *keyRecord) recordArrival(in *nodeInstance, g *tokenGrant, gen uint64) {
+func (k *keyRecord) recordArrival(in *nodeInstance, g *tokenGrant, gen uint64) {
 	if gen <= in.gens[g] {
 		return
 	}
 	in.gens[g] = gen
-	n.arrivals = append(n.arrivals, arrivalEvent{n.w.now(), in, g, gen})
+	k.arrivals = append(k.arrivals, arrivalEvent{k.w.now(), in, g, gen})
 }
 
-func (n *keyRecord) beginDenial(s *fakeArchive) *history.Denial {
-	d := &history.Denial{Server: s.String(), From: n.w.now()}
-	n.denials = append(n.denials, d)
+func (k *keyRecord) beginDenial(s *fakeArchive) *history.Denial {
+	d := &history.Denial{Server: s.String(), From: k.w.now()}
+	k.denials = append(k.denials, d)
 	return d
 }
 
 // recordDelete records that an instance knows that all generations up to gen were deleted.
-func (n *keyRecord) recordDelete(in *nodeInstance, gen uint64) {
-	n.floors = append(n.floors, history.Floor{At: n.w.now(), Who: in.holder(), Gen: gen})
-	n.w.events.add(in.String(), "knows that all of key %d up to generation %d were deleted", slices.Index(n.w.records, n), gen)
+func (k *keyRecord) recordDelete(in *nodeInstance, gen uint64) {
+	k.floors = append(k.floors, history.Floor{At: k.w.now(), Who: in.holder(), Gen: gen})
+	k.w.events.add(in.String(), "knows that all of key %d up to generation %d were deleted", slices.Index(k.w.records, k), gen)
 }
 
 func (g *tokenGrant) name() string { return g.id.String() }
 
 // buildTrail returns the Trail that checks the promises about rejected and deleted tokens.
-func (n *keyRecord) buildTrail(key int) *history.Trail {
-	t := &history.Trail{Tokens: make(map[string]history.Token), Floors: n.floors, Forgot: n.clockJumps}
-	for _, g := range n.w.idp.grants {
+func (k *keyRecord) buildTrail(key int) *history.Trail {
+	t := &history.Trail{Tokens: make(map[string]history.Token), Floors: k.floors, Forgot: k.clockJumps}
+	for _, g := range k.w.idp.grants {
 		if g.key == key {
 			t.Tokens[g.name()] = history.Token{Soft: earliestRefreshAt(g), Sure: surelyValidUntil(g), Hard: usableUntil(g), Ended: g.revokedAt, Supplanted: g.supplanted}
 		}
 	}
-	for _, v := range n.grants {
+	for _, v := range k.grants {
 		t.Given = append(t.Given, history.Given{At: v.at, Who: v.in.holder(), Name: v.g.name()})
 	}
-	for _, c := range n.arrivals {
+	for _, c := range k.arrivals {
 		t.Came = append(t.Came, history.Came{At: c.at, Who: c.in.holder(), Stamp: history.Stamp{Gen: c.gen, Name: c.g.name()}})
 	}
-	for _, d := range n.denials {
+	for _, d := range k.denials {
 		t.Denials = append(t.Denials, *d)
 	}
-	for _, r := range n.requests {
+	for _, r := range k.requests {
 		t.Requests = append(t.Requests, r.historyRequest())
 	}
 	return t
@@ -123,34 +123,34 @@ type topologyHistory struct {
 }
 
 // recordSnapshot appends the current topology. The caller must hold the world's mutex.
-func (r *topologyHistory) recordSnapshot() {
-	m := topologySnapshot{at: r.w.now(), component: make([]int, len(r.w.nodes)), life: make([]int, len(r.w.nodes))}
+func (h *topologyHistory) recordSnapshot() {
+	m := topologySnapshot{at: h.w.now(), component: make([]int, len(h.w.nodes)), life: make([]int, len(h.w.nodes))}
 	for i := range m.component {
 		m.component[i] = -1
 	}
-	for i, n := range r.w.nodes {
+	for i, n := range h.w.nodes {
 		if m.life[i] = n.starts; m.component[i] >= 0 || !n.isReachable() {
 			continue
 		}
-		for j := range r.w.componentOf(n.in) {
+		for j := range h.w.componentOf(n.in) {
 			m.component[j] = i
 		}
 	}
-	if last := len(r.moments) - 1; last >= 0 && r.moments[last].at == m.at {
-		r.moments = r.moments[:last]
+	if last := len(h.moments) - 1; last >= 0 && h.moments[last].at == m.at {
+		h.moments = h.moments[:last]
 	}
-	r.moments = append(r.moments, m)
+	h.moments = append(h.moments, m)
 }
 
 // Together implements history.Reach.
-func (r *topologyHistory) Together(a, b history.Holder, from, to time.Duration) bool {
-	first, _ := slices.BinarySearchFunc(r.moments, from, func(m topologySnapshot, at time.Duration) int {
+func (h *topologyHistory) Together(a, b history.Holder, from, to time.Duration) bool {
+	first, _ := slices.BinarySearchFunc(h.moments, from, func(m topologySnapshot, at time.Duration) int {
 		if m.at <= at {
 			return -1
 		}
 		return 1
 	})
-	for _, m := range r.moments[max(first-1, 0):] {
+	for _, m := range h.moments[max(first-1, 0):] {
 		if m.at > to {
 			break
 		}
@@ -162,8 +162,8 @@ func (r *topologyHistory) Together(a, b history.Holder, from, to time.Duration) 
 }
 
 // Calm implements history.Reach.
-func (r *topologyHistory) Calm(from, to time.Duration) bool {
-	return !r.w.judge.fleetFaultBetween(from, to)
+func (h *topologyHistory) Calm(from, to time.Duration) bool {
+	return !h.w.judge.fleetFaultBetween(from, to)
 }
 
 // trailBreaches returns the violations that the Trail of a key finds, by invariant.

@@ -29,25 +29,25 @@ type eventLog struct {
 
 func newEventLog() *eventLog { return &eventLog{} }
 
-func (h *eventLog) add(who, format string, args ...any) {
-	line := fmt.Sprintf("%10.4f %-8s ", min(time.Since(h.began), time.Hour).Seconds(), who) + fmt.Sprintf(format, args...)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.lines) < maxLines {
-		h.lines = append(h.lines, line)
+func (l *eventLog) add(who, format string, args ...any) {
+	line := fmt.Sprintf("%10.4f %-8s ", min(time.Since(l.began), time.Hour).Seconds(), who) + fmt.Sprintf(format, args...)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.lines) < maxLines {
+		l.lines = append(l.lines, line)
 	}
 }
 
 // writeFile writes the event log to a file and returns a message with its path.
-func (h *eventLog) writeFile(seed uint64) string {
+func (l *eventLog) writeFile(seed uint64) string {
 	dir := *historyDir
 	if dir == "" {
 		dir = filepath.Join(os.TempDir(), "orthanc-oauth-sim")
 	}
 	name := filepath.Join(dir, fmt.Sprintf("seed-%d-%d.txt", seed, os.Getpid()))
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	text := strings.Join(h.lines, "\n") + "\n"
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	text := strings.Join(l.lines, "\n") + "\n"
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err.Error()
 	}
@@ -58,15 +58,15 @@ func (h *eventLog) writeFile(seed uint64) string {
 }
 
 // tokenInLogs reports whether a token appears in the log output of the nodes.
-func (h *eventLog) tokenInLogs() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return bytes.Contains(h.logs.Bytes(), []byte(tokenPrefix))
+func (l *eventLog) tokenInLogs() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return bytes.Contains(l.logs.Bytes(), []byte(tokenPrefix))
 }
 
 // newLogger returns the logger of one node, whose lines become part of the event log.
-func (h *eventLog) newLogger(who string) *slog.Logger {
-	return slog.New(slog.NewTextHandler(logSink{h, who}, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: dropTimeAttr}))
+func (l *eventLog) newLogger(who string) *slog.Logger {
+	return slog.New(slog.NewTextHandler(logSink{l, who}, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: dropTimeAttr}))
 }
 
 func dropTimeAttr(groups []string, a slog.Attr) slog.Attr {

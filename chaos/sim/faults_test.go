@@ -67,8 +67,8 @@ func (w *simWorld) endFaults() {
 }
 
 // faultsInEffect returns the faults that count at the given time, sorted by their end.
-func (j *invariantChecker) faultsInEffect(at time.Duration) (out []*fault) {
-	for _, f := range j.w.faults {
+func (c *invariantChecker) faultsInEffect(at time.Duration) (out []*fault) {
+	for _, f := range c.w.faults {
 		if f.inEffectAt(at) {
 			out = append(out, f)
 		}
@@ -78,17 +78,17 @@ func (j *invariantChecker) faultsInEffect(at time.Duration) (out []*fault) {
 }
 
 // fleetFaultAt reports whether a fault of the network or of a node counts at the given time.
-func (j *invariantChecker) fleetFaultAt(at time.Duration) bool { return j.fleetFaultBetween(at, at) }
+func (c *invariantChecker) fleetFaultAt(at time.Duration) bool { return c.fleetFaultBetween(at, at) }
 
-func (j *invariantChecker) fleetFaultBetween(from, to time.Duration) bool {
-	return slices.ContainsFunc(j.w.faults, func(f *fault) bool {
+func (c *invariantChecker) fleetFaultBetween(from, to time.Duration) bool {
+	return slices.ContainsFunc(c.w.faults, func(f *fault) bool {
 		return !f.onIdP && f.began <= to && (f.ended < 0 || from <= f.ended+faultTail)
 	})
 }
 
 // clockJumped reports whether any clock has jumped by the given time.
-func (j *invariantChecker) clockJumped(at time.Duration) bool {
-	return slices.ContainsFunc(j.w.faults, func(f *fault) bool { return f.kind == "clock" && f.began <= at })
+func (c *invariantChecker) clockJumped(at time.Duration) bool {
+	return slices.ContainsFunc(c.w.faults, func(f *fault) bool { return f.kind == "clock" && f.began <= at })
 }
 
 // faultKind is a kind of fault that a random run can pick.

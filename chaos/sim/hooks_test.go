@@ -85,28 +85,28 @@ type observedBackend struct {
 }
 
 // Serve implements backend.Backend.
-func (s observedBackend) Serve(keys []string, credentials backend.Credentials) error {
-	return s.Member.Serve(keys, observedCredentials{credentials, s.in})
+func (b observedBackend) Serve(keys []string, credentials backend.Credentials) error {
+	return b.Member.Serve(keys, observedCredentials{credentials, b.in})
 }
 
 // Fill implements backend.Backend.
-func (s observedBackend) Fill(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+func (b observedBackend) Fill(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 	if want.Refused != nil {
-		s.in.node.w.recordRejectionReport(s.in, want.Stale.ID)
+		b.in.node.w.recordRejectionReport(b.in, want.Stale.ID)
 	}
-	return s.Member.Fill(ctx, key, want, s.in.observeFill(s.in.keyIndex(key), fill))
+	return b.Member.Fill(ctx, key, want, b.in.observeFill(b.in.keyIndex(key), fill))
 }
 
 // Delete implements backend.Backend.
-func (s observedBackend) Delete(ctx context.Context, key string) (bool, error) {
-	s.in.node.w.recordDeleteStart(s.in.keyIndex(key))
-	return s.Member.Delete(ctx, key)
+func (b observedBackend) Delete(ctx context.Context, key string) (bool, error) {
+	b.in.node.w.recordDeleteStart(b.in.keyIndex(key))
+	return b.Member.Delete(ctx, key)
 }
 
 // Clear implements backend.Backend.
-func (s observedBackend) Clear(ctx context.Context) error {
-	for k := range s.in.clients {
-		s.in.node.w.recordDeleteStart(k)
+func (b observedBackend) Clear(ctx context.Context) error {
+	for k := range b.in.clients {
+		b.in.node.w.recordDeleteStart(k)
 	}
-	return s.Member.Clear(ctx)
+	return b.Member.Clear(ctx)
 }

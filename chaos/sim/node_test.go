@@ -185,7 +185,7 @@ const (
 	leave                 // graceful shutdown
 )
 
-func (e stopMode) String() string { return [...]string{"killed", "crashed", "leaves"}[e] }
+func (m stopMode) String() string { return [...]string{"killed", "crashed", "leaves"}[m] }
 
 // closeWithin is how long stopping may take (testing.md, 7).
 const closeWithin = 3 * time.Second

@@ -114,22 +114,22 @@ const (
 const dropTime = 3500 * time.Millisecond
 
 // Probe implements provider.Prober.
-func (l providerTransport) Probe(ctx context.Context) error {
-	w, i := l.in.node.w, l.in.node.i
+func (p providerTransport) Probe(ctx context.Context) error {
+	w, i := p.in.node.w, p.in.node.i
 	w.mu.Lock()
 	delay := w.idp.connectDelay[i]
 	w.mu.Unlock()
 	if err := sleep(ctx, delay); err != nil {
 		return &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
-	_, err := l.blockedResult(ctx)
+	_, err := p.blockedResult(ctx)
 	return err
 }
 
 // blockedResult returns the error or the response that a request gets if the node's traffic to the
 // provider is blocked. Otherwise it returns nil for both.
-func (l providerTransport) blockedResult(ctx context.Context) (*http.Response, error) {
-	w, i := l.in.node.w, l.in.node.i
+func (p providerTransport) blockedResult(ctx context.Context) (*http.Response, error) {
+	w, i := p.in.node.w, p.in.node.i
 	w.mu.Lock()
 	open, how := w.idp.blocked[i] == 0 && !w.idp.unreachable, w.idp.blockMode[i]
 	if w.idp.unreachable {
@@ -150,24 +150,24 @@ func (l providerTransport) blockedResult(ctx context.Context) (*http.Response, e
 }
 
 // RoundTrip implements http.RoundTripper.
-func (l providerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+func (p providerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Body != nil {
 		io.Copy(io.Discard, req.Body)
 		req.Body.Close()
 	}
-	ctx, w := req.Context(), l.in.node.w
-	if err := l.in.waitUntilResumed(ctx); err != nil {
+	ctx, w := req.Context(), p.in.node.w
+	if err := p.in.waitUntilResumed(ctx); err != nil {
 		return nil, err
 	}
-	if resp, err := l.blockedResult(ctx); resp != nil || err != nil {
+	if resp, err := p.blockedResult(ctx); resp != nil || err != nil {
 		return resp, err
 	}
-	answer, g, wait := w.handleTokenRequest(ctx, l)
+	answer, g, wait := w.handleTokenRequest(ctx, p)
 	err := sleep(ctx, wait)
 	if err == nil {
-		err = l.in.waitUntilResumed(ctx)
+		err = p.in.waitUntilResumed(ctx)
 	}
-	w.recordDelivery(l.in, g, err)
+	w.recordDelivery(p.in, g, err)
 	if err != nil {
 		return nil, err
 	}

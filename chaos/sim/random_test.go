@@ -110,44 +110,44 @@ func newRunTotals() *runTotals {
 	return &runTotals{violations: make(map[invariantName]int), byKind: make(map[string][2]int)}
 }
 
-func (f *runTotals) add(w *simWorld, bursts int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (r *runTotals) add(w *simWorld, bursts int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	j := &w.judge
-	f.runs++
-	f.faults += len(w.faults)
-	f.bursts += bursts
-	f.gets += j.gets
-	f.failed += j.failed
-	f.rejected += j.rejected
-	f.grants += len(w.idp.grants)
-	f.extras += len(j.extras)
-	f.quiet += j.faultFreeExtras
-	f.max = max(f.max, j.perFault)
-	f.slowest = max(f.slowest, j.slowest)
+	r.runs++
+	r.faults += len(w.faults)
+	r.bursts += bursts
+	r.gets += j.gets
+	r.failed += j.failed
+	r.rejected += j.rejected
+	r.grants += len(w.idp.grants)
+	r.extras += len(j.extras)
+	r.quiet += j.faultFreeExtras
+	r.max = max(r.max, j.perFault)
+	r.slowest = max(r.slowest, j.slowest)
 	for _, v := range j.violations {
-		f.violations[v.invariant]++
+		r.violations[v.invariant]++
 	}
 	if len(j.violations) > 0 {
-		f.failedRuns++
+		r.failedRuns++
 	}
 	for _, x := range w.faults {
-		n := f.byKind[x.kind]
-		f.byKind[x.kind] = [2]int{n[0] + 1, n[1] + x.extras}
+		n := r.byKind[x.kind]
+		r.byKind[x.kind] = [2]int{n[0] + 1, n[1] + x.extras}
 	}
 }
 
-func (f *runTotals) String() string {
-	mean := func(n int) float64 { return float64(f.extras) / max(1, float64(n)) }
+func (r *runTotals) String() string {
+	mean := func(n int) float64 { return float64(r.extras) / max(1, float64(n)) }
 	s := fmt.Sprintf(`
 runs %d (%d with violations), faults %d in %d bursts
 gets %d; without a token %d (excused unless listed below), refused by the remote %d
 acquisitions %d; extra %d: %.3f per fault, %.3f per burst, at most %d per fault and component; in quiet %d
 slowest get while the provider was well %v
 violations %v
-`, f.runs, f.failedRuns, f.faults, f.bursts, f.gets, f.failed, f.rejected, f.grants, f.extras, mean(f.faults), mean(f.bursts), f.max, f.quiet, f.slowest, f.violations)
+`, r.runs, r.failedRuns, r.faults, r.bursts, r.gets, r.failed, r.rejected, r.grants, r.extras, mean(r.faults), mean(r.bursts), r.max, r.quiet, r.slowest, r.violations)
 	for _, k := range faultKinds {
-		if n := f.byKind[k.name]; n[0] > 0 {
+		if n := r.byKind[k.name]; n[0] > 0 {
 			s += fmt.Sprintf("%-12s %6d faults %4d extra\n", k.name, n[0], n[1])
 		}
 	}
@@ -182,8 +182,8 @@ func TestRandom_InvariantsHoldUnderFaultsFromASeed(t *testing.T) {
 	t.Log(totals)
 }
 
-func (f *runTotals) faultCount() int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.faults
+func (r *runTotals) faultCount() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.faults
 }

@@ -41,9 +41,9 @@ type sendAttempt struct {
 
 // succeededOnRetry reports whether the server accepted the last attempt after it had rejected the
 // first.
-func (g *clientRequest) succeededOnRetry() bool {
-	n := len(g.attempts)
-	return n > 1 && g.attempts[0].rejected && !g.attempts[n-1].rejected
+func (r *clientRequest) succeededOnRetry() bool {
+	n := len(r.attempts)
+	return n > 1 && r.attempts[0].rejected && !r.attempts[n-1].rejected
 }
 
 type requestKey struct{}
@@ -97,9 +97,9 @@ func (in *nodeInstance) sendRequest(k, to int, nonReplayable bool) error {
 	return in.node.w.recordResult(g, status, err)
 }
 
-func (g *clientRequest) newHTTPRequest(ctx context.Context) (*http.Request, error) {
-	url, method, body := g.in.node.w.servers[g.key][g.to].url(), http.MethodGet, io.Reader(nil)
-	if g.nonReplayable {
+func (r *clientRequest) newHTTPRequest(ctx context.Context) (*http.Request, error) {
+	url, method, body := r.in.node.w.servers[r.key][r.to].url(), http.MethodGet, io.Reader(nil)
+	if r.nonReplayable {
 		// Hide the strings.Reader, or net/http would make the body replayable.
 		method, body = http.MethodPost, io.NopCloser(strings.NewReader("a study"))
 	}

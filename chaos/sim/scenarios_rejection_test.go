@@ -28,8 +28,8 @@ type requestStats struct {
 	lastFailureAt       time.Duration // when the last failed request ended
 }
 
-func (t requestStats) String() string {
-	return fmt.Sprintf("%d of %d failed (%d of them uploads that were refused), the last at %.1f s; slowest %v", t.failed, t.total, t.lost, t.lastFailureAt.Seconds(), t.slowest)
+func (s requestStats) String() string {
+	return fmt.Sprintf("%d of %d failed (%d of them uploads that were refused), the last at %.1f s; slowest %v", s.failed, s.total, s.lost, s.lastFailureAt.Seconds(), s.slowest)
 }
 
 func (w *simWorld) statsFor(s *fakeArchive, from, to time.Duration) (t requestStats) {
@@ -226,16 +226,16 @@ func ambiguousRejectionScenario(name string, style rejectionStyle) tokenScenario
 	}
 }
 
-func (r tokenScenario) run(t *testing.T) *simWorld {
-	return simulate(t, r.o, func(w *simWorld) { r.play(w); w.endFaults() }, r.checkLimits)
+func (s tokenScenario) run(t *testing.T) *simWorld {
+	return simulate(t, s.o, func(w *simWorld) { s.play(w); w.endFaults() }, s.checkLimits)
 }
 
-func (r tokenScenario) checkLimits(w *simWorld) {
-	if n := len(w.idp.grants); r.grants > 0 && n > r.grants {
-		w.judge.addViolation(once, "%d acquisitions, at most %d are needed", n, r.grants)
+func (s tokenScenario) checkLimits(w *simWorld) {
+	if n := len(w.idp.grants); s.grants > 0 && n > s.grants {
+		w.judge.addViolation(once, "%d acquisitions, at most %d are needed", n, s.grants)
 	}
-	if r.expect != nil {
-		r.expect(w)
+	if s.expect != nil {
+		s.expect(w)
 	}
 }
 

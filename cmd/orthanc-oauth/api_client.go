@@ -128,7 +128,7 @@ type resultHeader struct {
 	Error string `json:"error,omitempty"`
 }
 
-func (a resultHeader) ok() bool { return a.Error == "" }
+func (h resultHeader) ok() bool { return h.Error == "" }
 
 // requestAndPrint sends request to all instances and prints the results.
 func requestAndPrint[T instanceResult](cmd *cobra.Command, o clientOptions, urls []string, request instanceRequest[T], print func(io.Writer, []T) error) error {

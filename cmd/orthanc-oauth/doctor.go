@@ -99,7 +99,7 @@ type doctorResult struct {
 	files map[string][]byte // contents of the support bundle, by file name
 }
 
-func (e doctorResult) ok() bool { return e.Error == "" && e.OK }
+func (r doctorResult) ok() bool { return r.Error == "" && r.OK }
 
 func (o doctorOptions) fetchReport(ctx context.Context, c *instanceClient, url string) doctorResult {
 	e := doctorResult{Report: new(doctor.Report)}

@@ -47,45 +47,45 @@ func newInitEnv(t *testing.T, keys ...crypto.PublicKey) *initEnv {
 	return n
 }
 
-func (n *initEnv) startServer(h http.Handler) string {
-	n.t.Helper()
+func (e *initEnv) startServer(h http.Handler) string {
+	e.t.Helper()
 	s, err := idptest.Listen(h, idptest.ServerOptions{})
-	must(n.t, err)
-	n.t.Cleanup(s.Close)
+	must(e.t, err)
+	e.t.Cleanup(s.Close)
 	return s.URL
 }
 
-func (n *initEnv) writeFile(name, content string) string {
-	n.t.Helper()
-	path := filepath.Join(n.dir, name)
-	must(n.t, os.WriteFile(path, []byte(content), 0o600))
+func (e *initEnv) writeFile(name, content string) string {
+	e.t.Helper()
+	path := filepath.Join(e.dir, name)
+	must(e.t, os.WriteFile(path, []byte(content), 0o600))
 	return path
 }
 
-func (n *initEnv) outputPath() string { return filepath.Join(n.dir, "oauth.json") }
+func (e *initEnv) outputPath() string { return filepath.Join(e.dir, "oauth.json") }
 
 // runInit runs the init command, and checks that neither its output nor the configuration contains
 // a secret or token.
-func (n *initEnv) runInit(stdin string, args ...string) commandResult {
-	n.t.Helper()
-	got := runCommand(n.t, stdin, append([]string{"init", "--output", n.outputPath()}, args...)...)
-	written, _ := os.ReadFile(n.outputPath()) // the file may not exist
-	for _, secret := range append(n.idp.Tokens(), n.private...) {
+func (e *initEnv) runInit(stdin string, args ...string) commandResult {
+	e.t.Helper()
+	got := runCommand(e.t, stdin, append([]string{"init", "--output", e.outputPath()}, args...)...)
+	written, _ := os.ReadFile(e.outputPath()) // the file may not exist
+	for _, secret := range append(e.idp.Tokens(), e.private...) {
 		if strings.Contains(got.out+got.errOut+string(written), secret) {
-			n.t.Errorf("init %s shows %q:\n%s\n%s", strings.Join(args, " "), secret, got.out, got.errOut)
+			e.t.Errorf("init %s shows %q:\n%s\n%s", strings.Join(args, " "), secret, got.out, got.errOut)
 		}
 	}
 	return got
 }
 
 // wantSuccess checks that init reached the archive and wrote a valid configuration.
-func (n *initEnv) wantSuccess(got commandResult) {
-	n.t.Helper()
+func (e *initEnv) wantSuccess(got commandResult) {
+	e.t.Helper()
 	if got.code != exitOK || !strings.Contains(got.out, "Archive: accepts the token, and answered 20") || got.errOut != "" {
-		n.t.Errorf("code %d\n%s\n%s", got.code, got.out, got.errOut)
+		e.t.Errorf("code %d\n%s\n%s", got.code, got.out, got.errOut)
 	}
-	if check := runCommand(n.t, "", "check", n.outputPath()); check.code != exitOK {
-		n.t.Errorf("check says %s", check.errOut)
+	if check := runCommand(e.t, "", "check", e.outputPath()); check.code != exitOK {
+		e.t.Errorf("check says %s", check.errOut)
 	}
 }
 

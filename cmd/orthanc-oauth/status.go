@@ -43,7 +43,7 @@ type statusResult struct {
 	Servers []admin.ServerStatus `json:"servers,omitempty"`
 }
 
-func (i statusResult) ok() bool { return i.Error == "" && i.Status.Status != admin.Unhealthy }
+func (r statusResult) ok() bool { return r.Error == "" && r.Status.Status != admin.Unhealthy }
 
 func (c *instanceClient) fetchStatus(ctx context.Context, url string) statusResult {
 	status := new(admin.Status)

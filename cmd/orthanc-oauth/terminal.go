@@ -82,29 +82,29 @@ func newTerminalPrompter(cmd *cobra.Command) (*terminalPrompter, error) {
 	return &terminalPrompter{t, func() { _ = term.Restore(int(terminal.Fd()), before) }}, nil // a failed restore cannot be handled
 }
 
-func (s *terminalPrompter) printLine(text string) { fmt.Fprintln(s.term, sanitize.Lines(text)) }
+func (p *terminalPrompter) printLine(text string) { fmt.Fprintln(p.term, sanitize.Lines(text)) }
 
 // promptLine prompts for a line. Empty input selects defaultAnswer.
-func (s *terminalPrompter) promptLine(prompt, defaultAnswer string) (string, error) {
-	s.printLine(prompt)
-	s.term.SetPrompt("> ")
+func (p *terminalPrompter) promptLine(prompt, defaultAnswer string) (string, error) {
+	p.printLine(prompt)
+	p.term.SetPrompt("> ")
 	if defaultAnswer != "" {
-		s.term.SetPrompt("[" + sanitize.Line(defaultAnswer) + "] ")
+		p.term.SetPrompt("[" + sanitize.Line(defaultAnswer) + "] ")
 	}
-	text, err := s.checkInput(s.term.ReadLine())
+	text, err := p.checkInput(p.term.ReadLine())
 	return cmp.Or(strings.TrimSpace(text), defaultAnswer), err
 }
 
 // promptSecret prompts for a secret without echoing it. It accepts empty input only if the secret's
 // file already exists.
-func (s *terminalPrompter) promptSecret(q setup.Question, file string, fileExists bool) (string, error) {
+func (p *terminalPrompter) promptSecret(q setup.Question, file string, fileExists bool) (string, error) {
 	prompt := admin.Capitalize(q.Prompt) + " (not shown): "
 	if fileExists {
 		prompt = admin.Capitalize(q.Prompt) + " (not shown; Enter keeps the one in " + sanitize.Line(file) + ", another one replaces it): "
 	}
-	s.printLine("")
+	p.printLine("")
 	for {
-		text, err := s.checkInput(s.term.ReadPassword(prompt))
+		text, err := p.checkInput(p.term.ReadPassword(prompt))
 		if err != nil || fileExists || strings.TrimSpace(text) != "" {
 			return text, err
 		}
@@ -113,10 +113,10 @@ func (s *terminalPrompter) promptSecret(q setup.Question, file string, fileExist
 
 // checkInput interprets the result of a terminal read. It converts EOF to errPromptAborted and
 // accepts pasted text.
-func (s *terminalPrompter) checkInput(text string, err error) (string, error) {
+func (p *terminalPrompter) checkInput(text string, err error) (string, error) {
 	switch {
 	case errors.Is(err, io.EOF):
-		s.printLine("")
+		p.printLine("")
 		return "", errPromptAborted
 	case err != nil && !errors.Is(err, term.ErrPasteIndicator):
 		return "", fmt.Errorf("read the answer: %w", err)

@@ -71,7 +71,7 @@ type tokenResult struct {
 	state string
 }
 
-func (h tokenResult) ok() bool { return h.Valid }
+func (r tokenResult) ok() bool { return r.Valid }
 
 func (c *instanceClient) fetchTokenInfo(ctx context.Context, url, server string) tokenResult {
 	all := c.fetchServers(ctx, url)
@@ -99,32 +99,32 @@ func printTokens(w io.Writer, instances []tokenResult) error {
 	return t.Flush()
 }
 
-func (h tokenResult) emitFields(line func(name, text string)) {
-	if h.Error != "" {
-		line("error", h.Error)
+func (r tokenResult) emitFields(line func(name, text string)) {
+	if r.Error != "" {
+		line("error", r.Error)
 		return
 	}
-	if h.Valid {
-		h.state += " of " + (time.Duration(h.Lifetime) * time.Second).String()
+	if r.Valid {
+		r.state += " of " + (time.Duration(r.Lifetime) * time.Second).String()
 	}
-	line("token", h.state)
-	if h.Trouble != nil {
-		line("why", h.Trouble.Cause)
-		line("do", h.Trouble.Advice)
+	line("token", r.state)
+	if r.Trouble != nil {
+		line("why", r.Trouble.Cause)
+		line("do", r.Trouble.Advice)
 	}
-	if h.Lifetime == 0 {
+	if r.Lifetime == 0 {
 		return
 	}
-	line("source", h.Source)
-	line("key", fmt.Sprintf("%s, generation %d", h.Key, h.Generation))
-	if h.Claims == nil {
+	line("source", r.Source)
+	line("key", fmt.Sprintf("%s, generation %d", r.Key, r.Generation))
+	if r.Claims == nil {
 		line("claims", "only the provider can read them: the token is not a JWT")
 		return
 	}
-	line("issuer", h.Claims.Issuer)
-	line("audience", strings.Join(h.Claims.Audience, ", "))
-	line("scopes", strings.Join(h.Claims.Scopes, ", "))
-	line("roles", strings.Join(h.Claims.Roles, ", "))
+	line("issuer", r.Claims.Issuer)
+	line("audience", strings.Join(r.Claims.Audience, ", "))
+	line("scopes", strings.Join(r.Claims.Scopes, ", "))
+	line("roles", strings.Join(r.Claims.Roles, ", "))
 }
 
 // revealToken acquires a new token with a configuration and shows it on a terminal. This discloses

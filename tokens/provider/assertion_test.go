@@ -21,12 +21,12 @@ type timestampAsserter struct {
 	fail error
 }
 
-func (s *timestampAsserter) Assertion(endpoint string, now time.Time) (Secret, error) {
-	if s.fail != nil {
-		return Secret{}, s.fail
+func (a *timestampAsserter) Assertion(endpoint string, now time.Time) (Secret, error) {
+	if a.fail != nil {
+		return Secret{}, a.fail
 	}
-	s.made = append(s.made, fmt.Sprintf("head.%d-%s.canary-signature-%d", now.Unix(), endpoint, len(s.made)))
-	return NewSecret(s.made[len(s.made)-1]), nil
+	a.made = append(a.made, fmt.Sprintf("head.%d-%s.canary-signature-%d", now.Unix(), endpoint, len(a.made)))
+	return NewSecret(a.made[len(a.made)-1]), nil
 }
 
 // clockCheckingProvider accepts only assertions that were made within ten seconds of its own clock.

@@ -336,7 +336,7 @@ func TestFetch_AlertAndPlainTextAreTLSFailures(t *testing.T) {
 
 type roundTripper func(*http.Request) (*http.Response, error)
 
-func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (rt roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return rt(r) }
 
 // drippingBody yields one byte per second until its request ends.
 type drippingBody struct{ ctx context.Context }

@@ -114,8 +114,8 @@ func checkProxyConnect(previous connectHook) connectHook {
 }
 
 // connect returns a connection that is ready for a request. Errors are Unreachable.
-func (l *endpointConnector) connect(ctx context.Context) (*http.ClientConn, *Error) {
-	if conn := l.spare.Swap(nil); conn != nil && conn.Err() == nil { // the provider has not closed it
+func (c *endpointConnector) connect(ctx context.Context) (*http.ClientConn, *Error) {
+	if conn := c.spare.Swap(nil); conn != nil && conn.Err() == nil { // the provider has not closed it
 		return conn, nil
 	}
 	var handshaking atomic.Bool
@@ -125,7 +125,7 @@ func (l *endpointConnector) connect(ctx context.Context) (*http.ClientConn, *Err
 	limited, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	limited, attempt := netutil.WithProxyAttempt(limited)
-	conn, err := l.transport.NewClientConn(limited, l.endpoint.Scheme, dialAddress(l.endpoint))
+	conn, err := c.transport.NewClientConn(limited, c.endpoint.Scheme, dialAddress(c.endpoint))
 	if err == nil {
 		attempt.Reached()
 		return conn, nil
@@ -148,13 +148,13 @@ func dialAddress(u *url.URL) string {
 
 // roundTrip sends req on its own connection, which is closed with the response body. sent is a time
 // just before the request was written.
-func (l *endpointConnector) roundTrip(req *http.Request) (resp *http.Response, sent time.Time, e *Error) {
-	if l.transport == nil {
+func (c *endpointConnector) roundTrip(req *http.Request) (resp *http.Response, sent time.Time, e *Error) {
+	if c.transport == nil {
 		sent = time.Now()
-		resp, e = l.roundTripCustom(req)
+		resp, e = c.roundTripCustom(req)
 		return resp, sent, e
 	}
-	conn, unreachable := l.connect(req.Context())
+	conn, unreachable := c.connect(req.Context())
 	if unreachable != nil {
 		return nil, sent, unreachable
 	}
@@ -187,10 +187,10 @@ func withClientTrace(req *http.Request, trace *httptrace.ClientTrace) *http.Requ
 
 // roundTripCustom sends req through a custom RoundTripper. Its httptrace calls decide whether a
 // failed request was written. If it makes none, the type of the error decides.
-func (l *endpointConnector) roundTripCustom(req *http.Request) (*http.Response, *Error) {
+func (c *endpointConnector) roundTripCustom(req *http.Request) (*http.Response, *Error) {
 	var reportsTrace, written atomic.Bool
 	req.Close = true
-	resp, err := l.custom.RoundTrip(withClientTrace(req, &httptrace.ClientTrace{
+	resp, err := c.custom.RoundTrip(withClientTrace(req, &httptrace.ClientTrace{
 		GetConn:      func(string) { reportsTrace.Store(true) },
 		WroteRequest: func(info httptrace.WroteRequestInfo) { reportsTrace.Store(true); written.Store(info.Err == nil) },
 	}))
@@ -204,11 +204,11 @@ func (l *endpointConnector) roundTripCustom(req *http.Request) (*http.Response, 
 }
 
 // proxyPassword returns the password that is sent to the HTTP proxy, or "".
-func (l *endpointConnector) proxyPassword() string {
-	if l.transport == nil || l.transport.Proxy == nil {
+func (c *endpointConnector) proxyPassword() string {
+	if c.transport == nil || c.transport.Proxy == nil {
 		return ""
 	}
-	proxy, err := l.transport.Proxy(new(http.Request))
+	proxy, err := c.transport.Proxy(new(http.Request))
 	if err != nil || proxy == nil {
 		return ""
 	}
@@ -218,25 +218,25 @@ func (l *endpointConnector) proxyPassword() string {
 
 // probe connects without sending a request. The next request uses the connection if it comes within
 // spareConnTimeout.
-func (l *endpointConnector) probe(ctx context.Context) *Error {
-	if p, ok := l.custom.(Prober); ok {
+func (c *endpointConnector) probe(ctx context.Context) *Error {
+	if p, ok := c.custom.(Prober); ok {
 		if err := p.Probe(ctx); err != nil {
 			return transportError(err, Unreachable)
 		}
 	}
-	if l.transport == nil {
+	if c.transport == nil {
 		return nil
 	}
-	conn, unreachable := l.connect(ctx)
+	conn, unreachable := c.connect(ctx)
 	if unreachable != nil {
 		return unreachable
 	}
-	if old := l.spare.Swap(conn); old != nil {
+	if old := c.spare.Swap(conn); old != nil {
 		old.Close() //nolint:errcheck // the connection is no longer needed
 	}
 	time.AfterFunc(spareConnTimeout, func() {
 		defer taskgroup.Recover(nil, "close spare connection")
-		if l.spare.CompareAndSwap(conn, nil) {
+		if c.spare.CompareAndSwap(conn, nil) {
 			conn.Close() //nolint:errcheck // the connection is no longer needed
 		}
 	})

@@ -79,10 +79,10 @@ type scrubbedError struct {
 }
 
 // Error implements error.
-func (u *scrubbedError) Error() string { return u.text }
+func (e *scrubbedError) Error() string { return e.text }
 
 // Unwrap returns the original cause, for errors.Is and errors.As. Its text must not be shown.
-func (u *scrubbedError) Unwrap() error { return u.cause }
+func (e *scrubbedError) Unwrap() error { return e.cause }
 
 // Backoff times, and limits for those that a response specifies.
 const (

@@ -147,12 +147,12 @@ func parseErrorResponse(h http.Header, body []byte) errorResponse {
 // errorXML matches an error of AWS STS or a compatible service.
 var errorXML = regexp.MustCompile(`^\s*<(?s:.*)<Code>([^<]*)</Code>\s*<Message>([^<]*)</Message>`)
 
-func (s *errorResponse) readJSON(body []byte) bool {
+func (r *errorResponse) readJSON(body []byte) bool {
 	var w wireError
 	if json.Unmarshal(body, &w) != nil {
 		return false
 	}
-	s.json = true
+	r.json = true
 	code, isText := jsonString(w.Error)
 	var nested struct {
 		Message, Status, Code json.RawMessage
@@ -160,23 +160,23 @@ func (s *errorResponse) readJSON(body []byte) bool {
 	if !isText && json.Unmarshal(w.Error, &nested) == nil { // Google's APIs, and AWS STS
 		code = cmp.Or(jsonStringOrEmpty(nested.Status), jsonStringOrEmpty(nested.Code))
 	}
-	s.code = cmp.Or(code, jsonStringOrEmpty(w.OktaCode))
-	s.description = cmp.Or(jsonStringOrEmpty(w.ErrorDescription), jsonStringOrEmpty(w.OktaSummary),
+	r.code = cmp.Or(code, jsonStringOrEmpty(w.OktaCode))
+	r.description = cmp.Or(jsonStringOrEmpty(w.ErrorDescription), jsonStringOrEmpty(w.OktaSummary),
 		jsonStringOrEmpty(nested.Message), jsonStringOrEmpty(w.Message), jsonStringOrEmpty(w.Detail), jsonStringOrEmpty(w.Title))
-	s.codes = parseStringList(w.ErrorCodes, maxCodes, isDigits)
-	s.trace = cmp.Or(jsonStringOrEmpty(w.TraceID), jsonStringOrEmpty(w.OktaID))
-	s.correlation = jsonStringOrEmpty(w.CorrelationID)
-	s.hasOAuthDetails = jsonStringOrEmpty(w.ErrorDescription)+jsonStringOrEmpty(w.ErrorURI)+jsonStringOrEmpty(w.OktaSummary) != "" || len(s.codes) > 0
+	r.codes = parseStringList(w.ErrorCodes, maxCodes, isDigits)
+	r.trace = cmp.Or(jsonStringOrEmpty(w.TraceID), jsonStringOrEmpty(w.OktaID))
+	r.correlation = jsonStringOrEmpty(w.CorrelationID)
+	r.hasOAuthDetails = jsonStringOrEmpty(w.ErrorDescription)+jsonStringOrEmpty(w.ErrorURI)+jsonStringOrEmpty(w.OktaSummary) != "" || len(r.codes) > 0
 	return true
 }
 
-func (s *errorResponse) readForm(body []byte) {
+func (r *errorResponse) readForm(body []byte) {
 	if len(body) > scrubWindow {
 		return
 	}
 	if form, err := url.ParseQuery(strings.TrimSpace(string(body))); err == nil {
-		s.code, s.description = form.Get("error"), form.Get("error_description")
-		s.hasOAuthDetails = s.description != ""
+		r.code, r.description = form.Get("error"), form.Get("error_description")
+		r.hasOAuthDetails = r.description != ""
 	}
 }
 
@@ -247,24 +247,24 @@ func parseChallenge(challenge string) (code, description string) {
 var quotedPair = regexp.MustCompile(`\\(.)`)
 
 // oauthCode returns the response's error code if the hint rules know it, and "" otherwise.
-func (s *errorResponse) oauthCode() string {
-	return cmp.Or(knownOAuthCode(s.code), knownOAuthCode(s.challengeCode))
+func (r *errorResponse) oauthCode() string {
+	return cmp.Or(knownOAuthCode(r.code), knownOAuthCode(r.challengeCode))
 }
 
 // isFromOAuthServer reports whether only an OAuth server would send this response. An unknown error
 // code must look like an identifier and come with details, because gateways send an "error" field
 // too.
-func (s *errorResponse) isFromOAuthServer() bool {
-	if known := s.oauthCode(); known != "" && known != "unauthorized" {
+func (r *errorResponse) isFromOAuthServer() bool {
+	if known := r.oauthCode(); known != "" && known != "unauthorized" {
 		return true
 	}
-	return s.hasOAuthDetails && isIdentifier(s.code)
+	return r.hasOAuthDetails && isIdentifier(r.code)
 }
 
 // hasNoReason reports whether the response gives no reason beyond its status.
-func (s *errorResponse) hasNoReason() bool {
-	parsed := lowerAlphanumeric(s.code + s.description + s.challengeDescription + s.body)
-	return !s.html && (parsed == "" || parsed == "forbidden" || parsed == "403forbidden")
+func (r *errorResponse) hasNoReason() bool {
+	parsed := lowerAlphanumeric(r.code + r.description + r.challengeDescription + r.body)
+	return !r.html && (parsed == "" || parsed == "forbidden" || parsed == "403forbidden")
 }
 
 func isIdentifier(s string) bool {
@@ -274,16 +274,16 @@ func isIdentifier(s string) bool {
 }
 
 // scrubbed returns the parts of the response that may be shown.
-func (s *errorResponse) scrubbed(scrubber *Scrubber) Words {
+func (r *errorResponse) scrubbed(scrubber *Scrubber) Words {
 	w := Words{
-		Code:          scrubber.Clean(cmp.Or(s.code, s.challengeCode), maxCode),
-		Description:   scrubber.Clean(cmp.Or(s.description, s.challengeDescription), maxDescription),
-		TraceID:       scrubber.Clean(s.trace, maxCode),
-		CorrelationID: scrubber.Clean(s.correlation, maxCode),
-		Challenge:     scrubber.Clean(s.challenge, maxDescription),
-		Body:          scrubber.Clean(s.body, maxKeptBody),
+		Code:          scrubber.Clean(cmp.Or(r.code, r.challengeCode), maxCode),
+		Description:   scrubber.Clean(cmp.Or(r.description, r.challengeDescription), maxDescription),
+		TraceID:       scrubber.Clean(r.trace, maxCode),
+		CorrelationID: scrubber.Clean(r.correlation, maxCode),
+		Challenge:     scrubber.Clean(r.challenge, maxDescription),
+		Body:          scrubber.Clean(r.body, maxKeptBody),
 	}
-	for _, code := range s.codes {
+	for _, code := range r.codes {
 		w.Codes = append(w.Codes, scrubber.Clean(code, maxCode))
 	}
 	return w
@@ -292,9 +292,9 @@ func (s *errorResponse) scrubbed(scrubber *Scrubber) Words {
 var entraCode = regexp.MustCompile("AADSTS([0-9]+)")
 
 // entraCodes returns Entra ID's error codes, from their own field and from the description.
-func (s *errorResponse) entraCodes() []string {
-	codes := slices.Clone(s.codes)
-	for _, found := range entraCode.FindAllStringSubmatch(s.description[:min(len(s.description), scrubWindow)], -1) {
+func (r *errorResponse) entraCodes() []string {
+	codes := slices.Clone(r.codes)
+	for _, found := range entraCode.FindAllStringSubmatch(r.description[:min(len(r.description), scrubWindow)], -1) {
 		if digits := found[1]; isDigits(digits) && !slices.Contains(codes, digits) {
 			codes = append(codes, digits)
 		}

@@ -478,20 +478,20 @@ func TestDocs_HintsAreThoseOfTheCode(t *testing.T) {
 }
 
 // describeConditions returns the rule's conditions as the documentation shows them.
-func (c *hintRule) describeConditions() string {
+func (r *hintRule) describeConditions() string {
 	var all []string
-	for code := range strings.FieldsSeq(c.aadsts) {
+	for code := range strings.FieldsSeq(r.aadsts) {
 		all = append(all, "AADSTS"+code)
 	}
-	for code := range strings.FieldsSeq(c.code) {
+	for code := range strings.FieldsSeq(r.code) {
 		all = append(all, "`"+code+"`")
 	}
 	text := strings.Join(all, ", ")
-	if len(c.phrases) > 0 {
-		text = strings.TrimSpace(text + " \"" + strings.Join(c.phrases, " ... ") + "\"")
+	if len(r.phrases) > 0 {
+		text = strings.TrimSpace(text + " \"" + strings.Join(r.phrases, " ... ") + "\"")
 	}
-	if c.status != 0 {
-		text = strings.TrimSpace(fmt.Sprint(text, " status ", c.status))
+	if r.status != 0 {
+		text = strings.TrimSpace(fmt.Sprint(text, " status ", r.status))
 	}
 	return text
 }

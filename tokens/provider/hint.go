@@ -221,23 +221,23 @@ func matchHintRule(e *Error, parsed *errorResponse, endpoint *url.URL) (found hi
 	return found
 }
 
-func (c *hintRule) matches(e *Error, aadsts []string, text string, endpoint *url.URL) bool {
-	for _, phrase := range c.phrases {
+func (r *hintRule) matches(e *Error, aadsts []string, text string, endpoint *url.URL) bool {
+	for _, phrase := range r.phrases {
 		if !strings.Contains(text, phrase) {
 			return false
 		}
 	}
-	return (c.code == "" || e.OAuthError != "" && slices.Contains(strings.Fields(c.code), e.OAuthError)) &&
-		(c.aadsts == "" || slices.ContainsFunc(strings.Fields(c.aadsts), func(code string) bool { return slices.Contains(aadsts, code) })) &&
-		(c.hostSuffix == "" || strings.HasSuffix("."+strings.ToLower(endpoint.Hostname()), c.hostSuffix)) &&
-		strings.HasSuffix(endpoint.Path, c.pathSuffix) &&
-		(c.status == 0 || c.status == e.Status || c.status == e.Status/100)
+	return (r.code == "" || e.OAuthError != "" && slices.Contains(strings.Fields(r.code), e.OAuthError)) &&
+		(r.aadsts == "" || slices.ContainsFunc(strings.Fields(r.aadsts), func(code string) bool { return slices.Contains(aadsts, code) })) &&
+		(r.hostSuffix == "" || strings.HasSuffix("."+strings.ToLower(endpoint.Hostname()), r.hostSuffix)) &&
+		strings.HasSuffix(endpoint.Path, r.pathSuffix) &&
+		(r.status == 0 || r.status == e.Status || r.status == e.Status/100)
 }
 
 // searchText returns the response's texts in lower case, for matching phrases. It contains nothing
 // of an HTML page.
-func (s *errorResponse) searchText() string {
-	all := []string{s.code, s.description, s.challengeDescription, s.body}
+func (r *errorResponse) searchText() string {
+	all := []string{r.code, r.description, r.challengeDescription, r.body}
 	for i, text := range all {
 		all[i] = text[:min(len(text), scrubWindow)]
 	}

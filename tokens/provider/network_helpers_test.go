@@ -187,13 +187,13 @@ func tlsEndpoint(t *testing.T, h http.HandlerFunc, change func(*tls.Config)) tes
 }
 
 // newClient returns a client for the target.
-func (p testTarget) newClient(t *testing.T, style AuthStyle) *ClientCredentials {
+func (tt testTarget) newClient(t *testing.T, style AuthStyle) *ClientCredentials {
 	t.Helper()
-	if p.transport == nil {
-		p.transport = &http.Transport{}
+	if tt.transport == nil {
+		tt.transport = &http.Transport{}
 	}
-	t.Cleanup(p.transport.CloseIdleConnections)
-	return newTestClient(t, Config{TokenEndpoint: p.url, AuthStyle: style, Transport: p.transport, Timeout: p.timeout})
+	t.Cleanup(tt.transport.CloseIdleConnections)
+	return newTestClient(t, Config{TokenEndpoint: tt.url, AuthStyle: style, Transport: tt.transport, Timeout: tt.timeout})
 }
 
 // respondWith returns a handler that sends a status, a content type and a body.

@@ -30,8 +30,8 @@ func newRateLimiter() rateLimiter {
 // reserve consumes one request, or returns an error that says when the next is allowed. The error
 // makes the whole fleet back off, like a refusal by the provider, so that a runaway loop does not
 // continue with the next node's budget.
-func (b rateLimiter) reserve() *Error {
-	r := b.limiter.Reserve()
+func (l rateLimiter) reserve() *Error {
+	r := l.limiter.Reserve()
 	wait := r.Delay()
 	if wait <= 0 {
 		return nil
@@ -45,9 +45,9 @@ func (b rateLimiter) reserve() *Error {
 
 // recordRequests charges the requests that one call sent beyond the reserved one, and adapts the
 // rate to the token's lifetime.
-func (b rateLimiter) recordRequests(requests int, lifetime time.Duration) {
+func (l rateLimiter) recordRequests(requests int, lifetime time.Duration) {
 	if extra := requests - 1; extra > 0 {
-		b.limiter.ReserveN(time.Now(), min(extra, budgetBurst))
+		l.limiter.ReserveN(time.Now(), min(extra, budgetBurst))
 	}
 	if lifetime <= 0 {
 		return
@@ -56,7 +56,7 @@ func (b rateLimiter) recordRequests(requests int, lifetime time.Duration) {
 	if lifetime < shortLifetime {
 		interval = lifetime / 2
 	}
-	if every := rate.Every(interval); every != b.limiter.Limit() {
-		b.limiter.SetLimit(every)
+	if every := rate.Every(interval); every != l.limiter.Limit() {
+		l.limiter.SetLimit(every)
 	}
 }

@@ -36,33 +36,33 @@ func NewAuthenticator(file []byte) (*Authenticator, error) {
 
 // Load switches to the token in the new content of AdminTokenFile. Nothing changes if the content
 // is invalid or the token is the same.
-func (o *Authenticator) Load(file []byte) error {
+func (a *Authenticator) Load(file []byte) error {
 	hasToken, err := httpauth.Bearer(file)
 	if err != nil {
 		return err
 	}
 	tokenHash := sha256.Sum256(bytes.TrimSpace(file))
-	if current := o.current.Load(); current == nil || current.tokenHash != tokenHash {
-		o.current.Store(&tokenState{tokenHash: tokenHash, hasToken: hasToken})
+	if current := a.current.Load(); current == nil || current.tokenHash != tokenHash {
+		a.current.Store(&tokenState{tokenHash: tokenHash, hasToken: hasToken})
 	}
 	return nil
 }
 
 // isAuthenticated reports whether a request carries the admin token or a session cookie.
-func (o *Authenticator) isAuthenticated(r *http.Request) bool {
-	return o.current.Load().hasToken(r) || o.inSession(r)
+func (a *Authenticator) isAuthenticated(r *http.Request) bool {
+	return a.current.Load().hasToken(r) || a.inSession(r)
 }
 
 // inSession reports whether a request carries the cookie of a valid session.
-func (o *Authenticator) inSession(r *http.Request) bool {
-	current := o.current.Load()
-	return slices.ContainsFunc(r.CookiesNamed(o.cookieName), func(c *http.Cookie) bool { return current.hasSession(c.Value) })
+func (a *Authenticator) inSession(r *http.Request) bool {
+	current := a.current.Load()
+	return slices.ContainsFunc(r.CookiesNamed(a.cookieName), func(c *http.Cookie) bool { return current.hasSession(c.Value) })
 }
 
 // newLoginCode returns the code for a login link if the request carries the admin token. A session
 // is not enough, so it cannot be used to create another session.
-func (o *Authenticator) newLoginCode(r *http.Request) (code string, ok bool) {
-	current := o.current.Load()
+func (a *Authenticator) newLoginCode(r *http.Request) (code string, ok bool) {
+	current := a.current.Load()
 	if !current.hasToken(r) {
 		return "", false
 	}
@@ -70,25 +70,25 @@ func (o *Authenticator) newLoginCode(r *http.Request) (code string, ok bool) {
 }
 
 // logIn redeems the login code in the request's URL and sets the session cookie.
-func (o *Authenticator) logIn(w http.ResponseWriter, r *http.Request) bool {
-	session, ok := o.current.Load().redeemLink(r.URL.Query().Get("code"))
+func (a *Authenticator) logIn(w http.ResponseWriter, r *http.Request) bool {
+	session, ok := a.current.Load().redeemLink(r.URL.Query().Get("code"))
 	if ok {
-		o.setCookie(w, r, session, sessionLifetime)
+		a.setCookie(w, r, session, sessionLifetime)
 	}
 	return ok
 }
 
 // logOut ends a browser's session and deletes its cookie.
-func (o *Authenticator) logOut(w http.ResponseWriter, r *http.Request) {
-	for _, c := range r.CookiesNamed(o.cookieName) {
-		o.current.Load().endSession(c.Value)
+func (a *Authenticator) logOut(w http.ResponseWriter, r *http.Request) {
+	for _, c := range r.CookiesNamed(a.cookieName) {
+		a.current.Load().endSession(c.Value)
 	}
-	o.setCookie(w, r, "", -time.Second)
+	a.setCookie(w, r, "", -time.Second)
 }
 
-func (o *Authenticator) setCookie(w http.ResponseWriter, r *http.Request, session string, lifetime time.Duration) {
+func (a *Authenticator) setCookie(w http.ResponseWriter, r *http.Request, session string, lifetime time.Duration) {
 	http.SetCookie(w, &http.Cookie{
-		Name: o.cookieName, Value: session, Path: "/", MaxAge: int(lifetime / time.Second), HttpOnly: true, Secure: httpauth.IsSecure(r),
+		Name: a.cookieName, Value: session, Path: "/", MaxAge: int(lifetime / time.Second), HttpOnly: true, Secure: httpauth.IsSecure(r),
 		SameSite: http.SameSiteLaxMode, // Links from other sites may open the page; crossSiteReason stops their other requests.
 	})
 }

@@ -146,20 +146,20 @@ func newFakeBrowser(t *testing.T, site string, port int) *fakeBrowser {
 	return &fakeBrowser{t, &http.Client{Jar: jar, Transport: transport, Timeout: time.Minute}, site}
 }
 
-func (v *fakeBrowser) send(method, path string, headers ...string) (status int, body string) {
-	v.t.Helper()
-	req, err := http.NewRequestWithContext(v.t.Context(), method, v.site+path, nil)
-	must(v.t, err)
+func (b *fakeBrowser) send(method, path string, headers ...string) (status int, body string) {
+	b.t.Helper()
+	req, err := http.NewRequestWithContext(b.t.Context(), method, b.site+path, nil)
+	must(b.t, err)
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
-	resp, err := v.client.Do(req)
+	resp, err := b.client.Do(req)
 	if err != nil {
 		return 0, err.Error()
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	must(v.t, err)
+	must(b.t, err)
 	return resp.StatusCode, string(text)
 }
 
@@ -199,10 +199,10 @@ func TestBehind_RightfulUsersGetInAndTheirButtonsWork(t *testing.T) {
 
 // checkCSRFCases sends the requests that the web page itself makes, which must succeed, and those
 // that other sites can trigger, which must be refused.
-func (v *fakeBrowser) checkCSRFCases(root string) {
-	v.t.Helper()
+func (b *fakeBrowser) checkCSRFCases(root string) {
+	b.t.Helper()
 	const json, page = "application/json", "1"
-	secure := strings.Replace(v.site, "http:", "https:", 1)
+	secure := strings.Replace(b.site, "http:", "https:", 1)
 	for _, c := range []struct {
 		what, method, path string
 		status             int
@@ -210,7 +210,7 @@ func (v *fakeBrowser) checkCSRFCases(root string) {
 	}{
 		{"the page looks", "GET", "servers", 200, []string{pageHeader, page}},
 		{"a button, by HTTPS", "POST", "servers/my%20pacs/test", 200, []string{"Origin", secure, "Sec-Fetch-Site", "same-origin", "Content-Type", json}},
-		{"a button, by HTTP", "POST", "servers/my%20pacs/test", 200, []string{"Origin", v.site, pageHeader, page, "Content-Type", json}},
+		{"a button, by HTTP", "POST", "servers/my%20pacs/test", 200, []string{"Origin", b.site, pageHeader, page, "Content-Type", json}},
 		{"an address that was typed", "GET", "doctor", 200, []string{"Accept-Language", "de", "Upgrade-Insecure-Requests", "1"}},
 		{"a program", "GET", "doctor", 200, []string{"Accept-Language", "*"}},
 		{"a link on another site", "GET", "ui/", 200, []string{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate", "Referer", "https://wiki.example/"}},
@@ -221,8 +221,8 @@ func (v *fakeBrowser) checkCSRFCases(root string) {
 		{"an image, by HTTP", "GET", "doctor", 403, []string{"Accept-Language", "de"}},
 		{"a frame, by HTTP", "GET", "doctor", 403, []string{"Accept-Language", "de", "Upgrade-Insecure-Requests", "1", "Referer", "http://evil.example/"}},
 	} {
-		if status, body := v.send(c.method, root+c.path, c.headers...); status != c.status {
-			v.t.Errorf("%s%s: %s: %d, want %d: %s", v.site, root, c.what, status, c.status, body)
+		if status, body := b.send(c.method, root+c.path, c.headers...); status != c.status {
+			b.t.Errorf("%s%s: %s: %d, want %d: %s", b.site, root, c.what, status, c.status, body)
 		}
 	}
 }

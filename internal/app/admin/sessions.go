@@ -35,9 +35,9 @@ type expiringSecret struct {
 }
 
 // generate creates a secret that is valid for the given lifetime, stores its hash and returns it.
-func (e *secretList) generate(lifetime time.Duration) string {
+func (l *secretList) generate(lifetime time.Duration) string {
 	secret := rand.Text()
-	*e = append((*e)[max(0, len(*e)+1-maxSessions):], expiringSecret{sha256.Sum256([]byte(secret)), time.Now().Add(lifetime)})
+	*l = append((*l)[max(0, len(*l)+1-maxSessions):], expiringSecret{sha256.Sum256([]byte(secret)), time.Now().Add(lifetime)})
 	return secret
 }
 

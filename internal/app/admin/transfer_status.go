@@ -41,16 +41,16 @@ type ServerProblem struct {
 }
 
 // Effect describes the consequence for images, as the predicate of a sentence.
-func (t *ServerProblem) Effect() string {
-	if t.StillWorks {
+func (p *ServerProblem) Effect() string {
+	if p.StillWorks {
 		return "go out only until the token ends"
 	}
 	return "do not go out"
 }
 
 // String describes the problem in one line.
-func (t *ServerProblem) String() string {
-	parts := []string{"images " + t.Effect() + ": " + t.Cause, t.Advice, t.Detail, strings.TrimSuffix("since "+t.Since, "since ")}
+func (p *ServerProblem) String() string {
+	parts := []string{"images " + p.Effect() + ": " + p.Cause, p.Advice, p.Detail, strings.TrimSuffix("since "+p.Since, "since ")}
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 }
 

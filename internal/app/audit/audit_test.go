@@ -302,8 +302,8 @@ func TestLog_NeverBlocksAndCountsDroppedEvents(t *testing.T) {
 // writeRecorder records each write separately.
 type writeRecorder struct{ writes []string }
 
-func (p *writeRecorder) Write(b []byte) (int, error) {
-	p.writes = append(p.writes, string(b))
+func (r *writeRecorder) Write(b []byte) (int, error) {
+	r.writes = append(r.writes, string(b))
 	return len(b), nil
 }
 

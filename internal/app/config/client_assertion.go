@@ -24,8 +24,8 @@ type ClientAssertion struct {
 
 // Files returns the files to watch. File is not among them, because it is read for each token
 // request.
-func (p ClientAssertion) Files() []string {
-	return []string{p.KeyFile, p.Password.Path(), p.CertificateFile}
+func (a ClientAssertion) Files() []string {
+	return []string{a.KeyFile, a.Password.Path(), a.CertificateFile}
 }
 
 // Asserter creates client assertions. It has the same method as provider.Asserter.

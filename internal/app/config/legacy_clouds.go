@@ -81,28 +81,28 @@ func googleAccounts(root map[string]any) map[string]any {
 // addGoogleAccounts adds a server for each account of Orthanc's Google Cloud plugin, so that users
 // of that plugin can switch without changing their configuration. A server of the same name in the
 // section takes precedence.
-func (w normalizer) addGoogleAccounts() {
-	accounts, section := googleAccounts(w.root), w.section.values
+func (n normalizer) addGoogleAccounts() {
+	accounts, section := googleAccounts(n.root), n.section.values
 	servers, isList := section["Servers"].([]any)
 	if len(accounts) == 0 || !isList && section["Servers"] != nil || coerceBool(section["Enabled"]) == false || coerceBool(section["Enable"]) == false {
 		return
 	}
-	base := valueOr(objectAt(w.root, "GoogleCloudPlatform")["BaseUrl"], googleDefaultBaseURL)
-	w.googleAccountNames = map[string]bool{}
+	base := valueOr(objectAt(n.root, "GoogleCloudPlatform")["BaseUrl"], googleDefaultBaseURL)
+	n.googleAccountNames = map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(accounts)) {
 		switch account := (jsonObject{keyPath{path: googleAccountsPath, server: name}, objectAt(accounts, name)}); {
 		case account.values == nil:
-			w.addInvalidValue(account.path, unknownProperty.describeValue(accounts[name]), "an object")
+			n.addInvalidValue(account.path, unknownProperty.describeValue(accounts[name]), "an object")
 		case slices.ContainsFunc(servers, func(server any) bool { return rawServerName(server) == name }):
-			w.warn(account.path, "is also configured in this plugin's section, which takes precedence; remove it here")
+			n.warn(account.path, "is also configured in this plugin's section, which takes precedence; remove it here")
 		default:
-			w.googleAccountNames[name] = true
-			servers = append(servers, readGoogleAccount(w.checker, account, base))
-			w.warn(account.path, "is served by orthanc-oauth; remove Orthanc's Google Cloud plugin, which would go on replacing this server by one of its own, with tokens that are not shared")
+			n.googleAccountNames[name] = true
+			servers = append(servers, readGoogleAccount(n.checker, account, base))
+			n.warn(account.path, "is served by orthanc-oauth; remove Orthanc's Google Cloud plugin, which would go on replacing this server by one of its own, with tokens that are not shared")
 		}
 	}
 	section["Servers"] = servers
-	if w.serversByName {
+	if n.serversByName {
 		slices.SortFunc(servers, compareServerNames)
 	}
 }

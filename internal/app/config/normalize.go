@@ -21,60 +21,60 @@ type normalizer struct {
 
 // normalizeSection brings the section into its canonical form. It first handles settings that have
 // other names or locations, and then checks each value against its schema.
-func (w normalizer) normalizeSection() {
-	w.normalizeKeyCase(w.section, sectionSchema)
-	w.convertServersToArray()
-	w.addGoogleAccounts()
-	w.checkStrings()
-	w.adoptRootKeys()
-	w.normalizeObject(w.section, sectionSchema)
-	if w.section.values["ConfigVersion"] == "1.0" {
+func (n normalizer) normalizeSection() {
+	n.normalizeKeyCase(n.section, sectionSchema)
+	n.convertServersToArray()
+	n.addGoogleAccounts()
+	n.checkStrings()
+	n.adoptRootKeys()
+	n.normalizeObject(n.section, sectionSchema)
+	if n.section.values["ConfigVersion"] == "1.0" {
 		// 2.0 only added ProviderType and TokenRefreshBufferSeconds, whose defaults apply anyway.
-		w.warn(w.section.path.child("ConfigVersion"), "1.0 is read as 2.0; write \"2.0\"")
-		w.section.values["ConfigVersion"] = "2.0"
+		n.warn(n.section.path.child("ConfigVersion"), "1.0 is read as 2.0; write \"2.0\"")
+		n.section.values["ConfigVersion"] = "2.0"
 	}
 }
 
 // convertServersToArray converts Servers from an object keyed by name into an array. The array is
 // sorted, so that messages and the order of servers do not change from run to run.
-func (w normalizer) convertServersToArray() {
-	servers := objectAt(w.section.values, "Servers")
+func (n normalizer) convertServersToArray() {
+	servers := objectAt(n.section.values, "Servers")
 	if servers == nil {
 		return
 	}
 	list := make([]any, 0, len(servers))
 	for _, name := range slices.Sorted(maps.Keys(servers)) {
-		at, server := keyPath{path: w.section.path.child("Servers").path, server: name}, objectAt(servers, name)
+		at, server := keyPath{path: n.section.path.child("Servers").path, server: name}, objectAt(servers, name)
 		if server == nil {
-			w.addInvalidValue(at, unknownProperty.describeValue(servers[name]), "an object")
+			n.addInvalidValue(at, unknownProperty.describeValue(servers[name]), "an object")
 			continue
 		}
 		if own, has := server["Name"]; has && own != name {
-			w.addError(at.child("Name"), InvalidValue, "differs from the key that names this server; remove it")
+			n.addError(at.child("Name"), InvalidValue, "differs from the key that names this server; remove it")
 		}
 		server["Name"] = name
 		list = append(list, server)
 	}
-	w.section.values["Servers"], w.serversByName = list, true
+	n.section.values["Servers"], n.serversByName = list, true
 }
 
 // checkStrings reports and strips unset variables, which Orthanc replaces by the empty string. It
 // also warns about invalid UTF-8, as older editors save it, because the original characters are
 // lost.
-func (w normalizer) checkStrings() {
-	w.rewriteStrings(w.section.values, w.section.path, func(text string, at keyPath) string {
+func (n normalizer) checkStrings() {
+	n.rewriteStrings(n.section.values, n.section.path, func(text string, at keyPath) string {
 		for _, variable := range unsetVariable.FindAllStringSubmatch(text, -1) {
-			w.warnOrFailSidecar(at, MissingVariable, unsetVariableMessage(variable[1]))
+			n.warnOrFailSidecar(at, MissingVariable, unsetVariableMessage(variable[1]))
 		}
-		if w.opts.Sidecar && unsetVariable.MatchString(text) {
-			w.suppressErrors(at)
+		if n.opts.Sidecar && unsetVariable.MatchString(text) {
+			n.suppressErrors(at)
 		}
 		if strings.ContainsRune(text, utf8.RuneError) {
-			w.warn(at, "holds bytes that are not UTF-8; save the file as UTF-8")
+			n.warn(at, "holds bytes that are not UTF-8; save the file as UTF-8")
 		}
 		return stripUnsetVariables(text)
 	})
-	w.rewriteStrings(w.root, keyPath{}, func(text string, _ keyPath) string { return stripUnsetVariables(text) })
+	n.rewriteStrings(n.root, keyPath{}, func(text string, _ keyPath) string { return stripUnsetVariables(text) })
 }
 
 // rootKeys are the keys of the section that may also appear at the root of orthanc.json.
@@ -83,56 +83,56 @@ var rootKeys = []string{"LogLevel", "EnableMetrics", "ConfigVersion"}
 // adoptRootKeys copies rootKeys into the section, unless the section sets them. An invalid value is
 // only a warning, because the key may be meant for another program: files from the time of the
 // Python plugin have "LogLevel": "default" for Orthanc, which must not prevent a start.
-func (w normalizer) adoptRootKeys() {
+func (n normalizer) adoptRootKeys() {
 	for _, key := range rootKeys {
-		value, found := w.root[key]
-		if !found || w.section.has(key) {
+		value, found := n.root[key]
+		if !found || n.section.has(key) {
 			continue
 		}
 		p := sectionSchema.Properties[key]
 		if value = p.coerceValue(value); p.acceptsValue(value) {
-			w.section.values[key] = value
+			n.section.values[key] = value
 		} else {
-			w.warn(keyPath{path: key}, "found %s at the root of the file, which is not taken; allowed: %s", p.describeValue(value), p.describeAllowed())
+			n.warn(keyPath{path: key}, "found %s at the root of the file, which is not taken; allowed: %s", p.describeValue(value), p.describeAllowed())
 		}
 	}
 }
 
 // normalizeObject normalizes the keys and values of an object. Names that the operator chooses keep
 // their case: those of servers, parameters and headers.
-func (w normalizer) normalizeObject(e jsonObject, p *schemaProperty) {
-	w.normalizeKeyCase(e, p)
-	migrateLegacyKeys(w.checker, e, p)
+func (n normalizer) normalizeObject(e jsonObject, p *schemaProperty) {
+	n.normalizeKeyCase(e, p)
+	migrateLegacyKeys(n.checker, e, p)
 	for _, key := range p.Required {
 		if !e.has(key) {
-			w.addError(e.path, MissingKey, "%q is missing; it is %s", key, p.Properties[key].describeAllowed())
-			w.suppressErrors(e.path.child(key))
+			n.addError(e.path, MissingKey, "%q is missing; it is %s", key, p.Properties[key].describeAllowed())
+			n.suppressErrors(e.path.child(key))
 		}
 	}
 	for _, key := range e.keys() {
 		if p.child(key) != nil {
 			continue
 		}
-		w.addError(e.path, InvalidValue, "%s", unknownKeyMessage(p, key, e.take(key)))
+		n.addError(e.path, InvalidValue, "%s", unknownKeyMessage(p, key, e.take(key)))
 		if meant := nearestKey(key, slices.Sorted(maps.Keys(p.Properties))); meant != "" && e.values[meant] == nil {
-			w.suppressErrors(e.path.child(meant))
+			n.suppressErrors(e.path.child(meant))
 		}
 	}
 	for _, key := range e.keys() {
 		child, given := p.child(key), e.take(key)
-		if child.Sidecar && !w.opts.Sidecar { // ignored, so that the sidecar and the plugin can share a file
+		if child.Sidecar && !n.opts.Sidecar { // ignored, so that the sidecar and the plugin can share a file
 			continue
 		}
-		if value, ok := w.normalizeValue(given, child, e.path.child(key)); ok {
+		if value, ok := n.normalizeValue(given, child, e.path.child(key)); ok {
 			e.values[key] = value
 		} else {
-			w.suppressErrors(e.path.child(key))
+			n.suppressErrors(e.path.child(key))
 		}
 	}
 }
 
 // normalizeKeyCase renames each key that differs from a known key only in case.
-func (w normalizer) normalizeKeyCase(e jsonObject, p *schemaProperty) {
+func (n normalizer) normalizeKeyCase(e jsonObject, p *schemaProperty) {
 	known := knownKeys(p)
 	for _, key := range e.keys() {
 		canonical := canonicalKey(key, known)
@@ -140,7 +140,7 @@ func (w normalizer) normalizeKeyCase(e jsonObject, p *schemaProperty) {
 			continue
 		}
 		if value := e.take(key); e.has(canonical) {
-			w.addError(e.path, InvalidValue, "found both %q and %q, which differ in case only; keep one", canonical, key)
+			n.addError(e.path, InvalidValue, "found both %q and %q, which differ in case only; keep one", canonical, key)
 		} else {
 			e.values[canonical] = value
 		}
@@ -149,24 +149,24 @@ func (w normalizer) normalizeKeyCase(e jsonObject, p *schemaProperty) {
 
 // normalizeValue converts a value to the type of its schema, recursively, and reports whether it is
 // valid.
-func (w normalizer) normalizeValue(value any, p *schemaProperty, at keyPath) (_ any, ok bool) {
+func (n normalizer) normalizeValue(value any, p *schemaProperty, at keyPath) (_ any, ok bool) {
 	value = p.coerceValue(value)
 	if _, isNumber := value.(json.Number); isNumber && p.wantsString() {
-		w.addError(at, InvalidValue, "is a number of which Orthanc may change digits; write it in quotes")
+		n.addError(at, InvalidValue, "is a number of which Orthanc may change digits; write it in quotes")
 		return value, false
 	}
 	if ok = p.acceptsValue(value); !ok {
-		w.addInvalidValue(at, p.describeValue(value), p.describeAllowed())
+		n.addInvalidValue(at, p.describeValue(value), p.describeAllowed())
 		return value, false
 	}
 	switch v := value.(type) {
 	case []any:
 		for i := range v {
-			item, valid := w.normalizeValue(v[i], p.Items, w.itemPath(at, i, v[i]))
+			item, valid := n.normalizeValue(v[i], p.Items, n.itemPath(at, i, v[i]))
 			v[i], ok = item, ok && (valid || p.Items == serverSchema) // one invalid server does not invalidate the others
 		}
 	case map[string]any:
-		w.normalizeObject(jsonObject{at, v}, p)
+		n.normalizeObject(jsonObject{at, v}, p)
 	}
 	return value, ok
 }

@@ -17,45 +17,45 @@ type jsonObject struct {
 	values map[string]any
 }
 
-func (e jsonObject) keys() []string { return slices.Sorted(maps.Keys(e.values)) }
+func (o jsonObject) keys() []string { return slices.Sorted(maps.Keys(o.values)) }
 
-func (e jsonObject) has(key string) bool {
-	_, given := e.values[key]
+func (o jsonObject) has(key string) bool {
+	_, given := o.values[key]
 	return given
 }
 
 // take removes a key and returns its value, or nil if the key is absent.
-func (e jsonObject) take(key string) any {
-	value := e.values[key]
-	delete(e.values, key)
+func (o jsonObject) take(key string) any {
+	value := o.values[key]
+	delete(o.values, key)
 	return value
 }
 
-func (e jsonObject) deleteKeys(keys ...string) {
-	maps.DeleteFunc(e.values, func(key string, _ any) bool { return slices.Contains(keys, key) })
+func (o jsonObject) deleteKeys(keys ...string) {
+	maps.DeleteFunc(o.values, func(key string, _ any) bool { return slices.Contains(keys, key) })
 }
 
 // takeString removes a key and returns its value, and reports whether the value was a string.
-func (e jsonObject) takeString(key string) (value string, given bool) {
-	value, given = e.take(key).(string)
+func (o jsonObject) takeString(key string) (value string, given bool) {
+	value, given = o.take(key).(string)
 	return value, given
 }
 
 // takeObject removes a key and returns the nested object. If there is no such object, the result
 // has nil values.
-func (e jsonObject) takeObject(key string) jsonObject {
-	return jsonObject{e.path.child(key), objectAt(e.take(key))}
+func (o jsonObject) takeObject(key string) jsonObject {
+	return jsonObject{o.path.child(key), objectAt(o.take(key))}
 }
 
 // decode moves values into the struct that into points to. A field receives the key that equals its
 // Go name or its "key" tag, so renaming a field requires a tag. Fields that are structs or slices
 // of structs are skipped, because they have their own read functions. A number for a time.Duration
 // is in seconds, or in milliseconds if the key ends in Ms.
-func (e jsonObject) decode(into any) {
+func (o jsonObject) decode(into any) {
 	target := reflect.ValueOf(into).Elem()
 	for _, f := range reflect.VisibleFields(target.Type()) {
 		key := cmp.Or(f.Tag.Get("key"), f.Name)
-		value, found := e.values[key]
+		value, found := o.values[key]
 		if !found || isNestedStruct(f.Type) {
 			continue
 		}
@@ -68,7 +68,7 @@ func (e jsonObject) decode(into any) {
 		}
 		text, err := json.Marshal(value)
 		if err == nil && json.Unmarshal(text, target.FieldByIndex(f.Index).Addr().Interface()) == nil {
-			delete(e.values, key)
+			delete(o.values, key)
 		}
 	}
 }

@@ -128,8 +128,8 @@ func (c *Config) Compare(next *Config) (d Change) {
 }
 
 // IsZero reports whether no server has changed and no restart is needed.
-func (d Change) IsZero() bool {
-	return len(d.Added)+len(d.Changed)+len(d.Removed)+len(d.Restart) == 0
+func (c Change) IsZero() bool {
+	return len(c.Added)+len(c.Changed)+len(c.Removed)+len(c.Restart) == 0
 }
 
 // proxyTimeoutKey is a setting outside Servers that affects every server.
@@ -146,17 +146,17 @@ func serverSettingKey(name string) string { return "Servers." + name }
 // unredacted secrets.
 type settingsSnapshot map[string]secret.Text
 
-func (p settingsSnapshot) equalAt(other settingsSnapshot, part string) bool {
-	return p[part].Reveal() == other[part].Reveal()
+func (s settingsSnapshot) equalAt(other settingsSnapshot, part string) bool {
+	return s[part].Reveal() == other[part].Reveal()
 }
 
-func (p settingsSnapshot) add(part string, value any) {
+func (s settingsSnapshot) add(part string, value any) {
 	text, err := json.Marshal(value)
 	var plain any // decoding and encoding again makes 1 and 1.0 equal
 	if err == nil && json.Unmarshal(text, &plain) == nil {
 		text, _ = json.Marshal(plain) //nolint:errchkjson // the value was decoded from JSON
 	}
-	p[part] = secret.New(string(text))
+	s[part] = secret.New(string(text))
 }
 
 // snapshotSettings flattens the section into a settingsSnapshot. The section must be normalized and
@@ -183,10 +183,10 @@ func (d *configDocument) snapshotSettings() settingsSnapshot {
 
 // addOrthanc adds the settings outside the section that this plugin depends on. Orthanc reads them
 // only at startup.
-func (p settingsSnapshot) addOrthanc(o Orthanc) {
-	p.add("DicomWeb.Root", o.DicomWebRoot)
-	p.add("HttpProxy", o.HTTPProxy.Reveal())
-	p.add("HttpsVerifyPeers", o.HTTPSVerifyPeers)
-	p.add("HttpsCACertificates", o.HTTPSCACertificates)
-	p.add("StorageDirectory", o.StorageDirectory)
+func (s settingsSnapshot) addOrthanc(o Orthanc) {
+	s.add("DicomWeb.Root", o.DicomWebRoot)
+	s.add("HttpProxy", o.HTTPProxy.Reveal())
+	s.add("HttpsVerifyPeers", o.HTTPSVerifyPeers)
+	s.add("HttpsCACertificates", o.HTTPSCACertificates)
+	s.add("StorageDirectory", o.StorageDirectory)
 }

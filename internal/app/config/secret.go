@@ -28,21 +28,21 @@ type Headers = secretMap[map[string]string]
 type secretMap[M url.Values | map[string]string] struct{ values *M }
 
 // Values returns the hidden map. The caller must not modify it.
-func (h secretMap[M]) Values() (values M) {
-	if h.values == nil {
+func (m secretMap[M]) Values() (values M) {
+	if m.values == nil {
 		return values
 	}
-	return *h.values
+	return *m.values
 }
 
 // String returns only the number of values.
-func (h secretMap[M]) String() string { return fmt.Sprintf("%d values", len(h.Values())) }
+func (m secretMap[M]) String() string { return fmt.Sprintf("%d values", len(m.Values())) }
 
 // Format implements fmt.Formatter. Every verb prints the result of String.
-func (h secretMap[M]) Format(f fmt.State, _ rune) { io.WriteString(f, h.String()) } //nolint:errcheck // fmt.State's Write never fails
+func (m secretMap[M]) Format(f fmt.State, _ rune) { io.WriteString(f, m.String()) } //nolint:errcheck // fmt.State's Write never fails
 
 // MarshalText implements encoding.TextMarshaler, which JSON and slog use.
-func (h secretMap[M]) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+func (m secretMap[M]) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
 
 // maxSecretBytes limits the size of a secret file. It equals the longest token that is allowed
 // anywhere, and is far more than any key or client secret needs.

@@ -54,27 +54,27 @@ func newDecompressingReader(r io.Reader) (io.Reader, error) {
 }
 
 // Read implements io.Reader. It supplies the compressed bytes to the coroutine.
-func (u *streamDecompressor) Read(p []byte) (int, error) {
-	for len(u.pending) == 0 {
-		if !u.yield(struct{}{}) {
+func (d *streamDecompressor) Read(p []byte) (int, error) {
+	for len(d.pending) == 0 {
+		if !d.yield(struct{}{}) {
 			return 0, io.EOF
 		}
 	}
-	n := copy(p, u.pending)
-	u.pending = u.pending[n:]
+	n := copy(p, d.pending)
+	d.pending = d.pending[n:]
 	return n, nil
 }
 
 // feed decompresses the next piece.
-func (u *streamDecompressor) feed(piece []byte) {
+func (d *streamDecompressor) feed(piece []byte) {
 	if len(piece) > 0 {
-		u.pending = piece
-		u.resume()
+		d.pending = piece
+		d.resume()
 	}
 }
 
 // finish stops the coroutine, and reports whether the stream was complete or empty.
-func (u *streamDecompressor) finish() bool {
-	u.stop()
-	return u.complete || u.yield == nil
+func (d *streamDecompressor) finish() bool {
+	d.stop()
+	return d.complete || d.yield == nil
 }

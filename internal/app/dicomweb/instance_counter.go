@@ -36,57 +36,57 @@ func NewInstanceCounter(contentType string) *InstanceCounter {
 }
 
 // Feed parses the next piece of the upload.
-func (p *InstanceCounter) Feed(piece []byte) {
-	for len(piece) > 0 && !p.gaveUp && !p.closed {
-		if n := min(p.remaining, int64(len(piece))); n > 0 {
-			piece, p.remaining = piece[n:], p.remaining-n
+func (c *InstanceCounter) Feed(piece []byte) {
+	for len(piece) > 0 && !c.gaveUp && !c.closed {
+		if n := min(c.remaining, int64(len(piece))); n > 0 {
+			piece, c.remaining = piece[n:], c.remaining-n
 			continue
 		}
 		text, rest, complete := bytes.Cut(piece, []byte("\n"))
-		if piece = rest; len(p.line)+len(text) > maxLineLength {
-			p.gaveUp = true
+		if piece = rest; len(c.line)+len(text) > maxLineLength {
+			c.gaveUp = true
 			return
 		}
-		p.line = append(p.line, text...)
-		line := strings.TrimSuffix(string(p.line), "\r")
-		p.closed = !p.inHeader && line == p.delimiter+"--" // The closing delimiter needs no line break.
+		c.line = append(c.line, text...)
+		line := strings.TrimSuffix(string(c.line), "\r")
+		c.closed = !c.inHeader && line == c.delimiter+"--" // The closing delimiter needs no line break.
 		if complete {
-			p.parseLine(line)
-			p.line = p.line[:0]
+			c.parseLine(line)
+			c.line = c.line[:0]
 		}
 	}
 }
 
 // parseLine handles a complete line outside of the parts' content: a delimiter, a header line or an
 // empty line.
-func (p *InstanceCounter) parseLine(line string) {
+func (c *InstanceCounter) parseLine(line string) {
 	switch {
-	case p.closed, !p.inHeader && line == "":
-	case !p.inHeader:
-		p.inHeader, p.partLength, p.gaveUp = true, -1, line != p.delimiter
+	case c.closed, !c.inHeader && line == "":
+	case !c.inHeader:
+		c.inHeader, c.partLength, c.gaveUp = true, -1, line != c.delimiter
 	case line == "":
-		p.inHeader, p.remaining, p.gaveUp = false, p.partLength, p.partLength < 0
-		p.count++
+		c.inHeader, c.remaining, c.gaveUp = false, c.partLength, c.partLength < 0
+		c.count++
 	default:
 		name, value, _ := strings.Cut(line, ":")
 		switch value = strings.TrimSpace(value); strings.ToLower(name) {
 		case "content-length":
 			n, err := strconv.ParseInt(value, 10, 64)
-			p.partLength, p.gaveUp = n, err != nil || n < 0
+			c.partLength, c.gaveUp = n, err != nil || n < 0
 		case "content-type":
 			// Metadata and bulk data are sent as separate parts (PS3.18, 10.5), so the number of
 			// parts would not be the number of instances.
 			kind, _, _ := strings.Cut(value, ";")
-			p.gaveUp = !strings.EqualFold(strings.TrimSpace(kind), "application/dicom")
+			c.gaveUp = !strings.EqualFold(strings.TrimSpace(kind), "application/dicom")
 		}
 	}
 }
 
 // Count returns the number of instances in the upload. It returns false if p is nil, or if the
 // upload is incomplete or could not be parsed.
-func (p *InstanceCounter) Count() (n int, ok bool) {
-	if p == nil || p.gaveUp || !p.closed {
+func (c *InstanceCounter) Count() (n int, ok bool) {
+	if c == nil || c.gaveUp || !c.closed {
 		return 0, false
 	}
-	return p.count, true
+	return c.count, true
 }

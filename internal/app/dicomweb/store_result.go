@@ -69,141 +69,141 @@ func NewStoreResult(contentEncoding string) *StoreResult {
 }
 
 // Feed parses the next piece of the response body, as it was received.
-func (v *StoreResult) Feed(piece []byte) {
-	if v.decompressor != nil {
-		v.decompressor.feed(piece)
+func (r *StoreResult) Feed(piece []byte) {
+	if r.decompressor != nil {
+		r.decompressor.feed(piece)
 		return
 	}
-	_, _ = v.Write(piece)
+	_, _ = r.Write(piece)
 }
 
 // Write implements io.Writer. It parses uncompressed text.
-func (v *StoreResult) Write(piece []byte) (int, error) {
+func (r *StoreResult) Write(piece []byte) (int, error) {
 	for _, b := range piece {
 		switch {
-		case v.quote != 0:
-			v.scanQuoted(b)
+		case r.quote != 0:
+			r.scanQuoted(b)
 		case b == '<':
-			v.isXML, v.markup = true, b
-		case v.markup != 0:
-			v.scanMarkup(b)
-		case b == '"' && !v.isXML:
-			v.quote, v.textLength = b, 0
-		case b == '{' && !v.isXML:
-			v.depth++
-		case b == '}' && !v.isXML:
-			v.closeLevel()
-		case v.expectsReason:
-			v.scanReasonDigit(b)
+			r.isXML, r.markup = true, b
+		case r.markup != 0:
+			r.scanMarkup(b)
+		case b == '"' && !r.isXML:
+			r.quote, r.textLength = b, 0
+		case b == '{' && !r.isXML:
+			r.depth++
+		case b == '}' && !r.isXML:
+			r.closeLevel()
+		case r.expectsReason:
+			r.scanReasonDigit(b)
 		}
 	}
 	return len(piece), nil
 }
 
 // scanMarkup handles a byte between "<" and ">" that is not part of a quoted value.
-func (v *StoreResult) scanMarkup(b byte) {
-	isDeclaration := v.markup == '?' || v.markup == '!' // An apostrophe in a comment starts no string.
+func (r *StoreResult) scanMarkup(b byte) {
+	isDeclaration := r.markup == '?' || r.markup == '!' // An apostrophe in a comment starts no string.
 	switch {
-	case v.markup == '<':
-		v.markup = b
+	case r.markup == '<':
+		r.markup = b
 	case b == '>':
 		switch {
-		case v.markup == '/':
-			v.closeLevel()
-		case !isDeclaration && v.previous != '/':
-			v.depth++
+		case r.markup == '/':
+			r.closeLevel()
+		case !isDeclaration && r.previous != '/':
+			r.depth++
 		}
-		v.markup = 0
+		r.markup = 0
 	case !isDeclaration && (b == '"' || b == '\''):
-		v.quote, v.textLength = b, 0
+		r.quote, r.textLength = b, 0
 	}
-	v.previous = b
+	r.previous = b
 }
 
 // scanQuoted handles a byte of a quoted string. Any string of tagLength bytes may be a tag.
-func (v *StoreResult) scanQuoted(b byte) {
-	if b == v.quote && !v.escaped {
-		v.quote = 0
-		if v.textLength == tagLength {
-			v.handleTag(string(v.text[:]))
+func (r *StoreResult) scanQuoted(b byte) {
+	if b == r.quote && !r.escaped {
+		r.quote = 0
+		if r.textLength == tagLength {
+			r.handleTag(string(r.text[:]))
 		}
 		return
 	}
-	if v.textLength < tagLength {
-		v.text[v.textLength] = b
+	if r.textLength < tagLength {
+		r.text[r.textLength] = b
 	}
-	v.textLength++
-	v.escaped = b == '\\' && !v.escaped && !v.isXML
+	r.textLength++
+	r.escaped = b == '\\' && !r.escaped && !r.isXML
 }
 
-func (v *StoreResult) handleTag(name string) {
-	switch v.depth {
+func (r *StoreResult) handleTag(name string) {
+	switch r.depth {
 	case 1:
-		v.inFailureList = name == tagFailedInstances || strings.EqualFold(name, tagOtherFailures)
+		r.inFailureList = name == tagFailedInstances || strings.EqualFold(name, tagOtherFailures)
 	case 3:
-		v.itemHasUID = v.itemHasUID || name == tagReferencedInstance
-		v.expectsReason = name == tagFailureReason
+		r.itemHasUID = r.itemHasUID || name == tagReferencedInstance
+		r.expectsReason = name == tagFailureReason
 	}
 }
 
-func (v *StoreResult) scanReasonDigit(b byte) {
+func (r *StoreResult) scanReasonDigit(b byte) {
 	switch {
-	case '0' <= b && b <= '9' && v.itemReason < 1<<16:
-		v.itemReason = 10*v.itemReason + int(b-'0')
-	case v.itemReason != 0:
-		v.expectsReason = false
+	case '0' <= b && b <= '9' && r.itemReason < 1<<16:
+		r.itemReason = 10*r.itemReason + int(b-'0')
+	case r.itemReason != 0:
+		r.expectsReason = false
 	}
 }
 
 // closeLevel handles the end of a JSON object or an XML element. Only depth 3 counts as an item,
 // because the attributes of an item may contain nested sequences.
-func (v *StoreResult) closeLevel() {
-	if v.depth == 3 {
-		v.countItem()
-		v.itemHasUID, v.itemReason, v.expectsReason = false, 0, false
+func (r *StoreResult) closeLevel() {
+	if r.depth == 3 {
+		r.countItem()
+		r.itemHasUID, r.itemReason, r.expectsReason = false, 0, false
 	}
-	v.depth = max(0, v.depth-1)
+	r.depth = max(0, r.depth-1)
 }
 
-func (v *StoreResult) countItem() {
+func (r *StoreResult) countItem() {
 	switch {
-	case !v.itemHasUID && v.itemReason == 0: // An empty item; in XML, Orthanc adds one after each real item.
-	case !v.inFailureList && v.itemReason == 0:
-		v.Stored++
+	case !r.itemHasUID && r.itemReason == 0: // An empty item; in XML, Orthanc adds one after each real item.
+	case !r.inFailureList && r.itemReason == 0:
+		r.Stored++
 	default:
-		v.Failed++
-		if v.nonDuplicates == 0 {
-			v.Reason = v.itemReason
+		r.Failed++
+		if r.nonDuplicates == 0 {
+			r.Reason = r.itemReason
 		}
-		if v.itemReason != ReasonDuplicate && v.itemReason != ReasonDuplicateAzure {
-			v.nonDuplicates++
+		if r.itemReason != ReasonDuplicate && r.itemReason != ReasonDuplicateAzure {
+			r.nonDuplicates++
 		}
 	}
 }
 
 // Finish ends the parsing. It returns v, or nil if v is nil or the response could not be
 // decompressed completely.
-func (v *StoreResult) Finish() *StoreResult {
-	if v != nil && v.decompressor != nil && !v.decompressor.finish() {
+func (r *StoreResult) Finish() *StoreResult {
+	if r != nil && r.decompressor != nil && !r.decompressor.finish() {
 		return nil
 	}
-	return v
+	return r
 }
 
 // Reconcile compares the counts with the number of instances that were sent, and sets Unconfirmed.
-func (v *StoreResult) Reconcile(sent int) {
-	v.Failed = min(v.Failed, max(0, sent-v.Stored)) // An archive may list one instance several times.
-	v.Unconfirmed = max(0, sent-v.Stored-v.Failed)
+func (r *StoreResult) Reconcile(sent int) {
+	r.Failed = min(r.Failed, max(0, sent-r.Stored)) // An archive may list one instance several times.
+	r.Unconfirmed = max(0, sent-r.Stored-r.Failed)
 }
 
 // onlyDuplicatesFailed reports whether there are failures, and all of them are instances that the
 // archive already had.
-func (v *StoreResult) onlyDuplicatesFailed() bool {
-	return v != nil && v.Failed > 0 && v.nonDuplicates == 0 && v.Unconfirmed == 0
+func (r *StoreResult) onlyDuplicatesFailed() bool {
+	return r != nil && r.Failed > 0 && r.nonDuplicates == 0 && r.Unconfirmed == 0
 }
 
 // IsFailure reports whether a response with a successful status lists failures or does not confirm
 // all instances. Orthanc also treats that as a failure. A nil StoreResult is no failure.
-func (v *StoreResult) IsFailure(status int) bool {
-	return v != nil && (v.Failed > 0 || v.Unconfirmed > 0 || v.Stored == 0 && status == http.StatusAccepted)
+func (r *StoreResult) IsFailure(status int) bool {
+	return r != nil && (r.Failed > 0 || r.Unconfirmed > 0 || r.Stored == 0 && status == http.StatusAccepted)
 }

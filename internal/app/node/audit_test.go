@@ -77,10 +77,10 @@ func TestAudit_TheDocumentNamesEveryEvent(t *testing.T) {
 type securityLogFile struct{ path string }
 
 // waitForEvents waits until the log has an event with the given name, and returns all such events.
-func (r securityLogFile) waitForEvents(t *testing.T, event string) (found []map[string]any) {
+func (f securityLogFile) waitForEvents(t *testing.T, event string) (found []map[string]any) {
 	t.Helper()
 	eventually(t, func() error {
-		text, _ := os.ReadFile(r.path)
+		text, _ := os.ReadFile(f.path)
 		found = nil
 		for line := range strings.Lines(string(text)) {
 			var e map[string]any

@@ -111,8 +111,8 @@ func clusterPKI(files config.PeerTLS) *cluster.PKI {
 const maxPEMBytes = 4 << 20
 
 // reloadSecrets applies a changed key ring or certificate.
-func (s *gossipBackend) reloadSecrets(files *safefile.DebouncedReader) error {
-	for _, name := range []string{s.conf.TLS.CAFile, s.conf.TLS.CertFile, s.conf.TLS.KeyFile} {
+func (b *gossipBackend) reloadSecrets(files *safefile.DebouncedReader) error {
+	for _, name := range []string{b.conf.TLS.CAFile, b.conf.TLS.CertFile, b.conf.TLS.KeyFile} {
 		if name == "" {
 			continue
 		}
@@ -122,26 +122,26 @@ func (s *gossipBackend) reloadSecrets(files *safefile.DebouncedReader) error {
 			return err
 		}
 	}
-	secrets, err := s.conf.Secrets.Load()
+	secrets, err := b.conf.Secrets.Load()
 	if err != nil {
 		return err
 	}
-	return s.Cluster.SetSecrets(secrets)
+	return b.Cluster.SetSecrets(secrets)
 }
 
-func (s *gossipBackend) status() admin.BackendStatus {
+func (b *gossipBackend) status() admin.BackendStatus {
 	st := admin.BackendStatus{Name: config.BackendGossip, State: "ok"}
-	if state, reason := s.Cluster.Trouble(); state != "" {
+	if state, reason := b.Cluster.Trouble(); state != "" {
 		st.State, st.Reason = state, reason
 	}
 	return st
 }
 
-func (s *gossipBackend) members() []cluster.Member { return s.Cluster.Members() }
+func (b *gossipBackend) members() []cluster.Member { return b.Cluster.Members() }
 
 // clusterStatus returns the response of GET /dicomweb-oauth/cluster.
-func (s *gossipBackend) clusterStatus(sources []*tokens.Source) admin.ClusterStatus {
-	st := s.Cluster.Status()
+func (b *gossipBackend) clusterStatus(sources []*tokens.Source) admin.ClusterStatus {
+	st := b.Cluster.Status()
 	out := admin.ClusterStatus{
 		Enabled:         true,
 		Self:            st.Self.Name,
@@ -161,7 +161,7 @@ func (s *gossipBackend) clusterStatus(sources []*tokens.Source) admin.ClusterSta
 		out.Refused += int64(refused) //nolint:gosec // a count of connections
 	}
 	for _, src := range sources {
-		out.Leaders = append(out.Leaders, s.leaderStatus(src))
+		out.Leaders = append(out.Leaders, b.leaderStatus(src))
 	}
 	return out
 }
@@ -170,12 +170,12 @@ func (s *gossipBackend) clusterStatus(sources []*tokens.Source) admin.ClusterSta
 // shows. A node tries that many before it acquires the token itself.
 const maxListedLeaders = 3
 
-func (s *gossipBackend) leaderStatus(src *tokens.Source) admin.LeaderStatus {
+func (b *gossipBackend) leaderStatus(src *tokens.Source) admin.LeaderStatus {
 	st := admin.LeaderStatus{Server: src.Name()}
 	if src.Key() == "" {
 		return st // the key is still being derived, so it has no leader yet
 	}
-	for i, m := range s.Cluster.Order(src.Key()) {
+	for i, m := range b.Cluster.Order(src.Key()) {
 		switch {
 		case i == 0:
 			st.Leader, st.ID = m.Name, m.ID

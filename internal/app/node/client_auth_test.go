@@ -49,9 +49,9 @@ func signingClient(t *testing.T, instances int) (w *testEnv, files []string) {
 	return &testEnv{idp: idp, tokenURL: startServer(t, idp) + "/token", archiveURL: startServer(t, gate)}, files
 }
 
-func (w *testEnv) signingSection(file string, more map[string]any) map[string]any {
+func (e *testEnv) signingSection(file string, more map[string]any) map[string]any {
 	s := map[string]any{"Servers": map[string]any{"pacs": map[string]any{
-		"Url": w.archiveURL, "TokenEndpoint": w.tokenURL, "ClientId": clientID, "PrivateKeyFile": file,
+		"Url": e.archiveURL, "TokenEndpoint": e.tokenURL, "ClientId": clientID, "PrivateKeyFile": file,
 	}}}
 	maps.Copy(s, more)
 	return s

@@ -17,10 +17,10 @@ import (
 // groupSharing is the heading of the findings about token sharing.
 const groupSharing = "sharing"
 
-func (s *gossipBackend) doctorChecks(n *Node) []doctor.Check {
+func (b *gossipBackend) doctorChecks(n *Node) []doctor.Check {
 	return []doctor.Check{
-		{Group: groupSharing, Name: "members", Run: func(ctx context.Context) []doctor.Finding { return s.checkMembers(ctx, n) }},
-		{Group: groupSharing, Name: "peers", Run: s.checkPeers},
+		{Group: groupSharing, Name: "members", Run: func(ctx context.Context) []doctor.Finding { return b.checkMembers(ctx, n) }},
+		{Group: groupSharing, Name: "peers", Run: b.checkPeers},
 	}
 }
 
@@ -33,10 +33,10 @@ var clusterStateFixes = map[string]string{
 
 // checkMembers reports the cluster's own status, and the members whose key ring or server settings
 // differ from this instance's.
-func (s *gossipBackend) checkMembers(ctx context.Context, n *Node) []doctor.Finding {
-	st := s.Cluster.Status()
+func (b *gossipBackend) checkMembers(ctx context.Context, n *Node) []doctor.Finding {
+	st := b.Cluster.Status()
 	findings := []doctor.Finding{{Name: "address", State: doctor.StateOK, Observed: "others are told to reach this instance at " + st.Self.Addr}}
-	state, reason := s.Cluster.Trouble()
+	state, reason := b.Cluster.Trouble()
 	switch {
 	case n.cfg.Standalone && state != cluster.StateUnbound:
 		return findings
@@ -52,23 +52,23 @@ func (s *gossipBackend) checkMembers(ctx context.Context, n *Node) []doctor.Find
 			})
 		}
 	}
-	notSharing := s.checkTokenSharing(ctx, n.currentState().servers)
+	notSharing := b.checkTokenSharing(ctx, n.currentState().servers)
 	if len(notSharing) > 0 { // a member that has just started has not derived its keys yet
 		taskgroup.Sleep(ctx, time.Second)
-		notSharing = s.checkTokenSharing(ctx, n.currentState().servers)
+		notSharing = b.checkTokenSharing(ctx, n.currentState().servers)
 	}
 	return append(findings, notSharing...)
 }
 
 // checkTokenSharing reports the members that are not configured for a server's tokens. This
 // instance cannot tell which setting differs.
-func (s *gossipBackend) checkTokenSharing(ctx context.Context, servers []*serverState) (findings []doctor.Finding) {
+func (b *gossipBackend) checkTokenSharing(ctx context.Context, servers []*serverState) (findings []doctor.Finding) {
 	for _, srv := range servers {
 		if srv.source.Key() == "" {
 			continue // the key is still being derived
 		}
-		for _, m := range s.Without(ctx, srv.source.Key()) {
-			findings = append(findings, notSharingFinding(m, srv.conf.Name, s.Cluster.Self().Meta.Version))
+		for _, m := range b.Without(ctx, srv.source.Key()) {
+			findings = append(findings, notSharingFinding(m, srv.conf.Name, b.Cluster.Self().Meta.Version))
 		}
 	}
 	return findings
@@ -93,8 +93,8 @@ func notSharingFinding(m cluster.Member, server, ownVersion string) doctor.Findi
 }
 
 // checkPeers probes every address in Gossip.Peers.
-func (s *gossipBackend) checkPeers(ctx context.Context) []doctor.Finding {
-	probes, err := s.Cluster.Examine(ctx, s.conf.Peers)
+func (b *gossipBackend) checkPeers(ctx context.Context) []doctor.Finding {
+	probes, err := b.Cluster.Examine(ctx, b.conf.Peers)
 	if err != nil {
 		return []doctor.Finding{{Name: "peers", State: doctor.StateFailed, Observed: err.Error(), Fix: "correct Gossip.Peers"}}
 	}
@@ -139,17 +139,17 @@ func peerFinding(probe *cluster.Look) doctor.Finding {
 	return f
 }
 
-func (s *redisBackend) doctorChecks(*Node) []doctor.Check {
-	return []doctor.Check{{Group: groupSharing, Name: "redis", Run: s.checkRedis}}
+func (b *redisBackend) doctorChecks(*Node) []doctor.Check {
+	return []doctor.Check{{Group: groupSharing, Name: "redis", Run: b.checkRedis}}
 }
 
 // checkRedis reports whether Redis is usable, and on its memory use and persistence.
-func (s *redisBackend) checkRedis(ctx context.Context) []doctor.Finding {
-	info := s.Inspect(ctx)
+func (b *redisBackend) checkRedis(ctx context.Context) []doctor.Finding {
+	info := b.Inspect(ctx)
 	if !info.Usable {
 		return []doctor.Finding{{Name: "redis", State: doctor.StateFailed, Observed: "cannot be used: " + info.Reason, Fix: redis.Hint(info.Reason)}}
 	}
-	findings := []doctor.Finding{{Name: "redis", State: doctor.StateOK, Observed: "reads and writes work" + s.transportSuffix + "; version " + cmp.Or(info.Version, "unknown")}}
+	findings := []doctor.Finding{{Name: "redis", State: doctor.StateOK, Observed: "reads and writes work" + b.transportSuffix + "; version " + cmp.Or(info.Version, "unknown")}}
 	if info.Hidden {
 		return append(findings, doctor.Finding{Name: "redis memory", State: doctor.StateNote, Observed: "unknown: the Redis user may not send INFO, which is optional"})
 	}

@@ -70,30 +70,30 @@ var failureCases = map[string]failureCase{
 }
 
 // startNode starts the case's provider and archive, and a node that uses them.
-func (b failureCase) startNode(t *testing.T) *Node {
+func (c failureCase) startNode(t *testing.T) *Node {
 	t.Helper()
 	ca, err := idptest.NewCA()
 	if err != nil {
 		t.Fatal(err)
 	}
 	idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: clientID, Secrets: []string{oldSecret}}}})
-	if b.provider != nil {
-		idp.Always(*b.provider)
+	if c.provider != nil {
+		idp.Always(*c.provider)
 	}
 	var issuer, archive idptest.ServerOptions
-	if b.unknownCA {
+	if c.unknownCA {
 		issuer.TLS, err = ca.Server()
 	}
-	if b.expired {
+	if c.expired {
 		archive.TLS, err = ca.ExpiredServer()
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b.archive == nil {
+	if c.archive == nil {
 		gate := idptest.NewGate(idptest.GateConfig{State: idp.State, Handler: respondWith(200, "")})
-		gate.Script(b.gate)
-		b.archive = gate
+		gate.Script(c.gate)
+		c.archive = gate
 	}
 	serve := func(h http.Handler, opts idptest.ServerOptions) *idptest.Server {
 		s, err := idptest.Listen(h, opts)
@@ -103,12 +103,12 @@ func (b failureCase) startNode(t *testing.T) *Node {
 		t.Cleanup(s.Close)
 		return s
 	}
-	remote := serve(b.archive, archive)
-	if b.down {
+	remote := serve(c.archive, archive)
+	if c.down {
 		remote.Down()
 	}
 	server := map[string]any{"Url": remote.URL + "/dicom-web/", "TokenEndpoint": serve(idp, issuer).URL + "/token", "ClientId": clientID, "ClientSecretFile": secretFile(t, oldSecret)}
-	if b.expired {
+	if c.expired {
 		server["VerifySSL"] = filepath.Join(t.TempDir(), "ca.pem")
 		writeFile(t, server["VerifySSL"].(string), string(ca.PEM()))
 	}

@@ -50,8 +50,8 @@ func redirectStdLog(to *slog.Logger) {
 }
 
 // Write implements io.Writer.
-func (g stdLogWriter) Write(line []byte) (int, error) {
+func (w stdLogWriter) Write(line []byte) (int, error) {
 	unquoted, _, _ := bytes.Cut(line, []byte(`"`))
-	g.log.Debug("go", "message", string(bytes.TrimSpace(unquoted)))
+	w.log.Debug("go", "message", string(bytes.TrimSpace(unquoted)))
 	return len(line), nil
 }

@@ -26,10 +26,10 @@ const (
 // publishSummary keeps this member's cluster note up to date until ctx is done, so that the web UI
 // of other members can show it. The note holds the transfer state and the scheme and port of this
 // member's web UI, as in "yes https:8042".
-func (s *gossipBackend) publishSummary(ctx context.Context, transferState func() admin.SendingState) {
+func (b *gossipBackend) publishSummary(ctx context.Context, transferState func() admin.SendingState) {
 	for wait := time.Duration(0); taskgroup.Sleep(ctx, wait); {
 		wait = summaryPollInterval
-		if s.Cluster.SetNote(strings.TrimSpace(string(transferState()) + " " + s.uiEndpoint)) {
+		if b.Cluster.SetNote(strings.TrimSpace(string(transferState()) + " " + b.uiEndpoint)) {
 			wait = summaryCooldown
 		}
 	}

@@ -61,9 +61,9 @@ func startServer(t *testing.T, h http.Handler) string {
 
 // configSection returns a configuration section with one server, whose client secret is in file.
 // The settings in more are added to it.
-func (w *testEnv) configSection(file string, more map[string]any) map[string]any {
+func (e *testEnv) configSection(file string, more map[string]any) map[string]any {
 	s := map[string]any{"Servers": map[string]any{"pacs": map[string]any{
-		"Url": w.archiveURL, "TokenEndpoint": w.tokenURL, "ClientId": clientID, "ClientSecretFile": file,
+		"Url": e.archiveURL, "TokenEndpoint": e.tokenURL, "ClientId": clientID, "ClientSecretFile": file,
 	}}}
 	maps.Copy(s, more)
 	return s
@@ -144,9 +144,9 @@ func get(n *Node, path string) *httptest.ResponseRecorder {
 	return rec
 }
 
-func (w *testEnv) wantRequests(t *testing.T, want int) {
+func (e *testEnv) wantRequests(t *testing.T, want int) {
 	t.Helper()
-	if got := len(w.idp.Requests()); got != want {
+	if got := len(e.idp.Requests()); got != want {
 		t.Errorf("the provider was asked %d times, want %d", got, want)
 	}
 }

@@ -13,11 +13,11 @@ import (
 
 // sectionWithManyServers returns a configuration with 200 servers that use the same client and
 // share tokens by gossip.
-func (w *testEnv) sectionWithManyServers(file string) map[string]any {
+func (e *testEnv) sectionWithManyServers(file string) map[string]any {
 	servers := map[string]any{}
 	for i := range 200 {
 		servers[fmt.Sprintf("pacs%d", i)] = map[string]any{
-			"Url": w.archiveURL, "TokenEndpoint": w.tokenURL, "ClientId": clientID, "ClientSecretFile": file, "Scope": fmt.Sprint("s", i%7),
+			"Url": e.archiveURL, "TokenEndpoint": e.tokenURL, "ClientId": clientID, "ClientSecretFile": file, "Scope": fmt.Sprint("s", i%7),
 		}
 	}
 	section := gossipSettings("many")

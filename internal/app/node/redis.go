@@ -65,8 +65,8 @@ func redisOptions(conf config.Redis) (opts redis.Options, err error) {
 	return opts, err
 }
 
-func (s *redisBackend) status() admin.BackendStatus {
-	ok, reason, since := s.State()
+func (b *redisBackend) status() admin.BackendStatus {
+	ok, reason, since := b.State()
 	st := admin.BackendStatus{Name: config.BackendRedis, State: "ok"}
 	if !ok {
 		st.State, st.Reason = reason, redis.Hint(reason)

@@ -56,29 +56,29 @@ func startReloadableNode(t *testing.T, section map[string]any) *reloadableNode {
 	return c
 }
 
-func (c *reloadableNode) readConfig(files *safefile.DebouncedReader) (*config.Config, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	raw, err := json.Marshal(c.file)
+func (n *reloadableNode) readConfig(files *safefile.DebouncedReader) (*config.Config, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	raw, err := json.Marshal(n.file)
 	if err != nil {
 		return nil, err
 	}
-	if conf, ok := c.parsed[string(raw)]; ok {
+	if conf, ok := n.parsed[string(raw)]; ok {
 		clone := *conf
 		return &clone, nil
 	}
 	conf, err := config.Parse(raw, config.Options{Files: files})
-	if c.parsed != nil && err == nil {
-		c.parsed[string(raw)] = conf
+	if n.parsed != nil && err == nil {
+		n.parsed[string(raw)] = conf
 	}
 	return conf, err
 }
 
 // editConfig changes the configuration that the next reload reads.
-func (c *reloadableNode) editConfig(change func(section, servers map[string]any)) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	change(c.file, c.file["Servers"].(map[string]any))
+func (n *reloadableNode) editConfig(change func(section, servers map[string]any)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	change(n.file, n.file["Servers"].(map[string]any))
 }
 
 // withSetting returns a copy of a server's settings with one key changed.
@@ -88,23 +88,23 @@ func withSetting(server any, key string, value any) map[string]any {
 	return other
 }
 
-func (c *reloadableNode) mustReload(t *testing.T) {
+func (n *reloadableNode) mustReload(t *testing.T) {
 	t.Helper()
-	if _, err := c.Reload(t.Context()); err != nil {
+	if _, err := n.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (c *reloadableNode) metricsText(t *testing.T) string {
+func (n *reloadableNode) metricsText(t *testing.T) string {
 	t.Helper()
 	rec := httptest.NewRecorder()
-	c.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/dicomweb-oauth/metrics", nil))
+	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/dicomweb-oauth/metrics", nil))
 	return rec.Body.String()
 }
 
-func (c *reloadableNode) wantStatus(t *testing.T, path string, want int) {
+func (n *reloadableNode) wantStatus(t *testing.T, path string, want int) {
 	t.Helper()
-	if rec := get(c.Node, path); rec.Code != want {
+	if rec := get(n.Node, path); rec.Code != want {
 		t.Errorf("%s: status %d, want %d: %s", path, rec.Code, want, rec.Body)
 	}
 }

@@ -34,50 +34,50 @@ type upstreamRequest struct {
 }
 
 // Repeatable implements tokens.Attempts.
-func (x *upstreamRequest) Repeatable() bool {
-	return x.body == nil || 0 <= x.req.ContentLength && x.req.ContentLength <= x.body.limit
+func (u *upstreamRequest) Repeatable() bool {
+	return u.body == nil || 0 <= u.req.ContentLength && u.req.ContentLength <= u.body.limit
 }
 
 // Rewind implements tokens.Attempts. It fails if more of the body has been sent than the replay
 // buffer holds. Later uploads then use "Expect: 100-continue".
-func (x *upstreamRequest) Rewind() (ok bool) {
-	if x.body == nil {
+func (u *upstreamRequest) Rewind() (ok bool) {
+	if u.body == nil {
 		return true
 	}
-	if x.nextBody, ok = x.body.rewind(); !ok {
-		x.up.quirks.needsExpect.Store(true)
+	if u.nextBody, ok = u.body.rewind(); !ok {
+		u.up.quirks.needsExpect.Store(true)
 	}
 	return ok
 }
 
 // newAttempt builds the request for one attempt. Each attempt gets its own header map, because a
 // goroutine of the previous attempt may still be reading the previous map.
-func (x *upstreamRequest) newAttempt(token tokens.Token, body io.ReadCloser) *http.Request {
-	own := *x.req
+func (u *upstreamRequest) newAttempt(token tokens.Token, body io.ReadCloser) *http.Request {
+	own := *u.req
 	req := &own
-	req.Header = x.up.proxy.cfg.forwardedHeader(x.req)
-	for name, value := range x.up.Headers {
+	req.Header = u.up.proxy.cfg.forwardedHeader(u.req)
+	for name, value := range u.up.Headers {
 		req.Header.Set(name, value)
 	}
-	x.up.cookies.addToRequest(req.Header, x.req.Header)
-	if x.up.SendRequestID {
-		req.Header.Set(requestid.Header, x.transfer.id.String())
+	u.up.cookies.addToRequest(req.Header, u.req.Header)
+	if u.up.SendRequestID {
+		req.Header.Set(requestid.Header, u.transfer.id.String())
 	}
 	req.Header.Set("Authorization", token.Header())
-	x.attachBody(req, body)
+	u.attachBody(req, body)
 	return req
 }
 
 // attachBody sets the body of an attempt. The body may be nil.
-func (x *upstreamRequest) attachBody(req *http.Request, body io.ReadCloser) {
+func (u *upstreamRequest) attachBody(req *http.Request, body io.ReadCloser) {
 	req.Body, req.GetBody = nil, nil
 	if body != nil {
 		req.Body = body
-		x.setExpectHeader(req)
+		u.setExpectHeader(req)
 		// If the archive has closed a reused connection, net/http resends the request on another
 		// connection, but only if GetBody is set.
 		req.GetBody = func() (io.ReadCloser, error) {
-			again, ok := x.body.rewind()
+			again, ok := u.body.rewind()
 			if !ok {
 				return nil, errAttemptAbandoned
 			}

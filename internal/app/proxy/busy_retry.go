@@ -44,46 +44,46 @@ func (u *upstream) busyStateFor(operation string) *busyState {
 
 // holdBackIfUnrepeatable delays the first attempt of an upload that a busy archive would read
 // and then refuse, unless the whole upload fits into the replay buffer.
-func (x *upstreamRequest) holdBackIfUnrepeatable(ctx context.Context) {
-	if x.body == nil || x.transfer.operation != dicomweb.OpStore {
+func (u *upstreamRequest) holdBackIfUnrepeatable(ctx context.Context) {
+	if u.body == nil || u.transfer.operation != dicomweb.OpStore {
 		return
 	}
-	outageAt, endangered := x.retry.state.endangersUploads()
-	if !endangered || x.req.ContentLength <= x.body.limit && x.body.readAhead() {
+	outageAt, endangered := u.retry.state.endangersUploads()
+	if !endangered || u.req.ContentLength <= u.body.limit && u.body.readAhead() {
 		return
 	}
-	if deadline := x.waitDeadline(outageAt); time.Now().Before(deadline) && x.acquireWaitSlot(ctx) {
-		x.waitForRetry(&queuedTransfer{heldBack: true}, 0, deadline)
+	if deadline := u.waitDeadline(outageAt); time.Now().Before(deadline) && u.acquireWaitSlot(ctx) {
+		u.waitForRetry(&queuedTransfer{heldBack: true}, 0, deadline)
 	}
 }
 
 // retryIfBusy records a response in the archive's state. If the response is a refusal and the
 // request can be repeated, retryIfBusy discards the response, waits, and returns true.
-func (x *upstreamRequest) retryIfBusy(ctx context.Context, resp *http.Response) bool {
-	r := &x.retry
+func (u *upstreamRequest) retryIfBusy(ctx context.Context, resp *http.Response) bool {
+	r := &u.retry
 	if resp.StatusCode != http.StatusTooManyRequests && resp.StatusCode != http.StatusServiceUnavailable {
-		x.endRetries(resp.StatusCode < http.StatusInternalServerError)
+		u.endRetries(resp.StatusCode < http.StatusInternalServerError)
 		return false
 	}
 	r.refusals++
-	x.up.quirks.needsExpect.Store(true) // The archive can then refuse later uploads before they begin.
+	u.up.quirks.needsExpect.Store(true) // The archive can then refuse later uploads before they begin.
 	if r.state == nil {
 		return false
 	}
-	bodyUnread := x.respondedEarly.Load()
+	bodyUnread := u.respondedEarly.Load()
 	outageAt, shouldLog := r.state.recordRefusal(busyRefusal{firstAttempt: r.refusals == 1, bodyUnread: bodyUnread})
 	if shouldLog {
-		x.up.proxy.cfg.Log.Warn("archive is busy; transfers to it wait for up to a minute", "server", x.up.Name, "status", resp.StatusCode)
+		u.up.proxy.cfg.Log.Warn("archive is busy; transfers to it wait for up to a minute", "server", u.up.Name, "status", resp.StatusCode)
 	}
-	deadline, requested := x.waitDeadline(outageAt), retryAfter(resp, time.Now())
+	deadline, requested := u.waitDeadline(outageAt), retryAfter(resp, time.Now())
 	// A failed Rewind would cut the upload off, and with it the response that the caller needs.
-	if time.Until(deadline) <= requested || x.body != nil && !x.body.canRewind() || !x.acquireWaitSlot(ctx) {
+	if time.Until(deadline) <= requested || u.body != nil && !u.body.canRewind() || !u.acquireWaitSlot(ctx) {
 		return false
 	}
 	// A 429 says that the request was not processed. A 503 can come from a gateway that gave up
 	// on an archive which then stored the upload.
-	mayBeStored := resp.StatusCode == http.StatusServiceUnavailable && x.body != nil && !bodyUnread && x.body.fullySent()
-	if !x.Rewind() {
+	mayBeStored := resp.StatusCode == http.StatusServiceUnavailable && u.body != nil && !bodyUnread && u.body.fullySent()
+	if !u.Rewind() {
 		return false
 	}
 	r.mayBeStored = r.mayBeStored || mayBeStored
@@ -92,16 +92,16 @@ func (x *upstreamRequest) retryIfBusy(ctx context.Context, resp *http.Response) 
 		r.state.addRetrying(1)
 	}
 	discardResponse(resp)
-	x.waitForRetry(&queuedTransfer{}, requested, deadline)
+	u.waitForRetry(&queuedTransfer{}, requested, deadline)
 	return true
 }
 
 // waitDeadline returns the time of the transfer's last attempt.
-func (x *upstreamRequest) waitDeadline(outageAt time.Time) time.Time {
-	r := &x.retry
+func (u *upstreamRequest) waitDeadline(outageAt time.Time) time.Time {
+	r := &u.retry
 	if r.deadline.IsZero() {
 		r.deadline = time.Now().Add(maxBusyWait)
-		if until := x.transfer.callerDeadline; !until.IsZero() {
+		if until := u.transfer.callerDeadline; !until.IsZero() {
 			r.deadline = earlierTime(r.deadline, until.Add(-timeoutMargin))
 		}
 	}
@@ -116,24 +116,24 @@ func earlierTime(a, b time.Time) time.Time {
 }
 
 // acquireWaitSlot reports whether the host can afford to let this transfer wait.
-func (x *upstreamRequest) acquireWaitSlot(ctx context.Context) bool {
-	limiter := x.up.proxy.waits
+func (u *upstreamRequest) acquireWaitSlot(ctx context.Context) bool {
+	limiter := u.up.proxy.waits
 	if limiter.hostOverloaded() {
 		// If waiting resumed whenever a thread became free, Orthanc's backlog would never shrink.
-		x.retry.state.beginOutage()
+		u.retry.state.beginOutage()
 		return false
 	}
-	if x.retry.slot == nil {
-		x.retry.slot = limiter.acquire(ctx, x.waitPriority())
+	if u.retry.slot == nil {
+		u.retry.slot = limiter.acquire(ctx, u.waitPriority())
 	}
-	return x.retry.slot != nil && x.retry.slot.ctx.Err() == nil
+	return u.retry.slot != nil && u.retry.slot.ctx.Err() == nil
 }
 
-func (x *upstreamRequest) waitPriority() waitPriority {
+func (u *upstreamRequest) waitPriority() waitPriority {
 	switch {
-	case x.transfer.operation != dicomweb.OpStore:
+	case u.transfer.operation != dicomweb.OpStore:
 		return forQuery
-	case x.up.proxy.cfg.isFromOrthancClient(x.req):
+	case u.up.proxy.cfg.isFromOrthancClient(u.req):
 		return forJobUpload
 	}
 	return forUpload
@@ -142,12 +142,12 @@ func (x *upstreamRequest) waitPriority() waitPriority {
 // waitForRetry sleeps for the time that the archive has requested, and then queues until it is
 // released. It returns early at the deadline, or if the transfer loses its slot. The transfer then
 // makes a last attempt, which gets the caller a current response from the archive.
-func (x *upstreamRequest) waitForRetry(w *queuedTransfer, requested time.Duration, deadline time.Time) {
-	x.transfer.watchdog.stop()
-	defer x.transfer.watchdog.reset()
-	r := &x.retry
-	x.overload.watch(overloadPollInterval, r.slot.revoke)
-	defer x.overload.stop()
+func (u *upstreamRequest) waitForRetry(w *queuedTransfer, requested time.Duration, deadline time.Time) {
+	u.transfer.watchdog.stop()
+	defer u.transfer.watchdog.reset()
+	r := &u.retry
+	u.overload.watch(overloadPollInterval, r.slot.revoke)
+	defer u.overload.stop()
 	ctx, cancel := context.WithDeadline(r.slot.ctx, deadline)
 	defer cancel()
 	notBefore := time.Now().Add(time.Duration(r.refusals) * retrySpacing)
@@ -166,8 +166,8 @@ func (x *upstreamRequest) waitForRetry(w *queuedTransfer, requested time.Duratio
 
 // endRetries frees the transfer's wait slot, and counts the transfer as delayed if it was refused.
 // Accepted says whether the archive processed the last attempt.
-func (x *upstreamRequest) endRetries(accepted bool) {
-	r := &x.retry
+func (u *upstreamRequest) endRetries(accepted bool) {
+	r := &u.retry
 	if accepted && r.state != nil {
 		r.state.recordSuccess()
 	}
@@ -176,7 +176,7 @@ func (x *upstreamRequest) endRetries(accepted bool) {
 		r.state.addRetrying(-1)
 	}
 	if r.slot != nil {
-		x.up.proxy.waits.release(r.slot)
+		u.up.proxy.waits.release(r.slot)
 		r.slot = nil
 	}
 	if r.refusals == 0 {
@@ -187,7 +187,7 @@ func (x *upstreamRequest) endRetries(accepted bool) {
 	if accepted {
 		result = "accepted"
 	}
-	x.transfer.metrics.delayed.WithLabelValues(x.up.Name, result).Inc()
+	u.transfer.metrics.delayed.WithLabelValues(u.up.Name, result).Inc()
 }
 
 // retryAfter returns the pause that a response requests (RFC 9110, 10.2.3), or 0.

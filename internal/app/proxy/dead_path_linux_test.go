@@ -57,56 +57,56 @@ func newCuttablePath(r *proxyFixture, secure bool, archive http.HandlerFunc) *cu
 	return w
 }
 
-func (w *cuttablePath) trackConn(conn net.Conn, state http.ConnState) {
+func (p *cuttablePath) trackConn(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
 		if secure, ok := conn.(*tls.Conn); ok {
 			conn = secure.NetConn()
 		}
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.archiveConns = append(w.archiveConns, conn.(*net.TCPConn))
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.archiveConns = append(p.archiveConns, conn.(*net.TCPConn))
 	case http.StateClosed:
-		w.closedAtArchive.Add(1)
+		p.closedAtArchive.Add(1)
 	}
 }
 
-func (w *cuttablePath) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	conn, err := (&net.Dialer{LocalAddr: w.from}).DialContext(ctx, network, addr)
+func (p *cuttablePath) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := (&net.Dialer{LocalAddr: p.from}).DialContext(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.proxyConns = append(w.proxyConns, conn.(*net.TCPConn))
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.proxyConns = append(p.proxyConns, conn.(*net.TCPConn))
 	return tcpwatch.Watch(conn.(*net.TCPConn), deadPathTimeout), nil
 }
 
 // cut makes both ends of all connections drop incoming packets before TCP sees them.
-func (w *cuttablePath) cut() {
-	w.t.Helper()
+func (p *cuttablePath) cut() {
+	p.t.Helper()
 	drop := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: 0}
-	w.forEachSocket(w.proxyConns, func(fd int) error {
+	p.forEachSocket(p.proxyConns, func(fd int) error {
 		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop})
 	})
-	w.forEachSocket(w.archiveConns, func(fd int) error {
+	p.forEachSocket(p.archiveConns, func(fd int) error {
 		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop})
 	})
 }
 
 // restore lets packets arrive at the archive again.
-func (w *cuttablePath) restore() {
-	w.t.Helper()
-	w.forEachSocket(w.archiveConns, func(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) })
+func (p *cuttablePath) restore() {
+	p.t.Helper()
+	p.forEachSocket(p.archiveConns, func(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) })
 }
 
 // waitForAcks waits until all data from the archive has been acknowledged. Otherwise the archive's
 // kernel would retransmit with a growing backoff, and send no keep-alive probes meanwhile.
-func (w *cuttablePath) waitForAcks() {
-	w.t.Helper()
-	eventually(w.t, func() error {
+func (p *cuttablePath) waitForAcks() {
+	p.t.Helper()
+	eventually(p.t, func() error {
 		unacknowledged := 0
-		w.forEachSocket(w.archiveConns, func(fd int) error {
+		p.forEachSocket(p.archiveConns, func(fd int) error {
 			n, err := unix.IoctlGetInt(fd, unix.TIOCOUTQ)
 			unacknowledged += n
 			return err
@@ -118,23 +118,23 @@ func (w *cuttablePath) waitForAcks() {
 	})
 }
 
-func (w *cuttablePath) forEachSocket(conns []*net.TCPConn, do func(fd int) error) {
-	w.t.Helper()
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (p *cuttablePath) forEachSocket(conns []*net.TCPConn, do func(fd int) error) {
+	p.t.Helper()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for _, c := range conns {
 		raw, err := c.SyscallConn()
-		must(w.t, err)
+		must(p.t, err)
 		var failed error
-		must(w.t, raw.Control(func(fd uintptr) { failed = do(int(fd)) }))
-		must(w.t, failed)
+		must(p.t, raw.Control(func(fd uintptr) { failed = do(int(fd)) }))
+		must(p.t, failed)
 	}
 }
 
-func (w *cuttablePath) dialCount() int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return len(w.proxyConns)
+func (p *cuttablePath) dialCount() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.proxyConns)
 }
 
 func TestDeadPath_QueryIsRetriedOnANewConnection(t *testing.T) {
@@ -244,12 +244,12 @@ func TestDeadPath_ArchiveThatStopsReadingIsNotDead(t *testing.T) {
 }
 
 // checkSilentFor returns an error unless the archive has acknowledged nothing for d.
-func (w *cuttablePath) checkSilentFor(d time.Duration) error {
-	if w.dialCount() == 0 {
+func (p *cuttablePath) checkSilentFor(d time.Duration) error {
+	if p.dialCount() == 0 {
 		return errors.New("nothing is dialled yet")
 	}
 	var since time.Duration
-	w.forEachSocket(w.proxyConns[:1], func(fd int) error {
+	p.forEachSocket(p.proxyConns[:1], func(fd int) error {
 		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 		if err == nil {
 			since = time.Duration(info.Last_ack_recv) * time.Millisecond

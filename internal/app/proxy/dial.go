@@ -41,8 +41,8 @@ type archiveDialer struct {
 // forwardingProxy is the Proxy function of the transport. It returns a proxy only if that proxy
 // forwards whole requests, as an HTTP proxy does for an http URL. In all other cases the dialer
 // opens a tunnel.
-func (w *archiveDialer) forwardingProxy(req *http.Request) (*url.URL, error) {
-	p, err := w.selectProxy(req)
+func (d *archiveDialer) forwardingProxy(req *http.Request) (*url.URL, error) {
+	p, err := d.selectProxy(req)
 	if p == nil || err != nil || req.URL.Scheme == "http" && !isSOCKS(p) {
 		return p, err
 	}
@@ -52,42 +52,42 @@ func (w *archiveDialer) forwardingProxy(req *http.Request) (*url.URL, error) {
 func isSOCKS(p *url.URL) bool { return p.Scheme == "socks5" || p.Scheme == "socks5h" }
 
 // dialPlain connects without TLS to an archive, or to a proxy that forwards requests to it.
-func (w *archiveDialer) dialPlain(ctx context.Context, network, addr string) (net.Conn, error) {
-	conn, err := w.dialDirectOrTunnel(ctx, "http", network, addr)
+func (d *archiveDialer) dialPlain(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := d.dialDirectOrTunnel(ctx, "http", network, addr)
 	if err != nil {
 		return nil, err
 	}
-	return newLenientConn(conn, w.pool), nil
+	return newLenientConn(conn, d.pool), nil
 }
 
 // dialTLS is like dialPlain, but adds TLS.
-func (w *archiveDialer) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
-	conn, err := w.dialDirectOrTunnel(ctx, "https", network, addr)
+func (d *archiveDialer) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := d.dialDirectOrTunnel(ctx, "https", network, addr)
 	if err != nil {
 		return nil, err
 	}
-	if conn, err = w.handshakeTLS(ctx, conn, addr); err != nil {
+	if conn, err = d.handshakeTLS(ctx, conn, addr); err != nil {
 		return nil, err
 	}
-	return newLenientConn(conn, w.pool), nil
+	return newLenientConn(conn, d.pool), nil
 }
 
 // dialDirectOrTunnel connects to addr, through a tunnel if the selected proxy needs one.
-func (w *archiveDialer) dialDirectOrTunnel(ctx context.Context, scheme, network, addr string) (net.Conn, error) {
+func (d *archiveDialer) dialDirectOrTunnel(ctx context.Context, scheme, network, addr string) (net.Conn, error) {
 	// The context carries the route that was chosen for the request.
-	p, err := w.selectProxy((&http.Request{URL: &url.URL{Scheme: scheme, Host: addr}}).WithContext(ctx))
+	p, err := d.selectProxy((&http.Request{URL: &url.URL{Scheme: scheme, Host: addr}}).WithContext(ctx))
 	switch {
 	case err != nil:
 		return nil, err
 	case p == nil, p.Host == addr, scheme == "http" && !isSOCKS(p):
-		return w.dialTCP(ctx, network, addr)
+		return d.dialTCP(ctx, network, addr)
 	}
-	conn, err := w.dialTCP(ctx, network, p.Host)
+	conn, err := d.dialTCP(ctx, network, p.Host)
 	if err == nil && p.Scheme == "https" {
-		conn, err = w.handshakeTLS(ctx, conn, p.Host)
+		conn, err = d.handshakeTLS(ctx, conn, p.Host)
 	}
 	if err == nil {
-		err = w.openTunnel(ctx, conn, p, addr)
+		err = d.openTunnel(ctx, conn, p, addr)
 	}
 	if err != nil {
 		return nil, &net.OpError{Op: "proxyconnect", Net: network, Err: err}
@@ -96,13 +96,13 @@ func (w *archiveDialer) dialDirectOrTunnel(ctx context.Context, scheme, network,
 }
 
 // openTunnel asks the proxy on conn to connect to addr. It closes conn if that fails.
-func (w *archiveDialer) openTunnel(ctx context.Context, conn net.Conn, p *url.URL, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, w.handshakeTimeout)
+func (d *archiveDialer) openTunnel(ctx context.Context, conn net.Conn, p *url.URL, addr string) error {
+	ctx, cancel := context.WithTimeout(ctx, d.handshakeTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { conn.Close() })() //nolint:errcheck // only interrupts the handshake
-	open := w.openHTTPTunnel
+	open := d.openHTTPTunnel
 	if isSOCKS(p) {
-		open = w.openSOCKSTunnel
+		open = d.openSOCKSTunnel
 	}
 	err := open(ctx, conn, p, addr)
 	if ctx.Err() != nil {
@@ -131,7 +131,7 @@ func (*archiveDialer) openSOCKSTunnel(ctx context.Context, conn net.Conn, p *url
 }
 
 // openHTTPTunnel sends CONNECT to an HTTP proxy (RFC 9110, 9.3.6).
-func (w *archiveDialer) openHTTPTunnel(ctx context.Context, conn net.Conn, p *url.URL, addr string) error {
+func (d *archiveDialer) openHTTPTunnel(ctx context.Context, conn net.Conn, p *url.URL, addr string) error {
 	req := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: addr}, Host: addr, Header: http.Header{}}
 	if p.User != nil {
 		password, _ := p.User.Password()
@@ -142,7 +142,7 @@ func (w *archiveDialer) openHTTPTunnel(ctx context.Context, conn net.Conn, p *ur
 	}
 	// The archive sends nothing before the client does, so this buffer cannot swallow any of its
 	// bytes.
-	reader := bufio.NewReader(io.LimitReader(newLenientConn(conn, w.pool), maxHeaderBytes))
+	reader := bufio.NewReader(io.LimitReader(newLenientConn(conn, d.pool), maxHeaderBytes))
 	resp, err := http.ReadResponse(reader, req) //nolint:bodyclose // the response to CONNECT has no body
 	if err != nil || resp.StatusCode/100 == 2 {
 		return err
@@ -167,11 +167,11 @@ func checkConnectResponse(_ context.Context, _ *url.URL, _ *http.Request, resp *
 
 // handshakeTLS starts TLS on conn with the host of addr as server name. It closes conn if that
 // fails.
-func (w *archiveDialer) handshakeTLS(ctx context.Context, conn net.Conn, addr string) (net.Conn, error) {
-	settings := w.tls.Clone()
+func (d *archiveDialer) handshakeTLS(ctx context.Context, conn net.Conn, addr string) (net.Conn, error) {
+	settings := d.tls.Clone()
 	settings.ServerName, _, _ = net.SplitHostPort(addr)
 	secure := tls.Client(conn, settings)
-	ctx, cancel := context.WithTimeout(ctx, w.handshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, d.handshakeTimeout)
 	defer cancel()
 	if err := secure.HandshakeContext(ctx); err != nil {
 		conn.Close() //nolint:errcheck // the connection has already failed
@@ -193,14 +193,14 @@ func (u *upstream) recycleConnections() {
 
 // gotConn records the connection of an attempt, and prepares the connection's wrappers for the new
 // request.
-func (x *upstreamRequest) gotConn(info httptrace.GotConnInfo) {
-	x.conn = info.Conn
+func (u *upstreamRequest) gotConn(info httptrace.GotConnInfo) {
+	u.conn = info.Conn
 	for conn := info.Conn; conn != nil; {
 		switch c := conn.(type) {
 		case *lenientConn:
 			c.expectsHeader.Store(true)
 		case *lingeringConn:
-			c.isUpload.Store(x.body != nil)
+			c.isUpload.Store(u.body != nil)
 		}
 		wrapper, ok := conn.(interface{ NetConn() net.Conn })
 		if !ok {

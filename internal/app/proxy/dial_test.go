@@ -42,18 +42,18 @@ func startRawServer(t *testing.T, f func(conn net.Conn)) string {
 
 // wantNetworkFailure sends a query and an upload. Both must fail with the code, with wantText in the
 // message or its cause, and with hint in the first piece of advice.
-func (r *proxyFixture) wantNetworkFailure(name, code, wantText, hint string) {
-	r.t.Helper()
+func (p *proxyFixture) wantNetworkFailure(name, code, wantText, hint string) {
+	p.t.Helper()
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		var body io.Reader
 		if method == http.MethodPost {
 			body = io.NopCloser(newPatternReader(16 << 20)) // more than the socket buffers hold
 		}
-		_, text := r.do(r.newRequest(method, "/pacs/studies", body))
-		f := parseErrorBody(r.t, text)
+		_, text := p.do(p.newRequest(method, "/pacs/studies", body))
+		f := parseErrorBody(p.t, text)
 		cause, _ := f.Details["cause"].(string)
 		if message := f.Message + ": " + cause; f.ErrorCode != code || !strings.Contains(message, wantText) || !strings.Contains(f.Troubleshooting[0], hint) {
-			r.t.Errorf("%s, %s: %s %s\n%q", name, method, f.ErrorCode, message, f.Troubleshooting)
+			p.t.Errorf("%s, %s: %s %s\n%q", name, method, f.ErrorCode, message, f.Troubleshooting)
 		}
 	}
 }

@@ -104,10 +104,10 @@ type redactedError struct {
 }
 
 // Error implements error.
-func (u *redactedError) Error() string { return u.text }
+func (e *redactedError) Error() string { return e.text }
 
 // Unwrap returns the original error, for errors.Is. It must not be shown.
-func (u *redactedError) Unwrap() error { return u.cause }
+func (e *redactedError) Unwrap() error { return e.cause }
 
 // redactTransportError replaces two kinds of errors from net/http. The error for a malformed
 // response quotes that response, which may contain the token or patient data. The error for an

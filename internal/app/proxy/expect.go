@@ -39,24 +39,24 @@ func (quirks *upstreamQuirks) suspendExpect() {
 // the replay buffer, so that the archive can reject it before any of it is sent. This costs a round
 // trip. Uploads of unknown length are usually small, so they get the header only once needsExpect
 // is set.
-func (x *upstreamRequest) setExpectHeader(req *http.Request) {
-	quirks := x.up.quirks
+func (u *upstreamRequest) setExpectHeader(req *http.Request) {
+	quirks := u.up.quirks
 	req.Header.Del("Expect")
-	if (quirks.needsExpect.Load() || x.req.ContentLength > x.body.limit) && time.Now().UnixNano() > quirks.skipExpectUntil.Load() {
+	if (quirks.needsExpect.Load() || u.req.ContentLength > u.body.limit) && time.Now().UnixNano() > quirks.skipExpectUntil.Load() {
 		req.Header.Set("Expect", "100-continue")
 	}
 }
 
 // traceExpectResponse adds a trace that observes the archive's reaction to Expect, if req has that
 // header.
-func (x *upstreamRequest) traceExpectResponse(req *http.Request) *http.Request {
-	x.respondedEarly.Store(false)
+func (u *upstreamRequest) traceExpectResponse(req *http.Request) *http.Request {
+	u.respondedEarly.Store(false)
 	if !hasExpectHeader(req) {
 		return req
 	}
 	return req.WithContext(httptrace.WithClientTrace(req.Context(), &httptrace.ClientTrace{
-		GotFirstResponseByte: x.onFirstResponseByte,
-		Got100Continue:       func() { x.respondedEarly.Store(false) },
+		GotFirstResponseByte: u.onFirstResponseByte,
+		Got100Continue:       func() { u.respondedEarly.Store(false) },
 	}))
 }
 
@@ -64,27 +64,27 @@ func hasExpectHeader(req *http.Request) bool { return req.Header.Get("Expect") !
 
 // onFirstResponseByte records whether the archive reacted to Expect before the upload began. If it
 // did not, Expect is suspended.
-func (x *upstreamRequest) onFirstResponseByte() {
-	if x.body.attemptNotStarted() {
-		x.respondedEarly.Store(true)
-		x.up.quirks.skipExpectUntil.Store(0)
+func (u *upstreamRequest) onFirstResponseByte() {
+	if u.body.attemptNotStarted() {
+		u.respondedEarly.Store(true)
+		u.up.quirks.skipExpectUntil.Store(0)
 		return
 	}
-	x.up.quirks.suspendExpect()
+	u.up.quirks.suspendExpect()
 }
 
 // shouldRetryWithOtherExpect reports whether an upload should be resent with the Expect header
 // removed or added. A 417 means that the archive does not support the header. A first 413 may mean
 // that it needs the header: a server that requests a client certificate by renegotiation must
 // buffer the body, and accepts at most 128 KiB (Apache's SSLRenegBufferSize).
-func (x *upstreamRequest) shouldRetryWithOtherExpect(req *http.Request, resp *http.Response) bool {
-	quirks := x.up.quirks
+func (u *upstreamRequest) shouldRetryWithOtherExpect(req *http.Request, resp *http.Response) bool {
+	quirks := u.up.quirks
 	switch {
 	case resp.StatusCode == http.StatusExpectationFailed && hasExpectHeader(req):
 		quirks.suspendExpect()
 		return true
 	case resp.StatusCode == http.StatusRequestEntityTooLarge && req.Body != nil:
-		return !quirks.needsExpect.Swap(true) && x.body.canRewind()
+		return !quirks.needsExpect.Swap(true) && u.body.canRewind()
 	}
 	return false
 }

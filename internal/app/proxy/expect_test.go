@@ -13,18 +13,18 @@ const largeUploadSize = 39 << 20
 
 // uploadLarge sends a large upload, and returns the status and the duration. Unless known is set,
 // the upload has no Content-Length, like Orthanc's.
-func (r *proxyFixture) uploadLarge(known bool) (status int, took time.Duration) {
-	r.t.Helper()
+func (p *proxyFixture) uploadLarge(known bool) (status int, took time.Duration) {
+	p.t.Helper()
 	body := newPatternReader(largeUploadSize)
-	req := r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(body))
+	req := p.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(body))
 	if known {
 		req.ContentLength = largeUploadSize
 	}
 	start := time.Now()
-	resp, got := r.do(req)
+	resp, got := p.do(req)
 	took = time.Since(start)
 	if resp.StatusCode == http.StatusOK {
-		wantEqual(r.t, "size and sum", got, fmt.Sprintf("%d %x", largeUploadSize, body.sum.Sum32()))
+		wantEqual(p.t, "size and sum", got, fmt.Sprintf("%d %x", largeUploadSize, body.sum.Sum32()))
 	}
 	return resp.StatusCode, took
 }
@@ -69,7 +69,7 @@ func TestExpect_IsEnabledAfterAnUnrepeatableUploadWasRejected(t *testing.T) {
 	}
 }
 
-func (r *proxyFixture) quirks() *upstreamQuirks { return (*r.proxy.upstreams.Load())["pacs"].quirks }
+func (p *proxyFixture) quirks() *upstreamQuirks { return (*p.proxy.upstreams.Load())["pacs"].quirks }
 
 // ignoreExpect stores uploads without sending "100 Continue". It counts the requests with Expect in
 // asked.

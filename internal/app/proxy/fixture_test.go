@@ -163,26 +163,26 @@ type fixtureEnv struct {
 	tokenPrefix string       // "token-" if empty
 }
 
-func (p fixtureEnv) dial(ctx context.Context, _, addr string) (net.Conn, error) {
+func (e fixtureEnv) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return nil, err
 	}
-	return p.host.Dial(ctx, to)
+	return e.host.Dial(ctx, to)
 }
 
-func (p fixtureEnv) serve(t *testing.T, h http.Handler) *httptest.Server {
+func (e fixtureEnv) serve(t *testing.T, h http.Handler) *httptest.Server {
 	t.Helper()
-	if p.host == nil {
+	if e.host == nil {
 		return httptest.NewServer(h)
 	}
 	s := httptest.NewUnstartedServer(h)
 	must(t, s.Listener.Close())
 	var err error
-	s.Listener, err = p.host.Listen(t.Context(), netip.AddrPortFrom(p.host.Addr(), 0))
+	s.Listener, err = e.host.Listen(t.Context(), netip.AddrPortFrom(e.host.Addr(), 0))
 	must(t, err)
 	s.Start()
-	s.Client().Transport.(*http.Transport).DialContext = p.dial
+	s.Client().Transport.(*http.Transport).DialContext = e.dial
 	return s
 }
 
@@ -226,36 +226,36 @@ func newFixtureOn(t *testing.T, env fixtureEnv, remote http.HandlerFunc, opts []
 	return r
 }
 
-func (r *proxyFixture) newRequest(method, path string, body io.Reader) *http.Request {
-	r.t.Helper()
-	req, err := http.NewRequestWithContext(r.t.Context(), method, r.front.URL+path, body)
-	must(r.t, err)
+func (p *proxyFixture) newRequest(method, path string, body io.Reader) *http.Request {
+	p.t.Helper()
+	req, err := http.NewRequestWithContext(p.t.Context(), method, p.front.URL+path, body)
+	must(p.t, err)
 	req.SetBasicAuth(testUser, testPassword)
 	return req
 }
 
 // do sends a request without following redirects, and reads the whole response.
-func (r *proxyFixture) do(req *http.Request) (*http.Response, string) {
-	r.t.Helper()
-	resp, err := r.front.Client().Transport.RoundTrip(req)
-	must(r.t, err)
+func (p *proxyFixture) do(req *http.Request) (*http.Response, string) {
+	p.t.Helper()
+	resp, err := p.front.Client().Transport.RoundTrip(req)
+	must(p.t, err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
-	must(r.t, err)
+	must(p.t, err)
 	return resp, string(body)
 }
 
-func (r *proxyFixture) get(path string) (*http.Response, string) {
-	r.t.Helper()
-	return r.do(r.newRequest(http.MethodGet, path, nil))
+func (p *proxyFixture) get(path string) (*http.Response, string) {
+	p.t.Helper()
+	return p.do(p.newRequest(http.MethodGet, path, nil))
 }
 
 // metricValue returns the value of the counter or gauge dicomweb_oauth_name, or orthanc_oauth_name,
 // that has these label values.
-func (r *proxyFixture) metricValue(name string, labels ...string) float64 {
-	r.t.Helper()
-	families, err := r.reg.Gather()
-	must(r.t, err)
+func (p *proxyFixture) metricValue(name string, labels ...string) float64 {
+	p.t.Helper()
+	families, err := p.reg.Gather()
+	must(p.t, err)
 	for _, f := range families {
 		if f.GetName() != "dicomweb_oauth_"+name && f.GetName() != "orthanc_oauth_"+name {
 			continue
@@ -274,10 +274,10 @@ func (r *proxyFixture) metricValue(name string, labels ...string) float64 {
 }
 
 // waitForMetric waits until a metric has the value n. A response arrives before it is counted.
-func (r *proxyFixture) waitForMetric(n float64, name string, labels ...string) {
-	r.t.Helper()
-	eventually(r.t, func() error {
-		if got := r.metricValue(name, labels...); got != n {
+func (p *proxyFixture) waitForMetric(n float64, name string, labels ...string) {
+	p.t.Helper()
+	eventually(p.t, func() error {
+		if got := p.metricValue(name, labels...); got != n {
 			return fmt.Errorf("%s %v is %v, want %v", name, labels, got, n)
 		}
 		return nil
@@ -363,25 +363,25 @@ func echoSizeAndChecksum(w http.ResponseWriter, r *http.Request) {
 }
 
 // setHeaders configures the headers that are added to every request.
-func (r *proxyFixture) setHeaders(headers map[string]string) {
-	r.t.Helper()
-	up := (*r.proxy.upstreams.Load())["pacs"].Upstream
+func (p *proxyFixture) setHeaders(headers map[string]string) {
+	p.t.Helper()
+	up := (*p.proxy.upstreams.Load())["pacs"].Upstream
 	up.Headers = headers
-	must(r.t, r.proxy.SetUpstreams([]Upstream{up}))
+	must(p.t, p.proxy.SetUpstreams([]Upstream{up}))
 }
 
-func (r *proxyFixture) archiveURL() *url.URL { return (*r.proxy.upstreams.Load())["pacs"].URL }
+func (p *proxyFixture) archiveURL() *url.URL { return (*p.proxy.upstreams.Load())["pacs"].URL }
 
 // addServer configures one more server, which the same archive serves below /NAME/.
-func (r *proxyFixture) addServer(name string) {
-	r.t.Helper()
-	added := (*r.proxy.upstreams.Load())["pacs"].Upstream
+func (p *proxyFixture) addServer(name string) {
+	p.t.Helper()
+	added := (*p.proxy.upstreams.Load())["pacs"].Upstream
 	added.Name, added.URL = name, added.URL.JoinPath("..", name)
 	all := []Upstream{added}
-	for _, up := range *r.proxy.upstreams.Load() {
+	for _, up := range *p.proxy.upstreams.Load() {
 		all = append(all, up.Upstream)
 	}
-	must(r.t, r.proxy.SetUpstreams(all))
+	must(p.t, p.proxy.SetUpstreams(all))
 }
 
 // timedResult is the status of a response, and how long it took.
@@ -390,23 +390,23 @@ type timedResult struct {
 	took   time.Duration
 }
 
-func (r *proxyFixture) doTimed(req *http.Request) timedResult {
-	r.t.Helper()
+func (p *proxyFixture) doTimed(req *http.Request) timedResult {
+	p.t.Helper()
 	begin := time.Now()
-	resp, _ := r.do(req)
+	resp, _ := p.do(req)
 	return timedResult{resp.StatusCode, time.Since(begin)}
 }
 
 // query sends a GET request.
-func (r *proxyFixture) query(path string) timedResult {
-	r.t.Helper()
-	return r.doTimed(r.newRequest(http.MethodGet, path, nil))
+func (p *proxyFixture) query(path string) timedResult {
+	p.t.Helper()
+	return p.doTimed(p.newRequest(http.MethodGet, path, nil))
 }
 
 // upload posts a body without announcing its size, as Orthanc does.
-func (r *proxyFixture) upload(path string, size int64) timedResult {
-	r.t.Helper()
-	return r.doTimed(r.newRequest(http.MethodPost, path, io.NopCloser(newPatternReader(size))))
+func (p *proxyFixture) upload(path string, size int64) timedResult {
+	p.t.Helper()
+	return p.doTimed(p.newRequest(http.MethodPost, path, io.NopCloser(newPatternReader(size))))
 }
 
 // expect checks the status, and that the response took no longer than limit.
@@ -417,28 +417,28 @@ func (got timedResult) expect(t *testing.T, what string, status int, limit time.
 	}
 }
 
-func (r *proxyFixture) replayBytesInUse() int64 {
-	r.proxy.budget.mu.Lock()
-	defer r.proxy.budget.mu.Unlock()
-	return r.proxy.budget.used
+func (p *proxyFixture) replayBytesInUse() int64 {
+	p.proxy.budget.mu.Lock()
+	defer p.proxy.budget.mu.Unlock()
+	return p.proxy.budget.used
 }
 
 // setUpstream points the server "pacs" at another URL, with a new transport.
-func (r *proxyFixture) setUpstream(raw string, tc TransportConfig) {
-	r.t.Helper()
+func (p *proxyFixture) setUpstream(raw string, tc TransportConfig) {
+	p.t.Helper()
 	u, err := url.Parse(raw)
-	must(r.t, err)
+	must(p.t, err)
 	transport, err := NewTransport(tc)
-	must(r.t, err)
-	must(r.t, r.proxy.SetUpstreams([]Upstream{{Name: "pacs", URL: u, Source: r.source, Transport: transport}}))
+	must(p.t, err)
+	must(p.t, p.proxy.SetUpstreams([]Upstream{{Name: "pacs", URL: u, Source: p.source, Transport: transport}}))
 }
 
 // wantLastFailure checks the failing side and the beginning of the cause of the most recent
 // failure.
-func (r *proxyFixture) wantLastFailure(side, cause string) {
-	r.t.Helper()
-	f := r.proxy.Record("pacs").LastFailure
+func (p *proxyFixture) wantLastFailure(side, cause string) {
+	p.t.Helper()
+	f := p.proxy.Record("pacs").LastFailure
 	if f == nil || f.Side != side || !strings.HasPrefix(f.Cause, cause) {
-		r.t.Errorf("%+v, want %q: %s", f, side, cause)
+		p.t.Errorf("%+v, want %q: %s", f, side, cause)
 	}
 }

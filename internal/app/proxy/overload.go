@@ -88,17 +88,17 @@ func (w *overloadWatch) poll() {
 
 // watchTokenWait covers the time between attempts, in which a request waits for its first token or
 // for the replacement of a rejected token.
-func (x *upstreamRequest) watchTokenWait() {
-	if x.overload == nil {
+func (u *upstreamRequest) watchTokenWait() {
+	if u.overload == nil {
 		return
 	}
 	grace := tokenGrace
-	if time.Now().UnixNano() < x.up.slowTokenUntil.Load() {
+	if time.Now().UnixNano() < u.up.slowTokenUntil.Load() {
 		grace = overloadPollInterval
 	}
-	x.overload.watch(grace, func() {
-		x.up.slowTokenUntil.Store(time.Now().Add(slowTokenMemory).UnixNano())
-		x.abort(problem.FromTokenError(x.up.Name, &problem.Problem{
+	u.overload.watch(grace, func() {
+		u.up.slowTokenUntil.Store(time.Now().Add(slowTokenMemory).UnixNano())
+		u.abort(problem.FromTokenError(u.up.Name, &problem.Problem{
 			Code: problem.CodeTimeout, Status: http.StatusServiceUnavailable,
 			Message: "stopped waiting for an access token, because Orthanc is running out of HTTP threads",
 			Hints:   []string{"run orthanc-oauth doctor to find out why the identity provider is slow, then send the request again"},
@@ -108,12 +108,12 @@ func (x *upstreamRequest) watchTokenWait() {
 
 // watchResponseWait covers one attempt, until the header of the response arrives. Only queries
 // and retrievals are ended: an archive may need many minutes to store a large study.
-func (x *upstreamRequest) watchResponseWait() {
-	if x.overload == nil || x.transfer.operation != dicomweb.OpQuery && x.transfer.operation != dicomweb.OpRetrieve {
-		x.overload.stop()
+func (u *upstreamRequest) watchResponseWait() {
+	if u.overload == nil || u.transfer.operation != dicomweb.OpQuery && u.transfer.operation != dicomweb.OpRetrieve {
+		u.overload.stop()
 		return
 	}
-	x.overload.watch(responseGrace, func() {
-		x.abort(timeoutProblem("the DICOMweb server did not answer within a minute, and Orthanc is running out of HTTP threads", nil))
+	u.overload.watch(responseGrace, func() {
+		u.abort(timeoutProblem("the DICOMweb server did not answer within a minute, and Orthanc is running out of HTTP threads", nil))
 	})
 }

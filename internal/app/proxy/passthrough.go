@@ -114,9 +114,9 @@ type batchingReader struct{ io.Reader }
 const maxTLSRecordSize = 16 << 10
 
 // Read implements io.Reader.
-func (f batchingReader) Read(p []byte) (n int, err error) {
+func (r batchingReader) Read(p []byte) (n int, err error) {
 	for more := maxTLSRecordSize; n < len(p) && err == nil && more >= maxTLSRecordSize; {
-		more, err = f.Reader.Read(p[n:])
+		more, err = r.Reader.Read(p[n:])
 		n += more
 	}
 	return n, err
@@ -130,10 +130,10 @@ type flushingWriter struct {
 }
 
 // Write implements io.Writer.
-func (p flushingWriter) Write(b []byte) (int, error) {
-	n, err := p.Writer.Write(b)
+func (w flushingWriter) Write(b []byte) (int, error) {
+	n, err := w.Writer.Write(b)
 	if err == nil {
-		err = p.control.Flush()
+		err = w.control.Flush()
 	}
 	return n, err
 }

@@ -14,17 +14,17 @@ const maxRedirects = 5
 // isForeignRedirect reports whether a redirect leads to another origin, or out of the base path
 // without moving the whole service. Its target is usually a login page, so the response is treated
 // as a rejection of the token.
-func (x *upstreamRequest) isForeignRedirect(req *http.Request, resp *http.Response) bool {
+func (u *upstreamRequest) isForeignRedirect(req *http.Request, resp *http.Response) bool {
 	target, err := resp.Location()
 	if !isFollowableRedirect(resp.StatusCode) || err != nil {
 		return false
 	}
-	return !netutil.SameOrigin(req.URL, target) || !isBelowBase(x.transfer.base, target) && x.movedBaseURL(target) == nil
+	return !netutil.SameOrigin(req.URL, target) || !isBelowBase(u.transfer.base, target) && u.movedBaseURL(target) == nil
 }
 
 // Strays implements tokens.Attempts. Send returns only foreign redirects, so the status is enough
 // to recognize one.
-func (x *upstreamRequest) Strays(resp *http.Response) bool {
+func (u *upstreamRequest) Strays(resp *http.Response) bool {
 	return isFollowableRedirect(resp.StatusCode)
 }
 
@@ -32,25 +32,25 @@ func (x *upstreamRequest) Strays(resp *http.Response) bool {
 // The target must be below the base URL, because another path of the same origin may belong to
 // another tenant, which must not get the token. An upload follows only a 307 or 308, and only if
 // its body is still buffered.
-func (x *upstreamRequest) newRedirectRequest(req *http.Request, resp *http.Response, hop int) (*http.Request, error) {
+func (u *upstreamRequest) newRedirectRequest(req *http.Request, resp *http.Response, hop int) (*http.Request, error) {
 	target, err := resp.Location()
 	switch {
 	case !isFollowableRedirect(resp.StatusCode) || err != nil:
-		return nil, x.unfollowedRedirectProblem(resp, "it names no usable location")
-	case !isBelowBase(x.transfer.base, target):
-		return nil, x.unfollowedRedirectProblem(resp, "it leads out of Url's path, and the token must not go there")
+		return nil, u.unfollowedRedirectProblem(resp, "it names no usable location")
+	case !isBelowBase(u.transfer.base, target):
+		return nil, u.unfollowedRedirectProblem(resp, "it leads out of Url's path, and the token must not go there")
 	case hop > maxRedirects:
-		return nil, x.unfollowedRedirectProblem(resp, "too many redirects")
+		return nil, u.unfollowedRedirectProblem(resp, "too many redirects")
 	case req.Body != nil && !preservesBody(resp.StatusCode):
-		return nil, x.unfollowedRedirectProblem(resp, "it does not ask for the same upload again, as 307 and 308 do")
-	case req.Body != nil && !x.Rewind():
-		return nil, x.unfollowedRedirectProblem(resp, "the upload is too large to be sent twice")
+		return nil, u.unfollowedRedirectProblem(resp, "it does not ask for the same upload again, as 307 and 308 do")
+	case req.Body != nil && !u.Rewind():
+		return nil, u.unfollowedRedirectProblem(resp, "the upload is too large to be sent twice")
 	}
 	next := req.Clone(req.Context())
 	target.Fragment, target.User = "", nil
 	next.URL = target
 	if req.Body != nil {
-		x.attachBody(next, x.nextBody)
+		u.attachBody(next, u.nextBody)
 	}
 	if resp.StatusCode == http.StatusSeeOther && req.Method != http.MethodHead {
 		next.Method = http.MethodGet

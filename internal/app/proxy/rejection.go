@@ -23,8 +23,8 @@ const (
 
 // readErrorResponse consumes a response that is not forwarded, and returns its parsed error with
 // tokens and configured header values redacted.
-func (x *upstreamRequest) readErrorResponse(resp *http.Response) provider.Words {
-	return provider.WordsOf(resp.Header, readErrorBody(resp), provider.NewScrubber(x.secrets...))
+func (u *upstreamRequest) readErrorResponse(resp *http.Response) provider.Words {
+	return provider.WordsOf(resp.Header, readErrorBody(resp), provider.NewScrubber(u.secrets...))
 }
 
 // The error codes for bearer tokens (RFC 6750, 3.1), and keywords for what an archive may find
@@ -130,26 +130,26 @@ var cloudRejections = []struct {
 // rejectionProblem consumes a final response that rejects the request, and returns the problem that
 // replaces it. Orthanc must not see the original status, because it would ask its own user for a
 // password.
-func (x *upstreamRequest) rejectionProblem(resp *http.Response) *problem.Problem {
-	f := x.explainRejection(resp)
-	x.up.nameDroppedHeaders(f, x.req)
+func (u *upstreamRequest) rejectionProblem(resp *http.Response) *problem.Problem {
+	f := u.explainRejection(resp)
+	u.up.nameDroppedHeaders(f, u.req)
 	return f
 }
 
 // explainRejection derives the cause of a rejection from its status and its body.
-func (x *upstreamRequest) explainRejection(resp *http.Response) *problem.Problem {
-	remoteErr := x.readErrorResponse(resp)
+func (u *upstreamRequest) explainRejection(resp *http.Response) *problem.Problem {
+	remoteErr := u.readErrorResponse(resp)
 	f := &problem.Problem{
 		Code: problem.CodeCredentials, Side: problem.SideArchive, RemoteError: remoteErr, SafeSummary: safeSummary(remoteErr),
 		Status: http.StatusBadGateway, RemoteStatus: resp.StatusCode, Result: "refused",
 	}
-	f.Message = fmt.Sprintf("server %q answered %d (%s)", x.up.Name, resp.StatusCode, http.StatusText(resp.StatusCode))
+	f.Message = fmt.Sprintf("server %q answered %d (%s)", u.up.Name, resp.StatusCode, http.StatusText(resp.StatusCode))
 	switch {
 	case resp.StatusCode < http.StatusMultipleChoices:
-		f.Message = fmt.Sprintf("server %q answered %d with a web page, probably a login page, in place of DICOM", x.up.Name, resp.StatusCode)
+		f.Message = fmt.Sprintf("server %q answered %d with a web page, probably a login page, in place of DICOM", u.up.Name, resp.StatusCode)
 		f.SetCause(causeLogin, hintLoginProxy, hintTrust)
 	case isRedirect(resp.StatusCode):
-		return x.explainForeignRedirect(resp, f)
+		return u.explainForeignRedirect(resp, f)
 	case resp.StatusCode == http.StatusProxyAuthRequired:
 		f.Code = problem.CodeConnection
 		f.SetCause("an HTTP proxy on the way to the archive requires credentials", "check Orthanc's HttpProxy")
@@ -166,7 +166,7 @@ func (x *upstreamRequest) explainRejection(resp *http.Response) *problem.Problem
 		f.SetCause("the client lacks a permission at the archive, usually a role",
 			"assign it there (Azure: DICOM Data Owner or DICOM Data Reader; Google: Healthcare DICOM Editor or Viewer), and wait some minutes", "check Scope")
 	}
-	f.ApplyHint(x.transfer.exceededLimit(x.req))
+	f.ApplyHint(u.transfer.exceededLimit(u.req))
 	text := strings.ToLower(remoteErr.Description + remoteErr.Body)
 	for _, r := range cloudRejections {
 		if strings.Contains(text, r.phrase) {
@@ -188,27 +188,27 @@ func lacksSubscriptionKey(w provider.Words) bool {
 // explainForeignRedirect explains a redirect to a place where the token must not be sent, usually a
 // login page. It completes f, or returns another problem if the server seems to have changed only
 // its scheme or port.
-func (x *upstreamRequest) explainForeignRedirect(resp *http.Response, f *problem.Problem) *problem.Problem {
+func (u *upstreamRequest) explainForeignRedirect(resp *http.Response, f *problem.Problem) *problem.Problem {
 	to, err := resp.Location()
 	if err != nil {
-		return x.unfollowedRedirectProblem(resp, "it names no usable location")
+		return u.unfollowedRedirectProblem(resp, "it names no usable location")
 	}
-	base := x.movedBaseURL(to)
-	if strings.EqualFold(to.Hostname(), x.up.URL.Hostname()) && (base != nil || to.Scheme != x.up.URL.Scheme) {
-		return x.unfollowedRedirectProblem(resp, "the token must not go to another scheme or port")
+	base := u.movedBaseURL(to)
+	if strings.EqualFold(to.Hostname(), u.up.URL.Hostname()) && (base != nil || to.Scheme != u.up.URL.Scheme) {
+		return u.unfollowedRedirectProblem(resp, "the token must not go to another scheme or port")
 	}
-	f.RedirectTarget = x.targetForCaller(to)
+	f.RedirectTarget = u.targetForCaller(to)
 	f.Message = fmt.Sprintf("server %q answered %d to %s, probably a login page; the token is not sent there",
-		x.up.Name, resp.StatusCode, x.originForLog(to))
+		u.up.Name, resp.StatusCode, u.originForLog(to))
 	f.SetCause(causeLogin, hintLoginProxy, hintTrust)
 	if base != nil {
-		x.adviseNewURL(f, "if the server has moved, set Url to ", base, hintLoginProxy)
+		u.adviseNewURL(f, "if the server has moved, set Url to ", base, hintLoginProxy)
 	}
 	return f
 }
 
 // unfollowedRedirectProblem describes a redirect that was not followed for the given reason.
-func (x *upstreamRequest) unfollowedRedirectProblem(resp *http.Response, reason string) *problem.Problem {
+func (u *upstreamRequest) unfollowedRedirectProblem(resp *http.Response, reason string) *problem.Problem {
 	f := &problem.Problem{
 		Code: problem.CodeConnection, Side: problem.SideArchive, Hints: []string{"set Url to the server's actual address"},
 		Message: fmt.Sprintf("the DICOMweb server answered %d, which was not followed: %s", resp.StatusCode, reason),
@@ -218,18 +218,18 @@ func (x *upstreamRequest) unfollowedRedirectProblem(resp *http.Response, reason 
 	if err != nil {
 		return f
 	}
-	f.Message += "; it leads to " + x.originForLog(to)
-	f.RedirectTarget = x.targetForCaller(to)
-	if base := x.movedBaseURL(to); base != nil {
-		x.adviseNewURL(f, "set Url to ", base)
+	f.Message += "; it leads to " + u.originForLog(to)
+	f.RedirectTarget = u.targetForCaller(to)
+	if base := u.movedBaseURL(to); base != nil {
+		u.adviseNewURL(f, "set Url to ", base)
 	}
 	return f
 }
 
 // adviseNewURL sets advice that names the archive's new base URL. If the new path differs from the
 // configured path, only the caller sees it, because it may identify a patient.
-func (x *upstreamRequest) adviseNewURL(f *problem.Problem, prefix string, base *url.URL, more ...string) {
-	if hint := prefix + x.targetForCaller(base); base.Path == strings.TrimRight(x.up.URL.EscapedPath(), "/")+"/" {
+func (u *upstreamRequest) adviseNewURL(f *problem.Problem, prefix string, base *url.URL, more ...string) {
+	if hint := prefix + u.targetForCaller(base); base.Path == strings.TrimRight(u.up.URL.EscapedPath(), "/")+"/" {
 		f.Hints = append([]string{hint}, more...)
 	} else {
 		f.CallerOnlyHint, f.Hints = hint, append([]string{prefix + "its new address"}, more...)
@@ -241,21 +241,21 @@ const maxTargetLength = 300
 
 // originForLog returns the redacted origin of a redirect target. The path is left out because it
 // may identify a patient.
-func (x *upstreamRequest) originForLog(to *url.URL) string {
-	return provider.NewScrubber(append(identifiersIn(x.transfer.target), x.secrets...)...).Clean(netutil.Origin(to), maxTargetLength)
+func (u *upstreamRequest) originForLog(to *url.URL) string {
+	return provider.NewScrubber(append(identifiersIn(u.transfer.target), u.secrets...)...).Clean(netutil.Origin(to), maxTargetLength)
 }
 
 // targetForCaller returns a redirect target without secrets and without its query, which holds the
 // state of a login proxy.
-func (x *upstreamRequest) targetForCaller(to *url.URL) string {
+func (u *upstreamRequest) targetForCaller(to *url.URL) string {
 	target := url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path}
-	return provider.NewScrubber(x.secrets...).Clean(target.String(), maxTargetLength)
+	return provider.NewScrubber(u.secrets...).Clean(target.String(), maxTargetLength)
 }
 
 // movedBaseURL returns the new base URL if a redirect moves the whole service, that is, if its
 // target ends with the path that was requested below the old base URL. Otherwise it returns nil.
-func (x *upstreamRequest) movedBaseURL(to *url.URL) *url.URL {
-	rest := strings.TrimPrefix(x.transfer.target.EscapedPath(), strings.TrimRight(x.transfer.base.EscapedPath(), "/")+"/")
+func (u *upstreamRequest) movedBaseURL(to *url.URL) *url.URL {
+	rest := strings.TrimPrefix(u.transfer.target.EscapedPath(), strings.TrimRight(u.transfer.base.EscapedPath(), "/")+"/")
 	base, ok := strings.CutSuffix(to.EscapedPath(), "/"+rest)
 	if !ok || rest == "" {
 		return nil

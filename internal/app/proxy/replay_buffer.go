@@ -43,82 +43,82 @@ type replayBuffer struct {
 
 // rewind starts a new attempt at the beginning of the body. It returns false if the buffer has been
 // dropped. In both cases, the bodies of earlier attempts fail from now on.
-func (t *replayBuffer) rewind() (io.ReadCloser, bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.attempt++ // This abandons the current attempt, even if no other can follow.
-	t.started, t.sent = false, 0
-	if t.dropped {
+func (b *replayBuffer) rewind() (io.ReadCloser, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.attempt++ // This abandons the current attempt, even if no other can follow.
+	b.started, b.sent = false, 0
+	if b.dropped {
 		return nil, false
 	}
-	return &attemptBody{buffer: t, attempt: t.attempt}, true
+	return &attemptBody{buffer: b, attempt: b.attempt}, true
 }
 
 // attemptNotStarted reports whether the current attempt has not read from the body yet.
-func (t *replayBuffer) attemptNotStarted() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return !t.started
+func (b *replayBuffer) attemptNotStarted() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !b.started
 }
 
 // canRewind reports whether rewind would succeed, without abandoning the current attempt.
-func (t *replayBuffer) canRewind() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return !t.dropped
+func (b *replayBuffer) canRewind() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !b.dropped
 }
 
 // close abandons the current attempt and frees the buffer. It reports whether the source has ended,
 // with io.EOF or with an error.
-func (t *replayBuffer) close() (done bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.attempt++
-	t.dropBuffer()
-	return t.sourceErr != nil
+func (b *replayBuffer) close() (done bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.attempt++
+	b.dropBuffer()
+	return b.sourceErr != nil
 }
 
 // sourceExhausted reports whether the caller has sent its whole body.
-func (t *replayBuffer) sourceExhausted() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return errors.Is(t.sourceErr, io.EOF)
+func (b *replayBuffer) sourceExhausted() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return errors.Is(b.sourceErr, io.EOF)
 }
 
 // fullySent reports whether the current attempt has read the whole body from the buffer or the
 // source, and the buffer still holds all of it.
-func (t *replayBuffer) fullySent() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return errors.Is(t.sourceErr, io.EOF) && !t.dropped && t.sent == t.buffered
+func (b *replayBuffer) fullySent() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return errors.Is(b.sourceErr, io.EOF) && !b.dropped && b.sent == b.buffered
 }
 
 // sourceError returns the error with which the caller's body broke off, or nil.
-func (t *replayBuffer) sourceError() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.sourceErr == nil || errors.Is(t.sourceErr, io.EOF) {
+func (b *replayBuffer) sourceError() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.sourceErr == nil || errors.Is(b.sourceErr, io.EOF) {
 		return nil
 	}
-	return t.sourceErr
+	return b.sourceErr
 }
 
 // dropBuffer returns all blocks to the budget. The caller must hold t.mu.
-func (t *replayBuffer) dropBuffer() {
-	t.dropped = true
-	t.account.returnBlocks(t.blocks, t.readAheadBlocks)
-	t.blocks, t.readAheadBlocks, t.buffered = nil, 0, 0
+func (b *replayBuffer) dropBuffer() {
+	b.dropped = true
+	b.account.returnBlocks(b.blocks, b.readAheadBlocks)
+	b.blocks, b.readAheadBlocks, b.buffered = nil, 0, 0
 }
 
 // appendBytes adds p to the buffer, or drops the buffer if a limit is exceeded. Bytes that were
 // read for an abandoned attempt are kept beyond the limits; they are at most one read of the
 // transport (32 KiB). The caller must hold t.mu.
-func (t *replayBuffer) appendBytes(p []byte, abandoned bool) {
-	if t.dropped {
+func (b *replayBuffer) appendBytes(p []byte, abandoned bool) {
+	if b.dropped {
 		return
 	}
-	if !abandoned && t.buffered+int64(len(p)) > t.limit {
-		t.dropBuffer()
+	if !abandoned && b.buffered+int64(len(p)) > b.limit {
+		b.dropBuffer()
 		return
 	}
 	for len(p) > 0 {
@@ -126,90 +126,90 @@ func (t *replayBuffer) appendBytes(p []byte, abandoned bool) {
 		switch {
 		case abandoned:
 			use = forBytesInFlight
-		case t.buffered >= earlyBytes:
+		case b.buffered >= earlyBytes:
 			use = forLateBytes
 		}
-		space := t.freeSpace(use)
+		space := b.freeSpace(use)
 		if space == nil {
-			t.dropBuffer()
+			b.dropBuffer()
 			return
 		}
 		n := copy(space, p)
 		p = p[n:]
-		t.buffered += int64(n)
+		b.buffered += int64(n)
 	}
 }
 
 // freeSpace returns the unused end of the last block, and adds a block if that one is full. It
 // returns nil if the budget allows no further block.
-func (t *replayBuffer) freeSpace(use blockUse) []byte {
-	if t.buffered == int64(len(t.blocks))*replayBlockSize {
-		block := t.account.takeBlock(use)
+func (b *replayBuffer) freeSpace(use blockUse) []byte {
+	if b.buffered == int64(len(b.blocks))*replayBlockSize {
+		block := b.account.takeBlock(use)
 		if block == nil {
 			return nil
 		}
-		t.blocks = append(t.blocks, block)
+		b.blocks = append(b.blocks, block)
 		if use == forReadAhead {
-			t.readAheadBlocks++
+			b.readAheadBlocks++
 		}
 	}
-	return t.blocks[len(t.blocks)-1][t.buffered%replayBlockSize:]
+	return b.blocks[len(b.blocks)-1][b.buffered%replayBlockSize:]
 }
 
 // readAhead fills the buffer from the source as far as the limits allow, and reports whether the
 // source has ended. It must be called before the first attempt, while no transport is reading.
-func (t *replayBuffer) readAhead() (ended bool) {
+func (b *replayBuffer) readAhead() (ended bool) {
 	for {
-		space, ended := t.readAheadSpace()
+		space, ended := b.readAheadSpace()
 		if len(space) == 0 {
 			return ended
 		}
-		n, err := t.source.Read(space)
-		t.onRead(n)
-		t.mu.Lock()
-		t.buffered, t.sourceErr = t.buffered+int64(n), err
-		t.mu.Unlock()
+		n, err := b.source.Read(space)
+		b.onRead(n)
+		b.mu.Lock()
+		b.buffered, b.sourceErr = b.buffered+int64(n), err
+		b.mu.Unlock()
 	}
 }
 
-func (t *replayBuffer) readAheadSpace() (space []byte, ended bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.sourceErr != nil || t.buffered >= t.limit {
-		return nil, t.sourceErr != nil
+func (b *replayBuffer) readAheadSpace() (space []byte, ended bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.sourceErr != nil || b.buffered >= b.limit {
+		return nil, b.sourceErr != nil
 	}
-	space = t.freeSpace(forReadAhead)
-	return space[:min(int64(len(space)), t.limit-t.buffered)], false
+	space = b.freeSpace(forReadAhead)
+	return space[:min(int64(len(space)), b.limit-b.buffered)], false
 }
 
 // readBuffered copies buffered bytes from offset off. If there are none and the source has not
 // ended, it returns needsSource, and the attempt must read from the source.
-func (t *replayBuffer) readBuffered(attempt int, off int64, p []byte) (n int, needsSource bool, err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if attempt != t.attempt {
+func (b *replayBuffer) readBuffered(attempt int, off int64, p []byte) (n int, needsSource bool, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if attempt != b.attempt {
 		return 0, false, errAttemptAbandoned
 	}
-	t.started = true
+	b.started = true
 	switch {
-	case off < t.buffered && !t.dropped:
-		n = copy(p, t.bytesAt(off))
-		t.sent += int64(n)
+	case off < b.buffered && !b.dropped:
+		n = copy(p, b.bytesAt(off))
+		b.sent += int64(n)
 		return n, false, nil
-	case t.sourceErr != nil:
-		return 0, false, t.sourceErr
+	case b.sourceErr != nil:
+		return 0, false, b.sourceErr
 	}
 	return 0, true, nil
 }
 
 // bytesAt returns the buffered bytes from offset off to the end of their block.
-func (t *replayBuffer) bytesAt(off int64) []byte {
+func (b *replayBuffer) bytesAt(off int64) []byte {
 	start := off / replayBlockSize * replayBlockSize
-	return t.blocks[off/replayBlockSize][off-start : min(t.buffered-start, replayBlockSize)]
+	return b.blocks[off/replayBlockSize][off-start : min(b.buffered-start, replayBlockSize)]
 }
 
 // readSource reads the next bytes from the source for an attempt, and buffers them.
-func (t *replayBuffer) readSource(attempt int, p []byte) (n int, err error) {
+func (b *replayBuffer) readSource(attempt int, p []byte) (n int, err error) {
 	// This runs on the transport's goroutine, on which a panic in the host's request body would end
 	// the process.
 	defer func() {
@@ -217,19 +217,19 @@ func (t *replayBuffer) readSource(attempt int, p []byte) (n int, err error) {
 			n, err = 0, fmt.Errorf("reading the request body: panic: %v", v)
 		}
 	}()
-	n, err = t.source.Read(p)
-	t.onRead(n)
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	n, err = b.source.Read(p)
+	b.onRead(n)
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if err != nil {
-		t.sourceErr = err
+		b.sourceErr = err
 	}
-	abandoned := attempt != t.attempt
-	t.appendBytes(p[:n], abandoned)
+	abandoned := attempt != b.attempt
+	b.appendBytes(p[:n], abandoned)
 	if abandoned {
 		return 0, errAttemptAbandoned
 	}
-	t.sent += int64(n)
+	b.sent += int64(n)
 	return n, err
 }
 

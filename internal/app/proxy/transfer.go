@@ -73,12 +73,12 @@ type callerBody struct {
 }
 
 // Read implements io.Reader.
-func (h *callerBody) Read(p []byte) (int, error) {
-	h.transfer.waitingForCaller.Store(true)
-	defer h.transfer.waitingForCaller.Store(false)
-	n, err := h.Reader.Read(p)
-	if h.transfer.instanceCounter != nil {
-		h.transfer.instanceCounter.Feed(p[:n])
+func (b *callerBody) Read(p []byte) (int, error) {
+	b.transfer.waitingForCaller.Store(true)
+	defer b.transfer.waitingForCaller.Store(false)
+	n, err := b.Reader.Read(p)
+	if b.transfer.instanceCounter != nil {
+		b.transfer.instanceCounter.Feed(p[:n])
 	}
 	return n, err
 }

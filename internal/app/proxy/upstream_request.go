@@ -88,41 +88,41 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 
 // run sends the request with all its retries, counts the result of a replay, and returns the final
 // response.
-func (x *upstreamRequest) run(ctx context.Context) (*http.Response, error) {
-	resp, out, err := x.sendUntilNotBusy(ctx)
+func (u *upstreamRequest) run(ctx context.Context) (*http.Response, error) {
+	resp, out, err := u.sendUntilNotBusy(ctx)
 	switch {
-	case err != nil && x.attempts == 0:
-		return nil, tokenProblem(ctx, x.up.Name, err)
+	case err != nil && u.attempts == 0:
+		return nil, tokenProblem(ctx, u.up.Name, err)
 	case err != nil:
-		if x.attempts > 1 {
-			x.transfer.countReplay("failed")
+		if u.attempts > 1 {
+			u.transfer.countReplay("failed")
 		}
 		return nil, err
 	case out.Refused:
-		f := x.handleRejection(ctx, resp, out)
-		if x.up.Source.EndsEarly() {
+		f := u.handleRejection(ctx, resp, out)
+		if u.up.Source.EndsEarly() {
 			f.Hints = append([]string{tokens.HintEndsEarly}, f.Advice()...)
 		}
 		return nil, f
 	case out.Replays > 0:
-		x.transfer.countReplay("accepted")
+		u.transfer.countReplay("accepted")
 	}
-	return x.checkFinalResponse(resp)
+	return u.checkFinalResponse(resp)
 }
 
 // sendUntilNotBusy repeats the request while a busy archive refuses it. Each round gets its token
 // after the wait, because an earlier token may have expired or been replaced by then.
-func (x *upstreamRequest) sendUntilNotBusy(ctx context.Context) (*http.Response, tokens.Outcome, error) {
-	defer x.endRetries(false)
-	defer x.overload.stop()
-	x.holdBackIfUnrepeatable(ctx)
-	x.Rewind() // No attempt has consumed the body yet.
+func (u *upstreamRequest) sendUntilNotBusy(ctx context.Context) (*http.Response, tokens.Outcome, error) {
+	defer u.endRetries(false)
+	defer u.overload.stop()
+	u.holdBackIfUnrepeatable(ctx)
+	u.Rewind() // No attempt has consumed the body yet.
 	for replays := 0; ; {
-		x.attempts, x.transfer.remoteStatus = 0, 0
-		x.watchTokenWait()
-		resp, out, err := x.up.Source.Exchange(x.req, x)
+		u.attempts, u.transfer.remoteStatus = 0, 0
+		u.watchTokenWait()
+		resp, out, err := u.up.Source.Exchange(u.req, u)
 		replays += out.Replays
-		if err != nil || !x.retryIfBusy(ctx, resp) {
+		if err != nil || !u.retryIfBusy(ctx, resp) {
 			out.Replays = replays
 			return resp, out, err
 		}
@@ -131,50 +131,50 @@ func (x *upstreamRequest) sendUntilNotBusy(ctx context.Context) (*http.Response,
 
 // handleRejection consumes a response that rejects the token for good, and explains it. If no other
 // token could be obtained from the identity provider, it returns that problem instead.
-func (x *upstreamRequest) handleRejection(ctx context.Context, resp *http.Response, out tokens.Outcome) *problem.Problem {
-	f := x.rejectionProblem(resp)
+func (u *upstreamRequest) handleRejection(ctx context.Context, resp *http.Response, out tokens.Outcome) *problem.Problem {
+	f := u.rejectionProblem(resp)
 	switch {
 	case out.Replays > 0:
-		x.transfer.countReplay("refused")
+		u.transfer.countReplay("refused")
 	case errors.Is(out.Cause, tokens.ErrUnrepeatable):
-		x.transfer.countReplay("impossible")
+		u.transfer.countReplay("impossible")
 		f.Transient = true
 		f.Message += "; the upload was too far along to be sent again, the next one uses another token"
 	case errors.Is(out.Cause, tokens.ErrPaced), errors.Is(out.Cause, tokens.ErrAccepted):
-		x.transfer.countReplay("kept")
+		u.transfer.countReplay("kept")
 	case out.Cause != nil:
-		return tokenProblem(ctx, x.up.Name, out.Cause)
+		return tokenProblem(ctx, u.up.Name, out.Cause)
 	}
 	return f
 }
 
 // Send implements tokens.Attempts.
-func (x *upstreamRequest) Send(token tokens.Token) (*http.Response, error) {
-	defer x.watchTokenWait()
-	x.attempts++
-	x.secrets = append(x.secrets, token.Reveal())
-	return x.sendAttempt(token, x.nextBody)
+func (u *upstreamRequest) Send(token tokens.Token) (*http.Response, error) {
+	defer u.watchTokenWait()
+	u.attempts++
+	u.secrets = append(u.secrets, token.Reveal())
+	return u.sendAttempt(token, u.nextBody)
 }
 
 // sendAttempt sends the request with one token, and follows redirects if that is safe.
-func (x *upstreamRequest) sendAttempt(token tokens.Token, body io.ReadCloser) (*http.Response, error) {
-	req := x.newAttempt(token, body)
+func (u *upstreamRequest) sendAttempt(token tokens.Token, body io.ReadCloser) (*http.Response, error) {
+	req := u.newAttempt(token, body)
 	for hop := 1; ; hop++ {
-		x.conn = nil
-		x.watchResponseWait()
-		resp, err := x.up.Transport.RoundTrip(x.traceExpectResponse(req))
+		u.conn = nil
+		u.watchResponseWait()
+		resp, err := u.up.Transport.RoundTrip(u.traceExpectResponse(req))
 		if err != nil {
-			return nil, underlyingTLSError(x.conn, err)
+			return nil, underlyingTLSError(u.conn, err)
 		}
-		if x.shouldRetryWithOtherExpect(req, resp) && x.Rewind() {
+		if u.shouldRetryWithOtherExpect(req, resp) && u.Rewind() {
 			discardResponse(resp)
-			return x.sendAttempt(token, x.nextBody)
+			return u.sendAttempt(token, u.nextBody)
 		}
-		x.transfer.remoteStatus = resp.StatusCode
-		if !isRedirect(resp.StatusCode) || x.isForeignRedirect(req, resp) {
+		u.transfer.remoteStatus = resp.StatusCode
+		if !isRedirect(resp.StatusCode) || u.isForeignRedirect(req, resp) {
 			return resp, nil
 		}
-		next, err := x.newRedirectRequest(req, resp, hop)
+		next, err := u.newRedirectRequest(req, resp, hop)
 		discardResponse(resp)
 		if err != nil {
 			return nil, err
@@ -185,11 +185,11 @@ func (x *upstreamRequest) sendAttempt(token tokens.Token, body io.ReadCloser) (*
 
 // checkFinalResponse returns resp if it may be forwarded to the caller. Otherwise it closes resp
 // and returns the error that replaces it.
-func (x *upstreamRequest) checkFinalResponse(resp *http.Response) (*http.Response, error) {
-	instances, known := x.transfer.instancesSent()
+func (u *upstreamRequest) checkFinalResponse(resp *http.Response) (*http.Response, error) {
+	instances, known := u.transfer.instancesSent()
 	switch status := resp.StatusCode; {
 	case status == http.StatusProxyAuthRequired:
-		return nil, x.rejectionProblem(resp)
+		return nil, u.rejectionProblem(resp)
 	case known && instances == 0:
 		discardResponse(resp)
 		f := problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the upload holds no instance, so the archive has stored nothing", hintEmptyUpload)
@@ -212,18 +212,18 @@ const hintEmptyUpload = "send the study again instead of retrying Orthanc's job:
 
 // explainSendError converts an error of run into a problem. It distinguishes a caller that broke
 // off its upload from a failure of the archive, because the transport reports both in the same way.
-func (x *upstreamRequest) explainSendError(err error) *problem.Problem {
-	ctx := x.req.Context()
+func (u *upstreamRequest) explainSendError(err error) *problem.Problem {
+	ctx := u.req.Context()
 	if aborted, ok := errors.AsType[*problem.Problem](context.Cause(ctx)); ok {
 		return aborted
 	}
-	if x.body != nil && cancellationProblem(ctx) == nil {
-		if readErr := x.body.sourceError(); readErr != nil {
+	if u.body != nil && cancellationProblem(ctx) == nil {
+		if readErr := u.body.sourceError(); readErr != nil {
 			f := problem.ClientGone(readErr)
 			f.Message = "the client stopped in the middle of its upload"
 			f.Status = http.StatusBadRequest
 			return f
 		}
 	}
-	return x.transfer.incompleteResponseProblem(ctx, err)
+	return u.transfer.incompleteResponseProblem(ctx, err)
 }

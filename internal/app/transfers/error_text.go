@@ -37,9 +37,9 @@ func ErrorTextOf(parsed provider.Words) *ErrorText {
 }
 
 // Feed captures the next piece of the response body.
-func (r *ErrorText) Feed(piece []byte) {
-	if r != nil {
-		r.body = append(r.body, piece[:min(len(piece), maxErrorTextBytes-len(r.body))]...)
+func (e *ErrorText) Feed(piece []byte) {
+	if e != nil {
+		e.body = append(e.body, piece[:min(len(piece), maxErrorTextBytes-len(e.body))]...)
 	}
 }
 
@@ -54,15 +54,15 @@ var (
 
 // extractSentences returns the human-readable messages in the text, joined by "; ". A message has
 // at least two words, which excludes numbers, tags and identifiers.
-func (r *ErrorText) extractSentences() string {
-	if r == nil {
+func (e *ErrorText) extractSentences() string {
+	if e == nil {
 		return ""
 	}
 	var candidates []string
-	for _, warning := range r.warnings {
+	for _, warning := range e.warnings {
 		candidates = append(candidates, warningPrefixPattern.ReplaceAllString(warning, ""))
 	}
-	text := strings.TrimSpace(string(r.body))
+	text := strings.TrimSpace(string(e.body))
 	if strings.HasPrefix(text, "{") || strings.HasPrefix(text, "[") {
 		for _, value := range jsonStringPattern.FindAllString(text, -1) {
 			var plain string
@@ -84,8 +84,8 @@ func (r *ErrorText) extractSentences() string {
 
 // Redacted returns the messages without UIDs and without the given secrets. The result may still
 // name a patient.
-func (r *ErrorText) Redacted(secrets []string) string {
-	return provider.NewScrubber(secrets...).Clean(uidPattern.ReplaceAllString(r.extractSentences(), "(UID)"), maxRedactedLength)
+func (e *ErrorText) Redacted(secrets []string) string {
+	return provider.NewScrubber(secrets...).Clean(uidPattern.ReplaceAllString(e.extractSentences(), "(UID)"), maxRedactedLength)
 }
 
 // knownPhrases maps lower-case phrases that archives and their proxies write to explanations.
@@ -104,8 +104,8 @@ var knownPhrases = []struct {
 
 // matchKnownPhrase returns the explanation of the first of knownPhrases that the text contains, or
 // nil.
-func (r *ErrorText) matchKnownPhrase() *problem.Problem {
-	text := strings.ToLower(r.extractSentences())
+func (e *ErrorText) matchKnownPhrase() *problem.Problem {
+	text := strings.ToLower(e.extractSentences())
 	for _, p := range knownPhrases {
 		if strings.Contains(text, p.phrase) {
 			return p.explanation

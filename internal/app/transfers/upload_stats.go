@@ -16,14 +16,14 @@ type uploadWindow struct {
 }
 
 // advanceTo shifts the window so that its last bucket contains now, and returns the counts.
-func (d *uploadWindow) advanceTo(now time.Time) *UploadsByHour {
+func (w *uploadWindow) advanceTo(now time.Time) *UploadsByHour {
 	hour := now.Unix() / 3600
-	if elapsed := min(hour-d.lastHour, int64(len(d.Sent))); elapsed > 0 {
-		for _, counts := range []*[24]int{&d.Sent, &d.Failed} {
+	if elapsed := min(hour-w.lastHour, int64(len(w.Sent))); elapsed > 0 {
+		for _, counts := range []*[24]int{&w.Sent, &w.Failed} {
 			copy(counts[:], counts[elapsed:])
 			clear(counts[int64(len(counts))-elapsed:])
 		}
-		d.lastHour = hour
+		w.lastHour = hour
 	}
-	return &d.UploadsByHour
+	return &w.UploadsByHour
 }

@@ -70,9 +70,9 @@ func newCredentialDigester() *credentialDigester {
 	return s
 }
 
-func (s *credentialDigester) digest(user, password string) [32]byte {
+func (d *credentialDigester) digest(user, password string) [32]byte {
 	digest := sha256.Sum256([]byte(user)) // the fixed length keeps "a"+"bc" distinct from "ab"+"c"
 	text := make([]byte, 0, 128)
-	text = append(append(append(text, s.key[:]...), digest[:]...), password...)
+	text = append(append(append(text, d.key[:]...), digest[:]...), password...)
 	return sha256.Sum256(text)
 }

@@ -26,18 +26,18 @@ type DenialLog struct {
 
 // Record logs that a request was denied, and the reason. It never logs the user name that was
 // tried, because people sometimes type their password there.
-func (r *DenialLog) Record(log *slog.Logger, req *http.Request, reason string) {
-	r.mu.Lock()
-	if r.limit == nil {
-		r.limit = rate.NewLimiter(denialRate, denialBurst)
+func (l *DenialLog) Record(log *slog.Logger, req *http.Request, reason string) {
+	l.mu.Lock()
+	if l.limit == nil {
+		l.limit = rate.NewLimiter(denialRate, denialBurst)
 	}
-	if !r.limit.Allow() {
-		r.unlogged++
-		r.mu.Unlock()
+	if !l.limit.Allow() {
+		l.unlogged++
+		l.mu.Unlock()
 		return
 	}
-	unlogged := r.unlogged
-	r.unlogged = 0
-	r.mu.Unlock()
+	unlogged := l.unlogged
+	l.unlogged = 0
+	l.mu.Unlock()
 	log.Warn("credentials refused", "event", "credentials_refused", "address", Address(req), "reason", reason, "unlogged", unlogged)
 }

@@ -68,7 +68,7 @@ func withTestServer(t *testing.T, cfg Config, f func(t *testing.T, w *testServer
 	})
 }
 
-func (w *testServer) handler() http.Handler {
+func (s *testServer) handler() http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		ok := r.Header.Get("Authorization") == "right"
 		if ok {
@@ -93,7 +93,7 @@ func (w *testServer) handler() http.Handler {
 			go func() { _, _ = io.Copy(io.Discard, r.Body) }()
 			time.Sleep(time.Second)
 		case "/hang":
-			<-w.hang
+			<-s.hang
 		default:
 			if !ok {
 				rw.WriteHeader(http.StatusUnauthorized)
@@ -121,25 +121,25 @@ func (s *syncBuffer) String() string {
 }
 
 // openConns returns how many connections the server tracks.
-func (w *testServer) openConns() int {
-	b := w.server.tracker
+func (s *testServer) openConns() int {
+	b := s.server.tracker
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.unauthenticated.Len() + b.idle.Len() + b.busy
 }
 
 // dial connects from an address and sends text.
-func (w *testServer) dial(from, text string) net.Conn {
-	w.t.Helper()
-	c, err := w.hosts[from].Dial(w.t.Context(), w.addr)
+func (s *testServer) dial(from, text string) net.Conn {
+	s.t.Helper()
+	c, err := s.hosts[from].Dial(s.t.Context(), s.addr)
 	for errors.Is(err, syscall.ECONNREFUSED) { // the accept queue is full; a real kernel would make the client wait
 		time.Sleep(time.Millisecond)
-		c, err = w.hosts[from].Dial(w.t.Context(), w.addr)
+		c, err = s.hosts[from].Dial(s.t.Context(), s.addr)
 	}
-	must(w.t, err)
-	w.t.Cleanup(func() { c.Close() })
+	must(s.t, err)
+	s.t.Cleanup(func() { c.Close() })
 	_, err = io.WriteString(c, text)
-	must(w.t, err)
+	must(s.t, err)
 	return c
 }
 
@@ -373,10 +373,10 @@ func TestServer_CloseInterruptsTheWaitForASlot(t *testing.T) {
 }
 
 // drain starts draining the server. The channel receives how long draining took.
-func (w *testServer) drain(ctx context.Context) <-chan time.Duration {
+func (s *testServer) drain(ctx context.Context) <-chan time.Duration {
 	took, began := make(chan time.Duration, 1), time.Now()
 	go func() {
-		w.server.Drain(ctx)
+		s.server.Drain(ctx)
 		took <- time.Since(began)
 	}()
 	synctest.Wait()

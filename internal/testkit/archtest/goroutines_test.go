@@ -77,9 +77,9 @@ type recoveryIndex struct {
 
 // addFunctions records as helpers the functions that call recover, and as safe the functions that
 // defer a call for which recovers is true.
-func (g *recoveryIndex) addFunctions(files []*ast.File, recovers func(*ast.CallExpr) bool) {
-	if g.helpers == nil {
-		g.helpers, g.safe = map[string]bool{"Recover": true}, make(map[string]bool) // taskgroup.Recover
+func (i *recoveryIndex) addFunctions(files []*ast.File, recovers func(*ast.CallExpr) bool) {
+	if i.helpers == nil {
+		i.helpers, i.safe = map[string]bool{"Recover": true}, make(map[string]bool) // taskgroup.Recover
 	}
 	for _, f := range files {
 		for _, decl := range f.Decls {
@@ -88,10 +88,10 @@ func (g *recoveryIndex) addFunctions(files []*ast.File, recovers func(*ast.CallE
 				continue
 			}
 			if callsDirectly(fn.Body, isRecover) {
-				g.helpers[fn.Name.Name] = true
+				i.helpers[fn.Name.Name] = true
 			}
 			if defersRecovery(fn.Body, recovers) {
-				g.safe[fn.Name.Name] = true
+				i.safe[fn.Name.Name] = true
 			}
 		}
 	}
@@ -101,22 +101,22 @@ func isRecover(call *ast.CallExpr) bool { return calleeName(call.Fun) == "recove
 
 // recovers reports whether the function that a goroutine runs recovers from panics, or cannot
 // panic.
-func (g *recoveryIndex) recovers(body ast.Expr) bool {
+func (i *recoveryIndex) recovers(body ast.Expr) bool {
 	lit, ok := body.(*ast.FuncLit)
 	if !ok {
-		return g.isSafeCall(calleeName(body))
+		return i.isSafeCall(calleeName(body))
 	}
-	recovers := func(call *ast.CallExpr) bool { return isRecover(call) || g.helpers[calleeName(call.Fun)] }
-	return defersRecovery(lit.Body, recovers) || g.onlySafeCalls(lit.Body)
+	recovers := func(call *ast.CallExpr) bool { return isRecover(call) || i.helpers[calleeName(call.Fun)] }
+	return defersRecovery(lit.Body, recovers) || i.onlySafeCalls(lit.Body)
 }
 
-func (g *recoveryIndex) isSafeCall(name string) bool {
-	return g.safe[name] || slices.Contains(harmlessCalls, name)
+func (i *recoveryIndex) isSafeCall(name string) bool {
+	return i.safe[name] || slices.Contains(harmlessCalls, name)
 }
 
-func (g *recoveryIndex) onlySafeCalls(body *ast.BlockStmt) bool {
+func (i *recoveryIndex) onlySafeCalls(body *ast.BlockStmt) bool {
 	for node := range ast.Preorder(body) {
-		if call, ok := node.(*ast.CallExpr); ok && !g.isSafeCall(calleeName(call.Fun)) {
+		if call, ok := node.(*ast.CallExpr); ok && !i.isSafeCall(calleeName(call.Fun)) {
 			return false
 		}
 	}

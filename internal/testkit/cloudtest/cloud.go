@@ -203,8 +203,8 @@ func (c *Cloud) Granted(token string) bool {
 }
 
 // secondsLeft returns the token's remaining lifetime in seconds.
-func (g issuedToken) secondsLeft() int {
-	return int(time.Until(g.expiresAt).Round(time.Second).Seconds())
+func (i issuedToken) secondsLeft() int {
+	return int(time.Until(i.expiresAt).Round(time.Second).Seconds())
 }
 
 // writeJSON responds with fields as JSON, and swaps numbers and strings if the Retype fault

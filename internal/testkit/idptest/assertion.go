@@ -48,11 +48,11 @@ type assertionHeader struct {
 }
 
 // checkHeader returns the reason why the profile refuses a header, or "" if it accepts it.
-func (d AssertionProfile) checkHeader(h assertionHeader) string {
+func (p AssertionProfile) checkHeader(h assertionHeader) string {
 	switch {
-	case d == SMART && (h.Kid == "" || h.Typ != "JWT" || h.Alg != "RS384" && h.Alg != "ES384"),
-		d == ByIssuer && h.Typ != "client-authentication+jwt",
-		d == ADFS && (h.Alg != "RS256" || h.X5t == ""):
+	case p == SMART && (h.Kid == "" || h.Typ != "JWT" || h.Alg != "RS384" && h.Alg != "ES384"),
+		p == ByIssuer && h.Typ != "client-authentication+jwt",
+		p == ADFS && (h.Alg != "RS256" || h.X5t == ""):
 		return fmt.Sprintf("this provider takes no assertion with %+v", h)
 	}
 	return ""

@@ -70,25 +70,25 @@ func readTokenRequest(w http.ResponseWriter, r *http.Request) tokenRequest {
 	return req
 }
 
-func (q *tokenRequest) parseCredentials(header string) {
-	posted := q.form.Get("client_secret") != ""
-	q.assertion = q.form.Get("client_assertion")
+func (r *tokenRequest) parseCredentials(header string) {
+	posted := r.form.Get("client_secret") != ""
+	r.assertion = r.form.Get("client_assertion")
 	switch {
-	case q.assertion != "" && header == "" && !posted:
-		q.style = "assertion"
-		q.id = q.form.Get("client_id")
-	case header != "" && (posted || q.assertion != ""), posted && q.assertion != "":
-		q.style = "both"
-		q.id = q.form.Get("client_id")
+	case r.assertion != "" && header == "" && !posted:
+		r.style = "assertion"
+		r.id = r.form.Get("client_id")
+	case header != "" && (posted || r.assertion != ""), posted && r.assertion != "":
+		r.style = "both"
+		r.id = r.form.Get("client_id")
 	case header != "":
-		q.style = "basic"
-		q.id, q.secret, q.malformedBasic = parseBasic(header)
+		r.style = "basic"
+		r.id, r.secret, r.malformedBasic = parseBasic(header)
 	case posted:
-		q.style = "post"
-		q.id, q.secret = q.form.Get("client_id"), q.form.Get("client_secret")
+		r.style = "post"
+		r.id, r.secret = r.form.Get("client_id"), r.form.Get("client_secret")
 	default:
-		q.style = "none"
-		q.id = q.form.Get("client_id")
+		r.style = "none"
+		r.id = r.form.Get("client_id")
 	}
 }
 
@@ -125,8 +125,8 @@ func isFormEncoded(s string) bool {
 
 // cacheKey identifies the token that is requested. Requests with the same key could have shared one
 // token.
-func (q *tokenRequest) cacheKey() string {
-	return strings.Join([]string{q.id, q.form.Get("scope"), q.form.Get("audience"), q.form.Get("resource")}, "|")
+func (r *tokenRequest) cacheKey() string {
+	return strings.Join([]string{r.id, r.form.Get("scope"), r.form.Get("audience"), r.form.Get("resource")}, "|")
 }
 
 // validateRequest returns the refusal for an invalid request, or nil.
@@ -156,17 +156,17 @@ func (i *IdP) validateRequest(q tokenRequest) *Response {
 
 // validateForm returns the OAuth error code for a request that is malformed regardless of its
 // client, or "".
-func (q *tokenRequest) validateForm() string {
-	form, _, _ := strings.Cut(q.contentType, ";")
+func (r *tokenRequest) validateForm() string {
+	form, _, _ := strings.Cut(r.contentType, ";")
 	switch {
-	case q.method != http.MethodPost, q.formErr != nil, q.inURL, q.style == "both":
+	case r.method != http.MethodPost, r.formErr != nil, r.inURL, r.style == "both":
 		return "invalid_request"
 	case strings.TrimSpace(form) != "application/x-www-form-urlencoded":
 		return "invalid_request"
-	case q.form.Get("grant_type") != "client_credentials":
+	case r.form.Get("grant_type") != "client_credentials":
 		return "unsupported_grant_type"
 	}
-	for name, values := range q.form {
+	for name, values := range r.form {
 		if len(values) > 1 && name != "resource" { // RFC 6749, 3.2; RFC 8707 allows several resources
 			return "invalid_request"
 		}

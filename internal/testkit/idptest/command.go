@@ -114,40 +114,40 @@ func parseFlags(args []string, stderr io.Writer) (commandFlags, error) {
 	return s, nil
 }
 
-func (s commandFlags) newWorld() (World, error) {
-	w := World{Marks: &Marks{}, IdP: New(Options{Clients: s.clients, Lifetime: s.lifetime, JWT: s.jwt})}
+func (f commandFlags) newWorld() (World, error) {
+	w := World{Marks: &Marks{}, IdP: New(Options{Clients: f.clients, Lifetime: f.lifetime, JWT: f.jwt})}
 	gate := GateConfig{State: w.IdP.State}
-	if s.upstream == "" {
-		w.Target = NewTarget(TargetConfig{Discard: s.discard})
+	if f.upstream == "" {
+		w.Target = NewTarget(TargetConfig{Discard: f.discard})
 		gate.Handler = w.Target
 	} else {
-		u, err := url.Parse(s.upstream)
+		u, err := url.Parse(f.upstream)
 		if err != nil || u.Host == "" {
 			return w, errors.New("-upstream is not a valid URL") // the URL is not shown, because it may hold a password
 		}
 		gate.Upstream = u
 	}
 	w.Gate = NewGate(gate)
-	if s.other != "" {
+	if f.other != "" {
 		w.Other = NewGate(gate)
 	}
-	w.IdP.SetSingleToken(s.single)
+	w.IdP.SetSingleToken(f.single)
 	return w, nil
 }
 
 // tlsConfigs returns TLS configurations with a valid and an expired certificate. Both are nil
 // without -tls.
-func (s commandFlags) tlsConfigs() (valid, expired *tls.Config, err error) {
-	if !s.tls {
+func (f commandFlags) tlsConfigs() (valid, expired *tls.Config, err error) {
+	if !f.tls {
 		return nil, nil, nil
 	}
-	ca, err := s.loadOrCreateCA()
+	ca, err := f.loadOrCreateCA()
 	if err != nil {
 		return nil, nil, err
 	}
 	var hosts []string
-	if s.hosts != "" {
-		hosts = strings.Split(s.hosts, ",")
+	if f.hosts != "" {
+		hosts = strings.Split(f.hosts, ",")
 	}
 	if valid, err = ca.Server(hosts...); err != nil {
 		return nil, nil, err
@@ -158,18 +158,18 @@ func (s commandFlags) tlsConfigs() (valid, expired *tls.Config, err error) {
 
 // loadOrCreateCA returns the authority in the configured files. If they do not exist, it creates an
 // authority and writes them.
-func (s commandFlags) loadOrCreateCA() (*CA, error) {
-	if s.caKeyFile != "" {
-		if ca, err := LoadCA(s.caFile, s.caKeyFile); err == nil || !errors.Is(err, os.ErrNotExist) {
+func (f commandFlags) loadOrCreateCA() (*CA, error) {
+	if f.caKeyFile != "" {
+		if ca, err := LoadCA(f.caFile, f.caKeyFile); err == nil || !errors.Is(err, os.ErrNotExist) {
 			return ca, err
 		}
 	}
 	ca, err := NewCA()
-	if err == nil && s.caKeyFile != "" {
-		err = os.WriteFile(s.caKeyFile, ca.keyPEM(), 0o600)
+	if err == nil && f.caKeyFile != "" {
+		err = os.WriteFile(f.caKeyFile, ca.keyPEM(), 0o600)
 	}
-	if err == nil && s.caFile != "" {
-		err = os.WriteFile(s.caFile, ca.PEM(), 0o644) //nolint:gosec // a public certificate
+	if err == nil && f.caFile != "" {
+		err = os.WriteFile(f.caFile, ca.PEM(), 0o644) //nolint:gosec // a public certificate
 	}
 	if err != nil {
 		return nil, fmt.Errorf("make authority: %w", err)

@@ -50,26 +50,26 @@ const (
 var errShort = errors.New("ends in the middle of an element")
 
 // fieldForTag returns the field that holds a tag's value, or nil.
-func (d *Instance) fieldForTag(tag uint32) *string {
+func (i *Instance) fieldForTag(tag uint32) *string {
 	switch tag {
 	case tagTransferSyntax:
-		return &d.TransferSyntax
+		return &i.TransferSyntax
 	case tagClass:
-		return &d.Class
+		return &i.Class
 	case tagSOP:
-		return &d.SOP
+		return &i.SOP
 	case tagStudyDate:
-		return &d.StudyDate
+		return &i.StudyDate
 	case tagModality:
-		return &d.Modality
+		return &i.Modality
 	case tagPatientName:
-		return &d.PatientName
+		return &i.PatientName
 	case tagPatientID:
-		return &d.PatientID
+		return &i.PatientID
 	case tagStudy:
-		return &d.Study
+		return &i.Study
 	case tagSeries:
-		return &d.Series
+		return &i.Series
 	}
 	return nil
 }
@@ -186,19 +186,19 @@ func (s *elementScanner) skipItems(depth int) error {
 
 // Encode returns a DICOM file in Explicit VR Little Endian, with the attributes of d and pixel data
 // of the given size.
-func (d Instance) Encode(pixels int) []byte {
+func (i Instance) Encode(pixels int) []byte {
 	var meta, body bytes.Buffer
-	writeElement(&meta, 0x0002_0002, "UI", d.Class)
-	writeElement(&meta, 0x0002_0003, "UI", d.SOP)
+	writeElement(&meta, 0x0002_0002, "UI", i.Class)
+	writeElement(&meta, 0x0002_0003, "UI", i.SOP)
 	writeElement(&meta, tagTransferSyntax, "UI", ExplicitLittleEndian)
-	writeElement(&body, tagClass, "UI", d.Class)
-	writeElement(&body, tagSOP, "UI", d.SOP)
-	writeElement(&body, tagStudyDate, "DA", d.StudyDate)
-	writeElement(&body, tagModality, "CS", d.Modality)
-	writeElement(&body, tagPatientName, "PN", d.PatientName)
-	writeElement(&body, tagPatientID, "LO", d.PatientID)
-	writeElement(&body, tagStudy, "UI", d.Study)
-	writeElement(&body, tagSeries, "UI", d.Series)
+	writeElement(&body, tagClass, "UI", i.Class)
+	writeElement(&body, tagSOP, "UI", i.SOP)
+	writeElement(&body, tagStudyDate, "DA", i.StudyDate)
+	writeElement(&body, tagModality, "CS", i.Modality)
+	writeElement(&body, tagPatientName, "PN", i.PatientName)
+	writeElement(&body, tagPatientID, "LO", i.PatientID)
+	writeElement(&body, tagStudy, "UI", i.Study)
+	writeElement(&body, tagSeries, "UI", i.Series)
 	writeElement(&body, 0x7fe0_0010, "OB", strings.Repeat("\x00", pixels))
 
 	var out bytes.Buffer

@@ -36,7 +36,7 @@ type tokenResponse struct {
 	raw    string
 }
 
-func (o tokenResponse) token() string { s, _ := o.body["access_token"].(string); return s }
+func (r tokenResponse) token() string { s, _ := r.body["access_token"].(string); return s }
 
 // requestToken sends a token request through rt, with credentials added by auth.
 func requestToken(ctx context.Context, rt http.RoundTripper, base string, form url.Values, auth func(*http.Request)) (tokenResponse, error) {

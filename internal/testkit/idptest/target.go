@@ -306,19 +306,19 @@ func matchesQuery(d Instance, query url.Values) bool {
 	return true
 }
 
-func (d Instance) qidoAttributes(level string) dicomAttributes {
+func (i Instance) qidoAttributes(level string) dicomAttributes {
 	a := dicomAttributes{}
-	a.set(tagStudyDate, "DA", d.StudyDate)
-	a.set(tagPatientName, "PN", d.PatientName)
-	a.set(tagPatientID, "LO", d.PatientID)
-	a.set(tagStudy, "UI", d.Study)
+	a.set(tagStudyDate, "DA", i.StudyDate)
+	a.set(tagPatientName, "PN", i.PatientName)
+	a.set(tagPatientID, "LO", i.PatientID)
+	a.set(tagStudy, "UI", i.Study)
 	if level != "studies" {
-		a.set(tagModality, "CS", d.Modality)
-		a.set(tagSeries, "UI", d.Series)
+		a.set(tagModality, "CS", i.Modality)
+		a.set(tagSeries, "UI", i.Series)
 	}
 	if level == "instances" {
-		a.set(tagClass, "UI", d.Class)
-		a.set(tagSOP, "UI", d.SOP)
+		a.set(tagClass, "UI", i.Class)
+		a.set(tagSOP, "UI", i.SOP)
 	}
 	return a
 }

@@ -36,16 +36,16 @@ type tokenUseLog struct {
 // maxUses limits the number of records. It is enough for hours of a chaos run.
 const maxUses = 1 << 16
 
-func (j *tokenUseLog) record(r *http.Request, token string, state TokenState) {
-	if j.last == nil {
-		j.last = map[string]TokenUse{}
+func (l *tokenUseLog) record(r *http.Request, token string, state TokenState) {
+	if l.last == nil {
+		l.last = map[string]TokenUse{}
 	}
 	u := TokenUse{At: time.Now(), From: remoteHost(r), Token: Fingerprint(token), State: state}
-	if last := j.last[u.From]; last.Token == u.Token && last.State == u.State && u.At.Sub(last.At) < time.Second || len(j.uses) >= maxUses {
+	if last := l.last[u.From]; last.Token == u.Token && last.State == u.State && u.At.Sub(last.At) < time.Second || len(l.uses) >= maxUses {
 		return
 	}
-	j.last[u.From] = u
-	j.uses = append(j.uses, u)
+	l.last[u.From] = u
+	l.uses = append(l.uses, u)
 }
 
 // remoteHost returns the address that a request came from, without the port.

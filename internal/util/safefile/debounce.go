@@ -50,17 +50,17 @@ const (
 )
 
 // Read returns the accepted content of a regular file of at most limit bytes.
-func (s *DebouncedReader) Read(path string, limit int64) ([]byte, error) {
-	return s.ReadWithTimeout(defaultReadTimeout)(path, limit)
+func (r *DebouncedReader) Read(path string, limit int64) ([]byte, error) {
+	return r.ReadWithTimeout(defaultReadTimeout)(path, limit)
 }
 
 // ReadWithTimeout returns a function like Read that uses the given timeout.
-func (s *DebouncedReader) ReadWithTimeout(timeout time.Duration) func(path string, limit int64) ([]byte, error) {
+func (r *DebouncedReader) ReadWithTimeout(timeout time.Duration) func(path string, limit int64) ([]byte, error) {
 	return func(path string, limit int64) ([]byte, error) {
-		if s == nil {
+		if r == nil {
 			return new(Reader).readWithTimeout(timeout, path, limit)
 		}
-		found, err := s.readDebounced(timeout, path, limit)
+		found, err := r.readDebounced(timeout, path, limit)
 		if err != nil {
 			return nil, err
 		}
@@ -74,32 +74,32 @@ func (s *DebouncedReader) ReadWithTimeout(timeout time.Duration) func(path strin
 // Sum returns the SHA-256 hash of a file's accepted content. An unreadable file has the hash of
 // empty content. Sum reads the file only if it is not tracked yet. The only possible error is
 // ErrTimeout.
-func (s *DebouncedReader) Sum(path string) ([sha256.Size]byte, error) {
-	s.mu.Lock()
-	if f := s.known[path]; f != nil {
-		defer s.mu.Unlock()
+func (r *DebouncedReader) Sum(path string) ([sha256.Size]byte, error) {
+	r.mu.Lock()
+	if f := r.known[path]; f != nil {
+		defer r.mu.Unlock()
 		return f.current.sum, f.timeoutErr
 	}
-	s.mu.Unlock()
-	found, err := s.readDebounced(defaultReadTimeout, path, maxTrackedBytes)
+	r.mu.Unlock()
+	found, err := r.readDebounced(defaultReadTimeout, path, maxTrackedBytes)
 	return found.sum, err
 }
 
 // Poll reads all tracked files again, or until ctx is done. It reports whether any of them has a
 // change that is not confirmed yet.
-func (s *DebouncedReader) Poll(ctx context.Context) (changing bool) {
-	s.mu.Lock()
-	paths := slices.Sorted(maps.Keys(s.known))
-	s.mu.Unlock()
+func (r *DebouncedReader) Poll(ctx context.Context) (changing bool) {
+	r.mu.Lock()
+	paths := slices.Sorted(maps.Keys(r.known))
+	r.mu.Unlock()
 	for _, path := range paths {
 		if ctx.Err() != nil {
 			return false
 		}
-		s.readDebounced(defaultReadTimeout, path, maxTrackedBytes) //nolint:errcheck // Sum reports the error.
+		r.readDebounced(defaultReadTimeout, path, maxTrackedBytes) //nolint:errcheck // Sum reports the error.
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, f := range s.known {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, f := range r.known {
 		changing = changing || !f.pendingSince.IsZero()
 	}
 	return changing
@@ -107,9 +107,9 @@ func (s *DebouncedReader) Poll(ctx context.Context) (changing bool) {
 
 // WaitUntilStable waits until recent changes have been accepted. If a file keeps changing, it gives
 // up after two intervals.
-func (s *DebouncedReader) WaitUntilStable(ctx context.Context) {
+func (r *DebouncedReader) WaitUntilStable(ctx context.Context) {
 	for range 2 {
-		if !s.Poll(ctx) {
+		if !r.Poll(ctx) {
 			return
 		}
 		select {
@@ -117,16 +117,16 @@ func (s *DebouncedReader) WaitUntilStable(ctx context.Context) {
 		case <-time.After(debounceInterval):
 		}
 	}
-	s.Poll(ctx)
+	r.Poll(ctx)
 }
 
 // readDebounced reads a file and returns its accepted content.
-func (s *DebouncedReader) readDebounced(timeout time.Duration, path string, limit int64) (fileSnapshot, error) {
-	content, err := s.files.readWithTimeout(timeout, path, max(limit, maxTrackedBytes))
+func (r *DebouncedReader) readDebounced(timeout time.Duration, path string, limit int64) (fileSnapshot, error) {
+	content, err := r.files.readWithTimeout(timeout, path, max(limit, maxTrackedBytes))
 	found := fileSnapshot{content: content, err: err, sum: sha256.Sum256(content)}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	f := s.known[path]
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f := r.known[path]
 	switch {
 	case errors.Is(err, ErrTimeout):
 		if f != nil {
@@ -136,10 +136,10 @@ func (s *DebouncedReader) readDebounced(timeout time.Duration, path string, limi
 	case f == nil && err != nil:
 		return found, nil // The file stays untracked, so it is accepted at once when it appears.
 	case f == nil:
-		if s.known == nil {
-			s.known = make(map[string]*fileState)
+		if r.known == nil {
+			r.known = make(map[string]*fileState)
 		}
-		s.known[path] = &fileState{current: found}
+		r.known[path] = &fileState{current: found}
 		return found, nil
 	}
 	f.timeoutErr = nil

@@ -63,8 +63,8 @@ func New(clock func() time.Time) *Counter {
 }
 
 // AddRequest counts a token request of this process.
-func (t *Counter) AddRequest() {
-	t.updateOwnCounts(func(w *processCounts, minute uint32) {
+func (co *Counter) AddRequest() {
+	co.updateOwnCounts(func(w *processCounts, minute uint32) {
 		w.requested = min(w.requested+1, maxCount)
 		if minute > w.minute {
 			w.minute, w.inMinute = minute, 0
@@ -75,27 +75,27 @@ func (t *Counter) AddRequest() {
 
 // AddTokenUsed counts a token that this process used, and would have had to request itself without
 // sharing.
-func (t *Counter) AddTokenUsed() {
-	t.updateOwnCounts(func(w *processCounts, _ uint32) { w.used = min(w.used+1, maxCount) })
+func (co *Counter) AddTokenUsed() {
+	co.updateOwnCounts(func(w *processCounts, _ uint32) { w.used = min(w.used+1, maxCount) })
 }
 
-func (t *Counter) updateOwnCounts(update func(w *processCounts, minute uint32)) {
-	now := t.clock()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.pruneLocked(now)
-	d := t.ensureDay(dayOf(now))
-	w := d.byProcess[t.processID]
+func (co *Counter) updateOwnCounts(update func(w *processCounts, minute uint32)) {
+	now := co.clock()
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	co.pruneLocked(now)
+	d := co.ensureDay(dayOf(now))
+	w := d.byProcess[co.processID]
 	update(&w, minuteOfDay(now))
-	d.byProcess[t.processID] = w
-	d.limitProcesses(t.processID)
+	d.byProcess[co.processID] = w
+	d.limitProcesses(co.processID)
 }
 
-func (t *Counter) ensureDay(n int) *dayCounts {
-	d := t.days[n]
+func (co *Counter) ensureDay(n int) *dayCounts {
+	d := co.days[n]
 	if d == nil {
 		d = &dayCounts{byProcess: make(map[uint32]processCounts)}
-		t.days[n] = d
+		co.days[n] = d
 	}
 	return d
 }
@@ -110,20 +110,20 @@ type Counts struct {
 }
 
 // Counts returns the current totals.
-func (t *Counter) Counts() (c Counts) {
-	now := t.clock()
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (co *Counter) Counts() (c Counts) {
+	now := co.clock()
+	co.mu.Lock()
+	defer co.mu.Unlock()
 	today, first := dayOf(now), firstDayOfMonth(now)
 	for n := first; n <= today; n++ {
-		if d := t.days[n]; d != nil {
+		if d := co.days[n]; d != nil {
 			sum := d.sum()
 			c.Month += int(sum.requested)
 			c.Alone += int(sum.used)
 		}
 	}
 	c.Alone = max(c.Alone, c.Month)
-	if d := t.days[today]; d != nil {
+	if d := co.days[today]; d != nil {
 		c.Day = int(d.sum().requested)
 		for _, w := range d.byProcess {
 			if w.minute == minuteOfDay(now) {
@@ -131,7 +131,7 @@ func (t *Counter) Counts() (c Counts) {
 			}
 		}
 	}
-	if since := t.countingSinceLocked(now); since.After(startOfDay(first)) {
+	if since := co.countingSinceLocked(now); since.After(startOfDay(first)) {
 		c.Since = since
 	}
 	return c
@@ -140,23 +140,23 @@ func (t *Counter) Counts() (c Counts) {
 // countingSinceLocked returns when this process or any peer began counting. The start of this
 // process is computed from the elapsed time, which stays correct if the wall clock has been set
 // since. The caller holds t.mu.
-func (t *Counter) countingSinceLocked(now time.Time) time.Time {
-	own := now.Add(-now.Sub(t.createdAt))
-	if t.peersSince.IsZero() || own.Before(t.peersSince) {
+func (co *Counter) countingSinceLocked(now time.Time) time.Time {
+	own := now.Add(-now.Sub(co.createdAt))
+	if co.peersSince.IsZero() || own.Before(co.peersSince) {
 		return own
 	}
-	return t.peersSince
+	return co.peersSince
 }
 
 // pruneLocked drops data that is no longer needed. It deletes future days and the days of earlier
 // months, except yesterday, for which counts may still arrive. For days before yesterday it keeps
 // only the total, because all peers have received the counts by then. The caller holds t.mu.
-func (t *Counter) pruneLocked(now time.Time) {
+func (co *Counter) pruneLocked(now time.Time) {
 	today := dayOf(now)
-	for n, d := range t.days {
+	for n, d := range co.days {
 		switch {
 		case n < min(firstDayOfMonth(now), today-1), n > today:
-			delete(t.days, n)
+			delete(co.days, n)
 		case n < today-1 && len(d.byProcess) > 0:
 			d.lowerBound, d.byProcess = d.sum(), make(map[uint32]processCounts)
 		}
@@ -178,11 +178,11 @@ func (c requestCounts) merge(o requestCounts) requestCounts {
 }
 
 // merge combines two reports about the same process.
-func (w processCounts) merge(o processCounts) processCounts {
-	out := processCounts{requestCounts: w.requestCounts.merge(o.requestCounts), minute: w.minute, inMinute: w.inMinute}
-	switch cmp.Compare(o.minute, w.minute) {
+func (c processCounts) merge(o processCounts) processCounts {
+	out := processCounts{requestCounts: c.requestCounts.merge(o.requestCounts), minute: c.minute, inMinute: c.inMinute}
+	switch cmp.Compare(o.minute, c.minute) {
 	case 0:
-		out.inMinute = max(w.inMinute, o.inMinute)
+		out.inMinute = max(c.inMinute, o.inMinute)
 	case 1:
 		out.minute, out.inMinute = o.minute, o.inMinute
 	}

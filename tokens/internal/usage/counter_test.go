@@ -21,9 +21,9 @@ func mergeFrom(t *testing.T, to *Counter, from ...*Counter) {
 	}
 }
 
-func (t *Counter) addRequests(n int) {
+func (co *Counter) addRequests(n int) {
 	for range n {
-		t.AddRequest()
+		co.AddRequest()
 	}
 }
 

@@ -20,16 +20,16 @@ const MaxEncodedSize = 1920
 // The first day's number counts from 1970, and each later one from the day before it in the list.
 
 // Encode returns all known counts, for other processes to Merge.
-func (t *Counter) Encode() []byte {
-	now := t.clock()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.pruneLocked(now)
-	out := binary.AppendUvarint(nil, uint64(max(0, t.countingSinceLocked(now).Unix())))
+func (co *Counter) Encode() []byte {
+	now := co.clock()
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	co.pruneLocked(now)
+	out := binary.AppendUvarint(nil, uint64(max(0, co.countingSinceLocked(now).Unix())))
 	last := 0
-	for _, n := range slices.Sorted(maps.Keys(t.days)) {
+	for _, n := range slices.Sorted(maps.Keys(co.days)) {
 		out = binary.AppendUvarint(out, uint64(n-last))
-		out = t.days[n].appendTo(out)
+		out = co.days[n].appendTo(out)
 		last = n
 	}
 	return out
@@ -55,7 +55,7 @@ var errMalformed = errors.New("tally cannot be read")
 
 // Merge adds the counts that another process has encoded. Malformed input changes nothing, and
 // impossibly large counts are capped.
-func (t *Counter) Merge(encoded []byte) error {
+func (co *Counter) Merge(encoded []byte) error {
 	if len(encoded) > MaxEncodedSize {
 		return errMalformed
 	}
@@ -64,22 +64,22 @@ func (t *Counter) Merge(encoded []byte) error {
 	if r.failed {
 		return errMalformed
 	}
-	now := t.clock()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if since.Before(now) && (t.peersSince.IsZero() || since.Before(t.peersSince)) {
-		t.peersSince = since
+	now := co.clock()
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	if since.Before(now) && (co.peersSince.IsZero() || since.Before(co.peersSince)) {
+		co.peersSince = since
 	}
-	t.pruneLocked(now)
+	co.pruneLocked(now)
 	for n, received := range days {
-		d := t.ensureDay(n)
+		d := co.ensureDay(n)
 		d.lowerBound = d.lowerBound.merge(received.lowerBound)
 		for id, w := range received.byProcess {
 			d.byProcess[id] = d.byProcess[id].merge(w)
 		}
-		d.limitProcesses(t.processID)
+		d.limitProcesses(co.processID)
 	}
-	t.pruneLocked(now) // drops past days and future ones; a peer whose clock is seconds ahead sends them again
+	co.pruneLocked(now) // drops past days and future ones; a peer whose clock is seconds ahead sends them again
 	return nil
 }
 
@@ -89,16 +89,16 @@ type wireDecoder struct {
 	failed bool
 }
 
-func (r *wireDecoder) readAll() (since time.Time, days map[int]*dayCounts) {
-	since, days = time.Unix(int64(r.readUvarint(1<<40)), 0), make(map[int]*dayCounts)
-	for n := 0; len(r.rest) > 0 && !r.failed; {
-		n += int(r.readUvarint(1 << 20))
-		d := &dayCounts{lowerBound: r.readCounts(), byProcess: make(map[uint32]processCounts)}
-		for range r.readUvarint(maxProcesses) {
-			id := r.readBytes(4)
-			w := processCounts{requestCounts: r.readCounts()}
-			minuteFields := r.readBytes(3)
-			if r.failed {
+func (wd *wireDecoder) readAll() (since time.Time, days map[int]*dayCounts) {
+	since, days = time.Unix(int64(wd.readUvarint(1<<40)), 0), make(map[int]*dayCounts)
+	for n := 0; len(wd.rest) > 0 && !wd.failed; {
+		n += int(wd.readUvarint(1 << 20))
+		d := &dayCounts{lowerBound: wd.readCounts(), byProcess: make(map[uint32]processCounts)}
+		for range wd.readUvarint(maxProcesses) {
+			id := wd.readBytes(4)
+			w := processCounts{requestCounts: wd.readCounts()}
+			minuteFields := wd.readBytes(3)
+			if wd.failed {
 				return since, nil
 			}
 			w.minute, w.inMinute = uint32(binary.BigEndian.Uint16(minuteFields)), min(uint32(minuteFields[2]), maxInMinute)
@@ -109,27 +109,27 @@ func (r *wireDecoder) readAll() (since time.Time, days map[int]*dayCounts) {
 	return since, days
 }
 
-func (r *wireDecoder) readCounts() requestCounts {
-	return requestCounts{uint32(min(r.readUvarint(1<<62), maxCount)), uint32(min(r.readUvarint(1<<62), maxCount))}
+func (wd *wireDecoder) readCounts() requestCounts {
+	return requestCounts{uint32(min(wd.readUvarint(1<<62), maxCount)), uint32(min(wd.readUvarint(1<<62), maxCount))}
 }
 
 // readUvarint reads a number and fails if it exceeds limit.
-func (r *wireDecoder) readUvarint(limit uint64) uint64 {
-	v, n := binary.Uvarint(r.rest)
+func (wd *wireDecoder) readUvarint(limit uint64) uint64 {
+	v, n := binary.Uvarint(wd.rest)
 	if n <= 0 || v > limit {
-		r.failed, r.rest = true, nil
+		wd.failed, wd.rest = true, nil
 		return 0
 	}
-	r.rest = r.rest[n:]
+	wd.rest = wd.rest[n:]
 	return v
 }
 
-func (r *wireDecoder) readBytes(n int) []byte {
-	if len(r.rest) < n {
-		r.failed, r.rest = true, nil
+func (wd *wireDecoder) readBytes(n int) []byte {
+	if len(wd.rest) < n {
+		wd.failed, wd.rest = true, nil
 		return nil
 	}
-	out := r.rest[:n]
-	r.rest = r.rest[n:]
+	out := wd.rest[:n]
+	wd.rest = wd.rest[n:]
 	return out
 }

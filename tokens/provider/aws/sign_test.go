@@ -25,18 +25,18 @@ type requestRecorder struct {
 	uri  string
 }
 
-func (c *requestRecorder) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
+func (rr *requestRecorder) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	io.Copy(io.Discard, r.Body)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.last, c.uri = r, r.RequestURI
+	rr.mu.Lock()
+	defer rr.mu.Unlock()
+	rr.last, rr.uri = r, r.RequestURI
 }
 
 // lastRequest returns the last request, and its URI as it was sent.
-func (c *requestRecorder) lastRequest() (*http.Request, string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.last, c.uri
+func (rr *requestRecorder) lastRequest() (*http.Request, string) {
+	rr.mu.Lock()
+	defer rr.mu.Unlock()
+	return rr.last, rr.uri
 }
 
 var testSession = awsSession{accessKey: "ASIAEXAMPLE", secret: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY", token: "FwoGZXIvYXdzE//+abc=="}

@@ -244,7 +244,7 @@ func TestSource_TransientSTSErrorsAreRetryable(t *testing.T) {
 
 type roundTripFunc func(*http.Request) (*http.Response, error)
 
-func (c roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return c(r) }
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
 // The domains are those of aws-sdk-go-v2 (internal/endpoints/awsrulesfn/partitions.json).
 func TestSource_STSEndpointFollowsTheRegion(t *testing.T) {

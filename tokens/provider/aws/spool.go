@@ -49,31 +49,31 @@ func (s *uploadSpool) storeUpload(body io.Reader) (*spooledUpload, error) {
 }
 
 // Write implements io.Writer. It fails if the spool's size limit would be exceeded.
-func (h *spooledUpload) Write(p []byte) (int, error) {
+func (u *spooledUpload) Write(p []byte) (int, error) {
 	n := int64(len(p))
-	if h.spool.used.Add(n) > h.spool.maxBytes {
-		h.spool.used.Add(-n)
+	if u.spool.used.Add(n) > u.spool.maxBytes {
+		u.spool.used.Add(-n)
 		return 0, errSpoolFull
 	}
-	h.size += n
-	return h.file.Write(p)
+	u.size += n
+	return u.file.Write(p)
 }
 
 // newReader returns an independent reader of the whole upload. Several can be active at once,
 // because a transport may keep reading for an attempt that already has its response.
-func (h *spooledUpload) newReader() io.ReadCloser {
-	return io.NopCloser(io.NewSectionReader(h.file, 0, h.size))
+func (u *spooledUpload) newReader() io.ReadCloser {
+	return io.NopCloser(io.NewSectionReader(u.file, 0, u.size))
 }
 
 // release frees the disk space. It may be called on nil, and more than once. Errors are ignored,
 // because the data is no longer needed.
-func (h *spooledUpload) release() {
-	if h == nil || h.freed.Swap(true) {
+func (u *spooledUpload) release() {
+	if u == nil || u.freed.Swap(true) {
 		return
 	}
-	h.spool.used.Add(-h.size)
-	_ = h.file.Close()
-	if h.needsRemove {
-		_ = os.Remove(h.file.Name())
+	u.spool.used.Add(-u.size)
+	_ = u.file.Close()
+	if u.needsRemove {
+		_ = os.Remove(u.file.Name())
 	}
 }

@@ -55,18 +55,18 @@ func newSigningFixture(t *testing.T, configure func(*awstest.Archive)) *signingF
 }
 
 // addInstance returns the token source of another instance with the same credential and backend.
-func (l *signingFixture) addInstance(sessions tokens.Provider) *tokens.Source {
-	manager, err := tokens.New(tokens.Config{Backend: l.store})
+func (f *signingFixture) addInstance(sessions tokens.Provider) *tokens.Source {
+	manager, err := tokens.New(tokens.Config{Backend: f.store})
 	if err != nil {
-		l.t.Fatal(err)
+		f.t.Fatal(err)
 	}
-	l.t.Cleanup(func() { manager.Close(l.t.Context()) })
+	f.t.Cleanup(func() { manager.Close(f.t.Context()) })
 	source, err := manager.Set(tokens.SourceConfig{
-		Name: "archive", URL: l.server.URL, Provider: sessions,
+		Name: "archive", URL: f.server.URL, Provider: sessions,
 		Credential: tokens.Credential{TokenEndpoint: "aws", ClientID: role, Grant: "aws", Root: make([]byte, 32)},
 	})
 	if err != nil {
-		l.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	return source
 }
@@ -74,15 +74,15 @@ func (l *signingFixture) addInstance(sessions tokens.Provider) *tokens.Source {
 const datastore = "/datastore/0123456789abcdef0123456789abcdef"
 
 // sendRequest returns the status and the body of the response.
-func (l *signingFixture) sendRequest(method, path string, body io.Reader) (int, string) {
-	l.t.Helper()
-	req, err := http.NewRequestWithContext(l.t.Context(), method, l.server.URL+datastore+path, body)
+func (f *signingFixture) sendRequest(method, path string, body io.Reader) (int, string) {
+	f.t.Helper()
+	req, err := http.NewRequestWithContext(f.t.Context(), method, f.server.URL+datastore+path, body)
 	if err != nil {
-		l.t.Fatal(err)
+		f.t.Fatal(err)
 	}
-	resp, err := l.Do(req)
+	resp, err := f.Do(req)
 	if err != nil {
-		l.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	defer resp.Body.Close()
 	text, _ := io.ReadAll(resp.Body)

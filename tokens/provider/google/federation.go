@@ -125,14 +125,14 @@ func (s subjectSource) extractToken(content []byte) (string, error) {
 	return token, nil
 }
 
-func (x *federatedExchanger) fetch(ctx context.Context) (provider.Response, error) {
-	content, err := x.readSubject(ctx)
+func (e *federatedExchanger) fetch(ctx context.Context) (provider.Response, error) {
+	content, err := e.readSubject(ctx)
 	if _, isProviderErr := errors.AsType[*provider.Error](err); isProviderErr {
 		return provider.Response{}, err
 	}
 	var subjectToken string
 	if err == nil {
-		subjectToken, err = x.Source.extractToken(content)
+		subjectToken, err = e.Source.extractToken(content)
 	}
 	if err != nil {
 		return provider.Response{}, &provider.Error{
@@ -140,12 +140,12 @@ func (x *federatedExchanger) fetch(ctx context.Context) (provider.Response, erro
 			Hint: "the platform has to provide the token that credential_source names; check that it does, and that this process may read it",
 		}
 	}
-	return x.sts.Fetch(ctx, provider.Request{
+	return e.sts.Fetch(ctx, provider.Request{
 		Form: url.Values{
 			"grant_type":           {"urn:ietf:params:oauth:grant-type:token-exchange"},
 			"requested_token_type": {"urn:ietf:params:oauth:token-type:access_token"},
-			"audience":             {x.Audience}, "scope": {x.scope},
-			"subject_token": {subjectToken}, "subject_token_type": {x.SubjectTokenType},
+			"audience":             {e.Audience}, "scope": {e.scope},
+			"subject_token": {subjectToken}, "subject_token_type": {e.SubjectTokenType},
 		},
 		Secrets: []string{subjectToken},
 	})

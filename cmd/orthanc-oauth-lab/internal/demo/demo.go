@@ -116,19 +116,19 @@ type demoRun struct {
 }
 
 // runSteps runs the steps of the demo. Each step checks the behaviour that it shows.
-func (s *demoRun) runSteps(ctx context.Context) error {
+func (dr *demoRun) runSteps(ctx context.Context) error {
 	for _, step := range []struct {
 		title string
 		run   func(context.Context) error
 	}{
-		{s.startFleetTitle(), s.startFleet},
-		{"A study goes out, comes back and is found, on each", s.exchangeStudies},
-		{s.killAndReplaceTitle(), s.killAndReplace},
-		{"The token rolls over in the background while sends go on", s.rollOver},
-		{"The remote revokes the token; the send after that succeeds", s.revokeTokens},
-		{"The books", s.summarize},
+		{dr.startFleetTitle(), dr.startFleet},
+		{"A study goes out, comes back and is found, on each", dr.exchangeStudies},
+		{dr.killAndReplaceTitle(), dr.killAndReplace},
+		{"The token rolls over in the background while sends go on", dr.rollOver},
+		{"The remote revokes the token; the send after that succeeds", dr.revokeTokens},
+		{"The books", dr.summarize},
 	} {
-		s.beginStep(step.title)
+		dr.beginStep(step.title)
 		if err := step.run(ctx); err != nil {
 			return fmt.Errorf("%s: %w", strings.ToLower(step.title), err)
 		}
@@ -137,34 +137,34 @@ func (s *demoRun) runSteps(ctx context.Context) error {
 }
 
 // tearDown stops everything and checks that no process or file is left.
-func (s *demoRun) tearDown() error {
-	s.close()
-	processes := s.fleet.Processes()
-	s.fleet.Close()
+func (dr *demoRun) tearDown() error {
+	dr.close()
+	processes := dr.fleet.Processes()
+	dr.fleet.Close()
 	for _, p := range processes {
 		if p.Running() {
 			return fmt.Errorf("process %s (%d) is left behind", p.Name, p.Pid)
 		}
 	}
-	if _, err := os.Stat(s.fleet.Dir()); !s.opts.Keep && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("the folder %s is left behind", s.fleet.Dir())
+	if _, err := os.Stat(dr.fleet.Dir()); !dr.opts.Keep && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("the folder %s is left behind", dr.fleet.Dir())
 	}
-	if s.opts.Keep {
-		s.printf("", "logs and configurations are kept in %s", s.fleet.Dir())
+	if dr.opts.Keep {
+		dr.printf("", "logs and configurations are kept in %s", dr.fleet.Dir())
 	}
-	s.printf("", "%d processes ended, nothing left behind", len(processes))
+	dr.printf("", "%d processes ended, nothing left behind", len(processes))
 	return nil
 }
 
 // printLogTails prints the end of every process's log after a failure. It does nothing if the user
 // pressed Ctrl-C, or if the error already includes the log.
-func (s *demoRun) printLogTails(ctx context.Context, err error) {
+func (dr *demoRun) printLogTails(ctx context.Context, err error) {
 	_, ended := errors.AsType[*proctest.ExitedError](err)
 	if ended || errors.Is(ctx.Err(), context.Canceled) {
 		return
 	}
-	for _, p := range s.fleet.Processes() {
-		s.printf(p.Name, "last lines of its log:\n%s", indent(lastLines(p.Log(4<<10), 12)))
+	for _, p := range dr.fleet.Processes() {
+		dr.printf(p.Name, "last lines of its log:\n%s", indent(lastLines(p.Log(4<<10), 12)))
 	}
 }
 

@@ -46,20 +46,20 @@ type cachedToken struct {
 	refreshAt, usableUntil time.Time
 }
 
-func (t *fakeDeployment) instanceKind() string    { return "fake" }
-func (t *fakeDeployment) instanceNames() []string { return []string{"a", "b", "c", "d"} }
+func (d *fakeDeployment) instanceKind() string    { return "fake" }
+func (d *fakeDeployment) instanceNames() []string { return []string{"a", "b", "c", "d"} }
 
-func (t *fakeDeployment) studies() []proctest.Study { return newSidecarDeployment(nil, "").made }
+func (d *fakeDeployment) studies() []proctest.Study { return newSidecarDeployment(nil, "").made }
 
-func (t *fakeDeployment) startArchive(context.Context) (idptest.GateConfig, error) {
+func (d *fakeDeployment) startArchive(context.Context) (idptest.GateConfig, error) {
 	return idptest.GateConfig{}, nil
 }
 
-func (t *fakeDeployment) start(_ context.Context, name string, section map[string]any) (instance, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.alive = append(t.alive, name)
-	return &fakeInstance{deployment: t, name: name, backend: section["CacheBackend"].(string)}, nil
+func (d *fakeDeployment) start(_ context.Context, name string, section map[string]any) (instance, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.alive = append(d.alive, name)
+	return &fakeInstance{deployment: d, name: name, backend: section["CacheBackend"].(string)}, nil
 }
 
 // fakeInstance is one instance of a fakeDeployment.
@@ -71,60 +71,60 @@ type fakeInstance struct {
 	metrics       tokenCounters
 }
 
-func (a *fakeInstance) pid() int                    { return 1 }
-func (a *fakeInstance) ready(context.Context) error { return nil }
+func (i *fakeInstance) pid() int                    { return 1 }
+func (i *fakeInstance) ready(context.Context) error { return nil }
 
-func (a *fakeInstance) kill() {
-	a.deployment.mu.Lock()
-	defer a.deployment.mu.Unlock()
-	a.deployment.alive = a.deployment.alive[1:] // the demo kills the leader, which is the first
+func (i *fakeInstance) kill() {
+	i.deployment.mu.Lock()
+	defer i.deployment.mu.Unlock()
+	i.deployment.alive = i.deployment.alive[1:] // the demo kills the leader, which is the first
 }
 
 // storeKey returns the key of this instance's token in the deployment's shared map.
-func (a *fakeInstance) storeKey() string {
-	if a.backend == memoryBackend {
-		return a.name
+func (i *fakeInstance) storeKey() string {
+	if i.backend == memoryBackend {
+		return i.name
 	}
 	return "all"
 }
 
 // token returns a token other than stale. It requests one from the provider only if no usable token
 // is cached or shared.
-func (a *fakeInstance) token(ctx context.Context, stale string) (string, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if g := a.cached; g != nil && g.token != stale && time.Now().Before(g.refreshAt) {
-		a.metrics.Local++
+func (i *fakeInstance) token(ctx context.Context, stale string) (string, error) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if g := i.cached; g != nil && g.token != stale && time.Now().Before(g.refreshAt) {
+		i.metrics.Local++
 		return g.token, nil
 	}
-	a.deployment.acquiring <- struct{}{}
-	defer func() { <-a.deployment.acquiring }()
-	g := a.deployment.shared[a.storeKey()]
+	i.deployment.acquiring <- struct{}{}
+	defer func() { <-i.deployment.acquiring }()
+	g := i.deployment.shared[i.storeKey()]
 	if g != nil && g.token != stale && time.Now().Before(g.refreshAt) {
-		a.cached = g
-		if a.backend == redisBackend {
-			a.metrics.Redis++
+		i.cached = g
+		if i.backend == redisBackend {
+			i.metrics.Redis++
 		} else {
-			a.metrics.Peer++
+			i.metrics.Peer++
 		}
 		return g.token, nil
 	}
 	requests := 1
-	if a.deployment.faults.extraRequest && g == nil {
+	if i.deployment.faults.extraRequest && g == nil {
 		requests = 2
 	}
 	for range requests {
 		var err error
-		if g, err = a.acquire(ctx); err != nil {
+		if g, err = i.acquire(ctx); err != nil {
 			return "", err
 		}
 	}
-	a.cached, a.deployment.shared[a.storeKey()] = g, g
+	i.cached, i.deployment.shared[i.storeKey()] = g, g
 	return g.token, nil
 }
 
-func (a *fakeInstance) acquire(ctx context.Context) (*cachedToken, error) {
-	s := a.deployment.run
+func (i *fakeInstance) acquire(ctx context.Context) (*cachedToken, error) {
+	s := i.deployment.run
 	form := url.Values{"grant_type": {"client_credentials"}, "client_id": {s.settings.client.ID}, "client_secret": {s.settings.client.Secrets[0]}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://idp/token", strings.NewReader(form.Encode()))
 	if err != nil {
@@ -143,8 +143,8 @@ func (a *fakeInstance) acquire(ctx context.Context) (*cachedToken, error) {
 	if err := json.Unmarshal(raw, &response); err != nil {
 		return nil, err
 	}
-	if !a.deployment.faults.wrongCounters {
-		a.metrics.Acquisitions++
+	if !i.deployment.faults.wrongCounters {
+		i.metrics.Acquisitions++
 	}
 	life := time.Duration(response.ExpiresIn) * time.Second
 	return &cachedToken{token: response.AccessToken, refreshAt: begin.Add(life * 2 / 3), usableUntil: begin.Add(life)}, nil
@@ -165,12 +165,12 @@ func readOKResponse(rt http.RoundTripper, req *http.Request) ([]byte, error) {
 
 // dataClient returns a client that imitates the data path: it sends requests to the gate with a
 // token, and retries once after a 401.
-func (a *fakeInstance) dataClient() proctest.Client {
+func (i *fakeInstance) dataClient() proctest.Client {
 	return proctest.Client{Base: "http://gate", HTTP: &http.Client{Transport: roundTrip(func(req *http.Request) (*http.Response, error) {
 		body, _ := io.ReadAll(orEmpty(req.Body))
 		stale := ""
 		for {
-			token, err := a.token(req.Context(), stale)
+			token, err := i.token(req.Context(), stale)
 			if err != nil {
 				return nil, err
 			}
@@ -178,8 +178,8 @@ func (a *fakeInstance) dataClient() proctest.Client {
 			out.Body = io.NopCloser(bytes.NewReader(body))
 			out.URL.Path = strings.TrimPrefix(out.URL.Path, "/"+archive)
 			out.Header.Set("Authorization", "Bearer "+token)
-			resp, err := idptest.InMemory(a.deployment.run.gate).RoundTrip(out)
-			if err != nil || resp.StatusCode != http.StatusUnauthorized || stale != "" || a.deployment.faults.noReplay {
+			resp, err := idptest.InMemory(i.deployment.run.gate).RoundTrip(out)
+			if err != nil || resp.StatusCode != http.StatusUnauthorized || stale != "" || i.deployment.faults.noReplay {
 				return resp, err
 			}
 			_ = resp.Body.Close()
@@ -198,48 +198,48 @@ func orEmpty(r io.Reader) io.Reader {
 type roundTrip func(*http.Request) (*http.Response, error)
 
 // RoundTrip implements http.RoundTripper.
-func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (rt roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return rt(r) }
 
-func (a *fakeInstance) send(ctx context.Context, study proctest.Study) error {
-	return (&sidecarInstance{&proctest.Sidecar{Data: a.dataClient()}}).send(ctx, study)
+func (i *fakeInstance) send(ctx context.Context, study proctest.Study) error {
+	return (&sidecarInstance{&proctest.Sidecar{Data: i.dataClient()}}).send(ctx, study)
 }
 
-func (a *fakeInstance) query(ctx context.Context, study proctest.Study) (int, error) {
-	return (&sidecarInstance{&proctest.Sidecar{Data: a.dataClient()}}).query(ctx, study)
+func (i *fakeInstance) query(ctx context.Context, study proctest.Study) (int, error) {
+	return (&sidecarInstance{&proctest.Sidecar{Data: i.dataClient()}}).query(ctx, study)
 }
 
-func (a *fakeInstance) retrieve(ctx context.Context, study proctest.Study) (int, error) {
-	n, err := (&sidecarInstance{&proctest.Sidecar{Data: a.dataClient()}}).retrieve(ctx, study)
-	if a.deployment.faults.lostInstance {
+func (i *fakeInstance) retrieve(ctx context.Context, study proctest.Study) (int, error) {
+	n, err := (&sidecarInstance{&proctest.Sidecar{Data: i.dataClient()}}).retrieve(ctx, study)
+	if i.deployment.faults.lostInstance {
 		n--
 	}
 	return n, err
 }
 
 // admin returns a client for fake cluster and metrics routes.
-func (a *fakeInstance) admin() proctest.Client {
+func (i *fakeInstance) admin() proctest.Client {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/dicomweb-oauth/cluster", func(w http.ResponseWriter, _ *http.Request) {
-		a.deployment.mu.Lock()
-		defer a.deployment.mu.Unlock()
-		leader := a.deployment.alive[0]
-		if a.deployment.faults.disagree {
-			leader = a.name
+		i.deployment.mu.Lock()
+		defer i.deployment.mu.Unlock()
+		leader := i.deployment.alive[0]
+		if i.deployment.faults.disagree {
+			leader = i.name
 		}
 		var c clusterStatus
-		for _, name := range a.deployment.alive {
+		for _, name := range i.deployment.alive {
 			c.Data.Members = append(c.Data.Members, struct{ Name, State string }{name, "alive"})
 		}
 		c.Data.Leaders = append(c.Data.Leaders, struct{ Server, Leader string }{archive, leader})
 		_ = json.NewEncoder(w).Encode(c)
 	})
 	mux.HandleFunc("/dicomweb-oauth/metrics", func(w http.ResponseWriter, _ *http.Request) {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		for source, n := range map[string]int{"local": a.metrics.Local, "peer": a.metrics.Peer, "redis": a.metrics.Redis} {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		for source, n := range map[string]int{"local": i.metrics.Local, "peer": i.metrics.Peer, "redis": i.metrics.Redis} {
 			_, _ = fmt.Fprintf(w, "orthanc_oauth_cache_hits_total{server=%q,source=%q} %d\n", archive, source, n)
 		}
-		_, _ = fmt.Fprintf(w, "orthanc_oauth_token_acquisitions_total{server=%q,result=\"success\"} %d\n", archive, a.metrics.Acquisitions)
+		_, _ = fmt.Fprintf(w, "orthanc_oauth_token_acquisitions_total{server=%q,result=\"success\"} %d\n", archive, i.metrics.Acquisitions)
 	})
 	return proctest.Client{Base: "http://admin", HTTP: &http.Client{Transport: idptest.InMemory(mux)}}
 }

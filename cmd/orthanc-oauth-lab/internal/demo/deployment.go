@@ -84,37 +84,37 @@ type sharedSettings struct {
 
 // oauthSection returns the OAuth section of an instance. It is all the configuration that an
 // operator has to write.
-func (x sharedSettings) oauthSection(name string) map[string]any {
+func (s sharedSettings) oauthSection(name string) map[string]any {
 	section := map[string]any{
-		"CacheBackend": x.backend,
+		"CacheBackend": s.backend,
 		"Servers": map[string]any{archive: map[string]any{
-			"Url":              x.archiveURL,
-			"TokenEndpoint":    x.tokenEndpoint,
-			"ClientId":         x.client.ID,
-			"ClientSecretFile": x.secretFile,
+			"Url":              s.archiveURL,
+			"TokenEndpoint":    s.tokenEndpoint,
+			"ClientId":         s.client.ID,
+			"ClientSecretFile": s.secretFile,
 			"Scope":            "dicom",
 		}},
 	}
-	switch x.backend {
+	switch s.backend {
 	case gossipBackend:
-		section["Gossip"] = x.gossipSection(name)
+		section["Gossip"] = s.gossipSection(name)
 	case redisBackend:
-		section["Redis"] = map[string]any{"Host": x.redis.Host, "Port": x.redis.Port}
+		section["Redis"] = map[string]any{"Host": s.redis.Host, "Port": s.redis.Port}
 	}
 	return section
 }
 
-func (x sharedSettings) gossipSection(name string) map[string]any {
-	peers := make([]string, 0, len(x.ports))
-	for _, port := range x.ports {
+func (s sharedSettings) gossipSection(name string) map[string]any {
+	peers := make([]string, 0, len(s.ports))
+	for _, port := range s.ports {
 		peers = append(peers, "127.0.0.1:"+strconv.Itoa(port))
 	}
 	return map[string]any{
 		"Name":      name,
 		"BindAddr":  "127.0.0.1",
-		"BindPort":  x.ports[name],
+		"BindPort":  s.ports[name],
 		"Peers":     peers, // every instance has the same list, which includes the instance itself
-		"SecretKey": x.gossipSecret,
+		"SecretKey": s.gossipSecret,
 	}
 }
 

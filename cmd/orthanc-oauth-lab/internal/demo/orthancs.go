@@ -34,23 +34,23 @@ func newOrthancDeployment(f *proctest.Fleet, tools proctest.Tools, plugin string
 	return c, nil
 }
 
-func (c *orthancDeployment) instanceKind() string { return "Orthanc" }
-func (c *orthancDeployment) instanceNames() []string {
+func (d *orthancDeployment) instanceKind() string { return "Orthanc" }
+func (d *orthancDeployment) instanceNames() []string {
 	return []string{"orthanc-a", "orthanc-b", "orthanc-c", "orthanc-d"}
 }
-func (c *orthancDeployment) studies() []proctest.Study { return c.chosen }
+func (d *orthancDeployment) studies() []proctest.Study { return d.chosen }
 
 // startArchive starts another Orthanc as the archive, with a password that only the gate knows.
-func (c *orthancDeployment) startArchive(ctx context.Context) (idptest.GateConfig, error) {
-	base, err := c.fleet.StartArchive(ctx, c.tools, newPassword())
+func (d *orthancDeployment) startArchive(ctx context.Context) (idptest.GateConfig, error) {
+	base, err := d.fleet.StartArchive(ctx, d.tools, newPassword())
 	return idptest.GateConfig{Upstream: base}, err
 }
 
-func (c *orthancDeployment) start(ctx context.Context, name string, section map[string]any) (instance, error) {
-	o, err := c.fleet.StartOrthanc(ctx, proctest.OrthancConfig{
-		Tools:   c.tools,
+func (d *orthancDeployment) start(ctx context.Context, name string, section map[string]any) (instance, error) {
+	o, err := d.fleet.StartOrthanc(ctx, proctest.OrthancConfig{
+		Tools:   d.tools,
 		Name:    name,
-		Plugins: []string{c.tools.DicomWeb, c.plugin},
+		Plugins: []string{d.tools.DicomWeb, d.plugin},
 		Settings: map[string]any{"DicomWeb": map[string]any{
 			"Enable": true,
 			"Root":   "/dicom-web/",

@@ -30,19 +30,19 @@ func tokenLifetime(firstStep time.Duration) time.Duration {
 
 // prepare starts the external services: the archive, its gate, the identity provider, and Redis if
 // that is the backend.
-func (s *demoRun) prepare(ctx context.Context, tools proctest.Tools) error {
-	d, err := s.newDeployment(tools)
+func (dr *demoRun) prepare(ctx context.Context, tools proctest.Tools) error {
+	d, err := dr.newDeployment(tools)
 	if err != nil {
 		return err
 	}
-	s.deployment = d
-	s.printf("", "orthanc-oauth demo: backend %s, %s processes on loopback, logs in %s", s.opts.Backend, d.instanceKind(), s.fleet.Dir())
+	dr.deployment = d
+	dr.printf("", "orthanc-oauth demo: backend %s, %s processes on loopback, logs in %s", dr.opts.Backend, d.instanceKind(), dr.fleet.Dir())
 	client := idptest.Client{ID: "radiology", Secrets: []string{newSecret()}, Scopes: []string{"dicom"}}
-	x := sharedSettings{backend: s.opts.Backend, client: client, gossipSecret: newSecret(), ports: make(map[string]int)}
-	if x.tokenEndpoint, x.archiveURL, err = s.startArchiveAndProvider(ctx, client); err != nil {
+	x := sharedSettings{backend: dr.opts.Backend, client: client, gossipSecret: newSecret(), ports: make(map[string]int)}
+	if x.tokenEndpoint, x.archiveURL, err = dr.startArchiveAndProvider(ctx, client); err != nil {
 		return err
 	}
-	if x.secretFile, err = s.fleet.WriteFile("client-secret", []byte(client.Secrets[0])); err != nil {
+	if x.secretFile, err = dr.fleet.WriteFile("client-secret", []byte(client.Secrets[0])); err != nil {
 		return err
 	}
 	for _, name := range d.instanceNames() {
@@ -50,21 +50,21 @@ func (s *demoRun) prepare(ctx context.Context, tools proctest.Tools) error {
 			return err
 		}
 	}
-	if s.opts.Backend == redisBackend {
-		if x.redis, err = s.fleet.StartRedis(ctx, tools, "redis"); err != nil {
+	if dr.opts.Backend == redisBackend {
+		if x.redis, err = dr.fleet.StartRedis(ctx, tools, "redis"); err != nil {
 			return err
 		}
-		s.printf("redis", "up, pid %d", x.redis.Pid)
+		dr.printf("redis", "up, pid %d", x.redis.Pid)
 	}
-	s.settings = x
+	dr.settings = x
 	return nil
 }
 
-func (s *demoRun) newDeployment(tools proctest.Tools) (deployment, error) {
-	if s.opts.Orthanc {
-		return newOrthancDeployment(s.fleet, tools, s.opts.Plugin)
+func (dr *demoRun) newDeployment(tools proctest.Tools) (deployment, error) {
+	if dr.opts.Orthanc {
+		return newOrthancDeployment(dr.fleet, tools, dr.opts.Plugin)
 	}
-	binary := s.opts.Binary
+	binary := dr.opts.Binary
 	if binary == "" {
 		self, err := os.Executable()
 		if err != nil {
@@ -72,35 +72,35 @@ func (s *demoRun) newDeployment(tools proctest.Tools) (deployment, error) {
 		}
 		binary = self
 	}
-	return newSidecarDeployment(s.fleet, binary), nil
+	return newSidecarDeployment(dr.fleet, binary), nil
 }
 
 // startArchiveAndProvider starts the archive behind its gate, and the identity provider. It returns
 // the token endpoint and the archive's URL.
-func (s *demoRun) startArchiveAndProvider(ctx context.Context, client idptest.Client) (token, remote string, err error) {
-	gate, err := s.deployment.startArchive(ctx)
+func (dr *demoRun) startArchiveAndProvider(ctx context.Context, client idptest.Client) (token, remote string, err error) {
+	gate, err := dr.deployment.startArchive(ctx)
 	if err != nil {
 		return "", "", err
 	}
-	s.idp = idptest.New(idptest.Options{Clients: []idptest.Client{client}})
-	s.setLifetime(maxLifetime)
-	gate.State = s.idp.State
-	s.gate = idptest.NewGate(gate)
-	front, err := idptest.Listen(s.gate, idptest.ServerOptions{})
+	dr.idp = idptest.New(idptest.Options{Clients: []idptest.Client{client}})
+	dr.setLifetime(maxLifetime)
+	gate.State = dr.idp.State
+	dr.gate = idptest.NewGate(gate)
+	front, err := idptest.Listen(dr.gate, idptest.ServerOptions{})
 	if err != nil {
 		return "", "", err
 	}
-	issuer, err := idptest.Listen(s.idp, idptest.ServerOptions{})
+	issuer, err := idptest.Listen(dr.idp, idptest.ServerOptions{})
 	if err != nil {
 		front.Close()
 		return "", "", err
 	}
-	s.close = func() { issuer.Close(); front.Close(); s.gate.Close() }
-	s.printf("remote", "a DICOMweb server behind a gate that wants a live bearer token")
-	s.printf("idp", "issues tokens to client %q, takes %v, and counts", client.ID, idpLatency)
+	dr.close = func() { issuer.Close(); front.Close(); dr.gate.Close() }
+	dr.printf("remote", "a DICOMweb server behind a gate that wants a live bearer token")
+	dr.printf("idp", "issues tokens to client %q, takes %v, and counts", client.ID, idpLatency)
 	return issuer.URL + "/token", front.URL + "/dicom-web/", nil
 }
 
-func (s *demoRun) setLifetime(life time.Duration) {
-	s.idp.Always(idptest.Response{Delay: idpLatency, Lifetime: life})
+func (dr *demoRun) setLifetime(life time.Duration) {
+	dr.idp.Always(idptest.Response{Delay: idpLatency, Lifetime: life})
 }

@@ -34,46 +34,46 @@ func newProgressPrinter(out io.Writer, asJSON bool) *progressPrinter {
 }
 
 // beginStep prints the heading of the next step.
-func (n *progressPrinter) beginStep(title string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.number++
-	n.title = title
-	if n.asJSON {
-		n.writeJSON(progressEvent{})
+func (p *progressPrinter) beginStep(title string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.number++
+	p.title = title
+	if p.asJSON {
+		p.writeJSON(progressEvent{})
 		return
 	}
-	_, _ = fmt.Fprintf(n.out, "\n%d. %s\n", n.number, title)
+	_, _ = fmt.Fprintf(p.out, "\n%d. %s\n", p.number, title)
 }
 
 // printf prints one line of progress. who names the process that the line is about, and may be
 // empty.
-func (n *progressPrinter) printf(who, format string, args ...any) {
-	n.printEvent(progressEvent{Who: who, Text: fmt.Sprintf(format, args...)})
+func (p *progressPrinter) printf(who, format string, args ...any) {
+	p.printEvent(progressEvent{Who: who, Text: fmt.Sprintf(format, args...)})
 }
 
 // printEvent is like printf, for an event that may also carry data for the JSON output.
-func (n *progressPrinter) printEvent(e progressEvent) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.asJSON {
-		n.writeJSON(e)
+func (p *progressPrinter) printEvent(e progressEvent) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.asJSON {
+		p.writeJSON(e)
 		return
 	}
 	if e.Data != nil { // a table is printed without the time and name columns
-		_, _ = fmt.Fprintf(n.out, "\n%s\n", e.Text)
+		_, _ = fmt.Fprintf(p.out, "\n%s\n", e.Text)
 		return
 	}
-	_, _ = fmt.Fprintf(n.out, "  %5.2f s  %-10s %s\n", n.elapsedSeconds(), e.Who, e.Text)
+	_, _ = fmt.Fprintf(p.out, "  %5.2f s  %-10s %s\n", p.elapsedSeconds(), e.Who, e.Text)
 }
 
 // writeJSON writes one event. The caller must hold mu. Write errors are ignored, because a reader
 // that has gone away is no reason to abort the demo.
-func (n *progressPrinter) writeJSON(e progressEvent) {
-	e.Seconds, e.Step, e.Title = n.elapsedSeconds(), n.number, n.title
-	_ = json.NewEncoder(n.out).Encode(e)
+func (p *progressPrinter) writeJSON(e progressEvent) {
+	e.Seconds, e.Step, e.Title = p.elapsedSeconds(), p.number, p.title
+	_ = json.NewEncoder(p.out).Encode(e)
 }
 
-func (n *progressPrinter) elapsedSeconds() float64 {
-	return float64(time.Since(n.started).Milliseconds()) / 1000
+func (p *progressPrinter) elapsedSeconds() float64 {
+	return float64(time.Since(p.started).Milliseconds()) / 1000
 }

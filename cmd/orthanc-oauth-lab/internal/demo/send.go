@@ -23,31 +23,31 @@ type maxDuration struct {
 	max time.Duration
 }
 
-func (s *maxDuration) add(d time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.max = max(s.max, d)
+func (m *maxDuration) add(d time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.max = max(m.max, d)
 }
 
-func (s *maxDuration) get() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.max
+func (m *maxDuration) get() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.max
 }
 
 // sendUntil sends from every live instance until done returns true, and then for sendAfterRollOver.
 // It prints each token request that the identity provider receives.
-func (s *demoRun) sendUntil(ctx context.Context, slow *maxDuration, done func() bool) error {
+func (dr *demoRun) sendUntil(ctx context.Context, slow *maxDuration, done func() bool) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	g, gctx := errgroup.WithContext(ctx)
 	stopSending := make(chan struct{}) // closed when sends should end
-	for _, m := range s.liveMembers() {
+	for _, m := range dr.liveMembers() {
 		g.Go(func() error { return m.sendRepeatedly(gctx, stopSending, slow) })
 	}
 	g.Go(func() error {
 		defer close(stopSending)
-		return s.awaitRollOver(gctx, done)
+		return dr.awaitRollOver(gctx, done)
 	})
 	return g.Wait()
 }
@@ -73,24 +73,24 @@ func (m *fleetMember) sendRepeatedly(ctx context.Context, stopSending <-chan str
 }
 
 // awaitRollOver prints progress until done has been true for sendAfterRollOver.
-func (s *demoRun) awaitRollOver(ctx context.Context, done func() bool) error {
+func (dr *demoRun) awaitRollOver(ctx context.Context, done func() bool) error {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	reported := s.idp.Counts().Total
+	reported := dr.idp.Counts().Total
 	heartbeat := time.Now()
 	var since time.Time
 	for {
-		if n := s.idp.Counts().Total; n > reported {
+		if n := dr.idp.Counts().Total; n > reported {
 			reported = n
-			s.printf("idp", "token request %d", n)
+			dr.printf("idp", "token request %d", n)
 		}
 		if time.Since(heartbeat) > 5*time.Second {
 			heartbeat = time.Now()
-			s.printf("", "%d sends so far", s.totalSends())
+			dr.printf("", "%d sends so far", dr.totalSends())
 		}
 		if since.IsZero() && done() {
 			since = time.Now()
-			s.printf("", "rolled over")
+			dr.printf("", "rolled over")
 		}
 		if !since.IsZero() && time.Since(since) > sendAfterRollOver {
 			return nil
@@ -104,8 +104,8 @@ func (s *demoRun) awaitRollOver(ctx context.Context, done func() bool) error {
 }
 
 // totalSends returns the number of successful sends of all members.
-func (s *demoRun) totalSends() (n int64) {
-	for _, m := range s.members {
+func (dr *demoRun) totalSends() (n int64) {
+	for _, m := range dr.members {
 		n += m.sends.Load()
 	}
 	return n

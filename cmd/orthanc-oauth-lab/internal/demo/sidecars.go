@@ -50,26 +50,26 @@ func makeStudy(number, instances int) proctest.Study {
 	return s
 }
 
-func (c *sidecarDeployment) instanceKind() string { return "sidecar" }
-func (c *sidecarDeployment) instanceNames() []string {
+func (d *sidecarDeployment) instanceKind() string { return "sidecar" }
+func (d *sidecarDeployment) instanceNames() []string {
 	return []string{"node-a", "node-b", "node-c", "node-d"}
 }
-func (c *sidecarDeployment) studies() []proctest.Study { return c.made }
+func (d *sidecarDeployment) studies() []proctest.Study { return d.made }
 
-func (c *sidecarDeployment) startArchive(context.Context) (idptest.GateConfig, error) {
-	c.user, c.password = "modality", newPassword()
-	hash, err := httpauth.HashPassword(c.password)
+func (d *sidecarDeployment) startArchive(context.Context) (idptest.GateConfig, error) {
+	d.user, d.password = "modality", newPassword()
+	hash, err := httpauth.HashPassword(d.password)
 	if err != nil {
 		return idptest.GateConfig{}, err
 	}
-	c.users = c.user + ":" + hash + "\n"
-	return idptest.GateConfig{Handler: c.target}, nil
+	d.users = d.user + ":" + hash + "\n"
+	return idptest.GateConfig{Handler: d.target}, nil
 }
 
-func (c *sidecarDeployment) start(ctx context.Context, name string, section map[string]any) (instance, error) {
-	s, err := c.fleet.StartSidecar(ctx, proctest.SidecarConfig{
-		Binary: c.binary, Name: name, Section: section,
-		Users: c.users, User: c.user, Password: c.password, Token: newSecret(),
+func (d *sidecarDeployment) start(ctx context.Context, name string, section map[string]any) (instance, error) {
+	s, err := d.fleet.StartSidecar(ctx, proctest.SidecarConfig{
+		Binary: d.binary, Name: name, Section: section,
+		Users: d.users, User: d.user, Password: d.password, Token: newSecret(),
 	})
 	if err != nil {
 		return nil, err

@@ -19,72 +19,72 @@ const initialInstances = 3
 const waitTimeout = 30 * time.Second
 
 // liveMembers returns the members that have not been killed.
-func (s *demoRun) liveMembers() []*fleetMember {
-	return slices.DeleteFunc(slices.Clone(s.members), func(m *fleetMember) bool { return m.killed })
+func (dr *demoRun) liveMembers() []*fleetMember {
+	return slices.DeleteFunc(slices.Clone(dr.members), func(m *fleetMember) bool { return m.killed })
 }
 
 // expectTokenRequests records that n instances need a new token. That should cause one token
 // request if they share tokens, and n requests otherwise.
-func (s *demoRun) expectTokenRequests(n int) {
-	if s.opts.Backend != memoryBackend {
+func (dr *demoRun) expectTokenRequests(n int) {
+	if dr.opts.Backend != memoryBackend {
 		n = min(n, 1)
 	}
-	s.expectedRequests += n
+	dr.expectedRequests += n
 }
 
 // checkTokenRequests checks that the identity provider has counted exactly the expected number of
 // requests.
-func (s *demoRun) checkTokenRequests() error {
-	if got := s.idp.Counts().Total; got != s.expectedRequests {
-		return fmt.Errorf("the identity provider counted %d token requests, expected %d", got, s.expectedRequests)
+func (dr *demoRun) checkTokenRequests() error {
+	if got := dr.idp.Counts().Total; got != dr.expectedRequests {
+		return fmt.Errorf("the identity provider counted %d token requests, expected %d", got, dr.expectedRequests)
 	}
 	return nil
 }
 
-func (s *demoRun) startFleetTitle() string {
-	if s.opts.Backend == gossipBackend {
+func (dr *demoRun) startFleetTitle() string {
+	if dr.opts.Backend == gossipBackend {
 		return "Three instances join"
 	}
 	return "Three instances start"
 }
 
-func (s *demoRun) startFleet(ctx context.Context) error {
+func (dr *demoRun) startFleet(ctx context.Context) error {
 	begin := time.Now()
-	names := s.deployment.instanceNames()[:initialInstances]
-	s.members = make([]*fleetMember, initialInstances)
+	names := dr.deployment.instanceNames()[:initialInstances]
+	dr.members = make([]*fleetMember, initialInstances)
 	g, gctx := errgroup.WithContext(ctx)
 	for n, name := range names {
 		g.Go(func() (err error) {
-			s.members[n], err = s.startMember(gctx, name, s.deployment.studies()[n])
+			dr.members[n], err = dr.startMember(gctx, name, dr.deployment.studies()[n])
 			return err
 		})
 	}
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	if s.opts.Backend == gossipBackend {
-		if err := s.awaitConvergence(ctx); err != nil {
+	if dr.opts.Backend == gossipBackend {
+		if err := dr.awaitConvergence(ctx); err != nil {
 			return err
 		}
 	}
 	life := tokenLifetime(time.Since(begin))
-	s.setLifetime(life)
-	s.printf("idp", "tokens live %v in this story; token requests so far: %d", life, s.idp.Counts().Total)
-	return s.checkTokenRequests()
+	dr.setLifetime(life)
+	dr.printf("idp", "tokens live %v in this story; token requests so far: %d", life, dr.idp.Counts().Total)
+	return dr.checkTokenRequests()
 }
 
 // startMember starts an instance and waits until it can send.
-func (s *demoRun) startMember(ctx context.Context, name string, study proctest.Study) (*fleetMember, error) {
-	i, err := s.deployment.start(ctx, name, s.settings.oauthSection(name))
+func (dr *demoRun) startMember(ctx context.Context, name string, study proctest.Study) (*fleetMember, error) {
+	i, err := dr.deployment.start(ctx, name, dr.settings.oauthSection(name))
 	if err != nil {
 		return nil, err
 	}
-	s.printf(name, "up, pid %d", i.pid())
+	dr.printf(name, "up, pid %d", i.pid())
 	if err := proctest.Eventually(ctx, waitTimeout, i.ready); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	if s.opts.Orthanc {
-		s.printf(name, "the plugin has registered %q: nothing stands under DicomWeb.Servers", archive)
+	if dr.opts.Orthanc {
+		dr.printf(name, "the plugin has registered %q: nothing stands under DicomWeb.Servers", archive)
 	}
 	return &fleetMember{instance: i, name: name, study: study}, nil
 }
@@ -122,8 +122,8 @@ func (c clusterStatus) leader() string {
 }
 
 // checkSeesAll returns an error if c, the cluster status of m, lacks a live member.
-func (s *demoRun) checkSeesAll(m *fleetMember, c clusterStatus) error {
-	for _, other := range s.liveMembers() {
+func (dr *demoRun) checkSeesAll(m *fleetMember, c clusterStatus) error {
+	for _, other := range dr.liveMembers() {
 		if !slices.Contains(c.aliveNames(), other.name) {
 			return fmt.Errorf("%s does not see %s", m.name, other.name)
 		}
@@ -133,29 +133,29 @@ func (s *demoRun) checkSeesAll(m *fleetMember, c clusterStatus) error {
 
 // awaitJoin waits until a new member sees all live members. It ignores the state of the killed
 // member, because gossip takes some seconds to notice its death.
-func (s *demoRun) awaitJoin(ctx context.Context, m *fleetMember) error {
+func (dr *demoRun) awaitJoin(ctx context.Context, m *fleetMember) error {
 	err := proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) error {
 		c, err := m.fetchCluster(ctx)
 		if err != nil {
 			return err
 		}
-		return s.checkSeesAll(m, c)
+		return dr.checkSeesAll(m, c)
 	})
 	if err == nil {
-		s.printf(m.name, "has joined")
+		dr.printf(m.name, "has joined")
 	}
 	return err
 }
 
 // awaitConvergence waits until every live member sees all the others, and all name the same leader.
-func (s *demoRun) awaitConvergence(ctx context.Context) error {
+func (dr *demoRun) awaitConvergence(ctx context.Context) error {
 	var leader string
 	err := proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) (err error) {
-		leader, err = s.agreedLeader(ctx)
+		leader, err = dr.agreedLeader(ctx)
 		return err
 	})
 	if err == nil {
-		s.printf("", "all %d see each other; all name %s as the leader for %q", len(s.liveMembers()), leader, archive)
+		dr.printf("", "all %d see each other; all name %s as the leader for %q", len(dr.liveMembers()), leader, archive)
 	}
 	return err
 }
@@ -163,13 +163,13 @@ func (s *demoRun) awaitConvergence(ctx context.Context) error {
 // agreedLeader queries every live member, and returns the leader if all agree. Seeing each other is
 // not enough: until a member has received a peer's credential proof for the server, it skips that
 // peer and names the next one as the leader.
-func (s *demoRun) agreedLeader(ctx context.Context) (leader string, err error) {
-	for i, m := range s.liveMembers() {
+func (dr *demoRun) agreedLeader(ctx context.Context) (leader string, err error) {
+	for i, m := range dr.liveMembers() {
 		c, err := m.fetchCluster(ctx)
 		if err != nil {
 			return "", err
 		}
-		if err := s.checkSeesAll(m, c); err != nil {
+		if err := dr.checkSeesAll(m, c); err != nil {
 			return "", err
 		}
 		if i == 0 {
@@ -184,20 +184,20 @@ func (s *demoRun) agreedLeader(ctx context.Context) (leader string, err error) {
 
 // exchangeStudies sends, queries and retrieves one study on each instance. All instances do so at
 // once, while none has a token yet.
-func (s *demoRun) exchangeStudies(ctx context.Context) error {
-	s.expectTokenRequests(initialInstances)
+func (dr *demoRun) exchangeStudies(ctx context.Context) error {
+	dr.expectTokenRequests(initialInstances)
 	g, gctx := errgroup.WithContext(ctx)
-	for _, m := range s.liveMembers() {
-		g.Go(func() error { return s.roundTripStudy(gctx, m) })
+	for _, m := range dr.liveMembers() {
+		g.Go(func() error { return dr.roundTripStudy(gctx, m) })
 	}
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	s.printf("idp", "token requests so far: %d", s.idp.Counts().Total)
-	return s.checkTokenRequests()
+	dr.printf("idp", "token requests so far: %d", dr.idp.Counts().Total)
+	return dr.checkTokenRequests()
 }
 
-func (s *demoRun) roundTripStudy(ctx context.Context, m *fleetMember) error {
+func (dr *demoRun) roundTripStudy(ctx context.Context, m *fleetMember) error {
 	begin := time.Now()
 	if err := m.sendStudy(ctx); err != nil {
 		return err
@@ -215,22 +215,22 @@ func (s *demoRun) roundTripStudy(ctx context.Context, m *fleetMember) error {
 	if found != 1 || back != n {
 		return fmt.Errorf("%s found %d studies, want 1, and got %d instances back, want %d", m.name, found, back, n)
 	}
-	s.printf(m.name, "%s, %d %s instances: sent in %s, found, %d back", patientName(m.study), n, m.study.Modality, formatMillis(sent), back)
+	dr.printf(m.name, "%s, %d %s instances: sent in %s, found, %d back", patientName(m.study), n, m.study.Modality, formatMillis(sent), back)
 	return nil
 }
 
 func formatMillis(d time.Duration) string { return fmt.Sprintf("%d ms", d.Milliseconds()) }
 
-func (s *demoRun) killAndReplaceTitle() string {
+func (dr *demoRun) killAndReplaceTitle() string {
 	who := "The leader"
-	if s.opts.Backend != gossipBackend {
+	if dr.opts.Backend != gossipBackend {
 		who = "An instance"
 	}
 	return who + " is killed; a fourth starts after that"
 }
 
-func (s *demoRun) killAndReplace(ctx context.Context) error {
-	victim, err := s.pickVictim(ctx)
+func (dr *demoRun) killAndReplace(ctx context.Context) error {
+	victim, err := dr.pickVictim(ctx)
 	if err != nil {
 		return err
 	}
@@ -239,50 +239,50 @@ func (s *demoRun) killAndReplace(ctx context.Context) error {
 	}
 	victim.kill()
 	victim.killed = true
-	s.printf(victim.name, "killed with SIGKILL")
+	dr.printf(victim.name, "killed with SIGKILL")
 
-	fourth, err := s.startMember(ctx, s.deployment.instanceNames()[initialInstances], s.deployment.studies()[initialInstances])
+	fourth, err := dr.startMember(ctx, dr.deployment.instanceNames()[initialInstances], dr.deployment.studies()[initialInstances])
 	if err != nil {
 		return err
 	}
-	s.members = append(s.members, fourth)
-	if s.opts.Backend == gossipBackend {
-		if err := s.awaitJoin(ctx, fourth); err != nil {
+	dr.members = append(dr.members, fourth)
+	if dr.opts.Backend == gossipBackend {
+		if err := dr.awaitJoin(ctx, fourth); err != nil {
 			return err
 		}
 	}
-	if s.opts.Backend == memoryBackend {
-		s.expectTokenRequests(1)
+	if dr.opts.Backend == memoryBackend {
+		dr.expectTokenRequests(1)
 	}
-	if err := s.roundTripStudy(ctx, fourth); err != nil {
+	if err := dr.roundTripStudy(ctx, fourth); err != nil {
 		return err
 	}
-	if err := s.checkTokenSource(ctx, fourth); err != nil {
+	if err := dr.checkTokenSource(ctx, fourth); err != nil {
 		return err
 	}
 	g, gctx := errgroup.WithContext(ctx)
-	for _, m := range s.liveMembers() {
+	for _, m := range dr.liveMembers() {
 		g.Go(func() error { return m.sendStudy(gctx) })
 	}
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	s.printf("", "all %d have sent; nobody waited for the dead one", len(s.liveMembers()))
-	s.printf("idp", "token requests so far: %d", s.idp.Counts().Total)
-	return s.checkTokenRequests()
+	dr.printf("", "all %d have sent; nobody waited for the dead one", len(dr.liveMembers()))
+	dr.printf("idp", "token requests so far: %d", dr.idp.Counts().Total)
+	return dr.checkTokenRequests()
 }
 
 // pickVictim returns the member to kill: the leader with gossip, and otherwise the first instance.
-func (s *demoRun) pickVictim(ctx context.Context) (*fleetMember, error) {
-	first := s.members[0]
-	if s.opts.Backend != gossipBackend {
+func (dr *demoRun) pickVictim(ctx context.Context) (*fleetMember, error) {
+	first := dr.members[0]
+	if dr.opts.Backend != gossipBackend {
 		return first, nil
 	}
 	c, err := first.fetchCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, m := range s.members {
+	for _, m := range dr.members {
 		if m.name == c.leader() {
 			return m, nil
 		}
@@ -292,7 +292,7 @@ func (s *demoRun) pickVictim(ctx context.Context) (*fleetMember, error) {
 
 // checkTokenSource checks that a new member's metrics report the source of its token that the
 // backend implies.
-func (s *demoRun) checkTokenSource(ctx context.Context, m *fleetMember) error {
+func (dr *demoRun) checkTokenSource(ctx context.Context, m *fleetMember) error {
 	c, err := m.readCounters(ctx)
 	if err != nil {
 		return err
@@ -301,7 +301,7 @@ func (s *demoRun) checkTokenSource(ctx context.Context, m *fleetMember) error {
 		gossipBackend: {Peer: 1},
 		redisBackend:  {Redis: 1},
 		memoryBackend: {Acquisitions: 1},
-	}[s.opts.Backend]
+	}[dr.opts.Backend]
 	got := c
 	got.Local = 0
 	if got != want {
@@ -311,58 +311,58 @@ func (s *demoRun) checkTokenSource(ctx context.Context, m *fleetMember) error {
 		gossipBackend: `its token came from a peer (source="peer" in its metrics)`,
 		redisBackend:  `its token came from Redis (source="redis" in its metrics)`,
 		memoryBackend: "it asked for a token of its own: memory is not shared",
-	}[s.opts.Backend]
-	s.printf(m.name, "%s", source)
+	}[dr.opts.Backend]
+	dr.printf(m.name, "%s", source)
 	return nil
 }
 
 // rollOver keeps sending from every instance until the token has been renewed in the background,
 // and checks that no send was rejected.
-func (s *demoRun) rollOver(ctx context.Context) error {
-	before, gateBefore := s.idp.Counts().Total, s.gate.Counts()
-	if err := s.checkTokenRequests(); err != nil {
+func (dr *demoRun) rollOver(ctx context.Context) error {
+	before, gateBefore := dr.idp.Counts().Total, dr.gate.Counts()
+	if err := dr.checkTokenRequests(); err != nil {
 		return err
 	}
-	s.expectTokenRequests(len(s.liveMembers()))
-	s.printf("", "sending from %d instances until it happens", len(s.liveMembers()))
+	dr.expectTokenRequests(len(dr.liveMembers()))
+	dr.printf("", "sending from %d instances until it happens", len(dr.liveMembers()))
 	var slowest maxDuration
-	err := s.sendUntil(ctx, &slowest, func() bool {
-		return s.idp.Counts().Granted >= s.expectedRequests && s.gate.Counts().Tokens >= gateBefore.Tokens+s.expectedRequests-before
+	err := dr.sendUntil(ctx, &slowest, func() bool {
+		return dr.idp.Counts().Granted >= dr.expectedRequests && dr.gate.Counts().Tokens >= gateBefore.Tokens+dr.expectedRequests-before
 	})
 	if err != nil {
 		return err
 	}
-	after := s.gate.Counts()
+	after := dr.gate.Counts()
 	if refused := after.Rejected() - gateBefore.Rejected(); refused > 0 {
 		return fmt.Errorf("the remote refused %d requests with an outdated token", refused)
 	}
-	s.printf("", "%d requests accepted meanwhile, 0 refused, slowest send %s", after.Accepted-gateBefore.Accepted, formatMillis(slowest.get()))
-	s.printf("idp", "token requests so far: %d", s.idp.Counts().Total)
-	return s.checkTokenRequests()
+	dr.printf("", "%d requests accepted meanwhile, 0 refused, slowest send %s", after.Accepted-gateBefore.Accepted, formatMillis(slowest.get()))
+	dr.printf("idp", "token requests so far: %d", dr.idp.Counts().Total)
+	return dr.checkTokenRequests()
 }
 
 // revokeTokens revokes every token at the provider, which the gate notices at once. It checks that
 // the next send of each instance still succeeds.
-func (s *demoRun) revokeTokens(ctx context.Context) error {
-	before := s.gate.Counts()
-	live := s.idp.RevokeAll()
+func (dr *demoRun) revokeTokens(ctx context.Context) error {
+	before := dr.gate.Counts()
+	live := dr.idp.RevokeAll()
 	if live == 0 {
 		return errors.New("there was no live token to revoke")
 	}
-	s.printf("remote", "refuses every token issued so far")
-	s.expectTokenRequests(len(s.liveMembers()))
-	for _, m := range s.liveMembers() {
+	dr.printf("remote", "refuses every token issued so far")
+	dr.expectTokenRequests(len(dr.liveMembers()))
+	for _, m := range dr.liveMembers() {
 		begin := time.Now()
 		if err := m.sendStudy(ctx); err != nil {
 			return err
 		}
-		refused := s.gate.Counts().Revoked - before.Revoked
-		s.printf(m.name, "send succeeded in %s; refused with 401 and replayed so far: %d", formatMillis(time.Since(begin)), refused)
+		refused := dr.gate.Counts().Revoked - before.Revoked
+		dr.printf(m.name, "send succeeded in %s; refused with 401 and replayed so far: %d", formatMillis(time.Since(begin)), refused)
 	}
-	refused := s.gate.Counts().Revoked - before.Revoked
-	if refused == 0 || refused > len(s.liveMembers()) {
+	refused := dr.gate.Counts().Revoked - before.Revoked
+	if refused == 0 || refused > len(dr.liveMembers()) {
 		return fmt.Errorf("the remote refused %d requests, expected at least 1 and at most one for each instance", refused)
 	}
-	s.printf("idp", "token requests so far: %d", s.idp.Counts().Total)
-	return s.checkTokenRequests()
+	dr.printf("idp", "token requests so far: %d", dr.idp.Counts().Total)
+	return dr.checkTokenRequests()
 }

@@ -21,10 +21,10 @@ type summaryRow struct {
 
 // summarize prints the final table. It checks that the instances' counts of token requests add up
 // to the identity provider's count, and that no log contains a secret.
-func (s *demoRun) summarize(ctx context.Context) error {
-	rows := make([]summaryRow, 0, len(s.members))
+func (dr *demoRun) summarize(ctx context.Context) error {
+	rows := make([]summaryRow, 0, len(dr.members))
 	acquisitions := 0
-	for _, m := range s.members {
+	for _, m := range dr.members {
 		if !m.killed {
 			if _, err := m.readCounters(ctx); err != nil {
 				return err
@@ -33,23 +33,23 @@ func (s *demoRun) summarize(ctx context.Context) error {
 		rows = append(rows, summaryRow{Instance: m.name, Sends: m.sends.Load(), tokenCounters: m.lastCounters, Killed: m.killed})
 		acquisitions += m.lastCounters.Acquisitions
 	}
-	total := s.idp.Counts().Total
-	s.printEvent(progressEvent{Text: s.formatTable(rows, total), Data: map[string]any{"instances": rows, "idp_total": total}})
+	total := dr.idp.Counts().Total
+	dr.printEvent(progressEvent{Text: dr.formatTable(rows, total), Data: map[string]any{"instances": rows, "idp_total": total}})
 	if acquisitions != total {
 		return fmt.Errorf("the instances say that they asked %d times, the identity provider counted %d", acquisitions, total)
 	}
-	if err := s.checkTokenRequests(); err != nil {
+	if err := dr.checkTokenRequests(); err != nil {
 		return err
 	}
-	return s.searchLogs()
+	return dr.searchLogs()
 }
 
 // formatTable formats the final table as text.
-func (s *demoRun) formatTable(rows []summaryRow, total int) string {
+func (dr *demoRun) formatTable(rows []summaryRow, total int) string {
 	var out bytes.Buffer
 	w := tabwriter.NewWriter(&out, 0, 0, 3, ' ', tabwriter.AlignRight)
 	shared, hits := "peer hits", func(c tokenCounters) int { return c.Peer }
-	if s.opts.Backend == redisBackend {
+	if dr.opts.Backend == redisBackend {
 		shared, hits = "redis hits", func(c tokenCounters) int { return c.Redis }
 	}
 	_, _ = fmt.Fprintf(w, "instance\tsends\tlocal hits\t%s\tacquisitions\t\n", shared)
@@ -67,12 +67,12 @@ func (s *demoRun) formatTable(rows []summaryRow, total int) string {
 
 // searchLogs returns an error if the log of any process contains one of the demo's tokens or
 // secrets.
-func (s *demoRun) searchLogs() error {
-	secrets := append(s.idp.Tokens(), s.settings.gossipSecret)
-	secrets = append(secrets, s.settings.client.Secrets...)
+func (dr *demoRun) searchLogs() error {
+	secrets := append(dr.idp.Tokens(), dr.settings.gossipSecret)
+	secrets = append(secrets, dr.settings.client.Secrets...)
 	lines := 0
-	for _, p := range s.fleet.Processes() {
-		file, err := os.Open(filepath.Join(s.fleet.Dir(), p.Name+".log"))
+	for _, p := range dr.fleet.Processes() {
+		file, err := os.Open(filepath.Join(dr.fleet.Dir(), p.Name+".log"))
 		if err != nil {
 			return fmt.Errorf("read log: %w", err)
 		}
@@ -83,7 +83,7 @@ func (s *demoRun) searchLogs() error {
 		}
 		lines += n
 	}
-	s.printf("", "%d log lines searched: no token and no secret in them", lines)
+	dr.printf("", "%d log lines searched: no token and no secret in them", lines)
 	return nil
 }
 

@@ -90,29 +90,29 @@ func newTestEnv(ctx context.Context, s scenario, build compattest.Build, tr *tra
 
 // newServer returns a loopback server that the testEnv starts and closes. The placeholder expands
 // to its host and port.
-func (w *testEnv) newServer(placeholder string, handler http.HandlerFunc) *httptest.Server {
+func (e *testEnv) newServer(placeholder string, handler http.HandlerFunc) *httptest.Server {
 	server := httptest.NewUnstartedServer(handler)
-	w.placeholders[placeholder] = server.Listener.Addr().String()
-	w.servers = append(w.servers, server)
+	e.placeholders[placeholder] = server.Listener.Addr().String()
+	e.servers = append(e.servers, server)
 	return server
 }
 
 // useProvider replaces the provider by a new one with these options and this client.
-func (w *testEnv) useProvider(opts idptest.Options, client idptest.Client) {
+func (e *testEnv) useProvider(opts idptest.Options, client idptest.Client) {
 	client.ID = clientID
 	opts.Clients = []idptest.Client{client}
-	w.idp = idptest.New(opts)
-	w.provider = w.idp
+	e.idp = idptest.New(opts)
+	e.provider = e.idp
 }
 
 // prepare chooses the instance's ports, and writes its files and its environment.
-func (w *testEnv) prepare(s scenario) error {
+func (e *testEnv) prepare(s scenario) error {
 	for _, name := range []string{"{data}", "{admin}", "{closed}"} {
 		port, err := freeport.Take()
 		if err != nil {
 			return err
 		}
-		w.placeholders[name] = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
+		e.placeholders[name] = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 	}
 	const lowestAcceptedCost = 5
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), lowestAcceptedCost)
@@ -127,21 +127,21 @@ func (w *testEnv) prepare(s scenario) error {
 		}
 	}
 	for name, text := range files {
-		if _, err := w.fleet.WriteFile(name, []byte(w.expand(text))); err != nil {
+		if _, err := e.fleet.WriteFile(name, []byte(e.expand(text))); err != nil {
 			return err
 		}
 	}
 	if s.host == plugin {
-		if err := json.Unmarshal([]byte(w.expand(files["config.json"])), &w.settings); err != nil {
+		if err := json.Unmarshal([]byte(e.expand(files["config.json"])), &e.settings); err != nil {
 			return err
 		}
 	}
 	// The proxy of the machine that runs the test must not take part.
 	for _, name := range []string{"http_proxy", "https_proxy", "all_proxy", "no_proxy"} {
-		w.env = append(w.env, name+"=", strings.ToUpper(name)+"=")
+		e.env = append(e.env, name+"=", strings.ToUpper(name)+"=")
 	}
 	for _, variable := range s.env {
-		w.env = append(w.env, w.expand(variable))
+		e.env = append(e.env, e.expand(variable))
 	}
 	return nil
 }
@@ -172,8 +172,8 @@ func (s scenario) configuration() (string, error) {
 //	{data}, {admin}        host and port of the instance's listeners
 //	{closed}               host and port at which nothing listens
 //	{dir}                  the folder with config.json and the scenario's files
-func (w *testEnv) expand(text string) string {
-	for placeholder, value := range w.placeholders {
+func (e *testEnv) expand(text string) string {
+	for placeholder, value := range e.placeholders {
 		text = strings.ReplaceAll(text, placeholder, value)
 	}
 	return text
@@ -181,63 +181,63 @@ func (w *testEnv) expand(text string) string {
 
 // runSteps starts the instance and runs the steps. If the instance refuses to start, that is a
 // result and not an error.
-func (w *testEnv) runSteps(ctx context.Context, s scenario) error {
+func (e *testEnv) runSteps(ctx context.Context, s scenario) error {
 	var err error
 	switch s.host {
 	case sidecar:
-		err = w.startSidecar(ctx)
+		err = e.startSidecar(ctx)
 	case plugin:
-		err = w.startOrthanc(ctx)
+		err = e.startOrthanc(ctx)
 	}
 	if _, ended := errors.AsType[*proctest.ExitedError](err); ended {
-		w.recordFact("start refused with exit code %d", w.process.ExitCode())
+		e.recordFact("start refused with exit code %d", e.process.ExitCode())
 		return nil
 	} else if err != nil {
 		return err
 	}
 	for _, run := range s.steps {
-		number := w.step.Add(1)
+		number := e.step.Add(1)
 		ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-		err := run(ctx, w)
+		err := run(ctx, e)
 		cancel()
 		if err != nil {
 			// The next steps still run, and the transcript lacks the result of this one.
-			w.transcript.addNote(fmt.Sprintf("step %d: failed: %v", number, err))
+			e.transcript.addNote(fmt.Sprintf("step %d: failed: %v", number, err))
 		}
 	}
-	w.mu.Lock()
-	requests, tokens := w.archiveRequests, len(w.tokens)
-	w.mu.Unlock()
+	e.mu.Lock()
+	requests, tokens := e.archiveRequests, len(e.tokens)
+	e.mu.Unlock()
 	// How often a rejected token is tried again depends on its age, so this count is only a note.
-	w.transcript.addNote(fmt.Sprintf("archive requests: %d.", requests))
-	w.recordFact("tokens granted: %d.", tokens)
+	e.transcript.addNote(fmt.Sprintf("archive requests: %d.", requests))
+	e.recordFact("tokens granted: %d.", tokens)
 	return nil
 }
 
-func (w *testEnv) startSidecar(ctx context.Context) (err error) {
-	w.data = proctest.Client{Base: w.expand("http://{data}"), User: user, Password: password, HTTP: plainClient}
-	w.admin = proctest.Client{Base: w.expand("http://{admin}"), Token: adminToken, HTTP: plainClient}
-	w.process, err = w.fleet.Start(proctest.Spec{Name: "sidecar", Path: w.build.Binary, Args: []string{"serve", w.expand("{dir}/config.json")}, Env: w.env})
+func (e *testEnv) startSidecar(ctx context.Context) (err error) {
+	e.data = proctest.Client{Base: e.expand("http://{data}"), User: user, Password: password, HTTP: plainClient}
+	e.admin = proctest.Client{Base: e.expand("http://{admin}"), Token: adminToken, HTTP: plainClient}
+	e.process, err = e.fleet.Start(proctest.Spec{Name: "sidecar", Path: e.build.Binary, Args: []string{"serve", e.expand("{dir}/config.json")}, Env: e.env})
 	if err != nil {
 		return err
 	}
 	return proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) error {
-		if !w.process.Running() {
-			return proctest.Permanent(&proctest.ExitedError{Name: w.process.Name, State: w.process.State()})
+		if !e.process.Running() {
+			return proctest.Permanent(&proctest.ExitedError{Name: e.process.Name, State: e.process.State()})
 		}
-		return w.ready(ctx)
+		return e.ready(ctx)
 	})
 }
 
 // ready returns an error until the instance has prepared the keys of its servers, which
 // takes long on a busy machine.
-func (w *testEnv) ready(ctx context.Context) error {
+func (e *testEnv) ready(ctx context.Context) error {
 	var status struct {
 		Data struct {
 			Pending int `json:"keys_pending"`
 		}
 	}
-	if err := w.admin.Get(ctx, "/dicomweb-oauth/status?quiet", &status); err != nil {
+	if err := e.admin.Get(ctx, "/dicomweb-oauth/status?quiet", &status); err != nil {
 		return err
 	}
 	if status.Data.Pending > 0 {
@@ -246,35 +246,35 @@ func (w *testEnv) ready(ctx context.Context) error {
 	return nil
 }
 
-func (w *testEnv) startOrthanc(ctx context.Context) (err error) {
+func (e *testEnv) startOrthanc(ctx context.Context) (err error) {
 	tools := proctest.FindTools()
-	w.orthanc, err = w.fleet.StartOrthanc(ctx, proctest.OrthancConfig{
-		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, w.build.Plugin},
-		Settings: w.settings, User: user, Password: password, Env: w.env,
+	e.orthanc, err = e.fleet.StartOrthanc(ctx, proctest.OrthancConfig{
+		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, e.build.Plugin},
+		Settings: e.settings, User: user, Password: password, Env: e.env,
 	})
-	if w.orthanc != nil {
-		w.process = w.orthanc.Process
+	if e.orthanc != nil {
+		e.process = e.orthanc.Process
 	}
 	if err != nil {
 		return err
 	}
-	w.orthanc.HTTP = plainClient
-	w.data, w.admin = w.orthanc.Client, w.orthanc.Client
+	e.orthanc.HTTP = plainClient
+	e.data, e.admin = e.orthanc.Client, e.orthanc.Client
 	return proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) error {
-		if w.settings["DicomWebOAuth"] == nil && w.settings["DicomWeb"] == nil {
-			return w.ready(ctx) // The plugin is idle and registers no server.
+		if e.settings["DicomWebOAuth"] == nil && e.settings["DicomWeb"] == nil {
+			return e.ready(ctx) // The plugin is idle and registers no server.
 		}
-		return errors.Join(w.ready(ctx), w.orthanc.CheckServerRegistered(ctx, "pacs"))
+		return errors.Join(e.ready(ctx), e.orthanc.CheckServerRegistered(ctx, "pacs"))
 	})
 }
 
-func (w *testEnv) close() {
-	if w.process != nil {
-		w.process.Kill() // An orderly stop takes longer, and has its own step.
-		w.transcript.addNote("log:\n" + w.process.Log(8<<10))
+func (e *testEnv) close() {
+	if e.process != nil {
+		e.process.Kill() // An orderly stop takes longer, and has its own step.
+		e.transcript.addNote("log:\n" + e.process.Log(8<<10))
 	}
-	w.fleet.Close()
-	for _, server := range slices.Backward(w.servers) {
+	e.fleet.Close()
+	for _, server := range slices.Backward(e.servers) {
 		server.CloseClientConnections()
 		server.Close()
 	}

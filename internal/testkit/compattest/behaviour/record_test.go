@@ -25,94 +25,94 @@ var variablePart = regexp.MustCompile(`(?i)(boundary=|header (?:X-Request-Id|X-A
 
 // recordFact adds a line to the transcript, with placeholders for the values that differ between
 // runs.
-func (w *testEnv) recordFact(format string, args ...any) {
+func (e *testEnv) recordFact(format string, args ...any) {
 	text := variablePart.ReplaceAllString(fmt.Sprintf(format, args...), "$1$2*")
 	// The longest value comes first, because one port can be the beginning of another.
-	for _, placeholder := range slices.SortedFunc(maps.Keys(w.placeholders), func(a, b string) int { return len(w.placeholders[b]) - len(w.placeholders[a]) }) {
-		text = strings.ReplaceAll(text, w.placeholders[placeholder], placeholder)
+	for _, placeholder := range slices.SortedFunc(maps.Keys(e.placeholders), func(a, b string) int { return len(e.placeholders[b]) - len(e.placeholders[a]) }) {
+		text = strings.ReplaceAll(text, e.placeholders[placeholder], placeholder)
 	}
-	w.mu.Lock()
-	for i, token := range w.tokens {
+	e.mu.Lock()
+	for i, token := range e.tokens {
 		text = strings.ReplaceAll(text, token, fmt.Sprintf("token-%d", i+1))
 	}
-	w.mu.Unlock()
-	w.transcript.addFact(text)
+	e.mu.Unlock()
+	e.transcript.addFact(text)
 }
 
 // recordStepFact adds a line about the running step.
-func (w *testEnv) recordStepFact(format string, args ...any) {
-	w.recordFact("step %d: %s", w.step.Load(), fmt.Sprintf(format, args...))
+func (e *testEnv) recordStepFact(format string, args ...any) {
+	e.recordFact("step %d: %s", e.step.Load(), fmt.Sprintf(format, args...))
 }
 
 // serveArchive records a request, and passes it to the archive unless its token is revoked.
-func (w *testEnv) serveArchive(rw http.ResponseWriter, r *http.Request) {
+func (e *testEnv) serveArchive(rw http.ResponseWriter, r *http.Request) {
 	body, err := readBody(r)
 	if err != nil {
-		w.recordStepFact("archive received a broken request")
+		e.recordStepFact("archive received a broken request")
 		return
 	}
-	w.recordStepFact("archive received %s %s", r.Method, r.URL.RequestURI())
-	w.recordStepFact("archive header Host: %s", r.Host)
+	e.recordStepFact("archive received %s %s", r.Method, r.URL.RequestURI())
+	e.recordStepFact("archive header Host: %s", r.Host)
 	if len(r.TransferEncoding) > 0 {
-		w.recordStepFact("archive header Transfer-Encoding: %s", r.TransferEncoding[0])
+		e.recordStepFact("archive header Transfer-Encoding: %s", r.TransferEncoding[0])
 	}
 	for _, line := range describeMessage(r.Header, body) {
-		w.recordStepFact("archive %s", line)
+		e.recordStepFact("archive %s", line)
 	}
-	w.mu.Lock()
-	w.archiveRequests++
-	revoked := slices.Contains(w.tokens[:w.revoked], strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
-	w.mu.Unlock()
+	e.mu.Lock()
+	e.archiveRequests++
+	revoked := slices.Contains(e.tokens[:e.revoked], strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+	e.mu.Unlock()
 	if revoked {
 		rw.Header().Set("WWW-Authenticate", `Bearer error="invalid_token"`)
 		rw.WriteHeader(http.StatusUnauthorized)
 		return
 	}
-	w.archive.ServeHTTP(rw, r)
+	e.archive.ServeHTTP(rw, r)
 }
 
 // serveProvider records a request to the provider, and the token that the provider grants.
-func (w *testEnv) serveProvider(rw http.ResponseWriter, r *http.Request) {
+func (e *testEnv) serveProvider(rw http.ResponseWriter, r *http.Request) {
 	body, err := readBody(r)
 	if err != nil {
 		return
 	}
-	w.recordFact("provider received %s %s", r.Method, r.URL.RequestURI())
+	e.recordFact("provider received %s %s", r.Method, r.URL.RequestURI())
 	for _, line := range describeMessage(r.Header, nil) {
-		w.recordFact("provider %s", line)
+		e.recordFact("provider %s", line)
 	}
 	form, _ := url.ParseQuery(string(body))
 	for _, name := range slices.Sorted(maps.Keys(form)) {
 		if header, claims, isJWT := decodeJWT(form.Get(name)); isJWT {
-			w.recordAssertion(header, claims)
+			e.recordAssertion(header, claims)
 		} else {
-			w.recordFact("provider form %s=%s", name, strings.Join(form[name], ","))
+			e.recordFact("provider form %s=%s", name, strings.Join(form[name], ","))
 		}
 	}
 	response := httptest.NewRecorder()
-	w.provider.ServeHTTP(response, r)
+	e.provider.ServeHTTP(response, r)
 	var granted struct {
 		Token string `json:"access_token"`
 	}
 	if json.Unmarshal(response.Body.Bytes(), &granted) == nil && granted.Token != "" {
-		w.mu.Lock()
-		w.tokens = append(w.tokens, granted.Token)
-		w.mu.Unlock()
+		e.mu.Lock()
+		e.tokens = append(e.tokens, granted.Token)
+		e.mu.Unlock()
 	}
 	maps.Copy(rw.Header(), response.Header())
 	rw.WriteHeader(response.Code)
 	rw.Write(response.Body.Bytes())
 }
 
-func (w *testEnv) recordAssertion(header, claims map[string]any) {
+func (e *testEnv) recordAssertion(header, claims map[string]any) {
 	for _, name := range slices.Sorted(maps.Keys(header)) {
-		w.recordFact("provider assertion header %s=%v", name, header[name])
+		e.recordFact("provider assertion header %s=%v", name, header[name])
 	}
 	for _, name := range slices.Sorted(maps.Keys(claims)) {
 		if slices.Contains([]string{"jti", "iat", "nbf", "exp"}, name) {
 			claims[name] = "*"
 		}
-		w.recordFact("provider assertion claim %s=%v", name, claims[name])
+		e.recordFact("provider assertion claim %s=%v", name, claims[name])
 	}
 }
 

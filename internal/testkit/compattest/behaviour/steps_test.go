@@ -94,20 +94,20 @@ func adminCall(route string, fields ...string) step {
 	}
 }
 
-func (w *testEnv) recordFields(path string, value any, fields []string) {
+func (e *testEnv) recordFields(path string, value any, fields []string) {
 	switch value := value.(type) {
 	case map[string]any:
 		for _, name := range slices.Sorted(maps.Keys(value)) {
-			w.recordFields(path+name+".", value[name], fields)
+			e.recordFields(path+name+".", value[name], fields)
 		}
 	case []any:
 		for i, element := range value {
-			w.recordFields(path+strconv.Itoa(i)+".", element, fields)
+			e.recordFields(path+strconv.Itoa(i)+".", element, fields)
 		}
 	default:
 		if slices.ContainsFunc(fields, func(field string) bool { return strings.HasPrefix(path, field+".") }) {
 			text, _ := json.Marshal(value)
-			w.recordStepFact("field %s = %s", strings.TrimSuffix(path, "."), text)
+			e.recordStepFact("field %s = %s", strings.TrimSuffix(path, "."), text)
 		}
 	}
 }
@@ -126,7 +126,7 @@ func metrics(names ...string) step {
 }
 
 // send makes a request and records its status.
-func (w *testEnv) send(ctx context.Context, to proctest.Client, line, body string, headers []string) (*http.Response, []byte, error) {
+func (e *testEnv) send(ctx context.Context, to proctest.Client, line, body string, headers []string) (*http.Response, []byte, error) {
 	method, path, _ := strings.Cut(line, " ")
 	req, err := http.NewRequestWithContext(ctx, method, to.Base+path, strings.NewReader(body))
 	if err != nil {
@@ -153,7 +153,7 @@ func (w *testEnv) send(ctx context.Context, to proctest.Client, line, body strin
 	if err != nil {
 		return nil, nil, err
 	}
-	w.recordStepFact("status %d", res.StatusCode)
+	e.recordStepFact("status %d", res.StatusCode)
 	return res, response, nil
 }
 
