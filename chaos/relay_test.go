@@ -10,9 +10,8 @@ import (
 	"testing"
 )
 
-// recordingRelay forwards TCP connections and UDP packets from one loopback port to another and
-// records every byte in both directions. The record is what an eavesdropper between two nodes would
-// see.
+// recordingRelay forwards TCP connections and UDP packets from one loopback port to another. It
+// records every byte in both directions, as an eavesdropper between two nodes would.
 type recordingRelay struct {
 	target string
 	socket net.PacketConn

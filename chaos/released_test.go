@@ -26,7 +26,7 @@ func allBuilds(t *testing.T) []compattest.Build {
 	return append(compattest.Releases(t), compattest.Build{Name: "current", Binary: os.Getenv(binaryVar), Plugin: os.Getenv(pluginVar)})
 }
 
-// outputOf runs a command of a build and returns what it prints.
+// outputOf runs a command of a build and returns its standard output.
 func outputOf(t *testing.T, build compattest.Build, stdin string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), build.Binary, args...)
