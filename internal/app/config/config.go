@@ -63,8 +63,9 @@ type Config struct {
 	Files           *safefile.DebouncedReader // the reader for those files
 	Orthanc         Orthanc                   // zero if the file holds only the section
 
-	effective any
-	settings  settingsSnapshot // see Compare
+	effective      any
+	settings       settingsSnapshot     // see Compare
+	secretExpiries map[string]time.Time // by server name; see CredentialExpiries
 }
 
 // Redacted returns the effective configuration: canonical keys, defaults filled

@@ -76,7 +76,11 @@ func (c *Config) Fingerprint() string {
 	}
 	shared["Gossip"] = gossip
 	if servers := listAt(shared, "Servers"); servers != nil {
-		shared["Servers"] = slices.SortedFunc(slices.Values(servers), compareServerNames)
+		servers = slices.SortedFunc(slices.Values(servers), compareServerNames)
+		for i, server := range servers {
+			servers[i] = withoutSecretExpiry(objectAt(server))
+		}
+		shared["Servers"] = servers
 	}
 	text, _ := json.Marshal(shared) //nolint:errchkjson // the value was decoded from JSON; Marshal sorts the keys
 	sum := sha256.Sum256(text)
@@ -176,7 +180,7 @@ func (d *configDocument) snapshotSettings() settingsSnapshot {
 		}
 	}
 	for _, s := range d.serverObjects() {
-		p.add(serverSettingKey(s.path.server), s.values)
+		p.add(serverSettingKey(s.path.server), withoutSecretExpiry(s.values))
 	}
 	return p
 }

@@ -120,6 +120,7 @@ func readServer(c *checker, cfg *Config, e jsonObject) Server {
 	} else {
 		readClient(c, e, &s, cfg.Backend != BackendMemory)
 	}
+	readSecretExpiry(c, cfg, e, &s)
 	s.EndpointParams = readParams(c, e.takeObject("EndpointParams"))
 	s.VerifySSL = readVerifySSL(c, e, "VerifySSL")
 	s.Certificate = readCertificate(c, e)

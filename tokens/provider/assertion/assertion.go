@@ -170,6 +170,15 @@ func (s *Signer) Assertion(endpoint string, now time.Time) (secret.Text, error) 
 	return secret.New(text), err
 }
 
+// CertificateExpiry returns the time at which the key's certificate expires, or the zero time if
+// the key has no certificate.
+func (s *Signer) CertificateExpiry() time.Time {
+	if s.certificate == nil {
+		return time.Time{}
+	}
+	return s.certificate.NotAfter
+}
+
 // Warning describes a certificate that has expired or is not yet valid, and returns "" otherwise.
 // This is not an error, because some providers check only the key, and this machine's clock may be
 // wrong.
