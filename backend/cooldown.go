@@ -8,7 +8,7 @@ import (
 )
 
 // Limits of the replacement cooldown ("pace"), which is the minimum time between two token
-// replacements for the same archive (protocol.md, 401).
+// replacements for the same archive (protocol.md, Rejected tokens).
 const (
 	// MinPace is the first cooldown. It doubles with each further replacement.
 	MinPace = 30 * time.Second

@@ -21,8 +21,7 @@ const (
 // maxMembers limits the cost of a peer that has the gossip secret and invents instances. It is ten
 // times the size of the largest fleets, and takes 3 MiB. Departed members count for as long as
 // memberlist remembers them. The limit does not stop such a peer from filling all slots and keeping
-// newcomers out: there is no guarantee against a holder of the secret (protocol.md, What is
-// promised).
+// newcomers out: there is no guarantee against a holder of the secret (protocol.md, Guarantees).
 const maxMembers = 1024
 
 // trackedConn is an inbound connection below TLS. Closing it removes it from the set that counts

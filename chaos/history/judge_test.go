@@ -206,7 +206,7 @@ func TestJudge_ClassifiesFailedAndSlowRequests(t *testing.T) {
 }
 
 // Server x rejects its token at 10 s, and every replacement is revoked at 20 s. Failures during the
-// replacement cooldown are excused (protocol.md, Pace).
+// replacement cooldown are excused (protocol.md, Cooldown).
 func TestJudge_ExcusesRejectionsDuringTheCooldown(t *testing.T) {
 	replace := func(h *testHistory, at time.Duration, accepted bool) {
 		h.ledger.Answered("x", 1, "short", "the one before", false, at)
@@ -280,7 +280,7 @@ func TestBook_ADeletedTokenMayComeBackOnANodeThatMissedTheDelete(t *testing.T) {
 }
 
 // If the server rejects both the new token and the fallback, the new one stays in service
-// (protocol.md, The new token first).
+// (protocol.md, Fallback to the previous token).
 func TestBook_TheFallbackTokenIsNoReplacement(t *testing.T) {
 	h := newHistory()
 	old, next := h.addGrant(0, 0), h.addGrant(0, second)

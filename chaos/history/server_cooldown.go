@@ -6,7 +6,7 @@ import "time"
 const rejectedCode = "AUTH-001"
 
 // serverCooldown infers from one server's responses the periods in which its rejections cannot
-// cause a replacement (protocol.md, Pace).
+// cause a replacement (protocol.md, Cooldown).
 type serverCooldown struct {
 	key              string
 	rejectedTokens   map[int]string // by node: the token, if the node's last request was rejected

@@ -302,7 +302,7 @@ func (fi *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
 }
 
 // minRevokeInterval is the shortest time between two revocations of a key. After a shorter time,
-// the fleet would correctly delay the second replacement (protocol.md, 401).
+// the fleet would correctly delay the second replacement (protocol.md, Rejected tokens).
 const minRevokeInterval = 45 * time.Second
 
 func (fi *faultInjector) revokeTokens(_ context.Context, p faultPlan) error {

@@ -34,29 +34,29 @@ const (
 var plantedFaults = []plantedFault{
 	{
 		name: "no rejoin", run: "Scripts/11_of_two",
-		edits: []sourceEdit{{"cluster/join.go", "\ttargets, own := c.targets(seeds, again)\n", "\tif c.hasJoined() {\n\t\treturn\n\t}\n\ttargets, own := c.targets(seeds, again)\n"}},
+		edits: []sourceEdit{{"cluster/join.go", "\ttargets, onlyOwn := c.joinTargets(seeds, resync)\n", "\tif c.hasJoined() {\n\t\treturn\n\t}\n\ttargets, onlyOwn := c.joinTargets(seeds, resync)\n"}},
 	},
 	{
-		name: "acquires without asking", run: "Scripts/join", args: []string{"-test.count", "4"},
-		edits: []sourceEdit{{gossipDir + "lead.go", "rivals := g.look(ctx, key, want, toAcquire, suspects...)", "var rivals []cluster.Member"}},
+		name: "acquires without peeking at peers", run: "Scripts/join", args: []string{"-test.count", "4"},
+		edits: []sourceEdit{{gossipDir + "lead.go", "competitors := g.peekPeers(ctx, key, want, peekToAcquire, req.suspects...)", "var competitors []cluster.Member"}},
 	},
 	{
-		name: "asks only some before it acquires", run: "Scripts/far_nodes_renew",
-		edits: []sourceEdit{{gossipDir + "copies.go", "\tif why < toSupersede {\n", "\tif why >= toRead {\n"}},
+		name: "peeks at only some peers before it acquires", run: "Scripts/far_nodes_renew",
+		edits: []sourceEdit{{gossipDir + "replication.go", "\tif purpose < peekToSupersede {\n", "\tif purpose >= peekToRead {\n"}},
 	},
 	{
 		name: "no hop limit", run: "Scripts/the_leader_has_lost_its_way",
 		edits: []sourceEdit{{
-			gossipDir + "serve.go",
-			"lost := g.ways.Lost(req.key); lost != nil {\n\t\t\terr = lost // the next of the order is asked at once\n\t\t} else {\n\t\t\te, err = g.lead(ctx, req.key, req.want, splitList(r.Header.Get(hSuspects)), r.Header.Get(hSecond) != \"\", req.fill)",
-			"true {\n\t\t\te, err = g.Fill(ctx, req.key, req.want, req.fill)",
+			gossipDir + "handler.go",
+			"failure := g.reachability.Lost(req.key); failure != nil {\n\t\t\terr = failure // fail fast, so that the peer tries the next member\n",
+			"true {\n\t\t\te, err = g.Fill(ctx, req.key, req.want, req.fill)\n",
 		}},
 	},
 	{
 		// The clock error that matters is the leader's, and leaders vary: 23 of 25 runs of the
 		// script reveal the bug.
 		name: "absolute expiry", run: "Scripts/^20", args: []string{"-test.count", "4"},
-		edits: []sourceEdit{{"tokens/fill.go", "ttl := min(e.TTL, v.life-margin(v.life))", "ttl := v.issued.Add(v.life).Sub(c.manager.clock.Wall()) - margin(v.life)"}},
+		edits: []sourceEdit{{"tokens/fill.go", "ttl := min(e.TTL, v.lifetime-expiryMargin(v.lifetime))", "ttl := v.issuedAt.Add(v.lifetime).Sub(c.manager.clock.Wall()) - expiryMargin(v.lifetime)"}},
 	},
 	{
 		name: "stale by inequality instead of age", run: "Scripts/^quiet",
@@ -64,46 +64,46 @@ var plantedFaults = []plantedFault{
 	},
 	{
 		name: "the floor not merged", run: "Scripts/a_delete_in_one_of_two_halves",
-		edits: []sourceEdit{{"backend/store.go", "\t\tr.raise(min(f.Gen, MaxGen), now+min(f.TTL, MaxTTL))\n", "\t\t_ = now\n"}},
+		edits: []sourceEdit{{"backend/store.go", "\t\tr.raiseFloor(min(f.Gen, MaxGen), now+min(f.TTL, MaxTTL))\n", "\t\t_ = now\n"}},
 	},
 	{
-		name: "the token dropped at a refusal", run: "Scripts/33a_x_refuses_a_good_token_while_the_provider_is_down",
-		edits: []sourceEdit{{"tokens/complaint.go", "\tg, err := s.obtain(", "\t_, _ = s.manager.backend.Delete(ctx, bad.cred.key)\n\tg, err := s.obtain("}},
+		name: "token deleted when it is rejected", run: "Scripts/33a_x_refuses_a_good_token_while_the_provider_is_down",
+		edits: []sourceEdit{{"tokens/rejection.go", "\tg, err := s.obtainToken(", "\t_, _ = s.manager.backend.Delete(ctx, rejected.cred.key)\n\tg, err := s.obtainToken("}},
 	},
 	{
 		// Uploads use the previous token although no server has rejected the new one.
-		name: "a step back that nothing asks for", run: "Scripts/^first_upload",
-		edits: []sourceEdit{{"tokens/answers.go", "\tif a.back > 0 {\n", "\tif a.former != nil {\n"}},
+		name: "fallback to the previous token without a rejection", run: "Scripts/^first_upload",
+		edits: []sourceEdit{{"tokens/acceptance.go", "\tif a.fallback.until > 0 {\n", "\tif a.fallback.token != nil {\n"}},
 	},
 	{
-		name: "back to the old token for as long as it lives", run: "Scripts/an_archive_that_takes_no_new_token",
-		edits: []sourceEdit{{"tokens/answers.go", " || a.back > 0 && now >= a.back", ""}},
+		name: "fallback without a time limit", run: "Scripts/an_archive_that_takes_no_new_token",
+		edits: []sourceEdit{{"tokens/acceptance.go", " || a.fallback.expired(now)", ""}},
 	},
 	{
-		name: "the same bytes taken for newer", run: "Scripts/A,_A,_A:_x_refuses",
+		name: "a repeated token counts as a replacement", run: "Scripts/A,_A,_A:_x_refuses",
 		edits: []sourceEdit{
 			{"backend/backend.go", "e.Newer(w.Stale) && (w.Refused == nil || e.ID != w.Stale.ID)", "e.Newer(w.Stale)"},
-			{"backend/store.go", "\t\tr.paces.replaced(*want.Refused, a.asked, e.Age+e.TTL, e.Gen)\n", "\t\tif e.ID != want.Stale.ID {\n\t\t\tr.paces.replaced(*want.Refused, a.asked, e.Age+e.TTL, e.Gen)\n\t\t}\n"},
+			{"backend/store.go", "\t\tr.cooldowns.recordReplacement(*want.Refused, a.requestedAt, e.Age+e.TTL, e.Gen)\n", "\t\tif e.ID != want.Stale.ID {\n\t\t\tr.cooldowns.recordReplacement(*want.Refused, a.requestedAt, e.Age+e.TTL, e.Gen)\n\t\t}\n"},
 		},
 	},
 	{
-		name: "no hook to the near caches", run: "Scripts/one_live_token_per_client:_a_fleet",
-		edits: []sourceEdit{{"tokens/manager.go", "\tcfg.Backend.Watch(m.learn)\n", ""}},
+		name: "in-process caches are not notified", run: "Scripts/one_live_token_per_client:_a_fleet",
+		edits: []sourceEdit{{"tokens/manager.go", "\tcfg.Backend.Watch(m.applyChange)\n", ""}},
 	},
 	{
 		name: "fixed 300 s buffer", run: "Scripts/^quiet",
-		edits: []sourceEdit{{"tokens/life.go", "return min(max(configured, 2*margin(life)), share)", "_ = share\n\treturn configured"}},
+		edits: []sourceEdit{{"tokens/expiry.go", "return min(max(configured, 2*expiryMargin(lifetime)), limit)", "_ = limit\n\treturn configured"}},
 	},
 	{
 		name: "a local try on every 5xx", run: "Scripts/^22",
 		edits: []sourceEdit{{
-			gossipDir + "ask.go", "case errors.As(err, new(*backend.Paced)), errors.As(err, &refusal) && !refusal.Own(), errors.Is(err, errNextNode):\n\t\treturn backend.Entry{}, err",
-			"case errors.Is(err, errNextNode):\n\t\treturn backend.Entry{}, err\n\tcase errors.As(err, &refusal) && !refusal.Own():\n\t\tseal, err := q.fill(ctx)\n\t\tif err != nil {\n\t\t\treturn backend.Entry{}, err\n\t\t}\n\t\treturn seal(q.store.Highest(q.key) + 1), nil",
+			gossipDir + "find_leader.go", "case errors.As(err, new(*backend.CooldownError)), errors.As(err, &refusal) && !refusal.Own(), errors.Is(err, errNextNode):\n\t\treturn backend.Entry{}, err",
+			"case errors.Is(err, errNextNode):\n\t\treturn backend.Entry{}, err\n\tcase errors.As(err, &refusal) && !refusal.Own():\n\t\tseal, err := s.fill(ctx)\n\t\tif err != nil {\n\t\t\treturn backend.Entry{}, err\n\t\t}\n\t\treturn seal(s.store.Highest(s.key) + 1), nil",
 		}},
 	},
 	{
 		name: "backoff not shared", run: "Scripts/^24",
-		edits: []sourceEdit{{gossipDir + "client.go", "g.store.AdoptRefusal(key, why)", ""}},
+		edits: []sourceEdit{{gossipDir + "client.go", "g.store.AdoptRefusal(key, refusal)", ""}},
 	},
 }
 
