@@ -18,7 +18,7 @@ import (
 //
 //	protocol.md, Time: a heading
 //	protocol.md, Membership, Packets: a heading, and a heading below it
-//	protocol.md, Lead, 3: a step of the numbered list under a heading
+//	protocol.md, Leading, 3: a step of the numbered list under a heading
 //	testing.md, 21a: a row of the fault matrix; 30 is in the row 28-31
 //	testing.md, 52-55: a range of rows
 //
